@@ -12,11 +12,11 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// cleanupPause lets removals gather before space is freed, which writes to disk.
-const cleanupPause = 30 * time.Second
+// cleanupDelay batches removals before garbage collection, which writes to disk.
+const cleanupDelay = 30 * time.Second
 
-// cleanup gives back the space of containers that are no more. Root file systems
-// whose containers an earlier agent has removed, or never started, go first.
+// cleanup frees the disk space of removed containers. It first releases the root file systems of
+// containers that an earlier agent removed or never started.
 func (n *Node) cleanup(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -26,29 +26,29 @@ func (n *Node) cleanup(ctx context.Context) error {
 	if err := n.releaseOrphans(ctx); err != nil && ctx.Err() == nil {
 		n.log.Warn("cannot release old root file systems", "err", err)
 	}
-	n.records.sweep(n.mine, n.cfg.Now())
-	pause := time.NewTimer(cleanupPause)
-	defer pause.Stop()
+	n.records.sweep(n.hasPod, n.cfg.Now())
+	timer := time.NewTimer(cleanupDelay)
+	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-pause.C:
+		case <-timer.C:
 		}
 		if err := n.cfg.Images.Collect(ctx); err != nil && ctx.Err() == nil {
-			n.log.Warn("cannot free space", "err", err)
+			n.log.Warn("cannot free disk space", "err", err)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-n.freed:
 		}
-		pause.Reset(cleanupPause)
+		timer.Reset(cleanupDelay)
 	}
 }
 
-// releaseOrphans releases the root file systems of Pods that are neither
-// assigned to this node nor left on it.
+// releaseOrphans releases the root file systems of Pods that are not assigned to this node and have
+// no containers on it.
 func (n *Node) releaseOrphans(ctx context.Context) error {
 	keys, err := n.cfg.Images.Snapshots(ctx)
 	if err != nil {
@@ -63,7 +63,7 @@ func (n *Node) releaseOrphans(ctx context.Context) error {
 		used[s.ID.String()], used[sharedRootKey(s.ID, s.Labels[labelImage])] = true, true
 	}
 	for _, key := range keys {
-		if used[key] || n.assigned(key) {
+		if used[key] || n.hasWorkerFor(key) {
 			continue
 		}
 		if err := n.cfg.Images.Release(ctx, key); err != nil {
@@ -73,8 +73,8 @@ func (n *Node) releaseOrphans(ctx context.Context) error {
 	return nil
 }
 
-// assigned tells whether a key is that of a container of a Pod of this node.
-func (n *Node) assigned(key string) bool {
+// hasWorkerFor reports whether a root file system key belongs to one of this node's Pods.
+func (n *Node) hasWorkerFor(key string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for uid := range n.workers {
@@ -85,8 +85,8 @@ func (n *Node) assigned(key string) bool {
 	return false
 }
 
-// imagesInUse lists what the Pods of this node name, and what its containers were
-// made from.
+// imagesInUse returns the images that this node's Pods reference and the images of its running
+// containers.
 func (n *Node) imagesInUse(ctx context.Context) (map[string]bool, error) {
 	used := map[string]bool{}
 	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {

@@ -16,15 +16,15 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// runningIn finds the run of a Pod's container that runs now; of the first one
-// where none is named.
-func (n *Node) runningIn(uid, name string) (container.ID, error) {
+// runningContainer returns the running attempt of the named container. An empty name selects the
+// Pod's first container.
+func (n *Node) runningContainer(uid, name string) (container.ID, error) {
 	pod, err := n.pod(types.UID(uid))
 	if err != nil {
 		return container.ID{}, err
 	}
 	if pod == nil {
-		return container.ID{}, fmt.Errorf("no such Pod here: %w", container.ErrNotFound)
+		return container.ID{}, fmt.Errorf("pod is not on this node: %w", container.ErrNotFound)
 	}
 	if name == "" {
 		name = pod.Spec.Containers[0].Name
@@ -34,25 +34,25 @@ func (n *Node) runningIn(uid, name string) (container.ID, error) {
 			return s.ID, nil
 		}
 	}
-	return container.ID{}, fmt.Errorf("container %q does not run: %w", name, container.ErrNotFound)
+	return container.ID{}, fmt.Errorf("container %q is not running: %w", name, container.ErrNotFound)
 }
 
-// PodExec runs a program in a container of a Pod that runs here.
+// PodExec runs a command in a container of a local Pod.
 func (n *Node) PodExec(ctx context.Context, uid, name string, spec container.ExecSpec) (int, error) {
-	id, err := n.runningIn(uid, name)
+	id, err := n.runningContainer(uid, name)
 	if err != nil {
 		return 0, err
 	}
 	return n.cfg.Driver.Exec(ctx, id, spec)
 }
 
-// PodAttach joins the input and output of such a container. With Replay it may
-// have ended already.
+// PodAttach attaches to the input and output of a container of a local Pod. With spec.Replay, the
+// container may have exited already.
 func (n *Node) PodAttach(ctx context.Context, uid, name string, spec container.AttachSpec) (int, error) {
-	id, err := n.runningIn(uid, name)
+	id, err := n.runningContainer(uid, name)
 	if errors.Is(err, container.ErrNotFound) && spec.Replay {
 		var ids []container.ID
-		if ids, err = n.runs(ctx, uid, name, false); err == nil {
+		if ids, err = n.latestAttempts(ctx, uid, name, false); err == nil {
 			id = ids[0]
 		}
 	}
@@ -62,32 +62,32 @@ func (n *Node) PodAttach(ctx context.Context, uid, name string, spec container.A
 	return n.cfg.Driver.Attach(ctx, id, spec)
 }
 
-// PodCopyOut writes a tar of what is in such a container.
+// PodCopyOut writes path in a container of a local Pod to w as a tar archive.
 func (n *Node) PodCopyOut(ctx context.Context, uid, name, path string, w io.Writer) ([]string, error) {
-	id, err := n.runningIn(uid, name)
+	id, err := n.runningContainer(uid, name)
 	if err != nil {
 		return nil, err
 	}
 	return n.cfg.Driver.CopyOut(ctx, id, path, w)
 }
 
-// PodCopyIn unpacks a tar in such a container.
+// PodCopyIn extracts a tar archive into a container of a local Pod.
 func (n *Node) PodCopyIn(ctx context.Context, uid, name string, spec container.CopySpec, r io.Reader) ([]string, error) {
-	id, err := n.runningIn(uid, name)
+	id, err := n.runningContainer(uid, name)
 	if err != nil {
 		return nil, err
 	}
 	return n.cfg.Driver.CopyIn(ctx, id, spec, r)
 }
 
-// PodDial connects to a port in the network of a Pod that runs here.
+// PodDial connects to a port in the network namespace of a local Pod.
 func (n *Node) PodDial(ctx context.Context, uid string, port uint16) (net.Conn, error) {
 	pod, err := n.pod(types.UID(uid))
 	if err != nil {
 		return nil, err
 	}
 	if pod == nil || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
-		return nil, fmt.Errorf("no such Pod here: %w", container.ErrNotFound)
+		return nil, fmt.Errorf("pod is not on this node: %w", container.ErrNotFound)
 	}
 	conn, err := n.cfg.Driver.Dial(ctx, uid, "tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(int(port))))
 	if err != nil {
@@ -96,20 +96,21 @@ func (n *Node) PodDial(ctx context.Context, uid string, port uint16) (net.Conn, 
 	return conn, nil
 }
 
-// Samples reads what the running containers of some Pods have used so far, by the Pods'
-// uids; of all Pods where none is named. Nothing is sampled while nobody asks.
+// Samples returns the cumulative resource usage of the running containers of the Pods with the
+// given UIDs, or of all Pods if none is given. Usage is only sampled on request.
 func (n *Node) Samples(ctx context.Context, pods ...string) ([]*skeinv1.ContainerSample, error) {
 	return n.meter.Samples(ctx, pods...)
 }
 
-// Usage tells what the containers of this machine use now, CPU over the last
-// second or a few.
+// Usage returns the current resource usage of this node's containers. CPU usage is averaged over
+// the last one or few seconds.
 func (n *Node) Usage(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 	return n.meter.Read(ctx)
 }
 
-// VolumeUsage tells what the persistent volumes here hold. The leader says what each may grow
-// to, by ID, and they are held to that where the file system can; nil: a person asks.
+// VolumeUsage returns the usage of this node's persistent volumes. The leader passes size limits by
+// volume ID, and they are enforced if the file system supports it. sizes is nil for a user's
+// request.
 func (n *Node) VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	return n.volumeMeter.Read(ctx, sizes)
 }

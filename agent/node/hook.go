@@ -13,12 +13,11 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A hook is the postStart of one run of a container, beside the worker that waits
-// for it.
+// hook is the postStart hook of one container attempt. It runs concurrently with the Pod's worker.
 type hook struct {
 	id     container.ID
 	cancel context.CancelFunc
-	ended  chan struct{}
+	exited chan struct{}
 
 	mu   sync.Mutex
 	done bool
@@ -31,22 +30,22 @@ func (h *hook) state() (done bool, err error) {
 	return h.done, h.err
 }
 
-// startHook begins a container's postStart. An agent that died over one does not
-// begin it again.
+// startHook starts a container's postStart hook. The hook is not rerun if the agent dies while it
+// is running.
 func (w *podWorker) startHook(ctx context.Context, pod *corev1.Pod, c *corev1.Container, id container.ID) {
 	if c.Lifecycle == nil || c.Lifecycle.PostStart == nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	h := &hook{id: id, cancel: cancel, ended: make(chan struct{})}
+	h := &hook{id: id, cancel: cancel, exited: make(chan struct{})}
 	w.hooks[c.Name] = h
 	t := w.target(pod, c, id)
-	w.node.gone.Go(func() {
-		defer close(h.ended)
+	w.node.wg.Go(func() {
+		defer close(h.exited)
 		defer cancel()
 		err := t.RunHook(ctx, c.Lifecycle.PostStart)
 		if err != nil && ctx.Err() == nil {
-			w.record.blame(id, "its postStart failed: "+err.Error())
+			w.record.setStopReason(id, "its postStart hook failed: "+err.Error())
 			w.event(pod, corev1.EventTypeWarning, "FailedPostStartHook", "container "+c.Name+": "+err.Error())
 		}
 		h.mu.Lock()
@@ -56,8 +55,9 @@ func (w *podWorker) startHook(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	})
 }
 
-// hooked tells whether a run's postStart is still under way, or has failed.
-func (w *podWorker) hooked(id container.ID) (pending bool, err error) {
+// postStartState reports whether an attempt's postStart hook is still running, and returns its
+// error if it failed.
+func (w *podWorker) postStartState(id container.ID) (pending bool, err error) {
 	h := w.hooks[id.Name]
 	if h == nil || h.id != id {
 		return false, nil
@@ -69,36 +69,36 @@ func (w *podWorker) hooked(id container.ID) (pending bool, err error) {
 func (w *podWorker) stopHooks() {
 	for name, h := range w.hooks {
 		h.cancel()
-		<-h.ended
+		<-h.exited
 		delete(w.hooks, name)
 	}
 }
 
-// lastMoment is what a container has to end in that used all its grace period for
-// its preStop: what Kubernetes gives it, too.
-const lastMoment = 2 * time.Second
+// minGracePeriod is the time that a container gets to exit after its preStop hook has used up the
+// grace period. Kubernetes uses the same value.
+const minGracePeriod = 2 * time.Second
 
-// end stops one container: its preStop first, within the grace period, then its
-// stop signal for what is left of that.
-func (w *podWorker) end(ctx context.Context, pod *corev1.Pod, id container.ID, grace time.Duration) error {
-	by := time.Now().Add(grace)
-	_, said := w.parted.Load(id) // before its time was cut short
-	if c := containerspec.ContainerNamed(pod, id.Name); c != nil && grace > 0 && !said && c.Lifecycle != nil && c.Lifecycle.PreStop != nil {
+// stopContainer runs the container's preStop hook within the grace period, then sends the stop
+// signal and waits for the rest of the period.
+func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id container.ID, grace time.Duration) error {
+	deadline := time.Now().Add(grace)
+	_, hookRan := w.preStopDone.Load(id) // ran before the grace period was shortened
+	if c := containerspec.ContainerNamed(pod, id.Name); c != nil && grace > 0 && !hookRan && c.Lifecycle != nil && c.Lifecycle.PreStop != nil {
 		t := w.target(pod, c, id)
-		hctx, cancel := context.WithDeadline(ctx, by)
+		hctx, cancel := context.WithDeadline(ctx, deadline)
 		err := t.RunHook(hctx, c.Lifecycle.PreStop)
-		cut := hctx.Err() != nil
+		timedOut := hctx.Err() != nil
 		cancel()
 		switch {
 		case ctx.Err() != nil:
-			return ctx.Err() // it was not told to end yet: whoever comes next begins anew
-		case cut:
-			w.event(pod, corev1.EventTypeWarning, "FailedPreStopHook", fmt.Sprintf("container %s: no end within the grace period of %s", c.Name, grace.Round(time.Second)))
+			return ctx.Err() // not signaled yet; the next call starts over
+		case timedOut:
+			w.event(pod, corev1.EventTypeWarning, "FailedPreStopHook", fmt.Sprintf("container %s: preStop hook did not finish within the grace period of %s", c.Name, grace.Round(time.Second)))
 		case err != nil && !errors.Is(err, container.ErrNotFound):
 			w.event(pod, corev1.EventTypeWarning, "FailedPreStopHook", "container "+c.Name+": "+err.Error())
 		}
-		w.parted.Store(id, true)
-		grace = max(time.Until(by), lastMoment)
+		w.preStopDone.Store(id, true)
+		grace = max(time.Until(deadline), minGracePeriod)
 	}
 	return w.node.cfg.Driver.Stop(ctx, id, grace)
 }

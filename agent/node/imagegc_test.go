@@ -20,89 +20,91 @@ import (
 func TestAnImageThatDoesNotFitMakesRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.absent["big"] = &imagepull.Error{Reason: "ErrImagePull", Err: &image.SpaceError{Need: 1 << 30}}
-		s := &shelf{}
+		w.pullErrs["big"] = &imagepull.Error{Reason: "ErrImagePull", Err: &image.SpaceError{Need: 1 << 30}}
+		s := &fakeImageDisk{}
 		s.add("one", w.now().Add(-2*time.Hour))
 		s.add("two", w.now().Add(-time.Hour))
 		defer w.runNode(w.newNode(func(cfg *Config) { cfg.Holdings = s }))()
 		w.putObject(newPod("a", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "big" }))
-		pass(500 * time.Millisecond)
-		if !slices.Equal(s.given(), []string{"one"}) {
-			t.Errorf("given up: %v, want the one that was used least recently", s.given())
+		advance(500 * time.Millisecond)
+		if !slices.Equal(s.deletedImages(), []string{"one"}) {
+			t.Errorf("deleted images = %v, want the least recently used", s.deletedImages())
 		}
 	})
 }
 
-// A shelf is a disk with images, ten to fill it.
-type shelf struct {
-	mu     sync.Mutex
-	images []image.Image
-	slow   int // looks at the disk until what was given up is gone from it
-	left   int
-	gone   []string
+// fakeImageDisk is a disk that is full with ten images.
+type fakeImageDisk struct {
+	mu      sync.Mutex
+	images  []image.Image
+	lag     int // DiskUsed calls until a deletion shows up
+	lagLeft int
+	deleted []string
 }
 
-func (s *shelf) add(name string, at time.Time) {
+func (s *fakeImageDisk) add(name string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.images = append(s.images, image.Image{References: []string{name}, Digest: "sha256:" + name, Used: at})
 }
 
-func (s *shelf) Held(context.Context) ([]image.Image, error) {
+func (s *fakeImageDisk) Held(context.Context) ([]image.Image, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.images), nil
 }
 
-func (s *shelf) Forget(_ context.Context, img image.Image) error {
+func (s *fakeImageDisk) Forget(_ context.Context, img image.Image) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.images = slices.DeleteFunc(s.images, func(i image.Image) bool { return i.Digest == img.Digest })
-	s.gone = append(s.gone, img.References...)
-	s.left = s.slow
+	s.deleted = append(s.deleted, img.References...)
+	s.lagLeft = s.lag
 	return nil
 }
 
-// given lists what was given up.
-func (s *shelf) given() []string {
+// deletedImages returns the references of the deleted images.
+func (s *fakeImageDisk) deletedImages() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.gone)
+	return slices.Clone(s.deleted)
 }
 
-func (s *shelf) Keeps(_ context.Context, digest string) bool { return digest == "sha256:imported" }
+func (s *fakeImageDisk) Keeps(_ context.Context, digest string) bool {
+	return digest == "sha256:imported"
+}
 
-func (s *shelf) DiskUsed() (float64, error) {
+func (s *fakeImageDisk) DiskUsed() (float64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := len(s.images)
-	if s.left > 0 {
-		s.left--
+	if s.lagLeft > 0 {
+		s.lagLeft--
 		n++
 	}
 	return float64(n) / 10, nil
 }
 
 func TestAFullDiskGivesUpImages(t *testing.T) {
-	for _, slow := range []int{0, 3} {
+	for _, lag := range []int{0, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, containertest.RunForever)
-			s := &shelf{slow: slow}
+			s := &fakeImageDisk{lag: lag}
 			s.add("imported", w.now().Add(-time.Hour))
 			s.add("web", w.now().Add(-time.Hour))
 			for i := range 7 {
 				s.add(fmt.Sprint("i", i), w.now().Add(time.Duration(i-30)*time.Minute))
 			}
 			defer w.runNode(w.newNode(func(cfg *Config) { cfg.Holdings, cfg.ImageGC = s, imagegc.Policy{High: 0.85, Low: 0.65} }))()
-			w.putObject(newPod("a")) // of the image "web"
-			pass(2 * time.Minute)
-			if want := []string{"i0", "i1", "i2"}; !slices.Equal(s.given(), want) {
-				t.Errorf("given up: %v, want %v", s.given(), want)
+			w.putObject(newPod("a")) // uses the image "web"
+			advance(2 * time.Minute)
+			if want := []string{"i0", "i1", "i2"}; !slices.Equal(s.deletedImages(), want) {
+				t.Errorf("deleted images = %v, want %v", s.deletedImages(), want)
 			}
 			s.add("i7", w.now())
-			pass(5 * time.Minute)
-			if len(s.given()) != 3 {
-				t.Errorf("given up though the disk is not full: %v", s.given())
+			advance(5 * time.Minute)
+			if len(s.deletedImages()) != 3 {
+				t.Errorf("images were deleted although the disk is not full: %v", s.deletedImages())
 			}
 		})
 	}
@@ -115,18 +117,18 @@ func TestImagesThatNobodyUsesGoInTime(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		s := &shelf{}
+		s := &fakeImageDisk{}
 		s.add("old", w.now().Add(-29*24*time.Hour))
 		s.add("imported", w.now().Add(-100*24*time.Hour))
 		defer w.runNode(w.newNode(func(cfg *Config) { cfg.Holdings = s }))()
 		w.putObject(newPod("a", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "other" }))
-		pass(23 * time.Hour)
-		if len(s.given()) > 0 {
-			t.Errorf("given up too soon: %v", s.given())
+		advance(23 * time.Hour)
+		if len(s.deletedImages()) > 0 {
+			t.Errorf("images were deleted too early: %v", s.deletedImages())
 		}
-		pass(2 * time.Hour)
-		if !slices.Equal(s.given(), []string{"old"}) {
-			t.Errorf("given up: %v, want the old one", s.given())
+		advance(2 * time.Hour)
+		if !slices.Equal(s.deletedImages(), []string{"old"}) {
+			t.Errorf("deleted images = %v, want [old]", s.deletedImages())
 		}
 	})
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// PodLogs sends what a Pod that runs here has written, its containers merged
-// where none is named, until all was sent, or ctx ends when following.
+// PodLogs sends the logs of a local Pod, merging all containers if the request names none. It
+// returns at the end of the logs or, when following, when ctx is done.
 func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
 	notice := n.logNotice()
 	if notice != "" { // before reading, which may block on the same disk
@@ -28,7 +28,7 @@ func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send fu
 			return err
 		}
 	}
-	ids, err := n.runs(ctx, req.Uid, req.Container, req.Previous)
+	ids, err := n.latestAttempts(ctx, req.Uid, req.Container, req.Previous)
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send fu
 	return lines.Send(ctx, cancel, req.Batches, send)
 }
 
-// readLogs reads one container and, following, each run that succeeds it.
+// readLogs reads the logs of one attempt and, when following, of each later attempt.
 func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogOptions, req *skeinv1.PodLogsRequest, lines *logQueue) error {
 	put := func(l container.LogLine) error {
 		if !lines.Put(&skeinv1.LogsResponse{
@@ -72,20 +72,20 @@ func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogO
 		if err != nil || !opt.Follow || req.Previous {
 			return err
 		}
-		if id, err = n.nextRun(ctx, id); err != nil {
-			return nil //nolint:nilerr // the Pod is gone, or the reader is: there is no more to read
+		if id, err = n.nextAttempt(ctx, id); err != nil {
+			return nil //nolint:nilerr // the Pod or the client is gone
 		}
 		opt.Since, opt.Tail = time.Time{}, -1
 	}
 }
 
-// nextRun waits for the run that follows id.
-func (n *Node) nextRun(ctx context.Context, id container.ID) (container.ID, error) {
+// nextAttempt waits for the attempt that follows id.
+func (n *Node) nextAttempt(ctx context.Context, id container.ID) (container.ID, error) {
 	watch := n.cfg.Replica.Store().Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(n.cfg.Name)})
 	defer watch.Close()
 	for {
 		changed := n.cfg.Driver.Changed()
-		ids, err := n.runs(ctx, id.Pod, id.Name, false)
+		ids, err := n.latestAttempts(ctx, id.Pod, id.Name, false)
 		if err != nil {
 			return id, err
 		}
@@ -99,13 +99,14 @@ func (n *Node) nextRun(ctx context.Context, id container.ID) (container.ID, erro
 		case <-ctx.Done():
 			return id, ctx.Err()
 		case <-changed:
-		case <-watch.C(): // it may be known by now that none follows
+		case <-watch.C(): // the Pod may have finished or been deleted
 		}
 	}
 }
 
-// runs finds the newest run of a Pod's containers, or the one before.
-func (n *Node) runs(ctx context.Context, pod, name string, previous bool) ([]container.ID, error) {
+// latestAttempts returns the newest attempt of the named container, or of each container if name is
+// empty. With previous, it returns the attempt before the newest.
+func (n *Node) latestAttempts(ctx context.Context, pod, name string, previous bool) ([]container.ID, error) {
 	list, err := n.cfg.Driver.List(ctx, pod)
 	if err != nil {
 		return nil, err
@@ -131,40 +132,40 @@ func (n *Node) runs(ctx context.Context, pod, name string, previous bool) ([]con
 	case len(out) > 0:
 		return out, nil
 	case previous:
-		return nil, fmt.Errorf("no earlier run is kept: %w", container.ErrNotFound)
+		return nil, fmt.Errorf("no previous attempt is available: %w", container.ErrNotFound)
 	case name != "":
-		return nil, fmt.Errorf("container %q has not run here: %w", name, container.ErrNotFound)
+		return nil, fmt.Errorf("container %q has not run on this node: %w", name, container.ErrNotFound)
 	}
-	return nil, fmt.Errorf("no container has run here yet: %w", container.ErrNotFound)
+	return nil, fmt.Errorf("no container has run on this node yet: %w", container.ErrNotFound)
 }
 
-// report says the Pod's status as it is now.
-func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, have []container.Status) {
+// report queues the Pod's current status for the leader.
+func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []container.Status) {
 	v := view{
-		pod: pod, have: have, words: w.lastOutput(ctx, pod, have), now: w.node.cfg.Now(),
-		notes: map[string]*waitingReason{}, health: map[string]health{},
+		pod: pod, statuses: statuses, messages: w.lastOutput(ctx, pod, statuses), now: w.node.cfg.Now(),
+		waitingReasons: map[string]*waitingReason{}, health: map[string]health{},
 		hostIP: w.node.cfg.Address.String(), podIP: w.place().PodIP,
 	}
 	for _, m := range containerspec.MembersOf(pod) {
 		name := m.Name
-		v.notes[name] = cmp.Or(w.pullReason(name), w.waitingReasons[name])
+		v.waitingReasons[name] = cmp.Or(w.pullReason(name), w.waitingReasons[name])
 		v.health[name] = health{started: true, ready: true}
 		if p := w.probes[name]; p != nil {
 			v.health[name] = p.state()
 		}
-		if attempts := containerspec.AttemptsOf(name, have); len(attempts) > 0 {
-			if pending, err := w.hooked(attempts[0].ID); pending || err != nil {
+		if attempts := containerspec.AttemptsOf(name, statuses); len(attempts) > 0 {
+			if pending, err := w.postStartState(attempts[0].ID); pending || err != nil {
 				v.health[name] = health{}
 			}
 		}
 	}
-	if !w.made && len(have) == 0 {
-		v.podIP = "" // nothing has it yet, and the next agent may give it another
+	if !w.hasSandbox && len(statuses) == 0 {
+		v.podIP = "" // not in use yet; the next agent may assign a different address
 	}
 	_, v.expired = w.expiry(pod)
 	v.evicted = w.evicted
-	v.waits = containerspec.WaitsFor(containerspec.MembersOf(pod), have, w.isUp(have))
+	v.blockers = containerspec.WaitsFor(containerspec.MembersOf(pod), statuses, w.isUp(statuses))
 	status := podStatus(v)
-	w.keep(ctx, pod, have, &status)
+	w.updateRecord(ctx, pod, statuses, &status)
 	w.node.reports.Pod(pod, status)
 }

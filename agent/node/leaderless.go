@@ -14,57 +14,60 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// alonePatience is how long a machine that comes back waits for word of what it
-// is to run now, before it starts what it ran when it was last told. Its Pods may
-// run elsewhere by now; and without a leader it must not wait for ever.
-const alonePatience = 3 * time.Second
+// syncTimeout is how long a restarted node waits for its local state to sync before it starts the
+// Pods that were last assigned to it. Those Pods may run elsewhere by now, but a node without a
+// leader must not wait forever.
+const syncTimeout = 3 * time.Second
 
-// leaderRetry is how often a Pod that waits for a leader looks whether one was heard.
+// leaderRetry is how often a Pod that is waiting for a leader checks for one.
 const leaderRetry = time.Second
 
-// reasonAlone is why a container waits whose data may have another owner by now.
-const reasonAlone = "WaitingForLeader"
+// reasonWaitingForLeader is the waiting reason of a container whose data may have a new owner.
+const reasonWaitingForLeader = "WaitingForLeader"
 
-// mayStart is when containers of a Pod may be started at the earliest, the zero time
-// if they may now. Those that run are adopted all the same. A Pod with data that another
-// node has a copy of waits until a leader is heard, however long that takes: what it wrote
-// would be lost if its work has gone on from that copy. So does one without containers where a newer
-// Pod runs that may have replaced it. why says so then.
+// mayStart returns the earliest time at which the Pod's containers may start, or the zero time if
+// they may start now. Running containers are adopted regardless.
+//
+// Two kinds of Pod wait indefinitely for a leader, and why explains the wait. One has a volume with
+// a replica on another node: if the volume has failed over, writes on this node would be lost. The
+// other has no containers, and a newer Pod that may have replaced it is running here.
 func (n *Node) mayStart(pod *corev1.Pod, now time.Time) (at time.Time, why string) {
-	if at := n.started.Add(alonePatience); !n.cfg.Replica.Synced() && now.Before(at) {
+	if at := n.started.Add(syncTimeout); !n.cfg.Replica.Synced() && now.Before(at) {
 		return at, ""
 	}
 	if n.cfg.Replica.Led() {
 		return time.Time{}, ""
 	}
-	if claim := n.copiedClaim(pod); claim != "" {
-		return now.Add(leaderRetry), "this node has reached no leader since it started, and the work on the data of persistentvolumeclaim " + claim + " may have gone on from a copy on another node"
+	if claim := n.replicatedClaim(pod); claim != "" {
+		return now.Add(leaderRetry), "this node has not reached a leader since it started, and persistentvolumeclaim " + claim + " may have failed over to a replica on another node"
 	}
-	if len(n.statuses(pod.UID)) == 0 && n.runsNewer() {
-		return now.Add(leaderRetry), "this node has reached no leader since it started, and what runs here is newer than what it knows of the cluster: the Pod may have been replaced"
+	if len(n.statuses(pod.UID)) == 0 && n.runsNewerPod() {
+		return now.Add(leaderRetry), "this node has not reached a leader since it started, and its cluster state is older than " +
+			"its running containers; the Pod may have been replaced"
 	}
 	return time.Time{}, ""
 }
 
-// runsNewer tells whether a Pod runs here that this node's copy is too old to have.
-func (n *Node) runsNewer() bool {
+// runsNewerPod reports whether a running Pod is missing from the local state because that state is
+// too old.
+func (n *Node) runsNewerPod() bool {
 	n.mu.Lock()
 	var running []types.UID
-	for uid, have := range n.have {
-		if slices.ContainsFunc(have, func(s container.Status) bool { return s.State == container.Running }) {
+	for uid, statuses := range n.containers {
+		if slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running }) {
 			running = append(running, types.UID(uid))
 		}
 	}
 	n.mu.Unlock()
 	return slices.ContainsFunc(running, func(uid types.UID) bool {
 		pod, err := n.pod(uid)
-		return err == nil && pod == nil && n.behind(uid)
+		return err == nil && pod == nil && n.stateIsStale(uid)
 	})
 }
 
-// copiedClaim names a claim of a Pod whose data is elsewhere, too, as far as this node
-// was told; empty if there is none.
-func (n *Node) copiedClaim(pod *corev1.Pod) string {
+// replicatedClaim returns the name of one of the Pod's claims whose data is also on another node,
+// according to the local state. It returns "" if there is none.
+func (n *Node) replicatedClaim(pod *corev1.Pod) string {
 	assigned, err := object.VolumeAssignmentOf(n.cfg.Replica.Store(), n.cfg.Name)
 	if err != nil {
 		return ""
@@ -76,30 +79,30 @@ func (n *Node) copiedClaim(pod *corev1.Pod) string {
 		}
 		bound, err := core.PodVolumeOf(pod, claim.ClaimName)
 		if err != nil || bound.Manual != nil {
-			continue // it has no data that moves
+			continue // this data never moves
 		}
-		if v, here := assigned.Volumes[bound.ID]; here && (v.Owner != "" || len(v.Copies) > 0 || v.Move != nil) {
+		if v, ok := assigned.Volumes[bound.ID]; ok && (v.Owner != "" || len(v.Copies) > 0 || v.Move != nil) {
 			return claim.ClaimName
 		}
 	}
 	return ""
 }
 
-// labelSeen keeps with a container which version of its Pod it was started for, after the
-// ID of the store that has it.
-const labelSeen = "seen"
+// labelPodVersion is the container label that records the Pod version for which the container was
+// started, as "<store ID>/<resourceVersion>".
+const labelPodVersion = "seen"
 
-func (n *Node) seen(pod *corev1.Pod) string {
+func (n *Node) podVersion(pod *corev1.Pod) string {
 	return n.cfg.Replica.Store().StoreID() + "/" + pod.ResourceVersion
 }
 
-// behind tells whether this node's copy is older than a container of a Pod, so that it means
-// nothing that the Pod is not in it: while nobody leads, an agent that has just started may
-// follow a voter that has heard less than the one before it.
-func (n *Node) behind(uid types.UID) bool {
+// stateIsStale reports whether the local state is older than one of the Pod's containers. If so,
+// the Pod's absence does not mean that it was deleted. This can happen while there is no leader: a
+// restarted agent may follow a voter that is behind the one it followed before.
+func (n *Node) stateIsStale(uid types.UID) bool {
 	store := n.cfg.Replica.Store()
 	return slices.ContainsFunc(n.statuses(uid), func(s container.Status) bool {
-		id, text, _ := strings.Cut(s.Labels[labelSeen], "/")
+		id, text, _ := strings.Cut(s.Labels[labelPodVersion], "/")
 		version, err := strconv.ParseUint(text, 10, 64)
 		return err == nil && id == store.StoreID() && version > store.Index()
 	})

@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// tellVolumes has the leader tell the node of its volumes.
-func (w *world) tellVolumes(volumes map[string]storage.NodeVolume) {
+// assignVolumes sets the node's volume assignment, as the leader would.
+func (w *world) assignVolumes(volumes map[string]storage.NodeVolume) {
 	w.t.Helper()
 	body, err := json.Marshal(volumes)
 	if err != nil {
@@ -30,35 +30,35 @@ func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *test
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.synced = make(chan struct{})
-		w.tellVolumes(map[string]storage.NodeVolume{
+		w.assignVolumes(map[string]storage.NodeVolume{
 			"copied": {Generation: 1, Copies: []string{"n2"}},
 			"moves":  {Generation: 1, Move: &storage.VolumeMove{To: "n2"}},
 			"given":  {Generation: 2, Owner: "n2"},
 			"single": {Generation: 1},
 		})
 		for _, id := range []string{"copied", "moves", "given", "single"} {
-			w.putObject(newPod(id, having(id, nil)))
+			w.putObject(newPod(id, withClaim(id, nil)))
 		}
 		defer w.run()()
-		pass(outage)
+		advance(outage)
 		for id, want := range map[string]int{"copied": 0, "moves": 0, "given": 0, "single": 1} {
 			if got := len(w.running(id)); got != want {
-				t.Errorf("%d containers run alone with volume %q, want %d", got, id, want)
+				t.Errorf("got %d running containers with volume %q without a leader, want %d", got, id, want)
 			}
 		}
-		if s := w.get("copied").Status.ContainerStatuses; len(s) != 1 || s[0].State.Waiting == nil || s[0].State.Waiting.Reason != reasonAlone {
-			t.Errorf("the Pod tells %+v, want why it waits", s)
+		if s := w.get("copied").Status.ContainerStatuses; len(s) != 1 || s[0].State.Waiting == nil || s[0].State.Waiting.Reason != reasonWaitingForLeader {
+			t.Errorf("container statuses = %+v, want WaitingForLeader", s)
 		}
-		w.leaderless.Store(true) // it reaches a voter that is cut off with it
+		w.leaderless.Store(true) // it reaches a voter in the same partition
 		close(w.synced)
-		pass(outage)
+		advance(outage)
 		if got := len(w.running("copied")); got != 0 {
-			t.Errorf("%d containers run with the volume by the word of a voter that hears no leader, want none", got)
+			t.Errorf("got %d running containers with the volume after syncing from a leaderless voter, want 0", got)
 		}
 		w.leaderless.Store(false)
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if got := len(w.running("copied")); got != 1 {
-			t.Errorf("%d containers run with the volume once the cluster has left it here, want 1", got)
+			t.Errorf("got %d running containers with the volume after the leader confirmed its owner, want 1", got)
 		}
 	})
 }
@@ -66,16 +66,16 @@ func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *test
 func TestARestartedAgentThatHearsNobodyLeavesPodsWithDataRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.tellVolumes(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
-		w.putObject(newPod("a", having("v1", nil)))
+		w.assignVolumes(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
+		w.putObject(newPod("a", withClaim("v1", nil)))
 		stop := w.run()
-		pass(time.Second)
+		advance(time.Second)
 		stop()
 		w.synced = make(chan struct{})
 		defer w.run()()
-		pass(time.Hour)
+		advance(time.Hour)
 		if got := w.running("a"); len(got) != 1 || w.driver.Starts(got[0].ID) != 1 {
-			t.Errorf("containers %+v, want the one of before", got)
+			t.Errorf("containers = %+v, want the original one", got)
 		}
 	})
 }
@@ -83,25 +83,25 @@ func TestARestartedAgentThatHearsNobodyLeavesPodsWithDataRunning(t *testing.T) {
 func TestARestartedAgentThatHearsNobodyStartsNoPodThatWasReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		for range 100 { // what has happened since
+		for range 100 { // advance the store index
 			w.putObject(newPod("other", func(p *corev1.Pod) { p.Spec.NodeName = "n2" }))
 		}
 		w.putObject(newPod("new"))
 		stop := w.run()
-		pass(time.Second)
+		advance(time.Second)
 		stop()
-		older := newWorld(t, containertest.RunForever) // what the agent finds on its disk
+		older := newWorld(t, containertest.RunForever) // the stale state on the agent's disk
 		older.putObject(newPod("old"))
 		older.driver, older.synced = w.driver, make(chan struct{})
 		defer older.run()()
-		pass(time.Hour)
+		advance(time.Hour)
 		if old, next := len(older.running("old")), len(older.running("new")); old != 0 || next != 1 {
-			t.Errorf("%d containers of the Pod that was replaced run and %d of the new one, want 0 and 1", old, next)
+			t.Errorf("got %d running containers of the replaced Pod and %d of the new Pod, want 0 and 1", old, next)
 		}
-		close(older.synced) // the leader does not know that it was replaced
-		pass(time.Minute)
+		close(older.synced) // the leader's state still has the old Pod
+		advance(time.Minute)
 		if got := len(older.running("old")); got != 1 {
-			t.Errorf("%d containers run once a leader is heard, want 1", got)
+			t.Errorf("got %d running containers after reaching a leader, want 1", got)
 		}
 	})
 }

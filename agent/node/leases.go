@@ -19,66 +19,67 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Lessor asks the leader for the leases of Pods, by uid, and returns those that
-// it granted.
+// Lessor requests Pod leases from the leader. Lease takes Pod UIDs and returns those whose leases
+// were granted.
 type Lessor interface {
 	Lease(ctx context.Context, pods []string) (granted []string, err error)
 }
 
 const (
-	leaseRetry    = 250 * time.Millisecond // after a request that failed
-	leasePatience = time.Second            // for an answer
-	leaseTold     = time.Second            // after which a Pod says that it waits for its lease
-	// leaseWanted is how long a lease is renewed for a Pod that wants to start, and has
-	// no process yet: its image may be on its way.
-	leaseWanted = 30 * time.Second
-	// leaseUnkept is how long none is asked for after one could not be kept: by then the
-	// leader has given it away.
-	leaseUnkept = 2 * lease.Wait
+	leaseRetry       = 250 * time.Millisecond // delay after a failed request
+	leaseTimeout     = time.Second            // timeout of one request
+	leaseReportDelay = time.Second            // wait before the status reports WaitingForLease
+	// leaseStartWindow is how long a lease is renewed for a Pod that is about to start and has no
+	// process yet. Its image may still be downloading.
+	leaseStartWindow = 30 * time.Second
+	// leaseBackoff is how long to stop requesting a lease after the driver failed to enforce it. By
+	// then the leader has released the lease.
+	leaseBackoff = 2 * lease.Wait
 )
 
-// leases keeps the leases of this node's exclusive Pods, and of those that are to
-// stop where they are isolated, for which nobody waits. The driver enforces
-// them, so this may stop at any line; where the driver's shim is dead it kills
-// by itself.
+// leases renews the leases of this node's exclusive Pods. It also renews those of Pods that must
+// stop when the node is isolated; the leader does not wait for these to expire.
+//
+// The driver enforces the leases, so the agent may safely crash at any point. If the driver's shim
+// is dead, leases kills the containers itself.
 type leases struct {
-	node *Node
-	log  *slog.Logger
-	bell notify.Signal // a Pod waits for its lease, or containers were found
+	node   *Node
+	log    *slog.Logger
+	signal notify.Signal // a Pod needs a lease, or containers were listed
 
-	bound map[string]bool // uids of the Pods that run under a lease, and may still do so
+	bound map[string]bool // UIDs of unfinished Pods that run under a lease
 
-	mu     sync.Mutex
-	holder *lease.Holder
-	told   map[string]bool      // that their lease has run out
-	wanted map[string]time.Time // until when one is asked for without a process, by uid of the Pod
-	starts map[string]int       // of containers that are under way, by uid of the Pod
-	unkept map[string]time.Time // until when none is asked for, as it could not be kept
+	mu           sync.Mutex
+	holder       *lease.Holder
+	reported     map[string]bool      // Pods whose lease expiry was reported
+	renewUntil   map[string]time.Time // by Pod UID: renew until then, even without a process
+	starts       map[string]int       // by Pod UID: container starts in progress
+	backoffUntil map[string]time.Time // by Pod UID: end of leaseBackoff
 }
 
 func newLeases(n *Node, log *slog.Logger) *leases {
-	return &leases{node: n, log: log, bell: notify.New(), bound: map[string]bool{}, holder: lease.NewHolder(), told: map[string]bool{}, wanted: map[string]time.Time{}, starts: map[string]int{}, unkept: map[string]time.Time{}}
+	return &leases{node: n, log: log, signal: notify.New(), bound: map[string]bool{}, holder: lease.NewHolder(), reported: map[string]bool{}, renewUntil: map[string]time.Time{}, starts: map[string]int{}, backoffUntil: map[string]time.Time{}}
 }
 
-// mayStart tells whether a container of the Pod may be started now. If not, the
-// Pod's worker is woken once it may.
+// mayStart reports whether the Pod's lease allows a container to start now. If not, the Pod's
+// worker is woken when it does.
 func (l *leases) mayStart(pod *corev1.Pod) bool {
 	if !core.Leased(pod.Annotations) {
 		return true
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.wanted[string(pod.UID)] = time.Now().Add(leaseWanted)
+	l.renewUntil[string(pod.UID)] = time.Now().Add(leaseStartWindow)
 	if l.holder.MayStart(l.node.cfg.Driver.SinceBoot(), string(pod.UID)) {
 		return true
 	}
-	l.bell.Notify()
+	l.signal.Notify()
 	return false
 }
 
-// keep has a Pod's lease renewed until a start has come to its end: it may wait for
-// long among many others, and a Pod that is frozen meanwhile would hold up all of them.
-func (l *leases) keep(pod *corev1.Pod) (done func()) {
+// hold keeps renewing the Pod's lease until done is called at the end of a start. A start can queue
+// behind many others for a long time, and a Pod that is frozen meanwhile would block them all.
+func (l *leases) hold(pod *corev1.Pod) (done func()) {
 	uid := string(pod.UID)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,75 +90,74 @@ func (l *leases) keep(pod *corev1.Pod) (done func()) {
 		if l.starts[uid]--; l.starts[uid] == 0 {
 			delete(l.starts, uid)
 		}
-		l.wanted[uid] = time.Now().Add(leaseWanted) // until the container is among those that are listed
+		l.renewUntil[uid] = time.Now().Add(leaseStartWindow) // until the container has been listed
 	}
 }
 
-// run renews until ctx ends. The Pods run on then for as long as their leases
-// last.
+// run renews leases until ctx is done. After that, the Pods keep running until their leases expire.
 func (l *leases) run(ctx context.Context) error {
-	mine := l.node.mirror()
-	defer mine.Close()
+	mirror := l.node.mirror()
+	defer mirror.Close()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	var failing sync.WaitGroup
-	defer failing.Wait()
-	var renewed time.Time // all of them
+	var kills sync.WaitGroup
+	defer kills.Wait()
+	var renewed time.Time // last renewal of all leases
 	for {
-		pods := l.leased(mine)
+		pods := l.leased(mirror)
 		next := time.Hour
 		if len(pods) > 0 {
-			ask, now := pods, time.Now()
+			request, now := pods, time.Now()
 			if next = lease.Renew - now.Sub(renewed); next > 0 {
-				ask = l.unheld(pods) // the others have time
+				request = l.unheld(pods) // the others are not due yet
 			} else {
 				renewed, next = now, lease.Renew
 			}
-			if err := l.renew(ctx, ask); err != nil {
-				l.log.Debug("no lease", "err", err)
+			if err := l.renew(ctx, request); err != nil {
+				l.log.Debug("cannot renew leases", "err", err)
 				renewed, next = time.Time{}, leaseRetry
 			}
 		}
-		l.enforce(ctx, &failing, pods)
+		l.enforce(ctx, &kills, pods)
 		timer.Reset(next)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-timer.C:
-		case <-mine.C():
-		case <-l.bell.C():
+		case <-mirror.C():
+		case <-l.signal.C():
 		}
 	}
 }
 
-// leased lists the Pods that are bound to this node, run under a lease, and need it: as
-// long as it is renewed nobody takes a Pod's place. Only run calls it.
-func (l *leases) leased(mine *state.Mirror) []string {
-	gone, put := mine.Update()
-	for _, row := range slices.Concat(gone, put) {
+// leased returns the Pods on this node that run under a lease and need it now. A Pod is not
+// replaced while its lease is renewed. Only run may call leased.
+func (l *leases) leased(mirror *state.Mirror) []string {
+	deleted, updated := mirror.Update()
+	for _, row := range slices.Concat(deleted, updated) {
 		delete(l.bound, row.UID)
 	}
-	for _, row := range put {
+	for _, row := range updated {
 		if pod, err := object.Decode[corev1.Pod](row); err == nil && core.Leased(pod.Annotations) && !core.PodFinished(pod) {
 			l.bound[row.UID] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.bound)), func(uid string) bool { return !l.needs(uid) })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.bound)), func(uid string) bool { return !l.needsLease(uid) })
 }
 
-// needs tells whether a Pod has a process, or is about to have one.
-func (l *leases) needs(uid string) bool {
-	have := l.node.statuses(types.UID(uid))
+// needsLease reports whether a Pod has a process or is about to start one.
+func (l *leases) needsLease(uid string) bool {
+	statuses := l.node.statuses(types.UID(uid))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if now.Before(l.unkept[uid]) {
+	if now.Before(l.backoffUntil[uid]) {
 		return false
 	}
-	return l.starts[uid] > 0 || now.Before(l.wanted[uid]) || slices.ContainsFunc(have, func(s container.Status) bool { return s.State == container.Running })
+	return l.starts[uid] > 0 || now.Before(l.renewUntil[uid]) || slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running })
 }
 
-// unheld are those of some Pods that have no lease to start with.
+// unheld returns the Pods in pods that hold no lease that allows a start.
 func (l *leases) unheld(pods []string) (out []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,7 +175,7 @@ func (l *leases) renew(ctx context.Context, pods []string) error {
 	}
 	driver := l.node.cfg.Driver
 	sent := driver.SinceBoot()
-	ctx, cancel := context.WithTimeout(ctx, leasePatience)
+	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
 	granted, err := l.node.cfg.Lessor.Lease(ctx, pods)
 	if err != nil {
@@ -189,12 +189,12 @@ func (l *leases) renew(ctx context.Context, pods []string) error {
 	}
 	for _, limit := range l.holder.Granted(now, sent, granted) {
 		if err := driver.Lease(ctx, limit.Pod, limit.Freeze, limit.Kill); err != nil {
-			l.log.Warn("a lease cannot be kept", "uid", limit.Pod, "err", err)
+			l.log.Warn("cannot enforce lease", "uid", limit.Pod, "err", err)
 			l.holder.Drop(limit.Pod)
-			l.unkept[limit.Pod] = time.Now().Add(leaseUnkept)
+			l.backoffUntil[limit.Pod] = time.Now().Add(leaseBackoff)
 			continue
 		}
-		delete(l.told, limit.Pod)
+		delete(l.reported, limit.Pod)
 		if waited[limit.Pod] {
 			l.node.wake(types.UID(limit.Pod))
 		}
@@ -202,29 +202,29 @@ func (l *leases) renew(ctx context.Context, pods []string) error {
 	return nil
 }
 
-// enforce kills what has outlived its lease, should nobody else have done so.
+// enforce kills containers that have outlived their lease, in case the shim has not.
 func (l *leases) enforce(ctx context.Context, work *sync.WaitGroup, pods []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.holder.Keep(pods)
 	now := time.Now()
-	for _, until := range []map[string]time.Time{l.wanted, l.unkept} {
+	for _, until := range []map[string]time.Time{l.renewUntil, l.backoffUntil} {
 		maps.DeleteFunc(until, func(_ string, at time.Time) bool { return !now.Before(at) })
 	}
-	over, _ := l.holder.Expired(l.node.cfg.Driver.SinceBoot())
-	for _, uid := range over {
-		if l.told[uid] {
+	expired, _ := l.holder.Expired(l.node.cfg.Driver.SinceBoot())
+	for _, uid := range expired {
+		if l.reported[uid] {
 			continue
 		}
-		l.told[uid] = true
-		l.log.Warn("the lease of a Pod has run out", "uid", uid)
+		l.reported[uid] = true
+		l.log.Warn("pod lease expired", "uid", uid)
 		if pod, err := l.node.pod(types.UID(uid)); err == nil && pod != nil {
-			then := "it stops where it is isolated"
+			consequence := "it must stop when its node is isolated"
 			if core.Exclusive(pod.Annotations) || core.HasLeasedVolume(pod.Annotations) {
-				then = "it may run elsewhere now"
+				consequence = "it may now run on another node"
 			}
 			l.node.reports.Event(pod, l.node.cfg.Name, corev1.EventTypeWarning, reasonLeaseLost,
-				"no leader with a quorum could be asked for "+lease.Kill.String()+", so it was killed: "+then)
+				"no leader with a quorum was reachable for "+lease.Kill.String()+", so the Pod was killed: "+consequence)
 		}
 		for _, s := range l.node.statuses(types.UID(uid)) {
 			if s.State != container.Running {
@@ -234,14 +234,14 @@ func (l *leases) enforce(ctx context.Context, work *sync.WaitGroup, pods []strin
 				ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 				defer cancel()
 				if err := l.node.cfg.Driver.Stop(ctx, s.ID, 0); err != nil && ctx.Err() == nil {
-					l.log.Warn("cannot kill what has outlived its lease", "container", s.ID.String(), "err", err)
+					l.log.Warn("cannot kill container with expired lease", "container", s.ID.String(), "err", err)
 				}
 			})
 		}
 	}
 }
 
-// wake makes a Pod's worker look again.
+// wake triggers a sync of the Pod.
 func (n *Node) wake(uid types.UID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -17,29 +17,29 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// asked remembers when a node last asked for a lease.
-type asked struct {
+// recordingLessor records when the node last requested a lease.
+type recordingLessor struct {
 	Lessor
 	mu   sync.Mutex
 	last time.Time
 }
 
-func (a *asked) Lease(ctx context.Context, pods []string) ([]string, error) {
+func (a *recordingLessor) Lease(ctx context.Context, pods []string) ([]string, error) {
 	a.mu.Lock()
 	a.last = time.Now()
 	a.mu.Unlock()
 	return a.Lessor.Lease(ctx, pods)
 }
 
-func (a *asked) ago() time.Duration {
+func (a *recordingLessor) sinceLast() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return time.Since(a.last)
 }
 
-func onlyOne(p *corev1.Pod) { p.Annotations = map[string]string{object.AnnotationExclusive: "true"} }
+func exclusive(p *corev1.Pod) { p.Annotations = map[string]string{object.AnnotationExclusive: "true"} }
 
-// As long as a lease is renewed nobody may run in the Pod's place.
+// A renewed lease blocks the Pod's replacement, so a Pod without a process must let it expire.
 func TestNobodyAsksForALeaseWithoutAProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(spec container.Spec) containertest.Process {
@@ -49,32 +49,32 @@ func TestNobodyAsksForALeaseWithoutAProcess(t *testing.T) {
 			return containertest.Process{Runs: containertest.Forever}
 		})
 		n := w.newNode()
-		a := &asked{Lessor: w}
+		a := &recordingLessor{Lessor: w}
 		n.cfg.Lessor = a
 		defer w.runNode(n)()
-		w.putObject(newPod("well", onlyOne))
-		pass(10 * time.Minute)
-		if len(w.running("well")) != 1 || a.ago() > lease.Renew {
-			t.Errorf("%d containers run, and a lease was asked for %v ago: want it renewed", len(w.running("well")), a.ago())
+		w.putObject(newPod("well", exclusive))
+		advance(10 * time.Minute)
+		if len(w.running("well")) != 1 || a.sinceLast() > lease.Renew {
+			t.Errorf("%d containers running, last lease request %v ago; want 1 with a renewed lease", len(w.running("well")), a.sinceLast())
 		}
 		w.delete("well", 0)
-		w.putObject(newPod("bad", onlyOne, func(p *corev1.Pod) { p.Spec.Containers[0].Args = []string{"bad"} }))
-		pass(15 * time.Minute) // by now it rests for five minutes between two tries
+		w.putObject(newPod("bad", exclusive, func(p *corev1.Pod) { p.Spec.Containers[0].Args = []string{"bad"} }))
+		advance(15 * time.Minute) // the backoff is now five minutes
 		longest := time.Duration(0)
 		for range 600 {
-			pass(time.Second)
-			longest = max(longest, a.ago())
+			advance(time.Second)
+			longest = max(longest, a.sinceLast())
 		}
 		if longest < lease.Wait {
-			t.Errorf("a Pod that rests is asked for every %v: its lease never runs out", longest)
+			t.Errorf("a Pod in backoff renews its lease at least every %v, so it never expires", longest)
 		}
 	})
 }
 
-// A driver that keeps no lease.
-type forgetful struct{ container.Driver }
+// leaseFailingDriver cannot enforce leases.
+type leaseFailingDriver struct{ container.Driver }
 
-func (forgetful) Lease(context.Context, string, time.Duration, time.Duration) error {
+func (leaseFailingDriver) Lease(context.Context, string, time.Duration, time.Duration) error {
 	return syscall.EROFS
 }
 
@@ -82,28 +82,28 @@ func TestALeaseThatCannotBeKeptIsLeftToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()
-		a := &asked{Lessor: w}
-		n.cfg.Lessor, n.cfg.Driver = a, forgetful{n.cfg.Driver}
+		a := &recordingLessor{Lessor: w}
+		n.cfg.Lessor, n.cfg.Driver = a, leaseFailingDriver{n.cfg.Driver}
 		defer w.runNode(n)()
-		w.putObject(newPod("one", onlyOne))
+		w.putObject(newPod("one", exclusive))
 		longest := time.Duration(0)
 		for range 60 {
-			pass(time.Second)
-			longest = max(longest, a.ago())
+			advance(time.Second)
+			longest = max(longest, a.sinceLast())
 		}
 		if longest < lease.Wait {
-			t.Errorf("it is asked for again after %v: the leader holds it for taken", longest)
+			t.Errorf("the lease was requested again after %v, before the leader could release it", longest)
 		}
 		if got := w.running("one"); len(got) > 0 {
-			t.Errorf("%v runs without a lease", got)
+			t.Errorf("%v is running without a lease", got)
 		}
 	})
 }
 
-// A driver by which starts wait for long, as they do behind a hundred others.
-type queue struct{ container.Driver }
+// slowStartDriver delays each start, as if it were queued behind a hundred others.
+type slowStartDriver struct{ container.Driver }
 
-func (q queue) Start(ctx context.Context, spec container.Spec) error {
+func (q slowStartDriver) Start(ctx context.Context, spec container.Spec) error {
 	time.Sleep(2 * time.Minute)
 	return q.Driver.Start(ctx, spec)
 }
@@ -112,40 +112,40 @@ func TestALeaseIsKeptWhileAStartWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()
-		a := &asked{Lessor: w}
-		n.cfg.Lessor, n.cfg.Driver = a, queue{n.cfg.Driver}
+		a := &recordingLessor{Lessor: w}
+		n.cfg.Lessor, n.cfg.Driver = a, slowStartDriver{n.cfg.Driver}
 		defer w.runNode(n)()
-		w.putObject(newPod("one", onlyOne))
-		pass(time.Second)
+		w.putObject(newPod("one", exclusive))
+		advance(time.Second)
 		for range 125 {
-			pass(time.Second)
-			if ago := a.ago(); ago > lease.Renew {
-				t.Fatalf("a lease was asked for %v ago: the Pod is frozen before it starts", ago)
+			advance(time.Second)
+			if sinceLast := a.sinceLast(); sinceLast > lease.Renew {
+				t.Fatalf("last lease request was %v ago; the Pod would be frozen before it starts", sinceLast)
 			}
 		}
 		if len(w.running("one")) != 1 {
-			t.Error("the Pod does not run")
+			t.Error("the Pod is not running")
 		}
 	})
 }
 
-// An agent that restarts renews the lease of a Pod that runs, though it learns of its container
-// late, and nothing changes in the store.
+// A restarted agent renews the lease of a running Pod, even if it lists the container late and the
+// store does not change.
 func TestALeaseIsRenewedForAContainerThatIsFoundLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		stop := w.runNode(w.newNode())
-		w.putObject(newPod("one", onlyOne))
-		pass(time.Minute)
+		w.putObject(newPod("one", exclusive))
+		advance(time.Minute)
 		before := w.running("one")
 		stop()
-		n, driver := w.newNode(), &slow{Driver: w.driver}
-		driver.takes.Store(int64(100 * time.Millisecond))
+		n, driver := w.newNode(), &slowDriver{Driver: w.driver}
+		driver.delay.Store(int64(100 * time.Millisecond))
 		n.cfg.Driver = driver
 		defer w.runNode(n)()
-		pass(time.Minute)
+		advance(time.Minute)
 		if after := w.running("one"); len(before) != 1 || !sameStatuses(before, after) {
-			t.Errorf("%v ran before the restart, and %v a minute after it", before, after)
+			t.Errorf("running containers = %v before the restart and %v a minute later, want the same", before, after)
 		}
 	})
 }

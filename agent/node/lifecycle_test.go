@@ -17,38 +17,38 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// A diary is what containers did, in order.
-type diary struct {
+// timeline records what containers did, in order.
+type timeline struct {
 	mu    sync.Mutex
-	began time.Time
+	start time.Time
 	lines []string
 }
 
-func (d *diary) note(format string, args ...any) {
+func (d *timeline) add(format string, args ...any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lines = append(d.lines, fmt.Sprintf(format, args...))
 }
 
-func (d *diary) read() string {
+func (d *timeline) read() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return strings.Join(d.lines, ", ")
 }
 
-// told is a world whose containers do what their names are told to, and write it
-// down.
-func told(t *testing.T, what map[string]containertest.Process) (*world, *diary) {
-	d := &diary{began: time.Now()}
+// scriptedWorld returns a world whose containers behave as given by name, and a timeline of their
+// starts and execs.
+func scriptedWorld(t *testing.T, processes map[string]containertest.Process) (*world, *timeline) {
+	d := &timeline{start: time.Now()}
 	return newWorld(t, func(spec container.Spec) containertest.Process {
-		d.note("%s starts at %v", spec.ID.Name, time.Since(d.began).Round(time.Second))
-		p, known := what[spec.ID.Name]
+		d.add("%s starts at %v", spec.ID.Name, time.Since(d.start).Round(time.Second))
+		p, known := processes[spec.ID.Name]
 		if !known {
 			p = containertest.Process{Runs: containertest.Forever}
 		}
 		exec := p.Exec
 		p.Exec = func(ctx context.Context, e container.ExecSpec) (int, error) {
-			d.note("%s in %s at %v", strings.Join(e.Args, " "), spec.ID.Name, time.Since(d.began).Round(time.Second))
+			d.add("%s in %s at %v", strings.Join(e.Args, " "), spec.ID.Name, time.Since(d.start).Round(time.Second))
 			if exec == nil {
 				return 0, nil
 			}
@@ -71,28 +71,28 @@ func withInit(names ...string) func(*corev1.Pod) {
 	}
 }
 
-func secondsLong(n int, code int) containertest.Process {
+func runsFor(n int, code int) containertest.Process {
 	return containertest.Process{Runs: time.Duration(n) * time.Second, Code: code}
 }
 
 func TestInitContainersRunOneAfterAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, d := told(t, map[string]containertest.Process{"one": secondsLong(3, 0), "two": secondsLong(2, 0)})
+		w, d := scriptedWorld(t, map[string]containertest.Process{"one": runsFor(3, 0), "two": runsFor(2, 0)})
 		stop := w.run()
 		w.putObject(newPod("a", withInit("one", "two")))
-		pass(time.Second)
+		advance(time.Second)
 		pod := w.get("a")
 		if c := pod.Status.Conditions[slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodInitialized })]; pod.Status.Phase != corev1.PodPending ||
 			c.Status != corev1.ConditionFalse || !strings.Contains(c.Message, "one, two") {
 			t.Errorf("phase %q, condition %+v; want Pending, waiting for both", pod.Status.Phase, c)
 		}
 		if s := pod.Status.ContainerStatuses[0].State.Waiting; s == nil || s.Reason != "PodInitializing" {
-			t.Errorf("the app is %+v, want PodInitializing", pod.Status.ContainerStatuses[0].State)
+			t.Errorf("app container state = %+v, want PodInitializing", pod.Status.ContainerStatuses[0].State)
 		}
-		pass(3 * time.Second)
-		stop() // what has succeeded is not run again by the next agent
+		advance(3 * time.Second)
+		stop() // the next agent must not rerun init containers that succeeded
 		defer w.run()()
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		if got, want := d.read(), "one starts at 0s, two starts at 3s, c starts at 5s"; got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
@@ -108,16 +108,16 @@ func TestAnInitContainerThatFails(t *testing.T) {
 		for policy, want := range map[corev1.RestartPolicy]corev1.PodPhase{
 			corev1.RestartPolicyAlways: corev1.PodPending, corev1.RestartPolicyOnFailure: corev1.PodPending, corev1.RestartPolicyNever: corev1.PodFailed,
 		} {
-			w, d := told(t, map[string]containertest.Process{"one": secondsLong(1, 3)})
+			w, d := scriptedWorld(t, map[string]containertest.Process{"one": runsFor(1, 3)})
 			stop := w.run()
 			w.putObject(newPod("a", withInit("one"), func(p *corev1.Pod) { p.Spec.RestartPolicy = policy }))
-			pass(time.Minute)
+			advance(time.Minute)
 			pod := w.get("a")
 			if pod.Status.Phase != want || strings.Contains(d.read(), "c starts") {
 				t.Errorf("%s: phase %q, want %q; %s", policy, pod.Status.Phase, want, d.read())
 			}
 			if n := strings.Count(d.read(), "one starts"); (policy == corev1.RestartPolicyNever) != (n == 1) || n > 6 {
-				t.Errorf("%s: the init container was started %d times in a minute", policy, n)
+				t.Errorf("%s: the init container started %d times in a minute", policy, n)
 			}
 			stop()
 		}
@@ -127,14 +127,14 @@ func TestAnInitContainerThatFails(t *testing.T) {
 func TestASidecarIsUpBeforeTheAppAndRestartsBesideIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		up := time.Now().Add(4 * time.Second)
-		w, d := told(t, map[string]containertest.Process{
+		w, d := scriptedWorld(t, map[string]containertest.Process{
 			"side": {Runs: containertest.Forever, TermTime: 2 * time.Second, Exec: func(context.Context, container.ExecSpec) (int, error) {
 				if time.Now().Before(up) {
 					return 1, nil
 				}
 				return 0, nil
 			}},
-			"one": secondsLong(1, 0),
+			"one": runsFor(1, 0),
 		})
 		defer w.run()()
 		w.putObject(newPod("a", withInit("side", "one"), func(p *corev1.Pod) {
@@ -142,32 +142,32 @@ func TestASidecarIsUpBeforeTheAppAndRestartsBesideIt(t *testing.T) {
 				ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"up?"}}}, PeriodSeconds: 1, FailureThreshold: 10,
 			}
 		}))
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		lines := d.read()
 		if !strings.HasPrefix(lines, "side starts at 0s") || !strings.Contains(lines, "one starts at 4s") && !strings.Contains(lines, "one starts at 5s") {
 			t.Errorf("got %s", lines)
 		}
-		// It runs its restarts beside the app, which does not begin anew.
+		// The sidecar restarts without restarting the app.
 		w.driver.Exit(container.ID{Pod: "uid-a", Name: "side"}, 1)
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		lines = d.read()
 		if len(w.running("a")) != 2 || strings.Count(lines, "side starts") != 2 || strings.Count(lines, "one starts") != 1 || strings.Count(lines, "c starts") != 1 {
-			t.Errorf("%d containers run: %s", len(w.running("a")), lines)
+			t.Errorf("%d containers running, timeline %s; want only the sidecar restarted", len(w.running("a")), lines)
 		}
 	})
 }
 
 func TestSidecarsEndAfterTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := told(t, map[string]containertest.Process{
+		w, _ := scriptedWorld(t, map[string]containertest.Process{
 			"side1": {Runs: containertest.Forever, TermTime: time.Second}, "side2": {Runs: containertest.Forever, TermTime: time.Second},
 			"c": {Runs: containertest.Forever, TermTime: 3 * time.Second},
 		})
 		defer w.run()()
 		w.putObject(newPod("a", withInit("side1", "side2")))
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		if n := len(w.running("a")); n != 3 {
-			t.Fatalf("%d containers run, want 3", n)
+			t.Fatalf("got %d running containers, want 3", n)
 		}
 		w.delete("a", 30)
 		var left []string
@@ -178,127 +178,127 @@ func TestSidecarsEndAfterTheOthers(t *testing.T) {
 			}
 			slices.Sort(names)
 			left = append(left, strings.Join(names, " "))
-			pass(time.Second - 10*time.Millisecond)
+			advance(time.Second - 10*time.Millisecond)
 		}
 		want := "c side1 side2|c side1 side2|c side1 side2"
 		if got := strings.Join(left, "|"); !strings.HasPrefix(got, want) || !strings.Contains(got, "|side1") || strings.Contains(got, "|side2") {
-			t.Errorf("they ended so: %s", got)
+			t.Errorf("running containers per second = %s, want c to stop first, then side2, then side1", got)
 		}
 	})
 }
 
 func TestASidecarKeepsNoPodFromEnding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := told(t, map[string]containertest.Process{"c": secondsLong(5, 0), "side": {Runs: containertest.Forever, TermTime: time.Second}})
+		w, _ := scriptedWorld(t, map[string]containertest.Process{"c": runsFor(5, 0), "side": {Runs: containertest.Forever, TermTime: time.Second}})
 		defer w.run()()
 		w.putObject(newPod("a", withInit("side"), func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyNever }))
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		if pod := w.get("a"); pod.Status.Phase != corev1.PodSucceeded || len(w.running("a")) > 0 {
-			t.Errorf("phase %q, %d containers run; want it to have succeeded", pod.Status.Phase, len(w.running("a")))
+			t.Errorf("phase %q, %d containers running; want Succeeded, 0", pod.Status.Phase, len(w.running("a")))
 		}
 	})
 }
 
-func hooks(start, stop *corev1.LifecycleHandler) func(*corev1.Pod) {
+func withHooks(start, stop *corev1.LifecycleHandler) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {
 		p.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PostStart: start, PreStop: stop}
 	}
 }
 
-func doing(command string) *corev1.LifecycleHandler {
+func execHook(command string) *corev1.LifecycleHandler {
 	return &corev1.LifecycleHandler{Exec: &corev1.ExecAction{Command: []string{command}}}
 }
 
 func TestHooksRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, d := told(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
+		w, d := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
 			time.Sleep(3 * time.Second)
 			return 0, nil
 		}}})
 		defer w.run()()
-		w.putObject(newPod("a", hooks(doing("post"), doing("pre"))))
-		pass(time.Second)
+		w.putObject(newPod("a", withHooks(execHook("post"), execHook("pre"))))
+		advance(time.Second)
 		if s := w.get("a").Status.ContainerStatuses[0]; s.Ready || s.Started == nil || *s.Started {
 			t.Errorf("ready %v, started %v during postStart", s.Ready, s.Started)
 		}
-		pass(4 * time.Second)
+		advance(4 * time.Second)
 		if s := w.get("a").Status.ContainerStatuses[0]; !s.Ready {
 			t.Errorf("not ready after postStart: %+v", s)
 		}
 		w.delete("a", 30)
-		pass(time.Second)
+		advance(time.Second)
 		if len(w.running("a")) != 1 {
-			t.Error("it was stopped before its preStop was over")
+			t.Error("the container was stopped before its preStop hook finished")
 		}
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		if got, want := d.read(), "c starts at 0s, post in c at 0s, pre in c at 5s"; got != want || len(w.running("a")) > 0 {
-			t.Errorf("got %s, want %s; %d run", got, want, len(w.running("a")))
+			t.Errorf("got %s, want %s; %d running", got, want, len(w.running("a")))
 		}
 	})
 }
 
 func TestAPostStartThatFailsStopsItsContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, d := told(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
+		w, d := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
 			return 1, nil
 		}}})
 		defer w.run()()
-		w.putObject(newPod("a", hooks(doing("post"), nil)))
-		pass(time.Minute)
+		w.putObject(newPod("a", withHooks(execHook("post"), nil)))
+		advance(time.Minute)
 		pod := w.get("a")
 		if n := strings.Count(d.read(), "starts"); n < 2 || n > 6 || pod.Status.ContainerStatuses[0].Ready {
 			t.Errorf("started %d times, ready %v; want restarts with back-off", n, pod.Status.ContainerStatuses[0].Ready)
 		}
-		if !w.eventsHave("FailedPostStartHook") {
-			t.Error("no event tells of it")
+		if !w.hasEvent("FailedPostStartHook") {
+			t.Error("no FailedPostStartHook event")
 		}
 	})
 }
 
 func TestAPreStopThatHangsIsCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := told(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Stubborn: true, Exec: func(ctx context.Context, _ container.ExecSpec) (int, error) {
+		w, _ := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Stubborn: true, Exec: func(ctx context.Context, _ container.ExecSpec) (int, error) {
 			<-ctx.Done()
 			return 0, ctx.Err()
 		}}})
 		defer w.run()()
-		w.putObject(newPod("a", hooks(nil, doing("pre"))))
-		pass(time.Second)
+		w.putObject(newPod("a", withHooks(nil, execHook("pre"))))
+		advance(time.Second)
 		w.delete("a", 5)
-		pass(6 * time.Second)
+		advance(6 * time.Second)
 		if len(w.running("a")) != 1 {
-			t.Error("it was killed before its last moment")
+			t.Error("the container was killed before its minimum grace period")
 		}
-		pass(2 * time.Second)
-		if len(w.running("a")) > 0 || !w.eventsHave("FailedPreStopHook") {
-			t.Errorf("%d containers run after the grace period and 2s", len(w.running("a")))
+		advance(2 * time.Second)
+		if len(w.running("a")) > 0 || !w.hasEvent("FailedPreStopHook") {
+			t.Errorf("%d containers running 2s after the grace period, want 0 and a FailedPreStopHook event", len(w.running("a")))
 		}
 	})
 }
 
 func TestAPodIsActiveForSoLongOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := told(t, nil)
+		w, _ := scriptedWorld(t, nil)
 		stop := w.run()
 		limit := int64(20)
 		w.putObject(newPod("a", func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = &limit }))
-		pass(10 * time.Second)
-		stop() // the next agent counts on
+		advance(10 * time.Second)
+		stop() // the deadline survives an agent restart
 		defer w.run()()
-		pass(8 * time.Second)
+		advance(8 * time.Second)
 		if len(w.running("a")) != 1 {
-			t.Fatal("it was stopped too early")
+			t.Fatal("the Pod was stopped too early")
 		}
-		pass(4 * time.Second)
+		advance(4 * time.Second)
 		pod := w.get("a")
 		if pod.Status.Phase != corev1.PodFailed || pod.Status.Reason != "DeadlineExceeded" || len(w.running("a")) > 0 {
-			t.Errorf("phase %q, reason %q, %d run", pod.Status.Phase, pod.Status.Reason, len(w.running("a")))
+			t.Errorf("phase %q, reason %q, %d running; want Failed, DeadlineExceeded, 0", pod.Status.Phase, pod.Status.Reason, len(w.running("a")))
 		}
 	})
 }
 
-// eventsHave tells whether an event with this reason was reported.
-func (w *world) eventsHave(reason string) bool {
+// hasEvent reports whether an Event with the given reason was reported.
+func (w *world) hasEvent(reason string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, r := range w.reports {
@@ -327,26 +327,26 @@ func TestDue(t *testing.T) {
 		return container.Status{ID: container.ID{Name: name}, State: container.Running}
 	}
 	tests := map[string]struct {
-		have  []container.Status
-		up    bool
-		want  int
-		waits string
+		statuses []container.Status
+		up       bool
+		want     int
+		waits    string
 	}{
-		"nothing yet":              {nil, false, 1, "one side two"},
-		"the first failed":         {[]container.Status{ended("one", 1)}, false, 1, "one side two"},
-		"the first is over":        {[]container.Status{ended("one", 0)}, false, 2, "side two"},
-		"the sidecar is up":        {[]container.Status{ended("one", 0), running("side")}, true, 3, "two"},
-		"all is over":              {[]container.Status{ended("one", 0), running("side"), ended("two", 0)}, true, 4, ""},
-		"the sidecar fails before": {[]container.Status{ended("one", 0), ended("side", 1), ended("two", 0)}, false, 2, "side"},
-		"the sidecar fails later":  {[]container.Status{ended("one", 0), ended("side", 1), ended("two", 0), running("app")}, false, 4, ""},
+		"nothing started":                 {nil, false, 1, "one side two"},
+		"first init failed":               {[]container.Status{ended("one", 1)}, false, 1, "one side two"},
+		"first init succeeded":            {[]container.Status{ended("one", 0)}, false, 2, "side two"},
+		"sidecar up":                      {[]container.Status{ended("one", 0), running("side")}, true, 3, "two"},
+		"all init done":                   {[]container.Status{ended("one", 0), running("side"), ended("two", 0)}, true, 4, ""},
+		"sidecar fails before app starts": {[]container.Status{ended("one", 0), ended("side", 1), ended("two", 0)}, false, 2, "side"},
+		"sidecar fails after app starts":  {[]container.Status{ended("one", 0), ended("side", 1), ended("two", 0), running("app")}, false, 4, ""},
 	}
-	for what, tt := range tests {
+	for name, tt := range tests {
 		started := func(string) bool { return tt.up }
-		if got := containerspec.Due(containerspec.MembersOf(pod), tt.have, started); got != tt.want {
-			t.Errorf("%s: %d may run, want %d", what, got, tt.want)
+		if got := containerspec.Due(containerspec.MembersOf(pod), tt.statuses, started); got != tt.want {
+			t.Errorf("%s: Due = %d, want %d", name, got, tt.want)
 		}
-		if got := strings.Join(containerspec.WaitsFor(containerspec.MembersOf(pod), tt.have, started), " "); got != tt.waits {
-			t.Errorf("%s: waits for %q, want %q", what, got, tt.waits)
+		if got := strings.Join(containerspec.WaitsFor(containerspec.MembersOf(pod), tt.statuses, started), " "); got != tt.waits {
+			t.Errorf("%s: blockers = %q, want %q", name, got, tt.waits)
 		}
 	}
 }

@@ -15,20 +15,21 @@ import (
 	"github.com/skein-dev/skein/runtime/logfiles"
 )
 
-// LogFiles writes the output of containers where programs that collect logs look for it.
+// LogFiles writes container output to the paths where log collectors expect it.
 type LogFiles interface {
-	Set(ctx context.Context, wanted []logfiles.Source) error
+	Set(ctx context.Context, sources []logfiles.Source) error
 	Wait()
 }
 
-// logsGather is how long news of Pods wait for more: all that is here is looked at for one.
-const logsGather = time.Second
+// logFilesDebounce is how long Pod changes are batched. Each update scans all Pods on the node.
+const logFilesDebounce = time.Second
 
-// logsKept is how long the files stay without a reader: the next one may be a new version of it.
-const logsKept = 10 * time.Minute
+// logFilesRetention is how long the files are kept after the last collector is gone. A new version
+// of the collector may be about to start.
+const logFilesRetention = 10 * time.Minute
 
-// writeLogFiles has the output of all containers written to files while a Pod of this node
-// mounts the folder where Kubernetes has them, until ctx ends.
+// writeLogFiles writes the output of all containers to files while a Pod on this node mounts the
+// Kubernetes log directory. It runs until ctx is done.
 func (n *Node) writeLogFiles(ctx context.Context) error {
 	if n.cfg.LogFiles == nil {
 		return nil
@@ -39,45 +40,46 @@ func (n *Node) writeLogFiles(ctx context.Context) error {
 		return nil
 	case <-n.cfg.Replica.SyncedC():
 	}
-	mine := n.mirror()
-	defer mine.Close()
+	mirror := n.mirror()
+	defer mirror.Close()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	readers := map[string]bool{} // uids of the Pods that read the files
-	var read time.Time           // when somebody has last read them
+	readers := map[string]bool{} // UIDs of the Pods that read the files
+	var lastRead time.Time       // when there was last a reader
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-mine.C():
+		case <-mirror.C():
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-time.After(logsGather):
+			case <-time.After(logFilesDebounce):
 			}
 		case <-timer.C:
 		}
 		timer.Reset(resync)
-		pods := loggedPods(mine, readers)
-		if pods == nil && time.Since(read) < logsKept {
+		pods := loggedPods(mirror, readers)
+		if pods == nil && time.Since(lastRead) < logFilesRetention {
 			continue
 		}
 		if pods != nil {
-			read = time.Now()
+			lastRead = time.Now()
 		}
 		if err := n.cfg.LogFiles.Set(ctx, n.logSources(pods)); err != nil && ctx.Err() == nil {
-			n.log.Warn("files of logs stay as they are", "err", err)
+			n.log.Warn("cannot update log files", "err", err)
 		}
 	}
 }
 
-// loggedPods brings readers up to date, and returns this node's Pods if there is one, and else nil.
-func loggedPods(mine *state.Mirror, readers map[string]bool) (pods []*corev1.Pod) {
-	gone, put := mine.Update()
-	for _, row := range slices.Concat(gone, put) {
+// loggedPods updates readers. It returns all Pods on this node if there is a reader, and nil
+// otherwise.
+func loggedPods(mirror *state.Mirror, readers map[string]bool) (pods []*corev1.Pod) {
+	deleted, updated := mirror.Update()
+	for _, row := range slices.Concat(deleted, updated) {
 		delete(readers, row.UID)
 	}
-	for _, row := range put {
+	for _, row := range updated {
 		if pod, err := object.Decode[corev1.Pod](row); err == nil && !core.PodFinished(pod) && readsLogs(pod) {
 			readers[row.UID] = true
 		}
@@ -85,7 +87,7 @@ func loggedPods(mine *state.Mirror, readers map[string]bool) (pods []*corev1.Pod
 	if len(readers) == 0 {
 		return nil
 	}
-	for _, row := range slices.SortedFunc(mine.Rows(), func(a, b *state.Row) int { return a.Key.Compare(b.Key) }) {
+	for _, row := range slices.SortedFunc(mirror.Rows(), func(a, b *state.Row) int { return a.Key.Compare(b.Key) }) {
 		if pod, err := object.Decode[corev1.Pod](row); err == nil {
 			pods = append(pods, pod)
 		}
@@ -93,7 +95,7 @@ func loggedPods(mine *state.Mirror, readers map[string]bool) (pods []*corev1.Pod
 	return pods
 }
 
-// readsLogs tells whether a Pod mounts the folder of logs, or what Kubernetes has in it.
+// readsLogs reports whether a Pod mounts the log directory or one of its Kubernetes subdirectories.
 func readsLogs(pod *corev1.Pod) bool {
 	for _, v := range pod.Spec.Volumes {
 		if v.HostPath == nil {
@@ -107,12 +109,12 @@ func readsLogs(pod *corev1.Pod) bool {
 	return false
 }
 
-// logSources are the containers of some Pods that are here.
+// logSources returns the local containers of the given Pods.
 func (n *Node) logSources(pods []*corev1.Pod) (out []logfiles.Source) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, pod := range pods {
-		for _, s := range n.have[string(pod.UID)] {
+		for _, s := range n.containers[string(pod.UID)] {
 			out = append(out, logfiles.Source{ID: s.ID, Namespace: pod.Namespace, Pod: pod.Name})
 		}
 	}

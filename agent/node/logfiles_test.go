@@ -15,26 +15,26 @@ import (
 	"github.com/skein-dev/skein/runtime/logfiles"
 )
 
-// wantedLogs remembers whose output is to be written.
-type wantedLogs struct {
+// fakeLogFiles records the Pods whose output should be written.
+type fakeLogFiles struct {
 	mu   sync.Mutex
 	pods []string
 }
 
-func (w *wantedLogs) Set(_ context.Context, wanted []logfiles.Source) error {
+func (w *fakeLogFiles) Set(_ context.Context, sources []logfiles.Source) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.pods = nil
-	for _, s := range wanted {
+	for _, s := range sources {
 		w.pods = append(w.pods, s.Pod)
 	}
 	slices.Sort(w.pods)
 	return nil
 }
 
-func (w *wantedLogs) Wait() {}
+func (w *fakeLogFiles) Wait() {}
 
-func (w *wantedLogs) now() []string {
+func (w *fakeLogFiles) logged() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.pods)
@@ -44,7 +44,7 @@ func TestOutputIsInFilesWhileACollectorIsHere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()
-		files := &wantedLogs{}
+		files := &fakeLogFiles{}
 		n.cfg.LogFiles = files
 		defer w.runNode(n)()
 		mounts := func(host string) func(*corev1.Pod) {
@@ -54,23 +54,23 @@ func TestOutputIsInFilesWhileACollectorIsHere(t *testing.T) {
 		}
 		w.putObject(newPod("web"))
 		w.putObject(newPod("exporter", mounts("/var/log/journal")))
-		pass(2 * time.Minute)
-		if got := files.now(); got != nil {
-			t.Errorf("without a collector that of %v is written", got)
+		advance(2 * time.Minute)
+		if got := files.logged(); got != nil {
+			t.Errorf("without a collector: logged Pods = %v, want none", got)
 		}
 		w.putObject(newPod("collector", mounts("/var/log/")))
-		pass(2 * time.Minute)
-		if got := files.now(); !slices.Equal(got, []string{"collector", "exporter", "web"}) {
-			t.Errorf("that of %v is written, want that of all", got)
+		advance(2 * time.Minute)
+		if got := files.logged(); !slices.Equal(got, []string{"collector", "exporter", "web"}) {
+			t.Errorf("logged Pods = %v, want all", got)
 		}
 		w.delete("collector", 0)
-		pass(5 * time.Minute)
-		if got := files.now(); len(got) == 0 {
-			t.Error("the files are gone before the next version of the collector can read them")
+		advance(5 * time.Minute)
+		if got := files.logged(); len(got) == 0 {
+			t.Error("the files were removed before a new collector could read them")
 		}
-		pass(10 * time.Minute)
-		if got := files.now(); len(got) != 0 {
-			t.Errorf("that of %v is written for nobody", got)
+		advance(10 * time.Minute)
+		if got := files.logged(); len(got) != 0 {
+			t.Errorf("after the retention period: logged Pods = %v, want none", got)
 		}
 	})
 }

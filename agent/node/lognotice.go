@@ -9,18 +9,18 @@ import (
 
 // logNotice returns a warning if the disk keeps the shim from storing output, or "".
 func (n *Node) logNotice() string {
-	var trouble string
+	var problem string
 	switch pressure := n.cfg.Pressure(); {
 	case n.cfg.DiskHangs != nil && n.cfg.DiskHangs():
-		trouble = "hangs"
+		problem = "is not responding"
 	case pressure[string(object.NodeDiskReadOnly)] != "":
-		trouble = "is read-only"
+		problem = "is read-only"
 	case pressure[string(object.NodeDiskFailing)] != "":
-		trouble = "is failing"
+		problem = "is failing"
 	default:
 		return ""
 	}
-	return "the disk of node " + n.cfg.Name + " " + trouble + ", so the logs may be stale and lack recent output"
+	return "the disk of node " + n.cfg.Name + " " + problem + ", so recent output may be missing from the logs"
 }
 
 // watchLogNotices passes each new warning to put until ctx ends. last is the one already sent.

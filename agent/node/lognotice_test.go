@@ -27,7 +27,7 @@ func TestLogsWarnWhileTheDiskHangs(t *testing.T) {
 			}
 		}))()
 		w.putObject(newPod("a"))
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		logs := func(follow bool) *atomic.Int32 {
@@ -38,7 +38,7 @@ func TestLogsWarnWhileTheDiskHangs(t *testing.T) {
 				}
 				return nil
 			})
-			pass(time.Second)
+			advance(time.Second)
 			return notices
 		}
 		before, following := logs(false), logs(true)

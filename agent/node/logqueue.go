@@ -9,13 +9,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A logQueue collects the lines of a Pod's containers between those who read
-// them and the one that sends them, so that many go in one message: a message a
-// line costs more than all else. Readers wait while it is full, and with that
-// leave the output where it is, in the shim's files.
+// logQueue buffers log lines between the readers of a Pod's containers and a single sender. It lets
+// the sender batch lines, because one message per line would dominate the cost. Readers block while
+// the queue is full, which leaves the output in the shim's files.
 type logQueue struct {
 	mu      sync.Mutex
-	moved   sync.Cond
+	cond    sync.Cond
 	lines   []*skeinv1.LogsResponse
 	bytes   int
 	readers int
@@ -24,90 +23,90 @@ type logQueue struct {
 }
 
 const (
-	maxQueued  = 512 << 10             // bytes
-	lineCost   = 64                    // bytes, of a line besides its text
-	gatherTime = 10 * time.Millisecond // while lines come one after the other
-	gatherIdle = 50 * time.Millisecond // what comes after such a silence goes at once
+	maxQueued    = 512 << 10             // bytes
+	lineOverhead = 64                    // bytes of overhead per line
+	batchDelay   = 10 * time.Millisecond // wait for more lines during a burst
+	batchIdle    = 50 * time.Millisecond // after this much idle time, send immediately
 )
 
 // newLogQueue returns a logQueue without readers.
 func newLogQueue() *logQueue {
 	q := &logQueue{}
-	q.moved.L = &q.mu
+	q.cond.L = &q.mu
 	return q
 }
 
-// Begin says that a reader begins. All have to before Send is called.
+// Begin registers a reader. All readers must be registered before Send is called.
 func (q *logQueue) Begin() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.readers++
 }
 
-// Put adds a line, or says that nobody wants it any more.
+// Put adds a line. It returns false if the queue is closed.
 func (q *logQueue) Put(l *skeinv1.LogsResponse) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.bytes >= maxQueued && !q.closed {
-		q.moved.Wait()
+		q.cond.Wait()
 	}
 	if q.closed {
 		return false
 	}
 	if len(q.lines) == 0 {
-		q.moved.Broadcast()
+		q.cond.Broadcast()
 	}
 	q.lines = append(q.lines, l)
-	q.bytes += len(l.GetLine()) + lineCost
+	q.bytes += len(l.GetLine()) + lineOverhead
 	return true
 }
 
-// End says that a reader has ended.
+// End unregisters a reader and records its error.
 func (q *logQueue) End(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.readers--
 	q.err = cmp.Or(q.err, err)
-	q.moved.Broadcast()
+	q.cond.Broadcast()
 }
 
-// Close lets go of readers that wait.
+// Close unblocks waiting readers.
 func (q *logQueue) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
-	q.moved.Broadcast()
+	q.cond.Broadcast()
 }
 
-// take waits for lines and takes all there are; none once all readers have
-// ended, or the queue was closed and they have.
+// take waits for lines and returns all that are queued. It returns none once the queue is empty and
+// all readers have ended.
 func (q *logQueue) take() []*skeinv1.LogsResponse {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.lines) == 0 && q.readers > 0 {
-		q.moved.Wait()
+		q.cond.Wait()
 	}
 	out := q.lines
 	q.lines, q.bytes = nil, 0
-	q.moved.Broadcast()
+	q.cond.Broadcast()
 	return out
 }
 
-// Send sends what is put until all readers have ended, and returns the first
-// error. When send fails it calls cancel, and waits for the readers.
+// Send sends queued lines until all readers have ended, and returns the first error. If send fails,
+// Send calls cancel and waits for the readers.
 func (q *logQueue) Send(ctx context.Context, cancel context.CancelFunc, batches bool, send func(*skeinv1.LogsResponse) error) error {
-	var failed error
+	var sendErr error
 	var last time.Time
 	for {
-		if batches && time.Since(last) < gatherIdle {
-			rest(ctx, gatherTime)
+		if batches && time.Since(last) < batchIdle {
+			sleep(ctx, batchDelay)
 		}
 		lines := q.take()
 		last = time.Now()
 		if len(lines) == 0 {
-			return cmp.Or(failed, q.err)
+			return cmp.Or(sendErr, q.err)
 		}
-		for len(lines) > 0 && failed == nil {
+		for len(lines) > 0 && sendErr == nil {
 			n := 1
 			if batches {
 				n = len(lines)
@@ -116,7 +115,7 @@ func (q *logQueue) Send(ctx context.Context, cancel context.CancelFunc, batches 
 			if n > 1 {
 				msg = &skeinv1.LogsResponse{Batch: lines[:n]}
 			}
-			if failed = send(msg); failed != nil {
+			if sendErr = send(msg); sendErr != nil {
 				cancel()
 			}
 			lines = lines[n:]
@@ -124,7 +123,7 @@ func (q *logQueue) Send(ctx context.Context, cancel context.CancelFunc, batches 
 	}
 }
 
-func rest(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

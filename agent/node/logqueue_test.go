@@ -32,20 +32,20 @@ func TestLinesComeInOrderAndMoreAtOnce(t *testing.T) {
 					continue
 				}
 				if l.GetTimeUnixNano() != next {
-					t.Errorf("line %d, want %d", l.GetTimeUnixNano(), next)
+					t.Errorf("got line %d, want %d", l.GetTimeUnixNano(), next)
 				}
 				next++
 			}
 			return nil
 		})
 		if err != nil || next != 1000 || messages > 200 {
-			t.Errorf("%d lines in %d messages, %v", next, messages, err)
+			t.Errorf("got %d lines in %d messages, err %v; want 1000 lines in at most 200", next, messages, err)
 		}
 	})
 }
 
-// Who reads slowly holds up the readers, not what they may fill; who goes away
-// lets them go.
+// A slow client blocks the readers instead of growing the queue. A client that disconnects unblocks
+// them.
 func TestASlowClientHoldsLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newLogQueue()
@@ -53,10 +53,10 @@ func TestASlowClientHoldsLittle(t *testing.T) {
 		defer cancel()
 		stop := context.AfterFunc(ctx, q.Close)
 		defer stop()
-		var wait sync.WaitGroup
+		var wg sync.WaitGroup
 		for range 3 {
 			q.Begin()
-			wait.Go(func() {
+			wg.Go(func() {
 				line := &skeinv1.LogsResponse{Line: make([]byte, 16<<10)}
 				for q.Put(line) {
 					continue
@@ -64,20 +64,20 @@ func TestASlowClientHoldsLittle(t *testing.T) {
 				q.End(context.Canceled)
 			})
 		}
-		gone := errors.New("gone")
+		errGone := errors.New("gone")
 		err := q.Send(ctx, cancel, true, func(*skeinv1.LogsResponse) error {
 			synctest.Wait()
 			q.mu.Lock()
-			held := q.bytes
+			queued := q.bytes
 			q.mu.Unlock()
-			if held > maxQueued+64<<10 {
-				t.Errorf("%d bytes are held", held)
+			if queued > maxQueued+64<<10 {
+				t.Errorf("%d bytes are queued, want at most about maxQueued", queued)
 			}
-			return gone
+			return errGone
 		})
-		if !errors.Is(err, gone) {
-			t.Errorf("ended with %v", err)
+		if !errors.Is(err, errGone) {
+			t.Errorf("Send = %v, want the client's error", err)
 		}
-		wait.Wait()
+		wg.Wait()
 	})
 }

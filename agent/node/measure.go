@@ -13,45 +13,44 @@ import (
 )
 
 const (
-	// measureEvery is how often what a Pod has on disk is measured, if it has a limit.
-	measureEvery = 10 * time.Second
-	// maxEntries bounds what is looked at: whoever makes more files than that in a
-	// folder with a limit is over it.
+	// measureInterval is how often the disk usage of a Pod with a storage limit is measured.
+	measureInterval = 10 * time.Second
+	// maxEntries bounds the number of files scanned. A directory with more files counts as over its
+	// limit.
 	maxEntries = 200_000
 
 	reasonEvicted = "Evicted"
 )
 
-// A measurement is one look at what a Pod has on disk.
+// measurement is one scan of a Pod's disk usage.
 type measurement struct {
 	w   *podWorker
-	ctx context.Context //nolint:containedctx // of one look
+	ctx context.Context //nolint:containedctx // lives for one scan
 	pod *corev1.Pod
 }
 
-// measure finds out whether the Pod has outgrown a limit of its ephemeral storage.
-// One that has is ended, as Kubernetes does it: for a volume that is more than its
-// sizeLimit, for a container that has written more than its limit, and for all
-// containers and volumes that are together more than the sum of the limits. What is
-// in memory does not count, nor does the output, which is bounded by itself.
-func (w *podWorker) measure(ctx context.Context, pod *corev1.Pod, have []container.Status, now time.Time) (next time.Time) {
-	if w.evicted != "" || !limited(pod) {
+// measure evicts the Pod if it exceeds an ephemeral storage limit. As in Kubernetes, that is the
+// case if a volume exceeds its sizeLimit, if a container has written more than its limit, or if all
+// containers and volumes together exceed the sum of the limits. Memory-backed volumes do not count.
+// Neither do logs, which have their own bound.
+func (w *podWorker) measure(ctx context.Context, pod *corev1.Pod, statuses []container.Status, now time.Time) (next time.Time) {
+	if w.evicted != "" || !hasStorageLimit(pod) {
 		return time.Time{}
 	}
-	if now.Before(w.measured.Add(measureEvery)) {
-		return w.measured.Add(measureEvery)
+	if now.Before(w.measuredAt.Add(measureInterval)) {
+		return w.measuredAt.Add(measureInterval)
 	}
-	w.measured = now
+	w.measuredAt = now
 	m := measurement{w: w, ctx: ctx, pod: pod}
-	if why := m.judge(have); why != "" && ctx.Err() == nil {
+	if why := m.exceededLimit(statuses); why != "" && ctx.Err() == nil {
 		w.evict(pod, why)
 	}
-	return now.Add(measureEvery)
+	return now.Add(measureInterval)
 }
 
-// judge says what is more than it may be; empty: nothing.
-func (m measurement) judge(have []container.Status) string {
-	var all, most int64
+// exceededLimit describes a limit that the Pod exceeds, or returns "".
+func (m measurement) exceededLimit(statuses []container.Status) string {
+	var total, totalLimit int64
 	for i := range m.pod.Spec.Volumes {
 		v := &m.pod.Spec.Volumes[i]
 		if v.EmptyDir == nil || v.EmptyDir.Medium == corev1.StorageMediumMemory {
@@ -61,13 +60,13 @@ func (m measurement) judge(have []container.Status) string {
 		if why != "" {
 			return why
 		}
-		all += used
+		total += used
 	}
-	counted := false
+	hasLimit := false
 	for _, c := range containerspec.MembersOf(m.pod) {
 		limit, has := c.Resources.Limits[corev1.ResourceEphemeralStorage]
-		counted, most = counted || has, most+limit.Value()
-		attempts := containerspec.AttemptsOf(c.Name, have)
+		hasLimit, totalLimit = hasLimit || has, totalLimit+limit.Value()
+		attempts := containerspec.AttemptsOf(c.Name, statuses)
 		if len(attempts) == 0 {
 			continue
 		}
@@ -75,15 +74,15 @@ func (m measurement) judge(have []container.Status) string {
 		switch {
 		case !has:
 		case over:
-			return fmt.Sprintf("container %s has written more than %d files, and has a limit of ephemeral-storage", c.Name, maxEntries)
+			return fmt.Sprintf("container %s has an ephemeral-storage limit and has written more than %d files", c.Name, maxEntries)
 		case used > limit.Value():
-			return fmt.Sprintf("container %s has written %d bytes, more than its limit of ephemeral-storage, %s", c.Name, used, limit.String())
+			return fmt.Sprintf("container %s has written %d bytes, which exceeds its ephemeral-storage limit of %s", c.Name, used, limit.String())
 		}
-		all += used
+		total += used
 	}
-	if counted && all > most {
-		return fmt.Sprintf("containers and emptyDir volumes hold %d bytes together, more than the limits of ephemeral-storage, %s",
-			all, resource.NewQuantity(most, resource.BinarySI).String())
+	if hasLimit && total > totalLimit {
+		return fmt.Sprintf("containers and emptyDir volumes use %d bytes, which exceeds the total ephemeral-storage limit of %s",
+			total, resource.NewQuantity(totalLimit, resource.BinarySI).String())
 	}
 	return ""
 }
@@ -96,27 +95,28 @@ func (m measurement) volume(v *corev1.Volume) (used int64, why string) {
 	limit := v.EmptyDir.SizeLimit
 	switch {
 	case err != nil:
-		m.w.log.Warn("cannot measure a volume", "volume", v.Name, "err", err)
+		m.w.log.Warn("cannot measure volume", "volume", v.Name, "err", err)
 	case limit == nil:
 	case over:
-		return used, fmt.Sprintf("the emptyDir volume %q holds more than %d files and folders, and has a limit", v.Name, maxEntries)
+		return used, fmt.Sprintf("emptyDir volume %q has a size limit and contains more than %d files and directories", v.Name, maxEntries)
 	case used > limit.Value():
-		return used, fmt.Sprintf("the emptyDir volume %q holds %d bytes, more than its limit of %s", v.Name, used, limit.String())
+		return used, fmt.Sprintf("emptyDir volume %q uses %d bytes, which exceeds its limit of %s", v.Name, used, limit.String())
 	}
 	return used, ""
 }
 
-// container measures what a container has written besides its volumes.
+// container measures what a container has written outside its volumes.
 func (m measurement) container(id container.ID, root string) (used int64, over bool) {
 	used, over, err := m.w.node.cfg.Images.Used(m.ctx, root, maxEntries)
 	if err != nil && m.ctx.Err() == nil {
-		m.w.log.Warn("cannot measure what a container has written", "container", id.String(), "err", err)
+		m.w.log.Warn("cannot measure container disk usage", "container", id.String(), "err", err)
 	}
 	return used, over
 }
 
-// limited tells whether anything that the Pod has on disk has a limit.
-func limited(pod *corev1.Pod) bool {
+// hasStorageLimit reports whether any container or disk-backed emptyDir volume of the Pod has a
+// storage limit.
+func hasStorageLimit(pod *corev1.Pod) bool {
 	for i := range pod.Spec.Volumes {
 		if e := pod.Spec.Volumes[i].EmptyDir; e != nil && e.SizeLimit != nil && e.Medium != corev1.StorageMediumMemory {
 			return true
@@ -130,7 +130,7 @@ func limited(pod *corev1.Pod) bool {
 	return false
 }
 
-// evict ends a Pod for good that takes more than it may.
+// evict marks the Pod for permanent termination because it exceeds a limit.
 func (w *podWorker) evict(pod *corev1.Pod, why string) {
 	if w.evicted == "" {
 		w.evicted = why

@@ -15,33 +15,34 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Bounds of what a status says of how containers ended, as Kubernetes has them.
+// Limits on termination messages. The first three match Kubernetes.
 const (
-	maxWords     = 12 << 10 // bytes, of all containers of a Pod together
-	maxLogWords  = 2048     // bytes of output, in place of a message
-	maxLogLines  = 80
-	fewLogLines  = 10          // of a container that does not ask for its output to be told
-	wordPatience = time.Second // for the end of the output to be written down
+	maxPodMessageBytes = 12 << 10 // bytes, across all containers of a Pod
+	maxLogBytes        = 2048     // bytes of log output used in place of a message
+	maxLogLines        = 80
+	defaultLogLines    = 10          // for containers without FallbackToLogsOnError
+	logTailTimeout     = time.Second // wait for the end of the output to be written
 )
 
-// lastOutput gives what containers left to be told when they ended: the message in
-// their file, or else the end of their output where it went wrong: more of it where
-// they ask for that. Runs of a CronJob leave their last line in any case.
-func (w *podWorker) lastOutput(ctx context.Context, pod *corev1.Pod, have []container.Status) map[container.ID]string {
+// lastOutput returns the termination messages of exited containers. A message is the content of the
+// container's message file or, if that is empty and the container failed, the tail of its log.
+// FallbackToLogsOnError selects a longer tail. Containers of a CronJob get their last line even if
+// they succeeded.
+func (w *podWorker) lastOutput(ctx context.Context, pod *corev1.Pod, statuses []container.Status) map[container.ID]string {
 	members := containerspec.MembersOf(pod)
-	most := min(container.MaxMessage, maxWords/len(members))
+	limit := min(container.MaxMessage, maxPodMessageBytes/len(members))
 	out := map[container.ID]string{}
 	for _, m := range members {
-		attempts := containerspec.AttemptsOf(m.Name, have)
+		attempts := containerspec.AttemptsOf(m.Name, statuses)
 		for _, s := range attempts[:min(2, len(attempts))] {
 			if s.State != container.Exited {
 				continue
 			}
 			text, known := w.lastOutputs[s.ID]
 			if !known {
-				text = container.Clip([]byte(s.Message), most)
-				if tail := linesToTell(pod, m.Container, s.ExitCode); text == "" && tail > 0 {
-					text = container.Clip(w.lastLines(ctx, s.ID, tail), min(most, maxLogWords))
+				text = container.Clip([]byte(s.Message), limit)
+				if tail := fallbackLogLines(pod, m.Container, s.ExitCode); text == "" && tail > 0 {
+					text = container.Clip(w.lastLines(ctx, s.ID, tail), min(limit, maxLogBytes))
 				}
 			}
 			if ctx.Err() == nil {
@@ -49,13 +50,13 @@ func (w *podWorker) lastOutput(ctx context.Context, pod *corev1.Pod, have []cont
 			}
 		}
 	}
-	w.lastOutputs = out // those that are gone are forgotten
+	w.lastOutputs = out // drops removed containers
 	return out
 }
 
-// linesToTell is how many lines of its output a container leaves that left no message.
-// One that ends because its Pod does has gone wrong in nothing.
-func linesToTell(pod *corev1.Pod, c *corev1.Container, exitCode int) int64 {
+// fallbackLogLines returns how many log lines to use for a container that left no message. A
+// container that exits because its Pod is being deleted has not failed.
+func fallbackLogLines(pod *corev1.Pod, c *corev1.Container, exitCode int) int64 {
 	switch {
 	case exitCode == 0 && batch.OfCronJob(pod):
 		return 1
@@ -66,60 +67,61 @@ func linesToTell(pod *corev1.Pod, c *corev1.Container, exitCode int) int64 {
 	case pod.DeletionTimestamp != nil:
 		return 0
 	}
-	return fewLogLines
+	return defaultLogLines
 }
 
-// lastLines reads the end of an exited container's output.
+// lastLines returns the tail of an exited container's log.
 func (w *podWorker) lastLines(ctx context.Context, id container.ID, tail int64) []byte {
-	ctx, cancel := context.WithTimeout(ctx, wordPatience)
+	ctx, cancel := context.WithTimeout(ctx, logTailTimeout)
 	defer cancel()
 	var out []byte
 	err := w.node.cfg.Driver.Logs(ctx, id, container.LogOptions{Tail: tail, Follow: true}, func(l container.LogLine) error {
 		if out = append(out, l.Text...); !l.Partial {
 			out = append(out, '\n')
 		}
-		out = out[max(0, len(out)-maxLogWords):]
+		out = out[max(0, len(out)-maxLogBytes):]
 		return nil
 	})
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, container.ErrNotFound) {
-		w.log.Warn("the last output of a container cannot be read", "container", id.String(), "err", err)
+		w.log.Warn("cannot read container log tail", "container", id.String(), "err", err)
 	}
 	return out
 }
 
-// terminated says how a container ended: in its own words, else in ours.
+// terminated returns the terminated state of a container. The message is the agent's explanation,
+// if any, followed by the container's termination message.
 func (v view) terminated(s container.Status) *corev1.ContainerStateTerminated {
 	t := &corev1.ContainerStateTerminated{
-		ExitCode:    int32(s.ExitCode), //nolint:gosec // -1 … 255
-		Signal:      int32(s.Signal),   //nolint:gosec // 0 … 64
+		ExitCode:    int32(s.ExitCode), //nolint:gosec // -1 to 255
+		Signal:      int32(s.Signal),   //nolint:gosec // 0 to 64
 		Reason:      "Completed",
 		StartedAt:   metav1.Time{Time: s.StartedAt.Truncate(time.Second)},
 		FinishedAt:  metav1.Time{Time: s.FinishedAt.Truncate(time.Second)},
 		ContainerID: "runc://" + s.ID.String(),
 	}
-	ours := ""
+	explanation := ""
 	switch {
 	case s.LeaseLost:
 		t.Reason = reasonLeaseLost
-		ours = "killed because its lease was not renewed: the Pod may run elsewhere"
+		explanation = "killed because its lease expired; the Pod may be running on another node"
 	case s.OOMKilled:
 		t.Reason = "OOMKilled"
-		ours = "killed for using more memory than its limit"
+		explanation = "killed for exceeding its memory limit"
 	case s.ExitCode == -1:
 		t.Reason = "Unknown"
-		ours = "it ended while nobody could see with what code"
+		explanation = "the container exited, but its exit code was not recorded"
 		if s.Stale {
-			ours = core.NodeRestarted
+			explanation = core.NodeRestarted
 		}
 		t.ExitCode = containerspec.UnknownCode
-	case s.Stale && s.Signal != 0: // a machine that goes down ends all that runs
-		t.Reason, ours = "Unknown", core.NodeRestarted
+	case s.Stale && s.Signal != 0: // killed by a host shutdown
+		t.Reason, explanation = "Unknown", core.NodeRestarted
 	case s.ExitCode != 0:
 		t.Reason = "Error"
 	}
-	t.Message = v.words[s.ID]
-	if ours != "" {
-		t.Message = strings.TrimSuffix(ours+"\n"+t.Message, "\n")
+	t.Message = v.messages[s.ID]
+	if explanation != "" {
+		t.Message = strings.TrimSuffix(explanation+"\n"+t.Message, "\n")
 	}
 	return t
 }

@@ -33,15 +33,15 @@ func tmpfsMount(pod *corev1.Pod, m *corev1.VolumeMount, empty *corev1.EmptyDirVo
 	return container.Mount{Type: "tmpfs", Source: "tmpfs", Target: path.Clean("/" + m.MountPath), Options: options}
 }
 
-// rootOf returns the owner and mode of a new volume's root, or nil for the default.
-func rootOf(o mountopts.Options) *volume.Root {
+// volumeRoot returns the owner and mode of a new volume's root, or nil for the default.
+func volumeRoot(o mountopts.Options) *volume.Root {
 	if o.Mode == nil {
 		return nil
 	}
-	return &volume.Root{Mode: *o.Mode, UID: idOf(o.UID), GID: idOf(o.GID)}
+	return &volume.Root{Mode: *o.Mode, UID: idOrZero(o.UID), GID: idOrZero(o.GID)}
 }
 
-func idOf(id *uint32) int {
+func idOrZero(id *uint32) int {
 	if id == nil {
 		return 0
 	}
@@ -53,7 +53,7 @@ func chownFile(source string, o mountopts.Options) error {
 	if o.UID == nil && o.GID == nil {
 		return nil
 	}
-	return os.Lchown(source, idOf(o.UID), idOf(o.GID))
+	return os.Lchown(source, idOrZero(o.UID), idOrZero(o.GID))
 }
 
 // mountDevices mounts the device at source, or every device below it if it is a directory. The

@@ -1,6 +1,5 @@
-// Package node owns what every agent does for its own machine: it makes the
-// Pods that the store assigns to this node run, and says back what it saw. How
-// a container is run is the driver's affair, where a Pod runs the leader's.
+// Package node runs the Pods that are assigned to this node and reports their status. The container
+// driver decides how a container runs, and the leader decides where a Pod runs.
 package node
 
 import (
@@ -31,51 +30,51 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// Replica is this node's copy of what concerns it.
+// Replica is the node's local state: its copy of the rows that concern it.
 type Replica interface {
 	Store() *state.Store
-	// Synced tells whether the copy has caught up since this agent started.
-	// Before that an absent Pod means nothing.
+	// Synced reports whether the local state has caught up since the agent started. Until then, a
+	// missing Pod does not imply a deletion.
 	Synced() bool
-	// Led tells whether it has caught up with a leader's. While nobody leads it may
-	// have followed a voter that has missed the last changes.
+	// Led reports whether the local state has caught up with a leader. Without a leader, it
+	// may have synced from a voter that missed the latest changes.
 	Led() bool
-	// SyncedC is closed when Synced turns true.
+	// SyncedC returns a channel that is closed when Synced becomes true.
 	SyncedC() <-chan struct{}
 }
 
-// Images is where root file systems come from.
+// Images provides images and root file systems.
 type Images interface {
-	// Ensure makes the image present on this node, from a peer if need be, and
-	// returns its digest. A *imagepull.Error tells why it cannot.
-	Ensure(ctx context.Context, ask imagepull.Request) (digest string, err error)
+	// Ensure pulls the image to this node if necessary, possibly from a peer, and returns its
+	// digest. A *imagepull.Error describes a failure.
+	Ensure(ctx context.Context, req imagepull.Request) (digest string, err error)
 	Config(ctx context.Context, digest string) (image.Config, error)
 	Mounts(ctx context.Context, key, digest string) ([]container.Mount, error)
 	Release(ctx context.Context, key string) error
-	// Used tells how many bytes of disk a root file system takes besides its image,
-	// or that it has more entries than were to be looked at.
+	// Used returns the bytes that a root file system uses on top of its image. over is true if it
+	// contains more than entries files.
 	Used(ctx context.Context, key string, entries int) (bytes int64, over bool, err error)
 	Snapshots(ctx context.Context) ([]string, error)
-	// Collect frees what no name and no root file system needs.
+	// Collect frees content that no image name or root file system references.
 	Collect(ctx context.Context) error
-	// Present lists what this node holds, and Changed is closed when that changes.
+	// Present lists the images on this node. Changed returns a channel that is closed when the list
+	// changes.
 	Present(ctx context.Context) ([]corev1.ContainerImage, error)
 	Changed() <-chan struct{}
 }
 
-// Network is this machine's part of the cluster's.
+// Network is this node's part of the cluster network.
 type Network interface {
-	// MTU is what Pods' links are made with, in bytes.
+	// MTU returns the MTU of Pod interfaces, in bytes.
 	MTU() int
-	// Admit lets a Pod with an address of its own onto it, before its containers
-	// start, and Dismiss takes it off, once nothing is left of it. Both may be
-	// repeated.
+	// Admit connects a Pod that has its own address, before its containers start. Dismiss
+	// disconnects it after they are gone. Both are idempotent.
 	Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr) error
 	Dismiss(ctx context.Context, uid string) error
-	// Vacant says why a Pod cannot have the ports of this machine that it wants, before
-	// anything of it is here.
+	// Vacant returns an error if a host port that the Pod requests is in use. It is called before
+	// the Pod has any containers.
 	Vacant(pod *corev1.Pod) error
-	// Release waits until no node sends a Pod that is to go anything new.
+	// Release waits until no node sends new connections to a terminating Pod.
 	Release(ctx context.Context, pod *corev1.Pod) error
 }
 
@@ -86,53 +85,53 @@ type StatusSource interface {
 	Changed() <-chan struct{}
 }
 
-// Config is what a Node needs.
+// Config configures a Node.
 type Config struct {
 	Name     string
-	Address  netip.Addr // of this machine, as others reach it
+	Address  netip.Addr // the address at which other nodes reach this one
 	Replica  Replica
 	Driver   container.Driver
 	Images   Images
-	Holdings imagegc.Holdings // nil: no image is given up
+	Holdings imagegc.Holdings // if nil, images are never deleted
 	ImageGC  imagegc.Policy
 	Reporter report.Reporter
 	Lessor   Lessor
-	Volumes  Volumes // nil: Pods that mount any do not start
-	// VolumeSizes measures those that outlive Pods; nil: nobody does.
+	Volumes  Volumes // if nil, Pods with volume mounts do not start
+	// VolumeSizes measures persistent volumes. If nil, they are not measured.
 	VolumeSizes usage.VolumeStore
-	Machine     containerspec.Machine // what this machine is and has
-	// Resolv reads the resolv.conf of this machine, that Pods are given which look
-	// names up as it does; nil: it has none.
-	Resolv  func(own bool) string // of the machine's own network, or of another
-	Network Network               // nil: Pods have no network of their own
-	// NetworkStatus is the result of the network self-test; nil: there is none.
+	Machine     containerspec.Machine // the host's properties and capacity
+	// Resolv returns the host's resolv.conf, for Pods that resolve names as the host does. It is
+	// nil if the host has none.
+	Resolv  func(own bool) string // own: the Pod uses the host network
+	Network Network               // if nil, Pods have no network of their own
+	// NetworkStatus is the result of the network self-test. It may be nil.
 	NetworkStatus StatusSource
-	// Pressure names what this machine is short of now, or what is wrong with it,
-	// by the type of the condition that says so, with a reason.
+	// Pressure returns the host's current resource shortages and problems, as messages by condition
+	// type.
 	Pressure        func() map[string]string
-	DiskHangs       func() bool            // tells of the condition DiskSlow that the disk does not answer at all; nil: it does
-	PressureChanged func() <-chan struct{} // closed when Pressure answers differently; nil: it is asked now and then
-	Now             func() time.Time       // the wall clock, for what others are told; nil: time.Now
-	LogFiles        LogFiles               // nil: none are written
-	Records         string                 // folder for what is written down of Pods; empty: it is kept in memory
+	DiskHangs       func() bool            // refines DiskSlow: the disk does not respond at all; may be nil
+	PressureChanged func() <-chan struct{} // closed when Pressure changes; if nil, Pressure is polled
+	Now             func() time.Time       // wall clock for reported times; defaults to time.Now
+	LogFiles        LogFiles               // if nil, no log files are written
+	Records         string                 // directory for Pod records; if empty, they are kept in memory
 	Logger          *slog.Logger
 }
 
-// A Node runs this machine's Pods.
+// Node runs the Pods that are assigned to this node.
 type Node struct {
-	cfg       Config
-	log       *slog.Logger
-	reports   *report.Queue
-	leases    *leases
-	podConfig *containerspec.PodConfig
-	turn      atomic.Int64 // counts news of sources
-	pulling   *pullList    // images that are on their way
-	imageGC   *imagegc.Collector
-	freed     chan struct{} // something was removed that takes space
-	emptied   notify.Signal // the containers of a Pod that goes are gone
-	hookLocks keylock.Set   // volumes between their before-copy and after-copy hooks
-	started   time.Time     // when Run began
-	meter     *usage.Meter
+	cfg               Config
+	log               *slog.Logger
+	reports           *report.Queue
+	leases            *leases
+	podConfig         *containerspec.PodConfig
+	configVersion     atomic.Int64 // counts ConfigMap and Secret updates
+	pulls             *pullList    // image pulls in progress
+	imageGC           *imagegc.Collector
+	freed             chan struct{} // signaled when a removal leaves disk space to free
+	containersRemoved notify.Signal // signaled when a terminating Pod's containers are gone
+	hookLocks         keylock.Set   // volumes between their before-copy and after-copy hooks
+	started           time.Time     // when Run was called
+	meter             *usage.Meter
 
 	volumeMeter *usage.VolumeMeter
 
@@ -142,15 +141,15 @@ type Node struct {
 
 	addresses *podip.Pool
 
-	turns *startQueue
+	startQueue *startQueue
 
-	mu      sync.Mutex
-	workers map[types.UID]*podWorker
-	have    map[string][]container.Status // by Pod uid, as last listed
-	gone    sync.WaitGroup                // workers that run
+	mu         sync.Mutex
+	workers    map[types.UID]*podWorker
+	containers map[string][]container.Status // by Pod UID, as last listed
+	wg         sync.WaitGroup                // Pod workers and their goroutines
 }
 
-// New returns a node that does nothing yet.
+// New returns a Node. Call Run to start it.
 func New(cfg Config) *Node {
 	if cfg.Pressure == nil {
 		cfg.Pressure = func() map[string]string { return nil }
@@ -162,13 +161,13 @@ func New(cfg Config) *Node {
 		cfg.Now = time.Now
 	}
 	n := &Node{
-		cfg:     cfg,
-		log:     cfg.Logger.With("component", "node"),
-		pulling: newPullList(),
-		freed:   make(chan struct{}, 1),
-		emptied: notify.New(),
-		workers: map[types.UID]*podWorker{},
-		have:    map[string][]container.Status{},
+		cfg:               cfg,
+		log:               cfg.Logger.With("component", "node"),
+		pulls:             newPullList(),
+		freed:             make(chan struct{}, 1),
+		containersRemoved: notify.New(),
+		workers:           map[types.UID]*podWorker{},
+		containers:        map[string][]container.Status{},
 
 		addresses: podip.New(), runtimeHealth: newRuntimeHealth(),
 	}
@@ -178,17 +177,17 @@ func New(cfg Config) *Node {
 		Synced: cfg.Replica.SyncedC, Now: cfg.Now, Logger: n.log,
 		Event: func(kind, reason, message string) { n.reports.NodeEvent(cfg.Name, kind, reason, message) },
 	})
-	n.turns = newStartQueue(4*runtime.NumCPU(), n.wake) // the driver starts half as many containers at once
-	n.reports = report.New(cfg.Reporter, n.turns.Backlog, cfg.Logger)
+	n.startQueue = newStartQueue(4*runtime.NumCPU(), n.wake) // twice the driver's limit on concurrent starts
+	n.reports = report.New(cfg.Reporter, n.startQueue.Backlog, cfg.Logger)
 	n.records = newRecords(cfg.Records, n.log)
 	n.leases = newLeases(n, n.log)
 	n.podConfig = containerspec.NewPodConfig(cfg.Volumes, n.log)
 	return n
 }
 
-// Run makes this machine match the store until ctx ends. The Pods go on then.
+// Run reconciles the node with the store until ctx is done. Pods keep running after it returns.
 func (n *Node) Run(ctx context.Context) error {
-	defer n.gone.Wait()
+	defer n.wg.Wait()
 	n.started = time.Now()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return n.reports.Run(ctx) })
@@ -198,36 +197,36 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.imageGC.Run(ctx) })
 	group.Go(func() error { return n.leases.run(ctx) })
 	group.Go(func() error { return n.watchPodConfig(ctx) })
-	group.Go(func() error { return n.keepDeletedVolumes(ctx) })
+	group.Go(func() error { return n.sweepDeletedVolumes(ctx) })
 	group.Go(func() error { return n.writeLogFiles(ctx) })
-	n.gone.Go(func() { n.resumeAfterCopy(ctx) })
+	n.wg.Go(func() { n.resumeAfterCopy(ctx) })
 	return group.Wait()
 }
 
-// Unheard lists the Pods that are ready, or not any more, which no leader has heard of
-// though it was said. changed is closed when it is different.
+// Unacknowledged returns the Pods whose change to ready or unready was reported but has not reached
+// a leader. changed is closed when the result changes.
 func (n *Node) Unheard() (ready, unready []types.UID, changed <-chan struct{}) {
 	return n.reports.Unheard()
 }
 
-// GiveUpImages takes images away that a person wants gone, or only says which, and returns them.
+// RemoveImages deletes the images that a user requested and returns them. In a dry run, it only
+// returns them.
 func (n *Node) GiveUpImages(ctx context.Context, r imagegc.Request) ([]image.Image, error) {
 	return n.imageGC.GiveUp(ctx, r)
 }
 
-// ago is when something was that bears the time of this machine's wall clock, by
-// the clock that durations are measured with. The wall clock may have been set
-// back since: what is from the future happens now.
-func (n *Node) ago(stamp time.Time) time.Time {
+// monotonic converts a timestamp of this host's wall clock to the monotonic clock. The wall clock
+// may have been set back, so a timestamp in the future is treated as now.
+func (n *Node) monotonic(stamp time.Time) time.Time {
 	return time.Now().Add(-max(0, n.cfg.Now().Sub(stamp)))
 }
 
-// Wake has a Pod looked at again whose sandbox may not be as it was left.
+// Wake triggers a sync of a Pod whose sandbox may have been changed externally.
 func (n *Node) Wake(uid string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if w := n.workers[types.UID(uid)]; w != nil {
-		w.torn.Store(true)
+		w.sandboxStale.Store(true)
 		w.wake()
 	}
 }
@@ -240,26 +239,26 @@ func (n *Node) wakeAll() {
 	}
 }
 
-// podWorkerLocked returns the worker of a Pod and starts one if there is none.
+// podWorkerLocked returns the Pod's worker, starting one if necessary.
 func (n *Node) podWorkerLocked(ctx context.Context, uid types.UID) *podWorker {
 	if w, ok := n.workers[uid]; ok {
 		return w
 	}
 	w := newPodWorker(n, uid)
 	n.workers[uid] = w
-	n.gone.Go(func() {
+	n.wg.Go(func() {
 		w.run(ctx)
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		delete(n.workers, uid)
-		if w.assigned && len(w.woken) > 0 && ctx.Err() == nil { // its row has come back as it ended
+		if w.assigned && len(w.woken) > 0 && ctx.Err() == nil { // the row reappeared while the worker was exiting
 			n.assignLocked(ctx, uid, w.key)
 		}
 	})
 	return w
 }
 
-// mirror follows the Pods that are bound to this node.
+// mirror returns a mirror of the Pods that are bound to this node.
 func (n *Node) mirror() *state.Mirror {
 	return n.cfg.Replica.Store().Mirror(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(n.cfg.Name)})
 }
@@ -268,7 +267,7 @@ func (n *Node) mirror() *state.Mirror {
 func (n *Node) statuses(pod types.UID) []container.Status {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.have[string(pod)]
+	return n.containers[string(pod)]
 }
 
 // pod returns the stored Pod with this uid, or nil.
@@ -286,17 +285,17 @@ func (n *Node) pod(uid types.UID) (*corev1.Pod, error) {
 	return object.Decode[corev1.Pod](row)
 }
 
-// row returns the row of a Pod that is assigned to this node, or nil. It is found at once by its
-// key, and among all of this node where that is not known.
+// row returns the row of a Pod that is assigned to this node, or nil. It uses key if set, and
+// otherwise scans the node's Pods.
 func (n *Node) row(uid types.UID, key state.Key) *state.Row {
-	store, mine := n.cfg.Replica.Store(), object.NodeIndex(n.cfg.Name)
+	store, nodeIndex := n.cfg.Replica.Store(), object.NodeIndex(n.cfg.Name)
 	if key != (state.Key{}) {
-		if row, ok := store.Get(key); ok && row.UID == string(uid) && slices.Contains(row.Index, mine) {
+		if row, ok := store.Get(key); ok && row.UID == string(uid) && slices.Contains(row.Index, nodeIndex) {
 			return row
 		}
 		return nil
 	}
-	for _, row := range store.List(object.KindPod, "", mine) {
+	for _, row := range store.List(object.KindPod, "", nodeIndex) {
 		if row.UID == string(uid) {
 			return row
 		}

@@ -30,14 +30,14 @@ func TestAnAssignedPodRunsAndIsReported(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		pod := w.get("a")
 		if pod.Status.Phase != corev1.PodRunning || len(w.running("a")) != 1 {
-			t.Fatalf("phase %q with %d containers, want one that runs", pod.Status.Phase, len(w.running("a")))
+			t.Fatalf("phase %q with %d running containers, want Running with 1", pod.Status.Phase, len(w.running("a")))
 		}
 		s := pod.Status.ContainerStatuses[0]
 		if !s.Ready || s.RestartCount != 0 || s.ImageID != "sha256:web" {
-			t.Errorf("status %+v, want ready, never restarted, of its image", s)
+			t.Errorf("status = %+v, want ready, no restarts, image sha256:web", s)
 		}
 	})
 }
@@ -47,13 +47,13 @@ func TestANewAgentAdoptsWhatRuns(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		before := w.running("a")
 		stop()
 		defer w.run()()
-		pass(time.Minute)
+		advance(time.Minute)
 		if after := w.running("a"); len(after) != 1 || after[0].PID != before[0].PID || w.driver.Starts(after[0].ID) != 1 {
-			t.Errorf("containers %+v, want the one of before: %+v", after, before)
+			t.Errorf("containers = %+v, want the original %+v", after, before)
 		}
 	})
 }
@@ -63,11 +63,11 @@ func TestAnEndWhileNoAgentRanIsReportedWithItsCode(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
 		w.putObject(newPod("a", func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyNever }))
-		pass(time.Second)
+		advance(time.Second)
 		stop()
 		w.driver.Exit(container.ID{Pod: "uid-a", Name: "c"}, 7)
 		defer w.run()()
-		pass(time.Second)
+		advance(time.Second)
 		pod := w.get("a")
 		if end := pod.Status.ContainerStatuses[0].State.Terminated; pod.Status.Phase != corev1.PodFailed || end == nil || end.ExitCode != 7 {
 			t.Errorf("phase %q, state %+v; want failed with exit code 7", pod.Status.Phase, pod.Status.ContainerStatuses[0].State)
@@ -80,26 +80,26 @@ func TestAnEmptyCopyStopsNothingBeforeItHasCaughtUp(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		stop()
-		fresh := newWorld(t, containertest.RunForever) // its store knows no Pod
+		fresh := newWorld(t, containertest.RunForever) // its store is empty
 		fresh.driver, fresh.synced = w.driver, make(chan struct{})
 		defer fresh.run()()
-		pass(time.Hour)
+		advance(time.Hour)
 		if len(w.running("a")) != 1 {
-			t.Fatal("a Pod was stopped by an agent that knows nothing yet")
+			t.Fatal("an agent that has not synced stopped a Pod")
 		}
-		close(fresh.synced) // with a source that lags behind what this machine has seen
-		pass(time.Hour)
+		close(fresh.synced) // synced from a source that is behind the container
+		advance(time.Hour)
 		if len(w.running("a")) != 1 {
-			t.Fatal("a Pod was stopped as a copy lacks it that is older than its container")
+			t.Fatal("a Pod was stopped because it is missing from state that is older than its container")
 		}
 		for fresh.store.Index() <= w.store.Index() {
 			fresh.putObject(newPod("other", func(p *corev1.Pod) { p.Spec.NodeName = "n2" }))
 		}
-		pass(time.Minute)
+		advance(time.Minute)
 		if len(w.running("a")) != 0 {
-			t.Error("a Pod runs on that the cluster does not know")
+			t.Error("a Pod that is not in the store is still running")
 		}
 	})
 }
@@ -111,15 +111,15 @@ func TestAReturningMachineAsksBeforeItStartsWhatItRan(t *testing.T) {
 		w.putObject(newPod("stays"))
 		w.putObject(newPod("moved"))
 		defer w.run()()
-		pass(time.Second)
+		advance(time.Second)
 		if got := len(w.running("stays")) + len(w.running("moved")); got != 0 {
-			t.Errorf("%d containers run before the cluster was heard, want none", got)
+			t.Errorf("got %d running containers before the sync, want 0", got)
 		}
 		w.commit(object.Delete(state.Key{Kind: object.KindPod, Namespace: "default", Name: "moved"}, object.Version(w.get("moved"))))
 		close(w.synced)
-		pass(100 * time.Millisecond)
+		advance(100 * time.Millisecond)
 		if len(w.running("stays")) != 1 || len(w.running("moved")) != 0 {
-			t.Errorf("running: %v and %v, want the Pod that is still here, and not the one that has moved", w.running("stays"), w.running("moved"))
+			t.Errorf("running: %v and %v, want only the Pod that is still assigned", w.running("stays"), w.running("moved"))
 		}
 	})
 }
@@ -130,9 +130,9 @@ func TestAReturningMachineThatHearsNobodyStartsWhatItRan(t *testing.T) {
 		w.synced = make(chan struct{})
 		w.putObject(newPod("a"))
 		defer w.run()()
-		pass(alonePatience + 100*time.Millisecond)
+		advance(syncTimeout + 100*time.Millisecond)
 		if got := len(w.running("a")); got != 1 {
-			t.Errorf("%d containers run after %v alone, want 1", got, alonePatience)
+			t.Errorf("got %d running containers after %v without a sync, want 1", got, syncTimeout)
 		}
 	})
 }
@@ -144,37 +144,37 @@ func TestADeletedPodIsStoppedAndThenGone(t *testing.T) {
 		})
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		w.delete("a", 30)
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if w.get("a") == nil || len(w.running("a")) != 1 {
-			t.Fatal("the Pod did not get the time that it asked for")
+			t.Fatal("the Pod did not get its grace period")
 		}
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if w.get("a") != nil || len(w.running("a")) != 0 {
-			t.Error("the Pod has not gone after it had ended")
+			t.Error("the Pod was not deleted after it exited")
 		}
 	})
 }
 
 func TestAPodHasItsGraceWhateverTheClockOfWhoDeletesIt(t *testing.T) {
-	for _, theirs := range []time.Duration{-time.Hour, time.Hour} {
+	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, func(container.Spec) containertest.Process {
 				return containertest.Process{Runs: containertest.Forever, Stubborn: true}
 			})
-			w.theirs = theirs
+			w.clientSkew = skew
 			defer w.run()()
 			w.putObject(newPod("a"))
-			pass(time.Second)
+			advance(time.Second)
 			w.delete("a", 30)
-			pass(28 * time.Second)
+			advance(28 * time.Second)
 			if len(w.running("a")) != 1 {
-				t.Errorf("deleted by a clock that is ahead by %s, the Pod did not get its 30 s", theirs)
+				t.Errorf("clock skew %s: the Pod did not get its 30s grace period", skew)
 			}
-			pass(5 * time.Second)
+			advance(5 * time.Second)
 			if w.get("a") != nil || len(w.running("a")) != 0 {
-				t.Errorf("deleted by a clock that is ahead by %s, the Pod outlives its 30 s", theirs)
+				t.Errorf("clock skew %s: the Pod outlived its 30s grace period", skew)
 			}
 		})
 	}
@@ -187,11 +187,11 @@ func TestAClockThatIsSetBackHoldsUpNothing(t *testing.T) {
 		})
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		w.clock.Store(-int64(time.Hour))
-		pass(12 * time.Second)
+		advance(12 * time.Second)
 		if s := w.get("a").Status.ContainerStatuses[0]; s.RestartCount != 2 {
-			t.Errorf("%d restarts, want 2", s.RestartCount)
+			t.Errorf("got %d restarts, want 2", s.RestartCount)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
@@ -202,13 +202,13 @@ func TestAClockThatIsSetBackHoldsUpNothing(t *testing.T) {
 				InitialDelaySeconds: 10, ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"true"}}},
 			}
 		}))
-		pass(time.Second)
+		advance(time.Second)
 		w.clock.Store(-int64(time.Hour))
-		stop() // the next agent asks the wall clock how long ago it started
+		stop() // the next agent computes the container's age from the wall clock
 		defer w.run()()
-		pass(12 * time.Second)
+		advance(12 * time.Second)
 		if !w.get("a").Status.ContainerStatuses[0].Ready {
-			t.Error("the Pod is not ready, 12 s after an agent found it with a delay of 10 s")
+			t.Error("the Pod is not ready 12s after the restart, with an initial delay of 10s")
 		}
 	})
 }
@@ -220,32 +220,31 @@ func TestAShorterGraceCutsTheLongerOneShort(t *testing.T) {
 		})
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		w.delete("a", 600)
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		w.delete("a", 1)
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		if w.get("a") != nil || len(w.running("a")) != 0 {
-			t.Error("a stubborn Pod still runs, 4 s after its grace was cut to 1 s")
+			t.Error("the Pod is still running 4s after its grace period was shortened to 1s")
 		}
 	})
 }
 
-// slow is a driver that takes its time to tell what is there, and remembers how long
-// containers were given to end, the first time they were told.
-type slow struct {
+// slowDriver delays List and records the grace period of each container's first Stop.
+type slowDriver struct {
 	container.Driver
-	takes atomic.Int64 // in ns
-	given sync.Map     // durations, by name
+	delay  atomic.Int64 // nanoseconds
+	graces sync.Map     // durations, by container name
 }
 
-func (d *slow) List(ctx context.Context, pods ...string) ([]container.Status, error) {
-	time.Sleep(time.Duration(d.takes.Load()))
+func (d *slowDriver) List(ctx context.Context, pods ...string) ([]container.Status, error) {
+	time.Sleep(time.Duration(d.delay.Load()))
 	return d.Driver.List(ctx, pods...)
 }
 
-func (d *slow) Stop(ctx context.Context, id container.ID, grace time.Duration) error {
-	d.given.LoadOrStore(id.Name, grace)
+func (d *slowDriver) Stop(ctx context.Context, id container.ID, grace time.Duration) error {
+	d.graces.LoadOrStore(id.Name, grace)
 	return d.Driver.Stop(ctx, id, grace)
 }
 
@@ -254,25 +253,25 @@ func TestAPodsGraceCountsFromWhenItIsToldToEnd(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, Stubborn: true}
 		})
-		n, driver := w.newNode(), &slow{Driver: w.driver}
+		n, driver := w.newNode(), &slowDriver{Driver: w.driver}
 		n.cfg.Driver = driver
 		defer w.runNode(n)()
 		w.putObject(newPod("a", func(p *corev1.Pod) {
 			p.Spec.InitContainers = []corev1.Container{{Name: "beside", Image: "beside:v1", RestartPolicy: new(corev1.ContainerRestartPolicyAlways)}}
 		}))
-		pass(time.Second)
-		driver.takes.Store(int64(5 * time.Second)) // a disk that does not answer
+		advance(time.Second)
+		driver.delay.Store(int64(5 * time.Second)) // a hanging disk
 		w.delete("a", 4)
-		pass(6 * time.Second)
-		w.delete("a", 4) // said again, when it could have been over
-		pass(time.Minute)
-		for name, least := range map[string]time.Duration{"c": 4 * time.Second, "beside": lastMoment} {
-			if got, _ := driver.given.Load(name); got != least {
-				t.Errorf("container %s has %v to end, want %v", name, got, least)
+		advance(6 * time.Second)
+		w.delete("a", 4) // repeated after the original period would have expired
+		advance(time.Minute)
+		for name, want := range map[string]time.Duration{"c": 4 * time.Second, "beside": minGracePeriod} {
+			if got, _ := driver.graces.Load(name); got != want {
+				t.Errorf("container %s got a grace period of %v, want %v", name, got, want)
 			}
 		}
 		if got := w.running("a"); len(got) != 0 {
-			t.Errorf("%v run after the grace period", got)
+			t.Errorf("%v still running after the grace period", got)
 		}
 	})
 }
@@ -288,19 +287,19 @@ func TestACrashingContainerIsRestartedLaterAndLater(t *testing.T) {
 			after    time.Duration
 			restarts int32
 		}{{time.Second, 1}, {5 * time.Second, 1}, {6 * time.Second, 2}, {15 * time.Second, 2}, {10 * time.Second, 3}} {
-			pass(step.after)
+			advance(step.after)
 			s := w.get("a").Status.ContainerStatuses[0]
 			if s.RestartCount != step.restarts {
-				t.Fatalf("%d restarts, want %d", s.RestartCount, step.restarts)
+				t.Fatalf("got %d restarts, want %d", s.RestartCount, step.restarts)
 			}
 			if s.State.Waiting == nil || s.State.Waiting.Reason != "CrashLoopBackOff" || s.LastTerminationState.Terminated.ExitCode != 1 {
 				t.Errorf("state %+v, want CrashLoopBackOff after exit code 1", s.State)
 			}
 			wait := backoffBase << (step.restarts - 1)
 			next := s.LastTerminationState.Terminated.FinishedAt.Add(wait)
-			want := fmt.Sprintf("back-off %s, next try at %s, after %d early ends in a row", wait, next.UTC().Format(time.RFC3339), step.restarts+1)
+			want := fmt.Sprintf("back-off %s, next restart at %s (exited %d times in a row)", wait, next.UTC().Format(time.RFC3339), step.restarts+1)
 			if s.State.Waiting.Message != want {
-				t.Errorf("it says %q, want %q", s.State.Waiting.Message, want)
+				t.Errorf("message = %q, want %q", s.State.Waiting.Message, want)
 			}
 		}
 	})
@@ -309,29 +308,29 @@ func TestACrashingContainerIsRestartedLaterAndLater(t *testing.T) {
 func TestAnImageThatCannotBeHadIsSaidAndTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.absent["web"] = &imagepull.Error{Reason: "ErrImagePull", Err: errors.New("no machine has it")}
+		w.pullErrs["web"] = &imagepull.Error{Reason: "ErrImagePull", Err: errors.New("image is not on any node")}
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(20 * time.Second)
+		advance(20 * time.Second)
 		wait := w.get("a").Status.ContainerStatuses[0].State.Waiting
-		if wait == nil || wait.Reason != "ImagePullBackOff" || !strings.Contains(wait.Message, "no machine has it") {
-			t.Fatalf("waits for %+v, want ImagePullBackOff with the reason", wait)
+		if wait == nil || wait.Reason != "ImagePullBackOff" || !strings.Contains(wait.Message, "image is not on any node") {
+			t.Fatalf("waiting state = %+v, want ImagePullBackOff with the cause", wait)
 		}
-		want := []string{"ErrImagePull", "ImagePullBackOff", "ImagePullBackOff", "ImagePullBackOff"} // at 0, 2, 6 and 14 s
+		want := []string{"ErrImagePull", "ImagePullBackOff", "ImagePullBackOff", "ImagePullBackOff"} // at 0, 2, 6 and 14s
 		if got := w.warnings(t); !slices.Equal(got, want) {
-			t.Errorf("events %q, want one of each attempt: %q", got, want)
+			t.Errorf("events = %q, want one per attempt: %q", got, want)
 		}
 		w.mu.Lock()
-		delete(w.absent, "web")
+		delete(w.pullErrs, "web")
 		w.mu.Unlock()
-		pass(time.Minute)
+		advance(time.Minute)
 		if len(w.running("a")) != 1 {
-			t.Error("the Pod does not run although its image is there")
+			t.Error("the Pod is not running although its image is available")
 		}
 	})
 }
 
-// warnings lists the reasons of the warnings that were told.
+// warnings returns the reasons of the reported warning Events.
 func (w *world) warnings(t *testing.T) (reasons []string) {
 	t.Helper()
 	w.mu.Lock()
@@ -355,17 +354,17 @@ func TestWithoutALeaderPodsRunOnAndTheNextOneHearsIt(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(time.Second)
-		w.setDeaf(true)
+		advance(time.Second)
+		w.setLeaderDown(true)
 		w.driver.Exit(container.ID{Pod: "uid-a", Name: "c"}, 3)
-		pass(10 * time.Minute)
+		advance(10 * time.Minute)
 		if len(w.running("a")) != 1 {
-			t.Fatal("a container that ended was not restarted without a leader")
+			t.Fatal("an exited container was not restarted without a leader")
 		}
-		w.setDeaf(false)
-		pass(10 * time.Second)
+		w.setLeaderDown(false)
+		advance(10 * time.Second)
 		if got := w.get("a").Status.ContainerStatuses[0].RestartCount; got != 1 {
-			t.Errorf("the new leader heard of %d restarts, want 1", got)
+			t.Errorf("the new leader saw %d restarts, want 1", got)
 		}
 	})
 }
@@ -385,11 +384,11 @@ func TestWhatNoLeaderHasHeardOfReadinessIsTold(t *testing.T) {
 		})
 		n := w.newNode()
 		defer w.runNode(n)()
-		told := func(when, want string) {
+		check := func(when, want string) {
 			t.Helper()
 			ready, unready, _ := n.Unheard()
 			if got := fmt.Sprint(ready, unready); got != want {
-				t.Errorf("%s: %s are ready or not, and nobody has heard of it, want %s", when, got, want)
+				t.Errorf("%s: unacknowledged ready and unready Pods = %s, want %s", when, got, want)
 			}
 		}
 		w.putObject(newPod("a", func(p *corev1.Pod) {
@@ -397,30 +396,30 @@ func TestWhatNoLeaderHasHeardOfReadinessIsTold(t *testing.T) {
 				PeriodSeconds: 1, FailureThreshold: 1, ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"true"}}},
 			}
 		}))
-		pass(5 * time.Second)
-		told("with a leader", "[] []")
-		w.setDeaf(true)
+		advance(5 * time.Second)
+		check("with a leader", "[] []")
+		w.setLeaderDown(true)
 		_, _, changed := n.Unheard()
 		healthy.Store(false)
-		pass(5 * time.Second)
-		told("after a probe failed", "[] [uid-a]")
+		advance(5 * time.Second)
+		check("after a probe failed", "[] [uid-a]")
 		select {
 		case <-changed:
 		default:
-			t.Error("nobody is woken")
+			t.Error("the changed channel was not closed")
 		}
 		healthy.Store(true)
-		pass(5 * time.Second)
-		told("once it is as agreed again", "[] []")
+		advance(5 * time.Second)
+		check("after returning to the stored state", "[] []")
 		healthy.Store(false)
-		pass(5 * time.Second)
-		w.setDeaf(false)
-		pass(5 * time.Second)
-		told("once a leader has heard it", "[] []")
-		w.setDeaf(true)
+		advance(5 * time.Second)
+		w.setLeaderDown(false)
+		advance(5 * time.Second)
+		check("after a leader received the report", "[] []")
+		w.setLeaderDown(true)
 		healthy.Store(true)
-		pass(5 * time.Second)
-		told("after it recovered", "[uid-a] []")
+		advance(5 * time.Second)
+		check("after it recovered", "[uid-a] []")
 	})
 }
 
@@ -429,13 +428,13 @@ func TestContainersOfAPodThatWasGivenUpAreStopped(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		pod := w.get("a")
 		pod.Status.Phase, pod.Status.Reason = corev1.PodFailed, "NodeLost"
 		w.putObject(pod)
-		pass(time.Second)
+		advance(time.Second)
 		if len(w.running("a")) != 0 {
-			t.Error("a Pod that the leader gave up runs on")
+			t.Error("a Pod that the leader marked as failed is still running")
 		}
 	})
 }
@@ -450,14 +449,14 @@ func TestEachStartIsToldOnce(t *testing.T) {
 		for i := range pods {
 			name := fmt.Sprint("p", i)
 			w.putObject(newPod(name))
-			pass(10 * time.Millisecond)
+			advance(10 * time.Millisecond)
 			w.putObject(newPod(name, func(p *corev1.Pod) { p.Labels = map[string]string{"changed": "while it starts"} }))
-			pass(100 * time.Millisecond)
+			advance(100 * time.Millisecond)
 		}
-		pass(time.Minute)
+		advance(time.Minute)
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		told := map[string]int{}
+		started := map[string]int{}
 		for _, r := range w.reports {
 			for _, body := range r.GetEvents() {
 				var ev corev1.Event
@@ -465,13 +464,13 @@ func TestEachStartIsToldOnce(t *testing.T) {
 					t.Fatal(err)
 				}
 				if ev.Reason == "Started" {
-					told[ev.InvolvedObject.Name]++
+					started[ev.InvolvedObject.Name]++
 				}
 			}
 		}
 		for i := range pods {
-			if name := fmt.Sprint("p", i); told[name] != 1 {
-				t.Errorf("the one start of Pod %s was told %d times", name, told[name])
+			if name := fmt.Sprint("p", i); started[name] != 1 {
+				t.Errorf("Pod %s has %d Started events, want 1", name, started[name])
 			}
 		}
 	})
@@ -488,7 +487,7 @@ func TestSamplesTellWhatTheContainersOfSomePodsHaveUsed(t *testing.T) {
 		defer w.runNode(n)()
 		w.putObject(newPod("a"))
 		w.putObject(newPod("bb"))
-		pass(time.Second)
+		advance(time.Second)
 		got, err := n.Samples(t.Context(), "uid-bb")
 		if err != nil {
 			t.Fatal(err)

@@ -16,47 +16,46 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// reportNodeStatus says what this machine is, and again when its images or pressures
-// change.
+// reportNodeStatus reports the node's status at startup and whenever it changes.
 func (n *Node) reportNodeStatus(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	last, wait := "", selfEvery
+	last, wait := "", statusInterval
 	var network <-chan struct{}
 	if n.cfg.NetworkStatus != nil {
 		network = n.cfg.NetworkStatus.Changed()
 	}
 	for {
-		images, pressure, wellness := n.cfg.Images.Changed(), n.cfg.PressureChanged(), n.runtimeHealth.changed()
-		held, err := n.cfg.Images.Present(ctx)
+		images, pressure, runtimeChanged := n.cfg.Images.Changed(), n.cfg.PressureChanged(), n.runtimeHealth.changed()
+		present, err := n.cfg.Images.Present(ctx)
 		if err != nil && ctx.Err() == nil {
 			n.log.Warn("cannot list images", "err", err)
 		}
-		status := nodeStatus(n.cfg, held, n.pressures(), n.cfg.Now())
+		status := nodeStatus(n.cfg, present, n.pressures(), n.cfg.Now())
 		if key := statusKey(status); key != last {
 			last = key
 			n.reports.Node(status, n.cfg.Machine.Labels)
 		}
 		timer.Reset(wait)
-		wait = selfEvery
+		wait = statusInterval
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-images:
-		case <-wellness:
+		case <-runtimeChanged:
 		case <-network:
 		case <-pressure:
-			wait = selfSoon
+			wait = statusRecheckDelay
 		case <-timer.C:
 		}
 	}
 }
 
-// pressures are what the machine is short of, and what is wrong with it.
+// pressures returns the node's resource shortages and problems, as messages by condition type.
 func (n *Node) pressures() map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, n.cfg.Pressure())
-	if why := n.runtimeHealth.trouble(); why != "" {
+	if why := n.runtimeHealth.problem(); why != "" {
 		out[string(object.NodeRuntimeFailing)] = why
 	}
 	if n.cfg.VolumeSizes != nil {
@@ -68,18 +67,18 @@ func (n *Node) pressures() map[string]string {
 }
 
 const (
-	// selfEvery bounds how late a pressure is told.
-	selfEvery = 5 * time.Second
-	// selfSoon is when to look again where one has changed: what is measured now
-	// and then may not have noticed.
-	selfSoon = 2100 * time.Millisecond
+	// statusInterval bounds how late a pressure condition is reported.
+	statusInterval = 5 * time.Second
+	// statusRecheckDelay is when to check again after a pressure change, which periodic
+	// measurements may not reflect yet.
+	statusRecheckDelay = 2100 * time.Millisecond
 )
 
-// forPods is how many hundredths of its disk a machine promises to Pods: below the
-// rest it is short of disk.
-const forPods = 90
+// allocatableDiskPercent is the share of the disk that is allocatable to Pods. The node has disk
+// pressure when less than the remainder is free.
+const allocatableDiskPercent = 90
 
-// statusKey tells two statuses apart, times aside.
+// statusKey returns a key for comparing statuses, ignoring timestamps.
 func statusKey(s *corev1.NodeStatus) string {
 	c := s.DeepCopy()
 	for i := range c.Conditions {
@@ -89,23 +88,23 @@ func statusKey(s *corev1.NodeStatus) string {
 }
 
 func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]string, now time.Time) *corev1.NodeStatus {
-	have := corev1.ResourceList{
+	capacity := corev1.ResourceList{
 		corev1.ResourceCPU:    *resource.NewMilliQuantity(cfg.Machine.CPUMilli, resource.DecimalSI),
 		corev1.ResourceMemory: *resource.NewQuantity(cfg.Machine.MemoryBytes, resource.BinarySI),
 		corev1.ResourcePods:   *resource.NewQuantity(cfg.Machine.Pods, resource.DecimalSI),
 	}
-	free := maps.Clone(have)
+	allocatable := maps.Clone(capacity)
 	if disk := cfg.Machine.DiskBytes; disk > 0 {
-		have[corev1.ResourceEphemeralStorage] = *resource.NewQuantity(disk, resource.BinarySI)
-		free[corev1.ResourceEphemeralStorage] = *resource.NewQuantity(disk/100*forPods, resource.BinarySI)
+		capacity[corev1.ResourceEphemeralStorage] = *resource.NewQuantity(disk, resource.BinarySI)
+		allocatable[corev1.ResourceEphemeralStorage] = *resource.NewQuantity(disk/100*allocatableDiskPercent, resource.BinarySI)
 	}
 	users := cfg.Driver.Features().Users == nil
 	status := &corev1.NodeStatus{
-		// Kubernetes has it of each handler; here is one.
+		// Kubernetes reports features per handler. There is only one handler here.
 		RuntimeHandlers: []corev1.NodeRuntimeHandler{{Features: &corev1.NodeRuntimeHandlerFeatures{UserNamespaces: &users}}},
 
-		Capacity:    have,
-		Allocatable: free,
+		Capacity:    capacity,
+		Allocatable: allocatable,
 		NodeInfo:    cfg.Machine.Info,
 		Images:      images,
 		Addresses: []corev1.NodeAddress{
@@ -116,17 +115,17 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 	if cfg.Machine.Addresses != nil {
 		status.Addresses = append(status.Addresses, cfg.Machine.Addresses()...)
 	}
-	// Those that Kubernetes has too are always told, ours while they hold.
-	told := map[string]string{
+	// The standard Kubernetes conditions are always reported; skein's own only while they are true.
+	conditions := map[string]string{
 		string(corev1.NodeDiskPressure): "", string(corev1.NodeMemoryPressure): "", string(corev1.NodePIDPressure): "",
 	}
-	maps.Copy(told, pressure)
-	for _, kind := range slices.Sorted(maps.Keys(told)) {
+	maps.Copy(conditions, pressure)
+	for _, kind := range slices.Sorted(maps.Keys(conditions)) {
 		c := corev1.NodeCondition{
 			Type: corev1.NodeConditionType(kind), Status: corev1.ConditionFalse,
 			LastTransitionTime: metav1.Time{Time: now.Truncate(time.Second)},
 		}
-		if why := told[kind]; why != "" {
+		if why := conditions[kind]; why != "" {
 			c.Status, c.Reason, c.Message = corev1.ConditionTrue, "Short", why
 			switch {
 			case c.Type == core.NodeDiskSlow && cfg.DiskHangs != nil && cfg.DiskHangs():

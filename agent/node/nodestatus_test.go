@@ -12,7 +12,7 @@ import (
 
 type fakeVolumes = volumetest.Volumes
 
-// An unmountedDisk is that of volumes after a start without it.
+// unmountedDisk is a volume store whose disk was not mounted at startup.
 type unmountedDisk struct{ *fakeVolumes }
 
 func (unmountedDisk) Disk() (size, free int64, err error) { return 0, 0, volume.ErrNoDisk }
@@ -22,9 +22,9 @@ func (unmountedDisk) Volumes() (map[string]bool, error) { return nil, volume.Err
 func TestANodeWithoutTheDiskOfItsVolumesSaysSo(t *testing.T) {
 	n := newWorld(t, containertest.RunForever).newNode(func(cfg *Config) { cfg.VolumeSizes = unmountedDisk{&volumetest.Volumes{}} })
 	if usage, err := n.VolumeUsage(t.Context(), map[string]int64{"v": 1 << 30}); !errors.Is(err, volume.ErrNoDisk) {
-		t.Errorf("it lists %v, %v, as if its volumes were removed", usage, err)
+		t.Errorf("VolumeUsage = %v, %v, want ErrNoDisk", usage, err)
 	}
 	if why := n.pressures()[string(core.NodeVolumesMissing)]; why == "" {
-		t.Error("it does not say that the disk is missing")
+		t.Error("the missing disk is not reported as a condition")
 	}
 }

@@ -9,78 +9,76 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Restart back-off as Kubernetes has it, save that the first restart does not
-// wait: 0 s, 10 s, 20 s, … 300 s, and from the start again once a run has
-// lasted ten minutes.
+// Restart backoff is as in Kubernetes, except that the first restart is immediate: 0s, 10s, 20s, up
+// to 300s. It resets after an attempt has run for ten minutes.
 const (
-	backoffBase = 10 * time.Second
-	backoffMax  = 300 * time.Second
-	backoffGood = 10 * time.Minute
+	backoffBase  = 10 * time.Second
+	backoffMax   = 300 * time.Second
+	backoffReset = 10 * time.Minute
 )
 
-// labelStreak counts the runs that ended early before this one. It is kept with
-// the container, so that a new agent goes on counting.
+// labelStreak is the container label that counts the consecutive early exits before this attempt.
+// Storing it on the container preserves the count across agent restarts.
 const labelStreak = "streak"
 
-// A do is what a container needs next.
-type do string
+// stepKind is the next operation for a container.
+type stepKind string
 
 const (
-	doNothing do = ""
-	doStart   do = "start"   // run the attempt in step.attempt
-	doWait    do = "wait"    // start it, but not before step.at
-	doRestart do = "restart" // it runs and must not: stop it, the rest follows
+	doNothing stepKind = ""
+	doStart   stepKind = "start"   // start step.attempt
+	doWait    stepKind = "wait"    // start it, but not before step.at
+	doRestart stepKind = "restart" // stop the running attempt; the next sync restarts it
 )
 
-// A step is what to do about one container of a Pod.
+// step is the plan for one container of a Pod.
 type step struct {
-	do      do
+	kind    stepKind
 	attempt int
 	streak  int
 	at      time.Time
-	remove  []container.ID // attempts that nobody can ask for any more
+	remove  []container.ID // old attempts that can no longer be requested
 }
 
-// planContainer decides about one container. have holds its attempts, again tells
-// whether it is to run after one that has ended, unhealthy
-// says that its liveness or startup probe has given up on the newest one, ended is
-// when that ended by the clock of now.
-func planContainer(again func(container.Status) bool, have []container.Status, unhealthy bool, ended, now time.Time) step {
-	if len(have) == 0 {
-		return step{do: doStart}
+// planContainer returns the next step for a container with the given attempts. shouldRestart
+// reports whether an exited attempt is restarted. unhealthy is true if the newest attempt failed
+// its liveness or startup probe. ended is when that attempt exited, on the same clock as now.
+func planContainer(shouldRestart func(container.Status) bool, attempts []container.Status, unhealthy bool, ended, now time.Time) step {
+	if len(attempts) == 0 {
+		return step{kind: doStart}
 	}
-	have = slices.Clone(have)
-	slices.SortFunc(have, func(a, b container.Status) int { return cmp.Compare(b.ID.Attempt, a.ID.Attempt) })
-	last := have[0]
+	attempts = slices.Clone(attempts)
+	slices.SortFunc(attempts, func(a, b container.Status) int { return cmp.Compare(b.ID.Attempt, a.ID.Attempt) })
+	last := attempts[0]
 	s := step{attempt: last.ID.Attempt}
-	for _, old := range have[min(2, len(have)):] {
+	for _, old := range attempts[min(2, len(attempts)):] {
 		s.remove = append(s.remove, old.ID)
 	}
 	if last.State == container.Running {
 		if unhealthy {
-			s.do = doRestart
+			s.kind = doRestart
 		}
 		return s
 	}
-	if !again(last) {
+	if !shouldRestart(last) {
 		return s
 	}
 	s.attempt++
 	s.streak = streak(last) + 1
-	if last.FinishedAt.Sub(last.StartedAt) >= backoffGood {
+	if last.FinishedAt.Sub(last.StartedAt) >= backoffReset {
 		s.streak = 1
 	}
 	if last.LeaseLost || last.Stale {
-		s.streak = 0 // not its own fault
+		s.streak = 0 // not the container's fault
 	}
-	s.do, s.at = doStart, ended.Add(backoff(s.streak))
+	s.kind, s.at = doStart, ended.Add(backoff(s.streak))
 	if now.Before(s.at) {
-		s.do = doWait
+		s.kind = doWait
 	}
 	return s
 }
 
-// backoff is how long the n-th early end in a row waits for its restart.
+// backoff returns the restart delay after n consecutive early exits.
 func backoff(n int) time.Duration {
 	if n <= 1 {
 		return 0

@@ -16,8 +16,8 @@ import (
 
 var t0 = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// ran is one attempt that ended after the given time with a code.
-func ran(attempt, streak int, lasted time.Duration, code int) container.Status {
+// exitedAttempt returns an attempt that exited with code after the given time.
+func exitedAttempt(attempt, streak int, lasted time.Duration, code int) container.Status {
 	return container.Status{
 		ID: container.ID{Pod: "p", Name: "c", Attempt: attempt}, State: container.Exited,
 		StartedAt: t0.Add(-lasted), FinishedAt: t0, ExitCode: code,
@@ -25,7 +25,7 @@ func ran(attempt, streak int, lasted time.Duration, code int) container.Status {
 	}
 }
 
-func runs(attempt int) container.Status {
+func runningAttempt(attempt int) container.Status {
 	return container.Status{ID: container.ID{Pod: "p", Name: "c", Attempt: attempt}, State: container.Running, PID: 7, StartedAt: t0}
 }
 
@@ -33,34 +33,34 @@ func TestPlanContainer(t *testing.T) {
 	always, onFailure, never := corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever
 	tests := map[string]struct {
 		policy    corev1.RestartPolicy
-		have      []container.Status
+		attempts  []container.Status
 		unhealthy bool
 		after     time.Duration
 		want      step
 	}{
-		"starts what never ran":             {policy: always, want: step{do: doStart}},
-		"leaves alone what runs":            {policy: always, have: []container.Status{runs(0)}, want: step{}},
-		"restarts what its probe gave up":   {policy: always, have: []container.Status{runs(3)}, unhealthy: true, want: step{do: doRestart, attempt: 3}},
-		"restarts at once the first time":   {policy: always, have: []container.Status{ran(0, 0, time.Second, 1)}, want: step{do: doStart, attempt: 1, streak: 1, at: t0}},
-		"waits the second time":             {policy: always, have: []container.Status{ran(1, 1, time.Second, 1)}, want: step{do: doWait, attempt: 2, streak: 2, at: t0.Add(10 * time.Second)}},
-		"starts after the wait":             {policy: always, have: []container.Status{ran(1, 1, time.Second, 1)}, after: 10 * time.Second, want: step{do: doStart, attempt: 2, streak: 2, at: t0.Add(10 * time.Second)}},
-		"doubles the wait":                  {policy: always, have: []container.Status{ran(3, 3, time.Second, 0)}, want: step{do: doWait, attempt: 4, streak: 4, at: t0.Add(40 * time.Second)}},
-		"never waits longer than the most":  {policy: always, have: []container.Status{ran(30, 30, time.Second, 0)}, want: step{do: doWait, attempt: 31, streak: 31, at: t0.Add(300 * time.Second)}},
-		"forgives after a long run":         {policy: always, have: []container.Status{ran(9, 9, 10*time.Minute, 0)}, want: step{do: doStart, attempt: 10, streak: 1, at: t0}},
-		"does not restart a success":        {policy: onFailure, have: []container.Status{ran(0, 0, time.Second, 0)}, want: step{}},
-		"restarts a failure":                {policy: onFailure, have: []container.Status{ran(0, 0, time.Second, 2)}, want: step{do: doStart, attempt: 1, streak: 1, at: t0}},
-		"restarts an end nobody saw":        {policy: onFailure, have: []container.Status{ran(0, 0, time.Second, -1)}, want: step{do: doStart, attempt: 1, streak: 1, at: t0}},
-		"never restarts":                    {policy: never, have: []container.Status{ran(0, 0, time.Second, 2)}, want: step{}},
-		"drops all but two attempts":        {policy: always, have: []container.Status{ran(1, 0, 0, 1), runs(3), ran(2, 0, 0, 1), ran(0, 0, 0, 1)}, want: step{attempt: 3, remove: []container.ID{{Pod: "p", Name: "c", Attempt: 1}, {Pod: "p", Name: "c", Attempt: 0}}}},
-		"a restart does not depend on luck": {policy: always, have: []container.Status{ran(0, 0, 0, 0), ran(1, 1, time.Hour, 0)}, want: step{do: doStart, attempt: 2, streak: 1, at: t0}},
+		"starts a new container":              {policy: always, want: step{kind: doStart}},
+		"keeps a running container":           {policy: always, attempts: []container.Status{runningAttempt(0)}, want: step{}},
+		"restarts after a failed probe":       {policy: always, attempts: []container.Status{runningAttempt(3)}, unhealthy: true, want: step{kind: doRestart, attempt: 3}},
+		"first restart is immediate":          {policy: always, attempts: []container.Status{exitedAttempt(0, 0, time.Second, 1)}, want: step{kind: doStart, attempt: 1, streak: 1, at: t0}},
+		"second restart backs off":            {policy: always, attempts: []container.Status{exitedAttempt(1, 1, time.Second, 1)}, want: step{kind: doWait, attempt: 2, streak: 2, at: t0.Add(10 * time.Second)}},
+		"starts after the backoff":            {policy: always, attempts: []container.Status{exitedAttempt(1, 1, time.Second, 1)}, after: 10 * time.Second, want: step{kind: doStart, attempt: 2, streak: 2, at: t0.Add(10 * time.Second)}},
+		"doubles the backoff":                 {policy: always, attempts: []container.Status{exitedAttempt(3, 3, time.Second, 0)}, want: step{kind: doWait, attempt: 4, streak: 4, at: t0.Add(40 * time.Second)}},
+		"caps the backoff":                    {policy: always, attempts: []container.Status{exitedAttempt(30, 30, time.Second, 0)}, want: step{kind: doWait, attempt: 31, streak: 31, at: t0.Add(300 * time.Second)}},
+		"resets the backoff after a long run": {policy: always, attempts: []container.Status{exitedAttempt(9, 9, 10*time.Minute, 0)}, want: step{kind: doStart, attempt: 10, streak: 1, at: t0}},
+		"does not restart a success":          {policy: onFailure, attempts: []container.Status{exitedAttempt(0, 0, time.Second, 0)}, want: step{}},
+		"restarts a failure":                  {policy: onFailure, attempts: []container.Status{exitedAttempt(0, 0, time.Second, 2)}, want: step{kind: doStart, attempt: 1, streak: 1, at: t0}},
+		"restarts after an unknown exit code": {policy: onFailure, attempts: []container.Status{exitedAttempt(0, 0, time.Second, -1)}, want: step{kind: doStart, attempt: 1, streak: 1, at: t0}},
+		"never restarts":                      {policy: never, attempts: []container.Status{exitedAttempt(0, 0, time.Second, 2)}, want: step{}},
+		"drops all but two attempts":          {policy: always, attempts: []container.Status{exitedAttempt(1, 0, 0, 1), runningAttempt(3), exitedAttempt(2, 0, 0, 1), exitedAttempt(0, 0, 0, 1)}, want: step{attempt: 3, remove: []container.ID{{Pod: "p", Name: "c", Attempt: 1}, {Pod: "p", Name: "c", Attempt: 0}}}},
+		"attempt order does not matter":       {policy: always, attempts: []container.Status{exitedAttempt(0, 0, 0, 0), exitedAttempt(1, 1, time.Hour, 0)}, want: step{kind: doStart, attempt: 2, streak: 1, at: t0}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			pod := &corev1.Pod{Spec: corev1.PodSpec{RestartPolicy: tt.policy, Containers: []corev1.Container{{Name: "c"}}}}
-			again := func(last container.Status) bool {
+			shouldRestart := func(last container.Status) bool {
 				return containerspec.Restarts(pod, containerspec.MembersOf(pod)[0], last)
 			}
-			got := planContainer(again, tt.have, tt.unhealthy, t0, t0.Add(tt.after))
+			got := planContainer(shouldRestart, tt.attempts, tt.unhealthy, t0, t0.Add(tt.after))
 			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(step{})); diff != "" {
 				t.Errorf("planContainer (-want +got):\n%s", diff)
 			}

@@ -22,60 +22,60 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A podWorker makes one Pod so. It looks again whenever it is woken, so that it
-// does not matter why, and lives until nothing of the Pod is left here.
+// podWorker reconciles one Pod. It syncs whenever it is woken, regardless of the cause, and exits
+// when nothing of the Pod is left on the node.
 type podWorker struct {
 	node  *Node
 	uid   types.UID
 	log   *slog.Logger
 	woken notify.Signal
 
-	// With the Node's lock held.
-	key      state.Key // of the Pod, once its row was seen
-	assigned bool      // its row was there when the Node last looked
+	// Guarded by Node.mu.
+	key      state.Key // the Pod's key, once its row has been seen
+	assigned bool      // the row existed at the Node's last sync
 
 	pulls          map[string]*pull           // by container name
 	probes         map[string]*prober         // by container name
-	hooks          map[string]*hook           // postStart of newest attempts, by container name
+	hooks          map[string]*hook           // postStart hooks of the newest attempts, by container name
 	waitingReasons map[string]*waitingReason  // by container name
-	failed         map[string]retryState      // starts that failed, by container name
-	lastOutputs    map[container.ID]string    // last ones of those that have ended
-	ends           map[string]ending          // of newest attempts, by container name
+	failed         map[string]retryState      // failed starts, by container name
+	lastOutputs    map[container.ID]string    // termination messages of exited containers
+	exits          map[string]exitTime        // exit times of the newest attempts, by container name
 	pod            *corev1.Pod                // as last seen
-	seen           atomic.Pointer[corev1.Pod] // the same, for others
+	seen           atomic.Pointer[corev1.Pod] // pod, for other goroutines
 	record         *record
 
-	keysBy  time.Time     // until then Secrets with credentials are waited for; zero: all are here
-	leaveIn time.Duration // the grace period of a Pod that is being stopped
-	leaveBy time.Time     // when that is over
+	pullSecretsDeadline time.Time     // when to stop waiting for pull Secrets; zero if none is missing
+	gracePeriod         time.Duration // grace period of a terminating Pod
+	stopDeadline        time.Time     // end of the grace period
 
-	released bool              // nobody sends it anything new
-	made     bool              // it has its sandbox, or had when this agent last looked
-	sandbox  container.Sandbox // as it was last prepared
-	prepared time.Time         // when that was
-	torn     atomic.Bool       // something of it was taken away
-	born     time.Time         // when this agent first heard of the Pod
-	asks     bool              // for its turn to start, in this look
-	rests    bool              // it has ended for good, and holds nothing of this machine but its output
-	free     bool              // the ports of this machine that it wants were, before it had them
+	released     bool              // the Pod receives no new connections
+	hasSandbox   bool              // the sandbox existed at the last sync
+	sandbox      container.Sandbox // as last prepared
+	preparedAt   time.Time         // when sandbox was prepared
+	sandboxStale atomic.Bool       // the sandbox was changed externally
+	firstSeen    time.Time         // when this agent first saw the Pod
+	needsSlot    bool              // the current sync holds or awaits a start slot
+	terminal     bool              // the Pod has finished, and only its logs remain
+	portsFree    bool              // the host ports were free before the Pod took them
 
-	parted   sync.Map          // ids of runs whose preStop is over
-	making   sync.Mutex        // held while volumes are made
-	stale    map[string]string // volumes that could not be brought up to date, by name, and why
-	turn     int64             // the last news of ConfigMaps and Secrets that were looked at
-	measured time.Time         // when its folders with a limit were measured
-	evicted  string            // why it ends for good, once it takes more than it may
+	preStopDone   sync.Map          // IDs of attempts whose preStop hook has finished
+	volumeMu      sync.Mutex        // held while volumes are set up
+	refreshErrs   map[string]string // last refresh error, by volume name
+	configVersion int64             // last Node.configVersion that was handled
+	measuredAt    time.Time         // when disk usage was last measured
+	evicted       string            // eviction message, once a limit is exceeded
 
-	expires  time.Time // the Pod's active deadline, once it is known
-	unleased time.Time // since when it waits for its lease, zero: it does not
+	expires        time.Time // the Pod's active deadline, once known
+	leaseWaitStart time.Time // when the wait for a lease began; zero if not waiting
 
-	frozen  atomic.Pointer[time.Time] // until when it stood still last, or does
-	emptied atomic.Bool               // its containers are gone, and none comes after them
+	frozenUntil       atomic.Pointer[time.Time] // end of the current or last freeze
+	containersRemoved atomic.Bool               // the containers are removed and no more will start
 }
 
 func newPodWorker(n *Node, uid types.UID) *podWorker {
 	return &podWorker{
-		node: n, uid: uid, born: time.Now(),
+		node: n, uid: uid, firstSeen: time.Now(),
 		log:            n.log.With("uid", string(uid)),
 		woken:          notify.New(),
 		pulls:          map[string]*pull{},
@@ -83,8 +83,8 @@ func newPodWorker(n *Node, uid types.UID) *podWorker {
 		hooks:          map[string]*hook{},
 		waitingReasons: map[string]*waitingReason{},
 		failed:         map[string]retryState{},
-		stale:          map[string]string{},
-		ends:           map[string]ending{},
+		refreshErrs:    map[string]string{},
+		exits:          map[string]exitTime{},
 	}
 }
 
@@ -92,8 +92,8 @@ func (w *podWorker) wake() {
 	w.woken.Notify()
 }
 
-// sayAgain is how often the same failure is logged that is tried again each second.
-const sayAgain = 5 * time.Minute
+// errorLogInterval is how often a repeated sync error is logged. The sync is retried every second.
+const errorLogInterval = 5 * time.Minute
 
 func (w *podWorker) run(ctx context.Context) {
 	w.record = w.node.records.get(w.uid)
@@ -101,8 +101,8 @@ func (w *podWorker) run(ctx context.Context) {
 	defer w.stopHooks()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	var said string // of what is wrong
-	var last time.Time
+	var lastErr string // last logged error
+	var lastLogged time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -110,14 +110,14 @@ func (w *podWorker) run(ctx context.Context) {
 		case <-w.woken:
 		case <-timer.C:
 		}
-		next, done, err := w.look(ctx)
+		next, done, err := w.sync(ctx)
 		if done {
 			return
 		}
 		if err != nil && ctx.Err() == nil {
-			if text := err.Error(); text != said || time.Since(last) >= sayAgain {
-				w.log.Warn("pod is not as wanted", "err", err)
-				said, last = text, time.Now()
+			if text := err.Error(); text != lastErr || time.Since(lastLogged) >= errorLogInterval {
+				w.log.Warn("pod sync failed", "err", err)
+				lastErr, lastLogged = text, time.Now()
 			}
 			next = time.Now().Add(time.Second)
 		}
@@ -128,28 +128,28 @@ func (w *podWorker) run(ctx context.Context) {
 	}
 }
 
-// look compares and acts once. It returns when it wants to look again, and
-// whether nothing of the Pod is left.
-func (w *podWorker) look(ctx context.Context) (next time.Time, done bool, err error) {
-	w.asks = false
+// sync reconciles the Pod once. It returns when to sync next, and whether nothing of the Pod is
+// left.
+func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err error) {
+	w.needsSlot = false
 	defer func() {
-		if !w.asks {
-			w.node.turns.Give(w.uid)
+		if !w.needsSlot {
+			w.node.startQueue.Give(w.uid)
 		}
 	}()
-	synced := w.node.cfg.Replica.Synced() // asked before, as the copy may become so now
+	synced := w.node.cfg.Replica.Synced() // read first: the state may sync concurrently
 	pod, err := w.node.pod(w.uid)
 	if pod != nil && w.seen.Swap(pod) == nil {
-		pod, err = w.node.pod(w.uid) // who did not see it here has looked whether it is gone
+		pod, err = w.node.pod(w.uid) // re-read: a deletion may have raced with setting seen
 	}
 	if err != nil {
 		return next, false, err
 	}
 	if pod == nil {
-		if !synced || w.node.behind(w.uid) {
+		if !synced || w.node.stateIsStale(w.uid) {
 			return time.Now().Add(time.Second), false, nil
 		}
-		if err := w.clean(ctx, w.lastBy); err != nil {
+		if err := w.clean(ctx, w.orphanDeadline); err != nil {
 			return next, false, err
 		}
 		w.node.reports.Forget(w.uid)
@@ -165,7 +165,7 @@ func (w *podWorker) look(ctx context.Context) (next time.Time, done bool, err er
 		return w.delete(ctx, pod)
 	}
 	if finished(pod) {
-		return next, false, w.stopLeft(ctx, pod)
+		return next, false, w.stopFinished(ctx, pod)
 	}
 	return w.ensure(ctx, pod)
 }
@@ -174,20 +174,20 @@ func finished(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
-// ensure brings every container of the Pod where it should be.
+// ensure brings each of the Pod's containers to its desired state.
 func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, bool, error) {
 	addr, err := w.node.address(pod)
 	if err != nil {
-		return w.unwired(ctx, pod, reasonNetwork, err), false, nil
+		return w.waitForNetwork(ctx, pod, reasonNetwork, err), false, nil
 	}
-	if err := w.vacant(pod); err != nil {
-		return w.unwired(ctx, pod, reasonPort, err), false, nil
+	if err := w.checkHostPorts(pod); err != nil {
+		return w.waitForNetwork(ctx, pod, reasonPort, err), false, nil
 	}
 	delete(w.waitingReasons, "")
-	w.rests = false
-	have := w.relist(ctx, w.node.statuses(w.uid)) // those were listed for all Pods, perhaps before our last start
-	if w.made = w.made || slices.ContainsFunc(have, func(s container.Status) bool { return s.State == container.Running }); w.made {
-		if err := w.makeSandbox(ctx, pod, addr); err != nil {
+	w.terminal = false
+	statuses := w.relist(ctx, w.node.statuses(w.uid)) // the cached list may predate this worker's last start
+	if w.hasSandbox = w.hasSandbox || slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running }); w.hasSandbox {
+		if err := w.ensureSandbox(ctx, pod, addr); err != nil {
 			return time.Time{}, false, err
 		}
 	}
@@ -195,75 +195,75 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		next time.Time
 		mu   sync.Mutex
 		errs []error
-		wait sync.WaitGroup
+		wg   sync.WaitGroup
 
 		outcomes []outcome
 	)
 	members := containerspec.MembersOf(pod)
 	expires, expired := w.expiry(pod)
-	next = earlier(expires, w.measure(ctx, pod, have, time.Now()))
-	if containerspec.Over(pod, have) || containerspec.Stuck(pod, have) || expired || w.evicted != "" {
-		return time.Time{}, false, w.finish(ctx, pod, have)
+	next = earlier(expires, w.measure(ctx, pod, statuses, time.Now()))
+	if containerspec.Over(pod, statuses) || containerspec.Stuck(pod, statuses) || expired || w.evicted != "" {
+		return time.Time{}, false, w.finish(ctx, pod, statuses)
 	}
 	w.retryConfig()
-	if len(have) > 0 {
+	if len(statuses) > 0 {
 		w.refreshVolumes(pod)
 	}
 	var acts []func(context.Context) outcome
-	n := containerspec.Due(members, have, w.isUp(have))
-	next = earlier(next, w.fetchAhead(ctx, pod, members[n:], have))
+	n := containerspec.Due(members, statuses, w.isUp(statuses))
+	next = earlier(next, w.prefetch(ctx, pod, members[n:], statuses))
 	for _, m := range members[:n] {
-		if m.Role == containerspec.RoleInit && m.Succeeded(have) {
+		if m.Role == containerspec.RoleInit && m.Succeeded(statuses) {
 			continue
 		}
-		act := w.prepare(ctx, pod, m, have)
+		act := w.prepare(ctx, pod, m, statuses)
 		next = earlier(next, act.at)
 		if act.run != nil {
 			acts = append(acts, act.run)
 		}
 	}
-	if len(acts) > 0 && !w.made {
-		defer time.AfterFunc(startTurnTimeout, func() { w.node.turns.Give(w.uid) }).Stop()
-		if err := w.makeSandbox(ctx, pod, addr); err != nil {
-			w.asks = false // others may fare better
+	if len(acts) > 0 && !w.hasSandbox {
+		defer time.AfterFunc(startSlotTimeout, func() { w.node.startQueue.Give(w.uid) }).Stop()
+		if err := w.ensureSandbox(ctx, pod, addr); err != nil {
+			w.needsSlot = false // let other Pods try
 			return time.Time{}, false, err
 		}
 	}
 	for _, act := range acts {
-		wait.Go(func() {
+		wg.Go(func() {
 			out := act(ctx)
 			mu.Lock()
 			defer mu.Unlock()
 			outcomes = append(outcomes, out)
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 	for _, out := range outcomes {
-		next = earlier(next, w.settle(ctx, pod, out))
+		next = earlier(next, w.applyOutcome(ctx, pod, out))
 		errs = append(errs, out.err)
 	}
 	if len(acts) > 0 {
-		w.asks = false // others may have their turn
+		w.needsSlot = false // give up the start slot
 		if slices.ContainsFunc(outcomes, func(out outcome) bool { return out.unwanted }) {
-			return time.Now(), false, errors.Join(errs...) // a status of the Pod as it was would be wrong
+			return time.Now(), false, errors.Join(errs...) // do not report a status for the outdated Pod
 		}
-		have = w.relist(ctx, have)
+		statuses = w.relist(ctx, statuses)
 	}
-	w.syncProbes(ctx, pod, have)
-	if until := w.quietUntil(pod, have); time.Now().Before(until) {
+	w.syncProbes(ctx, pod, statuses)
+	if until := w.reportNotBefore(pod, statuses); time.Now().Before(until) {
 		return earlier(next, until), false, errors.Join(errs...)
 	}
-	w.report(ctx, pod, have)
+	w.report(ctx, pod, statuses)
 	return next, false, errors.Join(errs...)
 }
 
-// quietTime is how long a new Pod says nothing as long as all goes well: most run by then,
-// and each status is written by all voters.
-const quietTime = time.Second
+// initialReportDelay is how long a new Pod's first status is withheld if nothing goes wrong. Most
+// Pods are running by then, and every status is written by all voters.
+const initialReportDelay = time.Second
 
-// quietUntil tells until when there is nothing to say of a Pod that only begins.
-func (w *podWorker) quietUntil(pod *corev1.Pod, have []container.Status) time.Time {
-	if len(have) > 0 || pod.Status.StartTime != nil {
+// reportNotBefore returns the time until which the status of a starting Pod is withheld.
+func (w *podWorker) reportNotBefore(pod *corev1.Pod, statuses []container.Status) time.Time {
+	if len(statuses) > 0 || pod.Status.StartTime != nil {
 		return time.Time{}
 	}
 	for _, why := range w.waitingReasons {
@@ -276,40 +276,41 @@ func (w *podWorker) quietUntil(pod *corev1.Pod, have []container.Status) time.Ti
 			return time.Time{}
 		}
 	}
-	return w.born.Add(quietTime)
+	return w.firstSeen.Add(initialReportDelay)
 }
 
-// makeSandbox sees to it that the Pod has its sandbox and its place on the network.
-func (w *podWorker) makeSandbox(ctx context.Context, pod *corev1.Pod, addr netip.Addr) error {
-	began := time.Now()
-	if box := containerspec.SandboxOf(pod, w.place()); w.torn.Swap(false) || box != w.sandbox || began.Sub(w.prepared) >= resync {
-		w.sandbox = container.Sandbox{} // until it is so
-		if err := w.node.cfg.Driver.Prepare(ctx, box); err != nil {
+// ensureSandbox creates the Pod's sandbox and connects it to the network, if necessary.
+func (w *podWorker) ensureSandbox(ctx context.Context, pod *corev1.Pod, addr netip.Addr) error {
+	start := time.Now()
+	if sandbox := containerspec.SandboxOf(pod, w.place()); w.sandboxStale.Swap(false) || sandbox != w.sandbox || start.Sub(w.preparedAt) >= resync {
+		w.sandbox = container.Sandbox{} // invalid until Prepare succeeds
+		if err := w.node.cfg.Driver.Prepare(ctx, sandbox); err != nil {
 			return fmt.Errorf("create sandbox: %w", err)
 		}
-		w.sandbox, w.prepared = box, began
+		w.sandbox, w.preparedAt = sandbox, start
 	}
 	if addr.IsValid() {
 		if err := w.node.cfg.Network.Admit(ctx, pod, addr); err != nil {
-			return fmt.Errorf("let it onto the network: %w", err)
+			return fmt.Errorf("connect pod to network: %w", err)
 		}
 	}
-	w.record.sandboxed(time.Since(began))
-	w.made = true
+	w.record.setSandboxDuration(time.Since(start))
+	w.hasSandbox = true
 	return nil
 }
 
-// mayBegin tells whether a container may start now as far as others are concerned: the
-// first of a Pod needs its turn.
-func (w *podWorker) mayBegin(pod *corev1.Pod) bool {
-	if w.made {
+// takeStartSlot reports whether the start queue lets a container start now. Only a Pod without a
+// sandbox needs a slot.
+func (w *podWorker) takeStartSlot(pod *corev1.Pod) bool {
+	if w.hasSandbox {
 		return true
 	}
-	w.asks = true
-	return w.node.turns.Take(pod)
+	w.needsSlot = true
+	return w.node.startQueue.Take(pod)
 }
 
-// address gives a Pod its address, if it is to have one of its own.
+// address returns the Pod's IP address, allocating one if necessary. It returns the zero address if
+// the Pod has no network of its own.
 func (n *Node) address(pod *corev1.Pod) (netip.Addr, error) {
 	if n.cfg.Network == nil || pod.Spec.HostNetwork {
 		return netip.Addr{}, nil
@@ -329,20 +330,20 @@ func (n *Node) address(pod *corev1.Pod) (netip.Addr, error) {
 	return n.addresses.Take(string(pod.UID))
 }
 
-// vacant says why a Pod cannot have the ports of this machine that it wants. It asks only
-// until something of the Pod is here: then the Pod may be who listens.
-func (w *podWorker) vacant(pod *corev1.Pod) error {
-	if !w.free && w.node.cfg.Network != nil && len(w.node.statuses(w.uid)) == 0 {
+// checkHostPorts returns an error if a host port that the Pod requests is in use. It stops checking
+// once the Pod has a container, which may itself be the listener.
+func (w *podWorker) checkHostPorts(pod *corev1.Pod) error {
+	if !w.portsFree && w.node.cfg.Network != nil && len(w.node.statuses(w.uid)) == 0 {
 		if err := w.node.cfg.Network.Vacant(pod); err != nil {
 			return err
 		}
 	}
-	w.free = true
+	w.portsFree = true
 	return nil
 }
 
-// unwired says of a Pod why it has no network yet, and returns when to look again.
-func (w *podWorker) unwired(ctx context.Context, pod *corev1.Pod, reason string, why error) time.Time {
+// waitForNetwork reports why the Pod has no network yet, and returns when to sync again.
+func (w *podWorker) waitForNetwork(ctx context.Context, pod *corev1.Pod, reason string, why error) time.Time {
 	if old := w.waitingReasons[""]; old == nil || old.message != why.Error() {
 		w.event(pod, corev1.EventTypeWarning, reason, why.Error())
 		w.waitingReasons[""] = &waitingReason{reason, why.Error()}
@@ -354,34 +355,34 @@ func (w *podWorker) unwired(ctx context.Context, pod *corev1.Pod, reason string,
 	return time.Now().Add(time.Second)
 }
 
-// Reasons why containers wait that have no network yet, the first as Kubernetes has it of
-// nodes.
+// Waiting reasons of containers that have no network yet. Kubernetes uses the first for nodes.
 const (
 	reasonNetwork = "NetworkNotReady"
 	reasonPort    = "HostPortTaken"
 )
 
-// expiry tells when the time of a Pod is up that may be active for so long only, and
-// whether it is. It counts from when this machine first had the Pod.
+// expiry returns the Pod's active deadline and whether it has passed. The deadline counts from when
+// this node first saw the Pod.
 func (w *podWorker) expiry(pod *corev1.Pod) (at time.Time, expired bool) {
 	if pod.Spec.ActiveDeadlineSeconds == nil || pod.Status.StartTime == nil {
 		return time.Time{}, false
 	}
 	if w.expires.IsZero() {
-		w.expires = w.node.ago(pod.Status.StartTime.Time).Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
+		w.expires = w.node.monotonic(pod.Status.StartTime.Time).Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
 	}
 	return w.expires, !time.Now().Before(w.expires)
 }
 
-// isUp returns what tells whether a sidecar is up, so that others may start: it
-// runs, its postStart is over, and its startup probe has succeeded.
-func (w *podWorker) isUp(have []container.Status) func(name string) bool {
+// isUp returns a function that reports whether a sidecar is up, so that later containers may start.
+// A sidecar is up when it is running, its postStart hook has finished and its startup probe has
+// succeeded.
+func (w *podWorker) isUp(statuses []container.Status) func(name string) bool {
 	return func(name string) bool {
-		attempts := containerspec.AttemptsOf(name, have)
+		attempts := containerspec.AttemptsOf(name, statuses)
 		if len(attempts) == 0 || attempts[0].State != container.Running {
 			return false
 		}
-		if pending, err := w.hooked(attempts[0].ID); pending || err != nil {
+		if pending, err := w.postStartState(attempts[0].ID); pending || err != nil {
 			return false
 		}
 		c := containerspec.ContainerNamed(w.pod, name)
@@ -393,11 +394,11 @@ func (w *podWorker) isUp(have []container.Status) func(name string) bool {
 	}
 }
 
-// relist reads the Pod's containers anew after they were acted on.
+// relist lists the Pod's containers again. It returns old if that fails.
 func (w *podWorker) relist(ctx context.Context, old []container.Status) []container.Status {
 	list, err := w.node.cfg.Driver.List(ctx, string(w.uid))
 	if err != nil {
-		return old // the next look tells
+		return old // the next sync catches up
 	}
 	return list
 }
@@ -409,7 +410,7 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// event tells the leader of something worth a person's attention.
+// event records an Event about the Pod.
 func (w *podWorker) event(pod *corev1.Pod, kind, reason, message string) {
 	w.node.reports.Event(pod, w.node.cfg.Name, kind, reason, message)
 }

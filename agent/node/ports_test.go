@@ -19,7 +19,7 @@ func TestAPodWhosePortAProgramHasWaitsAndSaysSo(t *testing.T) {
 		var taken atomic.Bool
 		taken.Store(true)
 		n := w.newNode()
-		n.cfg.Network = lettingGo{vacant: func() error {
+		n.cfg.Network = fakeNetwork{vacant: func() error {
 			if taken.Load() {
 				return errors.New(`port 22/tcp of this node is taken by "sshd" (process 7)`)
 			}
@@ -28,23 +28,23 @@ func TestAPodWhosePortAProgramHasWaitsAndSaysSo(t *testing.T) {
 		w.putObject(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1"}, Spec: corev1.NodeSpec{PodCIDRs: []string{"10.64.3.0/24"}}})
 		defer w.runNode(n)()
 		w.putObject(newPod("a"))
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		if got := w.running("a"); len(got) > 0 {
-			t.Fatalf("it runs, though a program has its port: %v", got)
+			t.Fatalf("the Pod is running although its port is in use: %v", got)
 		}
 		state := w.get("a").Status.ContainerStatuses[0].State.Waiting
 		if state == nil || state.Reason != reasonPort || state.Message != `port 22/tcp of this node is taken by "sshd" (process 7)` {
-			t.Errorf("its status says %+v", state)
+			t.Errorf("waiting state = %+v, want HostPortTaken with the cause", state)
 		}
 		taken.Store(false)
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if len(w.running("a")) != 1 {
-			t.Fatal("it does not run once the port is free")
+			t.Fatal("the Pod is not running after the port was freed")
 		}
 		taken.Store(true) // by the Pod itself
-		pass(time.Minute)
+		advance(time.Minute)
 		if len(w.running("a")) != 1 || w.get("a").Status.ContainerStatuses[0].State.Running == nil {
-			t.Error("a Pod that has its port is refused it")
+			t.Error("the Pod was stopped because of its own port")
 		}
 	})
 }

@@ -15,24 +15,24 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A prober asks one run of a container how it is, until it is told to stop.
+// prober runs the probes of one container attempt until it is canceled.
 type prober struct {
 	id     container.ID
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	mu     sync.Mutex
-	health health
-	dead   bool // startup or liveness has given up
-	fatal  *corev1.Probe
-	last   string // transcript of the last failure, for people
-	told   int    // how often another failure took the place of the one that was told
+	mu            sync.Mutex
+	health        health
+	failed        bool // the startup or liveness probe has failed
+	failedProbe   *corev1.Probe
+	lastFailure   string // output of the last failure
+	reasonUpdates int    // how often the reported failure was replaced
 }
 
 func (p *prober) unhealthy() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.dead
+	return p.failed
 }
 
 func (p *prober) state() health {
@@ -41,18 +41,18 @@ func (p *prober) state() health {
 	return p.health
 }
 
-// syncProbes gives each running container the prober that its probes ask for,
-// and stops those of containers that no longer run.
-func (w *podWorker) syncProbes(ctx context.Context, pod *corev1.Pod, have []container.Status) {
+// syncProbes starts a prober for each running container that has probes, and stops the probers of
+// containers that are no longer running.
+func (w *podWorker) syncProbes(ctx context.Context, pod *corev1.Pod, statuses []container.Status) {
 	for _, m := range containerspec.MembersOf(pod) {
 		c := m.Container
-		attempts := containerspec.AttemptsOf(c.Name, have)
+		attempts := containerspec.AttemptsOf(c.Name, statuses)
 		if len(attempts) == 0 || attempts[0].State != container.Running {
 			w.stopProbe(c.Name)
 			continue
 		}
-		if pending, err := w.hooked(attempts[0].ID); pending || err != nil {
-			continue // it is asked nothing before its postStart is over
+		if pending, err := w.postStartState(attempts[0].ID); pending || err != nil {
+			continue // probes start after the postStart hook
 		}
 		if p := w.probes[c.Name]; p != nil {
 			if p.id == attempts[0].ID {
@@ -81,8 +81,8 @@ func (w *podWorker) stopProbes() {
 	}
 }
 
-// startProbe begins with what an earlier agent had found of the same run, so
-// that a restart of the agent makes no Pod unready.
+// startProbe starts a prober. Its initial state comes from the Pod's status for the same attempt,
+// so that an agent restart does not make Pods unready.
 func (w *podWorker) startProbe(ctx context.Context, pod *corev1.Pod, c *corev1.Container, run container.Status) *prober {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &prober{id: run.ID, cancel: cancel, done: make(chan struct{})}
@@ -94,7 +94,7 @@ func (w *podWorker) startProbe(ctx context.Context, pod *corev1.Pod, c *corev1.C
 		}
 	}
 	target := w.target(pod, c, run.ID)
-	started := w.node.ago(run.StartedAt)
+	started := w.node.monotonic(run.StartedAt)
 	go func() {
 		defer close(p.done)
 		defer cancel()
@@ -103,56 +103,58 @@ func (w *podWorker) startProbe(ctx context.Context, pod *corev1.Pod, c *corev1.C
 	return p
 }
 
-// target is what probes and hooks of a container's run ask.
+// target returns the target for the probes and hooks of a container attempt.
 func (w *podWorker) target(pod *corev1.Pod, c *corev1.Container, id container.ID) healthcheck.Target {
 	at := w.place()
 	return healthcheck.Target{Driver: w.node.cfg.Driver, Addr: at.PodIP, Resolv: containerspec.Resolv(pod, at), Pod: pod, Container: c, ID: id}
 }
 
-// probe runs the startup probe to its end and then the other two side by side.
+// probe runs the startup probe to completion, then the readiness and liveness probes concurrently.
 func (w *podWorker) probe(ctx context.Context, p *prober, t healthcheck.Target, since time.Time) {
 	p.mu.Lock()
 	started := p.health.started
 	p.mu.Unlock()
 	if s := t.Container.StartupProbe; s != nil && !started {
-		ok := w.rounds(ctx, p, t, s, since, func(ok bool) bool { return ok })
+		ok := w.probeLoop(ctx, p, t, s, since, func(ok bool) bool { return ok })
 		if ctx.Err() != nil {
 			return
 		}
 		if !ok {
-			w.giveUp(p, t, "startup", s)
+			w.failProbe(p, t, "startup", s)
 			return
 		}
 		p.set(func(h *health) { *h = health{started: true, ready: t.Container.ReadinessProbe == nil} })
 		w.wake()
 	}
-	var both sync.WaitGroup
+	var wg sync.WaitGroup
 	if r := t.Container.ReadinessProbe; r != nil {
-		both.Go(func() {
-			w.rounds(ctx, p, t, r, since, func(ok bool) bool {
+		wg.Go(func() {
+			w.probeLoop(ctx, p, t, r, since, func(ok bool) bool {
 				if ok {
 					if p.set(func(h *health) { h.ready, h.why, h.failing = true, "", false }) {
 						w.wake()
 					}
-				} else if p.set(func(h *health) { h.ready, h.why, h.told, h.failing = false, cmp.Or(h.why, p.last), true, true }) {
-					w.tellUnready(p, t)
+				} else if p.set(func(h *health) {
+					h.ready, h.why, h.reported, h.failing = false, cmp.Or(h.why, p.lastFailure), true, true
+				}) {
+					w.reportUnready(p, t)
 				}
 				return false
 			})
 		})
 	}
 	if l := t.Container.LivenessProbe; l != nil {
-		both.Go(func() {
-			ok := w.rounds(ctx, p, t, l, since, func(bool) bool { return false })
+		wg.Go(func() {
+			ok := w.probeLoop(ctx, p, t, l, since, func(bool) bool { return false })
 			if !ok && ctx.Err() == nil {
-				w.giveUp(p, t, "liveness", l)
+				w.failProbe(p, t, "liveness", l)
 			}
 		})
 	}
-	both.Wait()
+	wg.Wait()
 }
 
-// set changes the health and tells whether it is another now.
+// set applies f to the health and reports whether it changed.
 func (p *prober) set(f func(*health)) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,68 +163,69 @@ func (p *prober) set(f func(*health)) bool {
 	return p.health != before
 }
 
-func (w *podWorker) tellUnready(p *prober, t healthcheck.Target) {
+func (w *podWorker) reportUnready(p *prober, t healthcheck.Target) {
 	w.event(t.Pod, corev1.EventTypeWarning, "Unhealthy", "container "+t.Container.Name+" is not ready: "+p.state().why)
 	w.wake()
 }
 
-// toldAfter is how long a container must have run before a failure is told that does not count
-// yet: many answer nothing in their first moment, and statuses are written down.
-const toldAfter = 2 * time.Second
+// failureReportDelay is how long a container must have run before a failure that does not count yet
+// is reported. Many containers do not respond right after starting, and every status update is a
+// write to the store.
+const failureReportDelay = 2 * time.Second
 
-// maxRetold bounds how often the status of one run is given another explanation: what a
-// container answers may change each time, and statuses are written down.
-const maxRetold = 5
+// maxReasonUpdates bounds how often the failure message of one attempt is replaced. A container's
+// response may differ every time, and every status update is a write to the store.
+const maxReasonUpdates = 5
 
-// explain keeps why a container is not ready, for its status, and tells whether that
-// is news: the first failure, or one of another kind.
+// explain records why the container is not ready, for its status. It reports whether the reason is
+// new: the first failure, or a different kind of failure.
 func (p *prober) explain() bool {
 	return p.set(func(h *health) {
 		switch {
 		case h.ready:
 		case h.why == "":
-			h.why = p.last
-		case healthcheck.KindOfFailure(h.why) != healthcheck.KindOfFailure(p.last) && p.told < maxRetold:
-			h.why = p.last
-			p.told++
+			h.why = p.lastFailure
+		case healthcheck.KindOfFailure(h.why) != healthcheck.KindOfFailure(p.lastFailure) && p.reasonUpdates < maxReasonUpdates:
+			h.why = p.lastFailure
+			p.reasonUpdates++
 		}
 	})
 }
 
-// grace is how long a container gets to stop that failed its probe: what that probe
-// says, else its Pod's.
+// grace returns the grace period for a container that failed a probe: the probe's own if it has
+// one, otherwise the Pod's.
 func (p *prober) grace(pod time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.fatal != nil && p.fatal.TerminationGracePeriodSeconds != nil {
-		return time.Duration(*p.fatal.TerminationGracePeriodSeconds) * time.Second
+	if p.failedProbe != nil && p.failedProbe.TerminationGracePeriodSeconds != nil {
+		return time.Duration(*p.failedProbe.TerminationGracePeriodSeconds) * time.Second
 	}
 	return pod
 }
 
-func (w *podWorker) giveUp(p *prober, t healthcheck.Target, which string, probe *corev1.Probe) {
+func (w *podWorker) failProbe(p *prober, t healthcheck.Target, kind string, probe *corev1.Probe) {
 	p.mu.Lock()
-	p.dead, p.fatal = true, probe
+	p.failed, p.failedProbe = true, probe
 	p.health.ready = false
-	why := p.last
+	why := p.lastFailure
 	p.mu.Unlock()
-	w.record.blame(t.ID, "it failed its "+which+" probe: "+why)
+	w.record.setStopReason(t.ID, "it failed its "+kind+" probe: "+why)
 	w.event(t.Pod, corev1.EventTypeWarning, "Unhealthy",
-		fmt.Sprintf("container %s failed its %s probe: %s", t.Container.Name, which, why))
+		fmt.Sprintf("container %s failed its %s probe: %s", t.Container.Name, kind, why))
 	w.wake()
 }
 
-// rounds probes until ctx ends, tell says that it has heard enough, or the
-// failure threshold of a startup or liveness probe is reached; then it returns
-// false. tell hears every verdict: thresholds have been counted.
-func (w *podWorker) rounds(ctx context.Context, p *prober, t healthcheck.Target, probe *corev1.Probe, since time.Time, tell func(ok bool) bool) bool {
+// probeLoop runs a probe repeatedly and calls onResult whenever a success or failure threshold is
+// met. It returns true if ctx is done or onResult(true) returns true. It returns false if
+// onResult(false) returns true, or if a startup or liveness probe reaches its failure threshold.
+func (w *podWorker) probeLoop(ctx context.Context, p *prober, t healthcheck.Target, probe *corev1.Probe, since time.Time, onResult func(ok bool) bool) bool {
 	fatal := probe != t.Container.ReadinessProbe
 	plan := healthcheck.NewSchedule(probe, since, time.Now())
 	if probe == t.Container.ReadinessProbe {
 		plan.AllowStartPeriod(t, since)
 	}
 	if probe == t.Container.LivenessProbe {
-		plan.Early = plan.Due // to know sooner that a container lives is of no use
+		plan.Early = plan.Due // an early liveness success is of no use
 	}
 	var count healthcheck.Counter
 	timer := time.NewTimer(time.Until(plan.Next()))
@@ -233,34 +236,34 @@ func (w *podWorker) rounds(ctx context.Context, p *prober, t healthcheck.Target,
 			return true
 		case <-timer.C:
 		}
-		begun := time.Now()
-		counts := plan.Counts(begun)
+		start := time.Now()
+		counts := plan.Counts(start)
 		err := t.Check(ctx, probe)
 		if ctx.Err() != nil {
 			return true
 		}
-		if err != nil && w.stoodStill(begun) {
-			plan.Asked(false, begun, time.Now())
+		if err != nil && w.frozenSince(start) {
+			plan.Asked(false, start, time.Now())
 			timer.Reset(time.Until(plan.Next()))
 			continue
 		}
 		if err != nil {
 			p.mu.Lock()
-			p.last = healthcheck.Clip(err.Error(), healthcheck.MaxExplained)
+			p.lastFailure = healthcheck.Clip(err.Error(), healthcheck.MaxExplained)
 			p.mu.Unlock()
 		}
-		plan.Asked(err == nil, begun, time.Now())
+		plan.Asked(err == nil, start, time.Now())
 		if err == nil || counts {
 			count.Add(err == nil)
 		}
-		if count.Good >= max(1, probe.SuccessThreshold) && tell(true) {
+		if count.Good >= max(1, probe.SuccessThreshold) && onResult(true) {
 			return true
 		}
-		tells := count.Bad > 0 || err != nil && begun.Sub(since) >= toldAfter
-		if tells && p.explain() {
+		reportable := count.Bad > 0 || err != nil && start.Sub(since) >= failureReportDelay
+		if reportable && p.explain() {
 			w.wake()
 		}
-		if count.Bad >= max(1, probe.FailureThreshold) && (tell(false) || fatal) {
+		if count.Bad >= max(1, probe.FailureThreshold) && (onResult(false) || fatal) {
 			return false
 		}
 		timer.Reset(time.Until(plan.Next()))

@@ -20,47 +20,47 @@ import (
 func TestAnotherKindOfFailureIsToldAndTheSameKindIsNot(t *testing.T) {
 	p := &prober{}
 	for _, step := range []struct {
-		last string
-		news bool
+		last    string
+		changed bool
 	}{
 		{"GET http://10.64.0.2:8080/: connection refused", true},
 		{"GET http://10.64.0.2:8080/: connection refused", false},
 		{"GET http://10.64.0.2:8080/: 503 Service Unavailable: request 1", true},
 		{"GET http://10.64.0.2:8080/: 503 Service Unavailable: request 2", false},
 	} {
-		p.last = step.last
-		if got := p.explain(); got != step.news {
-			t.Errorf("%s: news %t, want %t", step.last, got, step.news)
+		p.lastFailure = step.last
+		if got := p.explain(); got != step.changed {
+			t.Errorf("%s: explain() = %t, want %t", step.last, got, step.changed)
 		}
 	}
 	if want := "GET http://10.64.0.2:8080/: 503 Service Unavailable: request 1"; p.health.why != want {
-		t.Errorf("told %q, want %q", p.health.why, want)
+		t.Errorf("reason = %q, want %q", p.health.why, want)
 	}
-	told := 0
+	updates := 0
 	for i := range 100 {
-		p.last = fmt.Sprintf("tcp 10.64.0.2:%d: connection refused", i)
+		p.lastFailure = fmt.Sprintf("tcp 10.64.0.2:%d: connection refused", i)
 		if p.explain() {
-			told++
+			updates++
 		}
 	}
-	if told != maxRetold-1 {
-		t.Errorf("an answer that always differs was told %d times more, want %d", told, maxRetold-1)
+	if updates != maxReasonUpdates-1 {
+		t.Errorf("a constantly changing failure was reported %d more times, want %d", updates, maxReasonUpdates-1)
 	}
 }
 
-// serve answers the probes of a container as handler does.
+// serve returns a dial function that answers probes with handler.
 func serve(handler http.Handler) func(network, address string) (net.Conn, error) {
 	return func(string, string) (net.Conn, error) {
-		near, far := net.Pipe()
+		client, server := net.Pipe()
 		go func() {
-			l := &oneConn{conn: far, done: make(chan struct{})}
+			l := &oneConn{conn: server, done: make(chan struct{})}
 			_ = (&http.Server{Handler: handler, ReadHeaderTimeout: time.Second}).Serve(l)
 		}()
-		return near, nil
+		return client, nil
 	}
 }
 
-// oneConn is a listener with one connection to accept.
+// oneConn is a listener that accepts a single connection.
 type oneConn struct {
 	conn net.Conn
 	done chan struct{}
@@ -108,35 +108,35 @@ func TestReadinessFollowsTheProbe(t *testing.T) {
 			}
 			return ""
 		}
-		pass(3 * time.Second) // no failure counts yet
+		advance(3 * time.Second) // no failure counts yet
 		if ready() {
-			t.Fatal("ready before its probe has succeeded")
+			t.Fatal("ready before the probe succeeded")
 		}
 		if want := "503 Service Unavailable: warming up"; !strings.Contains(why(), want) {
-			t.Errorf("it is not ready because %q, want %q in it", why(), want)
+			t.Errorf("Ready message = %q, want it to contain %q", why(), want)
 		}
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		<-healthy
 		healthy <- true
-		pass(11 * time.Second)
+		advance(11 * time.Second)
 		if why() != "" {
-			t.Errorf("it is ready, and still said not to be because %q", why())
+			t.Errorf("Ready message of a ready Pod = %q, want none", why())
 		}
 		if !ready() {
-			t.Fatal("not ready although its probe succeeds")
+			t.Fatal("not ready although the probe succeeds")
 		}
 		<-healthy
 		healthy <- false
-		pass(15 * time.Second)
+		advance(15 * time.Second)
 		if !ready() {
-			t.Error("unready after fewer failures than its threshold")
+			t.Error("unready before the failure threshold")
 		}
-		pass(20 * time.Second)
+		advance(20 * time.Second)
 		if ready() {
 			t.Error("still ready after three failures")
 		}
 		if len(w.running("a")) != 1 || w.get("a").Status.ContainerStatuses[0].RestartCount != 0 {
-			t.Error("a failing readiness probe has restarted the container")
+			t.Error("a failing readiness probe restarted the container")
 		}
 	})
 }
@@ -158,14 +158,14 @@ func TestAFailingLivenessProbeRestartsTheContainer(t *testing.T) {
 				PeriodSeconds: 1, TimeoutSeconds: 1, FailureThreshold: 3,
 			}
 		}))
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		s := w.get("a").Status.ContainerStatuses[0]
 		if s.RestartCount != 1 || s.State.Running == nil {
-			t.Fatalf("%d restarts, state %+v; want one restart, and healthy since", s.RestartCount, s.State)
+			t.Fatalf("%d restarts, state %+v; want 1 restart and running", s.RestartCount, s.State)
 		}
-		pass(time.Hour)
+		advance(time.Hour)
 		if got := w.get("a").Status.ContainerStatuses[0].RestartCount; got != 1 {
-			t.Errorf("%d restarts after an hour of health, want 1", got)
+			t.Errorf("got %d restarts after a healthy hour, want 1", got)
 		}
 	})
 }
@@ -176,7 +176,7 @@ func TestAStartupProbeWithOneTryWaitsOutItsPeriod(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
 				if time.Since(begin) < 4*time.Second {
-					return 1, nil // it still starts
+					return 1, nil // still starting
 				}
 				return 0, nil
 			}}
@@ -188,9 +188,9 @@ func TestAStartupProbeWithOneTryWaitsOutItsPeriod(t *testing.T) {
 				PeriodSeconds: 10, TimeoutSeconds: 1, FailureThreshold: 1,
 			}
 		}))
-		pass(7 * time.Second)
+		advance(7 * time.Second)
 		if s := w.get("a").Status.ContainerStatuses[0]; s.RestartCount != 0 || !s.Ready {
-			t.Errorf("%d restarts, ready %t; want none, and ready before its period is over", s.RestartCount, s.Ready)
+			t.Errorf("%d restarts, ready %t; want 0, and ready before the period ends", s.RestartCount, s.Ready)
 		}
 	})
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/skein-dev/skein/internal/imagepull"
 )
 
-// busy is a registry that asks to be left alone.
-type busy time.Duration
+// rateLimited is a registry error that requests a retry delay.
+type rateLimited time.Duration
 
-func (busy) Error() string                  { return "too many requests" }
-func (b busy) Again() (time.Duration, bool) { return time.Duration(b), true }
+func (rateLimited) Error() string                  { return "too many requests" }
+func (b rateLimited) Again() (time.Duration, bool) { return time.Duration(b), true }
 
 func TestARegistryThatAsksForTimeGetsIt(t *testing.T) {
 	tests := []struct {
@@ -23,36 +23,36 @@ func TestARegistryThatAsksForTimeGetsIt(t *testing.T) {
 	}{
 		{1, errors.New("gone"), 2 * time.Second},
 		{3, errors.New("gone"), 8 * time.Second},
-		{50, errors.New("gone"), pullMax},
-		{1, busy(time.Minute), time.Minute},
-		{1, &imagepull.Error{Err: fmt.Errorf("pull image: %w", busy(time.Minute))}, time.Minute},
-		{6, busy(time.Second), 64 * time.Second},
-		{1, busy(time.Hour), pullMax},
+		{50, errors.New("gone"), maxPullBackoff},
+		{1, rateLimited(time.Minute), time.Minute},
+		{1, &imagepull.Error{Err: fmt.Errorf("pull image: %w", rateLimited(time.Minute))}, time.Minute},
+		{6, rateLimited(time.Second), 64 * time.Second},
+		{1, rateLimited(time.Hour), maxPullBackoff},
 	}
 	for _, tt := range tests {
-		if got := pullPause(tt.tries, tt.err); got != tt.want {
+		if got := pullBackoff(tt.tries, tt.err); got != tt.want {
 			t.Errorf("after %d attempts, %v: got %v, want %v", tt.tries, tt.err, got, tt.want)
 		}
 	}
 }
 
 func TestOnlyWhatWasRefusedIsToldAsSuch(t *testing.T) {
-	away := errors.New("connection refused")
+	errRefused := errors.New("connection refused")
 	for name, tt := range map[string]struct {
 		tries int
 		err   error
 		want  string
 	}{
-		"refused once":               {1, &imagepull.Error{Reason: "ErrImagePull", Err: away}, "ErrImagePull"},
-		"refused twice":              {2, &imagepull.Error{Reason: "ErrImagePull", Err: away}, "ImagePullBackOff"},
-		"away, however often":        {7, &imagepull.Error{Reason: "ErrImagePull", Passing: true, Err: away}, "ErrImagePull"},
-		"a name that is no name":     {7, &imagepull.Error{Reason: "InvalidImageName", Err: away}, "InvalidImageName"},
-		"never pulled, once":         {1, &imagepull.Error{Reason: "ErrImageNeverPull", Err: away}, "ErrImagePull"},
-		"never pulled, twice":        {2, &imagepull.Error{Reason: "ErrImageNeverPull", Err: away}, "ErrImageNeverPull"},
-		"what nobody has a word for": {2, away, "ImagePullBackOff"},
+		"rejected once":       {1, &imagepull.Error{Reason: "ErrImagePull", Err: errRefused}, "ErrImagePull"},
+		"rejected twice":      {2, &imagepull.Error{Reason: "ErrImagePull", Err: errRefused}, "ImagePullBackOff"},
+		"transient, repeated": {7, &imagepull.Error{Reason: "ErrImagePull", Passing: true, Err: errRefused}, "ErrImagePull"},
+		"invalid name":        {7, &imagepull.Error{Reason: "InvalidImageName", Err: errRefused}, "InvalidImageName"},
+		"never pulled, once":  {1, &imagepull.Error{Reason: "ErrImageNeverPull", Err: errRefused}, "ErrImagePull"},
+		"never pulled, twice": {2, &imagepull.Error{Reason: "ErrImageNeverPull", Err: errRefused}, "ErrImageNeverPull"},
+		"untyped error":       {2, errRefused, "ImagePullBackOff"},
 	} {
 		if got := (&pull{done: true, tries: tt.tries, err: tt.err}).reason().reason; got != tt.want {
-			t.Errorf("%s: told as %s, want %s", name, got, tt.want)
+			t.Errorf("%s: reason = %s, want %s", name, got, tt.want)
 		}
 	}
 }

@@ -12,60 +12,58 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// An ImagePull tells how far one image is on its way to this node.
+// ImagePull describes the progress of one image pull on this node.
 type ImagePull struct {
-	Image      string // as the Pod names it
+	Image      string // the reference in the Pod spec
 	Pods       []types.UID
-	Done, All  int   // layers that are here, and in all; none: not known yet
-	Bytes      int64 // that are here, compressed
+	Done, All  int   // layers present and in total; zero until known
+	Bytes      int64 // compressed bytes present
 	Size       int64
-	Fetched    int64 // bytes that came during this pull
+	Fetched    int64 // bytes downloaded by this pull
 	Took       time.Duration
-	From       []string // registries by their host, and nodes, in order
+	From       []string // source registry hosts and nodes, sorted
 	Over       bool
 	Complaint  string
 	progress   *image.Progress
-	began, end time.Time
+	start, end time.Time
 }
 
 const (
-	// overFor is how long a pull that is over is still told of, for who asks now
-	// and then.
-	overFor = 5 * time.Second
-	// maxComing bounds how many pulls are told of.
-	maxComing = 100
+	// finishedPullTTL is how long a finished pull stays listed, for clients that poll.
+	finishedPullTTL = 5 * time.Second
+	// maxListedPulls bounds the number of listed pulls.
+	maxListedPulls = 100
 )
 
-// A pullList keeps account of the images that are on their way.
+// pullList tracks image pulls.
 type pullList struct {
 	mu      sync.Mutex
 	pulls   []*ImagePull
-	changed chan struct{} // closed when one begins or ends
+	changed chan struct{} // closed when a pull starts or finishes
 }
 
-// newPullList returns a pullList without pulls.
 func newPullList() *pullList { return &pullList{changed: make(chan struct{})} }
 
-// wake is called with mu held.
+// wake notifies watchers. The caller must hold mu.
 func (c *pullList) wake() {
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
 
-// Begin takes note of a pull for a Pod.
+// Begin records the start of a pull for a Pod.
 func (c *pullList) Begin(name string, pod types.UID, progress *image.Progress) *ImagePull {
-	p := &ImagePull{Image: name, Pods: []types.UID{pod}, progress: progress, began: time.Now()}
+	p := &ImagePull{Image: name, Pods: []types.UID{pod}, progress: progress, start: time.Now()}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forget()
-	if len(c.pulls) < maxComing {
+	c.prune()
+	if len(c.pulls) < maxListedPulls {
 		c.pulls = append(c.pulls, p)
 		c.wake()
 	}
 	return p
 }
 
-// Finish takes note of how a pull ended, and returns its end.
+// Finish records the result of a pull and returns its final state.
 func (c *pullList) Finish(p *ImagePull, err error) ImagePull {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,54 +72,53 @@ func (c *pullList) Finish(p *ImagePull, err error) ImagePull {
 	if err != nil {
 		p.Complaint = err.Error()
 	}
-	return p.look()
+	return p.snapshot()
 }
 
-// forget drops those that are over for long. The caller holds mu.
-func (c *pullList) forget() {
-	c.pulls = slices.DeleteFunc(c.pulls, func(p *ImagePull) bool { return p.Over && time.Since(p.end) > overFor })
+// prune drops pulls that finished more than finishedPullTTL ago. The caller must hold mu.
+func (c *pullList) prune() {
+	c.pulls = slices.DeleteFunc(c.pulls, func(p *ImagePull) bool { return p.Over && time.Since(p.end) > finishedPullTTL })
 }
 
-// All lists the images that are on their way to this node, and those that just
-// came, the first to begin first. Where several Pods wait for one, it is there
-// once. changed is closed when one begins or ends.
+// All returns the running and recently finished pulls, oldest first. An image that several Pods
+// wait for is listed once. changed is closed when a pull starts or finishes.
 func (c *pullList) All() (out []ImagePull, changed <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forget()
+	c.prune()
 	for _, p := range c.pulls {
-		now := p.look()
-		at := slices.IndexFunc(out, func(q ImagePull) bool { return q.Image == p.Image })
-		if at < 0 {
-			out = append(out, now)
+		current := p.snapshot()
+		i := slices.IndexFunc(out, func(q ImagePull) bool { return q.Image == p.Image })
+		if i < 0 {
+			out = append(out, current)
 			continue
 		}
-		// The layers are fetched once for both: what the one has the other waits for.
-		if out[at].Over && !now.Over || out[at].Over == now.Over && now.Fetched > out[at].Fetched {
-			now.Pods = append(slices.Clone(out[at].Pods), now.Pods...)
-			out[at] = now
+		// Pulls of the same image share their layer downloads, so report the most active one.
+		if out[i].Over && !current.Over || out[i].Over == current.Over && current.Fetched > out[i].Fetched {
+			current.Pods = append(slices.Clone(out[i].Pods), current.Pods...)
+			out[i] = current
 		} else {
-			out[at].Pods = append(slices.Clone(out[at].Pods), p.Pods...)
+			out[i].Pods = append(slices.Clone(out[i].Pods), p.Pods...)
 		}
 	}
 	return out, c.changed
 }
 
-// Look tells how far one of the pulls is.
+// Snapshot returns the current progress of p.
 func (c *pullList) Look(p *ImagePull) ImagePull {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return p.look()
+	return p.snapshot()
 }
 
-// look sums up how far the layers are. The caller holds mu of the pullList.
-func (p *ImagePull) look() ImagePull {
+// snapshot sums the progress of the layers. The caller must hold pullList.mu.
+func (p *ImagePull) snapshot() ImagePull {
 	out := *p
 	end := p.end
 	if !p.Over {
 		end = time.Now()
 	}
-	out.Took = end.Sub(p.began)
+	out.Took = end.Sub(p.start)
 	for _, part := range p.progress.Parts() {
 		out.All++
 		out.Size += part.Size
@@ -140,13 +137,13 @@ func (p *ImagePull) look() ImagePull {
 	return out
 }
 
-// Sentence says in one line what came, as the event does.
+// Summary returns a one-line description of a finished pull, as used in the Pulled Event.
 func (p *ImagePull) Sentence() string {
 	text := fmt.Sprintf("pulled image %q in %s: ", p.Image, p.Took.Round(time.Millisecond))
 	if p.Fetched == 0 {
-		return text + "all its layers were here"
+		return text + "all layers were already present"
 	}
-	text += fmt.Sprintf("%.1f of its %.1f MB", float64(p.Fetched)/1e6, float64(p.Size)/1e6)
+	text += fmt.Sprintf("downloaded %.1f of %.1f MB", float64(p.Fetched)/1e6, float64(p.Size)/1e6)
 	if len(p.From) > 0 {
 		text += " from " + strings.Join(p.From, ", ")
 	}

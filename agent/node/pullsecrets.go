@@ -9,15 +9,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// keysPatience is how long an image waits for a Secret that its Pod names and
-// that is not here: it may be on its way, as the Pod was.
-const keysPatience = 2 * time.Second
+// pullSecretsTimeout is how long a pull waits for a missing image pull Secret, which may arrive
+// shortly after the Pod.
+const pullSecretsTimeout = 2 * time.Second
 
-// pullKeys returns the credentials that a Pod names for its images, in docker's
-// notation. again is when to ask once more, the zero time if this is all. The error
-// tells what is wrong with others: as in Kubernetes an image is pulled without
-// those.
-func (w *podWorker) pullKeys(pod *corev1.Pod) (keys [][]byte, again time.Time, err error) {
+// pullCredentials returns the Pod's image pull credentials in Docker's config format. retryAt is
+// when to call it again, or zero if the result is final. err describes the Secrets that are
+// unusable; as in Kubernetes, the image is pulled without them.
+func (w *podWorker) pullCredentials(pod *corev1.Pod) (keys [][]byte, retryAt time.Time, err error) {
 	var errs []error
 	missing := false
 	for _, ref := range pod.Spec.ImagePullSecrets {
@@ -31,22 +30,22 @@ func (w *podWorker) pullKeys(pod *corev1.Pod) (keys [][]byte, again time.Time, e
 			corev1.SecretTypeDockerConfigJson: corev1.DockerConfigJsonKey, corev1.SecretTypeDockercfg: corev1.DockerConfigKey,
 		}[kind]
 		if !ok {
-			errs = append(errs, fmt.Errorf("the Secret %q is of the type %q, want %s", ref.Name, kind, corev1.SecretTypeDockerConfigJson))
+			errs = append(errs, fmt.Errorf("secret %q has type %q, want %s", ref.Name, kind, corev1.SecretTypeDockerConfigJson))
 			continue
 		}
 		keys = append(keys, data[key])
 	}
 	now := time.Now()
 	if !missing {
-		w.keysBy = time.Time{}
-	} else if w.keysBy.IsZero() {
-		w.keysBy = now.Add(keysPatience)
+		w.pullSecretsDeadline = time.Time{}
+	} else if w.pullSecretsDeadline.IsZero() {
+		w.pullSecretsDeadline = now.Add(pullSecretsTimeout)
 	}
-	if now.Before(w.keysBy) {
-		again = w.keysBy
+	if now.Before(w.pullSecretsDeadline) {
+		retryAt = w.pullSecretsDeadline
 	}
-	return keys, again, errors.Join(errs...)
+	return keys, retryAt, errors.Join(errs...)
 }
 
-// oneLine joins what errors say.
+// oneLine formats a joined error on one line.
 func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }

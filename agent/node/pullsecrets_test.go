@@ -16,15 +16,15 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// secretOf is a Secret as a voter tells of it.
-func secretOf(name string, kind corev1.SecretType, key, value string) *skeinv1.SourcesResponse {
+// secretUpdate returns a voter's update for one Secret.
+func secretUpdate(name string, kind corev1.SecretType, key, value string) *skeinv1.SourcesResponse {
 	return &skeinv1.SourcesResponse{Synced: true, Put: &skeinv1.Source{
 		Key:  &skeinv1.SourceKey{Kind: object.KindSecret, Namespace: "default", Name: name},
 		Type: string(kind), Data: map[string][]byte{key: []byte(value)},
 	}}
 }
 
-func withKeys(names ...string) func(*corev1.Pod) {
+func withPullSecrets(names ...string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {
 		for _, name := range names {
 			p.Spec.ImagePullSecrets = append(p.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: name})
@@ -32,67 +32,66 @@ func withKeys(names ...string) func(*corev1.Pod) {
 	}
 }
 
-// An image is asked for with what its Pod names, once that is here; what stays
-// away is told, and the image tried without.
+// A pull waits for the Pod's Secrets. If one stays missing, an Event reports it and the pull
+// proceeds without it.
 func TestAnImageIsAskedForWithItsPodsCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		var asked []string
-		w.ensure = func(ask imagepull.Request) error {
-			asked = append(asked, fmt.Sprintf("%s", ask.Keys))
+		var requests []string
+		w.ensure = func(req imagepull.Request) error {
+			requests = append(requests, fmt.Sprintf("%s", req.Keys))
 			return nil
 		}
 		defer w.run()()
-		w.putObject(newPod("a", withKeys("login", "old")))
-		pass(keysPatience / 4)
-		if len(asked) > 0 {
-			t.Fatalf("asked with %s before the Secret was here", asked)
+		w.putObject(newPod("a", withPullSecrets("login", "old")))
+		advance(pullSecretsTimeout / 4)
+		if len(requests) > 0 {
+			t.Fatalf("pulled with %s before the Secret arrived", requests)
 		}
-		w.node.TakePodConfig(secretOf("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "new style"))
-		w.node.TakePodConfig(secretOf("old", corev1.SecretTypeDockercfg, corev1.DockerConfigKey, "old style"))
-		pass(keysPatience / 4)
-		if want := []string{"[new style old style]"}; !slices.Equal(asked, want) {
-			t.Errorf("asked with %s, want %s", asked, want)
+		w.node.TakePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "new style"))
+		w.node.TakePodConfig(secretUpdate("old", corev1.SecretTypeDockercfg, corev1.DockerConfigKey, "old style"))
+		advance(pullSecretsTimeout / 4)
+		if want := []string{"[new style old style]"}; !slices.Equal(requests, want) {
+			t.Errorf("pulled with %s, want %s", requests, want)
 		}
-		w.node.TakePodConfig(secretOf("other", corev1.SecretTypeOpaque, "password", "not for registries"))
-		w.putObject(newPod("b", withKeys("none", "other", "login")))
-		pass(keysPatience + time.Second)
-		if len(asked) != 2 || asked[1] != "[new style]" {
-			t.Errorf("asked with %s, want the one that is there", asked)
+		w.node.TakePodConfig(secretUpdate("other", corev1.SecretTypeOpaque, "password", "not for registries"))
+		w.putObject(newPod("b", withPullSecrets("none", "other", "login")))
+		advance(pullSecretsTimeout + time.Second)
+		if len(requests) != 2 || requests[1] != "[new style]" {
+			t.Errorf("pulled with %s, want only the available Secret", requests)
 		}
 		if got := w.reasons(t, "b"); !slices.Contains(got, "FailedToRetrieveImagePullSecret") {
-			t.Errorf("events %v do not tell of what is missing", got)
+			t.Errorf("events = %v, want FailedToRetrieveImagePullSecret", got)
 		}
 	})
 }
 
-// Who is refused is not kept waiting by the back-off once there is another
-// password.
+// Changed credentials bypass the pull backoff.
 func TestANewPasswordIsTriedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		tries := 0
-		w.ensure = func(ask imagepull.Request) error {
+		w.ensure = func(req imagepull.Request) error {
 			tries++
-			if len(ask.Keys) == 1 && string(ask.Keys[0]) == "right" {
+			if len(req.Keys) == 1 && string(req.Keys[0]) == "right" {
 				return nil
 			}
 			return &imagepull.Error{Reason: "ErrImagePull", Err: errors.New("unauthorized")}
 		}
 		defer w.run()()
-		w.node.TakePodConfig(secretOf("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "wrong"))
-		w.putObject(newPod("a", withKeys("login")))
-		pass(5 * time.Minute)
+		w.node.TakePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "wrong"))
+		w.putObject(newPod("a", withPullSecrets("login")))
+		advance(5 * time.Minute)
 		before := tries
-		w.node.TakePodConfig(secretOf("another", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
-		pass(100 * time.Millisecond)
+		w.node.TakePodConfig(secretUpdate("another", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
+		advance(100 * time.Millisecond)
 		if tries != before {
-			t.Errorf("news of another Secret had the image tried again")
+			t.Errorf("an update of an unrelated Secret triggered a retry")
 		}
-		w.node.TakePodConfig(secretOf("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
-		pass(time.Second)
+		w.node.TakePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
+		advance(time.Second)
 		if tries != before+1 || len(w.running("a")) != 1 {
-			t.Errorf("%d more tries, %d containers run, want 1 and 1", tries-before, len(w.running("a")))
+			t.Errorf("%d more attempts, %d running containers; want 1 and 1", tries-before, len(w.running("a")))
 		}
 	})
 }

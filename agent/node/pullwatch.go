@@ -12,121 +12,120 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// An arrival tells of one image that a Pod waits for.
-type arrival struct {
+// podPullWatcher reports the progress of an image pull for a Pod.
+type podPullWatcher struct {
 	worker *podWorker
 	pod    *corev1.Pod
 	image  string
 
-	pull *ImagePull // once it is fetched
-	came *ImagePull // how it ended
-	gone bool       // it was told
+	pull         *ImagePull // set when the download starts
+	result       *ImagePull // final state
+	goneReported bool       // the ImageGone Event was recorded
 }
 
-// Pulling tells the leader, and whoever follows.
-func (a *arrival) Pulling(progress *image.Progress) {
-	a.pull = a.worker.node.pulling.Begin(a.image, a.pod.UID, progress)
+// Pulling lists the pull and records an Event.
+func (a *podPullWatcher) Pulling(progress *image.Progress) {
+	a.pull = a.worker.node.pulls.Begin(a.image, a.pod.UID, progress)
 	a.worker.event(a.pod, corev1.EventTypeNormal, "Pulling", fmt.Sprintf("pulling image %q", a.image))
 }
 
-// Stale tells the leader.
-func (a *arrival) Stale(err error) {
+// Stale records an Event that the registry is unreachable.
+func (a *podPullWatcher) Stale(err error) {
 	a.worker.event(a.pod, corev1.EventTypeWarning, "RegistryUnreachable",
-		fmt.Sprintf("using what the cluster knows of image %q: its registry does not answer: %v", a.image, err))
+		fmt.Sprintf("using the cluster's cached copy of image %q because its registry is unreachable: %v", a.image, err))
 }
 
-// Gone tells the leader, once.
-func (a *arrival) Gone(was, now string) {
-	if a.gone {
+// Gone records an Event, once, that the pinned digest no longer exists.
+func (a *podPullWatcher) Gone(oldDigest, newDigest string) {
+	if a.goneReported {
 		return
 	}
-	a.gone = true
-	a.worker.event(a.pod, corev1.EventTypeWarning, "ImageGone", fmt.Sprintf("the registry of image %q has no %.19s any more: using %.19s, which is what the name means now; "+
-		"a restart of the Deployment makes that a revision of its own", a.image, was, now))
+	a.goneReported = true
+	a.worker.event(a.pod, corev1.EventTypeWarning, "ImageGone", fmt.Sprintf("the registry of image %q no longer has %.19s; using %.19s, which the tag now points to. "+
+		"Restart the Deployment to record this as a new revision", a.image, oldDigest, newDigest))
 }
 
-// end tells how it ended. What went wrong is told elsewhere.
-func (a *arrival) end(err error) {
+// end records the result of the pull. The caller reports failures.
+func (a *podPullWatcher) end(err error) {
 	if a.pull == nil {
 		return
 	}
-	got := a.worker.node.pulling.Finish(a.pull, err)
-	a.came = &got
+	got := a.worker.node.pulls.Finish(a.pull, err)
+	a.result = &got
 	if err == nil {
 		a.worker.event(a.pod, corev1.EventTypeNormal, "Pulled", got.Sentence())
 	}
 }
 
-// tellEvery is how often a person hears how far a pull is.
-const tellEvery = 250 * time.Millisecond
+// progressInterval is how often the progress of a pull is sent to the user.
+const progressInterval = 250 * time.Millisecond
 
-// An order is an image that a person wants here.
-type order struct {
-	node *Node
-	ref  string
-	pull chan *ImagePull
-	why  chan error
+// userPullWatcher follows an image pull that a user requested.
+type userPullWatcher struct {
+	node     *Node
+	ref      string
+	pull     chan *ImagePull
+	staleErr chan error
 }
 
-// Pulling begins to tell.
-func (o *order) Pulling(progress *image.Progress) {
-	o.pull <- o.node.pulling.Begin(o.ref, "", progress)
+// Pulling starts progress reporting.
+func (o *userPullWatcher) Pulling(progress *image.Progress) {
+	o.pull <- o.node.pulls.Begin(o.ref, "", progress)
 }
 
-// Stale is told at the end, as what did not work.
-func (o *order) Stale(err error) {
+// Stale saves err, which is reported as a failure at the end.
+func (o *userPullWatcher) Stale(err error) {
 	select {
-	case o.why <- err:
+	case o.staleErr <- err:
 	default:
 	}
 }
 
-// Gone is no news to who asks for what the name means now.
-func (*order) Gone(string, string) {}
+// Gone does nothing, because the user asked for the tag's current digest.
+func (*userPullWatcher) Gone(string, string) {}
 
-// Pull brings an image here that a person asks for, whatever its name means at its
-// registry now, and tells how far it is, at the end for certain. What tell returns
-// ends it.
-func (n *Node) Pull(ctx context.Context, ref string, tell func(ImagePull) error) error {
+// Pull pulls the image that ref currently resolves to at its registry. It calls progress
+// periodically, and always with the final state. An error from progress cancels the pull.
+func (n *Node) Pull(ctx context.Context, ref string, progress func(ImagePull) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	o := &order{node: n, ref: ref, pull: make(chan *ImagePull, 1), why: make(chan error, 1)}
+	o := &userPullWatcher{node: n, ref: ref, pull: make(chan *ImagePull, 1), staleErr: make(chan error, 1)}
 	done := make(chan error, 1)
-	began := time.Now()
-	n.gone.Go(func() {
+	start := time.Now()
+	n.wg.Go(func() {
 		_, err := n.cfg.Images.Ensure(ctx, imagepull.Request{Reference: ref, Policy: corev1.PullAlways, Watch: o})
 		done <- err
 	})
-	tick := time.NewTicker(tellEvery)
+	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
-	var mine *ImagePull
+	var current *ImagePull
 	for {
 		select {
-		case mine = <-o.pull:
+		case current = <-o.pull:
 		case <-tick.C:
-			if mine == nil {
+			if current == nil {
 				continue
 			}
-			if err := tell(n.pulling.Look(mine)); err != nil {
+			if err := progress(n.pulls.Look(current)); err != nil {
 				return err
 			}
 		case err := <-done:
 			select {
-			case stale := <-o.why: // it goes by what is known, and a person wants to know
+			case stale := <-o.staleErr: // Ensure fell back to a cached digest; report that to the user
 				err = errors.Join(err, stale)
 			default:
 			}
-			end := ImagePull{Image: ref, Over: true, Took: time.Since(began)}
-			if mine != nil {
-				end = n.pulling.Finish(mine, err)
+			end := ImagePull{Image: ref, Over: true, Took: time.Since(start)}
+			if current != nil {
+				end = n.pulls.Finish(current, err)
 			} else if err != nil {
 				end.Complaint = err.Error()
 			}
-			return tell(end)
+			return progress(end)
 		}
 	}
 }
 
 // Pulls lists the images that are on their way to this node, and those that just
 // came. changed is closed when one begins or ends.
-func (n *Node) Pulls() (out []ImagePull, changed <-chan struct{}) { return n.pulling.All() }
+func (n *Node) Pulls() (out []ImagePull, changed <-chan struct{}) { return n.pulls.All() }

@@ -15,33 +15,33 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A pull is told of while it lasts and a little longer, once however many Pods
-// wait for it, and by events.
+// A pull is listed while it runs and shortly afterwards, once for all Pods that wait for it. Each
+// Pod gets Events.
 func TestAPullIsToldOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		come := make(chan struct{})
-		w.ensure = func(ask imagepull.Request) error {
-			ask.Watch.Pulling(&image.Progress{})
-			<-come
+		unblock := make(chan struct{})
+		w.ensure = func(req imagepull.Request) error {
+			req.Watch.Pulling(&image.Progress{})
+			<-unblock
 			return nil
 		}
 		defer w.run()()
 		w.putObject(newPod("a"))
 		w.putObject(newPod("b"))
-		pass(0)
+		advance(0)
 		list, changed := w.node.Pulls()
 		if len(list) != 1 || list[0].Image != "web" || len(list[0].Pods) != 2 || list[0].Over {
 			t.Fatalf("pulls %+v, want one of web for two Pods", list)
 		}
-		pass(2 * time.Second)
-		close(come)
+		advance(2 * time.Second)
+		close(unblock)
 		<-changed
 		synctest.Wait()
 		if list, _ = w.node.Pulls(); len(list) != 1 || !list[0].Over || list[0].Took != 2*time.Second {
-			t.Fatalf("pulls %+v, want one that is over after 2 s", list)
+			t.Fatalf("pulls %+v, want one that finished after 2s", list)
 		}
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		if list, _ = w.node.Pulls(); len(list) != 0 {
 			t.Errorf("pulls %+v, want none after a while", list)
 		}
@@ -53,24 +53,24 @@ func TestAPullIsToldOf(t *testing.T) {
 	})
 }
 
-// What is used although its registry does not answer is told.
+// An Event reports that a cached image is used because its registry is unreachable.
 func TestAStaleImageIsToldOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.ensure = func(ask imagepull.Request) error {
-			ask.Watch.Stale(errors.New("connection refused"))
+		w.ensure = func(req imagepull.Request) error {
+			req.Watch.Stale(errors.New("connection refused"))
 			return nil
 		}
 		defer w.run()()
 		w.putObject(newPod("a"))
-		pass(time.Second)
+		advance(time.Second)
 		if got := w.reasons(t, "a"); !slices.Equal(got, []string{"RegistryUnreachable", "Started"}) {
 			t.Errorf("events: %v", got)
 		}
 	})
 }
 
-// reasons lists the events about a Pod.
+// reasons returns the reasons of the Events about a Pod.
 func (w *world) reasons(t *testing.T, pod string) (reasons []string) {
 	t.Helper()
 	w.mu.Lock()

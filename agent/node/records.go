@@ -23,40 +23,40 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Bounds of what is written down of a Pod.
+// Limits on a Pod's record.
 const (
-	maxRuns      = 11        // of a container: one that runs, and ten that ended
-	maxRunLines  = 10        // of its output
-	maxRunOutput = 2 << 10   // bytes
-	maxBecause   = 1 << 10   // bytes
-	recordStays  = time.Hour // after its Pod is gone, where nobody saw it go
+	maxRuns         = 11        // per container: the running attempt and ten exited ones
+	maxRunLines     = 10        // lines of output
+	maxRunOutput    = 2 << 10   // bytes
+	maxStopReason   = 1 << 10   // bytes
+	orphanRecordTTL = time.Hour // retention if no agent saw the Pod's deletion
 )
 
-// unfinished ends the name of a record that an older build was writing.
-const unfinished = ".new"
+// legacyTempSuffix is the suffix of the temporary files that older builds used to write records.
+const legacyTempSuffix = ".new"
 
-// records keep how the containers of each Pod came and went, on disk: whoever asks
-// why may do so hours later, and of another agent than the one that saw it.
+// records stores the container history of each Pod on disk. A user may ask why a container exited
+// hours later, and after the agent has restarted.
 type records struct {
-	dir string // empty: they are kept in memory alone
+	dir string // if empty, records are kept in memory only
 	log *slog.Logger
 
 	mu   sync.Mutex
 	open map[types.UID]*record
 }
 
-// A record is that of one Pod.
+// record is the history of one Pod.
 type record struct {
-	of  *records
-	uid types.UID
+	parent *records
+	uid    types.UID
 
-	mu      sync.Mutex
-	kept    object.Record
-	fetched map[string]object.Fetched // images that came for runs to be, by container
-	because map[container.ID]string   // why runs are being stopped
-	steps   map[container.ID][2]time.Duration
-	changed bool
-	gone    bool // it is written no more
+	mu          sync.Mutex
+	data        object.Record
+	fetched     map[string]object.Fetched // pulls for upcoming attempts, by container name
+	stopReasons map[container.ID]string   // why each attempt is being stopped
+	durations   map[container.ID][2]time.Duration
+	changed     bool
+	deleted     bool // deleted; do not write it again
 }
 
 func newRecords(dir string, log *slog.Logger) *records {
@@ -65,104 +65,104 @@ func newRecords(dir string, log *slog.Logger) *records {
 
 func (r *records) path(uid types.UID) string { return filepath.Join(r.dir, string(uid)+".json") }
 
-// get opens the record of a Pod, an empty one if there is none.
+// get opens the record of a Pod. It returns an empty record if there is none.
 func (r *records) get(uid types.UID) *record {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if one, there := r.open[uid]; there {
-		return one
+	if rec, ok := r.open[uid]; ok {
+		return rec
 	}
-	one := &record{
-		of: r, uid: uid, fetched: map[string]object.Fetched{}, because: map[container.ID]string{}, steps: map[container.ID][2]time.Duration{},
+	rec := &record{
+		parent: r, uid: uid, fetched: map[string]object.Fetched{}, stopReasons: map[container.ID]string{}, durations: map[container.ID][2]time.Duration{},
 	}
 	if r.dir != "" {
 		body, err := os.ReadFile(r.path(uid))
 		if err == nil {
-			err = json.Unmarshal(body, &one.kept)
+			err = json.Unmarshal(body, &rec.data)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			r.log.Warn("what is known of how the containers of a Pod ended cannot be read, and begins anew", "uid", string(uid), "err", err)
-			one.kept = object.Record{}
+			r.log.Warn("cannot read pod record; starting a new one", "uid", string(uid), "err", err)
+			rec.data = object.Record{}
 		}
 	}
-	one.kept.Pod = string(uid)
-	if one.kept.Runs == nil {
-		one.kept.Runs = map[string][]object.Run{}
+	rec.data.Pod = string(uid)
+	if rec.data.Runs == nil {
+		rec.data.Runs = map[string][]object.Run{}
 	}
-	if one.kept.Next == nil {
-		one.kept.Next = map[string]object.Next{}
+	if rec.data.Next == nil {
+		rec.data.Next = map[string]object.Next{}
 	}
-	r.open[uid] = one
-	return one
+	r.open[uid] = rec
+	return rec
 }
 
-// forget drops the record of a Pod that is gone.
+// forget deletes the record of a deleted Pod.
 func (r *records) forget(uid types.UID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if one := r.open[uid]; one != nil {
-		one.mu.Lock()
-		defer one.mu.Unlock()
-		one.gone = true
+	if rec := r.open[uid]; rec != nil {
+		rec.mu.Lock()
+		defer rec.mu.Unlock()
+		rec.deleted = true
 	}
 	delete(r.open, uid)
 	if r.dir == "" {
 		return
 	}
-	for _, path := range []string{r.path(uid), r.path(uid) + unfinished, atomicfile.Aside(r.path(uid)), r.marker(uid)} {
+	for _, path := range []string{r.path(uid), r.path(uid) + legacyTempSuffix, atomicfile.Aside(r.path(uid)), r.marker(uid)} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			r.log.Warn("the record of a Pod that is gone stays", "uid", string(uid), "err", err)
+			r.log.Warn("cannot remove record of deleted pod", "uid", string(uid), "err", err)
 		}
 	}
 }
 
-// sweep drops the records of Pods that went while no agent looked.
+// sweep deletes the records of Pods that were deleted while no agent was running.
 func (r *records) sweep(assigned func(uid string) bool, now time.Time) {
 	if r.dir == "" {
 		return
 	}
 	files, err := os.ReadDir(r.dir)
 	if err != nil {
-		return // nothing was written down yet
+		return // no records yet
 	}
 	for _, f := range files {
 		uid, _, _ := strings.Cut(strings.TrimPrefix(f.Name(), "."), ".")
-		if info, err := f.Info(); err == nil && !assigned(uid) && now.Sub(info.ModTime()) > recordStays {
+		if info, err := f.Info(); err == nil && !assigned(uid) && now.Sub(info.ModTime()) > orphanRecordTTL {
 			r.forget(types.UID(uid))
 		}
 	}
 }
 
-// mine tells whether a Pod is this node's.
-func (n *Node) mine(uid string) bool {
+// hasPod reports whether a Pod is assigned to this node. It returns true on error.
+func (n *Node) hasPod(uid string) bool {
 	pod, err := n.pod(types.UID(uid))
 	return pod != nil || err != nil
 }
 
-// PodRecord is what is written down of a Pod of this machine.
+// PodRecord returns the record of a local Pod as JSON.
 func (n *Node) PodRecord(uid string) ([]byte, error) {
 	n.records.mu.Lock()
-	r := n.records.open[types.UID(uid)] // who asks opens none: its Pod may be going
+	r := n.records.open[types.UID(uid)] // do not open it: the Pod may be being deleted
 	n.records.mu.Unlock()
 	if r == nil {
 		return nil, container.ErrNotFound
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return json.Marshal(r.kept)
+	return json.Marshal(r.data)
 }
 
-// sandboxed notes how long a Pod's namespaces took, the first time.
-func (r *record) sandboxed(took time.Duration) {
+// setSandboxDuration records how long the Pod's first sandbox took to create.
+func (r *record) setSandboxDuration(took time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.kept.Sandbox == 0 && len(r.kept.Runs) == 0 {
-		r.kept.Sandbox = max(1, took.Milliseconds())
+	if r.data.Sandbox == 0 && len(r.data.Runs) == 0 {
+		r.data.Sandbox = max(1, took.Milliseconds())
 	}
 }
 
-// pulled notes how an image came.
-func (r *record) pulled(name string, took time.Duration, p *ImagePull) {
+// setPull records the duration, size and source of an image pull.
+func (r *record) setPull(name string, took time.Duration, p *ImagePull) {
 	f := object.Fetched{Took: took.Milliseconds()}
 	if p != nil {
 		f.Bytes, f.From = p.Fetched, p.From
@@ -172,40 +172,40 @@ func (r *record) pulled(name string, took time.Duration, p *ImagePull) {
 	r.fetched[name] = f
 }
 
-// made notes how long the file system of a run took, and its start.
-func (r *record) made(id container.ID, unpacked, created time.Duration) {
+// setStartDurations records how long an attempt took to unpack and to start.
+func (r *record) setStartDurations(id container.ID, unpacked, created time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.steps[id] = [2]time.Duration{unpacked, created}
+	r.durations[id] = [2]time.Duration{unpacked, created}
 }
 
-// blame notes why a run is about to be stopped.
-func (r *record) blame(id container.ID, why string) {
+// setStopReason records why an attempt is about to be stopped.
+func (r *record) setStopReason(id container.ID, why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.because[id] = container.Clip([]byte(why), maxBecause)
+	r.stopReasons[id] = container.Clip([]byte(why), maxStopReason)
 }
 
-// keep writes down what has become of a Pod's containers since it was last called.
-func (w *podWorker) keep(ctx context.Context, pod *corev1.Pod, have []container.Status, status *corev1.PodStatus) {
+// updateRecord records what has happened to the Pod's containers since the last call.
+func (w *podWorker) updateRecord(ctx context.Context, pod *corev1.Pod, statuses []container.Status, status *corev1.PodStatus) {
 	r := w.record
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
-		attempts := containerspec.AttemptsOf(s.Name, have)
+		attempts := containerspec.AttemptsOf(s.Name, statuses)
 		if wait := s.State.Waiting; wait != nil && wait.Reason == "CrashLoopBackOff" && len(attempts) > 0 {
-			r.retry(attempts)
+			r.setNextRestart(attempts)
 		}
-		for _, one := range slices.Backward(attempts[:min(2, len(attempts))]) {
-			run := r.run(one)
+		for _, attempt := range slices.Backward(attempts[:min(2, len(attempts))]) {
+			run := r.run(attempt)
 			if run == nil {
 				continue
 			}
-			if s.Ready && run.Ready.IsZero() && one.State == container.Running {
+			if s.Ready && run.Ready.IsZero() && attempt.State == container.Running {
 				run.Ready, r.changed = w.node.cfg.Now().Truncate(time.Millisecond), true
 			}
-			if one.State == container.Exited && run.Ended.IsZero() {
-				w.ended(ctx, run, one)
+			if attempt.State == container.Exited && run.Ended.IsZero() {
+				w.recordExit(ctx, run, attempt)
 			}
 		}
 	}
@@ -214,20 +214,20 @@ func (w *podWorker) keep(ctx context.Context, pod *corev1.Pod, have []container.
 	}
 }
 
-// retry notes when a container is tried again that waits. It is called with mu held.
-func (r *record) retry(attempts []container.Status) {
+// setNextRestart records when a container in backoff will be restarted. The caller must hold mu.
+func (r *record) setNextRestart(attempts []container.Status) {
 	ended := attempts[0].FinishedAt
 	s := planContainer(func(container.Status) bool { return true }, attempts, false, ended, ended)
 	next := object.Next{At: ended.Add(backoff(s.streak)).Truncate(time.Millisecond), Ends: s.streak}
-	if name := attempts[0].ID.Name; r.kept.Next[name] != next {
-		r.kept.Next[name], r.changed = next, true
+	if name := attempts[0].ID.Name; r.data.Next[name] != next {
+		r.data.Next[name], r.changed = next, true
 	}
 }
 
-// run finds what is kept of an attempt, and begins it if it is a new one. It is
-// called with mu held; nil: the attempt is too old to be kept.
+// run returns the entry for an attempt, adding one if the attempt is new. It returns nil if the
+// attempt is too old to be kept. The caller must hold mu.
 func (r *record) run(s container.Status) *object.Run {
-	runs := r.kept.Runs[s.ID.Name]
+	runs := r.data.Runs[s.ID.Name]
 	if at := slices.IndexFunc(runs, func(r object.Run) bool { return r.Attempt == s.ID.Attempt }); at >= 0 {
 		return &runs[at]
 	}
@@ -235,34 +235,34 @@ func (r *record) run(s container.Status) *object.Run {
 		return nil
 	}
 	run := object.Run{Attempt: s.ID.Attempt, Started: s.StartedAt.Truncate(time.Millisecond)}
-	if f, came := r.fetched[s.ID.Name]; came {
+	if f, ok := r.fetched[s.ID.Name]; ok {
 		run.Image = &f
 		delete(r.fetched, s.ID.Name)
 	}
-	if steps, known := r.steps[s.ID]; known {
-		run.Unpack, run.Create = steps[0].Milliseconds(), max(1, steps[1].Milliseconds())
-		delete(r.steps, s.ID)
+	if durations, known := r.durations[s.ID]; known {
+		run.Unpack, run.Create = durations[0].Milliseconds(), max(1, durations[1].Milliseconds())
+		delete(r.durations, s.ID)
 	}
 	runs = slices.Insert(runs, 0, run)
-	r.kept.Runs[s.ID.Name] = runs[:min(maxRuns, len(runs))]
-	delete(r.kept.Next, s.ID.Name)
+	r.data.Runs[s.ID.Name] = runs[:min(maxRuns, len(runs))]
+	delete(r.data.Next, s.ID.Name)
 	r.changed = true
-	return &r.kept.Runs[s.ID.Name][0]
+	return &r.data.Runs[s.ID.Name][0]
 }
 
-// ended writes down how a run ended. Its last lines follow: they may take a moment,
-// and nobody shall wait for them. It is called with mu held.
-func (w *podWorker) ended(ctx context.Context, run *object.Run, s container.Status) {
+// recordExit records how an attempt exited. The log tail is added in the background, because
+// reading it may take a moment. The caller must hold the record's mu.
+func (w *podWorker) recordExit(ctx context.Context, run *object.Run, s container.Status) {
 	r := w.record
 	t := view{}.terminated(s)
 	run.Ended, run.ExitCode, run.Signal, run.Reason = s.FinishedAt.Truncate(time.Millisecond), int(t.ExitCode), int(t.Signal), t.Reason
-	run.Because = r.because[s.ID]
-	delete(r.because, s.ID)
+	run.Because = r.stopReasons[s.ID]
+	delete(r.stopReasons, s.ID)
 	if run.Because == "" && s.Stale && (s.ExitCode == -1 || s.Signal != 0) {
 		run.Because = core.NodeRestarted
 	}
 	r.changed = true
-	w.node.gone.Go(func() {
+	w.node.wg.Go(func() {
 		lines := w.node.lastOutput(ctx, s.ID)
 		if len(lines) == 0 {
 			return
@@ -276,34 +276,34 @@ func (w *podWorker) ended(ctx context.Context, run *object.Run, s container.Stat
 	})
 }
 
-// lastOutput reads the last lines of a container that has ended.
+// lastOutput returns the last log lines of an exited container.
 func (n *Node) lastOutput(ctx context.Context, id container.ID) (lines []string) {
-	ctx, cancel := context.WithTimeout(ctx, wordPatience)
+	ctx, cancel := context.WithTimeout(ctx, logTailTimeout)
 	defer cancel()
-	room := maxRunOutput / maxRunLines
-	_ = n.cfg.Driver.Logs(ctx, id, container.LogOptions{Tail: maxRunLines, Follow: true}, func(l container.LogLine) error { // what came until then is told
-		lines = append(lines, strings.ToValidUTF8(string(l.Text[:min(room, len(l.Text))]), ""))
+	lineLimit := maxRunOutput / maxRunLines
+	_ = n.cfg.Driver.Logs(ctx, id, container.LogOptions{Tail: maxRunLines, Follow: true}, func(l container.LogLine) error { // on error, use the lines read so far
+		lines = append(lines, strings.ToValidUTF8(string(l.Text[:min(lineLimit, len(l.Text))]), ""))
 		lines = lines[max(0, len(lines)-maxRunLines):]
 		return nil
 	})
 	return lines
 }
 
-// save writes the record to disk. A torn one, after a loss of power, is begun anew.
-// It is called with mu held.
+// save writes the record to disk. A file that is corrupted by a power loss is later discarded. The
+// caller must hold mu.
 func (r *record) save() {
 	r.changed = false
-	if r.of.dir == "" || r.gone {
+	if r.parent.dir == "" || r.deleted {
 		return
 	}
-	body, err := json.Marshal(r.kept)
+	body, err := json.Marshal(r.data)
 	if err == nil {
-		err = os.MkdirAll(r.of.dir, 0o700)
+		err = os.MkdirAll(r.parent.dir, 0o700)
 	}
 	if err == nil {
-		err = atomicfile.WriteUnsynced(r.of.path(r.uid), body)
+		err = atomicfile.WriteUnsynced(r.parent.path(r.uid), body)
 	}
 	if err != nil {
-		r.of.log.Warn("what happened to a Pod cannot be written down", "uid", string(r.uid), "err", err)
+		r.parent.log.Warn("cannot write pod record", "uid", string(r.uid), "err", err)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// record reads what is written down of a Pod, as the leader would.
+// record reads a Pod's record, as the leader would.
 func (w *world) record(name string) object.Record {
 	w.t.Helper()
 	body, err := w.node.PodRecord("uid-" + name)
@@ -32,7 +32,7 @@ func (w *world) record(name string) object.Record {
 	return out
 }
 
-func crashing(t *testing.T) *world {
+func crashingWorld(t *testing.T) *world {
 	return newWorld(t, func(container.Spec) containertest.Process {
 		return containertest.Process{Runs: 2 * time.Second, Code: 3, Output: []container.LogLine{{Text: []byte("hello")}, {Text: []byte("out of ideas")}}}
 	})
@@ -41,19 +41,19 @@ func crashing(t *testing.T) *world {
 func TestHowContainersEndedOutlivesTheAgent(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		w := crashing(t)
-		w.folder = dir
+		w := crashingWorld(t)
+		w.recordDir = dir
 		w.putObject(newPod("web"))
 		stop := w.run()
-		pass(6 * time.Second) // it ends, is started again at once, ends, and waits
+		advance(6 * time.Second) // exits, restarts immediately, exits, and backs off
 		stop()
 		stop = w.run()
 		defer stop()
-		pass(time.Second)
+		advance(time.Second)
 		r := w.record("web")
 		runs := r.Runs["c"]
 		if len(runs) != 2 {
-			t.Fatalf("%d runs are remembered, want 2: %+v", len(runs), runs)
+			t.Fatalf("got %d recorded attempts, want 2: %+v", len(runs), runs)
 		}
 		for i, run := range runs {
 			if run.Attempt != 1-i || run.ExitCode != 3 || run.Reason != "Error" || run.Ended.Sub(run.Started) != 2*time.Second || strings.Join(run.Output, ",") != "hello,out of ideas" {
@@ -61,7 +61,7 @@ func TestHowContainersEndedOutlivesTheAgent(t *testing.T) {
 			}
 		}
 		if next := r.Next["c"]; next.Ends != 2 || next.At.Sub(runs[0].Ended) != 10*time.Second {
-			t.Errorf("the next try is told to be at %v after %d ends, want 10 s after %v and 2", next.At, next.Ends, runs[0].Ended)
+			t.Errorf("next restart at %v after %d exits, want 10s after %v and 2", next.At, next.Ends, runs[0].Ended)
 		}
 	})
 }
@@ -69,19 +69,19 @@ func TestHowContainersEndedOutlivesTheAgent(t *testing.T) {
 func TestNoMoreThanTenEndsAreRememberedAndNoneOfAPodThatIsGone(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		w := crashing(t)
-		w.folder = dir
+		w := crashingWorld(t)
+		w.recordDir = dir
 		w.putObject(newPod("web"))
 		stop := w.run()
 		defer stop()
-		pass(2 * time.Hour)
+		advance(2 * time.Hour)
 		if runs := w.record("web").Runs["c"]; len(runs) != maxRuns || runs[0].Attempt < maxRuns {
-			t.Errorf("%d runs are remembered, the newest of attempt %d", len(runs), runs[0].Attempt)
+			t.Errorf("got %d recorded attempts, the newest being attempt %d; want the latest maxRuns", len(runs), runs[0].Attempt)
 		}
 		w.delete("web", 0)
-		pass(5 * time.Second)
-		if left, _ := filepath.Glob(filepath.Join(dir, "*")); len(left) != 0 {
-			t.Errorf("%v is left of a Pod that is gone", left)
+		advance(5 * time.Second)
+		if remaining, _ := filepath.Glob(filepath.Join(dir, "*")); len(remaining) != 0 {
+			t.Errorf("files of a deleted Pod remain: %v", remaining)
 		}
 	})
 }
@@ -96,10 +96,10 @@ func TestWhichProbeStoppedAContainerIsRemembered(t *testing.T) {
 		}))
 		stop := w.run()
 		defer stop()
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		runs := w.record("web").Runs["c"]
 		if last := runs[len(runs)-1]; !strings.HasPrefix(last.Because, "it failed its liveness probe: exec check: exit code 1") {
-			t.Errorf("the first run ended because %q", last.Because)
+			t.Errorf("stop reason of the first attempt = %q, want the liveness failure", last.Because)
 		}
 	})
 }
@@ -109,19 +109,19 @@ func TestAContainerThatAPowerCutEndedSaysSo(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		w.putObject(newPod("web"))
 		stop := w.run()
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		stop()
 		w.driver.Reboot()
 		stop = w.run()
 		defer stop()
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		runs := w.record("web").Runs["c"]
 		if len(runs) != 2 || runs[1].Because != core.NodeRestarted {
-			t.Errorf("the runs are %+v", runs)
+			t.Errorf("attempts = %+v, want two, the first ended by the reboot", runs)
 		}
 		last := w.get("web").Status.ContainerStatuses[0].LastTerminationState.Terminated
 		if last == nil || !strings.HasPrefix(last.Message, core.NodeRestarted) {
-			t.Errorf("the status says %+v", last)
+			t.Errorf("last termination = %+v, want the reboot as its message", last)
 		}
 	})
 }
@@ -140,8 +140,8 @@ func TestTheRecordOfAPodThatWentUnseenGoesAfterAnHour(t *testing.T) {
 		}
 	}
 	r.sweep(func(uid string) bool { return uid == "here" }, time.Now())
-	left, _ := filepath.Glob(filepath.Join(dir, "*"))
-	if len(left) != 2 || filepath.Base(left[0]) != "here.json" || filepath.Base(left[1]) != "young.json" {
-		t.Errorf("%v are left", left)
+	remaining, _ := filepath.Glob(filepath.Join(dir, "*"))
+	if len(remaining) != 2 || filepath.Base(remaining[0]) != "here.json" || filepath.Base(remaining[1]) != "young.json" {
+		t.Errorf("remaining files = %v, want here.json and young.json", remaining)
 	}
 }

@@ -10,97 +10,98 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// When the runtime of a machine counts as failing: nothing but failures that are not the
-// containers' own, of Pods with so many images, as some faults of an image look like a machine's.
+// Thresholds for declaring the runtime failing. Only consecutive failures that are not the
+// container's fault count. They must involve several images, because a broken image can look like a
+// broken host.
 const (
-	failingImages = 3
-	slowStart     = 30 * time.Second // a start that takes longer failed
-	memoryOfIll   = 10 * time.Minute // without news a failure is forgotten
-	quietFirst    = 5 * time.Minute  // after which a failing runtime is tried again
-	quietLongest  = time.Hour
+	failingImages   = 3
+	slowStart       = 30 * time.Second // a slower start counts as a failure
+	failureTTL      = 10 * time.Minute // how long a failure is remembered
+	minRuntimeRetry = 5 * time.Minute  // initial delay before a failing runtime is retried
+	maxRuntimeRetry = time.Hour
 )
 
-// runtimeHealth tells whether this machine's runtime starts containers as it should. A node
-// that is said to fail gets no Pods, and so no news: it is taken for well again after
-// a while, which doubles each time that was wrong.
+// runtimeHealth tracks whether the runtime can start containers. A failing node gets no Pods and
+// therefore no new results, so the condition is cleared after a delay. The delay doubles each time
+// the runtime turns out to be still failing.
 type runtimeHealth struct {
-	mu     sync.Mutex
-	failed map[string]time.Time // when an image last failed to start, since one did
-	last   string               // what went wrong
-	ill    time.Time            // when it began to fail, zero: it does not
-	quiet  time.Duration
-	moved  chan struct{}
+	mu           sync.Mutex
+	failed       map[string]time.Time // last failure by image, since the last successful start
+	lastErr      string               // last error
+	failingSince time.Time            // zero if healthy
+	retryDelay   time.Duration
+	changedC     chan struct{}
 }
 
 func newRuntimeHealth() *runtimeHealth {
-	return &runtimeHealth{failed: map[string]time.Time{}, quiet: quietFirst, moved: make(chan struct{})}
+	return &runtimeHealth{failed: map[string]time.Time{}, retryDelay: minRuntimeRetry, changedC: make(chan struct{})}
 }
 
-// started takes note of what came of starting a container of an image.
-func (w *runtimeHealth) started(ctx context.Context, image string, took time.Duration, err error) {
-	var own *container.SpecError
-	if ctx.Err() != nil || errors.As(err, &own) || errors.Is(err, container.ErrNoProfile) || errors.Is(err, container.ErrNotAllowed) {
-		return // nobody waited for it, or it is the Pod's own fault
+// started records the result of starting a container from image.
+func (h *runtimeHealth) started(ctx context.Context, image string, took time.Duration, err error) {
+	var specErr *container.SpecError
+	if ctx.Err() != nil || errors.As(err, &specErr) || errors.Is(err, container.ErrNoProfile) || errors.Is(err, container.ErrNotAllowed) {
+		return // canceled, or the Pod's own fault
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	now := time.Now()
 	switch {
 	case err != nil:
-		w.last = err.Error()
+		h.lastErr = err.Error()
 	case took > slowStart:
-		w.last = fmt.Sprintf("a container took %s to start", took.Round(time.Second))
+		h.lastErr = fmt.Sprintf("a container took %s to start", took.Round(time.Second))
 	default:
-		clear(w.failed)
-		w.quiet = quietFirst
-		if !w.ill.IsZero() {
-			w.ill = time.Time{}
-			w.tell()
+		clear(h.failed)
+		h.retryDelay = minRuntimeRetry
+		if !h.failingSince.IsZero() {
+			h.failingSince = time.Time{}
+			h.notify()
 		}
 		return
 	}
-	w.failed[image] = now
-	for name, at := range w.failed {
-		if now.Sub(at) > memoryOfIll {
-			delete(w.failed, name)
+	h.failed[image] = now
+	for name, at := range h.failed {
+		if now.Sub(at) > failureTTL {
+			delete(h.failed, name)
 		}
 	}
-	if len(w.failed) >= failingImages && w.ill.IsZero() {
-		w.ill = now
-		w.tell()
+	if len(h.failed) >= failingImages && h.failingSince.IsZero() {
+		h.failingSince = now
+		h.notify()
 	}
 }
 
-func (w *runtimeHealth) tell() {
-	close(w.moved)
-	w.moved = make(chan struct{})
+func (h *runtimeHealth) notify() {
+	close(h.changedC)
+	h.changedC = make(chan struct{})
 }
 
-// trouble says what is wrong with the runtime, empty if nothing is.
-func (w *runtimeHealth) trouble() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.ill.IsZero() {
+// problem describes what is wrong with the runtime, or returns "".
+func (h *runtimeHealth) problem() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.failingSince.IsZero() {
 		return ""
 	}
-	newest := w.ill
-	for _, at := range w.failed {
+	newest := h.failingSince
+	for _, at := range h.failed {
 		if at.After(newest) {
 			newest = at
 		}
 	}
-	if time.Since(newest) >= w.quiet {
-		w.ill = time.Time{}
-		w.quiet = min(2*w.quiet, quietLongest)
-		clear(w.failed)
+	if time.Since(newest) >= h.retryDelay {
+		h.failingSince = time.Time{}
+		h.retryDelay = min(2*h.retryDelay, maxRuntimeRetry)
+		clear(h.failed)
 		return ""
 	}
-	return "containers of several images do not start, one after the other: " + w.last
+	return "containers of several images failed to start in a row: " + h.lastErr
 }
 
-// changed is closed when trouble answers differently, other than by time alone.
-func (w *runtimeHealth) changed() <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.moved
+// changed returns a channel that is closed when the result of problem changes, except by expiry.
+func (h *runtimeHealth) changed() <-chan struct{} {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.changedC
 }

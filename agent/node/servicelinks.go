@@ -9,7 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// services are those whose variables a Pod gets: all of its namespace, as they are now.
+// services returns the Services for which the Pod gets environment variables: all that currently
+// exist in its namespace.
 func (w *podWorker) services(pod *corev1.Pod) ([]*corev1.Service, error) {
 	if links := pod.Spec.EnableServiceLinks; links != nil && !*links {
 		return nil, nil

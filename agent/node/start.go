@@ -15,63 +15,63 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// An ending is when an attempt ended, by the clock that durations are measured with.
-type ending struct {
+// exitTime is when an attempt exited, on the monotonic clock.
+type exitTime struct {
 	id container.ID
 	at time.Time
 }
 
-// A waitingReason is what the status says about a container that does not run.
+// waitingReason is the reason and message in the status of a waiting container.
 type waitingReason struct{ reason, message string }
 
-// A retryState spaces out attempts at what does not work.
+// retryState is the backoff state of a container that failed to start.
 type retryState struct {
 	tries  int
 	at     time.Time
-	config bool // something was missing that its Pod names, or was not allowed
+	config bool // an object that the Pod references was missing or not allowed
 }
 
-// An action is one step of one container: what to run now, side by side with
-// the other containers', and when to look again.
+// action is one step for one container: a function to run now, concurrently with the other
+// containers' actions, and the time of the next sync.
 type action struct {
 	run func(context.Context) outcome
 	at  time.Time
 }
 
-// An outcome is what came of an action. Actions run beside each other, so they
-// leave it to settle to change the worker.
+// outcome is the result of an action. Actions run concurrently, so they do not modify the worker;
+// applyOutcome does.
 type outcome struct {
 	container string
 	started   bool
-	id        container.ID   // of what was started
-	note      *waitingReason // why it could not be started
-	hopeless  bool           // and would not be next time either
-	unwanted  bool           // it was not started, as its Pod is no longer to run
-	err       error          // for the log, tried again in a second
+	id        container.ID   // the started attempt
+	waiting   *waitingReason // why the start failed
+	permanent bool           // a retry would fail the same way
+	unwanted  bool           // not started, because the Pod should no longer run
+	err       error          // logged, and retried after a second
 }
 
-// prepare decides, in the worker's own goroutine, what a container needs.
-func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspec.Member, have []container.Status) action {
+// prepare returns the next action for a container. It runs in the worker's goroutine.
+func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspec.Member, statuses []container.Status) action {
 	now, c := time.Now(), m.Container
-	attempts := containerspec.AttemptsOf(c.Name, have)
+	attempts := containerspec.AttemptsOf(c.Name, statuses)
 	unhealthy := false
 	if p := w.probes[c.Name]; p != nil && len(attempts) > 0 && p.id == attempts[0].ID {
 		unhealthy = p.unhealthy()
 	}
 	if len(attempts) > 0 {
-		_, err := w.hooked(attempts[0].ID)
+		_, err := w.postStartState(attempts[0].ID)
 		unhealthy = unhealthy || err != nil
 	}
 	restarts := func(last container.Status) bool {
 		return containerspec.Restarts(pod, m, last) && !containerspec.StaysStopped(pod, m, last)
 	}
-	s := planContainer(restarts, attempts, unhealthy, w.endOf(c.Name, attempts), now)
-	switch s.do {
+	s := planContainer(restarts, attempts, unhealthy, w.lastExit(c.Name, attempts), now)
+	switch s.kind {
 	case doNothing:
 		delete(w.waitingReasons, c.Name)
 		return action{}
 	case doWait:
-		w.waitingReasons[c.Name] = &waitingReason{"CrashLoopBackOff", backingOff(attempts[0].FinishedAt, s.streak)}
+		w.waitingReasons[c.Name] = &waitingReason{"CrashLoopBackOff", backoffMessage(attempts[0].FinishedAt, s.streak)}
 		return action{at: s.at}
 	case doRestart:
 		return action{run: func(ctx context.Context) outcome { return w.restart(ctx, pod, c, attempts[0].ID) }}
@@ -79,8 +79,8 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 	}
 	if at, why := w.node.mayStart(pod, now); !at.IsZero() {
 		if why != "" && w.waitingReasons[c.Name] == nil {
-			w.log.Warn("a Pod waits for a leader", "why", why)
-			w.waitingReasons[c.Name] = &waitingReason{reasonAlone, why}
+			w.log.Warn("pod is waiting for a leader", "why", why)
+			w.waitingReasons[c.Name] = &waitingReason{reasonWaitingForLeader, why}
 		}
 		return action{at: at}
 	}
@@ -88,99 +88,99 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 		return action{at: f.at}
 	}
 	first := w.pulls[c.Name] == nil
-	digest, again := w.fetched(ctx, pod, c)
+	digest, retryAt := w.pollImage(ctx, pod, c)
 	if digest == "" {
-		if first && w.beginsAhead(pod) {
-			again = earlier(again, now.Add(aheadPatience))
+		if first && w.reserveEarly(pod) {
+			retryAt = earlier(retryAt, now.Add(earlySlotTimeout))
 		}
-		return action{at: again}
+		return action{at: retryAt}
 	}
-	if !w.mayBegin(pod) {
+	if !w.takeStartSlot(pod) {
 		delete(w.waitingReasons, c.Name)
 		return action{}
 	}
-	if at := w.unleasedUntil(pod, c, now); !at.IsZero() {
+	if at := w.leaseRetryTime(pod, c, now); !at.IsZero() {
 		return action{at: at}
 	}
-	delete(w.pulls, c.Name) // a restart asks again: the name may mean another image then
+	delete(w.pulls, c.Name) // resolve again on restart: the tag may have moved
 	return action{run: func(ctx context.Context) outcome { return w.start(ctx, pod, c, s, digest) }}
 }
 
-// aheadPatience is how long a Pod keeps its turn before it has its image.
-const aheadPatience = 200 * time.Millisecond
+// earlySlotTimeout is how long a Pod may hold a start slot before it has its image.
+const earlySlotTimeout = 200 * time.Millisecond
 
-// beginsAhead takes the turn of a Pod whose image is looked for, if nobody waits for one,
-// and asks for its lease: most images are here already. Without its turn it would only
-// have a lease that lapses.
-func (w *podWorker) beginsAhead(pod *corev1.Pod) bool {
-	if w.made || !w.node.turns.Idle() || !w.node.turns.Take(pod) {
+// reserveEarly takes a start slot, if one is free, and requests the lease while the Pod's image is
+// being resolved, because most images are already present. Without a slot, the lease would only
+// expire unused.
+func (w *podWorker) reserveEarly(pod *corev1.Pod) bool {
+	if w.hasSandbox || !w.node.startQueue.Idle() || !w.node.startQueue.Take(pod) {
 		return false
 	}
-	w.asks = true
+	w.needsSlot = true
 	w.node.leases.mayStart(pod)
 	return true
 }
 
-// unleasedUntil tells when to ask again for a Pod that may not start without its lease;
-// zero: it may start. Others have its turn if that takes long.
-func (w *podWorker) unleasedUntil(pod *corev1.Pod, c *corev1.Container, now time.Time) time.Time {
+// leaseRetryTime returns when to check again for a Pod that is waiting for its lease, or zero if
+// the Pod may start. If the wait is long, the Pod gives up its start slot.
+func (w *podWorker) leaseRetryTime(pod *corev1.Pod, c *corev1.Container, now time.Time) time.Time {
 	if w.node.leases.mayStart(pod) {
-		w.unleased = time.Time{}
+		w.leaseWaitStart = time.Time{}
 		return time.Time{}
 	}
-	if w.unleased.IsZero() {
-		w.unleased = now
+	if w.leaseWaitStart.IsZero() {
+		w.leaseWaitStart = now
 	}
-	if now.Sub(w.unleased) >= leaseTold {
+	if now.Sub(w.leaseWaitStart) >= leaseReportDelay {
 		w.waitingReasons[c.Name] = &waitingReason{"WaitingForLease", "no leader with a quorum has granted this Pod's lease yet"}
-		w.asks = false
+		w.needsSlot = false
 	}
-	return now.Add(leaseTold)
+	return now.Add(leaseReportDelay)
 }
 
-// backingOff says how long a container that ended at a time waits for its restart, and
-// when that is by the clock of this machine: the same however often it is asked, as
-// statuses are written down.
-func backingOff(ended time.Time, streak int) string {
+// backoffMessage describes the restart backoff of a container that exited at the given time. The
+// message contains an absolute time so that it stays constant, because every status change is a
+// write to the store.
+func backoffMessage(ended time.Time, streak int) string {
 	wait := backoff(streak)
-	return fmt.Sprintf("back-off %s, next try at %s, after %d early ends in a row",
+	return fmt.Sprintf("back-off %s, next restart at %s (exited %d times in a row)",
 		wait, ended.Add(wait).UTC().Round(time.Second).Format(time.RFC3339), streak)
 }
 
-// endOf is when the newest attempt ended, which is asked again and again and must
-// not move with the wall clock.
-func (w *podWorker) endOf(name string, attempts []container.Status) time.Time {
+// lastExit returns when the newest attempt exited. The result is cached so that it does not move
+// with the wall clock.
+func (w *podWorker) lastExit(name string, attempts []container.Status) time.Time {
 	if len(attempts) == 0 || attempts[0].State == container.Running {
-		delete(w.ends, name)
+		delete(w.exits, name)
 		return time.Time{}
 	}
 	last := attempts[0]
-	end := w.ends[name]
+	end := w.exits[name]
 	if end.id != last.ID {
-		end = ending{last.ID, w.node.ago(last.FinishedAt)}
-		w.ends[name] = end
+		end = exitTime{last.ID, w.node.monotonic(last.FinishedAt)}
+		w.exits[name] = end
 	}
 	return end.at
 }
 
 func (w *podWorker) restart(ctx context.Context, pod *corev1.Pod, c *corev1.Container, id container.ID) outcome {
-	grace, why := graceOf(pod), "failed its probe"
+	grace, why := terminationGrace(pod), "failed its probe"
 	if p := w.probes[c.Name]; p != nil && p.id == id {
 		grace = p.grace(grace)
 	}
-	if _, err := w.hooked(id); err != nil {
-		why = "failed its postStart"
+	if _, err := w.postStartState(id); err != nil {
+		why = "failed its postStart hook"
 	}
 	w.event(pod, corev1.EventTypeNormal, "Killing", "container "+c.Name+" "+why+" and will be stopped")
-	return outcome{container: c.Name, err: w.end(ctx, pod, id, grace)}
+	return outcome{container: c.Name, err: w.stopContainer(ctx, pod, id, grace)}
 }
 
-// start runs one attempt. What goes wrong is told in the status.
+// start starts one attempt. Failures are reported in the Pod's status.
 func (w *podWorker) start(ctx context.Context, pod *corev1.Pod, c *corev1.Container, s step, digest string) outcome {
 	out := outcome{container: c.Name}
 	for _, id := range s.remove {
 		if err := w.remove(ctx, id); err != nil {
-			w.log.Warn("cannot remove an old container", "container", id.String(), "err", err)
+			w.log.Warn("cannot remove old container", "container", id.String(), "err", err)
 		}
 	}
 	// The driver does not list a container that never ran, so the Pod's cleanup would not find the
@@ -196,47 +196,48 @@ func (w *podWorker) start(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 		out.err = ctx.Err()
 	default:
 		out.err = w.remove(ctx, id)
-		out.note, out.hopeless = &waitingReason{reason, err.Error()}, hopeless(err)
+		out.waiting, out.permanent = &waitingReason{reason, err.Error()}, isPermanent(err)
 		var program *container.ProgramError
-		if errors.As(err, &program) { // whoever wrote the command needs no more
-			out.note.message = program.Error()
+		if errors.As(err, &program) { // the user needs only the error about the command
+			out.waiting.message = program.Error()
 		}
 	}
 	return out
 }
 
-// settle takes note of what came of an action, and returns when to try again.
-func (w *podWorker) settle(ctx context.Context, pod *corev1.Pod, out outcome) time.Time {
+// applyOutcome updates the worker with the outcome of an action, and returns when to retry.
+func (w *podWorker) applyOutcome(ctx context.Context, pod *corev1.Pod, out outcome) time.Time {
 	switch {
 	case out.started:
 		delete(w.failed, out.container)
 		delete(w.waitingReasons, out.container)
 		w.event(pod, corev1.EventTypeNormal, "Started", "started container "+out.container)
 		w.startHook(ctx, pod, containerspec.ContainerNamed(pod, out.container), out.id)
-	case out.note != nil:
+	case out.waiting != nil:
 		f := w.failed[out.container]
 		f.tries++
 		f.at = time.Now().Add(max(time.Second, backoff(f.tries)))
-		f.config = out.note.reason == reasonConfig
+		f.config = out.waiting.reason == reasonConfig
 		w.failed[out.container] = f
-		if out.hopeless && f.tries == 1 {
-			return f.at // it is told once the second try has confirmed it
+		if out.permanent && f.tries == 1 {
+			return f.at // report it once a second attempt confirms it
 		}
-		if out.hopeless {
-			out.note.reason = object.ReasonStartError
+		if out.permanent {
+			out.waiting.reason = object.ReasonStartError
 		}
 		if f.config && f.tries == 1 {
-			return f.at // what a new Pod names comes a moment after it
+			return f.at // referenced objects arrive shortly after a new Pod
 		}
-		w.waitingReasons[out.container] = out.note
-		w.event(pod, corev1.EventTypeWarning, out.note.reason, out.note.message)
+		w.waitingReasons[out.container] = out.waiting
+		w.event(pod, corev1.EventTypeWarning, out.waiting.reason, out.waiting.message)
 		return f.at
 	}
 	return time.Time{}
 }
 
-// errUnwanted ends a start whose Pod was deleted or given up while an earlier step blocked.
-var errUnwanted = errors.New("the Pod is no longer to run")
+// errUnwanted aborts a start whose Pod was deleted or marked finished while an earlier step
+// blocked.
+var errUnwanted = errors.New("pod should no longer run")
 
 // unwanted reports whether the Pod has been deleted or has finished.
 func (w *podWorker) unwanted() bool {
@@ -248,17 +249,17 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	if w.unwanted() { // the sandbox may have taken long
 		return "", errUnwanted
 	}
-	defer w.node.leases.keep(pod)()
+	defer w.node.leases.hold(pod)()
 	img, err := w.node.cfg.Images.Config(ctx, digest)
 	if err != nil {
-		return "InvalidImage", fmt.Errorf("read the configuration of image %s: %w", c.Image, err)
+		return "InvalidImage", fmt.Errorf("read configuration of image %s: %w", c.Image, err)
 	}
-	at := w.place()
-	if at.Services, err = w.services(pod); err != nil {
+	env := w.place()
+	if env.Services, err = w.services(pod); err != nil {
 		return reasonConfig, err
 	}
-	at.Left = func(text string) { w.event(pod, corev1.EventTypeWarning, "InvalidEnvironmentVariableNames", text) }
-	spec, err := containerspec.ContainerSpec(pod, c, img, at)
+	env.Left = func(text string) { w.event(pod, corev1.EventTypeWarning, "InvalidEnvironmentVariableNames", text) }
+	spec, err := containerspec.ContainerSpec(pod, c, img, env)
 	if err != nil {
 		return reasonConfig, err
 	}
@@ -270,14 +271,14 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.MessagePath = cmp.Or(c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
 	spec.ID = container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
 	spec.Labels[labelStreak] = strconv.Itoa(s.streak)
-	spec.Labels[labelImage], spec.Labels[labelSeen] = digest, w.node.seen(pod)
+	spec.Labels[labelImage], spec.Labels[labelPodVersion] = digest, w.node.podVersion(pod)
 	if err := w.mountVolumes(ctx, pod, c, &spec); err != nil {
 		return reasonConfig, err
 	}
 	if w.unwanted() {
 		return "", errUnwanted
 	}
-	began := time.Now()
+	start := time.Now()
 	if spec.RootFS, err = w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, digest), digest); err != nil {
 		return "CreateContainerError", fmt.Errorf("unpack image %s: %w", c.Image, err)
 	}
@@ -285,11 +286,11 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		return "", errUnwanted
 	}
 	if !w.node.leases.mayStart(pod) {
-		return "WaitingForLease", errors.New("the Pod's lease has run out meanwhile")
+		return "WaitingForLease", errors.New("the Pod's lease expired before the container could start")
 	}
 	unpacked := time.Now()
 	err = w.node.cfg.Driver.Start(ctx, spec)
-	w.record.made(spec.ID, unpacked.Sub(began), time.Since(unpacked))
+	w.record.setStartDurations(spec.ID, unpacked.Sub(start), time.Since(unpacked))
 	w.node.runtimeHealth.started(ctx, digest, time.Since(unpacked), err)
 	switch {
 	case errors.Is(err, container.ErrNoProfile):
@@ -300,11 +301,11 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	return "", nil
 }
 
-// hopeless tells whether a start would fail alike each time.
-func hopeless(err error) bool {
-	var own *container.SpecError
-	return errors.As(err, &own) && !own.Passing
+// isPermanent reports whether a start would fail with err every time.
+func isPermanent(err error) bool {
+	var specErr *container.SpecError
+	return errors.As(err, &specErr) && !specErr.Passing
 }
 
-// labelImage keeps the digest a container was started from.
+// labelImage is the container label that records the digest of its image.
 const labelImage = "image"

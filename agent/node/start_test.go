@@ -19,37 +19,37 @@ import (
 )
 
 func TestAStartThatWouldFailAlikeEachTimeSaysSo(t *testing.T) {
-	const again = "RunContainerError"
+	const runError = "RunContainerError"
 	for name, tt := range map[string]struct {
 		err  error
-		want []string // one for each try that is told
+		want []string // one per reported attempt
 	}{
-		"a misspelt command": {
+		"misspelled command": {
 			&container.SpecError{Err: errors.New("slep: not found")},
 			[]string{object.ReasonStartError, object.ReasonStartError},
 		},
-		"a folder that may come": {&container.SpecError{Err: errors.New("no such folder"), Passing: true}, []string{again, again, again}},
-		"a fault of the machine": {errors.New("no control group"), []string{again, again, again}},
+		"transient missing directory": {&container.SpecError{Err: errors.New("no such directory"), Passing: true}, []string{runError, runError, runError}},
+		"host error":                  {errors.New("no control group"), []string{runError, runError, runError}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Err: tt.err} })
 				defer w.run()()
 				w.putObject(newPod("a"))
-				pass(20 * time.Second)
+				advance(20 * time.Second)
 				if got := w.warnings(t); !slices.Equal(got, tt.want) {
 					t.Errorf("events %q, want %q", got, tt.want)
 				}
 				wait := w.get("a").Status.ContainerStatuses[0].State.Waiting
 				if wait == nil || wait.Reason != tt.want[len(tt.want)-1] {
-					t.Errorf("waits for %+v, want %s", wait, tt.want[len(tt.want)-1])
+					t.Errorf("waiting state = %+v, want %s", wait, tt.want[len(tt.want)-1])
 				}
 			})
 		})
 	}
 }
 
-// A hangingDisk blocks one step of a start for a minute, and counts what is made.
+// hangingDisk blocks one step of a start for a minute, and counts starts and root file systems.
 type hangingDisk struct {
 	container.Driver
 	step          string
@@ -62,9 +62,9 @@ func (d *hangingDisk) hang(step string) {
 	}
 }
 
-func (d *hangingDisk) Prepare(ctx context.Context, box container.Sandbox) error {
+func (d *hangingDisk) Prepare(ctx context.Context, sandbox container.Sandbox) error {
 	d.hang("sandbox")
-	return d.Driver.Prepare(ctx, box)
+	return d.Driver.Prepare(ctx, sandbox)
 }
 
 func (d *hangingDisk) Start(ctx context.Context, spec container.Spec) error {
@@ -110,8 +110,8 @@ func TestAPodThatEndsWhileItsStartBlocksIsNotStarted(t *testing.T) {
 		"gone": {meanwhile: func(w *world) {
 			w.commit(object.Delete(state.Key{Kind: object.KindPod, Namespace: "default", Name: "a"}, object.Version(w.get("a"))))
 		}},
-		"given up":      {meanwhile: edit(func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed }), stays: true},
-		"only labelled": {meanwhile: edit(func(p *corev1.Pod) { p.Labels = map[string]string{"a": "b"} }), starts: 1, stays: true},
+		"failed":       {meanwhile: edit(func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed }), stays: true},
+		"only labeled": {meanwhile: edit(func(p *corev1.Pod) { p.Labels = map[string]string{"a": "b"} }), starts: 1, stays: true},
 	} {
 		for _, step := range []string{"sandbox", "image", "root file system"} {
 			t.Run(name+"/"+step, func(t *testing.T) {
@@ -120,14 +120,14 @@ func TestAPodThatEndsWhileItsStartBlocksIsNotStarted(t *testing.T) {
 					disk := &hangingDisk{Driver: w.driver, step: step}
 					defer w.runNode(w.newNode(func(c *Config) { c.Driver, c.Images = disk, hangingImages{w, disk} }))()
 					w.putObject(newPod("a"))
-					pass(30 * time.Second)
+					advance(30 * time.Second)
 					tt.meanwhile(w)
-					pass(2 * time.Minute)
+					advance(2 * time.Minute)
 					if starts, roots := disk.starts.Load(), disk.roots.Load(); starts != tt.starts || roots != tt.starts {
 						t.Errorf("%d starts and %d root file systems, want %d of each", starts, roots, tt.starts)
 					}
 					if got := w.get("a") != nil; got != tt.stays {
-						t.Errorf("the Pod is there: %v, want %v", got, tt.stays)
+						t.Errorf("Pod exists = %v, want %v", got, tt.stays)
 					}
 					if got := w.warnings(t); len(got) > 0 {
 						t.Errorf("warnings %q, want none", got)
@@ -144,9 +144,9 @@ func TestFailedStartReleasesItsRootFileSystem(t *testing.T) {
 		disk := &hangingDisk{Driver: w.driver}
 		defer w.runNode(w.newNode(func(c *Config) { c.Driver, c.Images = disk, hangingImages{w, disk} }))()
 		w.putObject(newPod("a"))
-		pass(20 * time.Second)
+		advance(20 * time.Second)
 		w.delete("a", 30)
-		pass(time.Minute)
+		advance(time.Minute)
 		if starts, roots := disk.starts.Load(), disk.roots.Load(); starts == 0 || roots != 0 {
 			t.Errorf("%d root file systems are left after %d starts, want none", roots, starts)
 		}

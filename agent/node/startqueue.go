@@ -9,19 +9,19 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// startTurnTimeout is how long a start may keep others from theirs. One that takes longer
-// waits for something else than this machine, as a volume that is being filled.
-const startTurnTimeout = 30 * time.Second
+// startSlotTimeout is how long a Pod may hold a start slot. A slower start is waiting for something
+// other than the host, such as a volume that is being populated.
+const startSlotTimeout = 30 * time.Second
 
-// A startQueue bounds how many Pods begin at once. The others wait with nothing made of them:
-// each sandbox makes the next start dearer, and a lease has to be renewed.
+// startQueue bounds how many Pods start concurrently. Waiting Pods have no resources yet, because
+// each sandbox slows down later starts and each lease must be renewed.
 type startQueue struct {
 	wake func(types.UID)
 
 	mu    sync.Mutex
 	free  int
 	taken map[types.UID]bool
-	queue []waitingPod // by priority, then as they came
+	queue []waitingPod // by priority, then in arrival order
 }
 
 type waitingPod struct {
@@ -29,73 +29,74 @@ type waitingPod struct {
 	priority int32
 }
 
-// newStartQueue returns a startQueue with so many turns. wake is told of a Pod that has waited for its turn.
-func newStartQueue(atOnce int, wake func(types.UID)) *startQueue {
-	return &startQueue{wake: wake, free: atOnce, taken: map[types.UID]bool{}}
+// newStartQueue returns a startQueue with the given number of slots. It calls wake when a waiting
+// Pod gets a slot.
+func newStartQueue(slots int, wake func(types.UID)) *startQueue {
+	return &startQueue{wake: wake, free: slots, taken: map[types.UID]bool{}}
 }
 
-// Take tells whether it is a Pod's turn. If not, the Pod is woken once it is.
-func (t *startQueue) Take(pod *corev1.Pod) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// Acquire reports whether the Pod has a slot. If not, the Pod is queued and woken when it gets one.
+func (q *startQueue) Take(pod *corev1.Pod) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	switch {
-	case t.taken[pod.UID]:
+	case q.taken[pod.UID]:
 		return true
-	case t.free > 0:
-		t.free--
-		t.taken[pod.UID] = true
+	case q.free > 0:
+		q.free--
+		q.taken[pod.UID] = true
 		return true
-	case slices.ContainsFunc(t.queue, func(w waitingPod) bool { return w.uid == pod.UID }):
+	case slices.ContainsFunc(q.queue, func(w waitingPod) bool { return w.uid == pod.UID }):
 		return false
 	}
 	w := waitingPod{uid: pod.UID}
 	if pod.Spec.Priority != nil {
 		w.priority = *pod.Spec.Priority
 	}
-	at := len(t.queue)
-	for at > 0 && t.queue[at-1].priority < w.priority {
+	at := len(q.queue)
+	for at > 0 && q.queue[at-1].priority < w.priority {
 		at--
 	}
-	t.queue = slices.Insert(t.queue, at, w)
+	q.queue = slices.Insert(q.queue, at, w)
 	return false
 }
 
-// Idle tells whether the next one that asks would have its turn.
-func (t *startQueue) Idle() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.free > 0
+// Idle reports whether a slot is free.
+func (q *startQueue) Idle() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.free > 0
 }
 
-// Backlog tells whether Pods wait for their turn.
-func (t *startQueue) Backlog() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.queue) > 0
+// Backlog reports whether any Pod is waiting for a slot.
+func (q *startQueue) Backlog() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.queue) > 0
 }
 
-// Give ends the turn of a Pod, or its wait for one.
-func (t *startQueue) Give(uid types.UID) {
-	if next, ok := t.pass(uid); ok {
-		t.wake(next)
+// Release frees the Pod's slot or removes the Pod from the queue.
+func (q *startQueue) Give(uid types.UID) {
+	if next, ok := q.handOver(uid); ok {
+		q.wake(next)
 	}
 }
 
-// pass gives the turn of a Pod to the next that waits, if there is one.
-func (t *startQueue) pass(uid types.UID) (next types.UID, ok bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.taken[uid] {
-		t.queue = slices.DeleteFunc(t.queue, func(w waitingPod) bool { return w.uid == uid })
+// handOver passes the Pod's slot to the next waiting Pod, if any.
+func (q *startQueue) handOver(uid types.UID) (next types.UID, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.taken[uid] {
+		q.queue = slices.DeleteFunc(q.queue, func(w waitingPod) bool { return w.uid == uid })
 		return "", false
 	}
-	delete(t.taken, uid)
-	if len(t.queue) == 0 {
-		t.free++
+	delete(q.taken, uid)
+	if len(q.queue) == 0 {
+		q.free++
 		return "", false
 	}
-	next = t.queue[0].uid
-	t.queue = t.queue[1:]
-	t.taken[next] = true
+	next = q.queue[0].uid
+	q.queue = q.queue[1:]
+	q.taken[next] = true
 	return next, true
 }

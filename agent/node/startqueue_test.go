@@ -17,13 +17,14 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// mass is a node that starts two Pods at once, each of which takes a second.
-func mass(t *testing.T, pods int, start func(container.Spec) time.Duration) (w *world, stop func()) {
+// startPods runs a node with two start slots and assigns it the given number of Pods. start returns
+// how long each container takes to start.
+func startPods(t *testing.T, pods int, start func(container.Spec) time.Duration) (w *world, stop func()) {
 	w = newWorld(t, func(spec container.Spec) containertest.Process {
 		return containertest.Process{StartTime: start(spec), Runs: containertest.Forever}
 	})
 	n := w.newNode()
-	n.turns = newStartQueue(2, n.wake)
+	n.startQueue = newStartQueue(2, n.wake)
 	stop = w.runNode(n)
 	for i := range pods {
 		w.putObject(newPod(fmt.Sprint(i)))
@@ -31,7 +32,7 @@ func mass(t *testing.T, pods int, start func(container.Spec) time.Duration) (w *
 	return w, stop
 }
 
-func aSecond(container.Spec) time.Duration { return time.Second }
+func oneSecond(container.Spec) time.Duration { return time.Second }
 
 func (w *world) sandboxes() (names []string) {
 	w.t.Helper()
@@ -47,18 +48,18 @@ func (w *world) sandboxes() (names []string) {
 
 func TestNothingIsMadeOfAPodBeforeItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, stop := mass(t, 10, aSecond)
+		w, stop := startPods(t, 10, oneSecond)
 		defer stop()
-		pass(500 * time.Millisecond)
+		advance(500 * time.Millisecond)
 		for second := range 5 {
 			if got, want := len(w.sandboxes()), 2*(second+1); got != want {
-				t.Errorf("after %d.5 s there are %d sandboxes, want %d", second, got, want)
+				t.Errorf("after %d.5s: got %d sandboxes, want %d", second, got, want)
 			}
-			pass(time.Second)
+			advance(time.Second)
 		}
 		for i := range 10 {
 			if s := w.get(fmt.Sprint(i)).Status; s.Phase != corev1.PodRunning {
-				t.Errorf("after 5.5 s Pod %d is %s", i, s.Phase)
+				t.Errorf("after 5.5s: Pod %d is %s, want Running", i, s.Phase)
 			}
 		}
 	})
@@ -66,93 +67,93 @@ func TestNothingIsMadeOfAPodBeforeItsTurn(t *testing.T) {
 
 func TestAPodThatWaitsForItsTurnCanBeDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, stop := mass(t, 4, aSecond)
+		w, stop := startPods(t, 4, oneSecond)
 		defer stop()
-		pass(500 * time.Millisecond)
-		waits := ""
+		advance(500 * time.Millisecond)
+		queued := ""
 		for i := range 4 {
-			if name := fmt.Sprint(i); len(w.running(name)) == 0 && waits == "" {
+			if name := fmt.Sprint(i); len(w.running(name)) == 0 && queued == "" {
 				if list := w.sandboxes(); list[0] != name && list[1] != name {
-					waits = name
+					queued = name
 				}
 			}
 		}
-		w.delete(waits, 30)
-		pass(100 * time.Millisecond)
-		if w.get(waits) != nil {
-			t.Errorf("Pod %s is still there, of which nothing was made", waits)
+		w.delete(queued, 30)
+		advance(100 * time.Millisecond)
+		if w.get(queued) != nil {
+			t.Errorf("queued Pod %s was not deleted", queued)
 		}
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if got := len(w.sandboxes()); got != 3 {
-			t.Errorf("%d of the others have a sandbox, want 3", got)
+			t.Errorf("got %d sandboxes for the other Pods, want 3", got)
 		}
 	})
 }
 
 func TestAPodWithAHigherPriorityHasItsTurnFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, stop := mass(t, 10, aSecond)
+		w, stop := startPods(t, 10, oneSecond)
 		defer stop()
-		pass(500 * time.Millisecond)
+		advance(500 * time.Millisecond)
 		priority := int32(1000)
 		w.putObject(newPod("urgent", func(p *corev1.Pod) { p.Spec.Priority = &priority }))
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if len(w.running("urgent")) == 0 {
-			t.Error("it waits behind others")
+			t.Error("the high-priority Pod is queued behind the others")
 		}
 	})
 }
 
 func TestAStartThatHangsKeepsNobodyFromStarting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, stop := mass(t, 2, func(spec container.Spec) time.Duration {
+		w, stop := startPods(t, 2, func(spec container.Spec) time.Duration {
 			if spec.ID.Pod == "uid-last" {
 				return time.Second
 			}
 			return time.Hour
 		})
 		defer stop()
-		pass(time.Second)
+		advance(time.Second)
 		w.putObject(newPod("last"))
-		pass(startTurnTimeout + 2*time.Second)
+		advance(startSlotTimeout + 2*time.Second)
 		if len(w.running("last")) == 0 {
-			t.Error("it waits for others whose start hangs")
+			t.Error("the Pod is blocked by starts that hang")
 		}
 	})
 }
 
-// preparing counts how often sandboxes are prepared.
-type preparing struct {
+// prepareCounter counts calls to Prepare.
+type prepareCounter struct {
 	container.Driver
-	times atomic.Int64
+	calls atomic.Int64
 }
 
-func (p *preparing) Prepare(ctx context.Context, s container.Sandbox) error {
-	p.times.Add(1)
+func (p *prepareCounter) Prepare(ctx context.Context, s container.Sandbox) error {
+	p.calls.Add(1)
 	return p.Driver.Prepare(ctx, s)
 }
 
 func TestASandboxIsPreparedAgainWhenSomethingOfItWasTakenAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		driver := &preparing{Driver: w.driver}
+		driver := &prepareCounter{Driver: w.driver}
 		n := w.newNode(func(c *Config) { c.Driver = driver })
 		defer w.runNode(n)()
 		w.putObject(newPod("a"))
-		pass(time.Second)
-		for i := range 3 { // has it looked at again
+		advance(time.Second)
+		for i := range 3 { // trigger syncs
 			pod := w.get("a")
 			pod.Annotations = map[string]string{"look": fmt.Sprint(i)}
 			w.putObject(pod)
-			pass(time.Second)
+			advance(time.Second)
 		}
-		if got := driver.times.Load(); got != 1 {
-			t.Errorf("it was prepared %d times, want once", got)
+		if got := driver.calls.Load(); got != 1 {
+			t.Errorf("Prepare was called %d times, want 1", got)
 		}
 		n.Wake("uid-a")
-		pass(time.Second)
-		if got := driver.times.Load(); got != 2 {
-			t.Errorf("after something was taken away it was prepared %d times, want twice", got)
+		advance(time.Second)
+		if got := driver.calls.Load(); got != 2 {
+			t.Errorf("after Wake: Prepare was called %d times, want 2", got)
 		}
 	})
 }
@@ -160,8 +161,8 @@ func TestASandboxIsPreparedAgainWhenSomethingOfItWasTakenAway(t *testing.T) {
 func TestAPodThatStartsAtOnceSaysSoAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.ensure = func(ask imagepull.Request) error {
-			if ask.Reference == "slow" {
+		w.ensure = func(req imagepull.Request) error {
+			if req.Reference == "slow" {
 				time.Sleep(10 * time.Second)
 			}
 			return nil
@@ -169,13 +170,13 @@ func TestAPodThatStartsAtOnceSaysSoAlone(t *testing.T) {
 		defer w.run()()
 		w.putObject(newPod("fast"))
 		w.putObject(newPod("slow", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "slow" }))
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if s := w.get("slow").Status; len(s.ContainerStatuses) != 1 || s.ContainerStatuses[0].State.Waiting == nil {
-			t.Errorf("a Pod that waits for its image for 2 s says %+v", s)
+			t.Errorf("status after 2s of pulling = %+v, want a waiting container", s)
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		var said []corev1.PodPhase
+		var phases []corev1.PodPhase
 		for _, r := range w.reports {
 			for _, p := range r.GetPods() {
 				var s corev1.PodStatus
@@ -183,12 +184,12 @@ func TestAPodThatStartsAtOnceSaysSoAlone(t *testing.T) {
 					t.Fatal(err)
 				}
 				if p.GetName() == "fast" {
-					said = append(said, s.Phase)
+					phases = append(phases, s.Phase)
 				}
 			}
 		}
-		if !slices.Equal(said, []corev1.PodPhase{corev1.PodRunning}) {
-			t.Errorf("a Pod that starts at once says %q, want that it runs, once", said)
+		if !slices.Equal(phases, []corev1.PodPhase{corev1.PodRunning}) {
+			t.Errorf("reported phases = %q, want only Running", phases)
 		}
 	})
 }

@@ -14,32 +14,32 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A view is what the status of a Pod is made from.
+// view holds the inputs from which a Pod's status is computed.
 type view struct {
-	pod     *corev1.Pod
-	have    []container.Status
-	notes   map[string]*waitingReason // by container name
-	health  map[string]health         // by container name
-	words   map[container.ID]string   // last ones, of those that have ended
-	evicted string                    // why it ends for taking more than it may; empty: it does not
-	expired bool                      // its active deadline is over
-	waits   []string                  // what has to end or to be up before the Pod's own containers start
-	hostIP  string
-	podIP   string // its own, empty: it has none
-	now     time.Time
+	pod            *corev1.Pod
+	statuses       []container.Status
+	waitingReasons map[string]*waitingReason // by container name
+	health         map[string]health         // by container name
+	messages       map[container.ID]string   // termination messages of exited containers
+	evicted        string                    // eviction message; empty if not evicted
+	expired        bool                      // the active deadline has passed
+	blockers       []string                  // init containers and sidecars that block the app containers
+	hostIP         string
+	podIP          string // empty if the Pod has no address of its own
+	now            time.Time
 }
 
-// health is what probes say of a running container. Without probes both hold.
+// health is the probe state of a running container. Without probes, it is started and ready.
 type health struct {
 	started, ready bool
 
-	why     string // transcript of the failure that explains why not, "" if none is known
-	told    bool   // as an event
-	failing bool   // the readiness probe has reached its failure threshold
+	why      string // output of the failed probe, if known
+	reported bool   // an Event was recorded
+	failing  bool   // the readiness probe has reached its failure threshold
 }
 
-// podStatus computes the whole status of a Pod from what was seen. Times of
-// conditions and of the start are kept from the old status where nothing changed.
+// podStatus computes a Pod's complete status. The start time and the transition times of unchanged
+// conditions are kept from the old status.
 func podStatus(v view) corev1.PodStatus {
 	old := v.pod.Status
 	out := corev1.PodStatus{
@@ -54,7 +54,7 @@ func podStatus(v view) corev1.PodStatus {
 	if out.PodIP = v.podIP; v.pod.Spec.HostNetwork {
 		out.PodIP = v.hostIP
 	}
-	if containerspec.AllStopped(v.pod, v.have) {
+	if containerspec.AllStopped(v.pod, v.statuses) {
 		out.PodIP = "" // so that Services do not send traffic to it
 	}
 	if out.PodIP != "" {
@@ -72,11 +72,11 @@ func podStatus(v view) corev1.PodStatus {
 		}
 	}
 	out.Phase = phase(v, out)
-	if v.expired && !(out.Phase == corev1.PodSucceeded && containerspec.Over(v.pod, v.have)) && !slices.ContainsFunc(v.have, func(s container.Status) bool { return s.State == container.Running }) {
+	if v.expired && !(out.Phase == corev1.PodSucceeded && containerspec.Over(v.pod, v.statuses)) && !slices.ContainsFunc(v.statuses, func(s container.Status) bool { return s.State == container.Running }) {
 		out.Phase, out.Reason = corev1.PodFailed, "DeadlineExceeded"
-		out.Message = fmt.Sprintf("it was active for longer than its activeDeadlineSeconds, %d", *v.pod.Spec.ActiveDeadlineSeconds)
+		out.Message = fmt.Sprintf("the Pod was active for longer than its activeDeadlineSeconds (%d)", *v.pod.Spec.ActiveDeadlineSeconds)
 	}
-	if v.evicted != "" && !slices.ContainsFunc(v.have, func(s container.Status) bool { return s.State == container.Running }) {
+	if v.evicted != "" && !slices.ContainsFunc(v.statuses, func(s container.Status) bool { return s.State == container.Running }) {
 		out.Phase, out.Reason, out.Message = corev1.PodFailed, reasonEvicted, v.evicted
 	}
 	setConditions(&out, v)
@@ -86,9 +86,9 @@ func podStatus(v view) corev1.PodStatus {
 func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	c := m.Container
 	s := corev1.ContainerStatus{Name: c.Name, Image: c.Image}
-	attempts := containerspec.AttemptsOf(c.Name, v.have)
+	attempts := containerspec.AttemptsOf(c.Name, v.statuses)
 	waiting := func(n *waitingReason) {
-		if n == nil && len(v.waits) > 0 && !slices.Contains(v.waits[:1], c.Name) {
+		if n == nil && len(v.blockers) > 0 && !slices.Contains(v.blockers[:1], c.Name) {
 			n = &waitingReason{reason: "PodInitializing"}
 		}
 		if n == nil {
@@ -97,13 +97,13 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: n.reason, Message: n.message}
 	}
 	if len(attempts) == 0 {
-		waiting(v.notes[c.Name])
+		waiting(v.waitingReasons[c.Name])
 		no := false
 		s.Started = &no
 		return s
 	}
 	last := attempts[0]
-	s.RestartCount = int32(last.ID.Attempt) //nolint:gosec // a count of restarts, each of which took milliseconds
+	s.RestartCount = int32(last.ID.Attempt) //nolint:gosec // each restart takes milliseconds, so this cannot overflow
 	s.ContainerID = "runc://" + last.ID.String()
 	s.ImageID = last.Labels[labelImage]
 	if len(attempts) > 1 {
@@ -117,14 +117,14 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	}
 	no := false
 	s.Started = &no
-	if !containerspec.Restarts(v.pod, m, last) || containerspec.StaysStopped(v.pod, m, last) || containerspec.Over(v.pod, v.have) || v.expired || v.evicted != "" {
+	if !containerspec.Restarts(v.pod, m, last) || containerspec.StaysStopped(v.pod, m, last) || containerspec.Over(v.pod, v.statuses) || v.expired || v.evicted != "" {
 		s.State.Terminated = v.terminated(last)
 		s.Ready = m.Role == containerspec.RoleInit && last.ExitCode == 0
 		return s
 	}
 	s.LastTerminationState.Terminated = v.terminated(last)
-	n := v.notes[c.Name]
-	if n == nil && len(v.waits) == 0 {
+	n := v.waitingReasons[c.Name]
+	if n == nil && len(v.blockers) == 0 {
 		n = &waitingReason{"CrashLoopBackOff", "restarting"}
 	}
 	waiting(n)
@@ -133,15 +133,15 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 
 func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 	switch {
-	case containerspec.Stuck(v.pod, v.have):
+	case containerspec.Stuck(v.pod, v.statuses):
 		return corev1.PodFailed
-	case len(v.waits) > 0:
+	case len(v.blockers) > 0:
 		return corev1.PodPending
 	}
 	var running, succeeded, failed, waiting int
 	for i, m := range containerspec.MembersOf(v.pod)[:len(status.InitContainerStatuses)] {
-		if m.Role == containerspec.RoleSidecar && containerspec.Over(v.pod, v.have) && status.InitContainerStatuses[i].State.Running != nil {
-			running++ // it is about to be stopped
+		if m.Role == containerspec.RoleSidecar && containerspec.Over(v.pod, v.statuses) && status.InitContainerStatuses[i].State.Running != nil {
+			running++ // about to be stopped
 		}
 	}
 	for _, s := range status.ContainerStatuses {
@@ -154,7 +154,7 @@ func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 		case s.State.Terminated != nil:
 			failed++
 		case s.LastTerminationState.Terminated != nil:
-			running++ // between two runs
+			running++ // between two attempts
 		default:
 			waiting++
 		}
@@ -175,7 +175,7 @@ func setConditions(out *corev1.PodStatus, v view) {
 	old, now := v.pod.Status, v.now
 	var unready []string
 	for i, m := range containerspec.MembersOf(v.pod)[:len(out.InitContainerStatuses)] {
-		if s := &out.InitContainerStatuses[i]; m.Role == containerspec.RoleSidecar && !s.Ready && !containerspec.Over(v.pod, v.have) {
+		if s := &out.InitContainerStatuses[i]; m.Role == containerspec.RoleSidecar && !s.Ready && !containerspec.Over(v.pod, v.statuses) {
 			unready = append(unready, s.Name)
 		}
 	}
@@ -203,17 +203,17 @@ func setConditions(out *corev1.PodStatus, v view) {
 		}
 		if t == corev1.PodInitialized {
 			c = corev1.PodCondition{Status: corev1.ConditionTrue}
-			if len(v.waits) > 0 {
+			if len(v.blockers) > 0 {
 				c = corev1.PodCondition{
 					Status: corev1.ConditionFalse, Reason: "ContainersNotInitialized",
-					Message: "waiting for " + strings.Join(v.waits, ", "),
+					Message: "waiting for " + strings.Join(v.blockers, ", "),
 				}
 			}
 		}
 		c.Type, c.LastTransitionTime = t, metav1.Time{Time: now.Truncate(time.Second)}
 		out.Conditions = append(out.Conditions, c)
 	}
-	for _, c := range old.Conditions { // the scheduler's, and those that nobody here sets
+	for _, c := range old.Conditions { // keep conditions that others set, such as the scheduler
 		if c.Type != corev1.PodInitialized && c.Type != corev1.PodReady && c.Type != corev1.ContainersReady {
 			out.Conditions = append(out.Conditions, c)
 		}
@@ -234,10 +234,10 @@ func conditionOrder(t corev1.PodConditionType) int {
 	}, t)
 }
 
-// notReady says in one line what the Pod waits for, and whether that is what a probe was
-// answered.
+// notReady returns a one-line description of what the Pod is waiting for, and whether it includes a
+// probe's output.
 func notReady(v view, out *corev1.PodStatus, unready []string) (message string, probed bool) {
-	because := func(name, text string) (string, bool) {
+	withProbeOutput := func(name, text string) (string, bool) {
 		if why := v.health[name].why; why != "" {
 			return text + ": " + why, true
 		}
@@ -253,16 +253,16 @@ func notReady(v view, out *corev1.PodStatus, unready []string) (message string, 
 	}
 	for i, m := range containerspec.MembersOf(v.pod)[:len(out.InitContainerStatuses)] {
 		if s := out.InitContainerStatuses[i]; m.Role == containerspec.RoleInit && s.State.Running != nil {
-			return "init container " + s.Name + " runs", false
+			return "init container " + s.Name + " is running", false
 		}
 	}
 	for _, s := range slices.Concat(out.InitContainerStatuses, out.ContainerStatuses) {
 		if s.Started != nil && !*s.Started && s.State.Running != nil {
 			if c := containerspec.ContainerNamed(v.pod, s.Name); c != nil && c.StartupProbe == nil {
-				return "container " + s.Name + " runs, but its postStart is not over yet", false
+				return "container " + s.Name + " is running, but its postStart hook has not finished", false
 			}
-			return because(s.Name, "container "+s.Name+" runs, but its startup probe has not succeeded yet")
+			return withProbeOutput(s.Name, "container "+s.Name+" is running, but its startup probe has not succeeded yet")
 		}
 	}
-	return because(unready[0], "container "+unready[0]+" is not ready")
+	return withProbeOutput(unready[0], "container "+unready[0]+" is not ready")
 }

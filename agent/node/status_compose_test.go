@@ -41,7 +41,7 @@ func TestDockerRestartPolicies(t *testing.T) {
 			t.Parallel()
 			tt.last.ID, tt.last.State = container.ID{Pod: "p", Name: "c", Attempt: tt.attempt}, container.Exited
 			pod := composePod(map[string]string{"compose.skein.dev/restart.c": tt.policy})
-			pod.Status = podStatus(view{pod: pod, have: []container.Status{tt.last}, podIP: "10.0.0.1"})
+			pod.Status = podStatus(view{pod: pod, statuses: []container.Status{tt.last}, podIP: "10.0.0.1"})
 			if got := core.PodCondition(pod, corev1.PodReady).Reason; got != tt.want || pod.Status.Phase != corev1.PodRunning {
 				t.Errorf("phase %s, Ready has the reason %q; want Running, %q", pod.Status.Phase, got, tt.want)
 			}

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// What waits for a Pod tells by the reason, and not by the words, that a probe was answered.
+// Clients that wait for a Pod detect a failing probe by the reason, not by the message.
 func TestAReasonSaysThatAProbeFails(t *testing.T) {
 	for why, want := range map[string]string{"": "ContainersNotReady", "503 Service Unavailable": object.ReasonProbeFailing} {
 		started := true
@@ -19,7 +19,7 @@ func TestAReasonSaysThatAProbeFails(t *testing.T) {
 		setConditions(out, view{pod: pod, health: map[string]health{"c": {why: why}}})
 		for _, c := range out.Conditions {
 			if c.Type == corev1.ContainersReady && c.Reason != want || c.Type == corev1.PodReady && c.Reason != "ContainersNotReady" {
-				t.Errorf("probe says %q: %s is not so because of %s, want %s", why, c.Type, c.Reason, want)
+				t.Errorf("probe output %q: %s has reason %s, want %s", why, c.Type, c.Reason, want)
 			}
 		}
 	}

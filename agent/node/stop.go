@@ -16,31 +16,30 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// stopLeft stops what runs of a Pod that has ended: the leader gave it up while
-// this machine was away. Then it releases what no container of it needs any more.
-func (w *podWorker) stopLeft(ctx context.Context, pod *corev1.Pod) error {
+// stopFinished stops the remaining containers of a finished Pod, which the leader gave up on while
+// this node was unreachable. It then releases the Pod's resources.
+func (w *podWorker) stopFinished(ctx context.Context, pod *corev1.Pod) error {
 	w.stopProbes()
-	have := w.node.statuses(w.uid)
-	if slices.ContainsFunc(have, func(s container.Status) bool { return s.State == container.Running }) {
-		w.event(pod, corev1.EventTypeNormal, "Killing", "stopping what is left: "+pod.Status.Reason)
-		if err := w.stopAll(ctx, pod, have, time.Now()); err != nil {
+	statuses := w.node.statuses(w.uid)
+	if slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running }) {
+		w.event(pod, corev1.EventTypeNormal, "Killing", "stopping remaining containers: "+pod.Status.Reason)
+		if err := w.stopAll(ctx, pod, statuses, time.Now()); err != nil {
 			return err
 		}
 	}
-	if w.rests {
+	if w.terminal {
 		return nil
 	}
-	if err := w.rest(ctx); err != nil {
-		return fmt.Errorf("release what it has held: %w", err)
+	if err := w.releaseResources(ctx); err != nil {
+		return fmt.Errorf("release pod resources: %w", err)
 	}
-	w.rests = true
+	w.terminal = true
 	return nil
 }
 
-// rest gives back what a Pod holds that has ended for good, and is kept for people to
-// ask how: its volumes, its place on the network and its namespaces. Its address stays
-// its own, as it is in its status.
-func (w *podWorker) rest(ctx context.Context) error {
+// releaseResources releases the volumes, network attachment and namespaces of a finished Pod, which
+// is kept only for inspection. The Pod keeps its address, because its status still lists it.
+func (w *podWorker) releaseResources(ctx context.Context) error {
 	if w.node.cfg.Volumes != nil {
 		if err := w.node.cfg.Volumes.Remove(string(w.uid)); err != nil {
 			return err
@@ -55,19 +54,18 @@ func (w *podWorker) rest(ctx context.Context) error {
 	return nil
 }
 
-// delete stops the Pod within its grace period and tells the leader that
-// nothing is left of it.
+// delete stops the Pod within its grace period and reports to the leader that it is gone.
 func (w *podWorker) delete(ctx context.Context, pod *corev1.Pod) (time.Time, bool, error) {
 	for name := range w.probes {
 		w.stopProbe(name)
 	}
 	if len(w.node.statuses(w.uid)) > 0 {
-		if w.leaveBy.IsZero() || graceTold(pod) < w.leaveIn { // else it is tried again
-			w.event(pod, corev1.EventTypeNormal, "Killing", "stopping, with "+w.left(pod).Round(time.Second).String()+" to finish")
+		if w.stopDeadline.IsZero() || deletionGrace(pod) < w.gracePeriod { // otherwise this is a retry
+			w.event(pod, corev1.EventTypeNormal, "Killing", "stopping with a grace period of "+w.remainingGrace(pod).Round(time.Second).String())
 		}
 		w.release(ctx, pod)
 	}
-	err := w.clean(ctx, func() time.Time { return w.goneBy(pod) })
+	err := w.clean(ctx, func() time.Time { return w.terminationDeadline(pod) })
 	if err != nil && !w.onlyFilesLeft(ctx, err) {
 		return time.Time{}, false, err
 	}
@@ -75,8 +73,8 @@ func (w *podWorker) delete(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	return time.Time{}, false, err
 }
 
-// onlyFilesLeft tells whether all that is left of a Pod is what a disk that has turned
-// read-only does not give up: others need not wait for that before they run elsewhere.
+// onlyFilesLeft reports whether all that remains of the Pod are files that cannot be removed from a
+// read-only disk. Such files must not delay a replacement on another node.
 func (w *podWorker) onlyFilesLeft(ctx context.Context, err error) bool {
 	if !errors.Is(err, syscall.EROFS) {
 		return false
@@ -85,120 +83,118 @@ func (w *podWorker) onlyFilesLeft(ctx context.Context, err error) bool {
 	return err == nil && !slices.ContainsFunc(list, func(s container.Status) bool { return s.State == container.Running })
 }
 
-// releasePatience bounds how long a Pod that is to go waits for a leader that lets
-// the others let go of it.
-const releasePatience = 6 * time.Second
+// releaseTimeout bounds how long a terminating Pod waits for the leader to confirm that other nodes
+// have stopped sending it traffic.
+const releaseTimeout = 6 * time.Second
 
-// release waits until nobody sends the Pod anything new, and it has answered who
-// came: only then is it told to end, so no request is lost. A Pod that must go at once
-// does not wait.
+// release waits until the Pod receives no new connections and has answered the pending ones. The
+// Pod is signaled only after that, so no request is lost. A Pod without a grace period does not
+// wait.
 func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
-	if w.released || w.left(pod) == 0 || w.node.cfg.Network == nil {
+	if w.released || w.remainingGrace(pod) == 0 || w.node.cfg.Network == nil {
 		return
 	}
-	patience, cancel := context.WithTimeout(ctx, releasePatience)
+	releaseCtx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	var alone time.Time // since when nobody leads
-	for patience.Err() == nil {
+	var leaderlessSince time.Time // since when there has been no leader
+	for releaseCtx.Err() == nil {
 		tried := time.Now()
-		err := w.node.cfg.Network.Release(patience, pod)
+		err := w.node.cfg.Network.Release(releaseCtx, pod)
 		if err == nil {
 			break
 		}
-		if alone.IsZero() || time.Since(tried) > releaseRetry { // a leader was about it until now
-			alone = time.Now()
+		if leaderlessSince.IsZero() || time.Since(tried) > releaseRetry { // a leader was handling the request until now
+			leaderlessSince = time.Now()
 		}
-		if time.Since(alone) > leaderlessPatience {
-			w.log.Debug("nobody has let the Pod go", "err", err)
+		if time.Since(leaderlessSince) > leaderlessTimeout {
+			w.log.Debug("cannot confirm that traffic to pod has stopped", "err", err)
 			break
 		}
 		select {
-		case <-patience.Done():
+		case <-releaseCtx.Done():
 		case <-time.After(releaseRetry):
 		}
 	}
 	w.released = true
-	w.quiet(ctx, pod)
+	w.drainConnections(ctx, pod)
 }
 
-// quietPatience bounds how long a Pod may take to accept and answer who came to it,
-// and so does a quarter of its grace period.
-const quietPatience = 2 * time.Second
+// drainTimeout bounds how long a Pod may take to accept and answer pending connections. A quarter
+// of its grace period is a second bound.
+const drainTimeout = 2 * time.Second
 
-// quiet waits until the Pod has answered who came to it. A program that ends closes
-// its ports, and the kernel cuts off whoever it has not accepted by then: on a busy
-// machine it may be late.
-func (w *podWorker) quiet(ctx context.Context, pod *corev1.Pod) {
-	ctx, cancel := context.WithTimeout(ctx, min(quietPatience, w.left(pod)/4))
+// drainConnections waits until the Pod has answered its pending connections. When a process exits,
+// the kernel resets the connections that it has not accepted yet, and on a busy host it may be slow
+// to accept them.
+func (w *podWorker) drainConnections(ctx context.Context, pod *corev1.Pod) {
+	ctx, cancel := context.WithTimeout(ctx, min(drainTimeout, w.remainingGrace(pod)/4))
 	defer cancel()
 	if err := w.node.cfg.Driver.Quiet(ctx, string(w.uid)); err != nil {
-		w.log.Debug("the Pod is told to end before it has answered all who came", "err", err)
+		w.log.Debug("stopping pod with pending connections", "err", err)
 	}
 }
 
 const releaseRetry = 50 * time.Millisecond
 
-// leaderlessPatience is how long it tries where there is no leader to ask: longer than
-// most elections take. Where none comes the others hear of nothing new, and waiting
-// helps nobody.
-const leaderlessPatience = 1500 * time.Millisecond
+// leaderlessTimeout is how long release retries without a leader. It is longer than most elections.
+// If no leader is elected, other nodes receive no updates and waiting is useless.
+const leaderlessTimeout = 1500 * time.Millisecond
 
-// goneBy is by when a Pod has to be gone that is to go: its grace period counts
-// from when its first container is told to end, so from the first call, by no other
-// machine's clock. Where a shorter one is told later, the earlier end holds.
-func (w *podWorker) goneBy(pod *corev1.Pod) time.Time {
-	grace := graceTold(pod)
-	if by := time.Now().Add(grace); w.leaveBy.IsZero() || grace < w.leaveIn && by.Before(w.leaveBy) {
-		w.leaveIn, w.leaveBy = grace, by
+// terminationDeadline returns when a terminating Pod must be gone. The grace period starts at the
+// first call, when the first container is signaled, so it does not depend on another node's clock.
+// If the grace period is shortened later, the earlier deadline applies.
+func (w *podWorker) terminationDeadline(pod *corev1.Pod) time.Time {
+	grace := deletionGrace(pod)
+	if deadline := time.Now().Add(grace); w.stopDeadline.IsZero() || grace < w.gracePeriod && deadline.Before(w.stopDeadline) {
+		w.gracePeriod, w.stopDeadline = grace, deadline
 	}
-	return w.leaveBy
+	return w.stopDeadline
 }
 
-// left is how much of its grace period a Pod has left that is to go.
-func (w *podWorker) left(pod *corev1.Pod) time.Duration {
-	if w.leaveBy.IsZero() {
-		return graceTold(pod)
+// remainingGrace returns how much of a terminating Pod's grace period is left.
+func (w *podWorker) remainingGrace(pod *corev1.Pod) time.Duration {
+	if w.stopDeadline.IsZero() {
+		return deletionGrace(pod)
 	}
-	return max(time.Until(w.goneBy(pod)), 0)
+	return max(time.Until(w.terminationDeadline(pod)), 0)
 }
 
-// graceTold is the grace period that a Pod was given when it was to go.
-func graceTold(pod *corev1.Pod) time.Duration {
+// deletionGrace returns the grace period with which the Pod was deleted.
+func deletionGrace(pod *corev1.Pod) time.Duration {
 	if s := pod.DeletionGracePeriodSeconds; s != nil {
 		return time.Duration(*s) * time.Second
 	}
 	return 0
 }
 
-// lastBy is by when a Pod has to be gone whose row has vanished.
-func (w *podWorker) lastBy() time.Time {
+// orphanDeadline returns when a Pod whose row has disappeared must be gone.
+func (w *podWorker) orphanDeadline() time.Time {
 	if w.pod == nil || w.pod.DeletionTimestamp != nil {
-		w.leaveIn = 0
+		w.gracePeriod = 0
 		return time.Now()
 	}
-	return time.Now().Add(graceOf(w.pod))
+	return time.Now().Add(terminationGrace(w.pod))
 }
 
-// clean removes all of the Pod from this machine. By when it has to be gone is asked
-// for when nothing but its processes is between, as what comes before may take its
-// time. It returns early, with an error, when a shorter grace period comes in
-// meanwhile.
-func (w *podWorker) clean(ctx context.Context, by func() time.Time) error {
+// clean removes all of the Pod's resources from this node. It calls deadline just before it stops
+// the processes, because the earlier steps may be slow. It returns early with an error if the grace
+// period is shortened meanwhile.
+func (w *podWorker) clean(ctx context.Context, deadline func() time.Time) error {
 	w.stopProbes()
 	w.stopHooks()
 	for name, p := range w.pulls {
 		p.cancel()
 		delete(w.pulls, name)
 	}
-	mine, err := w.node.cfg.Driver.List(ctx, string(w.uid))
+	statuses, err := w.node.cfg.Driver.List(ctx, string(w.uid))
 	if err != nil {
 		return err
 	}
-	if err := w.stopAll(ctx, w.pod, mine, by()); err != nil {
+	if err := w.stopAll(ctx, w.pod, statuses, deadline()); err != nil {
 		return err
 	}
 	var errs []error
-	for _, s := range mine {
+	for _, s := range statuses {
 		errs = append(errs, w.remove(ctx, s.ID))
 		if w.pod != nil && rootKey(w.pod, s.ID, s.Labels[labelImage]) != s.ID.String() {
 			errs = append(errs, w.node.cfg.Images.Release(ctx, sharedRootKey(s.ID, s.Labels[labelImage])))
@@ -207,9 +203,9 @@ func (w *podWorker) clean(ctx context.Context, by func() time.Time) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	w.emptied.Store(true)
-	w.node.emptied.Notify()
-	if w.node.cfg.Volumes != nil { // while the sandbox is there, nobody forgets that there may be some
+	w.containersRemoved.Store(true)
+	w.node.containersRemoved.Notify()
+	if w.node.cfg.Volumes != nil { // before the sandbox, whose presence triggers a retry of this cleanup
 		if err := w.node.cfg.Volumes.Remove(string(w.uid)); err != nil {
 			return err
 		}
@@ -226,19 +222,19 @@ func (w *podWorker) clean(ctx context.Context, by func() time.Time) error {
 	return nil
 }
 
-// stopAll stops the containers side by side, and then the sidecars.
+// stopAll stops the app containers concurrently, and then the sidecars.
 func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []container.Status, deadline time.Time) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	least := time.Duration(0)
-	if time.Until(deadline) > 0 || w.leaveIn > 0 {
-		least = lastMoment // a sidecar is not killed because others took their time
+	minGrace := time.Duration(0)
+	if time.Until(deadline) > 0 || w.gracePeriod > 0 {
+		minGrace = minGracePeriod // do not kill a sidecar because other containers were slow
 	}
 	result := make(chan error, 1)
-	go func() { result <- w.stopInOrder(ctx, pod, list, deadline, least) }()
+	go func() { result <- w.stopInOrder(ctx, pod, list, deadline, minGrace) }()
 	woken := false
 	defer func() {
-		if woken { // for more than was looked at here
+		if woken { // the wakeup may have had other causes
 			w.wake()
 		}
 	}()
@@ -251,25 +247,25 @@ func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []contain
 			if at, ok := w.mustStopBy(); ok && at.Before(deadline.Add(-time.Second)) {
 				cancel()
 				if err := <-result; err == nil {
-					return nil // it had just stopped
+					return nil // it stopped just in time
 				}
-				return errors.New("grace period was cut short")
+				return errors.New("grace period was shortened")
 			}
 		}
 	}
 }
 
-// stopInOrder stops them by then; those that come later get at least that much.
-func (w *podWorker) stopInOrder(ctx context.Context, pod *corev1.Pod, list []container.Status, by time.Time, least time.Duration) error {
-	for i, together := range containerspec.StopOrder(pod, list) {
+// stopInOrder stops the containers by deadline. Groups after the first get at least minGrace.
+func (w *podWorker) stopInOrder(ctx context.Context, pod *corev1.Pod, list []container.Status, deadline time.Time, minGrace time.Duration) error {
+	for i, batch := range containerspec.StopOrder(pod, list) {
 		var group errgroup.Group
-		for _, s := range together {
+		for _, s := range batch {
 			if s.State == container.Running {
-				grace := max(time.Until(by), 0)
+				grace := max(time.Until(deadline), 0)
 				if i > 0 {
-					grace = max(grace, least)
+					grace = max(grace, minGrace)
 				}
-				group.Go(func() error { return w.end(ctx, pod, s.ID, grace) })
+				group.Go(func() error { return w.stopContainer(ctx, pod, s.ID, grace) })
 			}
 		}
 		if err := group.Wait(); err != nil {
@@ -279,7 +275,7 @@ func (w *podWorker) stopInOrder(ctx context.Context, pod *corev1.Pod, list []con
 	return nil
 }
 
-// mustStopBy tells by when the Pod has to be gone according to the store.
+// mustStopBy returns when the Pod must be gone according to the store.
 func (w *podWorker) mustStopBy() (time.Time, bool) {
 	pod, err := w.node.pod(w.uid)
 	if err != nil {
@@ -291,7 +287,7 @@ func (w *podWorker) mustStopBy() (time.Time, bool) {
 	if pod.DeletionTimestamp == nil {
 		return time.Time{}, false
 	}
-	return w.goneBy(pod), true
+	return w.terminationDeadline(pod), true
 }
 
 func (w *podWorker) remove(ctx context.Context, id container.ID) error {
@@ -307,17 +303,17 @@ func (w *podWorker) remove(ctx context.Context, id container.ID) error {
 	return w.node.cfg.Images.Release(ctx, id.String())
 }
 
-// finish stops the sidecars of a Pod whose own containers have ended for good, and
-// says how it ended.
-func (w *podWorker) finish(ctx context.Context, pod *corev1.Pod, have []container.Status) error {
+// finish stops the sidecars of a Pod whose app containers have terminated, and reports its final
+// status.
+func (w *podWorker) finish(ctx context.Context, pod *corev1.Pod, statuses []container.Status) error {
 	w.stopProbes()
 	w.stopHooks()
-	err := w.stopAll(ctx, pod, have, time.Now().Add(graceOf(pod)))
-	w.report(ctx, pod, w.relist(ctx, have))
+	err := w.stopAll(ctx, pod, statuses, time.Now().Add(terminationGrace(pod)))
+	w.report(ctx, pod, w.relist(ctx, statuses))
 	return err
 }
 
-func graceOf(pod *corev1.Pod) time.Duration {
+func terminationGrace(pod *corev1.Pod) time.Duration {
 	if s := pod.Spec.TerminationGracePeriodSeconds; s != nil {
 		return time.Duration(*s) * time.Second
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// keepDeletedVolumes puts volumes whose claims were deleted into the bin, and removes them
-// when their time is over, until ctx ends.
-func (n *Node) keepDeletedVolumes(ctx context.Context) error {
+// sweepDeletedVolumes moves the volumes of deleted claims to the trash and removes them when their
+// retention expires. It runs until ctx is done.
+func (n *Node) sweepDeletedVolumes(ctx context.Context) error {
 	if n.cfg.Volumes == nil {
 		return nil
 	}
@@ -28,7 +28,7 @@ func (n *Node) keepDeletedVolumes(ctx context.Context) error {
 	defer ticker.Stop()
 	for {
 		if err := n.sweepVolumes(ctx); err != nil {
-			n.log.Warn("volumes that were deleted stay as they are", "err", err)
+			n.log.Warn("cannot clean up deleted volumes", "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -44,35 +44,36 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 	if err != nil || len(assigned.Deleted) == 0 {
 		return err
 	}
-	deleted, here := assigned.Deleted, assigned.Volumes
+	deleted, volumes := assigned.Deleted, assigned.Volumes
 	for _, row := range store.List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return err
 		}
-		if !core.PodFinished(pod) { // as the leader counts them
+		if !core.PodFinished(pod) { // the same rule as the leader's
 			maps.DeleteFunc(deleted, func(id string, _ time.Time) bool { return core.UsesVolume(pod, id) })
 		}
 	}
 	now := n.cfg.Now()
-	maps.DeleteFunc(deleted, func(id string, until time.Time) bool { // it is being copied, and goes into the bin afterwards
-		return now.Before(until) && here[id].Owner == "" && len(here[id].Copies) > 0
+	maps.DeleteFunc(deleted, func(id string, until time.Time) bool { // still being replicated; trash it afterwards
+		return now.Before(until) && volumes[id].Owner == "" && len(volumes[id].Copies) > 0
 	})
-	return errors.Join(n.adoptDeleted(ctx, deleted, here), n.cfg.Volumes.Deleted(deleted, now))
+	return errors.Join(n.adoptDeleted(ctx, deleted, volumes), n.cfg.Volumes.Deleted(deleted, now))
 }
 
-// adoptDeleted makes volumes of the copies here whose deleted data has moved to this node: no Pod will.
-func (n *Node) adoptDeleted(ctx context.Context, deleted map[string]time.Time, here map[string]storage.NodeVolume) error {
-	there, err := n.cfg.Volumes.Volumes()
+// adoptDeleted promotes the local replicas of deleted volumes that have moved to this node. No Pod
+// will start and promote them.
+func (n *Node) adoptDeleted(ctx context.Context, deleted map[string]time.Time, volumes map[string]storage.NodeVolume) error {
+	existing, err := n.cfg.Volumes.Volumes()
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for id := range deleted {
-		if _, is := there[id]; is {
+		if _, exists := existing[id]; exists {
 			continue
 		}
-		if v, told := here[id]; told && v.Owner == "" && !v.Remove {
+		if v, ok := volumes[id]; ok && v.Owner == "" && !v.Remove {
 			errs = append(errs, n.cfg.Volumes.Adopt(ctx, id, v.Generation, v.Aside))
 		}
 	}

@@ -34,15 +34,16 @@ func TestDeletedDataStaysWhileAPodRunsWithIt(t *testing.T) {
 			storage.AnnotationDeletedVolumes: `{"running":"1970-01-01T00:00:00Z","finished":"1970-01-01T00:00:00Z"}`,
 		}}})
 		defer w.run()()
-		pass(2 * time.Minute)
-		left, err := w.volumes.Volumes()
-		if _, runs := left["running"]; err != nil || len(left) != 1 || !runs {
-			t.Errorf("there is %v, %v, want the data of the Pod that runs", left, err)
+		advance(2 * time.Minute)
+		remaining, err := w.volumes.Volumes()
+		if _, ok := remaining["running"]; err != nil || len(remaining) != 1 || !ok {
+			t.Errorf("Volumes() = %v, %v, want only the running Pod's volume", remaining, err)
 		}
 	})
 }
 
-// A copy is read from the volume's own folder, so the data waits for that outside of the bin.
+// Replication reads from the volume's directory, so the volume stays out of the trash until it has
+// been replicated.
 func TestDeletedDataGoesIntoTheBinOnceItIsCopied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
@@ -57,16 +58,16 @@ func TestDeletedDataGoesIntoTheBinOnceItIsCopied(t *testing.T) {
 		}}}
 		w.putObject(node)
 		defer w.run()()
-		pass(2 * time.Minute)
-		if in, err := w.volumes.Volumes(); err != nil || in["copied"] || !in["kept"] {
-			t.Errorf("in the bin are %v, %v", in, err)
+		advance(2 * time.Minute)
+		if trashed, err := w.volumes.Volumes(); err != nil || trashed["copied"] || !trashed["kept"] {
+			t.Errorf("Volumes() = %v, %v, want only the unreplicated volume in the trash", trashed, err)
 		}
 		node = node.DeepCopy()
 		node.Annotations[storage.AnnotationNodeVolumes] = `{"copied":{"claim":"default/a","generation":1}}`
 		w.putObject(node)
-		pass(2 * time.Minute)
-		if in, err := w.volumes.Volumes(); err != nil || !in["copied"] {
-			t.Errorf("once it is copied the bin has %v, %v", in, err)
+		advance(2 * time.Minute)
+		if trashed, err := w.volumes.Volumes(); err != nil || !trashed["copied"] {
+			t.Errorf("after replication: Volumes() = %v, %v, want the volume in the trash", trashed, err)
 		}
 	})
 }

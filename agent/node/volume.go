@@ -22,39 +22,39 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// Volumes makes the folders that Pods mount; volume.Store is the real one. Every
-// method may be repeated.
+// Volumes creates the directories that Pods mount. volume.Store implements it. All methods are
+// idempotent.
 type Volumes interface {
 	Empty(pod, name string, e volume.Empty) (string, error)
 	Files(pod, name string, files []volume.File, owner volume.Owner) (string, error)
 	Sub(pod, container string, number int, volume, sub string) (string, error)
 	Host(pod, container string, number int, path string, kind volume.HostType, sub string) (string, error)
-	// Persistent mounts a volume that outlives Pods.
+	// Persistent mounts a persistent volume.
 	Persistent(ctx context.Context, pod, container string, number int, v volume.Persistent, sub string) (string, error)
-	// Manual mounts a volume that people made.
+	// Manual mounts a manually provisioned volume.
 	Manual(ctx context.Context, pod, container string, number int, v volume.Manual, sub string) (string, error)
-	// Volumes lists those that outlive Pods, and Adopt has one go on from the copy that is here.
+	// Volumes lists the persistent volumes. Adopt promotes the local replica of one.
 	Volumes() (deleted map[string]bool, err error)
 	Adopt(ctx context.Context, id string, generation int64, aside string) error
-	// Deleted keeps volumes in a bin until the times given, and then removes them.
+	// Deleted keeps volumes in the trash until the given times, and then removes them.
 	Deleted(until map[string]time.Time, now time.Time) error
-	// Release takes away what Sub, Host and Persistent have mounted for a container.
+	// Release unmounts what Sub, Host and Persistent mounted for a container.
 	Release(pod, container string) error
-	// Remove takes away all of a Pod's.
+	// Remove removes all mounts and ephemeral volumes of a Pod.
 	Remove(pod string) error
-	// Used tells how many bytes of disk an empty folder takes, or that it has more
-	// entries than were to be looked at.
+	// Used returns the bytes that an emptyDir volume uses. over is true if it contains more than
+	// entries files.
 	Used(pod, name string, entries int) (bytes int64, over bool, err error)
 	containerspec.MemoryFiles
 }
 
-// TakeSource hears from a voter of the ConfigMaps and Secrets of this node's Pods.
+// UpdatePodConfig applies a voter's update of the ConfigMaps and Secrets of this node's Pods.
 func (n *Node) TakePodConfig(msg *skeinv1.SourcesResponse) { n.podConfig.Take(msg) }
 
-// PodConfig are the ConfigMaps and Secrets of this node's Pods.
+// PodConfig returns the ConfigMaps and Secrets of this node's Pods.
 func (n *Node) PodConfig() *containerspec.PodConfig { return n.podConfig }
 
-// watchPodConfig wakes the Pods when what they name may be different.
+// watchPodConfig wakes all Pods when their ConfigMaps or Secrets may have changed.
 func (n *Node) watchPodConfig(ctx context.Context) error {
 	for {
 		select {
@@ -62,19 +62,20 @@ func (n *Node) watchPodConfig(ctx context.Context) error {
 			return nil
 		case <-n.podConfig.News:
 		}
-		n.turn.Add(1)
+		n.configVersion.Add(1)
 		n.wakeAll()
 	}
 }
 
-// reasonConfig is why a container cannot be made: something that its Pod names is
-// not there, or not allowed.
+// reasonConfig is the waiting reason of a container whose Pod references something that is missing
+// or not allowed.
 const reasonConfig = "CreateContainerConfigError"
 
-// retryConfig has containers tried again that waited for what may be there now.
+// retryConfig clears the backoff of containers with configuration errors after a ConfigMap or
+// Secret update.
 func (w *podWorker) retryConfig() {
-	if turn := w.node.turn.Load(); w.turn != turn {
-		w.turn = turn
+	if version := w.node.configVersion.Load(); w.configVersion != version {
+		w.configVersion = version
 		for name, f := range w.failed {
 			if f.config {
 				f.at = time.Time{}
@@ -85,7 +86,7 @@ func (w *podWorker) retryConfig() {
 }
 
 func (w *podWorker) place() containerspec.Place {
-	host, _ := os.Hostname() // where it has none its Pods keep their own
+	host, _ := os.Hostname() // on error, Pods keep their own hostname
 	p := containerspec.Place{Hostname: host, Names: w.node.cfg.Network != nil, HostIP: w.node.cfg.Address.String(), Sources: w.node.podConfig, Machine: w.node.cfg.Machine, Resolv: w.node.cfg.Resolv}
 	if addr := w.node.addresses.Of(string(w.uid)); addr.IsValid() {
 		p.PodIP, p.MTU = addr.String(), w.node.cfg.Network.MTU()
@@ -93,12 +94,12 @@ func (w *podWorker) place() containerspec.Place {
 	return p
 }
 
-// rootName names a container's own mounts.
+// rootName returns the name under which an attempt's mounts are kept.
 func rootName(id container.ID) string { return id.Name + "." + strconv.Itoa(id.Attempt) }
 
-var errNoVolumes = errors.New("this machine makes no volumes")
+var errNoVolumes = errors.New("this node does not support volumes")
 
-// mountVolumes makes what a container mounts and says so in its spec.
+// mountVolumes sets up a container's volumes and adds the mounts to spec.
 func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1.Container, spec *container.Spec) error {
 	if len(c.VolumeMounts) == 0 {
 		return nil
@@ -106,8 +107,8 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 	if w.node.cfg.Volumes == nil {
 		return errNoVolumes
 	}
-	w.making.Lock() // containers of a Pod start beside each other
-	defer w.making.Unlock()
+	w.volumeMu.Lock() // a Pod's containers start concurrently
+	defer w.volumeMu.Unlock()
 	env := containerspec.ReadEnv(spec.Env)
 	options, err := mountopts.Parse(pod.Annotations[mountopts.Annotation])
 	if err != nil {
@@ -140,35 +141,35 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 	out := container.Mount{Type: "bind", Target: path.Clean("/" + m.MountPath)}
 	v := containerspec.VolumeNamed(pod, m.Name)
 	if v == nil {
-		return out, errors.New("the Pod has no such volume")
+		return out, errors.New("volume is not defined in the Pod")
 	}
 	sub, err := containerspec.SubPath(m, env)
 	if err != nil {
 		return out, err
 	}
-	made := w.node.cfg.Volumes
-	uid, box := string(w.uid), rootName(spec.ID)
+	volumes := w.node.cfg.Volumes
+	uid, attempt := string(w.uid), rootName(spec.ID)
 	readOnly := m.ReadOnly
 	switch {
 	case v.HostPath != nil:
 		if !spec.Security.Allowed.HostPaths {
-			return out, fmt.Errorf("the namespace %q does not allow hostPath (annotation %s)", pod.Namespace, object.AnnotationHostPath)
+			return out, fmt.Errorf("namespace %q does not allow hostPath volumes (annotation %s)", pod.Namespace, object.AnnotationHostPath)
 		}
 		kind := volume.HostAny
 		if v.HostPath.Type != nil {
 			kind = volume.HostType(*v.HostPath.Type)
 		}
-		out.Source, err = made.Host(uid, box, number, v.HostPath.Path, kind, sub)
+		out.Source, err = volumes.Host(uid, attempt, number, v.HostPath.Path, kind, sub)
 		out.Device = (kind == volume.HostCharDevice || kind == volume.HostBlockDevice) && sub == ""
 		sub = ""
 	case v.NFS != nil:
 		if !spec.Security.Allowed.NFS {
-			return out, fmt.Errorf("the namespace %q does not allow nfs (annotation %s)", pod.Namespace, core.AnnotationNFS)
+			return out, fmt.Errorf("namespace %q does not allow nfs volumes (annotation %s)", pod.Namespace, core.AnnotationNFS)
 		}
 		readOnly = readOnly || v.NFS.ReadOnly
-		// The name of no PersistentVolume has an underscore.
+		// PersistentVolume names cannot contain an underscore, so this name cannot collide.
 		export := volume.Manual{Name: "_" + v.Name, Path: v.NFS.Path, NFS: &volume.NFS{Server: v.NFS.Server, ReadOnly: v.NFS.ReadOnly}}
-		out.Source, err = w.mountManual(ctx, box, number, export, sub)
+		out.Source, err = w.mountManual(ctx, attempt, number, export, sub)
 		sub = ""
 	case core.ClaimOf(pod, v) != "":
 		claim := core.ClaimOf(pod, v)
@@ -179,24 +180,24 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		case err != nil:
 		case bound.Manual != nil:
 			readOnly = readOnly || bound.Manual.ReadOnly
-			out.Source, err = w.mountManual(ctx, box, number, containerspec.ManualOf(pod, &bound), sub)
+			out.Source, err = w.mountManual(ctx, attempt, number, containerspec.ManualOf(pod, &bound), sub)
 		default:
-			// One that a container has been started with is there, or lost.
-			keep := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Aside: bound.Aside, Owner: containerspec.OwnerOf(pod)}
-			keep.Root, keep.Populate = rootOf(options), options.Populate && spec.ID.Attempt == 0
+			// Once a container has started with the volume, a missing volume is lost, not new.
+			persistent := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Aside: bound.Aside, Owner: containerspec.OwnerOf(pod)}
+			persistent.Root, persistent.Populate = volumeRoot(options), options.Populate && spec.ID.Attempt == 0
 			if sub == "" && storage.BeginsWithImage(pod, v) {
-				keep.Begin = func(ctx context.Context) (volume.ImageFolder, error) {
+				persistent.Begin = func(ctx context.Context) (volume.ImageFolder, error) {
 					root, err := w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, spec.Labels[labelImage]), spec.Labels[labelImage])
 					return volume.ImageFolder{Root: root, Path: m.MountPath}, err
 				}
 			}
-			out.Source, err = made.Persistent(ctx, uid, box, number, keep, sub)
+			out.Source, err = volumes.Persistent(ctx, uid, attempt, number, persistent, sub)
 		}
 		sub = ""
 	case v.EmptyDir != nil && v.EmptyDir.Medium == corev1.StorageMediumMemory && options.Tmpfs:
 		return tmpfsMount(pod, m, v.EmptyDir, options), nil
 	case v.EmptyDir != nil:
-		out.Source, err = made.Empty(uid, v.Name, containerspec.EmptyOf(pod, v.EmptyDir))
+		out.Source, err = volumes.Empty(uid, v.Name, containerspec.EmptyOf(pod, v.EmptyDir))
 	default:
 		readOnly = true
 		if options.Plain && sub == "" {
@@ -207,7 +208,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		}
 	}
 	if err == nil && sub != "" {
-		out.Source, err = made.Sub(uid, box, number, out.Source, sub)
+		out.Source, err = volumes.Sub(uid, attempt, number, out.Source, sub)
 		if err == nil && (v.Secret != nil || v.ConfigMap != nil) {
 			err = chownFile(out.Source, options)
 		}
@@ -216,8 +217,8 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 	return out, err
 }
 
-// fileVolume makes a volume of small files and returns its folder. The caller
-// holds w.making.
+// fileVolume writes a volume of small files and returns its directory. The caller must hold
+// volumeMu.
 func (w *podWorker) fileVolume(pod *corev1.Pod, v *corev1.Volume) (string, error) {
 	files, err := containerspec.FilesOf(pod, v, w.place())
 	if err != nil {
@@ -226,14 +227,14 @@ func (w *podWorker) fileVolume(pod *corev1.Pod, v *corev1.Volume) (string, error
 	return w.node.cfg.Volumes.Files(string(w.uid), v.Name, files, containerspec.OwnerOf(pod))
 }
 
-// refreshVolumes brings the files of a Pod that runs up to date. What is not there
-// any more stays as it was: the containers have it.
+// refreshVolumes updates the file volumes of a running Pod. If a source was deleted, the files stay
+// as they are, because the containers are using them.
 func (w *podWorker) refreshVolumes(pod *corev1.Pod) {
 	if w.node.cfg.Volumes == nil {
 		return
 	}
-	w.making.Lock()
-	defer w.making.Unlock()
+	w.volumeMu.Lock()
+	defer w.volumeMu.Unlock()
 	options, _ := mountopts.Parse(pod.Annotations[mountopts.Annotation]) // mountVolumes reports errors
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
@@ -243,17 +244,17 @@ func (w *podWorker) refreshVolumes(pod *corev1.Pod) {
 		_, err := w.fileVolume(pod, v)
 		switch {
 		case err == nil:
-			delete(w.stale, v.Name)
-		case w.stale[v.Name] != err.Error():
-			w.stale[v.Name] = err.Error()
+			delete(w.refreshErrs, v.Name)
+		case w.refreshErrs[v.Name] != err.Error():
+			w.refreshErrs[v.Name] = err.Error()
 			if !errors.Is(err, containerspec.ErrUnheard) {
-				w.event(pod, corev1.EventTypeWarning, "FailedMount", "volume "+v.Name+" is not brought up to date: "+err.Error())
+				w.event(pod, corev1.EventTypeWarning, "FailedMount", "cannot update volume "+v.Name+": "+err.Error())
 			}
 		}
 	}
 }
 
-// mounts tells whether a container of the Pod mounts a volume.
+// mounts reports whether any container of the Pod mounts the named volume.
 func (w *podWorker) mounts(pod *corev1.Pod, name string) bool {
 	for _, m := range containerspec.MembersOf(pod) {
 		if slices.ContainsFunc(m.VolumeMounts, func(v corev1.VolumeMount) bool { return v.Name == name }) {

@@ -29,17 +29,17 @@ func TestPodWithAHungMountCanBeDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.runNode(w.newNode(func(c *Config) { c.Volumes = hungNFS{c.Volumes} }))()
-		w.tell(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "default", Allows: []string{core.AnnotationNFS}}})
+		w.sendSources(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "default", Allows: []string{core.AnnotationNFS}}})
 		nfs := corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "files.example.com", Path: "/srv"}}
-		w.putObject(newPod("a", mounting(corev1.Volume{Name: "files", VolumeSource: nfs})))
-		pass(time.Second)
+		w.putObject(newPod("a", withVolumes(corev1.Volume{Name: "files", VolumeSource: nfs})))
+		advance(time.Second)
 		w.putObject(newPod("b"))
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		if a, b := len(w.running("a")), len(w.running("b")); a != 0 || b != 1 {
-			t.Fatalf("%d containers run with the hung mount and %d without, want 0 and 1", a, b)
+			t.Fatalf("got %d running containers with the hung mount and %d without, want 0 and 1", a, b)
 		}
 		w.delete("a", 30)
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		if w.get("a") != nil {
 			t.Error("the Pod still exists")
 		}

@@ -21,8 +21,9 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// ErrVolumeTaken says that a Pod has begun to use a volume while its last changes were read.
-var ErrVolumeTaken = errors.New("a Pod has begun to use it meanwhile")
+// ErrVolumeTaken is returned if a Pod starts to use a volume while its final changes are being
+// read.
+var ErrVolumeTaken = errors.New("a Pod started using the volume in the meantime")
 
 // volumePods returns the Pods of this node that use any of the volumes, sorted by name.
 func (n *Node) volumePods(ids ...string) ([]*corev1.Pod, error) {
@@ -42,8 +43,8 @@ func (n *Node) volumePods(ids ...string) ([]*corev1.Pod, error) {
 	return out, nil
 }
 
-// VolumeImages are those of the Pods that use a volume: the digest by the reference, "" where a Pod
-// runs what the reference means.
+// VolumeImages returns the images of the Pods that use a volume, as pinned digests by reference.
+// The digest is "" if the Pod does not pin the image.
 func (n *Node) VolumeImages(id string) (map[string]string, error) {
 	pods, err := n.volumePods(id)
 	if err != nil {
@@ -61,66 +62,66 @@ func (n *Node) VolumeImages(id string) (map[string]string, error) {
 	return out, nil
 }
 
-// volumeUsers lists the Pods of which containers run that may write to a volume, by uid. One
-// that the cluster has forgotten may have any volume.
+// volumeUsers returns the UIDs of the Pods with running containers that may write to any of the
+// volumes. A Pod that is no longer in the store is assumed to use every volume.
 func (n *Node) volumeUsers(ctx context.Context, ids ...string) ([]string, error) {
-	have, err := n.cfg.Driver.List(ctx)
+	statuses, err := n.cfg.Driver.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	other := map[string]bool{}
+	unrelated := map[string]bool{}
 	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
-		other[row.UID] = true
+		unrelated[row.UID] = true
 	}
 	users, err := n.volumePods(ids...)
 	if err != nil {
 		return nil, err
 	}
 	for _, pod := range users {
-		delete(other, string(pod.UID))
+		delete(unrelated, string(pod.UID))
 	}
 	var out []string
-	for _, s := range have {
-		if s.State == container.Running && !other[s.ID.Pod] && !slices.Contains(out, s.ID.Pod) {
+	for _, s := range statuses {
+		if s.State == container.Running && !unrelated[s.ID.Pod] && !slices.Contains(out, s.ID.Pod) {
 			out = append(out, s.ID.Pod)
 		}
 	}
 	return out, nil
 }
 
-// VolumeUsed tells whether a Pod here has a volume, or may start with it.
+// VolumeUsed reports whether a local Pod uses the volume or may start with it.
 func (n *Node) VolumeUsed(ctx context.Context, id string) (bool, error) {
 	pods, err := n.volumePods(id)
-	if err != nil || slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return !finished(p) && !n.isEmptied(p.UID) }) {
+	if err != nil || slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return !finished(p) && !n.hasRemovedContainers(p.UID) }) {
 		return true, err
 	}
-	if n.startsWith(id) {
+	if n.mayStartWithVolume(id) {
 		return true, nil
 	}
 	users, err := n.volumeUsers(ctx, id)
 	return len(users) > 0, err
 }
 
-// VolumesFreed receives when the containers of a Pod that goes are gone, so that VolumeUsed may answer
-// differently. It has one listener.
-func (n *Node) VolumesFreed() <-chan struct{} { return n.emptied.C() }
+// VolumesFreed returns a channel that is signaled when the containers of a terminating Pod are
+// gone, which may change the result of VolumeUsed. It supports one receiver.
+func (n *Node) VolumesFreed() <-chan struct{} { return n.containersRemoved.C() }
 
-// isEmptied tells whether a Pod has no container any more, and gets none, though the cluster has not
-// forgotten it yet.
-func (n *Node) isEmptied(uid types.UID) bool {
+// hasRemovedContainers reports whether all of a Pod's containers are removed and no more will
+// start, although the Pod may still be in the store.
+func (n *Node) hasRemovedContainers(uid types.UID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	w := n.workers[uid]
-	return w != nil && w.emptied.Load()
+	return w != nil && w.containersRemoved.Load()
 }
 
-// startsWith tells whether a Pod with a volume is still seen to here. One that was deleted before it
-// ran may be on its way into a container.
-func (n *Node) startsWith(id string) bool {
+// mayStartWithVolume reports whether a worker is still handling a Pod that uses the volume. A Pod
+// that was deleted before it ran may be in the middle of starting a container.
+func (n *Node) mayStartWithVolume(id string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, w := range n.workers {
-		if pod := w.seen.Load(); pod != nil && !finished(pod) && !w.emptied.Load() && core.UsesVolume(pod, id) {
+		if pod := w.seen.Load(); pod != nil && !finished(pod) && !w.containersRemoved.Load() && core.UsesVolume(pod, id) {
 			return true
 		}
 	}
@@ -128,8 +129,8 @@ func (n *Node) startsWith(id string) bool {
 }
 
 // FreezeVolumes pauses all Pods that use any of the volumes, calls work, and resumes them, at the
-// latest after most. It fails if another Pod starts to use one of the volumes meanwhile.
-func (n *Node) FreezeVolumes(ctx context.Context, ids []string, most time.Duration, work func(context.Context) error) error {
+// latest after timeout. It fails if another Pod starts to use one of the volumes meanwhile.
+func (n *Node) FreezeVolumes(ctx context.Context, ids []string, timeout time.Duration, work func(context.Context) error) error {
 	users, err := n.volumeUsers(ctx, ids...)
 	if err != nil {
 		return err
@@ -137,34 +138,34 @@ func (n *Node) FreezeVolumes(ctx context.Context, ids []string, most time.Durati
 	if len(users) == 0 {
 		err = work(ctx)
 	} else {
-		n.noteFrozen(users, time.Now().Add(most))
-		err = n.cfg.Driver.Freeze(ctx, users, most, work)
-		n.noteFrozen(users, time.Now())
+		n.setFrozenUntil(users, time.Now().Add(timeout))
+		err = n.cfg.Driver.Freeze(ctx, users, timeout, work)
+		n.setFrozenUntil(users, time.Now())
 	}
 	if err != nil {
 		return err
 	}
-	now, err := n.volumeUsers(ctx, ids...)
-	if err == nil && slices.ContainsFunc(now, func(uid string) bool { return !slices.Contains(users, uid) }) {
+	current, err := n.volumeUsers(ctx, ids...)
+	if err == nil && slices.ContainsFunc(current, func(uid string) bool { return !slices.Contains(users, uid) }) {
 		return ErrVolumeTaken
 	}
 	return err
 }
 
-// noteFrozen has the probes of Pods forgive what failed before a time.
-func (n *Node) noteFrozen(pods []string, until time.Time) {
+// setFrozenUntil makes the Pods ignore failures of probes that start before until.
+func (n *Node) setFrozenUntil(pods []string, until time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, uid := range pods {
 		if w := n.workers[types.UID(uid)]; w != nil {
-			w.frozen.Store(&until)
+			w.frozenUntil.Store(&until)
 		}
 	}
 }
 
-// stoodStill tells whether a Pod was frozen at a time, or after it.
-func (w *podWorker) stoodStill(since time.Time) bool {
-	until := w.frozen.Load()
+// frozenSince reports whether the Pod was frozen at or after the given time.
+func (w *podWorker) frozenSince(since time.Time) bool {
+	until := w.frozenUntil.Load()
 	return until != nil && !since.After(*until)
 }
 
@@ -173,8 +174,9 @@ func (n *Node) LockVolumes(ctx context.Context, ids []string) (unlock func(), er
 	return n.hookLocks.Lock(ctx, ids)
 }
 
-// hookPatience is how long a command before or after a copy may take: it may dump a database.
-const hookPatience = 30 * time.Minute
+// copyHookTimeout bounds a before-copy or after-copy hook. It is long because a hook may dump a
+// database.
+const copyHookTimeout = 30 * time.Minute
 
 // VolumeHook runs the command in an annotation for each volume: in the first running Pod that uses
 // the volume and has the annotation, in its first container that mounts the volume. A Pod with
@@ -186,12 +188,12 @@ func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) 
 	}
 	var errs []error
 	for _, pod := range pods {
-		text, given := pod.Annotations[annotation]
+		text, ok := pod.Annotations[annotation]
 		name := mountingContainer(pod, ids)
-		if !given || name == "" || finished(pod) || pod.DeletionTimestamp != nil {
+		if !ok || name == "" || finished(pod) || pod.DeletionTimestamp != nil {
 			continue
 		}
-		if _, err := n.runningIn(string(pod.UID), name); errors.Is(err, container.ErrNotFound) {
+		if _, err := n.runningContainer(string(pod.UID), name); errors.Is(err, container.ErrNotFound) {
 			continue // it is about to start, or in backoff
 		}
 		if annotation == storage.AnnotationBeforeCopy {
@@ -213,7 +215,7 @@ func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) 
 }
 
 func (n *Node) runHook(ctx context.Context, pod *corev1.Pod, name string, args []string) error {
-	ctx, cancel := context.WithTimeout(ctx, hookPatience)
+	ctx, cancel := context.WithTimeout(ctx, copyHookTimeout)
 	defer cancel()
 	var out tail
 	code, err := n.PodExec(ctx, string(pod.UID), name, container.ExecSpec{Args: args, Stdout: &out, Stderr: &out})
@@ -221,11 +223,11 @@ func (n *Node) runHook(ctx context.Context, pod *corev1.Pod, name string, args [
 	case errors.Is(ctx.Err(), context.Canceled):
 		return context.Cause(ctx)
 	case ctx.Err() != nil:
-		return fmt.Errorf("the command in pod/%s has not ended within %v", pod.Name, hookPatience)
+		return fmt.Errorf("command in pod/%s timed out after %v", pod.Name, copyHookTimeout)
 	case err != nil:
-		return fmt.Errorf("the command in pod/%s: %w", pod.Name, err)
+		return fmt.Errorf("command in pod/%s: %w", pod.Name, err)
 	case code != 0:
-		return fmt.Errorf("the command in pod/%s ended with %d: %s", pod.Name, code, out.last())
+		return fmt.Errorf("command in pod/%s exited with code %d: %s", pod.Name, code, out.last())
 	}
 	return nil
 }
@@ -247,11 +249,11 @@ func mountingContainer(pod *corev1.Pod, ids []string) string {
 	return ""
 }
 
-// maxTail is how much is kept of what a command has written, in bytes.
+// maxTail is how many bytes of a command's output are kept.
 const maxTail = 512
 
-// A tail keeps the end of what is written to it, by both streams of a program at once. It embeds no
-// Buffer: io.Copy would read into that, over what the other stream writes.
+// tail keeps the last bytes written to it. A command's stdout and stderr may write concurrently. It
+// must not embed the Buffer: io.Copy would call ReadFrom, which bypasses the lock.
 type tail struct {
 	mu   sync.Mutex
 	text bytes.Buffer

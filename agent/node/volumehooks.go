@@ -62,13 +62,13 @@ func (n *Node) resumeAfterCopy(ctx context.Context) {
 		if !isMarker {
 			continue
 		}
-		if err := n.resumeAfterCopyOf(ctx, types.UID(uid)); err != nil && ctx.Err() == nil {
+		if err := n.resumePodAfterCopy(ctx, types.UID(uid)); err != nil && ctx.Err() == nil {
 			n.log.Warn("after-copy hook of an interrupted copy failed", "uid", uid, "err", err)
 		}
 	}
 }
 
-func (n *Node) resumeAfterCopyOf(ctx context.Context, uid types.UID) error {
+func (n *Node) resumePodAfterCopy(ctx context.Context, uid types.UID) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -86,7 +86,7 @@ func (n *Node) resumeAfterCopyOf(ctx context.Context, uid types.UID) error {
 	}
 	// The containers may not have been listed yet.
 	for start := time.Now(); time.Since(start) < resumeTimeout; {
-		if _, err := n.runningIn(string(uid), mountingContainer(pod, ids)); !errors.Is(err, container.ErrNotFound) {
+		if _, err := n.runningContainer(string(uid), mountingContainer(pod, ids)); !errors.Is(err, container.ErrNotFound) {
 			break
 		}
 		select {

@@ -29,7 +29,7 @@ func TestAfterCopyHookRunsOnceAfterAnAgentCrash(t *testing.T) {
 		})
 		start := func() (stop func()) { return w.runNode(w.newNode(func(c *Config) { c.Records = dir })) }
 		stop := start()
-		w.putObject(newPod("a", having("v1", map[string]string{storage.AnnotationBeforeCopy: "lock", storage.AnnotationAfterCopy: "unlock"})))
+		w.putObject(newPod("a", withClaim("v1", map[string]string{storage.AnnotationBeforeCopy: "lock", storage.AnnotationAfterCopy: "unlock"})))
 		time.Sleep(time.Second)
 		if _, err := w.node.VolumeHook(t.Context(), []string{"v1"}, storage.AnnotationBeforeCopy); err != nil {
 			t.Error(err)

@@ -12,12 +12,12 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// resync repairs what a lost wake-up would leave behind.
+// resync is the interval of the full sync, which recovers from lost wakeups.
 const resync = time.Minute
 
-// watchPods hands every Pod of this node, and every Pod that has left something
-// here, to a worker of its own, and wakes that worker when either side changes. A change costs
-// the same however many Pods there are.
+// watchPods runs a worker for every Pod that is assigned to this node or has left something on it.
+// It wakes the worker when the Pod's row or containers change. The cost of a change does not depend
+// on the number of Pods.
 func (n *Node) watchPods(ctx context.Context) error {
 	rows, containers := n.mirror(), n.cfg.Driver.Watch()
 	defer rows.Close()
@@ -28,13 +28,13 @@ func (n *Node) watchPods(ctx context.Context) error {
 	for all := true; ; {
 		var err error
 		if changed := containers.Take(); all {
-			err = n.lookAtAll(ctx, rows)
+			err = n.syncAll(ctx, rows)
 			due.Reset(resync)
 		} else {
-			err = n.lookAt(ctx, rows, changed)
+			err = n.syncChanged(ctx, rows, changed)
 		}
 		if all = err != nil; all {
-			n.log.Warn("cannot list what runs here", "err", err)
+			n.log.Warn("cannot list containers", "err", err)
 			due.Reset(time.Second)
 		}
 		select {
@@ -51,9 +51,9 @@ func (n *Node) watchPods(ctx context.Context) error {
 	}
 }
 
-// lookAtAll compares the store with the machine, and wakes the workers concerned.
-func (n *Node) lookAtAll(ctx context.Context, rows *state.Mirror) error {
-	have, err := n.cfg.Driver.List(ctx)
+// syncAll compares the store with all containers and sandboxes, and wakes the affected workers.
+func (n *Node) syncAll(ctx context.Context, rows *state.Mirror) error {
+	statuses, err := n.cfg.Driver.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -62,11 +62,11 @@ func (n *Node) lookAtAll(ctx context.Context, rows *state.Mirror) error {
 		return err
 	}
 	n.addresses.Learn(sandboxes)
-	synced := n.cfg.Replica.Synced() // asked before, as the copy may become so now
+	synced := n.cfg.Replica.Synced() // read first: the state may sync concurrently
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.noteLocked(ctx, rows, slices.Collect(maps.Keys(n.have)), have)
-	n.leases.bell.Notify() // those that an earlier agent has started need theirs
+	n.updateLocked(ctx, rows, slices.Collect(maps.Keys(n.containers)), statuses)
+	n.leases.signal.Notify() // containers from an earlier agent need leases
 	for row := range rows.Rows() {
 		if uid := types.UID(row.UID); n.workers[uid] == nil {
 			n.assignLocked(ctx, uid, row.Key)
@@ -75,10 +75,10 @@ func (n *Node) lookAtAll(ctx context.Context, rows *state.Mirror) error {
 	if !synced {
 		return nil
 	}
-	for _, s := range sandboxes { // something may be here that nobody assigned
+	for _, s := range sandboxes { // there may be leftovers of unassigned Pods
 		n.podWorkerLocked(ctx, types.UID(s.Pod))
 	}
-	for pod := range n.have {
+	for pod := range n.containers {
 		n.podWorkerLocked(ctx, types.UID(pod))
 	}
 	for _, w := range n.workers {
@@ -89,51 +89,52 @@ func (n *Node) lookAtAll(ctx context.Context, rows *state.Mirror) error {
 	return nil
 }
 
-// lookAt does the same for the rows that have changed, and the containers of some Pods.
-func (n *Node) lookAt(ctx context.Context, rows *state.Mirror, pods []string) (err error) {
-	var have []container.Status
+// syncChanged is like syncAll, but covers only the changed rows and the containers of the given
+// Pods.
+func (n *Node) syncChanged(ctx context.Context, rows *state.Mirror, pods []string) (err error) {
+	var statuses []container.Status
 	if len(pods) > 0 {
-		if have, err = n.cfg.Driver.List(ctx, pods...); err != nil {
+		if statuses, err = n.cfg.Driver.List(ctx, pods...); err != nil {
 			return err
 		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.noteLocked(ctx, rows, pods, have)
+	n.updateLocked(ctx, rows, pods, statuses)
 	return nil
 }
 
-// noteLocked takes in the rows that have changed, and containers that were listed. Those of pods
-// that have none among them have none any more.
-func (n *Node) noteLocked(ctx context.Context, rows *state.Mirror, pods []string, have []container.Status) {
+// updateLocked applies the changed rows and the listed containers. A Pod in pods that has no entry
+// in statuses no longer has containers.
+func (n *Node) updateLocked(ctx context.Context, rows *state.Mirror, pods []string, statuses []container.Status) {
 	byPod := make(map[string][]container.Status, len(pods))
 	for _, pod := range pods {
 		byPod[pod] = nil
 	}
-	for _, s := range have {
+	for _, s := range statuses {
 		byPod[s.ID.Pod] = append(byPod[s.ID.Pod], s)
 	}
 	for pod, list := range byPod {
-		if w := n.workers[types.UID(pod)]; w != nil && !sameStatuses(n.have[pod], list) {
+		if w := n.workers[types.UID(pod)]; w != nil && !sameStatuses(n.containers[pod], list) {
 			w.wake()
 		}
-		if n.have[pod] = list; list == nil {
-			delete(n.have, pod)
+		if n.containers[pod] = list; list == nil {
+			delete(n.containers, pod)
 		}
 	}
-	gone, put := rows.Update()
-	for _, row := range gone {
+	deleted, updated := rows.Update()
+	for _, row := range deleted {
 		if w := n.workers[types.UID(row.UID)]; w != nil {
 			w.assigned = false
 			w.wake()
 		}
 	}
-	for _, row := range put {
+	for _, row := range updated {
 		n.assignLocked(ctx, types.UID(row.UID), row.Key)
 	}
 }
 
-// assignLocked has a worker look at a Pod that has a row.
+// assignLocked marks a Pod as assigned and wakes its worker.
 func (n *Node) assignLocked(ctx context.Context, uid types.UID, key state.Key) {
 	w := n.podWorkerLocked(ctx, uid)
 	w.key, w.assigned = key, true

@@ -28,31 +28,31 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
-// A world is one node in virtual time: a store that stands for the cluster, a
-// driver that runs nothing, and a leader that hears what is reported.
+// world runs one node in virtual time, with a store that represents the cluster, a fake driver, and
+// a fake leader that receives the reports.
 type world struct {
-	t       *testing.T
-	store   *state.Store
-	synced  chan struct{}
-	driver  *containertest.Driver
-	volumes volumetest.Volumes
-	folder  string        // of records
-	clock   atomic.Int64  // by how much this machine's wall clock is ahead, in ns
-	theirs  time.Duration // by how much that of whoever deletes is
+	t          *testing.T
+	store      *state.Store
+	synced     chan struct{}
+	driver     *containertest.Driver
+	volumes    volumetest.Volumes
+	recordDir  string        // directory for Pod records
+	clock      atomic.Int64  // offset of the node's wall clock, in nanoseconds
+	clientSkew time.Duration // clock offset of the client that deletes Pods
 
-	leaderless atomic.Bool // the copy is that of a voter that hears no leader
+	leaderless atomic.Bool // the local state comes from a voter without a leader
 
-	mu      sync.Mutex
-	deaf    bool // no leader
-	reports []*skeinv1.ReportRequest
-	written map[string]int64                  // bytes of disk, by root file system
-	absent  map[string]error                  // images that cannot be had
-	ensure  func(ask imagepull.Request) error // in place of that
-	node    *Node                             // as run runs it
+	mu         sync.Mutex
+	leaderDown bool // reports and lease requests fail
+	reports    []*skeinv1.ReportRequest
+	written    map[string]int64                  // disk usage in bytes, by root file system
+	pullErrs   map[string]error                  // pull errors, by image
+	ensure     func(req imagepull.Request) error // if set, overrides pullErrs
+	node       *Node                             // the node that was last started
 }
 
 func newWorld(t *testing.T, program containertest.Program) *world {
-	w := &world{t: t, store: state.New(), synced: make(chan struct{}), driver: containertest.New(program), absent: map[string]error{}}
+	w := &world{t: t, store: state.New(), synced: make(chan struct{}), driver: containertest.New(program), pullErrs: map[string]error{}}
 	close(w.synced)
 	w.driver.SetClock(w.now)
 	return w
@@ -66,7 +66,7 @@ func (w *world) run() (stop func()) { return w.runNode(w.newNode()) }
 func (w *world) newNode(change ...func(*Config)) *Node {
 	cfg := Config{
 		Name: "n1", Address: netip.MustParseAddr("192.0.2.1"), Replica: w, Driver: w.driver, Images: w,
-		Reporter: w, Lessor: w, Volumes: &w.volumes, Machine: containerspec.Machine{CPUMilli: 2000, MemoryBytes: 1 << 30, Pods: 10}, Now: w.now, Records: w.folder, Logger: slog.New(slog.DiscardHandler),
+		Reporter: w, Lessor: w, Volumes: &w.volumes, Machine: containerspec.Machine{CPUMilli: 2000, MemoryBytes: 1 << 30, Pods: 10}, Now: w.now, Records: w.recordDir, Logger: slog.New(slog.DiscardHandler),
 	}
 	for _, f := range change {
 		f(&cfg)
@@ -87,7 +87,7 @@ func (w *world) runNode(n *Node) (stop func()) {
 	}
 }
 
-// The replica.
+// Replica implementation.
 
 func (w *world) Store() *state.Store      { return w.store }
 func (w *world) SyncedC() <-chan struct{} { return w.synced }
@@ -101,15 +101,15 @@ func (w *world) Synced() bool {
 	}
 }
 
-// The images: each is its own digest.
+// Images implementation. An image's digest is derived from its name.
 
-func (w *world) Ensure(_ context.Context, ask imagepull.Request) (string, error) {
+func (w *world) Ensure(_ context.Context, req imagepull.Request) (string, error) {
 	if w.ensure != nil {
-		return "sha256:" + ask.Reference, w.ensure(ask)
+		return "sha256:" + req.Reference, w.ensure(req)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return "sha256:" + ask.Reference, w.absent[ask.Reference]
+	return "sha256:" + req.Reference, w.pullErrs[req.Reference]
 }
 
 func (w *world) Config(context.Context, string) (image.Config, error) {
@@ -118,11 +118,11 @@ func (w *world) Config(context.Context, string) (image.Config, error) {
 
 func (w *world) Mounts(context.Context, string, string) ([]container.Mount, error) { return nil, nil }
 func (w *world) Release(context.Context, string) error                             { return nil }
-func (w *world) Used(_ context.Context, key string, most int) (int64, bool, error) {
+func (w *world) Used(_ context.Context, key string, entries int) (int64, bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := w.written[key]
-	return n, n/4096 > int64(most), nil
+	return n, n/4096 > int64(entries), nil
 }
 
 func (w *world) Snapshots(context.Context) ([]string, error)              { return nil, nil }
@@ -132,11 +132,11 @@ func (w *world) Changed() <-chan struct{}                                 { retu
 
 var errNoLeader = errors.New("no leader")
 
-// Report is what the leader does with a report: it writes the status of Pods.
+// Report stores the reported Pod statuses, as the leader does.
 func (w *world) Report(_ context.Context, req *skeinv1.ReportRequest) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.deaf {
+	if w.leaderDown {
 		return errNoLeader
 	}
 	w.reports = append(w.reports, req)
@@ -154,7 +154,7 @@ func (w *world) Report(_ context.Context, req *skeinv1.ReportRequest) error {
 		if err != nil {
 			return err
 		}
-		pod.Status = corev1.PodStatus{} // not into the old one, of which something would stay
+		pod.Status = corev1.PodStatus{} // unmarshaling would merge with the old status
 		if err := json.Unmarshal(p.GetStatus(), &pod.Status); err != nil {
 			return err
 		}
@@ -163,11 +163,11 @@ func (w *world) Report(_ context.Context, req *skeinv1.ReportRequest) error {
 	return nil
 }
 
-// setDeaf takes the leader away, or brings it back.
-func (w *world) setDeaf(yes bool) {
+// setLeaderDown makes the leader unreachable or reachable.
+func (w *world) setLeaderDown(down bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.deaf = yes
+	w.leaderDown = down
 }
 
 func (w *world) commit(op *logv1.Op) {
@@ -185,7 +185,7 @@ func (w *world) putObject(obj object.Object) {
 	w.commit(op)
 }
 
-// The story's verbs.
+// Test helpers.
 
 func newPod(name string, change ...func(*corev1.Pod)) *corev1.Pod {
 	grace := int64(30)
@@ -217,12 +217,12 @@ func (w *world) get(name string) *corev1.Pod {
 
 func (w *world) delete(name string, grace int64) {
 	pod := w.get(name)
-	pod.DeletionTimestamp = &metav1.Time{Time: time.Now().Add(w.theirs + time.Duration(grace)*time.Second)}
+	pod.DeletionTimestamp = &metav1.Time{Time: time.Now().Add(w.clientSkew + time.Duration(grace)*time.Second)}
 	pod.DeletionGracePeriodSeconds = &grace
 	w.putObject(pod)
 }
 
-// running lists the containers of a Pod that run now.
+// running returns the running containers of a Pod.
 func (w *world) running(name string) []container.Status {
 	w.t.Helper()
 	list, err := w.driver.List(w.t.Context())
@@ -238,17 +238,17 @@ func (w *world) running(name string) []container.Status {
 	return out
 }
 
-// pass lets time go by.
-func pass(d time.Duration) {
+// advance advances virtual time by d and waits for all goroutines to block.
+func advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// Lease grants all while there is a leader.
+// Lease grants all leases while the leader is reachable.
 func (w *world) Lease(_ context.Context, pods []string) ([]string, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.deaf {
+	if w.leaderDown {
 		return nil, errNoLeader
 	}
 	return pods, nil

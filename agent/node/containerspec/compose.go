@@ -19,10 +19,10 @@ func onComposeNetwork(pod *corev1.Pod) bool {
 // composeResolver returns the resolv.conf of such a Pod. The node's DNS server identifies the Pod
 // by its address, so it needs no cluster search domains, and forwards to the Pod's nameservers.
 // Search domains of the Pod replace those of the node.
-func composeResolver(pod *corev1.Pod, machine func(own bool) string) resolver {
+func composeResolver(pod *corev1.Pod, hostResolv func(own bool) string) resolver {
 	r := resolver{servers: []string{clusterResolver}, options: []string{"ndots:0"}}
-	if machine != nil {
-		r.domains = parseResolv(machine(false)).domains
+	if hostResolv != nil {
+		r.domains = parseResolv(hostResolv(false)).domains
 	}
 	if c := pod.Spec.DNSConfig; c != nil {
 		if len(c.Searches) > 0 {
@@ -55,7 +55,7 @@ func composeHostNames(pod *corev1.Pod) string {
 	if domain == "" && pod.Annotations[podspec.AnnotationHostname] == "" {
 		return ""
 	}
-	full := hostnameOf(pod)
+	full := podHostname(pod)
 	if domain != "" {
 		full += "." + domain
 	}

@@ -18,21 +18,21 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A place is what the values of a container come from beside its Pod.
+// NodeContext holds the inputs to a container spec that do not come from the Pod.
 type Place struct {
 	HostIP   string
-	Hostname string                // the machine's
-	Left     func(string)          // told of what is left out of an environment; nil: nobody is
-	PodIP    string                // the Pod's own; empty: it has none
-	MTU      int                   // of its link
-	Names    bool                  // the machine answers for the cluster's
-	Sources  *PodConfig            // nil: there are none
-	Machine  Machine               // what limits are where none are set
-	Resolv   func(own bool) string // the machine's resolv.conf; nil: it has none
-	Services []*corev1.Service     // those of its namespace, by name, of which it gets variables
+	Hostname string                // the host's name
+	Left     func(string)          // reports a key omitted from the environment; may be nil
+	PodIP    string                // empty if the Pod has no address of its own
+	MTU      int                   // MTU of the Pod's interface
+	Names    bool                  // the node serves cluster DNS
+	Sources  *PodConfig            // may be nil
+	Machine  Machine               // provides the defaults for unset limits
+	Resolv   func(own bool) string // returns the host's resolv.conf; nil if it has none
+	Services []*corev1.Service     // Services in the Pod's namespace, sorted by name
 }
 
-func (p Place) from() *PodConfig {
+func (p Place) sources() *PodConfig {
 	if p.Sources == nil {
 		return NewPodConfig(nil, nil)
 	}
@@ -43,23 +43,23 @@ func (p Place) from() *PodConfig {
 // inherit from its image, separated by spaces. Kubernetes can only override them.
 const annotationUnsetEnv = "compose.skein.dev/unset-env."
 
-func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, at Place) (Variables, error) {
-	v := Variables{values: map[string]string{}, others: map[string]bool{}}
-	v.setOther("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
-	v.setOther("HOSTNAME", at.hostOf(pod))
+func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, node Place) (Variables, error) {
+	v := Variables{values: map[string]string{}, inherited: map[string]bool{}}
+	v.setInherited("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+	v.setInherited("HOSTNAME", node.hostname(pod))
 	unset := strings.Fields(pod.Annotations[annotationUnsetEnv+c.Name])
 	for _, kv := range img.Env {
 		if name, value, ok := strings.Cut(kv, "="); ok && !slices.Contains(unset, name) {
-			v.setOther(name, value)
+			v.setInherited(name, value)
 		}
 	}
-	for _, s := range at.Services {
+	for _, s := range node.Services {
 		for _, kv := range networking.ServiceVariables(s) {
 			v.set(kv[0], kv[1])
 		}
 	}
 	for i := range c.EnvFrom {
-		if err := v.setAll(pod, c, &c.EnvFrom[i], at); err != nil {
+		if err := v.setAll(pod, c, &c.EnvFrom[i], node); err != nil {
 			return v, err
 		}
 	}
@@ -68,20 +68,20 @@ func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, at Plac
 			v.set(e.Name, v.expand(e.Value))
 			continue
 		}
-		value, there, err := valueFrom(pod, c, e.ValueFrom, at)
+		value, found, err := valueFrom(pod, c, e.ValueFrom, node)
 		if err != nil {
 			return v, fmt.Errorf("variable %s: %w", e.Name, err)
 		}
-		if there {
+		if found {
 			v.set(e.Name, value)
 		}
 	}
 	return v, nil
 }
 
-// setAll sets a variable for each key of a ConfigMap or Secret. Those that can be no
-// variable are left out, as in Kubernetes, and told.
-func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvFromSource, at Place) error {
+// setAll sets a variable for each key of a ConfigMap or Secret. As in Kubernetes, keys that cannot
+// be variables are skipped and reported.
+func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvFromSource, node Place) error {
 	kind, name, optional := object.KindConfigMap, "", (*bool)(nil)
 	switch {
 	case from.ConfigMapRef != nil:
@@ -89,7 +89,7 @@ func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.En
 	case from.SecretRef != nil:
 		kind, name, optional = object.KindSecret, from.SecretRef.Name, from.SecretRef.Optional
 	}
-	src, err := at.from().source(kind, pod, name)
+	src, err := node.sources().source(kind, pod, name)
 	if errors.Is(err, errNoSource) && isTrue(optional) {
 		return nil
 	}
@@ -98,9 +98,9 @@ func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.En
 	}
 	for _, key := range slices.Sorted(maps.Keys(src.GetData())) {
 		value := string(src.GetData()[key])
-		why := "that cannot be its name"
+		why := "it is not a valid variable name"
 		if strings.ContainsRune(value, 0) {
-			why = "it holds a NUL character; mount it as a file"
+			why = "its value contains a NUL character; mount it as a file"
 		} else if len(validation.IsRelaxedEnvVarName(from.Prefix+key)) == 0 {
 			if !utf8.ValidString(value) {
 				return fmt.Errorf("envFrom: %w", notUTF8(pod, kind, name, key))
@@ -108,19 +108,19 @@ func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.En
 			v.set(from.Prefix+key, value)
 			continue
 		}
-		if at.Left != nil {
-			at.Left(fmt.Sprintf("the key %q of %s %q is no variable of container %s: %s", key, kind, writtenName(pod, name), c.Name, why))
+		if node.Left != nil {
+			node.Left(fmt.Sprintf("key %q of %s %q was omitted from the environment of container %s: %s", key, kind, manifestName(pod, name), c.Name, why))
 		}
 	}
 	return nil
 }
 
-func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, at Place) (value string, there bool, err error) {
+func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, node Place) (value string, found bool, err error) {
 	switch {
 	case from.FieldRef != nil:
-		return field(pod, from.FieldRef.FieldPath, at), true, nil
+		return field(pod, from.FieldRef.FieldPath, node), true, nil
 	case from.ResourceFieldRef != nil:
-		value, err = resourceField(pod, c, from.ResourceFieldRef, at.Machine)
+		value, err = resourceField(pod, c, from.ResourceFieldRef, node.Machine)
 		return value, true, err
 	}
 	kind, name, key, optional := object.KindConfigMap, "", "", (*bool)(nil)
@@ -130,25 +130,25 @@ func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, 
 	case from.SecretKeyRef != nil:
 		kind, name, key, optional = object.KindSecret, from.SecretKeyRef.Name, from.SecretKeyRef.Key, from.SecretKeyRef.Optional
 	}
-	body, there, err := at.from().valueOf(pod, kind, name, key, optional)
+	body, found, err := node.sources().keyValue(pod, kind, name, key, optional)
 	switch {
 	case err != nil:
 	case slices.Contains(body, 0):
-		err = fmt.Errorf("the key %q of %s %q holds a NUL character: mount it as a file", key, kind, writtenName(pod, name))
+		err = fmt.Errorf("key %q of %s %q contains a NUL character: mount it as a file", key, kind, manifestName(pod, name))
 	case !utf8.Valid(body):
 		err = notUTF8(pod, kind, name, key)
 	}
-	return string(body), there, err
+	return string(body), found, err
 }
 
 // notUTF8 is the error for a value that cannot be a variable. runc receives the environment as
 // JSON, which would replace each invalid byte with U+FFFD.
 func notUTF8(pod *corev1.Pod, kind, name, key string) error {
-	return fmt.Errorf("the key %q of %s %q is not valid UTF-8: mount it as a file, or encode it", key, kind, writtenName(pod, name))
+	return fmt.Errorf("key %q of %s %q is not valid UTF-8: mount it as a file, or encode it", key, kind, manifestName(pod, name))
 }
 
-// resourceField is what a container may use or asks for, in units of the divisor,
-// rounded up. Where no limit is set it is what the machine has.
+// resourceField returns a container's request or limit in units of the divisor, rounded up. An
+// unset limit defaults to the node's capacity.
 func resourceField(pod *corev1.Pod, c *corev1.Container, ref *corev1.ResourceFieldSelector, m Machine) (string, error) {
 	if ref.ContainerName != "" {
 		c = ContainerNamed(pod, ref.ContainerName)

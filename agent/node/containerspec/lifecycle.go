@@ -10,23 +10,23 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A role is the part that a container plays in its Pod.
+// role is the role of a container in its Pod.
 type role int
 
 const (
 	RoleApp     role = iota
-	RoleInit         // runs to its end before what comes after it
-	RoleSidecar      // starts before what comes after it, and runs as long as the Pod does
+	RoleInit         // runs to completion before later containers start
+	RoleSidecar      // starts before later containers and runs as long as the Pod
 )
 
-// A member is one container of a Pod with its role.
+// Member is one container of a Pod with its role.
 type Member struct {
 	*corev1.Container
 	Role role
-	once bool // is never run twice
+	once bool // never restarted
 }
 
-// membersOf lists a Pod's containers in the order in which they start.
+// Members returns a Pod's containers in start order.
 func MembersOf(pod *corev1.Pod) []Member {
 	out := make([]Member, 0, len(pod.Spec.InitContainers)+len(pod.Spec.Containers))
 	for i := range pod.Spec.InitContainers {
@@ -35,7 +35,7 @@ func MembersOf(pod *corev1.Pod) []Member {
 		if podspec.IsSidecar(c) {
 			m.Role = RoleSidecar
 		}
-		m.once = policyOf(pod, m) == corev1.RestartPolicyNever
+		m.once = restartPolicy(pod, m) == corev1.RestartPolicyNever
 		out = append(out, m)
 	}
 	for i := range pod.Spec.Containers {
@@ -44,9 +44,9 @@ func MembersOf(pod *corev1.Pod) []Member {
 	return out
 }
 
-// policyOf is when a container is restarted: as it says itself, else as its Pod
-// does, save that one that runs to its end is not once it has done so well.
-func policyOf(pod *corev1.Pod, m Member) corev1.RestartPolicy {
+// restartPolicy returns a container's effective restart policy: its own if set, otherwise the
+// Pod's. An init container is not restarted after it succeeds.
+func restartPolicy(pod *corev1.Pod, m Member) corev1.RestartPolicy {
 	switch {
 	case m.Role == RoleSidecar:
 		return corev1.RestartPolicyAlways
@@ -58,13 +58,15 @@ func policyOf(pod *corev1.Pod, m Member) corev1.RestartPolicy {
 	return pod.Spec.RestartPolicy
 }
 
-// restarts tells whether a container is to run again after that run of it.
+// Restarts reports whether a container is restarted after the attempt last.
 func Restarts(pod *corev1.Pod, m Member, last container.Status) bool {
-	policy := policyOf(pod, m)
+	policy := restartPolicy(pod, m)
 	if m.Role == RoleInit && last.Stale && last.ExitCode == 0 {
-		return policy != corev1.RestartPolicyNever // what it did may be gone with the sandbox
+		return policy != corev1.RestartPolicyNever // its work may have been lost with the sandbox
 	}
-	if slices.ContainsFunc(m.RestartPolicyRules, func(r corev1.ContainerRestartRule) bool { return r.ExitCodes != nil && endedSo(r.ExitCodes, last) }) {
+	if slices.ContainsFunc(m.RestartPolicyRules, func(r corev1.ContainerRestartRule) bool {
+		return r.ExitCodes != nil && matchesExitCodes(r.ExitCodes, last)
+	}) {
 		return true
 	}
 	switch policy {
@@ -77,81 +79,79 @@ func Restarts(pod *corev1.Pod, m Member, last container.Status) bool {
 	}
 }
 
-// endedSo tells whether a run ended as a rule for restarts says.
-func endedSo(codes *corev1.ContainerRestartRuleOnExitCodes, last container.Status) bool {
-	code := int32(last.ExitCode) //nolint:gosec // -1 … 255
+// matchesExitCodes reports whether an attempt's exit code matches a restart rule.
+func matchesExitCodes(codes *corev1.ContainerRestartRuleOnExitCodes, last container.Status) bool {
+	code := int32(last.ExitCode) //nolint:gosec // -1 to 255
 	if code < 0 {
 		code = UnknownCode
 	}
 	return slices.Contains(codes.Values, code) == (codes.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn)
 }
 
-// due tells how many of a Pod's members may run by now: those before the first that
-// has to end or to be up before others start, and that one. started tells whether
-// a sidecar is up.
-func Due(members []Member, have []container.Status, started func(name string) bool) int {
+// Due returns how many of members may run now: all up to and including the first init container
+// that has not succeeded or sidecar that is not up. started reports whether a sidecar is up.
+func Due(members []Member, statuses []container.Status, started func(name string) bool) int {
 	for _, m := range members {
-		if attempts := AttemptsOf(m.Name, have); m.Role == RoleApp && len(attempts) > 0 && !attempts[0].Stale {
-			return len(members) // that was once so, and does not begin anew when a sidecar fails
+		if attempts := AttemptsOf(m.Name, statuses); m.Role == RoleApp && len(attempts) > 0 && !attempts[0].Stale {
+			return len(members) // initialization is complete and does not repeat if a sidecar fails
 		}
 	}
 	for i, m := range members {
 		switch {
-		case m.Role == RoleInit && !m.Succeeded(have), m.Role == RoleSidecar && !started(m.Name):
+		case m.Role == RoleInit && !m.Succeeded(statuses), m.Role == RoleSidecar && !started(m.Name):
 			return i + 1
 		}
 	}
 	return len(members)
 }
 
-// succeeded tells whether a container has run to its end well, and need not do so
-// again.
-func (m Member) Succeeded(have []container.Status) bool {
-	return slices.ContainsFunc(have, func(s container.Status) bool {
+// Succeeded reports whether the container has exited successfully and does not need to run again.
+func (m Member) Succeeded(statuses []container.Status) bool {
+	return slices.ContainsFunc(statuses, func(s container.Status) bool {
 		return s.ID.Name == m.Name && s.State == container.Exited && s.ExitCode == 0 && (!s.Stale || m.once)
 	})
 }
 
-// waitsFor names what has to end, or to be up, before a Pod's own containers start.
-func WaitsFor(members []Member, have []container.Status, started func(name string) bool) (names []string) {
-	n := Due(members, have, started)
+// WaitsFor returns the names of the init containers and sidecars that block the app containers.
+func WaitsFor(members []Member, statuses []container.Status, started func(name string) bool) (names []string) {
+	n := Due(members, statuses, started)
 	if members[n-1].Role == RoleApp {
 		return nil
 	}
 	for _, m := range members[n-1:] {
-		if m.Role == RoleInit && !m.Succeeded(have) || m.Role == RoleSidecar && !started(m.Name) {
+		if m.Role == RoleInit && !m.Succeeded(statuses) || m.Role == RoleSidecar && !started(m.Name) {
 			names = append(names, m.Name)
 		}
 	}
 	return names
 }
 
-// over tells whether a Pod's own containers have all ended for good.
-func Over(pod *corev1.Pod, have []container.Status) bool {
+// AppsTerminated reports whether all of a Pod's app containers have exited and will not be
+// restarted.
+func Over(pod *corev1.Pod, statuses []container.Status) bool {
 	for i := range pod.Spec.Containers {
-		if !(Member{Container: &pod.Spec.Containers[i]}).ended(pod, have) {
+		if !(Member{Container: &pod.Spec.Containers[i]}).terminated(pod, statuses) {
 			return false
 		}
 	}
 	return true
 }
 
-// ended tells whether a container has ended for good.
-func (m Member) ended(pod *corev1.Pod, have []container.Status) bool {
-	attempts := AttemptsOf(m.Name, have)
+// terminated reports whether the container has exited and will not be restarted.
+func (m Member) terminated(pod *corev1.Pod, statuses []container.Status) bool {
+	attempts := AttemptsOf(m.Name, statuses)
 	return len(attempts) > 0 && attempts[0].State == container.Exited && !Restarts(pod, m, attempts[0])
 }
 
-// stuck tells whether what has to end well before others start has ended badly,
-// for good.
-func Stuck(pod *corev1.Pod, have []container.Status) bool {
+// InitFailed reports whether an init container has failed and will not be restarted.
+func Stuck(pod *corev1.Pod, statuses []container.Status) bool {
 	return slices.ContainsFunc(MembersOf(pod), func(m Member) bool {
-		return m.Role == RoleInit && m.ended(pod, have) && !m.Succeeded(have)
+		return m.Role == RoleInit && m.terminated(pod, statuses) && !m.Succeeded(statuses)
 	})
 }
 
-// stopOrder orders containers for their end: those in one group stop side by side, the
-// sidecars after all others, one by one, the last to start first.
+// StopOrder groups containers in the order in which they are stopped. Containers in one group stop
+// concurrently. Sidecars stop last, one at a time, in reverse start order.
 func StopOrder(pod *corev1.Pod, list []container.Status) [][]container.Status {
 	var rest []container.Status
 	sidecars := map[string][]container.Status{}
@@ -177,10 +177,10 @@ func StopOrder(pod *corev1.Pod, list []container.Status) [][]container.Status {
 	return out
 }
 
-// attemptsOf picks the attempts of one container, newest first.
-func AttemptsOf(name string, have []container.Status) []container.Status {
+// Attempts returns the attempts of the named container, newest first.
+func AttemptsOf(name string, statuses []container.Status) []container.Status {
 	var out []container.Status
-	for _, s := range have {
+	for _, s := range statuses {
 		if s.ID.Name == name {
 			out = append(out, s)
 		}
@@ -189,7 +189,7 @@ func AttemptsOf(name string, have []container.Status) []container.Status {
 	return out
 }
 
-// containerNamed finds a container of a Pod, which may be nil.
+// ContainerNamed returns the named container of pod, or nil. pod may be nil.
 func ContainerNamed(pod *corev1.Pod, name string) *corev1.Container {
 	if pod == nil {
 		return nil
@@ -228,5 +228,5 @@ func guaranteed(pod *corev1.Pod) bool {
 	return true
 }
 
-// unknownCode is the exit code of which nobody knows another.
+// UnknownCode is the exit code that is reported when the real one is unknown.
 const UnknownCode = 255

@@ -10,20 +10,20 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// NestMounts makes the mount points of a container's volumes that lie in a ConfigMap, Secret or other
-// volume of files. mounts are those of c.VolumeMounts, in their order.
+// NestMounts creates mount points for volumes that are mounted inside a ConfigMap, Secret or other
+// file volume. mounts must correspond to c.VolumeMounts, in order.
 func NestMounts(pod *corev1.Pod, c *corev1.Container, mounts []container.Mount) error {
 	for i, inner := range mounts {
-		around := -1 // the innermost
+		parent := -1 // the innermost enclosing mount
 		for j, m := range mounts {
-			if strings.HasPrefix(inner.Target, m.Target+"/") && (around < 0 || len(m.Target) > len(mounts[around].Target)) {
-				around = j
+			if strings.HasPrefix(inner.Target, m.Target+"/") && (parent < 0 || len(m.Target) > len(mounts[parent].Target)) {
+				parent = j
 			}
 		}
-		if around < 0 {
+		if parent < 0 {
 			continue
 		}
-		v, outer := VolumeNamed(pod, c.VolumeMounts[around].Name), mounts[around]
+		v, outer := VolumeNamed(pod, c.VolumeMounts[parent].Name), mounts[parent]
 		if v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil {
 			continue
 		}
@@ -32,7 +32,7 @@ func NestMounts(pod *corev1.Pod, c *corev1.Container, mounts []container.Mount) 
 			source = outer.Source // only its type matters: a directory
 		}
 		if err := volume.MountPoint(outer.Source, strings.TrimPrefix(inner.Target, outer.Target+"/"), source); err != nil {
-			return fmt.Errorf("volume %s, in volume %s: %w", c.VolumeMounts[i].Name, v.Name, err)
+			return fmt.Errorf("volume %s inside volume %s: %w", c.VolumeMounts[i].Name, v.Name, err)
 		}
 	}
 	return nil

@@ -56,6 +56,6 @@ func TestVolumesInAVolumeOfFilesGetMountPoints(t *testing.T) {
 	})
 	want := []string{"./", "beside/", "certs/", "certs/one/", "certs/one/ca", "config/", "config/tls/", "config/tls/certs/", "file", "inner/"}
 	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("there are %q, %v; want %q", got, err, want)
+		t.Errorf("files = %q, %v; want %q", got, err, want)
 	}
 }

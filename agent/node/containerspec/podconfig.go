@@ -21,70 +21,71 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// memoryFiles keeps small files in memory, for root alone, which outlive the agent.
+// MemoryFiles stores small files in memory. They are readable only by root and survive an agent
+// restart.
 type MemoryFiles interface {
 	Keep(name string, body []byte) error
 	Kept() ([][]byte, error)
 }
 
-// PodConfig are the ConfigMaps and Secrets that this node was given for its Pods,
-// and what their namespaces allow. They are kept in memory only.
+// PodConfig caches the ConfigMaps and Secrets of this node's Pods, and the policies of their
+// namespaces. They are never written to disk.
 type PodConfig struct {
-	log  *slog.Logger
-	keep MemoryFiles
+	log   *slog.Logger
+	files MemoryFiles
 
 	mu       sync.Mutex
-	have     map[state.Key]*skeinv1.Source
+	sources  map[state.Key]*skeinv1.Source
 	policies map[string]*skeinv1.NamespacePolicy // by namespace
-	fresh    map[string]bool                     // names in keep that were told since the last reset; nil: all there is was told
-	synced   bool                                // since this agent started
+	fresh    map[string]bool                     // names received since the last reset; nil once the snapshot is complete
+	synced   bool                                // has synced since the agent started
 	News     notify.Signal
 }
 
-func NewPodConfig(keep MemoryFiles, log *slog.Logger) *PodConfig {
-	s := &PodConfig{log: log, keep: keep, have: map[state.Key]*skeinv1.Source{}, policies: map[string]*skeinv1.NamespacePolicy{}, News: notify.New()}
-	if keep == nil {
+func NewPodConfig(files MemoryFiles, log *slog.Logger) *PodConfig {
+	s := &PodConfig{log: log, files: files, sources: map[state.Key]*skeinv1.Source{}, policies: map[string]*skeinv1.NamespacePolicy{}, News: notify.New()}
+	if files == nil {
 		return s
 	}
-	kept, err := keep.Kept()
+	cached, err := files.Kept()
 	if err != nil {
-		log.Warn("cannot read what was kept of ConfigMaps and Secrets", "err", err)
+		log.Warn("cannot read cached ConfigMaps and Secrets", "err", err)
 	}
-	for _, body := range kept {
+	for _, body := range cached {
 		msg := &skeinv1.SourcesResponse{}
 		if err := proto.Unmarshal(body, msg); err != nil {
-			log.Warn("cannot read a kept ConfigMap or Secret", "err", err)
+			log.Warn("cannot decode cached ConfigMap or Secret", "err", err)
 			continue
 		}
-		s.note(msg)
+		s.put(msg)
 	}
 	return s
 }
 
-func keyOf(k *skeinv1.SourceKey) state.Key {
+func stateKey(k *skeinv1.SourceKey) state.Key {
 	return state.Key{Kind: k.GetKind(), Namespace: k.GetNamespace(), Name: k.GetName()}
 }
 
-func keptAs(msg *skeinv1.SourcesResponse) string {
+func cacheName(msg *skeinv1.SourcesResponse) string {
 	if p := msg.GetPolicy(); p != nil {
 		return "policy/" + p.GetNamespace()
 	}
-	return keyOf(msg.GetPut().GetKey()).String()
+	return stateKey(msg.GetPut().GetKey()).String()
 }
 
-// note takes in one piece. It is called with mu held, or alone.
-func (s *PodConfig) note(msg *skeinv1.SourcesResponse) {
+// put adds a policy or source to the cache. The caller must hold mu or have exclusive access.
+func (s *PodConfig) put(msg *skeinv1.SourcesResponse) {
 	if p := msg.GetPolicy(); p != nil {
-		if s.policies[p.GetNamespace()] = p; !says(p) {
-			delete(s.policies, p.GetNamespace()) // as if there were none, and there may be none
+		if s.policies[p.GetNamespace()] = p; !isNonDefault(p) {
+			delete(s.policies, p.GetNamespace()) // equivalent to no policy; the namespace may be deleted
 		}
 	}
 	if src := msg.GetPut(); src != nil {
-		s.have[keyOf(src.GetKey())] = src
+		s.sources[stateKey(src.GetKey())] = src
 	}
 }
 
-// Take hears one piece of what a voter tells.
+// Update applies one message of a voter's stream.
 func (s *PodConfig) Take(msg *skeinv1.SourcesResponse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,15 +93,15 @@ func (s *PodConfig) Take(msg *skeinv1.SourcesResponse) {
 		s.fresh = map[string]bool{}
 	}
 	if msg.GetPolicy() != nil || msg.GetPut() != nil {
-		name := keptAs(msg)
+		name := cacheName(msg)
 		if s.fresh != nil {
 			s.fresh[name] = true
 		}
-		s.note(msg)
+		s.put(msg)
 		s.save(name, msg)
 	}
 	if key := msg.GetDelete(); key != nil {
-		s.drop(keyOf(key))
+		s.drop(stateKey(key))
 	}
 	if msg.GetSynced() {
 		s.prune()
@@ -109,12 +110,12 @@ func (s *PodConfig) Take(msg *skeinv1.SourcesResponse) {
 	}
 }
 
-// prune drops what was not told since the last reset.
+// prune drops the entries that were not received since the last reset.
 func (s *PodConfig) prune() {
 	if s.fresh == nil {
 		return
 	}
-	for _, key := range slices.Collect(maps.Keys(s.have)) {
+	for _, key := range slices.Collect(maps.Keys(s.sources)) {
 		if !s.fresh[key.String()] {
 			s.drop(key)
 		}
@@ -129,85 +130,85 @@ func (s *PodConfig) prune() {
 }
 
 func (s *PodConfig) drop(key state.Key) {
-	delete(s.have, key)
+	delete(s.sources, key)
 	s.save(key.String(), nil)
 }
 
 func (s *PodConfig) save(name string, msg *skeinv1.SourcesResponse) {
-	if s.keep == nil {
+	if s.files == nil {
 		return
 	}
-	var body []byte // none: it is forgotten
-	if msg != nil && (msg.GetPut() != nil || says(msg.GetPolicy())) {
+	var body []byte // nil deletes the file
+	if msg != nil && (msg.GetPut() != nil || isNonDefault(msg.GetPolicy())) {
 		var err error
 		if body, err = proto.Marshal(&skeinv1.SourcesResponse{Put: msg.GetPut(), Policy: msg.GetPolicy()}); err != nil {
-			s.log.Warn("cannot keep a ConfigMap or Secret", "name", name, "err", err)
+			s.log.Warn("cannot encode ConfigMap or Secret", "name", name, "err", err)
 			return
 		}
 	}
-	if err := s.keep.Keep(name, body); err != nil {
-		s.log.Warn("cannot keep a ConfigMap or Secret: after a restart without a voter it will be missing", "name", name, "err", err)
+	if err := s.files.Keep(name, body); err != nil {
+		s.log.Warn("cannot cache ConfigMap or Secret; it will be missing after a restart until a voter is reachable", "name", name, "err", err)
 	}
 }
 
-// says tells whether a namespace has a policy that differs from that of one which nothing is known of.
-func says(p *skeinv1.NamespacePolicy) bool { return len(p.GetAllows()) > 0 || p.GetNoProject() }
+// isNonDefault reports whether p differs from the policy of an unknown namespace.
+func isNonDefault(p *skeinv1.NamespacePolicy) bool { return len(p.GetAllows()) > 0 || p.GetNoProject() }
 
-// IsProject tells whether a namespace may have been made of a Compose file.
+// IsProject reports whether a namespace may have been created from a Compose file.
 func (s *PodConfig) IsProject(namespace string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.policies[namespace].GetNoProject()
 }
 
-// Allowed tells what a namespace allows its containers.
+// Allowed returns the privileges that a namespace allows its containers.
 func (s *PodConfig) Allowed(namespace string) container.Allowed {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	have := s.policies[namespace].GetAllows()
+	allows := s.policies[namespace].GetAllows()
 	return container.Allowed{
-		HostPaths: slices.Contains(have, object.AnnotationHostPath), NFS: slices.Contains(have, core.AnnotationNFS), Privileged: slices.Contains(have, object.AnnotationPrivileged),
-		Capabilities: object.CapabilitiesIn(have),
+		HostPaths: slices.Contains(allows, object.AnnotationHostPath), NFS: slices.Contains(allows, core.AnnotationNFS), Privileged: slices.Contains(allows, object.AnnotationPrivileged),
+		Capabilities: object.CapabilitiesIn(allows),
 	}
 }
 
-// permit refuses a container that asks for more than its namespace allows.
+// Permit returns an error if a container requests more than its namespace allows.
 func Permit(namespace string, c container.Spec) error {
 	err := c.Check()
 	switch {
 	case err == nil:
 		return nil
 	case (c.Sandbox.HostPIDs || c.Sandbox.HostIPC) && !c.Security.Allowed.Privileged:
-		return fmt.Errorf("the namespace %q does not allow hostPID and hostIPC (annotation %s)", namespace, object.AnnotationPrivileged)
+		return fmt.Errorf("namespace %q does not allow hostPID or hostIPC (annotation %s)", namespace, object.AnnotationPrivileged)
 	case c.Security.RaisesLimits && !c.Security.Allowed.Capability("SYS_RESOURCE"):
-		return fmt.Errorf("%w, %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
+		return fmt.Errorf("%w %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
 	case c.Security.Privileged:
-		return fmt.Errorf("the namespace %q does not allow securityContext.privileged (annotation %s)", namespace, object.AnnotationPrivileged)
+		return fmt.Errorf("namespace %q does not allow securityContext.privileged (annotation %s)", namespace, object.AnnotationPrivileged)
 	}
-	return fmt.Errorf("securityContext.capabilities.add: %w, %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
+	return fmt.Errorf("securityContext.capabilities.add: %w %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
 }
 
 var (
 	errNoSource = errors.New("not found")
-	// errUnheard says that no voter has told yet what there is.
-	ErrUnheard = errors.New("no voter has been reached since this agent started")
+	// ErrNotSynced means that no voter has sent the sources yet.
+	ErrUnheard = errors.New("no voter has been reachable since the agent started")
 )
 
-// source returns a ConfigMap or Secret. The error wraps errNoSource when there is
-// none, and errUnheard while that cannot be known.
+// source returns a ConfigMap or Secret. The error wraps errNoSource if it does not exist, and
+// ErrNotSynced if that is not known yet.
 func (s *PodConfig) source(kind string, pod *corev1.Pod, name string) (*skeinv1.Source, error) {
-	src, err := s.told(state.Key{Kind: kind, Namespace: pod.Namespace, Name: name})
+	src, err := s.lookup(state.Key{Kind: kind, Namespace: pod.Namespace, Name: name})
 	if err != nil {
-		return nil, fmt.Errorf("%s %q in namespace %q: %w", kind, writtenName(pod, name), pod.Namespace, err)
+		return nil, fmt.Errorf("%s %q in namespace %q: %w", kind, manifestName(pod, name), pod.Namespace, err)
 	}
 	return src, nil
 }
 
-// told returns what a voter has told by this key, else errNoSource or ErrUnheard.
-func (s *PodConfig) told(key state.Key) (*skeinv1.Source, error) {
+// lookup returns the source with the given key, or errNoSource or ErrNotSynced.
+func (s *PodConfig) lookup(key state.Key) (*skeinv1.Source, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if src, ok := s.have[key]; ok {
+	if src, ok := s.sources[key]; ok {
 		return src, nil
 	}
 	if !s.synced {
@@ -216,23 +217,24 @@ func (s *PodConfig) told(key state.Key) (*skeinv1.Source, error) {
 	return nil, errNoSource
 }
 
-// Secret returns the type and the values of a Secret of a Pod of this node.
+// Secret returns the type and data of a Secret that a local Pod references.
 func (s *PodConfig) Secret(pod *corev1.Pod, name string) (kind corev1.SecretType, data map[string][]byte, err error) {
 	src, err := s.source("Secret", pod, name)
 	return corev1.SecretType(src.GetType()), src.GetData(), err
 }
 
-// writtenName is what the manifest calls a ConfigMap or Secret, of which the Pod may read a copy.
-func writtenName(pod *corev1.Pod, name string) string {
+// manifestName returns the name of a ConfigMap or Secret as written in the manifest. The Pod may
+// reference a copy with a different name.
+func manifestName(pod *corev1.Pod, name string) string {
 	if owner := metav1.GetControllerOf(pod); owner != nil {
 		return object.OriginalName(name, owner.Name)
 	}
 	return name
 }
 
-// valueOf returns the value of a key, and whether there is one: without what is
-// optional there is none.
-func (s *PodConfig) valueOf(pod *corev1.Pod, kind, name, key string, optional *bool) (value []byte, there bool, err error) {
+// keyValue returns the value of a key and whether it exists. A missing object or key is not an
+// error if optional is true.
+func (s *PodConfig) keyValue(pod *corev1.Pod, kind, name, key string, optional *bool) (value []byte, found bool, err error) {
 	src, err := s.source(kind, pod, name)
 	if err != nil {
 		if errors.Is(err, errNoSource) && isTrue(optional) {
@@ -240,8 +242,8 @@ func (s *PodConfig) valueOf(pod *corev1.Pod, kind, name, key string, optional *b
 		}
 		return nil, false, err
 	}
-	if value, there = src.GetData()[key]; !there && !isTrue(optional) {
-		return nil, false, fmt.Errorf("%s %q in namespace %q has no key %q", kind, writtenName(pod, name), pod.Namespace, key)
+	if value, found = src.GetData()[key]; !found && !isTrue(optional) {
+		return nil, false, fmt.Errorf("%s %q in namespace %q has no key %q", kind, manifestName(pod, name), pod.Namespace, key)
 	}
-	return value, there, nil
+	return value, found, nil
 }

@@ -14,22 +14,22 @@ import (
 )
 
 func TestAPolicyThatAllowsNothingIsForgotten(t *testing.T) {
-	keep := &volumetest.Volumes{}
-	s := NewPodConfig(keep, slog.New(slog.DiscardHandler))
+	files := &volumetest.Volumes{}
+	s := NewPodConfig(files, slog.New(slog.DiscardHandler))
 	policy := func(allows ...string) {
 		s.Take(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "shop", Allows: allows}})
 	}
 	policy(object.AnnotationHostPath)
-	if kept, _ := keep.Kept(); len(kept) != 1 || !s.Allowed("shop").HostPaths {
-		t.Errorf("%d are kept, and it allows %+v", len(kept), s.Allowed("shop"))
+	if cached, _ := files.Kept(); len(cached) != 1 || !s.Allowed("shop").HostPaths {
+		t.Errorf("%d cached files, Allowed = %+v; want 1 and HostPaths", len(cached), s.Allowed("shop"))
 	}
 	policy()
-	if kept, _ := keep.Kept(); len(kept) != 0 || len(s.policies) != 0 || s.Allowed("shop").HostPaths {
-		t.Errorf("%d are kept on disk and %d in memory", len(kept), len(s.policies))
+	if cached, _ := files.Kept(); len(cached) != 0 || len(s.policies) != 0 || s.Allowed("shop").HostPaths {
+		t.Errorf("%d cached files and %d policies, want none", len(cached), len(s.policies))
 	}
 }
 
-// A Pod of a Deployment reads copies, whose names nobody has written.
+// A Deployment's Pod references copies with generated names. Errors must use the original name.
 func TestWhatLacksAKeyIsCalledAsInTheManifest(t *testing.T) {
 	s := NewPodConfig(nil, slog.New(slog.DiscardHandler))
 	yes := true
@@ -41,7 +41,7 @@ func TestWhatLacksAKeyIsCalledAsInTheManifest(t *testing.T) {
 			name = object.CopyName(name, revision)
 		}
 		s.Take(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: &skeinv1.SourceKey{Kind: "Secret", Namespace: "shop", Name: name}}})
-		_, _, err := s.valueOf(pod, "Secret", name, "password", nil)
+		_, _, err := s.keyValue(pod, "Secret", name, "password", nil)
 		if err == nil || !strings.HasPrefix(err.Error(), `Secret "redis-main" in namespace "shop" has no key`) {
 			t.Errorf("%s: %v", name, err)
 		}

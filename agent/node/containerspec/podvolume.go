@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// A fileSet are the files of a volume by path. What comes later wins.
+// fileSet holds the files of a volume by path. Later additions overwrite earlier ones.
 type fileSet map[string]volume.File
 
 func (s fileSet) add(path string, data []byte, mode, fallback *int32) {
@@ -40,40 +40,40 @@ func (s fileSet) list() []volume.File {
 	return out
 }
 
-// filesOf are the files of a volume as they should be now.
-func FilesOf(pod *corev1.Pod, v *corev1.Volume, at Place) ([]volume.File, error) {
+// VolumeFiles returns the desired files of a ConfigMap, Secret, downward API or projected volume.
+func FilesOf(pod *corev1.Pod, v *corev1.Volume, node Place) ([]volume.File, error) {
 	set := fileSet{}
 	var err error
 	switch {
 	case v.ConfigMap != nil:
-		err = set.keys(pod, object.KindConfigMap, v.ConfigMap.Name, v.ConfigMap.Items, v.ConfigMap.Optional, v.ConfigMap.DefaultMode, at)
+		err = set.keys(pod, object.KindConfigMap, v.ConfigMap.Name, v.ConfigMap.Items, v.ConfigMap.Optional, v.ConfigMap.DefaultMode, node)
 	case v.Secret != nil:
-		err = set.keys(pod, object.KindSecret, v.Secret.SecretName, v.Secret.Items, v.Secret.Optional, v.Secret.DefaultMode, at)
+		err = set.keys(pod, object.KindSecret, v.Secret.SecretName, v.Secret.Items, v.Secret.Optional, v.Secret.DefaultMode, node)
 	case v.DownwardAPI != nil:
-		err = set.downward(pod, v.DownwardAPI.Items, v.DownwardAPI.DefaultMode, at)
+		err = set.downward(pod, v.DownwardAPI.Items, v.DownwardAPI.DefaultMode, node)
 	case v.Projected != nil && v.Name == accountVolume:
-		err = set.account(pod, v.Projected, at)
+		err = set.account(pod, v.Projected, node)
 	case v.Projected != nil:
-		err = set.projected(pod, v.Projected, at)
+		err = set.projected(pod, v.Projected, node)
 	default:
-		err = errors.New("it is of no type that is known")
+		err = errors.New("unknown volume type")
 	}
 	return set.list(), err
 }
 
-func (s fileSet) projected(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, at Place) error {
+func (s fileSet) projected(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node Place) error {
 	for i := range p.Sources {
 		src := &p.Sources[i]
 		var err error
 		switch {
 		case src.ConfigMap != nil:
-			err = s.keys(pod, object.KindConfigMap, src.ConfigMap.Name, src.ConfigMap.Items, src.ConfigMap.Optional, p.DefaultMode, at)
+			err = s.keys(pod, object.KindConfigMap, src.ConfigMap.Name, src.ConfigMap.Items, src.ConfigMap.Optional, p.DefaultMode, node)
 		case src.Secret != nil:
-			err = s.keys(pod, object.KindSecret, src.Secret.Name, src.Secret.Items, src.Secret.Optional, p.DefaultMode, at)
+			err = s.keys(pod, object.KindSecret, src.Secret.Name, src.Secret.Items, src.Secret.Optional, p.DefaultMode, node)
 		case src.DownwardAPI != nil:
-			err = s.downward(pod, src.DownwardAPI.Items, p.DefaultMode, at)
+			err = s.downward(pod, src.DownwardAPI.Items, p.DefaultMode, node)
 		case src.ServiceAccountToken != nil:
-			err = s.token(pod, src.ServiceAccountToken, p.DefaultMode, at)
+			err = s.token(pod, src.ServiceAccountToken, p.DefaultMode, node)
 		}
 		if err != nil {
 			return err
@@ -82,9 +82,9 @@ func (s fileSet) projected(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, at 
 	return nil
 }
 
-// keys adds the keys of a ConfigMap or Secret: those that items name, or all.
-func (s fileSet) keys(pod *corev1.Pod, kind, name string, items []corev1.KeyToPath, optional *bool, mode *int32, at Place) error {
-	src, err := at.from().source(kind, pod, name)
+// keys adds the keys of a ConfigMap or Secret that items selects, or all keys if items is empty.
+func (s fileSet) keys(pod *corev1.Pod, kind, name string, items []corev1.KeyToPath, optional *bool, mode *int32, node Place) error {
+	src, err := node.sources().source(kind, pod, name)
 	if errors.Is(err, errNoSource) && isTrue(optional) {
 		return nil
 	}
@@ -98,41 +98,41 @@ func (s fileSet) keys(pod *corev1.Pod, kind, name string, items []corev1.KeyToPa
 		return nil
 	}
 	for _, item := range items {
-		value, there := src.GetData()[item.Key]
+		value, found := src.GetData()[item.Key]
 		switch {
-		case there:
+		case found:
 			s.add(item.Path, value, item.Mode, mode)
 		case !isTrue(optional):
-			return fmt.Errorf("%s %q in namespace %q has no key %q", kind, writtenName(pod, name), pod.Namespace, item.Key)
+			return fmt.Errorf("%s %q in namespace %q has no key %q", kind, manifestName(pod, name), pod.Namespace, item.Key)
 		}
 	}
 	return nil
 }
 
-func (s fileSet) downward(pod *corev1.Pod, items []corev1.DownwardAPIVolumeFile, mode *int32, at Place) error {
+func (s fileSet) downward(pod *corev1.Pod, items []corev1.DownwardAPIVolumeFile, mode *int32, node Place) error {
 	for i := range items {
 		item := &items[i]
 		var text string
 		switch {
 		case item.ResourceFieldRef != nil:
 			var err error
-			if text, err = resourceField(pod, nil, item.ResourceFieldRef, at.Machine); err != nil {
+			if text, err = resourceField(pod, nil, item.ResourceFieldRef, node.Machine); err != nil {
 				return err
 			}
 		case item.FieldRef != nil && item.FieldRef.FieldPath == "metadata.labels":
-			text = listed(pod.Labels)
+			text = formatMap(pod.Labels)
 		case item.FieldRef != nil && item.FieldRef.FieldPath == "metadata.annotations":
-			text = listed(pod.Annotations)
+			text = formatMap(pod.Annotations)
 		case item.FieldRef != nil:
-			text = field(pod, item.FieldRef.FieldPath, at)
+			text = field(pod, item.FieldRef.FieldPath, node)
 		}
 		s.add(item.Path, []byte(text), item.Mode, mode)
 	}
 	return nil
 }
 
-// listed writes labels as Kubernetes does: one a line, the value quoted.
-func listed(m map[string]string) string {
+// formatMap formats labels or annotations as Kubernetes does: one per line, with quoted values.
+func formatMap(m map[string]string) string {
 	lines := make([]string, 0, len(m))
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		lines = append(lines, fmt.Sprintf("%s=%q", key, m[key]))
@@ -158,20 +158,20 @@ func VolumeNamed(pod *corev1.Pod, name string) *corev1.Volume {
 	return nil
 }
 
-// subPath is what a mount takes of its volume, "" for all of it.
+// SubPath returns the path within its volume that m mounts, or "" for the whole volume.
 func SubPath(m *corev1.VolumeMount, env *Variables) (string, error) {
 	sub := m.SubPath
 	if m.SubPathExpr != "" {
 		sub = env.expand(m.SubPathExpr)
 		if strings.Contains(sub, "$(") {
-			return "", fmt.Errorf("subPathExpr %q names a variable that is not set", m.SubPathExpr)
+			return "", fmt.Errorf("subPathExpr %q references an unset variable", m.SubPathExpr)
 		}
 	}
 	if sub == "" {
 		return "", nil
 	}
 	if path.IsAbs(sub) || !filepath.IsLocal(sub) {
-		return "", errors.New("subPath is no path inside the volume")
+		return "", errors.New("subPath must be a relative path inside the volume")
 	}
 	if sub = path.Clean(sub); sub == "." {
 		return "", nil
@@ -201,7 +201,7 @@ func MountOptions(m *corev1.VolumeMount, readOnly, host bool) []string {
 func EmptyOf(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource) volume.Empty {
 	out := volume.Empty{Memory: e.Medium == corev1.StorageMediumMemory, Owner: OwnerOf(pod)}
 	if out.Memory {
-		out.Size = memoryOf(pod) // it could not hold more
+		out.Size = podMemoryLimit(pod) // it cannot hold more than the Pod's limit
 		if e.SizeLimit != nil && (out.Size == 0 || e.SizeLimit.Value() < out.Size) {
 			out.Size = e.SizeLimit.Value()
 		}
@@ -209,9 +209,9 @@ func EmptyOf(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource) volume.Empty {
 	return out
 }
 
-// memoryOf is what the containers of a Pod may use together, or the most that one of its
-// init containers may, with its sidecars; 0: one of them has no limit.
-func memoryOf(pod *corev1.Pod) int64 {
+// podMemoryLimit returns the sum of the memory limits of a Pod's containers or, if larger, the
+// limit of one init container plus its sidecars. It returns 0 if any container has no limit.
+func podMemoryLimit(pod *corev1.Pod) int64 {
 	limits := pod.Spec.DeepCopy()
 	for _, list := range [][]corev1.Container{limits.InitContainers, limits.Containers} {
 		for i := range list {
@@ -224,7 +224,7 @@ func memoryOf(pod *corev1.Pod) int64 {
 	return podspec.Requests(limits).Memory
 }
 
-// ownerOf is what fsGroup makes of the Pod's volumes.
+// VolumeOwner returns the ownership that fsGroup gives to the Pod's volumes.
 func OwnerOf(pod *corev1.Pod) volume.Owner {
 	s := pod.Spec.SecurityContext
 	if s == nil || s.FSGroup == nil {
@@ -236,7 +236,7 @@ func OwnerOf(pod *corev1.Pod) volume.Owner {
 	}
 }
 
-// FileOwner is who has the files of a volume that not everybody may read; nil: nobody but root.
+// FileOwner returns the owner of a volume's files that are not world-readable, or nil for root.
 func FileOwner(pod *corev1.Pod, volume string) (*container.Owner, error) {
 	ids, err := podspec.FileOwner(pod.Annotations, volume)
 	if ids == nil || err != nil {
@@ -245,7 +245,7 @@ func FileOwner(pod *corev1.Pod, volume string) (*container.Owner, error) {
 	return &container.Owner{UID: ids[0], GID: ids[1]}, nil
 }
 
-// ManualOf is what a Pod's node mounts of a volume that people made.
+// ManualVolume returns the mount parameters of a manually provisioned volume.
 func ManualOf(pod *corev1.Pod, v *core.PodVolume) volume.Manual {
 	m := v.Manual
 	out := volume.Manual{Name: v.ID, Path: m.Path, Kind: volume.HostType(m.Type)}

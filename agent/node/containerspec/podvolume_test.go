@@ -34,34 +34,34 @@ func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
 		return &corev1.EnvVarSource{ConfigMapKeyRef: &corev1.ConfigMapKeySelector{LocalObjectReference: ref, Key: key, Optional: optional}}
 	}
 	for name, tt := range map[string]struct {
-		env   []corev1.EnvVar
-		from  []corev1.EnvFromSource
-		want  string
-		fault string
+		env     []corev1.EnvVar
+		from    []corev1.EnvFromSource
+		want    string
+		wantErr string
 	}{
-		"a key":               {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("ConfigMap", "app", "mode", nil)}}, want: "M=fast"},
-		"a secret, as it is":  {env: []corev1.EnvVar{{Name: "P", ValueFrom: key("Secret", "db", "password", nil)}}, want: "P=p$(X)w"},
-		"used by another":     {env: []corev1.EnvVar{{Name: "P", ValueFrom: key("Secret", "db", "password", nil)}, {Name: "URL", Value: "x:$(P)"}}, want: "P=p$(X)w URL=x:p$(X)w"},
-		"no such key":         {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("ConfigMap", "app", "none", nil)}}, fault: `has no key "none"`},
-		"no such Secret":      {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("Secret", "none", "k", nil)}}, fault: `Secret "none" in namespace "default": not found`},
-		"optional":            {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("Secret", "none", "k", &yes)}, {Name: "N", ValueFrom: key("Secret", "db", "k", &yes)}}},
-		"with a NUL":          {env: []corev1.EnvVar{{Name: "Z", ValueFrom: key("ConfigMap", "app", "zero", nil)}}, fault: "NUL"},
-		"not UTF-8":           {env: []corev1.EnvVar{{Name: "K", ValueFrom: key("Secret", "binary", "key", nil)}}, fault: `"key" of Secret "binary" is not valid UTF-8`},
-		"all, not UTF-8":      {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "binary"}}}}, fault: "not valid UTF-8"},
-		"all of one":          {from: []corev1.EnvFromSource{{Prefix: "C_", ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "app"}}}}, want: "C_a b=no variable C_mode=fast"},
-		"all of none":         {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}}}}, fault: "not found"},
-		"all of none, if any": {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}, Optional: &yes}}}},
+		"ConfigMap key":                  {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("ConfigMap", "app", "mode", nil)}}, want: "M=fast"},
+		"Secret is not expanded":         {env: []corev1.EnvVar{{Name: "P", ValueFrom: key("Secret", "db", "password", nil)}}, want: "P=p$(X)w"},
+		"referenced by another variable": {env: []corev1.EnvVar{{Name: "P", ValueFrom: key("Secret", "db", "password", nil)}, {Name: "URL", Value: "x:$(P)"}}, want: "P=p$(X)w URL=x:p$(X)w"},
+		"no such key":                    {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("ConfigMap", "app", "none", nil)}}, wantErr: `has no key "none"`},
+		"no such Secret":                 {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("Secret", "none", "k", nil)}}, wantErr: `Secret "none" in namespace "default": not found`},
+		"optional":                       {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("Secret", "none", "k", &yes)}, {Name: "N", ValueFrom: key("Secret", "db", "k", &yes)}}},
+		"with a NUL":                     {env: []corev1.EnvVar{{Name: "Z", ValueFrom: key("ConfigMap", "app", "zero", nil)}}, wantErr: "NUL"},
+		"not UTF-8":                      {env: []corev1.EnvVar{{Name: "K", ValueFrom: key("Secret", "binary", "key", nil)}}, wantErr: `"key" of Secret "binary" is not valid UTF-8`},
+		"envFrom, not UTF-8":             {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "binary"}}}}, wantErr: "not valid UTF-8"},
+		"envFrom":                        {from: []corev1.EnvFromSource{{Prefix: "C_", ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "app"}}}}, want: "C_a b=no variable C_mode=fast"},
+		"envFrom, missing":               {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}}}}, wantErr: "not found"},
+		"envFrom, missing but optional":  {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}, Optional: &yes}}}},
 	} {
 		c := corev1.Container{Name: "c", Env: tt.env, EnvFrom: tt.from}
 		pod := podWith(c)
 		pod.Namespace = "default"
-		var left []string
-		got, err := environment(pod, &c, image.Config{}, Place{Sources: src, Left: func(text string) { left = append(left, text) }})
-		if told := strings.Contains(strings.Join(left, "\n"), `the key "zero" of ConfigMap "app" is no variable of container c: it holds a NUL`); told != (name == "all of one") {
-			t.Errorf("%s: left out: %q", name, left)
+		var skipped []string
+		got, err := environment(pod, &c, image.Config{}, Place{Sources: src, Left: func(text string) { skipped = append(skipped, text) }})
+		if reported := strings.Contains(strings.Join(skipped, "\n"), `key "zero" of ConfigMap "app" was omitted from the environment of container c: its value contains a NUL`); reported != (name == "envFrom") {
+			t.Errorf("%s: skipped keys = %q", name, skipped)
 		}
-		if (err == nil) != (tt.fault == "") || err != nil && (!strings.Contains(err.Error(), tt.fault) || strings.Contains(err.Error(), "p$(X)w")) {
-			t.Errorf("%s: %v, want %q", name, err, tt.fault)
+		if (err == nil) != (tt.wantErr == "") || err != nil && (!strings.Contains(err.Error(), tt.wantErr) || strings.Contains(err.Error(), "p$(X)w")) {
+			t.Errorf("%s: %v, want %q", name, err, tt.wantErr)
 			continue
 		}
 		delete(got.values, "PATH")
@@ -70,13 +70,14 @@ func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
 		for _, k := range slices.Sorted(maps.Keys(got.values)) {
 			list = append(list, fmt.Sprintf("%s=%s", k, got.values[k]))
 		}
-		if have := strings.Join(list, " "); err == nil && have != tt.want {
-			t.Errorf("%s: %q, want %q", name, have, tt.want)
+		if joined := strings.Join(list, " "); err == nil && joined != tt.want {
+			t.Errorf("%s: %q, want %q", name, joined, tt.want)
 		}
 	}
 }
 
-// A folder in memory holds what all who may mount it can, not what the first one can.
+// A memory-backed emptyDir is sized for all of the Pod's containers, not only the first that mounts
+// it.
 func TestAFolderInMemoryIsAsLargeAsItsPod(t *testing.T) {
 	limit := func(text string) corev1.Container {
 		c := corev1.Container{}
@@ -90,11 +91,11 @@ func TestAFolderInMemoryIsAsLargeAsItsPod(t *testing.T) {
 		size   string
 		want   int64
 	}{
-		"all of them":        {limits: []string{"64Mi", "192Mi"}, want: 256 << 20},
-		"one without":        {limits: []string{"64Mi", ""}},
-		"less, if asked for": {limits: []string{"64Mi", "192Mi"}, size: "100Mi", want: 100 << 20},
-		"never more":         {limits: []string{"64Mi", "192Mi"}, size: "1Gi", want: 256 << 20},
-		"asked for alone":    {limits: []string{""}, size: "1Gi", want: 1 << 30},
+		"sum of limits":                 {limits: []string{"64Mi", "192Mi"}, want: 256 << 20},
+		"one container without a limit": {limits: []string{"64Mi", ""}},
+		"smaller sizeLimit":             {limits: []string{"64Mi", "192Mi"}, size: "100Mi", want: 100 << 20},
+		"larger sizeLimit":              {limits: []string{"64Mi", "192Mi"}, size: "1Gi", want: 256 << 20},
+		"only sizeLimit":                {limits: []string{""}, size: "1Gi", want: 1 << 30},
 	} {
 		pod := &corev1.Pod{}
 		for _, text := range tt.limits {

@@ -11,38 +11,37 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Bounds of a resolv.conf: of nameservers the C library's resolvers heed the first
-// three, of search domains Kubernetes hands on 32 and 2,048 bytes.
+// Limits on resolv.conf. C library resolvers use only the first three nameservers. Kubernetes
+// passes on at most 32 search domains and 2,048 bytes.
 const (
 	maxServers = 3
 	maxDomains = 32
 	maxSearch  = 2048
 )
 
-// resolver is what resolv.conf(5) says.
+// resolver is the content of a resolv.conf(5) file.
 type resolver struct{ servers, domains, options []string }
 
-// clusterResolver is where every node answers for names.
+// clusterResolver is the address of the DNS server on every node.
 const clusterResolver = "169.254.53.53"
 
-// Resolv is the resolv.conf of a Pod's containers; empty: that of their image. Who
-// shares the machine's network looks names up as the machine does, unless it asks for
-// the cluster's.
-func Resolv(pod *corev1.Pod, at Place) string { return resolvOf(pod, at.Resolv, at.Names) }
+// Resolv returns the resolv.conf of a Pod's containers, or "" to keep the image's. A Pod on the
+// host network uses the host's resolver unless it requests cluster DNS.
+func Resolv(pod *corev1.Pod, node Place) string { return buildResolv(pod, node.Resolv, node.Names) }
 
-// resolvOf is [Resolv] where machine reads this machine's own, and names tells whether it
-// answers for the cluster's.
-func resolvOf(pod *corev1.Pod, machine func(own bool) string, names bool) string {
-	if names && onComposeNetwork(pod) {
-		return composeResolver(pod, machine).String()
+// buildResolv implements [Resolv]. hostResolv reads the host's resolv.conf, and clusterDNS is true
+// if the node serves cluster DNS.
+func buildResolv(pod *corev1.Pod, hostResolv func(own bool) string, clusterDNS bool) string {
+	if clusterDNS && onComposeNetwork(pod) {
+		return composeResolver(pod, hostResolv).String()
 	}
 	var r resolver
 	policy := pod.Spec.DNSPolicy
 	switch {
 	case policy == corev1.DNSNone:
-	case policy == corev1.DNSDefault, policy != corev1.DNSClusterFirstWithHostNet && pod.Spec.HostNetwork, !names:
-		if machine != nil && (policy == corev1.DNSDefault || pod.Spec.HostNetwork) {
-			r = parseResolv(machine(pod.Spec.HostNetwork))
+	case policy == corev1.DNSDefault, policy != corev1.DNSClusterFirstWithHostNet && pod.Spec.HostNetwork, !clusterDNS:
+		if hostResolv != nil && (policy == corev1.DNSDefault || pod.Spec.HostNetwork) {
+			r = parseResolv(hostResolv(pod.Spec.HostNetwork))
 		}
 	default:
 		const domain = podspec.ClusterDomain
@@ -50,8 +49,8 @@ func resolvOf(pod *corev1.Pod, machine func(own bool) string, names bool) string
 			servers: []string{clusterResolver}, options: []string{"ndots:5"},
 			domains: []string{pod.Namespace + ".svc." + domain, "svc." + domain, domain},
 		}
-		if machine != nil { // and then as the machine does
-			r.domains = append(r.domains, parseResolv(machine(false)).domains...)
+		if hostResolv != nil { // followed by the host's search domains
+			r.domains = append(r.domains, parseResolv(hostResolv(false)).domains...)
 		}
 	}
 	if c := pod.Spec.DNSConfig; c != nil {
@@ -64,58 +63,60 @@ func resolvOf(pod *corev1.Pod, machine func(own bool) string, names bool) string
 	return r.String()
 }
 
-// dockersResolver is where Docker's containers ask for names. Configurations of proxies name it.
-const dockersResolver = "127.0.0.11"
+// dockerResolver is the address of Docker's embedded DNS server. Proxy configurations often
+// hard-code it.
+const dockerResolver = "127.0.0.11"
 
-// labelPartOf is the namespace's own name on all that a Compose file becomes.
+// labelPartOf is set to the namespace's name on every object that is converted from a Compose file.
 const labelPartOf = "app.kubernetes.io/part-of"
 
-// resolverOf has the Pods of a Compose file find the cluster's resolver where Docker's is, too.
-func resolverOf(pod *corev1.Pod, names bool) container.Redirect {
-	if !names || pod.Labels[labelPartOf] != pod.Namespace {
+// resolverRedirect makes cluster DNS also available at Docker's address for the Pods of a Compose
+// file.
+func resolverRedirect(pod *corev1.Pod, clusterDNS bool) container.Redirect {
+	if !clusterDNS || pod.Labels[labelPartOf] != pod.Namespace {
 		return container.Redirect{}
 	}
-	return container.Redirect{From: netip.MustParseAddr(dockersResolver), To: netip.MustParseAddr(clusterResolver)}
+	return container.Redirect{From: netip.MustParseAddr(dockerResolver), To: netip.MustParseAddr(clusterResolver)}
 }
 
-// parseResolv reads a resolv.conf. The last search or domain line holds, unknown
-// lines are passed over.
+// parseResolv parses a resolv.conf. The last search or domain line wins, and unknown lines are
+// ignored.
 func parseResolv(text string) resolver {
 	var r resolver
 	for line := range strings.Lines(text) {
-		words := strings.Fields(line)
-		if len(words) < 2 || strings.ContainsAny(words[0][:1], "#;") {
+		fields := strings.Fields(line)
+		if len(fields) < 2 || strings.ContainsAny(fields[0][:1], "#;") {
 			continue
 		}
-		switch words[0] {
+		switch fields[0] {
 		case "nameserver":
-			r.servers = append(r.servers, words[1])
+			r.servers = append(r.servers, fields[1])
 		case "search", "domain":
-			r.domains = slices.Clone(words[1:])
+			r.domains = slices.Clone(fields[1:])
 		case "options":
-			r.options = append(r.options, words[1:]...)
+			r.options = append(r.options, fields[1:]...)
 		}
 	}
 	return r
 }
 
-// option sets one, in place of what was said of it before.
+// option sets an option, replacing any earlier value.
 func (r *resolver) option(o corev1.PodDNSConfigOption) {
 	text := o.Name
 	if o.Value != nil && *o.Value != "" {
 		text += ":" + *o.Value
 	}
-	r.options = slices.DeleteFunc(r.options, func(have string) bool {
-		name, _, _ := strings.Cut(have, ":")
+	r.options = slices.DeleteFunc(r.options, func(existing string) bool {
+		name, _, _ := strings.Cut(existing, ":")
 		return name == o.Name
 	})
 	r.options = append(r.options, text)
 }
 
-// String is the file, without what is said twice and what nobody would heed.
+// String formats the file, omitting duplicates and entries beyond the limits.
 func (r resolver) String() string {
 	var out strings.Builder
-	servers, domains := once(r.servers), once(r.domains)
+	servers, domains := dedup(r.servers), dedup(r.domains)
 	for _, s := range servers[:min(len(servers), maxServers)] {
 		out.WriteString("nameserver " + s + "\n")
 	}
@@ -135,11 +136,11 @@ func (r resolver) String() string {
 	return out.String()
 }
 
-// Nameservers lists those of a resolv.conf.
+// Nameservers returns the nameservers of a resolv.conf.
 func Nameservers(text string) []string { return parseResolv(text).servers }
 
-// once keeps the first of what is named more than once.
-func once(list []string) []string {
+// dedup returns list without duplicates, keeping the first occurrence of each.
+func dedup(list []string) []string {
 	var out []string
 	for _, s := range list {
 		if !slices.Contains(out, s) {
@@ -149,8 +150,8 @@ func once(list []string) []string {
 	return out
 }
 
-// OnlyLoopback tells whether the nameservers of a resolv.conf, of which there are
-// some, are all on the machine's own loopback.
+// OnlyLoopback reports whether a resolv.conf has nameservers and all of them are loopback
+// addresses.
 func OnlyLoopback(text string) bool {
 	servers := parseResolv(text).servers
 	return len(servers) > 0 && !slices.ContainsFunc(servers, func(s string) bool {

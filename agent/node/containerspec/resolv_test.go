@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-const machineConf = "# ours\nnameserver 192.0.2.1\nsearch old.example\nsearch lan.example corp.example\noptions timeout:1 rotate\nsortlist 10.0.0.0\n"
+const hostConf = "# ours\nnameserver 192.0.2.1\nsearch old.example\nsearch lan.example corp.example\noptions timeout:1 rotate\nsortlist 10.0.0.0\n"
 
 func TestHowNamesAreLookedUp(t *testing.T) {
 	two := "2"
@@ -21,46 +21,46 @@ func TestHowNamesAreLookedUp(t *testing.T) {
 		Options: []corev1.PodDNSConfigOption{{Name: "timeout", Value: &two}, {Name: "edns0"}},
 	}
 	tests := map[string]struct {
-		policy corev1.DNSPolicy
-		own    bool
-		config *corev1.PodDNSConfig
-		want   string
+		policy      corev1.DNSPolicy
+		hostNetwork bool
+		config      *corev1.PodDNSConfig
+		want        string
 	}{
-		"as the image has it":      {want: ""},
-		"the cluster's, and more":  {policy: corev1.DNSClusterFirst, config: &corev1.PodDNSConfig{Searches: []string{"my.example"}}, want: "search my.example\n"},
-		"as the machine":           {policy: corev1.DNSDefault, want: "nameserver 192.0.2.1\nsearch lan.example corp.example\noptions timeout:1 rotate\n"},
-		"in the machine's network": {own: true, want: "nameserver 127.0.0.53\n"},
-		"only its own":             {policy: corev1.DNSNone, own: true, config: &corev1.PodDNSConfig{Nameservers: []string{"2001:db8::1"}}, want: "nameserver 2001:db8::1\n"},
+		"image default":               {want: ""},
+		"ClusterFirst with dnsConfig": {policy: corev1.DNSClusterFirst, config: &corev1.PodDNSConfig{Searches: []string{"my.example"}}, want: "search my.example\n"},
+		"Default":                     {policy: corev1.DNSDefault, want: "nameserver 192.0.2.1\nsearch lan.example corp.example\noptions timeout:1 rotate\n"},
+		"host network":                {hostNetwork: true, want: "nameserver 127.0.0.53\n"},
+		"None":                        {policy: corev1.DNSNone, hostNetwork: true, config: &corev1.PodDNSConfig{Nameservers: []string{"2001:db8::1"}}, want: "nameserver 2001:db8::1\n"},
 		"both": {
 			policy: corev1.DNSDefault, config: all,
 			want: "nameserver 192.0.2.1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\nsearch lan.example corp.example my.example\noptions rotate timeout:2 edns0\n",
 		},
 	}
-	machine := func(own bool) string {
-		if own {
+	hostResolv := func(hostNetwork bool) string {
+		if hostNetwork {
 			return "nameserver 127.0.0.53\n"
 		}
-		return machineConf
+		return hostConf
 	}
-	for what, tt := range tests {
+	for name, tt := range tests {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}}
 		pod := podWith(c)
-		pod.Spec.DNSPolicy, pod.Spec.HostNetwork, pod.Spec.DNSConfig = tt.policy, tt.own, tt.config
-		spec, err := ContainerSpec(pod, &c, image.Config{}, Place{Resolv: machine})
+		pod.Spec.DNSPolicy, pod.Spec.HostNetwork, pod.Spec.DNSConfig = tt.policy, tt.hostNetwork, tt.config
+		spec, err := ContainerSpec(pod, &c, image.Config{}, Place{Resolv: hostResolv})
 		if err != nil || spec.Sandbox.Resolv != tt.want {
-			t.Errorf("%s: %v, %q, want %q", what, err, spec.Sandbox.Resolv, tt.want)
+			t.Errorf("%s: %v, %q, want %q", name, err, spec.Sandbox.Resolv, tt.want)
 		}
 	}
 }
 
 func TestOnlyLoopback(t *testing.T) {
 	for text, want := range map[string]bool{
-		"":                                     false,
-		"nameserver 127.0.0.53":                true,
-		"nameserver ::1":                       true,
-		machineConf:                            false,
-		"nameserver 127.0.0.1\n" + machineConf: false,
-		"nameserver x":                         false,
+		"":                                  false,
+		"nameserver 127.0.0.53":             true,
+		"nameserver ::1":                    true,
+		hostConf:                            false,
+		"nameserver 127.0.0.1\n" + hostConf: false,
+		"nameserver x":                      false,
 	} {
 		if got := OnlyLoopback(text); got != want {
 			t.Errorf("%q: %v", text, got)
@@ -70,19 +70,19 @@ func TestOnlyLoopback(t *testing.T) {
 
 func TestPodsOfAComposeFileFindTheResolverWhereDockersIs(t *testing.T) {
 	for name, tt := range map[string]struct {
-		label string
-		own   bool
-		plain bool
-		want  string
+		label       string
+		hostNetwork bool
+		plain       bool
+		want        string
 	}{
-		"of a Compose file":        {label: "shop", want: "127.0.0.11"},
-		"of something else":        {label: "chart", want: "invalid IP"},
-		"of a chart of its name":   {label: "shop", plain: true, want: "invalid IP"},
-		"of no such thing":         {want: "invalid IP"},
-		"in the machine's network": {label: "shop", own: true, want: "invalid IP"},
+		"Compose project":                {label: "shop", want: "127.0.0.11"},
+		"other application":              {label: "chart", want: "invalid IP"},
+		"chart named like its namespace": {label: "shop", plain: true, want: "invalid IP"},
+		"no label":                       {want: "invalid IP"},
+		"host network":                   {label: "shop", hostNetwork: true, want: "invalid IP"},
 	} {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Labels: map[string]string{labelPartOf: tt.label}}}
-		pod.Spec.HostNetwork = tt.own
+		pod.Spec.HostNetwork = tt.hostNetwork
 		config := NewPodConfig(nil, slog.New(slog.DiscardHandler))
 		config.Take(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "shop", NoProject: tt.plain}})
 		got := SandboxOf(pod, Place{Names: true, Sources: config, PodIP: "10.64.0.1"}).Resolver

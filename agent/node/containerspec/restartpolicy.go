@@ -37,9 +37,9 @@ func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
 }
 
 // AllStopped reports whether StaysStopped holds for all containers of a Pod.
-func AllStopped(pod *corev1.Pod, have []container.Status) bool {
+func AllStopped(pod *corev1.Pod, statuses []container.Status) bool {
 	return !slices.ContainsFunc(MembersOf(pod), func(m Member) bool {
-		attempts := AttemptsOf(m.Name, have)
+		attempts := AttemptsOf(m.Name, statuses)
 		return m.Role != RoleInit && (len(attempts) == 0 || !StaysStopped(pod, m, attempts[0]))
 	})
 }

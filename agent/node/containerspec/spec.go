@@ -1,5 +1,6 @@
-// Package containerspec works out what a Pod asks of its node: specs of containers, their
-// environment, volumes and names, in which order they start and stop. It acts on nothing.
+// Package containerspec computes what a Pod requires of its node: container specs, environment
+// variables, volumes, name resolution, and the order in which containers start and stop. It does
+// not act on the results.
 package containerspec
 
 import (
@@ -19,39 +20,39 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// oomScoreAdj is what Kubernetes gives: a Guaranteed Pod dies last, a
-// BestEffort one first.
+// OOM score adjustments, as in Kubernetes: Guaranteed Pods are killed last and BestEffort Pods
+// first.
 const (
 	oomGuaranteed = -997
 	oomBestEffort = 1000
 )
 
-// containerSpec joins what the Pod asks for with what its image says. The
-// result is final: nothing below this adds to it.
-func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, at Place) (container.Spec, error) {
+// ContainerSpec combines a container of a Pod with its image's configuration. The result is final:
+// lower layers add nothing to it.
+func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, node Place) (container.Spec, error) {
 	spec := container.Spec{
-		Sandbox: SandboxOf(pod, at),
+		Sandbox: SandboxOf(pod, node),
 		Cwd:     cmp.Or(c.WorkingDir, img.WorkingDir, "/"),
 		User:    img.User,
 		Labels:  map[string]string{},
 		Volumes: img.Volumes,
 		Stdin:   c.Stdin, StdinOnce: c.StdinOnce, TTY: c.TTY,
 	}
-	env, err := environment(pod, c, img, at)
+	env, err := environment(pod, c, img, node)
 	if err != nil {
 		return spec, err
 	}
 	spec.Env = env.list()
 	spec.Args = arguments(c, img, env)
 	if len(spec.Args) == 0 {
-		return spec, errors.New("nothing to run: neither the container nor its image names a command")
+		return spec, errors.New("no command specified in the container or its image")
 	}
-	spec.Resources = resources(pod, c, at.Machine.MemoryBytes)
+	spec.Resources = resources(pod, c, node.Machine.MemoryBytes)
 	if err := applySettings(&spec, pod, c); err != nil {
 		return spec, err
 	}
 	spec.DockerEnv = isComposeService(pod)
-	spec.Sysctls = sysctlsOf(pod)
+	spec.Sysctls = sysctls(pod)
 	limits, err := podspec.Ulimits(pod.Annotations)
 	if err != nil {
 		return spec, err
@@ -68,52 +69,51 @@ func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, at Pl
 	return spec, nil
 }
 
-func SandboxOf(pod *corev1.Pod, at Place) container.Sandbox {
-	host := at.hostOf(pod)
+func SandboxOf(pod *corev1.Pod, node Place) container.Sandbox {
+	host := node.hostname(pod)
 	s := container.Sandbox{
 		Pod: string(pod.UID), Namespace: pod.Namespace, Name: pod.Name,
-		Hostname: host, Names: namesOf(pod), HostNetwork: pod.Spec.HostNetwork, Hosts: hostsOf(pod), Users: podspec.OwnUsers(&pod.Spec), Resolv: Resolv(pod, at),
+		Hostname: host, Names: hostsNames(pod), HostNetwork: pod.Spec.HostNetwork, Hosts: extraHosts(pod), Users: podspec.OwnUsers(&pod.Spec), Resolv: Resolv(pod, node),
 		SharePIDs: isTrue(pod.Spec.ShareProcessNamespace), HostPIDs: pod.Spec.HostPID, HostIPC: pod.Spec.HostIPC,
 		CPUShares: podspec.Requests(&pod.Spec).CPU, Domainname: pod.Annotations[podspec.AnnotationDomainname],
 	}
-	if addr, err := netip.ParseAddr(at.PodIP); err == nil && !pod.Spec.HostNetwork {
-		s.Address, s.MTU = addr, at.MTU
-		s.Resolver = resolverOf(pod, at.Names && at.from().IsProject(pod.Namespace))
+	if addr, err := netip.ParseAddr(node.PodIP); err == nil && !pod.Spec.HostNetwork {
+		s.Address, s.MTU = addr, node.MTU
+		s.Resolver = resolverRedirect(pod, node.Names && node.sources().IsProject(pod.Namespace))
 	}
 	return s
 }
 
-// hostOf is the name that a Pod's programs find their host to have: that of the machine
-// where they are on its network.
-func (p Place) hostOf(pod *corev1.Pod) string {
+// hostname returns the hostname that a Pod's processes see. On the host network, it is the host's.
+func (p Place) hostname(pod *corev1.Pod) string {
 	if pod.Spec.HostNetwork && p.Hostname != "" && pod.Annotations[podspec.AnnotationHostname] == "" {
 		return p.Hostname
 	}
-	return hostnameOf(pod)
+	return podHostname(pod)
 }
 
-func hostnameOf(pod *corev1.Pod) string {
+func podHostname(pod *corev1.Pod) string {
 	if name := pod.Annotations[podspec.AnnotationHostname]; name != "" {
 		return name
 	}
-	if whole := podspec.FQDN(pod); whole != "" && isTrue(pod.Spec.SetHostnameAsFQDN) {
-		return whole // which was seen to fit when the Pod was accepted
+	if fqdn := podspec.FQDN(pod); fqdn != "" && isTrue(pod.Spec.SetHostnameAsFQDN) {
+		return fqdn // its length was validated when the Pod was accepted
 	}
-	return shortNameOf(pod)
+	return shortHostname(pod)
 }
 
-// namesOf are the names in /etc/hosts of a Pod with a subdomain, as Kubernetes has them.
-func namesOf(pod *corev1.Pod) string {
+// hostsNames returns the names of a Pod with a subdomain in /etc/hosts, as in Kubernetes.
+func hostsNames(pod *corev1.Pod) string {
 	if names := composeHostNames(pod); names != "" {
 		return names
 	}
-	if whole := podspec.FQDN(pod); whole != "" && !pod.Spec.HostNetwork {
-		return whole + " " + shortNameOf(pod)
+	if fqdn := podspec.FQDN(pod); fqdn != "" && !pod.Spec.HostNetwork {
+		return fqdn + " " + shortHostname(pod)
 	}
 	return ""
 }
 
-func shortNameOf(pod *corev1.Pod) string {
+func shortHostname(pod *corev1.Pod) string {
 	host := cmp.Or(pod.Spec.Hostname, pod.Name)
 	if len(host) > 63 {
 		host = strings.TrimRight(host[:63], "-.")
@@ -121,8 +121,8 @@ func shortNameOf(pod *corev1.Pod) string {
 	return host
 }
 
-// arguments follows Kubernetes: command replaces the entry point and with it
-// the image's own arguments; args replaces those alone.
+// arguments returns the command line, as in Kubernetes: command replaces the image's entrypoint and
+// arguments, while args replaces only the arguments.
 func arguments(c *corev1.Container, img image.Config, env Variables) []string {
 	var args []string
 	switch {
@@ -136,7 +136,7 @@ func arguments(c *corev1.Container, img image.Config, env Variables) []string {
 	return args
 }
 
-// stopSignal is what a container is told to end by; empty: SIGTERM.
+// StopSignal returns the signal that stops a container, or "" for SIGTERM.
 func StopSignal(c *corev1.Container, img image.Config) string {
 	if c.Lifecycle != nil && c.Lifecycle.StopSignal != nil {
 		return string(*c.Lifecycle.StopSignal)
@@ -144,17 +144,17 @@ func StopSignal(c *corev1.Container, img image.Config) string {
 	return img.StopSignal
 }
 
-// variables are a container's environment in order, the last of a name wins.
+// Variables is a container's ordered environment. The last value of a name wins.
 type Variables struct {
-	names  []string
-	values map[string]string
-	others map[string]bool // those that the Pod does not set: $(NAME) is not for them
+	names     []string
+	values    map[string]string
+	inherited map[string]bool // not set by the Pod, and so not expanded by $(NAME)
 }
 
-// setOther sets a variable that the Pod does not.
-func (v *Variables) setOther(name, value string) {
+// setInherited sets a variable that does not come from the Pod.
+func (v *Variables) setInherited(name, value string) {
 	v.set(name, value)
-	v.others[name] = true
+	v.inherited[name] = true
 }
 
 func (v *Variables) set(name, value string) {
@@ -162,7 +162,7 @@ func (v *Variables) set(name, value string) {
 		v.names = append(v.names, name)
 	}
 	v.values[name] = value
-	delete(v.others, name)
+	delete(v.inherited, name)
 }
 
 func (v *Variables) list() []string {
@@ -173,9 +173,9 @@ func (v *Variables) list() []string {
 	return out
 }
 
-// field is the value of a downward field. Unknown paths were refused when the
-// Pod was accepted.
-func field(pod *corev1.Pod, path string, at Place) string {
+// field returns the value of a downward API field. Unknown paths are rejected when the Pod is
+// accepted.
+func field(pod *corev1.Pod, path string, node Place) string {
 	switch path {
 	case "metadata.name":
 		return pod.Name
@@ -188,12 +188,12 @@ func field(pod *corev1.Pod, path string, at Place) string {
 	case "spec.serviceAccountName":
 		return core.AccountOf(&pod.Spec)
 	case "status.hostIP", "status.hostIPs":
-		return at.HostIP
+		return node.HostIP
 	case "status.podIP", "status.podIPs":
 		if pod.Spec.HostNetwork {
-			return at.HostIP
+			return node.HostIP
 		}
-		return cmp.Or(at.PodIP, pod.Status.PodIP)
+		return cmp.Or(node.PodIP, pod.Status.PodIP)
 	}
 	if key, ok := subscript(path, "metadata.labels"); ok {
 		return pod.Labels[key]
@@ -204,17 +204,17 @@ func field(pod *corev1.Pod, path string, at Place) string {
 	return ""
 }
 
-// subscript takes the key out of path['key'].
-func subscript(path, of string) (string, bool) {
-	rest, ok := strings.CutPrefix(path, of+"['")
+// subscript extracts key from a path of the form prefix['key'].
+func subscript(path, prefix string) (string, bool) {
+	rest, ok := strings.CutPrefix(path, prefix+"['")
 	if !ok {
 		return "", false
 	}
 	return strings.CutSuffix(rest, "']")
 }
 
-// expand replaces $(NAME) by the variable, and $$ by a dollar. What names no
-// variable is left as it is.
+// expand replaces $(NAME) with the variable's value and $$ with $. References to unknown variables
+// are left unchanged.
 func (v *Variables) expand(s string) string {
 	var out strings.Builder
 	for {
@@ -235,7 +235,7 @@ func (v *Variables) expand(s string) string {
 				out.WriteString("$" + rest)
 				return out.String()
 			}
-			if value, ok := v.values[rest[1:end]]; ok && !v.others[rest[1:end]] {
+			if value, ok := v.values[rest[1:end]]; ok && !v.inherited[rest[1:end]] {
 				out.WriteString(value)
 			} else {
 				out.WriteString("$" + rest[:end+1])
@@ -256,8 +256,8 @@ func (v *Variables) expandAll(list []string) []string {
 	return out
 }
 
-// sysctlsOf are the kernel's settings that a Pod asks for.
-func sysctlsOf(pod *corev1.Pod) map[string]string {
+// sysctls returns the sysctls that a Pod requests.
+func sysctls(pod *corev1.Pod) map[string]string {
 	if pod.Spec.SecurityContext == nil || len(pod.Spec.SecurityContext.Sysctls) == 0 {
 		return nil
 	}
@@ -268,8 +268,8 @@ func sysctlsOf(pod *corev1.Pod) map[string]string {
 	return out
 }
 
-// hostsOf are the lines of /etc/hosts that a Pod asks for.
-func hostsOf(pod *corev1.Pod) string {
+// extraHosts returns the additional /etc/hosts lines that a Pod requests.
+func extraHosts(pod *corev1.Pod) string {
 	var out strings.Builder
 	for _, a := range pod.Spec.HostAliases {
 		out.WriteString(a.IP + "\t" + strings.Join(a.Hostnames, " ") + "\n")
@@ -277,8 +277,8 @@ func hostsOf(pod *corev1.Pod) string {
 	return out.String() + linkHosts(pod)
 }
 
-// oomBurstable is Kubernetes' formula: the more of the machine's memory a container
-// has asked for, the later it is killed when the machine runs out.
+// oomBurstable implements Kubernetes' formula: the larger the share of the node's memory that a
+// container requests, the later it is killed.
 func oomBurstable(request, memory int64) int {
 	if memory <= 0 {
 		return 500
@@ -301,7 +301,7 @@ func resources(pod *corev1.Pod, c *corev1.Container, memory int64) container.Res
 		r.OOMScoreAdj = oomBestEffort
 	default:
 		r.OOMScoreAdj = oomBurstable(requests.Memory().Value(), memory)
-		if podspec.IsSidecar(c) { // it goes after those that it is for, as Kubernetes has it
+		if podspec.IsSidecar(c) { // as in Kubernetes, a sidecar is killed after the containers it serves
 			for i := range pod.Spec.Containers {
 				r.OOMScoreAdj = min(r.OOMScoreAdj, oomBurstable(pod.Spec.Containers[i].Resources.Requests.Memory().Value(), memory))
 			}
@@ -313,7 +313,7 @@ func resources(pod *corev1.Pod, c *corev1.Container, memory int64) container.Res
 const defaultPIDs = podspec.DefaultPIDs
 
 func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) error {
-	sc := merged(pod.Spec.SecurityContext, c.SecurityContext)
+	sc := effectiveSecurityContext(pod.Spec.SecurityContext, c.SecurityContext)
 	if user := podspec.UserOf(pod.Annotations, c.Name); user != "" {
 		spec.User = user
 	} else if sc.RunAsUser != nil {
@@ -333,7 +333,8 @@ func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 			return errors.New("securityContext.runAsNonRoot is set, but the container would run as root")
 		}
 		if _, err := strconv.ParseUint(user, 10, 32); err != nil {
-			return fmt.Errorf("securityContext.runAsNonRoot is set, but whether the image's user %q is root cannot be known: set runAsUser", user)
+			return fmt.Errorf("securityContext.runAsNonRoot is set, but the image has the non-numeric user %q, which may "+
+				"be root: set runAsUser", user)
 		}
 	}
 	if p := pod.Spec.SecurityContext; p != nil {
@@ -343,7 +344,7 @@ func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	}
 	spec.Security.Privileged = isTrue(sc.Privileged)
 	spec.Security.ReadOnlyRoot = isTrue(sc.ReadOnlyRootFilesystem)
-	spec.Security.AllowPrivilegeEscalation = sc.AllowPrivilegeEscalation == nil || *sc.AllowPrivilegeEscalation // as Kubernetes has it: sudo works
+	spec.Security.AllowPrivilegeEscalation = sc.AllowPrivilegeEscalation == nil || *sc.AllowPrivilegeEscalation // the Kubernetes default, so that sudo works
 	if sc.Capabilities != nil {
 		for _, name := range sc.Capabilities.Add {
 			spec.Security.AddCapabilities = append(spec.Security.AddCapabilities, string(name))
@@ -361,8 +362,9 @@ func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	return nil
 }
 
-// merged is the container's security context, with the Pod's where it says nothing.
-func merged(pod *corev1.PodSecurityContext, c *corev1.SecurityContext) corev1.SecurityContext {
+// effectiveSecurityContext returns the container's security context, with unset fields taken from
+// the Pod's.
+func effectiveSecurityContext(pod *corev1.PodSecurityContext, c *corev1.SecurityContext) corev1.SecurityContext {
 	var out corev1.SecurityContext
 	if c != nil {
 		out = *c

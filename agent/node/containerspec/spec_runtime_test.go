@@ -16,7 +16,7 @@ import (
 )
 
 func TestOOMScore(t *testing.T) {
-	const machine = 10 << 30
+	const nodeMemory = 10 << 30
 	list := func(memory, cpu string) corev1.ResourceList {
 		out := corev1.ResourceList{}
 		if memory != "" {
@@ -32,16 +32,16 @@ func TestOOMScore(t *testing.T) {
 		want             int
 	}{
 		"guaranteed":            {list("1Gi", "1"), list("1Gi", "1"), -997},
-		"nothing asked for":     {nil, nil, 1000},
+		"no requests":           {nil, nil, 1000},
 		"a tenth of the memory": {list("1Gi", ""), nil, 900},
-		"a little":              {list("1Mi", ""), nil, 999},
-		"all of it":             {list("10Gi", ""), nil, 3},
-		"processors alone":      {list("", "1"), nil, 999},
+		"tiny request":          {list("1Mi", ""), nil, 999},
+		"all memory":            {list("10Gi", ""), nil, 3},
+		"CPU only":              {list("", "1"), nil, 999},
 	}
-	for what, tt := range tests {
+	for name, tt := range tests {
 		c := corev1.Container{Name: "c", Resources: corev1.ResourceRequirements{Requests: tt.requests, Limits: tt.limits}}
-		if got := resources(podWith(c), &c, machine).OOMScoreAdj; got != tt.want {
-			t.Errorf("%s: %d, want %d", what, got, tt.want)
+		if got := resources(podWith(c), &c, nodeMemory).OOMScoreAdj; got != tt.want {
+			t.Errorf("%s: %d, want %d", name, got, tt.want)
 		}
 	}
 }
@@ -60,13 +60,13 @@ func TestSysctlsAndHosts(t *testing.T) {
 	}
 }
 
-// What admission takes the driver takes, and nothing else.
+// Admission and the driver must accept the same ulimits.
 func TestUlimitListsAgree(t *testing.T) {
 	a, b := podspec.UlimitNames(), runc.UlimitNames()
 	slices.Sort(a)
 	slices.Sort(b)
 	if !slices.Equal(a, b) || podspec.Unlimited != container.Unlimited {
-		t.Errorf("admission takes %s\nthe driver %s", strings.Join(a, " "), strings.Join(b, " "))
+		t.Errorf("admission accepts %s\nthe driver accepts %s", strings.Join(a, " "), strings.Join(b, " "))
 	}
 }
 
@@ -85,7 +85,7 @@ func TestCapabilityListsAgree(t *testing.T) {
 	slices.Sort(a)
 	slices.Sort(b)
 	if !slices.Equal(a, b) {
-		t.Errorf("admission takes %s\nthe driver %s", strings.Join(a, " "), strings.Join(b, " "))
+		t.Errorf("admission accepts %s\nthe driver accepts %s", strings.Join(a, " "), strings.Join(b, " "))
 	}
 }
 
@@ -94,7 +94,7 @@ func TestSysctlListsAgree(t *testing.T) {
 	slices.Sort(a)
 	slices.Sort(b)
 	if !slices.Equal(a, b) {
-		t.Errorf("admission takes %s\nthe driver %s", strings.Join(a, " "), strings.Join(b, " "))
+		t.Errorf("admission accepts %s\nthe driver accepts %s", strings.Join(a, " "), strings.Join(b, " "))
 	}
 }
 
@@ -110,6 +110,6 @@ func TestWhatAPodSharesReachesItsSandbox(t *testing.T) {
 		t.Errorf("sandbox of a Pod that shares nothing: %+v", got)
 	}
 	if err := Permit("team", container.Spec{Sandbox: container.Sandbox{HostPIDs: true}}); err == nil || !strings.Contains(err.Error(), object.AnnotationPrivileged) {
-		t.Errorf("the machine's processes, not allowed: %v", err)
+		t.Errorf("Permit with hostPID = %v, want an error that names the annotation", err)
 	}
 }

@@ -29,16 +29,16 @@ func TestCommandAndArgumentsCombineAsInKubernetes(t *testing.T) {
 	tests := map[string]struct {
 		command, args, want []string
 	}{
-		"neither: the image's":                 {want: []string{"/ep", "c1", "c2"}},
-		"args: the image's entry point":        {args: []string{"a"}, want: []string{"/ep", "a"}},
-		"command: nothing of the image":        {command: []string{"/x"}, want: []string{"/x"}},
-		"both":                                 {command: []string{"/x"}, args: []string{"a"}, want: []string{"/x", "a"}},
-		"variables are replaced":               {command: []string{"/x", "$(GREETING) $(NAME)"}, want: []string{"/x", "hello web-1"}},
-		"an unknown variable stays":            {command: []string{"/x", "$(NOBODY)"}, want: []string{"/x", "$(NOBODY)"}},
-		"a doubled dollar is one":              {command: []string{"/x", "$$(GREETING)"}, want: []string{"/x", "$(GREETING)"}},
-		"an open bracket and a last dollar":    {command: []string{"/x", "$(GREETING", "$"}, want: []string{"/x", "$(GREETING", "$"}},
-		"one of the image's stays":             {command: []string{"/x", "$(LANG) $(PATH)"}, want: []string{"/x", "$(LANG) $(PATH)"}},
-		"a dollar before something else stays": {command: []string{"/x", "$HOME"}, want: []string{"/x", "$HOME"}},
+		"neither":                                {want: []string{"/ep", "c1", "c2"}},
+		"args only":                              {args: []string{"a"}, want: []string{"/ep", "a"}},
+		"command only":                           {command: []string{"/x"}, want: []string{"/x"}},
+		"both":                                   {command: []string{"/x"}, args: []string{"a"}, want: []string{"/x", "a"}},
+		"variables are expanded":                 {command: []string{"/x", "$(GREETING) $(NAME)"}, want: []string{"/x", "hello web-1"}},
+		"unknown variable":                       {command: []string{"/x", "$(NOBODY)"}, want: []string{"/x", "$(NOBODY)"}},
+		"escaped dollar":                         {command: []string{"/x", "$$(GREETING)"}, want: []string{"/x", "$(GREETING)"}},
+		"unclosed reference and trailing dollar": {command: []string{"/x", "$(GREETING", "$"}, want: []string{"/x", "$(GREETING", "$"}},
+		"image variables are not expanded":       {command: []string{"/x", "$(LANG) $(PATH)"}, want: []string{"/x", "$(LANG) $(PATH)"}},
+		"dollar without parentheses":             {command: []string{"/x", "$HOME"}, want: []string{"/x", "$HOME"}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -81,8 +81,8 @@ func TestEnvironmentOfThePodWinsOverTheImage(t *testing.T) {
 
 func TestNothingToRunIsSaid(t *testing.T) {
 	c := corev1.Container{Name: "c"}
-	if _, err := ContainerSpec(podWith(c), &c, image.Config{}, Place{}); err == nil || !strings.Contains(err.Error(), "nothing to run") {
-		t.Errorf("got %v, want a refusal that says there is nothing to run", err)
+	if _, err := ContainerSpec(podWith(c), &c, image.Config{}, Place{}); err == nil || !strings.Contains(err.Error(), "no command specified") {
+		t.Errorf("got %v, want an error about the missing command", err)
 	}
 }
 
@@ -90,19 +90,19 @@ func TestSecurityContext(t *testing.T) {
 	tests := map[string]struct {
 		pod  *corev1.PodSecurityContext
 		c    *corev1.SecurityContext
-		user string // of the image
+		user string // the image's user
 		want container.Spec
 		err  string
 	}{
-		"the image's user":                  {user: "redis", want: container.Spec{User: "redis"}},
-		"the container's user wins":         {user: "redis", pod: &corev1.PodSecurityContext{RunAsUser: ptr(int64(5))}, c: &corev1.SecurityContext{RunAsUser: ptr(int64(7)), RunAsGroup: ptr(int64(8))}, want: container.Spec{User: "7:8"}},
-		"the Pod's user where none":         {user: "redis", pod: &corev1.PodSecurityContext{RunAsUser: ptr(int64(5))}, want: container.Spec{User: "5"}},
-		"a group alone keeps the user":      {user: "redis:redis", c: &corev1.SecurityContext{RunAsGroup: ptr(int64(8))}, want: container.Spec{User: "redis:8"}},
-		"root is refused where forbidden":   {c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, err: "would run as root"},
-		"a name could be root":              {user: "toor", c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, err: "cannot be known"},
-		"a number is known":                 {user: "7", c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, want: container.Spec{User: "7"}},
-		"capabilities and a read-only root": {c: &corev1.SecurityContext{ReadOnlyRootFilesystem: ptr(true), Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN"}, Drop: []corev1.Capability{"ALL"}}}, want: container.Spec{Security: container.Security{ReadOnlyRoot: true, AddCapabilities: []string{"NET_ADMIN"}, DropCapabilities: []string{"ALL"}}}},
-		"groups":                            {pod: &corev1.PodSecurityContext{SupplementalGroups: []int64{3, 4}}, want: container.Spec{Groups: []uint32{3, 4}}},
+		"the image's user":                    {user: "redis", want: container.Spec{User: "redis"}},
+		"the container's user wins":           {user: "redis", pod: &corev1.PodSecurityContext{RunAsUser: ptr(int64(5))}, c: &corev1.SecurityContext{RunAsUser: ptr(int64(7)), RunAsGroup: ptr(int64(8))}, want: container.Spec{User: "7:8"}},
+		"falls back to the Pod's user":        {user: "redis", pod: &corev1.PodSecurityContext{RunAsUser: ptr(int64(5))}, want: container.Spec{User: "5"}},
+		"a group alone keeps the user":        {user: "redis:redis", c: &corev1.SecurityContext{RunAsGroup: ptr(int64(8))}, want: container.Spec{User: "redis:8"}},
+		"runAsNonRoot rejects root":           {c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, err: "would run as root"},
+		"runAsNonRoot rejects a user name":    {user: "toor", c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, err: "non-numeric user"},
+		"runAsNonRoot accepts a numeric user": {user: "7", c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, want: container.Spec{User: "7"}},
+		"capabilities and a read-only root":   {c: &corev1.SecurityContext{ReadOnlyRootFilesystem: ptr(true), Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN"}, Drop: []corev1.Capability{"ALL"}}}, want: container.Spec{Security: container.Security{ReadOnlyRoot: true, AddCapabilities: []string{"NET_ADMIN"}, DropCapabilities: []string{"ALL"}}}},
+		"groups":                              {pod: &corev1.PodSecurityContext{SupplementalGroups: []int64{3, 4}}, want: container.Spec{Groups: []uint32{3, 4}}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestSecurityContext(t *testing.T) {
 				t.Fatal(err)
 			}
 			got = container.Spec{User: got.User, Groups: got.Groups, Security: got.Security}
-			got.Security.AllowPrivilegeEscalation = false // see below
+			got.Security.AllowPrivilegeEscalation = false // covered by the next test
 			if diff := cmp.Diff(tt.want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 				t.Errorf("spec (-want +got):\n%s", diff)
 			}
@@ -128,15 +128,16 @@ func TestSecurityContext(t *testing.T) {
 	}
 }
 
-// As in Kubernetes: sudo and other setuid programs work unless a Pod rules them out.
+// As in Kubernetes, sudo and other setuid programs work unless the Pod disables privilege
+// escalation.
 func TestNewPrivilegesAreRuledOutOnRequest(t *testing.T) {
 	for name, tt := range map[string]struct {
 		c    *corev1.SecurityContext
 		want bool
 	}{
-		"nothing said": {want: true}, "another thing said": {c: &corev1.SecurityContext{}, want: true},
+		"no security context": {want: true}, "field unset": {c: &corev1.SecurityContext{}, want: true},
 		"allowed": {c: &corev1.SecurityContext{AllowPrivilegeEscalation: ptr(true)}, want: true},
-		"not":     {c: &corev1.SecurityContext{AllowPrivilegeEscalation: ptr(false)}},
+		"denied":  {c: &corev1.SecurityContext{AllowPrivilegeEscalation: ptr(false)}},
 	} {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: tt.c}
 		if got, err := ContainerSpec(podWith(c), &c, image.Config{}, Place{}); err != nil || got.Security.AllowPrivilegeEscalation != tt.want {
@@ -145,16 +146,16 @@ func TestNewPrivilegesAreRuledOutOnRequest(t *testing.T) {
 	}
 }
 
-// The groups that the image has a user in are kept beside a group of the Pod's; an
-// image that names a group itself has no others, as docker has it.
+// With runAsGroup, the user keeps its supplementary groups from the image. As in Docker, it has
+// none if the image itself specifies a group.
 func TestAGroupOfThePodKeepsThoseOfTheImage(t *testing.T) {
 	for name, tt := range map[string]struct {
 		c    *corev1.SecurityContext
 		want bool
 	}{
-		"the image's own":  {},
-		"a group":          {c: &corev1.SecurityContext{RunAsGroup: ptr(int64(8))}, want: true},
-		"a user and group": {c: &corev1.SecurityContext{RunAsUser: ptr(int64(7)), RunAsGroup: ptr(int64(8))}, want: true},
+		"image's group":            {},
+		"runAsGroup":               {c: &corev1.SecurityContext{RunAsGroup: ptr(int64(8))}, want: true},
+		"runAsUser and runAsGroup": {c: &corev1.SecurityContext{RunAsUser: ptr(int64(7)), RunAsGroup: ptr(int64(8))}, want: true},
 	} {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: tt.c}
 		if got, err := ContainerSpec(podWith(c), &c, image.Config{User: "redis:redis"}, Place{}); err != nil || got.UserGroups != tt.want {
@@ -179,10 +180,10 @@ func TestResourcesBecomeLimitsAndOOMOrder(t *testing.T) {
 		want             container.Resources
 		class            corev1.PodQOSClass
 	}{
-		"none: dies first":      {want: container.Resources{PIDs: defaultPIDs, OOMScoreAdj: oomBestEffort}, class: corev1.PodQOSBestEffort},
-		"limits alone":          {requests: list("", "64Mi"), limits: list("500m", "64Mi"), want: container.Resources{CPUMilli: 500, MemoryBytes: 64 << 20, PIDs: defaultPIDs, OOMScoreAdj: 500}, class: corev1.PodQOSBurstable},
-		"guaranteed: dies last": {requests: list("1", "1Gi"), limits: list("1", "1Gi"), want: container.Resources{CPUMilli: 1000, CPUShares: 1000, MemoryBytes: 1 << 30, PIDs: defaultPIDs, OOMScoreAdj: oomGuaranteed}, class: corev1.PodQOSGuaranteed},
-		"a request is a weight": {requests: list("250m", ""), want: container.Resources{CPUShares: 250, PIDs: defaultPIDs, OOMScoreAdj: 999}, class: corev1.PodQOSBurstable},
+		"best effort":             {want: container.Resources{PIDs: defaultPIDs, OOMScoreAdj: oomBestEffort}, class: corev1.PodQOSBestEffort},
+		"burstable":               {requests: list("", "64Mi"), limits: list("500m", "64Mi"), want: container.Resources{CPUMilli: 500, MemoryBytes: 64 << 20, PIDs: defaultPIDs, OOMScoreAdj: 500}, class: corev1.PodQOSBurstable},
+		"guaranteed":              {requests: list("1", "1Gi"), limits: list("1", "1Gi"), want: container.Resources{CPUMilli: 1000, CPUShares: 1000, MemoryBytes: 1 << 30, PIDs: defaultPIDs, OOMScoreAdj: oomGuaranteed}, class: corev1.PodQOSGuaranteed},
+		"CPU request sets shares": {requests: list("250m", ""), want: container.Resources{CPUShares: 250, PIDs: defaultPIDs, OOMScoreAdj: 999}, class: corev1.PodQOSBurstable},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -198,19 +199,19 @@ func TestResourcesBecomeLimitsAndOOMOrder(t *testing.T) {
 	}
 }
 
-// A Pod weighs as much as its containers together, and one on the machine's network has
-// the machine's name.
+// A Pod's CPU weight is the sum of its containers' weights. A Pod on the host network has the
+// host's name.
 func TestWhatASandboxTakesFromItsPod(t *testing.T) {
 	half := corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m")}}
 	pod := podWith(corev1.Container{Name: "a", Resources: half})
 	pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: "b", Resources: half}, corev1.Container{Name: "c"})
-	at := Place{Hostname: "metal"}
-	if got := SandboxOf(pod, at); got.CPUShares != 1000 || got.Hostname != "web-1" {
+	node := Place{Hostname: "metal"}
+	if got := SandboxOf(pod, node); got.CPUShares != 1000 || got.Hostname != "web-1" {
 		t.Errorf("%+v, want 1000 shares and the name web-1", got)
 	}
 	pod.Spec.HostNetwork, pod.Spec.Hostname = true, "mine"
-	if got := SandboxOf(pod, at); got.Hostname != "metal" {
-		t.Errorf("on the machine's network it is called %s", got.Hostname)
+	if got := SandboxOf(pod, node); got.Hostname != "metal" {
+		t.Errorf("hostname on the host network = %s, want metal", got.Hostname)
 	}
 }
 
@@ -220,13 +221,13 @@ func TestHostNames(t *testing.T) {
 		"web-1": {}, "h": {Hostname: "h", Subdomain: "sub"}, "k": {Hostname: "k", SetHostnameAsFQDN: &yes},
 		"h.sub.ns.svc.cluster.local": {Hostname: "h", Subdomain: "sub", SetHostnameAsFQDN: &yes},
 	} {
-		if got := hostnameOf(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "ns"}, Spec: spec}); got != want {
+		if got := podHostname(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "ns"}, Spec: spec}); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
 }
 
-// `hostname -f` answers with the first name of the line that has the host name.
+// `hostname -f` prints the first name on the /etc/hosts line that contains the hostname.
 func TestTheWholeNameComesFirstInHosts(t *testing.T) {
 	yes := true
 	for want, spec := range map[string]corev1.PodSpec{
@@ -244,7 +245,7 @@ func TestTheWholeNameComesFirstInHosts(t *testing.T) {
 func TestASubPathOfADotIsAllOfTheVolume(t *testing.T) {
 	for sub, want := range map[string]string{".": "", "./": "", "./x/": "x"} {
 		if got, err := SubPath(&corev1.VolumeMount{SubPath: sub}, nil); got != want || err != nil {
-			t.Errorf("%q is %q, %v; want %q", sub, got, err, want)
+			t.Errorf("SubPath(%q) = %q, %v; want %q", sub, got, err, want)
 		}
 	}
 }

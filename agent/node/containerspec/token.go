@@ -13,15 +13,16 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// The volume that automountServiceAccountToken asks for. No volume of a person's has an underscore.
+// The volume that automountServiceAccountToken adds. User-defined volume names cannot contain an
+// underscore.
 const (
 	accountVolume = "_serviceaccount"
-	accountFolder = "/var/run/secrets/kubernetes.io/serviceaccount"
+	accountDir    = "/var/run/secrets/kubernetes.io/serviceaccount"
 )
 
-// WithAccount returns a Pod with what automountServiceAccountToken stands for: a folder with a token, the
-// certificate of the cluster's CA and the Pod's namespace, in each container that mounts nothing there. Others
-// are returned as they are.
+// WithAccount expands automountServiceAccountToken. It returns a copy of pod that mounts a
+// directory with a token, the cluster's CA certificate and the Pod's namespace in each container
+// that has no other mount at that path. If the field is not true, it returns pod unchanged.
 func WithAccount(pod *corev1.Pod) *corev1.Pod {
 	if !isTrue(pod.Spec.AutomountServiceAccountToken) {
 		return pod
@@ -38,35 +39,35 @@ func WithAccount(pod *corev1.Pod) *corev1.Pod {
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
 			c := &list[i]
-			if !slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return path.Clean(m.MountPath) == accountFolder }) {
-				c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: accountVolume, MountPath: accountFolder, ReadOnly: true})
+			if !slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return path.Clean(m.MountPath) == accountDir }) {
+				c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: accountVolume, MountPath: accountDir, ReadOnly: true})
 			}
 		}
 	}
 	return pod
 }
 
-// account adds the certificate of the cluster's CA. A voter of an older build tells none, and signs no tokens:
-// then the folder has neither.
-func (s fileSet) account(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, at Place) error {
-	issuer, err := at.from().told(object.TokenIssuer)
+// account adds the files of the service account volume, including the cluster's CA certificate. A
+// voter with an older build sends no certificate and signs no tokens, so both files are omitted.
+func (s fileSet) account(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node Place) error {
+	issuer, err := node.sources().lookup(object.TokenIssuer)
 	if errors.Is(err, errNoSource) {
-		return s.projected(pod, &corev1.ProjectedVolumeSource{Sources: p.Sources[1:]}, at)
+		return s.projected(pod, &corev1.ProjectedVolumeSource{Sources: p.Sources[1:]}, node)
 	}
 	if err != nil {
 		return err
 	}
 	s.add(corev1.ServiceAccountRootCAKey, issuer.GetData()[corev1.ServiceAccountRootCAKey], nil, nil)
-	return s.projected(pod, p, at)
+	return s.projected(pod, p, node)
 }
 
-func (s fileSet) token(pod *corev1.Pod, from *corev1.ServiceAccountTokenProjection, mode *int32, at Place) error {
-	token, err := at.from().told(object.TokenKey(pod, podspec.TokenOf(from)))
+func (s fileSet) token(pod *corev1.Pod, from *corev1.ServiceAccountTokenProjection, mode *int32, node Place) error {
+	token, err := node.sources().lookup(object.TokenKey(pod, podspec.TokenOf(from)))
 	if errors.Is(err, errNoSource) {
-		err = errors.New("the leader has signed none yet")
+		err = errors.New("not yet signed by the leader")
 	}
 	if err != nil {
-		return fmt.Errorf("token of the ServiceAccount %s: %w", core.AccountOf(&pod.Spec), err)
+		return fmt.Errorf("token of ServiceAccount %s: %w", core.AccountOf(&pod.Spec), err)
 	}
 	s.add(from.Path, token.GetData()[corev1.ServiceAccountTokenKey], nil, mode)
 	return nil

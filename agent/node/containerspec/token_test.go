@@ -17,41 +17,41 @@ func TestAPodThatAsksForItsAccountFindsItWhereKubernetesPutsIt(t *testing.T) {
 	yes := true
 	pod := &corev1.Pod{}
 	pod.Namespace, pod.UID = "shop", "u"
-	pod.Spec.Containers = []corev1.Container{{Name: "a"}, {Name: "b", VolumeMounts: []corev1.VolumeMount{{Name: "own", MountPath: accountFolder + "/"}}}}
+	pod.Spec.Containers = []corev1.Container{{Name: "a"}, {Name: "b", VolumeMounts: []corev1.VolumeMount{{Name: "own", MountPath: accountDir + "/"}}}}
 	if WithAccount(pod) != pod {
-		t.Error("one that asks for none has it")
+		t.Error("a Pod without automountServiceAccountToken was modified")
 	}
 	pod.Spec.AutomountServiceAccountToken = &yes
-	with := WithAccount(pod)
-	if a, b := with.Spec.Containers[0].VolumeMounts, with.Spec.Containers[1].VolumeMounts; len(a) != 1 || a[0].MountPath != accountFolder || len(b) != 1 || b[0].Name != "own" {
-		t.Errorf("mounted are %v and %v", a, b)
+	expanded := WithAccount(pod)
+	if a, b := expanded.Spec.Containers[0].VolumeMounts, expanded.Spec.Containers[1].VolumeMounts; len(a) != 1 || a[0].MountPath != accountDir || len(b) != 1 || b[0].Name != "own" {
+		t.Errorf("mounts = %v and %v, want the account volume only in the first container", a, b)
 	}
-	told := NewPodConfig(nil, slog.New(slog.DiscardHandler))
+	config := NewPodConfig(nil, slog.New(slog.DiscardHandler))
 	files := func() (names []string, err error) {
-		list, err := FilesOf(with, &with.Spec.Volumes[0], Place{Sources: told})
+		list, err := FilesOf(expanded, &expanded.Spec.Volumes[0], Place{Sources: config})
 		for _, f := range list {
 			names = append(names, f.Path+"="+string(f.Data))
 		}
 		return names, err
 	}
 	put := func(key state.Key, name, value string) {
-		told.Take(&skeinv1.SourcesResponse{Synced: true, Put: &skeinv1.Source{
+		config.Take(&skeinv1.SourcesResponse{Synced: true, Put: &skeinv1.Source{
 			Key: &skeinv1.SourceKey{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}, Data: map[string][]byte{name: []byte(value)},
 		}})
 	}
 	if got, err := files(); err == nil {
-		t.Errorf("before a voter was heard it has %v", got)
+		t.Errorf("before the first sync: got files %v, want an error", got)
 	}
-	told.Take(&skeinv1.SourcesResponse{Synced: true})
+	config.Take(&skeinv1.SourcesResponse{Synced: true})
 	if got, err := files(); err != nil || !slices.Equal(got, []string{"namespace=shop"}) {
-		t.Errorf("where voters of an older build sign none it has %v, %v", got, err)
+		t.Errorf("with voters that sign no tokens: got %v, %v, want only the namespace", got, err)
 	}
 	put(object.TokenIssuer, "ca.crt", "CA")
 	if got, err := files(); err == nil {
-		t.Errorf("it does not wait for its token, and has %v", got)
+		t.Errorf("before the token is signed: got files %v, want an error", got)
 	}
 	put(object.TokenKey(pod, podspec.Tokens(&pod.Spec)[0]), "token", "T")
 	if got, err := files(); err != nil || !slices.Equal(got, []string{"ca.crt=CA", "namespace=shop", "token=T"}) {
-		t.Errorf("it has %v, %v", got, err)
+		t.Errorf("got %v, %v, want the certificate, namespace and token", got, err)
 	}
 }

@@ -1,5 +1,5 @@
-// Package healthcheck asks containers how they are, as their probes say, and says when
-// they are due. What follows from the answers belongs to package node.
+// Package healthcheck runs container probes and computes when they are due. Package node acts on
+// the results.
 package healthcheck
 
 import (
@@ -27,18 +27,18 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A Target is what a probe asks: one run of a container. It connects from inside the Pod's
-// own network whichever host it names, so it reaches what the Pod itself does and no more.
+// Target is the container attempt that a probe checks. Probes connect from the Pod's network
+// namespace, whichever host they name, so they can reach only what the Pod can.
 type Target struct {
 	Driver    container.Driver
 	Pod       *corev1.Pod
 	Container *corev1.Container
 	ID        container.ID
-	Addr      string // the Pod's own; empty: it has its loopback alone, or its node's network
+	Addr      string // empty if the Pod has only loopback or uses the host network
 	Resolv    string // the resolv.conf of the Pod's containers
 }
 
-// check asks once. The error is the transcript: what was asked and what came.
+// Check runs a probe once. The error describes the request and the response.
 func (t Target) Check(ctx context.Context, probe *corev1.Probe) error {
 	ctx, cancel := context.WithTimeout(ctx, seconds(probe.TimeoutSeconds, 1))
 	defer cancel()
@@ -52,30 +52,31 @@ func (t Target) Check(ctx context.Context, probe *corev1.Probe) error {
 	case probe.GRPC != nil:
 		return t.grpc(ctx, probe.GRPC)
 	}
-	return errors.New("the probe says nothing to ask")
+	return errors.New("probe has no handler")
 }
 
-// maxTranscript bounds what is kept of a program's or server's answer, in bytes.
+// maxTranscript is how many bytes of a command's output or a response body are kept.
 const maxTranscript = 512
 
-// maxExplained bounds a transcript whole: what was asked may be long, too.
+// MaxMessage bounds a whole failure message, in bytes. The request in it may be long, too.
 const MaxExplained = 900
 
-func Clip(text string, most int) string {
-	if len(text) <= most {
+func Clip(text string, limit int) string {
+	if len(text) <= limit {
 		return text
 	}
-	return strings.ToValidUTF8(text[:most], "") + "..."
+	return strings.ToValidUTF8(text[:limit], "") + "..."
 }
 
-// clipped keeps the first bytes that are written to it, by both streams of a program at once. It
-// embeds no Buffer: io.Copy would read into that, past the limit and over what the other writes.
-type clipped struct {
+// limitedBuffer keeps the first bytes written to it. A command's stdout and stderr may write
+// concurrently. It must not embed the Buffer: io.Copy would call ReadFrom, which bypasses the limit
+// and the lock.
+type limitedBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (c *clipped) Write(p []byte) (int, error) {
+func (c *limitedBuffer) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if room := maxTranscript - c.text.Len(); room > 0 {
@@ -84,23 +85,23 @@ func (c *clipped) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (c *clipped) String() string {
+func (c *limitedBuffer) String() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.text.String()
 }
 
 func (t Target) exec(ctx context.Context, command []string) error {
-	var out clipped
+	var out limitedBuffer
 	code, err := t.Driver.Exec(ctx, t.ID, container.ExecSpec{Args: command, Stdout: &out, Stderr: &out})
-	what := "exec " + strings.Join(command, " ")
+	op := "exec " + strings.Join(command, " ")
 	switch {
 	case ctx.Err() != nil:
-		return fmt.Errorf("%s: no end within the timeout", what)
+		return fmt.Errorf("%s: timed out", op)
 	case err != nil:
-		return fmt.Errorf("%s: %w", what, err)
+		return fmt.Errorf("%s: %w", op, err)
 	case code != 0:
-		return fmt.Errorf("%s: exit code %d: %s", what, code, strings.TrimSpace(out.String()))
+		return fmt.Errorf("%s: exit code %d: %s", op, code, strings.TrimSpace(out.String()))
 	}
 	return nil
 }
@@ -116,7 +117,7 @@ func (t Target) dial(ctx context.Context, address string) (net.Conn, error) {
 	return t.Driver.Dial(ctx, string(t.Pod.UID), "tcp", net.JoinHostPort(host, port))
 }
 
-// address is that of a port of the host that a probe names; empty: of the Pod.
+// address returns the host:port to probe. An empty host means the Pod.
 func (t Target) address(host string, port intstr.IntOrString) (string, error) {
 	n := port.IntValue()
 	if port.Type == intstr.String {
@@ -131,7 +132,7 @@ func (t Target) address(host string, port intstr.IntOrString) (string, error) {
 		}
 	}
 	if n < 1 || n > 65535 {
-		return "", fmt.Errorf("no port %q", port.String())
+		return "", fmt.Errorf("unknown port %q", port.String())
 	}
 	return net.JoinHostPort(cmp.Or(host, t.Addr, "127.0.0.1"), strconv.Itoa(n)), nil
 }
@@ -160,9 +161,9 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 	transport := &http.Transport{
 		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return t.dial(ctx, address) },
 		DisableKeepAlives: true,
-		// A container's own certificate is for its users to judge; the probe
-		// asks whether it answers, as Kubernetes does.
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // said above
+		// As in Kubernetes, a probe checks only that the container responds. Verifying its
+		// certificate is up to its clients.
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
 	}
 	if get.Scheme == corev1.URISchemeHTTPS {
 		u.Scheme = "https"
@@ -179,7 +180,7 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 		req.Header.Add(h.Name, h.Value)
 	}
 	for name, value := range map[string]string{"User-Agent": "skein-probe", "Accept": "*/*"} {
-		if _, given := req.Header[name]; !given {
+		if _, ok := req.Header[name]; !ok {
 			req.Header.Set(name, value)
 		}
 	}
@@ -192,12 +193,12 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 	if resp.StatusCode >= 200 && resp.StatusCode < 400 {
 		return nil
 	}
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxTranscript)) // what came is only shown
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxTranscript)) // best effort; only used in the message
 	return fmt.Errorf("GET %s: %s: %s", u.String(), resp.Status, strings.TrimSpace(string(body)))
 }
 
-// withinHost follows redirects within the host that is asked. One that leads elsewhere is an
-// answer, as it is to a kubelet.
+// withinHost follows redirects to the same host. As in the kubelet, a redirect to another host is
+// the final response.
 func withinHost(next *http.Request, via []*http.Request) error {
 	switch {
 	case next.URL.Hostname() != via[0].URL.Hostname():
@@ -210,9 +211,9 @@ func withinHost(next *http.Request, via []*http.Request) error {
 
 const maxRedirects = 10
 
-// grpc asks the standard health service (grpc.health.v1.Health/Check). Its two
-// messages are small enough to write by hand: service is field 1 of the
-// request, status field 1 of the answer, and 1 means serving.
+// grpc calls the standard health service, grpc.health.v1.Health/Check. Its messages are simple
+// enough to encode by hand: service is field 1 of the request, status is field 1 of the response,
+// and 1 means serving.
 func (t Target) grpc(ctx context.Context, g *corev1.GRPCAction) error {
 	addr, err := t.address("", intstr.FromInt32(g.Port))
 	if err != nil {
@@ -259,8 +260,7 @@ func (t Target) grpc(ctx context.Context, g *corev1.GRPCAction) error {
 	return nil
 }
 
-// healthStatus reads the status out of a framed HealthCheckResponse, 0 if it
-// cannot be read.
+// healthStatus returns the status in a framed HealthCheckResponse, or 0 if the frame is malformed.
 func healthStatus(frame []byte) uint64 {
 	if len(frame) < 5 {
 		return 0
@@ -276,13 +276,13 @@ func healthStatus(frame []byte) uint64 {
 	return v
 }
 
-// cause drops the layers that name addresses which the person has just read.
+// cause strips the error wrappers that would repeat the address in the message.
 func cause(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
-		return errors.New("no answer within the timeout")
+		return errors.New("timed out")
 	}
-	if wrong := new(url.Error); errors.As(err, &wrong) {
-		err = wrong.Err
+	if urlErr := new(url.Error); errors.As(err, &urlErr) {
+		err = urlErr.Err
 	}
 	var op *net.OpError
 	if errors.As(err, &op) && op.Err != nil {
@@ -291,8 +291,8 @@ func cause(err error) error {
 	return err
 }
 
-// RunHook does once what a lifecycle handler says, from inside the container's own Pod as a
-// probe does.
+// RunHook runs a lifecycle handler once. Like a probe, it connects from the Pod's network
+// namespace.
 func (t Target) RunHook(ctx context.Context, h *corev1.LifecycleHandler) error {
 	switch {
 	case h.Exec != nil:
@@ -307,5 +307,5 @@ func (t Target) RunHook(ctx context.Context, h *corev1.LifecycleHandler) error {
 			return ctx.Err()
 		}
 	}
-	return errors.New("the hook says nothing to do")
+	return errors.New("hook has no handler")
 }

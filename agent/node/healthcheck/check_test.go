@@ -17,26 +17,26 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// answer answers the probes of a container as handler does.
-func answer(handler http.Handler) func(network, address string) (net.Conn, error) {
+// serve returns a dial function that answers probes with handler.
+func serve(handler http.Handler) func(network, address string) (net.Conn, error) {
 	return func(string, string) (net.Conn, error) {
-		near, far := net.Pipe()
+		client, peer := net.Pipe()
 		go func() {
-			l := &oneCall{conn: far, done: make(chan struct{})}
+			l := &oneConn{conn: peer, done: make(chan struct{})}
 			_ = (&http.Server{Handler: handler, ReadHeaderTimeout: time.Second}).Serve(l)
 		}()
-		return near, nil
+		return client, nil
 	}
 }
 
-// oneCall is a listener with one connection to accept.
-type oneCall struct {
+// oneConn is a listener that accepts a single connection.
+type oneConn struct {
 	conn net.Conn
 	done chan struct{}
 	once bool
 }
 
-func (l *oneCall) Accept() (net.Conn, error) {
+func (l *oneConn) Accept() (net.Conn, error) {
 	if !l.once {
 		l.once = true
 		return l.conn, nil
@@ -44,75 +44,74 @@ func (l *oneCall) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-func (l *oneCall) Close() error { return nil }
+func (l *oneConn) Close() error { return nil }
 
-func (l *oneCall) Addr() net.Addr { return &net.TCPAddr{} }
+func (l *oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
-// A header of the user's takes the place of ours, and a redirect is followed as long as
-// it stays within the Pod.
+// User headers override the defaults, and redirects are followed only within the Pod.
 func TestAProbeByHTTPIsAsKubernetesHasIt(t *testing.T) {
-	var asked []string
+	var headers []string
 	handler := http.NewServeMux()
 	for path, to := range map[string]string{"/login": "/in", "/broken": "/down", "/away": "http://example.com/", "/port": "http://127.0.0.1:81/in", "/round": "/round"} {
 		handler.Handle(path, http.RedirectHandler(to, http.StatusFound))
 	}
 	handler.HandleFunc("/in", func(_ http.ResponseWriter, r *http.Request) {
-		asked = append(asked, strings.Join(r.Header["User-Agent"], "+")+" "+strings.Join(r.Header["Accept"], "+"))
+		headers = append(headers, strings.Join(r.Header["User-Agent"], "+")+" "+strings.Join(r.Header["Accept"], "+"))
 	})
-	var dialled []string
+	var dialed []string
 	c := corev1.Container{Name: "c"}
-	ask := Target{Driver: dialler{dial: func(network, address string) (net.Conn, error) {
-		dialled = append(dialled, address)
-		return answer(handler)(network, address)
+	target := Target{Driver: dialDriver{dial: func(network, address string) (net.Conn, error) {
+		dialed = append(dialed, address)
+		return serve(handler)(network, address)
 	}}, Pod: &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{c}}}, Container: &c}
 	for path, ok := range map[string]bool{"/login": true, "/broken": false, "/away": true, "/port": true, "/round": false} {
 		get := &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80), HTTPHeaders: []corev1.HTTPHeader{{Name: "user-agent", Value: "mine"}}}
-		if err := ask.httpGet(t.Context(), get); (err == nil) != ok {
+		if err := target.httpGet(t.Context(), get); (err == nil) != ok {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	if len(asked) != 2 || asked[0] != "mine */*" {
-		t.Errorf("headers %q", asked)
+	if len(headers) != 2 || headers[0] != "mine */*" {
+		t.Errorf("headers %q", headers)
 	}
-	for _, address := range dialled {
+	for _, address := range dialed {
 		if !strings.HasPrefix(address, "127.0.0.1:") {
-			t.Errorf("it asked %s", address)
+			t.Errorf("dialed %s, want only 127.0.0.1", address)
 		}
 	}
 }
 
-// A dialler is a driver that can do nothing else.
-type dialler struct {
+// dialDriver is a driver that implements only Dial.
+type dialDriver struct {
 	container.Driver
 	dial func(network, address string) (net.Conn, error)
 }
 
-func (d dialler) Dial(_ context.Context, _, network, address string) (net.Conn, error) {
+func (d dialDriver) Dial(_ context.Context, _, network, address string) (net.Conn, error) {
 	return d.dial(network, address)
 }
 
-// A kubelet asks from the node, whose loopback and neighbours a Pod's author cannot reach
-// otherwise.
+// The kubelet probes from the node, which exposes the node's loopback and neighbors to a Pod's
+// author. skein must probe from inside the Pod.
 func TestAProbeReachesTheHostThatItNamesFromInsideItsPod(t *testing.T) {
 	c := corev1.Container{Name: "c"}
 	pod := &corev1.Pod{Spec: corev1.PodSpec{HostAliases: []corev1.HostAlias{{IP: "192.0.2.9", Hostnames: []string{"billing"}}}}}
 	pod.UID = "uid"
-	ask := Target{Pod: pod, Container: &c, Addr: "10.1.0.5", Resolv: "nameserver 192.0.2.53\nsearch shop.svc.cluster.local\noptions ndots:5\n"}
+	target := Target{Pod: pod, Container: &c, Addr: "10.1.0.5", Resolv: "nameserver 192.0.2.53\nsearch shop.svc.cluster.local\noptions ndots:5\n"}
 	for host, want := range map[string]string{
 		"": "10.1.0.5:80", "127.0.0.1": "127.0.0.1:80", "localhost": "127.0.0.1:80", "192.0.2.7": "192.0.2.7:80", "billing": "192.0.2.9:80",
 		"db": "192.0.2.10:80", "db.shop.svc.cluster.local.": "192.0.2.10:80", "nobody": "no such name",
 	} {
 		t.Run(host, func(t *testing.T) {
 			var got string
-			ask.Driver = dialler{dial: func(network, address string) (net.Conn, error) {
+			target.Driver = dialDriver{dial: func(network, address string) (net.Conn, error) {
 				if network == "udp" {
 					if address != "192.0.2.53:53" {
-						t.Errorf("it looks names up at %s", address)
+						t.Errorf("queried nameserver %s, want the Pod's", address)
 					}
 					return nameserver(t, "db.shop.svc.cluster.local.", "192.0.2.10"), nil
 				}
 				got = address
-				return answer(http.NotFoundHandler())(network, address)
+				return serve(http.NotFoundHandler())(network, address)
 			}}
 			probes := map[string]*corev1.Probe{
 				"tcp":  {ProbeHandler: corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Host: host, Port: intstr.FromInt32(80)}}},
@@ -120,53 +119,53 @@ func TestAProbeReachesTheHostThatItNamesFromInsideItsPod(t *testing.T) {
 			}
 			for name, probe := range probes {
 				got = ""
-				if err := ask.Check(t.Context(), probe); got != want && (err == nil || !strings.Contains(err.Error(), want)) {
-					t.Errorf("%s asks %q, %v; want %s", name, got, err, want)
+				if err := target.Check(t.Context(), probe); got != want && (err == nil || !strings.Contains(err.Error(), want)) {
+					t.Errorf("%s probe dialed %q, err %v; want %s", name, got, err, want)
 				}
 			}
 		})
 	}
 }
 
-// nameserver answers one question, and knows one name.
+// nameserver answers a single query. It resolves only name.
 func nameserver(t *testing.T, name, addr string) net.Conn {
-	near, far := net.Pipe()
-	t.Cleanup(func() { far.Close() })
+	client, peer := net.Pipe()
+	t.Cleanup(func() { peer.Close() })
 	go func() {
-		server := dns.Conn{Conn: far}
-		asked, err := server.ReadMsg()
+		server := dns.Conn{Conn: peer}
+		query, err := server.ReadMsg()
 		if err != nil {
 			return
 		}
-		answer := new(dns.Msg).SetRcode(asked, dns.RcodeNameError)
-		if asked.Question[0].Name == name {
-			answer.SetReply(asked)
-			answer.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.ParseIP(addr)}}
+		reply := new(dns.Msg).SetRcode(query, dns.RcodeNameError)
+		if query.Question[0].Name == name {
+			reply.SetReply(query)
+			reply.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.ParseIP(addr)}}
 		}
-		_ = server.WriteMsg(answer)
+		_ = server.WriteMsg(reply)
 	}()
-	return near
+	return client
 }
 
-// A program that fails says why on the other stream than the one that is read first.
+// A failing command writes to stderr while a copy from stdout is already blocked.
 func TestWhatAProgramSaysOnEitherStreamIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var out clipped
-		stdout, program := io.Pipe()
+		var out limitedBuffer
+		stdout, writer := io.Pipe()
 		copied := make(chan struct{})
 		go func() {
 			defer close(copied)
 			_, _ = io.Copy(&out, stdout)
 		}()
-		synctest.Wait() // it waits for the program's output
+		synctest.Wait() // the copy is blocked on stdout
 		_, _ = io.WriteString(&out, "no such table")
-		_ = program.Close()
+		_ = writer.Close()
 		<-copied
 		if got := out.String(); got != "no such table" {
-			t.Errorf("of what the program said there is %q", got)
+			t.Errorf("output = %q, want the error message", got)
 		}
 		if _, _ = io.Copy(&out, strings.NewReader(strings.Repeat("x", 2*maxTranscript))); len(out.String()) != maxTranscript {
-			t.Errorf("it keeps %d bytes", len(out.String()))
+			t.Errorf("kept %d bytes, want maxTranscript", len(out.String()))
 		}
 	})
 }

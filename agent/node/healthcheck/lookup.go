@@ -12,9 +12,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// lookup finds the address of a host that a probe names, as programs of the Pod do: by its
-// hostAliases and its resolv.conf, and from inside its network. The node's own names mean
-// nothing here.
+// lookup resolves a probe's host as the Pod's processes would: with its hostAliases and
+// resolv.conf, from its network namespace. The node's own resolver is not used.
 func (t Target) lookup(ctx context.Context, host string) (string, error) {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return host, nil
@@ -38,7 +37,7 @@ func (t Target) lookup(ctx context.Context, host string) (string, error) {
 		var addr string
 		var errs []error
 		for _, server := range conf.Servers {
-			if addr, err = t.ask(ctx, net.JoinHostPort(server, conf.Port), name); err == nil {
+			if addr, err = t.query(ctx, net.JoinHostPort(server, conf.Port), name); err == nil {
 				break
 			}
 			errs = append(errs, err)
@@ -53,8 +52,8 @@ func (t Target) lookup(ctx context.Context, host string) (string, error) {
 	return "", fmt.Errorf("look up %s: no such name", host)
 }
 
-// ask returns the first address that a nameserver knows of a name, nothing if it has none.
-func (t Target) ask(ctx context.Context, server, name string) (string, error) {
+// query returns the first address that server has for name, or "" if it has none.
+func (t Target) query(ctx context.Context, server, name string) (string, error) {
 	conn, err := t.Driver.Dial(ctx, string(t.Pod.UID), "udp", server)
 	if err != nil {
 		return "", err
@@ -65,10 +64,10 @@ func (t Target) ask(ctx context.Context, server, name string) (string, error) {
 		return "", err
 	}
 	if answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
-		return "", errors.New("the nameserver answers " + dns.RcodeToString[answer.Rcode])
+		return "", errors.New("nameserver returned " + dns.RcodeToString[answer.Rcode])
 	}
 	for _, record := range answer.Answer {
-		if a, is := record.(*dns.A); is {
+		if a, ok := record.(*dns.A); ok {
 			return a.A.String(), nil
 		}
 	}

@@ -7,24 +7,24 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// A schedule says when to probe. As with Kubernetes the first probe that counts is at
-// initialDelaySeconds or, if that is longer, a period after the start, and the others
-// follow each periodSeconds. Between the initial delay and the first that counts a
-// container is asked early and often, so that one which is ready after 60 ms need not
-// wait out ten seconds. That takes a tenth of the time at most, and its failures do not
-// count.
+// schedule determines when to probe. As in Kubernetes, the first probe that counts runs after
+// initialDelaySeconds or after one period, whichever is longer, and then every periodSeconds.
+//
+// Between the initial delay and that first probe, early probes run frequently, so that a container
+// that is ready after 60ms need not wait ten seconds. Early probes take at most a tenth of the
+// time, and their failures do not count.
 type schedule struct {
 	period   time.Duration
-	Due      time.Time     // of the next probe that counts
-	Early    time.Time     // of the next early one
-	pause    time.Duration // between the last two early ones
+	Due      time.Time     // time of the next probe that counts
+	Early    time.Time     // time of the next early probe
+	pause    time.Duration // interval between the last two early probes
 	maxPause time.Duration // limits pause, if positive
 }
 
 // minPause is the shortest time between two early probes.
 const minPause = 50 * time.Millisecond
 
-// newSchedule is the schedule of a container that has run since a time.
+// NewSchedule returns the schedule of a container that has been running since the given time.
 func NewSchedule(probe *corev1.Probe, since, now time.Time) schedule {
 	delay, period := seconds(probe.InitialDelaySeconds, 0), seconds(probe.PeriodSeconds, 10)
 	s := schedule{period: period, Early: since.Add(delay)}
@@ -38,7 +38,7 @@ func NewSchedule(probe *corev1.Probe, since, now time.Time) schedule {
 	return s
 }
 
-// next is when to probe next.
+// Next returns the time of the next probe.
 func (s *schedule) Next() time.Time {
 	if s.Early.Before(s.Due) {
 		return s.Early
@@ -46,31 +46,31 @@ func (s *schedule) Next() time.Time {
 	return s.Due
 }
 
-// counts says whether a failure counts of a probe that began at a time.
-func (s *schedule) Counts(begun time.Time) bool { return !begun.Before(s.Due) }
+// Counts reports whether the failure of a probe that started at start counts.
+func (s *schedule) Counts(start time.Time) bool { return !start.Before(s.Due) }
 
-// asked takes the result of a probe.
-func (s *schedule) Asked(ok bool, begun, now time.Time) {
-	if ok || s.Counts(begun) {
-		s.Due = begun.Add(s.period)
+// Record updates the schedule with the result of a probe.
+func (s *schedule) Asked(ok bool, start, now time.Time) {
+	if ok || s.Counts(start) {
+		s.Due = start.Add(s.period)
 		s.Early = s.Due
 		return
 	}
-	s.pause = max(minPause, s.pause*3/2, 10*now.Sub(begun))
+	s.pause = max(minPause, s.pause*3/2, 10*now.Sub(start))
 	if s.maxPause > 0 {
 		s.pause = min(s.pause, s.maxPause)
 	}
 	s.Early = now.Add(s.pause)
 }
 
-func seconds(n int32, otherwise int32) time.Duration {
+func seconds(n int32, fallback int32) time.Duration {
 	if n <= 0 {
-		n = otherwise
+		n = fallback
 	}
 	return time.Duration(n) * time.Second
 }
 
-// A counter counts successes and failures in a row.
+// Counter counts consecutive successes and failures.
 type Counter struct{ Good, Bad int32 }
 
 func (c *Counter) Add(ok bool) {
@@ -81,8 +81,8 @@ func (c *Counter) Add(ok bool) {
 	}
 }
 
-// kindOfFailure is a transcript without what was answered in detail: "GET URL: 503
-// Service Unavailable", "exec PROGRAM: exit code 1".
+// FailureKind returns a failure message without the response details, for example "GET URL: 503
+// Service Unavailable" or "exec PROGRAM: exit code 1".
 func KindOfFailure(transcript string) string {
 	parts := strings.SplitN(transcript, ": ", 3)
 	return strings.Join(parts[:min(2, len(parts))], ": ")

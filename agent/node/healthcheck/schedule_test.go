@@ -8,8 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// What a probe asks early, to know soon that a container is ready, never counts as a
-// failure: a container has the time that it has with Kubernetes.
+// Failures of early probes never count, so a container gets as much time as in Kubernetes.
 func TestEarlyProbesDoNotCount(t *testing.T) {
 	start := time.Unix(0, 0)
 	for name, tt := range map[string]struct {
@@ -27,7 +26,7 @@ func TestEarlyProbesDoNotCount(t *testing.T) {
 			for len(counted) < len(tt.counts) {
 				now := s.Next()
 				if now.Sub(start) < time.Duration(tt.delay)*time.Second {
-					t.Fatalf("asked %s after the start, before the initial delay", now.Sub(start))
+					t.Fatalf("probed %s after the start, before the initial delay", now.Sub(start))
 				}
 				if s.Counts(now) {
 					counted = append(counted, now.Sub(start))
@@ -40,7 +39,7 @@ func TestEarlyProbesDoNotCount(t *testing.T) {
 				t.Errorf("failures count at %s, want %s", counted, tt.counts)
 			}
 			if often := early > 5; often != (tt.delay < tt.period) {
-				t.Errorf("asked early %d times", early)
+				t.Errorf("got %d early probes", early)
 			}
 		})
 	}

@@ -1,5 +1,5 @@
-// Package imagegc gives up the images of a node that nothing needs: in time, when the disk is
-// full, and when a person asks.
+// Package imagegc deletes a node's unused images: when they expire, when the disk is full, and on
+// request.
 package imagegc
 
 import (
@@ -13,13 +13,12 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A Policy says when images that nothing needs are given up. Zero fields take
-// their defaults, which are the kubelet's.
+// Policy determines when unused images are deleted. Zero fields use the kubelet's defaults.
 type Policy struct {
-	High   float64       // share of the disk in use from which on images go; 0.85
-	Low    float64       // and until which; 0.80
-	MaxAge time.Duration // for how long an image may be unused; 30 days, negative: for ever
-	MinAge time.Duration // for how long one stays after its last use whatever happens; 2 min
+	High   float64       // disk usage fraction at which deletion starts; default 0.85
+	Low    float64       // disk usage fraction at which deletion stops; default 0.80
+	MaxAge time.Duration // delete images unused for this long; default 30 days, never if negative
+	MinAge time.Duration // always keep an image this long after its last use; default 2 minutes
 }
 
 func (r Policy) withDefaults() Policy {
@@ -38,57 +37,56 @@ func (r Policy) withDefaults() Policy {
 	return r
 }
 
-// Holdings are the images of this machine, as far as their collection goes.
+// ImageStore is the node's image store, as needed for garbage collection.
 type Holdings interface {
-	// Held lists the images that have a name here.
+	// Held lists the named images on this node.
 	Held(ctx context.Context) ([]image.Image, error)
-	// Forget takes an image's names away. What no other image needs goes with the
-	// next Collect.
+	// Forget removes an image's names. The next Collect frees the content that no other image uses.
 	Forget(ctx context.Context, img image.Image) error
 	// Keeps reports whether the image must stay on this node, such as one of the two copies of a
 	// pushed image.
 	Keeps(ctx context.Context, digest string) bool
-	// DiskUsed is the share of the disk in use that images are on.
+	// DiskUsed returns the used fraction of the disk that stores the images.
 	DiskUsed() (float64, error)
 }
 
-// Config is what a Collector needs.
+// Config configures a Collector.
 type Config struct {
 	Policy   Policy
-	Holdings Holdings // nil: no image is given up
-	// Collect frees what no name and no root file system needs.
+	Holdings Holdings // if nil, images are never deleted
+	// Collect frees content that no image name or root file system references.
 	Collect func(ctx context.Context) error
-	// InUse lists the names and digests of images that Pods of this node need.
+	// InUse returns the names and digests of the images that this node's Pods need.
 	InUse func(ctx context.Context) (map[string]bool, error)
-	// Synced is closed once InUse knows the Pods of this node.
+	// Synced returns a channel that is closed once InUse covers all of this node's Pods.
 	Synced func() <-chan struct{}
 	Now    func() time.Time
-	// Event tells people of this node.
+	// Event records an Event about this node.
 	Event  func(kind, reason, message string)
 	Logger *slog.Logger
 }
 
-// A Collector gives up the images of one node.
+// Collector deletes the unused images of one node.
 type Collector struct {
 	cfg     Config
 	log     *slog.Logger
-	cramped notify.Signal // an image did not fit
-	failing string        // the reason that was told last, while it lasts
+	trigger notify.Signal // a pull ran out of space
+	failing string        // reason of the current, already reported failure
 }
 
-// New returns a Collector that does nothing yet.
+// New returns a Collector. Call Run to start it.
 func New(cfg Config) *Collector {
 	cfg.Policy = cfg.Policy.withDefaults()
-	return &Collector{cfg: cfg, log: cfg.Logger, cramped: notify.New()}
+	return &Collector{cfg: cfg, log: cfg.Logger, trigger: notify.New()}
 }
 
 const (
-	reclaimEvery = time.Minute
-	// freedWithin is how long the file system may take to give space back.
-	freedWithin = 3 * time.Second
+	collectInterval = time.Minute
+	// freeTimeout is how long to wait for the file system to report freed space.
+	freeTimeout = 3 * time.Second
 )
 
-// Run gives up images until ctx ends.
+// Run collects images until ctx is done.
 func (c *Collector) Run(ctx context.Context) error {
 	if c.cfg.Holdings == nil {
 		return nil
@@ -96,34 +94,34 @@ func (c *Collector) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-c.cfg.Synced(): // before that no Pod of this node is known
+	case <-c.cfg.Synced(): // until then, all images would look unused
 	}
-	again := time.NewTicker(reclaimEvery)
-	defer again.Stop()
+	ticker := time.NewTicker(collectInterval)
+	defer ticker.Stop()
 	for {
 		force := false
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-again.C:
-		case <-c.cramped:
+		case <-ticker.C:
+		case <-c.trigger:
 			force = true
 		}
-		if err := c.once(ctx, force); err != nil && ctx.Err() == nil {
-			c.log.Warn("cannot give up images", "err", err)
-			c.fail("ImageGCFailed", "cannot remove images that nothing needs: "+err.Error())
+		if err := c.collect(ctx, force); err != nil && ctx.Err() == nil {
+			c.log.Warn("image garbage collection failed", "err", err)
+			c.fail("ImageGCFailed", "cannot remove unused images: "+err.Error())
 		}
 	}
 }
 
-// Soon makes room for an image that did not fit.
+// Trigger requests an immediate collection, after a pull ran out of space.
 func (c *Collector) Soon() {
-	c.cramped.Notify()
+	c.trigger.Notify()
 }
 
-// once gives up what is old, and then what was used least recently, until
-// the disk is no longer too full: at least one image if it is forced to.
-func (c *Collector) once(ctx context.Context, force bool) error {
+// collect deletes expired images, and then the least recently used ones until disk usage is low
+// enough. With force, it deletes at least one image if it can.
+func (c *Collector) collect(ctx context.Context, force bool) error {
 	used, err := c.cfg.InUse(ctx)
 	if err != nil {
 		return err
@@ -131,44 +129,44 @@ func (c *Collector) once(ctx context.Context, force bool) error {
 	keeps := func(digest string) bool { return c.cfg.Holdings.Keeps(ctx, digest) }
 	full := false
 	round := round{forced: force}
-	defer func() { c.tell(&round) }()
+	defer func() { c.report(&round) }()
 	for {
-		share, err := c.cfg.Holdings.DiskUsed()
+		usage, err := c.cfg.Holdings.DiskUsed()
 		if err != nil {
 			return err
 		}
-		round.see(share)
-		full = share >= c.cfg.Policy.High || full && share > c.cfg.Policy.Low
-		held, err := c.cfg.Holdings.Held(ctx)
+		round.observe(usage)
+		full = usage >= c.cfg.Policy.High || full && usage > c.cfg.Policy.Low
+		images, err := c.cfg.Holdings.Held(ctx)
 		if err != nil {
 			return err
 		}
-		gone, ok := nextToGo(held, used, keeps, full || force, c.cfg.Policy, c.cfg.Now())
+		victim, ok := nextVictim(images, used, keeps, full || force, c.cfg.Policy, c.cfg.Now())
 		if !ok {
 			if full {
-				c.log.Warn("the disk is full, and no image is left to give up", "used", fmt.Sprintf("%.1f%%", 100*share))
-				c.fail("FreeDiskSpaceFailed", fmt.Sprintf("more than %.0f %% of the disk is in use, and no image is left that nothing needs", 100*c.cfg.Policy.Low))
+				c.log.Warn("disk is full and no unused images remain", "used", fmt.Sprintf("%.1f%%", 100*usage))
+				c.fail("FreeDiskSpaceFailed", fmt.Sprintf("disk usage is above %.0f%%, and there are no unused images to remove", 100*c.cfg.Policy.Low))
 			} else {
 				c.failing = ""
 			}
 			return nil
 		}
 		force = false
-		if err := c.cfg.Holdings.Forget(ctx, gone); err != nil {
+		if err := c.cfg.Holdings.Forget(ctx, victim); err != nil {
 			return err
 		}
 		if err := c.cfg.Collect(ctx); err != nil {
 			return err
 		}
-		round.gone = append(round.gone, gone)
-		c.log.Info("image given up", "image", gone.References, "bytes", gone.Size, "unused", c.cfg.Now().Sub(gone.Used).Round(time.Minute).String())
-		c.awaitFreed(ctx, share)
+		round.removed = append(round.removed, victim)
+		c.log.Info("removed image", "image", victim.References, "bytes", victim.Size, "unused", c.cfg.Now().Sub(victim.Used).Round(time.Minute).String())
+		c.awaitFreed(ctx, usage)
 	}
 }
 
-// awaitFreed waits until the disk is less full than before, for a moment at most.
+// awaitFreed waits briefly for disk usage to drop below before.
 func (c *Collector) awaitFreed(ctx context.Context, before float64) {
-	for wait := 50 * time.Millisecond; wait < freedWithin; wait *= 2 {
+	for wait := 50 * time.Millisecond; wait < freeTimeout; wait *= 2 {
 		select {
 		case <-ctx.Done():
 			return
@@ -180,12 +178,12 @@ func (c *Collector) awaitFreed(ctx context.Context, before float64) {
 	}
 }
 
-// nextToGo picks the image that is given up next, the one that was used least
-// recently: of those that are too old, or of all where the disk is full.
-func nextToGo(held []image.Image, used map[string]bool, keeps func(digest string) bool, full bool, r Policy, now time.Time) (image.Image, bool) {
-	held = slices.Clone(held)
-	slices.SortStableFunc(held, func(a, b image.Image) int { return a.Used.Compare(b.Used) })
-	for _, img := range held {
+// nextVictim returns the next image to delete: the least recently used among the expired images or,
+// if the disk is full, among all unused images.
+func nextVictim(images []image.Image, used map[string]bool, keeps func(digest string) bool, full bool, r Policy, now time.Time) (image.Image, bool) {
+	images = slices.Clone(images)
+	slices.SortStableFunc(images, func(a, b image.Image) int { return a.Used.Compare(b.Used) })
+	for _, img := range images {
 		age := now.Sub(img.Used)
 		named := slices.ContainsFunc(img.References, func(ref string) bool { return used[ref] })
 		switch {

@@ -9,54 +9,54 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// mostNamed is how many images an Event names.
-const mostNamed = 5
+// maxNamed is how many images an Event lists by name.
+const maxNamed = 5
 
-// A round is what was given up at once.
+// round is the result of one collection.
 type round struct {
-	forced        bool // an image did not fit
+	forced        bool // a pull ran out of space
 	seen          bool
-	before, after float64 // shares of the disk in use
-	gone          []image.Image
+	before, after float64 // disk usage fractions
+	removed       []image.Image
 }
 
-func (r *round) see(share float64) {
+func (r *round) observe(usage float64) {
 	if !r.seen {
-		r.seen, r.before = true, share
+		r.seen, r.before = true, usage
 	}
-	r.after = share
+	r.after = usage
 }
 
-// tell says in one Event what a round has removed, and how much that freed.
-func (c *Collector) tell(r *round) {
-	if len(r.gone) == 0 {
+// report records one Event that lists the removed images and the change in disk usage.
+func (c *Collector) report(r *round) {
+	if len(r.removed) == 0 {
 		return
 	}
 	var names []string
-	for _, img := range r.gone {
+	for _, img := range r.removed {
 		name := img.Digest
 		if len(img.References) > 0 {
 			name = img.References[0]
 		}
 		names = append(names, name)
 	}
-	what := "one image"
+	count := "1 unused image"
 	if len(names) > 1 {
-		what = fmt.Sprintf("%d images", len(names))
+		count = fmt.Sprintf("%d unused images", len(names))
 	}
-	list := strings.Join(names[:min(mostNamed, len(names))], ", ")
-	if more := len(names) - mostNamed; more > 0 {
+	list := strings.Join(names[:min(maxNamed, len(names))], ", ")
+	if more := len(names) - maxNamed; more > 0 {
 		list += fmt.Sprintf(" and %d more", more)
 	}
-	why := "that nothing has needed for long"
+	why := "after the retention period"
 	if r.forced || r.before >= c.cfg.Policy.High {
-		why = "that nothing needs, to make room"
+		why = "to free disk space"
 	}
 	c.cfg.Event(corev1.EventTypeNormal, "ImagesRemoved",
-		fmt.Sprintf("removed %s %s: %s; of the disk %.0f %% were in use, and %.0f %% are now", what, why, list, 100*r.before, 100*r.after))
+		fmt.Sprintf("removed %s %s: %s; disk usage went from %.0f%% to %.0f%%", count, why, list, 100*r.before, 100*r.after))
 }
 
-// fail tells of a failure once while it lasts.
+// fail records a warning Event, once for as long as the failure lasts.
 func (c *Collector) fail(reason, message string) {
 	if c.failing != reason {
 		c.failing = reason

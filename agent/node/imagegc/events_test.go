@@ -13,24 +13,26 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A shelf has room for ten images, of which the digest "kept" stays.
-type shelf struct {
+// fakeStore has room for ten images. Images with the digest "kept" must not be deleted.
+type fakeStore struct {
 	images []image.Image
 	err    error
 }
 
-func (s *shelf) Held(context.Context) ([]image.Image, error) { return slices.Clone(s.images), s.err }
-func (s *shelf) Keeps(_ context.Context, digest string) bool { return digest == "kept" }
-func (s *shelf) DiskUsed() (float64, error)                  { return float64(len(s.images)) / 10, nil }
+func (s *fakeStore) Held(context.Context) ([]image.Image, error) {
+	return slices.Clone(s.images), s.err
+}
+func (s *fakeStore) Keeps(_ context.Context, digest string) bool { return digest == "kept" }
+func (s *fakeStore) DiskUsed() (float64, error)                  { return float64(len(s.images)) / 10, nil }
 
-func (s *shelf) Forget(_ context.Context, img image.Image) error {
+func (s *fakeStore) Forget(_ context.Context, img image.Image) error {
 	s.images = slices.DeleteFunc(s.images, func(i image.Image) bool { return i.Digest == img.Digest })
 	return nil
 }
 
 func TestARoundIsToldInOneEvent(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	s := &shelf{}
+	s := &fakeStore{}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"} {
 		s.images = append(s.images, image.Image{References: []string{name}, Digest: name, Used: now.Add(-time.Hour)})
 	}
@@ -43,7 +45,7 @@ func TestARoundIsToldInOneEvent(t *testing.T) {
 	})
 	expect := func(when string, want ...string) {
 		t.Helper()
-		if err := c.once(t.Context(), false); err != nil {
+		if err := c.collect(t.Context(), false); err != nil {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
@@ -51,22 +53,22 @@ func TestARoundIsToldInOneEvent(t *testing.T) {
 		}
 		got = nil
 	}
-	expect("a full disk", "Normal ImagesRemoved: removed 2 images that nothing needs, to make room: a, b; of the disk 100 % were in use, and 80 % are now")
-	expect("there is room")
+	expect("full disk", "Normal ImagesRemoved: removed 2 unused images to free disk space: a, b; disk usage went from 100% to 80%")
+	expect("enough space")
 	for i := range s.images {
 		s.images[i].Digest = "kept"
 	}
 	s.images = append(s.images, s.images[0])
-	failed := "Warning FreeDiskSpaceFailed: more than 80 % of the disk is in use, and no image is left that nothing needs"
-	expect("nothing may go", failed)
-	expect("it lasts")
+	failed := "Warning FreeDiskSpaceFailed: disk usage is above 80%, and there are no unused images to remove"
+	expect("nothing to delete", failed)
+	expect("still full")
 	s.images = s.images[:5]
-	expect("it is over")
+	expect("recovered")
 	s.images = append(s.images, s.images...)
-	expect("it is so again", failed)
+	expect("full again", failed)
 
 	s.err = errors.New("bad disk")
-	if err := c.once(t.Context(), false); !errors.Is(err, s.err) {
-		t.Errorf("it fails with %v", err)
+	if err := c.collect(t.Context(), false); !errors.Is(err, s.err) {
+		t.Errorf("collect = %v, want the store's error", err)
 	}
 }

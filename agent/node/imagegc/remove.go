@@ -9,21 +9,21 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A Request says which images a person wants gone from this node.
+// Request selects the images that a user wants to delete from this node.
 type Request struct {
-	References []string        // these names alone; empty: all that is not kept
-	Keep       map[string]bool // references and digests that somebody in the cluster needs
-	All        bool            // also what could not be had again
-	OlderThan  time.Duration   // unused for so long
+	References []string        // only these names; if empty, all unused images
+	Keep       map[string]bool // references and digests that are in use in the cluster
+	All        bool            // include images that cannot be pulled again
+	OlderThan  time.Duration   // minimum time since last use
 	DryRun     bool
 }
 
-// GiveUp takes images away, or only says which, and returns them.
-func (c *Collector) GiveUp(ctx context.Context, g Request) ([]image.Image, error) {
+// Remove deletes the requested images and returns them. In a dry run, it only returns them.
+func (c *Collector) GiveUp(ctx context.Context, req Request) ([]image.Image, error) {
 	if c.cfg.Holdings == nil {
 		return nil, nil
 	}
-	held, err := c.cfg.Holdings.Held(ctx)
+	images, err := c.cfg.Holdings.Held(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -31,35 +31,35 @@ func (c *Collector) GiveUp(ctx context.Context, g Request) ([]image.Image, error
 	if err != nil {
 		return nil, err
 	}
-	var gone []image.Image
-	for _, img := range held {
-		if img.References = g.names(img, used, c.cfg.Now()); len(img.References) == 0 {
+	var removed []image.Image
+	for _, img := range images {
+		if img.References = req.names(img, used, c.cfg.Now()); len(img.References) == 0 {
 			continue
 		}
-		if len(g.References) == 0 && !g.All && c.cfg.Holdings.Keeps(ctx, img.Digest) {
+		if len(req.References) == 0 && !req.All && c.cfg.Holdings.Keeps(ctx, img.Digest) {
 			continue
 		}
-		gone = append(gone, img)
-		if !g.DryRun {
+		removed = append(removed, img)
+		if !req.DryRun {
 			err = errors.Join(err, c.cfg.Holdings.Forget(ctx, img))
 		}
 	}
-	if !g.DryRun && len(gone) > 0 {
+	if !req.DryRun && len(removed) > 0 {
 		err = errors.Join(err, c.cfg.Collect(ctx))
 	}
-	return gone, err
+	return removed, err
 }
 
-// names picks those names of an image that go.
-func (g Request) names(img image.Image, used map[string]bool, now time.Time) []string {
-	if len(g.References) > 0 {
-		return slices.DeleteFunc(slices.Clone(img.References), func(ref string) bool { return !slices.Contains(g.References, ref) })
+// names returns the names of img that the request deletes.
+func (req Request) names(img image.Image, used map[string]bool, now time.Time) []string {
+	if len(req.References) > 0 {
+		return slices.DeleteFunc(slices.Clone(img.References), func(ref string) bool { return !slices.Contains(req.References, ref) })
 	}
-	if now.Sub(img.Used) < g.OlderThan || used[img.Digest] || g.Keep[img.Digest] {
+	if now.Sub(img.Used) < req.OlderThan || used[img.Digest] || req.Keep[img.Digest] {
 		return nil
 	}
 	for _, ref := range img.References {
-		if g.Keep[ref] || used[ref] {
+		if req.Keep[ref] || used[ref] {
 			return nil
 		}
 	}

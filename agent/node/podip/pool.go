@@ -1,4 +1,4 @@
-// Package podip gives the Pods of a node their addresses.
+// Package podip allocates IP addresses to a node's Pods.
 package podip
 
 import (
@@ -12,102 +12,102 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// restAddress is how long an address that a Pod has given back is had by nobody, so
-// that nobody who still speaks to that Pod reaches another.
-const restAddress = time.Minute
+// reuseDelay is how long a released address stays unassigned, so that clients of the old Pod do not
+// reach a different one.
+const reuseDelay = time.Minute
 
-// A Pool hands out the addresses of this machine's blocks. No other machine
-// has these blocks, so nobody need be asked. What is in use is read from the
-// sandboxes that are here.
+// Pool allocates addresses from this node's blocks. The blocks belong to this node alone, so no
+// coordination is needed. Existing allocations are restored from the node's sandboxes.
 type Pool struct {
 	now func() time.Time
 
-	mu     sync.Mutex
-	blocks []netip.Prefix
-	known  bool // what is in use was read
-	held   map[string]netip.Addr
-	taken  map[netip.Addr]string
-	rests  map[netip.Addr]time.Time // until when
-	last   netip.Addr               // handed out last: the search goes on from there
+	mu         sync.Mutex
+	blocks     []netip.Prefix
+	restored   bool // existing allocations have been restored
+	byPod      map[string]netip.Addr
+	byAddr     map[netip.Addr]string
+	reusableAt map[netip.Addr]time.Time // when each released address may be reused
+	last       netip.Addr               // last allocated address; the search continues after it
 }
 
-// New returns a Pool that knows of no addresses yet.
+// New returns an empty Pool.
 func New() *Pool {
-	return &Pool{now: time.Now, held: map[string]netip.Addr{}, taken: map[netip.Addr]string{}, rests: map[netip.Addr]time.Time{}}
+	return &Pool{now: time.Now, byPod: map[string]netip.Addr{}, byAddr: map[netip.Addr]string{}, reusableAt: map[netip.Addr]time.Time{}}
 }
 
-// ErrNoBlock is why a Pod gets no address where there are none to give.
-var ErrNoBlock = errors.New("the leader has given this node no addresses for Pods yet")
+// ErrNoBlock is returned if the node has no address block yet.
+var ErrNoBlock = errors.New("the leader has not assigned a Pod address range to this node yet")
 
-// Learn takes in the sandboxes that an earlier agent has left, once.
-func (a *Pool) Learn(list []container.Sandbox) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.known {
+// Restore records the addresses of the sandboxes that an earlier agent created. Only the first call
+// has an effect.
+func (p *Pool) Learn(list []container.Sandbox) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.restored {
 		return
 	}
-	a.known = true
+	p.restored = true
 	for _, s := range list {
 		if s.Address.IsValid() {
-			a.held[s.Pod], a.taken[s.Address] = s.Address, s.Pod
-			if a.last.Less(s.Address) {
-				a.last = s.Address
+			p.byPod[s.Pod], p.byAddr[s.Address] = s.Address, s.Pod
+			if p.last.Less(s.Address) {
+				p.last = s.Address
 			}
 		}
 	}
 }
 
-// Use says which blocks are this machine's. A Pod keeps an address of a block that
-// is so no more.
-func (a *Pool) Use(blocks []netip.Prefix) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.blocks = blocks
+// SetBlocks sets the node's address blocks. Pods keep addresses from blocks that were removed.
+func (p *Pool) Use(blocks []netip.Prefix) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.blocks = blocks
 }
 
-// Take gives a Pod its address: always the same until it is given back.
-func (a *Pool) Take(pod string) (netip.Addr, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if addr, ok := a.held[pod]; ok {
+// Allocate returns a Pod's address, allocating one if necessary. The address does not change until
+// it is released.
+func (p *Pool) Take(pod string) (netip.Addr, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if addr, ok := p.byPod[pod]; ok {
 		return addr, nil
 	}
-	if !a.known || len(a.blocks) == 0 {
+	if !p.restored || len(p.blocks) == 0 {
 		return netip.Addr{}, ErrNoBlock
 	}
-	now := a.now()
-	for addr, until := range a.rests {
+	now := p.now()
+	for addr, until := range p.reusableAt {
 		if !now.Before(until) {
-			delete(a.rests, addr)
+			delete(p.reusableAt, addr)
 		}
 	}
-	addr, ok := a.free()
+	addr, ok := p.nextFree()
 	if !ok {
-		return netip.Addr{}, fmt.Errorf("no free address in %s: %d are in use, and %d rest for a minute", names(a.blocks), len(a.taken), len(a.rests))
+		return netip.Addr{}, fmt.Errorf("no free address in %s: %d are in use and %d were released less than a minute ago", formatBlocks(p.blocks), len(p.byAddr), len(p.reusableAt))
 	}
-	a.held[pod], a.taken[addr], a.last = addr, pod, addr
+	p.byPod[pod], p.byAddr[addr], p.last = addr, pod, addr
 	return addr, nil
 }
 
-// free finds the next address that nobody has. With mu held.
-func (a *Pool) free() (netip.Addr, bool) {
+// nextFree returns the next unused address. The caller must hold mu.
+func (p *Pool) nextFree() (netip.Addr, bool) {
 	start := 0
-	for i, b := range a.blocks {
-		if b.Contains(a.last) {
+	for i, b := range p.blocks {
+		if b.Contains(p.last) {
 			start = i
 		}
 	}
-	for i := range len(a.blocks) + 1 { // the first one twice: after the last, and before it
-		b := a.blocks[(start+i)%len(a.blocks)]
-		addr := b.Addr().Next() // its first one is the machine's own, to be reached by
-		if i == 0 && b.Contains(a.last) {
-			addr = a.last.Next()
+	for i := range len(p.blocks) + 1 { // the first block is scanned twice: after last, then before it
+		b := p.blocks[(start+i)%len(p.blocks)]
+		addr := b.Addr().Next() // the first address belongs to the node
+		if i == 0 && b.Contains(p.last) {
+			addr = p.last.Next()
 		}
-		for ; b.Contains(addr) && b.Contains(addr.Next()); addr = addr.Next() { // nor its last, a broadcast of old
-			if _, used := a.taken[addr]; used {
+		for ; b.Contains(addr) && b.Contains(addr.Next()); addr = addr.Next() { // skip the last address, traditionally the broadcast address
+			if _, used := p.byAddr[addr]; used {
 				continue
 			}
-			if _, rests := a.rests[addr]; !rests {
+			if _, recent := p.reusableAt[addr]; !recent {
 				return addr, true
 			}
 		}
@@ -115,25 +115,25 @@ func (a *Pool) free() (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// Of is the address that a Pod has; the zero one, if it has none.
-func (a *Pool) Of(pod string) netip.Addr {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.held[pod]
+// Lookup returns a Pod's address, or the zero address if it has none.
+func (p *Pool) Of(pod string) netip.Addr {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.byPod[pod]
 }
 
-// Give takes a Pod's address back, once nothing is left of it here.
-func (a *Pool) Give(pod string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if addr, ok := a.held[pod]; ok {
-		delete(a.held, pod)
-		delete(a.taken, addr)
-		a.rests[addr] = a.now().Add(restAddress)
+// Release frees a Pod's address. It is called after the Pod has been cleaned up.
+func (p *Pool) Give(pod string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if addr, ok := p.byPod[pod]; ok {
+		delete(p.byPod, pod)
+		delete(p.byAddr, addr)
+		p.reusableAt[addr] = p.now().Add(reuseDelay)
 	}
 }
 
-func names(blocks []netip.Prefix) string {
+func formatBlocks(blocks []netip.Prefix) string {
 	var out []string
 	for _, b := range blocks {
 		out = append(out, b.String())

@@ -1,5 +1,5 @@
-// Package report says to the leader what a node has seen: the statuses of its Pods, its own, and
-// events. It says each thing until a leader has heard it.
+// Package report sends the node's status, its Pods' statuses and Events to the leader. It retries
+// until a leader has acknowledged them.
 package report
 
 import (
@@ -22,109 +22,108 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Pace of reports: what changes at once travels together, and a leader that is
-// not there is asked again later and later.
+// Report timing. Changes that occur together are batched, and failed reports are retried with
+// backoff.
 const (
-	reportEvery = 50 * time.Millisecond
-	// reportBacklog is the pace of good news while Pods wait for their turn to start. Each report is an
-	// entry of the log, and takes CPU time on every voter that those Pods need.
-	reportBacklog = 500 * time.Millisecond
-	reportRetry   = 200 * time.Millisecond
-	reportSlowest = 2 * time.Second
-	maxEvents     = 256 // that wait for a leader; the oldest go first
+	minInterval = 50 * time.Millisecond
+	// backlogInterval is the interval for routine updates while Pods are queued to start. Each
+	// report is a Raft log entry and uses CPU time on every voter, which those Pods need.
+	backlogInterval = 500 * time.Millisecond
+	minBackoff      = 200 * time.Millisecond
+	maxBackoff      = 2 * time.Second
+	maxEvents       = 256 // queued Events; the oldest are dropped first
 )
 
-// A Reporter carries what this node says of itself to the leader. An error means
-// that the leader may not have heard it.
+// Reporter sends a report to the leader. After an error, the leader may or may not have received
+// it.
 type Reporter interface {
 	Report(ctx context.Context, report *skeinv1.ReportRequest) error
 }
 
-// A Queue gathers what this node has to say and says each thing until the
-// leader has heard it.
+// Queue batches the node's reports and resends them until the leader acknowledges them.
 type Queue struct {
-	to      Reporter
-	backlog func() bool // Pods wait for their turn to start
-	log     *slog.Logger
+	reporter Reporter
+	backlog  func() bool // reports whether Pods are queued to start
+	log      *slog.Logger
 
-	woken notify.Signal // by a status
-	told  notify.Signal // by an event
+	woken      notify.Signal // signaled for a new status
+	eventAdded notify.Signal // signaled for a new Event
 
 	mu     sync.Mutex
-	pods   map[types.UID]*skeinv1.PodStatus // not heard yet
-	heard  map[types.UID][]byte             // what the leader heard last
+	pods   map[types.UID]*skeinv1.PodStatus // not yet acknowledged
+	acked  map[types.UID][]byte             // last acknowledged status
 	node   []byte
 	labels []byte
 	events [][]byte
-	urgent bool // something waits that is no good news
-	first  int  // the number of events[0], counted from the start
+	urgent bool // a pending update is not routine
+	first  int  // sequence number of events[0]
 
-	deaf    bool               // the leader did not hear the last report
-	turned  map[types.UID]bool // whether Pods are ready that were agreed to be the other
-	changed chan struct{}      // closed when one of those two is different
+	failing   bool               // the last report failed
+	readiness map[types.UID]bool // readiness of the Pods for which it differs from the store
+	changed   chan struct{}      // closed when the result of Unacknowledged changes
 }
 
-// New returns a Queue that nothing is in. backlog tells whether Pods wait for their turn to start.
-func New(to Reporter, backlog func() bool, log *slog.Logger) *Queue {
+// New returns an empty Queue. backlog reports whether Pods are queued to start.
+func New(reporter Reporter, backlog func() bool, log *slog.Logger) *Queue {
 	return &Queue{
-		to: to, backlog: backlog, log: log.With("component", "report"),
-		woken: notify.New(), told: notify.New(),
+		reporter: reporter, backlog: backlog, log: log.With("component", "report"),
+		woken: notify.New(), eventAdded: notify.New(),
 		pods:  map[types.UID]*skeinv1.PodStatus{},
-		heard: map[types.UID][]byte{},
+		acked: map[types.UID][]byte{},
 
-		turned: map[types.UID]bool{}, changed: make(chan struct{}),
+		readiness: map[types.UID]bool{}, changed: make(chan struct{}),
 	}
 }
 
-func (r *Queue) wake() {
-	r.woken.Notify()
+func (q *Queue) wake() {
+	q.woken.Notify()
 }
 
-// Pod says a Pod's status, unless the leader has heard just that.
-func (r *Queue) Pod(pod *corev1.Pod, status corev1.PodStatus) {
+// Pod queues a Pod's status, unless the leader already has it.
+func (q *Queue) Pod(pod *corev1.Pod, status corev1.PodStatus) {
 	body, err := json.Marshal(status)
 	if err != nil {
-		r.log.Error("cannot encode a status", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+		q.log.Error("cannot encode pod status", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 		return
 	}
 	var stored []byte
-	if pod.Status.Phase == status.Phase { // else they differ
+	if pod.Status.Phase == status.Phase { // otherwise they cannot be equal
 		stored, err = json.Marshal(pod.Status)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.pods[pod.UID] == nil && bytes.Equal(r.heard[pod.UID], body) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.pods[pod.UID] == nil && bytes.Equal(q.acked[pod.UID], body) {
 		return
 	}
 	if err == nil && bytes.Equal(stored, body) {
-		delete(r.pods, pod.UID)
-		r.heard[pod.UID] = body
-		r.turn(pod.UID, false, false)
+		delete(q.pods, pod.UID)
+		q.acked[pod.UID] = body
+		q.setReadiness(pod.UID, false, false)
 		return
 	}
-	now := ready(&status)
-	r.turn(pod.UID, now, now != ready(&pod.Status))
-	r.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Status: body}
-	r.urgent = r.urgent || !goodNews(pod, &status)
-	r.wake()
+	isReady := ready(&status)
+	q.setReadiness(pod.UID, isReady, isReady != ready(&pod.Status))
+	q.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Status: body}
+	q.urgent = q.urgent || !isRoutine(pod, &status)
+	q.wake()
 }
 
-// Gone says that nothing is left of a Pod that is being deleted.
-func (r *Queue) Gone(pod *corev1.Pod) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Gone: true}
-	r.urgent = true
-	r.wake()
+// Gone reports that a terminating Pod has been removed from the node.
+func (q *Queue) Gone(pod *corev1.Pod) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Gone: true}
+	q.urgent = true
+	q.wake()
 }
 
-// Forget drops what was known of a Pod that is no more.
-func (r *Queue) Forget(uid types.UID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.pods, uid)
-	delete(r.heard, uid)
-	r.turn(uid, false, false)
+// Forget drops the state of a deleted Pod.
+func (q *Queue) Forget(uid types.UID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.pods, uid)
+	delete(q.acked, uid)
+	q.setReadiness(uid, false, false)
 }
 
 func ready(s *corev1.PodStatus) bool {
@@ -133,9 +132,9 @@ func ready(s *corev1.PodStatus) bool {
 	})
 }
 
-// goodNews tells whether a status says only that a Pod is on its way, is ready, or has done the work of
-// its Job.
-func goodNews(pod *corev1.Pod, s *corev1.PodStatus) bool {
+// isRoutine reports whether a status only indicates that a Pod is starting, is ready, or has
+// completed its Job's work.
+func isRoutine(pod *corev1.Pod, s *corev1.PodStatus) bool {
 	switch s.Phase {
 	case corev1.PodPending:
 		return !ready(&pod.Status)
@@ -153,178 +152,179 @@ func goodNews(pod *corev1.Pod, s *corev1.PodStatus) bool {
 	}
 }
 
-// turn notes whether a Pod is ready, while nobody has heard it. With mu held.
-func (r *Queue) turn(uid types.UID, now, unheard bool) {
-	was, there := r.turned[uid]
+// setReadiness records a Pod's readiness if it is unacknowledged, and clears it otherwise. The
+// caller must hold mu.
+func (q *Queue) setReadiness(uid types.UID, isReady, unacked bool) {
+	was, tracked := q.readiness[uid]
 	switch {
-	case there == unheard && was == (now && unheard):
+	case tracked == unacked && was == (isReady && unacked):
 		return
-	case unheard:
-		r.turned[uid] = now
+	case unacked:
+		q.readiness[uid] = isReady
 	default:
-		delete(r.turned, uid)
+		delete(q.readiness, uid)
 	}
-	if r.deaf {
-		r.tell()
-	}
-}
-
-func (r *Queue) tell() {
-	close(r.changed)
-	r.changed = make(chan struct{})
-}
-
-// hears notes whether the leader has heard the last report.
-func (r *Queue) hears(yes bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.deaf == yes {
-		r.deaf = !yes
-		r.tell()
+	if q.failing {
+		q.notifyChanged()
 	}
 }
 
-// Unheard lists the Pods that are ready, or not any more, which no leader has heard of
-// though it was said. changed is closed when it is different.
-func (r *Queue) Unheard() (ready, unready []types.UID, changed <-chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.deaf {
-		for uid, now := range r.turned {
-			if now {
+func (q *Queue) notifyChanged() {
+	close(q.changed)
+	q.changed = make(chan struct{})
+}
+
+// setReachable records whether the last report reached the leader.
+func (q *Queue) setReachable(ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.failing == ok {
+		q.failing = !ok
+		q.notifyChanged()
+	}
+}
+
+// Unacknowledged returns the Pods whose change to ready or unready was reported but has not reached
+// a leader. changed is closed when the result changes.
+func (q *Queue) Unheard() (ready, unready []types.UID, changed <-chan struct{}) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.failing {
+		for uid, isReady := range q.readiness {
+			if isReady {
 				ready = append(ready, uid)
 			} else {
 				unready = append(unready, uid)
 			}
 		}
 	}
-	return ready, unready, r.changed
+	return ready, unready, q.changed
 }
 
-// Node says this machine's own status and labels.
-func (r *Queue) Node(status *corev1.NodeStatus, labels map[string]string) {
+// Node queues the node's status and labels.
+func (q *Queue) Node(status *corev1.NodeStatus, labels map[string]string) {
 	body, err := json.Marshal(status)
 	if err != nil {
-		r.log.Error("cannot encode the node's status", "err", err)
+		q.log.Error("cannot encode node status", "err", err)
 		return
 	}
 	text, err := json.Marshal(labels)
 	if err != nil {
-		r.log.Error("cannot encode the node's labels", "err", err)
+		q.log.Error("cannot encode node labels", "err", err)
 		return
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.node, r.labels, r.urgent = body, text, true
-	r.wake()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.node, q.labels, q.urgent = body, text, true
+	q.wake()
 }
 
-// Event tells of something about a Pod that is worth a person's attention.
-func (r *Queue) Event(pod *corev1.Pod, node, kind, reason, message string) {
-	r.event(corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID}, node, kind, reason, message)
+// Event queues an Event about a Pod.
+func (q *Queue) Event(pod *corev1.Pod, node, kind, reason, message string) {
+	q.event(corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID}, node, kind, reason, message)
 }
 
-// NodeEvent tells the same about the node itself.
-func (r *Queue) NodeEvent(node, kind, reason, message string) {
-	r.event(corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node}, node, kind, reason, message)
+// NodeEvent queues an Event about the node.
+func (q *Queue) NodeEvent(node, kind, reason, message string) {
+	q.event(corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node}, node, kind, reason, message)
 }
 
-func (r *Queue) event(about corev1.ObjectReference, node, kind, reason, message string) {
+func (q *Queue) event(ref corev1.ObjectReference, node, kind, reason, message string) {
 	now := metav1.Now()
 	body, err := json.Marshal(corev1.Event{
-		InvolvedObject: about,
+		InvolvedObject: ref,
 		Type:           kind, Reason: reason, Message: message,
 		Source:         corev1.EventSource{Component: "node", Host: node},
 		FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	})
 	if err != nil {
-		r.log.Error("cannot encode an event", "err", err)
+		q.log.Error("cannot encode event", "err", err)
 		return
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.events) >= maxEvents {
-		r.forgetEvents(r.first + 1)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.events) >= maxEvents {
+		q.forgetEvents(q.first + 1)
 	}
-	r.events = append(r.events, body)
-	r.urgent = r.urgent || kind != corev1.EventTypeNormal || len(r.events) >= maxEvents/2
-	r.told.Notify()
+	q.events = append(q.events, body)
+	q.urgent = q.urgent || kind != corev1.EventTypeNormal || len(q.events) >= maxEvents/2
+	q.eventAdded.Notify()
 }
 
-// Run sends until ctx ends.
-func (r *Queue) Run(ctx context.Context) error {
+// Run sends reports until ctx is done.
+func (q *Queue) Run(ctx context.Context) error {
 	var (
-		wait time.Duration // after the last attempt
+		wait time.Duration // minimum delay after the last attempt
 		last time.Time
 	)
-	pause := time.NewTimer(0)
-	defer pause.Stop()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-r.woken:
-		case <-r.told: // a status follows most events, and must not wait for the next report
+		case <-q.woken:
+		case <-q.eventAdded: // a status follows most Events; wait to send them together
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-r.woken:
-			case <-time.After(reportEvery):
+			case <-q.woken:
+			case <-time.After(minInterval):
 			}
 		}
-		pause.Reset(wait - time.Since(last))
+		timer.Reset(wait - time.Since(last))
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-pause.C:
+		case <-timer.C:
 		}
-		for time.Since(last) < reportBacklog && r.mayWait() {
-			pause.Reset(reportEvery)
+		for time.Since(last) < backlogInterval && q.mayWait() {
+			timer.Reset(minInterval)
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-r.woken:
-			case <-pause.C:
+			case <-q.woken:
+			case <-timer.C:
 			}
 		}
-		said, err := r.send(ctx)
-		if said {
+		attempted, err := q.send(ctx)
+		if attempted {
 			last = time.Now()
 		}
 		switch {
 		case err == nil:
-			r.hears(true)
-			wait = reportEvery
+			q.setReachable(true)
+			wait = minInterval
 		case ctx.Err() != nil:
 			return nil
 		default:
-			r.log.Debug("the leader has not heard the report", "err", err)
-			r.hears(false)
-			wait = min(max(reportRetry, wait*2), reportSlowest)
-			r.wake()
+			q.log.Debug("cannot send report to leader", "err", err)
+			q.setReachable(false)
+			wait = min(max(minBackoff, wait*2), maxBackoff)
+			q.wake()
 		}
 	}
 }
 
-// mayWait tells whether the next report may wait for more to say.
-func (r *Queue) mayWait() bool {
-	backlog := r.backlog()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return backlog && !r.urgent && !r.deaf
+// mayWait reports whether the next report may be delayed to batch more updates.
+func (q *Queue) mayWait() bool {
+	backlog := q.backlog()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return backlog && !q.urgent && !q.failing
 }
 
-// send says all that waits, in one call, and tells whether there was anything. What changes
-// meanwhile stays.
-func (r *Queue) send(ctx context.Context) (said bool, err error) {
-	r.mu.Lock()
-	req := &skeinv1.ReportRequest{NodeStatus: r.node, NodeLabels: r.labels, Events: slices.Clone(r.events)}
-	for _, p := range r.pods {
+// send sends all pending updates in one call and reports whether there were any. Updates that are
+// queued meanwhile stay pending.
+func (q *Queue) send(ctx context.Context) (attempted bool, err error) {
+	q.mu.Lock()
+	req := &skeinv1.ReportRequest{NodeStatus: q.node, NodeLabels: q.labels, Events: slices.Clone(q.events)}
+	for _, p := range q.pods {
 		req.Pods = append(req.Pods, p)
 	}
-	upTo := r.first + len(r.events)
-	r.urgent = false
-	r.mu.Unlock()
+	upTo := q.first + len(q.events)
+	q.urgent = false
+	q.mu.Unlock()
 	if len(req.Pods) == 0 && len(req.NodeStatus) == 0 && len(req.Events) == 0 {
 		return false, nil
 	}
@@ -336,30 +336,30 @@ func (r *Queue) send(ctx context.Context) (said bool, err error) {
 	})
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if err := r.to.Report(ctx, req); err != nil {
+	if err := q.reporter.Report(ctx, req); err != nil {
 		return true, err
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	for _, sent := range req.Pods {
 		uid := types.UID(sent.Uid)
-		if r.pods[uid] == sent {
-			delete(r.pods, uid)
-			r.heard[uid] = sent.Status
-			r.turn(uid, false, false)
+		if q.pods[uid] == sent {
+			delete(q.pods, uid)
+			q.acked[uid] = sent.Status
+			q.setReadiness(uid, false, false)
 		}
 	}
-	if bytes.Equal(r.node, req.NodeStatus) && bytes.Equal(r.labels, req.NodeLabels) {
-		r.node, r.labels = nil, nil
+	if bytes.Equal(q.node, req.NodeStatus) && bytes.Equal(q.labels, req.NodeLabels) {
+		q.node, q.labels = nil, nil
 	}
-	r.forgetEvents(upTo)
+	q.forgetEvents(upTo)
 	return true, nil
 }
 
-// forgetEvents drops the events before a number. It is called with mu held.
-func (r *Queue) forgetEvents(before int) {
-	if n := before - r.first; n > 0 {
-		r.events = slices.Delete(r.events, 0, n)
-		r.first = before
+// forgetEvents drops the Events with sequence numbers below before. The caller must hold mu.
+func (q *Queue) forgetEvents(before int) {
+	if n := before - q.first; n > 0 {
+		q.events = slices.Delete(q.events, 0, n)
+		q.first = before
 	}
 }

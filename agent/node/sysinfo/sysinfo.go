@@ -1,5 +1,4 @@
-// Package sysinfo reads what a node's machine is and has: its size, its names, its
-// resolv.conf, and what it is short of.
+// Package sysinfo reads the host's capacity, identity, resolv.conf and resource pressure.
 package sysinfo
 
 import (
@@ -19,16 +18,16 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 )
 
-// Config is what the operator and the build say of a machine.
+// Config holds the node properties that come from flags and from the build.
 type Config struct {
 	DataDir     string
-	Pods        int64 // how many may run here
+	Pods        int64 // maximum number of Pods
 	Labels      map[string]string
-	Version     string // of skein
+	Version     string // skein version
 	RuncVersion string
 }
 
-// Read returns what this machine is and has.
+// Read returns the host's properties and capacity.
 func Read(cfg Config) (containerspec.Machine, error) {
 	memory, err := totalMemory()
 	if err != nil {
@@ -40,7 +39,7 @@ func Read(cfg Config) (containerspec.Machine, error) {
 	}
 	var fs unix.Statfs_t
 	if err := unix.Statfs(cfg.DataDir, &fs); err != nil {
-		return containerspec.Machine{}, fmt.Errorf("statfs of %s: %w", cfg.DataDir, err)
+		return containerspec.Machine{}, fmt.Errorf("statfs %s: %w", cfg.DataDir, err)
 	}
 	return containerspec.Machine{
 		CPUMilli:    int64(runtime.NumCPU()) * 1000,
@@ -61,18 +60,18 @@ func Read(cfg Config) (containerspec.Machine, error) {
 	}, nil
 }
 
-// withPlatform adds the labels that tell a machine's system, by which manifests choose nodes.
+// withPlatform adds the OS and architecture labels, which manifests use to select nodes.
 func withPlatform(labels map[string]string) map[string]string {
 	out := map[string]string{corev1.LabelOSStable: runtime.GOOS, corev1.LabelArchStable: runtime.GOARCH}
 	maps.Copy(out, labels)
 	return out
 }
 
-// totalMemory is this machine's memory, or what its cgroup leaves it, in bytes.
+// totalMemory returns MemTotal from /proc/meminfo, in bytes.
 func totalMemory() (int64, error) {
 	text, err := os.ReadFile("/proc/meminfo")
 	if err != nil {
-		return 0, fmt.Errorf("read the size of memory: %w", err)
+		return 0, fmt.Errorf("read memory size: %w", err)
 	}
 	lines := bufio.NewScanner(bytes.NewReader(text))
 	for lines.Scan() {
@@ -80,18 +79,18 @@ func totalMemory() (int64, error) {
 		if len(fields) >= 2 && fields[0] == "MemTotal:" {
 			kb, err := strconv.ParseInt(fields[1], 10, 64)
 			if err != nil {
-				return 0, fmt.Errorf("read the size of memory: %w", err)
+				return 0, fmt.Errorf("read memory size: %w", err)
 			}
 			return kb << 10, nil
 		}
 	}
-	return 0, errors.New("read the size of memory: /proc/meminfo does not tell")
+	return 0, errors.New("read memory size: no MemTotal in /proc/meminfo")
 }
 
 func firstLine(path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return "" // only shown to people
+		return "" // informational only
 	}
 	line, _, _ := strings.Cut(string(text), "\n")
 	return strings.TrimSpace(line)
@@ -100,7 +99,7 @@ func firstLine(path string) string {
 func osName() string {
 	text, err := os.ReadFile("/etc/os-release")
 	if err != nil {
-		return runtime.GOOS // only shown to people
+		return runtime.GOOS // informational only
 	}
 	for line := range strings.SplitSeq(string(text), "\n") {
 		if name, ok := strings.CutPrefix(line, "PRETTY_NAME="); ok {
@@ -110,17 +109,17 @@ func osName() string {
 	return runtime.GOOS
 }
 
-// Resolv reads this machine's resolv.conf. One that names only resolvers on
-// the machine's own loopback is of no use in another network: there it is the one
-// that systemd-resolved asks by, as a kubelet has it.
-func Resolv(own bool) string {
+// Resolv returns the host's resolv.conf. A file that lists only loopback nameservers is useless in
+// another network namespace. In that case, unless hostNetwork is true, Resolv returns
+// systemd-resolved's upstream configuration, as is usual for a kubelet.
+func Resolv(hostNetwork bool) string {
 	text, err := os.ReadFile("/etc/resolv.conf")
 	if err != nil {
 		return ""
 	}
-	if !own && containerspec.OnlyLoopback(string(text)) {
-		if other, err := os.ReadFile("/run/systemd/resolve/resolv.conf"); err == nil {
-			return string(other)
+	if !hostNetwork && containerspec.OnlyLoopback(string(text)) {
+		if upstream, err := os.ReadFile("/run/systemd/resolve/resolv.conf"); err == nil {
+			return string(upstream)
 		}
 	}
 	return string(text)

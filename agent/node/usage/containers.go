@@ -1,4 +1,4 @@
-// Package usage measures what containers and persistent volumes take of their node, when somebody asks.
+// Package usage measures the resource usage of containers and persistent volumes on request.
 package usage
 
 import (
@@ -12,32 +12,32 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A Meter tells what the containers of this machine use. It samples only when
-// it is asked: by whoever asks again soon it is answered at once, from then to
-// now, and the first one waits for two samples.
+// Meter measures the resource usage of this node's containers. It samples only on request. The
+// first call waits for two samples; a call soon after another returns immediately with the usage
+// since then.
 type Meter struct {
 	usage func(context.Context, ...string) ([]container.Usage, error)
 
-	mu   sync.Mutex // held while sampling: who asks meanwhile gets the same
-	last map[container.ID]container.Usage
-	at   time.Time
-	told []*skeinv1.ContainerUsage
+	mu     sync.Mutex // held while sampling, so concurrent callers share the result
+	last   map[container.ID]container.Usage
+	at     time.Time
+	result []*skeinv1.ContainerUsage
 }
 
-// How far apart two samples are that are compared.
+// Minimum, initial and maximum interval between two compared samples.
 const (
-	meterLeast = 500 * time.Millisecond
-	meterFirst = time.Second
-	meterMost  = 15 * time.Second
+	minSampleInterval   = 500 * time.Millisecond
+	firstSampleInterval = time.Second
+	maxSampleInterval   = 15 * time.Second
 )
 
-// NewMeter returns a Meter that samples by a function.
+// NewMeter returns a Meter that takes samples by calling usage.
 func NewMeter(usage func(context.Context, ...string) ([]container.Usage, error)) *Meter {
 	return &Meter{usage: usage}
 }
 
-// Samples reads what the running containers of some Pods have used so far, by the Pods'
-// uids; of all Pods where none is named. Nothing is sampled while nobody asks.
+// Samples returns the cumulative resource usage of the running containers of the Pods with the
+// given UIDs, or of all Pods if none is given. Usage is only sampled on request.
 func (m *Meter) Samples(ctx context.Context, pods ...string) ([]*skeinv1.ContainerSample, error) {
 	list, err := m.usage(ctx, pods...)
 	if err != nil {
@@ -55,19 +55,20 @@ func (m *Meter) Samples(ctx context.Context, pods ...string) ([]*skeinv1.Contain
 	return out, nil
 }
 
-// Read tells what the containers use now, CPU over the last second or a few.
+// Read returns the containers' current usage. CPU usage is averaged over the last one or few
+// seconds.
 func (m *Meter) Read(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	age := time.Since(m.at)
-	if m.told != nil && age < meterLeast {
-		return m.told, nil
+	if m.result != nil && age < minSampleInterval {
+		return m.result, nil
 	}
-	if m.last == nil || age > meterMost {
+	if m.last == nil || age > maxSampleInterval {
 		if err := m.sample(ctx); err != nil {
 			return nil, err
 		}
-		timer := time.NewTimer(meterFirst)
+		timer := time.NewTimer(firstSampleInterval)
 		defer timer.Stop()
 		select {
 		case <-timer.C:
@@ -79,8 +80,8 @@ func (m *Meter) Read(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 	if err := m.sample(ctx); err != nil {
 		return nil, err
 	}
-	m.told = rates(before, m.last, m.at.Sub(at))
-	return m.told, nil
+	m.result = rates(before, m.last, m.at.Sub(at))
+	return m.result, nil
 }
 
 func (m *Meter) sample(ctx context.Context) error {
@@ -95,8 +96,8 @@ func (m *Meter) sample(ctx context.Context) error {
 	return nil
 }
 
-// rates compares two samples. What has begun since the first is counted from its
-// beginning.
+// rates computes usage from two samples. A container that is missing from the first is counted from
+// its start.
 func rates(before, now map[container.ID]container.Usage, took time.Duration) []*skeinv1.ContainerUsage {
 	out := make([]*skeinv1.ContainerUsage, 0, len(now))
 	for id, u := range now {

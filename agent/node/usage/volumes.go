@@ -14,45 +14,44 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// A VolumeStore measures volumes that outlive Pods, and holds them to their size; volume.Store is
-// the real one.
+// VolumeStore measures persistent volumes and enforces their sizes. volume.Store implements it.
 type VolumeStore interface {
-	// Volumes lists them, and tells which are in the bin.
+	// Volumes lists the volumes, and whether each is in the trash.
 	Volumes() (deleted map[string]bool, err error)
-	// Use measures one. That takes long where there are many files and no quotas.
+	// Use measures a volume. Without quotas, this is slow for a volume with many files.
 	Use(id string, deleted bool) (volume.Usage, error)
-	// Limit has the file system refuse what goes beyond, if it can.
+	// Limit makes the file system enforce a size limit, if it supports that.
 	Limit(id string, bytes int64) (enforced bool, err error)
-	// FreeCopies lifts the limits of what has become a copy of another node's volume.
+	// FreeCopies removes the limits of volumes that have become replicas of another node's volume.
 	FreeCopies() error
-	// Disk tells how large their file system is, and what is free.
+	// Disk returns the size and free space of the volumes' file system.
 	Disk() (size, free int64, err error)
 }
 
-// What measuring may cost: the walk through a volume takes the rest of the time at most so many
-// times longer than itself.
+// Limits on the cost of measuring. The interval between two walks of a volume is at least this
+// multiple of the duration of a walk.
 const (
-	walkShare  = 5000 // as a rule: 0.02 % of a core
-	hurryShare = 100  // while the volume may be about to fill up, or a person asks
-	freshFor   = 5 * time.Second
+	walkIntervalFactor   = 5000 // normally: 0.02% of a core
+	urgentIntervalFactor = 100  // if the volume may be filling up, or on a user's request
+	minWalkInterval      = 5 * time.Second
 )
 
-// The parts of a volume's size from which on somebody is told, in hundredths.
-var volumeMarks = []int64{80, 95, 100}
+// volumeThresholds are the usage percentages at which the user is warned.
+var volumeThresholds = []int64{80, 95, 100}
 
-// A VolumeMeter keeps what the persistent volumes of this node held last.
+// VolumeMeter measures this node's persistent volumes and caches the results.
 type VolumeMeter struct {
-	store VolumeStore // nil: there are none
+	store VolumeStore // may be nil
 	log   *slog.Logger
 
-	turn sync.Mutex // held by who measures
+	measureMu sync.Mutex // held while measuring
 
 	mu     sync.Mutex
 	last   map[string]volumeSample
 	result *skeinv1.VolumeUsageResponse
 }
 
-// NewVolumeMeter returns a VolumeMeter of a store, which may be nil.
+// NewVolumeMeter returns a VolumeMeter for store, which may be nil.
 func NewVolumeMeter(store VolumeStore, log *slog.Logger) *VolumeMeter {
 	return &VolumeMeter{store: store, log: log}
 }
@@ -61,43 +60,43 @@ type volumeSample struct {
 	volume.Usage
 	at       time.Time
 	took     time.Duration
-	diskUsed int64 // at that time, by everything
+	diskUsed int64 // usage of the whole disk at that time
 }
 
-// due tells whether a volume of a size is to be measured again. It cannot have grown by more
-// than its disk has, but for what was deleted beside it.
-func (s volumeSample) due(now time.Time, size, diskUsed int64, asked bool) bool {
+// due reports whether a volume of the given size should be measured again. A volume cannot have
+// grown by more than the disk usage has, unless other files were deleted.
+func (s volumeSample) due(now time.Time, size, diskUsed int64, userRequest bool) bool {
 	age := now.Sub(s.at)
-	if s.at.IsZero() || age >= max(time.Minute, walkShare*s.took) {
+	if s.at.IsZero() || age >= max(time.Minute, walkIntervalFactor*s.took) {
 		return true
 	}
-	if age < max(freshFor, hurryShare*s.took) {
+	if age < max(minWalkInterval, urgentIntervalFactor*s.took) {
 		return false
 	}
-	if asked {
+	if userRequest {
 		return true
 	}
-	for _, mark := range volumeMarks {
-		if at := size / 100 * mark; s.Bytes < at {
+	for _, percent := range volumeThresholds {
+		if at := size / 100 * percent; s.Bytes < at {
 			return diskUsed-s.diskUsed >= at-s.Bytes
 		}
 	}
 	return false
 }
 
-// Read tells what the persistent volumes here hold. The leader says what each may grow
-// to, by ID, and they are held to that where the file system can; nil: a person asks.
+// Read returns the usage of this node's persistent volumes. The leader passes size limits by volume
+// ID, and they are enforced if the file system supports it. sizes is nil for a user's request.
 func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	store := m.store
 	if store == nil {
 		return &skeinv1.VolumeUsageResponse{}, nil
 	}
-	there, err := store.Volumes()
+	volumes, err := store.Volumes()
 	if err != nil {
 		return nil, err
 	}
-	m.turn.Lock()
-	defer m.turn.Unlock()
+	m.measureMu.Lock()
+	defer m.measureMu.Unlock()
 	disk, free, err := store.Disk()
 	if err != nil {
 		return nil, err
@@ -107,31 +106,31 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 	m.mu.Lock()
 	maps.Copy(samples, m.last)
 	m.mu.Unlock()
-	maps.DeleteFunc(samples, func(id string, _ volumeSample) bool { _, is := there[id]; return !is })
+	maps.DeleteFunc(samples, func(id string, _ volumeSample) bool { _, ok := volumes[id]; return !ok })
 	var errs []error
 	if sizes != nil {
 		errs = append(errs, store.FreeCopies())
 	}
-	for _, id := range slices.Sorted(maps.Keys(there)) {
+	for _, id := range slices.Sorted(maps.Keys(volumes)) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		s, deleted := samples[id], there[id]
+		s, deleted := samples[id], volumes[id]
 		if size := sizes[id]; size > 0 && !deleted {
 			if _, err := store.Limit(id, size); err != nil {
-				errs = append(errs, fmt.Errorf("limit the size of volume %s: %w", id, err))
+				errs = append(errs, fmt.Errorf("limit size of volume %s: %w", id, err))
 			}
 		}
-		if began := time.Now(); s.Deleted != deleted || s.due(began, sizes[id], disk-free, sizes == nil) {
+		if start := time.Now(); s.Deleted != deleted || s.due(start, sizes[id], disk-free, sizes == nil) {
 			used, err := store.Use(id, deleted)
 			if err != nil {
 				errs = append(errs, fmt.Errorf("measure volume %s: %w", id, err))
 				if !deleted {
 					continue
 				}
-				used = s.Usage // it is being removed, and the leader forgets it once it is not listed
+				used = s.Usage // being removed; keep listing it, or the leader would forget it
 			}
-			s = volumeSample{Usage: used, at: began, took: time.Since(began), diskUsed: disk - free}
+			s = volumeSample{Usage: used, at: start, took: time.Since(start), diskUsed: disk - free}
 			samples[id] = s
 		}
 		out.Volumes = append(out.Volumes, &skeinv1.VolumeUsage{
@@ -142,7 +141,7 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 	m.last, m.result = samples, out
 	m.mu.Unlock()
 	if err := errors.Join(errs...); err != nil {
-		m.log.Warn("some volumes are not measured, or may outgrow their size", "err", err)
+		m.log.Warn("cannot measure or limit some volumes", "err", err)
 	}
 	return out, nil
 }

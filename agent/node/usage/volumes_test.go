@@ -13,16 +13,16 @@ import (
 
 type fakeVolumes = volumetest.Volumes
 
-// A countedSizes counts how often volumes are walked through.
-type countedSizes struct {
+// walkCounter counts how often volumes are measured.
+type walkCounter struct {
 	*fakeVolumes
-	walks int
-	takes time.Duration
+	walks    int
+	walkTime time.Duration
 }
 
-func (c *countedSizes) Use(id string, deleted bool) (volume.Usage, error) {
+func (c *walkCounter) Use(id string, deleted bool) (volume.Usage, error) {
 	c.walks++
-	time.Sleep(c.takes)
+	time.Sleep(c.walkTime)
 	return c.fakeVolumes.Use(id, deleted)
 }
 
@@ -30,12 +30,12 @@ const gi = 1 << 30
 
 func TestVolumesAreMeasuredWhenItMattersAndSeldomElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &countedSizes{fakeVolumes: &fakeVolumes{}, takes: 50 * time.Millisecond} // 10,000 files
+		s := &walkCounter{fakeVolumes: &fakeVolumes{}, walkTime: 50 * time.Millisecond} // 10,000 files
 		if _, err := s.Persistent(t.Context(), "p", "c", 0, volume.Persistent{ID: "v", New: true}, ""); err != nil {
 			t.Fatal(err)
 		}
 		m := NewVolumeMeter(s, slog.New(slog.DiscardHandler))
-		ask := func(sizes map[string]int64) int64 {
+		read := func(sizes map[string]int64) int64 {
 			t.Helper()
 			got, err := m.Read(t.Context(), sizes)
 			if err != nil || len(got.GetVolumes()) != 1 {
@@ -46,34 +46,34 @@ func TestVolumesAreMeasuredWhenItMattersAndSeldomElse(t *testing.T) {
 		size := map[string]int64{"v": 10 * gi}
 		s.Write("v", gi)
 		for range 24 * 60 {
-			ask(size)
+			read(size)
 			time.Sleep(time.Minute)
 		}
 		if s.walks > 24*60/4 {
-			t.Errorf("a volume that does not change was walked through %d times in a day", s.walks)
+			t.Errorf("an unchanged volume was measured %d times in a day", s.walks)
 		}
-		ask(size)
+		read(size)
 		time.Sleep(time.Minute)
-		s.Write("v", 8*gi) // 80 % of it
-		if got := ask(size); got != 8*gi {
-			t.Errorf("a volume that fills up is said to hold %d bytes", got)
+		s.Write("v", 8*gi) // 80% of its size
+		if got := read(size); got != 8*gi {
+			t.Errorf("usage of a volume that is filling up = %d bytes, want 8 GiB", got)
 		}
 		time.Sleep(10 * time.Second)
 		s.Write("v", 8*gi+5)
-		if got := ask(nil); got != 8*gi+5 {
-			t.Errorf("a person is told %d bytes, of ten seconds ago", got)
+		if got := read(nil); got != 8*gi+5 {
+			t.Errorf("a user's request returned the stale usage of %d bytes", got)
 		}
 		walks := s.walks
 		for range 100 {
-			ask(nil)
+			read(nil)
 		}
 		if s.walks != walks {
-			t.Errorf("who asks a hundred times has the volume walked through %d times", s.walks-walks)
+			t.Errorf("100 requests caused %d walks, want 0", s.walks-walks)
 		}
 	})
 }
 
-// A halfRemoved volume is in the bin, and cannot be measured.
+// halfRemoved has a volume in the trash that can no longer be measured.
 type halfRemoved struct{ *fakeVolumes }
 
 func (halfRemoved) Volumes() (map[string]bool, error) { return map[string]bool{"v": true}, nil }
