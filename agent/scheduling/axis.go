@@ -1,33 +1,33 @@
 package scheduling
 
-// An axis divides the nodes by a label.
+// axis partitions the nodes into topology domains by the value of a label.
 type axis struct {
-	of     []int32 // part by slot; -1: the node is in none
-	parts  int
-	single bool // no part has two nodes
+	domain []int32 // domain by slot; -1 if the node lacks the label
+	size   int
+	single bool // every domain has a single node
 	byName map[string]int32
 }
 
-// axis returns how a label divides the nodes.
+// axis returns the partition of the nodes by label.
 func (v *View) axis(label string) *axis {
-	if a := v.axes[label]; a != nil && len(a.of) == len(v.slots) {
+	if a := v.axes[label]; a != nil && len(a.domain) == len(v.slots) {
 		return a
 	}
-	a := &axis{of: make([]int32, len(v.slots)), byName: map[string]int32{}, single: true}
+	a := &axis{domain: make([]int32, len(v.slots)), byName: map[string]int32{}, single: true}
 	for i := range v.nodes {
-		a.of[i] = -1
-		value, there := v.nodes[i].Labels[label]
-		if !there || !v.nodes[i].known {
+		a.domain[i] = -1
+		value, ok := v.nodes[i].Labels[label]
+		if !ok || !v.nodes[i].known {
 			continue
 		}
-		part, known := a.byName[value]
+		domain, known := a.byName[value]
 		if !known {
-			part = int32(a.parts)
-			a.byName[value] = part
-			a.parts++
+			domain = int32(a.size)
+			a.byName[value] = domain
+			a.size++
 		}
 		a.single = a.single && !known
-		a.of[i] = part
+		a.domain[i] = domain
 	}
 	if v.axes == nil {
 		v.axes = map[string]*axis{}

@@ -17,11 +17,11 @@ func TestANodeIsForAPodByWhatBothSayOfThemselves(t *testing.T) {
 		{"n2", Shape{Selector: map[string]string{"disk": "ssd"}}, false},
 		{"n3", Shape{Selector: map[string]string{"disk": "ssd"}}, true},
 		{"n1", Shape{Pin: "n2"}, false},
-		{"n2", Shape{Absent: "Insufficient example.com/gpu"}, true}, // its Pods are made, and wait
+		{"n2", Shape{Absent: "Insufficient example.com/gpu"}, true}, // its Pods are created and stay pending
 		{"n4", Shape{}, false},
 	} {
 		if got := v.Belongs(c.node, &c.shape); got != c.want {
-			t.Errorf("%s is for %+v: %t", c.node, c.shape, got)
+			t.Errorf("Belongs(%s, %+v) = %t", c.node, c.shape, got)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// cluster has so many nodes in 3 zones, and Pods of 100 owners on them.
+// cluster returns a view with nodes in 3 zones, running Pods of 100 owners.
 func cluster(nodes, pods int) *View {
 	v := NewView()
 	images := []string{"web:v1", "api:v1", "db:v1"}
@@ -26,8 +26,7 @@ func cluster(nodes, pods int) *View {
 	return v
 }
 
-// BenchmarkChoose reports Pods placed a second: in one pass for all that wait,
-// and with as many kinds of Pods as the name says.
+// BenchmarkChoose reports Pods placed per second when all pending Pods are scheduled in one pass.
 func BenchmarkChoose(b *testing.B) {
 	const waiting = 10_000
 	for _, present := range []int{0, 100_000} {
@@ -56,7 +55,7 @@ func BenchmarkChoose(b *testing.B) {
 	}
 }
 
-// BenchmarkChooseOneByOne is the worst case: every Pod comes alone.
+// BenchmarkChooseOneByOne measures the worst case of one pass per Pod.
 func BenchmarkChooseOneByOne(b *testing.B) {
 	v := cluster(5000, 100_000)
 	pod := []Pod{{Key: "default/x", Owner: "x", Shape: &Shape{CPU: 100}}}

@@ -6,33 +6,33 @@ import (
 	"slices"
 )
 
-// candidate is a node that passes the filters that do not change in a pass.
+// candidate is a node that passes the static filters, which cannot change during a pass.
 type candidate struct {
 	slot    int32
-	missing uint8  // of the images, as sizeStep has it
-	against uint16 // it, see [Shape.objections]
+	missing uint8  // missing image bytes, as a sizeStep
+	penalty uint16 // see [Shape.penalty]
 }
 
-// shape is what Pods of one shape share in a pass.
+// shape is the state that Pods of one Shape share during a pass.
 type shape struct {
 	*Shape
 	key     string
-	refused *Refusal // once one is, all are: what is left only shrinks
+	refused *Refusal // applies to all later Pods, because free capacity only shrinks
 	survey  survey
 	filtered
 }
 
-// filtered is what follows from the filters that do not change in a pass. It takes a look at every
-// node, so it is kept for the next shape if that has the same constraints.
+// filtered is the result of the static filters. Computing it visits every node, so it is reused for
+// the next shape if that has the same constraints.
 type filtered struct {
-	by         *constraints
-	candidates []candidate
-	labelled   []filterSet // by slot, see [Shape.byLabels]; empty where the shape asks for no label
-	rejected   survey      // of the nodes that are no candidates
-	domains    []*domains  // of the spreads that were asked for so far
+	appliesTo     *constraints
+	candidates    []candidate
+	labelFailures []filterSet // by slot, see [Shape.byLabels]; empty if the shape requires no labels
+	rejected      survey      // the nodes that are not candidates
+	domains       []*domains  // cached for the spreads seen so far
 }
 
-// constraints are a Shape without what has no bearing on which nodes are its candidates.
+// constraints are the parts of a Shape that determine its candidates.
 type constraints struct {
 	shape Shape
 	rules Rules
@@ -43,23 +43,23 @@ func (s *Shape) constraints() *constraints {
 	if s.Rules != nil {
 		c.rules = *s.Rules
 	}
-	c.shape.CPU, c.shape.Memory, c.shape.Disk, c.shape.fresh = 0, 0, 0, 0
+	c.shape.CPU, c.shape.Memory, c.shape.Disk, c.shape.newVolumeBytes = 0, 0, 0, 0
 	c.shape.Ports, c.shape.Images, c.shape.Takes, c.shape.Rules = nil, nil, nil, nil
 	c.rules.Near, c.rules.Apart, c.rules.Liked, c.rules.Spreads, c.rules.key = nil, nil, nil, nil, ""
 	return c
 }
 
-// enter takes up a class, and its shape if it is another than the last one's.
+// enter prepares the chooser for a class, and for its shape if that differs from the previous one.
 func (c *chooser) enter(k class) {
 	last := c.shape.Shape
 	if last != nil && len(last.Claims) > 0 {
-		clear(c.rooms) // a claim that was taken on one node leaves no room on any
+		clear(c.rooms) // using a claim on one node can rule out all nodes
 	}
 	if last != nil && c.shape.key == k.key {
 		return
 	}
-	s := shape{Shape: c.view.withFresh(c.pods[k.pods[0]].Shape), key: k.key, filtered: c.shape.filtered}
-	same := reflect.DeepEqual(s.by, s.constraints())
+	s := shape{Shape: c.view.withNewVolumes(c.pods[k.pods[0]].Shape), key: k.key, filtered: c.shape.filtered}
+	same := reflect.DeepEqual(s.appliesTo, s.constraints())
 	if !same {
 		s.filtered, c.cells.valid = c.filter(s.Shape), false
 	}
@@ -67,46 +67,46 @@ func (c *chooser) enter(k class) {
 		clear(c.rooms)
 	}
 	if !same || !slices.Equal(last.Images, s.Images) {
-		images := c.view.wants(s.Images)
+		images := c.view.resolveImages(s.Images)
 		for i := range s.candidates {
 			k := &s.candidates[i]
-			k.missing = c.view.lacks(&c.view.nodes[k.slot], images)
+			k.missing = c.view.missingImageSize(&c.view.nodes[k.slot], images)
 		}
 	}
 	s.survey = s.rejected
 	c.shape = s
 }
 
-// sameSize tells whether two shapes take the same room on a node.
+// sameSize reports whether two shapes use the same resources on a node.
 func sameSize(a, b *Shape) bool {
 	return a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Claims, b.Claims)
 }
 
-// filter finds the candidates of a shape, in the memory of the last one's.
+// filter computes the candidates of a shape, reusing the previous shape's memory.
 func (c *chooser) filter(s *Shape) filtered {
-	f := filtered{by: s.constraints(), candidates: slices.Grow(c.shape.candidates[:0], len(c.view.nodes)), labelled: c.labelled(s)}
+	f := filtered{appliesTo: s.constraints(), candidates: slices.Grow(c.shape.candidates[:0], len(c.view.nodes)), labelFailures: c.labelResults(s)}
 	for i := range c.view.nodes {
 		n := &c.view.nodes[i]
 		if !n.known {
 			continue
 		}
 		f.rejected.nodes++
-		if failed := c.view.suitsLabelsAside(n, s) | f.byLabelsAt(i); failed != 0 {
+		if failed := c.view.staticFiltersExceptLabels(n, s) | f.byLabelsAt(i); failed != 0 {
 			f.rejected.refuse(failed)
 			continue
 		}
-		f.candidates = append(f.candidates, candidate{slot: int32(i), against: s.objections(&n.Node)})
+		f.candidates = append(f.candidates, candidate{slot: int32(i), penalty: s.penalty(&n.Node)})
 	}
 	return f
 }
 
-// labelled applies [Shape.byLabels] to all nodes. Looking up labels is a large part of a pass, so the
-// answers for the last shape are kept if this one asks for the same.
-func (c *chooser) labelled(s *Shape) []filterSet {
+// labelResults applies [Shape.byLabels] to all nodes. Label lookups are a large part of a pass, so
+// the previous shape's results are reused if it has the same requirements.
+func (c *chooser) labelResults(s *Shape) []filterSet {
 	if last := c.shape.Shape; last != nil && maps.Equal(last.Selector, s.Selector) && reflect.DeepEqual(last.Rules.affinity(), s.Rules.affinity()) {
-		return c.shape.labelled
+		return c.shape.labelFailures
 	}
-	out := c.shape.labelled[:0]
+	out := c.shape.labelFailures[:0]
 	if len(s.Selector) > 0 || s.Rules.affinity() != nil {
 		for i := range c.view.nodes {
 			out = append(out, s.byLabels(&c.view.nodes[i].Node))
@@ -116,23 +116,23 @@ func (c *chooser) labelled(s *Shape) []filterSet {
 }
 
 func (f *filtered) byLabelsAt(slot int) filterSet {
-	if len(f.labelled) == 0 {
+	if len(f.labelFailures) == 0 {
 		return 0
 	}
-	return f.labelled[slot]
+	return f.labelFailures[slot]
 }
 
-// domains are the parts of the cluster that a spread compares, and the nodes that count in them.
+// domains describes the topology domains that a spread compares and the nodes that count in them.
 type domains struct {
-	axes                []*axis // the spread's own, then those whose labels a node must have too
+	axes                []*axis // the spread's axis, then others whose labels a node must also have
 	allNodes, tolerated bool
 
-	counted axis   // the spread's own, without the nodes that do not count
-	in      []bool // by part: a node of it counts
-	n       int32  // of those
+	counted  axis   // the spread's axis without the nodes that do not count
+	eligible []bool // by domain: it has a node that counts
+	n        int32  // number of such domains
 }
 
-// domains returns those of a spread of the shape at hand.
+// domains returns the domains of one of the current shape's spreads.
 func (c *chooser) domains(s *Shape, spread *Spread) *domains {
 	axes := []*axis{c.view.axis(spread.Topology)}
 	for i := range s.Rules.Spreads {
@@ -145,15 +145,15 @@ func (c *chooser) domains(s *Shape, spread *Spread) *domains {
 			return d
 		}
 	}
-	d := &domains{axes: axes, allNodes: spread.AllNodes, tolerated: spread.Tolerated, in: make([]bool, axes[0].parts)}
-	d.counted = axis{of: slices.Clone(axes[0].of), parts: axes[0].parts}
-	for slot, part := range d.counted.of {
+	d := &domains{axes: axes, allNodes: spread.AllNodes, tolerated: spread.Tolerated, eligible: make([]bool, axes[0].size)}
+	d.counted = axis{domain: slices.Clone(axes[0].domain), size: axes[0].size}
+	for slot, domain := range d.counted.domain {
 		switch {
-		case slices.ContainsFunc(axes, func(a *axis) bool { return a.of[slot] < 0 }),
+		case slices.ContainsFunc(axes, func(a *axis) bool { return a.domain[slot] < 0 }),
 			!spread.compares(&c.view.nodes[slot].Node, s, c.shape.byLabelsAt(slot)):
-			d.counted.of[slot] = -1
-		case !d.in[part]:
-			d.in[part] = true
+			d.counted.domain[slot] = -1
+		case !d.eligible[domain]:
+			d.eligible[domain] = true
 			d.n++
 		}
 	}

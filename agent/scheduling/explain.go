@@ -8,30 +8,31 @@ import (
 	"github.com/skein-dev/skein/internal/nearest"
 )
 
-// maxNamed bounds how many Pods are named that one rule is about.
+// maxNamed bounds how many Pods are named per rule.
 const maxNamed = 3
 
-// Explain is [View.Refuse] for a person who asks: it also names the Pods that anti-affinity keeps this
-// one from. That takes a look at every placed Pod, which a pass cannot afford for each that waits.
+// Explain is like [View.Refuse], but also names the Pods that conflict through anti-affinity. That
+// requires a scan of all placed Pods, which is too expensive for every pending Pod in a pass, so it
+// is only for user requests.
 func (v *View) Explain(p Pod) *Refusal {
 	r := v.Refuse(p)
 	if r == nil || p.Labels == nil {
 		return r
 	}
 	for i := range r.Reasons {
-		if one := &r.Reasons[i]; one.Filter == Apart || one.Filter == Repelled {
-			if text := v.opponents(&p, one.Filter); text != "" {
-				one.Detail = text
+		if reason := &r.Reasons[i]; reason.Filter == Apart || reason.Filter == Repelled {
+			if text := v.conflicts(&p, reason.Filter); text != "" {
+				reason.Detail = text
 			}
 		}
 	}
 	return r
 }
 
-// opponents names the placed Pods that keep a Pod from nodes which would suit it, rule by rule: by its
-// own rules for Apart, by theirs for Repelled.
-func (v *View) opponents(p *Pod, f Filter) string {
-	byRule, suiting := map[string][]string{}, map[string]map[int32]bool{}
+// conflicts describes, rule by rule, the placed Pods that keep p off otherwise suitable nodes:
+// through p's rules for Apart, and through their own for Repelled.
+func (v *View) conflicts(p *Pod, f Filter) string {
+	byRule, suitable := map[string][]string{}, map[string]map[int32]bool{}
 	for key, at := range v.pods {
 		rules, holder, other := p.Shape.Rules, p.Labels, at.labels
 		if f == Repelled {
@@ -42,14 +43,14 @@ func (v *View) opponents(p *Pod, f Filter) string {
 		}
 		for i := range rules.Apart {
 			rule := &rules.Apart[i]
-			peers, some := rule.Peers.of(holder)
-			if !some || !peers.has(v, other) {
+			peers, ok := rule.Peers.resolve(holder)
+			if !ok || !peers.matches(v, other) {
 				continue
 			}
-			if suiting[rule.Topology] == nil {
-				suiting[rule.Topology] = v.suitingParts(p.Shape, rule.Topology)
+			if suitable[rule.Topology] == nil {
+				suitable[rule.Topology] = v.suitableDomains(p.Shape, rule.Topology)
 			}
-			if suiting[rule.Topology][v.axis(rule.Topology).of[at.slot]] {
+			if suitable[rule.Topology][v.axis(rule.Topology).domain[at.slot]] {
 				text := within(rule.Topology) + " as " + peers.String()
 				byRule[text] = append(byRule[text], "pod/"+strings.TrimPrefix(key, p.Labels.Namespace+"/")+" on "+v.nodes[at.slot].Name)
 			}
@@ -58,21 +59,21 @@ func (v *View) opponents(p *Pod, f Filter) string {
 	var out []string
 	for text, pods := range byRule {
 		if f == Repelled {
-			out = append(out, "by their podAntiAffinity, "+firstNames(pods)+" must not be "+text)
+			out = append(out, "the podAntiAffinity of "+firstNames(pods)+" forbids being "+text)
 		} else {
-			out = append(out, "by its podAntiAffinity, it must not be "+text+": "+firstNames(pods))
+			out = append(out, "its podAntiAffinity forbids being "+text+": "+firstNames(pods))
 		}
 	}
 	slices.Sort(out)
 	return strings.Join(out, "; ")
 }
 
-// suitingParts are the parts of the cluster, by a label, with a node that suits a shape.
-func (v *View) suitingParts(s *Shape, label string) map[int32]bool {
+// suitableDomains returns the domains of label that have a node that suits s.
+func (v *View) suitableDomains(s *Shape, label string) map[int32]bool {
 	out := map[int32]bool{}
-	for slot, part := range v.axis(label).of {
-		if part >= 0 && v.suits(&v.nodes[slot], s) == 0 {
-			out[part] = true
+	for slot, domain := range v.axis(label).domain {
+		if domain >= 0 && v.staticFilters(&v.nodes[slot], s) == 0 {
+			out[domain] = true
 		}
 	}
 	return out
@@ -87,33 +88,33 @@ func firstNames(all []string) string {
 	return strings.Join(all, ", ")
 }
 
-// relaxed says how the rules about other Pods are given up that alone keep a Pod from a node.
-func relaxed(rules filterSet, node string) string {
+// relaxHint describes how to relax the inter-Pod rules that are the only obstacle on a node.
+func relaxHint(rules filterSet, node string) string {
 	var steps []string
 	if rules.has(Near) {
-		steps = append(steps, "make its podAffinity preferred")
+		steps = append(steps, "make its podAffinity preferred instead of required")
 	}
 	if rules.has(Apart) {
-		steps = append(steps, "make its podAntiAffinity preferred")
+		steps = append(steps, "make its podAntiAffinity preferred instead of required")
 	}
 	if rules.has(Repelled) {
-		steps = append(steps, "replace those Pods by ones whose podAntiAffinity is preferred")
+		steps = append(steps, "recreate those Pods with a preferred podAntiAffinity")
 	}
 	if rules.has(Unspread) || rules.has(Skewed) {
-		steps = append(steps, "give its spread whenUnsatisfiable: ScheduleAnyway")
+		steps = append(steps, "set whenUnsatisfiable: ScheduleAnyway in its topology spread constraint")
 	}
 	text := "to make it fit on " + node + ", " + strings.Join(steps, " and ")
 	switch {
 	case rules.only(Apart, Repelled):
-		return "add a node away from those Pods; or, " + text
+		return "add a node without those Pods; or, " + text
 	case rules.only(Unspread):
-		return "give the nodes that label; or, " + text
+		return "add that label to the nodes; or, " + text
 	}
 	return text
 }
 
-// misspelt asks about a label that a shape needs and no node has, if one has a label like it.
-func (v *View) misspelt(s *Shape) string {
+// suggestLabel suggests a similar node label if s requires one that no node has.
+func (v *View) suggestLabel(s *Shape) string {
 	sets := func(yield func(map[string]string) bool) {
 		for i := range v.nodes {
 			if n := &v.nodes[i]; n.known && !yield(n.Labels) {
@@ -132,8 +133,8 @@ func (v *View) misspelt(s *Shape) string {
 		if m.Op != In || len(m.Values) != 1 {
 			continue
 		}
-		if meant := nearest.Label(m.Key, m.Values[0], sets); meant != "" {
-			return "no node has " + m.Key + "=" + m.Values[0] + ": did you mean " + meant + "?"
+		if similar := nearest.Label(m.Key, m.Values[0], sets); similar != "" {
+			return "no node has " + m.Key + "=" + m.Values[0] + ": did you mean " + similar + "?"
 		}
 	}
 	return ""

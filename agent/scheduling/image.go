@@ -2,31 +2,31 @@ package scheduling
 
 import "math/bits"
 
-// A Layer is a piece of an image that other images may share.
+// Layer is an image layer, which other images may share.
 type Layer struct {
 	Digest string
 	Size   int64 // bytes to transfer
 }
 
-// An Image is what placement knows of what a Shape names.
+// Image describes an image that a Shape references.
 type Image struct {
 	Name   string
-	Digest string // by which nodes name it too: the name alone may mean another
+	Digest string // nodes also list this; the name alone may refer to other content
 	Layers []Layer
 }
 
-// unknownSize is what an image counts for whose layers nobody has told, in bytes.
+// unknownSize is the assumed size, in bytes, of an image whose layers are unknown.
 const unknownSize = 64 << 20
 
-// library is what images are made of, in small numbers. It is made anew when an
-// image has changed, which is seldom.
-type library struct {
-	images map[string]Image // by name
-	turn   uint64           // counts changes
-	made   uint64           // at which turn what follows was made
+// imageIndex maps images to their layers, using small integer IDs. It is rebuilt when an image
+// changes, which is rare.
+type imageIndex struct {
+	images       map[string]Image // by name
+	version      uint64           // incremented on each change
+	builtVersion uint64           // version at which the maps below were built
 
-	ids      map[string]int32   // of layers
-	byDigest map[string][]layer // of an image
+	ids      map[string]int32   // by layer digest
+	byDigest map[string][]layer // by image digest
 }
 
 type layer struct {
@@ -34,23 +34,23 @@ type layer struct {
 	size int64
 }
 
-// PutImage adds an image or replaces what was known of it.
+// PutImage adds or replaces an image.
 func (v *View) PutImage(img Image) {
-	v.library.images[img.Name] = img
-	v.library.turn++
+	v.imageIndex.images[img.Name] = img
+	v.imageIndex.version++
 }
 
-// RemoveImage forgets what an image is made of.
+// RemoveImage removes an image's layer information.
 func (v *View) RemoveImage(name string) {
-	delete(v.library.images, name)
-	v.library.turn++
+	delete(v.imageIndex.images, name)
+	v.imageIndex.version++
 }
 
-func (l *library) refresh() {
-	if l.made == l.turn {
+func (l *imageIndex) refresh() {
+	if l.builtVersion == l.version {
 		return
 	}
-	l.made, l.ids, l.byDigest = l.turn, map[string]int32{}, map[string][]layer{}
+	l.builtVersion, l.ids, l.byDigest = l.version, map[string]int32{}, map[string][]layer{}
 	for _, img := range l.images {
 		if _, done := l.byDigest[img.Digest]; done || len(img.Layers) == 0 {
 			continue
@@ -68,20 +68,20 @@ func (l *library) refresh() {
 	}
 }
 
-// wanted is an image of a Shape, as nodes may have it.
-type wanted struct {
-	id     int32   // among what nodes say they hold; -1: none says so
-	layers []layer // nil: unknown
+// imageRef is one of a Shape's images, resolved for comparison with nodes.
+type imageRef struct {
+	id     int32   // ID among the images that nodes report; -1 if none does
+	layers []layer // nil if unknown
 }
 
-// wants looks up the images of a Shape.
-func (v *View) wants(names []string) []wanted {
-	v.library.refresh()
-	out := make([]wanted, len(names))
+// resolveImages looks up the images of a Shape.
+func (v *View) resolveImages(names []string) []imageRef {
+	v.imageIndex.refresh()
+	out := make([]imageRef, len(names))
 	for i, name := range names {
-		w := wanted{id: -1}
-		if img, known := v.library.images[name]; known {
-			w.layers, name = v.library.byDigest[img.Digest], img.Digest
+		w := imageRef{id: -1}
+		if img, known := v.imageIndex.images[name]; known {
+			w.layers, name = v.imageIndex.byDigest[img.Digest], img.Digest
 		}
 		if id, held := v.images.ids[name]; held {
 			w.id = id
@@ -91,8 +91,8 @@ func (v *View) wants(names []string) []wanted {
 	return out
 }
 
-// lacks tells how much a node would have to fetch, as sizeStep has it.
-func (v *View) lacks(n *node, images []wanted) uint8 {
+// missingImageSize returns how much a node would have to download, as a sizeStep.
+func (v *View) missingImageSize(n *node, images []imageRef) uint8 {
 	var bytes int64
 	for _, w := range images {
 		switch {
@@ -100,7 +100,7 @@ func (v *View) lacks(n *node, images []wanted) uint8 {
 		case w.layers == nil:
 			bytes += unknownSize
 		default:
-			held := v.layersOf(n)
+			held := v.nodeLayers(n)
 			for _, l := range w.layers {
 				if !hasBit(held, l.id) {
 					bytes += max(l.size, 1)
@@ -111,12 +111,12 @@ func (v *View) lacks(n *node, images []wanted) uint8 {
 	return sizeStep(bytes)
 }
 
-// layersOf are the layers of the images that a node holds.
-func (v *View) layersOf(n *node) []uint64 {
-	if n.layersAt != v.library.made {
-		n.layersAt, n.layers = v.library.made, nil
+// nodeLayers returns the bit set of the layers on a node.
+func (v *View) nodeLayers(n *node) []uint64 {
+	if n.layersAt != v.imageIndex.builtVersion {
+		n.layersAt, n.layers = v.imageIndex.builtVersion, nil
 		for _, name := range n.Images {
-			for _, l := range v.library.byDigest[name] {
+			for _, l := range v.imageIndex.byDigest[name] {
 				n.layers = setBit(n.layers, l.id)
 			}
 		}
@@ -124,8 +124,8 @@ func (v *View) layersOf(n *node) []uint64 {
 	return n.layers
 }
 
-// sizeStep is 0 for nothing, and else from 1 up to 31: two steps for each doubling,
-// from 1 MiB to 32 GiB.
+// sizeStep maps a size to a logarithmic scale: 0 for zero, otherwise 1 to 31, with two steps per
+// doubling from 1 MiB to 32 GiB.
 func sizeStep(bytes int64) uint8 {
 	if bytes <= 0 {
 		return 0

@@ -20,9 +20,9 @@ func (g pairGenerator) key() string                { return g.pick("a", "b", "ex
 func (g pairGenerator) value() string              { return g.pick("", "x", "0", "2", "10") }
 func (g pairGenerator) number() string             { return g.pick("0", "2", "10") }
 
-func (g pairGenerator) labels(most int) map[string]string {
+func (g pairGenerator) labels(limit int) map[string]string {
 	out := map[string]string{}
-	for range g.IntN(most + 1) {
+	for range g.IntN(limit + 1) {
 		out[g.key()] = g.value()
 	}
 	return out
@@ -88,14 +88,14 @@ func TestNodeAffinityMatchesKubernetes(t *testing.T) {
 			t.Fatal(err)
 		}
 		outcomes[want]++
-		if got := shape.selected(node) && shape.Rules.attracted(node); got != want {
+		if got := shape.matchesSelector(node) && shape.Rules.matchesAffinity(node); got != want {
 			t.Fatalf("node %s %v, selector %v, terms %+v: match = %t, want %t", node.Name, node.Labels, shape.Selector, rules.Affinity, got, want)
 		}
 		scorer, err := nodeaffinity.NewPreferredSchedulingTerms(preferred)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, want := total-int64(shape.objections(node)), scorer.Score(kubeNode); got != want {
+		if got, want := total-int64(shape.penalty(node)), scorer.Score(kubeNode); got != want {
 			t.Fatalf("node %s %v, terms %+v: score = %d, want %d", node.Name, node.Labels, rules.Preferred, got, want)
 		}
 	}
@@ -128,23 +128,23 @@ func TestTolerationsMatchKubernetes(t *testing.T) {
 		var rules Rules
 		var tolerations []corev1.Toleration
 		for range g.IntN(6) {
-			one := Toleration{Key: g.key(), Op: []Op{In, Exists, Greater, Less}[g.IntN(4)], Effect: Effect(g.IntN(len(effects)))}
-			switch one.Op {
+			toleration := Toleration{Key: g.key(), Op: []Op{In, Exists, Greater, Less}[g.IntN(4)], Effect: Effect(g.IntN(len(effects)))}
+			switch toleration.Op {
 			case In:
-				one.Value = g.value()
+				toleration.Value = g.value()
 			case Exists:
-				one.Key = g.pick(one.Key, "")
+				toleration.Key = g.pick(toleration.Key, "")
 			default:
-				one.Value = g.number()
+				toleration.Value = g.number()
 			}
-			rules.Tolerations = append(rules.Tolerations, one)
-			tolerations = append(tolerations, corev1.Toleration{Key: one.Key, Operator: operators[one.Op], Value: one.Value, Effect: effects[one.Effect]})
+			rules.Tolerations = append(rules.Tolerations, toleration)
+			tolerations = append(tolerations, corev1.Toleration{Key: toleration.Key, Operator: operators[toleration.Op], Value: toleration.Value, Effect: effects[toleration.Effect]})
 		}
 		shape := &Shape{Rules: NewRules(rules)}
 
 		want, repelled := corehelpers.FindMatchingUntoleratedTaint(klog.Logger{}, taints, tolerations, hard, true)
 		outcomes[repelled]++
-		if got := shape.repelled(&node); (got != nil) != repelled || repelled && got.String() != want.ToString() {
+		if got := shape.untoleratedTaint(&node); (got != nil) != repelled || repelled && got.String() != want.ToString() {
 			t.Fatalf("taints %v, tolerations %+v: untolerated taint = %v, want %q", node.Taints, tolerations, got, want.ToString())
 		}
 		for i := range taints {

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-// scene draws nodes, what runs on them, and Pods that wait.
-func scene(t *rapid.T) (nodes []Node, running, waiting []Pod) {
+// drawCluster generates nodes, running Pods and pending Pods.
+func drawCluster(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 	labels := rapid.SampledFrom([]map[string]string{nil, {"disk": "ssd"}, {"disk": "hdd"}})
 	for i := range rapid.IntRange(0, 8).Draw(t, "nodes") {
 		nodes = append(nodes, Node{
@@ -69,10 +69,10 @@ func build(nodes []Node, running []Pod) *View {
 	return v
 }
 
-// A node is never given more than it had left, and nothing that it does not suit.
+// A node is never overcommitted, and never gets a Pod that its filters reject.
 func TestNoNodeIsGivenMoreThanItHas(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := scene(t)
+		nodes, running, waiting := drawCluster(t)
 		v := build(nodes, running)
 		got := Choose(v, waiting)
 		for i, c := range got {
@@ -102,35 +102,35 @@ func TestNoNodeIsGivenMoreThanItHas(t *testing.T) {
 				given = true
 				tally(p)
 				if !n.Ready || n.Cordoned || p.Shape.Users && !n.Users || len(p.Shape.Selector) > 0 && n.Labels["disk"] != p.Shape.Selector["disk"] {
-					t.Fatalf("%s went to %s, which does not suit it", p.Key, n.Name)
+					t.Fatalf("%s was placed on %s, which fails a filter", p.Key, n.Name)
 				}
 				if cpu > n.CPU && p.Shape.CPU > 0 || memory > n.Memory && p.Shape.Memory > 0 || disk > n.Disk && p.Shape.Disk > 0 {
-					t.Fatalf("%s went to %s, which has not enough for it", p.Key, n.Name)
+					t.Fatalf("%s was placed on %s, which lacks the resources", p.Key, n.Name)
 				}
 				for _, port := range p.Shape.Ports {
 					if ports[port] > 1 {
-						t.Fatalf("%s went to %s, whose port %v is taken", p.Key, n.Name, port)
+						t.Fatalf("%s was placed on %s, where port %v is in use", p.Key, n.Name, port)
 					}
 				}
 			}
 			if given && pods > n.Pods {
-				t.Fatalf("%s takes %d Pods and has %d", n.Name, n.Pods, pods)
+				t.Fatalf("%s allows %d Pods but has %d", n.Name, n.Pods, pods)
 			}
 		}
 	})
 }
 
-// What is refused had no node left that fits, after all the rest was placed.
+// A rejected Pod fits on no node after all other Pods are placed.
 func TestOnlyWhatFitsNowhereIsRefused(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := scene(t)
+		nodes, running, waiting := drawCluster(t)
 		v := build(nodes, running)
 		for i, c := range Choose(v, waiting) {
 			if p := waiting[i]; c.Node != "" {
 				p.Node = c.Node
 				v.PutPod(p)
 			} else if c.Refused.Nodes != len(nodes) {
-				t.Fatalf("refusal looked at %d of %d nodes", c.Refused.Nodes, len(nodes))
+				t.Fatalf("refusal covers %d of %d nodes", c.Refused.Nodes, len(nodes))
 			} else {
 				sum := 0
 				for _, r := range c.Refused.Reasons {
@@ -149,11 +149,10 @@ func TestOnlyWhatFitsNowhereIsRefused(t *testing.T) {
 	})
 }
 
-// Neither the order of Pods nor that of nodes changes who goes where and who is
-// refused for what.
+// Choices and refusals do not depend on the order of Pods or nodes.
 func TestOrderDoesNotMatter(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := scene(t)
+		nodes, running, waiting := drawCluster(t)
 		want := map[string]string{}
 		for i, c := range Choose(build(nodes, running), waiting) {
 			want[waiting[i].Key] = c.Node
@@ -178,21 +177,21 @@ func TestOrderDoesNotMatter(t *testing.T) {
 			}
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Fatalf("another order, another answer (-first +second):\n%s", diff)
+			t.Fatalf("the result depends on the order (-first +second):\n%s", diff)
 		}
 	})
 }
 
-// Among nodes that are all alike, the Pods of one owner differ by one at most,
-// and so do zones of one size.
+// Among identical nodes, the numbers of an owner's Pods differ by at most one. The same holds for
+// zones of equal size.
 func TestSpreadDiffersByOneAtMostAmongEquals(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		zones := rapid.IntRange(1, 4).Draw(t, "zones")
 		each := rapid.IntRange(1, 4).Draw(t, "nodes in a zone")
 		v := NewView()
 		for i := range zones * each {
-			n := machine(fmt.Sprintf("n%d", i), in(fmt.Sprintf("z%d", i%zones)))
-			n.Pods = 60 * 4 // room for all that there may be
+			n := newNode(fmt.Sprintf("n%d", i), inZone(fmt.Sprintf("z%d", i%zones)))
+			n.Pods = 60 * 4 // room for all Pods
 			v.PutNode(n)
 		}
 		count := rapid.IntRange(1, 60).Draw(t, "replicas")
@@ -220,17 +219,16 @@ func TestSpreadDiffersByOneAtMostAmongEquals(t *testing.T) {
 			zlow, zhigh = min(zlow, inZone[z]), max(zhigh, inZone[z])
 		}
 		if high-low > 1 || zhigh-zlow > 1 {
-			t.Fatalf("from %d to %d Pods a node, from %d to %d a zone", low, high, zlow, zhigh)
+			t.Fatalf("got %d to %d Pods per node and %d to %d per zone, want differences of at most 1", low, high, zlow, zhigh)
 		}
 	})
 }
 
-// Choose leaves no trace in the view, and a view that changed its mind is as
-// one that never had another.
+// Choose leaves the view unchanged, and a view behaves the same regardless of its history.
 func TestViewIsWhatItWasTold(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := scene(t)
-		others, moved, _ := scene(t)
+		nodes, running, waiting := drawCluster(t)
+		others, moved, _ := drawCluster(t)
 		v := build(others, moved)
 		Choose(v, waiting)
 		for _, p := range moved {
@@ -240,7 +238,7 @@ func TestViewIsWhatItWasTold(t *testing.T) {
 			v.RemoveNode(n.Name)
 		}
 		if nodes, pods := v.Len(); nodes != 0 || pods != 0 || len(v.byName) != 0 || len(v.images.ids) != 0 || len(v.zones.ids) != 0 {
-			t.Fatalf("emptied, the view still knows %d nodes, %d Pods, names %v", nodes, pods, v.byName)
+			t.Fatalf("the emptied view still has %d nodes, %d Pods, names %v", nodes, pods, v.byName)
 		}
 		for _, p := range running {
 			v.PutPod(p)
@@ -250,7 +248,7 @@ func TestViewIsWhatItWasTold(t *testing.T) {
 		}
 		want, got := Choose(build(nodes, running), waiting), Choose(v, waiting)
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Fatalf("a view with a past answers otherwise (-fresh +used):\n%s", diff)
+			t.Fatalf("a reused view gives different results (-fresh +used):\n%s", diff)
 		}
 	})
 }

@@ -6,99 +6,99 @@ import (
 	"strings"
 )
 
-// A limit is one rule about other Pods, ready for the Pods of a class: how many that count are in each
-// part of the cluster. It is kept up to date while the class is placed.
+// limit is one inter-Pod rule, prepared for a class. It counts the matching Pods in each topology
+// domain and is updated as the class is placed.
 type limit struct {
-	filter Filter // by which it refuses nodes
-	soft   bool   // it refuses none, and speaks against them
+	filter Filter // the filter under which it rejects nodes
+	soft   bool   // it only penalizes nodes
 	rule   *Neighbourhood
 	axis   *axis
-	counts []int32 // by part
-	self   int32   // by how much one more Pod of the class raises a count
+	counts []int32 // by domain
+	self   int32   // count increment for each placed Pod of the class
 
-	weight int32 // of a preference
-	theirs bool  // that is one of placed Pods about the class
-	spread *Spread
-	fewest fewest
+	weight    int32 // weight of a preference
+	fromPeers bool  // the preference belongs to placed Pods
+	spread    *Spread
+	minCount  minCount
 }
 
-// fewest is the least count of the parts that a spread compares.
-type fewest struct {
-	in    []bool // parts that are compared
-	count int32
-	parts int  // that have it
-	zero  bool // there are fewer parts than the spread wants, so it is 0
+// minCount is the lowest count among the domains that a spread compares.
+type minCount struct {
+	eligible []bool // by domain: it is compared
+	count    int32
+	domains  int  // number of domains with that count
+	zero     bool // fewer domains than MinDomains, so the minimum is 0
 }
 
-func (f *fewest) find(counts []int32) {
-	least, parts := int32(0), 0
-	for part, in := range f.in {
-		switch n := counts[part]; {
-		case !in:
-		case parts == 0 || n < least:
-			least, parts = n, 1
-		case n == least:
-			parts++
+func (f *minCount) find(counts []int32) {
+	lowest, domains := int32(0), 0
+	for domain, eligible := range f.eligible {
+		switch n := counts[domain]; {
+		case !eligible:
+		case domains == 0 || n < lowest:
+			lowest, domains = n, 1
+		case n == lowest:
+			domains++
 		}
 	}
-	f.count, f.parts = least, parts
+	f.count, f.domains = lowest, domains
 }
 
-// skew is by how much a part would have more Pods than the emptiest with one more.
-func (l *limit) skew(part int32) int32 {
-	if l.fewest.zero {
-		return l.counts[part] + l.self
+// skew returns a domain's skew after one more Pod is placed in it.
+func (l *limit) skew(domain int32) int32 {
+	if l.minCount.zero {
+		return l.counts[domain] + l.self
 	}
-	return l.counts[part] + l.self - l.fewest.count
+	return l.counts[domain] + l.self - l.minCount.count
 }
 
-// allows tells whether one more Pod may go to a part; -1 is no part. first is for a Pod that begins
-// what the others of its kind want to be near.
-func (l *limit) allows(part int32, first bool) bool {
+// allows reports whether one more Pod may be placed in a domain; -1 means no domain. first is true
+// for the first Pod of a group with affinity to itself.
+func (l *limit) allows(domain int32, first bool) bool {
 	switch {
 	case l.soft:
 		return true
 	case l.filter == Near:
-		return part >= 0 && (first || l.counts[part] > 0)
+		return domain >= 0 && (first || l.counts[domain] > 0)
 	case l.spread != nil:
-		return part >= 0 && l.skew(part) <= l.spread.MaxSkew
+		return domain >= 0 && l.skew(domain) <= l.spread.MaxSkew
 	}
-	return part < 0 || l.counts[part] == 0
+	return domain < 0 || l.counts[domain] == 0
 }
 
-// What speaks against a node by a soft spread: for each Pod beyond what it allows, and if the node is
-// in no part.
+// Penalties of a soft spread: for each Pod beyond MaxSkew, and for a node without the topology
+// label.
 const (
-	excess     = 100
-	spreadless = 10_000
+	skewPenalty     = 100
+	noDomainPenalty = 10_000
 )
 
-// against is what speaks against a part, in the terms of [Shape.objections].
-func (l *limit) against(part int32) int64 {
+// penalty returns the penalty of a domain, on the scale of [Shape.penalty].
+func (l *limit) penalty(domain int32) int64 {
 	switch {
 	case !l.soft:
-	case l.spread != nil && part < 0:
-		return spreadless
+	case l.spread != nil && domain < 0:
+		return noDomainPenalty
 	case l.spread != nil:
-		return excess * int64(max(0, l.skew(part)-l.spread.MaxSkew))
-	case l.weight > 0 && (part < 0 || l.counts[part] == 0):
+		return skewPenalty * int64(max(0, l.skew(domain)-l.spread.MaxSkew))
+	case l.weight > 0 && (domain < 0 || l.counts[domain] == 0):
 		return int64(l.weight)
-	case l.weight < 0 && part >= 0:
-		return int64(-l.weight) * int64(l.counts[part])
+	case l.weight < 0 && domain >= 0:
+		return int64(-l.weight) * int64(l.counts[domain])
 	}
 	return 0
 }
 
-// limits are those of the class at hand.
+// limits holds the limits of the current class.
 type limits struct {
 	all []limit
-	// Each of them is in one of these: it concerns single nodes, or all nodes of a cell alike.
+	// Each limit is in one scope: it applies to single nodes, or equally to all nodes of a cell.
 	node, cell scope
-	first      bool    // no Pod is there that the class wants to be near: it begins
-	counts     []int32 // the memory of their counts, which the next class uses again
-	// parked are nodes that a spread refuses until others have caught up.
+	first      bool    // no Pod matches the class's affinity yet, so its first Pod may go anywhere
+	counts     []int32 // backing array of the counts, reused by the next class
+	// parked holds the nodes that a spread rejects until other domains catch up.
 	parked []parkedNode
-	raised bool // that may have happened
+	raised bool // a spread's minimum has increased
 }
 
 type parkedNode struct {
@@ -106,23 +106,23 @@ type parkedNode struct {
 	entry
 }
 
-// A scope is some of the limits of a class.
+// scope is a subset of a class's limits.
 type scope struct{ hard, soft []*limit }
 
-// allows tells whether one more Pod of the class may go to a node, by the limits of a scope.
-func (s *limits) allows(in *scope, slot int32) bool {
-	for _, l := range in.hard {
-		if !l.allows(l.axis.of[slot], s.first) {
+// allows reports whether the hard limits in sc allow one more Pod of the class on a node.
+func (s *limits) allows(sc *scope, slot int32) bool {
+	for _, l := range sc.hard {
+		if !l.allows(l.axis.domain[slot], s.first) {
 			return false
 		}
 	}
 	return true
 }
 
-// against is what speaks against a node by the limits of the scope.
-func (s *scope) against(slot int32) (sum int64) {
+// penalty returns a node's total penalty from the scope's soft limits.
+func (s *scope) penalty(slot int32) (sum int64) {
 	for _, l := range s.soft {
-		sum += l.against(l.axis.of[slot])
+		sum += l.penalty(l.axis.domain[slot])
 	}
 	return sum
 }
@@ -130,38 +130,39 @@ func (s *scope) against(slot int32) (sum int64) {
 // assign puts each limit into its scope.
 func (s *limits) assign() {
 	for i := range s.all {
-		l, in := &s.all[i], &s.cell
+		l, sc := &s.all[i], &s.cell
 		if l.axis.single {
-			in = &s.node
+			sc = &s.node
 		}
 		if l.soft {
-			in.soft = append(in.soft, l)
+			sc.soft = append(sc.soft, l)
 		} else {
-			in.hard = append(in.hard, l)
+			sc.hard = append(sc.hard, l)
 		}
 	}
 }
 
-// sum counts by the parts of an axis what is counted by slot. The answer holds until the next class.
-func (s *limits) sum(a *axis, on []int32) []int32 {
+// sum aggregates per-slot counts by the domains of an axis. The result is valid until the next
+// class.
+func (s *limits) sum(a *axis, bySlot []int32) []int32 {
 	used := len(s.counts)
-	s.counts = append(s.counts, make([]int32, a.parts)...)
+	s.counts = append(s.counts, make([]int32, a.size)...)
 	out := s.counts[used:]
-	for slot, n := range on[:min(len(on), len(a.of))] {
-		if n != 0 && a.of[slot] >= 0 {
-			out[a.of[slot]] += n
+	for slot, n := range bySlot[:min(len(bySlot), len(a.domain))] {
+		if n != 0 && a.domain[slot] >= 0 {
+			out[a.domain[slot]] += n
 		}
 	}
 	return out
 }
 
-// failed are the filters by which limits refuse a node.
+// failed returns the filters under which the limits reject a node.
 func (s *limits) failed(slot int32) (out filterSet) {
 	for i := range s.all {
 		l := &s.all[i]
-		switch part := l.axis.of[slot]; {
-		case l.allows(part, s.first):
-		case part < 0 && l.spread != nil:
+		switch domain := l.axis.domain[slot]; {
+		case l.allows(domain, s.first):
+		case domain < 0 && l.spread != nil:
 			out |= 1 << Unspread
 		default:
 			out |= 1 << l.filter
@@ -170,11 +171,11 @@ func (s *limits) failed(slot int32) (out filterSet) {
 	return out
 }
 
-// theirs is what speaks against a node by the preferences of placed Pods.
-func (s *limits) theirs(slot int32) (sum int64) {
+// peerPenalty returns a node's penalty from the preferences of placed Pods.
+func (s *limits) peerPenalty(slot int32) (sum int64) {
 	for i := range s.all {
-		if l := &s.all[i]; l.theirs {
-			sum += l.against(l.axis.of[slot])
+		if l := &s.all[i]; l.fromPeers {
+			sum += l.penalty(l.axis.domain[slot])
 		}
 	}
 	return sum
@@ -185,13 +186,13 @@ func (s *limits) placed(slot int32) {
 	s.first = false
 	for i := range s.all {
 		l := &s.all[i]
-		part := l.axis.of[slot]
-		if l.self == 0 || part < 0 {
+		domain := l.axis.domain[slot]
+		if l.self == 0 || domain < 0 {
 			continue
 		}
-		l.counts[part] += l.self
-		if f := &l.fewest; l.spread != nil && f.in[part] && l.counts[part] == f.count+1 {
-			if f.parts--; f.parts == 0 {
+		l.counts[domain] += l.self
+		if f := &l.minCount; l.spread != nil && f.eligible[domain] && l.counts[domain] == f.count+1 {
+			if f.domains--; f.domains == 0 {
 				f.find(l.counts)
 				s.raised = true
 			}
@@ -199,95 +200,95 @@ func (s *limits) placed(slot int32) {
 	}
 }
 
-// limit finds the rules about others that hold for a class.
+// limit computes the inter-Pod limits of p's class.
 func (c *chooser) limit(p *Pod) {
 	l, v := &c.limits, c.view
 	*l = limits{all: l.all[:0], parked: l.parked[:0], counts: l.counts[:0]}
-	if !c.social || p.Labels == nil {
+	if !c.hasPeerRules || p.Labels == nil {
 		return
 	}
-	own := &bound{}
-	if r := p.Shape.Rules; r.social() {
+	own := &boundRules{}
+	if r := p.Shape.Rules; r.hasPeerRules() {
 		own = v.bind(r, p.Labels)
 	}
 	for _, g := range v.groupsOf(p.Labels) {
 		for _, h := range g.holders {
-			c.limitTheirs(h, own)
+			c.addPeerLimit(h, own)
 		}
 	}
-	if p.Shape.Rules.social() {
-		c.limitOwn(p.Shape, own, v.groupsOf(p.Labels))
+	if p.Shape.Rules.hasPeerRules() {
+		c.addOwnLimits(p.Shape, own, v.groupsOf(p.Labels))
 	}
 	l.assign()
 }
 
-// limitTheirs adds a rule that placed Pods have about the class. Its own Pods may be among them, once
-// they are placed.
-func (c *chooser) limitTheirs(h *holders, own *bound) {
-	out := limit{filter: Repelled, soft: h.weight != 0, theirs: h.weight != 0, weight: h.weight}
-	for _, mine := range own.holds {
-		if mine == h && out.soft { // the class's own rule keeps its Pods apart
+// addPeerLimit adds a rule of placed Pods that selects the class. The class's own Pods may hold the
+// same rule once they are placed.
+func (c *chooser) addPeerLimit(h *holders, own *boundRules) {
+	out := limit{filter: Repelled, soft: h.weight != 0, fromPeers: h.weight != 0, weight: h.weight}
+	for _, held := range own.holds {
+		if held == h && out.soft { // for a hard rule, the class's own limit keeps its Pods apart
 			out.self++
 		}
 	}
 	if h.total > 0 || out.self > 0 {
 		out.rule, out.axis = &Neighbourhood{Topology: h.topology}, c.view.axis(h.topology)
-		out.counts = c.limits.sum(out.axis, h.on)
+		out.counts = c.limits.sum(out.axis, h.counts)
 		c.limits.all = append(c.limits.all, out)
 	}
 }
 
-// limitOwn adds the rules of the class itself. mine are the groups that its Pods are in.
-func (c *chooser) limitOwn(s *Shape, b *bound, mine []*group) {
+// addOwnLimits adds the class's own rules. memberOf lists the groups that its Pods belong to.
+func (c *chooser) addOwnLimits(s *Shape, b *boundRules, memberOf []*group) {
 	l, r := &c.limits, s.Rules
-	one := func(filter Filter, rule *Neighbourhood, g *group) limit {
+	newLimit := func(filter Filter, rule *Neighbourhood, g *group) limit {
 		out := limit{filter: filter, rule: rule, axis: c.view.axis(rule.Topology)}
-		if slices.Contains(mine, g) {
+		if slices.Contains(memberOf, g) {
 			out.self = 1
 		}
 		return out
 	}
 	add := func(out limit, g *group) {
-		out.counts = l.sum(out.axis, g.on)
+		out.counts = l.sum(out.axis, g.counts)
 		l.all = append(l.all, out)
 	}
 	for i := range r.Near {
-		near := one(Near, &r.Near[i], b.near)
-		l.first = near.self == 1 && !slices.ContainsFunc(b.near.on, func(n int32) bool { return n > 0 })
+		near := newLimit(Near, &r.Near[i], b.near)
+		l.first = near.self == 1 && !slices.ContainsFunc(b.near.counts, func(n int32) bool { return n > 0 })
 		add(near, b.near)
 	}
 	for i := range r.Apart {
-		add(one(Apart, &r.Apart[i], b.apart[i]), b.apart[i])
+		add(newLimit(Apart, &r.Apart[i], b.apart[i]), b.apart[i])
 	}
 	for i := range r.Liked {
-		liked := one(Near, &r.Liked[i].Neighbourhood, b.liked[i])
-		liked.soft, liked.weight = true, r.Liked[i].Weight
-		add(liked, b.liked[i])
+		preferred := newLimit(Near, &r.Liked[i].Neighbourhood, b.preferred[i])
+		preferred.soft, preferred.weight = true, r.Liked[i].Weight
+		add(preferred, b.preferred[i])
 	}
 	for i := range r.Spreads {
-		spread := one(Skewed, &r.Spreads[i].Neighbourhood, b.spread[i])
+		spread := newLimit(Skewed, &r.Spreads[i].Neighbourhood, b.spread[i])
 		spread.soft, spread.spread = r.Spreads[i].Soft, &r.Spreads[i]
 		c.countSpread(s, &spread, b.spread[i])
 		l.all = append(l.all, spread)
 	}
 }
 
-// countSpread counts for a spread, on the nodes that it compares.
+// countSpread counts the matching Pods on the nodes that a spread compares.
 func (c *chooser) countSpread(s *Shape, l *limit, g *group) {
 	d := c.domains(s, l.spread)
-	l.counts = c.limits.sum(&d.counted, g.on)
-	l.fewest.in, l.fewest.zero = d.in, d.n < l.spread.MinDomains
-	l.fewest.find(l.counts)
+	l.counts = c.limits.sum(&d.counted, g.counts)
+	l.minCount.eligible, l.minCount.zero = d.eligible, d.n < l.spread.MinDomains
+	l.minCount.find(l.counts)
 }
 
-// compares tells whether a spread looks at a node. One that is down or cordoned never counts: its
-// Pods have to run elsewhere.
+// compares reports whether a spread counts a node. A node that is down or cordoned does not count,
+// because its Pods must run elsewhere.
 func (d *Spread) compares(n *Node, s *Shape, byLabels filterSet) bool {
 	return n.Ready && !n.Leaving && (!n.Cordoned || !n.Drained && s.tolerates(TaintUnschedulable)) &&
-		(d.AllNodes || byLabels == 0) && (!d.Tolerated || s.repelled(n) == nil)
+		(d.AllNodes || byLabels == 0) && (!d.Tolerated || s.untoleratedTaint(n) == nil)
 }
 
-// detail says in words what the rules want that refuse nodes by a filter.
+// detail describes the rules that reject nodes under filter f.
 func (s *limits) detail(f Filter, own *Labels) string {
 	var out []string
 	for i := range s.all {
@@ -297,14 +298,14 @@ func (s *limits) detail(f Filter, own *Labels) string {
 		}
 		switch {
 		case f == Unspread && l.spread != nil:
-			if l.axis.parts == 0 {
-				out = append(out, "no node has a label "+l.rule.Topology)
+			if l.axis.size == 0 {
+				out = append(out, "no node has the label "+l.rule.Topology)
 			} else {
-				out = append(out, "needs a label "+l.rule.Topology)
+				out = append(out, "needs the label "+l.rule.Topology)
 			}
 		case f != l.filter:
 		case f == Repelled:
-			out = append(out, "they must not be "+within(l.rule.Topology)+" as it")
+			out = append(out, "they must not be "+within(l.rule.Topology)+" as this Pod")
 		default:
 			out = append(out, l.text(own))
 		}
@@ -314,22 +315,22 @@ func (s *limits) detail(f Filter, own *Labels) string {
 }
 
 func (l *limit) text(own *Labels) string {
-	who := "any Pod"
-	if of, some := l.rule.Peers.of(own); !some {
-		who = "no Pod at all, as it has no labelSelector"
-	} else if len(of.labels) > 0 {
-		who = "Pods with " + matchText(of.labels)
+	pods := "any Pod"
+	if sel, ok := l.rule.Peers.resolve(own); !ok {
+		pods = "a matching Pod, but the rule has no labelSelector and matches none"
+	} else if len(sel.labels) > 0 {
+		pods = "Pods with " + matchText(sel.labels)
 	}
 	switch l.filter {
 	case Near:
-		return "it must be " + within(l.rule.Topology) + " as " + who
+		return "it must be " + within(l.rule.Topology) + " as " + pods
 	case Apart:
-		return "it must not be " + within(l.rule.Topology) + " as " + who
+		return "it must not be " + within(l.rule.Topology) + " as " + pods
 	}
-	return fmt.Sprintf("%s may differ by %d in %s", partsText(l.rule.Topology), l.spread.MaxSkew, who)
+	return fmt.Sprintf("%s may differ by at most %d in the number of %s", domainsText(l.rule.Topology), l.spread.MaxSkew, pods)
 }
 
-// within says what a rule about a label of nodes looks at.
+// within describes the scope of a topology key.
 func within(topology string) string {
 	switch topology {
 	case "kubernetes.io/hostname":
@@ -340,7 +341,7 @@ func within(topology string) string {
 	return "on nodes with the same " + topology
 }
 
-func partsText(topology string) string {
+func domainsText(topology string) string {
 	switch topology {
 	case "kubernetes.io/hostname":
 		return "nodes"

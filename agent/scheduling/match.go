@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// An Op compares a label with the values of a Match.
+// Op is the operator of a Match.
 type Op uint8
 
 const (
@@ -14,37 +14,37 @@ const (
 	NotIn
 	Exists
 	Missing
-	Greater // than the only value, both as whole numbers
+	Greater // compares with the single value, as integers
 	Less
 )
 
-// A Match is a condition on one label.
+// Match is a requirement on one label.
 type Match struct {
 	Key    string
 	Op     Op
 	Values []string
 }
 
-func (m *Match) has(labels map[string]string) bool {
-	have, there := labels[m.Key]
+func (m *Match) matches(labels map[string]string) bool {
+	value, ok := labels[m.Key]
 	switch m.Op {
 	case In:
-		return there && slices.Contains(m.Values, have)
+		return ok && slices.Contains(m.Values, value)
 	case NotIn:
-		return !there || !slices.Contains(m.Values, have)
+		return !ok || !slices.Contains(m.Values, value)
 	case Exists:
-		return there
+		return ok
 	case Missing:
-		return !there
+		return !ok
 	case Greater:
-		return there && compareNumbers(have, m.Values[0]) > 0
+		return ok && compareNumbers(value, m.Values[0]) > 0
 	case Less:
-		return there && compareNumbers(have, m.Values[0]) < 0
+		return ok && compareNumbers(value, m.Values[0]) < 0
 	}
 	return false
 }
 
-// compareNumbers is 0 unless both are whole numbers.
+// compareNumbers compares two integers. It returns 0 if either is not an integer.
 func compareNumbers(a, b string) int {
 	x, err := strconv.ParseInt(a, 10, 64)
 	if err != nil {
@@ -64,20 +64,20 @@ func compareNumbers(a, b string) int {
 
 func (m *Match) String() string {
 	values := strings.Join(m.Values, ", ")
-	one := len(m.Values) == 1
+	single := len(m.Values) == 1
 	switch m.Op {
 	case In:
-		if one {
+		if single {
 			return m.Key + "=" + values
 		}
 		return m.Key + " in (" + values + ")"
 	case NotIn:
-		if one {
+		if single {
 			return m.Key + "!=" + values
 		}
 		return m.Key + " not in (" + values + ")"
 	case Exists:
-		return "a label " + m.Key
+		return "label " + m.Key
 	case Missing:
 		return "no label " + m.Key
 	case Greater:
@@ -86,10 +86,10 @@ func (m *Match) String() string {
 	return m.Key + "<" + values
 }
 
-// matchesAll tells whether labels meet every condition.
+// matchesAll reports whether labels satisfy every requirement.
 func matchesAll(all []Match, labels map[string]string) bool {
 	for i := range all {
-		if !all[i].has(labels) {
+		if !all[i].matches(labels) {
 			return false
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-// A model applies Kubernetes' rules as its documentation has them: to each node anew, by looking at
-// every Pod.
+// model is a naive implementation of the rules in the Kubernetes documentation. It checks every Pod
+// for every node.
 type model struct {
 	nodes []Node
 	pods  []Pod // placed
@@ -27,23 +27,23 @@ func (m *model) node(name string) *Node {
 }
 
 func (m *model) met(r Match, labels map[string]string) bool {
-	value, there := labels[r.Key]
+	value, present := labels[r.Key]
 	switch r.Op {
 	case In:
-		return there && slices.Contains(r.Values, value)
+		return present && slices.Contains(r.Values, value)
 	case NotIn:
-		return !there || !slices.Contains(r.Values, value)
+		return !present || !slices.Contains(r.Values, value)
 	case Exists:
-		return there
+		return present
 	case Missing:
-		return !there
+		return !present
 	}
-	var have, want int
-	if _, err := fmt.Sscan(value, &have); err != nil || !there {
+	var got, want int
+	if _, err := fmt.Sscan(value, &got); err != nil || !present {
 		return false
 	}
 	fmt.Sscan(r.Values[0], &want)
-	return r.Op == Greater && have > want || r.Op == Less && have < want
+	return r.Op == Greater && got > want || r.Op == Less && got < want
 }
 
 func (m *model) allMet(all []Match, labels map[string]string) bool {
@@ -55,25 +55,25 @@ func (m *model) allMet(all []Match, labels map[string]string) bool {
 	return true
 }
 
-// about tells whether a rule that the Pod of has is about another.
-func (m *model) about(p Peers, of, other *Pod) bool {
+// selects reports whether a rule of the Pod owner selects the Pod other.
+func (m *model) selects(p Peers, owner, other *Pod) bool {
 	in := slices.Contains(p.Namespaces, other.Labels.Namespace) || p.ByLabels && m.allMet(p.In, namespaces[other.Labels.Namespace])
 	if len(p.Namespaces) == 0 && !p.ByLabels {
-		in = other.Labels.Namespace == of.Labels.Namespace
+		in = other.Labels.Namespace == owner.Labels.Namespace
 	}
 	if !in || p.Nobody || !m.allMet(p.Labels, other.Labels.Set) {
 		return false
 	}
 	for _, key := range p.Same {
-		if value, there := of.Labels.Set[key]; there && other.Labels.Set[key] != value {
+		if value, present := owner.Labels.Set[key]; present && other.Labels.Set[key] != value {
 			return false
 		}
 	}
 	return true
 }
 
-// together tells whether two nodes are in one part of the cluster.
-func (m *model) together(topology, a, b string) bool {
+// sameDomain reports whether two nodes are in the same topology domain.
+func (m *model) sameDomain(topology, a, b string) bool {
 	x, y := m.node(a), m.node(b)
 	if x == nil || y == nil {
 		return false
@@ -87,15 +87,15 @@ func (m *model) tolerated(s *Shape, t Taint) bool {
 	if s.Rules == nil {
 		return false
 	}
-	for _, with := range s.Rules.Tolerations {
-		if (with.Effect == AnyEffect || with.Effect == t.Effect) && (with.Key == "" || with.Key == t.Key) && (with.Op == Exists || with.Value == t.Value) {
+	for _, toleration := range s.Rules.Tolerations {
+		if (toleration.Effect == AnyEffect || toleration.Effect == t.Effect) && (toleration.Key == "" || toleration.Key == t.Key) && (toleration.Op == Exists || toleration.Value == t.Value) {
 			return true
 		}
 	}
 	return false
 }
 
-func (m *model) taintsLetIn(s *Shape, n *Node) bool {
+func (m *model) toleratesTaints(s *Shape, n *Node) bool {
 	for _, t := range n.Taints {
 		if t.Effect != PreferNoSchedule && !m.tolerated(s, t) {
 			return false
@@ -104,9 +104,9 @@ func (m *model) taintsLetIn(s *Shape, n *Node) bool {
 	return true
 }
 
-func (m *model) wanted(s *Shape, n *Node) bool {
+func (m *model) matchesNode(s *Shape, n *Node) bool {
 	for k, v := range s.Selector {
-		if have, there := n.Labels[k]; !there || have != v {
+		if got, present := n.Labels[k]; !present || got != v {
 			return false
 		}
 	}
@@ -121,15 +121,15 @@ func (m *model) wanted(s *Shape, n *Node) bool {
 	return false
 }
 
-// takes tells whether a node takes a Pod, room aside.
-func (m *model) takes(n *Node, p *Pod) bool {
-	if !n.Ready || n.Cordoned || !m.taintsLetIn(p.Shape, n) || !m.wanted(p.Shape, n) {
+// accepts reports whether a node accepts a Pod, ignoring capacity.
+func (m *model) accepts(n *Node, p *Pod) bool {
+	if !n.Ready || n.Cordoned || !m.toleratesTaints(p.Shape, n) || !m.matchesNode(p.Shape, n) {
 		return false
 	}
-	for i := range m.pods { // who is there keeps others away
+	for i := range m.pods { // anti-affinity of placed Pods
 		if r := m.pods[i].Shape.Rules; r != nil {
 			for _, a := range r.Apart {
-				if m.about(a.Peers, &m.pods[i], p) && m.together(a.Topology, n.Name, m.pods[i].Node) {
+				if m.selects(a.Peers, &m.pods[i], p) && m.sameDomain(a.Topology, n.Name, m.pods[i].Node) {
 					return false
 				}
 			}
@@ -141,7 +141,7 @@ func (m *model) takes(n *Node, p *Pod) bool {
 	}
 	for _, a := range r.Apart {
 		for i := range m.pods {
-			if m.about(a.Peers, p, &m.pods[i]) && m.together(a.Topology, n.Name, m.pods[i].Node) {
+			if m.selects(a.Peers, p, &m.pods[i]) && m.sameDomain(a.Topology, n.Name, m.pods[i].Node) {
 				return false
 			}
 		}
@@ -152,21 +152,21 @@ func (m *model) takes(n *Node, p *Pod) bool {
 func (m *model) near(n *Node, p *Pod) bool {
 	near := p.Shape.Rules.Near
 	meetsAll := func(other *Pod) bool {
-		return !slices.ContainsFunc(near, func(a Neighbourhood) bool { return !m.about(a.Peers, p, other) })
+		return !slices.ContainsFunc(near, func(a Neighbourhood) bool { return !m.selects(a.Peers, p, other) })
 	}
 	others, found := false, 0
 	for _, a := range near {
-		if _, there := n.Labels[a.Topology]; !there {
+		if _, present := n.Labels[a.Topology]; !present {
 			return false
 		}
-		here := false
+		inDomain := false
 		for i := range m.pods {
 			if meetsAll(&m.pods[i]) {
 				others = true
-				here = here || m.together(a.Topology, n.Name, m.pods[i].Node)
+				inDomain = inDomain || m.sameDomain(a.Topology, n.Name, m.pods[i].Node)
 			}
 		}
-		if here {
+		if inDomain {
 			found++
 		}
 	}
@@ -182,24 +182,24 @@ func (m *model) spread(n *Node, p *Pod) bool {
 		counts := map[string]int32{}
 		for i := range m.nodes {
 			o := &m.nodes[i]
-			value, there := o.Labels[s.Topology]
+			value, present := o.Labels[s.Topology]
 			for _, other := range r.Spreads {
 				if _, has := o.Labels[other.Topology]; !has && !other.Soft {
-					there = false
+					present = false
 				}
 			}
-			if !there || !o.Ready || o.Cordoned || !s.AllNodes && !m.wanted(p.Shape, o) || s.Tolerated && !m.taintsLetIn(p.Shape, o) {
+			if !present || !o.Ready || o.Cordoned || !s.AllNodes && !m.matchesNode(p.Shape, o) || s.Tolerated && !m.toleratesTaints(p.Shape, o) {
 				continue
 			}
 			counts[value] += 0
 			for j := range m.pods {
-				if q := &m.pods[j]; q.Node == o.Name && !q.Leaving && m.about(s.Peers, p, q) {
+				if q := &m.pods[j]; q.Node == o.Name && !q.Leaving && m.selects(s.Peers, p, q) {
 					counts[value]++
 				}
 			}
 		}
-		value, there := n.Labels[s.Topology]
-		if !there {
+		value, present := n.Labels[s.Topology]
+		if !present {
 			return false
 		}
 		fewest := int32(1 << 30)
@@ -209,11 +209,11 @@ func (m *model) spread(n *Node, p *Pod) bool {
 		if int32(len(counts)) < s.MinDomains {
 			fewest = 0
 		}
-		here := counts[value]
-		if m.about(s.Peers, p, p) {
-			here++
+		count := counts[value]
+		if m.selects(s.Peers, p, p) {
+			count++
 		}
-		if here-fewest > s.MaxSkew {
+		if count-fewest > s.MaxSkew {
 			return false
 		}
 	}
@@ -222,10 +222,11 @@ func (m *model) spread(n *Node, p *Pod) bool {
 
 var namespaces = map[string]map[string]string{"a": {"env": "prod"}, "b": {"env": "test"}}
 
-// crowd draws nodes and Pods with all kinds of rules. Room is never short, so that only these decide.
-func crowd(t *rapid.T) (nodes []Node, running, waiting []Pod) {
+// drawWithRules generates nodes and Pods with all kinds of rules. Capacity is always sufficient, so
+// only the rules decide.
+func drawWithRules(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 	for i := range rapid.IntRange(1, 7).Draw(t, "nodes") {
-		n := machine(fmt.Sprintf("n%d", i))
+		n := newNode(fmt.Sprintf("n%d", i))
 		n.Ready = rapid.IntRange(0, 7).Draw(t, "ready") > 0
 		n.Cordoned = rapid.IntRange(0, 7).Draw(t, "cordoned") == 0
 		if zone := rapid.SampledFrom([]string{"", "x", "y", "z"}).Draw(t, "zone"); zone != "" {
@@ -307,7 +308,7 @@ func crowd(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 	return nodes, running, waiting
 }
 
-func crowded(nodes []Node, running []Pod) *View {
+func buildWithNamespaces(nodes []Node, running []Pod) *View {
 	v := build(nodes, running)
 	for name, labels := range namespaces {
 		v.PutNamespace(name, labels)
@@ -316,29 +317,29 @@ func crowded(nodes []Node, running []Pod) *View {
 }
 
 func (m *model) check(t *rapid.T, p Pod, c Choice) {
-	var takes []string
+	var accepting []string
 	for i := range m.nodes {
-		if m.takes(&m.nodes[i], &p) {
-			takes = append(takes, m.nodes[i].Name)
+		if m.accepts(&m.nodes[i], &p) {
+			accepting = append(accepting, m.nodes[i].Name)
 		}
 	}
 	switch {
-	case c.Node == "" && len(takes) > 0:
-		t.Fatalf("%s was refused though %v take it: %s\nrules %+v", p.Key, takes, c.Refused, p.Shape.Rules)
-	case c.Node != "" && !slices.Contains(takes, c.Node):
-		t.Fatalf("%s went to %s, and only %v take it", p.Key, c.Node, takes)
+	case c.Node == "" && len(accepting) > 0:
+		t.Fatalf("%s was refused although %v accept it: %s\nrules %+v", p.Key, accepting, c.Refused, p.Shape.Rules)
+	case c.Node != "" && !slices.Contains(accepting, c.Node):
+		t.Fatalf("%s was placed on %s, but only %v accept it", p.Key, c.Node, accepting)
 	case c.Node != "":
 		p.Node = c.Node
 		m.pods = append(m.pods, p)
 	}
 }
 
-// A node is chosen only if Kubernetes' rules let the Pod onto it, and none is refused that they let
-// in, whether Pods come one by one or all at once.
+// A Pod is placed only where Kubernetes' rules allow it, and is refused only if they allow no node.
+// This holds whether Pods are scheduled one by one or together.
 func TestPlacementFollowsTheRulesOfKubernetes(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := crowd(t)
-		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, crowded(nodes, running)
+		nodes, running, waiting := drawWithRules(t)
+		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, buildWithNamespaces(nodes, running)
 		for _, p := range waiting {
 			c := Choose(v, []Pod{p})[0]
 			m.check(t, p, c)
@@ -352,10 +353,10 @@ func TestPlacementFollowsTheRulesOfKubernetes(t *testing.T) {
 
 func TestPlacementOfManyFollowsTheRulesOfKubernetes(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := crowd(t)
-		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, crowded(nodes, running)
+		nodes, running, waiting := drawWithRules(t)
+		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, buildWithNamespaces(nodes, running)
 		got := Choose(v, waiting)
-		for k := range (&chooser{view: v, pods: waiting}).classes() { // in the order in which they were placed
+		for k := range (&chooser{view: v, pods: waiting}).classes() { // in placement order
 			for _, i := range k.pods {
 				m.check(t, waiting[i], got[i])
 			}
@@ -363,11 +364,11 @@ func TestPlacementOfManyFollowsTheRulesOfKubernetes(t *testing.T) {
 	})
 }
 
-// Counts that follow every change are those of a view that sees all for the first time.
+// Incrementally updated counts must equal a full recount.
 func TestCountsOfNeighboursDoNotDrift(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := crowd(t)
-		v := crowded(nodes, running)
+		nodes, running, waiting := drawWithRules(t)
+		v := buildWithNamespaces(nodes, running)
 		Choose(v, waiting)
 		for _, p := range running {
 			if rapid.Bool().Draw(t, "goes") {
@@ -381,21 +382,21 @@ func TestCountsOfNeighboursDoNotDrift(t *testing.T) {
 		counts := func() map[string][]int32 {
 			out := map[string][]int32{}
 			for key, g := range v.byKey {
-				out[key] = slices.Clone(g.on)
+				out[key] = slices.Clone(g.counts)
 				for _, h := range g.holders {
 					if h.total > 0 {
-						out[fmt.Sprint(key, " held by ", h.topology, h.weight)] = slices.Clone(h.on)
+						out[fmt.Sprint(key, " held by ", h.topology, h.weight)] = slices.Clone(h.counts)
 					}
 				}
 			}
 			return out
 		}
-		have := counts()
+		got := counts()
 		v.regroup()
 		for key, want := range counts() {
-			for slot := range max(len(want), len(have[key])) {
-				if at(want, slot) != at(have[key], slot) {
-					t.Fatalf("%s: counted %v, there are %v", key, have[key], want)
+			for slot := range max(len(want), len(got[key])) {
+				if at(want, slot) != at(got[key], slot) {
+					t.Fatalf("%s: counts = %v, want %v", key, got[key], want)
 				}
 			}
 		}

@@ -1,15 +1,15 @@
 package scheduling
 
-// names gives small numbers to strings, and takes them back.
-type names struct {
+// interner assigns small, reference-counted IDs to strings.
+type interner struct {
 	ids  map[string]int32
 	uses []int32
 	free []int32
 }
 
-func newNames() names { return names{ids: map[string]int32{}} }
+func newInterner() interner { return interner{ids: map[string]int32{}} }
 
-func (n *names) get(name string) int32 {
+func (n *interner) get(name string) int32 {
 	id, ok := n.ids[name]
 	if !ok {
 		if last := len(n.free) - 1; last >= 0 {
@@ -24,7 +24,7 @@ func (n *names) get(name string) int32 {
 	return id
 }
 
-func (n *names) drop(name string) {
+func (n *interner) drop(name string) {
 	id, ok := n.ids[name]
 	if !ok {
 		return

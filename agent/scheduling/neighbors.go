@@ -7,61 +7,61 @@ import (
 	"sync/atomic"
 )
 
-// Labels are what others go by who want a Pod near them, or away. A View keeps notes in them, so
-// Pods that are alike share one, and nobody may change them.
+// Labels are the Pod labels that inter-Pod rules match. A View caches data in them, so identical
+// Pods share one value, and callers must not modify it.
 type Labels struct {
 	Namespace string
 	Set       map[string]string
 
-	line   string   // that tells them from all others
-	epoch  uint64   // of some view's groups when
-	seen   int      // so many of them had been looked at, and
-	groups []*group // those select the Pod
+	cachedText string   // cached result of text
+	epoch      uint64   // epoch of the view for which groups is valid
+	checked    int      // number of that view's groups that were checked
+	groups     []*group // the checked groups that select the Pod
 }
 
-// text tells labels from all others.
+// text returns a string that uniquely identifies the labels.
 func (l *Labels) text() string {
-	if l.line == "" {
-		l.line = l.Namespace + "/" + labels(l.Set)
+	if l.cachedText == "" {
+		l.cachedText = l.Namespace + "/" + formatLabels(l.Set)
 	}
-	return l.line
+	return l.cachedText
 }
 
-// Peers are the Pods that a rule is about.
+// Peers selects the Pods that a rule applies to.
 type Peers struct {
-	Namespaces []string // with ByLabels: beside those; both absent: the one of the Pod that has the rule
-	ByLabels   bool     // namespaces with these labels count
+	Namespaces []string // in addition to ByLabels; if neither is set, the Pod's own namespace
+	ByLabels   bool     // also select the namespaces that match In
 	In         []Match
-	Nobody     bool     // there was no selector, which finds none
-	Labels     []Match  // of the Pods
-	Same       []string // labels of which they have the value that the Pod with the rule has
-	Differ     []string // and of which they have another
+	Nobody     bool     // the selector is nil and matches nothing
+	Labels     []Match  // Pod label selector
+	Same       []string // keys whose values must equal those of the rule's Pod
+	Differ     []string // keys whose values must differ from those of the rule's Pod
 }
 
-// A Neighbourhood is the Pods that a rule is about, in the part of the cluster that a label of nodes
-// makes out: a node, a zone.
+// AffinityTerm selects the Pods in the same topology domain, such as a node or a zone.
 type Neighbourhood struct {
-	Topology string // the label
+	Topology string // the node label that defines the domains
 	Peers    Peers
 }
 
-// A PreferredNeighbourhood is one with what it counts, less than 0 for one to keep away from.
+// PreferredNeighbourhood is a term with a weight. A negative weight means anti-affinity.
 type PreferredNeighbourhood struct {
 	Weight int32
 	Neighbourhood
 }
 
-// A Spread bounds how many more Pods one part of the cluster has than the one with the fewest.
+// Spread is a topology spread constraint. It bounds how many more Pods a domain may have than the
+// domain with the fewest.
 type Spread struct {
 	Neighbourhood
 	MaxSkew    int32
-	MinDomains int32 // with fewer parts the fewest count as 0
-	Soft       bool  // others are taken first, but it keeps no Pod waiting
-	AllNodes   bool  // nodes count that the Pod's node affinity rules out
-	Tolerated  bool  // nodes do not count whose taints rule the Pod out
+	MinDomains int32 // with fewer domains, the minimum counts as 0
+	Soft       bool  // a preference that never blocks a Pod
+	AllNodes   bool  // count nodes that the Pod's node affinity excludes
+	Tolerated  bool  // do not count nodes with taints that the Pod does not tolerate
 }
 
-// selection is Peers as they are for one Pod.
+// selection is a Peers value resolved for one Pod.
 type selection struct {
 	namespaces []string
 	byLabels   bool
@@ -69,26 +69,27 @@ type selection struct {
 	labels     []Match
 }
 
-// of returns whom a rule of a Pod with these labels is about, and false if that is nobody.
-func (p *Peers) of(own *Labels) (selection, bool) {
+// resolve returns the selection for a Pod with the labels own. It returns false if the selection
+// matches nothing.
+func (p *Peers) resolve(own *Labels) (selection, bool) {
 	s := selection{namespaces: p.Namespaces, byLabels: p.ByLabels, in: p.In, labels: slices.Clip(p.Labels)}
 	if len(p.Namespaces) == 0 && !p.ByLabels {
 		s.namespaces = []string{own.Namespace}
 	}
 	for _, key := range p.Same {
-		if value, there := own.Set[key]; there {
+		if value, ok := own.Set[key]; ok {
 			s.labels = append(s.labels, Match{Key: key, Op: In, Values: []string{value}})
 		}
 	}
 	for _, key := range p.Differ {
-		if value, there := own.Set[key]; there {
+		if value, ok := own.Set[key]; ok {
 			s.labels = append(s.labels, Match{Key: key, Op: NotIn, Values: []string{value}})
 		}
 	}
 	return s, !p.Nobody
 }
 
-func (s *selection) has(v *View, l *Labels) bool {
+func (s *selection) matches(v *View, l *Labels) bool {
 	if !slices.Contains(s.namespaces, l.Namespace) && !(s.byLabels && matchesAll(s.in, v.namespaces[l.Namespace])) {
 		return false
 	}
@@ -103,34 +104,34 @@ func (s *selection) String() string {
 	return text
 }
 
-// A group is the placed Pods that one rule selects, counted by node.
+// group is the set of placed Pods that one rule selects, counted by node.
 type group struct {
-	number  int         // among those of the view; -1: it selects no Pod
-	all     []selection // a Pod is in all of them
-	staying bool        // Pods that are being stopped do not count
-	wanted  bool        // another Pod there may let one fit that was refused
-	on      []int32     // by slot
-	holders []*holders
+	number          int         // index in the view's groups; -1 if it selects no Pod
+	all             []selection // a member matches all of them
+	skipTerminating bool        // terminating Pods do not count
+	unblocks        bool        // a new member may make a rejected Pod fit
+	counts          []int32     // by slot
+	holders         []*holders
 }
 
-// holders are placed Pods with one rule about those of a group: they keep them out of their part of the
-// cluster, or prefer them there or elsewhere.
+// holders counts the placed Pods that have the same rule about a group. The rule excludes the group
+// from their domain, or prefers it inside or outside that domain.
 type holders struct {
 	topology string
-	weight   int32   // of a preference, less than 0 for one against the group; 0: they keep it out
-	on       []int32 // by slot
+	weight   int32   // preference weight, negative for anti-affinity; 0 for required anti-affinity
+	counts   []int32 // by slot
 	total    int32
 }
 
-func add(to *[]int32, slot, by int32) {
+func add(to *[]int32, slot, delta int32) {
 	if int(slot) >= len(*to) {
 		*to = append(*to, make([]int32, int(slot)+1-len(*to))...)
 	}
-	(*to)[slot] += by
+	(*to)[slot] += delta
 }
 
-func (g *group) has(v *View, l *Labels) bool {
-	return !slices.ContainsFunc(g.all, func(s selection) bool { return !s.has(v, l) })
+func (g *group) matches(v *View, l *Labels) bool {
+	return !slices.ContainsFunc(g.all, func(s selection) bool { return !s.matches(v, l) })
 }
 
 func (g *group) String() string {
@@ -141,18 +142,18 @@ func (g *group) String() string {
 	return strings.Join(out, " and ")
 }
 
-// neighbours are the groups that a view counts. They begin with the first rule that asks for one, and
-// are forgotten when few of them can be of use still.
-type neighbours struct {
-	namespaces map[string]map[string]string // labels, by name
-	epoch      uint64                       // tells these groups from forgotten ones and those of other views
-	groups     []*group
-	byKey      map[string]*group
-	rules      map[ruleKey]*bound
-	repellers  int // how often a placed Pod keeps others away
-	preferrers int // and how often one has a preference about others
-	kept       int // rules, when they were last forgotten
-	counted    int // groups; those after them are to be counted, see [View.countNew]
+// neighbors holds the groups that a view counts. A group is created by the first rule that needs
+// it. Groups are rebuilt when most are probably unused.
+type neighbors struct {
+	namespaces    map[string]map[string]string // namespace labels, by name
+	epoch         uint64                       // distinguishes these groups from earlier ones and those of other views
+	groups        []*group
+	byKey         map[string]*group
+	rules         map[ruleKey]*boundRules
+	numExcluding  int // required anti-affinity rules of placed Pods
+	numPreferring int // weighted rules of placed Pods
+	liveRules     int // number of rules after the last rebuild
+	counted       int // groups from this index on are not counted yet; see [View.countNew]
 }
 
 var epochs atomic.Uint64
@@ -162,27 +163,27 @@ type ruleKey struct {
 	labels *Labels
 }
 
-// bound are the rules of a Pod about others, with the groups that they are about.
-type bound struct {
-	near   *group // of Pods that meet all required rules at once, as Kubernetes has it
-	apart  []*group
-	liked  []*group
-	spread []*group
-	holds  []*holders // that the Pod is one of once it is placed
+// boundRules holds the groups that a Pod's inter-Pod rules select.
+type boundRules struct {
+	near      *group // Pods that match all required affinity terms, as in Kubernetes
+	apart     []*group
+	preferred []*group
+	spread    []*group
+	holds     []*holders // the holders that the Pod joins once it is placed
 }
 
-func (r *Rules) social() bool {
+func (r *Rules) hasPeerRules() bool {
 	return r != nil && len(r.Near)+len(r.Apart)+len(r.Liked)+len(r.Spreads) > 0
 }
 
-// holds tells whether the rules of a placed Pod bear on where others go.
-func (r *Rules) holds() bool { return r != nil && len(r.Near)+len(r.Apart)+len(r.Liked) > 0 }
+// affectsOthers reports whether the rules of a placed Pod affect the placement of other Pods.
+func (r *Rules) affectsOthers() bool { return r != nil && len(r.Near)+len(r.Apart)+len(r.Liked) > 0 }
 
-// nearWeight is what the required affinity of a placed Pod counts for the Pods that it is about, as
-// Kubernetes' hardPodAffinityWeight does by default.
-const nearWeight = 1
+// hardAffinityWeight is the weight of a placed Pod's required affinity for the Pods that it
+// selects. It equals the default of Kubernetes' hardPodAffinityWeight.
+const hardAffinityWeight = 1
 
-// PutNamespace says which labels a namespace has; nil: it is gone.
+// PutNamespace sets a namespace's labels. nil removes the namespace.
 func (v *View) PutNamespace(name string, labels map[string]string) {
 	if v.namespaces[name] = labels; labels == nil {
 		delete(v.namespaces, name)
@@ -191,49 +192,49 @@ func (v *View) PutNamespace(name string, labels map[string]string) {
 		return slices.ContainsFunc(g.all, func(s selection) bool { return s.byLabels })
 	}) {
 		v.regroup()
-		v.gained++
+		v.generation++
 	}
 }
 
-// regroup forgets all groups but those of placed Pods whose rules bear on others, and counts anew.
+// regroup drops all groups except those that the rules of placed Pods need, and recounts.
 func (v *View) regroup() {
 	v.epoch = epochs.Add(1)
-	v.groups, v.byKey, v.rules = nil, map[string]*group{}, map[ruleKey]*bound{}
-	v.repellers, v.preferrers, v.counted = 0, 0, 0
-	for _, at := range v.pods {
-		if at.rules.holds() && at.labels != nil {
-			v.bind(at.rules, at.labels)
+	v.groups, v.byKey, v.rules = nil, map[string]*group{}, map[ruleKey]*boundRules{}
+	v.numExcluding, v.numPreferring, v.counted = 0, 0, 0
+	for _, pod := range v.pods {
+		if pod.rules.affectsOthers() && pod.labels != nil {
+			v.bind(pod.rules, pod.labels)
 		}
 	}
 	v.counted = len(v.groups)
-	for _, at := range v.pods {
-		v.meet(&at, 1)
+	for _, pod := range v.pods {
+		v.updateGroups(&pod, 1)
 	}
-	v.kept = len(v.rules)
+	v.liveRules = len(v.rules)
 }
 
-// tidy forgets groups once most belong to nobody. It is not for the middle of a pass.
-func (v *View) tidy() {
-	if len(v.rules) > 2*v.kept+256 {
+// compact rebuilds the groups once most are unused. It must not be called during a pass.
+func (v *View) compact() {
+	if len(v.rules) > 2*v.liveRules+256 {
 		v.regroup()
 	}
 }
 
-// bind finds the groups that the rules of a Pod are about. New ones are yet to be counted.
-func (v *View) bind(r *Rules, l *Labels) *bound {
+// bind returns the groups that a Pod's rules select. New groups are not counted yet.
+func (v *View) bind(r *Rules, l *Labels) *boundRules {
 	key := ruleKey{r, l}
 	if b := v.rules[key]; b != nil {
 		return b
 	}
-	b := &bound{}
+	b := &boundRules{}
 	if len(r.Near) > 0 {
 		all := make([]*Peers, len(r.Near))
 		for i := range r.Near {
 			all[i] = &r.Near[i].Peers
-			b.hold(v.group(l, false, all[i]), r.Near[i].Topology, nearWeight)
+			b.hold(v.group(l, false, all[i]), r.Near[i].Topology, hardAffinityWeight)
 		}
 		b.near = v.group(l, false, all...)
-		b.near.wanted = true
+		b.near.unblocks = true
 	}
 	for i := range r.Apart {
 		g := v.group(l, false, &r.Apart[i].Peers)
@@ -242,22 +243,22 @@ func (v *View) bind(r *Rules, l *Labels) *bound {
 	}
 	for i := range r.Liked {
 		g := v.group(l, false, &r.Liked[i].Peers)
-		b.liked = append(b.liked, g)
+		b.preferred = append(b.preferred, g)
 		if weight := r.Liked[i].Weight; weight != 0 {
 			b.hold(g, r.Liked[i].Topology, weight)
 		}
 	}
 	for i := range r.Spreads {
 		g := v.group(l, true, &r.Spreads[i].Peers)
-		g.wanted = g.wanted || !r.Spreads[i].Soft
+		g.unblocks = g.unblocks || !r.Spreads[i].Soft
 		b.spread = append(b.spread, g)
 	}
 	v.rules[key] = b
 	return b
 }
 
-// hold makes the Pod one of the holders of a rule about a group.
-func (b *bound) hold(g *group, topology string, weight int32) {
+// hold registers the Pod as a holder of a rule about g.
+func (b *boundRules) hold(g *group, topology string, weight int32) {
 	if g.number < 0 {
 		return
 	}
@@ -268,91 +269,91 @@ func (b *bound) hold(g *group, topology string, weight int32) {
 	b.holds = append(b.holds, g.holders[i])
 }
 
-// preferred tells whether a placed Pod has a preference about Pods with these labels.
+// preferred reports whether a placed Pod has a preference about Pods with the given labels.
 func (v *View) preferred(l *Labels) bool {
-	return v.preferrers > 0 && slices.ContainsFunc(v.groupsOf(l), func(g *group) bool {
+	return v.numPreferring > 0 && slices.ContainsFunc(v.groupsOf(l), func(g *group) bool {
 		return slices.ContainsFunc(g.holders, func(h *holders) bool { return h.weight != 0 && h.total > 0 })
 	})
 }
 
-// group returns the one of Pods that all of the peers are about.
-func (v *View) group(own *Labels, staying bool, all ...*Peers) *group {
-	g := &group{number: -1, staying: staying}
-	nobody := false
+// group returns the group of the Pods that match all of the given peers.
+func (v *View) group(own *Labels, skipTerminating bool, all ...*Peers) *group {
+	g := &group{number: -1, skipTerminating: skipTerminating}
+	matchNone := false
 	for _, p := range all {
-		s, some := p.of(own)
+		s, matchesAny := p.resolve(own)
 		g.all = append(g.all, s)
-		nobody = nobody || !some
+		matchNone = matchNone || !matchesAny
 	}
-	key := fmt.Sprintf("%v %v %+v", staying, nobody, g.all)
-	if have := v.byKey[key]; have != nil {
-		return have
+	key := fmt.Sprintf("%v %v %+v", skipTerminating, matchNone, g.all)
+	if existing := v.byKey[key]; existing != nil {
+		return existing
 	}
 	v.byKey[key] = g
-	if nobody {
-		return g // which no Pod is ever looked up in
+	if matchNone {
+		return g // not in v.groups, so no Pod ever joins it
 	}
 	g.number = len(v.groups)
 	v.groups = append(v.groups, g)
 	return g
 }
 
-// countNew counts the placed Pods of the groups that bind has added, all in one go.
+// countNew counts the placed Pods in all groups that bind has added, in a single scan.
 func (v *View) countNew() {
 	if v.counted == len(v.groups) {
 		return
 	}
-	for _, at := range v.pods {
-		in := v.groupsOf(at.labels)
-		for i := len(in) - 1; i >= 0 && in[i].number >= v.counted; i-- {
-			if !in[i].staying || !at.leaving {
-				add(&in[i].on, at.slot, 1)
+	for _, pod := range v.pods {
+		groups := v.groupsOf(pod.labels)
+		for i := len(groups) - 1; i >= 0 && groups[i].number >= v.counted; i-- {
+			if !groups[i].skipTerminating || !pod.terminating {
+				add(&groups[i].counts, pod.slot, 1)
 			}
 		}
 	}
 	v.counted = len(v.groups)
 }
 
-// groupsOf returns the groups that Pods with these labels are in.
+// groupsOf returns the groups that select Pods with the given labels.
 func (v *View) groupsOf(l *Labels) []*group {
 	if l == nil {
 		return nil
 	}
 	if l.epoch != v.epoch {
-		l.epoch, l.seen, l.groups = v.epoch, 0, nil
+		l.epoch, l.checked, l.groups = v.epoch, 0, nil
 	}
-	for ; l.seen < len(v.groups); l.seen++ {
-		if g := v.groups[l.seen]; g.has(v, l) {
+	for ; l.checked < len(v.groups); l.checked++ {
+		if g := v.groups[l.checked]; g.matches(v, l) {
 			l.groups = append(l.groups, g)
 		}
 	}
 	return l.groups
 }
 
-// meet counts a Pod in the groups that it is in, and tells whether another may fit for that. New groups
-// are left to [View.countNew].
-func (v *View) meet(at *placed, by int32) (wanted bool) {
-	if len(v.groups) == 0 || at.labels == nil {
+// updateGroups adds delta to the counts of a Pod's groups, and reports whether that may make
+// another Pod fit. New groups are left to [View.countNew].
+func (v *View) updateGroups(pod *placed, delta int32) (unblocks bool) {
+	if len(v.groups) == 0 || pod.labels == nil {
 		return false
 	}
-	for _, g := range v.groupsOf(at.labels) {
-		if !g.staying || !at.leaving {
+	for _, g := range v.groupsOf(pod.labels) {
+		if !g.skipTerminating || !pod.terminating {
 			if g.number < v.counted {
-				add(&g.on, at.slot, by)
+				add(&g.counts, pod.slot, delta)
 			}
-			wanted = wanted || g.wanted
+			unblocks = unblocks || g.unblocks
 		}
 	}
-	if at.rules.holds() {
-		for _, h := range v.bind(at.rules, at.labels).holds {
-			add(&h.on, at.slot, by)
-			h.total += by
+	if pod.rules.affectsOthers() {
+		for _, h := range v.bind(pod.rules, pod.labels).holds {
+			add(&h.counts, pod.slot, delta)
+			h.total += delta
 			if h.weight == 0 {
-				v.repellers += int(by)
+				v.numExcluding += int(delta)
 			} else {
-				v.preferrers += int(by)
+				v.numPreferring += int(delta)
 			}
 		}
 	}
-	return wanted
+	return unblocks
 }

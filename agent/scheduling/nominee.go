@@ -6,36 +6,36 @@ import (
 	"strings"
 )
 
-// A nominee is a Pod that waits on a node's Pods to end, which were stopped for it. The room there is
-// kept for it: none that is less important gets it, nor another that is as important.
+// nominee is a pending Pod that waits for its preemption victims to exit. Room on their node is
+// reserved for it against Pods of lower or equal priority.
 type nominee struct {
-	Pod      // Node is where room is kept
+	Pod      // Node is the nominated node
 	priority int32
-	served   bool // the pass has found it a node
+	served   bool // placed in this pass
 }
 
-// Nominate keeps the room of a Pod that waits on the node that it names, beside what runs there.
+// Nominate reserves room for a pending Pod on p.Node, in addition to the Pods that run there.
 func (v *View) Nominate(p Pod) {
-	have, there := v.nominees[p.Key]
-	if there && have == p {
+	existing, ok := v.nominees[p.Key]
+	if ok && existing == p {
 		return
 	}
-	if there {
-		v.gained++
+	if ok {
+		v.generation++
 	}
 	v.nominees[p.Key] = p
 }
 
-// Renounce keeps no more room for a Pod.
+// RemoveNomination cancels the reservation of a Pod.
 func (v *View) Renounce(key string) {
-	if _, there := v.nominees[key]; there {
+	if _, ok := v.nominees[key]; ok {
 		delete(v.nominees, key)
-		v.gained++
+		v.generation++
 	}
 }
 
-// nominate finds the nominees of a pass, the first to be served first. A Pod that has a node by now is
-// none.
+// nominate collects the nominees for a pass in scheduling order, skipping Pods that already have a
+// node.
 func (c *chooser) nominate() {
 	for key, p := range c.view.nominees {
 		if _, placed := c.view.pods[key]; placed {
@@ -43,8 +43,8 @@ func (c *chooser) nominate() {
 		}
 		priority, _ := c.view.Priority(p.Shape)
 		c.nominees = append(c.nominees, nominee{Pod: p, priority: priority.Value})
-		if r := p.Shape.Rules; r.social() && p.Labels != nil {
-			c.social = true
+		if r := p.Shape.Rules; r.hasPeerRules() && p.Labels != nil {
+			c.hasPeerRules = true
 			c.view.bind(r, p.Labels)
 		}
 	}
@@ -53,10 +53,10 @@ func (c *chooser) nominate() {
 	})
 }
 
-// keep takes the room of the nominees that come before a class.
-func (c *chooser) keep(k class) {
-	for ; c.kept < len(c.nominees); c.kept++ {
-		n := &c.nominees[c.kept]
+// reserveAhead reserves room for the nominees that come before class k.
+func (c *chooser) reserveAhead(k class) {
+	for ; c.nextNominee < len(c.nominees); c.nextNominee++ {
+		n := &c.nominees[c.nextNominee]
 		if n.priority < k.priority || n.priority == k.priority && k.nominee && n.Key >= c.pods[k.pods[0]].Key {
 			return
 		}
@@ -64,10 +64,10 @@ func (c *chooser) keep(k class) {
 	}
 }
 
-// keepPeers takes the room of those nominees, too, that are as important as one and come after it. It
-// goes first where room is kept for it, and nowhere else.
-func (c *chooser) keepPeers(k class) {
-	for i := c.kept; k.nominee && i < len(c.nominees) && c.nominees[i].priority == k.priority; i++ {
+// reservePeers also reserves room for the later nominees with the same priority as nominee k. A
+// nominee has precedence only on its own nominated node.
+func (c *chooser) reservePeers(k class) {
+	for i := c.nextNominee; k.nominee && i < len(c.nominees) && c.nominees[i].priority == k.priority; i++ {
 		if n := &c.nominees[i]; n.Key != c.pods[k.pods[0]].Key {
 			c.reserve(n)
 		}
@@ -75,41 +75,42 @@ func (c *chooser) keepPeers(k class) {
 }
 
 func (c *chooser) reserve(n *nominee) {
-	slot, there := c.view.byName[n.Node]
-	if n.served || !there {
+	slot, ok := c.view.byName[n.Node]
+	if n.served || !ok {
 		return
 	}
-	at := c.view.withFresh(n.Shape).at(slot)
+	at := c.view.withNewVolumes(n.Shape).placement(slot)
 	at.claims, at.labels = nil, n.Labels
-	c.view.take(at)
+	c.view.allocate(at)
 	c.rooms[slot] = 0
-	c.view.meet(&at, 1)
+	c.view.updateGroups(&at, 1)
 	c.reserved = append(c.reserved, at)
 }
 
-// unkeep gives back what was taken for nominees, but for the first of them.
-func (c *chooser) unkeep(but int) {
-	for i := range c.reserved[but:] {
-		c.view.give(c.reserved[but+i])
-		c.view.meet(&c.reserved[but+i], -1)
-		c.rooms[c.reserved[but+i].slot] = 0
+// unreserve releases all reservations except the first n.
+func (c *chooser) unreserve(n int) {
+	for i := range c.reserved[n:] {
+		c.view.deallocate(c.reserved[n+i])
+		c.view.updateGroups(&c.reserved[n+i], -1)
+		c.rooms[c.reserved[n+i].slot] = 0
 	}
-	c.reserved = c.reserved[:but]
+	c.reserved = c.reserved[:n]
 }
 
-// home returns the slot where room is kept for the Pod at hand, if there is enough by now, else -1.
-func (c *chooser) home(k class) int32 {
+// nominatedSlot returns the slot of the current Pod's nominated node if the Pod fits there now, or
+// -1.
+func (c *chooser) nominatedSlot(k class) int32 {
 	if !k.nominee {
 		return -1
 	}
-	slot, there := c.view.byName[c.view.nominees[c.pods[c.at].Key].Node]
-	if !there || !slices.ContainsFunc(c.shape.candidates, func(k candidate) bool { return k.slot == slot }) || !c.fits(slot) || c.limits.failed(slot) != 0 {
+	slot, ok := c.view.byName[c.view.nominees[c.pods[c.current].Key].Node]
+	if !ok || !slices.ContainsFunc(c.shape.candidates, func(k candidate) bool { return k.slot == slot }) || !c.fits(slot) || c.limits.failed(slot) != 0 {
 		return -1
 	}
 	return slot
 }
 
-// serve notes that a nominee has a node: no room is kept for it elsewhere.
+// serve marks a nominee as placed, so that no more room is reserved for it.
 func (c *chooser) serve(key string) {
 	for i := range c.nominees {
 		c.nominees[i].served = c.nominees[i].served || c.nominees[i].Key == key

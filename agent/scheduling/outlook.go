@@ -2,32 +2,33 @@ package scheduling
 
 import "slices"
 
-// An Outlook says what preemption does for a Pod that no node takes: which others are stopped for it,
-// or why none is.
+// Outlook describes the effect of preemption for an unschedulable Pod: which Pods are preempted, or
+// why none are.
 type Outlook struct {
-	Priority int32 // of the Pod
+	Priority int32 // the Pod's priority
 	Never    bool  // its class has preemptionPolicy Never
-	// Node is where the Pod gets room once the victims have ended, empty if nowhere.
+	// Node is where the Pod fits once the victims have exited. It is empty if there is no such
+	// node.
 	Node    string
 	Victims []Victim
-	Ending  bool     // they are being stopped already
-	Kept    bool     // and no other Pod gets their room
-	Budgets []string // that need the victims, so that they stay
-	// Without says why no node would take the Pod if there were none of a lower priority; nil: there
-	// is none.
+	Ending  bool     // the victims are already terminating
+	Kept    bool     // their room is reserved for the Pod
+	Budgets []string // PodDisruptionBudgets that protect the victims
+	// Without is why the Pod would not fit even without all lower-priority Pods. It is nil if there
+	// are no such Pods.
 	Without *Refusal
-	// Nodes were looked at. Victimless are those of them that lack room, and have no Pod of a lower
-	// priority.
+	// Nodes is the number of nodes considered. Victimless is how many of them lack room and have no
+	// lower-priority Pod.
 	Nodes, Victimless int
 }
 
-// A Victim is a Pod that makes room for another.
+// Victim is a Pod that is preempted for another.
 type Victim struct {
-	Pod      string // its key
+	Pod      string // the Pod's key
 	Priority int32
 }
 
-// Victims says how important some placed Pods are, in their order.
+// Victims returns the given placed Pods with their priorities, in the same order.
 func (v *View) Victims(keys []string) []Victim {
 	out := make([]Victim, len(keys))
 	for i, key := range keys {
@@ -36,30 +37,30 @@ func (v *View) Victims(keys []string) []Victim {
 	return out
 }
 
-// Futile fills in why stopping Pods gives one no room.
+// ExplainNoPreemption fills in out with the reasons why preemption cannot make room for p.
 func (v *View) Futile(p Pod, out *Outlook) {
-	var less []string
-	with := make([]bool, len(v.slots)) // by slot: there is a Pod of a lower priority
+	var lower []string
+	hasLower := make([]bool, len(v.slots)) // by slot: has a lower-priority Pod
 	for key, at := range v.pods {
-		if at.priority < out.Priority && !at.leaving {
-			less = append(less, key)
-			with[at.slot] = true
+		if at.priority < out.Priority && !at.terminating {
+			lower = append(lower, key)
+			hasLower[at.slot] = true
 		}
 	}
-	shape := v.withFresh(p.Shape)
+	shape := v.withNewVolumes(p.Shape)
 	for i := range v.nodes {
 		if n := &v.nodes[i]; n.known {
 			out.Nodes++
-			if !with[i] && v.suits(n, shape) == 0 {
+			if !hasLower[i] && v.staticFilters(n, shape) == 0 {
 				out.Victimless++
 			}
 		}
 	}
-	if len(less) > 0 {
-		slices.Sort(less)
-		v.Without(less, func() { out.Without = v.Refuse(p) })
+	if len(lower) > 0 {
+		slices.Sort(lower)
+		v.Without(lower, func() { out.Without = v.Refuse(p) })
 	}
 	if out.Without != nil {
-		out.Without.Change = "" // which would hold only without those Pods
+		out.Without.Change = "" // it would only apply without those Pods
 	}
 }

@@ -5,13 +5,14 @@ import (
 	"slices"
 )
 
-// A Preemption is the Pods that make room on a node for one that is more important.
+// Preemption lists the Pods to stop on a node to make room for a higher-priority Pod.
 type Preemption struct {
 	Node string
-	Pods []string // keys, the least important first
+	Pods []string // keys, lowest priority first
 }
 
-// cost is what a preemption takes: the most important Pod counts first, then how many there are.
+// cost is the cost of a preemption. It compares by the highest victim priority, then by the number
+// of victims.
 type cost struct {
 	highest int32
 	pods    int
@@ -22,82 +23,83 @@ func (c cost) compare(o cost) int {
 	return cmp.Or(cmp.Compare(c.highest, o.highest), cmp.Compare(c.pods, o.pods), cmp.Compare(c.sum, o.sum))
 }
 
-// Preempt finds the fewest and least important Pods to stop so that a node takes a Pod that none takes
-// now; nil if no node would. guard is called for each node, and answers with who may go there: it is
-// asked about one Pod after the other, and a yes counts.
+// Preempt finds the fewest and lowest-priority Pods whose removal lets an unschedulable Pod fit on
+// a node. It returns nil if there is no such node. guard is called once per node and returns a
+// function that reports whether a Pod may be preempted. That function is called for one Pod after
+// another, and must count each approval.
 func (v *View) Preempt(p Pod, guard func() func(key string) bool) *Preemption {
-	mine, known := v.Priority(p.Shape)
-	if !known || mine.Patient || v.Forbids(&p) != nil {
+	priority, known := v.Priority(p.Shape)
+	if !known || priority.Patient || v.Forbids(&p) != nil {
 		return nil
 	}
-	less := map[int32][]string{} // by slot
+	lower := map[int32][]string{} // by slot
 	for key, at := range v.pods {
-		if at.priority < mine.Value && !at.leaving {
-			less[at.slot] = append(less[at.slot], key)
+		if at.priority < priority.Value && !at.terminating {
+			lower[at.slot] = append(lower[at.slot], key)
 		}
 	}
-	if len(less) == 0 {
+	if len(lower) == 0 {
 		return nil
 	}
-	v.tidy()
+	v.compact()
 	c := newChooser(v, []Pod{p})
 	for k := range c.classes() {
 		c.enter(k)
-		c.keep(k)
-		c.keepPeers(k)
+		c.reserveAhead(k)
+		c.reservePeers(k)
 	}
-	defer c.unkeep(0)
+	defer c.unreserve(0)
 	var best *Preemption
-	var least cost
+	var bestCost cost
 	for _, node := range c.shape.candidates {
-		keys := less[node.slot]
+		keys := lower[node.slot]
 		if len(keys) == 0 {
 			continue
 		}
 		slices.SortFunc(keys, func(a, b string) int {
 			return cmp.Or(cmp.Compare(v.pods[a].priority, v.pods[b].priority), cmp.Compare(a, b))
 		})
-		may := guard()
-		keys = c.victims(slices.DeleteFunc(keys, func(key string) bool { return !may(key) }), node.slot)
+		allowed := guard()
+		keys = c.victims(slices.DeleteFunc(keys, func(key string) bool { return !allowed(key) }), node.slot)
 		if len(keys) == 0 {
 			continue
 		}
-		takes := cost{pods: len(keys), highest: v.pods[keys[len(keys)-1]].priority}
+		candidateCost := cost{pods: len(keys), highest: v.pods[keys[len(keys)-1]].priority}
 		for _, key := range keys {
-			takes.sum += int64(v.pods[key].priority)
+			candidateCost.sum += int64(v.pods[key].priority)
 		}
 		name := v.nodes[node.slot].Name
-		if best == nil || cmp.Or(takes.compare(least), cmp.Compare(name, best.Node)) < 0 {
-			best, least = &Preemption{Node: name, Pods: keys}, takes
+		if best == nil || cmp.Or(candidateCost.compare(bestCost), cmp.Compare(name, best.Node)) < 0 {
+			best, bestCost = &Preemption{Node: name, Pods: keys}, candidateCost
 		}
 	}
 	return best
 }
 
-// victims returns those of some Pods that have to go so that their node takes the Pod at hand, nil if
-// that is not enough. The most important stay if they can.
+// victims returns the subset of keys that must be removed for the current Pod to fit on their node,
+// or nil if removing all is not enough. Higher-priority Pods are spared first.
 func (c *chooser) victims(keys []string, slot int32) []string {
-	takes := func(without []string) (yes bool) {
+	fitsWithout := func(without []string) (ok bool) {
 		c.view.Without(without, func() {
 			c.limit(&c.pods[0])
-			yes = c.fits(slot) && c.limits.failed(slot) == 0
+			ok = c.fits(slot) && c.limits.failed(slot) == 0
 		})
-		return yes
+		return ok
 	}
-	if len(keys) == 0 || !takes(keys) {
+	if len(keys) == 0 || !fitsWithout(keys) {
 		return nil
 	}
 	for i := len(keys) - 1; i >= 0; i-- {
-		if rest := slices.Delete(slices.Clone(keys), i, i+1); takes(rest) {
+		if rest := slices.Delete(slices.Clone(keys), i, i+1); fitsWithout(rest) {
 			keys = rest
 		}
 	}
 	return keys
 }
 
-// Suppose does something as if the Pods were there that it puts.
+// Suppose calls do, and afterwards removes the Pods that do added with put.
 func (v *View) Suppose(do func(put func(Pod))) {
-	gained := v.gained
+	gained := v.generation
 	var keys []string
 	do(func(p Pod) {
 		v.PutPod(p)
@@ -106,46 +108,45 @@ func (v *View) Suppose(do func(put func(Pod))) {
 	for _, key := range keys {
 		v.RemovePod(key)
 	}
-	v.gained = gained
+	v.generation = gained
 }
 
-// A Priority is how important the Pods of a class are: the greater comes first.
+// Priority describes a PriorityClass. Higher values are scheduled first.
 type Priority struct {
 	Value   int32
-	Patient bool // they wait for room, and push nobody out
+	Patient bool // its Pods never preempt others
 }
 
-// PutClass says what the Pods of a class count. The one without a name is that of Pods that name
-// none.
+// PutClass adds or replaces a PriorityClass. The class with the empty name is the default.
 func (v *View) PutClass(name string, p Priority) {
-	if have, there := v.classes[name]; !there || have != p {
+	if existing, ok := v.classes[name]; !ok || existing != p {
 		v.classes[name] = p
-		v.usual = v.classes[""]
-		v.gained++
+		v.defaultClass = v.classes[""]
+		v.generation++
 	}
 }
 
-// RemoveClass forgets a class. Pods that name it and have no node fit nowhere.
+// RemoveClass removes a PriorityClass. Pending Pods that reference it become unschedulable.
 func (v *View) RemoveClass(name string) {
 	delete(v.classes, name)
-	v.usual = v.classes[""]
+	v.defaultClass = v.classes[""]
 }
 
-// Priority returns what a Pod of a shape counts, and false if there is no such class.
+// Priority returns the priority of a Pod of shape s. It returns false if the class does not exist.
 func (v *View) Priority(s *Shape) (Priority, bool) {
-	p, there := v.usual, true
+	p, ok := v.defaultClass, true
 	if s.Class != "" {
-		p, there = v.classes[s.Class]
+		p, ok = v.classes[s.Class]
 	}
 	if s.Priority != nil {
-		p.Value, there = *s.Priority, true
+		p.Value, ok = *s.Priority, true
 	}
-	return p, there
+	return p, ok
 }
 
-// Less tells whether some placed Pod is less important than a value.
+// HasLowerPriority reports whether any placed Pod has a priority below value.
 func (v *View) Less(value int32) bool {
-	for p := range v.ranks {
+	for p := range v.priorities {
 		if p < value {
 			return true
 		}
@@ -153,8 +154,8 @@ func (v *View) Less(value int32) bool {
 	return false
 }
 
-func (v *View) rank(at *placed, by int) {
-	if v.ranks[at.priority] += by; v.ranks[at.priority] == 0 {
-		delete(v.ranks, at.priority)
+func (v *View) countPriority(at *placed, delta int) {
+	if v.priorities[at.priority] += delta; v.priorities[at.priority] == 0 {
+		delete(v.priorities, at.priority)
 	}
 }

@@ -6,92 +6,91 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-// What refuses a Pod before any node is looked at.
+// Filters that reject a Pod before any node is considered.
 const (
-	OverQuota  Filter = -1 // a quota of its namespace has too little left
-	OutOfRange Filter = -2 // a LimitRange of its namespace does not allow what its containers take
+	OverQuota  Filter = -1 // a quota of the namespace would be exceeded
+	OutOfRange Filter = -2 // the Pod violates a LimitRange of the namespace
 )
 
-// A bill is what a Pod takes of the quotas of its namespace, nothing where takes is nil.
-type bill struct {
+// quotaUsage is a Pod's usage of its namespace's quotas. It is empty if takes is nil.
+type quotaUsage struct {
 	namespace string
 	takes     *usage.Pod
 }
 
-// bill is of a Pod that waits, or that counts where it runs. One that is being stopped does not: no
-// quota holds up what takes its place.
-func (p *Pod) bill() bill {
+// quotaUsage returns the usage of a pending or running Pod. A terminating Pod has none, so that a
+// quota does not block its replacement.
+func (p *Pod) quotaUsage() quotaUsage {
 	if p.Shape.Takes == nil || p.Node != "" && p.Leaving {
-		return bill{}
+		return quotaUsage{}
 	}
 	if p.Labels != nil {
-		return bill{p.Labels.Namespace, p.Shape.Takes}
+		return quotaUsage{p.Labels.Namespace, p.Shape.Takes}
 	}
 	namespace, _, _ := strings.Cut(p.Key, "/")
-	return bill{namespace, p.Shape.Takes}
+	return quotaUsage{namespace, p.Shape.Takes}
 }
 
-// PutQuota bounds what the Pods of a namespace take together, or changes how. None that has a node
-// is stopped for it.
+// PutQuota adds or replaces a quota on the total usage of a namespace's Pods. It does not affect
+// Pods that are already placed.
 func (v *View) PutQuota(namespace string, q usage.Quota) {
 	v.quotas.Put(namespace, q, func(yield func(*usage.Pod) bool) {
 		for _, at := range v.pods {
-			if b := at.bill; b.takes != nil && b.namespace == namespace && !yield(b.takes) {
+			if b := at.quotaUsage; b.takes != nil && b.namespace == namespace && !yield(b.takes) {
 				return
 			}
 		}
 	})
-	v.gained++
+	v.generation++
 }
 
-// RemoveQuota forgets a quota.
+// RemoveQuota removes a quota.
 func (v *View) RemoveQuota(namespace, name string) {
 	if v.quotas.Remove(namespace, name) {
-		v.gained++
+		v.generation++
 	}
 }
 
-// PutRanges bounds what each container or Pod of a namespace may take, or changes how. None that has a
-// node is stopped for it.
+// PutRanges adds or replaces a LimitRange. It does not affect Pods that are already placed.
 func (v *View) PutRanges(namespace, name string, ranges []usage.Range) {
 	v.ranges.Put(namespace, name, ranges)
-	v.gained++
+	v.generation++
 }
 
-// RemoveRanges forgets a LimitRange.
+// RemoveRanges removes a LimitRange.
 func (v *View) RemoveRanges(namespace, name string) {
 	if v.ranges.Remove(namespace, name) {
-		v.gained++
+		v.generation++
 	}
 }
 
-// Used is what the Pods of a namespace take of one of its quotas.
+// Used returns the current usage of a quota in a namespace.
 func (v *View) Used(namespace, quota string) usage.Amounts { return v.quotas.Used(namespace, quota) }
 
-// OverQuota tells whether a placed Pod counts in a quota of which more is taken than it allows.
+// OverQuota reports whether a placed Pod counts toward a quota that is exceeded.
 func (v *View) OverQuota(p Pod) bool {
-	b := p.bill()
+	b := p.quotaUsage()
 	return b.takes != nil && v.quotas.Exceeded(b.namespace, b.takes)
 }
 
-func (v *View) charge(b bill, by int64) {
+func (v *View) charge(b quotaUsage, delta int64) {
 	if b.takes != nil && !v.quotas.Empty() {
-		v.quotas.Add(b.namespace, b.takes, by)
+		v.quotas.Add(b.namespace, b.takes, delta)
 	}
 }
 
-// Forbids says why the quotas and LimitRanges of its namespace keep a Pod that waits from every node,
-// nil if they do not.
+// Forbids returns why the quotas and LimitRanges of its namespace block a pending Pod, or nil if
+// they do not.
 func (v *View) Forbids(p *Pod) *Refusal {
 	if v.quotas.Empty() && v.ranges.Empty() {
 		return nil
 	}
-	b := p.bill()
+	b := p.quotaUsage()
 	if b.takes == nil {
 		return nil
 	}
 	if why := v.ranges.Refuse(b.namespace, b.takes); why != "" {
-		return &Refusal{Reasons: []Reason{{Filter: OutOfRange, Detail: why}}, Change: "give its containers amounts that the LimitRange allows"}
+		return &Refusal{Reasons: []Reason{{Filter: OutOfRange, Detail: why}}, Change: "set requests and limits that the LimitRange allows"}
 	}
 	if why := v.quotas.Refuse(b.namespace, b.takes); why != "" && !p.Instead {
 		return &Refusal{Reasons: []Reason{{Filter: OverQuota, Detail: why}}, Change: v.quotas.Remedy(b.namespace, b.takes)}
@@ -99,7 +98,8 @@ func (v *View) Forbids(p *Pod) *Refusal {
 	return nil
 }
 
-// forbidden refuses a Pod of the class at hand by what its namespace allows, and tells whether it did.
+// forbidden rejects a Pod of the current class if its namespace forbids it, and reports whether it
+// did.
 func (c *chooser) forbidden(k class, i int) bool {
 	at := k.pods[i]
 	refused := c.view.Forbids(&c.pods[at])

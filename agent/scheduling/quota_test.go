@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func quotaOf(name string, r usage.Resource, hard int64) usage.Quota {
+func newQuota(name string, r usage.Resource, hard int64) usage.Quota {
 	return usage.Quota{Name: name, Bounds: []usage.Bound{{Resource: r, Hard: hard}}}
 }
 
@@ -22,43 +22,43 @@ func quotaPod(namespace, name string, memory int64) Pod {
 func TestQuotaKeepsPodsWaitingWithItsReason(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", Pods: 100, Ready: true})
-	v.PutQuota("shop", quotaOf("team", usage.Pods, 3))
+	v.PutQuota("shop", newQuota("team", usage.Pods, 3))
 	pods := []Pod{quotaPod("shop", "a", 0), quotaPod("other", "x", 0), quotaPod("shop", "b", 0), quotaPod("shop", "c", 0), quotaPod("shop", "d", 0), quotaPod("other", "y", 0)}
 	refused := 0
-	for i, c := range Choose(v, pods) { // one class, of two namespaces
+	for i, c := range Choose(v, pods) { // one class that spans two namespaces
 		if c.Refused == nil {
 			pods[i].Node = c.Node
 			v.PutPod(pods[i])
 			continue
 		}
 		refused++
-		if got, want := c.Refused.String(), `its namespace shop has used up quota "team": 3 of 3 Pods`; got != want || !c.Refused.Has(OverQuota) {
-			t.Errorf("refused as %q, want %q", got, want)
+		if got, want := c.Refused.String(), `quota "team" in namespace shop is used up: 3 of 3 Pods`; got != want || !c.Refused.Has(OverQuota) {
+			t.Errorf("refusal = %q, want %q", got, want)
 		}
 	}
 	if refused != 1 || v.Used("shop", "team")[usage.Pods] != 3 {
-		t.Errorf("%d Pods wait, and %d count", refused, v.Used("shop", "team")[usage.Pods])
+		t.Errorf("%d Pods refused and %d counted, want 1 and 3", refused, v.Used("shop", "team")[usage.Pods])
 	}
 	next := quotaPod("shop", "e", 0)
 	v.Without([]string{"shop/a"}, func() {
 		if r := v.Refuse(next); r != nil {
-			t.Errorf("without an old Pod it is refused: %s", r)
+			t.Errorf("refused after an old Pod was removed: %s", r)
 		}
 	})
 	if v.Refuse(next) == nil {
 		t.Error("a fourth Pod fits")
 	}
-	gained := v.Gained()
+	generation := v.Gained()
 	v.RemoveQuota("shop", "team")
-	if v.Refuse(next) != nil || v.Gained() == gained {
-		t.Error("a Pod still waits for a quota that is gone")
+	if v.Refuse(next) != nil || v.Gained() == generation {
+		t.Error("a Pod is still blocked by a removed quota")
 	}
 }
 
 func TestPodsThatLeaveTheirNodeAreReplacedUnderAFullQuota(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", Pods: 100, Ready: true})
-	v.PutQuota("shop", quotaOf("team", usage.Pods, 1))
+	v.PutQuota("shop", newQuota("team", usage.Pods, 1))
 	old := quotaPod("shop", "a", 0)
 	old.Node = "n1"
 	v.PutPod(old)
@@ -68,25 +68,25 @@ func TestPodsThatLeaveTheirNodeAreReplacedUnderAFullQuota(t *testing.T) {
 	}
 	next.Instead = true
 	if r := v.Refuse(next); r != nil {
-		t.Errorf("the old Pod is to leave its node, and its replacement waits: %s", r)
+		t.Errorf("the replacement of a Pod that must leave its node was refused: %s", r)
 	}
 	old.Leaving, next.Instead = true, false
 	v.PutPod(old)
 	if r := v.Refuse(next); r != nil {
-		t.Errorf("the old Pod is being stopped, and its replacement waits: %s", r)
+		t.Errorf("the replacement of a terminating Pod was refused: %s", r)
 	}
 }
 
-// Whatever comes and goes, no quota is exceeded, what counts is what is there, and no Pod waits for
-// a quota that has room for it.
+// After any sequence of changes, no quota is exceeded, usage matches the placed Pods, and no Pod is
+// blocked by a quota that has room for it.
 func TestQuotasAreNeitherExceededNorDrift(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		v := NewView()
 		v.PutNode(Node{Name: "n1", Pods: 1000, Ready: true})
 		hard := map[string]int64{}
-		there := map[string]Pod{}
+		running := map[string]Pod{}
 		sum := func(namespace string) (n int64) {
-			for _, p := range there {
+			for _, p := range running {
 				if p.Labels.Namespace == namespace {
 					n += p.Shape.Takes.Takes[usage.LimitsMemory]
 				}
@@ -98,7 +98,7 @@ func TestQuotasAreNeitherExceededNorDrift(t *testing.T) {
 			"quota": func(t *rapid.T) {
 				ns := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "namespace")
 				hard[ns] = int64(rapid.IntRange(0, 40).Draw(t, "hard"))
-				v.PutQuota(ns, quotaOf("q", usage.LimitsMemory, hard[ns]))
+				v.PutQuota(ns, newQuota("q", usage.LimitsMemory, hard[ns]))
 			},
 			"place": func(t *rapid.T) {
 				var pods []Pod
@@ -112,37 +112,37 @@ func TestQuotasAreNeitherExceededNorDrift(t *testing.T) {
 				for i, c := range choices {
 					if c.Refused == nil {
 						pods[i].Node = c.Node
-						there[pods[i].Key] = pods[i]
+						running[pods[i].Key] = pods[i]
 					}
 				}
 				for i, c := range choices {
 					ns := pods[i].Labels.Namespace
-					most, bounded := hard[ns]
+					limit, bounded := hard[ns]
 					takes := pods[i].Shape.Takes.Takes[usage.LimitsMemory]
-					if c.Refused != nil && (!bounded || sum(ns)+takes <= most) {
-						t.Fatalf("%s waits, though %d of %d are taken", pods[i].Key, sum(ns), most)
+					if c.Refused != nil && (!bounded || sum(ns)+takes <= limit) {
+						t.Fatalf("%s was refused although only %d of %d are used", pods[i].Key, sum(ns), limit)
 					}
-					if bounded && sum(ns) > max(most, before[ns]) {
-						t.Fatalf("%d of %d are taken in %s", sum(ns), most, ns)
+					if bounded && sum(ns) > max(limit, before[ns]) {
+						t.Fatalf("%d of %d are used in %s", sum(ns), limit, ns)
 					}
 				}
 				for _, p := range pods {
-					if _, placed := there[p.Key]; placed {
-						v.PutPod(there[p.Key])
+					if _, placed := running[p.Key]; placed {
+						v.PutPod(running[p.Key])
 					}
 				}
 			},
 			"remove": func(t *rapid.T) {
-				if len(there) > 0 {
-					key := rapid.SampledFrom(sortedKeys(there)).Draw(t, "pod")
+				if len(running) > 0 {
+					key := rapid.SampledFrom(sortedKeys(running)).Draw(t, "pod")
 					v.RemovePod(key)
-					delete(there, key)
+					delete(running, key)
 				}
 			},
 			"": func(t *rapid.T) {
 				for ns := range hard {
 					if got := v.Used(ns, "q")[usage.LimitsMemory]; got != sum(ns) {
-						t.Fatalf("%d count in %s, and Pods take %d", got, ns, sum(ns))
+						t.Fatalf("usage is %d in %s, but its Pods use %d", got, ns, sum(ns))
 					}
 				}
 			},

@@ -11,66 +11,66 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-// A Filter is a reason for which a node cannot take a Pod.
+// Filter is a reason why a node cannot run a Pod.
 type Filter int
 
-// The filters, in the order in which a node that fails several is counted.
+// The filters. A node that fails several is counted under the first.
 const (
-	Absent Filter = iota // no node has what the Pod asks for
+	Absent Filter = iota // the Pod requests a resource that no node has
 	NotReady
 	Cordoned
 	Unfit
 	Leaving
-	Flapping    // the node comes and goes
-	Pinned      // the Pod must be on another node
-	Unranked    // there is no such class of priority
+	Flapping    // the node is repeatedly unreachable
+	Pinned      // the Pod is pinned to another node
+	Unranked    // the Pod's PriorityClass does not exist
 	Tainted     // the node has a taint that the Pod does not tolerate
-	Unclaimed   // a claim of the Pod's is missing, or cannot be used now
-	Elsewhere   // the data of a claim is on another node
-	Selector    // the node lacks labels
-	Affinity    // the Pod's node affinity asks for others
-	Users       // the node has no users for Pods
+	Unclaimed   // one of the Pod's claims is missing or not usable now
+	Elsewhere   // a claim's data is on another node
+	Selector    // the node does not match the nodeSelector
+	Affinity    // the node does not match the node affinity
+	Users       // the node does not support user namespaces
 	MemoryLimit // the Pod has a memory limit, and the node has no memory cgroup
-	Ports       // the node's ports are taken
-	InUse       // another Pod has a claim that one at a time may use
-	Near        // no Pod is there that it has to be near
-	Apart       // Pods are there that it has to keep away from
-	Repelled    // Pods are there that keep away from it
-	Unspread    // the node lacks a label by which the Pod is spread
-	Skewed      // its spread has too many Pods there already
-	PodCount    // the node has its number of Pods
+	Ports       // a host port is in use
+	InUse       // another Pod uses a ReadWriteOncePod claim
+	Near        // the Pod's affinity is not satisfied
+	Apart       // the Pod's anti-affinity is not satisfied
+	Repelled    // the anti-affinity of a placed Pod is not satisfied
+	Unspread    // the node lacks a spread's topology label
+	Skewed      // a spread's MaxSkew would be exceeded
+	PodCount    // the node is at its Pod limit
 	CPU
 	Memory
 	Disk
-	Space // too little disk for the volumes that are made for the Pod
+	Space // not enough disk for the Pod's new volumes
 	filters
 )
 
-// A Reason is how many nodes a filter refused.
+// Reason is the number of nodes that a filter rejected.
 type Reason struct {
 	Filter Filter
 	Nodes  int
 	Detail string // "needs 4Gi, most free 1.2Gi on n2", or empty
 }
 
-// A Refusal says why no node can take a Pod.
+// Refusal explains why a Pod is unschedulable.
 type Refusal struct {
-	Nodes   int      // that were looked at
-	Reasons []Reason // the most frequent first; every node counts once
-	// Change is the smallest change that would make the Pod fit, or empty
-	// when no single one would.
+	Nodes   int      // number of nodes considered
+	Reasons []Reason // most frequent first; each node counts once
+	// Change is the smallest change that would make the Pod fit. It is empty if no single change
+	// would.
 	Change string
-	// Outlook says what preemption does for the Pod, nil where it was not asked.
+	// Outlook is the effect of preemption for the Pod. It is nil unless requested.
 	Outlook *Outlook
 }
 
-// Has tells whether a filter refused some node.
+// Has reports whether filter f rejected any node.
 func (r *Refusal) Has(f Filter) bool {
-	return slices.ContainsFunc(r.Reasons, func(one Reason) bool { return one.Filter == f })
+	return slices.ContainsFunc(r.Reasons, func(reason Reason) bool { return reason.Filter == f })
 }
 
-// String says it in a line: "0/3 nodes fit: 2 too little memory (needs 4Gi,
-// most free 1.2Gi on n2), 1 cordoned; uncordon n3 to make room".
+// String returns a one-line summary, such as "0/3 nodes fit: 2 with insufficient memory (needs 4Gi,
+// most free 1.2Gi on n2), 1 cordoned; uncordon n3 to make it fit".
 func (r *Refusal) String() string {
 	if r.Has(OverQuota) || r.Has(OutOfRange) {
 		return r.Reasons[0].Detail
@@ -97,10 +97,10 @@ func (r *Refusal) String() string {
 
 func (f Filter) String() string {
 	return [...]string{
-		"lacking what it asks for", "not ready", "cordoned", "short of something or failing", "going down", "coming and going", "not the node it is pinned to", "unable to tell its priority", "with a taint", "unable to serve its claim", "without its data", "without its labels", "outside its node affinity", "without user namespaces",
+		"without a requested resource", "not ready", "cordoned", "under resource pressure or failing", "shutting down", "repeatedly unreachable", "not matching the required node name", "blocked by a missing PriorityClass", "with an untolerated taint", "blocked by an unavailable claim", "without the volume's data", "not matching the node selector", "not matching the node affinity", "without user namespaces",
 		"without the memory cgroup that its memory limit needs (add cgroup_enable=memory to the kernel command line)",
-		"with its ports taken", "with its claim in use",
-		"away from the Pods that it must be near", "beside Pods that it must keep away from", "beside Pods that keep away from it", "without a label that its Pods are spread by", "with too many of its Pods for their spread", "full of Pods", "too little cpu", "too little memory", "too little disk", "without disk for its new volume",
+		"with a host port in use", "blocked by a claim in use",
+		"not matching Pod affinity", "not matching Pod anti-affinity", "excluded by other Pods' anti-affinity", "without the topology spread label", "exceeding the topology spread's maxSkew", "at the Pod limit", "with insufficient cpu", "with insufficient memory", "with insufficient disk", "with insufficient disk for a new volume",
 	}[f]
 }
 
@@ -119,12 +119,12 @@ func (s filterSet) only(allowed ...Filter) bool {
 	return s == 0
 }
 
-// suits applies the filters that no placement changes.
-func (v *View) suits(n *node, s *Shape) filterSet {
-	return v.suitsLabelsAside(n, s) | s.byLabels(&n.Node)
+// staticFilters applies the filters that placing Pods cannot change.
+func (v *View) staticFilters(n *node, s *Shape) filterSet {
+	return v.staticFiltersExceptLabels(n, s) | s.byLabels(&n.Node)
 }
 
-func (v *View) suitsLabelsAside(n *node, s *Shape) filterSet {
+func (v *View) staticFiltersExceptLabels(n *node, s *Shape) filterSet {
 	var failed filterSet
 	if s.Absent != "" {
 		failed |= 1 << Absent
@@ -135,7 +135,7 @@ func (v *View) suitsLabelsAside(n *node, s *Shape) filterSet {
 	if n.Cordoned && (n.Drained && s.Pin == "" || !s.tolerates(TaintUnschedulable)) {
 		failed |= 1 << Cordoned
 	}
-	if (n.Unfit || n.Slow && v.slow <= v.sound) && !s.tolerates("node.kubernetes.io/disk-pressure", "node.kubernetes.io/memory-pressure", "node.kubernetes.io/pid-pressure") {
+	if (n.Unfit || n.Slow && v.slow <= v.healthy) && !s.tolerates("node.kubernetes.io/disk-pressure", "node.kubernetes.io/memory-pressure", "node.kubernetes.io/pid-pressure") {
 		failed |= 1 << Unfit
 	}
 	if n.Leaving {
@@ -150,10 +150,10 @@ func (v *View) suitsLabelsAside(n *node, s *Shape) filterSet {
 	if _, known := v.Priority(s); !known {
 		failed |= 1 << Unranked
 	}
-	if len(n.Taints) > 0 && s.repelled(&n.Node) != nil {
+	if len(n.Taints) > 0 && s.untoleratedTaint(&n.Node) != nil {
 		failed |= 1 << Tainted
 	}
-	failed |= v.claimed(n, s)
+	failed |= v.claimFilters(n, s)
 	if s.Users && !n.Users {
 		failed |= 1 << Users
 	}
@@ -163,23 +163,23 @@ func (v *View) suitsLabelsAside(n *node, s *Shape) filterSet {
 	return failed
 }
 
-// byLabels applies the filters that look at the labels and the name of a node alone.
+// byLabels applies the filters that depend only on a node's labels and name.
 func (s *Shape) byLabels(n *Node) (failed filterSet) {
-	if !s.selected(n) {
+	if !s.matchesSelector(n) {
 		failed |= 1 << Selector
 	}
-	if !s.Rules.attracted(n) {
+	if !s.Rules.matchesAffinity(n) {
 		failed |= 1 << Affinity
 	}
 	return failed
 }
 
-// room applies the filters that placements do change. chooser.fits is the same
-// in a hurry.
-func (v *View) room(i int32, s *Shape) filterSet {
+// capacityFilters applies the filters that placing Pods can change. chooser.fits is a faster
+// equivalent.
+func (v *View) capacityFilters(i int32, s *Shape) filterSet {
 	var failed filterSet
 	at := &v.slots[i]
-	if v.nodes[i].taken(s.Ports) {
+	if v.nodes[i].portsInUse(s.Ports) {
 		failed |= 1 << Ports
 	}
 	if v.inUse(s.Claims) {
@@ -197,19 +197,19 @@ func (v *View) room(i int32, s *Shape) filterSet {
 	if s.Disk > max(at.disk, 0) {
 		failed |= 1 << Disk
 	}
-	if s.fresh > 0 && s.fresh > v.space(i) {
+	if s.newVolumeBytes > 0 && s.newVolumeBytes > v.space(i) {
 		failed |= 1 << Space
 	}
 	return failed
 }
 
-// refuse explains why no node takes a Pod of the class at hand.
+// refuse explains why a Pod of the current class is unschedulable.
 func (c *chooser) refuse() *Refusal {
 	v, s := c.view, c.shape.Shape
 	r := &Refusal{}
 	var counts [filters]int
-	change := easiest{view: v, shape: s}
-	var free [filters]most
+	change := changeFinder{view: v, shape: s}
+	var free [filters]maxFree
 	var lesser lesserShortages
 	for i := range v.nodes {
 		n := &v.nodes[i]
@@ -218,7 +218,7 @@ func (c *chooser) refuse() *Refusal {
 		}
 		r.Nodes++
 		at := &v.slots[i]
-		failed := v.suits(n, s) | v.room(int32(i), s) | c.limits.failed(int32(i))
+		failed := v.staticFilters(n, s) | v.capacityFilters(int32(i), s) | c.limits.failed(int32(i))
 		change.consider(int32(i), failed)
 		for f := range filters {
 			if !failed.has(f) {
@@ -227,11 +227,11 @@ func (c *chooser) refuse() *Refusal {
 			f = s.worst(at, f, failed)
 			counts[f]++
 			if left, _, measured := s.amounts(at, f); measured {
-				free[f].see(max(left, 0), n.Name)
-				lesser.see(s, at, n.Name, f, failed)
+				free[f].observe(max(left, 0), n.Name)
+				lesser.observe(s, at, n.Name, f, failed)
 			}
 			if f == Space {
-				free[f].see(max(v.space(int32(i)), 0), n.Name)
+				free[f].observe(max(v.space(int32(i)), 0), n.Name)
 			}
 			break
 		}
@@ -239,9 +239,9 @@ func (c *chooser) refuse() *Refusal {
 	r.Reasons = v.reasons(s, counts, free)
 	for i := range r.Reasons {
 		if f := r.Reasons[i].Filter; f >= Near && f <= Skewed {
-			r.Reasons[i].Detail = c.limits.detail(f, c.pods[c.at].Labels)
+			r.Reasons[i].Detail = c.limits.detail(f, c.pods[c.current].Labels)
 		} else if f == InUse {
-			r.Reasons[i].Detail = v.inUseDetail(c.pods[c.at])
+			r.Reasons[i].Detail = v.inUseDetail(c.pods[c.current])
 		} else if f >= CPU && f <= Disk {
 			r.Reasons[i].Detail += lesser.text(s, r.Reasons[i])
 		}
@@ -249,12 +249,12 @@ func (c *chooser) refuse() *Refusal {
 	slices.SortStableFunc(r.Reasons, func(a, b Reason) int { return cmp.Compare(b.Nodes, a.Nodes) })
 	r.Change = change.String()
 	if r.Has(Selector) || r.Has(Affinity) {
-		r.Change = cmp.Or(v.misspelt(s), r.Change)
+		r.Change = cmp.Or(v.suggestLabel(s), r.Change)
 	}
 	return r
 }
 
-// amounts are what is left of what a filter measures, and what the shape needs.
+// amounts returns the free and the requested amount of the resource that f checks.
 func (s *Shape) amounts(at *slot, f Filter) (left, need int64, measured bool) {
 	switch f {
 	case CPU:
@@ -267,36 +267,37 @@ func (s *Shape) amounts(at *slot, f Filter) (left, need int64, measured bool) {
 	return 0, 0, false
 }
 
-// worst is, of several shortages, the greatest one: the node is counted under it.
+// worst returns the filter of a node's greatest shortage, under which the node is counted.
 func (s *Shape) worst(at *slot, first Filter, failed filterSet) Filter {
-	worst, most := first, 0.0
+	worst, greatest := first, 0.0
 	for _, f := range []Filter{CPU, Memory, Disk} {
 		left, need, _ := s.amounts(at, f)
-		if lack := short(left, need); first >= CPU && failed.has(f) && lack > most {
-			worst, most = f, lack
+		if lack := shortfall(left, need); first >= CPU && failed.has(f) && lack > greatest {
+			worst, greatest = f, lack
 		}
 	}
 	return worst
 }
 
-// lesserShortages are what else the nodes lack that are counted under their greatest shortage: by
-// that one and then the other, each as its distance from CPU.
+// lesserShortages records the other shortages of nodes that are counted under their greatest one.
+// It is indexed by the greatest and then the other shortage, both as offsets from CPU.
 type lesserShortages [Disk - CPU + 1][Disk - CPU + 1]struct {
 	nodes int
-	free  most
+	free  maxFree
 }
 
-func (l *lesserShortages) see(s *Shape, at *slot, node string, worst Filter, failed filterSet) {
+func (l *lesserShortages) observe(s *Shape, at *slot, node string, worst Filter, failed filterSet) {
 	for f := CPU; f <= Disk; f++ {
 		if f != worst && failed.has(f) {
 			left, _, _ := s.amounts(at, f)
 			l[worst-CPU][f-CPU].nodes++
-			l[worst-CPU][f-CPU].free.see(max(left, 0), node)
+			l[worst-CPU][f-CPU].free.observe(max(left, 0), node)
 		}
 	}
 }
 
-// text continues the detail of a reason: "; also too little cpu: needs 5, most free 4 on n1".
+// text returns a suffix for a reason's detail, such as "; also with insufficient cpu: needs 5, most
+// free 4 on n1".
 func (l *lesserShortages) text(s *Shape, r Reason) string {
 	var b strings.Builder
 	for f := CPU; f <= Disk; f++ {
@@ -311,18 +312,18 @@ func (l *lesserShortages) text(s *Shape, r Reason) string {
 	return b.String()
 }
 
-// shortage says what a shape needs of cpu, memory or disk, and the most that is free.
-func (s *Shape) shortage(f Filter, free most) string {
+// shortage describes the requested and the largest free amount of CPU, memory or disk.
+func (s *Shape) shortage(f Filter, free maxFree) string {
 	_, need, _ := s.amounts(&slot{}, f)
 	amount := bytesize.BinaryFloor
 	if f == CPU {
 		amount = cores
 	}
-	return fmt.Sprintf("needs %s, most free %s on %s", amount(need), amount(free.n), free.on)
+	return fmt.Sprintf("needs %s, most free %s on %s", amount(need), amount(free.n), free.node)
 }
 
-// reasons tells the counts, with what would have been needed.
-func (v *View) reasons(s *Shape, counts [filters]int, free [filters]most) (out []Reason) {
+// reasons converts the counts to Reasons with details.
+func (v *View) reasons(s *Shape, counts [filters]int, free [filters]maxFree) (out []Reason) {
 	for f, nodes := range counts {
 		if nodes == 0 {
 			continue
@@ -332,68 +333,68 @@ func (v *View) reasons(s *Shape, counts [filters]int, free [filters]most) (out [
 		case CPU, Memory, Disk:
 			reason.Detail = s.shortage(reason.Filter, free[f])
 		case Space:
-			reason.Detail = fmt.Sprintf("%s, most free %s on %s", v.claimDetail(Space, s), bytesize.BinaryFloor(free[f].n), free[f].on)
+			reason.Detail = fmt.Sprintf("%s, most free %s on %s", v.claimDetail(Space, s), bytesize.BinaryFloor(free[f].n), free[f].node)
 		case Absent:
 			reason.Detail = s.Absent
 		case Unfit:
-			reason.Detail = v.faults(s)
+			reason.Detail = v.unfitDetail(s)
 		case Pinned:
 			reason.Detail = "needs " + s.Pin
 		case Unclaimed, Elsewhere:
 			reason.Detail = v.claimDetail(reason.Filter, s)
 		case Unranked:
-			reason.Detail = "there is no priorityclass " + s.Class
+			reason.Detail = "priorityclass " + s.Class + " not found"
 		case Tainted:
 			reason.Detail = v.taintDetail(s)
 		case Affinity:
 			reason.Detail = "needs " + s.Rules.affinityText()
 		case Selector:
-			reason.Detail = "needs " + labels(s.Selector)
+			reason.Detail = "needs " + formatLabels(s.Selector)
 		}
 		out = append(out, reason)
 	}
 	return out
 }
 
-// maxFaults bounds how many nodes are named that are short of something.
-const maxFaults = 3
+// maxUnfitNamed bounds how many unhealthy nodes are named.
+const maxUnfitNamed = 3
 
-// faults names the nodes that would do if they were not short of something, with what that is.
-func (v *View) faults(s *Shape) string {
+// unfitDetail lists the nodes whose first failed filter is Unfit, with their problems.
+func (v *View) unfitDetail(s *Shape) string {
 	var out []string
 	for i := range v.nodes {
-		if n := &v.nodes[i]; n.known && n.Fault != "" && v.suits(n, s).firstIs(Unfit) {
+		if n := &v.nodes[i]; n.known && n.Fault != "" && v.staticFilters(n, s).firstIs(Unfit) {
 			out = append(out, n.Name+": "+n.Fault)
 		}
 	}
 	slices.Sort(out)
-	if more := len(out) - maxFaults; more > 0 {
-		out = append(out[:maxFaults], fmt.Sprintf("%d more", more))
+	if more := len(out) - maxUnfitNamed; more > 0 {
+		out = append(out[:maxUnfitNamed], fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(out, ", ")
 }
 
-// most keeps the greatest amount seen, and where; of equals the first by name.
-type most struct {
-	n  int64
-	on string
+// maxFree tracks the largest amount seen and its node. Ties go to the first name.
+type maxFree struct {
+	n    int64
+	node string
 }
 
-func (m *most) see(n int64, on string) {
-	if m.on == "" || n > m.n || n == m.n && on < m.on {
-		m.n, m.on = n, on
+func (m *maxFree) observe(n int64, node string) {
+	if m.node == "" || n > m.n || n == m.n && node < m.node {
+		m.n, m.node = n, node
 	}
 }
 
-// short is how much of a need is not there, 0 to 1.
-func short(have, need int64) float64 {
+// shortfall returns the fraction of need that is missing, from 0 to 1.
+func shortfall(free, need int64) float64 {
 	if need <= 0 {
 		return 0
 	}
-	return 1 - float64(max(have, 0))/float64(need)
+	return 1 - float64(max(free, 0))/float64(need)
 }
 
-func labels(m map[string]string) string {
+func formatLabels(m map[string]string) string {
 	all := make([]string, 0, len(m))
 	for _, k := range sortedKeys(m) {
 		all = append(all, k+"="+m[k])
@@ -401,7 +402,7 @@ func labels(m map[string]string) string {
 	return strings.Join(all, ",")
 }
 
-// cores writes thousandths of a core as Kubernetes does: "2", "500m".
+// cores formats millicores as Kubernetes does: "2", "500m".
 func cores(milli int64) string {
 	if milli%1000 == 0 {
 		return strconv.FormatInt(milli/1000, 10)

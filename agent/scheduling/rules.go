@@ -6,36 +6,36 @@ import (
 	"strings"
 )
 
-// Rules are what a Pod asks of its node beyond room, and of its neighbours. Most Pods have
-// none. They mean what Kubernetes' fields of these names mean.
+// Rules holds a Pod's affinities, tolerations and spread constraints. Most Pods have none. They
+// have the semantics of the corresponding Kubernetes fields.
 type Rules struct {
-	Affinity    []Term // the node meets one of them; nil: any will do
+	Affinity    []Term // the node must match one term; nil matches any node
 	Preferred   []PreferredTerm
 	Tolerations []Toleration
 
-	Near    []Neighbourhood // Pods that have to be there; the first of them may be the Pod itself
-	Apart   []Neighbourhood // Pods that must not be there, neither before nor after
+	Near    []Neighbourhood // required Pod affinity; the first Pod may satisfy it itself
+	Apart   []Neighbourhood // required Pod anti-affinity, also against Pods placed later
 	Liked   []PreferredNeighbourhood
 	Spreads []Spread
 
-	key string // tells them from all others
+	key string // uniquely identifies the rules
 }
 
-// A Term is met by a node that meets all of its conditions. One without conditions is met by none.
+// Term matches a node that satisfies all of its requirements. An empty term matches no node.
 type Term struct {
 	Labels []Match
-	Names  []Match // of the node itself
+	Names  []Match // requirements on the node's name
 }
 
-// A PreferredTerm is a term with what it counts.
+// PreferredTerm is a Term with a weight.
 type PreferredTerm struct {
 	Weight int32 // 1 to 100
 	Term
 }
 
-// NewRules returns the rules as a Shape bears them: nil if they ask for nothing.
+// NewRules returns r in the form that a Shape holds, or nil if r is empty.
 func NewRules(r Rules) *Rules {
-	if r.Affinity == nil && len(r.Preferred)+len(r.Tolerations) == 0 && !r.social() {
+	if r.Affinity == nil && len(r.Preferred)+len(r.Tolerations) == 0 && !r.hasPeerRules() {
 		return nil
 	}
 	r.key = ""
@@ -43,15 +43,15 @@ func NewRules(r Rules) *Rules {
 	return &r
 }
 
-// Excludes tells whether the rules may keep a Pod from where another runs.
+// Excludes reports whether the rules can exclude a Pod from a node because of other Pods.
 func (r *Rules) Excludes() bool {
 	return r != nil && (len(r.Apart) > 0 || slices.ContainsFunc(r.Spreads, func(s Spread) bool { return !s.Soft }))
 }
 
-func (t *Term) has(n *Node) bool {
+func (t *Term) matches(n *Node) bool {
 	for i := range t.Names {
 		m := Match{Key: "name", Op: t.Names[i].Op, Values: t.Names[i].Values}
-		if !m.has(map[string]string{"name": n.Name}) {
+		if !m.matches(map[string]string{"name": n.Name}) {
 			return false
 		}
 	}
@@ -62,7 +62,7 @@ func (t *Term) String() string {
 	var out []string
 	for i := range t.Names {
 		m := t.Names[i]
-		m.Key = "the name"
+		m.Key = "name"
 		out = append(out, m.String())
 	}
 	if len(t.Labels) > 0 {
@@ -78,13 +78,13 @@ func (r *Rules) affinity() []Term {
 	return r.Affinity
 }
 
-// attracted tells whether a node is one of those that a Pod may run on by its node affinity.
-func (r *Rules) attracted(n *Node) bool {
+// matchesAffinity reports whether a node satisfies the required node affinity.
+func (r *Rules) matchesAffinity(n *Node) bool {
 	if r == nil || r.Affinity == nil {
 		return true
 	}
 	for i := range r.Affinity {
-		if r.Affinity[i].has(n) {
+		if r.Affinity[i].matches(n) {
 			return true
 		}
 	}
@@ -99,31 +99,32 @@ func (r *Rules) affinityText() string {
 	return strings.Join(out, ", or ")
 }
 
-// selected tells whether a node has the labels that a shape asks for.
-func (s *Shape) selected(n *Node) bool {
+// matchesSelector reports whether a node has the labels in the shape's selector.
+func (s *Shape) matchesSelector(n *Node) bool {
 	for k, want := range s.Selector {
-		if have, ok := n.Labels[k]; !ok || have != want {
+		if got, ok := n.Labels[k]; !ok || got != want {
 			return false
 		}
 	}
 	return true
 }
 
-// reluctance of a node whose taint asks for others first. It outweighs what a Pod prefers.
-const reluctance = 1000
+// taintPenalty is the penalty for an untolerated PreferNoSchedule taint. It outweighs the Pod's
+// preferences.
+const taintPenalty = 1000
 
-// objections are what speaks against a node that would do: the weights of the preferred terms that
-// it does not meet, and taints that ask for other nodes first. Less is better.
-func (s *Shape) objections(n *Node) uint16 {
+// penalty scores a feasible node; lower is better. It is the sum of the weights of the preferred
+// terms that the node does not match and the penalties for its PreferNoSchedule taints.
+func (s *Shape) penalty(n *Node) uint16 {
 	sum := int32(0)
 	for i := range n.Taints {
 		if t := &n.Taints[i]; t.Effect == PreferNoSchedule && !s.Rules.tolerates(t) {
-			sum += reluctance
+			sum += taintPenalty
 		}
 	}
 	if s.Rules != nil {
 		for i := range s.Rules.Preferred {
-			if p := &s.Rules.Preferred[i]; !p.has(n) {
+			if p := &s.Rules.Preferred[i]; !p.matches(n) {
 				sum += p.Weight
 			}
 		}

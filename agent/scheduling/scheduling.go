@@ -1,7 +1,6 @@
-// Package scheduling owns the choice of a node for a Pod, as a pure function of a
-// View: what nodes there are, what runs on them, and what is left. It says, for
-// each Pod that it refuses, what stood in the way. Where the facts come from
-// and what becomes of the choice it leaves to others.
+// Package scheduling chooses nodes for Pods as a pure function of a View, which holds the nodes,
+// their Pods and their free capacity. It explains why each unschedulable Pod does not fit. The
+// caller keeps the View up to date and acts on the choices.
 package scheduling
 
 import (
@@ -11,94 +10,92 @@ import (
 	"strings"
 )
 
-// A Choice is where a Pod shall run, or why it cannot.
+// Choice is the node chosen for a Pod, or the reason why there is none.
 type Choice struct {
-	Node    string       // empty when refused
-	Refused *Refusal     // shared by the Pods that are refused alike
-	Best    [best3]Score // of those that could take it, the one that was chosen first
-	Survey  *Survey      // nil when refused
-	// Priority is what the Pod counted.
+	Node    string         // empty if unschedulable
+	Refused *Refusal       // shared by Pods that are rejected for the same reasons
+	Best    [numBest]Score // the best feasible nodes, starting with the chosen one
+	Survey  *Survey        // nil if unschedulable
+	// Priority is the priority with which the Pod was scheduled.
 	Priority int32
 }
 
-// Choose finds a node for each Pod that waits, and answers in their order. No
-// node is given more than it has, counting what Choose itself has just given.
-// Neither the order of the Pods nor that in which the view learned of its nodes
-// matters: the greedy come first, equals by their keys, and ties between nodes
-// break by name. The view is as before when Choose returns.
+// Choose returns a choice for each pending Pod, in the same order. It never overcommits a node,
+// counting the choices of the same call. The result does not depend on the order of pods or the
+// order in which nodes were added: larger Pods are placed first, equal ones by key, and ties
+// between nodes are broken by name. The view is unchanged when Choose returns.
 //
-// Pods of one owner are spread over zones first and then over nodes. Among
-// nodes that are alike in this the emptier one wins, then the less loaded, then
-// the one that has less of the images to fetch.
+// Pods of one owner are spread across zones and then across nodes. Among nodes that are equal in
+// that respect, Choose prefers the emptier, then the less loaded, then the one with less image data
+// to download.
 func Choose(v *View, pods []Pod) []Choice {
-	v.tidy()
+	v.compact()
 	c := newChooser(v, pods)
 	for class := range c.classes() {
-		c.keep(class)
+		c.reserveAhead(class)
 		c.place(class)
 	}
-	c.unkeep(0)
-	for i := range c.given {
-		at := &c.given[i]
-		v.give(*at)
-		v.meet(at, -1)
-		if !at.leaving {
-			v.own(at.owner, at.slot, -1)
+	c.unreserve(0)
+	for i := range c.tentative {
+		at := &c.tentative[i]
+		v.deallocate(*at)
+		v.updateGroups(at, -1)
+		if !at.terminating {
+			v.countOwned(at.owner, at.slot, -1)
 		}
 	}
 	return c.choices
 }
 
-// chooser is one pass.
+// chooser holds the state of one scheduling pass.
 type chooser struct {
-	view    *View
-	pods    []Pod
-	choices []Choice
-	given   []placed // to be taken back
+	view      *View
+	pods      []Pod
+	choices   []Choice
+	tentative []placed // tentative placements, undone at the end
 
-	shape shape  // of the class at hand; classes of one shape follow each other
-	rooms []rank // by slot, see [chooser.room]: the complement of its answer; 0: not known
+	shape shape  // the current class's shape; classes with the same shape are adjacent
+	rooms []rank // by slot: complement of [chooser.room]'s result, or 0 if not cached
 	cells cells
 	heaps []heap
-	top   int    // the heap that pop took from
-	seed  uint32 // of its ties
+	top   int    // the heap that pop last used
+	seed  uint32 // tie-breaking seed of the class
 
-	podium podium // for the Pod at hand
-	social bool   // some Pod has rules about others
-	limits limits // by them, of the class at hand
-	at     int    // index of the first Pod of that
+	topNodes     topNodes // best nodes for the current Pod
+	hasPeerRules bool     // some Pod has inter-Pod rules
+	limits       limits   // inter-Pod limits of the current class
+	current      int      // index of the current class's first Pod
 
-	nominees []nominee // the first to be served first
-	kept     int       // so many of them are seen to, and
-	reserved []placed  // that is their room
+	nominees    []nominee // in scheduling order
+	nextNominee int       // number of nominees handled so far
+	reserved    []placed  // their reservations
 
-	counts []int32 // by slot: Pods of the owner at hand
+	counts []int32 // by slot: Pods of the current owner
 	inZone []int32 // by zone
 }
 
 func newChooser(v *View, pods []Pod) *chooser {
 	return &chooser{
-		view: v, pods: pods, choices: make([]Choice, len(pods)), given: make([]placed, 0, len(pods)),
+		view: v, pods: pods, choices: make([]Choice, len(pods)), tentative: make([]placed, 0, len(pods)),
 		rooms: make([]rank, len(v.slots)), counts: make([]int32, len(v.slots)), inZone: make([]int32, len(v.zones.uses)),
 	}
 }
 
-// A class is Pods that are equal to placement: one shape, one owner.
+// class is a set of Pods that are equivalent for scheduling, with the same shape and owner.
 type class struct {
-	key   string // of the shape
+	key   string // the shape's key
 	owner string
-	peers string // labels, where others have rules about them
-	// priority is what each of them counts.
+	peers string // the Pods' labels, if any inter-Pod rules are in effect
+	// priority is the priority of each Pod.
 	priority int32
-	nominee  bool  // there is room kept for it, a class of one
-	pods     []int // indexes
+	nominee  bool  // a single Pod with a nominated node
+	pods     []int // indexes into chooser.pods
 }
 
-// classes yields the waiting Pods, equals together, in an order that depends on
-// nothing but them.
+// classes yields the pending Pods by class, in an order that depends only on the Pods.
 func (c *chooser) classes() func(yield func(class) bool) {
 	return func(yield func(class) bool) {
-		c.social = c.view.repellers > 0 || slices.ContainsFunc(c.pods, func(p Pod) bool { return p.Shape.Rules.social() || c.view.preferred(p.Labels) })
+		c.hasPeerRules = c.view.numExcluding > 0 || slices.ContainsFunc(c.pods, func(p Pod) bool { return p.Shape.Rules.hasPeerRules() || c.view.preferred(p.Labels) })
 		c.nominate()
 		keys := map[*Shape]string{}
 		waiting := map[string]int{}
@@ -117,9 +114,9 @@ func (c *chooser) classes() func(yield func(class) bool) {
 			if len(c.nominees) > 0 {
 				_, all[i].nominee = c.view.nominees[p.Key]
 			}
-			if c.social && p.Labels != nil {
+			if c.hasPeerRules && p.Labels != nil {
 				all[i].peers = p.Labels.text()
-				if r := p.Shape.Rules; r.social() {
+				if r := p.Shape.Rules; r.hasPeerRules() {
 					all[i].follows = len(r.Near) > 0
 					c.view.bind(r, p.Labels)
 				}
@@ -127,8 +124,8 @@ func (c *chooser) classes() func(yield func(class) bool) {
 		}
 		c.view.countNew()
 		for i, m := range all {
-			// The first and only Pod of its owner has nothing to keep away
-			// from, so it is as good as one without.
+			// The first and only Pod of an owner has no siblings to avoid, so treat it as having no
+			// owner.
 			if waiting[m.owner] == 1 && len(c.view.owners[m.owner]) == 0 {
 				all[i].owner = ""
 			}
@@ -151,7 +148,7 @@ func (c *chooser) classes() func(yield func(class) bool) {
 	}
 }
 
-// member is a Pod on its way into a class.
+// member is the sort key that assigns a Pod to its class.
 type member struct {
 	index    int
 	size     int64
@@ -161,12 +158,13 @@ type member struct {
 	key      string
 	priority int32
 	nominee  bool
-	// follows is for a Pod that wants to be near others, which may wait with it.
+	// follows is true for a Pod with required affinity. It sorts later, because the Pods that it
+	// needs may be pending too.
 	follows bool
 }
 
-// compare puts the important first, of them those that room is kept for, and then the greedy: what is
-// small fits in between.
+// compare orders by descending priority, then nominees first, then larger Pods first, so that small
+// ones fill the gaps.
 func (m *member) compare(o *member) int {
 	if m.priority != o.priority {
 		return cmp.Compare(o.priority, m.priority)
@@ -199,10 +197,10 @@ func (m *member) compare(o *member) int {
 	return strings.Compare(m.key, o.key)
 }
 
-// size weighs a core like 4 GiB.
+// size weighs one core like 4 GiB of memory.
 func (s *Shape) size() int64 { return s.CPU<<22 + s.Memory }
 
-// key tells shapes apart.
+// key returns a string that uniquely identifies the shape.
 func (s *Shape) key() string {
 	b := make([]byte, 0, 64)
 	b = strconv.AppendInt(b, s.CPU, 36)
@@ -254,13 +252,13 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// place finds nodes for the Pods of one class.
+// place chooses nodes for the Pods of one class.
 func (c *chooser) place(k class) {
 	c.enter(k)
-	c.at = k.pods[0]
-	c.limit(&c.pods[c.at])
+	c.current = k.pods[0]
+	c.limit(&c.pods[c.current])
 	if len(c.limits.all) > 0 {
-		c.shape.refused = nil // others may have been placed that change the answer
+		c.shape.refused = nil // Pods placed since may change the result
 	}
 	c.count(k.owner)
 	defer c.uncount(k.owner)
@@ -268,29 +266,29 @@ func (c *chooser) place(k class) {
 		if c.forbidden(k, 0) {
 			return
 		}
-		home, kept := c.home(k), len(c.reserved)
-		if home < 0 && k.nominee {
-			c.keepPeers(k)
-			c.limit(&c.pods[c.at])
+		nominated, numReserved := c.nominatedSlot(k), len(c.reserved)
+		if nominated < 0 && k.nominee {
+			c.reservePeers(k)
+			c.limit(&c.pods[c.current])
 		}
-		c.settle(k, 0, c.best(k.owner, home))
-		c.unkeep(kept)
+		c.assign(k, 0, c.best(k.owner, nominated))
+		c.unreserve(numReserved)
 		return
 	}
-	c.pile(k.owner)
+	c.buildHeaps(k.owner)
 	for i := range k.pods {
 		if c.forbidden(k, i) {
 			continue
 		}
 		slot := c.pop()
-		c.settle(k, i, slot)
+		c.assign(k, i, slot)
 		if slot >= 0 {
 			c.push(slot)
 		}
 	}
 }
 
-// count sets what the spread looks at: how many Pods of the owner are where.
+// count sets the per-node and per-zone counts of the owner's Pods, which spreading uses.
 func (c *chooser) count(owner string) {
 	for slot, n := range c.view.owners[owner] {
 		c.counts[slot] = n
@@ -300,7 +298,7 @@ func (c *chooser) count(owner string) {
 	}
 }
 
-// uncount undoes count, and what settle added to it.
+// uncount resets the counts that count and assign have set.
 func (c *chooser) uncount(owner string) {
 	for slot := range c.view.owners[owner] {
 		c.counts[slot] = 0
@@ -310,8 +308,8 @@ func (c *chooser) uncount(owner string) {
 	}
 }
 
-// settle notes where a Pod goes, and takes its room there.
-func (c *chooser) settle(k class, i int, slot int32) {
+// assign records the choice for a Pod and takes its resources from the node.
+func (c *chooser) assign(k class, i int, slot int32) {
 	at := k.pods[i]
 	if slot < 0 {
 		if c.shape.refused == nil {
@@ -321,23 +319,23 @@ func (c *chooser) settle(k class, i int, slot int32) {
 		return
 	}
 	c.choices[at].Node, c.choices[at].Priority = c.view.nodes[slot].Name, k.priority
-	c.choices[at].Best, c.choices[at].Survey = c.scores(), c.shape.survey.told
-	took := c.shape.at(slot)
-	took.owner = k.owner
-	took.bill = c.pods[at].bill()
-	if c.social {
-		took.labels = c.pods[at].Labels
-		c.view.meet(&took, 1)
+	c.choices[at].Best, c.choices[at].Survey = c.scores(), c.shape.survey.result
+	placement := c.shape.placement(slot)
+	placement.owner = k.owner
+	placement.quotaUsage = c.pods[at].quotaUsage()
+	if c.hasPeerRules {
+		placement.labels = c.pods[at].Labels
+		c.view.updateGroups(&placement, 1)
 		c.limits.placed(slot)
 	}
-	c.given = append(c.given, took)
+	c.tentative = append(c.tentative, placement)
 	if k.nominee {
 		c.serve(c.pods[at].Key)
 	}
-	c.view.take(took)
+	c.view.allocate(placement)
 	c.rooms[slot] = 0
 	if k.owner != "" {
-		c.view.own(k.owner, slot, 1)
+		c.view.countOwned(k.owner, slot, 1)
 		c.counts[slot]++
 		c.inZone[c.view.slots[slot].zone]++
 	}

@@ -2,33 +2,33 @@ package scheduling
 
 import "math/bits"
 
-// best3 is how many nodes a choice is explained by.
-const best3 = 3
+// numBest is how many nodes are kept to explain a choice.
+const numBest = 3
 
-// A Score is how well a node suited a Pod when it was chosen for. The parts
-// decide in this order, and less is better in each.
+// Score is how well a node suited a Pod when the Pod was scheduled. The fields are compared in
+// order, and lower is better for each.
 type Score struct {
 	Node string
-	// Against is what speaks against it: the weights of what the Pod prefers and does not find
-	// there, of what placed Pods prefer about it, and 1000 for each taint that asks for other nodes first.
+	// Penalty is the sum of the weights of the Pod's unmet preferences, the weights of placed Pods'
+	// unmet preferences about it, and 1000 for each untolerated PreferNoSchedule taint.
 	Against int
-	Theirs  int    // the part of that which comes from what placed Pods prefer
-	Zone    int32  // Pods of the same owner in its zone
-	Same    int32  // and on the node itself
-	Full    uint16 // how much of it would be taken, of 4095; sixteenths decide, and in the end all of it
-	Load    uint8  // percent, in steps, of how busy it was
-	Busy    uint8  // what decides: the steps of Load, and those that its Pods count for
-	Lacks   uint8  // of the images, see [MiB]
+	Theirs  int    // the part of Penalty that comes from placed Pods
+	Zone    int32  // Pods of the same owner in the node's zone
+	Same    int32  // Pods of the same owner on the node
+	Full    uint16 // utilization after placement, of 4095; compared in sixteenths, and exactly as a last resort
+	Load    uint8  // load in percent, quantized
+	Busy    uint8  // the compared value: load steps plus steps for the Pod count
+	Lacks   uint8  // missing image data; see [Score.MiB]
 }
 
-// A Survey is how the nodes stood when Choose first looked for room for Pods of a
-// shape. They share it.
+// Survey is the state of the nodes when Choose first considered a shape. Pods of that shape share
+// it.
 type Survey struct {
 	Nodes   int
-	Refused []Reason // in the order of filters, without detail; every node counts once
+	Refused []Reason // in filter order, without details; each node counts once
 }
 
-// MiB says how many of them a node had to fetch at least, 0 for less than one.
+// MiB returns a lower bound on the image data that the node had to download, in MiB.
 func (s *Score) MiB() int {
 	if s.Lacks < 2 {
 		return 0
@@ -37,68 +37,68 @@ func (s *Score) MiB() int {
 	return low + int(s.Lacks%2)*low/2
 }
 
-// Decided says in words what put the chosen node before the next best, empty where
-// there was no other.
+// Decided describes why the chosen node beat the runner-up. It returns "" if there was no other
+// node.
 func (c *Choice) Decided() string {
 	a, b := &c.Best[0], &c.Best[1]
 	switch {
 	case b.Node == "":
 		return ""
 	case a.Against != b.Against && a.Against-a.Theirs >= b.Against-b.Theirs:
-		return "it suits best what the Pods that run already prefer"
+		return "it best matched the preferences of running Pods"
 	case a.Against != b.Against:
-		return "it suits best what the Pod prefers"
+		return "it best matched the Pod's preferences"
 	case a.Zone != b.Zone:
-		return "the fewest of its siblings run in that zone"
+		return "its zone had the fewest Pods of the same workload"
 	case a.Same != b.Same:
-		return "the fewest of its siblings run there"
+		return "it had the fewest Pods of the same workload"
 	case a.Full>>8 != b.Full>>8:
-		return "it had the most room"
+		return "it had the most free capacity"
 	case a.Busy != b.Busy && a.Load < b.Load:
 		return "it was the least busy"
 	case a.Busy != b.Busy:
 		return "it had fewer Pods"
 	case a.Lacks != b.Lacks:
-		return "it had the most of the images"
+		return "it had the least image data to download"
 	case a.Full != b.Full:
-		return "it had a little more room"
+		return "it had slightly more free capacity"
 	}
-	return "the others were as good, and it won the draw"
+	return "it won a tie with equally good nodes"
 }
 
-// A tier is what decides between nodes before their ranks do: what speaks against them, and then
-// how many Pods of the owner their zones have.
+// tier orders nodes before their ranks do: by penalty, then by the number of the owner's Pods in
+// their zone.
 type tier int64
 
-func tierOf(against uint16, zone int32) tier { return tier(against)<<32 | tier(zone) }
+func newTier(penalty uint16, zone int32) tier { return tier(penalty)<<32 | tier(zone) }
 
-// more is a tier with so much more that speaks against it.
-func (t tier) more(against int64) tier { return t + tier(min(against, 1<<30))<<32 }
+// plus returns the tier with an additional penalty.
+func (t tier) plus(penalty int64) tier { return t + tier(min(penalty, 1<<30))<<32 }
 
-func (t tier) against() int { return int(t >> 32) }
-func (t tier) zone() int32  { return int32(t & 0x7fffffff) } //nolint:gosec // as it was put there
+func (t tier) penalty() int { return int(t >> 32) }
+func (t tier) zone() int32  { return int32(t & 0x7fffffff) } //nolint:gosec // stored from an int32
 
-// A podium keeps the best nodes that it is shown.
-type podium struct {
+// topNodes keeps the best nodes that were offered to it.
+type topNodes struct {
 	n     int
-	entry [best3]entry
-	tier  [best3]tier
+	entry [numBest]entry
+	tier  [numBest]tier
 }
 
-// open tells whether a node of a tier may still get onto it.
-func (p *podium) open(t tier) bool { return p.n < best3 || t <= p.tier[best3-1] }
+// open reports whether a node of tier t can still enter the list.
+func (p *topNodes) open(t tier) bool { return p.n < numBest || t <= p.tier[numBest-1] }
 
-// show tells whether the node got onto the podium.
-func (c *chooser) show(e entry, t tier) bool {
-	p := &c.podium
+// offer adds a node to the best nodes if it qualifies, and reports whether it did.
+func (c *chooser) offer(e entry, t tier) bool {
+	p := &c.topNodes
 	at := p.n
 	for at > 0 && (t < p.tier[at-1] || t == p.tier[at-1] && c.before(&e, &p.entry[at-1])) {
 		at--
 	}
-	if at == best3 {
+	if at == numBest {
 		return false
 	}
-	p.n = min(p.n+1, best3)
+	p.n = min(p.n+1, numBest)
 	for i := p.n - 1; i > at; i-- {
 		p.entry[i], p.tier[i] = p.entry[i-1], p.tier[i-1]
 	}
@@ -106,112 +106,113 @@ func (c *chooser) show(e entry, t tier) bool {
 	return true
 }
 
-// seen are how many entries of a heap may be among its best three.
-const seen = 7
+// heapPrefix is how many leading entries of a heap can include its best three.
+const heapPrefix = 7
 
-// showHeaps shows the best of all cells.
-func (c *chooser) showHeaps() {
-	c.podium.n = 0
-	c.showHeap(&c.heaps[c.top]) // first, so that little of the others gets onto the podium
+// offerHeaps collects the best nodes of all cells.
+func (c *chooser) offerHeaps() {
+	c.topNodes.n = 0
+	c.offerHeap(&c.heaps[c.top]) // first, so that few entries of other heaps qualify
 	for i := range c.heaps {
 		if i != c.top {
-			c.showHeap(&c.heaps[i])
+			c.offerHeap(&c.heaps[i])
 		}
 	}
 }
 
-func (c *chooser) showHeap(h *heap) {
+func (c *chooser) offerHeap(h *heap) {
 	if len(h.entries) == 0 || !c.limits.allows(&c.limits.cell, h.entries[0].slot) {
 		return
 	}
-	more := c.limits.cell.against(h.entries[0].slot)
-	var beaten [seen]bool // and so are the entries below it
-	for i, e := range h.entries[:min(seen, len(h.entries))] {
+	cellPenalty := c.limits.cell.penalty(h.entries[0].slot)
+	var beaten [heapPrefix]bool // implies that its children are beaten too
+	for i, e := range h.entries[:min(heapPrefix, len(h.entries))] {
 		beaten[i] = beaten[(i-1)/2] ||
-			c.limits.allows(&c.limits.node, e.slot) && !c.show(e, tierOf(e.against, c.inZone[h.zone]).more(more))
+			c.limits.allows(&c.limits.node, e.slot) && !c.offer(e, newTier(e.penalty, c.inZone[h.zone]).plus(cellPenalty))
 	}
 }
 
-// scores tells what was on the podium.
-func (c *chooser) scores() (out [best3]Score) {
-	for i := range c.podium.n {
-		e := &c.podium.entry[i]
+// scores returns the scores of the best nodes.
+func (c *chooser) scores() (out [numBest]Score) {
+	for i := range c.topNodes.n {
+		e := &c.topNodes.entry[i]
 		out[i] = Score{
-			Node: c.view.nodes[e.slot].Name, Zone: c.podium.tier[i].zone(), Against: c.podium.tier[i].against(), Same: int32(e.rank >> 48), //nolint:gosec // 16 bits
+			Node: c.view.nodes[e.slot].Name, Zone: c.topNodes.tier[i].zone(), Against: c.topNodes.tier[i].penalty(), Same: int32(e.rank >> 48), //nolint:gosec // 16 bits
 			Full: uint16(e.rank >> 22 & 4095),                                                     //nolint:gosec // 12 bits
 			Busy: uint8(e.rank >> 39 & 31), Load: uint8(int(c.view.slots[e.slot].load) * 100 / 7), //nolint:gosec // 5 bits, a percentage
-			Lacks: e.missing, Theirs: int(c.limits.theirs(e.slot)),
+			Lacks: e.missing, Theirs: int(c.limits.peerPenalty(e.slot)),
 		}
 	}
 	return out
 }
 
-// survey counts what refuses nodes to the shape at hand.
+// survey counts the nodes that each filter rejects for the current shape.
 type survey struct {
 	nodes  int
 	counts [filters]int
-	told   *Survey
+	result *Survey
 }
 
 func (s *survey) refuse(failed filterSet) { s.counts[bits.TrailingZeros32(uint32(failed))]++ }
 
-// roomless counts a candidate that has no room, until the shape's survey is done.
-func (c *chooser) roomless(slot int32) {
-	if c.shape.survey.told == nil {
-		failed := c.view.room(slot, c.shape.Shape) | c.limits.failed(slot)
+// countFull counts a candidate without room, unless the shape's survey is finished.
+func (c *chooser) countFull(slot int32) {
+	if c.shape.survey.result == nil {
+		failed := c.view.capacityFilters(slot, c.shape.Shape) | c.limits.failed(slot)
 		c.shape.survey.refuse(1 << c.shape.worst(&c.view.slots[slot], Filter(bits.TrailingZeros32(uint32(failed))), failed))
 	}
 }
 
-// surveyed ends the survey once every node was looked at.
-func (c *chooser) surveyed() {
+// finishSurvey completes the survey after all nodes were considered.
+func (c *chooser) finishSurvey() {
 	s := &c.shape.survey
-	if s.told != nil {
+	if s.result != nil {
 		return
 	}
-	s.told = &Survey{Nodes: s.nodes}
+	s.result = &Survey{Nodes: s.nodes}
 	for f, n := range s.counts {
 		if n > 0 {
-			s.told.Refused = append(s.told.Refused, Reason{Filter: Filter(f), Nodes: n})
+			s.result.Refused = append(s.result.Refused, Reason{Filter: Filter(f), Nodes: n})
 		}
 	}
 }
 
-// Refuse says why no node takes a Pod now, or nil if one does.
+// Refuse returns why p is unschedulable, or nil if it fits on a node.
 func (v *View) Refuse(p Pod) *Refusal { return Choose(v, []Pod{p})[0].Refused }
 
-// Without does something as if some Pods were gone.
+// Without calls do with the given Pods temporarily removed.
 func (v *View) Without(keys []string, do func()) {
-	var gone []string
+	var removed []string
 	out := make([]placed, 0, len(keys))
 	for _, key := range keys {
-		at, there := v.pods[key]
-		if !there {
+		at, ok := v.pods[key]
+		if !ok {
 			continue
 		}
 		delete(v.pods, key)
-		gone, out = append(gone, key), append(out, at)
-		v.give(at)
-		v.meet(&at, -1)
-		if !at.leaving {
-			v.own(at.owner, at.slot, -1)
+		removed, out = append(removed, key), append(out, at)
+		v.deallocate(at)
+		v.updateGroups(&at, -1)
+		if !at.terminating {
+			v.countOwned(at.owner, at.slot, -1)
 		}
 	}
 	do()
 	for i := range out {
 		at := out[i]
-		v.pods[gone[i]] = at
-		v.take(at)
-		v.meet(&at, 1)
-		if !at.leaving {
-			v.own(at.owner, at.slot, 1)
+		v.pods[removed[i]] = at
+		v.allocate(at)
+		v.updateGroups(&at, 1)
+		if !at.terminating {
+			v.countOwned(at.owner, at.slot, 1)
 		}
 	}
 }
 
-// Belongs tells whether a node is one for Pods of a shape by what both say of themselves: its
-// state, and what room there is left, are another matter. Nobody waits for a node that is not.
+// Belongs reports whether a node is eligible for Pods of a shape by their declared properties,
+// regardless of the node's current state and free capacity. Callers do not wait for a node that is
+// not eligible.
 func (v *View) Belongs(node string, s *Shape) bool {
-	i, there := v.byName[node]
-	return there && v.nodes[i].known && v.suits(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, MemoryLimit)
+	i, ok := v.byName[node]
+	return ok && v.nodes[i].known && v.staticFilters(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, MemoryLimit)
 }

@@ -22,24 +22,24 @@ func TestAChoiceTellsWhatDecidedIt(t *testing.T) {
 		best    []string
 	}{
 		"siblings in the zone": {
-			nodes:   []Node{machine("a", in("z1")), machine("b", in("z1")), machine("c", in("z2"))},
+			nodes:   []Node{newNode("a", inZone("z1")), newNode("b", inZone("z1")), newNode("c", inZone("z2"))},
 			running: []Pod{{Key: "default/x", Owner: "web", Shape: &small, Node: "a"}},
-			shape:   small, want: "the fewest of its siblings run in that zone", best: []string{"c", "b", "a"},
+			shape:   small, want: "its zone had the fewest Pods of the same workload", best: []string{"c", "b", "a"},
 		},
 		"siblings on the node": {
-			nodes:   []Node{machine("a"), machine("b")},
+			nodes:   []Node{newNode("a"), newNode("b")},
 			running: []Pod{{Key: "default/x", Owner: "web", Shape: &small, Node: "a"}},
-			shape:   small, want: "the fewest of its siblings run there", best: []string{"b", "a"},
+			shape:   small, want: "it had the fewest Pods of the same workload", best: []string{"b", "a"},
 		},
 		"room": {
-			nodes:   []Node{machine("a"), machine("b")},
+			nodes:   []Node{newNode("a"), newNode("b")},
 			running: []Pod{{Key: "default/x", Shape: &Shape{CPU: 3000}, Node: "a"}},
-			shape:   small, want: "it had the most room", best: []string{"b", "a"},
+			shape:   small, want: "it had the most free capacity", best: []string{"b", "a"},
 		},
-		"load":         {nodes: []Node{machine("a", busy), machine("b")}, shape: small, want: "it was the least busy", best: []string{"b", "a"}},
-		"images":       {nodes: []Node{machine("a"), machine("b", func(n *Node) { n.Images = []string{"web"} })}, shape: Shape{Images: []string{"web"}}, want: "it had the most of the images", best: []string{"b", "a"}},
-		"nobody else":  {nodes: []Node{machine("a"), machine("b", cordoned)}, shape: small, want: "", best: []string{"a"}},
-		"no more than": {nodes: []Node{machine("a"), machine("b", busy), machine("c", busy), machine("d", busy, func(n *Node) { n.CPU /= 2 })}, shape: small, want: "it was the least busy", best: nil},
+		"load":          {nodes: []Node{newNode("a", busy), newNode("b")}, shape: small, want: "it was the least busy", best: []string{"b", "a"}},
+		"images":        {nodes: []Node{newNode("a"), newNode("b", func(n *Node) { n.Images = []string{"web"} })}, shape: Shape{Images: []string{"web"}}, want: "it had the least image data to download", best: []string{"b", "a"}},
+		"no runner-up":  {nodes: []Node{newNode("a"), newNode("b", cordoned)}, shape: small, want: "", best: []string{"a"}},
+		"at most three": {nodes: []Node{newNode("a"), newNode("b", busy), newNode("c", busy), newNode("d", busy, func(n *Node) { n.CPU /= 2 })}, shape: small, want: "it was the least busy", best: nil},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestAChoiceTellsWhatDecidedIt(t *testing.T) {
 				}
 			}
 			if tt.best != nil && !slices.Equal(best, tt.best) || len(best) > 3 {
-				t.Errorf("the best are %v, want %v", best, tt.best)
+				t.Errorf("best nodes = %v, want %v", best, tt.best)
 			}
 		})
 	}
@@ -66,10 +66,10 @@ func TestAChoiceTellsWhatDecidedIt(t *testing.T) {
 
 func TestASurveyCountsEveryNodeThatCouldNotTakeThePodOnce(t *testing.T) {
 	big := Shape{CPU: 3000, Memory: 6 * gi}
-	v := view(machine("a"), machine("b", cordoned, down), machine("c"), machine("d", cordoned), machine("e"))
+	v := view(newNode("a"), newNode("b", cordoned, down), newNode("c"), newNode("d", cordoned), newNode("e"))
 	v.PutPod(Pod{Key: "default/x", Shape: &Shape{Memory: 7 * gi}, Node: "c"})
 	v.PutPod(Pod{Key: "default/y", Shape: &Shape{CPU: 3500}, Node: "e"})
-	for _, count := range []int{1, 2} { // a Pod alone, and a heap
+	for _, count := range []int{1, 2} { // the single-Pod path and the heap path
 		c := Choose(v, replicas("web", count, big))[0]
 		want := &Survey{Nodes: 5, Refused: []Reason{{Filter: NotReady, Nodes: 1}, {Filter: Cordoned, Nodes: 1}, {Filter: CPU, Nodes: 1}, {Filter: Memory, Nodes: 1}}}
 		if diff := gocmp.Diff(want, c.Survey); diff != "" {
@@ -78,23 +78,22 @@ func TestASurveyCountsEveryNodeThatCouldNotTakeThePodOnce(t *testing.T) {
 	}
 }
 
-// The nodes that a choice tells of are those that would have been chosen had the
-// better ones not been there.
+// Each runner-up is the node that would be chosen without the better ones.
 func TestTheRunnersUpAreThoseThatWouldHaveWonElse(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		nodes, running, waiting := scene(t)
+		nodes, running, waiting := drawCluster(t)
 		if len(waiting) == 0 {
 			return
 		}
-		one := waiting[:1]
-		first := Choose(build(nodes, running), one)[0]
-		left := slices.Clone(nodes)
+		pods := waiting[:1]
+		first := Choose(build(nodes, running), pods)[0]
+		remaining := slices.Clone(nodes)
 		for _, s := range first.Best {
-			got := Choose(build(left, running), one)[0].Node
+			got := Choose(build(remaining, running), pods)[0].Node
 			if got != s.Node {
-				t.Fatalf("told of %q, but without those before it %q is chosen", s.Node, got)
+				t.Fatalf("listed %q, but %q is chosen without the better nodes", s.Node, got)
 			}
-			left = slices.DeleteFunc(left, func(n Node) bool { return n.Name == s.Node })
+			remaining = slices.DeleteFunc(remaining, func(n Node) bool { return n.Name == s.Node })
 		}
 	})
 }
@@ -103,7 +102,7 @@ func TestTheMiBThatANodeLacksAreNotOverstated(t *testing.T) {
 	for _, mib := range []int64{0, 1, 2, 3, 5, 64, 100, 1000} {
 		s := Score{Lacks: sizeStep(mib << 20)}
 		if got := int64(s.MiB()); got > mib || got < mib*2/3 || cmp.Compare(got, 0) != cmp.Compare(mib, 0) {
-			t.Errorf("%d MiB are told as %d", mib, got)
+			t.Errorf("%d MiB are reported as %d", mib, got)
 		}
 	}
 }

@@ -8,27 +8,27 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-// A space is what is known of a node's disk beside its size.
+// space tracks the use of a node's disk by volumes.
 type space struct {
-	promised int64 // bytes that the volumes there may grow to
-	measured bool
-	left     int64 // as it was measured, less what was promised since
+	committed int64 // total size of the node's volumes, in bytes
+	measured  bool
+	left      int64 // measured free bytes, minus what was committed since
 }
 
-// SetSpace says how many bytes of a node's disk are free beyond what the volumes there may
-// still grow by. Until then it is reckoned from the size of the disk.
+// SetSpace sets how many bytes of a node's disk are free beyond what its volumes may still grow
+// into. Until it is called, the value is estimated from the disk size.
 func (v *View) SetSpace(node string, left int64) {
 	s := v.spaces[node]
 	grown := !s.measured || left > s.left
 	s.measured, s.left = true, left
 	v.spaces[node] = s
-	if grown && v.wantSpace() {
-		v.gained++
+	if grown && v.hasPendingClaim() {
+		v.generation++
 	}
 }
 
-// wantSpace tells whether a claim waits for its volume.
-func (v *View) wantSpace() bool {
+// hasPendingClaim reports whether any claim is waiting for its volume.
+func (v *View) hasPendingClaim() bool {
 	for _, c := range v.claims {
 		if c.Node == "" && c.Size > 0 {
 			return true
@@ -37,31 +37,31 @@ func (v *View) wantSpace() bool {
 	return false
 }
 
-// promise adds a claim to what its node has promised, or takes it away.
-func (v *View) promise(c Claim, by int64) {
+// commitSpace adds a claim's size to its node's committed space, or subtracts it if sign is -1.
+func (v *View) commitSpace(c Claim, sign int64) {
 	if c.Node == "" || c.Size == 0 {
 		return
 	}
 	s := v.spaces[c.Node]
-	s.promised += by * c.Size
-	s.left -= by * c.Size
+	s.committed += sign * c.Size
+	s.left -= sign * c.Size
 	v.spaces[c.Node] = s
 }
 
-// space is how many bytes new volumes on a node may ask for.
+// space returns how many bytes are available for new volumes on a node.
 func (v *View) space(slot int32) int64 {
 	n, left := &v.nodes[slot], int64(math.MaxInt64)
 	s := v.spaces[n.Name]
 	if n.Disk > 0 {
-		left = n.Disk - s.promised
+		left = n.Disk - s.committed
 	}
 	if s.measured {
 		left = min(left, s.left)
 	}
-	return left - n.fresh
+	return left - n.newVolumeBytes
 }
 
-// filled is how full, 0 to 1, a node's disk would be with new volumes of a size.
+// filled returns a node's disk utilization, from 0 to 1, after adding volumes of the given size.
 func (v *View) filled(slot int32, size int64) float32 {
 	disk := v.nodes[slot].Disk
 	if disk <= 0 {
@@ -70,34 +70,34 @@ func (v *View) filled(slot int32, size int64) float32 {
 	return min(max(1-float32(float64(v.space(slot)-size)/float64(disk)), 0), 1)
 }
 
-// askLessOf is the command that has the claim of a Pod ask for less; empty if several of them have no volume
-// yet.
-func (v *View) askLessOf(s *Shape, bytes int64) string {
-	var fresh []string
+// shrinkClaimHint returns a command that reduces the request of a Pod's new claim. It returns ""
+// unless exactly one claim has no volume yet.
+func (v *View) shrinkClaimHint(s *Shape, bytes int64) string {
+	var pending []string
 	for _, key := range s.Claims {
 		if c := v.claims[key]; c.Node == "" && c.Size > 0 {
-			fresh = append(fresh, key)
+			pending = append(pending, key)
 		}
 	}
-	if len(fresh) != 1 {
+	if len(pending) != 1 {
 		return ""
 	}
-	namespace, name, _ := strings.Cut(fresh[0], "/")
+	namespace, name, _ := strings.Cut(pending[0], "/")
 	return fmt.Sprintf(": \"skein patch pvc %s -n %s -p 'spec: {resources: {requests: {storage: %s}}}'\"", name, namespace, bytesize.BinaryFloor(bytes))
 }
 
-// withFresh completes a shape by what its claims without a volume ask for.
-func (v *View) withFresh(s *Shape) *Shape {
-	var fresh int64
+// withNewVolumes returns s with the total size of its claims that have no volume yet.
+func (v *View) withNewVolumes(s *Shape) *Shape {
+	var total int64
 	for _, key := range s.Claims {
 		if c := v.claims[key]; c.Node == "" {
-			fresh += c.Size
+			total += c.Size
 		}
 	}
-	if fresh == s.fresh {
+	if total == s.newVolumeBytes {
 		return s
 	}
-	with := *s
-	with.fresh = fresh
-	return &with
+	out := *s
+	out.newVolumeBytes = total
+	return &out
 }

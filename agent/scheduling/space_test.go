@@ -30,20 +30,21 @@ func TestANewVolumeGoesWhereTheDiskHasRoomForIt(t *testing.T) {
 	}
 	large := claim("a/large", 60)
 	place("n1", large)
-	place("n1 0/3 nodes fit: 3 without disk for its new volume (persistentvolumeclaim a/other asks for 60Gi, most free 50Gi on n2); "+
-		"a request of 50Gi storage by its claims would fit on n2: \"skein patch pvc other -n a -p 'spec: {resources: {requests: {storage: 50Gi}}}'\"", large, claim("a/other", 60)) // one pass promises nothing twice
+	place("n1 0/3 nodes fit: 3 with insufficient disk for a new volume (persistentvolumeclaim "+
+		"a/other requests 60Gi, most free 50Gi on n2); a request of 50Gi storage in its claims "+
+		"would fit on n2: \"skein patch pvc other -n a -p 'spec: {resources: {requests: {storage: 50Gi}}}'\"", large, claim("a/other", 60)) // one pass does not commit the same space twice
 
 	v.PutClaim("a/large", Claim{Node: "n1", Size: 60 * gi})
-	place("n1", large)                // its data is there: it needs no more
+	place("n1", large)                // an existing volume needs no more space
 	place("n2", claim("a/small", 39)) // emptier than n1 would be
 
-	v.SetSpace("n1", 10*gi) // other files fill it
+	v.SetSpace("n1", 10*gi) // other files fill the disk
 	v.SetSpace("n2", 20*gi)
 	place("n3", claim("a/small", 39))
-	gained := v.Gained()
+	generation := v.Gained()
 	v.SetSpace("n2", 45*gi)
-	if v.Gained() == gained {
-		t.Error("a claim that waits is not tried again when there is room")
+	if v.Gained() == generation {
+		t.Error("more free space did not change the generation while a claim is pending")
 	}
 	v.PutClaim("a/new", Claim{Node: "n3", Size: 30 * gi})
 	place("n2", claim("a/small", 39))

@@ -5,26 +5,28 @@ import (
 	"strings"
 )
 
-// An Effect is what a taint does to Pods that do not tolerate it.
+// Effect is the effect of a taint on Pods that do not tolerate it.
 type Effect uint8
 
 const (
-	AnyEffect        Effect = iota // of a Toleration: it tolerates all
-	NoSchedule                     // none is placed there
-	PreferNoSchedule               // others are placed there first
-	NoExecute                      // none is placed there, and those that run there leave
+	AnyEffect        Effect = iota // in a Toleration: matches all effects
+	NoSchedule                     // no new Pods are placed on the node
+	PreferNoSchedule               // other nodes are preferred
+	NoExecute                      // like NoSchedule, and running Pods are evicted
 )
 
-// TaintUnschedulable is what a cordon counts as: who tolerates it by name is placed all the same.
+// TaintUnschedulable is the taint that a cordon is equivalent to. A Pod that tolerates it by name
+// may be placed on a cordoned node.
 const TaintUnschedulable = "node.kubernetes.io/unschedulable"
 
-// A Taint keeps Pods away from a node.
+// Taint keeps Pods off a node.
 type Taint struct {
 	Key, Value string
 	Effect     Effect
 }
 
-// String writes it as "skein taint" takes it: a toleration has to match the effect, too.
+// String formats the taint as "skein taint" accepts it. It includes the effect, which a toleration
+// must also match.
 func (t Taint) String() string {
 	effect := [...]string{NoSchedule: ":NoSchedule", PreferNoSchedule: ":PreferNoSchedule", NoExecute: ":NoExecute"}[t.Effect]
 	if t.Value == "" {
@@ -33,14 +35,14 @@ func (t Taint) String() string {
 	return t.Key + "=" + t.Value + effect
 }
 
-// A Toleration lets a Pod onto a node in spite of taints.
+// Toleration allows a Pod on a node with matching taints.
 type Toleration struct {
-	Key    string // empty: any
+	Key    string // empty matches any key
 	Op     Op     // In with one value, Exists, Greater or Less
 	Value  string
 	Effect Effect
-	// Seconds is how long a Pod that runs there stays once the node has the taint; negative: for
-	// ever.
+	// Seconds is how long a running Pod stays after its node gets the taint. Negative means
+	// forever.
 	Seconds int64
 }
 
@@ -63,8 +65,8 @@ func (r *Rules) tolerates(taint *Taint) bool {
 	return r != nil && slices.ContainsFunc(r.Tolerations, func(t Toleration) bool { return t.covers(taint) })
 }
 
-// repelled returns the first taint of a node that keeps out Pods of a shape, nil if none does.
-func (s *Shape) repelled(n *Node) *Taint {
+// untoleratedTaint returns the first taint that keeps Pods of the shape off n, or nil.
+func (s *Shape) untoleratedTaint(n *Node) *Taint {
 	for i := range n.Taints {
 		if t := &n.Taints[i]; t.Effect != PreferNoSchedule && !s.Rules.tolerates(t) {
 			return t
@@ -73,26 +75,26 @@ func (s *Shape) repelled(n *Node) *Taint {
 	return nil
 }
 
-// tolerates tells whether a Pod names all of some taints by which Kubernetes marks the state of a node,
-// and tolerates them for ever. That it tolerates everything is not enough: it would come back to the
-// node that it was just moved from.
+// tolerates reports whether the shape tolerates, by name and forever, all of the given taints with
+// which Kubernetes marks node conditions. A wildcard toleration is not enough, because the Pod
+// would return to the node that it was just evicted from.
 func (s *Shape) tolerates(keys ...string) bool {
 	return s.Rules != nil && !slices.ContainsFunc(keys, func(key string) bool {
 		return !slices.ContainsFunc(s.Rules.Tolerations, func(t Toleration) bool { return t.Key == key && t.Op == Exists && t.Seconds < 0 })
 	})
 }
 
-// Endures says for how many seconds Pods of a shape may go on to run on a node that has just got a
-// taint: negative is for ever.
+// TolerationSeconds returns how long Pods of the shape may keep running after their node gets taint
+// t. Negative means forever.
 func (s *Shape) Endures(t Taint) int64 {
 	if t.Effect != NoExecute {
 		return -1
 	}
-	return s.Rules.endures(&t)
+	return s.Rules.tolerationSeconds(&t)
 }
 
-// endures is for how many seconds the first toleration that covers a taint does so.
-func (r *Rules) endures(taint *Taint) int64 {
+// tolerationSeconds returns the Seconds of the first toleration that matches taint, or 0.
+func (r *Rules) tolerationSeconds(taint *Taint) int64 {
 	if r != nil {
 		for i := range r.Tolerations {
 			if t := &r.Tolerations[i]; t.covers(taint) {
@@ -103,35 +105,31 @@ func (r *Rules) endures(taint *Taint) int64 {
 	return 0
 }
 
-// taintDetail says which nodes keep Pods of a shape out, and by which taints.
+// taintDetail lists the taints that exclude Pods of a shape, with their nodes.
 func (v *View) taintDetail(s *Shape) string {
-	by := map[string][]string{}
+	nodesByTaint := map[string][]string{}
 	for i := range v.nodes {
 		n := &v.nodes[i]
 		if !n.known {
 			continue
 		}
-		if t := s.repelled(&n.Node); t != nil && v.suits(n, s).first() == Tainted {
-			by[t.String()] = append(by[t.String()], n.Name)
+		if t := s.untoleratedTaint(&n.Node); t != nil && v.staticFilters(n, s).first() == Tainted {
+			nodesByTaint[t.String()] = append(nodesByTaint[t.String()], n.Name)
 		}
 	}
 	var out []string
-	for _, taint := range sortedKeys(by) {
-		verb := " keeps out"
-		if len(by[taint]) > 1 {
-			verb = " keep out"
-		}
-		out = append(out, namesText(by[taint])+verb+" what does not tolerate the taint "+taint)
+	for _, taint := range sortedKeys(nodesByTaint) {
+		out = append(out, taint+" on "+namesText(nodesByTaint[taint]))
 	}
-	return strings.Join(out, ", ")
+	return strings.Join(out, "; ")
 }
 
-// namesText lists some of the names, sorted.
+// namesText returns a sorted, possibly abbreviated list of names.
 func namesText(names []string) string {
-	const most = 3
+	const maxNames = 3
 	names = slices.Sorted(slices.Values(names))
-	if len(names) > most+1 {
-		return strings.Join(names[:most], ", ") + " and others"
+	if len(names) > maxNames+1 {
+		return strings.Join(names[:maxNames], ", ") + " and others"
 	}
 	if last := len(names) - 1; last > 0 {
 		return strings.Join(names[:last], ", ") + " and " + names[last]

@@ -6,42 +6,42 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-// A Node is what placement knows of a machine.
+// Node is the scheduler's description of a node.
 type Node struct {
 	Name   string
-	Zone   string // empty counts as a zone of its own
+	Zone   string // the empty string is a zone like any other
 	Labels map[string]string
 	Taints []Taint
 
-	CPU    int64 // thousandths of a core that Pods may request
-	Memory int64 // bytes that Pods may request
-	Disk   int64 // bytes that Pods may request of what goes with them
-	Pods   int64 // how many Pods it takes
+	CPU    int64 // allocatable millicores
+	Memory int64 // allocatable bytes
+	Disk   int64 // allocatable bytes of ephemeral storage
+	Pods   int64 // maximum number of Pods
 
 	Ready    bool
-	Cordoned bool     // by a person
-	Drained  bool     // and its Pods are to leave
-	Unfit    bool     // it is short of something, or fails
-	Fault    string   // of what, for people: "its disk is full"
-	Slow     bool     // its disk is slow: it takes Pods only while more nodes are Slow than sound
-	Leaving  bool     // its machine is about to go down
-	Users    bool     // it has users for Pods that want their own
-	Flapping bool     // it comes and goes too often
-	Load     float64  // how busy it is now, 0 to 1; 0 where unknown
-	Images   []string // what it holds, named as a Shape names them
-	Ports    []Port   // that no Pod gets: its agent's
+	Cordoned bool     // by a user
+	Drained  bool     // cordoned, and its Pods are being evicted
+	Unfit    bool     // under resource pressure, or failing
+	Fault    string   // why it is Unfit, such as "its disk is full"
+	Slow     bool     // slow disk; gets Pods only while slow nodes outnumber healthy ones
+	Leaving  bool     // about to shut down
+	Users    bool     // supports user namespaces
+	Flapping bool     // becomes unreachable too often
+	Load     float64  // current load from 0 to 1; 0 if unknown
+	Images   []string // local images, named as in Shape.Images
+	Ports    []Port   // reserved for the agent
 
 	NoMemoryCgroup bool // it cannot run Pods with a memory limit
 }
 
-// A Port is one of the machine's own, taken by one Pod at a time.
+// Port is a host port, which only one Pod per node can use.
 type Port struct {
 	Protocol string
 	Number   int32
 }
 
-// A Shape is what a Pod asks of its node. Many Pods share one, so nobody may
-// change it once a Pod bears it.
+// Shape is what a Pod requires of its node. Many Pods share one Shape, so it must not be modified
+// once a Pod references it.
 type Shape struct {
 	CPU    int64 // thousandths of a core
 	Memory int64 // bytes
@@ -50,124 +50,124 @@ type Shape struct {
 	MemoryLimit bool
 	// Selector holds the labels that the node must have.
 	Selector map[string]string
-	Users    bool   // it wants users of its own
-	Absent   string // what it asks for that no node has, in words; empty: nothing
-	Pin      string // the only node that will do; empty: any
+	Users    bool   // the Pod needs a user namespace
+	Absent   string // describes a requested resource that no node has; usually empty
+	Pin      string // the only allowed node; empty allows any
 	Ports    []Port
 	Images   []string
-	Claims   []string   // PersistentVolumeClaims that it uses, by the keys of [View.PutClaim]
-	Rules    *Rules     // what else it asks, see [NewRules]; nil: nothing
-	Takes    *usage.Pod // of the quotas of its namespace; nil: nothing
-	Class    string     // of its priority
-	Priority *int32     // as it was when it was placed; nil: that of the class
+	Claims   []string   // PersistentVolumeClaims, by their keys in [View.PutClaim]
+	Rules    *Rules     // see [NewRules]; may be nil
+	Takes    *usage.Pod // quota usage; may be nil
+	Class    string     // PriorityClass name
+	Priority *int32     // priority at placement; if nil, the class's
 
-	fresh int64 // bytes that its claims ask for which have no volume yet, see [View.withFresh]
+	newVolumeBytes int64 // bytes of claims without a volume yet; see [View.withNewVolumes]
 }
 
-// A Pod is what placement knows of one.
+// Pod is the scheduler's description of a Pod.
 type Pod struct {
-	Key   string // tells it from all others
-	Owner string // Pods of one owner are spread; empty for a Pod that has none
+	Key   string // unique
+	Owner string // Pods of one owner are spread; may be empty
 	Shape *Shape
-	// Labels are what the rules of others go by; nil: none is about it.
+	// Labels is matched by the rules of other Pods. If nil, no rule selects the Pod.
 	Labels *Labels
-	Node   string // where it runs; empty while it waits
-	// Leaving is for a Pod that is being stopped: it takes its room until it is
-	// gone, but there is no need to keep its siblings away.
+	Node   string // empty while the Pod is pending
+	// Terminating is set while the Pod is being stopped. It uses its resources until it is gone,
+	// but does not count for spreading its siblings.
 	Leaving bool
-	// Instead is for a Pod that waits to take the place of one that is to leave its node: no quota
-	// holds it up.
+	// Replacement is set for a pending Pod that replaces one that must leave its node. Quotas do
+	// not block it.
 	Instead bool
 }
 
-// A View is what runs where and what is left. It is kept up to date by changes
-// and never rebuilt: each costs the same whatever else is there. It is not safe
-// for use by several goroutines.
+// View holds the nodes, their Pods and their free capacity. It is updated incrementally and never
+// rebuilt; the cost of an update does not depend on the size of the cluster. It is not safe for
+// concurrent use.
 type View struct {
-	slots   []slot           // hot: read for every candidate of every Pod
-	nodes   []node           // alike indexed
-	free    []int32          // slots without a node
-	byName  map[string]int32 // to slots
-	zones   names
-	images  names
-	library library
-	pods    map[string]placed
-	owners  map[string]map[int32]int32 // how many of an owner's Pods are in a slot
-	claims  map[string]Claim
-	spaces  map[string]space // of nodes, by name
-	users   map[string]int32 // how many placed Pods use a claim
-	classes map[string]Priority
-	usual   Priority      // of Pods that name none
-	ranks   map[int32]int // placed Pods by priority
-	// nominees are Pods that wait, with the node where room is kept for them.
+	slots        []slot           // hot: read for every candidate of every Pod
+	nodes        []node           // indexed like slots
+	free         []int32          // unused slots
+	byName       map[string]int32 // slot by node name
+	zones        interner
+	images       interner
+	imageIndex   imageIndex
+	pods         map[string]placed
+	owners       map[string]map[int32]int32 // Pod count by owner and slot
+	claims       map[string]Claim
+	spaces       map[string]space // by node name
+	users        map[string]int32 // number of placed Pods by claim
+	classes      map[string]Priority
+	defaultClass Priority      // for Pods without a class
+	priorities   map[int32]int // number of placed Pods by priority
+	// nominees holds the pending Pods that have a nominated node.
 	nominees map[string]Pod
-	axes     map[string]*axis // by label of nodes; nil: they are to be made anew
-	neighbours
-	quotas usage.Ledger
-	ranges usage.Ranges
-	gained uint64
-	sound  int // nodes that would take Pods
-	slow   int // and that would but for their disks
+	axes     map[string]*axis // cache by node label; nil after invalidation
+	neighbors
+	quotas     usage.Ledger
+	ranges     usage.Ranges
+	generation uint64
+	healthy    int // nodes that accept Pods
+	slow       int // nodes that would, except for a slow disk
 }
 
-// slot is what ranks a node.
+// slot holds the data that ranks a node.
 type slot struct {
-	cpu, memory, disk, pods    int64   // left
-	perCPU, perMemory, perPods float32 // one over what it has
+	cpu, memory, disk, pods    int64   // free
+	perCPU, perMemory, perPods float32 // reciprocals of the capacities
 	zone                       int32
 	hash                       uint32
-	mostPods                   uint16
+	maxPods                    uint16
 	load                       uint8 // 0 to 7
 }
 
-// node is what filters it.
+// node holds the data that filters a node.
 type node struct {
 	Node
-	known    bool // false where only Pods say that there is such a node
-	images   []uint64
-	layers   []uint64 // of those, as the library was at layersAt
-	layersAt uint64
-	ports    map[Port]int32
-	pods     int32 // in this slot
-	fresh    int64 // bytes of volumes that the Pods of a pass are given here
+	known          bool // false if the node is only referenced by Pods
+	images         []uint64
+	layers         []uint64 // layers of those images, as of index version layersAt
+	layersAt       uint64
+	ports          map[Port]int32
+	pods           int32 // Pods in this slot
+	newVolumeBytes int64 // bytes of new volumes assigned in the current pass
 }
 
 type placed struct {
 	slot              int32
-	leaving           bool
+	terminating       bool
 	cpu, memory, disk int64
-	fresh             int64
+	newVolumeBytes    int64
 	owner             string
 	ports             []Port
 	claims            []string
 	labels            *Labels
 	rules             *Rules
-	bill              bill
+	quotaUsage        quotaUsage
 	priority          int32
 }
 
-// NewView returns a view without nodes and Pods.
+// NewView returns an empty view.
 func NewView() *View {
 	return &View{
-		byName:  map[string]int32{},
-		zones:   newNames(),
-		images:  newNames(),
-		library: library{images: map[string]Image{}, turn: 1},
-		pods:    map[string]placed{},
-		owners:  map[string]map[int32]int32{},
-		claims:  map[string]Claim{},
-		spaces:  map[string]space{},
-		users:   map[string]int32{},
-		classes: map[string]Priority{}, ranks: map[int32]int{}, nominees: map[string]Pod{},
-		neighbours: neighbours{epoch: epochs.Add(1), namespaces: map[string]map[string]string{}, byKey: map[string]*group{}, rules: map[ruleKey]*bound{}},
+		byName:     map[string]int32{},
+		zones:      newInterner(),
+		images:     newInterner(),
+		imageIndex: imageIndex{images: map[string]Image{}, version: 1},
+		pods:       map[string]placed{},
+		owners:     map[string]map[int32]int32{},
+		claims:     map[string]Claim{},
+		spaces:     map[string]space{},
+		users:      map[string]int32{},
+		classes:    map[string]Priority{}, priorities: map[int32]int{}, nominees: map[string]Pod{},
+		neighbors: neighbors{epoch: epochs.Add(1), namespaces: map[string]map[string]string{}, byKey: map[string]*group{}, rules: map[ruleKey]*boundRules{}},
 	}
 }
 
-// Gained counts the changes after which a Pod that was refused before may fit, or is to hear of
-// another reason.
-func (v *View) Gained() uint64 { return v.gained }
+// Generation counts the changes that may make an unschedulable Pod fit or change the reason why it
+// does not.
+func (v *View) Gained() uint64 { return v.generation }
 
-// Len tells how many nodes and placed Pods there are.
+// Len returns the number of nodes and placed Pods.
 func (v *View) Len() (nodes, pods int) {
 	for i := range v.nodes {
 		if v.nodes[i].known {
@@ -177,11 +177,11 @@ func (v *View) Len() (nodes, pods int) {
 	return nodes, len(v.pods)
 }
 
-// PutNode adds a node or replaces what was known of it. Its Pods stay.
+// PutNode adds or replaces a node. Its Pods are kept.
 func (v *View) PutNode(n Node) {
-	i := v.slotOf(n.Name)
+	i := v.slotFor(n.Name)
 	s, old := &v.slots[i], &v.nodes[i]
-	// What is left is what it had less what is used: of a node that is not known, 0.
+	// Free is capacity minus usage. The capacity of an unknown node is 0.
 	s.cpu, s.memory, s.disk, s.pods = s.cpu+n.CPU, s.memory+n.Memory, s.disk+n.Disk, s.pods+n.Pods
 	if old.known {
 		s.cpu, s.memory, s.disk, s.pods = s.cpu-old.CPU, s.memory-old.Memory, s.disk-old.Disk, s.pods-old.Pods
@@ -193,17 +193,16 @@ func (v *View) PutNode(n Node) {
 	old.Node, old.known = n, true
 	v.tally(&n, 1)
 	s.perCPU, s.perMemory, s.perPods = inverse(n.CPU), inverse(n.Memory), inverse(n.Pods)
-	s.mostPods = uint16(min(max(n.Pods, 0), 0xffff)) //nolint:gosec // bounded
+	s.maxPods = uint16(min(max(n.Pods, 0), 0xffff)) //nolint:gosec // bounded
 	s.zone = v.zones.get(n.Zone)
-	s.load = steps(n.Load)
+	s.load = loadStep(n.Load)
 	for _, image := range n.Images {
 		old.images = setBit(old.images, v.images.get(image))
 	}
-	v.gained++
+	v.generation++
 }
 
-// RemoveNode forgets a node. The Pods that are said to be on it stay until they
-// are removed themselves.
+// RemoveNode removes a node. Its Pods stay in the view until they are removed.
 func (v *View) RemoveNode(name string) {
 	i, ok := v.byName[name]
 	if !ok || !v.nodes[i].known {
@@ -214,64 +213,64 @@ func (v *View) RemoveNode(name string) {
 	v.forgetNode(i)
 	v.release(i)
 	v.axes = nil
-	v.gained++
+	v.generation++
 }
 
-// PutPod adds a Pod or replaces what was known of it. One that waits takes no
-// room: it is as if removed.
+// PutPod adds or replaces a Pod. A pending Pod uses no resources, so putting one is the same as
+// removing it.
 func (v *View) PutPod(p Pod) {
 	v.RemovePod(p.Key)
 	if p.Node == "" {
 		return
 	}
-	i := v.slotOf(p.Node)
-	at := p.Shape.at(i)
-	at.owner, at.leaving, at.labels = p.Owner, p.Leaving, p.Labels
-	at.bill = p.bill()
-	if at.rules.holds() && at.labels != nil {
+	i := v.slotFor(p.Node)
+	at := p.Shape.placement(i)
+	at.owner, at.terminating, at.labels = p.Owner, p.Leaving, p.Labels
+	at.quotaUsage = p.quotaUsage()
+	if at.rules.affectsOthers() && at.labels != nil {
 		v.bind(at.rules, at.labels)
 	}
 	priority, _ := v.Priority(p.Shape)
 	at.priority = priority.Value
-	v.rank(&at, 1)
+	v.countPriority(&at, 1)
 	v.pods[p.Key] = at
-	v.take(at)
-	if v.meet(&at, 1) {
-		v.gained++
+	v.allocate(at)
+	if v.updateGroups(&at, 1) {
+		v.generation++
 	}
 	if !p.Leaving {
-		v.own(p.Owner, i, 1)
+		v.countOwned(p.Owner, i, 1)
 	}
 }
 
-// at is what a Pod of the shape takes in a slot.
-func (s *Shape) at(slot int32) placed {
-	return placed{slot: slot, cpu: s.CPU, memory: s.Memory, disk: s.Disk, fresh: s.fresh, ports: s.Ports, claims: s.Claims, rules: s.Rules}
+// placement returns the resources that a Pod of the shape uses in a slot.
+func (s *Shape) placement(slot int32) placed {
+	return placed{slot: slot, cpu: s.CPU, memory: s.Memory, disk: s.Disk, newVolumeBytes: s.newVolumeBytes, ports: s.Ports, claims: s.Claims, rules: s.Rules}
 }
 
-// RemovePod forgets a Pod and gives its room back.
+// RemovePod removes a Pod and frees its resources.
 func (v *View) RemovePod(key string) {
 	at, ok := v.pods[key]
 	if !ok {
 		return
 	}
 	delete(v.pods, key)
-	v.give(at)
-	v.rank(&at, -1)
-	v.meet(&at, -1)
-	if !at.leaving {
-		v.own(at.owner, at.slot, -1)
+	v.deallocate(at)
+	v.countPriority(&at, -1)
+	v.updateGroups(&at, -1)
+	if !at.terminating {
+		v.countOwned(at.owner, at.slot, -1)
 	}
 	v.release(at.slot)
-	v.gained++
+	v.generation++
 }
 
-func (v *View) take(at placed) {
+func (v *View) allocate(at placed) {
 	s, n := &v.slots[at.slot], &v.nodes[at.slot]
 	s.cpu, s.memory, s.disk, s.pods = s.cpu-at.cpu, s.memory-at.memory, s.disk-at.disk, s.pods-1
 	n.pods++
-	n.fresh += at.fresh
-	v.charge(at.bill, 1)
+	n.newVolumeBytes += at.newVolumeBytes
+	v.charge(at.quotaUsage, 1)
 	v.use(at.claims, 1)
 	for _, port := range at.ports {
 		if n.ports == nil {
@@ -281,12 +280,12 @@ func (v *View) take(at placed) {
 	}
 }
 
-func (v *View) give(at placed) {
+func (v *View) deallocate(at placed) {
 	s, n := &v.slots[at.slot], &v.nodes[at.slot]
 	s.cpu, s.memory, s.disk, s.pods = s.cpu+at.cpu, s.memory+at.memory, s.disk+at.disk, s.pods+1
 	n.pods--
-	n.fresh -= at.fresh
-	v.charge(at.bill, -1)
+	n.newVolumeBytes -= at.newVolumeBytes
+	v.charge(at.quotaUsage, -1)
 	v.use(at.claims, -1)
 	for _, port := range at.ports {
 		if n.ports[port]--; n.ports[port] == 0 {
@@ -295,37 +294,37 @@ func (v *View) give(at placed) {
 	}
 }
 
-func (v *View) own(owner string, slot, by int32) {
+func (v *View) countOwned(owner string, slot, delta int32) {
 	if owner == "" {
 		return
 	}
-	in := v.owners[owner]
-	if in == nil {
-		in = map[int32]int32{}
-		v.owners[owner] = in
+	counts := v.owners[owner]
+	if counts == nil {
+		counts = map[int32]int32{}
+		v.owners[owner] = counts
 	}
-	if in[slot] += by; in[slot] == 0 {
-		delete(in, slot)
+	if counts[slot] += delta; counts[slot] == 0 {
+		delete(counts, slot)
 	}
-	if len(in) == 0 {
+	if len(counts) == 0 {
 		delete(v.owners, owner)
 	}
 }
 
-func (v *View) tally(n *Node, by int) {
+func (v *View) tally(n *Node, delta int) {
 	switch {
 	case !n.Ready, n.Cordoned, n.Unfit, n.Leaving:
 	case n.Slow:
-		v.slow += by
+		v.slow += delta
 	default:
-		v.sound += by
+		v.healthy += delta
 	}
 }
 
-// Sound tells how many nodes are ready, and neither fail nor are closed to new Pods.
-func (v *View) Sound() int { return v.sound }
+// Healthy returns the number of nodes that are ready, healthy and open to new Pods.
+func (v *View) Sound() int { return v.healthy }
 
-func (v *View) slotOf(name string) int32 {
+func (v *View) slotFor(name string) int32 {
 	if i, ok := v.byName[name]; ok {
 		return i
 	}
@@ -342,7 +341,7 @@ func (v *View) slotOf(name string) int32 {
 	return i
 }
 
-// release gives a slot back once neither a node nor a Pod needs it.
+// release frees a slot that no node or Pod needs.
 func (v *View) release(i int32) {
 	if n := &v.nodes[i]; !n.known && n.pods == 0 {
 		delete(v.byName, n.Name)
@@ -371,8 +370,8 @@ func inverse(n int64) float32 {
 	return float32(1 / float64(n))
 }
 
-// hash is FNV-1a with a final mix: alike on every machine and in every run, so
-// that ties break alike.
+// hash is FNV-1a with a final mix. It is deterministic across nodes and runs, so ties are always
+// broken the same way.
 func hash(s string) uint32 {
 	h := uint32(2166136261)
 	for i := range len(s) {
@@ -389,13 +388,13 @@ func mix(h uint32) uint32 {
 	return h ^ h>>16
 }
 
-// SetLoad says how busy a node is now, 0 to 1. It makes no refused Pod fit.
+// SetLoad sets a node's current load, from 0 to 1. It never makes an unschedulable Pod fit.
 func (v *View) SetLoad(name string, load float64) {
 	if i, ok := v.byName[name]; ok {
 		v.nodes[i].Load = load
-		v.slots[i].load = steps(load)
+		v.slots[i].load = loadStep(load)
 	}
 }
 
-// steps tells loads apart coarsely: what differs less than that is noise.
-func steps(load float64) uint8 { return uint8(min(max(load, 0), 1) * 7) }
+// loadStep quantizes a load. Smaller differences are noise.
+func loadStep(load float64) uint8 { return uint8(min(max(load, 0), 1) * 7) }

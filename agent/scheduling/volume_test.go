@@ -22,41 +22,43 @@ func TestAPodGoesWhereTheDataOfItsClaimsIs(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	place("0/3 nodes fit: 3 unable to serve its claim (there is no persistentvolumeclaim default/data)")
-	gained := v.Gained()
+	place("0/3 nodes fit: 3 blocked by an unavailable claim (persistentvolumeclaim default/data not found)")
+	generation := v.Gained()
 	v.PutClaim("default/data", Claim{})
-	if v.Gained() == gained {
-		t.Error("nothing is tried again once there is the claim")
+	if v.Gained() == generation {
+		t.Error("adding the claim did not change the generation")
 	}
 	place("n*")
 	v.PutClaim("default/data", Claim{Waits: "waits for a volume"})
-	place("0/3 nodes fit: 3 unable to serve its claim (persistentvolumeclaim default/data waits for a volume)")
+	place("0/3 nodes fit: 3 blocked by an unavailable claim (persistentvolumeclaim default/data waits for a volume)")
 	v.PutClaim("default/data", Claim{Node: "n2", Alone: true})
 	place("n2")
 	v.PutPod(Pod{Key: "default/old", Shape: shape, Node: "n2", Leaving: true})
-	place("0/3 nodes fit: 2 without its data (persistentvolumeclaim default/data has it on n2), 1 with its claim in use (persistentvolumeclaim default/data is ReadWriteOncePod, " +
+	place("0/3 nodes fit: 2 without the volume's data (persistentvolumeclaim default/data is on n2), " +
+		"1 blocked by a claim in use (persistentvolumeclaim default/data is ReadWriteOncePod, " +
 		`and pod default/old uses it; to share it: skein patch pvc data -n default -p '{"spec":{"accessModes":["ReadWriteOnce"]}}')`)
 	v.RemovePod("default/old")
 	place("n2")
 	v.RemoveNode("n2")
-	place("0/2 nodes fit: 2 without its data (persistentvolumeclaim default/data has it on n2, which is not in the cluster)")
+	place("0/2 nodes fit: 2 without the volume's data (persistentvolumeclaim default/data is on n2, " +
+		"which is not in the cluster)")
 	v.RemoveClaim("default/data")
-	place("0/2 nodes fit: 2 unable to serve its claim*")
+	place("0/2 nodes fit: 2 blocked by an unavailable claim*")
 }
 
 func TestAPodOfTheSameDeploymentIsToldToBeOnlyOne(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Pods: 10, Ready: true})
 	v.PutClaim("default/data", Claim{Node: "n1", Alone: true})
-	of := func(app, hash string) *Labels {
+	podLabels := func(app, hash string) *Labels {
 		return &Labels{Namespace: "default", Set: map[string]string{"app": app, "pod-template-hash": hash}}
 	}
 	shape := &Shape{Claims: []string{"default/data"}}
-	v.PutPod(Pod{Key: "default/db-a", Shape: shape, Node: "n1", Labels: of("db", "a")})
-	for app, want := range map[string]string{"db": "the strategy Recreate", "dump": "to share it"} {
-		c := Choose(v, []Pod{{Key: "default/other", Shape: shape, Labels: of(app, "b")}})[0]
+	v.PutPod(Pod{Key: "default/db-a", Shape: shape, Node: "n1", Labels: podLabels("db", "a")})
+	for app, want := range map[string]string{"db": "the Recreate strategy", "dump": "to share it"} {
+		c := Choose(v, []Pod{{Key: "default/other", Shape: shape, Labels: podLabels(app, "b")}})[0]
 		if c.Refused == nil || !strings.Contains(c.Refused.String(), "pod default/db-a uses it; ") || !strings.Contains(c.Refused.String(), want) {
-			t.Errorf("a Pod of %s is told %v, want %q", app, c.Refused, want)
+			t.Errorf("refusal for a Pod of %s = %v, want %q", app, c.Refused, want)
 		}
 	}
 }
@@ -70,7 +72,7 @@ func TestANodeThatComesAndGoesIsHeldBackOnlyWhereOthersWillDo(t *testing.T) {
 	v.PutClaim("default/new", Claim{})
 	for claim, want := range map[string]string{"default/data": "n1", "default/new": "n2"} {
 		if got := Choose(v, []Pod{{Key: "default/db", Shape: &Shape{Claims: []string{claim}}}})[0]; got.Node != want {
-			t.Errorf("a Pod with %s goes to %q, want %s: %v", claim, got.Node, want, got.Refused)
+			t.Errorf("a Pod with %s went to %q, want %s: %v", claim, got.Node, want, got.Refused)
 		}
 	}
 }
@@ -86,28 +88,30 @@ func TestAPodHearsWhatBecameOfTheNodeWithItsData(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	refused("0/2 nodes fit: 1 not ready, 1 without its data (persistentvolumeclaim default/data has it on n2, which is not ready)")
-	gained := v.Gained()
+	refused("0/2 nodes fit: 1 not ready, 1 without the volume's data (persistentvolumeclaim " +
+		"default/data is on n2, which is not ready)")
+	generation := v.Gained()
 	v.RemoveNode("n2")
-	if v.Gained() == gained {
-		t.Error("a Pod that was refused is not told that the node is gone")
+	if v.Gained() == generation {
+		t.Error("removing the node did not change the generation")
 	}
-	refused("0/1 nodes fit: 1 without its data (persistentvolumeclaim default/data has it on n2, which is not in the cluster)")
+	refused("0/1 nodes fit: 1 without the volume's data (persistentvolumeclaim default/data is on n2, " +
+		"which is not in the cluster)")
 }
 
 func TestAPodWaitsForTheClaimThatIsMadeForItAlone(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Disk: 1 << 30, Pods: 10, Ready: true})
 	pod := Pod{Key: "default/web", Shape: &Shape{Claims: []string{"default/web-tmp" + OwnClaim}}}
-	if got := v.Refuse(pod).String(); !strings.Contains(got, "persistentvolumeclaim default/web-tmp is about to be made for it") {
-		t.Errorf("before it is made: %q", got)
+	if got := v.Refuse(pod).String(); !strings.Contains(got, "persistentvolumeclaim default/web-tmp has not been created yet") {
+		t.Errorf("refusal before the claim exists = %q", got)
 	}
 	v.PutClaim("default/web-tmp", Claim{})
-	if got := v.Refuse(pod).String(); !strings.Contains(got, "default/web-tmp, which is not the Pod's own") {
-		t.Errorf("with another of its name: %q", got)
+	if got := v.Refuse(pod).String(); !strings.Contains(got, "default/web-tmp exists but is not owned by the Pod") {
+		t.Errorf("refusal with a conflicting claim = %q", got)
 	}
 	v.PutClaim("default/web-tmp"+OwnClaim, Claim{})
 	if got := v.Refuse(pod); got != nil {
-		t.Errorf("once it is there: %v", got)
+		t.Errorf("refusal after the claim was created = %v, want nil", got)
 	}
 }

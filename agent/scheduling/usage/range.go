@@ -7,34 +7,32 @@ import (
 	"strings"
 )
 
-// A Container is what one of a Pod says that it takes: of each resource but Pods, 0 where it says
-// nothing.
+// Container holds the requests and limits of one container. Unset values are 0, and Pods is unused.
 type Container struct {
 	Name string
 	Says Amounts
 }
 
-// A Range bounds what a container, or a Pod, of a namespace may take of a resource. What is 0 bounds
-// nothing.
+// Range bounds one resource of each container or Pod in a namespace. A zero field imposes no bound.
 type Range struct {
-	Resource      // what is requested of it; the limit goes with it
-	PerPod   bool // of all containers of a Pod together, not of each
+	Resource      // the request resource; the range also covers its limit
+	PerPod   bool // applies to the Pod's total, not to each container
 	Min, Max int64
-	Ratio    float64 // how many times its request a limit may be
+	Ratio    float64 // maximum ratio of limit to request
 }
 
-// limit is what bounds the use of what r requests.
+// limit returns the limit resource that corresponds to the request resource r.
 func (r Resource) limit() Resource { return r + LimitsCPU - RequestsCPU }
 
-// Bare is the name of a resource as containers have it: "memory".
+// Bare returns the resource's name as used in a container spec, such as "memory".
 func (r Resource) Bare() string {
 	_, name, _ := strings.Cut(r.String(), ".")
 	return name
 }
 
-// Ranges are what the LimitRanges of namespaces allow. The zero value allows everything.
+// Ranges holds the LimitRanges of all namespaces. The zero value allows everything.
 type Ranges struct {
-	all map[string][]limitRange // by namespace, in the order of their names
+	all map[string][]limitRange // by namespace, sorted by name
 }
 
 type limitRange struct {
@@ -42,7 +40,7 @@ type limitRange struct {
 	ranges []Range
 }
 
-// Put adds a LimitRange or replaces the one of its name.
+// Put adds or replaces a LimitRange.
 func (l *Ranges) Put(namespace, name string, ranges []Range) {
 	l.Remove(namespace, name)
 	if l.all == nil {
@@ -53,7 +51,7 @@ func (l *Ranges) Put(namespace, name string, ranges []Range) {
 	l.all[namespace] = all
 }
 
-// Remove forgets a LimitRange, and tells whether there was one.
+// Remove removes a LimitRange and reports whether it existed.
 func (l *Ranges) Remove(namespace, name string) bool {
 	all := l.all[namespace]
 	i := slices.IndexFunc(all, func(r limitRange) bool { return r.name == name })
@@ -68,15 +66,15 @@ func (l *Ranges) Remove(namespace, name string) bool {
 	return true
 }
 
-// Empty tells whether there is no LimitRange at all.
+// Empty reports whether there are no LimitRanges.
 func (l *Ranges) Empty() bool { return len(l.all) == 0 }
 
-// Refuse says why a namespace may not have a Pod that takes this; empty: it may.
+// Refuse returns why a LimitRange of the namespace rejects p, or "" if none does.
 func (l *Ranges) Refuse(namespace string, p *Pod) string {
-	for _, one := range l.all[namespace] {
-		for i := range one.ranges {
-			if why := one.ranges[i].refuse(p); why != "" {
-				return "limitrange \"" + one.name + "\" of its namespace " + namespace + " " + why
+	for _, lr := range l.all[namespace] {
+		for i := range lr.ranges {
+			if why := lr.ranges[i].refuse(p); why != "" {
+				return "limitrange \"" + lr.name + `" in namespace ` + namespace + " " + why
 			}
 		}
 	}
@@ -85,19 +83,20 @@ func (l *Ranges) Refuse(namespace string, p *Pod) string {
 
 func (r *Range) refuse(p *Pod) string {
 	if r.PerPod {
-		return r.against("a Pod", "its containers", &p.Takes)
+		return r.check("a Pod", "its containers", &p.Takes)
 	}
 	for i := range p.Containers {
-		if why := r.against("a container", "container "+p.Containers[i].Name, &p.Containers[i].Says); why != "" {
+		if why := r.check("a container", "container "+p.Containers[i].Name, &p.Containers[i].Says); why != "" {
 			return why
 		}
 	}
 	return ""
 }
 
-// against says what of an amount is out of the range. who has it is one of what.
-func (r *Range) against(what, who string, says *Amounts) string {
-	request, limit := says[r.Resource], says[r.limit()]
+// check describes how amounts violate the range, or returns "". kind is "a Pod" or "a container",
+// and subject names what has the amounts.
+func (r *Range) check(kind, subject string, amounts *Amounts) string {
+	request, limit := amounts[r.Resource], amounts[r.limit()]
 	add := func(r Resource) string { return " sets none: add " + r.Field() }
 	if r.PerPod {
 		add = func(r Resource) string { return " set none: add " + r.Field() }
@@ -105,19 +104,19 @@ func (r *Range) against(what, who string, says *Amounts) string {
 	has := map[bool]string{true: " have ", false: " has "}[r.PerPod]
 	switch {
 	case r.Min > 0 && request < r.Min:
-		text := "wants " + what + " to request at least " + r.Text(r.Min) + " of " + r.Bare() + ", and " + who
+		text := "requires " + kind + " to request at least " + r.Text(r.Min) + " of " + r.Bare() + ", but " + subject
 		if request == 0 {
 			return text + add(r.Resource)
 		}
 		return text + has + r.Text(request)
 	case r.Max > 0 && (limit == 0 || max(request, limit) > r.Max):
-		text := "allows " + what + " at most " + r.Text(r.Max) + " of " + r.Bare() + ", and " + who
+		text := "allows " + kind + " at most " + r.Text(r.Max) + " of " + r.Bare() + ", but " + subject
 		if limit == 0 && request <= r.Max {
 			return text + add(r.limit())
 		}
-		return text + map[bool]string{true: " take ", false: " takes "}[r.PerPod] + r.Text(max(request, limit))
+		return text + map[bool]string{true: " specify ", false: " specifies "}[r.PerPod] + r.Text(max(request, limit))
 	case r.Ratio > 0 && (request == 0 || limit == 0 || float64(limit) > r.Ratio*float64(request)):
-		text := fmt.Sprintf("allows %s a limit of %s of at most %g times its request, and %s", what, r.Bare(), r.Ratio, who)
+		text := fmt.Sprintf("allows %s a %s limit of at most %g times its request, but %s", kind, r.Bare(), r.Ratio, subject)
 		switch {
 		case request == 0:
 			return text + add(r.Resource)

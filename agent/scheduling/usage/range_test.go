@@ -8,7 +8,7 @@ func TestRefusalNamesTheLimitRangeAndTheContainer(t *testing.T) {
 		{Resource: RequestsMemory, Min: 64 << 20, Max: 2 << 30, Ratio: 4},
 		{Resource: RequestsCPU, PerPod: true, Max: 2000},
 	})
-	const by = `limitrange "team" of its namespace shop `
+	const prefix = `limitrange "team" in namespace shop `
 	memory := func(request, limit int64) []Container {
 		return []Container{{"side", Amounts{RequestsMemory: 1 << 30, LimitsMemory: 1 << 30}}, {"web", Amounts{RequestsMemory: request << 20, LimitsMemory: limit << 20}}}
 	}
@@ -17,18 +17,20 @@ func TestRefusalNamesTheLimitRangeAndTheContainer(t *testing.T) {
 		pod  Pod
 		want string
 	}{
-		"within":            {Pod{Takes: cpu, Containers: memory(512, 2048)}, ""},
-		"too little":        {Pod{Takes: cpu, Containers: memory(32, 64)}, by + "wants a container to request at least 64Mi of memory, and container web has 32Mi"},
-		"nothing":           {Pod{Takes: cpu, Containers: memory(0, 0)}, by + "wants a container to request at least 64Mi of memory, and container web sets none: add resources.requests.memory"},
-		"too high a limit":  {Pod{Takes: cpu, Containers: memory(1024, 3072)}, by + "allows a container at most 2Gi of memory, and container web takes 3Gi"},
-		"too much":          {Pod{Takes: cpu, Containers: memory(3072, 3072)}, by + "allows a container at most 2Gi of memory, and container web takes 3Gi"},
-		"no limit":          {Pod{Takes: cpu, Containers: memory(1024, 0)}, by + "allows a container at most 2Gi of memory, and container web sets none: add resources.limits.memory"},
-		"far above":         {Pod{Takes: cpu, Containers: memory(256, 2048)}, by + "allows a container a limit of memory of at most 4 times its request, and container web has a limit of 2Gi and a request of 256Mi"},
-		"together too much": {Pod{Takes: Amounts{RequestsCPU: 1000, LimitsCPU: 2500}, Containers: memory(1024, 1024)}, by + "allows a Pod at most 2 of cpu, and its containers take 2500m"},
+		"within":     {Pod{Takes: cpu, Containers: memory(512, 2048)}, ""},
+		"too little": {Pod{Takes: cpu, Containers: memory(32, 64)}, prefix + "requires a container to request at least 64Mi of memory, but container web has 32Mi"},
+		"nothing": {Pod{Takes: cpu, Containers: memory(0, 0)}, prefix + "requires a container to request at least 64Mi of memory, but container web sets none: add " +
+			"resources.requests.memory"},
+		"too high a limit": {Pod{Takes: cpu, Containers: memory(1024, 3072)}, prefix + "allows a container at most 2Gi of memory, but container web specifies 3Gi"},
+		"too much":         {Pod{Takes: cpu, Containers: memory(3072, 3072)}, prefix + "allows a container at most 2Gi of memory, but container web specifies 3Gi"},
+		"no limit":         {Pod{Takes: cpu, Containers: memory(1024, 0)}, prefix + "allows a container at most 2Gi of memory, but container web sets none: add resources.limits.memory"},
+		"ratio too high": {Pod{Takes: cpu, Containers: memory(256, 2048)}, prefix + "allows a container a memory limit of at most 4 times its request, but container web has a " +
+			"limit of 2Gi and a request of 256Mi"},
+		"Pod total too high": {Pod{Takes: Amounts{RequestsCPU: 1000, LimitsCPU: 2500}, Containers: memory(1024, 1024)}, prefix + "allows a Pod at most 2 of cpu, but its containers specify 2500m"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := l.Refuse("shop", &tt.pod); got != tt.want {
-				t.Errorf("%q, want %q", got, tt.want)
+				t.Errorf("got %q, want %q", got, tt.want)
 			}
 			if got := l.Refuse("other", &tt.pod); got != "" {
 				t.Errorf("refused without a LimitRange: %q", got)
@@ -36,6 +38,6 @@ func TestRefusalNamesTheLimitRangeAndTheContainer(t *testing.T) {
 		})
 	}
 	if l.Remove("shop", "team"); !l.Empty() || l.Refuse("shop", &Pod{Containers: memory(0, 0)}) != "" {
-		t.Error("it refuses Pods after it was removed")
+		t.Error("a removed LimitRange still rejects Pods")
 	}
 }

@@ -2,7 +2,7 @@ package usage
 
 import "strconv"
 
-// Text writes an amount of a resource as manifests do, and exactly: "1500m", "512Mi".
+// Text formats an amount of r exactly, in manifest notation: "1500m", "512Mi".
 func (r Resource) Text(n int64) string {
 	switch r {
 	case Pods:

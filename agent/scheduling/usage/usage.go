@@ -1,5 +1,6 @@
-// Package usage owns what the Pods of a namespace take of its quotas and what its LimitRanges allow
-// each, and says why one more would be too much. Which Pods count it leaves to package place, and what they take to whoever reads manifests.
+// Package usage tracks the quota usage of each namespace's Pods, checks Pods against LimitRanges,
+// and explains why a Pod is rejected. Package scheduling decides which Pods count, and the caller
+// computes their usage from their specs.
 package usage
 
 import (
@@ -8,10 +9,10 @@ import (
 	"strings"
 )
 
-// A Resource is what a quota bounds of Pods.
+// Resource is a Pod resource that a quota can limit.
 type Resource int
 
-// The resources, by the names that Kubernetes' quotas have for them.
+// The resources, named as in Kubernetes quotas.
 const (
 	Pods Resource = iota
 	RequestsCPU
@@ -30,7 +31,8 @@ var names = [resources]string{
 
 func (r Resource) String() string { return names[r] }
 
-// Named finds a resource by its name in a quota; "cpu" alone is what is requested of it.
+// Named returns the resource with the given quota name. A bare name such as "cpu" means the
+// request.
 func Named(name string) (Resource, bool) {
 	switch name {
 	case "cpu", "memory", "ephemeral-storage":
@@ -40,42 +42,42 @@ func Named(name string) (Resource, bool) {
 	return Resource(i), i >= 0
 }
 
-// Amounts are how much of each resource: Pods, thousandths of a core, bytes.
+// Amounts holds an amount of each resource, in Pods, millicores or bytes.
 type Amounts [resources]int64
 
-// A Pod is what one takes of the quotas of its namespace. Many share one, so nobody may change it.
+// Pod is a Pod's quota usage. Many Pods share one value, so it must not be modified.
 type Pod struct {
 	Takes Amounts
-	// Unset names, for each resource, a container that does not say how much it takes; empty: all do.
+	// Unset names, for each resource, a container that does not specify it. It is empty if all do.
 	Unset      [resources]string
 	Containers []Container
-	BestEffort bool   // none of its containers requests or limits anything
-	Ends       bool   // it has a deadline
-	Class      string // of its priority
+	BestEffort bool   // no container has any request or limit
+	Ends       bool   // it has an active deadline
+	Class      string // PriorityClass name
 }
 
-// Equal tells whether two Pods take the same.
+// Equal reports whether two Pods have the same usage.
 func (p *Pod) Equal(o *Pod) bool {
 	return p == o || p != nil && o != nil && p.Takes == o.Takes && p.BestEffort == o.BestEffort && p.Ends == o.Ends && p.Class == o.Class && slices.Equal(p.Containers, o.Containers)
 }
 
-// A Bound is how much of a resource the Pods of a namespace may take together.
+// Bound is the limit on a namespace's total usage of one resource.
 type Bound struct {
 	Resource
 	Hard int64
 }
 
-// A Quota bounds what the Pods of a namespace take.
+// Quota limits the total usage of a namespace's Pods.
 type Quota struct {
 	Name   string
 	Bounds []Bound
-	Covers func(*Pod) bool // nil: it covers every Pod
+	Covers func(*Pod) bool // if nil, the quota covers every Pod
 }
 
 func (q *Quota) covers(p *Pod) bool { return q.Covers == nil || q.Covers(p) }
 
-// Missing names all that a quota bounds and containers of a Pod do not say of themselves; empty: they
-// say it all.
+// Missing describes the resources that the quota limits but p's containers do not specify. It
+// returns "" if there are none.
 func (q *Quota) Missing(namespace string, p *Pod) string {
 	var unset []Resource
 	for _, b := range q.Bounds {
@@ -86,18 +88,18 @@ func (q *Quota) Missing(namespace string, p *Pod) string {
 	if len(unset) == 0 || !q.covers(p) {
 		return ""
 	}
-	var lacks []string
+	var problems []string
 	for i := range p.Containers {
 		c := &p.Containers[i]
-		if own := slices.DeleteFunc(slices.Clone(unset), func(r Resource) bool { return c.Says[r] != 0 }); len(own) > 0 {
-			lacks = append(lacks, "container "+c.Name+" sets "+map[bool]string{true: "none", false: "not all"}[len(own) == len(unset)]+": add "+listed(own, Resource.Field))
+		if missing := slices.DeleteFunc(slices.Clone(unset), func(r Resource) bool { return c.Says[r] != 0 }); len(missing) > 0 {
+			problems = append(problems, "container "+c.Name+" sets "+map[bool]string{true: "none", false: "only some"}[len(missing) == len(unset)]+": add "+joinNames(missing, Resource.Field))
 		}
 	}
-	return "quota \"" + q.Name + "\" of its namespace " + namespace + " bounds " + listed(unset, Resource.String) + ", and " + strings.Join(lacks, "; ")
+	return "quota \"" + q.Name + `" in namespace ` + namespace + " constrains " + joinNames(unset, Resource.String) + ", but " + strings.Join(problems, "; ")
 }
 
-// listed writes "a, b and c".
-func listed(all []Resource, name func(Resource) string) string {
+// joinNames formats a list as "a, b and c".
+func joinNames(all []Resource, name func(Resource) string) string {
 	text := name(all[0])
 	for i, r := range all[1:] {
 		text += map[bool]string{true: " and ", false: ", "}[i == len(all)-2] + name(r)
@@ -105,9 +107,9 @@ func listed(all []Resource, name func(Resource) string) string {
 	return text
 }
 
-// A Ledger has the quotas of namespaces, and what their Pods take of them. The zero value has none.
+// Ledger holds the quotas of all namespaces and their usage. The zero value has no quotas.
 type Ledger struct {
-	quotas map[string][]entry // by namespace, in the order of their names
+	quotas map[string][]entry // by namespace, sorted by name
 }
 
 type entry struct {
@@ -115,10 +117,10 @@ type entry struct {
 	used Amounts
 }
 
-// Empty tells whether there is no quota at all.
+// Empty reports whether there are no quotas.
 func (l *Ledger) Empty() bool { return len(l.quotas) == 0 }
 
-// Put adds a quota or replaces the one of its name. pods are those that count in its namespace.
+// Put adds or replaces a quota. pods yields the Pods that count in the namespace.
 func (l *Ledger) Put(namespace string, q Quota, pods func(yield func(*Pod) bool)) {
 	l.Remove(namespace, q.Name)
 	e := entry{Quota: q}
@@ -133,7 +135,7 @@ func (l *Ledger) Put(namespace string, q Quota, pods func(yield func(*Pod) bool)
 	l.quotas[namespace] = all
 }
 
-// Remove forgets a quota, and tells whether there was one.
+// Remove removes a quota and reports whether it existed.
 func (l *Ledger) Remove(namespace, name string) bool {
 	all := l.quotas[namespace]
 	i := slices.IndexFunc(all, func(e entry) bool { return e.Name == name })
@@ -148,24 +150,24 @@ func (l *Ledger) Remove(namespace, name string) bool {
 	return true
 }
 
-// Add counts a Pod in its namespace, or, with by -1, no longer.
-func (l *Ledger) Add(namespace string, p *Pod, by int64) {
+// Add adds a Pod's usage to its namespace, or subtracts it if sign is -1.
+func (l *Ledger) Add(namespace string, p *Pod, sign int64) {
 	all := l.quotas[namespace]
 	for i := range all {
-		all[i].add(p, by)
+		all[i].add(p, sign)
 	}
 }
 
-func (e *entry) add(p *Pod, by int64) {
+func (e *entry) add(p *Pod, sign int64) {
 	if !e.covers(p) {
 		return
 	}
 	for r := range e.used {
-		e.used[r] += by * p.Takes[r]
+		e.used[r] += sign * p.Takes[r]
 	}
 }
 
-// Used is what the Pods of a namespace take of one of its quotas.
+// Used returns the current usage of a quota in a namespace.
 func (l *Ledger) Used(namespace, name string) (out Amounts) {
 	for i := range l.quotas[namespace] {
 		if e := &l.quotas[namespace][i]; e.Name == name {
@@ -175,7 +177,7 @@ func (l *Ledger) Used(namespace, name string) (out Amounts) {
 	return out
 }
 
-// Refuse says why a namespace may not have one more Pod; empty: it may.
+// Refuse returns why the namespace's quotas reject one more Pod, or "" if they do not.
 func (l *Ledger) Refuse(namespace string, p *Pod) string {
 	all := l.quotas[namespace]
 	for i := range all {
@@ -187,16 +189,16 @@ func (l *Ledger) Refuse(namespace string, p *Pod) string {
 			continue
 		}
 		for _, b := range e.Bounds {
-			if takes := p.Takes[b.Resource]; takes > 0 && e.used[b.Resource]+takes > b.Hard {
-				return tooMuch(namespace, e, b, takes)
+			if need := p.Takes[b.Resource]; need > 0 && e.used[b.Resource]+need > b.Hard {
+				return exceededMessage(namespace, e, b, need)
 			}
 		}
 	}
 	return ""
 }
 
-// Remedy is the smallest change after which the quotas of a namespace have room for one more Pod. It
-// is empty if they have.
+// Remedy returns the smallest change that makes room for one more Pod in the namespace's quotas, or
+// "" if they have room.
 func (l *Ledger) Remedy(namespace string, p *Pod) string {
 	var raise []string
 	for i := range l.quotas[namespace] {
@@ -206,10 +208,10 @@ func (l *Ledger) Remedy(namespace string, p *Pod) string {
 		}
 		for _, b := range e.Bounds {
 			if p.Unset[b.Resource] != "" {
-				return "set that in the container, or give the namespace a LimitRange with a default"
+				return "set it in the container, or add a LimitRange with a default to the namespace"
 			}
-			if takes := p.Takes[b.Resource]; takes > 0 && e.used[b.Resource]+takes > b.Hard {
-				raise = append(raise, b.String()+" of quota \""+e.Name+"\" to "+b.Text(e.used[b.Resource]+takes))
+			if need := p.Takes[b.Resource]; need > 0 && e.used[b.Resource]+need > b.Hard {
+				raise = append(raise, b.String()+" of quota \""+e.Name+"\" to "+b.Text(e.used[b.Resource]+need))
 			}
 		}
 	}
@@ -219,26 +221,26 @@ func (l *Ledger) Remedy(namespace string, p *Pod) string {
 	return "raise " + strings.Join(raise, " and ")
 }
 
-// Exceeded tells whether a Pod takes of a quota that has less than is taken.
+// Exceeded reports whether p uses a resource whose quota is exceeded.
 func (l *Ledger) Exceeded(namespace string, p *Pod) bool {
 	return slices.ContainsFunc(l.quotas[namespace], func(e entry) bool {
 		return e.covers(p) && slices.ContainsFunc(e.Bounds, func(b Bound) bool { return p.Takes[b.Resource] > 0 && e.used[b.Resource] > b.Hard })
 	})
 }
 
-func tooMuch(namespace string, e *entry, b Bound, takes int64) string {
-	of := "quota \"" + e.Name + "\": "
+func exceededMessage(namespace string, e *entry, b Bound, need int64) string {
+	quota := "quota \"" + e.Name + "\" in namespace " + namespace
 	used, hard := b.Text(e.used[b.Resource]), b.Text(b.Hard)
 	switch {
 	case b.Resource == Pods:
-		return "its namespace " + namespace + " has used up " + of + used + " of " + hard + " Pods"
-	case takes > b.Hard:
-		return "it takes more than its namespace " + namespace + " may by " + of + b.Text(takes) + " " + b.String() + ", of " + hard
+		return quota + " is used up: " + used + " of " + hard + " Pods"
+	case need > b.Hard:
+		return quota + " is too small: it allows " + hard + " " + b.String() + ", and the Pod needs " + b.Text(need)
 	}
-	return "its namespace " + namespace + " has too little left of " + of + used + " of " + hard + " " + b.String() + " are taken, and it takes " + b.Text(takes)
+	return quota + " would be exceeded: " + used + " of " + hard + " " + b.String() + " is used, and the Pod needs " + b.Text(need)
 }
 
-// Field is the line of a container that says how much of a resource it takes.
+// Field returns the path of the container field that specifies r.
 func (r Resource) Field() string {
 	list, name, _ := strings.Cut(r.String(), ".")
 	return "resources." + list + "." + name
