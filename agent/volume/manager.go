@@ -21,7 +21,7 @@ import (
 
 // Config holds the dependencies of a Manager.
 type Config struct {
-	Name    string             // of this node
+	Name    string             // this node's name
 	Store   Store              // nil if the node keeps no replicas
 	Replica volumecopy.Replica // the node's local state
 	Pods    volumecopy.Pods
@@ -31,8 +31,8 @@ type Config struct {
 	ReportCopies func(ctx context.Context, copies []*skeinv1.CopyReport) error
 	// ReportDisk sends the leader what is on this node's disk. It returns the generations of the
 	// volumes that other nodes own.
-	ReportDisk func(ctx context.Context, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error)
-	// Prepare makes an image available on this node.
+	ReportDisk func(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error)
+	// Prepare pulls an image to this node.
 	Prepare func(ctx context.Context, reference, digest string) error
 	// DiskUsed returns the fraction of the disk that is in use, from 0 to 1.
 	DiskUsed func() float64
@@ -46,7 +46,7 @@ type Manager struct {
 	copier *volumecopy.Copier // nil if cfg.Store is nil
 }
 
-var errNoCopies = errors.New("this machine keeps no copies")
+var errNoCopies = errors.New("this node does not store replicas")
 
 // New returns a Manager that is ready to run.
 func New(cfg Config) *Manager {
@@ -76,7 +76,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Take receives a replica of a volume from its owner over conn.
+// Receive receives a replica of a volume from its owner over conn.
 func (m *Manager) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
 	if m.copier == nil {
 		return errNoCopies
@@ -84,19 +84,19 @@ func (m *Manager) Take(ctx context.Context, from, id string, generation int64, i
 	return m.copier.Take(ctx, from, id, generation, images, conn)
 }
 
-// CopyNow makes the node that owns a volume update its replicas, and calls tell with the progress.
-func (m *Manager) CopyNow(ctx context.Context, node, id string, tell func(*skeinv1.CopyVolumeResponse) error) error {
+// CopyNow makes the node that owns a volume update its replicas, and calls progress with updates.
+func (m *Manager) CopyNow(ctx context.Context, node, id string, progress func(*skeinv1.CopyVolumeResponse) error) error {
 	if node == m.cfg.Name {
 		if m.copier == nil {
 			return errNoCopies
 		}
-		return m.copier.Now(ctx, id, tell)
+		return m.copier.Now(ctx, id, progress)
 	}
 	stream, err := m.cfg.Peer(node).CopyNow(ctx, &skeinv1.CopyNowRequest{Volume: id})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // it has ended, or nobody waits for it
+	defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
 	for {
 		msg, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
@@ -105,13 +105,14 @@ func (m *Manager) CopyNow(ctx context.Context, node, id string, tell func(*skein
 		if err != nil {
 			return err
 		}
-		if err := tell(msg); err != nil {
+		if err := progress(msg); err != nil {
 			return err
 		}
 	}
 }
 
-// RemoveAside removes what an earlier owner of a volume has left on this machine, and has the leader know.
+// RemoveQuarantined deletes quarantined data that this node kept from when it owned a volume, and
+// notifies the leader.
 func (m *Manager) RemoveAside(ctx context.Context, id, name string) error {
 	volumes := m.cfg.Store
 	if volumes == nil {
@@ -120,26 +121,26 @@ func (m *Manager) RemoveAside(ctx context.Context, id, name string) error {
 	if err := volumes.Replicas().RemoveAside(id, name); err != nil {
 		return err
 	}
-	own, err := volumes.Owned()
+	owned, err := volumes.Owned()
 	if err != nil {
 		return err
 	}
-	left, err := placedVolumes{volumes}.Asides(time.Time{})
+	quarantined, err := placedVolumes{volumes}.Asides(time.Time{})
 	if err != nil {
 		return err
 	}
-	_, err = m.reportDisk(ctx, &skeinv1.PlaceVolumesRequest{Volumes: own, Asides: left})
+	_, err = m.reportDisk(ctx, &skeinv1.PlaceVolumesRequest{Volumes: owned, Asides: quarantined})
 	return err
 }
 
-// sendCopy opens a connection to where a node takes a copy of a volume of this one.
+// sendCopy opens a connection over which node receives a replica of a local volume.
 func (m *Manager) sendCopy(ctx context.Context, node, id string, generation int64, images map[string]string) (io.ReadWriteCloser, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := m.cfg.Peer(node).TakeCopy(ctx)
 	if err == nil {
 		err = stream.Send(&skeinv1.TakeCopyRequest{Volume: id, Generation: generation, Images: images})
 	}
-	if err != nil && !errors.Is(err, io.EOF) { // after an EOF the first read tells why
+	if err != nil && !errors.Is(err, io.EOF) { // after EOF, the first read returns the cause
 		cancel()
 		return nil, err
 	}
@@ -154,26 +155,27 @@ func (m *Manager) sendCopy(ctx context.Context, node, id string, generation int6
 	}), nil
 }
 
-// reportPatience is how long the leader may take to write down what it is told of copies.
-const reportPatience = 10 * time.Second
+// reportTimeout bounds how long the leader may take to record a report.
+const reportTimeout = 10 * time.Second
 
 func (m *Manager) reportCopies(ctx context.Context, copies []*skeinv1.CopyReport) error {
-	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	return m.cfg.ReportCopies(ctx, copies)
 }
 
-// reportDisk adds the volumes' origins and the inventory of replicas to has, and sends it to the leader.
-func (m *Manager) reportDisk(ctx context.Context, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+// reportDisk adds the volumes' origins and the inventory of replicas to req, and sends it to the
+// leader.
+func (m *Manager) reportDisk(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	origins, err := placedVolumes{m.cfg.Store}.origins(has.GetVolumes())
+	origins, err := placedVolumes{m.cfg.Store}.origins(req.GetVolumes())
 	if err != nil {
 		return nil, err
 	}
-	has.Origins = origins
-	if has.Inventory, err = (placedVolumes{m.cfg.Store}).inventory(); err != nil {
+	req.Origins = origins
+	if req.Inventory, err = (placedVolumes{m.cfg.Store}).inventory(); err != nil {
 		m.cfg.Logger.Warn("cannot list the replicas on this node", "err", err) // the rest of the report is valid
 	}
-	return m.cfg.ReportDisk(ctx, has)
+	return m.cfg.ReportDisk(ctx, req)
 }

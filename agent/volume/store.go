@@ -12,19 +12,19 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A Store is a VolumeStore whose machine keeps copies of others' volumes, and has its own copied.
+// Store is a volume store that supports replication in both directions.
 type Store interface {
 	volumecopy.Volumes
 	// Volumes lists the volumes on the disk, and whether the claim of each was deleted.
 	Volumes() (deleted map[string]bool, err error)
-	// Yield gives way to the owner of a generation.
+	// Yield gives up the local volume in favor of the owner of a newer generation.
 	Yield(ctx context.Context, id string, generation int64) error
-	// Replicas are what is kept beside the machine's own volumes.
+	// Replicas returns the store of replicas and quarantined data.
 	Replicas() Replicas
 }
 
-// Replicas are the copies of other machines' volumes, and what earlier owners have left;
-// replication.Store is the real one.
+// Replicas holds the replicas of other nodes' volumes and the quarantined data of volumes that this
+// node used to own. replication.Store implements it.
 type Replicas interface {
 	volumecopy.Copies
 	Asides() ([]replication.Aside, error)
@@ -32,15 +32,15 @@ type Replicas interface {
 	RemoveAside(id, name string) error
 }
 
-// diskVolumes are volumes on a real disk.
+// diskVolumes implements Store on a real disk.
 type diskVolumes struct{ *runtimevolume.Store }
 
 func (v diskVolumes) Replicas() Replicas { return v.Copies }
 
-// DiskStore returns the Store of volumes on a real disk.
+// DiskStore returns a Store that is backed by s.
 func DiskStore(s *runtimevolume.Store) Store { return diskVolumes{s} }
 
-// placedVolumes are the volumes of this machine, as package reconcile wants them.
+// placedVolumes adapts a Store to package reconcile.
 type placedVolumes struct{ Store }
 
 // inventory lists the complete replicas and the volumes of deleted claims.
@@ -67,9 +67,10 @@ func (v placedVolumes) inventory() (*skeinv1.VolumeInventory, error) {
 	return out, nil
 }
 
-// origins tells which copies volumes have gone on from.
-func (v placedVolumes) origins(own map[string]int64) (out []*skeinv1.VolumeOrigin, err error) {
-	for _, id := range slices.Sorted(maps.Keys(own)) {
+// origins returns, for each owned volume that was promoted from a replica, that replica's
+// generation and time.
+func (v placedVolumes) origins(owned map[string]int64) (out []*skeinv1.VolumeOrigin, err error) {
+	for _, id := range slices.Sorted(maps.Keys(owned)) {
 		c, err := v.Replicas().Origin(id)
 		if err != nil {
 			return nil, err
@@ -81,7 +82,7 @@ func (v placedVolumes) origins(own map[string]int64) (out []*skeinv1.VolumeOrigi
 	return out, nil
 }
 
-// Asides lists what earlier owners have left, and removes what was left before a time.
+// Asides lists the quarantined data, after removing what was quarantined before the given time.
 func (v placedVolumes) Asides(before time.Time) (out []*skeinv1.VolumeAside, err error) {
 	asides, err := v.Replicas().Asides()
 	if err != nil {
@@ -94,11 +95,11 @@ func (v placedVolumes) Asides(before time.Time) (out []*skeinv1.VolumeAside, err
 			}
 			continue
 		}
-		left := &skeinv1.VolumeAside{Volume: a.ID, Name: a.Name, Generation: a.Generation, SinceUnix: a.Since.Unix()}
+		entry := &skeinv1.VolumeAside{Volume: a.ID, Name: a.Name, Generation: a.Generation, SinceUnix: a.Since.Unix()}
 		if !a.Written.IsZero() {
-			left.WrittenUnix = a.Written.Unix()
+			entry.WrittenUnix = a.Written.Unix()
 		}
-		out = append(out, left)
+		out = append(out, entry)
 	}
 	return out, nil
 }

@@ -1,19 +1,20 @@
-// Package backup saves volumes of this machine and brings them back: to a stream, which a
-// person keeps, and to a bucket of an S3 store. When the next backup is due, who may ask for one
-// and which volume a claim has is decided elsewhere.
+// Package backup backs up and restores this node's volumes, using a stream that the user stores or
+// an S3 bucket. Scheduling, authorization and the mapping from claims to volumes are handled
+// elsewhere.
 //
-// In a bucket each backup is one file that is whole or not there,
+// In a bucket, each backup is one file, which is written atomically:
 //
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-20T030000Z-full.tar.zst
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-21T030000Z-changes-of-2026-12-20T030000Z.tar.zst
 //
-// with .age at its end if it is encrypted. Up to three small files have the same name and a suffix:
+// An encrypted backup has the additional extension .age. Up to three small files have the same name
+// plus a suffix:
 //
-//	.json     the record: the time of the data, the size, the key and the other claims of the group
-//	.sha256   the checksum, for "sha256sum -c"; it is written last, and makes the backup count
+//	.json     the record: the snapshot time, the size, the key and the other claims of the group
+//	.sha256   the checksum, for "sha256sum -c"; it is written last and commits the backup
 //	.damaged  why the archive failed a check
 //
-// A bucket alone has all that is needed to list, check and restore its backups.
+// The bucket alone is sufficient to list, verify and restore its backups.
 package backup
 
 import (
@@ -30,22 +31,22 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A Moment is a volume as it was at one time, in a folder that nobody changes.
+// Snapshot is a volume's content at one point in time, in a directory that does not change.
 type Moment struct {
 	Dir   string
 	At    time.Time
-	Bytes int64 // of its files, as far as it is known
+	Bytes int64 // total file size, if known
 }
 
-// Volumes are the persistent volumes of this machine.
+// Volumes provides access to this node's persistent volumes.
 type Volumes interface {
-	// Moment calls use with the volumes of a group as of one point in time, in the order given,
-	// while their Pods keep running.
+	// Snapshot calls use with snapshots of a group of volumes from one point in time, in the order
+	// given, while their Pods keep running.
 	Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error
-	// Aside calls use with what an earlier owner of a volume has left under a name.
+	// Quarantined calls use with the named quarantined data of a volume.
 	Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error
-	// Fill makes a volume of what fill puts into an empty folder: whole, or not at all. fill is
-	// told how many bytes the disk takes.
+	// Fill atomically creates a volume from the files that fill writes to an empty directory. room
+	// is the available disk space in bytes.
 	Fill(id string, fill func(dir string, room int64) error) error
 }
 
@@ -57,21 +58,22 @@ func members(sources ...*skeinv1.BackupSource) []replication.Member {
 	return out
 }
 
-// Config is what Backups need.
+// Config configures Backups.
 type Config struct {
 	Volumes Volumes
-	// Dir keeps what was in the last full backup of each volume.
+	// Dir stores the index of each volume's last full backup.
 	Dir string
-	// Transport reaches buckets; nil: as this machine reaches others, and never itself.
+	// Transport is used to reach buckets. If nil, the default refuses to connect to this host
+	// itself.
 	Transport http.RoundTripper
 	// Compatible reports whether some node runs a build that reads only archive.CompatibleFormat.
 	// It may be nil.
 	Compatible func() bool
-	Now        func() time.Time // nil: time.Now
+	Now        func() time.Time // defaults to time.Now
 	Logger     *slog.Logger
 }
 
-// Backups saves volumes of this machine and brings them back.
+// Backups backs up and restores this node's volumes.
 type Backups struct {
 	cfg Config
 	log *slog.Logger
@@ -80,10 +82,10 @@ type Backups struct {
 	now       func() time.Time
 
 	mu   sync.Mutex
-	busy map[string]bool // volumes that are being stored
+	busy map[string]bool // volumes with a backup in progress
 }
 
-// New returns the backups of this machine.
+// New returns a Backups.
 func New(cfg Config) *Backups {
 	b := &Backups{cfg: cfg, log: cfg.Logger.With("component", "volumebackup"), transport: cfg.Transport, busy: map[string]bool{}}
 	if b.transport == nil {
@@ -95,10 +97,10 @@ func New(cfg Config) *Backups {
 	return b
 }
 
-// ErrBusy says that a backup of the volume is being made already.
-var ErrBusy = errors.New("a backup of it is being made already")
+// ErrBusy is returned if a backup of the volume is already in progress.
+var ErrBusy = errors.New("a backup of the volume is already in progress")
 
-func (b *Backups) about(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
+func (b *Backups) metadata(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
 	about := archive.About{
 		ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: src.GetAside(),
 		Size: src.GetSize(), Class: src.GetStorageClass(), Manifest: src.GetManifest(),
@@ -109,8 +111,8 @@ func (b *Backups) about(src *skeinv1.BackupSource, id string, at time.Time) arch
 	return about
 }
 
-// take keeps two backups of one volume from being made at once.
-func (b *Backups) take(volume string) (release func(), err error) {
+// lock prevents concurrent backups of one volume.
+func (b *Backups) lock(volume string) (release func(), err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.busy[volume] {

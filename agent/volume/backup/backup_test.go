@@ -25,19 +25,19 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A machine has volumes in a folder.
-type machine struct {
+// fakeVolumes implements Volumes with plain directories.
+type fakeVolumes struct {
 	dir     string
 	at      time.Time
 	room    int64 // for Fill
 	freezes int
 }
 
-// Now and Since make the machine the clock of the store.
-func (m *machine) Now() time.Time                  { return m.at }
-func (m *machine) Since(t time.Time) time.Duration { return m.at.Sub(t) }
+// Now and Since let fakeVolumes act as the S3 server's clock.
+func (m *fakeVolumes) Now() time.Time                  { return m.at }
+func (m *fakeVolumes) Since(t time.Time) time.Duration { return m.at.Sub(t) }
 
-func (m *machine) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
+func (m *fakeVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
 	m.freezes++
 	var moments []Moment
 	for _, v := range volumes {
@@ -46,11 +46,11 @@ func (m *machine) Moment(ctx context.Context, volumes []replication.Member, use 
 	return use(ctx, moments)
 }
 
-func (m *machine) Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error {
+func (m *fakeVolumes) Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error {
 	return use(ctx, Moment{Dir: filepath.Join(m.dir, id+"."+name), At: m.at})
 }
 
-func (m *machine) Fill(id string, fill func(string, int64) error) error {
+func (m *fakeVolumes) Fill(id string, fill func(string, int64) error) error {
 	dir := filepath.Join(m.dir, id)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (m *machine) Fill(id string, fill func(string, int64) error) error {
 	return err
 }
 
-func (m *machine) write(t *testing.T, name, text string) {
+func (m *fakeVolumes) write(t *testing.T, name, text string) {
 	t.Helper()
 	path := filepath.Join(m.dir, name)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
@@ -70,7 +70,7 @@ func (m *machine) write(t *testing.T, name, text string) {
 	}
 }
 
-func (m *machine) read(t *testing.T, name string) string {
+func (m *fakeVolumes) read(t *testing.T, name string) string {
 	t.Helper()
 	body, err := os.ReadFile(filepath.Join(m.dir, name))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -79,31 +79,31 @@ func (m *machine) read(t *testing.T, name string) string {
 	return string(body)
 }
 
-// A world is a machine and a store of buckets on loopback, whose answers a test may change.
+// world combines fake volumes with an S3 server on loopback, whose responses a test can override.
 type world struct {
-	*machine
-	backups *Backups
-	target  *skeinv1.BackupTarget
-	answer  atomic.Value // an answer
-	writes  atomic.Int32 // of archives
+	*fakeVolumes
+	backups   *Backups
+	target    *skeinv1.BackupTarget
+	intercept atomic.Value // an interceptor
+	writes    atomic.Int32 // archive uploads
 }
 
-// An answer stands between a client and the store; nil: nothing does.
-type answer func(w http.ResponseWriter, r *http.Request, store http.Handler)
+// interceptor handles a request in place of the S3 server. It may be nil.
+type interceptor func(w http.ResponseWriter, r *http.Request, store http.Handler)
 
 func newWorld(t *testing.T) *world {
 	t.Helper()
-	w := &world{machine: &machine{dir: t.TempDir(), at: time.Now(), room: 1 << 30}}
-	memory := s3mem.New(s3mem.WithTimeSource(w.machine))
+	w := &world{fakeVolumes: &fakeVolumes{dir: t.TempDir(), at: time.Now(), room: 1 << 30}}
+	memory := s3mem.New(s3mem.WithTimeSource(w.fakeVolumes))
 	if err := memory.CreateBucket("kept"); err != nil {
 		t.Fatal(err)
 	}
 	store := gofakes3.New(memory, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPut && strings.HasSuffix(strings.TrimSuffix(r.URL.Path, encrypted), packed) {
+		if r.Method == http.MethodPut && strings.HasSuffix(strings.TrimSuffix(r.URL.Path, encryptedExt), archiveExt) {
 			w.writes.Add(1)
 		}
-		if other, _ := w.answer.Load().(answer); other != nil {
+		if other, _ := w.intercept.Load().(interceptor); other != nil {
 			other(rw, r, store)
 			return
 		}
@@ -136,9 +136,9 @@ func TestABackupComesBackOutOfItsBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, seal := range map[string]func(*skeinv1.BackupTarget){
-		"in clear":       func(*skeinv1.BackupTarget) {},
-		"for recipients": func(b *skeinv1.BackupTarget) { b.Recipients = []string{key.Recipient().String()} },
-		"by passphrase":  func(b *skeinv1.BackupTarget) { b.Passphrase = "correct horse" },
+		"unencrypted": func(*skeinv1.BackupTarget) {},
+		"recipients":  func(b *skeinv1.BackupTarget) { b.Recipients = []string{key.Recipient().String()} },
+		"passphrase":  func(b *skeinv1.BackupTarget) { b.Passphrase = "correct horse" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -152,15 +152,15 @@ func TestABackupComesBackOutOfItsBucket(t *testing.T) {
 				t.Fatal(err)
 			}
 			if b := out.GetBackup(); b.GetBase() != first || b.GetSize() > 2000 {
-				t.Errorf("the second backup is %v, want the changes alone", b)
+				t.Errorf("second backup = %v, want an incremental one", b)
 			}
 			if _, err := w.store(t.Context(), second, false); err != nil || w.writes.Load() != 2 {
-				t.Errorf("%d archives were written when the last was asked for again: %v", w.writes.Load(), err)
+				t.Errorf("got %d archive uploads after a repeated request, want 2: %v", w.writes.Load(), err)
 			}
 			if len(w.target.GetRecipients()) > 0 {
 				_, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2", Target: w.target, From: second}, nil)
 				if !errors.Is(err, ErrKey) {
-					t.Errorf("without the key: %v", err)
+					t.Errorf("Fill without the key = %v, want ErrKey", err)
 				}
 				w.target.Identity = key.String()
 			}
@@ -175,7 +175,7 @@ func TestABackupComesBackOutOfItsBucket(t *testing.T) {
 			}
 			list, err := w.backups.List(t.Context(), w.target)
 			if err != nil || len(list) != 2 || list[0].GetId() != second {
-				t.Errorf("the list is %v, %v", list, err)
+				t.Errorf("List = %v, %v, want both backups, newest first", list, err)
 			}
 		})
 	}
@@ -190,10 +190,10 @@ func TestAWrongKeyOpensNothing(t *testing.T) {
 	}
 	w.target.Passphrase = "another horse"
 	if _, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2", Target: w.target, From: first}, nil); !errors.Is(err, ErrKey) {
-		t.Errorf("with another passphrase: %v", err)
+		t.Errorf("Fill with the wrong passphrase = %v, want ErrKey", err)
 	}
 	if _, err := os.Stat(filepath.Join(w.dir, "v2")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a volume was made all the same: %v", err)
+		t.Errorf("a volume was created despite the error: %v", err)
 	}
 }
 
@@ -213,27 +213,27 @@ func refuse(code string, status int) func(http.ResponseWriter, *http.Request, ht
 func TestABucketThatFailsIsToldAndTriedAgain(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		answer func(http.ResponseWriter, *http.Request, http.Handler)
-		hint   string
+		handler func(http.ResponseWriter, *http.Request, http.Handler)
+		hint    string
 	}{
-		"refuses": {refuse("AccessDenied", http.StatusForbidden), "access key"},
-		"is full": {refuse("QuotaExceeded", http.StatusForbidden), "make room"},
-		"breaks off when it is written": {answer: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
-			if strings.HasSuffix(r.URL.Path, packed) && r.Method != http.MethodGet {
+		"refuses":        {refuse("AccessDenied", http.StatusForbidden), "access key"},
+		"quota exceeded": {refuse("QuotaExceeded", http.StatusForbidden), "make room"},
+		"aborted upload": {handler: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
+			if strings.HasSuffix(r.URL.Path, archiveExt) && r.Method != http.MethodGet {
 				panic(http.ErrAbortHandler)
 			}
 			store.ServeHTTP(w, r)
 		}},
-		"breaks off when it is read": {answer: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
-			if strings.HasSuffix(r.URL.Path, packed) && r.Method == http.MethodGet {
+		"aborted download": {handler: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
+			if strings.HasSuffix(r.URL.Path, archiveExt) && r.Method == http.MethodGet {
 				w.Header().Set("Content-Length", "1000")
 				_, _ = io.WriteString(w, "half")
 				panic(http.ErrAbortHandler)
 			}
 			store.ServeHTTP(w, r)
 		}},
-		"damages what it keeps": {answer: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
-			if !strings.HasSuffix(r.URL.Path, packed) || r.Method != http.MethodGet {
+		"corrupted object": {handler: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
+			if !strings.HasSuffix(r.URL.Path, archiveExt) || r.Method != http.MethodGet {
 				store.ServeHTTP(w, r)
 				return
 			}
@@ -250,24 +250,24 @@ func TestABucketThatFailsIsToldAndTriedAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.answer.Store(answer(tt.answer))
+			w.intercept.Store(interceptor(tt.handler))
 			_, err := w.store(t.Context(), first, false)
 			hint := ""
 			if storeErr := (*s3bucket.Error)(nil); errors.As(err, &storeErr) {
 				hint = storeErr.Remedy()
 			}
 			if err == nil || !strings.Contains(hint, tt.hint) || !strings.Contains(err.Error(), "s3://kept/p/default/data") || strings.Contains(err.Error(), "secret") {
-				t.Errorf("told as %v", err)
+				t.Errorf("got error %v, want one with a hint and the bucket, and without the secret", err)
 			}
-			w.answer.Store(answer(nil))
+			w.intercept.Store(interceptor(nil))
 			if list, err := w.backups.List(t.Context(), w.target); err != nil || len(list) > 0 {
-				t.Errorf("it counts as a backup: %v, %v", list, err)
+				t.Errorf("List after a failed backup = %v, %v, want none", list, err)
 			}
 			if _, err := w.store(t.Context(), first, false); err != nil {
-				t.Errorf("tried again: %v", err)
+				t.Errorf("retry: %v", err)
 			}
 			if _, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2", Target: w.target, From: first}, nil); err != nil || w.read(t, "v2/f") != "one" {
-				t.Errorf("what was stored then comes back as %q, %v", w.read(t, "v2/f"), err)
+				t.Errorf("restored content after the retry = %q, %v", w.read(t, "v2/f"), err)
 			}
 		})
 	}
@@ -281,43 +281,43 @@ func TestAnArchiveForAPersonFillsAVolume(t *testing.T) {
 		t.Fatalf("%v, %v", saved, err)
 	}
 	if _, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2"}, []io.Reader{bytes.NewReader(body.Bytes()[:body.Len()/2])}); !errors.Is(err, archive.ErrDamaged) {
-		t.Errorf("half of it: %v", err)
+		t.Errorf("Fill from a truncated archive = %v, want ErrDamaged", err)
 	}
 	filled, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2"}, []io.Reader{&body})
 	if err != nil || w.read(t, "v2/f") != "one" {
-		t.Errorf("the volume has %q, %v", w.read(t, "v2/f"), err)
+		t.Errorf("restored content = %q, %v", w.read(t, "v2/f"), err)
 	}
 	if got := strings.Join(strings.Fields(string(filled.GetManifest())), ""); got != `{"spec":{}}` {
-		t.Errorf("the claim comes back as %q", got)
+		t.Errorf("restored manifest = %q", got)
 	}
 }
 
 func TestRetentionKeepsWhatIsNeeded(t *testing.T) {
 	day := func(n int) time.Time { return time.Unix(0, 0).AddDate(0, 0, n) }
-	one := func(volume string, at, of int, checked bool) *stored {
-		s := &stored{name: name{id: nameOf(day(at))}, volume: volume, at: day(at), files: map[string]time.Time{archiveSuffix: day(at)}}
-		if checked {
+	backup := func(volume string, at, base int, committed bool) *stored {
+		s := &stored{name: name{id: formatID(day(at))}, volume: volume, at: day(at), files: map[string]time.Time{archiveSuffix: day(at)}}
+		if committed {
 			s.files[sumSuffix] = day(at)
 		}
-		if of >= 0 {
-			s.base = nameOf(day(of))
+		if base >= 0 {
+			s.base = formatID(day(base))
 		}
 		s.key = volume + "/" + s.String()
 		return s
 	}
 	list := []*stored{
-		one("old", 1, -1, true), one("old", 2, -1, true), // of a volume that the claim has no longer
-		one("v", 10, -1, true), one("v", 11, 10, true),
-		one("v", 20, -1, true), one("v", 21, 20, true), one("v", 29, 20, true), // the full one is older than its changes
-		one("v", 30, -1, false), one("v", 31, -1, true), one("v", 32, -1, false), // not read back: broken off, and perhaps being written
+		backup("old", 1, -1, true), backup("old", 2, -1, true), // a former volume of the claim
+		backup("v", 10, -1, true), backup("v", 11, 10, true),
+		backup("v", 20, -1, true), backup("v", 21, 20, true), backup("v", 29, 20, true), // an expired full backup with a recent incremental one
+		backup("v", 30, -1, false), backup("v", 31, -1, true), backup("v", 32, -1, false), // uncommitted: abandoned, or possibly in progress
 	}
-	var gone []string
+	var expiredIDs []string
 	for _, s := range expiredInGroup([][]*stored{list}, 7*24*time.Hour) {
-		gone = append(gone, s.volume+s.id[5:10])
+		expiredIDs = append(expiredIDs, s.volume+s.id[5:10])
 	}
 	want := "old01-02 v01-11 v01-12 v01-22 v01-31"
-	if got := strings.Join(gone, " "); got != want {
-		t.Errorf("gone is %s\nwant    %s", got, want)
+	if got := strings.Join(expiredIDs, " "); got != want {
+		t.Errorf("expired: %s\nwant:    %s", got, want)
 	}
 }
 
@@ -326,7 +326,7 @@ func FuzzParseName(f *testing.F) {
 	f.Add(second + "-changes-of-" + first + ".tar.zst.age")
 	f.Fuzz(func(t *testing.T, text string) {
 		if n, ok := parseName(text); ok && n.String() != text {
-			t.Errorf("%q is read as %+v", text, n)
+			t.Errorf("parseName(%q) = %+v, which does not round-trip", text, n)
 		}
 	})
 }

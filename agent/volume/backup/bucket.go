@@ -37,12 +37,12 @@ func (k *bucket) String() string {
 	return "s3://" + k.target.GetBucket() + "/" + strings.TrimSuffix(k.target.GetPrefix(), "/")
 }
 
-// A stored is a backup in a bucket: an archive and the small files next to it.
+// stored is a backup in a bucket: an archive and the small files next to it.
 type stored struct {
 	name
-	key    string // of the archive
+	key    string // object key of the archive
 	volume string
-	size   int64     // of the archive
+	size   int64     // archive size in bytes
 	at     time.Time // by the store's clock
 	// files has the modification times of the backup's objects, by suffix.
 	files  map[string]time.Time
@@ -54,7 +54,8 @@ func (s *stored) has(suffix string) bool {
 	return ok
 }
 
-// committed reports whether the backup counts. The checksum is written last and removed first.
+// committed reports whether the backup is valid for use. The checksum is written last and removed
+// first.
 func (s *stored) committed() bool { return s.has(sumSuffix) }
 
 func (s *stored) proto() *skeinv1.StoredBackup {
@@ -149,7 +150,7 @@ func (k *bucket) read(ctx context.Context, id string) (archives []io.Reader, end
 	}
 	s := find(list, id)
 	if s == nil {
-		return nil, nil, fmt.Errorf("there is no backup %q in %s", id, k)
+		return nil, nil, fmt.Errorf("backup %q not found in %s", id, k)
 	}
 	chain, err := chainOf(list, s)
 	if err != nil {
@@ -177,7 +178,7 @@ func (k *bucket) writeSmall(ctx context.Context, s *stored, suffix string, data 
 	return k.client.Put(ctx, s.key+suffix, bytes.NewReader(data), 0)
 }
 
-// remove deletes the objects of a backup, starting with the one that makes it count.
+// remove deletes the objects of a backup, starting with its checksum, which uncommits it.
 func (k *bucket) remove(ctx context.Context, s *stored) error {
 	for _, suffix := range suffixes {
 		if !s.has(suffix) {

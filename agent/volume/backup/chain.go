@@ -91,14 +91,14 @@ func (k *bucket) checkBase(ctx context.Context, full *stored) (bool, error) {
 		}
 	}
 	if k.target.GetPassphrase() != "" {
-		return k.opens(ctx, full)
+		return k.canDecrypt(ctx, full)
 	}
 	return true, nil
 }
 
 // needsCommonFull reports whether a week has passed since all members of a group had a full backup
 // with the same ID. Retention keeps an ID for all members if one needs it, so chains that never
-// start together would keep each other for ever.
+// start together would keep each other forever.
 func needsCommonFull(members []*member, now time.Time) bool {
 	if len(members) == 1 {
 		return false
@@ -131,14 +131,14 @@ func (b *Backups) writeIndex(volume string, x *archive.Index) error {
 }
 
 // Forget removes the indexes of volumes that are no longer on this node.
-func (b *Backups) Forget(here func(volume string) bool) error {
+func (b *Backups) Forget(exists func(volume string) bool) error {
 	list, err := os.ReadDir(b.cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	errs := []error{err}
 	for _, e := range list {
-		if volume := e.Name()[:len(e.Name())-len(filepath.Ext(e.Name()))]; !here(volume) {
+		if volume := e.Name()[:len(e.Name())-len(filepath.Ext(e.Name()))]; !exists(volume) {
 			errs = append(errs, os.Remove(filepath.Join(b.cfg.Dir, e.Name())))
 		}
 	}

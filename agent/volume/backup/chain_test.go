@@ -160,7 +160,7 @@ func TestNewKeyStartsNewChain(t *testing.T) {
 		for _, key := range step.keys {
 			w.target.Recipients, w.target.Identity = append(w.target.Recipients, key.Recipient().String()), key.String()
 		}
-		id := nameOf(timeOf(first).Add(time.Duration(i) * time.Hour))
+		id := formatID(timeOf(first).Add(time.Duration(i) * time.Hour))
 		if out := w.mustStore(t, id); (out.GetBackup().GetBase() == "") != step.full || out.GetDamage() != "" {
 			t.Errorf("step %d: %v, want full = %v", i, out, step.full)
 		}
@@ -261,8 +261,8 @@ func TestUnreachableStoreIsNotDamage(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.mustStore(t, first)
-	w.answer.Store(answer(func(rw http.ResponseWriter, r *http.Request, store http.Handler) {
-		if !strings.HasSuffix(r.URL.Path, packed) {
+	w.intercept.Store(interceptor(func(rw http.ResponseWriter, r *http.Request, store http.Handler) {
+		if !strings.HasSuffix(r.URL.Path, archiveExt) {
 			store.ServeHTTP(rw, r)
 			return
 		}
@@ -273,7 +273,7 @@ func TestUnreachableStoreIsNotDamage(t *testing.T) {
 	if out, err := w.backups.Verify(t.Context(), &skeinv1.VerifyStoredRequest{Target: w.target, Id: first}); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("Verify = %v, %v", out, err)
 	}
-	if w.answer.Store(answer(nil)); len(w.good(t, w.target)) != 1 {
+	if w.intercept.Store(interceptor(nil)); len(w.good(t, w.target)) != 1 {
 		t.Error("the backup was marked as damaged")
 	}
 }
@@ -292,11 +292,11 @@ func (w *world) groupRequest(id string) *skeinv1.StoreVolumeRequest {
 func TestGroupCountsWhenAllAreStored(t *testing.T) {
 	t.Parallel()
 	// The upload of this object of the second member fails once.
-	for suffix, resumes := range map[string]bool{packed: false, recordSuffix: false, sumSuffix: true} {
+	for suffix, resumes := range map[string]bool{archiveExt: false, recordSuffix: false, sumSuffix: true} {
 		t.Run(suffix, func(t *testing.T) {
 			w := newWorld(t)
 			w.write(t, "v2/log", "entry")
-			w.answer.Store(answer(func(rw http.ResponseWriter, r *http.Request, store http.Handler) {
+			w.intercept.Store(interceptor(func(rw http.ResponseWriter, r *http.Request, store http.Handler) {
 				if strings.Contains(r.URL.Path, "/wal/") && strings.HasSuffix(r.URL.Path, suffix) {
 					refuse("AccessDenied", http.StatusForbidden)(rw, r, store)
 					return
@@ -310,7 +310,7 @@ func TestGroupCountsWhenAllAreStored(t *testing.T) {
 			if left := must(must(w.backups.open(w.target)).list(t.Context())); len(left) > 0 && !resumes {
 				t.Errorf("the first member has %v", left)
 			}
-			w.answer.Store(answer(nil))
+			w.intercept.Store(interceptor(nil))
 			w.at, w.freezes = timeOf(second), 0
 			out := must(w.backups.Store(t.Context(), req))
 			want, freezes := second, 1
@@ -340,7 +340,7 @@ func TestGroupExpiresTogether(t *testing.T) {
 		if day%2 == 1 {
 			w.addBulk(t, []string{"v1", "v2"}[day/2%2])
 		}
-		req := w.groupRequest(nameOf(timeOf(first).AddDate(0, 0, day)))
+		req := w.groupRequest(formatID(timeOf(first).AddDate(0, 0, day)))
 		req.KeepMs = (2 * 24 * time.Hour).Milliseconds()
 		if out := must(w.backups.Store(t.Context(), req)); len(out.GetNotices()) > 0 {
 			t.Fatal(out.GetNotices())

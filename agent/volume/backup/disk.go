@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// diskVolumes are the volumes of this machine for those who save them.
+// diskVolumes implements Volumes on this node's disk.
 type diskVolumes struct {
 	pods  func() freeze.Pods
 	log   *slog.Logger
@@ -30,7 +30,7 @@ func DiskVolumes(store *volume.Store, pods func() freeze.Pods, log *slog.Logger)
 	return &diskVolumes{pods: pods, log: log, store: store, local: store.Copies.Local(), reserved: map[string]chan struct{}{}}
 }
 
-// Moment replicates a group of volumes to the local disk and calls use with the replicas, which
+// Snapshot replicates a group of volumes to the local disk and calls use with the replicas, which
 // are removed afterwards.
 func (v *diskVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) (err error) {
 	ids := make([]string, len(volumes))
@@ -54,7 +54,7 @@ func (v *diskVolumes) Moment(ctx context.Context, volumes []replication.Member, 
 		v.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
 	}
 	if errors.Is(err, replication.ErrNoVolume) {
-		return errors.New("it has no data yet: no Pod has used it")
+		return errors.New("the volume has no data yet, because no Pod has used it")
 	}
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (v *diskVolumes) release(ids []string) {
 	}
 }
 
-// Aside reads what nobody writes to any more.
+// Quarantined reads quarantined data directly, because nothing writes to it.
 func (v *diskVolumes) Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error {
 	return v.store.Copies.ReadAside(ctx, id, name, func(ctx context.Context, a replication.Aside) error {
 		at := a.Written

@@ -14,7 +14,7 @@ type download struct {
 	ctx    context.Context
 	from   *bucket
 	backup *stored
-	hash   hash.Hash // of the stored bytes
+	hash   hash.Hash // hash of the stored bytes
 
 	body  io.ReadCloser
 	plain io.Reader
@@ -97,8 +97,8 @@ func (all downloads) close() {
 	}
 }
 
-// opens reports whether the target's keys decrypt the header of an archive.
-func (k *bucket) opens(ctx context.Context, s *stored) (bool, error) {
+// canDecrypt reports whether the target's keys decrypt the header of an archive.
+func (k *bucket) canDecrypt(ctx context.Context, s *stored) (bool, error) {
 	if !s.sealed {
 		return true, nil
 	}

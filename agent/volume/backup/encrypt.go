@@ -13,27 +13,27 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// workFactor makes trying a passphrase cost 2^15 rounds of scrypt, and 32 MB of memory: the
-// usual one takes 256 MB, which a small machine does not have for this.
+// workFactor sets the cost of one passphrase attempt to 2^15 scrypt iterations and 32 MB of memory.
+// The default needs 256 MB, which is too much for a small node.
 const workFactor = 15
 
-// maxWorkFactor bounds what a file can make this machine spend, at 256 MB.
+// maxWorkFactor limits the memory that decrypting a file can require to 256 MB.
 const maxWorkFactor = 18
 
-// A witness is a recipient that remembers the key of a file, so that what was encrypted for
-// somebody else's key can be read back once, to see that it is whole.
-type witness struct {
+// keyRecorder wraps a recipient and records the file key. This lets a backup that is encrypted to a
+// public key be read back once for verification.
+type keyRecorder struct {
 	age.Recipient
 	key []byte
 }
 
-func (w *witness) Wrap(key []byte) ([]*age.Stanza, error) {
+func (w *keyRecorder) Wrap(key []byte) ([]*age.Stanza, error) {
 	w.key = slices.Clone(key)
 	return w.Recipient.Wrap(key)
 }
 
-// WrapWithLabels passes on what a recipient says of itself, so that none is weakened.
-func (w *witness) WrapWithLabels(key []byte) ([]*age.Stanza, []string, error) {
+// WrapWithLabels forwards the recipient's labels, so that age still enforces its restrictions.
+func (w *keyRecorder) WrapWithLabels(key []byte) ([]*age.Stanza, []string, error) {
 	w.key = slices.Clone(key)
 	if r, ok := w.Recipient.(age.RecipientWithLabels); ok {
 		return r.WrapWithLabels(key)
@@ -42,12 +42,13 @@ func (w *witness) WrapWithLabels(key []byte) ([]*age.Stanza, []string, error) {
 	return stanzas, nil, err
 }
 
-// recipients are for whom a target wants its backups encrypted, none if it does not.
+// recipients returns the recipients to which a target's backups are encrypted, or none if they are
+// not encrypted.
 func recipients(t *skeinv1.BackupTarget) ([]age.Recipient, error) {
 	if t.GetPassphrase() != "" {
 		r, err := age.NewScryptRecipient(t.GetPassphrase())
 		if err != nil {
-			return nil, fmt.Errorf("the passphrase for backups: %w", err)
+			return nil, fmt.Errorf("backup passphrase: %w", err)
 		}
 		r.SetWorkFactor(workFactor)
 		return []age.Recipient{r}, nil
@@ -57,7 +58,7 @@ func recipients(t *skeinv1.BackupTarget) ([]age.Recipient, error) {
 	}
 	list, err := age.ParseRecipients(strings.NewReader(strings.Join(t.GetRecipients(), "\n")))
 	if err != nil {
-		return nil, errors.New("a recipient for backups is no public key of age, which begins with age1")
+		return nil, errors.New("a backup recipient is not an age public key (age1...)")
 	}
 	return list, nil
 }
@@ -87,10 +88,10 @@ func keyLabel(t *skeinv1.BackupTarget, id string) string {
 	return ""
 }
 
-// ErrKey says that a backup does not open with the keys that are there.
-var ErrKey = errors.New("the backup is encrypted, and its key is missing or another")
+// ErrKey is returned if none of the available keys decrypts a backup.
+var ErrKey = errors.New("the backup is encrypted, and the key is missing or wrong")
 
-// decrypt opens what was encrypted for a target.
+// decrypt decrypts r with the target's keys.
 func decrypt(t *skeinv1.BackupTarget, r io.Reader) (io.Reader, error) {
 	var keys []age.Identity
 	if t.GetPassphrase() != "" {
@@ -104,7 +105,7 @@ func decrypt(t *skeinv1.BackupTarget, r io.Reader) (io.Reader, error) {
 	if t.GetIdentity() != "" {
 		list, err := age.ParseIdentities(strings.NewReader(t.GetIdentity()))
 		if err != nil {
-			return nil, errors.New("the identity is no secret key of age, which begins with AGE-SECRET-KEY-")
+			return nil, errors.New("the identity is not an age secret key (AGE-SECRET-KEY-...)")
 		}
 		keys = append(keys, list...)
 	}
@@ -112,7 +113,7 @@ func decrypt(t *skeinv1.BackupTarget, r io.Reader) (io.Reader, error) {
 		return nil, ErrKey
 	}
 	out, err := age.Decrypt(r, keys...)
-	if wrong := (*age.NoIdentityMatchError)(nil); errors.As(err, &wrong) {
+	if noMatch := (*age.NoIdentityMatchError)(nil); errors.As(err, &noMatch) {
 		return nil, ErrKey
 	}
 	return out, err

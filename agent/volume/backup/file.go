@@ -43,7 +43,7 @@ func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1
 	out, hash := &skeinv1.SavedVolume{MomentUnixMs: moments[0].At.UnixMilli()}, sha256.New()
 	err := grouparchive.Write(io.MultiWriter(w, hash), grouparchive.Index{Main: list[0], Others: list[1:]}, func(m grouparchive.Member, w io.Writer) error {
 		i := slices.Index(list, m)
-		res, _, err := archive.Write(ctx, w, moments[i].Dir, b.about(sources[i], nameOf(m.Moment), m.Moment), nil)
+		res, _, err := archive.Write(ctx, w, moments[i].Dir, b.metadata(sources[i], formatID(m.Moment), m.Moment), nil)
 		switch {
 		case err != nil && i > 0:
 			return fmt.Errorf("claim %s: %w", m.Claim, err)

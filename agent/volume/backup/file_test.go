@@ -15,10 +15,10 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A groupMachine snapshots any number of volumes.
-type groupMachine struct{ *machine }
+// groupVolumes snapshots any number of volumes.
+type groupVolumes struct{ *fakeVolumes }
 
-func (m groupMachine) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
+func (m groupVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
 	var moments []Moment
 	for _, v := range volumes {
 		moments = append(moments, Moment{Dir: filepath.Join(m.dir, v.ID), At: m.at})
@@ -28,8 +28,8 @@ func (m groupMachine) Moment(ctx context.Context, volumes []replication.Member, 
 
 func TestArchiveOfAGroupRestoresEachVolume(t *testing.T) {
 	t.Parallel()
-	m := &machine{dir: t.TempDir(), at: time.Unix(1_800_000_000, 0), room: 1 << 30}
-	backups := New(Config{Volumes: groupMachine{m}, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
+	m := &fakeVolumes{dir: t.TempDir(), at: time.Unix(1_800_000_000, 0), room: 1 << 30}
+	backups := New(Config{Volumes: groupVolumes{m}, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	m.write(t, "v1/f", "data")
 	m.write(t, "v2/f", "wal")
 	var file bytes.Buffer

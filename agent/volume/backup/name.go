@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// A name is what the name of a file in a bucket says of a backup.
+// name is the parsed file name of a backup.
 type name struct {
-	id, base string // base: of changes, the ID of the full backup
-	sealed   bool   // it is encrypted
+	id, base string // base is the ID of an incremental backup's full backup
+	sealed   bool   // encrypted
 }
 
 const (
-	idLayout  = "2006-01-02T150405Z"
-	fullPart  = "-full"
-	ofPart    = "-changes-of-"
-	packed    = ".tar.zst"
-	encrypted = ".age"
+	idLayout        = "2006-01-02T150405Z"
+	fullPart        = "-full"
+	incrementalPart = "-changes-of-"
+	archiveExt      = ".tar.zst"
+	encryptedExt    = ".age"
 )
 
 // The objects of a backup have the key of its archive, followed by one of these.
@@ -30,25 +30,25 @@ const (
 // suffixes is in the order of removal.
 var suffixes = []string{sumSuffix, archiveSuffix, recordSuffix, damageSuffix}
 
-// nameOf is the ID of the backup of a time.
-func nameOf(at time.Time) string { return at.UTC().Format(idLayout) }
+// formatID returns the ID of a backup taken at the given time.
+func formatID(at time.Time) string { return at.UTC().Format(idLayout) }
 
 func (n name) String() string {
 	out := n.id + fullPart
 	if n.base != "" {
-		out = n.id + ofPart + n.base
+		out = n.id + incrementalPart + n.base
 	}
-	out += packed
+	out += archiveExt
 	if n.sealed {
-		out += encrypted
+		out += encryptedExt
 	}
 	return out
 }
 
-// parseName reads the name of a file, which may be anybody's.
+// parseName parses a file name. ok is false for files that are not backups.
 func parseName(file string) (n name, ok bool) {
-	rest, sealed := strings.CutSuffix(file, encrypted)
-	rest, ok = strings.CutSuffix(rest, packed)
+	rest, sealed := strings.CutSuffix(file, encryptedExt)
+	rest, ok = strings.CutSuffix(rest, archiveExt)
 	if !ok {
 		return n, false
 	}
@@ -57,17 +57,17 @@ func parseName(file string) (n name, ok bool) {
 		n.id = id
 		return n, isID(id)
 	}
-	n.id, n.base, ok = strings.Cut(rest, ofPart)
+	n.id, n.base, ok = strings.Cut(rest, incrementalPart)
 	return n, ok && isID(n.id) && isID(n.base)
 }
 
 func isID(text string) bool {
 	at, err := time.Parse(idLayout, text)
-	return err == nil && nameOf(at) == text
+	return err == nil && formatID(at) == text
 }
 
-// timeOf is the time that an ID was made of.
+// timeOf returns the time that an ID encodes.
 func timeOf(id string) time.Time {
-	at, _ := time.Parse(idLayout, id) // parseName has seen it
+	at, _ := time.Parse(idLayout, id) // already validated by parseName
 	return at
 }

@@ -16,7 +16,7 @@ type record struct {
 	Size      int64     `json:"size"`
 	SHA256    string    `json:"sha256"`
 	ETag      string    `json:"etag,omitempty"`
-	DataBytes int64     `json:"dataBytes"`       // of the volume's files
+	DataBytes int64     `json:"dataBytes"`       // total size of the volume's files
 	Key       string    `json:"key,omitempty"`   // see keyLabel
 	Group     []string  `json:"group,omitempty"` // the other claims that have a backup with this ID
 }
@@ -45,7 +45,7 @@ func (k *bucket) writeRecord(ctx context.Context, s *stored) error {
 	return k.writeSmall(ctx, s, recordSuffix, append(data, '\n'))
 }
 
-// commit makes a backup count by writing its checksum, in the format of sha256sum.
+// commit makes a backup valid by writing its checksum, in the format of sha256sum.
 func (k *bucket) commit(ctx context.Context, s *stored) error {
 	return k.writeSmall(ctx, s, sumSuffix, []byte(s.record.SHA256+"  "+path.Base(s.key)+"\n"))
 }

@@ -28,10 +28,10 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 		}
 	}
 	// Newest first, so that no backup outlives its base.
-	gone := expiredInGroup(lists, keep)
-	slices.SortStableFunc(gone, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
+	doomed := expiredInGroup(lists, keep)
+	slices.SortStableFunc(doomed, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
 	removed, locked := map[*stored]bool{}, map[string]bool{}
-	for _, s := range gone {
+	for _, s := range doomed {
 		if locked[s.id] {
 			locked[s.base] = true
 			continue
@@ -71,26 +71,26 @@ func (k *bucket) purge(ctx context.Context, kept []*stored, before time.Time) er
 // expiredInGroup returns the backups that can be removed from the directories of a group's claims.
 // An ID that one claim keeps is kept for all, with the full backups that it needs.
 func expiredInGroup(lists [][]*stored, keep time.Duration) []*stored {
-	var gone []*stored
-	isGone := map[*stored]bool{}
+	var doomed []*stored
+	isExpired := map[*stored]bool{}
 	for _, list := range lists {
 		for _, s := range expired(list, keep) {
-			gone, isGone[s] = append(gone, s), true
+			doomed, isExpired[s] = append(doomed, s), true
 		}
 	}
-	// A base is older than its dependants, so one pass from the newest finds all.
+	// A base is older than its dependents, so one pass from the newest finds all.
 	all := slices.Concat(lists...)
 	slices.SortFunc(all, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
 	kept := map[string]bool{}
 	for _, s := range all {
-		kept[s.id] = kept[s.id] || s.committed() && !isGone[s]
+		kept[s.id] = kept[s.id] || s.committed() && !isExpired[s]
 	}
 	for _, s := range all {
 		if s.committed() && kept[s.id] && s.base != "" {
 			kept[s.base] = true
 		}
 	}
-	return slices.DeleteFunc(gone, func(s *stored) bool { return s.committed() && kept[s.id] })
+	return slices.DeleteFunc(doomed, func(s *stored) bool { return s.committed() && kept[s.id] })
 }
 
 // expired returns the backups of one claim that are older than keep, ignoring that others may need

@@ -34,14 +34,14 @@ type member struct {
 	list       []*stored      // before this backup
 	base       *archive.Index // nil for a full backup
 	backup     *stored        // set when the upload starts
-	index      *archive.Index // of backup
+	index      *archive.Index // index of the new backup
 	response   *skeinv1.StoreVolumeResponse
 }
 
 func (m *member) notice(text string) { m.response.Notices = append(m.response.Notices, text) }
 
 // Store backs up a volume and the others of its group from one freeze, and reads the archives back.
-// No backup counts until all are stored. A repeated request returns the existing backup.
+// No backup is committed until all are stored. A repeated request returns the existing backup.
 func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	if !isID(req.GetId()) {
 		return nil, fmt.Errorf("invalid backup ID %q", req.GetId())
@@ -52,7 +52,7 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 		if !filepath.IsLocal(volume) || filepath.Base(volume) != volume {
 			return nil, fmt.Errorf("invalid volume ID %q", volume)
 		}
-		release, err := b.take(volume)
+		release, err := b.lock(volume)
 		if err != nil {
 			return nil, err
 		}
@@ -155,7 +155,7 @@ func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.St
 		}
 	}
 	// IDs have a resolution of one second.
-	if now := b.now(); idTaken(members, nameOf(now)) {
+	if now := b.now(); idTaken(members, formatID(now)) {
 		select {
 		case <-time.After(now.Truncate(time.Second).Add(time.Second).Sub(now)):
 		case <-ctx.Done():
@@ -193,11 +193,11 @@ func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1
 	}
 	return b.cfg.Volumes.Moment(ctx, volumes, func(ctx context.Context, moments []Moment) error {
 		at := moments[0].At
-		for idTaken(members, nameOf(at)) { // the clock was set back
+		for idTaken(members, formatID(at)) { // the clock was set back
 			at = at.Add(time.Second)
 		}
 		for i, m := range members {
-			if err := m.upload(ctx, nameOf(at), moments[i]); err != nil {
+			if err := m.upload(ctx, formatID(at), moments[i]); err != nil {
 				return err
 			}
 			if !req.GetOnDemand() {
@@ -228,7 +228,7 @@ func discard(ctx context.Context, members []*member) {
 	defer cancel()
 	for _, m := range members {
 		if m.backup != nil {
-			_ = m.dir.remove(ctx, m.backup) // it does not count, and retention tries again
+			_ = m.dir.remove(ctx, m.backup) // it is uncommitted, and retention tries again
 		}
 	}
 }

@@ -27,10 +27,10 @@ func (m *member) upload(ctx context.Context, id string, moment Moment) error {
 	m.backup = s
 
 	to := slices.Clone(m.recipients)
-	var seen *witness
+	var recorder *keyRecorder
 	if s.sealed {
-		seen = &witness{Recipient: to[0]}
-		to[0] = seen
+		recorder = &keyRecorder{Recipient: to[0]}
+		to[0] = recorder
 	}
 	hash, count := sha256.New(), &counter{}
 	reader, writer := io.Pipe()
@@ -56,7 +56,7 @@ func (m *member) upload(ctx context.Context, id string, moment Moment) error {
 		}
 		s.record.ETag = object.ETag
 	}
-	if err := m.dir.readBack(ctx, s, seen); err != nil {
+	if err := m.dir.readBack(ctx, s, recorder); err != nil {
 		return fmt.Errorf("read the backup back from %s: %w", m.dir, err)
 	}
 	return nil
@@ -67,7 +67,7 @@ func (m *member) writeArchive(ctx context.Context, w io.Writer, to []age.Recipie
 	if err != nil {
 		return err
 	}
-	res, index, err := archive.Write(ctx, w, moment.Dir, m.owner.about(m.src, m.backup.id, moment.At), m.base)
+	res, index, err := archive.Write(ctx, w, moment.Dir, m.owner.metadata(m.src, m.backup.id, moment.At), m.base)
 	if err != nil {
 		return err
 	}
@@ -83,13 +83,14 @@ func (c *counter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// readBack downloads a new archive and checks all its files. seen has its key if it is encrypted.
-func (k *bucket) readBack(ctx context.Context, s *stored, seen *witness) error {
+// readBack downloads a new archive and checks all its files. recorder has its key if it is
+// encrypted.
+func (k *bucket) readBack(ctx context.Context, s *stored, recorder *keyRecorder) error {
 	d := k.downloadOne(ctx, s)
 	defer d.close()
 	r, err := d.raw()
-	if err == nil && seen != nil {
-		r, err = age.Decrypt(r, age.NewInjectedFileKeyIdentity(seen.key))
+	if err == nil && recorder != nil {
+		r, err = age.Decrypt(r, age.NewInjectedFileKeyIdentity(recorder.key))
 	}
 	if err != nil {
 		return err

@@ -26,7 +26,7 @@ func (b *Backups) Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) 
 	}
 	s := find(list, req.GetId())
 	if s == nil {
-		return nil, fmt.Errorf("there is no backup %q in %s", req.GetId(), dir)
+		return nil, fmt.Errorf("backup %q not found in %s", req.GetId(), dir)
 	}
 	out := &skeinv1.VerifyBackupResponse{}
 	chain, err := chainOf(list, s)
@@ -78,9 +78,9 @@ func (b *Backups) verifyChain(ctx context.Context, dir *bucket, chain []*stored,
 		return nil
 	}
 	last := chain[len(chain)-1]
-	var opened []bool // of the encrypted archives
+	var opened []bool // whether each encrypted archive can be decrypted
 	for _, part := range chain {
-		ok, err := dir.opens(ctx, part)
+		ok, err := dir.canDecrypt(ctx, part)
 		if err != nil {
 			return err
 		}

@@ -25,107 +25,111 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A Replica is this node's copy of what concerns it.
+// Replica is the node's local state: its copy of the rows that concern it.
 type Replica interface {
 	Store() *state.Store
-	// SyncedC is closed once it has caught up since this agent started.
+	// SyncedC returns a channel that is closed once the local state has caught up since the agent
+	// started.
 	SyncedC() <-chan struct{}
 }
 
-// Copies makes, takes and keeps copies; replication.Store is the real one.
+// Copies sends, receives and stores volume replicas. replication.Store implements it.
 type Copies interface {
 	Send(ctx context.Context, conns []io.ReadWriteCloser, g replication.Group) ([]replication.Report, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Copy, error)
 	Copies() ([]replication.Copy, error)
 	Remove(ctx context.Context, id string) error
-	// Verify reads all of a copy, and has the next one mend what is not as it was sent.
+	// Verify reads a whole replica and marks corrupted data, so that the next transfer repairs it.
 	Verify(ctx context.Context, id string) (replication.Copy, error)
 }
 
-// Volumes are the volumes of this machine's own.
+// Volumes provides access to the volumes that this node owns.
 type Volumes interface {
-	// Owned lists the generations of those that are here, by ID.
+	// Owned returns the generations of the local volumes by ID.
 	Owned() (map[string]int64, error)
-	// Mounted tells whether a container has one, whatever is known of its Pod.
+	// Mounted reports whether any container has the volume mounted, regardless of its Pod's state.
 	Mounted(id string) (bool, error)
-	// Adopt has the copy of one that is here go on as the volume of a generation, or what was set
-	// aside under a name. It does nothing where the volume is here, or nothing of it is.
+	// Adopt promotes the local replica of a volume, or the quarantined data named aside, to the
+	// given generation. It does nothing if the volume already exists or there is no local data.
 	Adopt(ctx context.Context, id string, generation int64, aside string) error
-	// Moved notes that all data of one has been sent to its next owner.
+	// Moved records that all of a volume's data has been sent to its next owner.
 	Moved(id string, generation int64, at time.Time) error
 }
 
-// Pods are those of this machine that use volumes.
+// Pods provides access to the local Pods that use volumes.
 type Pods interface {
 	freeze.Pods
-	// VolumeUsed tells whether a container that runs may write to a volume.
+	// VolumeUsed reports whether a running container may write to a volume.
 	VolumeUsed(ctx context.Context, id string) (bool, error)
-	// VolumesFreed receives when VolumeUsed may answer differently, as containers have ended.
+	// VolumesFreed returns a channel that is signaled when containers have exited, which may change
+	// the result of VolumeUsed.
 	VolumesFreed() <-chan struct{}
-	// VolumeImages are those of the Pods that use a volume: the digest by the reference, "" where
-	// a Pod runs what the reference means.
+	// VolumeImages returns the images of the Pods that use a volume, as pinned digests by
+	// reference. The digest is "" if the Pod does not pin the image.
 	VolumeImages(id string) (map[string]string, error)
 }
 
-// A Config is what a Copier needs.
+// Config configures a Copier.
 type Config struct {
-	Name    string // of this node
+	Name    string // this node's name
 	Replica Replica
 	Copies  Copies
 	Volumes Volumes
 	Pods    Pods
-	// Connect opens a connection to where another node takes a copy of a volume, and prepares
-	// the images of its Pods.
+	// Connect opens a connection over which another node receives a replica of a volume. That node
+	// also pulls the given images of the volume's Pods.
 	Connect func(ctx context.Context, node, volume string, generation int64, images map[string]string) (io.ReadWriteCloser, error)
-	// Prepare has an image ready on this node.
+	// Prepare pulls an image to this node.
 	Prepare func(ctx context.Context, reference, digest string) error
-	// Report tells the leader of copies. An error means that it may not have heard.
+	// Report sends the state of replicas to the leader. After an error, the leader may or may not
+	// have received it.
 	Report func(ctx context.Context, copies []*skeinv1.CopyReport) error
-	// DiskUsed is the share of the disk for copies that is in use, 0 to 1.
+	// DiskUsed returns the used fraction of the disk that stores replicas, from 0 to 1.
 	DiskUsed func() float64
-	// Rate is how many bytes a second go to other nodes for one copy; 0: DefaultRate.
+	// Rate limits one transfer, in bytes per second. If 0, DefaultRate is used.
 	Rate   int64
 	Logger *slog.Logger
 }
 
-// DefaultRate leaves half of a gigabit to others.
+// DefaultRate leaves half of a gigabit link for other traffic.
 const DefaultRate = 64 << 20
 
-// A Copier keeps the copies up to date.
+// Copier keeps volume replicas up to date.
 type Copier struct {
 	cfg     Config
 	log     *slog.Logger
 	reports *reports
-	// At a time one first copy of a volume is made, which may take hours, and one newer copy.
-	first, newer chan struct{}
+	// Semaphores that allow one initial transfer, which may take hours, and one incremental
+	// transfer at a time.
+	initialSem, incrementalSem chan struct{}
 
-	mu    sync.Mutex
-	here  map[string]storage.NodeVolume // as the leader has told; nil: it has not
-	ended map[string]bool               // whose data was given up since this agent runs, by ID
-	jobs  map[jobKey]*job
-	// assigned is closed, and made anew, when the leader has told of volumes.
+	mu         sync.Mutex
+	assignment map[string]storage.NodeVolume // from the leader; nil until received
+	deleted    map[string]bool               // volumes whose data was deleted since the agent started
+	jobs       map[jobKey]*job
+	// assigned is closed and replaced when a new assignment arrives.
 	assigned chan struct{}
 }
 
-// A copyKey names a copy of a volume of this node.
+// copyKey identifies one replica of a local volume.
 type copyKey struct{ volume, node string }
 
 // A jobKey identifies a job by its target node and the IDs of its members. A job is replaced when
 // the members of its group change.
 type jobKey struct{ node, members string }
 
-// New returns a Copier that does nothing yet.
+// New returns a Copier. Call Run to start it.
 func New(cfg Config) *Copier {
 	if cfg.Rate == 0 {
 		cfg.Rate = DefaultRate
 	}
 	return &Copier{
-		cfg: cfg, log: cfg.Logger.With("component", "volumecopy"), reports: newReports(cfg.Report), jobs: map[jobKey]*job{}, ended: map[string]bool{},
-		first: make(chan struct{}, 1), newer: make(chan struct{}, 1), assigned: make(chan struct{}),
+		cfg: cfg, log: cfg.Logger.With("component", "volumecopy"), reports: newReports(cfg.Report), jobs: map[jobKey]*job{}, deleted: map[string]bool{},
+		initialSem: make(chan struct{}, 1), incrementalSem: make(chan struct{}, 1), assigned: make(chan struct{}),
 	}
 }
 
-// Run makes copies until ctx ends.
+// Run replicates volumes until ctx is done.
 func (c *Copier) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -164,7 +168,7 @@ func (c *Copier) follow(ctx context.Context) error {
 	}
 }
 
-// freed tells the copies that wait for the end of containers.
+// freed wakes the jobs that are waiting for containers to exit.
 func (c *Copier) freed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,16 +178,16 @@ func (c *Copier) freed() {
 }
 
 // assign starts, updates and stops jobs for a new assignment.
-func (c *Copier) assign(ctx context.Context, here map[string]storage.NodeVolume, work *sync.WaitGroup) {
+func (c *Copier) assign(ctx context.Context, assignment map[string]storage.NodeVolume, work *sync.WaitGroup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.here = here
-	for id, v := range here {
-		if delete(c.ended, id); v.Remove {
-			c.ended[id] = true
+	c.assignment = assignment
+	for id, v := range assignment {
+		if delete(c.deleted, id); v.Remove {
+			c.deleted[id] = true
 		}
 	}
-	desired := desiredJobs(here)
+	desired := desiredJobs(assignment)
 	var stopping []*job
 	for key, j := range c.jobs {
 		if desired[key] == nil {
@@ -209,20 +213,20 @@ func (c *Copier) assign(ctx context.Context, here map[string]storage.NodeVolume,
 	c.assigned = make(chan struct{})
 }
 
-// volume returns what the leader has told of a volume.
-func (c *Copier) volume(id string) (v storage.NodeVolume, is bool) {
+// volume returns the assignment of a volume.
+func (c *Copier) volume(id string) (v storage.NodeVolume, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	v, is = c.here[id]
-	return v, is
+	v, ok = c.assignment[id]
+	return v, ok
 }
 
 // desiredJobs returns the members of each job that an assignment calls for, sorted by ID.
-func desiredJobs(here map[string]storage.NodeVolume) map[jobKey][]member {
+func desiredJobs(assignment map[string]storage.NodeVolume) map[jobKey][]member {
 	type target struct{ group, node string }
 	groups := map[target][]member{}
-	for _, id := range slices.Sorted(maps.Keys(here)) {
-		if v := here[id]; v.Owner == "" && !v.Remove {
+	for _, id := range slices.Sorted(maps.Keys(assignment)) {
+		if v := assignment[id]; v.Owner == "" && !v.Remove {
 			for _, node := range v.Copies {
 				t := target{cmp.Or(v.Group, id), node}
 				groups[t] = append(groups[t], member{id, v})
@@ -231,7 +235,7 @@ func desiredJobs(here map[string]storage.NodeVolume) map[jobKey][]member {
 	}
 	out := map[jobKey][]member{}
 	for t, members := range groups {
-		out[jobKey{t.node, strings.Join(idsOf(members), " ")}] = members
+		out[jobKey{t.node, strings.Join(memberIDs(members), " ")}] = members
 	}
 	return out
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A world is node n1 with its volumes, and a leader that hears of copies.
+// world simulates node n1, its volumes, and a leader that receives the reports.
 type world struct {
 	t      *testing.T
 	store  *state.Store
@@ -34,28 +34,28 @@ type world struct {
 	synced chan struct{}
 	copier *Copier
 
-	mu      sync.Mutex
-	owned   map[string]int64
-	here    map[string]bool // as a copy, or set aside
-	sent    []string        // "v1 n2", as it was sent
-	took    time.Duration
-	fails   map[string]error // by node
-	files   int64
-	used    bool // a Pod has the volumes
-	moved   int
-	hooks   []string
-	hookErr error
-	reports []*skeinv1.CopyReport
-	freed   chan struct{}
-	calls   int // of the leader
-	deaf    bool
-	kept    []replication.Copy
-	removed []string
+	mu         sync.Mutex
+	owned      map[string]int64
+	adoptable  map[string]bool // exists as a replica or as quarantined data
+	sent       []string        // transfers, such as "v1 n2"
+	took       time.Duration
+	fails      map[string]error // by node
+	files      int64
+	used       bool // a Pod uses the volumes
+	moved      int
+	hooks      []string
+	hookErr    error
+	reports    []*skeinv1.CopyReport
+	freed      chan struct{}
+	calls      int // reports to the leader
+	leaderDown bool
+	kept       []replication.Copy
+	removed    []string
 
-	verified int
-	disk     float64
-	asked    []int    // how many images came with each copy
-	prepared []string // images
+	verified    int
+	disk        float64
+	imageCounts []int    // number of images sent with each transfer
+	prepared    []string // images
 }
 
 func inWorld(t *testing.T, test func(*world)) {
@@ -79,10 +79,10 @@ func inWorld(t *testing.T, test func(*world)) {
 	})
 }
 
-// tell has the leader tell node n1 of volumes.
-func (w *world) tell(here map[string]storage.NodeVolume) {
+// assign sets the volume assignment of node n1.
+func (w *world) assign(volumes map[string]storage.NodeVolume) {
 	w.t.Helper()
-	op, err := object.Put(&storage.VolumeAssignment{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "1"}, Volumes: here}, object.AnyVersion)
+	op, err := object.Put(&storage.VolumeAssignment{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "1"}, Volumes: volumes}, object.AnyVersion)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -92,12 +92,12 @@ func (w *world) tell(here map[string]storage.NodeVolume) {
 	}
 }
 
-// own has node n1 own a volume, of which others keep copies.
+// own makes n1 the owner of a volume with replicas on the given nodes.
 func (w *world) own(id string, copies ...string) {
 	w.mu.Lock()
 	w.owned[id] = 1
 	w.mu.Unlock()
-	w.tell(map[string]storage.NodeVolume{id: {Claim: "default/" + id, Generation: 1, Copies: copies}})
+	w.assign(map[string]storage.NodeVolume{id: {Claim: "default/" + id, Generation: 1, Copies: copies}})
 }
 
 func (w *world) Store() *state.Store      { return w.store }
@@ -106,21 +106,21 @@ func (w *world) SyncedC() <-chan struct{} { return w.synced }
 func (w *world) connect(_ context.Context, node, _ string, _ int64, images map[string]string) (io.ReadWriteCloser, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked = append(w.asked, len(images))
+	w.imageCounts = append(w.imageCounts, len(images))
 	if err := w.fails[node]; err != nil {
 		return nil, err
 	}
-	near, far := net.Pipe()
-	return &link{near, far, node}, nil
+	local, remote := net.Pipe()
+	return &link{local, remote, node}, nil
 }
 
 type link struct {
 	net.Conn
-	far  net.Conn
-	node string
+	remote net.Conn
+	node   string
 }
 
-func (l *link) Close() error { return errors.Join(l.Conn.Close(), l.far.Close()) }
+func (l *link) Close() error { return errors.Join(l.Conn.Close(), l.remote.Close()) }
 
 func (w *world) Send(ctx context.Context, conns []io.ReadWriteCloser, src replication.Group) (r []replication.Report, err error) {
 	var at time.Time
@@ -195,7 +195,7 @@ func (w *world) Owned() (map[string]int64, error) {
 func (w *world) Adopt(_ context.Context, id string, generation int64, _ string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.here[id] {
+	if w.adoptable[id] {
 		w.owned[id] = generation
 	}
 	return nil
@@ -239,13 +239,13 @@ func (w *world) prepare(_ context.Context, reference, digest string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.prepared = append(w.prepared, reference+"@"+digest)
-	return errors.New("nobody has it")
+	return errors.New("image not found")
 }
 
 func (w *world) report(_ context.Context, copies []*skeinv1.CopyReport) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.deaf {
+	if w.leaderDown {
 		return errors.New("no leader")
 	}
 	w.calls++
@@ -253,67 +253,67 @@ func (w *world) report(_ context.Context, copies []*skeinv1.CopyReport) error {
 	return nil
 }
 
-// pass lets time pass, and returns what was sent and told since the last call.
-func (w *world) pass(d time.Duration) (sent []string, told []*skeinv1.CopyReport) {
-	w.mu.Lock()   // what the test has changed is seen by all who lock it next
+// advance advances time and returns the transfers and reports since the last call.
+func (w *world) advance(d time.Duration) (sent []string, reports []*skeinv1.CopyReport) {
+	w.mu.Lock()   // publish the test's writes to later lock holders
 	w.mu.Unlock() //nolint:staticcheck // see above
 	time.Sleep(d)
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	sent, told = w.sent, w.reports
+	sent, reports = w.sent, w.reports
 	w.sent, w.reports = nil, nil
-	return sent, told
+	return sent, reports
 }
 
 func TestACopyIsMadeSoonAndThenEveryFewMinutes(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2", "n3")
-		sent, told := w.pass(time.Minute)
-		if len(sent) != 2 || len(told) != 2 || told[0].GetTimeMs() == 0 || told[0].GetProblem() != "" || w.calls != 1 {
-			t.Errorf("in the first minute %v were sent, and %v told in %d calls", sent, told, w.calls)
+		sent, reports := w.advance(time.Minute)
+		if len(sent) != 2 || len(reports) != 2 || reports[0].GetTimeMs() == 0 || reports[0].GetProblem() != "" || w.calls != 1 {
+			t.Errorf("first minute: sent %v and reported %v in %d calls, want two of each in one call", sent, reports, w.calls)
 		}
-		if sent, _ := w.pass(time.Hour); len(sent) != 24 {
-			t.Errorf("in an hour %d copies were made, want 24", len(sent))
+		if sent, _ := w.advance(time.Hour); len(sent) != 24 {
+			t.Errorf("got %d transfers in an hour, want 24", len(sent))
 		}
 		w.mu.Lock()
 		w.files = manyFiles + 1
 		w.mu.Unlock()
-		w.pass(every)
-		if sent, _ := w.pass(time.Hour); len(sent) != 12 {
-			t.Errorf("with many files %d copies were made in an hour, want 12", len(sent))
+		w.advance(interval)
+		if sent, _ := w.advance(time.Hour); len(sent) != 12 {
+			t.Errorf("with many files: got %d transfers in an hour, want 12", len(sent))
 		}
-		w.tell(map[string]storage.NodeVolume{})
-		if sent, _ := w.pass(time.Hour); len(sent) != 0 {
-			t.Errorf("with none wanted %v were sent", sent)
+		w.assign(map[string]storage.NodeVolume{})
+		if sent, _ := w.advance(time.Hour); len(sent) != 0 {
+			t.Errorf("without an assignment: sent %v", sent)
 		}
 	})
 }
 
 func TestAVolumeWithoutDataWaits(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.tell(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
-		if sent, told := w.pass(time.Hour); len(sent)+len(told) > 0 {
-			t.Errorf("without data %v were sent and %v told", sent, told)
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
+		if sent, reports := w.advance(time.Hour); len(sent)+len(reports) > 0 {
+			t.Errorf("without data: sent %v and reported %v", sent, reports)
 		}
 		w.mu.Lock()
 		w.owned["v1"] = 1
 		w.mu.Unlock()
-		if sent, _ := w.pass(absent); len(sent) != 1 {
-			t.Errorf("once it has data %v were sent", sent)
+		if sent, _ := w.advance(shortRetry); len(sent) != 1 {
+			t.Errorf("once the volume has data: sent %v, want one transfer", sent)
 		}
 	})
 }
 
 func TestAVolumeThatMovedHereIsSentOnThoughNoPodHasUsedItHere(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.here = map[string]bool{"v1": true}
+		w.adoptable = map[string]bool{"v1": true}
 		move := &storage.VolumeMove{To: "n2", Since: time.Now(), Stopping: true}
 		w.used = false
-		w.tell(map[string]storage.NodeVolume{"v1": {Generation: 2, Copies: []string{"n2"}, Move: move}})
-		sent, told := w.pass(time.Minute)
-		if len(sent) == 0 || len(told) == 0 || !told[0].GetStopped() || told[0].GetTimeMs() == 0 {
-			t.Errorf("%v were sent, and %v told", sent, told)
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 2, Copies: []string{"n2"}, Move: move}})
+		sent, reports := w.advance(time.Minute)
+		if len(sent) == 0 || len(reports) == 0 || !reports[0].GetStopped() || reports[0].GetTimeMs() == 0 {
+			t.Errorf("sent %v and reported %v", sent, reports)
 		}
 	})
 }
@@ -321,17 +321,17 @@ func TestAVolumeThatMovedHereIsSentOnThoughNoPodHasUsedItHere(t *testing.T) {
 func TestOneFirstCopyHoldsUpNoOthers(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
-		w.pass(time.Minute)
+		w.advance(time.Minute)
 		w.mu.Lock()
 		w.owned["v2"], w.owned["v3"], w.took = 1, 1, time.Hour
 		w.mu.Unlock()
-		w.tell(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}, "v2": {Generation: 1, Copies: []string{"n2"}}, "v3": {Generation: 1, Copies: []string{"n2"}}})
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}, "v2": {Generation: 1, Copies: []string{"n2"}}, "v3": {Generation: 1, Copies: []string{"n2"}}})
 		time.Sleep(time.Minute)
 		w.mu.Lock()
-		w.took = time.Second // of those that begin from now on
+		w.took = time.Second // for transfers that start from now on
 		w.mu.Unlock()
-		if sent, _ := w.pass(30 * time.Minute); len(sent) < 5 || strings.Contains(strings.Join(sent, " "), "v2") {
-			t.Errorf("beside a first copy that takes an hour %v were sent", sent)
+		if sent, _ := w.advance(30 * time.Minute); len(sent) < 5 || strings.Contains(strings.Join(sent, " "), "v2") {
+			t.Errorf("during an hour-long initial transfer: sent %v", sent)
 		}
 	})
 }
@@ -342,25 +342,25 @@ func TestWhatHealsByItselfIsToldLate(t *testing.T) {
 		w.fails["n3"] = replication.ErrFull
 		w.fails["n4"] = connect.NewError(connect.CodeUnimplemented, "404")
 		w.own("v1", "n2", "n3", "n4")
-		problems := func(told []*skeinv1.CopyReport) string {
+		problems := func(reports []*skeinv1.CopyReport) string {
 			var out []string
-			for _, r := range told {
+			for _, r := range reports {
 				out = append(out, r.GetProblem())
 			}
 			return strings.Join(out, "; ")
 		}
-		_, told := w.pass(time.Minute)
-		if got := problems(told); len(told) != 2 || !strings.Contains(got, "disk of node n3 has no room") || !strings.Contains(got, "n4 has an older build") {
-			t.Errorf("in the first minute it is told: %s", got)
+		_, reports := w.advance(time.Minute)
+		if got := problems(reports); len(reports) != 2 || !strings.Contains(got, "disk of node n3 does not have enough free space") || !strings.Contains(got, "n4 runs an older build") {
+			t.Errorf("problems in the first minute: %s", got)
 		}
-		if _, told = w.pass(time.Hour); len(told) != 1 || problems(told) != "node n2 cannot be reached" {
-			t.Errorf("in an hour it is told: %s", problems(told))
+		if _, reports = w.advance(time.Hour); len(reports) != 1 || problems(reports) != "node n2 is unreachable" {
+			t.Errorf("problems after an hour: %s", problems(reports))
 		}
 		w.mu.Lock()
 		clear(w.fails)
 		w.mu.Unlock()
-		if _, told = w.pass(retryMost + time.Minute); len(told) < 3 || problems(told[len(told)-3:]) != "; ; " {
-			t.Errorf("once all is well it is told: %s", problems(told))
+		if _, reports = w.advance(maxBackoff + time.Minute); len(reports) < 3 || problems(reports[len(reports)-3:]) != "; ; " {
+			t.Errorf("problems after recovery: %s", problems(reports))
 		}
 	})
 }
@@ -369,9 +369,9 @@ func TestNoCopyIsMadeIfTheCommandBeforeItFails(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hookErr = errors.New("the password was changed")
 		w.own("v1", "n2")
-		sent, told := w.pass(time.Minute)
-		if len(sent) > 0 || len(told) != 1 || !strings.Contains(told[0].GetProblem(), "skein.dev/before-copy: the password was changed") {
-			t.Errorf("%v were sent, and %v told", sent, told)
+		sent, reports := w.advance(time.Minute)
+		if len(sent) > 0 || len(reports) != 1 || !strings.Contains(reports[0].GetProblem(), "skein.dev/before-copy: the password was changed") {
+			t.Errorf("sent %v and reported %v", sent, reports)
 		}
 	})
 }
@@ -380,27 +380,27 @@ func TestACopyThatIsAskedForIsMadeAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2", "n3")
 		w.fails["n3"] = replication.ErrFull
-		w.pass(time.Minute)
+		w.advance(time.Minute)
 		w.mu.Lock()
 		w.took = 2 * time.Second
 		w.mu.Unlock()
-		asked, ends := time.Now(), map[string]*skeinv1.CopyVolumeResponse{}
+		start, results := time.Now(), map[string]*skeinv1.CopyVolumeResponse{}
 		err := w.copier.Now(w.t.Context(), "v1", func(p *skeinv1.CopyVolumeResponse) error {
 			if p.GetDone() {
-				ends[p.GetNode()] = p
+				results[p.GetNode()] = p
 			}
 			return nil
 		})
-		if err != nil || len(ends) != 2 || ends["n2"].GetTimeMs() < asked.UnixMilli() || !strings.Contains(ends["n3"].GetProblem(), "no room") {
-			t.Errorf("it answers %v, %v", ends, err)
+		if err != nil || len(results) != 2 || results["n2"].GetTimeMs() < start.UnixMilli() || !strings.Contains(results["n3"].GetProblem(), "not have enough free space") {
+			t.Errorf("Now returned %v, %v", results, err)
 		}
 		if err := w.copier.Now(w.t.Context(), "v2", nil); !errors.Is(err, ErrNoCopies) {
-			t.Errorf("of a volume without copies it answers %v", err)
+			t.Errorf("Now for a volume without replicas = %v, want ErrNoCopies", err)
 		}
 	})
 }
 
-// The agent of its node was killed a moment ago, or the claim is new.
+// The assignment can arrive after the request if the agent has just restarted or the claim is new.
 func TestACopyIsMadeThoughItsNodeHearsOfItLater(t *testing.T) {
 	inWorld(t, func(w *world) {
 		time.AfterFunc(5*time.Second, func() { w.own("v1", "n2") })
@@ -410,29 +410,29 @@ func TestACopyIsMadeThoughItsNodeHearsOfItLater(t *testing.T) {
 			return nil
 		})
 		if err != nil || !done {
-			t.Errorf("made: %v, %v", done, err)
+			t.Errorf("done = %v, err %v; want a successful transfer", done, err)
 		}
 	})
 }
 
 func TestACopyThatIsAskedForIsDoneWhenTheLeaderKnowsOfIt(t *testing.T) {
-	for away, unknown := range map[time.Duration]bool{0: false, 10 * time.Second: false, time.Hour: true} {
+	for outage, unknown := range map[time.Duration]bool{0: false, 10 * time.Second: false, time.Hour: true} {
 		inWorld(t, func(w *world) {
 			w.own("v1", "n2")
-			w.pass(time.Minute)
+			w.advance(time.Minute)
 			w.mu.Lock()
-			w.deaf = away > 0
+			w.leaderDown = outage > 0
 			w.mu.Unlock()
-			time.AfterFunc(away, func() {
+			time.AfterFunc(outage, func() {
 				w.mu.Lock()
 				defer w.mu.Unlock()
-				w.deaf = false
+				w.leaderDown = false
 			})
 			err := w.copier.Now(w.t.Context(), "v1", func(p *skeinv1.CopyVolumeResponse) error {
 				w.mu.Lock()
 				defer w.mu.Unlock()
 				if p.GetDone() && (len(w.reports) == 0) != unknown || (p.GetProblem() != "") != (p.GetDone() && unknown) {
-					t.Errorf("with no leader for %v it tells %v, and the leader knows %v", away, p, w.reports)
+					t.Errorf("without a leader for %v: got progress %v with leader reports %v", outage, p, w.reports)
 				}
 				return nil
 			})
@@ -446,28 +446,28 @@ func TestACopyThatIsAskedForIsDoneWhenTheLeaderKnowsOfIt(t *testing.T) {
 func TestAMoveGetsAllThatTheLastPodLeaves(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
-		w.pass(time.Minute)
+		w.advance(time.Minute)
 		move := storage.NodeVolume{Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2"}}
-		w.tell(map[string]storage.NodeVolume{"v1": move})
-		if sent, _ := w.pass(time.Minute); len(sent) < 10 {
-			t.Errorf("while it moves %d copies are made in a minute", len(sent))
+		w.assign(map[string]storage.NodeVolume{"v1": move})
+		if sent, _ := w.advance(time.Minute); len(sent) < 10 {
+			t.Errorf("during a move: got %d transfers in a minute, want at least 10", len(sent))
 		}
 		move.Move.Stopping = true
-		w.tell(map[string]storage.NodeVolume{"v1": move})
-		if sent, told := w.pass(time.Minute); len(sent) > 0 || len(told) > 0 {
-			t.Errorf("while a Pod has it %v were sent and %v told", sent, told)
+		w.assign(map[string]storage.NodeVolume{"v1": move})
+		if sent, reports := w.advance(time.Minute); len(sent) > 0 || len(reports) > 0 {
+			t.Errorf("while a Pod uses the volume: sent %v and reported %v", sent, reports)
 		}
-		time.Sleep(time.Second) // between two looks
+		time.Sleep(time.Second) // between two polls
 		w.mu.Lock()
 		w.used = false
 		w.mu.Unlock()
 		w.freed <- struct{}{}
-		sent, told := w.pass(time.Millisecond)
-		if len(sent) != 1 || len(told) != 1 || !told[0].GetStopped() || w.moved != 1 {
-			t.Errorf("once no Pod has it %v were sent and %v told, and it was noted %d times", sent, told, w.moved)
+		sent, reports := w.advance(time.Millisecond)
+		if len(sent) != 1 || len(reports) != 1 || !reports[0].GetStopped() || w.moved != 1 {
+			t.Errorf("after the Pod exited: sent %v, reported %v, and called Moved %d times; want one of each", sent, reports, w.moved)
 		}
-		if sent, told = w.pass(time.Minute); len(sent) > 0 || len(told) < 10 {
-			t.Errorf("until the move is over %v were sent, and the leader was told %d times", sent, len(told))
+		if sent, reports = w.advance(time.Minute); len(sent) > 0 || len(reports) < 10 {
+			t.Errorf("until the move completes: sent %v and reported %d times", sent, len(reports))
 		}
 	})
 }
@@ -475,9 +475,9 @@ func TestAMoveGetsAllThatTheLastPodLeaves(t *testing.T) {
 func TestTheLastCopyOfAMoveIsTriedAgainAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
-		w.pass(time.Minute)
-		w.tell(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true}}})
-		w.pass(time.Minute) // a container takes its time to end
+		w.advance(time.Minute)
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true}}})
+		w.advance(time.Minute) // a container is slow to exit
 		w.mu.Lock()
 		w.used, w.fails["n2"] = false, replication.ErrBusy
 		w.mu.Unlock()
@@ -486,8 +486,8 @@ func TestTheLastCopyOfAMoveIsTriedAgainAtOnce(t *testing.T) {
 		w.mu.Lock()
 		clear(w.fails)
 		w.mu.Unlock()
-		if sent, told := w.pass(100 * time.Millisecond); len(sent) != 1 || len(told) != 1 || !told[0].GetStopped() {
-			t.Errorf("soon after a failure %v were sent and %v told", sent, told)
+		if sent, reports := w.advance(100 * time.Millisecond); len(sent) != 1 || len(reports) != 1 || !reports[0].GetStopped() {
+			t.Errorf("shortly after a failure: sent %v and reported %v", sent, reports)
 		}
 	})
 }
@@ -495,33 +495,33 @@ func TestTheLastCopyOfAMoveIsTriedAgainAtOnce(t *testing.T) {
 func TestAVolumeThatNobodyHasUsedMovesWithoutData(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.used = false
-		w.tell(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Unix(1, 0)}}})
-		if sent, told := w.pass(time.Second); len(sent) > 0 || len(told) != 1 || !told[0].GetStopped() || told[0].GetMoveNs() != 1e9 || told[0].GetProblem() != "" {
-			t.Errorf("%v were sent and %v told", sent, told)
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Unix(1, 0)}}})
+		if sent, reports := w.advance(time.Second); len(sent) > 0 || len(reports) != 1 || !reports[0].GetStopped() || reports[0].GetMoveNs() != 1e9 || reports[0].GetProblem() != "" {
+			t.Errorf("sent %v and reported %v, want only a final report", sent, reports)
 		}
 	})
 }
 
 func TestReportsWaitForALeader(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.deaf = true
+		w.leaderDown = true
 		w.own("v1", "n2")
-		w.pass(17 * time.Minute)
+		w.advance(17 * time.Minute)
 		w.mu.Lock()
-		w.deaf = false
+		w.leaderDown = false
 		w.mu.Unlock()
-		if _, told := w.pass(reportMost); len(told) != 1 {
-			t.Errorf("a new leader is told %v, want the last copy", told)
+		if _, reports := w.advance(maxReportRetry); len(reports) != 1 {
+			t.Errorf("the new leader received %v, want only the latest report", reports)
 		}
 	})
 }
 
 func TestOnlyTheOwnerSendsACopy(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.tell(map[string]storage.NodeVolume{"v1": {Generation: 2, Owner: "n2"}})
-		w.pass(time.Second)
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 2, Owner: "n2"}})
+		w.advance(time.Second)
 		if err := w.copier.Take(w.t.Context(), "n2", "v1", 2, nil, nil); err != nil {
-			t.Errorf("the owner's copy is refused: %v", err)
+			t.Errorf("the owner's transfer was rejected: %v", err)
 		}
 		for _, c := range []struct {
 			from, id   string
@@ -534,38 +534,38 @@ func TestOnlyTheOwnerSendsACopy(t *testing.T) {
 	})
 }
 
-// Whoever goes on from a copy waits for no image.
+// A failover must not have to wait for images.
 func TestTheImagesOfItsPodsComeWithACopy(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
-		w.pass(time.Minute)
+		w.advance(time.Minute)
 		w.mu.Lock()
-		if len(w.asked) != 1 || w.asked[0] != 1 {
-			t.Errorf("the copies came with %v images, want one with 1", w.asked)
+		if len(w.imageCounts) != 1 || w.imageCounts[0] != 1 {
+			t.Errorf("image counts per transfer = %v, want [1]", w.imageCounts)
 		}
-		w.asked, w.used = nil, false
+		w.imageCounts, w.used = nil, false
 		w.mu.Unlock()
-		w.tell(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Now()}}})
-		w.pass(time.Minute)
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Now()}}})
+		w.advance(time.Minute)
 		w.mu.Lock()
-		if len(w.asked) == 0 || w.asked[0] != 0 {
-			t.Errorf("while its Pods are stopped the copies came with %v images, want none", w.asked)
+		if len(w.imageCounts) == 0 || w.imageCounts[0] != 0 {
+			t.Errorf("image counts while the Pods are stopped = %v, want 0", w.imageCounts)
 		}
 		w.mu.Unlock()
 
-		w.tell(map[string]storage.NodeVolume{"v2": {Generation: 1, Owner: "n2"}})
-		w.pass(time.Second)
-		take := func() {
+		w.assign(map[string]storage.NodeVolume{"v2": {Generation: 1, Owner: "n2"}})
+		w.advance(time.Second)
+		receive := func() {
 			t.Helper()
 			if err := w.copier.Take(w.t.Context(), "n2", "v2", 1, map[string]string{"app:v1": "sha256:1"}, nil); err != nil {
-				t.Errorf("an image that is not to be had keeps a copy from being taken: %v", err)
+				t.Errorf("a failed image pull prevented the transfer: %v", err)
 			}
 		}
-		take()
+		receive()
 		w.disk = 0.9
-		take()
+		receive()
 		if want := []string{"app:v1@sha256:1"}; !slices.Equal(w.prepared, want) {
-			t.Errorf("prepared are %v, want %v, and nothing while there is little disk", w.prepared, want)
+			t.Errorf("pulled %v, want %v and no pulls while the disk is nearly full", w.prepared, want)
 		}
 	})
 }
@@ -573,9 +573,9 @@ func TestTheImagesOfItsPodsComeWithACopy(t *testing.T) {
 func TestCopiesAreReadBackEachDay(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.kept = []replication.Copy{{ID: "v1", Number: 1}, {ID: "v2", Number: 3}, {ID: "v3"}}
-		w.pass(3*verifyEvery + time.Hour)
+		w.advance(3*verifyInterval + time.Hour)
 		if w.verified != 6 {
-			t.Errorf("in three days two copies were read back %d times, want 6", w.verified)
+			t.Errorf("two replicas were verified %d times in three days, want 6", w.verified)
 		}
 	})
 }
@@ -583,31 +583,31 @@ func TestCopiesAreReadBackEachDay(t *testing.T) {
 func TestCopiesThatNobodyWantsAreRemovedAfterADay(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.kept = []replication.Copy{{ID: "old"}}
-		w.pass(48 * time.Hour)
+		w.advance(48 * time.Hour)
 		if w.removed != nil {
-			t.Errorf("before the leader said anything %v were removed", w.removed)
+			t.Errorf("removed %v before the first assignment", w.removed)
 		}
-		w.tell(map[string]storage.NodeVolume{})
-		w.pass(23 * time.Hour)
+		w.assign(map[string]storage.NodeVolume{})
+		w.advance(23 * time.Hour)
 		if w.removed != nil {
-			t.Errorf("after 23 hours %v were removed", w.removed)
+			t.Errorf("after 23 hours: removed %v, want none", w.removed)
 		}
-		w.pass(2 * time.Hour)
+		w.advance(2 * time.Hour)
 		if len(w.removed) != 1 {
-			t.Errorf("after 25 hours %v were removed", w.removed)
+			t.Errorf("after 25 hours: removed %v, want the unassigned replica", w.removed)
 		}
 		w.kept = []replication.Copy{{ID: "given-up"}}
-		w.tell(map[string]storage.NodeVolume{"given-up": {Generation: 1, Remove: true}})
+		w.assign(map[string]storage.NodeVolume{"given-up": {Generation: 1, Remove: true}})
 		synctest.Wait()
-		w.tell(map[string]storage.NodeVolume{}) // its node has removed the data meanwhile
-		w.pass(2 * time.Minute)
+		w.assign(map[string]storage.NodeVolume{}) // the owner has removed the data meanwhile
+		w.advance(2 * time.Minute)
 		if len(w.removed) != 2 {
-			t.Errorf("of data that was given up %v were removed", w.removed)
+			t.Errorf("after a volume was deleted: removed %v, want its replica too", w.removed)
 		}
 		w.kept, w.disk = []replication.Copy{{ID: "other"}}, 0.9
-		w.pass(2 * time.Minute)
+		w.advance(2 * time.Minute)
 		if len(w.removed) != 3 {
-			t.Errorf("with little disk left %v were removed", w.removed)
+			t.Errorf("with a nearly full disk: removed %v, want the third replica too", w.removed)
 		}
 	})
 }

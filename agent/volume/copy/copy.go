@@ -17,17 +17,19 @@ import (
 )
 
 var (
-	// errAbsent says that the volume is not here: no Pod has used it yet, or its data is lost.
-	errAbsent = errors.New("its data is not on this node")
-	// errUsed says that a container still has a volume whose last copy is to be made.
-	errUsed = errors.New("a container still uses it")
-	// errStalled ends a copy that makes no progress.
-	errStalled = errors.New("nothing has gone over the connection for too long")
+	// errAbsent means that the volume is not on this node: no Pod has used it yet, or its data is
+	// lost.
+	errAbsent = errors.New("the volume's data is not on this node")
+	// errUsed means that the final transfer cannot finish because a container still uses the
+	// volume.
+	errUsed = errors.New("a container still uses the volume")
+	// errStalled aborts a transfer that makes no progress.
+	errStalled = errors.New("the transfer has stalled")
 )
 
-// stall is how long a copy may make no progress. The other side may have much to write to its
-// disk meanwhile.
-const stall = 15 * time.Minute
+// stallTimeout is how long a transfer may make no progress. It is long because the receiver may
+// have a lot to write to disk.
+const stallTimeout = 15 * time.Minute
 
 // copy replicates the members once. An urgent transfer does not wait for other jobs.
 func (j *job) copy(ctx context.Context, members []member, urgent bool) outcome {
@@ -40,13 +42,13 @@ func (j *job) copy(ctx context.Context, members []member, urgent bool) outcome {
 		return outcome{stopped: true} // the move has nothing to send
 	}
 	if !urgent {
-		lane := c.newer
-		if !j.whole {
-			lane = c.first
+		sem := c.incrementalSem
+		if !j.completed {
+			sem = c.initialSem
 		}
 		select {
-		case lane <- struct{}{}:
-			defer func() { <-lane }()
+		case sem <- struct{}{}:
+			defer func() { <-sem }()
 		case <-ctx.Done():
 			return j.failed(ctx.Err())
 		}
@@ -82,11 +84,11 @@ func (j *job) present(ctx context.Context, members []member, p phase) (present [
 	}
 	owned, listErr := c.cfg.Volumes.Owned()
 	for _, m := range members {
-		generation, here := owned[m.id]
+		generation, ok := owned[m.id]
 		switch {
-		case here && generation == m.Generation:
+		case ok && generation == m.Generation:
 			present = append(present, replication.Member{ID: m.id, Generation: m.Generation})
-		case here || listErr != nil:
+		case ok || listErr != nil:
 			return nil, errors.Join(errAbsent, listErr)
 		case p.stopping:
 			// The leader completes the move only if the volume is known to be new.
@@ -106,7 +108,7 @@ func (j *job) present(ctx context.Context, members []member, p phase) (present [
 // sendFinal sends what the last Pod has left, for a move.
 func (j *job) sendFinal(ctx context.Context, present []replication.Member, p phase) outcome {
 	c := j.copier
-	reports, err := j.send(ctx, present, replication.Group{Await: func(ctx context.Context) error { return j.awaitEnd(ctx, p) }})
+	reports, err := j.send(ctx, present, replication.Group{Await: func(ctx context.Context) error { return j.awaitExit(ctx, p) }})
 	if err != nil {
 		return outcome{reports: reports, err: err, problem: explain(j.node, err)}
 	}
@@ -136,15 +138,16 @@ func (c *Copier) used(ctx context.Context, ids ...string) (bool, error) {
 }
 
 const (
-	// endMost is how long the other node waits for what the last Pod leaves. Then it is asked again.
-	endMost = time.Minute
-	// endLook is how often it is looked whether that has ended, if nothing tells so.
-	endLook = 200 * time.Millisecond
+	// exitTimeout is how long the receiver waits for the last Pod to exit. After that, the transfer
+	// is retried.
+	exitTimeout = time.Minute
+	// exitPollInterval is how often to check for that exit, in case no signal arrives.
+	exitPollInterval = 200 * time.Millisecond
 )
 
-// awaitEnd returns when no container has any of the moving volumes.
-func (j *job) awaitEnd(ctx context.Context, p phase) error {
-	ctx, cancel := context.WithTimeout(ctx, endMost)
+// awaitExit waits until no container uses any of the moving volumes.
+func (j *job) awaitExit(ctx context.Context, p phase) error {
+	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
 	defer cancel()
 	for {
 		used, err := j.copier.used(ctx, j.ids...)
@@ -152,12 +155,12 @@ func (j *job) awaitEnd(ctx context.Context, p phase) error {
 			return nil
 		}
 		j.mu.Lock()
-		now := j.phaseOf(j.members)
+		current := j.phaseOf(j.members)
 		j.mu.Unlock()
-		if err != nil || now != p {
+		if err != nil || current != p {
 			return errors.Join(errUsed, err)
 		}
-		timer := time.NewTimer(endLook)
+		timer := time.NewTimer(exitPollInterval)
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -174,8 +177,8 @@ func (j *job) send(ctx context.Context, members []replication.Member, g replicat
 	c := j.copier
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watch := time.AfterFunc(stall, func() { cancel(errStalled) })
-	defer watch.Stop()
+	watchdog := time.AfterFunc(stallTimeout, func() { cancel(errStalled) })
+	defer watchdog.Stop()
 	var conns []io.ReadWriteCloser
 	defer func() {
 		for _, conn := range conns {
@@ -198,7 +201,7 @@ func (j *job) send(ctx context.Context, members []replication.Member, g replicat
 	}
 	g.Members = members
 	g.Progress = func(p replication.Progress) {
-		watch.Reset(stall)
+		watchdog.Reset(stallTimeout)
 		j.setProgress(p)
 	}
 	reports, err := c.cfg.Copies.Send(ctx, conns, g)
@@ -214,15 +217,15 @@ func (j *job) send(ctx context.Context, members []replication.Member, g replicat
 
 func (j *job) failed(err error) outcome { return outcome{err: err, problem: explain(j.node, err)} }
 
-// passes tells whether an error heals by itself as a rule: nodes restart, and hear of changes at
-// different times.
-func passes(err error) bool {
-	for _, one := range []error{errAbsent, errUsed, replication.ErrBusy, replication.ErrOwned, replication.ErrGeneration} {
-		if errors.Is(err, one) {
+// isTransient reports whether an error usually resolves itself, because nodes restart and learn of
+// changes at different times.
+func isTransient(err error) bool {
+	for _, target := range []error{errAbsent, errUsed, replication.ErrBusy, replication.ErrOwned, replication.ErrGeneration} {
+		if errors.Is(err, target) {
 			return true
 		}
 	}
-	if away(err) {
+	if isUnreachable(err) {
 		return true
 	}
 	switch connect.CodeOf(err) {
@@ -232,39 +235,40 @@ func passes(err error) bool {
 	return false
 }
 
-// away tells whether a node has not answered itself.
-func away(err error) bool {
-	var told *connect.Error
-	var broken net.Error
-	return errors.As(err, &told) && (told.Code() == connect.CodeUnavailable || !told.IsRemote() && told.Code() == connect.CodeUnknown) || errors.As(err, &broken)
+// isUnreachable reports whether err came from the transport rather than from the other node.
+func isUnreachable(err error) bool {
+	var connectErr *connect.Error
+	var netErr net.Error
+	return errors.As(err, &connectErr) && (connectErr.Code() == connect.CodeUnavailable || !connectErr.IsRemote() && connectErr.Code() == connect.CodeUnknown) || errors.As(err, &netErr)
 }
 
-// maxProblem bounds what is told of a failure, in bytes.
+// maxProblem bounds the length of a reported failure, in bytes.
 const maxProblem = 300
 
-// explain says in words why there is no copy on a node. The same failure has the same words, so
-// that it is written down once.
+// explain describes why replication to a node failed. The same failure always has the same text, so
+// that it is stored only once.
 func explain(node string, err error) string {
 	switch {
 	case errors.Is(err, replication.ErrFull):
-		return "the disk of node " + node + " has no room for it"
+		return "the disk of node " + node + " does not have enough free space for the replica"
 	case errors.Is(err, replication.ErrFreeze):
-		return fmt.Sprintf("its Pods would stand still for more than %s while the last changes are read; set the annotation %s on them, a command after which the files can be read while they run",
+		return fmt.Sprintf("its Pods would be frozen for more than %s while the last changes are read; set the "+
+			"annotation %s on them to a command that makes the files safe to read while they run",
 			replication.DefaultMaxFreeze, storage.AnnotationBeforeCopy)
 	case errors.Is(err, errAbsent):
-		return "its node has no data of it: no Pod has used it yet, or it is lost"
+		return "the volume has no data on its node: no Pod has used it yet, or the data is lost"
 	case connect.CodeOf(err) == connect.CodeUnimplemented:
-		return "node " + node + " has an older build, which keeps no copies: upgrade it"
-	case away(err):
-		return "node " + node + " cannot be reached"
+		return "node " + node + " runs an older build that cannot store replicas: upgrade it"
+	case isUnreachable(err):
+		return "node " + node + " is unreachable"
 	}
 	text := err.Error()
-	var told *connect.Error
-	if errors.As(err, &told) {
-		text = told.Message()
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) {
+		text = connectErr.Message()
 	}
 	if len(text) > maxProblem {
 		text = text[:maxProblem] + "…"
 	}
-	return strings.ToValidUTF8(text, "?") // protobuf refuses the whole report otherwise
+	return strings.ToValidUTF8(text, "?") // protobuf would reject the whole report otherwise
 }

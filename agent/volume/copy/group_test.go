@@ -12,7 +12,7 @@ func (w *world) assignGroup(change func(wal *storage.NodeVolume)) {
 	data := storage.NodeVolume{Generation: 1, Copies: []string{"n2"}, Group: "data"}
 	wal := data
 	change(&wal)
-	w.tell(map[string]storage.NodeVolume{"data": data, "wal": wal})
+	w.assign(map[string]storage.NodeVolume{"data": data, "wal": wal})
 }
 
 func (w *world) setOwned(owned map[string]int64) {
@@ -25,9 +25,9 @@ func TestGroupIsSentAndReportedTogether(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.setOwned(map[string]int64{"data": 1, "wal": 1})
 		w.assignGroup(func(*storage.NodeVolume) {})
-		sent, told := w.pass(time.Minute)
-		if !slices.Equal(sent, []string{"data+wal n2"}) || len(told) != 2 || told[0].GetTimeMs() != told[1].GetTimeMs() || w.calls != 1 {
-			t.Errorf("sent %v and reported %v in %d calls", sent, told, w.calls)
+		sent, reports := w.advance(time.Minute)
+		if !slices.Equal(sent, []string{"data+wal n2"}) || len(reports) != 2 || reports[0].GetTimeMs() != reports[1].GetTimeMs() || w.calls != 1 {
+			t.Errorf("sent %v and reported %v in %d calls", sent, reports, w.calls)
 		}
 		if want := []string{storage.AnnotationBeforeCopy, storage.AnnotationAfterCopy}; !slices.Equal(w.hooks, want) {
 			t.Errorf("hooks: got %v, want %v", w.hooks, want)
@@ -39,16 +39,16 @@ func TestGroupSkipsOnlyMembersThatNeverHadData(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.setOwned(map[string]int64{"data": 1})
 		w.assignGroup(func(wal *storage.NodeVolume) { wal.New = true })
-		if sent, _ := w.pass(time.Minute); !slices.Equal(sent, []string{"data n2"}) {
+		if sent, _ := w.advance(time.Minute); !slices.Equal(sent, []string{"data n2"}) {
 			t.Errorf("with an unused member: sent %v", sent)
 		}
 		w.setOwned(map[string]int64{"data": 1, "wal": 1})
 		w.assignGroup(func(*storage.NodeVolume) {})
-		if sent, _ := w.pass(time.Second); !slices.Equal(sent, []string{"data+wal n2"}) {
+		if sent, _ := w.advance(time.Second); !slices.Equal(sent, []string{"data+wal n2"}) {
 			t.Errorf("once the member has data: sent %v", sent)
 		}
 		w.setOwned(map[string]int64{"data": 1})
-		if sent, _ := w.pass(time.Hour); len(sent) > 0 {
+		if sent, _ := w.advance(time.Hour); len(sent) > 0 {
 			t.Errorf("after the member was lost: sent %v", sent)
 		}
 	})
@@ -57,14 +57,14 @@ func TestGroupSkipsOnlyMembersThatNeverHadData(t *testing.T) {
 func TestNewGroupsAndLostReplicasAreSentAtOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("data", "n2")
-		w.pass(time.Minute)
+		w.advance(time.Minute)
 		w.setOwned(map[string]int64{"data": 1, "wal": 1})
 		w.assignGroup(func(*storage.NodeVolume) {})
-		if sent, _ := w.pass(time.Second); !slices.Equal(sent, []string{"data+wal n2"}) {
+		if sent, _ := w.advance(time.Second); !slices.Equal(sent, []string{"data+wal n2"}) {
 			t.Errorf("after the group was formed: sent %v", sent)
 		}
 		w.assignGroup(func(wal *storage.NodeVolume) { wal.Lost = []string{"n2"} })
-		if sent, _ := w.pass(time.Second); !slices.Equal(sent, []string{"data+wal n2"}) {
+		if sent, _ := w.advance(time.Second); !slices.Equal(sent, []string{"data+wal n2"}) {
 			t.Errorf("after a replica was lost: sent %v", sent)
 		}
 	})

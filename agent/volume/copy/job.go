@@ -13,22 +13,23 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// How often copies are made.
+// Replication intervals.
 const (
-	every     = 5 * time.Minute
-	everyMany = 10 * time.Minute // of a volume with many files, which takes a while to look through
-	manyFiles = 50_000
-	// hookShare is how much longer than its commands take the pause between two copies is.
-	hookShare = 20
-	hookMost  = 25 * time.Minute // of that pause
+	interval            = 5 * time.Minute
+	largeVolumeInterval = 10 * time.Minute // for a volume with many files, which is slow to scan
+	manyFiles           = 50_000
+	// hookIntervalFactor is the minimum ratio of the interval between transfers to the time spent
+	// in hooks.
+	hookIntervalFactor = 20
+	maxHookInterval    = 25 * time.Minute // upper bound of that interval
 
-	soon      = 15 * time.Second // after a volume has come into being, or this agent
-	absent    = 10 * time.Second // until a volume that nobody has used is looked for again
-	moveEvery = 5 * time.Second  // while a volume moves
-	// stoppedRetry is how soon the last copy of a move is tried again at first.
-	stoppedRetry = 50 * time.Millisecond
-	retryMost    = 10 * time.Minute // after failures in a row, from a minute on
-	patience     = 10 * time.Minute // until people hear of what heals by itself as a rule
+	initialDelay = 15 * time.Second // after a volume is created or the agent starts
+	shortRetry   = 10 * time.Second // recheck of a volume without data; also for transient errors
+	moveInterval = 5 * time.Second  // during a move
+	// finalRetry is the initial backoff for the final transfer of a move.
+	finalRetry     = 50 * time.Millisecond
+	maxBackoff     = 10 * time.Minute // the backoff starts at one minute
+	transientGrace = 10 * time.Minute // before a transient failure is reported
 )
 
 // A member is one volume of a job.
@@ -37,7 +38,7 @@ type member struct {
 	storage.NodeVolume
 }
 
-func idsOf(members []member) []string {
+func memberIDs(members []member) []string {
 	ids := make([]string, len(members))
 	for i, m := range members {
 		ids[i] = m.id
@@ -49,7 +50,7 @@ func idsOf(members []member) []string {
 type job struct {
 	copier *Copier
 	node   string
-	ids    []string // of the members, sorted
+	ids    []string // member IDs, sorted
 	stop   context.CancelFunc
 	ended  chan struct{} // closed when run has returned
 	after  []*job        // jobs with some of the same members, which must end first
@@ -58,31 +59,31 @@ type job struct {
 
 	mu       sync.Mutex
 	members  []member
-	asked    []chan<- outcome // callers waiting for a transfer that starts after their request
+	waiters  []chan<- outcome // callers waiting for a transfer that starts after their request
 	progress replication.Progress
 
 	// Only run uses these.
-	due     time.Time
-	whole   bool                  // this job or a predecessor has completed a transfer
-	failing time.Time             // start of the current series of failures
-	tries   int                   // length of that series
-	stopped []*skeinv1.CopyReport // reports of a move's final transfer
+	due          time.Time
+	completed    bool                  // this job or a predecessor has completed a transfer
+	failingSince time.Time             // start of the current series of failures
+	tries        int                   // length of that series
+	stopped      []*skeinv1.CopyReport // reports of a move's final transfer
 }
 
 // An outcome is the result of one transfer.
 type outcome struct {
-	reports map[string]replication.Report // by volume; members without data have none
-	err     error
-	problem string          // err, or the failure of the after-copy hook, for users
-	hooks   time.Duration   // time spent in hooks
-	stopped bool            // no container had the volumes, and none will get them
-	heard   <-chan struct{} // closed when the leader has recorded a requested transfer
+	reports  map[string]replication.Report // by volume; members without data have none
+	err      error
+	problem  string          // err, or the failure of the after-copy hook, for users
+	hooks    time.Duration   // time spent in hooks
+	stopped  bool            // no container had the volumes, and none will get them
+	recorded <-chan struct{} // closed when the leader has recorded a requested transfer
 }
 
 func newJob(c *Copier, node string, members []member, stop context.CancelFunc) *job {
 	return &job{
-		copier: c, node: node, ids: idsOf(members), stop: stop, ended: make(chan struct{}),
-		woken: notify.New(), freed: notify.New(), members: members, due: time.Now().Add(soon),
+		copier: c, node: node, ids: memberIDs(members), stop: stop, ended: make(chan struct{}),
+		woken: notify.New(), freed: notify.New(), members: members, due: time.Now().Add(initialDelay),
 	}
 }
 
@@ -104,16 +105,16 @@ func (j *job) update(members []member) {
 	j.woken.Notify()
 }
 
-// ask requests a transfer now. answer must have room for the outcome.
-func (j *job) ask(answer chan<- outcome) {
+// trigger requests an immediate transfer. result must have room for the outcome.
+func (j *job) trigger(result chan<- outcome) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.asked = append(j.asked, answer)
+	j.waiters = append(j.waiters, result)
 	j.woken.Notify()
 }
 
-// far is how far the copy is that is being made.
-func (j *job) far() replication.Progress {
+// currentProgress returns the progress of the running transfer.
+func (j *job) currentProgress() replication.Progress {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.progress
@@ -129,9 +130,9 @@ func (j *job) setProgress(p replication.Progress) {
 func (j *job) take() ([]member, []chan<- outcome) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	asked := j.asked
-	j.asked = nil
-	return j.members, asked
+	waiters := j.waiters
+	j.waiters = nil
+	return j.members, waiters
 }
 
 // A phase is the state of a move of a job's members to the job's node.
@@ -154,14 +155,14 @@ func (j *job) phaseOf(members []member) phase {
 	return p
 }
 
-// outdated reports whether a change of the assignment calls for a transfer now: the target has
-// lost a replica, or a member that had no data has got some since the last transfer.
+// outdated reports whether a change of the assignment calls for a transfer now: the target has lost
+// a replica, or a member that had no data has gained some since the last transfer.
 func (j *job) outdated(before, now []member) bool {
 	for i, m := range now {
 		if slices.Contains(m.Lost, j.node) && (before == nil || !slices.Contains(before[i].Lost, j.node)) {
 			return true
 		}
-		if j.whole && before != nil && before[i].New && !m.New {
+		if j.completed && before != nil && before[i].New && !m.New {
 			return true
 		}
 	}
@@ -173,7 +174,7 @@ func (j *job) run(ctx context.Context) {
 	defer close(j.ended)
 	for _, old := range j.after {
 		<-old.ended
-		j.whole = j.whole || old.whole
+		j.completed = j.completed || old.completed
 	}
 	j.after = nil
 	timer := time.NewTimer(0)
@@ -181,7 +182,7 @@ func (j *job) run(ctx context.Context) {
 	var before []member
 	var phaseBefore phase
 	for ctx.Err() == nil {
-		members, asked := j.take()
+		members, waiters := j.take()
 		p := j.phaseOf(members)
 		if p != phaseBefore {
 			j.stopped = nil
@@ -191,19 +192,19 @@ func (j *job) run(ctx context.Context) {
 		}
 		before, phaseBefore = members, p
 		switch wait := time.Until(j.due); {
-		case j.stopped != nil && len(asked) == 0:
+		case j.stopped != nil && len(waiters) == 0:
 			if wait <= 0 { // the report may be lost, and the leader may change
 				j.copier.reports.add(true, j.stopped...)
-				j.due = time.Now().Add(moveEvery)
+				j.due = time.Now().Add(moveInterval)
 			}
-		case wait <= 0 || len(asked) > 0:
-			o := j.copy(ctx, members, len(asked) > 0 || p.moving)
+		case wait <= 0 || len(waiters) > 0:
+			o := j.copy(ctx, members, len(waiters) > 0 || p.moving)
 			if ctx.Err() != nil {
 				return
 			}
-			o.heard = j.settle(members, o, len(asked) > 0)
-			for _, answer := range asked {
-				answer <- o
+			o.recorded = j.finish(members, o, len(waiters) > 0)
+			for _, result := range waiters {
+				result <- o
 			}
 		}
 		timer.Reset(max(0, time.Until(j.due)))
@@ -215,47 +216,47 @@ func (j *job) run(ctx context.Context) {
 	}
 }
 
-// settle schedules the next transfer and reports this one to the leader. For a successful transfer
+// finish schedules the next transfer and reports this one to the leader. For a successful transfer
 // that was requested, it returns a channel that is closed when the leader has recorded it.
-func (j *job) settle(members []member, o outcome, asked bool) (heard <-chan struct{}) {
-	now, p, reports := time.Now(), j.phaseOf(members), j.reportsOf(members, o)
+func (j *job) finish(members []member, o outcome, requested bool) (recorded <-chan struct{}) {
+	now, p, reports := time.Now(), j.phaseOf(members), j.buildReports(members, o)
 	if o.err != nil {
 		j.tries++
-		if j.failing.IsZero() {
-			j.failing = now
+		if j.failingSince.IsZero() {
+			j.failingSince = now
 		}
-		j.due = now.Add(j.pause(p, o.err))
+		j.due = now.Add(j.backoff(p, o.err))
 		// A Pod that needs an absent volume reports that itself.
-		if (!passes(o.err) || now.Sub(j.failing) >= patience) && !errors.Is(o.err, errAbsent) {
+		if (!isTransient(o.err) || now.Sub(j.failingSince) >= transientGrace) && !errors.Is(o.err, errAbsent) {
 			j.copier.reports.add(false, reports...)
 		}
 		return nil
 	}
-	j.whole, j.failing, j.tries = true, time.Time{}, 0
+	j.completed, j.failingSince, j.tries = true, time.Time{}, 0
 	var files int64
 	for _, r := range o.reports {
 		files += r.Copy.Files
 	}
-	pause := every
+	delay := interval
 	if files > manyFiles {
-		pause = everyMany
+		delay = largeVolumeInterval
 	}
-	j.due = now.Add(max(pause, min(hookShare*o.hooks, hookMost)))
+	j.due = now.Add(max(delay, min(hookIntervalFactor*o.hooks, maxHookInterval)))
 	if p.moving {
-		j.due = now.Add(moveEvery)
+		j.due = now.Add(moveInterval)
 	}
 	if o.stopped {
 		j.stopped = reports
 	}
-	if asked {
-		return j.copier.reports.tell(reports...)
+	if requested {
+		return j.copier.reports.addAndNotify(reports...)
 	}
 	j.copier.reports.add(p.moving, reports...)
 	return nil
 }
 
-// reportsOf returns one report per member.
-func (j *job) reportsOf(members []member, o outcome) []*skeinv1.CopyReport {
+// buildReports returns one report per member.
+func (j *job) buildReports(members []member, o outcome) []*skeinv1.CopyReport {
 	moving := j.phaseOf(members).moving
 	out := make([]*skeinv1.CopyReport, len(members))
 	for i, m := range members {
@@ -276,19 +277,19 @@ func (j *job) reportsOf(members []member, o outcome) []*skeinv1.CopyReport {
 	return out
 }
 
-// pause returns the backoff after a failure.
-func (j *job) pause(p phase, err error) time.Duration {
+// backoff returns the delay after a failure.
+func (j *job) backoff(p phase, err error) time.Duration {
 	switch {
 	case errors.Is(err, errUsed):
-		return stoppedRetry // the last Pod is slow to exit
+		return finalRetry // the last Pod is slow to exit
 	case errors.Is(err, errAbsent):
-		return absent
+		return shortRetry
 	case p.stopping: // the Pods are waiting
-		return min(stoppedRetry<<min(j.tries-1, 10), moveEvery)
+		return min(finalRetry<<min(j.tries-1, 10), moveInterval)
 	case p.moving:
-		return moveEvery
-	case passes(err) && j.tries < 6:
-		return absent
+		return moveInterval
+	case isTransient(err) && j.tries < 6:
+		return shortRetry
 	}
-	return min(time.Minute<<min(j.tries-1, 4), retryMost)
+	return min(time.Minute<<min(j.tries-1, 4), maxBackoff)
 }

@@ -8,51 +8,52 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ErrNoCopies says that the leader wants no copies of a volume, or none yet.
-var ErrNoCopies = errors.New("no node is to keep a copy of it")
+// ErrNoCopies is returned if the leader has not assigned any replicas of a volume, or not yet.
+var ErrNoCopies = errors.New("no node is assigned a replica of the volume")
 
 const (
-	tellEvery    = 500 * time.Millisecond // how far copies are
-	hearPatience = 30 * time.Second       // until it is told that the leader does not know of a copy
-	jobsPatience = 10 * time.Second       // until this node has heard who is to keep copies
+	progressInterval  = 500 * time.Millisecond // between progress updates
+	recordTimeout     = 30 * time.Second       // wait for the leader to record a transfer
+	assignmentTimeout = 10 * time.Second       // wait for the volume's assignment
 )
 
-// Now makes the copies of a volume of this node at once, and tells how far each is, at its end for
-// certain. That is when the leader has written it down, so that a failover finds the copy.
-func (c *Copier) Now(ctx context.Context, id string, tell func(*skeinv1.CopyVolumeResponse) error) error {
-	type ended struct {
+// Now updates the replicas of a local volume immediately. It calls progress periodically for each
+// replica, and always with its final result. A transfer is final once the leader has recorded it,
+// so that a failover can find it.
+func (c *Copier) Now(ctx context.Context, id string, progress func(*skeinv1.CopyVolumeResponse) error) error {
+	type nodeResult struct {
 		node string
 		outcome
 	}
-	left, ends := c.jobsOf(ctx, id), make(chan ended)
-	if len(left) == 0 {
+	pending, results := c.awaitJobs(ctx, id), make(chan nodeResult)
+	if len(pending) == 0 {
 		return ErrNoCopies
 	}
-	for node, j := range left {
+	for node, j := range pending {
 		go func() {
 			o := c.request(ctx, j, id)
 			o.awaitLeader(ctx)
 			select {
-			case ends <- ended{node, o}:
+			case results <- nodeResult{node, o}:
 			case <-ctx.Done():
 			}
 		}()
 	}
-	ticker := time.NewTicker(tellEvery)
+	ticker := time.NewTicker(progressInterval)
 	defer ticker.Stop()
-	for len(left) > 0 {
+	for len(pending) > 0 {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case e := <-ends:
-			delete(left, e.node)
-			if err := tell(e.message(id, e.node)); err != nil {
+		case e := <-results:
+			delete(pending, e.node)
+			if err := progress(e.message(id, e.node)); err != nil {
 				return err
 			}
 		case <-ticker.C:
-			for node, j := range left {
-				p := j.far()
-				if err := tell(&skeinv1.CopyVolumeResponse{Node: node, BytesSent: p.Sent, BytesRead: p.Read, BytesTotal: p.Total}); err != nil {
+			for node, j := range pending {
+				p := j.currentProgress()
+				if err := progress(&skeinv1.CopyVolumeResponse{Node: node, BytesSent: p.Sent, BytesRead: p.Read, BytesTotal: p.Total}); err != nil {
 					return err
 				}
 			}
@@ -65,27 +66,27 @@ func (c *Copier) Now(ctx context.Context, id string, tell func(*skeinv1.CopyVolu
 // group has changed, request asks the job that has volume id from then on.
 func (c *Copier) request(ctx context.Context, j *job, id string) outcome {
 	for {
-		answer := make(chan outcome, 1)
-		j.ask(answer)
+		result := make(chan outcome, 1)
+		j.trigger(result)
 		select {
-		case o := <-answer:
+		case o := <-result:
 			return o
 		case <-ctx.Done():
 			return j.failed(ctx.Err())
 		case <-j.ended:
 		}
-		next := c.jobsOf(ctx, id)[j.node]
+		next := c.awaitJobs(ctx, id)[j.node]
 		if next == nil || next == j {
-			return j.failed(errors.New("node " + j.node + " no longer keeps a replica of it"))
+			return j.failed(errors.New("node " + j.node + " no longer keeps a replica of the volume"))
 		}
 		j = next
 	}
 }
 
-// jobsOf returns the copies of a volume, by node. An agent that has just started, or whose volume is
-// new, hears of them a moment later than who asks.
-func (c *Copier) jobsOf(ctx context.Context, id string) map[string]*job {
-	timer := time.NewTimer(jobsPatience)
+// awaitJobs returns the jobs of a volume by target node. It waits briefly, because the assignment
+// may arrive after the request if the agent has just started or the volume is new.
+func (c *Copier) awaitJobs(ctx context.Context, id string) map[string]*job {
+	timer := time.NewTimer(assignmentTimeout)
 	defer timer.Stop()
 	for {
 		out := map[string]*job{}
@@ -110,18 +111,19 @@ func (c *Copier) jobsOf(ctx context.Context, id string) map[string]*job {
 	}
 }
 
-// awaitLeader waits until the leader has written the copy down.
+// awaitLeader waits until the leader has recorded the transfer.
 func (o *outcome) awaitLeader(ctx context.Context) {
-	if o.heard == nil {
+	if o.recorded == nil {
 		return
 	}
-	timer := time.NewTimer(hearPatience)
+	timer := time.NewTimer(recordTimeout)
 	defer timer.Stop()
 	select {
-	case <-o.heard:
+	case <-o.recorded:
 	case <-ctx.Done():
 	case <-timer.C:
-		o.problem = "the copy is whole, but no leader has heard of it yet, and until then \"skein volume failover\" does not find it: see \"skein status\""
+		o.problem = "the replica is complete, but no leader has recorded it yet, so \"skein volume failover\" " +
+			"cannot use it: see \"skein status\""
 	}
 }
 

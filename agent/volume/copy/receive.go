@@ -11,24 +11,24 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// ErrNotTold says that the leader has not told this node to keep a copy, or not yet.
-var ErrNotTold = errors.New("this node was not told to keep a copy of it")
+// ErrNotAssigned is returned if the leader has not assigned a replica to this node, or not yet.
+var ErrNotTold = errors.New("no replica of the volume is assigned to this node")
 
 const (
-	// short is from which share on copies that nobody wants are removed at once.
-	short = 0.8
-	// keepUnwanted is how long they are kept otherwise: a mistake, or a cluster restored from an
-	// old snapshot, may want them again.
-	keepUnwanted = 24 * time.Hour
-	cleanEvery   = time.Minute
-	verifyEvery  = 24 * time.Hour // each copy is read back, as disks forget
+	// lowDiskThreshold is the disk usage at which unassigned replicas are removed immediately.
+	lowDiskThreshold = 0.8
+	// unassignedRetention is how long they are kept otherwise. They may be needed again after a
+	// mistake, or after the cluster is restored from an old snapshot.
+	unassignedRetention = 24 * time.Hour
+	cleanInterval       = time.Minute
+	verifyInterval      = 24 * time.Hour // replicas are read back to detect disk corruption
 )
 
-// Take takes a copy of a volume that another node sends. The images of its Pods come first, as they
-// may go on here soon.
+// Receive receives a replica of a volume from another node. It first pulls the images of the
+// volume's Pods, which may soon fail over to this node.
 func (c *Copier) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
-	v, is := c.volume(id)
-	if !is || v.Owner != from || v.Generation != generation {
+	v, ok := c.volume(id)
+	if !ok || v.Owner != from || v.Generation != generation {
 		return fmt.Errorf("volume %s of node %s: %w", id, from, ErrNotTold)
 	}
 	c.prepare(ctx, images)
@@ -36,96 +36,99 @@ func (c *Copier) Take(ctx context.Context, from, id string, generation int64, im
 	return err
 }
 
-// imagePatience is how long a copy waits for images: less than its sender waits for a sign.
-const imagePatience = stall * 2 / 3
+// imageTimeout bounds how long a transfer waits for images. It is shorter than the sender's
+// stallTimeout.
+const imageTimeout = stallTimeout * 2 / 3
 
-// prepare has images ready for Pods that may go on here. Without them there is a copy all the same.
+// prepare pulls the images of Pods that may fail over to this node. A failure does not prevent the
+// transfer.
 func (c *Copier) prepare(ctx context.Context, images map[string]string) {
-	if c.cfg.DiskUsed() >= short {
-		return // they would be the first to be removed again
+	if c.cfg.DiskUsed() >= lowDiskThreshold {
+		return // garbage collection would delete them first
 	}
-	ctx, cancel := context.WithTimeout(ctx, imagePatience)
+	ctx, cancel := context.WithTimeout(ctx, imageTimeout)
 	defer cancel()
 	for reference, digest := range images {
 		if err := c.cfg.Prepare(ctx, reference, digest); err != nil && ctx.Err() == nil {
-			c.log.Warn("an image is not ready for Pods that may go on here from a copy", "image", reference, "err", err)
+			c.log.Warn("cannot pull image for failover", "image", reference, "err", err)
 		}
 	}
 }
 
-// clean removes the copies that nobody wants, until ctx ends.
+// clean verifies replicas and removes unassigned ones until ctx is done.
 func (c *Copier) clean(ctx context.Context) error {
-	unwanted, verified := map[string]time.Time{}, map[string]time.Time{}
+	unassigned, verified := map[string]time.Time{}, map[string]time.Time{}
 	for {
 		if err := c.verifyOne(ctx, verified, time.Now()); err != nil && ctx.Err() == nil {
-			c.log.Warn("a copy cannot be read back", "err", err)
+			c.log.Warn("cannot verify replica", "err", err)
 		}
-		if err := c.removeUnwanted(ctx, unwanted, time.Now()); err != nil && ctx.Err() == nil {
-			c.log.Warn("copies that nobody wants are kept", "err", err)
+		if err := c.removeUnassigned(ctx, unassigned, time.Now()); err != nil && ctx.Err() == nil {
+			c.log.Warn("cannot remove unassigned replicas", "err", err)
 		}
-		if !sleep(ctx, cleanEvery) {
+		if !sleep(ctx, cleanInterval) {
 			return nil
 		}
 	}
 }
 
-// verifyOne reads one copy back that has not been for long. When it was is in verified; a new agent
-// begins to count anew.
+// verifyOne verifies one replica that is due. verified holds the times of the last checks, and
+// starts empty when the agent restarts.
 func (c *Copier) verifyOne(ctx context.Context, verified map[string]time.Time, now time.Time) error {
 	copies, err := c.cfg.Copies.Copies()
-	for _, copied := range copies {
-		at, known := verified[copied.ID]
+	for _, replica := range copies {
+		at, known := verified[replica.ID]
 		if !known {
-			verified[copied.ID] = now
+			verified[replica.ID] = now
 		}
-		if !known || copied.Number == 0 || now.Sub(at) < verifyEvery {
+		if !known || replica.Number == 0 || now.Sub(at) < verifyInterval {
 			continue
 		}
-		verified[copied.ID] = now
-		found, err := c.cfg.Copies.Verify(ctx, copied.ID)
+		verified[replica.ID] = now
+		found, err := c.cfg.Copies.Verify(ctx, replica.ID)
 		if errors.Is(err, replication.ErrBusy) {
-			verified[copied.ID] = at // soon
+			verified[replica.ID] = at // retry in the next round
 			continue
 		}
 		if err == nil && found.Damaged > 0 {
-			c.log.Warn("the disk has damaged a copy, and the next one mends it", "volume", copied.ID, "files", found.Damaged)
+			c.log.Warn("replica is corrupted; the next transfer will repair it", "volume", replica.ID, "files", found.Damaged)
 		}
 		return err
 	}
 	return err
 }
 
-// removeUnwanted removes copies of which the leader says nothing, since when is in unwanted.
-func (c *Copier) removeUnwanted(ctx context.Context, unwanted map[string]time.Time, now time.Time) error {
+// removeUnassigned removes replicas that are not in the assignment. unassigned records when each
+// was first missing from it.
+func (c *Copier) removeUnassigned(ctx context.Context, unassigned map[string]time.Time, now time.Time) error {
 	c.mu.Lock()
-	here, ended := c.here, maps.Clone(c.ended)
+	assignment, deleted := c.assignment, maps.Clone(c.deleted)
 	c.mu.Unlock()
-	if here == nil {
-		return nil // the leader has told nothing yet: that does not mean that nothing is wanted
+	if assignment == nil {
+		return nil // no assignment yet, which is not the same as an empty one
 	}
 	copies, err := c.cfg.Copies.Copies()
 	errs := []error{err}
 	found := map[string]bool{}
-	for _, copied := range copies {
-		if v, is := here[copied.ID]; is && !v.Remove {
+	for _, replica := range copies {
+		if v, ok := assignment[replica.ID]; ok && !v.Remove {
 			continue
 		}
-		found[copied.ID] = true
-		if unwanted[copied.ID].IsZero() {
-			unwanted[copied.ID] = now
+		found[replica.ID] = true
+		if unassigned[replica.ID].IsZero() {
+			unassigned[replica.ID] = now
 		}
-		if !ended[copied.ID] && now.Sub(unwanted[copied.ID]) < keepUnwanted && c.cfg.DiskUsed() < short {
+		if !deleted[replica.ID] && now.Sub(unassigned[replica.ID]) < unassignedRetention && c.cfg.DiskUsed() < lowDiskThreshold {
 			continue
 		}
-		if err := c.cfg.Copies.Remove(ctx, copied.ID); err != nil {
-			errs = append(errs, fmt.Errorf("volume %s: %w", copied.ID, err))
+		if err := c.cfg.Copies.Remove(ctx, replica.ID); err != nil {
+			errs = append(errs, fmt.Errorf("volume %s: %w", replica.ID, err))
 			continue
 		}
-		c.log.Info("copy removed that nobody wants", "volume", copied.ID)
+		c.log.Info("removed unassigned replica", "volume", replica.ID)
 	}
-	for id := range unwanted {
+	for id := range unassigned {
 		if !found[id] {
-			delete(unwanted, id)
+			delete(unassigned, id)
 		}
 	}
 	return errors.Join(errs...)

@@ -15,25 +15,25 @@ import (
 )
 
 const (
-	gather      = 2 * time.Second // what is told within it goes to the leader together
-	reportRetry = time.Second     // and longer from failure to failure
-	reportMost  = 30 * time.Second
+	batchDelay     = 2 * time.Second // reports within this window are sent together
+	reportRetry    = time.Second     // initial backoff
+	maxReportRetry = 30 * time.Second
 )
 
-// reports brings the leader what came of copies, the newest of each.
+// reports sends the latest result for each replica to the leader.
 type reports struct {
 	send  func(context.Context, []*skeinv1.CopyReport) error
 	woken notify.Signal
 
 	mu      sync.Mutex
-	waiting map[copyKey]*skeinv1.CopyReport
+	pending map[copyKey]*skeinv1.CopyReport
 	urgent  bool
-	hearing []chan struct{}                 // closed once the leader has written down what waits
-	said    map[copyKey]*skeinv1.CopyReport // that the leader has heard
+	waiters []chan struct{}                 // closed once the leader has recorded the pending reports
+	acked   map[copyKey]*skeinv1.CopyReport // last acknowledged reports
 }
 
 func newReports(send func(context.Context, []*skeinv1.CopyReport) error) *reports {
-	return &reports{send: send, woken: notify.New(), waiting: map[copyKey]*skeinv1.CopyReport{}, said: map[copyKey]*skeinv1.CopyReport{}}
+	return &reports{send: send, woken: notify.New(), pending: map[copyKey]*skeinv1.CopyReport{}, acked: map[copyKey]*skeinv1.CopyReport{}}
 }
 
 // add queues reports, which reach the leader in one call. Urgent reports are sent at once, even if
@@ -44,29 +44,29 @@ func (r *reports) add(urgent bool, reports ...*skeinv1.CopyReport) {
 	r.put(urgent, reports)
 }
 
-// tell queues urgent reports. The channel is closed when the leader has recorded them.
-func (r *reports) tell(reports ...*skeinv1.CopyReport) <-chan struct{} {
+// addAndNotify queues urgent reports. The channel is closed when the leader has recorded them.
+func (r *reports) addAndNotify(reports ...*skeinv1.CopyReport) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	heard := make(chan struct{})
-	r.hearing = append(r.hearing, heard)
+	recorded := make(chan struct{})
+	r.waiters = append(r.waiters, recorded)
 	r.put(true, reports)
-	return heard
+	return recorded
 }
 
 func (r *reports) put(urgent bool, reports []*skeinv1.CopyReport) {
 	for _, c := range reports {
 		key := copyKey{c.GetVolume(), c.GetNode()}
-		if !urgent && proto.Equal(c, r.said[key]) {
+		if !urgent && proto.Equal(c, r.acked[key]) {
 			continue // the same failure as before
 		}
-		r.waiting[key] = c
+		r.pending[key] = c
 		r.urgent = r.urgent || urgent
 		r.woken.Notify()
 	}
 }
 
-// run tells the leader until ctx ends.
+// run sends reports to the leader until ctx is done.
 func (r *reports) run(ctx context.Context, log *slog.Logger) error {
 	retry := reportRetry
 	for {
@@ -78,45 +78,45 @@ func (r *reports) run(ctx context.Context, log *slog.Logger) error {
 		r.mu.Lock()
 		urgent := r.urgent
 		r.mu.Unlock()
-		if !urgent && !sleep(ctx, gather) {
+		if !urgent && !sleep(ctx, batchDelay) {
 			return nil
 		}
 		r.mu.Lock()
-		sent := maps.Clone(r.waiting)
-		hearing := r.hearing
-		r.urgent, r.hearing = false, nil
+		sent := maps.Clone(r.pending)
+		waiters := r.waiters
+		r.urgent, r.waiters = false, nil
 		r.mu.Unlock()
 		if len(sent) == 0 {
 			continue
 		}
 		if err := r.send(ctx, slices.Collect(maps.Values(sent))); err != nil {
-			log.Debug("the leader has not heard of copies", "err", err)
+			log.Debug("cannot report replicas to leader", "err", err)
 			r.mu.Lock()
-			r.hearing = append(r.hearing, hearing...)
+			r.waiters = append(r.waiters, waiters...)
 			r.mu.Unlock()
 			if !sleep(ctx, retry) {
 				return nil
 			}
-			retry = min(2*retry, reportMost)
+			retry = min(2*retry, maxReportRetry)
 			r.woken.Notify()
 			continue
 		}
 		retry = reportRetry
 		r.mu.Lock()
 		for key, c := range sent {
-			r.said[key] = c
-			if r.waiting[key] == c {
-				delete(r.waiting, key)
+			r.acked[key] = c
+			if r.pending[key] == c {
+				delete(r.pending, key)
 			}
 		}
 		r.mu.Unlock()
-		for _, heard := range hearing {
-			close(heard)
+		for _, recorded := range waiters {
+			close(recorded)
 		}
 	}
 }
 
-// sleep waits, and tells whether ctx goes on.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

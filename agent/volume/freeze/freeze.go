@@ -31,7 +31,7 @@ type Hooks struct {
 	AfterErr error
 }
 
-// afterGrace is how long the after-copy hook may still run once the caller has cancelled.
+// afterGrace is how long the after-copy hook may still run once the caller has canceled.
 const afterGrace = 2 * time.Minute
 
 // Run calls read between the hooks. If the Pods would be frozen for too long and a before-copy
@@ -46,9 +46,9 @@ func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Fre
 		return hooks, fmt.Errorf("wait for another copy or backup: %w", err)
 	}
 	defer unlock()
-	began := time.Now()
+	start := time.Now()
 	prepared, err := pods.VolumeHook(ctx, ids, storage.AnnotationBeforeCopy)
-	hooks.Took = time.Since(began)
+	hooks.Took = time.Since(start)
 	if !prepared {
 		unlock()
 	}
@@ -62,11 +62,11 @@ func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Fre
 			err = read(nil)
 		}
 	}
-	began = time.Now()
+	start = time.Now()
 	if after := runAfter(ctx, pods, ids); after != nil {
 		hooks.AfterErr = fmt.Errorf("%s: %w", storage.AnnotationAfterCopy, after)
 	}
-	hooks.Took += time.Since(began)
+	hooks.Took += time.Since(start)
 	return hooks, err
 }
 

@@ -50,12 +50,12 @@ func TestAfterHookAlwaysRuns(t *testing.T) {
 		wantErr     bool
 		wantLocked  bool
 	}{
-		"success":                            {app: app{hookTime: 10 * time.Second}, cancelAfter: time.Hour},
-		"before-copy fails":                  {app: app{beforeErr: errors.New("exit 1")}, cancelAfter: time.Hour, wantErr: true},
-		"cancelled during before-copy":       {app: app{hookTime: 10 * time.Second}, cancelAfter: 5 * time.Second, wantErr: true},
-		"cancelled during the read":          {app: app{hookTime: 10 * time.Second}, cancelAfter: 15 * time.Second, wantErr: true},
-		"cancelled during after-copy":        {app: app{hookTime: 10 * time.Second}, cancelAfter: 25 * time.Second},
-		"cancelled, and after-copy is stuck": {app: app{hookTime: time.Hour}, cancelAfter: time.Second, wantErr: true, wantLocked: true},
+		"success":                           {app: app{hookTime: 10 * time.Second}, cancelAfter: time.Hour},
+		"before-copy fails":                 {app: app{beforeErr: errors.New("exit 1")}, cancelAfter: time.Hour, wantErr: true},
+		"canceled during before-copy":       {app: app{hookTime: 10 * time.Second}, cancelAfter: 5 * time.Second, wantErr: true},
+		"canceled during the read":          {app: app{hookTime: 10 * time.Second}, cancelAfter: 15 * time.Second, wantErr: true},
+		"canceled during after-copy":        {app: app{hookTime: 10 * time.Second}, cancelAfter: 25 * time.Second},
+		"canceled, and after-copy is stuck": {app: app{hookTime: time.Hour}, cancelAfter: time.Second, wantErr: true, wantLocked: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -107,13 +107,13 @@ func TestOverlappingRuns(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hooks   bool
 		second  []string
-		timeout time.Duration // of the second call
+		timeout time.Duration // for the second call
 		want    string
 	}{
-		"hooks take turns":        {true, []string{"wal"}, time.Hour, "before-copy start end after-copy before-copy start end after-copy"},
-		"cancelled while waiting": {true, []string{"wal"}, time.Second, "before-copy start end after-copy"},
-		"other volumes":           {true, []string{"other"}, time.Hour, "before-copy start before-copy start end after-copy end after-copy"},
-		"no hooks":                {false, []string{"wal"}, time.Hour, "start start end end"},
+		"hooks take turns":       {true, []string{"wal"}, time.Hour, "before-copy start end after-copy before-copy start end after-copy"},
+		"canceled while waiting": {true, []string{"wal"}, time.Second, "before-copy start end after-copy"},
+		"other volumes":          {true, []string{"other"}, time.Hour, "before-copy start before-copy start end after-copy end after-copy"},
+		"no hooks":               {false, []string{"wal"}, time.Hour, "start start end end"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

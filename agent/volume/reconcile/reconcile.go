@@ -1,6 +1,6 @@
-// Package reconcile owns what a machine does about volumes that have another owner by now: it
-// tells the leader what is on its disk, and puts away what an earlier owner has left. Who owns a
-// volume it leaves to the leader, how data is kept to package runtime/volume.
+// Package reconcile handles local volumes that have a new owner. It reports the disk's contents to
+// the leader and quarantines data that this node no longer owns. The leader decides ownership, and
+// package runtime/volume stores the data.
 package reconcile
 
 import (
@@ -19,90 +19,91 @@ import (
 )
 
 const (
-	// tellEvery is how often the leader is told, changed or not: it may be another one.
-	tellEvery = 30 * time.Second
-	// retry is the pause after something that could not be done yet.
-	retry = time.Second
+	// reportInterval is how often the disk is reported even without changes, because the leader may
+	// have changed.
+	reportInterval = 30 * time.Second
+	// retryInterval is the delay after an incomplete sync.
+	retryInterval = time.Second
 )
 
-// Volumes are those on this machine's disk; volume.Store is the real one.
+// Volumes provides access to the volumes on this node's disk. volume.Store implements it.
 type Volumes interface {
-	// Owned lists the generations of the volumes' own folders by ID.
+	// Owned returns the generations of the local volumes by ID.
 	Owned() (map[string]int64, error)
-	// Mounted tells whether a container has a volume.
+	// Mounted reports whether any container has the volume mounted.
 	Mounted(id string) (bool, error)
-	// Yield gives way to the owner of a generation.
+	// Yield gives up the local volume in favor of the owner of a newer generation.
 	Yield(ctx context.Context, id string, generation int64) error
-	// Asides lists what earlier owners have left, and forgets what was left before a time.
+	// Asides lists the quarantined data, after removing what was quarantined before the given time.
 	Asides(before time.Time) ([]*skeinv1.VolumeAside, error)
 }
 
-// A Config is what a Places needs.
+// Config configures a Reconciler.
 type Config struct {
-	Name    string // of this node
+	Name    string // this node's name
 	Volumes Volumes
-	// Store is this node's copy of the cluster's objects: when its assignment changes the leader may have
-	// decided about its volumes.
+	// Store is the node's local state. A change of the node's assignment may mean that the leader
+	// has made a decision about its volumes.
 	Store  *state.Store
 	Synced <-chan struct{}
-	// Tell brings the leader what is on the disk, and returns the generations of those volumes
+	// Report sends the disk's contents to the leader. It returns the generations of the volumes
 	// that other nodes own.
-	Tell   func(ctx context.Context, has *skeinv1.PlaceVolumesRequest) (others map[string]int64, err error)
-	Keep   time.Duration // how long what an earlier owner has left is kept
+	Tell   func(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (others map[string]int64, err error)
+	Keep   time.Duration // retention of quarantined data
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// Places keeps the volumes on a machine's disk in line with their owners.
+// Reconciler keeps the volumes on this node's disk consistent with their ownership.
 type Places struct {
 	cfg Config
 	log *slog.Logger
 }
 
-// New returns one that is ready to run.
+// New returns a Reconciler. Call Run to start it.
 func New(cfg Config) *Places {
 	return &Places{cfg, cfg.Logger.With("component", "volumeplace")}
 }
 
-// Run works until ctx ends.
-func (p *Places) Run(ctx context.Context) error {
+// Run reconciles until ctx is done.
+func (r *Places) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-p.cfg.Synced:
+	case <-r.cfg.Synced:
 	}
-	changed := p.cfg.Store.Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeAssignment})
+	changed := r.cfg.Store.Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeAssignment})
 	defer changed.Close()
-	var said string
+	var lastErr string
 	var confirmed map[string]storage.NodeVolume // the assignment at the previous report
 	for {
-		next := tellEvery
-		assigned, _ := p.assigned() // an unreadable assignment counts as empty
-		moved, err := p.look(ctx)
+		next := reportInterval
+		assigned, _ := r.assigned() // an unreadable assignment counts as empty
+		moved, err := r.sync(ctx)
 		if moved || !reflect.DeepEqual(assigned, confirmed) {
 			// The leader needs two consecutive reports to conclude that data is missing.
-			next = retry
+			next = retryInterval
 		}
 		if err == nil {
 			confirmed = assigned
 		}
 		if err != nil {
-			next = retry
-			if ctx.Err() == nil && err.Error() != said {
-				p.log.Warn("volumes of other owners are not put away", "err", err)
+			next = retryInterval
+			if ctx.Err() == nil && err.Error() != lastErr {
+				r.log.Warn("cannot reconcile volume ownership", "err", err)
 			}
-			said = err.Error()
+			lastErr = err.Error()
 		} else {
-			said = ""
+			lastErr = ""
 		}
-		if err := p.await(ctx, changed, assigned, next); err != nil {
+		if err := r.await(ctx, changed, assigned, next); err != nil {
 			return nil
 		}
 	}
 }
 
 // await returns when this node's assignment differs from before, or after next.
-func (p *Places) await(ctx context.Context, changed *state.Watch, before map[string]storage.NodeVolume, next time.Duration) error {
+func (r *Places) await(ctx context.Context, changed *state.Watch, before map[string]storage.NodeVolume, next time.Duration) error {
 	timer := time.NewTimer(next)
 	defer timer.Stop()
 	for {
@@ -112,17 +113,17 @@ func (p *Places) await(ctx context.Context, changed *state.Watch, before map[str
 		case <-timer.C:
 			return nil
 		case <-changed.C():
-			if now, _ := p.assigned(); !reflect.DeepEqual(now, before) {
+			if current, _ := r.assigned(); !reflect.DeepEqual(current, before) {
 				return nil
 			}
 		}
 	}
 }
 
-// keepsAll reports whether the leader wants data of an earlier owner kept regardless of its age.
-// All such data is kept then.
-func (p *Places) keepsAll() bool {
-	assigned, err := p.assigned()
+// keepsAll reports whether the leader requests that some quarantined data be kept regardless of its
+// age. All quarantined data is kept then.
+func (r *Places) keepsAll() bool {
+	assigned, err := r.assigned()
 	for _, v := range assigned {
 		if v.KeepAside {
 			return true
@@ -131,41 +132,41 @@ func (p *Places) keepsAll() bool {
 	return err != nil
 }
 
-func (p *Places) assigned() (map[string]storage.NodeVolume, error) {
-	a, err := object.VolumeAssignmentOf(p.cfg.Store, p.cfg.Name)
+func (r *Places) assigned() (map[string]storage.NodeVolume, error) {
+	a, err := object.VolumeAssignmentOf(r.cfg.Store, r.cfg.Name)
 	return a.Volumes, err
 }
 
-// look tells the leader what is here, and gives way to later owners. It tells whether that has
-// changed anything.
-func (p *Places) look(ctx context.Context) (changed bool, err error) {
-	own, err := p.cfg.Volumes.Owned()
+// sync reports the local volumes to the leader and yields those that have a newer owner. It reports
+// whether it changed anything.
+func (r *Places) sync(ctx context.Context) (changed bool, err error) {
+	owned, err := r.cfg.Volumes.Owned()
 	if err != nil {
 		return false, err
 	}
-	oldest := p.cfg.Now().Add(-p.cfg.Keep)
-	if p.keepsAll() {
+	oldest := r.cfg.Now().Add(-r.cfg.Keep)
+	if r.keepsAll() {
 		oldest = time.Time{}
 	}
-	asides, err := p.cfg.Volumes.Asides(oldest)
+	asides, err := r.cfg.Volumes.Asides(oldest)
 	if err != nil {
 		return false, err
 	}
-	others, err := p.cfg.Tell(ctx, &skeinv1.PlaceVolumesRequest{Volumes: own, Asides: asides})
+	others, err := r.cfg.Tell(ctx, &skeinv1.PlaceVolumesRequest{Volumes: owned, Asides: asides})
 	if err != nil {
 		return false, err
 	}
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(others)) {
-		if have, here := own[id]; !here || others[id] <= have {
+		if generation, ok := owned[id]; !ok || others[id] <= generation {
 			continue
 		}
-		mounted, err := p.cfg.Volumes.Mounted(id)
+		mounted, err := r.cfg.Volumes.Mounted(id)
 		if err == nil && mounted {
-			err = errors.New("a container of this node still has volume " + id)
+			err = errors.New("a container on this node still uses volume " + id)
 		}
 		if err == nil {
-			err = p.cfg.Volumes.Yield(ctx, id, others[id])
+			err = r.cfg.Volumes.Yield(ctx, id, others[id])
 		}
 		changed = changed || err == nil
 		errs = append(errs, err)

@@ -13,13 +13,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A disk has volumes, and a leader that knows of later owners.
+// disk is a fake volume store with a leader that reports newer owners.
 type disk struct {
-	mu      sync.Mutex
-	own     map[string]int64
-	mounted bool
-	asides  []*skeinv1.VolumeAside
-	told    *skeinv1.PlaceVolumesRequest
+	mu       sync.Mutex
+	own      map[string]int64
+	mounted  bool
+	asides   []*skeinv1.VolumeAside
+	reported *skeinv1.PlaceVolumesRequest
 }
 
 func (d *disk) Owned() (map[string]int64, error) {
@@ -48,10 +48,10 @@ func (d *disk) Asides(time.Time) ([]*skeinv1.VolumeAside, error) {
 	return d.asides, nil
 }
 
-func (d *disk) tell(_ context.Context, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
+func (d *disk) report(_ context.Context, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.told = has
+	d.reported = req
 	return map[string]int64{"lost": 3, "mine": 1}, nil
 }
 
@@ -63,27 +63,27 @@ func TestTheDataOfAnEarlierOwnerIsPutAwayOnceNoContainerHasIt(t *testing.T) {
 		done := make(chan error)
 		go func() {
 			done <- New(Config{
-				Name: "n1", Volumes: d, Store: state.New(), Synced: synced, Tell: d.tell, Keep: time.Hour, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
+				Name: "n1", Volumes: d, Store: state.New(), Synced: synced, Tell: d.report, Keep: time.Hour, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
 			}).Run(ctx)
 		}()
 		time.Sleep(time.Minute)
-		if d.told != nil {
-			t.Error("the leader is told before this node knows its Pods")
+		if d.reported != nil {
+			t.Error("reported to the leader before the local state had synced")
 		}
 		close(synced)
 		time.Sleep(time.Minute)
 		if own, _ := d.Owned(); own["lost"] != 2 {
-			t.Errorf("a volume was put away that a container has: %v", own)
+			t.Errorf("a mounted volume was quarantined: owned = %v", own)
 		}
 		d.mu.Lock()
 		d.mounted = false
 		d.mu.Unlock()
 		time.Sleep(3 * time.Second)
 		if own, _ := d.Owned(); len(own) != 1 || own["mine"] != 1 {
-			t.Errorf("after its container there is %v", own)
+			t.Errorf("after the unmount: owned = %v, want only mine", own)
 		}
-		if got := d.told.GetAsides(); len(got) != 1 || got[0].GetVolume() != "lost" {
-			t.Errorf("the leader hears of %v", got)
+		if got := d.reported.GetAsides(); len(got) != 1 || got[0].GetVolume() != "lost" {
+			t.Errorf("reported quarantined data = %v, want the lost volume", got)
 		}
 		stop()
 		if err := <-done; err != nil {
