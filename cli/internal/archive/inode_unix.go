@@ -7,11 +7,11 @@ import (
 	"syscall"
 )
 
-// inodeOf tells which file this is, and whether it has several names.
-func inodeOf(info fs.FileInfo) (is Inode, several bool) {
+// fileInode returns the identity of a file and whether it has several hard links.
+func fileInode(info fs.FileInfo) (inode Inode, linked bool) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return Inode{}, false
 	}
-	return Inode{uint64(st.Dev), st.Ino}, st.Nlink > 1 //nolint:gosec,unconvert // its type is not the same everywhere
+	return Inode{uint64(st.Dev), st.Ino}, st.Nlink > 1 //nolint:gosec,unconvert // the type of Dev varies by platform
 }

@@ -2,5 +2,5 @@ package archive
 
 import "io/fs"
 
-// inodeOf tells nothing here: each name is a file of its own.
-func inodeOf(fs.FileInfo) (is Inode, several bool) { return Inode{}, false }
+// fileInode does not detect hard links on Windows, so each name is copied as a separate file.
+func fileInode(fs.FileInfo) (inode Inode, linked bool) { return Inode{}, false }

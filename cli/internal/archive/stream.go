@@ -10,16 +10,16 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// ChunkSize bounds the data of one message, in bytes.
+// ChunkSize is the maximum payload of one message, in bytes.
 const ChunkSize = 64 << 10
 
-// ChunkWriter sends what is written to it.
+// ChunkWriter sends each write as a message on Stream.
 type ChunkWriter struct {
 	Stream skeinv1connect.InsideServiceCopyInClientStream
 }
 
-// ErrStreamClosed says that the other side has ended the call, and tells why.
-var ErrStreamClosed = errors.New("the call was ended")
+// ErrStreamClosed indicates that the server ended the call. The response has the reason.
+var ErrStreamClosed = errors.New("stream closed by the server")
 
 func (c ChunkWriter) Write(b []byte) (int, error) {
 	if c.Stream.Send(&skeinv1.CopyInRequest{Chunk: append([]byte(nil), b...)}) != nil {
@@ -28,18 +28,18 @@ func (c ChunkWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// StreamReader is the tar that a stream brings.
+// StreamReader reads a tar archive from a CopyOut stream.
 type StreamReader struct {
 	Session *cmdutil.Session
 	Stream  skeinv1connect.InsideServiceCopyOutClientStream
 	rest    []byte
 }
 
-// Peek waits for the next part.
+// Peek returns the next unread chunk without consuming it, blocking until one arrives.
 func (t *StreamReader) Peek() ([]byte, error) {
 	for len(t.rest) == 0 {
 		msg, err := t.Stream.Receive()
-		if OnlyEOF(err) { // which may say more than that
+		if OnlyEOF(err) { // readers expect an unwrapped io.EOF
 			err = io.EOF
 		}
 		if err != nil {
@@ -61,6 +61,6 @@ func (t *StreamReader) Read(b []byte) (int, error) {
 }
 
 func OnlyEOF(err error) bool {
-	var gone *client.UnreachableError
-	return errors.Is(err, io.EOF) && !errors.As(err, &gone)
+	var unreachable *client.UnreachableError
+	return errors.Is(err, io.EOF) && !errors.As(err, &unreachable)
 }

@@ -15,78 +15,78 @@ import (
 	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
-// CheckReadable says whether there is something to copy.
+// CheckReadable returns an error if from does not exist or is a symbolic link.
 func CheckReadable(from string) error {
 	info, err := os.Lstat(from)
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
-	if info.Mode()&fs.ModeSymlink != 0 { // there it would lead nowhere, or elsewhere
+	if info.Mode()&fs.ModeSymlink != 0 { // it would dangle or point elsewhere in the container
 		to, err := os.Readlink(from)
 		if err != nil {
 			return clierr.Unreadable(err)
 		}
-		return clierr.Failed("copy what it leads to", "%s is a link to %s, and links are not followed", from, to)
+		return clierr.Failed("copy the link's target instead", "%s is a symbolic link to %s, and links are not followed", from, to)
 	}
 	return nil
 }
 
-// A Packer writes a tar of what is here.
+// Packer writes local files to a tar archive.
 type Packer struct {
 	Out    *tar.Writer
 	Warn   func(string)
-	Whole  string           // what is packed
-	Linked map[Inode]string // files with several names, by the first that was packed
-	Files  int              // and links that were packed
-	Loose  []string         // links to what is not packed with them
+	Whole  string           // absolute path of the tree being packed
+	Linked map[Inode]string // first packed name of each hard-linked file
+	Files  int              // number of files and links packed
+	Loose  []string         // symbolic links whose target is not in the archive
 }
 
 type Inode struct{ dev, number uint64 }
 
-// Pack writes a file or folder, whose name in the tar is its last element, or what is in a folder
-// whose path ends in "/.". Links stay links.
+// Pack writes a file or directory under its base name. If from ends in "/.", it writes only the
+// directory's contents. Symbolic links are not followed.
 func (p *Packer) Pack(w io.Writer, from string) error {
-	whole, err := filepath.Abs(from)
+	root, err := filepath.Abs(from)
 	if err != nil {
 		return err
 	}
-	base := filepath.Base(whole)
+	base := filepath.Base(root)
 	if base == string(filepath.Separator) || base == "." {
 		base = "root"
 	}
-	within := MeansContents(from)
-	if within {
+	contentsOnly := MeansContents(from)
+	if contentsOnly {
 		base = "."
 	}
-	p.Out, p.Linked, p.Whole = tar.NewWriter(w), map[Inode]string{}, whole
-	err = filepath.WalkDir(whole, func(at string, e fs.DirEntry, err error) error {
+	p.Out, p.Linked, p.Whole = tar.NewWriter(w), map[Inode]string{}, root
+	err = filepath.WalkDir(root, func(file string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return clierr.Unreadable(err)
 		}
-		if within && at == whole {
+		if contentsOnly && file == root {
 			return nil
 		}
-		below, err := filepath.Rel(whole, at)
+		rel, err := filepath.Rel(root, file)
 		if err != nil {
 			return err
 		}
-		return p.Add(at, path.Join(base, filepath.ToSlash(below)))
+		return p.Add(file, path.Join(base, filepath.ToSlash(rel)))
 	})
 	return errors.Join(err, p.Out.Close())
 }
 
-func (p *Packer) Add(at, name string) error {
-	info, err := os.Lstat(at)
+func (p *Packer) Add(file, name string) error {
+	info, err := os.Lstat(file)
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
 	link := ""
 	switch mode := info.Mode(); {
 	case mode&fs.ModeSymlink != 0:
-		if link, err = os.Readlink(at); err != nil {
+		if link, err = os.Readlink(file); err != nil {
 			return clierr.Unreadable(err)
 		}
-		if !p.has(at, link) {
+		if !p.containsTarget(file, link) {
 			p.Loose = append(p.Loose, name)
 		}
 		link = filepath.ToSlash(link)
@@ -99,23 +99,23 @@ func (p *Packer) Add(at, name string) error {
 		return err
 	}
 	h.Name, h.Format = name, tar.FormatPAX
-	h.Uid, h.Gid, h.Uname, h.Gname = 0, 0, "", "" // whose they are here means nothing there
+	h.Uid, h.Gid, h.Uname, h.Gname = 0, 0, "", "" // local owners are meaningless in the container
 	if info.IsDir() {
 		h.Name += "/"
 	} else {
 		p.Files++
 	}
-	if is, several := inodeOf(info); several && info.Mode().IsRegular() {
-		if first, seen := p.Linked[is]; seen {
+	if inode, linked := fileInode(info); linked && info.Mode().IsRegular() {
+		if first, seen := p.Linked[inode]; seen {
 			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, first, 0
 			return p.Out.WriteHeader(h)
 		}
-		p.Linked[is] = name
+		p.Linked[inode] = name
 	}
 	if !info.Mode().IsRegular() {
 		return p.Out.WriteHeader(h)
 	}
-	f, err := os.Open(at)
+	f, err := os.Open(file)
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
@@ -132,29 +132,29 @@ func (p *Packer) Add(at, name string) error {
 	}
 	n, err := io.CopyN(p.Out, text, h.Size)
 	if errors.Is(err, io.EOF) {
-		return clierr.Failed("", "%s shrank while it was copied, at byte %d", at, n)
+		return clierr.Failed("", "%s shrank while it was copied, at byte %d", file, n)
 	}
 	return err
 }
 
-// has tells whether what a link leads to is packed, too.
-func (p *Packer) has(at, link string) bool {
+// containsTarget reports whether the target of a symbolic link is also packed.
+func (p *Packer) containsTarget(file, link string) bool {
 	if filepath.IsAbs(link) {
 		return false
 	}
-	to := filepath.Join(filepath.Dir(at), link)
-	below, err := filepath.Rel(p.Whole, to)
-	if err != nil || !filepath.IsLocal(below) {
+	to := filepath.Join(filepath.Dir(file), link)
+	rel, err := filepath.Rel(p.Whole, to)
+	if err != nil || !filepath.IsLocal(rel) {
 		return false
 	}
 	_, err = os.Lstat(to)
 	return err == nil
 }
 
-// Unpack puts what a container has sent where the person wants it, and nothing
-// anywhere else: the tar is the container's, and so may be a trap. It returns how many
-// files and links it has made, and which of these lead to nothing.
-func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int, loose []string, err error) {
+// Unpack extracts a tar archive from a container to the path to. The archive is untrusted, so
+// nothing is ever written outside the destination. Unpack returns the number of files and links
+// created, and the names of dangling links.
+func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int, dangling []string, err error) {
 	dir, first := filepath.Dir(to), filepath.Base(to)
 	if info, err := os.Stat(to); err == nil && info.IsDir() {
 		if dir, first = to, ""; contents {
@@ -165,12 +165,12 @@ func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int
 	if err != nil {
 		return 0, nil, clierr.Unreadable(err)
 	}
-	defer func() { _ = root.Close() }() // nothing is left to write
-	u := &unpacker{root: root, first: first, warn: warn, in: tar.NewReader(r), made: map[string]bool{}}
+	defer func() { _ = root.Close() }() // no writes are pending
+	u := &unpacker{root: root, first: first, warn: warn, in: tar.NewReader(r), created: map[string]bool{}}
 	for range tarcopy.MaxEntries {
 		h, err := u.in.Next()
 		if errors.Is(err, io.EOF) {
-			return len(u.made) + len(u.links), u.loose(), u.dirs.Finish(root, root.Chmod)
+			return len(u.created) + len(u.links), u.danglingLinks(), u.dirs.Finish(root, root.Chmod)
 		}
 		if err != nil {
 			return 0, nil, err
@@ -179,31 +179,31 @@ func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int
 			return 0, nil, err
 		}
 	}
-	return 0, nil, clierr.Failed("copy parts of it", "the container sends more than %d files", tarcopy.MaxEntries)
+	return 0, nil, clierr.Failed("copy it in smaller parts", "the container sent more than %d files", tarcopy.MaxEntries)
 }
 
-// An unpacker makes files below one folder, which os.Root sees to.
+// unpacker creates files under one directory, which os.Root enforces.
 type unpacker struct {
-	root  *os.Root
-	first string // stands in the place of the first element of each name; empty: leave it
-	warn  func(string)
-	in    *tar.Reader
-	dirs  tarcopy.Dirs
-	made  map[string]bool // files
-	links []string
+	root    *os.Root
+	first   string // replaces the first element of each name, unless empty
+	warn    func(string)
+	in      *tar.Reader
+	dirs    tarcopy.Dirs
+	created map[string]bool // regular files created so far
+	links   []string
 }
 
-// place is where an entry goes, or an error where its name is no name.
-func (u *unpacker) place(name string) (string, error) {
+// destination returns the local path for an entry, or an error if its name is unsafe.
+func (u *unpacker) destination(name string) (string, error) {
 	clean := path.Clean(name)
 	if len(name) > tarcopy.MaxName || path.IsAbs(name) || !filepath.IsLocal(filepath.FromSlash(clean)) || strings.Count(clean, "/") > tarcopy.MaxDepth {
-		return "", clierr.Failed("", "the container sent a file of the name %.80q, which was not made", name)
+		return "", clierr.Failed("", "the container sent a file with the unsafe name %.80q, which was not created", name)
 	}
 	return filepath.FromSlash(tarcopy.Rename(clean, u.first)), nil
 }
 
 func (u *unpacker) entry(h *tar.Header) error {
-	name, err := u.place(h.Name)
+	name, err := u.destination(h.Name)
 	if err != nil {
 		return err
 	}
@@ -211,22 +211,22 @@ func (u *unpacker) entry(h *tar.Header) error {
 	case tar.TypeDir:
 		return u.dirs.Create(u.root, name, h)
 	case tar.TypeReg:
-		if first, err := u.place(h.PAXRecords[tarcopy.RecordLink]); err == nil && u.made[first] {
+		if first, err := u.destination(h.PAXRecords[tarcopy.RecordLink]); err == nil && u.created[first] {
 			if err := u.clear(name); err != nil {
 				return err
 			}
-			if u.root.Link(first, name) == nil { // where there are no links it is a file of its own
+			if u.root.Link(first, name) == nil { // fall back to a copy if hard links are unsupported
 				return nil
 			}
 		}
-		u.made[name] = true
+		u.created[name] = true
 		return u.file(h, name)
 	case tar.TypeSymlink:
-		if !strings.Contains(path.Clean(h.Name), "/") { // all that was asked for: here it would lead nowhere, or elsewhere
-			return clierr.Failed("copy what it leads to", "%s is a link to %s, and links are not followed", h.Name, h.Linkname)
+		if !strings.Contains(path.Clean(h.Name), "/") { // a link on its own would dangle or point elsewhere
+			return clierr.Failed("copy the link's target instead", "%s is a symbolic link to %s, and links are not followed", h.Name, h.Linkname)
 		}
 		if u.escapes(name, h.Linkname) {
-			u.warn(fmt.Sprintf("%s is a link that leads out of the folder: %s", h.Name, h.Linkname))
+			u.warn(fmt.Sprintf("%s is a link that points outside the directory: %s", h.Name, h.Linkname))
 			return nil
 		}
 		if err := u.clear(name); err != nil {
@@ -235,12 +235,12 @@ func (u *unpacker) entry(h *tar.Header) error {
 		u.links = append(u.links, name)
 		return u.root.Symlink(filepath.FromSlash(h.Linkname), name)
 	}
-	u.warn(h.Name + " is neither file, folder nor link")
+	u.warn(h.Name + " is not a file, directory or link")
 	return nil
 }
 
-// loose are the links that lead to nothing.
-func (u *unpacker) loose() []string {
+// danglingLinks returns the created links whose target does not exist.
+func (u *unpacker) danglingLinks() []string {
 	var out []string
 	for _, name := range u.links {
 		if _, err := u.root.Stat(name); err != nil {
@@ -287,7 +287,7 @@ func (u *unpacker) clear(name string) error {
 
 func (u *unpacker) file(h *tar.Header, name string) error {
 	if info, err := u.root.Lstat(name); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
-		if err := u.clear(name); err != nil { // written to, a link would lead elsewhere, and a pipe wait
+		if err := u.clear(name); err != nil { // writing would follow a link or block on a pipe
 			return err
 		}
 	}
@@ -301,8 +301,7 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 	return tarcopy.SetModTime(u.root, name, h.ModTime)
 }
 
-// RestoreHardLinks writes a tar of a container anew, in which files with several names are
-// links as every tar knows them.
+// RestoreHardLinks rewrites a container's tar archive so that hard links use standard link entries.
 func RestoreHardLinks(w io.Writer, r io.Reader) error {
 	in, out := tar.NewReader(r), tar.NewWriter(w)
 	for {
@@ -328,5 +327,6 @@ func RestoreHardLinks(w io.Writer, r io.Reader) error {
 	}
 }
 
-// MeansContents tells whether a path means what is in a folder, without the folder, as for "docker cp".
+// ContentsOnly reports whether path selects a directory's contents without the directory itself, as
+// in "docker cp".
 func MeansContents(path string) bool { return strings.HasSuffix(filepath.ToSlash(path), "/.") }

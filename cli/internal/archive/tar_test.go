@@ -13,9 +13,9 @@ import (
 	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
-// sent is a tar as a container sends it: b is another name of a, and c claims to be one
-// of a file that was here before.
-func sent(t *testing.T) []byte {
+// containerArchive returns a tar archive as a container sends it: b is a hard link to a, and c
+// claims to be a hard link to an existing local file.
+func containerArchive(t *testing.T) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
@@ -39,39 +39,39 @@ func sent(t *testing.T) []byte {
 }
 
 func TestALinkAloneIsNoCopy(t *testing.T) {
-	var sent bytes.Buffer
-	w := tar.NewWriter(&sent)
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
 	err := errors.Join(w.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: "app.conf", Linkname: "..data/app.conf"}), w.Close())
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	for _, to := range []string{filepath.Join(dir, "mine.conf"), dir} {
-		_, _, err := Unpack(bytes.NewReader(sent.Bytes()), to, false, func(what string) { t.Errorf("left out: %s", what) })
+		_, _, err := Unpack(bytes.NewReader(archive.Bytes()), to, false, func(warning string) { t.Errorf("unexpected warning: %s", warning) })
 		if err == nil || !strings.Contains(err.Error(), "..data/app.conf") {
-			t.Errorf("to %s: got %v, want an error that names what the link leads to", to, err)
+			t.Errorf("to %s: got %v, want an error that names the link's target", to, err)
 		}
 	}
-	if made, err := os.ReadDir(dir); err != nil || len(made) > 0 {
-		t.Errorf("made %v, %v", made, err)
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
+		t.Errorf("directory contents = %v, %v, want empty", entries, err)
 	}
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink("app.conf", link); err != nil {
-		t.Skip("no links here:", err)
+		t.Skip("links are not supported:", err)
 	}
 	if err := CheckReadable(link); err == nil || !strings.Contains(err.Error(), "app.conf") {
-		t.Errorf("into a container: got %v, want an error that names what the link leads to", err)
+		t.Errorf("CheckReadable: got %v, want an error that names the link's target", err)
 	}
 }
 
 func TestWhatTheKernelMakesUpIsSentWhole(t *testing.T) {
-	const at = "/proc/version"
-	want, err := os.ReadFile(at)
+	const file = "/proc/version"
+	want, err := os.ReadFile(file)
 	if err != nil {
-		t.Skip("no /proc here:", err)
+		t.Skip("/proc is not available:", err)
 	}
 	var out bytes.Buffer
-	if err := (&Packer{}).Pack(&out, at); err != nil {
+	if err := (&Packer{}).Pack(&out, file); err != nil {
 		t.Fatal(err)
 	}
 	in := tar.NewReader(&out)
@@ -88,7 +88,7 @@ func TestOtherNamesOfAFileComeOutAsSuch(t *testing.T) {
 	if err := errors.Join(os.Mkdir(to, 0o750), os.WriteFile(filepath.Join(to, "mine"), []byte("mine"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := Unpack(bytes.NewReader(sent(t)), dir, false, func(what string) { t.Errorf("left out: %s", what) }); err != nil {
+	if _, _, err := Unpack(bytes.NewReader(containerArchive(t)), dir, false, func(warning string) { t.Errorf("unexpected warning: %s", warning) }); err != nil {
 		t.Fatal(err)
 	}
 	same := func(a, b string) bool {
@@ -100,11 +100,11 @@ func TestOtherNamesOfAFileComeOutAsSuch(t *testing.T) {
 		return os.SameFile(x, y)
 	}
 	if !same("a", "b") || same("c", "mine") {
-		t.Errorf("b is a: %t, want true; c is a file of the person's: %t, want false", same("a", "b"), same("c", "mine"))
+		t.Errorf("b is linked to a: %t, want true; c is linked to the existing file: %t, want false", same("a", "b"), same("c", "mine"))
 	}
 
 	var rewritten bytes.Buffer
-	if err := RestoreHardLinks(&rewritten, bytes.NewReader(sent(t))); err != nil {
+	if err := RestoreHardLinks(&rewritten, bytes.NewReader(containerArchive(t))); err != nil {
 		t.Fatal(err)
 	}
 	in := tar.NewReader(&rewritten)
@@ -120,11 +120,11 @@ func TestAFileWithTwoNamesIsSentOnce(t *testing.T) {
 	dir := t.TempDir()
 	a := filepath.Join(dir, "a")
 	if err := errors.Join(os.WriteFile(a, make([]byte, 100_000), 0o600), os.Link(a, filepath.Join(dir, "b"))); err != nil {
-		t.Skip("no links here:", err)
+		t.Skip("links are not supported:", err)
 	}
 	var out bytes.Buffer
 	if err := (&Packer{}).Pack(&out, dir); err != nil || out.Len() > 150_000 {
-		t.Errorf("%d bytes are sent, %v", out.Len(), err)
+		t.Errorf("Pack wrote %d bytes, %v, want a single copy of the data", out.Len(), err)
 	}
 }
 
@@ -142,8 +142,8 @@ func TestOnlyLinksWithinTheCopyAreCreated(t *testing.T) {
 		{"through", "sub/top/../x", false},
 		{"sub/top/inside", "../../x", false},
 	}
-	var sent bytes.Buffer
-	w := tar.NewWriter(&sent)
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
 	w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "d/", Mode: 0o755})
 	w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "d/sub/", Mode: 0o755})
 	for _, l := range links {
@@ -153,7 +153,7 @@ func TestOnlyLinksWithinTheCopyAreCreated(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, to := range map[string]string{"existing directory": t.TempDir(), "new directory": filepath.Join(t.TempDir(), "out")} {
-		if _, _, err := Unpack(bytes.NewReader(sent.Bytes()), to, true, func(string) {}); err != nil {
+		if _, _, err := Unpack(bytes.NewReader(archive.Bytes()), to, true, func(string) {}); err != nil {
 			t.Fatal(err)
 		}
 		for _, l := range links {
