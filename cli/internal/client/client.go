@@ -30,14 +30,14 @@ import (
 const (
 	DefaultSocket    = "/run/skein/skein.sock"
 	DefaultNamespace = "default"
-	// serverName is in every node's certificate, whatever its address is today.
+	// serverName is in every node's certificate, regardless of the node's address.
 	serverName = "skein"
-	// A machine that lost its power sends no FIN: pings tell that it is gone.
-	pingEvery   = 5 * time.Second
-	dialTimeout = 5 * time.Second
+	// A host that loses power sends no FIN, so pings are needed to detect it.
+	pingInterval = 5 * time.Second
+	dialTimeout  = 5 * time.Second
 )
 
-// A Cluster is one to talk to: the calls, and how we got there.
+// Cluster is a connection to a cluster: its API clients and the settings used to reach it.
 type Cluster struct {
 	skeinv1connect.ClusterServiceClient
 	skeinv1connect.InsideServiceClient
@@ -53,7 +53,8 @@ type Cluster struct {
 	Namespace string
 }
 
-// LabHint says what to look at where a lab of this machine does not answer; empty of any other cluster.
+// LabHint returns troubleshooting advice for a local lab that does not respond, or "" for any other
+// cluster.
 func LabHint(target *skeinv1.ClientContext) string {
 	name, named := strings.CutPrefix(target.GetName(), "lab-")
 	if !named && name != "lab" || !strings.HasPrefix(target.GetServer(), "https://127.0.0.1:") {
@@ -63,7 +64,7 @@ func LabHint(target *skeinv1.ClientContext) string {
 	if named {
 		flag = " --name " + textutil.ShellQuote(name)
 	}
-	return fmt.Sprintf("\"skeind lab status%s\" shows which nodes of the lab are on, \"skeind lab heal%s\" starts those that were killed", flag, flag)
+	return fmt.Sprintf(`"skeind lab status%s" shows which lab nodes are running, and "skeind lab heal%s" restarts killed nodes`, flag, flag)
 }
 
 func ChooseTarget(c *cli.Context) (*skeinv1.ClientContext, error) {
@@ -80,10 +81,10 @@ func ChooseTarget(c *cli.Context) (*skeinv1.ClientContext, error) {
 	if file := c.String("ca"); file != "" {
 		pem, err := os.ReadFile(file)
 		if err != nil {
-			return nil, clierr.Usage("", "read the CA: %s", err)
+			return nil, clierr.Usage("", "read CA certificate: %s", err)
 		}
 		if string(pem) != target.GetCaPem() {
-			target.CaPem, target.Token = string(pem), "" // another cluster must not learn this one's token
+			target.CaPem, target.Token = string(pem), "" // never send this cluster's token to another cluster
 		}
 	}
 	if token := c.String("token"); token != "" {
@@ -93,14 +94,15 @@ func ChooseTarget(c *cli.Context) (*skeinv1.ClientContext, error) {
 		return target, nil
 	}
 	if _, err := os.Stat(DefaultSocket); err != nil {
-		return nil, clierr.Failed("add one with the line that \"skein token create --role admin\" prints on a node; \"skeind lab up\" raises one here",
-			"there is no cluster to talk to: no context is selected and %s is not there", DefaultSocket)
+		return nil, clierr.Failed("run \"skein token create --role admin\" on a node and run the command that it prints here, "+
+			"or start a local cluster with \"skeind lab up\"",
+			"no cluster to connect to: no context is selected and %s does not exist", DefaultSocket)
 	}
 	target.Server = "unix://" + DefaultSocket
 	return target, nil
 }
 
-// chooseContext returns a copy of the context that is asked for, or an empty one.
+// chooseContext returns a copy of the selected context, or an empty one if none is selected.
 func chooseContext(c *cli.Context) (*skeinv1.ClientContext, error) {
 	config, err := LoadConfig()
 	if err != nil {
@@ -120,13 +122,13 @@ func chooseContext(c *cli.Context) (*skeinv1.ClientContext, error) {
 	return found, nil
 }
 
-func Dial(target *skeinv1.ClientContext, verb string, more ...connect.ClientInterceptor) (*Cluster, error) {
+func Dial(target *skeinv1.ClientContext, command string, interceptors ...connect.ClientInterceptor) (*Cluster, error) {
 	result := &Cluster{Server: target.GetServer(), caPEM: target.GetCaPem(), Namespace: target.GetNamespace()}
 	base, transport, err := newTransport(target)
 	if err != nil {
 		return nil, err
 	}
-	client := overTransport(base, transport, target, append(more, telling(verb))...)
+	client := newClient(base, transport, target, append(interceptors, commandHeader(command))...)
 	result.ClusterServiceClient = skeinv1connect.NewClusterServiceClient(client)
 	result.InsideServiceClient = skeinv1connect.NewInsideServiceClient(client)
 	result.ImageServiceClient = skeinv1connect.NewImageServiceClient(client)
@@ -139,19 +141,20 @@ func Dial(target *skeinv1.ClientContext, verb string, more ...connect.ClientInte
 	return result, nil
 }
 
-func overTransport(base string, transport *http.Transport, target *skeinv1.ClientContext, more ...connect.ClientInterceptor) *connect.Client {
+func newClient(base string, transport *http.Transport, target *skeinv1.ClientContext, interceptors ...connect.ClientInterceptor) *connect.Client {
 	return connect.NewClient(
-		connecthttp.NewTransport(&http.Client{Transport: transport}, base, connecthttp.WithReadMaxBytes(0)), // lists are as long as the cluster is large
-		append(more, bearer(target.GetToken()), explainTransport(target.GetServer()))...,
+		connecthttp.NewTransport(&http.Client{Transport: transport}, base, connecthttp.WithReadMaxBytes(0)), // list responses grow with the cluster
+		append(interceptors, bearer(target.GetToken()), explainTransport(target.GetServer()))...,
 	)
 }
 
-// newTransport speaks HTTP/2 only: exec needs both directions at once.
+// newTransport returns the base URL and an HTTP/2-only transport, because exec needs bidirectional
+// streams.
 func newTransport(target *skeinv1.ClientContext) (string, *http.Transport, error) {
 	dialer := &net.Dialer{Timeout: dialTimeout}
 	transport := &http.Transport{
 		Protocols:           new(http.Protocols),
-		HTTP2:               &http.HTTP2Config{SendPingTimeout: pingEvery, PingTimeout: pingEvery},
+		HTTP2:               &http.HTTP2Config{SendPingTimeout: pingInterval, PingTimeout: pingInterval},
 		TLSHandshakeTimeout: dialTimeout,
 	}
 	if path, ok := strings.CutPrefix(target.GetServer(), "unix://"); ok {
@@ -175,14 +178,14 @@ func newTransport(target *skeinv1.ClientContext) (string, *http.Transport, error
 	return "https://" + address, transport, nil
 }
 
-// ServerAddress takes https://host:port or host:port.
+// ServerAddress returns the host:port of a server given as https://host:port or host:port.
 func ServerAddress(server string) (string, error) {
 	if !strings.Contains(server, "://") {
 		server = "https://" + server
 	}
 	u, err := url.Parse(server)
 	if err != nil || u.Scheme != "https" || u.Port() == "" || strings.Trim(u.Path, "/") != "" {
-		return "", clierr.Usage("", "%q is no address of an API: want https://HOST:PORT or unix:///PATH", server)
+		return "", clierr.Usage("", "invalid server address %q: expected https://HOST:PORT or unix:///PATH", server)
 	}
 	return u.Host, nil
 }
@@ -201,35 +204,36 @@ func bearer(token string) connect.ClientInterceptor {
 	}
 }
 
-// telling says by which verb somebody changes something: objects remember it.
-func telling(verb string) connect.ClientInterceptor {
+// commandHeader sends the name of the command with each request, so that objects can record which
+// command changed them.
+func commandHeader(command string) connect.ClientInterceptor {
 	return func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
-			if info, ok := connect.CallInfoForClientContext(ctx); ok && verb != "" {
-				info.RequestHeader().Set("Skein-Verb", verb)
+			if info, ok := connect.CallInfoForClientContext(ctx); ok && command != "" {
+				info.RequestHeader().Set("Skein-Verb", command)
 			}
 			return next(ctx, spec)
 		}
 	}
 }
 
-// RequestTimeout ends a request that has one answer, when limit is over; 0: never. Those that wait or
-// follow go on for as long as their verb says.
+// RequestTimeout limits unary requests to the given duration; 0 means no limit. Streams that wait
+// or follow use their command's own timeout.
 func RequestTimeout(limit time.Duration) connect.ClientInterceptor {
 	return func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
 			if limit > 0 && spec.StreamType == connect.StreamTypeUnary {
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeout(ctx, limit)
-				context.AfterFunc(ctx, cancel) // the answer is read after this returns
+				context.AfterFunc(ctx, cancel) // the response is read after this function returns
 			}
 			return next(ctx, spec)
 		}
 	}
 }
 
-// explainTransport turns the errors of network and TLS, which reach us in
-// whatever words a library chose, into an UnreachableError.
+// explainTransport converts network and TLS errors, whose wording depends on the library, into an
+// UnreachableError.
 func explainTransport(server string) connect.ClientInterceptor {
 	return func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
@@ -260,22 +264,23 @@ func (s explainedStream) SendHeaders() error {
 	return transportError(s.ctx, s.server, s.ClientStream.SendHeaders())
 }
 
-// transportError leaves alone what the server said and the end of a stream.
+// transportError returns server errors and io.EOF unchanged, and wraps other errors with
+// Unreachable.
 func transportError(ctx context.Context, server string, err error) error {
-	var answer *connect.Error
+	var connectErr *connect.Error
 	switch {
 	case err == nil, errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case errors.As(err, &answer) && answer.IsRemote():
+	case errors.As(err, &connectErr) && connectErr.IsRemote():
 		return err
 	}
 	return Unreachable(server, err)
 }
 
-// An UnreachableError is a cluster that did not answer, or stopped in the
-// middle: unlike a refusal it is worth another try.
+// UnreachableError indicates that the cluster did not respond or stopped mid-response. Unlike a
+// rejection, it is worth retrying.
 type UnreachableError struct {
 	clierr.Failure
 	cause error
@@ -283,7 +288,7 @@ type UnreachableError struct {
 
 func (e *UnreachableError) Unwrap() error { return e.cause }
 
-// As lets it be told like any other failure.
+// As lets errors.As find the embedded Failure.
 func (e *UnreachableError) As(target any) bool {
 	f, ok := target.(**clierr.Failure)
 	if ok {
@@ -292,8 +297,8 @@ func (e *UnreachableError) As(target any) bool {
 	return ok
 }
 
-// A streamError has the fields of the error of net/http that says that a server has reset
-// an HTTP/2 stream, as errors.As demands.
+// streamError mirrors the fields of net/http's unexported HTTP/2 stream error, which lets errors.As
+// match it.
 type streamError struct {
 	StreamID uint32
 	Code     uint32
@@ -302,9 +307,8 @@ type streamError struct {
 
 func (e streamError) Error() string { return fmt.Sprintf("HTTP/2 stream reset with code %d", e.Code) }
 
-// isReset tells whether a server has ended a call that it had taken. That it closes the
-// whole connection (GOAWAY) is told by net/http as text alone; a test compares it with a
-// server that does so.
+// isReset reports whether the server aborted a call that it had accepted. net/http reports a GOAWAY
+// only as text; a test checks that text against a real connection.
 func isReset(err error) bool {
 	return errors.As(err, new(streamError)) || strings.Contains(err.Error(), "server sent GOAWAY")
 }
@@ -314,17 +318,17 @@ func Unreachable(server string, err error) error {
 	for next := errors.Unwrap(root); next != nil; next = errors.Unwrap(root) {
 		root = next
 	}
-	why := root.Error()
-	if remote, ok := root.(*connect.Error); ok { //nolint:errorlint // the innermost one, without its code
-		why = remote.Message()
+	reason := root.Error()
+	if remote, ok := root.(*connect.Error); ok { //nolint:errorlint // only the innermost error, without its code
+		reason = remote.Message()
 	}
 	u := &UnreachableError{cause: err, Failure: clierr.Failure{
-		Message: fmt.Sprintf("cannot reach %s: %s", server, why),
+		Message: fmt.Sprintf("cannot reach %s: %s", server, reason),
 		Code:    clierr.ExitFailed,
 	}}
-	// Other errors of HTTP/2 are of servers that are silent: the machine may be gone.
+	// Other HTTP/2 errors mean that the server is silent and its host may be down.
 	if isReset(err) {
-		u.Message = server + " broke off in the middle of its answer, as when another node becomes the leader"
+		u.Message = server + " closed the connection mid-response, possibly because of a leader change"
 		u.Hint = "try again"
 		return u
 	}
@@ -332,17 +336,17 @@ func Unreachable(server string, err error) error {
 	var certificate *tls.CertificateVerificationError
 	switch {
 	case errors.As(err, &certificate):
-		u.Message = fmt.Sprintf("cannot trust %s: %s", server, root)
-		u.Hint = "this context's CA is not that cluster's: add it anew with \"skein ctx add\""
+		u.Message = fmt.Sprintf("cannot verify %s: %s", server, root)
+		u.Hint = `this context's CA does not match the cluster; add the context again with "skein ctx add"`
 	case local && errors.Is(err, fs.ErrPermission):
 		u.Code = clierr.ExitForbidden
-		u.Hint = "the socket is for root: use sudo, or a token with \"skein ctx add\""
+		u.Hint = `only root can use the socket: use sudo, or add a token with "skein ctx add"`
 	case local:
-		u.Hint = "is the agent running? systemctl status skein; another cluster: skein ctx ls"
+		u.Hint = "check that the agent is running: systemctl status skein; to list other clusters: skein ctx ls"
 	case errors.Is(err, syscall.ECONNREFUSED):
-		u.Hint = "no agent listens there: try another node with --server, or see \"skein ctx show\""
+		u.Hint = `no agent is listening at that address: try another node with --server, or check "skein ctx show"`
 	default:
-		u.Hint = "try another node with --server, or see \"skein ctx show\""
+		u.Hint = `try another node with --server, or check "skein ctx show"`
 	}
 	return u
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A machine that loses its power says nothing any more: no answer, no FIN.
+// A host that loses power sends neither a response nor a FIN.
 func TestASilentServerIsGivenUpWithinSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := &skeinv1.ClientContext{Server: "unix:///nowhere"}
@@ -26,30 +26,30 @@ func TestASilentServerIsGivenUpWithinSeconds(t *testing.T) {
 		}
 		transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 			ours, theirs := net.Pipe()
-			go func() { _, _ = io.Copy(io.Discard, theirs) }() // takes it all, answers nothing
+			go func() { _, _ = io.Copy(io.Discard, theirs) }() // reads everything and never responds
 			return ours, nil
 		}
 		defer transport.CloseIdleConnections()
-		begin := time.Now()
-		stream, err := skeinv1connect.NewClusterServiceClient(overTransport(base, transport, target)).Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
+		start := time.Now()
+		stream, err := skeinv1connect.NewClusterServiceClient(newClient(base, transport, target)).Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 		if err == nil {
 			_, err = stream.Receive()
 		}
-		if took := time.Since(begin); took > 15*time.Second {
-			t.Errorf("it took %v", took)
+		if took := time.Since(start); took > 15*time.Second {
+			t.Errorf("detecting the silent server took %v", took)
 		}
 		if err == nil || !IsTransient(err) || !strings.Contains(clierr.From(err).Message, "cannot reach unix:///nowhere") {
-			t.Errorf("error %v, want one that is worth another try", err)
+			t.Errorf("got error %v, want a transient error", err)
 		}
 	})
 }
 
-// The frames are those of RFC 9113: a header of nine bytes, and what it announces.
+// The frames follow RFC 9113: a nine-byte header and its payload.
 func TestAServerThatBreaksOffIsToldFromOneThatIsNotThere(t *testing.T) {
 	const headers = 1
 	for name, frame := range map[string][]byte{
-		"the call":       {0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 2},             // RST_STREAM with INTERNAL_ERROR
-		"the connection": {0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0}, // GOAWAY
+		"stream reset":      {0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 2},             // RST_STREAM with INTERNAL_ERROR
+		"connection closed": {0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0}, // GOAWAY
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -91,7 +91,7 @@ func TestAServerThatBreaksOffIsToldFromOneThatIsNotThere(t *testing.T) {
 				res.Body.Close()
 			}
 			if !isReset(err) {
-				t.Errorf("not told apart: %v", err)
+				t.Errorf("isReset(%v) = false, want true", err)
 			}
 			if err := <-served; err != nil {
 				t.Error(err)
@@ -99,6 +99,6 @@ func TestAServerThatBreaksOffIsToldFromOneThatIsNotThere(t *testing.T) {
 		})
 	}
 	if isReset(syscall.ECONNREFUSED) {
-		t.Error("a refused connection is taken for a call that was broken off")
+		t.Error("isReset(ECONNREFUSED) = true, want false")
 	}
 }

@@ -17,20 +17,20 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ConfigPath is where contexts are kept: $SKEIN_CONFIG, or a file in the home
-// folder on every system.
+// ConfigPath returns the path of the contexts file: $SKEIN_CONFIG, or the same path under the home
+// directory on every platform.
 func ConfigPath() (string, error) {
 	if path := os.Getenv("SKEIN_CONFIG"); path != "" {
 		return path, nil
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
-		return "", clierr.Failed("set SKEIN_CONFIG to a file of your own", "find the home folder: %s", err)
+		return "", clierr.Failed("set SKEIN_CONFIG to the path of a config file", "find home directory: %s", err)
 	}
 	return filepath.Join(home, ".config", "skein", "config.json"), nil
 }
 
-// LoadConfig reads the contexts; a file that is not there holds none.
+// LoadConfig reads the contexts file. A missing file is treated as empty.
 func LoadConfig() (*skeinv1.ClientConfig, error) {
 	path, err := ConfigPath()
 	if err != nil {
@@ -45,13 +45,13 @@ func LoadConfig() (*skeinv1.ClientConfig, error) {
 	}
 	config := &skeinv1.ClientConfig{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, config); err != nil {
-		return nil, clierr.Failed("repair or remove that file", "read contexts in %s: %s", path, err)
+		return nil, clierr.Failed("fix or remove that file", "read contexts in %s: %s", path, err)
 	}
 	return config, nil
 }
 
-// SaveConfig replaces the file as a whole, readable by its owner alone: it
-// holds tokens.
+// SaveConfig atomically replaces the contexts file. Only its owner can read it, because it contains
+// tokens.
 func SaveConfig(config *skeinv1.ClientConfig) error {
 	path, err := ConfigPath()
 	if err != nil {
@@ -62,20 +62,20 @@ func SaveConfig(config *skeinv1.ClientConfig) error {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("keep contexts: %w", err)
+		return fmt.Errorf("save contexts: %w", err)
 	}
 	err = atomicfile.ReplaceShared(path, func(f *os.File) error {
 		_, err := f.Write(data)
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("keep contexts: %w", err)
+		return fmt.Errorf("save contexts: %w", err)
 	}
 	return nil
 }
 
-// marshalConfig writes plain indented JSON: protojson varies its white space on
-// purpose, and people read this file.
+// marshalConfig returns stable, indented JSON. Users read this file, and protojson deliberately
+// varies its white space.
 func marshalConfig(config *skeinv1.ClientConfig) ([]byte, error) {
 	raw, err := protojson.Marshal(config)
 	if err != nil {
@@ -105,5 +105,5 @@ func ContextNotFound(config *skeinv1.ClientConfig, name string) error {
 	if near := textutil.Nearest(name, ContextNames(config)); near != "" {
 		hint = fmt.Sprintf("did you mean %q?", near)
 	}
-	return clierr.Usage(hint, "there is no context %q", name)
+	return clierr.Usage(hint, "context %q not found", name)
 }

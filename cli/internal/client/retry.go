@@ -8,28 +8,28 @@ import (
 	"connectrpc.com/connect/v2"
 )
 
-// IsUnimplemented tells whether the leader has a build without a call.
+// IsUnimplemented reports whether the leader's version does not implement the call.
 func IsUnimplemented(err error) bool {
-	var answer *connect.Error
-	return errors.As(err, &answer) && answer.Code() == connect.CodeUnimplemented
+	var connectErr *connect.Error
+	return errors.As(err, &connectErr) && connectErr.Code() == connect.CodeUnimplemented
 }
 
-// IsTransient says whether an error may be over in a moment: nobody answered, or
-// there was no leader. Not asked once our own context has ended.
+// IsTransient reports whether err may clear soon, because the server was unreachable or there was
+// no leader. Do not call it after the caller's own context is done.
 func IsTransient(err error) bool {
-	var gone *UnreachableError
-	if errors.As(err, &gone) {
+	var unreachable *UnreachableError
+	if errors.As(err, &unreachable) {
 		return true
 	}
-	var answer *connect.Error
-	if !errors.As(err, &answer) {
+	var connectErr *connect.Error
+	if !errors.As(err, &connectErr) {
 		return false
 	}
-	// Cancelled, and not by us: it led the cluster, and does no longer.
-	return answer.Code() == connect.CodeUnavailable || answer.Code() == connect.CodeCanceled
+	// Canceled by the server, not by us: it lost leadership.
+	return connectErr.Code() == connect.CodeUnavailable || connectErr.Code() == connect.CodeCanceled
 }
 
-// Sleep reports whether it slept the whole time.
+// Sleep waits for d and reports whether it did so without ctx being done.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -27,7 +27,7 @@ func TestOnlyWhatMayPassIsTriedAgain(t *testing.T) {
 	} {
 		for _, err := range errs {
 			if got := IsTransient(err); got != want {
-				t.Errorf("passing(%v) = %t, want %t", err, got, want)
+				t.Errorf("IsTransient(%v) = %t, want %t", err, got, want)
 			}
 		}
 	}

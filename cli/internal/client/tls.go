@@ -14,48 +14,48 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
 
-// A person's token names the CA of its cluster, so that address and token are
-// all that a person has to be given. These are the places in its bytes.
+// A user token pins its cluster's CA, so a user needs only an address and a token. These constants
+// give the token's layout.
 const (
-	personPrefix = "skeinp1-"
-	pinStart     = 5 + 16 // behind id and secret
-	pinEnd       = pinStart + sha256.Size
-	tokenBytes   = pinEnd + 5 + 2 // expiry, checksum
+	userTokenPrefix = "skeinp1-"
+	pinStart        = 5 + 16 // after the ID and secret
+	pinEnd          = pinStart + sha256.Size
+	tokenBytes      = pinEnd + 5 + 2 // expiry, checksum
 )
 
-var tokenText = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// A CaPin is the SHA-256 of a CA certificate in DER.
+// CAPin is the SHA-256 hash of a DER-encoded CA certificate.
 type CaPin [sha256.Size]byte
 
-// ParseCAPin reads the pin out of a person's token. It is false for what is no token,
-// or not all of one.
+// ParseCAPin extracts the CA pin from a user token. It returns false if the token is invalid or
+// truncated.
 func ParseCAPin(token string) (CaPin, bool) {
-	body, ok := strings.CutPrefix(strings.ToLower(strings.TrimSpace(token)), personPrefix)
+	body, ok := strings.CutPrefix(strings.ToLower(strings.TrimSpace(token)), userTokenPrefix)
 	if !ok {
 		return CaPin{}, false
 	}
-	raw, err := tokenText.DecodeString(body)
+	raw, err := tokenEncoding.DecodeString(body)
 	if err != nil || len(raw) != tokenBytes {
 		return CaPin{}, false
 	}
-	sum := sha256.Sum256(append([]byte(personPrefix), raw[:tokenBytes-2]...))
+	sum := sha256.Sum256(append([]byte(userTokenPrefix), raw[:tokenBytes-2]...))
 	if !bytes.Equal(sum[:2], raw[tokenBytes-2:]) {
 		return CaPin{}, false
 	}
 	return CaPin(raw[pinStart:pinEnd]), true
 }
 
-// verify accepts a server that shows the pinned CA, and a certificate by it.
+// verify accepts a server that presents the pinned CA and a certificate signed by it.
 func (p CaPin) verify(state tls.ConnectionState) error {
-	at := slices.IndexFunc(state.PeerCertificates, func(c *x509.Certificate) bool { return sha256.Sum256(c.Raw) == p })
-	if at < 0 {
+	i := slices.IndexFunc(state.PeerCertificates, func(c *x509.Certificate) bool { return sha256.Sum256(c.Raw) == p })
+	if i < 0 {
 		return &tls.CertificateVerificationError{
-			UnverifiedCertificates: state.PeerCertificates, Err: errors.New("it is not of the cluster that the token is for"),
+			UnverifiedCertificates: state.PeerCertificates, Err: errors.New("the server does not belong to the cluster that issued the token"),
 		}
 	}
 	roots := x509.NewCertPool()
-	roots.AddCert(state.PeerCertificates[at])
+	roots.AddCert(state.PeerCertificates[i])
 	_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{DNSName: serverName, Roots: roots})
 	if err != nil {
 		return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
@@ -63,23 +63,23 @@ func (p CaPin) verify(state tls.ConnectionState) error {
 	return nil
 }
 
-// TLSConfig says whom to believe: the CA that is kept, else the one that the token
-// names.
+// TLSConfig returns a configuration that trusts caPEM or, if that is empty, the CA that the token
+// pins.
 func TLSConfig(server, caPEM, token string) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS13, ServerName: serverName}
 	if caPEM != "" {
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM([]byte(caPEM)) {
-			return nil, clierr.Failed("", "the CA that is kept for %s is no certificate in PEM", server)
+			return nil, clierr.Failed("", "the CA stored for %s is not a PEM certificate", server)
 		}
 		return config, nil
 	}
 	pinned, ok := ParseCAPin(token)
 	if !ok {
-		hint := fmt.Sprintf("a person's token begins with %q and names the CA; copy all of it, or add --ca FILE", personPrefix)
-		return nil, clierr.Failed(hint, "cannot trust %s: its cluster's CA is not known here", server)
+		hint := fmt.Sprintf("a user token starts with %q and identifies the CA; copy the whole token, or add --ca FILE", userTokenPrefix)
+		return nil, clierr.Failed(hint, "cannot verify %s: the cluster's CA is unknown", server)
 	}
-	config.InsecureSkipVerify = true //nolint:gosec // verify below does it all, against the pinned CA
+	config.InsecureSkipVerify = true //nolint:gosec // VerifyConnection checks against the pinned CA
 	config.VerifyConnection = pinned.verify
 	return config, nil
 }

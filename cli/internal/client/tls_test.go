@@ -19,12 +19,12 @@ func TestATokenNamesTheCA(t *testing.T) {
 	token := clitest.UserToken(ca)
 	block, _ := pem.Decode([]byte(ca))
 	if got, ok := ParseCAPin(" " + token + "\n"); !ok || got != sha256.Sum256(block.Bytes) {
-		t.Errorf("pinOf(%q) = %x, %t", token, got, ok)
+		t.Errorf("ParseCAPin(%q) = %x, %t", token, got, ok)
 	}
 	testtier.Check(t, func(t *rapid.T) {
 		if short := token[:rapid.IntRange(0, len(token)-1).Draw(t, "cut at")]; short != token {
 			if got, ok := ParseCAPin(short); ok {
-				t.Errorf("a part of the token gave %x", got)
+				t.Errorf("truncated token was accepted with pin %x", got)
 			}
 		}
 	})
