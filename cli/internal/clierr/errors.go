@@ -25,13 +25,13 @@ const (
 	ExitForbidden    = 6
 	ExitNoLeader     = 7
 	ExitCanceled     = 130
-	ExitLost         = 255 // the connection to a program, as ssh has it
+	ExitLost         = 255 // lost the connection to a remote program, as in ssh
 )
 
-// A Failure is what a person is told when a command could not do its work.
+// Failure is the error shown to the user when a command fails.
 type Failure struct {
 	Message string
-	Hint    string // what to run next, or ""
+	Hint    string // suggested next step, or ""
 	Code    int
 }
 
@@ -45,21 +45,21 @@ func Usage(hint, format string, args ...any) *Failure {
 	return &Failure{Message: fmt.Sprintf(format, args...), Hint: hint, Code: ExitUsage}
 }
 
-// MissingArg refuses a command line that lacks arguments and shows what it takes.
+// MissingArg returns a usage error for a missing argument, with the usage line as its hint.
 func MissingArg(c *cli.Context, what string) *Failure {
-	return Usage("usage: "+UsageLine(c.Command), "%s needs %s", c.Command.HelpName, what)
+	return Usage("usage: "+UsageLine(c.Command), "%s requires %s", c.Command.HelpName, what)
 }
 
-// UnexpectedArg refuses arguments that a verb has no use for.
+// UnexpectedArg returns a usage error for an extra argument.
 func UnexpectedArg(c *cli.Context, extra string) *Failure {
-	return Usage("usage: "+UsageLine(c.Command), "%s has no use for %q", c.Command.HelpName, extra)
+	return Usage("usage: "+UsageLine(c.Command), "%s: unexpected argument %q", c.Command.HelpName, extra)
 }
 
-// Unreadable says of a file that was named why it cannot be read.
+// Unreadable returns a usage error for a user-specified file that cannot be read.
 func Unreadable(err error) *Failure {
-	var at *fs.PathError
-	if errors.As(err, &at) {
-		return Usage("", "%s: %s", at.Path, at.Err)
+	var pathErr *fs.PathError
+	if errors.As(err, &pathErr) {
+		return Usage("", "%s: %s", pathErr.Path, pathErr.Err)
 	}
 	return Usage("", "%s", err)
 }
@@ -68,8 +68,8 @@ func UsageLine(c *cli.Command) string {
 	return strings.TrimSpace(c.HelpName + " " + c.ArgsUsage)
 }
 
-// ExitStatus ends skein with the code of a program that ran elsewhere, or of an
-// outcome that was told already.
+// ExitStatus makes the CLI exit with a code and no message. It carries the code of a remote
+// program, or of an outcome that was already reported.
 type ExitStatus int
 
 func (e ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
@@ -81,12 +81,12 @@ func WorseCode(a, b int) int {
 	return a
 }
 
-// failures are several that are told one by one.
+// failures is a list of errors that are reported individually.
 type failures []error
 
 func (f failures) Error() string { return errors.Join(f...).Error() }
 
-// Join drops those that are nil, and is nil when none is left.
+// Join combines the non-nil errors, and returns nil if there are none.
 func Join(all []error) error {
 	var errs []error
 	for _, err := range all {
@@ -104,13 +104,14 @@ func Join(all []error) error {
 	}
 }
 
-// ForObject is what is told of an object of several: what it says of the others is not so.
+// ForObject adapts the error for one of several objects. It strips "nothing was changed", which may
+// be untrue of the others.
 func ForObject(err error, several bool) error {
-	var answer *connect.Error
-	if f := new(Failure); several && (errors.As(err, &f) || errors.As(err, &answer)) {
-		told := *From(err)
-		told.Message = strings.TrimSuffix(told.Message, "; nothing was changed")
-		return &told
+	var connectErr *connect.Error
+	if f := new(Failure); several && (errors.As(err, &f) || errors.As(err, &connectErr)) {
+		failure := *From(err)
+		failure.Message = strings.TrimSuffix(failure.Message, "; nothing was changed")
+		return &failure
 	}
 	return err
 }
@@ -123,7 +124,7 @@ func Flatten(err error) []error {
 	return []error{err}
 }
 
-// From finds what to tell a person about any error.
+// From converts any error into the Failure to show to the user.
 func From(err error) *Failure {
 	var f *Failure
 	if errors.As(err, &f) {
@@ -136,7 +137,7 @@ func From(err error) *Failure {
 	if !errors.As(err, &remote) {
 		return &Failure{Message: err.Error(), Code: ExitFailed}
 	}
-	f = &Failure{Message: remote.Message(), Code: codeOf(remote.Code())}
+	f = &Failure{Message: remote.Message(), Code: defaultExitCode(remote.Code())}
 	if f.Message == "" {
 		f.Message = remote.Code().String()
 	}
@@ -155,8 +156,8 @@ func From(err error) *Failure {
 	return f
 }
 
-// codeOf is the exit code of an answer that names none.
-func codeOf(code connect.Code) int {
+// defaultExitCode returns the exit code for a server error that does not specify one.
+func defaultExitCode(code connect.Code) int {
 	switch code {
 	case connect.CodeInvalidArgument, connect.CodeOutOfRange:
 		return ExitUsage
@@ -173,22 +174,22 @@ func codeOf(code connect.Code) int {
 	}
 }
 
-// ReplaceSelfHint gives an error another hint if that names the command which has just failed.
+// ReplaceSelfHint replaces the hint of err if it suggests the command that just failed.
 func ReplaceSelfHint(err error, command, hint string) error {
-	told := *From(err)
-	if !strings.Contains(told.Hint, command) {
+	failure := *From(err)
+	if !strings.Contains(failure.Hint, command) {
 		return err
 	}
-	told.Hint = hint
-	return &told
+	failure.Hint = hint
+	return &failure
 }
 
 func fallbackHint(code connect.Code) string {
 	switch code {
 	case connect.CodeUnauthenticated:
-		return "ask an admin for \"skein token create --role edit\", then \"skein ctx add\" what it prints"
+		return `ask an admin to run "skein token create --role edit", then run the "skein ctx add" command that it prints`
 	case connect.CodeUnimplemented:
-		return "the cluster may run another version: skein version"
+		return "the cluster may run a different version: skein version"
 	case connect.CodeUnavailable:
 		return "skein status"
 	default:
