@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/internal/grouparchive"
 )
 
-// VolumeArchive is a backup with a file of some data after what it says of itself.
-func VolumeArchive(t *testing.T, about string) []byte {
+// VolumeArchive returns a volume backup with the given metadata, followed by one data file.
+func VolumeArchive(t *testing.T, metadata string) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	packed, err := zstd.NewWriter(&out)
@@ -25,7 +25,7 @@ func VolumeArchive(t *testing.T, about string) []byte {
 		t.Fatal(err)
 	}
 	files := tar.NewWriter(packed)
-	for _, f := range [][2]string{{"volume.json", about}, {"data/file", strings.Repeat("x", 1<<20)}} {
+	for _, f := range [][2]string{{"volume.json", metadata}, {"data/file", strings.Repeat("x", 1<<20)}} {
 		if err := files.WriteHeader(&tar.Header{Name: f[0], Typeflag: tar.TypeReg, Size: int64(len(f[1]))}); err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// UserToken makes a token as the cluster with this CA would.
+// UserToken returns a token like one issued by the cluster with this CA.
 func UserToken(caPEM string) string {
 	const prefix = "skeinp1-"
 	encoding := base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
@@ -26,7 +26,7 @@ func UserToken(caPEM string) string {
 	return prefix + encoding.EncodeToString(append(raw, sum[:2]...))
 }
 
-// NewCertificate makes a CA and a node's certificate by it.
+// NewCertificate creates a CA and a node certificate signed by it.
 func NewCertificate() (tls.Certificate, string, error) {
 	caKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

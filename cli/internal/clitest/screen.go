@@ -2,8 +2,8 @@ package clitest
 
 import "strings"
 
-// Screen shows what is left of text on a terminal that knows \r, \n and "erase
-// the line".
+// Screen returns what remains visible after writing text to a terminal that supports \n, cursor up
+// and erase line.
 func Screen(text string) string {
 	var lines []string
 	line := ""
