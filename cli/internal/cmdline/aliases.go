@@ -1,7 +1,6 @@
 package cmdline
 
-// aliases are what the fingers of people who know kubectl, docker or nomad type, and
-// what it is here.
+// aliases maps commands that kubectl, Docker or Nomad users may type to their skein equivalents.
 var aliases = map[string]string{
 	"skein api-resources":    "skein get --help",
 	"skein cluster-info":     "skein status",
@@ -56,9 +55,9 @@ var aliases = map[string]string{
 	"skein swarm init":       "skeind run --init",
 	"skein swarm join":       "skeind run --join",
 	"skein system prune":     "skein image prune",
-	"skein apply -k":         "kubectl kustomize FOLDER | skein apply -f -\", or \"kustomize build FOLDER | skein apply -f -",
-	"skein delete -k":        "kubectl kustomize FOLDER | skein delete -f -\", or \"kustomize build FOLDER | skein delete -f -",
-	"skein diff -k":          "kubectl kustomize FOLDER | skein diff -f -\", or \"kustomize build FOLDER | skein diff -f -",
+	"skein apply -k":         `kubectl kustomize DIR | skein apply -f -", or "kustomize build DIR | skein apply -f -`,
+	"skein delete -k":        `kubectl kustomize DIR | skein delete -f -", or "kustomize build DIR | skein delete -f -`,
+	"skein diff -k":          `kubectl kustomize DIR | skein diff -f -", or "kustomize build DIR | skein diff -f -`,
 	"skein --version":        "skein version",
 	"skein -v":               "skein version",
 
@@ -70,42 +69,53 @@ var aliases = map[string]string{
 	"skein config view":            "skein ctx show",
 }
 
-// told are words and flags for which nothing stands here, and what to do instead.
-var told = map[string]string{
-	"skein config":                    "\"skein convert -f compose.yaml\" shows what a Compose file becomes; contexts are chosen with \"skein ctx use\"",
-	"--kubeconfig":                    "clusters are kept as contexts: \"skein ctx ls\" lists them, --context NAME chooses one, and SKEIN_CONFIG names another file of them",
-	"skein port":                      "\"skein get svc\" lists the ports that are published, with -n PROJECT those of a Compose file; \"skein port-forward deploy/NAME PORT\" brings one to this machine",
+// advice maps commands and flags that have no direct equivalent to a hint.
+var advice = map[string]string{
+	"skein config": `"skein convert -f compose.yaml" shows the objects for a Compose file; "skein ctx use" selects a context`,
+	"--kubeconfig": "clusters are stored as contexts: \"skein ctx ls\" lists them, --context NAME selects one, " +
+		"and SKEIN_CONFIG sets the config file",
+	"skein port": "\"skein get svc\" lists published ports (add -n PROJECT for a Compose project); \"skein " +
+		"port-forward deploy/NAME PORT\" forwards a local port",
 	"skein restore":                   "\"skein backup restore\" restores a cluster backup, \"skein volume restore\" one claim, and \"skein snapshot restore\" a snapshot",
 	"skein pull":                      `"skein apply -f . --pull" updates the images of a Compose project, and "skein image pull" pulls one image`,
 	"skein build":                     `"skein apply -f . --build" builds the images of a Compose project; for one image, run "docker build -t NAME . && skein image push NAME"`,
-	"skein apply -d":                  alwaysDetached,
-	"skein apply --detach":            alwaysDetached,
+	"skein apply -d":                  applyDetachHint,
+	"skein apply --detach":            applyDetachHint,
 	"skein apply --force-recreate":    `run "skein apply -f ." and then "skein restart", which creates new containers`,
-	"skein exec -d":                   background,
-	"skein exec --detach":             background,
-	"skein compose":                   composed,
-	"skein drain --grace-period":      ownGrace,
-	"skein node drain --grace-period": ownGrace,
-	"skein debug":                     "no container can be added to a Pod that runs; look into it with \"skein exec POD -- sh\", or beside it with \"skein run NAME -it --rm --image IMAGE -- sh\"",
-	"skein compose down":              "\"skein down\" deletes what a Compose file became",
-	"skein install":                   "a chart of Helm: \"helm template NAME CHART | skein apply -f -\"",
-	"skein kustomize":                 "apply what it makes: \"kubectl kustomize FOLDER | skein apply -f -\", or \"kustomize build FOLDER | skein apply -f -\"",
-	"skein network":                   "there is one network, on which all Pods reach each other; who may is said by NetworkPolicies: \"skein get netpol -A\"",
-	"skein replace":                   "\"skein apply -f FILE\" changes what is there; to make it anew as --force does, which runs a Job again: \"skein delete -f FILE && skein apply -f FILE\"",
-	"skein start":                     "\"skein apply -f compose.yaml\" starts what has been stopped of a project, \"skein scale deploy/NAME --replicas 1\" one Deployment",
-	"skein stop":                      "\"skein scale deploy/NAME --replicas 0\" stops one, \"skein scale SERVICE=0\" a service of the Compose file in this folder",
-	"skein up":                        composed,
-	"skein upgrade":                   "a chart of Helm: \"helm template NAME CHART | skein apply -f -\"; a new image: \"skein set image deploy/NAME CONTAINER=IMAGE\"",
-	"skein volume create":             "\"skein create pvc NAME\"; \"skein run NAME --image IMAGE --volume data:/PATH\" makes the claims that it uses",
-	"skein volume prune":              "the data of deleted claims goes by itself, after seven days or on a full disk; \"skein volume ls\" lists it, \"skein volume rm NAME --now\" removes it",
+	"skein exec -d":                   execDetachHint,
+	"skein exec --detach":             execDetachHint,
+	"skein compose":                   composeHint,
+	"skein drain --grace-period":      gracePeriodHint,
+	"skein node drain --grace-period": gracePeriodHint,
+	"skein debug": "containers cannot be added to a running Pod; use \"skein exec POD -- sh\", or start a " +
+		"separate Pod with \"skein run NAME -it --rm --image IMAGE -- sh\"",
+	"skein compose down": `"skein down" deletes a Compose project`,
+	"skein install":      `to install a Helm chart: "helm template NAME CHART | skein apply -f -"`,
+	"skein kustomize":    `apply its output: "kubectl kustomize DIR | skein apply -f -", or "kustomize build DIR | skein apply -f -"`,
+	"skein network":      `all Pods share one network, and NetworkPolicies restrict access: "skein get netpol -A"`,
+	"skein replace": "\"skein apply -f FILE\" updates existing objects; to recreate them like --force, which also " +
+		"reruns a Job: \"skein delete -f FILE && skein apply -f FILE\"",
+	"skein start": "\"skein apply -f compose.yaml\" starts the stopped services of a project; \"skein scale " +
+		"deploy/NAME --replicas 1\" starts a Deployment",
+	"skein stop": "\"skein scale deploy/NAME --replicas 0\" stops a Deployment; \"skein scale SERVICE=0\" stops " +
+		"a service of the Compose project in this directory",
+	"skein up": composeHint,
+	"skein upgrade": "to upgrade a Helm chart: \"helm template NAME CHART | skein apply -f -\"; to change an " +
+		"image: \"skein set image deploy/NAME CONTAINER=IMAGE\"",
+	"skein volume create": "use \"skein create pvc NAME\"; \"skein run NAME --image IMAGE --volume data:/PATH\" also " +
+		"creates the claims that it needs",
+	"skein volume prune": "the data of deleted claims is removed automatically after seven days or when the disk is " +
+		"full; \"skein volume ls\" lists it, and \"skein volume rm NAME --now\" removes it",
 }
 
 const (
-	ownGrace = "each Pod has the time that its terminationGracePeriodSeconds gives it; --timeout limits the wait"
+	gracePeriodHint = "each Pod uses its own terminationGracePeriodSeconds; --timeout limits the wait"
 )
 
-const alwaysDetached = "leave it out: services always run in the background; --no-wait returns before they are ready"
+const applyDetachHint = "omit the flag: services always run in the background; --no-wait returns before they are ready"
 
-const background = "a program ends with its connection; let the shell here keep that in the background: \"skein exec POD -- COMMAND &\""
+const execDetachHint = "a command stops when its connection closes; run it in the background of your shell " +
+	"instead: \"skein exec POD -- COMMAND &\""
 
-const composed = "\"skein apply -f compose.yaml\" takes a Compose file, and \"skein convert -f compose.yaml\" shows what it becomes"
+const composeHint = "\"skein apply -f compose.yaml\" deploys a Compose file, and \"skein convert -f compose.yaml\" " +
+	"shows the resulting objects"

@@ -9,8 +9,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// dockerFlags are those of "docker run" that "skein run" has not, with whether a value
-// follows.
+// dockerFlags maps the "docker run" flags that need translation to whether they take a value.
 var dockerFlags = map[string]bool{
 	"d": false, "detach": false, "name": true, "publish": true, "P": false, "publish-all": false,
 	"mount": true, "restart": true, "network": true, "net": true, "entrypoint": true, "w": true, "workdir": true, "u": true,
@@ -18,61 +17,61 @@ var dockerFlags = map[string]bool{
 	"pull": true, "platform": true, "link": true, "add-host": true, "cap-add": true, "cap-drop": true, "device": true, "gpus": true,
 }
 
-// alike are flags that "skein run" has as well, likewise.
-var alike = map[string]bool{
+// sharedFlags does the same for flags that "skein run" also has.
+var sharedFlags = map[string]bool{
 	"image": true, "p": true, "port": true, "e": true, "env": true, "m": true, "memory": true, "replicas": true, "cpu": true, "v": true, "volume": true,
 	"i": false, "interactive": false, "t": false, "tty": false, "it": false, "ti": false, "rm": false,
 }
 
-// FromDocker says how the words of a "docker run" are written here, "" if they are none.
+// FromDocker translates a "docker run" command line into a hint, or returns "" if args is not one.
 func FromDocker(args []string) string {
-	at := slices.Index(args, "run")
-	if at < 0 {
+	i := slices.Index(args, "run")
+	if i < 0 {
 		return ""
 	}
-	ours := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--image") }) // with one word of docker's
+	skeinSyntax := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--image") }) // skein syntax mixed with Docker flags
 	flags, words := map[string][]string{}, []string{}
-	for left := args[at+1:]; len(left) > 0; left = left[1:] {
-		if left[0] == "--" {
-			words = append(words, left[1:]...)
+	for rest := args[i+1:]; len(rest) > 0; rest = rest[1:] {
+		if rest[0] == "--" {
+			words = append(words, rest[1:]...)
 			break
 		}
-		name, value, given := strings.Cut(strings.TrimLeft(left[0], "-"), "=")
-		takes, known := dockerFlags[name]
+		name, value, hasValue := strings.Cut(strings.TrimLeft(rest[0], "-"), "=")
+		takesValue, known := dockerFlags[name]
 		if !known {
-			takes, known = alike[name]
+			takesValue, known = sharedFlags[name]
 		}
-		if !strings.HasPrefix(left[0], "-") {
-			if ours {
-				words = append(words, left[0])
+		if !strings.HasPrefix(rest[0], "-") {
+			if skeinSyntax {
+				words = append(words, rest[0])
 				continue
 			}
-			words = left // what follows the image is its command
+			words = rest // the words after the image are its command
 			break
 		}
 		if !known {
 			return ""
 		}
-		if takes && !given && len(left) > 1 {
-			left = left[1:]
-			value = left[0]
+		if takesValue && !hasValue && len(rest) > 1 {
+			rest = rest[1:]
+			value = rest[0]
 		}
 		flags[name] = append(flags[name], value)
 	}
 	if len(words) == 0 {
 		return ""
 	}
-	return translated(flags, words)
+	return translateDocker(flags, words)
 }
 
-// FlagsFirst tells whether flags stand in front of the first word behind "run", as docker wants it.
+// FlagsFirst reports whether "run" is followed by a flag, as is usual with Docker.
 func FlagsFirst(args []string) bool {
-	at := slices.Index(args, "run") + 1
-	return at < len(args) && strings.HasPrefix(args[at], "-")
+	i := slices.Index(args, "run") + 1
+	return i < len(args) && strings.HasPrefix(args[i], "-")
 }
 
-func translated(flags map[string][]string, words []string) string {
-	has := func(names ...string) []string {
+func translateDocker(flags map[string][]string, words []string) string {
+	flagValues := func(names ...string) []string {
 		var all []string
 		for _, name := range names {
 			all = append(all, flags[name]...)
@@ -80,39 +79,39 @@ func translated(flags map[string][]string, words []string) string {
 		return all
 	}
 	image, name := words[0], ""
-	if given := has("image"); len(given) > 0 {
-		name, image = words[0], given[0]
+	if values := flagValues("image"); len(values) > 0 {
+		name, image = words[0], values[0]
 	}
-	if given := has("name"); len(given) > 0 {
-		name = given[0]
+	if values := flagValues("name"); len(values) > 0 {
+		name = values[0]
 	}
 	if name == "" {
 		name, _, _ = strings.Cut(path.Base(image), ":")
 	}
 	name = strings.Trim(spec.InvalidNameChars().ReplaceAllString(strings.ToLower(name), "-"), "-")
 	line := "skein run " + name + " --image " + image
-	then := ""
-	for _, published := range has("p", "publish", "port") {
+	suffix := ""
+	for _, published := range flagValues("p", "publish", "port") {
 		line += " --port " + published[strings.LastIndexByte(published, ':')+1:]
-		if then == "" && (strings.Contains(published, ":") || len(has("publish")) > 0) {
-			then = spec.PublishCommand(name, published)
+		if suffix == "" && (strings.Contains(published, ":") || len(flagValues("publish")) > 0) {
+			suffix = spec.PublishCommand(name, published)
 		}
 	}
-	for _, variable := range has("e", "env") {
+	for _, variable := range flagValues("e", "env") {
 		line += " --env " + textutil.ShellQuote(variable)
 	}
-	for _, volume := range has("v", "volume") {
+	for _, volume := range flagValues("v", "volume") {
 		if _, err := spec.ParseVolume(volume); err != nil {
-			then += "; folders of a machine stand in a manifest with hostPath, volumes have a name: --volume data:/var/lib/data"
+			suffix += "; host directories require a manifest with hostPath, and volumes require a name: --volume data:/var/lib/data"
 			break
 		}
 		line += " --volume " + textutil.ShellQuote(volume)
 	}
-	if len(has("mount")) > 0 {
-		then += "; in place of --mount write --volume NAME:PATH"
+	if len(flagValues("mount")) > 0 {
+		suffix += "; use --volume NAME:PATH instead of --mount"
 	}
 	for _, flag := range [][]string{{"memory", "m"}, {"cpu", "cpus"}, {"replicas"}, {"labels", "label"}} {
-		for _, value := range has(flag...) {
+		for _, value := range flagValues(flag...) {
 			if flag[0] == "memory" {
 				value = dockerSize(value)
 			}
@@ -120,16 +119,16 @@ func translated(flags map[string][]string, words []string) string {
 		}
 	}
 	command := words[1:]
-	if entrypoint := has("entrypoint"); len(entrypoint) > 0 {
+	if entrypoint := flagValues("entrypoint"); len(entrypoint) > 0 {
 		line, command = line+" --command", slices.Concat(entrypoint[:1], command)
 	}
 	fields, allow := manifestFields(flags)
 	switch {
 	case len(fields) > 0:
 		line += " --dry-run -o yaml"
-		then = " > " + name + ".yaml; add " + strings.Join(fields, ", ") + "; then: skein apply" + allow + " -f " + name + ".yaml" + then
-	case len(has("it", "ti", "i", "t", "interactive", "tty")) > 0:
-		line, then = line+" -it --rm", ""
+		suffix = " > " + name + ".yaml; add " + strings.Join(fields, ", ") + "; then: skein apply" + allow + " -f " + name + ".yaml" + suffix
+	case len(flagValues("it", "ti", "i", "t", "interactive", "tty")) > 0:
+		line, suffix = line+" -it --rm", ""
 	}
 	if len(command) > 0 {
 		line += " --"
@@ -137,14 +136,14 @@ func translated(flags map[string][]string, words []string) string {
 			line += " " + textutil.ShellQuote(word)
 		}
 	}
-	return "here that is: " + line + then + unsupportedFlags(flags)
+	return "the equivalent is: " + line + suffix + unsupportedFlags(flags)
 }
 
-// manifestOnly lists the flags of "docker run" whose equivalent is a field of a manifest.
+// manifestOnly lists the "docker run" flags whose equivalent is a manifest field.
 var manifestOnly = []struct {
 	flags []string // the long name first
 	field string
-	allow bool // the namespace may have to allow it
+	allow bool // the namespace may need to allow it
 }{
 	{[]string{"privileged"}, "securityContext.privileged: true", true},
 	{[]string{"cap-add"}, "securityContext.capabilities.add", true},
@@ -160,8 +159,8 @@ var manifestOnly = []struct {
 	{[]string{"platform"}, "a nodeSelector with kubernetes.io/arch", false},
 }
 
-// manifestFields names the fields that replace flags which "skein run" lacks. allow is the flag
-// that apply then needs, if any.
+// manifestFields returns the manifest fields that replace flags which "skein run" lacks. allow is
+// the extra flag that apply then needs, if any.
 func manifestFields(flags map[string][]string) (fields []string, allow string) {
 	for _, m := range manifestOnly {
 		if slices.ContainsFunc(m.flags, func(name string) bool { return len(flags[name]) > 0 }) {
@@ -177,7 +176,7 @@ func manifestFields(flags map[string][]string) (fields []string, allow string) {
 	return fields, allow
 }
 
-// unsupportedFlags names the flags of "docker run" that have no equivalent, as the end of a hint.
+// unsupportedFlags returns a hint suffix for the "docker run" flags that have no equivalent.
 func unsupportedFlags(flags map[string][]string) (text string) {
 	if len(flags["gpus"]) > 0 {
 		text += "; --gpus is not supported"
@@ -188,7 +187,8 @@ func unsupportedFlags(flags map[string][]string) (text string) {
 	return text
 }
 
-// dockerSize converts a size such as 512m or 1GB to a Kubernetes quantity. There, m means milli.
+// dockerSize converts a size such as 512m or 1GB to a Kubernetes quantity, in which "m" would mean
+// milli.
 func dockerSize(size string) string {
 	lower := strings.TrimSuffix(strings.ToLower(size), "b")
 	if number := strings.TrimRight(lower, "kmg"); len(number) == len(lower)-1 {

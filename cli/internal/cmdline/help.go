@@ -13,19 +13,20 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// rootExamples are what a newcomer should try.
+// rootExamples are the first commands for a new user to try.
 const rootExamples = `skein run web --image skein/demo:v1 --replicas 3
 skein get pods -w
 skein logs deploy/web -f
 skein status`
 
-// PrintHelp explains a verb, or all of skein: examples, usage, flags.
+// PrintHelp prints the examples, usage and flags of a command, or the top-level help if path is
+// empty.
 func PrintHelp(s *cmdutil.Session, path []*cli.Command) error {
 	var b strings.Builder
 	if len(path) == 0 {
 		rootHelp(s, &b)
 	} else {
-		verbHelp(&b, path)
+		commandHelp(&b, path)
 	}
 	_, err := io.WriteString(s.Stdout, b.String())
 	return err
@@ -52,11 +53,12 @@ func rootHelp(s *cmdutil.Session, b *strings.Builder) {
 		}
 		section(b, group, aligned(rows, 34))
 	}
-	section(b, "Flags of every verb", flagLines(s.App.Flags))
-	b.WriteString("\"skein VERB --help\" explains a verb. These flags have variables: SKEIN_NAMESPACE, SKEIN_SERVER …\n")
+	section(b, "Global flags", flagLines(s.App.Flags))
+	b.WriteString("Run \"skein COMMAND --help\" for more information on a command.\n" +
+		"Most global flags can also be set in the environment, such as SKEIN_NAMESPACE.\n")
 }
 
-// JoinNames lists the words below a noun: "ls|cordon".
+// JoinNames joins command names with "|", as in "ls|cordon".
 func JoinNames(commands []*cli.Command) string {
 	var names []string
 	for _, c := range commands {
@@ -65,7 +67,7 @@ func JoinNames(commands []*cli.Command) string {
 	return strings.Join(names, "|")
 }
 
-func verbHelp(b *strings.Builder, path []*cli.Command) {
+func commandHelp(b *strings.Builder, path []*cli.Command) {
 	c := path[len(path)-1]
 	name := CommandName(path)
 	fmt.Fprintf(b, "%s: %s\n\n", name, c.Usage)
@@ -82,16 +84,17 @@ func verbHelp(b *strings.Builder, path []*cli.Command) {
 	for _, sub := range c.Subcommands {
 		rows = append(rows, []string{sub.Name, sub.Usage})
 	}
-	section(b, "Verbs", aligned(rows, 12))
+	section(b, "Commands", aligned(rows, 12))
 	section(b, "Flags", flagLines(c.Flags))
-	b.WriteString("\"skein --help\" lists the flags of every verb.\n")
+	b.WriteString("Run \"skein --help\" to list the global flags.\n")
 }
 
-// sideNote is what stands behind an example, two spaces or more away.
+// sideNote matches the start of a note that follows an example after two or more spaces.
 var sideNote = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)(\S {2,})([^ #])`) })
 
-// Examples can be run as they stand: what is said of one is a comment of the shell. Those
-// of a noun are those of its verbs.
+// Examples returns a command's examples with side notes turned into shell comments, so that they
+// can be pasted into a shell. For a command group, it returns the first line of each subcommand's
+// examples, which must therefore be a complete command.
 func Examples(c *cli.Command) string {
 	if c.UsageText != "" {
 		return sideNote().ReplaceAllString(c.UsageText, "$1# $2")
@@ -117,19 +120,20 @@ func section(b *strings.Builder, title, text string) {
 	b.WriteString("\n")
 }
 
-// aligned puts the second column below each other, where the first leaves room.
-func aligned(rows [][]string, most int) string {
-	at := 0
+// aligned formats rows as two columns. If a first column is wider than maxWidth, its second column
+// moves to the next line.
+func aligned(rows [][]string, maxWidth int) string {
+	width := 0
 	for _, row := range rows {
-		if textutil.Width(row[0]) <= most {
-			at = max(at, textutil.Width(row[0]))
+		if textutil.Width(row[0]) <= maxWidth {
+			width = max(width, textutil.Width(row[0]))
 		}
 	}
 	var b strings.Builder
 	for _, row := range rows {
-		gap := "\n" + strings.Repeat(" ", at+2)
-		if textutil.Width(row[0]) <= at {
-			gap = strings.Repeat(" ", at-textutil.Width(row[0])+2)
+		gap := "\n" + strings.Repeat(" ", width+2)
+		if textutil.Width(row[0]) <= width {
+			gap = strings.Repeat(" ", width-textutil.Width(row[0])+2)
 		}
 		b.WriteString(row[0] + gap + row[1] + "\n")
 	}
@@ -146,11 +150,11 @@ func flagLines(flags []cli.Flag) string {
 	return aligned(rows, 34)
 }
 
-// DescribeFlag writes "-f, --filename FILE" and what it does. The word between
-// back-quotes in the usage names the value.
+// DescribeFlag returns a flag's synopsis, such as "-f, --filename FILE", and its usage. The
+// backquoted word in the usage is the placeholder for the value.
 func DescribeFlag(flag cli.Flag) (left, usage string, ok bool) {
 	documented, ok := flag.(cli.DocGenerationFlag)
-	if visible, is := flag.(cli.VisibleFlag); !ok || is && !visible.IsVisible() {
+	if visible, canHide := flag.(cli.VisibleFlag); !ok || canHide && !visible.IsVisible() {
 		return "", "", false
 	}
 	usage = documented.GetUsage()
@@ -168,14 +172,14 @@ func DescribeFlag(flag cli.Flag) (left, usage string, ok bool) {
 		}
 	}
 	left += "--" + flag.Names()[0] + value
-	if text := documented.GetDefaultText(); shownDefault(flag) && text != "" {
+	if text := documented.GetDefaultText(); hasDefault(flag) && text != "" {
 		usage += " (default " + strings.Trim(text, `"`) + ")"
 	}
 	return left, usage, true
 }
 
-// shownDefault is false for flags whose default says nothing: off, none, empty.
-func shownDefault(flag cli.Flag) bool {
+// hasDefault reports whether a flag has a non-zero default that is worth showing.
+func hasDefault(flag cli.Flag) bool {
 	switch f := flag.(type) {
 	case *cli.StringFlag:
 		return f.Value != ""

@@ -8,47 +8,49 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
 
-// A habit is a flag that scripts pass to kubectl and that skein has no use for, as it does
-// just that anyway, or has under another name.
-type habit struct {
-	any    bool              // takes a value, and any will do
-	does   []string          // values that ask for what is done anyway; the first is that of the flag alone
-	is     map[string]string // values that another flag stands for
-	takes  bool              // the value may be the next word
-	refuse string            // why other values are refused
-	hint   string
+// compatFlag describes a kubectl or Docker flag that skein does not define, because the behavior is
+// always on or the flag has another name.
+type compatFlag struct {
+	ignored    bool              // takes a value, which is ignored
+	accepted   []string          // accepted no-op values; the first is the default for the bare flag
+	translated map[string]string // values that translate to another flag
+	takesValue bool              // the value may be the next word
+	reason     string            // why other values are rejected
+	hint       string
 }
 
-var habits = map[string]habit{
-	"skein apply --field-manager":   {any: true}, // who changed what is known by their token
-	"skein get --chunk-size":        {any: true}, // a list comes whole
-	"skein logs --max-log-requests": {any: true}, // all Pods are read by one request
-	"skein logs --ignore-errors":    {does: []string{"true", "false"}, refuse: "want true or false"},
-	"skein logs --all-pods":         {does: []string{"", "false"}, is: map[string]string{"": "--prefix=true", "true": "--prefix=true"}, refuse: "want true or false"},
-	"skein apply --server-side":     {does: []string{"true"}, refuse: "the cluster merges, and remembers who set which field"},
-	"skein apply --validate":        {does: []string{"true", "strict"}, refuse: "a field that is not known is always refused"},
-	"skein apply --wait":            {does: []string{"true"}, is: map[string]string{"false": "--no-wait=true"}, refuse: "want true or false"},
+var compatFlags = map[string]compatFlag{
+	"skein apply --field-manager":   {ignored: true}, // the token identifies who changed a field
+	"skein get --chunk-size":        {ignored: true}, // lists are not paginated
+	"skein logs --max-log-requests": {ignored: true}, // one request reads all Pods
+	"skein logs --ignore-errors":    {accepted: []string{"true", "false"}, reason: "expected true or false"},
+	"skein logs --all-pods":         {accepted: []string{"", "false"}, translated: map[string]string{"": "--prefix=true", "true": "--prefix=true"}, reason: "expected true or false"},
+	"skein apply --server-side":     {accepted: []string{"true"}, reason: "the server always merges changes and tracks who set each field"},
+	"skein apply --validate":        {accepted: []string{"true", "strict"}, reason: "unknown fields are always rejected"},
+	"skein apply --wait":            {accepted: []string{"true"}, translated: map[string]string{"false": "--no-wait=true"}, reason: "expected true or false"},
 	"skein apply --force-conflicts": {
-		does: []string{"", "false"}, is: map[string]string{"": "--force=true", "true": "--force=true"}, refuse: "want true or false",
+		accepted: []string{"", "false"}, translated: map[string]string{"": "--force=true", "true": "--force=true"}, reason: "expected true or false",
 	},
 	"skein apply --record": {
-		does: []string{"", "false"}, refuse: "the command is not noted in the history",
-		hint: "say why yourself: skein annotate deploy/NAME kubernetes.io/change-cause=TEXT --overwrite",
+		accepted: []string{"", "false"}, reason: "the command is not recorded in the history",
+		hint: "record the cause yourself: skein annotate deploy/NAME kubernetes.io/change-cause=TEXT --overwrite",
 	},
 	"skein ps --format": {
-		does: []string{"table"}, is: map[string]string{"json": "--output=json"}, takes: true, refuse: "templates are those of kubectl", hint: "-o custom-columns=NAME:.metadata.name, or -o jsonpath=…",
+		accepted: []string{"table"}, translated: map[string]string{"json": "--output=json"}, takesValue: true, reason: "Docker templates are not supported", hint: "use -o custom-columns=NAME:.metadata.name or -o jsonpath=…",
 	},
 	"skein delete --cascade": {
-		does: []string{"background", "foreground", "true"}, refuse: "what an object has made is always deleted with it",
-		hint: "without the flag its Pods are deleted, too; one that is neither exclusive nor of a Job stays if it has lost a label of the selector: \"skein label pod POD KEY-\"",
+		accepted: []string{"background", "foreground", "true"}, reason: "dependent objects are always deleted with their owner",
+		hint: "omit the flag to also delete its Pods; to keep a Pod that is not exclusive and not part " +
+			"of a Job, first remove a selector label: \"skein label pod POD KEY-\"",
 	},
 	"skein delete --dry-run": {
-		does: []string{"", "false", "none"}, refuse: "delete cannot only look", hint: "see what there is: skein get, with the same names or selector",
+		accepted: []string{"", "false", "none"}, reason: "delete does not support dry runs", hint: "to preview the objects: skein get, with the same names or selector",
 	},
 }
 
-// namespaceOfContext is NAME of "config set-context --current --namespace=NAME", "" of other words.
-func namespaceOfContext(words []string) string {
+// setContextNamespace returns NAME if words are "config set-context --current --namespace=NAME",
+// and "" otherwise.
+func setContextNamespace(words []string) string {
 	if len(words) < 3 || words[0] != "config" || words[1] != "set-context" || !slices.Contains(words, "--current") {
 		return ""
 	}
@@ -63,8 +65,8 @@ func namespaceOfContext(words []string) string {
 	return ""
 }
 
-// namesFiles tells whether the words behind "create" are those of kubectl's "create -f FILE".
-func namesFiles(words []string) bool {
+// hasFileFlag reports whether the words after "create" are kubectl's "create -f FILE" form.
+func hasFileFlag(words []string) bool {
 	if end := slices.Index(words, "--"); end >= 0 {
 		words = words[:end]
 	}
@@ -73,10 +75,10 @@ func namesFiles(words []string) bool {
 	})
 }
 
-// verbosity tells whether a word is kubectl's -v=6, -v6 or --v=6, or -v before a number. skein has
-// no log of its own to write more to.
+// verbosity consumes kubectl's -v=6, -v6, --v=6 or -v 6 and reports whether word was one of these.
+// The level is ignored, because the CLI has no log.
 func (p *parser) verbosity(word string) bool {
-	if _, ours := p.local["v"]; ours {
+	if _, defined := p.local["v"]; defined {
 		return false
 	}
 	level, ok := strings.CutPrefix(word, "--v")
@@ -86,8 +88,8 @@ func (p *parser) verbosity(word string) bool {
 	if !ok {
 		return false
 	}
-	if level == "" && len(p.left) > 0 && isLevel(p.left[0]) {
-		p.left = p.left[1:]
+	if level == "" && len(p.remaining) > 0 && isLevel(p.remaining[0]) {
+		p.remaining = p.remaining[1:]
 		return true
 	}
 	return isLevel(strings.TrimPrefix(level, "="))
@@ -97,32 +99,32 @@ func isLevel(text string) bool {
 	return len(text) > 0 && len(text) < 3 && strings.Trim(text, "0123456789") == ""
 }
 
-// habitual takes a flag of kubectl's that a verb here does not define. It reports whether
-// it was one.
-func (p *parser) habitual(name, value string, given bool) (bool, error) {
-	known, ok := habits[p.inv.Name()+" --"+name]
-	if _, ours := p.local[name]; !ok || ours {
+// takeCompatFlag consumes a compatibility flag that the command does not define, and reports
+// whether name was one.
+func (p *parser) takeCompatFlag(name, value string, hasValue bool) (bool, error) {
+	compat, ok := compatFlags[p.inv.Name()+" --"+name]
+	if _, defined := p.local[name]; !ok || defined {
 		return false, nil
 	}
 	switch {
-	case given:
-	case known.any && len(p.left) > 0:
-		p.left = p.left[1:]
-	case known.any:
-	case known.takes && len(p.left) > 0:
-		value, p.left = p.left[0], p.left[1:]
+	case hasValue:
+	case compat.ignored && len(p.remaining) > 0:
+		p.remaining = p.remaining[1:]
+	case compat.ignored:
+	case compat.takesValue && len(p.remaining) > 0:
+		value, p.remaining = p.remaining[0], p.remaining[1:]
 	default:
-		value = known.does[0]
+		value = compat.accepted[0]
 	}
-	if known.any {
+	if compat.ignored {
 		return true, nil
 	}
-	if flag := known.is[value]; flag != "" {
+	if flag := compat.translated[value]; flag != "" {
 		p.inv.flags = append(p.inv.flags, flag)
 		return true, nil
 	}
-	if value != "" && slices.Contains(known.does, value) {
+	if value != "" && slices.Contains(compat.accepted, value) {
 		return true, nil
 	}
-	return true, clierr.Usage(cmp.Or(known.hint, "leave it out"), "--%s=%s: %s", name, cmp.Or(value, "true"), known.refuse)
+	return true, clierr.Usage(cmp.Or(compat.hint, "omit the flag"), "--%s=%s: %s", name, cmp.Or(value, "true"), compat.reason)
 }

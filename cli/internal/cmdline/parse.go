@@ -12,21 +12,21 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// An Invocation is a command line taken apart. urfave/cli stops looking for
-// flags at the first argument; people who know kubectl write them anywhere.
+// Invocation is a parsed command line. It exists because urfave/cli stops parsing flags at the
+// first argument, while kubectl users put flags anywhere.
 type Invocation struct {
-	Path     []*cli.Command // from the verb down
+	Path     []*cli.Command // the command and its subcommands
 	Globals  []string       // "--name=value"
-	flags    []string       // of the last command in path
+	flags    []string       // flags of the last command in Path
 	Args     []string
-	Trailing []string // behind "--", for verbs that run a program
-	Project  string   // that --project-name of every verb names
+	Trailing []string // words after "--", for commands that run a program
+	Project  string   // value of the global --project-name flag
 	Help     bool
 }
 
 func (i *Invocation) Leaf() *cli.Command { return i.Path[len(i.Path)-1] }
 
-// Name is the verb as typed: "skein node drain".
+// Name returns the full command name, such as "skein node drain".
 func (i *Invocation) Name() string { return CommandName(i.Path) }
 
 func CommandName(path []*cli.Command) string {
@@ -37,7 +37,7 @@ func CommandName(path []*cli.Command) string {
 	return name
 }
 
-// Argv is the same command line in the order that urfave/cli reads.
+// Argv returns the command line in the order that urfave/cli expects.
 func (i *Invocation) Argv() []string {
 	argv := append([]string{"skein"}, i.Globals...)
 	for _, c := range i.Path {
@@ -50,31 +50,31 @@ func (i *Invocation) Argv() []string {
 	return append(append(argv, "--"), i.Args...)
 }
 
-// programAfter says of verbs that run a program after how many arguments its
-// words begin, although no "--" was written; -1: only behind "--".
+// programAfter lists the commands that run a program. The value is the number of arguments after
+// which the program starts even without "--", or -1 if "--" is required.
 var programAfter = map[string]int{"skein exec": 1, "skein run": -1, "skein create job": -1, "skein create deployment": -1, "skein create cronjob": -1}
 
-// Parse takes a command line apart. What it does not know is a usage error
-// that names the nearest word.
+// Parse parses a command line. An unknown command or flag is a usage error that suggests the
+// closest match.
 func Parse(app *cli.App, args []string) (*Invocation, error) {
-	p := &parser{app: app, inv: &Invocation{}, globals: FlagTable(app.Flags), all: args, left: args}
-	for len(p.left) > 0 {
-		arg := p.left[0]
-		p.left = p.left[1:]
+	p := &parser{app: app, inv: &Invocation{}, globals: FlagTable(app.Flags), all: args, remaining: args}
+	for len(p.remaining) > 0 {
+		arg := p.remaining[0]
+		p.remaining = p.remaining[1:]
 		if err := p.take(arg); err != nil {
 			return p.inv, err
 		}
 	}
 	if len(p.inv.Path) == 0 {
-		p.inv.Help = true // "skein" alone explains itself
+		p.inv.Help = true // "skein" alone prints help
 	}
-	p.inv.inProject(p.local)
+	p.inv.resolveProject(p.local)
 	return p.inv, nil
 }
 
-// inProject has --project-name of every verb mean the namespace of the project. Verbs that take
-// Compose files have a flag of this name themselves.
-func (i *Invocation) inProject(local map[string]cli.Flag) {
+// resolveProject translates the global --project-name flag into the project's namespace. Commands
+// that read Compose files define their own flag with this name, and receive it instead.
+func (i *Invocation) resolveProject(local map[string]cli.Flag) {
 	var others []string
 	project := ""
 	for _, word := range i.Globals {
@@ -95,18 +95,18 @@ func (i *Invocation) inProject(local map[string]cli.Flag) {
 }
 
 type parser struct {
-	app     *cli.App
-	inv     *Invocation
-	globals map[string]cli.Flag
-	local   map[string]cli.Flag
-	all     []string
-	left    []string
+	app       *cli.App
+	inv       *Invocation
+	globals   map[string]cli.Flag
+	local     map[string]cli.Flag
+	all       []string
+	remaining []string
 }
 
 func (p *parser) take(arg string) error {
 	switch {
 	case arg == "--":
-		p.rest(p.left)
+		p.rest(p.remaining)
 	case arg == "--help" || arg == "-h":
 		p.inv.Help = true
 	case p.verbosity(arg):
@@ -120,14 +120,14 @@ func (p *parser) take(arg string) error {
 	return nil
 }
 
-// rest takes what follows "--" as it stands.
+// rest consumes the words after "--" verbatim.
 func (p *parser) rest(words []string) {
-	if _, runs := programAfter[p.inv.Name()]; runs {
+	if _, runsProgram := programAfter[p.inv.Name()]; runsProgram {
 		p.inv.Trailing = append(p.inv.Trailing, words...)
 	} else {
 		p.inv.Args = append(p.inv.Args, words...)
 	}
-	p.left = nil
+	p.remaining = nil
 }
 
 func (p *parser) word(arg string) error {
@@ -135,20 +135,20 @@ func (p *parser) word(arg string) error {
 	if len(p.inv.Path) > 0 {
 		commands = p.inv.Leaf().Subcommands
 		if len(commands) == 0 {
-			if after, runs := programAfter[p.inv.Name()]; runs && after >= 0 && len(p.inv.Args) >= after {
-				p.rest(append([]string{arg}, p.left...))
+			if after, runsProgram := programAfter[p.inv.Name()]; runsProgram && after >= 0 && len(p.inv.Args) >= after {
+				p.rest(append([]string{arg}, p.remaining...))
 				return nil
 			}
 			p.inv.Args = append(p.inv.Args, arg)
 			if p.startsServiceCommand() {
-				p.inv.Args, p.left = append(p.inv.Args, p.left...), nil
+				p.inv.Args, p.remaining = append(p.inv.Args, p.remaining...), nil
 			}
 			return nil
 		}
 	} else if arg == "help" && !p.inv.Help {
 		p.inv.Help = true
 		return nil
-	} else if arg == "create" && namesFiles(p.left) {
+	} else if arg == "create" && hasFileFlag(p.remaining) {
 		arg, p.inv.flags = "apply", []string{"--create-only=true"}
 	}
 	for _, c := range commands {
@@ -161,7 +161,7 @@ func (p *parser) word(arg string) error {
 	if p.inv.Help && len(p.inv.Path) > 0 {
 		return nil
 	}
-	return p.unknownVerb(arg, commands)
+	return p.unknownCommand(arg, commands)
 }
 
 // startsServiceCommand reports whether the last argument is the first word of the command in
@@ -174,10 +174,10 @@ func (p *parser) startsServiceCommand() bool {
 	if p.inv.Name() != "skein run" || len(p.inv.Args) != 2 || has(p.inv.flags, "--image") {
 		return false
 	}
-	return has(p.inv.flags, "--rm") || !has(p.left, "--image") && !has(p.left, "--rm")
+	return has(p.inv.flags, "--rm") || !has(p.remaining, "--image") && !has(p.remaining, "--rm")
 }
 
-func (p *parser) unknownVerb(arg string, commands []*cli.Command) error {
+func (p *parser) unknownCommand(arg string, commands []*cli.Command) error {
 	var names []string
 	for _, c := range commands {
 		if !c.Hidden {
@@ -186,37 +186,37 @@ func (p *parser) unknownVerb(arg string, commands []*cli.Command) error {
 	}
 	hint := p.inv.Name() + " --help"
 	next := ""
-	if len(p.left) > 0 {
-		next = p.left[0]
+	if len(p.remaining) > 0 {
+		next = p.remaining[0]
 	}
 	typed := p.inv.Name() + " " + arg
-	if namespace := namespaceOfContext(append([]string{arg}, p.left...)); namespace != "" {
-		return clierr.Usage("skein ctx use -n "+textutil.ShellQuote(namespace), "there is no verb %q", arg)
+	if namespace := setContextNamespace(append([]string{arg}, p.remaining...)); namespace != "" {
+		return clierr.Usage("skein ctx use -n "+textutil.ShellQuote(namespace), "unknown command %q", arg)
 	}
-	if instead := cmp.Or(told[typed+" "+next], told[typed]); instead != "" && aliases[typed+" "+next] == "" {
-		hint = instead
-	} else if other := meant(p.inv.Name(), arg, next, below(p.inv.Name(), arg, commands), textutil.Nearest(arg, names)); other != "" {
+	if text := cmp.Or(advice[typed+" "+next], advice[typed]); text != "" && aliases[typed+" "+next] == "" {
+		hint = text
+	} else if other := suggestCommand(p.inv.Name(), arg, next, findNested(p.inv.Name(), arg, commands), textutil.Nearest(arg, names)); other != "" {
 		hint = "did you mean \"" + other + "\"?"
 	}
 	if len(p.inv.Path) == 0 {
-		return clierr.Usage(hint, "there is no verb %q", arg)
+		return clierr.Usage(hint, "unknown command %q", arg)
 	}
-	return clierr.Usage(hint, "there is no verb %q in %q", arg, p.inv.Name())
+	return clierr.Usage(hint, "unknown command %q for %q", arg, p.inv.Name())
 }
 
 func (p *parser) long(arg string) error {
-	name, value, given := strings.Cut(arg[2:], "=")
-	if taken, err := p.habitual(name, value, given); taken {
+	name, value, hasValue := strings.Cut(arg[2:], "=")
+	if taken, err := p.takeCompatFlag(name, value, hasValue); taken {
 		return err
 	}
 	flag, err := p.find("--"+name, name)
 	if err != nil {
 		return err
 	}
-	return p.add(flag, "--"+name, value, given)
+	return p.add(flag, "--"+name, value, hasValue)
 }
 
-// short takes -f, -fVALUE, -f=VALUE, and several in one word: -it, -itc NAME.
+// short parses -f, -fVALUE, -f=VALUE and combined flags such as -it and -itc NAME.
 func (p *parser) short(arg string) error {
 	letters := arg[1:]
 	for letters != "" {
@@ -255,8 +255,8 @@ func (p *parser) find(typed, name string) (cli.Flag, error) {
 	}
 	slices.Sort(known)
 	hint := p.inv.Name() + " --help"
-	if line := p.behindVerb(typed, name); line != "" {
-		return nil, clierr.Usage("flags of a verb stand behind it: "+line, "%q has no flag %s", p.inv.Name(), typed)
+	if line := p.moveFlagAfterCommand(typed, name); line != "" {
+		return nil, clierr.Usage("put the flag after the command: "+line, "%q has no flag %s", p.inv.Name(), typed)
 	}
 	if near := textutil.Nearest(name, known); near != "" && len(name) > 1 {
 		hint = "did you mean \"--" + near + "\"?"
@@ -264,10 +264,10 @@ func (p *parser) find(typed, name string) (cli.Flag, error) {
 	if other := aliases[p.inv.Name()+" "+typed]; other != "" {
 		hint = "did you mean \"" + other + "\"?"
 	}
-	if instead := cmp.Or(told[p.inv.Name()+" "+typed], told[typed]); instead != "" {
-		hint = instead
+	if text := cmp.Or(advice[p.inv.Name()+" "+typed], advice[typed]); text != "" {
+		hint = text
 	}
-	command := len(p.inv.Args) > 1 && FlagsFirst(p.all) // of which it is a flag
+	command := len(p.inv.Args) > 1 && FlagsFirst(p.all) // the flag may belong to the container's command
 	if _, docker := dockerFlags[name]; (docker || command) && p.inv.Name() == "skein run" {
 		if line := FromDocker(p.all); line != "" {
 			hint = line
@@ -276,47 +276,47 @@ func (p *parser) find(typed, name string) (cli.Flag, error) {
 	return nil, clierr.Usage(hint, "%q has no flag %s", p.inv.Name(), typed)
 }
 
-// behindVerb is the command line with a flag behind the verb that has it, in front of which it stands as
-// with docker compose; "" if there is no such verb.
-func (p *parser) behindVerb(typed, name string) string {
+// moveFlagAfterCommand handles a flag that precedes its command, as in docker compose. It returns
+// the corrected command line, or "" if no later command has the flag.
+func (p *parser) moveFlagAfterCommand(typed, name string) string {
 	if len(p.inv.Path) > 0 {
 		return ""
 	}
-	at := len(p.all) - len(p.left) - 1
-	for i, word := range p.left {
+	pos := len(p.all) - len(p.remaining) - 1
+	for i, word := range p.remaining {
 		for _, c := range p.app.Commands {
 			if c.Hidden || !c.HasName(word) || FlagTable(c.Flags)[name] == nil {
 				continue
 			}
 			words := []string{"skein"}
-			for _, part := range slices.Concat(p.all[:at], []string{word, p.all[at]}, p.left[:i], p.left[i+1:]) {
+			for _, part := range slices.Concat(p.all[:pos], []string{word, p.all[pos]}, p.remaining[:i], p.remaining[i+1:]) {
 				words = append(words, textutil.ShellQuote(part))
 			}
 			return strings.Join(words, " ")
 		}
 	}
-	if slices.Contains(p.left, "up") {
+	if slices.Contains(p.remaining, "up") {
 		return "skein apply -f . " + typed + " …"
 	}
 	return ""
 }
 
-// dryRuns are the words that kubectl has for it. Here the cluster always checks.
+// dryRuns maps kubectl's --dry-run values to booleans. A dry run is always validated by the server.
 var dryRuns = map[string]string{"server": "true", "client": "true", "none": "false"}
 
-func (p *parser) add(flag cli.Flag, typed, value string, given bool) error {
-	if !given && TakesValue(flag) {
-		if len(p.left) == 0 {
-			return clierr.Usage(p.inv.Name()+" --help", "%s needs a value", typed)
+func (p *parser) add(flag cli.Flag, typed, value string, hasValue bool) error {
+	if !hasValue && TakesValue(flag) {
+		if len(p.remaining) == 0 {
+			return clierr.Usage(p.inv.Name()+" --help", "%s requires a value", typed)
 		}
-		value, given = p.left[0], true
-		p.left = p.left[1:]
+		value, hasValue = p.remaining[0], true
+		p.remaining = p.remaining[1:]
 	}
 	word := "--" + flag.Names()[0]
-	if is, ok := dryRuns[value]; ok && word == "--dry-run" {
-		value = is
+	if mapped, ok := dryRuns[value]; ok && word == "--dry-run" {
+		value = mapped
 	}
-	if given {
+	if hasValue {
 		word += "=" + value
 	}
 	if p.local[flag.Names()[0]] == flag {
@@ -343,11 +343,11 @@ func TakesValue(flag cli.Flag) bool {
 }
 
 func OnUsageError(c *cli.Context, err error, _ bool) error {
-	want := "a whole number"
+	want := "an integer"
 	if strings.Contains(err.Error(), "boolean") {
 		want = "true or false"
 	}
-	message := strings.NewReplacer(": parse error", ": want "+want, "invalid boolean", "invalid", "for flag -", "for --", "for -", "for --",
-		"flag provided but not defined: -", "there is no flag --").Replace(err.Error())
+	message := strings.NewReplacer(": parse error", ": expected "+want, "invalid boolean", "invalid", "for flag -", "for --", "for -", "for --",
+		"flag provided but not defined: -", "unknown flag --").Replace(err.Error())
 	return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "%s", message)
 }

@@ -10,31 +10,32 @@ import (
 	"github.com/skein-dev/skein/cli/internal/resource"
 )
 
-// meant is what a person probably wants who typed a word that a verb does not have,
-// "" if nobody can tell. next follows it, further is where the word is a verb, near is the nearest that the verb has.
-func meant(verb, word, next, further, near string) string {
+// suggestCommand returns the command that the user probably meant by an unknown word under parent,
+// or "" if there is no good guess. next is the following word, nested is a deeper command named
+// word, and near is parent's closest subcommand.
+func suggestCommand(parent, word, next, nested, near string) string {
 	k := resource.LookupKind(word)
-	switch other := cmp.Or(aliases[verb+" "+word+" "+next], aliases[verb+" "+word]); {
+	switch other := cmp.Or(aliases[parent+" "+word+" "+next], aliases[parent+" "+word]); {
 	case other != "":
 		return other
-	case verb == "skein" && len(k.Names) > 1:
+	case parent == "skein" && len(k.Names) > 1:
 		return "skein get " + k.Names[1]
-	case further != "":
-		return further
+	case nested != "":
+		return nested
 	case near != "":
-		return verb + " " + near
+		return parent + " " + near
 	}
-	return aliases[verb] // a noun between them was left out
+	return aliases[parent] // an intermediate subcommand was omitted
 }
 
-// below finds the commands of this very name further down: "skein volume undelete" of undelete.
-// It is "" if there is none, or if there are more than two.
-func below(verb, word string, commands []*cli.Command) string {
+// findNested returns the deeper commands named word, such as "skein volume undelete" for
+// "undelete". It returns "" if there are none or more than two.
+func findNested(parent, word string, commands []*cli.Command) string {
 	var found []string
 	for _, c := range commands {
 		cmdutil.WalkCommands(c.Subcommands, func(sub *cli.Command) {
 			if sub.HasName(word) && !sub.Hidden && !c.Hidden {
-				found = append(found, verb+" "+c.Name+" "+sub.Name)
+				found = append(found, parent+" "+c.Name+" "+sub.Name)
 			}
 		})
 	}
