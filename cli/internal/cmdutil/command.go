@@ -2,7 +2,7 @@ package cmdutil
 
 import "github.com/urfave/cli/v2"
 
-// WalkCommands calls f for every command below, parents first.
+// WalkCommands calls f for each command and its descendants, parents first.
 func WalkCommands(commands []*cli.Command, f func(*cli.Command)) {
 	for _, c := range commands {
 		f(c)
@@ -10,12 +10,12 @@ func WalkCommands(commands []*cli.Command, f func(*cli.Command)) {
 	}
 }
 
-// The groups of "skein --help", in this order.
+// The command groups of "skein --help", in display order.
 const (
-	GroupSee      = "See"
-	GroupChange   = "Change"
-	GroupInside   = "Inside a container"
-	GroupMachines = "Machines"
+	GroupSee      = "Inspect"
+	GroupChange   = "Deploy and manage"
+	GroupInside   = "Containers"
+	GroupMachines = "Nodes"
 	GroupImages   = "Images"
 	GroupCluster  = "Cluster"
 )

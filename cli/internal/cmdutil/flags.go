@@ -12,37 +12,37 @@ import (
 
 func GlobalFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "namespace", Aliases: []string{"n"}, EnvVars: []string{"SKEIN_NAMESPACE"}, Usage: "look in `NAMESPACE` instead of the context's own"},
-		&cli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "look in the namespace of the Compose project `NAME`"},
+		&cli.StringFlag{Name: "namespace", Aliases: []string{"n"}, EnvVars: []string{"SKEIN_NAMESPACE"}, Usage: "use `NAMESPACE` instead of the context's namespace"},
+		&cli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "use the namespace of the Compose project `NAME`"},
 		&cli.StringFlag{Name: "context", EnvVars: []string{"SKEIN_CONTEXT"}, Usage: "use the context `NAME` instead of the current one"},
-		&cli.StringFlag{Name: "server", EnvVars: []string{"SKEIN_SERVER"}, Usage: "any node's API, as `URL` https://HOST:PORT"},
-		&cli.StringFlag{Name: "token", EnvVars: []string{"SKEIN_TOKEN"}, Usage: "who you are: a `TOKEN` of \"skein token create --role\""},
-		&cli.StringFlag{Name: "ca", EnvVars: []string{"SKEIN_CA"}, Usage: "`FILE` with the cluster's CA certificate, PEM"},
-		&cli.StringFlag{Name: "request-timeout", Usage: "give up a request after `DURATION`; waiting and following have no part in it"},
-		&cli.StringFlag{Name: "socket", EnvVars: []string{"SKEIN_SOCKET"}, Usage: "`PATH` of the agent's socket on this machine"},
+		&cli.StringFlag{Name: "server", EnvVars: []string{"SKEIN_SERVER"}, Usage: "API `URL` of any node, as https://HOST:PORT"},
+		&cli.StringFlag{Name: "token", EnvVars: []string{"SKEIN_TOKEN"}, Usage: "user `TOKEN` from \"skein token create --role\""},
+		&cli.StringFlag{Name: "ca", EnvVars: []string{"SKEIN_CA"}, Usage: "PEM `FILE` with the cluster's CA certificate"},
+		&cli.StringFlag{Name: "request-timeout", Usage: "time out requests after `DURATION`, except waits and streams"},
+		&cli.StringFlag{Name: "socket", EnvVars: []string{"SKEIN_SOCKET"}, Usage: "`PATH` of the local agent's socket"},
 	}
 }
 
-// SplitList reads flags that may be repeated, or name several things between commas.
+// SplitList flattens the values of a flag that may be repeated or comma-separated.
 func SplitList(values []string) []string {
 	var out []string
 	for _, value := range values {
-		for one := range strings.SplitSeq(value, ",") {
-			if one = strings.TrimSpace(one); one != "" {
-				out = append(out, one)
+		for item := range strings.SplitSeq(value, ",") {
+			if item = strings.TrimSpace(item); item != "" {
+				out = append(out, item)
 			}
 		}
 	}
 	return out
 }
 
-// ParseQuantities reads cpu=200m,memory=512Mi. What an amount may be is for the server to say.
+// ParseQuantities parses pairs such as cpu=200m and memory=512Mi. The server validates the amounts.
 func ParseQuantities(flag string, list []string) (map[string]string, error) {
 	amounts := map[string]string{}
-	for _, one := range list {
-		name, amount, given := strings.Cut(one, "=")
-		if !given || name == "" || amount == "" {
-			return nil, clierr.Usage("", "%s %q: want WHAT=AMOUNT, such as cpu=500m", flag, one)
+	for _, item := range list {
+		name, amount, ok := strings.Cut(item, "=")
+		if !ok || name == "" || amount == "" {
+			return nil, clierr.Usage("", "%s %q: expected NAME=VALUE, such as cpu=500m", flag, item)
 		}
 		amounts[name] = amount
 	}
@@ -50,11 +50,11 @@ func ParseQuantities(flag string, list []string) (map[string]string, error) {
 }
 
 func SelectorFlag() cli.Flag {
-	return &cli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "those whose labels match `SELECTOR`: app=web,tier!=db"}
+	return &cli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "filter by label `SELECTOR`, such as app=web,tier!=db"}
 }
 
-// WantJSON reads -o of verbs that know JSON and nothing else. It refuses
-// arguments too: these verbs take none.
+// WantJSON parses -o for commands whose only format is JSON. These commands take no arguments, so
+// it also rejects any.
 func WantJSON(c *cli.Context) (bool, error) {
 	if c.Args().Present() {
 		return false, clierr.UnexpectedArg(c, c.Args().First())
@@ -65,50 +65,51 @@ func WantJSON(c *cli.Context) (bool, error) {
 	case "json":
 		return true, nil
 	default:
-		return false, clierr.Usage("", "there is no output format %q here: want json", c.String("output"))
+		return false, clierr.Usage("", "unsupported output format %q: use json", c.String("output"))
 	}
 }
 
 func OutputFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` wide, json, yaml, name, jsonpath=TEMPLATE, go-template=TEMPLATE or custom-columns=NAME:PATH,…"},
-		&cli.BoolFlag{Name: "no-headers", Usage: "rows alone"},
-		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "names alone"},
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: wide, json, yaml, name, jsonpath=TEMPLATE, go-template=TEMPLATE or " +
+			"custom-columns=NAME:PATH,…"},
+		&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"},
+		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only names"},
 	}
 }
 
 func ListFlags() []cli.Flag {
 	return append(OutputFlags(),
-		&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "of all namespaces"},
+		&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
 		SelectorFlag(),
-		&cli.StringFlag{Name: "field-selector", Usage: "those whose fields match `SELECTOR`: spec.nodeName=n1"},
-		&cli.StringFlag{Name: "sort-by", Usage: "in the order of what `PATH` leads to: .metadata.creationTimestamp"},
-		&cli.BoolFlag{Name: "show-labels", Usage: "with a column of all labels"},
-		&cli.StringSliceFlag{Name: "label-columns", Aliases: []string{"L"}, Usage: "with a column for the label `KEY`; may be repeated"},
-		&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "and then every change, until Ctrl-C"},
+		&cli.StringFlag{Name: "field-selector", Usage: "filter by field `SELECTOR`, such as spec.nodeName=n1"},
+		&cli.StringFlag{Name: "sort-by", Usage: "sort by the field at `PATH`, such as .metadata.creationTimestamp"},
+		&cli.BoolFlag{Name: "show-labels", Usage: "add a column with all labels"},
+		&cli.StringSliceFlag{Name: "label-columns", Aliases: []string{"L"}, Usage: "add a column for the label `KEY`; may be repeated"},
+		&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "watch for changes until Ctrl-C"},
 	)
 }
 
-// ManifestFlags name files of manifests, which target.ReadManifests reads.
+// ManifestFlags returns the flags for manifest files, which target.ReadManifests reads.
 func ManifestFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, Usage: "`FILE`, folder, https://…, or - for standard input; may be repeated"},
-		&cli.BoolFlag{Name: "recursive", Aliases: []string{"R"}, Usage: "folders with all below them"},
+		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, Usage: "`FILE`, directory, URL, or - for standard input; may be repeated"},
+		&cli.BoolFlag{Name: "recursive", Aliases: []string{"R"}, Usage: "read directories recursively"},
 	}
 }
 
-// ResultFormatFlag is of verbs that change objects.
+// ResultFormatFlag returns the -o flag for commands that change objects.
 func ResultFormatFlag() cli.Flag {
-	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "print the changed objects alone, as `FORMAT` name, yaml or json"}
+	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "print only the changed objects, in `FORMAT`: name, yaml or json"}
 }
 
-// DryRunFlag is of verbs that change objects. The cluster checks the change, as with
-// "kubectl --dry-run=server".
+// DryRunFlag returns the --dry-run flag for commands that change objects. The server validates the
+// change, as with "kubectl --dry-run=server".
 func DryRunFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "dry-run", Usage: "check it, change nothing"}
+	return &cli.BoolFlag{Name: "dry-run", Usage: "validate without changing anything"}
 }
 
-// DryRunNote ends what is told of a change that was not made, in kubectl's words.
+// DryRunNote returns kubectl's suffix for the result line of a dry run, or "" if this is not one.
 func DryRunNote(c *cli.Context) string {
 	if c.Bool("dry-run") {
 		return " (server dry run)"
@@ -116,23 +117,23 @@ func DryRunNote(c *cli.Context) string {
 	return ""
 }
 
-// TargetFlags choose objects by other means than their names.
+// TargetFlags returns the flags that select objects by file or label instead of by name.
 func TargetFlags() []cli.Flag {
 	return append(ManifestFlags(), SelectorFlag())
 }
 
 func AllFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "all", Usage: "all of the kind in the namespace"},
-		&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "of all namespaces"},
+		&cli.BoolFlag{Name: "all", Usage: "select all objects of the kind in the namespace"},
+		&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
 	}
 }
 
 const (
 	DefaultWait = "2m"
-	NoTimeout   = 7 * 24 * time.Hour // what "--timeout 0" asks of the server
-	// WaitGrace is how much longer than promised we wait for the server's own
-	// verdict on a deadline before we give ours.
+	NoTimeout   = 7 * 24 * time.Hour // timeout sent to the server for "--timeout 0"
+	// WaitGrace is how long after a deadline the CLI waits for the server to report the timeout
+	// before it reports one itself.
 	WaitGrace      = 5 * time.Second
 	InitialBackoff = 100 * time.Millisecond
 	MaxBackoff     = 2 * time.Second
@@ -140,13 +141,13 @@ const (
 
 func WaitFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "no-wait", Usage: "return once the change is accepted"},
-		&cli.StringFlag{Name: "timeout", Value: DefaultWait, Usage: "give up waiting after `DURATION`; 0: never"},
-		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "no progress, only the outcome"},
+		&cli.BoolFlag{Name: "no-wait", Usage: "return as soon as the change is accepted"},
+		&cli.StringFlag{Name: "timeout", Value: DefaultWait, Usage: "stop waiting after `DURATION`; 0 waits forever"},
+		&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the result, without progress"},
 	}
 }
 
-// ParseDuration reads 90s, 5m, 2h30m, and days: 30d. How long to wait may be a bare
+// ParseDuration parses durations such as 90s, 5m, 2h30m and 30d. --timeout also accepts a plain
 // number of seconds.
 func ParseDuration(flag, text string) (time.Duration, error) {
 	if text == "" || text == "0" {
@@ -162,7 +163,7 @@ func ParseDuration(flag, text string) (time.Duration, error) {
 		}
 	}
 	if err != nil || d < 0 {
-		return 0, clierr.Usage("", "%s %q is no duration: want 30s, 5m, 2h or 7d", flag, text)
+		return 0, clierr.Usage("", "invalid %s %q: expected a duration such as 30s, 5m, 2h or 7d", flag, text)
 	}
 	return d, nil
 }

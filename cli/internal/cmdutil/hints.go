@@ -16,78 +16,81 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// clusterFlags are those that say which cluster is meant. A token is not told again.
+// clusterFlags are the flags that select a cluster. --token is left out so that it is never
+// printed.
 var clusterFlags = []string{"context", "server", "ca", "socket"}
 
-// ClusterArgs are the flags with which a command line has chosen its cluster, as a command after it
-// needs them.
+// ClusterArgs returns the cluster flags among globals, formatted for insertion into a suggested
+// command.
 func ClusterArgs(globals []string) string {
-	var chosen strings.Builder
+	var args strings.Builder
 	for _, word := range globals {
 		name, value, _ := strings.Cut(strings.TrimPrefix(word, "--"), "=")
 		if value != "" && slices.Contains(clusterFlags, name) {
-			chosen.WriteString(" --" + name + " " + textutil.ShellQuote(value))
+			args.WriteString(" --" + name + " " + textutil.ShellQuote(value))
 		}
 	}
-	return chosen.String()
+	return args.String()
 }
 
-// elsewhere are the verbs that ask no cluster, or that somebody else is to use, whose contexts have
-// other names.
-var elsewhere = []string{"completion", "convert", "ctx", "help", "token"}
+// unqualifiedCommands never get cluster flags. They either do not contact a cluster or are meant
+// for another user, whose contexts have different names.
+var unqualifiedCommands = []string{"completion", "convert", "ctx", "help", "token"}
 
-// quotedCommands finds where those begin that a text has between quotation marks, bareCommands
-// those of a hint that needs none.
+// quotedCommands matches the start of a quoted command in a message. bareCommands matches the start
+// of an unquoted command in a hint.
 var (
 	quotedCommands = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`("|&& |\| )skein (-n|[a-z][a-z-]*)`) })
 	bareCommands   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|: |, or |&& )skein (-n|[a-z][a-z-]*)`) })
 )
 
-// sameWay has the commands that a text proposes lead to the cluster that flags have chosen, when
-// they are typed as they stand.
-func (s *Session) sameWay(text string) string { return s.chooseAgain(quotedCommands(), text) }
+// withClusterArgs adds this invocation's cluster flags to the quoted commands in text, so that they
+// reach the same cluster when pasted.
+func (s *Session) withClusterArgs(text string) string {
+	return s.insertClusterArgs(quotedCommands(), text)
+}
 
-func (s *Session) chooseAgain(commands *regexp.Regexp, text string) string {
+func (s *Session) insertClusterArgs(commands *regexp.Regexp, text string) string {
 	if s.ClusterArgs == "" {
 		return text
 	}
 	return commands.ReplaceAllStringFunc(text, func(found string) string {
-		at := strings.LastIndex(found, "skein ") + len("skein")
-		if slices.Contains(elsewhere, found[at+1:]) {
+		i := strings.LastIndex(found, "skein ") + len("skein")
+		if slices.Contains(unqualifiedCommands, found[i+1:]) {
 			return found
 		}
-		return found[:at] + s.ClusterArgs + found[at:]
+		return found[:i] + s.ClusterArgs + found[i:]
 	})
 }
 
-// QualifyHint is the same of what to run next, which may be a command without quotation marks.
+// QualifyHint is like Qualify, but also handles the unquoted commands that hints may contain.
 func (s *Session) QualifyHint(text string) string {
 	text = s.Qualify(text)
 	if strings.HasPrefix(text, "usage: ") || strings.HasSuffix(text, " --help") {
 		return text
 	}
-	return s.chooseAgain(bareCommands(), text)
+	return s.insertClusterArgs(bareCommands(), text)
 }
 
-// commands finds those that a message proposes, each up to where it ends.
+// commands matches each complete suggested command in a message.
 var commands = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bskein ([a-z-]+)( [^";&|)]*)?`) })
 
-// ofNamespaces are the verbs whose objects are in a namespace, unless their kind is in none.
-var ofNamespaces = []string{
+// namespacedCommands operate in a namespace, unless the kind is cluster-scoped.
+var namespacedCommands = []string{
 	"annotate", "attach", "autoscale", "cp", "create", "delete", "describe", "edit", "events", "exec", "explain", "expose", "get", "label", "logs", "patch",
 	"port-forward", "restart", "rollout", "run", "runs", "scale", "set", "top", "volume", "wait",
 }
 
-// ofProjects are the verbs that find the namespace of a Compose file by themselves.
-var ofProjects = []string{"apply", "convert", "diff", "down", "ps"}
+// projectCommands find the namespace of a Compose file on their own.
+var projectCommands = []string{"apply", "convert", "diff", "down", "ps"}
 
-// whereNamespace are the flags that say which namespace is meant.
-var whereNamespace = []string{"-n", "--namespace", "-A", "--all-namespaces"}
+// namespaceFlags are the flags that select a namespace.
+var namespaceFlags = []string{"-n", "--namespace", "-A", "--all-namespaces"}
 
-// QualifyIn has the commands that a message proposes lead to the same cluster, and name a namespace
-// if they would look into another one when they are typed as they stand.
+// QualifyIn rewrites the suggested commands in text so that, when pasted, they reach the same
+// cluster and the given namespace.
 func (s *Session) QualifyIn(namespace, text string) string {
-	return s.sameWay(s.WithNamespace(namespace, text))
+	return s.withClusterArgs(s.WithNamespace(namespace, text))
 }
 
 func (s *Session) WithNamespace(namespace, text string) string {
@@ -95,15 +98,15 @@ func (s *Session) WithNamespace(namespace, text string) string {
 		return text
 	}
 	return commands().ReplaceAllStringFunc(text, func(command string) string {
-		if at := strings.LastIndex(command, " skein "); at >= 0 { // "skein …, or skein …"
-			return s.WithNamespace(namespace, command[:at]) + " " + s.WithNamespace(namespace, command[at+1:])
+		if i := strings.LastIndex(command, " skein "); i >= 0 { // "skein …, or skein …"
+			return s.WithNamespace(namespace, command[:i]) + " " + s.WithNamespace(namespace, command[i+1:])
 		}
 		words := strings.Fields(command)
-		verb := words[1]
-		if !slices.Contains(ofNamespaces, verb) && !(s.NamespaceSet && slices.Contains(ofProjects, verb)) || len(words) == 2 && verb != "events" {
+		name := words[1]
+		if !slices.Contains(namespacedCommands, name) && !(s.NamespaceSet && slices.Contains(projectCommands, name)) || len(words) == 2 && name != "events" {
 			return command
 		}
-		if len(words) > 2 && verb != "set" { // which has an image, of no namespace, for a verb
+		if len(words) > 2 && name != "set" { // in "set image", image is a subcommand, not the cluster-scoped kind
 			if kind, _, _ := strings.Cut(words[2], "/"); resource.LookupKind(kind).ClusterScoped {
 				return command
 			}
@@ -112,7 +115,7 @@ func (s *Session) WithNamespace(namespace, text string) string {
 			if word == "--" {
 				break
 			}
-			if slices.Contains(whereNamespace, word) {
+			if slices.Contains(namespaceFlags, word) {
 				return command
 			}
 		}
@@ -120,24 +123,24 @@ func (s *Session) WithNamespace(namespace, text string) string {
 	})
 }
 
-// Qualify is the same for the namespace that this command line has been about.
+// Qualify calls QualifyIn with this invocation's namespace.
 func (s *Session) Qualify(text string) string {
 	if s.Cluster == nil {
-		return s.sameWay(text)
+		return s.withClusterArgs(text)
 	}
 	return s.QualifyIn(s.Cluster.Namespace, text)
 }
 
-// HintUpdate says how the line that made an object changes it.
+// HintUpdate explains how to turn the command that creates an object into one that updates it.
 func (s *Session) HintUpdate() string {
-	if len(s.Trailing) > 0 { // words of a program
-		return "put \"--dry-run -o yaml\" before \"--\" in the same line, and \"| skein apply -f -\" behind it"
+	if len(s.Trailing) > 0 { // the command line ends with a program's arguments
+		return `repeat the command with "--dry-run -o yaml" before "--" and "| skein apply -f -" at the end`
 	}
-	return "put \"--dry-run -o yaml | skein apply -f -\" behind the same line"
+	return `repeat the command with "--dry-run -o yaml | skein apply -f -" at the end`
 }
 
-// NoteMissingNamespace says of one in which nothing was found that it is not there at all, which may be
-// a typing error.
+// NoteMissingNamespace warns if a namespace in which nothing was found does not exist, which
+// suggests a typo.
 func (s *Session) NoteMissingNamespace(c *cli.Context, name string) {
 	if c.Bool("all-namespaces") {
 		return
@@ -146,7 +149,7 @@ func (s *Session) NoteMissingNamespace(c *cli.Context, name string) {
 	if connect.CodeOf(err) != connect.CodeNotFound {
 		return
 	}
-	fmt.Fprintf(s.Stderr, "warning: there is no namespace %q\n", textutil.Sanitize(name))
+	fmt.Fprintf(s.Stderr, "warning: namespace %q does not exist\n", textutil.Sanitize(name))
 	if hint := clierr.From(err).Hint; strings.HasPrefix(hint, "did you mean ") {
 		fmt.Fprintf(s.Stderr, "hint: %s\n", textutil.Sanitize(hint))
 	}

@@ -20,16 +20,16 @@ func TestProposedCommandsNameTheNamespace(t *testing.T) {
 		`"skein describe node/n1", "skein annotate namespace shop a=b"`:       `"skein describe node/n1", "skein annotate namespace shop a=b"`,
 		`"skein node rm n1"; skein status`:                                    `"skein node rm n1"; skein status`,
 		`anna (skein scale) set it; by another verb, such as "skein restart"`: `anna (skein scale) set it; by another verb, such as "skein restart"`,
-		`skein apply -f compose.yaml --prune`:                                 `skein apply -f compose.yaml --prune`, // which finds it
+		`skein apply -f compose.yaml --prune`:                                 `skein apply -f compose.yaml --prune`, // apply finds the namespace itself
 		`see the annotation skein.dev/config of skein`:                        `see the annotation skein.dev/config of skein`,
 	} {
 		s := &Session{DefaultNamespace: "default", Cluster: &client.Cluster{Namespace: "shop"}}
 		if got := s.Qualify(text); got != want {
 			t.Errorf("%s\n got %s\nwant %s", text, got, want)
 		}
-		s.DefaultNamespace = "shop" // of the context
+		s.DefaultNamespace = "shop" // as set by the context
 		if got := s.Qualify(text); got != text {
-			t.Errorf("%s: in its own namespace it became %s", text, got)
+			t.Errorf("%s: changed to %s in the default namespace", text, got)
 		}
 	}
 	s := &Session{DefaultNamespace: "default", Cluster: &client.Cluster{Namespace: "shop"}, NamespaceSet: true}
@@ -45,21 +45,21 @@ func TestProposedCommandsLeadToTheSameCluster(t *testing.T) {
 		`see "skein describe pod/web-1"`:                                            `see "skein --context 'lab bad' -n shop describe pod/web-1"`,
 		`"skein volume rm data && skein volume undelete data"`:                      `"skein --context 'lab bad' -n shop volume rm data && skein --context 'lab bad' -n shop volume undelete data"`,
 		`skein status`: `skein --context 'lab bad' status`,
-		`the cluster may run another version: skein version`: `the cluster may run another version: skein --context 'lab bad' version`,
-		`see your contexts with "skein ctx ls"`:              `see your contexts with "skein ctx ls"`,
-		`usage: skein node rm NODE`:                          `usage: skein node rm NODE`,
-		`skein node --help`:                                  `skein node --help`,
-		`see the annotation skein.dev/config of skein`:       `see the annotation skein.dev/config of skein`,
+		`the cluster may run a different version: skein version`: `the cluster may run a different version: skein --context 'lab bad' version`,
+		`see your contexts with "skein ctx ls"`:                  `see your contexts with "skein ctx ls"`,
+		`usage: skein node rm NODE`:                              `usage: skein node rm NODE`,
+		`skein node --help`:                                      `skein node --help`,
+		`see the annotation skein.dev/config of skein`:           `see the annotation skein.dev/config of skein`,
 	} {
 		got := s.QualifyHint(text)
 		if got != want {
 			t.Errorf("%s\n got %s\nwant %s", text, got, want)
 		}
 		if again := s.QualifyHint(got); again != got {
-			t.Errorf("%s: told twice it became %s", text, again)
+			t.Errorf("%s: qualifying twice gave %s", text, again)
 		}
 	}
 	if s.ClusterArgs = ClusterArgs([]string{"--namespace=shop"}); s.QualifyHint("skein status") != "skein status" {
-		t.Error("a context is named that no flag has chosen")
+		t.Error("a context was added although no flag selected one")
 	}
 }

@@ -20,37 +20,37 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Session is one invocation of skein.
+// Session holds the state of one CLI invocation.
 type Session struct {
 	Stdin            *os.File
 	Stdout           io.Writer
 	Stderr           io.Writer
-	OutFile          *os.File // behind stdout, asked for its size
-	ErrFile          *os.File // behind stderr
+	OutFile          *os.File // the file behind Stdout, for the terminal size
+	ErrFile          *os.File // the file behind Stderr
 	InTTY            bool
 	OutTTY           bool
 	ErrTTY           bool
 	Now              func() time.Time
 	App              *cli.App
 	Args             []string               // the command line
-	Trailing         []string               // what followed "--", for verbs that run a program
-	Cluster          *client.Cluster        // that the command line is about, nil before it is known
-	ClusterArgs      string                 // " --context NAME", if flags say which cluster is meant
-	DefaultNamespace string                 // the namespace that a command line without flags is about
-	Changed          []*skeinv1.ObjectRef   // by this command, to be printed as -o says
-	Previews         []*skeinv1.GetResponse // likewise, what --dry-run did not change
-	Skipped          int                    // files that "cp" has left out
-	lab              string                 // what to look at if the cluster, which is a lab, does not answer
-	Project          string                 // that -p names, of verbs that take no Compose files
-	NamespaceSet     bool                   // the command line names the namespace; a context or the environment may, too
+	Trailing         []string               // words after "--", for commands that run a program
+	Cluster          *client.Cluster        // nil until Connect succeeds
+	ClusterArgs      string                 // flags that select the cluster, such as " --context NAME"
+	DefaultNamespace string                 // the namespace used when no flag sets one
+	Changed          []*skeinv1.ObjectRef   // changed objects, to be printed in the -o format
+	Previews         []*skeinv1.GetResponse // dry-run results, to be printed in the -o format
+	Skipped          int                    // number of files that "cp" skipped
+	labHint          string                 // hint for an unreachable cluster, if it is a lab
+	Project          string                 // value of -p, for commands that do not read Compose files
+	NamespaceSet     bool                   // set on the command line, not by a context or the environment
 
 	Namespaces []string // the value of each -n on the command line
 
-	Version string          // the version of this program
+	Version string          // version of the CLI
 	NewApp  func() *cli.App // builds a new command tree, for completion
 }
 
-// Warn tells what the server says beside its answer.
+// Warn prints warnings from the server.
 func (s *Session) Warn(warnings []string) {
 	for _, text := range warnings {
 		fmt.Fprintf(s.Stderr, "warning: %s\n", textutil.Sanitize(s.Qualify(text)))
@@ -62,15 +62,15 @@ func (s *Session) Action(run func(*Session, *cli.Context) error) cli.ActionFunc 
 	return func(c *cli.Context) error { return run(s, c) }
 }
 
-// Connect picks the cluster that flags, variables and contexts name, in this
-// order, and prepares to call it. It sends nothing yet.
+// Connect returns a client for the cluster selected by flags, environment variables or the current
+// context, in that order. It does not send a request.
 func (s *Session) Connect(c *cli.Context) (*client.Cluster, error) {
 	target, err := client.ChooseTarget(c)
 	if err != nil {
 		return nil, err
 	}
-	usual := cmp.Or(os.Getenv("SKEIN_NAMESPACE"), target.GetNamespace(), client.DefaultNamespace)
-	target.Namespace = usual
+	defaultNamespace := cmp.Or(os.Getenv("SKEIN_NAMESPACE"), target.GetNamespace(), client.DefaultNamespace)
+	target.Namespace = defaultNamespace
 	if c.IsSet("namespace") {
 		target.Namespace = cmp.Or(c.String("namespace"), client.DefaultNamespace)
 	}
@@ -80,41 +80,41 @@ func (s *Session) Connect(c *cli.Context) (*client.Cluster, error) {
 	}
 	cluster, err := client.Dial(target, c.Command.HelpName, client.RequestTimeout(limit))
 	if err == nil {
-		s.Cluster, s.DefaultNamespace, s.lab = cluster, usual, client.LabHint(target)
+		s.Cluster, s.DefaultNamespace, s.labHint = cluster, defaultNamespace, client.LabHint(target)
 	}
 	return cluster, err
 }
 
-func (s *Session) WarnSkipped(what string) {
+func (s *Session) WarnSkipped(notice string) {
 	s.Skipped++
-	fmt.Fprintf(s.Stderr, "note: left out: %s\n", textutil.Sanitize(what))
+	fmt.Fprintf(s.Stderr, "note: skipped: %s\n", textutil.Sanitize(notice))
 }
 
-// PrintText prints what the server wrote for people.
-func (s *Session) PrintText(answer *skeinv1.TextResponse) {
-	s.WarnStale(answer.GetAgeMs(), answer.GetNote())
-	fmt.Fprintln(s.Stdout, strings.TrimRight(textutil.Sanitize(s.sameWay(answer.GetText())), "\n"))
+// PrintText prints a human-readable response from the server.
+func (s *Session) PrintText(resp *skeinv1.TextResponse) {
+	s.WarnStale(resp.GetAgeMs(), resp.GetNote())
+	fmt.Fprintln(s.Stdout, strings.TrimRight(textutil.Sanitize(s.withClusterArgs(resp.GetText())), "\n"))
 }
 
-// Report tells the person what went wrong and returns the exit code. Of several
-// failures each is told, and the first one that is not a mere delay decides.
+// Report prints each failure in err and returns the exit code. The first failure that is not just a
+// convergence timeout determines the code.
 func (s *Session) Report(ctx context.Context, err error) int {
 	if err == nil {
 		return 0
 	}
 	code := 0
-	for _, one := range clierr.Flatten(err) {
+	for _, e := range clierr.Flatten(err) {
 		var status clierr.ExitStatus
-		if errors.As(one, &status) {
+		if errors.As(e, &status) {
 			code = clierr.WorseCode(code, int(status))
 			continue
 		}
-		f := clierr.From(one)
+		f := clierr.From(e)
 		if ctx.Err() != nil && f.Code == clierr.ExitFailed {
 			f = &clierr.Failure{Code: clierr.ExitCanceled}
 		}
-		if errors.As(one, new(*client.UnreachableError)) && s.lab != "" {
-			f = &clierr.Failure{Message: f.Message, Hint: s.lab, Code: f.Code}
+		if errors.As(e, new(*client.UnreachableError)) && s.labHint != "" {
+			f = &clierr.Failure{Message: f.Message, Hint: s.labHint, Code: f.Code}
 		}
 		code = clierr.WorseCode(code, f.Code)
 		if f.Message != "" {
@@ -127,34 +127,33 @@ func (s *Session) Report(ctx context.Context, err error) int {
 	return code
 }
 
-// WarnStale says how old an answer is that no leader gave, and what it cannot
-// tell.
+// WarnStale warns if a response was served without a leader, giving its age and what it lacks.
 func (s *Session) WarnStale(ageMs int64, note string) {
 	switch {
 	case ageMs < 0:
-		fmt.Fprintln(s.Stderr, "warning: no leader, and none was heard since the node started; how old this answer is nobody can tell")
+		fmt.Fprintln(s.Stderr, "warning: this node has not seen a leader since it started; the age of this data is unknown")
 	case ageMs > 0:
 		d := time.Duration(ageMs) * time.Millisecond
 		text := textutil.Age(d)
 		if d < time.Minute {
 			text = fmt.Sprintf("%.1fs", d.Seconds())
 		}
-		fmt.Fprintf(s.Stderr, "warning: no leader; this answer is %s old\n", text)
+		fmt.Fprintf(s.Stderr, "warning: no leader; this data is %s old\n", text)
 	}
 	if note != "" {
 		fmt.Fprintln(s.Stderr, "warning: "+textutil.Sanitize(s.Qualify(note)))
 	}
 }
 
-// ColorEnabled honours https://no-color.org.
+// ColorEnabled reports whether color is allowed. See https://no-color.org.
 func ColorEnabled() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
-// PrintResult tells what was done to an object, with -o name its name alone. For other formats the object is
-// noted, and listing.PrintChanged prints it.
-func (s *Session) PrintResult(c *cli.Context, ref *skeinv1.ObjectRef, what string) {
+// PrintResult prints the result line for an object, or only its name with -o name. For other
+// formats, it records the object for listing.PrintChanged.
+func (s *Session) PrintResult(c *cli.Context, ref *skeinv1.ObjectRef, action string) {
 	switch c.String("output") {
 	case "":
-		fmt.Fprintf(s.Stdout, "%s %s\n", textutil.Sanitize(resource.FormatRef(ref)), what)
+		fmt.Fprintf(s.Stdout, "%s %s\n", textutil.Sanitize(resource.FormatRef(ref)), action)
 	case "name":
 		fmt.Fprintln(s.Stdout, textutil.Sanitize(resource.FormatRef(ref)))
 	default:
@@ -168,7 +167,7 @@ func (s *Session) WarnAll(notices []string) {
 	}
 }
 
-// Columns is how wide the terminal is, or 80.
+// Columns returns the width of the terminal, or 80 if there is none.
 func (s *Session) Columns() int {
 	for _, file := range []int{int(s.OutFile.Fd()), int(s.Stdin.Fd())} {
 		if columns, _, err := term.GetSize(file); err == nil && columns > 0 {
