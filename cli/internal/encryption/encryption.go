@@ -18,7 +18,7 @@ func PassphraseFlag(usage string) cli.Flag {
 	return &cli.StringFlag{Name: "passphrase-file", Usage: "`FILE` with the passphrase " + usage}
 }
 
-// ReadPassphrase reads the file that the flag names, "" without the flag.
+// ReadPassphrase reads the file given by --passphrase-file. It returns "" if the flag is not set.
 func ReadPassphrase(c *cli.Context) (string, error) {
 	name := c.String("passphrase-file")
 	if name == "" {
@@ -30,15 +30,15 @@ func ReadPassphrase(c *cli.Context) (string, error) {
 	}
 	out := strings.TrimRight(string(text), "\r\n")
 	if out == "" {
-		return "", clierr.Usage("make one with \"openssl rand -base64 24\"", "%s is empty", name)
+		return "", clierr.Usage(`generate a passphrase with "openssl rand -base64 24"`, "%s is empty", name)
 	}
 	return out, nil
 }
 
-// An Encrypter returns what encrypts on its way to a writer.
+// Encrypter wraps a writer so that data written to it is encrypted.
 type Encrypter func(io.Writer) (io.WriteCloser, error)
 
-// FromFlags reads the flags that say how a file is encrypted; nil: it is not.
+// FromFlags returns the Encrypter that the flags specify, or nil for no encryption.
 func FromFlags(c *cli.Context) (Encrypter, error) {
 	secret, err := ReadPassphrase(c)
 	if err != nil {
@@ -47,38 +47,39 @@ func FromFlags(c *cli.Context) (Encrypter, error) {
 	return New(secret, c.StringSlice("recipient"))
 }
 
-// New encrypts with a passphrase or for recipients. It returns nil if there is neither.
+// New returns an Encrypter for a passphrase or for recipients, or nil if neither is given.
 func New(secret string, recipients []string) (Encrypter, error) {
-	var to []crypt.Recipient
+	var parsed []crypt.Recipient
 	for _, key := range recipients {
 		list, err := crypt.ParseRecipients(strings.NewReader(key))
 		if err != nil {
-			return nil, clierr.Usage("\"age-keygen\" makes a pair of keys", "%q is no public key of age, which begins with age1", key)
+			return nil, clierr.Usage(`generate a key pair with "age-keygen"`, "%q is not an age public key (age1…)", key)
 		}
-		to = append(to, list...)
+		parsed = append(parsed, list...)
 	}
 	switch {
-	case secret != "" && len(to) > 0:
-		return nil, clierr.Usage("", "--recipient and --passphrase-file exclude each other")
+	case secret != "" && len(parsed) > 0:
+		return nil, clierr.Usage("", "--recipient and --passphrase-file cannot be used together")
 	case secret != "":
 		key, err := crypt.NewScryptRecipient(secret)
 		if err != nil {
 			return nil, err
 		}
-		to = append(to, key)
-	case len(to) == 0:
+		parsed = append(parsed, key)
+	case len(parsed) == 0:
 		return nil, nil
 	}
-	return func(w io.Writer) (io.WriteCloser, error) { return crypt.Encrypt(w, to...) }, nil
+	return func(w io.Writer) (io.WriteCloser, error) { return crypt.Encrypt(w, parsed...) }, nil
 }
 
-// Keys are the keys that the flags name, parsed and as text for a node.
+// Keys holds the decryption keys from the flags, both parsed and as text to send to a node.
 type Keys struct {
 	Parsed               []crypt.Identity
 	Identity, Passphrase string
 }
 
-// ReadKeys reads the flags that say how a backup is decrypted. Call it once: a file may be a pipe.
+// ReadKeys reads the decryption keys that the flags specify. Call it only once, because a key file
+// may be a pipe.
 func ReadKeys(c *cli.Context) (keys Keys, err error) {
 	if keys.Passphrase, err = ReadPassphrase(c); err != nil {
 		return keys, err
@@ -98,28 +99,28 @@ func ReadKeys(c *cli.Context) (keys Keys, err error) {
 		keys.Identity = string(body)
 		list, err := crypt.ParseIdentities(strings.NewReader(keys.Identity))
 		if err != nil {
-			return keys, clierr.Usage("\"age-keygen\" makes one", "%s holds no secret key of age, which begins with AGE-SECRET-KEY-", name)
+			return keys, clierr.Usage(`generate a key with "age-keygen"`, "%s does not contain an age secret key (AGE-SECRET-KEY-…)", name)
 		}
 		keys.Parsed = append(keys.Parsed, list...)
 	}
 	return keys, nil
 }
 
-// ageMark begins every file that age has encrypted.
-const ageMark = "age-encryption.org/"
+// ageHeader is the start of every age-encrypted file.
+const ageHeader = "age-encryption.org/"
 
-// Open reads a file that may be encrypted.
+// Open returns a reader for file, decrypting it if needed.
 func Open(name string, file io.Reader, keys []crypt.Identity) (io.Reader, error) {
 	in := bufio.NewReaderSize(file, 64<<10)
-	if head, err := in.Peek(len(ageMark)); err != nil || string(head) != ageMark {
-		return in, nil //nolint:nilerr // whoever reads it says what is wrong
+	if head, err := in.Peek(len(ageHeader)); err != nil || string(head) != ageHeader {
+		return in, nil //nolint:nilerr // the caller's next read reports the error
 	}
 	if len(keys) == 0 {
-		return nil, clierr.Usage("give --identity-file FILE or --passphrase-file FILE", "%s is encrypted", name)
+		return nil, clierr.Usage("use --identity-file FILE or --passphrase-file FILE", "%s is encrypted", name)
 	}
 	out, err := crypt.Decrypt(in, keys...)
-	if wrong := (*crypt.NoIdentityMatchError)(nil); errors.As(err, &wrong) {
-		return nil, clierr.Failed("", "%s was encrypted for another key", name)
+	if noMatch := (*crypt.NoIdentityMatchError)(nil); errors.As(err, &noMatch) {
+		return nil, clierr.Failed("", "%s was encrypted with a different key", name)
 	}
 	if err != nil {
 		return nil, clierr.Failed("", "%s: %v", name, err)
