@@ -24,78 +24,78 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// removeWait is how long the Pod of "run --rm" may take to be deleted, also
-// when the person has given up.
-const removeWait = 10 * time.Second
+// removeTimeout limits the cleanup for "run --rm", which also runs after an interrupt.
+const removeTimeout = 10 * time.Second
 
-// Remove deletes what "run --rm" has made, whatever became of it, and tells whether it is gone.
+// Remove deletes the object that "run --rm" created, regardless of its state, and reports whether
+// it succeeded.
 func Remove(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
 	_, err := cluster.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}, GraceSeconds: 0, IgnoreNotFound: true})
 	if err != nil {
-		fmt.Fprintf(s.Stderr, "warning: %s is left: %s\n", resource.FormatRef(ref), textutil.Sanitize(clierr.From(err).Message))
+		fmt.Fprintf(s.Stderr, "warning: could not delete %s: %s\n", resource.FormatRef(ref), textutil.Sanitize(clierr.From(err).Message))
 	}
 	return err == nil
 }
 
-// Run follows a Job, and tells how it ended.
+// Run follows a Job and reports its result.
 func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef, applied []*skeinv1.Applied) error {
 	wait, err := wait.New(s, c, cluster)
 	if err != nil {
 		return err
 	}
-	ended, err := Follow(s, c, wait, ref, applied)
+	result, err := Follow(s, c, wait, ref, applied)
 	if err != nil {
 		return err
 	}
-	return ReportResult(s, c, ref, ended)
+	return ReportResult(s, c, ref, result)
 }
 
-// Follow waits until a Job runs, and shows what its Pods write until it has ended.
+// Follow waits for a Job to start and then streams the output of its Pods until it finishes.
 func Follow(s *cmdutil.Session, c *cli.Context, waiter *wait.Waiter, ref *skeinv1.ObjectRef, applied []*skeinv1.Applied) (*Result, error) {
 	cluster := waiter.Cluster
 	if err := waiter.All(c.Context, applied, false); err != nil {
 		var f *clierr.Failure
 		if c.Context.Err() != nil || errors.As(err, &f) && f.Code == clierr.ExitNotConverged {
 			return nil, err
-		} // else it has ended already, of which more is told below
+		} // otherwise the Job has already finished; its result is read below
 	}
-	var ended Result
+	var result Result
 	seen := map[string]bool{}
 	err := wait.Reconnect(c.Context, s, func(ctx context.Context, alive func()) error {
 		stream, err := cluster.Watch(ctx, &skeinv1.GetRequest{Kind: "job", Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON})
 		if err != nil {
 			return err
 		}
-		defer func() { _ = stream.Close() }() // what matters was said by Receive
+		defer func() { _ = stream.Close() }() // Receive reports any error
 		for {
 			message, err := stream.Receive()
 			if err != nil {
 				return err
 			}
 			alive()
-			if json.Unmarshal(message.GetDocument(), &ended) != nil || ended.Metadata.Name == "" {
-				continue // no object, but that all of them have been sent
+			if json.Unmarshal(message.GetDocument(), &result) != nil || result.Metadata.Name == "" {
+				continue // a sync marker, not an object
 			}
 			if err := showPods(ctx, s, cluster, ref, seen); err != nil {
 				return err
 			}
-			if ended.Condition() != "" {
+			if result.Condition() != "" {
 				return wait.ErrConditionMet
 			}
 		}
 	})
 	if !errors.Is(err, wait.ErrConditionMet) {
 		if c.Context.Err() != nil {
-			return nil, &clierr.Failure{Message: "no longer waiting for " + resource.FormatRef(ref) + "; it goes on", Hint: "skein logs -f " + resource.FormatRef(ref), Code: clierr.ExitCanceled}
+			return nil, &clierr.Failure{Message: "stopped waiting for " + resource.FormatRef(ref) + "; it is still running", Hint: "skein logs -f " + resource.FormatRef(ref), Code: clierr.ExitCanceled}
 		}
 		return nil, err
 	}
-	return &ended, nil
+	return &result, nil
 }
 
-// Result is what a Job says of its end.
+// Result holds the Job fields that describe its outcome.
 type Result struct {
 	Metadata struct {
 		Name        string            `json:"name"`
@@ -116,7 +116,7 @@ type Result struct {
 	} `json:"status"`
 }
 
-// Condition is Complete or Failed, "" of a Job that has not ended.
+// Condition returns "Complete" or "Failed", or "" if the Job has not finished.
 func (j *Result) Condition() string {
 	for _, c := range j.Status.Conditions {
 		if c.Status == "True" && (c.Type == "Complete" || c.Type == "Failed") {
@@ -126,26 +126,26 @@ func (j *Result) Condition() string {
 	return ""
 }
 
-// jobRecord is what the cluster remembers of the Pods of a Job.
+// jobRecord is the cluster's record of a Job's Pods.
 type jobRecord struct {
-	LastExit   int    `json:"lastExit"` // of the last Pod that ended by itself
+	LastExit   int    `json:"lastExit"` // exit code of the last Pod that exited on its own
 	LastFailed string `json:"lastFailed"`
 	LastWhy    string `json:"lastWhy"`
 }
 
 func (j *Result) record() (r jobRecord) {
-	_ = json.Unmarshal([]byte(j.Metadata.Annotations["skein.dev/job-record"]), &r) // without one it is empty
+	_ = json.Unmarshal([]byte(j.Metadata.Annotations["skein.dev/job-record"]), &r) // absent if there is no record
 	return r
 }
 
-// whyFailed says why a Job has failed. Of one that allows no retry it says how the program ended:
-// its condition speaks of a backoff limit, which the user of "run --once" has not given.
-func (j *Result) whyFailed() string {
-	r, once := j.record(), j.Spec.BackoffLimit != nil && *j.Spec.BackoffLimit == 0
+// failureReason returns why a Job failed. For a Job without retries it returns how the program
+// exited, because the condition mentions a backoff limit that a "run --once" user never set.
+func (j *Result) failureReason() string {
+	r, noRetries := j.record(), j.Spec.BackoffLimit != nil && *j.Spec.BackoffLimit == 0
 	for _, c := range j.Status.Conditions {
 		switch {
 		case c.Type != "Failed":
-		case once && c.Reason == "BackoffLimitExceeded" && r.LastWhy != "":
+		case noRetries && c.Reason == "BackoffLimitExceeded" && r.LastWhy != "":
 			return r.LastWhy + ", in pod/" + r.LastFailed
 		default:
 			return c.Message
@@ -154,43 +154,43 @@ func (j *Result) whyFailed() string {
 	return ""
 }
 
-func ReportResult(s *cmdutil.Session, c *cli.Context, ref *skeinv1.ObjectRef, ended *Result) error {
-	if ended.Condition() == "Complete" {
+func ReportResult(s *cmdutil.Session, c *cli.Context, ref *skeinv1.ObjectRef, result *Result) error {
+	if result.Condition() == "Complete" {
 		if !c.Bool("quiet") {
-			fmt.Fprintf(s.Stderr, "%s is complete after %s\n", textutil.Sanitize(resource.FormatRef(ref)), ended.Status.CompletionTime.Sub(ended.Status.StartTime))
+			fmt.Fprintf(s.Stderr, "%s completed in %s\n", textutil.Sanitize(resource.FormatRef(ref)), result.Status.CompletionTime.Sub(result.Status.StartTime))
 		}
 		return nil
 	}
-	out := &clierr.Failure{Message: resource.FormatRef(ref) + " has failed: " + ended.whyFailed(), Hint: "see why with \"skein explain " + resource.FormatRef(ref) + "\"", Code: cmp.Or(ended.record().LastExit, clierr.ExitFailed)}
+	out := &clierr.Failure{Message: resource.FormatRef(ref) + " failed: " + result.failureReason(), Hint: "see why with \"skein explain " + resource.FormatRef(ref) + "\"", Code: cmp.Or(result.record().LastExit, clierr.ExitFailed)}
 	if c.Bool("rm") {
 		out.Hint = ""
 	}
 	return out
 }
 
-// showPods prints what the Pods of a Job write until they end, each once.
+// showPods streams the output of each of a Job's Pods that is not in seen, until it exits.
 func showPods(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef, seen map[string]bool) error {
-	answer, err := cluster.Get(ctx, &skeinv1.GetRequest{
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{
 		Kind: "pods", Namespace: ref.GetNamespace(), LabelSelector: "batch.kubernetes.io/job-name=" + ref.GetName(), Format: skeinv1.Format_FORMAT_JSON,
 	})
 	if err != nil {
 		return err
 	}
-	documents, err := output.SplitList(answer.GetDocument())
+	documents, err := output.SplitList(resp.GetDocument())
 	if err != nil {
 		return err
 	}
-	var pods []onePod
+	var pods []jobPod
 	for _, document := range documents {
-		var pod onePod
+		var pod jobPod
 		if json.Unmarshal(document, &pod) == nil && pod.hasRun() && !seen[pod.Metadata.Name] {
 			pods = append(pods, pod)
 		}
 	}
-	slices.SortFunc(pods, func(a, b onePod) int { return a.Metadata.Created.Compare(b.Metadata.Created) })
+	slices.SortFunc(pods, func(a, b jobPod) int { return a.Metadata.Created.Compare(b.Metadata.Created) })
 	for _, pod := range pods {
 		if len(seen) > 0 {
-			fmt.Fprintf(s.Stderr, "the program starts again from its beginning, in pod/%s on %s\n", textutil.Sanitize(pod.Metadata.Name), textutil.Sanitize(pod.Spec.NodeName))
+			fmt.Fprintf(s.Stderr, "restarting from the beginning in pod/%s on %s\n", textutil.Sanitize(pod.Metadata.Name), textutil.Sanitize(pod.Spec.NodeName))
 		}
 		seen[pod.Metadata.Name] = true
 		request := &skeinv1.LogsRequest{
@@ -202,14 +202,14 @@ func showPods(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, 
 			if ctx.Err() != nil {
 				return err
 			}
-			fmt.Fprintf(s.Stderr, "pod/%s is gone with the rest of its output; the Job goes on elsewhere\n", textutil.Sanitize(pod.Metadata.Name))
+			fmt.Fprintf(s.Stderr, "pod/%s and the rest of its output were lost; the Job continues in another Pod\n", textutil.Sanitize(pod.Metadata.Name))
 		}
 	}
 	return nil
 }
 
-// onePod is what tells whether a Pod has written anything.
-type onePod struct {
+// jobPod holds the fields that show whether a Pod has run.
+type jobPod struct {
 	Metadata struct {
 		Name    string    `json:"name"`
 		Created time.Time `json:"creationTimestamp"`
@@ -224,7 +224,7 @@ type onePod struct {
 	} `json:"status"`
 }
 
-func (p *onePod) hasRun() bool {
+func (p *jobPod) hasRun() bool {
 	for _, c := range p.Status.Containers {
 		if c.State["running"] != nil || c.State["terminated"] != nil {
 			return true
