@@ -26,30 +26,30 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func (l *listing) Print(answers []*skeinv1.GetResponse, requests []*skeinv1.GetRequest) error {
+func (l *listing) Print(responses []*skeinv1.GetResponse, requests []*skeinv1.GetRequest) error {
 	if l.table() {
-		return l.printTables(answers, requests)
+		return l.printTables(responses, requests)
 	}
-	document, err := l.merge(answers)
+	document, err := l.merge(responses)
 	if err != nil {
 		return err
 	}
-	if l.shape != nil {
-		g := &output.Table{Now: l.session.Now}
-		for _, column := range l.shape.Columns {
-			g.Columns = append(g.Columns, column.Name)
+	if l.custom != nil {
+		grid := &output.Table{Now: l.session.Now}
+		for _, column := range l.custom.Columns {
+			grid.Columns = append(grid.Columns, column.Name)
 		}
-		return l.printShape(g, l.header, document)
+		return l.printCustom(grid, l.header, document)
 	}
 	_, err = l.session.Stdout.Write(textutil.EnsureNewline(document))
 	return err
 }
 
-// printShape prints objects as the person wants them. What a template leads to is
-// for a program as it is; on a terminal it cannot move the cursor.
-func (l *listing) printShape(g *output.Table, header bool, document []byte) error {
-	if len(l.shape.Columns) == 0 {
-		text, err := l.shape.Render(document)
+// printCustom prints objects in a custom format. Template output is written verbatim, except that
+// control characters are stripped on a terminal.
+func (l *listing) printCustom(grid *output.Table, header bool, document []byte) error {
+	if len(l.custom.Columns) == 0 {
+		text, err := l.custom.Render(document)
 		if err != nil {
 			return err
 		}
@@ -63,54 +63,54 @@ func (l *listing) printShape(g *output.Table, header bool, document []byte) erro
 	if err != nil {
 		return err
 	}
-	rows, err := l.shape.Rows(objects)
+	rows, err := l.custom.Rows(objects)
 	if err != nil {
 		return err
 	}
-	return g.Print(l.session.Stdout, header, rows)
+	return grid.Print(l.session.Stdout, header, rows)
 }
 
-// sort puts what came into the order of --sort-by. Tables do not hold the values
-// to compare, so these are asked for.
-func (l *listing) sort(ctx context.Context, cluster *client.Cluster, answers []*skeinv1.GetResponse, requests []*skeinv1.GetRequest) error {
+// sort orders the responses by --sort-by. Tables do not contain the sort values, so it fetches the
+// objects as JSON.
+func (l *listing) sort(ctx context.Context, cluster *client.Cluster, responses []*skeinv1.GetResponse, requests []*skeinv1.GetRequest) error {
 	if l.sortBy == nil {
 		return nil
 	}
 	known, total := false, 0
-	for i, answer := range answers {
-		document := answer.GetDocument()
+	for i, resp := range responses {
+		document := resp.GetDocument()
 		if l.Format != skeinv1.Format_FORMAT_JSON {
-			ask := proto.CloneOf(requests[i])
-			ask.Format = skeinv1.Format_FORMAT_JSON
-			whole, err := cluster.Get(ctx, ask)
+			request := proto.CloneOf(requests[i])
+			request.Format = skeinv1.Format_FORMAT_JSON
+			full, err := cluster.Get(ctx, request)
 			if err != nil {
 				return err
 			}
-			document = whole.GetDocument()
+			document = full.GetDocument()
 		}
 		objects, err := output.SplitList(document)
 		if err != nil {
 			return err
 		}
-		some, err := output.SortObjects(objects, l.sortBy)
+		found, err := output.SortObjects(objects, l.sortBy)
 		if err != nil {
 			return err
 		}
-		known, total = known || some, total+len(objects)
-		if err := l.ordered(answer, objects); err != nil {
+		known, total = known || found, total+len(objects)
+		if err := l.reorder(resp, objects); err != nil {
 			return err
 		}
 	}
 	if total > 0 && !known {
-		return clierr.Usage("see what they have with -o yaml", "--sort-by: no object here has a field %s", l.sortPath)
+		return clierr.Usage("list the available fields with -o yaml", "--sort-by: no object has the field %s", l.sortPath)
 	}
 	return nil
 }
 
-// ordered gives an answer the order of objects.
-func (l *listing) ordered(answer *skeinv1.GetResponse, objects []json.RawMessage) error {
+// reorder rearranges a response to match the order of objects.
+func (l *listing) reorder(resp *skeinv1.GetResponse, objects []json.RawMessage) error {
 	if l.table() {
-		at := map[string]int{}
+		index := map[string]int{}
 		for i, raw := range objects {
 			var object struct {
 				Metadata struct {
@@ -119,11 +119,11 @@ func (l *listing) ordered(answer *skeinv1.GetResponse, objects []json.RawMessage
 				} `json:"metadata"`
 			}
 			if err := json.Unmarshal(raw, &object); err != nil {
-				return fmt.Errorf("read the answer: %w", err)
+				return fmt.Errorf("decode response: %w", err)
 			}
-			at[object.Metadata.Namespace+"/"+object.Metadata.Name] = i
+			index[object.Metadata.Namespace+"/"+object.Metadata.Name] = i
 		}
-		slices.SortStableFunc(answer.GetTable().GetRows(), func(a, b *skeinv1.TableRow) int { return at[a.GetKey()] - at[b.GetKey()] })
+		slices.SortStableFunc(resp.GetTable().GetRows(), func(a, b *skeinv1.TableRow) int { return index[a.GetKey()] - index[b.GetKey()] })
 		return nil
 	}
 	if l.Format == skeinv1.Format_FORMAT_NAME {
@@ -136,33 +136,33 @@ func (l *listing) ordered(answer *skeinv1.GetResponse, objects []json.RawMessage
 				} `json:"metadata"`
 			}
 			if err := json.Unmarshal(raw, &object); err != nil {
-				return fmt.Errorf("read the answer: %w", err)
+				return fmt.Errorf("decode response: %w", err)
 			}
 			lines = append(lines, strings.ToLower(object.Kind)+"/"+object.Metadata.Name+"\n")
 		}
-		answer.Document = []byte(strings.Join(lines, ""))
+		resp.Document = []byte(strings.Join(lines, ""))
 		return nil
 	}
 	if len(objects) < 2 {
-		return nil // one object is no List
+		return nil // a single object is not wrapped in a List
 	}
-	document, err := listOf(objects)
+	document, err := encodeList(objects)
 	if err == nil && l.Format == skeinv1.Format_FORMAT_YAML {
 		document, err = output.ToYAML(document)
 	}
-	answer.Document = document
+	resp.Document = document
 	return err
 }
 
-// merge makes one document of several answers: one List of JSON, a stream of
-// YAML, lines of names.
-func (l *listing) merge(answers []*skeinv1.GetResponse) ([]byte, error) {
-	if len(answers) == 1 && (!l.several || l.Format != skeinv1.Format_FORMAT_JSON) {
-		return answers[0].GetDocument(), nil
+// merge combines several responses into one document: a JSON List, a YAML stream, or lines of
+// names.
+func (l *listing) merge(responses []*skeinv1.GetResponse) ([]byte, error) {
+	if len(responses) == 1 && (!l.multiple || l.Format != skeinv1.Format_FORMAT_JSON) {
+		return responses[0].GetDocument(), nil
 	}
 	var documents [][]byte
-	for _, answer := range answers {
-		documents = append(documents, bytes.TrimRight(answer.GetDocument(), "\n"))
+	for _, resp := range responses {
+		documents = append(documents, bytes.TrimRight(resp.GetDocument(), "\n"))
 	}
 	switch l.Format {
 	case skeinv1.Format_FORMAT_JSON:
@@ -184,32 +184,32 @@ func mergeJSON(documents [][]byte) ([]byte, error) {
 		}
 		all = append(all, objects...)
 	}
-	return listOf(all)
+	return encodeList(all)
 }
 
-func listOf(objects []json.RawMessage) ([]byte, error) {
+func encodeList(objects []json.RawMessage) ([]byte, error) {
 	raw, err := json.Marshal(struct {
 		APIVersion string            `json:"apiVersion"`
 		Kind       string            `json:"kind"`
 		Items      []json.RawMessage `json:"items"`
 	}{"v1", "List", objects})
 	if err != nil {
-		return nil, fmt.Errorf("encode the list: %w", err)
+		return nil, fmt.Errorf("encode list: %w", err)
 	}
 	return output.IndentJSON(raw)
 }
 
-// printTables draws a table per kind; answers about one kind share theirs.
-func (l *listing) printTables(answers []*skeinv1.GetResponse, requests []*skeinv1.GetRequest) error {
+// printTables prints one table per kind, combining responses of the same kind.
+func (l *listing) printTables(responses []*skeinv1.GetResponse, requests []*skeinv1.GetRequest) error {
 	var shown int
-	for i := 0; i < len(answers); {
-		table := &skeinv1.Table{Columns: answers[i].GetTable().GetColumns()}
-		word := resource.LookupKind(requests[i].GetKind()).Names[0]
-		for ; i < len(answers) && slices.Equal(answers[i].GetTable().GetColumns(), table.GetColumns()); i++ {
-			if l.many && resource.LookupKind(requests[i].GetKind()).Names[0] != word {
+	for i := 0; i < len(responses); {
+		table := &skeinv1.Table{Columns: responses[i].GetTable().GetColumns()}
+		kind := resource.LookupKind(requests[i].GetKind()).Names[0]
+		for ; i < len(responses) && slices.Equal(responses[i].GetTable().GetColumns(), table.GetColumns()); i++ {
+			if l.showKind && resource.LookupKind(requests[i].GetKind()).Names[0] != kind {
 				break
 			}
-			table.Rows = append(table.Rows, answers[i].GetTable().GetRows()...)
+			table.Rows = append(table.Rows, responses[i].GetTable().GetRows()...)
 		}
 		if len(table.GetRows()) == 0 {
 			continue
@@ -218,29 +218,29 @@ func (l *listing) printTables(answers []*skeinv1.GetResponse, requests []*skeinv
 			fmt.Fprintln(l.session.Stdout)
 		}
 		shown++
-		g := &output.Table{Columns: table.GetColumns(), Now: l.session.Now}
-		if err := g.Print(l.session.Stdout, l.header, l.rows(g, table, word)); err != nil {
+		grid := &output.Table{Columns: table.GetColumns(), Now: l.session.Now}
+		if err := grid.Print(l.session.Stdout, l.header, l.rows(grid, table, kind)); err != nil {
 			return err
 		}
 	}
 	if shown == 0 {
-		l.nothing(requests)
+		l.printEmpty(requests)
 	}
 	return nil
 }
 
-func (l *listing) rows(g *output.Table, table *skeinv1.Table, word string) [][]string {
+func (l *listing) rows(grid *output.Table, table *skeinv1.Table, kind string) [][]string {
 	var rows [][]string
 	for _, row := range table.GetRows() {
-		rows = append(rows, l.row(g, row, word))
+		rows = append(rows, l.row(grid, row, kind))
 	}
 	return rows
 }
 
-func (l *listing) row(g *output.Table, row *skeinv1.TableRow, word string) []string {
+func (l *listing) row(grid *output.Table, row *skeinv1.TableRow, kind string) []string {
 	if l.quiet {
-		if at := slices.Index(g.Columns, "REFERENCE"); at >= 0 && at < len(row.GetCells()) {
-			return []string{textutil.Sanitize(row.GetCells()[at])} // which is what people call an image
+		if index := slices.Index(grid.Columns, "REFERENCE"); index >= 0 && index < len(row.GetCells()) {
+			return []string{textutil.Sanitize(row.GetCells()[index])} // users identify images by reference
 		}
 		name := strings.TrimPrefix(row.GetKey(), "/")
 		if !l.All {
@@ -248,24 +248,24 @@ func (l *listing) row(g *output.Table, row *skeinv1.TableRow, word string) []str
 		}
 		return []string{textutil.Sanitize(name)}
 	}
-	cells := g.FormatCells(row)
-	if at := slices.Index(g.Columns, "NAME"); l.many && at >= 0 && at < len(cells) {
-		cells[at] = word + "/" + cells[at]
+	cells := grid.FormatCells(row)
+	if index := slices.Index(grid.Columns, "NAME"); l.showKind && index >= 0 && index < len(cells) {
+		cells[index] = kind + "/" + cells[index]
 	}
 	return cells
 }
 
-func (l *listing) nothing(requests []*skeinv1.GetRequest) {
+func (l *listing) printEmpty(requests []*skeinv1.GetRequest) {
 	if l.quiet {
 		return
 	}
 	k := resource.LookupKind(requests[0].GetKind())
-	what := k.Names[0]
+	noun := k.Names[0]
 	if len(k.Names) > 1 {
-		what = k.Names[1]
+		noun = k.Names[1]
 	}
 	if len(requests) > 1 {
-		what = "objects"
+		noun = "objects"
 	}
 	where := " in namespace " + requests[0].GetNamespace()
 	if l.All {
@@ -274,44 +274,44 @@ func (l *listing) nothing(requests []*skeinv1.GetRequest) {
 	if k.ClusterScoped {
 		where = ""
 	}
-	fmt.Fprintf(l.session.Stderr, "no %s%s\n", what, where)
+	fmt.Fprintf(l.session.Stderr, "no %s%s\n", noun, where)
 	if where != "" {
-		l.emptied = requests[0].GetNamespace()
+		l.emptyNamespace = requests[0].GetNamespace()
 	}
 	if k.Name == "ReplicaSet" && len(requests) == 1 {
 		fmt.Fprintln(l.session.Stderr, "hint: "+l.session.Qualify("Deployments have revisions instead: \"skein rollout history deploy/NAME\", or \"skein get revisions\""))
 	}
 }
 
-// listing is how a person wants to see objects.
+// listing holds the output options for a list of objects.
 type listing struct {
-	session     *cmdutil.Session
-	Format      skeinv1.Format
-	shape       *output.CustomFormat // nil: as the server writes it
-	sortBy      *jsonpath.JSONPath   // nil: by name
-	sortPath    string               // as it was typed
-	header      bool
-	quiet       bool
-	All         bool   // namespaces
-	many        bool   // kinds: rows say which
-	changesOnly bool   // of a watch
-	emptied     string // the namespace in which nothing was found
-	several     bool   // requests: their JSON is a List, however many are there
+	session        *cmdutil.Session
+	Format         skeinv1.Format
+	custom         *output.CustomFormat // nil for the server's own format
+	sortBy         *jsonpath.JSONPath   // nil sorts by name
+	sortPath       string               // sortBy as typed
+	header         bool
+	quiet          bool
+	All            bool   // list all namespaces
+	showKind       bool   // prefix names with their kind
+	changesOnly    bool   // --watch-only
+	emptyNamespace string // the namespace in which nothing was found
+	multiple       bool   // JSON output is a List, even with one result
 }
 
 func New(s *cmdutil.Session, c *cli.Context) (*listing, error) {
 	out := c.String("output")
-	if template := c.String("template"); template != "" { // kubectl's older way to write it
+	if template := c.String("template"); template != "" { // kubectl's older syntax
 		out = cmp.Or(out, "go-template") + "=" + template
 	}
-	format, shape, err := output.ParseFormat(out)
+	format, custom, err := output.ParseFormat(out)
 	if err != nil {
 		return nil, err
 	}
-	l := &listing{session: s, Format: format, shape: shape, header: !c.Bool("no-headers"), quiet: c.Bool("quiet"), All: c.Bool("all-namespaces"), changesOnly: c.Bool("watch-only")}
+	l := &listing{session: s, Format: format, custom: custom, header: !c.Bool("no-headers"), quiet: c.Bool("quiet"), All: c.Bool("all-namespaces"), changesOnly: c.Bool("watch-only")}
 	if l.quiet {
 		if c.IsSet("output") {
-			return nil, clierr.Usage("", "-q prints names alone; it does not go with -o")
+			return nil, clierr.Usage("", "-q cannot be used with -o")
 		}
 		l.header = false
 	}
@@ -321,44 +321,44 @@ func New(s *cmdutil.Session, c *cli.Context) (*listing, error) {
 		}
 		l.sortPath = by
 	}
-	if watches(c) && l.sortBy != nil {
-		return nil, clierr.Usage("leave out -w, or --sort-by", "-w prints changes as they come: not sorted")
+	if isWatch(c) && l.sortBy != nil {
+		return nil, clierr.Usage("omit -w or --sort-by", "-w prints changes as they happen and cannot sort them")
 	}
 	return l, nil
 }
 
-func watches(c *cli.Context) bool { return c.Bool("watch") || c.Bool("watch-only") }
+func isWatch(c *cli.Context) bool { return c.Bool("watch") || c.Bool("watch-only") }
 
 func (l *listing) table() bool {
 	return l.Format == skeinv1.Format_FORMAT_UNSPECIFIED || l.Format == skeinv1.Format_FORMAT_WIDE
 }
 
-// Run answers requests, once or for as long as they are watched.
+// Run executes the requests and prints the results, or watches for changes with -w.
 func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests []*skeinv1.GetRequest) error {
 	l, err := New(s, c)
 	if err != nil {
 		return err
 	}
-	l.several, l.many = len(requests) > 1, c.Bool("show-kind")
+	l.multiple, l.showKind = len(requests) > 1, c.Bool("show-kind")
 	for _, request := range requests {
 		request.Format = l.Format
-		kept := slices.Contains([]string{"ConfigMap", "Secret"}, resource.LookupKind(request.GetKind()).Name)
-		request.WithoutCopies = kept && l.table() && !l.quiet && request.GetName() == ""
-		l.many = l.many || resource.LookupKind(request.GetKind()).Name != resource.LookupKind(requests[0].GetKind()).Name
+		hasCopies := slices.Contains([]string{"ConfigMap", "Secret"}, resource.LookupKind(request.GetKind()).Name)
+		request.WithoutCopies = hasCopies && l.table() && !l.quiet && request.GetName() == ""
+		l.showKind = l.showKind || resource.LookupKind(request.GetKind()).Name != resource.LookupKind(requests[0].GetKind()).Name
 	}
-	if watches(c) {
+	if isWatch(c) {
 		if len(requests) > 1 {
-			return clierr.Usage("", "-w follows one kind, or one object")
+			return clierr.Usage("", "-w can only watch one kind or one object")
 		}
 		return l.watch(c.Context, cluster, requests[0])
 	}
-	var answers []*skeinv1.GetResponse
-	var asked []*skeinv1.GetRequest // of each answer
+	var responses []*skeinv1.GetResponse
+	var answered []*skeinv1.GetRequest // the request for each response
 	var failures []error
 	for _, request := range requests {
-		answer, err := cluster.Get(c.Context, request)
-		var refused *connect.Error
-		if c.Bool("ignore-not-found") && errors.As(err, &refused) && refused.Code() == connect.CodeNotFound {
+		resp, err := cluster.Get(c.Context, request)
+		var connectErr *connect.Error
+		if c.Bool("ignore-not-found") && errors.As(err, &connectErr) && connectErr.Code() == connect.CodeNotFound {
 			continue
 		}
 		if resource.IsUnknownKind(c, request.GetKind(), err) {
@@ -368,35 +368,35 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 			if len(requests) == 1 || client.IsTransient(err) || c.Context.Err() != nil {
 				return err
 			}
-			failures = append(failures, err) // the others may be there
+			failures = append(failures, err) // try the remaining objects
 			continue
 		}
-		answers, asked = append(answers, answer), append(asked, request)
+		responses, answered = append(responses, resp), append(answered, request)
 	}
-	if len(answers) > 0 {
-		worst := stalest(answers)
+	if len(responses) > 0 {
+		worst := stalest(responses)
 		s.WarnStale(worst.GetAgeMs(), worst.GetNote())
-		if l.table() && lacksLabels(answers[0].GetTable().GetColumns(), asked[0]) {
-			fmt.Fprintln(s.Stderr, "warning: the leader has an older build, which shows no labels")
+		if l.table() && lacksLabels(responses[0].GetTable().GetColumns(), answered[0]) {
+			fmt.Fprintln(s.Stderr, "warning: the leader runs an older version that cannot show labels")
 		}
-		if err := l.sort(c.Context, cluster, answers, asked); err != nil {
+		if err := l.sort(c.Context, cluster, responses, answered); err != nil {
 			return err
 		}
 	}
-	if len(answers) > 0 || l.several && l.Format == skeinv1.Format_FORMAT_JSON {
-		if err := l.Print(answers, asked); err != nil {
+	if len(responses) > 0 || l.multiple && l.Format == skeinv1.Format_FORMAT_JSON {
+		if err := l.Print(responses, answered); err != nil {
 			return err
 		}
 	}
-	if l.emptied != "" {
-		s.NoteMissingNamespace(c, l.emptied)
+	if l.emptyNamespace != "" {
+		s.NoteMissingNamespace(c, l.emptyNamespace)
 	}
 	copies := int32(0)
-	for _, answer := range answers {
-		copies += answer.GetCopies()
+	for _, resp := range responses {
+		copies += resp.GetCopies()
 	}
 	if copies > 0 {
-		fmt.Fprintf(s.Stderr, "left out: %d immutable copies that revisions keep; -o name lists them, too\n", copies)
+		fmt.Fprintf(s.Stderr, "%d immutable copies that belong to revisions are hidden; -o name includes them\n", copies)
 	}
 	return clierr.Join(failures)
 }
@@ -409,7 +409,7 @@ func NewRequest(c *cli.Context, ref *skeinv1.ObjectRef) *skeinv1.GetRequest {
 	}
 }
 
-// labelColumns are those of -L, which takes several as "a,b" too.
+// labelColumns returns the keys given with -L, which may be comma-separated.
 func labelColumns(c *cli.Context) []string {
 	var keys []string
 	for _, text := range c.StringSlice("label-columns") {
@@ -418,8 +418,7 @@ func labelColumns(c *cli.Context) []string {
 	return keys
 }
 
-// lacksLabels reports whether an older build has drawn a table without the labels that
-// were asked for.
+// lacksLabels reports whether an older server returned a table without the requested label columns.
 func lacksLabels(columns []string, request *skeinv1.GetRequest) bool {
 	if keys := request.GetLabelColumns(); len(keys) > 0 && !slices.Contains(columns, strings.ToUpper(path.Base(keys[0]))) {
 		return true
@@ -427,14 +426,14 @@ func lacksLabels(columns []string, request *skeinv1.GetRequest) bool {
 	return request.GetShowLabels() && !slices.Contains(columns, "LABELS")
 }
 
-// stalest is the answer of which to warn: one of unknown age before the oldest.
-func stalest(answers []*skeinv1.GetResponse) *skeinv1.GetResponse {
-	return slices.MaxFunc(answers, func(a, b *skeinv1.GetResponse) int {
-		return cmp.Compare(uint64(a.GetAgeMs()), uint64(b.GetAgeMs())) //nolint:gosec // what is below 0 is meant to be the greatest
+// stalest returns the oldest response. An unknown age counts as oldest.
+func stalest(responses []*skeinv1.GetResponse) *skeinv1.GetResponse {
+	return slices.MaxFunc(responses, func(a, b *skeinv1.GetResponse) int {
+		return cmp.Compare(uint64(a.GetAgeMs()), uint64(b.GetAgeMs())) //nolint:gosec // a negative age deliberately wraps to the maximum
 	})
 }
 
-// ListKind is "get KIND" under another name.
+// ListKind implements an alias of "get KIND".
 func ListKind(s *cmdutil.Session, c *cli.Context, kind string) error {
 	if c.Args().Present() {
 		return clierr.UnexpectedArg(c, c.Args().First())

@@ -9,8 +9,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// SendPatch changes an object or, with --dry-run, has the change checked. What the object would be
-// is noted where -o asks for it, and [PrintChanged] prints it.
+// SendPatch patches an object or, with --dry-run, validates the patch. If -o requests it, the
+// dry-run result is recorded for [PrintChanged].
 func SendPatch(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, request *skeinv1.PatchRequest) (*skeinv1.PatchResponse, error) {
 	if !c.Bool("dry-run") {
 		return cluster.Patch(c.Context, request)
@@ -28,28 +28,28 @@ func SendPatch(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requ
 	return response, err
 }
 
-// PrintChanged prints what was changed, as "skein get" does: one object, or a list of several.
+// PrintChanged prints the changed objects like "skein get": a single object, or a list of several.
 func PrintChanged(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
-	refs, answers := s.Changed, s.Previews
+	refs, responses := s.Changed, s.Previews
 	if s.Changed, s.Previews = nil, nil; len(refs) == 0 {
 		return nil
 	}
-	format, shape, err := output.ParseFormat(c.String("output"))
+	format, custom, err := output.ParseFormat(c.String("output"))
 	if err != nil {
 		return err
 	}
-	l := &listing{session: s, Format: format, shape: shape, header: true, several: len(refs) > 1}
-	if len(answers) > 0 {
-		return l.Print(answers, nil)
+	l := &listing{session: s, Format: format, custom: custom, header: true, multiple: len(refs) > 1}
+	if len(responses) > 0 {
+		return l.Print(responses, nil)
 	}
 	var requests []*skeinv1.GetRequest
 	for _, ref := range refs {
 		request := &skeinv1.GetRequest{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: format}
-		answer, err := cluster.Get(c.Context, request)
+		resp, err := cluster.Get(c.Context, request)
 		if err != nil {
 			return err
 		}
-		requests, answers = append(requests, request), append(answers, answer)
+		requests, responses = append(requests, request), append(responses, resp)
 	}
-	return l.Print(answers, requests)
+	return l.Print(responses, requests)
 }

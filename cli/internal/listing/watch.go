@@ -15,14 +15,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// watch prints what is there and then every change, a row at a time below the
-// first ones. When the stream breaks it resumes and prints only what differs.
+// watch prints the current objects and then a row for each change. If the stream breaks, it
+// reconnects and prints only the differences.
 func (l *listing) watch(ctx context.Context, cluster *client.Cluster, request *skeinv1.GetRequest) error {
 	w := &watcher{listing: l, known: map[string][]string{}, objects: map[string]string{}, grid: &output.Table{Now: l.session.Now}, silent: l.changesOnly}
-	for _, column := range l.shape.ColumnsOrNil() {
+	for _, column := range l.custom.ColumnsOrNil() {
 		w.grid.Columns = append(w.grid.Columns, column.Name)
 	}
-	if l.Format == skeinv1.Format_FORMAT_NAME { // of objects whole, their versions tell what is new
+	if l.Format == skeinv1.Format_FORMAT_NAME { // full objects have versions, which identify changes
 		request.Format = skeinv1.Format_FORMAT_JSON
 	}
 	return wait.Reconnect(ctx, l.session, func(ctx context.Context, alive func()) error {
@@ -30,14 +30,14 @@ func (l *listing) watch(ctx context.Context, cluster *client.Cluster, request *s
 		if err != nil {
 			return err
 		}
-		defer func() { _ = stream.Close() }() // what matters was said by Receive
+		defer func() { _ = stream.Close() }() // Receive reports any error
 		for {
 			message, err := stream.Receive()
 			if err != nil {
 				return err
 			}
 			alive()
-			if err := w.take(message); err != nil {
+			if err := w.handle(message); err != nil {
 				return err
 			}
 		}
@@ -46,19 +46,19 @@ func (l *listing) watch(ctx context.Context, cluster *client.Cluster, request *s
 
 type watcher struct {
 	*listing
-	grid    *output.Table
-	known   map[string][]string // cells by key, as sent
-	pending []*skeinv1.TableRow // of the present state, until all of it is here
-	synced  bool
-	silent  bool // until the present state is here
-	headed  bool
-	begun   map[string]bool   // keys seen since a reset
-	objects map[string]string // version by uid, of JSON
+	grid          *output.Table
+	known         map[string][]string // last received cells by key
+	pending       []*skeinv1.TableRow // initial rows, buffered until the sync marker
+	synced        bool
+	silent        bool // suppress output until the initial sync
+	printedHeader bool
+	seen          map[string]bool   // keys seen since the last reset
+	objects       map[string]string // resource version by UID, for JSON output
 }
 
-func (w *watcher) take(message *skeinv1.WatchResponse) error {
+func (w *watcher) handle(message *skeinv1.WatchResponse) error {
 	if message.GetReset_() {
-		w.synced, w.pending, w.begun = false, nil, map[string]bool{}
+		w.synced, w.pending, w.seen = false, nil, map[string]bool{}
 	}
 	if document := message.GetDocument(); len(document) > 0 {
 		return w.document(document)
@@ -79,20 +79,20 @@ func (w *watcher) take(message *skeinv1.WatchResponse) error {
 		return err
 	}
 	w.silent = false
-	return w.gone(deleted)
+	return w.printDeleted(deleted)
 }
 
-// vanished are the keys that were there before a reset and did not come back.
+// vanished returns the keys that existed before a reset and were not sent again.
 func (w *watcher) vanished() []string {
-	if w.begun == nil {
+	if w.seen == nil {
 		return nil
 	}
 	for _, row := range w.pending {
-		w.begun[row.GetKey()] = true
+		w.seen[row.GetKey()] = true
 	}
 	var keys []string
 	for key := range w.known {
-		if !w.begun[key] {
+		if !w.seen[key] {
 			keys = append(keys, key)
 		}
 	}
@@ -100,8 +100,7 @@ func (w *watcher) vanished() []string {
 	return keys
 }
 
-// flush prints the rows that differ from what was printed of them. Those that
-// are there from the start come in the order of a list.
+// flush prints the pending rows that have changed. The initial rows are sorted like a list.
 func (w *watcher) flush() error {
 	var rows [][]string
 	if len(w.known) == 0 && !slices.Contains(w.grid.Columns, "LAST SEEN") {
@@ -118,13 +117,13 @@ func (w *watcher) flush() error {
 	if len(rows) == 0 || w.silent {
 		return nil
 	}
-	header := w.header && !w.headed
-	w.headed = true
+	header := w.header && !w.printedHeader
+	w.printedHeader = true
 	return w.grid.Print(w.session.Stdout, header, rows)
 }
 
-// gone prints the last row of what was deleted once more, and says so.
-func (w *watcher) gone(keys []string) error {
+// printDeleted prints the last row of each deleted object again, marked as deleted.
+func (w *watcher) printDeleted(keys []string) error {
 	for _, key := range keys {
 		cells, ok := w.known[key]
 		if !ok {
@@ -142,8 +141,7 @@ func (w *watcher) gone(keys []string) error {
 	return nil
 }
 
-// document prints an object, but not again after a reset the version that it
-// had before.
+// document prints an object, unless the same version was already printed before a reset.
 func (w *watcher) document(document []byte) error {
 	var object struct {
 		Kind     string `json:"kind"`
@@ -163,18 +161,18 @@ func (w *watcher) document(document []byte) error {
 		return nil
 	}
 	switch {
-	case w.shape != nil:
-		header := w.header && !w.headed
-		w.headed = true
-		return w.printShape(w.grid, header, document)
+	case w.custom != nil:
+		header := w.header && !w.printedHeader
+		w.printedHeader = true
+		return w.printCustom(w.grid, header, document)
 	case w.Format == skeinv1.Format_FORMAT_NAME:
 		_, err := fmt.Fprintln(w.session.Stdout, textutil.Sanitize(strings.ToLower(object.Kind)+"/"+object.Metadata.Name))
 		return err
 	case w.Format == skeinv1.Format_FORMAT_YAML:
-		if w.headed {
+		if w.printedHeader {
 			document = append([]byte("---\n"), document...)
 		}
-		w.headed = true
+		w.printedHeader = true
 	}
 	_, err := w.session.Stdout.Write(textutil.EnsureNewline(bytes.TrimLeft(document, "\n")))
 	return err
