@@ -17,7 +17,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Merger prints the lines of many containers.
+// Merger interleaves the log lines of several containers.
 type Merger struct {
 	Session    *cmdutil.Session
 	W          *bufio.Writer
@@ -26,145 +26,145 @@ type Merger struct {
 	Label      LogLabel
 	Pods       map[string]*Source
 	Lines      map[string]*Line // by pod and container
-	open       string           // whose line, too long to be held, was printed in part
+	open       string           // container whose overlong line is partly printed
 }
 
-// Source is a Pod as it is shown.
+// Source holds the display state of a Pod.
 type Source struct {
-	colour    int
-	container string // the first one seen
-	several   bool
+	color          int
+	container      string // first container seen
+	multiContainer bool
 }
 
-// Line is one being put together, and what was printed last. Lines that were
-// written at once bear the same time, so messages of one time are counted.
+// Line holds a container's incomplete line and its position in the log. Messages can share a
+// timestamp, so a position also counts the messages with that timestamp.
 type Line struct {
-	text []byte
-	at   int64 // unix nanoseconds of the last message
-	same int   // messages of that time
-	done stamp // the last message of the last line that was printed
-	skip stamp // what to drop after a resume
+	text  []byte
+	at    int64    // time of the last message, in Unix nanoseconds
+	count int      // number of messages with that time
+	done  position // end of the last printed line
+	skip  position // messages to drop after resuming
 }
 
-// stamp is a place in a container's output: the messages up to a time, and so
-// many of that time itself.
-type stamp struct {
-	at   int64
-	same int
+// position is a point in a container's log: a timestamp and the number of messages with that
+// timestamp.
+type position struct {
+	at    int64
+	count int
 }
 
-// drop says whether a message was printed before the stream broke.
+// drop reports whether a message was already printed before the stream broke.
 func (l *Line) drop(at int64) bool {
 	switch {
 	case l.skip.at == 0 || at == 0:
 		return false
 	case at < l.skip.at:
 		return true
-	case at == l.skip.at && l.skip.same > 0:
-		l.skip.same--
+	case at == l.skip.at && l.skip.count > 0:
+		l.skip.count--
 		return true
 	default:
-		l.skip = stamp{}
+		l.skip = position{}
 		return false
 	}
 }
 
-// longest bounds what is held of a line that does not end, in bytes.
-const longest = 1 << 20
+// maxLineBytes limits how much of an unterminated line is buffered.
+const maxLineBytes = 1 << 20
 
-// Follow prints the stream. One that is followed is resumed when it breaks,
-// from the last line of each container on.
+// Follow prints the log stream. In follow mode, a broken stream is resumed after the last line of
+// each container.
 func (m *Merger) Follow(ctx context.Context, cluster *client.Cluster, request *skeinv1.LogsRequest) error {
 	read := func(ctx context.Context, alive func()) error {
 		stream, err := cluster.Logs(ctx, request)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = stream.Close() }() // what matters was said by Receive
+		defer func() { _ = stream.Close() }() // Receive reports any error
 		for {
 			message, err := stream.Receive()
 			if err != nil {
 				return errors.Join(m.W.Flush(), err)
 			}
 			alive()
-			for _, one := range append(message.GetBatch(), alone(message)...) {
-				if err := m.take(one); err != nil {
+			for _, entry := range append(message.GetBatch(), unbatched(message)...) {
+				if err := m.handle(entry); err != nil {
 					return err
 				}
 			}
 			if err := m.W.Flush(); err != nil {
-				return fmt.Errorf("print: %w", err)
+				return fmt.Errorf("write output: %w", err)
 			}
 		}
 	}
 	if !request.GetFollow() {
 		if err := read(ctx, func() {}); err != nil && !archive.OnlyEOF(err) {
-			return enough(err)
+			return ignoreLimit(err)
 		}
-		return enough(m.finish())
+		return ignoreLimit(m.finish())
 	}
 	err := wait.Reconnect(ctx, m.Session, func(ctx context.Context, alive func()) error {
 		err := read(ctx, alive)
-		if archive.OnlyEOF(err) || errors.Is(err, errEnough) {
-			return errEnded
+		if archive.OnlyEOF(err) || errors.Is(err, errLimitReached) {
+			return errAllExited
 		}
 		m.resume(request)
 		return err
 	})
-	if errors.Is(err, errEnded) {
+	if errors.Is(err, errAllExited) {
 		err = nil
 	}
-	return errors.Join(enough(m.finish()), err)
+	return errors.Join(ignoreLimit(m.finish()), err)
 }
 
-// A LimitedWriter writer takes so many bytes, and then fails with errEnough.
+// LimitedWriter writes at most Remaining bytes and then fails with errLimitReached.
 type LimitedWriter struct {
 	W         io.Writer
 	Remaining int64
 }
 
-var errEnough = errors.New("that was as much as was asked for")
+var errLimitReached = errors.New("byte limit reached")
 
 func (l *LimitedWriter) Write(b []byte) (int, error) {
 	n, err := l.W.Write(b[:min(int64(len(b)), l.Remaining)])
 	l.Remaining -= int64(n)
 	if err == nil && n < len(b) {
-		err = errEnough
+		err = errLimitReached
 	}
 	return n, err
 }
 
-func enough(err error) error {
-	if errors.Is(err, errEnough) {
+func ignoreLimit(err error) error {
+	if errors.Is(err, errLimitReached) {
 		return nil
 	}
 	return err
 }
 
-var errEnded = errors.New("all containers have ended")
+var errAllExited = errors.New("all containers have exited")
 
-// resume asks for what came after the oldest line that ended a container's part.
-// Lines that were printed already are dropped by their time.
+// resume updates request to start from the oldest of the containers' last printed lines. Repeated
+// lines are then dropped by their timestamps.
 func (m *Merger) resume(request *skeinv1.LogsRequest) {
 	oldest := int64(0)
 	for _, l := range m.Lines {
 		l.text = nil
-		l.at, l.same, l.skip = l.done.at, l.done.same, l.done
+		l.at, l.count, l.skip = l.done.at, l.done.count, l.done
 		if l.done.at > 0 && (oldest == 0 || l.done.at < oldest) {
 			oldest = l.done.at
 		}
 	}
 	if oldest > 0 {
-		const slack = time.Minute // the clocks of that node and of this machine
+		const slack = time.Minute // allows for clock skew between the node and this host
 		request.SinceMs = max(slack, m.Session.Now().Sub(time.Unix(0, oldest))+slack).Milliseconds()
 		request.TailLines = -1
 	}
 }
 
-func (m *Merger) take(message *skeinv1.LogsResponse) error {
+func (m *Merger) handle(message *skeinv1.LogsResponse) error {
 	if notice := message.GetNotice(); notice != "" {
 		if err := m.W.Flush(); err != nil {
-			return fmt.Errorf("print: %w", err)
+			return fmt.Errorf("write output: %w", err)
 		}
 		fmt.Fprintf(m.Session.Stderr, "note: %s\n", textutil.Sanitize(notice))
 		return nil
@@ -179,27 +179,27 @@ func (m *Merger) take(message *skeinv1.LogsResponse) error {
 		return nil
 	}
 	if message.GetTimeUnixNano() != l.at {
-		l.at, l.same = message.GetTimeUnixNano(), 0
+		l.at, l.count = message.GetTimeUnixNano(), 0
 	}
-	l.same++
+	l.count++
 	l.text = append(l.text, message.GetLine()...)
-	if message.GetPartial() && len(l.text) < longest {
+	if message.GetPartial() && len(l.text) < maxLineBytes {
 		return nil
 	}
 	m.print(message, l.text, message.GetPartial())
-	l.text, l.done = l.text[:0], stamp{at: l.at, same: l.same}
+	l.text, l.done = l.text[:0], position{at: l.at, count: l.count}
 	return nil
 }
 
-// alone is a message that holds no others.
-func alone(message *skeinv1.LogsResponse) []*skeinv1.LogsResponse {
+// unbatched returns message as a one-element slice, or nil if it is a batch.
+func unbatched(message *skeinv1.LogsResponse) []*skeinv1.LogsResponse {
 	if len(message.GetBatch()) > 0 {
 		return nil
 	}
 	return []*skeinv1.LogsResponse{message}
 }
 
-// finish prints lines that never ended.
+// finish prints any unterminated lines.
 func (m *Merger) finish() error {
 	for key, l := range m.Lines {
 		if len(l.text) > 0 {
@@ -209,29 +209,30 @@ func (m *Merger) finish() error {
 	}
 	m.endLine()
 	if err := m.W.Flush(); err != nil {
-		return fmt.Errorf("print: %w", err)
+		return fmt.Errorf("write output: %w", err)
 	}
 	return nil
 }
 
-// palette are the colours of Pods, by turns: those readable on dark and light.
+// palette holds the colors assigned to Pods in turn. They are readable on dark and light
+// backgrounds.
 var palette = []int{36, 33, 32, 35, 34, 96, 93, 92, 95, 94}
 
-// endLine ends a line that was printed in part.
+// endLine terminates a partly printed line.
 func (m *Merger) endLine() {
 	if m.open != "" {
-		_ = m.W.WriteByte('\n') // told by Flush
+		_ = m.W.WriteByte('\n') // Flush reports errors
 		m.open = ""
 	}
 }
 
-// print prints a line, or with more the beginning of one. A piece that follows
-// its beginning goes on where that ended, unless another has written meanwhile.
+// print prints a line or, if more is set, part of one. The next part continues the same output line
+// unless another container has written in between.
 func (m *Merger) print(message *skeinv1.LogsResponse, text []byte, more bool) {
 	key := message.GetPod() + "/" + message.GetContainer()
 	if m.open != key {
 		m.endLine()
-		m.head(message)
+		m.printPrefix(message)
 	}
 	_, _ = m.W.Write(text)
 	if m.open = key; !more {
@@ -239,14 +240,14 @@ func (m *Merger) print(message *skeinv1.LogsResponse, text []byte, more bool) {
 	}
 }
 
-// head prints what stands in front of a line.
-func (m *Merger) head(message *skeinv1.LogsResponse) {
+// printPrefix prints the label and timestamp of a line.
+func (m *Merger) printPrefix(message *skeinv1.LogsResponse) {
 	pod := m.Pods[message.GetPod()]
 	if pod == nil {
-		pod = &Source{colour: palette[len(m.Pods)%len(palette)], container: message.GetContainer()}
+		pod = &Source{color: palette[len(m.Pods)%len(palette)], container: message.GetContainer()}
 		m.Pods[message.GetPod()] = pod
 	}
-	pod.several = pod.several || pod.container != message.GetContainer()
+	pod.multiContainer = pod.multiContainer || pod.container != message.GetContainer()
 	label := ""
 	switch {
 	case m.Label == LabelNever:
@@ -256,8 +257,8 @@ func (m *Merger) head(message *skeinv1.LogsResponse) {
 		label = message.GetPod()
 	case m.Label == labelBoth:
 		label = message.GetPod() + "/" + message.GetContainer()
-	case len(m.Pods) < 2 && !pod.several:
-	case pod.several:
+	case len(m.Pods) < 2 && !pod.multiContainer:
+	case pod.multiContainer:
 		label = message.GetPod() + "/" + message.GetContainer()
 	default:
 		label = message.GetPod()
@@ -265,7 +266,7 @@ func (m *Merger) head(message *skeinv1.LogsResponse) {
 	if label != "" {
 		label = textutil.Sanitize(label) + " | "
 		if m.Color {
-			label = fmt.Sprintf("\x1b[%dm%s\x1b[0m", pod.colour, label)
+			label = fmt.Sprintf("\x1b[%dm%s\x1b[0m", pod.color, label)
 		}
 		_, _ = m.W.WriteString(label)
 	}
@@ -274,11 +275,11 @@ func (m *Merger) head(message *skeinv1.LogsResponse) {
 	}
 }
 
-// What stands in front of a line.
+// LogLabel selects the prefix of each line.
 type LogLabel int
 
 const (
-	LabelWhenSeveral LogLabel = iota // who it is, once a second one was seen
+	LabelWhenSeveral LogLabel = iota // label lines once a second source is seen
 	labelPod
 	labelContainer
 	labelBoth

@@ -10,18 +10,18 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A line without an end arrives whole, and is not held.
+// An unterminated line is printed in full without being buffered.
 func TestALineOfAHundredMegabytesArrivesWhole(t *testing.T) {
 	var out bytes.Buffer
 	m := &Merger{Session: &cmdutil.Session{}, W: bufio.NewWriter(&out), Pods: map[string]*Source{}, Lines: map[string]*Line{}}
 	piece := bytes.Repeat([]byte("0123456789abcde\x00"), 1<<10)
 	const pieces = 100 << 20 / (16 << 10)
 	for i := range pieces {
-		if err := m.take(&skeinv1.LogsResponse{Pod: "p", Container: "c", TimeUnixNano: int64(i + 1), Line: piece, Partial: true}); err != nil {
+		if err := m.handle(&skeinv1.LogsResponse{Pod: "p", Container: "c", TimeUnixNano: int64(i + 1), Line: piece, Partial: true}); err != nil {
 			t.Fatal(err)
 		}
-		if held := cap(m.Lines["p/c"].text); held > 4*longest {
-			t.Fatalf("%d bytes are held after %d pieces", held, i)
+		if buffered := cap(m.Lines["p/c"].text); buffered > 4*maxLineBytes {
+			t.Fatalf("%d bytes are buffered after %d pieces", buffered, i)
 		}
 	}
 	if err := m.finish(); err != nil {
@@ -32,21 +32,21 @@ func TestALineOfAHundredMegabytesArrivesWhole(t *testing.T) {
 	}
 }
 
-// Another's line does not end up in the middle of a long one.
+// A line from another container must not appear in the middle of a long line.
 func TestALongLineIsBrokenOnlyForAnother(t *testing.T) {
 	var out bytes.Buffer
 	m := &Merger{Session: &cmdutil.Session{}, W: bufio.NewWriter(&out), Pods: map[string]*Source{}, Lines: map[string]*Line{}, Label: labelPod}
-	long := []byte(strings.Repeat("x", longest))
-	say := func(pod string, at int64, text []byte, more bool) {
+	long := []byte(strings.Repeat("x", maxLineBytes))
+	send := func(pod string, at int64, text []byte, more bool) {
 		t.Helper()
-		if err := m.take(&skeinv1.LogsResponse{Pod: pod, Container: "c", TimeUnixNano: at, Line: text, Partial: more}); err != nil {
+		if err := m.handle(&skeinv1.LogsResponse{Pod: pod, Container: "c", TimeUnixNano: at, Line: text, Partial: more}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	say("a", 1, long, true)
-	say("a", 2, long, true)
-	say("b", 3, []byte("hello"), false)
-	say("a", 4, []byte("end"), false)
+	send("a", 1, long, true)
+	send("a", 2, long, true)
+	send("b", 3, []byte("hello"), false)
+	send("a", 4, []byte("end"), false)
 	if err := m.W.Flush(); err != nil {
 		t.Fatal(err)
 	}

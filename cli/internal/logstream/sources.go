@@ -12,14 +12,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Sources is what is known beforehand of those who write the lines of "skein logs",
-// so that the first line is labelled as all others are.
+// Sources describes the log sources that are known in advance, so that the first line is labeled
+// like all later ones.
 type Sources struct {
 	pods       bool // more than one Pod
-	containers bool // a Pod has more than one, those that prepare it included
+	containers bool // a Pod has more than one container, including init containers
 }
 
-// Label is what stands in front of each line. What is not known is left to what comes.
+// Label returns the prefix to use. If only one source is known, it defers the choice to the stream.
 func (l Sources) Label(prefix bool) LogLabel {
 	switch {
 	case l.containers && (l.pods || prefix):
@@ -32,12 +32,12 @@ func (l Sources) Label(prefix bool) LogLabel {
 	return LabelWhenSeveral
 }
 
-// FindSources asks who is meant by a request.
-func FindSources(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRequest) Sources {
+// FindSources looks up the Pods and containers that request selects.
+func FindSources(ctx context.Context, cluster *client.Cluster, request *skeinv1.LogsRequest) Sources {
 	refs, selector := request.GetObjects(), request.GetLabelSelector()
 	out := Sources{pods: len(refs) > 1}
 	for _, ref := range refs {
-		object, _, err := resource.Read(ctx, t, ref)
+		object, _, err := resource.Read(ctx, cluster, ref)
 		if err != nil {
 			return Sources{}
 		}
@@ -55,17 +55,17 @@ func FindSources(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRe
 		selector = resource.PodSelector(object)
 		if resource.LookupKind(ref.GetKind()).Name == "CronJob" {
 			out.pods = request.GetFollow() // later runs have other Pods
-			selector = runSelector(ctx, t, request.GetNamespace(), object)
+			selector = runSelector(ctx, cluster, request.GetNamespace(), object)
 		}
 	}
 	if selector != "" {
-		answer, err := t.Get(ctx, &skeinv1.GetRequest{
+		resp, err := cluster.Get(ctx, &skeinv1.GetRequest{
 			Kind: "pods", Namespace: request.GetNamespace(), LabelSelector: selector, Format: skeinv1.Format_FORMAT_JSON,
 		})
 		if err != nil {
 			return Sources{}
 		}
-		pods, err := output.SplitList(answer.GetDocument())
+		pods, err := output.SplitList(resp.GetDocument())
 		if err != nil {
 			return Sources{}
 		}
@@ -80,15 +80,15 @@ func FindSources(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRe
 	return out.only(request.GetContainer())
 }
 
-// runSelector selects the Pods of the Jobs of a CronJob, which has no selector of its own. It is
-// empty if none is known.
-func runSelector(ctx context.Context, t *client.Cluster, namespace string, cronJob map[string]any) string {
-	answer, err := t.Get(ctx, &skeinv1.GetRequest{Kind: "jobs", Namespace: namespace, Format: skeinv1.Format_FORMAT_JSON})
+// runSelector returns a selector for the Pods of a CronJob's Jobs, because a CronJob has no
+// selector of its own. It returns "" if there are no Jobs.
+func runSelector(ctx context.Context, cluster *client.Cluster, namespace string, cronJob map[string]any) string {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "jobs", Namespace: namespace, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return ""
 	}
 	var names []string
-	jobs, _ := output.SplitList(answer.GetDocument())
+	jobs, _ := output.SplitList(resp.GetDocument())
 	for _, raw := range jobs {
 		var job map[string]any
 		if json.Unmarshal(raw, &job) != nil {
@@ -106,7 +106,7 @@ func runSelector(ctx context.Context, t *client.Cluster, namespace string, cronJ
 	return "batch.kubernetes.io/job-name in (" + strings.Join(names, ",") + ")"
 }
 
-// only is what is left where one container was asked for by name.
+// only adjusts the sources for a request that names one container.
 func (l Sources) only(container string) Sources {
 	if container != "" {
 		l.containers = false
@@ -114,13 +114,13 @@ func (l Sources) only(container string) Sources {
 	return l
 }
 
-// PodAndContainer takes the second of two names for a container of the first, as kubectl does, unless
-// something that runs is called so.
-func PodAndContainer(ctx context.Context, t *client.Cluster, names []string, container string) (pods []string, in string) {
-	if len(names) != 2 || container != "" || strings.Contains(names[1], "/") || resource.Exists(ctx, t, resource.PodRef(ctx, t, t.Namespace, names[1])) {
+// PodAndContainer treats the second of two names as a container of the first, as kubectl does,
+// unless a Pod or workload has that name.
+func PodAndContainer(ctx context.Context, cluster *client.Cluster, names []string, container string) (pods []string, containerName string) {
+	if len(names) != 2 || container != "" || strings.Contains(names[1], "/") || resource.Exists(ctx, cluster, resource.PodRef(ctx, cluster, cluster.Namespace, names[1])) {
 		return names, container
 	}
-	object, _, err := resource.Read(ctx, t, resource.PodRef(ctx, t, t.Namespace, names[0]))
+	object, _, err := resource.Read(ctx, cluster, resource.PodRef(ctx, cluster, cluster.Namespace, names[0]))
 	if err != nil || !slices.Contains(resource.ObjectContainers(object), names[1]) {
 		return names, container
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// cronRuns answers as a cluster with a CronJob, some Jobs of it and one of another, each with one Pod.
+// cronRuns is a fake cluster with a CronJob, its Jobs and one unrelated Job. Each Job has one Pod.
 type cronRuns struct {
 	skeinv1connect.ClusterServiceClient
 	jobs []string
@@ -43,9 +43,9 @@ func TestTheRunsOfACronJobAreLabelledFromTheFirstLine(t *testing.T) {
 		follow bool
 		want   LogLabel
 	}{
-		"one run":          {[]string{"backup-1"}, false, LabelWhenSeveral},
-		"three runs":       {[]string{"backup-1", "backup-2", "backup-3"}, false, labelPod},
-		"runs yet to come": {[]string{"backup-1"}, true, labelPod},
+		"one run":     {[]string{"backup-1"}, false, LabelWhenSeveral},
+		"three runs":  {[]string{"backup-1", "backup-2", "backup-3"}, false, labelPod},
+		"future runs": {[]string{"backup-1"}, true, labelPod},
 	} {
 		c := &client.Cluster{ClusterServiceClient: cronRuns{jobs: tt.jobs}}
 		request := &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "cj", Name: "backup"}}, Follow: tt.follow}

@@ -19,30 +19,30 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// startPoll is how often "logs -f" looks whether a container has started.
+// startPoll is how often "logs -f" checks whether a container has started.
 const startPoll = time.Second
 
-// Follow prints the output of containers. Where none has started yet it says why, and with -f
-// waits for that.
+// Follow prints container logs. If no container has started yet, it reports why and, with -f, waits
+// for one.
 func Follow(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, merged *Merger, request *skeinv1.LogsRequest) error {
-	told := ""
+	lastMessage := ""
 	for {
 		err := merged.Follow(ctx, cluster, request)
 		if len(merged.Lines) > 0 || request.GetPrevious() || err != nil && connect.CodeOf(err) != connect.CodeNotFound {
 			return err
 		}
-		pod, waits := notStarted(ctx, cluster, request)
+		pod, message := notStarted(ctx, cluster, request)
 		switch {
-		case waits == "" && told == "":
+		case message == "" && lastMessage == "":
 			return err
-		case waits == "": // it has started since its output was asked for
-			told = ""
+		case message == "": // it started after the logs were requested
+			lastMessage = ""
 			continue
 		case !request.GetFollow():
-			return clierr.Failed("see why with \"skein explain pod/"+pod+"\", or wait for it with -f", "%s", waits)
-		case waits != told:
-			fmt.Fprintln(s.Stderr, textutil.Sanitize(waits))
-			told = waits
+			return clierr.Failed("see why with \"skein explain pod/"+pod+"\", or wait for it with -f", "%s", message)
+		case message != lastMessage:
+			fmt.Fprintln(s.Stderr, textutil.Sanitize(message))
+			lastMessage = message
 		}
 		if !client.Sleep(ctx, startPoll) {
 			return ctx.Err()
@@ -50,28 +50,28 @@ func Follow(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, me
 	}
 }
 
-// notStarted says of the first Pod that is meant what its container waits for. It says nothing if a
-// container has started in any of them, or none ever will.
-func notStarted(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRequest) (pod, waits string) {
-	for _, object := range podsMeant(ctx, t, request) {
+// notStarted returns the first selected Pod and why its container is waiting. It returns empty
+// strings if a container has started in any of the Pods, or never will.
+func notStarted(ctx context.Context, cluster *client.Cluster, request *skeinv1.LogsRequest) (pod, message string) {
+	for _, object := range selectedPods(ctx, cluster, request) {
 		name, _ := output.Field(object, "metadata", "name").(string)
 		reason := waitingToStart(object, request.GetContainer())
 		if reason == "" {
 			return "", ""
 		}
-		if waits == "" {
-			pod, waits = name, reason
+		if message == "" {
+			pod, message = name, reason
 		}
 	}
-	return pod, waits
+	return pod, message
 }
 
-// podsMeant are the Pods of which a request wants the output, as far as they can be read.
-func podsMeant(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRequest) []map[string]any {
+// selectedPods returns the Pods that request selects, skipping any that cannot be read.
+func selectedPods(ctx context.Context, cluster *client.Cluster, request *skeinv1.LogsRequest) []map[string]any {
 	var pods []map[string]any
 	selectors := []string{request.GetLabelSelector()}
 	for _, ref := range request.GetObjects() {
-		object, _, err := resource.Read(ctx, t, ref)
+		object, _, err := resource.Read(ctx, cluster, ref)
 		switch {
 		case err != nil:
 		case resource.LookupKind(ref.GetKind()).Name == "Pod":
@@ -81,11 +81,11 @@ func podsMeant(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRequ
 		}
 	}
 	for _, selector := range slices.DeleteFunc(selectors, func(text string) bool { return text == "" }) {
-		answer, err := t.Get(ctx, &skeinv1.GetRequest{Kind: "pods", Namespace: request.GetNamespace(), LabelSelector: selector, Format: skeinv1.Format_FORMAT_JSON})
+		resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "pods", Namespace: request.GetNamespace(), LabelSelector: selector, Format: skeinv1.Format_FORMAT_JSON})
 		if err != nil {
 			continue
 		}
-		objects, _ := output.SplitList(answer.GetDocument())
+		objects, _ := output.SplitList(resp.GetDocument())
 		for _, raw := range objects {
 			var pod map[string]any
 			if json.Unmarshal(raw, &pod) == nil {
@@ -96,8 +96,8 @@ func podsMeant(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRequ
 	return pods
 }
 
-// waitingToStart says what a container of a Pod, the first without a name, waits for, "" if it has
-// started or the Pod has ended.
+// waitingToStart returns why a Pod's container is waiting, or "" if it has started or the Pod has
+// finished. If container is empty, it uses the first one that is waiting.
 func waitingToStart(pod map[string]any, container string) string {
 	if phase := output.Field(pod, "status", "phase"); phase != nil && phase != "Pending" && phase != "Running" {
 		return ""
@@ -113,8 +113,8 @@ func waitingToStart(pod map[string]any, container string) string {
 			if output.Field(status, "state", "running") != nil || output.Field(status, "state", "terminated") != nil || output.Field(status, "lastState", "terminated") != nil {
 				return ""
 			}
-			if why, _ := output.Field(status, "state", "waiting", "reason").(string); why != "" && why != "PodInitializing" {
-				reason = why
+			if waitReason, _ := output.Field(status, "state", "waiting", "reason").(string); waitReason != "" && waitReason != "PodInitializing" {
+				reason = waitReason
 				container = cmp.Or(container, fmt.Sprint(output.Field(status, "name")))
 			}
 		}
