@@ -15,7 +15,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Apply sends a manifest, tells what it did and waits.
+// Apply sends a manifest, prints the results and waits for the objects.
 func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest *Manifest, request *skeinv1.ApplyRequest) error {
 	wait, err := wait.New(s, c, cluster)
 	if err != nil {
@@ -37,12 +37,12 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest
 	if request.GetDryRun() {
 		note = " (dry run)"
 	}
-	var there, gone []*skeinv1.Applied
+	var present, pruned []*skeinv1.Applied
 	for _, applied := range response.GetApplied() {
 		if applied.GetAction() == "pruned" {
-			gone = append(gone, applied)
+			pruned = append(pruned, applied)
 		} else if !manifest.Excused[resource.FormatRef(applied.GetObject())] {
-			there = append(there, applied)
+			present = append(present, applied)
 		}
 		if manifest.Warned[resource.FormatRef(applied.GetObject())] && applied.GetAction() == "unchanged" {
 			continue
@@ -52,7 +52,7 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest
 		}
 	}
 	if request.GetPruneSelector() != "" && !response.GetHeeded() {
-		fmt.Fprintln(s.Stderr, "warning: the leader has an older build, which prunes nothing")
+		fmt.Fprintln(s.Stderr, "warning: the leader runs an older version that does not support pruning")
 	}
 	if request.GetDryRun() {
 		for _, text := range response.GetNotes() {
@@ -62,11 +62,11 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest
 		}
 		return nil
 	}
-	return clierr.Join([]error{listing.PrintChanged(s, c, cluster), wait.All(c.Context, there, false), wait.All(c.Context, gone, true)})
+	return clierr.Join([]error{listing.PrintChanged(s, c, cluster), wait.All(c.Context, present, false), wait.All(c.Context, pruned, true)})
 }
 
-// WarnOnce tells what the server says of a manifest, but for what was told of another part of the
-// same project.
+// WarnOnce prints the server's warnings, except those already printed for another part of the same
+// project.
 func WarnOnce(s *cmdutil.Session, m *Manifest, warnings []string) {
 	for _, text := range m.LocateAll(warnings) {
 		if m.Warned[text] {
@@ -79,12 +79,12 @@ func WarnOnce(s *cmdutil.Session, m *Manifest, warnings []string) {
 	}
 }
 
-// DeleteError is what could not be deleted. One of several that is refused is no wrong
-// command line.
+// DeleteError returns an error for each object that could not be deleted. A rejected object is
+// reported as a failure, not as a usage error.
 func DeleteError(response *skeinv1.DeleteResponse, manifest *Manifest) []error {
 	var failures []error
-	for _, one := range response.GetFailures() {
-		f := &clierr.Failure{Message: one.GetMessage(), Hint: one.GetInfo().GetHint(), Code: int(one.GetInfo().GetExitCode())}
+	for _, failure := range response.GetFailures() {
+		f := &clierr.Failure{Message: failure.GetMessage(), Hint: failure.GetInfo().GetHint(), Code: int(failure.GetInfo().GetExitCode())}
 		if manifest != nil {
 			f.Message = manifest.LocateText(f.Message)
 		}

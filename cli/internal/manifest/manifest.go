@@ -23,41 +23,41 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 )
 
-// A Manifest is what goes to the server. Several files are sent as one, so that
-// all of them are applied or none; parts remembers which line began which.
+// Manifest is the input sent to the server. Several files are concatenated so that they are applied
+// atomically; Parts records where each one starts.
 type Manifest struct {
 	Data  []byte
 	Name  string
 	Parts []Part
 
-	// Of a Compose file alone: what it became, and which objects and warnings have been told of.
+	// Only for a Compose file: the conversion result, and the objects and warnings already printed.
 	Project   *compose.Manifest
 	Documents []compose.Document
 	Warned    map[string]bool
-	Excused   map[string]bool // optional dependencies that have failed, which apply does not wait for
+	Excused   map[string]bool // failed optional dependencies, which apply does not wait for
 }
 
 type Part struct {
-	Name string // of a project: the one line that it was made of
-	Line int    // of its first line in the whole, from 1
+	Name string // file name; for a project, the source file and line
+	Line int    // first line in Data, counting from 1
 }
 
-// MultiFileName stands for the name of a manifest made of several files; errors
-// come back with it in front of the line.
+// MultiFileName is the name of a manifest that combines several files. Server errors use it before
+// the line number.
 const MultiFileName = "manifests"
 
-var severalLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?:` + MultiFileName + `:|, first on line )(\d+)`) })
+var multiFileLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?:` + MultiFileName + `:|, first on line )(\d+)`) })
 
-// FileLines are the lines on which the parts begin.
+// FileLines returns the line on which each part starts.
 func (m *Manifest) FileLines() []int32 {
 	var lines []int32
 	for _, p := range m.Parts {
-		lines = append(lines, int32(p.Line)) //nolint:gosec // a manifest has no more lines than bytes, which are few
+		lines = append(lines, int32(p.Line)) //nolint:gosec // bounded by the manifest size limit
 	}
 	return lines
 }
 
-// Locate puts the file and line of a part back into what the server says.
+// Locate rewrites the positions in a server error to refer to the original files.
 func (m *Manifest) Locate(err error) error {
 	if len(m.Parts) < 2 {
 		return err
@@ -68,30 +68,30 @@ func (m *Manifest) Locate(err error) error {
 	}
 	f.Message = m.LocateText(f.Message)
 	if m.Project != nil {
-		f.Hint = strings.ReplaceAll(f.Hint, "leave spec.replicas out of the manifest", "leave deploy.replicas out of the Compose file")
+		f.Hint = strings.ReplaceAll(f.Hint, "leave spec.replicas out of the manifest", "omit deploy.replicas from the Compose file")
 	}
 	return &f
 }
 
-// LocateText is what the server says, with the file and line of a part.
+// LocateText rewrites the positions in a server message to refer to the original files.
 func (m *Manifest) LocateText(text string) string {
 	if len(m.Parts) < 2 {
 		return text
 	}
-	return severalLine().ReplaceAllStringFunc(text, func(found string) string {
-		line, _ := strconv.Atoi(severalLine().FindStringSubmatch(found)[1])
+	return multiFileLine().ReplaceAllStringFunc(text, func(found string) string {
+		line, _ := strconv.Atoi(multiFileLine().FindStringSubmatch(found)[1])
 		for _, p := range slices.Backward(m.Parts) {
 			if line < p.Line {
 				continue
 			}
-			at := fmt.Sprintf("%s:%d", p.Name, line-p.Line+1)
+			position := fmt.Sprintf("%s:%d", p.Name, line-p.Line+1)
 			if m.Project != nil {
-				at = p.Name
+				position = p.Name
 			}
 			if strings.HasPrefix(found, ",") {
-				return ", first at " + at
+				return ", first at " + position
 			}
-			return at
+			return position
 		}
 		return found
 	})
@@ -105,7 +105,8 @@ func (m *Manifest) LocateAll(texts []string) []string {
 	return out
 }
 
-// SplitNames takes apart "a.yaml,b.yaml", unless a file is so called.
+// SplitNames splits comma-separated names such as "a.yaml,b.yaml", unless a file has that exact
+// name.
 func SplitNames(names []string) []string {
 	var out []string
 	for _, name := range names {
@@ -118,8 +119,8 @@ func SplitNames(names []string) []string {
 	return out
 }
 
-// maxManifest is what a server takes at once, in bytes. To send it more would be
-// in vain, and a pipe may have no end.
+// maxManifest is the server's size limit in bytes. Reading more would be pointless, and a pipe may
+// be unbounded.
 const maxManifest = 4 << 20
 
 // ReadFile reads a file, standard input or a URL, as UTF-8.
@@ -127,9 +128,9 @@ func ReadFile(ctx context.Context, s *cmdutil.Session, name string) ([]byte, err
 	if IsURL(name) {
 		return fetch(ctx, name)
 	}
-	from, said := s.Stdin, "stdin"
+	from, displayName := s.Stdin, "stdin"
 	if name != "-" {
-		said = name
+		displayName = name
 		file, err := os.Open(name)
 		if err != nil {
 			return nil, clierr.Unreadable(err)
@@ -137,18 +138,18 @@ func ReadFile(ctx context.Context, s *cmdutil.Session, name string) ([]byte, err
 		defer file.Close()
 		from = file
 	}
-	return readText(from, said)
+	return readText(from, displayName)
 }
 
-// readText reads a text as people and their editors save it: PowerShell's ">" and
-// Notepad's "Unicode" write UTF-16, others a byte-order mark.
-func readText(from io.Reader, said string) ([]byte, error) {
+// readText reads text and converts it to UTF-8. PowerShell's ">" and Notepad's "Unicode" write
+// UTF-16, and other editors add a byte-order mark.
+func readText(from io.Reader, displayName string) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(from, maxManifest+1))
 	if err != nil {
 		return nil, clierr.Unreadable(err)
 	}
 	if len(data) > maxManifest {
-		return nil, clierr.Usage("apply it in parts", "%s is larger than %d MB", said, maxManifest>>20)
+		return nil, clierr.Usage("split it into smaller files", "%s is larger than %d MB", displayName, maxManifest>>20)
 	}
 	return compose.ToUTF8(data), nil
 }
@@ -164,7 +165,7 @@ func Files(c *cli.Context, name string) ([]string, error) {
 	if !info.IsDir() {
 		return []string{name}, nil
 	}
-	if err := otherTool(name); err != nil {
+	if err := rejectTemplates(name); err != nil {
 		return nil, err
 	}
 	if found := ComposeOptions(c, name).Find(); len(found) > 0 {
@@ -196,32 +197,31 @@ func Files(c *cli.Context, name string) ([]string, error) {
 	return files, nil
 }
 
-// otherTool refuses a folder that only makes manifests when another program has
-// worked on it.
-func otherTool(folder string) error {
-	kustomize := fmt.Sprintf("kubectl kustomize %[1]s | skein apply -f -, or kustomize build %[1]s", folder)
-	for _, tool := range []struct{ file, what, run string }{
-		{"kustomization.yaml", "is for kustomize", kustomize},
-		{"kustomization.yml", "is for kustomize", kustomize},
-		{"Kustomization", "is for kustomize", kustomize},
-		{"Chart.yaml", "is a chart of Helm", "helm template NAME " + folder},
+// rejectTemplates rejects a Kustomize or Helm directory, which must be rendered first.
+func rejectTemplates(dir string) error {
+	kustomize := fmt.Sprintf("kubectl kustomize %[1]s | skein apply -f -, or kustomize build %[1]s", dir)
+	for _, tool := range []struct{ file, description, run string }{
+		{"kustomization.yaml", "is a Kustomize directory", kustomize},
+		{"kustomization.yml", "is a Kustomize directory", kustomize},
+		{"Kustomization", "is a Kustomize directory", kustomize},
+		{"Chart.yaml", "is a Helm chart", "helm template NAME " + dir},
 	} {
-		if _, err := os.Stat(filepath.Join(folder, tool.file)); err == nil {
-			return clierr.Usage(tool.run+" | skein apply -f -", "%s %s (it has a %s): what that makes of it can be applied", folder, tool.what, tool.file)
+		if _, err := os.Stat(filepath.Join(dir, tool.file)); err == nil {
+			return clierr.Usage(tool.run+" | skein apply -f -", "%s %s (it has a %s) and must be rendered before it can be applied", dir, tool.description, tool.file)
 		}
 	}
 	return nil
 }
 
-// ComposeOptions are how the Compose files of a folder are found and read.
-func ComposeOptions(c *cli.Context, folder string) compose.Options {
-	return compose.Options{Folder: folder, Profiles: c.StringSlice("profile"), Environ: os.Environ(), EnvFiles: c.StringSlice("env-file"), Root: "/"}
+// ComposeOptions returns the options for finding and reading the Compose files in dir.
+func ComposeOptions(c *cli.Context, dir string) compose.Options {
+	return compose.Options{Folder: dir, Profiles: c.StringSlice("profile"), Environ: os.Environ(), EnvFiles: c.StringSlice("env-file"), Root: "/"}
 }
 
-// Print prints what run would send.
+// Print prints a manifest instead of sending it.
 func Print(s *cmdutil.Session, c *cli.Context, document []byte, format string) error {
 	if !c.Bool("dry-run") {
-		return clierr.Usage("add --dry-run", "-o %s prints the manifest and runs nothing", format)
+		return clierr.Usage("add --dry-run", "-o %s only prints the manifest and requires --dry-run", format)
 	}
 	var err error
 	switch format {
@@ -230,7 +230,7 @@ func Print(s *cmdutil.Session, c *cli.Context, document []byte, format string) e
 	case "yaml":
 		document, err = output.ToYAML(document)
 	default:
-		return clierr.Usage("", "there is no output format %q here: want yaml or json", format)
+		return clierr.Usage("", "unsupported output format %q: use yaml or json", format)
 	}
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A header is what a manifest says of which object it is about.
+// header holds the fields that identify an object in a manifest.
 type header struct {
 	Kind     string `yaml:"kind"`
 	Metadata struct {
@@ -28,53 +28,52 @@ type header struct {
 
 var yamlLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^yaml: line (\d+): `) })
 
-// Refs returns the objects that a manifest names. What else it says of them is not
-// looked at.
+// Refs returns the objects in a manifest, ignoring all fields except their identity.
 func Refs(s *cmdutil.Session, m *Manifest, namespace string) ([]*skeinv1.ObjectRef, error) {
 	var refs []*skeinv1.ObjectRef
-	text := bytes.ReplaceAll(m.Data, []byte("\n\ufeff"), []byte("\n---\n")) // another file was joined to the first
+	text := bytes.ReplaceAll(m.Data, []byte("\n\ufeff"), []byte("\n---\n")) // a byte-order mark starts a concatenated file
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for {
 		var (
-			one      header
+			top      header
 			document yaml.Node
 		)
 		err := decoder.Decode(&document)
 		if err == nil {
 			dropRepeatedKeys(&document)
-			err = document.Decode(&one)
+			err = document.Decode(&top)
 		}
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
 			text := m.Name + ": " + err.Error()
-			if at := yamlLine().FindStringSubmatch(err.Error()); at != nil {
-				text = m.Name + ":" + at[1] + ": " + err.Error()[len(at[0]):]
+			if match := yamlLine().FindStringSubmatch(err.Error()); match != nil {
+				text = m.Name + ":" + match[1] + ": " + err.Error()[len(match[0]):]
 			}
-			return nil, clierr.Usage("\"skein apply --dry-run\" of the same file says more", "%s", m.LocateText(text))
+			return nil, clierr.Usage(`run "skein apply --dry-run" on the same file for details`, "%s", m.LocateText(text))
 		}
-		objects := one.Items
-		if objects == nil && one.Kind != "" {
-			objects = []header{one}
+		objects := top.Items
+		if objects == nil && top.Kind != "" {
+			objects = []header{top}
 		}
 		for _, object := range objects {
 			if object.Kind == "" || object.Metadata.Name == "" {
-				return nil, clierr.Usage("", "%s: an object has no kind or no name", m.Name)
+				return nil, clierr.Usage("", "%s: an object is missing its kind or name", m.Name)
 			}
 			ref := &skeinv1.ObjectRef{Kind: resource.LookupKind(object.Kind).Names[0], Namespace: object.Metadata.Namespace, Name: object.Metadata.Name}
 			if ref.GetNamespace() == "" {
 				ref.Namespace = namespace
 			}
 			if s.NamespaceSet && ref.GetNamespace() != namespace && !resource.LookupKind(object.Kind).ClusterScoped {
-				return nil, clierr.Usage("leave -n out: the object is meant for the namespace that it names",
-					"%s is in the namespace %s, not in %s", resource.FormatRef(ref), ref.GetNamespace(), namespace)
+				return nil, clierr.Usage("omit -n to use the namespace in the manifest",
+					"%s is in namespace %s, not %s", resource.FormatRef(ref), ref.GetNamespace(), namespace)
 			}
 			refs = append(refs, ref)
 		}
 	}
 	if len(refs) == 0 {
-		return nil, clierr.Usage("", "%s holds no object", m.Name)
+		return nil, clierr.Usage("", "%s contains no objects", m.Name)
 	}
 	return refs, nil
 }
