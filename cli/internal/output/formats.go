@@ -17,14 +17,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// What -o of lists takes, in an error and its hint.
+// The error text and hint for an unknown -o format.
 const (
-	formatWords  = "wide, json, yaml or name"
-	formatShapes = "or what you want to see of them: -o jsonpath=TEMPLATE, -o go-template=TEMPLATE, -o custom-columns=NAME:PATH,…"
+	basicFormats     = "wide, json, yaml or name"
+	customFormatHint = "to select fields, use -o jsonpath=TEMPLATE, -o go-template=TEMPLATE or -o custom-columns=NAME:PATH,…"
 )
 
-// shapes are the formats that say what to print.
-var shapes = []string{"jsonpath", "jsonpath-as-json", "go-template", "template", "custom-columns"}
+// customFormats are the formats that take a template or column list.
+var customFormats = []string{"jsonpath", "jsonpath-as-json", "go-template", "template", "custom-columns"}
 
 var Formats = map[string]skeinv1.Format{
 	"":     skeinv1.Format_FORMAT_UNSPECIFIED,
@@ -34,17 +34,16 @@ var Formats = map[string]skeinv1.Format{
 	"name": skeinv1.Format_FORMAT_NAME,
 }
 
-// A CustomFormat is what a person makes of objects themselves: text by a template, or
-// columns of their own.
+// CustomFormat is a user-defined output format: a template or a set of columns.
 type CustomFormat struct {
-	kind     string // as -o names it
+	kind     string // format name given to -o
 	template interface {
 		Execute(w io.Writer, object any) error
 	}
-	Columns []ShapeColumn // of custom-columns=
+	Columns []ShapeColumn // for custom-columns
 }
 
-// ColumnsOrNil is nil where there is no shape.
+// ColumnsOrNil returns the custom columns, or nil if s is nil.
 func (s *CustomFormat) ColumnsOrNil() []ShapeColumn {
 	if s == nil {
 		return nil
@@ -57,45 +56,45 @@ type ShapeColumn struct {
 	path *jsonpath.JSONPath
 }
 
-// ParseFormat reads -o. A shape is made from the JSON of objects.
+// ParseFormat parses -o. Custom formats are rendered from the objects' JSON.
 func ParseFormat(output string) (skeinv1.Format, *CustomFormat, error) {
 	if format, ok := Formats[output]; ok {
 		return format, nil, nil
 	}
-	kind, text, given := strings.Cut(output, "=")
-	if from, ok := strings.CutSuffix(kind, "-file"); ok && given {
+	kind, text, hasValue := strings.Cut(output, "=")
+	if from, ok := strings.CutSuffix(kind, "-file"); ok && hasValue {
 		data, err := os.ReadFile(text)
 		if err != nil {
 			return 0, nil, clierr.Unreadable(err)
 		}
 		kind, text = from, string(data)
 		if kind == "custom-columns" {
-			text = columnsOfFile(text)
+			text = parseColumnsFile(text)
 		}
 	}
-	made := &CustomFormat{kind: kind}
+	custom := &CustomFormat{kind: kind}
 	var err error
 	switch {
-	case (kind == "jsonpath" || kind == "jsonpath-as-json") && given:
+	case (kind == "jsonpath" || kind == "jsonpath-as-json") && hasValue:
 		var path *jsonpath.JSONPath
 		if path, err = ParsePath("-o "+kind, text); err == nil {
 			path.EnableJSONOutput(kind == "jsonpath-as-json")
 		}
-		made.template = path
-	case (kind == "go-template" || kind == "template") && given:
-		made.template, err = parseGoTemplate(text)
-	case kind == "custom-columns" && given:
-		made.Columns, err = parseColumns(text)
-	case slices.Contains(shapes, strings.TrimSuffix(kind, "-file")):
-		err = clierr.Usage("skein get pods -o jsonpath='{.items[*].metadata.name}'; -o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName", "-o %s needs to be told what to print", kind)
+		custom.template = path
+	case (kind == "go-template" || kind == "template") && hasValue:
+		custom.template, err = parseGoTemplate(text)
+	case kind == "custom-columns" && hasValue:
+		custom.Columns, err = parseColumns(text)
+	case slices.Contains(customFormats, strings.TrimSuffix(kind, "-file")):
+		err = clierr.Usage("skein get pods -o jsonpath='{.items[*].metadata.name}'; -o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName", "-o %s requires a template or column list", kind)
 	default:
-		err = clierr.Usage(formatShapes, "there is no output format %q: want %s", output, formatWords)
+		err = clierr.Usage(customFormatHint, "unknown output format %q: use %s", output, basicFormats)
 	}
-	return skeinv1.Format_FORMAT_JSON, made, err
+	return skeinv1.Format_FORMAT_JSON, custom, err
 }
 
-// columnsOfFile reads a line of names over a line of paths.
-func columnsOfFile(text string) string {
+// parseColumnsFile converts a line of names and a line of paths to NAME:PATH,… form.
+func parseColumnsFile(text string) string {
 	names, paths, _ := strings.Cut(strings.TrimSpace(text), "\n")
 	all := strings.Fields(paths)
 	var columns []string
@@ -113,8 +112,8 @@ func parseColumns(text string) ([]ShapeColumn, error) {
 	var columns []ShapeColumn
 	for part := range strings.SplitSeq(text, ",") {
 		name, path, _ := strings.Cut(part, ":")
-		if path == "" { // without a name the column has an empty header
-			return nil, clierr.Usage("", "-o custom-columns: %q: want NAME:PATH, such as NODE:.spec.nodeName", part)
+		if path == "" { // an empty name is allowed and gives an empty header
+			return nil, clierr.Usage("", "-o custom-columns: %q: expected NAME:PATH, such as NODE:.spec.nodeName", part)
 		}
 		parsed, err := ParseRelaxedPath("-o custom-columns", path)
 		if err != nil {
@@ -125,7 +124,7 @@ func parseColumns(text string) ([]ShapeColumn, error) {
 	return columns, nil
 }
 
-// ParseRelaxedPath takes a path as kubectl does: .metadata.name, metadata.name or
+// ParseRelaxedPath parses a path in any form that kubectl accepts: .metadata.name, metadata.name or
 // {.metadata.name}.
 func ParseRelaxedPath(flag, path string) (*jsonpath.JSONPath, error) {
 	path = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(path), "{"), "}")
@@ -135,12 +134,12 @@ func ParseRelaxedPath(flag, path string) (*jsonpath.JSONPath, error) {
 func ParsePath(flag, text string) (*jsonpath.JSONPath, error) {
 	path := jsonpath.New(flag).AllowMissingKeys(true)
 	if err := path.Parse(text); err != nil {
-		return nil, clierr.Usage("a path is written like {.metadata.name}, of each of several {.items[*].metadata.name}", "%s %q: %s", flag, text, err)
+		return nil, clierr.Usage("for example, {.metadata.name}, or {.items[*].metadata.name} for a list", "%s %q: %s", flag, text, err)
 	}
 	return path, nil
 }
 
-// Render fills in the template, which sees one object, or a List.
+// Render executes the template on an object or a List.
 func (s *CustomFormat) Render(document []byte) ([]byte, error) {
 	object, err := DecodeJSON(document)
 	if err != nil {
@@ -153,7 +152,7 @@ func (s *CustomFormat) Render(document []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// Rows are the person's own columns of each object.
+// Rows returns the custom column values of each object.
 func (s *CustomFormat) Rows(objects []json.RawMessage) ([][]string, error) {
 	var rows [][]string
 	for _, raw := range objects {
@@ -174,15 +173,15 @@ func (s *CustomFormat) Rows(objects []json.RawMessage) ([][]string, error) {
 	return rows, nil
 }
 
-// ValuesAt are those that a path leads to, none if there is nothing.
+// ValuesAt returns the values that path selects in object, if any.
 func ValuesAt(path *jsonpath.JSONPath, object any) ([]reflect.Value, error) {
 	found, err := path.FindResults(object)
 	if err != nil {
 		return nil, err
 	}
 	var values []reflect.Value
-	for _, some := range found {
-		values = append(values, some...)
+	for _, results := range found {
+		values = append(values, results...)
 	}
 	return values, nil
 }
@@ -201,48 +200,48 @@ func FormatCell(path *jsonpath.JSONPath, values []reflect.Value) string {
 	return strings.Join(texts, ",")
 }
 
-// DecodeJSON reads JSON; whole numbers stay whole, else a large one is printed as 1e+06.
+// DecodeJSON decodes JSON and keeps integers as int64, so that large ones do not print as 1e+06.
 func DecodeJSON(document []byte) (any, error) {
 	decoder := json.NewDecoder(bytes.NewReader(document))
 	decoder.UseNumber()
 	var value any
 	if err := decoder.Decode(&value); err != nil {
-		return nil, fmt.Errorf("read the answer: %w", err)
+		return nil, fmt.Errorf("decode response: %w", err)
 	}
-	return numbers(value), nil
+	return convertNumbers(value), nil
 }
 
-func numbers(value any) any {
+func convertNumbers(value any) any {
 	switch v := value.(type) {
 	case map[string]any:
 		for name, field := range v {
-			v[name] = numbers(field)
+			v[name] = convertNumbers(field)
 		}
 	case []any:
 		for i, item := range v {
-			v[i] = numbers(item)
+			v[i] = convertNumbers(item)
 		}
 	case json.Number:
 		if n, err := v.Int64(); err == nil {
 			return n
 		}
-		f, _ := v.Float64() // of JSON, so it is one
+		f, _ := v.Float64() // a JSON number is always a valid float
 		return f
 	}
 	return value
 }
 
-// SplitList takes a document apart: a List is its items.
+// SplitList returns the items of a List, or else the document itself.
 func SplitList(document []byte) ([]json.RawMessage, error) {
-	var one struct {
+	var list struct {
 		Kind  string            `json:"kind"`
 		Items []json.RawMessage `json:"items"`
 	}
-	if err := json.Unmarshal(document, &one); err != nil {
-		return nil, fmt.Errorf("read the answer: %w", err)
+	if err := json.Unmarshal(document, &list); err != nil {
+		return nil, fmt.Errorf("decode response: %w", err)
 	}
-	if one.Kind == "List" {
-		return one.Items, nil
+	if list.Kind == "List" {
+		return list.Items, nil
 	}
 	return []json.RawMessage{document}, nil
 }

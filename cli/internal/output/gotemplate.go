@@ -10,11 +10,10 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
 
-// A goTemplate fills in a text/template as kubectl does: it sees the JSON of an object, or of
-// a List.
+// goTemplate executes a text/template as kubectl does, on the JSON of an object or List.
 type goTemplate struct{ parsed *template.Template }
 
-// templateFunctions are those that kubectl has beside text/template's own.
+// templateFunctions are the functions that kubectl adds to text/template.
 var templateFunctions = template.FuncMap{
 	"base64decode": func(text string) (string, error) {
 		data, err := base64.StdEncoding.DecodeString(text)
@@ -25,18 +24,18 @@ var templateFunctions = template.FuncMap{
 	},
 	"exists": func(value any, path ...any) bool {
 		for _, step := range path {
-			switch at := step.(type) {
+			switch key := step.(type) {
 			case string:
 				object, _ := value.(map[string]any)
-				if value = object[at]; value == nil {
+				if value = object[key]; value == nil {
 					return false
 				}
 			case int:
 				list, _ := value.([]any)
-				if at < 0 || at >= len(list) {
+				if key < 0 || key >= len(list) {
 					return false
 				}
-				value = list[at]
+				value = list[key]
 			default:
 				return false
 			}
@@ -48,7 +47,7 @@ var templateFunctions = template.FuncMap{
 func parseGoTemplate(text string) (goTemplate, error) {
 	parsed, err := template.New("output").Funcs(templateFunctions).Parse(text)
 	if err != nil {
-		return goTemplate{}, clierr.Usage(`a template is written like {{range .items}}{{.metadata.name}}{{"\n"}}{{end}}`, "-o go-template: %s", err)
+		return goTemplate{}, clierr.Usage(`for example, {{range .items}}{{.metadata.name}}{{"\n"}}{{end}}`, "-o go-template: %s", err)
 	}
 	return goTemplate{parsed}, nil
 }
@@ -57,8 +56,8 @@ func (t goTemplate) Execute(w io.Writer, object any) error {
 	return t.parsed.Execute(w, floats(object))
 }
 
-// A float is a number as templates of kubectl know them, for printf "%.0f" and gt .x 2.0. Alone
-// it prints in full, where kubectl writes 1.2e+07.
+// float is a template number. Like kubectl's, it works with printf "%.0f" and gt .x 2.0, but by
+// default it prints in full instead of as 1.2e+07.
 type float float64
 
 func (f float) String() string { return strconv.FormatFloat(float64(f), 'f', -1, 64) }

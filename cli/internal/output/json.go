@@ -18,7 +18,7 @@ func IndentJSON(raw []byte) ([]byte, error) {
 	return append(data, '\n'), nil
 }
 
-// ToYAML writes JSON as YAML, its keys in their order.
+// ToYAML converts JSON to YAML, preserving the order of keys.
 func ToYAML(document []byte) ([]byte, error) {
 	var node yaml.Node
 	if err := yaml.Unmarshal(document, &node); err != nil {
@@ -34,8 +34,7 @@ func ToYAML(document []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// blockStyle drops JSON's brackets, and quotes where the text stays text
-// without them.
+// blockStyle switches to block style and drops quotes that are not needed.
 func blockStyle(node *yaml.Node) {
 	node.Style = 0
 	for _, child := range node.Content {
@@ -43,7 +42,7 @@ func blockStyle(node *yaml.Node) {
 	}
 }
 
-// Field walks down maps; nil where there is nothing.
+// Field returns the value at path in nested maps, or nil if there is none.
 func Field(value any, path ...string) any {
 	for _, name := range path {
 		object, _ := value.(map[string]any)

@@ -13,8 +13,9 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
 
-// SortObjects sorts JSON objects by what a path leads to: numbers by their size, texts so
-// that web-2 comes before web-10. What lacks it comes first. It reports whether any has it.
+// SortObjects sorts JSON objects by the value at path. Numbers sort numerically, and strings
+// naturally, so that web-2 precedes web-10. Objects without the value come first. It reports
+// whether any object has the value.
 func SortObjects(objects []json.RawMessage, path *jsonpath.JSONPath) (known bool, err error) {
 	type keyed struct {
 		raw json.RawMessage
@@ -34,37 +35,37 @@ func SortObjects(objects []json.RawMessage, path *jsonpath.JSONPath) (known bool
 		known = known || all[i].key != nil
 	}
 	slices.SortStableFunc(all, func(a, b keyed) int { return compare(a.key, b.key) })
-	for i, one := range all {
-		objects[i] = one.raw
+	for i, item := range all {
+		objects[i] = item.raw
 	}
 	return known, nil
 }
 
-// SortKey is nil, a float64 or something to compare as text.
+// SortKey returns nil, a float64, or a value to compare as text.
 func SortKey(values []reflect.Value) any {
 	if len(values) == 0 || !values[0].IsValid() || !values[0].CanInterface() {
 		return nil
 	}
 	value := values[0].Interface()
-	if n, whole := value.(int64); whole {
+	if n, isInt := value.(int64); isInt {
 		return float64(n)
 	}
 	return value
 }
 
-// compare puts nothing before numbers, and numbers before texts.
+// compare orders nil before numbers, and numbers before strings.
 func compare(a, b any) int {
-	x, isNumber := a.(float64)
-	y, areNumbers := b.(float64)
+	x, aIsNumber := a.(float64)
+	y, bIsNumber := b.(float64)
 	switch {
 	case a == nil || b == nil:
 		return cmp.Compare(rank(a), rank(b))
-	case isNumber && areNumbers:
+	case aIsNumber && bIsNumber:
 		return cmp.Compare(x, y)
-	case isNumber != areNumbers:
+	case aIsNumber != bIsNumber:
 		return cmp.Compare(rank(a), rank(b))
 	}
-	return naturally(fmt.Sprint(a), fmt.Sprint(b))
+	return compareNatural(fmt.Sprint(a), fmt.Sprint(b))
 }
 
 func rank(v any) int {
@@ -77,10 +78,10 @@ func rank(v any) int {
 	return 2
 }
 
-// naturally compares texts, runs of digits in them as numbers.
-func naturally(a, b string) int {
+// compareNatural compares strings, treating runs of digits as numbers.
+func compareNatural(a, b string) int {
 	for a != "" && b != "" {
-		m, n := digits(a), digits(b)
+		m, n := leadingDigits(a), leadingDigits(b)
 		if m > 0 && n > 0 {
 			x, errX := strconv.ParseUint(a[:m], 10, 64)
 			y, errY := strconv.ParseUint(b[:n], 10, 64)
@@ -101,8 +102,8 @@ func naturally(a, b string) int {
 	return cmp.Compare(len(a), len(b))
 }
 
-// digits counts those with which a text begins.
-func digits(text string) int {
+// leadingDigits returns the number of digits at the start of text.
+func leadingDigits(text string) int {
 	n := 0
 	for n < len(text) && text[n] >= '0' && text[n] <= '9' {
 		n++

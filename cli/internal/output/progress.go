@@ -10,32 +10,31 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// Progress shows how a change gets on: on a terminal one summary line that is
-// drawn over and over, with one for each image on its way above it, below the lines
-// that stay; elsewhere a line per change.
-// Several waits may share one.
+// Progress displays the progress of a change. On a terminal it redraws a summary line, and one line
+// per image pull, below the permanent output. Otherwise it prints a line per update. Several waits
+// may share one Progress.
 type Progress struct {
 	w       io.Writer
 	live    bool
-	columns func() int // of the terminal, asked for at each drawing
+	columns func() int // returns the terminal width; called for each redraw
 
 	mu        sync.Mutex
 	summaries map[string]string
 	order     []string
-	last      map[string]string   // per subject, so that nothing is said twice
-	coming    map[string][]string // per subject: images on their way
-	pulls     map[string]bool     // by node and image: it was said to be on its way
-	drawn     int                 // lines that erase takes away
+	last      map[string]string   // last line per subject, to suppress repeats
+	pullLines map[string][]string // image pull lines per subject
+	pulls     map[string]bool     // pulls shown as in progress, by node and image
+	drawn     int                 // number of lines to erase
 }
 
 func NewProgress(w io.Writer, live bool, columns func() int) *Progress {
 	return &Progress{
 		w: w, live: live, columns: columns, summaries: map[string]string{}, last: map[string]string{},
-		coming: map[string][]string{}, pulls: map[string]bool{},
+		pullLines: map[string][]string{}, pulls: map[string]bool{},
 	}
 }
 
-// Update shows what is new about subject. An empty line or summary says nothing.
+// Update shows a new line or summary for subject. Empty strings are ignored.
 func (p *Progress) Update(subject, line, summary string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,14 +57,14 @@ func (p *Progress) Update(subject, line, summary string) {
 	p.draw()
 }
 
-// Done takes subject out of the summary; its last word stays as a line.
+// Done removes subject from the summary and prints last as a permanent line.
 func (p *Progress) Done(subject, last string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.erase()
 	p.print(subject, textutil.Sanitize(last))
 	delete(p.summaries, subject)
-	delete(p.coming, subject)
+	delete(p.pullLines, subject)
 	p.order = slices.DeleteFunc(p.order, func(s string) bool { return s == subject })
 	p.draw()
 }
@@ -76,7 +75,7 @@ func (p *Progress) print(subject, line string) {
 	}
 	p.last[subject] = line
 	if first, _, _ := strings.Cut(line, " "); !strings.Contains(first, "/") {
-		line = subject + ": " + line // lines about one of its Pods name that
+		line = subject + ": " + line // lines about a Pod already start with its name
 	}
 	fmt.Fprintln(p.w, strings.ReplaceAll(line, "\n", "\n  "))
 }
@@ -94,9 +93,9 @@ func (p *Progress) draw() {
 	if !p.live {
 		return
 	}
-	// One column less than there are: a full line would wrap, and \r not undo it.
+	// Leave the last column empty: a full line would wrap, which \r cannot undo.
 	var lines []string
-	for _, line := range p.below() {
+	for _, line := range p.activePullLines() {
 		lines = append(lines, textutil.Truncate(line, max(20, p.columns()-1)))
 	}
 	parts := make([]string, len(p.order))

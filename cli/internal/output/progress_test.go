@@ -47,8 +47,8 @@ func TestImagesOnTheirWayAreLinesOfTheirOwn(t *testing.T) {
 		Node: "n2", Image: "nginx:1.27", Layers: 7, LayersDone: 3, Bytes: 67_300_000, BytesDone: 41_200_000,
 		Fetched: 36_200_000, ElapsedMs: 2000, From: []string{"n1"},
 	}
-	begun := &skeinv1.ImagePull{Node: "n1", Image: "busybox"}
-	come := &skeinv1.ImagePull{
+	started := &skeinv1.ImagePull{Node: "n1", Image: "busybox"}
+	pulled := &skeinv1.ImagePull{
 		Node: "n2", Image: "nginx:1.27", Layers: 7, LayersDone: 7, Bytes: 67_300_000, BytesDone: 67_300_000,
 		Fetched: 62_300_000, ElapsedMs: 3210, From: []string{"n1", "registry.example"}, Done: true,
 	}
@@ -57,26 +57,28 @@ func TestImagesOnTheirWayAreLinesOfTheirOwn(t *testing.T) {
 	var b strings.Builder
 	p := NewProgress(&b, true, func() int { return 100 })
 	p.Update("deployment/web", "", "0 of 2 ready")
-	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{begun, slow})
-	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{begun, slow})
+	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{started, slow})
+	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{started, slow})
 	want := "n1  pulling busybox\nn2  pulling nginx:1.27  3/7 layers  41.2 of 67.3 MB  18.1 MB/s  from n1\ndeployment/web 0 of 2 ready"
 	if clitest.Screen(b.String()) != want {
 		t.Errorf("screen:\n%s\nwant:\n%s", clitest.Screen(b.String()), want)
 	}
-	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{failed, come})
+	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{failed, pulled})
 	p.Done("deployment/web", "2 of 2 ready")
-	want = "n2 has nginx:1.27 after 3.2s: 62.3 MB from n1, registry.example\ndeployment/web: 2 of 2 ready\n"
+	want = "n2 pulled nginx:1.27 in 3.2s: 62.3 MB from n1, registry.example\ndeployment/web: 2 of 2 ready\n"
 	if clitest.Screen(b.String()) != want {
 		t.Errorf("screen:\n%s\nwant:\n%s", clitest.Screen(b.String()), want)
 	}
 
 	b.Reset()
 	p = NewProgress(&b, false, nil)
-	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{begun, slow})
-	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{begun, slow})
-	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{failed, come})
-	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{come})
-	want = "n1 pulls busybox\nn2 pulls nginx:1.27\nn2 has nginx:1.27 after 3.2s: 62.3 MB from n1, registry.example\n"
+	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{started, slow})
+	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{started, slow})
+	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{failed, pulled})
+	p.UpdatePulls("deployment/web", []*skeinv1.ImagePull{pulled})
+	want = "n1 is pulling busybox\n" +
+		"n2 is pulling nginx:1.27\n" +
+		"n2 pulled nginx:1.27 in 3.2s: 62.3 MB from n1, registry.example\n"
 	if b.String() != want {
 		t.Errorf("got:\n%swant:\n%s", b.String(), want)
 	}

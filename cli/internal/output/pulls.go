@@ -10,13 +10,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// maxPullLines bounds how many images on their way are shown at once: what is
-// higher than the terminal could not be erased.
+// maxPullLines limits the number of pulls shown at once, because lines that scroll off the terminal
+// cannot be erased.
 const maxPullLines = 8
 
-// UpdatePulls shows how far images are that subject waits for: on a terminal a line
-// for each that is drawn over and over, elsewhere one as it begins. One that has
-// come is said once.
+// UpdatePulls shows the progress of the image pulls that subject waits for. On a terminal each pull
+// has a line that is redrawn; otherwise a line is printed when it starts. Each completed pull is
+// reported once.
 func (p *Progress) UpdatePulls(subject string, pulls []*skeinv1.ImagePull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -27,28 +27,28 @@ func (p *Progress) UpdatePulls(subject string, pulls []*skeinv1.ImagePull) {
 		switch {
 		case pull.GetDone() && p.pulls[key]:
 			delete(p.pulls, key)
-			if line := arrived(pull); line != "" {
+			if line := formatPulled(pull); line != "" {
 				fmt.Fprintln(p.w, line)
 			}
 		case pull.GetDone():
 		default:
 			if !p.pulls[key] && !p.live {
-				fmt.Fprintln(p.w, textutil.Sanitize(pull.GetNode()+" pulls "+pull.GetImage()))
+				fmt.Fprintln(p.w, textutil.Sanitize(pull.GetNode()+" is pulling "+pull.GetImage()))
 			}
 			p.pulls[key] = true
-			lines = append(lines, coming(pull))
+			lines = append(lines, formatPull(pull))
 		}
 	}
-	if p.coming[subject] = lines; len(lines) == 0 {
-		delete(p.coming, subject)
+	if p.pullLines[subject] = lines; len(lines) == 0 {
+		delete(p.pullLines, subject)
 	}
 	p.draw()
 }
 
-// below are the lines of all subjects, each once.
-func (p *Progress) below() []string {
+// activePullLines returns the pull lines of all subjects, without duplicates.
+func (p *Progress) activePullLines() []string {
 	var lines []string
-	for _, l := range p.coming {
+	for _, l := range p.pullLines {
 		lines = append(lines, l...)
 	}
 	slices.Sort(lines)
@@ -59,34 +59,34 @@ func (p *Progress) below() []string {
 	return lines
 }
 
-// coming says how far an image is.
-func coming(p *skeinv1.ImagePull) string {
-	verb, parts := "pulling", []string{}
+// formatPull describes a pull in progress.
+func formatPull(p *skeinv1.ImagePull) string {
+	phase, parts := "pulling", []string{}
 	if p.GetLayers() > 0 {
 		amount := fmt.Sprintf("%.1f of %s", float64(p.GetBytesDone())/1e6, textutil.Megabytes(p.GetBytes()))
 		if p.GetLayersDone() == p.GetLayers() {
-			verb, amount = "unpacking", textutil.Megabytes(p.GetBytes())
+			phase, amount = "unpacking", textutil.Megabytes(p.GetBytes())
 		}
 		parts = append(parts, fmt.Sprintf("%d/%d layers", p.GetLayersDone(), p.GetLayers()), amount)
 	}
-	if p.GetFetched() > 0 && p.GetElapsedMs() > 0 && verb == "pulling" {
+	if p.GetFetched() > 0 && p.GetElapsedMs() > 0 && phase == "pulling" {
 		parts = append(parts, textutil.Megabytes(p.GetFetched()*1000/p.GetElapsedMs())+"/s")
 	}
 	if len(p.GetFrom()) > 0 {
 		parts = append(parts, "from "+strings.Join(p.GetFrom(), ", "))
 	}
-	return textutil.Sanitize(strings.Join(append([]string{p.GetNode(), verb + " " + p.GetImage()}, parts...), "  "))
+	return textutil.Sanitize(strings.Join(append([]string{p.GetNode(), phase + " " + p.GetImage()}, parts...), "  "))
 }
 
-// arrived says how an image came; why one did not, the Pod says.
-func arrived(p *skeinv1.ImagePull) string {
+// formatPulled describes a completed pull. It returns "" for a failed one, which the Pod reports.
+func formatPulled(p *skeinv1.ImagePull) string {
 	if p.GetError() != "" {
 		return ""
 	}
 	took := time.Duration(p.GetElapsedMs()) * time.Millisecond
-	line := fmt.Sprintf("%s has %s after %s: ", p.GetNode(), p.GetImage(), took.Round(100*time.Millisecond))
+	line := fmt.Sprintf("%s pulled %s in %s: ", p.GetNode(), p.GetImage(), took.Round(100*time.Millisecond))
 	if p.GetFetched() == 0 {
-		return textutil.Sanitize(line + "its layers were there")
+		return textutil.Sanitize(line + "all layers were already present")
 	}
 	line += textutil.Megabytes(p.GetFetched())
 	if len(p.GetFrom()) > 0 {

@@ -18,22 +18,22 @@ func TestHumaniseTouchesTimesAlone(t *testing.T) {
 	for _, tt := range []struct{ column, cell, want string }{
 		{"AGE", "2026-05-01T11:56:48Z", "3m12s"},
 		{"LAST SEEN", "2026-05-01T13:59:55+02:00", "5s"},
-		{"AGE", "2026-05-01T12:00:09Z", "0s"}, // that node's clock is ahead
+		{"AGE", "2026-05-01T12:00:09Z", "0s"}, // the node's clock is ahead
 		{"EXPIRES", "2026-05-03T12:00:00Z", "2d"},
 		{"EXPIRES", "2026-05-01T12:00:00Z", "expired"},
 		{"AGE", "<unknown>", "<unknown>"},
 		{"NAME", "2026", "2026"},
 	} {
-		if got := humanise(tt.column, tt.cell, now); got != tt.want {
-			t.Errorf("humanise(%s, %s) = %q, want %q", tt.column, tt.cell, got, tt.want)
+		if got := humanize(tt.column, tt.cell, now); got != tt.want {
+			t.Errorf("humanize(%s, %s) = %q, want %q", tt.column, tt.cell, got, tt.want)
 		}
 	}
 }
 
 func TestGridAlignsWhatATerminalShows(t *testing.T) {
-	g := &Table{Columns: []string{"NAME", "STATUS", "NOTE"}, Now: time.Now}
+	table := &Table{Columns: []string{"NAME", "STATUS", "NOTE"}, Now: time.Now}
 	var b strings.Builder
-	if err := g.Print(&b, true, [][]string{{"web", "Running", "x"}, {"日本", "é", ""}, {"🦢", "Pending", "y"}}); err != nil {
+	if err := table.Print(&b, true, [][]string{{"web", "Running", "x"}, {"日本", "é", ""}, {"🦢", "Pending", "y"}}); err != nil {
 		t.Fatal(err)
 	}
 	want := "" +
@@ -45,7 +45,7 @@ func TestGridAlignsWhatATerminalShows(t *testing.T) {
 		t.Errorf("got:\n%swant:\n%s", b.String(), want)
 	}
 	b.Reset()
-	if err := g.Print(&b, false, [][]string{{"w", "OK", "z"}}); err != nil { // later rows keep the columns
+	if err := table.Print(&b, false, [][]string{{"w", "OK", "z"}}); err != nil { // later rows keep the column widths
 		t.Fatal(err)
 	}
 	if want := "w     OK       z\n"; b.String() != want {
@@ -54,8 +54,8 @@ func TestGridAlignsWhatATerminalShows(t *testing.T) {
 }
 
 func TestCellsCannotMoveTheCursor(t *testing.T) {
-	g := &Table{Columns: []string{"NAME"}, Now: time.Now}
-	got := g.FormatCells(&skeinv1.TableRow{Cells: []string{"a\x1b[2Jb\x07\u009bc\r"}})
+	table := &Table{Columns: []string{"NAME"}, Now: time.Now}
+	got := table.FormatCells(&skeinv1.TableRow{Cells: []string{"a\x1b[2Jb\x07\u009bc\r"}})
 	if want := "a[2Jbc"; got[0] != want {
 		t.Errorf("cell = %q, want %q", got[0], want)
 	}
@@ -68,15 +68,15 @@ func TestColumnsStartAtTheSamePlaceInEveryRow(t *testing.T) {
 		for range rapid.IntRange(1, 5).Draw(t, "rows") {
 			rows = append(rows, []string{left.Draw(t, "left"), right.Draw(t, "right")})
 		}
-		g := &Table{Columns: []string{"a", "B"}, Now: time.Now}
+		table := &Table{Columns: []string{"a", "B"}, Now: time.Now}
 		var b strings.Builder
-		if err := g.Print(&b, true, rows); err != nil {
+		if err := table.Print(&b, true, rows); err != nil {
 			t.Fatal(err)
 		}
 		for i, line := range strings.Split(strings.TrimSuffix(b.String(), "\n"), "\n") {
 			begin := strings.IndexFunc(line, unicode.IsUpper)
-			if at := textutil.Width(line[:begin]); at != g.widths[0]+2 {
-				t.Errorf("line %d: second column begins at %d, want %d:\n%s", i, at, g.widths[0]+2, b.String())
+			if at := textutil.Width(line[:begin]); at != table.widths[0]+2 {
+				t.Errorf("line %d: second column begins at %d, want %d:\n%s", i, at, table.widths[0]+2, b.String())
 			}
 		}
 	})

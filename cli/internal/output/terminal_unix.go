@@ -9,12 +9,11 @@ import (
 	"syscall"
 )
 
-// EnableEscapes is for consoles that must be asked to obey escape sequences;
-// those of Unix always do.
+// EnableEscapes does nothing, because Unix terminals always process escape sequences.
 func EnableEscapes(...*os.File) {}
 
-// NotifyResize signals on the channel that it returns whenever the terminal may have
-// another size, until ctx ends.
+// NotifyResize returns a channel that is signaled whenever the terminal may have been resized,
+// until ctx is done.
 func NotifyResize(ctx context.Context) <-chan struct{} {
 	signals := make(chan os.Signal, 1)
 	changed := make(chan struct{}, 1)
@@ -28,7 +27,7 @@ func NotifyResize(ctx context.Context) <-chan struct{} {
 			case <-signals:
 				select {
 				case changed <- struct{}{}:
-				default: // one is waiting already; the reader asks for the size itself
+				default: // a signal is already pending; the receiver reads the current size
 				}
 			}
 		}

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// EnableEscapes asks the console to obey escape sequences instead of showing
-// them. An old one that cannot stays as it is.
+// EnableEscapes makes the console process escape sequences instead of displaying them. Older
+// consoles without that support are left unchanged.
 func EnableEscapes(files ...*os.File) {
 	for _, file := range files {
 		handle := windows.Handle(file.Fd())
@@ -20,8 +20,8 @@ func EnableEscapes(files ...*os.File) {
 	}
 }
 
-// NotifyResize signals on the channel that it returns whenever the terminal may have
-// another size, until ctx ends. Windows sends no signal, so it is often in vain.
+// NotifyResize returns a channel that is signaled whenever the terminal may have been resized,
+// until ctx is done. Windows has no resize signal, so it fires periodically.
 func NotifyResize(ctx context.Context) <-chan struct{} {
 	changed := make(chan struct{}, 1)
 	go func() {
@@ -34,7 +34,7 @@ func NotifyResize(ctx context.Context) <-chan struct{} {
 			case <-tick.C:
 				select {
 				case changed <- struct{}{}:
-				default: // one is waiting already
+				default: // a signal is already pending
 				}
 			}
 		}

@@ -7,62 +7,61 @@ import (
 	"time"
 )
 
-// lastWrite is how long a write may still take once the command was cancelled: what
-// was on its way is printed, and a reader that stands still holds nobody.
-const lastWrite = time.Second
+// writeGrace is how long a write may take after the command is canceled. Pending output is still
+// printed, but a stalled reader cannot block the exit.
+const writeGrace = time.Second
 
-// An outlet is a file that a command prints to. It remembers the first failure, so
-// that no verb can end well whose words were lost, and lets go of a write that does
-// not end when the command was cancelled.
-type outlet struct {
-	ctx context.Context //nolint:containedctx // an outlet serves one command
+// writer wraps a command's output file. It records the first error, so that a command whose output
+// was lost cannot succeed, and it abandons a blocked write after the command is canceled.
+type writer struct {
+	ctx context.Context //nolint:containedctx // a writer serves one command
 	w   io.Writer
 
-	mu  sync.Mutex // one write at a time
+	mu  sync.Mutex // serializes writes
 	err error
 }
 
 // NewWriter returns a Writer that prints to w for a command that runs under ctx.
-func NewWriter(ctx context.Context, w io.Writer) *outlet { return &outlet{ctx: ctx, w: w} }
+func NewWriter(ctx context.Context, w io.Writer) *writer { return &writer{ctx: ctx, w: w} }
 
-type written struct {
+type writeResult struct {
 	n   int
 	err error
 }
 
-func (o *outlet) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.err != nil {
-		return 0, o.err
+func (w *writer) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err != nil {
+		return 0, w.err
 	}
-	mine := append([]byte(nil), b...) // one that was let go may go on reading it
-	done := make(chan written, 1)
+	buf := append([]byte(nil), b...) // an abandoned write may still be reading the buffer
+	done := make(chan writeResult, 1)
 	go func() {
-		n, err := o.w.Write(mine)
-		done <- written{n, err}
+		n, err := w.w.Write(buf)
+		done <- writeResult{n, err}
 	}()
 	select {
 	case result := <-done:
-		o.err = result.err
+		w.err = result.err
 		return result.n, result.err
-	case <-o.ctx.Done():
+	case <-w.ctx.Done():
 	}
-	timer := time.NewTimer(lastWrite)
+	timer := time.NewTimer(writeGrace)
 	defer timer.Stop()
 	select {
 	case result := <-done:
-		o.err = result.err
+		w.err = result.err
 		return result.n, result.err
 	case <-timer.C:
-		o.err = o.ctx.Err()
-		return 0, o.err
+		w.err = w.ctx.Err()
+		return 0, w.err
 	}
 }
 
-// Err is why something could not be printed, nil if all was.
-func (o *outlet) Err() error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.err
+// Err returns the first write error, or nil.
+func (w *writer) Err() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.err
 }

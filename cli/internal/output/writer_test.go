@@ -9,34 +9,34 @@ import (
 	"time"
 )
 
-// stuck is a reader that stands still: nothing can be written any more.
-type stuck struct{ until chan struct{} }
+// blockedWriter blocks every write, like a pipe whose reader has stalled.
+type blockedWriter struct{ release chan struct{} }
 
-func (s stuck) Write([]byte) (int, error) {
-	<-s.until
+func (s blockedWriter) Write([]byte) (int, error) {
+	<-s.release
 	return 0, os.ErrClosed
 }
 
 func TestACancelledCommandWaitsForNoReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		reader := stuck{make(chan struct{})}
-		defer close(reader.until)
+		blocked := blockedWriter{make(chan struct{})}
+		defer close(blocked.release)
 		ctx, cancel := context.WithCancel(t.Context())
-		out := &outlet{ctx: ctx, w: reader}
+		out := &writer{ctx: ctx, w: blocked}
 		go func() {
 			time.Sleep(time.Hour)
 			cancel()
 		}()
-		begun := time.Now()
+		start := time.Now()
 		if _, err := out.Write([]byte("y\n")); err == nil {
-			t.Error("a write that nobody read went well")
+			t.Error("blocked write succeeded, want an error")
 		}
-		if took := time.Since(begun); took != time.Hour+lastWrite {
-			t.Errorf("it was given up after %s, want %s behind the cancellation", took, lastWrite)
+		if took := time.Since(start); took != time.Hour+writeGrace {
+			t.Errorf("write returned after %s, want %s after the cancellation", took, writeGrace)
 		}
-		begun = time.Now()
-		if _, err := out.Write([]byte("y\n")); err == nil || time.Since(begun) != 0 {
-			t.Errorf("the next one was tried again: %v", err)
+		start = time.Now()
+		if _, err := out.Write([]byte("y\n")); err == nil || time.Since(start) != 0 {
+			t.Errorf("second write did not fail immediately: %v", err)
 		}
 	})
 }
@@ -45,10 +45,10 @@ func TestWhatIsOnItsWayIsStillPrinted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		var into strings.Builder
-		out := &outlet{ctx: ctx, w: &into}
-		if _, err := out.Write([]byte("the last line")); err != nil || into.String() != "the last line" {
-			t.Errorf("got %q, %v", into.String(), err)
+		var buf strings.Builder
+		out := &writer{ctx: ctx, w: &buf}
+		if _, err := out.Write([]byte("the last line")); err != nil || buf.String() != "the last line" {
+			t.Errorf("got %q, %v", buf.String(), err)
 		}
 	})
 }
