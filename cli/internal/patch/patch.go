@@ -20,7 +20,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Affected tells which Deployments follow a patch, and returns all that there is to wait for.
+// Affected prints the Deployments that a patch rolls out, and returns all objects to wait for.
 func Affected(s *cmdutil.Session, c *cli.Context, response *skeinv1.PatchResponse) []*skeinv1.Applied {
 	for _, follower := range response.GetFollowers() {
 		if c.String("output") == "" {
@@ -30,54 +30,54 @@ func Affected(s *cmdutil.Session, c *cli.Context, response *skeinv1.PatchRespons
 	return append([]*skeinv1.Applied{response.GetApplied()}, response.GetFollowers()...)
 }
 
-// All makes the same change to every object that args or flags name, then waits.
-func All(s *cmdutil.Session, c *cli.Context, args []string, request *skeinv1.PatchRequest, did string) error {
-	to, err := target.Resolve(s, c, args)
+// All applies the same patch to every object selected by args or flags, and then waits.
+func All(s *cmdutil.Session, c *cli.Context, args []string, request *skeinv1.PatchRequest, action string) error {
+	targets, err := target.Resolve(s, c, args)
 	if err != nil {
 		return err
 	}
-	return Targets(s, c, to, request, did)
+	return Targets(s, c, targets, request, action)
 }
 
-func Targets(s *cmdutil.Session, c *cli.Context, to *target.Set, request *skeinv1.PatchRequest, did string) error {
+func Targets(s *cmdutil.Session, c *cli.Context, targets *target.Set, request *skeinv1.PatchRequest, action string) error {
 	var changed []*skeinv1.Applied
 	var failures []error
-	for _, ref := range to.Refs {
+	for _, ref := range targets.Refs {
 		request.Object = ref
-		response, err := listing.SendPatch(s, c, to.Cluster, request)
+		response, err := listing.SendPatch(s, c, targets.Cluster, request)
 		if err != nil {
-			if failures = append(failures, clierr.ForObject(err, len(to.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
+			if failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
 				break
 			}
-			continue // the others may be there
+			continue // try the remaining objects
 		}
-		said := did
+		result := action
 		if response.GetApplied().GetAction() == "unchanged" && c.Command.Name == "patch" {
-			said = "patched (no change)"
+			result = "patched (no change)"
 		}
-		s.PrintResult(c, response.GetApplied().GetObject(), said+cmdutil.DryRunNote(c))
+		s.PrintResult(c, response.GetApplied().GetObject(), result+cmdutil.DryRunNote(c))
 		s.Warn(response.GetWarnings())
 		changed = append(changed, Affected(s, c, response)...)
 	}
-	failures = append(failures, listing.PrintChanged(s, c, to.Cluster))
-	return clierr.Join(append(failures, to.Wait.All(c.Context, changed, false)))
+	failures = append(failures, listing.PrintChanged(s, c, targets.Cluster))
+	return clierr.Join(append(failures, targets.Wait.All(c.Context, changed, false)))
 }
 
-// Each merges the same into every object that args name, then waits.
-func Each(s *cmdutil.Session, c *cli.Context, args []string, patch map[string]any, did string) error {
+// Each applies the same merge patch to every object in args, and then waits.
+func Each(s *cmdutil.Session, c *cli.Context, args []string, patch map[string]any, action string) error {
 	merge, err := json.Marshal(patch)
 	if err != nil {
-		return fmt.Errorf("encode the change: %w", err)
+		return fmt.Errorf("encode patch: %w", err)
 	}
-	return All(s, c, args, &skeinv1.PatchRequest{MergePatch: merge}, did)
+	return All(s, c, args, &skeinv1.PatchRequest{MergePatch: merge}, action)
 }
 
-// Edit reads an object, lets change say what to merge into it, and sends that,
-// based on what was read. When somebody was faster it begins again.
-func Edit(s *cmdutil.Session, c *cli.Context, t *client.Cluster, ref *skeinv1.ObjectRef, change func(object map[string]any) (map[string]any, error)) (*skeinv1.Applied, error) {
-	const tries = 5
-	for try := 1; ; try++ {
-		object, version, err := resource.Read(c.Context, t, ref)
+// Edit reads an object, calls change to build a merge patch, and sends it conditional on the
+// version that was read. It retries on conflict.
+func Edit(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef, change func(object map[string]any) (map[string]any, error)) (*skeinv1.Applied, error) {
+	const maxAttempts = 5
+	for attempt := 1; ; attempt++ {
+		object, version, err := resource.Read(c.Context, cluster, ref)
 		if err != nil {
 			return nil, err
 		}
@@ -87,34 +87,34 @@ func Edit(s *cmdutil.Session, c *cli.Context, t *client.Cluster, ref *skeinv1.Ob
 		}
 		merge, err := json.Marshal(patch)
 		if err != nil {
-			return nil, fmt.Errorf("encode the change: %w", err)
+			return nil, fmt.Errorf("encode patch: %w", err)
 		}
-		response, err := listing.SendPatch(s, c, t, &skeinv1.PatchRequest{Object: ref, MergePatch: merge, ExpectVersion: version})
+		response, err := listing.SendPatch(s, c, cluster, &skeinv1.PatchRequest{Object: ref, MergePatch: merge, ExpectVersion: version})
 		if err == nil {
 			return response.GetApplied(), nil
 		}
 		var conflict *connect.Error
-		if try == tries || !errors.As(err, &conflict) || conflict.Code() != connect.CodeAborted {
+		if attempt == maxAttempts || !errors.As(err, &conflict) || conflict.Code() != connect.CodeAborted {
 			return nil, err
 		}
 	}
 }
 
-// PodSpec returns the spec of an object's Pods, and a merge patch with the place where changes of
-// that belong.
-func PodSpec(object map[string]any) (patch, place map[string]any, spec any) {
+// PodSpec returns an empty merge patch for object, the nested map within that patch that
+// corresponds to the Pod spec, and the current Pod spec.
+func PodSpec(object map[string]any) (patch, podPatch map[string]any, spec any) {
 	var path []string
-	for _, path = range [][]string{{"spec", "template", "spec"}, {"spec", "jobTemplate", "spec", "template", "spec"}, {"spec"}} { // a Pod has none
+	for _, path = range [][]string{{"spec", "template", "spec"}, {"spec", "jobTemplate", "spec", "template", "spec"}, {"spec"}} { // a Pod has no template
 		if spec = output.Field(object, path...); spec != nil {
 			break
 		}
 	}
 	patch = map[string]any{}
-	place = patch
+	podPatch = patch
 	for _, name := range path {
-		below := map[string]any{}
-		place[name] = below
-		place = below
+		child := map[string]any{}
+		podPatch[name] = child
+		podPatch = child
 	}
-	return patch, place, spec
+	return patch, podPatch, spec
 }
