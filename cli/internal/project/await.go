@@ -15,7 +15,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A servicePod holds the fields of a Pod that show the state of a Compose service.
+// servicePod holds the Pod fields that show the state of a Compose service.
 type servicePod struct {
 	Metadata struct {
 		Name    string            `json:"name"`
@@ -56,18 +56,19 @@ func (p *servicePod) exited() bool {
 // errGoalMet ends the wait for a dependency early.
 var errGoalMet = errors.New("the dependency is met")
 
-// verdict returns errGoalMet if the Pod meets a dependency, an error if it fails it, and nil if that
-// is still open. Only the cluster reports success for Healthy, because all replicas must be ready.
+// verdict returns errGoalMet if the Pod satisfies a dependency, another error if it has failed it,
+// and nil if the outcome is undecided. For Healthy, only the server reports success, because all
+// replicas must be ready.
 func (p *servicePod) verdict(d compose.Dependency) error {
 	list := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
-	at := slices.IndexFunc(list, func(s containerStatus) bool { return s.Name == d.Container })
-	if at < 0 || list[at].ContainerID == "" {
+	i := slices.IndexFunc(list, func(s containerStatus) bool { return s.Name == d.Container })
+	if i < 0 || list[i].ContainerID == "" {
 		return nil
 	}
 	fail := func(format string, args ...any) error {
 		return &clierr.Failure{Message: "dependency " + d.Service + " " + fmt.Sprintf(format, args...), Hint: "skein logs " + p.Metadata.Name, Code: clierr.ExitNotConverged}
 	}
-	switch exit := list[at].State.Terminated; {
+	switch exit := list[i].State.Terminated; {
 	case d.Condition == compose.Started, d.Condition == compose.Completed && exit != nil && exit.ExitCode == 0:
 		return errGoalMet
 	case exit != nil:
@@ -81,22 +82,22 @@ func (p *servicePod) verdict(d compose.Dependency) error {
 	return nil
 }
 
-// dependencyPoll is the interval at which the Pods of a dependency are read.
+// dependencyPoll is the polling interval for the Pods of a dependency.
 const dependencyPoll = 250 * time.Millisecond
 
 // await waits until a dependency is met.
 //
-// The cluster's wait reports progress, and ends when the workload has converged or failed. The Pods
-// show earlier that a container has started, has exited or is unhealthy.
+// The server-side wait reports progress, and ends when the workload converges or fails. Polling the
+// Pods detects sooner that a container has started, exited or become unhealthy.
 func (l *launch) await(c *cli.Context, d compose.Dependency, applied *skeinv1.Applied) error {
 	workload, changed := l.workload(d.Workload)
 	if workload.IsJob() && d.Condition == compose.Completed {
-		return finish(l.session, c, l.cluster, applied)
+		return awaitJob(l.session, c, l.cluster, applied)
 	}
 	check := func(ctx context.Context) error {
 		pods, err := listAs[servicePod](ctx, l.cluster, "pods", compose.PartOf+"="+l.cluster.Namespace+",app="+workload.App())
 		if err != nil {
-			return nil //nolint:nilerr // the cluster's wait reports a lasting failure
+			return nil //nolint:nilerr // the server-side wait reports persistent failures
 		}
 		for _, pod := range pods {
 			old := changed && slices.ContainsFunc(l.pods, func(p servicePod) bool { return p.Metadata.Name == pod.Metadata.Name })
@@ -115,25 +116,25 @@ func (l *launch) await(c *cli.Context, d compose.Dependency, applied *skeinv1.Ap
 	converged := make(chan error, 1)
 	go func() { converged <- wait.All(ctx, []*skeinv1.Applied{applied}, false) }()
 
-	var verdict, waited error
-	for done := false; verdict == nil && (!done || waited == nil && d.Condition == compose.Completed); {
+	var verdict, waitErr error
+	for done := false; verdict == nil && (!done || waitErr == nil && d.Condition == compose.Completed); {
 		select {
-		case waited = <-converged:
+		case waitErr = <-converged:
 			done = true
 		case <-time.After(dependencyPoll):
 		case <-ctx.Done():
-			return &clierr.Failure{Message: "no longer waiting for dependency " + d.Service, Code: clierr.ExitNotConverged}
+			return &clierr.Failure{Message: "stopped waiting for dependency " + d.Service, Code: clierr.ExitNotConverged}
 		}
 		if verdict = check(ctx); verdict != nil && !done {
 			cancel()
-			<-converged //nolint:errcheck // the verdict replaces the cancelled wait's error
+			<-converged //nolint:errcheck // the verdict replaces the error of the canceled wait
 		}
 	}
 	switch {
 	case errors.Is(verdict, errGoalMet):
 		return nil
-	case verdict != nil && waited == nil:
+	case verdict != nil && waitErr == nil:
 		return verdict
 	}
-	return waited
+	return waitErr
 }

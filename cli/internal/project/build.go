@@ -24,14 +24,14 @@ import (
 )
 
 func BuildFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "build", Usage: "of a Compose file: build the images of the services that have build, push them to the cluster, and update the services whose image has changed"}
+	return &cli.BoolFlag{Name: "build", Usage: "build the images of a Compose file, push them to the cluster and update the changed services"}
 }
 
 func BuilderFlag() cli.Flag {
-	return &cli.StringFlag{Name: "builder", EnvVars: []string{"SKEIN_BUILDER"}, Usage: "`PROGRAM` for --build: docker, podman, buildah or the path of one; by default the first that is installed"}
+	return &cli.StringFlag{Name: "builder", EnvVars: []string{"SKEIN_BUILDER"}, Usage: "`PROGRAM` for --build: docker, podman, buildah or a path to one (default: the first one installed)"}
 }
 
-// buildImages builds and pushes the images that --build or "pull_policy: build" asks for. It pushes
+// buildImages builds and pushes the images requested by --build or "pull_policy: build". It pushes
 // nothing unless every build succeeds.
 func buildImages(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests []compose.ImageRequest, dryRun bool) error {
 	var builds []*compose.Build
@@ -42,11 +42,11 @@ func buildImages(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, re
 	}
 	switch {
 	case dryRun && c.Bool("build"):
-		return clierr.Usage("leave one of them out", "--build pushes images, so it cannot be combined with --dry-run")
+		return clierr.Usage("omit one of them", "--build pushes images, so it cannot be combined with --dry-run")
 	case dryRun || len(builds) == 0:
 		return nil
 	case builds[0].Fetched:
-		return clierr.Usage("download the Compose file, review it, and apply the copy", "%s: a file from the web is not built, because a build reads local files", builds[0].At)
+		return clierr.Usage("download the Compose file, review it, and apply the copy", "%s: cannot build from a Compose file given as a URL, because a build reads local files", builds[0].At)
 	}
 	b, err := findBuilder(c.String("builder"), s.Stderr)
 	if err != nil {
@@ -73,8 +73,8 @@ func buildImages(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, re
 }
 
 // buildPlatforms returns the platform of each build.
-func buildPlatforms(ctx context.Context, t *client.Cluster, builds []*compose.Build) (map[*compose.Build]string, error) {
-	response, err := t.Get(ctx, &skeinv1.GetRequest{Kind: "node", Format: skeinv1.Format_FORMAT_JSON})
+func buildPlatforms(ctx context.Context, cluster *client.Cluster, builds []*compose.Build) (map[*compose.Build]string, error) {
+	response, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "node", Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return nil, err
 	}
@@ -92,9 +92,9 @@ func buildPlatforms(ctx context.Context, t *client.Cluster, builds []*compose.Bu
 	}
 	platforms := map[*compose.Build]string{}
 	for _, build := range builds {
-		var refused compose.Refusals
-		if platforms[build], err = build.Platform(labels); errors.As(err, &refused) {
-			return nil, ValidationError(refused)
+		var invalid compose.Refusals
+		if platforms[build], err = build.Platform(labels); errors.As(err, &invalid) {
+			return nil, ValidationError(invalid)
 		} else if err != nil {
 			return nil, err
 		}
@@ -118,11 +118,11 @@ func pushBuilt(s *cmdutil.Session, c *cli.Context, b *builder, tag string) error
 		return err
 	}
 	defer archive.Close()
-	// Standard output is for the applied objects, which -o may ask for in another format.
+	// Write to stderr: stdout is reserved for the applied objects, whose format -o controls.
 	return upload.PushArchive(s, c, &skeinv1.PushStart{Reference: tag}, archive, s.Stderr)
 }
 
-// A builder runs the user's docker, podman or buildah.
+// builder runs the user's docker, podman or buildah.
 type builder struct {
 	path   string
 	output io.Writer
@@ -151,7 +151,7 @@ func (b *builder) name() string { return filepath.Base(b.path) }
 var builderDefaults = []string{
 	"DOCKER_BUILDKIT=1",                // for secrets, ssh and platforms
 	"BUILDX_NO_DEFAULT_ATTESTATIONS=1", // attestations change the digest on every build
-	"BUILDAH_LAYERS=true",              // so does a build without a cache
+	"BUILDAH_LAYERS=true",              // building without a cache also changes the digest
 	"BUILDAH_FORMAT=docker",            // the OCI format drops HEALTHCHECK
 }
 
@@ -213,14 +213,15 @@ func buildHint(c *cli.Context, users []compose.ImageRequest) string {
 	if !slices.ContainsFunc(users, func(r compose.ImageRequest) bool { return r.Build != nil }) {
 		return ""
 	}
-	return "build it: " + applyAgain(c, "--build")
+	return "build it: " + applyCommand(c, "--build")
 }
 
-// WarnUnbuilt warns of the images that a converted manifest needs and no registry may have.
+// WarnUnbuilt warns about images in a converted manifest that must be built and may not be in any
+// registry.
 func WarnUnbuilt(s *cmdutil.Session, c *cli.Context, project *compose.Manifest) {
 	for _, r := range project.Images {
 		if r.Build != nil {
-			s.Warn([]string{fmt.Sprintf("%s: the manifest only names the image %s; \"%s\" builds it", r.Build.At, r.Reference, applyAgain(c, "--build"))})
+			s.Warn([]string{fmt.Sprintf(`%s: the manifest refers to the image %s but does not build it; "%s" does`, r.Build.At, r.Reference, applyCommand(c, "--build"))})
 		}
 	}
 }

@@ -19,17 +19,17 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// Flags are of verbs that take Compose files.
+// Flags returns the flags of commands that read Compose files.
 func Flags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "of a Compose file: `NAME` of the project, which is its namespace"},
-		&cli.StringSliceFlag{Name: "profile", Usage: "of a Compose file: with the services of the profile `NAME`; may be repeated"},
-		&cli.StringSliceFlag{Name: "env-file", Usage: "of a Compose file: `FILE` with its variables, in place of .env; may be repeated"},
+		&cli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "Compose project `NAME`, which is also its namespace"},
+		&cli.StringSliceFlag{Name: "profile", Usage: "enable the Compose profile `NAME`; may be repeated"},
+		&cli.StringSliceFlag{Name: "env-file", Usage: "read Compose variables from `FILE` instead of .env; may be repeated"},
 	}
 }
 
-// NamedFolder is the folder whose Compose files a command line is about: the only one that -f names, or
-// without -f the current one. It is "" where -f names files.
+// Dir returns the directory whose Compose files the command uses: the only argument of -f, or the
+// working directory without -f. It returns "" if -f names files.
 func NamedFolder(c *cli.Context) string {
 	files := c.StringSlice("filename")
 	if len(files) == 0 {
@@ -41,31 +41,32 @@ func NamedFolder(c *cli.Context) string {
 	return ""
 }
 
-// NodeFlag is of verbs that apply Compose files.
+// NodeFlag returns the --node flag of commands that apply Compose files.
 func NodeFlag() cli.Flag {
-	return &cli.StringFlag{Name: "node", Usage: "of a Compose file: `NAME` of the node that has the folders it mounts, like /srv/media; their services run there, now and later"}
+	return &cli.StringFlag{Name: "node", Usage: "`NAME` of the node that has the host directories a Compose file mounts, such as " +
+		"/srv/media; those services stay on that node"}
 }
 
-// ConvertFiles converts the Compose files among what -f names, nil if there are none.
+// ConvertFiles converts the Compose files among files. It returns nil if there are none.
 func ConvertFiles(s *cmdutil.Session, c *cli.Context, files []string, texts map[string][]byte, inspect compose.Inspector) (*manifest.Manifest, error) {
-	others := ""
-	var ours []string
-	some := slices.ContainsFunc(files, func(name string) bool {
+	nonCompose := ""
+	var composeFiles []string
+	hasCompose := slices.ContainsFunc(files, func(name string) bool {
 		isCompose, _ := compose.Classify(name, texts[name])
 		return isCompose
 	})
 	for _, name := range files {
-		if _, isManifest := compose.Classify(name, texts[name]); some && !isManifest { // an override may have only volumes
-			ours = append(ours, name)
+		if _, isManifest := compose.Classify(name, texts[name]); hasCompose && !isManifest { // an override file may contain only volumes
+			composeFiles = append(composeFiles, name)
 		} else {
-			others = name
+			nonCompose = name
 		}
 	}
 	switch {
-	case len(ours) == 0:
+	case len(composeFiles) == 0:
 		return nil, nil
-	case others != "":
-		return nil, clierr.Usage("apply them one after the other", "%s is a Compose file, and %s is none", ours[0], others)
+	case nonCompose != "":
+		return nil, clierr.Usage("apply them separately", "%s is a Compose file, but %s is not", composeFiles[0], nonCompose)
 	}
 	name := c.String("project-name")
 	if name == "" && s.NamespaceSet {
@@ -74,42 +75,42 @@ func ConvertFiles(s *cmdutil.Session, c *cli.Context, files []string, texts map[
 	options := manifest.ComposeOptions(c, NamedFolder(c))
 	options.Name, options.Inspect = name, inspect
 	options.Scale = map[string]int{}
-	for _, one := range resource.ParseReplicaCounts(c.StringSlice("scale")) { // manifest.checkScale reports errors
-		options.Scale[one.Name] = max(one.Replicas, 0)
+	for _, count := range resource.ParseReplicaCounts(c.StringSlice("scale")) { // CheckScale reports errors
+		options.Scale[count.Name] = max(count.Replicas, 0)
 	}
 	if c.Command.Name != "convert" {
 		options.Stored = storedFunc(s, c)
 	}
-	options.Files, options.Texts = projectFiles(ours, texts)
+	options.Files, options.Texts = projectFiles(composeFiles, texts)
 	return convert(c.Context, s, options)
 }
 
-// projectFiles are the files of a project, and the texts of those that are on no disk. Addresses
-// are without passwords, as they are shown and remembered.
-func projectFiles(files []string, texts map[string][]byte) (names []string, given map[string][]byte) {
-	given = map[string][]byte{}
+// projectFiles returns the names of a project's files and the contents of those that are not on
+// disk. Passwords are redacted from URLs, because the names are displayed and stored.
+func projectFiles(files []string, texts map[string][]byte) (names []string, contents map[string][]byte) {
+	contents = map[string][]byte{}
 	for _, name := range files {
 		text := texts[name]
 		if address, err := url.Parse(name); err == nil && manifest.IsURL(name) {
 			name = address.Redacted()
-			given[name] = text
+			contents[name] = text
 		} else if name == compose.Stdin {
-			given[name] = text
+			contents[name] = text
 		}
 		names = append(names, name)
 	}
-	return names, given
+	return names, contents
 }
 
 func convert(ctx context.Context, s *cmdutil.Session, options compose.Options) (*manifest.Manifest, error) {
 	project, err := compose.Convert(ctx, options)
-	var refused compose.Refusals
+	var invalid compose.Refusals
 	var inspection *compose.InspectError
 	switch {
 	case errors.As(err, &inspection):
 		return nil, inspection.Err
-	case errors.As(err, &refused):
-		return nil, ValidationError(refused)
+	case errors.As(err, &invalid):
+		return nil, ValidationError(invalid)
 	case err != nil:
 		return nil, clierr.Unreadable(err)
 	}
@@ -120,11 +121,11 @@ func convert(ctx context.Context, s *cmdutil.Session, options compose.Options) (
 	if err != nil {
 		return nil, err
 	}
-	return joined(project, documents), nil
+	return buildManifest(project, documents), nil
 }
 
-// joined is the manifest of some documents of a project.
-func joined(project *compose.Manifest, documents []compose.Document) *manifest.Manifest {
+// buildManifest joins some of a project's documents into a manifest.
+func buildManifest(project *compose.Manifest, documents []compose.Document) *manifest.Manifest {
 	m := &manifest.Manifest{Name: manifest.MultiFileName, Project: project, Documents: documents}
 	var all bytes.Buffer
 	for i, document := range documents {

@@ -19,7 +19,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Name is the project that is meant: by its name, by its file, or by that of this folder.
+// Name returns the name of the selected project, taken from -p, from the file given with -f, or
+// from the Compose file in the working directory.
 func Name(s *cmdutil.Session, c *cli.Context) (string, error) {
 	if name := cmp.Or(c.String("project-name"), s.Project); name != "" {
 		return compose.Namespace(name), nil
@@ -47,20 +48,21 @@ func Name(s *cmdutil.Session, c *cli.Context) (string, error) {
 	}
 	options.Files, options.Texts = projectFiles(files, texts)
 	name, err := compose.ProjectName(options)
-	var refused compose.Refusals
+	var invalid compose.Refusals
 	switch {
-	case errors.As(err, &refused):
-		return "", ValidationError(refused)
+	case errors.As(err, &invalid):
+		return "", ValidationError(invalid)
 	case err != nil:
 		return "", clierr.Unreadable(err)
 	}
 	return name, nil
 }
 
-// Kinds are what a project is made of, but for its data.
+// Kinds lists the kinds that make up a project, excluding its claims.
 var Kinds = []string{"deployments", "daemonsets", "jobs", "services", "networkpolicies", "configmaps", "secrets"}
 
-// Selector selects the objects of a project, without the copies that revisions keep.
+// Selector returns the label selector for a project's objects, excluding the copies owned by
+// revisions.
 func Selector(project string) string { return compose.PartOf + "=" + project + ",!skein.dev/copy" }
 
 func DeleteAll(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, refs []*skeinv1.ObjectRef) error {
@@ -72,13 +74,13 @@ func DeleteAll(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, refs
 	if c.IsSet("grace-period") {
 		grace = c.Int64("grace-period")
 	}
-	answer, err := cluster.Delete(c.Context, &skeinv1.DeleteRequest{Objects: refs, Namespace: cluster.Namespace, GraceSeconds: grace, IgnoreNotFound: true, KeepGoing: true})
+	resp, err := cluster.Delete(c.Context, &skeinv1.DeleteRequest{Objects: refs, Namespace: cluster.Namespace, GraceSeconds: grace, IgnoreNotFound: true, KeepGoing: true})
 	if err != nil {
 		return err
 	}
-	for _, object := range answer.GetDeleted() {
+	for _, object := range resp.GetDeleted() {
 		fmt.Fprintf(s.Stdout, "%s deleted\n", textutil.Sanitize(resource.FormatRef(object.GetObject())))
 	}
-	s.Warn(answer.GetWarnings())
-	return clierr.Join(append(manifest.DeleteError(answer, nil), wait.All(c.Context, answer.GetDeleted(), true)))
+	s.Warn(resp.GetWarnings())
+	return clierr.Join(append(manifest.DeleteError(resp, nil), wait.All(c.Context, resp.GetDeleted(), true)))
 }

@@ -17,22 +17,23 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// EditedFolders returns the local files and directories that have changed since apply last copied
-// them into their claims. It skips those that it cannot compare; apply reports them.
-func EditedFolders(ctx context.Context, t *client.Cluster, folders []compose.Folder) []compose.Folder {
-	return slices.DeleteFunc(slices.Clone(folders), func(folder compose.Folder) bool {
-		claim, _, err := resource.Read(ctx, t, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: t.Namespace, Name: folder.Claim})
+// EditedDirs returns the local files and directories that have changed since apply last copied them
+// into their claims. It skips those that it cannot compare; apply reports them.
+func EditedFolders(ctx context.Context, cluster *client.Cluster, dirs []compose.Folder) []compose.Folder {
+	return slices.DeleteFunc(slices.Clone(dirs), func(dir compose.Folder) bool {
+		claim, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: dir.Claim})
 		recorded, _ := output.Field(claim, "metadata", "annotations", compose.FolderAnnotation).(string)
 		if err != nil || recorded == "" {
 			return true
 		}
-		sum, err := folderSum(localPath(folder))
+		sum, err := dirSum(localPath(dir))
 		return err != nil || sum == recorded
 	})
 }
 
-// WarnUnappliedEdits warns if workloads mount local files that were edited after the last apply. In
-// Docker, a restart picks such edits up. A restart needs no Compose file, so errors are ignored.
+// WarnUnappliedEdits warns if workloads mount local files that were edited after the last apply,
+// because in Docker a restart would pick up such edits. A restart does not need the Compose file,
+// so errors are ignored.
 func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, workloads []*skeinv1.ObjectRef) {
 	options := manifest.ComposeOptions(c, NamedFolder(c))
 	if options.Files = options.Find(); len(options.Files) == 0 || !appliedFrom(s, c, cluster.Namespace, options) {
@@ -46,17 +47,17 @@ func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Clus
 	var mounts []string
 	for _, o := range project.Objects {
 		if slices.ContainsFunc(workloads, func(ref *skeinv1.ObjectRef) bool {
-			return resource.FormatRef(ref) == resource.FormatRef(refOfObject(cluster, o))
+			return resource.FormatRef(ref) == resource.FormatRef(objectRef(cluster, o))
 		}) {
 			mounts = append(mounts, o.Mounts()...)
 		}
 	}
-	folders := slices.DeleteFunc(slices.Clone(project.Folders), func(f compose.Folder) bool {
+	dirs := slices.DeleteFunc(slices.Clone(project.Folders), func(f compose.Folder) bool {
 		return !slices.Contains(mounts, "persistentvolumeclaim/"+f.Claim)
 	})
 	var edits []string
-	for _, folder := range EditedFolders(c.Context, cluster, folders) {
-		edits = append(edits, folder.At+": "+DisplayPath(folder.Path))
+	for _, dir := range EditedFolders(c.Context, cluster, dirs) {
+		edits = append(edits, dir.At+": "+DisplayPath(dir.Path))
 	}
 	for _, d := range editedFileObjects(c.Context, cluster, project, mounts) {
 		edits = append(edits, d.At+": the source of "+d.Object)
@@ -70,18 +71,18 @@ func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Clus
 }
 
 // editedFileObjects returns the Secrets and ConfigMaps among mounts that apply would change.
-func editedFileObjects(ctx context.Context, t *client.Cluster, project *compose.Manifest, mounts []string) []compose.Document {
+func editedFileObjects(ctx context.Context, cluster *client.Cluster, project *compose.Manifest, mounts []string) []compose.Document {
 	documents, err := project.Documents()
 	documents = slices.DeleteFunc(documents, func(d compose.Document) bool { return !isFiles(d) || !slices.Contains(mounts, d.Object) })
 	if err != nil || len(documents) == 0 {
 		return nil
 	}
-	request := newApplyRequest(joined(project, documents), &skeinv1.ApplyRequest{Namespace: t.Namespace})
+	request := newApplyRequest(buildManifest(project, documents), &skeinv1.ApplyRequest{Namespace: cluster.Namespace})
 	request.DryRun = true
-	answer, err := t.Apply(ctx, request)
+	resp, err := cluster.Apply(ctx, request)
 	if err != nil {
 		return nil
 	}
-	actions := actionsOf(answer)
+	actions := actionsByObject(resp)
 	return slices.DeleteFunc(documents, func(d compose.Document) bool { return actions[d.Object] != "configured" })
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 )
 
-// A writerSet maps the label app of a service to the claims and node paths that it mounts writable.
+// writerSet maps a service's app label to the claims and host paths that it mounts read-write.
 type writerSet map[string][]string
 
 func (w writerSet) add(app string, pod *storedPod) {
@@ -20,8 +20,8 @@ func (w writerSet) add(app string, pod *storedPod) {
 	}
 }
 
-// handovers returns the services whose Pods write to a volume that the objects take from them and
-// give to a new writer.
+// handovers returns the services whose Pods write to a volume that objects reassigns to a new
+// writer.
 func handovers(pods []storedPod, objects []compose.Object) (map[string]bool, error) {
 	current, desired := writerSet{}, writerSet{}
 	for _, pod := range pods {

@@ -24,14 +24,15 @@ import (
 // Older releases left the VOLUME of an image in the container's own file system. This file copies
 // such a directory into its new claim before the container is replaced.
 
-// An unsavedVolume is the VOLUME of a running container that has no claim.
+// unsavedVolume is a VOLUME of a running container that has no claim.
 type unsavedVolume struct {
 	claim compose.Claim
 	pod   *skeinv1.ObjectRef
 }
 
 // unsavedVolumes returns the containers from an older release that hold the data for a claim. A
-// claim that an interrupted apply has filled is filled again, since they have kept running.
+// claim that an interrupted apply already filled is filled again, because the containers have kept
+// running.
 func (v *volumeSetup) unsavedVolumes(name string) []unsavedVolume {
 	i := slices.IndexFunc(v.m.Project.Claims, func(c compose.Claim) bool { return c.Name == name && c.Target != "" })
 	if i < 0 || v.oneOff {
@@ -53,20 +54,21 @@ func (v *volumeSetup) unsavedVolumes(name string) []unsavedVolume {
 // errChanging reports that a directory differed between two reads.
 var errChanging = errors.New("the directory is changing")
 
-// copyAttempts is how often a changing directory is read before apply gives up.
+// copyAttempts is how many times a changing directory is read before apply gives up.
 const copyAttempts = 3
 
-// saveImageVolumes copies a VOLUME into its claim on a node, and returns the node. The container
-// cannot be stopped first, as that deletes the files, so a copy counts only if two reads agree.
+// saveImageVolumes copies a VOLUME into its claim and returns the claim's node. Stopping the
+// container would delete the files, so it keeps running, and a copy is accepted only if two reads
+// agree.
 func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string, error) {
 	claim := all[0].claim
 	hint := fmt.Sprintf("save it with \"skein cp %s:%s ./saved\" and mount ./saved there, or discard it with \"skein down\"", all[0].pod.GetName(), textutil.ShellQuote(claim.Target))
 	for range copyAttempts {
 		var first []byte
-		for _, one := range all {
-			sum, err := v.readImageVolume(one, newVolumeArchive(io.Discard))
+		for _, unsaved := range all {
+			sum, err := v.readImageVolume(unsaved, newVolumeArchive(io.Discard))
 			if err != nil {
-				return "", clierr.Failed(v.QualifyHint(hint), "%s: read %s in %s: %s", claim.At, claim.Target, resource.FormatRef(one.pod), clierr.From(err).Message)
+				return "", clierr.Failed(v.QualifyHint(hint), "%s: read %s in %s: %s", claim.At, claim.Target, resource.FormatRef(unsaved.pod), clierr.From(err).Message)
 			}
 			if first != nil && !bytes.Equal(first, sum) {
 				return "", clierr.Failed(v.QualifyHint(hint), "%s: the replicas of %s have different data in %s, which is not in a volume and would be lost", claim.At, claim.App, claim.Target)
@@ -86,10 +88,10 @@ func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string
 		if err != nil {
 			return "", err
 		}
-		fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: copied %s from %s into the new volume %s; what that Pod writes from now on is lost", claim.At, claim.Target, resource.FormatRef(all[0].pod), claim.Name)))
+		fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: copied %s from %s into the new volume %s; further writes by that Pod will be lost", claim.At, claim.Target, resource.FormatRef(all[0].pod), claim.Name)))
 		return out.GetNode(), nil
 	}
-	return "", clierr.Failed(v.QualifyHint("stop what writes to it and apply again; or "+hint), "%s: %s of %s is not in a volume, and keeps changing while it is copied into one", claim.At, claim.Target, claim.App)
+	return "", clierr.Failed(v.QualifyHint("stop the process that writes to it and apply again; or "+hint), "%s: %s of %s is not in a volume and keeps changing, so it cannot be copied into one", claim.At, claim.Target, claim.App)
 }
 
 // readImageVolume adds the files of a VOLUME to an archive, and returns a checksum of their names and
@@ -105,7 +107,7 @@ func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive
 			return fmt.Errorf("%s is not a directory", from.claim.Target)
 		}
 		fmt.Fprintf(hash, "%q %q %d\n", h.Name, h.Linkname, h.Size)
-		delete(h.PAXRecords, tarcopy.RecordLink) // each name of a hard link has the content
+		delete(h.PAXRecords, tarcopy.RecordLink) // store each hard link as a separate file
 		return archive.add(inData(h.Name), h, io.TeeReader(content, hash))
 	})
 	return hash.Sum(nil), err
@@ -116,14 +118,14 @@ const maxLinks = 40
 
 // readMount is readFiles for the target of a mount. If the image has a symbolic link there, the
 // mount is at the link's destination.
-func (v *volumeSetup) readMount(pod *skeinv1.ObjectRef, container, target string, each func(*tar.Header, io.Reader) error) error {
-	return followLinks(target, each, func(name string, each func(*tar.Header, io.Reader) error) error {
-		return v.readFiles(pod, container, name, each)
+func (v *volumeSetup) readMount(pod *skeinv1.ObjectRef, container, target string, visit func(*tar.Header, io.Reader) error) error {
+	return followLinks(target, visit, func(name string, visit func(*tar.Header, io.Reader) error) error {
+		return v.readFiles(pod, container, name, visit)
 	})
 }
 
 // followLinks reads target, or its final destination if it is a symbolic link.
-func followLinks(target string, each func(*tar.Header, io.Reader) error, read func(string, func(*tar.Header, io.Reader) error) error) error {
+func followLinks(target string, visit func(*tar.Header, io.Reader) error, read func(string, func(*tar.Header, io.Reader) error) error) error {
 	for range maxLinks {
 		link, first := "", true
 		err := read(target, func(h *tar.Header, content io.Reader) error {
@@ -132,7 +134,7 @@ func followLinks(target string, each func(*tar.Header, io.Reader) error, read fu
 				return nil
 			}
 			first = false
-			return each(h, content)
+			return visit(h, content)
 		})
 		switch {
 		case err != nil || link == "":
@@ -147,7 +149,7 @@ func followLinks(target string, each func(*tar.Header, io.Reader) error, read fu
 }
 
 // readFiles calls each for a file or directory in a container, and for everything below it.
-func (v *volumeSetup) readFiles(pod *skeinv1.ObjectRef, container, name string, each func(*tar.Header, io.Reader) error) error {
+func (v *volumeSetup) readFiles(pod *skeinv1.ObjectRef, container, name string, visit func(*tar.Header, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(v.c.Context)
 	defer cancel()
 	stream, err := v.cluster.CopyOut(ctx, &skeinv1.CopyOutRequest{Pod: pod, Container: container, Path: name})
@@ -165,7 +167,7 @@ func (v *volumeSetup) readFiles(pod *skeinv1.ObjectRef, container, name string, 
 		if err != nil {
 			return err
 		}
-		if err := each(h, in); err != nil {
+		if err := visit(h, in); err != nil {
 			return err
 		}
 	}

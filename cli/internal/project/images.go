@@ -18,16 +18,16 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// PullFlag belongs to the commands that inspect the images of a Compose file.
+// PullFlag returns the --pull flag of commands that inspect the images of a Compose file.
 func PullFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "pull", Usage: "of a Compose file: resolve all tags at their registries again, and update the services whose image has changed"}
+	return &cli.BoolFlag{Name: "pull", Usage: "resolve the image tags of a Compose file again and update the changed services"}
 }
 
 // maxInspections limits how many images are inspected at once.
 const maxInspections = 4
 
-// An imageLookup inspects one reference for all the services that use it, so that they get the
-// same digest.
+// imageLookup inspects one reference for all the services that use it, so that they get the same
+// digest.
 type imageLookup struct {
 	request  *skeinv1.InspectImageRequest
 	users    []compose.ImageRequest
@@ -35,7 +35,7 @@ type imageLookup struct {
 	err      error
 }
 
-// Inspector returns a function that asks the cluster for the images of a project. With dryRun the
+// Inspector returns a function that resolves a project's images in the cluster. With dryRun, the
 // cluster does not record the digests.
 func Inspector(s *cmdutil.Session, c *cli.Context, dryRun bool) compose.Inspector {
 	return func(ctx context.Context, requests []compose.ImageRequest) (map[string]*compose.Image, error) {
@@ -57,12 +57,12 @@ func Inspector(s *cmdutil.Session, c *cli.Context, dryRun bool) compose.Inspecto
 			})
 		}
 		_ = group.Wait() // each lookup keeps its own error
-		return inspected(s, c, lookups)
+		return collectImages(s, c, lookups)
 	}
 }
 
-// inspected returns the images by service, or all the lookups that failed.
-func inspected(s *cmdutil.Session, c *cli.Context, lookups []*imageLookup) (map[string]*compose.Image, error) {
+// collectImages returns the images by service, or the errors of all failed lookups.
+func collectImages(s *cmdutil.Session, c *cli.Context, lookups []*imageLookup) (map[string]*compose.Image, error) {
 	images := map[string]*compose.Image{}
 	var failures []error
 	for _, l := range lookups {
@@ -70,7 +70,7 @@ func inspected(s *cmdutil.Session, c *cli.Context, lookups []*imageLookup) (map[
 		switch code := connect.CodeOf(l.err); {
 		case l.err == nil:
 		case code == connect.CodeUnimplemented && c.Bool("pull"):
-			return nil, clierr.Failed("upgrade all nodes", "--pull is not supported while some nodes have an older build")
+			return nil, clierr.Failed("upgrade all nodes", "--pull is not supported while some nodes run an older version")
 		case code == connect.CodeUnimplemented:
 			return nil, compose.ErrOldCluster
 		case code == connect.CodeNotFound, code == connect.CodeFailedPrecondition, code == connect.CodeInvalidArgument:
@@ -84,7 +84,7 @@ func inspected(s *cmdutil.Session, c *cli.Context, lookups []*imageLookup) (map[
 			fmt.Fprintf(s.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: using the last known digest of %s: %s", first.At, first.Reference, stale)))
 		}
 		for _, user := range l.users {
-			images[user.Service] = imageOf(l.response)
+			images[user.Service] = toComposeImage(l.response)
 		}
 	}
 	if len(failures) > 0 {
@@ -133,7 +133,7 @@ func pullInterval(r *skeinv1.InspectImageRequest) int64 {
 	}
 }
 
-func imageOf(response *skeinv1.InspectImageResponse) *compose.Image {
+func toComposeImage(response *skeinv1.InspectImageResponse) *compose.Image {
 	config := response.GetConfig()
 	image := &compose.Image{
 		Digest: response.GetDigest(), Entrypoint: config.GetEntrypoint(), Command: config.GetCommand(), User: config.GetUser(),

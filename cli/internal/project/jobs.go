@@ -18,12 +18,12 @@ import (
 )
 
 // listAs returns the objects of a kind that match a selector, decoded from JSON.
-func listAs[T any](ctx context.Context, t *client.Cluster, kind, selector string) ([]T, error) {
-	answer, err := t.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: t.Namespace, LabelSelector: selector, Format: skeinv1.Format_FORMAT_JSON})
+func listAs[T any](ctx context.Context, cluster *client.Cluster, kind, selector string) ([]T, error) {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: selector, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return nil, err
 	}
-	documents, err := output.SplitList(answer.GetDocument())
+	documents, err := output.SplitList(resp.GetDocument())
 	if err != nil {
 		return nil, err
 	}
@@ -37,8 +37,8 @@ func listAs[T any](ctx context.Context, t *client.Cluster, kind, selector string
 }
 
 // projectJobs returns the Jobs of the project's services that run once.
-func projectJobs(ctx context.Context, t *client.Cluster) ([]compose.Object, error) {
-	list, err := listAs[map[string]any](ctx, t, "jobs", compose.Component+"="+compose.Once+","+compose.PartOf+"="+t.Namespace)
+func projectJobs(ctx context.Context, cluster *client.Cluster) ([]compose.Object, error) {
+	list, err := listAs[map[string]any](ctx, cluster, "jobs", compose.Component+"="+compose.Once+","+compose.PartOf+"="+cluster.Namespace)
 	jobs := make([]compose.Object, 0, len(list))
 	for _, fields := range list {
 		jobs = append(jobs, compose.Object{Fields: fields})
@@ -46,15 +46,15 @@ func projectJobs(ctx context.Context, t *client.Cluster) ([]compose.Object, erro
 	return jobs, err
 }
 
-// jobHas reports whether a Job has the condition Complete or Failed.
-func jobHas(job compose.Object, condition string) bool {
+// hasCondition reports whether a Job has the given condition, such as Complete or Failed.
+func hasCondition(job compose.Object, condition string) bool {
 	conditions, _ := output.Field(job.Fields, "status", "conditions").([]any)
 	return slices.ContainsFunc(conditions, func(c any) bool { return output.Field(c, "type") == condition && output.Field(c, "status") == "True" })
 }
 
-// keepDone replaces each Job of the manifest with the existing Job of the same version of its
-// service, so that a migration does not run again when only its Pod template has changed.
-func keepDone(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
+// keepExistingJobs replaces each Job in the manifest with the existing Job for the same version of
+// its service, so that a migration does not run again when only its Pod template has changed.
+func keepExistingJobs(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
 	if !slices.ContainsFunc(m.Project.Objects, compose.Object.IsJob) {
 		return m, nil
 	}
@@ -68,7 +68,7 @@ func keepDone(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *ma
 				continue
 			}
 			same := job.Named() == want.Named() || job.Named() == want.Retry().Named()
-			if jobHas(job, "Failed") {
+			if hasCondition(job, "Failed") {
 				if job.Named() == want.Named() {
 					m.Project.Objects[i] = want.Retry()
 				}
@@ -89,7 +89,7 @@ func keepDone(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *ma
 	if err != nil {
 		return nil, err
 	}
-	return joined(m.Project, documents), nil
+	return buildManifest(m.Project, documents), nil
 }
 
 // sameVersion compares Jobs whose names cannot be compared, because one of them was converted by an
@@ -103,7 +103,8 @@ func sameVersion(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m 
 		return false, err
 	}
 	for image, digest := range want.Digests() {
-		// The Job's Pod is deleted with its node. The services that waited for it ran the same image.
+		// The Job's Pod may have been deleted with its node. The services that waited for it ran
+		// the same image.
 		var own, others string
 		for _, pod := range pods {
 			for _, status := range pod.Status.ContainerStatuses {
@@ -122,19 +123,19 @@ func sameVersion(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m 
 }
 
 // sameFiles reports whether the files that a workload mounts are unchanged in the cluster.
-func sameFiles(ctx context.Context, t *client.Cluster, m *manifest.Manifest, workload compose.Object) (bool, error) {
+func sameFiles(ctx context.Context, cluster *client.Cluster, m *manifest.Manifest, workload compose.Object) (bool, error) {
 	mounts := workload.Mounts()
 	files := slices.DeleteFunc(slices.Clone(m.Documents), func(d compose.Document) bool { return !isFiles(d) || !slices.Contains(mounts, d.Object) })
 	if len(files) == 0 {
 		return true, nil
 	}
-	part := joined(m.Project, files)
-	answer, err := t.Apply(ctx, newApplyRequest(part, &skeinv1.ApplyRequest{Namespace: t.Namespace, DryRun: true, Force: true}))
+	part := buildManifest(m.Project, files)
+	resp, err := cluster.Apply(ctx, newApplyRequest(part, &skeinv1.ApplyRequest{Namespace: cluster.Namespace, DryRun: true, Force: true}))
 	if err != nil {
 		return false, part.Locate(err)
 	}
 	// "created" means that an older build kept the files in another object.
-	return !slices.ContainsFunc(answer.GetApplied(), func(a *skeinv1.Applied) bool { return a.GetAction() == "configured" }), nil
+	return !slices.ContainsFunc(resp.GetApplied(), func(a *skeinv1.Applied) bool { return a.GetAction() == "configured" }), nil
 }
 
 // WithCurrentJobs renames the Jobs of a project that was converted without its images to those that
@@ -161,5 +162,5 @@ func WithCurrentJobs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest) (
 	if err != nil {
 		return nil, err
 	}
-	return joined(m.Project, documents), nil
+	return buildManifest(m.Project, documents), nil
 }

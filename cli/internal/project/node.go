@@ -19,40 +19,41 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// chooseNode has the services of a project that mount folders of a node run on that one: the node
-// that the user names, or named before. A new project needs no name while there is one node alone.
+// chooseNode pins the services that mount host directories to one node: the one given with --node,
+// now or in an earlier apply. A new project in a single-node cluster does not need the flag.
 func chooseNode(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
 	paths, node := m.Project.NodePaths, c.String("node")
 	if len(paths) == 0 && node == "" {
 		return m, nil
 	}
-	answer, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "nodes"})
+	resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "nodes"})
 	if err != nil {
 		return nil, err
 	}
 	var nodes []string
-	for _, row := range answer.GetTable().GetRows() {
+	for _, row := range resp.GetTable().GetRows() {
 		nodes = append(nodes, strings.TrimPrefix(row.GetKey(), "/"))
 	}
 	namespace, _, err := resource.Read(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
-	known, _ := output.Field(namespace, "metadata", "annotations", compose.NodeAnnotation).(string)
+	recorded, _ := output.Field(namespace, "metadata", "annotations", compose.NodeAnnotation).(string)
 	switch {
 	case node != "" && !slices.Contains(nodes, node):
-		return nil, clierr.Usage("there are "+strings.Join(nodes, ", "), "there is no node %s", node)
+		return nil, clierr.Usage("available nodes: "+strings.Join(nodes, ", "), "node %s not found", node)
 	case len(paths) == 0:
-		fmt.Fprintln(s.Stderr, "warning: --node has no effect: no service mounts a directory or device of a node\nhint: to place a service, write deploy.placement.constraints: [node.hostname == "+textutil.Sanitize(node)+"]")
+		fmt.Fprintln(s.Stderr, "warning: --node has no effect, because no service mounts a host directory or device\n"+
+			"hint: to place a service, set deploy.placement.constraints: [node.hostname == "+textutil.Sanitize(node)+"]")
 	case node != "":
-	case known != "":
-		node = known
+	case recorded != "":
+		node = recorded
 	case len(nodes) > 1:
 		notes := slices.Clone(paths)
-		further := []string{"--node", nodes[0]}
-		if connect.CodeOf(err) == connect.CodeNotFound { // a new namespace allows no folders of nodes
-			further = append(further, "--allow")
+		extra := []string{"--node", nodes[0]}
+		if connect.CodeOf(err) == connect.CodeNotFound { // a new namespace does not allow host directories
+			extra = append(extra, "--allow")
 		}
-		notes[len(notes)-1].Hint = "name the node that has them, or is to have them: " + applyAgain(c, further...)
+		notes[len(notes)-1].Hint = "specify the node that has, or will have, these paths: " + applyCommand(c, extra...)
 		return nil, ValidationError(notes)
-	case len(nodes) == 0 || connect.CodeOf(err) != connect.CodeNotFound: // what is there already goes on as it is
+	case len(nodes) == 0 || connect.CodeOf(err) != connect.CodeNotFound: // leave an existing project as it is
 		return m, nil
 	default:
 		node = nodes[0]
@@ -60,12 +61,12 @@ func chooseNode(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 	return OnNode(m, node)
 }
 
-// OnNode is the manifest of a project whose folders are on a node.
+// OnNode returns the manifest of a project whose host directories are on node.
 func OnNode(m *manifest.Manifest, node string) (*manifest.Manifest, error) {
 	m.Project.OnNode(node)
 	documents, err := m.Project.Documents()
 	if err != nil {
 		return nil, err
 	}
-	return joined(m.Project, documents), nil
+	return buildManifest(m.Project, documents), nil
 }

@@ -16,9 +16,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A DependencyGraph holds the dependencies that apply recorded on the workloads of a project.
+// DependencyGraph holds the dependencies that apply recorded on a project's workloads.
 type DependencyGraph struct {
-	apps      map[string]string             // the label app, by graphKey
+	apps      map[string]string             // app label by graphKey
 	refs      map[string]*skeinv1.ObjectRef // Deployments and DaemonSets, by app
 	dependsOn map[string]map[string]bool    // by app; the value is true for restart: true
 }
@@ -29,16 +29,16 @@ func graphKey(ref *skeinv1.ObjectRef) string {
 
 // Dependencies reads the graph of the project in the cluster's namespace. It is empty if the
 // namespace holds no project.
-func Dependencies(ctx context.Context, t *client.Cluster) (*DependencyGraph, error) {
+func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGraph, error) {
 	g := &DependencyGraph{apps: map[string]string{}, refs: map[string]*skeinv1.ObjectRef{}, dependsOn: map[string]map[string]bool{}}
 	for _, kind := range []string{"deployment", "daemonset", "job"} {
-		list, err := listAs[map[string]any](ctx, t, kind, Selector(t.Namespace))
+		list, err := listAs[map[string]any](ctx, cluster, kind, Selector(cluster.Namespace))
 		if err != nil {
 			return nil, err
 		}
 		for _, fields := range list {
 			o := compose.Object{Fields: fields}
-			ref := &skeinv1.ObjectRef{Kind: kind, Namespace: t.Namespace, Name: o.Named()}
+			ref := &skeinv1.ObjectRef{Kind: kind, Namespace: cluster.Namespace, Name: o.Named()}
 			text, _ := output.Field(fields, "metadata", "annotations", compose.DependsOnAnnotation).(string)
 			g.apps[graphKey(ref)], g.dependsOn[o.App()] = o.App(), compose.ParseDependsOn(text)
 			if kind != "job" {
@@ -58,7 +58,7 @@ func (g *DependencyGraph) Layers(refs []*skeinv1.ObjectRef) [][]*skeinv1.ObjectR
 		if d, seen := depths[app]; seen {
 			return d
 		}
-		depths[app] = 0 // ends a cycle
+		depths[app] = 0 // breaks cycles
 		deepest := 0
 		for _, other := range slices.Sorted(maps.Keys(g.dependsOn[app])) {
 			deepest = max(deepest, depth(other)+1)
@@ -91,8 +91,8 @@ func (g *DependencyGraph) WithDependents(refs []*skeinv1.ObjectRef) []*skeinv1.O
 	return refs
 }
 
-// DeleteInOrder deletes the objects of a project. A service is stopped before those it depends on,
-// and names, networks and files are deleted last, because a stopping service may still use them.
+// DeleteInOrder deletes the objects of a project. A service is stopped before those it depends on.
+// Services, network policies and files are deleted last, because a stopping Pod may still use them.
 func DeleteInOrder(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, refs []*skeinv1.ObjectRef) error {
 	graph, err := Dependencies(c.Context, cluster)
 	if err != nil {
@@ -118,7 +118,7 @@ func DeleteInOrder(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, 
 }
 
 // Exists reports whether the cluster's namespace was created from a Compose file.
-func Exists(ctx context.Context, t *client.Cluster) bool {
-	namespace, _, err := resource.Read(ctx, t, &skeinv1.ObjectRef{Kind: "namespace", Name: t.Namespace})
+func Exists(ctx context.Context, cluster *client.Cluster) bool {
+	namespace, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
 	return err == nil && output.Field(namespace, "metadata", "annotations", compose.FileAnnotation) != nil
 }

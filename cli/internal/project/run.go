@@ -22,32 +22,33 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// RunFlags are the flags of "docker compose run" that apply only to an existing template.
+// RunFlags returns the "docker compose run" flags, which only apply when running from an existing
+// template.
 func RunFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T", "no-TTY"}, Usage: "of a service: do not allocate a terminal"},
-		&cli.BoolFlag{Name: "no-deps", Usage: "of a service: do not start its dependencies"},
-		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "of a service: run as `USER[:GROUP]`"},
-		&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "of a service: run in the directory `DIR`"},
-		&cli.StringFlag{Name: "entrypoint", Usage: "of a service: `COMMAND` that replaces its entrypoint"},
-		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, Usage: "of a service: its Compose `FILE`; may be repeated"},
-		&cli.StringSliceFlag{Name: "profile", Usage: "of a service: also activate the profile `NAME`; may be repeated"},
-		&cli.StringSliceFlag{Name: "env-file", Usage: "of a service: `FILE` with the variables of the Compose file, in place of .env; may be repeated"},
+		&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T", "no-TTY"}, Usage: "do not allocate a terminal for a Compose service"},
+		&cli.BoolFlag{Name: "no-deps", Usage: "do not start the dependencies of a Compose service"},
+		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run a Compose service as `USER[:GROUP]`"},
+		&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "working directory `DIR` for a Compose service"},
+		&cli.StringFlag{Name: "entrypoint", Usage: "replace the entrypoint of a Compose service with `COMMAND`"},
+		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, Usage: "Compose `FILE` that defines the service; may be repeated"},
+		&cli.StringSliceFlag{Name: "profile", Usage: "also enable the Compose profile `NAME`; may be repeated"},
+		&cli.StringSliceFlag{Name: "env-file", Usage: "read Compose variables from `FILE` instead of .env; may be repeated"},
 	}
 }
 
-// RejectRunFlags refuses the flags of RunFlags if run has no service.
+// RejectRunFlags returns an error if any of RunFlags is set. It is called when run has no service.
 func RejectRunFlags(s *cmdutil.Session, c *cli.Context) error {
 	for _, flag := range RunFlags() {
 		if name := flag.Names()[0]; c.IsSet(name) {
-			return clierr.Usage(cmdline.FromDocker(s.Args), "--%s applies only to a service of a Compose file", name)
+			return clierr.Usage(cmdline.FromDocker(s.Args), "--%s only applies to a Compose service", name)
 		}
 	}
 	return nil
 }
 
-// NameForRun returns the project that "run SERVICE" refers to, or "": the one that -p or -n names,
-// or else that of the Compose file.
+// NameForRun returns the project that "run SERVICE" refers to: the one given with -p or -n, or else
+// that of the Compose file. It returns "" if there is none.
 func NameForRun(s *cmdutil.Session, c *cli.Context) string {
 	if s.Project = cmp.Or(s.Project, NameInPortFlag(c)); s.Project == "" && s.NamespaceSet {
 		s.Project = c.String("namespace")
@@ -56,7 +57,7 @@ func NameForRun(s *cmdutil.Session, c *cli.Context) string {
 		}
 	}
 	project, err := Name(s, c)
-	if usual := c.String("namespace"); err != nil || usual != "" && usual != project {
+	if namespace := c.String("namespace"); err != nil || namespace != "" && namespace != project {
 		return "" // the commands that need the file report its errors
 	}
 	return project
@@ -82,7 +83,7 @@ func ServiceInFile(s *cmdutil.Session, c *cli.Context, project, service string) 
 		return nil, nil
 	}
 	if !c.IsSet("filename") && s.Project != "" && !appliedFrom(s, c, project, options) {
-		return nil, nil // -p names another project than the one in this directory
+		return nil, nil // -p names a different project than the one in this directory
 	}
 	options.Name, options.Service, options.Inspect = project, service, Inspector(s, c, false)
 	options.Stored = storedFunc(s, c)
@@ -111,9 +112,9 @@ func PrepareRun(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 	s.Stdout = s.Stderr // standard output is reserved for the program
 	defer func() { s.Stdout = stdout }()
 
-	workload := *m.Project.Workload(service) // before adaptProject replaces it with a completed Job
+	workload := *m.Project.Workload(service) // before Adapt replaces it with a completed Job
 	if workload.Service != service {
-		return nil, clierr.Usage("skein exec "+textutil.ShellQuote(service), "%s shares the network of %s, which a separate Pod cannot", service, workload.Service)
+		return nil, clierr.Usage("skein exec "+textutil.ShellQuote(service), "%s shares the network of %s and cannot run in a separate Pod", service, workload.Service)
 	}
 	m, err := Adapt(s, c, cluster, m)
 	if err != nil {
@@ -123,7 +124,7 @@ func PrepareRun(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 	existing := map[string]*skeinv1.Applied{}
 	for _, name := range m.Project.Closure(service) {
 		o := *m.Project.Workload(name)
-		switch ref := refOfObject(cluster, o); {
+		switch ref := objectRef(cluster, o); {
 		case c.Bool("no-deps"):
 		case resource.IsMissing(c.Context, cluster, ref):
 			missing = append(missing, o)
@@ -145,19 +146,19 @@ func PrepareRun(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 	return workload.Fields, l.run(c, append(manifestServices(m), service))
 }
 
-// prepareObjects checks a part of a project and copies its directories. It returns the actions that
-// applying it would take.
+// prepareObjects validates part of a project and copies its directories. It returns the actions
+// that applying it would take.
 func prepareObjects(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) (map[string]string, error) {
 	if err := checkExternal(cluster, c, m.Project); err != nil {
 		return nil, err
 	}
 	check := newApplyRequest(m, request)
 	check.DryRun = true
-	answer, err := cluster.Apply(c.Context, check)
+	resp, err := cluster.Apply(c.Context, check)
 	if err != nil {
 		return nil, m.Locate(err)
 	}
-	actions := actionsOf(answer)
+	actions := actionsByObject(resp)
 	m.Warned = map[string]bool{}
 	for name, action := range actions {
 		m.Warned[name] = action == "unchanged"
@@ -165,14 +166,14 @@ func prepareObjects(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster,
 	return actions, prepareRunVolumes(s, c, cluster, m, request)
 }
 
-func refOfObject(cluster *client.Cluster, o compose.Object) *skeinv1.ObjectRef {
+func objectRef(cluster *client.Cluster, o compose.Object) *skeinv1.ObjectRef {
 	kind, _ := o.Fields["kind"].(string)
 	return &skeinv1.ObjectRef{Kind: strings.ToLower(kind), Namespace: cluster.Namespace, Name: o.Named()}
 }
 
 // neededToRun returns the part of a project that a one-off Pod of workload needs: the namespace, the
 // missing dependencies, the files that they all mount, and the claims and policies that are missing.
-func neededToRun(ctx context.Context, t *client.Cluster, m *manifest.Manifest, workload compose.Object, missing []compose.Object) *manifest.Manifest {
+func neededToRun(ctx context.Context, cluster *client.Cluster, m *manifest.Manifest, workload compose.Object, missing []compose.Object) *manifest.Manifest {
 	mounts, apps := workload.Mounts(), []string{}
 	for _, o := range missing {
 		mounts, apps = append(mounts, o.Mounts()...), append(apps, o.App())
@@ -181,7 +182,7 @@ func neededToRun(ctx context.Context, t *client.Cluster, m *manifest.Manifest, w
 	for i, o := range m.Project.Objects[1:] {
 		d := m.Documents[i+1]
 		mounted := slices.Contains(mounts, d.Object)
-		if mounted && isFiles(d) || slices.Contains(apps, o.App()) || (mounted || o.Fields["kind"] == "NetworkPolicy") && resource.IsMissing(ctx, t, refOfObject(t, o)) {
+		if mounted && isFiles(d) || slices.Contains(apps, o.App()) || (mounted || o.Fields["kind"] == "NetworkPolicy") && resource.IsMissing(ctx, cluster, objectRef(cluster, o)) {
 			documents = append(documents, d)
 		}
 	}
@@ -192,12 +193,12 @@ func neededToRun(ctx context.Context, t *client.Cluster, m *manifest.Manifest, w
 	project.External = slices.DeleteFunc(slices.Clone(project.External), func(e compose.External) bool {
 		return !slices.Contains(mounts, resource.LookupKind(e.Kind).Names[0]+"/"+e.Name)
 	})
-	return joined(&project, documents)
+	return buildManifest(&project, documents)
 }
 
 // sameFile reports whether two paths name the same file.
 func sameFile(a, b string) bool {
-	one, errOne := os.Stat(a)
-	two, errTwo := os.Stat(b)
-	return errOne == nil && errTwo == nil && os.SameFile(one, two)
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }

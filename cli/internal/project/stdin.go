@@ -37,14 +37,14 @@ func stdinRedirected(s *cmdutil.Session) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice == 0
 }
 
-// ContainerRef is like PodRef, and also finds a service that runs in the Pod of another one, as with
-// network_mode: service:NAME. For such a service it also returns its container.
-func ContainerRef(ctx context.Context, t *client.Cluster, namespace, name string) (ref *skeinv1.ObjectRef, container string) {
-	ref = resource.PodRef(ctx, t, namespace, name)
-	if ref.GetKind() != "pod" || strings.Contains(name, "/") || !resource.IsMissing(ctx, t, ref) {
+// ContainerRef is like PodRef, but also finds a service that runs in another service's Pod, as with
+// network_mode: service:NAME. For such a service it also returns the container.
+func ContainerRef(ctx context.Context, cluster *client.Cluster, namespace, name string) (ref *skeinv1.ObjectRef, container string) {
+	ref = resource.PodRef(ctx, cluster, namespace, name)
+	if ref.GetKind() != "pod" || strings.Contains(name, "/") || !resource.IsMissing(ctx, cluster, ref) {
 		return ref, ""
 	}
-	scoped, service := *t, compose.Namespace(name)
+	scoped, service := *cluster, compose.Namespace(name)
 	scoped.Namespace = namespace
 	list, _ := listAs[map[string]any](ctx, &scoped, "deployments", Selector(namespace)) // the caller reports that nothing was found
 	for _, fields := range list {

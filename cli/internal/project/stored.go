@@ -19,7 +19,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// StoredMeta is the metadata of an object, as far as Compose projects need it.
+// StoredMeta holds the metadata fields that Compose projects need.
 type StoredMeta struct {
 	Name, Namespace, UID string
 	Labels, Annotations  map[string]string
@@ -27,7 +27,7 @@ type StoredMeta struct {
 	OwnerReferences      []struct{ Kind, Name string }
 }
 
-// A storedPod is a Pod or a Pod template, as far as its volumes are concerned.
+// storedPod holds the volume-related fields of a Pod or Pod template.
 type storedPod struct {
 	Metadata StoredMeta
 	Spec     struct {
@@ -54,7 +54,7 @@ type storedPod struct {
 	}
 }
 
-// A storedMount is a volume mount of a storedPod.
+// storedMount is a volume mount of a storedPod.
 type storedMount struct {
 	container, target, subPath string
 	volume, claim, hostPath    string
@@ -95,11 +95,11 @@ func (p *storedPod) ref() *skeinv1.ObjectRef {
 // ListObjects returns the objects that a request selects.
 func ListObjects[T any](ctx context.Context, cluster *client.Cluster, request *skeinv1.GetRequest) ([]T, error) {
 	request.Format = skeinv1.Format_FORMAT_JSON
-	answer, err := cluster.Get(ctx, request)
+	resp, err := cluster.Get(ctx, request)
 	if err != nil {
 		return nil, err
 	}
-	list, err := output.SplitList(answer.GetDocument())
+	list, err := output.SplitList(resp.GetDocument())
 	if err != nil {
 		return nil, err
 	}
@@ -114,8 +114,8 @@ func ListObjects[T any](ctx context.Context, cluster *client.Cluster, request *s
 
 type StoredClaim struct{ Metadata StoredMeta }
 
-func projectPods(ctx context.Context, t *client.Cluster) ([]storedPod, error) {
-	return ListObjects[storedPod](ctx, t, &skeinv1.GetRequest{Kind: "pods", Namespace: t.Namespace, LabelSelector: Selector(t.Namespace)})
+func projectPods(ctx context.Context, cluster *client.Cluster) ([]storedPod, error) {
+	return ListObjects[storedPod](ctx, cluster, &skeinv1.GetRequest{Kind: "pods", Namespace: cluster.Namespace, LabelSelector: Selector(cluster.Namespace)})
 }
 
 // storedFunc returns a function that reads the claims of a project from the cluster.
@@ -155,7 +155,7 @@ func storedFunc(s *cmdutil.Session, c *cli.Context) compose.StoredFunc {
 
 // scaledServices returns the Deployments of a project that have several replicas with distinct host
 // names.
-func scaledServices(ctx context.Context, t *client.Cluster, namespace string) ([]string, error) {
+func scaledServices(ctx context.Context, cluster *client.Cluster, namespace string) ([]string, error) {
 	type deployment struct {
 		Metadata StoredMeta
 		Spec     struct {
@@ -163,7 +163,7 @@ func scaledServices(ctx context.Context, t *client.Cluster, namespace string) ([
 			Template struct{ Spec struct{ Hostname string } }
 		}
 	}
-	list, err := ListObjects[deployment](ctx, t, &skeinv1.GetRequest{Kind: "deployments", Namespace: namespace, LabelSelector: Selector(namespace)})
+	list, err := ListObjects[deployment](ctx, cluster, &skeinv1.GetRequest{Kind: "deployments", Namespace: namespace, LabelSelector: Selector(namespace)})
 	var names []string
 	for _, d := range list {
 		if d.Spec.Replicas > 1 && d.Spec.Template.Spec.Hostname == "" {
@@ -173,17 +173,18 @@ func scaledServices(ctx context.Context, t *client.Cluster, namespace string) ([
 	return names, err
 }
 
-// holdsData reports whether a volume has the data of its claim, or of the next claim of that name.
+// holdsData reports whether a volume holds the data of its claim, or of the next claim with that
+// name.
 func holdsData(v *skeinv1.VolumeInfo) bool {
 	return v.GetPhase() != spec.PhaseLost && !v.GetRemoving() && !v.GetDiscarded() && !v.GetReplaced()
 }
 
 // claimUses returns the mounts of claims in the workloads of a project.
-func claimUses(ctx context.Context, t *client.Cluster, namespace string) ([]compose.ClaimUse, error) {
+func claimUses(ctx context.Context, cluster *client.Cluster, namespace string) ([]compose.ClaimUse, error) {
 	type stored struct{ Spec struct{ Template storedPod } }
 	var uses []compose.ClaimUse
 	for _, kind := range []string{"deployments", "daemonsets", "jobs"} {
-		workloads, err := ListObjects[stored](ctx, t, &skeinv1.GetRequest{Kind: kind, Namespace: namespace, LabelSelector: Selector(namespace)})
+		workloads, err := ListObjects[stored](ctx, cluster, &skeinv1.GetRequest{Kind: kind, Namespace: namespace, LabelSelector: Selector(namespace)})
 		if err != nil {
 			return nil, err
 		}
@@ -215,7 +216,7 @@ func warnSharedNames(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster
 			source, namespace := other.Metadata.Annotations[compose.SourceAnnotation], other.Metadata.Namespace
 			if namespace != project.Project && (source == claim.Source || compose.IsVolumeOf(source, namespace, name)) {
 				fmt.Fprintf(s.Stderr, "warning: %s\nhint: to share it, put the services in one project, or use an NFS volume\n",
-					textutil.Sanitize(fmt.Sprintf("%s: the volume %s is not shared with the project %s: each project has its own data", claim.At, name, namespace)))
+					textutil.Sanitize(fmt.Sprintf("%s: volume %s is not shared with project %s; each project has its own data", claim.At, name, namespace)))
 			}
 		}
 	}

@@ -29,36 +29,38 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// indexAnnotation holds, on a claim, the fileIndex of its local directory at the last apply.
+// indexAnnotation is the claim annotation that holds the fileIndex of its local directory at the
+// last apply.
 const indexAnnotation = "compose.skein.dev/file-index"
 
-// Limits of a fileIndex. Of a directory above maxCompared, folderSum covers only names and sizes.
+// Limits of a fileIndex. For a directory larger than maxCompared, dirSum covers only names and
+// sizes.
 const (
 	maxCompared   = 64 << 20
 	maxIndexBytes = 48 << 10
 )
 
-// A fileIndex maps the slash-separated paths of local files to short checksums.
+// fileIndex maps the slash-separated paths of local files to short checksums.
 type fileIndex map[string]string
 
 var errIndexFull = errors.New("too many files to index")
 
-// indexOf returns the index of a folder. If that is too large, it covers only the parts that
-// services mount separately, and whole is false.
-func indexOf(folder compose.Folder) (index fileIndex, whole bool, err error) {
-	for _, parts := range [][]string{{"."}, folder.Mounted} {
+// buildIndex returns the index of a directory. If that would be too large, it covers only the parts
+// that services mount separately, and complete is false.
+func buildIndex(dir compose.Folder) (index fileIndex, complete bool, err error) {
+	for _, parts := range [][]string{{"."}, dir.Mounted} {
 		index = fileIndex{}
 		var size, length int64
-		err = walkFolder(folder, func(at, name string, info fs.FileInfo) error {
+		err = walkDir(dir, func(localName, name string, info fs.FileInfo) error {
 			included := slices.ContainsFunc(parts, func(part string) bool { return part == "." || strings.HasPrefix(name+"/", part+"/") })
 			if !included || !info.Mode().IsRegular() {
 				return nil
 			}
 			size, length = size+info.Size(), length+int64(len(name))+14
-			if size > maxCompared && !folder.IsFile || length > maxIndexBytes {
+			if size > maxCompared && !dir.IsFile || length > maxIndexBytes {
 				return errIndexFull
 			}
-			file, err := os.Open(at)
+			file, err := os.Open(localName)
 			if err != nil {
 				return err
 			}
@@ -80,14 +82,14 @@ func shortSum(r io.Reader) (string, error) {
 }
 
 // changesSince returns the files that are new or modified, and those that are deleted.
-func (now fileIndex) changesSince(before fileIndex) (changed, deleted []string) {
-	for name, sum := range now {
+func (current fileIndex) changesSince(before fileIndex) (changed, deleted []string) {
+	for name, sum := range current {
 		if before[name] != sum {
 			changed = append(changed, name)
 		}
 	}
 	for name := range before {
-		if now[name] == "" {
+		if current[name] == "" {
 			deleted = append(deleted, name)
 		}
 	}
@@ -96,42 +98,42 @@ func (now fileIndex) changesSince(before fileIndex) (changed, deleted []string) 
 	return changed, deleted
 }
 
-// A folderState is what a claim records about its local folder.
-type folderState struct {
-	sum   string
-	index fileIndex
-	whole bool // index covers all files
+// dirState is what a claim records about its local directory.
+type dirState struct {
+	sum      string
+	index    fileIndex
+	complete bool // index covers all files
 }
 
-func stateOf(folder compose.Folder) (state folderState, err error) {
-	if state.sum, err = folderSum(localPath(folder)); err != nil {
+func readDirState(dir compose.Folder) (state dirState, err error) {
+	if state.sum, err = dirSum(localPath(dir)); err != nil {
 		return state, err
 	}
-	state.index, state.whole, err = indexOf(folder)
+	state.index, state.complete, err = buildIndex(dir)
 	return state, err
 }
 
-// A conflictError names a file that both the user and a service have changed.
+// conflictError names a file that both the user and a service have changed.
 type conflictError struct{ name string }
 
 func (e *conflictError) Error() string { return e.name + " has also changed in the volume" }
 
-// syncFolder copies the files that the user has edited since the last apply into the folder's
-// volume. It copies none if a service has changed any of them: the files may belong together, as
-// those of a database do. It never deletes files.
-func (v *volumeSetup) syncFolder(folder compose.Folder) error {
-	now, err := stateOf(folder)
+// syncDir copies the files that the user has edited since the last apply into dir's volume. It
+// copies nothing if a service has changed any of them, because the files may depend on each other,
+// like those of a database. It never deletes files.
+func (v *volumeSetup) syncDir(dir compose.Folder) error {
+	current, err := readDirState(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		v.warnFolder(folder, "", "cannot be checked for changes: %s", err)
+		v.warnDir(dir, "", "cannot be checked for changes: %s", err)
 		return nil
 	}
-	if err := v.applyClaimsIfDeleted(folder.Claim); err != nil {
+	if err := v.applyClaimsIfDeleted(dir.Claim); err != nil {
 		return err
 	}
-	claim, _, err := resource.Read(v.c.Context, v.cluster, v.claimRef(folder.Claim))
+	claim, _, err := resource.Read(v.c.Context, v.cluster, v.claimRef(dir.Claim))
 	if err != nil {
 		return err
 	}
@@ -139,29 +141,29 @@ func (v *volumeSetup) syncFolder(folder compose.Folder) error {
 	text, _ := output.Field(claim, "metadata", "annotations", indexAnnotation).(string)
 	var before fileIndex
 	indexed := json.Unmarshal([]byte(text), &before) == nil
-	changed, deleted := now.index.changesSince(before)
+	changed, deleted := current.index.changesSince(before)
 	switch {
-	case sum == now.sum && indexed && len(changed) == 0:
+	case sum == current.sum && indexed && len(changed) == 0:
 		return nil
-	case sum == now.sum && !indexed: // from an older release
-	case sum != "" && !indexed, !now.whole && len(changed) == 0:
-		v.warnFolder(folder, v.copyHint(folder), "has changed since it was copied into the volume %s, which stays as it is", folder.Claim)
+	case sum == current.sum && !indexed: // from an older release
+	case sum != "" && !indexed, !current.complete && len(changed) == 0:
+		v.warnDir(dir, v.copyHint(dir), "has changed since it was copied into volume %s, but the volume was not updated", dir.Claim)
 	default:
 		var conflict *conflictError
-		if err := v.copyChanges(folder, changed, before, now.index); errors.As(err, &conflict) {
-			v.warnFolder(folder, v.copyHint(folder), "has changed, but was not copied into the volume %s: %s", folder.Claim, conflict)
+		if err := v.copyChanges(dir, changed, before, current.index); errors.As(err, &conflict) {
+			v.warnDir(dir, v.copyHint(dir), "has changed, but was not copied into volume %s: %s", dir.Claim, conflict)
 		} else if err != nil { // the next apply tries again
-			v.warnFolder(folder, v.copyHint(folder), "has changed, but could not be copied into the volume %s: %s", folder.Claim, clierr.From(err).Message)
+			v.warnDir(dir, v.copyHint(dir), "has changed, but could not be copied into volume %s: %s", dir.Claim, clierr.From(err).Message)
 			return v.c.Context.Err()
 		}
-		if len(deleted) > 0 && now.whole {
-			v.warnFolder(folder, "delete them with \"skein exec\"", "has lost %s, such as %s; the volume %s keeps them", filesText(len(deleted)), deleted[0], folder.Claim)
+		if len(deleted) > 0 && current.complete {
+			v.warnDir(dir, "delete them with \"skein exec\"", "no longer has %s, such as %s, which volume %s still contains", filesText(len(deleted)), deleted[0], dir.Claim)
 		}
 	}
-	return v.recordFolder(folder, now)
+	return v.recordDir(dir, current)
 }
 
-// applyClaimsIfDeleted creates a claim again whose data was retained.
+// applyClaimsIfDeleted recreates a deleted claim whose data was retained.
 func (v *volumeSetup) applyClaimsIfDeleted(claim string) error {
 	if v.volumes[claim].GetKeptUntil() == 0 {
 		return nil
@@ -173,7 +175,7 @@ func (v *volumeSetup) claimRef(name string) *skeinv1.ObjectRef {
 	return &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: v.cluster.Namespace, Name: name}
 }
 
-func (v *volumeSetup) recordFolder(folder compose.Folder, state folderState) error {
+func (v *volumeSetup) recordDir(dir compose.Folder, state dirState) error {
 	index, err := json.Marshal(state.index)
 	if err != nil {
 		return fmt.Errorf("encode the file index: %w", err)
@@ -183,44 +185,44 @@ func (v *volumeSetup) recordFolder(folder compose.Folder, state folderState) err
 	if err != nil {
 		return fmt.Errorf("encode the patch: %w", err)
 	}
-	_, err = v.cluster.Patch(v.c.Context, &skeinv1.PatchRequest{Object: v.claimRef(folder.Claim), MergePatch: patch})
+	_, err = v.cluster.Patch(v.c.Context, &skeinv1.PatchRequest{Object: v.claimRef(dir.Claim), MergePatch: patch})
 	return err
 }
 
 // DisplayPath returns a path relative to the current directory, if it is inside it.
 func DisplayPath(name string) string {
-	if here, err := os.Getwd(); err == nil {
-		if inside, err := filepath.Rel(here, name); err == nil && filepath.IsLocal(inside) {
-			return "." + string(filepath.Separator) + inside
+	if cwd, err := os.Getwd(); err == nil {
+		if rel, err := filepath.Rel(cwd, name); err == nil && filepath.IsLocal(rel) {
+			return "." + string(filepath.Separator) + rel
 		}
 	}
 	return name
 }
 
-func (v *volumeSetup) warnFolder(folder compose.Folder, hint, format string, args ...any) {
-	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(folder.At+": "+DisplayPath(folder.Path)+" "+fmt.Sprintf(format, args...)))
+func (v *volumeSetup) warnDir(dir compose.Folder, hint, format string, args ...any) {
+	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(dir.At+": "+DisplayPath(dir.Path)+" "+fmt.Sprintf(format, args...)))
 	if hint != "" {
 		fmt.Fprintf(v.Stderr, "hint: %s\n", textutil.Sanitize(v.QualifyHint(hint)))
 	}
 }
 
-// copyHint returns the commands that overwrite a volume with its local folder.
-func (v *volumeSetup) copyHint(folder compose.Folder) string {
-	if folder.Target == "" || folder.IsFile {
-		return fmt.Sprintf("to replace the volume with the local files: \"skein down && skein volume rm %s\", then \"%s\"", folder.Claim, applyAgain(v.c))
+// copyHint returns the commands that overwrite a volume with its local directory.
+func (v *volumeSetup) copyHint(dir compose.Folder) string {
+	if dir.Target == "" || dir.IsFile {
+		return fmt.Sprintf("to replace the volume with the local files: \"skein down && skein volume rm %s\", then \"%s\"", dir.Claim, applyCommand(v.c))
 	}
-	return fmt.Sprintf("\"skein cp %s deploy/%s:%s\" copies it there, over files of the same names", textutil.ShellQuote(DisplayPath(folder.Path)+"/."), folder.App, textutil.ShellQuote(folder.Target))
+	return fmt.Sprintf(`"skein cp %s deploy/%s:%s" copies it into the volume, overwriting files with the same names`, textutil.ShellQuote(DisplayPath(dir.Path)+"/."), dir.App, textutil.ShellQuote(dir.Target))
 }
 
-// An access is a running container through which the files of a volume can be reached.
+// access is a running container through which a volume's files can be reached.
 type access struct {
 	pod               *skeinv1.ObjectRef
 	container, target string
 }
 
-// findAccess returns a container that sees the named files of a folder's volume. For a directory it
-// must be able to write them.
-func (v *volumeSetup) findAccess(folder compose.Folder, names []string) (access, bool) {
+// findAccess returns a container that can see the named files of dir's volume. For a directory, it
+// must also be able to write them.
+func (v *volumeSetup) findAccess(dir compose.Folder, names []string) (access, bool) {
 	for _, pod := range v.pods {
 		mounts := pod.mounts()
 		for _, m := range mounts {
@@ -228,7 +230,7 @@ func (v *volumeSetup) findAccess(folder compose.Folder, names []string) (access,
 				return inner.container == m.container && strings.HasPrefix(inner.target, m.target+"/") &&
 					slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(path.Join(m.target, name)+"/", inner.target+"/") })
 			})
-			if m.claim == folder.Claim && pod.runs(m.container) && (folder.IsFile || m.subPath == "" && !m.readOnly && !covered) {
+			if m.claim == dir.Claim && pod.runs(m.container) && (dir.IsFile || m.subPath == "" && !m.readOnly && !covered) {
 				return access{pod: pod.ref(), container: m.container, target: m.target}, true
 			}
 		}
@@ -236,14 +238,14 @@ func (v *volumeSetup) findAccess(folder compose.Folder, names []string) (access,
 	return access{}, false
 }
 
-// startAccess runs "sleep" in the image of a service, with the folder's volume mounted. The caller
-// deletes the Pod, if one is returned.
-func (v *volumeSetup) startAccess(folder compose.Folder) (access, error) {
+// startAccess runs "sleep" in a service's image with dir's volume mounted. The caller must delete
+// the Pod, if one is returned.
+func (v *volumeSetup) startAccess(dir compose.Folder) (access, error) {
 	const name = "skein-volume"
 	pod, err := v.createPod("copy", map[string]any{
-		"volumes": []any{map[string]any{"name": name, "persistentVolumeClaim": map[string]any{"claimName": folder.Claim}}},
+		"volumes": []any{map[string]any{"name": name, "persistentVolumeClaim": map[string]any{"claimName": dir.Claim}}},
 		"containers": []any{map[string]any{
-			"name": name, "image": folder.Image, "imagePullPolicy": "IfNotPresent", "command": []any{"sleep", "600"},
+			"name": name, "image": dir.Image, "imagePullPolicy": "IfNotPresent", "command": []any{"sleep", "600"},
 			"securityContext": map[string]any{"runAsUser": 0},
 			"volumeMounts":    []any{map[string]any{"name": name, "mountPath": "/" + name}},
 		}},
@@ -254,16 +256,16 @@ func (v *volumeSetup) startAccess(folder compose.Folder) (access, error) {
 	return access{pod: pod.GetObject(), container: name, target: "/" + name}, v.wait.All(v.c.Context, []*skeinv1.Applied{pod}, false)
 }
 
-// copyChanges writes the named files into a folder's volume, unless a service has changed one.
-func (v *volumeSetup) copyChanges(folder compose.Folder, names []string, before, now fileIndex) error {
+// copyChanges writes the named files into dir's volume, unless a service has changed any of them.
+func (v *volumeSetup) copyChanges(dir compose.Folder, names []string, before, current fileIndex) error {
 	if len(names) == 0 {
 		return nil
 	}
-	through, running := v.findAccess(folder, names)
-	if !running && !folder.IsFile {
+	via, running := v.findAccess(dir, names)
+	if !running && !dir.IsFile {
 		var err error
-		if through, err = v.startAccess(folder); through.pod != nil {
-			defer job.Remove(v.c.Context, v.Session, v.cluster, through.pod)
+		if via, err = v.startAccess(dir); via.pod != nil {
+			defer job.Remove(v.c.Context, v.Session, v.cluster, via.pod)
 		}
 		if err != nil {
 			return err
@@ -271,7 +273,7 @@ func (v *volumeSetup) copyChanges(folder compose.Folder, names []string, before,
 	}
 	var stale []string
 	for _, name := range names {
-		sum, err := v.sumInVolume(folder, through, name)
+		sum, err := v.sumInVolume(dir, via, name)
 		switch unreadable := connect.CodeOf(err) == connect.CodeFailedPrecondition; {
 		case unreadable && before[name] == "": // a new file is not in the volume yet
 			stale = append(stale, name)
@@ -279,7 +281,7 @@ func (v *volumeSetup) copyChanges(folder compose.Folder, names []string, before,
 			return &conflictError{name}
 		case err != nil:
 			return err
-		case sum == now[name]:
+		case sum == current[name]:
 		case sum != "" && sum != before[name]:
 			return &conflictError{name}
 		default:
@@ -290,28 +292,28 @@ func (v *volumeSetup) copyChanges(folder compose.Folder, names []string, before,
 	switch {
 	case len(stale) == 0:
 		return nil
-	case folder.IsFile: // a mount point cannot be replaced from inside; the old volume can be undeleted
-		_, err = v.restore(&skeinv1.RestoreVolumeStart{Claim: folder.Claim, Replace: true, WaitMs: -1}, func(a *volumeArchive) error { return a.addFolder(folder) })
+	case dir.IsFile: // a mount point cannot be replaced from inside; the old volume can be undeleted
+		_, err = v.restore(&skeinv1.RestoreVolumeStart{Claim: dir.Claim, Replace: true, WaitMs: -1}, func(a *volumeArchive) error { return a.addTree(dir) })
 	default:
-		err = v.writeFiles(folder, through, stale)
+		err = v.writeFiles(dir, via, stale)
 	}
 	if err == nil {
-		fmt.Fprintf(v.Stdout, "persistentvolumeclaim/%s has the changes of %s: %s\n", textutil.Sanitize(folder.Claim), textutil.Sanitize(folder.Path), filesText(len(stale)))
+		fmt.Fprintf(v.Stdout, "persistentvolumeclaim/%s updated from %s: %s\n", textutil.Sanitize(dir.Claim), textutil.Sanitize(dir.Path), filesText(len(stale)))
 	}
 	return err
 }
 
 // sumInVolume returns the checksum of a file in a volume, or "" if there is no container to
 // read it.
-func (v *volumeSetup) sumInVolume(folder compose.Folder, through access, name string) (sum string, err error) {
-	if through.pod == nil {
+func (v *volumeSetup) sumInVolume(dir compose.Folder, via access, name string) (sum string, err error) {
+	if via.pod == nil {
 		return "", nil
 	}
-	read, target := v.readMount, through.target
-	if !folder.IsFile {
+	read, target := v.readMount, via.target
+	if !dir.IsFile {
 		read, target = v.readFiles, path.Join(target, name)
 	}
-	err = read(through.pod, through.container, target, func(h *tar.Header, content io.Reader) (err error) {
+	err = read(via.pod, via.container, target, func(h *tar.Header, content io.Reader) (err error) {
 		if h.Typeflag != tar.TypeReg {
 			return &conflictError{name}
 		}
@@ -321,21 +323,21 @@ func (v *volumeSetup) sumInVolume(folder compose.Folder, through access, name st
 	return sum, err
 }
 
-func (v *volumeSetup) writeFiles(folder compose.Folder, through access, names []string) error {
+func (v *volumeSetup) writeFiles(dir compose.Folder, via access, names []string) error {
 	ctx, cancel := context.WithCancel(v.c.Context)
 	defer cancel()
 	stream, err := v.cluster.CopyIn(ctx)
 	if err != nil {
 		return err
 	}
-	start := &skeinv1.CopyInStart{Pod: through.pod, Container: through.container, Path: through.target, Archive: true}
+	start := &skeinv1.CopyInStart{Pod: via.pod, Container: via.container, Path: via.target, Archive: true}
 	if err := stream.Send(&skeinv1.CopyInRequest{Start: start}); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	out := bufio.NewWriterSize(archive.ChunkWriter{Stream: stream}, archive.ChunkSize)
-	p := &archive.Packer{Warn: v.WarnSkipped, Out: tar.NewWriter(out), Linked: map[archive.Inode]string{}, Whole: folder.Path}
+	p := &archive.Packer{Warn: v.WarnSkipped, Out: tar.NewWriter(out), Linked: map[archive.Inode]string{}, Whole: dir.Path}
 	for _, name := range names {
-		if err = p.Add(filepath.Join(folder.Path, filepath.FromSlash(name)), name); err != nil {
+		if err = p.Add(filepath.Join(dir.Path, filepath.FromSlash(name)), name); err != nil {
 			break
 		}
 	}
@@ -345,26 +347,26 @@ func (v *volumeSetup) writeFiles(folder compose.Folder, through access, names []
 	if err != nil && !errors.Is(err, archive.ErrStreamClosed) {
 		return err
 	}
-	answer, err := stream.CloseAndReceive()
-	for _, notice := range answer.GetNotices() {
+	resp, err := stream.CloseAndReceive()
+	for _, notice := range resp.GetNotices() {
 		v.WarnSkipped(notice)
 	}
 	return err
 }
 
-// folderSum is another one once files have come, gone or changed.
-func folderSum(folder string) (string, error) {
+// dirSum returns a checksum that changes when files are added, deleted or modified.
+func dirSum(dir string) (string, error) {
 	var size int64
-	if err := eachFile(folder, func(_, _ string, info fs.FileInfo) error { size += info.Size(); return nil }); err != nil {
+	if err := eachFile(dir, func(_, _ string, info fs.FileInfo) error { size += info.Size(); return nil }); err != nil {
 		return "", err
 	}
 	hash := sha256.New()
-	err := eachFile(folder, func(at, below string, info fs.FileInfo) error {
-		fmt.Fprintf(hash, "%q %d\n", below, info.Size())
+	err := eachFile(dir, func(localName, rel string, info fs.FileInfo) error {
+		fmt.Fprintf(hash, "%q %d\n", rel, info.Size())
 		if size > maxCompared {
 			return nil
 		}
-		file, err := os.Open(at)
+		file, err := os.Open(localName)
 		if err != nil {
 			return err
 		}
@@ -375,9 +377,9 @@ func folderSum(folder string) (string, error) {
 	return hex.EncodeToString(hash.Sum(nil)[:12]), err
 }
 
-// eachFile calls f for the regular files of a folder, in the order of their names.
-func eachFile(folder string, f func(at, below string, info fs.FileInfo) error) error {
-	return filepath.WalkDir(folder, func(at string, entry fs.DirEntry, err error) error {
+// eachFile calls f for each regular file under dir, in name order.
+func eachFile(dir string, f func(localName, rel string, info fs.FileInfo) error) error {
+	return filepath.WalkDir(dir, func(localName string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
@@ -385,10 +387,10 @@ func eachFile(folder string, f func(at, below string, info fs.FileInfo) error) e
 		if err != nil {
 			return err
 		}
-		below, err := filepath.Rel(folder, at)
+		rel, err := filepath.Rel(dir, localName)
 		if err != nil {
 			return err
 		}
-		return f(at, filepath.ToSlash(below), info)
+		return f(localName, filepath.ToSlash(rel), info)
 	})
 }

@@ -20,8 +20,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A launch applies the services of a project in the order of their dependencies, as "docker compose
-// up" does. Each service is applied as soon as its own dependencies allow.
+// launch applies the services of a project in dependency order, as "docker compose up" does. Each
+// service is applied as soon as its own dependencies allow.
 type launch struct {
 	session  *cmdutil.Session
 	cluster  *client.Cluster
@@ -30,31 +30,31 @@ type launch struct {
 	wait     *wait.Waiter
 	actions  map[string]string // from a dry run, by Document.Object
 
-	jobs    []compose.Object            // before the first change
-	pods    []servicePod                // before the first change
+	jobs    []compose.Object            // as of before the first change
+	pods    []servicePod                // as of before the first change
 	sent    map[string]bool             // by Document.Object
 	applied map[string]*skeinv1.Applied // by service
 	awaited map[goal]bool
 	results map[goal]error
 }
 
-// A goal is a state that a dependency has to reach.
+// goal is a state that a dependency must reach.
 type goal struct {
 	service   string
 	condition compose.Condition
 }
 
-func goalOf(d compose.Dependency) goal { return goal{d.Service, d.Condition} }
+func newGoal(d compose.Dependency) goal { return goal{d.Service, d.Condition} }
 
 type goalResult struct {
 	goal goal
 	err  error
 }
 
-// actionsOf returns what an apply does with each object, by Document.Object.
-func actionsOf(answer *skeinv1.ApplyResponse) map[string]string {
+// actionsByObject returns the action that an apply takes for each object, by Document.Object.
+func actionsByObject(resp *skeinv1.ApplyResponse) map[string]string {
 	actions := map[string]string{}
-	for _, applied := range answer.GetApplied() {
+	for _, applied := range resp.GetApplied() {
 		actions[resource.FormatRef(applied.GetObject())] = applied.GetAction()
 	}
 	return actions
@@ -118,7 +118,7 @@ func (l *launch) run(c *cli.Context, pending []string) error {
 			applied := l.applied[d.Workload]
 			active++
 			waits.Go(func() {
-				result := goalResult{goalOf(d), l.await(&scoped, d, applied)}
+				result := goalResult{newGoal(d), l.await(&scoped, d, applied)}
 				select {
 				case results <- result:
 				case <-ctx.Done():
@@ -145,10 +145,11 @@ func (l *launch) run(c *cli.Context, pending []string) error {
 }
 
 // ready returns the pending services whose dependencies are met. Services that share a Pod can form
-// a cycle with another Pod. If nothing else can progress, only the Pod's first service counts.
-func (l *launch) ready(pending []string, idle bool) []string { //nolint:revive // a state, not a mode
+// a cycle with another Pod, so if nothing else can progress, only the dependencies of the Pod's
+// first service count.
+func (l *launch) ready(pending []string, idle bool) []string { //nolint:revive // idle is a state, not a control flag
 	blocked := func(d compose.Dependency) bool {
-		_, done := l.results[goalOf(d)]
+		_, done := l.results[newGoal(d)]
 		return !done && !l.wait.Disabled
 	}
 	without := func(blocks func(compose.Dependency) bool) []string {
@@ -168,8 +169,8 @@ func (l *launch) newGoals(pending []string) []compose.Dependency {
 	var out []compose.Dependency
 	for _, service := range pending {
 		for _, d := range l.manifest.Project.Dependencies(service) {
-			if _, applied := l.applied[d.Workload]; applied && !l.awaited[goalOf(d)] {
-				l.awaited[goalOf(d)] = true
+			if _, applied := l.applied[d.Workload]; applied && !l.awaited[newGoal(d)] {
+				l.awaited[newGoal(d)] = true
 				out = append(out, d)
 			}
 		}
@@ -185,7 +186,7 @@ func (l *launch) record(result goalResult, pending []string) error {
 	}
 	for _, service := range pending {
 		for _, d := range l.manifest.Project.Dependencies(service) {
-			if goalOf(d) == result.goal && !d.Optional {
+			if newGoal(d) == result.goal && !d.Optional {
 				return result.err
 			}
 		}
@@ -198,8 +199,9 @@ func (l *launch) record(result goalResult, pending []string) error {
 	return nil
 }
 
-// apply applies some services, and the other objects that are due. A changed Secret or ConfigMap
-// restarts the services that mount it, so it is held back until the first of them has its turn.
+// apply applies the given services and any other objects that are due. A changed Secret or
+// ConfigMap restarts the services that mount it, so it is held back until the first of them is
+// applied.
 func (l *launch) apply(c *cli.Context, services, pending []string) error {
 	if len(services) == 0 {
 		return nil
@@ -218,18 +220,18 @@ func (l *launch) apply(c *cli.Context, services, pending []string) error {
 	if err := l.deleteReplaced(c, services); err != nil {
 		return err
 	}
-	part := joined(m.Project, documents)
+	part := buildManifest(m.Project, documents)
 	request := newApplyRequest(part, l.request)
 	request.MoreFollows, part.Warned = true, m.Warned
-	answer, err := l.cluster.Apply(c.Context, request)
+	resp, err := l.cluster.Apply(c.Context, request)
 	if err != nil {
 		return part.Locate(err)
 	}
-	manifest.WarnOnce(l.session, part, answer.GetWarnings())
+	manifest.WarnOnce(l.session, part, resp.GetWarnings())
 	for _, service := range services {
 		l.applied[service] = nil
 	}
-	for _, applied := range answer.GetApplied() {
+	for _, applied := range resp.GetApplied() {
 		name := resource.FormatRef(applied.GetObject())
 		if !m.Warned[name] {
 			l.session.PrintResult(c, applied.GetObject(), applied.GetAction())
@@ -261,8 +263,8 @@ func (l *launch) workload(service string) (o compose.Object, changed bool) {
 	})
 }
 
-// deleteReplaced deletes what services are about to replace: their other Jobs, so that two versions
-// never run at once, and their exited Pods, which "docker compose up" starts again.
+// deleteReplaced deletes the objects that services are about to replace: their other Jobs, so that
+// two versions never run at once, and their exited Pods, which "docker compose up" would restart.
 func (l *launch) deleteReplaced(c *cli.Context, services []string) error {
 	var refs []*skeinv1.ObjectRef
 	for _, service := range services {
@@ -274,8 +276,8 @@ func (l *launch) deleteReplaced(c *cli.Context, services []string) error {
 			if job.App() != want.App() || want.IsJob() && job.Named() == want.Named() {
 				continue
 			}
-			if jobHas(job, "Failed") {
-				fmt.Fprintf(l.session.Stdout, "job/%s had failed, and runs again\n", textutil.Sanitize(job.Named()))
+			if hasCondition(job, "Failed") {
+				fmt.Fprintf(l.session.Stdout, "job/%s failed earlier and will run again\n", textutil.Sanitize(job.Named()))
 			}
 			refs = append(refs, &skeinv1.ObjectRef{Kind: "job", Namespace: l.cluster.Namespace, Name: job.Named()})
 		}
@@ -307,10 +309,10 @@ func (l *launch) unfinished(c *cli.Context, pending []string) error {
 		texts = append(texts, "not started: "+strings.Join(unstarted, ", "))
 	}
 	if len(unchanged) > 0 {
-		texts = append(texts, "left as before: "+strings.Join(unchanged, ", "))
+		texts = append(texts, "not updated: "+strings.Join(unchanged, ", "))
 	}
 	if len(texts) == 0 {
 		return nil
 	}
-	return &clierr.Failure{Message: strings.Join(texts, "; "), Hint: "go on with \"" + applyAgain(c) + "\"", Code: clierr.ExitNotConverged}
+	return &clierr.Failure{Message: strings.Join(texts, "; "), Hint: `to continue, run "` + applyCommand(c) + "\"", Code: clierr.ExitNotConverged}
 }

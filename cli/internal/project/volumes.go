@@ -33,9 +33,9 @@ type volumeSetup struct {
 	cluster *client.Cluster
 	m       *manifest.Manifest
 	request *skeinv1.ApplyRequest
-	wait    *wait.Waiter // also with --no-wait: later steps depend on these
+	wait    *wait.Waiter // enabled even with --no-wait, because later steps depend on it
 
-	volumes map[string]*skeinv1.VolumeInfo // that hold data, by claim
+	volumes map[string]*skeinv1.VolumeInfo // volumes that hold data, by claim
 	pods    []storedPod
 	oneOff  bool // for "run": running containers are not about to be replaced
 	claimed bool // the claims of the manifest have been applied
@@ -104,7 +104,7 @@ func (v *volumeSetup) listVolumes() error {
 	return err
 }
 
-// volumesByClaim returns the volume that each claim has, or gets back when it is created again.
+// volumesByClaim returns the volume that each claim has, or would get back if it were recreated.
 func volumesByClaim(list []*skeinv1.VolumeInfo) map[string]*skeinv1.VolumeInfo {
 	out := map[string]*skeinv1.VolumeInfo{}
 	for _, info := range list {
@@ -116,21 +116,21 @@ func volumesByClaim(list []*skeinv1.VolumeInfo) map[string]*skeinv1.VolumeInfo {
 }
 
 func (v *volumeSetup) prepareGroup(group *compose.VolumeGroup) error {
-	node, err := v.gather(group)
+	node, err := v.colocate(group)
 	if err != nil {
 		return err
 	}
 	var copies []func(node string) (string, error)
 	var empty []string
 	for _, claim := range group.Claims {
-		folder := slices.IndexFunc(v.m.Project.Folders, func(f compose.Folder) bool { return f.Claim == claim })
+		dirIndex := slices.IndexFunc(v.m.Project.Folders, func(f compose.Folder) bool { return f.Claim == claim })
 		switch old := v.unsavedVolumes(claim); {
 		case len(old) > 0:
 			copies = append(copies, func(node string) (string, error) { return v.saveImageVolumes(old, node) })
-		case folder >= 0 && v.volumes[claim] == nil:
-			copies = append(copies, func(node string) (string, error) { return v.copyFolder(v.m.Project.Folders[folder], node) })
-		case folder >= 0:
-			if err := v.syncFolder(v.m.Project.Folders[folder]); err != nil {
+		case dirIndex >= 0 && v.volumes[claim] == nil:
+			copies = append(copies, func(node string) (string, error) { return v.copyDir(v.m.Project.Folders[dirIndex], node) })
+		case dirIndex >= 0:
+			if err := v.syncDir(v.m.Project.Folders[dirIndex]); err != nil {
 				return err
 			}
 		case v.volumes[claim] == nil:
@@ -164,15 +164,15 @@ func (v *volumeSetup) applyClaims() error {
 	documents = slices.DeleteFunc(documents, func(d compose.Document) bool {
 		return !strings.HasPrefix(d.Object, "namespace/") && !strings.HasPrefix(d.Object, "persistentvolume")
 	})
-	part := joined(v.m.Project, documents)
+	part := buildManifest(v.m.Project, documents)
 	request := newApplyRequest(part, v.request)
 	request.MoreFollows, part.Warned = true, v.m.Warned
-	answer, err := v.cluster.Apply(v.c.Context, request)
+	resp, err := v.cluster.Apply(v.c.Context, request)
 	if err != nil {
 		return part.Locate(err)
 	}
-	manifest.WarnOnce(v.Session, part, answer.GetWarnings())
-	for _, applied := range answer.GetApplied() {
+	manifest.WarnOnce(v.Session, part, resp.GetWarnings())
+	for _, applied := range resp.GetApplied() {
 		if name := resource.FormatRef(applied.GetObject()); !v.m.Warned[name] {
 			v.m.Warned[name] = true
 			v.PrintResult(v.c, applied.GetObject(), applied.GetAction())
@@ -181,18 +181,18 @@ func (v *volumeSetup) applyClaims() error {
 	return nil
 }
 
-// gather moves the existing volumes of a group to one node: the one that the file names, or else the
-// one with the most data. It returns that node, or "" if any will do.
-func (v *volumeSetup) gather(group *compose.VolumeGroup) (string, error) {
+// colocate moves the existing volumes of a group to one node: the one that the file names, or else
+// the one with the most data. It returns that node, or "" if any node is acceptable.
+func (v *volumeSetup) colocate(group *compose.VolumeGroup) (string, error) {
 	used := map[string]int64{}
 	for _, claim := range group.Claims {
 		if info := v.volumes[claim]; info != nil {
 			used[info.GetNode()] += info.GetUsedBytes() + 1
 		}
 	}
-	node, named := group.NodeSelector[hostnameLabel].(string)
+	node, pinned := group.NodeSelector[hostnameLabel].(string)
 	for _, other := range slices.Sorted(maps.Keys(used)) {
-		if !named && used[other] > used[node] {
+		if !pinned && used[other] > used[node] {
 			node = other
 		}
 	}
@@ -204,11 +204,11 @@ func (v *volumeSetup) gather(group *compose.VolumeGroup) (string, error) {
 		if err := v.applyClaims(); err != nil {
 			return "", err
 		}
-		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(fmt.Sprintf("%s: moving the volume %s from %s to %s, where the services that use it must run", group.At, claim, info.GetNode(), node)))
+		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(fmt.Sprintf("%s: moving volume %s from %s to %s, where the services that use it must run", group.At, claim, info.GetNode(), node)))
 		waiter := *v.wait
 		waiter.Asks = true
-		err := waiter.Follow(v.c.Context, "persistentvolumeclaim/"+claim, v.Now().Add(waiter.Timeout), func(ctx context.Context, left time.Duration) (wait.AwaitStream, error) {
-			return v.cluster.MoveVolume(ctx, &skeinv1.MoveVolumeRequest{Namespace: v.cluster.Namespace, Claim: claim, To: node, TimeoutMs: left.Milliseconds()})
+		err := waiter.Follow(v.c.Context, "persistentvolumeclaim/"+claim, v.Now().Add(waiter.Timeout), func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+			return v.cluster.MoveVolume(ctx, &skeinv1.MoveVolumeRequest{Namespace: v.cluster.Namespace, Claim: claim, To: node, TimeoutMs: remaining.Milliseconds()})
 		})
 		if err != nil {
 			return "", err
@@ -226,9 +226,9 @@ const (
 	placementPoll    = 100 * time.Millisecond
 )
 
-// bind has the scheduler bind claims on a node that suits all Pods of a group, and returns the node.
-// It uses a placeholder Pod with all their constraints, which never starts. If no node suits, the
-// claims stay unbound, and the services' own Pods report why.
+// bind makes the scheduler bind claims on a node that fits all Pods of a group, and returns the
+// node. It uses a placeholder Pod that has all their constraints and never starts. If no node fits,
+// the claims stay unbound, and the services' own Pods report why.
 func (v *volumeSetup) bind(group *compose.VolumeGroup, claims []string, node string) (string, error) {
 	if err := v.applyClaims(); err != nil {
 		return "", err
@@ -250,7 +250,7 @@ func (v *volumeSetup) bind(group *compose.VolumeGroup, claims []string, node str
 			return "", v.c.Context.Err()
 		}
 	}
-	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: no node suits all services that share the volumes %s", group.At, strings.Join(group.Claims, ", "))))
+	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: no node fits all the services that share the volumes %s", group.At, strings.Join(group.Claims, ", "))))
 	return node, nil
 }
 
@@ -292,22 +292,22 @@ func (v *volumeSetup) createPod(purpose string, spec map[string]any) (*skeinv1.A
 	if err != nil {
 		return nil, fmt.Errorf("encode pod %s: %w", name, err)
 	}
-	answer, err := v.cluster.Apply(v.c.Context, &skeinv1.ApplyRequest{Manifest: document, Filename: name, Namespace: v.cluster.Namespace, CreateOnly: true})
+	resp, err := v.cluster.Apply(v.c.Context, &skeinv1.ApplyRequest{Manifest: document, Filename: name, Namespace: v.cluster.Namespace, CreateOnly: true})
 	if err != nil {
 		return nil, err
 	}
 	return &skeinv1.Applied{
 		Object:    &skeinv1.ObjectRef{Kind: "pod", Namespace: v.cluster.Namespace, Name: name},
-		Awaitable: slices.ContainsFunc(answer.GetApplied(), (*skeinv1.Applied).GetAwaitable),
+		Awaitable: slices.ContainsFunc(resp.GetApplied(), (*skeinv1.Applied).GetAwaitable),
 	}, nil
 }
 
 // stopReplacedWriters deletes the workloads that write to a volume and that this apply would delete
-// later: orphans with --prune, and workloads of a service that has changed its kind. It returns when
-// their Pods are gone, and those that an earlier "down" left terminating.
+// later: orphans with --prune, and workloads of a service that has changed kind. It waits for their
+// Pods to be deleted, and for those that an earlier "down" left terminating.
 //
-// It also deletes a workload that hands a volume over to another service, and the apply creates it
-// again. An update would overlap with the new writer, and so would a rollback of that update.
+// It also deletes a workload that hands a volume over to another service; the apply then recreates
+// it. An update would overlap with the new writer, and so would a rollback of that update.
 func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 	project := v.m.Project
 	handsOver, err := handovers(v.pods, project.Objects)
@@ -328,7 +328,7 @@ func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 		}
 		stays := slices.ContainsFunc(v.m.Documents, func(d compose.Document) bool { return d.Object == resource.FormatRef(workload) })
 		replaced := !stays && (project.Has(app) || !project.Knows(app) && v.request.GetPruneSelector() == project.Orphans())
-		if stays && handsOver[app] && workload.GetKind() != "job" { // a Job with other mounts has another name
+		if stays && handsOver[app] && workload.GetKind() != "job" { // a Job with different mounts has a different name
 			replaced, actions[resource.FormatRef(workload)] = true, "created"
 		}
 		if replaced && !slices.ContainsFunc(workloads, func(ref *skeinv1.ObjectRef) bool { return resource.FormatRef(ref) == resource.FormatRef(workload) }) {
@@ -339,11 +339,11 @@ func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 		}
 	}
 	if len(workloads) > 0 {
-		answer, err := v.cluster.Delete(v.c.Context, &skeinv1.DeleteRequest{Objects: workloads, Namespace: v.cluster.Namespace, GraceSeconds: -1, IgnoreNotFound: true})
+		resp, err := v.cluster.Delete(v.c.Context, &skeinv1.DeleteRequest{Objects: workloads, Namespace: v.cluster.Namespace, GraceSeconds: -1, IgnoreNotFound: true})
 		if err != nil {
 			return err
 		}
-		for _, deleted := range answer.GetDeleted() {
+		for _, deleted := range resp.GetDeleted() {
 			action := "pruned"
 			if actions[resource.FormatRef(deleted.GetObject())] == "created" {
 				action = "deleted to hand over a volume"
@@ -354,7 +354,8 @@ func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 	return v.wait.All(v.c.Context, pods, true)
 }
 
-// AwaitUsers waits, even with --no-wait, until the Pods of deleted workloads have released claims.
+// AwaitUsers waits, even with --no-wait, until the Pods of deleted workloads have released the
+// claims.
 func AwaitUsers(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claims []string) error {
 	pods, err := projectPods(c.Context, cluster)
 	if err != nil {

@@ -35,12 +35,12 @@ func TestFollowLinks(t *testing.T) {
 		"/srv/site":           {{Name: "site/", Typeflag: tar.TypeDir}, link("site/inner", "/loop")},
 		"/loop":               {link("loop", "loop")},
 	}
-	read := func(name string, each func(*tar.Header, io.Reader) error) error {
+	read := func(name string, visit func(*tar.Header, io.Reader) error) error {
 		if files[name] == nil {
 			return fs.ErrNotExist
 		}
 		for _, h := range files[name] {
-			if err := each(h, nil); err != nil {
+			if err := visit(h, nil); err != nil {
 				return err
 			}
 		}

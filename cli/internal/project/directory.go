@@ -27,29 +27,30 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// copyFolder creates the volume of a claim from a local folder. It returns the volume's node, which
-// is the given one unless that is empty.
-func (v *volumeSetup) copyFolder(folder compose.Folder, node string) (string, error) {
-	state, stateErr := stateOf(folder) // before the copy, so that a concurrent edit is seen next time
+// copyDir creates a claim's volume from a local directory and returns the volume's node. If node is
+// not empty, the volume is created there.
+func (v *volumeSetup) copyDir(dir compose.Folder, node string) (string, error) {
+	state, stateErr := readDirState(dir) // before the copy, so that the next apply sees concurrent edits
 	files := 0
-	out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: folder.Claim, Node: node}, func(archive *volumeArchive) error {
+	out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: dir.Claim, Node: node}, func(archive *volumeArchive) error {
 		defer func() { files = archive.files }()
-		return archive.addFolder(folder)
+		return archive.addTree(dir)
 	})
 	if err != nil {
 		f := *clierr.From(err)
-		f.Message = folder.At + ": copy " + folder.Path + ": " + f.Message
+		f.Message = dir.At + ": copy " + dir.Path + ": " + f.Message
 		return "", &f
 	}
 	if stateErr == nil {
-		if err := v.recordFolder(folder, state); err != nil {
+		if err := v.recordDir(dir, state); err != nil {
 			return "", err
 		}
 	}
-	fmt.Fprintf(v.Stdout, "persistentvolumeclaim/%s has the files of %s: %s, %s, on %s\n",
-		textutil.Sanitize(folder.Claim), textutil.Sanitize(folder.Path), filesText(files), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()), textutil.Sanitize(out.GetNode()))
-	if folder.IsFile {
-		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(folder.At+": "+DisplayPath(folder.Path)+" is in a volume, which ties its services to a node; a small file that is mounted with :ro needs none"))
+	fmt.Fprintf(v.Stdout, "persistentvolumeclaim/%s populated from %s: %s, %s, on %s\n",
+		textutil.Sanitize(dir.Claim), textutil.Sanitize(dir.Path), filesText(files), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()), textutil.Sanitize(out.GetNode()))
+	if dir.IsFile {
+		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(dir.At+": "+DisplayPath(dir.Path)+" is stored in a volume, which ties its services to one node; a small file mounted with "+
+			":ro does not need a volume"))
 	}
 	return out.GetNode(), nil
 }
@@ -61,8 +62,8 @@ func filesText(n int) string {
 	return fmt.Sprintf("%d files", n)
 }
 
-// restore gives a claim a new volume with the files that fill adds. If fill fails, the claim is
-// unchanged.
+// restore replaces a claim's volume with a new one that contains the files added by fill. If fill
+// fails, the claim is unchanged.
 func (v *volumeSetup) restore(start *skeinv1.RestoreVolumeStart, fill func(*volumeArchive) error) (*skeinv1.RestoreVolumeResponse, error) {
 	if err := v.applyClaims(); err != nil {
 		return nil, err
@@ -92,37 +93,37 @@ func (v *volumeSetup) restore(start *skeinv1.RestoreVolumeStart, fill func(*volu
 	return stream.CloseAndReceive()
 }
 
-// A volumeArchive writes files in the backup format that docs/reference/storage.md describes.
+// volumeArchive writes files in the backup format described in docs/reference/storage.md.
 type volumeArchive struct {
 	out   *tar.Writer
 	sums  []string // lines of SHA256SUMS
-	files int      // without directories
+	files int      // excluding directories
 }
 
 func newVolumeArchive(w io.Writer) *volumeArchive { return &volumeArchive{out: tar.NewWriter(w)} }
 
 func writeArchive(w io.Writer, start *skeinv1.RestoreVolumeStart, now time.Time, fill func(*volumeArchive) error) error {
-	packed := &plainZstd{to: w}
+	packed := &plainZstd{w: w}
 	a := newVolumeArchive(packed)
-	small := func(name string, text []byte) error {
+	writeFile := func(name string, text []byte) error {
 		if err := a.out.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(text)), ModTime: now, Format: tar.FormatPAX}); err != nil {
 			return err
 		}
 		_, err := a.out.Write(text)
 		return err
 	}
-	about, err := json.Marshal(map[string]any{"format": 1, "id": start.GetClaim(), "claim": start.GetNamespace() + "/" + start.GetClaim(), "moment": now.UTC(), "size": spec.DefaultClaimSize})
+	metadata, err := json.Marshal(map[string]any{"format": 1, "id": start.GetClaim(), "claim": start.GetNamespace() + "/" + start.GetClaim(), "moment": now.UTC(), "size": spec.DefaultClaimSize})
 	if err != nil {
 		return err
 	}
-	if err := small("volume.json", about); err != nil {
+	if err := writeFile("volume.json", metadata); err != nil {
 		return err
 	}
 	if err := fill(a); err != nil {
 		return err
 	}
 	slices.SortFunc(a.sums, func(x, y string) int { return strings.Compare(x[sha256.Size*2:], y[sha256.Size*2:]) })
-	if err := small("SHA256SUMS", []byte(strings.Join(a.sums, ""))); err != nil {
+	if err := writeFile("SHA256SUMS", []byte(strings.Join(a.sums, ""))); err != nil {
 		return err
 	}
 	return errors.Join(a.out.Close(), packed.Close())
@@ -144,15 +145,15 @@ func (a *volumeArchive) add(name string, h *tar.Header, content io.Reader) error
 		return fmt.Errorf("read %s: %w", name, err)
 	}
 	line := hex.EncodeToString(hash.Sum(nil)) + "  " + h.Name + "\n"
-	if strings.ContainsAny(h.Name, "\\\n\r") { // as sha256sum writes such names
+	if strings.ContainsAny(h.Name, "\\\n\r") { // escape the name as sha256sum does
 		line = `\` + hex.EncodeToString(hash.Sum(nil)) + "  " + strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(h.Name) + "\n"
 	}
 	a.sums = append(a.sums, line)
 	return nil
 }
 
-// addFolder adds a local folder. Paths that other claims store become empty mount points.
-func (a *volumeArchive) addFolder(folder compose.Folder) error {
+// addTree adds a local directory. Paths that are stored in other claims become empty mount points.
+func (a *volumeArchive) addTree(dir compose.Folder) error {
 	dirs := map[string]bool{}
 	var addDir func(name string) error
 	addDir = func(name string) error {
@@ -166,15 +167,15 @@ func (a *volumeArchive) addFolder(folder compose.Folder) error {
 		}
 		return a.add(name, &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}, nil)
 	}
-	err := walkFolder(folder, func(at, name string, info fs.FileInfo) error {
+	err := walkDir(dir, func(localName, name string, info fs.FileInfo) error {
 		if info.IsDir() {
 			dirs[name] = true
 		} else if err := addDir(path.Dir(name)); err != nil {
 			return err
 		}
-		return a.addLocal(at, name, info)
+		return a.addLocal(localName, name, info)
 	})
-	for _, nested := range folder.Nested {
+	for _, nested := range dir.Nested {
 		if err == nil && !nested.IsFile {
 			err = addDir(nested.Path)
 		} else if err == nil {
@@ -184,11 +185,11 @@ func (a *volumeArchive) addFolder(folder compose.Folder) error {
 	return err
 }
 
-func (a *volumeArchive) addLocal(at, name string, info fs.FileInfo) (err error) {
+func (a *volumeArchive) addLocal(localName, name string, info fs.FileInfo) (err error) {
 	link := ""
 	switch mode := info.Mode(); {
 	case mode&fs.ModeSymlink != 0:
-		if link, err = os.Readlink(at); err != nil {
+		if link, err = os.Readlink(localName); err != nil {
 			return err
 		}
 	case !mode.IsRegular() && !mode.IsDir():
@@ -201,7 +202,7 @@ func (a *volumeArchive) addLocal(at, name string, info fs.FileInfo) (err error) 
 	if !info.Mode().IsRegular() {
 		return a.add(name, h, nil)
 	}
-	file, err := os.Open(at)
+	file, err := os.Open(localName)
 	if err != nil {
 		return err
 	}
@@ -209,25 +210,25 @@ func (a *volumeArchive) addLocal(at, name string, info fs.FileInfo) (err error) 
 	return a.add(name, h, file)
 }
 
-// localPath returns the path of a folder, which may be a symbolic link, with links resolved.
-func localPath(folder compose.Folder) string {
-	if resolved, err := filepath.EvalSymlinks(folder.Path); err == nil {
+// localPath returns the path of dir with symbolic links resolved.
+func localPath(dir compose.Folder) string {
+	if resolved, err := filepath.EvalSymlinks(dir.Path); err == nil {
 		return resolved
 	}
-	return folder.Path
+	return dir.Path
 }
 
-// walkFolder calls visit with the local path and the name in the volume of everything that the
-// folder's claim stores. A missing directory is empty.
-func walkFolder(folder compose.Folder, visit func(at, name string, info fs.FileInfo) error) error {
-	root := localPath(folder)
-	return filepath.Walk(root, func(at string, info fs.FileInfo, err error) error {
-		if at == root && errors.Is(err, fs.ErrNotExist) && !folder.IsFile {
+// walkDir calls visit with the local path and the in-volume name of everything that dir's claim
+// stores. A missing directory is treated as empty.
+func walkDir(dir compose.Folder, visit func(localName, name string, info fs.FileInfo) error) error {
+	root := localPath(dir)
+	return filepath.Walk(root, func(localName string, info fs.FileInfo, err error) error {
+		if localName == root && errors.Is(err, fs.ErrNotExist) && !dir.IsFile {
 			return nil
 		}
-		rel, relErr := filepath.Rel(root, at)
+		rel, relErr := filepath.Rel(root, localName)
 		name := filepath.ToSlash(rel)
-		nested := slices.ContainsFunc(folder.Nested, func(n compose.Nested) bool { return n.Path == name })
+		nested := slices.ContainsFunc(dir.Nested, func(n compose.Nested) bool { return n.Path == name })
 		switch {
 		case nested && info != nil && info.IsDir():
 			return fs.SkipDir
@@ -235,24 +236,24 @@ func walkFolder(folder compose.Folder, visit func(at, name string, info fs.FileI
 			return nil
 		case err != nil || relErr != nil:
 			return errors.Join(err, relErr)
-		case folder.IsFile:
-			name = filepath.Base(folder.Path)
+		case dir.IsFile:
+			name = filepath.Base(dir.Path)
 		}
-		return visit(at, name, info)
+		return visit(localName, name, info)
 	})
 }
 
-// plainZstd writes what zstd reads without compressing it, which needs no library: a frame of RFC
-// 8878 with raw blocks.
+// plainZstd writes a zstd frame (RFC 8878) of uncompressed raw blocks, which avoids a dependency on
+// a zstd library.
 type plainZstd struct {
-	to      io.Writer
+	w       io.Writer
 	started bool
 }
 
-// A raw block has at most 128 KiB, and so has the window.
+// The block and window sizes are both 128 KiB, the maximum for a raw block.
 const (
 	zstdBlock  = 128 << 10
-	zstdWindow = (17 - 10) << 3 // the logarithm of its size
+	zstdWindow = (17 - 10) << 3 // encodes the base-2 logarithm of the size
 )
 
 func (z *plainZstd) Write(text []byte) (int, error) {
@@ -269,17 +270,17 @@ func (z *plainZstd) Write(text []byte) (int, error) {
 func (z *plainZstd) block(part []byte, last uint32) error {
 	if !z.started {
 		z.started = true
-		if _, err := z.to.Write([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, zstdWindow}); err != nil {
+		if _, err := z.w.Write([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, zstdWindow}); err != nil {
 			return err
 		}
 	}
-	header := binary.LittleEndian.AppendUint32(nil, uint32(len(part))<<3|last) //nolint:gosec // at most a block
-	if _, err := z.to.Write(header[:3]); err != nil {
+	header := binary.LittleEndian.AppendUint32(nil, uint32(len(part))<<3|last) //nolint:gosec // at most zstdBlock
+	if _, err := z.w.Write(header[:3]); err != nil {
 		return err
 	}
-	_, err := z.to.Write(part)
+	_, err := z.w.Write(part)
 	return err
 }
 
-// Close ends the frame by an empty block.
+// Close ends the frame with an empty last block.
 func (z *plainZstd) Close() error { return z.block(nil, 1) }
