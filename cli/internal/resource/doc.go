@@ -1,3 +1,3 @@
-// Package resource knows the kinds of objects, parses references to objects and looks them up in
+// Package resource defines the known object kinds, parses object references and looks them up in
 // the cluster.
 package resource

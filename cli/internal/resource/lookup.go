@@ -16,7 +16,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// TrimKind drops the kind in front of a name; images have slashes of their own.
+// TrimKind strips the "KIND/" prefix from a name. It cuts at the first slash, because image names
+// contain slashes.
 func TrimKind(line string) string {
 	_, name, ok := strings.Cut(line, "/")
 	if !ok {
@@ -25,22 +26,22 @@ func TrimKind(line string) string {
 	return name
 }
 
-// Find names the objects that flags choose, of kinds without a name.
-func Find(t *client.Cluster, c *cli.Context, refs []*skeinv1.ObjectRef) ([]*skeinv1.ObjectRef, error) {
+// Find expands references without a name to the objects that the selector flags match.
+func Find(cluster *client.Cluster, c *cli.Context, refs []*skeinv1.ObjectRef) ([]*skeinv1.ObjectRef, error) {
 	var found []*skeinv1.ObjectRef
 	for _, ref := range refs {
 		selector := c.String("selector")
 		if kind := LookupKind(ref.GetKind()).Name; kind == "ConfigMap" || kind == "Secret" {
-			selector = strings.TrimPrefix(selector+",!skein.dev/copy", ",") // what a revision keeps goes with it
+			selector = strings.TrimPrefix(selector+",!skein.dev/copy", ",") // copies are managed with their revision
 		}
-		answer, err := t.Get(c.Context, &skeinv1.GetRequest{
+		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{
 			Kind: ref.GetKind(), Namespace: ref.GetNamespace(), AllNamespaces: c.Bool("all-namespaces"),
 			LabelSelector: selector, FieldSelector: c.String("field-selector"),
 		})
 		if err != nil {
 			return nil, err
 		}
-		for _, row := range answer.GetTable().GetRows() {
+		for _, row := range resp.GetTable().GetRows() {
 			namespace, name, _ := strings.Cut(row.GetKey(), "/")
 			found = append(found, &skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: namespace, Name: name})
 		}
@@ -48,9 +49,9 @@ func Find(t *client.Cluster, c *cli.Context, refs []*skeinv1.ObjectRef) ([]*skei
 	return found, nil
 }
 
-// ContainerNames asks for the containers of a Pod, the first one first.
+// ContainerNames returns the names of a Pod's containers, in order.
 func ContainerNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) ([]string, error) {
-	answer, err := cluster.Get(ctx, &skeinv1.GetRequest{
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{
 		Kind: "pod", Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON,
 	})
 	if err != nil {
@@ -63,8 +64,8 @@ func ContainerNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1.O
 			} `json:"containers"`
 		} `json:"spec"`
 	}
-	if err := json.Unmarshal(answer.GetDocument(), &pod); err != nil {
-		return nil, fmt.Errorf("read the answer: %w", err)
+	if err := json.Unmarshal(resp.GetDocument(), &pod); err != nil {
+		return nil, fmt.Errorf("decode response: %w", err)
 	}
 	var names []string
 	for _, container := range pod.Spec.Containers {
@@ -73,15 +74,15 @@ func ContainerNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1.O
 	return names, nil
 }
 
-// PortNumber is a number as [Read] has it, 0 if there is none.
+// PortNumber converts a number from an object returned by [Read] to an int. It returns 0 if value
+// is not a number.
 func PortNumber(value any) int {
 	number, _ := value.(json.Number)
 	n, _ := strconv.Atoi(number.String())
 	return n
 }
 
-// ObjectContainers names the containers of a Pod, or of a template, in the order in which
-// they begin.
+// ObjectContainers returns the container names of a Pod or Pod template, in start order.
 func ObjectContainers(object map[string]any) []string {
 	spec := output.Field(object, "spec", "template", "spec")
 	if spec == nil {
@@ -98,9 +99,9 @@ func ObjectContainers(object map[string]any) []string {
 	return names
 }
 
-// NamedRefs reads objects that must have names.
-func NamedRefs(t *client.Cluster, c *cli.Context, args []string) ([]*skeinv1.ObjectRef, error) {
-	refs, err := ParseRefs(args, t.Namespace)
+// NamedRefs parses object references and requires them to have names.
+func NamedRefs(cluster *client.Cluster, c *cli.Context, args []string) ([]*skeinv1.ObjectRef, error) {
+	refs, err := ParseRefs(args, cluster.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -108,47 +109,48 @@ func NamedRefs(t *client.Cluster, c *cli.Context, args []string) ([]*skeinv1.Obj
 		return nil, clierr.MissingArg(c, "a kind and a name")
 	}
 	if refs[0].GetName() == "" {
-		return nil, MissingNameError(t, c, refs[0].GetKind())
+		return nil, MissingNameError(cluster, c, refs[0].GetKind())
 	}
 	return refs, nil
 }
 
-// MissingNameError refuses a kind without a name, which may be a name without its kind.
-func MissingNameError(t *client.Cluster, c *cli.Context, word string) *clierr.Failure {
+// MissingNameError returns the error for a kind without a name. word may instead be a name without
+// its kind.
+func MissingNameError(cluster *client.Cluster, c *cli.Context, word string) *clierr.Failure {
 	hint := "usage: " + clierr.UsageLine(c.Command)
 	if len(LookupKind(word).Names) == 1 {
-		hint = called(c.Context, t, word)
+		hint = suggestKind(c.Context, cluster, word)
 	}
-	return clierr.Usage(hint, "%q: want KIND/NAME", word)
+	return clierr.Usage(hint, "%q: expected KIND/NAME", word)
 }
 
-// called proposes what has a name, of the kinds that people call by it.
-func called(ctx context.Context, t *client.Cluster, name string) string {
+// suggestKind returns a hint that names an object called name, searching the most common kinds.
+func suggestKind(ctx context.Context, cluster *client.Cluster, name string) string {
 	for _, kind := range []string{"deploy", "sts", "ds", "cronjob", "job", "pod", "svc", "pvc", "node"} {
-		err := Lookup(ctx, t, &skeinv1.ObjectRef{Kind: kind, Namespace: t.Namespace, Name: name})
+		err := Lookup(ctx, cluster, &skeinv1.ObjectRef{Kind: kind, Namespace: cluster.Namespace, Name: name})
 		if err == nil {
 			return "did you mean " + kind + "/" + name + "?"
 		}
 		if client.IsTransient(err) || ctx.Err() != nil {
-			return "name its kind, too: deploy/" + name
+			return "include its kind, such as deploy/" + name
 		}
 	}
-	return "nothing has this name in namespace " + t.Namespace + "; see \"skein get all\""
+	return "no object has this name in namespace " + cluster.Namespace + "; see \"skein get all\""
 }
 
-// Read returns an object as JSON values, its numbers untouched, and its version.
-func Read(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef) (map[string]any, uint64, error) {
-	answer, err := t.Get(ctx, &skeinv1.GetRequest{
+// Read returns an object as decoded JSON, with numbers as json.Number, and its resource version.
+func Read(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) (map[string]any, uint64, error) {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{
 		Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON,
 	})
 	if err != nil {
 		return nil, 0, err
 	}
 	object := map[string]any{}
-	decoder := json.NewDecoder(bytes.NewReader(answer.GetDocument()))
+	decoder := json.NewDecoder(bytes.NewReader(resp.GetDocument()))
 	decoder.UseNumber()
 	if err := decoder.Decode(&object); err != nil {
-		return nil, 0, fmt.Errorf("read the answer: %w", err)
+		return nil, 0, fmt.Errorf("decode response: %w", err)
 	}
 	text, _ := output.Field(object, "metadata", "resourceVersion").(string)
 	version, _ := strconv.ParseUint(text, 10, 64)

@@ -18,14 +18,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Kind is what the command line knows of a kind: its words, for completion and
-// to name rows of several kinds. Which kinds there are is for the server to say.
+// Kind is the CLI's description of a kind, used for completion and for prefixing rows. The server
+// decides which kinds exist.
 type Kind struct {
 	Name          string // as in a manifest
 	Names         []string
-	ClusterScoped bool // in no namespace
-	Scalable      bool // has a number of replicas
-	KeepsPods     bool // replaces none when its template changes
+	ClusterScoped bool // not namespaced
+	Scalable      bool // has a replica count
+	KeepsPods     bool // does not replace Pods when its template changes
 }
 
 var Kinds = []Kind{
@@ -64,8 +64,7 @@ var Kinds = []Kind{
 	{Name: "Image", Names: []string{"image", "images", "img"}, ClusterScoped: true},
 }
 
-// LookupKind finds a kind by any of its words; one that is not known here is taken
-// as it was typed.
+// LookupKind returns the kind with the given name or alias. An unknown kind is returned as typed.
 func LookupKind(word string) Kind {
 	lower := strings.ToLower(word)
 	for _, k := range Kinds {
@@ -78,29 +77,30 @@ func LookupKind(word string) Kind {
 	return Kind{Name: word, Names: []string{lower}}
 }
 
-// everyKind is what "all" stands for, as in Kubernetes: what runs, leads there, and scales it.
-var everyKind = []string{"pods", "services", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "horizontalpodautoscalers"}
+// allKinds lists the kinds that "all" expands to, as in Kubernetes: workloads, Services and
+// autoscalers.
+var allKinds = []string{"pods", "services", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "horizontalpodautoscalers"}
 
-// NewerKinds are those of everyKind that the first release does not know.
+// NewerKinds lists the members of allKinds that the first release does not support.
 var NewerKinds = []string{"statefulsets", "horizontalpodautoscalers", "jobs", "daemonsets", "replicasets", "replicationcontrollers", "cronjobs"}
 
-// IsUnknownKind tells whether an error says only that the leader's build does not know a kind yet
-// that "all" stands for.
+// IsUnknownKind reports whether err only means that the leader's version does not support one of
+// the kinds in "all".
 func IsUnknownKind(c *cli.Context, kind string, err error) bool {
-	var refused *connect.Error
+	var connectErr *connect.Error
 	return strings.EqualFold(c.Args().First(), "all") && slices.Contains(NewerKinds, kind) &&
-		errors.As(err, &refused) && refused.Code() == connect.CodeInvalidArgument
+		errors.As(err, &connectErr) && connectErr.Code() == connect.CodeInvalidArgument
 }
 
-// kindsOf takes apart the kinds of "get po,svc".
-func kindsOf(arg string) ([]string, error) {
+// splitKinds splits a list of kinds such as "po,svc".
+func splitKinds(arg string) ([]string, error) {
 	var words []string
 	for word := range strings.SplitSeq(arg, ",") {
 		switch {
 		case word == "":
-			return nil, clierr.Usage("", "%q: want KIND,KIND", arg)
+			return nil, clierr.Usage("", "%q: expected KIND,KIND", arg)
 		case strings.EqualFold(word, "all"):
-			words = append(words, everyKind...)
+			words = append(words, allKinds...)
 		default:
 			words = append(words, word)
 		}
@@ -108,16 +108,16 @@ func kindsOf(arg string) ([]string, error) {
 	return words, nil
 }
 
-// ParseRefs reads "KIND NAME…" or "KIND/NAME…", where KIND can be several. Without
-// a name it returns objects that have none: all of that kind. An image goes by its
-// reference, in which there may be slashes.
+// ParseRefs parses "KIND NAME…" or "KIND/NAME…". In the first form, KIND may be a list. Without
+// names it returns nameless references, which stand for all objects of a kind. An image's name is
+// its reference, which may contain slashes.
 func ParseRefs(args []string, namespace string) ([]*skeinv1.ObjectRef, error) {
 	if len(args) == 0 {
 		return nil, nil
 	}
 	var refs []*skeinv1.ObjectRef
 	if !strings.Contains(args[0], "/") {
-		words, err := kindsOf(args[0])
+		words, err := splitKinds(args[0])
 		if err != nil {
 			return nil, err
 		}
@@ -127,7 +127,7 @@ func ParseRefs(args []string, namespace string) ([]*skeinv1.ObjectRef, error) {
 			}
 			for _, name := range args[1:] {
 				if strings.Contains(name, "/") && LookupKind(word).Name != "Image" {
-					return nil, clierr.Usage("", "%q: name the kind once (%s NAME NAME) or in front of each (%s/NAME)", name, word, word)
+					return nil, clierr.Usage("", "%q: give the kind either once (%s NAME NAME) or before each name (%s/NAME)", name, word, word)
 				}
 				refs = append(refs, &skeinv1.ObjectRef{Kind: word, Namespace: namespace, Name: name})
 			}
@@ -137,39 +137,39 @@ func ParseRefs(args []string, namespace string) ([]*skeinv1.ObjectRef, error) {
 	for _, arg := range args {
 		kind, name, ok := strings.Cut(arg, "/")
 		if !ok || kind == "" || name == "" || strings.Contains(name, "/") && LookupKind(kind).Name != "Image" {
-			return nil, clierr.Usage("", "%q: want KIND/NAME", arg)
+			return nil, clierr.Usage("", "%q: expected KIND/NAME", arg)
 		}
 		refs = append(refs, &skeinv1.ObjectRef{Kind: kind, Namespace: namespace, Name: name})
 	}
 	return refs, nil
 }
 
-// PodRef is what a person means who names something that runs: a Pod, else what has Pods and is
-// called so, as "skein run" makes one, or the service of a Compose file.
-func PodRef(ctx context.Context, t *client.Cluster, namespace, arg string) *skeinv1.ObjectRef {
+// PodRef resolves a name to a Pod or, failing that, to a workload with that name, such as one
+// created by "skein run" or for a Compose service.
+func PodRef(ctx context.Context, cluster *client.Cluster, namespace, arg string) *skeinv1.ObjectRef {
 	if kind, name, ok := strings.Cut(arg, "/"); ok {
 		return &skeinv1.ObjectRef{Kind: kind, Namespace: namespace, Name: name}
 	}
 	pod := &skeinv1.ObjectRef{Kind: "pod", Namespace: namespace, Name: arg}
-	if !IsMissing(ctx, t, pod) {
+	if !IsMissing(ctx, cluster, pod) {
 		return pod
 	}
-	name := compose.Namespace(arg) // objects are called by the same rule
+	name := compose.Namespace(arg) // service names are normalized like project names
 	for _, kind := range []string{"deployment", "job", "statefulset", "daemonset"} {
-		if other := (&skeinv1.ObjectRef{Kind: kind, Namespace: namespace, Name: name}); Exists(ctx, t, other) {
+		if other := (&skeinv1.ObjectRef{Kind: kind, Namespace: namespace, Name: name}); Exists(ctx, cluster, other) {
 			return other
 		}
 	}
-	// The Job of a service that runs once has the version in its name.
-	answer, err := t.Get(ctx, &skeinv1.GetRequest{Kind: "jobs", Namespace: namespace, LabelSelector: compose.Component + "=" + compose.Once + ",app=" + name})
-	if err == nil && len(answer.GetTable().GetRows()) == 1 {
-		_, job, _ := strings.Cut(answer.GetTable().GetRows()[0].GetKey(), "/")
+	// The Job of a one-shot service has the version in its name.
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "jobs", Namespace: namespace, LabelSelector: compose.Component + "=" + compose.Once + ",app=" + name})
+	if err == nil && len(resp.GetTable().GetRows()) == 1 {
+		_, job, _ := strings.Cut(resp.GetTable().GetRows()[0].GetKey(), "/")
 		return &skeinv1.ObjectRef{Kind: "job", Namespace: namespace, Name: job}
 	}
-	return pod // what is done with it says that it is not there
+	return pod // the request will report that it does not exist
 }
 
-// PodSelector is how a Deployment or Service finds its Pods, "" if it has none.
+// PodSelector returns the label selector of a workload or Service, or "" if it has none.
 func PodSelector(object map[string]any) string {
 	labels, ok := output.Field(object, "spec", "selector", "matchLabels").(map[string]any)
 	if !ok {
@@ -185,24 +185,24 @@ func PodSelector(object map[string]any) string {
 	return strings.Join(selector, ",")
 }
 
-func Exists(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef) bool {
-	return Lookup(ctx, t, ref) == nil
+func Exists(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) bool {
+	return Lookup(ctx, cluster, ref) == nil
 }
 
-// IsMissing is false where nobody can tell.
-func IsMissing(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef) bool {
-	var answer *connect.Error
-	return errors.As(Lookup(ctx, t, ref), &answer) && answer.Code() == connect.CodeNotFound
+// IsMissing reports whether the object definitely does not exist. It returns false on other errors.
+func IsMissing(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) bool {
+	var connectErr *connect.Error
+	return errors.As(Lookup(ctx, cluster, ref), &connectErr) && connectErr.Code() == connect.CodeNotFound
 }
 
-func Lookup(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef) error {
-	_, err := t.Get(ctx, &skeinv1.GetRequest{
+func Lookup(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) error {
+	_, err := cluster.Get(ctx, &skeinv1.GetRequest{
 		Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_NAME,
 	})
 	return err
 }
 
-// FormatRef is an object as it is printed: "deployment/web".
+// FormatRef formats a reference as "deployment/web".
 func FormatRef(ref *skeinv1.ObjectRef) string {
 	return strings.ToLower(ref.GetKind()) + "/" + ref.GetName()
 }
@@ -212,7 +212,7 @@ type ReplicaCount struct {
 	Replicas int
 }
 
-// ParseReplicaCounts reads NAME=N…, nil if one of the arguments is something else.
+// ParseReplicaCounts parses NAME=N arguments. It returns nil if any argument has another form.
 func ParseReplicaCounts(args []string) []ReplicaCount {
 	var all []ReplicaCount
 	for _, arg := range args {
