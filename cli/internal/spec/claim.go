@@ -1,4 +1,4 @@
 package spec
 
-// DefaultClaimSize is the size that a claim asks for where the person names none.
+// DefaultClaimSize is the size that a claim requests if the user gives none.
 const DefaultClaimSize = "10Gi"

@@ -1,7 +1,6 @@
 package spec
 
-// The parts of a Deployment that run fills in, in the order in which people
-// write them.
+// The parts of a Deployment that run sets, in conventional manifest order.
 type (
 	Meta struct {
 		Name      string            `json:"name,omitempty"`

@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// CronJob is what "run --every" makes in the place of a Deployment.
+// CronJob is the object that "run --every" creates.
 type CronJob struct {
 	APIVersion string      `json:"apiVersion"`
 	Kind       string      `json:"kind"`
@@ -24,7 +24,7 @@ type CronJobSpec struct {
 	} `json:"jobTemplate"`
 }
 
-// Job is what "run --once" makes in the place of a Deployment.
+// Job is the object that "run --once" creates.
 type Job struct {
 	APIVersion string  `json:"apiVersion"`
 	Kind       string  `json:"kind"`
@@ -40,15 +40,16 @@ type JobSpec struct {
 	} `json:"template"`
 }
 
-// NewJob is a Job with one container, whose name it has. retries may be nil, for as many as usual.
+// NewJob returns the manifest of a Job named after its only container. A nil retries uses the
+// default backoff limit.
 func NewJob(c *cli.Context, main Container, mounted []PodVolume, labels map[string]string, retries *int) ([]byte, error) {
-	one := Job{APIVersion: "batch/v1", Kind: "Job", Metadata: Meta{Name: main.Name, Namespace: c.String("namespace"), Labels: labels}}
-	one.Spec.BackoffLimit = retries
-	one.Spec.Template.Metadata.Labels = labels
-	one.Spec.Template.Spec = OneOffPodSpec{RestartPolicy: "Never", Containers: []InteractiveContainer{{Container: main}}, Volumes: mounted}
-	document, err := json.Marshal(one)
+	job := Job{APIVersion: "batch/v1", Kind: "Job", Metadata: Meta{Name: main.Name, Namespace: c.String("namespace"), Labels: labels}}
+	job.Spec.BackoffLimit = retries
+	job.Spec.Template.Metadata.Labels = labels
+	job.Spec.Template.Spec = OneOffPodSpec{RestartPolicy: "Never", Containers: []InteractiveContainer{{Container: main}}, Volumes: mounted}
+	document, err := json.Marshal(job)
 	if err != nil {
-		return nil, fmt.Errorf("encode the job: %w", err)
+		return nil, fmt.Errorf("encode Job: %w", err)
 	}
 	return document, nil
 }

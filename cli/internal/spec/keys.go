@@ -1,11 +1,11 @@
 package spec
 
-// LabelJobName is on the Pods of a Job, which as a rule has no selector.
+// LabelJobName is the label on a Job's Pods. Jobs usually have no explicit selector.
 const LabelJobName = "batch.kubernetes.io/job-name"
 
-// AnnotationRestartedAt is an annotation of the template; that it differs makes a new
-// Revision, and so new Pods.
+// AnnotationRestartedAt is a Pod template annotation. Changing it creates a new Revision, and so
+// new Pods.
 const AnnotationRestartedAt = "skein.dev/restarted-at"
 
-// PhaseLost is that of a claim whose volume is missing.
+// PhaseLost is the phase of a claim whose volume is missing.
 const PhaseLost = "Lost"

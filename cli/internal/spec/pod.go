@@ -1,6 +1,6 @@
 package spec
 
-// Pod is what "run -it" makes in the place of a Deployment.
+// Pod is the object that "run -it" creates.
 type Pod struct {
 	APIVersion string        `json:"apiVersion"`
 	Kind       string        `json:"kind"`
@@ -21,7 +21,7 @@ type InteractiveContainer struct {
 	TTY       bool `json:"tty,omitempty"`
 }
 
-// What run fills in of a readiness probe.
+// The parts of a readiness probe that run sets.
 type (
 	Probe struct {
 		HTTP   *ProbeHTTP `json:"httpGet,omitempty"`
@@ -37,14 +37,14 @@ type (
 	}
 )
 
-// A MountedVolume is a --volume of run.
+// MountedVolume is a parsed --volume flag.
 type MountedVolume struct {
 	Claim, Path      string
 	Size             string
 	ReadOnly, Shared bool
 }
 
-// What run fills in of volumes.
+// The parts of volumes and claims that run sets.
 type (
 	VolumeMount struct {
 		Name      string `json:"name"`
@@ -76,15 +76,15 @@ type (
 	}
 )
 
-// Mount adds the volumes to a container and names them for its Pod.
-func (c *Container) Mount(volumes []MountedVolume) (ofPod []PodVolume) {
-	named := map[string]bool{}
+// Mount adds the volume mounts to a container and returns the matching Pod volumes.
+func (c *Container) Mount(volumes []MountedVolume) (podVolumes []PodVolume) {
+	seen := map[string]bool{}
 	for _, v := range volumes {
 		c.VolumeMounts = append(c.VolumeMounts, VolumeMount{Name: v.Claim, MountPath: v.Path, ReadOnly: v.ReadOnly})
-		if !named[v.Claim] {
-			named[v.Claim] = true
-			ofPod = append(ofPod, PodVolume{Name: v.Claim, Claim: ClaimName{v.Claim}})
+		if !seen[v.Claim] {
+			seen[v.Claim] = true
+			podVolumes = append(podVolumes, PodVolume{Name: v.Claim, Claim: ClaimName{v.Claim}})
 		}
 	}
-	return ofPod
+	return podVolumes
 }

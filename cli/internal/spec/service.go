@@ -1,7 +1,6 @@
 package spec
 
-// The parts of a Service that expose fills in, in the order in which people write
-// them.
+// The parts of a Service that expose sets, in conventional manifest order.
 type (
 	Service struct {
 		APIVersion string      `json:"apiVersion"`
