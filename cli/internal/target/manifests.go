@@ -14,8 +14,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Refs are the objects that a manifest names, or without one the arguments, where a kind
-// alone means all of it.
+// Refs returns the objects in m or, if m is nil, those in the arguments, where a kind alone means
+// all objects of that kind.
 func Refs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest, namespace string) ([]*skeinv1.ObjectRef, error) {
 	if m == nil {
 		return resource.ParseRefs(c.Args().Slice(), namespace)
@@ -26,7 +26,7 @@ func Refs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest, namespace st
 	return manifest.Refs(s, m, namespace)
 }
 
-// ReadManifests reads all that -f names; nil when nothing is named.
+// ReadManifests reads the files given with -f. It returns nil if there are none.
 func ReadManifests(s *cmdutil.Session, c *cli.Context) (*manifest.Manifest, error) {
 	m, err := ReadManifestsWith(s, c, nil)
 	if err != nil || m == nil || m.Project == nil {
@@ -35,7 +35,7 @@ func ReadManifests(s *cmdutil.Session, c *cli.Context) (*manifest.Manifest, erro
 	return project.WithCurrentJobs(s, c, m)
 }
 
-// ReadManifestsWith is like ReadManifests, and inspects the images of a Compose file.
+// ReadManifestsWith is like ReadManifests, but inspects the images of a Compose file with inspect.
 func ReadManifestsWith(s *cmdutil.Session, c *cli.Context, inspect compose.Inspector) (*manifest.Manifest, error) {
 	var files []string
 	for _, name := range manifest.SplitNames(c.StringSlice("filename")) {

@@ -17,26 +17,27 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// EnterProject has names mean services of the project in this folder, as for docker compose, unless
-// -n is given or the project lacks one of them. KIND/NAME is an object of the namespace that is looked
-// in otherwise, if that has it. Where both have one, it tells which is meant.
+// EnterProject switches to the namespace of the Compose project in the working directory, so that
+// names refer to its services as in docker compose. It does not switch if -n is given, if the
+// project lacks one of the names, or if a KIND/NAME is given and the default namespace has one of
+// the names. If both namespaces have a name, it prints which one is used.
 func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, names ...string) {
-	project, err := project.Name(s, c) // a file that is wrong is told by those who need it
+	project, err := project.Name(s, c) // commands that need the Compose file report its errors
 	if err != nil || project == "" || project == cluster.Namespace || !hasAll(c.Context, cluster, project, names) {
 		return
 	}
-	usual := cluster.Namespace
-	also := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !hasAll(c.Context, cluster, usual, []string{name}) })
-	if len(also) == 0 || !slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, "/") }) {
+	defaultNamespace := cluster.Namespace
+	ambiguous := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !hasAll(c.Context, cluster, defaultNamespace, []string{name}) })
+	if len(ambiguous) == 0 || !slices.ContainsFunc(names, func(name string) bool { return strings.Contains(name, "/") }) {
 		cluster.Namespace = project
 	}
-	if len(also) > 0 {
-		tellNamespace(s, also, cluster.Namespace, project, usual)
+	if len(ambiguous) > 0 {
+		noteNamespace(s, ambiguous, cluster.Namespace, project, defaultNamespace)
 	}
 }
 
-// ConnectFor connects for a verb whose arguments name objects. Those that the usual namespace lacks
-// and the project in this folder has are the project's.
+// ConnectFor connects for a command whose arguments name objects. It switches to the project in the
+// working directory if all of the objects exist there and not in the default namespace.
 func ConnectFor(s *cmdutil.Session, c *cli.Context, args []string) (*client.Cluster, error) {
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -44,15 +45,15 @@ func ConnectFor(s *cmdutil.Session, c *cli.Context, args []string) (*client.Clus
 	}
 	refs, err := resource.ParseRefs(args, cluster.Namespace)
 	if err != nil || len(refs) == 0 {
-		return cluster, nil //nolint:nilerr // it is told by who reads them
+		return cluster, nil //nolint:nilerr // the caller reports parse errors
 	}
 	project, err := project.Name(s, c)
 	if err != nil || project == "" || project == cluster.Namespace {
-		return cluster, nil //nolint:nilerr // a file that is wrong is told by those who need it
+		return cluster, nil //nolint:nilerr // commands that need the Compose file report its errors
 	}
 	for _, ref := range refs {
-		there := &skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: project, Name: ref.GetName()}
-		if ref.GetName() == "" || resource.LookupKind(ref.GetKind()).ClusterScoped || !resource.IsMissing(c.Context, cluster, ref) || !resource.Exists(c.Context, cluster, there) {
+		inProject := &skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: project, Name: ref.GetName()}
+		if ref.GetName() == "" || resource.LookupKind(ref.GetKind()).ClusterScoped || !resource.IsMissing(c.Context, cluster, ref) || !resource.Exists(c.Context, cluster, inProject) {
 			return cluster, nil
 		}
 	}
@@ -60,7 +61,7 @@ func ConnectFor(s *cmdutil.Session, c *cli.Context, args []string) (*client.Clus
 	return cluster, nil
 }
 
-// ConnectForClaims is ConnectFor of a verb that names claims alone.
+// ConnectForClaims is like ConnectFor, for commands that take bare claim names.
 func ConnectForClaims(s *cmdutil.Session, c *cli.Context, names ...string) (*client.Cluster, error) {
 	claims := make([]string, 0, len(names))
 	for _, name := range names {
@@ -69,8 +70,8 @@ func ConnectForClaims(s *cmdutil.Session, c *cli.Context, names ...string) (*cli
 	return ConnectFor(s, c, claims)
 }
 
-// ResolveServices are the targets of a verb that changes what has Pods, which goes by its name alone,
-// too. In the folder of a Compose file that is a service.
+// ResolveServices is like Resolve, but also accepts bare workload names. In a directory with a
+// Compose file, these are service names.
 func ResolveServices(s *cmdutil.Session, c *cli.Context, args []string) (*Set, error) {
 	if !BareNames(args) || SelectedByFlags(c) || len(c.StringSlice("filename")) > 0 {
 		return Resolve(s, c, args)
@@ -88,69 +89,69 @@ func ResolveServices(s *cmdutil.Session, c *cli.Context, args []string) (*Set, e
 	}
 	services := make([]string, 0, len(args))
 	for _, name := range args {
-		services = append(services, "deployment/"+compose.Namespace(name)) // objects are called by the same rule
+		services = append(services, "deployment/"+compose.Namespace(name)) // service names are normalized like project names
 	}
-	to, err := Resolve(s, c, services)
+	targets, err := Resolve(s, c, services)
 	if err == nil && project != s.DefaultNamespace {
-		tellSame(c.Context, s, to)
+		noteAmbiguous(c.Context, s, targets)
 	}
-	return to, err
+	return targets, err
 }
 
-// Workloads puts the kind before names alone, as "exec" and "logs" find what is called so. Where
-// one is not found all stay as they are, and are refused by who reads them.
-func Workloads(ctx context.Context, t *client.Cluster, args []string) []string {
+// Workloads prefixes bare names with the kind of the workload that has that name, as "exec" and
+// "logs" do. If any name is not found, it returns args unchanged for the caller to reject.
+func Workloads(ctx context.Context, cluster *client.Cluster, args []string) []string {
 	if !BareNames(args) {
 		return args
 	}
 	found := make([]string, 0, len(args))
 	for _, name := range args {
-		at := slices.IndexFunc(workloadKinds, func(kind string) bool {
-			return resource.Exists(ctx, t, &skeinv1.ObjectRef{Kind: kind, Namespace: t.Namespace, Name: name})
+		i := slices.IndexFunc(workloadKinds, func(kind string) bool {
+			return resource.Exists(ctx, cluster, &skeinv1.ObjectRef{Kind: kind, Namespace: cluster.Namespace, Name: name})
 		})
-		if at < 0 {
+		if i < 0 {
 			return args
 		}
-		found = append(found, workloadKinds[at]+"/"+name)
+		found = append(found, workloadKinds[i]+"/"+name)
 	}
 	return found
 }
 
-// workloadKinds are those whose objects go by their names alone where they are changed.
+// workloadKinds are the kinds that a bare name can refer to in commands that change objects.
 var workloadKinds = []string{"deployment", "statefulset", "daemonset", "cronjob"}
 
-// BareNames tells whether arguments name neither a kind nor KIND/NAME.
+// BareNames reports whether args are all plain names, with no kind and no KIND/NAME.
 func BareNames(args []string) bool {
 	return len(args) > 0 && !slices.ContainsFunc(args, func(name string) bool { return strings.Contains(name, "/") || len(resource.LookupKind(name).Names) > 1 })
 }
 
-// hasAll tells whether a namespace has all that has Pods and is called so.
-func hasAll(ctx context.Context, t *client.Cluster, namespace string, names []string) bool {
+// hasAll reports whether a namespace has a Pod or workload for every name.
+func hasAll(ctx context.Context, cluster *client.Cluster, namespace string, names []string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool {
-		ref, _ := project.ContainerRef(ctx, t, namespace, name)
-		return !resource.Exists(ctx, t, ref)
+		ref, _ := project.ContainerRef(ctx, cluster, namespace, name)
+		return !resource.Exists(ctx, cluster, ref)
 	})
 }
 
-// tellNamespace says which of two namespaces was taken, and how to mean the other.
-func tellNamespace(s *cmdutil.Session, names []string, taken, one, two string) {
-	other := one
-	if taken == one {
-		other = two
+// noteNamespace prints which of two namespaces was used, and how to select the other.
+func noteNamespace(s *cmdutil.Session, names []string, used, a, b string) {
+	other := a
+	if used == a {
+		other = b
 	}
-	fmt.Fprintf(s.Stderr, "note: %s of namespace %s is meant; of namespace %s with -n %s\n", textutil.Sanitize(strings.Join(names, ", ")), textutil.Sanitize(taken), textutil.Sanitize(other), textutil.Sanitize(other))
+	fmt.Fprintf(s.Stderr, "note: using %s in namespace %s; for namespace %s, add -n %s\n", textutil.Sanitize(strings.Join(names, ", ")), textutil.Sanitize(used), textutil.Sanitize(other), textutil.Sanitize(other))
 }
 
-// tellSame says which namespace the services of a project are in, where the usual one has some
-// of these names, too.
-func tellSame(ctx context.Context, s *cmdutil.Session, to *Set) {
-	var also []string
-	for _, ref := range to.Refs {
-		if resource.Exists(ctx, to.Cluster, &skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: s.DefaultNamespace, Name: ref.GetName()}) {
-			also = append(also, ref.GetName())
+// noteAmbiguous prints which namespace is used if a project's services also exist in the default
+// namespace.
+func noteAmbiguous(ctx context.Context, s *cmdutil.Session, targets *Set) {
+	var ambiguous []string
+	for _, ref := range targets.Refs {
+		if resource.Exists(ctx, targets.Cluster, &skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: s.DefaultNamespace, Name: ref.GetName()}) {
+			ambiguous = append(ambiguous, ref.GetName())
 		}
 	}
-	if len(also) > 0 {
-		tellNamespace(s, also, to.Cluster.Namespace, to.Cluster.Namespace, s.DefaultNamespace)
+	if len(ambiguous) > 0 {
+		noteNamespace(s, ambiguous, targets.Cluster.Namespace, targets.Cluster.Namespace, s.DefaultNamespace)
 	}
 }

@@ -17,17 +17,17 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Targets are the objects that a verb changes, and what it needs to do so.
+// Set holds the objects that a command changes, with the client and waiter to use.
 type Set struct {
 	Cluster *client.Cluster
 	Refs    []*skeinv1.ObjectRef
 	Wait    *wait.Waiter
 }
 
-// Resolve connects, and finds the objects that args name, or that flags choose where the
-// verb has cmdutil.TargetFlags. There are none where a selector matches nothing, which is told.
+// Resolve connects and finds the objects selected by args or by cmdutil.TargetFlags. If a selector
+// matches nothing, it prints a note and returns an empty set.
 func Resolve(s *cmdutil.Session, c *cli.Context, args []string) (*Set, error) {
-	if _, _, err := output.ParseFormat(c.String("output")); err != nil { // before anything is changed
+	if _, _, err := output.ParseFormat(c.String("output")); err != nil { // validate before changing anything
 		return nil, err
 	}
 	m, err := ReadManifests(s, c)
@@ -41,16 +41,16 @@ func Resolve(s *cmdutil.Session, c *cli.Context, args []string) (*Set, error) {
 	if t.Wait, err = wait.New(s, c, t.Cluster); err != nil {
 		return nil, err
 	}
-	chosen := SelectedByFlags(c)
+	selected := SelectedByFlags(c)
 	switch {
 	case m != nil && len(args) > 0:
 		return nil, clierr.UnexpectedArg(c, args[0])
-	case m != nil && chosen, c.Bool("all") && c.String("selector") != "":
-		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "-f, --all and a selector contradict each other")
+	case m != nil && selected, c.Bool("all") && c.String("selector") != "":
+		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "-f, --all and a selector cannot be used together")
 	case m != nil:
 		t.Refs, err = manifest.Refs(s, m, t.Cluster.Namespace)
 		return t, err
-	case !chosen:
+	case !selected:
 		t.Refs, err = resource.NamedRefs(t.Cluster, c, args)
 		return t, err
 	}
@@ -62,13 +62,13 @@ func Resolve(s *cmdutil.Session, c *cli.Context, args []string) (*Set, error) {
 		return nil, clierr.MissingArg(c, "a kind")
 	}
 	if slices.ContainsFunc(refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetName() != "" }) {
-		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector, or --all, goes with a kind alone")
+		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector or --all can only be used with a kind, not with names or -f")
 	}
 	if t.Refs, err = resource.Find(t.Cluster, c, refs); err != nil {
 		return nil, err
 	}
 	if len(t.Refs) == 0 {
-		fmt.Fprintln(s.Stderr, "nothing matches")
+		fmt.Fprintln(s.Stderr, "no matching objects found")
 		s.NoteMissingNamespace(c, t.Cluster.Namespace)
 	}
 	for _, ref := range t.Refs {
@@ -77,7 +77,7 @@ func Resolve(s *cmdutil.Session, c *cli.Context, args []string) (*Set, error) {
 	return t, nil
 }
 
-// SelectedByFlags reports that flags say which objects are meant, not their names.
+// SelectedByFlags reports whether objects are selected by flags instead of by name.
 func SelectedByFlags(c *cli.Context) bool {
 	return c.Bool("all") || c.String("selector") != "" || c.String("field-selector") != ""
 }
