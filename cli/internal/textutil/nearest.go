@@ -1,19 +1,19 @@
 package textutil
 
-// Nearest returns the word that was probably meant by a mistyped one: at most
-// a third of its letters away (one, of a short word), or "".
+// Nearest returns the word closest to a mistyped one, or "" if none is close. The edit distance may
+// be at most a third of its length, or one for a short word.
 func Nearest(typed string, words []string) string {
-	best, least := "", max(1, len(typed)/3)
+	best, limit := "", max(1, len(typed)/3)
 	for _, word := range words {
-		if d := distance(typed, word); d <= least && d < len(word) && (best == "" || d < least) {
-			best, least = word, d
+		if d := distance(typed, word); d <= limit && d < len(word) && (best == "" || d < limit) {
+			best, limit = word, d
 		}
 	}
 	return best
 }
 
-// distance counts the letters to insert, drop, replace or swap with their
-// neighbour to turn a into b (optimal string alignment).
+// distance returns the number of insertions, deletions, substitutions and adjacent swaps that turn
+// a into b (optimal string alignment).
 func distance(a, b string) int {
 	rows := [3][]int{make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)}
 	for j := range rows[0] {

@@ -14,7 +14,7 @@ func TestNearest(t *testing.T) {
 		"gte": "get", "gett": "get", "delte": "delete", "namespce": "namespace", "nod": "node", "xyzzy": "", "q": "", "pods": "",
 	} {
 		if got := Nearest(typed, words); got != want {
-			t.Errorf("nearest(%q) = %q, want %q", typed, got, want)
+			t.Errorf("Nearest(%q) = %q, want %q", typed, got, want)
 		}
 	}
 }
@@ -25,13 +25,13 @@ func TestDistanceIsAMetric(t *testing.T) {
 		a, b := word.Draw(t, "a"), word.Draw(t, "b")
 		d := distance(a, b)
 		if d != distance(b, a) {
-			t.Errorf("distance(%q, %q) = %d, the other way %d", a, b, d, distance(b, a))
+			t.Errorf("distance(%q, %q) = %d, but reversed it is %d", a, b, d, distance(b, a))
 		}
 		if (d == 0) != (a == b) {
 			t.Errorf("distance(%q, %q) = %d", a, b, d)
 		}
 		if most := max(len(a), len(b)); d > most {
-			t.Errorf("distance(%q, %q) = %d, above %d", a, b, d, most)
+			t.Errorf("distance(%q, %q) = %d, want at most %d", a, b, d, most)
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// ShellQuote is a word as a shell takes it.
+// ShellQuote quotes word for a POSIX shell if necessary.
 func ShellQuote(word string) string {
 	if word != "" && !strings.ContainsAny(word, " \t\n'\"\\$`&|;<>()*?[]#~!{}") {
 		return word
@@ -15,8 +15,8 @@ func ShellQuote(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
-// Sanitize drops what could move the cursor or recolour the terminal: names and
-// messages come from objects that others wrote.
+// Sanitize strips control characters that could move the cursor or change colors. Names and
+// messages come from objects that other users wrote.
 func Sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' {
@@ -38,11 +38,11 @@ func EnsureNewline(document []byte) []byte {
 	return document
 }
 
-// Age is a duration in at most two units, coarser the longer it is, as kubectl
-// writes it. Clocks differ: less than nothing is 0s.
+// Age formats a duration like kubectl, in at most two units and with less precision as it grows. A
+// negative duration, caused by clock skew, is "0s".
 func Age(d time.Duration) string {
 	const day, year = 24 * time.Hour, 365 * 24 * time.Hour
-	two := func(unit time.Duration, name string, sub time.Duration, subName string) string {
+	twoUnits := func(unit time.Duration, name string, sub time.Duration, subName string) string {
 		if rest := d % unit / sub; rest > 0 {
 			return fmt.Sprintf("%d%s%d%s", d/unit, name, rest, subName)
 		}
@@ -54,19 +54,19 @@ func Age(d time.Duration) string {
 	case d < 2*time.Minute:
 		return fmt.Sprintf("%ds", d/time.Second)
 	case d < 10*time.Minute:
-		return two(time.Minute, "m", time.Second, "s")
+		return twoUnits(time.Minute, "m", time.Second, "s")
 	case d < 3*time.Hour:
 		return fmt.Sprintf("%dm", d/time.Minute)
 	case d < 8*time.Hour:
-		return two(time.Hour, "h", time.Minute, "m")
+		return twoUnits(time.Hour, "h", time.Minute, "m")
 	case d < 2*day:
 		return fmt.Sprintf("%dh", d/time.Hour)
 	case d < 8*day:
-		return two(day, "d", time.Hour, "h")
+		return twoUnits(day, "d", time.Hour, "h")
 	case d < 2*year:
 		return fmt.Sprintf("%dd", d/day)
 	case d < 8*year:
-		return two(year, "y", day, "d")
+		return twoUnits(year, "y", day, "d")
 	default:
 		return fmt.Sprintf("%dy", d/year)
 	}

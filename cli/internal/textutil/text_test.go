@@ -24,7 +24,7 @@ func TestAge(t *testing.T) {
 		"9y":    9 * 366 * 24 * time.Hour,
 	} {
 		if got := Age(d); got != want {
-			t.Errorf("age(%v) = %q, want %q", d, got, want)
+			t.Errorf("Age(%v) = %q, want %q", d, got, want)
 		}
 	}
 }

@@ -12,7 +12,7 @@ func isWide(r rune) bool {
 	return kind == textwidth.EastAsianWide || kind == textwidth.EastAsianFullwidth
 }
 
-// Width is how many columns a terminal uses for text.
+// Width returns the number of terminal columns that text occupies.
 func Width(text string) int {
 	n := 0
 	for _, r := range text {
@@ -29,7 +29,7 @@ func Width(text string) int {
 	return n
 }
 
-// Truncate shortens text to at most columns, ending it with "…" where it was longer.
+// Truncate shortens text to at most columns, ending it with "…" if it was cut.
 func Truncate(text string, columns int) string {
 	if Width(text) <= columns {
 		return text

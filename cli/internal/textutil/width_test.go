@@ -14,10 +14,10 @@ func TestCutFitsTheTerminal(t *testing.T) {
 		columns := rapid.IntRange(2, 20).Draw(t, "columns")
 		got := Truncate(text, columns)
 		if Width(got) > columns {
-			t.Errorf("cut(%q, %d) = %q, %d wide", text, columns, got, Width(got))
+			t.Errorf("Truncate(%q, %d) = %q, which is %d columns wide", text, columns, got, Width(got))
 		}
 		if Width(text) <= columns && got != text {
-			t.Errorf("cut(%q, %d) = %q, want all of it", text, columns, got)
+			t.Errorf("Truncate(%q, %d) = %q, want it unchanged", text, columns, got)
 		}
 	})
 }
