@@ -24,7 +24,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// ChunkSize is how much of the file a message carries, in bytes.
+// ChunkSize is the payload size of one message, in bytes.
 const ChunkSize = 256 << 10
 
 // PrintWarnings prints the warnings of an import or a push.
@@ -34,22 +34,22 @@ func PrintWarnings(s *cmdutil.Session, response *skeinv1.ImportImageResponse) {
 	}
 }
 
-// Meter tells how much of a file has been sent.
+// Meter reports the progress of an upload.
 type Meter struct {
 	Progress *output.Progress
-	Size     int64 // of the file, 0 where it is not known
+	Size     int64 // total size, or 0 if unknown
 	sent     int64
-	told     int64
+	reported int64
 }
 
 func (m *Meter) Subject() string { return "sending" }
 
 func (m *Meter) Add(n int) {
 	m.sent += int64(n)
-	if m.sent-m.told < 1<<20 {
+	if m.sent-m.reported < 1<<20 {
 		return
 	}
-	m.told = m.sent
+	m.reported = m.sent
 	text := textutil.Megabytes(m.sent)
 	if m.Size > 0 {
 		text += " of " + textutil.Megabytes(m.Size)
@@ -57,14 +57,14 @@ func (m *Meter) Add(n int) {
 	m.Progress.Update(m.Subject(), "", text)
 }
 
-// maxListing bounds the documents of an archive that are sent with its list.
+// maxListing limits the size of the index files that are sent inline with an archive's entry list.
 const maxListing = 4 << 20
 
 // PushArchive uploads the parts of an image archive that the cluster lacks, and reports to out.
 func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, archive io.ReadSeeker, out io.Writer) error {
-	entries, err := list(archive)
+	entries, err := listEntries(archive)
 	if err != nil {
-		return clierr.Failed("it is made by \"docker save "+start.GetReference()+" -o FILE.tar\", or is any OCI layout as a tar", "read the archive: %v", err)
+		return clierr.Failed(`create it with "docker save `+start.GetReference()+` -o FILE.tar", or use a tar archive of an OCI layout`, "read archive: %v", err)
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -84,7 +84,7 @@ func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, a
 		return err
 	}
 	sent, err := sendParts(s, archive, entries, needs.GetNeeds().GetEntries(), stream)
-	if err != nil && !errors.Is(err, io.EOF) { // io.EOF: the server ended it, and says why below
+	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, CloseAndReceive returns the server's error
 		return err
 	}
 	last, err := stream.Receive()
@@ -92,20 +92,20 @@ func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, a
 		return err
 	}
 	PrintWarnings(s, last.GetDone())
-	var there int64
+	var total int64
 	for _, e := range entries {
 		if e.GetDigest() != "" && len(e.GetData()) == 0 {
-			there += e.GetSize()
+			total += e.GetSize()
 		}
 	}
 	for _, name := range last.GetDone().GetReferences() {
-		fmt.Fprintf(out, "%s pushed to %s: %s sent, %s was there\n", textutil.Sanitize(name), textutil.Sanitize(last.GetDone().GetNode()), textutil.Megabytes(sent), textutil.Megabytes(max(0, there-sent)))
+		fmt.Fprintf(out, "%s pushed to %s: %s sent, %s already present\n", textutil.Sanitize(name), textutil.Sanitize(last.GetDone().GetNode()), textutil.Megabytes(sent), textutil.Megabytes(max(0, total-sent)))
 	}
 	return nil
 }
 
-// ImageArchive finds the file that holds an image, which is read twice: the one that is
-// named, or a copy of standard input, or what this machine's docker or podman saves.
+// ImageArchive returns a seekable file with the image, because it is read twice. This is the file
+// given with -f, a copy of stdin, or the output of the local docker or podman.
 func ImageArchive(s *cmdutil.Session, c *cli.Context, ref string) (file *os.File, remove func(), err error) {
 	if name := c.String("file"); name != "" && name != "-" {
 		if file, err = os.Open(name); err != nil {
@@ -114,7 +114,7 @@ func ImageArchive(s *cmdutil.Session, c *cli.Context, ref string) (file *os.File
 		return file, func() { _ = file.Close() }, nil
 	}
 	if file, err = os.CreateTemp("", "skein-push-"); err != nil {
-		return nil, nil, clierr.Failed("", "keep a copy of the archive: %v", err)
+		return nil, nil, clierr.Failed("", "create temporary file: %v", err)
 	}
 	remove = func() {
 		_ = file.Close()
@@ -135,22 +135,22 @@ func ImageArchive(s *cmdutil.Session, c *cli.Context, ref string) (file *os.File
 	return file, remove, nil
 }
 
-// save has docker or podman write an image.
-func save(ctx context.Context, ref string, to io.Writer) error {
+// save exports an image from docker or podman.
+func save(ctx context.Context, ref string, w io.Writer) error {
 	for _, program := range []string{"docker", "podman"} {
-		at, err := exec.LookPath(program)
+		programPath, err := exec.LookPath(program)
 		if err != nil {
 			continue
 		}
-		cmd := exec.CommandContext(ctx, at, "save", ref)
-		var says bytes.Buffer
-		cmd.Stdout, cmd.Stderr = to, &says
+		cmd := exec.CommandContext(ctx, programPath, "save", ref)
+		var stderr bytes.Buffer
+		cmd.Stdout, cmd.Stderr = w, &stderr
 		if err := cmd.Run(); err != nil {
-			return clierr.Failed("say with -f which file holds it", "%s save %s: %s", program, ref, textutil.Sanitize(firstLine(says.String())))
+			return clierr.Failed("use -f to give an image archive instead", "%s save %s: %s", program, ref, textutil.Sanitize(firstLine(stderr.String())))
 		}
 		return nil
 	}
-	return clierr.Failed("say with -f which file holds it, or bring it from a registry by \"skein image pull\"", "there is neither docker nor podman here to take %s from", ref)
+	return clierr.Failed(`use -f to give an image archive, or pull it from a registry with "skein image pull"`, "cannot export %s: neither docker nor podman is installed", ref)
 }
 
 func firstLine(text string) string {
@@ -158,8 +158,8 @@ func firstLine(text string) string {
 	return string(line)
 }
 
-// files reads an archive's files in order. each must not keep the reader.
-func files(archive io.ReadSeeker, each func(i int, h *tar.Header, r io.Reader) error) error {
+// walkArchive calls visit for each entry of an archive, in order. visit must not retain the reader.
+func walkArchive(archive io.ReadSeeker, visit func(i int, h *tar.Header, r io.Reader) error) error {
 	if _, err := archive.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
@@ -181,17 +181,17 @@ func files(archive io.ReadSeeker, each func(i int, h *tar.Header, r io.Reader) e
 		if err != nil {
 			return err
 		}
-		if err := each(i, h, t); err != nil {
+		if err := visit(i, h, t); err != nil {
 			return err
 		}
 	}
 }
 
-// list tells what is in an archive: a digest of each file, and the documents by
-// which a server finds its way in it.
-func list(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
+// listEntries returns the entries of an archive: a digest for each file, and the contents of the
+// index files that the server needs to interpret it.
+func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 	var out []*skeinv1.PushEntry
-	err := files(archive, func(_ int, h *tar.Header, r io.Reader) error {
+	err := walkArchive(archive, func(_ int, h *tar.Header, r io.Reader) error {
 		e := &skeinv1.PushEntry{Name: h.Name}
 		out = append(out, e)
 		switch h.Typeflag {
@@ -203,20 +203,19 @@ func list(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 			return nil
 		}
 		sum := sha256.New()
-		var kept bytes.Buffer
-		to := io.Writer(sum)
+		var data bytes.Buffer
+		w := io.Writer(sum)
 		if name := path.Clean(h.Name); (name == "index.json" || name == "manifest.json") && h.Size <= maxListing {
-			to = io.MultiWriter(sum, &kept)
+			w = io.MultiWriter(sum, &data)
 		}
-		n, err := io.Copy(to, r)
-		e.Size, e.Digest, e.Data = n, fmt.Sprintf("sha256:%x", sum.Sum(nil)), kept.Bytes()
+		n, err := io.Copy(w, r)
+		e.Size, e.Digest, e.Data = n, fmt.Sprintf("sha256:%x", sum.Sum(nil)), data.Bytes()
 		return err
 	})
 	return out, err
 }
 
-// sendParts sends those files that are needed, in that order, and returns how many
-// bytes they were.
+// sendParts sends the needed files in archive order and returns the number of bytes sent.
 func sendParts(s *cmdutil.Session, archive io.ReadSeeker, entries []*skeinv1.PushEntry, needed []int32, stream skeinv1connect.ImageServicePushImageClientStream) (int64, error) {
 	m := &Meter{Progress: output.NewProgress(io.Discard, false, s.Columns)}
 	if s.ErrTTY {
@@ -230,21 +229,21 @@ func sendParts(s *cmdutil.Session, archive io.ReadSeeker, entries []*skeinv1.Pus
 		}
 	}
 	buffer := make([]byte, ChunkSize)
-	err := files(archive, func(i int, _ *tar.Header, r io.Reader) error {
+	err := walkArchive(archive, func(i int, _ *tar.Header, r io.Reader) error {
 		for want[i] {
 			n, err := io.ReadFull(r, buffer)
-			ended := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-			if err != nil && !ended {
+			eof := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+			if err != nil && !eof {
 				return err
 			}
 			if n > 0 {
-				part := &skeinv1.PushPart{Entry: int32(i), Chunk: buffer[:n]} //nolint:gosec // the server named it
+				part := &skeinv1.PushPart{Entry: int32(i), Chunk: buffer[:n]} //nolint:gosec // the index came from the server
 				if err := stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Part{Part: part}}); err != nil {
 					return err
 				}
 				m.Add(n)
 			}
-			if ended {
+			if eof {
 				break
 			}
 		}
