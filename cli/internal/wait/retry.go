@@ -13,31 +13,31 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-var ErrConditionMet = errors.New("the condition is met")
+var ErrConditionMet = errors.New("condition met")
 
-// patience is how long a watch goes on trying when nobody answers.
-const patience = 30 * time.Second
+// reconnectTimeout is how long a watch keeps retrying without a response.
+const reconnectTimeout = 30 * time.Second
 
-// Reconnect runs a stream again whenever it breaks, until ctx ends, the server
-// refuses, or nobody has answered for as long as patience lasts.
+// Reconnect reruns a stream whenever it breaks, until ctx is done, the server returns a permanent
+// error, or there has been no response for reconnectTimeout.
 func Reconnect(ctx context.Context, s *cmdutil.Session, run func(ctx context.Context, alive func()) error) error {
-	lost := time.Time{} // since when nothing came
-	for pause := cmdutil.InitialBackoff; ; pause = min(2*pause, cmdutil.MaxBackoff) {
-		err := run(ctx, func() { lost, pause = time.Time{}, cmdutil.InitialBackoff })
+	lostAt := time.Time{} // when the stream broke
+	for backoff := cmdutil.InitialBackoff; ; backoff = min(2*backoff, cmdutil.MaxBackoff) {
+		err := run(ctx, func() { lostAt, backoff = time.Time{}, cmdutil.InitialBackoff })
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if errors.Is(err, io.EOF) {
-			err = &client.UnreachableError{Failure: clierr.Failure{Message: "the answer ended early", Code: clierr.ExitFailed}}
+			err = &client.UnreachableError{Failure: clierr.Failure{Message: "the response ended unexpectedly", Code: clierr.ExitFailed}}
 		}
 		if !client.IsTransient(err) {
 			return err
 		}
-		if lost.IsZero() {
-			lost = s.Now()
-			fmt.Fprintf(s.Stderr, "warning: %s; trying again\n", textutil.Sanitize(clierr.From(err).Message))
+		if lostAt.IsZero() {
+			lostAt = s.Now()
+			fmt.Fprintf(s.Stderr, "warning: %s; retrying\n", textutil.Sanitize(clierr.From(err).Message))
 		}
-		if s.Now().Sub(lost) > patience || !client.Sleep(ctx, pause) {
+		if s.Now().Sub(lostAt) > reconnectTimeout || !client.Sleep(ctx, backoff) {
 			return err
 		}
 	}

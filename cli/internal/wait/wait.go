@@ -22,23 +22,23 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Waiter is how a command waits for what it changed.
+// Waiter waits for a command's changes to take effect.
 type Waiter struct {
 	Session  *cmdutil.Session
 	Cluster  *client.Cluster
 	Progress *output.Progress
 	Timeout  time.Duration
 	Disabled bool
-	scaled   bool   // only numbers of Pods were changed
-	gone     bool   // what is waited for was deleted
-	Asks     bool   // the change is made by whoever answers: without an answer there is none
-	Undo     string // what takes the change back, and what that does; may be empty
+	scaled   bool   // only replica counts changed
+	deleting bool   // waiting for deletion
+	Asks     bool   // the wait request itself makes the change
+	Undo     string // hint on how to undo the change; may be empty
 
-	namespaces map[string]string // of what is waited for, where that is told
+	namespaces map[string]string // namespace by subject, where known
 }
 
-// here has the commands in a text about something that is waited for lead to its namespace.
-func (w *Waiter) here(subject, text string) string {
+// qualify adds subject's namespace to the commands suggested in text.
+func (w *Waiter) qualify(subject, text string) string {
 	return w.Session.QualifyIn(cmp.Or(w.namespaces[subject], w.Cluster.Namespace), text)
 }
 
@@ -60,12 +60,11 @@ func New(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) (*Waiter, 
 	}, nil
 }
 
-// maxWaits is how many objects one command waits for at a time. A node allows each user 256 open
-// streams.
+// maxWaits limits the number of concurrent waits. A node allows each user 256 open streams.
 const maxWaits = 100
 
-// A wait that gets its turn after the deadline still has lastCheck to see whether its object is
-// ready, unless the deadline has passed by maxOverrun.
+// A wait that starts after the deadline still gets lastCheck to see whether its object is ready,
+// unless the deadline has passed by more than maxOverrun.
 const (
 	lastCheck  = time.Second
 	maxOverrun = 30 * time.Second
@@ -80,11 +79,11 @@ func (w *Waiter) Each(n int, wait func(i int, deadline time.Time) error) []error
 	group.SetLimit(maxWaits)
 	for i := range n {
 		group.Go(func() error {
-			own := deadline
+			itemDeadline := deadline
 			if i >= maxWaits {
-				own = own.Add(min(max(w.Session.Now().Add(lastCheck).Sub(deadline), 0), maxOverrun))
+				itemDeadline = itemDeadline.Add(min(max(w.Session.Now().Add(lastCheck).Sub(deadline), 0), maxOverrun))
 			}
-			errs[i] = wait(i, own)
+			errs[i] = wait(i, itemDeadline)
 			return nil
 		})
 	}
@@ -97,7 +96,7 @@ func (w *Waiter) All(ctx context.Context, objects []*skeinv1.Applied, gone bool)
 	if w.Disabled {
 		return nil
 	}
-	w.namespaces, w.gone = map[string]string{}, gone
+	w.namespaces, w.deleting = map[string]string{}, gone
 	var awaited []*skeinv1.Applied
 	for _, object := range objects {
 		w.namespaces[resource.FormatRef(object.GetObject())] = object.GetObject().GetNamespace()
@@ -107,96 +106,96 @@ func (w *Waiter) All(ctx context.Context, objects []*skeinv1.Applied, gone bool)
 	}
 	return clierr.Join(w.Each(len(awaited), func(i int, deadline time.Time) error {
 		object := awaited[i]
-		return w.Follow(ctx, resource.FormatRef(object.GetObject()), deadline, func(ctx context.Context, left time.Duration) (AwaitStream, error) {
+		return w.Follow(ctx, resource.FormatRef(object.GetObject()), deadline, func(ctx context.Context, remaining time.Duration) (AwaitStream, error) {
 			return w.Cluster.Await(ctx, &skeinv1.AwaitRequest{
-				Object: object.GetObject(), Generation: object.GetGeneration(), Gone: gone, TimeoutMs: left.Milliseconds(), Scaled: w.scaled, Uid: object.GetUid(),
+				Object: object.GetObject(), Generation: object.GetGeneration(), Gone: gone, TimeoutMs: remaining.Milliseconds(), Scaled: w.scaled, Uid: object.GetUid(),
 			})
 		})
 	}))
 }
 
-// next is how to see how far it is what is no longer waited for.
-func (w *Waiter) next(subject string) string {
-	if w.gone { // and cannot be described
-		return "\"skein get pods\" shows what is still being stopped"
+// interruptHint returns a hint on how to check on subject after the wait was interrupted.
+func (w *Waiter) interruptHint(subject string) string {
+	if w.deleting { // a deleted object cannot be described
+		return `"skein get pods" shows which Pods are still terminating`
 	}
 	if w.Undo != "" {
-		return "\"skein describe " + subject + "\" shows how far it is; " + w.Undo
+		return "\"skein describe " + subject + `" shows its progress; ` + w.Undo
 	}
 	return "skein describe " + subject
 }
 
-// AwaitStream is what Await and Drain answer with.
+// AwaitStream is the response stream of Await and Drain.
 type AwaitStream interface {
 	Receive() (*skeinv1.AwaitResponse, error)
 	Close() error
 }
 
-// A heardStream notes that somebody has answered.
-type heardStream struct {
+// trackingStream records whether any message was received.
+type trackingStream struct {
 	AwaitStream
-	heard *bool
+	received *bool
 }
 
-func (h heardStream) Receive() (*skeinv1.AwaitResponse, error) {
+func (h trackingStream) Receive() (*skeinv1.AwaitResponse, error) {
 	message, err := h.AwaitStream.Receive()
-	*h.heard = *h.heard || err == nil
+	*h.received = *h.received || err == nil
 	return message, err
 }
 
-// Follow shows one stream of progress until its outcome. The change is made
-// already, or by the first answer: a leader that goes away in between only means to ask again.
+// Follow shows a progress stream until it reports an outcome. The change has already been made, or
+// is made by the time of the first response, so losing the leader only requires a retry.
 func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time, open func(context.Context, time.Duration) (AwaitStream, error)) error {
 	last := ""
 	defer func() { w.Progress.Done(subject, last) }()
 	ctx, cancel := context.WithDeadlineCause(ctx, deadline.Add(cmdutil.WaitGrace), ErrTimeout)
 	defer cancel()
-	made := !w.Asks
-	for pause := cmdutil.InitialBackoff; ; pause = min(2*pause, cmdutil.MaxBackoff) {
+	accepted := !w.Asks
+	for backoff := cmdutil.InitialBackoff; ; backoff = min(2*backoff, cmdutil.MaxBackoff) {
 		stream, err := open(ctx, max(time.Millisecond, deadline.Sub(w.Session.Now())))
 		if err == nil {
 			var outcome *skeinv1.AwaitResponse
-			if outcome, err = w.show(subject, heardStream{stream, &made}); outcome != nil {
-				last, outcome.Hint = outcome.GetSummary(), w.here(subject, outcome.GetHint())
+			if outcome, err = w.show(subject, trackingStream{stream, &accepted}); outcome != nil {
+				last, outcome.Hint = outcome.GetSummary(), w.qualify(subject, outcome.GetHint())
 				return verdict(subject, outcome)
 			}
 			if err == nil {
-				err = &client.UnreachableError{Failure: clierr.Failure{Message: "the answer ended early"}}
+				err = &client.UnreachableError{Failure: clierr.Failure{Message: "the response ended unexpectedly"}}
 			}
 		}
-		if ctx.Err() != nil && !made {
+		if ctx.Err() != nil && !accepted {
 			code := clierr.ExitCanceled
 			if errors.Is(context.Cause(ctx), ErrTimeout) {
 				code = clierr.ExitNoLeader
 			}
-			return &clierr.Failure{Message: "no longer asking for " + subject + ": no leader has taken the request", Hint: `see which machines are missing with "skein status"`, Code: code}
+			return &clierr.Failure{Message: "gave up on " + subject + ": no leader accepted the request", Hint: `check which nodes are down with "skein status"`, Code: code}
 		}
 		if errors.Is(context.Cause(ctx), ErrTimeout) {
-			return &clierr.Failure{Message: subject + ": accepted, but there was no word of it by the deadline", Hint: "skein status", Code: clierr.ExitNotConverged}
+			return &clierr.Failure{Message: subject + ": the change was accepted, but no status was received before the timeout", Hint: "skein status", Code: clierr.ExitNotConverged}
 		}
 		if ctx.Err() != nil {
-			return &clierr.Failure{Message: "no longer waiting for " + subject + "; the change itself goes on", Hint: w.here(subject, w.next(subject)), Code: clierr.ExitCanceled}
+			return &clierr.Failure{Message: "stopped waiting for " + subject + "; the change continues in the background", Hint: w.qualify(subject, w.interruptHint(subject)), Code: clierr.ExitCanceled}
 		}
 		switch {
-		case made && connect.CodeOf(err) == connect.CodeResourceExhausted && w.Session.Now().Before(deadline):
-			// Other commands of this user hold the node's streams.
+		case accepted && connect.CodeOf(err) == connect.CodeResourceExhausted && w.Session.Now().Before(deadline):
+			// The user's other commands are using all of the node's streams.
 			w.Progress.Update(subject, "waiting for a free connection: "+clierr.From(err).Message, "waiting for a connection")
 		case client.IsTransient(err):
 			w.Progress.Update(subject, "waiting for a leader: "+clierr.From(err).Message, "waiting for a leader")
 		default:
 			return err
 		}
-		if !client.Sleep(ctx, pause) {
-			continue // and say why above
+		if !client.Sleep(ctx, backoff) {
+			continue // the checks above report why
 		}
 	}
 }
 
-var ErrTimeout = errors.New("deadline is over")
+var ErrTimeout = errors.New("timed out")
 
-// show tells each message and returns the one that holds the outcome.
+// show displays each message and returns the one with the outcome.
 func (w *Waiter) show(subject string, stream AwaitStream) (*skeinv1.AwaitResponse, error) {
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive reports any error
 	for {
 		message, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
@@ -210,10 +209,10 @@ func (w *Waiter) show(subject string, stream AwaitStream) (*skeinv1.AwaitRespons
 			continue
 		}
 		if message.GetDone() {
-			w.Progress.Update(subject, w.here(subject, message.GetLine()), "")
+			w.Progress.Update(subject, w.qualify(subject, message.GetLine()), "")
 			return message, nil
 		}
-		w.Progress.Update(subject, w.here(subject, message.GetLine()), message.GetSummary())
+		w.Progress.Update(subject, w.qualify(subject, message.GetLine()), message.GetSummary())
 	}
 }
 
@@ -223,20 +222,20 @@ func verdict(subject string, outcome *skeinv1.AwaitResponse) error {
 	}
 	message := outcome.GetError()
 	if message == "" {
-		message = subject + " did not become as wanted"
+		message = subject + " did not reach the desired state"
 	} else if !strings.Contains(message, subject) {
 		message = subject + ": " + message
 	}
 	return &clierr.Failure{Message: message, Hint: outcome.GetHint(), Code: int(outcome.GetExitCode())}
 }
 
-// UntilAccepted stays until the first word: by then what is asked for is written down.
-func UntilAccepted(ctx context.Context, s *cmdutil.Session, subject, doing string, wait *Waiter, open func(context.Context, time.Duration) (AwaitStream, error)) error {
+// UntilAccepted waits only for the first response, by which time the request has been stored.
+func UntilAccepted(ctx context.Context, s *cmdutil.Session, subject, action string, wait *Waiter, open func(context.Context, time.Duration) (AwaitStream, error)) error {
 	stream, err := open(ctx, wait.Timeout)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive reports any error
 	message, err := stream.Receive()
 	if err != nil {
 		return err
@@ -244,6 +243,6 @@ func UntilAccepted(ctx context.Context, s *cmdutil.Session, subject, doing strin
 	if message.GetDone() && message.GetExitCode() != 0 {
 		return verdict(subject, message)
 	}
-	fmt.Fprintf(s.Stdout, "%s %s\n", subject, doing)
+	fmt.Fprintf(s.Stdout, "%s %s\n", subject, action)
 	return nil
 }

@@ -16,7 +16,7 @@ func TestManyWaitsStayWithinTheServersLimit(t *testing.T) {
 		const serverLimit, stuck = 256, 300
 		w := &Waiter{Session: &cmdutil.Session{Now: time.Now}, Timeout: time.Minute}
 		var open atomic.Int32
-		late, began := errors.New("late"), time.Now()
+		late, start := errors.New("late"), time.Now()
 		errs := w.Each(1000, func(i int, deadline time.Time) error {
 			defer open.Add(-1)
 			if open.Add(1) > serverLimit {
@@ -33,7 +33,7 @@ func TestManyWaitsStayWithinTheServersLimit(t *testing.T) {
 				t.Fatalf("wait %d: %v; want only the first %d to time out", i, err, stuck)
 			}
 		}
-		if took := time.Since(began); took > time.Minute+5*time.Second {
+		if took := time.Since(start); took > time.Minute+5*time.Second {
 			t.Errorf("the waits took %v, want them to share one timeout", took)
 		}
 	})
