@@ -19,36 +19,60 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "apply",
 		Category:  cmdutil.GroupChange,
-		Usage:     "create or update objects from manifests, and wait until they have converged",
+		Usage:     "create or update objects from manifests and wait for them",
 		ArgsUsage: "-f FILE|DIR|URL|-",
-		UsageText: `skein apply -f web.yaml               one file, any number of documents
-skein apply -f https://example.com/web.yaml      this machine fetches it
-skein apply -f manifests/ -f db.yaml  a folder (*.yaml, *.yml, *.json) and a file, all or nothing
-cat web.yaml | skein apply -f -       what comes on standard input
-skein apply -f compose.yaml           a Compose file; "skein convert" shows what it becomes
-skein apply -f compose.yaml --node nas           whose folders, like /srv/media, are on the node nas
-skein apply -f compose.yaml --pull    and update the services whose tag has moved
-skein apply -f compose.yaml --build   and build its images first
-skein apply -f web.yaml --dry-run     check it, change nothing; "skein diff" shows what would change
-skein apply -f manifests/ --prune -l app=shop    and delete what they no longer name`,
-		Description: "Manifests are Kubernetes YAML or JSON. An unsupported field is refused with its path and line, and nothing is changed. The same applies to a value that somebody has set by another verb, such as \"skein scale\", and that the manifest would overwrite, unless --force is given. The output of \"skein get -o yaml\" can be edited and applied; its resourceVersion is checked only with --if-unchanged. The command also waits for Deployments that read a changed ConfigMap or Secret.",
+		UsageText: `# Apply every document in a file
+skein apply -f web.yaml
+
+# Download a manifest on this computer and apply it
+skein apply -f https://example.com/web.yaml
+
+# Apply a directory (*.yaml, *.yml, *.json) and a file, all or nothing
+skein apply -f manifests/ -f db.yaml
+
+# Read from standard input
+cat web.yaml | skein apply -f -
+
+# Apply a Compose file ("skein convert" shows the resulting objects)
+skein apply -f compose.yaml
+
+# Use host directories, such as /srv/media, on node nas
+skein apply -f compose.yaml --node nas
+
+# Also update services whose tag points to a new image
+skein apply -f compose.yaml --pull
+
+# Build the images first
+skein apply -f compose.yaml --build
+
+# Validate only ("skein diff" shows what would change)
+skein apply -f web.yaml --dry-run
+
+# Also delete objects that are no longer in the manifests
+skein apply -f manifests/ --prune -l app=shop`,
+		Description: "Manifests are Kubernetes YAML or JSON. If a field is unsupported, apply reports its path " +
+			"and line and changes nothing. Unless you pass --force, it also refuses to overwrite a " +
+			"value that was set with another command, such as \"skein scale\".\n\n" +
+			"You can edit and apply the output of \"skein get -o yaml\"; its resourceVersion is checked " +
+			"only with --if-unchanged. The command also waits for Deployments that use a changed " +
+			"ConfigMap or Secret.",
 		Flags: append(append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), project.BuildFlag(), project.BuilderFlag(),
-			&cli.StringSliceFlag{Name: "scale", Usage: "of a Compose file: `SERVICE=N` replicas, whatever the file says; may be repeated"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "check all and fill in defaults, change nothing"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "print the objects alone, with --dry-run as they would be: `FORMAT` name, yaml or json"},
-			&cli.BoolFlag{Name: "force", Usage: "overwrite what others have set since by other verbs"},
-			&cli.BoolFlag{Name: "allow", Usage: "have the namespaces allow what the Pods ask of their machines: hostPath, privileged, capabilities"},
+			&cli.StringSliceFlag{Name: "scale", Usage: "override the replicas of a Compose service, as `SERVICE=N`; may be repeated"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, yaml or json; with --dry-run, print the resulting objects"},
+			&cli.BoolFlag{Name: "force", Usage: "overwrite values that were set with other commands"},
+			&cli.BoolFlag{Name: "allow", Usage: "permit, in their namespaces, the host access that the Pods request: hostPath, privileged, capabilities"},
 			unsupportedFlag(),
-			&cli.BoolFlag{Name: "create-only", Usage: "refuse objects that exist; \"skein create -f FILE\" is the same"},
-			&cli.BoolFlag{Name: "if-unchanged", Usage: "refuse objects that are not of the resourceVersion and uid that the manifest names"},
+			&cli.BoolFlag{Name: "create-only", Usage: `fail if an object already exists; same as "skein create -f FILE"`},
+			&cli.BoolFlag{Name: "if-unchanged", Usage: "fail if an object's resourceVersion or uid differs from the manifest"},
 		), pruneFlags()...), cmdutil.WaitFlags()...),
 		Action: s.Action(runApply),
 	}
 }
 
-// unsupportedFlag is of verbs that read manifests written for other clusters.
+// unsupportedFlag returns the flag for commands that read manifests written for other clusters.
 func unsupportedFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "allow-unsupported", Usage: "leave out what is not supported, with a warning, where nothing else depends on it"}
+	return &cli.BoolFlag{Name: "allow-unsupported", Usage: "skip unsupported features with a warning, if nothing else depends on them"}
 }
 
 func runApply(s *cmdutil.Session, c *cli.Context) error {
@@ -62,11 +86,11 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if request.CreateOnly = c.Bool("create-only"); request.GetCreateOnly() && (m.Project != nil || request.GetPruneSelector() != "") {
-		return clierr.Usage("skein apply -f FILE", "a Compose file, and manifests with --prune, are applied and not only created")
+		return clierr.Usage("skein apply -f FILE", "create-only mode cannot be used with a Compose file or --prune")
 	}
 	if format := c.String("output"); format != "" {
 		if output.Formats[format] == skeinv1.Format_FORMAT_UNSPECIFIED || format == "wide" {
-			return clierr.Usage("", "there is no output format %q here: want yaml, json or name", format)
+			return clierr.Usage("", "unsupported output format %q: use yaml, json or name", format)
 		}
 		if request.GetDryRun() {
 			request.Format = output.Formats[format]
@@ -77,10 +101,10 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 	} else {
 		err = manifest.Apply(s, c, cluster, m, request)
 	}
-	var answer *connect.Error
-	if request.GetIfUnchanged() && errors.As(err, &answer) && answer.Code() == connect.CodeAborted {
+	var connectErr *connect.Error
+	if request.GetIfUnchanged() && errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAborted {
 		f := *clierr.From(err)
-		f.Hint = "print it anew with \"skein get -o yaml\" and change that, or leave --if-unchanged out"
+		f.Hint = `edit a fresh copy from "skein get -o yaml", or omit --if-unchanged`
 		return &f
 	}
 	return err

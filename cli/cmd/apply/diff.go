@@ -26,15 +26,19 @@ func NewDiffCommand(s *cmdutil.Session) *cli.Command {
 		Usage:     "show what \"skein apply\" would change",
 		ArgsUsage: "-f FILE|DIR|-",
 		UsageText: `skein diff -f web.yaml
-skein diff -f manifests/ --prune -l app=shop      and what would go
+skein diff -f manifests/ --prune -l app=shop  also show deletions
 skein diff -f web.yaml || skein apply -f web.yaml`,
-		Description: "The cluster compares, after filling in defaults. The exit code is 0 if nothing would change, 1 if something would, and 2 or more on errors. Of Secrets it shows which values change, not the values. Conflicts, which apply would refuse, are shown as warnings. It takes a token of the role edit, as \"skein apply --dry-run\" does: both have the cluster try the change.",
-		Flags:       append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), unsupportedFlag()), pruneFlags()...),
-		Action:      s.Action(runDiff),
+		Description: "The server fills in defaults and then compares. The exit code is 0 if nothing would " +
+			"change, 1 if something would, and 2 or higher on errors. For Secrets, the diff shows " +
+			"which values change but not the values themselves. Conflicts that would make apply fail " +
+			"are shown as warnings. Like \"skein apply --dry-run\", this requires the edit role, because " +
+			"the server simulates the change.",
+		Flags:  append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), unsupportedFlag()), pruneFlags()...),
+		Action: s.Action(runDiff),
 	}
 }
 
-// exitDiffers is how diff says that there are differences, as diff itself does.
+// exitDiffers is the exit code when there are differences, as in diff(1).
 const exitDiffers = 1
 
 func runDiff(s *cmdutil.Session, c *cli.Context) error {
@@ -54,22 +58,22 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	request.Diff, request.DryRun = true, true // a build that knows no diff must change nothing
+	request.Diff, request.DryRun = true, true // an older server that ignores Diff must not change anything
 	response, err := cluster.Apply(c.Context, request)
 	if err != nil {
 		return manifest.Locate(err)
 	}
 	if !response.GetHeeded() {
-		return clierr.Failed("see its version with \"skein version\"", "the leader has an older build, which cannot compare")
+		return clierr.Failed(`check its version with "skein version"`, "the leader runs an older version that does not support diff")
 	}
 	s.Warn(manifest.LocateAll(response.GetWarnings()))
 	changes := response.GetApplied()
 	if manifest.Project != nil && request.GetPruneSelector() == "" {
-		gone, err := project.PreviewOrphans(c, cluster, manifest, request)
+		orphans, err := project.PreviewOrphans(c, cluster, manifest, request)
 		if err != nil {
 			return err
 		}
-		changes = append(changes, gone...)
+		changes = append(changes, orphans...)
 	}
 	differs := false
 	for _, applied := range changes {
@@ -78,13 +82,13 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 		}
 		if text := applied.GetDiff(); text != "" {
 			differs = true
-			fmt.Fprint(s.Stdout, coloured(s, textutil.Sanitize(text)))
+			fmt.Fprint(s.Stdout, colorize(s, textutil.Sanitize(text)))
 		}
 	}
 	if manifest.Project != nil {
-		for _, folder := range project.EditedFolders(c.Context, cluster, manifest.Project.Folders) {
+		for _, dir := range project.EditedFolders(c.Context, cluster, manifest.Project.Folders) {
 			differs = true
-			fmt.Fprintf(s.Stdout, "Files %s and persistentvolumeclaim/%s differ\n", textutil.Sanitize(project.DisplayPath(folder.Path)), textutil.Sanitize(folder.Claim))
+			fmt.Fprintf(s.Stdout, "Files %s and persistentvolumeclaim/%s differ\n", textutil.Sanitize(project.DisplayPath(dir.Path)), textutil.Sanitize(dir.Claim))
 		}
 	}
 	if differs {
@@ -93,24 +97,24 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-// coloured paints a unified diff, on a terminal.
-func coloured(s *cmdutil.Session, text string) string {
+// colorize adds color to a unified diff if stdout is a terminal.
+func colorize(s *cmdutil.Session, text string) string {
 	if !s.OutTTY || !cmdutil.ColorEnabled() {
 		return text
 	}
 	var out strings.Builder
 	for line := range strings.Lines(text) {
-		colour := ""
+		color := ""
 		switch line[0] {
 		case '-':
-			colour = "\x1b[31m"
+			color = "\x1b[31m"
 		case '+':
-			colour = "\x1b[32m"
+			color = "\x1b[32m"
 		case '@':
-			colour = "\x1b[36m"
+			color = "\x1b[36m"
 		}
-		if colour != "" {
-			line = colour + strings.TrimSuffix(line, "\n") + "\x1b[0m\n"
+		if color != "" {
+			line = color + strings.TrimSuffix(line, "\n") + "\x1b[0m\n"
 		}
 		out.WriteString(line)
 	}
@@ -119,12 +123,13 @@ func coloured(s *cmdutil.Session, text string) string {
 
 func pruneFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "prune", Aliases: []string{"remove-orphans"}, Usage: "delete what is no longer named: of a Compose file its former services; with -l what earlier manifests made in the same namespaces"},
-		&cli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "with --prune: only what has labels that match `SELECTOR`: app=shop"},
+		&cli.BoolFlag{Name: "prune", Aliases: []string{"remove-orphans"}, Usage: "delete services that were removed from a Compose file or, with -l, previously applied " +
+			"objects in the same namespaces that are no longer in the manifests"},
+		&cli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "with --prune, delete only objects that match the label `SELECTOR`, such as app=shop"},
 	}
 }
 
-// pruneSelector is what may be deleted, "" for nothing.
+// pruneSelector returns the selector for objects that may be pruned, or "" if pruning is off.
 func pruneSelector(c *cli.Context, project *compose.Manifest) (string, error) {
 	selector := strings.TrimSpace(c.String("selector"))
 	prune := c.Bool("prune")
@@ -132,22 +137,22 @@ func pruneSelector(c *cli.Context, project *compose.Manifest) (string, error) {
 	case prune && project != nil:
 		return strings.TrimPrefix(selector+","+project.Orphans(), ","), nil
 	case prune && selector == "":
-		return "", clierr.Usage("name a label that all objects of the set have: --prune -l app=shop", "--prune needs a selector; nothing was changed")
+		return "", clierr.Usage("pass a label that all the objects share: --prune -l app=shop", "--prune requires a selector; nothing was changed")
 	case !prune && selector != "":
-		return "", clierr.Usage("add --prune", "-l says what may be deleted, and goes with --prune")
+		return "", clierr.Usage("add --prune", "-l selects objects to prune and requires --prune")
 	}
 	return selector, nil
 }
 
-// applyRequest is what the flags of a set ask for.
+// applyRequest builds the request from the flags that apply and diff share.
 func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.ApplyRequest, *manifest.Manifest, *client.Cluster, error) {
 	if c.Args().Present() {
 		name := c.Args().First()
 		hint := c.Command.HelpName + " -f " + name
-		if _, err := os.Stat(name); err != nil && c.IsSet("filename") && !strings.ContainsAny(name, "./") { // a service, as in "docker compose up web"
-			hint = "leave out " + textutil.ShellQuote(name) + ": the command takes all services of a Compose file, and skips those that are unchanged"
+		if _, err := os.Stat(name); err != nil && c.IsSet("filename") && !strings.ContainsAny(name, "./") { // a service name, as in "docker compose up web"
+			hint = "omit " + textutil.ShellQuote(name) + ": this command applies to all services in a Compose file and skips unchanged ones"
 		}
-		return nil, nil, nil, clierr.Usage(hint, "name files with -f")
+		return nil, nil, nil, clierr.Usage(hint, "use -f to specify files")
 	}
 	manifest, err := target.ReadManifestsWith(s, c, project.Inspector(s, c, dryRun))
 	if err != nil {
@@ -155,8 +160,8 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 	}
 	if manifest == nil {
 		f := clierr.MissingArg(c, "a manifest")
-		if what := target.ManifestsHere(c); what != "" {
-			f.Hint = fmt.Sprintf("there is %s in this folder: %s -f .", what, c.Command.HelpName)
+		if found := target.ManifestsHere(c); found != "" {
+			f.Hint = fmt.Sprintf("found %s in this directory: %s -f .", found, c.Command.HelpName)
 		}
 		return nil, nil, nil, f
 	}
