@@ -16,23 +16,24 @@ import (
 )
 
 func NewCommand(s *cmdutil.Session) *cli.Command {
-	as := &cli.StringFlag{Name: "as", Usage: "answer for `WHO`: a role (view, edit or admin), or the ID of a token"}
+	as := &cli.StringFlag{Name: "as", Usage: "check as `IDENTITY`: a role (view, edit or admin) or a token ID"}
 	return &cli.Command{
 		Name:     "auth",
 		Category: cmdutil.GroupCluster,
-		Usage:    "tell who you are, and what you may do",
+		Usage:    "show your identity and permissions",
 		Subcommands: []*cli.Command{
 			{
-				Name: "can-i", ArgsUsage: "VERB KIND", Usage: "answer yes or no, and exit with 0 or 1",
+				Name: "can-i", ArgsUsage: "VERB KIND", Usage: "check whether an action is allowed",
 				UsageText: `skein auth can-i create deployments
 skein auth can-i get pods/log --as view
 skein auth can-i '*' '*' -q && echo administrator`,
-				Description: "VERB is one of Kubernetes: get, list, watch, create, update, patch, delete. Roles apply to all namespaces.",
+				Description: "Prints yes and exits with 0, or prints no and exits with 1. VERB is a Kubernetes API " +
+					"verb: get, list, watch, create, update, patch or delete. Roles apply to all namespaces.",
 				Flags: []cli.Flag{
 					as,
-					&cli.StringFlag{Name: "subresource", Usage: "`NAME` such as log or exec, which may also follow the kind: pods/log"},
-					&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "in all namespaces, which is the same"},
-					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "answer by the exit code alone"},
+					&cli.StringFlag{Name: "subresource", Usage: "subresource `NAME`, such as log or exec; can also follow the kind, as in pods/log"},
+					&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "no effect, because roles apply to all namespaces"},
+					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print nothing and only set the exit code"},
 				},
 				Action: s.Action(canI),
 			},
@@ -46,7 +47,7 @@ skein auth can-i '*' '*' -q && echo administrator`,
 	}
 }
 
-// subresources are what stands behind a kind and is no name.
+// subresources lists the words after "KIND/" that are not object names.
 var subresources = []string{"log", "exec", "attach", "portforward", "proxy", "status", "scale", "eviction"}
 
 func canI(s *cmdutil.Session, c *cli.Context) error {
@@ -54,9 +55,9 @@ func canI(s *cmdutil.Session, c *cli.Context) error {
 	if len(args) < 2 {
 		return clierr.MissingArg(c, "a verb and a kind")
 	}
-	kind, below, _ := strings.Cut(args[1], "/") // a name changes nothing: a role is for all of them
-	if !slices.Contains(subresources, below) {
-		below = c.String("subresource")
+	kind, subresource, _ := strings.Cut(args[1], "/") // an object name is ignored: roles cover all objects
+	if !slices.Contains(subresources, subresource) {
+		subresource = c.String("subresource")
 	}
 	if plural, _, grouped := strings.Cut(kind, "."); grouped { // deployments.apps
 		kind = plural
@@ -68,21 +69,21 @@ func canI(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.ReviewAccess(c.Context, &skeinv1.ReviewAccessRequest{Verb: args[0], Kind: kind, Subresource: below, As: c.String("as")})
+	resp, err := cluster.ReviewAccess(c.Context, &skeinv1.ReviewAccessRequest{Verb: args[0], Kind: kind, Subresource: subresource, As: c.String("as")})
 	if err != nil {
 		return err
 	}
-	word := "no"
-	if answer.GetAllowed() {
-		word = "yes"
+	verdict := "no"
+	if resp.GetAllowed() {
+		verdict = "yes"
 	}
 	if !c.Bool("quiet") {
-		fmt.Fprintln(s.Stdout, word)
-		if !answer.GetAllowed() {
-			fmt.Fprintf(s.Stderr, "%s may not do this: it takes the role %s\n", textutil.Sanitize(answer.GetName()), textutil.Sanitize(answer.GetNeeds()))
+		fmt.Fprintln(s.Stdout, verdict)
+		if !resp.GetAllowed() {
+			fmt.Fprintf(s.Stderr, "%s is not allowed to do this: it requires the %s role\n", textutil.Sanitize(resp.GetName()), textutil.Sanitize(resp.GetNeeds()))
 		}
 	}
-	if !answer.GetAllowed() {
+	if !resp.GetAllowed() {
 		return clierr.ExitStatus(clierr.ExitFailed)
 	}
 	return nil
@@ -96,13 +97,13 @@ func whoAmI(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.ReviewAccess(c.Context, &skeinv1.ReviewAccessRequest{As: c.String("as")})
+	resp, err := cluster.ReviewAccess(c.Context, &skeinv1.ReviewAccessRequest{As: c.String("as")})
 	if err != nil {
 		return err
 	}
-	rows := [][]string{{"Username", textutil.Sanitize(answer.GetName())}, {"Role", textutil.Sanitize(answer.GetRole())}}
-	if person := answer.GetPerson(); person != "" && person != answer.GetName() {
-		rows = slices.Insert(rows, 1, []string{"Description", textutil.Sanitize(person)})
+	rows := [][]string{{"Username", textutil.Sanitize(resp.GetName())}, {"Role", textutil.Sanitize(resp.GetRole())}}
+	if user := resp.GetPerson(); user != "" && user != resp.GetName() {
+		rows = slices.Insert(rows, 1, []string{"Description", textutil.Sanitize(user)})
 	}
 	return (&output.Table{Columns: []string{"ATTRIBUTE", "VALUE"}}).Print(s.Stdout, true, rows)
 }
