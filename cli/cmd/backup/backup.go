@@ -8,12 +8,12 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
-// NewCommand is "skein backup". The commands that back up one claim are under "skein volume".
+// NewCommand returns the backup command. The commands for a single claim are under "skein volume".
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "backup",
 		Category: cmdutil.GroupCluster,
-		Usage:    "back up and restore the whole cluster, and verify backups",
+		Usage:    "create, verify and restore cluster backups",
 		Subcommands: []*cli.Command{
 			backupCreateCommand(s), backupListCommand(s), backupRestoreCommand(s), backupVerifyCommand(s),
 			backupSchedulesCommand(s), backupUnscheduleCommand(s),

@@ -18,24 +18,32 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// minBackupPassphrase is in bytes, and the same as for snapshots.
+// minBackupPassphrase is the minimum passphrase length in bytes. Snapshots have the same limit.
 const minBackupPassphrase = 12
 
 func backupCreateCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "create", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "back up objects, Secrets, volumes and pushed images, now or on a schedule",
-		UsageText: `skein backup create backups/ --passphrase-file backup.pass           the whole cluster
-skein backup create backups/ --passphrase-file backup.pass -n shop   one namespace
+		Name: "create", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "back up objects, Secrets, volumes and pushed images",
+		UsageText: `skein backup create backups/ --passphrase-file backup.pass
+
+# Back up one namespace instead of the whole cluster
+skein backup create backups/ --passphrase-file backup.pass -n shop
+
+# Encrypt to an age public key
 skein backup create s3://bucket/skein --recipient age1…
-skein backup create s3://bucket/skein --passphrase-file backup.pass --schedule @daily --keep 30d`,
-		Description: "Requires the role admin. Only -n limits the backup to a namespace; the context's namespace does not. " +
-			"A bucket needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_ENDPOINT_URL unless it is at Amazon. " +
-			"With --schedule the cluster stores these credentials and creates the backups itself, the first one at once.",
+
+# Back up every day
+skein backup create s3://bucket/skein --passphrase-file backup.pass \
+    --schedule @daily --keep 30d`,
+		Description: "Requires the admin role. Only -n limits the backup to a namespace; the context's " +
+			"namespace does not. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and " +
+			"also AWS_ENDPOINT_URL unless it is on Amazon S3. With --schedule, the cluster stores " +
+			"these credentials and creates the backups itself, starting immediately.",
 		Flags: []cli.Flag{
 			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
-			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup for a public `KEY` of age; may be repeated"},
-			&cli.StringFlag{Name: "schedule", Usage: "have the cluster back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
-			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule: remove scheduled backups after `DURATION`, but never the last good one"},
+			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},
+			&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
+			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, delete scheduled backups after `DURATION`, except the last good one"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
 		},
 		Action: s.Action(createClusterBackup),
@@ -57,22 +65,22 @@ func newBackupKey(c *cli.Context) (key clusterbackup.Key, err error) {
 		return key, err
 	}
 	if encrypt == nil {
-		return key, clierr.Usage(hint, "a backup contains Secrets, and needs --passphrase-file FILE or --recipient KEY")
+		return key, clierr.Usage(hint, "backups contain Secrets and must be encrypted: use --passphrase-file FILE or --recipient KEY")
 	}
 	return clusterbackup.NewKey(encrypt)
 }
 
 func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
-	at, err := backupLocationOf(s, c)
+	location, err := openBackupLocation(s, c)
 	switch {
 	case err != nil:
 		return err
-	case at.id != "":
-		return clierr.Usage("use "+at.name, "%s is the directory of one backup", c.Args().First())
+	case location.id != "":
+		return clierr.Usage("use "+location.name, "%s is the directory of a single backup", c.Args().First())
 	case c.IsSet("schedule"):
-		return scheduleClusterBackup(s, c, at)
+		return scheduleClusterBackup(s, c, location)
 	case c.IsSet("keep"):
-		return clierr.Usage("", "--keep needs --schedule; skein never removes a backup that was created by hand")
+		return clierr.Usage("", "--keep requires --schedule; manual backups are never deleted automatically")
 	}
 	key, err := newBackupKey(c)
 	if err != nil {
@@ -88,36 +96,36 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), bytesize.BinaryWithUnit(size))
 		}
 	}
-	record, contents, err := clusterbackup.Create(c.Context, at, export(cluster, opt.Namespace), opt)
+	record, contents, err := clusterbackup.Create(c.Context, location, export(cluster, opt.Namespace), opt)
 	if damaged := (*clusterbackup.DamagedError)(nil); errors.As(err, &damaged) {
-		return clierr.Failed("check the storage, and try again", "%s did not keep the data: %s; no backup was created", at.name, damaged.Reason)
+		return clierr.Failed("check the storage and try again", "%s did not store the data correctly: %s; no backup was created", location.name, damaged.Reason)
 	}
 	if err != nil && c.Context.Err() != nil {
 		fmt.Fprintln(s.Stderr, "interrupted; no backup was created")
 	}
 	if err != nil {
-		return at.explain(needsUpgrade(err))
+		return location.explain(needsUpgrade(err))
 	}
 	s.Warn(contents.Warnings)
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, record.ID)
 		return nil
 	}
-	fmt.Fprintf(s.Stdout, "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), at.name, backupSummary(contents), bytesize.BinaryWithUnit(record.Size()))
+	fmt.Fprintf(s.Stdout, "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), location.name, backupSummary(contents), bytesize.BinaryWithUnit(record.Size()))
 	return nil
 }
 
-func export(t *client.Cluster, namespace string) clusterbackup.Source {
+func export(cluster *client.Cluster, namespace string) clusterbackup.Source {
 	return func(ctx context.Context, send func(*skeinv1.ExportClusterResponse) error) error {
-		stream, err := t.ExportCluster(ctx, &skeinv1.ExportClusterRequest{Namespace: namespace})
+		stream, err := cluster.ExportCluster(ctx, &skeinv1.ExportClusterRequest{Namespace: namespace})
 		if err != nil {
 			return err
 		}
-		defer func() { _ = stream.Close() }() // the result is already decided
+		defer func() { _ = stream.Close() }() // the outcome is already known
 		for {
 			msg, err := stream.Receive()
 			if errors.Is(err, io.EOF) {
-				return nil // Create notices an export that ended early
+				return nil // Create detects a truncated export
 			}
 			if err == nil {
 				err = send(msg)
@@ -129,12 +137,12 @@ func export(t *client.Cluster, namespace string) clusterbackup.Source {
 	}
 }
 
-// needsUpgrade explains the error of an agent that does not know ClusterBackupService.
+// needsUpgrade replaces the error from an agent that does not implement ClusterBackupService.
 func needsUpgrade(err error) error {
 	if !client.IsUnimplemented(err) {
 		return err
 	}
-	return clierr.Failed("upgrade every node, or use \"skein snapshot\" and \"skein volume backup\"", "the cluster runs a version without cluster backups")
+	return clierr.Failed("upgrade every node, or use \"skein snapshot\" and \"skein volume backup\"", "the cluster runs a version that does not support cluster backups")
 }
 
 func backupSummary(contents *clusterbackup.Contents) string {
@@ -142,10 +150,10 @@ func backupSummary(contents *clusterbackup.Contents) string {
 	for _, p := range contents.Of(clusterbackup.Volumes) {
 		volumes += len(p.Claims)
 	}
-	return fmt.Sprintf("objects, %s, %s", countOf(volumes, "volume"), countOf(len(contents.Of(clusterbackup.Image)), "image"))
+	return fmt.Sprintf("objects, %s, %s", pluralize(volumes, "volume"), pluralize(len(contents.Of(clusterbackup.Image)), "image"))
 }
 
-func countOf(n int, noun string) string {
+func pluralize(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}

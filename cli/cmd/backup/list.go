@@ -16,18 +16,19 @@ import (
 
 func backupOutputFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "print as `FORMAT` json"},
-		&cli.BoolFlag{Name: "no-headers", Usage: "omit the column names"},
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"},
+		&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"},
 	}
 }
 
 func backupListCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "list the complete cluster backups, newest first",
+		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "list complete cluster backups, newest first",
 		UsageText: `skein backup ls backups/
 skein backup ls s3://bucket/skein -o json`,
-		Description: "Needs neither a cluster nor the key. A backup that was interrupted, or that lacks a file or part of one, is not listed; a warning names it. " +
-			"\"skein backup verify\" also compares the checksums.",
+		Description: "Works without a cluster or the encryption key. Interrupted backups and those with missing " +
+			"or truncated files are reported as warnings instead of being listed. Use \"skein backup " +
+			"verify\" to also check the checksums.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listClusterBackups),
 	}
@@ -46,11 +47,11 @@ func listClusterBackups(s *cmdutil.Session, c *cli.Context) error {
 	if err := checkBackupOutput(c); err != nil {
 		return err
 	}
-	at, err := backupLocationOf(s, c)
+	location, err := openBackupLocation(s, c)
 	if err != nil {
 		return err
 	}
-	all, err := at.list(c.Context)
+	all, err := location.list(c.Context)
 	if err != nil {
 		return err
 	}
@@ -59,7 +60,7 @@ func listClusterBackups(s *cmdutil.Session, c *cli.Context) error {
 	var rows [][]string
 	for _, b := range all {
 		switch r := b.Record; {
-		case at.id != "" && b.ID != at.id:
+		case location.id != "" && b.ID != location.id:
 		case b.Err != nil:
 			s.Warn([]string{b.Err.Error()})
 		case namespace == "" || r.Namespace == "" || r.Namespace == namespace:
@@ -67,7 +68,7 @@ func listClusterBackups(s *cmdutil.Session, c *cli.Context) error {
 			rows = append(rows, []string{r.ID, textutil.Age(s.Now().Sub(r.Time)), namespaceCell(r.Namespace), bytesize.BinaryWithUnit(r.Size()), textutil.OrNone(textutil.Sanitize(r.Schedule))})
 		}
 	}
-	return printBackupList(s, c, items, []string{"ID", "AGE", "NAMESPACE", "SIZE", "SCHEDULE"}, rows, "no cluster backups in "+at.name)
+	return printBackupList(s, c, items, []string{"ID", "AGE", "NAMESPACE", "SIZE", "SCHEDULE"}, rows, "no cluster backups in "+location.name)
 }
 
 func namespaceCell(namespace string) string {
@@ -79,7 +80,7 @@ func namespaceCell(namespace string) string {
 
 func checkBackupOutput(c *cli.Context) error {
 	if format := c.String("output"); format != "" && format != "json" {
-		return clierr.Usage("", "--output %q: want json", format)
+		return clierr.Usage("", "unsupported output format %q: use json", format)
 	}
 	return nil
 }

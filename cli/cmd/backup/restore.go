@@ -27,47 +27,54 @@ import (
 
 func backupRestoreCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "restore", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "restore a cluster backup, and wait until its applications are ready",
-		UsageText: `skein backup restore backups/ --passphrase-file backup.pass            the newest backup
-skein backup restore s3://bucket/skein --identity-file key.txt -n shop  one namespace of it
-skein backup restore backups/ --passphrase-file backup.pass --from 2026-12-20T03 --dry-run`,
-		Description: "Requires the role admin. Checks the whole backup first, then restores images, configuration, data and finally workloads. " +
-			"Repeat it after an interruption. Without --replace it overwrites nothing: it keeps objects that exist, and fails if a claim has other data. " +
-			"A bucket needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_ENDPOINT_URL unless it is at Amazon.",
+		Name: "restore", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "restore a cluster backup and wait for its workloads",
+		UsageText: `skein backup restore backups/ --passphrase-file backup.pass
+
+# Restore one namespace from the newest backup
+skein backup restore s3://bucket/skein --identity-file key.txt -n shop
+
+# Preview the restore of an older backup
+skein backup restore backups/ --passphrase-file backup.pass \
+    --from 2026-12-20T03 --dry-run`,
+		Description: "Requires the admin role. Verifies the whole backup first, then restores images, " +
+			"configuration, data and finally workloads. If it is interrupted, run it again. Without " +
+			"--replace it overwrites nothing: it keeps existing objects, and fails if a claim holds " +
+			"different data. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also " +
+			"AWS_ENDPOINT_URL unless it is on Amazon S3.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "from", Usage: "the backup's `ID`, or a unique prefix of it; the default is the newest backup"},
+			&cli.StringFlag{Name: "from", Usage: "backup `ID` or a unique prefix of it (default: the newest backup)"},
 			encryption.PassphraseFlag("that the backup was created with"),
-			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the secret key of age for one of the backup's recipients"},
-			&cli.BoolFlag{Name: "replace", Usage: "overwrite objects, images and data that exist; replaced data is kept for seven days"},
-			&cli.BoolFlag{Name: "skip-existing", Usage: "keep claims that have data, and restore the rest"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "check the backup and print the plan, but change nothing"},
-			&cli.BoolFlag{Name: "no-verify", Usage: "read the backup only once; damage is then found during the restore"},
+			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key of one of the backup's recipients"},
+			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for seven days"},
+			&cli.BoolFlag{Name: "skip-existing", Usage: "keep claims that have data and restore the rest"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
+			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; damage is then only detected during the restore"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready"},
-			&cli.StringFlag{Name: "timeout", Value: "10m", Usage: "stop waiting for the workloads after `DURATION`; 0: never"},
-			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print no progress"},
+			&cli.StringFlag{Name: "timeout", Value: "10m", Usage: "stop waiting for the workloads after `DURATION`; 0 waits forever"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "do not print progress"},
 		},
 		Action: s.Action(restoreClusterBackup),
 	}
 }
 
-// A clusterRestore is one run of "skein backup restore".
+// clusterRestore holds the state of one "skein backup restore" run.
 type clusterRestore struct {
 	*cmdutil.Session
 	cluster *client.Cluster
 	backup  *clusterbackup.Backup
 	objects []byte
 	start   *skeinv1.RestoreClusterStart
-	out     io.Writer // for progress
+	out     io.Writer // progress output
 }
 
 func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
-	at, err := backupLocationOf(s, c)
+	location, err := openBackupLocation(s, c)
 	if err != nil {
 		return err
 	}
-	r, err := openClusterRestore(s, c, at)
+	r, err := openClusterRestore(s, c, location)
 	if err != nil {
-		return at.explain(err)
+		return location.explain(err)
 	}
 	wait, err := wait.New(s, c, r.cluster)
 	if err != nil {
@@ -77,11 +84,11 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return needsUpgrade(err)
 	}
-	parts := r.partsOf(plan)
+	parts := r.requiredParts(plan)
 	if !c.Bool("no-verify") {
 		for _, part := range parts {
 			if err := r.backup.Verify(c.Context, part); err != nil {
-				return at.explain(fmt.Errorf("%w; nothing was changed", err))
+				return location.explain(fmt.Errorf("%w; nothing was changed", err))
 			}
 		}
 	}
@@ -92,7 +99,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		unschedulable = append(unschedulable, &clierr.Failure{Message: u.GetReason(), Hint: u.GetHint(), Code: clierr.ExitNotConverged})
 	}
 	for _, g := range plan.GetKept() {
-		fmt.Fprintf(r.out, "kept the current data of %s\n", claimsOf(g))
+		fmt.Fprintf(r.out, "kept the current data of %s\n", formatClaims(g))
 	}
 	if c.Bool("dry-run") {
 		r.printPlan(plan)
@@ -101,7 +108,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	workloads, err := r.apply(c.Context, plan)
 	if err != nil {
 		fmt.Fprintln(s.Stderr, "the restore is incomplete; run the same command again to continue")
-		return clierr.ForObject(at.explain(err), true) // earlier steps did change something
+		return clierr.ForObject(location.explain(err), true) // earlier steps did change something
 	}
 	workloads = slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool {
 		return slices.ContainsFunc(plan.GetUnschedulable(), func(u *skeinv1.UnschedulableWorkload) bool {
@@ -116,17 +123,17 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	return err
 }
 
-func openClusterRestore(s *cmdutil.Session, c *cli.Context, at *backupLocation) (*clusterRestore, error) {
+func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLocation) (*clusterRestore, error) {
 	keys, err := encryption.ReadKeys(c)
 	switch {
 	case err != nil:
 		return nil, err
 	case len(keys.Parsed) == 0:
-		return nil, clierr.Usage("", "backups are encrypted: give --passphrase-file FILE or --identity-file FILE")
+		return nil, clierr.Usage("", "backups are encrypted: use --passphrase-file FILE or --identity-file FILE")
 	case c.Bool("replace") && c.Bool("skip-existing"):
-		return nil, clierr.Usage("", "--replace and --skip-existing exclude each other")
+		return nil, clierr.Usage("", "--replace and --skip-existing cannot be used together")
 	}
-	record, err := chooseBackup(s, c, at)
+	record, err := chooseBackup(s, c, location)
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +143,7 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, at *backupLocation) 
 	if c.Bool("quiet") {
 		r.out = io.Discard
 	}
-	if r.backup, err = clusterbackup.Open(c.Context, at, record, keys.Parsed); err != nil {
+	if r.backup, err = clusterbackup.Open(c.Context, location, record, keys.Parsed); err != nil {
 		return nil, err
 	}
 	if r.objects, err = r.backup.ReadAll(c.Context, r.backup.Contents.Of(clusterbackup.Objects)[0]); err != nil {
@@ -150,21 +157,22 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, at *backupLocation) 
 	return r, err
 }
 
-// partsOf returns the images and then the volume archives that a plan needs.
-func (r *clusterRestore) partsOf(plan *skeinv1.RestoreClusterResponse) []clusterbackup.Part {
-	parts := r.imagesOf(plan)
+// requiredParts returns the images and then the volume archives that plan needs.
+func (r *clusterRestore) requiredParts(plan *skeinv1.RestoreClusterResponse) []clusterbackup.Part {
+	parts := r.requiredImages(plan)
 	for _, g := range plan.GetGroups() {
-		parts = append(parts, r.archiveOf(g))
+		parts = append(parts, r.groupArchive(g))
 	}
 	return parts
 }
 
-func (r *clusterRestore) imagesOf(plan *skeinv1.RestoreClusterResponse) []clusterbackup.Part {
+func (r *clusterRestore) requiredImages(plan *skeinv1.RestoreClusterResponse) []clusterbackup.Part {
 	return slices.DeleteFunc(r.backup.Contents.Of(clusterbackup.Image), func(p clusterbackup.Part) bool { return !slices.Contains(plan.GetImages(), p.Image) })
 }
 
-// archiveOf returns the part with a group's data. Reading the zero Part fails.
-func (r *clusterRestore) archiveOf(g *skeinv1.RestoreGroup) clusterbackup.Part {
+// groupArchive returns the part that holds a group's data. If there is none, it returns the zero
+// Part, which fails when read.
+func (r *clusterRestore) groupArchive(g *skeinv1.RestoreGroup) clusterbackup.Part {
 	for _, part := range r.backup.Contents.Of(clusterbackup.Volumes) {
 		if part.Namespace == g.GetNamespace() && len(g.GetClaims()) > 0 && slices.Contains(part.Claims, g.GetClaims()[0]) {
 			return part
@@ -173,7 +181,7 @@ func (r *clusterRestore) archiveOf(g *skeinv1.RestoreGroup) clusterbackup.Part {
 	return clusterbackup.Part{}
 }
 
-func claimsOf(g *skeinv1.RestoreGroup) string {
+func formatClaims(g *skeinv1.RestoreGroup) string {
 	return textutil.Sanitize(g.GetNamespace() + "/" + strings.Join(g.GetClaims(), ", "+g.GetNamespace()+"/"))
 }
 
@@ -182,7 +190,7 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 		fmt.Fprintf(r.Stdout, "image %s imported (dry run)\n", textutil.Sanitize(image))
 	}
 	for _, g := range plan.GetGroups() {
-		fmt.Fprintf(r.Stdout, "data of %s restored on %s (dry run)\n", claimsOf(g), textutil.Sanitize(g.GetNode()))
+		fmt.Fprintf(r.Stdout, "data of %s restored on %s (dry run)\n", formatClaims(g), textutil.Sanitize(g.GetNode()))
 	}
 	printRestoredObjects(r.Stdout, plan, " (dry run)")
 }
@@ -195,9 +203,9 @@ func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, su
 	}
 }
 
-// apply carries out a plan, and returns the objects of the last phase.
+// apply executes plan and returns the objects of the last phase.
 func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse) ([]*skeinv1.Applied, error) {
-	for _, part := range r.imagesOf(plan) {
+	for _, part := range r.requiredImages(plan) {
 		if err := r.importImage(ctx, part); err != nil {
 			return nil, err
 		}
@@ -255,7 +263,7 @@ func (r *clusterRestore) importImage(ctx context.Context, part clusterbackup.Par
 func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGroup) error {
 	ctx, cancel := context.WithCancel(ctx) // aborts the restore after a read error
 	defer cancel()
-	part := r.archiveOf(g)
+	part := r.groupArchive(g)
 	archive, err := r.backup.Read(ctx, part)
 	if err != nil {
 		return err
@@ -283,7 +291,7 @@ func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGro
 		r.Warn(other.GetFilled().GetNotices())
 		files, size = files+other.GetFilled().GetFiles(), size+other.GetFilled().GetBytes()
 	}
-	fmt.Fprintf(r.out, "data of %s restored on %s: %d files, %s\n", claimsOf(g), textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(size))
+	fmt.Fprintf(r.out, "data of %s restored on %s: %d files, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(size))
 	return nil
 }
 
@@ -294,7 +302,7 @@ func streamChunks(r io.Reader, send func([]byte) error) error {
 	for {
 		n, err := r.Read(buffer)
 		if n > 0 && send(buffer[:n]) != nil || errors.Is(err, io.EOF) {
-			return nil //nolint:nilerr // see above
+			return nil //nolint:nilerr // the response reports send errors
 		}
 		if err != nil {
 			return err
@@ -302,8 +310,8 @@ func streamChunks(r io.Reader, send func([]byte) error) error {
 	}
 }
 
-// waitByNamespace waits for workloads within one timeout. It takes one namespace at a time, because
-// progress lines name objects without their namespace.
+// waitByNamespace waits for workloads under a single timeout. It handles one namespace at a time,
+// because progress lines omit the namespace.
 func waitByNamespace(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) error {
 	objects = slices.DeleteFunc(objects, func(a *skeinv1.Applied) bool { return !a.GetAwaitable() })
 	slices.SortStableFunc(objects, func(a, b *skeinv1.Applied) int {

@@ -17,9 +17,9 @@ import (
 
 func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "schedules", Usage: "list the schedules of cluster backups, with their last results",
+		Name: "schedules", Usage: "list backup schedules and their latest results",
 		UsageText:   "skein backup schedules",
-		Description: "Requires the role admin.",
+		Description: "Requires the admin role.",
 		Flags:       backupOutputFlags(),
 		Action:      s.Action(listBackupSchedules),
 	}
@@ -27,17 +27,17 @@ func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
 
 func backupUnscheduleCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "unschedule", ArgsUsage: "NAME|s3://BUCKET/PREFIX", Usage: "remove a schedule of cluster backups; its backups stay in the bucket",
+		Name: "unschedule", ArgsUsage: "NAME|s3://BUCKET/PREFIX", Usage: "remove a backup schedule, keeping its backups",
 		UsageText: `skein backup unschedule s3://bucket/skein
-skein backup unschedule s3://bucket/skein -n shop   the schedule of one namespace`,
-		Description: "Requires the role admin.",
+skein backup unschedule s3://bucket/skein -n shop  a namespace's schedule`,
+		Description: "Requires the admin role.",
 		Action:      s.Action(deleteBackupSchedule),
 	}
 }
 
-func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, at *backupLocation) error {
-	if !isBucket(at.name) {
-		return clierr.Usage("for a directory, run \"skein backup create\" from cron or a systemd timer", "--schedule needs a bucket: s3://BUCKET/PREFIX")
+func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) error {
+	if !isBucket(location.name) {
+		return clierr.Usage("for a directory, run \"skein backup create\" from cron or a systemd timer", "--schedule requires a bucket: s3://BUCKET/PREFIX")
 	}
 	keep, err := cmdutil.ParseDuration("--keep", c.String("keep"))
 	if err != nil {
@@ -56,7 +56,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, at *backupLocatio
 		return err
 	}
 	out, err := cluster.PutBackupSchedule(c.Context, &skeinv1.PutBackupScheduleRequest{
-		Destination: at.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
+		Destination: location.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
 		Recipient: key.Recipient, EncryptedKey: key.Encrypted,
 	})
@@ -147,7 +147,7 @@ func scheduleStatus(b *skeinv1.BackupScheduleInfo) string {
 func deleteBackupSchedule(s *cmdutil.Session, c *cli.Context) error {
 	switch {
 	case !c.Args().Present():
-		return clierr.MissingArg(c, "the name or the destination of a schedule")
+		return clierr.MissingArg(c, "a schedule name or destination")
 	case c.NArg() > 1:
 		return clierr.UnexpectedArg(c, c.Args().Get(1))
 	}

@@ -21,11 +21,11 @@ import (
 	"github.com/skein-dev/skein/internal/s3bucket"
 )
 
-// A backupLocation is a directory or a bucket with cluster backups.
+// backupLocation is a directory or bucket that holds cluster backups.
 type backupLocation struct {
 	clusterbackup.Store
 	name string
-	id   string // set if the user named the directory of one backup
+	id   string // set if the user gave the directory of a single backup
 }
 
 func isBucket(name string) bool { return strings.HasPrefix(name, "s3://") }
@@ -34,23 +34,23 @@ func isBucket(name string) bool { return strings.HasPrefix(name, "s3://") }
 // user@host:dir, and URLs with a missing slash. It does not match a Windows drive letter.
 var remotePath = regexp.MustCompile(`^([\w.-]+@)?[\w.-]{2,}:`)
 
-// checkLocalDirectory refuses a name that would put a backup on this machine although the user
-// means another one.
+// checkLocalDirectory rejects a name that looks like a remote location but would be treated as a
+// local path.
 func checkLocalDirectory(name string) error {
-	const neither = "%q is neither a directory nor s3://BUCKET/PREFIX"
+	const invalidLocation = "%q is neither a directory nor s3://BUCKET/PREFIX"
 	info, err := os.Stat(name)
 	switch {
 	case name == "-" || strings.Contains(name, "://"):
-		return clierr.Usage("", neither, name)
+		return clierr.Usage("", invalidLocation, name)
 	case err == nil && !info.IsDir():
-		return clierr.Usage("for a file, use \"skein snapshot\" or \"skein volume\"", neither, name)
+		return clierr.Usage("for a file, use \"skein snapshot\" or \"skein volume\"", invalidLocation, name)
 	case err != nil && remotePath.MatchString(name):
-		return clierr.Usage("for a directory on this machine, write ./"+name, neither, name)
+		return clierr.Usage("for a local directory, use ./"+name, invalidLocation, name)
 	}
 	return nil
 }
 
-// bucketConfig reads the variables that S3 tools have in common.
+// bucketConfig reads the standard AWS environment variables.
 func bucketConfig() (s3bucket.Config, error) {
 	cfg := s3bucket.Config{
 		Endpoint:  cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")),
@@ -58,13 +58,13 @@ func bucketConfig() (s3bucket.Config, error) {
 		AccessKey: os.Getenv("AWS_ACCESS_KEY_ID"), SecretKey: os.Getenv("AWS_SECRET_ACCESS_KEY"), SessionToken: os.Getenv("AWS_SESSION_TOKEN"),
 	}
 	if cfg.AccessKey == "" || cfg.SecretKey == "" {
-		return cfg, clierr.Usage("also set AWS_ENDPOINT_URL unless the bucket is at Amazon", "a bucket needs the environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+		return cfg, clierr.Usage("also set AWS_ENDPOINT_URL unless the bucket is on Amazon S3", "a bucket requires the environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	return cfg, nil
 }
 
-// backupLocationOf opens the location that is the command's only argument.
-func backupLocationOf(s *cmdutil.Session, c *cli.Context) (*backupLocation, error) {
+// openBackupLocation opens the location given as the command's only argument.
+func openBackupLocation(s *cmdutil.Session, c *cli.Context) (*backupLocation, error) {
 	if err := checkBackupNamespace(s); err != nil {
 		return nil, err
 	}
@@ -74,27 +74,27 @@ func backupLocationOf(s *cmdutil.Session, c *cli.Context) (*backupLocation, erro
 	case c.NArg() > 1:
 		return nil, clierr.UnexpectedArg(c, c.Args().Get(1))
 	}
-	at := &backupLocation{name: c.Args().First()}
-	trimmed := strings.TrimRight(filepath.ToSlash(at.name), "/")
+	location := &backupLocation{name: c.Args().First()}
+	trimmed := strings.TrimRight(filepath.ToSlash(location.name), "/")
 	if i := strings.LastIndexByte(trimmed, '/'); clusterbackup.IsID(trimmed[i+1:]) {
-		at.name, at.id = cmp.Or(trimmed[:i+1], "."), trimmed[i+1:]
+		location.name, location.id = cmp.Or(trimmed[:i+1], "."), trimmed[i+1:]
 	}
-	if !isBucket(at.name) {
-		at.Store = clusterbackup.Dir(at.name)
-		return at, checkLocalDirectory(at.name)
+	if !isBucket(location.name) {
+		location.Store = clusterbackup.Dir(location.name)
+		return location, checkLocalDirectory(location.name)
 	}
 	cfg, err := bucketConfig()
 	if err != nil {
 		return nil, err
 	}
-	if at.Store, err = clusterbackup.OpenBucket(at.name, cfg); err != nil {
+	if location.Store, err = clusterbackup.OpenBucket(location.name, cfg); err != nil {
 		return nil, clierr.Usage("", "%v", err)
 	}
-	return at, nil
+	return location, nil
 }
 
-// explain adds a hint to an error of the store or of a backup.
-func (at *backupLocation) explain(err error) error {
+// explain adds a hint to a storage or backup error.
+func (location *backupLocation) explain(err error) error {
 	var (
 		bucket  *s3bucket.Error
 		damaged *clusterbackup.DamagedError
@@ -103,33 +103,33 @@ func (at *backupLocation) explain(err error) error {
 	case errors.Is(err, context.Canceled):
 		return err
 	case errors.Is(err, clusterbackup.ErrWrongKey):
-		return clierr.Failed("use the passphrase, or an identity for a recipient, that the backup was created with", "%v", err)
+		return clierr.Failed("use the passphrase that the backup was created with, or the identity of one of its recipients", "%v", err)
 	case errors.As(err, &damaged), errors.Is(err, clusterbackup.ErrIncomplete):
-		return clierr.Failed(fmt.Sprintf("\"skein backup ls %s\" lists the other backups; choose one with --from ID", at.name), "%v", err)
+		return clierr.Failed(fmt.Sprintf("\"skein backup ls %s\" lists the other backups; choose one with --from ID", location.name), "%v", err)
 	case errors.As(err, &bucket):
 		return clierr.Failed(bucket.Remedy(), "%v", err)
 	}
 	return err
 }
 
-func (at *backupLocation) list(ctx context.Context) ([]*clusterbackup.Listed, error) {
-	all, err := clusterbackup.List(ctx, at)
-	if errors.Is(err, fs.ErrNotExist) && !isBucket(at.name) {
-		return nil, clierr.Failed("", "%s does not exist", at.name)
+func (location *backupLocation) list(ctx context.Context) ([]*clusterbackup.Listed, error) {
+	all, err := clusterbackup.List(ctx, location)
+	if errors.Is(err, fs.ErrNotExist) && !isBucket(location.name) {
+		return nil, clierr.Failed("", "%s does not exist", location.name)
 	}
-	return all, at.explain(err)
+	return all, location.explain(err)
 }
 
-// checkBackupNamespace refuses uses of -n that would cover less or more than the user expects.
-// Other commands take the last -n, and ignore an empty one.
+// checkBackupNamespace rejects uses of -n that would cover less or more than the user expects.
+// Other commands use the last -n and ignore an empty one.
 func checkBackupNamespace(s *cmdutil.Session) error {
 	const hint = "run the command once for each namespace, or omit -n for the whole cluster"
 	for _, namespace := range s.Namespaces {
 		switch {
 		case namespace == "":
-			return clierr.Usage("omit -n for the whole cluster", "-n needs the name of a namespace")
+			return clierr.Usage("omit -n for the whole cluster", "-n requires a namespace name")
 		case namespace != s.Namespaces[0] || strings.Contains(namespace, ","):
-			return clierr.Usage(hint, "-n takes one namespace")
+			return clierr.Usage(hint, "-n accepts only one namespace")
 		}
 	}
 	return nil
@@ -144,21 +144,22 @@ func backupNamespace(s *cmdutil.Session, c *cli.Context) string {
 	return c.String("namespace")
 }
 
-// chooseBackup returns the backup that --from names, or else the newest one with the namespace. It
-// never passes over a damaged backup, because the user must choose to restore older data.
-func chooseBackup(s *cmdutil.Session, c *cli.Context, at *backupLocation) (*clusterbackup.Record, error) {
-	all, err := at.list(c.Context)
+// chooseBackup returns the backup selected by --from, or else the newest one that includes the
+// namespace. It never skips a damaged backup, because restoring older data must be the user's
+// choice.
+func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) (*clusterbackup.Record, error) {
+	all, err := location.list(c.Context)
 	if err != nil {
 		return nil, err
 	}
-	listHint := fmt.Sprintf("list them with \"skein backup ls %s\"", at.name)
-	if id := cmp.Or(c.String("from"), at.id); id != "" && id != "latest" {
+	listHint := fmt.Sprintf("list them with \"skein backup ls %s\"", location.name)
+	if id := cmp.Or(c.String("from"), location.id); id != "" && id != "latest" {
 		all = slices.DeleteFunc(all, func(b *clusterbackup.Listed) bool { return !strings.HasPrefix(b.ID, id) })
 		switch len(all) {
 		case 0:
-			return nil, clierr.Failed(listHint, "%s has no backup %q", at.name, id)
+			return nil, clierr.Failed(listHint, "%s has no backup %q", location.name, id)
 		case 1:
-			return all[0].Record, at.explain(all[0].Err)
+			return all[0].Record, location.explain(all[0].Err)
 		}
 		return nil, clierr.Usage(listHint, "%d backups have an ID that starts with %q", len(all), id)
 	}
@@ -172,22 +173,22 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, at *backupLocation) (*clus
 			if namespace == "" && len(others) > 0 {
 				s.Warn([]string{"using the newest backup of the whole cluster; there are newer backups of single namespaces"})
 			}
-			return b.Record, at.explain(b.Err)
+			return b.Record, location.explain(b.Err)
 		case others[b.Record.Namespace] == nil:
 			others[b.Record.Namespace] = b
 		}
 	}
 	switch {
 	case len(others) == 0:
-		return nil, clierr.Failed("", "%s has no complete cluster backup", at.name)
+		return nil, clierr.Failed("", "%s has no complete cluster backup", location.name)
 	case namespace != "":
-		return nil, clierr.Failed(listHint, "%s has no backup of namespace %q", at.name, namespace)
+		return nil, clierr.Failed(listHint, "%s has no backup of namespace %q", location.name, namespace)
 	case len(others) == 1:
 		for _, b := range others {
-			return b.Record, at.explain(b.Err)
+			return b.Record, location.explain(b.Err)
 		}
 	}
-	return nil, clierr.Usage("choose with -n NAMESPACE or --from ID", "%s has backups of %d namespaces, and none of the whole cluster", at.name, len(others))
+	return nil, clierr.Usage("choose with -n NAMESPACE or --from ID", "%s has backups of %d namespaces but none of the whole cluster", location.name, len(others))
 }
 
 func backupScope(namespace string) string {

@@ -27,17 +27,28 @@ import (
 func backupVerifyCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "verify", ArgsUsage: "[CLAIM | FILE [CHANGES] | DIRECTORY | s3://BUCKET/PREFIX]", Usage: "test that backups can be restored",
-		UsageText: `skein backup verify data                             the newest backup in the bucket of a claim
-skein backup verify data --from 2026-12-20T030000Z   an older one
-skein backup verify -A                               the newest backup of every claim
-skein backup verify data.tar.zst                     a file from "skein volume backup"
-skein backup verify backups/ --passphrase-file pass  the newest backup from "skein backup create"`,
-		Description: "A node restores the backup into scratch space and compares every file with its checksum. Claims that were backed up together are verified together. " +
-			"Without the decryption key, the archives are compared with their checksums and no restore is tested. " +
-			"The exit code is 0 only if all backups are good. A directory or an s3:// URL names cluster backups: this command reads them itself, and with the key decrypts and checks every part.",
+		UsageText: `skein backup verify data
+
+# Verify an older backup of the claim data instead of the newest
+skein backup verify data --from 2026-12-20T030000Z
+
+# Verify the newest backup of every claim
+skein backup verify -A
+
+# Verify a file created by "skein volume backup"
+skein backup verify data.tar.zst
+
+# Verify the newest backup created by "skein backup create"
+skein backup verify backups/ --passphrase-file pass`,
+		Description: "A node restores the backup into scratch space and checks every file against its checksum. " +
+			"Claims that were backed up together are verified together. Without the decryption key, " +
+			"only the checksums of the archives are checked and no restore is tested. The exit code is " +
+			"0 only if all backups are good.\n\n" +
+			"A directory or s3:// URL refers to cluster backups. The CLI reads those itself and, given " +
+			"the key, decrypts and checks every part.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "verify the claims of all namespaces"},
-			&cli.StringFlag{Name: "from", Usage: "the `ID` of the backup; by default the newest"},
+			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "verify claims in all namespaces"},
+			&cli.StringFlag{Name: "from", Usage: "backup `ID` (default: the newest backup)"},
 			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key that decrypts the backup"},
 			encryption.PassphraseFlag("that decrypts the backup"),
 		},
@@ -94,7 +105,7 @@ func isBackupFile(name string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// A verification is one run of "skein backup verify".
+// verification holds the state of one "skein backup verify" run.
 type verification struct {
 	*cmdutil.Session
 	c          *cli.Context
@@ -125,7 +136,7 @@ func (v *verification) allClaims() (err error) {
 			return v.c.Context.Err()
 		case errors.Is(err, errNoVerification):
 			return err
-		case connect.CodeOf(err) == connect.CodeNotFound: // it has no bucket
+		case connect.CodeOf(err) == connect.CodeNotFound: // the claim has no backup bucket
 		case err == nil && out.GetBackup() == nil && info.GetBackup() == nil:
 			fmt.Fprintf(v.Stderr, "%s: skipped: it has no backups\n", textutil.Sanitize(resource.ClaimName(info)))
 		default:
@@ -171,7 +182,7 @@ func verifyFiles(s *cmdutil.Session, c *cli.Context) error {
 	case c.NArg() > maxFiles:
 		return clierr.UnexpectedArg(c, c.Args().Get(maxFiles))
 	case c.IsSet("from"):
-		return clierr.Usage("", "--from and a file exclude each other")
+		return clierr.Usage("", "--from cannot be used with a file")
 	}
 	keys, err := encryption.ReadKeys(c)
 	if err != nil {

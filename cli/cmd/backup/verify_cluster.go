@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/internal/clusterbackup"
 )
 
-// isBackupLocation distinguishes a place with cluster backups from the name of a claim or a file.
-// A directory counts if it has backups, or if its name cannot be that of a claim.
+// isBackupLocation reports whether name is a location of cluster backups rather than a claim or a
+// file. A directory qualifies if it contains backups or if its name is not a valid claim name.
 func isBackupLocation(c *cli.Context, name string) bool {
 	if isBucket(name) {
 		return true
@@ -28,7 +28,7 @@ func isBackupLocation(c *cli.Context, name string) bool {
 }
 
 func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
-	at, err := backupLocationOf(s, c)
+	location, err := openBackupLocation(s, c)
 	if err != nil {
 		return err
 	}
@@ -36,26 +36,26 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	record, err := chooseBackup(s, c, at)
+	record, err := chooseBackup(s, c, location)
 	if err != nil {
 		return err
 	}
 	size := bytesize.BinaryWithUnit(record.Size())
 	if len(keys.Parsed) == 0 {
-		if err := clusterbackup.Check(c.Context, at, record); err != nil {
-			return at.explain(err)
+		if err := clusterbackup.Check(c.Context, location, record); err != nil {
+			return location.explain(err)
 		}
 		fmt.Fprintf(s.Stdout, "backup %s: the checksums of %d files (%s) match; no restore was tested, and without the key nothing was decrypted\n", record.ID, len(record.Files), size)
 		fmt.Fprintln(s.Stderr, "hint: add --passphrase-file FILE or --identity-file FILE to decrypt and check every part")
 		return nil
 	}
-	backup, err := clusterbackup.Open(c.Context, at, record, keys.Parsed)
+	backup, err := clusterbackup.Open(c.Context, location, record, keys.Parsed)
 	if err != nil {
-		return at.explain(err)
+		return location.explain(err)
 	}
 	for _, part := range backup.Contents.Parts {
 		if err := backup.Verify(c.Context, part); err != nil {
-			return at.explain(err)
+			return location.explain(err)
 		}
 		fmt.Fprintf(s.Stdout, "%s: ok\n", textutil.Sanitize(part.String()))
 	}
