@@ -14,19 +14,19 @@ import (
 	"github.com/skein-dev/skein/cli/internal/resource"
 )
 
-// completeWithin bounds how long a shell waits for the names of live objects.
-const completeWithin = time.Second
+// completionTimeout limits how long the shell waits for the names of live objects.
+const completionTimeout = time.Second
 
-// filesFollow tells the script to complete names of files by itself.
-const filesFollow = ":files"
+// completeFiles is the directive that makes the shell script complete file names.
+const completeFiles = ":files"
 
-// completer finds what may stand at the cursor. What is typed so far is taken
-// as it is, however wrong.
+// completer finds the candidates for the word at the cursor. It tolerates errors in the words typed
+// so far.
 type completer struct {
 	session *cmdutil.Session
-	ctx     context.Context //nolint:containedctx // one completion is one call
+	ctx     context.Context //nolint:containedctx // a completer lives for a single call
 	inv     *cmdline.Invocation
-	word    string // being typed
+	word    string // the word being completed
 }
 
 // complete returns the candidates for the last of words.
@@ -34,20 +34,20 @@ func complete(ctx context.Context, s *cmdutil.Session, words []string) []string 
 	if len(words) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, completeWithin)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	app := s.NewApp() // of its own: the one in use is in the middle of this verb
+	app := s.NewApp() // a separate tree, because s.App is running this command
 	before, word := words[:len(words)-1], words[len(words)-1]
 	k := &completer{session: s, ctx: ctx, word: word}
 	if len(before) > 0 {
-		if name, ok := wantsValue(app, before); ok {
+		if name, ok := flagAwaitingValue(app, before); ok {
 			k.inv, _ = cmdline.Parse(app, before[:len(before)-1])
 			return k.matching(k.values(app, name))
 		}
 	}
 	k.inv, _ = cmdline.Parse(app, before)
 	if slices.Contains(before, "--") {
-		return []string{filesFollow}
+		return []string{completeFiles}
 	}
 	if strings.HasPrefix(word, "-") {
 		return k.matching(k.flags(app))
@@ -55,8 +55,9 @@ func complete(ctx context.Context, s *cmdutil.Session, words []string) []string 
 	return k.matching(k.arguments(app))
 }
 
-// wantsValue says whether the last of words is a flag that lacks its value.
-func wantsValue(app *cli.App, words []string) (string, bool) {
+// flagAwaitingValue returns the flag's name and true if the last word is a flag that still needs a
+// value.
+func flagAwaitingValue(app *cli.App, words []string) (string, bool) {
 	last := words[len(words)-1]
 	if !strings.HasPrefix(last, "-") || strings.Contains(last, "=") || last == "--" {
 		return "", false
@@ -79,7 +80,7 @@ func wantsValue(app *cli.App, words []string) (string, bool) {
 }
 
 func (k *completer) matching(candidates []string) []string {
-	if slices.Contains(candidates, filesFollow) {
+	if slices.Contains(candidates, completeFiles) {
 		return candidates
 	}
 	var found []string
@@ -102,10 +103,10 @@ func (k *completer) flags(app *cli.App) []string {
 			found = append(found, "--"+f.Names()[0]+"\t"+usage)
 		}
 	}
-	return append(found, "--help\texplain this verb")
+	return append(found, "--help\tshow help for this command")
 }
 
-// values completes what a flag is set to.
+// values returns the candidate values for the named flag.
 func (k *completer) values(app *cli.App, name string) []string {
 	switch name {
 	case "namespace", "project-name":
@@ -118,12 +119,12 @@ func (k *completer) values(app *cli.App, name string) []string {
 	case "output":
 		return k.outputs()
 	case "sort-by":
-		if k.verb() != "top nodes" && k.verb() != "top pods" {
+		if k.command() != "top nodes" && k.command() != "top pods" {
 			return []string{".metadata.creationTimestamp", ".metadata.name"}
 		}
 		return []string{"cpu", "memory"}
 	case "type":
-		if k.verb() == "patch" {
+		if k.command() == "patch" {
 			return []string{"json", "merge", "strategic"}
 		}
 		return []string{"ClusterIP", "NodePort"}
@@ -138,13 +139,13 @@ func (k *completer) values(app *cli.App, name string) []string {
 	case "container":
 		return k.containers()
 	case "filename", "ca", "socket", "patch-file":
-		return []string{filesFollow}
+		return []string{completeFiles}
 	}
 	return nil
 }
 
-// verb is the one that was typed: "top nodes".
-func (k *completer) verb() string { return strings.TrimPrefix(k.inv.Name(), "skein ") }
+// command returns the command typed so far, such as "top nodes".
+func (k *completer) command() string { return strings.TrimPrefix(k.inv.Name(), "skein ") }
 
 func (k *completer) outputs() []string {
 	if len(k.inv.Path) > 0 && slices.Contains([]string{"version", "status", "create"}, k.inv.Leaf().Name) {
@@ -153,13 +154,13 @@ func (k *completer) outputs() []string {
 	if len(k.inv.Path) > 0 && slices.Contains([]string{"run", "expose", "autoscale", "apply"}, k.inv.Leaf().Name) {
 		return []string{"json", "name", "yaml"}
 	}
-	if k.verb() == "delete" {
+	if k.command() == "delete" {
 		return []string{"name"}
 	}
 	return []string{"custom-columns=", "json", "jsonpath=", "name", "wide", "yaml"}
 }
 
-// arguments completes a verb, or what a verb is about.
+// arguments returns candidates for a command name or for a command's arguments.
 func (k *completer) arguments(app *cli.App) []string {
 	commands := app.Commands
 	if len(k.inv.Path) > 0 {
@@ -199,21 +200,21 @@ func (k *completer) arguments(app *cli.App) []string {
 			return k.kindOrObject(k.word, "deploy", "pod")
 		}
 	case "skein logs":
-		return append(k.running(), k.kindOrObject(k.word, "deploy")...)
+		return append(k.workloadNames(), k.kindOrObject(k.word, "deploy")...)
 	case "skein exec", "skein attach":
 		if first {
-			return k.running()
+			return k.workloadNames()
 		}
 	case "skein port-forward":
 		if first {
-			return append(k.running(), k.kindOrObject(k.word, "deploy", "svc")...)
+			return append(k.workloadNames(), k.kindOrObject(k.word, "deploy", "svc")...)
 		}
 	case "skein cp":
-		var places []string
-		for _, name := range k.running() {
-			places = append(places, name+":/")
+		var prefixes []string
+		for _, name := range k.workloadNames() {
+			prefixes = append(prefixes, name+":/")
 		}
-		return append(places, filesFollow)
+		return append(prefixes, completeFiles)
 	case "skein top nodes":
 		return k.names("nodes")
 	case "skein top pods":
@@ -228,13 +229,13 @@ func (k *completer) arguments(app *cli.App) []string {
 	case "skein completion":
 		return []string{"bash", "fish", "zsh"}
 	case "skein image import":
-		return []string{filesFollow}
+		return []string{completeFiles}
 	}
 	return nil
 }
 
-// kindOrObject completes "KIND NAME", "KIND/NAME" and "KIND,KIND"; only words
-// of the kinds that are given, where some are.
+// kindOrObject completes "KIND NAME", "KIND/NAME" and "KIND,KIND". If only is not empty, it offers
+// just those kinds.
 func (k *completer) kindOrObject(word string, only ...string) []string {
 	if word, _, slash := strings.Cut(word, "/"); slash {
 		var found []string

@@ -15,11 +15,11 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "completion",
 		Category:  cmdutil.GroupCluster,
-		Usage:     "print a completion script for verbs and the names of objects",
+		Usage:     "print a shell completion script",
 		ArgsUsage: "bash|zsh|fish",
-		UsageText: `source <(skein completion bash)       in ~/.bashrc
-source <(skein completion zsh)        in ~/.zshrc, after compinit
-skein completion fish | source        in ~/.config/fish/config.fish`,
+		UsageText: `source <(skein completion bash)  in ~/.bashrc
+source <(skein completion zsh)   in ~/.zshrc, after compinit
+skein completion fish | source   in ~/.config/fish/config.fish`,
 		Action: s.Action(runCompletion),
 	}
 }
@@ -30,15 +30,15 @@ func runCompletion(s *cmdutil.Session, c *cli.Context) error {
 	}
 	script, err := completion.Scripts.ReadFile("skein." + c.Args().First())
 	if err != nil {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "there is no completion for %q", c.Args().First())
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "unsupported shell %q", c.Args().First())
 	}
 	_, err = s.Stdout.Write(script)
 	return err
 }
 
-// NewCompleteCommand is what the scripts call with the words up to the cursor. It
-// prints a candidate per line, a tab before what it is about, and never fails:
-// a shell has no use for an error.
+// NewCompleteCommand returns the hidden command that the shell scripts call with the words up to
+// the cursor. It prints one candidate per line, optionally followed by a tab and a description. It
+// never fails, because the shell cannot use an error.
 func NewCompleteCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:   "__complete",

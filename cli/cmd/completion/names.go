@@ -14,22 +14,24 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// running are the names that stand for what runs: those of Pods and Deployments.
-func (k *completer) running() []string { return append(k.names("pods"), k.names("deployments")...) }
+// workloadNames returns the names of Pods and Deployments.
+func (k *completer) workloadNames() []string {
+	return append(k.names("pods"), k.names("deployments")...)
+}
 
-// names are those of the live objects of a kind; none when the cluster does not
-// answer in time.
+// names returns the names of the live objects of a kind, or nil if the cluster does not respond in
+// time.
 func (k *completer) names(kind string) []string {
 	cluster := k.cluster()
 	if cluster == nil {
 		return nil
 	}
-	answer, err := cluster.Get(k.ctx, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, Format: skeinv1.Format_FORMAT_NAME})
+	resp, err := cluster.Get(k.ctx, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, Format: skeinv1.Format_FORMAT_NAME})
 	if err != nil {
 		return nil
 	}
 	var found []string
-	for line := range strings.Lines(string(answer.GetDocument())) {
+	for line := range strings.Lines(string(resp.GetDocument())) {
 		found = append(found, resource.TrimKind(textutil.Sanitize(strings.TrimSpace(line))))
 	}
 	return found
@@ -50,18 +52,18 @@ func (k *completer) tokens() []string {
 	if cluster == nil {
 		return nil
 	}
-	answer, err := cluster.ListTokens(k.ctx, &skeinv1.ListTokensRequest{})
+	resp, err := cluster.ListTokens(k.ctx, &skeinv1.ListTokensRequest{})
 	if err != nil {
 		return nil
 	}
 	var found []string
-	for _, row := range answer.GetTable().GetRows() {
+	for _, row := range resp.GetTable().GetRows() {
 		found = append(found, path.Base(row.GetKey()))
 	}
 	return found
 }
 
-// cluster connects as the flags typed so far say.
+// cluster connects using the flags typed so far.
 func (k *completer) cluster() *client.Cluster {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	for _, f := range cmdutil.GlobalFlags() {
