@@ -20,15 +20,17 @@ func NewConvertCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "convert",
 		Category:  cmdutil.GroupChange,
-		Usage:     "print the manifest that a Compose file becomes",
+		Usage:     "convert a Compose file to a Kubernetes manifest",
 		ArgsUsage: "[-f FILE]",
-		UsageText: `skein convert                                 the Compose file of this folder
+		UsageText: `skein convert                             this directory's Compose file
 skein convert -f compose.yaml
-skein convert -f compose.yaml > app.yaml      to go on with Kubernetes' objects
+skein convert -f compose.yaml > app.yaml  switch to Kubernetes manifests
 skein convert -f compose.yaml -f compose.prod.yaml -p shop
 curl … | skein convert -f - -p shop`,
-		Description: "It needs no cluster, so it cannot inspect images. \"skein apply -f compose.yaml\" applies the same objects, plus the digests, VOLUMEs and HEALTHCHECKs of the images. See docs/deploy/compose.md.",
-		Flags:       append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag()),
+		Description: "Works without a cluster, so it cannot inspect images. \"skein apply -f compose.yaml\" " +
+			"applies the same objects, and adds the digests, VOLUMEs and HEALTHCHECKs of the images. " +
+			"See docs/deploy/compose.md.",
+		Flags: append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag()),
 		Action: func(c *cli.Context) error {
 			if len(c.StringSlice("filename")) == 0 && len(manifest.ComposeOptions(c, ".").Find()) > 0 {
 				if err := c.Set("filename", "."); err != nil {
@@ -46,20 +48,21 @@ curl … | skein convert -f - -p shop`,
 				if len(manifest.Parts) == 0 && errors.As(compose.CheckSyntax(manifest.Name, manifest.Data), &invalid) {
 					return project.ValidationError(invalid)
 				}
-				return clierr.Usage("\"skein apply\" takes it as it is", "%s is no Compose file", manifest.Name)
+				return clierr.Usage(`pass it directly to "skein apply"`, "%s is not a Compose file", manifest.Name)
 			}
 			if node := c.String("node"); node != "" {
 				if manifest, err = project.OnNode(manifest, node); err != nil {
 					return err
 				}
 			}
-			for _, one := range manifest.Project.External {
-				fmt.Fprintf(s.Stderr, "warning: %s: %s: skein -n %s %s\n", textutil.Sanitize(one.At), textutil.Sanitize(strings.Replace(one.Text, "and not there", "and has to be there", 1)),
-					manifest.Project.Project, textutil.Sanitize(strings.TrimPrefix(one.Hint, "skein ")))
+			for _, external := range manifest.Project.External {
+				fmt.Fprintf(s.Stderr, "warning: %s: %s: skein -n %s %s\n", textutil.Sanitize(external.At), textutil.Sanitize(strings.Replace(external.Text, "and not there", "and has to be there", 1)),
+					manifest.Project.Project, textutil.Sanitize(strings.TrimPrefix(external.Hint, "skein ")))
 			}
 			project.WarnUnbuilt(s, c, manifest.Project)
 			if names := manifest.Project.Secrets(); len(names) > 0 {
-				fmt.Fprintf(s.Stderr, "warning: whoever has this output can read the files in its Secrets, which are encoded, not encrypted: %s\n", textutil.Sanitize(strings.Join(names, ", ")))
+				fmt.Fprintf(s.Stderr, "warning: this output includes Secrets, which are encoded but not encrypted, so anyone who "+
+					"has it can read them: %s\n", textutil.Sanitize(strings.Join(names, ", ")))
 			}
 			fmt.Fprintln(s.Stderr, `note: images are not inspected, so the output lacks their digests, VOLUMEs and HEALTHCHECKs; "skein apply -f FILE --dry-run -o yaml" includes them`)
 			_, err = s.Stdout.Write(manifest.Data)

@@ -24,17 +24,19 @@ func NewDownCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "down",
 		Category:  cmdutil.GroupChange,
-		Usage:     "delete what a Compose file became, but for its volumes",
+		Usage:     "delete a Compose project, keeping its named volumes",
 		ArgsUsage: "[-f FILE | -p NAME]",
-		UsageText: `skein down                            the project of the Compose file in this folder
-skein down -p shop                    a project by its name
-skein down -p shop -v                 and its volumes`,
-		Description: "Anonymous volumes are deleted, and named volumes with -v. The data of mounted directories stays, as with Docker. The next apply uses what stays. Deleted data is kept for up to seven days: see \"skein volume undelete\".",
+		UsageText: `skein down             use the Compose file in this directory
+skein down -p shop     select the project by name
+skein down -p shop -v  also delete its named volumes`,
+		Description: "Anonymous volumes are always deleted; named volumes only with -v. As with Docker, the " +
+			"data of mounted directories is kept. The next apply reuses the remaining volumes. Deleted " +
+			"data can be recovered for up to seven days: see \"skein volume undelete\".",
 		Flags: append(append(cmdutil.ManifestFlags(), project.Flags()...), append([]cli.Flag{
-			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete named volumes, and the namespace if nothing is left"},
-			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` for services to end by themselves; -1: what each asks for"},
-			&cli.BoolFlag{Name: "remove-orphans", Usage: "changes nothing: services that the file no longer names are deleted anyway"},
-			&cli.StringFlag{Name: "rmi", Usage: "changes nothing: whatever `IMAGES` it names, each node removes those that no Pod uses when it needs the room"},
+			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete named volumes, and the namespace if it is then empty"},
+			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` to let services shut down; -1 uses each service's own setting"},
+			&cli.BoolFlag{Name: "remove-orphans", Usage: "no effect; services that were removed from the file are always deleted"},
+			&cli.StringFlag{Name: "rmi", Usage: "no effect for any value of `IMAGES`; nodes delete unused images when they need space"},
 		}, cmdutil.WaitFlags()...)...),
 		Action: s.Action(runDown),
 	}
@@ -56,23 +58,24 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 		proj = cluster.Namespace
 	}
 	if proj == "" {
-		return clierr.Usage("name the project with -p, or its file with -f", "there is no Compose file in this folder")
+		return clierr.Usage("specify the project with -p, or its file with -f", "no Compose file found in this directory")
 	}
 	if c.String("rmi") != "" {
-		fmt.Fprintln(s.Stderr, "warning: --rmi changes nothing: each node removes images that no Pod uses when it needs the room; \"skein image prune\" does so now")
+		fmt.Fprintln(s.Stderr, "warning: --rmi has no effect: nodes delete unused images when they need space; run \"skein "+
+			"image prune\" to delete them now")
 	}
 	cluster.Namespace = proj
-	found, err := objectsOf(cluster, c, proj)
+	found, err := projectObjects(cluster, c, proj)
 	if err != nil {
 		return err
 	}
-	claims, err := claimsOf(cluster, c)
+	claims, err := projectClaims(cluster, c)
 	if err != nil {
 		return err
 	}
 	if len(found) == 0 && len(claims) == 0 {
-		fmt.Fprintf(s.Stderr, "nothing of the project %s is there\n", textutil.Sanitize(proj))
-		tellOtherName(s, c, cluster)
+		fmt.Fprintf(s.Stderr, "no objects found for project %s\n", textutil.Sanitize(proj))
+		hintProjectName(s, c, cluster)
 	} else if len(found) > 0 {
 		if err := project.DeleteInOrder(s, c, cluster, found); err != nil {
 			return err
@@ -81,31 +84,31 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 	return downVolumes(s, c, cluster, claims)
 }
 
-// claimsOf are the claims of a project's volumes.
-func claimsOf(t *client.Cluster, c *cli.Context) ([]string, error) {
-	answer, err := t.Get(c.Context, &skeinv1.GetRequest{
-		Kind: "persistentvolumeclaims", Namespace: t.Namespace, LabelSelector: compose.PartOf + "=" + t.Namespace + "," + compose.Component + "=" + compose.Data,
+// projectClaims returns the names of a project's claims.
+func projectClaims(cluster *client.Cluster, c *cli.Context) ([]string, error) {
+	resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{
+		Kind: "persistentvolumeclaims", Namespace: cluster.Namespace, LabelSelector: compose.PartOf + "=" + cluster.Namespace + "," + compose.Component + "=" + compose.Data,
 	})
 	if err != nil {
 		return nil, err
 	}
 	var claims []string
-	for _, row := range answer.GetTable().GetRows() {
+	for _, row := range resp.GetTable().GetRows() {
 		_, name, _ := strings.Cut(row.GetKey(), "/")
 		claims = append(claims, name)
 	}
 	return claims, nil
 }
 
-// objectsOf finds the objects of a project.
-func objectsOf(t *client.Cluster, c *cli.Context, proj string) ([]*skeinv1.ObjectRef, error) {
+// projectObjects returns the objects of a project.
+func projectObjects(cluster *client.Cluster, c *cli.Context, proj string) ([]*skeinv1.ObjectRef, error) {
 	var found []*skeinv1.ObjectRef
 	for _, kind := range project.Kinds {
-		answer, err := t.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: proj, LabelSelector: project.Selector(proj)})
+		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: proj, LabelSelector: project.Selector(proj)})
 		if err != nil {
 			return nil, err
 		}
-		for _, row := range answer.GetTable().GetRows() {
+		for _, row := range resp.GetTable().GetRows() {
 			_, name, _ := strings.Cut(row.GetKey(), "/")
 			found = append(found, &skeinv1.ObjectRef{Kind: kind, Namespace: proj, Name: name})
 		}
@@ -113,8 +116,8 @@ func objectsOf(t *client.Cluster, c *cli.Context, proj string) ([]*skeinv1.Objec
 	return found, nil
 }
 
-// downVolumes deletes the volumes that "down" deletes in Docker, and lists the others. Deleted data
-// can be undeleted for the usual time.
+// downVolumes deletes the volumes that "docker compose down" would delete, and lists the others.
+// Deleted data can be undeleted during the usual retention period.
 func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claims []string) error {
 	stored, err := project.ListObjects[project.StoredClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.Namespace, LabelSelector: project.Selector(cluster.Namespace)})
 	if err != nil {
@@ -142,8 +145,8 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 			return err
 		}
 		s.Warn(removed.GetWarnings())
-		for _, one := range removed.GetRemoved() {
-			volume.PrintRemoved(s, one)
+		for _, claim := range removed.GetRemoved() {
+			volume.PrintRemoved(s, claim)
 		}
 		claims = slices.DeleteFunc(claims, func(name string) bool { return slices.Contains(remove, name) })
 	}
@@ -165,25 +168,25 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	for i, name := range claims {
 		claims[i] = textutil.Sanitize(name) + sizes[name]
 	}
-	fmt.Fprintf(s.Stderr, "volumes that stay: %s\nhint: %s\n", strings.Join(claims, ", "), textutil.Sanitize(s.QualifyHint(hint)))
+	fmt.Fprintf(s.Stderr, "volumes kept: %s\nhint: %s\n", strings.Join(claims, ", "), textutil.Sanitize(s.QualifyHint(hint)))
 	return nil
 }
 
-// dropNamespace deletes the namespace of a project, unless something else is there.
+// dropNamespace deletes the namespace of a project if it contains no other objects.
 func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
 	for _, kind := range append([]string{"statefulsets", "cronjobs", "pods", "persistentvolumeclaims"}, project.Kinds...) {
-		answer, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: "!skein.dev/copy"})
+		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: "!skein.dev/copy"})
 		if err != nil {
 			return err
 		}
-		if len(answer.GetTable().GetRows()) > 0 {
+		if len(resp.GetTable().GetRows()) > 0 {
 			return nil
 		}
 	}
 	ref := &skeinv1.ObjectRef{Kind: "namespaces", Name: cluster.Namespace}
 	object, _, err := resource.Read(c.Context, cluster, ref)
 	if err != nil || output.Field(object, "metadata", "annotations", compose.FileAnnotation) == nil {
-		return nil //nolint:nilerr // it has gone, or is no project's
+		return nil //nolint:nilerr // it is already deleted, or does not belong to a project
 	}
 	return project.DeleteAll(s, c, cluster, []*skeinv1.ObjectRef{ref})
 }

@@ -33,10 +33,10 @@ func runPs(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if names := c.Args().Slice(); len(names) > 0 {
 		if c.String("selector") != "" {
-			return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector stands in place of names")
+			return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be used with service names")
 		}
 		for i, name := range names {
-			names[i] = compose.Namespace(name) // objects are called by the same rule
+			names[i] = compose.Namespace(name) // service names are normalized like project names
 		}
 		if err := c.Set("selector", "app in ("+strings.Join(names, ",")+")"); err != nil {
 			return err
@@ -53,19 +53,19 @@ func runPs(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if project != "" && resource.IsMissing(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project}) {
-		tellOtherName(s, c, cluster)
+		hintProjectName(s, c, cluster)
 	}
 	return nil
 }
 
-// listServices prints the names of what runs for a project, or in a namespace.
+// listServices prints the names of the workloads in a project or namespace.
 func listServices(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
 	for _, kind := range []string{"deployments", "daemonsets"} {
-		answer, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: c.String("selector")})
+		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: c.String("selector")})
 		if err != nil {
 			return err
 		}
-		for _, row := range answer.GetTable().GetRows() {
+		for _, row := range resp.GetTable().GetRows() {
 			_, name, _ := strings.Cut(row.GetKey(), "/")
 			fmt.Fprintln(s.Stdout, textutil.Sanitize(name))
 		}
@@ -73,9 +73,9 @@ func listServices(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) e
 	return nil
 }
 
-// tellOtherName says by which name the Compose file that is meant was applied with -p, for those who
-// leave that out later.
-func tellOtherName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) {
+// hintProjectName prints a hint if the Compose file was applied under another name with -p and the
+// user has now omitted that flag.
+func hintProjectName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) {
 	if c.String("project-name") != "" {
 		return
 	}
@@ -90,11 +90,11 @@ func tellOtherName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) 
 	if err != nil {
 		return
 	}
-	answer, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "namespaces", Format: skeinv1.Format_FORMAT_JSON})
+	resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "namespaces", Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return
 	}
-	list, _ := output.SplitList(answer.GetDocument())
+	list, _ := output.SplitList(resp.GetDocument())
 	for _, raw := range list {
 		var namespace map[string]any
 		if json.Unmarshal(raw, &namespace) != nil || output.Field(namespace, "metadata", "annotations", compose.FileAnnotation) != file {
@@ -102,9 +102,9 @@ func tellOtherName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) 
 		}
 		name := textutil.Sanitize(fmt.Sprint(output.Field(namespace, "metadata", "name")))
 		if name == cluster.Namespace {
-			continue // that is where nothing was found
+			continue // already searched
 		}
-		fmt.Fprintf(s.Stderr, "hint: that file was applied as the project %s: %s -p %s\n", name, c.Command.HelpName, textutil.ShellQuote(name))
+		fmt.Fprintf(s.Stderr, "hint: this file was applied as project %s: %s -p %s\n", name, c.Command.HelpName, textutil.ShellQuote(name))
 	}
 }
 
@@ -112,16 +112,16 @@ func NewPsCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "ps",
 		Category:  cmdutil.GroupSee,
-		Usage:     "list the Pods of a Compose file",
+		Usage:     "list the Pods of a Compose project",
 		ArgsUsage: "[SERVICE…] [-f FILE | -p NAME]",
-		UsageText: `skein ps                              the project of the Compose file in this folder, or the namespace
-skein ps web db                       of these services alone
-skein ps --services                   the names of its services
-skein ps -p shop -o wide              a project by its name
-skein -n shop logs web -f             its output`,
+		UsageText: `skein ps                   use this directory's project, or the namespace
+skein ps web db            list only these services
+skein ps --services        list service names
+skein ps -p shop -o wide   select the project by name
+skein -n shop logs web -f  follow a service's logs`,
 		Flags: append(append(append(cmdutil.ManifestFlags(), project.Flags()...), cmdutil.ListFlags()...),
-			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "changes nothing: Pods that have ended are listed anyway"},
-			&cli.BoolFlag{Name: "services", Usage: "the names of services, in place of their Pods"}),
+			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "no effect; finished Pods are always listed"},
+			&cli.BoolFlag{Name: "services", Usage: "list service names instead of Pods"}),
 		Action: s.Action(runPs),
 	}
 }
