@@ -24,36 +24,39 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Name:     "ctx",
 		Aliases:  []string{"context"},
 		Category: cmdutil.GroupCluster,
-		Usage:    "manage contexts: clusters and credentials",
+		Usage:    "manage contexts (clusters and credentials)",
 		Subcommands: []*cli.Command{
 			{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list contexts",
 				UsageText: "skein ctx ls",
 				Flags: []cli.Flag{
-					&cli.BoolFlag{Name: "no-headers", Usage: "rows alone"},
-					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "names alone"},
+					&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"},
+					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only names"},
 				},
 				Action: s.Action(listContexts),
 			},
 			{
-				Name: "use", ArgsUsage: "[NAME]", Usage: "select the current context, or its namespace",
+				Name: "use", ArgsUsage: "[NAME]", Usage: "set the current context or its namespace",
 				UsageText: `skein ctx use prod
-skein ctx use -n team-a               another namespace where no -n is given; with --context, of that context`,
+
+# Set the default namespace of the current context, or of --context
+skein ctx use -n team-a`,
 				Action: s.Action(useContext),
 			},
 			{
-				Name: "show", ArgsUsage: "[NAME]", Usage: "show the current context, or another",
+				Name: "show", ArgsUsage: "[NAME]", Usage: "show the current or named context",
 				UsageText: "skein ctx show",
 				Action:    s.Action(showContext),
 			},
 			{
-				Name: "add", ArgsUsage: "[NAME] --server URL --token TOKEN", Usage: "add a context, by default named after its server",
-				UsageText: `skein ctx add --server https://192.0.2.10:7373 --token skeinp1-…    as "skein token create --role" printed it
+				Name: "add", ArgsUsage: "[NAME] --server URL --token TOKEN", Usage: "add a context, named after its server by default",
+				UsageText: `skein ctx add --server https://192.0.2.10:7373 --token skeinp1-…
 skein ctx add prod --server https://192.0.2.10:7373 --token TOKEN --ca ca.pem
 skein ctx add here --server unix:///run/skein/skein.sock`,
-				Description: "A token contains the fingerprint of its cluster's CA; --ca is for tokens without one.",
-				Flags:       []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace one of that name"}},
-				Action:      s.Action(addContext),
+				Description: "\"skein token create --role\" prints the command to run. A token contains the fingerprint " +
+					"of its cluster's CA; use --ca for tokens that do not.",
+				Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace an existing context with the same name"}},
+				Action: s.Action(addContext),
 			},
 			{
 				Name: "rm", Aliases: []string{"remove"}, ArgsUsage: "NAME…", Usage: "remove contexts",
@@ -73,26 +76,26 @@ func listContexts(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	var rows [][]string
-	for _, one := range config.GetContexts() {
+	for _, entry := range config.GetContexts() {
 		current := ""
-		if one.GetName() == config.GetCurrent() {
+		if entry.GetName() == config.GetCurrent() {
 			current = "*"
 		}
 		if c.Bool("quiet") {
-			rows = append(rows, []string{one.GetName()})
+			rows = append(rows, []string{entry.GetName()})
 			continue
 		}
-		rows = append(rows, []string{current, one.GetName(), one.GetServer(), namespaceOr(one.GetNamespace())})
+		rows = append(rows, []string{current, entry.GetName(), entry.GetServer(), namespaceOrDefault(entry.GetNamespace())})
 	}
 	if len(rows) == 0 {
 		fmt.Fprintln(s.Stderr, "no contexts; add one with \"skein ctx add\"")
 		return nil
 	}
-	g := &output.Table{Columns: []string{"CURRENT", "NAME", "SERVER", "NAMESPACE"}, Now: s.Now}
-	return g.Print(s.Stdout, !c.Bool("no-headers") && !c.Bool("quiet"), rows)
+	table := &output.Table{Columns: []string{"CURRENT", "NAME", "SERVER", "NAMESPACE"}, Now: s.Now}
+	return table.Print(s.Stdout, !c.Bool("no-headers") && !c.Bool("quiet"), rows)
 }
 
-func namespaceOr(namespace string) string {
+func namespaceOrDefault(namespace string) string {
 	if namespace == "" {
 		return client.DefaultNamespace
 	}
@@ -108,7 +111,7 @@ func useContext(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	name := c.Args().First()
-	if name == "" { // -n alone is for the context that other commands would use
+	if name == "" { // -n without a name applies to the context that other commands would use
 		if name = cmp.Or(c.String("context"), config.GetCurrent()); name == "" || !c.IsSet("namespace") {
 			return clierr.MissingArg(c, "a name")
 		}
@@ -127,12 +130,12 @@ func useContext(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if name != config.GetCurrent() {
-		fmt.Fprintf(s.Stdout, "context %s has namespace %s\n", name, namespaceOr(found.GetNamespace()))
+		fmt.Fprintf(s.Stdout, "context %s now uses namespace %s\n", name, namespaceOrDefault(found.GetNamespace()))
 		return nil
 	}
-	fmt.Fprintf(s.Stdout, "using context %s, namespace %s\n", name, namespaceOr(found.GetNamespace()))
+	fmt.Fprintf(s.Stdout, "using context %s, namespace %s\n", name, namespaceOrDefault(found.GetNamespace()))
 	if other := os.Getenv("SKEIN_CONTEXT"); other != "" && other != name {
-		fmt.Fprintf(s.Stderr, "warning: commands in this shell use context %s, which SKEIN_CONTEXT names\n", textutil.Sanitize(other))
+		fmt.Fprintf(s.Stderr, "warning: SKEIN_CONTEXT is set, so commands in this shell use context %s\n", textutil.Sanitize(other))
 	}
 	return nil
 }
@@ -154,7 +157,7 @@ func showContext(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if name == "" {
 		if _, err := os.Stat(client.DefaultSocket); err == nil {
-			fmt.Fprintf(s.Stdout, "no context is selected; the agent on this machine answers at unix://%s\n", client.DefaultSocket)
+			fmt.Fprintf(s.Stdout, "no context is selected; using the local agent at unix://%s\n", client.DefaultSocket)
 			return nil
 		}
 		return clierr.Failed("skein ctx use NAME; skein ctx ls", "no context is selected")
@@ -167,21 +170,21 @@ func showContext(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	kept := func(text string) string {
+	location := func(text string) string {
 		if text == "" {
 			return "none"
 		}
-		return "kept in " + path
+		return "stored in " + path
 	}
-	ca := kept(found.GetCaPem())
-	if _, named := client.ParseCAPin(found.GetToken()); named && found.GetCaPem() == "" {
-		ca = "the one that the token names"
+	ca := location(found.GetCaPem())
+	if _, pinned := client.ParseCAPin(found.GetToken()); pinned && found.GetCaPem() == "" {
+		ca = "pinned by the token"
 	}
 	rows := [][]string{
 		{"name:", found.GetName()},
 		{"server:", found.GetServer()},
-		{"namespace:", namespaceOr(found.GetNamespace())},
-		{"token:", kept(found.GetToken())},
+		{"namespace:", namespaceOrDefault(found.GetNamespace())},
+		{"token:", location(found.GetToken())},
 		{"ca:", ca},
 	}
 	return (&output.Table{Now: s.Now}).Print(s.Stdout, false, rows)
@@ -199,11 +202,11 @@ func addContext(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, there := client.FindContext(config, added.GetName()); there {
+	if _, exists := client.FindContext(config, added.GetName()); exists {
 		if !c.Bool("force") {
-			return clierr.Usage("another name, or --force to replace it", "there is a context %q already", added.GetName())
+			return clierr.Usage("choose another name, or use --force to replace it", "context %q already exists", added.GetName())
 		}
-		config.Contexts = slices.DeleteFunc(config.GetContexts(), func(one *skeinv1.ClientContext) bool { return one.GetName() == added.GetName() })
+		config.Contexts = slices.DeleteFunc(config.GetContexts(), func(entry *skeinv1.ClientContext) bool { return entry.GetName() == added.GetName() })
 	}
 	config.Contexts = append(config.Contexts, added)
 	if config.GetCurrent() == "" {
@@ -219,8 +222,7 @@ func addContext(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-// newContext makes the context that arguments and flags describe. Nothing is sent
-// anywhere yet.
+// newContext builds a context from the arguments and flags, without contacting the server.
 func newContext(c *cli.Context) (*skeinv1.ClientContext, error) {
 	if c.NArg() > 1 {
 		return nil, clierr.UnexpectedArg(c, c.Args().Get(1))
@@ -245,13 +247,13 @@ func newContext(c *cli.Context) (*skeinv1.ClientContext, error) {
 	}
 	if added.GetName() == "" {
 		if added.Name, _, err = net.SplitHostPort(address); err != nil {
-			return nil, clierr.Usage("", "%q is no address of an API", address)
+			return nil, clierr.Usage("", "invalid server address %q", address)
 		}
 	}
 	if file := c.String("ca"); file != "" {
 		pem, err := os.ReadFile(file)
 		if err != nil {
-			return nil, clierr.Usage("", "read the CA: %s", err)
+			return nil, clierr.Usage("", "read CA certificate: %s", err)
 		}
 		added.CaPem = string(pem)
 	}
@@ -273,7 +275,7 @@ func removeContexts(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	for _, name := range c.Args().Slice() {
-		config.Contexts = slices.DeleteFunc(config.GetContexts(), func(one *skeinv1.ClientContext) bool { return one.GetName() == name })
+		config.Contexts = slices.DeleteFunc(config.GetContexts(), func(entry *skeinv1.ClientContext) bool { return entry.GetName() == name })
 		if config.GetCurrent() == name {
 			config.Current = ""
 		}
