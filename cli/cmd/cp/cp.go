@@ -31,81 +31,83 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "cp",
 		Category:  cmdutil.GroupInside,
-		Usage:     "copy files into and out of a container",
-		ArgsUsage: "FROM TO, one of them [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH",
+		Usage:     "copy files to and from a container",
+		ArgsUsage: "SOURCE DEST (one is [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH)",
 		UsageText: `skein cp web.conf web-1:/etc/web.conf
-skein cp web-1:/var/log ./logs        a folder with all in it
-skein cp ./site/. deploy/web:/srv     what is in a folder, into another
-skein cp dump.sql deploy/db:/tmp/     the first Pod that is ready
-tar c . | skein cp - web-1:/srv       unpacked there; no tar is needed in the image
-skein cp web-1:/srv - > srv.tar       as a tar`,
-		Description: "Modes, times and the links in a folder are kept; links are not followed, and one by itself is not copied. Files belong to the container's user. Devices, pipes and sockets are skipped.",
+skein cp web-1:/var/log ./logs     copy a directory recursively
+skein cp ./site/. deploy/web:/srv  copy only a directory's contents
+skein cp dump.sql deploy/db:/tmp/  copy to the first ready Pod
+tar c . | skein cp - web-1:/srv    extract; the image needs no tar
+skein cp web-1:/srv - > srv.tar    write a tar archive`,
+		Description: "File modes, times and links inside a directory are preserved. Symbolic links are not " +
+			"followed, and a link on its own is not copied. Files copied into a container are owned by " +
+			"the container's user. Devices, pipes and sockets are skipped.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "of the container `NAME`; else the first"},
+			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
 		},
 		Action: s.Action(runCopy),
 	}
 }
 
-// A place is a path here, or in a container.
-type place struct {
-	namespace, pod string // empty: here; pod may be KIND/NAME of what makes Pods
+// location is a local path or a path in a container.
+type location struct {
+	namespace, pod string // empty for a local path; pod may be a workload as KIND/NAME
 	path           string
 }
 
-// makePods are the kinds whose names may stand for that of a Pod, as for "skein exec".
-var makePods = []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"}
+// podKinds lists the kinds that can be given in place of a Pod, as in "skein exec".
+var podKinds = []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"}
 
-// parsePlace reads PATH, [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH.
-func parsePlace(text string) (place, error) {
+// parseLocation parses PATH, [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH.
+func parseLocation(text string) (location, error) {
 	before, after, remote := strings.Cut(text, ":")
 	switch {
 	case !remote, before == "", before[0] == '.', before[0] == '/', strings.Count(before, "/") > 1,
 		runtime.GOOS == "windows" && len(before) == 1:
-		return place{path: text}, nil
+		return location{path: text}, nil
 	}
-	p := place{path: after}
+	p := location{path: after}
 	var ok bool
-	if p.namespace, p.pod, ok = strings.Cut(before, "/"); !ok || slices.Contains(makePods, resource.LookupKind(p.namespace).Name) {
+	if p.namespace, p.pod, ok = strings.Cut(before, "/"); !ok || slices.Contains(podKinds, resource.LookupKind(p.namespace).Name) {
 		p.namespace, p.pod = "", before
 	}
 	if !path.IsAbs(after) {
-		return p, clierr.Usage("skein cp "+before+":/"+after, "%q is no path from the root of the container", after)
+		return p, clierr.Usage("skein cp "+before+":/"+after, "container path %q must be absolute", after)
 	}
 	return p, nil
 }
 
 func runCopy(s *cmdutil.Session, c *cli.Context) error {
 	if c.NArg() < 2 {
-		return clierr.MissingArg(c, "where from and where to")
+		return clierr.MissingArg(c, "a source and a destination")
 	}
 	if c.NArg() > 2 {
 		return clierr.UnexpectedArg(c, c.Args().Get(2))
 	}
-	from, err := parsePlace(c.Args().Get(0))
+	from, err := parseLocation(c.Args().Get(0))
 	if err != nil {
 		return err
 	}
-	to, err := parsePlace(c.Args().Get(1))
+	to, err := parseLocation(c.Args().Get(1))
 	if err != nil {
 		return err
 	}
 	if (from.pod == "") == (to.pod == "") {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "one of the two must be in a container, as POD:/PATH, and the other one here")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "one path must be in a container, as POD:/PATH, and the other must be local")
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}
-	for _, p := range []place{from, to} {
+	for _, p := range []location{from, to} {
 		if p.pod != "" && !utf8.ValidString(p.path) {
-			return clierr.Failed("copy the directory that contains it", "the path %q in the container is not UTF-8", p.path)
+			return clierr.Failed("copy the directory that contains it", "container path %q is not valid UTF-8", p.path)
 		}
 	}
 	if from.namespace+to.namespace == "" {
-		target.EnterProject(s, c, cluster, from.pod+to.pod) // one of them has one
+		target.EnterProject(s, c, cluster, from.pod+to.pod) // exactly one is set
 	}
-	ref := func(p place) *skeinv1.ObjectRef {
+	ref := func(p location) *skeinv1.ObjectRef {
 		ns := p.namespace
 		if ns == "" {
 			ns = cluster.Namespace
@@ -120,13 +122,13 @@ func runCopy(s *cmdutil.Session, c *cli.Context) error {
 }
 
 func copyIn(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, start *skeinv1.CopyInStart, from string) error {
-	if from != "-" { // before anything is changed there
+	if from != "-" { // check before changing anything in the container
 		if err := archive.CheckReadable(from); err != nil {
 			return err
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // what is not whole is taken back there
+	defer cancel() // makes the server discard an incomplete copy
 	stream, err := cluster.CopyIn(ctx)
 	if err != nil {
 		return err
@@ -144,27 +146,27 @@ func copyIn(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, st
 	if err = errors.Join(err, out.Flush()); err != nil && !errors.Is(err, archive.ErrStreamClosed) {
 		return err
 	}
-	answer, err := stream.CloseAndReceive()
+	resp, err := stream.CloseAndReceive()
 	if err != nil {
 		return err
 	}
-	for _, n := range answer.GetNotices() {
+	for _, n := range resp.GetNotices() {
 		s.WarnSkipped(n)
 	}
 	if from == "-" {
 		return nil
 	}
-	return copied(s, p.Files-len(answer.GetNotices()), p.Loose)
+	return reportCopy(s, p.Files-len(resp.GetNotices()), p.Loose)
 }
 
-// copied tells of links that lead to nothing where they are now, and fails if all was left out.
-func copied(s *cmdutil.Session, files int, loose []string) error {
-	const most = 5
-	if more := len(loose) - most; more > 0 {
-		loose = append(loose[:most:most], fmt.Sprintf("%d more", more))
+// reportCopy reports dangling symbolic links, and returns an error if every file was skipped.
+func reportCopy(s *cmdutil.Session, files int, dangling []string) error {
+	const maxListed = 5
+	if more := len(dangling) - maxListed; more > 0 {
+		dangling = append(dangling[:maxListed:maxListed], fmt.Sprintf("%d more", more))
 	}
-	if len(loose) > 0 {
-		fmt.Fprintf(s.Stderr, "note: links to what was not copied with them: %s\n", textutil.Sanitize(strings.Join(loose, ", ")))
+	if len(dangling) > 0 {
+		fmt.Fprintf(s.Stderr, "note: the targets of these links were not copied: %s\n", textutil.Sanitize(strings.Join(dangling, ", ")))
 	}
 	if files <= 0 && s.Skipped > 0 {
 		return clierr.Failed("", "nothing was copied")
@@ -179,30 +181,30 @@ func copyOut(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive reports any error
 	tar := &archive.StreamReader{Session: s, Stream: stream}
 	if to == "-" {
 		if err := archive.RestoreHardLinks(s.Stdout, tar); err != nil {
 			return err
 		}
-		_, err = io.Copy(io.Discard, tar) // what it says last
+		_, err = io.Copy(io.Discard, tar) // read the final notices
 		return err
 	}
-	if _, err := tar.Peek(); err != nil { // before anything is made here
+	if _, err := tar.Peek(); err != nil { // fail before creating any local file
 		return err
 	}
-	_, before := os.Stat(to)
-	files, loose, err := archive.Unpack(tar, filepath.Clean(to), archive.MeansContents(request.GetPath()), s.WarnSkipped)
+	_, statErr := os.Stat(to)
+	files, dangling, err := archive.Unpack(tar, filepath.Clean(to), archive.MeansContents(request.GetPath()), s.WarnSkipped)
 	if err != nil {
 		return err
 	}
-	if _, err = io.Copy(io.Discard, tar); err != nil { // what it says last
+	if _, err = io.Copy(io.Discard, tar); err != nil { // read the final notices
 		return err
 	}
 	inside := filepath.Join(to, path.Base(request.GetPath()))
-	if info, err := os.Stat(inside); before == nil && err == nil && info.IsDir() && !archive.MeansContents(request.GetPath()) {
-		fmt.Fprintf(s.Stderr, "note: %s exists, so the copy is %s; with %s/. only the contents are copied\n",
+	if info, err := os.Stat(inside); statErr == nil && err == nil && info.IsDir() && !archive.MeansContents(request.GetPath()) {
+		fmt.Fprintf(s.Stderr, "note: %s exists, so the copy is in %s; use %s/. to copy only the contents\n",
 			textutil.Sanitize(to), textutil.Sanitize(inside), textutil.Sanitize(strings.TrimRight(request.GetPath(), "/")))
 	}
-	return copied(s, files, loose)
+	return reportCopy(s, files, dangling)
 }

@@ -3,7 +3,7 @@ package cp
 import "testing"
 
 func TestAPlaceIsHereOrInAPod(t *testing.T) {
-	for text, want := range map[string]place{
+	for text, want := range map[string]location{
 		"web.conf":          {path: "web.conf"},
 		"./a:b":             {path: "./a:b"},
 		"web-1:/srv":        {pod: "web-1", path: "/srv"},
@@ -12,8 +12,8 @@ func TestAPlaceIsHereOrInAPod(t *testing.T) {
 		"statefulset/db:/x": {pod: "statefulset/db", path: "/x"},
 		"services/db:/x":    {namespace: "services", pod: "db", path: "/x"},
 	} {
-		if got, err := parsePlace(text); err != nil || got != want {
-			t.Errorf("%s is %+v, %v, want %+v", text, got, err, want)
+		if got, err := parseLocation(text); err != nil || got != want {
+			t.Errorf("parseLocation(%s) = %+v, %v, want %+v", text, got, err, want)
 		}
 	}
 }
