@@ -10,11 +10,12 @@ import (
 func createClaimCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "persistentvolumeclaim", Aliases: []string{"pvc"}, ArgsUsage: "NAME [--size SIZE]",
-		Usage: "create a PersistentVolumeClaim, as for a volume that a Compose file calls external",
+		Usage: "create a PersistentVolumeClaim",
 		UsageText: `skein create pvc data
 skein -n shop create pvc media --size 200Gi`,
-		Description: "Its volume is made with the first Pod that uses it.",
-		Flags:       append([]cli.Flag{&cli.StringFlag{Name: "size", Value: spec.DefaultClaimSize, Usage: "`SIZE` that it asks for"}}, createFlags()...),
+		Description: "The volume is created when the first Pod uses the claim. Use this command for volumes " +
+			"that a Compose file declares as external.",
+		Flags: append([]cli.Flag{&cli.StringFlag{Name: "size", Value: spec.DefaultClaimSize, Usage: "requested `SIZE`"}}, createFlags()...),
 		Action: func(c *cli.Context) error {
 			name, err := nameToCreate(c)
 			if err != nil {

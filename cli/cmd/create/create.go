@@ -18,13 +18,21 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				Name: "configmap", Aliases: []string{"cm"}, ArgsUsage: "NAME [--from-literal KEY=VALUE] [--from-file [KEY=]PATH]",
 				Usage: "create a ConfigMap from files and values",
 				UsageText: `skein create configmap app --from-literal mode=fast --from-literal level=info
-skein create configmap app --from-file nginx.conf --from-file site=sites/a.conf
-skein create configmap app --from-file conf/            each file of a folder, not of those below
-skein create configmap app --from-env-file .env         each line KEY=VALUE
-skein create configmap app --from-file conf/ --dry-run -o yaml | skein apply -f -   to change it`,
-				Description: "The key of a file is its name, or the KEY before it. The limit is 1 MiB in all. A change makes a new revision of the Deployments that use the ConfigMap.",
-				Flags:       append(append(dataFlags(), immutableFlag()), createAndWaitFlags()...),
-				Action:      s.Action(createConfigMap),
+skein create configmap app --from-file nginx.conf --from-file site=a.conf
+
+# Add each file in a directory, ignoring subdirectories
+skein create configmap app --from-file conf/
+
+# Add each KEY=VALUE line of a file
+skein create configmap app --from-env-file .env
+
+# Update an existing ConfigMap
+skein create configmap app --from-file conf/ --dry-run -o yaml \
+    | skein apply -f -`,
+				Description: "A file's key is its name, unless KEY= precedes the path. The total size is limited to 1 " +
+					"MiB. Changing a ConfigMap creates a new revision of each Deployment that uses it.",
+				Flags:  append(append(dataFlags(), immutableFlag()), createAndWaitFlags()...),
+				Action: s.Action(createConfigMap),
 			},
 			createSecretCommand(s),
 			createDeploymentCommand(s),
@@ -53,36 +61,46 @@ skein create configmap app --from-file conf/ --dry-run -o yaml | skein apply -f 
 
 func createSecretCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "secret", Usage: "create a Secret from files and values, for a registry, or from a certificate",
+		Name: "secret", Usage: "create a generic, registry or TLS Secret",
 		Subcommands: []*cli.Command{
 			{
 				Name: "generic", ArgsUsage: "NAME [--from-literal KEY=VALUE] [--from-file [KEY=]PATH]",
 				Usage: "create a Secret from files and values",
 				UsageText: `skein create secret generic db --from-file password=password.txt
-skein create secret generic db --random password                   a new password, which nobody has to know
-pass db | skein create secret generic db --from-file password=-    from standard input, so that no history has it
 skein create secret generic db --from-env-file .env
-skein create secret generic db --from-file password=new.txt --dry-run -o yaml | skein apply -f -   to change it`,
-				Description: "Values are stored as they are, including the newline at the end of a file. The cluster encrypts them before it stores them.",
+
+# Generate a random password
+skein create secret generic db --random password
+
+# Read from standard input to keep the value out of the shell history
+pass db | skein create secret generic db --from-file password=-
+
+# Update an existing Secret
+skein create secret generic db --from-file password=new.txt --dry-run \
+    -o yaml | skein apply -f -`,
+				Description: "Values are used exactly as given, including any newline at the end of a file. The cluster " +
+					"encrypts them before storing them.",
 				Flags: append(append(
 					dataFlags(),
-					&cli.StringSliceFlag{Name: "random", Usage: "`KEY` with a password made at random, of 26 letters and digits; may be repeated"},
-					&cli.StringFlag{Name: "type", Usage: "`TYPE` such as kubernetes.io/basic-auth; else Opaque"},
+					&cli.StringSliceFlag{Name: "random", Usage: "set `KEY` to a random password of 26 letters and digits; may be repeated"},
+					&cli.StringFlag{Name: "type", Usage: "Secret `TYPE`, such as kubernetes.io/basic-auth (default Opaque)"},
 					immutableFlag(),
 				), createAndWaitFlags()...),
 				Action: s.Action(createGeneric),
 			},
 			{
 				Name: "docker-registry", ArgsUsage: "NAME --docker-username USER --docker-password PASSWORD",
-				Usage: "create a Secret with registry credentials, for imagePullSecrets",
-				UsageText: `skein create secret docker-registry login --docker-server registry.example.com --docker-username me --docker-password "$PASSWORD"
-skein create secret docker-registry login --from-file ~/.docker/config.json`,
+				Usage: "create a registry Secret for imagePullSecrets",
+				UsageText: `skein create secret docker-registry login --from-file ~/.docker/config.json
+skein create secret docker-registry login \
+    --docker-server registry.example.com --docker-username me \
+    --docker-password "$PASSWORD"`,
 				Flags: append([]cli.Flag{
-					&cli.StringFlag{Name: "docker-server", Value: "https://index.docker.io/v1/", Usage: "the `SERVER` of the images"},
-					&cli.StringFlag{Name: "docker-username", Usage: "the `USER` there"},
-					&cli.StringFlag{Name: "docker-password", Usage: "that user's `PASSWORD`, or - to read it from standard input"},
-					&cli.StringFlag{Name: "docker-email", Usage: "an `ADDRESS`, for registries that want one"},
-					&cli.StringFlag{Name: "from-file", Usage: "the `FILE` in which docker keeps all this, in place of it"},
+					&cli.StringFlag{Name: "docker-server", Value: "https://index.docker.io/v1/", Usage: "registry `SERVER`"},
+					&cli.StringFlag{Name: "docker-username", Usage: "registry `USER` name"},
+					&cli.StringFlag{Name: "docker-password", Usage: "registry `PASSWORD`, or - to read it from standard input"},
+					&cli.StringFlag{Name: "docker-email", Usage: "email `ADDRESS`, if the registry requires one"},
+					&cli.StringFlag{Name: "from-file", Usage: "read the credentials from a Docker config `FILE` instead"},
 					immutableFlag(),
 				}, createAndWaitFlags()...),
 				Action: s.Action(createRegistry),
@@ -92,8 +110,8 @@ skein create secret docker-registry login --from-file ~/.docker/config.json`,
 				Usage:     "create a Secret from a certificate and its key",
 				UsageText: "skein create secret tls site --cert site.crt --key site.key",
 				Flags: append([]cli.Flag{
-					&cli.StringFlag{Name: "cert", Usage: "the `FILE` of the certificate, PEM, with those that it depends on"},
-					&cli.StringFlag{Name: "key", Usage: "the `FILE` of its private key, PEM"},
+					&cli.StringFlag{Name: "cert", Usage: "PEM `FILE` with the certificate and its chain"},
+					&cli.StringFlag{Name: "key", Usage: "PEM `FILE` with the private key"},
 					immutableFlag(),
 				}, createAndWaitFlags()...),
 				Action: s.Action(createTLS),
@@ -104,41 +122,41 @@ skein create secret docker-registry login --from-file ~/.docker/config.json`,
 
 func dataFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "from-literal", Usage: "`KEY=VALUE`; may be repeated"},
-		&cli.StringSliceFlag{Name: "from-file", Usage: "`[KEY=]PATH` of a file, a folder, or - for standard input; may be repeated"},
-		&cli.StringSliceFlag{Name: "from-env-file", Usage: "a `FILE` with lines KEY=VALUE; may be repeated, not with the other two"},
+		&cli.StringSliceFlag{Name: "from-literal", Usage: "add a `KEY=VALUE` pair; may be repeated"},
+		&cli.StringSliceFlag{Name: "from-file", Usage: "add a file, a directory or standard input (-) as `[KEY=]PATH`; may be repeated"},
+		&cli.StringSliceFlag{Name: "from-env-file", Usage: "add the KEY=VALUE lines of `FILE`; may be repeated, but not combined with --from-literal or --from-file"},
 	}
 }
 
 func createFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "dry-run", Usage: "check it, change nothing; with -o print the manifest"},
-		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` name, or with --dry-run yaml or json"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "validate without changing anything; with -o, print the manifest"},
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, or with --dry-run, yaml or json"},
 	}
 }
 
-// createAndWaitFlags are those for what Deployments read: they follow, and are waited for.
+// createAndWaitFlags adds the wait flags, for objects that can trigger a rollout, such as a
+// ConfigMap that a Deployment uses.
 func createAndWaitFlags() []cli.Flag { return append(createFlags(), cmdutil.WaitFlags()...) }
 
-// immutableFlag is for what has data.
+// immutableFlag returns the --immutable flag for ConfigMaps and Secrets.
 func immutableFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "immutable", Usage: "it can never be changed, only deleted"}
+	return &cli.BoolFlag{Name: "immutable", Usage: "prevent changes; the object can only be deleted"}
 }
 
-// A dataObject is a ConfigMap, a Secret or a Namespace, in the order in which people
-// write them.
+// dataObject is a ConfigMap, Secret or Namespace, with its fields in conventional manifest order.
 type dataObject struct {
 	APIVersion string            `json:"apiVersion"`
 	Kind       string            `json:"kind"`
 	Metadata   spec.Meta         `json:"metadata"`
 	Type       string            `json:"type,omitempty"`
 	Immutable  bool              `json:"immutable,omitempty"`
-	Data       any               `json:"data,omitempty"`       // map[string]string, of a Secret map[string][]byte
-	BinaryData map[string][]byte `json:"binaryData,omitempty"` // of a ConfigMap: what is no text
+	Data       any               `json:"data,omitempty"`       // map[string]string, or map[string][]byte for a Secret
+	BinaryData map[string][]byte `json:"binaryData,omitempty"` // ConfigMap values that are not UTF-8
 }
 
-// create makes an object of the kind that does not exist yet. What it holds is told to
-// nobody but the server, and to standard output where that was asked for.
+// create creates a new object of the given kind. Its data is only sent to the server, or printed if
+// the user requests the manifest.
 func create(s *cmdutil.Session, c *cli.Context, kind string, fill func() (dataObject, error)) error {
 	name, err := nameToCreate(c)
 	if err != nil {

@@ -21,40 +21,40 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
-// maxData is how much a ConfigMap or Secret holds, in bytes of keys and values.
+// maxData is the size limit of a ConfigMap or Secret, in bytes of keys and values.
 const maxData = 1 << 20
 
-// dataKey is what a key of a ConfigMap or Secret may be.
+// dataKey matches a valid ConfigMap or Secret key.
 var dataKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[-._a-zA-Z0-9]{1,253}$`) })
 
-// variableName is what a key of an env file may be.
+// variableName matches a valid key in an env file.
 var variableName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[-._a-zA-Z][-._a-zA-Z0-9]*$`) })
 
-// A gathering is what becomes the data of a ConfigMap or Secret. No error of its
-// methods has a value in it: it may be secret.
-type gathering struct {
+// dataBuilder collects the data of a ConfigMap or Secret. Its errors never include values, which
+// may be secret.
+type dataBuilder struct {
 	s    *cmdutil.Session
 	data map[string][]byte
 	size int
 }
 
-func (g *gathering) add(from, key string, value []byte) error {
+func (b *dataBuilder) add(from, key string, value []byte) error {
 	if !dataKey().MatchString(key) || key == "." || strings.HasPrefix(key, "..") {
-		return clierr.Usage("name it with KEY=", "%s: %q is no key: want letters, digits, -, _ and .", from, key)
+		return clierr.Usage("set the key with KEY=", "%s: invalid key %q: use only letters, digits, '-', '_' and '.'", from, key)
 	}
-	if _, twice := g.data[key]; twice {
-		return clierr.Usage("", "%s: the key %q is given twice", from, key)
+	if _, exists := b.data[key]; exists {
+		return clierr.Usage("", "%s: duplicate key %q", from, key)
 	}
-	if g.size += len(key) + len(value); g.size > maxData {
-		return clierr.Usage("keep it in an image or a volume", "%s: with the key %q there are more than %d MiB in all", from, key, maxData>>20)
+	if b.size += len(key) + len(value); b.size > maxData {
+		return clierr.Usage("store large data in an image or a volume", "%s: key %q brings the total size above %d MiB", from, key, maxData>>20)
 	}
-	g.data[key] = value
+	b.data[key] = value
 	return nil
 }
 
-// read takes no more than fits: a file may have no end.
-func (g *gathering) read(path string) ([]byte, error) {
-	from := g.s.Stdin
+// read reads at most maxData+1 bytes, because the file may be unbounded.
+func (b *dataBuilder) read(path string) ([]byte, error) {
+	from := b.s.Stdin
 	if path != "-" {
 		file, err := os.Open(path)
 		if err != nil {
@@ -70,53 +70,53 @@ func (g *gathering) read(path string) ([]byte, error) {
 	return value, nil
 }
 
-// gather reads what the flags name.
-func gather(s *cmdutil.Session, c *cli.Context) (*gathering, error) {
-	g := &gathering{s: s, data: map[string][]byte{}}
-	literals, files, lines := c.StringSlice("from-literal"), c.StringSlice("from-file"), c.StringSlice("from-env-file")
-	if len(lines) > 0 && len(literals)+len(files) > 0 {
-		return nil, clierr.Usage("", "--from-env-file does not go with --from-literal and --from-file")
+// collectData reads the data specified by the flags.
+func collectData(s *cmdutil.Session, c *cli.Context) (*dataBuilder, error) {
+	b := &dataBuilder{s: s, data: map[string][]byte{}}
+	literals, files, envFiles := c.StringSlice("from-literal"), c.StringSlice("from-file"), c.StringSlice("from-env-file")
+	if len(envFiles) > 0 && len(literals)+len(files) > 0 {
+		return nil, clierr.Usage("", "--from-env-file cannot be used with --from-literal or --from-file")
 	}
 	for i, text := range literals {
-		key, value, given := strings.Cut(text, "=")
-		if !given || key == "" {
-			return nil, clierr.Usage("", "--from-literal, number %d: want KEY=VALUE", i+1)
+		key, value, ok := strings.Cut(text, "=")
+		if !ok || key == "" {
+			return nil, clierr.Usage("", "--from-literal number %d: expected KEY=VALUE", i+1)
 		}
-		if err := g.add("--from-literal", key, []byte(value)); err != nil {
+		if err := b.add("--from-literal", key, []byte(value)); err != nil {
 			return nil, err
 		}
 	}
 	for _, text := range files {
-		if err := g.file(text); err != nil {
+		if err := b.addFile(text); err != nil {
 			return nil, err
 		}
 	}
-	for _, path := range lines {
-		if err := g.lines(path); err != nil {
+	for _, path := range envFiles {
+		if err := b.addEnvFile(path); err != nil {
 			return nil, err
 		}
 	}
-	return g, nil
+	return b, nil
 }
 
-// file takes [KEY=]PATH. Of a folder it takes the files that are right in it.
-func (g *gathering) file(text string) error {
+// addFile adds [KEY=]PATH. For a directory, it adds the regular files directly inside it.
+func (b *dataBuilder) addFile(text string) error {
 	key, path, named := strings.Cut(text, "=")
 	if !named {
 		path, key = text, filepath.Base(text)
 	}
 	if path == "" || key == "" || path == "-" && !named {
-		return clierr.Usage("", "--from-file %q: want PATH, or KEY=PATH", text)
+		return clierr.Usage("", "--from-file %q: expected PATH or KEY=PATH", text)
 	}
 	if info, err := os.Stat(path); path == "-" || err != nil || !info.IsDir() {
-		value, err := g.read(path)
+		value, err := b.read(path)
 		if err != nil {
 			return err
 		}
-		return g.add("--from-file "+path, key, value)
+		return b.add("--from-file "+path, key, value)
 	}
 	if named {
-		return clierr.Usage("leave out the key", "--from-file %q: the files of a folder go by their own names", text)
+		return clierr.Usage("omit the key", "--from-file %q: a directory cannot have a key; its file names are the keys", text)
 	}
 	entries, err := os.ReadDir(path)
 	if err != nil {
@@ -126,22 +126,22 @@ func (g *gathering) file(text string) error {
 		if !e.Type().IsRegular() {
 			continue
 		}
-		at := filepath.Join(path, e.Name())
-		value, err := g.read(at)
+		name := filepath.Join(path, e.Name())
+		value, err := b.read(name)
 		if err != nil {
 			return err
 		}
-		if err := g.add("--from-file "+at, e.Name(), value); err != nil {
+		if err := b.add("--from-file "+name, e.Name(), value); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// lines takes an env file: KEY=VALUE as it stands, KEY for the variable that is set
-// here, # for a comment.
-func (g *gathering) lines(path string) error {
-	text, err := g.read(path)
+// addEnvFile adds an env file. Each line is a literal KEY=VALUE, a KEY whose value comes from the
+// local environment, or a # comment.
+func (b *dataBuilder) addEnvFile(path string) error {
+	text, err := b.read(path)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (g *gathering) lines(path string) error {
 		return clierr.Usage("", "%s is larger than %d MiB", path, maxData>>20)
 	}
 	if !utf8.Valid(text) {
-		return clierr.Usage("take it with --from-file", "%s is no text", path)
+		return clierr.Usage("use --from-file instead", "%s is not a UTF-8 text file", path)
 	}
 	number := 0
 	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\uFEFF"))) {
@@ -158,14 +158,14 @@ func (g *gathering) lines(path string) error {
 		if len(line) == 0 || line[0] == '#' {
 			continue
 		}
-		key, value, given := strings.Cut(string(line), "=")
+		key, value, ok := strings.Cut(string(line), "=")
 		if !variableName().MatchString(key) {
-			return clierr.Usage("", "%s:%d: want KEY=VALUE, the key of letters, digits, -, _ and .", path, number)
+			return clierr.Usage("", "%s:%d: expected KEY=VALUE, with only letters, digits, '-', '_' and '.' in the key", path, number)
 		}
-		if !given {
+		if !ok {
 			value = os.Getenv(key)
 		}
-		if err := g.add(fmt.Sprintf("%s:%d", path, number), key, []byte(value)); err != nil {
+		if err := b.add(fmt.Sprintf("%s:%d", path, number), key, []byte(value)); err != nil {
 			return err
 		}
 	}
@@ -175,18 +175,18 @@ func (g *gathering) lines(path string) error {
 func createConfigMap(s *cmdutil.Session, c *cli.Context) error {
 	return create(s, c, "configmap", func() (dataObject, error) {
 		object := dataObject{Kind: "ConfigMap"}
-		g, err := gather(s, c)
+		b, err := collectData(s, c)
 		if err != nil {
 			return object, err
 		}
 		text := map[string]string{}
-		for key, value := range g.data {
+		for key, value := range b.data {
 			if utf8.Valid(value) {
 				text[key] = string(value)
-				delete(g.data, key)
+				delete(b.data, key)
 			}
 		}
-		if object.BinaryData = g.data; len(text) > 0 {
+		if object.BinaryData = b.data; len(text) > 0 {
 			object.Data = text
 		}
 		return object, nil
@@ -195,20 +195,20 @@ func createConfigMap(s *cmdutil.Session, c *cli.Context) error {
 
 func createGeneric(s *cmdutil.Session, c *cli.Context) error {
 	return create(s, c, "secret", func() (dataObject, error) {
-		g, err := gather(s, c)
+		b, err := collectData(s, c)
 		if err != nil {
 			return dataObject{}, err
 		}
 		for _, key := range c.StringSlice("random") {
-			if err := g.add("--random", key, []byte(rand.Text())); err != nil {
+			if err := b.add("--random", key, []byte(rand.Text())); err != nil {
 				return dataObject{}, err
 			}
 		}
-		return secretOf(c.String("type"), g.data), nil
+		return newSecret(c.String("type"), b.data), nil
 	})
 }
 
-func secretOf(kind string, data map[string][]byte) dataObject {
+func newSecret(kind string, data map[string][]byte) dataObject {
 	object := dataObject{Kind: "Secret", Type: kind}
 	if len(data) > 0 {
 		object.Data = data
@@ -219,24 +219,24 @@ func secretOf(kind string, data map[string][]byte) dataObject {
 func createRegistry(s *cmdutil.Session, c *cli.Context) error {
 	return create(s, c, "secret", func() (dataObject, error) {
 		const kind, key = "kubernetes.io/dockerconfigjson", ".dockerconfigjson"
-		g := &gathering{s: s, data: map[string][]byte{}}
+		b := &dataBuilder{s: s, data: map[string][]byte{}}
 		user, password := c.String("docker-username"), c.String("docker-password")
 		if file := c.String("from-file"); file != "" {
 			if user+password != "" {
-				return dataObject{}, clierr.Usage("", "--from-file has the user and password already")
+				return dataObject{}, clierr.Usage("", "--from-file cannot be used with --docker-username or --docker-password")
 			}
-			value, err := g.read(strings.TrimPrefix(file, key+"="))
+			value, err := b.read(strings.TrimPrefix(file, key+"="))
 			if err != nil {
 				return dataObject{}, err
 			}
-			err = g.add("--from-file", key, value)
-			return secretOf(kind, g.data), err
+			err = b.add("--from-file", key, value)
+			return newSecret(kind, b.data), err
 		}
 		if user == "" || password == "" {
 			return dataObject{}, clierr.MissingArg(c, "--docker-username and --docker-password, or --from-file")
 		}
 		if password == "-" {
-			value, err := g.read("-")
+			value, err := b.read("-")
 			if err != nil {
 				return dataObject{}, err
 			}
@@ -252,31 +252,31 @@ func createRegistry(s *cmdutil.Session, c *cli.Context) error {
 			c.String("docker-server"): {user, password, c.String("docker-email"), []byte(user + ":" + password)},
 		}})
 		if err != nil {
-			return dataObject{}, fmt.Errorf("encode the login: %w", err)
+			return dataObject{}, fmt.Errorf("encode credentials: %w", err)
 		}
-		err = g.add("--docker-password", key, value)
-		return secretOf(kind, g.data), err
+		err = b.add("--docker-password", key, value)
+		return newSecret(kind, b.data), err
 	})
 }
 
 func createTLS(s *cmdutil.Session, c *cli.Context) error {
 	return create(s, c, "secret", func() (dataObject, error) {
-		g := &gathering{s: s, data: map[string][]byte{}}
+		b := &dataBuilder{s: s, data: map[string][]byte{}}
 		if c.String("cert") == "" || c.String("key") == "" {
 			return dataObject{}, clierr.MissingArg(c, "--cert and --key")
 		}
 		for _, f := range [][2]string{{"cert", "tls.crt"}, {"key", "tls.key"}} {
-			value, err := g.read(c.String(f[0]))
+			value, err := b.read(c.String(f[0]))
 			if err != nil {
 				return dataObject{}, err
 			}
-			if err := g.add("--"+f[0], f[1], value); err != nil {
+			if err := b.add("--"+f[0], f[1], value); err != nil {
 				return dataObject{}, err
 			}
 		}
-		if _, err := tls.X509KeyPair(g.data["tls.crt"], g.data["tls.key"]); err != nil {
-			return dataObject{}, clierr.Usage("", "--cert and --key are no pair: %s", strings.TrimPrefix(err.Error(), "tls: "))
+		if _, err := tls.X509KeyPair(b.data["tls.crt"], b.data["tls.key"]); err != nil {
+			return dataObject{}, clierr.Usage("", "--cert and --key are not a valid key pair: %s", strings.TrimPrefix(err.Error(), "tls: "))
 		}
-		return secretOf("kubernetes.io/tls", g.data), nil
+		return newSecret("kubernetes.io/tls", b.data), nil
 	})
 }

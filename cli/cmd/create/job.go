@@ -21,20 +21,24 @@ import (
 func createJobCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "job", ArgsUsage: "NAME (--from cronjob/NAME | --image IMAGE [-- COMMAND])",
-		Usage: "run a CronJob now, or an image to its end",
+		Usage: "create a Job from an image or a CronJob",
 		UsageText: `skein create job backup-now --from cronjob/backup
 skein create job migrate --image shop/app:v2 -- bin/migrate --all
 skein logs -f job/backup-now`,
-		Description: "The schedule of a CronJob goes on as it was, and its history limits hold for the Job, too.\n\nWords after -- replace the image's entrypoint, and a Job that fails is tried again, up to six times. \"skein run NAME --once\" tries once, shows the output, and has its exit code.",
+		Description: "With --from, the CronJob's schedule is not affected, and its history limits also apply to " +
+			"the new Job.\n\n" +
+			"Arguments after -- replace the image's entrypoint. A failed Job is retried up to six " +
+			"times. \"skein run NAME --once\" makes a single attempt, shows the output and exits with " +
+			"the Job's exit code.",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "from", Usage: "`cronjob/NAME` whose template is run"},
-			&cli.StringFlag{Name: "image", Usage: "the `IMAGE` to run, in place of --from"},
+			&cli.StringFlag{Name: "from", Usage: "use the Job template of `cronjob/NAME`"},
+			&cli.StringFlag{Name: "image", Usage: "`IMAGE` to run, instead of --from"},
 		}, createAndWaitFlags()...),
 		Action: s.Action(createJob),
 	}
 }
 
-// createJob makes a Job from a CronJob, as kubectl does.
+// createJob creates a Job from an image or a CronJob, as kubectl does.
 func createJob(s *cmdutil.Session, c *cli.Context) error {
 	if _, err := nameToCreate(c); err != nil {
 		return err
@@ -43,7 +47,7 @@ func createJob(s *cmdutil.Session, c *cli.Context) error {
 	case image == "" && from == "":
 		return clierr.MissingArg(c, "--image IMAGE or --from cronjob/NAME")
 	case image != "" && from != "":
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--image and --from contradict each other")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--image and --from cannot be used together")
 	case image != "":
 		document, err := spec.NewJob(c, spec.Container{Name: c.Args().First(), Image: image, Command: s.Trailing}, nil, nil, nil)
 		if err != nil {
@@ -51,11 +55,11 @@ func createJob(s *cmdutil.Session, c *cli.Context) error {
 		}
 		return createOneJob(s, c, nil, document)
 	case len(s.Trailing) > 0:
-		return clierr.Usage("with --image it may have another", "--from takes the command of the CronJob")
+		return clierr.Usage("use --image to run a different command", "--from always runs the CronJob's own command")
 	}
-	kind, from, two := strings.Cut(c.String("from"), "/")
-	if !two || resource.LookupKind(kind).Name != "CronJob" || from == "" {
-		return clierr.Usage("", "--from %q: want cronjob/NAME", c.String("from"))
+	kind, from, ok := strings.Cut(c.String("from"), "/")
+	if !ok || resource.LookupKind(kind).Name != "CronJob" || from == "" {
+		return clierr.Usage("", "--from %q: expected cronjob/NAME", c.String("from"))
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -65,26 +69,27 @@ func createJob(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if others := unendedRuns(object); len(others) > 0 && output.Field(object, "spec", "concurrencyPolicy") == "Forbid" {
-		s.Warn([]string{fmt.Sprintf("job/%s of cronjob/%s has not ended, and the new Job runs beside it: concurrencyPolicy Forbid holds for scheduled runs alone", others[0], from)})
+	if others := activeRuns(object); len(others) > 0 && output.Field(object, "spec", "concurrencyPolicy") == "Forbid" {
+		s.Warn([]string{fmt.Sprintf("job/%s of cronjob/%s has not finished, and the new Job will run alongside it: "+
+			"concurrencyPolicy Forbid only applies to scheduled runs", others[0], from)})
 	}
-	document, err := json.Marshal(jobOfCronJob(object, from, c.Args().First(), c.String("namespace")))
+	document, err := json.Marshal(jobFromCronJob(object, from, c.Args().First(), c.String("namespace")))
 	if err != nil {
-		return fmt.Errorf("encode the job: %w", err)
+		return fmt.Errorf("encode Job: %w", err)
 	}
 	return createOneJob(s, c, cluster, document)
 }
 
-// unendedRuns names the Jobs of a CronJob that have not ended: its status has the scheduled ones, its
-// record those that were made by hand, too.
-func unendedRuns(cron map[string]any) (jobs []string) {
+// activeRuns returns the names of a CronJob's unfinished Jobs. The status lists only scheduled
+// Jobs; the record annotation also lists manual ones.
+func activeRuns(cron map[string]any) (jobs []string) {
 	active, _ := output.Field(cron, "status", "active").([]any)
 	for _, ref := range active {
 		jobs = append(jobs, fmt.Sprint(output.Field(ref, "name")))
 	}
 	var record struct{ Runs []struct{ Job, State string } }
 	text, _ := output.Field(cron, "metadata", "annotations", "skein.dev/cronjob-record").(string)
-	_ = json.Unmarshal([]byte(text), &record) // without one it has had no run
+	_ = json.Unmarshal([]byte(text), &record) // no record means no runs
 	for _, run := range record.Runs {
 		if run.Job != "" && run.State == "" {
 			jobs = append(jobs, run.Job)
@@ -93,7 +98,7 @@ func unendedRuns(cron map[string]any) (jobs []string) {
 	return jobs
 }
 
-// createOneJob creates a Job, or prints it. Without a cluster it connects first.
+// createOneJob creates a Job or prints its manifest. If cluster is nil, it connects first.
 func createOneJob(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, document []byte) error {
 	if format := c.String("output"); format != "" && format != "name" {
 		return manifest.Print(s, c, document, format)
@@ -109,20 +114,20 @@ func createOneJob(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, d
 	})
 }
 
-// jobOfCronJob is a Job made of a CronJob's template. The leader has it belong to that.
-func jobOfCronJob(cron map[string]any, from, name, namespace string) map[string]any {
+// jobFromCronJob builds a Job from a CronJob's template. The leader makes the CronJob its owner.
+func jobFromCronJob(cron map[string]any, from, name, namespace string) map[string]any {
 	const manual = "cronjob.kubernetes.io/instantiate"
-	marked := func(notes any) map[string]any {
+	withManual := func(annotations any) map[string]any {
 		out := map[string]any{}
-		if given, is := notes.(map[string]any); is {
-			maps.Copy(out, given)
+		if existing, ok := annotations.(map[string]any); ok {
+			maps.Copy(out, existing)
 		}
 		out[manual] = "manual"
 		return out
 	}
-	notes := marked(output.Field(cron, "spec", "jobTemplate", "metadata", "annotations"))
-	notes["skein.dev/cronjob"] = from
-	meta := map[string]any{"name": name, "annotations": notes}
+	annotations := withManual(output.Field(cron, "spec", "jobTemplate", "metadata", "annotations"))
+	annotations["skein.dev/cronjob"] = from
+	meta := map[string]any{"name": name, "annotations": annotations}
 	if labels := output.Field(cron, "spec", "jobTemplate", "metadata", "labels"); labels != nil {
 		meta["labels"] = labels
 	}
@@ -130,13 +135,13 @@ func jobOfCronJob(cron map[string]any, from, name, namespace string) map[string]
 		meta["namespace"] = namespace
 	}
 	spec := output.Field(cron, "spec", "jobTemplate", "spec")
-	if template, is := output.Field(cron, "spec", "jobTemplate", "spec", "template").(map[string]any); is {
-		inner, is := template["metadata"].(map[string]any)
-		if !is {
+	if template, ok := output.Field(cron, "spec", "jobTemplate", "spec", "template").(map[string]any); ok {
+		inner, ok := template["metadata"].(map[string]any)
+		if !ok {
 			inner = map[string]any{}
 			template["metadata"] = inner
 		}
-		inner["annotations"] = marked(inner["annotations"])
+		inner["annotations"] = withManual(inner["annotations"])
 	}
 	return map[string]any{"apiVersion": "batch/v1", "kind": "Job", "metadata": meta, "spec": spec}
 }

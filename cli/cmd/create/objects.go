@@ -21,15 +21,18 @@ import (
 func createDeploymentCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "deployment", Aliases: []string{"deploy"}, ArgsUsage: "NAME --image IMAGE… [-- COMMAND]",
-		Usage: "create a Deployment, as kubectl does",
+		Usage: "create a Deployment",
 		UsageText: `skein create deployment web --image nginx:1.27 --replicas 3 --port 80
-skein create deployment pair --image app:v1 --image proxy:v2       two containers, named after their images
-skein create deployment idle --image busybox -- sleep 3600`,
-		Description: "Words after -- replace the image's entrypoint. \"skein run\" also takes variables, volumes and limits.",
+skein create deployment idle --image busybox -- sleep 3600
+
+# Run two containers, named after their images
+skein create deployment pair --image app:v1 --image proxy:v2`,
+		Description: "Works like the kubectl command. Arguments after -- replace the image's entrypoint. Use " +
+			"\"skein run\" to also set environment variables, volumes and limits.",
 		Flags: append([]cli.Flag{
-			&cli.StringSliceFlag{Name: "image", Usage: "the `IMAGE` to run; may be repeated, for one container each"},
-			&cli.IntFlag{Name: "replicas", Aliases: []string{"r"}, Value: 1, Usage: "`N` Pods"},
-			&cli.IntFlag{Name: "port", Usage: "`PORT` that it listens on"},
+			&cli.StringSliceFlag{Name: "image", Usage: "`IMAGE` to run; repeat to add more containers"},
+			&cli.IntFlag{Name: "replicas", Aliases: []string{"r"}, Value: 1, Usage: "run `N` replicas"},
+			&cli.IntFlag{Name: "port", Usage: "`PORT` that the container listens on"},
 		}, createAndWaitFlags()...),
 		Action: s.Action(createDeployment),
 	}
@@ -45,27 +48,27 @@ func createDeployment(s *cmdutil.Session, c *cli.Context) error {
 	case len(images) == 0:
 		return clierr.MissingArg(c, "an --image")
 	case len(images) > 1 && len(s.Trailing) > 0:
-		return clierr.Usage("write a manifest: \"--dry-run -o yaml\" prints one to begin with", "with several images there is no telling whose the command is")
+		return clierr.Usage(`write a manifest; "--dry-run -o yaml" prints one to start from`, "a command cannot be used with more than one --image")
 	}
 	labels := map[string]string{"app": name}
-	made := spec.Deployment{
+	object := spec.Deployment{
 		APIVersion: "apps/v1", Kind: "Deployment", Metadata: spec.Meta{Name: name, Namespace: c.String("namespace"), Labels: labels},
 		Spec: spec.DeploymentSpec{Replicas: c.Int("replicas"), Selector: spec.Selector{MatchLabels: labels}, Template: spec.PodTemplate{Metadata: spec.Meta{Labels: labels}}},
 	}
 	for _, image := range images {
-		one := spec.Container{Name: containerNamed(image, made.Spec.Template.Spec.Containers), Image: image, Command: s.Trailing}
+		container := spec.Container{Name: containerName(image, object.Spec.Template.Spec.Containers), Image: image, Command: s.Trailing}
 		if number := c.Int("port"); number != 0 {
-			if one.Ports, err = spec.ParsePorts([]string{strconv.Itoa(number)}); err != nil {
+			if container.Ports, err = spec.ParsePorts([]string{strconv.Itoa(number)}); err != nil {
 				return err
 			}
 		}
-		made.Spec.Template.Spec.Containers = append(made.Spec.Template.Spec.Containers, one)
+		object.Spec.Template.Spec.Containers = append(object.Spec.Template.Spec.Containers, container)
 	}
-	return createObject(s, c, "deployment", made)
+	return createObject(s, c, "deployment", object)
 }
 
-// containerNamed names a container after its image, as kubectl does and "set image" expects.
-func containerNamed(image string, others []spec.Container) string {
+// containerName derives a container name from its image, as kubectl does and "set image" expects.
+func containerName(image string, others []spec.Container) string {
 	name := image[strings.LastIndexByte(image, '/')+1:]
 	name, _, _ = strings.Cut(name, "@")
 	name, _, _ = strings.Cut(name, ":")
@@ -82,14 +85,16 @@ func containerNamed(image string, others []spec.Container) string {
 func createCronJobCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "cronjob", Aliases: []string{"cj"}, ArgsUsage: "NAME --image IMAGE --schedule SCHEDULE [-- COMMAND]",
-		Usage: "create a CronJob, as kubectl does",
-		UsageText: `skein create cronjob backup --image app:v2 --schedule "0 3 * * *" -- bin/backup
+		Usage: "create a CronJob",
+		UsageText: `skein create cronjob backup --image app:v2 --schedule "0 3 * * *" -- backup
 skein create job backup-now --from cronjob/backup`,
-		Description: "Words after -- replace the image's entrypoint. Runs may overlap, and the time zone is UTC: \"skein run NAME --every SCHEDULE\" lets none begin before the last one has ended, and takes a time zone.",
+		Description: "Works like the kubectl command. Arguments after -- replace the image's entrypoint. Runs " +
+			"may overlap, and the time zone is UTC. Use \"skein run NAME --every SCHEDULE\" to prevent " +
+			"overlapping runs or to set a time zone.",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "image", Usage: "the `IMAGE` to run"},
-			&cli.StringFlag{Name: "schedule", Usage: "`SCHEDULE` such as \"0 3 * * *\" or @hourly"},
-			&cli.StringFlag{Name: "restart", Value: "OnFailure", Usage: "`POLICY` OnFailure or Never"},
+			&cli.StringFlag{Name: "image", Usage: "`IMAGE` to run"},
+			&cli.StringFlag{Name: "schedule", Usage: "cron `SCHEDULE`, such as \"0 3 * * *\" or @hourly"},
+			&cli.StringFlag{Name: "restart", Value: "OnFailure", Usage: "restart `POLICY`: OnFailure or Never"},
 		}, createAndWaitFlags()...),
 		Action: s.Action(createCronJob),
 	}
@@ -105,23 +110,23 @@ func createCronJob(s *cmdutil.Session, c *cli.Context) error {
 	case c.String("schedule") == "":
 		return clierr.MissingArg(c, "a --schedule")
 	}
-	made := spec.CronJob{APIVersion: "batch/v1", Kind: "CronJob", Metadata: spec.Meta{Name: name, Namespace: c.String("namespace")}}
-	made.Spec = spec.CronJobSpec{Schedule: c.String("schedule"), ConcurrencyPolicy: "Allow"}
-	made.Spec.JobTemplate.Spec.Template.Spec = spec.OneOffPodSpec{
+	object := spec.CronJob{APIVersion: "batch/v1", Kind: "CronJob", Metadata: spec.Meta{Name: name, Namespace: c.String("namespace")}}
+	object.Spec = spec.CronJobSpec{Schedule: c.String("schedule"), ConcurrencyPolicy: "Allow"}
+	object.Spec.JobTemplate.Spec.Template.Spec = spec.OneOffPodSpec{
 		RestartPolicy: c.String("restart"), Containers: []spec.InteractiveContainer{{Container: spec.Container{Name: name, Image: c.String("image"), Command: s.Trailing}}},
 	}
-	return createObject(s, c, "cronjob", made)
+	return createObject(s, c, "cronjob", object)
 }
 
 func createQuotaCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "quota", Aliases: []string{"resourcequota"}, ArgsUsage: "NAME --hard WHAT=AMOUNT,…",
-		Usage: "create a ResourceQuota: what a namespace may use in all",
+		Name: "quota", Aliases: []string{"resourcequota"}, ArgsUsage: "NAME --hard RESOURCE=AMOUNT,…",
+		Usage: "create a ResourceQuota to limit a namespace's total usage",
 		UsageText: `skein create quota small --hard cpu=4,memory=8Gi,pods=20 -n team-a
 skein create quota idle --hard pods=5 --scopes BestEffort`,
 		Flags: append([]cli.Flag{
-			&cli.StringSliceFlag{Name: "hard", Usage: "`WHAT=AMOUNT,…` at most"},
-			&cli.StringSliceFlag{Name: "scopes", Usage: "`SCOPE,…` for the Pods of these alone"},
+			&cli.StringSliceFlag{Name: "hard", Usage: "hard limits, as `RESOURCE=AMOUNT,…`"},
+			&cli.StringSliceFlag{Name: "scopes", Usage: "count only Pods that match `SCOPE,…`"},
 		}, createFlags()...),
 		Action: func(c *cli.Context) error {
 			name, err := nameToCreate(c)
@@ -146,47 +151,47 @@ skein create quota idle --hard pods=5 --scopes BestEffort`,
 func createPriorityClassCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "priorityclass", Aliases: []string{"pc"}, ArgsUsage: "NAME --value NUMBER",
-		Usage:     "create a PriorityClass: which Pods give way to others",
-		UsageText: `skein create priorityclass important --value 1000 --description "what customers see"`,
+		Usage:     "create a PriorityClass to rank Pods",
+		UsageText: `skein create priorityclass high --value 1000 --description "customer-facing"`,
 		Flags: append([]cli.Flag{
-			&cli.IntFlag{Name: "value", Usage: "`NUMBER`: higher ones come first"},
-			&cli.BoolFlag{Name: "global-default", Usage: "for Pods that name no class"},
-			&cli.StringFlag{Name: "description", Usage: "`TEXT` about when to use it"},
-			&cli.StringFlag{Name: "preemption-policy", Value: "PreemptLowerPriority", Usage: "`POLICY` PreemptLowerPriority, or Never to wait for room"},
+			&cli.IntFlag{Name: "value", Usage: "priority `NUMBER`; higher values take precedence"},
+			&cli.BoolFlag{Name: "global-default", Usage: "use this class for Pods that do not specify one"},
+			&cli.StringFlag{Name: "description", Usage: "`TEXT` that describes when to use this class"},
+			&cli.StringFlag{Name: "preemption-policy", Value: "PreemptLowerPriority", Usage: "preemption `POLICY`: PreemptLowerPriority, or Never to wait for free capacity"},
 		}, createFlags()...),
 		Action: func(c *cli.Context) error {
 			name, err := nameToCreate(c)
 			if err != nil {
 				return err
 			}
-			made := map[string]any{
+			object := map[string]any{
 				"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": spec.Meta{Name: name},
 				"value": c.Int("value"), "globalDefault": c.Bool("global-default"), "preemptionPolicy": c.String("preemption-policy"),
 			}
 			if text := c.String("description"); text != "" {
-				made["description"] = text
+				object["description"] = text
 			}
-			return createObject(s, c, "priorityclass", made)
+			return createObject(s, c, "priorityclass", object)
 		},
 	}
 }
 
-// nameToCreate is the one argument of verbs that create an object.
+// nameToCreate returns the single name argument of a create command.
 func nameToCreate(c *cli.Context) (string, error) {
 	switch {
 	case !c.Args().Present():
 		return "", clierr.MissingArg(c, "a name")
 	case c.NArg() > 1:
-		return "", clierr.Usage("usage: "+clierr.UsageLine(c.Command), "%s takes one name, and %d were given", c.Command.HelpName, c.NArg())
+		return "", clierr.Usage("usage: "+clierr.UsageLine(c.Command), "%s takes one name, got %d", c.Command.HelpName, c.NArg())
 	}
 	return c.Args().First(), nil
 }
 
-// createObject makes an object that does not exist yet, or prints it.
+// createObject creates a new object or prints its manifest.
 func createObject(s *cmdutil.Session, c *cli.Context, kind string, object any) error {
 	document, err := json.Marshal(object)
 	if err != nil {
-		return fmt.Errorf("encode the %s: %w", kind, err)
+		return fmt.Errorf("encode %s: %w", kind, err)
 	}
 	if format := c.String("output"); format != "" && format != "name" {
 		return manifest.Print(s, c, document, format)
@@ -198,11 +203,11 @@ func createObject(s *cmdutil.Session, c *cli.Context, kind string, object any) e
 	err = manifest.Apply(s, c, cluster, &manifest.Manifest{Data: document}, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "create " + kind, Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
-	var answer *connect.Error
-	if errors.As(err, &answer) && answer.Code() == connect.CodeAlreadyExists {
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists {
 		f := clierr.From(err)
 		if f.Hint = ""; kind != "namespace" {
-			f.Hint = "to change it, " + s.HintUpdate()
+			f.Hint = "to update it, " + s.HintUpdate()
 		}
 		return f
 	}

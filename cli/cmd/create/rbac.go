@@ -14,7 +14,7 @@ import (
 func createServiceAccountCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "serviceaccount", Aliases: []string{"sa"}, ArgsUsage: "NAME",
-		Usage:     "create a ServiceAccount, which Pods and bindings name",
+		Usage:     "create a ServiceAccount",
 		UsageText: "skein create serviceaccount robot",
 		Flags:     createFlags(),
 		Action: func(c *cli.Context) error {
@@ -29,7 +29,7 @@ func createServiceAccountCommand(s *cmdutil.Session) *cli.Command {
 	}
 }
 
-// accessMeta names an object, which is in a namespace unless its kind is in none.
+// accessMeta returns the metadata for an object, with a namespace unless kind is cluster-scoped.
 func accessMeta(c *cli.Context, name, kind string) spec.Meta {
 	if resource.LookupKind(kind).ClusterScoped {
 		return spec.Meta{Name: name}
@@ -37,15 +37,15 @@ func accessMeta(c *cli.Context, name, kind string) spec.Meta {
 	return spec.Meta{Name: name, Namespace: c.String("namespace")}
 }
 
-func createRoleCommand(s *cmdutil.Session, verb, kind string) *cli.Command {
+func createRoleCommand(s *cmdutil.Session, command, kind string) *cli.Command {
 	return &cli.Command{
-		Name: verb, ArgsUsage: "NAME --verb VERB,… --resource KIND,…",
-		Usage:     "create a " + kind + ": what those who are bound to it may do",
-		UsageText: "skein create " + verb + " reader --verb get,list,watch --resource pods,deployments",
+		Name: command, ArgsUsage: "NAME --verb VERB,… --resource KIND,…",
+		Usage:     "create a " + kind + " with a set of permissions",
+		UsageText: "skein create " + command + " reader --verb get,list --resource pods,deployments",
 		Flags: append([]cli.Flag{
-			&cli.StringSliceFlag{Name: "verb", Usage: "`VERB,…` such as get, list, watch, create, update, patch, delete"},
-			&cli.StringSliceFlag{Name: "resource", Usage: "`KIND,…` by their plural; of a group that is not known here as KIND.GROUP"},
-			&cli.StringSliceFlag{Name: "resource-name", Usage: "`NAME,…` of the objects, if not all"},
+			&cli.StringSliceFlag{Name: "verb", Usage: "allowed verbs, as `VERB,…`: get, list, watch, create, update, patch, delete"},
+			&cli.StringSliceFlag{Name: "resource", Usage: "resources in plural form, as `KIND,…`; use KIND.GROUP for other API groups"},
+			&cli.StringSliceFlag{Name: "resource-name", Usage: "limit the rule to the objects `NAME,…`"},
 		}, createFlags()...),
 		Action: func(c *cli.Context) error {
 			name, err := nameToCreate(c)
@@ -56,7 +56,7 @@ func createRoleCommand(s *cmdutil.Session, verb, kind string) *cli.Command {
 			if len(verbs) == 0 || len(resources) == 0 {
 				return clierr.MissingArg(c, "a --verb and a --resource")
 			}
-			return createObject(s, c, verb, map[string]any{
+			return createObject(s, c, command, map[string]any{
 				"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": accessMeta(c, name, kind),
 				"rules": rulesFor(verbs, resources, cmdutil.SplitList(c.StringSlice("resource-name"))),
 			})
@@ -64,7 +64,7 @@ func createRoleCommand(s *cmdutil.Session, verb, kind string) *cli.Command {
 	}
 }
 
-// apiGroups are those of kinds that are not in the first group, by their plural.
+// apiGroups maps plural resource names to their API group, for resources outside the core group.
 var apiGroups = map[string]string{
 	"deployments": "apps", "statefulsets": "apps", "daemonsets": "apps", "replicasets": "apps",
 	"jobs": "batch", "cronjobs": "batch", "horizontalpodautoscalers": "autoscaling", "poddisruptionbudgets": "policy",
@@ -74,30 +74,30 @@ var apiGroups = map[string]string{
 	"storageclasses": "storage.k8s.io", "priorityclasses": "scheduling.k8s.io",
 }
 
-// rulesFor makes one rule for each API group, in the order in which the resources are named.
+// rulesFor returns one rule per API group, in the order in which the resources were given.
 func rulesFor(verbs, resources, names []string) []map[string]any {
 	var groups []string
-	of := map[string][]string{}
+	byGroup := map[string][]string{}
 	for _, text := range resources {
-		plain, sub, _ := strings.Cut(text, "/") // pods/log
-		plain, group, given := strings.Cut(plain, ".")
-		if words := resource.LookupKind(plain).Names; len(words) > 1 {
-			plain = words[1]
+		plural, sub, _ := strings.Cut(text, "/") // pods/log
+		plural, group, hasGroup := strings.Cut(plural, ".")
+		if words := resource.LookupKind(plural).Names; len(words) > 1 {
+			plural = words[1]
 		}
-		if !given {
-			group = apiGroups[plain]
+		if !hasGroup {
+			group = apiGroups[plural]
 		}
 		if sub != "" {
-			plain += "/" + sub
+			plural += "/" + sub
 		}
-		if _, known := of[group]; !known {
+		if _, known := byGroup[group]; !known {
 			groups = append(groups, group)
 		}
-		of[group] = append(of[group], plain)
+		byGroup[group] = append(byGroup[group], plural)
 	}
 	var rules []map[string]any
 	for _, group := range groups {
-		rule := map[string]any{"verbs": verbs, "apiGroups": []string{group}, "resources": of[group]}
+		rule := map[string]any{"verbs": verbs, "apiGroups": []string{group}, "resources": byGroup[group]}
 		if len(names) > 0 {
 			rule["resourceNames"] = names
 		}
@@ -106,7 +106,7 @@ func rulesFor(verbs, resources, names []string) []map[string]any {
 	return rules
 }
 
-func createBindingCommand(s *cmdutil.Session, verb, kind string) *cli.Command {
+func createBindingCommand(s *cmdutil.Session, command, kind string) *cli.Command {
 	role := "--clusterrole NAME"
 	flags := []cli.Flag{&cli.StringFlag{Name: "clusterrole", Usage: "`NAME` of the ClusterRole"}}
 	if kind == "RoleBinding" {
@@ -114,19 +114,19 @@ func createBindingCommand(s *cmdutil.Session, verb, kind string) *cli.Command {
 		flags = append(flags, &cli.StringFlag{Name: "role", Usage: "`NAME` of the Role"})
 	}
 	return &cli.Command{
-		Name: verb, ArgsUsage: "NAME " + role + " --serviceaccount NAMESPACE:NAME",
-		Usage:     "create a " + kind + ", which gives a role to ServiceAccounts, users or groups",
-		UsageText: "skein create " + verb + " robot-reads --clusterrole reader --serviceaccount default:robot",
+		Name: command, ArgsUsage: "NAME " + role + " --serviceaccount NAMESPACE:NAME",
+		Usage:     "create a " + kind + " to grant a role",
+		UsageText: "skein create " + command + " ci --clusterrole view --serviceaccount dev:ci",
 		Flags: append(append(flags,
-			&cli.StringSliceFlag{Name: "serviceaccount", Usage: "`NAMESPACE:NAME` of a ServiceAccount; may be repeated"},
-			&cli.StringSliceFlag{Name: "user", Usage: "`NAME` of a user; may be repeated"},
-			&cli.StringSliceFlag{Name: "group", Usage: "`NAME` of a group; may be repeated"},
+			&cli.StringSliceFlag{Name: "serviceaccount", Usage: "bind the ServiceAccount `NAMESPACE:NAME`; may be repeated"},
+			&cli.StringSliceFlag{Name: "user", Usage: "bind the user `NAME`; may be repeated"},
+			&cli.StringSliceFlag{Name: "group", Usage: "bind the group `NAME`; may be repeated"},
 		), createFlags()...),
-		Action: func(c *cli.Context) error { return createBinding(s, c, verb, kind) },
+		Action: func(c *cli.Context) error { return createBinding(s, c, command, kind) },
 	}
 }
 
-func createBinding(s *cmdutil.Session, c *cli.Context, verb, kind string) error {
+func createBinding(s *cmdutil.Session, c *cli.Context, command, kind string) error {
 	name, err := nameToCreate(c)
 	if err != nil {
 		return err
@@ -137,24 +137,24 @@ func createBinding(s *cmdutil.Session, c *cli.Context, verb, kind string) error 
 	}
 	var subjects []map[string]any
 	for _, text := range cmdutil.SplitList(c.StringSlice("serviceaccount")) {
-		namespace, account, two := strings.Cut(text, ":")
-		if !two || namespace == "" || account == "" {
-			return clierr.Usage("", "--serviceaccount %q: want NAMESPACE:NAME", text)
+		namespace, account, ok := strings.Cut(text, ":")
+		if !ok || namespace == "" || account == "" {
+			return clierr.Usage("", "--serviceaccount %q: expected NAMESPACE:NAME", text)
 		}
 		subjects = append(subjects, map[string]any{"kind": "ServiceAccount", "namespace": namespace, "name": account})
 	}
-	for _, who := range []struct{ flag, kind string }{{"user", "User"}, {"group", "Group"}} {
-		for _, one := range c.StringSlice(who.flag) {
-			subjects = append(subjects, map[string]any{"apiGroup": "rbac.authorization.k8s.io", "kind": who.kind, "name": one})
+	for _, subject := range []struct{ flag, kind string }{{"user", "User"}, {"group", "Group"}} {
+		for _, subjectName := range c.StringSlice(subject.flag) {
+			subjects = append(subjects, map[string]any{"apiGroup": "rbac.authorization.k8s.io", "kind": subject.kind, "name": subjectName})
 		}
 	}
 	switch {
 	case role["name"] == "" || c.String("role") != "" && c.String("clusterrole") != "":
-		return clierr.MissingArg(c, "one role")
+		return clierr.MissingArg(c, "exactly one role")
 	case len(subjects) == 0:
 		return clierr.MissingArg(c, "a --serviceaccount, --user or --group")
 	}
-	return createObject(s, c, verb, map[string]any{
+	return createObject(s, c, command, map[string]any{
 		"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": accessMeta(c, name, kind), "roleRef": role, "subjects": subjects,
 	})
 }

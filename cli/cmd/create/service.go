@@ -12,25 +12,26 @@ import (
 )
 
 func createServiceCommand(s *cmdutil.Session) *cli.Command {
-	one := func(verb, kind, usage string) *cli.Command {
+	subcommand := func(name, kind, usage string) *cli.Command {
 		return &cli.Command{
-			Name: verb, ArgsUsage: "NAME --tcp PORT[:TARGET]",
+			Name: name, ArgsUsage: "NAME --tcp PORT[:TARGET]",
 			Usage:     usage,
-			UsageText: "skein create service " + verb + " web --tcp 80:8080",
-			Description: "It leads to Pods labelled app=NAME, as \"skein run NAME\" and \"skein create deployment NAME\" make them. " +
-				"\"skein expose deploy/NAME\" takes the labels and the port of what there is, and waits.",
+			UsageText: "skein create service " + name + " web --tcp 80:8080",
+			Description: "The Service selects Pods labeled app=NAME, such as those created by \"skein run NAME\" and " +
+				"\"skein create deployment NAME\". Use \"skein expose deploy/NAME\" instead to take the labels " +
+				"and port from an existing workload and wait for an endpoint.",
 			Flags: append([]cli.Flag{
-				&cli.StringSliceFlag{Name: "tcp", Usage: "`PORT[:TARGET]` of the Service, and of the Pods; may be repeated"},
+				&cli.StringSliceFlag{Name: "tcp", Usage: "Service port and Pod port, as `PORT[:TARGET]`; may be repeated"},
 			}, createFlags()...),
 			Action: func(c *cli.Context) error { return createService(s, c, kind) },
 		}
 	}
 	return &cli.Command{
-		Name: "service", Aliases: []string{"svc"}, Usage: "create a Service, as kubectl does",
+		Name: "service", Aliases: []string{"svc"}, Usage: "create a Service",
 		Subcommands: []*cli.Command{
-			one("clusterip", "ClusterIP", "create a Service for the cluster itself"),
-			one("nodeport", "NodePort", "create a Service with a port of every node"),
-			one("loadbalancer", "LoadBalancer", "create a Service that is reached from outside at its own port"),
+			subcommand("clusterip", "ClusterIP", "create a Service that is internal to the cluster"),
+			subcommand("nodeport", "NodePort", "create a Service with a port on every node"),
+			subcommand("loadbalancer", "LoadBalancer", "create a Service that is published on its own port"),
 		},
 	}
 }
@@ -42,16 +43,16 @@ func createService(s *cmdutil.Session, c *cli.Context, kind string) error {
 	}
 	var ports []map[string]any
 	for _, text := range cmdutil.SplitList(c.StringSlice("tcp")) {
-		outside, inside, two := strings.Cut(text, ":")
-		if !two {
-			inside = outside
+		portText, targetText, ok := strings.Cut(text, ":")
+		if !ok {
+			targetText = portText
 		}
-		port, err := strconv.ParseUint(outside, 10, 16)
-		if err != nil || port == 0 || inside == "" {
-			return clierr.Usage("", "--tcp %q: want PORT or PORT:TARGET", text)
+		port, err := strconv.ParseUint(portText, 10, 16)
+		if err != nil || port == 0 || targetText == "" {
+			return clierr.Usage("", "--tcp %q: expected PORT or PORT:TARGET", text)
 		}
-		var target any = inside // the name of a container's port
-		if number, err := strconv.ParseUint(inside, 10, 16); err == nil {
+		var target any = targetText // a named container port
+		if number, err := strconv.ParseUint(targetText, 10, 16); err == nil {
 			target = number
 		}
 		ports = append(ports, map[string]any{"name": strings.ReplaceAll(text, ":", "-"), "port": port, "protocol": "TCP", "targetPort": target})
@@ -68,13 +69,13 @@ func createService(s *cmdutil.Session, c *cli.Context, kind string) error {
 func createBudgetCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "poddisruptionbudget", Aliases: []string{"pdb"}, ArgsUsage: "NAME --selector SELECTOR (--min-available N | --max-unavailable N)",
-		Usage: "create a PodDisruptionBudget: how many Pods a drain may take at once",
+		Usage: "create a PodDisruptionBudget to limit evictions",
 		UsageText: `skein create pdb web --selector app=web --min-available 2
 skein create pdb web --selector app=web --max-unavailable 25%`,
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "selector", Usage: "`KEY=VALUE,…` of the Pods"},
-			&cli.StringFlag{Name: "min-available", Usage: "`N` Pods, or a share as 50%, that stay"},
-			&cli.StringFlag{Name: "max-unavailable", Usage: "`N` Pods, or a share as 50%, that may be gone"},
+			&cli.StringFlag{Name: "selector", Usage: "labels of the Pods, as `KEY=VALUE,…`"},
+			&cli.StringFlag{Name: "min-available", Usage: "keep at least `N` Pods available; a number or a percentage"},
+			&cli.StringFlag{Name: "max-unavailable", Usage: "allow at most `N` unavailable Pods; a number or a percentage"},
 		}, createFlags()...),
 		Action: s.Action(createBudget),
 	}
@@ -89,12 +90,12 @@ func createBudget(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	least, most := c.String("min-available"), c.String("max-unavailable")
-	if len(labels) == 0 || (least == "") == (most == "") {
+	minAvailable, maxUnavailable := c.String("min-available"), c.String("max-unavailable")
+	if len(labels) == 0 || (minAvailable == "") == (maxUnavailable == "") {
 		return clierr.MissingArg(c, "a --selector, and either --min-available or --max-unavailable")
 	}
 	objSpec := map[string]any{"selector": map[string]any{"matchLabels": labels}}
-	for field, text := range map[string]string{"minAvailable": least, "maxUnavailable": most} {
+	for field, text := range map[string]string{"minAvailable": minAvailable, "maxUnavailable": maxUnavailable} {
 		if number, err := strconv.Atoi(text); err == nil {
 			objSpec[field] = number
 		} else if text != "" {
