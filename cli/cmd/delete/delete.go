@@ -21,23 +21,23 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "delete",
 		Category:  cmdutil.GroupChange,
-		Usage:     "delete objects, and wait until they are gone",
+		Usage:     "delete objects and wait for the deletion",
 		ArgsUsage: "KIND[,KIND…] NAME… | KIND/NAME… | KIND[,KIND…] -l SELECTOR | KIND[,KIND…] --all | -f FILE",
-		UsageText: `skein delete deploy web               and its Pods
-skein delete pod/web-1 pod/web-2      several, of any kind
-skein delete deploy,svc -l app=web    all that a selector finds
-skein delete pods --all               all of the namespace
-skein delete pod web-1 --now          it has a second to end; --force: none
-skein delete -f web.yaml              what a manifest names`,
+		UsageText: `skein delete deploy web             a Deployment and its Pods
+skein delete pod/web-1 pod/web-2    several objects of any kind
+skein delete deploy,svc -l app=web  all objects that match a selector
+skein delete pods --all             all Pods in the namespace
+skein delete pod web-1 --now        with a grace period of one second
+skein delete -f web.yaml            the objects in a manifest`,
 		Flags: slices.Concat(cmdutil.TargetFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "field-selector", Usage: "those whose fields match `SELECTOR`: status.phase=Failed"},
+			&cli.StringFlag{Name: "field-selector", Usage: "filter by field `SELECTOR`, such as status.phase=Failed"},
 		}, cmdutil.AllFlags(), []cli.Flag{
-			&cli.BoolFlag{Name: "now", Usage: "Pods have one second to end by themselves"},
-			&cli.BoolFlag{Name: "force", Usage: "Pods have no time to end, and are forgotten at once, also where their node does not answer"},
-			&cli.BoolFlag{Name: "wait", Value: true, Usage: "wait until they are gone; =false: as --no-wait"},
-			&cli.Int64Flag{Name: "grace-period", Value: -1, Usage: "`SECONDS` for Pods to end by themselves; -1: what each asks for"},
-			&cli.BoolFlag{Name: "ignore-not-found", Usage: "objects that are gone already are no failure"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` name: print the names of what was deleted, alone"},
+			&cli.BoolFlag{Name: "now", Usage: "give Pods one second to shut down"},
+			&cli.BoolFlag{Name: "force", Usage: "kill and remove Pods immediately, even if their node is unreachable"},
+			&cli.BoolFlag{Name: "wait", Value: true, Usage: "wait for the deletion; --wait=false is the same as --no-wait"},
+			&cli.Int64Flag{Name: "grace-period", Value: -1, Usage: "`SECONDS` to let Pods shut down; -1 uses each Pod's own setting"},
+			&cli.BoolFlag{Name: "ignore-not-found", Usage: "do not fail if an object does not exist"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, to print only the names of deleted objects"},
 		}, cmdutil.WaitFlags()),
 		Action: s.Action(deleteObjects),
 	}
@@ -49,14 +49,14 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if format := c.String("output"); format != "" && format != "name" {
-		return clierr.Usage("", "there is no output format %q here: want name", format)
+		return clierr.Usage("", "unsupported output format %q: use name", format)
 	}
 	m, err := target.ReadManifests(s, c)
 	if err != nil {
 		return err
 	}
 	if m == nil && !c.Args().Present() {
-		return clierr.MissingArg(c, "something to delete")
+		return clierr.MissingArg(c, "objects to delete")
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -71,7 +71,7 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 		Namespace: cluster.Namespace, LabelSelector: c.String("selector"), GraceSeconds: grace, IgnoreNotFound: c.Bool("ignore-not-found"),
 	}
 	if target.SelectedByFlags(c) && !c.IsSet("ignore-not-found") {
-		request.IgnoreNotFound = true // nobody named what has gone since it was found, maybe with another
+		request.IgnoreNotFound = true // a selected object may already be deleted, for example with its owner
 	}
 	if request.Objects, err = toDelete(s, c, cluster, m); err != nil {
 		return err
@@ -85,7 +85,7 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 		return nil
 	}
 	if request.GetObjects() != nil && request.GetObjects()[0].GetName() != "" {
-		request.LabelSelector = "" // it has been heeded
+		request.LabelSelector = "" // already resolved to names
 	}
 	request.KeepGoing = len(request.GetObjects()) != 1 || request.GetObjects()[0].GetName() == ""
 	response, err := cluster.Delete(c.Context, request)
@@ -106,13 +106,13 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 	return clierr.Join(append(manifest.DeleteError(response, m), wait.All(c.Context, response.GetDeleted(), true)))
 }
 
-// gracePeriod is how long Pods have to end, in seconds; -1: what each asks for.
+// gracePeriod returns the grace period for Pods in seconds, or -1 to use each Pod's own.
 func gracePeriod(c *cli.Context) (int64, error) {
 	grace := c.Int64("grace-period")
 	set := c.IsSet("grace-period") && grace >= 0
 	switch {
 	case c.Bool("now") && (set || c.Bool("force")), c.Bool("force") && set && grace > 0:
-		return 0, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--now, --force and --grace-period contradict each other")
+		return 0, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--now, --force and --grace-period cannot be used together")
 	case c.Bool("now"):
 		return 1, nil
 	case c.Bool("force"):
@@ -121,38 +121,39 @@ func gracePeriod(c *cli.Context) (int64, error) {
 	return grace, nil
 }
 
-// toDelete is what the arguments mean. A selector of labels in one namespace is
-// left to the server.
+// toDelete resolves the arguments to object references. A label selector within one namespace is
+// left for the server to resolve.
 func toDelete(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest *manifest.Manifest) ([]*skeinv1.ObjectRef, error) {
 	refs, err := resource.ParseRefs(c.Args().Slice(), cluster.Namespace)
 	if err != nil {
 		return nil, err
 	}
-	several := target.SelectedByFlags(c)
+	selected := target.SelectedByFlags(c)
 	switch {
 	case manifest != nil && len(refs) > 0:
 		return nil, clierr.UnexpectedArg(c, c.Args().First())
-	case manifest != nil && several, len(refs) > 0 && refs[0].GetName() != "" && (several || c.Bool("all-namespaces")):
-		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector, or --all, goes with a kind alone")
-	case manifest == nil && refs[0].GetName() == "" && !several && len(resource.LookupKind(refs[0].GetKind()).Names) == 1:
+	case manifest != nil && selected, len(refs) > 0 && refs[0].GetName() != "" && (selected || c.Bool("all-namespaces")):
+		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector or --all can only be used with a kind, not with names or -f")
+	case manifest == nil && refs[0].GetName() == "" && !selected && len(resource.LookupKind(refs[0].GetKind()).Names) == 1:
 		return nil, resource.MissingNameError(cluster, c, refs[0].GetKind())
-	case manifest == nil && refs[0].GetName() == "" && !several:
-		return nil, clierr.MissingArg(c, "a name or a selector, or --all")
+	case manifest == nil && refs[0].GetName() == "" && !selected:
+		return nil, clierr.MissingArg(c, "a name, a selector or --all")
 	case c.Bool("all") && c.String("selector") != "":
-		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--all and a selector contradict each other")
+		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--all and a selector cannot be used together")
 	case manifest != nil || refs[0].GetName() != "":
 		return refs, nil
 	}
-	refs = slices.DeleteFunc(refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetKind() == "revisions" && len(refs) > 1 }) // they go with their Deployments
+	refs = slices.DeleteFunc(refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetKind() == "revisions" && len(refs) > 1 }) // deleted with their Deployments
 	if c.String("field-selector") == "" && !c.Bool("all") && !c.Bool("all-namespaces") {
 		return refs, nil
 	}
-	slices.SortStableFunc(refs, func(a, b *skeinv1.ObjectRef) int { return makes(b) - makes(a) })
+	slices.SortStableFunc(refs, func(a, b *skeinv1.ObjectRef) int { return deletePriority(b) - deletePriority(a) })
 	return resource.Find(cluster, c, refs)
 }
 
-// makes is 1 of a kind that makes others anew, and so goes first.
-func makes(ref *skeinv1.ObjectRef) int {
+// deletePriority returns 1 for a kind that would recreate other objects and so must be deleted
+// first.
+func deletePriority(ref *skeinv1.ObjectRef) int {
 	if resource.LookupKind(ref.GetKind()).Name == "Deployment" {
 		return 1
 	}
