@@ -22,14 +22,15 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "describe",
 		Category:  cmdutil.GroupSee,
-		Usage:     "show all details of objects, with their events",
+		Usage:     "show the details and events of objects",
 		ArgsUsage: "KIND[,KIND…] [NAME…] | KIND/NAME… | KIND[,KIND…] -l SELECTOR | -f FILE",
 		UsageText: `skein describe pod web-1
 skein describe deploy/web node/n1
-skein describe pods -l app=web        all that a selector finds; without one all of the namespace
-skein describe pod web                no Pod is called so: those whose names begin so`,
+skein describe pods             all Pods in the namespace
+skein describe pods -l app=web  all Pods that match a selector
+skein describe pod web          by name prefix, if no name matches exactly`,
 		Flags: append(cmdutil.TargetFlags(),
-			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "of all namespaces"},
+			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
 		),
 		Action: s.Action(runDescribe),
 	}
@@ -60,54 +61,54 @@ func runDescribe(s *cmdutil.Session, c *cli.Context) error {
 			return nil
 		}
 	} else if c.String("selector") != "" || c.Bool("all-namespaces") {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a name goes neither with -A nor with a selector")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a name cannot be used with -A or a selector")
 	}
 	var failures []error
 	for i, ref := range refs {
-		answers, err := describe(c.Context, cluster, ref)
+		responses, err := describe(c.Context, cluster, ref)
 		if err != nil {
 			failures = append(failures, err)
 			continue
 		}
-		for j, answer := range answers {
+		for j, resp := range responses {
 			if i+j > 0 {
 				fmt.Fprintln(s.Stdout)
 			}
-			s.PrintText(answer)
+			s.PrintText(resp)
 		}
 	}
 	return clierr.Join(failures)
 }
 
-// describe tells of the object of a name, or where there is none, of those whose
-// names begin so: people know their Deployment's name, not its Pods'.
-func describe(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef) ([]*skeinv1.TextResponse, error) {
-	answer, missing := t.Describe(ctx, &skeinv1.DescribeRequest{Object: ref})
-	if missing == nil {
-		return []*skeinv1.TextResponse{answer}, nil
+// describe describes the named object. If it does not exist, describe falls back to objects with
+// that name prefix, because users know their Deployment's name but not those of its Pods.
+func describe(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) ([]*skeinv1.TextResponse, error) {
+	resp, describeErr := cluster.Describe(ctx, &skeinv1.DescribeRequest{Object: ref})
+	if describeErr == nil {
+		return []*skeinv1.TextResponse{resp}, nil
 	}
-	var told *connect.Error
-	if !errors.As(missing, &told) || told.Code() != connect.CodeNotFound {
-		return nil, missing
+	var connectErr *connect.Error
+	if !errors.As(describeErr, &connectErr) || connectErr.Code() != connect.CodeNotFound {
+		return nil, describeErr
 	}
-	list, err := t.Get(ctx, &skeinv1.GetRequest{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Format: skeinv1.Format_FORMAT_NAME})
+	list, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Format: skeinv1.Format_FORMAT_NAME})
 	if err != nil {
-		return nil, missing
+		return nil, describeErr
 	}
-	var answers []*skeinv1.TextResponse
+	var responses []*skeinv1.TextResponse
 	for line := range strings.Lines(string(list.GetDocument())) {
 		name := resource.TrimKind(strings.TrimSpace(line))
 		if !strings.HasPrefix(name, ref.GetName()) {
 			continue
 		}
-		answer, err := t.Describe(ctx, &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: name}})
+		resp, err := cluster.Describe(ctx, &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: name}})
 		if err != nil {
 			return nil, err
 		}
-		answers = append(answers, answer)
+		responses = append(responses, resp)
 	}
-	if len(answers) == 0 {
-		return nil, missing
+	if len(responses) == 0 {
+		return nil, describeErr
 	}
-	return answers, nil
+	return responses, nil
 }

@@ -18,20 +18,22 @@ func NewExplainCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "explain",
 		Category:  cmdutil.GroupSee,
-		Usage:     "explain the state of an object, or the fields of a kind",
+		Usage:     "explain the state of an object or the fields of a kind",
 		ArgsUsage: "KIND/NAME… | KIND[.FIELD…]",
-		UsageText: `skein explain pod/web-1               why there, why it waits, restarts, was moved, was slow to start
-skein explain deploy/web              why it was rolled back, or does not get on
-skein explain svc/web                 why nobody answers there
-skein explain pvc/data                why it has no volume, or where its copies are
-skein explain node/n2                 why it is not ready, or takes no Pods
-skein explain deploy/web -o json      the same for a program
-skein explain pod.spec.containers     what its fields mean, and which of them are supported`,
-		Description: "Of Pods, workloads, Services, claims, autoscalers and nodes it explains the state. The newest finding comes first. The answer is based on records of the cluster and its nodes, so it is available hours later and after a change of leader. " +
-			"For a Pod that was lost with its node, the replacement is explained.",
+		UsageText: `skein explain pod/web-1            placement, delays, restarts and moves
+skein explain deploy/web           why a rollout stalled or was rolled back
+skein explain svc/web              why a Service does not respond
+skein explain pvc/data             why it is unbound, or where replicas are
+skein explain node/n2              why it is not ready or gets no Pods
+skein explain deploy/web -o json   machine-readable output
+skein explain pod.spec.containers  field documentation and support`,
+		Description: "Explains the state of Pods, workloads, Services, claims, autoscalers and nodes, with the " +
+			"newest finding first. Explanations are based on records kept by the cluster and its " +
+			"nodes, so they are still available hours later and after a leader change. If a Pod was " +
+			"lost with its node, its replacement is explained.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` json, of an object"},
-			&cli.BoolFlag{Name: "recursive", Usage: "of a kind: the names of all fields below"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT` for an object: json"},
+			&cli.BoolFlag{Name: "recursive", Usage: "for a kind, list the names of all nested fields"},
 		},
 		Action: s.Action(runExplain),
 	}
@@ -43,7 +45,7 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 	}
 	asJSON := c.String("output") == "json"
 	if c.String("output") != "" && !asJSON {
-		return clierr.Usage("", "there is no output format %q here: want json", c.String("output"))
+		return clierr.Usage("", "unsupported output format %q: use json", c.String("output"))
 	}
 	cluster, err := target.ConnectFor(s, c, c.Args().Slice())
 	if err != nil {
@@ -54,9 +56,9 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if kind, _, fields := strings.Cut(refs[0].GetKind(), "."); len(refs) == 1 && refs[0].GetName() == "" && (fields || len(resource.LookupKind(kind).Names) > 1) {
-		answer, err := cluster.ExplainFields(c.Context, &skeinv1.ExplainFieldsRequest{Path: c.Args().First(), Recursive: c.Bool("recursive")})
+		resp, err := cluster.ExplainFields(c.Context, &skeinv1.ExplainFieldsRequest{Path: c.Args().First(), Recursive: c.Bool("recursive")})
 		if err == nil {
-			s.PrintText(answer)
+			s.PrintText(resp)
 		}
 		return err
 	}
@@ -65,14 +67,14 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 		if ref.GetName() == "" {
 			return resource.MissingNameError(cluster, c, ref.GetKind())
 		}
-		answer, err := cluster.Explain(c.Context, &skeinv1.ExplainRequest{Object: ref, Json: asJSON})
+		resp, err := cluster.Explain(c.Context, &skeinv1.ExplainRequest{Object: ref, Json: asJSON})
 		if err != nil {
 			failures = append(failures, err)
 			continue
 		}
 		if asJSON {
-			s.WarnStale(answer.GetAgeMs(), answer.GetNote())
-			if _, err := s.Stdout.Write(textutil.EnsureNewline(answer.GetJson())); err != nil {
+			s.WarnStale(resp.GetAgeMs(), resp.GetNote())
+			if _, err := s.Stdout.Write(textutil.EnsureNewline(resp.GetJson())); err != nil {
 				return err
 			}
 			continue
@@ -80,8 +82,8 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 		if i > 0 {
 			fmt.Fprintln(s.Stdout)
 		}
-		answer.Text = s.WithNamespace(ref.GetNamespace(), answer.GetText())
-		s.PrintText(answer)
+		resp.Text = s.WithNamespace(ref.GetNamespace(), resp.GetText())
+		s.PrintText(resp)
 	}
 	return clierr.Join(failures)
 }

@@ -13,12 +13,14 @@ func NewStatusCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "status",
 		Category: cmdutil.GroupSee,
-		Usage:    "show the state of the cluster on one screen",
-		UsageText: `skein status                          nodes, leader, voters, what is not as wanted
-skein status -o json                  the same facts for a program`,
-		Description: "It includes the limits on failover that are active, since when, until when and why (in JSON: brakes). " +
-			"Without a leader, this and all other reads are answered from the copy of a voter, or of a node: a warning on standard error says how old it is and what it lacks (in JSON: ageMs and partial).",
-		Flags:  []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` json"}},
+		Usage:    "show a summary of the cluster's state",
+		UsageText: `skein status          nodes, leader, voters and problems
+skein status -o json  machine-readable output`,
+		Description: "The summary includes any active limits on failover, with their start, end and reason " +
+			"(\"brakes\" in JSON). If there is no leader, this and all other reads are served from the " +
+			"local state of a voter or another node. A warning on standard error then shows how old " +
+			"the data is and what is missing (\"ageMs\" and \"partial\" in JSON).",
+		Flags:  []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"}},
 		Action: s.Action(runStatus),
 	}
 }
@@ -32,15 +34,16 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.Status(c.Context, &skeinv1.StatusRequest{Json: asJSON})
+	resp, err := cluster.Status(c.Context, &skeinv1.StatusRequest{Json: asJSON})
 	if err != nil {
-		return clierr.ReplaceSelfHint(err, "skein status", "as root on one of the nodes it works without a leader, and \"systemctl status skein\" tells whether the agent runs there")
+		return clierr.ReplaceSelfHint(err, "skein status", "run this as root on a node, where it works without a leader; \"systemctl status skein\" "+
+			"shows whether the agent is running")
 	}
 	if !asJSON {
-		s.PrintText(answer)
+		s.PrintText(resp)
 		return nil
 	}
-	s.WarnStale(answer.GetAgeMs(), answer.GetNote())
-	_, err = s.Stdout.Write(textutil.EnsureNewline(answer.GetJson()))
+	s.WarnStale(resp.GetAgeMs(), resp.GetNote())
+	_, err = s.Stdout.Write(textutil.EnsureNewline(resp.GetJson()))
 	return err
 }
