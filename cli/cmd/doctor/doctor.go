@@ -16,12 +16,12 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "doctor",
 		Category: cmdutil.GroupSee,
-		Usage:    "find problems, and say what to do about them",
+		Usage:    "diagnose problems and suggest fixes",
 		Subcommands: []*cli.Command{{
 			Name:  "net",
-			Usage: "compare the network state of all nodes, and test it with packets",
+			Usage: "check the network state and connectivity of all nodes",
 			UsageText: `skein doctor net
-skein doctor net && echo well         exit code 1 where something is wrong`,
+skein doctor net && echo ok  the exit code is 1 if there are problems`,
 			Action: s.Action(doctorNet),
 		}},
 	}
@@ -35,29 +35,29 @@ func doctorNet(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.Doctor(c.Context, &skeinv1.DoctorRequest{})
+	resp, err := cluster.Doctor(c.Context, &skeinv1.DoctorRequest{})
 	if err != nil {
 		return err
 	}
-	for _, f := range answer.GetFindings() {
+	for _, f := range resp.GetFindings() {
 		fmt.Fprintf(s.Stdout, "%s: %s\n", textutil.Sanitize(f.GetNode()), textutil.Sanitize(s.Qualify(f.GetText())))
 		if f.GetHint() != "" {
 			fmt.Fprintf(s.Stdout, "  %s\n", textutil.Sanitize(s.QualifyHint(f.GetHint())))
 		}
 	}
-	for _, note := range answer.GetNotes() {
+	for _, note := range resp.GetNotes() {
 		fmt.Fprintf(s.Stdout, "note: %s\n", textutil.Sanitize(note))
 	}
-	for _, line := range answer.GetSummary() {
-		fmt.Fprintf(s.Stderr, "looked at %s\n", textutil.Sanitize(line))
+	for _, line := range resp.GetSummary() {
+		fmt.Fprintf(s.Stderr, "checked %s\n", textutil.Sanitize(line))
 	}
-	switch n := len(answer.GetFindings()); n {
+	switch n := len(resp.GetFindings()); n {
 	case 0:
-		_, err = fmt.Fprintln(s.Stdout, "nothing is wrong with the network")
+		_, err = fmt.Fprintln(s.Stdout, "no network problems found")
 		return err
 	case 1:
-		return clierr.Failed("", "one thing is wrong with the network")
+		return clierr.Failed("", "found 1 network problem")
 	default:
-		return clierr.Failed("", "%d things are wrong with the network", n)
+		return clierr.Failed("", "found %d network problems", n)
 	}
 }
