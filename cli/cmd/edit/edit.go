@@ -32,24 +32,27 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "edit",
 		Category:  cmdutil.GroupChange,
-		Usage:     "edit objects in an editor, and wait until they have converged",
+		Usage:     "edit objects in a text editor and wait for them",
 		ArgsUsage: "KIND NAME… | KIND/NAME…",
 		UsageText: `skein edit deploy/web
 EDITOR='code --wait' skein edit svc web`,
-		Description: "The editor is KUBE_EDITOR, VISUAL or EDITOR, by default vi (notepad on Windows). Only the fields that you change are written, so changes that others make meanwhile stay. If the cluster refuses the text, the editor opens again with the reason at the top; a text that is then left unchanged is kept in its file.",
-		Flags:       cmdutil.WaitFlags(),
-		Action:      s.Action(editObjects),
+		Description: "The editor is taken from KUBE_EDITOR, VISUAL or EDITOR, and defaults to vi (notepad on " +
+			"Windows). Only the fields that you change are written, so concurrent changes to other " +
+			"fields are preserved. If the cluster rejects your edit, the editor reopens with the error " +
+			"at the top. Exit without further changes to give up; your edit is kept in a temporary file.",
+		Flags:  cmdutil.WaitFlags(),
+		Action: s.Action(editObjects),
 	}
 }
 
 func editObjects(s *cmdutil.Session, c *cli.Context) error {
-	to, err := target.Resolve(s, c, c.Args().Slice())
+	targets, err := target.Resolve(s, c, c.Args().Slice())
 	if err != nil {
 		return err
 	}
 	var changed []*skeinv1.Applied
-	for _, ref := range to.Refs {
-		response, err := editOne(c.Context, s, to.Cluster, ref)
+	for _, ref := range targets.Refs {
+		response, err := editOne(c.Context, s, targets.Cluster, ref)
 		if err != nil {
 			return err
 		}
@@ -60,11 +63,11 @@ func editObjects(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Stdout, "%s edited\n", textutil.Sanitize(resource.FormatRef(response.GetApplied().GetObject())))
 		changed = append(changed, patch.Affected(s, c, response)...)
 	}
-	return to.Wait.All(c.Context, changed, false)
+	return targets.Wait.All(c.Context, changed, false)
 }
 
-// editOne lets the person change an object until the cluster takes it. It returns nil
-// where they changed nothing.
+// editOne reopens the editor until the cluster accepts the edit. It returns nil if the user changed
+// nothing.
 func editOne(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef) (*skeinv1.PatchResponse, error) {
 	answer, err := cluster.Get(ctx, &skeinv1.GetRequest{
 		Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_YAML,
@@ -72,29 +75,29 @@ func editOne(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 	if err != nil {
 		return nil, err
 	}
-	file, err := os.CreateTemp("", "skein-edit-*.yaml") // readable by its owner alone
+	file, err := os.CreateTemp("", "skein-edit-*.yaml") // readable only by its owner
 	if err != nil {
-		return nil, fmt.Errorf("make a file to edit: %w", err)
+		return nil, fmt.Errorf("create temporary file: %w", err)
 	}
 	defer file.Close()
 	before := answer.GetDocument()
 	text := before
-	var refused error
+	var rejected error
 	for {
-		shown := append(remarks(ref, refused), text...)
+		shown := append(header(ref, rejected), text...)
 		edited, err := openEditor(ctx, s, file.Name(), shown)
 		if err != nil {
-			if left, _ := os.ReadFile(file.Name()); refused == nil && bytes.Equal(left, shown) {
+			if current, _ := os.ReadFile(file.Name()); rejected == nil && bytes.Equal(current, shown) {
 				return nil, errors.Join(err, os.Remove(file.Name()))
 			}
-			return nil, keptIn(file.Name(), err)
+			return nil, withSavedFileHint(file.Name(), err)
 		}
-		edited = withoutRemarks(edited)
+		edited = stripHeader(edited)
 		switch {
 		case len(bytes.TrimSpace(edited)) == 0 || bytes.Equal(edited, before):
 			return nil, os.Remove(file.Name())
-		case refused != nil && bytes.Equal(edited, text): // the person gives up
-			return nil, keptIn(file.Name(), refused)
+		case rejected != nil && bytes.Equal(edited, text): // the user gave up
+			return nil, withSavedFileHint(file.Name(), rejected)
 		}
 		text = edited
 		response, err := cluster.Patch(ctx, &skeinv1.PatchRequest{Object: ref, Edit: &skeinv1.Edit{Before: before, After: text, Filename: editedText}})
@@ -103,78 +106,79 @@ func editOne(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 		}
 		var answer *connect.Error
 		if !errors.As(err, &answer) || answer.Code() != connect.CodeInvalidArgument {
-			return nil, keptIn(file.Name(), err)
+			return nil, withSavedFileHint(file.Name(), err)
 		}
-		refused = err
+		rejected = err
 	}
 }
 
-// keptIn is why a text was not taken, and where it is.
-func keptIn(file string, err error) error {
+// withSavedFileHint returns err with a hint that points to the file containing the user's edit.
+func withSavedFileHint(file string, err error) error {
 	f := *clierr.From(err)
-	f.Message = linesBelow(f.Message, 0)
-	f.Hint = "your text is kept: skein apply -f " + file
+	f.Message = offsetLineNumber(f.Message, 0)
+	f.Hint = "your edit was saved: skein apply -f " + file
 	return &f
 }
 
-// remark begins the lines that we write above the text.
-const remark = "#:"
+// headerPrefix starts each line of the header that is inserted above the object.
+const headerPrefix = "#:"
 
-// remarks say what the person can do, and why the text came back.
-func remarks(ref *skeinv1.ObjectRef, refused error) []byte {
-	lines := []string{"Edit " + resource.FormatRef(ref) + " below. Lines that begin so are not part of it; an empty file changes nothing."}
-	if refused != nil {
-		f := clierr.From(refused)
-		lines = append(lines, "", "It was refused:")
+// header returns the instructions for the user, and the reason if the last edit was rejected.
+func header(ref *skeinv1.ObjectRef, rejected error) []byte {
+	lines := []string{"Edit " + resource.FormatRef(ref) + ` below. Lines starting with "#:" are ignored; an empty file cancels the edit.`}
+	if rejected != nil {
+		f := clierr.From(rejected)
+		lines = append(lines, "", "The edit was rejected:")
 		lines = append(lines, strings.Split(f.Message, "\n")...)
 		if f.Hint != "" {
 			lines = append(lines, "hint: "+f.Hint)
 		}
-		lines = append(lines, "Leave it as it is to give up: the text is kept.")
+		lines = append(lines, "Exit without further changes to give up. This file will be kept.")
 	}
 	for i, line := range lines {
-		lines[i] = strings.TrimRight(remark+" "+textutil.Sanitize(linesBelow(line, len(lines))), " ") + "\n"
+		lines[i] = strings.TrimRight(headerPrefix+" "+textutil.Sanitize(offsetLineNumber(line, len(lines))), " ") + "\n"
 	}
 	return []byte(strings.Join(lines, ""))
 }
 
-// editedText stands for the name of the text in what the server says of its lines.
+// editedText is the file name that the server uses in errors about the edited text.
 const editedText = "text"
 
 var editedLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^` + editedText + `:(\d+): `) })
 
-// linesBelow counts the lines of the text from the first one of its file.
-func linesBelow(message string, remarks int) string {
+// offsetLineNumber shifts the line number in message by the length of the header, so that it
+// matches the file.
+func offsetLineNumber(message string, headerLines int) string {
 	return editedLine().ReplaceAllStringFunc(message, func(found string) string {
 		line, _ := strconv.Atoi(editedLine().FindStringSubmatch(found)[1])
-		return fmt.Sprintf("line %d: ", line+remarks)
+		return fmt.Sprintf("line %d: ", line+headerLines)
 	})
 }
 
-func withoutRemarks(text []byte) []byte {
+func stripHeader(text []byte) []byte {
 	var out bytes.Buffer
 	for line := range bytes.Lines(text) {
-		if !bytes.HasPrefix(line, []byte(remark)) {
+		if !bytes.HasPrefix(line, []byte(headerPrefix)) {
 			out.Write(line)
 		}
 	}
 	return out.Bytes()
 }
 
-// openEditor shows a text to the person and returns what they leave.
+// openEditor opens text in the user's editor and returns the result.
 func openEditor(ctx context.Context, s *cmdutil.Session, file string, text []byte) ([]byte, error) {
 	if err := os.WriteFile(file, text, 0o600); err != nil {
-		return nil, fmt.Errorf("write the text to edit: %w", err)
+		return nil, fmt.Errorf("write temporary file: %w", err)
 	}
-	words := editor()
-	command := exec.CommandContext(ctx, "sh", "-c", words+` "$@"`, words, file) //nolint:gosec // it is the person's own, with its quotes and flags
+	cmdline := editor()
+	command := exec.CommandContext(ctx, "sh", "-c", cmdline+` "$@"`, cmdline, file) //nolint:gosec // the user's own editor command, which may have quotes and flags
 	if runtime.GOOS == "windows" {
-		fields := strings.Fields(words)
-		command = exec.CommandContext(ctx, fields[0], append(fields[1:], file)...) //nolint:gosec // likewise
+		fields := strings.Fields(cmdline)
+		command = exec.CommandContext(ctx, fields[0], append(fields[1:], file)...) //nolint:gosec // as above
 	}
 	command.Stdin, command.Stdout, command.Stderr = s.Stdin, s.OutFile, s.ErrFile
 	if err := command.Run(); err != nil {
-		return nil, clierr.Failed("choose another: EDITOR=nano skein edit …", "the editor %q did not end well: %s", words, err)
+		return nil, clierr.Failed("try another editor: EDITOR=nano skein edit …", "editor %q failed: %s", cmdline, err)
 	}
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -183,11 +187,11 @@ func openEditor(ctx context.Context, s *cmdutil.Session, file string, text []byt
 	return compose.ToUTF8(data), nil
 }
 
-// editor is the command line of the person's editor.
+// editor returns the command line of the user's editor.
 func editor() string {
 	for _, name := range []string{"KUBE_EDITOR", "VISUAL", "EDITOR"} {
-		if words := strings.TrimSpace(os.Getenv(name)); words != "" {
-			return words
+		if cmdline := strings.TrimSpace(os.Getenv(name)); cmdline != "" {
+			return cmdline
 		}
 	}
 	if runtime.GOOS == "windows" {

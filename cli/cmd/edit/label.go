@@ -22,14 +22,14 @@ func NewLabelCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "label",
 		Category:  cmdutil.GroupChange,
-		Usage:     "set or remove labels of objects",
+		Usage:     "set or remove labels",
 		ArgsUsage: "(KIND NAME… | KIND -l SELECTOR | KIND --all | -f FILE) KEY=VALUE… KEY-…",
 		UsageText: `skein label node n1 disk=ssd
 skein label node/n1 disk=nvme --overwrite
-skein label pod web-1 tier-           without it
+skein label pod web-1 tier-  remove the label
 skein label pods -l app=web tier=front`,
-		Flags:  markFlags("labels"),
-		Action: func(c *cli.Context) error { return mark(s, c, marks{"labels", "a label", "labelled"}) },
+		Flags:  metadataFlags("labels"),
+		Action: func(c *cli.Context) error { return setMetadata(s, c, metadataKind{"labels", "a label", "labelled"}) },
 	}
 }
 
@@ -37,29 +37,31 @@ func NewAnnotateCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "annotate",
 		Category:  cmdutil.GroupChange,
-		Usage:     "set or remove annotations of objects",
+		Usage:     "set or remove annotations",
 		ArgsUsage: "(KIND NAME… | KIND -l SELECTOR | KIND --all | -f FILE) KEY=VALUE… KEY-…",
 		UsageText: `skein annotate deploy/web owner=anna
 skein annotate deploy web owner=ben --overwrite
-skein annotate deploy web owner-      without it
+skein annotate deploy web owner-  remove the annotation
 skein annotate deploy --all owner=anna`,
-		Description: "This does not change the annotations of a Deployment's Pods, which are in its template.",
-		Flags:       markFlags("annotations"),
-		Action:      func(c *cli.Context) error { return mark(s, c, marks{"annotations", "an annotation", "annotated"}) },
+		Description: "Annotating a Deployment does not annotate its Pods, whose annotations come from the Pod template.",
+		Flags:       metadataFlags("annotations"),
+		Action: func(c *cli.Context) error {
+			return setMetadata(s, c, metadataKind{"annotations", "an annotation", "annotated"})
+		},
 	}
 }
 
-func markFlags(what string) []cli.Flag {
-	overwrite := &cli.BoolFlag{Name: "overwrite", Usage: "replace " + what + " that have another value"}
+func metadataFlags(kind string) []cli.Flag {
+	overwrite := &cli.BoolFlag{Name: "overwrite", Usage: "overwrite existing " + kind + " that have a different value"}
 	return append(append(cmdutil.TargetFlags(), cmdutil.AllFlags()...), overwrite, cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag())
 }
 
-// marks are the labels or the annotations of objects.
-type marks struct{ field, one, did string }
+// metadataKind describes either labels or annotations.
+type metadataKind struct{ field, noun, action string }
 
-func mark(s *cmdutil.Session, c *cli.Context, what marks) error {
+func setMetadata(s *cmdutil.Session, c *cli.Context, kind metadataKind) error {
 	var objects []string
-	values := map[string]any{} // nil removes
+	values := map[string]any{} // a nil value removes the key
 	for _, arg := range c.Args().Slice() {
 		if key, value, ok := strings.Cut(arg, "="); ok {
 			values[key] = value
@@ -70,48 +72,48 @@ func mark(s *cmdutil.Session, c *cli.Context, what marks) error {
 		}
 	}
 	if _, empty := values[""]; empty {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "%s needs a key", what.one)
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "%s requires a key", kind.noun)
 	}
 	if len(values) == 0 {
-		return clierr.MissingArg(c, what.one)
+		return clierr.MissingArg(c, kind.noun)
 	}
-	to, err := target.Resolve(s, c, objects)
+	targets, err := target.Resolve(s, c, objects)
 	if err != nil {
 		return err
 	}
 	var failures []error
-	for _, ref := range to.Refs {
-		applied, err := patch.Edit(s, c, to.Cluster, ref, func(object map[string]any) (map[string]any, error) {
+	for _, ref := range targets.Refs {
+		applied, err := patch.Edit(s, c, targets.Cluster, ref, func(object map[string]any) (map[string]any, error) {
 			if !c.Bool("overwrite") {
-				if err := what.refuseOverwrite(object, ref, values); err != nil {
+				if err := kind.refuseOverwrite(object, ref, values); err != nil {
 					return nil, err
 				}
 			}
-			return map[string]any{"metadata": map[string]any{what.field: values}}, nil
+			return map[string]any{"metadata": map[string]any{kind.field: values}}, nil
 		})
 		if err != nil {
-			if failures = append(failures, clierr.ForObject(err, len(to.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
+			if failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
 				break
 			}
-			continue // the others may be there
+			continue // try the remaining objects
 		}
-		did := what.did
+		action := kind.action
 		if applied.GetAction() == "unchanged" {
-			did = "unchanged"
+			action = "unchanged"
 		}
-		s.PrintResult(c, applied.GetObject(), did+cmdutil.DryRunNote(c))
+		s.PrintResult(c, applied.GetObject(), action+cmdutil.DryRunNote(c))
 	}
-	return clierr.Join(append(failures, listing.PrintChanged(s, c, to.Cluster)))
+	return clierr.Join(append(failures, listing.PrintChanged(s, c, targets.Cluster)))
 }
 
-func (m marks) refuseOverwrite(object map[string]any, ref *skeinv1.ObjectRef, values map[string]any) error {
+func (m metadataKind) refuseOverwrite(object map[string]any, ref *skeinv1.ObjectRef, values map[string]any) error {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
-		have, ok := output.Field(object, "metadata", m.field, key).(string)
-		if key == "skein.dev/voter" && have == "true" {
-			continue // shown of a node that votes, set by nobody
+		current, ok := output.Field(object, "metadata", m.field, key).(string)
+		if key == "skein.dev/voter" && current == "true" {
+			continue // a computed label on voters, not set by a user
 		}
-		if ok && values[key] != nil && values[key] != have {
-			return clierr.Failed("add --overwrite to replace it", "%s has %s %s=%s; nothing was changed", resource.FormatRef(ref), strings.TrimPrefix(strings.TrimPrefix(m.one, "a "), "an "), key, have)
+		if ok && values[key] != nil && values[key] != current {
+			return clierr.Failed("add --overwrite to replace it", "%s already has %s %s=%s; nothing was changed", resource.FormatRef(ref), strings.TrimPrefix(strings.TrimPrefix(m.noun, "a "), "an "), key, current)
 		}
 	}
 	return nil

@@ -14,18 +14,24 @@ func NewPatchCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "patch",
 		Category:  cmdutil.GroupChange,
-		Usage:     "patch objects, and wait until they have converged",
+		Usage:     "patch objects and wait for them",
 		ArgsUsage: "-p PATCH KIND NAME… | KIND/NAME… | -f FILE",
 		UsageText: `skein patch deploy/web -p '{"spec":{"replicas":3}}'
-skein patch deploy web -p 'spec: {template: {spec: {containers: [{name: web, image: "skein/demo:v2"}]}}}'
-skein patch deploy/web --type json -p '[{"op":"remove","path":"/spec/template/spec/containers/0/args"}]'
+skein patch deploy web -p 'spec:
+    template: {spec: {containers: [{name: web, image: "skein/demo:v2"}]}}'
+skein patch deploy/web --type json \
+    -p '[{"op":"remove","path":"/spec/template/spec/containers/0/args"}]'
 skein patch svc web --type merge --patch-file ports.yaml
-skein patch deploy/web -p '{"spec":{"replicas":3}}' --dry-run -o yaml     what it would be`,
-		Description: "A strategic merge patch, as in Kubernetes, merges lists by the names of their items; a merge patch (RFC 7386) replaces lists; a JSON patch (RFC 6902) is a list of operations. Each may be JSON or YAML.",
+
+# Preview the result
+skein patch deploy/web -p '{"spec":{"replicas":3}}' --dry-run -o yaml`,
+		Description: "A strategic merge patch merges lists by item name, as in Kubernetes. A merge patch (RFC " +
+			"7386) replaces lists. A JSON patch (RFC 6902) is a list of operations. All three can be " +
+			"written in JSON or YAML.",
 		Flags: append(append(cmdutil.ManifestFlags(),
-			&cli.StringFlag{Name: "patch", Aliases: []string{"p"}, Usage: "the `PATCH` itself"},
-			&cli.StringFlag{Name: "patch-file", Usage: "the `FILE` that it stands in, or -"},
-			&cli.StringFlag{Name: "type", Value: "strategic", Usage: "`TYPE` strategic, merge or json"},
+			&cli.StringFlag{Name: "patch", Aliases: []string{"p"}, Usage: "`PATCH` to apply"},
+			&cli.StringFlag{Name: "patch-file", Usage: "read the patch from `FILE`, or - for standard input"},
+			&cli.StringFlag{Name: "type", Value: "strategic", Usage: "patch `TYPE`: strategic, merge or json"},
 			cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag(),
 		), cmdutil.WaitFlags()...),
 		Action: s.Action(runPatch),
@@ -52,7 +58,7 @@ func runPatch(s *cmdutil.Session, c *cli.Context) error {
 	case "json":
 		request.JsonPatch = text
 	default:
-		return clierr.Usage("", "there is no --type %q: want strategic, merge or json", kind)
+		return clierr.Usage("", "unknown --type %q: use strategic, merge or json", kind)
 	}
 	return patch.All(s, c, c.Args().Slice(), request, "patched")
 }
