@@ -23,16 +23,17 @@ func NewAttachCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "attach",
 		Category:  cmdutil.GroupInside,
-		Usage:     "attach to the input and output of a container",
+		Usage:     "attach to a running container",
 		ArgsUsage: "[-it] POD [-c CONTAINER]",
-		UsageText: `skein attach web-1                    what it writes from now on
-skein attach -it shell-1              with keyboard and terminal; Ctrl-P Ctrl-Q leaves it running
+		UsageText: `skein attach web-1        stream new output
+skein attach -it shell-1  attach a terminal; Ctrl-P Ctrl-Q detaches
 echo hello | skein attach -i reader-1`,
-		Description: "Exits with the container's own code. Several clients can attach at once. Input requires stdin: true in the container, a terminal tty: true.",
+		Description: "Exits with the container's exit code. Several clients can attach at once. Input requires " +
+			"\"stdin: true\" in the container's spec, and a terminal requires \"tty: true\".",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input on"},
-			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "standard input is a terminal, and so is the container's"},
-			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "the container `NAME`; else the first"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the container"},
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "connect this terminal to the container's terminal"},
+			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
 		},
 		Action: s.Action(runAttach),
 	}
@@ -52,7 +53,7 @@ func runAttach(s *cmdutil.Session, c *cli.Context) error {
 	target.EnterProject(s, c, cluster, c.Args().First())
 	tty := c.Bool("tty")
 	if tty && c.Bool("stdin") && !s.InTTY {
-		fmt.Fprintln(s.Stderr, "warning: standard input is no terminal; going on without one")
+		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without one")
 		tty = false
 	}
 	return target.SuggestName(s, c, cluster, Attach(c.Context, s, cluster, &skeinv1.AttachStart{
@@ -60,7 +61,7 @@ func runAttach(s *cmdutil.Session, c *cli.Context) error {
 	}, tty), c.Args().First())
 }
 
-// attachStream is a stream of Attach as one of Exec, once it has begun.
+// attachStream adapts an established Attach stream to execStream.
 type attachStream struct {
 	skeinv1connect.InsideServiceAttachClientStream
 }
@@ -69,7 +70,7 @@ func (a attachStream) Send(msg *skeinv1.ExecRequest) error {
 	return a.InsideServiceAttachClientStream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Input{Input: msg}})
 }
 
-// errDetached says that the person has left what goes on.
+// errDetached indicates that the user detached and left the container running.
 var errDetached = errors.New("detached")
 
 func Attach(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, start *skeinv1.AttachStart, tty bool) error {
@@ -86,11 +87,11 @@ func Attach(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, st
 		start.Size = terminalSize(s)
 		sizes = output.NotifyResize(ctx)
 		if start.GetStdin() {
-			before, err := term.MakeRaw(int(s.Stdin.Fd()))
+			oldState, err := term.MakeRaw(int(s.Stdin.Fd()))
 			if err != nil {
-				return fmt.Errorf("prepare the terminal: %w", err)
+				return fmt.Errorf("set terminal to raw mode: %w", err)
 			}
-			defer term.Restore(int(s.Stdin.Fd()), before) //nolint:errcheck // nothing is left to do about it
+			defer term.Restore(int(s.Stdin.Fd()), oldState) //nolint:errcheck // best effort
 			input = watchDetach(ctx, input, func() { cancel(errDetached) })
 		}
 	}
@@ -98,36 +99,36 @@ func Attach(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, st
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive reports any error
 	err = stream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Start{Start: start}})
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	if tty && start.GetStdin() {
-		fmt.Fprint(s.Stderr, "If no prompt shows, press Enter. Ctrl-P Ctrl-Q leaves it running.\r\n")
+		fmt.Fprint(s.Stderr, "If you don't see a prompt, press Enter. Press Ctrl-P Ctrl-Q to detach.\r\n")
 	}
 	go sendExec(ctx, s, attachStream{stream}, input, sizes)
 	err = receiveExec(s, attachStream{stream})
 	if errors.Is(context.Cause(ctx), errDetached) {
-		fmt.Fprint(s.Stderr, "\r\ndetached; it runs on\r\n")
+		fmt.Fprint(s.Stderr, "\r\ndetached; the container is still running\r\n")
 		return nil
 	}
 	return err
 }
 
-// The keys that leave an attached container: Ctrl-P, Ctrl-Q.
+// The key sequence that detaches from a container: Ctrl-P, Ctrl-Q.
 const (
-	detachFirst = 0x10
-	detachThen  = 0x11
+	detachFirst  = 0x10
+	detachSecond = 0x11
 )
 
-// watchDetach passes on what is typed, but for the two keys that leave. The
-// first is held back until it is known what follows.
-func watchDetach(ctx context.Context, from <-chan []byte, leave func()) <-chan []byte {
+// watchDetach forwards input until it sees the detach sequence, and then calls detach. It buffers
+// the first key of the sequence until the next key arrives.
+func watchDetach(ctx context.Context, from <-chan []byte, detach func()) <-chan []byte {
 	to := make(chan []byte)
 	go func() {
 		defer close(to)
-		held := false
+		pending := false
 		for {
 			var chunk []byte
 			select {
@@ -142,16 +143,16 @@ func watchDetach(ctx context.Context, from <-chan []byte, leave func()) <-chan [
 			var out []byte
 			for _, key := range chunk {
 				switch {
-				case held && key == detachThen:
-					leave()
+				case pending && key == detachSecond:
+					detach()
 					return
-				case held:
-					out, held = append(out, detachFirst), key == detachFirst
-					if !held {
+				case pending:
+					out, pending = append(out, detachFirst), key == detachFirst
+					if !pending {
 						out = append(out, key)
 					}
 				case key == detachFirst:
-					held = true
+					pending = true
 				default:
 					out = append(out, key)
 				}

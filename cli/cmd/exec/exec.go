@@ -30,22 +30,22 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "exec",
 		Category:  cmdutil.GroupInside,
-		Usage:     "run a program in a container",
+		Usage:     "run a command in a container",
 		ArgsUsage: "[-it] POD [-c CONTAINER] -- COMMAND [ARG…]",
 		UsageText: `skein exec web-1 -- cat /etc/hosts
-skein exec -it web -- sh              a shell, on a terminal of its own, in a Pod of the Deployment web
-skein exec -u root --index 2 web -- id           as another user, in the second of its Pods
+skein exec -it web -- sh                a shell in a Pod of Deployment web
+skein exec -u root --index 2 web -- id  run as root in its second Pod
 tar c . | skein exec -i web-1 -c app -- tar x -C /srv`,
-		Description: "Exits with the program's own code, or with 255 if the connection is lost.",
+		Description: "Exits with the command's exit code, or with 255 if the connection is lost.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i", "interactive"}, Usage: "pass standard input on; for a Compose service this is the default, which --stdin=false turns off"},
-			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "give the program a terminal"},
-			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "of a Compose service: do not allocate a terminal"},
-			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "in the container `NAME`; else the first"},
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "`NAME=VALUE` for the program, or NAME to take yours; may be repeated"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "as `USER[:GROUP]`, names of the image or numbers; else as the container's own"},
-			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "in the folder `DIR` of the container"},
-			&cli.IntFlag{Name: "index", Usage: "in Pod `N` of several, from 1 in the order of their names"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i", "interactive"}, Usage: "pass standard input to the command; on by default for a Compose service (disable with --stdin=false)"},
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal"},
+			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "do not allocate a terminal for a Compose service"},
+			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set an environment variable as `NAME=VALUE`, or NAME to pass your own value; may be repeated"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: the container's user)"},
+			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "working directory `DIR` in the container"},
+			&cli.IntFlag{Name: "index", Usage: "use Pod number `N`, counting from 1 in name order"},
 		},
 		Action: s.Action(runExec),
 	}
@@ -61,7 +61,7 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.MissingArg(c, "a command")
 	}
 	if c.IsSet("index") && c.Int("index") < 1 {
-		return clierr.Usage("", "--index %d: they count from 1", c.Int("index"))
+		return clierr.Usage("", "--index %d: must be at least 1", c.Int("index"))
 	}
 	variables, err := spec.ParseEnv(c.StringSlice("env"))
 	if err != nil {
@@ -76,18 +76,18 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 	start := &skeinv1.ExecStart{
 		Pod: &skeinv1.ObjectRef{Kind: "pod", Namespace: cluster.Namespace, Name: name}, Container: c.String("container"),
 		Command: s.Trailing, Stdin: c.Bool("stdin"), Tty: c.Bool("tty"),
-		User: c.String("user"), Workdir: c.String("workdir"), Index: int32(c.Int("index")), //nolint:gosec // the server says how many there are
+		User: c.String("user"), Workdir: c.String("workdir"), Index: int32(c.Int("index")), //nolint:gosec // the server checks the range
 	}
 	composeExec(s, c, cluster, name, start)
-	for _, one := range variables {
-		start.Env = append(start.Env, one.Name+"="+one.Value)
+	for _, v := range variables {
+		start.Env = append(start.Env, v.Name+"="+v.Value)
 	}
 	if start.GetTty() && start.GetStdin() && !s.InTTY {
-		fmt.Fprintln(s.Stderr, "warning: standard input is no terminal; going on without one")
+		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without one")
 		start.Tty = false
 	}
-	// Most often it is a Pod, and asking first would take a tenth of the time. But what was read
-	// from standard input cannot be sent twice.
+	// The name is usually a Pod, and looking it up first would add a tenth to the run time, so try
+	// it directly. That does not work with stdin, because consumed input cannot be sent again.
 	if strings.Contains(name, "/") || start.GetStdin() || start.GetTty() {
 		ref, container := project.ContainerRef(c.Context, cluster, cluster.Namespace, name)
 		start.Pod, start.Container = ref, cmp.Or(start.GetContainer(), container)
@@ -103,7 +103,7 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 	return target.SuggestName(s, c, cluster, err, name)
 }
 
-// terminalSize returns nil where there is no terminal.
+// terminalSize returns the size of the terminal, or nil if there is none.
 func terminalSize(s *cmdutil.Session) *skeinv1.TerminalSize {
 	for _, file := range []*os.File{s.OutFile, s.Stdin} {
 		if columns, rows, err := term.GetSize(int(file.Fd())); err == nil && columns > 0 {
@@ -124,19 +124,19 @@ func streamExec(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster
 		}
 		sizes = output.NotifyResize(ctx)
 		if start.GetStdin() {
-			// From here on Ctrl-C is a letter for the program, no signal for us.
-			before, err := term.MakeRaw(int(s.Stdin.Fd()))
+			// In raw mode, Ctrl-C is sent to the program instead of interrupting the CLI.
+			oldState, err := term.MakeRaw(int(s.Stdin.Fd()))
 			if err != nil {
-				return fmt.Errorf("prepare the terminal: %w", err)
+				return fmt.Errorf("set terminal to raw mode: %w", err)
 			}
-			defer term.Restore(int(s.Stdin.Fd()), before) //nolint:errcheck // nothing is left to do about it
+			defer term.Restore(int(s.Stdin.Fd()), oldState) //nolint:errcheck // best effort
 		}
 	}
 	stream, err := cluster.Exec(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive reports any error
 	first := &skeinv1.ExecRequest{Message: &skeinv1.ExecRequest_Start{Start: start}}
 	if start.GetUser()+start.GetWorkdir() != "" || start.GetIndex() > 0 {
 		first.Message = &skeinv1.ExecRequest_StartExactly{StartExactly: start}
@@ -152,8 +152,8 @@ func streamExec(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster
 	return receiveExec(s, stream)
 }
 
-// readInput reads chunks until the end, then closes. A read of a terminal cannot
-// be called off: at the end of the program one may be left hanging, harmlessly.
+// readInput returns a channel of chunks read from r, which is closed at EOF. A terminal read cannot
+// be canceled, so the goroutine may stay blocked after the program exits. That is harmless.
 func readInput(ctx context.Context, r io.Reader) <-chan []byte {
 	chunks := make(chan []byte)
 	go func() {
@@ -176,21 +176,21 @@ func readInput(ctx context.Context, r io.Reader) <-chan []byte {
 	return chunks
 }
 
-// An execStream is how one types to a program, and hears it.
+// execStream carries the input and output of a remote program.
 type execStream interface {
 	Send(*skeinv1.ExecRequest) error
 	Receive() (*skeinv1.ExecResponse, error)
 	CloseSend() error
 }
 
-// sendExec is the only one to send once the program has started. The end of
-// input closes that alone: sizes may follow.
+// sendExec forwards input and resize events. It is the only sender once the program has started.
+// EOF on input closes only the remote stdin, because resize events may follow.
 func sendExec(ctx context.Context, s *cmdutil.Session, stream execStream, input <-chan []byte, sizes <-chan struct{}) {
 	for {
 		request := &skeinv1.ExecRequest{}
 		select {
 		case <-ctx.Done():
-			_ = stream.CloseSend() // else whoever receives is not let go
+			_ = stream.CloseSend() // unblocks the receiver
 			return
 		case chunk, ok := <-input:
 			if ok {
@@ -207,7 +207,7 @@ func sendExec(ctx context.Context, s *cmdutil.Session, stream execStream, input 
 			request.Message = &skeinv1.ExecRequest_Resize{Resize: size}
 		}
 		if stream.Send(request) != nil {
-			return // whoever receives learns why
+			return // the receiver gets the error
 		}
 	}
 }
@@ -216,10 +216,10 @@ func receiveExec(s *cmdutil.Session, stream execStream) error {
 	for {
 		response, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
-			return lostProgram()
+			return connectionLostError()
 		}
 		if err != nil {
-			return brokeOff(err)
+			return streamError(err)
 		}
 		switch message := response.GetMessage().(type) {
 		case *skeinv1.ExecResponse_Stdout:
@@ -233,26 +233,26 @@ func receiveExec(s *cmdutil.Session, stream execStream) error {
 			return clierr.ExitStatus(message.ExitCode)
 		}
 		if err != nil {
-			return fmt.Errorf("print: %w", err)
+			return fmt.Errorf("write output: %w", err)
 		}
 	}
 }
 
-// lostProgram says that nobody hears a program any more, by an exit code that few programs
-// have.
-func lostProgram() *clierr.Failure {
-	return &clierr.Failure{Message: "the connection was lost before the program ended; it may still be running", Hint: "see the machines with \"skein node ls\"", Code: clierr.ExitLost}
+// connectionLostError returns the error for a lost connection to a program. It uses an exit code
+// that programs rarely return themselves.
+func connectionLostError() *clierr.Failure {
+	return &clierr.Failure{Message: "the connection was lost before the command exited; it may still be running", Hint: `check the nodes with "skein node ls"`, Code: clierr.ExitLost}
 }
 
-// brokeOff tells a connection that broke in the middle from one that was never made.
-func brokeOff(err error) error {
+// streamError returns connectionLostError if an established connection broke, and otherwise err.
+func streamError(err error) error {
 	var (
-		gone    *client.UnreachableError
-		dialled *net.OpError
-		trust   *tls.CertificateVerificationError
+		unreachable *client.UnreachableError
+		opErr       *net.OpError
+		certErr     *tls.CertificateVerificationError
 	)
-	if !errors.As(err, &gone) || errors.As(err, &dialled) && dialled.Op == "dial" || errors.As(err, &trust) {
+	if !errors.As(err, &unreachable) || errors.As(err, &opErr) && opErr.Op == "dial" || errors.As(err, &certErr) {
 		return err
 	}
-	return lostProgram()
+	return connectionLostError()
 }
