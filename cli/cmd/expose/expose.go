@@ -37,25 +37,38 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "expose",
 		Category:  cmdutil.GroupChange,
-		Usage:     "create a Service for Pods, and wait until it has an endpoint",
+		Usage:     "create a Service for a workload and wait for an endpoint",
 		ArgsUsage: "KIND/NAME",
-		UsageText: `skein expose deploy/web                            the port that its container names, as web:PORT
-skein expose deploy/web --port 80                  web:80, whatever its container's port is
-skein expose deploy/web --port 80 --type NodePort  and a port of every node
-skein expose deploy/web --port 80 --publish 8080   in a lab: http://127.0.0.1:8080 of this machine
+		UsageText: `# Use the port that the container declares
+skein expose deploy/web
+
+# Serve web:80, regardless of the container's port
+skein expose deploy/web --port 80
+
+# Also open a port on every node
+skein expose deploy/web --port 80 --type NodePort
+
+# In a lab, also serve http://127.0.0.1:8080 on the host
+skein expose deploy/web --port 80 --publish 8080
+
+# Expose a UDP port under a different name
 skein expose deploy/dns --port 53 --protocol UDP --name resolver
+
+# Print the manifest
 skein expose deploy/web --port 80 --dry-run -o yaml`,
-		Description: "KIND is pod, deploy, sts, ds, rs, rc or job. The Service has the workload's selector, so it includes Pods of later versions. The default of --target-port is the container's port with the same number, or its only port.",
+		Description: "KIND is pod, deploy, sts, ds, rs, rc or job. The Service uses the workload's selector, so " +
+			"it also covers Pods of later revisions. --target-port defaults to the container port with " +
+			"the same number, or to the container's only port.",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of the Service; without it, that of what is exposed"},
-			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Usage: "`PORT` of the Service; without it, the container's"},
-			&cli.StringFlag{Name: "target-port", Usage: "`PORT` of the Pods that it leads to, by number or name"},
-			&cli.StringFlag{Name: "protocol", Usage: "`PROTOCOL` TCP or UDP; without it, the container's"},
-			&cli.StringFlag{Name: "type", Usage: "`TYPE` ClusterIP, or NodePort or LoadBalancer to be reached from outside"},
-			&cli.IntFlag{Name: "node-port", Usage: "the `PORT` of every node, from 30000 to 32767; without it one is chosen"},
-			&cli.StringFlag{Name: "publish", Usage: "in a lab: `PORT[:PORT]` of its machine's loopback address, with that of the Service"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "check it, change nothing; with -o print the manifest"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` name, or with --dry-run yaml or json"},
+			&cli.StringFlag{Name: "name", Usage: "Service `NAME` (default: the name of the exposed object)"},
+			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Usage: "Service `PORT` (default: the container's port)"},
+			&cli.StringFlag{Name: "target-port", Usage: "Pod `PORT` to forward to, by number or name"},
+			&cli.StringFlag{Name: "protocol", Usage: "`PROTOCOL`: TCP or UDP (default: that of the container's port)"},
+			&cli.StringFlag{Name: "type", Usage: "Service `TYPE`: ClusterIP, or NodePort or LoadBalancer for external access"},
+			&cli.IntFlag{Name: "node-port", Usage: "`PORT` to open on every node, from 30000 to 32767 (default: chosen automatically)"},
+			&cli.StringFlag{Name: "publish", Usage: "in a lab, publish on the host's loopback address as `PORT[:PORT]` (host port, then Service port)"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "validate without changing anything; with -o, print the manifest"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, or with --dry-run, yaml or json"},
 		}, cmdutil.WaitFlags()...),
 		Action: s.Action(runExpose),
 	}
@@ -71,7 +84,7 @@ func runExpose(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if len(refs) > 1 {
-		return clierr.Usage("expose one after the other", "%s takes one object", c.Command.HelpName)
+		return clierr.Usage("expose the objects one at a time", "%s takes one object", c.Command.HelpName)
 	}
 	object, _, err := resource.Read(c.Context, cluster, refs[0])
 	if err != nil {
@@ -84,50 +97,50 @@ func runExpose(s *cmdutil.Session, c *cli.Context) error {
 	if format := c.String("output"); format != "" && format != "name" {
 		return manifest.Print(s, c, document, format)
 	}
-	if err := publishable(cluster, c, document); err != nil {
+	if err := checkPublish(cluster, c, document); err != nil {
 		return err
 	}
-	return exposed(s, c, cluster, document)
+	return createService(s, c, cluster, document)
 }
 
-// publishable refuses a port of a lab's machine that another Service has, or another program, if
-// that machine is this one.
-func publishable(t *client.Cluster, c *cli.Context, document []byte) error {
+// checkPublish rejects a lab host port that another Service has published. If the lab runs on this
+// host, it also rejects a port that another program listens on.
+func checkPublish(cluster *client.Cluster, c *cli.Context, document []byte) error {
 	hosts := publishedPorts(c.String("publish"))
 	if len(hosts) == 0 {
 		return nil
 	}
-	var asked spec.Service
-	if err := json.Unmarshal(document, &asked); err != nil {
-		return fmt.Errorf("read the Service: %w", err)
+	var service spec.Service
+	if err := json.Unmarshal(document, &service); err != nil {
+		return fmt.Errorf("decode Service: %w", err)
 	}
-	me := cmp.Or(asked.Metadata.Namespace, t.Namespace) + "/" + asked.Metadata.Name
-	at, err := url.Parse(t.Server)
-	here := err == nil && (at.Hostname() == "localhost" || net.ParseIP(at.Hostname()).IsLoopback())
-	response, err := t.Get(c.Context, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
+	self := cmp.Or(service.Metadata.Namespace, cluster.Namespace) + "/" + service.Metadata.Name
+	server, err := url.Parse(cluster.Server)
+	isLocal := err == nil && (server.Hostname() == "localhost" || net.ParseIP(server.Hostname()).IsLoopback())
+	response, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return err
 	}
-	first, err := firstToPublish(response.GetDocument())
+	owners, err := publishedPortOwners(response.GetDocument())
 	if err != nil {
 		return err
 	}
 	for _, host := range hosts {
-		if err := publishedBy(first, host, me); err != nil {
+		if err := checkPortOwner(owners, host, self); err != nil {
 			return err
 		}
-		if first[host] == "" && here && !c.Bool("dry-run") && isTaken(host) {
-			return clierr.Failed("give another port with --publish", "another program listens on port %s of this machine; nothing was changed", host)
+		if owners[host] == "" && isLocal && !c.Bool("dry-run") && isTaken(host) {
+			return clierr.Failed("choose another port with --publish", "port %s on this host is in use by another program; nothing was changed", host)
 		}
 	}
 	return nil
 }
 
-// publishedBy refuses a port that another Service has. In a manifest it may be asked for, and is waited
-// for.
-func publishedBy(first map[string]string, host, me string) error {
-	if who := first[host]; who != "" && who != me {
-		return clierr.Failed("give another port with --publish", "port %s of the lab's machine is that of service %s; nothing was changed", host, who)
+// checkPortOwner rejects a port that another Service has published. A manifest may still request
+// such a port, and then waits for it to become free.
+func checkPortOwner(owners map[string]string, host, self string) error {
+	if owner := owners[host]; owner != "" && owner != self {
+		return clierr.Failed("choose another port with --publish", "port %s on the lab host is already published by Service %s; nothing was changed", host, owner)
 	}
 	return nil
 }
@@ -135,15 +148,15 @@ func publishedBy(first map[string]string, host, me string) error {
 // isTaken reports whether a program listens on a port of this host's loopback address.
 func isTaken(port string) bool {
 	address := net.JoinHostPort("127.0.0.1", port)
-	l, err := net.Listen("tcp4", address) //nolint:noctx // it is closed at once
+	l, err := net.Listen("tcp4", address) //nolint:noctx // closed immediately
 	switch {
 	case err == nil:
-		_ = l.Close() // nothing was connected
+		_ = l.Close() // it has no connections
 		return false
 	case errors.Is(err, syscall.EADDRINUSE):
 		return true
 	}
-	// A user other than root cannot listen on a port below 1024, whether or not it is taken.
+	// Only root can listen on ports below 1024, so test with a connection instead.
 	conn, err := net.DialTimeout("tcp4", address, time.Second) //nolint:noctx // it has a timeout
 	if err == nil {
 		_ = conn.Close() // nothing was sent
@@ -151,8 +164,8 @@ func isTaken(port string) bool {
 	return err == nil
 }
 
-// exposed creates the Service, waits for it and tells where it is.
-func exposed(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, document []byte) error {
+// createService creates the Service, waits for it and prints its addresses.
+func createService(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, document []byte) error {
 	wait, err := wait.New(s, c, cluster)
 	if err != nil {
 		return err
@@ -160,10 +173,10 @@ func exposed(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, docume
 	response, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "expose " + c.Args().First(), Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
-	var answer *connect.Error
-	if errors.As(err, &answer) && answer.Code() == connect.CodeAlreadyExists {
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists {
 		f := clierr.From(err)
-		f.Hint = "give another --name, or change the one that there is with \"skein apply\""
+		f.Hint = `choose another --name, or update the existing Service with "skein apply"`
 		return f
 	}
 	if err != nil {
@@ -184,7 +197,7 @@ func exposed(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, docume
 			return err
 		}
 		if !c.Bool("quiet") {
-			if err := tellAddress(c.Context, s, cluster, applied.GetObject()); err != nil {
+			if err := printAddresses(c.Context, s, cluster, applied.GetObject()); err != nil {
 				return err
 			}
 		}
@@ -192,20 +205,20 @@ func exposed(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, docume
 	return nil
 }
 
-// ingressOf are the addresses at which clients outside reach a Service.
-func ingressOf(service any) string {
+// ingressAddresses returns the external addresses of a Service, separated by commas.
+func ingressAddresses(service any) string {
 	list, _ := output.Field(service, "status", "loadBalancer", "ingress").([]any)
 	var out []string
-	for _, one := range list {
-		if ip, _ := output.Field(one, "ip").(string); ip != "" {
+	for _, entry := range list {
+		if ip, _ := output.Field(entry, "ip").(string); ip != "" {
 			out = append(out, ip)
 		}
 	}
 	return strings.Join(out, ", ")
 }
 
-// tellAddress says where a Service is reached.
-func tellAddress(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef) error {
+// printAddresses prints the addresses at which a Service is reachable.
+func printAddresses(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef) error {
 	object, _, err := resource.Read(ctx, cluster, ref)
 	if err != nil {
 		return err
@@ -217,15 +230,15 @@ func tellAddress(ctx context.Context, s *cmdutil.Session, cluster *client.Cluste
 		if protocol, _ := output.Field(p, "protocol").(string); protocol == "UDP" {
 			text += " (UDP)"
 		}
-		if at := ingressOf(object); at != "" {
-			text += fmt.Sprintf(", from outside port %d of %s", number, at)
+		if external := ingressAddresses(object); external != "" {
+			text += fmt.Sprintf(", externally on port %d of %s", number, external)
 		}
 		if nodePort > 0 {
-			text += fmt.Sprintf(", any node on port %d", nodePort)
+			text += fmt.Sprintf(", on port %d of any node", nodePort)
 		}
 		fmt.Fprintln(s.Stderr, textutil.Sanitize(text))
 	}
-	hosts := publishedAt(object)
+	hosts := servicePublishedPorts(object)
 	if len(hosts) == 0 {
 		return nil
 	}
@@ -233,42 +246,42 @@ func tellAddress(ctx context.Context, s *cmdutil.Session, cluster *client.Cluste
 	if err != nil {
 		return err
 	}
-	first, err := firstToPublish(response.GetDocument())
+	owners, err := publishedPortOwners(response.GetDocument())
 	if err != nil {
 		return err
 	}
-	me := ref.GetNamespace() + "/" + ref.GetName()
+	self := ref.GetNamespace() + "/" + ref.GetName()
 	for _, host := range hosts {
-		text := "127.0.0.1:" + host + " of the lab's machine"
-		if who := first[host]; who != "" && who != me {
-			text += " leads to service " + who + ", which asked for that port first"
+		text := "127.0.0.1:" + host + " on the lab host"
+		if owner := owners[host]; owner != "" && owner != self {
+			text += " goes to Service " + owner + ", which requested the port first"
 		}
 		fmt.Fprintln(s.Stderr, textutil.Sanitize(text))
 	}
 	return nil
 }
 
-// publishedAt are the ports of a lab's machine that a Service asks for.
-func publishedAt(service any) []string {
+// servicePublishedPorts returns the lab host ports that a Service requests.
+func servicePublishedPorts(service any) []string {
 	text, _ := output.Field(service, "metadata", "annotations", annotationPublish).(string)
 	return publishedPorts(text)
 }
 
 func publishedPorts(text string) (hosts []string) {
-	for one := range strings.SplitSeq(text, ",") {
-		if host, _, _ := strings.Cut(strings.TrimSpace(one), ":"); host != "" {
+	for entry := range strings.SplitSeq(text, ",") {
+		if host, _, _ := strings.Cut(strings.TrimSpace(entry), ":"); host != "" {
 			hosts = append(hosts, host)
 		}
 	}
 	return hosts
 }
 
-// firstToPublish names, of a list of Services, for each such port the one that has it:
-// the oldest.
-func firstToPublish(services []byte) (map[string]string, error) {
+// publishedPortOwners maps each published port to its owner, which is the oldest Service in the
+// list that requests it.
+func publishedPortOwners(services []byte) (map[string]string, error) {
 	var list struct{ Items []any }
 	if err := json.Unmarshal(services, &list); err != nil {
-		return nil, fmt.Errorf("read the list of Services: %w", err)
+		return nil, fmt.Errorf("decode Service list: %w", err)
 	}
 	text := func(service any, name string) string {
 		value, _ := output.Field(service, "metadata", name).(string)
@@ -277,20 +290,20 @@ func firstToPublish(services []byte) (map[string]string, error) {
 	slices.SortStableFunc(list.Items, func(a, b any) int {
 		return strings.Compare(text(a, "creationTimestamp"), text(b, "creationTimestamp"))
 	})
-	first := map[string]string{}
+	owners := map[string]string{}
 	for _, service := range list.Items {
-		for _, host := range publishedAt(service) {
-			if first[host] == "" {
-				first[host] = text(service, "namespace") + "/" + text(service, "name")
+		for _, host := range servicePublishedPorts(service) {
+			if owners[host] == "" {
+				owners[host] = text(service, "namespace") + "/" + text(service, "name")
 			}
 		}
 	}
-	return first, nil
+	return owners, nil
 }
 
-// exposeManifest is the Service that the flags describe.
+// exposeManifest builds the Service manifest from the flags.
 func exposeManifest(s *cmdutil.Session, c *cli.Context, ref *skeinv1.ObjectRef, object map[string]any) ([]byte, error) {
-	labels, err := selectorOf(ref, object)
+	labels, err := serviceSelector(ref, object)
 	if err != nil {
 		return nil, err
 	}
@@ -313,19 +326,20 @@ func exposeManifest(s *cmdutil.Session, c *cli.Context, ref *skeinv1.ObjectRef, 
 	}
 	document, err := json.Marshal(out)
 	if err != nil {
-		return nil, fmt.Errorf("encode the service: %w", err)
+		return nil, fmt.Errorf("encode Service: %w", err)
 	}
 	return document, nil
 }
 
-// selectorOf is what Pods are known by: the selector of a workload, or a Pod's labels.
-func selectorOf(ref *skeinv1.ObjectRef, object map[string]any) (map[string]any, error) {
+// serviceSelector returns the labels that select an object's Pods: a workload's selector, or a
+// Pod's own labels.
+func serviceSelector(ref *skeinv1.ObjectRef, object map[string]any) (map[string]any, error) {
 	kind, _ := output.Field(object, "kind").(string)
 	switch kind {
 	case "Pod":
 		labels, _ := output.Field(object, "metadata", "labels").(map[string]any)
 		if len(labels) == 0 {
-			return nil, clierr.Usage(fmt.Sprintf("skein label %s app=%s", resource.FormatRef(ref), ref.GetName()), "%s has no labels to be selected by", resource.FormatRef(ref))
+			return nil, clierr.Usage(fmt.Sprintf("skein label %s app=%s", resource.FormatRef(ref), ref.GetName()), "%s has no labels for a Service to select", resource.FormatRef(ref))
 		}
 		return labels, nil
 	case "ReplicationController":
@@ -337,30 +351,30 @@ func selectorOf(ref *skeinv1.ObjectRef, object map[string]any) (map[string]any, 
 		}
 		labels, _ := output.Field(object, "spec", "selector", "matchLabels").(map[string]any)
 		if others, _ := output.Field(object, "spec", "selector", "matchExpressions").([]any); len(others) > 0 || len(labels) == 0 {
-			return nil, clierr.Usage("write a manifest with labels of its template as the selector", "%s selects by expressions, a Service by labels alone", resource.FormatRef(ref))
+			return nil, clierr.Usage("write a Service manifest that selects the labels of the Pod template", "%s uses selector expressions, but a Service can only select by labels", resource.FormatRef(ref))
 		}
 		return labels, nil
 	}
-	return nil, clierr.Usage("name a Pod, or a workload like deploy/NAME or sts/NAME", "%s has no Pods of its own", resource.FormatRef(ref))
+	return nil, clierr.Usage("specify a Pod, or a workload such as deploy/NAME or sts/NAME", "%s is not a Pod or a workload", resource.FormatRef(ref))
 }
 
-// A declared port is one that a container says it listens on.
-type declared struct {
+// containerPort is a port that a container declares.
+type containerPort struct {
 	number         int
 	name, protocol string
 }
 
-func declaredPorts(object map[string]any) []declared {
+func declaredPorts(object map[string]any) []containerPort {
 	spec := output.Field(object, "spec", "template", "spec")
 	if spec == nil {
 		spec = output.Field(object, "spec") // a Pod has no template
 	}
-	var out []declared
+	var out []containerPort
 	containers, _ := output.Field(spec, "containers").([]any)
 	for _, container := range containers {
 		ports, _ := output.Field(container, "ports").([]any)
 		for _, p := range ports {
-			d := declared{number: resource.PortNumber(output.Field(p, "containerPort")), protocol: "TCP"}
+			d := containerPort{number: resource.PortNumber(output.Field(p, "containerPort")), protocol: "TCP"}
 			d.name, _ = output.Field(p, "name").(string)
 			if protocol, _ := output.Field(p, "protocol").(string); protocol != "" {
 				d.protocol = protocol
@@ -373,27 +387,27 @@ func declaredPorts(object map[string]any) []declared {
 	return out
 }
 
-// exposedPort joins what the flags say with the ports that containers declare.
-func exposedPort(c *cli.Context, subject string, known []declared) (spec.ServicePort, error) {
+// exposedPort builds the Service port from the flags and the declared container ports.
+func exposedPort(c *cli.Context, subject string, known []containerPort) (spec.ServicePort, error) {
 	out := spec.ServicePort{Port: c.Int("port"), Protocol: strings.ToUpper(c.String("protocol")), NodePort: c.Int("node-port")}
 	if c.IsSet("port") && (out.Port < 1 || out.Port > 65535) {
-		return out, clierr.Usage("", "--port %d: want a number up to 65535", out.Port)
+		return out, clierr.Usage("", "--port %d: must be between 1 and 65535", out.Port)
 	}
-	var fit []declared
+	var candidates []containerPort
 	var numbers []string
 	for _, d := range known {
 		if out.Protocol == "" || d.protocol == out.Protocol {
-			fit = append(fit, d)
+			candidates = append(candidates, d)
 			numbers = append(numbers, strconv.Itoa(d.number))
 		}
 	}
-	target, err := targetPort(c.String("target-port"), out.Port, fit)
+	target, err := targetPort(c.String("target-port"), out.Port, candidates)
 	switch {
 	case err == nil:
-	case len(fit) == 0:
-		return out, clierr.Usage("say which: --port 80 --target-port 8080", "%s declares no port", subject)
+	case len(candidates) == 0:
+		return out, clierr.Usage("specify one: --port 80 --target-port 8080", "%s does not declare any ports", subject)
 	default:
-		return out, clierr.Usage("say which with --target-port: "+strings.Join(numbers, ", "), "%s: %s", subject, err)
+		return out, clierr.Usage("choose one with --target-port: "+strings.Join(numbers, ", "), "%s: %s", subject, err)
 	}
 	if out.Port == 0 {
 		out.Port = target.number
@@ -408,12 +422,12 @@ func exposedPort(c *cli.Context, subject string, known []declared) (spec.Service
 	return out, nil
 }
 
-// targetPort is the port of the Pods that is meant by a number, a name, or nothing.
-func targetPort(text string, port int, known []declared) (declared, error) {
+// targetPort resolves --target-port, which is a number, a name or empty, to a container port.
+func targetPort(text string, port int, known []containerPort) (containerPort, error) {
 	n, err := strconv.Atoi(text)
 	byNumber := err == nil
 	if text != "" && byNumber && (n < 1 || n > 65535) {
-		return declared{}, fmt.Errorf("--target-port %s is no port", text)
+		return containerPort{}, fmt.Errorf("--target-port %s is not a valid port", text)
 	}
 	for _, d := range known {
 		switch {
@@ -423,17 +437,17 @@ func targetPort(text string, port int, known []declared) (declared, error) {
 	}
 	switch {
 	case byNumber:
-		return declared{number: n, protocol: "TCP"}, nil
-	case text != "" && port > 0: // the Pods of a later version may have it
-		return declared{number: port, name: text, protocol: "TCP"}, nil
+		return containerPort{number: n, protocol: "TCP"}, nil
+	case text != "" && port > 0: // a later revision may declare it
+		return containerPort{number: port, name: text, protocol: "TCP"}, nil
 	case text != "":
-		return declared{}, fmt.Errorf("it declares no port %q, so say --port too", text)
+		return containerPort{}, fmt.Errorf("no container port is named %q, so --port is required", text)
 	case len(known) == 1:
 		return known[0], nil
 	case port > 0 && len(known) == 0:
-		return declared{number: port, protocol: "TCP"}, nil
+		return containerPort{number: port, protocol: "TCP"}, nil
 	case port > 0:
-		return declared{}, fmt.Errorf("none of its ports is %d", port)
+		return containerPort{}, fmt.Errorf("port %d is not one of its container ports", port)
 	}
-	return declared{}, errors.New("it declares no port")
+	return containerPort{}, errors.New("no container ports are declared")
 }

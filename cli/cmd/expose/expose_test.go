@@ -12,7 +12,7 @@ import (
 )
 
 func TestAPublishedPortBelongsToWhoAskedFirst(t *testing.T) {
-	got, err := firstToPublish([]byte(`{"items":[
+	got, err := publishedPortOwners([]byte(`{"items":[
 		{"metadata":{"name":"late","namespace":"shop","creationTimestamp":"2026-01-02T00:00:00Z","annotations":{"skein.dev/publish":"8080, 9000:api"}}},
 		{"metadata":{"name":"plain","namespace":"shop","creationTimestamp":"2025-01-01T00:00:00Z"}},
 		{"metadata":{"name":"web","namespace":"default","creationTimestamp":"2026-01-01T00:00:00Z","annotations":{"skein.dev/publish":"8080:http"}}}
@@ -26,13 +26,13 @@ func TestAPublishedPortBelongsToWhoAskedFirst(t *testing.T) {
 }
 
 func TestExposeRefusesAPortThatAnotherServiceHas(t *testing.T) {
-	first := map[string]string{"8080": "default/web"}
-	if err := publishedBy(first, "8080", "default/web2"); err == nil || !strings.Contains(err.Error(), "port 8080 of the lab's machine is that of service default/web") {
-		t.Errorf("a port that is taken: %v", err)
+	owners := map[string]string{"8080": "default/web"}
+	if err := checkPortOwner(owners, "8080", "default/web2"); err == nil || !strings.Contains(err.Error(), "port 8080 on the lab host is already published by Service default/web") {
+		t.Errorf("got %v, want an error for the port in use", err)
 	}
-	for host, me := range map[string]string{"8080": "default/web", "9090": "default/web2"} {
-		if err := publishedBy(first, host, me); err != nil {
-			t.Errorf("%s for %s: %v", host, me, err)
+	for host, self := range map[string]string{"8080": "default/web", "9090": "default/web2"} {
+		if err := checkPortOwner(owners, host, self); err != nil {
+			t.Errorf("%s for %s: %v", host, self, err)
 		}
 	}
 }
@@ -47,10 +47,10 @@ func TestAPortThatAnotherProgramHasIsTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !isTaken(port) {
-		t.Errorf("port %s is free, though this test listens on it", port)
+		t.Errorf("port %s is reported as free while the test listens on it", port)
 	}
 	if l.Close(); isTaken(port) {
-		t.Errorf("port %s is taken, though nothing listens on it", port)
+		t.Errorf("port %s is reported as taken after the listener was closed", port)
 	}
 }
 
@@ -69,8 +69,8 @@ func TestEveryWorkloadIsExposedByItsSelector(t *testing.T) {
 		if err := json.Unmarshal([]byte(text), &object); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := selectorOf(&skeinv1.ObjectRef{Name: "x"}, object); !cmp.Equal(want, got) {
-			t.Errorf("of %s: %v, %v; want %v", text, got, err, want)
+		if got, err := serviceSelector(&skeinv1.ObjectRef{Name: "x"}, object); !cmp.Equal(want, got) {
+			t.Errorf("selector of %s = %v, %v, want %v", text, got, err, want)
 		}
 	}
 }
