@@ -37,48 +37,49 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Category:  cmdutil.GroupInside,
 		Usage:     "forward local ports to a Pod or Service",
 		ArgsUsage: "POD | deploy/NAME | svc/NAME [LOCAL:]REMOTE…",
-		UsageText: `skein port-forward web-1 8080          http://127.0.0.1:8080 is port 8080 of the Pod
-skein port-forward deploy/web 9000:80  port 80 of its Pods at ours 9000
-skein port-forward svc/web 9000:http   a port of a Service, by number or name
-skein port-forward web-1 :5432         at a port that is free`,
-		Description: "It runs until Ctrl-C. For a Deployment or Service, each connection goes to a Pod that is ready at that time.",
+		UsageText: `skein port-forward web-1 8080          127.0.0.1:8080 to Pod port 8080
+skein port-forward deploy/web 9000:80  local port 9000 to Pod port 80
+skein port-forward svc/web 9000:http   a Service port, by number or name
+skein port-forward web-1 :5432         pick a free local port`,
+		Description: "Runs until you press Ctrl-C. For a Deployment or Service, each connection goes to a Pod " +
+			"that is ready at the time.",
 		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "address", Value: cli.NewStringSlice("127.0.0.1"), Usage: "listen on this `ADDRESS` of this machine; may be given again"},
+			&cli.StringSliceFlag{Name: "address", Value: cli.NewStringSlice("127.0.0.1"), Usage: "local `ADDRESS` to listen on; may be repeated"},
 		},
 		Action: s.Action(runForward),
 	}
 }
 
-// A mapping is a port of ours that leads to one of a Pod's or Service's.
+// mapping pairs a local port with a port of a Pod or Service.
 type mapping struct{ local, remote uint16 }
 
-// parseMapping reads one; names are the ports of the other side by what they are
-// called, their numbers included, nil if it may have any.
+// parseMapping parses [LOCAL:]REMOTE. names maps each valid remote port, by name and by number, to
+// its number. If names is nil, any port number is valid.
 func parseMapping(text string, names map[string]uint16) (mapping, error) {
-	local, remote, both := strings.Cut(text, ":")
-	if !both {
+	local, remote, hasLocal := strings.Cut(text, ":")
+	if !hasLocal {
 		remote = local
 	}
 	if n, ok := names[remote]; ok {
 		remote = strconv.Itoa(int(n))
 	} else if names != nil {
-		return mapping{}, clierr.Usage("its ports: "+strings.Join(slices.Sorted(maps.Keys(names)), ", "), "the Service has no port %q", remote)
+		return mapping{}, clierr.Usage("available ports: "+strings.Join(slices.Sorted(maps.Keys(names)), ", "), "the Service has no port %q", remote)
 	}
-	if !both {
+	if !hasLocal {
 		local = remote
 	}
 	var m mapping
 	for _, p := range []struct {
-		text string
-		to   *uint16
-		zero bool
-	}{{local, &m.local, both}, {remote, &m.remote, false}} {
-		if p.text == "" && p.zero {
+		text      string
+		to        *uint16
+		allowZero bool
+	}{{local, &m.local, hasLocal}, {remote, &m.remote, false}} {
+		if p.text == "" && p.allowZero {
 			continue
 		}
 		n, err := strconv.ParseUint(p.text, 10, 16)
-		if err != nil || n == 0 && !p.zero {
-			return m, clierr.Usage("", "%q is no port: want REMOTE, LOCAL:REMOTE or :REMOTE, from 1 to 65535", text)
+		if err != nil || n == 0 && !p.allowZero {
+			return m, clierr.Usage("", "invalid port %q: expected REMOTE, LOCAL:REMOTE or :REMOTE, from 1 to 65535", text)
 		}
 		*p.to = uint16(n)
 	}
@@ -103,9 +104,9 @@ func runForward(s *cmdutil.Session, c *cli.Context) error {
 	}
 	dest := c.Args().First()
 	kind, _, _ := strings.Cut(dest, "/")
-	named := resource.LookupKind(kind).Name == "Service"
-	if !named { // tell of a slip before anybody is asked
-		if _, err := parseMappings(slices.DeleteFunc(slices.Clone(c.Args().Tail()), byName), nil); err != nil {
+	isService := resource.LookupKind(kind).Name == "Service"
+	if !isService { // report syntax errors before connecting
+		if _, err := parseMappings(slices.DeleteFunc(slices.Clone(c.Args().Tail()), hasNamedPort), nil); err != nil {
 			return err
 		}
 	}
@@ -114,13 +115,13 @@ func runForward(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	target.EnterProject(s, c, cluster, dest)
-	end, ports, err := chosen(c.Context, cluster, dest)
+	remote, ports, err := resolveTarget(c.Context, cluster, dest)
 	if err != nil {
 		return err
 	}
 	texts := c.Args().Tail()
-	if !named && slices.ContainsFunc(texts, byName) {
-		if texts, err = numbered(c.Context, cluster, end, texts); err != nil {
+	if !isService && slices.ContainsFunc(texts, hasNamedPort) {
+		if texts, err = resolvePortNames(c.Context, cluster, remote, texts); err != nil {
 			return err
 		}
 	}
@@ -128,12 +129,12 @@ func runForward(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := mayForward(c.Context, cluster); err != nil {
+	if err := checkForwardAccess(c.Context, cluster); err != nil {
 		return err
 	}
-	t := &tunnel{session: s, cluster: cluster, end: end}
+	t := &tunnel{session: s, cluster: cluster, remote: remote}
 	ctx, cancel := context.WithCancel(c.Context)
-	defer t.wait.Wait()
+	defer t.wg.Wait()
 	defer cancel()
 	failed := make(chan error, 1)
 	for _, m := range mappings {
@@ -151,34 +152,35 @@ func runForward(s *cmdutil.Session, c *cli.Context) error {
 	}
 }
 
-// mayForward refuses who may not, before any connection is made. A server looks at that before it
-// looks at what is asked, which is nothing here.
-func mayForward(ctx context.Context, t *client.Cluster) error {
-	ctx, cancel := context.WithTimeout(ctx, forwardCheck)
+// checkForwardAccess returns an error if the user is not allowed to forward ports, so that the
+// command fails before it listens. It sends an empty stream, which works because the server checks
+// authorization before it reads the request.
+func checkForwardAccess(ctx context.Context, cluster *client.Cluster) error {
+	ctx, cancel := context.WithTimeout(ctx, accessCheckTimeout)
 	defer cancel()
-	stream, err := t.PortForward(ctx)
+	stream, err := cluster.PortForward(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // what matters is said by Receive
+	defer func() { _ = stream.Close() }() // Receive reports any error
 	_ = stream.CloseSend()
 	if _, err = stream.Receive(); connect.CodeOf(err) == connect.CodePermissionDenied || connect.CodeOf(err) == connect.CodeUnauthenticated {
 		return err
 	}
-	return nil // each connection tells what else is wrong
+	return nil // other errors are reported per connection
 }
 
-// forwardCheck bounds that: a server that does not answer now may do so later.
-const forwardCheck = 5 * time.Second
+// accessCheckTimeout limits checkForwardAccess. A server that does not respond now may do so later.
+const accessCheckTimeout = 5 * time.Second
 
-// byName tells whether the remote port of a mapping goes by its name.
-func byName(text string) bool {
+// hasNamedPort reports whether the remote port of a mapping is a name.
+func hasNamedPort(text string) bool {
 	return strings.ContainsAny(text[strings.LastIndexByte(text, ':')+1:], "abcdefghijklmnopqrstuvwxyz")
 }
 
-// numbered puts numbers in the place of the names that containers give their ports.
-func numbered(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef, texts []string) ([]string, error) {
-	object, _, err := resource.Read(ctx, t, ref)
+// resolvePortNames replaces container port names with their numbers.
+func resolvePortNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef, texts []string) ([]string, error) {
+	object, _, err := resource.Read(ctx, cluster, ref)
 	if err != nil {
 		return nil, err
 	}
@@ -198,10 +200,10 @@ func numbered(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef, te
 		at := strings.LastIndexByte(text, ':') + 1
 		if number := names[text[at:]]; number != "" {
 			out[i] = text[:at] + number
-		} else if byName(text) {
-			hint := "its containers name no port: give its number"
+		} else if hasNamedPort(text) {
+			hint := "its containers have no named ports; use a port number"
 			if len(names) > 0 {
-				hint = "its ports: " + strings.Join(slices.Sorted(maps.Keys(names)), ", ")
+				hint = "available ports: " + strings.Join(slices.Sorted(maps.Keys(names)), ", ")
 			}
 			return nil, clierr.Usage(hint, "%s has no port %q", resource.FormatRef(ref), text[at:])
 		}
@@ -209,16 +211,16 @@ func numbered(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef, te
 	return out, nil
 }
 
-// chosen is what a person means, and the ports that go by a name there. Of what
-// has several Pods the server chooses one for each connection; that there is one
-// now is seen here, so that a mistake is told at once.
-func chosen(ctx context.Context, t *client.Cluster, arg string) (*skeinv1.ObjectRef, map[string]uint16, error) {
-	ref := resource.PodRef(ctx, t, t.Namespace, arg)
+// resolveTarget returns the object that arg refers to and, for a Service, its ports. If the target
+// has several Pods, the server picks one for each connection. resolveTarget checks that at least
+// one is running, so that mistakes are reported immediately.
+func resolveTarget(ctx context.Context, cluster *client.Cluster, arg string) (*skeinv1.ObjectRef, map[string]uint16, error) {
+	ref := resource.PodRef(ctx, cluster, cluster.Namespace, arg)
 	kind := ref.GetKind()
 	if resource.LookupKind(kind).Name == "Pod" {
-		return ref, nil, running(ctx, t, ref)
+		return ref, nil, checkRunning(ctx, cluster, ref)
 	}
-	object, _, err := resource.Read(ctx, t, ref)
+	object, _, err := resource.Read(ctx, cluster, ref)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -227,17 +229,17 @@ func chosen(ctx context.Context, t *client.Cluster, arg string) (*skeinv1.Object
 		selector = spec.LabelJobName + "=" + ref.GetName()
 	}
 	if selector == "" {
-		return nil, nil, clierr.Usage("name a Pod, deploy/NAME or svc/NAME", "%s has no Pods of its own", arg)
+		return nil, nil, clierr.Usage("specify a Pod, deploy/NAME or svc/NAME", "%s is not a Pod or a workload", arg)
 	}
-	answer, err := t.Get(ctx, &skeinv1.GetRequest{
-		Kind: "pods", Namespace: t.Namespace, LabelSelector: selector,
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{
+		Kind: "pods", Namespace: cluster.Namespace, LabelSelector: selector,
 		FieldSelector: "status.phase=Running", Format: skeinv1.Format_FORMAT_NAME,
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(answer.GetDocument()) == 0 {
-		return nil, nil, clierr.Failed(fmt.Sprintf("see why with \"skein describe %s\"", resource.FormatRef(ref)), "no Pod of %s runs", arg)
+	if len(resp.GetDocument()) == 0 {
+		return nil, nil, clierr.Failed(fmt.Sprintf("see why with \"skein describe %s\"", resource.FormatRef(ref)), "%s has no running Pods", arg)
 	}
 	if resource.LookupKind(kind).Name != "Service" {
 		return ref, nil, nil
@@ -245,7 +247,7 @@ func chosen(ctx context.Context, t *client.Cluster, arg string) (*skeinv1.Object
 	ports := map[string]uint16{}
 	list, _ := output.Field(object, "spec", "ports").([]any)
 	for _, p := range list {
-		number := uint16(resource.PortNumber(output.Field(p, "port"))) //nolint:gosec // the server has seen that it is a port
+		number := uint16(resource.PortNumber(output.Field(p, "port"))) //nolint:gosec // validated by the server
 		ports[strconv.Itoa(int(number))] = number
 		if name, _ := output.Field(p, "name").(string); name != "" {
 			ports[name] = number
@@ -254,9 +256,9 @@ func chosen(ctx context.Context, t *client.Cluster, arg string) (*skeinv1.Object
 	return ref, ports, nil
 }
 
-// running fails where a Pod does not run, and says how it is.
-func running(ctx context.Context, t *client.Cluster, pod *skeinv1.ObjectRef) error {
-	object, _, err := resource.Read(ctx, t, pod)
+// checkRunning returns an error with the Pod's state if it is not running.
+func checkRunning(ctx context.Context, cluster *client.Cluster, pod *skeinv1.ObjectRef) error {
+	object, _, err := resource.Read(ctx, cluster, pod)
 	if err != nil {
 		return err
 	}
@@ -264,39 +266,39 @@ func running(ctx context.Context, t *client.Cluster, pod *skeinv1.ObjectRef) err
 	if phase == "Running" {
 		return nil
 	}
-	says := cmp.Or(phase, "Pending")
+	state := cmp.Or(phase, "Pending")
 	for _, list := range []string{"initContainerStatuses", "containerStatuses"} {
 		containers, _ := output.Field(object, "status", list).([]any)
 		for _, container := range containers {
 			if reason, _ := output.Field(container, "state", "waiting", "reason").(string); reason != "" {
-				says = fmt.Sprintf("%s (%s)", cmp.Or(phase, "Pending"), reason)
+				state = fmt.Sprintf("%s (%s)", cmp.Or(phase, "Pending"), reason)
 			}
 		}
 	}
-	return clierr.Failed(fmt.Sprintf("see why with \"skein describe %s\"", resource.FormatRef(pod)), "%s does not run: %s", resource.FormatRef(pod), says)
+	return clierr.Failed(fmt.Sprintf("see why with \"skein describe %s\"", resource.FormatRef(pod)), "%s is not running: %s", resource.FormatRef(pod), state)
 }
 
-// A tunnel leads connections that are made here into a Pod.
+// tunnel forwards local connections to a Pod.
 type tunnel struct {
 	session *cmdutil.Session
 	cluster *client.Cluster
-	end     *skeinv1.ObjectRef // a Pod, or what has some
-	wait    sync.WaitGroup
-	mu      sync.Mutex // held to write to stderr
+	remote  *skeinv1.ObjectRef // a Pod, workload or Service
+	wg      sync.WaitGroup
+	mu      sync.Mutex // serializes writes to stderr
 }
 
-// listen takes connections until ctx ends.
-func (t *tunnel) listen(ctx context.Context, address string, m mapping, broken chan<- error) error {
+// listen starts accepting connections until ctx is done.
+func (t *tunnel) listen(ctx context.Context, address string, m mapping, errs chan<- error) error {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(address, strconv.Itoa(int(m.local))))
 	if err != nil {
-		return clierr.Failed("choose another with LOCAL:REMOTE", "listen on port %d of %s: %s", m.local, address, plain(err))
+		return clierr.Failed("choose another local port with LOCAL:REMOTE", "listen on port %d of %s: %s", m.local, address, unwrapOpError(err))
 	}
 	fmt.Fprintf(t.session.Stdout, "Forwarding from %s -> %d\n", l.Addr(), m.remote)
-	t.wait.Go(func() {
+	t.wg.Go(func() {
 		<-ctx.Done()
 		_ = l.Close()
 	})
-	t.wait.Go(func() {
+	t.wg.Go(func() {
 		for {
 			conn, err := l.Accept()
 			if ctx.Err() != nil {
@@ -304,12 +306,12 @@ func (t *tunnel) listen(ctx context.Context, address string, m mapping, broken c
 			}
 			if err != nil {
 				select {
-				case broken <- fmt.Errorf("take a connection: %w", err):
+				case errs <- fmt.Errorf("accept connection: %w", err):
 				default:
 				}
 				return
 			}
-			t.wait.Go(func() {
+			t.wg.Go(func() {
 				if err := t.serve(ctx, conn, m.remote); err != nil && ctx.Err() == nil {
 					t.mu.Lock()
 					defer t.mu.Unlock()
@@ -321,8 +323,8 @@ func (t *tunnel) listen(ctx context.Context, address string, m mapping, broken c
 	return nil
 }
 
-// plain is an error without the operation and address that it is about.
-func plain(err error) error {
+// unwrapOpError strips the operation and address from a network error.
+func unwrapOpError(err error) error {
 	var op *net.OpError
 	if errors.As(err, &op) {
 		return op.Err
@@ -330,7 +332,7 @@ func plain(err error) error {
 	return err
 }
 
-// serve leads one connection until both sides have said all.
+// serve forwards one connection until both sides have closed it.
 func (t *tunnel) serve(ctx context.Context, conn net.Conn, port uint16) error {
 	defer conn.Close()
 	ctx, cancel := context.WithCancel(ctx)
@@ -341,8 +343,8 @@ func (t *tunnel) serve(ctx context.Context, conn net.Conn, port uint16) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
-	if err := stream.Send(&skeinv1.PortForwardRequest{Pod: t.end, Port: uint32(port)}); err != nil && !errors.Is(err, io.EOF) {
+	defer func() { _ = stream.Close() }() // Receive reports any error
+	if err := stream.Send(&skeinv1.PortForwardRequest{Pod: t.remote, Port: uint32(port)}); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	if _, err := stream.Receive(); err != nil {
@@ -365,22 +367,23 @@ func (t *tunnel) serve(ctx context.Context, conn net.Conn, port uint16) error {
 			return reset(conn, err)
 		}
 		if _, err := conn.Write(msg.GetData()); err != nil {
-			return nil // our side has gone, which is no fault
+			return nil // the local client disconnected, which is not an error
 		}
-		if half, ok := conn.(*net.TCPConn); ok && msg.GetClosed() {
-			_ = half.CloseWrite()
+		if tcp, ok := conn.(*net.TCPConn); ok && msg.GetClosed() {
+			_ = tcp.CloseWrite()
 		}
 	}
 }
 
-// send says what comes in here, and its end. It reports whether that was said.
+// send forwards data and then EOF from conn to stream. It returns false if reading from conn
+// failed.
 func send(conn net.Conn, stream skeinv1connect.InsideServicePortForwardClientStream) bool {
-	defer func() { _ = stream.CloseSend() }() // else whoever receives is not let go
+	defer func() { _ = stream.CloseSend() }() // unblocks the receiver
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := conn.Read(buffer)
 		if n > 0 && stream.Send(&skeinv1.PortForwardRequest{Data: append([]byte(nil), buffer[:n]...)}) != nil {
-			return true // whoever receives learns why
+			return true // the receiver gets the error
 		}
 		if errors.Is(err, io.EOF) {
 			_ = stream.Send(&skeinv1.PortForwardRequest{Closed: true})
@@ -392,7 +395,8 @@ func send(conn net.Conn, stream skeinv1connect.InsideServicePortForwardClientStr
 	}
 }
 
-// reset ends a connection as the other side's has: not as if all had been said.
+// reset makes conn close with a reset, so that the local client sees the remote failure instead of
+// a clean EOF. It returns err.
 func reset(conn net.Conn, err error) error {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0)
