@@ -12,17 +12,17 @@ import (
 
 func NewEventsCommand(s *cmdutil.Session) *cli.Command {
 	flags := append(cmdutil.OutputFlags(),
-		&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "of all namespaces"},
-		&cli.StringFlag{Name: "for", Usage: "about one object, `KIND/NAME`"},
-		&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "and then every new one, until Ctrl-C"},
+		&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
+		&cli.StringFlag{Name: "for", Usage: "show only events for `KIND/NAME`"},
+		&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "watch for new events until Ctrl-C"},
 	)
 	return &cli.Command{
 		Name:     "events",
 		Category: cmdutil.GroupSee,
 		Usage:    "show recent events",
-		UsageText: `skein events                          of the namespace, the newest last
-skein events --for pod/web-1          about one object
-skein events -A -w                    all there are, and then as they happen`,
+		UsageText: `skein events                  events in the namespace, newest last
+skein events --for pod/web-1  events for one object
+skein events -A -w            watch events in all namespaces`,
 		Flags:  flags,
 		Action: s.Action(runEvents),
 	}
@@ -43,12 +43,12 @@ func runEvents(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 		if refs[0].GetName() == "" {
-			return clierr.Usage("", "--for %q: want KIND/NAME", c.String("for"))
+			return clierr.Usage("", "--for %q: expected KIND/NAME", c.String("for"))
 		}
 		k := resource.LookupKind(refs[0].GetKind())
 		request.FieldSelector = "involvedObject.kind=" + k.Name + ",involvedObject.name=" + refs[0].GetName()
 		if k.ClusterScoped {
-			request.AllNamespaces = true // events about a node stand in some namespace
+			request.AllNamespaces = true // events for a node can be in any namespace
 		}
 	}
 	return listing.Run(s, c, cluster, []*skeinv1.GetRequest{request})

@@ -21,22 +21,23 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Category:  cmdutil.GroupSee,
 		Usage:     "list or print objects",
 		ArgsUsage: "KIND[,KIND…] [NAME…] | KIND/NAME… | -f FILE",
-		UsageText: `skein get pods                        those of the namespace; -A: of all
-skein get pods -l app=web -o wide     with node, address and more
-skein get pod web-1 -o yaml           one object, whole
-skein get po,deploy                   several kinds; "all": Pods, Services, all that makes Pods, Revisions and HorizontalPodAutoscalers
+		UsageText: `skein get pods                     list Pods in the namespace (-A for all)
+skein get pods -l app=web -o wide  add node, IP address and more
+skein get pod web-1 -o yaml        print one object in full
+skein get po,deploy                list several kinds
+skein get pods -w                  watch for changes
+skein get -f web.yaml              list the objects in a manifest
 skein get pods --sort-by .status.startTime -L app
 skein get pods -o jsonpath='{.items[*].status.podIP}'
-skein get pods -o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName
-skein get pods -w                     and then every change
-skein get -f web.yaml                 what a manifest names`,
-		Description: "KIND may be singular, plural or short: " + kindWords() + ".",
+skein get pods -o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName`,
+		Description: "The kind \"all\" lists Pods, Services, workloads, Revisions and HorizontalPodAutoscalers.\n\n" +
+			"KIND can be singular, plural or abbreviated: " + kindWords() + ".",
 		Flags: append(append(cmdutil.ListFlags(), cmdutil.ManifestFlags()...),
-			&cli.BoolFlag{Name: "show-managed-fields", Usage: "with -o yaml or json: and who changed which field"},
-			&cli.BoolFlag{Name: "ignore-not-found", Usage: "objects that are not there are no failure"},
-			&cli.BoolFlag{Name: "show-kind", Usage: "names with their kind, as of several kinds"},
-			&cli.StringFlag{Name: "template", Usage: "the `TEMPLATE` of -o go-template or jsonpath, or the file of theirs"},
-			&cli.BoolFlag{Name: "watch-only", Usage: "changes alone, not what is there"},
+			&cli.BoolFlag{Name: "show-managed-fields", Usage: "with -o yaml or json, show who changed each field"},
+			&cli.BoolFlag{Name: "ignore-not-found", Usage: "do not fail if an object does not exist"},
+			&cli.BoolFlag{Name: "show-kind", Usage: "prefix names with their kind"},
+			&cli.StringFlag{Name: "template", Usage: "`TEMPLATE` or template file for -o go-template or jsonpath"},
+			&cli.BoolFlag{Name: "watch-only", Usage: "watch for changes without listing existing objects first"},
 		),
 		Action: s.Action(runGet),
 	}
@@ -81,7 +82,7 @@ func getRequests(s *cmdutil.Session, c *cli.Context, manifest *manifest.Manifest
 	var requests []*skeinv1.GetRequest
 	for _, ref := range refs {
 		if ref.GetName() != "" && (c.Bool("all-namespaces") || c.String("selector") != "") {
-			return nil, clierr.Usage("", "a name goes neither with -A nor with a selector")
+			return nil, clierr.Usage("", "a name cannot be used with -A or a selector")
 		}
 		requests = append(requests, listing.NewRequest(c, ref))
 	}

@@ -19,13 +19,14 @@ func NewRunsCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "runs",
 		Category:  cmdutil.GroupSee,
-		Usage:     "list the last runs of a CronJob, and those that were missed",
+		Usage:     "list the recent and missed runs of a CronJob",
 		ArgsUsage: "NAME",
 		UsageText: `skein runs backup
 skein runs cronjob/backup --no-headers`,
-		Description: "The newest comes first. OUTPUT is the last line that a run wrote, or why there was none. Times are those of the CronJob's time zone.",
-		Flags:       []cli.Flag{&cli.BoolFlag{Name: "no-headers", Usage: "rows alone"}},
-		Action:      s.Action(runRuns),
+		Description: "The newest run is listed first. OUTPUT is the last line that a run wrote, or the reason " +
+			"why it has no output. Times are in the CronJob's time zone.",
+		Flags:  []cli.Flag{&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"}},
+		Action: s.Action(runRuns),
 	}
 }
 
@@ -50,20 +51,20 @@ func runRuns(s *cmdutil.Session, c *cli.Context) error {
 	}
 	ref := refs[0]
 	if ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]; ref.GetKind() != "cronjob" {
-		return clierr.Usage("see its Pods with \"skein get pods\"", "%s is no CronJob, and has no runs", resource.FormatRef(ref))
+		return clierr.Usage(`list its Pods with "skein get pods"`, "%s is not a CronJob", resource.FormatRef(ref))
 	}
-	answer, err := cluster.RolloutHistory(c.Context, &skeinv1.RolloutHistoryRequest{Object: ref})
+	resp, err := cluster.RolloutHistory(c.Context, &skeinv1.RolloutHistoryRequest{Object: ref})
 	if err != nil {
 		return err
 	}
-	s.WarnStale(answer.GetAgeMs(), "")
-	if len(answer.GetTable().GetRows()) == 0 {
-		fmt.Fprintf(s.Stderr, "%s has had no run yet\n", textutil.Sanitize(resource.FormatRef(ref)))
+	s.WarnStale(resp.GetAgeMs(), "")
+	if len(resp.GetTable().GetRows()) == 0 {
+		fmt.Fprintf(s.Stderr, "%s has not run yet\n", textutil.Sanitize(resource.FormatRef(ref)))
 		return nil
 	}
-	table := &output.Table{Columns: answer.GetTable().GetColumns(), Now: s.Now}
+	table := &output.Table{Columns: resp.GetTable().GetColumns(), Now: s.Now}
 	var rows [][]string
-	for _, row := range answer.GetTable().GetRows() {
+	for _, row := range resp.GetTable().GetRows() {
 		rows = append(rows, table.FormatCells(row))
 	}
 	return table.Print(s.Stdout, !c.Bool("no-headers"), rows)

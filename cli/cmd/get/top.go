@@ -19,12 +19,12 @@ import (
 
 func NewTopCommand(s *cmdutil.Session) *cli.Command {
 	sortFlag := func() cli.Flag {
-		return &cli.StringFlag{Name: "sort-by", Usage: "the largest first: `WHAT` is cpu or memory; else by name"}
+		return &cli.StringFlag{Name: "sort-by", Usage: "sort by `RESOURCE`, highest first: cpu or memory (default: by name)"}
 	}
 	output := func() cli.Flag {
-		return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` wide: with more columns"}
+		return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: wide"}
 	}
-	header := func() cli.Flag { return &cli.BoolFlag{Name: "no-headers", Usage: "without the line of headers"} }
+	header := func() cli.Flag { return &cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"} }
 	return &cli.Command{
 		Name:     "top",
 		Category: cmdutil.GroupSee,
@@ -42,12 +42,12 @@ skein top nodes --sort-by memory`,
 				Name: "pods", Aliases: []string{"pod", "po"}, ArgsUsage: "[POD]",
 				Usage: "show the CPU and memory usage of Pods",
 				UsageText: `skein top pods
-skein top pods -A --sort-by cpu       of all namespaces, the busiest first
+skein top pods -A --sort-by cpu  all namespaces, busiest first
 skein top pods -l app=web --containers
-skein top pods -o wide                how much their CPU limits hold them back, and where they run`,
+skein top pods -o wide           add CPU throttling and the node`,
 				Flags: []cli.Flag{
-					cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "of all namespaces"},
-					&cli.BoolFlag{Name: "containers", Usage: "a line for each container"}, sortFlag(), output(), header(),
+					cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
+					&cli.BoolFlag{Name: "containers", Usage: "show each container separately"}, sortFlag(), output(), header(),
 				},
 				Action: func(c *cli.Context) error { return top(s, c, "pods") },
 			},
@@ -60,10 +60,10 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 		return clierr.UnexpectedArg(c, c.Args().Get(1))
 	}
 	if c.Args().Present() && c.String("selector") != "" {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector stands in place of a name")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be used with a name")
 	}
 	if format := c.String("output"); format != "" && format != "wide" {
-		return clierr.Usage("", "-o %s: top has the format wide alone; for programs there are metrics, see docs/reference/metrics.md", format)
+		return clierr.Usage("", "unsupported output format %s: use wide; for machine-readable data, see docs/reference/metrics.md", format)
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -89,39 +89,40 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 			return err
 		}
 	}
-	answer, err := cluster.Top(c.Context, request)
+	resp, err := cluster.Top(c.Context, request)
 	if err != nil {
 		return err
 	}
-	for _, n := range answer.GetNotices() {
+	for _, n := range resp.GetNotices() {
 		fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize(s.Qualify(n)))
 	}
-	if len(answer.GetTable().GetRows()) == 0 {
-		fmt.Fprintf(s.Stderr, "no %s use anything%s\n", strings.TrimSuffix(kind, "s")+"s", within(cluster, kind, c.Bool("all-namespaces")))
+	if len(resp.GetTable().GetRows()) == 0 {
+		fmt.Fprintf(s.Stderr, "no usage data for %s%s\n", strings.TrimSuffix(kind, "s")+"s", namespaceSuffix(cluster, kind, c.Bool("all-namespaces")))
 		return nil
 	}
-	g := &output.Table{Columns: answer.GetTable().GetColumns(), Now: s.Now}
+	table := &output.Table{Columns: resp.GetTable().GetColumns(), Now: s.Now}
 	var rows [][]string
-	for _, row := range answer.GetTable().GetRows() {
-		rows = append(rows, g.FormatCells(row))
+	for _, row := range resp.GetTable().GetRows() {
+		rows = append(rows, table.FormatCells(row))
 	}
-	return g.Print(s.Stdout, !c.Bool("no-headers"), rows)
+	return table.Print(s.Stdout, !c.Bool("no-headers"), rows)
 }
 
-// topProject looks into the project in this folder where nothing runs in the usual namespace.
+// topProject switches to the Compose project in the working directory if nothing is running in the
+// default namespace.
 func topProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, request *skeinv1.TopRequest) error {
 	project, err := project.Name(s, c)
 	if err != nil || project == "" || project == cluster.Namespace {
-		return nil //nolint:nilerr // a file that is wrong is told by those who need it
+		return nil //nolint:nilerr // commands that need the Compose file report its errors
 	}
-	usual, err := cluster.Top(c.Context, request)
-	if err == nil && len(usual.GetTable().GetRows()) == 0 && resource.Exists(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project}) {
+	current, err := cluster.Top(c.Context, request)
+	if err == nil && len(current.GetTable().GetRows()) == 0 && resource.Exists(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project}) {
 		cluster.Namespace, request.Namespace = project, project
 	}
 	return err
 }
 
-func within(cluster *client.Cluster, kind string, all bool) string {
+func namespaceSuffix(cluster *client.Cluster, kind string, all bool) string {
 	if all || kind == "nodes" {
 		return ""
 	}
