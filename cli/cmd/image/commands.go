@@ -16,54 +16,56 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func imageVerbs(s *cmdutil.Session) []*cli.Command {
+func subcommands(s *cmdutil.Session) []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "ls", Aliases: []string{"list"}, Usage: "list the images on the nodes",
 			UsageText: `skein image ls
-skein image ls -o wide          with the nodes that have them`,
-			Flags:  append(cmdutil.OutputFlags(), &cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "and then every change, until Ctrl-C"}),
+skein image ls -o wide  also show which nodes have each image`,
+			Flags:  append(cmdutil.OutputFlags(), &cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "watch for changes until Ctrl-C"}),
 			Action: s.Action(listImages),
 		},
 		{
 			Name: "pull", ArgsUsage: "IMAGE", Usage: "pull an image before Pods need it",
-			UsageText: `skein image pull nginx:1.27               to one node; others take it from there
-skein image pull nginx:1.27 --all         to all of them
+			UsageText: `skein image pull nginx:1.27        to one node, which serves the others
+skein image pull nginx:1.27 --all  to every node
 skein image pull nginx:1.27 --node n2`,
 			Flags: []cli.Flag{
-				&cli.StringSliceFlag{Name: "node", Usage: "to this `NODE`; may be given more than once"},
-				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "to every node that is ready"},
+				&cli.StringSliceFlag{Name: "node", Usage: "pull to `NODE`; may be repeated"},
+				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "pull to every ready node"},
 			},
 			Action: s.Action(pullImage),
 		},
 		{
 			Name: "push", ArgsUsage: "NAME[:TAG]", Usage: "upload an image to the cluster without a registry",
-			UsageText: `skein image push app:v3                   from this machine's docker or podman
-skein image push app:v3 -f app.tar        from what "docker save" wrote
+			UsageText: `skein image push app:v3             from the local Docker or Podman
+skein image push app:v3 -f app.tar  from a "docker save" archive
 docker save app:v3 | skein image push app:v3 -f -`,
-			Description: "Only layers that no node has are sent, and the image is kept on two nodes. The file is the output of \"docker save\", or a tar with an OCI layout; plain or gzip.",
+			Description: "Only layers that are missing from the cluster are uploaded, and the image is stored on " +
+				"two nodes. The file is the output of \"docker save\" or a tar archive with an OCI layout, " +
+				"optionally compressed with gzip.",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "the `FILE`, or - for standard input"},
-				&cli.StringFlag{Name: "node", Usage: "the `NODE` to keep it on; else any"},
+				&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the image from `FILE`, or - for standard input"},
+				&cli.StringFlag{Name: "node", Usage: "store the image on `NODE` (default: any node)"},
 			},
 			Action: s.Action(pushImage),
 		},
 		{
 			Name: "rm", ArgsUsage: "IMAGE...", Usage: "remove images from all nodes",
 			UsageText: `skein image rm web:v1
-skein image rm web:v1 --force    though Pods use it: they run on with what they have`,
-			Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "though Pods or Deployments use it"}},
+skein image rm web:v1 --force  even if in use; running Pods are unaffected`,
+			Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the image even if Pods or Deployments use it"}},
 			Action: s.Action(removeImages),
 		},
 		{
 			Name: "prune", Usage: "remove images that no Pod or Deployment uses",
 			UsageText: `skein image prune --dry-run
-skein image prune --older-than 168h     unused for a week
-skein image prune --all                 also what could not be pulled again`,
+skein image prune --older-than 168h  only images unused for a week
+skein image prune --all              include images that cannot be pulled`,
 			Flags: []cli.Flag{
-				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also the last two copies of pushed and imported images"},
-				&cli.DurationFlag{Name: "older-than", Usage: "those alone that were not used for this `TIME`"},
-				&cli.BoolFlag{Name: "dry-run", Usage: "only say which"},
+				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also remove the last two copies of pushed and imported images"},
+				&cli.DurationFlag{Name: "older-than", Usage: "remove only images that have been unused for `DURATION`"},
+				&cli.BoolFlag{Name: "dry-run", Usage: "list the images without removing them"},
 			},
 			Action: s.Action(pruneImages),
 		},
@@ -82,24 +84,24 @@ func listImages(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.ListImages(c.Context, &skeinv1.ListImagesRequest{Wide: format == "wide", NoHeaders: c.Bool("no-headers")})
+	resp, err := cluster.ListImages(c.Context, &skeinv1.ListImagesRequest{Wide: format == "wide", NoHeaders: c.Bool("no-headers")})
 	if err != nil {
 		return err
 	}
-	tellSilent(s, answer.GetSilent())
-	if len(answer.GetImages()) == 0 {
+	noteUnreachable(s, resp.GetSilent())
+	if len(resp.GetImages()) == 0 {
 		fmt.Fprintln(s.Stderr, "no images")
 		return nil
 	}
-	for line := range strings.Lines(string(answer.GetText())) {
+	for line := range strings.Lines(string(resp.GetText())) {
 		fmt.Fprintln(s.Stdout, textutil.Sanitize(strings.TrimRight(line, " \n")))
 	}
 	return nil
 }
 
-func tellSilent(s *cmdutil.Session, nodes []string) {
+func noteUnreachable(s *cmdutil.Session, nodes []string) {
 	if len(nodes) > 0 {
-		fmt.Fprintf(s.Stderr, "note: no answer from %s\n", textutil.Sanitize(strings.Join(nodes, ", ")))
+		fmt.Fprintf(s.Stderr, "note: no response from %s\n", textutil.Sanitize(strings.Join(nodes, ", ")))
 	}
 }
 
@@ -136,7 +138,7 @@ func pullImage(s *cmdutil.Session, c *cli.Context) error {
 		switch {
 		case !pull.GetDone():
 		case pull.GetError() != "":
-			errs = append(errs, clierr.Failed("see that the name is right, and that the node may pull it", "node %s: %s", textutil.Sanitize(pull.GetNode()), textutil.Sanitize(pull.GetError())))
+			errs = append(errs, clierr.Failed("check the image name, and that the node has access to the registry", "node %s: %s", textutil.Sanitize(pull.GetNode()), textutil.Sanitize(pull.GetError())))
 		default:
 			fmt.Fprintf(s.Stdout, "%s is on %s\n", textutil.Sanitize(pull.GetImage()), textutil.Sanitize(pull.GetNode()))
 		}
@@ -152,13 +154,13 @@ func removeImages(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	for _, ref := range c.Args().Slice() {
-		answer, err := cluster.RemoveImage(c.Context, &skeinv1.RemoveImageRequest{Reference: ref, Force: c.Bool("force")})
+		resp, err := cluster.RemoveImage(c.Context, &skeinv1.RemoveImageRequest{Reference: ref, Force: c.Bool("force")})
 		if err != nil {
 			return err
 		}
-		tellSilent(s, answer.GetSilent())
+		noteUnreachable(s, resp.GetSilent())
 		var nodes []string
-		for _, n := range answer.GetNodes() {
+		for _, n := range resp.GetNodes() {
 			nodes = append(nodes, n.GetNode())
 		}
 		where := "no node had it"
@@ -178,30 +180,30 @@ func pruneImages(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.PruneImages(c.Context, &skeinv1.PruneImagesRequest{
+	resp, err := cluster.PruneImages(c.Context, &skeinv1.PruneImagesRequest{
 		All: c.Bool("all"), OlderThanMs: c.Duration("older-than").Milliseconds(), DryRun: c.Bool("dry-run"),
 	})
 	if err != nil {
 		return err
 	}
-	tellSilent(s, answer.GetSilent())
-	verb := "removed"
+	noteUnreachable(s, resp.GetSilent())
+	action := "removed"
 	if c.Bool("dry-run") {
-		verb = "would be removed"
+		action = "would be removed"
 	}
 	var n int
 	var bytes int64
-	for _, node := range answer.GetNodes() {
+	for _, node := range resp.GetNodes() {
 		for _, img := range node.GetImages() {
 			n++
 			bytes += img.GetSize()
-			fmt.Fprintf(s.Stdout, "%s  %s  %s %s\n", textutil.Sanitize(node.GetNode()), textutil.Sanitize(strings.Join(img.GetReferences(), ", ")), textutil.Megabytes(img.GetSize()), verb)
+			fmt.Fprintf(s.Stdout, "%s  %s  %s %s\n", textutil.Sanitize(node.GetNode()), textutil.Sanitize(strings.Join(img.GetReferences(), ", ")), textutil.Megabytes(img.GetSize()), action)
 		}
 	}
 	if n == 0 {
-		fmt.Fprintln(s.Stderr, "nothing to remove: all images are needed, or could not be had again")
+		fmt.Fprintln(s.Stderr, "nothing to remove: all images are in use or cannot be pulled again")
 		return nil
 	}
-	fmt.Fprintf(s.Stdout, "%d %s, %s\n", n, verb, textutil.Megabytes(bytes))
+	fmt.Fprintf(s.Stdout, "%d %s, %s\n", n, action, textutil.Megabytes(bytes))
 	return nil
 }

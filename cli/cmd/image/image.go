@@ -22,16 +22,17 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Name:     "image",
 		Category: cmdutil.GroupImages,
 		Usage:    "manage images",
-		Subcommands: append(imageVerbs(s), []*cli.Command{
+		Subcommands: append(subcommands(s), []*cli.Command{
 			{
 				Name: "import", ArgsUsage: "FILE.tar|-", Usage: "import images from an archive",
 				UsageText: `skein image import web.tar
 docker save web:v1 | skein image import -
-skein image import web.tar.gz --node n2     keep it there first; others fetch it from it`,
-				Description: "The file is the output of \"docker save\", or a tar with an OCI layout; plain, gzip or zstd.",
+skein image import web.tar.gz --node n2  other nodes then fetch it from n2`,
+				Description: "The file is the output of \"docker save\" or a tar archive with an OCI layout, optionally " +
+					"compressed with gzip or zstd.",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "node", Usage: "the `NODE` to keep it on; else any"},
-					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "no progress, names alone"},
+					&cli.StringFlag{Name: "node", Usage: "store the image on `NODE` (default: any node)"},
+					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only image names, without progress"},
 				},
 				Action: s.Action(importImage),
 			},
@@ -71,7 +72,7 @@ func importImage(s *cmdutil.Session, c *cli.Context) error {
 	}
 	err = sendChunks(file, c.String("node"), stream.Send, meter)
 	meter.Progress.Done(meter.Subject(), "")
-	if err != nil && !errors.Is(err, io.EOF) { // io.EOF: the server ended it, and says why below
+	if err != nil && !errors.Is(err, io.EOF) { // after io.EOF, CloseAndReceive returns the server's error
 		return err
 	}
 	response, err := stream.CloseAndReceive()
@@ -93,9 +94,9 @@ func sendChunks(r io.Reader, node string, send func(*skeinv1.ImportImageRequest)
 	buffer := make([]byte, upload.ChunkSize)
 	for first := true; ; first = false {
 		n, err := io.ReadFull(r, buffer)
-		ended := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-		if err != nil && !ended {
-			return fmt.Errorf("read the image: %w", err)
+		eof := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+		if err != nil && !eof {
+			return fmt.Errorf("read image: %w", err)
 		}
 		if n > 0 || first {
 			if err := send(&skeinv1.ImportImageRequest{Chunk: buffer[:n], Node: node}); err != nil {
@@ -103,7 +104,7 @@ func sendChunks(r io.Reader, node string, send func(*skeinv1.ImportImageRequest)
 			}
 			meter.Add(n)
 		}
-		if ended {
+		if eof {
 			return nil
 		}
 	}
