@@ -15,10 +15,11 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// NewCordonCommand and the next two stand below "skein node" and, as with kubectl, at the top.
+// NewCordonCommand returns the cordon command. Like uncordon and drain, it is available both under
+// "skein node" and, as in kubectl, at the top level.
 func NewCordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 	return &cli.Command{
-		Name: "cordon", Category: cmdutil.GroupMachines, ArgsUsage: "NODE…", Usage: "schedule no new Pods on nodes; running ones stay",
+		Name: "cordon", Category: cmdutil.GroupMachines, ArgsUsage: "NODE…", Usage: "stop scheduling new Pods on nodes",
 		UsageText: parent + " cordon n1",
 		Action:    func(c *cli.Context) error { return setUnschedulable(s, c, true, "cordoned") },
 	}
@@ -26,7 +27,7 @@ func NewCordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 
 func NewUncordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 	return &cli.Command{
-		Name: "uncordon", Category: cmdutil.GroupMachines, ArgsUsage: "NODE…", Usage: "schedule Pods on nodes again, and cancel a drain",
+		Name: "uncordon", Category: cmdutil.GroupMachines, ArgsUsage: "NODE…", Usage: "resume scheduling on nodes and cancel any drain",
 		UsageText: parent + " uncordon n1",
 		Action:    func(c *cli.Context) error { return setUnschedulable(s, c, nil, "uncordoned") },
 	}
@@ -34,32 +35,32 @@ func NewUncordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 
 func NewDrainCommand(s *cmdutil.Session, parent string) *cli.Command {
 	return &cli.Command{
-		Name: "drain", Category: cmdutil.GroupMachines, ArgsUsage: "NODE", Usage: "cordon a node and move its Pods elsewhere, and wait; those that cannot move stay",
+		Name: "drain", Category: cmdutil.GroupMachines, ArgsUsage: "NODE", Usage: "cordon a node and evict the Pods that can move",
 		UsageText: strings.ReplaceAll(`PARENT drain n1
 PARENT drain n1 --timeout 10m && ssh n1 reboot
-PARENT drain n1 --move-volumes    with the data of PersistentVolumeClaims
-PARENT drain n1 --force           with Pods that nobody makes again`, "PARENT", parent),
+PARENT drain n1 --move-volumes  also move the data of claims
+PARENT drain n1 --force         also delete Pods that have no controller`, "PARENT", parent),
 		Flags: append(
 			cmdutil.WaitFlags(),
-			&cli.BoolFlag{Name: "force", Usage: "delete Pods that belong to no Deployment, instead of refusing"},
-			&cli.BoolFlag{Name: "move-volumes", Usage: "move the data of PersistentVolumeClaims too, with the Pods that use it; without it these stay"},
-			&cli.BoolFlag{Name: "delete-emptydir-data", Usage: "changes nothing, as with kubectl it must be said: an emptyDir ends with its Pod"},
-			&cli.BoolFlag{Name: "ignore-daemonsets", Usage: "changes nothing: Pods of DaemonSets stay anyway"},
+			&cli.BoolFlag{Name: "force", Usage: "delete Pods that have no controller instead of failing"},
+			&cli.BoolFlag{Name: "move-volumes", Usage: "also move PersistentVolumeClaims and the Pods that use them, which otherwise stay on the node"},
+			&cli.BoolFlag{Name: "delete-emptydir-data", Usage: "no effect, accepted for kubectl compatibility; an emptyDir is always deleted with its Pod"},
+			&cli.BoolFlag{Name: "ignore-daemonsets", Usage: "no effect; DaemonSet Pods always stay on the node"},
 		),
 		Action: s.Action(runDrain),
 	}
 }
 
-func setUnschedulable(s *cmdutil.Session, c *cli.Context, value any, did string) error {
+func setUnschedulable(s *cmdutil.Session, c *cli.Context, value any, action string) error {
 	if !c.Args().Present() {
 		return clierr.MissingArg(c, "a node")
 	}
 	args := append([]string{"node"}, c.Args().Slice()...)
-	return patch.Each(s, c, args, map[string]any{"spec": map[string]any{"unschedulable": value}}, did)
+	return patch.Each(s, c, args, map[string]any{"spec": map[string]any{"unschedulable": value}}, action)
 }
 
 func runDrain(s *cmdutil.Session, c *cli.Context) error {
-	node, err := oneNode(c)
+	node, err := nodeArg(c)
 	if err != nil {
 		return err
 	}
@@ -71,15 +72,15 @@ func runDrain(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	open := func(ctx context.Context, left time.Duration) (wait.AwaitStream, error) {
-		return cluster.Drain(ctx, &skeinv1.DrainRequest{Node: node, TimeoutMs: left.Milliseconds(), Force: c.Bool("force"), Volumes: c.Bool("move-volumes")})
+	open := func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+		return cluster.Drain(ctx, &skeinv1.DrainRequest{Node: node, TimeoutMs: remaining.Milliseconds(), Force: c.Bool("force"), Volumes: c.Bool("move-volumes")})
 	}
 	if waiter.Disabled {
 		return wait.UntilAccepted(c.Context, s, "node/"+node, "draining", waiter, open)
 	}
 	subject := "node/" + node
 	waiter.Asks = true
-	waiter.Undo = "\"skein node uncordon " + node + "\" ends it, and lets new Pods on the node"
+	waiter.Undo = "\"skein node uncordon " + node + `" cancels the drain and allows new Pods on the node`
 	if err := waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), open); err != nil {
 		return err
 	}

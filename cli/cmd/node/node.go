@@ -24,20 +24,20 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				Usage: "list nodes",
 				UsageText: `skein node ls -o wide
 skein node ls -l topology.kubernetes.io/zone=a`,
-				Flags: append(cmdutil.OutputFlags(), cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "and then every change, until Ctrl-C"}),
+				Flags: append(cmdutil.OutputFlags(), cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "watch for changes until Ctrl-C"}),
 				Action: func(c *cli.Context) error {
 					return listing.ListKind(s, c, "nodes")
 				},
 			},
 			NewCordonCommand(s, "skein node"), NewUncordonCommand(s, "skein node"), NewDrainCommand(s, "skein node"),
 			{
-				Name: "rm", Aliases: []string{"remove"}, ArgsUsage: "NODE", Usage: "remove a node from the cluster for good",
+				Name: "rm", Aliases: []string{"remove"}, ArgsUsage: "NODE", Usage: "permanently remove a node from the cluster",
 				UsageText: `skein node drain n3 && skein node rm n3
-skein node rm n3 --force              with what runs on it
-skein node rm n3 --volumes            with the data of its volumes`,
+skein node rm n3 --force    even if it still runs Pods
+skein node rm n3 --volumes  even if volume data will be lost`,
 				Flags: []cli.Flag{
-					&cli.BoolFlag{Name: "force", Usage: "although it still has Pods, or the only copy of a pushed image"},
-					&cli.BoolFlag{Name: "volumes", Usage: "although it has the only copy of volumes: their data is lost"},
+					&cli.BoolFlag{Name: "force", Usage: "remove the node even if it has Pods or the only copy of a pushed image"},
+					&cli.BoolFlag{Name: "volumes", Usage: "remove the node even if it has the only copy of a volume; that data will be lost"},
 				},
 				Action: s.Action(removeNode),
 			},
@@ -45,7 +45,7 @@ skein node rm n3 --volumes            with the data of its volumes`,
 	}
 }
 
-func oneNode(c *cli.Context) (string, error) {
+func nodeArg(c *cli.Context) (string, error) {
 	switch c.NArg() {
 	case 0:
 		return "", clierr.MissingArg(c, "a node")
@@ -57,7 +57,7 @@ func oneNode(c *cli.Context) (string, error) {
 }
 
 func removeNode(s *cmdutil.Session, c *cli.Context) error {
-	node, err := oneNode(c)
+	node, err := nodeArg(c)
 	if err != nil {
 		return err
 	}

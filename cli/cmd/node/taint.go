@@ -21,30 +21,37 @@ func NewTaintCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "taint",
 		Category:  cmdutil.GroupMachines,
-		Usage:     "keep Pods that do not tolerate it away from nodes",
+		Usage:     "add or remove node taints",
 		ArgsUsage: "nodes (NAME… | -l SELECTOR | --all) KEY[=VALUE]:EFFECT… KEY[:EFFECT]-…",
-		UsageText: `skein taint nodes n1 team=data:NoSchedule        new Pods stay away
-skein taint nodes n1 team=data:NoExecute         those that run there leave, too
-skein taint nodes n1 team=data:PreferNoSchedule  others are placed there last
-skein taint nodes n1 team-                       without it`,
+		UsageText: `# Keep new Pods off the node unless they tolerate the taint
+skein taint nodes n1 team=data:NoSchedule
+
+# Also evict running Pods that do not tolerate it
+skein taint nodes n1 team=data:NoExecute
+
+# Schedule such Pods on the node only as a last resort
+skein taint nodes n1 team=data:PreferNoSchedule
+
+# Remove the taint
+skein taint nodes n1 team-`,
 		Flags: []cli.Flag{
 			cmdutil.SelectorFlag(),
-			&cli.BoolFlag{Name: "all", Usage: "all nodes"},
+			&cli.BoolFlag{Name: "all", Usage: "select all nodes"},
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace the value of a taint with the same key and effect"},
 		},
 		Action: s.Action(runTaint),
 	}
 }
 
-// A taintChange adds a taint to a node, or removes it.
+// taintChange adds a taint to a node or removes one.
 type taintChange struct {
-	key, value, effect string // no effect: all of the key
+	key, value, effect string // an empty effect matches all effects
 	remove             bool
 }
 
 var taintEffects = []string{"NoSchedule", "PreferNoSchedule", "NoExecute"}
 
-// parseTaint reads what may be a taint; ok is false if it is the name of an object.
+// parseTaint parses a taint argument. ok is false if arg is an object name.
 func parseTaint(arg string) (t taintChange, ok bool, err error) {
 	text, remove := strings.CutSuffix(arg, "-")
 	if !remove && !strings.ContainsAny(text, "=:") {
@@ -55,11 +62,11 @@ func parseTaint(arg string) (t taintChange, ok bool, err error) {
 	t.remove = remove
 	switch {
 	case t.key == "":
-		return t, true, clierr.Usage("write team=data:NoSchedule", "%q has no key", arg)
+		return t, true, clierr.Usage("for example, team=data:NoSchedule", "taint %q has no key", arg)
 	case t.effect == "" && !remove:
-		return t, true, clierr.Usage("write "+text+":NoSchedule, or another effect: "+strings.Join(taintEffects[1:], ", "), "the taint %q has no effect", arg)
+		return t, true, clierr.Usage("use "+text+":NoSchedule, or another effect: "+strings.Join(taintEffects[1:], ", "), "taint %q is missing an effect", arg)
 	case t.effect != "" && !slices.Contains(taintEffects, t.effect):
-		return t, true, clierr.Usage("effects are "+strings.Join(taintEffects, ", "), "%q is no effect of a taint", t.effect)
+		return t, true, clierr.Usage("valid effects are "+strings.Join(taintEffects, ", "), "unknown taint effect %q", t.effect)
 	}
 	return t, true, nil
 }
@@ -68,11 +75,11 @@ func runTaint(s *cmdutil.Session, c *cli.Context) error {
 	var objects []string
 	var changes []taintChange
 	for _, arg := range c.Args().Slice() {
-		change, is, err := parseTaint(arg)
+		change, isTaint, err := parseTaint(arg)
 		if err != nil {
 			return err
 		}
-		if is {
+		if isTaint {
 			changes = append(changes, change)
 		} else {
 			objects = append(objects, arg)
@@ -82,19 +89,19 @@ func runTaint(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.MissingArg(c, "a taint")
 	}
 	if len(objects) > 0 && !strings.Contains(objects[0], "/") && resource.LookupKind(objects[0]).Names[0] != "node" {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "only nodes have taints, not %q", objects[0])
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "only nodes can be tainted, not %q", objects[0])
 	}
-	to, err := target.Resolve(s, c, objects)
+	targets, err := target.Resolve(s, c, objects)
 	if err != nil {
 		return err
 	}
 	var failures []error
-	for _, ref := range to.Refs {
+	for _, ref := range targets.Refs {
 		if ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]; ref.GetKind() != "node" {
-			return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "only nodes have taints, not %s", resource.FormatRef(ref))
+			return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "only nodes can be tainted, not %s", resource.FormatRef(ref))
 		}
-		did := "untainted"
-		applied, err := patch.Edit(s, c, to.Cluster, ref, func(object map[string]any) (map[string]any, error) {
+		action := "untainted"
+		applied, err := patch.Edit(s, c, targets.Cluster, ref, func(object map[string]any) (map[string]any, error) {
 			taints, _ := output.Field(object, "spec", "taints").([]any)
 			for _, change := range changes {
 				var err error
@@ -102,7 +109,7 @@ func runTaint(s *cmdutil.Session, c *cli.Context) error {
 					return nil, err
 				}
 				if !change.remove {
-					did = "tainted"
+					action = "tainted"
 				}
 			}
 			var list any
@@ -112,44 +119,44 @@ func runTaint(s *cmdutil.Session, c *cli.Context) error {
 			return map[string]any{"spec": map[string]any{"taints": list}}, nil
 		})
 		if err != nil {
-			if failures = append(failures, clierr.ForObject(err, len(to.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
+			if failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
 				break
 			}
 			continue
 		}
 		if applied.GetAction() == "unchanged" {
-			did = "unchanged"
+			action = "unchanged"
 		}
-		fmt.Fprintf(s.Stdout, "%s %s\n", textutil.Sanitize(resource.FormatRef(applied.GetObject())), did)
+		fmt.Fprintf(s.Stdout, "%s %s\n", textutil.Sanitize(resource.FormatRef(applied.GetObject())), action)
 	}
 	return clierr.Join(failures)
 }
 
-// apply returns the taints of a node after a change.
+// apply returns a node's taints with the change applied.
 func (t taintChange) apply(taints []any, node string, overwrite bool) ([]any, error) {
-	same := func(one any) bool {
-		return output.Field(one, "key") == t.key && (t.effect == "" || output.Field(one, "effect") == t.effect)
+	matches := func(existing any) bool {
+		return output.Field(existing, "key") == t.key && (t.effect == "" || output.Field(existing, "effect") == t.effect)
 	}
-	at := slices.IndexFunc(taints, same)
+	i := slices.IndexFunc(taints, matches)
 	switch {
-	case t.remove && at < 0:
-		return nil, clierr.Failed("see them with \"skein describe "+node+"\"", "%s has no taint %s; nothing was changed", node, t)
+	case t.remove && i < 0:
+		return nil, clierr.Failed(`list its taints with "skein describe `+node+"\"", "%s has no taint %s; nothing was changed", node, t)
 	case t.remove:
-		return slices.DeleteFunc(slices.Clone(taints), same), nil
+		return slices.DeleteFunc(slices.Clone(taints), matches), nil
 	}
 	taint := map[string]any{"key": t.key, "effect": t.effect}
 	if t.value != "" {
 		taint["value"] = t.value
 	}
-	if at < 0 {
+	if i < 0 {
 		return append(slices.Clone(taints), taint), nil
 	}
-	if have, _ := output.Field(taints[at], "value").(string); have != t.value && !overwrite {
-		was := taintChange{key: t.key, value: have, effect: t.effect}
-		return nil, clierr.Failed("add --overwrite to replace it", "%s has the taint %s; nothing was changed", node, was)
+	if current, _ := output.Field(taints[i], "value").(string); current != t.value && !overwrite {
+		old := taintChange{key: t.key, value: current, effect: t.effect}
+		return nil, clierr.Failed("add --overwrite to replace it", "%s already has taint %s; nothing was changed", node, old)
 	}
 	taints = slices.Clone(taints)
-	taints[at] = taint
+	taints[i] = taint
 	return taints, nil
 }
 
