@@ -23,51 +23,53 @@ func NewRestartCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "restart",
 		Category:  cmdutil.GroupChange,
-		Usage:     "replace all Pods with new ones from the same template, and wait",
+		Usage:     "restart the Pods of a workload and wait for them",
 		ArgsUsage: "KIND/NAME… | KIND [-l SELECTOR] | -f FILE",
 		UsageText: `skein restart deploy/web
 skein restart deploy -l app=shop
-skein restart deploy                  all Deployments of the namespace
-skein restart web                     a service of the project in a folder with a Compose file; all without a name`,
+skein restart deploy  all Deployments in the namespace
+skein restart web     a service of the Compose project in this directory
+skein restart         all services of that project`,
 		Flags: slices.Concat(cmdutil.TargetFlags(), cmdutil.AllFlags(), []cli.Flag{
 			cmdutil.ResultFormatFlag(),
-			&cli.BoolFlag{Name: "no-deps", Usage: "of a Compose service: do not restart the services that depend on it with restart: true"},
-			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Usage: "changes nothing: `SECONDS` to end are those of each Pod, in a Compose file stop_grace_period"},
+			&cli.BoolFlag{Name: "no-deps", Usage: `do not restart Compose services that depend on this one with "restart: true"`},
+			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Usage: "no effect for any value of `SECONDS`; each Pod uses its own grace period (stop_grace_period in Compose)"},
 		}, cmdutil.WaitFlags()),
 		Action: func(c *cli.Context) error {
 			annotations := map[string]any{spec.AnnotationRestartedAt: s.Now().UTC().Format(time.RFC3339Nano)}
 			patch := map[string]any{"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{"annotations": annotations}}}}
 			merge, err := json.Marshal(patch)
 			if err != nil {
-				return fmt.Errorf("encode the change: %w", err)
+				return fmt.Errorf("encode patch: %w", err)
 			}
 			if c.IsSet("grace-period") {
-				fmt.Fprintln(s.Stderr, "warning: -t changes nothing: each Pod has the time to end that its terminationGracePeriodSeconds gives it, in a Compose file stop_grace_period")
+				fmt.Fprintln(s.Stderr, "warning: -t has no effect: each Pod uses its own terminationGracePeriodSeconds "+
+					"(stop_grace_period in a Compose file)")
 			}
-			to, err := restarted(s, c)
+			targets, err := restartTargets(s, c)
 			if err != nil {
 				return err
 			}
 			var failures []error
-			to.Refs = slices.DeleteFunc(to.Refs, func(ref *skeinv1.ObjectRef) bool {
-				keeps := resource.LookupKind(ref.GetKind()).KeepsPods
-				if keeps {
-					failures = append(failures, clierr.Usage("delete its Pods, and new ones are made; a Deployment replaces its Pods by itself",
-						"%s keeps its Pods when its template changes: it cannot be restarted", resource.FormatRef(ref)))
+			targets.Refs = slices.DeleteFunc(targets.Refs, func(ref *skeinv1.ObjectRef) bool {
+				keepsPods := resource.LookupKind(ref.GetKind()).KeepsPods
+				if keepsPods {
+					failures = append(failures, clierr.Usage("delete its Pods to have them recreated, or use a Deployment",
+						"%s cannot be restarted, because it does not replace its Pods when its template changes", resource.FormatRef(ref)))
 				}
-				return keeps
+				return keepsPods
 			})
-			return clierr.Join(append(failures, restartInOrder(s, c, to, &skeinv1.PatchRequest{MergePatch: merge})))
+			return clierr.Join(append(failures, restartInOrder(s, c, targets, &skeinv1.PatchRequest{MergePatch: merge})))
 		},
 	}
 }
 
-// restarted finds what is to be restarted. In the folder of a Compose file all services are meant
-// where there is no name.
-func restarted(s *cmdutil.Session, c *cli.Context) (*target.Set, error) {
+// restartTargets returns the workloads to restart. Without arguments, in a directory with a Compose
+// file, these are all of the project's services.
+func restartTargets(s *cmdutil.Session, c *cli.Context) (*target.Set, error) {
 	args := c.Args().Slice()
 	if len(args) == 1 && !target.BareNames(args) && !strings.Contains(args[0], "/") && !target.SelectedByFlags(c) && len(c.StringSlice("filename")) == 0 {
-		if err := c.Set("all", "true"); err != nil { // as with kubectl
+		if err := c.Set("all", "true"); err != nil { // a kind alone selects all objects, as in kubectl
 			return nil, err
 		}
 	}

@@ -15,23 +15,23 @@ import (
 
 // restartInOrder restarts workloads. Services of a project are restarted after those they depend
 // on, together with the services that depend on them with restart: true.
-func restartInOrder(s *cmdutil.Session, c *cli.Context, to *target.Set, body *skeinv1.PatchRequest) error {
-	layers := [][]*skeinv1.ObjectRef{to.Refs}
-	elsewhere := slices.ContainsFunc(to.Refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetNamespace() != to.Cluster.Namespace })
-	if len(to.Refs) > 0 && !elsewhere && project.Exists(c.Context, to.Cluster) {
-		graph, err := project.Dependencies(c.Context, to.Cluster)
+func restartInOrder(s *cmdutil.Session, c *cli.Context, targets *target.Set, body *skeinv1.PatchRequest) error {
+	layers := [][]*skeinv1.ObjectRef{targets.Refs}
+	otherNamespace := slices.ContainsFunc(targets.Refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetNamespace() != targets.Cluster.Namespace })
+	if len(targets.Refs) > 0 && !otherNamespace && project.Exists(c.Context, targets.Cluster) {
+		graph, err := project.Dependencies(c.Context, targets.Cluster)
 		if err != nil {
 			return err
 		}
 		if !c.Bool("no-deps") {
-			to.Refs = graph.WithDependents(to.Refs)
+			targets.Refs = graph.WithDependents(targets.Refs)
 		}
-		layers = graph.Layers(to.Refs)
-		project.WarnUnappliedEdits(s, c, to.Cluster, to.Refs)
+		layers = graph.Layers(targets.Refs)
+		project.WarnUnappliedEdits(s, c, targets.Cluster, targets.Refs)
 	}
 	var failures []error
 	for _, layer := range layers {
-		part := *to
+		part := *targets
 		part.Refs = layer
 		if failures = append(failures, patch.Targets(s, c, &part, body, "restarted")); c.Context.Err() != nil {
 			break
