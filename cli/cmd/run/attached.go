@@ -17,20 +17,20 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// attaches says whether run is to make one Pod and join it.
+// attaches reports whether run creates a single Pod and attaches to it.
 func attaches(c *cli.Context) bool { return c.Bool("stdin") || c.Bool("tty") || c.Bool("rm") }
 
-// runAttached runs one Pod, joins it, and ends with its exit code.
+// runAttached runs a single Pod, attaches to it and returns its exit code.
 func runAttached(s *cmdutil.Session, c *cli.Context) error {
 	if c.Int("replicas") != 1 || c.Bool("no-wait") {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "-i, -t and --rm run one Pod and wait for its end")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "-i, -t and --rm run one Pod and wait for it, so they cannot be used with --replicas or --no-wait")
 	}
 	name := c.Args().First()
-	volumes, err := volumesOfRun(c)
+	volumes, err := runVolumes(c)
 	if err != nil {
 		return err
 	}
-	tty := ttyOfRun(s, c)
+	tty := useTTY(s, c)
 	document, err := podManifest(s, c, volumes, "Never", tty)
 	if err != nil {
 		return err
@@ -48,13 +48,13 @@ func runAttached(s *cmdutil.Session, c *cli.Context) error {
 	return runPod(s, c, cluster, name, document, tty)
 }
 
-// podManifest describes one Pod that nothing makes again, by the flags of run.
-func podManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume, restart string, tty bool) ([]byte, error) { //nolint:revive // as in the manifest
+// podManifest builds a standalone Pod from the run flags.
+func podManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume, restart string, tty bool) ([]byte, error) { //nolint:revive // tty is a Pod field, not a control flag
 	main, err := runContainer(s, c)
 	if err != nil {
 		return nil, err
 	}
-	labels, err := labelsOfRun(c)
+	labels, err := runLabels(c)
 	if err != nil {
 		return nil, err
 	}
@@ -66,29 +66,29 @@ func podManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolum
 		}}},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("encode the pod: %w", err)
+		return nil, fmt.Errorf("encode Pod: %w", err)
 	}
 	return document, nil
 }
 
-// ttyOfRun tells whether the Pod gets a terminal.
-func ttyOfRun(s *cmdutil.Session, c *cli.Context) bool {
+// useTTY reports whether the Pod gets a terminal.
+func useTTY(s *cmdutil.Session, c *cli.Context) bool {
 	if c.Bool("tty") && c.Bool("stdin") && !s.InTTY {
-		fmt.Fprintln(s.Stderr, "warning: standard input is no terminal; going on without one")
+		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without one")
 		return false
 	}
 	return c.Bool("tty")
 }
 
-// runPod makes a Pod, joins it, and ends with its exit code.
-func runPod(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string, document []byte, tty bool) error { //nolint:revive // as in the manifest
-	answer, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
+// runPod creates a Pod, attaches to it and returns its exit code.
+func runPod(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string, document []byte, tty bool) error { //nolint:revive // tty is a Pod field, not a control flag
+	resp, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "run " + name, Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
 	if err != nil {
 		return err
 	}
-	s.Warn(answer.GetWarnings())
+	s.Warn(resp.GetWarnings())
 	if c.Bool("dry-run") {
 		return nil
 	}
@@ -96,24 +96,24 @@ func runPod(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name st
 	if c.Bool("rm") {
 		defer job.Remove(c.Context, s, cluster, ref)
 	}
-	return joinPod(s, c, cluster, answer.GetApplied(), &skeinv1.AttachStart{Pod: ref, Stdin: c.Bool("stdin"), Replay: true, Remove: c.Bool("rm")}, tty)
+	return attachWhenRunning(s, c, cluster, resp.GetApplied(), &skeinv1.AttachStart{Pod: ref, Stdin: c.Bool("stdin"), Replay: true, Remove: c.Bool("rm")}, tty)
 }
 
-// joinPod waits until a Pod runs and joins it. One that has ended by then tells
-// the same, but for why it could not begin.
-func joinPod(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, applied []*skeinv1.Applied, start *skeinv1.AttachStart, tty bool) error {
+// attachWhenRunning waits for a Pod to start and attaches to it. Attaching also works if the Pod
+// has already exited, but only the wait can report why a Pod failed to start.
+func attachWhenRunning(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, applied []*skeinv1.Applied, start *skeinv1.AttachStart, tty bool) error {
 	wait, err := wait.New(s, c, cluster)
 	if err != nil {
 		return err
 	}
-	waited := wait.All(c.Context, applied, false)
+	waitErr := wait.All(c.Context, applied, false)
 	if c.Context.Err() != nil {
-		return waited
+		return waitErr
 	}
 	err = exec.Attach(c.Context, s, cluster, start, tty)
-	var ended clierr.ExitStatus
-	if waited != nil && err != nil && !errors.As(err, &ended) {
-		return waited
+	var exitStatus clierr.ExitStatus
+	if waitErr != nil && err != nil && !errors.As(err, &exitStatus) {
+		return waitErr
 	}
 	return err
 }

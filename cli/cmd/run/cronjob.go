@@ -15,23 +15,23 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// everyFlags are those of run for what runs again and again.
+// everyFlags returns the run flags for CronJobs.
 func everyFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "every", Usage: "a CronJob in place of a Deployment: `SCHEDULE` such as \"0 3 * * *\" or @hourly"},
-		&cli.StringFlag{Name: "time-zone", Usage: "with --every: `ZONE` such as Europe/Berlin; else UTC"},
+		&cli.StringFlag{Name: "every", Usage: "create a CronJob with the cron `SCHEDULE`, such as \"0 3 * * *\" or @hourly"},
+		&cli.StringFlag{Name: "time-zone", Usage: "time `ZONE` for --every, such as Europe/Berlin (default UTC)"},
 	}
 }
 
-// runEvery makes a CronJob, and tells when it runs.
+// runEvery creates a CronJob and prints when it will run.
 func runEvery(s *cmdutil.Session, c *cli.Context) error {
 	if c.String("every") == "" {
-		return clierr.Usage(`add --every "0 3 * * *", say`, "--time-zone belongs to --every")
+		return clierr.Usage(`add a schedule, such as --every "0 3 * * *"`, "--time-zone requires --every")
 	}
 	if c.Int("replicas") != 1 || c.Bool("once") || attaches(c) {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--every runs one Pod each time, without input; it goes with none of --replicas, --once, -i, -t and --rm")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--every cannot be used with --replicas, --once, -i, -t or --rm")
 	}
-	volumes, err := volumesOfRun(c)
+	volumes, err := runVolumes(c)
 	if err != nil {
 		return err
 	}
@@ -39,16 +39,16 @@ func runEvery(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	var one spec.Job
-	if err := json.Unmarshal(text, &one); err != nil {
-		return fmt.Errorf("read the job: %w", err)
+	var job spec.Job
+	if err := json.Unmarshal(text, &job); err != nil {
+		return fmt.Errorf("decode Job: %w", err)
 	}
-	all := spec.CronJob{APIVersion: one.APIVersion, Kind: "CronJob", Metadata: one.Metadata}
-	all.Spec = spec.CronJobSpec{Schedule: c.String("every"), TimeZone: c.String("time-zone"), ConcurrencyPolicy: "Forbid"}
-	all.Spec.JobTemplate.Spec = one.Spec
-	document, err := json.Marshal(all)
+	cronJob := spec.CronJob{APIVersion: job.APIVersion, Kind: "CronJob", Metadata: job.Metadata}
+	cronJob.Spec = spec.CronJobSpec{Schedule: c.String("every"), TimeZone: c.String("time-zone"), ConcurrencyPolicy: "Forbid"}
+	cronJob.Spec.JobTemplate.Spec = job.Spec
+	document, err := json.Marshal(cronJob)
 	if err != nil {
-		return fmt.Errorf("encode the cronjob: %w", err)
+		return fmt.Errorf("encode CronJob: %w", err)
 	}
 	if format := c.String("output"); format != "" && format != "name" {
 		return printWithClaims(s, c, volumes, document, format)
@@ -64,10 +64,10 @@ func runEvery(s *cmdutil.Session, c *cli.Context) error {
 	err = manifest.Apply(s, c, cluster, &manifest.Manifest{Data: document}, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "run " + name, Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
-	var answer *connect.Error
-	if errors.As(err, &answer) && answer.Code() == connect.CodeAlreadyExists {
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists {
 		f := clierr.From(err)
-		f.Hint = fmt.Sprintf("change it: %s; run it now: skein create job NAME --from cronjob/%s", s.HintUpdate(), name)
+		f.Hint = fmt.Sprintf("to update it, %s; to run it now: skein create job NAME --from cronjob/%s", s.HintUpdate(), name)
 		return f
 	}
 	return err

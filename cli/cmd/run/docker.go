@@ -9,9 +9,9 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
-// dockerRun translates a command line that has the image where docker has it, though each flag is
-// one of ours; "" if it is none. Behind docker's flags -it and --rm stands the image, and it may have
-// letters that no name has.
+// dockerRun translates a "docker run" command line whose flags all happen to be valid for skein,
+// and returns "" for any other. It recognizes one by a first argument that contains "/" or ":",
+// which no name can, or by arguments that follow -it or --rm.
 func dockerRun(s *cmdutil.Session, c *cli.Context) string {
 	if c.String("image") != "" {
 		return ""

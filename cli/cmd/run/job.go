@@ -16,28 +16,28 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// jobManifest describes a Job that runs once, by the flags of run.
+// jobManifest builds a Job without retries from the run flags.
 func jobManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume) ([]byte, error) {
 	main, err := runContainer(s, c)
 	if err != nil {
 		return nil, err
 	}
-	labels, err := labelsOfRun(c)
+	labels, err := runLabels(c)
 	if err != nil {
 		return nil, err
 	}
 	return spec.NewJob(c, main, main.Mount(volumes), labels, new(int))
 }
 
-// runOnce runs a Job, shows what it writes, and ends with its exit code.
+// runOnce runs a Job, streams its output and returns its exit code.
 func runOnce(s *cmdutil.Session, c *cli.Context) error {
 	if c.Int("replicas") != 1 || c.Bool("stdin") || c.Bool("tty") {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--once runs one Pod to its end, without input; -it runs one at this terminal")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--once cannot be used with --replicas, -i or -t; use -it without --once for an interactive Pod")
 	}
 	if c.Bool("rm") && c.Bool("no-wait") {
-		return clierr.Usage("set ttlSecondsAfterFinished in a manifest of kind Job", "--rm deletes the Job when it has ended, and --no-wait does not wait for that")
+		return clierr.Usage("set ttlSecondsAfterFinished in a Job manifest", "--rm cannot be used with --no-wait, because it deletes the Job after it finishes")
 	}
-	volumes, err := volumesOfRun(c)
+	volumes, err := runVolumes(c)
 	if err != nil {
 		return err
 	}
@@ -60,53 +60,53 @@ func runOnce(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	name := c.Args().First()
-	answer, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
+	resp, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "run " + name, Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
 	if connect.CodeOf(err) == connect.CodeAlreadyExists {
 		f := clierr.From(err)
-		f.Hint = fmt.Sprintf("run it anew: \"skein delete job/%s\" first, or give it another name; --rm deletes it when it has ended", name)
+		f.Hint = fmt.Sprintf(`run "skein delete job/%s" first, or choose another name; --rm deletes a Job when it finishes`, name)
 		return f
 	}
 	if err != nil {
 		return err
 	}
-	s.Warn(answer.GetWarnings())
+	s.Warn(resp.GetWarnings())
 	if c.Bool("dry-run") || c.Bool("no-wait") {
 		note := ""
 		if c.Bool("dry-run") {
 			note = " (dry run)"
 		}
-		for _, applied := range answer.GetApplied() {
+		for _, applied := range resp.GetApplied() {
 			s.PrintResult(c, applied.GetObject(), applied.GetAction()+note)
 		}
 		return nil
 	}
 	ref := &skeinv1.ObjectRef{Kind: "job", Namespace: cluster.Namespace, Name: name}
-	ended, err := job.Follow(s, c, wait, ref, answer.GetApplied())
+	result, err := job.Follow(s, c, wait, ref, resp.GetApplied())
 	deleted := c.Bool("rm") && job.Remove(c.Context, s, cluster, ref)
 	switch {
 	case err == nil:
-		return job.ReportResult(s, c, ref, ended)
+		return job.ReportResult(s, c, ref, result)
 	case deleted:
 		return givenUp(ref, err)
 	}
 	return err
 }
 
-// givenUp tells of a Job that --rm has deleted before its end. err is why nobody waits for it any more,
-// and speaks of it as if it went on.
+// givenUp returns the error for a Job that --rm deleted before it finished. err is the reason the
+// wait ended, and its text assumes that the Job is still running.
 func givenUp(ref *skeinv1.ObjectRef, err error) error {
 	f := *clierr.From(err)
 	if f.Code == clierr.ExitCanceled {
-		return &clierr.Failure{Message: "no longer waiting for " + resource.FormatRef(ref) + "; it is stopped and deleted, as --rm asks", Code: f.Code}
+		return &clierr.Failure{Message: "stopped waiting for " + resource.FormatRef(ref) + "; it was stopped and deleted because of --rm", Code: f.Code}
 	}
-	for _, untrue := range []string{"; it stays accepted", "; the change stays accepted"} {
-		f.Message, _, _ = strings.Cut(f.Message, untrue)
+	for _, suffix := range []string{"; it stays accepted", "; the change stays accepted"} {
+		f.Message, _, _ = strings.Cut(f.Message, suffix)
 	}
-	f.Message += "; the Job is stopped and deleted, as --rm asks"
+	f.Message += "; the Job was stopped and deleted because of --rm"
 	if f.Hint = ""; f.Code == clierr.ExitNotConverged {
-		f.Hint = "give it longer to start with --timeout, or keep it for a look: leave out --rm"
+		f.Hint = "allow more time to start with --timeout, or omit --rm to keep the Job for debugging"
 	}
 	return &f
 }

@@ -11,24 +11,25 @@ import (
 )
 
 func readyFlag() cli.Flag {
-	return &cli.StringFlag{Name: "ready", Usage: "no requests before the first --port answers `/PATH` by HTTP, or with tcp takes connections"}
+	return &cli.StringFlag{Name: "ready", Usage: "send no traffic until the first --port answers HTTP requests for `/PATH`; use \"tcp\" to " +
+		"check only for a connection"}
 }
 
-// probeOfRun is the readiness probe that --ready asks for, nil without it.
-func probeOfRun(ready string, ports []spec.Port) (*spec.Probe, error) {
+// readinessProbe returns the probe for --ready, or nil if the flag is not set.
+func readinessProbe(ready string, ports []spec.Port) (*spec.Probe, error) {
 	if ready == "" {
 		return nil, nil
 	}
 	if ready != "tcp" && !strings.HasPrefix(ready, "/") {
-		return nil, clierr.Usage("--ready /healthz, or --ready tcp", "--ready %q: want a path, or tcp", ready)
+		return nil, clierr.Usage("--ready /healthz, or --ready tcp", "--ready %q: expected a path or tcp", ready)
 	}
 	i := slices.IndexFunc(ports, func(p spec.Port) bool { return p.Protocol != "UDP" })
 	if i < 0 {
-		return nil, clierr.Usage("add --port 8080, or the port that it listens on", "--ready %s asks the first --port with TCP, and there is none", ready)
+		return nil, clierr.Usage("add the port that the container listens on, such as --port 8080", "--ready %s requires a TCP --port", ready)
 	}
-	at := spec.ProbePort{Port: ports[i].ContainerPort}
+	port := spec.ProbePort{Port: ports[i].ContainerPort}
 	if ready == "tcp" {
-		return &spec.Probe{TCP: &at, Period: 1}, nil
+		return &spec.Probe{TCP: &port, Period: 1}, nil
 	}
-	return &spec.Probe{HTTP: &spec.ProbeHTTP{Path: ready, ProbePort: at}, Period: 1}, nil
+	return &spec.Probe{HTTP: &spec.ProbeHTTP{Path: ready, ProbePort: port}, Period: 1}, nil
 }

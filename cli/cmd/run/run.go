@@ -24,38 +24,69 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "run",
 		Category:  cmdutil.GroupChange,
-		Usage:     "run an image as a Deployment, and wait until it is ready",
+		Usage:     "run an image as a Deployment and wait until it is ready",
 		ArgsUsage: "NAME --image IMAGE [-- COMMAND]",
-		UsageText: `skein run web --image skein/demo:v1 --replicas 3         three Pods labelled app=web
+		UsageText: `# Run three Pods labeled app=web
+skein run web --image skein/demo:v1 --replicas 3
+
+# Declare a port and set an environment variable
 skein run web --image skein/demo:v1 --port 8080 --env COLOR=blue
-skein run once --image busybox -- sleep 3600             a command of its own
-skein run db --image postgres:17 --env POSTGRES_PASSWORD=x --volume data:/var/lib/postgresql/data
-skein run migrate --once --image shop/app:v2 -- migrate  a Job: its output, and its exit code
-skein run backup --every "0 3 * * *" --image app:v2      a CronJob: each day at three, UTC
-skein run sh -it --rm --image busybox -- sh              one Pod, at this terminal, deleted when it ends
-skein run --rm --from deploy/app -- env                  a command in a Pod like those of a Deployment
-skein run --rm app sh -c env                             the same for a service, in a folder with its Compose file
-skein run web --image skein/demo:v1 --dry-run -o yaml    the manifest, to keep and edit`,
-		Description: "The Deployment and its Pods are labelled app=NAME. Words after -- are arguments for the image's entrypoint, or replace it with --command. The Pod of --from has the variables and volumes of the others, and none of their ports. Without --ready a Pod gets requests as soon as its process runs, though it may not listen yet; for other probes edit and apply the manifest that --dry-run -o yaml prints.\n\nA --volume names a PersistentVolumeClaim; one that is missing is made, for 10Gi and one Pod at a time, and outlives the Deployment. With it the old Pod ends before the next one starts. \"shared\" lets several Pods have it, all on the node that has the data, also where it was made for one.\n\nWith --once it is a Job, which runs to its end and is not tried again if it fails. The output is shown, and its exit code is that of skein. --timeout is for its start. Where its node is lost or drained it begins anew on another.",
+
+# Run a custom command
+skein run once --image busybox -- sleep 3600
+
+# Store data in a volume
+skein run db --image postgres:17 --env POSTGRES_PASSWORD=x \
+    --volume data:/var/lib/postgresql/data
+
+# Run a Job and get its output and exit code
+skein run migrate --once --image shop/app:v2 -- migrate
+
+# Create a CronJob that runs every day at 03:00 UTC
+skein run backup --every "0 3 * * *" --image app:v2
+
+# Open a shell in a temporary Pod
+skein run sh -it --rm --image busybox -- sh
+
+# Run a command in a Pod based on a Deployment's template
+skein run --rm --from deploy/app -- env
+
+# Do the same for a service in this directory's Compose file
+skein run --rm app sh -c env
+
+# Print the manifest to save and edit
+skein run web --image skein/demo:v1 --dry-run -o yaml`,
+		Description: "The Deployment and its Pods are labeled app=NAME. Arguments after -- are passed to the " +
+			"image's entrypoint, or replace it with --command. A Pod created with --from has the " +
+			"environment and volumes of the workload, but not its ports. Without --ready, a Pod " +
+			"receives traffic as soon as its process starts, even if it is not listening yet. For " +
+			"other probes, edit and apply the manifest from --dry-run -o yaml.\n\n" +
+			"--volume mounts a PersistentVolumeClaim. A missing claim is created with 10Gi for one Pod " +
+			"at a time, and is kept when the Deployment is deleted. During an update, the old Pod " +
+			"stops before the new one starts. The \"shared\" option lets several Pods use the claim, " +
+			"even one that was created for a single Pod. They all run on the node that has the data.\n\n" +
+			"--once creates a Job, which runs to completion and is not retried if it fails. skein " +
+			"shows its output and exits with its exit code. --timeout only limits the time to start. " +
+			"If the node is lost or drained, the Job restarts on another node.",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "image", Usage: "the `IMAGE` to run (required)"},
-			&cli.StringFlag{Name: "from", Usage: "`KIND/NAME` in place of an image: one Pod like those of a Deployment, for another command"},
-			&cli.IntFlag{Name: "replicas", Value: 1, Usage: "`N` Pods"},
-			&cli.StringSliceFlag{Name: "port", Aliases: []string{"p"}, Usage: "`PORT[/tcp|udp]` that it listens on; may be repeated"},
+			&cli.StringFlag{Name: "image", Usage: "`IMAGE` to run (required)"},
+			&cli.StringFlag{Name: "from", Usage: "run one Pod from the template of `KIND/NAME` instead of an image"},
+			&cli.IntFlag{Name: "replicas", Value: 1, Usage: "run `N` replicas"},
+			&cli.StringSliceFlag{Name: "port", Aliases: []string{"p"}, Usage: "`PORT[/tcp|udp]` that the container listens on; may be repeated"},
 			readyFlag(),
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "`NAME=VALUE`, or NAME to take yours; may be repeated"},
-			&cli.StringSliceFlag{Name: "labels", Aliases: []string{"l"}, Usage: "`KEY=VALUE` beside app=NAME, also for its Pods; several with commas"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set an environment variable as `NAME=VALUE`, or NAME to pass your own value; may be repeated"},
+			&cli.StringSliceFlag{Name: "labels", Aliases: []string{"l"}, Usage: "extra labels for the object and its Pods, as comma-separated `KEY=VALUE` pairs"},
 			volumeFlag(),
-			&cli.StringFlag{Name: "cpu", Usage: "request and limit of processor time: `CPUS` such as 500m or 2"},
-			&cli.StringFlag{Name: "memory", Aliases: []string{"m"}, Usage: "request and limit of memory: `SIZE` such as 256Mi"},
-			&cli.BoolFlag{Name: "once", Usage: "a Job that runs to its end, in place of a Deployment; with --rm it is deleted then"},
-			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i", "interactive"}, Usage: "one Pod that never restarts, in place of a Deployment; pass standard input on"},
-			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "the same, at a terminal"},
-			&cli.BoolFlag{Name: "rm", Usage: "the same, and delete it when it has ended"},
-			&cli.StringFlag{Name: "restart", Usage: "`POLICY` Always; Never or OnFailure: one Pod alone, in place of a Deployment"},
-			&cli.BoolFlag{Name: "command", Usage: "what follows -- replaces the image's entrypoint"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "check it, change nothing; with -o print the manifest"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` name, or with --dry-run yaml or json"},
+			&cli.StringFlag{Name: "cpu", Usage: "CPU request and limit in `CPUS`, such as 500m or 2"},
+			&cli.StringFlag{Name: "memory", Aliases: []string{"m"}, Usage: "memory request and limit as a `SIZE`, such as 256Mi"},
+			&cli.BoolFlag{Name: "once", Usage: "run a Job instead of a Deployment; with --rm, delete it when it finishes"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i", "interactive"}, Usage: "run a single Pod without restarts and pass standard input to it"},
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "run a single Pod without restarts and allocate a terminal"},
+			&cli.BoolFlag{Name: "rm", Usage: "run a single Pod without restarts and delete it when it exits"},
+			&cli.StringFlag{Name: "restart", Usage: "restart `POLICY`: Always, or Never or OnFailure to run a single Pod instead of a Deployment"},
+			&cli.BoolFlag{Name: "command", Usage: "replace the image's entrypoint with the arguments after --"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "validate without changing anything; with -o, print the manifest"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, or with --dry-run, yaml or json"},
 		}, slices.Concat(project.RunFlags(), everyFlags(), cmdutil.WaitFlags())...),
 		Action: s.Action(runImage),
 	}
@@ -63,11 +94,11 @@ skein run web --image skein/demo:v1 --dry-run -o yaml    the manifest, to keep a
 
 func runImage(s *cmdutil.Session, c *cli.Context) error {
 	if c.String("image") == "" {
-		if means, err := runService(s, c); means || err != nil {
+		if handled, err := runService(s, c); handled || err != nil {
 			return err
 		}
 	} else if c.String("from") != "" {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--image and --from contradict each other")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--image and --from cannot be used together")
 	}
 	if !c.Args().Present() {
 		return clierr.MissingArg(c, "a name")
@@ -76,21 +107,21 @@ func runImage(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if line := dockerRun(s, c); line != "" {
-		return clierr.Usage(line, "%s needs a name, and an --image", c.Command.HelpName)
+		return clierr.Usage(line, "%s requires a name and an --image", c.Command.HelpName)
 	}
 	if c.NArg() > 1 && c.String("image") == "" {
-		return clierr.Usage(imageOfRun(c.Args().Slice()), "%s needs an --image", c.Command.HelpName)
+		return clierr.Usage(suggestImageFlag(c.Args().Slice()), "%s requires an --image", c.Command.HelpName)
 	}
 	if c.NArg() > 1 {
-		return clierr.Usage("put the command behind --: "+clierr.UsageLine(c.Command), "%s has no use for %q", c.Command.HelpName, c.Args().Get(1))
+		return clierr.Usage("put the command after --: "+clierr.UsageLine(c.Command), "%s: unexpected argument %q", c.Command.HelpName, c.Args().Get(1))
 	}
 	if c.String("image") == "" {
 		return clierr.MissingArg(c, "an --image")
 	}
 	if name := c.Args().First(); !spec.NameFromImage().MatchString(name) {
-		return clierr.Usage("", "%q is no name: want up to 63 lower-case letters, digits and -, a letter or digit first and last", name)
+		return clierr.Usage("", "invalid name %q: use up to 63 lowercase letters, digits and '-', starting and ending with a letter or digit", name)
 	}
-	if err := restartOfRun(c); err != nil {
+	if err := checkRestartPolicy(c); err != nil {
 		return err
 	}
 	if c.String("every") != "" || c.String("time-zone") != "" {
@@ -102,12 +133,12 @@ func runImage(s *cmdutil.Session, c *cli.Context) error {
 	if attaches(c) {
 		return runAttached(s, c)
 	}
-	volumes, err := volumesOfRun(c)
+	volumes, err := runVolumes(c)
 	if err != nil {
 		return err
 	}
 	var document []byte
-	if makesPod(c) {
+	if createsBarePod(c) {
 		document, err = podManifest(s, c, volumes, c.String("restart"), false)
 	} else {
 		document, err = runManifest(s, c, volumes)
@@ -129,17 +160,18 @@ func runImage(s *cmdutil.Session, c *cli.Context) error {
 	err = manifest.Apply(s, c, cluster, &manifest.Manifest{Data: document}, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "run " + name, Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
-	var answer *connect.Error
-	if errors.As(err, &answer) && answer.Code() == connect.CodeAlreadyExists && !makesPod(c) {
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists && !createsBarePod(c) {
 		f := clierr.From(err)
-		f.Hint = fmt.Sprintf("another image: skein set image deploy/%s %s=%s; more Pods: skein scale deploy/%s --replicas N", name, name, c.String("image"), name)
+		f.Hint = fmt.Sprintf("to change the image: skein set image deploy/%s %s=%s; to add Pods: skein scale deploy/%s --replicas N", name, name, c.String("image"), name)
 		return f
 	}
 	return err
 }
 
-// imageOfRun takes the words that follow a name for an image and its command.
-func imageOfRun(words []string) string {
+// suggestImageFlag returns a hint that treats the arguments after the name as an image and its
+// command.
+func suggestImageFlag(words []string) string {
 	line := "did you mean \"skein run " + textutil.ShellQuote(words[0]) + " --image " + textutil.ShellQuote(words[1])
 	for i, word := range words[2:] {
 		if i == 0 {
@@ -150,33 +182,34 @@ func imageOfRun(words []string) string {
 	return line + "\"?"
 }
 
-// makesPod tells whether run makes a Pod and nothing that makes it again, as kubectl always does.
-func makesPod(c *cli.Context) bool {
+// createsBarePod reports whether run creates a Pod without a controller, as "kubectl run" always
+// does.
+func createsBarePod(c *cli.Context) bool {
 	policy := c.String("restart")
 	return (policy == "Never" || policy == "OnFailure") && !attaches(c) && !c.Bool("once") && c.String("every") == ""
 }
 
-// restartOfRun refuses a policy that is not that of what run makes.
-func restartOfRun(c *cli.Context) error {
-	policy, fixed := c.String("restart"), "Always"
+// checkRestartPolicy rejects a --restart policy that does not fit the kind of object being created.
+func checkRestartPolicy(c *cli.Context) error {
+	policy, required := c.String("restart"), "Always"
 	if attaches(c) || c.Bool("once") || c.String("every") != "" {
-		fixed = "Never"
+		required = "Never"
 	}
 	switch {
-	case policy == "" || policy == fixed || policy == "always" && fixed == "Always":
+	case policy == "" || policy == required || policy == "always" && required == "Always":
 		return nil
-	case makesPod(c) && c.Int("replicas") != 1:
-		return clierr.Usage("leave out --restart for a Deployment", "--restart %s makes one Pod alone, not %d", policy, c.Int("replicas"))
-	case makesPod(c):
+	case createsBarePod(c) && c.Int("replicas") != 1:
+		return clierr.Usage("omit --restart to create a Deployment", "--restart %s creates a single Pod, not %d", policy, c.Int("replicas"))
+	case createsBarePod(c):
 		return nil
-	case fixed == "Never":
-		return clierr.Usage("leave --restart out", "--restart %s: with --once, --every, -i, -t or --rm there is one Pod, which never restarts", policy)
+	case required == "Never":
+		return clierr.Usage("omit --restart", "--restart %s: --once, --every, -i, -t and --rm run a single Pod that never restarts", policy)
 	}
-	return clierr.Usage("--once runs it to its end, as a Job",
-		"--restart %s: %s makes a Deployment, whose Pods always restart", policy, c.Command.HelpName)
+	return clierr.Usage("use --once to run it to completion as a Job",
+		"--restart %s: %s creates a Deployment, whose Pods always restart", policy, c.Command.HelpName)
 }
 
-// runContainer is the container that the flags describe.
+// runContainer builds the container from the flags.
 func runContainer(s *cmdutil.Session, c *cli.Context) (spec.Container, error) {
 	name := c.Args().First()
 	main := spec.Container{Name: name, Image: c.String("image")}
@@ -189,7 +222,7 @@ func runContainer(s *cmdutil.Session, c *cli.Context) (spec.Container, error) {
 	if main.Ports, err = spec.ParsePorts(c.StringSlice("port")); err != nil {
 		return main, err
 	}
-	if main.Ready, err = probeOfRun(c.String("ready"), main.Ports); err != nil {
+	if main.Ready, err = readinessProbe(c.String("ready"), main.Ports); err != nil {
 		return main, err
 	}
 	if main.Env, err = spec.ParseEnv(c.StringSlice("env")); err != nil {
@@ -214,7 +247,7 @@ func runManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolum
 		return nil, err
 	}
 	mounted := main.Mount(volumes)
-	labels, err := labelsOfRun(c)
+	labels, err := runLabels(c)
 	if err != nil {
 		return nil, err
 	}
@@ -229,18 +262,18 @@ func runManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolum
 		},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("encode the deployment: %w", err)
+		return nil, fmt.Errorf("encode Deployment: %w", err)
 	}
 	return document, nil
 }
 
-// labelsOfRun are those of what run makes, and of its Pods.
-func labelsOfRun(c *cli.Context) (map[string]string, error) {
+// runLabels returns the labels for the created object and its Pods.
+func runLabels(c *cli.Context) (map[string]string, error) {
 	labels := map[string]string{"app": c.Args().First()}
 	for _, text := range cmdutil.SplitList(c.StringSlice("labels")) {
-		key, value, given := strings.Cut(text, "=")
-		if !given || key == "" {
-			return nil, clierr.Usage("", "--labels %q: want KEY=VALUE", text)
+		key, value, ok := strings.Cut(text, "=")
+		if !ok || key == "" {
+			return nil, clierr.Usage("", "--labels %q: expected KEY=VALUE", text)
 		}
 		labels[key] = value
 	}

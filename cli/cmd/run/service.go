@@ -23,11 +23,11 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ofTemplate are flags of run for what "run --from" takes from the template.
-var ofTemplate = []string{"replicas", "port", "labels", "volume", "cpu", "memory", "once", "every", "time-zone", "no-wait", "output", "dry-run", "restart"}
+// templateFlags lists the run flags that conflict with running a Pod from a workload's template.
+var templateFlags = []string{"replicas", "port", "labels", "volume", "cpu", "memory", "once", "every", "time-zone", "no-wait", "output", "dry-run", "restart"}
 
-// runService runs a command in a Pod like those of a workload: the one that --from names, or a
-// service of a Compose project. It reports whether the command line asks for that.
+// runService runs a command in a Pod based on a workload: the one given with --from, or a Compose
+// service. It reports whether the command line requested this.
 func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
 	words, from := c.Args().Slice(), c.String("from")
 	var proj string
@@ -40,7 +40,7 @@ func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
 		}
 		from, words = words[0], words[1:]
 	}
-	made, err := podOfFlags(s, c, append(words, s.Trailing...), proj != "")
+	overrides, err := overridesFromFlags(s, c, append(words, s.Trailing...), proj != "")
 	if err != nil {
 		return true, err
 	}
@@ -48,14 +48,14 @@ func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
 	if err != nil || object == nil {
 		return err != nil, err
 	}
-	document, name, err := made.manifest(object, cluster.Namespace)
+	document, name, err := overrides.manifest(object, cluster.Namespace)
 	if err != nil {
 		return true, err
 	}
-	if err := c.Set("stdin", strconv.FormatBool(made.stdin)); err != nil {
+	if err := c.Set("stdin", strconv.FormatBool(overrides.stdin)); err != nil {
 		return true, err
 	}
-	return true, runPod(s, c, cluster, name, document, made.tty)
+	return true, runPod(s, c, cluster, name, document, overrides.tty)
 }
 
 // templateToRun returns the workload that name refers to, or nil if it is not a service of project.
@@ -78,7 +78,7 @@ func templateToRun(s *cmdutil.Session, c *cli.Context, proj, name string) (*clie
 			return nil, nil, err
 		}
 		if m != nil {
-			if err := refuseTemplateFlags(c, name); err != nil {
+			if err := rejectTemplateFlags(c, name); err != nil {
 				return nil, nil, err
 			}
 			object, err := project.PrepareRun(s, c, cluster, m, name)
@@ -93,27 +93,27 @@ func templateToRun(s *cmdutil.Session, c *cli.Context, proj, name string) (*clie
 		}
 		cluster.Namespace = proj
 	}
-	if err := refuseTemplateFlags(c, resource.FormatRef(ref)); err != nil {
+	if err := rejectTemplateFlags(c, resource.FormatRef(ref)); err != nil {
 		return nil, nil, err
 	}
 	object, _, err := resource.Read(c.Context, cluster, ref)
 	return cluster, object, err
 }
 
-func refuseTemplateFlags(c *cli.Context, workload string) error {
-	for _, name := range ofTemplate {
+func rejectTemplateFlags(c *cli.Context, workload string) error {
+	for _, name := range templateFlags {
 		if c.IsSet(name) && (name != "port" || project.NameInPortFlag(c) == "") {
-			return clierr.Usage("leave --"+name+" out", "--%s: the Pod is like those of %s", name, workload)
+			return clierr.Usage("omit --"+name, "--%s cannot be used when the Pod is based on %s", name, workload)
 		}
 	}
 	return nil
 }
 
-// podOfFlags returns the overrides that the flags ask for. For a service of a project, the streams
-// and the command's words are treated as "docker compose run" does.
-func podOfFlags(s *cmdutil.Session, c *cli.Context, command []string, service bool) (*podOfService, error) { //nolint:revive // the kind of target
-	p := &podOfService{
-		tty: ttyOfRun(s, c), stdin: c.Bool("stdin"), replaces: c.Bool("command"), command: slices.Clone(command), user: c.String("user"), workdir: c.String("workdir"),
+// overridesFromFlags returns the overrides that the flags specify. For a Compose service, the
+// streams and the command are handled as in "docker compose run".
+func overridesFromFlags(s *cmdutil.Session, c *cli.Context, command []string, service bool) (*podOverrides, error) { //nolint:revive // service is the kind of target, not a control flag
+	p := &podOverrides{
+		tty: useTTY(s, c), stdin: c.Bool("stdin"), replaceEntrypoint: c.Bool("command"), command: slices.Clone(command), user: c.String("user"), workdir: c.String("workdir"),
 	}
 	var err error
 	if p.env, err = spec.ParseEnv(c.StringSlice("env")); err != nil {
@@ -124,8 +124,8 @@ func podOfFlags(s *cmdutil.Session, c *cli.Context, command []string, service bo
 		if err != nil {
 			return nil, clierr.Usage("", "--entrypoint: %s", err)
 		}
-		if p.command, p.replaces = append(entrypoint, command...), true; len(p.command) == 0 {
-			return nil, clierr.Usage("", "--entrypoint is empty and there is no command")
+		if p.command, p.replaceEntrypoint = append(entrypoint, command...), true; len(p.command) == 0 {
+			return nil, clierr.Usage("", "--entrypoint is empty and no command was given")
 		}
 	}
 	if !service {
@@ -142,31 +142,31 @@ func podOfFlags(s *cmdutil.Session, c *cli.Context, command []string, service bo
 	return p, nil
 }
 
-// podOfService is what differs in the Pod of "run --from" from those of its template.
-type podOfService struct {
-	command       []string
-	replaces      bool // the entrypoint, too
-	env           []spec.EnvVar
-	stdin, tty    bool
-	user, workdir string
+// podOverrides holds the differences between a "run --from" Pod and the workload's template.
+type podOverrides struct {
+	command           []string
+	replaceEntrypoint bool // command also replaces the entrypoint
+	env               []spec.EnvVar
+	stdin, tty        bool
+	user, workdir     string
 }
 
-// manifest is a Pod that ends, and that nobody takes for one of the service: it has neither its ports
-// nor the labels by which others find it.
-func (p *podOfService) manifest(service map[string]any, namespace string) (document []byte, name string, err error) {
+// manifest builds a one-off Pod from the workload's template. It drops the ports and selector
+// labels so that the Pod is not mistaken for a replica.
+func (p *podOverrides) manifest(service map[string]any, namespace string) (document []byte, name string, err error) {
 	owner, _ := output.Field(service, "metadata", "name").(string)
 	objSpec, _ := output.Field(service, "spec", "template", "spec").(map[string]any)
 	containers, _ := objSpec["containers"].([]any)
 	if len(containers) == 0 {
-		return nil, "", clierr.Usage("name a Deployment, StatefulSet, DaemonSet or Job", "%s has no template for Pods", owner)
+		return nil, "", clierr.Usage("specify a Deployment, StatefulSet, DaemonSet or Job", "%s has no Pod template", owner)
 	}
 	main, _ := containers[0].(map[string]any)
 	inits, _ := objSpec["initContainers"].([]any)
-	for i, one := range slices.Concat(containers, inits) {
+	for i, item := range slices.Concat(containers, inits) {
 		// The first service of a shared Pod can be a sidecar that the others wait for.
-		sidecar := i >= len(containers) && output.Field(one, "restartPolicy") == "Always" && output.Field(service, "metadata", "labels", compose.PartOf) == namespace
-		if own, _ := one.(map[string]any); own["name"] == owner && (i < len(containers) || sidecar) {
-			if main = own; sidecar {
+		sidecar := i >= len(containers) && output.Field(item, "restartPolicy") == "Always" && output.Field(service, "metadata", "labels", compose.PartOf) == namespace
+		if container, _ := item.(map[string]any); container["name"] == owner && (i < len(containers) || sidecar) {
+			if main = container; sidecar {
 				delete(objSpec, "initContainers")
 				delete(main, "restartPolicy")
 			}
@@ -181,11 +181,11 @@ func (p *podOfService) manifest(service map[string]any, namespace string) (docum
 	if len(p.command) > 0 {
 		main["args"] = p.command
 	}
-	if len(p.command) > 0 && p.replaces {
+	if len(p.command) > 0 && p.replaceEntrypoint {
 		main["command"] = p.command
 		delete(main, "args")
 	}
-	main["env"] = p.variables(main["env"])
+	main["env"] = p.mergeEnv(main["env"])
 	main["stdin"], main["stdinOnce"], main["tty"] = p.stdin, p.stdin, p.tty
 	if objSpec["hostname"] == owner && output.Field(service, "metadata", "labels", compose.PartOf) == namespace {
 		delete(objSpec, "hostname") // the service's name must resolve to the service, not to this Pod
@@ -193,54 +193,54 @@ func (p *podOfService) manifest(service map[string]any, namespace string) (docum
 	objSpec["containers"], objSpec["restartPolicy"] = []any{main}, "Never"
 
 	labels, _ := output.Field(service, "spec", "template", "metadata", "labels").(map[string]any)
-	selects, _ := output.Field(service, "spec", "selector", "matchLabels").(map[string]any)
+	selector, _ := output.Field(service, "spec", "selector", "matchLabels").(map[string]any)
 	maps.DeleteFunc(labels, func(key string, _ any) bool {
-		_, chosen := selects[key]
-		return chosen || key == "app" || strings.Contains(key, "job-name") || strings.Contains(key, "controller-uid")
+		_, inSelector := selector[key]
+		return inSelector || key == "app" || strings.Contains(key, "job-name") || strings.Contains(key, "controller-uid")
 	})
-	notes, _ := output.Field(service, "spec", "template", "metadata", "annotations").(map[string]any)
-	delete(notes, spec.AnnotationRestartedAt)
-	compose.RenewAnonymousVolumes(objSpec, notes)
+	annotations, _ := output.Field(service, "spec", "template", "metadata", "annotations").(map[string]any)
+	delete(annotations, spec.AnnotationRestartedAt)
+	compose.RenewAnonymousVolumes(objSpec, annotations)
 	if p.user != "" {
-		if notes == nil {
-			notes = map[string]any{}
+		if annotations == nil {
+			annotations = map[string]any{}
 		}
-		notes[fmt.Sprint("skein.dev/user.", main["name"])] = p.user
+		annotations[fmt.Sprint("skein.dev/user.", main["name"])] = p.user
 		security, _ := main["securityContext"].(map[string]any)
 		delete(security, "runAsUser")
 		delete(security, "runAsGroup")
 	}
-	// The annotations of a container that the Pod does not have would be refused.
-	maps.DeleteFunc(notes, func(key string, _ any) bool {
+	// The server rejects annotations for containers that the Pod does not have.
+	maps.DeleteFunc(annotations, func(key string, _ any) bool {
 		container, ok := strings.CutPrefix(key, "skein.dev/user.")
 		return ok && container != main["name"] && !slices.ContainsFunc(inits, func(c any) bool { return objSpec["initContainers"] != nil && output.Field(c, "name") == container })
 	})
 	name = fmt.Sprintf("%.50s-run-%s", owner, strings.ToLower(rand.Text()[:5]))
 	document, err = json.Marshal(map[string]any{
 		"apiVersion": "v1", "kind": "Pod", "spec": objSpec,
-		"metadata": map[string]any{"name": name, "namespace": namespace, "labels": labels, "annotations": notes},
+		"metadata": map[string]any{"name": name, "namespace": namespace, "labels": labels, "annotations": annotations},
 	})
 	if err != nil {
-		return nil, "", fmt.Errorf("encode the pod: %w", err)
+		return nil, "", fmt.Errorf("encode Pod: %w", err)
 	}
 	return document, name, nil
 }
 
-// variables are those of the template, less those that are given anew.
-func (p *podOfService) variables(of any) []any {
-	given := map[any]bool{}
-	for _, one := range p.env {
-		given[one.Name] = true
+// mergeEnv returns the template's environment with the overrides applied.
+func (p *podOverrides) mergeEnv(templateEnv any) []any {
+	overridden := map[any]bool{}
+	for _, item := range p.env {
+		overridden[item.Name] = true
 	}
-	list, _ := of.([]any)
+	list, _ := templateEnv.([]any)
 	out := []any{}
-	for _, one := range list {
-		if !given[output.Field(one, "name")] {
-			out = append(out, one)
+	for _, item := range list {
+		if !overridden[output.Field(item, "name")] {
+			out = append(out, item)
 		}
 	}
-	for _, one := range p.env {
-		out = append(out, one)
+	for _, item := range p.env {
+		out = append(out, item)
 	}
 	return out
 }

@@ -22,28 +22,28 @@ import (
 )
 
 func volumeFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "volume", Aliases: []string{"v"}, Usage: "`NAME:PATH[:ro][,size=10Gi][,shared]` mounts the PersistentVolumeClaim NAME, which is made if it is missing; may be repeated"}
+	return &cli.StringSliceFlag{Name: "volume", Aliases: []string{"v"}, Usage: "mount a PersistentVolumeClaim as `NAME:PATH[:ro][,size=10Gi][,shared]`, creating it if needed; may be repeated"}
 }
 
 func parseVolumes(texts []string) ([]spec.MountedVolume, error) {
 	var out []spec.MountedVolume
-	at := map[string]bool{}
+	mounted := map[string]bool{}
 	for _, text := range texts {
 		v, err := spec.ParseVolume(text)
 		if err != nil {
 			return nil, err
 		}
-		if at[v.Path] {
-			return nil, clierr.Usage("", "--volume %q: another volume is mounted at %s already", text, v.Path)
+		if mounted[v.Path] {
+			return nil, clierr.Usage("", "--volume %q: another volume is already mounted at %s", text, v.Path)
 		}
-		at[v.Path] = true
+		mounted[v.Path] = true
 		out = append(out, v)
 	}
 	return out, nil
 }
 
-// strategyFor replaces the Pods of a Deployment one after the other where two of them must not
-// have the same data.
+// strategyFor returns the Recreate strategy if two Pods must not use a volume at the same time, and
+// otherwise nil.
 func strategyFor(volumes []spec.MountedVolume) *spec.Strategy {
 	for _, v := range volumes {
 		if !v.Shared && !v.ReadOnly {
@@ -53,8 +53,8 @@ func strategyFor(volumes []spec.MountedVolume) *spec.Strategy {
 	return nil
 }
 
-// claims makes the manifests of the claims that there are not.
-func claims(volumes []spec.MountedVolume, namespace string, there map[string]bool) ([][]byte, error) {
+// claims returns manifests for the claims that do not exist yet.
+func claims(volumes []spec.MountedVolume, namespace string, existing map[string]bool) ([][]byte, error) {
 	var out [][]byte
 	sizes, shared := map[string]string{}, map[string]bool{}
 	for _, v := range volumes {
@@ -63,12 +63,12 @@ func claims(volumes []spec.MountedVolume, namespace string, there map[string]boo
 			sizes[v.Claim] = v.Size
 		}
 	}
-	made := map[string]bool{}
+	seen := map[string]bool{}
 	for _, v := range volumes {
-		if there[v.Claim] || made[v.Claim] {
+		if existing[v.Claim] || seen[v.Claim] {
 			continue
 		}
-		made[v.Claim] = true
+		seen[v.Claim] = true
 		claim := spec.VolumeClaim{APIVersion: "v1", Kind: "PersistentVolumeClaim", Metadata: spec.Meta{Name: v.Claim, Namespace: namespace}}
 		claim.Spec.AccessModes = []string{"ReadWriteOncePod"}
 		if shared[v.Claim] {
@@ -81,62 +81,63 @@ func claims(volumes []spec.MountedVolume, namespace string, there map[string]boo
 		claim.Spec.Resources.Requests = map[string]string{"storage": size}
 		document, err := json.Marshal(claim)
 		if err != nil {
-			return nil, fmt.Errorf("encode the claim: %w", err)
+			return nil, fmt.Errorf("encode claim: %w", err)
 		}
 		out = append(out, document)
 	}
 	return out, nil
 }
 
-// volumesOfRun reads the --volume flags, and refuses what would have several Pods write the same
-// files.
-func volumesOfRun(c *cli.Context) ([]spec.MountedVolume, error) {
+// runVolumes parses the --volume flags. It rejects flags that would make several Pods write to the
+// same unshared volume.
+func runVolumes(c *cli.Context) ([]spec.MountedVolume, error) {
 	volumes, err := parseVolumes(c.StringSlice("volume"))
 	if err != nil {
 		return nil, err
 	}
 	if c.Int("replicas") > 1 && strategyFor(volumes) != nil {
-		return nil, clierr.Usage("data of its own for each Pod: a manifest of kind StatefulSet with volumeClaimTemplates; the same files for all, on one node: add ,shared to --volume",
-			"--replicas %d: the Pods would write the same files", c.Int("replicas"))
+		return nil, clierr.Usage("to give each Pod its own volume, use a StatefulSet with volumeClaimTemplates; to share "+
+			"the files on one node, add \",shared\" to --volume",
+			"--replicas %d: the Pods would write to the same volume", c.Int("replicas"))
 	}
 	return volumes, nil
 }
 
-// claimsThere tells which claims of the volumes exist: they are taken as they are.
-func claimsThere(t *client.Cluster, c *cli.Context, volumes []spec.MountedVolume) (map[string]bool, error) {
-	there := map[string]bool{}
+// existingClaims reports which of the volumes' claims already exist. Those are used unchanged.
+func existingClaims(cluster *client.Cluster, c *cli.Context, volumes []spec.MountedVolume) (map[string]bool, error) {
+	existing := map[string]bool{}
 	for _, v := range volumes {
-		_, err := t.Get(c.Context, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: t.Namespace, Name: v.Claim})
-		var answer *connect.Error
+		_, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.Namespace, Name: v.Claim})
+		var connectErr *connect.Error
 		switch {
 		case err == nil:
-			there[v.Claim] = true
-		case !errors.As(err, &answer) || answer.Code() != connect.CodeNotFound:
+			existing[v.Claim] = true
+		case !errors.As(err, &connectErr) || connectErr.Code() != connect.CodeNotFound:
 			return nil, err
 		}
 	}
-	return there, nil
+	return existing, nil
 }
 
-// withClaims puts the claims that are missing before what uses them, and shares those that are there
-// where that is asked for.
-func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, volumes []spec.MountedVolume, user []byte) ([]byte, error) {
-	there, err := claimsThere(cluster, c, volumes)
+// withClaims prepends manifests for the missing claims to workload, and makes existing claims
+// shared if requested.
+func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, volumes []spec.MountedVolume, workload []byte) ([]byte, error) {
+	existing, err := existingClaims(cluster, c, volumes)
 	if err != nil {
 		return nil, err
 	}
 	for _, v := range volumes {
-		if v.Shared && there[v.Claim] {
+		if v.Shared && existing[v.Claim] {
 			if err := shareClaim(s, c, cluster, v.Claim); err != nil {
 				return nil, err
 			}
 		}
 	}
-	documents, err := claims(volumes, c.String("namespace"), there)
-	return bytes.Join(append(documents, user), []byte("\n---\n")), err
+	documents, err := claims(volumes, c.String("namespace"), existing)
+	return bytes.Join(append(documents, workload), []byte("\n---\n")), err
 }
 
-// shareClaim lets several Pods have a claim that was made for one at a time.
+// shareClaim changes a claim from ReadWriteOncePod to ReadWriteOnce.
 func shareClaim(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string) error {
 	ref := &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: name}
 	claim, _, err := resource.Read(c.Context, cluster, ref)
@@ -150,17 +151,17 @@ func shareClaim(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, nam
 	if _, err := cluster.Patch(c.Context, request); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stderr, "%s was for one Pod at a time, and is shared now%s\n", textutil.Sanitize(resource.FormatRef(ref)), cmdutil.DryRunNote(c))
+	fmt.Fprintf(s.Stderr, "%s was limited to one Pod at a time and is now shared%s\n", textutil.Sanitize(resource.FormatRef(ref)), cmdutil.DryRunNote(c))
 	return nil
 }
 
-// printWithClaims prints what run would send to a cluster that has none of the claims.
-func printWithClaims(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume, user []byte, format string) error {
+// printWithClaims prints the manifests that run would send if none of the claims existed.
+func printWithClaims(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume, workload []byte, format string) error {
 	documents, err := claims(volumes, c.String("namespace"), nil)
 	if err != nil {
 		return err
 	}
-	if documents = append(documents, user); format == "json" && len(documents) > 1 {
+	if documents = append(documents, workload); format == "json" && len(documents) > 1 {
 		list := []byte(`{"apiVersion":"v1","kind":"List","items":[`)
 		return manifest.Print(s, c, append(append(list, bytes.Join(documents, []byte(","))...), "]}"...), format)
 	}
