@@ -21,37 +21,47 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// defaultCPU is what a Pod should use of what it requests, if nothing is said.
+// defaultCPU is the default target utilization, relative to a Pod's CPU request.
 const defaultCPU = "50%"
 
 func NewAutoscaleCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "autoscale",
 		Category:  cmdutil.GroupChange,
-		Usage:     "have the number of Pods follow their load",
+		Usage:     "scale a workload automatically based on its load",
 		ArgsUsage: "deploy/NAME --max N",
-		UsageText: `skein autoscale deploy/web --max 10                     as many as keep each at 50% of the CPU that it requests
+		UsageText: `# Keep the average CPU usage at 50% of the request
+skein autoscale deploy/web --max 10
+
+# Set a minimum and a different target
 skein autoscale deploy/web --min 2 --max 10 --cpu 70%
+
+# Scale on both CPU and memory
 skein autoscale deploy/web --max 10 --cpu 500m --memory 80%
-skein get hpa                                           what it measures
-skein describe hpa/web                                  what it has decided`,
-		Description: "It creates a HorizontalPodAutoscaler. \"skein edit hpa/NAME\" changes it; after \"skein delete hpa/NAME\" the number stays as it is. \"skein scale --replicas 0\" turns a Deployment off until it is scaled up again.",
+
+# Show the current measurements
+skein get hpa
+
+# Show the scaling decisions
+skein describe hpa/web`,
+		Description: "Creates a HorizontalPodAutoscaler. Change it with \"skein edit hpa/NAME\". After \"skein " +
+			"delete hpa/NAME\", the number of replicas stays as it is. \"skein scale --replicas 0\" turns " +
+			"a Deployment off until it is scaled up again.",
 		Flags: []cli.Flag{
-			&cli.IntFlag{Name: "min", Value: 1, Usage: "at least `N` Pods"},
-			&cli.IntFlag{Name: "max", Usage: "at most `N` Pods"},
-			&cli.StringFlag{Name: "cpu", Usage: "`USE` of each Pod on average: 70% of what it requests, or 500m (default: " + defaultCPU + " if no --memory is given)"},
-			&cli.IntFlag{Name: "cpu-percent", Usage: "as --cpu, a `PERCENTAGE` without its sign"},
-			&cli.StringFlag{Name: "memory", Usage: "`USE` of each Pod on average: 80% of what it requests, or 200Mi"},
-			&cli.StringFlag{Name: "name", Usage: "`NAME` of the autoscaler; without it, that of what it scales"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "check it, change nothing; with -o print the manifest"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` name, or with --dry-run yaml or json"},
+			&cli.IntFlag{Name: "min", Value: 1, Usage: "run at least `N` Pods"},
+			&cli.IntFlag{Name: "max", Usage: "run at most `N` Pods"},
+			&cli.StringFlag{Name: "cpu", Usage: "target average CPU `USAGE` per Pod, such as 70% of its request or 500m (default: " + defaultCPU + " unless --memory is set)"},
+			&cli.IntFlag{Name: "cpu-percent", Usage: "same as --cpu, with a `PERCENTAGE` as a plain number"},
+			&cli.StringFlag{Name: "memory", Usage: "target average memory `USAGE` per Pod, such as 80% of its request or 200Mi"},
+			&cli.StringFlag{Name: "name", Usage: "autoscaler `NAME` (default: the name of the workload)"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "validate without changing anything; with -o, print the manifest"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, or with --dry-run, yaml or json"},
 		},
 		Action: s.Action(runAutoscale),
 	}
 }
 
-// The parts of a HorizontalPodAutoscaler that autoscale fills in, in the order in which
-// people write them.
+// The parts of a HorizontalPodAutoscaler that autoscale sets, in conventional manifest order.
 type (
 	autoscaler struct {
 		APIVersion string           `json:"apiVersion"`
@@ -105,9 +115,9 @@ func runAutoscale(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if len(refs) > 1 {
-		return clierr.Usage("autoscale one after the other", "%s takes one object", c.Command.HelpName)
+		return clierr.Usage("autoscale the objects one at a time", "%s takes one object", c.Command.HelpName)
 	}
-	if err := scalable(refs, scalableKinds+" can: skein autoscale deploy/NAME --max N"); err != nil {
+	if err := checkScalable(refs, scalableKinds+" can be scaled: skein autoscale deploy/NAME --max N"); err != nil {
 		return err
 	}
 	object, _, err := resource.Read(c.Context, cluster, refs[0])
@@ -118,47 +128,47 @@ func runAutoscale(s *cmdutil.Session, c *cli.Context) error {
 	target.APIVersion, _ = output.Field(object, "apiVersion").(string)
 	target.Kind, _ = output.Field(object, "kind").(string)
 	target.Name = refs[0].GetName()
-	made := autoscaler{
+	hpa := autoscaler{
 		APIVersion: "autoscaling/v2", Kind: "HorizontalPodAutoscaler", Metadata: spec.ServiceMeta{Name: target.Name},
 		Spec: autoscalerSpec{ScaleTargetRef: target, MinReplicas: c.Int("min"), MaxReplicas: c.Int("max"), Metrics: metrics},
 	}
 	if name := c.String("name"); name != "" {
-		made.Metadata.Name = name
+		hpa.Metadata.Name = name
 	}
 	if c.IsSet("namespace") {
-		made.Metadata.Namespace = cluster.Namespace
+		hpa.Metadata.Namespace = cluster.Namespace
 	}
-	document, err := json.Marshal(made)
+	document, err := json.Marshal(hpa)
 	if err != nil {
-		return fmt.Errorf("write the autoscaler: %w", err)
+		return fmt.Errorf("encode autoscaler: %w", err)
 	}
 	if format := c.String("output"); format != "" && format != "name" {
 		return manifest.Print(s, c, document, format)
 	}
-	return autoscaled(s, c, cluster, document)
+	return createAutoscaler(s, c, cluster, document)
 }
 
-// checkReplicaRange says which of --min and --max is wrong.
-func checkReplicaRange(least, most int) error {
-	const off = "to turn the workload off, use \"skein scale deploy/NAME --replicas 0\""
+// checkReplicaRange validates --min and --max.
+func checkReplicaRange(minReplicas, maxReplicas int) error {
+	const hint = "to turn the workload off, use \"skein scale deploy/NAME --replicas 0\""
 	switch {
-	case most < 1:
-		return clierr.Usage(off, "--max %d: must be at least 1, as an autoscaler does not scale to zero", most)
-	case least < 1:
-		return clierr.Usage(off, "--min %d: must be at least 1, as an autoscaler does not scale to zero", least)
-	case least > most:
-		return clierr.Usage("lower --min or raise --max", "--min %d is greater than --max %d", least, most)
+	case maxReplicas < 1:
+		return clierr.Usage(hint, "--max %d: must be at least 1, because an autoscaler does not scale to zero", maxReplicas)
+	case minReplicas < 1:
+		return clierr.Usage(hint, "--min %d: must be at least 1, because an autoscaler does not scale to zero", minReplicas)
+	case minReplicas > maxReplicas:
+		return clierr.Usage("lower --min or raise --max", "--min %d is greater than --max %d", minReplicas, maxReplicas)
 	}
 	return nil
 }
 
-// autoscaled creates the autoscaler, and says what the server thinks of it.
-func autoscaled(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, document []byte) error {
+// createAutoscaler creates the autoscaler and prints the server's warnings.
+func createAutoscaler(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, document []byte) error {
 	response, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "autoscale " + c.Args().First(), Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
-	var answer *connect.Error
-	if errors.As(err, &answer) && answer.Code() == connect.CodeAlreadyExists {
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists {
 		f := clierr.From(err)
 		f.Hint = "change it with \"skein edit hpa/NAME\", or delete it first"
 		return f
@@ -177,12 +187,12 @@ func autoscaled(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, doc
 	return nil
 }
 
-// autoscalerMetrics reads what each Pod is to use.
+// autoscalerMetrics parses the per-Pod usage targets.
 func autoscalerMetrics(s *cmdutil.Session, c *cli.Context) ([]autoscalerMetric, error) {
 	cpu, memory := c.String("cpu"), c.String("memory")
 	switch {
 	case c.IsSet("cpu-percent") && cpu != "":
-		return nil, clierr.Usage("", "--cpu and --cpu-percent say the same: give one of them")
+		return nil, clierr.Usage("", "--cpu and --cpu-percent cannot be used together")
 	case c.IsSet("cpu-percent"):
 		cpu = strconv.Itoa(c.Int("cpu-percent")) + "%"
 	case cpu == "" && memory == "":
@@ -194,15 +204,15 @@ func autoscalerMetrics(s *cmdutil.Session, c *cli.Context) ([]autoscalerMetric, 
 			continue
 		}
 		value := m.value
-		if strings.Trim(value, "0123456789") == "" { // as kubectl reads it
+		if strings.Trim(value, "0123456789") == "" { // a bare number gets a default unit, as in kubectl
 			value += m.unit
-			s.Warn([]string{fmt.Sprintf("--%s %s is read as %s of each Pod; for a share of what it requests write %s%%", m.name, m.value, value, m.value)})
+			s.Warn([]string{fmt.Sprintf("--%s %s is interpreted as %s per Pod; for a percentage of the request, use %s%%", m.name, m.value, value, m.value)})
 		}
 		target := metricTarget{Type: "AverageValue", AverageValue: value}
-		if digits, share := strings.CutSuffix(value, "%"); share {
+		if digits, isPercent := strings.CutSuffix(value, "%"); isPercent {
 			n, err := strconv.Atoi(digits)
 			if err != nil || n < 1 {
-				return nil, clierr.Usage("", "--%s %s: want a percentage from 1%%", m.name, value)
+				return nil, clierr.Usage("", "--%s %s: expected a percentage of at least 1%%", m.name, value)
 			}
 			target = metricTarget{Type: "Utilization", AverageUtilization: n}
 		}

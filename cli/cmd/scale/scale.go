@@ -22,22 +22,22 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "scale",
 		Category:  cmdutil.GroupChange,
-		Usage:     "change the number of replicas, and wait until they are ready",
+		Usage:     "set the number of replicas and wait until they are ready",
 		ArgsUsage: "--replicas N KIND/NAME… | KIND -l SELECTOR | KIND --all | -f FILE",
 		UsageText: `skein scale deploy/web --replicas 5
-skein scale web --replicas 0          the Deployment or StatefulSet of that name
 skein scale deploy -l app=shop --replicas 2
-skein scale web=3 worker=2            services of the project in a folder with a Compose file`,
-		Flags:  slices.Concat([]cli.Flag{&cli.IntFlag{Name: "replicas", Usage: "`N` Pods (required)"}, &cli.IntFlag{Name: "current-replicas", Value: -1, Usage: "only if it asks for `N` Pods now"}, cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag()}, cmdutil.TargetFlags(), cmdutil.AllFlags(), cmdutil.WaitFlags()),
+skein scale web --replicas 0  the Deployment or StatefulSet named web
+skein scale web=3 worker=2    services in this directory's Compose file`,
+		Flags:  slices.Concat([]cli.Flag{&cli.IntFlag{Name: "replicas", Usage: "run `N` replicas (required)"}, &cli.IntFlag{Name: "current-replicas", Value: -1, Usage: "scale only if the current number of replicas is `N`"}, cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag()}, cmdutil.TargetFlags(), cmdutil.AllFlags(), cmdutil.WaitFlags()),
 		Action: s.Action(runScale),
 	}
 }
 
 func runScale(s *cmdutil.Session, c *cli.Context) error {
-	if numbers := resource.ParseReplicaCounts(c.Args().Slice()); len(numbers) > 0 && !c.IsSet("replicas") { // as docker compose takes them
+	if counts := resource.ParseReplicaCounts(c.Args().Slice()); len(counts) > 0 && !c.IsSet("replicas") { // the syntax of "docker compose scale"
 		var failures []error
-		for _, one := range numbers {
-			failures = append(failures, scaleTo(s, c, []string{one.Name}, one.Replicas))
+		for _, count := range counts {
+			failures = append(failures, scaleTo(s, c, []string{count.Name}, count.Replicas))
 		}
 		return clierr.Join(failures)
 	}
@@ -49,62 +49,62 @@ func runScale(s *cmdutil.Session, c *cli.Context) error {
 
 func scaleTo(s *cmdutil.Session, c *cli.Context, args []string, replicas int) error {
 	if replicas < 0 {
-		return clierr.Usage("", "--replicas %d: want none or more", replicas)
+		return clierr.Usage("", "--replicas %d: must not be negative", replicas)
 	}
 	refs, err := resource.ParseRefs(args, "")
 	if err != nil {
 		return err
 	}
-	const hint = scalableKinds + " can: skein scale deploy/NAME --replicas N"
-	if err := scalable(refs, hint); err != nil {
+	const hint = scalableKinds + " can be scaled: skein scale deploy/NAME --replicas N"
+	if err := checkScalable(refs, hint); err != nil {
 		return err
 	}
 	merge := fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, replicas)
-	to, err := target.ResolveServices(s, c, args)
+	targets, err := target.ResolveServices(s, c, args)
 	if err != nil {
 		return err
 	}
-	if target.BareNames(args) { // of which it was not known what they are
-		if err := scalable(to.Refs, hint); err != nil {
+	if target.BareNames(args) { // their kinds are only known now
+		if err := checkScalable(targets.Refs, hint); err != nil {
 			return err
 		}
 	}
-	did := fmt.Sprintf("scaled to %d", replicas)
+	action := fmt.Sprintf("scaled to %d", replicas)
 	if c.Int("current-replicas") < 0 {
-		return patch.Targets(s, c, to, &skeinv1.PatchRequest{MergePatch: merge}, did)
+		return patch.Targets(s, c, targets, &skeinv1.PatchRequest{MergePatch: merge}, action)
 	}
 	var failures []error
-	for _, ref := range to.Refs {
-		version, err := hasReplicas(to.Cluster, c, ref, c.Int("current-replicas"))
+	for _, ref := range targets.Refs {
+		version, err := checkReplicas(targets.Cluster, c, ref, c.Int("current-replicas"))
 		if err == nil {
-			one := &target.Set{Cluster: to.Cluster, Refs: []*skeinv1.ObjectRef{ref}, Wait: to.Wait}
-			err = patch.Targets(s, c, one, &skeinv1.PatchRequest{MergePatch: merge, ExpectVersion: version}, did)
+			single := &target.Set{Cluster: targets.Cluster, Refs: []*skeinv1.ObjectRef{ref}, Wait: targets.Wait}
+			err = patch.Targets(s, c, single, &skeinv1.PatchRequest{MergePatch: merge, ExpectVersion: version}, action)
 		}
 		failures = append(failures, err)
 	}
 	return clierr.Join(failures)
 }
 
-// hasReplicas refuses an object that asks for another number of Pods, and returns its version.
-func hasReplicas(t *client.Cluster, c *cli.Context, ref *skeinv1.ObjectRef, want int) (uint64, error) {
-	object, version, err := resource.Read(c.Context, t, ref)
+// checkReplicas returns the object's version, or an error if its replica count is not want.
+func checkReplicas(cluster *client.Cluster, c *cli.Context, ref *skeinv1.ObjectRef, want int) (uint64, error) {
+	object, version, err := resource.Read(c.Context, cluster, ref)
 	if err != nil {
 		return 0, err
 	}
-	if have := output.Field(object, "spec", "replicas"); fmt.Sprint(have) != strconv.Itoa(want) {
-		return 0, clierr.Failed("", "%s asks for %v Pods, not for %d; nothing was changed", resource.FormatRef(ref), have, want)
+	if current := output.Field(object, "spec", "replicas"); fmt.Sprint(current) != strconv.Itoa(want) {
+		return 0, clierr.Failed("", "%s has %v replicas, not %d; nothing was changed", resource.FormatRef(ref), current, want)
 	}
 	return version, nil
 }
 
-// scalableKinds are those that have a number of replicas.
+// scalableKinds lists the kinds that have a replica count.
 const scalableKinds = "Deployments, StatefulSets, ReplicaSets and ReplicationControllers"
 
-// scalable refuses a kind that is known to have no number of replicas.
-func scalable(refs []*skeinv1.ObjectRef, hint string) error {
+// checkScalable rejects kinds that are known to have no replica count.
+func checkScalable(refs []*skeinv1.ObjectRef, hint string) error {
 	for _, ref := range refs {
 		k := resource.LookupKind(ref.GetKind())
-		if !k.Scalable && slices.ContainsFunc(resource.Kinds, func(one resource.Kind) bool { return one.Name == k.Name }) {
+		if !k.Scalable && slices.ContainsFunc(resource.Kinds, func(known resource.Kind) bool { return known.Name == k.Name }) {
 			return clierr.Usage(hint, "%s cannot be scaled", k.Names[1])
 		}
 	}
