@@ -21,15 +21,15 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "set",
 		Category: cmdutil.GroupChange,
-		Usage:    "change fields of objects",
+		Usage:    "update the environment, images or resources of workloads",
 		Subcommands: []*cli.Command{setEnvCommand(s), {
 			Name:      "image",
-			Usage:     "change the image of containers, and wait for the rollout",
+			Usage:     "update container images and wait for the rollout",
 			ArgsUsage: "(KIND/NAME… | KIND -l SELECTOR | KIND --all | -f FILE) CONTAINER=IMAGE…",
 			UsageText: `skein set image deploy/web web=skein/demo:v2
-skein set image deploy/web '*=skein/demo:v2'     in every container`,
+skein set image deploy/web '*=skein/demo:v2'  update every container`,
 			Flags: slices.Concat(cmdutil.TargetFlags(), cmdutil.AllFlags(), []cli.Flag{
-				cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag(), &cli.BoolFlag{Name: "record", Usage: "note the command as CHANGE-CAUSE of \"skein rollout history\""},
+				cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag(), &cli.BoolFlag{Name: "record", Usage: `record the command as the CHANGE-CAUSE in "skein rollout history"`},
 			}, cmdutil.WaitFlags()),
 			Action: s.Action(setImage),
 		}, setResourcesCommand(s)},
@@ -46,23 +46,23 @@ func setImage(s *cmdutil.Session, c *cli.Context) error {
 			continue
 		}
 		if container == "" || image == "" {
-			return clierr.Usage("", "%q: want CONTAINER=IMAGE", arg)
+			return clierr.Usage("", "%q: expected CONTAINER=IMAGE", arg)
 		}
 		images[container] = image
 	}
 	if len(images) == 0 {
 		return clierr.MissingArg(c, "CONTAINER=IMAGE")
 	}
-	to, err := target.ResolveServices(s, c, objects)
+	targets, err := target.ResolveServices(s, c, objects)
 	if err != nil {
 		return err
 	}
 	var changed []*skeinv1.Applied
-	for _, ref := range to.Refs {
-		applied, err := patch.Edit(s, c, to.Cluster, ref, func(object map[string]any) (map[string]any, error) {
+	for _, ref := range targets.Refs {
+		applied, err := patch.Edit(s, c, targets.Cluster, ref, func(object map[string]any) (map[string]any, error) {
 			patch, err := imagePatch(object, ref, images)
 			if err == nil && c.Bool("record") {
-				cause := c.Command.HelpName + " " + strings.Join(c.Args().Slice(), " ") // without flags, which may hold a token
+				cause := c.Command.HelpName + " " + strings.Join(c.Args().Slice(), " ") // omit flags, which may contain a token
 				patch["metadata"] = map[string]any{"annotations": map[string]any{"kubernetes.io/change-cause": cause}}
 			}
 			return patch, err
@@ -70,26 +70,26 @@ func setImage(s *cmdutil.Session, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		did := "image updated"
+		action := "image updated"
 		if applied.GetAction() == "unchanged" {
-			did = "unchanged"
+			action = "unchanged"
 		}
-		s.PrintResult(c, applied.GetObject(), did+cmdutil.DryRunNote(c))
+		s.PrintResult(c, applied.GetObject(), action+cmdutil.DryRunNote(c))
 		changed = append(changed, applied)
 	}
-	return clierr.Join([]error{listing.PrintChanged(s, c, to.Cluster), to.Wait.All(c.Context, changed, false)})
+	return clierr.Join([]error{listing.PrintChanged(s, c, targets.Cluster), targets.Wait.All(c.Context, changed, false)})
 }
 
-// imagePatch changes images of the template's containers. A merge patch replaces
-// a list as a whole, so the list is sent back with all that it held.
+// imagePatch returns a patch that sets the images of the template's containers. A merge patch
+// replaces whole lists, so it includes every container.
 func imagePatch(object map[string]any, ref *skeinv1.ObjectRef, images map[string]string) (map[string]any, error) {
 	patch, pod, template := patch.PodSpec(object)
 	used := map[string]bool{}
 	var known []string
 	for _, list := range []string{"containers", "initContainers"} {
 		containers, _ := output.Field(template, list).([]any)
-		for _, one := range containers {
-			container, _ := one.(map[string]any)
+		for _, item := range containers {
+			container, _ := item.(map[string]any)
 			name, _ := container["name"].(string)
 			known = append(known, name)
 			for _, key := range []string{"*", name} {
@@ -103,7 +103,7 @@ func imagePatch(object map[string]any, ref *skeinv1.ObjectRef, images map[string
 	for name := range images {
 		if !used[name] {
 			slices.Sort(known)
-			return nil, clierr.Usage("its containers: "+strings.Join(known, ", "), "%s has no container %q", resource.FormatRef(ref), name)
+			return nil, clierr.Usage("available containers: "+strings.Join(known, ", "), "%s has no container %q", resource.FormatRef(ref), name)
 		}
 	}
 	return patch, nil

@@ -26,28 +26,28 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// containersFlag chooses containers of a template.
+// containersFlag returns the flag that selects containers in a template.
 func containersFlag() cli.Flag {
-	return &cli.StringFlag{Name: "containers", Aliases: []string{"c"}, Value: "*", Usage: "in the containers whose names match `PATTERN`"}
+	return &cli.StringFlag{Name: "containers", Aliases: []string{"c"}, Value: "*", Usage: "change only containers whose names match `PATTERN`"}
 }
 
 func setEnvCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "env",
-		Usage:     "change variables of containers, and wait for the rollout",
+		Usage:     "update environment variables and wait for the rollout",
 		ArgsUsage: "(KIND/NAME… | KIND -l SELECTOR | KIND --all | -f FILE) (NAME=VALUE | NAME-)…",
-		UsageText: `skein set env deploy/web MODE=fast DEBUG-                  one is set, one removed
-skein set env deploy/web --from secret/db --prefix DB_     a variable for each key
+		UsageText: `skein set env deploy/web MODE=fast DEBUG-               set one, remove one
+skein set env deploy/web --from secret/db --prefix DB_  one variable per key
 skein set env deploy/web --list
 env | grep ^RAILS_ | skein set env -e - deploy/web`,
 		Flags: slices.Concat(cmdutil.TargetFlags(), cmdutil.AllFlags(), []cli.Flag{
 			containersFlag(),
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "`NAME=VALUE`, or - for such lines from standard input; may be repeated"},
-			&cli.StringFlag{Name: "from", Usage: "`configmap/NAME` or secret/NAME, whose keys become variables that refer to them"},
-			&cli.StringSliceFlag{Name: "keys", Usage: "with --from: `KEY,…` alone"},
-			&cli.StringFlag{Name: "prefix", Usage: "with --from: `TEXT` before the names"},
-			&cli.BoolFlag{Name: "overwrite", Value: true, Usage: "=false: refuse to change a variable that is set"},
-			&cli.BoolFlag{Name: "list", Usage: "print the variables, and change nothing"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set `NAME=VALUE`, or - to read such lines from standard input; may be repeated"},
+			&cli.StringFlag{Name: "from", Usage: "add a variable that references each key of `configmap/NAME` or secret/NAME"},
+			&cli.StringSliceFlag{Name: "keys", Usage: "with --from, use only the keys `KEY,…`"},
+			&cli.StringFlag{Name: "prefix", Usage: "with --from, prefix the variable names with `TEXT`"},
+			&cli.BoolFlag{Name: "overwrite", Value: true, Usage: "overwrite existing variables; --overwrite=false fails instead"},
+			&cli.BoolFlag{Name: "list", Usage: "print the variables without changing anything"},
 			cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag(),
 		}, cmdutil.WaitFlags()),
 		Action: s.Action(setEnv),
@@ -56,15 +56,16 @@ env | grep ^RAILS_ | skein set env -e - deploy/web`,
 
 func setResourcesCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name:      "resources",
-		Usage:     "change requests and limits of containers, and wait for the rollout",
-		ArgsUsage: "(KIND/NAME… | KIND -l SELECTOR | KIND --all | -f FILE) [--limits WHAT=AMOUNT,…] [--requests WHAT=AMOUNT,…]",
-		UsageText: `skein set resources deploy/web --requests cpu=100m,memory=128Mi --limits memory=256Mi
-skein set resources deploy/web --limits cpu=0              no limit any more`,
+		Name:  "resources",
+		Usage: "update requests and limits and wait for the rollout",
+		ArgsUsage: "(KIND/NAME… | KIND -l SELECTOR | KIND --all | -f FILE) [--limits RESOURCE=AMOUNT,…] " +
+			"[--requests RESOURCE=AMOUNT,…]",
+		UsageText: `skein set resources deploy/web --requests cpu=100m --limits memory=256Mi
+skein set resources deploy/web --limits cpu=0  remove the CPU limit`,
 		Flags: slices.Concat(cmdutil.TargetFlags(), cmdutil.AllFlags(), []cli.Flag{
 			containersFlag(),
-			&cli.StringSliceFlag{Name: "limits", Usage: "`WHAT=AMOUNT,…` at most; 0: no limit"},
-			&cli.StringSliceFlag{Name: "requests", Usage: "`WHAT=AMOUNT,…` that are kept free for it; 0: none"},
+			&cli.StringSliceFlag{Name: "limits", Usage: "limits, as `RESOURCE=AMOUNT,…`; 0 removes a limit"},
+			&cli.StringSliceFlag{Name: "requests", Usage: "requests, as `RESOURCE=AMOUNT,…`; 0 removes a request"},
 			cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag(),
 		}, cmdutil.WaitFlags()),
 		Action: s.Action(setResources),
@@ -82,35 +83,35 @@ func setResources(s *cmdutil.Session, c *cli.Context) error {
 	if len(amounts["limits"])+len(amounts["requests"]) == 0 {
 		return clierr.MissingArg(c, "--limits or --requests")
 	}
-	to, err := target.ResolveServices(s, c, c.Args().Slice())
+	targets, err := target.ResolveServices(s, c, c.Args().Slice())
 	if err != nil {
 		return err
 	}
-	return editContainers(s, c, to, "resource requirements updated", func(container map[string]any) error {
-		have, _ := container["resources"].(map[string]any)
-		if have == nil {
-			have = map[string]any{}
+	return editContainers(s, c, targets, "resource requirements updated", func(container map[string]any) error {
+		resources, _ := container["resources"].(map[string]any)
+		if resources == nil {
+			resources = map[string]any{}
 		}
-		for list, wanted := range amounts {
-			now, _ := have[list].(map[string]any)
-			if now == nil {
-				now = map[string]any{}
+		for list, updates := range amounts {
+			current, _ := resources[list].(map[string]any)
+			if current == nil {
+				current = map[string]any{}
 			}
-			for what, amount := range wanted {
-				if now[what] = amount; amount == "0" {
-					delete(now, what)
+			for name, amount := range updates {
+				if current[name] = amount; amount == "0" {
+					delete(current, name)
 				}
 			}
-			if have[list] = now; len(now) == 0 {
-				delete(have, list)
+			if resources[list] = current; len(current) == 0 {
+				delete(resources, list)
 			}
 		}
-		container["resources"] = have
+		container["resources"] = resources
 		return nil
 	})
 }
 
-// A variableChange sets a variable to an entry of a template, or removes it, if that is nil.
+// variableChange sets a variable in a template to entry, or removes it if entry is nil.
 type variableChange struct {
 	name  string
 	entry map[string]any
@@ -130,12 +131,12 @@ func setEnv(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	to, err := target.ResolveServices(s, c, objects)
+	targets, err := target.ResolveServices(s, c, objects)
 	if err != nil {
 		return err
 	}
 	if from := c.String("from"); from != "" {
-		more, err := variablesFrom(to.Cluster, c, from)
+		more, err := variablesFrom(targets.Cluster, c, from)
 		if err != nil {
 			return err
 		}
@@ -143,24 +144,24 @@ func setEnv(s *cmdutil.Session, c *cli.Context) error {
 	}
 	switch {
 	case c.Bool("list"):
-		return listVariables(s, c, to)
+		return listVariables(s, c, targets)
 	case len(changes) == 0:
 		return clierr.MissingArg(c, "NAME=VALUE, NAME- or --from")
 	}
-	return editContainers(s, c, to, "env updated", func(container map[string]any) error {
+	return editContainers(s, c, targets, "env updated", func(container map[string]any) error {
 		list, _ := container["env"].([]any)
 		for _, change := range changes {
-			at := slices.IndexFunc(list, func(one any) bool { return output.Field(one, "name") == change.name })
+			i := slices.IndexFunc(list, func(item any) bool { return output.Field(item, "name") == change.name })
 			switch {
-			case change.entry == nil && at >= 0:
-				list = slices.Delete(list, at, at+1)
+			case change.entry == nil && i >= 0:
+				list = slices.Delete(list, i, i+1)
 			case change.entry == nil:
-			case at < 0:
+			case i < 0:
 				list = append(list, change.entry)
 			case !c.Bool("overwrite"):
-				return clierr.Failed("leave --overwrite=false out", "%s is set already", change.name)
+				return clierr.Failed("omit --overwrite=false", "%s is already set", change.name)
 			default:
-				list[at] = change.entry
+				list[i] = change.entry
 			}
 		}
 		if container["env"] = list; len(list) == 0 {
@@ -170,12 +171,13 @@ func setEnv(s *cmdutil.Session, c *cli.Context) error {
 	})
 }
 
-// variableChanges reads NAME=VALUE and NAME-, and for "-" such lines from standard input.
+// variableChanges parses NAME=VALUE and NAME- arguments. For "-", it reads NAME=VALUE lines from
+// stdin.
 func variableChanges(s *cmdutil.Session, texts []string) ([]variableChange, error) {
 	var changes []variableChange
 	for _, text := range texts {
-		name, value, given := strings.Cut(text, "=")
-		without, removes := strings.CutSuffix(text, "-")
+		name, value, hasValue := strings.Cut(text, "=")
+		bareName, removes := strings.CutSuffix(text, "-")
 		switch {
 		case text == "-":
 			lines := bufio.NewScanner(s.Stdin)
@@ -190,40 +192,40 @@ func variableChanges(s *cmdutil.Session, texts []string) ([]variableChange, erro
 			if err := lines.Err(); err != nil {
 				return nil, clierr.Unreadable(err)
 			}
-		case given && name != "":
+		case hasValue && name != "":
 			if err := spec.CheckUTF8(name, value); err != nil {
 				return nil, err
 			}
 			changes = append(changes, variableChange{name, map[string]any{"name": name, "value": value}})
-		case !given && removes:
-			changes = append(changes, variableChange{name: without})
+		case !hasValue && removes:
+			changes = append(changes, variableChange{name: bareName})
 		default:
-			return nil, clierr.Usage("", "%q: want NAME=VALUE, or NAME- to remove it", text)
+			return nil, clierr.Usage("", "%q: expected NAME=VALUE, or NAME- to remove a variable", text)
 		}
 	}
 	return changes, nil
 }
 
-// inNoName is what no variable has in its name.
-var inNoName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[^a-zA-Z0-9_]`) })
+// invalidNameChars matches characters that are not allowed in a variable name.
+var invalidNameChars = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[^a-zA-Z0-9_]`) })
 
-// variablesFrom has a variable refer to each key of a ConfigMap or Secret.
-func variablesFrom(t *client.Cluster, c *cli.Context, from string) ([]variableChange, error) {
+// variablesFrom returns a variable that references each key of a ConfigMap or Secret.
+func variablesFrom(cluster *client.Cluster, c *cli.Context, from string) ([]variableChange, error) {
 	word, name, ok := strings.Cut(from, "/")
 	kind := resource.LookupKind(word).Name
-	refer, known := map[string]string{"ConfigMap": "configMapKeyRef", "Secret": "secretKeyRef"}[kind]
+	refField, known := map[string]string{"ConfigMap": "configMapKeyRef", "Secret": "secretKeyRef"}[kind]
 	if !ok || !known || name == "" {
-		return nil, clierr.Usage("", "--from %q: want configmap/NAME or secret/NAME", from)
+		return nil, clierr.Usage("", "--from %q: expected configmap/NAME or secret/NAME", from)
 	}
-	object, _, err := resource.Read(c.Context, t, &skeinv1.ObjectRef{Kind: resource.LookupKind(word).Names[0], Namespace: t.Namespace, Name: name})
+	object, _, err := resource.Read(c.Context, cluster, &skeinv1.ObjectRef{Kind: resource.LookupKind(word).Names[0], Namespace: cluster.Namespace, Name: name})
 	if err != nil {
 		return nil, err
 	}
 	data, _ := object["data"].(map[string]any)
 	only := cmdutil.SplitList(c.StringSlice("keys"))
 	for _, key := range only {
-		if _, there := data[key]; !there {
-			return nil, clierr.Failed("its keys: "+strings.Join(slices.Sorted(maps.Keys(data)), ", "), "%s has no key %q", from, key)
+		if _, exists := data[key]; !exists {
+			return nil, clierr.Failed("available keys: "+strings.Join(slices.Sorted(maps.Keys(data)), ", "), "%s has no key %q", from, key)
 		}
 	}
 	var changes []variableChange
@@ -231,18 +233,18 @@ func variablesFrom(t *client.Cluster, c *cli.Context, from string) ([]variableCh
 		if len(only) > 0 && !slices.Contains(only, key) {
 			continue
 		}
-		called := c.String("prefix") + strings.ToUpper(inNoName().ReplaceAllString(key, "_"))
-		changes = append(changes, variableChange{called, map[string]any{
-			"name": called, "valueFrom": map[string]any{refer: map[string]any{"name": name, "key": key}},
+		variable := c.String("prefix") + strings.ToUpper(invalidNameChars().ReplaceAllString(key, "_"))
+		changes = append(changes, variableChange{variable, map[string]any{
+			"name": variable, "valueFrom": map[string]any{refField: map[string]any{"name": name, "key": key}},
 		}})
 	}
 	return changes, nil
 }
 
-// listVariables prints the variables of containers as lines of a shell.
-func listVariables(s *cmdutil.Session, c *cli.Context, to *target.Set) error {
-	for _, ref := range to.Refs {
-		object, _, err := resource.Read(c.Context, to.Cluster, ref)
+// listVariables prints the containers' variables in shell syntax.
+func listVariables(s *cmdutil.Session, c *cli.Context, targets *target.Set) error {
+	for _, ref := range targets.Refs {
+		object, _, err := resource.Read(c.Context, targets.Cluster, ref)
 		if err != nil {
 			return err
 		}
@@ -250,14 +252,14 @@ func listVariables(s *cmdutil.Session, c *cli.Context, to *target.Set) error {
 		containers, _ := output.Field(spec, "containers").([]any)
 		for _, container := range containers {
 			name, _ := output.Field(container, "name").(string)
-			if chosen, _ := path.Match(c.String("containers"), name); !chosen {
+			if matched, _ := path.Match(c.String("containers"), name); !matched {
 				continue
 			}
 			fmt.Fprintf(s.Stdout, "# %s, container %s\n", textutil.Sanitize(resource.FormatRef(ref)), textutil.Sanitize(name))
 			list, _ := output.Field(container, "env").([]any)
-			for _, one := range list {
-				name, _ := output.Field(one, "name").(string)
-				if from := output.Field(one, "valueFrom"); from != nil {
+			for _, item := range list {
+				name, _ := output.Field(item, "name").(string)
+				if from := output.Field(item, "valueFrom"); from != nil {
 					text, err := json.Marshal(from)
 					if err != nil {
 						return fmt.Errorf("print %s: %w", name, err)
@@ -265,7 +267,7 @@ func listVariables(s *cmdutil.Session, c *cli.Context, to *target.Set) error {
 					fmt.Fprintf(s.Stdout, "# %s from %s\n", textutil.Sanitize(name), textutil.Sanitize(string(text)))
 					continue
 				}
-				value, _ := output.Field(one, "value").(string)
+				value, _ := output.Field(item, "value").(string)
 				fmt.Fprintf(s.Stdout, "%s=%s\n", textutil.Sanitize(name), textutil.Sanitize(value))
 			}
 		}
@@ -273,41 +275,42 @@ func listVariables(s *cmdutil.Session, c *cli.Context, to *target.Set) error {
 	return nil
 }
 
-// editContainers changes containers of the objects' templates, and waits for what follows.
-func editContainers(s *cmdutil.Session, c *cli.Context, to *target.Set, did string, change func(container map[string]any) error) error {
+// editContainers applies change to the selected containers of each target and waits for the
+// rollouts.
+func editContainers(s *cmdutil.Session, c *cli.Context, targets *target.Set, action string, change func(container map[string]any) error) error {
 	pattern := c.String("containers")
 	var changed []*skeinv1.Applied
-	for _, ref := range to.Refs {
-		applied, err := patch.Edit(s, c, to.Cluster, ref, func(object map[string]any) (map[string]any, error) {
-			patch, place, spec := patch.PodSpec(object)
+	for _, ref := range targets.Refs {
+		applied, err := patch.Edit(s, c, targets.Cluster, ref, func(object map[string]any) (map[string]any, error) {
+			patch, podPatch, spec := patch.PodSpec(object)
 			containers, _ := output.Field(spec, "containers").([]any)
 			var known []string
-			for _, one := range containers {
-				container, _ := one.(map[string]any)
+			for _, item := range containers {
+				container, _ := item.(map[string]any)
 				name, _ := container["name"].(string)
 				known = append(known, name)
-				if chosen, err := path.Match(pattern, name); err != nil || !chosen {
+				if matched, err := path.Match(pattern, name); err != nil || !matched {
 					continue
 				}
 				if err := change(container); err != nil {
 					return nil, err
 				}
-				place["containers"] = containers
+				podPatch["containers"] = containers
 			}
-			if len(place) == 0 {
-				return nil, clierr.Usage("its containers: "+strings.Join(known, ", "), "%s has no container %q", resource.FormatRef(ref), pattern)
+			if len(podPatch) == 0 {
+				return nil, clierr.Usage("available containers: "+strings.Join(known, ", "), "%s has no container %q", resource.FormatRef(ref), pattern)
 			}
 			return patch, nil
 		})
 		if err != nil {
 			return err
 		}
-		said := did
+		result := action
 		if applied.GetAction() == "unchanged" {
-			said = "unchanged"
+			result = "unchanged"
 		}
-		s.PrintResult(c, applied.GetObject(), said+cmdutil.DryRunNote(c))
+		s.PrintResult(c, applied.GetObject(), result+cmdutil.DryRunNote(c))
 		changed = append(changed, applied)
 	}
-	return clierr.Join([]error{listing.PrintChanged(s, c, to.Cluster), to.Wait.All(c.Context, changed, false)})
+	return clierr.Join([]error{listing.PrintChanged(s, c, targets.Cluster), targets.Wait.All(c.Context, changed, false)})
 }
