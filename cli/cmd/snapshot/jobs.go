@@ -11,8 +11,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// unfinishedJobs collects the Jobs of a snapshot that run when a restoration makes them anew. Those of
-// CronJobs are not restored.
+// unfinishedJobs collects the Jobs in a snapshot that will run if a restore recreates them. Jobs
+// owned by CronJobs are not restored.
 type unfinishedJobs []*skeinv1.ObjectRef
 
 func (u *unfinishedJobs) add(o *logv1.Object) {
@@ -27,20 +27,21 @@ func (u *unfinishedJobs) add(o *logv1.Object) {
 		}
 	}
 	if o.GetKey().GetKind() != "Job" || json.Unmarshal(o.GetBody(), &job) != nil {
-		return // whoever restores what cannot be read says so
+		return // the restore reports objects that cannot be decoded
 	}
-	runs := len(job.Metadata.OwnerReferences) == 0 && job.Metadata.DeletionTimestamp == "" && !job.Spec.Suspend
+	willRun := len(job.Metadata.OwnerReferences) == 0 && job.Metadata.DeletionTimestamp == "" && !job.Spec.Suspend
 	for _, c := range job.Status.Conditions {
-		runs = runs && (c.Status != "True" || !slices.Contains([]string{"Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"}, c.Type))
+		willRun = willRun && (c.Status != "True" || !slices.Contains([]string{"Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"}, c.Type))
 	}
-	if runs {
+	if willRun {
 		*u = append(*u, &skeinv1.ObjectRef{Kind: "job", Namespace: o.GetKey().GetNamespace(), Name: o.GetKey().GetName()})
 	}
 }
 
-// warnUnfinished names Jobs that had not ended when a snapshot was saved, and says what comes of that.
-func warnUnfinished(s *cmdutil.Session, jobs unfinishedJobs, then string) {
+// warnUnfinished warns about Jobs that were unfinished when the snapshot was saved. outcome
+// describes what happens to them.
+func warnUnfinished(s *cmdutil.Session, jobs unfinishedJobs, outcome string) {
 	for _, ref := range jobs {
-		fmt.Fprintf(s.Stderr, "warning: %s had not ended when the snapshot was saved, and may have since: %s\n", resource.Named(ref), then)
+		fmt.Fprintf(s.Stderr, "warning: %s was unfinished when the snapshot was saved, but may have finished since: %s\n", resource.Named(ref), outcome)
 	}
 }

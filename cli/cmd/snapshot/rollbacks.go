@@ -11,8 +11,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// rolledBack collects the Deployments of a snapshot that run an older revision than
-// their template asks for, as that one has failed, or is not complete yet.
+// rolledBack collects the Deployments in a snapshot that run an older revision than their template,
+// because the newest revision has failed or is incomplete.
 type rolledBack []*skeinv1.ObjectRef
 
 func (r *rolledBack) add(o *logv1.Object) error {
@@ -23,7 +23,7 @@ func (r *rolledBack) add(o *logv1.Object) error {
 		}
 	}
 	if o.GetKey().GetKind() != "Deployment" || json.Unmarshal(o.GetBody(), &d) != nil {
-		return nil //nolint:nilerr // whoever restores what cannot be read says so
+		return nil //nolint:nilerr // the restore reports objects that cannot be decoded
 	}
 	older := d.Status.Replicas > d.Status.UpdatedReplicas
 	for _, c := range d.Status.Conditions {
@@ -35,14 +35,14 @@ func (r *rolledBack) add(o *logv1.Object) error {
 	return nil
 }
 
-// created leaves those that a restoration has made anew with the template that they ask for. Others
-// have kept their revisions, or begin with the one that served.
+// created returns the Deployments that a restore recreated with their current template. The others
+// have kept their revisions, or start with the revision that last served.
 func (r rolledBack) created(applied []*skeinv1.Applied) rolledBack {
-	return createdAnew(r, applied)
+	return filterCreated(r, applied)
 }
 
-// createdAnew leaves the objects that a restoration has made just as the snapshot has them.
-func createdAnew(refs []*skeinv1.ObjectRef, applied []*skeinv1.Applied) []*skeinv1.ObjectRef {
+// filterCreated returns the objects that a restore created exactly as they are in the snapshot.
+func filterCreated(refs []*skeinv1.ObjectRef, applied []*skeinv1.Applied) []*skeinv1.ObjectRef {
 	return slices.DeleteFunc(refs, func(ref *skeinv1.ObjectRef) bool {
 		return !slices.ContainsFunc(applied, func(a *skeinv1.Applied) bool {
 			o := a.GetObject()
@@ -51,17 +51,19 @@ func createdAnew(refs []*skeinv1.ObjectRef, applied []*skeinv1.Applied) []*skein
 	})
 }
 
-// noteRolledBack says what a new cluster makes of a snapshot that was saved now.
+// noteRolledBack explains, when a snapshot is saved, how a new cluster would restore these
+// Deployments.
 func noteRolledBack(s *cmdutil.Session, deployments rolledBack) {
 	for _, ref := range deployments {
-		fmt.Fprintf(s.Stderr, "note: the newest revision of %s is not complete, or has failed: a new cluster begins with the one that was complete last\n", resource.Named(ref))
+		fmt.Fprintf(s.Stderr, "note: the newest revision of %s is incomplete or has failed; a new cluster will start "+
+			"with the last complete revision\n", resource.Named(ref))
 	}
 }
 
-// warnRolledBack names the Deployments that a restoration has made with a revision that did not serve.
+// warnRolledBack warns about Deployments that were restored with a revision that never completed.
 func warnRolledBack(s *cmdutil.Session, deployments rolledBack) {
 	for _, ref := range deployments {
-		fmt.Fprintf(s.Stderr, "warning: %s begins with a revision that was not complete when the snapshot was saved, or had failed: the file has no other that was. "+
-			"See whether it runs with \"skein rollout status %s\"\n", resource.Named(ref), resource.FormatRef(ref))
+		fmt.Fprintf(s.Stderr, "warning: %s starts with a revision that was incomplete or had failed when the snapshot "+
+			"was saved, because the snapshot has no complete one; check it with \"skein rollout status %s\"\n", resource.Named(ref), resource.FormatRef(ref))
 	}
 }

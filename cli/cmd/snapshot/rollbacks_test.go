@@ -15,7 +15,7 @@ import (
 )
 
 func TestASnapshotWarnsOfDeploymentsThatWereRolledBack(t *testing.T) {
-	_, gone, err := Save(filepath.Join(t.TempDir(), "c.snap"), func(w io.Writer) error {
+	_, rollbacks, err := Save(filepath.Join(t.TempDir(), "c.snap"), func(w io.Writer) error {
 		out, err := snapshotfile.NewWriter(w, &skeinv1.SnapshotHeader{Counts: map[string]uint64{"Deployment": 3}})
 		if err != nil {
 			return err
@@ -34,19 +34,19 @@ func TestASnapshotWarnsOfDeploymentsThatWereRolledBack(t *testing.T) {
 	}
 	var b bytes.Buffer
 	s := &cmdutil.Session{Stderr: &b}
-	noteRolledBack(s, gone)
-	if got := b.String(); strings.Count(got, "note: ") != 2 || !strings.Contains(got, "deployment/bad in shop is not complete") || !strings.Contains(got, "deployment/hangs in shop is not complete") {
-		t.Errorf("it says:\n%s", got)
+	noteRolledBack(s, rollbacks)
+	if got := b.String(); strings.Count(got, "note: ") != 2 || !strings.Contains(got, "deployment/bad in shop is incomplete") || !strings.Contains(got, "deployment/hangs in shop is incomplete") {
+		t.Errorf("unexpected output:\n%s", got)
 	}
-	made := func(action string) []*skeinv1.Applied {
+	applied := func(action string) []*skeinv1.Applied {
 		return []*skeinv1.Applied{{Object: &skeinv1.ObjectRef{Kind: "deployment", Namespace: "shop", Name: "bad"}, Action: action}}
 	}
-	if n := len(gone.created(made("created"))); n != 1 {
-		t.Errorf("made anew by a restoration, %d are told of", n)
+	if n := len(rollbacks.created(applied("created"))); n != 1 {
+		t.Errorf("got %d warnings for a recreated Deployment, want 1", n)
 	}
 	for _, action := range []string{"unchanged", "created with revision 2, which was complete last"} {
-		if n := len(gone.created(made(action))); n != 0 {
-			t.Errorf("%s: %d are told of", action, n)
+		if n := len(rollbacks.created(applied(action))); n != 0 {
+			t.Errorf("%s: got %d warnings, want 0", action, n)
 		}
 	}
 }

@@ -29,32 +29,35 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "snapshot",
 		Category: cmdutil.GroupCluster,
-		Usage:    "save and restore the objects of the cluster",
+		Usage:    "save and restore the cluster's objects",
 		Subcommands: []*cli.Command{
 			{
-				Name: "save", ArgsUsage: "FILE|-", Usage: "save all objects to a file, consistent at one point in time",
-				UsageText: `skein snapshot save cluster.snap                         its Secrets open on this cluster alone
-skein snapshot save cluster.snap --passphrase-file FILE  and on any with the passphrase`,
-				Description: "Requires the role admin. The file contains no keys or tokens of the cluster, but everything that manifests contain: protect it as you protect them.",
-				Flags:       []cli.Flag{encryption.PassphraseFlag("that opens the Secrets on another cluster: keep it elsewhere")},
-				Action:      s.Action(saveSnapshot),
+				Name: "save", ArgsUsage: "FILE|-", Usage: "save a consistent snapshot of all objects to a file",
+				UsageText: `skein snapshot save cluster.snap
+skein snapshot save cluster.snap --passphrase-file FILE`,
+				Description: "Requires the admin role. Without a passphrase, only this cluster can decrypt the Secrets " +
+					"in the snapshot. With one, any cluster can. The file contains none of the cluster's keys " +
+					"or tokens, but it does contain everything in your manifests, so protect it accordingly.",
+				Flags:  []cli.Flag{encryption.PassphraseFlag("that lets another cluster decrypt the Secrets; store it separately")},
+				Action: s.Action(saveSnapshot),
 			},
 			{
-				Name: "inspect", ArgsUsage: "FILE|-", Usage: "verify a snapshot and show its contents, without a cluster",
+				Name: "inspect", ArgsUsage: "FILE|-", Usage: "verify and summarize a snapshot without a cluster",
 				UsageText: "skein snapshot inspect cluster.snap",
 				Action:    s.Action(inspectSnapshot),
 			},
 			{
-				Name: "restore", ArgsUsage: "FILE", Usage: "restore all objects but nodes and credentials from a snapshot",
-				UsageText: `skein snapshot restore cluster.snap --dry-run      what would change
-skein snapshot restore cluster.snap --yes          go ahead
-skein snapshot restore cluster.snap --yes --prune  and delete what is not in the file`,
-				Description: "Nodes, tokens and keys of the cluster are not changed. Requires the role admin. It can be repeated.",
+				Name: "restore", ArgsUsage: "FILE", Usage: "restore all objects except nodes and credentials",
+				UsageText: `skein snapshot restore cluster.snap --dry-run      preview the changes
+skein snapshot restore cluster.snap --yes          apply them
+skein snapshot restore cluster.snap --yes --prune  also delete extra objects`,
+				Description: "Requires the admin role. The cluster's nodes, tokens and keys are not changed. It is safe " +
+					"to run the restore again.",
 				Flags: []cli.Flag{
-					&cli.BoolFlag{Name: "dry-run", Usage: "tell what would change, and change nothing"},
-					&cli.BoolFlag{Name: "prune", Usage: "delete objects of people that are not in the file"},
-					&cli.BoolFlag{Name: "yes", Usage: "go ahead"},
-					encryption.PassphraseFlag("that the snapshot was saved with: another cluster needs it for the Secrets"),
+					&cli.BoolFlag{Name: "dry-run", Usage: "show what would change without changing anything"},
+					&cli.BoolFlag{Name: "prune", Usage: "delete user-created objects that are not in the snapshot"},
+					&cli.BoolFlag{Name: "yes", Usage: "confirm the restore"},
+					encryption.PassphraseFlag("that the snapshot was saved with; required to restore Secrets on another cluster"),
 				},
 				Action: s.Action(restoreSnapshot),
 			},
@@ -62,7 +65,7 @@ skein snapshot restore cluster.snap --yes --prune  and delete what is not in the
 	}
 }
 
-func oneFile(c *cli.Context) (string, error) {
+func fileArg(c *cli.Context) (string, error) {
 	switch {
 	case !c.Args().Present():
 		return "", clierr.MissingArg(c, "a file")
@@ -73,7 +76,7 @@ func oneFile(c *cli.Context) (string, error) {
 }
 
 func saveSnapshot(s *cmdutil.Session, c *cli.Context) error {
-	name, err := oneFile(c)
+	name, err := fileArg(c)
 	if err != nil {
 		return err
 	}
@@ -107,47 +110,48 @@ func saveSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	if name == "-" {
 		return receive(s.Stdout)
 	}
-	header, gone, err := Save(name, receive)
+	header, rollbacks, err := Save(name, receive)
 	if err != nil {
 		return err
 	}
-	noteRolledBack(s, gone)
+	noteRolledBack(s, rollbacks)
 	if header.GetAgeMs() > 0 {
-		fmt.Fprintf(s.Stderr, "warning: there is no leader; this is the copy of %s, %s old\n", textutil.Sanitize(header.GetNode()), (time.Duration(header.GetAgeMs()) * time.Millisecond).Round(time.Second))
+		fmt.Fprintf(s.Stderr, "warning: the cluster has no leader; this snapshot is from the local state of %s, which is %s old\n", textutil.Sanitize(header.GetNode()), (time.Duration(header.GetAgeMs()) * time.Millisecond).Round(time.Second))
 	}
 	if secrets := header.GetCounts()["Secret"]; secrets > 0 && header.GetSeal() == nil {
-		fmt.Fprintf(s.Stderr, "warning: its Secrets (%d) open on this cluster alone: to restore them on another, save with --passphrase-file FILE\n", secrets)
+		fmt.Fprintf(s.Stderr, "warning: only this cluster can decrypt the snapshot's Secrets (%d); to restore them on "+
+			"another cluster, save with --passphrase-file FILE\n", secrets)
 	}
-	fmt.Fprintf(s.Stdout, "%s holds %s, as of index %d\n", name, objectsIn(header), header.GetIndex())
+	fmt.Fprintf(s.Stdout, "%s contains %s, as of index %d\n", name, objectCount(header), header.GetIndex())
 	return nil
 }
 
-// Save writes a file whole or not at all, and believes it is good only
-// after it has been read back.
-func Save(name string, receive func(io.Writer) error) (header *skeinv1.SnapshotHeader, gone rolledBack, err error) {
-	var wrong error // with the snapshot, and not with the file
+// Save writes a snapshot file atomically. It reads the file back to verify it before replacing
+// name.
+func Save(name string, receive func(io.Writer) error) (header *skeinv1.SnapshotHeader, rollbacks rolledBack, err error) {
+	var snapshotErr error // an error in the snapshot, as opposed to a file error
 	err = atomicfile.ReplaceShared(name, func(file *os.File) error {
-		if wrong = receive(file); wrong != nil {
-			return wrong
+		if snapshotErr = receive(file); snapshotErr != nil {
+			return snapshotErr
 		}
 		if _, err := file.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
-		if header, wrong = snapshotfile.Read(file, gone.add); wrong != nil {
-			wrong = clierr.Failed("try again", "%s: %v", name, wrong)
+		if header, snapshotErr = snapshotfile.Read(file, rollbacks.add); snapshotErr != nil {
+			snapshotErr = clierr.Failed("try again", "%s: %v", name, snapshotErr)
 		}
-		return wrong
+		return snapshotErr
 	})
-	if wrong != nil {
-		return nil, nil, wrong
+	if snapshotErr != nil {
+		return nil, nil, snapshotErr
 	}
 	if err != nil {
 		return nil, nil, clierr.Unreadable(err)
 	}
-	return header, gone, nil
+	return header, rollbacks, nil
 }
 
-func readSnapshot(s *cmdutil.Session, name string, each func(*logv1.Object) error) (*skeinv1.SnapshotHeader, error) {
+func readSnapshot(s *cmdutil.Session, name string, visit func(*logv1.Object) error) (*skeinv1.SnapshotHeader, error) {
 	file := s.Stdin
 	if name != "-" {
 		var err error
@@ -156,7 +160,7 @@ func readSnapshot(s *cmdutil.Session, name string, each func(*logv1.Object) erro
 		}
 		defer file.Close()
 	}
-	header, err := snapshotfile.Read(file, each)
+	header, err := snapshotfile.Read(file, visit)
 	if err != nil {
 		return nil, clierr.Failed("", "%s: %v", name, err)
 	}
@@ -164,7 +168,7 @@ func readSnapshot(s *cmdutil.Session, name string, each func(*logv1.Object) erro
 }
 
 func inspectSnapshot(s *cmdutil.Session, c *cli.Context) error {
-	name, err := oneFile(c)
+	name, err := fileArg(c)
 	if err != nil {
 		return err
 	}
@@ -172,26 +176,33 @@ func inspectSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	age := "the leader's own copy"
+	age := "from the leader"
 	if header.GetAgeMs() > 0 {
-		age = "copy of " + textutil.Sanitize(header.GetNode()) + ", " + (time.Duration(header.GetAgeMs()) * time.Millisecond).String() + " old"
+		age = "from the local state of " + textutil.Sanitize(header.GetNode()) + ", " + (time.Duration(header.GetAgeMs()) * time.Millisecond).String() + " old"
 	}
-	fmt.Fprintf(s.Stdout, "Format:    %d, whole and unaltered\nCluster:   %s, epoch %s\nIndex:     %d\nTaken:     %s (%s)\nBy:        skein %s on %s\nObjects:   %s\nLeft out:  %s\nSecrets:   %s\n",
+	fmt.Fprintf(s.Stdout, "Format:    %d, checksum verified\n"+
+		"Cluster:   %s, epoch %s\n"+
+		"Index:     %d\n"+
+		"Taken:     %s (%s)\n"+
+		"By:        skein %s on %s\n"+
+		"Objects:   %s\n"+
+		"Left out:  %s\n"+
+		"Secrets:   %s\n",
 		header.GetFormat(), textutil.Sanitize(header.GetClusterId()), textutil.Sanitize(header.GetEpoch()), header.GetIndex(),
 		time.Unix(header.GetTimeUnix(), 0).UTC().Format(time.RFC3339), age,
-		textutil.Sanitize(header.GetVersion()), textutil.Sanitize(header.GetNode()), kindCounts(header.GetCounts()), kindCounts(header.GetLeftOut()), secretsIn(header))
+		textutil.Sanitize(header.GetVersion()), textutil.Sanitize(header.GetNode()), kindCounts(header.GetCounts()), kindCounts(header.GetLeftOut()), describeSecrets(header))
 	return nil
 }
 
-// secretsIn tells where the Secrets of a snapshot can be opened.
-func secretsIn(h *skeinv1.SnapshotHeader) string {
+// describeSecrets describes where a snapshot's Secrets can be decrypted.
+func describeSecrets(h *skeinv1.SnapshotHeader) string {
 	switch {
 	case h.GetCounts()["Secret"] == 0:
 		return "none"
 	case h.GetSeal() != nil:
-		return "open on any cluster with the passphrase, and on their own without"
+		return "readable on the original cluster, or on any cluster with the passphrase"
 	}
-	return "open on the cluster that they are of, and on no other"
+	return "readable only on the original cluster"
 }
 
 func kindCounts(counts map[string]uint64) string {
@@ -206,7 +217,7 @@ func kindCounts(counts map[string]uint64) string {
 	return strings.Join(out, ", ")
 }
 
-func objectsIn(h *skeinv1.SnapshotHeader) string {
+func objectCount(h *skeinv1.SnapshotHeader) string {
 	n := uint64(0)
 	for _, count := range h.GetCounts() {
 		n += count
@@ -215,19 +226,19 @@ func objectsIn(h *skeinv1.SnapshotHeader) string {
 }
 
 func restoreSnapshot(s *cmdutil.Session, c *cli.Context) error {
-	name, err := oneFile(c)
+	name, err := fileArg(c)
 	if err != nil {
 		return err
 	}
-	var gone rolledBack
+	var rollbacks rolledBack
 	var jobs unfinishedJobs
-	if _, err := readSnapshot(s, name, func(o *logv1.Object) error { jobs.add(o); return gone.add(o) }); err != nil {
+	if _, err := readSnapshot(s, name, func(o *logv1.Object) error { jobs.add(o); return rollbacks.add(o) }); err != nil {
 		return err
 	}
-	dry := c.Bool("dry-run")
-	if !dry && !c.Bool("yes") {
-		warnUnfinished(s, jobs, "it would run again, unless it is still in the cluster")
-		return clierr.Usage("see what would change with --dry-run, go ahead with --yes", "this changes the objects of the cluster; nothing was changed")
+	dryRun := c.Bool("dry-run")
+	if !dryRun && !c.Bool("yes") {
+		warnUnfinished(s, jobs, "it would run again unless it still exists in the cluster")
+		return clierr.Usage("preview with --dry-run, or confirm with --yes", "a restore modifies the cluster's objects and requires confirmation; nothing was changed")
 	}
 	secret, err := encryption.ReadPassphrase(c)
 	if err != nil {
@@ -250,8 +261,8 @@ func restoreSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	for {
 		n, rerr := io.ReadFull(file, buffer)
 		if n > 0 {
-			if stream.Send(&skeinv1.RestoreSnapshotRequest{Chunk: buffer[:n], DryRun: dry, Prune: c.Bool("prune"), Passphrase: secret}) != nil {
-				break // the answer says why
+			if stream.Send(&skeinv1.RestoreSnapshotRequest{Chunk: buffer[:n], DryRun: dryRun, Prune: c.Bool("prune"), Passphrase: secret}) != nil {
+				break // the response has the error
 			}
 		}
 		if errors.Is(rerr, io.EOF) || errors.Is(rerr, io.ErrUnexpectedEOF) {
@@ -265,32 +276,32 @@ func restoreSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	tellRestored(s, response, dry)
-	warnRolledBack(s, gone.created(response.GetApplied()))
-	then := "it runs again"
-	if dry {
-		then = "it would run again"
+	printRestored(s, response, dryRun)
+	warnRolledBack(s, rollbacks.created(response.GetApplied()))
+	outcome := "it will run again"
+	if dryRun {
+		outcome = "it would run again"
 	}
-	warnUnfinished(s, createdAnew(jobs, response.GetApplied()), then)
+	warnUnfinished(s, filterCreated(jobs, response.GetApplied()), outcome)
 	if n := len(response.GetUnopened()); n > 0 {
-		return clierr.Failed("make them anew, or restore a snapshot that was saved with --passphrase-file; all else is as in the file",
-			"%d Secrets are missing: only the cluster that the snapshot is of can open them", n)
+		return clierr.Failed("recreate them, or restore a snapshot that was saved with --passphrase-file; all other objects were restored",
+			"%d Secrets were not restored: only the original cluster can decrypt them", n)
 	}
 	return nil
 }
 
-func tellRestored(s *cmdutil.Session, response *skeinv1.RestoreSnapshotResponse, dry bool) {
-	would := ""
-	if dry {
-		would = " (dry run)"
+func printRestored(s *cmdutil.Session, response *skeinv1.RestoreSnapshotResponse, dryRun bool) {
+	suffix := ""
+	if dryRun {
+		suffix = " (dry run)"
 	}
 	for _, a := range response.GetApplied() {
 		if a.GetAction() != "unchanged" {
-			fmt.Fprintf(s.Stdout, "%s %s%s\n", resource.Named(a.GetObject()), textutil.Sanitize(a.GetAction()), would)
+			fmt.Fprintf(s.Stdout, "%s %s%s\n", resource.Named(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
 		}
 	}
 	for _, ref := range response.GetKept() {
-		fmt.Fprintf(s.Stdout, "%s is not in the snapshot, and stays\n", resource.Named(ref))
+		fmt.Fprintf(s.Stdout, "%s is not in the snapshot and was kept\n", resource.Named(ref))
 	}
-	fmt.Fprintf(s.Stderr, "%d objects looked at, as of index %d%s\n", len(response.GetApplied()), response.GetHeader().GetIndex(), would)
+	fmt.Fprintf(s.Stderr, "%d objects processed, as of index %d%s\n", len(response.GetApplied()), response.GetHeader().GetIndex(), suffix)
 }
