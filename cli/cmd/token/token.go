@@ -21,27 +21,27 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "token",
 		Category: cmdutil.GroupMachines,
-		Usage:    "manage tokens for joining nodes and for people",
+		Usage:    "manage join tokens and user tokens",
 		Subcommands: []*cli.Command{
 			{
 				Name:  "create",
-				Usage: "create a token; it is shown once",
-				UsageText: `skein token create                    the line to run on a machine that is to join
-skein token create --ttl 1h --uses 1  for one machine, within the hour
-skein token create --role edit        the line that gives a person access
-skein token create --role metrics     the token alone, for a program that collects metrics`,
+				Usage: "create a token, which is shown only once",
+				UsageText: `skein token create                    print a join command for new nodes
+skein token create --ttl 1h --uses 1  allow one node to join within an hour
+skein token create --role edit        print a command that gives user access
+skein token create --role metrics     print a token for a metrics scraper`,
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "role", Usage: "for a person, who may `ROLE`: view, edit or admin; metrics is for Prometheus, which may read nothing else"},
-					&cli.StringFlag{Name: "ttl", Usage: "valid for `DURATION`; else 24h to join, 365d for a person"},
-					&cli.IntFlag{Name: "uses", Usage: "`N` machines may join with it; else any number"},
-					&cli.StringFlag{Name: "description", Usage: "`TEXT` to tell it by"},
-					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print the token alone"},
-					&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` json"},
+					&cli.StringFlag{Name: "role", Usage: "create a user token with `ROLE`: view, edit, admin, or metrics (can only read metrics)"},
+					&cli.StringFlag{Name: "ttl", Usage: "expire after `DURATION` (default: 24h for join tokens, 365d for user tokens)"},
+					&cli.IntFlag{Name: "uses", Usage: "allow `N` nodes to join (default: unlimited)"},
+					&cli.StringFlag{Name: "description", Usage: "`TEXT` that identifies the token"},
+					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the token"},
+					&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"},
 				},
 				Action: s.Action(createToken),
 			},
 			{
-				Name: "ls", Aliases: []string{"list"}, Usage: "list tokens, without their secrets",
+				Name: "ls", Aliases: []string{"list"}, Usage: "list tokens without their secrets",
 				UsageText: "skein token ls",
 				Flags:     cmdutil.OutputFlags(),
 				Action:    s.Action(listTokens),
@@ -55,7 +55,7 @@ skein token create --role metrics     the token alone, for a program that collec
 	}
 }
 
-// roleMetrics is of tokens with which skein itself can do nothing.
+// roleMetrics is the role of tokens that can only read metrics, and so are of no use to the CLI.
 const roleMetrics = "metrics"
 
 func createToken(s *cmdutil.Session, c *cli.Context) error {
@@ -68,7 +68,7 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if c.Int("uses") < 0 {
-		return clierr.Usage("", "--uses %d: want one or more", c.Int("uses"))
+		return clierr.Usage("", "--uses %d: must be at least 1", c.Int("uses"))
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -82,7 +82,7 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	}
 	access := ""
 	if role := c.String("role"); role != "" && role != roleMetrics {
-		if access, err = accessFor(c.Context, cluster, response); err != nil {
+		if access, err = accessCommand(c.Context, cluster, response); err != nil {
 			return err
 		}
 	}
@@ -92,13 +92,13 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	case c.Bool("quiet"):
 		fmt.Fprintln(s.Stdout, response.GetToken())
 	case c.String("role") == roleMetrics:
-		fmt.Fprintf(s.Stderr, "this token may read metrics and nothing else; it is not shown again (skein token revoke %s takes it back):\n", response.GetId())
+		fmt.Fprintf(s.Stderr, "this token can only read metrics and will not be shown again (revoke it with skein token revoke %s):\n", response.GetId())
 		fmt.Fprintln(s.Stdout, response.GetToken())
 	case access != "":
-		fmt.Fprintf(s.Stderr, "this line gives access as %s; it is not shown again (skein token revoke %s takes it back):\n", c.String("role"), response.GetId())
+		fmt.Fprintf(s.Stderr, "this command grants %s access and will not be shown again (revoke it with skein token revoke %s):\n", c.String("role"), response.GetId())
 		fmt.Fprintln(s.Stdout, access)
 	default:
-		fmt.Fprintf(s.Stderr, "run this line on each machine that is to join; it is not shown again (skein token revoke %s takes it back):\n", response.GetId())
+		fmt.Fprintf(s.Stderr, "run this command on each new node; it will not be shown again (revoke it with skein token revoke %s):\n", response.GetId())
 		fmt.Fprintln(s.Stdout, response.GetJoinCommand())
 	}
 	return nil
@@ -113,7 +113,7 @@ func printTokenJSON(s *cmdutil.Session, response *skeinv1.CreateTokenResponse, a
 		CAPEM       string `json:"caPem,omitempty"`
 	}{response.GetId(), response.GetToken(), response.GetJoinCommand(), access, response.GetCaPem()})
 	if err != nil {
-		return fmt.Errorf("encode the token: %w", err)
+		return fmt.Errorf("encode token: %w", err)
 	}
 	document, err := output.IndentJSON(raw)
 	if err != nil {
@@ -123,12 +123,12 @@ func printTokenJSON(s *cmdutil.Session, response *skeinv1.CreateTokenResponse, a
 	return err
 }
 
-// accessFor is the command that gives a person access. No CA is in it: the token
-// names that.
-func accessFor(ctx context.Context, cluster *client.Cluster, response *skeinv1.CreateTokenResponse) (string, error) {
+// accessCommand returns the command that gives a user access. It omits the CA, which the token
+// pins.
+func accessCommand(ctx context.Context, cluster *client.Cluster, response *skeinv1.CreateTokenResponse) (string, error) {
 	server := cluster.Server
 	if strings.HasPrefix(server, "unix://") {
-		address, err := advertised(ctx, cluster)
+		address, err := advertisedAddress(ctx, cluster)
 		if err != nil {
 			return "", err
 		}
@@ -137,10 +137,9 @@ func accessFor(ctx context.Context, cluster *client.Cluster, response *skeinv1.C
 	return fmt.Sprintf("skein ctx add --server %s --token %s", server, response.GetToken()), nil
 }
 
-// advertised finds an address at which another machine reaches the API: the
-// leader's where there is one.
-func advertised(ctx context.Context, cluster *client.Cluster) (string, error) {
-	answer, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "nodes", Format: skeinv1.Format_FORMAT_JSON})
+// advertisedAddress returns an API address that other hosts can reach, preferring the leader's.
+func advertisedAddress(ctx context.Context, cluster *client.Cluster) (string, error) {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "nodes", Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return "", err
 	}
@@ -152,8 +151,8 @@ func advertised(ctx context.Context, cluster *client.Cluster) (string, error) {
 			} `json:"metadata"`
 		} `json:"items"`
 	}
-	if err := json.Unmarshal(answer.GetDocument(), &nodes); err != nil {
-		return "", fmt.Errorf("read the nodes: %w", err)
+	if err := json.Unmarshal(resp.GetDocument(), &nodes); err != nil {
+		return "", fmt.Errorf("decode nodes: %w", err)
 	}
 	found := ""
 	for _, node := range nodes.Items {
@@ -163,7 +162,7 @@ func advertised(ctx context.Context, cluster *client.Cluster) (string, error) {
 		}
 	}
 	if found == "" {
-		return "", clierr.Failed("", "no node says at which address it is reached")
+		return "", clierr.Failed("", "no node has an advertised address")
 	}
 	return found, nil
 }
@@ -180,17 +179,17 @@ func listTokens(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.ListTokens(c.Context, &skeinv1.ListTokensRequest{Format: l.Format})
+	resp, err := cluster.ListTokens(c.Context, &skeinv1.ListTokensRequest{Format: l.Format})
 	if err != nil {
 		return err
 	}
-	l.All = true // tokens are in no namespace
-	return l.Print([]*skeinv1.GetResponse{answer}, []*skeinv1.GetRequest{{Kind: "tokens"}})
+	l.All = true // tokens are not namespaced
+	return l.Print([]*skeinv1.GetResponse{resp}, []*skeinv1.GetRequest{{Kind: "tokens"}})
 }
 
 func revokeTokens(s *cmdutil.Session, c *cli.Context) error {
 	if !c.Args().Present() {
-		return clierr.MissingArg(c, "an id")
+		return clierr.MissingArg(c, "a token ID")
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
