@@ -19,18 +19,18 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "version",
 		Category: cmdutil.GroupCluster,
-		Usage:    "show the version of this command and of the agent that answers",
+		Usage:    "show the CLI and agent versions",
 		UsageText: `skein version
-skein version --client                without asking a cluster`,
+skein version --client  do not contact the cluster`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "client", Usage: "of this command alone"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` json"},
+			&cli.BoolFlag{Name: "client", Usage: "show only the CLI version"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"},
 		},
 		Action: s.Action(runVersion),
 	}
 }
 
-// versions is what "version -o json" prints.
+// versions is the output of "version -o json".
 type versions struct {
 	Client clientInfo  `json:"client"`
 	Server *serverInfo `json:"server,omitempty"`
@@ -56,9 +56,9 @@ func runVersion(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	all := versions{Client: clientInfo{Version: s.Version, GoVersion: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}}
-	var failure error
+	var serverErr error
 	if !c.Bool("client") {
-		all.Server, failure = serverVersion(s, c)
+		all.Server, serverErr = serverVersion(s, c)
 	}
 	if asJSON {
 		raw, err := json.Marshal(all)
@@ -70,7 +70,7 @@ func runVersion(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 		_, err = s.Stdout.Write(document)
-		return clierr.Join([]error{failure, err})
+		return clierr.Join([]error{serverErr, err})
 	}
 	fmt.Fprintf(s.Stdout, "skein   %s, %s, %s\n", all.Client.Version, all.Client.GoVersion, all.Client.Platform)
 	if all.Server != nil {
@@ -81,7 +81,7 @@ func runVersion(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Stdout, textutil.Sanitize(fmt.Sprintf("skeind  %s, %s, runc %s, on %s (leader: %s)",
 			all.Server.Version, all.Server.GoVersion, all.Server.RuncVersion, all.Server.Node, leader)))
 	}
-	return failure
+	return serverErr
 }
 
 func serverVersion(s *cmdutil.Session, c *cli.Context) (*serverInfo, error) {
@@ -89,12 +89,12 @@ func serverVersion(s *cmdutil.Session, c *cli.Context) (*serverInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := cluster.Version(c.Context, &skeinv1.VersionRequest{})
+	resp, err := cluster.Version(c.Context, &skeinv1.VersionRequest{})
 	if err != nil {
 		return nil, err
 	}
 	return &serverInfo{
-		Version: answer.GetVersion(), GoVersion: answer.GetGoVersion(), RuncVersion: answer.GetRuncVersion(),
-		Node: answer.GetNode(), Leader: answer.GetLeader(),
+		Version: resp.GetVersion(), GoVersion: resp.GetGoVersion(), RuncVersion: resp.GetRuncVersion(),
+		Node: resp.GetNode(), Leader: resp.GetLeader(),
 	}, nil
 }
