@@ -28,56 +28,79 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// backupCommands are those of "skein volume" that save data and bring it back.
+// backupCommands returns the "skein volume" commands for backup and restore.
 func backupCommands(s *cmdutil.Session) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "backup", ArgsUsage: "CLAIM [FILE|DIRECTORY/|-]", Usage: "save the data of a claim, as it is at one moment, while its Pods go on",
-			UsageText: `skein volume backup data data.tar.zst                      to a file on this machine
-skein volume backup data backups/                          named after the claim and the time
-skein volume backup data - --recipient age1… | ssh …       encrypted
-skein volume backup data                                   to the bucket of the claim, see docs/operate/backup.md`,
-			Description: "Claims that Pods use together are saved together, from the same moment, in one file. The file is a tar, compressed by zstd, which can be read without skein; an encrypted one is opened by \"age -d\". It holds all that the application has written: protect it. A file that is there is replaced once all is written, as a command that runs each night wants it. Refused is what would lose data: a file with a newer backup, or one of another claim. An encrypted file does not tell what it holds, and is always replaced.",
+			Name: "backup", ArgsUsage: "CLAIM [FILE|DIRECTORY/|-]", Usage: "back up a claim at a single point in time while its Pods run",
+			UsageText: `skein volume backup data data.tar.zst
+
+# Name the file after the claim and the time
+skein volume backup data backups/
+
+# Encrypt and write to standard output
+skein volume backup data - --recipient age1… | ssh …
+
+# Back up to the claim's bucket (see docs/operate/backup.md)
+skein volume backup data`,
+			Description: "Claims that Pods use together are saved in one file, from the same point in time. The " +
+				"file is a zstd-compressed tar archive that can be read without skein; decrypt an " +
+				"encrypted one with \"age -d\". It contains all of the application's data, so protect it.\n\n" +
+				"An existing file is replaced once the new backup is complete, which suits nightly jobs. " +
+				"To prevent data loss, the command refuses to replace a newer backup or a backup of " +
+				"another claim. Encrypted files cannot be checked and are always replaced.",
 			Flags: []cli.Flag{
-				&cli.BoolFlag{Name: "force", Usage: "replace a file, although its data is newer or of another claim"},
-				&cli.BoolFlag{Name: "only", Usage: "to a file: save only this claim, without the others that its Pods use"},
-				&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt a file for a public `KEY` of age; may be given several times"},
-				encryption.PassphraseFlag("to encrypt a file with"),
-				&cli.StringFlag{Name: "remains", Usage: "save what the `NODE` has kept since it was lost, before the work went on elsewhere"},
-				&cli.BoolFlag{Name: "full", Usage: "to the bucket: save all, also if the changes since the last full backup would do"},
+				&cli.BoolFlag{Name: "force", Usage: "replace the file even if its data is newer or from another claim"},
+				&cli.BoolFlag{Name: "only", Usage: "for a file, save only this claim and not the others that its Pods use"},
+				&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the file to the age public `KEY`; may be repeated"},
+				encryption.PassphraseFlag("to encrypt the file with"),
+				&cli.StringFlag{Name: "remains", Usage: "save the data that was left on `NODE` by a failover"},
+				&cli.BoolFlag{Name: "full", Usage: "for a bucket, create a full backup even if an incremental one is possible"},
 			},
 			Action: s.Action(backupVolume),
 		},
 		{
-			Name: "backups", ArgsUsage: "CLAIM", Usage: "list the backups in the bucket of a claim, also of one that is gone",
+			Name: "backups", ArgsUsage: "CLAIM", Usage: "list the backups in the bucket of an existing or deleted claim",
 			UsageText: "skein volume backups data",
 			Action:    s.Action(listBackups),
 		},
 		{
-			Name: "restore", ArgsUsage: "CLAIM [FILE|- [CHANGES]]", Usage: "give a claim the data of a backup; it is made if it is not there",
-			UsageText: `skein volume restore data data.tar.zst                     from a file
-skein volume restore data --from 2026-12-20T030000Z        from the bucket, as "skein volume backups data" lists it
-skein volume restore copy --from data/2026-12-20T030000Z   the same in another claim
-skein volume restore data data.tar.zst --replace           while Pods use it: they are restarted
-skein volume restore copy data.tar.zst                     in another claim, which is made`,
-			Description: "The claim gets a new volume once all data is there; until then nothing changes. Claims that were saved together are restored together, unless the claim has another name. The old data is kept for seven days, or until its disk is 90% full: \"skein volume ls\" lists it. On a terminal it asks before the backup of another claim replaces data, unless --force is given.",
+			Name: "restore", ArgsUsage: "CLAIM [FILE|- [CHANGES]]", Usage: "restore a claim from a backup, creating it if needed",
+			UsageText: `skein volume restore data data.tar.zst
+
+# Restore a claim that is in use, and restart its Pods
+skein volume restore data data.tar.zst --replace
+
+# Restore into a new claim named copy
+skein volume restore copy data.tar.zst
+
+# Restore from the bucket ("skein volume backups data" lists the IDs)
+skein volume restore data --from 2026-12-20T030000Z
+
+# Restore from the bucket into another claim
+skein volume restore copy --from data/2026-12-20T030000Z`,
+			Description: "The claim switches to a new volume once all data has been restored; nothing changes until " +
+				"then. Claims that were backed up together are restored together, unless you restore under " +
+				"a different name. The old data is kept for seven days or until its disk is 90% full, and " +
+				"is listed by \"skein volume ls\". On a terminal, the command asks before it replaces data " +
+				"with a backup of another claim, unless you pass --force.",
 			Flags: append([]cli.Flag{
-				&cli.StringFlag{Name: "from", Usage: "the `ID` of a backup in the bucket, or CLAIM/ID of another claim of the namespace"},
-				&cli.BoolFlag{Name: "replace", Usage: "restart the Pods that use the claim, with the restored data"},
-				&cli.BoolFlag{Name: "force", Usage: "do not ask, although the file is the backup of another claim"},
-				&cli.BoolFlag{Name: "only", Usage: "restore only this claim, without the others that were saved with it"},
-				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace: confirm that the lost node which ran the Pods is off"},
-				&cli.StringFlag{Name: "node", Usage: "`NAME` of the node that gets the data; by default one where the claim's Pods can run, with their other claims"},
+				&cli.StringFlag{Name: "from", Usage: "`ID` of a backup in the bucket, or CLAIM/ID for another claim in the namespace"},
+				&cli.BoolFlag{Name: "replace", Usage: "restore a claim that is in use, and restart its Pods"},
+				&cli.BoolFlag{Name: "force", Usage: "do not ask for confirmation if the backup is of another claim"},
+				&cli.BoolFlag{Name: "only", Usage: "restore only this claim and not the others that were saved with it"},
+				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace, confirm that the lost node that ran the Pods is powered off"},
+				&cli.StringFlag{Name: "node", Usage: "restore to the node `NAME` (default: one where the claim's Pods can run with their other claims)"},
 				encryption.PassphraseFlag("that the backup was encrypted with"),
-				&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the secret key of age that opens the backup"},
+				&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key that decrypts the backup"},
 			}, cmdutil.WaitFlags()...),
 			Action: s.Action(restoreVolume),
 		},
 	}
 }
 
-// backups returns how to ask a cluster for backups.
-func backups(s *cmdutil.Session, c *cli.Context) (skeinv1connect.VolumeBackupServiceClient, string, error) {
+// backupClient returns a backup client and the namespace of the claim.
+func backupClient(s *cmdutil.Session, c *cli.Context) (skeinv1connect.VolumeBackupServiceClient, string, error) {
 	cluster, err := target.ConnectForClaims(s, c, c.Args().First())
 	if err != nil {
 		return nil, "", err
@@ -92,26 +115,26 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 	case c.NArg() > 2:
 		return clierr.UnexpectedArg(c, c.Args().Get(2))
 	}
-	claim, place := c.Args().Get(0), c.Args().Get(1)
-	seal, err := encryption.FromFlags(c)
+	claim, dest := c.Args().Get(0), c.Args().Get(1)
+	encrypt, err := encryption.FromFlags(c)
 	if err != nil {
 		return err
 	}
 	switch {
-	case place == "" && seal != nil:
-		return clierr.Usage("", "--recipient and --passphrase-file are for a file; a bucket has its keys in a Secret")
-	case place == "" && c.IsSet("remains"):
-		return clierr.Usage("", "--remains is for a file, so that the backups of the data itself stay as they are")
-	case place == "" && c.Bool("only"):
-		return clierr.Usage("", "--only is for a file: backups in a bucket always cover the whole group")
-	case place != "" && c.Bool("full"):
-		return clierr.Usage("", "--full is for a bucket: a file always holds all")
+	case dest == "" && encrypt != nil:
+		return clierr.Usage("", "--recipient and --passphrase-file require a file; a bucket's keys are stored in a Secret")
+	case dest == "" && c.IsSet("remains"):
+		return clierr.Usage("", "--remains requires a file, so that it does not affect the claim's backups in the bucket")
+	case dest == "" && c.Bool("only"):
+		return clierr.Usage("", "--only requires a file; backups in a bucket always cover the whole group")
+	case dest != "" && c.Bool("full"):
+		return clierr.Usage("", "--full only applies to a bucket; a file is always a full backup")
 	}
-	cluster, ns, err := backups(s, c)
+	cluster, ns, err := backupClient(s, c)
 	if err != nil {
 		return err
 	}
-	if place == "" {
+	if dest == "" {
 		out, err := cluster.RunBackup(c.Context, &skeinv1.RunBackupRequest{Namespace: ns, Claim: claim, Full: c.Bool("full")})
 		if err != nil {
 			return err
@@ -120,7 +143,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Stdout, "%s: %s, %s\n", textutil.Sanitize(out.GetBackup().GetId()), backupKind(out.GetBackup()), bytesize.BinaryWithUnit(out.GetBackup().GetSize()))
 		for _, name := range out.GetBackup().GetGroup() {
 			other := out.GetOthers()[name]
-			fmt.Fprintf(s.Stderr, "also backed up %s, from the same moment: %s, %s\n", textutil.Sanitize(name), backupKind(other), bytesize.BinaryWithUnit(other.GetSize()))
+			fmt.Fprintf(s.Stderr, "also backed up %s, from the same point in time: %s, %s\n", textutil.Sanitize(name), backupKind(other), bytesize.BinaryWithUnit(other.GetSize()))
 		}
 		return nil
 	}
@@ -130,10 +153,10 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		if err != nil {
 			return nil, err
 		}
-		defer func() { _ = stream.Close() }() // it has ended, or nobody waits for it
-		return receiveVolume(w, guard.wrap(stream.Receive), seal)
+		defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
+		return receiveVolume(w, guard.wrap(stream.Receive), encrypt)
 	}
-	if place == "-" {
+	if dest == "-" {
 		saved, err := receive(s.Stdout)
 		if err == nil {
 			warnSaved(s, c, claim, saved)
@@ -141,35 +164,35 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		}
 		return err
 	}
-	if info, err := os.Stat(place); strings.HasSuffix(place, "/") || err == nil && info.IsDir() {
-		place = filepath.Join(place, claim+"-"+s.Now().UTC().Format("2006-01-02T150405Z")+".tar.zst")
-		if seal != nil {
-			place += ".age"
+	if info, err := os.Stat(dest); strings.HasSuffix(dest, "/") || err == nil && info.IsDir() {
+		dest = filepath.Join(dest, claim+"-"+s.Now().UTC().Format("2006-01-02T150405Z")+".tar.zst")
+		if encrypt != nil {
+			dest += ".age"
 		}
 	}
 	if !c.Bool("force") {
-		guard = newOverwriteGuard(place)
+		guard = newOverwriteGuard(dest)
 		guard.only = c.Bool("only")
 	}
-	saved, err := keepVolume(place, receive)
+	saved, err := saveToFile(dest, receive)
 	if err != nil {
 		return err
 	}
 	warnSaved(s, c, claim, saved)
-	fmt.Fprintf(s.Stdout, "%s holds %s as of %s: %d files, %s\n", place, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesize.BinaryWithUnit(saved.GetBytes()))
-	printSavedOthers(s.Stdout, place, saved)
+	fmt.Fprintf(s.Stdout, "%s contains %s as of %s: %d files, %s\n", dest, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesize.BinaryWithUnit(saved.GetBytes()))
+	printSavedOthers(s.Stdout, dest, saved)
 	return nil
 }
 
 func printSavedOthers(w io.Writer, file string, saved *skeinv1.SavedVolume) {
 	for _, other := range saved.GetOthers() {
 		_, name, _ := strings.Cut(other.GetClaim(), "/")
-		fmt.Fprintf(w, "%s also holds %s, from the same moment: %d files, %s\n", file, textutil.Sanitize(name), other.GetFiles(), bytesize.BinaryWithUnit(other.GetBytes()))
+		fmt.Fprintf(w, "%s also contains %s, from the same point in time: %d files, %s\n", file, textutil.Sanitize(name), other.GetFiles(), bytesize.BinaryWithUnit(other.GetBytes()))
 	}
 }
 
-// warnSaved prints the warnings about a backup. An older agent saves one claim and gives no warning
-// about its group, so the other claims of its Pods are looked up here.
+// warnSaved prints the warnings for a backup. An older agent saves a single claim without warning
+// about its group, so warnSaved looks up the other claims of its Pods.
 func warnSaved(s *cmdutil.Session, c *cli.Context, claim string, saved *skeinv1.SavedVolume) {
 	s.WarnAll(saved.GetNotices())
 	if len(saved.GetGroup()) > 0 {
@@ -177,7 +200,7 @@ func warnSaved(s *cmdutil.Session, c *cli.Context, claim string, saved *skeinv1.
 	}
 	list, err := s.Cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: s.Cluster.Namespace})
 	if err != nil {
-		return // the backup itself has succeeded
+		return // the backup itself succeeded
 	}
 	var pods, others []string
 	for _, v := range list.GetVolumes() {
@@ -191,26 +214,27 @@ func warnSaved(s *cmdutil.Session, c *cli.Context, claim string, saved *skeinv1.
 		}
 	}
 	if len(others) > 0 {
-		s.WarnAll([]string{fmt.Sprintf("only %s was saved, but its Pods also use %s; backups from different moments may be inconsistent. The agent runs an older build: upgrade it to save the claims together",
+		s.WarnAll([]string{fmt.Sprintf("only %s was saved, but its Pods also use %s, and backups from different times may be "+
+			"inconsistent; upgrade the agent to back up the claims together",
 			claim, strings.Join(others, ", "))})
 	}
 }
 
-// receiveVolume writes an archive as it comes, and knows whether it is whole.
-func receiveVolume(w io.Writer, receive func() (*skeinv1.SaveVolumeResponse, error), seal encryption.Encrypter) (*skeinv1.SavedVolume, error) {
-	end := func() error { return nil }
-	if seal != nil {
-		sealed, err := seal(w)
+// receiveVolume streams an archive to w and verifies that it is complete and intact.
+func receiveVolume(w io.Writer, receive func() (*skeinv1.SaveVolumeResponse, error), encrypt encryption.Encrypter) (*skeinv1.SavedVolume, error) {
+	finish := func() error { return nil }
+	if encrypt != nil {
+		encrypted, err := encrypt(w)
 		if err != nil {
 			return nil, err
 		}
-		w, end = sealed, sealed.Close
+		w, finish = encrypted, encrypted.Close
 	}
 	hash := sha256.New()
 	for {
 		msg, err := receive()
 		if errors.Is(err, io.EOF) {
-			return nil, clierr.Failed("try again", "the connection ended before all data was there")
+			return nil, clierr.Failed("try again", "the connection closed before all data was received")
 		}
 		if err != nil {
 			return nil, err
@@ -221,21 +245,21 @@ func receiveVolume(w io.Writer, receive func() (*skeinv1.SaveVolumeResponse, err
 		}
 		if saved := msg.GetSaved(); saved != nil {
 			if !bytes.Equal(saved.GetSha256(), hash.Sum(nil)) {
-				return nil, clierr.Failed("try again", "the data was damaged on its way")
+				return nil, clierr.Failed("try again", "the data was corrupted in transit")
 			}
-			return saved, end()
+			return saved, finish()
 		}
 	}
 }
 
-// keepVolume writes a file whole or not at all, and believes it is good only after it has been
-// read back.
-func keepVolume(name string, receive func(io.Writer) (*skeinv1.SavedVolume, error)) (saved *skeinv1.SavedVolume, err error) {
-	var wrong error // with the data, and not with the file
+// saveToFile writes a backup file atomically. It reads the file back to verify it before replacing
+// name.
+func saveToFile(name string, receive func(io.Writer) (*skeinv1.SavedVolume, error)) (saved *skeinv1.SavedVolume, err error) {
+	var dataErr error // an error in the data, as opposed to a file error
 	err = atomicfile.ReplaceShared(name, func(file *os.File) error {
 		written, read := sha256.New(), sha256.New()
-		if saved, wrong = receive(io.MultiWriter(file, written)); wrong != nil {
-			return wrong
+		if saved, dataErr = receive(io.MultiWriter(file, written)); dataErr != nil {
+			return dataErr
 		}
 		if _, err := file.Seek(0, io.SeekStart); err != nil {
 			return err
@@ -244,17 +268,17 @@ func keepVolume(name string, receive func(io.Writer) (*skeinv1.SavedVolume, erro
 			return err
 		}
 		if !bytes.Equal(written.Sum(nil), read.Sum(nil)) {
-			wrong = clierr.Failed("", "%s: the disk does not keep what is written to it", name)
+			dataErr = clierr.Failed("", "%s: the data read back differs from the data written", name)
 		}
-		return wrong
+		return dataErr
 	})
-	if err != nil && wrong == nil {
-		if at := (*fs.PathError)(nil); errors.As(err, &at) {
-			err = &fs.PathError{Op: at.Op, Path: name, Err: at.Err} // and not of what is beside it until all is written
+	if err != nil && dataErr == nil {
+		if pathErr := (*fs.PathError)(nil); errors.As(err, &pathErr) {
+			err = &fs.PathError{Op: pathErr.Op, Path: name, Err: pathErr.Err} // hide the name of the temporary file
 		}
 		err = clierr.Unreadable(err)
 	}
-	return saved, cmp.Or(wrong, err)
+	return saved, cmp.Or(dataErr, err)
 }
 
 func backupKind(b *skeinv1.StoredBackup) string {
@@ -281,7 +305,7 @@ func listBackups(s *cmdutil.Session, c *cli.Context) error {
 	case c.NArg() > 1:
 		return clierr.UnexpectedArg(c, c.Args().Get(1))
 	}
-	cluster, ns, err := backups(s, c)
+	cluster, ns, err := backupClient(s, c)
 	if err != nil {
 		return err
 	}
@@ -290,7 +314,7 @@ func listBackups(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if len(out.GetBackups()) == 0 {
-		fmt.Fprintf(s.Stderr, "there are no backups of %s in %s\n", textutil.Sanitize(c.Args().First()), textutil.Sanitize(out.GetTarget()))
+		fmt.Fprintf(s.Stderr, "no backups of %s found in %s\n", textutil.Sanitize(c.Args().First()), textutil.Sanitize(out.GetTarget()))
 		return nil
 	}
 	var rows [][]string

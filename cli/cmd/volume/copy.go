@@ -18,10 +18,10 @@ import (
 
 func copyVolumeCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "copy", ArgsUsage: "CLAIM", Usage: "copy the data of a PersistentVolumeClaim to its other nodes now, and wait for it",
+		Name: "copy", ArgsUsage: "CLAIM", Usage: "update the replicas of a claim now and wait",
 		UsageText: `skein volume copy data
-skein volume copy data && skein apply -f new.yaml    a copy from before the change`,
-		Description: "Copies are made every few minutes without being asked for. \"skein volume ls\" shows how old they are.",
+skein volume copy data && skein apply -f new.yaml  replicate before a change`,
+		Description: `Replicas are updated automatically every few minutes. "skein volume ls" shows their age.`,
 		Action:      s.Action(copyVolume),
 	}
 }
@@ -42,39 +42,39 @@ func copyVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // it has ended, or is not needed
-	shown := output.NewProgress(io.Discard, false, s.Columns)
+	defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
+	progress := output.NewProgress(io.Discard, false, s.Columns)
 	if s.ErrTTY {
-		shown = output.NewProgress(s.Stderr, true, s.Columns)
+		progress = output.NewProgress(s.Stderr, true, s.Columns)
 	}
 	failed := 0
 	for {
-		far, err := stream.Receive()
+		msg, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
 			return err
 		}
-		node := textutil.Sanitize(far.GetNode())
-		if !far.GetDone() {
-			shown.Update(node, "", textutil.Megabytes(far.GetBytesRead())+" of "+textutil.Megabytes(max(far.GetBytesRead(), far.GetBytesTotal()))+" read, "+textutil.Megabytes(far.GetBytesSent())+" sent")
+		node := textutil.Sanitize(msg.GetNode())
+		if !msg.GetDone() {
+			progress.Update(node, "", textutil.Megabytes(msg.GetBytesRead())+" of "+textutil.Megabytes(max(msg.GetBytesRead(), msg.GetBytesTotal()))+" read, "+textutil.Megabytes(msg.GetBytesSent())+" sent")
 			continue
 		}
-		shown.Done(node, "")
-		if far.GetTimeMs() == 0 {
+		progress.Done(node, "")
+		if msg.GetTimeMs() == 0 {
 			failed++
-			fmt.Fprintf(s.Stderr, "no copy on %s: %s\n", node, textutil.Sanitize(far.GetProblem()))
+			fmt.Fprintf(s.Stderr, "cannot replicate to %s: %s\n", node, textutil.Sanitize(msg.GetProblem()))
 			continue
 		}
-		fmt.Fprintf(s.Stdout, "copied to %s: %s in %d files, as of %s; its Pods stood still for %s\n", node, textutil.Megabytes(far.GetBytes()), far.GetFiles(),
-			time.UnixMilli(far.GetTimeMs()).UTC().Format("15:04:05 MST"), (time.Duration(far.GetFrozenUs()) * time.Microsecond).Round(time.Millisecond))
-		if far.GetProblem() != "" {
-			fmt.Fprintln(s.Stderr, textutil.Sanitize(far.GetProblem()))
+		fmt.Fprintf(s.Stdout, "copied to %s: %s in %d files, as of %s; its Pods were frozen for %s\n", node, textutil.Megabytes(msg.GetBytes()), msg.GetFiles(),
+			time.UnixMilli(msg.GetTimeMs()).UTC().Format("15:04:05 MST"), (time.Duration(msg.GetFrozenUs()) * time.Microsecond).Round(time.Millisecond))
+		if msg.GetProblem() != "" {
+			fmt.Fprintln(s.Stderr, textutil.Sanitize(msg.GetProblem()))
 		}
 	}
 	if failed > 0 {
-		return &clierr.Failure{Message: fmt.Sprintf("the data of persistentvolumeclaim %q was not copied to each node; older copies stay", claim), Code: clierr.ExitFailed}
+		return &clierr.Failure{Message: fmt.Sprintf("some replicas of persistentvolumeclaim %q were not updated; they keep their previous data", claim), Code: clierr.ExitFailed}
 	}
 	return nil
 }

@@ -22,8 +22,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// listVolumes shows volumes as people see them. In every other form they are the
-// PersistentVolumes of the API.
+// listVolumes prints a table of volumes by claim. With -o, -l or -q it lists the API's
+// PersistentVolumes instead.
 func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 	if c.String("output") != "" || c.String("selector") != "" || c.Bool("quiet") {
 		return listing.ListKind(s, c, "persistentvolumes")
@@ -39,45 +39,45 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 	if c.IsSet("namespace") && !c.Bool("all-namespaces") {
 		request.Namespace = cluster.Namespace
 	}
-	answer, err := cluster.ListVolumes(c.Context, request)
+	resp, err := cluster.ListVolumes(c.Context, request)
 	if client.IsUnimplemented(err) {
 		return listing.ListKind(s, c, "persistentvolumes")
 	}
 	if err != nil {
 		return err
 	}
-	s.Warn(answer.GetNotices())
-	if len(answer.GetVolumes()) == 0 {
+	s.Warn(resp.GetNotices())
+	if len(resp.GetVolumes()) == 0 {
 		fmt.Fprintln(s.Stderr, "no volumes")
 		return nil
 	}
 	var rows [][]string
-	for _, v := range answer.GetVolumes() {
+	for _, v := range resp.GetVolumes() {
 		rows = append(rows, []string{
-			textutil.Sanitize(resource.ClaimName(v)), textutil.OrNone(v.GetNode()) + away(v.GetNodeStatus()), bytesize.BinaryWithUnit(v.GetSizeBytes()), usedText(v), copiesText(s, v), volumeStatus(s, v),
+			textutil.Sanitize(resource.ClaimName(v)), textutil.OrNone(v.GetNode()) + nodeStatusSuffix(v.GetNodeStatus()), bytesize.BinaryWithUnit(v.GetSizeBytes()), usedText(v), copiesText(s, v), volumeStatus(s, v),
 		})
 	}
 	table := &output.Table{Columns: []string{"CLAIM", "NODE", "SIZE", "USED", "COPY", "STATUS"}, Now: s.Now}
-	// Without backups STATUS stays the last column, which scripts may rely on.
-	if slices.ContainsFunc(answer.GetVolumes(), func(v *skeinv1.VolumeInfo) bool { return v.GetBackup() != nil }) {
+	// Without backups, STATUS remains the last column, which scripts may rely on.
+	if slices.ContainsFunc(resp.GetVolumes(), func(v *skeinv1.VolumeInfo) bool { return v.GetBackup() != nil }) {
 		table.Columns = append(table.Columns, "BACKUP")
-		for i, v := range answer.GetVolumes() {
+		for i, v := range resp.GetVolumes() {
 			rows[i] = append(rows[i], backupText(s, v.GetBackup()))
 		}
 	}
 	if err := table.Print(s.Stdout, !c.Bool("no-headers"), rows); err != nil {
 		return err
 	}
-	explainMarks(s, answer.GetVolumes())
+	explainMarks(s, resp.GetVolumes())
 	return nil
 }
 
-// explainMarks says why copies are marked by (!).
+// explainMarks prints the problem of each replica that is marked with (!).
 func explainMarks(s *cmdutil.Session, volumes []*skeinv1.VolumeInfo) {
 	for _, v := range volumes {
 		for _, c := range v.GetCopies() {
 			if c.GetProblem() != "" {
-				fmt.Fprintf(s.Stderr, "(!) %s: no newer copy on %s: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(c.GetNode()), textutil.Sanitize(c.GetProblem()))
+				fmt.Fprintf(s.Stderr, "(!) %s: cannot update the replica on %s: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(c.GetNode()), textutil.Sanitize(c.GetProblem()))
 			}
 		}
 	}
@@ -93,19 +93,19 @@ func usedText(v *skeinv1.VolumeInfo) string {
 	return fmt.Sprintf("%s (%d%%)", bytesize.BinaryWithUnit(v.GetUsedBytes()), 100*v.GetUsedBytes()/v.GetSizeBytes())
 }
 
-// away marks a node that is not there: " (lost)".
-func away(status string) string {
+// nodeStatusSuffix returns a marker for an unavailable node, such as " (lost)".
+func nodeStatusSuffix(status string) string {
 	if status == "" {
 		return ""
 	}
 	return " (" + strings.ToLower(textutil.Sanitize(status)) + ")"
 }
 
-// copiesText says where the newest copies are and how old.
+// copiesText returns the node and age of each replica.
 func copiesText(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
 	var out []string
 	for _, c := range v.GetCopies() {
-		node := textutil.Sanitize(c.GetNode()) + away(c.GetNodeStatus())
+		node := textutil.Sanitize(c.GetNode()) + nodeStatusSuffix(c.GetNodeStatus())
 		text := node + ": none yet"
 		if c.GetAt() > 0 {
 			text = node + ": " + textutil.Age(s.Now().Sub(time.Unix(c.GetAt(), 0))) + " old"
@@ -137,7 +137,7 @@ func backupText(s *cmdutil.Session, b *skeinv1.VolumeBackupInfo) string {
 func describeBackup(b *skeinv1.VolumeBackupInfo) string {
 	text := cmp.Or(textutil.Sanitize(b.GetId()), "none yet")
 	if b.GetVerifiedAt() > 0 {
-		text += "; last verified " + dateOf(b.GetVerifiedAt())
+		text += "; last verified " + formatDate(b.GetVerifiedAt())
 		if !b.GetRestoreTested() {
 			text += ", without a test restore"
 		}
@@ -154,27 +154,27 @@ func volumeStatus(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
 		return "deleted, being removed"
 	case v.GetKeptUntil() > 0:
 		until := time.Unix(v.GetKeptUntil(), 0).UTC()
-		text := endOf(v, until)
+		text := releaseText(v, until)
 		if until.Year() < retainedYear {
 			text += ", kept for " + textutil.Age(until.Sub(s.Now())) + " more"
 		}
 		return text + " as " + textutil.Sanitize(shortID(v.GetVolume()))
 	case v.GetPhase() == "Terminating" && len(pods) == 1:
-		return "being deleted, once pod/" + textutil.Sanitize(pods[0]) + " has ended"
+		return "will be deleted when pod/" + textutil.Sanitize(pods[0]) + " has stopped"
 	case v.GetPhase() == "Terminating":
-		return "being deleted, once its Pods have ended"
+		return "will be deleted when its Pods have stopped"
 	case v.GetMovingTo() != "":
 		return "moving to " + textutil.Sanitize(v.GetMovingTo())
 	case v.GetNodeStatus() == "Lost", v.GetNodeStatus() == "removed":
-		return "waits for node " + textutil.Sanitize(v.GetNode()) + ", or for \"skein volume failover\""
+		return "waiting for node " + textutil.Sanitize(v.GetNode()) + ` or for "skein volume failover"`
 	case v.GetNodeStatus() == "no data" && slices.ContainsFunc(v.GetCopies(), func(c *skeinv1.VolumeCopyInfo) bool { return c.GetAt() > 0 }):
-		return "has no data here; waits for \"skein volume failover\""
+		return `data missing; waiting for "skein volume failover"`
 	case v.GetNodeStatus() == "no data", v.GetPhase() == spec.PhaseLost && v.GetMine():
-		return "has no data here; waits for \"skein volume restore\""
+		return `data missing; waiting for "skein volume restore"`
 	case v.GetPhase() == spec.PhaseLost:
-		return "waits for persistentvolume " + textutil.Sanitize(v.GetVolume())
+		return "waiting for persistentvolume " + textutil.Sanitize(v.GetVolume())
 	case v.GetVolume() == "":
-		return "waits for a Pod that uses it"
+		return "waiting for a Pod to use it"
 	case len(pods) == 1:
 		return "used by pod/" + textutil.Sanitize(pods[0])
 	case len(pods) > 1:
@@ -194,16 +194,16 @@ func describeVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	names := c.Args().Slice()
-	answer, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: names})
+	resp, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: names})
 	if err != nil {
 		return err
 	}
-	s.Warn(answer.GetNotices())
+	s.Warn(resp.GetNotices())
 	var failures []error
 	for i, name := range names {
-		found := slices.DeleteFunc(slices.Clone(answer.GetVolumes()), func(v *skeinv1.VolumeInfo) bool { return v.GetClaim() != name })
+		found := slices.DeleteFunc(slices.Clone(resp.GetVolumes()), func(v *skeinv1.VolumeInfo) bool { return v.GetClaim() != name })
 		if len(found) == 0 {
-			failures = append(failures, clierr.Failed("\"skein volume ls\" lists the claims, and what is kept of deleted ones", "persistentvolumeclaim %q not found in namespace %s", name, cluster.Namespace))
+			failures = append(failures, clierr.Failed(`"skein volume ls" lists claims, including deleted ones whose data is kept`, "persistentvolumeclaim %q not found in namespace %s", name, cluster.Namespace))
 			continue
 		}
 		for j, v := range found {
@@ -226,18 +226,18 @@ func describeVolume(s *cmdutil.Session, c *cli.Context) error {
 	return clierr.Join(failures)
 }
 
-// printVolume tells of the data; what the claim says of itself follows.
+// printVolume prints the details of a volume. The caller adds the claim's description.
 func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 	line := func(name, text string) { fmt.Fprintf(s.Stdout, "%-9s %s\n", name+":", text) }
 	line("Data", textutil.Sanitize(resource.ClaimName(v))+", "+volumeStatus(s, v))
 	line("Volume", textutil.OrNone(v.GetVolume()))
-	line("Node", textutil.OrNone(v.GetNode())+away(v.GetNodeStatus()))
+	line("Node", textutil.OrNone(v.GetNode())+nodeStatusSuffix(v.GetNodeStatus()))
 	size := bytesize.BinaryWithUnit(v.GetSizeBytes())
 	switch {
 	case v.GetLimitBytes() > 0:
-		size += ", which the file system enforces"
+		size += ", enforced by the file system"
 	case v.GetMeasured():
-		size += " asked for; the disk alone bounds it"
+		size += " requested; not enforced, limited only by the disk"
 	}
 	line("Size", size)
 	used := usedText(v)
@@ -248,14 +248,14 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 	if len(v.GetPods()) > 0 {
 		line("Pods", textutil.Sanitize(strings.Join(v.GetPods(), ", ")))
 	}
-	for _, copied := range v.GetCopies() {
-		node := textutil.Sanitize(copied.GetNode()) + away(copied.GetNodeStatus())
+	for _, replica := range v.GetCopies() {
+		node := textutil.Sanitize(replica.GetNode()) + nodeStatusSuffix(replica.GetNodeStatus())
 		text := node + ", none yet"
-		if copied.GetAt() > 0 {
-			text = fmt.Sprintf("%s, of %s, %s old, %s", node, dateOf(copied.GetAt()), textutil.Age(s.Now().Sub(time.Unix(copied.GetAt(), 0))), bytesize.BinaryWithUnit(copied.GetBytes()))
+		if replica.GetAt() > 0 {
+			text = fmt.Sprintf("%s, as of %s, %s old, %s", node, formatDate(replica.GetAt()), textutil.Age(s.Now().Sub(time.Unix(replica.GetAt(), 0))), bytesize.BinaryWithUnit(replica.GetBytes()))
 		}
-		if copied.GetProblem() != "" {
-			text += "; no newer one: " + textutil.Sanitize(copied.GetProblem())
+		if replica.GetProblem() != "" {
+			text += "; cannot update: " + textutil.Sanitize(replica.GetProblem())
 		}
 		line("Copy", text)
 	}
@@ -266,12 +266,14 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 		line("Remains", remainsText(v, old))
 	}
 	if until := v.GetKeptUntil(); until > 0 && !v.GetRemoving() {
-		text := "until " + dateOf(until) + ", or until its disk is 90% full; \"skein volume undelete " + textutil.Sanitize(v.GetClaim()) + " --volume " + textutil.Sanitize(v.GetVolume()) + "\" brings it back"
+		text := "until " + formatDate(until) + ", or until its disk is 90% full; \"skein volume undelete " + textutil.Sanitize(v.GetClaim()) + " --volume " + textutil.Sanitize(v.GetVolume()) + `" recovers it`
 		if v.GetDiscarded() {
-			text += ", a new claim of its name does not"
+			text += "; a new claim with the same name does not"
 		}
 		line("Kept", text)
 	}
 }
 
-func dateOf(seconds int64) string { return time.Unix(seconds, 0).UTC().Format("2006-01-02 15:04 MST") }
+func formatDate(seconds int64) string {
+	return time.Unix(seconds, 0).UTC().Format("2006-01-02 15:04 MST")
+}

@@ -17,33 +17,35 @@ import (
 
 func moveVolumeCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "move", ArgsUsage: "CLAIM", Usage: "take the data of a PersistentVolumeClaim to another node, with the Pods that use it, and wait",
+		Name: "move", ArgsUsage: "CLAIM", Usage: "move a claim and its Pods to another node and wait",
 		UsageText: `skein volume move data
 skein volume move data --to n2`,
-		Description: "The data is sent while the Pods run. They stop only for what is left then. Claims that one Pod uses move together.",
-		Flags:       append(cmdutil.WaitFlags(), &cli.StringFlag{Name: "to", Usage: "the `NODE`; without it the one that fits best"}),
-		Action:      s.Action(moveVolume),
+		Description: "The data is copied while the Pods keep running. They are stopped only for the final sync. " +
+			"Claims that are used by the same Pod move together.",
+		Flags:  append(cmdutil.WaitFlags(), &cli.StringFlag{Name: "to", Usage: "destination `NODE` (default: the best fit)"}),
+		Action: s.Action(moveVolume),
 	}
 }
 
 func failoverVolumeCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "failover", ArgsUsage: "CLAIM", Usage: "go on from the copy of a PersistentVolumeClaim whose node is lost",
-		UsageText: `skein volume failover data                  says how old the copy is
-skein volume failover data --node-is-off
-skein volume failover data --remains n1      from what an earlier node has kept, where that is all there is`,
-		Description: "What was written after the copy is lost. If the old node comes back, its data is kept there for seven days, and longer while there may be nothing newer.",
+		Name: "failover", ArgsUsage: "CLAIM", Usage: "fail over a claim to its replica after its node is lost",
+		UsageText: `skein volume failover data                show the age of the replica
+skein volume failover data --node-is-off  fail over
+skein volume failover data --remains n1   last resort: use data left on n1`,
+		Description: "Writes made after the replica was last updated will be lost. If the old node comes back, " +
+			"its data is kept there for seven days, or longer if it may be the newest data.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "node-is-off", Usage: "you have made sure that the node is off: one that is only cut off still writes"},
-			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off: fail over even if the replicas of a Pod's claims are from different times"},
-			&cli.StringFlag{Name: "remains", Usage: "go on from what the `NODE` has kept since it was lost, as \"skein volume describe\" shows it"},
+			&cli.BoolFlag{Name: "node-is-off", Usage: "confirm that the node is powered off; a node that is only unreachable may still be writing"},
+			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off, fail over even if the replicas of a Pod's claims are from different times"},
+			&cli.StringFlag{Name: "remains", Usage: "use the data that an earlier failover left on `NODE`, as shown by \"skein volume describe\""},
 		},
 		Action: s.Action(failoverVolume),
 	}
 }
 
-// oneClaim returns the claim that a command names.
-func oneClaim(c *cli.Context) (string, error) {
+// claimArg returns the command's single claim argument.
+func claimArg(c *cli.Context) (string, error) {
 	switch c.NArg() {
 	case 0:
 		return "", clierr.MissingArg(c, "a claim")
@@ -55,7 +57,7 @@ func oneClaim(c *cli.Context) (string, error) {
 }
 
 func moveVolume(s *cmdutil.Session, c *cli.Context) error {
-	claim, err := oneClaim(c)
+	claim, err := claimArg(c)
 	if err != nil {
 		return err
 	}
@@ -67,8 +69,8 @@ func moveVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	open := func(ctx context.Context, left time.Duration) (wait.AwaitStream, error) {
-		return cluster.MoveVolume(ctx, &skeinv1.MoveVolumeRequest{Namespace: cluster.Namespace, Claim: claim, To: c.String("to"), TimeoutMs: left.Milliseconds()})
+	open := func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+		return cluster.MoveVolume(ctx, &skeinv1.MoveVolumeRequest{Namespace: cluster.Namespace, Claim: claim, To: c.String("to"), TimeoutMs: remaining.Milliseconds()})
 	}
 	subject := "persistentvolumeclaim/" + claim
 	if waiter.Disabled {
@@ -83,7 +85,7 @@ func moveVolume(s *cmdutil.Session, c *cli.Context) error {
 }
 
 func failoverVolume(s *cmdutil.Session, c *cli.Context) error {
-	claim, err := oneClaim(c)
+	claim, err := claimArg(c)
 	if err != nil {
 		return err
 	}
@@ -91,10 +93,10 @@ func failoverVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.FailoverVolume(c.Context, &skeinv1.FailoverVolumeRequest{Namespace: cluster.Namespace, Claim: claim, NodeIsOff: c.Bool("node-is-off"), Remains: c.String("remains"), Force: c.Bool("force")})
+	resp, err := cluster.FailoverVolume(c.Context, &skeinv1.FailoverVolumeRequest{Namespace: cluster.Namespace, Claim: claim, NodeIsOff: c.Bool("node-is-off"), Remains: c.String("remains"), Force: c.Bool("force")})
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(s.Stdout, textutil.Sanitize(s.Qualify(answer.GetMessage())))
+	fmt.Fprintln(s.Stdout, textutil.Sanitize(s.Qualify(resp.GetMessage())))
 	return nil
 }

@@ -11,11 +11,11 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// An overwriteGuard keeps a backup from replacing a file with data that it does not supersede.
+// overwriteGuard prevents a backup from replacing a file whose data it does not supersede.
 type overwriteGuard struct {
-	file string
-	have *grouparchive.Index // nil if the file is missing, encrypted or not a backup
-	only bool                // the new backup omits the claim's group on purpose
+	file     string
+	existing *grouparchive.Index // nil if the file is missing, encrypted or not a backup
+	only     bool                // the new backup deliberately omits the claim's group
 }
 
 func newOverwriteGuard(name string) *overwriteGuard {
@@ -25,38 +25,38 @@ func newOverwriteGuard(name string) *overwriteGuard {
 	}
 	if file, err := os.Open(name); err == nil {
 		defer file.Close()
-		g.have, _ = grouparchive.Describe(file)
+		g.existing, _ = grouparchive.Describe(file)
 	}
 	return g
 }
 
-// check refuses a backup that is older than the file, or of other data. A nightly command may replace
-// its own file, also after the claim was restored or its group has changed.
+// check rejects a backup that is older than the file or contains different data. A nightly job may
+// replace its own file, even after the claim was restored or its group changed.
 func (g *overwriteGuard) check(next grouparchive.Member) error {
-	var why string
-	have := g.have.Main
+	var reason string
+	existing := g.existing.Main
 	switch {
-	case have.Claim != next.Claim:
-		why = "which is another claim than this one, " + textutil.Sanitize(next.Claim)
-	case have.Remains != next.Remains && have.Remains != "":
-		why = "which an earlier owner of the volume has left, and this is other data"
-	case have.Remains != next.Remains:
-		why = "and this is what an earlier owner of the volume has left"
-	case have.Moment.After(next.Moment):
-		why = "which is newer than this data, of " + next.Moment.UTC().Format(time.RFC3339)
-	case g.only && len(g.have.Others) > 0:
-		why = "and other claims, which --only would drop"
+	case existing.Claim != next.Claim:
+		reason = "but this backup is of a different claim, " + textutil.Sanitize(next.Claim)
+	case existing.Remains != next.Remains && existing.Remains != "":
+		reason = "which was left behind by a failover, but this backup is of different data"
+	case existing.Remains != next.Remains:
+		reason = "but this backup is of data left behind by a failover"
+	case existing.Moment.After(next.Moment):
+		reason = "which is newer than this backup from " + next.Moment.UTC().Format(time.RFC3339)
+	case g.only && len(g.existing.Others) > 0:
+		reason = "and other claims, which --only would drop"
 	default:
 		return nil
 	}
-	return clierr.Failed("name another file, or replace it with --force", "%s holds volume %s of %s as of %s, %s; nothing was changed",
-		g.file, textutil.Sanitize(have.Volume), textutil.Sanitize(have.Claim), have.Moment.UTC().Format(time.RFC3339), why)
+	return clierr.Failed("choose another file, or replace it with --force", "%s contains volume %s of %s as of %s, %s; nothing was changed",
+		g.file, textutil.Sanitize(existing.Volume), textutil.Sanitize(existing.Claim), existing.Moment.UTC().Format(time.RFC3339), reason)
 }
 
-// wrap returns a receive function that fails once the start of the backup fails the check.
+// wrap returns a receive function that fails as soon as the backup's header fails the check.
 func (g *overwriteGuard) wrap(receive func() (*skeinv1.SaveVolumeResponse, error)) func() (*skeinv1.SaveVolumeResponse, error) {
 	var head []byte
-	checked := g.have == nil
+	checked := g.existing == nil
 	return func() (*skeinv1.SaveVolumeResponse, error) {
 		msg, err := receive()
 		if err != nil || checked {

@@ -14,7 +14,7 @@ import (
 )
 
 func TestABackupReplacesNoNewerOrOtherData(t *testing.T) {
-	about := func(volume, moment, remains string) string {
+	metadata := func(volume, moment, remains string) string {
 		claim := "default/data"
 		if volume == "pvc-other" {
 			claim = "default/other"
@@ -23,21 +23,21 @@ func TestABackupReplacesNoNewerOrOtherData(t *testing.T) {
 	}
 	const older, newer = "2026-12-20T03:00:00Z", "2026-12-21T03:00:00Z"
 	for name, test := range map[string]struct {
-		have, next, want string
+		existing, next, want string
 	}{
-		"the next night":               {about("pvc-1", older, ""), about("pvc-1", newer, ""), ""},
-		"no backup":                    {"{", about("pvc-1", newer, ""), ""},
-		"older data":                   {about("pvc-1", newer, ""), about("pvc-1", older, ""), "newer than this data"},
-		"a claim that was restored":    {about("pvc-1", older, ""), about("pvc-2", newer, ""), ""},
-		"another claim":                {about("pvc-1", older, ""), about("pvc-other", newer, ""), "another claim than this one, default/other"},
-		"over what a lost node kept":   {about("pvc-1", older, "n2.1"), about("pvc-1", newer, ""), "an earlier owner of the volume has left, and"},
-		"what a lost node has kept":    {about("pvc-1", older, ""), about("pvc-1", newer, "n2.1"), "this is what an earlier owner"},
-		"what it kept, a second time":  {about("pvc-1", older, "n2.1"), about("pvc-1", older, "n2.1"), ""},
-		"the same moment another time": {about("pvc-1", older, ""), about("pvc-1", older, ""), ""},
+		"newer backup":              {metadata("pvc-1", older, ""), metadata("pvc-1", newer, ""), ""},
+		"file is not a backup":      {"{", metadata("pvc-1", newer, ""), ""},
+		"older data":                {metadata("pvc-1", newer, ""), metadata("pvc-1", older, ""), "newer than this backup"},
+		"restored claim":            {metadata("pvc-1", older, ""), metadata("pvc-2", newer, ""), ""},
+		"another claim":             {metadata("pvc-1", older, ""), metadata("pvc-other", newer, ""), "a different claim, default/other"},
+		"current data over remains": {metadata("pvc-1", older, "n2.1"), metadata("pvc-1", newer, ""), "which was left behind by a failover, but"},
+		"remains over current data": {metadata("pvc-1", older, ""), metadata("pvc-1", newer, "n2.1"), "this backup is of data left behind"},
+		"same remains again":        {metadata("pvc-1", older, "n2.1"), metadata("pvc-1", older, "n2.1"), ""},
+		"same backup again":         {metadata("pvc-1", older, ""), metadata("pvc-1", older, ""), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "data.tar.zst")
-			if err := os.WriteFile(file, clitest.VolumeArchive(t, test.have), 0o600); err != nil {
+			if err := os.WriteFile(file, clitest.VolumeArchive(t, test.existing), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			rest := clitest.VolumeArchive(t, test.next)
@@ -54,8 +54,8 @@ func TestABackupReplacesNoNewerOrOtherData(t *testing.T) {
 			for err == nil {
 				_, err = receive()
 			}
-			if test.want == "" && err != io.EOF || test.want != "" && !strings.Contains(err.Error(), test.want) { //nolint:errorlint // it is returned as it is
-				t.Errorf("it ends with %v, want %q", err, test.want)
+			if test.want == "" && err != io.EOF || test.want != "" && !strings.Contains(err.Error(), test.want) { //nolint:errorlint // io.EOF is returned unwrapped
+				t.Errorf("got error %v, want %q", err, test.want)
 			}
 		})
 	}
@@ -65,7 +65,7 @@ func TestOnlyDoesNotOverwriteAGroup(t *testing.T) {
 	guard := newOverwriteGuard(clitest.BackupFile(t, "default/data", "default/wal"))
 	next := grouparchive.Member{Claim: "default/data"}
 	if err := guard.check(next); err != nil {
-		t.Errorf("the next backup of the claim: %v", err)
+		t.Errorf("check rejected the next backup of the claim: %v", err)
 	}
 	if guard.only = true; guard.check(next) == nil {
 		t.Error("--only replaced the backup of a group")

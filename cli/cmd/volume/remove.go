@@ -14,7 +14,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// removeVolumes deletes claims with their data.
+// removeVolumes deletes claims and their data.
 func removeVolumes(s *cmdutil.Session, c *cli.Context) error {
 	if !c.Args().Present() {
 		return clierr.MissingArg(c, "a claim")
@@ -28,60 +28,61 @@ func removeVolumes(s *cmdutil.Session, c *cli.Context) error {
 	}
 	names := c.Args().Slice()
 	if c.Bool("now") && !c.Bool("yes") && s.InTTY {
-		fmt.Fprintf(s.Stderr, "The data of %s in namespace %s will be gone for good, also what is kept of earlier claims of that name. Type yes to go on: ",
+		fmt.Fprintf(s.Stderr, "This permanently deletes the data of %s in namespace %s, including data kept from earlier "+
+			"claims with the same name. Type yes to continue: ",
 			strings.Join(names, ", "), cluster.Namespace)
-		if line, _ := bufio.NewReader(s.Stdin).ReadString('\n'); strings.TrimSpace(line) != "yes" { // no answer is none
+		if line, _ := bufio.NewReader(s.Stdin).ReadString('\n'); strings.TrimSpace(line) != "yes" { // a read error counts as no
 			return clierr.Failed("", "nothing was deleted")
 		}
 	}
 	var failures []error
-	for _, name := range names { // one after the other: a refused one holds up no other
-		answer, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}, Now: c.Bool("now")})
+	for _, name := range names { // one at a time, so that a failure does not block the others
+		resp, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}, Now: c.Bool("now")})
 		if client.IsUnimplemented(err) {
-			err = clierr.Failed("skein delete pvc "+name+", and then: skein delete pv, with the name that \"skein volume ls\" shows", "the leader has an older build, which cannot do this in one step")
+			err = clierr.Failed("skein delete pvc "+name+`, then: skein delete pv NAME, with the name from "skein volume ls"`, "the leader runs an older version that cannot do this in one step")
 		}
 		if err != nil {
 			failures = append(failures, err)
 			continue
 		}
-		s.Warn(answer.GetWarnings())
-		for _, one := range answer.GetRemoved() {
-			PrintRemoved(s, one)
+		s.Warn(resp.GetWarnings())
+		for _, removed := range resp.GetRemoved() {
+			PrintRemoved(s, removed)
 		}
 	}
 	return clierr.Join(failures)
 }
 
-// removeRemains removes what a node has kept of a claim's data since it was lost, and nothing else.
+// removeRemains deletes only the data that a failover left on a node.
 func removeRemains(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, node string) error {
-	claim, err := oneClaim(c)
+	claim, err := claimArg(c)
 	if err != nil {
 		return err
 	}
 	if c.Bool("now") {
-		return clierr.Usage("", "--remains and --now exclude each other: what a node has kept is removed at once")
+		return clierr.Usage("", "--remains cannot be used with --now; data left by a failover is always deleted immediately")
 	}
 	_, err = cluster.RemoveRemains(c.Context, &skeinv1.RemoveRemainsRequest{Namespace: cluster.Namespace, Claim: claim, Node: node})
 	if client.IsUnimplemented(err) {
-		err = clierr.Failed("upgrade it, or leave them: they go after seven days", "the leader has an older build, which cannot remove remains")
+		err = clierr.Failed("upgrade it, or wait: the data is deleted after seven days", "the leader runs an older version that does not support --remains")
 	}
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "removed what node %s had kept of persistentvolumeclaim/%s; its data stays\n", textutil.Sanitize(node), textutil.Sanitize(claim))
+	fmt.Fprintf(s.Stdout, "removed the data left on node %s by a failover of persistentvolumeclaim/%s; the current data is unchanged\n", textutil.Sanitize(node), textutil.Sanitize(claim))
 	return nil
 }
 
-// PrintRemoved says what has become of the data of a claim that was deleted.
-func PrintRemoved(s *cmdutil.Session, one *skeinv1.RemovedVolume) {
+// PrintRemoved prints what happens to the data of a deleted claim.
+func PrintRemoved(s *cmdutil.Session, removed *skeinv1.RemovedVolume) {
 	text := "its data is being removed"
 	switch {
-	case one.GetVolume() == "":
+	case removed.GetVolume() == "":
 		text = "it had no data yet"
-	case one.GetAtRisk():
-		text = s.Qualify("until its data is removed, \"skein volume undelete " + textutil.Sanitize(one.GetClaim()) + "\" brings it back")
-	case one.GetKeptUntil() > 0:
-		text = s.Qualify("its data is kept until " + dateOf(one.GetKeptUntil()) + ", for \"skein volume undelete " + textutil.Sanitize(one.GetClaim()) + "\"")
+	case removed.GetAtRisk():
+		text = s.Qualify("until its data is removed, \"skein volume undelete " + textutil.Sanitize(removed.GetClaim()) + `" recovers it`)
+	case removed.GetKeptUntil() > 0:
+		text = s.Qualify("its data is kept until " + formatDate(removed.GetKeptUntil()) + `; recover it with "skein volume undelete ` + textutil.Sanitize(removed.GetClaim()) + "\"")
 	}
-	fmt.Fprintf(s.Stdout, "volume %s deleted: %s\n", textutil.Sanitize(one.GetClaim()), text)
+	fmt.Fprintf(s.Stdout, "volume %s deleted: %s\n", textutil.Sanitize(removed.GetClaim()), text)
 }

@@ -24,17 +24,17 @@ import (
 )
 
 func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
-	const most = 2 // a full archive, and its changes
+	const maxFiles = 2 // a full archive and an incremental one
 	from, files := c.String("from"), c.Args().Tail()
 	switch {
 	case !c.Args().Present():
 		return clierr.MissingArg(c, "a claim")
 	case from == "" && len(files) == 0:
-		return clierr.Usage("\"skein volume backups "+c.Args().First()+"\" lists those in its bucket", "restore needs a FILE, or --from ID")
+		return clierr.Usage("\"skein volume backups "+c.Args().First()+`" lists the backups in its bucket`, "restore requires a FILE or --from ID")
 	case from != "" && len(files) > 0:
-		return clierr.Usage("", "--from ID and a file exclude each other")
-	case len(files) > most:
-		return clierr.UnexpectedArg(c, files[most])
+		return clierr.Usage("", "--from cannot be used with a file")
+	case len(files) > maxFiles:
+		return clierr.UnexpectedArg(c, files[maxFiles])
 	}
 	keys, err := encryption.ReadKeys(c)
 	if err != nil {
@@ -66,7 +66,7 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	ns := cluster.Namespace
-	restored, err := newRestoring(c.Context, s, cluster, c.Args().First())
+	op, err := newRestoreOp(c.Context, s, cluster, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -74,15 +74,15 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 	if len(archives) > 0 {
 		file, err := grouparchive.NewReader(archives[0])
 		if err != nil {
-			return clierr.Failed("", "read the backup: %v", err)
+			return clierr.Failed("", "read backup: %v", err)
 		}
-		if err := restored.allow(c, &file.Index); err != nil {
+		if err := op.confirm(c, &file.Index); err != nil {
 			return err
 		}
 		archives[0], groupFile = file.File(), len(file.Others) > 0
 	}
 	start := &skeinv1.RestoreVolumeStart{
-		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)), //nolint:gosec // two at most
+		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)), //nolint:gosec // at most two
 		WaitMs: wait.Timeout.Milliseconds(), Group: !c.Bool("only"), NodeIsOff: new(c.Bool("node-is-off")),
 	}
 	if wait.Disabled {
@@ -91,17 +91,18 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 	if from != "" {
 		start.Identity, start.Passphrase = keys.Identity, keys.Passphrase
 	}
-	out, err := restored.run(c.Context, start, archives)
+	out, err := op.run(c.Context, start, archives)
 	if err != nil && c.Context.Err() != nil {
-		return restored.brokenOff(c.Context)
+		return op.interruptedError(c.Context)
 	}
 	if err != nil {
 		switch f := clierr.From(err); {
 		case f.Code == clierr.ExitUnsafe:
-			f.Hint = "if the machine is off and stays off: " + confirmedRestore(c)
+			f.Hint = "if the node is powered off and will stay off: " + confirmedRestore(c)
 			return f
-		case f.Code == clierr.ExitFailed && f.Hint == "" && groupFile && otherBuild(c.Context, cluster, s.Version):
-			f.Hint = "older builds cannot read the backup of several claims: upgrade the cluster, or extract each claim as docs/reference/storage.md describes"
+		case f.Code == clierr.ExitFailed && f.Hint == "" && groupFile && versionDiffers(c.Context, cluster, s.Version):
+			f.Hint = "older versions cannot read a backup of several claims: upgrade the cluster, or extract " +
+				"each claim as described in docs/reference/storage.md"
 			return f
 		}
 		return err
@@ -129,13 +130,13 @@ func confirmedRestore(c *cli.Context) string {
 	return strings.Join(append(words, "--replace --node-is-off"), " ")
 }
 
-// otherBuild reports whether the cluster runs a different version than this program.
-func otherBuild(ctx context.Context, cluster *client.Cluster, version string) bool {
-	answer, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	return err == nil && answer.GetVersion() != version
+// versionDiffers reports whether the cluster runs a different version than the CLI.
+func versionDiffers(ctx context.Context, cluster *client.Cluster, version string) bool {
+	resp, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	return err == nil && resp.GetVersion() != version
 }
 
-func (r *restoring) run(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
+func (r *restoreOp) run(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
 	stream, err := r.cluster.RestoreVolume(ctx)
 	if err != nil {
 		return nil, err
@@ -154,20 +155,20 @@ func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.Res
 			s.WarnAll([]string{other.GetClaim() + ": " + notice})
 		}
 	}
-	named := &skeinv1.RestoredClaim{Claim: claim, Filled: out.GetFilled(), Replaced: out.GetReplaced(), Made: out.GetMade()}
+	primary := &skeinv1.RestoredClaim{Claim: claim, Filled: out.GetFilled(), Replaced: out.GetReplaced(), Made: out.GetMade()}
 	var names []string
-	for _, one := range append([]*skeinv1.RestoredClaim{named}, out.GetOthers()...) {
-		names = append(names, one.GetClaim())
-		did, filled := "has", one.GetFilled()
-		if one.GetMade() {
-			did = "was made, and has"
+	for _, restoredClaim := range append([]*skeinv1.RestoredClaim{primary}, out.GetOthers()...) {
+		names = append(names, restoredClaim.GetClaim())
+		action, filled := "restored", restoredClaim.GetFilled()
+		if restoredClaim.GetMade() {
+			action = "created and restored"
 		}
-		fmt.Fprintf(s.Stdout, "persistentvolumeclaim/%s %s the data of %s on %s: %d files, %s\n",
-			textutil.Sanitize(one.GetClaim()), did, time.UnixMilli(filled.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Sanitize(out.GetNode()), filled.GetFiles(), bytesize.BinaryWithUnit(filled.GetBytes()))
-		if of := filled.GetClaim(); of != "" && of != namespace+"/"+one.GetClaim() {
-			fmt.Fprintf(s.Stdout, "the backup is of another claim, %s\n", textutil.Sanitize(of))
+		fmt.Fprintf(s.Stdout, "persistentvolumeclaim/%s %s with data from %s on %s: %d files, %s\n",
+			textutil.Sanitize(restoredClaim.GetClaim()), action, time.UnixMilli(filled.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Sanitize(out.GetNode()), filled.GetFiles(), bytesize.BinaryWithUnit(filled.GetBytes()))
+		if source := filled.GetClaim(); source != "" && source != namespace+"/"+restoredClaim.GetClaim() {
+			fmt.Fprintf(s.Stdout, "the backup is of another claim, %s\n", textutil.Sanitize(source))
 		}
-		if one.GetReplaced() == "" {
+		if restoredClaim.GetReplaced() == "" {
 			continue
 		}
 		period := "for seven days"
@@ -175,9 +176,9 @@ func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.Res
 			period = "for now"
 		}
 		var old deletedVolume
-		old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = one.GetReplaced(), one.GetClaim(), namespace
-		fmt.Fprintf(s.Stdout, "what it had before is kept %s as volume %s\n", period, textutil.Sanitize(one.GetReplaced()))
-		fmt.Fprintf(s.Stdout, "the way back, once no Pod uses it: %s\n", insteadOf(&old))
+		old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = restoredClaim.GetReplaced(), restoredClaim.GetClaim(), namespace
+		fmt.Fprintf(s.Stdout, "the previous data is kept %s as volume %s\n", period, textutil.Sanitize(restoredClaim.GetReplaced()))
+		fmt.Fprintf(s.Stdout, "to undo the restore, once no Pod uses the claim: %s\n", switchCommand(&old))
 	}
 	if len(names) > 1 {
 		fmt.Fprintf(s.Stdout, "%s were restored together, as one consistency group\n", textutil.Sanitize(strings.Join(names, ", ")))

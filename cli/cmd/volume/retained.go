@@ -14,55 +14,55 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// DeletedRetention is how long the data of a deleted claim is kept, unless its volume is to be retained.
+// DeletedRetention is how long the data of a deleted claim is kept, unless its volume is retained.
 const DeletedRetention = 7 * 24 * time.Hour
 
-// retainedYear is in which the data of a volume may go that is to be retained.
+// retainedYear is the expiry year that marks a volume as retained indefinitely.
 const retainedYear = 9999
 
-// listKept says which data there is to choose from. Several may have been kept within a minute, as by
-// one restore after the other.
+// listKept prints the volumes that can be undeleted. It shows seconds, because consecutive restores
+// can leave several volumes within a minute.
 func listKept(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim string, kept []deletedVolume) {
 	known := map[string]*skeinv1.VolumeInfo{}
-	answer, err := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: []string{claim}})
+	resp, err := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: []string{claim}})
 	if err != nil {
-		answer = nil // what follows says what is known without it
+		resp = nil // print the list without details
 	}
-	for _, v := range answer.GetVolumes() {
+	for _, v := range resp.GetVolumes() {
 		known[v.GetVolume()] = v
 	}
-	fmt.Fprintf(s.Stderr, "kept of claims %q:\n", claim)
+	fmt.Fprintf(s.Stderr, "data kept from earlier claims named %q:\n", claim)
 	for i := range kept {
 		name, until := kept[i].Metadata.Name, kept[i].keptUntil()
-		fmt.Fprintf(s.Stderr, "  --volume %s  %s\n", textutil.Sanitize(name), endOf(known[name], until)+lifeOf(known[name], until))
+		fmt.Fprintf(s.Stderr, "  --volume %s  %s\n", textutil.Sanitize(name), releaseText(known[name], until)+historyText(known[name], until))
 	}
-	for _, v := range answer.GetVolumes() {
+	for _, v := range resp.GetVolumes() {
 		for _, old := range v.GetRemains() {
 			fmt.Fprintf(s.Stderr, "  left by a failover: %s\n", remainsText(v, old))
 		}
 	}
 }
 
-// endOf says how a claim has lost its volume, and when. What is known of the volume may be nil.
-func endOf(v *skeinv1.VolumeInfo, until time.Time) string {
+// releaseText describes how and when a claim lost its volume. v may be nil.
+func releaseText(v *skeinv1.VolumeInfo, until time.Time) string {
 	text := "deleted"
 	if v.GetReplaced() {
 		text = "replaced by a restore"
 	}
-	if until.Year() >= retainedYear { // the end of what is kept for ever tells nothing
+	if until.Year() >= retainedYear { // the deletion time cannot be derived from an indefinite expiry
 		return text + ", and retained"
 	}
-	return text + " " + momentOf(until.Add(-DeletedRetention).Unix())
+	return text + " " + formatTime(until.Add(-DeletedRetention).Unix())
 }
 
-// lifeOf says since when a kept volume had data, when a Pod last wrote to it, as far as that is known, and
-// how much there is.
-func lifeOf(v *skeinv1.VolumeInfo, until time.Time) (text string) {
+// historyText describes when a kept volume was created, when a Pod last used it, and its size, as
+// far as these are known.
+func historyText(v *skeinv1.VolumeInfo, until time.Time) (text string) {
 	if v.GetMade() > 0 {
-		text += ", made " + momentOf(v.GetMade())
+		text += ", created " + formatTime(v.GetMade())
 	}
 	if at := v.GetUnusedSince(); at > 0 && at < until.Add(-DeletedRetention).Unix() {
-		text += ", last used " + momentOf(at)
+		text += ", last used " + formatTime(at)
 	}
 	if v.GetMeasured() {
 		text += ", " + bytesize.BinaryWithUnit(v.GetUsedBytes())
@@ -70,32 +70,32 @@ func lifeOf(v *skeinv1.VolumeInfo, until time.Time) (text string) {
 	return text
 }
 
-// remainsText tells what an earlier owner of a volume has left, and how it is saved.
+// remainsText describes the data that a failover left on a node, and how to save it.
 func remainsText(v *skeinv1.VolumeInfo, old *skeinv1.VolumeRemains) string {
-	text := fmt.Sprintf("%s, since %s: what was there when it was lost, before the work went on elsewhere", textutil.Sanitize(old.GetNode()), momentOf(old.GetSince()))
+	text := fmt.Sprintf("%s, since %s: the data on the node when it was lost, before the failover", textutil.Sanitize(old.GetNode()), formatTime(old.GetSince()))
 	if old.GetWritten() > 0 {
-		text += ", last written to at " + momentOf(old.GetWritten())
+		text += ", last written at " + formatTime(old.GetWritten())
 	}
 	return fmt.Sprintf("%s; \"skein volume backup %s FILE --remains %s\" saves it", text, textutil.Sanitize(v.GetClaim()), textutil.Sanitize(old.GetNode()))
 }
 
-// momentOf tells moments apart that may be close to each other.
-func momentOf(seconds int64) string {
+// formatTime formats a Unix time with seconds, to distinguish times that are close together.
+func formatTime(seconds int64) string {
 	return time.Unix(seconds, 0).UTC().Format("2006-01-02 15:04:05 MST")
 }
 
-// shortID is enough of a volume's name to tell it from others.
+// shortID returns a prefix of a volume name that is long enough to identify it.
 func shortID(volume string) string {
-	const letters = len("pvc-") + 8
-	return volume[:min(len(volume), letters)]
+	const length = len("pvc-") + 8
+	return volume[:min(len(volume), length)]
 }
 
-// fullID finds the volume that a person means by the first letters of its name. Where that may be none or
-// several it is what they gave.
-func fullID(kept []deletedVolume, given string) string {
-	fits := slices.DeleteFunc(slices.Clone(kept), func(v deletedVolume) bool { return !strings.HasPrefix(v.Metadata.Name, given) })
-	if given == "" || len(fits) != 1 {
-		return given
+// fullID expands a prefix of a volume name. If no volume or more than one matches, it returns
+// prefix unchanged.
+func fullID(kept []deletedVolume, prefix string) string {
+	matches := slices.DeleteFunc(slices.Clone(kept), func(v deletedVolume) bool { return !strings.HasPrefix(v.Metadata.Name, prefix) })
+	if prefix == "" || len(matches) != 1 {
+		return prefix
 	}
-	return fits[0].Metadata.Name
+	return matches[0].Metadata.Name
 }

@@ -7,12 +7,12 @@ func TestTheFirstLettersOfAVolumeAreEnough(t *testing.T) {
 	for i, name := range []string{"pvc-0123abcd-4567", "pvc-0123ffff-4567", "pvc-9"} {
 		kept[i].Metadata.Name = name
 	}
-	for given, want := range map[string]string{
+	for prefix, want := range map[string]string{
 		"pvc-0123abcd": "pvc-0123abcd-4567", "pvc-9": "pvc-9",
-		"pvc-0123": "pvc-0123", "pvc-8": "pvc-8", "": "", // several, none, not given
+		"pvc-0123": "pvc-0123", "pvc-8": "pvc-8", "": "", // ambiguous, unknown, empty
 	} {
-		if got := fullID(kept, given); got != want {
-			t.Errorf("%q is taken for %q, want %q", given, got, want)
+		if got := fullID(kept, prefix); got != want {
+			t.Errorf("fullID(%q) = %q, want %q", prefix, got, want)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A deletedVolume is what undelete reads of a PersistentVolume.
+// deletedVolume holds the PersistentVolume fields that undelete reads.
 type deletedVolume struct {
 	Metadata struct {
 		Name        string            `json:"name"`
@@ -39,7 +39,7 @@ type deletedVolume struct {
 	} `json:"spec"`
 }
 
-// keptUntil is when the data of a deleted claim may go; the zero time of one that is there.
+// keptUntil returns when the data of a deleted claim expires, or the zero time if the claim exists.
 func (v *deletedVolume) keptUntil() time.Time {
 	until, err := time.Parse(time.RFC3339, v.Metadata.Annotations["skein.dev/kept-until"])
 	if err != nil {
@@ -48,7 +48,7 @@ func (v *deletedVolume) keptUntil() time.Time {
 	return until
 }
 
-// claim is the manifest of the claim that a volume had.
+// claim returns the manifest of the volume's former claim.
 func (v *deletedVolume) claim() map[string]any {
 	spec := map[string]any{
 		"accessModes": v.Spec.AccessModes, "volumeName": v.Metadata.Name, "resources": map[string]any{"requests": v.Spec.Capacity},
@@ -57,14 +57,14 @@ func (v *deletedVolume) claim() map[string]any {
 		spec["storageClassName"] = v.Spec.StorageClassName
 	}
 	meta := map[string]any{}
-	_ = json.Unmarshal([]byte(v.Metadata.Annotations["skein.dev/claim"]), &meta) // none: it had nothing beside its spec
+	_ = json.Unmarshal([]byte(v.Metadata.Annotations["skein.dev/claim"]), &meta) // absent if the claim had no labels or annotations
 	meta["name"], meta["namespace"] = v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace
 	return map[string]any{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
 }
 
-// An endingClaim is what undelete reads of a PersistentVolumeClaim, which may be one that is deleted
-// as soon as no Pod uses it.
-type endingClaim struct {
+// existingClaim holds the PersistentVolumeClaim fields that undelete reads. The claim may be
+// terminating, waiting until no Pod uses it.
+type existingClaim struct {
 	Metadata struct {
 		Name        string            `json:"name"`
 		Namespace   string            `json:"namespace"`
@@ -75,20 +75,20 @@ type endingClaim struct {
 	Spec map[string]any `json:"spec"`
 }
 
-// ends tells whether the claim is being deleted, and has the volume that is asked for, if one is.
-func (e *endingClaim) ends(volume string) bool {
+// terminating reports whether the claim is being deleted and, if volume is set, is bound to it.
+func (e *existingClaim) terminating(volume string) bool {
 	return e.Metadata.Deletion != "" && (volume == "" || e.Spec["volumeName"] == volume)
 }
 
-// manifest names what the last one of the claim has named, so that the next one takes back no more
-// and no less than it would have.
-func (e *endingClaim) manifest() map[string]any {
+// manifest returns a manifest with the same labels and annotations as the last applied one, so that
+// the next apply removes exactly the keys it otherwise would have.
+func (e *existingClaim) manifest() map[string]any {
 	var applied struct{ Labels, Annotations []string }
-	_ = json.Unmarshal([]byte(e.Metadata.Annotations["skein.dev/applied"]), &applied) // none: it has named nothing
-	named := func(have map[string]string, keys []string) map[string]string {
+	_ = json.Unmarshal([]byte(e.Metadata.Annotations["skein.dev/applied"]), &applied) // absent if no keys were applied
+	pick := func(values map[string]string, keys []string) map[string]string {
 		out := map[string]string{}
 		for _, key := range keys {
-			if value, there := have[key]; there {
+			if value, ok := values[key]; ok {
 				out[key] = value
 			}
 		}
@@ -98,37 +98,38 @@ func (e *endingClaim) manifest() map[string]any {
 		"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": e.Spec,
 		"metadata": map[string]any{
 			"name": e.Metadata.Name, "namespace": e.Metadata.Namespace,
-			"labels": named(e.Metadata.Labels, applied.Labels), "annotations": named(e.Metadata.Annotations, applied.Annotations),
+			"labels": pick(e.Metadata.Labels, applied.Labels), "annotations": pick(e.Metadata.Annotations, applied.Annotations),
 		},
 	}
 }
 
-// keepClaim cancels the deletion of a claim: applied again, it stays.
-func keepClaim(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim *endingClaim) error {
+// keepClaim cancels the deletion of a claim by applying it again.
+func keepClaim(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim *existingClaim) error {
 	document, err := json.Marshal(claim.manifest())
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.Apply(ctx, &skeinv1.ApplyRequest{Manifest: document, Filename: "undelete " + claim.Metadata.Name, Namespace: cluster.Namespace})
+	resp, err := cluster.Apply(ctx, &skeinv1.ApplyRequest{Manifest: document, Filename: "undelete " + claim.Metadata.Name, Namespace: cluster.Namespace})
 	if err != nil {
 		return err
 	}
-	s.Warn(answer.GetWarnings())
-	fmt.Fprintf(s.Stdout, "persistentvolumeclaim/%s stays, with its data: its deletion is cancelled\n", textutil.Sanitize(claim.Metadata.Name))
+	s.Warn(resp.GetWarnings())
+	fmt.Fprintf(s.Stdout, "the deletion of persistentvolumeclaim/%s was canceled; its data is intact\n", textutil.Sanitize(claim.Metadata.Name))
 	return nil
 }
 
-// itemsOf reads the objects of a kind, those of the namespace if it has one.
-func itemsOf[T any](ctx context.Context, cluster *client.Cluster, kind string) ([]T, error) {
-	answer, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, Format: skeinv1.Format_FORMAT_JSON})
+// listItems returns the objects of a kind, limited to the current namespace if the kind is
+// namespaced.
+func listItems[T any](ctx context.Context, cluster *client.Cluster, kind string) ([]T, error) {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return nil, err
 	}
 	var list struct {
 		Items []T `json:"items"`
 	}
-	if err := json.Unmarshal(answer.GetDocument(), &list); err != nil {
-		return nil, fmt.Errorf("read the %s: %w", kind, err)
+	if err := json.Unmarshal(resp.GetDocument(), &list); err != nil {
+		return nil, fmt.Errorf("decode %s: %w", kind, err)
 	}
 	return list.Items, nil
 }
@@ -145,41 +146,41 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	name := c.Args().First()
-	claims, err := itemsOf[endingClaim](c.Context, cluster, "persistentvolumeclaims")
+	claims, err := listItems[existingClaim](c.Context, cluster, "persistentvolumeclaims")
 	if err != nil {
 		return err
 	}
-	at := slices.IndexFunc(claims, func(e endingClaim) bool { return e.Metadata.Name == name })
-	if at >= 0 && claims[at].ends(c.String("volume")) {
-		return keepClaim(c.Context, s, cluster, &claims[at])
+	index := slices.IndexFunc(claims, func(e existingClaim) bool { return e.Metadata.Name == name })
+	if index >= 0 && claims[index].terminating(c.String("volume")) {
+		return keepClaim(c.Context, s, cluster, &claims[index])
 	}
-	volumes, err := itemsOf[deletedVolume](c.Context, cluster, "persistentvolumes")
+	volumes, err := listItems[deletedVolume](c.Context, cluster, "persistentvolumes")
 	if err != nil {
 		return err
 	}
-	kept := keptOf(volumes, cluster.Namespace, name)
+	kept := keptVolumes(volumes, cluster.Namespace, name)
 	last := lastDeleted(volumes, cluster.Namespace, name, fullID(kept, c.String("volume")))
 	switch {
 	case last == nil && len(kept) > 0 && c.String("volume") != "":
 		listKept(c.Context, s, cluster, name, kept)
-		return clierr.Failed("give one of these", "volume %q has no data of a deleted persistentvolumeclaim %q of namespace %q", c.String("volume"), name, cluster.Namespace)
-	case last == nil && at >= 0:
-		return clierr.Failed("", "persistentvolumeclaim %q exists in namespace %q, and no data of an earlier one is kept", name, cluster.Namespace)
+		return clierr.Failed("choose one of the volumes above", "volume %q does not belong to a deleted persistentvolumeclaim %q in namespace %q", c.String("volume"), name, cluster.Namespace)
+	case last == nil && index >= 0:
+		return clierr.Failed("", "persistentvolumeclaim %q exists in namespace %q, and there is no deleted data to recover", name, cluster.Namespace)
 	case last == nil:
-		hint := "\"skein volume ls -A\" lists what is kept, as deleted"
+		hint := `"skein volume ls -A" lists the data that is kept from deleted claims`
 		for i := range volumes {
 			if other := volumes[i].Spec.ClaimRef; other.Name == name && lastDeleted(volumes, other.Namespace, name, "") != nil {
-				hint = fmt.Sprintf("for that of namespace %s: skein volume undelete %s -n %s", other.Namespace, textutil.ShellQuote(name), textutil.ShellQuote(other.Namespace))
+				hint = fmt.Sprintf("to recover the one in namespace %s: skein volume undelete %s -n %s", other.Namespace, textutil.ShellQuote(name), textutil.ShellQuote(other.Namespace))
 			}
 		}
-		return clierr.Failed(hint, "no data of a deleted persistentvolumeclaim %q is kept in namespace %q", name, cluster.Namespace)
-	case at >= 0:
+		return clierr.Failed(hint, "no data is kept for a deleted persistentvolumeclaim %q in namespace %q", name, cluster.Namespace)
+	case index >= 0:
 		listKept(c.Context, s, cluster, name, kept)
-		return clierr.Failed("once no Pod uses it, this keeps its data for seven days and brings the older data back: "+insteadOf(last),
-			"persistentvolumeclaim %q exists already in namespace %q; nothing was changed", name, cluster.Namespace)
+		return clierr.Failed("once no Pod uses the claim, this switches to the older data and keeps the current data for seven days: "+switchCommand(last),
+			"persistentvolumeclaim %q already exists in namespace %q; nothing was changed", name, cluster.Namespace)
 	case len(kept) > 1 && c.String("volume") == "":
 		listKept(c.Context, s, cluster, name, kept)
-		fmt.Fprintf(s.Stderr, "note: takes %s, which was deleted last; for the next one: %s\n", textutil.Sanitize(last.Metadata.Name), s.QualifyHint(insteadOf(&kept[1])))
+		fmt.Fprintf(s.Stderr, "note: using %s, the most recently deleted volume; to use the one before it: %s\n", textutil.Sanitize(last.Metadata.Name), s.QualifyHint(switchCommand(&kept[1])))
 	}
 	document, err := json.Marshal(last.claim())
 	if err != nil {
@@ -197,9 +198,10 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 	return err
 }
 
-// lastDeleted finds the volume whose claim of this name was deleted last.
+// lastDeleted returns the most recently deleted volume of a claim, or the named volume if volume is
+// set.
 func lastDeleted(volumes []deletedVolume, namespace, claim, volume string) *deletedVolume {
-	kept := keptOf(volumes, namespace, claim)
+	kept := keptVolumes(volumes, namespace, claim)
 	for i := range kept {
 		if volume == "" || kept[i].Metadata.Name == volume {
 			return &kept[i]
@@ -208,8 +210,9 @@ func lastDeleted(volumes []deletedVolume, namespace, claim, volume string) *dele
 	return nil
 }
 
-// keptOf returns the volumes that deleted claims of a name had, the last deleted first.
-func keptOf(volumes []deletedVolume, namespace, claim string) []deletedVolume {
+// keptVolumes returns the volumes of deleted claims with the given name, most recently deleted
+// first.
+func keptVolumes(volumes []deletedVolume, namespace, claim string) []deletedVolume {
 	kept := slices.DeleteFunc(slices.Clone(volumes), func(v deletedVolume) bool {
 		return v.keptUntil().IsZero() || v.Metadata.Deletion != "" || v.Spec.ClaimRef.Namespace != namespace || v.Spec.ClaimRef.Name != claim
 	})
@@ -219,8 +222,8 @@ func keptOf(volumes []deletedVolume, namespace, claim string) []deletedVolume {
 	return kept
 }
 
-// insteadOf is the command that gives a claim the data of an earlier one in place of its own.
-func insteadOf(v *deletedVolume) string {
+// switchCommand returns the command that replaces a claim's data with the earlier volume v.
+func switchCommand(v *deletedVolume) string {
 	claim := textutil.ShellQuote(textutil.Sanitize(v.Spec.ClaimRef.Name)) + " -n " + textutil.ShellQuote(textutil.Sanitize(v.Spec.ClaimRef.Namespace))
 	return "skein volume rm " + claim + " && skein volume undelete " + claim + " --volume " + textutil.ShellQuote(textutil.Sanitize(v.Metadata.Name))
 }

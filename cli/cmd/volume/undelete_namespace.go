@@ -17,7 +17,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// namespaceSettings is what a volume records about its namespace when that is deleted.
+// namespaceSettings holds the settings that a volume records when its namespace is deleted.
 type namespaceSettings struct {
 	Labels      map[string]string `json:"labels"`
 	Annotations map[string]string `json:"annotations"`
@@ -37,11 +37,11 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 		if len(settings.Annotations) == 0 {
 			return nil
 		}
-		// The namespace was created again in another way. Do not override that.
-		have := annotationsOf(ctx, cluster, ref)
-		maps.DeleteFunc(settings.Annotations, func(key, _ string) bool { return have[key] != "" })
+		// The namespace was recreated by other means. Do not override its settings.
+		current := readAnnotations(ctx, cluster, ref)
+		maps.DeleteFunc(settings.Annotations, func(key, _ string) bool { return current[key] != "" })
 		if len(settings.Annotations) > 0 {
-			s.WarnAll([]string{fmt.Sprintf("namespace %s lacks settings that it had before it was deleted; \"%s\" restores them", ref.GetName(), annotateNamespace(ref, settings.Annotations))})
+			s.WarnAll([]string{fmt.Sprintf(`namespace %s is missing settings that it had before it was deleted; "%s" restores them`, ref.GetName(), annotateNamespace(ref, settings.Annotations))})
 		}
 		return nil
 	}
@@ -51,7 +51,7 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 	}
 	fmt.Fprintf(s.Stdout, "%s created\n", textutil.Sanitize(resource.FormatRef(ref)))
 
-	// Patch the settings in: if they were applied, the next manifest without them would remove them.
+	// Use a patch. If the settings were applied, the next manifest without them would remove them.
 	var restored []string
 	for _, part := range []struct{ labels, annotations map[string]string }{{settings.Labels, settings.Annotations}, {nil, settings.Policies}} {
 		if len(part.labels)+len(part.annotations) == 0 {
@@ -75,7 +75,7 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 		restored = append(restored, slices.Sorted(maps.Keys(part.annotations))...)
 	}
 	if len(restored) > 0 {
-		fmt.Fprintf(s.Stderr, "note: namespace %s has its settings again: %s\n", textutil.Sanitize(ref.GetName()), textutil.Sanitize(strings.Join(restored, ", ")))
+		fmt.Fprintf(s.Stderr, "note: restored the settings of namespace %s: %s\n", textutil.Sanitize(ref.GetName()), textutil.Sanitize(strings.Join(restored, ", ")))
 	}
 	return nil
 }
@@ -88,15 +88,15 @@ func annotateNamespace(ref *skeinv1.ObjectRef, annotations map[string]string) st
 	return command
 }
 
-// annotationsOf returns the annotations of an object, or nil if it cannot be read.
-func annotationsOf(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) map[string]string {
+// readAnnotations returns the annotations of an object, or nil if it cannot be read.
+func readAnnotations(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) map[string]string {
 	var object struct {
 		Metadata struct {
 			Annotations map[string]string `json:"annotations"`
 		} `json:"metadata"`
 	}
-	answer, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON})
-	if err != nil || json.Unmarshal(answer.GetDocument(), &object) != nil {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON})
+	if err != nil || json.Unmarshal(resp.GetDocument(), &object) != nil {
 		return nil
 	}
 	return object.Metadata.Annotations
@@ -105,13 +105,15 @@ func annotationsOf(ctx context.Context, cluster *client.Cluster, ref *skeinv1.Ob
 // warnMissingBackupSecret warns if a claim is backed up to a bucket whose Secret does not exist.
 // Secrets are deleted with their namespace and cannot be undeleted.
 func warnMissingBackupSecret(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim string) {
-	own := annotationsOf(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: claim})
-	inherited := annotationsOf(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
+	own := readAnnotations(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: claim})
+	inherited := readAnnotations(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
 	setting := func(key string) string { return cmp.Or(own[key], inherited[key]) }
 	secret := cmp.Or(setting("skein.dev/backup-secret"), "volume-backup")
 	if setting("skein.dev/backup-to") == "" || !resource.IsMissing(ctx, cluster, &skeinv1.ObjectRef{Kind: "secret", Namespace: cluster.Namespace, Name: secret}) {
 		return
 	}
-	s.WarnAll([]string{fmt.Sprintf("backups of %s will fail: secret %s with the keys of the bucket is missing. Create it with \"skein create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…\", and any endpoint and encryption keys that it had",
+	s.WarnAll([]string{fmt.Sprintf("backups of %s will fail because Secret %s with the bucket credentials is missing; create "+
+		"it with \"skein create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… "+
+		"--from-literal=AWS_SECRET_ACCESS_KEY=…\", adding any endpoint and encryption keys that it had",
 		claim, secret, textutil.ShellQuote(secret), textutil.ShellQuote(cluster.Namespace))})
 }

@@ -24,7 +24,7 @@ func TestTheVolumeThatWasDeletedLastComesBack(t *testing.T) {
 			got = v.Metadata.Name
 		}
 		if got != want {
-			t.Errorf("--volume %q finds %q, want %q", volume, got, want)
+			t.Errorf("--volume %q: got %q, want %q", volume, got, want)
 		}
 	}
 	body, err := json.Marshal(lastDeleted(volumes, "a", "data", "").claim())
@@ -33,26 +33,26 @@ func TestTheVolumeThatWasDeletedLastComesBack(t *testing.T) {
 	}
 	for _, want := range []string{`"volumeName":"v2"`, `"storage":"1Gi"`, `"storageClassName":"fast"`, `"namespace":"a"`} {
 		if !strings.Contains(string(body), want) {
-			t.Errorf("%s is not in %s", want, body)
+			t.Errorf("%s is missing from %s", want, body)
 		}
 	}
 }
 
-// A database whose claim came back without its schedule would not be backed up any more.
+// If a claim were recovered without its backup schedule, its backups would silently stop.
 func TestAClaimComesBackWithItsSettings(t *testing.T) {
 	for name, tt := range map[string]struct{ volume, want string }{
-		"it had some": {
+		"with settings": {
 			`{"metadata":{"name":"pvc-1","annotations":{"skein.dev/claim":"{\"labels\":{\"app\":\"db\"},\"annotations\":{\"skein.dev/copies\":\"2\"}}"}},"spec":{"accessModes":["ReadWriteOncePod"],"claimRef":{"namespace":"shop","name":"data"}}}`,
 			`{"annotations":{"skein.dev/copies":"2"},"labels":{"app":"db"},"name":"data","namespace":"shop"}`,
 		},
-		"it had none": {`{"metadata":{"name":"pvc-1"},"spec":{"claimRef":{"namespace":"shop","name":"data"}}}`, `{"name":"data","namespace":"shop"}`},
+		"without settings": {`{"metadata":{"name":"pvc-1"},"spec":{"claimRef":{"namespace":"shop","name":"data"}}}`, `{"name":"data","namespace":"shop"}`},
 	} {
 		var v deletedVolume
 		if err := json.Unmarshal([]byte(tt.volume), &v); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := json.Marshal(v.claim()["metadata"]); err != nil || string(got) != tt.want {
-			t.Errorf("%s: %s, %v, want %s", name, got, err, tt.want)
+			t.Errorf("%s: got %s, %v, want %s", name, got, err, tt.want)
 		}
 	}
 }
