@@ -29,20 +29,22 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "wait",
 		Category:  cmdutil.GroupChange,
-		Usage:     "wait for a condition of objects, or until they are gone",
+		Usage:     "wait for objects to meet a condition or be deleted",
 		ArgsUsage: "--for CONDITION KIND NAME… | KIND/NAME… | KIND -l SELECTOR | KIND --all",
 		UsageText: `skein wait --for condition=Ready pod/web-1
 skein wait --for condition=Ready pods -l app=web --timeout 60s
-skein wait --for condition=Available deploy/web      "skein rollout status -w" waits for the newest revision
+skein wait --for condition=Available deploy/web
 skein wait --for jsonpath='{.status.phase}'=Running pod/web-1
-skein wait --for create pod/web-1                    until it is there, in whatever condition
+skein wait --for create pod/web-1  until it exists, in any state
 skein wait --for delete pod/web-1`,
-		Description: "A TYPE is one of status.conditions, as \"skein get -o yaml\" shows them.",
+		Description: "TYPE is the type of an entry in status.conditions, as shown by \"skein get -o yaml\". To " +
+			"wait for the newest revision of a Deployment, use \"skein rollout status -w\".",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "for", Usage: "what to wait for: `CONDITION` condition=TYPE, condition=TYPE=False, jsonpath={PATH}=VALUE, create or delete (required)"},
-			&cli.StringFlag{Name: "timeout", Value: "30s", Usage: "give up after `DURATION`; 0, or less: never"},
+			&cli.StringFlag{Name: "for", Usage: "`CONDITION` to wait for: condition=TYPE, condition=TYPE=False, jsonpath={PATH}=VALUE, " +
+				"create or delete (required)"},
+			&cli.StringFlag{Name: "timeout", Value: "30s", Usage: "stop waiting after `DURATION`; 0 or less waits forever"},
 			cmdutil.SelectorFlag(),
-			&cli.StringFlag{Name: "field-selector", Usage: "those whose fields match `SELECTOR`: spec.nodeName=n1"},
+			&cli.StringFlag{Name: "field-selector", Usage: "filter by field `SELECTOR`, such as spec.nodeName=n1"},
 		}, cmdutil.AllFlags()...),
 		Action: s.Action(waitFor),
 	}
@@ -56,7 +58,7 @@ func waitFor(s *cmdutil.Session, c *cli.Context) error {
 	if !c.Args().Present() {
 		return clierr.MissingArg(c, "a kind and a name")
 	}
-	if strings.HasPrefix(c.String("timeout"), "-") { // with kubectl that is a week
+	if strings.HasPrefix(c.String("timeout"), "-") { // kubectl treats this as a week
 		if err := c.Set("timeout", "0"); err != nil {
 			return err
 		}
@@ -73,26 +75,26 @@ func waitFor(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	several := c.Bool("all") || c.String("selector") != "" || c.String("field-selector") != ""
+	selected := c.Bool("all") || c.String("selector") != "" || c.String("field-selector") != ""
 	switch named := refs[0].GetName() != ""; {
 	case want.kind == created && !named:
-		return clierr.Usage("name it: skein wait --for create KIND/NAME", "a selector finds nothing that is still to come")
-	case named == several:
-		return clierr.MissingArg(c, "either names, or a selector or --all")
-	case several:
+		return clierr.Usage("specify a name: skein wait --for create KIND/NAME", "--for create requires a name; a selector only matches existing objects")
+	case named == selected:
+		return clierr.MissingArg(c, "exactly one of names, a selector or --all")
+	case selected:
 		if refs, err = resource.Find(cluster, c, refs); err != nil {
 			return err
 		}
 		if len(refs) == 0 && want.kind != "" {
-			return clierr.Failed("see what there is with \"skein get "+c.Args().First()+"\"", "nothing matches, so there is nothing to wait for")
+			return clierr.Failed(`list them with "skein get `+c.Args().First()+"\"", "no matching objects found")
 		}
 	}
 	if want.kind == "" {
-		var leaving []*skeinv1.Applied
+		var deleted []*skeinv1.Applied
 		for _, ref := range refs {
-			leaving = append(leaving, &skeinv1.Applied{Object: ref, Awaitable: true})
+			deleted = append(deleted, &skeinv1.Applied{Object: ref, Awaitable: true})
 		}
-		return waiter.All(c.Context, leaving, true)
+		return waiter.All(c.Context, deleted, true)
 	}
 	errs := waiter.Each(len(refs), func(i int, deadline time.Time) error {
 		ctx, cancel := context.WithTimeoutCause(c.Context, deadline.Sub(s.Now()), wait.ErrTimeout)
@@ -107,10 +109,10 @@ func waitFor(s *cmdutil.Session, c *cli.Context) error {
 	return clierr.Join(errs)
 }
 
-// A condition is an entry of status.conditions, by its type, or a path and the value that
-// it is to lead to. Without either an object is to be gone.
+// condition is what to wait for: an entry of status.conditions with a given type and status, or a
+// JSONPath with an expected value. The zero value waits for deletion.
 type condition struct {
-	kind, status string // with a path: as it was typed, and the value; "" for any
+	kind, status string // with path: its text, and the expected value ("" for any)
 	path         *jsonpath.JSONPath
 }
 
@@ -131,53 +133,54 @@ func parseCondition(c *cli.Context) (condition, error) {
 		parsed, err := output.ParsePath("--for jsonpath", path)
 		return condition{kind: path, status: value, path: parsed}, err
 	}
-	what, rest, _ := strings.Cut(text, "=")
-	kind, status, given := strings.Cut(rest, "=")
-	if !given {
+	prefix, rest, _ := strings.Cut(text, "=")
+	kind, status, hasStatus := strings.Cut(rest, "=")
+	if !hasStatus {
 		status = "True"
 	}
-	if what != "condition" || kind == "" || status == "" {
-		return condition{}, clierr.Usage("--for condition=Ready, --for condition=Available, --for delete", "--for %q is nothing that can be waited for: want condition=TYPE, jsonpath={PATH}=VALUE, create or delete", text)
+	if prefix != "condition" || kind == "" || status == "" {
+		return condition{}, clierr.Usage("--for condition=Ready, --for condition=Available, --for delete", "invalid --for %q: expected condition=TYPE, jsonpath={PATH}=VALUE, create or delete", text)
 	}
 	return condition{kind: kind, status: status}, nil
 }
 
-// created is the condition of an object that is there.
+// created is the condition that an object exists.
 const created = "create"
 
-// appears returns nil once the object is there.
-func appears(ctx context.Context, t *client.Cluster, ref *skeinv1.ObjectRef, timeout time.Duration) error {
+// awaitCreation returns nil once the object exists.
+func awaitCreation(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef, timeout time.Duration) error {
 	for {
-		err := resource.Lookup(ctx, t, ref)
+		err := resource.Lookup(ctx, cluster, ref)
 		if err == nil || connect.CodeOf(err) != connect.CodeNotFound && !client.IsTransient(err) && ctx.Err() == nil {
 			return err
 		}
 		if !client.Sleep(ctx, createPoll) {
 			if errors.Is(context.Cause(ctx), wait.ErrTimeout) {
-				return &clierr.Failure{Message: fmt.Sprintf("%s is not there after %s", resource.FormatRef(ref), timeout), Code: clierr.ExitNotConverged}
+				return &clierr.Failure{Message: fmt.Sprintf("%s does not exist after %s", resource.FormatRef(ref), timeout), Code: clierr.ExitNotConverged}
 			}
 			return ctx.Err()
 		}
 	}
 }
 
-// createPoll is how often "wait --for create" looks.
+// createPoll is the polling interval of "wait --for create".
 const createPoll = 500 * time.Millisecond
 
-// A finalError says that an object has come to an end at which it cannot get into a condition.
-type finalError struct{ why string }
+// finalError indicates that an object has reached a terminal state and can never meet the
+// condition.
+type finalError struct{ reason string }
 
-func (e *finalError) Error() string { return e.why }
+func (e *finalError) Error() string { return e.reason }
 
-// await returns nil once the object is in the condition, and all that was asked of it has
-// been seen to.
+// await returns nil once the object meets the condition and its current generation has been
+// observed.
 func (w condition) await(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef, timeout time.Duration) error {
 	if w.kind == created && w.path == nil {
-		return appears(ctx, cluster, ref, timeout)
+		return awaitCreation(ctx, cluster, ref, timeout)
 	}
-	object, _, err := resource.Read(ctx, cluster, ref) // a watch of what is not there would say nothing
-	if lacks := w.lacking(object); lacks != "" && err == nil {
-		fmt.Fprintln(s.Stderr, textutil.Sanitize(resource.FormatRef(ref)+" "+lacks+"; waiting for it to appear"))
+	object, _, err := resource.Read(ctx, cluster, ref) // a watch would not report a missing object
+	if missing := w.missingCondition(object); missing != "" && err == nil {
+		fmt.Fprintln(s.Stderr, textutil.Sanitize(resource.FormatRef(ref)+" "+missing+"; waiting for that condition to appear"))
 	}
 	if err == nil || client.IsTransient(err) {
 		err = w.watch(ctx, s, cluster, ref)
@@ -187,11 +190,11 @@ func (w condition) await(ctx context.Context, s *cmdutil.Session, cluster *clien
 	case errors.Is(err, wait.ErrConditionMet):
 		return nil
 	case errors.As(err, &final):
-		return clierr.Failed("see why with \"skein explain "+resource.FormatRef(ref)+"\"", "%s will not be %s=%s: %s", resource.FormatRef(ref), w.kind, w.status, final.why)
-	case errors.Is(context.Cause(ctx), wait.ErrTimeout), connect.CodeOf(err) == connect.CodeDeadlineExceeded: // whoever sees it first
+		return clierr.Failed("see why with \"skein explain "+resource.FormatRef(ref)+"\"", "%s will never be %s=%s: %s", resource.FormatRef(ref), w.kind, w.status, final.reason)
+	case errors.Is(context.Cause(ctx), wait.ErrTimeout), connect.CodeOf(err) == connect.CodeDeadlineExceeded: // the client or the server may time out first
 		text := fmt.Sprintf("%s is not %s=%s after %s", resource.FormatRef(ref), w.kind, w.status, timeout)
-		if last, _, err := resource.Read(context.WithoutCancel(ctx), cluster, ref); err == nil && w.lacking(last) != "" {
-			text += ": it " + w.lacking(last)
+		if last, _, err := resource.Read(context.WithoutCancel(ctx), cluster, ref); err == nil && w.missingCondition(last) != "" {
+			text += ": it " + w.missingCondition(last)
 		}
 		return &clierr.Failure{
 			Message: text,
@@ -201,9 +204,9 @@ func (w condition) await(ctx context.Context, s *cmdutil.Session, cluster *clien
 	return err
 }
 
-// lacking says that an object has conditions, but none of the type that is waited for, ""
-// if that is not so.
-func (w condition) lacking(object map[string]any) string {
+// missingCondition returns a message if the object has conditions but none of the awaited type, and
+// "" otherwise.
+func (w condition) missingCondition(object map[string]any) string {
 	conditions, _ := output.Field(object, "status", "conditions").([]any)
 	var types []string
 	for _, c := range conditions {
@@ -216,10 +219,10 @@ func (w condition) lacking(object map[string]any) string {
 	if w.path != nil || len(types) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("has no condition %s, but %s", w.kind, strings.Join(types, ", "))
+	return fmt.Sprintf("has no condition %s (it has %s)", w.kind, strings.Join(types, ", "))
 }
 
-// watch returns ErrConditionMet once the object is in the condition.
+// watch returns ErrConditionMet once the object meets the condition.
 func (w condition) watch(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef) error {
 	return wait.Reconnect(ctx, s, func(ctx context.Context, alive func()) error {
 		stream, err := cluster.Watch(ctx, &skeinv1.GetRequest{
@@ -228,7 +231,7 @@ func (w condition) watch(ctx context.Context, s *cmdutil.Session, cluster *clien
 		if err != nil {
 			return err
 		}
-		defer func() { _ = stream.Close() }() // what matters was said by Receive
+		defer func() { _ = stream.Close() }() // Receive reports any error
 		for {
 			message, err := stream.Receive()
 			if err != nil {
@@ -238,7 +241,7 @@ func (w condition) watch(ctx context.Context, s *cmdutil.Session, cluster *clien
 			if w.met(message.GetDocument()) {
 				return wait.ErrConditionMet
 			}
-			if why := w.never(message.GetDocument()); why != "" {
+			if why := w.unreachableReason(message.GetDocument()); why != "" {
 				return &finalError{why}
 			}
 		}
@@ -259,27 +262,27 @@ func (w condition) met(document []byte) bool {
 		} `json:"status"`
 	}
 	if json.Unmarshal(document, &object) != nil {
-		return false // no object, but that all of them have been sent
+		return false // a sync marker, not an object
 	}
-	if seen := object.Status.ObservedGeneration; seen != nil && *seen < object.Metadata.Generation {
+	if observed := object.Status.ObservedGeneration; observed != nil && *observed < object.Metadata.Generation {
 		return false
 	}
 	if w.path != nil {
-		return w.leads(document)
+		return w.pathMatches(document)
 	}
-	for _, have := range object.Status.Conditions {
-		if strings.EqualFold(have.Type, w.kind) {
-			return strings.EqualFold(have.Status, w.status)
+	for _, cond := range object.Status.Conditions {
+		if strings.EqualFold(cond.Type, w.kind) {
+			return strings.EqualFold(cond.Status, w.status)
 		}
 	}
 	return false
 }
 
-// ends are the conditions after which an object gets into no other, of the kinds that come to an end.
-var ends = map[string][]string{"Job": {"Complete", "Failed"}}
+// terminalConditions lists, by kind, the conditions after which an object no longer changes.
+var terminalConditions = map[string][]string{"Job": {"Complete", "Failed"}}
 
-// never says why an object cannot get into the condition any more, "" if it can.
-func (w condition) never(document []byte) string {
+// unreachableReason returns why the object can no longer meet the condition, or "" if it still can.
+func (w condition) unreachableReason(document []byte) string {
 	var object struct {
 		Kind   string `json:"kind"`
 		Status struct {
@@ -297,24 +300,24 @@ func (w condition) never(document []byte) string {
 	if w.path != nil || json.Unmarshal(document, &object) != nil {
 		return ""
 	}
-	said := func(what string, why ...string) string {
+	describe := func(state string, why ...string) string {
 		why = slices.DeleteFunc(why, func(text string) bool { return text == "" })
-		return strings.Join(append([]string{"it " + what}, why...), ": ")
+		return strings.Join(append([]string{"it " + state}, why...), ": ")
 	}
 	status := &object.Status
 	if object.Kind == "Pod" && (status.Phase == "Succeeded" || status.Phase == "Failed") {
-		return said("has ended as "+status.Phase, status.Reason, status.Message)
+		return describe("finished with phase "+status.Phase, status.Reason, status.Message)
 	}
 	for _, c := range status.Conditions {
-		if c.Status == "True" && slices.Contains(ends[object.Kind], c.Type) {
-			return said("is "+c.Type, c.Reason, c.Message)
+		if c.Status == "True" && slices.Contains(terminalConditions[object.Kind], c.Type) {
+			return describe("is "+c.Type, c.Reason, c.Message)
 		}
 	}
 	return ""
 }
 
-// leads reports whether the path leads to the value, or to any where none was given.
-func (w condition) leads(document []byte) bool {
+// pathMatches reports whether the path yields the expected value, or any value if none is expected.
+func (w condition) pathMatches(document []byte) bool {
 	object, err := output.DecodeJSON(document)
 	if err != nil {
 		return false
