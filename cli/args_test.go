@@ -22,30 +22,30 @@ func TestParsePutsFlagsWhereTheyAreRead(t *testing.T) {
 		argv     string
 		trailing []string
 	}{
-		"flags behind arguments":          {line: "get pods -n x", argv: "skein --namespace=x get -- pods"},
+		"flags after arguments":           {line: "get pods -n x", argv: "skein --namespace=x get -- pods"},
 		"flags between arguments":         {line: "get pod -o json web-1", argv: "skein get --output=json -- pod web-1"},
-		"a value in the same word":        {line: "get pods -ojson --selector=app=web", argv: "skein get --output=json --selector=app=web -- pods"},
-		"a value behind = of a letter":    {line: "get pods -o=json", argv: "skein get --output=json -- pods"},
-		"letters in one word":             {line: "exec -it web", argv: "skein exec --stdin --tty -- web"},
-		"letters, the last with a value":  {line: "exec -itc app web", argv: "skein exec --stdin --tty --container=app -- web"},
-		"a value that looks like a flag":  {line: "logs web --tail -1", argv: "skein logs --tail=-1 -- web"},
-		"a switch with a value":           {line: "logs web --prefix=false", argv: "skein logs --prefix=false -- web"},
-		"a dry run as of kubectl":         {line: "apply -f a --dry-run=server", argv: "skein apply --filename=a --dry-run=true --"},
-		"a switch takes no word":          {line: "logs -f web", argv: "skein logs --follow -- web"},
-		"a flag given twice":              {line: "apply -f a -f b", argv: "skein apply --filename=a --filename=b --"},
-		"a dash alone is an argument":     {line: "image import -", argv: "skein image import -- -"},
-		"a dash alone as a value":         {line: "apply -f -", argv: "skein apply --filename=- --"},
-		"flags of all verbs in front":     {line: "--context lab get pods", argv: "skein --context=lab get -- pods"},
-		"between noun and verb":           {line: "node --context lab ls", argv: "skein --context=lab node ls --"},
-		"a short name of the verb's own":  {line: "run x -p 80 -e A=1", argv: "skein run --port=80 --env=A=1 -- x"},
-		"a program behind --":             {line: "exec web -- sh -c true", argv: "skein exec -- web", trailing: []string{"sh", "-c", "true"}},
-		"a program without --":            {line: "exec -i web sh -i", argv: "skein exec --stdin -- web", trailing: []string{"sh", "-i"}},
-		"flags up to the program":         {line: "exec web -c app sh -c true", argv: "skein exec --container=app -- web", trailing: []string{"sh", "-c", "true"}},
-		"a second -- is the program's":    {line: "exec web -- env -- x", argv: "skein exec -- web", trailing: []string{"env", "--", "x"}},
-		"run takes words from behind --":  {line: "run x --image y -- -v", argv: "skein run --image=y -- x", trailing: []string{"-v"}},
-		"a name that looks like a flag":   {line: "delete pod -- -x", argv: "skein delete -- pod -x"},
-		"another name of a verb":          {line: "token rm abc", argv: "skein token revoke -- abc"},
-		"a noun whose flags are its verb": {line: "set image deploy/web a=b --no-wait", argv: "skein set image --no-wait -- deploy/web a=b"},
+		"attached value":                  {line: "get pods -ojson --selector=app=web", argv: "skein get --output=json --selector=app=web -- pods"},
+		"short flag with =":               {line: "get pods -o=json", argv: "skein get --output=json -- pods"},
+		"combined short flags":            {line: "exec -it web", argv: "skein exec --stdin --tty -- web"},
+		"combined short flags with value": {line: "exec -itc app web", argv: "skein exec --stdin --tty --container=app -- web"},
+		"value that looks like a flag":    {line: "logs web --tail -1", argv: "skein logs --tail=-1 -- web"},
+		"boolean flag with value":         {line: "logs web --prefix=false", argv: "skein logs --prefix=false -- web"},
+		"kubectl dry-run value":           {line: "apply -f a --dry-run=server", argv: "skein apply --filename=a --dry-run=true --"},
+		"boolean flag before argument":    {line: "logs -f web", argv: "skein logs --follow -- web"},
+		"repeated flag":                   {line: "apply -f a -f b", argv: "skein apply --filename=a --filename=b --"},
+		"dash as argument":                {line: "image import -", argv: "skein image import -- -"},
+		"dash as value":                   {line: "apply -f -", argv: "skein apply --filename=- --"},
+		"global flag before command":      {line: "--context lab get pods", argv: "skein --context=lab get -- pods"},
+		"global flag before subcommand":   {line: "node --context lab ls", argv: "skein --context=lab node ls --"},
+		"short flag shadows global flag":  {line: "run x -p 80 -e A=1", argv: "skein run --port=80 --env=A=1 -- x"},
+		"program after --":                {line: "exec web -- sh -c true", argv: "skein exec -- web", trailing: []string{"sh", "-c", "true"}},
+		"program without --":              {line: "exec -i web sh -i", argv: "skein exec --stdin -- web", trailing: []string{"sh", "-i"}},
+		"flags before program":            {line: "exec web -c app sh -c true", argv: "skein exec --container=app -- web", trailing: []string{"sh", "-c", "true"}},
+		"second -- belongs to program":    {line: "exec web -- env -- x", argv: "skein exec -- web", trailing: []string{"env", "--", "x"}},
+		"run arguments after --":          {line: "run x --image y -- -v", argv: "skein run --image=y -- x", trailing: []string{"-v"}},
+		"name that looks like a flag":     {line: "delete pod -- -x", argv: "skein delete -- pod -x"},
+		"command alias":                   {line: "token rm abc", argv: "skein token revoke -- abc"},
+		"subcommand flag":                 {line: "set image deploy/web a=b --no-wait", argv: "skein set image --no-wait -- deploy/web a=b"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -70,10 +70,10 @@ func TestParseRefusesWhatItDoesNotKnow(t *testing.T) {
 		"get pods --wacth":   `"skein get" has no flag --wacth`,
 		"get pods -x":        `"skein get" has no flag -x`,
 		"exec -ix web":       `"skein exec" has no flag -ix`,
-		"lgos web":           `there is no verb "lgos"`,
-		"node remvoe n1":     `there is no verb "remvoe" in "skein node"`,
-		"get pods --output":  "--output needs a value",
-		"get pods -n":        "-n needs a value",
+		"lgos web":           `unknown command "lgos"`,
+		"node remvoe n1":     `unknown command "remvoe" for "skein node"`,
+		"get pods --output":  "--output requires a value",
+		"get pods -n":        "-n requires a value",
 		"--replicas 3 scale": `"skein" has no flag --replicas`,
 	} {
 		_, err := cmdline.Parse(testApp(), strings.Fields(line))
@@ -84,14 +84,14 @@ func TestParseRefusesWhatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-// Wherever its flags stand, a command line means the same; and urfave/cli, which
-// reads the result, finds every argument and value unchanged.
+// The position of flags does not affect the meaning of a command line, and urfave/cli receives
+// every argument and value unchanged.
 func TestParseIsBlindToWhereFlagsStand(t *testing.T) {
 	flags := [][]string{{"-n", "x"}, {"-o", "json"}, {"--selector=a=b"}, {"-w"}, {"--no-headers"}, {"--context", "-odd"}, {"-A"}}
 	testtier.Check(t, func(t *rapid.T) {
-		chosen := rapid.Permutation(flags).Draw(t, "flags")[:rapid.IntRange(0, len(flags)).Draw(t, "how many")]
+		chosen := rapid.Permutation(flags).Draw(t, "flags")[:rapid.IntRange(0, len(flags)).Draw(t, "flag count")]
 		words := rapid.SliceOfN(rapid.StringMatching(`[a-z][a-z0-9/.-]{0,8}`), 0, 4).Draw(t, "words")
-		behind := rapid.SliceOfN(rapid.StringMatching(`-{0,2}[a-z=]{0,5}`), 0, 3).Draw(t, "behind --")
+		trailing := rapid.SliceOfN(rapid.StringMatching(`-{0,2}[a-z=]{0,5}`), 0, 3).Draw(t, "after --")
 		line := []string{"get"}
 		rest := slices.Clone(words)
 		for _, flag := range chosen {
@@ -99,7 +99,7 @@ func TestParseIsBlindToWhereFlagsStand(t *testing.T) {
 			line = append(append(line, rest[:take]...), flag...)
 			rest = rest[take:]
 		}
-		line = append(append(append(line, rest...), "--"), behind...)
+		line = append(append(append(line, rest...), "--"), trailing...)
 
 		app := testApp()
 		var got []string
@@ -118,7 +118,7 @@ func TestParseIsBlindToWhereFlagsStand(t *testing.T) {
 		if err := app.Run(inv.Argv()); err != nil {
 			t.Fatalf("run %q: %v", inv.Argv(), err)
 		}
-		if want := append(slices.Clone(words), behind...); !slices.Equal(got, want) {
+		if want := append(slices.Clone(words), trailing...); !slices.Equal(got, want) {
 			t.Errorf("%q: arguments %q, want %q", line, got, want)
 		}
 		for name, value := range map[string]string{"namespace": "-n x", "output": "-o json", "selector": "--selector=a=b", "context": "--context -odd"} {

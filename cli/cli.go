@@ -1,17 +1,16 @@
-// Package cli is the skein command: it turns what a person types into calls to
-// any agent's API, and the answers into text and exit codes.
+// Package cli implements the skein command. It translates a command line into calls to an agent's
+// API, and the responses into output and exit codes.
 //
-// This package only assembles the command tree. The commands are in the packages
-// under cmd, and the code that they share is under internal.
+// This package only assembles the command tree. The commands are in the packages under cmd, and the
+// code that they share is under internal.
 //
-// The CLI owns words (verbs, flags, help, completion), the file of contexts, tables
-// as drawn on this terminal, and the waiting. It leaves to the server what an
-// object means: manifests are sent as they are, and rows of tables, documents,
-// descriptions and the judgement of whether something has converged come back.
+// The CLI is responsible for commands, flags, help, completion, the contexts file, table layout and
+// waiting. The server interprets objects: the CLI sends manifests unmodified, and receives table
+// rows, documents, descriptions and convergence status.
 //
-// House rules: data goes to stdout; progress, warnings and hints to stderr. One
-// "skein: …" line per failure, lower case, without a full stop, and one "hint: …"
-// line with what to run next. Nothing is said by colour alone.
+// Data goes to stdout; progress, warnings and hints go to stderr. Each failure prints one "skein:
+// …" line, in lower case and without a final period, and one "hint: …" line that suggests the next
+// step. Color is never the only way information is conveyed.
 package cli
 
 import (
@@ -59,14 +58,14 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 )
 
-// Console is where a command reads and writes.
+// Console holds the standard streams of a command.
 type Console struct {
 	In       *os.File
 	Out, Err *os.File
 }
 
-// Run does what args (without the program's name) ask for, and returns the exit
-// code. It returns 130 soon after ctx has ended.
+// Run executes the command line args, which excludes the program name, and returns the exit code.
+// It returns 130 promptly after ctx is canceled.
 func Run(ctx context.Context, args []string, console Console) int {
 	out := output.NewWriter(ctx, console.Out)
 	s := &cmdutil.Session{
@@ -89,7 +88,7 @@ func Run(ctx context.Context, args []string, console Console) int {
 	s.App = newApp(s)
 	code := s.Report(ctx, execute(ctx, s, args))
 	if err := out.Err(); err != nil && code == 0 {
-		return s.Report(ctx, fmt.Errorf("print: %w", err))
+		return s.Report(ctx, fmt.Errorf("write output: %w", err))
 	}
 	return code
 }
@@ -104,7 +103,7 @@ func execute(ctx context.Context, s *cmdutil.Session, args []string) error {
 		return cmdline.PrintHelp(s, inv.Path)
 	}
 	if len(inv.Path) > 0 && len(inv.Leaf().Subcommands) > 0 {
-		return clierr.Usage(inv.Name()+" --help", "%s needs a verb: %s", inv.Name(), cmdline.JoinNames(inv.Leaf().Subcommands))
+		return clierr.Usage(inv.Name()+" --help", "%s requires a subcommand: %s", inv.Name(), cmdline.JoinNames(inv.Leaf().Subcommands))
 	}
 	s.Args, s.Trailing, s.Project = args, inv.Trailing, inv.Project
 	for _, word := range inv.Globals {
@@ -116,16 +115,16 @@ func execute(ctx context.Context, s *cmdutil.Session, args []string) error {
 	return s.App.RunContext(ctx, inv.Argv())
 }
 
-// newApp builds the tree of verbs. It is built anew for every run, because
-// flags of urfave/cli keep what was parsed into them.
+// newApp builds the command tree. Each run needs a new tree, because urfave/cli stores parsed
+// values in its flags.
 func newApp(s *cmdutil.Session) *cli.App {
 	app := &cli.App{
 		Name:                      "skein",
-		Usage:                     "run containers on a handful of machines",
+		Usage:                     "run containers on a few servers",
 		Flags:                     cmdutil.GlobalFlags(),
 		Writer:                    s.Stdout,
 		ErrWriter:                 s.Stderr,
-		HideHelp:                  true, // help is ours: examples come first
+		HideHelp:                  true, // cmdline prints the help, with examples first
 		HideVersion:               true,
 		DisableSliceFlagSeparator: true, // "--env A=1,2" is one variable
 		ExitErrHandler:            func(*cli.Context, error) {},

@@ -7,7 +7,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ReviewAccess knows a person who may edit.
+// ReviewAccess answers for a user with the edit role.
 func (f *fake) ReviewAccess(_ context.Context, req *skeinv1.ReviewAccessRequest) (*skeinv1.ReviewAccessResponse, error) {
 	answer := &skeinv1.ReviewAccessResponse{Name: "token 7f3k9q", Person: "anna", Role: "edit"}
 	if req.GetVerb() != "" {

@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// SaveVolume sends a few bytes in place of an archive. That of "cut" has no end, that of "flipped"
-// another sum.
+// SaveVolume sends a few bytes instead of an archive. The stream is truncated for the claim "cut"
+// and has a wrong checksum for "flipped".
 func (f *fake) SaveVolume(_ context.Context, req *skeinv1.SaveVolumeRequest, stream skeinv1connect.VolumeBackupServiceSaveVolumeServerStream) error {
 	sum := sha256.Sum256([]byte("archive"))
 	for _, part := range []string{"arch", "ive"} {
@@ -52,14 +52,14 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 			return nil, err
 		}
 		if start := msg.GetStart(); start.GetClaim() == "stranded" && !start.GetNodeIsOff() {
-			return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitUnsafe, "add --node-is-off", "node n2 is lost")
+			return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitUnsafe, "add --node-is-off", "node n2 is lost")
 		}
 		if msg.GetNext() {
 			body = append(body, '+')
 		}
 		body = append(body, msg.GetChunk()...)
 	}
-	switch f.modeNow() { // it takes long
+	switch f.currentMode() { // these modes block until canceled
 	case "restored":
 		f.mu.Lock()
 		f.restored = "pvc-restored"
@@ -71,22 +71,22 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 		return nil, ctx.Err()
 	}
 	out := &skeinv1.RestoreVolumeResponse{Filled: &skeinv1.FilledVolume{MomentUnixMs: 1e12, Files: 3, Bytes: 2048}, Node: "n1", Replaced: "pvc-1", Pods: []string{"db-1"}}
-	if about, err := grouparchive.Describe(bytes.NewReader(body)); err == nil {
-		out.Filled.Claim = about.Main.Claim
-		for _, m := range about.Others {
+	if info, err := grouparchive.Describe(bytes.NewReader(body)); err == nil {
+		out.Filled.Claim = info.Main.Claim
+		for _, m := range info.Others {
 			out.Others = append(out.Others, &skeinv1.RestoredClaim{Claim: m.Name(), Made: true, Filled: &skeinv1.FilledVolume{MomentUnixMs: 1e12, Files: 1, Claim: m.Claim}})
 		}
 	} else if text := string(body); text != "" && text != "archive" && text != "archive+archive" {
-		return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "the backup is damaged: %q", text)
+		return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "the backup is damaged: %q", text)
 	}
 	return out, nil
 }
 
-// heldClaim is a claim that has data.
+// heldClaim is the name of a claim that already has data.
 const heldClaim = "diary"
 
-// volumeOfHeldClaim is that of heldClaim: another one once a backup was restored into it.
-func (f *fake) volumeOfHeldClaim() string {
+// heldClaimVolume returns the volume of heldClaim, which changes after a restore.
+func (f *fake) heldClaimVolume() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return cmp.Or(f.restored, "pvc-3")

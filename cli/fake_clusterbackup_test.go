@@ -15,7 +15,7 @@ type fakeClusterBackups struct {
 	fake *fake
 }
 
-// ExportCluster sends only objects. In the mode "cut" the stream ends early.
+// ExportCluster sends only objects. In "cut" mode the stream ends early.
 func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
 	objects := []byte(`{"items":[]}`)
 	sum := sha256.Sum256(objects)
@@ -27,7 +27,7 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 		{Message: &skeinv1.ExportClusterResponse_Warning{Warning: "the hostPath volume /srv is not in the backup"}},
 		{Message: &skeinv1.ExportClusterResponse_Done{Done: true}},
 	}
-	if f.fake.modeNow() == "cut" {
+	if f.fake.currentMode() == "cut" {
 		messages = messages[:4]
 	}
 	for _, m := range messages {
@@ -38,7 +38,7 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 	return nil
 }
 
-// RestoreCluster restores one Deployment. In the mode "tied" it is tied to a missing node.
+// RestoreCluster restores one Deployment. In "tied" mode it is pinned to a missing node.
 func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
 	first, err := stream.Receive()
 	for err == nil {
@@ -51,7 +51,7 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 	if first.GetStart().GetPhase() != skeinv1.RestorePhase_RESTORE_PHASE_PREPARE {
 		out.Applied = []*skeinv1.Applied{{Object: web, Action: "created", Awaitable: true}}
 	}
-	if f.fake.modeNow() == "tied" {
+	if f.fake.currentMode() == "tied" {
 		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is tied to node old1"}}
 	}
 	return out, nil

@@ -48,15 +48,15 @@ func (f *fake) PullImage(_ context.Context, req *skeinv1.PullImageRequest, strea
 	return nil
 }
 
-// InspectImage has every image except those whose names begin with "missing". The digest changes if
-// the tag is "moving" and the registry is asked.
+// InspectImage finds every image whose name does not start with "missing". The digest of the tag
+// "moving" changes when the pull policy is Always.
 func (f *fake) InspectImage(_ context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
 	ref := req.GetReference()
 	switch {
 	case strings.HasPrefix(ref, "missing"):
-		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "image %s: no such image or tag", ref)
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "image %s: no such image or tag", ref)
 	case strings.HasPrefix(ref, "oldcluster"):
-		return nil, refuse(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
+		return nil, apiError(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
 	case strings.HasSuffix(ref, ":moving") && req.GetPullPolicy() == skeinv1.PullPolicy_PULL_POLICY_ALWAYS:
 		ref += " moved"
 	}
@@ -65,7 +65,7 @@ func (f *fake) InspectImage(_ context.Context, req *skeinv1.InspectImageRequest)
 
 func (f *fake) RemoveImage(_ context.Context, req *skeinv1.RemoveImageRequest) (*skeinv1.RemoveImageResponse, error) {
 	if strings.HasPrefix(req.GetReference(), "used") && !req.GetForce() {
-		return nil, refuse(connect.CodeFailedPrecondition, 5, "delete what uses it first, or take the name away all the same with --force",
+		return nil, apiError(connect.CodeFailedPrecondition, 5, "delete what uses it first, or take the name away all the same with --force",
 			"image %s is used by pod/web", req.GetReference())
 	}
 	return &skeinv1.RemoveImageResponse{Nodes: []*skeinv1.GivenUp{{Node: "n1"}, {Node: "n2"}}}, nil
@@ -78,7 +78,7 @@ func (f *fake) PruneImages(_ context.Context, req *skeinv1.PruneImagesRequest) (
 	return &skeinv1.PruneImagesResponse{Nodes: []*skeinv1.GivenUp{{Node: "n1", Images: []*skeinv1.ImageEntry{{References: []string{"old:1"}, Size: 3e6}}}}}, nil
 }
 
-// PushImage lacks all files but those whose names begin with "there".
+// PushImage requests every file whose name does not start with "there".
 func (f *fake) PushImage(_ context.Context, stream skeinv1connect.ImageServicePushImageServerStream) error {
 	first, err := stream.Receive()
 	if err != nil {
@@ -87,7 +87,7 @@ func (f *fake) PushImage(_ context.Context, stream skeinv1connect.ImageServicePu
 	needs := &skeinv1.PushNeeds{Node: "n1"}
 	for i, e := range first.GetStart().GetEntries() {
 		if e.GetDigest() != "" && len(e.GetData()) == 0 && !strings.HasPrefix(e.GetName(), "there") {
-			needs.Entries = append(needs.Entries, int32(i)) //nolint:gosec // few
+			needs.Entries = append(needs.Entries, int32(i)) //nolint:gosec // the index is small
 		}
 	}
 	if err := stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Needs{Needs: needs}}); err != nil {

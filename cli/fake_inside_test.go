@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Attach echoes what is typed, until the end of input or the word "exit".
+// Attach echoes its input until stdin is closed.
 func (f *fake) Attach(_ context.Context, stream skeinv1connect.InsideServiceAttachServerStream) error {
 	first, err := stream.Receive()
 	if err != nil {
@@ -31,10 +31,10 @@ func (f *fake) Attach(_ context.Context, stream skeinv1connect.InsideServiceAtta
 	}
 	start := first.GetStart()
 	if start.GetPod().GetName() == "deaf" && start.GetStdin() {
-		return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "attach to deaf: it has no standard input")
+		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "attach to deaf: it has no standard input")
 	}
 	if !start.GetStdin() {
-		return errors.Join(out("looking on\n"), exit(0))
+		return errors.Join(out("output only\n"), exit(0))
 	}
 	if err := out("size %dx%d\r\n", start.GetSize().GetColumns(), start.GetSize().GetRows()); err != nil {
 		return err
@@ -54,26 +54,26 @@ func (f *fake) Attach(_ context.Context, stream skeinv1connect.InsideServiceAtta
 	}
 }
 
-// CopyOut sends a small tree, or what a hostile container might.
+// CopyOut sends a small tree or a malicious archive, depending on the path.
 func (f *fake) CopyOut(_ context.Context, req *skeinv1.CopyOutRequest, stream skeinv1connect.InsideServiceCopyOutServerStream) error {
 	file := func(name string) tar.Header { return tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o640} }
 	link := func(name, to string) tar.Header {
 		return tar.Header{Name: name, Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: to}
 	}
-	folder := func(name string) tar.Header { return tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: 0o750} }
+	dir := func(name string) tar.Header { return tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: 0o750} }
 	entries := map[string][]tar.Header{
-		"/tree":     {folder("tree/"), file("tree/a"), link("tree/b", "a"), folder("tree/sub/"), file("tree/sub/c")},
+		"/tree":     {dir("tree/"), file("tree/a"), link("tree/b", "a"), dir("tree/sub/"), file("tree/sub/c")},
 		"/a":        {file("a")},
-		"/dots":     {folder("dots/"), file("dots/../../evil")},
+		"/dots":     {dir("dots/"), file("dots/../../evil")},
 		"/absolute": {file("/evil")},
-		"/through":  {folder("through/"), link("through/out", "../.."), file("through/out/evil")},
-		"/links":    {folder("links/"), link("links/abs", "/etc/passwd"), link("links/up", "../../evil"), file("links/a")},
+		"/through":  {dir("through/"), link("through/out", "../.."), file("through/out/evil")},
+		"/links":    {dir("links/"), link("links/abs", "/etc/passwd"), link("links/up", "../../evil"), file("links/a")},
 		"/swapped":  {link("swapped", "."), file("swapped/evil")},
-		"/device":   {folder("device/"), {Name: "device/null", Typeflag: tar.TypeChar, Mode: 0o666, Devmajor: 1, Devminor: 3}},
-		"/deep":     {folder("deep/"), file("deep/" + string(bytes.Repeat([]byte("d/"), 3000)) + "evil")},
+		"/device":   {dir("device/"), {Name: "device/null", Typeflag: tar.TypeChar, Mode: 0o666, Devmajor: 1, Devminor: 3}},
+		"/deep":     {dir("deep/"), file("deep/" + string(bytes.Repeat([]byte("d/"), 3000)) + "evil")},
 	}[path.Clean(req.GetPath())]
 	if entries == nil {
-		return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: %s is not in the container", req.GetPath())
+		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: %s is not in the container", req.GetPath())
 	}
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -102,7 +102,7 @@ func (f *fake) CopyOut(_ context.Context, req *skeinv1.CopyOutRequest, stream sk
 	return stream.Send(&skeinv1.CopyOutResponse{Notice: "tree/socket: is a device, a pipe or a socket"})
 }
 
-// CopyIn keeps what it was sent, as lines of "asked".
+// CopyIn records each entry that it receives in the request log.
 func (f *fake) CopyIn(_ context.Context, stream skeinv1connect.InsideServiceCopyInServerStream) (*skeinv1.CopyInResponse, error) {
 	var all bytes.Buffer
 	for {
@@ -114,7 +114,7 @@ func (f *fake) CopyIn(_ context.Context, stream skeinv1connect.InsideServiceCopy
 			return nil, err
 		}
 		if msg.GetStart().GetPath() == "/readonly" {
-			return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: open /readonly: read-only file system")
+			return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: open /readonly: read-only file system")
 		}
 		all.Write(msg.GetChunk())
 	}
@@ -131,23 +131,22 @@ func (f *fake) CopyIn(_ context.Context, stream skeinv1connect.InsideServiceCopy
 			return nil, err
 		}
 		f.mu.Lock()
-		f.asked = append(f.asked, fmt.Sprintf("tar %s %s %s %q", h.Name, h.FileInfo().Mode(), h.Linkname, text))
+		f.requests = append(f.requests, fmt.Sprintf("tar %s %s %s %q", h.Name, h.FileInfo().Mode(), h.Linkname, text))
 		f.mu.Unlock()
 	}
 }
 
-// PortForward echoes, in upper case, until both ends are closed; nobody listens
-// on port 9.
+// PortForward echoes data in upper case until both sides are closed. Port 9 has no listener.
 func (f *fake) PortForward(_ context.Context, stream skeinv1connect.InsideServicePortForwardServerStream) error {
-	if f.modeNow() == "viewer" {
-		return refuse(connect.CodePermissionDenied, clierr.ExitForbidden, "", "ann may not do this: it takes the role edit")
+	if f.currentMode() == "viewer" {
+		return apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "ann may not do this: it takes the role edit")
 	}
 	first, err := stream.Receive()
 	if err != nil {
 		return err
 	}
 	if first.GetPort() == 9 {
-		return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "nothing listens on port 9 of the Pod")
+		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "nothing listens on port 9 of the Pod")
 	}
 	if err := stream.Send(&skeinv1.PortForwardResponse{}); err != nil {
 		return err
@@ -163,7 +162,7 @@ func (f *fake) PortForward(_ context.Context, stream skeinv1connect.InsideServic
 	}
 }
 
-// Top knows two of each.
+// Top returns fixed usage figures for one node or one Pod.
 func (f *fake) Top(_ context.Context, req *skeinv1.TopRequest) (*skeinv1.TopResponse, error) {
 	if req.GetKind() == "nodes" {
 		return &skeinv1.TopResponse{Table: &skeinv1.Table{

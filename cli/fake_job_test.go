@@ -9,10 +9,10 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// podOfJob is the JSON of the only Pod of a Job, for the selector that asks for it; "" for any other.
-func podOfJob(selector string) string {
-	name, is := strings.CutPrefix(selector, "batch.kubernetes.io/job-name=")
-	if !is {
+// jobPods returns the JSON list of a Job's Pods if selector selects a Job, and "" otherwise.
+func jobPods(selector string) string {
+	name, ok := strings.CutPrefix(selector, "batch.kubernetes.io/job-name=")
+	if !ok {
 		return ""
 	}
 	if name == "drained" {
@@ -23,7 +23,7 @@ func podOfJob(selector string) string {
 	return fmt.Sprintf(`{"kind":"List","items":[{"kind":"Pod","metadata":{"name":"%s-1"},"status":{"containerStatuses":[{"name":"%s","state":{"running":{}}}]}}]}`, name, name)
 }
 
-// watchJob has a Job run, and end as its name says.
+// watchJob reports a Job as running and then as finished. The name determines the outcome.
 func (f *fake) watchJob(ctx context.Context, name string, stream skeinv1connect.ClusterServiceWatchServerStream) error {
 	end := `{"type":"Complete","status":"True"}`
 	record := `{"lastPod":"` + name + `-1"}`

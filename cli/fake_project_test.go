@@ -11,8 +11,8 @@ import (
 
 var projectFile = regexp.MustCompile(regexp.QuoteMeta(compose.FileAnnotation) + `: (.*)`)
 
-// noteProject remembers which Compose file was applied last.
-func (f *fake) noteProject(manifest string) {
+// recordProject records the path of the last Compose file that was applied.
+func (f *fake) recordProject(manifest string) {
 	if found := projectFile.FindStringSubmatch(manifest); found != nil {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -20,12 +20,13 @@ func (f *fake) noteProject(manifest string) {
 	}
 }
 
-// projectNow is a list of what a project has, "" where the mode says nothing of it: "stopped" is one
-// whose services were scaled to 0, "elsewhere" one whose file was applied as the project blog, and
-// "former" one whose file has changed: the service old is no longer in it, and web mounts nothing.
-func (f *fake) projectNow(kind string) string {
+// projectObjects returns the JSON list of a project's objects of a kind, or "" if the mode does not
+// define one. In "stopped" mode the services are scaled to 0. In "elsewhere" mode the file was
+// applied as project blog. In "former" mode the file has changed: service old was removed, and web
+// no longer mounts anything.
+func (f *fake) projectObjects(kind string) string {
 	var object map[string]any
-	switch mode := f.modeNow(); {
+	switch mode := f.currentMode(); {
 	case mode == "former" && kind == "deployment":
 		return `{"kind":"List","items":[
 			{"metadata":{"name":"web"},"spec":{"volumes":[{"secret":{"secretName":"web-conf"}},{"secret":{"secretName":"both"}}]}},
@@ -46,9 +47,9 @@ func (f *fake) projectNow(kind string) string {
 	return string(text)
 }
 
-// pruned are the objects that a selector finds of a project.
+// pruned returns the project objects that selector prunes.
 func (f *fake) pruned(selector string) []*skeinv1.Applied {
-	if f.modeNow() != "former" || !strings.Contains(selector, "!="+compose.Data) {
+	if f.currentMode() != "former" || !strings.Contains(selector, "!="+compose.Data) {
 		return nil
 	}
 	var all []*skeinv1.Applied

@@ -12,23 +12,23 @@ import (
 )
 
 func (f *fake) RolloutStatus(context.Context, *skeinv1.RolloutStatusRequest) (*skeinv1.RolloutStatusResponse, error) {
-	answer := &skeinv1.RolloutStatusResponse{Text: "rolling out: 1 of 3 Pods are of revision 3, 3 available in all"}
-	if f.modeNow() == "noleader" {
-		answer.AgeMs = 3200
+	resp := &skeinv1.RolloutStatusResponse{Text: "rolling out: 1 of 3 Pods are of revision 3, 3 available in all"}
+	if f.currentMode() == "noleader" {
+		resp.AgeMs = 3200
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (f *fake) RolloutHistory(_ context.Context, req *skeinv1.RolloutHistoryRequest) (*skeinv1.RolloutHistoryResponse, error) {
 	if req.GetObject().GetKind() == "cronjob" {
-		answer := &skeinv1.RolloutHistoryResponse{Table: &skeinv1.Table{Columns: []string{"TIME", "JOB", "STATUS", "DURATION", "EXIT", "OUTPUT"}}}
+		resp := &skeinv1.RolloutHistoryResponse{Table: &skeinv1.Table{Columns: []string{"TIME", "JOB", "STATUS", "DURATION", "EXIT", "OUTPUT"}}}
 		if req.GetObject().GetName() != "new" {
-			answer.Table.Rows = []*skeinv1.TableRow{
+			resp.Table.Rows = []*skeinv1.TableRow{
 				{Cells: []string{"2026-12-21 03:00 CET", "backup-29964120", "Complete", "41s", "0", "wrote 3.1 GB"}},
 				{Cells: []string{"2026-12-20 03:00 CET", "-", "Missed", "-", "-", "no leader was there to start it"}},
 			}
 		}
-		return answer, nil
+		return resp, nil
 	}
 	switch req.GetRevision() {
 	case 0:
@@ -45,18 +45,18 @@ func (f *fake) RolloutHistory(_ context.Context, req *skeinv1.RolloutHistoryRequ
 	case 2:
 		return &skeinv1.RolloutHistoryResponse{Text: "Name:  web-a\nState:  current\n"}, nil
 	}
-	return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "there are 3, 2", "deployment %q has no revision %d; nothing was changed", req.GetObject().GetName(), req.GetRevision())
+	return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "there are 3, 2", "deployment %q has no revision %d; nothing was changed", req.GetObject().GetName(), req.GetRevision())
 }
 
 func (f *fake) ChangeRollout(_ context.Context, req *skeinv1.ChangeRolloutRequest) (*skeinv1.ChangeRolloutResponse, error) {
 	if req.GetDryRun() != nil {
 		req = req.GetDryRun()
 	}
-	said := map[skeinv1.RolloutChange]string{
+	messages := map[skeinv1.RolloutChange]string{
 		skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO: fmt.Sprintf("back to revision %d", max(2, req.GetToRevision())), skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE: "paused",
 		skeinv1.RolloutChange_ROLLOUT_CHANGE_RESUME: "resumed", skeinv1.RolloutChange_ROLLOUT_CHANGE_PROMOTE: "promoted", skeinv1.RolloutChange_ROLLOUT_CHANGE_ABORT: "back to revision 2",
 	}
 	return &skeinv1.ChangeRolloutResponse{
-		Applied: &skeinv1.Applied{Object: deploy(req.GetObject().GetName()), Action: "configured", Generation: 4, Awaitable: true}, Message: said[req.GetChange()],
+		Applied: &skeinv1.Applied{Object: deploy(req.GetObject().GetName()), Action: "configured", Generation: 4, Awaitable: true}, Message: messages[req.GetChange()],
 	}, nil
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Await converges, or not, as the name of the object says.
+// Await reports progress and an outcome that depend on the name of the object.
 func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skeinv1connect.ClusterServiceAwaitServerStream) error {
 	name := req.GetObject().GetName()
-	say := func(messages ...*skeinv1.AwaitResponse) error {
+	send := func(messages ...*skeinv1.AwaitResponse) error {
 		for _, message := range messages {
 			if err := stream.Send(message); err != nil {
 				return err
@@ -33,45 +33,45 @@ func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skei
 		return &skeinv1.AwaitResponse{Done: true, ExitCode: code, Error: text, Hint: hint}
 	}
 	if req.GetGone() && name != "late" {
-		return say(&skeinv1.AwaitResponse{Summary: "stopping"}, &skeinv1.AwaitResponse{Summary: "gone", Done: true})
+		return send(&skeinv1.AwaitResponse{Summary: "stopping"}, &skeinv1.AwaitResponse{Summary: "gone", Done: true})
 	}
 	switch name {
 	case "stuck":
-		return say(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}, done(clierr.ExitNotConverged, "0 of 1 ready after 2m0s", `see why with "skein describe pod/stuck-1"`))
+		return send(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}, done(clierr.ExitNotConverged, "0 of 1 ready after 2m0s", `see why with "skein describe pod/stuck-1"`))
 	case "unbegun":
-		return say(done(clierr.ExitNotConverged, "job/unbegun is not as wanted after 5s (0 of 1 complete); it stays accepted", `see why with "skein describe job/unbegun"`))
+		return send(done(clierr.ExitNotConverged, "job/unbegun is not as wanted after 5s (0 of 1 complete); it stays accepted", `see why with "skein describe job/unbegun"`))
 	case "bad":
-		return say(done(4, "the new version never became ready, so the old one runs again", ""))
+		return send(done(4, "the new version never became ready, so the old one runs again", ""))
 	case "crash":
-		return say(&skeinv1.AwaitResponse{Line: "pod/crash-1: container app has ended with exit code 7 (Error)\nlast lines:\n  no such file"}, done(clierr.ExitFailed, "its Pods end as soon as they start", ""))
-	case "flaky": // the leader's machine loses its power in between
+		return send(&skeinv1.AwaitResponse{Line: "pod/crash-1: container app has ended with exit code 7 (Error)\nlast lines:\n  no such file"}, done(clierr.ExitFailed, "its Pods end as soon as they start", ""))
+	case "flaky": // the leader loses power during the wait
 		if f.count("flaky") == 0 {
-			if err := say(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}); err != nil {
+			if err := send(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}); err != nil {
 				return err
 			}
-			cutOff()
+			abortCall()
 		}
 		if f.count("elected") == 0 {
-			return leadsNoMore()
+			return notLeaderError()
 		}
 	case "late":
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	return say(
+	return send(
 		&skeinv1.AwaitResponse{Summary: "0 of 1 ready"},
 		&skeinv1.AwaitResponse{Line: "pod/" + name + "-1 is ready on n1"},
 		&skeinv1.AwaitResponse{Summary: "1 of 1 ready", Done: true},
 	)
 }
 
-func leadsNoMore() error {
-	return refuse(connect.CodeUnavailable, clierr.ExitNoLeader, "", "this node leads no more")
+func notLeaderError() error {
+	return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, "", "this node leads no more")
 }
 
 func (f *fake) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
 	if req.GetNode() == "n9" {
-		return refuse(connect.CodeFailedPrecondition, 5, "", "pod default/lonely belongs to no Deployment; nothing was moved")
+		return apiError(connect.CodeFailedPrecondition, 5, "", "pod default/lonely belongs to no Deployment; nothing was moved")
 	}
 	for _, message := range []*skeinv1.AwaitResponse{
 		{Line: "node/" + req.GetNode() + " is cordoned"}, {Summary: "2 of 2 Pods still on n1"}, {Line: "pod/web-1 has left"}, {Summary: "0 of 2 Pods still on n1", Done: true},
@@ -87,7 +87,7 @@ func (f *fake) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skei
 	return nil
 }
 
-// Watch breaks once in the middle, and ends with a refusal that stops the watch.
+// Watch fails once with a retryable error, and finally with an error that stops the watch.
 func (f *fake) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv1connect.ClusterServiceWatchServerStream) error {
 	if resource.LookupKind(req.GetKind()).Name == "Job" {
 		return f.watchJob(ctx, req.GetName(), stream)
@@ -100,9 +100,9 @@ func (f *fake) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv
 	var messages []*skeinv1.WatchResponse
 	first := f.count("watch") == 0
 	switch {
-	case f.modeNow() == "endless":
+	case f.currentMode() == "endless":
 		messages = []*skeinv1.WatchResponse{{Reset_: true, Table: table(row("web-1", "1/1", "Running"))}, {Synced: true}}
-	case req.GetFormat() == skeinv1.Format_FORMAT_JSON && req.GetName() != "": // it becomes Ready, and what was asked for last is seen then
+	case req.GetFormat() == skeinv1.Format_FORMAT_JSON && req.GetName() != "": // Ready is stale at first, and current only in the last update
 		messages = []*skeinv1.WatchResponse{
 			{Document: []byte(`{"metadata":{"generation":2},"status":{"observedGeneration":1,"conditions":[{"type":"Ready","status":"True"}]}}`)},
 			{Synced: true},
@@ -121,7 +121,7 @@ func (f *fake) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv
 			{Table: table(row("web-22", "1/1", "Running"))},
 			{Deleted: []string{"default/web-1"}},
 		}
-	default: // web-22 is as it was, web-3 is new
+	default: // web-22 is unchanged and web-3 is new
 		messages = []*skeinv1.WatchResponse{
 			{Reset_: true, Table: table(row("web-22", "1/1", "Running"), row("web-3", "0/1", "Pending"))},
 			{Synced: true},
@@ -136,34 +136,34 @@ func (f *fake) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv
 	case req.GetName() == "slow":
 		<-ctx.Done()
 		return ctx.Err()
-	case f.modeNow() == "endless":
+	case f.currentMode() == "endless":
 		f.calls <- "watching"
 		<-ctx.Done()
 		return ctx.Err()
 	case first && req.GetFormat() == skeinv1.Format_FORMAT_UNSPECIFIED:
-		return leadsNoMore()
+		return notLeaderError()
 	}
-	return refuse(connect.CodePermissionDenied, clierr.ExitForbidden, "", "the token was revoked")
+	return apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "the token was revoked")
 }
 
-// Logs writes two Pods' lines; one that is followed breaks once and repeats some.
+// Logs sends lines from two Pods. A followed stream fails once and then repeats some lines.
 func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1connect.ClusterServiceLogsServerStream) error {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixNano()
 	line := func(pod, container string, offset int64, text string) *skeinv1.LogsResponse {
 		return &skeinv1.LogsResponse{Pod: pod, Container: container, TimeUnixNano: at + offset, Line: []byte(text)}
 	}
 	var lines []*skeinv1.LogsResponse
-	again := req.GetFollow() && f.count("logs") > 0
+	reconnected := req.GetFollow() && f.count("logs") > 0
 	switch {
 	case len(req.GetObjects()) == 1 && slices.Contains([]string{"pulling", "unplaced"}, req.GetObjects()[0].GetName()):
-		return nil // as a server does of what has not started
+		return nil // like the real server for a container that has not started
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "starts":
 		if f.count("starts") == 0 {
 			return nil
 		}
 		return stream.Send(line("starts", "a", 1, "first words"))
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "never":
-		return refuse(connect.CodeNotFound, clierr.ExitFailed, "", "no output of pod %q is kept", "never")
+		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "no output of pod %q is kept", "never")
 	case len(req.GetObjects()) == 1 && slices.Contains([]string{"two", "begins"}, req.GetObjects()[0].GetName()):
 		lines = append(lines, line("two", "prepare", 1, "done"), line("two", "app", 2, "hello"), line("two", "sidecar", 3, "proxying"))
 		lines = slices.DeleteFunc(lines, func(l *skeinv1.LogsResponse) bool {
@@ -172,7 +172,7 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 	case len(req.GetObjects()) == 1 && resource.LookupKind(req.GetObjects()[0].GetKind()).Name == "Pod":
 		first := req.GetObjects()[0].GetName()
 		if slices.Contains([]string{"ghost", "till", "wbe"}, first) {
-			return refuse(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", first)
+			return apiError(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", first)
 		}
 		begin := line(first, "web", 1, "one ")
 		begin.Partial = true
@@ -180,7 +180,7 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 		lines = append(lines, &skeinv1.LogsResponse{Pod: first, Notice: "3 lines were dropped: the disk was full"})
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "single":
 		lines = append(lines, line("single-1", "web", 1, "alone"))
-	case req.GetFollow() && !again:
+	case req.GetFollow() && !reconnected:
 		lines = append(lines, line("web-1", "web", 1, "a"), line("web-1", "web", 1, "b"), line("web-2", "web", 2, "c"))
 	case req.GetFollow():
 		lines = append(lines, line("web-1", "web", 1, "a"), line("web-1", "web", 1, "b"), line("web-1", "web", 1, "same instant"), line("web-2", "web", 2, "c"), line("web-2", "web", 3, "d"))
@@ -192,13 +192,13 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 			return err
 		}
 	}
-	if req.GetFollow() && !again {
-		return leadsNoMore()
+	if req.GetFollow() && !reconnected {
+		return notLeaderError()
 	}
 	return nil
 }
 
-// Exec knows a few programs.
+// Exec simulates a few programs.
 func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecServerStream) error {
 	first, err := stream.Receive()
 	if err != nil {
@@ -206,7 +206,7 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 	}
 	start := cmp.Or(first.GetStart(), first.GetStartExactly())
 	if name := start.GetPod().GetName(); strings.HasPrefix(name, "wbe") || name == "shop" && start.GetPod().GetKind() == "pod" {
-		return refuse(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", name)
+		return apiError(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", name)
 	}
 	out := func(format string, args ...any) error {
 		return stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_Stdout{Stdout: fmt.Appendf(nil, format, args...)}})
@@ -221,11 +221,11 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 		return errors.Join(stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_Stderr{Stderr: []byte("it went wrong\n")}}), exit(42))
 	case "cut":
 		return out("half\n")
-	case "vanish": // the node that carries the connection dies
+	case "vanish": // the node that proxies the connection dies
 		_ = out("half\n")
-		cutOff()
+		abortCall()
 		return nil
-	case "wc": // counts its input, which must end
+	case "wc": // counts input bytes until EOF
 		n := 0
 		for {
 			req, err := stream.Receive()
@@ -237,7 +237,7 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 				return errors.Join(out("%d\n", n), exit(0))
 			}
 		}
-	case "size": // a full-screen program: tells its size, and each later one
+	case "size": // a full-screen program that prints its initial size and each resize
 		if err := out("size %dx%d tty=%t env=%v\r\n", start.GetSize().GetColumns(), start.GetSize().GetRows(), start.GetTty(), start.GetEnv()); err != nil {
 			return err
 		}
@@ -259,5 +259,5 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 			}
 		}
 	}
-	return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "exec: %q is not in the container", start.GetCommand()[0])
+	return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "exec: %q is not in the container", start.GetCommand()[0])
 }

@@ -26,9 +26,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// fake is a ClusterService that answers by the book. What it does depends on
-// the names of objects (an object "stuck" never converges) and on its mode. It
-// notes every request, so that a script can check what was sent.
+// fake is a scripted API server. Its responses depend on its mode and on object names (an object
+// named "stuck" never converges). It records every request so that scripts can check what was sent.
 type fake struct {
 	skeinv1connect.UnimplementedClusterServiceHandler
 	skeinv1connect.UnimplementedInsideServiceHandler
@@ -41,20 +40,20 @@ type fake struct {
 
 	mu       sync.Mutex
 	mode     string
-	asked    []string
-	restored string // the volume that heldClaim has got from a backup
+	requests []string
+	restored string // volume of heldClaim after a restore
 	counts   map[string]int
-	calls    chan string // every procedure, as it is called
+	calls    chan string // receives the name of each procedure called
 	token    string
-	image    []byte // the last one imported
-	file     string // the Compose file that was applied last
+	image    []byte // last imported image
+	file     string // last applied Compose file
 }
 
 func newFake() *fake {
 	return &fake{counts: map[string]int{}, calls: make(chan string, 1000)}
 }
 
-func refuse(code connect.Code, exit int32, hint, format string, args ...any) error {
+func apiError(code connect.Code, exit int32, hint, format string, args ...any) error {
 	detail, err := connectproto.NewErrorDetail(&skeinv1.ErrorInfo{Hint: hint, ExitCode: exit})
 	if err != nil {
 		return err
@@ -62,63 +61,63 @@ func refuse(code connect.Code, exit int32, hint, format string, args ...any) err
 	return connect.Errorf(code, format, args...).WithDetail(detail)
 }
 
-// noted is a stream whose requests are written down.
-type noted struct {
+// recordingStream is a stream that records its requests.
+type recordingStream struct {
 	connect.ServerStream
 	fake *fake
 	name string
 }
 
-func (n noted) Receive(msg any) error {
+func (n recordingStream) Receive(msg any) error {
 	if err := n.ServerStream.Receive(msg); err != nil {
 		return err
 	}
-	n.fake.note(n.name, msg.(proto.Message)) //nolint:forcetypeassert // all are
+	n.fake.record(n.name, msg.(proto.Message)) //nolint:forcetypeassert // every request is a proto.Message
 	return nil
 }
 
-// intercept notes requests and refuses where the mode says so.
+// intercept records requests, and rejects them if the mode requires it.
 func (f *fake) intercept(next connect.ServerFunc) connect.ServerFunc {
 	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
 		name := spec.Procedure[strings.LastIndex(spec.Procedure, "/")+1:]
 		f.calls <- name
-		switch f.modeNow() {
+		switch f.currentMode() {
 		case "denied":
-			return refuse(connect.CodePermissionDenied, 0, "", "role view may not do this")
+			return apiError(connect.CodePermissionDenied, 0, "", "role view may not do this")
 		case "noleader":
 			if !slices.Contains([]string{"Get", "Status", "Describe", "Watch", "Version"}, name) {
-				return refuse(connect.CodeUnavailable, clierr.ExitNoLeader, `see which machines are missing with "skein status"`, "no leader: a majority of the voters cannot be reached; nothing was changed")
+				return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, `see which machines are missing with "skein status"`, "no leader: a majority of the voters cannot be reached; nothing was changed")
 			}
 		case "verbs":
 			info, _ := connect.CallInfoForServerContext(ctx)
-			return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "asked by %q", info.RequestHeader().Get("Skein-Verb"))
+			return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "asked by %q", info.RequestHeader().Get("Skein-Verb"))
 		case "hangs":
 			<-ctx.Done()
 			return ctx.Err()
 		case "broken":
-			return errors.New("a cause that stays on the server")
+			return errors.New("internal server detail")
 		}
-		if info, ok := connect.CallInfoForServerContext(ctx); ok && f.modeNow() == "token" && info.RequestHeader().Get("Authorization") != "Bearer "+f.secret() {
-			return refuse(connect.CodeUnauthenticated, clierr.ExitForbidden, "", "the token is not known here")
+		if info, ok := connect.CallInfoForServerContext(ctx); ok && f.currentMode() == "token" && info.RequestHeader().Get("Authorization") != "Bearer "+f.secret() {
+			return apiError(connect.CodeUnauthenticated, clierr.ExitForbidden, "", "the token is not known here")
 		}
-		return next(ctx, spec, noted{stream, f, name})
+		return next(ctx, spec, recordingStream{stream, f, name})
 	}
 }
 
-func (f *fake) modeNow() string {
+func (f *fake) currentMode() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mode
 }
 
-// secret is the token of a person.
+// secret returns the user token.
 func (f *fake) secret() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.token
 }
 
-// count tells how often it was called with key before.
+// count returns the number of earlier calls with key.
 func (f *fake) count(key string) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -128,8 +127,8 @@ func (f *fake) count(key string) int {
 
 var encodedBytes = regexp.MustCompile(`"(manifest|mergePatch|strategicPatch|jsonPatch|before|after|chunk|stdin)":"([^"]*)"`)
 
-// note writes a request as JSON, bytes as the text that they are.
-func (f *fake) note(name string, msg proto.Message) {
+// record logs a request as JSON, with bytes fields decoded to text.
+func (f *fake) record(name string, msg proto.Message) {
 	raw, err := protojson.Marshal(msg)
 	var compact bytes.Buffer
 	if err == nil {
@@ -148,33 +147,33 @@ func (f *fake) note(name string, msg proto.Message) {
 	})
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asked = append(f.asked, name+" "+line)
+	f.requests = append(f.requests, name+" "+line)
 }
 
-func (f *fake) takeAsked() []string {
+func (f *fake) takeRequests() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	asked := f.asked
-	f.asked = nil
-	return asked
+	requests := f.requests
+	f.requests = nil
+	return requests
 }
 
 var (
 	manifestName = regexp.MustCompile(`"?name"?: ?"?([a-z0-9-]+)`)
 	badField     = "replicsa"
-	plainKind    = regexp.MustCompile(`"kind":"(ConfigMap|HorizontalPodAutoscaler|Secret|Namespace)"`) // nobody waits for these
+	plainKind    = regexp.MustCompile(`"kind":"(ConfigMap|HorizontalPodAutoscaler|Secret|Namespace)"`) // kinds that are not awaitable
 )
 
 func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.ApplyResponse, error) {
 	text := string(req.GetManifest())
-	f.noteProject(text)
-	response := &skeinv1.ApplyResponse{Heeded: f.modeNow() != "old"}
+	f.recordProject(text)
+	response := &skeinv1.ApplyResponse{Heeded: f.currentMode() != "old"}
 	for i, line := range strings.Split(text, "\n") {
 		if strings.Contains(line, "“") {
 			response.Warnings = append(response.Warnings, fmt.Sprintf("%s:%d: keeps its curly quotes", req.GetFilename(), i+1))
 		}
 		if strings.Contains(line, badField) {
-			return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, `did you mean "replicas"?`, "%s:%d: spec.%s: unknown field; nothing was changed", req.GetFilename(), i+1, badField)
+			return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, `did you mean "replicas"?`, "%s:%d: spec.%s: unknown field; nothing was changed", req.GetFilename(), i+1, badField)
 		}
 	}
 	if req.GetDryRun() && strings.Contains(text, `"kind":"CronJob"`) {
@@ -190,7 +189,7 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 	for _, document := range strings.Split(strings.TrimPrefix(text, "---\n"), "---\n") {
 		name := manifestName.FindStringSubmatch(document)[1]
 		if name == "taken" && req.GetCreateOnly() {
-			return nil, refuse(connect.CodeAlreadyExists, clierr.ExitFailed, "what the server says of all kinds", "deployment %q exists already; nothing was changed", name)
+			return nil, apiError(connect.CodeAlreadyExists, clierr.ExitFailed, "generic server hint", "deployment %q exists already; nothing was changed", name)
 		}
 		ref := deploy(name)
 		if strings.Contains(document, `"kind":"Service"`) {
@@ -231,7 +230,7 @@ func deploy(name string) *skeinv1.ObjectRef {
 
 func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.RFC3339) }
 
-var answers = map[string]string{
+var documents = map[string]string{
 	"pod":        `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web-1","namespace":"default","resourceVersion":"7","labels":{"app":"web"}},"spec":{"containers":[{"name":"web","image":"skein/demo:v1"}]},"status":{"phase":"Running"}}`,
 	"pulling":    `{"kind":"Pod","metadata":{"name":"pulling"},"status":{"phase":"Pending","containerStatuses":[{"name":"a","state":{"waiting":{"reason":"ImagePullBackOff"}}}]}}`,
 	"unplaced":   `{"kind":"Pod","metadata":{"name":"unplaced"},"spec":{"containers":[{"name":"a"}]},"status":{"phase":"Pending","conditions":[{"type":"PodScheduled","status":"False","reason":"Unschedulable","message":"no node has 64 CPUs"}]}}`,
@@ -285,66 +284,66 @@ var names = map[string]string{
 
 func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
 	kind := resource.LookupKind(req.GetKind()).Names[0]
-	answer := &skeinv1.GetResponse{}
+	resp := &skeinv1.GetResponse{}
 	if req.GetWithoutCopies() && kind == "configmap" {
-		answer.Copies = 6
+		resp.Copies = 6
 	}
-	if f.modeNow() == "noleader" {
-		answer.AgeMs = 3200
+	if f.currentMode() == "noleader" {
+		resp.AgeMs = 3200
 	}
 	switch {
-	case strings.HasPrefix(req.GetKind(), "podz"), f.modeNow() == "released" && slices.Contains(resource.NewerKinds, req.GetKind()):
-		return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "there is no kind %q", req.GetKind())
+	case strings.HasPrefix(req.GetKind(), "podz"), f.currentMode() == "released" && slices.Contains(resource.NewerKinds, req.GetKind()):
+		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "there is no kind %q", req.GetKind())
 	case req.GetName() == "till" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
-		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "there is one with -n shop", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
-	case req.GetName() == "ghost", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.modeNow() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "alone" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
-		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "there is one with -n shop", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
+	case req.GetName() == "ghost", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "alone" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, `list them with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	}
-	if document := f.projectNow(kind); document != "" && req.GetFormat() == skeinv1.Format_FORMAT_JSON {
+	if document := f.projectObjects(kind); document != "" && req.GetFormat() == skeinv1.Format_FORMAT_JSON {
 		return &skeinv1.GetResponse{Document: []byte(document)}, nil
 	}
 	switch req.GetFormat() {
 	case skeinv1.Format_FORMAT_JSON:
 		if req.GetNamespace() == "empty" || kind == "job" && strings.Contains(req.GetLabelSelector(), "/part-of=") {
-			answer.Document = []byte(`{"kind":"List","items":[]}`)
+			resp.Document = []byte(`{"kind":"List","items":[]}`)
 			break
 		}
-		answer.Document = []byte(answers[kind] + "\n")
-		if answers[kind] == "" && req.GetName() == "" {
-			answer.Document = []byte(`{"kind":"List","items":[]}`)
+		resp.Document = []byte(documents[kind] + "\n")
+		if documents[kind] == "" && req.GetName() == "" {
+			resp.Document = []byte(`{"kind":"List","items":[]}`)
 		}
 		if kind == "persistentvolumeclaim" && req.GetNamespace() == "copied" {
-			answer.Document = []byte(answers["dusty"])
+			resp.Document = []byte(documents["dusty"])
 		}
 		if kind == "pod" && req.GetName() == "" {
-			answer.Document = []byte(answers["pods"])
+			resp.Document = []byte(documents["pods"])
 		}
 		if kind == "pod" && req.GetLabelSelector() == "app=single" {
-			answer.Document = []byte(`{"kind":"List","items":[{"kind":"Pod","metadata":{"name":"single-1"},"spec":{"containers":[{"name":"web"}]}}]}`)
+			resp.Document = []byte(`{"kind":"List","items":[{"kind":"Pod","metadata":{"name":"single-1"},"spec":{"containers":[{"name":"web"}]}}]}`)
 		}
-		if text := podOfJob(req.GetLabelSelector()); text != "" {
-			answer.Document = []byte(text)
+		if text := jobPods(req.GetLabelSelector()); text != "" {
+			resp.Document = []byte(text)
 		}
-		if text, ok := answers[req.GetName()]; ok {
-			answer.Document = []byte(text)
+		if text, ok := documents[req.GetName()]; ok {
+			resp.Document = []byte(text)
 		}
 		if req.GetName() == heldClaim {
-			answer.Document = []byte(`{"spec":{"volumeName":"` + f.volumeOfHeldClaim() + `"}}`)
+			resp.Document = []byte(`{"spec":{"volumeName":"` + f.heldClaimVolume() + `"}}`)
 		}
 	case skeinv1.Format_FORMAT_YAML:
-		answer.Document = []byte("apiVersion: v1\nkind: Pod\nmetadata:\n  name: " + req.GetName() + "\n")
+		resp.Document = []byte("apiVersion: v1\nkind: Pod\nmetadata:\n  name: " + req.GetName() + "\n")
 	case skeinv1.Format_FORMAT_NAME:
-		answer.Document = []byte(names[kind])
+		resp.Document = []byte(names[kind])
 		if req.GetLabelSelector() == "app=single" {
-			answer.Document = []byte("pod/single-1\n")
+			resp.Document = []byte("pod/single-1\n")
 		}
 		if req.GetLabelSelector() == "app=idle" {
-			answer.Document = nil
+			resp.Document = nil
 		}
 	default:
-		answer.Table = f.table(kind, req)
+		resp.Table = f.table(kind, req)
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (f *fake) table(kind string, req *skeinv1.GetRequest) *skeinv1.Table {
@@ -355,7 +354,7 @@ func (f *fake) table(kind string, req *skeinv1.GetRequest) *skeinv1.Table {
 			row.Cells = append(row.Cells, "x")
 		}
 	}
-	if req.GetShowLabels() && f.modeNow() != "old" {
+	if req.GetShowLabels() && f.currentMode() != "old" {
 		table.Columns = append(table.Columns, "LABELS")
 		for _, row := range table.GetRows() {
 			row.Cells = append(row.Cells, "app=web")
@@ -365,7 +364,7 @@ func (f *fake) table(kind string, req *skeinv1.GetRequest) *skeinv1.Table {
 }
 
 func (f *fake) plainTable(kind string, req *skeinv1.GetRequest) *skeinv1.Table {
-	if req.GetNamespace() == "empty" || f.modeNow() == "elsewhere" || f.modeNow() == "volumes" && kind != "persistentvolumeclaim" || kind == "job" && strings.HasPrefix(req.GetLabelSelector(), "app.kubernetes.io/component=once,") && !strings.HasSuffix(req.GetLabelSelector(), "=wbe-once") {
+	if req.GetNamespace() == "empty" || f.currentMode() == "elsewhere" || f.currentMode() == "volumes" && kind != "persistentvolumeclaim" || kind == "job" && strings.HasPrefix(req.GetLabelSelector(), "app.kubernetes.io/component=once,") && !strings.HasSuffix(req.GetLabelSelector(), "=wbe-once") {
 		return &skeinv1.Table{Columns: []string{"NAME"}}
 	}
 	row := func(key string, cells ...string) *skeinv1.TableRow { return &skeinv1.TableRow{Key: key, Cells: cells} }
@@ -380,7 +379,7 @@ func (f *fake) plainTable(kind string, req *skeinv1.GetRequest) *skeinv1.Table {
 		}
 		return table
 	case "node":
-		if f.modeNow() == "nodes" {
+		if f.currentMode() == "nodes" {
 			return &skeinv1.Table{Columns: []string{"NAME"}, Rows: []*skeinv1.TableRow{row("/n1", "n1"), row("/nas", "nas")}}
 		}
 		return &skeinv1.Table{Columns: []string{"NAME", "STATUS", "AGE"}, Rows: []*skeinv1.TableRow{row("/n1", "n1", "Ready", ago(400*24*time.Hour))}}
@@ -397,17 +396,17 @@ func (f *fake) Patch(ctx context.Context, req *skeinv1.PatchRequest) (*skeinv1.P
 	if req.GetDryRun() != nil {
 		return f.dryRunPatch(ctx, req.GetDryRun())
 	}
-	if f.modeNow() == "conflict" && f.count("conflict") == 0 {
-		return nil, refuse(connect.CodeAborted, clierr.ExitFailed, "try again", "it has changed since it was read; nothing was changed")
+	if f.currentMode() == "conflict" && f.count("conflict") == 0 {
+		return nil, apiError(connect.CodeAborted, clierr.ExitFailed, "try again", "it has changed since it was read; nothing was changed")
 	}
 	if strings.Contains(string(req.GetEdit().GetAfter()), badField) {
-		return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, "", "%s:3: pod \"web-1\": %s: unknown field", req.GetEdit().GetFilename(), badField)
+		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "", "%s:3: pod \"web-1\": %s: unknown field", req.GetEdit().GetFilename(), badField)
 	}
 	if req.GetObject().GetName() == "ghost" {
-		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "%s %q not found", req.GetObject().GetKind(), "ghost")
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "%s %q not found", req.GetObject().GetKind(), "ghost")
 	}
 	action := "configured"
-	if f.modeNow() == "same" {
+	if f.currentMode() == "same" {
 		action = "unchanged"
 	}
 	var followers []*skeinv1.Applied
@@ -420,7 +419,7 @@ func (f *fake) Patch(ctx context.Context, req *skeinv1.PatchRequest) (*skeinv1.P
 	}}, nil
 }
 
-// dryRunPatch answers as Patch does, and with a document.
+// dryRunPatch returns the response of Patch plus the resulting document.
 func (f *fake) dryRunPatch(ctx context.Context, req *skeinv1.PatchRequest) (*skeinv1.PatchResponse, error) {
 	out, err := f.Patch(ctx, req)
 	if err == nil && req.GetFormat() != skeinv1.Format_FORMAT_UNSPECIFIED {
@@ -442,7 +441,7 @@ func (f *fake) Delete(_ context.Context, req *skeinv1.DeleteRequest) (*skeinv1.D
 				})
 				continue
 			}
-			return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "pod %q not found in namespace default", ref.GetName())
+			return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "pod %q not found in namespace default", ref.GetName())
 		}
 		name := ref.GetName()
 		if name == "" {
@@ -460,20 +459,20 @@ func (f *fake) Delete(_ context.Context, req *skeinv1.DeleteRequest) (*skeinv1.D
 
 func (f *fake) Describe(_ context.Context, req *skeinv1.DescribeRequest) (*skeinv1.TextResponse, error) {
 	if req.GetObject().GetName() == "ghost" {
-		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "pod %q not found in namespace default", "ghost")
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "pod %q not found in namespace default", "ghost")
 	}
 	return &skeinv1.TextResponse{Text: "Name:  " + req.GetObject().GetName() + "\nEvents:  none\n"}, nil
 }
 
 func (f *fake) Status(_ context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
-	answer := &skeinv1.TextResponse{Text: "3 nodes, leader n2, survives the loss of 1\n"}
+	resp := &skeinv1.TextResponse{Text: "3 nodes, leader n2, survives the loss of 1\n"}
 	if req.GetJson() {
-		answer.Json = []byte(`{"leader":"n2"}`)
+		resp.Json = []byte(`{"leader":"n2"}`)
 	}
-	if f.modeNow() == "noleader" {
-		answer.AgeMs = 65_000
+	if f.currentMode() == "noleader" {
+		resp.AgeMs = 65_000
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (f *fake) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
@@ -482,7 +481,7 @@ func (f *fake) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.Versi
 
 func (f *fake) RemoveNode(_ context.Context, req *skeinv1.RemoveNodeRequest) (*skeinv1.RemoveNodeResponse, error) {
 	if !req.GetForce() {
-		return nil, refuse(connect.CodeFailedPrecondition, 5, `move them first with "skein node drain `+req.GetNode()+`", or use --force`, "node %s still has 4 Pods", req.GetNode())
+		return nil, apiError(connect.CodeFailedPrecondition, 5, `move them first with "skein node drain `+req.GetNode()+`", or use --force`, "node %s still has 4 Pods", req.GetNode())
 	}
 	return &skeinv1.RemoveNodeResponse{Message: "its certificate opens nothing any more"}, nil
 }
@@ -522,7 +521,7 @@ func (f *fake) ImportImage(_ context.Context, stream skeinv1connect.ClusterServi
 		}
 		image.Write(req.GetChunk())
 		if bytes.HasPrefix(image.Bytes(), []byte("no image")) {
-			return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, "", "that is neither a docker-save archive nor an OCI layout")
+			return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "", "that is neither a docker-save archive nor an OCI layout")
 		}
 	}
 	f.mu.Lock()
@@ -531,5 +530,5 @@ func (f *fake) ImportImage(_ context.Context, stream skeinv1connect.ClusterServi
 	return &skeinv1.ImportImageResponse{References: []string{"web:v1"}, Node: node, Bytes: int64(image.Len())}, nil
 }
 
-// cutOff ends a call as a machine that loses its power does, from HTTP's view.
-func cutOff() { panic(http.ErrAbortHandler) }
+// abortCall aborts the HTTP stream, as if the node had lost power.
+func abortCall() { panic(http.ErrAbortHandler) }

@@ -30,7 +30,7 @@ func (f *fake) VerifyBackup(_ context.Context, stream skeinv1connect.VolumeBacku
 		}
 		start, body = cmp.Or(start, msg.GetStart()), append(body, msg.GetChunk()...)
 	}
-	if f.modeNow() == "cannot-verify" {
+	if f.currentMode() == "cannot-verify" {
 		return nil, connect.NewError(connect.CodeUnimplemented, "not registered")
 	}
 	out := &skeinv1.VerifyBackupResponse{Backup: &skeinv1.StoredBackup{Id: cmp.Or(start.GetFrom(), "2026-12-21T030000Z")}, Files: 3, Bytes: 2048, Node: "n1"}
@@ -51,7 +51,7 @@ func (f *fake) VerifyBackup(_ context.Context, stream skeinv1connect.VolumeBacku
 	case "new":
 		out = &skeinv1.VerifyBackupResponse{}
 	default:
-		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q has no bucket for backups", start.GetClaim())
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q has no bucket for backups", start.GetClaim())
 	}
 	return out, nil
 }

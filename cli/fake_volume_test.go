@@ -16,8 +16,8 @@ import (
 const gib = 1 << 30
 
 func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
-	if f.modeNow() == "released" {
-		return nil, refuse(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
+	if f.currentMode() == "released" {
+		return nil, apiError(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
 	}
 	in := func(d time.Duration) int64 { return time.Now().Add(d).Unix() }
 	all := []*skeinv1.VolumeInfo{
@@ -55,14 +55,14 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 }
 
 func (f *fake) RemoveVolumes(_ context.Context, req *skeinv1.RemoveVolumesRequest) (*skeinv1.RemoveVolumesResponse, error) {
-	one := &skeinv1.RemovedVolume{Claim: req.GetClaims()[0], Volume: "pvc-1"}
-	if one.GetClaim() == "busy" {
-		return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "end what uses it first", "persistentvolumeclaim %q is in use by pod/db-1; nothing was changed", "busy")
+	removed := &skeinv1.RemovedVolume{Claim: req.GetClaims()[0], Volume: "pvc-1"}
+	if removed.GetClaim() == "busy" {
+		return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "end what uses it first", "persistentvolumeclaim %q is in use by pod/db-1; nothing was changed", "busy")
 	}
 	if !req.GetNow() {
-		one.KeptUntil = time.Date(2026, 5, 8, 12, 0, 0, 0, time.UTC).Unix()
+		removed.KeptUntil = time.Date(2026, 5, 8, 12, 0, 0, 0, time.UTC).Unix()
 	}
-	return &skeinv1.RemoveVolumesResponse{Removed: []*skeinv1.RemovedVolume{one}}, nil
+	return &skeinv1.RemoveVolumesResponse{Removed: []*skeinv1.RemovedVolume{removed}}, nil
 }
 
 func (f *fake) RemoveRemains(context.Context, *skeinv1.RemoveRemainsRequest) (*skeinv1.RemoveRemainsResponse, error) {

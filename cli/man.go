@@ -10,12 +10,12 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
-// Man returns the manual page of skein, made of the help of its verbs.
+// Man returns the skein man page, generated from the help of each command.
 func Man() (string, error) {
 	app := newApp(&cmdutil.Session{Stdout: io.Discard, Stderr: io.Discard})
 	app.Version = clientVersion()
 	cmdutil.WalkCommands(app.Commands, func(c *cli.Command) {
-		c.Category = "" // the page lists verbs by name
+		c.Category = "" // the man page lists commands by name
 	})
 	return app.ToManWithSection(1)
 }

@@ -47,10 +47,10 @@ func releasedLines(t *testing.T, name string, current func() []string) map[strin
 }
 
 func TestReleasedVerbsAndFlagsAreTaken(t *testing.T) {
-	now := commandtree.Facts(testApp())
-	for release, facts := range releasedLines(t, "flags.txt", func() []string { return now }) {
+	current := commandtree.Facts(testApp())
+	for release, facts := range releasedLines(t, "flags.txt", func() []string { return current }) {
 		for _, fact := range facts {
-			if !slices.Contains(now, fact) {
+			if !slices.Contains(current, fact) {
 				t.Errorf("changed since release %s: %s", release, fact)
 			}
 		}
@@ -62,14 +62,14 @@ func TestReleasedCommandLinesMeanTheSame(t *testing.T) {
 	for release, lines := range releasedLines(t, "lines.txt", func() []string { return scriptLines(t) }) {
 		for _, line := range lines {
 			typed, want, _ := strings.Cut(line, " => ")
-			if got := meaning(typed); got != want {
+			if got := parseLine(typed); got != want {
 				t.Errorf("%s\nis parsed as %s\nrelease %s parsed it as %s", typed, got, release, want)
 			}
 		}
 	}
 }
 
-func meaning(line string) string {
+func parseLine(line string) string {
 	inv, err := cmdline.Parse(testApp(), strings.Fields(line)[1:])
 	if err != nil {
 		return "error"
@@ -77,8 +77,8 @@ func meaning(line string) string {
 	return strings.Join(append(inv.Argv(), inv.Trailing...), " ")
 }
 
-// scriptLines are the command lines of the scripts that need no shell to be read, and
-// are no mistakes.
+// scriptLines returns the valid command lines in the test scripts that can be split without a
+// shell.
 func scriptLines(t *testing.T) []string {
 	t.Helper()
 	scripts, err := filepath.Glob("testdata/script/*.txtar")
@@ -97,8 +97,8 @@ func scriptLines(t *testing.T) []string {
 				continue
 			}
 			typed = "skein " + typed
-			if read := meaning(typed); read != "error" {
-				lines = append(lines, typed+" => "+read)
+			if parsed := parseLine(typed); parsed != "error" {
+				lines = append(lines, typed+" => "+parsed)
 			}
 		}
 	}

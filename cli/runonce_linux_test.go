@@ -6,11 +6,11 @@ import (
 )
 
 func TestCtrlCSaysWhetherTheJobGoesOn(t *testing.T) {
-	for flag, want := range map[string]string{"": "job/endless; it goes on", "--rm": "job/endless; it is stopped and deleted, as --rm asks"} {
+	for flag, want := range map[string]string{"": "job/endless; it is still running", "--rm": "job/endless; it was stopped and deleted because of --rm"} {
 		c := onTerminal(t, newFake(), "run endless --once --image x "+flag)
-		c.sees("one line")
+		c.waitForText("one line")
 		c.press("\x03")
-		if shown := c.ends(130); !strings.Contains(shown, want) || strings.Contains(shown, "hint:") != (flag == "") {
+		if shown := c.waitForExit(130); !strings.Contains(shown, want) || strings.Contains(shown, "hint:") != (flag == "") {
 			t.Errorf("the terminal shows:\n%s\nwant %q", shown, want)
 		}
 	}

@@ -36,23 +36,23 @@ func TestMain(m *testing.M) {
 	}})
 }
 
-// concurrentScripts are those of commands that do several things at a time.
+// concurrentScripts are the scripts for commands that run work concurrently.
 var concurrentScripts = []string{
 	"testdata/script/apply.txtar", "testdata/script/exec.txtar", "testdata/script/logs.txtar", "testdata/script/run.txtar",
 	"testdata/script/wait.txtar", "testdata/script/watch.txtar",
 }
 
-// Scripts run skein as people do, each against a cluster of its own that is
-// reached at $SKEIN_SOCKET, and with TLS and $TOKEN at $SERVER. ca.pem is its CA.
-// At $STRANGER is another cluster, of other.pem.
+// TestScripts runs the CLI as a user would. Each script has its own fake cluster, reachable at
+// $SKEIN_SOCKET, and over TLS at $SERVER with $TOKEN and the CA in ca.pem. A second cluster at
+// $STRANGER uses the CA in other.pem. Scripts can use these commands:
 //
-//	code N skein …    it ends with exit code N
-//	mode NAME         how the cluster behaves from now on
-//	asked             what was asked of the cluster since, on stdout
-//	received FILE     the image that was imported is FILE
-//	saved CLAIM FILE  the file is a backup of the claim
-//	utf16 FILE FILE   the second is the first as PowerShell saves it
-//	web FILE          at $WEB is a server with FILE, and a page.html
+//	code N skein …    run the command and expect exit code N
+//	mode NAME         set the mode of the fake cluster
+//	asked             print the requests received since the last call
+//	received FILE     check that the imported image equals FILE
+//	saved CLAIM FILE  write a backup of CLAIM to FILE
+//	utf16 SRC DST     copy SRC to DST as UTF-16, as PowerShell saves files
+//	web FILE          serve FILE and page.html at $WEB
 func TestScripts(t *testing.T) {
 	scripts, err := filepath.Glob("testdata/script/*.txtar")
 	if err != nil {
@@ -90,7 +90,7 @@ func TestScripts(t *testing.T) {
 				f.mode = args[0]
 			},
 			"asked": func(ts *testscript.TestScript, _ bool, _ []string) {
-				_, err := io.WriteString(ts.Stdout(), strings.Join(append(ts.Value("fake").(*fake).takeAsked(), ""), "\n"))
+				_, err := io.WriteString(ts.Stdout(), strings.Join(append(ts.Value("fake").(*fake).takeRequests(), ""), "\n"))
 				ts.Check(err)
 			},
 			"saved": func(ts *testscript.TestScript, _ bool, args []string) {
@@ -127,7 +127,7 @@ func TestScripts(t *testing.T) {
 				got := string(f.image)
 				f.mu.Unlock()
 				if got != ts.ReadFile(args[0]) {
-					ts.Fatalf("%d bytes came in, want those of %s", len(got), args[0])
+					ts.Fatalf("received %d bytes, want the contents of %s", len(got), args[0])
 				}
 			},
 		},
@@ -135,7 +135,7 @@ func TestScripts(t *testing.T) {
 }
 
 func setupCluster(env *testscript.Env, f *fake) error {
-	dir, err := os.MkdirTemp("", "sk") // short: a socket's path has at most 107 letters
+	dir, err := os.MkdirTemp("", "sk") // keep it short: a socket path is limited to 107 bytes
 	if err != nil {
 		return err
 	}
@@ -152,15 +152,15 @@ func setupCluster(env *testscript.Env, f *fake) error {
 	f.mu.Lock()
 	f.token = clitest.UserToken(ca)
 	f.mu.Unlock()
-	stranger, otherCA, err := serveTLS(env, newFake())
+	otherAddress, otherCA, err := serveTLS(env, newFake())
 	if err != nil {
 		return err
 	}
 	env.Vars = append(env.Vars,
-		"SKEIN_SOCKET="+socket, "SERVER=https://"+address, "STRANGER=https://"+stranger, "TOKEN="+f.secret(),
+		"SKEIN_SOCKET="+socket, "SERVER=https://"+address, "STRANGER=https://"+otherAddress, "TOKEN="+f.secret(),
 		"SKEIN_CONFIG="+filepath.Join(env.WorkDir, "config.json"), "TERM=xterm",
-		"GOGC=400",                 // a fifth of a command's CPU time is otherwise spent collecting during initialisation
-		"GORACE=atexit_sleep_ms=0") // else each command takes a second longer
+		"GOGC=400",                 // otherwise GC during initialization takes a fifth of a command's CPU time
+		"GORACE=atexit_sleep_ms=0") // otherwise each command takes a second longer
 
 	return errors.Join(
 		os.WriteFile(filepath.Join(env.WorkDir, "ca.pem"), []byte(ca), 0o600),
@@ -168,8 +168,8 @@ func setupCluster(env *testscript.Env, f *fake) error {
 	)
 }
 
-// serveTLS serves on a port of its own, as a node does, and on what else is given.
-func serveTLS(env *testscript.Env, f *fake, also ...net.Listener) (address, caPEM string, err error) {
+// serveTLS serves f over TLS on a new port, like a node, and on any extra listeners.
+func serveTLS(env *testscript.Env, f *fake, extra ...net.Listener) (address, caPEM string, err error) {
 	certificate, caPEM, err := clitest.NewCertificate()
 	if err != nil {
 		return "", "", err
@@ -181,11 +181,11 @@ func serveTLS(env *testscript.Env, f *fake, also ...net.Listener) (address, caPE
 	secure := tls.NewListener(tcp, &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}, NextProtos: []string{"h2"},
 	})
-	env.Defer(serve(f, append(also, secure)...))
+	env.Defer(serve(f, append(extra, secure)...))
 	return tcp.Addr().String(), caPEM, nil
 }
 
-// serve answers on every listener until the function that it returns is called.
+// serve serves f on every listener until the returned function is called.
 func serve(f *fake, listeners ...net.Listener) func() {
 	server := connect.NewServer(f.intercept)
 	skeinv1connect.RegisterClusterServiceHandler(server, f)
@@ -205,7 +205,7 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	done := make(chan struct{}, len(listeners))
 	for _, listener := range listeners {
 		go func() {
-			_ = web.Serve(listener) // ends with Close below
+			_ = web.Serve(listener) // stopped by Close below
 			done <- struct{}{}
 		}()
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/proto/snapshotfile"
 )
 
-// RestoreSnapshot makes two Jobs anew, and finds a third.
+// RestoreSnapshot recreates two Jobs and reports a third as unchanged.
 func (f *fake) RestoreSnapshot(_ context.Context, stream skeinv1connect.ClusterServiceRestoreSnapshotServerStream) (*skeinv1.RestoreSnapshotResponse, error) {
 	for {
 		if _, err := stream.Receive(); errors.Is(err, io.EOF) {
@@ -54,14 +54,14 @@ func TestARestorationNamesTheJobsThatRunAgain(t *testing.T) {
 	}
 	for flag, tt := range map[string]struct {
 		code, warnings int
-		then           string
+		outcome        string
 	}{
-		"":          {clierr.ExitUsage, 2, "it would run again, unless it is still in the cluster"},
+		"":          {clierr.ExitUsage, 2, "it would run again unless it still exists in the cluster"},
 		"--dry-run": {0, 1, "it would run again"},
-		"--yes":     {0, 1, "it runs again"},
+		"--yes":     {0, 1, "it will run again"},
 	} {
-		shown := onTerminal(t, newFake(), "snapshot restore "+file+" "+flag).ends(tt.code)
-		want := "warning: job/deleted had not ended when the snapshot was saved, and may have since: " + tt.then
+		shown := onTerminal(t, newFake(), "snapshot restore "+file+" "+flag).waitForExit(tt.code)
+		want := "warning: job/deleted was unfinished when the snapshot was saved, but may have finished since: " + tt.outcome
 		if !strings.Contains(shown, want) || strings.Count(shown, "warning:") != tt.warnings {
 			t.Errorf("with %q the terminal shows:\n%s\nwant %d warnings, one of them %q", flag, shown, tt.warnings, want)
 		}

@@ -19,17 +19,17 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clitest"
 )
 
-// A console is a terminal with skein running on it, as its own session.
+// console is a terminal that runs skein in its own session.
 type console struct {
 	t      *testing.T
 	master *os.File
 	cmd    *exec.Cmd
 	fake   *fake
-	before unix.Termios // how the terminal was set
+	before unix.Termios // initial terminal settings
 	seen   bytes.Buffer
 }
 
-// onTerminal runs skein on a terminal of 100 by 30.
+// onTerminal runs skein on a terminal with 100 columns and 30 rows.
 func onTerminal(t *testing.T, f *fake, line string, env ...string) *console {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "sk")
@@ -79,7 +79,7 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	modes.Lflag |= unix.NOFLSH // else Ctrl-C drops what was written and not read yet, an answer to it, too
+	modes.Lflag |= unix.NOFLSH // otherwise Ctrl-C discards unread output, including the response to it
 	if err := unix.IoctlSetTermios(fd, unix.TCSETS, modes); err != nil {
 		t.Fatal(err)
 	}
@@ -92,11 +92,11 @@ func (c *console) resize(columns, rows uint16) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	var failed error
+	var ioctlErr error
 	err = raw.Control(func(fd uintptr) {
-		failed = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Col: columns, Row: rows})
+		ioctlErr = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Col: columns, Row: rows})
 	})
-	if err := errors.Join(err, failed); err != nil {
+	if err := errors.Join(err, ioctlErr); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -108,9 +108,9 @@ func (c *console) modes() unix.Termios {
 		c.t.Fatal(err)
 	}
 	var termios *unix.Termios
-	var failed error
-	err = raw.Control(func(fd uintptr) { termios, failed = unix.IoctlGetTermios(int(fd), unix.TCGETS) })
-	if err := errors.Join(err, failed); err != nil {
+	var ioctlErr error
+	err = raw.Control(func(fd uintptr) { termios, ioctlErr = unix.IoctlGetTermios(int(fd), unix.TCGETS) })
+	if err := errors.Join(err, ioctlErr); err != nil {
 		c.t.Fatal(err)
 	}
 	return *termios
@@ -123,8 +123,8 @@ func (c *console) press(keys string) {
 	}
 }
 
-// sees reads until the terminal has shown text.
-func (c *console) sees(text string) {
+// waitForText reads until the terminal has shown text.
+func (c *console) waitForText(text string) {
 	c.t.Helper()
 	buffer := make([]byte, 4096)
 	if err := c.master.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
@@ -134,15 +134,15 @@ func (c *console) sees(text string) {
 		n, err := c.master.Read(buffer)
 		c.seen.Write(buffer[:n])
 		if err != nil && !strings.Contains(c.seen.String(), text) {
-			c.t.Fatalf("no %q on the terminal: %v; it shows:\n%q", text, err, c.seen.String())
+			c.t.Fatalf("waiting for %q: %v; the terminal shows:\n%q", text, err, c.seen.String())
 		}
 	}
 }
 
-// ends reads to the end and returns all that the terminal showed.
-func (c *console) ends(code int) string {
+// waitForExit reads until EOF, checks the exit code and returns all output.
+func (c *console) waitForExit(code int) string {
 	c.t.Helper()
-	if _, err := io.Copy(&c.seen, c.master); err != nil && !errors.Is(err, syscall.EIO) { // EIO: nobody has it open
+	if _, err := io.Copy(&c.seen, c.master); err != nil && !errors.Is(err, syscall.EIO) { // EIO means that the other end is closed
 		c.t.Fatal(err)
 	}
 	var exit *exec.ExitError
@@ -155,8 +155,8 @@ func (c *console) ends(code int) string {
 	return c.seen.String()
 }
 
-// called waits until the cluster was called.
-func (c *console) called(name string) {
+// waitForCall blocks until the fake cluster receives the named call.
+func (c *console) waitForCall(name string) {
 	c.t.Helper()
 	for call := range c.fake.calls {
 		if call == name {
@@ -167,24 +167,24 @@ func (c *console) called(name string) {
 
 func TestExecHandsTheTerminalOver(t *testing.T) {
 	c := onTerminal(t, newFake(), "exec -it web-1 -- size")
-	c.sees("size 100x30 tty=true env=[TERM=xterm]")
-	c.press("\x03") // a letter for the program, no signal for us
-	c.sees(`key "\x03"`)
+	c.waitForText("size 100x30 tty=true env=[TERM=xterm]")
+	c.press("\x03") // sent to the program as input, not handled as a signal
+	c.waitForText(`key "\x03"`)
 	c.resize(120, 40)
-	c.sees("resized 120x40")
-	c.ends(3)
+	c.waitForText("resized 120x40")
+	c.waitForExit(3)
 }
 
 func TestExecLeavesTheTerminalAsItWas(t *testing.T) {
 	c := onTerminal(t, newFake(), "exec -it web-1 -- fail")
-	c.ends(42)
+	c.waitForExit(42)
 	if after := c.modes(); after != c.before {
-		t.Errorf("modes %v, before %v", after, c.before)
+		t.Errorf("terminal modes = %v, want %v", after, c.before)
 	}
 }
 
 func TestWaitingIsDrawnOverAndOver(t *testing.T) {
-	shown := onTerminal(t, newFake(), "scale deploy/web --replicas 1").ends(0)
+	shown := onTerminal(t, newFake(), "scale deploy/web --replicas 1").waitForExit(0)
 	if !strings.Contains(shown, "\x1b[2K") {
 		t.Errorf("nothing was redrawn: %q", shown)
 	}
@@ -196,27 +196,27 @@ func TestWaitingIsDrawnOverAndOver(t *testing.T) {
 
 func TestCtrlCWhileWaitingSaysThatTheChangeGoesOn(t *testing.T) {
 	c := onTerminal(t, newFake(), "scale deploy/late --replicas 1")
-	c.called("Await")
+	c.waitForCall("Await")
 	c.press("\x03")
-	if shown := c.ends(130); !strings.Contains(shown, "skein: no longer waiting for deployment/late; the change itself goes on") {
+	if shown := c.waitForExit(130); !strings.Contains(shown, "skein: stopped waiting for deployment/late; the change continues in the background") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
 
 func TestCtrlCWhileDeletingNamesNothingThatIsGone(t *testing.T) {
 	c := onTerminal(t, newFake(), "delete deploy/late")
-	c.called("Await")
+	c.waitForCall("Await")
 	c.press("\x03")
-	if shown := c.ends(130); !strings.Contains(shown, "no longer waiting for") || strings.Contains(shown, "skein describe") {
+	if shown := c.waitForExit(130); !strings.Contains(shown, "stopped waiting for") || strings.Contains(shown, "skein describe") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
 
 func TestCtrlCWhileDrainingNamesTheWayBack(t *testing.T) {
 	c := onTerminal(t, newFake(), "drain slow")
-	c.sees("is cordoned")
+	c.waitForText("is cordoned")
 	c.press("\x03")
-	if shown := c.ends(130); !strings.Contains(shown, "the change itself goes on") || !strings.Contains(shown, `"skein node uncordon slow" ends it`) {
+	if shown := c.waitForExit(130); !strings.Contains(shown, "the change continues in the background") || !strings.Contains(shown, `"skein node uncordon slow" cancels the drain`) {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
@@ -225,9 +225,9 @@ func TestCtrlCBeforeAnyLeaderTookADrainSaysSo(t *testing.T) {
 	f := newFake()
 	f.mode = "noleader"
 	c := onTerminal(t, f, "drain n1")
-	c.sees("waiting for a leader")
+	c.waitForText("waiting for a leader")
 	c.press("\x03")
-	if shown := c.ends(130); !strings.Contains(shown, "no leader has taken the request") || strings.Contains(shown, "goes on") {
+	if shown := c.waitForExit(130); !strings.Contains(shown, "no leader accepted the request") || strings.Contains(shown, "continues") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
@@ -236,44 +236,44 @@ func TestCtrlCEndsAWatchQuietly(t *testing.T) {
 	f := newFake()
 	f.mode = "endless"
 	c := onTerminal(t, f, "get pods -w")
-	c.called("watching")
-	c.sees("web-1")
+	c.waitForCall("watching")
+	c.waitForText("web-1")
 	c.press("\x03")
-	if shown := c.ends(130); strings.Contains(shown, "skein:") {
+	if shown := c.waitForExit(130); strings.Contains(shown, "skein:") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
 
 func TestLogsHaveAColourPerPodOnATerminalAlone(t *testing.T) {
-	coloured := onTerminal(t, newFake(), "logs deploy/web").ends(0)
+	colored := onTerminal(t, newFake(), "logs deploy/web").waitForExit(0)
 	for _, want := range []string{"\x1b[36mweb-1/web | \x1b[0mfrom one", "\x1b[33mweb-22/web | \x1b[0mfrom the other"} {
-		if !strings.Contains(coloured, want) {
-			t.Errorf("no %q in %q", want, coloured)
+		if !strings.Contains(colored, want) {
+			t.Errorf("%q is missing from %q", want, colored)
 		}
 	}
-	if plain := onTerminal(t, newFake(), "logs deploy/web", "NO_COLOR=1").ends(0); strings.Contains(plain, "\x1b") {
-		t.Errorf("colour in spite of NO_COLOR: %q", plain)
+	if plain := onTerminal(t, newFake(), "logs deploy/web", "NO_COLOR=1").waitForExit(0); strings.Contains(plain, "\x1b") {
+		t.Errorf("got color despite NO_COLOR: %q", plain)
 	}
 }
 
 func TestAttachIsLeftByTwoKeys(t *testing.T) {
 	c := onTerminal(t, newFake(), "attach -it shell")
-	c.sees("size 100x30")
-	c.press("a\x10b") // held back until it is known what follows
-	c.sees(`got "a\x10b"`)
-	c.press("\x03") // for the container
-	c.sees(`got "\x03"`)
+	c.waitForText("size 100x30")
+	c.press("a\x10b") // Ctrl-P is buffered until the next key
+	c.waitForText(`got "a\x10b"`)
+	c.press("\x03") // forwarded to the container
+	c.waitForText(`got "\x03"`)
 	c.press("\x10\x11")
-	c.sees("detached; it runs on")
-	c.ends(0)
+	c.waitForText("detached; the container is still running")
+	c.waitForExit(0)
 	if after := c.modes(); after != c.before {
-		t.Errorf("modes %v, before %v", after, c.before)
+		t.Errorf("terminal modes = %v, want %v", after, c.before)
 	}
 }
 
 func TestForwardedConnectionsEndOnBothSidesAndWithCtrlC(t *testing.T) {
 	c := onTerminal(t, newFake(), "port-forward web-1 :80 :9")
-	c.sees("-> 9\r\n")
+	c.waitForText("-> 9\r\n")
 	var addrs []string
 	for line := range strings.Lines(c.seen.String()) {
 		addrs = append(addrs, strings.Fields(line)[2])
@@ -286,22 +286,22 @@ func TestForwardedConnectionsEndOnBothSidesAndWithCtrlC(t *testing.T) {
 	if _, err := io.WriteString(conn, "hello "); err != nil {
 		t.Fatal(err)
 	}
-	if err := conn.(*net.TCPConn).CloseWrite(); err != nil { //nolint:forcetypeassert // dialled so
+	if err := conn.(*net.TCPConn).CloseWrite(); err != nil { //nolint:forcetypeassert // dialed as TCP
 		t.Fatal(err)
 	}
 	if got, err := io.ReadAll(conn); err != nil || string(got) != "HELLO bye" {
 		t.Errorf("read %q, %v", got, err)
 	}
 	refused, err := net.Dial("tcp", addrs[1])
-	if err == nil { // else it was reset before Dial had looked
+	if err == nil { // otherwise the reset arrived before Dial returned
 		defer refused.Close()
 		_, err = refused.Read(make([]byte, 1))
 	}
 	if !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("where nobody listens the connection ended with %v, want it reset", err)
+		t.Errorf("connection to a closed port: got %v, want a reset", err)
 	}
-	c.sees("nothing listens on port 9")
-	held, err := net.Dial("tcp", addrs[0]) // one that stays
+	c.waitForText("nothing listens on port 9")
+	held, err := net.Dial("tcp", addrs[0]) // stays open until Ctrl-C
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -313,23 +313,23 @@ func TestForwardedConnectionsEndOnBothSidesAndWithCtrlC(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.press("\x03")
-	c.ends(130)
+	c.waitForExit(130)
 }
 
-// TestConnectionsToAServiceNameIt leaves the choice of a Pod to the server, for each
-// connection anew; a port by name is one of the Service's.
+// The server picks a Pod for each connection, so every request must name the Service. A named port
+// refers to a port of the Service.
 func TestConnectionsToAServiceNameIt(t *testing.T) {
 	f := newFake()
 	c := onTerminal(t, f, "port-forward svc/web :http")
-	c.sees("-> 80\r\n")
+	c.waitForText("-> 80\r\n")
 	addr := strings.Fields(c.seen.String())[2]
-	f.takeAsked()
+	f.takeRequests()
 	for range 2 {
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := conn.(*net.TCPConn).CloseWrite(); err != nil { //nolint:forcetypeassert // dialled so
+		if err := conn.(*net.TCPConn).CloseWrite(); err != nil { //nolint:forcetypeassert // dialed as TCP
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(conn); err != nil || string(got) != "bye" {
@@ -338,7 +338,7 @@ func TestConnectionsToAServiceNameIt(t *testing.T) {
 		_ = conn.Close()
 	}
 	first := 0
-	for _, line := range f.takeAsked() {
+	for _, line := range f.takeRequests() {
 		if strings.HasPrefix(line, `PortForward {"pod":{"kind":"svc","namespace":"default","name":"web"},"port":80}`) {
 			first++
 		}
@@ -347,5 +347,5 @@ func TestConnectionsToAServiceNameIt(t *testing.T) {
 		t.Errorf("%d connections named the Service, want 2", first)
 	}
 	c.press("\x03")
-	c.ends(130)
+	c.waitForExit(130)
 }

@@ -6,7 +6,7 @@ import "runtime/debug"
 // -ldflags "-X github.com/skein-dev/skein/cli.version=v1.2.3".
 var version = ""
 
-// clientVersion falls back to what the Go toolchain noted of the source.
+// clientVersion returns version or, if that is unset, the VCS revision in the build info.
 func clientVersion() string {
 	if version != "" {
 		return version
@@ -15,19 +15,19 @@ func clientVersion() string {
 	if !ok {
 		return "unknown"
 	}
-	revision, changed := "", ""
+	revision, suffix := "", ""
 	for _, setting := range info.Settings {
 		switch setting.Key {
 		case "vcs.revision":
 			revision = setting.Value[:min(12, len(setting.Value))]
 		case "vcs.modified":
 			if setting.Value == "true" {
-				changed = "+changes"
+				suffix = "+changes"
 			}
 		}
 	}
 	if revision == "" {
 		return "dev"
 	}
-	return "dev-" + revision + changed
+	return "dev-" + revision + suffix
 }

@@ -13,19 +13,19 @@ func TestTheBackupOfAnotherClaimReplacesDataOnlyWhereThatIsWanted(t *testing.T) 
 		line, answer, want string
 		code               int
 	}{
-		"its own":                {"volume restore " + heldClaim + " " + own + " --replace", "", "persistentvolumeclaim/diary has the data of", 0},
-		"into one without data":  {"volume restore copy " + other, "", "the backup is of another claim, default/shop", 0},
-		"with --force":           {"volume restore " + heldClaim + " " + other + " --force", "", "the backup is of another claim, default/shop", 0},
-		"after a yes":            {"volume restore " + heldClaim + " " + other, "yes\n", "persistentvolumeclaim/diary has the data of", 0},
-		"after any other answer": {"volume restore " + heldClaim + " " + other + " --replace", "y\n", "skein: nothing was changed", 1},
+		"same claim":    {"volume restore " + heldClaim + " " + own + " --replace", "", "persistentvolumeclaim/diary restored with data from", 0},
+		"empty claim":   {"volume restore copy " + other, "", "the backup is of another claim, default/shop", 0},
+		"with --force":  {"volume restore " + heldClaim + " " + other + " --force", "", "the backup is of another claim, default/shop", 0},
+		"confirmed":     {"volume restore " + heldClaim + " " + other, "yes\n", "persistentvolumeclaim/diary restored with data from", 0},
+		"not confirmed": {"volume restore " + heldClaim + " " + other + " --replace", "y\n", "skein: nothing was changed", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := onTerminal(t, newFake(), tt.line)
 			if tt.answer != "" {
-				c.sees("another claim, default/shop as of 2026-12-20T03:00:00Z. Type yes to replace the data: ")
+				c.waitForText("another claim, default/shop as of 2026-12-20T03:00:00Z. Type yes to replace the data: ")
 				c.press(tt.answer)
 			}
-			if shown := c.ends(tt.code); !strings.Contains(shown, tt.want) || tt.answer == "" && strings.Contains(shown, "Type yes") {
+			if shown := c.waitForExit(tt.code); !strings.Contains(shown, tt.want) || tt.answer == "" && strings.Contains(shown, "Type yes") {
 				t.Errorf("the terminal shows:\n%s\nwant %q", shown, tt.want)
 			}
 		})
@@ -34,16 +34,16 @@ func TestTheBackupOfAnotherClaimReplacesDataOnlyWhereThatIsWanted(t *testing.T) 
 
 func TestCtrlCWhileRestoringSaysWhatTheClaimHas(t *testing.T) {
 	for mode, want := range map[string]string{
-		"restores": "the restore was broken off: persistentvolumeclaim/diary keeps the data that it had",
-		"restored": "no longer waiting: persistentvolumeclaim/diary has the data of the backup; the restart of Pods that use it goes on",
+		"restores": "the restore was interrupted: persistentvolumeclaim/diary keeps its previous data",
+		"restored": "stopped waiting: persistentvolumeclaim/diary was restored, and its Pods are still being restarted",
 	} {
 		t.Run(mode, func(t *testing.T) {
 			f := newFake()
 			f.mode = mode
 			c := onTerminal(t, f, "volume restore "+heldClaim+" "+clitest.BackupFile(t, "default/"+heldClaim)+" --replace")
-			c.called("all data was sent")
+			c.waitForCall("all data was sent")
 			c.press("\x03")
-			if shown := c.ends(130); !strings.Contains(shown, want) || !strings.Contains(shown, "hint: skein volume describe diary") {
+			if shown := c.waitForExit(130); !strings.Contains(shown, want) || !strings.Contains(shown, "hint: skein volume describe diary") {
 				t.Errorf("the terminal shows:\n%s\nwant %q", shown, want)
 			}
 		})

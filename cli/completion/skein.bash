@@ -2,7 +2,7 @@
 _skein() {
     local words=("${COMP_WORDS[@]:1:COMP_CWORD}") line
     local IFS=$'\n'
-    # bash takes "=" and ":" for ends of words; skein wants them whole.
+    # bash splits words at "=" and ":", but skein needs them unsplit.
     if declare -F _get_comp_words_by_ref >/dev/null; then
         local cur cword whole
         _get_comp_words_by_ref -n "=:" -c cur -i cword -w whole

@@ -1,4 +1,4 @@
-// Command man prints the manual page of skein, for packages.
+// Command man prints the skein man page for distribution packages.
 package main
 
 import (

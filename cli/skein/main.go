@@ -1,4 +1,4 @@
-// Command skein is what a person types to see and change a cluster.
+// Command skein is the command-line client for skein clusters.
 package main
 
 import (
@@ -11,11 +11,11 @@ import (
 )
 
 func main() {
-	end := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	if !signal.Ignored(syscall.SIGHUP) { // nohup has it ignored
-		end = append(end, syscall.SIGHUP) // its terminal is closed: there may be something to take back
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+		signals = append(signals, syscall.SIGHUP) // the terminal was closed; run any cleanup
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), end...)
-	context.AfterFunc(ctx, stop) // a second Ctrl-C ends us at once
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	os.Exit(cli.Run(ctx, os.Args[1:], cli.Console{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 }
