@@ -13,25 +13,29 @@ import (
 func cleanupCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "cleanup",
-		Usage: "remove everything skein made on this machine, data last",
+		Usage: "remove skein's containers, network and data from this host",
 		UsageText: `skeind cleanup --yes
 skeind cleanup --data-dir /srv/skein --yes
-skeind cleanup --keep-data --yes      end what runs here; the next start goes on in the same cluster`,
-		Description: "Data that is nowhere else is not removed without --volumes. Whether other nodes have it the agent tells, if it still runs, or what it knew, if it stopped just now. \"skein node drain NAME --move-volumes\" takes it along first.",
+# Stop the containers, but remain a member of the cluster.
+skeind cleanup --keep-data --yes`,
+		Description: "Without --volumes, cleanup refuses to delete data that exists only on this node. It asks " +
+			"the agent, or reads the agent's state if it stopped recently. To move the data first, run " +
+			"\"skein node drain NAME --move-volumes\".",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's `FOLDER` of state", EnvVars: []string{"SKEIN_DATA_DIR"}},
+			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket", EnvVars: []string{"SKEIN_SOCKET"}},
 			&cli.StringFlag{Name: "cgroup-parent", Value: "/skein", Hidden: true},
-			&cli.BoolFlag{Name: "keep-data", Usage: "leave the data directory, with which this machine stays in its cluster"},
-			&cli.BoolFlag{Name: "volumes", Usage: "remove persistent volumes, too, though their data may be nowhere else"},
-			&cli.BoolFlag{Name: "images", Usage: "remove pushed images that no other node has; --volumes implies it"},
-			&cli.BoolFlag{Name: "yes", Usage: "go ahead: the containers of this machine end, and its data is gone"},
+			&cli.BoolFlag{Name: "keep-data", Usage: "keep the data directory, so that this node remains in its cluster"},
+			&cli.BoolFlag{Name: "volumes", Usage: "also delete persistent volumes, even if they are the only copy of their data"},
+			&cli.BoolFlag{Name: "images", Usage: "delete pushed images that no other node has; implied by --volumes"},
+			&cli.BoolFlag{Name: "yes", Usage: "confirm that this node's containers are stopped and its data is deleted"},
 		},
 		Action: func(c *cli.Context) error {
 			if !c.Bool("yes") {
 				return &agent.UsageError{
-					Text: fmt.Sprintf("this ends every container of skein on this machine%s; nothing was changed", removes(c)),
-					Hint: "say --yes to go ahead; \"skein node drain\" and \"skein node rm\" on another machine first keep the cluster in order",
+					Text: fmt.Sprintf("this stops all skein containers on this host%s; nothing was changed", deletionNotice(c)),
+					Hint: "confirm with --yes; to leave the cluster cleanly, first run \"skein node drain\" and \"skein " +
+						"node rm\" on another node",
 				}
 			}
 			if !c.Bool("keep-data") && !c.Bool("volumes") {
@@ -50,9 +54,9 @@ skeind cleanup --keep-data --yes      end what runs here; the next start goes on
 	}
 }
 
-func removes(c *cli.Context) string {
+func deletionNotice(c *cli.Context) string {
 	if c.Bool("keep-data") {
 		return ""
 	}
-	return " and removes " + c.String("data-dir")
+	return " and deletes " + c.String("data-dir")
 }

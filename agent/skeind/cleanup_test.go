@@ -38,8 +38,8 @@ func TestCleanupLeavesPersistentVolumes(t *testing.T) {
 		t.Errorf("with a volume: %v", err)
 	}
 	var usage *agent.UsageError
-	if !errors.As(err, &usage) || !strings.Contains(usage.Hint, "with the agent running") {
-		t.Errorf("nothing says how to learn what has a copy: %v", err)
+	if !errors.As(err, &usage) || !strings.Contains(usage.Hint, "start the agent") {
+		t.Errorf("the hint does not suggest starting the agent: %v", err)
 	}
 }
 
@@ -50,31 +50,32 @@ func TestCleanupKnowsWhatOtherNodesHave(t *testing.T) {
 		copied bool
 		want   string
 	}{
-		"in use":                        {v: &skeinv1.VolumeInfo{Node: "n1", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2", At: 50})}, want: "newer than the copy on n2"},
-		"copied since its last use":     {v: &skeinv1.VolumeInfo{Node: "n1", UnusedSince: 40, Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2", At: 50})}},
-		"copied to a node that is lost": {v: &skeinv1.VolumeInfo{Node: "n1", UnusedSince: 40, Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2", At: 50, NodeStatus: "Lost"})}, want: "no other node has a copy"},
-		"never copied":                  {v: &skeinv1.VolumeInfo{Node: "n1", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2"})}, want: "no other node has a copy"},
-		"of another node":               {v: &skeinv1.VolumeInfo{Node: "n2"}, copied: true},
-		"the last copy":                 {v: &skeinv1.VolumeInfo{Node: "n2", NodeStatus: "Lost", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n1", At: 50})}, copied: true, want: "node n2, which had it, is lost"},
-		"one of two copies":             {v: &skeinv1.VolumeInfo{Node: "n2", NodeStatus: "Lost", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n1", At: 50}, &skeinv1.VolumeCopyInfo{Node: "n3", At: 40})}, copied: true},
+		"in use":                        {v: &skeinv1.VolumeInfo{Node: "n1", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2", At: 50})}, want: "newer than the replica on n2"},
+		"replicated since its last use": {v: &skeinv1.VolumeInfo{Node: "n1", UnusedSince: 40, Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2", At: 50})}},
+		"replicated to a lost node":     {v: &skeinv1.VolumeInfo{Node: "n1", UnusedSince: 40, Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2", At: 50, NodeStatus: "Lost"})}, want: "no replica on another node"},
+		"never replicated":              {v: &skeinv1.VolumeInfo{Node: "n1", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n2"})}, want: "no replica on another node"},
+		"owned by another node":         {v: &skeinv1.VolumeInfo{Node: "n2"}, copied: true},
+		"last replica":                  {v: &skeinv1.VolumeInfo{Node: "n2", NodeStatus: "Lost", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n1", At: 50})}, copied: true, want: "its node n2 is lost"},
+		"one of two replicas":           {v: &skeinv1.VolumeInfo{Node: "n2", NodeStatus: "Lost", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n1", At: 50}, &skeinv1.VolumeCopyInfo{Node: "n3", At: 40})}, copied: true},
 	} {
 		tt.v.Volume, tt.v.Namespace, tt.v.Claim = "pvc-1", "default", "data"
 		own, copied := []string{"pvc-1"}, map[string]bool{}
 		if tt.copied {
 			own, copied["pvc-1"] = nil, true
 		}
-		got := strings.Join(onlyHere("n1", []*skeinv1.VolumeInfo{tt.v}, own, copied), ", ")
+		got := strings.Join(unreplicatedData("n1", []*skeinv1.VolumeInfo{tt.v}, own, copied), ", ")
 		if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
-			t.Errorf("%s: only here is %q, want %q", name, got, tt.want)
+			t.Errorf("%s: unreplicated data = %q, want %q", name, got, tt.want)
 		}
 	}
-	if got := onlyHere("n1", nil, []string{"pvc-1"}, map[string]bool{}); len(got) != 1 {
-		t.Errorf("of a volume that the cluster does not know: %v", got)
+	if got := unreplicatedData("n1", nil, []string{"pvc-1"}, map[string]bool{}); len(got) != 1 {
+		t.Errorf("unknown volume: got %v, want one entry", got)
 	}
 }
 
-// remember writes the log of node n1, which has had a volume since its last copy went to n2.
-func remember(t *testing.T, dir string, at time.Time, change func(*corev1.PersistentVolume)) {
+// writeStoredState writes a Raft log for node n1, in which n1 owns an unused volume with a current
+// replica on n2.
+func writeStoredState(t *testing.T, dir string, at time.Time, change func(*corev1.PersistentVolume)) {
 	t.Helper()
 	v := storage.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "1"}}, Node: "n1", UID: "2"}.Object()
 	v.Name = "pvc-1"
@@ -86,11 +87,11 @@ func remember(t *testing.T, dir string, at time.Time, change func(*corev1.Persis
 	for _, obj := range []object.Object{
 		v, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "3"}, Status: ready}, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "4"}, Status: ready},
 	} {
-		op, failed := object.Put(obj, 0)
-		txn.Ops, err = append(txn.Ops, op), errors.Join(err, failed)
+		op, opErr := object.Put(obj, 0)
+		txn.Ops, err = append(txn.Ops, op), errors.Join(err, opErr)
 	}
-	stores, failed := consensus.OpenStores(filepath.Join(dir, bootstrap.RaftDir), slog.New(slog.DiscardHandler))
-	if err = errors.Join(err, failed); err != nil {
+	stores, opErr := consensus.OpenStores(filepath.Join(dir, bootstrap.RaftDir), slog.New(slog.DiscardHandler))
+	if err = errors.Join(err, opErr); err != nil {
 		t.Fatal(err)
 	}
 	index, err := consensus.Reform(&consensus.Copy{Store: state.New()}, stores, "n1", "1", txn)
@@ -107,20 +108,20 @@ func TestCleanupKnowsWhatItsStoppedAgentKnew(t *testing.T) {
 		change func(*corev1.PersistentVolume)
 		want   string
 	}{
-		"copied since its last use": {age: time.Minute, change: same},
-		"long ago":                  {age: 3 * 24 * time.Hour, change: same, want: "but that was 3d ago"},
-		"by a clock that was ahead": {age: -time.Hour, change: same, want: "other nodes had all data"},
-		"in use":                    {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeUnused) }, want: "default/data (newer than the copy on n2"},
-		"never copied":              {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeCopies) }, want: "no other node has a copy"},
-		"moved":                     {age: time.Minute, change: func(v *corev1.PersistentVolume) { storage.SetVolumeNode(v, "n2") }},
-		"moved to a node that went": {age: time.Minute, change: func(v *corev1.PersistentVolume) {
+		"replicated since its last use": {age: time.Minute, change: same},
+		"old state":                     {age: 3 * 24 * time.Hour, change: same, want: "but that was 3d ago"},
+		"state from the future":         {age: -time.Hour, change: same, want: "was replicated at the agent's last contact"},
+		"in use":                        {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeUnused) }, want: "default/data (newer than the replica on n2"},
+		"never replicated":              {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeCopies) }, want: "no replica on another node"},
+		"moved":                         {age: time.Minute, change: func(v *corev1.PersistentVolume) { storage.SetVolumeNode(v, "n2") }},
+		"moved to a removed node": {age: time.Minute, change: func(v *corev1.PersistentVolume) {
 			storage.SetVolumeNode(v, "n3")
 			delete(v.Annotations, storage.AnnotationVolumeCopies)
-		}, want: "node n3, which had it, is removed"},
+		}, want: "its node n3 is removed"},
 	} {
 		dir := t.TempDir()
-		remember(t, dir, now.Add(-tt.age), tt.change)
-		err := checkRemembered("n1", dir, []string{"pvc-1"}, map[string]bool{}, now)
+		writeStoredState(t, dir, now.Add(-tt.age), tt.change)
+		err := checkStoredState("n1", dir, []string{"pvc-1"}, map[string]bool{}, now)
 		if (err == nil) != (tt.want == "") || err != nil && (!strings.Contains(err.Error(), tt.want) || exit(err) != 2) {
 			t.Errorf("%s: %v, want %q", name, err, tt.want)
 		}

@@ -20,12 +20,12 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// askAgain is the pause after an agent whose cluster has no leader just now.
-const askAgain = 200 * time.Millisecond
+// retryInterval is the delay between attempts while the cluster has no leader.
+const retryInterval = 200 * time.Millisecond
 
-// final are the answers after which asking again is of no use. A stream that breaks off,
-// as leadership moves, has many names.
-var final = []connect.Code{
+// permanentCodes are the errors that are not retried. A stream that breaks during a leader change
+// can fail with many different codes, so the retryable ones cannot be listed.
+var permanentCodes = []connect.Code{
 	connect.CodePermissionDenied, connect.CodeUnauthenticated, connect.CodeNotFound, connect.CodeInvalidArgument,
 	connect.CodeFailedPrecondition, connect.CodeUnimplemented,
 }
@@ -33,19 +33,21 @@ var final = []connect.Code{
 func handoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "handover",
-		Usage: "have other machines run the Pods of this one, if it goes down",
-		UsageText: `skeind handover                                (the service runs this before it stops)
-skeind handover --now                          as if the machine went down
-skeind handover --now --move-volumes           with the data of PersistentVolumeClaims`,
+		Usage: "move this node's Pods to other nodes if the host is shutting down",
+		UsageText: `# The systemd service runs this before it stops.
+skeind handover
+# Move the Pods now, with or without their volumes.
+skeind handover --now
+skeind handover --now --move-volumes`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket", EnvVars: []string{"SKEIN_SOCKET"}},
-			&cli.DurationFlag{Name: "timeout", Value: time.Minute, Usage: "go down after so much `TIME`, whatever is left", EnvVars: []string{"SKEIN_HANDOVER_TIMEOUT"}},
-			&cli.BoolFlag{Name: "move-volumes", Usage: "have the data of PersistentVolumeClaims go along; without it the Pods that use it end with the machine", EnvVars: []string{"SKEIN_HANDOVER_MOVE_VOLUMES"}},
-			&cli.BoolFlag{Name: "now", Usage: "whether the machine goes down or not"},
+			&cli.DurationFlag{Name: "timeout", Value: time.Minute, Usage: "stop waiting after `DURATION`, even if Pods remain", EnvVars: []string{"SKEIN_HANDOVER_TIMEOUT"}},
+			&cli.BoolFlag{Name: "move-volumes", Usage: "also move persistent volumes; otherwise Pods that use them stop with the host", EnvVars: []string{"SKEIN_HANDOVER_MOVE_VOLUMES"}},
+			&cli.BoolFlag{Name: "now", Usage: "move the Pods even if the host is not shutting down"},
 		},
 		Action: func(c *cli.Context) error {
-			if !c.Bool("now") && !goesDown(c.Context, systemctl) {
-				return nil // the service alone stops or restarts: its Pods run on
+			if !c.Bool("now") && !hostShuttingDown(c.Context, systemctl) {
+				return nil // only the service is stopping, so Pods keep running
 			}
 			if c.Duration("timeout") <= 0 {
 				return nil
@@ -58,13 +60,13 @@ skeind handover --now --move-volumes           with the data of PersistentVolume
 }
 
 func systemctl(ctx context.Context, args ...string) string {
-	out, _ := exec.CommandContext(ctx, "systemctl", args...).Output() // it tells by its words, whatever its exit code
-	return string(out)
+	output, _ := exec.CommandContext(ctx, "systemctl", args...).Output() // the exit code is nonzero for many valid states
+	return string(output)
 }
 
-// goesDown tells whether the machine is about to end. systemd says that it is stopping
-// once the jobs for it are queued, and these say so themselves.
-func goesDown(ctx context.Context, systemctl func(context.Context, ...string) string) bool {
+// hostShuttingDown reports whether the host is shutting down. systemd reports "stopping" only after
+// it has queued the shutdown jobs, so the job list is checked as well.
+func hostShuttingDown(ctx context.Context, systemctl func(context.Context, ...string) string) bool {
 	if strings.TrimSpace(systemctl(ctx, "is-system-running")) == "stopping" {
 		return true
 	}
@@ -80,7 +82,7 @@ func dialSocket(path string) skeinv1connect.ClusterServiceClient {
 	return skeinv1connect.NewClusterServiceClient(dialAgent(path))
 }
 
-// dialAgent returns how to ask the agent of this machine.
+// dialAgent returns a client for the local agent's socket.
 func dialAgent(path string) *connect.Client {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
@@ -91,44 +93,44 @@ func dialAgent(path string) *connect.Client {
 	return connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "http://agent"))
 }
 
-// handOver asks for this machine's Pods to be moved and follows that to its end. It
-// asks again while there is no leader, as this machine may have led until now.
-func handOver(ctx context.Context, client skeinv1connect.ClusterServiceClient, say io.Writer, ask *skeinv1.DrainRequest) error {
+// handOver requests that this node's Pods are moved, and waits for completion. It retries while
+// there is no leader, because this node may just have given up leadership.
+func handOver(ctx context.Context, client skeinv1connect.ClusterServiceClient, out io.Writer, req *skeinv1.DrainRequest) error {
 	for {
-		done, err := followHandover(ctx, client, say, ask)
+		done, err := followHandover(ctx, client, out, req)
 		if done {
 			return nil
 		}
 		if ctx.Err() != nil {
-			_, _ = fmt.Fprintln(say, "there is no more time: what is left ends with the machine") // nobody may read it
-			return nil                                                                            //nolint:nilerr // it did what it could, and the machine goes down anyway
+			_, _ = fmt.Fprintln(out, "timed out; the remaining Pods will stop with the host")
+			return nil //nolint:nilerr // a timeout must not fail the shutdown
 		}
-		var answer *connect.Error
-		if errors.As(err, &answer) && slices.Contains(final, answer.Code()) {
-			return fmt.Errorf("hand over what runs here: %w", err)
+		var rpcErr *connect.Error
+		if errors.As(err, &rpcErr) && slices.Contains(permanentCodes, rpcErr.Code()) {
+			return fmt.Errorf("hand over Pods: %w", err)
 		}
 		var refused *net.OpError
 		if errors.As(err, &refused) {
-			return fmt.Errorf("no agent answers here: %w", err)
+			return fmt.Errorf("cannot connect to the local agent: %w", err)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(askAgain):
+		case <-time.After(retryInterval):
 		}
 	}
 }
 
-func followHandover(ctx context.Context, client skeinv1connect.ClusterServiceClient, say io.Writer, ask *skeinv1.DrainRequest) (done bool, err error) {
-	left := time.Minute
-	if until, ok := ctx.Deadline(); ok {
-		left = time.Until(until)
+func followHandover(ctx context.Context, client skeinv1connect.ClusterServiceClient, out io.Writer, req *skeinv1.DrainRequest) (done bool, err error) {
+	timeout := time.Minute
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline)
 	}
-	ask.TimeoutMs = max(1, left.Milliseconds())
-	stream, err := client.Drain(ctx, ask)
+	req.TimeoutMs = max(1, timeout.Milliseconds())
+	stream, err := client.Drain(ctx, req)
 	if err != nil {
 		return false, err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive returns any error
 	for {
 		message, err := stream.Receive()
 		if err != nil {
@@ -136,7 +138,7 @@ func followHandover(ctx context.Context, client skeinv1connect.ClusterServiceCli
 		}
 		for _, text := range []string{message.GetLine(), message.GetSummary(), message.GetError()} {
 			if text != "" {
-				_, _ = fmt.Fprintln(say, text) // nobody may read it
+				_, _ = fmt.Fprintln(out, text)
 			}
 		}
 		if message.GetDone() {

@@ -1,4 +1,4 @@
-// Command skeind is skein's agent: one on every machine.
+// Command skeind is the skein agent, which runs on every node.
 package main
 
 import (
@@ -20,53 +20,53 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A shim that is reloaded becomes this program for a moment and then a shim
-// again. Its agent is told when the thread that started it ends, and what
-// belongs to a thread is kept for the one that executes, so that is the first.
+// On reload, the shim execs this program, which execs the new shim. The agent receives its
+// parent-death signal when the thread that started it exits, and only the thread that calls exec
+// survives it. The main goroutine must therefore stay on the main thread.
 func init() {
-	if len(os.Args) > 1 && os.Args[1] == runVerb {
+	if len(os.Args) > 1 && os.Args[1] == runName {
 		runtime.LockOSThread()
 	}
 }
 
 const (
-	runVerb   = "run"
-	agentVerb = "agent"
+	runName   = "run"
+	agentName = "agent"
 )
 
 func main() {
-	// The child that unpacks layers is this very program; it must not pay for
-	// parsing flags it does not have.
-	if len(os.Args) > 1 && os.Args[1] == unpackVerb {
+	// This program also runs as a child process that unpacks layers or copies files. Those modes
+	// skip flag parsing to start faster.
+	if len(os.Args) > 1 && os.Args[1] == unpackName {
 		os.Exit(image.UnpackMain(os.Args[2:]))
 	}
-	if len(os.Args) > 1 && os.Args[1] == copyVerb {
+	if len(os.Args) > 1 && os.Args[1] == copyName {
 		os.Exit(transfer.Main(os.Args[2:]))
 	}
 	cli.FlagStringer = plainDefaults(cli.FlagStringer)
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGINT, unix.SIGTERM)
 	err := app().RunContext(ctx, os.Args)
 	stop()
-	os.Exit(forShim(exit(err)))
+	os.Exit(shimExitCode(exit(err)))
 }
 
-// unpackVerb starts the child that unpacks a layer, copyVerb the one that copies
-// files in and out of containers.
+// Commands for the child processes that unpack a layer and that copy files to and from containers.
 const (
-	unpackVerb = "unpack-layer"
-	copyVerb   = "copy-files"
+	unpackName = "unpack-layer"
+	copyName   = "copy-files"
 )
 
-// forShim is how an agent that must not be started again says so: Go itself
-// ends a program that panics with 2, and that one is.
-func forShim(code int) int {
-	if code == 2 && len(os.Args) > 1 && os.Args[1] == agentVerb {
+// shimExitCode translates the agent's usage error into the code that stops the shim from restarting
+// it. Exit code 2 cannot mean this, because Go also uses it for a panic, after which the agent must
+// be restarted.
+func shimExitCode(code int) int {
+	if code == 2 && len(os.Args) > 1 && os.Args[1] == agentName {
 		return shim.ExitUsage
 	}
 	return code
 }
 
-// exit says what went wrong in one line and, where there is a way out, a hint.
+// exit prints err and its hint, if any, and returns the exit code.
 func exit(err error) int {
 	if err == nil {
 		return 0
@@ -96,17 +96,17 @@ func exit(err error) int {
 	return code
 }
 
-// plainDefaults leaves out of a flag's help the defaults that say nothing.
+// plainDefaults omits zero defaults from a flag's help.
 func plainDefaults(text func(cli.Flag) string) func(cli.Flag) string {
 	empty := strings.NewReplacer(" (default: false)", "", " (default: 0)", "", " (default: 0s)", "")
 	return func(f cli.Flag) string { return empty.Replace(text(f)) }
 }
 
-// withoutHelpVerb spares every command a verb that --help makes idle.
-func withoutHelpVerb(commands []*cli.Command) []*cli.Command {
+// withoutHelpCommand hides the "help" subcommands, which duplicate --help.
+func withoutHelpCommand(commands []*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		c.HideHelpCommand = true
-		withoutHelpVerb(c.Subcommands)
+		withoutHelpCommand(c.Subcommands)
 	}
 	return commands
 }
@@ -114,18 +114,22 @@ func withoutHelpVerb(commands []*cli.Command) []*cli.Command {
 func app() *cli.App {
 	return &cli.App{
 		Name:    "skeind",
-		Usage:   "the agent of skein: run containers on a group of machines",
+		Usage:   "the skein node agent",
 		Version: buildVersion(),
-		UsageText: `skeind run --init                                       the first machine of a new cluster
-skeind run --join 192.0.2.10:7373 --token skein1-…      every other machine
-skeind unit > /etc/systemd/system/skein.service         the service that does this with systemd
-skeind lab up                                           a cluster of three on this machine`,
+		UsageText: `# Create a cluster.
+skeind run --init
+# Join a cluster.
+skeind run --join 192.0.2.10:7373 --token skein1-…
+# Install the systemd service.
+skeind unit > /etc/systemd/system/skein.service
+# Start a three-node test cluster on this host.
+skeind lab up`,
 		HideHelpCommand: true,
-		ExitErrHandler:  func(*cli.Context, error) {}, // exit says it
-		Commands:        withoutHelpVerb([]*cli.Command{runCommand(), reloadCommand(), handoverCommand(), unitCommand(), agentCommand(), lab.Command(), recoverCommand(), cleanupCommand(), versionCommand(), manCommand()}),
+		ExitErrHandler:  func(*cli.Context, error) {}, // exit prints errors
+		Commands:        withoutHelpCommand([]*cli.Command{runCommand(), reloadCommand(), handoverCommand(), unitCommand(), agentCommand(), lab.Command(), recoverCommand(), cleanupCommand(), versionCommand(), manCommand()}),
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
-				return &agent.UsageError{Text: fmt.Sprintf("there is no command %q", c.Args().First()), Hint: "see them with \"skeind --help\""}
+				return &agent.UsageError{Text: fmt.Sprintf("unknown command %q", c.Args().First()), Hint: `list the commands with "skeind --help"`}
 			}
 			return cli.ShowAppHelp(c)
 		},

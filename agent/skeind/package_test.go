@@ -15,6 +15,7 @@ func TestDebianVersionsSortLikeReleases(t *testing.T) {
 	previous := ""
 	for _, tt := range []struct{ version, want string }{ // in ascending order
 		{"1bea65f4-dirty", "0~19700101000000.1bea65f4.dirty"},
+		{"v0.9.0-dev-1520-g35e38be9", "0.9.0~dev+1520.g35e38be9"},
 		{"v0.9.0", "0.9.0"},
 		{"v1.0.0-alpha", "1.0.0~alpha"},
 		{"v1.0.0-beta-2", "1.0.0~beta.2"},

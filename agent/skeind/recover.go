@@ -12,19 +12,22 @@ import (
 func recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "recover",
-		Usage: "re-form a cluster most of whose voters are lost for good, on one that is left",
-		UsageText: `skeind recover                        show what this machine holds and what may be lost
-skeind recover --yes                  make it the only voter of a new epoch
-skeind recover --peer-dir /mnt/disk2/var/lib/skein      look at another voter's disk, too`,
+		Usage: "recover a cluster that has permanently lost its quorum, on a surviving voter",
+		UsageText: `# Show this node's state and what may be lost.
+skeind recover
+# Make this node the only voter.
+skeind recover --yes
+# Compare with the disk of another voter.
+skeind recover --peer-dir /mnt/disk2/var/lib/skein`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's `FOLDER` of state", EnvVars: []string{"SKEIN_DATA_DIR"}},
-			&cli.StringSliceFlag{Name: "peer-dir", Usage: "the `FOLDER` of another voter's state, from its disk; several times for several"},
-			&cli.BoolFlag{Name: "yes", Usage: "go ahead: what only the lost voters had is gone"},
-			&cli.BoolFlag{Name: "force", Usage: "go ahead although a folder that was named holds more"},
+			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
+			&cli.StringSliceFlag{Name: "peer-dir", Usage: "another voter's state directory, `DIR`; can be repeated"},
+			&cli.BoolFlag{Name: "yes", Usage: "confirm that changes stored only on the lost voters are discarded"},
+			&cli.BoolFlag{Name: "force", Usage: "continue even if a --peer-dir has newer state"},
 		},
 		Action: func(c *cli.Context) error {
 			if os.Geteuid() != 0 {
-				return &bootstrap.UsageError{Text: "the agent's state is root's", Hint: "run it with sudo"}
+				return &bootstrap.UsageError{Text: "recover must be run as root", Hint: "run it with sudo"}
 			}
 			return bootstrap.Recover(c.Context, bootstrap.Recovery{
 				DataDir: c.String("data-dir"), PeerDirs: c.StringSlice("peer-dir"),

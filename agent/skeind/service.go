@@ -19,22 +19,22 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// unit is the service as systemd wants it.
+// unit is the systemd unit file.
 //
 //go:embed skein.service
 var unit string
 
-const unitPath = "/usr/local/bin/skeind" // of this program, in unit
+const unitPath = "/usr/local/bin/skeind" // the binary's path in unit
 
 func unitCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "unit",
-		Usage:     "print the systemd unit that runs this program",
+		Usage:     "print the systemd unit for this binary",
 		UsageText: "skeind unit > /etc/systemd/system/skein.service",
 		Action: func(c *cli.Context) error {
 			self, err := os.Executable()
 			if err != nil {
-				return fmt.Errorf("find this program: %w", err)
+				return fmt.Errorf("locate the skeind binary: %w", err)
 			}
 			_, err = fmt.Fprint(c.App.Writer, unitFor(self))
 			return err
@@ -42,26 +42,28 @@ func unitCommand() *cli.Command {
 	}
 }
 
-// unitFor is the unit for a program at a path.
+// unitFor returns the unit for the binary at the given path.
 func unitFor(program string) string { return strings.ReplaceAll(unit, unitPath, program) }
 
-// reloadWithin bounds how long a new agent may take to serve.
-const reloadWithin = 2 * time.Minute
+// reloadTimeout limits how long a new agent may take to start serving.
+const reloadTimeout = 2 * time.Minute
 
 func reloadCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "reload",
-		Usage: "take a new build of this program into use; containers run on",
+		Usage: "switch to a new skeind binary without stopping containers",
 		UsageText: `skeind reload
-skeind reload --data-dir /srv/skein            where the agent has another folder
-systemctl reload skein                         (which runs this)`,
-		Description: "Replace the file of this program first. The command returns once the cluster sees the node as ready, so that one node can follow the other.",
+skeind reload --data-dir /srv/skein
+# Under systemd:
+systemctl reload skein`,
+		Description: "Replace the skeind binary first. The command returns when the cluster reports the node as " +
+			"ready, so you can upgrade nodes one after another.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's `FOLDER` of state", EnvVars: []string{"SKEIN_DATA_DIR"}},
+			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket, if it was not started with --socket", EnvVars: []string{"SKEIN_SOCKET"}},
 		},
 		Action: func(c *cli.Context) error {
-			ctx, stop := context.WithTimeout(c.Context, reloadWithin)
+			ctx, stop := context.WithTimeout(c.Context, reloadTimeout)
 			defer stop()
 			dir := shim.Dir(filepath.Join(c.String("data-dir"), "keeper"))
 			if err := reload(ctx, dir); err != nil {
@@ -73,24 +75,24 @@ systemctl reload skein                         (which runs this)`,
 			}
 			socket := c.String("socket")
 			if args, err := dir.ReloadArgs(); err == nil {
-				socket = cmp.Or(socketOf(args), socket)
+				socket = cmp.Or(socketFromArgs(args), socket)
 			}
-			awaitSeen(ctx, dialSocket(socket), id.Name(), c.App.ErrWriter)
+			waitNodeReady(ctx, dialSocket(socket), id.Name(), c.App.ErrWriter)
 			return nil
 		},
 	}
 }
 
-// reload asks the build that will be executed whether it can work as it will be
-// started, while the old one still runs.
+// reload replaces the shim and the agent. It first checks, while the old build is still running,
+// that the new build accepts the current settings.
 func reload(ctx context.Context, dir shim.Dir) error {
 	argv, err := dir.ReloadArgs()
 	if err != nil {
-		return &agent.UsageError{Text: "no agent was started here that could be reloaded: " + err.Error(), Hint: "start it with \"skeind run\""}
+		return &agent.UsageError{Text: "no agent to reload: " + err.Error(), Hint: "start it with \"skeind run\""}
 	}
-	check := exec.CommandContext(ctx, argv[0], append(argv[1:], "--check")...) //nolint:gosec // what runs here already
+	check := exec.CommandContext(ctx, argv[0], append(argv[1:], "--check")...) //nolint:gosec // the command line of the running agent
 	if out, err := check.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s would not start, and nothing was changed: %w\n%s", argv[0], err, strings.TrimSpace(string(out)))
+		return fmt.Errorf("%s would fail to start; nothing was changed: %w\n%s", argv[0], err, strings.TrimSpace(string(out)))
 	}
 	return dir.Replace(ctx)
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/skein-dev/skein/agent"
 )
 
-// version and format are set by the linker: format is a number, the newest that
-// this build reads and writes, where it is not agent.DefaultFormat.
+// version and format are set by the linker. format overrides agent.DefaultFormat, the newest stored
+// format that this build reads and writes.
 var (
 	version = "dev"
 	format  = ""
 )
 
-// buildVersion is what the linker was told, else what "go install" has noted.
+// buildVersion returns the version set by the linker, or the one recorded by "go install".
 func buildVersion() string {
 	if info, ok := debug.ReadBuildInfo(); ok && version == "dev" && strings.HasPrefix(info.Main.Version, "v") {
 		return info.Main.Version
@@ -30,7 +30,7 @@ func buildVersion() string {
 
 func versionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "version", Usage: "of this program, and the newest format that it reads and writes",
+		Name: "version", Usage: "print the version and the newest supported stored format",
 		Action: func(c *cli.Context) error {
 			_, err := fmt.Fprintf(c.App.Writer, "skeind %s (%s, %s/%s, format %s)\n",
 				buildVersion(), runtime.Version(), runtime.GOOS, runtime.GOARCH, cmp.Or(format, strconv.Itoa(agent.DefaultFormat)))

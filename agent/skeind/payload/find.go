@@ -25,21 +25,21 @@ const (
 	demoPackage = module + "/runtime/image/demo"
 )
 
-// The oldest runc that will do: 1.1 knows cgroup v2 and the seccomp actions that
-// profiles of today name.
-const leastMajor, leastMinor = 1, 1
+// The oldest supported runc. Version 1.1 supports cgroup v2 and the seccomp actions in current
+// profiles.
+const minMajor, minMinor = 1, 1
 
-// versionWait bounds how long a program may take to tell its version.
-const versionWait = 10 * time.Second
+// versionTimeout limits the run time of "runc --version".
+const versionTimeout = 10 * time.Second
 
-// A Want is what an agent needs.
+// Options selects the programs that Find returns.
 type Want struct {
-	Runc string // FILE of a program to use as runc; empty: the carried one, or one that is found
-	Demo bool   // the demo images, too
+	Runc string // path of the runc binary; if empty, the embedded or an installed one is used
+	Demo bool   // whether the demo images are required
 }
 
-// Programs are what an agent needs beside itself. Each function reads its program
-// anew, so that nobody holds the memory for long.
+// Programs provides the binaries that the agent needs. Each function reads its binary again on
+// every call, so that the contents do not stay in memory.
 type Programs struct {
 	Runc        func() ([]byte, error)
 	RuncVersion string
@@ -52,64 +52,64 @@ type Programs struct {
 	Demo func() ([]byte, error)
 }
 
-// A MissingError says that a program is needed and not there, or will not do.
+// MissingError reports that a required program is missing or unsuitable.
 type MissingError struct{ text, hint string }
 
 func (e *MissingError) Error() string { return e.text }
 
-// Hint says how to get it.
+// Hint describes how to install the program.
 func (e *MissingError) Hint() string { return e.hint }
 
-// Find finds the programs that are wanted, or fails with a [MissingError].
-func Find(ctx context.Context, want Want) (Programs, error) {
+// Find locates the required programs, or returns a [MissingError].
+func Find(ctx context.Context, opts Want) (Programs, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return Programs{}, fmt.Errorf("find this program: %w", err)
+		return Programs{}, fmt.Errorf("locate the skeind binary: %w", err)
 	}
-	f := finder{carried: files, beside: filepath.Dir(self)}
+	f := finder{embedded: files, dir: filepath.Dir(self)}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		f.version = info.Main.Version
 	}
-	return f.find(ctx, want)
+	return f.find(ctx, opts)
 }
 
-// A finder looks for programs.
+// finder searches for programs.
 type finder struct {
-	carried fs.FS
-	beside  string // the folder of this program
-	version string // of its module, as the Go toolchain noted it
+	embedded fs.FS
+	dir      string // the directory of the running binary
+	version  string // the module version from the build information
 }
 
-func (f finder) find(ctx context.Context, want Want) (Programs, error) {
+func (f finder) find(ctx context.Context, opts Want) (Programs, error) {
 	var p Programs
 	var err error
-	if want.Runc == "" && carries(f.carried, runcFile) && carries(f.carried, residentFile) {
-		p.Resident = func() ([]byte, error) { return unfold(f.carried, residentFile) }
+	if opts.Runc == "" && contains(f.embedded, runcFile) && contains(f.embedded, residentFile) {
+		p.Resident = func() ([]byte, error) { return decompress(f.embedded, residentFile) }
 	}
-	if p.Runc, p.RuncVersion, err = f.runc(ctx, want.Runc); err != nil {
+	if p.Runc, p.RuncVersion, err = f.runc(ctx, opts.Runc); err != nil {
 		return p, err
 	}
-	if p.Shim, err = f.own("skeeper", shimPackage); err != nil {
+	if p.Shim, err = f.moduleProgram("skeeper", shimPackage); err != nil {
 		return p, err
 	}
-	if !want.Demo {
-		p.Demo = func() ([]byte, error) { return nil, errNotCarried }
+	if !opts.Demo {
+		p.Demo = func() ([]byte, error) { return nil, errNotEmbedded }
 		return p, nil
 	}
 	p.Demo, err = f.demo()
 	return p, err
 }
 
-func (f finder) runc(ctx context.Context, named string) (program func() ([]byte, error), version string, err error) {
-	path := named
-	if named == "" {
-		if carries(f.carried, runcFile) {
-			return func() ([]byte, error) { return unfold(f.carried, runcFile) }, RuncVersion, nil
+func (f finder) runc(ctx context.Context, override string) (program func() ([]byte, error), version string, err error) {
+	path := override
+	if override == "" {
+		if contains(f.embedded, runcFile) {
+			return func() ([]byte, error) { return decompress(f.embedded, runcFile) }, RuncVersion, nil
 		}
-		if path = f.look("runc"); path == "" {
+		if path = f.lookPath("runc"); path == "" {
 			return nil, "", &MissingError{
-				text: "this skeind was built without runc, and there is none beside it (" + f.beside + ") or in PATH",
-				hint: "install your distribution's runc (apt-get install runc), or name one with --runc FILE",
+				text: "this skeind was built without runc, and runc was not found in " + f.dir + " or in PATH",
+				hint: "install your distribution's runc (apt-get install runc), or pass --runc FILE",
 			}
 		}
 	}
@@ -119,35 +119,35 @@ func (f finder) runc(ctx context.Context, named string) (program func() ([]byte,
 	return func() ([]byte, error) { return readProgram(path) }, version, nil
 }
 
-// runcVersion asks a program that has runc's command line which one it is.
+// runcVersion returns the version of a runc-compatible program.
 func runcVersion(ctx context.Context, path string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, versionWait)
+	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, path, "--version").Output() //nolint:gosec // root has named it, or its PATH
+	out, err := exec.CommandContext(ctx, path, "--version").Output() //nolint:gosec // the path comes from root's flags or PATH
 	if err != nil {
-		return "", &MissingError{text: fmt.Sprintf("%s does not tell its version: %v", path, err), hint: "name a program that works as runc does with --runc FILE"}
+		return "", &MissingError{text: fmt.Sprintf("cannot get the version of %s: %v", path, err), hint: "pass a runc-compatible program with --runc FILE"}
 	}
 	line, _, _ := strings.Cut(string(out), "\n")
 	name, version, ok := strings.Cut(strings.TrimSpace(line), " version ")
 	if !ok {
 		return "", &MissingError{
-			text: fmt.Sprintf("%s is no runc: asked for its version it says %q", path, line),
-			hint: "name a program that works as runc does with --runc FILE",
+			text: fmt.Sprintf("%s is not runc: --version printed %q", path, line),
+			hint: "pass a runc-compatible program with --runc FILE",
 		}
 	}
 	if name != "runc" {
-		return version + " (" + name + ")", nil // whoever chose it knows it
+		return version + " (" + name + ")", nil // the user chose this runtime, so its version is not checked
 	}
 	if !newEnough(version) {
 		return "", &MissingError{
-			text: fmt.Sprintf("%s is runc %s, and skein needs %d.%d or newer", path, version, leastMajor, leastMinor),
-			hint: "install a newer one, and name it with --runc FILE",
+			text: fmt.Sprintf("%s is runc %s, but skein requires %d.%d or later", path, version, minMajor, minMinor),
+			hint: "install a newer runc, and pass it with --runc FILE",
 		}
 	}
 	return version, nil
 }
 
-// newEnough reads versions like 1.1.5+ds1 and 1.2.0-rc.1.
+// newEnough reports whether a version such as 1.1.5+ds1 or 1.2.0-rc.1 is supported.
 func newEnough(version string) bool {
 	parts := strings.SplitN(version, ".", 3)
 	if len(parts) < 2 {
@@ -155,47 +155,48 @@ func newEnough(version string) bool {
 	}
 	major, merr := strconv.Atoi(parts[0])
 	minor, nerr := strconv.Atoi(parts[1])
-	return errors.Join(merr, nerr) == nil && (major > leastMajor || major == leastMajor && minor >= leastMinor)
+	return errors.Join(merr, nerr) == nil && (major > minMajor || major == minMajor && minor >= minMinor)
 }
 
-// own finds a program of this module: carried, or as "go install" has put it.
-func (f finder) own(name, pkg string) (func() ([]byte, error), error) {
-	if carries(f.carried, name+".zst") {
-		return func() ([]byte, error) { return unfold(f.carried, name+".zst") }, nil
+// moduleProgram locates one of this module's programs, either embedded or installed by "go
+// install".
+func (f finder) moduleProgram(name, pkg string) (func() ([]byte, error), error) {
+	if contains(f.embedded, name+".zst") {
+		return func() ([]byte, error) { return decompress(f.embedded, name+".zst") }, nil
 	}
 	version := "latest"
 	if strings.HasPrefix(f.version, "v") {
-		version, _, _ = strings.Cut(f.version, "+") // what was changed since is nowhere to be had
+		version, _, _ = strings.Cut(f.version, "+") // a "+dirty" version cannot be downloaded
 	}
-	hint := "CGO_ENABLED=0 go install " + pkg + "@" + version + ", or build skeind with \"make\", which puts it inside"
-	path := f.look(name)
+	hint := "CGO_ENABLED=0 go install " + pkg + "@" + version + `, or build skeind with "make", which embeds it`
+	path := f.lookPath(name)
 	if path == "" {
-		return nil, &MissingError{text: "this skeind was built without " + name + ", and there is none beside it (" + f.beside + ") or in PATH", hint: hint}
+		return nil, &MissingError{text: "this skeind was built without " + name + ", which was not found in " + f.dir + " or in PATH", hint: hint}
 	}
 	info, err := buildinfo.ReadFile(path)
 	if err != nil || info.Path != pkg {
 		return nil, &MissingError{text: path + " is not skein's " + name, hint: hint}
 	}
-	if theirs := info.Main.Version; released(theirs) && released(f.version) && theirs != f.version {
-		return nil, &MissingError{text: fmt.Sprintf("%s is of version %s, and this skeind of %s", path, theirs, f.version), hint: hint}
+	if found := info.Main.Version; knownVersion(found) && knownVersion(f.version) && found != f.version {
+		return nil, &MissingError{text: fmt.Sprintf("%s has version %s, but this skeind has version %s", path, found, f.version), hint: hint}
 	}
 	return func() ([]byte, error) { return readProgram(path) }, nil
 }
 
-// released tells whether a version says anything.
-func released(version string) bool { return version != "" && version != "(devel)" }
+// knownVersion reports whether version identifies a specific build.
+func knownVersion(version string) bool { return version != "" && version != "(devel)" }
 
 func (f finder) demo() (func() ([]byte, error), error) {
-	if carries(f.carried, "demo.tar.zst") {
-		return func() ([]byte, error) { return read(f.carried, "demo.tar.zst") }, nil
+	if contains(f.embedded, "demo.tar.zst") {
+		return func() ([]byte, error) { return read(f.embedded, "demo.tar.zst") }, nil
 	}
-	program, err := f.own("demo", demoPackage)
+	program, err := f.moduleProgram("demo", demoPackage)
 	if err != nil {
 		return nil, err
 	}
-	if path := f.look("demo"); !static(path) {
+	if path := f.lookPath("demo"); !static(path) {
 		return nil, &MissingError{
-			text: path + " needs libraries, which its image does not have",
+			text: path + " is dynamically linked, but its image has no libraries",
 			hint: "CGO_ENABLED=0 go install " + demoPackage + "@latest",
 		}
 	}
@@ -208,13 +209,13 @@ func (f finder) demo() (func() ([]byte, error), error) {
 	}, nil
 }
 
-// static tells whether a program runs without a dynamic linker.
+// static reports whether a program is statically linked.
 func static(path string) bool {
 	f, err := elf.Open(path)
 	if err != nil {
 		return false
 	}
-	defer func() { _ = f.Close() }() // it was only read
+	defer func() { _ = f.Close() }()
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
 			return false
@@ -223,9 +224,10 @@ func static(path string) bool {
 	return true
 }
 
-// look finds a program beside this one, then in PATH; empty: there is none.
-func (f finder) look(name string) string {
-	if path, err := exec.LookPath(filepath.Join(f.beside, name)); err == nil {
+// lookPath searches for a program next to the running binary, then in PATH. It returns "" if there
+// is none.
+func (f finder) lookPath(name string) string {
+	if path, err := exec.LookPath(filepath.Join(f.dir, name)); err == nil {
 		return path
 	}
 	path, err := exec.LookPath(name)
@@ -241,7 +243,7 @@ func readProgram(path string) ([]byte, error) {
 		return nil, err
 	}
 	if info.Size() > maxProgram {
-		return nil, fmt.Errorf("%s has %d bytes, which is more than any program of its kind", path, info.Size())
+		return nil, fmt.Errorf("%s is too large: %d bytes", path, info.Size())
 	}
 	return os.ReadFile(path)
 }

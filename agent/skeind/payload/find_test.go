@@ -9,64 +9,64 @@ import (
 	"testing/fstest"
 )
 
-// script writes a program that prints a text.
+// script writes an executable that prints text.
 func script(t *testing.T, dir, name, text string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	if err := os.WriteFile(path, []byte("#!/bin/sh\necho '"+text+"'\n"), 0o755); err != nil { //nolint:gosec // it is to be executed
+	if err := os.WriteFile(path, []byte("#!/bin/sh\necho '"+text+"'\n"), 0o755); err != nil { //nolint:gosec // must be executable
 		t.Fatal(err)
 	}
 	return path
 }
 
 func TestWhatIsNotCarriedIsFoundBesideOrInPATH(t *testing.T) {
-	beside, path := t.TempDir(), t.TempDir()
+	dir, path := t.TempDir(), t.TempDir()
 	t.Setenv("PATH", path+":/usr/bin:/bin")
-	f := finder{carried: fstest.MapFS{}, beside: beside}
-	if _, _, err := f.runc(t.Context(), ""); f.look("runc") == "" {
+	f := finder{embedded: fstest.MapFS{}, dir: dir}
+	if _, _, err := f.runc(t.Context(), ""); f.lookPath("runc") == "" {
 		var missing *MissingError
 		if !errors.As(err, &missing) || !strings.Contains(missing.Hint(), "--runc FILE") {
-			t.Errorf("without any runc: %v, want an error that leads on", err)
+			t.Errorf("without runc: error = %v, want one with a hint", err)
 		}
 	}
 	script(t, path, "runc", "runc version 1.1.5+ds1")
 	if _, version, err := f.runc(t.Context(), ""); err != nil || version != "1.1.5+ds1" {
 		t.Errorf("in PATH: version %q, %v", version, err)
 	}
-	script(t, beside, "runc", "runc version 1.3.0")
+	script(t, dir, "runc", "runc version 1.3.0")
 	program, version, err := f.runc(t.Context(), "")
 	if err != nil || version != "1.3.0" {
-		t.Fatalf("beside skeind: version %q, %v", version, err)
+		t.Fatalf("next to skeind: version %q, %v", version, err)
 	}
 	if data, err := program(); err != nil || !strings.Contains(string(data), "1.3.0") {
-		t.Errorf("its program is %q, %v", data, err)
+		t.Errorf("program = %q, %v", data, err)
 	}
 }
 
 func TestWhichProgramsWillDoAsRunc(t *testing.T) {
-	f := finder{carried: fstest.MapFS{"files/runc.zst": {Data: []byte("carried")}}}
-	for says, want := range map[string]string{ // version, or a part of the refusal
+	f := finder{embedded: fstest.MapFS{"files/runc.zst": {Data: []byte("carried")}}}
+	for output, want := range map[string]string{ // the version, or part of the error
 		"runc version 1.1.0":         "1.1.0",
 		"runc version 2.0.0-rc.1":    "2.0.0-rc.1",
 		"crun version 1.14":          "1.14 (crun)",
-		"runc version 1.0.3":         "needs 1.1 or newer",
-		"runc version unknown":       "needs 1.1 or newer",
-		"I am something else":        "is no runc",
-		"usage: something --verbose": "is no runc",
+		"runc version 1.0.3":         "requires 1.1 or later",
+		"runc version unknown":       "requires 1.1 or later",
+		"I am something else":        "is not runc",
+		"usage: something --verbose": "is not runc",
 	} {
-		_, version, err := f.runc(t.Context(), script(t, t.TempDir(), "other", says))
+		_, version, err := f.runc(t.Context(), script(t, t.TempDir(), "other", output))
 		if err != nil {
 			version = err.Error()
 		}
 		if !strings.Contains(version, want) {
-			t.Errorf("%q: got %q, want %q", says, version, want)
+			t.Errorf("%q: got %q, want %q", output, version, want)
 		}
 	}
 	if _, version, err := f.runc(t.Context(), ""); err != nil || version != RuncVersion {
-		t.Errorf("none was named: version %q, %v, want the carried one", version, err)
+		t.Errorf("without --runc: version = %q, %v; want the embedded one", version, err)
 	}
 	if _, _, err := f.runc(t.Context(), filepath.Join(t.TempDir(), "none")); err == nil {
-		t.Error("a file that is not there will do")
+		t.Error("a missing file was accepted")
 	}
 }
 
@@ -83,7 +83,7 @@ func TestResidentIsUsedOnlyWithTheEmbeddedRunc(t *testing.T) {
 		"--runc":          {all, host, false},
 		"the host's runc": {fstest.MapFS{"files/skeeper.zst": {}}, "", false},
 	} {
-		p, err := finder{carried: tt.embedded, beside: dir}.find(t.Context(), Want{Runc: tt.flag})
+		p, err := finder{embedded: tt.embedded, dir: dir}.find(t.Context(), Want{Runc: tt.flag})
 		if got := p.Resident != nil; err != nil || got != tt.want {
 			t.Errorf("%s: resident = %v, %v; want %v", name, got, err, tt.want)
 		}
@@ -91,29 +91,29 @@ func TestResidentIsUsedOnlyWithTheEmbeddedRunc(t *testing.T) {
 }
 
 func TestAShimIsSkeinsOwnAndOfTheSameVersion(t *testing.T) {
-	beside := t.TempDir()
-	t.Setenv("PATH", beside)
-	f := finder{carried: fstest.MapFS{}, beside: beside, version: "v1.2.3+dirty"}
-	refused := func(want string) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	f := finder{embedded: fstest.MapFS{}, dir: dir, version: "v1.2.3+dirty"}
+	wantError := func(want string) {
 		t.Helper()
-		_, err := f.own("skeeper", shimPackage)
+		_, err := f.moduleProgram("skeeper", shimPackage)
 		var missing *MissingError
 		if !errors.As(err, &missing) || !strings.Contains(err.Error(), want) {
 			t.Fatalf("got %v, want %q", err, want)
 		}
 		if !strings.Contains(missing.Hint(), shimPackage+"@v1.2.3,") {
-			t.Errorf("the hint is %q, and does not say how to install it", missing.Hint())
+			t.Errorf("hint = %q, want the install command", missing.Hint())
 		}
 	}
-	refused("there is none beside it")
-	script(t, beside, "skeeper", "")
-	refused("is not skein's skeeper")
-	self, err := os.ReadFile("/proc/self/exe") // a program of this module, if another one
+	wantError("which was not found in")
+	script(t, dir, "skeeper", "")
+	wantError("is not skein's skeeper")
+	self, err := os.ReadFile("/proc/self/exe") // a different program from this module
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(beside, "skeeper"), self, 0o755); err != nil { //nolint:gosec // it is to be found
+	if err := os.WriteFile(filepath.Join(dir, "skeeper"), self, 0o755); err != nil { //nolint:gosec // must be executable
 		t.Fatal(err)
 	}
-	refused("is not skein's skeeper")
+	wantError("is not skein's skeeper")
 }

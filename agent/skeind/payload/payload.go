@@ -1,8 +1,8 @@
-// Package payload owns the programs and images that skeind needs beside itself:
-// runc, the resident program, the shim and the demo images. "make payload" builds and compresses them
-// into the folder files, which a fresh clone has empty but for a placeholder, so
-// that editors, vet and "go install" need no build. What this program does not
-// carry is taken from beside it, or from PATH.
+// Package payload provides the programs and images that skeind needs: runc, the resident program,
+// the shim and the demo images. "make payload" builds and compresses them into the directory files.
+// In a fresh clone that directory contains only a placeholder, so that editors, vet and "go
+// install" work without a build. Programs that are not embedded are searched for next to skeind and
+// in PATH.
 package payload
 
 import (
@@ -14,14 +14,13 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// RuncVersion is that of the runc carried, as go.mod pins it.
+// RuncVersion is the version of the embedded runc. It must match go.mod.
 const RuncVersion = "1.5.2"
 
-// errNotCarried says that this program was built from a tree in which "make
-// payload" never ran, as "go install" does.
-var errNotCarried = errors.New("not carried by this build of skeind")
+// errNotEmbedded means that this binary was built without "make payload", as with "go install".
+var errNotEmbedded = errors.New("not embedded in this build of skeind")
 
-// maxProgram bounds, in bytes, what a program unfolds to.
+// maxProgram is the maximum decompressed size of a program, in bytes.
 const maxProgram = 64 << 20
 
 //go:embed all:files
@@ -32,23 +31,23 @@ const (
 	residentFile = "resident.zst"
 )
 
-func carries(from fs.FS, name string) bool {
-	_, err := fs.Stat(from, "files/"+name)
+func contains(fsys fs.FS, name string) bool {
+	_, err := fs.Stat(fsys, "files/"+name)
 	return err == nil
 }
 
-func read(from fs.FS, name string) ([]byte, error) {
-	data, err := fs.ReadFile(from, "files/"+name)
+func read(fsys fs.FS, name string) ([]byte, error) {
+	data, err := fs.ReadFile(fsys, "files/"+name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, errNotCarried
+		return nil, errNotEmbedded
 	}
 	return data, err
 }
 
-// unfold returns a program that is carried. Each call unfolds it anew, so that
-// nobody holds the memory for longer than it takes to write it.
-func unfold(from fs.FS, name string) ([]byte, error) {
-	data, err := read(from, name)
+// decompress returns an embedded program. The result is not cached, so that its memory is freed as
+// soon as the caller has written it out.
+func decompress(fsys fs.FS, name string) ([]byte, error) {
+	data, err := read(fsys, name)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +58,7 @@ func unfold(from fs.FS, name string) ([]byte, error) {
 	defer dec.Close()
 	program, err := dec.DecodeAll(data, nil)
 	if err != nil {
-		return nil, fmt.Errorf("unfold the carried %s: %w", name, err)
+		return nil, fmt.Errorf("decompress the embedded %s: %w", name, err)
 	}
 	return program, nil
 }

@@ -18,7 +18,7 @@ func TestRuncVersionIsTheOneThatGoModPins(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := "github.com/opencontainers/runc v" + RuncVersion; !strings.Contains(string(mod), want) {
-		t.Errorf("go.mod does not say %q: change RuncVersion with it", want)
+		t.Errorf("go.mod does not contain %q; update RuncVersion", want)
 	}
 }
 
@@ -30,7 +30,7 @@ func TestGoInstallTakesThisModule(t *testing.T) {
 	}
 	for line := range strings.Lines(string(mod)) {
 		if word, _, _ := strings.Cut(strings.TrimSpace(line), " "); word == "replace" || word == "exclude" {
-			t.Errorf("go.mod says %q: \"go install\" of a URL refuses such a module", strings.TrimSpace(line))
+			t.Errorf(`go.mod contains %q, which "go install" rejects`, strings.TrimSpace(line))
 		}
 	}
 }
@@ -43,19 +43,19 @@ func TestUnfoldGivesWhatWasCompressed(t *testing.T) {
 		t.Fatal(err)
 	}
 	tree := fstest.MapFS{"files/runc.zst": {Data: enc.EncodeAll(program, nil)}}
-	got, err := unfold(tree, "runc.zst")
+	got, err := decompress(tree, "runc.zst")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, program) {
-		t.Errorf("got %d bytes, want the %d that went in", len(got), len(program))
+		t.Errorf("got %d bytes, want the original %d", len(got), len(program))
 	}
 }
 
 func TestUnfoldRefusesWhatIsDamaged(t *testing.T) {
 	t.Parallel()
 	tree := fstest.MapFS{"files/runc.zst": {Data: []byte("no zstd at all")}}
-	if _, err := unfold(tree, "runc.zst"); err == nil || !strings.Contains(err.Error(), "runc.zst") {
+	if _, err := decompress(tree, "runc.zst"); err == nil || !strings.Contains(err.Error(), "runc.zst") {
 		t.Errorf("got error %v, want one that names the file", err)
 	}
 }
@@ -63,8 +63,8 @@ func TestUnfoldRefusesWhatIsDamaged(t *testing.T) {
 func TestATreeWithoutPayloadsCarriesNothing(t *testing.T) {
 	t.Parallel()
 	tree := fstest.MapFS{"files/.placeholder": {}}
-	_, err := unfold(tree, "skeeper.zst")
-	if !errors.Is(err, errNotCarried) || carries(tree, "skeeper.zst") {
-		t.Errorf("got error %v, want %v", err, errNotCarried)
+	_, err := decompress(tree, "skeeper.zst")
+	if !errors.Is(err, errNotEmbedded) || contains(tree, "skeeper.zst") {
+		t.Errorf("got error %v, want %v", err, errNotEmbedded)
 	}
 }
