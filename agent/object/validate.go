@@ -125,7 +125,14 @@ func validateMetadata(p *schema.Problems, obj Object) {
 }
 
 // knownAnnotations are the skein.dev annotations that objects may have.
-var knownAnnotations = append([]string{AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationRestarted, AnnotationRevision, AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames, networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig, batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits, networking.AnnotationPodAddresses}, slices.Concat(storage.VolumeSettings, backup.Settings)...)
+var knownAnnotations = append([]string{
+	AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationRestarted, AnnotationRevision,
+	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
+	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
+	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
+	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
+	networking.AnnotationPodAddresses, networking.AnnotationProbe,
+}, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 
 func validateAnnotations(p *schema.Problems, set map[string]string, path string) {
 	total := 0
