@@ -6,20 +6,20 @@ run:
 linters:
   default: none
   enable:
-    - bodyclose # a response left open holds its connection
+    - bodyclose # an unclosed response body leaks its connection
     - copyloopvar
-    - depguard # who may import whom
-    - durationcheck # a duration times a duration
+    - depguard # import rules
+    - durationcheck # multiplication of two durations
     - errcheck
-    - errorlint # wrapped errors are compared by errors.Is and errors.As
-    - forbidigo # clocks and chance where replicas must agree
+    - errorlint # compare wrapped errors with errors.Is and errors.As
+    - forbidigo # no clocks or randomness in the state machine
     - gocheckcompilerdirectives
     - govet
     - ineffassign
     - makezero
     - misspell
-    - nilerr # an error that was checked and then forgotten
-    - nolintlint # an exclusion says what it excludes and why
+    - nilerr # an error is checked but not returned
+    - nolintlint # each exclusion names its linter and a reason
     - nosprintfhostport
     - predeclared
     - reassign
@@ -36,21 +36,21 @@ linters:
     govet:
       enable-all: true
       disable:
-        - fieldalignment # order of fields is for readers
-        - shadow # err within an if is how Go is written
+        - fieldalignment # fields are ordered for readability
+        - shadow # shadowing err is idiomatic
     staticcheck:
       checks:
         - all
-        - -ST1000 # a test in agent checks package comments, and says what they must hold
-        - -ST1003 # generated names follow protobuf's habits
-        - -ST1020 # a method that its interface explains needs no sentence of its own
+        - -ST1000 # a test in agent checks package comments
+        - -ST1003 # generated names follow protobuf's conventions
+        - -ST1020 # methods that implement an interface need no comment
         - -ST1021
         - -ST1022
-        - -QF1001 # De Morgan's other side is not always the clearer one
-        - -QF1008 # naming the embedded field tells where a method comes from
+        - -QF1001 # applying De Morgan's law is not always clearer
+        - -QF1008 # naming the embedded field shows where a method comes from
     errcheck:
       exclude-functions:
-        # Closing what was only read from loses nothing.
+        # Closing a reader cannot lose data.
         - (io.Closer).Close
         - (io.ReadCloser).Close
         - (*os.File).Close
@@ -60,7 +60,7 @@ linters:
         - (*net.UnixListener).Close
         - (*crypto/tls.Conn).Close
         - golang.org/x/sys/unix.Close
-        # What is printed for a person goes where nobody can be told of a failure.
+        # A failure to print a message cannot be reported.
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
@@ -69,44 +69,44 @@ linters:
       analyze-types: true
       forbid:
         - pattern: ^time\.(Now|Since|Until|After|AfterFunc|NewTimer|NewTicker|Tick|Sleep)$
-          msg: "the state machine is replayed on every machine: times come in with the transaction"
+          msg: "the state machine is replayed on every voter: pass times in the transaction"
         - pattern: ^(rand|crand)\..*$
           pkg: ^(math/rand|math/rand/v2|crypto/rand)$
-          msg: "the state machine is replayed on every machine: chance comes in with the transaction"
+          msg: "the state machine is replayed on every voter: pass random values in the transaction"
     depguard:
-      # The tree imports one way: cli → proto ← consensus ← agent → runtime.
-      # agent/deps_test.go follows the imports further than one step.
+      # Imports go one way: cli → proto ← consensus ← agent → runtime.
+      # agent/deps_test.go also checks indirect imports.
       rules:
         proto:
           files: ["**/proto/**"]
           deny:
-            - { pkg: github.com/skein-dev/skein/agent, desc: "generated code, which everyone shares, knows none of us" }
-            - { pkg: github.com/skein-dev/skein/consensus, desc: "generated code, which everyone shares, knows none of us" }
-            - { pkg: github.com/skein-dev/skein/runtime, desc: "generated code, which everyone shares, knows none of us" }
-            - { pkg: github.com/skein-dev/skein/cli, desc: "generated code, which everyone shares, knows none of us" }
+            - { pkg: github.com/skein-dev/skein/agent, desc: "proto is shared by all other packages" }
+            - { pkg: github.com/skein-dev/skein/consensus, desc: "proto is shared by all other packages" }
+            - { pkg: github.com/skein-dev/skein/runtime, desc: "proto is shared by all other packages" }
+            - { pkg: github.com/skein-dev/skein/cli, desc: "proto is shared by all other packages" }
         consensus:
           files: ["**/consensus/**"]
           deny:
-            - { pkg: github.com/skein-dev/skein/agent, desc: "agreement must not know that gossip or objects exist" }
-            - { pkg: github.com/skein-dev/skein/runtime, desc: "agreement must not know that kernels exist" }
-            - { pkg: github.com/skein-dev/skein/cli, desc: "agreement must not know its users" }
+            - { pkg: github.com/skein-dev/skein/agent, desc: "consensus is independent of gossip and objects" }
+            - { pkg: github.com/skein-dev/skein/runtime, desc: "consensus is independent of the kernel" }
+            - { pkg: github.com/skein-dev/skein/cli, desc: "consensus must not import its callers" }
         state:
           files: ["**/consensus/state/**", "!$test"]
           deny:
-            - { pkg: os$, desc: "the state machine is replayed on every machine" }
-            - { pkg: net, desc: "the state machine is replayed on every machine" }
-            - { pkg: math/rand, desc: "chance comes in with the transaction" }
-            - { pkg: crypto/rand, desc: "chance comes in with the transaction" }
+            - { pkg: os$, desc: "the state machine is replayed on every voter" }
+            - { pkg: net, desc: "the state machine is replayed on every voter" }
+            - { pkg: math/rand, desc: "pass random values in the transaction" }
+            - { pkg: crypto/rand, desc: "pass random values in the transaction" }
         runtime:
           files: ["**/runtime/**"]
           deny:
-            - { pkg: github.com/skein-dev/skein/agent, desc: "a driver that knows what a Service is cannot be tested alone" }
-            - { pkg: github.com/skein-dev/skein/consensus, desc: "a driver that knows the log cannot be tested alone" }
-            - { pkg: github.com/skein-dev/skein/proto, desc: "a driver that knows the API cannot be tested alone" }
-            - { pkg: github.com/skein-dev/skein/cli, desc: "a driver must not know its users" }
+            - { pkg: github.com/skein-dev/skein/agent, desc: "drivers must be testable without cluster objects" }
+            - { pkg: github.com/skein-dev/skein/consensus, desc: "drivers must be testable without the Raft log" }
+            - { pkg: github.com/skein-dev/skein/proto, desc: "drivers must be testable without the API" }
+            - { pkg: github.com/skein-dev/skein/cli, desc: "drivers must not import their callers" }
         agent-parts:
-          # node, images and dataplane meet the kernel for everyone, bootstrap stops agents; lab makes
-          # machines; skeind and the files of agent itself put the parts together.
+          # Packages that may import runtime include node, images and dataplane, which use the kernel;
+          # bootstrap, which stops agents; lab; and skeind and agent itself, which do the wiring.
           files:
             - "**/agent/api/**"
             - "**/agent/cluster/**"
@@ -125,16 +125,16 @@ linters:
             - "**/agent/store/**"
             - "**/agent/watchdog/**"
           deny:
-            - { pkg: github.com/skein-dev/skein/runtime, desc: "of the agent's parts, node, images and dataplane alone know kernels" }
-            - { pkg: github.com/skein-dev/skein/cli, desc: "the agent must not know its users" }
+            - { pkg: github.com/skein-dev/skein/runtime, desc: "these packages must be independent of the kernel" }
+            - { pkg: github.com/skein-dev/skein/cli, desc: "the agent must not import the CLI" }
         agent-siblings:
           files: ["**/agent/*/**", "!**/agent/skeind/**", "!**/agent/agenttest/**"]
           deny:
-            - { pkg: github.com/skein-dev/skein/agent$, desc: "siblings meet only in agent, which only skeind and agenttest import" }
-            - { pkg: github.com/skein-dev/skein/agent/agenttest, desc: "it is for tests of the whole" }
+            - { pkg: github.com/skein-dev/skein/agent$, desc: "only skeind and agenttest may import the wiring package" }
+            - { pkg: github.com/skein-dev/skein/agent/agenttest, desc: "agenttest is only for whole-cluster tests" }
             - { pkg: github.com/skein-dev/skein/agent/skeind, desc: "a main package" }
-        # The controllers of the leader do not know each other. agent/deps_test.go says
-        # what the others may import.
+        # The leader's controllers do not import each other. agent/deps_test.go has the rules
+        # for the remaining ones.
         leader-parts:
           list-mode: lax
           files:
@@ -150,40 +150,38 @@ linters:
             - github.com/skein-dev/skein/agent/leader/controller
             - github.com/skein-dev/skein/agent/leader/volume/binding
           deny:
-            - { pkg: github.com/skein-dev/skein/agent/leader, desc: "controllers meet only in leader" }
+            - { pkg: github.com/skein-dev/skein/agent/leader, desc: "only package leader combines controllers" }
         cli:
           files: ["**/cli/**", "!$test"]
           deny:
-            - { pkg: github.com/skein-dev/skein/agent, desc: "the command line must build for darwin and windows with cgo off" }
-            - { pkg: github.com/skein-dev/skein/consensus, desc: "the command line must build for darwin and windows with cgo off" }
-            - { pkg: github.com/skein-dev/skein/runtime, desc: "the command line must build for darwin and windows with cgo off" }
-            - { pkg: k8s.io/api, desc: "the command line prints what the server answers" }
+            - { pkg: github.com/skein-dev/skein/agent, desc: "the CLI must build for darwin and windows with cgo off" }
+            - { pkg: github.com/skein-dev/skein/consensus, desc: "the CLI must build for darwin and windows with cgo off" }
+            - { pkg: github.com/skein-dev/skein/runtime, desc: "the CLI must build for darwin and windows with cgo off" }
+            - { pkg: k8s.io/api, desc: "the server interprets objects, not the CLI" }
         tests:
           files: ["$test"]
           deny:
             - { pkg: github.com/stretchr/testify, desc: "testing and go-cmp are enough" }
         log:
-          # But for a test that gives one to others, the two files that lead
-          # raft's and memberlist's loggers to slog, and the demo image's own
-          # program, whose output people read.
+          # Exceptions: tests, the two files that adapt raft's and memberlist's loggers to slog,
+          # and the demo image's program.
           files: ["!$test", "!**/consensus/raftlogger.go", "!**/agent/gossip/log.go", "!**/runtime/image/demo/*.go"]
           deny:
-            - { pkg: log$, desc: "a *slog.Logger is passed in" }
+            - { pkg: log$, desc: "pass in a *slog.Logger" }
         everywhere:
           files: ["$all"]
           deny:
-            - { pkg: io/ioutil, desc: "os and io have it all" }
-            - { pkg: github.com/pkg/errors, desc: "errors and fmt have it all" }
+            - { pkg: io/ioutil, desc: "use os and io" }
+            - { pkg: github.com/pkg/errors, desc: "use errors and fmt" }
             - { pkg: github.com/hashicorp/go-multierror, desc: "errors.Join" }
 
   exclusions:
     generated: strict
     rules:
-      # Outside the state machine clocks and chance are handed in by habit, not
-      # by rule.
+      # Clocks and randomness are forbidden only in the state machine.
       - path-except: consensus/state/
         linters: [forbidigo]
-      # A test may drop what it does not look at, and ends by its own deadline.
+      # Tests may ignore errors and leave responses open.
       - path: _test\.go
         linters: [errcheck, bodyclose]
 

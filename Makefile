@@ -1,5 +1,5 @@
 # "make demo" and "make test" set up everything they need on a fresh Debian machine.
-# "make help" lists all targets. docs/testing.md describes the test tiers.
+# "make help" lists all targets. docs/contributing/testing.md describes the test tiers.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -42,7 +42,7 @@ build: deps payload ## Build bin/skeind and bin/skein (default)
 
 .PHONY: deps
 deps: ## Install the Debian packages that the build and the tests need
-	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables iptables e2fsprogs xfsprogs btrfs-progs jq procps zstd curl
+	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables iptables e2fsprogs xfsprogs btrfs-progs jq procps zstd curl openssl git util-linux
 
 PACKAGE_ARCHES ?= amd64 arm64
 CROSS_amd64 := gcc-x86-64-linux-gnu libc6-dev-amd64-cross
