@@ -56,6 +56,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdline"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/internal/textwrap"
 )
 
 // Console holds the standard streams of a command.
@@ -80,6 +81,10 @@ func Run(ctx context.Context, args []string, console Console) int {
 		Now:     time.Now,
 
 		Version: clientVersion(),
+	}
+	s.RawStderr = s.Stderr
+	if s.ErrTTY {
+		s.Stderr = textwrap.Writer{W: s.RawStderr, Columns: s.Columns}
 	}
 	if s.OutTTY || s.ErrTTY {
 		output.EnableEscapes(console.Out, console.Err)

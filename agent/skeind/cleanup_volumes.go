@@ -79,7 +79,7 @@ func checkStoredState(self, dataDir string, own []string, replicas map[string]bo
 		}
 		return &agent.UsageError{Hint: hint, Text: fmt.Sprintf("%s contains persistent volumes that may be the only copy of their data: %s; nothing was changed", dataDir, strings.Join(own, ", "))}
 	}
-	lastContact := fmt.Sprintf("%s ago (%s)", duration.HumanDuration(now.Sub(at)), at.UTC().Format("2006-01-02 15:04:05 MST"))
+	lastContact := fmt.Sprintf("%s ago (%s)", duration.HumanDuration(max(now.Sub(at), 0)), at.UTC().Format("2006-01-02 15:04:05 MST"))
 	if atRisk := unreplicatedData(self, volumes, own, replicas); len(atRisk) > 0 {
 		return &agent.UsageError{Hint: hint, Text: fmt.Sprintf("%s contains data that existed on no other node at the agent's last contact with the "+
 			"cluster, %s: %s; nothing was changed", dataDir, lastContact, strings.Join(atRisk, ", "))}

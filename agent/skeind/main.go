@@ -44,6 +44,7 @@ func main() {
 		os.Exit(transfer.Main(os.Args[2:]))
 	}
 	cli.FlagStringer = plainDefaults(cli.FlagStringer)
+	cli.HelpPrinter = printHelp
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGINT, unix.SIGTERM)
 	err := app().RunContext(ctx, os.Args)
 	stop()
@@ -83,15 +84,16 @@ func exit(err error) int {
 	case errors.As(err, &coded):
 		code = coded.ExitCode()
 	}
+	stderr := messageWriter(os.Stderr)
 	if text := err.Error(); text != "" {
-		fmt.Fprintln(os.Stderr, "skeind: "+strings.TrimSpace(text))
+		fmt.Fprintln(stderr, "skeind: "+strings.TrimSpace(text))
 	}
 	var hinted interface{ Hint() string }
 	switch {
 	case usage != nil && usage.Hint != "":
-		fmt.Fprintln(os.Stderr, "hint: "+usage.Hint)
+		fmt.Fprintln(stderr, "hint: "+usage.Hint)
 	case errors.As(err, &hinted) && hinted.Hint() != "":
-		fmt.Fprintln(os.Stderr, "hint: "+hinted.Hint())
+		fmt.Fprintln(stderr, "hint: "+hinted.Hint())
 	}
 	return code
 }

@@ -1,4 +1,4 @@
-package textutil
+package textwrap
 
 import (
 	"testing"

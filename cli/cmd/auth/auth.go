@@ -105,5 +105,5 @@ func whoAmI(s *cmdutil.Session, c *cli.Context) error {
 	if user := resp.GetPerson(); user != "" && user != resp.GetName() {
 		rows = slices.Insert(rows, 1, []string{"Description", textutil.Sanitize(user)})
 	}
-	return (&output.Table{Columns: []string{"ATTRIBUTE", "VALUE"}}).Print(s.Stdout, true, rows)
+	return (&output.Table{Columns: []string{"ATTRIBUTE", "VALUE"}}).Print(s.Text(), true, rows)
 }

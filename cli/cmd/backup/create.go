@@ -111,7 +111,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Stdout, record.ID)
 		return nil
 	}
-	fmt.Fprintf(s.Stdout, "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), location.name, backupSummary(contents), bytesize.BinaryWithUnit(record.Size()))
+	fmt.Fprintf(s.Text(), "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), location.name, backupSummary(contents), bytesize.BinaryWithUnit(record.Size()))
 	return nil
 }
 

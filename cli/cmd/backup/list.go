@@ -97,5 +97,5 @@ func printBackupList(s *cmdutil.Session, c *cli.Context, items any, columns []st
 		return nil
 	}
 	table := output.Table{Columns: columns, Now: s.Now}
-	return table.Print(s.Stdout, !c.Bool("no-headers"), rows)
+	return table.Print(s.Text(), !c.Bool("no-headers"), rows)
 }

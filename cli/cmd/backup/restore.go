@@ -116,7 +116,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		})
 	})
 	err = clierr.Join(append(unschedulable, waitByNamespace(c.Context, wait, workloads)))
-	fmt.Fprintf(s.Stdout, "backup %s restored\n", r.backup.Record.ID)
+	fmt.Fprintf(s.Text(), "backup %s restored\n", r.backup.Record.ID)
 	if r.backup.Record.Schedule != "" {
 		fmt.Fprintln(s.Stderr, s.Qualify("note: a restore does not create backup schedules; check \"skein backup schedules\""))
 	}
@@ -137,7 +137,7 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	if err != nil {
 		return nil, err
 	}
-	r := &clusterRestore{Session: s, out: s.Stdout, start: &skeinv1.RestoreClusterStart{
+	r := &clusterRestore{Session: s, out: s.Text(), start: &skeinv1.RestoreClusterStart{
 		BackupId: record.ID, Namespace: backupNamespace(s, c), Replace: c.Bool("replace"), SkipExisting: c.Bool("skip-existing"),
 	}}
 	if c.Bool("quiet") {

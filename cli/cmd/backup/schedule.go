@@ -70,7 +70,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if out.GetReplaced() {
 		action = "replaced"
 	}
-	fmt.Fprintf(s.Stdout, "backup schedule %s %s: %s to %s\n", textutil.Sanitize(info.GetName()), action, backupScope(info.GetNamespace()), textutil.Sanitize(info.GetDestination()))
+	fmt.Fprintf(s.Text(), "backup schedule %s %s: %s to %s\n", textutil.Sanitize(info.GetName()), action, backupScope(info.GetNamespace()), textutil.Sanitize(info.GetDestination()))
 	fmt.Fprintln(s.Stderr, s.Qualify("the first backup starts now; \"skein backup schedules\" shows the result"))
 	return nil
 }
@@ -169,6 +169,6 @@ func deleteBackupSchedule(s *cmdutil.Session, c *cli.Context) error {
 	if _, err := cluster.DeleteBackupSchedule(c.Context, &skeinv1.DeleteBackupScheduleRequest{Name: name}); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "backup schedule %s removed; its backups stay in the bucket\n", textutil.Sanitize(name))
+	fmt.Fprintf(s.Text(), "backup schedule %s removed; its backups stay in the bucket\n", textutil.Sanitize(name))
 	return nil
 }

@@ -239,7 +239,7 @@ func (v *verification) reportOrFail(label string, out *skeinv1.VerifyBackupRespo
 }
 
 func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
-	v.WarnAll(out.GetNotices())
+	v.Warn(out.GetNotices())
 	problem, id := out.GetProblem(), out.GetBackup().GetId()
 	switch {
 	case id == "":

@@ -45,7 +45,7 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		if err := clusterbackup.Check(c.Context, location, record); err != nil {
 			return location.explain(err)
 		}
-		fmt.Fprintf(s.Stdout, "backup %s: the checksums of %d files (%s) match; no restore was tested, and without the key nothing was decrypted\n", record.ID, len(record.Files), size)
+		fmt.Fprintf(s.Text(), "backup %s: the checksums of %d files (%s) match; no restore was tested, and without the key nothing was decrypted\n", record.ID, len(record.Files), size)
 		fmt.Fprintln(s.Stderr, "hint: add --passphrase-file FILE or --identity-file FILE to decrypt and check every part")
 		return nil
 	}
@@ -57,9 +57,9 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		if err := backup.Verify(c.Context, part); err != nil {
 			return location.explain(err)
 		}
-		fmt.Fprintf(s.Stdout, "%s: ok\n", textutil.Sanitize(part.String()))
+		fmt.Fprintf(s.Text(), "%s: ok\n", textutil.Sanitize(part.String()))
 	}
 	s.Warn(backup.Contents.Warnings)
-	fmt.Fprintf(s.Stdout, "backup %s of %s: decrypted and checked %s (%s)\n", record.ID, backupScope(record.Namespace), backupSummary(&backup.Contents), size)
+	fmt.Fprintf(s.Text(), "backup %s of %s: decrypted and checked %s (%s)\n", record.ID, backupScope(record.Namespace), backupSummary(&backup.Contents), size)
 	return nil
 }

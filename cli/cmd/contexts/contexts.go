@@ -24,7 +24,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Name:     "ctx",
 		Aliases:  []string{"context"},
 		Category: cmdutil.GroupCluster,
-		Usage:    "manage contexts (clusters and credentials)",
+		Usage:    "manage saved cluster connections",
 		Subcommands: []*cli.Command{
 			{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list contexts",
@@ -92,7 +92,7 @@ func listContexts(s *cmdutil.Session, c *cli.Context) error {
 		return nil
 	}
 	table := &output.Table{Columns: []string{"CURRENT", "NAME", "SERVER", "NAMESPACE"}, Now: s.Now}
-	return table.Print(s.Stdout, !c.Bool("no-headers") && !c.Bool("quiet"), rows)
+	return table.Print(s.Text(), !c.Bool("no-headers") && !c.Bool("quiet"), rows)
 }
 
 func namespaceOrDefault(namespace string) string {
@@ -130,10 +130,10 @@ func useContext(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if name != config.GetCurrent() {
-		fmt.Fprintf(s.Stdout, "context %s now uses namespace %s\n", name, namespaceOrDefault(found.GetNamespace()))
+		fmt.Fprintf(s.Text(), "context %s now uses namespace %s\n", name, namespaceOrDefault(found.GetNamespace()))
 		return nil
 	}
-	fmt.Fprintf(s.Stdout, "using context %s, namespace %s\n", name, namespaceOrDefault(found.GetNamespace()))
+	fmt.Fprintf(s.Text(), "using context %s, namespace %s\n", name, namespaceOrDefault(found.GetNamespace()))
 	if other := os.Getenv("SKEIN_CONTEXT"); other != "" && other != name {
 		fmt.Fprintf(s.Stderr, "warning: SKEIN_CONTEXT is set, so commands in this shell use context %s\n", textutil.Sanitize(other))
 	}
@@ -157,7 +157,7 @@ func showContext(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if name == "" {
 		if _, err := os.Stat(client.DefaultSocket); err == nil {
-			fmt.Fprintf(s.Stdout, "no context is selected; using the local agent at unix://%s\n", client.DefaultSocket)
+			fmt.Fprintf(s.Text(), "no context is selected; using the local agent at unix://%s\n", client.DefaultSocket)
 			return nil
 		}
 		return clierr.Failed("skein ctx use NAME; skein ctx ls", "no context is selected")
@@ -187,7 +187,7 @@ func showContext(s *cmdutil.Session, c *cli.Context) error {
 		{"token:", location(found.GetToken())},
 		{"ca:", ca},
 	}
-	return (&output.Table{Now: s.Now}).Print(s.Stdout, false, rows)
+	return (&output.Table{Now: s.Now}).Print(s.Text(), false, rows)
 }
 
 func addContext(s *cmdutil.Session, c *cli.Context) error {
@@ -215,7 +215,7 @@ func addContext(s *cmdutil.Session, c *cli.Context) error {
 	if err := client.SaveConfig(config); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "context %s added\n", added.GetName())
+	fmt.Fprintf(s.Text(), "context %s added\n", added.GetName())
 	if config.GetCurrent() != added.GetName() {
 		fmt.Fprintf(s.Stderr, "hint: skein ctx use %s\n", added.GetName())
 	}
@@ -279,7 +279,7 @@ func removeContexts(s *cmdutil.Session, c *cli.Context) error {
 		if config.GetCurrent() == name {
 			config.Current = ""
 		}
-		fmt.Fprintf(s.Stdout, "context %s removed\n", name)
+		fmt.Fprintf(s.Text(), "context %s removed\n", name)
 	}
 	return client.SaveConfig(config)
 }

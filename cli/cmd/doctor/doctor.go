@@ -40,13 +40,13 @@ func doctorNet(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	for _, f := range resp.GetFindings() {
-		fmt.Fprintf(s.Stdout, "%s: %s\n", textutil.Sanitize(f.GetNode()), textutil.Sanitize(s.Qualify(f.GetText())))
+		fmt.Fprintf(s.Text(), "%s: %s\n", textutil.Sanitize(f.GetNode()), textutil.Sanitize(s.Qualify(f.GetText())))
 		if f.GetHint() != "" {
-			fmt.Fprintf(s.Stdout, "  %s\n", textutil.Sanitize(s.QualifyHint(f.GetHint())))
+			fmt.Fprintf(s.Text(), "  %s\n", textutil.Sanitize(s.QualifyHint(f.GetHint())))
 		}
 	}
 	for _, note := range resp.GetNotes() {
-		fmt.Fprintf(s.Stdout, "note: %s\n", textutil.Sanitize(note))
+		fmt.Fprintf(s.Text(), "note: %s\n", textutil.Sanitize(note))
 	}
 	for _, line := range resp.GetSummary() {
 		fmt.Fprintf(s.Stderr, "checked %s\n", textutil.Sanitize(line))

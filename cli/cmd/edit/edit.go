@@ -60,7 +60,7 @@ func editObjects(s *cmdutil.Session, c *cli.Context) error {
 			fmt.Fprintf(s.Stderr, "%s: nothing was changed\n", textutil.Sanitize(resource.FormatRef(ref)))
 			continue
 		}
-		fmt.Fprintf(s.Stdout, "%s edited\n", textutil.Sanitize(resource.FormatRef(response.GetApplied().GetObject())))
+		fmt.Fprintf(s.Text(), "%s edited\n", textutil.Sanitize(resource.FormatRef(response.GetApplied().GetObject())))
 		changed = append(changed, patch.Affected(s, c, response)...)
 	}
 	return targets.Wait.All(c.Context, changed, false)

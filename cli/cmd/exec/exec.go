@@ -225,7 +225,7 @@ func receiveExec(s *cmdutil.Session, stream execStream) error {
 		case *skeinv1.ExecResponse_Stdout:
 			_, err = s.Stdout.Write(message.Stdout)
 		case *skeinv1.ExecResponse_Stderr:
-			_, err = s.Stderr.Write(message.Stderr)
+			_, err = s.RawStderr.Write(message.Stderr)
 		case *skeinv1.ExecResponse_ExitCode:
 			if message.ExitCode == 0 {
 				return nil

@@ -67,5 +67,5 @@ func runRuns(s *cmdutil.Session, c *cli.Context) error {
 	for _, row := range resp.GetTable().GetRows() {
 		rows = append(rows, table.FormatCells(row))
 	}
-	return table.Print(s.Stdout, !c.Bool("no-headers"), rows)
+	return table.Print(s.Text(), !c.Bool("no-headers"), rows)
 }

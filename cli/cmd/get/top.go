@@ -105,7 +105,7 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 	for _, row := range resp.GetTable().GetRows() {
 		rows = append(rows, table.FormatCells(row))
 	}
-	return table.Print(s.Stdout, !c.Bool("no-headers"), rows)
+	return table.Print(s.Text(), !c.Bool("no-headers"), rows)
 }
 
 // topProject switches to the Compose project in the working directory if nothing is running in the

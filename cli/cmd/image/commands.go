@@ -140,7 +140,7 @@ func pullImage(s *cmdutil.Session, c *cli.Context) error {
 		case pull.GetError() != "":
 			errs = append(errs, clierr.Failed("check the image name, and that the node has access to the registry", "node %s: %s", textutil.Sanitize(pull.GetNode()), textutil.Sanitize(pull.GetError())))
 		default:
-			fmt.Fprintf(s.Stdout, "%s is on %s\n", textutil.Sanitize(pull.GetImage()), textutil.Sanitize(pull.GetNode()))
+			fmt.Fprintf(s.Text(), "%s is on %s\n", textutil.Sanitize(pull.GetImage()), textutil.Sanitize(pull.GetNode()))
 		}
 	}
 }
@@ -167,7 +167,7 @@ func removeImages(s *cmdutil.Session, c *cli.Context) error {
 		if len(nodes) > 0 {
 			where = "from " + strings.Join(nodes, ", ")
 		}
-		fmt.Fprintf(s.Stdout, "%s removed (%s)\n", textutil.Sanitize(ref), textutil.Sanitize(where))
+		fmt.Fprintf(s.Text(), "%s removed (%s)\n", textutil.Sanitize(ref), textutil.Sanitize(where))
 	}
 	return nil
 }
@@ -197,13 +197,13 @@ func pruneImages(s *cmdutil.Session, c *cli.Context) error {
 		for _, img := range node.GetImages() {
 			n++
 			bytes += img.GetSize()
-			fmt.Fprintf(s.Stdout, "%s  %s  %s %s\n", textutil.Sanitize(node.GetNode()), textutil.Sanitize(strings.Join(img.GetReferences(), ", ")), textutil.Megabytes(img.GetSize()), action)
+			fmt.Fprintf(s.Text(), "%s  %s  %s %s\n", textutil.Sanitize(node.GetNode()), textutil.Sanitize(strings.Join(img.GetReferences(), ", ")), textutil.Megabytes(img.GetSize()), action)
 		}
 	}
 	if n == 0 {
 		fmt.Fprintln(s.Stderr, "nothing to remove: all images are in use or cannot be pulled again")
 		return nil
 	}
-	fmt.Fprintf(s.Stdout, "%d %s, %s\n", n, action, textutil.Megabytes(bytes))
+	fmt.Fprintf(s.Text(), "%d %s, %s\n", n, action, textutil.Megabytes(bytes))
 	return nil
 }

@@ -84,7 +84,7 @@ func importImage(s *cmdutil.Session, c *cli.Context) error {
 		if c.Bool("quiet") {
 			fmt.Fprintln(s.Stdout, textutil.Sanitize(reference))
 		} else {
-			fmt.Fprintf(s.Stdout, "%s imported (%s, on %s)\n", textutil.Sanitize(reference), textutil.Megabytes(response.GetBytes()), textutil.Sanitize(response.GetNode()))
+			fmt.Fprintf(s.Text(), "%s imported (%s, on %s)\n", textutil.Sanitize(reference), textutil.Megabytes(response.GetBytes()), textutil.Sanitize(response.GetNode()))
 		}
 	}
 	return nil

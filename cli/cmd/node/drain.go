@@ -84,6 +84,6 @@ func runDrain(s *cmdutil.Session, c *cli.Context) error {
 	if err := waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), open); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "%s drained\n", subject)
+	fmt.Fprintf(s.Text(), "%s drained\n", subject)
 	return nil
 }

@@ -69,7 +69,7 @@ func removeNode(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "node/%s removed\n", node)
+	fmt.Fprintf(s.Text(), "node/%s removed\n", node)
 	if message := response.GetMessage(); message != "" {
 		fmt.Fprintln(s.Stderr, textutil.Sanitize(s.Qualify(message)))
 	}

@@ -127,7 +127,7 @@ func runTaint(s *cmdutil.Session, c *cli.Context) error {
 		if applied.GetAction() == "unchanged" {
 			action = "unchanged"
 		}
-		fmt.Fprintf(s.Stdout, "%s %s\n", textutil.Sanitize(resource.FormatRef(applied.GetObject())), action)
+		fmt.Fprintf(s.Text(), "%s %s\n", textutil.Sanitize(resource.FormatRef(applied.GetObject())), action)
 	}
 	return clierr.Join(failures)
 }

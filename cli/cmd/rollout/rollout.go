@@ -144,7 +144,7 @@ func rolloutStatus(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	s.WarnStale(resp.GetAgeMs(), "")
-	fmt.Fprintf(s.Stdout, "%s: %s\n", textutil.Sanitize(resource.FormatRef(ref)), textutil.Sanitize(resp.GetText()))
+	fmt.Fprintf(s.Text(), "%s: %s\n", textutil.Sanitize(resource.FormatRef(ref)), textutil.Sanitize(resp.GetText()))
 	if object, _, err := resource.Read(c.Context, cluster, ref); err == nil && !rolledOut(object) && progressReason(object) != "NewRevisionAvailable" && !c.IsSet("watch") {
 		fmt.Fprintln(s.Stderr, "hint: "+textutil.Sanitize(s.Qualify(rolloutHint(object, resource.FormatRef(ref)))))
 	}
@@ -293,7 +293,7 @@ func rolloutHistory(s *cmdutil.Session, c *cli.Context) error {
 	for _, row := range resp.GetTable().GetRows() {
 		rows = append(rows, table.FormatCells(row))
 	}
-	return table.Print(s.Stdout, !c.Bool("no-headers"), rows)
+	return table.Print(s.Text(), !c.Bool("no-headers"), rows)
 }
 
 func changeRollout(s *cmdutil.Session, change skeinv1.RolloutChange) cli.ActionFunc {
@@ -321,7 +321,7 @@ func changeRollout(s *cmdutil.Session, change skeinv1.RolloutChange) cli.ActionF
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(s.Stdout, "%s %s%s\n", textutil.Sanitize(resource.FormatRef(resp.GetApplied().GetObject())), textutil.Sanitize(s.Qualify(resp.GetMessage())), cmdutil.DryRunNote(c))
+		fmt.Fprintf(s.Text(), "%s %s%s\n", textutil.Sanitize(resource.FormatRef(resp.GetApplied().GetObject())), textutil.Sanitize(s.Qualify(resp.GetMessage())), cmdutil.DryRunNote(c))
 		if rolledBack {
 			fmt.Fprintln(s.Stderr, textutil.Sanitize(s.Qualify(fmt.Sprintf("no rollout was started, because the current template of %s was already rolled back; see "+
 				"\"skein rollout history %s\"", resource.FormatRef(ref), resource.FormatRef(ref)))))

@@ -122,7 +122,7 @@ func saveSnapshot(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Stderr, "warning: only this cluster can decrypt the snapshot's Secrets (%d); to restore them on "+
 			"another cluster, save with --passphrase-file FILE\n", secrets)
 	}
-	fmt.Fprintf(s.Stdout, "%s contains %s, as of index %d\n", name, objectCount(header), header.GetIndex())
+	fmt.Fprintf(s.Text(), "%s contains %s, as of index %d\n", name, objectCount(header), header.GetIndex())
 	return nil
 }
 
@@ -180,7 +180,7 @@ func inspectSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	if header.GetAgeMs() > 0 {
 		age = "from the local state of " + textutil.Sanitize(header.GetNode()) + ", " + (time.Duration(header.GetAgeMs()) * time.Millisecond).String() + " old"
 	}
-	fmt.Fprintf(s.Stdout, "Format:    %d, checksum verified\n"+
+	fmt.Fprintf(s.Text(), "Format:    %d, checksum verified\n"+
 		"Cluster:   %s, epoch %s\n"+
 		"Index:     %d\n"+
 		"Taken:     %s (%s)\n"+
@@ -297,11 +297,11 @@ func printRestored(s *cmdutil.Session, response *skeinv1.RestoreSnapshotResponse
 	}
 	for _, a := range response.GetApplied() {
 		if a.GetAction() != "unchanged" {
-			fmt.Fprintf(s.Stdout, "%s %s%s\n", resource.Named(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
+			fmt.Fprintf(s.Text(), "%s %s%s\n", resource.Named(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
 		}
 	}
 	for _, ref := range response.GetKept() {
-		fmt.Fprintf(s.Stdout, "%s is not in the snapshot and was kept\n", resource.Named(ref))
+		fmt.Fprintf(s.Text(), "%s is not in the snapshot and was kept\n", resource.Named(ref))
 	}
 	fmt.Fprintf(s.Stderr, "%d objects processed, as of index %d%s\n", len(response.GetApplied()), response.GetHeader().GetIndex(), suffix)
 }

@@ -72,13 +72,13 @@ func runVersion(s *cmdutil.Session, c *cli.Context) error {
 		_, err = s.Stdout.Write(document)
 		return clierr.Join([]error{serverErr, err})
 	}
-	fmt.Fprintf(s.Stdout, "skein   %s, %s, %s\n", all.Client.Version, all.Client.GoVersion, all.Client.Platform)
+	fmt.Fprintf(s.Text(), "skein   %s, %s, %s\n", all.Client.Version, all.Client.GoVersion, all.Client.Platform)
 	if all.Server != nil {
 		leader := all.Server.Leader
 		if leader == "" {
 			leader = "none"
 		}
-		fmt.Fprintln(s.Stdout, textutil.Sanitize(fmt.Sprintf("skeind  %s, %s, runc %s, on %s (leader: %s)",
+		fmt.Fprintln(s.Text(), textutil.Sanitize(fmt.Sprintf("skeind  %s, %s, runc %s, on %s (leader: %s)",
 			all.Server.Version, all.Server.GoVersion, all.Server.RuncVersion, all.Server.Node, leader)))
 	}
 	return serverErr

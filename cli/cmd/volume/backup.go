@@ -139,8 +139,8 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		s.WarnAll(out.GetNotices())
-		fmt.Fprintf(s.Stdout, "%s: %s, %s\n", textutil.Sanitize(out.GetBackup().GetId()), backupKind(out.GetBackup()), bytesize.BinaryWithUnit(out.GetBackup().GetSize()))
+		s.Warn(out.GetNotices())
+		fmt.Fprintf(s.Text(), "%s: %s, %s\n", textutil.Sanitize(out.GetBackup().GetId()), backupKind(out.GetBackup()), bytesize.BinaryWithUnit(out.GetBackup().GetSize()))
 		for _, name := range out.GetBackup().GetGroup() {
 			other := out.GetOthers()[name]
 			fmt.Fprintf(s.Stderr, "also backed up %s, from the same point in time: %s, %s\n", textutil.Sanitize(name), backupKind(other), bytesize.BinaryWithUnit(other.GetSize()))
@@ -179,8 +179,8 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	warnSaved(s, c, claim, saved)
-	fmt.Fprintf(s.Stdout, "%s contains %s as of %s: %d files, %s\n", dest, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesize.BinaryWithUnit(saved.GetBytes()))
-	printSavedOthers(s.Stdout, dest, saved)
+	fmt.Fprintf(s.Text(), "%s contains %s as of %s: %d files, %s\n", dest, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesize.BinaryWithUnit(saved.GetBytes()))
+	printSavedOthers(s.Text(), dest, saved)
 	return nil
 }
 
@@ -194,7 +194,7 @@ func printSavedOthers(w io.Writer, file string, saved *skeinv1.SavedVolume) {
 // warnSaved prints the warnings for a backup. An older agent saves a single claim without warning
 // about its group, so warnSaved looks up the other claims of its Pods.
 func warnSaved(s *cmdutil.Session, c *cli.Context, claim string, saved *skeinv1.SavedVolume) {
-	s.WarnAll(saved.GetNotices())
+	s.Warn(saved.GetNotices())
 	if len(saved.GetGroup()) > 0 {
 		return
 	}
@@ -214,7 +214,7 @@ func warnSaved(s *cmdutil.Session, c *cli.Context, claim string, saved *skeinv1.
 		}
 	}
 	if len(others) > 0 {
-		s.WarnAll([]string{fmt.Sprintf("only %s was saved, but its Pods also use %s, and backups from different times may be "+
+		s.Warn([]string{fmt.Sprintf("only %s was saved, but its Pods also use %s, and backups from different times may be "+
 			"inconsistent; upgrade the agent to back up the claims together",
 			claim, strings.Join(others, ", "))})
 	}
@@ -325,5 +325,5 @@ func listBackups(s *cmdutil.Session, c *cli.Context) error {
 		})
 	}
 	table := output.Table{Columns: []string{"ID", "AGE", "SIZE", "HOLDS", "VOLUME", "WITH", "STATUS"}, Now: s.Now}
-	return table.Print(s.Stdout, true, rows)
+	return table.Print(s.Text(), true, rows)
 }

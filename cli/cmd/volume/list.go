@@ -65,7 +65,7 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 			rows[i] = append(rows[i], backupText(s, v.GetBackup()))
 		}
 	}
-	if err := table.Print(s.Stdout, !c.Bool("no-headers"), rows); err != nil {
+	if err := table.Print(s.Text(), !c.Bool("no-headers"), rows); err != nil {
 		return err
 	}
 	explainMarks(s, resp.GetVolumes())
@@ -228,7 +228,7 @@ func describeVolume(s *cmdutil.Session, c *cli.Context) error {
 
 // printVolume prints the details of a volume. The caller adds the claim's description.
 func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
-	line := func(name, text string) { fmt.Fprintf(s.Stdout, "%-9s %s\n", name+":", text) }
+	line := func(name, text string) { fmt.Fprintf(s.Text(), "%-9s %s\n", name+":", text) }
 	line("Data", textutil.Sanitize(resource.ClaimName(v))+", "+volumeStatus(s, v))
 	line("Volume", textutil.OrNone(v.GetVolume()))
 	line("Node", textutil.OrNone(v.GetNode())+nodeStatusSuffix(v.GetNodeStatus()))

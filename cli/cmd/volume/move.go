@@ -80,7 +80,7 @@ func moveVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err := waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), open); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "%s moved\n", subject)
+	fmt.Fprintf(s.Text(), "%s moved\n", subject)
 	return nil
 }
 
@@ -97,6 +97,6 @@ func failoverVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(s.Stdout, textutil.Sanitize(s.Qualify(resp.GetMessage())))
+	fmt.Fprintln(s.Text(), textutil.Sanitize(s.Qualify(resp.GetMessage())))
 	return nil
 }

@@ -69,7 +69,7 @@ func removeRemains(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, 
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "removed the data left on node %s by a failover of persistentvolumeclaim/%s; the current data is unchanged\n", textutil.Sanitize(node), textutil.Sanitize(claim))
+	fmt.Fprintf(s.Text(), "removed the data left on node %s by a failover of persistentvolumeclaim/%s; the current data is unchanged\n", textutil.Sanitize(node), textutil.Sanitize(claim))
 	return nil
 }
 
@@ -84,5 +84,5 @@ func PrintRemoved(s *cmdutil.Session, removed *skeinv1.RemovedVolume) {
 	case removed.GetKeptUntil() > 0:
 		text = s.Qualify("its data is kept until " + formatDate(removed.GetKeptUntil()) + `; recover it with "skein volume undelete ` + textutil.Sanitize(removed.GetClaim()) + "\"")
 	}
-	fmt.Fprintf(s.Stdout, "volume %s deleted: %s\n", textutil.Sanitize(removed.GetClaim()), text)
+	fmt.Fprintf(s.Text(), "volume %s deleted: %s\n", textutil.Sanitize(removed.GetClaim()), text)
 }

@@ -149,10 +149,10 @@ func (r *restoreOp) run(ctx context.Context, start *skeinv1.RestoreVolumeStart, 
 }
 
 func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.RestoreVolumeResponse) {
-	s.WarnAll(out.GetFilled().GetNotices())
+	s.Warn(out.GetFilled().GetNotices())
 	for _, other := range out.GetOthers() {
 		for _, notice := range other.GetFilled().GetNotices() {
-			s.WarnAll([]string{other.GetClaim() + ": " + notice})
+			s.Warn([]string{other.GetClaim() + ": " + notice})
 		}
 	}
 	primary := &skeinv1.RestoredClaim{Claim: claim, Filled: out.GetFilled(), Replaced: out.GetReplaced(), Made: out.GetMade()}
@@ -163,10 +163,10 @@ func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.Res
 		if restoredClaim.GetMade() {
 			action = "created and restored"
 		}
-		fmt.Fprintf(s.Stdout, "persistentvolumeclaim/%s %s with data from %s on %s: %d files, %s\n",
+		fmt.Fprintf(s.Text(), "persistentvolumeclaim/%s %s with data from %s on %s: %d files, %s\n",
 			textutil.Sanitize(restoredClaim.GetClaim()), action, time.UnixMilli(filled.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Sanitize(out.GetNode()), filled.GetFiles(), bytesize.BinaryWithUnit(filled.GetBytes()))
 		if source := filled.GetClaim(); source != "" && source != namespace+"/"+restoredClaim.GetClaim() {
-			fmt.Fprintf(s.Stdout, "the backup is of another claim, %s\n", textutil.Sanitize(source))
+			fmt.Fprintf(s.Text(), "the backup is of another claim, %s\n", textutil.Sanitize(source))
 		}
 		if restoredClaim.GetReplaced() == "" {
 			continue
@@ -177,13 +177,13 @@ func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.Res
 		}
 		var old deletedVolume
 		old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = restoredClaim.GetReplaced(), restoredClaim.GetClaim(), namespace
-		fmt.Fprintf(s.Stdout, "the previous data is kept %s as volume %s\n", period, textutil.Sanitize(restoredClaim.GetReplaced()))
-		fmt.Fprintf(s.Stdout, "to undo the restore, once no Pod uses the claim: %s\n", switchCommand(&old))
+		fmt.Fprintf(s.Text(), "the previous data is kept %s as volume %s\n", period, textutil.Sanitize(restoredClaim.GetReplaced()))
+		fmt.Fprintf(s.Text(), "to undo the restore, once no Pod uses the claim: %s\n", switchCommand(&old))
 	}
 	if len(names) > 1 {
-		fmt.Fprintf(s.Stdout, "%s were restored together, as one consistency group\n", textutil.Sanitize(strings.Join(names, ", ")))
+		fmt.Fprintf(s.Text(), "%s were restored together, as one consistency group\n", textutil.Sanitize(strings.Join(names, ", ")))
 	}
 	if len(out.GetPods()) > 0 {
-		fmt.Fprintf(s.Stdout, "restarted: pod/%s\n", textutil.Sanitize(strings.Join(out.GetPods(), ", pod/")))
+		fmt.Fprintf(s.Text(), "restarted: pod/%s\n", textutil.Sanitize(strings.Join(out.GetPods(), ", pod/")))
 	}
 }

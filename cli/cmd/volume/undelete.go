@@ -114,7 +114,7 @@ func keepClaim(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster,
 		return err
 	}
 	s.Warn(resp.GetWarnings())
-	fmt.Fprintf(s.Stdout, "the deletion of persistentvolumeclaim/%s was canceled; its data is intact\n", textutil.Sanitize(claim.Metadata.Name))
+	fmt.Fprintf(s.Text(), "the deletion of persistentvolumeclaim/%s was canceled; its data is intact\n", textutil.Sanitize(claim.Metadata.Name))
 	return nil
 }
 

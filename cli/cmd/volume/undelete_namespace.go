@@ -41,7 +41,7 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 		current := readAnnotations(ctx, cluster, ref)
 		maps.DeleteFunc(settings.Annotations, func(key, _ string) bool { return current[key] != "" })
 		if len(settings.Annotations) > 0 {
-			s.WarnAll([]string{fmt.Sprintf(`namespace %s is missing settings that it had before it was deleted; "%s" restores them`, ref.GetName(), annotateNamespace(ref, settings.Annotations))})
+			s.Warn([]string{fmt.Sprintf(`namespace %s is missing settings that it had before it was deleted; "%s" restores them`, ref.GetName(), annotateNamespace(ref, settings.Annotations))})
 		}
 		return nil
 	}
@@ -49,7 +49,7 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 	if _, err := cluster.Apply(ctx, &skeinv1.ApplyRequest{Manifest: document, Filename: "undelete " + v.Spec.ClaimRef.Name, Namespace: cluster.Namespace, CreateOnly: true}); err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Stdout, "%s created\n", textutil.Sanitize(resource.FormatRef(ref)))
+	fmt.Fprintf(s.Text(), "%s created\n", textutil.Sanitize(resource.FormatRef(ref)))
 
 	// Use a patch. If the settings were applied, the next manifest without them would remove them.
 	var restored []string
@@ -69,7 +69,7 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 			return err
 		}
 		if _, err := cluster.Patch(ctx, &skeinv1.PatchRequest{Object: ref, MergePatch: body}); err != nil {
-			s.WarnAll([]string{fmt.Sprintf("settings of namespace %s were not restored (%s); to restore them, run \"%s\"", ref.GetName(), clierr.From(err).Message, annotateNamespace(ref, part.annotations))})
+			s.Warn([]string{fmt.Sprintf("settings of namespace %s were not restored (%s); to restore them, run \"%s\"", ref.GetName(), clierr.From(err).Message, annotateNamespace(ref, part.annotations))})
 			continue
 		}
 		restored = append(restored, slices.Sorted(maps.Keys(part.annotations))...)
@@ -112,7 +112,7 @@ func warnMissingBackupSecret(ctx context.Context, s *cmdutil.Session, cluster *c
 	if setting("skein.dev/backup-to") == "" || !resource.IsMissing(ctx, cluster, &skeinv1.ObjectRef{Kind: "secret", Namespace: cluster.Namespace, Name: secret}) {
 		return
 	}
-	s.WarnAll([]string{fmt.Sprintf("backups of %s will fail because Secret %s with the bucket credentials is missing; create "+
+	s.Warn([]string{fmt.Sprintf("backups of %s will fail because Secret %s with the bucket credentials is missing; create "+
 		"it with \"skein create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… "+
 		"--from-literal=AWS_SECRET_ACCESS_KEY=…\", adding any endpoint and encryption keys that it had",
 		claim, secret, textutil.ShellQuote(secret), textutil.ShellQuote(cluster.Namespace))})

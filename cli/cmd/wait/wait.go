@@ -103,7 +103,7 @@ func waitFor(s *cmdutil.Session, c *cli.Context) error {
 	})
 	for i, ref := range refs {
 		if errs[i] == nil {
-			fmt.Fprintf(s.Stdout, "%s condition met\n", textutil.Sanitize(resource.FormatRef(ref)))
+			fmt.Fprintf(s.Text(), "%s condition met\n", textutil.Sanitize(resource.FormatRef(ref)))
 		}
 	}
 	return clierr.Join(errs)

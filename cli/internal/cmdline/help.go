@@ -10,7 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/textwrap"
 )
 
 // rootExamples are the first commands for a new user to try.
@@ -26,9 +26,9 @@ func PrintHelp(s *cmdutil.Session, path []*cli.Command) error {
 	if len(path) == 0 {
 		rootHelp(s, &b)
 	} else {
-		commandHelp(&b, path)
+		commandHelp(&b, path, s.Columns())
 	}
-	_, err := io.WriteString(s.Stdout, b.String())
+	_, err := io.WriteString(s.Stdout, textwrap.Wrap(b.String(), s.Columns()))
 	return err
 }
 
@@ -42,18 +42,17 @@ func rootHelp(s *cmdutil.Session, b *strings.Builder) {
 				continue
 			}
 			name := c.Name
-			if len(c.Subcommands) > 0 {
-				name += " " + JoinNames(c.Subcommands)
-			}
 			usage := c.Usage
 			if len(c.Subcommands) == 1 {
-				usage = c.Subcommands[0].Usage
+				name, usage = name+" "+c.Subcommands[0].Name, c.Subcommands[0].Usage
+			} else if len(c.Subcommands) > 1 {
+				usage += " (" + strings.ReplaceAll(JoinNames(c.Subcommands), "|", ", ") + ")"
 			}
 			rows = append(rows, []string{name, usage})
 		}
-		section(b, group, aligned(rows, 34))
+		section(b, group, aligned(rows, 34, s.Columns()))
 	}
-	section(b, "Global flags", flagLines(s.App.Flags))
+	section(b, "Global flags", flagLines(s.App.Flags, s.Columns()))
 	b.WriteString("Run \"skein COMMAND --help\" for more information on a command.\n" +
 		"Most global flags can also be set in the environment, such as SKEIN_NAMESPACE.\n")
 }
@@ -67,25 +66,28 @@ func JoinNames(commands []*cli.Command) string {
 	return strings.Join(names, "|")
 }
 
-func commandHelp(b *strings.Builder, path []*cli.Command) {
+func commandHelp(b *strings.Builder, path []*cli.Command, columns int) {
 	c := path[len(path)-1]
 	name := CommandName(path)
 	fmt.Fprintf(b, "%s: %s\n\n", name, c.Usage)
-	section(b, "Examples", Examples(c))
+	section(b, "Examples", fitExamples(Examples(c), columns-2))
 	usage := strings.TrimSpace(name + " " + c.ArgsUsage)
 	if len(c.Subcommands) > 0 {
-		usage = name + " " + JoinNames(c.Subcommands)
+		usage = name + " COMMAND"
+	}
+	if textwrap.Width(usage) > columns-2 {
+		usage = name + "\n" + textwrap.Fill("    "+c.ArgsUsage, columns-2)
 	}
 	section(b, "Usage", usage)
 	if c.Description != "" {
-		section(b, "", c.Description)
+		section(b, "", textwrap.Fill(c.Description, columns-2))
 	}
 	var rows [][]string
 	for _, sub := range c.Subcommands {
 		rows = append(rows, []string{sub.Name, sub.Usage})
 	}
-	section(b, "Commands", aligned(rows, 12))
-	section(b, "Flags", flagLines(c.Flags))
+	section(b, "Commands", aligned(rows, 12, columns))
+	section(b, "Flags", flagLines(c.Flags, columns))
 	b.WriteString("Run \"skein --help\" to list the global flags.\n")
 }
 
@@ -101,10 +103,21 @@ func Examples(c *cli.Command) string {
 	}
 	var lines []string
 	for _, sub := range c.Subcommands {
-		first, _, _ := strings.Cut(sub.UsageText, "\n")
+		first, _, _ := strings.Cut(Examples(sub), "\n")
 		lines = append(lines, first)
 	}
 	return sideNote().ReplaceAllString(strings.Join(lines, "\n"), "$1# $2")
+}
+
+// fitExamples moves the comment of each example that is wider than columns to the line above it.
+func fitExamples(examples string, columns int) string {
+	lines := strings.Split(examples, "\n")
+	for i, line := range lines {
+		if command, comment, ok := strings.Cut(line, "  # "); ok && textwrap.Width(line) > columns {
+			lines[i] = "# " + comment + "\n" + strings.TrimRight(command, " ")
+		}
+	}
+	return strings.Join(lines, "\n")
 }
 
 func section(b *strings.Builder, title, text string) {
@@ -115,39 +128,41 @@ func section(b *strings.Builder, title, text string) {
 		b.WriteString(title + ":\n")
 	}
 	for line := range strings.SplitSeq(strings.TrimRight(text, "\n"), "\n") {
-		b.WriteString("  " + line + "\n")
+		b.WriteString(strings.TrimRight("  "+line, " ") + "\n")
 	}
 	b.WriteString("\n")
 }
 
 // aligned formats rows as two columns. If a first column is wider than maxWidth, its second column
 // moves to the next line.
-func aligned(rows [][]string, maxWidth int) string {
+func aligned(rows [][]string, maxWidth, columns int) string {
 	width := 0
 	for _, row := range rows {
-		if textutil.Width(row[0]) <= maxWidth {
-			width = max(width, textutil.Width(row[0]))
+		if textwrap.Width(row[0]) <= maxWidth {
+			width = max(width, textwrap.Width(row[0]))
 		}
 	}
 	var b strings.Builder
 	for _, row := range rows {
 		gap := "\n" + strings.Repeat(" ", width+2)
-		if textutil.Width(row[0]) <= width {
-			gap = strings.Repeat(" ", width-textutil.Width(row[0])+2)
+		if textwrap.Width(row[0]) <= width {
+			gap = strings.Repeat(" ", width-textwrap.Width(row[0])+2)
 		}
-		b.WriteString(row[0] + gap + row[1] + "\n")
+		indent := "\n" + strings.Repeat(" ", width+2)
+		text := textwrap.Fill(row[1], columns-width-4)
+		b.WriteString(row[0] + gap + strings.ReplaceAll(text, "\n", indent) + "\n")
 	}
 	return b.String()
 }
 
-func flagLines(flags []cli.Flag) string {
+func flagLines(flags []cli.Flag, columns int) string {
 	var rows [][]string
 	for _, flag := range flags {
 		if left, usage, ok := DescribeFlag(flag); ok {
 			rows = append(rows, []string{left, usage})
 		}
 	}
-	return aligned(rows, 34)
+	return aligned(rows, 28, columns)
 }
 
 // DescribeFlag returns a flag's synopsis, such as "-f, --filename FILE", and its usage. The

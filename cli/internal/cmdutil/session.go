@@ -17,16 +17,18 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/textwrap"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // Session holds the state of one CLI invocation.
 type Session struct {
 	Stdin            *os.File
-	Stdout           io.Writer
-	Stderr           io.Writer
-	OutFile          *os.File // the file behind Stdout, for the terminal size
-	ErrFile          *os.File // the file behind Stderr
+	Stdout           io.Writer // for data, written unchanged; see Text for messages
+	Stderr           io.Writer // for messages, wrapped on a terminal
+	RawStderr        io.Writer // for the output of other programs, written unchanged
+	OutFile          *os.File  // the file behind Stdout, for the terminal size
+	ErrFile          *os.File  // the file behind Stderr
 	InTTY            bool
 	OutTTY           bool
 	ErrTTY           bool
@@ -48,6 +50,15 @@ type Session struct {
 
 	Version string          // version of the CLI
 	NewApp  func() *cli.App // builds a new command tree, for completion
+}
+
+// Text returns the writer for messages and tables on standard output. It wraps lines on a terminal
+// only, so scripts always see whole lines.
+func (s *Session) Text() io.Writer {
+	if !s.OutTTY {
+		return s.Stdout
+	}
+	return textwrap.Writer{W: s.Stdout, Columns: s.Columns}
 }
 
 // Warn prints warnings from the server.
@@ -93,7 +104,7 @@ func (s *Session) WarnSkipped(notice string) {
 // PrintText prints a human-readable response from the server.
 func (s *Session) PrintText(resp *skeinv1.TextResponse) {
 	s.WarnStale(resp.GetAgeMs(), resp.GetNote())
-	fmt.Fprintln(s.Stdout, strings.TrimRight(textutil.Sanitize(s.withClusterArgs(resp.GetText())), "\n"))
+	fmt.Fprintln(s.Text(), strings.TrimRight(textutil.Sanitize(s.withClusterArgs(resp.GetText())), "\n"))
 }
 
 // Report prints each failure in err and returns the exit code. The first failure that is not just a
@@ -153,7 +164,7 @@ func ColorEnabled() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM
 func (s *Session) PrintResult(c *cli.Context, ref *skeinv1.ObjectRef, action string) {
 	switch c.String("output") {
 	case "":
-		fmt.Fprintf(s.Stdout, "%s %s\n", textutil.Sanitize(resource.FormatRef(ref)), action)
+		fmt.Fprintf(s.Text(), "%s %s\n", textutil.Sanitize(resource.FormatRef(ref)), action)
 	case "name":
 		fmt.Fprintln(s.Stdout, textutil.Sanitize(resource.FormatRef(ref)))
 	default:
@@ -161,15 +172,9 @@ func (s *Session) PrintResult(c *cli.Context, ref *skeinv1.ObjectRef, action str
 	}
 }
 
-func (s *Session) WarnAll(notices []string) {
-	for _, n := range notices {
-		fmt.Fprintf(s.Stderr, "warning: %s\n", textutil.Sanitize(s.Qualify(n)))
-	}
-}
-
 // Columns returns the width of the terminal, or 80 if there is none.
 func (s *Session) Columns() int {
-	for _, file := range []int{int(s.OutFile.Fd()), int(s.Stdin.Fd())} {
+	for _, file := range []int{int(s.OutFile.Fd()), int(s.ErrFile.Fd()), int(s.Stdin.Fd())} {
 		if columns, _, err := term.GetSize(file); err == nil && columns > 0 {
 			return columns
 		}

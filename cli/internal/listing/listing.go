@@ -67,7 +67,7 @@ func (l *listing) printCustom(grid *output.Table, header bool, document []byte) 
 	if err != nil {
 		return err
 	}
-	return grid.Print(l.session.Stdout, header, rows)
+	return grid.Print(l.session.Text(), header, rows)
 }
 
 // sort orders the responses by --sort-by. Tables do not contain the sort values, so it fetches the
@@ -219,7 +219,7 @@ func (l *listing) printTables(responses []*skeinv1.GetResponse, requests []*skei
 		}
 		shown++
 		grid := &output.Table{Columns: table.GetColumns(), Now: l.session.Now}
-		if err := grid.Print(l.session.Stdout, l.header, l.rows(grid, table, kind)); err != nil {
+		if err := grid.Print(l.session.Text(), l.header, l.rows(grid, table, kind)); err != nil {
 			return err
 		}
 	}

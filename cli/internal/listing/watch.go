@@ -119,7 +119,7 @@ func (w *watcher) flush() error {
 	}
 	header := w.header && !w.printedHeader
 	w.printedHeader = true
-	return w.grid.Print(w.session.Stdout, header, rows)
+	return w.grid.Print(w.session.Text(), header, rows)
 }
 
 // printDeleted prints the last row of each deleted object again, marked as deleted.
@@ -134,7 +134,7 @@ func (w *watcher) printDeleted(keys []string) error {
 			continue
 		}
 		row := append(w.row(w.grid, &skeinv1.TableRow{Key: key, Cells: cells}, ""), "(deleted)")
-		if err := w.grid.Print(w.session.Stdout, false, [][]string{row}); err != nil {
+		if err := w.grid.Print(w.session.Text(), false, [][]string{row}); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/textwrap"
 )
 
 // Progress displays the progress of a change. On a terminal it redraws a summary line, and one line
@@ -96,14 +97,14 @@ func (p *Progress) draw() {
 	// Leave the last column empty: a full line would wrap, which \r cannot undo.
 	var lines []string
 	for _, line := range p.activePullLines() {
-		lines = append(lines, textutil.Truncate(line, max(20, p.columns()-1)))
+		lines = append(lines, textwrap.Truncate(line, max(20, p.columns()-1)))
 	}
 	parts := make([]string, len(p.order))
 	for i, subject := range p.order {
 		parts[i] = subject + " " + p.summaries[subject]
 	}
 	if len(parts) > 0 {
-		lines = append(lines, textutil.Truncate(strings.Join(parts, " · "), max(20, p.columns()-1)))
+		lines = append(lines, textwrap.Truncate(strings.Join(parts, " · "), max(20, p.columns()-1)))
 	}
 	fmt.Fprint(p.w, strings.Join(lines, "\n"))
 	p.drawn = len(lines)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/printable"
+	"github.com/skein-dev/skein/internal/textwrap"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -29,7 +30,7 @@ func (t *Table) fit(header bool, rows [][]string) {
 			if i == len(t.widths) {
 				t.widths = append(t.widths, 0)
 			}
-			t.widths[i] = max(t.widths[i], textutil.Width(printable.Escape(cell)))
+			t.widths[i] = max(t.widths[i], textwrap.Width(printable.Escape(cell)))
 		}
 	}
 }
@@ -42,7 +43,7 @@ func (t *Table) line(cells []string) string {
 		if i < len(cells)-1 {
 			pad := 0
 			if i < len(t.widths) {
-				pad = max(0, t.widths[i]-textutil.Width(cell))
+				pad = max(0, t.widths[i]-textwrap.Width(cell))
 			}
 			b.WriteString(strings.Repeat(" ", pad+2))
 		}

@@ -8,8 +8,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/internal/textwrap"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -75,7 +75,7 @@ func TestColumnsStartAtTheSamePlaceInEveryRow(t *testing.T) {
 		}
 		for i, line := range strings.Split(strings.TrimSuffix(b.String(), "\n"), "\n") {
 			begin := strings.IndexFunc(line, unicode.IsUpper)
-			if at := textutil.Width(line[:begin]); at != table.widths[0]+2 {
+			if at := textwrap.Width(line[:begin]); at != table.widths[0]+2 {
 				t.Errorf("line %d: second column begins at %d, want %d:\n%s", i, at, table.widths[0]+2, b.String())
 			}
 		}

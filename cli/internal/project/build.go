@@ -48,7 +48,7 @@ func buildImages(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, re
 	case builds[0].Fetched:
 		return clierr.Usage("download the Compose file, review it, and apply the copy", "%s: cannot build from a Compose file given as a URL, because a build reads local files", builds[0].At)
 	}
-	b, err := findBuilder(c.String("builder"), s.Stderr)
+	b, err := findBuilder(c.String("builder"), s.RawStderr)
 	if err != nil {
 		return err
 	}

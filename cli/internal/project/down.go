@@ -79,7 +79,7 @@ func DeleteAll(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, refs
 		return err
 	}
 	for _, object := range resp.GetDeleted() {
-		fmt.Fprintf(s.Stdout, "%s deleted\n", textutil.Sanitize(resource.FormatRef(object.GetObject())))
+		fmt.Fprintf(s.Text(), "%s deleted\n", textutil.Sanitize(resource.FormatRef(object.GetObject())))
 	}
 	s.Warn(resp.GetWarnings())
 	return clierr.Join(append(manifest.DeleteError(resp, nil), wait.All(c.Context, resp.GetDeleted(), true)))

@@ -101,7 +101,7 @@ func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existin
 func printObsolete(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
 	deleted, err := PreviewOrphans(c, cluster, m, request)
 	for _, applied := range deleted {
-		fmt.Fprintf(s.Stdout, "%s deleted (dry run)\n", textutil.Sanitize(resource.FormatRef(applied.GetObject())))
+		fmt.Fprintf(s.Text(), "%s deleted (dry run)\n", textutil.Sanitize(resource.FormatRef(applied.GetObject())))
 	}
 	return err
 }

@@ -243,6 +243,6 @@ func UntilAccepted(ctx context.Context, s *cmdutil.Session, subject, action stri
 	if message.GetDone() && message.GetExitCode() != 0 {
 		return verdict(subject, message)
 	}
-	fmt.Fprintf(s.Stdout, "%s %s\n", subject, action)
+	fmt.Fprintf(s.Text(), "%s %s\n", subject, action)
 	return nil
 }
