@@ -5,8 +5,8 @@ lint:
   use:
     - STANDARD
   except:
-    # Follow, Logs and Exec answer with the frames they are made of; a wrapper
-    # of each stream's own would say nothing more.
+    # Follow, Logs and Exec stream their frames directly. A wrapper message for each stream would
+    # add nothing.
     - RPC_REQUEST_RESPONSE_UNIQUE
     - RPC_RESPONSE_STANDARD_NAME
     - RPC_REQUEST_STANDARD_NAME
