@@ -111,10 +111,10 @@ func BenchmarkUsage(b *testing.B) {
 	s := newFixture(b)
 	s.serve()
 	id := s.start(s.newSpec("sleep"))
-	real := s.instance(id)
+	running := s.instance(id)
 	const containers = 200
 	for i := range containers - 1 {
-		other := &instance{id: container.ID{Pod: id.Pod, Name: fmt.Sprint("u", i)}, proc: real.proc, pidfd: real.pidfd}
+		other := &instance{id: container.ID{Pod: id.Pod, Name: fmt.Sprint("u", i)}, proc: running.proc, pidfd: running.pidfd}
 		for _, root := range s.groups.roots {
 			dir := filepath.Join(root, s.cgroup(other.id))
 			s.must(os.MkdirAll(dir, 0o755))

@@ -1,5 +1,5 @@
 // Package delete implements the delete command.
-package delete //nolint:predeclared // named after the command
+package delete
 
 import (
 	"fmt"
