@@ -8,8 +8,8 @@ import (
 
 const (
 	KeyBytes = keyBytes
-	KeyLife  = keyLife
-	KeyRound = keyRound
+	KeyLife  = keyLifetime
+	KeyRound = keyStepInterval
 )
 
 var NextKeys = nextKeys
@@ -18,7 +18,7 @@ var NextKeys = nextKeys
 func (l *Leader) Planners() workload.Planners { return l.newLeadership(l.log).owners }
 
 // Term returns the state that the controllers of the running term share.
-func (l *Leader) Term() *controller.Term { return l.leads().Term }
+func (l *Leader) Term() *controller.Term { return l.active().Term }
 
 // Disruptions returns the disruption controller of the running term.
-func (l *Leader) Disruptions() *disruption.Controller { return l.leads().disruptions }
+func (l *Leader) Disruptions() *disruption.Controller { return l.active().disruptions }

@@ -25,13 +25,13 @@ func TestControllerErrorsBecomeEvents(t *testing.T) {
 		w.Deploy("web", 1, "web:v1", padTemplate(2100<<10)) // does not fit into a transaction twice
 		w.Sleep(time.Second)
 		if got := w.Events("web"); got[core.ReasonReconcileFailed] == 0 || got[core.ReasonReconcileRecovered] != 0 {
-			t.Fatalf("events %v, want a failure", got)
+			t.Fatalf("got events %v, want a failure", got)
 		}
 		w.Deploy("web", 1, "web:v2")
 		w.Sleep(time.Minute)
 		w.WantComplete("web", 1)
 		if got := w.Events("web"); got[core.ReasonReconcileRecovered] != 1 {
-			t.Errorf("events %v, want one recovery", got)
+			t.Errorf("got events %v, want one recovery", got)
 		}
 	})
 }
@@ -53,7 +53,7 @@ func TestLargestTemplateRollsOutWithLargeConfigMaps(t *testing.T) {
 			w.WantComplete("web", 2)
 		}
 		if got := w.Events("web"); got[core.ReasonReconcileFailed] > 0 {
-			t.Errorf("events %v, want no failure", got)
+			t.Errorf("got events %v, want no failure", got)
 		}
 	})
 }

@@ -17,39 +17,39 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// The rounds in which a gossip key is replaced. Between two of them every agent
-// must have heard of the last one; who was away for longer hears it from the
-// leader's stream, which needs no gossip.
+// Gossip key rotation timing. Every agent must learn of one step before the next begins. An agent
+// that was offline for longer gets the keys from the leader's stream, which does not depend on
+// gossip.
 const (
-	keyLife  = 24 * time.Hour
-	keyRound = 10 * time.Minute
-	keyBytes = 32
+	keyLifetime     = 24 * time.Hour
+	keyStepInterval = 10 * time.Minute
+	keyBytes        = 32
 )
 
-// A keyring replaces the keys that gossip is sealed with.
+// A keyring rotates the gossip encryption keys.
 type keyring struct{ *controller.Term }
 
 func (k *keyring) controller() *controller.Controller {
 	return &controller.Controller{Name: "keyring", Queue: controller.NewQueue(), Reconcile: k.reconcile, Resync: time.Minute}
 }
 
-// reconcile makes the keyring if there is none, and brings the replacement of its
-// key one round further when that is due.
+// reconcile creates the Keyring if it is missing, and performs the next rotation step when it is
+// due.
 func (k *keyring) reconcile(ctx context.Context, _ state.Key) error {
 	for range 5 {
-		again, err := k.rotateKey(ctx)
+		requeueAfter, err := k.rotateKey(ctx)
 		if controller.IsConflict(err) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		return reconcile.After(again)
+		return reconcile.After(requeueAfter)
 	}
-	return errors.New("the keyring keeps changing")
+	return errors.New("too many conflicts updating the keyring")
 }
 
-func (k *keyring) rotateKey(ctx context.Context) (again time.Duration, err error) {
+func (k *keyring) rotateKey(ctx context.Context) (requeueAfter time.Duration, err error) {
 	key := state.Key{Kind: object.KindKeyring, Name: object.KeyringName}
 	ring := &object.Keyring{ObjectMeta: metav1.ObjectMeta{
 		Name: key.Name, UID: types.UID(k.UID()), CreationTimestamp: controller.Stamp(k.Now()),
@@ -61,14 +61,14 @@ func (k *keyring) rotateKey(ctx context.Context) (again time.Duration, err error
 		}
 		version = row.Version
 	} else if !k.hasNodes() {
-		// A new cluster is still being written: its first key is the one that
-		// its first node already seals with.
+		// The cluster is still being bootstrapped. Its first key must be the one that the first
+		// node already uses.
 		return time.Second, nil
 	}
 	now := k.Now()
-	keys, again := nextKeys(ring.Spec.Keys, now, freshKey)
+	keys, requeueAfter := nextKeys(ring.Spec.Keys, now, generateKey)
 	if keys == nil {
-		return again, nil
+		return requeueAfter, nil
 	}
 	ring.Spec.Keys = keys
 	op, err := object.Put(ring, version)
@@ -78,9 +78,9 @@ func (k *keyring) rotateKey(ctx context.Context) (again time.Duration, err error
 	if _, err := k.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
 		return 0, fmt.Errorf("write keyring: %w", err)
 	}
-	k.Log.Info("gossip keys turned", "count", len(keys))
-	_, again = nextKeys(keys, now, freshKey)
-	return again, nil
+	k.Log.Info("rotated gossip keys", "count", len(keys))
+	_, requeueAfter = nextKeys(keys, now, generateKey)
+	return requeueAfter, nil
 }
 
 func (k *keyring) hasNodes() bool {
@@ -89,34 +89,34 @@ func (k *keyring) hasNodes() bool {
 	return len(k.Cache.Nodes) > 0
 }
 
-// nextKeys plans the next round: a new key that only opens, then the new key
-// seals, then the old one goes. The answer is nil while nothing is due, and in
-// any case says when to ask again. The first key seals, all of them open; how
-// far the replacement is can be read from their order and age.
-func nextKeys(have []object.SealKey, now time.Time, fresh func(time.Time) object.SealKey) (keys []object.SealKey, again time.Duration) {
-	if len(have) == 0 {
-		return []object.SealKey{fresh(now)}, keyLife
+// nextKeys plans the next rotation step: add a new key for decryption only, make it the primary
+// key, then remove the old key. It returns nil keys if no step is due, and always returns the time
+// until the next check. The first key encrypts and all keys decrypt, so their order and age
+// identify the current step.
+func nextKeys(current []object.SealKey, now time.Time, newKey func(time.Time) object.SealKey) (keys []object.SealKey, requeueAfter time.Duration) {
+	if len(current) == 0 {
+		return []object.SealKey{newKey(now)}, keyLifetime
 	}
-	if len(have) == 1 {
-		if left := keyLife - now.Sub(have[0].Created.Time); left > 0 {
+	if len(current) == 1 {
+		if left := keyLifetime - now.Sub(current[0].Created.Time); left > 0 {
 			return nil, left
 		}
-		return []object.SealKey{have[0], fresh(now)}, keyRound
+		return []object.SealKey{current[0], newKey(now)}, keyStepInterval
 	}
-	first, last := have[0], have[len(have)-1]
-	if last.Created.After(first.Created.Time) { // the newest does not seal yet
-		if left := keyRound - now.Sub(last.Created.Time); left > 0 {
+	first, last := current[0], current[len(current)-1]
+	if last.Created.After(first.Created.Time) { // the newest key is not yet the primary
+		if left := keyStepInterval - now.Sub(last.Created.Time); left > 0 {
 			return nil, left
 		}
-		return append([]object.SealKey{last}, have[:len(have)-1]...), keyRound
+		return append([]object.SealKey{last}, current[:len(current)-1]...), keyStepInterval
 	}
-	if left := 2*keyRound - now.Sub(first.Created.Time); left > 0 {
+	if left := 2*keyStepInterval - now.Sub(first.Created.Time); left > 0 {
 		return nil, left
 	}
-	return []object.SealKey{first}, keyLife
+	return []object.SealKey{first}, keyLifetime
 }
 
-func freshKey(now time.Time) object.SealKey {
+func generateKey(now time.Time) object.SealKey {
 	key := make([]byte, keyBytes)
 	_, _ = rand.Read(key) // never fails
 	return object.SealKey{Key: key, Created: controller.Stamp(now)}

@@ -16,29 +16,29 @@ import (
 
 func TestGossipKeysTurnInRounds(t *testing.T) {
 	t.Parallel()
-	made := byte(0)
-	fresh := func(now time.Time) object.SealKey {
-		made++
-		return object.SealKey{Key: []byte{made}, Created: metav1.Time{Time: now}}
+	created := byte(0)
+	newKey := func(now time.Time) object.SealKey {
+		created++
+		return object.SealKey{Key: []byte{created}, Created: metav1.Time{Time: now}}
 	}
 	now := time.Date(2000, 1, 1, 12, 0, 0, 0, time.UTC)
 	var keys []object.SealKey
 	steps := []struct {
 		after time.Duration
-		want  string // keys, the sealing one first
+		want  string // keys, primary first
 	}{
 		{0, "1"},
 		{time.Hour, ""},
-		{23 * time.Hour, "1 2"}, // everybody can open what 2 seals
+		{23 * time.Hour, "1 2"}, // all nodes can now decrypt key 2
 		{5 * time.Minute, ""},
-		{5 * time.Minute, "2 1"}, // and what is still sealed with 1
+		{5 * time.Minute, "2 1"}, // key 1 still decrypts
 		{5 * time.Minute, ""},
 		{5 * time.Minute, "2"},
 		{time.Hour, ""},
 	}
 	for i, s := range steps {
 		now = now.Add(s.after)
-		next, again := leader.NextKeys(keys, now, fresh)
+		next, requeueAfter := leader.NextKeys(keys, now, newKey)
 		got := ""
 		for _, k := range next {
 			got += fmt.Sprintf(" %d", k.Key[0])
@@ -46,8 +46,8 @@ func TestGossipKeysTurnInRounds(t *testing.T) {
 		if got = got[min(1, len(got)):]; got != s.want {
 			t.Fatalf("step %d: keys %q, want %q", i, got, s.want)
 		}
-		if again <= 0 || again > leader.KeyLife {
-			t.Fatalf("step %d: look again in %s", i, again)
+		if requeueAfter <= 0 || requeueAfter > leader.KeyLife {
+			t.Fatalf("step %d: unexpected requeue delay %s", i, requeueAfter)
 		}
 		if next != nil {
 			keys = next
@@ -58,7 +58,7 @@ func TestGossipKeysTurnInRounds(t *testing.T) {
 func sealKeys(w *leadertest.World) []object.SealKey {
 	row, ok := w.Store.Get(state.Key{Kind: object.KindKeyring, Name: object.KeyringName})
 	if !ok {
-		w.T.Fatal("there is no keyring")
+		w.T.Fatal("keyring not found")
 	}
 	return leadertest.Decode[object.Keyring](w, row).Spec.Keys
 }
@@ -74,17 +74,17 @@ func TestTheKeyringIsMadeAndTurned(t *testing.T) {
 		synctest.Wait()
 		both := sealKeys(w)
 		if len(both) != 2 || string(both[0].Key) != string(first[0].Key) {
-			t.Fatalf("after a day %d keys, want two of which the old one seals", len(both))
+			t.Fatalf("got %d keys after a day, want 2 with the old key as primary", len(both))
 		}
 		time.Sleep(leader.KeyRound + time.Minute)
 		synctest.Wait()
 		if keys := sealKeys(w); string(keys[0].Key) != string(both[1].Key) {
-			t.Error("the new key does not seal")
+			t.Error("new key is not the primary")
 		}
 		time.Sleep(leader.KeyRound + time.Minute)
 		synctest.Wait()
 		if keys := sealKeys(w); len(keys) != 1 || string(keys[0].Key) != string(both[1].Key) {
-			t.Errorf("%d keys in the end, want the new one alone", len(keys))
+			t.Errorf("got %d keys after rotation, want only the new key", len(keys))
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestALeaderWaitsForTheFirstKeyOfANewCluster(t *testing.T) {
 		w.StartLeader()
 		time.Sleep(10 * time.Second)
 		if rows := w.Store.List(object.KindKeyring, "", ""); len(rows) > 0 {
-			t.Error("a keyring was made before the cluster was")
+			t.Error("keyring was created before the cluster was bootstrapped")
 		}
 		w.Join("n1")
 		w.Settle()

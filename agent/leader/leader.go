@@ -1,9 +1,9 @@
-// Package leader owns the terms in which this node leads: it starts the controllers that
-// only the leader runs, and hands them what others tell it. Who leads it leaves to package
-// consensus, where a Pod fits to package place, what a node does with its Pods to the node.
+// Package leader runs the leader-only controllers for each term in which this node is the leader,
+// and forwards reports from other nodes to them. Elections are in package consensus, placement is
+// in package scheduling, and running Pods is up to each node.
 //
-// Each controller is a package below this one. They import one way, and those of one line
-// do not know each other:
+// Each controller is a subpackage. Imports go one way, and packages on the same line do not import
+// each other:
 //
 //	leader → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
@@ -11,10 +11,9 @@
 //	       → cronjob · scheduler · service · volume/* · backupschedule · autopilot · ipam
 //	       → controller → cache
 //
-// Every controller reads the cache, which the store's changes keep up to date, plans
-// without side effects, and writes transactions that are refused when what they are based
-// on has changed. So it may be interrupted at any point: the next leader goes on from
-// what the log says.
+// Every controller reads the cache, which follows the store, plans without side effects, and
+// commits transactions that fail if the rows they were based on have changed. A controller can
+// therefore be interrupted at any point, and the next leader resumes from the Raft log.
 package leader
 
 import (
@@ -60,58 +59,58 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Config is what a Leader needs.
+// Config configures a Leader.
 type Config struct {
-	Name      string // of this node
+	Name      string // this node's name
 	Consensus controller.Consensus
 	Voting    autopilot.Voting
 	Prober    nodehealth.Prober
 	Preparer  autopilot.Preparer
-	// Answers tells whether the agent of a node answers a call over TCP; nil: none can
-	// be called.
+	// Answers reports whether a node's agent responds over TCP. If nil, no agent can be called.
 	Answers func(ctx context.Context, node string) bool
-	// Observers takes a snapshot of who observes whom, by this agent's own view
-	// of the ring: only their reports count. nil: every node observes every other.
+	// Observers returns a snapshot of which nodes observe each node, according to this agent's view
+	// of the ring. Only reports from observers count. If nil, every node observes every other.
 	Observers func() func(node string) []string
-	// Sampler asks nodes what their Pods use; nil: no workload is scaled by its load.
+	// Sampler fetches Pod resource usage from nodes. If nil, autoscaling is disabled.
 	Sampler autoscale.Sampler
-	// VolumeAsker asks nodes how full their volumes are; nil: nobody is warned.
+	// VolumeUsage fetches volume usage from nodes. If nil, there are no warnings about full
+	// volumes.
 	VolumeAsker size.Asker
-	// Backups has nodes back up their volumes; nil: none is backed up by itself.
+	// Backups runs volume backups on nodes. If nil, automatic volume backups are disabled.
 	Backups backup.Runner
 	// ClusterBackups writes the backups of BackupSchedules. If nil, the schedules do not run.
 	ClusterBackups backupschedule.Runner
-	// Load tells how busy a node is, 0 to 1, and whether that is known; nil: it never is.
+	// Load returns a node's load, from 0 to 1, and whether it is known. If nil, it is never known.
 	Load func(node string) (float64, bool)
-	// DiskUsed tells which share of its disk a node uses, 0 to 1, and whether that is known;
-	// nil: it never is.
+	// DiskUsed returns the used fraction of a node's disk and whether it is known. If nil, it is
+	// never known.
 	DiskUsed func(node string) (float64, bool)
-	// Recovered tells whether the cluster has ever gone on from an older log, so that disks may
-	// know of owners of volumes that the log does not; nil: it has not.
+	// Recovered reports whether the cluster has ever been recovered from an older Raft log, in
+	// which case disks may record volume owners that the log does not. If nil, it has not.
 	Recovered func() bool
-	// AgentGrace is how long an agent may be away from a machine that lives
-	// before its Pods are replaced; 0: 30 s.
+	// AgentGrace is how long an agent may be down on a running host before its Pods are replaced.
+	// The default is 30s.
 	AgentGrace time.Duration
-	Now        func() time.Time // the wall clock, for what others are told; nil: time.Now
+	Now        func() time.Time // wall clock for reported times; defaults to time.Now
 	UID        func() string
-	Sealer     object.Sealer // of Secrets; nil: there are none
+	Sealer     object.Sealer // encrypts Secrets; nil if there are none
 	Random     func() uint64
-	Format     func() uint32 // of objects, that every node reads; nil: the newest
+	Format     func() uint32 // stored format that all nodes support; nil means the newest
 	Logger     *slog.Logger
 }
 
-// A Leader does what only the leader does, in the terms in which this node is it.
+// A Leader runs the leader-only controllers while this node is the leader.
 type Leader struct {
 	cfg  Config
 	log  *slog.Logger
 	acks *service.Acks
 
 	mu      sync.Mutex
-	streams map[string]int // open ones by node, whether this node leads or not
-	now     *leadership    // nil while another leads
+	streams map[string]int // open streams by node, also tracked while not the leader
+	current *leadership    // nil unless this node is the leader
 }
 
-// New returns a leader that waits for its first term.
+// New returns a Leader. It is idle until Run is called.
 func New(cfg Config) *Leader {
 	if cfg.AgentGrace == 0 {
 		cfg.AgentGrace = 30 * time.Second
@@ -125,7 +124,7 @@ func New(cfg Config) *Leader {
 	return &Leader{cfg: cfg, log: cfg.Logger.With("component", "leader"), streams: map[string]int{}, acks: service.NewAcks()}
 }
 
-// A leadership is the parts that others call while this node leads.
+// A leadership holds the components that serve calls during one term.
 type leadership struct {
 	*controller.Term
 	health      *nodehealth.Monitor
@@ -176,10 +175,10 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	return r
 }
 
-// Run leads for one term, until ctx ends. It is a consensus.Duty: what earlier
-// terms wrote is in the store already.
-func (l *Leader) Run(ctx context.Context, number uint64) error {
-	log := l.log.With("term", number)
+// Run runs the controllers for one term, until ctx is canceled. It is a consensus.Duty, so the
+// store already contains all writes of earlier terms.
+func (l *Leader) Run(ctx context.Context, term uint64) error {
+	log := l.log.With("term", term)
 	r := l.newLeadership(log)
 	l.begin(r)
 	defer l.end()
@@ -210,7 +209,7 @@ func (l *Leader) Run(ctx context.Context, number uint64) error {
 func (l *Leader) begin(r *leadership) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.now = r
+	l.current = r
 	for name := range l.streams {
 		r.health.StreamOpened(name)
 	}
@@ -219,36 +218,35 @@ func (l *Leader) begin(r *leadership) {
 func (l *Leader) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.now = nil
+	l.current = nil
 }
 
-// leads returns the parts that work while this node leads, nil while another does.
-func (l *Leader) leads() *leadership {
+// active returns the current term's components, or nil if this node is not the leader.
+func (l *Leader) active() *leadership {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.now
+	return l.current
 }
 
-// Suspect hears that reporter misses a node's beats, or hears them again. Who
-// suspects repeats it to each leader, so what comes between two terms is lost
-// without harm.
+// Suspect records that reporter has started or stopped missing a node's heartbeats. Reporters
+// resend their suspicions to each new leader, so dropping a report between terms is harmless.
 func (l *Leader) Suspect(reporter string, report *skeinv1.SuspectRequest) {
-	if r := l.leads(); r != nil {
+	if r := l.active(); r != nil {
 		r.health.Suspect(reporter, report)
 	}
 }
 
-// StreamOpened hears that a node's agent follows this one.
+// StreamOpened records that a node's agent has opened a stream to this node.
 func (l *Leader) StreamOpened(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.streams[node]++
-	if l.now != nil {
-		l.now.health.StreamOpened(node)
+	if l.current != nil {
+		l.current.health.StreamOpened(node)
 	}
 }
 
-// StreamClosed hears that one stream of a node has ended.
+// StreamClosed records that one of a node's streams has closed.
 func (l *Leader) StreamClosed(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -256,64 +254,64 @@ func (l *Leader) StreamClosed(node string) {
 		return
 	}
 	delete(l.streams, node)
-	if l.now != nil {
-		l.now.health.StreamClosed(node)
+	if l.current != nil {
+		l.current.health.StreamClosed(node)
 	}
 }
 
-// Heard hears that a node has reported.
+// Heard records that a report arrived from a node.
 func (l *Leader) Heard(node string) {
-	if r := l.leads(); r != nil {
+	if r := l.active(); r != nil {
 		r.health.Heard(node)
 	}
 }
 
-// EndpointsAcked hears that a node sends nothing new any more to endpoints that have gone
-// by an index of the log.
+// EndpointsAcked records that a node no longer sends new connections to endpoints that were removed
+// at or before the given log index.
 func (l *Leader) EndpointsAcked(node string, index uint64) { l.acks.Set(node, index) }
 
-// DrainEndpoint waits until no node sends a Pod that is deleted anything new: until each
-// has acknowledged it, or is held lost, or its agent gone. It answers no later than
-// after five seconds; late tells who had not answered then.
+// DrainEndpoint waits until no node sends new connections to a deleted Pod, that is, until each
+// node has acknowledged the deletion, is considered lost, or has no running agent. It returns after
+// at most five seconds; late lists the nodes that had not acknowledged by then.
 func (l *Leader) DrainEndpoint(ctx context.Context, key state.Key, uid string) (late []string, err error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
 	}
 	return r.services.DrainEndpoint(ctx, key, uid)
 }
 
-// Lease grants a node the leases of its own Pods, by uid, and returns those that
-// it was granted. A quorum confirms this leader after it was asked.
+// Lease grants a node the leases for its own Pods and returns the UIDs that were granted.
+// Leadership is confirmed with a quorum after the request arrives.
 func (l *Leader) Lease(ctx context.Context, node string, pods []string) ([]string, error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
 	}
 	return r.health.Lease(ctx, node, pods)
 }
 
-// LeaseAddresses grants a node the addresses of pools that are its, and returns them. It takes
-// back those that the node has let go.
+// LeaseAddresses grants a node the pool addresses assigned to it and returns them. It reclaims
+// addresses that the node has released.
 func (l *Leader) LeaseAddresses(ctx context.Context, node string, claims []*skeinv1.AddressClaim) ([]string, error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
 	}
-	var wanted, released []lease.Claim
+	var requested, released []lease.Claim
 	for _, c := range claims {
 		addr, err := netip.ParseAddr(c.GetAddress())
 		if err != nil {
-			continue // nobody has it
+			continue // an invalid address has no holder
 		}
-		one := lease.Claim{Addr: addr, Generation: c.GetGeneration(), Held: c.GetHeld(), Conflict: c.GetConflict()}
+		claim := lease.Claim{Addr: addr, Generation: c.GetGeneration(), Held: c.GetHeld(), Conflict: c.GetConflict()}
 		if c.GetReleased() {
-			released = append(released, one)
+			released = append(released, claim)
 		} else {
-			wanted = append(wanted, one)
+			requested = append(requested, claim)
 		}
 	}
-	granted, err := r.services.LeaseAddresses(ctx, node, wanted, released)
+	granted, err := r.services.LeaseAddresses(ctx, node, requested, released)
 	out := make([]string, len(granted))
 	for i, a := range granted {
 		out[i] = a.String()
@@ -321,29 +319,28 @@ func (l *Leader) LeaseAddresses(ctx context.Context, node string, claims []*skei
 	return out, err
 }
 
-// ReportVolumes hears what a node says of the copies of its volumes. It returns once that is in
-// the log.
+// ReportVolumes records a node's report on the replicas of its volumes. It returns once the report
+// is committed.
 func (l *Leader) ReportVolumes(ctx context.Context, node string, reports []replica.Report) error {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return consensus.ErrNotLeader
 	}
 	return r.volumes.Report(ctx, node, reports)
 }
 
-// Throttles lists what this node holds back as the leader. It is empty where
-// another leads.
+// Throttles lists the actions that the leader is currently delaying. It returns nil on other nodes.
 func (l *Leader) Throttles() []nodehealth.Throttle {
-	if r := l.leads(); r != nil {
+	if r := l.active(); r != nil {
 		return r.health.Throttles.List(time.Now())
 	}
 	return nil
 }
 
-// Controllers returns what the controllers of this node have to do and have done in this
-// term, by name. There are none where another leads.
+// Controllers returns each controller's queue statistics for this term, by name. It returns nil if
+// this node is not the leader.
 func (l *Leader) Controllers() map[string]reconcile.Stats {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return nil
 	}
@@ -354,10 +351,10 @@ func (l *Leader) Controllers() map[string]reconcile.Stats {
 	return out
 }
 
-// Refusal says why no node takes a Pod, as the nodes are now; nil if one does. It
-// cannot tell where another leads, or of a Pod that is not there.
-func (l *Leader) Refusal(key state.Key) (refusal *scheduling.Refusal, told bool) {
-	r := l.leads()
+// Refusal explains why no node can currently run a Pod, or returns nil if one can. ok is false if
+// this node is not the leader or the Pod does not exist.
+func (l *Leader) Refusal(key state.Key) (refusal *scheduling.Refusal, ok bool) {
+	r := l.active()
 	if r == nil {
 		return nil, false
 	}
@@ -373,10 +370,10 @@ func (l *Leader) Refusal(key state.Key) (refusal *scheduling.Refusal, told bool)
 	return refusal, true
 }
 
-// RecordEvent writes down what a node has seen happen to one of its Pods, or to
-// itself. Whoever calls has checked that it may say so.
+// RecordEvent records an event that a node reported about itself or one of its Pods. The caller
+// must have authorized it.
 func (l *Leader) RecordEvent(e *corev1.Event) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return
 	}

@@ -17,8 +17,8 @@ func TestEveryWorkloadHasAPlanner(t *testing.T) {
 	w := leadertest.New(t, "n1")
 	owners := w.Leader().Planners()
 	for name, k := range object.KindsByName {
-		if wants := k.OnDrain == kind.DrainReplaces || k.OnDrain == kind.DrainLeaves; wants != (owners[name] != nil) {
-			t.Errorf("%s: it has a planner: %t; a drain does %d with its Pods. newLeadership names the planner of each kind that controls Pods", name, owners[name] != nil, k.OnDrain)
+		if needsPlanner := k.OnDrain == kind.DrainReplaces || k.OnDrain == kind.DrainLeaves; needsPlanner != (owners[name] != nil) {
+			t.Errorf("%s: has planner = %t, OnDrain = %d; newLeadership must register a planner for each kind that controls Pods", name, owners[name] != nil, k.OnDrain)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestAnIdleLeaderWritesNothing(t *testing.T) {
 		time.Sleep(30 * time.Minute)
 		synctest.Wait()
 		if n := len(w.Transactions()) - before; n > 0 {
-			t.Errorf("%d transactions in half an hour in which nothing happened: last %v", n, w.Transactions()[before+n-1])
+			t.Errorf("got %d transactions in 30 idle minutes, want 0; last: %v", n, w.Transactions()[before+n-1])
 		}
 	})
 }

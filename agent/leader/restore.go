@@ -9,7 +9,7 @@ import (
 
 // PlaceRestore chooses the node for claims that are restored together.
 func (l *Leader) PlaceRestore(ctx context.Context, req restore.Request) (restore.Placement, error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return restore.Placement{}, consensus.ErrNotLeader
 	}

@@ -14,7 +14,7 @@ import (
 // of which there must be at least one, share volumes[i] and therefore a node. Their own volumes,
 // priorities and quotas are ignored, because those may not exist yet either.
 func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// subscribe has controllers hear of what the cache does. Several may hear of the rows of one kind:
-// in their order, and before those of the kinds that come later.
+// subscribe registers the controllers' watches with the cache. If several controllers watch the
+// same kind, they are called in order, before the watchers of any later kind.
 func subscribe(to *cache.Cache, controllers []*controller.Controller) {
 	var kinds []string
 	puts := map[string][]func(state.Key, *state.Row) error{}

@@ -8,10 +8,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// MoveVolume has the data of a claim go to another node; to is empty where any will do. It
-// answers with the node, and does not wait for the data.
+// MoveVolume starts moving a claim's data to another node, or to any suitable node if to is empty.
+// It returns the target node without waiting for the move.
 func (l *Leader) MoveVolume(ctx context.Context, claim state.Key, to string) (string, error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return "", consensus.ErrNotLeader
 	}
@@ -20,7 +20,7 @@ func (l *Leader) MoveVolume(ctx context.Context, claim state.Key, to string) (st
 
 // FailoverVolume fails a claim over to its replica, and returns a description of what is lost.
 func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent replica.Consent) (string, error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return "", consensus.ErrNotLeader
 	}
@@ -30,19 +30,19 @@ func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent re
 // FailoverRemains fails a claim over to the data that an earlier owner has left on a node, and
 // returns a description of what is lost.
 func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node string, consent replica.Consent) (string, error) {
-	r := l.leads()
+	r := l.active()
 	if r == nil {
 		return "", consensus.ErrNotLeader
 	}
 	return r.volumes.FailoverRemains(ctx, claim, node, consent)
 }
 
-// PlaceVolumes hears which volumes a node has on its disk, and returns the generations of those
-// that others own.
-func (l *Leader) PlaceVolumes(node string, has replica.Places) (map[string]int64, error) {
-	r := l.leads()
+// PlaceVolumes records which volumes a node has on disk, and returns the generations of those that
+// other nodes own.
+func (l *Leader) PlaceVolumes(node string, places replica.Places) (map[string]int64, error) {
+	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
 	}
-	return r.volumes.Placed(node, has), nil
+	return r.volumes.Placed(node, places), nil
 }

@@ -67,10 +67,10 @@ func TestWhatReadsAVolumeEndsOnceItsDiskIsKnownToHang(t *testing.T) {
 		reason    string
 		want      string // empty if the operation succeeds
 	}{
-		"copy from hung disk":        {copyTolerates, core.NodeDiskSlow, core.ReasonDiskHangs, "hangs"},
+		"copy from hung disk":        {copyTolerates, core.NodeDiskSlow, core.ReasonDiskHangs, "is hung"},
 		"copy from slow disk":        {copyTolerates, core.NodeDiskSlow, "DiskTrouble", ""},
 		"copy from read-only disk":   {copyTolerates, core.NodeDiskReadOnly, "DiskTrouble", ""},
-		"backup from hung disk":      {backupTolerates, core.NodeDiskSlow, core.ReasonDiskHangs, "hangs"},
+		"backup from hung disk":      {backupTolerates, core.NodeDiskSlow, core.ReasonDiskHangs, "is hung"},
 		"backup from read-only disk": {backupTolerates, core.NodeDiskReadOnly, "DiskTrouble", "is read-only"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestAMoveFromADiskThatHangsNamesIt(t *testing.T) {
 	}
 	setCondition(core.NodeDiskSlow, core.ReasonDiskHangs)
 	progress, err := c.moveProgress(claim, "n2")
-	if err != nil || !progress.GetDone() || !strings.Contains(progress.GetError(), "the disk of node n1 hangs") ||
+	if err != nil || !progress.GetDone() || !strings.Contains(progress.GetError(), "the disk of node n1 is hung") ||
 		!strings.Contains(progress.GetHint(), "cut the power of node n1") || !strings.Contains(progress.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
 		t.Errorf("hung disk: got %v, %v", progress, err)
 	}

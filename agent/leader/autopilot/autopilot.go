@@ -1,5 +1,5 @@
-// Package autopilot owns who votes: as many nodes as the cluster's size asks for, spread
-// over its zones, and none that is dead. Agreement itself it leaves to package consensus.
+// Package autopilot chooses the Raft voters. It keeps their number appropriate for the cluster
+// size, spreads them across zones and replaces dead ones. Raft itself is in package consensus.
 package autopilot
 
 import (
@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Voting changes who votes. prevIndex is that which Members gave: a change that
-// is based on an old list fails.
+// Voting changes the Raft membership. prevIndex is the index returned by Members; a change based on
+// a stale membership fails.
 type Voting interface {
 	Members() (members []consensus.Member, index uint64, err error)
 	AddNonvoter(ctx context.Context, name string, prevIndex uint64) error
@@ -29,7 +29,7 @@ type Voting interface {
 	Progress(name string) (consensus.Progress, bool)
 }
 
-// Preparer hands a node what it must hold before it may vote.
+// Preparer sends a node the data that it needs before it can become a voter.
 type Preparer interface {
 	Prepare(ctx context.Context, node string) error
 }
@@ -49,25 +49,25 @@ func New(t *controller.Term, voting Voting, preparer Preparer) *autopilot {
 func (a *autopilot) Controller() *controller.Controller {
 	return &controller.Controller{
 		Name: "voters", Queue: a.queue, Reconcile: a.reconcile, Resync: 10 * time.Second,
-		Watches: cache.Watches{OnNode: func(old, now *cache.Node) {
-			if old == nil || now == nil || !old.SameHealth(now) {
+		Watches: cache.Watches{OnNode: func(old, cur *cache.Node) {
+			if old == nil || cur == nil || !old.SameHealth(cur) {
 				a.queue.Add(controller.Everything)
 			}
 		}},
 	}
 }
 
-// reconcile makes the members what they should be, one change after the other.
+// reconcile converges the membership, one change at a time.
 func (a *autopilot) reconcile(ctx context.Context, _ state.Key) error {
 	for {
 		members, index, err := a.Voting.Members()
 		if err != nil {
 			return fmt.Errorf("read members: %w", err)
 		}
-		m, again := a.membership(members, time.Now()).next()
-		if m.act == noChange {
-			if again > 0 {
-				return reconcile.After(again)
+		m, requeueAfter := a.membership(members, time.Now()).next()
+		if m.kind == noChange {
+			if requeueAfter > 0 {
+				return reconcile.After(requeueAfter)
 			}
 			return nil
 		}
@@ -76,11 +76,11 @@ func (a *autopilot) reconcile(ctx context.Context, _ state.Key) error {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("%s %s (%s): %w", m.act, m.name, m.why, err)
+			return fmt.Errorf("%s %s (%s): %w", m.kind, m.name, m.reason, err)
 		}
-		a.Log.Info("members changed", "change", m.act.String(), "node", m.name, "why", m.why)
-		a.Events.Eventf(controller.AboutNode(m.name, a.Cache.UidOf(m.name)), corev1.EventTypeNormal, "Voters", "%s: %s", m.act, m.why)
-		if m.act == transferLeadership {
+		a.Log.Info("changed Raft membership", "change", m.kind.String(), "node", m.name, "why", m.reason)
+		a.Events.Eventf(controller.AboutNode(m.name, a.Cache.UidOf(m.name)), corev1.EventTypeNormal, "Voters", "%s: %s", m.kind, m.reason)
+		if m.kind == transferLeadership {
 			return nil
 		}
 	}
@@ -91,13 +91,13 @@ func (a *autopilot) membership(members []consensus.Member, now time.Time) member
 	a.Cache.Lock()
 	defer a.Cache.Unlock()
 	for name, n := range a.Cache.Nodes {
-		s := candidate{name: name, zone: n.Place.Zone, never: n.NeverVotes, alive: n.Ready == corev1.ConditionTrue, since: now.Sub(n.Since)}
+		s := candidate{name: name, zone: n.Place.Zone, ineligible: n.NeverVotes, alive: n.Ready == corev1.ConditionTrue, since: now.Sub(n.Since)}
 		if a.Load != nil {
 			s.load, _ = a.Load(name)
 		}
 		if p, ok := a.Voting.Progress(name); ok {
-			s.caught = p.Behind <= caughtUp && now.Sub(p.LastContact) < deadVoter
-			s.answers = now.Sub(p.LastContact) < answersIn
+			s.caughtUp = p.Behind <= maxPromotionLag && now.Sub(p.LastContact) < deadVoterTimeout
+			s.inContact = now.Sub(p.LastContact) < contactTimeout
 		}
 		out.candidates[name] = s
 	}
@@ -108,10 +108,10 @@ func (a *autopilot) membership(members []consensus.Member, now time.Time) member
 func (a *autopilot) apply(ctx context.Context, m memberChange, index uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	switch m.act {
+	switch m.kind {
 	case addNonvoter:
 		if err := a.Preparer.Prepare(ctx, m.name); err != nil {
-			return fmt.Errorf("hand over what voters hold: %w", err)
+			return fmt.Errorf("prepare node to vote: %w", err)
 		}
 		return a.Voting.AddNonvoter(ctx, m.name, index)
 	case promote:
@@ -125,18 +125,18 @@ func (a *autopilot) apply(ctx context.Context, m memberChange, index uint64) err
 	}
 }
 
-// excludeShutdowns takes nodes that go down for such as must not vote, where others can have
-// their votes: so a reboot leaves no fewer voters than there were.
+// excludeShutdowns marks nodes that are shutting down as ineligible if other nodes can replace
+// them, so that a reboot does not reduce the number of voters.
 func (a membership) excludeShutdowns(nodes map[string]*cache.Node) {
 	for name, n := range nodes {
 		others := 0
 		for _, s := range a.candidates {
-			if s.name != name && s.alive && !s.never {
+			if s.name != name && s.alive && !s.ineligible {
 				others++
 			}
 		}
-		if s := a.candidates[name]; n.GoingDown() && others >= wantVoters(len(a.candidates), len(a.candidates)) {
-			s.never = true
+		if s := a.candidates[name]; n.GoingDown() && others >= desiredVoters(len(a.candidates), len(a.candidates)) {
+			s.ineligible = true
 			a.candidates[name] = s
 		}
 	}

@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// removeStrangers ends the membership of nodes that were removed.
-func (t *voterPlan) removeStrangers() (memberChange, time.Duration) {
-	for _, m := range t.strangers {
-		return memberChange{removeMember, m.Name, "it is not in the cluster any more"}, 0
+// removeUnknown removes members whose nodes have been removed from the cluster.
+func (t *voterPlan) removeUnknown() (memberChange, time.Duration) {
+	for _, m := range t.unknown {
+		return memberChange{removeMember, m.Name, "the node is no longer in the cluster"}, 0
 	}
 	return memberChange{}, 0
 }
 
-// stepDown hands leadership over before the leader itself loses its vote.
+// stepDown transfers leadership before the leader is demoted.
 func (t *voterPlan) stepDown() (memberChange, time.Duration) {
-	if s, ok := t.candidates[t.self]; !ok || !s.never {
+	if s, ok := t.candidates[t.self]; !ok || !s.ineligible {
 		return memberChange{}, 0
 	}
 	for _, v := range t.voters {
-		if v.name != t.self && v.alive && v.caught && !v.never {
-			return memberChange{transferLeadership, v.name, "this node is not to vote"}, 0
+		if v.name != t.self && v.alive && v.caughtUp && !v.ineligible {
+			return memberChange{transferLeadership, v.name, "the current leader is not eligible to vote"}, 0
 		}
 	}
 	if len(t.spares) == 0 {
@@ -29,47 +29,47 @@ func (t *voterPlan) stepDown() (memberChange, time.Duration) {
 	}
 	switch s := t.spares[0]; { // no voter can take over yet
 	case !t.isMember(s.name):
-		return memberChange{addNonvoter, s.name, "it shall lead: " + t.self + " is not to vote"}, 0
-	case !s.caught:
-		return memberChange{}, lookAgain
+		return memberChange{addNonvoter, s.name, "it will take over as leader because " + t.self + " is not eligible to vote"}, 0
+	case !s.caughtUp:
+		return memberChange{}, pollInterval
 	default:
-		return memberChange{promote, s.name, "it shall lead: " + t.self + " is not to vote"}, 0
+		return memberChange{promote, s.name, "it will take over as leader because " + t.self + " is not eligible to vote"}, 0
 	}
 }
 
-// shrink takes a vote where there are too many: of the dead first, then of those
-// who are not to vote, then where the most are.
+// shrink demotes a voter if there are too many. It prefers dead voters, then ineligible ones, then
+// those in the zone with the most voters.
 func (t *voterPlan) shrink() (memberChange, time.Duration) {
-	if len(t.voters) <= t.want {
+	if len(t.voters) <= t.desired {
 		return memberChange{}, 0
 	}
-	v, ok := t.dispensable(t.voters)
+	v, ok := t.pickDemotion(t.voters)
 	if !ok {
 		return memberChange{}, 0
 	}
-	return memberChange{demote, v.name, fmt.Sprintf("%d voters are wanted, and there are %d", t.want, len(t.voters))}, 0
+	return memberChange{demote, v.name, fmt.Sprintf("the cluster needs %d voters and has %d", t.desired, len(t.voters))}, 0
 }
 
-// dispensable picks the voter to do without; never this one, which leads, nor one
-// without whom those that are well would be no majority of those that are left.
-func (t *voterPlan) dispensable(among []candidate) (candidate, bool) {
+// pickDemotion picks the voter to demote. It never picks the leader, or a voter without which the
+// healthy voters would not be a majority of those remaining.
+func (t *voterPlan) pickDemotion(among []candidate) (candidate, bool) {
 	inZone := map[string]int{}
-	well := 0
+	healthy := 0
 	for _, v := range t.voters {
 		inZone[v.zone]++
 		if v.alive {
-			well++
+			healthy++
 		}
 	}
 	left := len(t.voters) - 1
 	var found candidate
 	for _, v := range among {
-		if v.name == t.self || v.alive && 2*(well-1) <= left {
+		if v.name == t.self || v.alive && 2*(healthy-1) <= left {
 			continue
 		}
 		if found.name == "" || cmp.Or(
 			falseFirst(v.alive, found.alive),
-			falseFirst(!v.never, !found.never),
+			falseFirst(!v.ineligible, !found.ineligible),
 			cmp.Compare(inZone[found.zone], inZone[v.zone]),
 			cmp.Compare(int(found.load*4), int(v.load*4)),
 			cmp.Compare(found.name, v.name),
@@ -80,10 +80,10 @@ func (t *voterPlan) dispensable(among []candidate) (candidate, bool) {
 	return found, found.name != ""
 }
 
-// grow gives votes where there are too few, and never so that an even number
-// rests: an odd number grows only when two are ready to.
+// grow promotes members if there are too few voters. To avoid settling on an even number, it grows
+// from an odd number only when two members are ready.
 func (t *voterPlan) grow() (memberChange, time.Duration) {
-	missing := t.want - len(t.voters)
+	missing := t.desired - len(t.voters)
 	if missing <= 0 {
 		return memberChange{}, 0
 	}
@@ -92,8 +92,8 @@ func (t *voterPlan) grow() (memberChange, time.Duration) {
 		return memberChange{}, 0
 	}
 	if !odd && len(t.spares) == 0 {
-		if v, ok := t.dispensable(t.voters); ok && len(t.voters) > 1 {
-			return memberChange{demote, v.name, "an even number of voters survives no more than one less"}, 0
+		if v, ok := t.pickDemotion(t.voters); ok && len(t.voters) > 1 {
+			return memberChange{demote, v.name, "an even number of voters adds no fault tolerance"}, 0
 		}
 		return memberChange{}, 0
 	}
@@ -101,29 +101,29 @@ func (t *voterPlan) grow() (memberChange, time.Duration) {
 	ready := 0
 	for _, s := range picks {
 		if !t.isMember(s.name) {
-			return memberChange{addNonvoter, s.name, t.lacks()}, 0
+			return memberChange{addNonvoter, s.name, t.shortageReason()}, 0
 		}
-		if s.caught {
+		if s.caughtUp {
 			ready++
 		}
 	}
 	if ready == 0 || odd && ready < 2 {
-		return memberChange{}, lookAgain
+		return memberChange{}, pollInterval
 	}
 	for _, s := range picks {
-		if s.caught {
-			return memberChange{promote, s.name, t.lacks()}, 0
+		if s.caughtUp {
+			return memberChange{promote, s.name, t.shortageReason()}, 0
 		}
 	}
 	return memberChange{}, 0
 }
 
-func (t *voterPlan) lacks() string {
-	return fmt.Sprintf("%d voters are wanted, and there are %d", t.want, len(t.voters))
+func (t *voterPlan) shortageReason() string {
+	return fmt.Sprintf("the cluster needs %d voters and has %d", t.desired, len(t.voters))
 }
 
-// replace takes the vote of a dead voter once a spare is ready to have it: adding
-// the spare first would make a majority harder to reach while one is missing.
+// replace demotes a dead voter once a spare is ready to take over. Promoting the spare first would
+// raise the quorum size while a voter is missing.
 func (t *voterPlan) replace() (memberChange, time.Duration) {
 	var unfit []candidate
 	dead := 0
@@ -131,43 +131,42 @@ func (t *voterPlan) replace() (memberChange, time.Duration) {
 		if !v.alive {
 			dead++
 		}
-		if v.name != t.self && (!v.alive || v.never) {
+		if v.name != t.self && (!v.alive || v.ineligible) {
 			unfit = append(unfit, v)
 		}
 	}
-	v, ok := t.dispensable(unfit)
+	v, ok := t.pickDemotion(unfit)
 	if !ok || len(t.spares) == 0 {
 		return memberChange{}, 0
 	}
-	if left := deadVoter - v.since; !v.alive && dead == 1 && left > 0 {
-		t.lookAgainIn(left)
+	if left := deadVoterTimeout - v.since; !v.alive && dead == 1 && left > 0 {
+		t.requeueIn(left)
 		return memberChange{}, 0
 	}
-	why := "it does not answer"
+	why := "it is unreachable"
 	if v.alive {
-		why = "it is not to vote"
+		why = "it is not eligible to vote"
 	}
 	return t.swap(v, why)
 }
 
-// swap prepares the best spare and then takes the vote that it shall have. grow
-// gives it.
+// swap prepares the best spare and then demotes v. grow promotes the spare afterwards.
 func (t *voterPlan) swap(v candidate, why string) (memberChange, time.Duration) {
 	s := t.spares[0]
-	if left := spareSettled - s.since; left > 0 {
-		t.lookAgainIn(left)
+	if left := spareMinUptime - s.since; left > 0 {
+		t.requeueIn(left)
 		return memberChange{}, 0
 	}
 	switch {
 	case !t.isMember(s.name):
-		return memberChange{addNonvoter, s.name, "it shall vote instead of " + v.name + ": " + why}, 0
-	case !s.caught:
-		return memberChange{}, lookAgain
+		return memberChange{addNonvoter, s.name, "it will replace voter " + v.name + " (" + why + ")"}, 0
+	case !s.caughtUp:
+		return memberChange{}, pollInterval
 	}
 	return memberChange{demote, v.name, why + ", and " + s.name + " is ready"}, 0
 }
 
-// spread moves a vote to a zone that has less, when all voters are well.
+// spread moves a vote to a zone with fewer voters, provided that all voters are healthy.
 func (t *voterPlan) spread() (memberChange, time.Duration) {
 	inZone := map[string]int{}
 	for _, v := range t.voters {
@@ -176,7 +175,7 @@ func (t *voterPlan) spread() (memberChange, time.Duration) {
 		}
 		inZone[v.zone]++
 	}
-	if len(t.spares) == 0 || len(t.voters) != t.want {
+	if len(t.spares) == 0 || len(t.voters) != t.desired {
 		return memberChange{}, 0
 	}
 	var crowded []candidate
@@ -185,43 +184,43 @@ func (t *voterPlan) spread() (memberChange, time.Duration) {
 			crowded = append(crowded, v)
 		}
 	}
-	v, ok := t.dispensable(crowded)
+	v, ok := t.pickDemotion(crowded)
 	if !ok {
 		return memberChange{}, 0
 	}
-	return t.swap(v, "its zone has more voters than that of "+t.spares[0].name)
+	return t.swap(v, "its zone has more voters than the zone of "+t.spares[0].name)
 }
 
-// removeNonvoters ends memberships without a vote. A member that is back learns that it
-// has no vote before it goes, else it would stand for election for ever.
+// removeNonvoters removes nonvoting members. A member that comes back must learn of its demotion
+// before it is removed, or it would keep starting elections forever.
 func (t *voterPlan) removeNonvoters() (memberChange, time.Duration) {
-	for _, s := range t.others {
+	for _, s := range t.nonvoters {
 		switch {
-		case s.alive && s.caught && len(t.voters) >= t.want && !t.nextUp(s):
-			return memberChange{removeMember, s.name, "it has no vote, and follows as all do"}, 0
-		case s.alive && !s.caught:
-			t.lookAgainIn(time.Second)
-		case !s.alive && s.since >= deadMember:
-			return memberChange{removeMember, s.name, "it has not answered for a day"}, 0
+		case s.alive && s.caughtUp && len(t.voters) >= t.desired && !t.isReplacement(s):
+			return memberChange{removeMember, s.name, "it is not a voter and does not need to be a Raft member"}, 0
+		case s.alive && !s.caughtUp:
+			t.requeueIn(time.Second)
+		case !s.alive && s.since >= deadMemberTimeout:
+			return memberChange{removeMember, s.name, "it has been unreachable for a day"}, 0
 		case !s.alive:
-			t.lookAgainIn(deadMember - s.since)
+			t.requeueIn(deadMemberTimeout - s.since)
 		}
 	}
 	return memberChange{}, 0
 }
 
-// nextUp tells whether a member is about to replace a voter that is not well.
-func (t *voterPlan) nextUp(s candidate) bool {
+// isReplacement reports whether s is about to replace a dead or ineligible voter.
+func (t *voterPlan) isReplacement(s candidate) bool {
 	for _, v := range t.voters {
-		if !v.alive || v.never {
+		if !v.alive || v.ineligible {
 			return len(t.spares) > 0 && t.spares[0].name == s.name
 		}
 	}
 	return false
 }
 
-func (t *voterPlan) lookAgainIn(in time.Duration) {
-	if t.later == 0 || in < t.later {
-		t.later = in
+func (t *voterPlan) requeueIn(delay time.Duration) {
+	if t.requeueAfter == 0 || delay < t.requeueAfter {
+		t.requeueAfter = delay
 	}
 }

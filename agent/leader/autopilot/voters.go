@@ -8,63 +8,62 @@ import (
 	"github.com/skein-dev/skein/consensus"
 )
 
-// The patience with members that do not answer.
+// Timeouts and thresholds for membership changes.
 const (
-	deadVoter    = 3 * time.Second // a reboot is not a death, while the other voters are well
-	spareSettled = 5 * time.Second // how long a spare must have been well to replace a voter
-	deadMember   = 24 * time.Hour  // before a member without a vote is removed
-	caughtUp     = 1000            // entries that a member may be behind and still be given a vote
-	lookAgain    = 100 * time.Millisecond
-	answersIn    = time.Second // a leader asks its members several times a second
+	deadVoterTimeout  = 3 * time.Second // tolerates a reboot while the other voters are healthy
+	spareMinUptime    = 5 * time.Second // how long a spare must be healthy before it replaces a voter
+	deadMemberTimeout = 24 * time.Hour  // before an unreachable nonvoter is removed
+	maxPromotionLag   = 1000            // maximum lag, in log entries, for promotion
+	pollInterval      = 100 * time.Millisecond
+	contactTimeout    = time.Second // the leader contacts members several times a second
 )
 
 // A candidate is a node as the voter plan sees it.
 type candidate struct {
-	name   string
-	zone   string
-	never  bool // it is not to vote
-	alive  bool
-	since  time.Duration // for how long it has been alive, or not
-	load   float64
-	caught bool // its log is nearly the leader's
-	// answers: raft hears it. Gossip, which alive is from, may learn later that
-	// it is back.
-	answers bool
+	name       string
+	zone       string
+	ineligible bool // not eligible to vote
+	alive      bool
+	since      time.Duration // time since alive last changed
+	load       float64
+	caughtUp   bool // its log is close to the leader's
+	// inContact is set if Raft has heard from the node recently. alive comes from gossip, which may
+	// be slower to notice that a node is back.
+	inContact bool
 }
 
-// A membership is all that the voter plan looks at.
+// A membership is the input to the voter plan.
 type membership struct {
 	self       string
 	members    []consensus.Member
-	candidates map[string]candidate // of the nodes that are enrolled
+	candidates map[string]candidate // enrolled nodes, by name
 }
 
-// A memberChange is one change to the members. There is one at a time: after each, the
-// members are read again.
+// A memberChange is a single membership change. The membership is read again after each one.
 type memberChange struct {
-	act  changeKind
-	name string
-	why  string
+	kind   changeKind
+	name   string
+	reason string
 }
 
 type changeKind int
 
 const (
-	noChange           changeKind = iota // all is well, or there is something to wait for
-	addNonvoter                          // prepare a node and make it a member without a vote
-	promote                              // give a member a vote
-	demote                               // take it
-	removeMember                         // end a membership
-	transferLeadership                   // lead no more, in favour of name
+	noChange           changeKind = iota // nothing to do, or waiting
+	addNonvoter                          // prepare a node and add it as a nonvoter
+	promote                              // make a member a voter
+	demote                               // make a voter a nonvoter
+	removeMember                         // remove a member
+	transferLeadership                   // transfer leadership to name
 )
 
 func (k changeKind) String() string {
 	return [...]string{"none", "add", "promote", "demote", "remove", "transfer leadership to"}[k]
 }
 
-// wantVoters is how many of n nodes vote: never an even number, and no more than
-// may.
-func wantVoters(n, eligible int) int {
+// desiredVoters returns the number of voters for a cluster of n nodes. It is always odd, and is
+// limited by the number of eligible nodes.
+func desiredVoters(n, eligible int) int {
 	want := 5
 	switch {
 	case n < 3:
@@ -78,67 +77,67 @@ func wantVoters(n, eligible int) int {
 	return max(want, 1)
 }
 
-// next says what to change, and when to look again if there is something to wait
-// for (0: only when something changes).
+// next returns the next change, or the delay after which to plan again. A zero delay means that no
+// retry is needed until something changes.
 func (a membership) next() (memberChange, time.Duration) {
 	v := a.Plan()
 	for _, step := range []func(*voterPlan) (memberChange, time.Duration){
-		(*voterPlan).removeStrangers, (*voterPlan).stepDown, (*voterPlan).shrink, (*voterPlan).grow, (*voterPlan).replace, (*voterPlan).spread, (*voterPlan).removeNonvoters,
+		(*voterPlan).removeUnknown, (*voterPlan).stepDown, (*voterPlan).shrink, (*voterPlan).grow, (*voterPlan).replace, (*voterPlan).spread, (*voterPlan).removeNonvoters,
 	} {
-		if m, again := step(v); m.act != noChange || again > 0 {
-			return m, again
+		if m, delay := step(v); m.kind != noChange || delay > 0 {
+			return m, delay
 		}
 	}
-	return memberChange{}, v.later
+	return memberChange{}, v.requeueAfter
 }
 
-// A voterPlan is the membership, sorted.
+// A voterPlan is a membership with its nodes grouped by role.
 type voterPlan struct {
 	membership
-	want      int
-	voters    []candidate // that are enrolled
-	others    []candidate // members without a vote that are enrolled
-	strangers []consensus.Member
-	spares    []candidate // alive, may vote, and do not; the best first
-	later     time.Duration
+	desired      int
+	voters       []candidate // enrolled voters
+	nonvoters    []candidate // enrolled nonvoters
+	unknown      []consensus.Member
+	spares       []candidate // alive and eligible but not voting, best first
+	requeueAfter time.Duration
 }
 
 func (a membership) Plan() *voterPlan {
 	t := &voterPlan{membership: a}
 	eligible := 0
 	for _, s := range a.candidates {
-		if !s.never {
+		if !s.ineligible {
 			eligible++
 		}
 	}
-	t.want = wantVoters(len(a.candidates), eligible)
+	t.desired = desiredVoters(len(a.candidates), eligible)
 	votes := map[string]bool{}
 	isMember := map[string]bool{}
 	for _, m := range a.members {
 		s, enrolled := a.candidates[m.Name]
 		switch {
 		case !enrolled && m.Name != a.self:
-			t.strangers = append(t.strangers, m)
+			t.unknown = append(t.unknown, m)
 			continue
 		case !enrolled:
-			s = candidate{name: m.Name, alive: true, caught: true}
+			s = candidate{name: m.Name, alive: true, caughtUp: true}
 		}
 		if m.Name == a.self {
-			s.alive, s.caught = true, true
+			s.alive, s.caughtUp = true, true
 		}
-		if !s.alive && m.Voter && s.answers { // if it is dead, raft stops to hear it within that time
+		if !s.alive && m.Voter && s.inContact { // if it is dead, Raft loses contact within contactTimeout
 			s.alive = true
-			t.lookAgainIn(answersIn)
+			t.requeueIn(contactTimeout)
 		}
 		if isMember[m.Name] = true; m.Voter {
 			votes[m.Name] = true
 			t.voters = append(t.voters, s)
 		} else {
-			t.others = append(t.others, s)
+			t.nonvoters = append(t.nonvoters, s)
 		}
 	}
 	for _, s := range a.candidates {
-		if s.alive && !s.never && !votes[s.name] {
+		if s.alive && !s.ineligible && !votes[s.name] {
 			t.spares = append(t.spares, s)
 		}
 	}
@@ -146,13 +145,13 @@ func (a membership) Plan() *voterPlan {
 	return t
 }
 
-// rankSpares puts first the one that spreads the voters best: each pick counts for
-// the next. Among equals a member that has caught up wins, so that a change of
-// load does not change the choice half-way.
+// rankSpares orders the spares by how well they spread the voters across zones, counting each pick
+// towards the next. Ties go to members that have caught up, so that a change in load does not alter
+// the choice midway.
 func (t *voterPlan) rankSpares(isMember map[string]bool) {
 	inZone := map[string]int{}
 	for _, v := range t.voters {
-		if v.alive || v.since < deadVoter {
+		if v.alive || v.since < deadVoterTimeout {
 			inZone[v.zone]++
 		}
 	}
@@ -165,7 +164,7 @@ func (t *voterPlan) rankSpares(isMember map[string]bool) {
 			if cmp.Or(
 				cmp.Compare(inZone[a.zone], inZone[b.zone]),
 				falseFirst(!isMember[a.name], !isMember[b.name]),
-				falseFirst(!a.caught, !b.caught),
+				falseFirst(!a.caughtUp, !b.caughtUp),
 				cmp.Compare(int(a.load*4), int(b.load*4)),
 				cmp.Compare(a.name, b.name),
 			) < 0 {

@@ -1,6 +1,6 @@
-// Package autoscale owns how many replicas the workloads have that a HorizontalPodAutoscaler
-// names: it asks the nodes what their Pods use, decides, and writes the number into the
-// workload. Making the Pods it leaves to the workload's planner.
+// Package autoscale implements HorizontalPodAutoscalers. It samples Pod usage on the nodes,
+// computes a replica count and writes it to the target workload. The workload's planner creates and
+// deletes the Pods.
 package autoscale
 
 import (
@@ -23,11 +23,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// How often the load is looked at: sooner while it asks for more than there is, as it has
-// to last for a few looks.
+// Sync intervals. The shorter one applies while a scale-up is pending, because high load must
+// persist for several syncs.
 const (
-	lookEvery = 2 * time.Second
-	lookAgain = 700 * time.Millisecond
+	syncInterval     = 2 * time.Second
+	fastSyncInterval = 700 * time.Millisecond
 )
 
 // A Controller scales workloads.
@@ -37,23 +37,23 @@ type Controller struct {
 	owners  workload.Planners
 	queue   *reconcile.Queue[state.Key]
 
-	// Of reconcile alone.
-	autoscalers map[string]*autoscaler // by uid
+	// The remaining fields are used only by reconcile.
+	autoscalers map[string]*autoscaler // by UID
 	samples     samples
 	traffic     traffic
-	nodes       []string              // that have a part in it
-	counts      map[string]countedPod // by uid
+	nodes       []string              // nodes that are polled for traffic
+	counts      map[string]countedPod // by UID
 }
 
-// An autoscaler is what is kept in memory of a HorizontalPodAutoscaler.
+// An autoscaler is the in-memory state of a HorizontalPodAutoscaler.
 type autoscaler struct {
-	scaler  Scaler
-	written time.Time // when its status was written last
-	unknown time.Time // since when there are no figures; zero: there are some
-	missing time.Time // since when some figures are missing, by the wall clock; zero: none is
+	scaler       Scaler
+	lastWrite    time.Time // time of the last status write
+	unknownSince time.Time // since when missing metrics have blocked a decision, or zero
+	missingSince time.Time // wall time since when any metric has been missing, or zero
 }
 
-// New returns a controller that learns from sampler what Pods use.
+// New returns a Controller that gets Pod usage from sampler.
 func New(t *controller.Term, sampler Sampler, owners workload.Planners) *Controller {
 	return &Controller{
 		Term: t, sampler: sampler, owners: owners, queue: controller.NewQueue(),
@@ -62,7 +62,7 @@ func New(t *controller.Term, sampler Sampler, owners workload.Planners) *Control
 	}
 }
 
-// Controller returns how to run it.
+// Controller returns the controller for the leader to run.
 func (c *Controller) Controller() *controller.Controller {
 	return &controller.Controller{
 		Name: "autoscalers", Queue: c.queue, Reconcile: c.reconcile, Resync: controller.ResyncEvery,
@@ -73,94 +73,94 @@ func (c *Controller) Controller() *controller.Controller {
 	}
 }
 
-// A look is one autoscaler with what it scales, at one moment.
-type look struct {
+// An evaluation holds one autoscaler and its target during one sync.
+type evaluation struct {
 	*autoscaler
 	hpa    *autoscalingv2.HorizontalPodAutoscaler
 	row    *state.Row
 	target target
-	pods   cache.Pods // that the target owns and that are ready
+	pods   cache.Pods // ready Pods owned by the target
 
 	outcome outcome
 }
 
-// reconcile looks at all autoscalers, so that each node is asked once.
+// reconcile handles all autoscalers together, so that each node is polled only once.
 func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
-	looks, problems := c.load()
-	if len(looks) == 0 {
+	evals, errs := c.load()
+	if len(evals) == 0 {
 		c.samples, c.traffic = newSamples(), traffic{}
-		c.forgetConnections(0)
-		return errors.Join(problems...)
+		c.expireConnections(0)
+		return errors.Join(errs...)
 	}
-	c.forgetConnections(connectionsLast)
+	c.expireConnections(connectionCountTTL)
 	pods := cache.Pods{}
-	for _, l := range looks {
-		for key, p := range l.pods {
+	for _, e := range evals {
+		for key, p := range e.pods {
 			pods[key] = p
 		}
 	}
-	silent := c.samples.collect(ctx, c.sampler, pods)
-	c.countTraffic(ctx, looks)
-	again, err := c.scale(ctx, looks, silent)
-	if err := errors.Join(append(problems, err)...); err != nil && ctx.Err() == nil {
-		c.Log.Warn("cannot scale", "err", err)
+	nodeErrs := c.samples.collect(ctx, c.sampler, pods)
+	c.countTraffic(ctx, evals)
+	requeueAfter, err := c.scale(ctx, evals, nodeErrs)
+	if err := errors.Join(append(errs, err)...); err != nil && ctx.Err() == nil {
+		c.Log.Warn("autoscaling failed", "err", err)
 	}
-	return reconcile.After(again)
+	return reconcile.After(requeueAfter)
 }
 
-// load reads the autoscalers, in the order of their names, and what they scale.
-func (c *Controller) load() (looks []*look, problems []error) {
+// load reads the autoscalers, sorted by name, and their targets.
+func (c *Controller) load() (evals []*evaluation, errs []error) {
 	rows := c.Store.List(object.KindHorizontalPodAutoscaler, "", "")
 	slices.SortFunc(rows, func(a, b *state.Row) int { return a.Key.Compare(b.Key) })
-	there := map[string]bool{}
+	exists := map[string]bool{}
 	for _, row := range rows {
-		there[row.UID] = true
+		exists[row.UID] = true
 		hpa, err := object.Decode[autoscalingv2.HorizontalPodAutoscaler](row)
 		if err != nil {
-			problems = append(problems, err)
+			errs = append(errs, err)
 			continue
 		}
 		if c.autoscalers[row.UID] == nil {
 			c.autoscalers[row.UID] = &autoscaler{}
 		}
-		looks = append(looks, &look{autoscaler: c.autoscalers[row.UID], hpa: hpa, row: row, target: c.target(hpa), pods: cache.Pods{}})
+		evals = append(evals, &evaluation{autoscaler: c.autoscalers[row.UID], hpa: hpa, row: row, target: c.target(hpa), pods: cache.Pods{}})
 	}
 	for uid := range c.autoscalers {
-		if !there[uid] {
+		if !exists[uid] {
 			delete(c.autoscalers, uid)
 		}
 	}
-	yield(looks)
-	c.loadPods(looks)
-	return looks, problems
+	disableDuplicates(evals)
+	c.loadPods(evals)
+	return evals, errs
 }
 
-// yield has all autoscalers of a workload rest but the first.
-func yield(looks []*look) {
-	first := map[state.Key]*look{}
-	for _, l := range looks {
-		if have := first[l.target.key]; l.target.err == nil && (have == nil || autoscaling.Compare(l.hpa, have.hpa) < 0) {
-			first[l.target.key] = l
+// disableDuplicates disables all but the first autoscaler of each workload.
+func disableDuplicates(evals []*evaluation) {
+	first := map[state.Key]*evaluation{}
+	for _, e := range evals {
+		if winner := first[e.target.key]; e.target.err == nil && (winner == nil || autoscaling.Compare(e.hpa, winner.hpa) < 0) {
+			first[e.target.key] = e
 		}
 	}
-	for _, l := range looks {
-		if have := first[l.target.key]; l.target.err == nil && have != l {
-			l.target.err = fmt.Errorf("horizontalpodautoscaler/%s scales it, too: delete one of them", have.hpa.Name)
+	for _, e := range evals {
+		if winner := first[e.target.key]; e.target.err == nil && winner != e {
+			e.target.err = fmt.Errorf("the target is also scaled by horizontalpodautoscaler/%s; delete one of them", winner.hpa.Name)
 		}
 	}
 }
 
-// loadPods finds the ready Pods of all targets: those that a target owns, and not all that
-// its selector finds.
-func (c *Controller) loadPods(looks []*look) {
+// loadPods finds the ready Pods of all targets. It goes by ownership, because a selector may also
+// match other Pods.
+func (c *Controller) loadPods(evals []*evaluation) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
-	byTarget := map[state.Key][]*look{}
+	byTarget := map[state.Key][]*evaluation{}
 	namespaces := map[string]bool{}
-	for _, l := range looks {
-		if l.target.err == nil {
-			byTarget[l.target.key] = append(byTarget[l.target.key], l)
-			namespaces[l.target.key.Namespace] = true
+	for _, e := range evals {
+		if e.target.err == nil {
+			byTarget[e.target.key] = append(byTarget[e.target.key], e)
+			namespaces[e.target.key.Namespace] = true
 		}
 	}
 	for ns := range namespaces {
@@ -169,72 +169,73 @@ func (c *Controller) loadPods(looks []*look) {
 				continue
 			}
 			if workload, ok := c.owners.WorkloadOf(p); ok {
-				for _, l := range byTarget[workload] {
-					l.pods[key] = p
+				for _, e := range byTarget[workload] {
+					e.pods[key] = p
 				}
 			}
 		}
 	}
 }
 
-// scale decides for all autoscalers, writes what changes, and says when to look again.
-// Replicas are removed last: that waits for the nodes to count connections.
-func (c *Controller) scale(ctx context.Context, looks []*look, silent map[string]error) (again time.Duration, err error) {
+// scale evaluates all autoscalers, writes the changes and returns the delay until the next sync.
+// Scale-downs come last because they wait for connection counts from the nodes.
+func (c *Controller) scale(ctx context.Context, evals []*evaluation, nodeErrs map[string]error) (requeueAfter time.Duration, err error) {
 	var (
-		problems []error
-		fewer    []*look
+		errs       []error
+		scaleDowns []*evaluation
 	)
-	again = lookEvery
-	done := func(l *look, err error) {
+	requeueAfter = syncInterval
+	done := func(e *evaluation, err error) {
 		if err != nil && !controller.IsConflict(err) {
-			problems = append(problems, fmt.Errorf("%s: %w", l.row.Key, err))
+			errs = append(errs, fmt.Errorf("%s: %w", e.row.Key, err))
 		}
-		if err != nil || l.outcome.decision.Able == ScaleUpStabilized {
-			again = lookAgain
+		if err != nil || e.outcome.decision.Able == ScaleUpStabilized {
+			requeueAfter = fastSyncInterval
 		}
 	}
-	for _, l := range looks {
-		switch l.outcome, err = c.decide(l, silent); {
+	for _, e := range evals {
+		switch e.outcome, err = c.decide(e, nodeErrs); {
 		case err != nil:
-			done(l, err)
-		case l.outcome.problem == nil && l.outcome.decision.Replicas < l.target.replicas:
-			fewer = append(fewer, l)
+			done(e, err)
+		case e.outcome.targetErr == nil && e.outcome.decision.Replicas < e.target.replicas:
+			scaleDowns = append(scaleDowns, e)
 		default:
-			done(l, c.write(ctx, l, l.outcome))
+			done(e, c.write(ctx, e, e.outcome))
 		}
 	}
-	c.countConnections(ctx, fewer)
-	for _, l := range fewer {
-		done(l, c.write(ctx, l, l.outcome))
+	c.countConnections(ctx, scaleDowns)
+	for _, e := range scaleDowns {
+		done(e, c.write(ctx, e, e.outcome))
 	}
-	return again, errors.Join(problems...)
+	return requeueAfter, errors.Join(errs...)
 }
 
-// decide reads the metrics of one autoscaler, and takes a step by them.
-func (c *Controller) decide(l *look, silent map[string]error) (outcome, error) {
-	if l.target.err != nil {
-		return outcome{problem: l.target.err}, nil //nolint:nilerr // the status tells it
+// decide reads one autoscaler's metrics and computes its next step.
+func (c *Controller) decide(e *evaluation, nodeErrs map[string]error) (outcome, error) {
+	if e.target.err != nil {
+		return outcome{targetErr: e.target.err}, nil //nolint:nilerr // reported in the status
 	}
-	pods, err := c.podsOf(l)
+	pods, err := c.podsWithUsage(e)
 	if err != nil {
 		return outcome{}, err
 	}
-	o := outcome{silent: silentNodes(l.pods, silent)}
-	for i := range l.hpa.Spec.Metrics {
-		r, status := c.read(l.hpa.Namespace, &l.hpa.Spec.Metrics[i], pods, l.target.replicas)
+	o := outcome{unresponsive: unresponsiveNodes(e.pods, nodeErrs)}
+	for i := range e.hpa.Spec.Metrics {
+		r, status := c.read(e.hpa.Namespace, &e.hpa.Spec.Metrics[i], pods, e.target.replicas)
 		o.readings, o.metrics = append(o.readings, r), append(o.metrics, status)
 	}
 	now := time.Now()
-	o.decision = l.scaler.Step(now, &l.hpa.Spec, l.target.replicas, o.readings)
-	o.window, o.lengthened = l.scaler.DownWindow(now, &l.hpa.Spec)
+	o.decision = e.scaler.Step(now, &e.hpa.Spec, e.target.replicas, o.readings)
+	o.window, o.extended = e.scaler.DownWindow(now, &e.hpa.Spec)
 	return o, nil
 }
 
-// silentNodes names the nodes of some Pods that do not tell what they use.
-func silentNodes(pods cache.Pods, silent map[string]error) string {
+// unresponsiveNodes returns the comma-separated names of the Pods' nodes that failed to report
+// usage.
+func unresponsiveNodes(pods cache.Pods, nodeErrs map[string]error) string {
 	var names []string
 	for _, p := range pods {
-		if silent[p.Node] != nil && !slices.Contains(names, p.Node) {
+		if nodeErrs[p.Node] != nil && !slices.Contains(names, p.Node) {
 			names = append(names, p.Node)
 		}
 	}
@@ -242,10 +243,10 @@ func silentNodes(pods cache.Pods, silent map[string]error) string {
 	return strings.Join(names, ", ")
 }
 
-// podsOf joins the Pods of a target with what is known of them.
-func (c *Controller) podsOf(l *look) ([]pod, error) {
+// podsWithUsage returns the target's Pods with their containers and usage.
+func (c *Controller) podsWithUsage(e *evaluation) ([]pod, error) {
 	var out []pod
-	for _, p := range l.pods.Sorted() {
+	for _, p := range e.pods.Sorted() {
 		containers, known := c.samples.containers[p.Uid]
 		if !known {
 			row, ok := c.Store.Get(p.Key)
@@ -273,7 +274,7 @@ func (c *Controller) read(namespace string, m *autoscalingv2.MetricSpec, pods []
 	}
 	t, ok := resourceTargetOf(m)
 	if !ok {
-		return Reading{Metric: string(m.Type), Err: errors.New("the cluster knows no metrics of its programs")}, status
+		return Reading{Metric: string(m.Type), Err: errors.New("custom and external metrics are not supported")}, status
 	}
 	r, value := t.read(pods, replicas)
 	if m.Resource != nil {

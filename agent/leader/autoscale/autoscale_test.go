@@ -25,24 +25,24 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A load is what the Pods of a world use: of each app so many cores, shared by those that
-// are ready, and what each uses by itself.
+// A load is a fake Sampler. Each app's CPU load is shared by its ready Pods, and each Pod may use
+// extra CPU of its own.
 type load struct {
 	*leadertest.World
 
-	mu     sync.Mutex
-	cores  map[string]float64 // by app
-	alone  func(p *corev1.Pod, age time.Duration) float64
-	memory map[string]int64 // bytes that each Pod of an app holds
-	files  int64            // pages of files beside them
-	silent map[string]bool  // nodes, and Pods by uid, that tell nothing
-	used   map[string]time.Duration
-	asked  map[string]time.Time
+	mu          sync.Mutex
+	cores       map[string]float64 // by app
+	ownCPU      func(p *corev1.Pod, age time.Duration) float64
+	memory      map[string]int64 // bytes per Pod, by app
+	files       int64            // additional page cache, in bytes
+	silent      map[string]bool  // node names and Pod UIDs that report nothing
+	used        map[string]time.Duration
+	lastSampled map[string]time.Time
 
-	arrivals map[string]float64 // connections a second, by node; a node that is not in it has another build
+	arrivals map[string]float64 // connections per second by node; absent nodes run another build
 	open     int64              // connections on each node
 
-	held map[string]map[string]int64 // open connections by node and address; a node that is not in it has another build
+	held map[string]map[string]int64 // open connections by node and address; absent nodes run another build
 }
 
 func (l *load) set(app string, cores float64) {
@@ -63,7 +63,7 @@ func isReady(p *corev1.Pod) bool {
 	})
 }
 
-// Samples is what a node answers: what its Pods have used since they were asked about first.
+// Samples returns the usage of a node's Pods since they were first sampled.
 func (l *load) Samples(_ context.Context, node string, uids []string) ([]*skeinv1.ContainerSample, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,13 +87,13 @@ func (l *load) Samples(_ context.Context, node string, uids []string) ([]*skeinv
 		if isReady(p) {
 			cores = l.cores[p.Labels["app"]] / float64(ready[p.Labels["app"]])
 		}
-		if l.alone != nil {
-			cores += l.alone(p, now.Sub(p.CreationTimestamp.Time))
+		if l.ownCPU != nil {
+			cores += l.ownCPU(p, now.Sub(p.CreationTimestamp.Time))
 		}
-		if last, known := l.asked[uid]; known {
+		if last, known := l.lastSampled[uid]; known {
 			l.used[uid] += time.Duration(cores * float64(now.Sub(last)))
 		}
-		l.asked[uid] = now
+		l.lastSampled[uid] = now
 		held := l.memory[p.Labels["app"]]
 		out = append(out, &skeinv1.ContainerSample{
 			PodUid: uid, Container: "main", CpuNs: l.used[uid].Nanoseconds(), UnreclaimedBytes: held, WorkingSetBytes: held + l.files,
@@ -102,14 +102,14 @@ func (l *load) Samples(_ context.Context, node string, uids []string) ([]*skeinv
 	return out, nil
 }
 
-// underLoad runs a test in a world whose Pods use something.
+// underLoad runs a test in a World with a fake Sampler.
 func underLoad(t *testing.T, names []string, test func(*load)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := leadertest.New(t, names[0])
 		l := &load{
-			World: w, cores: map[string]float64{}, memory: map[string]int64{}, silent: map[string]bool{}, used: map[string]time.Duration{}, asked: map[string]time.Time{},
+			World: w, cores: map[string]float64{}, memory: map[string]int64{}, silent: map[string]bool{}, used: map[string]time.Duration{}, lastSampled: map[string]time.Time{},
 		}
 		w.Configure(func(cfg *leader.Config) { cfg.Sampler = l })
 		for _, name := range names {
@@ -122,15 +122,15 @@ func underLoad(t *testing.T, names []string, test func(*load)) {
 	})
 }
 
-// autoscale has an autoscaler keep the CPU of a Deployment's Pods at half of their request.
-func (l *load) autoscale(name, target string, least, most int32, change ...func(*autoscalingv2.HorizontalPodAutoscaler)) {
+// autoscale creates an autoscaler that targets 50% CPU utilization for a Deployment.
+func (l *load) autoscale(name, target string, minReplicas, maxReplicas int32, change ...func(*autoscalingv2.HorizontalPodAutoscaler)) {
 	l.T.Helper()
 	percent := int32(50)
 	a := &autoscalingv2.HorizontalPodAutoscaler{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("hpa-" + name), Generation: 1, CreationTimestamp: metav1.Now()},
 		Spec: autoscalingv2.HorizontalPodAutoscalerSpec{
 			ScaleTargetRef: autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: object.KindDeployment, Name: target},
-			MinReplicas:    &least, MaxReplicas: most,
+			MinReplicas:    &minReplicas, MaxReplicas: maxReplicas,
 			Metrics: []autoscalingv2.MetricSpec{{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
 				Name: corev1.ResourceCPU, Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: &percent},
 			}}},
@@ -146,7 +146,7 @@ func (l *load) autoscaler(name string) *autoscalingv2.HorizontalPodAutoscaler {
 	l.T.Helper()
 	row, ok := l.Store.Get(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: "default", Name: name})
 	if !ok {
-		l.T.Fatalf("autoscaler %s is gone", name)
+		l.T.Fatalf("autoscaler %s not found", name)
 	}
 	return leadertest.Decode[autoscalingv2.HorizontalPodAutoscaler](l.World, row)
 }
@@ -161,8 +161,8 @@ func (l *load) condition(name string, t autoscalingv2.HorizontalPodAutoscalerCon
 	return ""
 }
 
-// replicas lists the numbers that a Deployment is given while time passes, the present one
-// first.
+// replicas returns the replica counts that a Deployment goes through during d, starting with the
+// current one.
 func (l *load) replicas(name string, d time.Duration) []int32 {
 	l.T.Helper()
 	got := []int32{*l.Deployment(name).Spec.Replicas}
@@ -192,7 +192,7 @@ func TestReplicasFollowTheLoad(t *testing.T) {
 		l.set("web", 0.1)
 		l.wantReplicas("web", 50*time.Second, 6)
 		if got := l.replicas("web", time.Minute); got[len(got)-1] != 1 || !slices.IsSortedFunc(got, func(a, b int32) int { return int(b - a) }) {
-			t.Errorf("the replicas were %v, want fewer and fewer, and one in the end", got)
+			t.Errorf("got replicas %v, want a decreasing sequence that ends at 1", got)
 		}
 		last := l.autoscaler("web")
 		if d := autoscaling.Decisions(last); len(d) < 2 || d[0].To != 6 || !strings.HasPrefix(d[0].Why, "cpu: 290% per Pod (target 50%), needs 5.8 Pods") || d[len(d)-1].To != 1 {
@@ -206,7 +206,7 @@ func TestReplicasFollowTheLoad(t *testing.T) {
 	})
 }
 
-// A container may take a whole core while it starts. That is no load.
+// A container may use a whole core while it starts, which must not count as load.
 func TestTheStartOfAPodIsNoLoad(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*appsv1.Deployment){"probed": func(*appsv1.Deployment) {}, "unprobed": leadertest.NoProbe} {
@@ -216,7 +216,7 @@ func TestTheStartOfAPodIsNoLoad(t *testing.T) {
 				if name == "probed" {
 					start = 100 * time.Millisecond // ready by then
 				}
-				l.alone = func(_ *corev1.Pod, age time.Duration) float64 {
+				l.ownCPU = func(_ *corev1.Pod, age time.Duration) float64 {
 					if age <= start {
 						return 1
 					}
@@ -232,7 +232,7 @@ func TestTheStartOfAPodIsNoLoad(t *testing.T) {
 	}
 }
 
-// The selector of a Deployment may find Pods of another one.
+// A Deployment's selector may also match the Pods of another Deployment.
 func TestOnlyTheTargetsOwnPodsCount(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("100m", "1Gi"))
@@ -241,7 +241,7 @@ func TestOnlyTheTargetsOwnPodsCount(t *testing.T) {
 			d.Spec.Template.Labels["app"] = "web"
 			d.Spec.Selector.MatchLabels = map[string]string{"app": "web"}
 		})
-		l.alone = func(p *corev1.Pod, _ time.Duration) float64 {
+		l.ownCPU = func(p *corev1.Pod, _ time.Duration) float64 {
 			if p.Labels["role"] == "worker" {
 				return 1
 			}
@@ -252,7 +252,7 @@ func TestOnlyTheTargetsOwnPodsCount(t *testing.T) {
 	})
 }
 
-// While a rollout has Pods in surplus, these use memory, too.
+// Surge Pods use memory too, which must not cause a scale-up.
 func TestTheSurplusOfARolloutIsNotScaledTo(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
@@ -272,7 +272,7 @@ func TestTheSurplusOfARolloutIsNotScaledTo(t *testing.T) {
 	})
 }
 
-// The pages of a file that is read over and over are no memory that a Pod needs.
+// Page cache from repeatedly read files does not count as memory usage.
 func TestFilesAreNoMemory(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.memory["web"], l.files = 50<<20, 2<<30
@@ -292,16 +292,16 @@ func TestUnknownIsNotZero(t *testing.T) {
 		l.wantReplicas("web", 20*time.Second, 6)
 		l.silence("n2", true)
 		l.wantReplicas("web", 2*time.Minute, 6)
-		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "no figures of 3 Pods; no answer from n2") {
+		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "no metrics from 3 Pods; no response from n2") {
 			t.Errorf("AbleToScale is %q, want it to name the node and the Pods", got)
 		}
-		l.set("web", 2) // what the others tell is enough to add some
+		l.set("web", 2) // the other node's metrics are enough to scale up
 		l.wantReplicas("web", 10*time.Second, 6, 10)
 		l.silence("n1", true)
 		l.set("web", 0)
 		l.wantReplicas("web", 2*time.Minute, 10)
 		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "False FailedGetMetrics: ") {
-			t.Errorf("ScalingActive is %q without any figures", got)
+			t.Errorf("without metrics, ScalingActive is %q", got)
 		}
 		l.silence("n1", false)
 		l.silence("n2", false)
@@ -316,7 +316,7 @@ func TestAPodThatReportsNothingHoldsTheNumber(t *testing.T) {
 		l.silence(string(l.Pods()[0].UID), true)
 		l.autoscale("web", "web", 1, 10)
 		l.wantReplicas("web", 3*time.Minute, 3)
-		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "no figures of one Pod") {
+		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "no metrics from 1 Pod") {
 			t.Errorf("AbleToScale is %q", got)
 		}
 	})
@@ -326,7 +326,7 @@ func TestATargetThatIsNotThereIsToldAndAwaited(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.autoscale("web", "web", 2, 10)
 		l.Settle()
-		if got, want := l.condition("web", autoscalingv2.AbleToScale), "False FailedGetScale: there is no deployment web"; got != want {
+		if got, want := l.condition("web", autoscalingv2.AbleToScale), "False FailedGetScale: deployment web not found"; got != want {
 			t.Errorf("AbleToScale is %q, want %q", got, want)
 		}
 		l.Deploy("web", 1, "web:1")
@@ -341,8 +341,8 @@ func TestTheSecondAutoscalerOfAWorkloadRests(t *testing.T) {
 		l.Settle()
 		l.autoscale("a", "web", 5, 5)
 		l.wantReplicas("web", time.Minute, 3)
-		if got := l.condition("a", autoscalingv2.AbleToScale); !strings.Contains(got, "horizontalpodautoscaler/b scales it, too") {
-			t.Errorf("AbleToScale of the second one is %q", got)
+		if got := l.condition("a", autoscalingv2.AbleToScale); !strings.Contains(got, "also scaled by horizontalpodautoscaler/b") {
+			t.Errorf("AbleToScale of the second autoscaler is %q", got)
 		}
 		l.Delete(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: "default", Name: "b"})
 		l.wantReplicas("web", 10*time.Second, 3, 5)
@@ -356,14 +356,14 @@ func TestTheNextLeaderGoesOnScaling(t *testing.T) {
 		l.Settle()
 		l.set("web", 0.78)
 		time.Sleep(2 * time.Second)
-		l.StopLeader() // before it was sure
+		l.StopLeader() // before it decides to scale
 		l.StartLeader()
 		l.wantReplicas("web", 12*time.Second, 2, 8)
 		l.set("web", 0.1)
 		time.Sleep(40 * time.Second)
 		l.StopLeader()
 		l.StartLeader()
-		l.wantReplicas("web", 55*time.Second, 8) // it has not seen a minute of calm itself
+		l.wantReplicas("web", 55*time.Second, 8) // the new leader waits for a full window
 		l.wantReplicas("web", 20*time.Second, 8, 1)
 	})
 }
@@ -373,7 +373,7 @@ func TestAWorkloadThatIsOffStaysOff(t *testing.T) {
 		l.Deploy("web", 0, "web:1")
 		l.autoscale("web", "web", 2, 10)
 		l.wantReplicas("web", time.Minute, 0)
-		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.Contains(got, "False ScalingDisabled: off since ") {
+		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.Contains(got, "False ScalingDisabled: disabled since ") {
 			t.Errorf("ScalingActive is %q", got)
 		}
 		l.Deploy("web", 1, "web:1")
@@ -381,7 +381,7 @@ func TestAWorkloadThatIsOffStaysOff(t *testing.T) {
 	})
 }
 
-// Pods that find no room carry nothing, and call for no more.
+// Unschedulable Pods carry no load and must not cause further scale-ups.
 func TestWithoutRoomTheNumberComesToRest(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) { // 4 cores
 		l.Deploy("web", 2, "web:1", leadertest.Requests("1", "1Gi"))
@@ -409,12 +409,12 @@ func TestAnAutoscalerWritesLittle(t *testing.T) {
 			time.Sleep(2 * time.Second)
 		}
 		if got := len(l.Transactions()) - before; got > 45 {
-			t.Errorf("%d transactions in ten minutes of a load that hardly moves", got)
+			t.Errorf("got %d transactions in ten minutes of nearly constant load, want at most 45", got)
 		}
 	})
 }
 
-// A program that is in the middle of something says so by an annotation of its Pod.
+// A busy Pod can protect itself with the deletion cost annotation.
 func TestThePodThatCostsLeastGoesFirst(t *testing.T) {
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
 		l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
@@ -430,7 +430,7 @@ func TestThePodThatCostsLeastGoesFirst(t *testing.T) {
 		l.set("web", 0.01)
 		l.wantReplicas("web", 2*time.Minute, 3, 1)
 		if left := l.Pods(); len(left) != 1 || left[0].Name != busy.Name {
-			t.Errorf("%d Pods are left, the first is %s, want %s alone", len(left), left[0].Name, busy.Name)
+			t.Errorf("got %d Pods, starting with %s, want only %s", len(left), left[0].Name, busy.Name)
 		}
 	})
 }

@@ -16,20 +16,21 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// conditions sets those of the status. It is false while it is too early to tell.
-func (c *Controller) conditions(l *look, o outcome, s *autoscalingv2.HorizontalPodAutoscalerStatus) (settled bool) {
-	l.noteMissing(&o, c.Now())
+// setConditions updates the status conditions. It returns false if it is too early to report
+// missing metrics.
+func (c *Controller) setConditions(e *evaluation, o outcome, s *autoscalingv2.HorizontalPodAutoscalerStatus) (settled bool) {
+	e.trackMissing(&o, c.Now())
 	set := func(t autoscalingv2.HorizontalPodAutoscalerConditionType, status metav1.ConditionStatus, reason Reason, text string) *autoscalingv2.HorizontalPodAutoscalerCondition {
 		since := c.Now()
-		if (reason == MetricsIncomplete || reason == FailedGetMetrics) && !l.missing.IsZero() {
-			since = l.missing // which is not written at once
+		if (reason == MetricsIncomplete || reason == FailedGetMetrics) && !e.missingSince.IsZero() {
+			since = e.missingSince // the condition is written with a delay
 		}
 		return setCondition(s, autoscalingv2.HorizontalPodAutoscalerCondition{
 			Type: t, Status: corev1.ConditionStatus(status), Reason: string(reason), Message: text, LastTransitionTime: controller.Stamp(since),
 		})
 	}
-	if o.problem != nil {
-		set(autoscalingv2.AbleToScale, metav1.ConditionFalse, "FailedGetScale", o.problem.Error())
+	if o.targetErr != nil {
+		set(autoscalingv2.AbleToScale, metav1.ConditionFalse, "FailedGetScale", o.targetErr.Error())
 		s.Conditions = slices.DeleteFunc(s.Conditions, func(c autoscalingv2.HorizontalPodAutoscalerCondition) bool {
 			return c.Type != autoscalingv2.AbleToScale
 		})
@@ -37,13 +38,13 @@ func (c *Controller) conditions(l *look, o outcome, s *autoscalingv2.HorizontalP
 	}
 	d := o.decision
 	if d.Active == FailedGetMetrics || d.Able == MetricsIncomplete {
-		if l.unknown.IsZero() {
-			l.unknown = time.Now()
+		if e.unknownSince.IsZero() {
+			e.unknownSince = time.Now()
 		}
 	} else {
-		l.unknown = time.Time{}
+		e.unknownSince = time.Time{}
 	}
-	settled = l.unknown.IsZero() || time.Since(l.unknown) >= unknownAfter || o.fails(func(err error) bool { return !passing(err) })
+	settled = e.unknownSince.IsZero() || time.Since(e.unknownSince) >= missingMetricsGrace || o.allFailed(func(err error) bool { return !isTransient(err) })
 	set(autoscalingv2.AbleToScale, metav1.ConditionTrue, d.Able, o.ableText())
 	switch d.Active {
 	case "":
@@ -54,20 +55,20 @@ func (c *Controller) conditions(l *look, o outcome, s *autoscalingv2.HorizontalP
 		}
 		set(autoscalingv2.ScalingActive, metav1.ConditionTrue, d.Active, text)
 	case FailedGetMetrics:
-		if o.fails(func(err error) bool { return errors.Is(err, errNoneCounts) }) {
+		if o.allFailed(func(err error) bool { return errors.Is(err, errWarmingUp) }) {
 			set(autoscalingv2.ScalingActive, metav1.ConditionUnknown, AwaitingMetrics, o.missingText())
 			break
 		}
 		set(autoscalingv2.ScalingActive, metav1.ConditionFalse, d.Active, o.missingText())
 	case ScalingDisabled:
 		off := set(autoscalingv2.ScalingActive, metav1.ConditionFalse, d.Active, "")
-		off.Message = offText(l.hpa, off.LastTransitionTime.Time)
+		off.Message = disabledText(e.hpa, off.LastTransitionTime.Time)
 	}
 	limited := metav1.ConditionTrue
 	if d.Limited == DesiredWithinRange {
 		limited = metav1.ConditionFalse
 	}
-	set(autoscalingv2.ScalingLimited, limited, d.Limited, limits[d.Limited])
+	set(autoscalingv2.ScalingLimited, limited, d.Limited, limitMessages[d.Limited])
 	// Sorted last, as set returns a pointer into the list.
 	slices.SortStableFunc(s.Conditions, func(a, b autoscalingv2.HorizontalPodAutoscalerCondition) int {
 		return slices.Index(conditionOrder, a.Type) - slices.Index(conditionOrder, b.Type)
@@ -75,62 +76,62 @@ func (c *Controller) conditions(l *look, o outcome, s *autoscalingv2.HorizontalP
 	return settled
 }
 
-// conditionOrder is that of Kubernetes.
+// conditionOrder matches the order in Kubernetes.
 var conditionOrder = []autoscalingv2.HorizontalPodAutoscalerConditionType{autoscalingv2.AbleToScale, autoscalingv2.ScalingActive, autoscalingv2.ScalingLimited}
 
-// noteMissing remembers since when any figures are missing.
-func (a *autoscaler) noteMissing(o *outcome, now time.Time) {
+// trackMissing records when metrics started to be missing.
+func (a *autoscaler) trackMissing(o *outcome, now time.Time) {
 	switch {
 	case o.decision.Active == ScalingDisabled || !slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err != nil || r.Missing > 0 }):
-		a.missing = time.Time{}
-	case a.missing.IsZero():
-		a.missing = now
+		a.missingSince = time.Time{}
+	case a.missingSince.IsZero():
+		a.missingSince = now
 	}
 }
 
-// fails tells whether no metric has figures, and each for a reason of some sort.
-func (o *outcome) fails(is func(error) bool) bool {
-	return len(o.readings) > 0 && !slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err == nil || !is(r.Err) })
+// allFailed reports whether every metric failed with an error that satisfies match.
+func (o *outcome) allFailed(match func(error) bool) bool {
+	return len(o.readings) > 0 && !slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err == nil || !match(r.Err) })
 }
 
-// passing tells whether time alone may bring the figures that are missing.
-func passing(err error) bool {
-	return errors.Is(err, errNoneReady) || errors.Is(err, errNoneCounts) || errors.Is(err, errUnknown)
+// isTransient reports whether a metric error may resolve by itself.
+func isTransient(err error) bool {
+	return errors.Is(err, errNoneReady) || errors.Is(err, errWarmingUp) || errors.Is(err, errNoUsage)
 }
 
-// limits say what keeps the number from following the load.
-var limits = map[Reason]string{
-	TooFewReplicas:  "the minimum holds it",
-	TooManyReplicas: "the maximum holds it",
-	ScaleUpLimit:    "behavior.scaleUp lets it grow no faster",
-	ScaleDownLimit:  "behavior.scaleDown lets it shrink no faster",
+// limitMessages explain why the replica count does not follow the load.
+var limitMessages = map[Reason]string{
+	TooFewReplicas:  "limited by minReplicas",
+	TooManyReplicas: "limited by maxReplicas",
+	ScaleUpLimit:    "rate limited by behavior.scaleUp",
+	ScaleDownLimit:  "rate limited by behavior.scaleDown",
 }
 
 func (o *outcome) ableText() string {
 	switch o.decision.Able {
 	case ScaleDownStabilized:
-		text := "fewer would do, and the load has to stay that low for " + kind.SpellTime(o.window)
-		if o.lengthened {
-			text += ": longer than usual, as replicas that were removed were soon needed again"
+		text := "waiting to scale down until the load has stayed low for " + kind.SpellTime(o.window)
+		if o.extended {
+			text += " (longer than usual, because recently removed replicas were soon needed again)"
 		}
 		return text
 	case ScaleUpStabilized:
-		return "the load asks for more, and has to last"
+		return "waiting to scale up until the high load persists"
 	case MetricsIncomplete:
-		return "fewer would do by what is known, but that is not all: " + o.missingText()
+		return "not scaling down because metrics are incomplete: " + o.missingText()
 	}
 	return ""
 }
 
-// offText says that the workload of an autoscaler has no replicas, and how it gets some.
-func offText(a *autoscalingv2.HorizontalPodAutoscaler, since time.Time) string {
+// disabledText explains that the target has no replicas and how to resume autoscaling.
+func disabledText(a *autoscalingv2.HorizontalPodAutoscaler, since time.Time) string {
 	target := strings.ToLower(a.Spec.ScaleTargetRef.Kind) + "/" + a.Spec.ScaleTargetRef.Name
-	least, _ := bounds(&a.Spec)
-	command := fmt.Sprintf("skein scale %s --replicas %d", target, least)
+	minReplicas, _ := bounds(&a.Spec)
+	command := fmt.Sprintf("skein scale %s --replicas %d", target, minReplicas)
 	if a.Namespace != object.DefaultNamespace {
 		command += " -n " + a.Namespace
 	}
-	return fmt.Sprintf("off since %s UTC, as %s has 0 replicas: %q turns it on", since.UTC().Format(time.DateTime), target, command)
+	return fmt.Sprintf("disabled since %s UTC because %s has 0 replicas; run %q to enable it", since.UTC().Format(time.DateTime), target, command)
 }
 
 func (o *outcome) missingText() string {
@@ -140,26 +141,26 @@ func (o *outcome) missingText() string {
 		case r.Err != nil:
 			parts = append(parts, fmt.Sprintf("%s: %v", r.Metric, r.Err))
 		case r.Without != "":
-			parts = append(parts, fmt.Sprintf("%s: no figures of %s", r.Metric, r.Without))
+			parts = append(parts, fmt.Sprintf("%s: no metrics from %s", r.Metric, r.Without))
 		case r.Missing > 0:
-			parts = append(parts, fmt.Sprintf("%s: no figures of %s", r.Metric, controller.PodsText(r.Missing)))
+			parts = append(parts, fmt.Sprintf("%s: no metrics from %s", r.Metric, controller.PodsText(r.Missing)))
 		}
 	}
-	if o.silent != "" {
-		parts = append(parts, "no answer from "+o.silent)
+	if o.unresponsive != "" {
+		parts = append(parts, "no response from "+o.unresponsive)
 	}
 	return strings.Join(parts, "; ")
 }
 
-// dated are the reasons of which people ask since when they hold. A condition that takes or
-// loses one has a new time, though its status stays.
-var dated = map[Reason]bool{MetricsIncomplete: true, FailedGetMetrics: true, ScalingDisabled: true}
+// timestampedReasons are the reasons whose start time matters to users. A change to or from one of
+// them updates the transition time even if the status stays the same.
+var timestampedReasons = map[Reason]bool{MetricsIncomplete: true, FailedGetMetrics: true, ScalingDisabled: true}
 
-// setCondition returns the condition as the status has it afterwards.
+// setCondition adds or updates a condition and returns a pointer to it in the status.
 func setCondition(s *autoscalingv2.HorizontalPodAutoscalerStatus, c autoscalingv2.HorizontalPodAutoscalerCondition) *autoscalingv2.HorizontalPodAutoscalerCondition {
 	for i := range s.Conditions {
 		if old := &s.Conditions[i]; old.Type == c.Type {
-			if old.Status == c.Status && (old.Reason == c.Reason || !dated[Reason(old.Reason)] && !dated[Reason(c.Reason)]) {
+			if old.Status == c.Status && (old.Reason == c.Reason || !timestampedReasons[Reason(old.Reason)] && !timestampedReasons[Reason(c.Reason)]) {
 				c.LastTransitionTime = old.LastTransitionTime
 			}
 			*old = c

@@ -10,27 +10,27 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// connectionsLast is for how long planners go by a count of connections. They remove Pods at
-// once; a rollout that comes later must not go by what was open then.
-const connectionsLast = 10 * time.Second
+// connectionCountTTL is how long planners may use a connection count. They remove Pods immediately
+// after a scale-down, and a later rollout must not use the stale counts.
+const connectionCountTTL = 10 * time.Second
 
-// A countedPod is one whose connections the cache has.
+// A countedPod is a Pod whose connection count is in the cache.
 type countedPod struct {
 	*cache.Pod
 	at time.Time
 }
 
-// countConnections tells the cache which Pods are busy, of workloads that are about to lose
-// some. A connection counts on the node through which it came, so all nodes are asked. What
-// those tell that answer in time is the least that a Pod has.
-func (c *Controller) countConnections(ctx context.Context, looks []*look) {
+// countConnections stores in the cache the connection counts of workloads that are about to scale
+// down. A connection is counted on the node where it entered, so all nodes are polled. If some do
+// not respond in time, the counts are lower bounds.
+func (c *Controller) countConnections(ctx context.Context, evals []*evaluation) {
 	var (
 		pods      []*cache.Pod
 		addresses []string
 	)
-	for _, l := range looks {
-		for _, p := range l.pods {
-			if p.Addr.IsValid() && l.target.key.Kind != object.KindStatefulSet { // which loses its last Pods
+	for _, e := range evals {
+		for _, p := range e.pods {
+			if p.Addr.IsValid() && e.target.key.Kind != object.KindStatefulSet { // always removes its highest ordinals
 				pods, addresses = append(pods, p), append(addresses, p.Addr.String())
 			}
 		}
@@ -38,7 +38,7 @@ func (c *Controller) countConnections(ctx context.Context, looks []*look) {
 	if len(pods) == 0 {
 		return
 	}
-	byNode := askForConnections(ctx, c.sampler, c.nodes, addresses)
+	byNode := fetchConnections(ctx, c.sampler, c.nodes, addresses)
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
 	for i, p := range pods {
@@ -52,30 +52,30 @@ func (c *Controller) countConnections(ctx context.Context, looks []*look) {
 	}
 }
 
-// askForConnections returns the answers of the nodes that give one in time.
-func askForConnections(ctx context.Context, from Sampler, nodes, addresses []string) map[string]map[string]int64 {
+// fetchConnections returns the connection counts of the nodes that respond in time.
+func fetchConnections(ctx context.Context, sampler Sampler, nodes, addresses []string) map[string]map[string]int64 {
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
 	var (
-		mu   sync.Mutex
-		wait sync.WaitGroup
+		mu sync.Mutex
+		wg sync.WaitGroup
 	)
 	byNode := map[string]map[string]int64{}
 	for _, node := range nodes {
-		wait.Go(func() {
-			if open, err := from.OpenByEndpoint(ctx, node, addresses); err == nil {
+		wg.Go(func() {
+			if open, err := sampler.OpenByEndpoint(ctx, node, addresses); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				byNode[node] = open
 			}
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 	return byNode
 }
 
-// forgetConnections has the cache forget the counts that are of some age.
-func (c *Controller) forgetConnections(age time.Duration) {
+// expireConnections clears cached connection counts that are at least age old.
+func (c *Controller) expireConnections(age time.Duration) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
 	maps.DeleteFunc(c.counts, func(_ string, p countedPod) bool {

@@ -13,10 +13,10 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 )
 
-// hangs stands for the connections of a node that is asked for them in vain.
+// hangs marks a node that never responds to OpenByEndpoint.
 var hangs = map[string]int64{"": 1}
 
-// OpenByEndpoint is what a node answers.
+// OpenByEndpoint implements autoscale.Sampler.
 func (l *load) OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error) {
 	l.mu.Lock()
 	held, counts := l.held[node]
@@ -34,7 +34,7 @@ func (l *load) OpenByEndpoint(ctx context.Context, node string, addresses []stri
 	return out, nil
 }
 
-// addressPods gives each Pod the address 10.64.N.2, by its node nN.
+// addressPods gives the Pod on node nN the address 10.64.N.2.
 func (l *load) addressPods() {
 	l.Settle()
 	for _, p := range l.Pods() {
@@ -57,16 +57,16 @@ func TestThePodWithTheFewestConnectionsGoesFirst(t *testing.T) {
 	type held = map[string]map[string]int64
 	for name, tt := range map[string]struct {
 		held   held
-		costly string // node whose Pod has a cost
+		costly string // node whose Pod has a deletion cost
 		left   string
 	}{
-		"busy on n1":                     {held: held{"n1": {}, "n2": {"10.64.1.2": 1}, "n3": {}}, left: "n1"},
-		"busy on n2":                     {held: held{"n1": {"10.64.2.2": 1}, "n2": {}, "n3": {}}, left: "n2"},
-		"all nodes add up":               {held: held{"n1": {"10.64.3.2": 2, "10.64.1.2": 3}, "n2": {"10.64.3.2": 2}, "n3": {}}, left: "n3"},
-		"the cost comes first":           {held: held{"n1": {"10.64.1.2": 9}, "n2": {}, "n3": {}}, costly: "n2", left: "n2"},
-		"an earlier build is not idle":   {held: held{"n2": {}, "n3": {}}, left: "n1"},
-		"nor is a node that hangs":       {held: held{"n1": {}, "n2": hangs, "n3": {}}, left: "n2"},
-		"what is known to be busy stays": {held: held{"n1": {"10.64.3.2": 1}, "n2": hangs, "n3": {}}, left: "n3"},
+		"busy on n1":                          {held: held{"n1": {}, "n2": {"10.64.1.2": 1}, "n3": {}}, left: "n1"},
+		"busy on n2":                          {held: held{"n1": {"10.64.2.2": 1}, "n2": {}, "n3": {}}, left: "n2"},
+		"counts are summed across nodes":      {held: held{"n1": {"10.64.3.2": 2, "10.64.1.2": 3}, "n2": {"10.64.3.2": 2}, "n3": {}}, left: "n3"},
+		"deletion cost takes precedence":      {held: held{"n1": {"10.64.1.2": 9}, "n2": {}, "n3": {}}, costly: "n2", left: "n2"},
+		"older build does not count as idle":  {held: held{"n2": {}, "n3": {}}, left: "n1"},
+		"hanging node does not count as idle": {held: held{"n1": {}, "n2": hangs, "n3": {}}, left: "n2"},
+		"busy Pod outranks unknown Pod":       {held: held{"n1": {"10.64.3.2": 1}, "n2": hangs, "n3": {}}, left: "n3"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			underLoad(t, leadertest.ThreeNodes, func(l *load) {
@@ -89,7 +89,7 @@ func TestThePodWithTheFewestConnectionsGoesFirst(t *testing.T) {
 	}
 }
 
-// Whichever Pod was busy once, the same one goes when a person scales down later.
+// Old connection counts must not affect a later manual scale-down.
 func TestACountOfConnectionsIsSoonForgotten(t *testing.T) {
 	t.Parallel()
 	for i, open := range []map[string]int64{{"10.64.1.2": 9, "10.64.2.2": 1}, {"10.64.1.2": 1, "10.64.2.2": 9}} {
@@ -98,7 +98,7 @@ func TestACountOfConnectionsIsSoonForgotten(t *testing.T) {
 				l.held = map[string]map[string]int64{"n1": open, "n2": {}, "n3": {}}
 				l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
 				l.addressPods()
-				for _, p := range l.Pods() { // the newest goes first
+				for _, p := range l.Pods() { // the newest is removed first
 					p.CreationTimestamp = metav1.Unix(int64(p.Spec.NodeName[1]), 0)
 					l.Put(p)
 				}

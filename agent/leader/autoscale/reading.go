@@ -16,44 +16,44 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// startTime is how long the figures of a Pod without a readiness probe are not trusted:
-// it is ready as soon as it runs, and what it uses then may be what its start takes.
-const startTime = 30 * time.Second
+// warmupPeriod is how long the usage of a Pod without a readiness probe is distrusted. Such a Pod
+// is ready as soon as it runs, so its early usage may be startup cost.
+const warmupPeriod = 30 * time.Second
 
-// attainable is the share of its CPU limit that a container can use steadily. A target
-// above it would never be exceeded.
-const attainable = 0.9
+// sustainableCPUFraction is the fraction of its CPU limit that a container can use steadily. A
+// higher target would never be exceeded.
+const sustainableCPUFraction = 0.9
 
-// A container is what a Pod's own spec grants one of its containers.
+// A container holds the resources of one container, taken from the Pod's own spec.
 type container struct {
 	name    string
-	granted map[corev1.ResourceName]float64 // what a utilisation is a share of; 0: nothing
+	granted map[corev1.ResourceName]float64 // basis for utilization; 0 if there is none
 	limit   corev1.ResourceList
 }
 
 func containersOf(spec *corev1.PodSpec) []container {
 	var out []container
 	for _, c := range podspec.Running(spec) {
-		one := container{c.Name, map[corev1.ResourceName]float64{}, c.Resources.Limits}
+		entry := container{c.Name, map[corev1.ResourceName]float64{}, c.Resources.Limits}
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-			one.granted[name] = autoscaling.Granted(c, name)
+			entry.granted[name] = autoscaling.Granted(c, name)
 		}
-		out = append(out, one)
+		out = append(out, entry)
 	}
 	return out
 }
 
-// A pod is one that counts: it is ready, and its target owns it.
+// A pod is a ready Pod owned by the target.
 type pod struct {
 	*cache.Pod
 	containers []container
 	usage      map[string]usage // by container
 }
 
-// A resourceTarget is what a metric of the types Resource and ContainerResource wants.
+// A resourceTarget is the target of a Resource or ContainerResource metric.
 type resourceTarget struct {
 	resource  corev1.ResourceName
-	container string // empty: all of them
+	container string // empty for all containers
 	target    autoscalingv2.MetricTarget
 }
 
@@ -64,8 +64,7 @@ func (t resourceTarget) String() string {
 	return string(t.resource)
 }
 
-// resourceTargetOf returns what a metric wants of the use of containers; ok is false of
-// other metrics.
+// resourceTargetOf returns the target of a resource metric. ok is false for other metric types.
 func resourceTargetOf(m *autoscalingv2.MetricSpec) (t resourceTarget, ok bool) {
 	switch {
 	case m.Resource != nil:
@@ -78,35 +77,35 @@ func resourceTargetOf(m *autoscalingv2.MetricSpec) (t resourceTarget, ok bool) {
 
 var (
 	errNoneReady   = errors.New("no Pod is ready")
-	errNoneCounts  = fmt.Errorf("a Pod without a readiness probe is not counted until it has been ready for %s", startTime)
-	errUnknown     = errors.New("no Pod tells what it uses")
-	errNoContainer = errors.New("its Pods have no such container")
+	errWarmingUp   = fmt.Errorf("a Pod without a readiness probe is not counted until it has been ready for %s", warmupPeriod)
+	errNoUsage     = errors.New("no Pod has reported its usage")
+	errNoContainer = errors.New("the target's Pods have no such container")
 )
 
-// A share is what one Pod adds to a reading.
+// A share is one Pod's contribution to a reading.
 type share struct {
-	used, wanted float64 // cores or bytes, and how many of them the target grants
-	granted      float64 // what a utilisation is a share of
+	used, target float64 // actual and target usage, in cores or bytes
+	granted      float64 // basis for utilization
 	throttled    float64
 	from         time.Time
 }
 
-// shareOf returns what a Pod uses of a resource; ok is false while that is not known.
-func (t resourceTarget) shareOf(p pod) (s share, ok bool, err error) {
+// podShare returns a Pod's usage of the resource. ok is false if the usage is not known yet.
+func (t resourceTarget) podShare(p pod) (s share, ok bool, err error) {
 	var limit float64
 	limited, found := true, false
-	counts := func(container) bool { return true }
+	include := func(container) bool { return true }
 	if t.target.Type == autoscalingv2.UtilizationMetricType {
 		for _, c := range p.containers {
 			if (t.container == "" || t.container == c.name) && c.granted[t.resource] > 0 {
-				// Of a container with neither request nor limit nobody can say what share it uses.
-				counts = func(c container) bool { return c.granted[t.resource] > 0 }
+				// Utilization is undefined for a container with neither a request nor a limit.
+				include = func(c container) bool { return c.granted[t.resource] > 0 }
 			}
 		}
 	}
 	ok = true
 	for _, c := range p.containers {
-		if t.container != "" && t.container != c.name || !counts(c) {
+		if t.container != "" && t.container != c.name || !include(c) {
 			continue
 		}
 		found = true
@@ -122,53 +121,52 @@ func (t resourceTarget) shareOf(p pod) (s share, ok bool, err error) {
 		if u.from.After(s.from) {
 			s.from = u.from
 		}
-		most := c.limit[t.resource]
-		limit += most.AsApproximateFloat64()
-		limited = limited && !most.IsZero()
+		containerLimit := c.limit[t.resource]
+		limit += containerLimit.AsApproximateFloat64()
+		limited = limited && !containerLimit.IsZero()
 	}
 	switch {
 	case !found:
 		return s, false, errNoContainer
 	case t.target.Type == autoscalingv2.AverageValueMetricType:
-		s.wanted = t.target.AverageValue.AsApproximateFloat64()
+		s.target = t.target.AverageValue.AsApproximateFloat64()
 	default:
 		if s.granted == 0 && t.resource == corev1.ResourceMemory {
-			return s, false, fmt.Errorf("pod %s requests no memory, so that there is nothing to use a share of", p.Key.Name)
+			return s, false, fmt.Errorf("cannot compute memory utilization: pod %s has no memory request", p.Key.Name)
 		}
 		if s.granted == 0 {
 			s.granted = 1
 		}
-		s.wanted = s.granted * float64(*t.target.AverageUtilization) / 100
+		s.target = s.granted * float64(*t.target.AverageUtilization) / 100
 	}
 	if t.resource == corev1.ResourceCPU && limited {
-		s.wanted = min(s.wanted, limit*attainable)
+		s.target = min(s.target, limit*sustainableCPUFraction)
 	}
 	return s, ok, nil
 }
 
-// load counts a share in Pods. A container that is held back by its limit wants more than
-// it uses.
+// load converts a share to a number of Pods. A throttled container needs more CPU than it uses.
 func (s share) load() float64 {
-	load := s.used / s.wanted
+	load := s.used / s.target
 	if load >= 1 {
 		load *= 1 + s.throttled
 	}
 	return load
 }
 
-// read adds up what the ready Pods of a target carry. A Pod counts once all that its
-// figures tell of lies after it became ready.
+// read sums the load of the target's ready Pods. A Pod counts only if its whole sampling window
+// lies after it became ready.
 func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2.MetricValueStatus) {
 	r := Reading{Metric: t.String()}
 	var (
 		value         autoscalingv2.MetricValueStatus
 		used, granted float64
-		throttled     float64 // the highest share
+		throttled     float64 // highest throttled fraction
 		counted       int
 		starting      []share
 	)
 	for _, p := range pods {
-		s, ok, err := t.shareOf(p)
+		s, ok, err := t.podShare(p)
 		switch {
 		case err != nil:
 			r.Err = err
@@ -176,7 +174,7 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 		case !ok || s.from.Before(p.Since):
 			r.Missing++
 			continue
-		case !p.Probed && s.from.Before(p.Since.Add(startTime)):
+		case !p.Probed && s.from.Before(p.Since.Add(warmupPeriod)):
 			starting = append(starting, s)
 			continue
 		}
@@ -188,14 +186,14 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 	case len(pods) == 0:
 		r.Err = errNoneReady
 	case counted == 0 && (len(starting) > 0 || allStarting(pods)):
-		r.Err = errNoneCounts
+		r.Err = errWarmingUp
 	case counted == 0:
-		r.Err = errUnknown
+		r.Err = errNoUsage
 	}
 	if r.Err != nil {
 		return r, value
 	}
-	// Those that may still be starting count for no more than the others carry.
+	// Pods that may still be starting count for at most the average of the others.
 	for average := r.Load / float64(counted); len(starting) > 0; starting = starting[1:] {
 		r.Load += min(starting[0].load(), average)
 		used, granted, counted = used+starting[0].used, granted+starting[0].granted, counted+1
@@ -213,24 +211,25 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 	return r, value
 }
 
-// allStarting tells whether no Pod would count yet, even if its figures were known.
+// allStarting reports whether every Pod is still warming up and would not count even with known
+// usage.
 func allStarting(pods []pod) bool {
-	return !slices.ContainsFunc(pods, func(p pod) bool { return p.Probed || time.Since(p.Since) >= startTime })
+	return !slices.ContainsFunc(pods, func(p pod) bool { return p.Probed || time.Since(p.Since) >= warmupPeriod })
 }
 
-// text says what a Pod uses on average, and what it should.
+// text describes the average usage per Pod and the target.
 func (t resourceTarget) text(used, granted, throttled float64) string {
 	text := fmt.Sprintf(autoscaling.PerPod, quantity(t.resource, used), t.target.AverageValue)
 	if t.target.AverageUtilization != nil {
 		text = fmt.Sprintf(autoscaling.PerPod, fmt.Sprintf("%.0f%%", 100*used/granted), fmt.Sprintf("%d%%", *t.target.AverageUtilization))
 	}
-	if throttled >= figuresMoved {
-		text += fmt.Sprintf(", held back by its limit %.0f%% of the time", 100*throttled)
+	if throttled >= minMetricChange {
+		text += fmt.Sprintf(", throttled %.0f%% of the time", 100*throttled)
 	}
 	return text
 }
 
-// quantity writes cores in thousandths, and bytes in Mi.
+// quantity rounds cores to millicores and bytes to Mi.
 func quantity(name corev1.ResourceName, v float64) *resource.Quantity {
 	if name == corev1.ResourceMemory {
 		return resource.NewQuantity(int64(math.Round(v/(1<<20)))<<20, resource.BinarySI)

@@ -29,13 +29,13 @@ func TestFiguresOfAnAutoscalerAreThoseOfNow(t *testing.T) {
 		l.wantTarget("web", "at first", "cpu: 10%/50%")
 		l.set("web", 0.4)
 		l.Sleep(8 * time.Second)
-		l.wantTarget("web", "after a leap", "cpu: 100%/50%")
+		l.wantTarget("web", "after a spike", "cpu: 100%/50%")
 		l.EditDeployment("web", leadertest.Replicas(0))
 		l.Sleep(10 * time.Second)
-		l.wantTarget("web", "turned off", "cpu: <unknown>/50%")
+		l.wantTarget("web", "disabled", "cpu: <unknown>/50%")
 		l.EditDeployment("web", leadertest.Replicas(2))
 		l.Sleep(30 * time.Second)
-		l.wantTarget("web", "on again", "cpu: 100%/50%")
+		l.wantTarget("web", "enabled again", "cpu: 100%/50%")
 		l.Delete(leadertest.DeploymentKey("web"))
 		l.Sleep(10 * time.Second)
 		l.wantTarget("web", "without its target", "cpu: <unknown>/50%")
@@ -54,7 +54,7 @@ func TestAMetricThatNeverShowsAnythingIsToldAtOnce(t *testing.T) {
 			m.Resource = nil
 		})
 		l.Settle()
-		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "False FailedGetMetrics: cpu of container nope: its Pods have no such container") {
+		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "False FailedGetMetrics: cpu of container nope: the target's Pods have no such container") {
 			t.Errorf("ScalingActive is %q", got)
 		}
 	})
@@ -91,7 +91,7 @@ func TestConditionsOfAnAutoscalerAreInKubernetesOrder(t *testing.T) {
 	})
 }
 
-// Pods without a probe are new for half a minute, which is no fault.
+// Pods without a probe warm up for 30 seconds, which is not an error.
 func TestPodsThatHaveJustBegunAreNoFault(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"), leadertest.NoProbe)
@@ -107,7 +107,7 @@ func TestPodsThatHaveJustBegunAreNoFault(t *testing.T) {
 	})
 }
 
-// wantSince checks that a condition is dated at the first look after some time, and returns its date.
+// wantSince checks that a condition's transition time is within one sync of want, and returns it.
 func (l *load) wantSince(t autoscalingv2.HorizontalPodAutoscalerConditionType, reason string, want time.Time) time.Time {
 	l.T.Helper()
 	for _, c := range l.autoscaler("web").Status.Conditions {
@@ -118,7 +118,7 @@ func (l *load) wantSince(t autoscalingv2.HorizontalPodAutoscalerConditionType, r
 			return c.LastTransitionTime.Time
 		}
 	}
-	l.T.Fatalf("there is no condition %s", t)
+	l.T.Fatalf("condition %s not found", t)
 	return time.Time{}
 }
 
@@ -149,11 +149,11 @@ func TestOldFiguresAreNotShownWhenAllAreMissing(t *testing.T) {
 		l.silence("n1", true)
 		since := time.Now()
 		l.Sleep(15 * time.Second)
-		l.wantTarget("web", "without figures", "cpu: <unknown>/50%")
+		l.wantTarget("web", "without metrics", "cpu: <unknown>/50%")
 		l.wantSince(autoscalingv2.ScalingActive, "FailedGetMetrics", since)
 		l.silence("n1", false)
 		l.Sleep(10 * time.Second)
-		l.wantTarget("web", "with figures again", "cpu: 10%/50%")
+		l.wantTarget("web", "with metrics again", "cpu: 10%/50%")
 	})
 }
 
@@ -168,7 +168,7 @@ func TestConnectionsThatNobodyCountsAreNotShownAsNone(t *testing.T) {
 		})
 		l.set("web", 0.04)
 		l.Sleep(time.Minute)
-		l.wantTarget("web", "by a node of an earlier build", "open_connections of service/web: <unknown>/10, cpu: 10%/50%")
+		l.wantTarget("web", "on a node with an older build", "open_connections of service/web: <unknown>/10, cpu: 10%/50%")
 	})
 }
 
@@ -176,13 +176,13 @@ func TestAnAutoscalerSaysSinceWhenItIsOffAndWhatTurnsItOn(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 2, 10)
-		l.silence("n1", true) // so that it is not active before either
+		l.silence("n1", true) // so that ScalingActive is already False
 		l.Sleep(time.Minute)
 		l.EditDeployment("web", leadertest.Replicas(0))
 		since := time.Now()
 		l.Sleep(time.Minute)
 		since = l.wantSince(autoscalingv2.ScalingActive, "ScalingDisabled", since)
-		want := fmt.Sprintf(`False ScalingDisabled: off since %s UTC, as deployment/web has 0 replicas: "skein scale deployment/web --replicas 2" turns it on`, since.UTC().Format(time.DateTime))
+		want := fmt.Sprintf(`False ScalingDisabled: disabled since %s UTC because deployment/web has 0 replicas; run "skein scale deployment/web --replicas 2" to enable it`, since.UTC().Format(time.DateTime))
 		if got := l.condition("web", autoscalingv2.ScalingActive); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
@@ -193,13 +193,13 @@ func TestAnAutoscalerSaysHowLongItWaitsToRemoveReplicas(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 4, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
-		for _, want := range []string{"for 60s", "for 2m: longer than usual, as replicas that were removed were soon needed again"} {
+		for _, want := range []string{"for 60s", "for 2m (longer than usual, because recently removed replicas were soon needed again)"} {
 			l.set("web", 0.39)
 			l.Sleep(20 * time.Second)
 			l.set("web", 0.09)
 			l.wantReplicas("web", 40*time.Second, 4)
 			if got := l.condition("web", autoscalingv2.AbleToScale); !strings.HasSuffix(got, want) {
-				t.Errorf("AbleToScale is %q, want %q in the end", got, want)
+				t.Errorf("AbleToScale is %q, want suffix %q", got, want)
 			}
 			l.Sleep(40 * time.Second)
 		}
@@ -213,7 +213,7 @@ func TestTheNumberOfReplicasIsToldBeforeThereAreFigures(t *testing.T) {
 			l.Sleep(3 * time.Second)
 			got, active := l.autoscaler("web").Status.CurrentReplicas, l.condition("web", autoscalingv2.ScalingActive)
 			if got != replicas || !strings.HasPrefix(active, "Unknown AwaitingMetrics: cpu: ") {
-				t.Errorf("%s: %d replicas and ScalingActive %q, want %d and that it awaits figures", when, got, active, replicas)
+				t.Errorf("%s: got %d replicas and ScalingActive %q, want %d and AwaitingMetrics", when, got, active, replicas)
 			}
 		}
 		l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"), leadertest.NoProbe)
@@ -222,6 +222,6 @@ func TestTheNumberOfReplicasIsToldBeforeThereAreFigures(t *testing.T) {
 		l.EditDeployment("web", leadertest.Replicas(0))
 		l.Sleep(10 * time.Second)
 		l.EditDeployment("web", leadertest.Replicas(2))
-		want("turned on again", 2)
+		want("enabled again", 2)
 	})
 }

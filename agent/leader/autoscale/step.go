@@ -8,55 +8,54 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 )
 
-// The behaviour where spec.behavior says nothing: up once a load has lasted for two looks,
-// down after a minute of calm, and not at all for a tenth more or less.
+// Defaults for spec.behavior: scale up once the load has lasted for two syncs, scale down after a
+// minute of low load, and ignore deviations of up to 10%.
 const (
 	DefaultTolerance       = 0.1
 	DefaultScaleUpLooks    = 2
 	DefaultScaleDownWindow = time.Minute
 )
 
-// A Reading is what one metric shows, counted in Pods: a load of 1 is what the
-// target wants one Pod to carry. Two Pods at 80 % under a target of 50 % are a
-// load of 3.2.
+// A Reading is the value of one metric, expressed in Pods: a load of 1 is the target load of one
+// Pod. Two Pods at 80% with a target of 50% are a load of 3.2.
 type Reading struct {
-	Metric string // as people read it
-	Shows  string // in figures
-	Over   int    // Pods that Shows is the average of; 0: it is not measured in Pods
-	// Load is what is known to be carried, and Most what may be. They differ while a rollout
-	// has Pods in surplus.
+	Metric string // display name
+	Shows  string // current and target values, formatted
+	Over   int    // number of Pods averaged in Summary; 0 if not measured per Pod
+	// Load is the known load and MaxLoad is its upper bound. They differ while a rollout has surge
+	// Pods.
 	Load, Most float64
-	// Missing counts Pods or nodes whose part of the load is unknown. What is unknown is not
-	// zero: a Reading that misses some may add replicas and never removes any.
+	// Missing counts the Pods or nodes whose load is unknown. Unknown is not zero: an incomplete
+	// Reading may add replicas but never removes any.
 	Missing int
-	Without string // whose part that is, where it is not Pods'
-	Err     error  // why there are no figures at all
+	Without string // names the missing sources, unless they are Pods
+	Err     error  // set if the metric has no value at all
 }
 
-// A Decision is what Step makes of the readings. Reasons are those of the
-// conditions of a HorizontalPodAutoscaler.
+// A Decision is the result of Step. Its reasons are those of the HorizontalPodAutoscaler's
+// conditions.
 type Decision struct {
 	Replicas int32
-	Metric   string  // that decided
-	Shows    string  // of that metric
-	Load     float64 // of that metric
-	Active   Reason  // ScalingActive; empty where the count was out of bounds and no metric mattered
+	Metric   string  // the deciding metric
+	Shows    string  // from the deciding metric
+	Load     float64 // from the deciding metric
+	Active   Reason  // ScalingActive; empty if the count was out of bounds and metrics were ignored
 	Able     Reason  // AbleToScale
 	Limited  Reason  // ScalingLimited
 }
 
-// A Reason is a code in a condition.
+// A Reason is the reason code of a condition.
 type Reason string
 
 const (
 	ValidMetricFound    Reason = "ValidMetricFound"
-	FailedGetMetrics    Reason = "FailedGetMetrics" // no metric has figures
-	AwaitingMetrics     Reason = "AwaitingMetrics"  // the same, as the Pods have just begun
+	FailedGetMetrics    Reason = "FailedGetMetrics" // no metric has a value
+	AwaitingMetrics     Reason = "AwaitingMetrics"  // likewise, because the Pods have just started
 	ScalingDisabled     Reason = "ScalingDisabled"  // the workload was scaled to zero
 	ReadyForNewScale    Reason = "ReadyForNewScale"
 	ScaleUpStabilized   Reason = "ScaleUpStabilized"
 	ScaleDownStabilized Reason = "ScaleDownStabilized"
-	MetricsIncomplete   Reason = "MetricsIncomplete" // fewer would do, but for what is unknown
+	MetricsIncomplete   Reason = "MetricsIncomplete" // missing metrics block a scale-down
 	DesiredWithinRange  Reason = "DesiredWithinRange"
 	TooFewReplicas      Reason = "TooFewReplicas"
 	TooManyReplicas     Reason = "TooManyReplicas"
@@ -64,13 +63,13 @@ const (
 	ScaleDownLimit      Reason = "ScaleDownLimit"
 )
 
-// A Scaler remembers what Step needs of the past of one autoscaler. The zero
-// value has no past: it removes no replica before a whole window has gone by.
+// A Scaler holds the history of one autoscaler. The zero value has no history and removes no
+// replicas until a full window has passed.
 type Scaler struct {
-	recommended []record // one for each Step that had figures
-	lasting     []record // what had been recommended for DefaultScaleUpLooks by each
-	scaled      []record // by how many replicas this Scaler changed the count
-	replicas    int32    // that it left
+	recommended []record // one for each Step that had metrics
+	sustained   []record // the count sustained for DefaultScaleUpSyncs at each Step
+	scaled      []record // replica deltas applied by this Scaler
+	replicas    int32    // result of the last Step
 }
 
 type record struct {
@@ -78,8 +77,8 @@ type record struct {
 	replicas int32
 }
 
-// Step returns how many replicas there should be. replicas is spec.replicas of
-// the workload: what a rollout has in surplus is no part of it.
+// Step returns the desired replica count. replicas is the workload's spec.replicas, which excludes
+// surge Pods.
 func (s *Scaler) Step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscalerSpec, replicas int32, readings []Reading) Decision {
 	d := s.step(now, spec, replicas, readings)
 	s.replicas = d.Replicas
@@ -87,37 +86,37 @@ func (s *Scaler) Step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 }
 
 func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscalerSpec, replicas int32, readings []Reading) Decision {
-	if replicas != s.replicas { // somebody else has set it, and wants it for now
-		s.lasting = append(s.lasting, record{now, replicas})
+	if replicas != s.replicas { // scaled externally; honor that for one window
+		s.sustained = append(s.sustained, record{now, replicas})
 	}
 	d := Decision{Replicas: replicas, Able: ReadyForNewScale, Limited: DesiredWithinRange}
 	if replicas == 0 {
 		d.Active = ScalingDisabled
 		return d
 	}
-	least, most := bounds(spec)
-	if replicas < least || replicas > most {
-		d.Replicas = min(max(replicas, least), most)
+	minReplicas, maxReplicas := bounds(spec)
+	if replicas < minReplicas || replicas > maxReplicas {
+		d.Replicas = min(max(replicas, minReplicas), maxReplicas)
 		d.Limited = TooFewReplicas
-		if replicas > most {
+		if replicas > maxReplicas {
 			d.Limited = TooManyReplicas
 		}
-		s.note(now, replicas, d.Replicas)
+		s.recordChange(now, replicas, d.Replicas)
 		return d
 	}
 
-	up, down := rulesOf(spec.Behavior)
+	up, down := behaviorRules(spec.Behavior)
 	down.window, _ = s.DownWindow(now, spec)
-	wanted := d.recommend(replicas, readings, up.tolerance, down.tolerance)
+	desired := d.recommend(replicas, readings, up.tolerance, down.tolerance)
 	if d.Active != ValidMetricFound || d.Able == MetricsIncomplete {
 		return d
 	}
-	d.Replicas = s.stabilize(now, replicas, wanted, up, down.window)
-	within := func(n int32) int32 { return min(max(n, least), most) }
-	switch held := within(d.Replicas); {
-	case held < within(wanted):
+	d.Replicas = s.stabilize(now, replicas, desired, up, down.window)
+	clamp := func(n int32) int32 { return min(max(n, minReplicas), maxReplicas) }
+	switch stabilized := clamp(d.Replicas); {
+	case stabilized < clamp(desired):
 		d.Able = ScaleUpStabilized
-	case held > within(wanted):
+	case stabilized > clamp(desired):
 		d.Able = ScaleDownStabilized
 	}
 	if limit := s.limit(now, replicas, up, 1); d.Replicas > limit {
@@ -126,28 +125,27 @@ func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 	if limit := s.limit(now, replicas, down, -1); d.Replicas < limit {
 		d.Replicas, d.Limited = limit, ScaleDownLimit
 	}
-	if d.Replicas >= most && wanted > most {
-		d.Replicas, d.Limited = most, TooManyReplicas
+	if d.Replicas >= maxReplicas && desired > maxReplicas {
+		d.Replicas, d.Limited = maxReplicas, TooManyReplicas
 	}
-	if d.Replicas <= least && wanted < least {
-		d.Replicas, d.Limited = least, TooFewReplicas
+	if d.Replicas <= minReplicas && desired < minReplicas {
+		d.Replicas, d.Limited = minReplicas, TooFewReplicas
 	}
-	s.note(now, replicas, d.Replicas)
+	s.recordChange(now, replicas, d.Replicas)
 	return d
 }
 
-func bounds(spec *autoscalingv2.HorizontalPodAutoscalerSpec) (least, most int32) {
-	least = 1
+func bounds(spec *autoscalingv2.HorizontalPodAutoscalerSpec) (minReplicas, maxReplicas int32) {
+	minReplicas = 1
 	if spec.MinReplicas != nil {
-		least = *spec.MinReplicas
+		minReplicas = *spec.MinReplicas
 	}
-	return least, max(least, spec.MaxReplicas)
+	return minReplicas, max(minReplicas, spec.MaxReplicas)
 }
 
-// recommend returns the highest count that any metric asks for, and notes which
-// one that is.
+// recommend returns the highest count that any metric requires, and records that metric in d.
 func (d *Decision) recommend(replicas int32, readings []Reading, toleranceUp, toleranceDown float64) int32 {
-	wanted, incomplete := int32(0), false
+	desired, incomplete := int32(0), false
 	d.Active = FailedGetMetrics
 	for _, r := range readings {
 		if r.Err != nil {
@@ -157,44 +155,45 @@ func (d *Decision) recommend(replicas int32, readings []Reading, toleranceUp, to
 		incomplete = incomplete || r.Missing > 0
 		d.Active = ValidMetricFound
 		n := replicas
-		switch most := max(r.Load, r.Most); {
+		switch maxLoad := max(r.Load, r.Most); {
 		case r.Load > float64(replicas)*(1+toleranceUp):
-			n = max(pods(r.Load), replicas)
-		case most < float64(replicas)*(1-toleranceDown):
-			n = min(pods(most), replicas)
+			n = max(podsForLoad(r.Load), replicas)
+		case maxLoad < float64(replicas)*(1-toleranceDown):
+			n = min(podsForLoad(maxLoad), replicas)
 		}
-		if n > wanted || d.Metric == "" {
-			wanted, d.Metric, d.Shows, d.Load = n, r.Metric, r.Shows, r.Load
+		if n > desired || d.Metric == "" {
+			desired, d.Metric, d.Shows, d.Load = n, r.Metric, r.Shows, r.Load
 		}
 	}
-	if d.Active == ValidMetricFound && incomplete && wanted < replicas {
+	if d.Active == ValidMetricFound && incomplete && desired < replicas {
 		d.Able = MetricsIncomplete
 		return replicas
 	}
-	return wanted
+	return desired
 }
 
-// pods returns how many Pods carry a load. Sums of fractions that should be whole
-// are not rounded up.
-func pods(load float64) int32 {
+// podsForLoad returns the number of Pods needed for a load, ignoring floating-point error when
+// rounding up.
+func podsForLoad(load float64) int32 {
 	return int32(min(math.Ceil(load-1e-9), math.MaxInt32))
 }
 
-// stabilize returns the count nearest to the present one that was recommended within the
-// window of the direction in which the newest recommendation points. It never goes against
-// that direction. A peak that was too short to add replicas keeps none either.
-func (s *Scaler) stabilize(now time.Time, replicas, wanted int32, up rules, down time.Duration) int32 {
+// stabilize returns the count closest to the current one that was recommended within the
+// stabilization window for the direction of the latest recommendation. It never moves in the
+// opposite direction. A spike that was too short to add replicas does not delay a scale-down
+// either.
+func (s *Scaler) stabilize(now time.Time, replicas, desired int32, up rules, down time.Duration) int32 {
 	if len(s.recommended) == 0 {
 		s.recommended = append(s.recommended, record{now, replicas})
 	}
-	s.recommended = append(s.recommended, record{now, wanted})
-	s.lasting = append(s.lasting, record{now, s.least(now, 0, DefaultScaleUpLooks)})
-	s.forget(now, max(up.window, time.Minute), down)
-	if wanted >= replicas {
-		return max(s.least(now, up.window, up.looks), replicas)
+	s.recommended = append(s.recommended, record{now, desired})
+	s.sustained = append(s.sustained, record{now, s.minRecommended(now, 0, DefaultScaleUpLooks)})
+	s.prune(now, max(up.window, time.Minute), down)
+	if desired >= replicas {
+		return max(s.minRecommended(now, up.window, up.syncs), replicas)
 	}
-	result := wanted
-	for _, r := range s.lasting {
+	result := desired
+	for _, r := range s.sustained {
 		if now.Sub(r.at) < down {
 			result = max(result, min(r.replicas, replicas))
 		}
@@ -202,23 +201,23 @@ func (s *Scaler) stabilize(now time.Time, replicas, wanted int32, up rules, down
 	return result
 }
 
-// DownWindow returns how long fewer replicas must have been enough before some are removed, and
-// whether that is longer than usual. A window that the spec names is never lengthened.
-func (s *Scaler) DownWindow(now time.Time, spec *autoscalingv2.HorizontalPodAutoscalerSpec) (window time.Duration, lengthened bool) {
-	_, down := rulesOf(spec.Behavior)
+// DownWindow returns the scale-down stabilization window and whether it was extended. A window set
+// in the spec is never extended.
+func (s *Scaler) DownWindow(now time.Time, spec *autoscalingv2.HorizontalPodAutoscalerSpec) (window time.Duration, extended bool) {
+	_, down := behaviorRules(spec.Behavior)
 	if b := spec.Behavior; b != nil && b.ScaleDown != nil && b.ScaleDown.StabilizationWindowSeconds != nil {
 		return down.window, false
 	}
-	n := min(s.premature(now), mostDoublings)
+	n := min(s.prematureScaleDowns(now), maxDoublings)
 	return down.window << n, n > 0
 }
 
-// mostDoublings bounds the window at eight minutes.
-const mostDoublings = 3
+// maxDoublings caps the window at eight minutes.
+const maxDoublings = 3
 
-// premature counts how often replicas were removed lately that were needed again soon. Each
-// time doubles the calm that it takes to remove some.
-func (s *Scaler) premature(now time.Time) int {
+// prematureScaleDowns counts recent scale-downs that were soon followed by a scale-up. Each one
+// doubles the scale-down window.
+func (s *Scaler) prematureScaleDowns(now time.Time) int {
 	n := 0
 	for i := 1; i < len(s.scaled); i++ {
 		removed, added := s.scaled[i-1], s.scaled[i]
@@ -229,7 +228,7 @@ func (s *Scaler) premature(now time.Time) int {
 	return n
 }
 
-// limit returns how far the policies let the count go in one direction.
+// limit returns the furthest count that the policies allow in one direction.
 func (s *Scaler) limit(now time.Time, replicas int32, r rules, direction int32) int32 {
 	if r.disabled {
 		return replicas
@@ -239,7 +238,7 @@ func (s *Scaler) limit(now time.Time, replicas int32, r rules, direction int32) 
 	}
 	var limits []int32
 	for _, p := range r.policies {
-		before := replicas // what there was when the policy's period began
+		before := replicas // count at the start of the policy's period
 		for _, c := range s.scaled {
 			if now.Sub(c.at) < time.Duration(p.PeriodSeconds)*time.Second && c.replicas*direction > 0 {
 				before -= c.replicas
@@ -249,58 +248,58 @@ func (s *Scaler) limit(now time.Time, replicas int32, r rules, direction int32) 
 		if p.Type == autoscalingv2.PercentScalingPolicy {
 			to = float64(before) * (1 + float64(direction*p.Value)/100)
 		}
-		// Rounded so that a small share of few replicas still is one of them.
+		// Round outward, so that a small percentage of a few replicas is still one replica.
 		if direction > 0 {
 			limits = append(limits, max(replicas, int32(min(math.Ceil(to), math.MaxInt32))))
 		} else {
 			limits = append(limits, min(replicas, int32(max(math.Floor(to), 0))))
 		}
 	}
-	if r.least == (direction > 0) {
+	if r.selectMin == (direction > 0) {
 		return slices.Min(limits)
 	}
 	return slices.Max(limits)
 }
 
-// note remembers a change of the count, for the policies.
-func (s *Scaler) note(now time.Time, from, to int32) {
+// recordChange records a change of the count for the policies.
+func (s *Scaler) recordChange(now time.Time, from, to int32) {
 	if from != to {
 		s.scaled = append(s.scaled, record{now, to - from})
 	}
 }
 
-// longestPeriod is the most that a policy's periodSeconds may be.
-const longestPeriod = 30 * time.Minute
+// maxPolicyPeriod is the maximum periodSeconds of a policy.
+const maxPolicyPeriod = 30 * time.Minute
 
-// least returns the lowest count that was recommended within a window, and by the last looks.
-func (s *Scaler) least(now time.Time, window time.Duration, looks int) int32 {
-	least := s.recommended[len(s.recommended)-1].replicas
+// minRecommended returns the lowest count recommended within window or during the last syncs steps.
+func (s *Scaler) minRecommended(now time.Time, window time.Duration, syncs int) int32 {
+	lowest := s.recommended[len(s.recommended)-1].replicas
 	for i, r := range s.recommended {
-		if now.Sub(r.at) < window || i >= len(s.recommended)-looks {
-			least = min(least, r.replicas)
+		if now.Sub(r.at) < window || i >= len(s.recommended)-syncs {
+			lowest = min(lowest, r.replicas)
 		}
 	}
-	return least
+	return lowest
 }
 
-func (s *Scaler) forget(now time.Time, up, down time.Duration) {
+func (s *Scaler) prune(now time.Time, up, down time.Duration) {
 	s.recommended = slices.DeleteFunc(s.recommended, func(r record) bool { return now.Sub(r.at) > up })
-	s.lasting = slices.DeleteFunc(s.lasting, func(r record) bool { return now.Sub(r.at) > down })
-	s.scaled = slices.DeleteFunc(s.scaled, func(r record) bool { return now.Sub(r.at) > longestPeriod })
+	s.sustained = slices.DeleteFunc(s.sustained, func(r record) bool { return now.Sub(r.at) > down })
+	s.scaled = slices.DeleteFunc(s.scaled, func(r record) bool { return now.Sub(r.at) > maxPolicyPeriod })
 }
 
 // rules are one direction of spec.behavior.
 type rules struct {
 	window    time.Duration
-	looks     int // for which a recommendation has to last at least, beside the window
+	syncs     int // minimum number of syncs for a recommendation, in addition to window
 	tolerance float64
 	policies  []autoscalingv2.HPAScalingPolicy
-	least     bool // the policy that changes least counts
+	selectMin bool // use the policy that allows the smallest change
 	disabled  bool
 }
 
-func rulesOf(b *autoscalingv2.HorizontalPodAutoscalerBehavior) (up, down rules) {
-	up = rules{tolerance: DefaultTolerance, looks: DefaultScaleUpLooks}
+func behaviorRules(b *autoscalingv2.HorizontalPodAutoscalerBehavior) (up, down rules) {
+	up = rules{tolerance: DefaultTolerance, syncs: DefaultScaleUpLooks}
 	down = rules{tolerance: DefaultTolerance, window: DefaultScaleDownWindow}
 	if b != nil {
 		up.apply(b.ScaleUp)
@@ -314,14 +313,14 @@ func (r *rules) apply(from *autoscalingv2.HPAScalingRules) {
 		return
 	}
 	if from.StabilizationWindowSeconds != nil {
-		r.window, r.looks = time.Duration(*from.StabilizationWindowSeconds)*time.Second, 1
+		r.window, r.syncs = time.Duration(*from.StabilizationWindowSeconds)*time.Second, 1
 	}
 	if from.Tolerance != nil {
 		r.tolerance = from.Tolerance.AsApproximateFloat64()
 	}
 	r.policies = from.Policies
 	if from.SelectPolicy != nil {
-		r.least = *from.SelectPolicy == autoscalingv2.MinChangePolicySelect
+		r.selectMin = *from.SelectPolicy == autoscalingv2.MinChangePolicySelect
 		r.disabled = *from.SelectPolicy == autoscalingv2.DisabledPolicySelect
 	}
 }

@@ -11,13 +11,13 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-func between(least, most int32) *autoscalingv2.HorizontalPodAutoscalerSpec {
-	return &autoscalingv2.HorizontalPodAutoscalerSpec{MinReplicas: &least, MaxReplicas: most}
+func between(minReplicas, maxReplicas int32) *autoscalingv2.HorizontalPodAutoscalerSpec {
+	return &autoscalingv2.HorizontalPodAutoscalerSpec{MinReplicas: &minReplicas, MaxReplicas: maxReplicas}
 }
 
 func load(l float64) []Reading { return []Reading{{Metric: "cpu", Load: l}} }
 
-// settled returns what is decided once a load has lasted for a few looks.
+// settled returns the decision after a load has lasted for three syncs.
 func settled(spec *autoscalingv2.HorizontalPodAutoscalerSpec, replicas int32, readings []Reading) Decision {
 	var s Scaler
 	s.Step(start, spec, replicas, readings)
@@ -36,17 +36,17 @@ func TestStep(t *testing.T) {
 		readings []Reading
 		want     Decision
 	}{
-		{"up at once", between(1, 10), 2, load(5.1), Decision{6, "cpu", "", 5.1, ValidMetricFound, ReadyForNewScale, DesiredWithinRange}},
+		{"immediate scale-up", between(1, 10), 2, load(5.1), Decision{6, "cpu", "", 5.1, ValidMetricFound, ReadyForNewScale, DesiredWithinRange}},
 		{"within tolerance", between(1, 10), 10, load(9.2), Decision{10, "cpu", "", 9.2, ValidMetricFound, ReadyForNewScale, DesiredWithinRange}},
-		{"not down at first sight", between(1, 10), 4, load(1), Decision{4, "cpu", "", 1, ValidMetricFound, ScaleDownStabilized, DesiredWithinRange}},
+		{"scale-down is delayed", between(1, 10), 4, load(1), Decision{4, "cpu", "", 1, ValidMetricFound, ScaleDownStabilized, DesiredWithinRange}},
 		{"no more than the maximum", between(1, 3), 2, load(5), Decision{3, "cpu", "", 5, ValidMetricFound, ReadyForNewScale, TooManyReplicas}},
 		{"below the minimum", between(3, 5), 1, nil, Decision{3, "", "", 0, "", ReadyForNewScale, TooFewReplicas}},
 		{"above the maximum", between(3, 5), 9, nil, Decision{5, "", "", 0, "", ReadyForNewScale, TooManyReplicas}},
-		{"zero is off", between(2, 5), 0, load(9), Decision{0, "", "", 0, ScalingDisabled, ReadyForNewScale, DesiredWithinRange}},
-		{"no figures", between(1, 5), 2, []Reading{{Metric: "cpu", Err: errors.New("gone")}}, Decision{2, "", "", 0, FailedGetMetrics, ReadyForNewScale, DesiredWithinRange}},
-		{"the unknown is not zero", between(1, 9), 4, []Reading{{Metric: "cpu", Load: 1, Missing: 2}}, Decision{4, "cpu", "", 1, ValidMetricFound, MetricsIncomplete, DesiredWithinRange}},
-		{"what is known is enough to go up", between(1, 9), 4, []Reading{{Metric: "cpu", Load: 6, Missing: 2}}, Decision{6, "cpu", "", 6, ValidMetricFound, ReadyForNewScale, DesiredWithinRange}},
-		{"the highest counts", between(1, 9), 2, []Reading{{Metric: "cpu", Load: 1}, {Metric: "memory", Load: 3}}, Decision{3, "memory", "", 3, ValidMetricFound, ReadyForNewScale, DesiredWithinRange}},
+		{"zero replicas disables scaling", between(2, 5), 0, load(9), Decision{0, "", "", 0, ScalingDisabled, ReadyForNewScale, DesiredWithinRange}},
+		{"no metrics", between(1, 5), 2, []Reading{{Metric: "cpu", Err: errors.New("gone")}}, Decision{2, "", "", 0, FailedGetMetrics, ReadyForNewScale, DesiredWithinRange}},
+		{"missing metrics block scale-down", between(1, 9), 4, []Reading{{Metric: "cpu", Load: 1, Missing: 2}}, Decision{4, "cpu", "", 1, ValidMetricFound, MetricsIncomplete, DesiredWithinRange}},
+		{"partial metrics allow scale-up", between(1, 9), 4, []Reading{{Metric: "cpu", Load: 6, Missing: 2}}, Decision{6, "cpu", "", 6, ValidMetricFound, ReadyForNewScale, DesiredWithinRange}},
+		{"highest metric wins", between(1, 9), 2, []Reading{{Metric: "cpu", Load: 1}, {Metric: "memory", Load: 3}}, Decision{3, "memory", "", 3, ValidMetricFound, ReadyForNewScale, DesiredWithinRange}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			if got := settled(test.spec, test.replicas, test.readings); got != test.want {
@@ -56,7 +56,7 @@ func TestStep(t *testing.T) {
 	}
 }
 
-// A load beyond the bounds is never quite the same, and nothing but they hold the number.
+// A fluctuating load outside the bounds must report only the bound, not stabilization.
 func TestAtItsBoundsNothingElseHoldsTheNumber(t *testing.T) {
 	t.Parallel()
 	for limited, at := range map[Reason]struct {
@@ -67,7 +67,7 @@ func TestAtItsBoundsNothingElseHoldsTheNumber(t *testing.T) {
 		for i := range 60 {
 			d := s.Step(start.Add(time.Duration(2*i)*time.Second), between(3, 5), at.replicas, load(at.loads[i%2]))
 			if d.Replicas != at.replicas || d.Able != ReadyForNewScale || d.Limited != limited {
-				t.Fatalf("look %d: %+v, want %d replicas and %s alone", i, d, at.replicas, limited)
+				t.Fatalf("step %d: got %+v, want %d replicas and only %s", i, d, at.replicas, limited)
 			}
 		}
 	}
@@ -78,11 +78,11 @@ func TestDownAfterAMinuteOfCalm(t *testing.T) {
 	var s Scaler
 	replicas := int32(8)
 	for after := time.Duration(0); after < 3*time.Minute; after += 2 * time.Second {
-		wanted := 2.0
+		demand := 2.0
 		if after >= 36*time.Second && after <= 40*time.Second {
-			wanted = 5 // one more gust
+			demand = 5 // another short burst
 		}
-		got := s.Step(start.Add(after), between(1, 10), replicas, load(wanted)).Replicas
+		got := s.Step(start.Add(after), between(1, 10), replicas, load(demand)).Replicas
 		want := int32(8)
 		switch {
 		case after >= 100*time.Second:
@@ -125,10 +125,10 @@ func TestPolicies(t *testing.T) {
 	}
 	spec.Behavior.ScaleUp.SelectPolicy = &minimal
 	if got := climb(60); got != 28 {
-		t.Errorf("the policy that changes least gave %d replicas, want 28", got)
+		t.Errorf("got %d replicas with selectPolicy Min, want 28", got)
 	}
 	if got := s.Step(start.Add(time.Hour), spec, replicas, load(1)); got.Replicas != 28 || got.Limited != ScaleDownLimit {
-		t.Errorf("down, which is disabled: %+v", got)
+		t.Errorf("with scale-down disabled: got %+v", got)
 	}
 }
 
@@ -142,8 +142,8 @@ func TestTolerance(t *testing.T) {
 	}
 }
 
-// TestNeverAgainstTheFigures holds for any window: the count does not rise while
-// the present figure asks for fewer, and does not fall while it asks for more.
+// For any window, the count never rises while the current load needs fewer replicas, and never
+// falls while it needs more.
 func TestNeverAgainstTheFigures(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(200) {
@@ -167,8 +167,8 @@ func TestNeverAgainstTheFigures(t *testing.T) {
 	}
 }
 
-// TestNoFlappingUnderANoisySine runs an hour of a load that rises and falls every
-// ten minutes with a fifth of noise: the count follows each wave up and down once.
+// The load rises and falls every ten minutes for an hour, with 20% noise. The count must follow
+// each wave up and down only once.
 func TestNoFlappingUnderANoisySine(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(20) {
@@ -190,13 +190,13 @@ func TestNoFlappingUnderANoisySine(t *testing.T) {
 			replicas = got
 		}
 		if turns > 13 { // six waves, each up and down, and the first partial one
-			t.Errorf("seed %d: the count turned %d times in six waves", seed, turns)
+			t.Errorf("seed %d: the count changed direction %d times in six waves", seed, turns)
 		}
 	}
 }
 
-// TestAShortPeakAddsNothingAndKeepsNothing holds for work that each container does now and
-// then, like a collection of garbage.
+// Short periodic spikes, such as garbage collection, neither add replicas nor prevent their
+// removal.
 func TestAShortPeakAddsNothingAndKeepsNothing(t *testing.T) {
 	t.Parallel()
 	var s Scaler
@@ -208,7 +208,7 @@ func TestAShortPeakAddsNothingAndKeepsNothing(t *testing.T) {
 		}
 		got := s.Step(start.Add(at), between(1, 50), replicas, load(l)).Replicas
 		if got > replicas {
-			t.Fatalf("after %s: %d replicas for a peak of one look", at, got)
+			t.Fatalf("after %s: scaled up to %d replicas for a single spike", at, got)
 		}
 		replicas = got
 	}
@@ -217,21 +217,20 @@ func TestAShortPeakAddsNothingAndKeepsNothing(t *testing.T) {
 	}
 }
 
-// TestASurplusOfARolloutIsNoLoad reads a load that is between what the wanted replicas would
-// carry and what all Pods do.
+// During a rollout, the load lies between that of the desired replicas and that of all Pods.
 func TestASurplusOfARolloutIsNoLoad(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		load, most float64
-		want       int32
+		load, maxLoad float64
+		want          int32
 	}{{9, 12.5, 10}, {7, 9.5, 10}, {11.5, 14, 12}, {5, 6.5, 10}} {
-		if got := settled(between(1, 50), 10, []Reading{{Load: test.load, Most: test.most}}); got.Replicas != test.want {
-			t.Errorf("load from %.1f to %.1f: %d replicas, want %d", test.load, test.most, got.Replicas, test.want)
+		if got := settled(between(1, 50), 10, []Reading{{Load: test.load, Most: test.maxLoad}}); got.Replicas != test.want {
+			t.Errorf("load from %.1f to %.1f: %d replicas, want %d", test.load, test.maxLoad, got.Replicas, test.want)
 		}
 	}
 }
 
-// The load comes back each time that replicas were removed.
+// The load returns after each scale-down.
 func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
 	t.Parallel()
 	minute := int32(60)
@@ -241,27 +240,27 @@ func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
 		spec    *autoscalingv2.HorizontalPodAutoscalerSpec
 		minutes []int
 	}{
-		"by default":              {between(1, 10), []int{1, 2, 4, 8}},
-		"not one that is written": {fixed, []int{1, 1, 1}},
+		"by default":                      {between(1, 10), []int{1, 2, 4, 8}},
+		"explicit window is not extended": {fixed, []int{1, 1, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s Scaler
 			now, replicas := start, int32(4)
 			until := func(want int32) time.Duration {
-				began := now
-				for replicas != want && now.Sub(began) < time.Hour {
+				begin := now
+				for replicas != want && now.Sub(begin) < time.Hour {
 					now = now.Add(2 * time.Second)
 					replicas = s.Step(now, tt.spec, replicas, load(float64(want))).Replicas
 				}
-				return now.Sub(began)
+				return now.Sub(begin)
 			}
 			for i, minutes := range tt.minutes {
 				want := time.Duration(minutes) * time.Minute
-				if told, lengthened := s.DownWindow(now, tt.spec); told != want || lengthened != (want > time.Minute) {
-					t.Errorf("round %d: the window is %s, lengthened: %t; want %s", i, told, lengthened, want)
+				if window, extended := s.DownWindow(now, tt.spec); window != want || extended != (want > time.Minute) {
+					t.Errorf("cycle %d: got window %s (extended: %t), want %s", i, window, extended, want)
 				}
 				if took := until(1); (took - want).Abs() > 4*time.Second {
-					t.Errorf("round %d: replicas were removed after %s, want %s", i, took, want)
+					t.Errorf("cycle %d: scaled down after %s, want %s", i, took, want)
 				}
 				until(4)
 			}

@@ -24,12 +24,12 @@ func (c *Controller) target(hpa *autoscalingv2.HorizontalPodAutoscaler) target {
 	t := target{key: state.Key{Kind: ref.Kind, Namespace: hpa.Namespace, Name: ref.Name}}
 	kind, known := object.KindNamed(ref.Kind)
 	if !known || kind.Scale == nil {
-		t.err = fmt.Errorf("a %s has no number of replicas", ref.Kind)
+		t.err = fmt.Errorf("kind %s cannot be scaled", ref.Kind)
 		return t
 	}
 	row, ok := c.Store.Get(t.key)
 	if !ok {
-		t.err = fmt.Errorf("there is no %s %s", kind.Singular, ref.Name)
+		t.err = fmt.Errorf("%s %s not found", kind.Singular, ref.Name)
 		return t
 	}
 	t.row = row

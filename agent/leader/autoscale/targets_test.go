@@ -33,7 +33,7 @@ func TestEveryKindWithReplicasFollowsItsLoad(t *testing.T) {
 				create(l)
 				l.autoscale("web", "web", 1, 10, func(a *autoscalingv2.HorizontalPodAutoscaler) { a.Spec.ScaleTargetRef.Kind = kind })
 				for _, step := range []struct {
-					cores float64 // of which each Pod is to use a half
+					cores float64 // the target is half a core per Pod
 					pods  int
 				}{{1.9, 4}, {0.9, 2}} {
 					l.set("web", step.cores)
@@ -54,10 +54,10 @@ func TestEveryKindOfTargetAddsReplicas(t *testing.T) {
 		change func(*metric)
 		want   int32
 	}{
-		"an average of cpu":    {func(m *metric) { m.Resource.Target = average("200m") }, 3},
-		"an average of memory": {func(m *metric) { m.Resource.Name, m.Resource.Target = corev1.ResourceMemory, average("80Mi") }, 2},
-		"a share of memory":    {func(m *metric) { m.Resource.Name = corev1.ResourceMemory }, 3},
-		"the cpu of one container": {func(m *metric) {
+		"cpu average":        {func(m *metric) { m.Resource.Target = average("200m") }, 3},
+		"memory average":     {func(m *metric) { m.Resource.Name, m.Resource.Target = corev1.ResourceMemory, average("80Mi") }, 2},
+		"memory utilization": {func(m *metric) { m.Resource.Name = corev1.ResourceMemory }, 3},
+		"container cpu": {func(m *metric) {
 			*m = metric{Type: autoscalingv2.ContainerResourceMetricSourceType, ContainerResource: &autoscalingv2.ContainerResourceMetricSource{
 				Name: corev1.ResourceCPU, Container: "main", Target: m.Resource.Target,
 			}}
@@ -68,7 +68,7 @@ func TestEveryKindOfTargetAddsReplicas(t *testing.T) {
 				l.memory["web"] = 140 << 20
 				l.set("web", 0.58)
 				l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "100Mi"), func(d *appsv1.Deployment) {
-					if name == "the cpu of one container" { // beside one that tells nothing
+					if name == "container cpu" { // add a container that reports nothing
 						s := &d.Spec.Template.Spec
 						s.Containers = append(s.Containers, s.Containers[0])
 						s.Containers[1].Name = "proxy"

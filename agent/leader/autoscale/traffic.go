@@ -21,22 +21,22 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// rateWindow is over how long connections are counted at most. They come by chance, so that
-// a shorter time tells more of chance than of load.
+// rateWindow is the maximum window for connection rates. Connections arrive at random, so a shorter
+// window would mostly measure noise.
 const rateWindow = 5 * time.Second
 
-// A count is what a node had told of Services at some time, by NAMESPACE/NAME.
+// A count holds a node's Service counters at one time, by NAMESPACE/NAME.
 type count struct {
 	at       time.Time
 	services map[string]*skeinv1.ServiceTraffic
 }
 
-// traffic is what the nodes have told within the last rateWindow, the oldest first. A node
-// that did not answer the last time has nothing.
+// traffic holds each node's counts for the last rateWindow, oldest first. A node that failed the
+// last poll has none.
 type traffic map[string][]count
 
-// collect asks nodes for some Services, and forgets all other nodes.
-func (t traffic) collect(ctx context.Context, from Sampler, nodes, services []string) {
+// collect polls the given nodes for the given Services and forgets all other nodes.
+func (t traffic) collect(ctx context.Context, sampler Sampler, nodes, services []string) {
 	if len(services) == 0 {
 		clear(t)
 		return
@@ -45,12 +45,12 @@ func (t traffic) collect(ctx context.Context, from Sampler, nodes, services []st
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
 	var (
-		mu   sync.Mutex
-		wait sync.WaitGroup
+		mu sync.Mutex
+		wg sync.WaitGroup
 	)
 	for _, node := range nodes {
-		wait.Go(func() {
-			list, err := from.Traffic(ctx, node, services)
+		wg.Go(func() {
+			list, err := sampler.Traffic(ctx, node, services)
 			now := count{time.Now(), map[string]*skeinv1.ServiceTraffic{}}
 			for _, s := range list {
 				now.services[s.GetNamespace()+"/"+s.GetName()] = s
@@ -61,14 +61,14 @@ func (t traffic) collect(ctx context.Context, from Sampler, nodes, services []st
 				t[node] = nil
 				return
 			}
-			t.take(node, now)
+			t.add(node, now)
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 }
 
-// take takes in what a node has told. One count at least as old as the window stays.
-func (t traffic) take(node string, now count) {
+// add appends a node's count and drops old ones, keeping one that is at least rateWindow old.
+func (t traffic) add(node string, now count) {
 	all := append(t[node], now)
 	for len(all) > 2 && now.at.Sub(all[1].at) >= rateWindow {
 		all = all[1:]
@@ -76,33 +76,31 @@ func (t traffic) take(node string, now count) {
 	t[node] = all
 }
 
-// of adds up what has come to a Service through all nodes, and names those whose part is
-// unknown.
-func (t traffic) of(service string, nodes []string) (perSecond, open float64, unknown []string) {
+// total sums a Service's traffic over all nodes, and lists the nodes whose traffic is unknown.
+func (t traffic) total(service string, nodes []string) (perSecond, open float64, unknown []string) {
 	for _, node := range nodes {
 		counts := t[node]
 		var first, last *skeinv1.ServiceTraffic
-		var began, ended time.Time
+		var start, end time.Time
 		for _, c := range counts {
 			next := c.services[service]
-			if first == nil || next == nil || next.GetBegun() < last.GetBegun() { // the node counts anew
-				first, began = next, c.at
+			if first == nil || next == nil || next.GetBegun() < last.GetBegun() { // the counter was reset
+				first, start = next, c.at
 			}
-			last, ended = next, c.at
+			last, end = next, c.at
 		}
-		if first == nil || ended.Sub(began) < windowLeast {
+		if first == nil || end.Sub(start) < minSampleWindow {
 			unknown = append(unknown, node)
 			continue
 		}
-		perSecond += float64(last.GetBegun()-first.GetBegun()) / ended.Sub(began).Seconds()
+		perSecond += float64(last.GetBegun()-first.GetBegun()) / end.Sub(start).Seconds()
 		open += float64(last.GetOpen())
 	}
 	return perSecond, open, unknown
 }
 
-// countTraffic asks the nodes for the Services that autoscalers go by. A lost node has no
-// part in them.
-func (c *Controller) countTraffic(ctx context.Context, looks []*look) {
+// countTraffic polls the nodes for the Services that autoscalers refer to. It skips lost nodes.
+func (c *Controller) countTraffic(ctx context.Context, evals []*evaluation) {
 	c.Cache.Lock()
 	c.nodes = nil
 	for name, n := range c.Cache.Nodes {
@@ -113,10 +111,10 @@ func (c *Controller) countTraffic(ctx context.Context, looks []*look) {
 	c.Cache.Unlock()
 	slices.Sort(c.nodes)
 	var services []string
-	for _, l := range looks {
-		for _, m := range l.hpa.Spec.Metrics {
-			if m.Object != nil && l.target.err == nil {
-				services = append(services, l.hpa.Namespace+"/"+m.Object.DescribedObject.Name)
+	for _, e := range evals {
+		for _, m := range e.hpa.Spec.Metrics {
+			if m.Object != nil && e.target.err == nil {
+				services = append(services, e.hpa.Namespace+"/"+m.Object.DescribedObject.Name)
 			}
 		}
 	}
@@ -127,10 +125,10 @@ func (c *Controller) countTraffic(ctx context.Context, looks []*look) {
 // readTraffic reads a metric of a Service.
 func (c *Controller) readTraffic(namespace string, m *autoscalingv2.ObjectMetricSource, ready int, replicas int32) (Reading, autoscalingv2.MetricValueStatus) {
 	name := autoscaling.ObjectMetric(m)
-	if err := c.counted(namespace, m.DescribedObject.Name); err != nil {
+	if err := c.checkCountable(namespace, m.DescribedObject.Name); err != nil {
 		return Reading{Metric: name, Err: err}, autoscalingv2.MetricValueStatus{}
 	}
-	value, open, unknown := c.traffic.of(namespace+"/"+m.DescribedObject.Name, c.nodes)
+	value, open, unknown := c.traffic.total(namespace+"/"+m.DescribedObject.Name, c.nodes)
 	if m.Metric.Name == autoscaling.OpenConnections {
 		value = open
 	}
@@ -140,26 +138,26 @@ func (c *Controller) readTraffic(namespace string, m *autoscalingv2.ObjectMetric
 		r.Without = strings.Join(unknown, ", ")
 	}
 	if r.Err == nil && len(unknown) == len(c.nodes) {
-		r.Err, status = fmt.Errorf("no figures of %s", r.Without), autoscalingv2.MetricValueStatus{}
+		r.Err, status = fmt.Errorf("no metrics from %s", r.Without), autoscalingv2.MetricValueStatus{}
 	}
 	return r, status
 }
 
-// counted tells why the connections to a Service are not counted.
-func (c *Controller) counted(namespace, name string) error {
+// checkCountable returns an error if connections to a Service cannot be counted.
+func (c *Controller) checkCountable(namespace, name string) error {
 	row, ok := c.Store.Get(state.Key{Kind: object.KindService, Namespace: namespace, Name: name})
 	if !ok {
-		return fmt.Errorf("there is no service %s", name)
+		return fmt.Errorf("service %s not found", name)
 	}
 	s, err := object.Decode[corev1.Service](row)
 	if err == nil && (networking.Headless(s) || s.Spec.Type == corev1.ServiceTypeExternalName) {
-		err = fmt.Errorf("service %s has no address of its own, and what goes past it is not counted", name)
+		err = fmt.Errorf("service %s has no cluster IP, so its connections are not counted", name)
 	}
 	return err
 }
 
-// readValue counts a value in Pods. As an average, each Pod is to carry the target; else the
-// Pods that there are carry the value, whatever a rollout has in surplus.
+// readValue converts a value to a load in Pods. An AverageValue target applies to each Pod.
+// Otherwise the existing Pods, excluding surge Pods, share the value.
 func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, replicas int32) (Reading, autoscalingv2.MetricValueStatus) {
 	r, status := Reading{}, autoscalingv2.MetricValueStatus{}
 	if ready == 0 {
@@ -174,13 +172,13 @@ func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, rep
 		return r, status
 	}
 	share := value / target.Value.AsApproximateFloat64()
-	r.Load, r.Most = share*float64(min(int32(ready), replicas)), share*float64(replicas) //nolint:gosec // few
+	r.Load, r.Most = share*float64(min(int32(ready), replicas)), share*float64(replicas) //nolint:gosec // Pod counts are small
 	status.Value = rounded(value)
 	r.Shows = autoscaling.CountInWords(&status, target)
 	return r, status
 }
 
-// rounded writes a number as people want to read it: tenths matter in small ones alone.
+// rounded rounds v for display, keeping one decimal only below 10.
 func rounded(v float64) *resource.Quantity {
 	if v >= 10 {
 		return resource.NewQuantity(int64(math.Round(v)), resource.DecimalSI)

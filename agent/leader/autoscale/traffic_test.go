@@ -18,7 +18,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Traffic is what a node answers: connections come at a steady rate.
+// Traffic implements autoscale.Sampler. Connections arrive at a steady rate.
 func (l *load) Traffic(_ context.Context, node string, services []string) ([]*skeinv1.ServiceTraffic, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -29,13 +29,13 @@ func (l *load) Traffic(_ context.Context, node string, services []string) ([]*sk
 	var out []*skeinv1.ServiceTraffic
 	for _, s := range services {
 		namespace, name, _ := strings.Cut(s, "/")
-		begun := rate * float64(time.Now().UnixMilli()%1e9) / 1000
-		out = append(out, &skeinv1.ServiceTraffic{Namespace: namespace, Name: name, Begun: int64(begun), Open: l.open})
+		total := rate * float64(time.Now().UnixMilli()%1e9) / 1000
+		out = append(out, &skeinv1.ServiceTraffic{Namespace: namespace, Name: name, Begun: int64(total), Open: l.open})
 	}
 	return out, nil
 }
 
-// byTraffic has an autoscaler go by a metric of the Service web.
+// byTraffic makes an autoscaler use a metric of the Service web.
 func byTraffic(metric string, target autoscalingv2.MetricTarget) func(*autoscalingv2.HorizontalPodAutoscaler) {
 	return func(a *autoscalingv2.HorizontalPodAutoscaler) {
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Type: autoscalingv2.ObjectMetricSourceType, Object: &autoscalingv2.ObjectMetricSource{
@@ -70,7 +70,7 @@ func TestReplicasFollowTheConnectionsOfAllNodes(t *testing.T) {
 	})
 }
 
-// A node that does not answer, or whose build does not count, may carry anything.
+// A node that does not respond, or whose build does not count connections, may have any load.
 func TestTheConnectionsOfASilentNodeAreNotZero(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals, l.open = map[string]float64{"n1": 0}, 10
@@ -78,19 +78,19 @@ func TestTheConnectionsOfASilentNodeAreNotZero(t *testing.T) {
 		l.Deploy("web", 4, "web:1")
 		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.OpenConnections, average("10")))
 		l.wantReplicas("web", 5*time.Minute, 4)
-		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "open_connections of service/web: no figures of n2") {
-			t.Errorf("it says %q", got)
+		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "open_connections of service/web: no metrics from n2") {
+			t.Errorf("AbleToScale is %q", got)
 		}
 		l.mu.Lock()
 		l.arrivals["n2"] = 0
 		l.mu.Unlock()
 		if got := l.replicas("web", 3*time.Minute); got[len(got)-1] != 2 {
-			t.Errorf("once both tell, the replicas were %v, want 2 in the end", got)
+			t.Errorf("with both nodes reporting, got replicas %v, want them to end at 2", got)
 		}
 	})
 }
 
-// A value is what all Pods carry together: those that a rollout has in surplus do not count.
+// A Value target applies to all Pods together, excluding surge Pods.
 func TestTheSurplusOfARolloutIsNotScaledToByConnections(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals, l.open = map[string]float64{"n1": 0, "n2": 0}, 50

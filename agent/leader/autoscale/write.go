@@ -18,66 +18,66 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// An outcome is what one look at an autoscaler has led to.
+// An outcome is the result of evaluating one autoscaler.
 type outcome struct {
-	problem  error // the target cannot be scaled at all
-	decision Decision
-	readings []Reading
-	metrics  []autoscalingv2.MetricStatus
-	silent   string // nodes that do not answer
+	targetErr    error // the target cannot be scaled at all
+	decision     Decision
+	readings     []Reading
+	metrics      []autoscalingv2.MetricStatus
+	unresponsive string // nodes that did not respond
 
-	window     time.Duration // of calm that it takes to remove replicas
-	lengthened bool          // as some were removed too soon
+	window   time.Duration // scale-down stabilization window
+	extended bool          // window was extended after premature scale-downs
 }
 
-// What the status tells between two decisions is written every figuresEvery at most, and
-// figures only if they have moved by a tenth. Those that have moved by more than figuresLeapt
-// are written every leapsEvery at most: that bounds what an autoscaler adds to the log.
+// These constants bound how much an autoscaler adds to the Raft log. Between scaling decisions, the
+// status is written at most every statusInterval, and metrics only if they changed by
+// minMetricChange. Changes above largeMetricChange are written at most every largeChangeInterval.
 const (
-	figuresEvery = 15 * time.Second
-	figuresMoved = 0.1
-	leapsEvery   = 4 * time.Second
-	figuresLeapt = 0.3
+	statusInterval      = 15 * time.Second
+	minMetricChange     = 0.1
+	largeChangeInterval = 4 * time.Second
+	largeMetricChange   = 0.3
 )
 
-// unknownAfter is how long figures may be missing before the status says so: the first ones
-// take a few looks.
-const unknownAfter = 10 * time.Second
+// missingMetricsGrace is how long metrics may be missing before the status reports it. The first
+// values take a few syncs to arrive.
+const missingMetricsGrace = 10 * time.Second
 
-// write puts the number into the target, and what led to it into the autoscaler, in one
-// transaction. It writes nothing if nothing has changed that matters.
-func (c *Controller) write(ctx context.Context, l *look, o outcome) error {
-	next := l.hpa.DeepCopy()
+// write updates the target's replica count and the autoscaler's status in one transaction. It
+// writes nothing if there is no significant change.
+func (c *Controller) write(ctx context.Context, e *evaluation, o outcome) error {
+	next := e.hpa.DeepCopy()
 	s := &next.Status
 	s.ObservedGeneration = &next.Generation
-	s.CurrentReplicas, s.DesiredReplicas = l.target.replicas, l.target.replicas
-	scaled := o.problem == nil && o.decision.Replicas != l.target.replicas
+	s.CurrentReplicas, s.DesiredReplicas = e.target.replicas, e.target.replicas
+	scaled := o.targetErr == nil && o.decision.Replicas != e.target.replicas
 	now := controller.Stamp(c.Now())
 	if scaled {
 		s.CurrentReplicas, s.DesiredReplicas, s.LastScaleTime = o.decision.Replicas, o.decision.Replicas, &now
-		autoscaling.NoteScaled(next, autoscaling.Scaled{At: now.Time, From: l.target.replicas, To: o.decision.Replicas, Why: o.why(l.target.replicas)})
+		autoscaling.NoteScaled(next, autoscaling.Scaled{At: now.Time, From: e.target.replicas, To: o.decision.Replicas, Why: o.explain(e.target.replicas)})
 	}
-	s.CurrentMetrics = nil // old figures are not shown for those of now
-	if o.known() {
+	s.CurrentMetrics = nil // never show stale metrics as current
+	if o.hasMetrics() {
 		s.CurrentMetrics = o.metrics
 	}
-	settled := c.conditions(l, o, s)
+	settled := c.setConditions(e, o, s)
 	switch {
-	case !settled && s.CurrentReplicas != l.hpa.Status.CurrentReplicas:
-		*s = provisional(l, &o, now)
-	case !settled || !scaled && !l.matters(&l.hpa.Status, s):
+	case !settled && s.CurrentReplicas != e.hpa.Status.CurrentReplicas:
+		*s = provisionalStatus(e, &o, now)
+	case !settled || !scaled && !e.shouldWrite(&e.hpa.Status, s):
 		return nil
 	}
-	op, err := object.Put(next, l.row.Version)
+	op, err := object.Put(next, e.row.Version)
 	if err != nil {
 		return err
 	}
 	ops := []*logv1.Op{op}
 	if scaled {
 		replicas := o.decision.Replicas
-		*l.target.scale = &replicas
-		l.target.object.SetGeneration(l.target.object.GetGeneration() + 1)
-		if op, err = object.Put(l.target.object, l.target.row.Version); err != nil {
+		*e.target.scale = &replicas
+		e.target.object.SetGeneration(e.target.object.GetGeneration() + 1)
+		if op, err = object.Put(e.target.object, e.target.row.Version); err != nil {
 			return err
 		}
 		ops = append(ops, op)
@@ -85,59 +85,59 @@ func (c *Controller) write(ctx context.Context, l *look, o outcome) error {
 	if _, err := c.Commit(ctx, ops); err != nil {
 		return err
 	}
-	l.written = time.Now()
+	e.lastWrite = time.Now()
 	if !settled {
-		l.written = time.Time{} // the first figures are written as soon as there are some
+		e.lastWrite = time.Time{} // write the first metrics as soon as they arrive
 	}
 	if scaled {
-		text := fmt.Sprintf("from %d to %d replicas: %s", l.target.replicas, o.decision.Replicas, o.why(l.target.replicas))
+		text := fmt.Sprintf("from %d to %d replicas: %s", e.target.replicas, o.decision.Replicas, o.explain(e.target.replicas))
 		c.Events.Eventf(controller.AboutObject(next), corev1.EventTypeNormal, "SuccessfulRescale", "%s", text)
-		c.Events.Eventf(controller.AboutObject(l.target.object), corev1.EventTypeNormal, "SuccessfulRescale", "%s (autoscaler %s)", text, next.Name)
+		c.Events.Eventf(controller.AboutObject(e.target.object), corev1.EventTypeNormal, "SuccessfulRescale", "%s (autoscaler %s)", text, next.Name)
 	}
 	return nil
 }
 
-// provisional is the status while it is too early to report missing figures: the number of replicas
-// is known all the same. An autoscaler that is new or was off says that it awaits figures, and any
+// provisionalStatus returns the status to write while it is too early to report missing metrics but
+// the replica count is known. A new or previously disabled autoscaler reports AwaitingMetrics; any
 // other keeps its conditions.
-func provisional(l *look, o *outcome, now metav1.Time) autoscalingv2.HorizontalPodAutoscalerStatus {
-	s := l.hpa.Status.DeepCopy()
+func provisionalStatus(e *evaluation, o *outcome, now metav1.Time) autoscalingv2.HorizontalPodAutoscalerStatus {
+	s := e.hpa.Status.DeepCopy()
 	if s.CurrentReplicas == 0 {
 		s.Conditions = []autoscalingv2.HorizontalPodAutoscalerCondition{
 			{Type: autoscalingv2.AbleToScale, Status: corev1.ConditionTrue, Reason: string(ReadyForNewScale), LastTransitionTime: now},
 			{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: string(AwaitingMetrics), Message: o.missingText(), LastTransitionTime: now},
 		}
 	}
-	s.CurrentReplicas, s.DesiredReplicas = l.target.replicas, l.target.replicas
+	s.CurrentReplicas, s.DesiredReplicas = e.target.replicas, e.target.replicas
 	return *s
 }
 
-// known tells whether any metric has figures.
-func (o *outcome) known() bool {
-	return o.problem == nil && slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err == nil })
+// hasMetrics reports whether any metric has a value.
+func (o *outcome) hasMetrics() bool {
+	return o.targetErr == nil && slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err == nil })
 }
 
-// why says by which figures the number was decided. replicas is the number before.
-func (o *outcome) why(replicas int32) string {
+// explain describes the metrics behind the decision. replicas is the previous count.
+func (o *outcome) explain(replicas int32) string {
 	d := o.decision
 	switch {
 	case d.Metric == "" && d.Limited == TooFewReplicas:
-		return "the minimum is higher"
+		return "below minReplicas"
 	case d.Metric == "":
-		return "the maximum is lower"
+		return "above maxReplicas"
 	}
 	text := d.Metric + ": " + d.Shows
 	decided := slices.IndexFunc(o.readings, func(r Reading) bool { return r.Metric == d.Metric && r.Shows == d.Shows })
 	if decided >= 0 {
-		if over := o.readings[decided].Over; over > 0 && over != int(replicas) {
-			text += ", averaged over " + controller.PodsText(over)
+		if podCount := o.readings[decided].Over; podCount > 0 && podCount != int(replicas) {
+			text += ", averaged over " + controller.PodsText(podCount)
 		}
 	}
 	// Rounded up, as the replicas are: 5.04 takes 6 Pods, and must not read as 5.0.
-	text += fmt.Sprintf(", needs %.1f Pods", float64(pods(10*d.Load))/10)
+	text += fmt.Sprintf(", needs %.1f Pods", float64(podsForLoad(10*d.Load))/10)
 	switch {
 	case d.Limited != DesiredWithinRange:
-		text += "; " + limits[d.Limited]
+		text += "; " + limitMessages[d.Limited]
 	case d.Able == ScaleUpStabilized:
 		text += "; the rest was not needed throughout the scale-up stabilization window"
 	case d.Able == ScaleDownStabilized:
@@ -146,27 +146,27 @@ func (o *outcome) why(replicas int32) string {
 	return text
 }
 
-// matters tells whether a status is worth writing. What may change with every look waits,
-// and figures that have hardly moved do not count.
-func (a *autoscaler) matters(old, next *autoscalingv2.HorizontalPodAutoscalerStatus) bool {
-	if old.ObservedGeneration == nil || *old.ObservedGeneration != *next.ObservedGeneration || old.CurrentReplicas != next.CurrentReplicas || able(old) != able(next) {
+// shouldWrite reports whether a status change is worth writing. It rate-limits fields that can
+// change on every sync and ignores small metric changes.
+func (a *autoscaler) shouldWrite(old, next *autoscalingv2.HorizontalPodAutoscalerStatus) bool {
+	if old.ObservedGeneration == nil || *old.ObservedGeneration != *next.ObservedGeneration || old.CurrentReplicas != next.CurrentReplicas || ableToScale(old) != ableToScale(next) {
 		return true
 	}
-	switch since := time.Since(a.written); {
-	case a.written.IsZero() || since >= figuresEvery:
-	case since >= leapsEvery:
-		return moved(old.CurrentMetrics, next.CurrentMetrics, figuresLeapt)
+	switch since := time.Since(a.lastWrite); {
+	case a.lastWrite.IsZero() || since >= statusInterval:
+	case since >= largeChangeInterval:
+		return metricsChanged(old.CurrentMetrics, next.CurrentMetrics, largeMetricChange)
 	default:
 		return false
 	}
 	same := slices.EqualFunc(old.Conditions, next.Conditions, func(a, b autoscalingv2.HorizontalPodAutoscalerCondition) bool {
 		return a.Type == b.Type && a.Status == b.Status && a.Reason == b.Reason && a.Message == b.Message
 	})
-	return !same || moved(old.CurrentMetrics, next.CurrentMetrics, figuresMoved)
+	return !same || metricsChanged(old.CurrentMetrics, next.CurrentMetrics, minMetricChange)
 }
 
-// able is the status of the condition AbleToScale.
-func able(s *autoscalingv2.HorizontalPodAutoscalerStatus) corev1.ConditionStatus {
+// ableToScale returns the status of the AbleToScale condition.
+func ableToScale(s *autoscalingv2.HorizontalPodAutoscalerStatus) corev1.ConditionStatus {
 	for _, c := range s.Conditions {
 		if c.Type == autoscalingv2.AbleToScale {
 			return c.Status
@@ -175,22 +175,22 @@ func able(s *autoscalingv2.HorizontalPodAutoscalerStatus) corev1.ConditionStatus
 	return corev1.ConditionUnknown
 }
 
-// moved tells whether any figure has changed by more than a share of itself.
-func moved(old, next []autoscalingv2.MetricStatus, share float64) bool {
+// metricsChanged reports whether any metric changed by more than the given fraction.
+func metricsChanged(old, next []autoscalingv2.MetricStatus, fraction float64) bool {
 	if len(old) != len(next) {
 		return true
 	}
 	for i := range next {
-		a, b := valueOf(&old[i]), valueOf(&next[i])
-		if math.IsNaN(a) != math.IsNaN(b) || math.Abs(a-b) > share*max(a, b) {
+		a, b := metricValue(&old[i]), metricValue(&next[i])
+		if math.IsNaN(a) != math.IsNaN(b) || math.Abs(a-b) > fraction*max(a, b) {
 			return true
 		}
 	}
 	return false
 }
 
-// valueOf is NaN where a metric has no figure.
-func valueOf(m *autoscalingv2.MetricStatus) float64 {
+// metricValue returns a metric's value, or NaN if it has none.
+func metricValue(m *autoscalingv2.MetricStatus) float64 {
 	var v autoscalingv2.MetricValueStatus
 	switch {
 	case m.Resource != nil:

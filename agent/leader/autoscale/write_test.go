@@ -15,10 +15,10 @@ func TestADecisionNamesItsFigures(t *testing.T) {
 		able            Reason
 		want            string
 	}{
-		"the need is rounded up":    {3, 3, 0.0504, ReadyForNewScale, "cpu: 50m per Pod (target 30m), needs 5.1 Pods"},
-		"but not a whole one":       {3, 3, 0.07, ReadyForNewScale, "cpu: 70m per Pod (target 30m), needs 7.0 Pods"},
-		"no load":                   {3, 3, 0, ReadyForNewScale, "cpu: 0 per Pod (target 30m), needs 0.0 Pods"},
-		"some Pods are not running": {3, 7, 0.052, ReadyForNewScale, "cpu: 52m per Pod (target 30m), averaged over 3 Pods, needs 5.2 Pods"},
+		"fraction is rounded up":         {3, 3, 0.0504, ReadyForNewScale, "cpu: 50m per Pod (target 30m), needs 5.1 Pods"},
+		"whole number is not rounded up": {3, 3, 0.07, ReadyForNewScale, "cpu: 70m per Pod (target 30m), needs 7.0 Pods"},
+		"no load":                        {3, 3, 0, ReadyForNewScale, "cpu: 0 per Pod (target 30m), needs 0.0 Pods"},
+		"some Pods are not running":      {3, 7, 0.052, ReadyForNewScale, "cpu: 52m per Pod (target 30m), averaged over 3 Pods, needs 5.2 Pods"},
 		"scale-up is stabilized": {
 			2, 2, 0.09, ScaleUpStabilized,
 			"cpu: 90m per Pod (target 30m), needs 6.0 Pods; the rest was not needed throughout the scale-up stabilization window",
@@ -29,11 +29,11 @@ func TestADecisionNamesItsFigures(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := readyPod(corev1.ResourceCPU, []running{{"main", "", "", usage{cpu: tt.cores}}})
-			r, _ := resourceTarget{corev1.ResourceCPU, "", each("30m")}.read(slices.Repeat([]pod{p}, int(tt.ready)), tt.replicas)
+			p := readyPod(corev1.ResourceCPU, []testContainer{{"main", "", "", usage{cpu: tt.cores}}})
+			r, _ := resourceTarget{corev1.ResourceCPU, "", averageValue("30m")}.read(slices.Repeat([]pod{p}, int(tt.ready)), tt.replicas)
 			o := outcome{readings: []Reading{r}, window: 2 * time.Minute, decision: Decision{Able: tt.able, Limited: DesiredWithinRange}}
 			o.decision.recommend(tt.replicas, o.readings, DefaultTolerance, DefaultTolerance)
-			if got := o.why(tt.replicas); got != tt.want {
+			if got := o.explain(tt.replicas); got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
 		})

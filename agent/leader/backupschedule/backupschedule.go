@@ -44,7 +44,7 @@ type Scheduler struct {
 
 type retry struct {
 	failures int
-	at       time.Time // by the monotonic clock
+	at       time.Time // on the monotonic clock
 }
 
 // New returns a Scheduler.
@@ -52,7 +52,7 @@ func New(t *controller.Term, runner Runner) *Scheduler {
 	return &Scheduler{Term: t, runner: runner, retries: map[types.UID]retry{}}
 }
 
-// Run creates backups until ctx ends. The next leader repeats one that was interrupted.
+// Run creates backups until ctx is canceled. The next leader repeats an interrupted backup.
 func (s *Scheduler) Run(ctx context.Context) error {
 	watch := s.Store.Changed(state.Selector{Kind: cluster.KindBackupSchedule})
 	defer watch.Close()

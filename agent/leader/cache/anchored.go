@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Anchored tells whether a Pod uses data that only its own node has: another Pod would have to
-// run there, too.
+// Anchored reports whether a Pod uses data that exists only on its node, so that a replacement
+// would have to run there too.
 func (c *Cache) Anchored(p *Pod) bool {
 	return p.Node != "" && slices.ContainsFunc(p.Lasting(), func(name string) bool {
 		namespace, name, _ := strings.Cut(name, "/")

@@ -1,6 +1,6 @@
-// Package cache owns the leader's compact copy of Pods, Nodes, Images and namespaces,
-// and tells its subscribers what changes. Rows of other kinds it hands to those who ask
-// for them. What to do about a change it leaves to the controllers.
+// Package cache holds the leader's compact view of Pods, Nodes, Images and namespaces, and notifies
+// subscribers of changes. Rows of other kinds are passed to the subscribers that watch them. Acting
+// on changes is up to the controllers.
 package cache
 
 import (
@@ -19,66 +19,66 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// cachedKinds are those that every controller needs, in the order in which the rows of
-// one step are taken in. Those of subscribers come between Nodes and Pods.
+// cachedKinds are the kinds that every controller needs, in the order in which the rows of a batch
+// are applied. Kinds watched by subscribers follow, and Pods come last.
 var cachedKinds = []string{object.KindPriorityClass, object.KindNamespace, object.KindImage, object.KindNode, object.KindStorageClass, object.KindVolumeState, object.KindPersistentVolume, object.KindPersistentVolumeClaim}
 
 type Pods map[state.Key]*Pod
 
-// A Cache is the leader's compact copy of what all controllers decide on, kept up to
-// date by the changes of the store. Every change costs the same, whatever else is there.
-// Its lock also guards what subscribers keep.
+// A Cache is the leader's compact view of the state that controllers act on. It follows the store,
+// and the cost of a change does not depend on the size of the cache. Its lock also guards the
+// subscribers' state.
 type Cache struct {
 	sync.Mutex
 	log    *slog.Logger
 	wall   func() time.Time
-	Synced chan struct{} // closed once the first step is in
+	Synced chan struct{} // closed once the first batch is applied
 
-	Index            uint64        // all up to here is in
-	Changed          chan struct{} // closed when index moves on
+	Index            uint64        // last applied log index
+	Changed          chan struct{} // closed when Index advances
 	Pods             Pods
 	ByNode           map[string]Pods
-	ByOwner          map[string]Pods // by uid of the controller
+	ByOwner          map[string]Pods // by controller UID
 	Unowned          Pods            // without a controller
 	ByNamespace      map[string]Pods
-	Exclusive        map[string]Pods // exclusive Pods by what they may be in only once
+	Exclusive        map[string]Pods // exclusive Pods, by ExclusiveIn
 	Nodes            map[string]*Node
-	suspect          map[string]bool      // nodes whose verdict is pending: nothing new goes there
-	flapping         map[string]bool      // nodes that come and go: nothing new goes there
-	Losses           map[string]Loss      // of nodes that this leader has declared lost
-	Images           map[state.Key]string // what Images are called
+	suspect          map[string]bool      // nodes suspected to be down; they get no new Pods
+	flapping         map[string]bool      // unstable nodes; they get no new Pods
+	Losses           map[string]Loss      // nodes that this leader has declared lost
+	Images           map[state.Key]string // image references, by Image key
 	Claims           map[state.Key]*Claim
 	Volumes          map[string]*Volume
 	volumeStates     map[string]*storage.VolumeState // by name
-	VolumeGeneration uint64                          // counts the changes of both
+	VolumeGeneration uint64                          // incremented when Claims or Volumes change
 	stock            stock
 	limits           map[string][]*corev1.LimitRange // by namespace
-	LimitNews        uint64                          // counts their changes
+	LimitNews        uint64                          // incremented when limits changes
 	Terminating      map[string]bool                 // namespaces that are being deleted
 	projects         map[string]bool                 // namespaces that are Compose projects
 	classes          map[string]*schedulingv1.PriorityClass
 	View             *scheduling.View
 
 	watches []Watches
-	rank    map[string]int // of kinds
+	rank    map[string]int // order in which kinds are applied
 	rows    map[string]func(state.Key, *state.Row) error
 }
 
-// Watches are what a subscriber hears of, with the cache locked. It takes note, and
-// does nothing that waits. Any may be nil.
+// Watches are a subscriber's callbacks. They run with the cache locked and must not block. Any of
+// them may be nil.
 type Watches struct {
-	OnReset     func()               // all is forgotten, and comes anew
-	OnNode      func(old, now *Node) // nil: there is none
-	OnPod       func(old, now *Pod)
-	OnNamespace func(name string, labels map[string]string) // nil labels: it is gone
-	OnUpdate    func()                                      // one step is in, or nodes are to be used otherwise
+	OnReset     func()               // the cache was cleared and will be refilled
+	OnNode      func(old, cur *Node) // old is nil on creation, cur on deletion
+	OnPod       func(old, cur *Pod)
+	OnNamespace func(name string, labels map[string]string) // labels is nil on deletion
+	OnUpdate    func()                                      // a batch was applied, or a node became usable again
 	OnRow       []RowWatch
 }
 
-// A RowWatch hears of the objects of a kind that the cache itself does not keep.
+// A RowWatch receives the rows of a kind that the cache does not store itself.
 type RowWatch struct {
 	Kind string
-	Put  func(key state.Key, row *state.Row) error // nil: it is gone
+	Put  func(key state.Key, row *state.Row) error // row is nil on deletion
 }
 
 func New(log *slog.Logger, wall func() time.Time) *Cache {
@@ -94,7 +94,7 @@ func New(log *slog.Logger, wall func() time.Time) *Cache {
 	return c
 }
 
-// Subscribe has a subscriber hear of changes. It is called before follow.
+// Subscribe registers callbacks. It must be called before Follow.
 func (c *Cache) Subscribe(w Watches) {
 	c.watches = append(c.watches, w)
 	for _, r := range w.OnRow {
@@ -119,9 +119,9 @@ func (c *Cache) clear() {
 	}
 }
 
-// Follow keeps the cache up to date until ctx ends.
+// Follow keeps the cache up to date until ctx is canceled.
 func (c *Cache) Follow(ctx context.Context, store *state.Store) error {
-	c.rank[object.KindPod] = len(c.rank) // owners come before what they own
+	c.rank[object.KindPod] = len(c.rank) // apply owners before their Pods
 	selectors := make([]state.Selector, 0, len(c.rank))
 	for kind := range c.rank {
 		selectors = append(selectors, state.Selector{Kind: kind})
@@ -138,16 +138,16 @@ func (c *Cache) Follow(ctx context.Context, store *state.Store) error {
 	return nil
 }
 
-// Follows tells whether the cache hears of changes to a kind.
-func (c *Cache) Follows(kind string) bool { _, is := c.rank[kind]; return is }
+// Follows reports whether the cache receives changes to a kind.
+func (c *Cache) Follows(kind string) bool { _, ok := c.rank[kind]; return ok }
 
-// Await returns once the cache knows what the entry at index changed.
+// Await blocks until the cache has applied the log entry at index.
 func (c *Cache) Await(ctx context.Context, index uint64) error {
 	for {
 		c.Lock()
-		there, changed := c.Index >= index, c.Changed
+		applied, changed := c.Index >= index, c.Changed
 		c.Unlock()
-		if there {
+		if applied {
 			return nil
 		}
 		select {
@@ -158,7 +158,7 @@ func (c *Cache) Await(ctx context.Context, index uint64) error {
 	}
 }
 
-// AwaitChange waits, but not for long, for the cache to hear of what was faster.
+// AwaitChange waits briefly for the cache to catch up with a conflicting write.
 func (c *Cache) AwaitChange(ctx context.Context) {
 	c.Lock()
 	changed := c.Changed
@@ -172,7 +172,7 @@ func (c *Cache) AwaitChange(ctx context.Context) {
 	}
 }
 
-// IsTerminating tells whether a namespace is being deleted.
+// IsTerminating reports whether a namespace is being deleted.
 func (c *Cache) IsTerminating(namespace string) bool {
 	c.Lock()
 	defer c.Unlock()
@@ -195,32 +195,32 @@ func (c *Cache) UidOf(node string) string {
 	return ""
 }
 
-// Sorted returns Pods in an order that does not depend on the map's.
+// Sorted returns the Pods sorted by key.
 func (p Pods) Sorted() []*Pod {
 	out := make([]*Pod, 0, len(p))
-	for _, one := range p {
-		out = append(out, one)
+	for _, pod := range p {
+		out = append(out, pod)
 	}
 	slices.SortFunc(out, func(a, b *Pod) int { return a.Key.Compare(b.Key) })
 	return out
 }
 
-func addTo(in map[string]Pods, name string, p *Pod) {
+func addTo(index map[string]Pods, name string, p *Pod) {
 	if name == "" {
 		return
 	}
-	set := in[name]
+	set := index[name]
 	if set == nil {
 		set = Pods{}
-		in[name] = set
+		index[name] = set
 	}
 	set[p.Key] = p
 }
 
-func removeFrom(in map[string]Pods, name string, key state.Key) {
-	if set := in[name]; set != nil {
+func removeFrom(index map[string]Pods, name string, key state.Key) {
+	if set := index[name]; set != nil {
 		if delete(set, key); len(set) == 0 {
-			delete(in, name)
+			delete(index, name)
 		}
 	}
 }

@@ -1,17 +1,18 @@
 package cache
 
-// Connections are those that a Pod has open through Services. They are never in the log. The
-// zero value says that nothing is known, which is not the same as that there are none.
+// Connections counts a Pod's open connections through Services. It is never written to the Raft
+// log. The zero value means unknown, not zero connections.
 type Connections struct {
-	Open    int64 // at least
-	Counted bool  // its own node is among those that have told
+	Open    int64 // lower bound
+	Counted bool  // the Pod's own node is among those that reported
 }
 
-// SetConnections notes those of a Pod, if that is still there. The cache is locked.
-func (c *Cache) SetConnections(of *Pod, to Connections) {
-	if p := c.Pods[of.Key]; p != nil && p.Uid == of.Uid && p.Connections != to {
+// SetConnections records a Pod's connections if the Pod still exists. The caller holds the cache's
+// lock.
+func (c *Cache) SetConnections(pod *Pod, conns Connections) {
+	if p := c.Pods[pod.Key]; p != nil && p.Uid == pod.Uid && p.Connections != conns {
 		next := *p
-		next.Connections = to
+		next.Connections = conns
 		c.PutPod(&next)
 	}
 }

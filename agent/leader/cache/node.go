@@ -15,48 +15,47 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Node is what the leader keeps of a Node. It is never modified.
+// Node is the cached form of a Node. It is immutable.
 type Node struct {
 	uid        string
 	version    uint64
-	Place      scheduling.Node // Ready as the log says
-	Known      bool            // it has said what it has
+	Place      scheduling.Node // Ready is the value in the store
+	Known      bool            // it has reported its resources
 	Ready      corev1.ConditionStatus
 	Reason     string
-	Since      time.Time    // of ready, by this agent's clock
-	NeverVotes bool         // it may not vote
-	Drain      DrainRequest // of its Pods
+	Since      time.Time // last change of Ready, on this agent's clock
+	NeverVotes bool      // not eligible to vote
+	Drain      DrainRequest
 
-	Capacity int64 // how many Pods it takes
-	PodCIDRs int   // of addresses for them
+	Capacity int64 // maximum number of Pods
+	PodCIDRs int   // number of Pod address ranges
 }
 
 func (n *Node) Lost() bool {
 	return n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonNodeLost
 }
 
-// sameResources tells whether placement may take the one for the other.
+// sameResources reports whether n and o are equivalent for scheduling.
 func (n *Node) sameResources(o *Node) bool {
 	a, b := &n.Place, &o.Place
 	return a.Zone == b.Zone && a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && a.Pods == b.Pods &&
 		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Fault == b.Fault && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports)
 }
 
-// SameHealth tells whether both are judged, and vote, alike.
+// SameHealth reports whether n and o are equivalent for health checks and voter selection.
 func (n *Node) SameHealth(o *Node) bool {
 	return n.uid == o.uid && n.Known == o.Known && n.Ready == o.Ready && n.Reason == o.Reason &&
 		n.NeverVotes == o.NeverVotes && n.GoingDown() == o.GoingDown() && n.Place.Zone == o.Place.Zone
 }
 
-// gone tells whether the node's agent is away from a machine that lives.
-func (n *Node) gone() bool {
+// agentGone reports whether the node's agent is down while its host is up.
+func (n *Node) agentGone() bool {
 	return n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonAgentGone
 }
 
-// Away tells whether a node's agent cannot be told what to run, though its machine
-// lives.
+// Away reports whether the node's host is up but its agent cannot receive instructions.
 func (n *Node) Away() bool {
-	return n.gone() || n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonApart
+	return n.agentGone() || n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonApart
 }
 
 func newNodeInfo(row *state.Row) (*Node, error) {
@@ -64,15 +63,15 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	have := n.Status.Allocatable
-	if have == nil {
-		have = n.Status.Capacity
+	resources := n.Status.Allocatable
+	if resources == nil {
+		resources = n.Status.Capacity
 	}
 	out := &Node{
-		uid: row.UID, version: row.Version, Known: len(have) > 0, NeverVotes: n.Labels[object.LabelVoter] == "never",
+		uid: row.UID, version: row.Version, Known: len(resources) > 0, NeverVotes: n.Labels[object.LabelVoter] == "never",
 		Place: scheduling.Node{
 			Name: n.Name, Zone: n.Labels[object.LabelZone], Labels: n.Labels, Taints: taintsOf(n), Cordoned: n.Spec.Unschedulable,
-			CPU: have.Cpu().MilliValue(), Memory: have.Memory().Value(), Disk: have.StorageEphemeral().Value(), Users: podspec.OffersUsers(&n.Status), Pods: have.Pods().Value(),
+			CPU: resources.Cpu().MilliValue(), Memory: resources.Memory().Value(), Disk: resources.StorageEphemeral().Value(), Users: podspec.OffersUsers(&n.Status), Pods: resources.Pods().Value(),
 			Ports: agentPorts(n),
 		},
 	}
@@ -97,7 +96,7 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 		case c.Type == core.NodeMemoryCgroup:
 			out.Place.NoMemoryCgroup = c.Status == corev1.ConditionFalse
 		case core.Short(c.Type):
-			// A machine that is short of something takes nothing more.
+			// A node under resource pressure gets no new Pods.
 			if c.Status == corev1.ConditionTrue {
 				out.Place.Unfit, out.Place.Fault = true, core.FaultText(c.Type)
 			}
@@ -119,11 +118,11 @@ func newImageInfo(row *state.Row) (scheduling.Image, error) {
 	return out, nil
 }
 
-// A DrainRequest is what a Node says of its Pods, as the log has it.
+// A DrainRequest is the drain state of a Node, as recorded in the store.
 type DrainRequest struct {
-	Leaving *object.DrainRequest // Pods are to leave; nil: they may stay
-	Void    bool                 // what it says of leaving holds no longer
-	Fault   string               // why the machine fails, empty if it does not
+	Leaving *object.DrainRequest // nil unless Pods must leave
+	Void    bool                 // the Node's drain request no longer applies
+	Fault   string               // why the host is failing, or empty
 }
 
 func DrainRequestOf(n *corev1.Node) (DrainRequest, error) {
@@ -133,7 +132,7 @@ func DrainRequestOf(n *corev1.Node) (DrainRequest, error) {
 		return d, err
 	}
 	if d.Leaving != nil && d.Leaving.Reason == object.ReasonDrain && !n.Spec.Unschedulable {
-		d.Leaving, d.Void = nil, true // a person wants it to have Pods again
+		d.Leaving, d.Void = nil, true // the user has uncordoned the node
 	}
 	for _, c := range n.Status.Conditions {
 		if core.Faulty(c.Type) && c.Status == corev1.ConditionTrue {
@@ -146,7 +145,7 @@ func DrainRequestOf(n *corev1.Node) (DrainRequest, error) {
 	return d, nil
 }
 
-// GoingDown tells whether the node's machine is about to end.
+// GoingDown reports whether the node's host is shutting down.
 func (n *Node) GoingDown() bool {
 	return n.Drain.Leaving != nil && n.Drain.Leaving.Reason == object.ReasonShutdown
 }

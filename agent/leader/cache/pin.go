@@ -7,8 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// PinTo has a Pod that waits go to one node alone, in Kubernetes' own words for it: each of its
-// terms names the node.
+// PinTo restricts a pending Pod to one node. As in Kubernetes, it adds the node's name to every
+// required node affinity term.
 func PinTo(spec *corev1.PodSpec, node string) {
 	pin := corev1.NodeSelectorRequirement{Key: metav1.ObjectNameField, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}
 	if spec.Affinity == nil {
@@ -17,17 +17,17 @@ func PinTo(spec *corev1.PodSpec, node string) {
 	if spec.Affinity.NodeAffinity == nil {
 		spec.Affinity.NodeAffinity = &corev1.NodeAffinity{}
 	}
-	to := spec.Affinity.NodeAffinity
-	if to.RequiredDuringSchedulingIgnoredDuringExecution == nil || len(to.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms) == 0 {
-		to.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}}
+	affinity := spec.Affinity.NodeAffinity
+	if affinity.RequiredDuringSchedulingIgnoredDuringExecution == nil || len(affinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms) == 0 {
+		affinity.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}}
 	}
-	terms := to.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
+	terms := affinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
 	for i := range terms {
 		terms[i].MatchFields = append(slices.DeleteFunc(terms[i].MatchFields, func(r corev1.NodeSelectorRequirement) bool { return r.Key == pin.Key }), pin)
 	}
 }
 
-// PinnedTo returns the one node that a Pod may go to, "" if it is not said to be one.
+// PinnedTo returns the only node that a Pod may run on, or "" if it is not pinned.
 func PinnedTo(spec *corev1.PodSpec) string {
 	if spec.Affinity == nil || spec.Affinity.NodeAffinity == nil || spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution == nil {
 		return ""

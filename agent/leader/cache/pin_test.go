@@ -13,21 +13,21 @@ func TestAPinnedPodGoesToItsNodeAlone(t *testing.T) {
 		NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{zone}}, {MatchExpressions: []corev1.NodeSelectorRequirement{arch}}},
 	}}}}
 	if got := PinnedTo(spec); got != "" {
-		t.Errorf("a Pod that may choose is pinned to %q", got)
+		t.Errorf("unpinned Pod: PinnedTo = %q, want none", got)
 	}
 	PinTo(spec, "n1")
 	PinTo(spec, "n2")
 	if got := PinnedTo(spec); got != "n2" {
-		t.Errorf("it is pinned to %q, want n2", got)
+		t.Errorf("PinnedTo = %q, want n2", got)
 	}
 	bare := &corev1.PodSpec{}
 	PinTo(bare, "n3")
 	if got := PinnedTo(bare); got != "n3" {
-		t.Errorf("a Pod without affinity is pinned to %q, want n3", got)
+		t.Errorf("Pod without affinity: PinnedTo = %q, want n3", got)
 	}
 	terms := bare.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	terms.NodeSelectorTerms = append(terms.NodeSelectorTerms, corev1.NodeSelectorTerm{MatchExpressions: []corev1.NodeSelectorRequirement{zone}})
 	if got := PinnedTo(bare); got != "" {
-		t.Errorf("one that may also go elsewhere is pinned to %q", got)
+		t.Errorf("Pod with an unpinned term: PinnedTo = %q, want none", got)
 	}
 }

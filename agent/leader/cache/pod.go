@@ -19,48 +19,48 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Pod is what the leader keeps of a Pod. It is never modified: a change makes
-// another one.
+// Pod is the cached form of a Pod. It is immutable: a change replaces it.
 type Pod struct {
 	Key         state.Key
 	Uid         string
 	Version     uint64
-	Size        int    // of its row, in bytes
-	Owner       string // uid of its controller, empty for a bare Pod
-	OwnerKind   string // of object that its controller is
+	Size        int    // row size in bytes
+	Owner       string // controller UID, empty for a bare Pod
+	OwnerKind   string // kind of the controller
 	Node        string
 	Shape       *scheduling.Shape
-	Ephemeral   bool     // claims go with it
+	Ephemeral   bool     // has ephemeral claims
 	Replica     int      // index of its per-replica claims
-	lasting     []string // of such a Pod: those that do not
+	lasting     []string // non-ephemeral claims, if Ephemeral is set
 	Created     time.Time
 	Phase       corev1.PodPhase
 	Ready       bool
-	CreatedAt   time.Time // created, and
-	Since       time.Time // of ready, and of the newest run of a container, by this agent's clock
-	runs        int32     // how often its containers have been started again
-	Probed      bool      // a probe tells of each container whether it is ready
+	CreatedAt   time.Time // Created, on this agent's clock
+	Since       time.Time // last readiness change or container start, on this agent's clock
+	runs        int32     // total container restarts
+	Probed      bool      // every container has a readiness probe
 	Deleting    bool
-	Leased      bool             // it may run only under a lease
-	Exclusive   bool             // and never twice
-	ExclusiveIn string           // what it may be in only once, if exclusive
-	Nominated   string           // node where room is made for it, empty once it has one
-	Refused     string           // why it is not placed, as its condition says
-	RefusedAt   time.Time        // when that was written
-	Evicted     string           // why it is to be replaced by one elsewhere, empty if it is not
-	Preempted   string           // why it is being stopped for a more important Pod, empty if it is not
-	Number      int64            // of its Revision when it was made
-	Restarts    int              // how often a container of it has ended by itself, the one that has most often
-	InitRetries int              // the same of its init containers, which may wait for something by failing
-	Problem     *core.PodProblem // nil: nothing is known to be wrong with it
+	Leased      bool             // may run only while it holds a lease
+	Exclusive   bool             // must never run twice at once
+	ExclusiveIn string           // scope of exclusivity, if Exclusive
+	Nominated   string           // node being freed up for it; empty once scheduled
+	Refused     string           // why it is unschedulable, from its condition
+	RefusedAt   time.Time        // when Refused was written
+	Evicted     string           // why it is being evicted, or empty
+	Preempted   string           // why it is being preempted, or empty
+	Number      int64            // Revision number at creation
+	Restarts    int              // most exits of any one container, excluding external causes
+	InitRetries int              // the same for init containers, which may poll by failing
+	Problem     *core.PodProblem // nil if there is no known problem
 	Eviction    eviction
-	Replaces    string // name of the Pod whose place it took, empty if none is known
-	Cost        int32  // of deleting it: among others of its owner, the least goes first
+	Replaces    string // name of the Pod that it replaced, if known
+	Cost        int32  // deletion cost; the owner removes the lowest first
 
-	// Connections are known for some seconds after an autoscaler has lowered its owner's replicas.
+	// Connections is known only for a few seconds after an autoscaler scales the owner down.
 	Connections Connections
 
-	// Neighbour is what the placement of others goes by. Pods that are alike share one.
+	// Neighbor holds the labels that affect the scheduling of other Pods. Pods with equal labels
+	// share it.
 	Neighbour *scheduling.Labels
 
 	PodNetwork
@@ -68,20 +68,21 @@ type Pod struct {
 
 func (p *Pod) Finished() bool { return p.Phase == corev1.PodSucceeded || p.Phase == corev1.PodFailed }
 
-// Active tells whether the Pod counts among its owner's.
+// Active reports whether the Pod counts towards its owner's replicas.
 func (p *Pod) Active() bool { return !p.Deleting && !p.Finished() }
 
-// Waiting tells whether the Pod needs a node.
+// Waiting reports whether the Pod needs a node.
 func (p *Pod) Waiting() bool { return p.Node == "" && p.Active() }
 
-// Holds tells whether the Pod takes room on its node.
+// Holds reports whether the Pod occupies resources on its node.
 func (p *Pod) Holds() bool { return p.Node != "" && !p.Finished() }
 
 func (p *Pod) Placed() scheduling.Pod {
 	return scheduling.Pod{Key: p.Key.Namespace + "/" + p.Key.Name, Owner: p.Owner, Shape: p.Shape, Labels: p.Neighbour, Node: p.Node, Leaving: p.Deleting}
 }
 
-// newPodInfo reads a Pod. shape is that of siblings which take as much, nil if there are none.
+// newPodInfo decodes a Pod. shape returns the shape of a sibling with the same resource usage, or
+// nil.
 func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *scheduling.Shape) (*Pod, error) {
 	p, err := object.Decode[corev1.Pod](row)
 	if err != nil {
@@ -109,7 +110,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	if owner := metav1.GetControllerOf(p); owner != nil {
 		out.Owner, out.OwnerKind = string(owner.UID), owner.Kind
 	}
-	if out.OwnerKind == object.KindRevision { // whose template never changes, but LimitRanges do
+	if out.OwnerKind == object.KindRevision { // its template is immutable, but LimitRanges can change
 		out.Shape = shape(out.Owner, quota.Takes(&p.Spec))
 	}
 	if out.Shape == nil {
@@ -127,7 +128,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 			}
 		case corev1.DisruptionTarget:
 			if c.Status == corev1.ConditionTrue && c.Reason == corev1.PodReasonPreemptionByScheduler {
-				out.Preempted = c.Message // it is stopped already: there is nothing to evict
+				out.Preempted = c.Message // already stopping, so there is nothing to evict
 			} else if c.Status == corev1.ConditionTrue {
 				var why string
 				out.Eviction, why = evictionOf(p, &c)
@@ -139,12 +140,12 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		s := &p.Status.ContainerStatuses[i]
 		out.runs += s.RestartCount
 		if s.State.Running != nil && s.State.Running.StartedAt.After(out.Since) {
-			out.Since = s.State.Running.StartedAt.Time // it ended and began again between two reports
+			out.Since = s.State.Running.StartedAt.Time // it restarted between two reports
 		}
 	}
 	if out.Owner != "" {
-		out.Number, _ = strconv.ParseInt(p.Annotations[object.AnnotationRevision], 10, 64) // builds before this one wrote none
-		out.Restarts, out.InitRetries = restartsOf(p)
+		out.Number, _ = strconv.ParseInt(p.Annotations[object.AnnotationRevision], 10, 64) // older builds did not set it
+		out.Restarts, out.InitRetries = restartCounts(p)
 		if !out.Ready {
 			if problem := core.ProblemOf(p); problem.Severity >= core.NotReady {
 				out.Problem = &problem
@@ -154,10 +155,10 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	return out, nil
 }
 
-// restartsOf counts how often the container of a Pod that has done so most often has ended by
-// itself, and the same of its init containers. A sidecar is to run as long as the others, so it
-// counts among them. What went down with its machine or its lease does not count.
-func restartsOf(p *corev1.Pod) (restarts, initRetries int) {
+// restartCounts returns the highest exit count among a Pod's containers, and among its init
+// containers. Sidecars count as regular containers because they are meant to run as long. Exits
+// caused by a host going down or a lost lease do not count.
+func restartCounts(p *corev1.Pod) (restarts, initRetries int) {
 	for i := range p.Status.ContainerStatuses {
 		restarts = max(restarts, core.OwnExits(p, &p.Status.ContainerStatuses[i]))
 	}
@@ -172,11 +173,11 @@ func restartsOf(p *corev1.Pod) (restarts, initRetries int) {
 	return restarts, initRetries
 }
 
-// ShapeOf tells what a Pod asks of its node.
+// ShapeOf returns what a Pod spec requires of a node.
 func ShapeOf(spec *corev1.PodSpec) *scheduling.Shape {
 	s := &scheduling.Shape{Selector: selectorOf(spec), Users: podspec.OwnUsers(spec), Rules: rulesOf(spec), Pin: PinnedTo(spec), Class: spec.PriorityClassName, Priority: spec.Priority}
 	if absent := podspec.Absent(spec); len(absent) > 0 {
-		s.Absent = "Insufficient " + strings.Join(absent, ", Insufficient ") // in Kubernetes' words, which people look for
+		s.Absent = "Insufficient " + strings.Join(absent, ", Insufficient ") // Kubernetes' wording, which users search for
 	}
 	s.MemoryLimit = slices.ContainsFunc(spec.Containers, hasMemoryLimit) || slices.ContainsFunc(spec.InitContainers, hasMemoryLimit)
 	s.Takes = quota.Takes(spec)
@@ -204,7 +205,7 @@ func addImage(s *scheduling.Shape, c *corev1.Container) {
 	}
 }
 
-// addPorts takes note of the ports of its node that a container has to itself.
+// addPorts adds the host ports that a container uses exclusively.
 func addPorts(s *scheduling.Shape, spec *corev1.PodSpec, c *corev1.Container) {
 	for _, p := range c.Ports {
 		number := p.HostPort
@@ -222,9 +223,9 @@ func addPorts(s *scheduling.Shape, spec *corev1.PodSpec, c *corev1.Container) {
 	}
 }
 
-// exclusiveKey names what an exclusive Pod may be in only once: its Deployment, by
-// name, so that one which is deleted and made again is the same. Of a StatefulSet each Pod
-// is one by its own name.
+// exclusiveKey returns the scope in which only one exclusive Pod may run. For a Deployment this is
+// its name, so that it stays the same if the Deployment is deleted and recreated. Each Pod of a
+// StatefulSet has its own scope.
 func exclusiveKey(p *corev1.Pod) string {
 	if owner := metav1.GetControllerOf(p); owner != nil {
 		if kind := object.KindsByName[owner.Kind]; kind != nil && kind.Pods.NamedOnce == object.Yes {
@@ -237,11 +238,11 @@ func exclusiveKey(p *corev1.Pod) string {
 	return ""
 }
 
-// An eviction is what the condition DisruptionTarget of a Pod says.
+// An eviction is the content of a Pod's DisruptionTarget condition.
 type eviction struct {
-	Held core.EvictionBlock // what keeps it meanwhile, as was last written
-	At   time.Time          // when it was marked, by this agent's clock
-	Ours bool               // the leader has marked it for its node, and takes the mark back
+	Held core.EvictionBlock // what blocks the eviction, as last written
+	At   time.Time          // when the Pod was marked, on this agent's clock
+	Ours bool               // the leader marked it because of its node, and may unmark it
 }
 
 func evictionOf(p *corev1.Pod, c *corev1.PodCondition) (out eviction, why string) {

@@ -30,53 +30,52 @@ func TestANodeInTroubleTakesNoNewPods(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			facts, err := newNodeInfo(&state.Row{Key: state.Key{Kind: object.KindNode, Name: "n1"}, Body: body})
+			node, err := newNodeInfo(&state.Row{Key: state.Key{Kind: object.KindNode, Name: "n1"}, Body: body})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := facts.Place.Unfit || facts.Place.Slow; got != (want && status == corev1.ConditionTrue) {
-				t.Errorf("%s is %s: placement avoids the node: %v", kind, status, got)
+			if got := node.Place.Unfit || node.Place.Slow; got != (want && status == corev1.ConditionTrue) {
+				t.Errorf("%s is %s: node avoided = %v", kind, status, got)
 			}
 		}
 	}
 }
 
-// The clocks of machines differ and jump. What is due after some time is due that
-// long after the leader heard of it, whatever a stamp says.
+// Node clocks differ and jump, so timeouts start when the leader sees a change, whatever its
+// timestamp.
 func TestStampsOfOtherClocksMeasureNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, ahead := range []time.Duration{0, time.Hour, -time.Hour} {
 			m := New(slog.New(slog.DiscardHandler), func() time.Time { return time.Now().Round(0) })
 			close(m.Synced)
-			away := &Node{uid: "n", Place: scheduling.Node{Name: "n1"}, Ready: corev1.ConditionUnknown, Since: time.Now().Add(ahead)}
-			m.ageNode(away)
-			m.Nodes["n1"] = away
+			down := &Node{uid: "n", Place: scheduling.Node{Name: "n1"}, Ready: corev1.ConditionUnknown, Since: time.Now().Add(ahead)}
+			m.ageNode(down)
+			m.Nodes["n1"] = down
 			p := &Pod{Uid: "p", Key: state.Key{Kind: object.KindPod, Name: "p"}, Ready: true, Since: time.Now().Add(ahead), Created: time.Now().Add(ahead)}
 			m.agePod(p)
 			m.Pods[p.Key] = p
 			time.Sleep(5 * time.Second)
-			again := *away
-			again.Since = time.Now().Add(ahead)
-			m.ageNode(&again)
-			if got := time.Since(again.Since); got != 5*time.Second {
-				t.Errorf("by stamps that are ahead by %s the node is away for %s, want 5s", ahead, got)
+			updated := *down
+			updated.Since = time.Now().Add(ahead)
+			m.ageNode(&updated)
+			if got := time.Since(updated.Since); got != 5*time.Second {
+				t.Errorf("clock ahead by %s: node down for %s, want 5s", ahead, got)
 			}
 			later := *p
 			later.Since = time.Now().Add(ahead)
 			m.agePod(&later)
 			if got := time.Since(later.Since); got != 5*time.Second {
-				t.Errorf("by stamps that are ahead by %s the Pod is ready for %s, want 5s", ahead, got)
+				t.Errorf("clock ahead by %s: Pod ready for %s, want 5s", ahead, got)
 			}
 			if got := time.Since(later.CreatedAt); got != 5*time.Second {
-				t.Errorf("by stamps that are ahead by %s the Pod is %s old, want 5s", ahead, got)
+				t.Errorf("clock ahead by %s: Pod is %s old, want 5s", ahead, got)
 			}
 		}
 	})
 }
 
-// What was there before a leader began only its stamp can tell; one from the
-// future is from now, and how long a node is away counts anew. Whatever the fraction was
-// that a stamp has lost, nothing is older than it says.
+// A new leader dates existing state by its timestamps. A future timestamp counts as now, node
+// downtime starts from zero, and truncation to seconds never makes anything appear older.
 func TestANewLeaderTrustsNoStampFromTheFuture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, tt := range []struct {
@@ -86,11 +85,11 @@ func TestANewLeaderTrustsNoStampFromTheFuture(t *testing.T) {
 			p := &Pod{Ready: true, Since: time.Now().Add(tt.ahead), Created: time.Now().Add(tt.ahead)}
 			m.agePod(p)
 			if got := time.Since(p.Since); got != tt.want {
-				t.Errorf("ready since %s from now: for %s, want %s", tt.ahead, got, tt.want)
+				t.Errorf("timestamp offset %s: ready for %s, want %s", tt.ahead, got, tt.want)
 			}
 			n := &Node{Ready: corev1.ConditionUnknown, Since: time.Now().Add(tt.ahead)}
 			if m.ageNode(n); time.Since(n.Since) != 0 {
-				t.Errorf("away since %s from now: for %s, want 0", tt.ahead, time.Since(n.Since))
+				t.Errorf("timestamp offset %s: down for %s, want 0", tt.ahead, time.Since(n.Since))
 			}
 		}
 	})

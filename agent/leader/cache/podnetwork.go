@@ -10,17 +10,17 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// A PodNetwork is what a Pod is on the cluster's network.
+// A PodNetwork is a Pod's identity on the cluster network.
 type PodNetwork struct {
-	Addr    netip.Addr // zero: it has none yet
+	Addr    netip.Addr // zero until assigned
 	Labels  map[string]string
-	Ports   []Port // those with a name
-	Serving bool   // ready, though it may be going
-	Host    string // by which a Service of its subdomain names it; empty: by none
-	Domain  string // that subdomain
+	Ports   []Port // named ports only
+	Serving bool   // ready, even if terminating
+	Host    string // hostname under the subdomain's Service, or empty
+	Domain  string // subdomain
 }
 
-// A Port is one of a Pod's that goes by a name.
+// A Port is a named port of a Pod.
 type Port struct {
 	Name     string
 	Protocol corev1.Protocol
@@ -29,7 +29,7 @@ type Port struct {
 
 func podNetworkOf(p *corev1.Pod, labels map[string]string) PodNetwork {
 	w := PodNetwork{Labels: labels}
-	w.Addr, _ = netip.ParseAddr(p.Status.PodIP) // none yet
+	w.Addr, _ = netip.ParseAddr(p.Status.PodIP) // may be unassigned
 	for _, list := range [][]corev1.Container{p.Spec.InitContainers, p.Spec.Containers} {
 		for i := range list {
 			for _, c := range list[i].Ports {
@@ -51,5 +51,5 @@ func (w *PodNetwork) Same(o *PodNetwork) bool {
 		maps.Equal(w.Labels, o.Labels) && slices.Equal(w.Ports, o.Ports)
 }
 
-// Reachable tells whether the Pod is anywhere to be reached.
+// Reachable reports whether the Pod has a node and an address and has not finished.
 func (p *Pod) Reachable() bool { return p.Addr.IsValid() && p.Node != "" && !p.Finished() }

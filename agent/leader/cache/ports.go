@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// agentPorts are the ports of a node that no Pod gets.
+// agentPorts returns the host ports that the agent reserves on a node.
 func agentPorts(n *corev1.Node) []scheduling.Port {
 	var out []scheduling.Port
 	for _, p := range object.AgentPorts(n) {

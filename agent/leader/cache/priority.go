@@ -27,31 +27,32 @@ func (c *Cache) putPriorityClass(row *state.Row) error {
 	}
 	c.classes[class.Name] = class
 	c.View.PutClass(class.Name, priorityOf(class))
-	c.showDefaultClass()
+	c.syncDefaultClass()
 	return nil
 }
 
 func (c *Cache) removePriorityClass(name string) {
 	delete(c.classes, name)
 	c.View.RemoveClass(name)
-	c.showDefaultClass()
+	c.syncDefaultClass()
 }
 
 func priorityOf(class *schedulingv1.PriorityClass) scheduling.Priority {
 	return scheduling.Priority{Value: class.Value, Patient: class.PreemptionPolicy != nil && *class.PreemptionPolicy == corev1.PreemptNever}
 }
 
-// showDefaultClass tells the view what Pods count that name no class: of several defaults the lowest.
-func (c *Cache) showDefaultClass() {
-	var least *schedulingv1.PriorityClass
+// syncDefaultClass sets the view's priority for Pods without a class. If there are several default
+// classes, the lowest wins.
+func (c *Cache) syncDefaultClass() {
+	var lowest *schedulingv1.PriorityClass
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
-		if class := c.classes[name]; class.GlobalDefault && (least == nil || class.Value < least.Value) {
-			least = class
+		if class := c.classes[name]; class.GlobalDefault && (lowest == nil || class.Value < lowest.Value) {
+			lowest = class
 		}
 	}
-	if least == nil {
+	if lowest == nil {
 		c.View.RemoveClass("")
 		return
 	}
-	c.View.PutClass("", priorityOf(least))
+	c.View.PutClass("", priorityOf(lowest))
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Quotas has the view know the quotas and LimitRanges of namespaces.
+// Quotas returns the watches that keep the view's ResourceQuotas and LimitRanges up to date.
 func (c *Cache) Quotas() Watches {
 	return Watches{OnRow: []RowWatch{{Kind: object.KindResourceQuota, Put: func(key state.Key, row *state.Row) error {
 		if row == nil {
@@ -28,8 +28,8 @@ func (c *Cache) Quotas() Watches {
 	}}, {Kind: object.KindLimitRange, Put: c.putLimits}}}
 }
 
-// putLimits takes in a LimitRange, or that it is gone. Its namespace stays known: Pods there may have
-// figures by it.
+// putLimits stores or removes a LimitRange. The namespace stays in c.limits, because its Pods may
+// still have defaults from a deleted LimitRange.
 func (c *Cache) putLimits(key state.Key, row *state.Row) error {
 	all := slices.DeleteFunc(slices.Clone(c.limits[key.Namespace]), func(r *corev1.LimitRange) bool { return r.Name == key.Name })
 	if row == nil {
@@ -48,20 +48,21 @@ func (c *Cache) putLimits(key state.Key, row *state.Row) error {
 	return nil
 }
 
-// Limits returns the LimitRanges of a namespace, and whether there is or was one.
+// Limits returns the LimitRanges of a namespace, and whether it has ever had one.
 func (c *Cache) Limits(namespace string) (all []*corev1.LimitRange, known bool) {
 	all, known = c.limits[namespace]
 	return all, known
 }
 
-// SetLimits completes a Pod that is made, or has not begun, by the LimitRanges of its namespace.
+// SetLimits applies the namespace's LimitRange defaults to a Pod that is new or has not started.
 func (c *Cache) SetLimits(p *corev1.Pod) {
 	if all, known := c.limits[p.Namespace]; known {
 		quota.SetLimits(p, all)
 	}
 }
 
-// ShapeNew is what a new Pod of a template would ask of its node, with what LimitRanges give it.
+// ShapeNew returns what a new Pod from a template would require of a node, including LimitRange
+// defaults.
 func (c *Cache) ShapeNew(namespace string, template *corev1.PodSpec) *scheduling.Shape {
 	p := &corev1.Pod{Spec: *template.DeepCopy()}
 	p.Namespace = namespace

@@ -33,7 +33,7 @@ func taintsOf(n *corev1.Node) []scheduling.Taint {
 	return out
 }
 
-// rulesOf tells what a Pod asks of its node beyond room, nil if nothing.
+// rulesOf returns a Pod's scheduling constraints other than resources, or nil if it has none.
 func rulesOf(spec *corev1.PodSpec) *scheduling.Rules {
 	var r scheduling.Rules
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil {
@@ -49,35 +49,35 @@ func rulesOf(spec *corev1.PodSpec) *scheduling.Rules {
 		}
 	}
 	if a := spec.Affinity; a != nil && a.PodAffinity != nil {
-		r.Near = neighbourhoodsOf(a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution)
-		r.Liked = likedOf(a.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution, 1)
+		r.Near = affinityTerms(a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution)
+		r.Liked = weightedAffinityTerms(a.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution, 1)
 	}
 	if a := spec.Affinity; a != nil && a.PodAntiAffinity != nil {
-		r.Apart = neighbourhoodsOf(a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution)
-		r.Liked = append(r.Liked, likedOf(a.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, -1)...)
+		r.Apart = affinityTerms(a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution)
+		r.Liked = append(r.Liked, weightedAffinityTerms(a.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, -1)...)
 	}
 	for i := range spec.TopologySpreadConstraints {
 		r.Spreads = append(r.Spreads, spreadOf(&spec.TopologySpreadConstraints[i]))
 	}
 	for _, t := range spec.Tolerations {
-		one := scheduling.Toleration{Key: t.Key, Op: tolerationOperators[t.Operator], Value: t.Value, Effect: taintEffects[t.Effect], Seconds: -1}
+		toleration := scheduling.Toleration{Key: t.Key, Op: tolerationOperators[t.Operator], Value: t.Value, Effect: taintEffects[t.Effect], Seconds: -1}
 		if t.TolerationSeconds != nil {
-			one.Seconds = max(0, *t.TolerationSeconds)
+			toleration.Seconds = max(0, *t.TolerationSeconds)
 		}
-		r.Tolerations = append(r.Tolerations, one)
+		r.Tolerations = append(r.Tolerations, toleration)
 	}
 	return scheduling.NewRules(r)
 }
 
-func neighbourhoodsOf(terms []corev1.PodAffinityTerm) []scheduling.Neighbourhood {
+func affinityTerms(terms []corev1.PodAffinityTerm) []scheduling.Neighbourhood {
 	var out []scheduling.Neighbourhood
 	for i := range terms {
-		out = append(out, neighbourhoodOf(&terms[i]))
+		out = append(out, affinityTerm(&terms[i]))
 	}
 	return out
 }
 
-func neighbourhoodOf(t *corev1.PodAffinityTerm) scheduling.Neighbourhood {
+func affinityTerm(t *corev1.PodAffinityTerm) scheduling.Neighbourhood {
 	out := scheduling.Neighbourhood{Topology: t.TopologyKey, Peers: scheduling.Peers{Namespaces: t.Namespaces, Same: t.MatchLabelKeys, Differ: t.MismatchLabelKeys}}
 	out.Peers.Labels, out.Peers.Nobody = selectorMatches(t.LabelSelector)
 	if t.NamespaceSelector != nil {
@@ -87,10 +87,10 @@ func neighbourhoodOf(t *corev1.PodAffinityTerm) scheduling.Neighbourhood {
 	return out
 }
 
-func likedOf(terms []corev1.WeightedPodAffinityTerm, sign int32) []scheduling.PreferredNeighbourhood {
+func weightedAffinityTerms(terms []corev1.WeightedPodAffinityTerm, sign int32) []scheduling.PreferredNeighbourhood {
 	var out []scheduling.PreferredNeighbourhood
 	for i := range terms {
-		out = append(out, scheduling.PreferredNeighbourhood{Weight: sign * terms[i].Weight, Neighbourhood: neighbourhoodOf(&terms[i].PodAffinityTerm)})
+		out = append(out, scheduling.PreferredNeighbourhood{Weight: sign * terms[i].Weight, Neighbourhood: affinityTerm(&terms[i].PodAffinityTerm)})
 	}
 	return out
 }
@@ -109,8 +109,8 @@ func spreadOf(c *corev1.TopologySpreadConstraint) scheduling.Spread {
 	return out
 }
 
-// selectorMatches returns the conditions of a selector. One that is absent selects nobody.
-func selectorMatches(s *metav1.LabelSelector) (all []scheduling.Match, nobody bool) {
+// selectorMatches returns the requirements of a selector. A nil selector matches nothing.
+func selectorMatches(s *metav1.LabelSelector) (all []scheduling.Match, matchesNone bool) {
 	if s == nil {
 		return nil, true
 	}
@@ -135,8 +135,7 @@ func matchesOf(all []corev1.NodeSelectorRequirement) []scheduling.Match {
 	return out
 }
 
-// currentLabel returns the name that a label of machines has today. Manifests still use the one from
-// before.
+// currentLabel maps deprecated node labels, which manifests still use, to their current names.
 func currentLabel(key string) string {
 	switch key {
 	case "beta.kubernetes.io/os":

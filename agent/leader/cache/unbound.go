@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A stock is what is kept of claims that have no volume, and of what they can get.
+// A stock holds the unbound claims and the classes and volumes available to them.
 type stock struct {
 	storage.Stock
 	unbound map[state.Key]*corev1.PersistentVolumeClaim
@@ -31,16 +31,17 @@ func (c *Cache) putClass(row *state.Row) error {
 		return err
 	}
 	c.stock.Classes[class.Name] = class
-	c.showUnbound()
+	c.syncUnbound()
 	return nil
 }
 
 func (c *Cache) removeClass(name string) {
 	delete(c.stock.Classes, name)
-	c.showUnbound()
+	c.syncUnbound()
 }
 
-// EndingClaims tells whether claims go as soon as no Pod uses them. The cache is locked.
+// EndingClaims reports whether any claim will be deleted once no Pod uses it. The caller holds the
+// cache's lock.
 func (c *Cache) EndingClaims() bool {
 	for _, claim := range c.Claims {
 		if claim.Ending {
@@ -50,30 +51,30 @@ func (c *Cache) EndingClaims() bool {
 	return false
 }
 
-// showUnbound tells the view anew what claims without a volume can get.
-func (c *Cache) showUnbound() {
+// syncUnbound updates the view for all unbound claims.
+func (c *Cache) syncUnbound() {
 	for key := range c.stock.unbound {
-		c.showClaim(key)
+		c.syncClaim(key)
 	}
 }
 
-// offered is what the view is told of a claim without a volume.
+// offered returns the scheduler's view of an unbound claim.
 func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
 	offer := c.stock.Offer(claim)
 	switch {
 	case offer.Waits != "":
 		return scheduling.Claim{Waits: offer.Waits}
 	case len(offer.Volumes) > 0 && (offer.Early || claim.Spec.VolumeName != ""):
-		return scheduling.Claim{Waits: "is about to get persistentvolume " + offer.Volumes[0].Name}
+		return scheduling.Claim{Waits: "is about to be bound to persistentvolume " + offer.Volumes[0].Name}
 	case len(offer.Volumes) == 0 && offer.Early && offer.Found != nil:
-		return scheduling.Claim{Waits: "is about to get a new volume"}
+		return scheduling.Claim{Waits: "is about to be bound to a new volume"}
 	case len(offer.Volumes) == 0:
 		return scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
 	}
 	return scheduling.Claim{Reach: reachOf(offer.Volumes...)}
 }
 
-// reachOf says which nodes reach one of the volumes, nil if all do.
+// reachOf returns which nodes can reach one of the volumes, or nil if all can.
 func reachOf(volumes ...*corev1.PersistentVolume) *scheduling.Reach {
 	var texts []string
 	for _, v := range volumes {

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// apply takes in one step of the stream and tells the subscribers.
+// apply applies one batch of changes and notifies the subscribers.
 func (c *Cache) apply(b state.Batch) {
 	c.Lock()
 	defer c.Unlock()
@@ -26,8 +26,8 @@ func (c *Cache) apply(b state.Batch) {
 	}
 	for _, row := range b.Puts {
 		if err := c.put(row); err != nil {
-			// A row that this build cannot read must not hold up the others.
-			c.log.Error("object cannot be read", "key", row.Key, "err", err)
+			// A row that this build cannot decode must not block the others.
+			c.log.Error("cannot decode object", "key", row.Key, "err", err)
 		}
 	}
 	c.Index = b.Index
@@ -91,12 +91,12 @@ func (c *Cache) put(row *state.Row) error {
 	case object.KindStorageClass:
 		return c.putClass(row)
 	case object.KindPod:
-		p, err := newPodInfo(row, c.shapeOf)
+		p, err := newPodInfo(row, c.siblingShape)
 		if err != nil {
 			return err
 		}
 		c.agePod(p)
-		p.Neighbour = c.neighbour(p)
+		p.Neighbour = c.sharedLabels(p)
 		c.PutPod(p)
 	default:
 		return c.rows[row.Key.Kind](row.Key, row)
@@ -127,18 +127,18 @@ func (c *Cache) remove(key state.Key) {
 	case object.KindPersistentVolumeClaim:
 		delete(c.Claims, key)
 		delete(c.stock.unbound, key)
-		c.showClaim(key)
+		c.syncClaim(key)
 	case object.KindPersistentVolume:
 		c.removeVolume(key.Name)
 	case object.KindVolumeState:
-		delete(c.volumeStates, key.Name) // only that of a deleted volume is removed
+		delete(c.volumeStates, key.Name) // only removed after its volume is deleted
 	case object.KindStorageClass:
 		c.removeClass(key.Name)
 	case object.KindPod:
 		c.RemovePod(key)
 	default:
 		if err := c.rows[key.Kind](key, nil); err != nil {
-			c.log.Error("deleted object cannot be forgotten", "key", key, "err", err)
+			c.log.Error("cannot remove deleted object from the cache", "key", key, "err", err)
 		}
 	}
 }
@@ -152,27 +152,27 @@ func (c *Cache) namespaceChanged(name string, labels map[string]string) {
 	}
 }
 
-func (c *Cache) nodeChanged(old, now *Node) {
+func (c *Cache) nodeChanged(old, cur *Node) {
 	for _, w := range c.watches {
 		if w.OnNode != nil {
-			w.OnNode(old, now)
+			w.OnNode(old, cur)
 		}
 	}
 }
 
-func (c *Cache) podChanged(old, now *Pod) {
+func (c *Cache) podChanged(old, cur *Pod) {
 	for _, w := range c.watches {
 		if w.OnPod != nil {
-			w.OnPod(old, now)
+			w.OnPod(old, cur)
 		}
 	}
 }
 
-// LocalTime is when something was that a machine has put its time on, by the clock that
-// durations are measured with. The clocks of machines differ and jump, so what is
-// told while we follow happens now; of what was there before only its stamp
-// tells, and what is from the future happens now, too. Stamps are in whole seconds;
-// what was in the middle of one is taken as from its end: no Pod is trusted too soon.
+// LocalTime converts a timestamp from another node to this agent's monotonic clock. Node clocks
+// differ and jump, so anything that arrives after the initial sync counts as happening now. Only
+// older state is dated by its timestamp, and a timestamp in the future also counts as now.
+// Timestamps are truncated to seconds, so LocalTime assumes the end of that second to avoid
+// trusting a Pod too early.
 func (c *Cache) LocalTime(stamp time.Time) time.Time {
 	select {
 	case <-c.Synced:
@@ -203,8 +203,8 @@ func (c *Cache) agePod(p *Pod) {
 	p.Since = c.LocalTime(p.Since)
 }
 
-// ageNode trusts no stamp on a node that is away: what is due after some time
-// away is due that long after this leader heard of it.
+// ageNode sets n.Since. It ignores the timestamp of a node that is not ready, so that timeouts
+// start when this leader first sees that state.
 func (c *Cache) ageNode(n *Node) {
 	switch old := c.Nodes[n.Place.Name]; {
 	case old != nil && old.uid == n.uid && old.Ready == n.Ready && old.Reason == n.Reason:
@@ -216,9 +216,8 @@ func (c *Cache) ageNode(n *Node) {
 	}
 }
 
-// shapeOf returns what the Pods of an owner ask of their node that take as much, nil if there is none
-// yet.
-func (c *Cache) shapeOf(owner string, takes *usage.Pod) *scheduling.Shape {
+// siblingShape returns the shape of one of the owner's Pods with the same resource usage, or nil.
+func (c *Cache) siblingShape(owner string, takes *usage.Pod) *scheduling.Shape {
 	for _, sibling := range c.ByOwner[owner] {
 		if sibling.Shape.Takes.Equal(takes) {
 			return sibling.Shape
@@ -227,9 +226,9 @@ func (c *Cache) shapeOf(owner string, takes *usage.Pod) *scheduling.Shape {
 	return nil
 }
 
-// neighbour returns the labels of a Pod as placement has them: those of its last version or of a
-// sibling if they are the same.
-func (c *Cache) neighbour(p *Pod) *scheduling.Labels {
+// sharedLabels returns a Pod's labels for scheduling, reusing those of its previous version or of a
+// sibling if they are equal.
+func (c *Cache) sharedLabels(p *Pod) *scheduling.Labels {
 	same := func(o *Pod) bool {
 		return o != nil && o.Neighbour != nil && o.Neighbour.Namespace == p.Key.Namespace && maps.Equal(o.Neighbour.Set, p.Labels)
 	}
@@ -254,15 +253,15 @@ func (c *Cache) putNode(n *Node) {
 	c.nodeChanged(old, n)
 }
 
-// updateView tells the view of a node as it is to be used.
+// updateView updates a node in the view, applying its suspect and flapping state.
 func (c *Cache) updateView(n *Node) {
-	shown := n.Place
-	shown.Ready = shown.Ready && !c.suspect[shown.Name]
-	shown.Flapping = c.flapping[shown.Name]
-	c.View.PutNode(shown)
+	node := n.Place
+	node.Ready = node.Ready && !c.suspect[node.Name]
+	node.Flapping = c.flapping[node.Name]
+	c.View.PutNode(node)
 }
 
-// MarkSuspect keeps new Pods away from a node while its verdict is pending.
+// MarkSuspect keeps new Pods off a node while it is suspected to be down.
 func (c *Cache) MarkSuspect(name string, suspect bool) {
 	c.Lock()
 	defer c.Unlock()
@@ -271,7 +270,7 @@ func (c *Cache) MarkSuspect(name string, suspect bool) {
 	}
 }
 
-// MarkFlapping keeps new Pods away from a node that is there.
+// MarkFlapping keeps new Pods off a node that is up but unstable.
 func (c *Cache) MarkFlapping(name string, flapping bool) {
 	c.Lock()
 	defer c.Unlock()
@@ -286,7 +285,7 @@ func (c *Cache) MarkFlapping(name string, flapping bool) {
 	}
 }
 
-// SetSuspect does what markSuspect does, where the cache is locked.
+// SetSuspect is like MarkSuspect, but the caller holds the cache's lock.
 func (c *Cache) SetSuspect(name string, suspect bool) {
 	if c.suspect[name] == suspect {
 		return
@@ -301,7 +300,7 @@ func (c *Cache) SetSuspect(name string, suspect bool) {
 
 func (c *Cache) PutPod(p *Pod) {
 	old := c.Pods[p.Key]
-	c.forgetPod(old)
+	c.unindexPod(old)
 	c.Pods[p.Key] = p
 	addTo(c.ByNamespace, p.Key.Namespace, p)
 	addTo(c.ByNode, p.Node, p)
@@ -333,15 +332,15 @@ func (c *Cache) RemovePod(key state.Key) {
 	if p == nil {
 		return
 	}
-	c.forgetPod(p)
+	c.unindexPod(p)
 	delete(c.Pods, key)
 	c.View.RemovePod(p.Placed().Key)
 	c.View.Renounce(p.Placed().Key)
 	c.podChanged(p, nil)
 }
 
-// forgetPod takes a Pod off the lists.
-func (c *Cache) forgetPod(p *Pod) {
+// unindexPod removes a Pod from the secondary indexes.
+func (c *Cache) unindexPod(p *Pod) {
 	if p == nil {
 		return
 	}
@@ -352,15 +351,14 @@ func (c *Cache) forgetPod(p *Pod) {
 	delete(c.Unowned, p.Key)
 }
 
-// A Loss is why a node was declared lost, and when, which may not be in the log
-// yet.
+// A Loss records why and when a node was declared lost. It may not be in the Raft log yet.
 type Loss struct {
 	Evidence string
-	At       time.Time // by the wall clock
+	At       time.Time // wall time
 }
 
-// RecordLosses notes why nodes are lost, for as long as this leader leads. The cache is
-// locked.
+// RecordLosses remembers, for the rest of the term, why nodes were declared lost. The caller holds
+// the cache's lock.
 func (c *Cache) RecordLosses(evidence map[string]string, now time.Time) {
 	for name, text := range evidence {
 		c.Losses[name] = Loss{text, now.Truncate(time.Millisecond)}

@@ -15,38 +15,38 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// A Claim is what the leader keeps of a PersistentVolumeClaim.
+// A Claim is the cached form of a PersistentVolumeClaim.
 type Claim struct {
 	Key    state.Key
-	Volume string // that it is bound to, empty while it is not
-	Alone  bool   // one Pod at a time may use it
-	Ending bool   // it goes with the last Pod that uses it
-	Size   int64  // bytes of a disk that are set aside for it
-	Own    bool   // it was made for one Pod, and goes with it
+	Volume string // empty while unbound
+	Alone  bool   // only one Pod at a time may use it
+	Ending bool   // deleted once no Pod uses it
+	Size   int64  // disk space reserved for it, in bytes
+	Own    bool   // created for one Pod and deleted with it
 
 	// Size is one of these, depending on whether the namespace is a Compose project.
 	sizeInProject, sizeElsewhere int64
 }
 
-// A Volume is what the leader keeps of a PersistentVolume.
+// A Volume is the cached form of a PersistentVolume.
 type Volume struct {
 	Name  string
-	Node  string    // that has it, empty if it is on none alone
-	Claim state.Key // that it is bound to
+	Node  string    // empty unless it is local to one node
+	Claim state.Key // bound claim
 	New   bool      // no container has been started with it
-	Gone  bool      // its data was deleted, or is about to be
-	// Removed tells that its node has said, since this leader leads, that the data is deleted.
+	Gone  bool      // its data is deleted or about to be
+	// Removed is set if its node has confirmed, during this term, that the data is deleted.
 	Removed bool
-	// Manual tells that people made it: its files are theirs.
+	// Manual is set if a user created the volume and therefore owns its files.
 	Manual bool
-	// MovesTo is the node that it is about to go on from: no Pod that uses it is started until
-	// it is there. Empty: it stays.
+	// MovesTo is the node that the volume is about to switch to, if any. No Pod that uses it starts
+	// until the move is complete.
 	MovesTo   string
 	Missing   bool // its node is running but does not have the data
-	Discarded bool // only a claim that names it gets it
+	Discarded bool // binds only to a claim that names it
 }
 
-// ClaimsOf lists the claims that Pods of a namespace use, as placement names them.
+// ClaimsOf returns the sorted NAMESPACE/NAME keys of the claims that a Pod spec uses.
 func ClaimsOf(namespace string, spec *corev1.PodSpec) []string {
 	out := podspec.Claims(spec)
 	for i := range out {
@@ -56,14 +56,14 @@ func ClaimsOf(namespace string, spec *corev1.PodSpec) []string {
 	return out
 }
 
-// ShapeIn tells what a Pod of a namespace asks of its node.
+// ShapeIn returns what a Pod spec in a namespace requires of a node, including its claims.
 func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
 	s := ShapeOf(spec)
 	s.Claims = ClaimsOf(namespace, spec)
 	return s
 }
 
-// ShapeFor tells what a Pod asks of its node.
+// ShapeFor returns what a Pod requires of a node, including its ephemeral claims.
 func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	s := ShapeOf(&p.Spec)
 	s.Claims = ClaimsOf(p.Namespace, &p.Spec)
@@ -76,7 +76,7 @@ func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	return s
 }
 
-// Lasting are the claims of a Pod that outlive it, as placement names them.
+// Lasting returns the NAMESPACE/NAME keys of the claims that outlive the Pod.
 func (p *Pod) Lasting() []string {
 	if !p.Ephemeral {
 		return p.Shape.Claims
@@ -133,15 +133,15 @@ func (c *Cache) reserve(claim *Claim) {
 	if c.projects[claim.Key.Namespace] {
 		claim.Size = claim.sizeInProject
 	}
-	c.showClaim(claim.Key)
+	c.syncClaim(claim.Key)
 }
 
 // setProject records whether a namespace is a Compose project, and updates its claims.
-func (c *Cache) setProject(namespace string, is bool) {
-	if c.projects[namespace] == is {
+func (c *Cache) setProject(namespace string, isProject bool) {
+	if c.projects[namespace] == isProject {
 		return
 	}
-	if is {
+	if isProject {
 		c.projects[namespace] = true
 	} else {
 		delete(c.projects, namespace)
@@ -190,12 +190,12 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 	}
 	out.Manual = storage.ByHand(v)
 	c.Volumes[v.Name], c.stock.Volumes[v.Name] = out, v
-	c.showClaim(out.Claim)
-	c.showUnbound()
+	c.syncClaim(out.Claim)
+	c.syncUnbound()
 	return nil
 }
 
-// NoteRemoved notes that the node of a volume has deleted its data.
+// NoteRemoved records that a volume's node has deleted its data.
 func (c *Cache) NoteRemoved(name string) {
 	c.Lock()
 	defer c.Unlock()
@@ -204,7 +204,7 @@ func (c *Cache) NoteRemoved(name string) {
 	}
 }
 
-// IsRemoved tells whether the node of a volume has deleted its data.
+// IsRemoved reports whether a volume's node has deleted its data.
 func (c *Cache) IsRemoved(name string) bool {
 	c.Lock()
 	defer c.Unlock()
@@ -216,13 +216,13 @@ func (c *Cache) removeVolume(name string) {
 	if v := c.Volumes[name]; v != nil {
 		delete(c.Volumes, name)
 		delete(c.stock.Volumes, name)
-		c.showClaim(v.Claim)
-		c.showUnbound()
+		c.syncClaim(v.Claim)
+		c.syncUnbound()
 	}
 }
 
-// kept returns a volume with the data of an earlier claim of this name, nil if there is none.
-func (c *Cache) kept(key state.Key) *Volume {
+// retainedVolume returns a volume with the data of an earlier claim of the same name, or nil.
+func (c *Cache) retainedVolume(key state.Key) *Volume {
 	for _, v := range c.Volumes {
 		if v.Claim == key && !v.Manual && !v.Gone && !v.Discarded {
 			return v
@@ -231,8 +231,8 @@ func (c *Cache) kept(key state.Key) *Volume {
 	return nil
 }
 
-// showClaim tells the view where the data of a claim is.
-func (c *Cache) showClaim(key state.Key) {
+// syncClaim updates the view with the location of a claim's data.
+func (c *Cache) syncClaim(key state.Key) {
 	c.VolumeGeneration++
 	name := key.Namespace + "/" + key.Name
 	claim := c.Claims[key]
@@ -248,38 +248,38 @@ func (c *Cache) showClaim(key state.Key) {
 	if claim.Own {
 		name += scheduling.OwnClaim
 	}
-	shown := scheduling.Claim{Alone: claim.Alone}
+	entry := scheduling.Claim{Alone: claim.Alone}
 	if unbound := c.stock.unbound[key]; claim.Ending {
-		shown.Waits = "is being deleted"
+		entry.Waits = "is being deleted"
 	} else if unbound != nil {
-		if v := c.kept(key); v != nil && claim.Volume == "" && !c.stock.SkipsRetained(unbound) {
-			shown.Waits = "is about to get volume " + v.Name + " back"
+		if v := c.retainedVolume(key); v != nil && claim.Volume == "" && !c.stock.SkipsRetained(unbound) {
+			entry.Waits = "is about to be rebound to retained volume " + v.Name
 		} else {
-			shown = c.offered(unbound)
-			shown.Alone = claim.Alone
+			entry = c.offered(unbound)
+			entry.Alone = claim.Alone
 		}
 	} else {
 		switch v := c.Volumes[claim.Volume]; {
 		case v == nil:
-			shown.Waits = "names persistentvolume " + claim.Volume + ", which is missing"
+			entry.Waits = "refers to persistentvolume " + claim.Volume + ", which does not exist"
 		case v.Claim != key:
-			shown.Waits = "names persistentvolume " + claim.Volume + ", which belongs to " + v.Claim.Namespace + "/" + v.Claim.Name
+			entry.Waits = "refers to persistentvolume " + claim.Volume + ", which belongs to " + v.Claim.Namespace + "/" + v.Claim.Name
 		case v.Gone && !v.Manual:
-			shown.Waits = "names persistentvolume " + claim.Volume + ", whose data was deleted"
+			entry.Waits = "refers to persistentvolume " + claim.Volume + ", whose data was deleted"
 		case storage.Remote(&c.stock.Volumes[v.Name].Spec) != "":
-			shown.Waits = "is on persistentvolume " + v.Name + ": no node has a driver for " + storage.Remote(&c.stock.Volumes[v.Name].Spec) + "; a ReadWriteOnce claim without that volume gets one of the cluster's own"
+			entry.Waits = "is on persistentvolume " + v.Name + ": no node has a driver for " + storage.Remote(&c.stock.Volumes[v.Name].Spec) + "; use a ReadWriteOnce claim without that volume to get a built-in volume"
 		case v.Missing:
-			shown.Waits = "has no data on node " + v.Node + " any more"
+			entry.Waits = "is missing its data on node " + v.Node
 		case v.MovesTo != "":
-			shown.Waits = "is on its way from " + v.Node + " to " + v.MovesTo
+			entry.Waits = "is being moved from " + v.Node + " to " + v.MovesTo
 		case v.Node == "":
-			shown.Reach = reachOf(c.stock.Volumes[v.Name])
+			entry.Reach = reachOf(c.stock.Volumes[v.Name])
 		default:
-			shown.Node = v.Node
+			entry.Node = v.Node
 			if !v.Manual {
-				shown.Size = claim.Size
+				entry.Size = claim.Size
 			}
 		}
 	}
-	c.View.PutClaim(name, shown)
+	c.View.PutClaim(name, entry)
 }

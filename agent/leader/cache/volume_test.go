@@ -34,7 +34,7 @@ func TestLegacyComposeClaimReservationFollowsNamespace(t *testing.T) {
 		{"claim before its namespace", claim, 10 << 30},
 		{"namespace becomes a project", project, 1 << 30},
 		{"claim is applied again", claim, 1 << 30},
-		{"namespace is no project", plain, 10 << 30},
+		{"namespace is not a project", plain, 10 << 30},
 	} {
 		c.apply(state.Batch{Puts: []*state.Row{objecttest.Row(t, step.put, 1)}})
 		if got := c.Claims[object.KeyOf(claim)].Size; got != step.want {

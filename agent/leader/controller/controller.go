@@ -1,6 +1,5 @@
-// Package controller owns what the leader's controllers have in common: how one runs,
-// the turn to plan and write, transactions, changes to Pods, and Events. What to write
-// it leaves to each of them.
+// Package controller provides what the leader's controllers share: the run loop, the turn that
+// serializes planning and writing, transactions, Pod updates and Events.
 package controller
 
 import (
@@ -14,33 +13,34 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// ResyncEvery is how often all is looked at, changed or not.
+// ResyncEvery is the default interval at which all keys are reconciled, even if nothing has
+// changed.
 const ResyncEvery = 5 * time.Minute
 
-// A Controller makes what its keys name what it should be.
+// A Controller reconciles the objects that its keys identify.
 type Controller struct {
 	Name    string
-	Watches cache.Watches               // add to queue what a change concerns
-	Queue   *reconcile.Queue[state.Key] // of what to reconcile
-	// Reconcile may be repeated. What it returns decides when the key is looked at again,
-	// see reconcile.Queue.
+	Watches cache.Watches               // enqueue the keys that a change affects
+	Queue   *reconcile.Queue[state.Key] // keys to reconcile
+	// Reconcile must be idempotent. Its result determines when the key is requeued; see
+	// reconcile.Queue.
 	Reconcile func(ctx context.Context, key state.Key) error
-	// Keys are looked at first and every resync, changed or not. nil: the zero key
-	// alone, of a controller that looks at everything at once.
+	// Keys returns the keys to reconcile at startup and on every resync. If nil, only Everything is
+	// reconciled.
 	Keys   func() []state.Key
 	Resync time.Duration
 }
 
-// Everything is the key of a controller that looks at everything at once.
+// Everything is the only key of a controller that reconciles all its objects at once.
 var Everything state.Key
 
 func NewQueue() *reconcile.Queue[state.Key] { return reconcile.NewQueue[state.Key]() }
 
-// Run reconciles until ctx ends.
+// Run reconciles until ctx is canceled.
 func (c *Controller) Run(ctx context.Context, log *slog.Logger) {
-	var work sync.WaitGroup
-	defer work.Wait()
-	work.Go(func() { c.Queue.Run(ctx, c.Name, log, c.Reconcile) })
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { c.Queue.Run(ctx, c.Name, log, c.Reconcile) })
 	ticker := time.NewTicker(c.Resync)
 	defer ticker.Stop()
 	for {

@@ -20,11 +20,11 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Bounds of what events may cost.
+// Limits on the cost of recording events.
 const (
-	eventPause = 200 * time.Millisecond // what is told within it is written together
-	eventBatch = 128                    // events in one transaction
-	eventQueue = 1024                   // that wait to be written; of more, the Normal ones are dropped
+	eventDelay = 200 * time.Millisecond // events within this delay are written together
+	eventBatch = 128                    // events per transaction
+	eventQueue = 1024                   // pending events above which Normal ones are dropped
 )
 
 // Subject is the object that an event is about.
@@ -49,7 +49,7 @@ func AboutNode(name, uid string) Subject {
 	return Subject{Kind: object.KindNode, ApiVersion: "v1", Name: name, Uid: uid}
 }
 
-// An Event is one that is not recorded yet.
+// An Event is an event that has not been written yet.
 type Event struct {
 	about  Subject
 	Kind   string // Normal or Warning
@@ -61,34 +61,34 @@ func NewEvent(about Subject, kind, reason, text string) Event {
 	return Event{about, kind, reason, text}
 }
 
-// A recorder writes Events, some time after they were added, so that no controller
-// waits for it. What repeats is counted in one Event.
+// A recorder writes Events asynchronously, so that controllers never wait for it. Repeated events
+// are counted in a single Event.
 type recorder struct {
 	term  *Term
 	queue *reconcile.Queue[state.Key]
 
 	mu      sync.Mutex
-	waiting map[Event]*occurrences
-	order   []Event // of waiting, oldest first
+	pending map[Event]*occurrences
+	order   []Event // keys of pending, oldest first
 	latest  time.Time
 	dropped int
 }
 
-// occurrences is how often and when something was told that is not written yet.
+// occurrences records how often and when a pending event occurred.
 type occurrences struct {
 	count       int32
 	first, last time.Time
 }
 
 func newRecorder(r *Term) *recorder {
-	return &recorder{term: r, queue: NewQueue(), waiting: map[Event]*occurrences{}}
+	return &recorder{term: r, queue: NewQueue(), pending: map[Event]*occurrences{}}
 }
 
 func (r *recorder) Controller() *Controller {
 	return &Controller{Name: "events", Queue: r.queue, Reconcile: r.flush, Resync: time.Minute}
 }
 
-// Eventf tells what happened to an object.
+// Eventf records an event about an object.
 func (r *recorder) Eventf(about Subject, kind, reason, text string, args ...any) {
 	r.Add(Event{about, kind, reason, fmt.Sprintf(text, args...)})
 }
@@ -98,38 +98,38 @@ func (r *recorder) Add(events ...Event) {
 	now := r.term.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, t := range events {
-		if !now.After(r.latest) { // no two are of one moment, by which people see them in order
+	for _, event := range events {
+		if !now.After(r.latest) { // keep timestamps distinct so that events sort in order
 			now = r.latest.Add(time.Microsecond)
 		}
 		r.latest = now
-		r.addOne(t, now)
+		r.addOne(event, now)
 	}
 }
 
-func (r *recorder) addOne(t Event, now time.Time) {
-	if w := r.waiting[t]; w != nil {
+func (r *recorder) addOne(event Event, now time.Time) {
+	if w := r.pending[event]; w != nil {
 		w.count, w.last = w.count+1, now
 		return
 	}
-	if len(r.order) >= eventQueue && t.Kind == corev1.EventTypeNormal || len(r.order) >= 2*eventQueue {
+	if len(r.order) >= eventQueue && event.Kind == corev1.EventTypeNormal || len(r.order) >= 2*eventQueue {
 		r.dropped++
 		return
 	}
-	r.waiting[t] = &occurrences{count: 1, first: now, last: now}
-	r.order = append(r.order, t)
+	r.pending[event] = &occurrences{count: 1, first: now, last: now}
+	r.order = append(r.order, event)
 	r.queue.Add(Everything)
 }
 
-// flush writes what waits. It lets more gather first.
+// flush writes the pending events, after a short delay to let more accumulate.
 func (r *recorder) flush(ctx context.Context, _ state.Key) error {
 	r.mu.Lock()
-	none := len(r.order) == 0
+	empty := len(r.order) == 0
 	r.mu.Unlock()
-	if none {
+	if empty {
 		return nil
 	}
-	timer := time.NewTimer(eventPause)
+	timer := time.NewTimer(eventDelay)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
@@ -140,8 +140,8 @@ func (r *recorder) flush(ctx context.Context, _ state.Key) error {
 		r.mu.Lock()
 		batch := slices.Clone(r.order[:min(len(r.order), eventBatch)])
 		counts := make([]occurrences, len(batch))
-		for i, t := range batch {
-			counts[i] = *r.waiting[t]
+		for i, event := range batch {
+			counts[i] = *r.pending[event]
 		}
 		dropped := r.dropped
 		r.dropped = 0
@@ -159,30 +159,30 @@ func (r *recorder) flush(ctx context.Context, _ state.Key) error {
 	}
 }
 
-// done forgets what was written, except what was told again meanwhile.
+// done removes written events from pending, unless they recurred in the meantime.
 func (r *recorder) done(batch []Event, counts []occurrences) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var again []Event
-	for i, t := range batch {
-		w := r.waiting[t]
+	var recurred []Event
+	for i, event := range batch {
+		w := r.pending[event]
 		if w.count -= counts[i].count; w.count > 0 {
-			again = append(again, t)
+			recurred = append(recurred, event)
 			continue
 		}
-		delete(r.waiting, t)
+		delete(r.pending, event)
 	}
-	r.order = append(slices.Delete(r.order, 0, len(batch)), again...)
+	r.order = append(slices.Delete(r.order, 0, len(batch)), recurred...)
 }
 
 func (r *recorder) write(ctx context.Context, batch []Event, counts []occurrences) error {
 	var err error
 	for range 5 {
 		var ops []*logv1.Op
-		for i, t := range batch {
-			op, problem := r.op(t, counts[i])
-			if problem != nil {
-				return problem
+		for i, event := range batch {
+			op, opErr := r.op(event, counts[i])
+			if opErr != nil {
+				return opErr
 			}
 			if op != nil {
 				ops = append(ops, op)
@@ -198,18 +198,18 @@ func (r *recorder) write(ctx context.Context, batch []Event, counts []occurrence
 	return err
 }
 
-// op counts an event in the Event that tells it already, or makes one. The name
-// depends on the event alone, so that a leader finds its predecessor's. It is nil
-// when the event's namespace has gone meanwhile.
-func (r *recorder) op(t Event, w occurrences) (*logv1.Op, error) {
-	namespace := cmp.Or(t.about.Namespace, object.DefaultNamespace)
+// op increments the count of a matching Event, or creates one. The name depends only on the event,
+// so that a new leader finds its predecessor's Events. op returns nil if the namespace has been
+// deleted or is terminating.
+func (r *recorder) op(event Event, w occurrences) (*logv1.Op, error) {
+	namespace := cmp.Or(event.about.Namespace, object.DefaultNamespace)
 	if _, ok := r.term.Store.Get(state.Key{Kind: object.KindNamespace, Name: namespace}); namespace != object.DefaultNamespace &&
 		(!ok || r.term.Cache.IsTerminating(namespace)) {
 		return nil, nil
 	}
 	h := fnv.New64a()
-	fmt.Fprintf(h, "%s\x00%s\x00%s\x00%s\x00%s", t.about.Kind, t.about.Uid, t.Kind, t.Reason, t.Text)
-	key := state.Key{Kind: object.KindEvent, Namespace: namespace, Name: fmt.Sprintf("%.200s.%016x", t.about.Name, h.Sum64())}
+	fmt.Fprintf(h, "%s\x00%s\x00%s\x00%s\x00%s", event.about.Kind, event.about.Uid, event.Kind, event.Reason, event.Text)
+	key := state.Key{Kind: object.KindEvent, Namespace: namespace, Name: fmt.Sprintf("%.200s.%016x", event.about.Name, h.Sum64())}
 	if row, ok := r.term.Store.Get(key); ok {
 		e, err := object.Decode[corev1.Event](row)
 		if err != nil {
@@ -225,19 +225,19 @@ func (r *recorder) op(t Event, w occurrences) (*logv1.Op, error) {
 			Name: key.Name, Namespace: namespace, UID: types.UID(r.term.UID()), CreationTimestamp: Stamp(w.first),
 		},
 		InvolvedObject: corev1.ObjectReference{
-			Kind: t.about.Kind, APIVersion: t.about.ApiVersion, Namespace: t.about.Namespace,
-			Name: t.about.Name, UID: types.UID(t.about.Uid),
+			Kind: event.about.Kind, APIVersion: event.about.ApiVersion, Namespace: event.about.Namespace,
+			Name: event.about.Name, UID: types.UID(event.about.Uid),
 		},
-		Type: t.Kind, Reason: t.Reason, Message: t.Text, Count: w.count,
+		Type: event.Kind, Reason: event.Reason, Message: event.Text, Count: w.count,
 		FirstTimestamp: Stamp(w.first), LastTimestamp: Stamp(w.last), EventTime: metav1.NewMicroTime(w.last),
 		Source: corev1.EventSource{Component: "leader", Host: r.term.Name},
 	}, 0)
 }
 
-// PodsText counts Pods in a sentence.
+// PodsText formats a number of Pods for a message.
 func PodsText(n int) string {
 	if n == 1 {
-		return "one Pod"
+		return "1 Pod"
 	}
 	return fmt.Sprint(n, " Pods")
 }

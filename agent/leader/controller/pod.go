@@ -14,11 +14,10 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Stamp is a time as Kubernetes' JSON has it, in whole seconds.
+// Stamp truncates t to whole seconds, the precision of Kubernetes' JSON.
 func Stamp(t time.Time) metav1.Time { return metav1.Time{Time: t.Truncate(time.Second)} }
 
-// SetScheduled writes into a Pod what placement decided. It answers whether that
-// changed the Pod.
+// SetScheduled records a scheduling decision in a Pod and reports whether the Pod changed.
 func SetScheduled(p *corev1.Pod, c scheduling.Choice, now time.Time) bool {
 	cond := corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue, LastTransitionTime: Stamp(now)}
 	if c.Refused != nil {
@@ -26,31 +25,31 @@ func SetScheduled(p *corev1.Pod, c scheduling.Choice, now time.Time) bool {
 		cond.LastProbeTime = Stamp(now)
 	}
 	if p.Spec.NodeName = c.Node; c.Node != "" {
-		p.Status.NominatedNodeName = "" // the room that was kept for it
+		p.Status.NominatedNodeName = "" // release the reservation
 	}
 	if c.Node != "" && (p.Spec.PriorityClassName != "" || c.Priority != 0) {
 		priority := c.Priority
-		p.Spec.Priority = &priority // what becomes of its class does not matter from here on
+		p.Spec.Priority = &priority // later changes to the class have no effect
 	}
 	for i := range p.Status.Conditions {
-		have := &p.Status.Conditions[i]
-		if have.Type != cond.Type {
+		existing := &p.Status.Conditions[i]
+		if existing.Type != cond.Type {
 			continue
 		}
-		if have.Status == cond.Status {
-			cond.LastTransitionTime = have.LastTransitionTime
+		if existing.Status == cond.Status {
+			cond.LastTransitionTime = existing.LastTransitionTime
 		}
-		if have.Status == cond.Status && have.Message == cond.Message && have.Reason == cond.Reason {
+		if existing.Status == cond.Status && existing.Message == cond.Message && existing.Reason == cond.Reason {
 			return false
 		}
-		*have = cond
+		*existing = cond
 		return true
 	}
 	p.Status.Conditions = append(p.Status.Conditions, cond)
 	return true
 }
 
-// ReadPod reads the whole of a Pod that the cache holds, which has not changed since.
+// ReadPod reads a cached Pod in full. It returns a conflict error if the Pod has changed.
 func ReadPod(store *state.Store, p *cache.Pod) (*corev1.Pod, error) {
 	row, ok := store.Get(p.Key)
 	if !ok || row.Version != p.Version {
@@ -59,17 +58,17 @@ func ReadPod(store *state.Store, p *cache.Pod) (*corev1.Pod, error) {
 	return object.Decode[corev1.Pod](row)
 }
 
-// Replacement is the Pod that takes the place of another, as placement is asked for it. What
-// LimitRanges give and allow it is as they are now. The cache is locked.
+// Replacement returns the scheduling request for a Pod that would replace p, under the current
+// LimitRanges. The caller holds the cache's lock.
 func (t *Term) Replacement(p *cache.Pod) scheduling.Pod {
 	next := p.Placed()
 	next.Key, next.Node, next.Leaving, next.Instead = next.Key+"/again", "", false, true
-	if p.Ephemeral { // it gets others
+	if p.Ephemeral { // it gets new ephemeral claims
 		shape := *next.Shape
 		shape.Claims, next.Shape = p.Lasting(), &shape
 	}
 	if _, limited := t.Cache.Limits(p.Key.Namespace); limited {
-		if full, err := ReadPod(t.Store, p); err == nil { // else it is looked at again
+		if full, err := ReadPod(t.Store, p); err == nil { // on a conflict, the Pod is reconciled again
 			t.Cache.SetLimits(full)
 			next.Shape = cache.ShapeIn(p.Key.Namespace, &full.Spec)
 		}
@@ -77,8 +76,8 @@ func (t *Term) Replacement(p *cache.Pod) scheduling.Pod {
 	return next
 }
 
-// RefuseReplacement says why no other node would take an evicted Pod, nil if one does. The cache is
-// locked.
+// RefuseReplacement returns why no other node can run an evicted Pod, or nil if one can. The caller
+// holds the cache's lock.
 func (t *Term) RefuseReplacement(p *cache.Pod) (why *scheduling.Refusal) {
 	t.UpdateLoads()
 	next := t.Replacement(p)
@@ -86,9 +85,8 @@ func (t *Term) RefuseReplacement(p *cache.Pod) (why *scheduling.Refusal) {
 	return why
 }
 
-// StopPod returns the change that asks a Pod to go: with its grace period where
-// it runs, at once where it does not. nil means that it is going already or has
-// changed under our eyes.
+// StopPod returns the operation that deletes a Pod: gracefully if it is running, immediately
+// otherwise. It returns nil if the Pod is already terminating or has changed.
 func StopPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error) {
 	if p.Node == "" || p.Finished() && !p.Exclusive {
 		return object.Delete(p.Key, p.Version), nil
@@ -103,8 +101,9 @@ func StopPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error)
 	return stop(full, p.Version, now)
 }
 
-// PreemptPod returns the change that stops an active Pod on a node for a more important one. Its
-// condition DisruptionTarget says why, by which its owner tells that from a deletion.
+// PreemptPod returns the operation that stops an active, scheduled Pod in favor of one with a
+// higher priority. The DisruptionTarget condition gives the reason and lets the owner distinguish
+// this from a deletion.
 func PreemptPod(store *state.Store, p *cache.Pod, why string, now time.Time) (*logv1.Op, error) {
 	full, err := ReadPod(store, p)
 	if err != nil || full.DeletionTimestamp != nil {
@@ -124,7 +123,7 @@ func stop(full *corev1.Pod, version uint64, now time.Time) (*logv1.Op, error) {
 	return object.Put(full, version)
 }
 
-// FailPod returns the change that ends a Pod that is not made again.
+// FailPod returns the operation that marks a Pod as failed, for Pods that are not recreated.
 func FailPod(store *state.Store, p *cache.Pod, reason, message string) (*logv1.Op, error) {
 	full, err := ReadPod(store, p)
 	if err != nil {
@@ -142,8 +141,7 @@ func FailPod(store *state.Store, p *cache.Pod, reason, message string) (*logv1.O
 	return object.Put(full, p.Version)
 }
 
-// UnreadyPod returns the change that says of a Pod that it is not ready, until its node says
-// otherwise.
+// UnreadyPod returns the operation that marks a Pod as not ready until its node reports otherwise.
 func UnreadyPod(store *state.Store, p *cache.Pod, reason, message string, now time.Time) (*logv1.Op, error) {
 	full, err := ReadPod(store, p)
 	if err != nil {
@@ -161,7 +159,7 @@ func UnreadyPod(store *state.Store, p *cache.Pod, reason, message string, now ti
 	return object.Put(full, p.Version)
 }
 
-// HoldPod returns the change that notes what keeps an evicted Pod.
+// HoldPod returns the operation that records what blocks a Pod's eviction.
 func HoldPod(store *state.Store, p *cache.Pod, block core.EvictionBlock) (*logv1.Op, error) {
 	full, err := ReadPod(store, p)
 	if err != nil {

@@ -7,12 +7,13 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// What one transaction does to Pods. More follow in the next, so that no other controller waits long
-// for its turn, and so that it fits into the log: a Pod is written whole, whatever has changed.
+// Limits on the Pods in one transaction. They keep other controllers from waiting long for their
+// turn, and keep the transaction within the Raft log's size limit, since Pods are always written in
+// full. Remaining Pods go into the next transaction.
 const (
-	// MaxPods is how many it makes, and how many it removes.
+	// MaxPods limits the Pods created and, separately, the Pods removed.
 	MaxPods = 256
-	// MaxPodBytes is how large either may be together, unless it is one alone.
+	// MaxPodBytes limits the total size of each of those groups, unless it is a single Pod.
 	MaxPodBytes = consensus.MaxTxnBytes / 4
 )
 
@@ -48,10 +49,10 @@ func PodsPerStep(size, extra int) int {
 // SpareBytes returns how many extra bytes fit into the smallest step for objects of a size.
 func SpareBytes(size int) int { return max(0, stepBytes-(stepObjects+stepBatches)*size) }
 
-// Full tells whether a transaction takes no further Pod.
+// Full reports whether a transaction has no room for another Pod.
 func Full(ops []*logv1.Op) bool { return len(ops) >= MaxPods || Bytes(ops) >= MaxPodBytes }
 
-// Bytes is the size of the objects that ops write.
+// Bytes returns the total size of the objects that ops write.
 func Bytes(ops []*logv1.Op) (n int) {
 	for _, op := range ops {
 		n += len(op.GetPut().GetBody())

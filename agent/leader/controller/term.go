@@ -14,36 +14,36 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Consensus is the agreed state, and the way to change it.
+// Consensus gives access to the replicated state.
 type Consensus interface {
 	Store() *state.Store
 	Commit(ctx context.Context, txn *logv1.Txn) (uint64, error)
-	// Confirm tells whether a quorum still follows this leader.
+	// Confirm checks that a quorum still follows this leader.
 	Confirm(ctx context.Context) error
 }
 
-// A Config is what every controller needs of the agent.
+// A Config holds the dependencies of all controllers.
 type Config struct {
-	Name      string // of this node
+	Name      string // this node's name
 	Consensus Consensus
-	// Load tells how busy a node is, 0 to 1, and whether that is known; nil: it never is.
+	// Load returns a node's load, from 0 to 1, and whether it is known. If nil, it is never known.
 	Load   func(node string) (float64, bool)
-	Now    func() time.Time // the wall clock, for what others are told
+	Now    func() time.Time // wall clock for reported times
 	UID    func() string
-	Sealer object.Sealer // of Secrets; nil: there are none
+	Sealer object.Sealer // encrypts Secrets; nil if there are none
 	Random func() uint64
-	Format func() uint32 // of objects, that every node reads; nil: the newest
+	Format func() uint32 // stored format that all nodes support; nil means the newest
 }
 
-// A Term is what the controllers of one term of leading share.
+// A Term holds the state that controllers share during one leadership term.
 type Term struct {
 	Config
-	Log    *slog.Logger
-	Store  *state.Store
-	Cache  *cache.Cache
-	Events *recorder
-	turn   chan struct{} // held while one plans and writes, see takeTurn
-	loaded time.Time     // when the view last heard how busy nodes are
+	Log          *slog.Logger
+	Store        *state.Store
+	Cache        *cache.Cache
+	Events       *recorder
+	turn         chan struct{} // held while planning and writing; see TakeTurn
+	loadsUpdated time.Time     // last update of node loads in the view
 }
 
 func NewTerm(cfg Config, log *slog.Logger) *Term {
@@ -52,8 +52,8 @@ func NewTerm(cfg Config, log *slog.Logger) *Term {
 	return t
 }
 
-// Format is the newest of objects that every node reads. One that lacks it may lead
-// next, and refuses a person's change of an object that says what it does not know.
+// Format returns the newest stored format that all nodes support. Writing a newer one is unsafe: an
+// older node may become the leader, and would reject user changes to objects with unknown fields.
 func (t *Term) Format() uint32 {
 	if t.Config.Format == nil {
 		return math.MaxUint32
@@ -61,10 +61,10 @@ func (t *Term) Format() uint32 {
 	return t.Config.Format()
 }
 
-// TakeTurn waits for the turn of the caller to plan and write. One at a time does
-// so, and gives it back once the cache knows what was written: so nothing is planned
-// with room that another controller has just given away, and no Pod is made that
-// another has just made. It is no lock on data: those who only read do not wait for it.
+// TakeTurn waits for the exclusive right to plan and write. The caller releases it once the cache
+// reflects its writes, so that no controller plans with capacity that another has just used, or
+// creates a Pod that another has just created. It does not lock any data, and readers do not wait
+// for it.
 func (t *Term) TakeTurn(ctx context.Context) (release func(), err error) {
 	select {
 	case t.turn <- struct{}{}:
@@ -74,55 +74,55 @@ func (t *Term) TakeTurn(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// Commit writes one transaction and returns once the cache knows of it.
+// Commit commits a transaction and waits until the cache has applied it.
 func (t *Term) Commit(ctx context.Context, ops []*logv1.Op) (uint64, error) {
-	changes, seen := false, false
+	changes, cached := false, false
 	for _, op := range ops {
 		changes = changes || !op.GetCheck()
-		seen = seen || !op.GetCheck() && t.Cache.Follows(op.GetKey().GetKind())
+		cached = cached || !op.GetCheck() && t.Cache.Follows(op.GetKey().GetKind())
 	}
 	if !changes {
 		return 0, nil
 	}
 	index, err := t.Consensus.Commit(ctx, &logv1.Txn{Ops: ops})
-	if err != nil || !seen {
+	if err != nil || !cached {
 		return index, err
 	}
 	return index, t.Cache.Await(ctx, index)
 }
 
-// Step writes the next step of what a key names, and plans it anew where another write came
-// before it. next says when to look again if nothing changes meanwhile.
+// Step calls next for key, retrying on conflicts. next returns the delay after which to reconcile
+// again if nothing changes.
 func (t *Term) Step(ctx context.Context, key state.Key, next func(context.Context, state.Key) (time.Duration, error)) error {
 	for try := 0; ; try++ {
-		again, err := next(ctx, key)
+		requeueAfter, err := next(ctx, key)
 		switch {
 		case IsConflict(err) && try < 10:
 			t.Cache.AwaitChange(ctx)
-		case err == nil && again > 0:
-			return reconcile.After(again)
+		case err == nil && requeueAfter > 0:
+			return reconcile.After(requeueAfter)
 		default:
 			return err
 		}
 	}
 }
 
-// IsConflict tells whether what a transaction was based on has changed: read again,
-// plan again.
+// IsConflict reports whether a transaction failed because the rows it was based on have changed.
+// The caller should read and plan again.
 func IsConflict(err error) bool {
 	var c *state.ConflictError
 	return errors.As(err, &c)
 }
 
-const loadsEvery = time.Second
+const loadInterval = time.Second
 
-// UpdateLoads tells the view how busy the nodes are, from time to time. The cache is
-// locked.
+// UpdateLoads refreshes the node loads in the view, at most once a second. The caller holds the
+// cache's lock.
 func (t *Term) UpdateLoads() {
-	if t.Load == nil || time.Since(t.loaded) < loadsEvery {
+	if t.Load == nil || time.Since(t.loadsUpdated) < loadInterval {
 		return
 	}
-	t.loaded = time.Now()
+	t.loadsUpdated = time.Now()
 	for name := range t.Cache.Nodes {
 		if load, ok := t.Load(name); ok {
 			t.Cache.View.SetLoad(name, load)

@@ -1,5 +1,5 @@
-// Package cronjob owns when the Jobs of CronJobs start, and what is kept of them. The Pods of a Job
-// it leaves to package job, what a schedule means to package schedule.
+// Package cronjob starts the Jobs of CronJobs and maintains their history. Package job manages a
+// Job's Pods, and package schedule interprets schedules.
 package cronjob
 
 import (
@@ -23,10 +23,10 @@ import (
 )
 
 const (
-	// longestSleep is the most that passes between two looks at the wall clock, which may jump.
-	longestSleep = 5 * time.Second
-	// maxCronJobs is how many CronJobs one transaction brings a step further: many are due on the
-	// same minute.
+	// maxSleep is the longest time between two checks of the wall clock, which may jump.
+	maxSleep = 5 * time.Second
+	// maxCronJobs limits the CronJobs handled in one transaction. They are batched because many are
+	// due in the same minute.
 	maxCronJobs = 64
 )
 
@@ -35,17 +35,17 @@ type Controller struct {
 	*controller.Term
 	queue *reconcile.Queue[state.Key]
 
-	// With the cache's lock held.
-	due  map[state.Key]time.Time          // of each CronJob, by the wall clock; zero: never
-	jobs map[state.Key]map[state.Key]bool // by the CronJob that they are of, and whether they have ended
-	of   map[state.Key]state.Key          // the CronJob of a Job
+	// Guarded by the cache's lock.
+	due    map[state.Key]time.Time          // next wall time at which each CronJob is due; zero for never
+	jobs   map[state.Key]map[state.Key]bool // Jobs by CronJob, and whether they have finished
+	owners map[state.Key]state.Key          // CronJob of each Job
 
-	began, beganWall time.Time     // one moment, by the clock that measures durations and by the wall clock
-	ahead            time.Duration // the most that the latter has gained on the former, since it last went back
+	start, startWall time.Time     // the same instant on the monotonic and the wall clock
+	ahead            time.Duration // largest lead of the wall clock since it last went back
 }
 
 func New(t *controller.Term) *Controller {
-	c := &Controller{Term: t, queue: controller.NewQueue(), began: time.Now(), beganWall: t.Now().Round(0)}
+	c := &Controller{Term: t, queue: controller.NewQueue(), start: time.Now(), startWall: t.Now().Round(0)}
 	c.clear()
 	return c
 }
@@ -58,7 +58,7 @@ func (c *Controller) Controller() *controller.Controller {
 }
 
 func (c *Controller) clear() {
-	c.due, c.jobs, c.of = map[state.Key]time.Time{}, map[state.Key]map[state.Key]bool{}, map[state.Key]state.Key{}
+	c.due, c.jobs, c.owners = map[state.Key]time.Time{}, map[state.Key]map[state.Key]bool{}, map[state.Key]state.Key{}
 }
 
 func (c *Controller) put(key state.Key, row *state.Row) error {
@@ -73,11 +73,11 @@ func (c *Controller) put(key state.Key, row *state.Row) error {
 	return nil
 }
 
-// jobChanged has a CronJob looked at when one of its Jobs has come, ended or gone.
+// jobChanged enqueues a CronJob when one of its Jobs is created, finishes or is deleted.
 func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
-	cron := c.of[key]
+	cron := c.owners[key]
 	if row == nil {
-		if delete(c.of, key); cron.Name != "" {
+		if delete(c.owners, key); cron.Name != "" {
 			if delete(c.jobs[cron], key); len(c.jobs[cron]) == 0 {
 				delete(c.jobs, cron)
 			}
@@ -89,7 +89,7 @@ func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	owner := ownerOf(j)
+	owner := cronJobName(j)
 	if owner == "" {
 		return nil
 	}
@@ -97,16 +97,16 @@ func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 	if c.jobs[cron] == nil {
 		c.jobs[cron] = map[state.Key]bool{}
 	}
-	ended := batch.Ended(j).Type != ""
-	if was, known := c.jobs[cron][key]; !known || was != ended || len(j.OwnerReferences) == 0 { // the last may have taken another's name
+	finished := batch.Ended(j).Type != ""
+	if wasFinished, known := c.jobs[cron][key]; !known || wasFinished != finished || len(j.OwnerReferences) == 0 { // an unowned Job may have reused a name
 		c.queue.Add(cron)
 	}
-	c.jobs[cron][key], c.of[key] = ended, cron
+	c.jobs[cron][key], c.owners[key] = finished, cron
 	return nil
 }
 
-// ownerOf names the CronJob that a Job is of, or that a person made it from.
-func ownerOf(j *batchv1.Job) string {
+// cronJobName returns the name of the CronJob that owns a Job, or that a user created it from.
+func cronJobName(j *batchv1.Job) string {
 	if ref := metav1.GetControllerOfNoCopy(j); ref != nil {
 		if ref.Kind == object.KindCronJob {
 			return ref.Name
@@ -125,11 +125,11 @@ func (c *Controller) keys() []state.Key {
 	return append(slices.SortedFunc(maps.Keys(c.due), state.Key.Compare), controller.Everything)
 }
 
-// reconcile brings CronJobs a step further: the one named, and others that wait, in one transaction.
-// The key of everything stands for a look at the clock.
+// reconcile syncs the given CronJob and other queued ones in a single transaction. The key
+// Everything triggers a clock check.
 func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	if key == controller.Everything {
-		return reconcile.After(c.look())
+		return reconcile.After(c.enqueueDue())
 	}
 	keys := []state.Key{key}
 	for _, other := range c.queue.Take(maxCronJobs - 1) {
@@ -139,7 +139,7 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 		}
 		keys = append(keys, other)
 	}
-	err := c.next(ctx, keys)
+	err := c.sync(ctx, keys)
 	if err == nil {
 		return nil
 	}
@@ -147,36 +147,36 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 		return err
 	}
 	var first error
-	for i, one := range keys { // each by itself: one may be at fault, or have changed
-		err := c.alone(ctx, one)
+	for i, k := range keys { // retry individually: one may be broken or have changed
+		err := c.syncOne(ctx, k)
 		switch {
 		case i == 0:
 			first = err
 		case err != nil && ctx.Err() == nil:
-			c.queue.Retry(one)
-			c.Log.Warn("cannot bring a cronjob further", "key", one.String(), "err", err)
+			c.queue.Retry(k)
+			c.Log.Warn("cannot sync cronjob", "key", k.String(), "err", err)
 		}
 	}
 	return first
 }
 
-// alone brings one CronJob a step further, and plans it anew where another write came before it.
-func (c *Controller) alone(ctx context.Context, key state.Key) error {
+// syncOne syncs a single CronJob, retrying on conflicts.
+func (c *Controller) syncOne(ctx context.Context, key state.Key) error {
 	return c.Step(ctx, key, func(ctx context.Context, key state.Key) (time.Duration, error) {
-		return 0, c.next(ctx, []state.Key{key})
+		return 0, c.sync(ctx, []state.Key{key})
 	})
 }
 
-// look adds the CronJobs that are due, and returns how long there is nothing to do.
-func (c *Controller) look() time.Duration {
+// enqueueDue enqueues the CronJobs that are due, and returns the time until the next check.
+func (c *Controller) enqueueDue() time.Duration {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
-	now, sleep := c.readClock(), longestSleep
+	now, sleep := c.readClock(), maxSleep
 	for key, at := range c.due {
 		switch left := at.Sub(now); {
 		case at.IsZero():
 		case left <= 0:
-			c.due[key] = time.Time{} // until it was planned
+			c.due[key] = time.Time{} // until it is planned again
 			c.queue.Add(key)
 		default:
 			sleep = min(sleep, left)
@@ -185,12 +185,12 @@ func (c *Controller) look() time.Duration {
 	return sleep
 }
 
-// readClock reads the wall clock, and adds all CronJobs if it has gone back: what they wait for was
-// reckoned by what it said before. The cache is locked.
+// readClock returns the wall time. If the clock has gone back, it enqueues all CronJobs, because
+// their due times are based on the old time. The caller holds the cache's lock.
 func (c *Controller) readClock() time.Time {
 	now := c.Now().Round(0)
-	ahead := now.Sub(c.beganWall) - time.Since(c.began)
-	if c.ahead = max(c.ahead, ahead); c.ahead-ahead >= tellSkew {
+	ahead := now.Sub(c.startWall) - time.Since(c.start)
+	if c.ahead = max(c.ahead, ahead); c.ahead-ahead >= minReportedSkew {
 		c.ahead = ahead
 		for key := range c.due {
 			c.queue.Add(key)
@@ -199,8 +199,8 @@ func (c *Controller) readClock() time.Time {
 	return now
 }
 
-// next writes the next step of some CronJobs.
-func (c *Controller) next(ctx context.Context, keys []state.Key) error {
+// sync plans and commits the next step of the given CronJobs.
+func (c *Controller) sync(ctx context.Context, keys []state.Key) error {
 	release, err := c.TakeTurn(ctx)
 	if err != nil {
 		return err
@@ -210,9 +210,9 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) error {
 	var events []controller.Event
 	due := make(map[state.Key]time.Time, len(keys))
 	for _, key := range keys {
-		p, problem := c.plan(key, ops)
-		if problem != nil {
-			err = errors.Join(err, problem)
+		p, planErr := c.plan(key, ops)
+		if planErr != nil {
+			err = errors.Join(err, planErr)
 			continue
 		}
 		if p == nil {
@@ -225,7 +225,7 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) error {
 	}
 	guards, err := store.CheckCounts(c.Store, ops)
 	if err != nil {
-		return err // somebody has taken the room since it was planned
+		return err // another write used up the quota after planning
 	}
 	if _, err := c.Commit(ctx, append(ops, guards...)); err != nil {
 		return err
@@ -235,34 +235,35 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) error {
 	defer c.Cache.Unlock()
 	now := c.Now()
 	for key, at := range due {
-		if _, there := c.due[key]; !there {
+		if _, ok := c.due[key]; !ok {
 			continue
 		}
-		if c.due[key] = at; !at.IsZero() && at.Sub(now) < longestSleep {
+		if c.due[key] = at; !at.IsZero() && at.Sub(now) < maxSleep {
 			c.queue.AddAfter(controller.Everything, max(0, at.Sub(now)))
 		}
 	}
 	return nil
 }
 
-// plan reads a CronJob with its Jobs and plans its next step, nil if it is gone.
+// plan reads a CronJob and its Jobs and plans its next step. It returns nil if the CronJob is
+// deleted.
 func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
-	row, there := c.Store.Get(key)
-	if !there {
+	row, ok := c.Store.Get(key)
+	if !ok {
 		return nil, nil
 	}
 	cron, err := object.Decode[batchv1.CronJob](row)
 	if err != nil || cron.DeletionTimestamp != nil {
 		return nil, err
 	}
-	p := &plan{cron: cron, version: row.Version, uid: c.UID, facts: c, others: others, leadsFor: time.Since(c.began)}
+	p := &plan{cron: cron, version: row.Version, uid: c.UID, env: c, others: others, leaderAge: time.Since(c.start)}
 	c.Cache.Lock()
 	p.now = c.readClock()
 	names := slices.SortedFunc(maps.Keys(c.jobs[key]), state.Key.Compare)
 	c.Cache.Unlock()
 	for _, name := range names {
-		row, there := c.Store.Get(name)
-		if !there {
+		row, ok := c.Store.Get(name)
+		if !ok {
 			continue
 		}
 		j, err := object.Decode[batchv1.Job](row)
@@ -270,7 +271,7 @@ func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
 			return nil, err
 		}
 		if ref := metav1.GetControllerOfNoCopy(j); ref == nil || ref.UID == cron.UID {
-			p.jobs = append(p.jobs, &run{job: j, version: row.Version, ended: batch.Ended(j).Type != "", byHand: j.Annotations[batch.AnnotationInstantiate] != ""})
+			p.jobs = append(p.jobs, &run{job: j, version: row.Version, finished: batch.Ended(j).Type != "", manual: j.Annotations[batch.AnnotationInstantiate] != ""})
 		}
 	}
 	return p, p.decide()

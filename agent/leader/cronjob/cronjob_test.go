@@ -22,7 +22,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// runEvery makes a CronJob whose Pods do what the tag of the image says, see plays.
+// runEvery creates a CronJob. The image tag determines how its Pods behave in leadertest.
 func runEvery(w *leadertest.World, name, schedule, image string) {
 	w.T.Helper()
 	c := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{
@@ -39,8 +39,8 @@ func cronJob(w *leadertest.World, name string) *batchv1.CronJob {
 	return leadertest.Decode[batchv1.CronJob](w, leadertest.MustGet(w, state.Key{Kind: object.KindCronJob, Namespace: "default", Name: name}))
 }
 
-// noteStarts notes when Jobs are made, by name.
-func noteStarts(w *leadertest.World) map[string]time.Time {
+// recordStarts records the creation time of each Job, by name.
+func recordStarts(w *leadertest.World) map[string]time.Time {
 	starts := map[string]time.Time{}
 	w.Watch(func(txn *logv1.Txn) {
 		for _, op := range txn.GetOps() {
@@ -59,17 +59,17 @@ func untilNextMinute(less time.Duration) time.Duration {
 
 func TestACronJobRunsOnTheMinute(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
-		starts := noteStarts(w)
+		starts := recordStarts(w)
 		runEvery(w, "good", "* * * * *", "app:works")
 		runEvery(w, "bad", "*/2 * * * *", "app:breaks")
 		time.Sleep(untilNextMinute(0) + 9*time.Minute + 30*time.Second)
 		synctest.Wait()
 		if len(starts) < 15 {
-			t.Errorf("%d Jobs were made, want those of ten minutes", len(starts))
+			t.Errorf("got %d Jobs in ten minutes, want at least 15", len(starts))
 		}
 		for name, at := range starts {
 			if late := at.Sub(at.Truncate(time.Minute)); late > 50*time.Millisecond {
-				t.Errorf("job %s was made %s after its time", name, late)
+				t.Errorf("job %s was created %s late", name, late)
 			}
 		}
 		good, jobs := cronJob(w, "good"), w.Store.List(object.KindJob, "default", "")
@@ -78,7 +78,7 @@ func TestACronJobRunsOnTheMinute(t *testing.T) {
 			t.Errorf("runs %+v, status %+v", r.Runs, good.Status)
 		}
 		if last := batch.CronRecordOf(cronJob(w, "bad")).Runs[0]; last.State == "Complete" || last.Missed > 0 {
-			t.Errorf("the last run of what fails is %+v", last)
+			t.Errorf("last run of the failing CronJob is %+v", last)
 		}
 		if len(jobs) > 3+1+2 {
 			t.Errorf("%d Jobs are kept", len(jobs))
@@ -86,13 +86,13 @@ func TestACronJobRunsOnTheMinute(t *testing.T) {
 	})
 }
 
-// The next leader takes over before, on and after the full minute, by a clock of its own.
+// The leader changes before, at and after the full minute, and the leaders' clocks differ.
 func TestNoTimeRunsTwiceUnderTwoLeaders(t *testing.T) {
 	t.Parallel()
 	for _, behind := range []time.Duration{0, 90 * time.Second, -3 * time.Second} {
 		t.Run(fmt.Sprint("behind by ", behind), func(t *testing.T) {
 			leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
-				starts, skew := noteStarts(w), time.Duration(0)
+				starts, skew := recordStarts(w), time.Duration(0)
 				w.Configure(func(cfg *leader.Config) {
 					cfg.Now = func() time.Time { return time.Now().Add(-skew) }
 				})
@@ -120,7 +120,7 @@ func TestNoTimeRunsTwiceUnderTwoLeaders(t *testing.T) {
 				}
 				for name := range starts {
 					if strings.Count(name, "-") != 1 {
-						t.Errorf("job %s repeats a time", name)
+						t.Errorf("job %s repeats a scheduled time", name)
 					}
 				}
 				if len(starts) < 9 {
@@ -139,7 +139,7 @@ func TestManyCronJobsOnOneMinuteAreStartedTogether(t *testing.T) {
 			runEvery(w, fmt.Sprint("c", i), "0 * * * *", "app:works")
 		}
 		w.Settle()
-		starts, txns := noteStarts(w), 0
+		starts, txns := recordStarts(w), 0
 		w.Watch(func(txn *logv1.Txn) {
 			for _, op := range txn.GetOps() {
 				if op.GetKey().GetKind() == object.KindCronJob {
@@ -165,21 +165,21 @@ func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
 		})
 		w.StartLeader()
 		runEvery(w, "b", "* * * * *", "app:works")
-		time.Sleep(untilNextMinute(0) + 30*time.Second) // its run has ended: nothing else has it looked at
-		starts := noteStarts(w)
+		time.Sleep(untilNextMinute(0) + 30*time.Second) // the run has finished, so nothing else triggers a sync
+		starts := recordStarts(w)
 		back.Store(int64(2 * time.Hour))
 		w.Advance(10 * time.Second)
 		if got := w.Events("b"); got["ClockWentBack"] != 1 {
-			t.Errorf("its events are %v, want one that the clock went back", got)
+			t.Errorf("got events %v, want one ClockWentBack", got)
 		}
 		w.Advance(2 * time.Minute)
 		if len(starts) != 2 {
-			t.Errorf("in two minutes it started %v, want two Jobs", starts)
+			t.Errorf("started %v in two minutes, want two Jobs", starts)
 		}
 	})
 }
 
-// All are due on one minute, so that one transaction has their Jobs.
+// All CronJobs are due in the same minute, so their Jobs share a transaction.
 func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"count/jobs.batch": resource.MustParse("2")}}}
@@ -189,7 +189,7 @@ func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
 		for _, name := range names {
 			runEvery(w, name, "* * * * *", "app:works")
 		}
-		starts := noteStarts(w)
+		starts := recordStarts(w)
 		w.Advance(untilNextMinute(0) + 10*time.Second)
 		missed := 0
 		for _, name := range names {
@@ -198,12 +198,12 @@ func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
 			}
 		}
 		if len(starts) != 2 || missed != 3 {
-			t.Errorf("%d Jobs were made and %d runs are told as missed for the quota, want 2 and 3", len(starts), missed)
+			t.Errorf("got %d Jobs and %d runs missed because of the quota, want 2 and 3", len(starts), missed)
 		}
 		q.Spec.Hard["count/jobs.batch"] = resource.MustParse("7")
 		w.Put(q)
 		if w.Advance(time.Minute); len(starts) != 7 {
-			t.Errorf("%d Jobs were made once there is room for 7", len(starts))
+			t.Errorf("got %d Jobs after raising the quota, want 7", len(starts))
 		}
 	})
 }
@@ -219,21 +219,21 @@ func TestARunWithoutItsImageGivesWayOnceTheCronJobIsMended(t *testing.T) {
 		change("app:missing")
 		w.Advance(untilNextMinute(0) + 80*time.Second)
 		if rows := batch.CronRunRows(cronJob(w, "b"), w.Pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Waiting" || rows[1][2] != "Pending" {
-			t.Errorf("the runs are %q, want one Waiting for one Pending", rows)
+			t.Errorf("got runs %q, want Waiting and Pending", rows)
 		}
 		change("app:works")
 		w.Advance(20 * time.Second)
 		if rows := batch.CronRunRows(cronJob(w, "b"), w.Pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Complete" || rows[1][2] != "Deleted" {
-			t.Errorf("the runs are %q, want one Complete after one Deleted", rows)
+			t.Errorf("got runs %q, want Complete and Deleted", rows)
 		}
 	})
 }
 
 func TestAJobThatHasRunDoesNotGiveWay(t *testing.T) {
 	t.Parallel()
-	for how, interrupt := range map[string]func(w *leadertest.World, job string){
-		"its Pod is deleted": func(w *leadertest.World, _ string) { w.Delete(object.KeyOf(w.OnlyPod())) },
-		"it is suspended and resumed": func(w *leadertest.World, job string) {
+	for name, interrupt := range map[string]func(w *leadertest.World, job string){
+		"Pod deleted": func(w *leadertest.World, _ string) { w.Delete(object.KeyOf(w.OnlyPod())) },
+		"suspended and resumed": func(w *leadertest.World, job string) {
 			for _, suspend := range []bool{true, false} {
 				j := w.Job(job)
 				j.Spec.Suspend = &suspend
@@ -242,7 +242,7 @@ func TestAJobThatHasRunDoesNotGiveWay(t *testing.T) {
 			}
 		},
 	} {
-		t.Run(how, func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
 			leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 				runEvery(w, "b", "* * * * *", "app:works")
 				w.Advance(untilNextMinute(0) + time.Second)
@@ -254,7 +254,7 @@ func TestAJobThatHasRunDoesNotGiveWay(t *testing.T) {
 				w.Put(c)
 				w.Advance(70 * time.Second)
 				if p := w.OnlyPod(); p.Labels[batchv1.JobNameLabel] != job || p.Spec.NodeName != "" {
-					t.Errorf("there is pod %s on %q, want one of %s that waits", p.Name, p.Spec.NodeName, job)
+					t.Errorf("got pod %s on %q, want a pending Pod of %s", p.Name, p.Spec.NodeName, job)
 				}
 			})
 		})

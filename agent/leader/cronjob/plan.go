@@ -18,49 +18,51 @@ import (
 )
 
 const (
-	// clockSkew is how far the clocks of two leaders may be apart, so that one waits for the times that
-	// the other has started. A clock that is set back by more was wrong before.
+	// clockSkew is the tolerated difference between two leaders' clocks. Within it, a leader waits
+	// until it passes the times that its predecessor has run. A larger step back means that the
+	// clock was wrong before.
 	clockSkew = 10 * time.Minute
-	// tellSkew is from when on that is told.
-	tellSkew = 5 * time.Second
-	// How many times in a row are left out at most as they come again, of a schedule that goes by the
-	// time that has elapsed and of one that gives minute and hour.
-	mostLeftOutByElapsed, mostLeftOut = 3, 10
+	// minReportedSkew is the smallest step back that is reported.
+	minReportedSkew = 5 * time.Second
+	// The maximum number of consecutive scheduled times that are skipped when they repeat after the
+	// clock is set back, for schedules based on elapsed time and for those with a fixed hour and
+	// minute.
+	maxSkippedElapsed, maxSkippedFixed = 3, 10
 )
 
-// A plan is the next step of one CronJob: one transaction, which is refused if the CronJob or one of
-// the Jobs in it has changed.
+// A plan is the next step of one CronJob. It is a single transaction, which fails if the CronJob or
+// one of the Jobs that it writes has changed.
 type plan struct {
-	cron     *batchv1.CronJob
-	version  uint64
-	jobs     []*run
-	now      time.Time
-	leadsFor time.Duration // how long this leader has been one
-	uid      func() string
-	facts    facts
-	others   []*logv1.Op // what other CronJobs have in the same transaction
+	cron      *batchv1.CronJob
+	version   uint64
+	jobs      []*run
+	now       time.Time
+	leaderAge time.Duration // how long this node has been the leader
+	uid       func() string
+	env       environment
+	others    []*logv1.Op // other CronJobs' operations in the same transaction
 
 	schedule *schedule.Schedule
 	record   batch.CronRecord
 	about    controller.Subject
-	extra    bool // the run that is due is for no time, see comesAgain
+	extra    bool // the due run is an extra run; see handleRepeat
 
 	ops    []*logv1.Op
 	events []controller.Event
-	due    time.Time // when to look again, by the wall clock; zero: once something changes
+	due    time.Time // wall time of the next sync; zero to wait for a change
 }
 
 // A run is a Job of the CronJob.
 type run struct {
-	job     *batchv1.Job
-	version uint64
-	ended   bool
-	byHand  bool
-	adopted bool // this step has it belong to the CronJob
-	gone    bool // this step deletes it
+	job      *batchv1.Job
+	version  uint64
+	finished bool
+	manual   bool
+	adopted  bool // adopted by the CronJob in this step
+	deleted  bool // deleted in this step
 }
 
-func (p *plan) tell(kind, reason, text string, args ...any) {
+func (p *plan) eventf(kind, reason, text string, args ...any) {
 	p.events = append(p.events, controller.NewEvent(p.about, kind, reason, fmt.Sprintf(text, args...)))
 }
 
@@ -68,19 +70,19 @@ func (p *plan) tell(kind, reason, text string, args ...any) {
 func (p *plan) decide() (err error) {
 	p.about = controller.AboutObject(p.cron)
 	p.record = batch.CronRecordOf(p.cron)
-	before, was := kind.NoteText(p.record), p.cron.Status.DeepCopy()
+	before, oldStatus := kind.NoteText(p.record), p.cron.Status.DeepCopy()
 	if err := p.adopt(); err != nil {
 		return err
 	}
-	p.noteEnds()
-	p.trim() // first, as a quota may need the room
+	p.recordResults()
+	p.trim() // first, to free up quota
 	if p.schedule, err = batch.ScheduleOf(p.cron); err != nil {
-		p.tell(corev1.EventTypeWarning, "UnparseableSchedule", "%v", err) // of a build that knew more
+		p.eventf(corev1.EventTypeWarning, "UnparseableSchedule", "%v", err) // written by a newer build
 	} else if err := p.start(); err != nil {
 		return err
 	}
-	p.activeJobs()
-	if kind.NoteText(p.record) == before && sameStatus(was, &p.cron.Status) {
+	p.updateActive()
+	if kind.NoteText(p.record) == before && sameStatus(oldStatus, &p.cron.Status) {
 		return nil
 	}
 	batch.SetCronRecord(p.cron, p.record)
@@ -91,14 +93,14 @@ func (p *plan) decide() (err error) {
 
 func sameStatus(a, b *batchv1.CronJobStatus) bool { return kind.NoteText(a) == kind.NoteText(b) }
 
-// adopt has the Jobs that a person made from the CronJob belong to it.
+// adopt makes the CronJob the owner of the Jobs that users created from it.
 func (p *plan) adopt() error {
 	for _, r := range p.jobs {
 		if len(r.job.OwnerReferences) > 0 {
 			continue
 		}
 		r.job.OwnerReferences, r.adopted = append(r.job.OwnerReferences, object.Controls(p.cron)), true
-		if r.ended && p.exceeds(r) {
+		if r.finished && p.exceedsHistory(r) {
 			continue // it is deleted instead
 		}
 		op, err := object.Put(r.job, r.version)
@@ -110,22 +112,22 @@ func (p *plan) adopt() error {
 	return nil
 }
 
-// noteEnds writes down how runs have ended, and which have begun by hand.
-func (p *plan) noteEnds() {
+// recordResults records the results of finished runs and adds manually started runs.
+func (p *plan) recordResults() {
 	p.record.Runs = slices.Clone(p.record.Runs)
 	for _, r := range p.jobs {
-		i := slices.IndexFunc(p.record.Runs, func(one batch.CronRun) bool { return one.IsOf(r.job) })
-		if i < 0 && r.byHand && (!r.ended || r.adopted) {
+		i := slices.IndexFunc(p.record.Runs, func(entry batch.CronRun) bool { return entry.IsOf(r.job) })
+		if i < 0 && r.manual && (!r.finished || r.adopted) {
 			p.record.Add(batch.CronRun{At: r.job.CreationTimestamp.Time, Job: r.job.Name, ByHand: true, UID: r.job.UID})
 			i = 0
 		}
-		if !r.ended || i >= 0 && p.record.Runs[i].State != "" {
+		if !r.finished || i >= 0 && p.record.Runs[i].State != "" {
 			continue
 		}
 		if i >= 0 {
-			p.record.Runs[i].End(r.job, p.facts.lastLine(r.job))
+			p.record.Runs[i].End(r.job, p.env.lastLine(r.job))
 		}
-		if at := batch.EndedAt(r.job); batch.Ended(r.job).Type == batchv1.JobComplete && !r.byHand && !at.IsZero() {
+		if at := batch.EndedAt(r.job); batch.Ended(r.job).Type == batchv1.JobComplete && !r.manual && !at.IsZero() {
 			if last := p.cron.Status.LastSuccessfulTime; last == nil || last.Time.Before(at) {
 				stamp := controller.Stamp(at)
 				p.cron.Status.LastSuccessfulTime = &stamp
@@ -133,24 +135,24 @@ func (p *plan) noteEnds() {
 		}
 	}
 	for i := range p.record.Runs {
-		one := &p.record.Runs[i]
-		if one.Job != "" && one.State == "" && !slices.ContainsFunc(p.jobs, func(r *run) bool { return one.IsOf(r.job) }) {
-			one.Deleted("")
+		entry := &p.record.Runs[i]
+		if entry.Job != "" && entry.State == "" && !slices.ContainsFunc(p.jobs, func(r *run) bool { return entry.IsOf(r.job) }) {
+			entry.Deleted("")
 		}
 	}
 }
 
-// running lists the Jobs of the schedule that have not ended.
+// running returns the scheduled Jobs that have not finished.
 func (p *plan) running() (out []*run) {
 	for _, r := range p.jobs {
-		if !r.ended && !r.byHand && !r.gone {
+		if !r.finished && !r.manual && !r.deleted {
 			out = append(out, r)
 		}
 	}
 	return out
 }
 
-func (p *plan) activeJobs() {
+func (p *plan) updateActive() {
 	p.cron.Status.Active = nil
 	for _, r := range p.running() {
 		p.cron.Status.Active = append(p.cron.Status.Active, corev1.ObjectReference{
@@ -159,22 +161,21 @@ func (p *plan) activeJobs() {
 	}
 }
 
-// trim deletes the Jobs that have ended and are more than the CronJob is to keep, those that a person
-// made among them.
+// trim deletes finished Jobs beyond the history limits, including manually created ones.
 func (p *plan) trim() {
 	for _, r := range p.jobs {
-		if r.ended && p.exceeds(r) {
-			r.gone = true
+		if r.finished && p.exceedsHistory(r) {
+			r.deleted = true
 			p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
 		}
 	}
 }
 
-// exceeds tells whether as many Jobs as are kept have ended alike after one.
-func (p *plan) exceeds(r *run) bool {
+// exceedsHistory reports whether enough newer Jobs with the same result exist to fill the history.
+func (p *plan) exceedsHistory(r *run) bool {
 	limit := p.cron.Spec.SuccessfulJobsHistoryLimit
-	as := batch.Ended(r.job).Type
-	if as == batchv1.JobFailed {
+	result := batch.Ended(r.job).Type
+	if result == batchv1.JobFailed {
 		limit = p.cron.Spec.FailedJobsHistoryLimit
 	}
 	if limit == nil {
@@ -182,7 +183,7 @@ func (p *plan) exceeds(r *run) bool {
 	}
 	kept := 0
 	for _, other := range p.jobs {
-		if other.ended && batch.Ended(other.job).Type == as && newer(other.job, r.job) {
+		if other.finished && batch.Ended(other.job).Type == result && newer(other.job, r.job) {
 			kept++
 		}
 	}

@@ -21,35 +21,35 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// start makes the Job that is due, or notes why there is none.
+// start creates the Job that is due, or records why it was not created.
 func (p *plan) start() error {
 	r := &p.record
 	if text := batch.ScheduleText(p.cron); r.Schedule != text {
-		from := p.now // what was due by the new schedule before the change was never missed
+		from := p.now // times before the schedule changed do not count as missed
 		if r.Schedule == "" {
 			from = p.cron.CreationTimestamp.Time
 		}
 		*r = batch.CronRecord{Schedule: text, Done: from.UTC(), Suspended: r.Suspended, Runs: r.Runs}
 	}
-	p.heedClock()
+	p.checkClock()
 	if batch.Suspended(p.cron) {
 		r.Suspended = true
 		return nil
 	}
-	if at := p.take(); !at.IsZero() {
+	if at := p.takeDue(); !at.IsZero() {
 		if err := p.run(at); err != nil {
 			return err
 		}
 	}
 	if len(r.Next) == 0 || !r.Next[0].After(p.now) {
-		r.Next = p.schedule.Upcoming(later(r.Done, p.now), nextTold)
+		r.Next = p.schedule.Upcoming(later(r.Done, p.now), upcomingCount)
 	}
 	p.due = p.schedule.Next(r.Done)
 	return nil
 }
 
-// nextTold is how many times to come are written down.
-const nextTold = 3
+// upcomingCount is the number of upcoming times that are recorded.
+const upcomingCount = 3
 
 func later(a, b time.Time) time.Time {
 	if a.After(b) {
@@ -58,28 +58,30 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// heedClock takes note of a clock that has gone back. By a little, as when another node leads, the
-// times that have had their turn are waited for. Else the clock was wrong before, and times count on
-// from what it says: a schedule that stood still until then would miss what people wait for.
-func (p *plan) heedClock() {
+// checkClock handles a clock that has gone back. After a small step, as on a leader change, the
+// CronJob waits until the clock passes the times already handled. After a large step, the clock is
+// assumed to have been wrong and the schedule continues from the new time, because pausing that
+// long would miss runs that users expect.
+func (p *plan) checkClock() {
 	r := &p.record
 	back := r.Done.Sub(p.now)
-	if back < tellSkew {
+	if back < minReportedSkew {
 		return
 	}
-	had := clock(r.Done.UTC())
+	handled := formatTime(r.Done.UTC())
 	if back <= clockSkew {
-		p.tell(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock is behind %s UTC, which has had its run: none runs twice, the next is due after that", had)
+		p.eventf(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock is behind the last handled run (%s UTC); no run is repeated, and the "+
+			"schedule resumes after that time", handled)
 		return
 	}
-	p.tell(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock was set back by %s, from %s UTC: runs are due by what it says now, and no time has a second one", duration.HumanDuration(back), had)
+	p.eventf(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock was set back by %s from %s UTC; the schedule follows the new time, and no run is repeated", duration.HumanDuration(back), handled)
 	r.Reached = later(r.Reached, r.Done)
 	r.Done, r.SetBack, r.Waits, r.Next = p.now.UTC(), p.now.UTC(), time.Time{}, nil
 }
 
-// comeForward passes over the times that have had their turn before a clock went back, where it was
-// wrong but for a moment, as that of a node that led so long.
-func (p *plan) comeForward() {
+// skipHandled skips the times that were handled before the clock went back, if the clock has since
+// jumped forward again. This happens when a node with a wrong clock is briefly the leader.
+func (p *plan) skipHandled() {
 	r := &p.record
 	if r.Done.Before(r.Reached) && !p.now.Before(r.Reached) {
 		if _, count := p.schedule.Passed(r.Done, p.now, 2); count > 1 {
@@ -91,74 +93,76 @@ func (p *plan) comeForward() {
 	}
 }
 
-// take returns the time whose turn it is, zero if there is none. Of several that have passed it is the
-// last: the others are missed.
-func (p *plan) take() time.Time {
+// takeDue returns the scheduled time to run now, or zero if there is none. If several have passed,
+// it returns the latest and records the others as missed.
+func (p *plan) takeDue() time.Time {
 	r, why := &p.record, batch.WhyNoLeader
 	if r.Suspended {
 		why = batch.WhySuspended
 	}
 	r.Suspended = false
-	p.comeForward()
+	p.skipHandled()
 	first := p.schedule.Next(r.Done)
 	last, count := p.schedule.Passed(r.Done, p.now, batch.MostMissed)
 	if count == 0 {
-		return p.waiting()
+		return p.takePostponed()
 	}
 	r.Done, r.Waits = last, time.Time{}
 	if count > 1 {
 		r.Miss(first, p.schedule.Before(last), count-1, why)
-		p.tell(corev1.EventTypeWarning, "MissedRuns", "%s had no run, as %s; the last that has passed, %s, has its turn now", times(count-1), why, clock(last))
+		p.eventf(corev1.EventTypeWarning, "MissedRuns", "missed the schedule %s because %s; only the latest run (%s) is still due", formatTimes(count-1), why, formatTime(last))
 	}
-	if span, had := r.TurnOf(last); !had {
+	if span, handled := r.TurnOf(last); !handled {
 		r.NoteTurn(last, p.schedule.Before(last))
-	} else if p.extra = p.comesAgain(span); !p.extra {
+	} else if p.extra = p.handleRepeat(span); !p.extra {
 		return time.Time{}
 	}
 	if batch.TooLate(p.cron, last, p.now) {
 		late := p.lateText(last, why)
 		r.Miss(last, last, 1, late)
-		p.tell(corev1.EventTypeWarning, "MissSchedule", "the run of %s was missed: %s", clock(last), late)
+		p.eventf(corev1.EventTypeWarning, "MissSchedule", "missed the run scheduled for %s: %s", formatTime(last), late)
 		return time.Time{}
 	}
 	return last
 }
 
-// comesAgain decides on a time of a span that had its turn before the clock was set back, and gets no
-// second Job. A few such times are left out. For more the CronJob would stand still until the clock is
-// where it was, so it gets an extra run, which is for no time.
-func (p *plan) comesAgain(span batch.Span) (extra bool) {
-	most := mostLeftOut
+// handleRepeat handles a scheduled time in a span that was already handled before the clock was set
+// back. Such a time never gets a second Job. A few of them are simply skipped. If there are more,
+// the CronJob would be idle until the clock catches up, so it gets an extra run that is not tied to
+// a scheduled time.
+func (p *plan) handleRepeat(span batch.Span) (extra bool) {
+	limit := maxSkippedFixed
 	if p.schedule.ByElapsed() {
-		most = mostLeftOutByElapsed
+		limit = maxSkippedElapsed
 	}
-	until := clock(p.schedule.In(span.To))
-	if _, n := p.schedule.Passed(later(span.From.Add(-1), p.record.SetBack), span.To, most+1); n <= most {
-		p.tell(corev1.EventTypeWarning, "RunLeftOut", "the times until %s had their turn before the clock was set back, and are left out", until)
+	until := formatTime(p.schedule.In(span.To))
+	if _, n := p.schedule.Passed(later(span.From.Add(-1), p.record.SetBack), span.To, limit+1); n <= limit {
+		p.eventf(corev1.EventTypeWarning, "RunLeftOut", "skipping runs until %s because they were already handled before the clock was set back", until)
 		return false
 	}
-	p.tell(corev1.EventTypeWarning, "ExtraRun", "the times until %s had their turn before the clock was set back: extra runs keep the pace until then", until)
+	p.eventf(corev1.EventTypeWarning, "ExtraRun", "runs until %s were already handled before the clock was set back; starting extra runs at "+
+		"the same rate until then", until)
 	return true
 }
 
-func clock(t time.Time) string { return t.Format("2006-01-02 15:04") }
+func formatTime(t time.Time) string { return t.Format("2006-01-02 15:04") }
 
-func times(n int) string {
+func formatTimes(n int) string {
 	if n >= batch.MostMissed {
 		return fmt.Sprintf("more than %d times", batch.MostMissed-1)
 	}
 	return kind.Count(n, "time")
 }
 
-// waiting returns the time that had to wait for another run, once that has ended.
-func (p *plan) waiting() time.Time {
+// takePostponed returns the time that was postponed by another run, once that run has finished.
+func (p *plan) takePostponed() time.Time {
 	at := p.record.Waits
 	if at.IsZero() {
 		return at
 	}
 	late := batch.TooLate(p.cron, at, p.now)
 	if !late {
-		p.giveWay()
+		p.replaceStuck()
 	}
 	if len(p.running()) > 0 {
 		return time.Time{}
@@ -170,19 +174,19 @@ func (p *plan) waiting() time.Time {
 	return at
 }
 
-// lateText says that the deadline of a time is over, and the cause if it is known. why is that of
-// the times before it.
+// lateText explains that a run missed its deadline, with the cause if known. why is the reason that
+// earlier runs were missed.
 func (p *plan) lateText(at time.Time, why string) string {
-	text := fmt.Sprintf("its startingDeadlineSeconds, %d, were over", *p.cron.Spec.StartingDeadlineSeconds)
-	if why == batch.WhyNoLeader && p.now.Sub(at) <= p.leadsFor {
-		return text // this one was there, and came too late
+	text := fmt.Sprintf("startingDeadlineSeconds (%d) was exceeded", *p.cron.Spec.StartingDeadlineSeconds)
+	if why == batch.WhyNoLeader && p.now.Sub(at) <= p.leaderAge {
+		return text // there was a leader, but it was too slow
 	}
-	return text + ", as " + why
+	return text + " because " + why
 }
 
-// run makes the Job of a time, unless one that runs is in its way.
+// run creates the Job for a scheduled time, unless a running Job prevents it.
 func (p *plan) run(at time.Time) error {
-	p.giveWay()
+	p.replaceStuck()
 	active := p.running()
 	switch policy := p.cron.Spec.ConcurrencyPolicy; {
 	case len(active) == 0:
@@ -190,22 +194,22 @@ func (p *plan) run(at time.Time) error {
 		if !p.extra {
 			p.record.Waits = at
 		}
-		why := active[0].job.Name + " still ran"
-		if !p.facts.hasBegun(active[0].job) {
-			why = active[0].job.Name + " had not begun"
+		why := active[0].job.Name + " was still running"
+		if !p.env.hasStarted(active[0].job) {
+			why = active[0].job.Name + " had not started"
 		}
 		p.record.Miss(at, at, 1, why)
-		p.tell(corev1.EventTypeNormal, "JobAlreadyActive", "a run was put off, as %s, and concurrencyPolicy is Forbid", why)
+		p.eventf(corev1.EventTypeNormal, "JobAlreadyActive", "postponed a run because %s and concurrencyPolicy is Forbid", why)
 		return nil
 	case policy == batchv1.ReplaceConcurrent:
 		for _, r := range active {
-			p.replace(r, "it still ran and concurrencyPolicy is Replace")
+			p.replace(r, "it was still running and concurrencyPolicy is Replace")
 		}
 	default:
 		for _, r := range active {
-			if !p.facts.hasBegun(r.job) {
-				p.record.Miss(at, at, 1, r.job.Name+" had not begun")
-				p.tell(corev1.EventTypeWarning, "RunSkipped", "no further run is started while job %s has not begun; \"skein explain job/%s\" says why", r.job.Name, r.job.Name)
+			if !p.env.hasStarted(r.job) {
+				p.record.Miss(at, at, 1, r.job.Name+" had not started")
+				p.eventf(corev1.EventTypeWarning, "RunSkipped", `skipping runs until job %s starts; run "skein explain job/%s" to see why it has not`, r.job.Name, r.job.Name)
 				return nil
 			}
 		}
@@ -213,40 +217,40 @@ func (p *plan) run(at time.Time) error {
 	return p.create(at)
 }
 
-// giveWay deletes the Jobs that cannot begin and were made of another template than the CronJob has
-// now: a Job cannot be mended, and would hold up the runs of a template that was.
-func (p *plan) giveWay() {
+// replaceStuck deletes Jobs that cannot start and were created from an older template. A Job cannot
+// be fixed in place, so it would block the runs of the corrected template.
+func (p *plan) replaceStuck() {
 	for _, r := range p.running() {
-		i := slices.IndexFunc(p.record.Runs, func(one batch.CronRun) bool { return one.IsOf(r.job) })
+		i := slices.IndexFunc(p.record.Runs, func(entry batch.CronRun) bool { return entry.IsOf(r.job) })
 		if i < 0 {
 			continue
 		}
-		if was := p.record.Runs[i].SpecHash; was != "" && was != p.specHash() && p.facts.isStuck(r.job) {
-			p.replace(r, "it could not begin and the template has changed")
+		if hash := p.record.Runs[i].SpecHash; hash != "" && hash != p.specHash() && p.env.isStuck(r.job) {
+			p.replace(r, "it could not start and the template has changed")
 		}
 	}
 }
 
-// specHash names the Pod spec that the CronJob has now.
+// specHash returns a hash of the CronJob's current Pod spec.
 func (p *plan) specHash() string {
 	sum := sha256.Sum256([]byte(kind.NoteText(p.cron.Spec.JobTemplate.Spec.Template.Spec)))
 	return hex.EncodeToString(sum[:8])
 }
 
-// replace deletes a Job that has not ended, for the one that is due.
+// replace deletes an unfinished Job to make way for the one that is due.
 func (p *plan) replace(r *run, why string) {
-	r.gone = true
+	r.deleted = true
 	p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
-	p.tell(corev1.EventTypeNormal, "SuccessfulDelete", "job %s is replaced, as %s", r.job.Name, why)
+	p.eventf(corev1.EventTypeNormal, "SuccessfulDelete", "replaced job %s because %s", r.job.Name, why)
 	for i := range p.record.Runs {
-		if one := &p.record.Runs[i]; one.State == "" && one.IsOf(r.job) {
-			one.Deleted("replaced, as " + why)
+		if entry := &p.record.Runs[i]; entry.State == "" && entry.IsOf(r.job) {
+			entry.Deleted("replaced because " + why)
 		}
 	}
 }
 
-// create adds the Job of a time to the transaction which notes that the time has had its run, unless
-// a quota has no room for it.
+// create adds the Job for a scheduled time to the transaction that records the run, unless it would
+// exceed a quota.
 func (p *plan) create(at time.Time) error {
 	j := p.newJob(at)
 	batch.InheritLabels(j)
@@ -260,7 +264,7 @@ func (p *plan) create(at time.Time) error {
 	}
 	if why != "" {
 		p.record.Miss(at, at, 1, why)
-		p.tell(corev1.EventTypeWarning, "FailedCreate", "a run was missed: %s", why)
+		p.eventf(corev1.EventTypeWarning, "FailedCreate", "missed a run: %s", why)
 		return nil
 	}
 	p.ops = append(p.ops, op)
@@ -273,16 +277,17 @@ func (p *plan) create(at time.Time) error {
 	return nil
 }
 
-// makeRoom names the quota that has no room for a new Job, "" if all have. The oldest Job that has
-// ended is deleted if that makes room: else the history could keep the quota full for good.
+// makeRoom describes the quota that a new Job would exceed, or returns "" if it fits. It deletes
+// the oldest finished Job if that frees enough quota, since the history could otherwise keep the
+// quota full forever.
 func (p *plan) makeRoom(create *logv1.Op) (why string, err error) {
 	ops := append(slices.Concat(p.others, p.ops), create)
-	if why, err = p.facts.overQuota(ops); why == "" || err != nil {
+	if why, err = p.env.overQuota(ops); why == "" || err != nil {
 		return why, err
 	}
 	var oldest *run
 	for _, r := range p.jobs {
-		if r.ended && !r.gone && !r.adopted && (oldest == nil || newer(oldest.job, r.job)) { // this step writes those that it adopts
+		if r.finished && !r.deleted && !r.adopted && (oldest == nil || newer(oldest.job, r.job)) { // adopted Jobs are already written in this step
 			oldest = r
 		}
 	}
@@ -290,35 +295,35 @@ func (p *plan) makeRoom(create *logv1.Op) (why string, err error) {
 		return why, nil
 	}
 	remove := object.Delete(object.KeyOf(oldest.job), oldest.version)
-	if still, err := p.facts.overQuota(append(ops, remove)); still != "" || err != nil {
+	if still, err := p.env.overQuota(append(ops, remove)); still != "" || err != nil {
 		return why, err
 	}
-	oldest.gone = true
+	oldest.deleted = true
 	p.ops = append(p.ops, remove)
-	p.tell(corev1.EventTypeNormal, "SuccessfulDelete", "the oldest Job that had ended was deleted, as a quota had no room for the next")
+	p.eventf(corev1.EventTypeNormal, "SuccessfulDelete", "deleted the oldest finished Job to free up quota for the next run")
 	return "", nil
 }
 
-// newJob returns the Job of a time. Its name is made of that.
+// newJob returns the Job for a scheduled time, named after that time.
 func (p *plan) newJob(at time.Time) *batchv1.Job {
 	template := p.cron.Spec.JobTemplate.DeepCopy()
 	stamp := at.Unix() / 60
 	if every := p.schedule.Interval(); every > 0 && every < time.Minute {
 		stamp = at.Unix()
 	}
-	name, note, value := fmt.Sprintf("%s-%d", p.cron.Name, stamp), batch.AnnotationScheduledAt, at.Format(time.RFC3339)
+	name, annotation, value := fmt.Sprintf("%s-%d", p.cron.Name, stamp), batch.AnnotationScheduledAt, at.Format(time.RFC3339)
 	if p.extra {
-		name, note, value = fmt.Sprintf("%s-x%d", p.cron.Name, at.Unix()/60), batch.AnnotationExtraRun, "true"
+		name, annotation, value = fmt.Sprintf("%s-x%d", p.cron.Name, at.Unix()/60), batch.AnnotationExtraRun, "true"
 	}
-	for n, first := 2, name; p.facts.isTaken(p.cron.Namespace, name); n++ { // by another's, or by one from before the clock was set back
+	for n, first := 2, name; p.env.isTaken(p.cron.Namespace, name); n++ { // by an unrelated Job, or one from before the clock was set back
 		name = fmt.Sprintf("%s-%d", first, n)
 	}
-	mark := func(notes map[string]string) map[string]string {
-		out := maps.Clone(notes)
+	mark := func(annotations map[string]string) map[string]string {
+		out := maps.Clone(annotations)
 		if out == nil {
 			out = map[string]string{}
 		}
-		out[note] = value
+		out[annotation] = value
 		return out
 	}
 	template.Spec.Template.Annotations = mark(template.Spec.Template.Annotations)

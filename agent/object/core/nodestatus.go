@@ -74,8 +74,8 @@ func DiskCondition(t corev1.NodeConditionType) bool {
 	return t == NodeDiskReadOnly || t == NodeDiskFailing || t == NodeDiskSlow
 }
 
-// StuckDisk describes a disk fault that prevents moving data off a node intact: "hangs", "is
-// read-only" or "fails". It returns "" if there is none.
+// StuckDisk describes a disk fault that prevents moving data off a node intact: "is hung", "is
+// read-only" or "is failing". It returns "" if there is none.
 func StuckDisk(n *corev1.Node) (why string) {
 	for _, c := range n.Status.Conditions {
 		switch {
@@ -85,14 +85,14 @@ func StuckDisk(n *corev1.Node) (why string) {
 		case c.Type == NodeDiskReadOnly:
 			why = "is read-only"
 		case c.Type == NodeDiskFailing && why == "":
-			why = "fails"
+			why = "is failing"
 		}
 	}
 	return why
 }
 
 // DiskHangs is the result of StuckDisk for a disk that cannot even be copied from.
-const DiskHangs = "hangs"
+const DiskHangs = "is hung"
 
 // EvictsPods reports whether a node's Pods are evicted if the condition persists.
 func Faulty(t corev1.NodeConditionType) bool {

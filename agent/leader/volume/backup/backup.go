@@ -15,10 +15,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A Runner has nodes create and verify backups. Its errors are messages for users.
+// A Runner creates and verifies backups on nodes. Its errors are shown to users.
 type Runner interface {
-	// RunBackup backs up volumes of a node. A repeated request creates no second backup. The
-	// response has an entry for each of the request's others.
+	// RunBackup backs up volumes on a node. It is idempotent. The response has an entry for each
+	// volume in req.Others.
 	RunBackup(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error)
 	// VerifyBackup verifies the newest backup of a claim.
 	VerifyBackup(ctx context.Context, namespace, claim string) (*skeinv1.VerifyBackupResponse, error)
@@ -27,9 +27,10 @@ type Runner interface {
 const (
 	syncInterval = 20 * time.Second
 	firstRetry   = time.Minute
-	lastRetry    = time.Hour
+	maxRetry     = time.Hour
 	// A node runs one job at a time, because each needs disk space and CPU. Once all its jobs have
-	// run for slowAfter it starts another, so that a slow store does not hold up other volumes.
+	// run for slowAfter it starts another, so that a slow backup target does not block other
+	// volumes.
 	slowAfter      = time.Minute
 	maxJobsPerNode = 3
 )
@@ -43,10 +44,10 @@ type Scheduler struct {
 	running  []*job
 	waiting  []*job // due, but their nodes are busy
 	attempts map[task]attempt
-	// finished has the tasks that ended since the last sync. They wait for the next one, so that a
-	// result that cannot be recorded does not cause a busy loop.
+	// finished holds the tasks that finished since the last sync. They wait for the next one, so
+	// that a result that cannot be recorded does not cause a busy loop.
 	finished map[task]bool
-	// firstDue has, by volume, when this leader first saw that it needs its first backup.
+	// firstDue records when this leader first saw that a volume needs its first backup.
 	firstDue map[string]time.Time
 }
 
@@ -60,7 +61,7 @@ type task struct {
 type attempt struct {
 	started  time.Time
 	due      time.Time
-	failures int // in a row
+	failures int // consecutive
 	retryAt  time.Time
 }
 
@@ -69,17 +70,18 @@ func New(t *controller.Term, runner Runner) *Scheduler {
 	return &Scheduler{Term: t, runner: runner, attempts: map[task]attempt{}, finished: map[task]bool{}, firstDue: map[string]time.Time{}}
 }
 
-// Run schedules jobs until ctx ends. That cancels running jobs, and the next leader repeats them.
+// Run schedules jobs until ctx is canceled. That also cancels running jobs, which the next leader
+// repeats.
 func (s *Scheduler) Run(ctx context.Context) error {
-	var work sync.WaitGroup
-	defer work.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ticker := time.NewTicker(syncInterval)
 	defer ticker.Stop()
 	done := make(chan *job)
 	s.sync(ctx)
 	for {
 		for _, j := range s.dispatch() {
-			work.Go(func() {
+			wg.Go(func() {
 				s.run(ctx, j)
 				select {
 				case done <- j:
@@ -100,7 +102,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 
 // sync updates the status of all claims and queues the jobs that are due.
 func (s *Scheduler) sync(ctx context.Context) {
-	if s.Format() < storage.FormatVolumeCopies { // an older build may lead next
+	if s.Format() < storage.FormatVolumeCopies { // an older build may become the leader
 		return
 	}
 	clear(s.finished)
@@ -117,7 +119,7 @@ func (s *Scheduler) sync(ctx context.Context) {
 			s.Log.Warn("cannot update the backup status", "claim", row.Key.Namespace+"/"+row.Key.Name, "err", err)
 		}
 	}
-	// The task that has waited longest goes first, so that one that keeps failing starves no other.
+	// Start with the task that has waited longest, so that a failing task cannot starve others.
 	slices.SortStableFunc(s.waiting, func(a, b *job) int {
 		return s.attempts[a.tasks()[0]].started.Compare(s.attempts[b.tasks()[0]].started)
 	})
@@ -133,7 +135,7 @@ func (s *Scheduler) sync(ctx context.Context) {
 	}
 }
 
-// dispatch moves waiting jobs to running as far as their nodes have room, and returns them.
+// dispatch moves waiting jobs to running while their nodes have capacity, and returns them.
 func (s *Scheduler) dispatch() (started []*job) {
 	var left []*job
 	for _, j := range s.waiting {
@@ -179,8 +181,8 @@ func (s *Scheduler) finish(j *job) {
 		a := attempt{started: j.started, due: j.due}
 		if j.err != nil {
 			a.failures = s.attempts[t].failures + 1
-			a.retryAt = time.Now().Add(min(firstRetry<<min(a.failures-1, 10), lastRetry))
-		} else if !t.verify { // the store works, so a failed verification need not wait
+			a.retryAt = time.Now().Add(min(firstRetry<<min(a.failures-1, 10), maxRetry))
+		} else if !t.verify { // the target works, so retry a failed verification now
 			delete(s.attempts, task{volume: t.volume, verify: true})
 		}
 		s.attempts[t], s.finished[t] = a, true

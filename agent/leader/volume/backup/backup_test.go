@@ -22,25 +22,25 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// backedUp are the backups that nodes were asked for.
-type backedUp struct {
-	mu     sync.Mutex
-	ids    []string
-	fail   error
-	takes  time.Duration
-	clocks time.Duration // that the wall clock is ahead
-	wrong  []string
+// fakeRunner records the backups that nodes were asked to create.
+type fakeRunner struct {
+	mu          sync.Mutex
+	ids         []string
+	fail        error
+	duration    time.Duration
+	clockOffset time.Duration // offset of the wall clock
+	badRequests []string
 }
 
-func (b *backedUp) RunBackup(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+func (b *fakeRunner) RunBackup(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	b.mu.Lock()
-	fail, takes := b.fail, b.takes
+	fail, duration := b.fail, b.duration
 	if req.GetTarget().GetSecretKey() != "hidden" || node == "" || req.GetSource().GetClaim() != "default/data" {
-		b.wrong = append(b.wrong, node+" "+req.GetSource().String())
+		b.badRequests = append(b.badRequests, node+" "+req.GetSource().String())
 	}
 	b.mu.Unlock()
 	select {
-	case <-time.After(takes):
+	case <-time.After(duration):
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -53,32 +53,32 @@ func (b *backedUp) RunBackup(ctx context.Context, node string, req *skeinv1.Stor
 	return &skeinv1.StoreVolumeResponse{Backup: &skeinv1.StoredBackup{Id: req.GetId(), Size: 7}}, nil
 }
 
-func (b *backedUp) VerifyBackup(context.Context, string, string) (*skeinv1.VerifyBackupResponse, error) {
+func (b *fakeRunner) VerifyBackup(context.Context, string, string) (*skeinv1.VerifyBackupResponse, error) {
 	return &skeinv1.VerifyBackupResponse{Backup: &skeinv1.StoredBackup{Id: backup.ID(b.now())}}, nil
 }
 
-func (b *backedUp) made() string {
+func (b *fakeRunner) created() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return strings.Join(b.ids, " ")
 }
 
-// set changes what the nodes answer and what the clock says.
-func (b *backedUp) set(change func()) {
+// set runs change with the lock held.
+func (b *fakeRunner) set(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
 }
 
-func (b *backedUp) now() time.Time {
+func (b *fakeRunner) now() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Now().Add(b.clocks)
+	return time.Now().Add(b.clockOffset)
 }
 
 func TestBackupsAreMadeOnSchedule(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
-		b := &backedUp{takes: 10 * time.Minute}
+		b := &fakeRunner{duration: 10 * time.Minute}
 		w.StopLeader()
 		w.Configure(func(cfg *leader.Config) { cfg.Backups, cfg.Now = b, b.now })
 		w.StartLeader()
@@ -106,54 +106,54 @@ func TestBackupsAreMadeOnSchedule(t *testing.T) {
 			claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(key)))
 			at := slices.IndexFunc(claim.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == backup.BackedUp })
 			if at < 0 {
-				t.Fatalf("the claim tells of no backup: %+v", claim.Status)
+				t.Fatalf("claim has no BackedUp condition: %+v", claim.Status)
 			}
 			return claim.Status.Conditions[at]
 		}
 		until(1, 2)
-		if got := strings.Fields(b.made()); len(got) != 1 || !strings.HasPrefix(got[0], "01-01T00") {
-			t.Fatalf("made %v, want the first one at once", got)
+		if got := strings.Fields(b.created()); len(got) != 1 || !strings.HasPrefix(got[0], "01-01T00") {
+			t.Fatalf("got backups %v, want one immediately", got)
 		}
 		if testing.Short() {
 			return // the rest simulates five days
 		}
-		time.Sleep(time.Hour + time.Minute) // it is being made
+		time.Sleep(time.Hour + time.Minute) // a backup is in progress
 		w.StopLeader()
 		w.StartLeader()
 		until(2, 4)
-		if got, want := b.made()[13:], " 01-01T0300 01-02T0300"; !strings.HasSuffix(" "+got, want) || strings.Count(got, "01-01T0300") != 1 {
-			t.Errorf("with another leader in between made %q, want%s", got, want)
+		if got, want := b.created()[13:], " 01-01T0300 01-02T0300"; !strings.HasSuffix(" "+got, want) || strings.Count(got, "01-01T0300") != 1 {
+			t.Errorf("after a leader change: got backups %q, want%s", got, want)
 		}
 
 		b.set(func() { b.fail = errors.New("access denied") })
 		until(3, 4)
 		failed := w.Events("data")["BackupFailed"]
 		if c := condition(); c.Status != corev1.ConditionFalse || !strings.Contains(c.Message, "access denied") || !strings.Contains(c.Message, "2000-01-02T0300") || failed < 2 {
-			t.Errorf("a bucket that refuses is told as %+v, by %d events", c, failed)
+			t.Errorf("with a failing bucket: got condition %+v and %d events", c, failed)
 		}
 		b.set(func() { b.fail = nil })
 		until(3, 6)
-		if c := condition(); c.Status != corev1.ConditionTrue || !strings.HasSuffix(b.made(), "01-02T0300 01-03T0300") {
-			t.Errorf("once it takes backups again: %+v, made %s", c, b.made())
+		if c := condition(); c.Status != corev1.ConditionTrue || !strings.HasSuffix(b.created(), "01-02T0300 01-03T0300") {
+			t.Errorf("after the bucket recovered: got condition %+v and backups %s", c, b.created())
 		}
 
-		b.set(func() { b.clocks = 5 * 24 * time.Hour })
+		b.set(func() { b.clockOffset = 5 * 24 * time.Hour })
 		time.Sleep(30 * time.Minute)
 		synctest.Wait()
-		if !strings.HasSuffix(b.made(), "01-03T0300 01-08T0300") || w.Events("data")["BackupMissed"] != 1 {
-			t.Errorf("after a clock that jumped ahead made %s, events %v", b.made(), w.Events("data"))
+		if !strings.HasSuffix(b.created(), "01-03T0300 01-08T0300") || w.Events("data")["BackupMissed"] != 1 {
+			t.Errorf("after the clock jumped ahead: got backups %s and events %v", b.created(), w.Events("data"))
 		}
-		b.set(func() { b.clocks = 0 })
+		b.set(func() { b.clockOffset = 0 })
 		until(5, 8)
-		// The bucket has that of the third day already, and its node makes no other.
-		if !strings.HasSuffix(b.made(), "01-08T0300 01-03T0300 01-04T0300 01-05T0300") {
-			t.Errorf("after it went back made %s", b.made())
+		// The bucket already has the third day's backup, so a real node would not create it again.
+		if !strings.HasSuffix(b.created(), "01-08T0300 01-03T0300 01-04T0300 01-05T0300") {
+			t.Errorf("after the clock went back: got backups %s", b.created())
 		}
-		if len(b.wrong) > 0 {
-			t.Errorf("nodes were asked for %q", b.wrong)
+		if len(b.badRequests) > 0 {
+			t.Errorf("unexpected requests: %q", b.badRequests)
 		}
 		if s := w.VolumeStateOf("data").Backup; strings.Contains(fmt.Sprint(s), "hidden") || s.ID == "" {
-			t.Errorf("the volume says %+v", s)
+			t.Errorf("unexpected backup status %+v", s)
 		}
 	})
 }

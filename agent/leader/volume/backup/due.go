@@ -18,11 +18,11 @@ import (
 // keeps damaging them.
 const replaceAfter = time.Minute
 
-// A claim is what the scheduler has read about one claim.
+// A claim holds a claim's backup state and settings.
 type claim struct {
 	*object.BackupMember
 	plan    *backup.Plan // nil if there is none
-	invalid error        // why the settings yield no plan
+	invalid error        // set if the settings are invalid
 }
 
 func (c *claim) scheduled() bool { return c.invalid != nil || c.plan != nil && c.plan.Schedule != nil }
@@ -109,10 +109,10 @@ func (s *Scheduler) updateStatus(ctx context.Context, c *claim) error {
 		return []backup.Event{backup.Warning("BackupOverdue", "the backup that was due at "+status.Overdue.Format(time.RFC3339)+" has not finished")}
 	}
 	// A restore gives the claim a volume with an empty status, so the condition can be stale too.
-	status, shown := c.Status, c.Claim.DeepCopy()
+	status, updated := c.Status, c.Claim.DeepCopy()
 	change(0, &status)
-	status.SetCondition(shown, now)
-	if status == c.Status && conditionOf(shown) == conditionOf(c.Claim) {
+	status.SetCondition(updated, now)
+	if status == c.Status && conditionMessage(updated) == conditionMessage(c.Claim) {
 		return nil
 	}
 	return s.record(ctx, []*object.BackupMember{c.BackupMember}, change)
@@ -142,8 +142,8 @@ func (s *Scheduler) overdue(c *claim, status *backup.Status, now time.Time) time
 	return due
 }
 
-// conditionOf returns the message of a claim's BackedUp condition.
-func conditionOf(c *corev1.PersistentVolumeClaim) string {
+// conditionMessage returns the message of a claim's BackedUp condition.
+func conditionMessage(c *corev1.PersistentVolumeClaim) string {
 	for _, condition := range c.Status.Conditions {
 		if condition.Type == backup.BackedUp {
 			return condition.Message

@@ -70,7 +70,7 @@ func (f *fixture) VerifyBackup(context.Context, string, string) (*skeinv1.Verify
 	return &skeinv1.VerifyBackupResponse{Backup: &skeinv1.StoredBackup{Id: backup.ID(time.Now())}, Problem: f.damage}, f.verifyErr
 }
 
-// run gives each group of claims a Pod.
+// run starts a fixture with one Pod for each group of claims.
 func run(t *testing.T, groups [][]string, test func(*fixture)) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		f := &fixture{World: w, t: t}

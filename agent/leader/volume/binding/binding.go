@@ -20,10 +20,10 @@ import (
 // A Transaction binds the claims of Pods to volumes, as part of the transaction that places the Pods.
 type Transaction struct {
 	*controller.Term
-	now     time.Time
-	volumes map[state.Key]*corev1.PersistentVolume // by claim, as this transaction leaves them
-	stock   *storage.Stock                         // likewise, once it was asked for
-	gave    bool                                   // some of it was given away
+	now       time.Time
+	volumes   map[state.Key]*corev1.PersistentVolume // by claim, including this transaction's changes
+	stock     *storage.Stock                         // likewise; loaded on first use
+	stockUsed bool                                   // a volume from stock was bound
 
 	Ops       []*logv1.Op        // to commit with the Pods
 	NewEvents []controller.Event // to record after the commit
@@ -34,18 +34,18 @@ func NewTransaction(t *controller.Term, now time.Time) *Transaction {
 	return &Transaction{Term: t, now: now, volumes: map[state.Key]*corev1.PersistentVolume{}}
 }
 
-// Bind binds the claims of a Pod that goes to a node, and tells the Pod which volumes it has.
-// It answers false of a Pod whose claim another Pod of this transaction has just bound
-// elsewhere: that one is placed again.
+// Bind binds the claims of a Pod that is being placed on node, and records the volumes in the Pod.
+// It returns false if the Pod must be placed again, for example because another Pod in this
+// transaction has just bound one of its claims elsewhere.
 func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error) {
 	names := core.Claims(pod)
 	if len(names) == 0 {
 		return true, nil
 	}
-	if own, err := b.ownClaims(pod); err != nil || !own {
+	if own, err := b.ownsClaims(pod); err != nil || !own {
 		return false, err
 	}
-	told, picked := map[string]core.PodVolume{}, map[state.Key]*corev1.PersistentVolume{}
+	podVolumes, picked := map[string]core.PodVolume{}, map[state.Key]*corev1.PersistentVolume{}
 	for _, name := range names {
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}
 		v, err := b.volume(key)
@@ -70,24 +70,24 @@ func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error)
 		case v != nil:
 			err = b.pin(v, node)
 		case picked[key] != nil:
-			v, err = b.give(key, picked[key], node)
+			v, err = b.bindPicked(key, picked[key], node)
 		default:
 			v, err = b.provision(key, node)
 		}
 		if err != nil {
 			return false, err
 		}
-		told[name] = podVolume(v)
+		podVolumes[name] = podVolume(v)
 	}
-	if err := core.SetPodVolumes(pod, told); err != nil {
+	if err := core.SetPodVolumes(pod, podVolumes); err != nil {
 		return false, err
 	}
 	return true, b.lease(pod)
 }
 
-// ownClaims tells whether the claims that are to go with a Pod are its own: one of the same name
-// may be another's.
-func (b *Transaction) ownClaims(pod *corev1.Pod) (bool, error) {
+// ownsClaims reports whether a Pod controls the claims of its ephemeral volumes. An unrelated claim
+// may have the same name.
+func (b *Transaction) ownsClaims(pod *corev1.Pod) (bool, error) {
 	for i := range pod.Spec.Volumes {
 		if pod.Spec.Volumes[i].Ephemeral == nil {
 			continue
@@ -100,7 +100,7 @@ func (b *Transaction) ownClaims(pod *corev1.Pod) (bool, error) {
 	return true, nil
 }
 
-// volume returns the volume of a claim, nil if it has none yet.
+// volume returns the volume of a claim, or nil if it is unbound.
 func (b *Transaction) volume(key state.Key) (*corev1.PersistentVolume, error) {
 	if v := b.volumes[key]; v != nil {
 		return v, nil
@@ -109,39 +109,39 @@ func (b *Transaction) volume(key state.Key) (*corev1.PersistentVolume, error) {
 	if err != nil || claim.Spec.VolumeName == "" {
 		return nil, err
 	}
-	at := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
-	row, there := b.Store.Get(at)
-	if !there {
-		return nil, &state.ConflictError{Key: at} // the view has yet to hear of it
+	volumeKey := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
+	row, ok := b.Store.Get(volumeKey)
+	if !ok {
+		return nil, &state.ConflictError{Key: volumeKey} // the view is stale
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil {
 		return nil, err
 	}
 	if v.Spec.ClaimRef == nil || claimKeyOf(v) != key {
-		return nil, &state.ConflictError{Key: at} // it belongs to another, which the view has yet to hear of
+		return nil, &state.ConflictError{Key: volumeKey} // bound to another claim; the view is stale
 	}
 	b.volumes[key] = v
 	return v, nil
 }
 
 func (b *Transaction) claim(key state.Key) (*corev1.PersistentVolumeClaim, uint64, error) {
-	row, there := b.Store.Get(key)
-	if !there {
+	row, ok := b.Store.Get(key)
+	if !ok {
 		return nil, 0, &state.ConflictError{Key: key}
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	return claim, row.Version, err
 }
 
-// provision makes a volume on a node for a claim that has none.
+// provision creates a volume on a node for an unbound claim.
 func (b *Transaction) provision(key state.Key, node string) (*corev1.PersistentVolume, error) {
 	claim, version, err := b.claim(key)
 	if err != nil {
 		return nil, err
 	}
-	v, made := newVolume(b.Term, b.stock, claim, node, b.now)
-	b.volumes[key], b.NewEvents = v, append(b.NewEvents, made)
+	v, event := newVolume(b.Term, b.stock, claim, node, b.now)
+	b.volumes[key], b.NewEvents = v, append(b.NewEvents, event)
 	return v, errors.Join(b.put(v, 0), b.put(claim, version))
 }
 
@@ -151,16 +151,16 @@ func (b *Transaction) put(obj object.Object, version uint64) error {
 	return err
 }
 
-// keptVolume returns the volume that the last claim of a name had, nil if there was none or its
-// data is gone.
-func keptVolume(t *controller.Term, claim state.Key) (last *corev1.PersistentVolume, err error) {
-	if row, there := t.Store.Get(claim); there {
+// retainedVolume returns the volume of the most recent claim with this name, or nil if there was
+// none or its data is deleted.
+func retainedVolume(t *controller.Term, claim state.Key) (last *corev1.PersistentVolume, err error) {
+	if row, ok := t.Store.Get(claim); ok {
 		c, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return nil, err
 		}
 		if storage.Shared(c) {
-			if stock, err := stockOf(t.Store); err != nil || stock.SkipsRetained(c) {
+			if stock, err := loadStock(t.Store); err != nil || stock.SkipsRetained(c) {
 				return nil, err
 			}
 		}
@@ -180,9 +180,9 @@ func keptVolume(t *controller.Term, claim state.Key) (last *corev1.PersistentVol
 	return last, nil
 }
 
-// deletedAfter tells whether the claim of a volume was there longer than that of another.
+// deletedAfter reports whether v's claim was deleted after other's.
 func deletedAfter(v, other *corev1.PersistentVolume) bool {
 	until, released := storage.KeptUntil(v)
-	than, _ := storage.KeptUntil(other)
-	return !released || until.After(than)
+	otherUntil, _ := storage.KeptUntil(other)
+	return !released || until.After(otherUntil)
 }

@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A machine without a battery, or a bad time server, may set the clock years ahead.
+// A host without a clock battery, or a bad time server, may set the clock years ahead.
 func TestAClockThatJumpsTakesNoDeletedDataEarly(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		var ahead atomic.Int64
@@ -39,17 +39,17 @@ func TestAClockThatJumpsTakesNoDeletedDataEarly(t *testing.T) {
 		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key)))
 		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: storage.VolumeNode(v)})))
 		if v.DeletionTimestamp != nil || w.AssignmentOf(node.Name).Deleted[v.Name].Year() != 9999 {
-			t.Errorf("the data goes after two minutes: %v, its node is told %v", v.DeletionTimestamp, w.AssignmentOf(node.Name).Deleted)
+			t.Errorf("data expired after two minutes: deletion timestamp %v, node deadlines %v", v.DeletionTimestamp, w.AssignmentOf(node.Name).Deleted)
 		}
 	})
 }
 
-// A nodeDisk answers for the disks of all nodes. They have one volume, or none.
-type nodeDisk struct{ has atomic.Pointer[string] }
+// A nodeDisk fakes the disks of all nodes. They hold at most one volume.
+type nodeDisk struct{ volumeID atomic.Pointer[string] }
 
 func (d *nodeDisk) VolumeUsage(context.Context, string, map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	out := &skeinv1.VolumeUsageResponse{DiskBytes: 100, FreeBytes: 50}
-	if id := d.has.Load(); id != nil {
+	if id := d.volumeID.Load(); id != nil {
 		out.Volumes = append(out.Volumes, &skeinv1.VolumeUsage{Id: *id, Deleted: true})
 	}
 	return out, nil
@@ -70,22 +70,22 @@ func TestAVolumeIsListedUntilItsNodeHasRemovedIt(t *testing.T) {
 		w.Settle()
 		w.Delete(leadertest.ClaimKey("data"))
 		time.Sleep(5 * time.Minute)
-		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key))) // though its node does not list it: the disk may be away
-		disk.has.Store(&id)
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key))) // still exists although unreported: the disk may be offline
+		disk.volumeID.Store(&id)
 		storage.EndVolume(v, time.Now())
 		w.Put(v)
-		time.Sleep(2 * time.Hour) // a Pod may have it mounted, or its disk be slow
-		if _, there := w.Store.Get(key); !there {
-			t.Error("it is forgotten while its node has the data")
+		time.Sleep(2 * time.Hour) // it may still be mounted, or the disk may be slow
+		if _, ok := w.Store.Get(key); !ok {
+			t.Error("volume was removed while its node still has the data")
 		}
-		disk.has.Store(nil)
+		disk.volumeID.Store(nil)
 		time.Sleep(2 * time.Minute)
-		if _, there := w.Store.Get(key); there {
-			t.Error("it is still listed two minutes after its node has removed it")
+		if _, ok := w.Store.Get(key); ok {
+			t.Error("volume still exists two minutes after its node deleted the data")
 		}
 		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: "n1"})))
-		if told := w.AssignmentOf(node.Name).Deleted; len(told) > 0 {
-			t.Errorf("its node is still told %v", told)
+		if deleted := w.AssignmentOf(node.Name).Deleted; len(deleted) > 0 {
+			t.Errorf("node assignment still lists %v", deleted)
 		}
 	})
 }

@@ -9,30 +9,30 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// lease has a Pod that was bound run under a lease where the work on one of its claims goes on
-// from a copy by itself: only then it is known to have ended on a node that is lost.
+// lease makes a bound Pod run under a lease if one of its claims fails over automatically. Only a
+// lease guarantees that the Pod has stopped on a lost node.
 func (b *Transaction) lease(pod *corev1.Pod) error {
 	if b.Format() < storage.FormatVolumeCopies {
 		return nil
 	}
-	told := map[string]core.PodVolume{}
+	podVolumes := map[string]core.PodVolume{}
 	leased := false
 	for _, name := range core.Claims(pod) {
 		claim, _, err := b.claim(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name})
 		if err != nil {
 			return err
 		}
-		if told[name], err = core.PodVolumeOf(pod, name); err != nil {
+		if podVolumes[name], err = core.PodVolumeOf(pod, name); err != nil {
 			return err
 		}
-		if _, itself := storage.CopyAfter(claim); itself {
-			v := told[name]
+		if _, automatic := storage.CopyAfter(claim); automatic {
+			v := podVolumes[name]
 			v.Leased, leased = true, true
-			told[name] = v
+			podVolumes[name] = v
 		}
 	}
 	if !leased {
 		return nil
 	}
-	return core.SetPodVolumes(pod, told)
+	return core.SetPodVolumes(pod, podVolumes)
 }

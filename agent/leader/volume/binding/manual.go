@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// stockOf reads what claims can get.
-func stockOf(store *state.Store) (*storage.Stock, error) {
+// loadStock reads the StorageClasses and volumes available to claims.
+func loadStock(store *state.Store) (*storage.Stock, error) {
 	s := &storage.Stock{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
 	for _, row := range store.List(object.KindStorageClass, "", "") {
 		c, err := object.Decode[storagev1.StorageClass](row)
@@ -39,7 +39,7 @@ func stockOf(store *state.Store) (*storage.Stock, error) {
 	return s, nil
 }
 
-// podVolume is what a Pod is told of a volume that it has.
+// podVolume returns the description of a volume that is stored in a Pod.
 func podVolume(v *corev1.PersistentVolume) core.PodVolume {
 	if m := storage.Manual(v); m != nil {
 		return core.PodVolume{ID: v.Name, Manual: m}
@@ -47,7 +47,7 @@ func podVolume(v *corev1.PersistentVolume) core.PodVolume {
 	return core.PodVolume{ID: v.Spec.CSI.VolumeHandle, New: v.Annotations[storage.AnnotationVolumeNew] != "", Generation: storage.VolumeGeneration(v), Aside: v.Annotations[storage.AnnotationVolumeFrom]}
 }
 
-// newVolume makes a volume for a claim, and binds that to it.
+// newVolume returns a new volume for a claim and binds the claim to it.
 func newVolume(t *controller.Term, stock *storage.Stock, c *corev1.PersistentVolumeClaim, node string, now time.Time) (*corev1.PersistentVolume, controller.Event) {
 	v := storage.ProvisionedVolume{Claim: c, Node: node, UID: t.UID(), Now: controller.Stamp(now)}.Object()
 	if class := stock.Classes[stock.ClassOf(c)]; class != nil {
@@ -59,31 +59,31 @@ func newVolume(t *controller.Term, stock *storage.Stock, c *corev1.PersistentVol
 		return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeWarning, "ProvisionedLocally",
 			"created volume "+v.Name+" on "+node+": "+storage.LocalSharedWarning(c))
 	}
-	return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeNormal, "ProvisioningSucceeded", "made volume "+v.Name+" on "+node)
+	return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeNormal, "ProvisioningSucceeded", "created volume "+v.Name+" on "+node)
 }
 
-// pick finds the volume that a claim without one gets with its first Pod, among those that people
-// made and that its node reaches. Without one a new volume is to be made. It answers false if
-// others have just been given all that it could get.
+// pick chooses a user-created volume that node can reach for an unbound claim. If the claim matches
+// none, pick chooses nothing and a new volume is provisioned. It returns false if all matching
+// volumes have just been bound to other claims.
 func (b *Transaction) pick(key state.Key, node string, picked map[state.Key]*corev1.PersistentVolume) (ready bool, err error) {
 	claim, _, err := b.claim(key)
 	if err != nil {
 		return false, err
 	}
-	if kept, err := keptVolume(b.Term, key); err != nil || kept != nil {
-		return false, cmp.Or(err, error(&state.ConflictError{Key: key})) // it is about to get that
+	if retained, err := retainedVolume(b.Term, key); err != nil || retained != nil {
+		return false, cmp.Or(err, error(&state.ConflictError{Key: key})) // about to be rebound to it
 	}
 	if b.stock == nil {
-		if b.stock, err = stockOf(b.Store); err != nil {
+		if b.stock, err = loadStock(b.Store); err != nil {
 			return false, err
 		}
 	}
 	offer := b.stock.Offer(claim)
-	if offer.Waits != "" && b.gave {
-		return false, nil // what it could get went to another Pod of this transaction
+	if offer.Waits != "" && b.stockUsed {
+		return false, nil // another Pod in this transaction took the volume
 	}
 	if offer.Waits != "" || offer.Early && (offer.Found != nil || len(offer.Volumes) > 0) {
-		return false, &state.ConflictError{Key: key} // it does not wait for a Pod, of which the view has yet to hear
+		return false, &state.ConflictError{Key: key} // it does not wait for a Pod; the view is stale
 	}
 	for _, v := range offer.Volumes {
 		if b.reaches(node, v) && !slices.Contains(slices.Collect(maps.Values(picked)), v) {
@@ -94,8 +94,8 @@ func (b *Transaction) pick(key state.Key, node string, picked map[state.Key]*cor
 	return len(offer.Volumes) == 0, nil
 }
 
-// give binds a claim to a volume that was picked for it.
-func (b *Transaction) give(key state.Key, v *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, error) {
+// bindPicked binds a claim to the volume that pick chose.
+func (b *Transaction) bindPicked(key state.Key, v *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, error) {
 	claim, version, err := b.claim(key)
 	if err != nil {
 		return nil, err
@@ -104,11 +104,11 @@ func (b *Transaction) give(key state.Key, v *corev1.PersistentVolume, node strin
 	b.NewEvents = append(b.NewEvents, boundEvent(m))
 	m.Bind()
 	storage.Pin(v, node)
-	b.volumes[key], b.gave = v, true
+	b.volumes[key], b.stockUsed = v, true
 	return v, errors.Join(b.put(v, object.Version(v)), b.put(claim, version))
 }
 
-// pin has a folder of a machine stay on the node of its first Pod.
+// pin ties a host directory volume to the node of its first Pod.
 func (b *Transaction) pin(v *corev1.PersistentVolume, node string) error {
 	if !storage.Pin(v, node) {
 		return nil
@@ -123,14 +123,14 @@ func (b *Transaction) reaches(node string, v *corev1.PersistentVolume) bool {
 	return n != nil && storage.Reaches(v, node, n.Place.Labels)
 }
 
-// manual brings volumes that people made in line with their claims, gives claims volumes that wait
-// for no Pod, and ends claims that were deleted and that no Pod uses any more.
-func (s *settling) manual(p *Lifecycle) error {
-	stock, err := stockOf(s.Store)
+// syncManual reconciles user-created volumes with their claims, binds claims that do not wait for a
+// Pod, and removes deleted claims that no Pod uses any more.
+func (s *syncPass) syncManual(p *Lifecycle) error {
+	stock, err := loadStock(s.Store)
 	if err != nil {
 		return err
 	}
-	kept := map[state.Key]bool{} // claims that are given their data back, see claimOf
+	retained := map[state.Key]bool{} // claims that get a retained volume; see claimOf
 	for _, v := range stock.Volumes {
 		switch {
 		case storage.ByHand(v):
@@ -138,7 +138,7 @@ func (s *settling) manual(p *Lifecycle) error {
 				return err
 			}
 		case v.Spec.ClaimRef != nil && v.DeletionTimestamp == nil && !storage.Discarded(v):
-			kept[claimKeyOf(v)] = true
+			retained[claimKeyOf(v)] = true
 		}
 	}
 	var unbound []*corev1.PersistentVolumeClaim
@@ -155,7 +155,7 @@ func (s *settling) manual(p *Lifecycle) error {
 			if !s.inUse[c.Namespace+"/"+c.Name] {
 				s.ops = append(s.ops, object.Delete(row.Key, row.Version))
 			}
-		case (!kept[row.Key] || stock.SkipsRetained(c)) && storage.Unbound(c, stock.Volumes[c.Spec.VolumeName]):
+		case (!retained[row.Key] || stock.SkipsRetained(c)) && storage.Unbound(c, stock.Volumes[c.Spec.VolumeName]):
 			unbound = append(unbound, c)
 		}
 	}
@@ -164,7 +164,7 @@ func (s *settling) manual(p *Lifecycle) error {
 	})
 	bound := map[*corev1.PersistentVolumeClaim]bool{}
 	for _, m := range stock.Match(unbound) {
-		if err := s.give(m); err != nil {
+		if err := s.bind(m); err != nil {
 			return err
 		}
 		bound[m.Claim] = true
@@ -182,44 +182,44 @@ func (s *settling) manual(p *Lifecycle) error {
 				continue
 			}
 		}
-		p.tellWaiting(s, c, offer)
+		p.reportUnbound(s, c, offer)
 	}
 	return nil
 }
 
-// give binds a claim to a volume.
-func (s *settling) give(m storage.Match) error {
+// bind binds a claim to a volume.
+func (s *syncPass) bind(m storage.Match) error {
 	s.events = append(s.events, boundEvent(m))
-	was, at := object.Version(m.Volume), object.Version(m.Claim)
+	volumeVersion, claimVersion := object.Version(m.Volume), object.Version(m.Claim)
 	m.Bind()
-	return errors.Join(s.put(m.Volume, was), s.put(m.Claim, at))
+	return errors.Join(s.put(m.Volume, volumeVersion), s.put(m.Claim, claimVersion))
 }
 
-// provision makes a volume for a claim whose class does not let it wait for a Pod, on the node that
-// has most room. It says why there is none.
-func (s *settling) provision(c *corev1.PersistentVolumeClaim, stock *storage.Stock) (waits, remedy string, err error) {
+// provision creates a volume, on the node with the most room, for a claim whose class binds
+// immediately. If it cannot, it returns the reason.
+func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, stock *storage.Stock) (waits, remedy string, err error) {
 	s.Cache.Lock()
 	choice := scheduling.Choose(s.Cache.View, []scheduling.Pod{{Key: "volume of " + c.Namespace + "/" + c.Name, Shape: &scheduling.Shape{}}})[0]
 	s.Cache.Unlock()
 	if choice.Refused != nil {
-		return "gets no volume", "no node can have it: " + choice.Refused.String(), nil
+		return "cannot provision a volume", "no node is suitable: " + choice.Refused.String(), nil
 	}
-	at := object.Version(c)
-	v, made := newVolume(s.Term, stock, c, choice.Node, s.now)
-	s.events = append(s.events, made)
-	return "", "", errors.Join(s.put(v, 0), s.put(c, at))
+	claimVersion := object.Version(c)
+	v, event := newVolume(s.Term, stock, c, choice.Node, s.now)
+	s.events = append(s.events, event)
+	return "", "", errors.Join(s.put(v, 0), s.put(c, claimVersion))
 }
 
 func boundEvent(m storage.Match) controller.Event {
 	text := "bound to persistentvolume " + m.Volume.Name
 	if storage.Returns(m.Volume, m.Claim) {
-		text += ", with the data that the last claim of this name left"
+		text += ", which has the data of the previous claim with this name"
 	}
 	return controller.NewEvent(controller.AboutObject(m.Claim), corev1.EventTypeNormal, "Bound", text)
 }
 
-// manualVolume sees to a volume that people made.
-func (s *settling) manualVolume(v *corev1.PersistentVolume) error {
+// manualVolume reconciles a user-created volume.
+func (s *syncPass) manualVolume(v *corev1.PersistentVolume) error {
 	version := object.Version(v)
 	if v.Spec.ClaimRef == nil {
 		if v.DeletionTimestamp != nil {
@@ -232,8 +232,8 @@ func (s *settling) manualVolume(v *corev1.PersistentVolume) error {
 		storage.Free(v)
 		return s.put(v, version)
 	}
-	row, there := s.Store.Get(claimKeyOf(v))
-	if there {
+	row, ok := s.Store.Get(claimKeyOf(v))
+	if ok {
 		c, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return err
@@ -242,45 +242,45 @@ func (s *settling) manualVolume(v *corev1.PersistentVolume) error {
 			return s.manualBound(v, c)
 		}
 	}
-	until, ends := storage.KeptUntil(v)
+	until, expires := storage.KeptUntil(v)
 	switch {
-	case v.DeletionTimestamp != nil, ends && s.now.After(until):
-		s.ops = append(s.ops, object.Delete(object.KeyOf(v), version)) // its files stay
+	case v.DeletionTimestamp != nil, expires && s.now.After(until):
+		s.ops = append(s.ops, object.Delete(object.KeyOf(v), version)) // its files are kept
 		return nil
 	case v.Spec.ClaimRef.UID == "" || v.Status.Phase == corev1.VolumeReleased:
-		return nil // it is reserved, or has been told
+		return nil // reserved, or already released
 	}
 	storage.Release(v, s.now)
 	return s.put(v, version)
 }
 
-func (s *settling) manualBound(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) error {
+func (s *syncPass) manualBound(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) error {
 	if v.Status.Phase != corev1.VolumeBound || v.Spec.ClaimRef.UID != c.UID {
 		storage.ReclaimVolume(v, c)
 		if err := s.put(v, object.Version(v)); err != nil {
 			return err
 		}
 	}
-	size, has := c.Status.Capacity[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
-	if c.Status.Phase == corev1.ClaimBound && size.Cmp(has) == 0 {
+	size, capacity := c.Status.Capacity[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
+	if c.Status.Phase == corev1.ClaimBound && size.Cmp(capacity) == 0 {
 		return nil
 	}
 	storage.BindClaim(c, v)
 	return s.put(c, object.Version(c))
 }
 
-// waitsLong is how old a claim is that is told to wait for its first Pod: most are applied with
-// theirs.
-const waitsLong = 5 * time.Second
+// waitEventDelay is how old a claim must be before it gets a WaitForFirstConsumer event. Most
+// claims are applied together with their Pod.
+const waitEventDelay = 5 * time.Second
 
-// tellWaiting says once why a claim has no volume, and again when that has changed.
-func (p *Lifecycle) tellWaiting(s *settling, c *corev1.PersistentVolumeClaim, offer storage.Offer) {
+// reportUnbound records an event that explains why a claim is unbound, whenever the reason changes.
+func (p *Lifecycle) reportUnbound(s *syncPass, c *corev1.PersistentVolumeClaim, offer storage.Offer) {
 	e := controller.NewEvent(controller.AboutObject(c), corev1.EventTypeWarning, "FailedBinding", offer.Waits+"; "+offer.Remedy)
 	if offer.Waits == "" {
-		if s.now.Sub(c.CreationTimestamp.Time) < waitsLong {
+		if s.now.Sub(c.CreationTimestamp.Time) < waitEventDelay {
 			return
 		}
-		e = controller.NewEvent(controller.AboutObject(c), corev1.EventTypeNormal, "WaitForFirstConsumer", "gets its volume with the first Pod that uses it")
+		e = controller.NewEvent(controller.AboutObject(c), corev1.EventTypeNormal, "WaitForFirstConsumer", "waiting for the first Pod that uses the claim before binding")
 	}
 	if p.waits[c.UID] != e {
 		p.waits[c.UID] = e

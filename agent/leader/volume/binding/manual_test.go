@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// putDisk makes a PersistentVolume of a folder, on a node if one is named.
+// putDisk creates a hostPath PersistentVolume, pinned to node unless that is empty.
 func putDisk(w *leadertest.World, name, size, class, node string) {
 	w.T.Helper()
 	v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "uid-disk"}}
@@ -34,9 +34,9 @@ func putDisk(w *leadertest.World, name, size, class, node string) {
 
 func getVolume(w *leadertest.World, name string) *corev1.PersistentVolume {
 	w.T.Helper()
-	row, there := w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
-	if !there {
-		w.T.Fatalf("persistentvolume %s is gone", name)
+	row, ok := w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
+	if !ok {
+		w.T.Fatalf("persistentvolume %s not found", name)
 	}
 	return leadertest.Decode[corev1.PersistentVolume](w, row)
 }
@@ -46,8 +46,8 @@ func claimNamed(w *leadertest.World, name string) *corev1.PersistentVolumeClaim 
 	return leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey(name))))
 }
 
-// claimOf makes a claim of a class.
-func claimOf(w *leadertest.World, name, class string) {
+// putClassClaim creates a claim of the given class.
+func putClassClaim(w *leadertest.World, name, class string) {
 	w.T.Helper()
 	w.PutClaim(name, corev1.ReadWriteOnce)
 	c := claimNamed(w, name)
@@ -62,61 +62,61 @@ func TestAClaimGetsTheVolumeThatPeopleMade(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Settle()
 		if c := claimNamed(w, "data"); c.Spec.VolumeName != "small" || c.Status.Phase != corev1.ClaimBound || getVolume(w, "small").Status.Phase != corev1.VolumeBound {
-			t.Fatalf("before a Pod uses it the claim has %q, %s", c.Spec.VolumeName, c.Status.Phase)
+			t.Fatalf("before any Pod: claim has volume %q and phase %s", c.Spec.VolumeName, c.Status.Phase)
 		}
 		w.Deploy("db", 2, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		if got := w.PodsByNode(); got["n3"] != 2 {
-			t.Errorf("the volume is on n3, the Pods on %v", got)
+			t.Errorf("got Pods on %v, want both on n3", got)
 		}
 		for _, p := range w.Pods() {
 			if v, err := core.PodVolumeOf(p, "data"); err != nil || v.Manual == nil || v.Manual.Path != "/mnt/small" {
-				t.Errorf("its node is told %+v, %v", v, err)
+				t.Errorf("got Pod volume %+v, %v", v, err)
 			}
 		}
 		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		w.Delete(leadertest.ClaimKey("data"))
-		claimOf(w, "other", "")
+		putClassClaim(w, "other", "")
 		w.Settle()
 		if v := getVolume(w, "small"); v.Status.Phase != corev1.VolumeReleased || claimNamed(w, "other").Spec.VolumeName != "large" {
-			t.Errorf("without its claim it is %s, and another claim has %q", v.Status.Phase, claimNamed(w, "other").Spec.VolumeName)
+			t.Errorf("after claim deletion: volume is %s, other claim has %q", v.Status.Phase, claimNamed(w, "other").Spec.VolumeName)
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Settle()
 		if claimNamed(w, "data").Spec.VolumeName != "small" || getVolume(w, "small").Status.Phase != corev1.VolumeBound {
-			t.Errorf("a claim of the same name has %q", claimNamed(w, "data").Spec.VolumeName)
+			t.Errorf("recreated claim has volume %q, want small", claimNamed(w, "data").Spec.VolumeName)
 		}
 	})
 }
 
-// Its data is elsewhere: an empty folder would look as if all were lost.
+// The data is elsewhere, and an empty directory would look like data loss.
 func TestPodsWaitForADiskThatNoNodeCanMount(t *testing.T) {
 	t.Parallel()
-	for class, made := range map[string]*storagev1.StorageClass{
+	for class, storageClass := range map[string]*storagev1.StorageClass{
 		"":     nil,
-		"fast": {ObjectMeta: metav1.ObjectMeta{Name: "fast", UID: "uid-fast"}, Provisioner: "example.com/disks"}, // which would make a new volume with the first Pod
+		"fast": {ObjectMeta: metav1.ObjectMeta{Name: "fast", UID: "uid-fast"}, Provisioner: "example.com/disks"}, // would otherwise provision a new volume
 	} {
-		t.Run("of class "+class, func(t *testing.T) {
+		t.Run("class "+class, func(t *testing.T) {
 			leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
-				if made != nil {
-					object.Default(made)
-					w.Put(made)
+				if storageClass != nil {
+					object.Default(storageClass)
+					w.Put(storageClass)
 				}
 				putDisk(w, "ebs", "1Gi", class, "")
 				v := getVolume(w, "ebs")
 				v.Spec.HostPath, v.Spec.AWSElasticBlockStore = nil, &corev1.AWSElasticBlockStoreVolumeSource{VolumeID: "vol-1"}
 				w.Put(v)
-				claimOf(w, "data", class)
+				putClassClaim(w, "data", class)
 				w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				w.Settle()
 				if c := claimNamed(w, "data"); c.Spec.VolumeName != "ebs" {
-					t.Errorf("the claim has %q", c.Spec.VolumeName)
+					t.Errorf("claim has volume %q, want ebs", c.Spec.VolumeName)
 				}
 				const want = "is on persistentvolume ebs: no node has a driver for awsElasticBlockStore"
 				for _, p := range w.Pods() {
 					if c := core.PodCondition(p, corev1.PodScheduled); p.Spec.NodeName != "" || !strings.Contains(c.Message, want) {
-						t.Errorf("the Pod is on %q, and says %q", p.Spec.NodeName, c.Message)
+						t.Errorf("Pod is on %q with message %q", p.Spec.NodeName, c.Message)
 					}
 				}
 			})
@@ -127,17 +127,17 @@ func TestPodsWaitForADiskThatNoNodeCanMount(t *testing.T) {
 func TestAFolderStaysOnTheNodeOfItsFirstPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		putDisk(w, "any", "1Gi", "manual", "")
-		claimOf(w, "data", "manual")
+		putClassClaim(w, "data", "manual")
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		home := storage.VolumeNode(getVolume(w, "any"))
-		if home == "" || w.PodsByNode()[home] != 1 {
-			t.Fatalf("the folder is on %q, the Pods on %v", home, w.PodsByNode())
+		owner := storage.VolumeNode(getVolume(w, "any"))
+		if owner == "" || w.PodsByNode()[owner] != 1 {
+			t.Fatalf("volume is on %q, Pods are on %v", owner, w.PodsByNode())
 		}
 		w.Deploy("db", 3, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
-		if got := w.PodsByNode(); got[home] != 3 {
-			t.Errorf("the folder is on %s, the Pods on %v", home, got)
+		if got := w.PodsByNode(); got[owner] != 3 {
+			t.Errorf("volume is on %s, Pods are on %v", owner, got)
 		}
 	})
 }
@@ -149,21 +149,21 @@ func TestAClaimWaitsForAVolumeOfItsClass(t *testing.T) {
 		object.Default(class)
 		w.Put(class)
 		for i := range 3 {
-			claimOf(w, fmt.Sprint("data-", i), "local")
+			putClassClaim(w, fmt.Sprint("data-", i), "local")
 			w.Deploy(fmt.Sprint("db-", i), 1, "db:v1", leadertest.MountClaims(fmt.Sprint("data-", i)))
 		}
 		w.Settle()
-		if why := w.UnschedulableMessage(); w.PodsByNode()[""] != 3 || !strings.Contains(why, "waits for a persistentvolume of storageClassName local") {
-			t.Errorf("the Pods are on %v, as %q", w.PodsByNode(), why)
+		if why := w.UnschedulableMessage(); w.PodsByNode()[""] != 3 || !strings.Contains(why, "needs a persistentvolume with storageClassName local") {
+			t.Errorf("Pods are on %v with message %q", w.PodsByNode(), why)
 		}
 		if w.Events("data-0")["FailedBinding"] != 1 {
-			t.Errorf("of the claim is told %v", w.Events("data-0"))
+			t.Errorf("got events %v, want one FailedBinding", w.Events("data-0"))
 		}
 		putDisk(w, "d1", "1Gi", "local", "n1")
 		putDisk(w, "d2", "1Gi", "local", "n2")
 		w.Settle()
 		if got := w.PodsByNode(); got["n1"] != 1 || got["n2"] != 1 || got[""] != 1 {
-			t.Errorf("there are volumes on n1 and n2, and Pods on %v: %s", got, w.UnschedulableMessage())
+			t.Errorf("with volumes on n1 and n2, Pods are on %v: %s", got, w.UnschedulableMessage())
 		}
 	})
 }
@@ -176,18 +176,18 @@ func TestAClassMakesAVolumeWithoutAPod(t *testing.T) {
 		w.Put(class)
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Settle()
-		home := w.VolumeNode("data")
+		owner := w.VolumeNode("data")
 		v := getVolume(w, claimNamed(w, "data").Spec.VolumeName)
-		if home == "" || v.Spec.StorageClassName != "now" || v.Spec.PersistentVolumeReclaimPolicy != retain {
-			t.Errorf("the volume is on %q, of class %q, %s", home, v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy)
+		if owner == "" || v.Spec.StorageClassName != "now" || v.Spec.PersistentVolumeReclaimPolicy != retain {
+			t.Errorf("got volume on %q with class %q and policy %s", owner, v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy)
 		}
 		if class := claimNamed(w, "data").Spec.StorageClassName; class == nil || *class != "now" {
-			t.Errorf("the claim says that it is of class %v", class)
+			t.Errorf("claim has class %v, want now", class)
 		}
 		w.Delete(leadertest.ClaimKey("data"))
 		w.Settle()
 		if until, _ := storage.KeptUntil(getVolume(w, v.Name)); until.Year() != 9999 {
-			t.Errorf("what is to be retained is kept until %s", until)
+			t.Errorf("retained volume expires at %s", until)
 		}
 	})
 }
@@ -199,16 +199,16 @@ func TestADeletedClaimGoesWithTheLastPodThatUsesIt(t *testing.T) {
 		w.Settle()
 		c := claimNamed(w, "data")
 		now := metav1.Now()
-		c.DeletionTimestamp = &now // as package store does it
+		c.DeletionTimestamp = &now // as package store does
 		w.Put(c)
 		time.Sleep(time.Minute)
 		if v := getVolume(w, claimNamed(w, "data").Spec.VolumeName); v.Status.Phase != corev1.VolumeBound {
-			t.Errorf("while a Pod uses it the volume is %s", v.Status.Phase)
+			t.Errorf("volume in use is %s, want Bound", v.Status.Phase)
 		}
 		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		if _, there := w.Store.Get(leadertest.ClaimKey("data")); there {
-			t.Error("the claim is there without a Pod")
+		if _, ok := w.Store.Get(leadertest.ClaimKey("data")); ok {
+			t.Error("claim still exists after its last Pod was deleted")
 		}
 	})
 }
@@ -229,7 +229,7 @@ func TestAClaimOfManyNodesDoesNotTakeUpTheDataOfOne(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteMany)
 		w.Settle()
 		if got := claimNamed(w, "data").Spec.VolumeName; got != "nas" {
-			t.Errorf("it has volume %q", got)
+			t.Errorf("claim has volume %q, want nas", got)
 		}
 	})
 }

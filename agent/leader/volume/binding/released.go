@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	settleEvery = 10 * time.Second
-	// forgetAfter is how long a volume whose data may go is listed if its node never says that it has
-	// deleted it.
+	syncInterval = 10 * time.Second
+	// forgetAfter is how long an expired volume stays listed if its node cannot confirm that the
+	// data is deleted.
 	forgetAfter = time.Hour
 )
 
 // A Lifecycle keeps PersistentVolumes consistent with their claims during one leader term.
 type Lifecycle struct {
 	*controller.Term
-	settled   uint64 // the cache's VolumeGeneration at the last sync
-	settledAt time.Time
-	bin       bin
-	waits     map[types.UID]controller.Event // the last event of each unbound claim
+	syncedGeneration uint64 // the cache's VolumeGeneration at the last sync
+	syncedAt         time.Time
+	retention        retentionClock
+	waits            map[types.UID]controller.Event // the last event of each unbound claim
 }
 
 // NewLifecycle returns a Lifecycle for one term.
@@ -37,13 +37,13 @@ func NewLifecycle(t *controller.Term) *Lifecycle {
 	return &Lifecycle{Term: t, waits: map[types.UID]controller.Event{}}
 }
 
-// Sync brings PersistentVolumes in line with their claims: those whose claim is gone
-// are released, and their data kept for a while; those whose claim names them again are bound.
+// Sync reconciles PersistentVolumes with their claims. It releases volumes whose claim is deleted,
+// retaining their data for a while, and binds volumes that a claim refers to again.
 func (p *Lifecycle) Sync(ctx context.Context) error {
 	p.Cache.Lock()
-	news, some, ending := p.Cache.VolumeGeneration, len(p.Cache.Volumes)+len(p.Cache.Claims) > 0, p.Cache.EndingClaims()
+	generation, nonEmpty, ending := p.Cache.VolumeGeneration, len(p.Cache.Volumes)+len(p.Cache.Claims) > 0, p.Cache.EndingClaims()
 	p.Cache.Unlock()
-	if !some || news == p.settled && !ending && time.Since(p.settledAt) < settleEvery {
+	if !nonEmpty || generation == p.syncedGeneration && !ending && time.Since(p.syncedAt) < syncInterval {
 		return nil
 	}
 	release, err := p.TakeTurn(ctx)
@@ -51,36 +51,36 @@ func (p *Lifecycle) Sync(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	s := settling{Term: p.Term, now: p.Now(), deleted: map[string]map[string]time.Time{}, bin: &p.bin, passed: p.bin.tick()}
+	s := syncPass{Term: p.Term, now: p.Now(), deleted: map[string]map[string]time.Time{}, retention: &p.retention, elapsed: p.retention.tick()}
 	for _, row := range p.Store.List(object.KindPersistentVolume, "", "") {
 		if err := s.volume(row); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(s.manual(p), s.tellNodes()); err != nil {
+	if err := errors.Join(s.syncManual(p), s.updateAssignments()); err != nil {
 		return err
 	}
 	if _, err := p.Commit(ctx, s.ops); err != nil {
 		return err
 	}
 	p.Events.Add(s.events...)
-	p.settled, p.settledAt = news, time.Now()
+	p.syncedGeneration, p.syncedAt = generation, time.Now()
 	return nil
 }
 
-// A settling is one pass over all PersistentVolumes.
-type settling struct {
+// A syncPass is one pass over all PersistentVolumes.
+type syncPass struct {
 	*controller.Term
-	now     time.Time
-	ops     []*logv1.Op
-	events  []controller.Event
-	deleted map[string]map[string]time.Time // until when volumes are kept, by node, by ID
-	inUse   map[string]bool                 // claims of Pods
-	bin     *bin
-	passed  time.Duration // since the last pass
+	now       time.Time
+	ops       []*logv1.Op
+	events    []controller.Event
+	deleted   map[string]map[string]time.Time // retention deadlines, by node and volume ID
+	inUse     map[string]bool                 // claims that Pods use
+	retention *retentionClock
+	elapsed   time.Duration // since the last pass
 }
 
-func (s *settling) volume(row *state.Row) error {
+func (s *syncPass) volume(row *state.Row) error {
 	v, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil || v.Spec.ClaimRef == nil || !storage.IsOwnVolume(v) {
 		return err
@@ -103,44 +103,44 @@ func (s *settling) volume(row *state.Row) error {
 	until, released := storage.KeptUntil(v)
 	switch later := storage.KeepUntil(v, s.now); {
 	case v.DeletionTimestamp != nil:
-	case !released, mounted && later.Sub(until) > time.Hour: // the time begins when its last Pod ends
+	case !released, mounted && later.Sub(until) > time.Hour: // retention starts when its last Pod stops
 		until = later
 		storage.ReleaseVolume(v, until)
-		s.bin.restart(v)
+		s.retention.restart(v)
 		err = s.put(v, row.Version)
 	case !mounted:
-		over, news := s.bin.keep(v, s.passed, s.now)
-		if over {
+		expired, changed := s.retention.advance(v, s.elapsed, s.now)
+		if expired {
 			until = s.now
 			storage.EndVolume(v, until)
 		}
-		if over || news {
+		if expired || changed {
 			err = s.put(v, row.Version)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	late := s.now.After(until.Add(forgetAfter)) && s.silent(node)
+	late := s.now.After(until.Add(forgetAfter)) && s.cannotConfirm(node)
 	if !mounted && v.DeletionTimestamp != nil && (late || s.Cache.IsRemoved(v.Name)) {
 		s.ops = append(s.ops, object.Delete(row.Key, row.Version))
 		return nil
 	}
-	s.deleted[node][v.Spec.CSI.VolumeHandle] = untilOnNode(v)
+	s.deleted[node][v.Spec.CSI.VolumeHandle] = nodeDeadline(v)
 	return nil
 }
 
-// silent tells whether a node cannot say that it has deleted data: it is not in the cluster, or of a
-// build that says nothing. Any other is told to delete it until it has.
-func (s *settling) silent(node string) bool {
+// cannotConfirm reports whether a node is unable to confirm a deletion, because it has left the
+// cluster or runs an older build. Other nodes keep receiving the request until they confirm it.
+func (s *syncPass) cannotConfirm(node string) bool {
 	return s.Cache.UidOf(node) == "" || s.Format() < storage.FormatVolumeCopies && s.Cache.IsReady(node)
 }
 
-// claimOf returns the claim that a volume is bound to, nil if that is gone or has another. A new
-// claim gets the volume that the last one of its name had.
-func (s *settling) claimOf(v *corev1.PersistentVolume) (*corev1.PersistentVolumeClaim, error) {
-	row, there := s.Store.Get(claimKeyOf(v))
-	if !there || v.DeletionTimestamp != nil {
+// claimOf returns the claim that a volume is bound to, or nil if that claim is deleted or has
+// another volume. A new claim gets the volume of the previous claim with the same name.
+func (s *syncPass) claimOf(v *corev1.PersistentVolume) (*corev1.PersistentVolumeClaim, error) {
+	row, ok := s.Store.Get(claimKeyOf(v))
+	if !ok || v.DeletionTimestamp != nil {
 		return nil, nil
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -150,7 +150,7 @@ func (s *settling) claimOf(v *corev1.PersistentVolume) (*corev1.PersistentVolume
 	if claim.Spec.VolumeName != "" {
 		return nil, nil
 	}
-	last, err := keptVolume(s.Term, row.Key)
+	last, err := retainedVolume(s.Term, row.Key)
 	if err != nil || last == nil || last.Name != v.Name {
 		return nil, err
 	}
@@ -161,19 +161,19 @@ func claimKeyOf(v *corev1.PersistentVolume) state.Key {
 	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}
 }
 
-// bound sees to a volume that has its claim.
-func (s *settling) bound(v *corev1.PersistentVolume, version uint64, claim *corev1.PersistentVolumeClaim) error {
-	noted, err := object.NoteClaim(v, claim)
+// bound reconciles a volume whose claim exists.
+func (s *syncPass) bound(v *corev1.PersistentVolume, version uint64, claim *corev1.PersistentVolumeClaim) error {
+	updated, err := object.NoteClaim(v, claim)
 	if err != nil {
 		return err
 	}
-	changed := s.noteUse(v) || noted
+	changed := s.recordUse(v) || updated
 	if _, released := storage.KeptUntil(v); released || v.Spec.ClaimRef.UID != claim.UID {
 		storage.ReclaimVolume(v, claim)
 		changed = true
 	}
-	size, has := claim.Spec.Resources.Requests[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
-	grows := size.Cmp(has) > 0
+	size, capacity := claim.Spec.Resources.Requests[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
+	grows := size.Cmp(capacity) > 0
 	if grows {
 		v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: size}
 		changed = true
@@ -198,15 +198,15 @@ func (s *settling) bound(v *corev1.PersistentVolume, version uint64, claim *core
 	}
 	if claim.Spec.VolumeName == "" {
 		s.events = append(s.events, controller.NewEvent(controller.AboutObject(claim), corev1.EventTypeNormal, "DataIsBack",
-			"it has volume "+v.Name+" of the claim of this name that was deleted, with its data"))
+			"bound to volume "+v.Name+", which has the data of the deleted claim with the same name"))
 	}
-	at := object.Version(claim)
+	claimVersion := object.Version(claim)
 	storage.BindClaim(claim, v)
-	return s.put(claim, at)
+	return s.put(claim, claimVersion)
 }
 
-// mounted tells whether a Pod on the node of a volume has it.
-func (s *settling) mounted(v *corev1.PersistentVolume) (bool, error) {
+// mounted reports whether an unfinished Pod on the volume's node uses it.
+func (s *syncPass) mounted(v *corev1.PersistentVolume) (bool, error) {
 	for _, row := range s.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(storage.VolumeNode(v))) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
@@ -219,22 +219,23 @@ func (s *settling) mounted(v *corev1.PersistentVolume) (bool, error) {
 	return false, nil
 }
 
-// used tells whether a container that mounts a volume was ever started.
-func (s *settling) used(v *corev1.PersistentVolume) (bool, error) {
+// used reports whether a container that mounts the volume has ever started.
+func (s *syncPass) used(v *corev1.PersistentVolume) (bool, error) {
 	for _, row := range s.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(storage.VolumeNode(v))) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return false, err
 		}
-		if has, err := core.PodVolumeOf(pod, v.Spec.ClaimRef.Name); err == nil && has.ID == v.Spec.CSI.VolumeHandle && core.StartedWith(pod, v.Spec.ClaimRef.Name) {
+		if podVolume, err := core.PodVolumeOf(pod, v.Spec.ClaimRef.Name); err == nil && podVolume.ID == v.Spec.CSI.VolumeHandle && core.StartedWith(pod, v.Spec.ClaimRef.Name) {
 			return true, nil
 		}
 	}
 	return false, nil
 }
 
-// tellNodes records for each node which of its volumes were deleted, and until when to keep them.
-func (s *settling) tellNodes() error {
+// updateAssignments records for each node which of its volumes are deleted, and how long to keep
+// them.
+func (s *syncPass) updateAssignments() error {
 	for name, volumes := range s.deleted {
 		ops, err := object.UpdateVolumeAssignment(s.Store, s.Format(), name, func(a *storage.VolumeAssignment) { a.Deleted = volumes })
 		if err != nil {
@@ -245,7 +246,7 @@ func (s *settling) tellNodes() error {
 	return nil
 }
 
-func (s *settling) put(obj object.Object, version uint64) error {
+func (s *syncPass) put(obj object.Object, version uint64) error {
 	op, err := object.Put(obj, version)
 	s.ops = append(s.ops, op)
 	return err

@@ -22,7 +22,7 @@ func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		home := w.VolumeNode("data")
+		owner := w.VolumeNode("data")
 		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
 		volume := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
 		w.Delete(leadertest.ClaimKey("data"))
@@ -32,28 +32,28 @@ func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
 			t.Errorf("without its claim the volume is %s, with %v", v.Status.Phase, v.Annotations)
 		}
 		node := func() string {
-			return fmt.Sprint(w.AssignmentOf(home).Deleted)
+			return fmt.Sprint(w.AssignmentOf(owner).Deleted)
 		}
 		if !strings.Contains(node(), v.Name) {
-			t.Errorf("its node is told %q", node())
+			t.Errorf("node assignment lists %q, want the deleted volume", node())
 		}
-		time.Sleep(storage.KeepDeleted + time.Hour) // its Pod runs on
+		time.Sleep(storage.KeepDeleted + time.Hour) // its Pod keeps running
 		if v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume))); v.DeletionTimestamp != nil {
-			t.Error("data is given up that a Pod uses")
+			t.Error("data expired while a Pod uses it")
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce) // applied again
 		w.Settle()
 		v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume)))
-		if _, kept := storage.KeptUntil(v); kept || v.Status.Phase != corev1.VolumeBound || w.VolumeNode("data") != home || strings.Contains(node(), v.Name) {
+		if _, kept := storage.KeptUntil(v); kept || v.Status.Phase != corev1.VolumeBound || w.VolumeNode("data") != owner || strings.Contains(node(), v.Name) {
 			t.Errorf("a claim of the same name did not get the volume back: %s, %v, %q", v.Status.Phase, v.Annotations, node())
 		}
 		if w.Events("data")["DataIsBack"] != 1 {
-			t.Errorf("nobody is told of the old data: %v", w.Events("data"))
+			t.Errorf("got events %v, want one DataIsBack", w.Events("data"))
 		}
 		w.Deploy("db", 1, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
-		if got := w.PodsByNode(); got[home] != 1 {
-			t.Errorf("the data is on %s, the Pods on %v", home, got)
+		if got := w.PodsByNode(); got[owner] != 1 {
+			t.Errorf("data is on %s, Pods are on %v", owner, got)
 		}
 		w.Deploy("db", 0, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
@@ -61,7 +61,7 @@ func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
 		time.Sleep(storage.KeepDeleted + time.Minute)
 		v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume)))
 		if v.DeletionTimestamp == nil {
-			t.Errorf("it is kept for ever: %v", v.Annotations)
+			t.Errorf("data never expired: %v", v.Annotations)
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v3", leadertest.MountClaims("data"))
@@ -71,12 +71,12 @@ func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
 		}
 		w.StopLeader()
 		w.Configure(func(cfg *leader.Config) {
-			cfg.VolumeAsker = &nodeDisk{} // which has removed it
+			cfg.VolumeAsker = &nodeDisk{} // reports the data as deleted
 		})
 		w.StartLeader()
 		time.Sleep(5 * time.Minute)
-		if _, there := w.Store.Get(volume); there {
-			t.Error("it is listed for ever")
+		if _, ok := w.Store.Get(volume); ok {
+			t.Error("volume was never removed")
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestScalingUpTellsHowOldTheDataIs(t *testing.T) {
 		w.PutStatefulSet("db", 1, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(7*24*time.Hour + time.Hour)
 		if n := w.Events("db")["OldData"]; n != 0 {
-			t.Errorf("%d Pods took up old data before", n)
+			t.Errorf("got %d OldData events before scaling up, want 0", n)
 		}
 		w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(10 * time.Second)
@@ -98,6 +98,6 @@ func TestScalingUpTellsHowOldTheDataIs(t *testing.T) {
 				return
 			}
 		}
-		t.Errorf("nobody is told how old the data is: %v", w.Events("db"))
+		t.Errorf("no event reports the age of the data: %v", w.Events("db"))
 	})
 }

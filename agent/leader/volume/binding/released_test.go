@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// The versions of these tests in which weeks pass have the build tag "long".
+// Versions of these tests that simulate weeks have the build tag "long".
 
 func TestARecreatedClaimGetsItsVolumeBack(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {

@@ -17,20 +17,20 @@ func TestAPodRunsWhereItsDataIs(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.Deploy("db", 3, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		if why := w.UnschedulableMessage(); !strings.Contains(why, "there is no persistentvolumeclaim default/data") {
-			t.Errorf("without its claim a Pod waits, as %q", why)
+		if why := w.UnschedulableMessage(); !strings.Contains(why, "persistentvolumeclaim default/data not found") {
+			t.Errorf("without a claim: got message %q", why)
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Settle()
-		home := w.VolumeNode("data")
-		if got := w.PodsByNode(); got[home] != 3 {
-			t.Fatalf("the data is on %s, the Pods on %v", home, got)
+		owner := w.VolumeNode("data")
+		if got := w.PodsByNode(); got[owner] != 3 {
+			t.Fatalf("data is on %s, Pods are on %v", owner, got)
 		}
 		w.Deploy("db", 3, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
 		w.WantComplete("db", 3)
-		if got := w.PodsByNode(); got[home] != 3 {
-			t.Errorf("after a rollout the Pods are on %v, the data on %s", got, home)
+		if got := w.PodsByNode(); got[owner] != 3 {
+			t.Errorf("after a rollout the Pods are on %v, the data on %s", got, owner)
 		}
 	})
 }
@@ -40,17 +40,17 @@ func TestAPodWaitsForTheNodeWithItsData(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		home := w.VolumeNode("data")
-		if home == w.Self {
-			t.Fatalf("the data is on the leader, %s", home)
+		owner := w.VolumeNode("data")
+		if owner == w.Self {
+			t.Fatalf("the data is on the leader, %s", owner)
 		}
-		w.PowerOff(home)
+		w.PowerOff(owner)
 		time.Sleep(time.Minute)
-		if got := w.PodsByNode(); got[""] != 1 || !strings.Contains(w.UnschedulableMessage(), "default/data has it on "+home) {
-			t.Errorf("with its node gone the Pod is on %v, as %q", got, w.UnschedulableMessage())
+		if got := w.PodsByNode(); got[""] != 1 || !strings.Contains(w.UnschedulableMessage(), "default/data is on "+owner) {
+			t.Errorf("with the node down: Pods are on %v with message %q", got, w.UnschedulableMessage())
 		}
-		if now := w.VolumeNode("data"); now != home {
-			t.Errorf("the claim got another volume, on %s", now)
+		if current := w.VolumeNode("data"); current != owner {
+			t.Errorf("the claim got another volume, on %s", current)
 		}
 	})
 }
@@ -67,8 +67,8 @@ func TestAPodSaysThatItsDataIsLost(t *testing.T) {
 		}
 		w.Delete(state.Key{Kind: object.KindPersistentVolume, Name: volume}) // as when its node is removed
 		time.Sleep(time.Minute)
-		if why := w.UnschedulableMessage(); !strings.Contains(why, volume+", which is missing") {
-			t.Errorf("the Pods are on %v, as %q", w.PodsByNode(), why)
+		if why := w.UnschedulableMessage(); !strings.Contains(why, volume+", which does not exist") {
+			t.Errorf("Pods are on %v with message %q", w.PodsByNode(), why)
 		}
 	})
 }
@@ -79,7 +79,7 @@ func TestOnePodAtATimeUsesAClaimOfOnePod(t *testing.T) {
 		w.Deploy("db", 2, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		if got := w.PodsByNode(); got[""] != 1 || !strings.Contains(w.UnschedulableMessage(), "is ReadWriteOncePod") {
-			t.Errorf("the Pods are on %v, one waits, as %q", got, w.UnschedulableMessage())
+			t.Errorf("Pods are on %v with message %q, want one pending", got, w.UnschedulableMessage())
 		}
 	})
 }
@@ -96,7 +96,7 @@ func TestAClaimGrows(t *testing.T) {
 		claim = leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
 		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})))
 		if claim.Status.Capacity.Storage().String() != "2Gi" || v.Spec.Capacity.Storage().String() != "2Gi" {
-			t.Errorf("the claim has %v, its volume %v", claim.Status.Capacity, v.Spec.Capacity)
+			t.Errorf("got claim capacity %v and volume capacity %v, want 2Gi", claim.Status.Capacity, v.Spec.Capacity)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestAClaimDoesNotGetTheVolumeOfAnother(t *testing.T) {
 		w.Deploy("spy", 1, "spy:v1", leadertest.MountClaims("thief"))
 		w.Settle()
 		if why := w.UnschedulableMessage(); !strings.Contains(why, "which belongs to default/data") {
-			t.Errorf("the Pods are on %v, as %q", w.PodsByNode(), why)
+			t.Errorf("Pods are on %v with message %q", w.PodsByNode(), why)
 		}
 	})
 }

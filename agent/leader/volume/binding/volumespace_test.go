@@ -36,8 +36,8 @@ func TestAClaimThatNoDiskHasRoomForSaysSo(t *testing.T) {
 		w.Put(c)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		if why := w.UnschedulableMessage(); !strings.Contains(why, "default/data asks for 1000Ti, most free 5Gi on n1") {
-			t.Errorf("the Pod waits, as %q", why)
+		if why := w.UnschedulableMessage(); !strings.Contains(why, "default/data requests 1000Ti, most free 5Gi on n1") {
+			t.Errorf("got message %q", why)
 		}
 	})
 }

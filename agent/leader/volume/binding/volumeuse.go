@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// claimsInUse are the claims of all Pods that have a node, as placement names them.
-func (s *settling) claimsInUse() map[string]bool {
+// claimsInUse returns the NAMESPACE/NAME keys of the claims that scheduled Pods use.
+func (s *syncPass) claimsInUse() map[string]bool {
 	s.Cache.Lock()
 	defer s.Cache.Unlock()
 	out := map[string]bool{}
@@ -24,9 +24,9 @@ func (s *settling) claimsInUse() map[string]bool {
 	return out
 }
 
-// noteUse writes on a volume since when no Pod has used it, so that whoever takes it up hears how
-// old the data is. It answers whether that has changed.
-func (s *settling) noteUse(v *corev1.PersistentVolume) bool {
+// recordUse records when a volume was last used, so that the data's age can be reported when a Pod
+// uses it again. It reports whether v changed.
+func (s *syncPass) recordUse(v *corev1.PersistentVolume) bool {
 	if s.inUse == nil {
 		s.inUse = s.claimsInUse()
 	}

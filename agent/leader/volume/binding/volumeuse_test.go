@@ -16,19 +16,19 @@ func TestAVolumeKnowsWhenItWasLastUsed(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Advance(20 * time.Second)
 		if at, unused := storage.VolumeLastUsed(w.VolumeOf("data")); unused {
-			t.Errorf("a volume that a Pod uses was last used at %s", at)
+			t.Errorf("volume in use has last-used time %s", at)
 		}
 		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
-		ended := time.Now()
+		stopped := time.Now()
 		w.Advance(time.Hour)
 		at, unused := storage.VolumeLastUsed(w.VolumeOf("data"))
-		if late := at.Sub(ended); !unused || late < -time.Second || late > time.Minute {
-			t.Errorf("its Pod ended at %s, the volume says %s, %v", ended, at, unused)
+		if late := at.Sub(stopped); !unused || late < -time.Second || late > time.Minute {
+			t.Errorf("Pod stopped at %s; got last-used time %s, %v", stopped, at, unused)
 		}
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Advance(20 * time.Second)
 		if at, unused := storage.VolumeLastUsed(w.VolumeOf("data")); unused {
-			t.Errorf("used again, it was last used at %s", at)
+			t.Errorf("volume in use again has last-used time %s", at)
 		}
 	})
 }

@@ -28,14 +28,14 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// lookForRoom is how often a claim is tried again that its namespace does not allow, or whose name
-// another has.
-const lookForRoom = 5 * time.Second
+// retryInterval is how often to retry a claim that its namespace's limits forbid or whose name is
+// taken.
+const retryInterval = 5 * time.Second
 
-// A Controller makes the claims of Pods, and deletes them with these.
+// A Controller creates the claims of Pods and deletes ephemeral ones with their Pods.
 type Controller struct {
 	*controller.Term
-	queue *reconcile.Queue[state.Key] // Pods, by their names
+	queue *reconcile.Queue[state.Key] // Pod keys
 }
 
 func New(t *controller.Term) *Controller { return &Controller{Term: t, queue: controller.NewQueue()} }
@@ -43,16 +43,16 @@ func New(t *controller.Term) *Controller { return &Controller{Term: t, queue: co
 func (c *Controller) Controller() *controller.Controller {
 	return &controller.Controller{
 		Name: "ephemeral volumes", Queue: c.queue, Reconcile: c.reconcile, Keys: c.keys, Resync: controller.ResyncEvery,
-		Watches: cache.Watches{OnPod: func(old, now *cache.Pod) {
+		Watches: cache.Watches{OnPod: func(old, cur *cache.Pod) {
 			switch {
-			case now == nil && old.Ephemeral, now != nil && (now.Ephemeral || now.Replica > 0) && (old == nil || old.Uid != now.Uid):
-				c.queue.Add(cmp.Or(now, old).Key)
+			case cur == nil && old.Ephemeral, cur != nil && (cur.Ephemeral || cur.Replica > 0) && (old == nil || old.Uid != cur.Uid):
+				c.queue.Add(cmp.Or(cur, old).Key)
 			}
 		}},
 	}
 }
 
-// keys are the Pods that have such claims, and those whose claims are there.
+// keys returns the Pods that need such claims, and the owners of existing ephemeral claims.
 func (c *Controller) keys() []state.Key {
 	var out []state.Key
 	c.Cache.Lock()
@@ -67,13 +67,13 @@ func (c *Controller) keys() []state.Key {
 			continue
 		}
 		if claim, err := object.Decode[corev1.PersistentVolumeClaim](row); err == nil && core.GoesWithPod(claim) {
-			out = append(out, podOf(claim))
+			out = append(out, ownerKey(claim))
 		}
 	}
 	return out
 }
 
-func podOf(claim *corev1.PersistentVolumeClaim) state.Key {
+func ownerKey(claim *corev1.PersistentVolumeClaim) state.Key {
 	return state.Key{Kind: object.KindPod, Namespace: claim.Namespace, Name: metav1.GetControllerOfNoCopy(claim).Name}
 }
 
@@ -84,42 +84,43 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	}
 	defer release()
 	pod := &corev1.Pod{}
-	if row, there := c.Store.Get(key); there {
+	if row, ok := c.Store.Get(key); ok {
 		if pod, err = object.Decode[corev1.Pod](row); err != nil {
 			return err
 		}
 	}
-	ops, err := c.leftovers(key, pod.UID)
+	ops, err := c.deleteOrphans(key, pod.UID)
 	if err != nil {
 		return err
 	}
-	if len(ops) > 0 { // their names may be needed again
+	if len(ops) > 0 { // commit first, because the names may be reused
 		if _, err := c.Commit(ctx, ops); err != nil {
 			return err
 		}
 	}
-	waits := false
+	retry := false
 	for i := range pod.Spec.Volumes {
 		if v := &pod.Spec.Volumes[i]; pod.DeletionTimestamp == nil && !core.PodFinished(pod) {
 			create := c.createReplicaClaim
 			if v.Ephemeral != nil {
-				create = c.makeClaim
+				create = c.createEphemeralClaim
 			}
-			made, err := create(ctx, pod, v)
+			created, err := create(ctx, pod, v)
 			if err != nil {
 				return err
 			}
-			waits = waits || !made
+			retry = retry || !created
 		}
 	}
-	if waits {
-		return reconcile.After(lookForRoom)
+	if retry {
+		return reconcile.After(retryInterval)
 	}
 	return nil
 }
 
-// leftovers deletes the claims of a Pod of this name that is gone, and their data.
-func (c *Controller) leftovers(key state.Key, uid types.UID) (ops []*logv1.Op, err error) {
+// deleteOrphans returns the operations that delete the claims and data of earlier Pods with this
+// name.
+func (c *Controller) deleteOrphans(key state.Key, uid types.UID) (ops []*logv1.Op, err error) {
 	for _, row := range c.Store.List(object.KindPersistentVolumeClaim, key.Namespace, "") {
 		if !strings.HasPrefix(row.Key.Name, key.Name+"-") {
 			continue
@@ -128,23 +129,23 @@ func (c *Controller) leftovers(key state.Key, uid types.UID) (ops []*logv1.Op, e
 		if err != nil {
 			return nil, err
 		}
-		if !core.GoesWithPod(claim) || podOf(claim) != key || metav1.GetControllerOfNoCopy(claim).UID == uid {
+		if !core.GoesWithPod(claim) || ownerKey(claim) != key || metav1.GetControllerOfNoCopy(claim).UID == uid {
 			continue
 		}
 		ops = append(ops, object.Delete(row.Key, row.Version))
-		at, there := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
-		if !there {
+		volumeRow, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
+		if !ok {
 			continue
 		}
-		v, err := object.Decode[corev1.PersistentVolume](at)
+		v, err := object.Decode[corev1.PersistentVolume](volumeRow)
 		if err != nil {
 			return nil, err
 		}
 		if ref := v.Spec.ClaimRef; !storage.IsOwnVolume(v) || v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain || ref == nil || ref.UID != claim.UID {
-			continue // a person made it, or wants to keep it
+			continue // user-created, or to be retained
 		}
 		storage.EndVolume(v, c.Now())
-		op, err := object.Put(v, at.Version)
+		op, err := object.Put(v, volumeRow.Version)
 		if err != nil {
 			return nil, err
 		}
@@ -153,17 +154,17 @@ func (c *Controller) leftovers(key state.Key, uid types.UID) (ops []*logv1.Op, e
 	return ops, nil
 }
 
-// makeClaim makes the claim of a volume, unless it is there. It is false while something is in the
-// way, which an event on the Pod tells.
-func (c *Controller) makeClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (made bool, err error) {
+// createEphemeralClaim creates the claim of an ephemeral volume unless it exists. If it cannot yet,
+// it returns false and records an event on the Pod.
+func (c *Controller) createEphemeralClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (created bool, err error) {
 	template := v.Ephemeral.VolumeClaimTemplate
 	name := core.ClaimOf(pod, v)
-	if row, there := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}); there {
+	if row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}); ok {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil || metav1.IsControlledBy(claim, pod) {
 			return true, err
 		}
-		return c.refuse(pod, name, "there is one of this name that is not the Pod's own")
+		return c.refuse(pod, name, "a claim with this name already exists and does not belong to the Pod")
 	}
 	return c.create(ctx, pod, &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
@@ -175,7 +176,7 @@ func (c *Controller) makeClaim(ctx context.Context, pod *corev1.Pod, v *corev1.V
 
 // refuse records an event that explains why a Pod's claim was not created.
 func (c *Controller) refuse(pod *corev1.Pod, claim, why string) (created bool, err error) {
-	c.Events.Add(controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeWarning, "FailedCreate", "persistentvolumeclaim "+claim+" has to wait: "+why))
+	c.Events.Add(controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeWarning, "FailedCreate", "cannot create persistentvolumeclaim "+claim+" yet: "+why))
 	return false, nil
 }
 

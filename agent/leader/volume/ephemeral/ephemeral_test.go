@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// scratch has the Pods of a template get a claim each.
+// scratch adds an ephemeral volume to a Pod spec.
 func scratch(s *corev1.PodSpec) {
 	s.Volumes = []corev1.Volume{{Name: "scratch", VolumeSource: corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{VolumeClaimTemplate: &corev1.PersistentVolumeClaimTemplate{
 		ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"kind": "scratch"}},
@@ -28,7 +28,8 @@ func scratch(s *corev1.PodSpec) {
 	}}}}}
 }
 
-// claimNames are the claims that there are, and the volumes that are not about to be deleted.
+// claimNames returns the names of all claims, and of the claims whose volumes are not being
+// deleted.
 func claimNames(w *leadertest.World) (claims, volumes []string) {
 	for _, row := range w.Store.List(object.KindPersistentVolumeClaim, "", "") {
 		claims = append(claims, row.Key.Name)
@@ -45,40 +46,40 @@ func claimNames(w *leadertest.World) (claims, volumes []string) {
 
 func TestAPodsOwnClaimComesAndGoesWithIt(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
-		same := func(when string) {
+		check := func(when string) {
 			t.Helper()
 			var want []string
 			for _, p := range w.Pods() {
 				want = append(want, p.Name+"-scratch")
 				if v, err := core.PodVolumeOf(p, p.Name+"-scratch"); err != nil || v.ID == "" {
-					t.Errorf("%s: pod %s is told of volume %+v, %v", when, p.Name, v, err)
+					t.Errorf("%s: pod %s has volume %+v, %v", when, p.Name, v, err)
 				}
 			}
 			slices.Sort(want)
 			if claims, volumes := claimNames(w); !slices.Equal(claims, want) || !slices.Equal(volumes, want) {
-				t.Errorf("%s: the claims are %v, those with a volume %v, want %v", when, claims, volumes, want)
+				t.Errorf("%s: got claims %v and volumes for %v, want %v", when, claims, volumes, want)
 			}
 		}
 		w.Deploy("web", 3, "web:v1", func(d *appsv1.Deployment) { scratch(&d.Spec.Template.Spec) })
 		w.Settle()
 		w.WantComplete("web", 3)
 		if got := w.PodsByNode(); len(got) != 3 {
-			t.Errorf("the Pods are on %v: nothing ties them together", got)
+			t.Errorf("got Pods on %v, want three nodes", got)
 		}
-		same("at first")
+		check("at first")
 
 		before := w.Pods()[0]
 		w.Delete(object.KeyOf(before))
 		time.Sleep(time.Minute)
 		w.WantComplete("web", 3)
-		same("after one was deleted")
+		check("after deleting a Pod")
 
 		w.StopLeader()
 		w.Delete(object.KeyOf(w.Pods()[0]))
 		w.StartLeader()
 		time.Sleep(time.Minute)
 		w.WantComplete("web", 3)
-		same("after one was deleted while nobody led")
+		check("after deleting a Pod without a leader")
 	})
 }
 
@@ -90,18 +91,18 @@ func TestAPodWaitsWhereAnotherHasTheNameOfItsClaim(t *testing.T) {
 		w.Put(pod)
 		time.Sleep(time.Minute)
 		if got := w.PodsByNode(); got[""] != 1 {
-			t.Errorf("the Pod is on %v, with the data of another", got)
+			t.Errorf("Pod was scheduled with an unrelated claim: %v", got)
 		}
 		if w.Events("job")["FailedCreate"] == 0 {
-			t.Errorf("nobody tells why: %v", w.Events("job"))
+			t.Errorf("got events %v, want FailedCreate", w.Events("job"))
 		}
-		if why, _ := w.Leader().Refusal(object.KeyOf(pod)); why == nil || !strings.Contains(why.String(), "default/job-scratch, which is not the Pod's own") {
-			t.Errorf("it is said to wait because of %v", why)
+		if why, _ := w.Leader().Refusal(object.KeyOf(pod)); why == nil || !strings.Contains(why.String(), "default/job-scratch exists but is not owned by the Pod") {
+			t.Errorf("unexpected refusal: %v", why)
 		}
 		w.Delete(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "job-scratch"})
 		time.Sleep(time.Minute)
 		if got := w.PodsByNode(); got[""] != 0 {
-			t.Errorf("once the name is free the Pod is on %v", got)
+			t.Errorf("Pod is still pending after the name was freed: %v", got)
 		}
 	})
 }

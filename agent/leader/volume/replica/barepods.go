@@ -16,33 +16,33 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// A Pod that belongs to no workload is made again by nobody. One that stops for its volume is
-// kept with that, and made again where the data is then.
+// No controller recreates a bare Pod. If one is stopped so that its volume can move, it is saved in
+// the volume's state and recreated once the data has moved.
 
-// keepPods notes the Pods that nobody else makes again with the first volume of their group.
-func (p *pass) keepPods(g *group, stopping []*cache.Pod) {
+// savePods saves the bare Pods among stopping in the state of the group's first volume.
+func (p *pass) savePods(g *group, stopping []*cache.Pod) {
 	v := g.volumes[0]
-	var kept []*corev1.Pod
+	var saved []*corev1.Pod
 	for _, pod := range stopping {
 		full, err := controller.ReadPod(p.Store, pod)
 		if err != nil || pod.Owner != "" || pod.Deleting || pod.Finished() && full.Status.Reason != core.ReasonNodeLost {
 			continue
 		}
-		again := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: full.Name, Namespace: full.Namespace, Labels: full.Labels, Annotations: maps.Clone(full.Annotations)}, Spec: full.Spec}
-		maps.DeleteFunc(again.Annotations, func(key, _ string) bool {
+		clone := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: full.Name, Namespace: full.Namespace, Labels: full.Labels, Annotations: maps.Clone(full.Annotations)}, Spec: full.Spec}
+		maps.DeleteFunc(clone.Annotations, func(key, _ string) bool {
 			return object.IsHistoryAnnotation(key) || slices.Contains(storage.VolumeAnnotations, key)
 		})
-		again.Spec.NodeName = ""
-		kept = append(kept, again)
+		clone.Spec.NodeName = ""
+		saved = append(saved, clone)
 	}
-	if len(kept) > 0 {
-		v.state.Pods = kept
+	if len(saved) > 0 {
+		v.state.Pods = saved
 	}
 }
 
-// remakePods makes the Pods again that were kept with a volume, once it is where it stays and
-// their names are free.
-func (p *pass) remakePods(v *volume) error {
+// recreatePods recreates the Pods saved with a volume, once its move is over and their names are
+// free.
+func (p *pass) recreatePods(v *volume) error {
 	if v.Move != nil && v.Move.Stopping {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (p *pass) remakePods(v *volume) error {
 			return err
 		}
 		p.ops = append(p.ops, op)
-		p.events = append(p.events, controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeNormal, "MadeAgain", "it was stopped for its data, which is on "+v.owner()+" now"))
+		p.events = append(p.events, controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeNormal, "MadeAgain", "recreated after being stopped to relocate its data, which is now on "+v.owner()))
 	}
 	if len(waiting) > 0 {
 		p.after(time.Second)

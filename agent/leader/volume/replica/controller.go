@@ -23,33 +23,35 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// lookEvery is how often all volumes are looked at, changed or not: a node may have been lost for
-// too long meanwhile.
-const lookEvery = time.Minute
+// resyncInterval is how often all volumes are reconciled without a change, because a node may have
+// been lost for too long in the meantime.
+const resyncInterval = time.Minute
 
-// A Config is what a Controller needs besides its term.
+// A Config holds the dependencies of a Controller.
 type Config struct {
-	// DiskUsed tells which share of the disk of a node is in use, 0 to 1, and whether that is
-	// known; nil: it never is.
+	// DiskUsed returns the used fraction of a node's disk and whether it is known. If nil, it is
+	// never known.
 	DiskUsed func(node string) (float64, bool)
-	// Budgets tell which Pods may be stopped for a move.
+	// Budgets decides which Pods may be stopped for a move.
 	Budgets *disruption.Controller
-	// Recovered tells whether the cluster has ever gone on from an older log; nil: it has not.
+	// Recovered reports whether the cluster has ever been recovered from an older Raft log. If nil,
+	// it has not.
 	Recovered func() bool
 }
 
 // A Controller decides where the data of volumes is.
 type Controller struct {
 	*controller.Term
-	cfg   Config
-	queue *reconcile.Queue[state.Key]
-	heard uint64 // the news of claims and volumes that were last acted on; the cache is locked
+	cfg            Config
+	queue          *reconcile.Queue[state.Key]
+	seenGeneration uint64 // last VolumeGeneration seen; guarded by the cache's lock
 
-	memory
-	mu      sync.Mutex         // guards what nodes have said
-	reports map[copyKey]Report // the last of each copy, since this leader leads
-	places  map[string]Places  // by node
-	// absent has what each node lacked in its last report: true if it did in the one before too.
+	termState
+	mu      sync.Mutex            // guards reports, places and absent
+	reports map[replicaKey]Report // latest report on each replica in this term
+	places  map[string]Places     // by node
+	// absent holds what was missing from each node's last report. The value is true if it was also
+	// missing from the report before.
 	absent map[string]map[absence]bool
 
 	nodesChanged atomic.Bool // since the suitabilities were computed
@@ -57,29 +59,29 @@ type Controller struct {
 
 // New returns a controller for one term.
 func New(t *controller.Term, cfg Config) *Controller {
-	return &Controller{Term: t, cfg: cfg, queue: controller.NewQueue(), reports: map[copyKey]Report{}, places: map[string]Places{}, absent: map[string]map[absence]bool{}, memory: newMemory()}
+	return &Controller{Term: t, cfg: cfg, queue: controller.NewQueue(), reports: map[replicaKey]Report{}, places: map[string]Places{}, absent: map[string]map[absence]bool{}, termState: newTermState()}
 }
 
-// Controller returns how to run it.
+// Controller returns the controller for the leader to run.
 func (c *Controller) Controller() *controller.Controller {
 	return &controller.Controller{
-		Name: "volumes", Queue: c.queue, Reconcile: c.reconcile, Resync: lookEvery,
+		Name: "volumes", Queue: c.queue, Reconcile: c.reconcile, Resync: resyncInterval,
 		Watches: cache.Watches{
 			OnNode: func(old, now *cache.Node) {
-				if old == nil || now == nil || !old.SameHealth(now) || old.Place.Cordoned != now.Place.Cordoned || old.Place.Unfit != now.Place.Unfit || takesVolumes(old) != takesVolumes(now) ||
+				if old == nil || now == nil || !old.SameHealth(now) || old.Place.Cordoned != now.Place.Cordoned || old.Place.Unfit != now.Place.Unfit || drainsVolumes(old) != drainsVolumes(now) ||
 					!maps.Equal(old.Place.Labels, now.Place.Labels) {
 					c.nodesChanged.Store(true)
 					c.queue.Add(controller.Everything)
 				}
 			},
 			OnPod: func(old, now *cache.Pod) {
-				if now == nil && old != nil && len(old.Lasting()) > 0 { // a move may wait for its end
+				if now == nil && old != nil && len(old.Lasting()) > 0 { // a move may be waiting for it to stop
 					c.queue.Add(controller.Everything)
 				}
 			},
 			OnUpdate: func() {
-				if c.heard != c.Cache.VolumeGeneration {
-					c.heard = c.Cache.VolumeGeneration
+				if c.seenGeneration != c.Cache.VolumeGeneration {
+					c.seenGeneration = c.Cache.VolumeGeneration
 					c.queue.Add(controller.Everything)
 				}
 			},
@@ -89,13 +91,13 @@ func (c *Controller) Controller() *controller.Controller {
 
 func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	if c.Format() < storage.FormatVolumeCopies {
-		return nil // an older build may lead next, and would not know what it reads
+		return nil // an older build may become the leader and misread the state
 	}
-	return c.Step(ctx, key, func(ctx context.Context, _ state.Key) (time.Duration, error) { return c.look(ctx) })
+	return c.Step(ctx, key, func(ctx context.Context, _ state.Key) (time.Duration, error) { return c.sync(ctx) })
 }
 
-// look makes one pass, and tells when the next is due if nothing changes.
-func (c *Controller) look(ctx context.Context) (time.Duration, error) {
+// sync runs one pass and returns the delay until the next one is due.
+func (c *Controller) sync(ctx context.Context) (time.Duration, error) {
 	release, err := c.TakeTurn(ctx)
 	if err != nil {
 		return 0, err
@@ -106,11 +108,11 @@ func (c *Controller) look(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	c.forgetRemovedNodes()
-	problems := []error{p.recoverVolumes()}
+	errs := []error{p.recoverVolumes()}
 	for _, v := range p.volumes {
 		for _, step := range steps {
 			if err := step(p, v); err != nil {
-				problems = append(problems, fmt.Errorf("persistentvolume %s: %w", v.Name, err)) // the others go on
+				errs = append(errs, fmt.Errorf("persistentvolume %s: %w", v.Name, err)) // continue with the other volumes
 				break
 			}
 		}
@@ -122,21 +124,20 @@ func (c *Controller) look(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	c.Events.Add(p.events...)
-	return p.again, errors.Join(problems...)
+	return p.requeueAfter, errors.Join(errs...)
 }
 
-// steps are what is done for each volume, in this order. Each reads the volume as the last one
-// has left it, changes its fields, and may add operations and events to the pass. A step that has
-// to look again in a while says so with [pass.after].
+// steps run in order for each volume. Each sees the previous step's changes, and may modify the
+// volume and add operations and events to the pass. A step requests another pass with [pass.after].
 var steps = []func(*pass, *volume) error{
-	(*pass).place, (*pass).checkInventory, (*pass).failover, (*pass).moveAny, (*pass).chooseCopies, (*pass).remakePods,
-	(*pass).noteFailoverProblem,
+	(*pass).place, (*pass).checkInventory, (*pass).failover, (*pass).moveAny, (*pass).chooseReplicas, (*pass).recreatePods,
+	(*pass).recordFailoverProblem,
 }
 
 // A volume is a PersistentVolume in a pass. Changes are written at the end of the pass.
 type volume struct {
 	*corev1.PersistentVolume
-	Claim  *corev1.PersistentVolumeClaim // nil if that was deleted
+	Claim  *corev1.PersistentVolumeClaim // nil if deleted
 	Copies []storage.VolumeCopy          // replaces state.Copies
 	Move   *storage.VolumeMove           // replaces state.Move
 	state  *storage.VolumeState
@@ -146,13 +147,14 @@ type volume struct {
 	placed bool   // this pass has chosen the nodes for its replicas
 }
 
-// id names the directory of a volume.
+// id returns the name of the volume's directory.
 func (v *volume) id() string { return v.Spec.CSI.VolumeHandle }
 
-// owner is the node whose directory the Pods use.
+// owner returns the node whose directory the Pods use.
 func (v *volume) owner() string { return storage.VolumeNode(v.PersistentVolume) }
 
-// about is what events about a volume are of: its claim, which people know.
+// about returns the subject for a volume's events: its claim if it has one, since users know that
+// name.
 func (v *volume) about() controller.Subject {
 	if v.Claim != nil {
 		return controller.AboutObject(v.Claim)
@@ -160,30 +162,30 @@ func (v *volume) about() controller.Subject {
 	return controller.AboutObject(v.PersistentVolume)
 }
 
-// A pass is one look at all volumes, and the transaction that it makes.
+// A pass is one reconciliation of all volumes, and the transaction that it builds.
 type pass struct {
 	*Controller
-	now     time.Time // on the wall, for what others are told
-	nodes   map[string]*node
-	volumes []*volume
-	ops     []*logv1.Op
-	events  []controller.Event
-	again   time.Duration
+	now          time.Time // wall time, for reported timestamps
+	nodes        map[string]*node
+	volumes      []*volume
+	ops          []*logv1.Op
+	events       []controller.Event
+	requeueAfter time.Duration
 }
 
-// after has all looked at again in d, or earlier.
+// after requests another pass within d.
 func (p *pass) after(d time.Duration) {
-	if p.again == 0 || d < p.again {
-		p.again = d
+	if p.requeueAfter == 0 || d < p.requeueAfter {
+		p.requeueAfter = d
 	}
 }
 
-// event tells what happened to a volume, once the transaction is written.
+// event records an event about a volume once the transaction is committed.
 func (p *pass) event(v *volume, kind, reason, text string) {
 	p.events = append(p.events, controller.NewEvent(v.about(), kind, reason, text))
 }
 
-// begin reads all nodes, and the volumes that are directories of skein's own.
+// begin starts a pass by reading all nodes and all built-in volumes.
 func (c *Controller) begin() (*pass, error) {
 	p := &pass{Controller: c, now: c.Now()}
 	p.readNodes()
@@ -199,9 +201,9 @@ func (c *Controller) begin() (*pass, error) {
 			continue
 		}
 		p.volumes = append(p.volumes, v)
-		for _, copied := range v.Copies {
-			if n := p.nodes[copied.Node]; n != nil {
-				n.kept++
+		for _, replica := range v.Copies {
+			if n := p.nodes[replica.Node]; n != nil {
+				n.replicas++
 			}
 		}
 	}
@@ -209,8 +211,8 @@ func (c *Controller) begin() (*pass, error) {
 	return p, nil
 }
 
-// read opens a PersistentVolume. It answers nil if the volume is no directory on one node, or its
-// data is given up.
+// read decodes a PersistentVolume. It returns nil if the volume is not a built-in volume on one
+// node, or if its data is being deleted.
 func (c *Controller) read(row *state.Row) (*volume, error) {
 	pv, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil {
@@ -227,8 +229,8 @@ func (c *Controller) read(row *state.Row) (*volume, error) {
 	if _, released := storage.KeptUntil(pv); released {
 		return v, nil
 	}
-	claim, there := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pv.Spec.ClaimRef.Namespace, Name: pv.Spec.ClaimRef.Name})
-	if there {
+	claim, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pv.Spec.ClaimRef.Namespace, Name: pv.Spec.ClaimRef.Name})
+	if ok {
 		if v.Claim, err = object.Decode[corev1.PersistentVolumeClaim](claim); err != nil {
 			return nil, err
 		}

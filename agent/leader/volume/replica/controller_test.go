@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// All data may be with its next owner before the log has forgotten the last Pod. The node that sent it
-// repeats that only every few seconds.
+// The new owner may have all data before the last Pod is deleted from the store. The old owner
+// repeats its report only every few seconds, so the deletion itself must trigger a sync.
 func TestAMoveGoesOnOnceItsLastPodIsForgotten(t *testing.T) {
 	for claim, want := range map[string]int{"default/data": 1, "": 0} {
 		c := New(&controller.Term{}, Config{})
@@ -19,7 +19,7 @@ func TestAMoveGoesOnOnceItsLastPodIsForgotten(t *testing.T) {
 		}
 		c.Controller().Watches.OnPod(pod, nil)
 		if got := c.queue.Len(); got != want {
-			t.Errorf("after a Pod with the claim %q volumes are looked at %d times, want %d", claim, got, want)
+			t.Errorf("after deleting a Pod with claim %q: queue length %d, want %d", claim, got, want)
 		}
 	}
 }

@@ -5,10 +5,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// The data of a deleted claim changes no more, and is kept for a while. A first copy that was not
-// there yet is still made, and the data leaves a node that is drained with its volumes.
+// The data of a deleted claim no longer changes and is retained for a while. A pending first
+// replica is still completed, and the data still moves off a node that is drained with its volumes.
 
-// moveAny brings the move of a volume a step further, whether its claim is there or deleted.
+// moveAny advances the move of a volume, whether or not its claim still exists.
 func (p *pass) moveAny(v *volume) error {
 	if _, released := storage.KeptUntil(v.PersistentVolume); !released || v.Claim != nil {
 		return p.move(v)
@@ -16,52 +16,52 @@ func (p *pass) moveAny(v *volume) error {
 	return p.moveDeleted(v)
 }
 
-// moveDeleted moves deleted data alone, as no Pod uses it with other volumes.
+// moveDeleted moves a deleted claim's data on its own, since no Pod uses it with other volumes.
 func (p *pass) moveDeleted(v *volume) error {
-	g, leaves := &group{volumes: []*volume{v}}, p.drainedForGood(v.owner())
-	if v.Annotations[storage.AnnotationVolumeNew] != "" || v.Move == nil && !leaves {
+	g, draining := &group{volumes: []*volume{v}}, p.drainedByUser(v.owner())
+	if v.Annotations[storage.AnnotationVolumeNew] != "" || v.Move == nil && !draining {
 		v.Move = nil
 		return nil
 	}
 	if v.Move == nil || v.Move.To == "" {
-		if at := p.nodes[v.owner()]; !leaves || at == nil || !at.ready {
+		if owner := p.nodes[v.owner()]; !draining || owner == nil || !owner.ready {
 			v.Move = nil
 			return nil
 		}
 		to, refused := p.target(g)
 		p.startMove(g, storage.VolumeMove{To: to, Drain: true, Problem: refused})
 		if to == "" {
-			p.after(lookForRoom)
+			p.after(placementRetryInterval)
 			return nil
 		}
 	}
 	if storage.CopyOn(v.Copies, v.Move.To) == nil && p.nodes[v.Move.To] != nil {
 		v.Copies = append(v.Copies, storage.VolumeCopy{Node: v.Move.To})
 	}
-	switch do, why := p.situation(g, leaves).next(p.now); do {
+	switch action, why := p.moveState(g, draining).next(p.now); action {
 	case wait:
-		p.after(patience)
-	case stop: // no Pod has it, and what is sent next is all there is
+		p.after(transferFailureTimeout)
+	case stop: // no Pod uses it, so the next transfer is the last
 		v.Move = &storage.VolumeMove{To: v.Move.To, Since: v.Move.Since, Drain: v.Move.Drain, Stopping: true}
 	case finish:
 		p.finish(g)
-	case giveUp:
-		p.stay(g, why)
+	case abort:
+		p.cancelMove(g, why)
 	}
 	return nil
 }
 
-// drainedForGood tells whether a node is drained with its volumes by a person. One that shuts down
-// comes back, and deleted data can wait for it.
-func (p *pass) drainedForGood(node string) bool {
+// drainedByUser reports whether a user is draining a node with its volumes. A node that is only
+// shutting down will return, so deleted data can stay on it.
+func (p *pass) drainedByUser(node string) bool {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
 	n := p.Cache.Nodes[node]
-	return n != nil && takesVolumes(n) && n.Drain.Leaving.Reason == core.ReasonDrain
+	return n != nil && drainsVolumes(n) && n.Drain.Leaving.Reason == core.ReasonDrain
 }
 
-// sends tells whether the owner of a volume is to bring a copy up to date.
-func (v *volume) sends(c storage.VolumeCopy) bool {
+// shouldSend reports whether the volume's owner should update a replica.
+func (v *volume) shouldSend(c storage.VolumeCopy) bool {
 	if v.Claim != nil {
 		return true
 	}

@@ -28,31 +28,31 @@ func (d *disks) deleteData(claim, deployment string) string {
 
 func (d *disks) volumeNamed(name string) *corev1.PersistentVolume {
 	d.T.Helper()
-	row, there := d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
-	if !there {
-		d.T.Fatalf("persistentvolume %s is gone", name)
+	row, ok := d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
+	if !ok {
+		d.T.Fatalf("persistentvolume %s not found", name)
 	}
 	return leadertest.Decode[corev1.PersistentVolume](d.World, row)
 }
 
-// What is kept for a while has to outlive the node that is drained to be removed.
+// Retained data must survive the removal of a drained node.
 func TestADrainTakesDeletedDataAlong(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		reason string
-		leaves bool
+		moves  bool
 	}{
-		"drained by a person":    {object.ReasonDrain, true},
-		"its machine shuts down": {object.ReasonShutdown, false},
+		"drained by a user": {object.ReasonDrain, true},
+		"host shuts down":   {object.ReasonShutdown, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 				d.PutClaim("data", corev1.ReadWriteOnce)
 				d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				time.Sleep(time.Minute)
-				home, before := d.VolumeNode("data"), d.lines("data")
+				owner, before := d.VolumeNode("data"), d.lines("data")
 				id := d.deleteData("data", "db")
-				d.EditNode(home, func(n *corev1.Node) {
+				d.EditNode(owner, func(n *corev1.Node) {
 					n.Spec.Unschedulable = true
 					if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: tt.reason, Until: time.Now().Add(time.Hour), Volumes: true}); err != nil {
 						t.Fatal(err)
@@ -60,20 +60,20 @@ func TestADrainTakesDeletedDataAlong(t *testing.T) {
 				})
 				time.Sleep(time.Minute)
 				v := d.volumeNamed(id)
-				if now := storage.VolumeNode(v); (now != home) != tt.leaves {
-					t.Fatalf("the data was on %s and is on %s: %v", home, now, v.Annotations)
+				if current := storage.VolumeNode(v); (current != owner) != tt.moves {
+					t.Fatalf("the data was on %s and is on %s: %v", owner, current, v.Annotations)
 				}
 				if _, released := storage.KeptUntil(v); !released || v.Annotations[storage.AnnotationVolumeMove] != "" {
-					t.Errorf("it is left as %v", v.Annotations)
+					t.Errorf("unexpected annotations %v", v.Annotations)
 				}
-				if !tt.leaves {
+				if !tt.moves {
 					return
 				}
 				d.mu.Lock()
 				defer d.mu.Unlock()
-				kept := d.of[storage.VolumeNode(v)].copies[id]
-				if kept == nil || !slices.Equal(kept.lines[:len(before)], before) || !slices.Equal(kept.lines, d.of[home].copies[id].lines) {
-					t.Errorf("node %s has %+v, and %d lines were written before", storage.VolumeNode(v), kept, len(before))
+				kept := d.byNode[storage.VolumeNode(v)].copies[id]
+				if kept == nil || !slices.Equal(kept.lines[:len(before)], before) || !slices.Equal(kept.lines, d.byNode[owner].copies[id].lines) {
+					t.Errorf("node %s has %+v, want the %d lines written earlier", storage.VolumeNode(v), kept, len(before))
 				}
 			})
 		})
@@ -86,35 +86,35 @@ func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(10 * time.Second)
-		home := d.VolumeNode("data")
+		owner := d.VolumeNode("data")
 		id := d.deleteData("data", "db")
 		v := d.volumeNamed(id)
 		planned, err := d.copiesOfVolume(v)
 		if err != nil || len(planned) != 1 {
-			t.Fatalf("the copies are %+v, %v", planned, err)
+			t.Fatalf("got replicas %+v, %v", planned, err)
 		}
-		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: planned[0].Node}}); err != nil { // as if the first was still to come
+		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: planned[0].Node}}); err != nil { // as if the first transfer were pending
 			t.Fatal(err)
 		}
 		d.Put(v)
 		time.Sleep(10 * time.Minute)
 		copies, err := d.copiesOfVolume(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() {
-			t.Fatalf("the copies are %+v, %v", copies, err)
+			t.Fatalf("got replicas %+v, %v", copies, err)
 		}
-		row, _ := d.Store.Get(state.Key{Kind: object.KindNode, Name: home})
-		told := d.AssignmentOf(row.Key.Name).Volumes
-		if len(told[id].Copies) > 0 {
-			t.Errorf("the data changes no more, and %s still sends it: %+v", home, told[id])
+		row, _ := d.Store.Get(state.Key{Kind: object.KindNode, Name: owner})
+		assigned := d.AssignmentOf(row.Key.Name).Volumes
+		if len(assigned[id].Copies) > 0 {
+			t.Errorf("%s still replicates deleted data: %+v", owner, assigned[id])
 		}
 
-		gone := copies[0].Node
-		d.Freeze(gone)
-		d.Delete(state.Key{Kind: object.KindNode, Name: gone})
+		removed := copies[0].Node
+		d.Freeze(removed)
+		d.Delete(state.Key{Kind: object.KindNode, Name: removed})
 		time.Sleep(10 * time.Minute)
 		copies, err = d.copiesOfVolume(d.volumeNamed(id))
-		if err != nil || len(copies) != 1 || copies[0].At.IsZero() || copies[0].Node == gone {
-			t.Errorf("after node %s was removed the copies are %+v, %v", gone, copies, err)
+		if err != nil || len(copies) != 1 || copies[0].At.IsZero() || copies[0].Node == removed {
+			t.Errorf("after removing node %s: got replicas %+v, %v", removed, copies, err)
 		}
 	})
 }
@@ -125,7 +125,7 @@ func TestAVolumeKnowsTheSettingsOfItsClaim(t *testing.T) {
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(10 * time.Second)
 		if text := d.VolumeOf("data").Annotations[storage.AnnotationVolumeClaim]; text != "" {
-			t.Errorf("the claim has no settings, and the volume says %s", text)
+			t.Errorf("claim has no settings, but the volume records %s", text)
 		}
 		row, _ := d.Store.Get(leadertest.ClaimKey("data"))
 		claim := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, row)
@@ -134,7 +134,7 @@ func TestAVolumeKnowsTheSettingsOfItsClaim(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		id := d.deleteData("data", "db")
 		if text, want := d.volumeNamed(id).Annotations[storage.AnnotationVolumeClaim], `{"annotations":{"skein.dev/copies":"1"}}`; text != want {
-			t.Errorf("once the claim is deleted its volume says %s, want %s", text, want)
+			t.Errorf("after claim deletion: volume records %s, want %s", text, want)
 		}
 	})
 }

@@ -21,30 +21,30 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Disks are what the machines of a world have of volumes. Each Pod that runs writes a numbered
-// line into its volume ten times a second; copies are made as the leader says.
+// disks simulates the volume data on the hosts of a World. Each running Pod writes a numbered line
+// to its volume ten times a second, and replicas are sent as the leader assigns them.
 type disks struct {
 	*leadertest.World
-	mu   sync.Mutex
-	of   map[string]*disk
-	line int // the last that was written
+	mu     sync.Mutex
+	byNode map[string]*disk
+	line   int // last line written
 
-	wrong []string
+	violations []string
 }
 
-// A disk is that of one machine.
+// A disk is the disk of one host.
 type disk struct {
-	own, copies map[string]*folder // by ID of the volume
-	asides      []storage.VolumeAside
-	left        map[string]*folder // of asides, by ID
+	own, copies     map[string]*volumeDir // by volume ID
+	quarantined     []storage.VolumeAside
+	quarantinedDirs map[string]*volumeDir // quarantined data, by ID
 
-	refusesToStart bool // a Pod without its data does not start, which is no error of the leader
+	refusesToStart bool // a Pod without data fails to start, which is not a leader bug
 
-	pods    []*corev1.Pod // as its agent last heard
-	heard   time.Time
-	cutOff  atomic.Bool // it runs on, and nobody reaches it
-	copied  time.Time
-	counted time.Time // when the leader was last told what is here
+	pods           []*corev1.Pod // as last seen by its agent
+	lastContact    time.Time
+	cutOff         atomic.Bool // running but unreachable
+	lastReplicated time.Time
+	lastInventory  time.Time // time of the last inventory report
 
 	// Rows are decoded only when they change, not on every tick.
 	podRows []*state.Row // the source of pods
@@ -52,28 +52,28 @@ type disk struct {
 	volumes map[string]storage.NodeVolume
 }
 
-// A folder is one version of a volume.
-type folder struct {
+// A volumeDir is one version of a volume.
+type volumeDir struct {
 	generation int64
 	lines      []int
 	at         time.Time
 	moved      bool
 }
 
-func (f *folder) copy() *folder {
+func (f *volumeDir) copy() *volumeDir {
 	out := *f
 	out.lines = slices.Clone(f.lines)
 	return &out
 }
 
-// withDisks runs a test in a world whose machines have disks. In the end no volume has had two
-// writers at a time.
+// withDisks runs a test in a World with simulated disks, and checks that no volume ever had two
+// writers.
 func withDisks(t *testing.T, names []string, test func(*disks)) {
 	t.Helper()
 	leadertest.Run(t, names, func(w *leadertest.World) {
-		d := &disks{World: w, of: map[string]*disk{}}
+		d := &disks{World: w, byNode: map[string]*disk{}}
 		for _, name := range names {
-			d.of[name] = &disk{own: map[string]*folder{}, copies: map[string]*folder{}, left: map[string]*folder{}}
+			d.byNode[name] = &disk{own: map[string]*volumeDir{}, copies: map[string]*volumeDir{}, quarantinedDirs: map[string]*volumeDir{}}
 		}
 		stop, stopped := make(chan struct{}), make(chan struct{})
 		go func() {
@@ -90,7 +90,7 @@ func withDisks(t *testing.T, names []string, test func(*disks)) {
 		test(d)
 		close(stop)
 		<-stopped
-		for _, text := range d.wrong {
+		for _, text := range d.violations {
 			t.Error(text)
 		}
 	})
@@ -99,16 +99,16 @@ func withDisks(t *testing.T, names []string, test func(*disks)) {
 func (d *disks) tick() {
 	writers := map[string]string{}
 	d.mu.Lock()
-	of := maps.Clone(d.of)
+	byNode := maps.Clone(d.byNode)
 	d.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(of)) {
+	for _, name := range slices.Sorted(maps.Keys(byNode)) {
 		power, agent := d.NodeState(name) // a disk may exist before its node joins
-		disk := of[name]
+		disk := byNode[name]
 		if !power && !disk.cutOff.Load() {
 			continue
 		}
 		if power && agent {
-			disk.heard = time.Now()
+			disk.lastContact = time.Now()
 			if rows := d.Store.List(object.KindPod, "", object.NodeIndex(name)); !slices.Equal(rows, disk.podRows) {
 				disk.podRows, disk.pods = rows, nil
 				for _, row := range rows {
@@ -125,10 +125,10 @@ func (d *disks) tick() {
 	}
 }
 
-// write has the Pods of a machine write.
+// write appends a line for each running Pod on a host.
 func (d *disks) write(name string, disk *disk, writers map[string]string) {
 	for _, pod := range disk.pods {
-		if pod.Status.Phase != corev1.PodRunning || core.Leased(pod.Annotations) && time.Since(disk.heard) >= lease.Kill {
+		if pod.Status.Phase != corev1.PodRunning || core.Leased(pod.Annotations) && time.Since(disk.lastContact) >= lease.Kill {
 			continue
 		}
 		for _, v := range pod.Spec.Volumes {
@@ -137,7 +137,7 @@ func (d *disks) write(name string, disk *disk, writers map[string]string) {
 			}
 			bound, err := core.PodVolumeOf(pod, v.PersistentVolumeClaim.ClaimName)
 			if err != nil {
-				d.wrong = append(d.wrong, err.Error())
+				d.violations = append(d.violations, err.Error())
 				continue
 			}
 			f := d.mount(name, disk, bound)
@@ -145,11 +145,11 @@ func (d *disks) write(name string, disk *disk, writers map[string]string) {
 				continue
 			}
 			if f == nil {
-				d.wrong = append(d.wrong, fmt.Sprintf("%s: pod %s runs on %s without its data", time.Now(), pod.Name, name))
+				d.violations = append(d.violations, fmt.Sprintf("%s: pod %s runs on %s without its data", time.Now(), pod.Name, name))
 				continue
 			}
 			if other := writers[bound.ID]; other != "" && other != name {
-				d.wrong = append(d.wrong, fmt.Sprintf("%s: %s and %s write to %s", time.Now(), other, name, bound.ID))
+				d.violations = append(d.violations, fmt.Sprintf("%s: %s and %s write to %s", time.Now(), other, name, bound.ID))
 			}
 			writers[bound.ID] = name
 			d.line++
@@ -158,14 +158,14 @@ func (d *disks) write(name string, disk *disk, writers map[string]string) {
 	}
 }
 
-// mount returns the folder that a Pod gets, as runtime/volume has it.
-func (d *disks) mount(name string, disk *disk, bound core.PodVolume) *folder {
+// mount returns the directory for a Pod, following the logic of runtime/volume.
+func (d *disks) mount(name string, disk *disk, bound core.PodVolume) *volumeDir {
 	if f := disk.own[bound.ID]; f != nil && f.generation >= bound.Generation {
 		return f
 	}
-	if f := disk.left[bound.ID]; f != nil && bound.Aside != "" {
-		disk.asides = slices.DeleteFunc(disk.asides, func(a storage.VolumeAside) bool { return a.ID == bound.ID })
-		delete(disk.left, bound.ID)
+	if f := disk.quarantinedDirs[bound.ID]; f != nil && bound.Aside != "" {
+		disk.quarantined = slices.DeleteFunc(disk.quarantined, func(a storage.VolumeAside) bool { return a.ID == bound.ID })
+		delete(disk.quarantinedDirs, bound.ID)
 		f.generation = bound.Generation
 		disk.own[bound.ID] = f
 		return f
@@ -178,12 +178,12 @@ func (d *disks) mount(name string, disk *disk, bound core.PodVolume) *folder {
 		return c
 	}
 	if disk.own[bound.ID] == nil && bound.New {
-		disk.own[bound.ID] = &folder{generation: max(1, bound.Generation)}
+		disk.own[bound.ID] = &volumeDir{generation: max(1, bound.Generation)}
 	}
 	return disk.own[bound.ID]
 }
 
-// yield gives way to a later owner.
+// yield gives up a volume that has a later owner.
 func (disk *disk) yield(name, id string, generation int64) {
 	f := disk.own[id]
 	if f == nil || f.generation >= generation {
@@ -194,14 +194,14 @@ func (disk *disk) yield(name, id string, generation int64) {
 		disk.copies[id] = f
 		return
 	}
-	disk.left[id] = f
-	disk.asides = append(disk.asides, storage.VolumeAside{ID: id, Node: name, Name: fmt.Sprintf("owner-%d", f.generation), Generation: f.generation, Since: time.Now().UTC().Truncate(time.Second)})
+	disk.quarantinedDirs[id] = f
+	disk.quarantined = append(disk.quarantined, storage.VolumeAside{ID: id, Node: name, Name: fmt.Sprintf("owner-%d", f.generation), Generation: f.generation, Since: time.Now().UTC().Truncate(time.Second)})
 }
 
-// send copies what a machine owns, and tells the leader of that and of what is on its disk.
+// send replicates a host's volumes, and reports the results and its inventory to the leader.
 func (d *disks) send(name string, disk *disk) {
-	row, there := d.Store.Get(state.Key{Kind: object.KindNode, Name: name})
-	if !there {
+	row, ok := d.Store.Get(state.Key{Kind: object.KindNode, Name: name})
+	if !ok {
 		return
 	}
 	if typed, ok := d.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: name}); ok {
@@ -217,31 +217,31 @@ func (d *disks) send(name string, disk *disk) {
 			every = time.Second
 		}
 	}
-	if time.Since(disk.copied) >= every {
-		disk.copied = time.Now()
+	if time.Since(disk.lastReplicated) >= every {
+		disk.lastReplicated = time.Now()
 		var reports []replica.Report
 		for _, id := range slices.Sorted(maps.Keys(volumes)) {
-			reports = append(reports, d.copyOne(disk, id, volumes[id])...)
+			reports = append(reports, d.replicate(disk, id, volumes[id])...)
 		}
 		if len(reports) > 0 {
-			ctx, cancel := context.WithTimeout(d.Ctx, 2*time.Second) // who led may lead no more
-			_ = d.Leader().ReportVolumes(ctx, name, reports)         // it is told again
+			ctx, cancel := context.WithTimeout(d.Ctx, 2*time.Second) // the leader may have changed
+			_ = d.Leader().ReportVolumes(ctx, name, reports)         // retried later
 			cancel()
 		}
 	}
-	if time.Since(disk.counted) < 10*time.Second {
+	if time.Since(disk.lastInventory) < 10*time.Second {
 		return
 	}
-	has := replica.Places{Own: map[string]int64{}, Asides: slices.Clone(disk.asides)}
-	has.Inventory = &replica.Inventory{Replicas: slices.Collect(maps.Keys(disk.copies))}
+	places := replica.Places{Own: map[string]int64{}, Asides: slices.Clone(disk.quarantined)}
+	places.Inventory = &replica.Inventory{Replicas: slices.Collect(maps.Keys(disk.copies))}
 	for id, f := range disk.own {
-		has.Own[id] = f.generation
+		places.Own[id] = f.generation
 	}
-	others, err := d.Leader().PlaceVolumes(name, has)
+	others, err := d.Leader().PlaceVolumes(name, places)
 	if err != nil {
 		return
 	}
-	disk.counted = time.Now()
+	disk.lastInventory = time.Now()
 	for id, generation := range others {
 		if !slices.ContainsFunc(disk.pods, func(p *corev1.Pod) bool { return core.UsesVolume(p, id) }) {
 			disk.yield(name, id, generation)
@@ -249,8 +249,8 @@ func (d *disks) send(name string, disk *disk) {
 	}
 }
 
-// copyOne makes the copies of a volume.
-func (d *disks) copyOne(disk *disk, id string, v storage.NodeVolume) (out []replica.Report) {
+// replicate updates the replicas of one volume.
+func (d *disks) replicate(disk *disk, id string, v storage.NodeVolume) (out []replica.Report) {
 	if v.Owner != "" {
 		return nil
 	}
@@ -270,17 +270,17 @@ func (d *disks) copyOne(disk *disk, id string, v storage.NodeVolume) (out []repl
 			continue
 		}
 		power, agent := d.NodeState(to)
-		there := power && agent
+		up := power && agent
 		d.mu.Lock()
 		switch {
 		case own.generation != v.Generation:
-			r.Problem, r.Stopped = "there is data of another owner", false
-		case !there, d.of[to].own[id] != nil:
-			r.Problem, r.Stopped = "node "+to+" does not take it", false
+			r.Problem, r.Stopped = "data belongs to another owner", false
+		case !up, d.byNode[to].own[id] != nil:
+			r.Problem, r.Stopped = "node "+to+" rejected the replica", false
 		default:
 			c := own.copy()
 			c.at = time.Now()
-			d.of[to].copies[id] = c
+			d.byNode[to].copies[id] = c
 			r.At, r.Bytes, r.Sent = c.at, int64(len(c.lines)), 1
 			own.moved = r.Stopped
 		}
@@ -290,31 +290,31 @@ func (d *disks) copyOne(disk *disk, id string, v storage.NodeVolume) (out []repl
 	return out
 }
 
-// lines are those that the volume of a claim has where it is.
+// lines returns the content of a claim's volume on its owner.
 func (d *disks) lines(claim string) []int {
 	d.T.Helper()
 	v := d.VolumeOf(claim)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	f := d.of[storage.VolumeNode(v)].own[v.Name]
+	f := d.byNode[storage.VolumeNode(v)].own[v.Name]
 	if f == nil {
 		d.T.Fatalf("node %s does not have the data of %s", storage.VolumeNode(v), claim)
 	}
 	return slices.Clone(f.lines)
 }
 
-// isolate cuts a machine off, which runs on.
+// isolate disconnects a host but leaves it running.
 func (d *disks) isolate(name string) {
 	d.mu.Lock()
-	d.of[name].cutOff.Store(true)
+	d.byNode[name].cutOff.Store(true)
 	d.mu.Unlock()
 	d.PowerOff(name)
 }
 
-// reconnect brings a machine back, cut off or without power.
+// reconnect restores a host that was isolated or powered off.
 func (d *disks) reconnect(name string) {
 	d.mu.Lock()
-	d.of[name].cutOff.Store(false)
+	d.byNode[name].cutOff.Store(false)
 	d.mu.Unlock()
 	d.Restore(name)
 }

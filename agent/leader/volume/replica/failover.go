@@ -41,33 +41,34 @@ func (p *pass) failover(v *volume) error {
 	owner, missing := p.cached(v.owner()), v.group.missing()
 	if !automatic || missing == nil && owner != nil && owner.Place.Ready {
 		p.forget(v)
-		return p.noteLeased(v, automatic)
+		return p.recordLeased(v, automatic)
 	}
 	if owner == nil || missing == nil && !owner.Lost() && !owner.Away() {
 		return nil
 	}
 	if !storage.VolumeLeased(v.PersistentVolume) {
-		p.once(v, "FailoverImpossible", "it does not go on from its copy by itself: its Pods were started before the claim said so, and may still run on "+v.owner())
+		p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods were started before automatic failover was "+
+			"enabled and may still be running on "+v.owner())
 		return nil
 	}
-	g := p.failingOver(p.together(v), v, func(other *volume) bool {
-		_, also := storage.CopyAfter(other.Claim)
-		return also && storage.VolumeLeased(other.PersistentVolume) && other.copied()
+	g := p.failingOver(p.moveGroup(v), v, func(other *volume) bool {
+		_, enabled := storage.CopyAfter(other.Claim)
+		return enabled && storage.VolumeLeased(other.PersistentVolume) && other.replicated()
 	})
 	if g.volumes[0] != v {
 		return nil
 	}
 	for _, other := range g.volumes {
-		more, also := storage.CopyAfter(other.Claim)
-		if !also || !storage.VolumeLeased(other.PersistentVolume) {
-			p.once(v, "FailoverImpossible", "it does not go on from its copy by itself: its Pods use "+other.claimName()+", too, which waits for its node")
+		delay, enabled := storage.CopyAfter(other.Claim)
+		if !enabled || !storage.VolumeLeased(other.PersistentVolume) {
+			p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods also use "+other.claimName()+", which does not fail over automatically")
 			return nil
 		}
-		after = max(after, more)
+		after = max(after, delay)
 	}
-	here, free := g.here(), time.Duration(0)
-	if len(here) == 0 {
-		free = p.freeFor(v) // from the loss on, so that the leases expire meanwhile
+	localPods, free := g.localPods(), time.Duration(0)
+	if len(localPods) == 0 {
+		free = p.freeFor(v) // count from the loss, so that leases expire in parallel
 	}
 	lostFor := time.Since(owner.Since)
 	if missing != nil {
@@ -85,15 +86,15 @@ func (p *pass) failover(v *volume) error {
 		if left, hint := p.remains(g, time.Time{}); left != "" {
 			plan.problem += "; " + left + "; " + hint
 		}
-		p.once(v, "FailoverImpossible", "it cannot go on from its copy: "+plan.problem)
-		p.after(lookForRoom)
+		p.warnOnce(v, "FailoverImpossible", "cannot fail over: "+plan.problem)
+		p.after(placementRetryInterval)
 		return nil
 	}
-	// A Pod that is not in the log gets no further lease.
-	if len(here) > 0 {
+	// A Pod that is deleted from the store gets no further lease.
+	if len(localPods) > 0 {
 		p.forget(v)
 		p.after(lease.Wait)
-		p.dropPods(g, here)
+		p.dropPods(g, localPods)
 		return nil
 	}
 	if left := lease.Wait - free; left > 0 {
@@ -116,12 +117,12 @@ func (p *pass) cached(node string) *cache.Node {
 	return p.Cache.Nodes[node]
 }
 
-// noteLeased notes whether all Pods that may write to a volume run under leases. Of a node that is
-// away nobody can tell.
-func (p *pass) noteLeased(v *volume, wanted bool) error { //nolint:revive // wanted is a fact, not a mode
-	leased := wanted
-	if wanted && !storage.VolumeLeased(v.PersistentVolume) && p.lacks(v) {
-		return nil // the machine that ran its Pods is not the one that has this name now
+// recordLeased records whether all Pods that may write to a volume run under leases. This cannot be
+// determined while the node is down.
+func (p *pass) recordLeased(v *volume, automatic bool) error { //nolint:revive // automatic is data, not a mode
+	leased := automatic
+	if automatic && !storage.VolumeLeased(v.PersistentVolume) && p.lacks(v) {
+		return nil // the node was replaced by another host with the same name
 	}
 	for _, row := range p.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(v.owner())) {
 		if !leased {
@@ -137,30 +138,30 @@ func (p *pass) noteLeased(v *volume, wanted bool) error { //nolint:revive // wan
 	return nil
 }
 
-// wayBack says what helps a volume that cannot go on from a copy now, with the others of its group.
-func (p *pass) wayBack(g *group, v *volume) string {
+// recoveryHint suggests what to do when a volume cannot currently fail over with its group.
+func (p *pass) recoveryHint(g *group, v *volume) string {
 	if len(g.volumes) > 1 && len(g.pods) > 0 {
 		if p.plan(&group{volumes: []*volume{v}}).to != "" {
-			alone := "stop the Pods that use them together, and " + v.claimName() + " can go on without the others"
+			separately := "stop the Pods that use these claims together, so that " + v.claimName() + " can fail over without the others"
 			if p.nodes[v.owner()] == nil || g.missing() != nil {
-				return alone
+				return separately
 			}
-			return "start node " + v.owner() + " again; if it is off for good, " + alone
+			return "start node " + v.owner() + " again; if it is permanently down, " + separately
 		}
 	}
-	var away []string
+	var down []string
 	if p.nodes[v.owner()] != nil && !v.state.Missing() {
-		away = append(away, v.owner())
+		down = append(down, v.owner())
 	}
 	for _, c := range v.Copies {
 		if n := p.nodes[c.Node]; n != nil && !n.ready && !c.At.IsZero() {
-			away = append(away, c.Node)
+			down = append(down, c.Node)
 		}
 	}
-	return storage.BringBack(v.PersistentVolume, away)
+	return storage.BringBack(v.PersistentVolume, down)
 }
 
-// stuckDisk is core.StuckDisk of the node that has a volume.
+// stuckDisk returns core.StuckDisk for the volume's node.
 func (p *pass) stuckDisk(v *volume) string {
 	if n := p.nodeObject(v.owner()); n != nil {
 		return core.StuckDisk(n)
@@ -168,10 +169,10 @@ func (p *pass) stuckDisk(v *volume) string {
 	return ""
 }
 
-// dropPods takes the Pods of a lost node out of the log, so that others are made.
-func (p *pass) dropPods(g *group, here []*cache.Pod) {
-	p.keepPods(g, here)
-	for _, pod := range here {
+// dropPods deletes the Pods of a lost node from the store, so that they are replaced.
+func (p *pass) dropPods(g *group, localPods []*cache.Pod) {
+	p.savePods(g, localPods)
+	for _, pod := range localPods {
 		p.ops = append(p.ops, object.Delete(pod.Key, pod.Version))
 	}
 }
@@ -180,9 +181,9 @@ func (p *pass) dropPods(g *group, here []*cache.Pod) {
 func (p *pass) promote(g *group, plan plan) {
 	to := plan.to
 	for _, v := range g.volumes {
-		from, copied := v.owner(), storage.CopyOn(v.Copies, to)
-		text := fmt.Sprintf("it goes on from the copy on %s, as %s is lost: the copy is of %s", to, from, p.lossOf(v, copied))
-		p.own(v, to)
+		from, replica := v.owner(), storage.CopyOn(v.Copies, to)
+		text := fmt.Sprintf("failed over to the replica on %s because %s is lost: the replica is from %s", to, from, p.describeLoss(v, replica))
+		p.setOwner(v, to)
 		p.event(v, corev1.EventTypeWarning, "FailedOver", text)
 	}
 	if plan.onward != "" {
@@ -190,8 +191,8 @@ func (p *pass) promote(g *group, plan plan) {
 	}
 }
 
-// lossOf says of which moment a copy is, and what it lacks.
-func (p *pass) lossOf(v *volume, c *storage.VolumeCopy) string {
+// describeLoss describes the time of a replica and what failing over to it loses.
+func (p *pass) describeLoss(v *volume, c *storage.VolumeCopy) string {
 	at := c.At
 	text := at.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	if c.Empty() {
@@ -206,63 +207,63 @@ func (p *pass) lossOf(v *volume, c *storage.VolumeCopy) string {
 }
 
 func (p *pass) nodeObject(name string) *corev1.Node {
-	row, there := p.Store.Get(state.Key{Kind: object.KindNode, Name: name})
-	if !there {
+	row, ok := p.Store.Get(state.Key{Kind: object.KindNode, Name: name})
+	if !ok {
 		return nil
 	}
 	n, err := object.Decode[corev1.Node](row)
 	if err != nil {
-		return nil // whoever writes it says so
+		return nil // reported by the code that writes it
 	}
 	return n
 }
 
 func failoverCommand(v *volume) string {
-	return fmt.Sprintf("\"skein volume failover %s -n %s --node-is-off\" goes on from the copy, if the node is off for good", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+	return fmt.Sprintf(`if the node is permanently down, fail over to the replica with "skein volume failover %s -n %s --node-is-off"`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 }
 
 // Failover fails the volume of a claim over to its replica, together with its group. It returns a
 // description of what was lost.
-func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Consent) (said string, err error) {
+func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Consent) (summary string, err error) {
 	err = c.change(ctx, claim, func(p *pass, v *volume, all *group) error {
-		instead := fmt.Sprintf("\"skein volume move %s -n %s\" loses nothing", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+		alternative := fmt.Sprintf(`use "skein volume move %s -n %s" to move it without losing data`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 		if disk := p.stuckDisk(v); disk != "" {
-			instead = "the disk of node " + v.owner() + " " + disk + ": " + storage.PastStuckDisk(v.PersistentVolume, v.state, disk)
+			alternative = "the disk of node " + v.owner() + " " + disk + ": " + storage.PastStuckDisk(v.PersistentVolume, v.state, disk)
 		}
-		if err := p.mayFailOver(v, instead); err != nil {
+		if err := p.checkFailover(v, alternative); err != nil {
 			return err
 		}
-		g := p.failingOver(all, v, func(other *volume) bool { return other.copied() && p.mayFailOver(other, "") == nil })
+		g := p.failingOver(all, v, func(other *volume) bool { return other.replicated() && p.checkFailover(other, "") == nil })
 		plan := p.plan(g)
 		if plan.to == "" {
-			hint := p.wayBack(g, v)
+			hint := p.recoveryHint(g, v)
 			if left, older := p.remains(g, time.Time{}); left != "" {
 				plan.problem, hint = plan.problem+"; "+left, hint+"; "+older
 			}
-			return refuse(hint, "%s cannot go on: %s", v.claimName(), plan.problem)
+			return refuse(hint, "%s cannot fail over: %s", v.claimName(), plan.problem)
 		}
 		if p.needsForce(plan) && consent != Force {
 			return refuse(fmt.Sprintf("restore a backup, or accept that the claims may not match each other: \"skein volume failover %s -n %s --node-is-off --force\"", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace),
 				"%s cannot fail over: %s (%s)", v.claimName(), mixedProblem, g.times(plan.to))
 		}
-		its := g.describedBy(v, plan.to)
+		replica := g.describedBy(v, plan.to)
 		if consent == Preview {
 			hint, newer := failoverCommand(v), ""
-			if left, instead := p.remains(g, its.At); left != "" {
-				hint, newer = hint+"; "+instead, "; newer than that, "+left
+			if left, alternative := p.remains(g, replica.At); left != "" {
+				hint, newer = hint+"; "+alternative, "; there is newer data: "+left
 			}
-			return refuse(hint, "the copy of %s on node %s is of %s%s%s; if %s is only cut off, its Pods still write there", v.claimName(), plan.to, p.lossOf(v, its), plan.remarks(g), newer, v.owner())
+			return refuse(hint, "the replica of %s on node %s is from %s%s%s; if %s is only disconnected, its Pods are still writing there", v.claimName(), plan.to, p.describeLoss(v, replica), plan.remarks(g), newer, v.owner())
 		}
-		said = fmt.Sprintf("%s goes on from the copy on node %s, which is of %s%s", g.names(), plan.to, p.lossOf(v, its), plan.remarks(g))
-		if left := all.only(func(other *volume) bool { return !slices.Contains(g.volumes, other) }); len(left.volumes) > 0 {
-			said += fmt.Sprintf("; %s stays on %s, as node %s has no whole copy of it", left.names(), v.owner(), plan.to)
+		summary = fmt.Sprintf("%s failed over to the replica on node %s, which is from %s%s", g.names(), plan.to, p.describeLoss(v, replica), plan.remarks(g))
+		if left := all.filter(func(other *volume) bool { return !slices.Contains(g.volumes, other) }); len(left.volumes) > 0 {
+			summary += fmt.Sprintf("; %s stays on %s because node %s has no complete replica of it", left.names(), v.owner(), plan.to)
 		}
-		here := g.here()
+		localPods := g.localPods()
 		p.promote(g, plan)
-		p.dropPods(g, here)
+		p.dropPods(g, localPods)
 		return nil
 	})
-	return said, err
+	return summary, err
 }
 
 // describedBy returns v's replica on a node for a message about the whole group. If that replica is
@@ -270,8 +271,8 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 func (g *group) describedBy(v *volume, node string) *storage.VolumeCopy {
 	c := storage.CopyOn(v.Copies, node)
 	for _, other := range v.group.volumes {
-		if its := storage.CopyOn(other.Copies, node); c.Empty() && slices.Contains(g.volumes, other) && !its.Empty() {
-			return its
+		if replica := storage.CopyOn(other.Copies, node); c.Empty() && slices.Contains(g.volumes, other) && !replica.Empty() {
+			return replica
 		}
 	}
 	return c
@@ -283,7 +284,7 @@ func (plan plan) remarks(g *group) (text string) {
 		text += "; warning: " + mixedProblem + " (" + g.times(plan.to) + ")"
 	}
 	if plan.onward != "" {
-		text += "; its Pods cannot run on " + plan.to + ", so the data then moves to " + plan.onward
+		text += "; its Pods cannot run on " + plan.to + ", so the data will then move to " + plan.onward
 	}
 	return text
 }

@@ -19,10 +19,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// aDatabase makes a claim with a writer, and returns the node that has the data, which does not lead.
-func (d *disks) aDatabase(onNodeLoss string) (home string) {
+// deployDatabase creates a claim with a writer and returns the volume's node, which is not the
+// leader.
+func (d *disks) deployDatabase(onNodeLoss string) (primary string) {
 	d.T.Helper()
-	d.EditNode(d.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true }) // nothing is there that is cut off
+	d.EditNode(d.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true }) // keep data off the leader
 	d.PutClaim("data", corev1.ReadWriteOnce)
 	if onNodeLoss != "" {
 		c := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, leadertest.Found(d.Store.Get(leadertest.ClaimKey("data"))))
@@ -31,18 +32,18 @@ func (d *disks) aDatabase(onNodeLoss string) (home string) {
 	}
 	d.Settle()
 	d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
-	time.Sleep(12 * time.Minute) // with copies every five
+	time.Sleep(12 * time.Minute) // replication runs every five minutes
 	return d.VolumeNode("data")
 }
 
-// lostSince counts the lines that are not there any more, and fails the test if others are lost
-// than those after a moment.
-func (d *disks) lost(before []int, most time.Duration) int {
+// lostLines counts the lines of before that are gone. It fails the test unless they are the latest
+// ones and span at most maxAge.
+func (d *disks) lostLines(before []int, maxAge time.Duration) int {
 	d.T.Helper()
-	now := d.lines("data")
-	lost := slices.DeleteFunc(slices.Clone(before), func(n int) bool { return slices.Contains(now, n) })
-	if len(lost) > 0 && (lost[0] <= before[len(before)-1]-len(lost) || len(lost) > int(most/(100*time.Millisecond))+10) {
-		d.T.Errorf("%d lines are lost, from %d on, of which the last was %d", len(lost), lost[0], before[len(before)-1])
+	current := d.lines("data")
+	lost := slices.DeleteFunc(slices.Clone(before), func(n int) bool { return slices.Contains(current, n) })
+	if len(lost) > 0 && (lost[0] <= before[len(before)-1]-len(lost) || len(lost) > int(maxAge/(100*time.Millisecond))+10) {
+		d.T.Errorf("lost %d lines starting at %d; the last line was %d", len(lost), lost[0], before[len(before)-1])
 	}
 	return len(lost)
 }
@@ -50,62 +51,62 @@ func (d *disks) lost(before []int, most time.Duration) int {
 func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("")
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is there") {
-			t.Errorf("with its node alive: %v", err)
+		primary := d.deployDatabase("")
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
+			t.Errorf("with the node up: got %v", err)
 		}
 		before := d.lines("data")
-		d.PowerOff(home)
+		d.PowerOff(primary)
 		time.Sleep(time.Hour)
-		if now := d.VolumeNode("data"); now != home || d.PodsByNode()[""] != 1 {
-			t.Fatalf("by itself the data went from %s to %s, the Pods are on %v", home, now, d.PodsByNode())
+		if current := d.VolumeNode("data"); current != primary || d.PodsByNode()[""] != 1 {
+			t.Fatalf("without confirmation, the data moved from %s to %s; Pods are on %v", primary, current, d.PodsByNode())
 		}
 		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.Preview); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
-			t.Errorf("without a person's word: %v", err)
+			t.Errorf("preview: got %v", err)
 		}
-		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
-		if err != nil || !strings.Contains(said, "before the node was lost") {
-			t.Fatalf("it answers %q, %v", said, err)
+		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		if err != nil || !strings.Contains(summary, "before the node was lost") {
+			t.Fatalf("got %q, %v", summary, err)
 		}
 		time.Sleep(15 * time.Second)
-		if d.lost(before, 5*time.Minute) == 0 {
-			t.Error("nothing is lost: the test is wrong")
+		if d.lostLines(before, 5*time.Minute) == 0 {
+			t.Error("bad test setup: no lines were lost")
 		}
-		d.whole("data", nil)
-		d.reconnect(home)
+		d.wantIntact("data", nil)
+		d.reconnect(primary)
 		time.Sleep(time.Minute)
-		asides := d.VolumeStateOf("data").Asides
-		if len(asides) != 1 || asides[0].Node != home || asides[0].Generation != 1 {
-			t.Errorf("of the old owner's data the cluster knows %+v", asides)
+		quarantined := d.VolumeStateOf("data").Asides
+		if len(quarantined) != 1 || quarantined[0].Node != primary || quarantined[0].Generation != 1 {
+			t.Errorf("got quarantined data %+v, want one entry on the old owner", quarantined)
 		}
-		if f := d.of[home].left[d.VolumeOf("data").Name]; f == nil || len(f.lines) < len(before) {
+		if f := d.byNode[primary].quarantinedDirs[d.VolumeOf("data").Name]; f == nil || len(f.lines) < len(before) {
 			t.Errorf("the old owner's data is gone")
 		}
-		d.whole("data", nil)
+		d.wantIntact("data", nil)
 	})
 }
 
 func TestADatabaseGoesOnFromItsCopyByItselfWithOneWriter(t *testing.T) {
 	t.Parallel()
-	for name, lose := range map[string]func(*disks, string){"no power": (*disks).losePower, "cut off": (*disks).isolate} {
+	for name, lose := range map[string]func(*disks, string){"power loss": (*disks).losePower, "partition": (*disks).isolate} {
 		t.Run(name, func(t *testing.T) {
 			withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-				home := d.aDatabase("copy-after=2m")
+				primary := d.deployDatabase("copy-after=2m")
 				before := d.lines("data")
-				lose(d, home)
+				lose(d, primary)
 				time.Sleep(110 * time.Second)
-				if now := d.VolumeNode("data"); now != home {
-					t.Errorf("it went on elsewhere too early")
+				if current := d.VolumeNode("data"); current != primary {
+					t.Errorf("failed over too early")
 				}
-				time.Sleep(15 * time.Second) // its leases have run out meanwhile
-				if now := d.VolumeNode("data"); now == home {
-					t.Fatalf("it does not go on: events %v, the volume %v", d.Events("data"), d.VolumeOf("data").Annotations)
+				time.Sleep(15 * time.Second) // its leases have expired by now
+				if current := d.VolumeNode("data"); current == primary {
+					t.Fatalf("did not fail over: events %v, annotations %v", d.Events("data"), d.VolumeOf("data").Annotations)
 				}
-				d.lost(before, 5*time.Minute)
-				d.whole("data", nil)
-				d.reconnect(home)
+				d.lostLines(before, 5*time.Minute)
+				d.wantIntact("data", nil)
+				d.reconnect(primary)
 				time.Sleep(time.Minute)
-				d.whole("data", nil)
+				d.wantIntact("data", nil)
 			})
 		})
 	}
@@ -116,15 +117,15 @@ func (d *disks) losePower(name string) { d.PowerOff(name) }
 func TestAClaimThatChangedItsMindIsNotLeasedYet(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("")
+		primary := d.deployDatabase("")
 		c := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, leadertest.Found(d.Store.Get(leadertest.ClaimKey("data"))))
 		c.Annotations = map[string]string{storage.AnnotationOnNodeLoss: "copy-after=1m"}
 		d.Put(c)
 		d.Settle()
-		d.isolate(home) // its Pod has no lease, and writes on
+		d.isolate(primary) // its Pod has no lease and keeps writing
 		time.Sleep(10 * time.Minute)
-		if d.VolumeNode("data") != home || d.Events("data")["FailoverImpossible"] == 0 {
-			t.Errorf("the data is on %s, was on %s, events %v", d.VolumeNode("data"), home, d.Events("data"))
+		if d.VolumeNode("data") != primary || d.Events("data")["FailoverImpossible"] == 0 {
+			t.Errorf("the data is on %s, was on %s, events %v", d.VolumeNode("data"), primary, d.Events("data"))
 		}
 	})
 }
@@ -132,119 +133,120 @@ func TestAClaimThatChangedItsMindIsNotLeasedYet(t *testing.T) {
 func TestItGoesOnOnceACopyIsThereAgain(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4", "n5", "n6"}, func(d *disks) {
-		home := d.aDatabase("copy-after=1m")
-		at := copiesOf(d.World, "data")[0].Node
-		d.PowerOff(home) // both die
+		primary := d.deployDatabase("copy-after=1m")
+		replicaNode := replicasOf(d.World, "data")[0].Node
+		d.PowerOff(primary) // both die
 		time.Sleep(30 * time.Second)
-		d.PowerOff(at)
+		d.PowerOff(replicaNode)
 		time.Sleep(10 * time.Minute)
-		if d.VolumeNode("data") != home || d.Events("data")["FailoverImpossible"] == 0 {
-			t.Errorf("without a copy the data is on %s, events %v", d.VolumeNode("data"), d.Events("data"))
+		if d.VolumeNode("data") != primary || d.Events("data")["FailoverImpossible"] == 0 {
+			t.Errorf("without a replica: data is on %s, events %v", d.VolumeNode("data"), d.Events("data"))
 		}
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "not there either") {
-			t.Errorf("a person is told %v", err)
-		} else if refused := (*store.Error)(nil); !errors.As(err, &refused) || !strings.Contains(refused.Hint, "bring back node "+home+" or "+at) || strings.Contains(refused.Hint, "together") {
-			t.Errorf("a person is advised %+v", err)
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is also down") {
+			t.Errorf("unexpected error: %v", err)
+		} else if refused := (*store.Error)(nil); !errors.As(err, &refused) || !strings.Contains(refused.Hint, "bring back node "+primary+" or "+replicaNode) || strings.Contains(refused.Hint, "together") {
+			t.Errorf("unexpected hint: %+v", err)
 		}
-		d.reconnect(at)
+		d.reconnect(replicaNode)
 		time.Sleep(time.Minute)
-		if now := d.VolumeNode("data"); now != at {
-			t.Fatalf("the copy's node is back, and the data on %s: %v", now, d.Events("data"))
+		if current := d.VolumeNode("data"); current != replicaNode {
+			t.Fatalf("the replica's node is back, but the data is on %s: %v", current, d.Events("data"))
 		}
-		d.whole("data", nil)
-		taken := d.lines("data")
-		d.PowerOff(at) // during the takeover: the old owner comes back
-		d.reconnect(home)
+		d.wantIntact("data", nil)
+		written := d.lines("data")
+		d.PowerOff(replicaNode) // the old owner returns during the takeover
+		d.reconnect(primary)
 		time.Sleep(5 * time.Minute)
-		if d.VolumeNode("data") == home {
-			t.Error("the data of an earlier owner is used")
+		if d.VolumeNode("data") == primary {
+			t.Error("volume reverted to an earlier owner's data")
 		}
-		d.reconnect(at)
+		d.reconnect(replicaNode)
 		time.Sleep(time.Minute)
-		d.lost(taken, 5*time.Minute) // a copy of the second owner may be what it goes on from
-		d.whole("data", nil)
+		d.lostLines(written, 5*time.Minute) // it may fail over to a replica of the second owner
+		d.wantIntact("data", nil)
 	})
 }
 
 func TestNobodyIsSentFromOneStuckDiskToTheNextWait(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("")
-		d.EditNode(home, func(n *corev1.Node) {
+		primary := d.deployDatabase("")
+		d.EditNode(primary, func(n *corev1.Node) {
 			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: core.ReasonDiskHangs})
 		})
-		_, moved := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
-		_, gone := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
-		for verb, err := range map[string]error{"move": moved, "failover": gone} {
+		_, moveErr := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
+		_, failoverErr := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		for command, err := range map[string]error{"move": moveErr, "failover": failoverErr} {
 			var refused *store.Error
-			if !errors.As(err, &refused) || !strings.Contains(refused.Message+refused.Hint, "the disk of node "+home+" hangs") || !strings.Contains(refused.Hint, "cut the power of node "+home) {
-				t.Errorf("%s is answered with %+v", verb, err)
+			if !errors.As(err, &refused) || !strings.Contains(refused.Message+refused.Hint, "the disk of node "+primary+" is hung") || !strings.Contains(refused.Hint, "power off node "+primary) {
+				t.Errorf("%s: got %+v", command, err)
 			}
 		}
 	})
 }
 
-// A claim that was added a moment ago has no copy yet.
+// A claim that was just added has no replica yet.
 func TestOneClaimWithoutACopyHoldsOthersBackOnlyWhilePodsUseItWithThem(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("")
+		primary := d.deployDatabase("")
 		d.PutClaim("added", corev1.ReadWriteOnce)
 		d.Settle()
 		d.Deploy("db", 1, "db:v2", leadertest.MountClaims("data", "added"))
 		time.Sleep(20 * time.Second)
-		if now := d.VolumeNode("added"); now != home || len(d.lines("added")) == 0 || !copiesOf(d.World, "added")[0].At.IsZero() {
-			t.Fatalf("the test is wrong: the other claim is on %s, with copies %+v", now, copiesOf(d.World, "added"))
+		if current := d.VolumeNode("added"); current != primary || len(d.lines("added")) == 0 || !replicasOf(d.World, "added")[0].At.IsZero() {
+			t.Fatalf("bad test setup: the added claim is on %s with replicas %+v", current, replicasOf(d.World, "added"))
 		}
-		d.PowerOff(home)
+		d.PowerOff(primary)
 		time.Sleep(time.Minute)
 		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		var refused *store.Error
-		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "there is no whole copy of default/added, which its Pods use, too") ||
-			!strings.Contains(refused.Hint, "start node "+home+" again") || !strings.Contains(refused.Hint, "stop the Pods that use them together") {
-			t.Fatalf("a person is told %+v", err)
+		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "there is no complete replica of default/added, which its Pods also use") ||
+			!strings.Contains(refused.Hint, "start node "+primary+" again") || !strings.Contains(refused.Hint, "stop the Pods that use these claims together") {
+			t.Fatalf("unexpected error: %+v", err)
 		}
 		d.Deploy("db", 0, "db:v2", leadertest.MountClaims("data", "added"))
 		time.Sleep(time.Minute)
-		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
-		if err != nil || !strings.Contains(said, "default/added stays on "+home) {
-			t.Fatalf("once no Pod uses them it answers %q, %v", said, err)
+		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		if err != nil || !strings.Contains(summary, "default/added stays on "+primary) {
+			t.Fatalf("without Pods: got %q, %v", summary, err)
 		}
-		if data, added := d.VolumeNode("data"), d.VolumeNode("added"); data == home || added != home {
-			t.Errorf("the data is on %s, and what has no copy on %s", data, added)
+		if data, added := d.VolumeNode("data"), d.VolumeNode("added"); data == primary || added != primary {
+			t.Errorf("data is on %s and the unreplicated claim on %s", data, added)
 		}
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(time.Minute)
-		d.whole("data", nil)
+		d.wantIntact("data", nil)
 	})
 }
 
 func TestAClaimThatWaitsKeepsNoOtherFromGoingOnByItself(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("copy-after=2m")
+		primary := d.deployDatabase("copy-after=2m")
 		d.PutClaim("waits", corev1.ReadWriteOnce)
 		d.Settle()
 		d.Deploy("db", 1, "db:v2", leadertest.MountClaims("data", "waits"))
 		time.Sleep(12 * time.Minute)
 		d.Deploy("db", 0, "db:v2", leadertest.MountClaims("data", "waits"))
 		time.Sleep(time.Minute)
-		d.PowerOff(home)
+		d.PowerOff(primary)
 		time.Sleep(5 * time.Minute)
-		if data, waits := d.VolumeNode("data"), d.VolumeNode("waits"); data == home || waits != home {
-			t.Errorf("the data is on %s, and that which waits for its node on %s; events %v", data, waits, d.Events("data"))
+		if data, waits := d.VolumeNode("data"), d.VolumeNode("waits"); data == primary || waits != primary {
+			t.Errorf("data is on %s and the manual-failover claim on %s; events %v", data, waits, d.Events("data"))
 		}
 	})
 }
 
-// longLostNode is how long a node is lost until what others have set aside is kept for longer.
+// longLostNode is how long an owner must be lost before quarantined data on other nodes is kept
+// longer.
 const longLostNode = 31 * time.Minute
 
-// Two nodes are lost, one after the other, and the second before it has made a copy.
+// Two owners are lost in turn, the second before it has completed a replica.
 func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
-		first := d.aDatabase("")
+		first := d.deployDatabase("")
 		before := d.lines("data")
 		d.PowerOff(first)
 		time.Sleep(time.Minute)
@@ -255,43 +257,43 @@ func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
 		second := d.VolumeNode("data")
 		d.reconnect(first)
 		time.Sleep(20 * time.Second)
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is there") {
-			t.Errorf("while the second owner is there: %v", err)
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
+			t.Errorf("with the second owner up: got %v", err)
 		}
 		d.PowerOff(second)
 		time.Sleep(time.Minute)
 		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		var refused *store.Error
-		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" has what it held when it was lost") ||
+		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" has its data from before it was lost") ||
 			!strings.Contains(refused.Hint, "--remains "+first+" --node-is-off") || !strings.Contains(refused.Hint, "volume backup data FILE") {
-			t.Fatalf("a person is told %+v", err)
+			t.Fatalf("unexpected error: %+v", err)
 		}
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.Preview); err == nil || !strings.Contains(err.Error(), "what was written on "+second+" since is lost") {
-			t.Errorf("without a person's word: %v", err)
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.Preview); err == nil || !strings.Contains(err.Error(), "later writes on "+second+" will be lost") {
+			t.Errorf("preview: got %v", err)
 		}
 		time.Sleep(longLostNode)
-		told := d.AssignmentOf(first).Volumes
-		if !told[d.VolumeOf("data").Name].KeepAside {
-			t.Errorf("node %s is told %+v, and removes what may be all that there is", first, told)
+		assigned := d.AssignmentOf(first).Volumes
+		if !assigned[d.VolumeOf("data").Name].KeepAside {
+			t.Errorf("node %s has assignment %+v, want KeepAside", first, assigned)
 		}
 		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Second)
-		if now := d.VolumeNode("data"); now != first {
-			t.Fatalf("the data is on %s, not on %s", now, first)
+		if current := d.VolumeNode("data"); current != first {
+			t.Fatalf("data is on %s, want %s", current, first)
 		}
-		d.whole("data", before)
+		d.wantIntact("data", before)
 		d.reconnect(second)
 		time.Sleep(15 * time.Minute)
-		d.whole("data", before)
-		if asides := d.VolumeStateOf("data").Asides; len(asides) != 1 || asides[0].Node != second {
-			t.Errorf("of the second owner's data the cluster knows %+v", asides)
+		d.wantIntact("data", before)
+		if quarantined := d.VolumeStateOf("data").Asides; len(quarantined) != 1 || quarantined[0].Node != second {
+			t.Errorf("got quarantined data %+v, want one entry on the second owner", quarantined)
 		}
 	})
 }
 
-// After a failover the log is taken back to a snapshot of the time before, or has lost the volume.
+// After a failover, the log is restored from an earlier snapshot or has lost the volume.
 func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -301,9 +303,9 @@ func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-				home := d.aDatabase("")
+				primary := d.deployDatabase("")
 				old := leadertest.Found(d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: d.VolumeOf("data").Name}))
-				d.PowerOff(home)
+				d.PowerOff(primary)
 				time.Sleep(time.Minute)
 				if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
 					t.Fatal(err)
@@ -319,56 +321,56 @@ func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
 				d.Configure(func(cfg *leader.Config) {
 					cfg.Recovered = func() bool { return true }
 				})
-				d.reconnect(home)
+				d.reconnect(primary)
 				d.StartLeader()
 				time.Sleep(2 * time.Minute)
 				d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				time.Sleep(time.Minute)
-				if now := d.VolumeNode("data"); now != owner {
-					t.Fatalf("the data is on %s, the last owner was %s", now, owner)
+				if current := d.VolumeNode("data"); current != owner {
+					t.Fatalf("the data is on %s, the last owner was %s", current, owner)
 				}
-				d.whole("data", before)
+				d.wantIntact("data", before)
 			})
 		})
 	}
 }
 
-// A node without a vote may be anybody's.
+// A nonvoting node is not trusted.
 func TestANodeTakesNoVolumeThatItWasNotGiven(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("")
+		primary := d.deployDatabase("")
 		v := d.VolumeOf("data")
-		thief := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4"}, func(n string) bool { return n == home || n == d.Self || n == copiesOf(d.World, "data")[0].Node })[0]
+		thief := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4"}, func(n string) bool { return n == primary || n == d.Self || n == replicasOf(d.World, "data")[0].Node })[0]
 		d.mu.Lock()
-		d.of[thief].own[v.Name] = &folder{generation: storage.VolumeGeneration(v) + 7}
+		d.byNode[thief].own[v.Name] = &volumeDir{generation: storage.VolumeGeneration(v) + 7}
 		d.mu.Unlock()
 		time.Sleep(time.Minute)
-		if now := d.VolumeNode("data"); now != home {
-			t.Errorf("the data went from %s to %s, which says that it has it", home, now)
+		if current := d.VolumeNode("data"); current != primary {
+			t.Errorf("data moved from %s to %s on that node's claim alone", primary, current)
 		}
-		if _, is := nodeVolume(d.World, thief, "data"); is {
-			t.Error("the thief is told of the volume")
+		if _, ok := nodeVolume(d.World, thief, "data"); ok {
+			t.Error("the volume was assigned to the lying node")
 		}
-		d.whole("data", nil)
+		d.wantIntact("data", nil)
 	})
 }
 
-// A machine is installed anew under another name; its data disk is the old one.
+// A host is reinstalled under another name but keeps its data disk.
 func TestAVolumeIsFoundOnARenamedNode(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("")
+		primary := d.deployDatabase("")
 		before := d.lines("data")
-		d.PowerOff(home)
+		d.PowerOff(primary)
 		time.Sleep(time.Minute)
-		d.Delete(state.Key{Kind: object.KindNode, Name: home})
+		d.Delete(state.Key{Kind: object.KindNode, Name: primary})
 		d.mu.Lock()
-		d.of["new"] = &disk{own: d.of[home].own, copies: map[string]*folder{}, left: map[string]*folder{}}
-		delete(d.of, home)
+		d.byNode["new"] = &disk{own: d.byNode[primary].own, copies: map[string]*volumeDir{}, quarantinedDirs: map[string]*volumeDir{}}
+		delete(d.byNode, primary)
 		d.mu.Unlock()
 		d.Join("new")
 		time.Sleep(2 * time.Minute)
-		d.moved("data", home, before)
+		d.wantMoved("data", primary, before)
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// A plan says where a group fails over to.
+// A plan describes where a group fails over to.
 type plan struct {
 	to string // the node whose replicas become the volumes; empty if there is none
 	// onward is set if the Pods cannot run on that node. The volumes then move on to this one.
@@ -18,24 +18,24 @@ type plan struct {
 	problem string // why to is empty
 }
 
-// failingOver returns the part of g that fails over with v. Volumes that Pods use do so together
-// or not at all. Unused ones join them if may allows it and the same node has their replicas.
-func (p *pass) failingOver(g *group, v *volume, may func(*volume) bool) *group {
-	all := g.only(func(other *volume) bool { return other == v || other.used || may(other) })
+// failingOver returns the part of g that fails over with v. Volumes in use fail over together or
+// not at all. Unused ones are included if eligible allows it and the same node has their replicas.
+func (p *pass) failingOver(g *group, v *volume, eligible func(*volume) bool) *group {
+	all := g.filter(func(other *volume) bool { return other == v || other.used || eligible(other) })
 	if p.plan(all).to != "" {
 		return all
 	}
-	if own := all.only(func(other *volume) bool { return other.group == v.group }); p.plan(own).to != "" {
+	if own := all.filter(func(other *volume) bool { return other.group == v.group }); p.plan(own).to != "" {
 		return own
 	}
 	if !v.used {
 		return &group{volumes: []*volume{v}}
 	}
-	return g.only(func(other *volume) bool { return other.used })
+	return g.filter(func(other *volume) bool { return other.used })
 }
 
-// copied reports whether a volume has a complete replica.
-func (v *volume) copied() bool {
+// replicated reports whether a volume has a complete replica.
+func (v *volume) replicated() bool {
 	return slices.ContainsFunc(v.Copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() })
 }
 
@@ -63,17 +63,17 @@ func (p *pass) plan(g *group) plan {
 			continue
 		}
 		if !p.nodes[name].ready {
-			problem = "node " + name + " has the copy, and is not there either"
+			problem = "node " + name + " has the replica but is also down"
 			continue
 		}
 		next := plan{to: name, mixed: g.mixed(name)}
 		if why := p.fits(g, name); why != "" {
 			if next.onward = p.onward(g); next.onward == "" {
-				problem = "node " + name + " has the copy, and does not take its Pods: " + why
+				problem = "node " + name + " has the replica but cannot run its Pods: " + why
 				continue
 			}
 		}
-		if best.to == "" || cmp.Or(yes(best.mixed)-yes(next.mixed), yes(best.onward != "")-yes(next.onward != ""), at.Compare(g.replicatedOn(best.to))) > 0 {
+		if best.to == "" || cmp.Or(boolToInt(best.mixed)-boolToInt(next.mixed), boolToInt(best.onward != "")-boolToInt(next.onward != ""), at.Compare(g.replicatedOn(best.to))) > 0 {
 			best = next
 		}
 	}
@@ -97,25 +97,25 @@ func (p *pass) onward(g *group) string {
 // incomplete explains why no node has replicas of a whole group.
 func (g *group) incomplete() string {
 	if len(g.volumes) == 1 {
-		return "there is no whole copy"
+		return "there is no complete replica"
 	}
 	for _, v := range slices.Backward(g.volumes) {
-		if !v.copied() {
-			return "there is no whole copy of " + v.claimName() + ", which its Pods use, too"
+		if !v.replicated() {
+			return "there is no complete replica of " + v.claimName() + ", which its Pods also use"
 		}
 	}
-	return "no node has whole copies of " + g.names() + ", which its Pods use together"
+	return "no node has complete replicas of " + g.names() + ", which its Pods use together"
 }
 
 const mixedProblem = "the replicas of its Pods' claims are from different times"
 
-// noteFailoverProblem records why a volume that has a replica could not fail over. The texts
-// contain no figures, so that the record changes only when the cause does.
-func (p *pass) noteFailoverProblem(v *volume) error {
-	if v.state.FailoverProblem = ""; !v.used || !v.copied() {
+// recordFailoverProblem records why a volume that has a replica could not fail over. The messages
+// contain no numbers, so that the record changes only when the cause does.
+func (p *pass) recordFailoverProblem(v *volume) error {
+	if v.state.FailoverProblem = ""; !v.used || !v.replicated() {
 		return nil
 	}
-	g := p.together(v).only(func(other *volume) bool { return other.used })
+	g := p.moveGroup(v).filter(func(other *volume) bool { return other.used })
 	complete, consistent := false, false
 	for _, c := range v.Copies {
 		if !g.replicatedOn(c.Node).IsZero() {
@@ -136,8 +136,8 @@ func (p *pass) noteFailoverProblem(v *volume) error {
 // placementProblem explains why the Pods of a volume could run on no other node, or returns "".
 func (p *pass) placementProblem(v *volume) string {
 	best, rated := excluded, false
-	for _, name := range slices.Concat(names(v.Copies), slices.Sorted(maps.Keys(p.nodes))) {
-		if n := p.nodes[name]; n == nil || !n.ready || n.taken || name == v.owner() && !v.state.Missing() {
+	for _, name := range slices.Concat(replicaNodes(v.Copies), slices.Sorted(maps.Keys(p.nodes))) {
+		if n := p.nodes[name]; n == nil || !n.ready || n.unschedulable || name == v.owner() && !v.state.Missing() {
 			continue
 		}
 		if best, rated = max(best, p.suitability(v.group, name)), true; best == suitable {
@@ -146,7 +146,7 @@ func (p *pass) placementProblem(v *volume) string {
 	}
 	switch {
 	case !rated:
-		return "all other nodes are down or take no new Pods"
+		return "all other nodes are down or do not accept new Pods"
 	case best == crowded:
 		return "no other node has room for its Pods"
 	}

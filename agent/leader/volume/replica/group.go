@@ -116,10 +116,10 @@ func merge(g, from *group) {
 	slices.SortFunc(g.volumes, func(a, b *volume) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// together returns the volumes that change their owner with v. If Pods use v's consistency group,
-// that is the group. Otherwise it is all unused volumes of the namespace and node, because a Pod
-// may use them together again.
-func (p *pass) together(v *volume) *group {
+// moveGroup returns the volumes that change their owner together with v. If Pods use v's
+// consistency group, that is the group. Otherwise it is all unused volumes of the namespace and
+// node, because a Pod may use them together again.
+func (p *pass) moveGroup(v *volume) *group {
 	candidates := v.group.volumes
 	if len(v.group.pods) == 0 {
 		candidates = p.volumes
@@ -135,13 +135,13 @@ func (p *pass) together(v *volume) *group {
 	return g
 }
 
-// only returns the group with the volumes for which keep is true.
-func (g *group) only(keep func(*volume) bool) *group {
+// filter returns the group with only the volumes for which keep is true.
+func (g *group) filter(keep func(*volume) bool) *group {
 	return &group{volumes: slices.DeleteFunc(slices.Clone(g.volumes), func(v *volume) bool { return !keep(v) }), pods: g.pods}
 }
 
-// here returns the Pods of a group that are bound to its owner.
-func (g *group) here() []*cache.Pod {
+// localPods returns the group's Pods that are bound to its owner.
+func (g *group) localPods() []*cache.Pod {
 	return slices.DeleteFunc(slices.Clone(g.pods), func(p *cache.Pod) bool { return p.Node != g.volumes[0].owner() })
 }
 

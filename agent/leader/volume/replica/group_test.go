@@ -28,7 +28,7 @@ func deployWithClaims(w *leadertest.World, claims ...string) {
 		w.PutClaim(claim, corev1.ReadWriteOnce)
 	}
 	w.Settle()
-	w.Deploy("db", 1, "db:v1", leadertest.MountClaims(claims...), recreates)
+	w.Deploy("db", 1, "db:v1", leadertest.MountClaims(claims...), useRecreate)
 	w.Settle()
 }
 
@@ -47,11 +47,11 @@ func TestClaimsOfOnePodFormAGroupThatOutlivesThePod(t *testing.T) {
 			}
 		}
 		check("with a Pod")
-		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data", "wal"), recreates)
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data", "wal"), useRecreate)
 		time.Sleep(2 * time.Minute)
 		check("without a Pod")
 
-		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), recreates)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), useRecreate)
 		w.Deploy("other", 1, "db:v1", leadertest.MountClaims("wal"))
 		time.Sleep(2 * time.Minute)
 		if got := w.VolumeStateOf("data").Group; got != nil {
@@ -64,9 +64,9 @@ func TestFailoverFromDifferentTimesNeedsForce(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		keepLeaderFree(w)
 		deployWithClaims(w, "data", "wal")
-		to := copiesOf(w, "data")[0].Node
-		copied(w, "data", replica.Report{Node: to, At: time.Now()})
-		copied(w, "wal", replica.Report{Node: to, At: time.Now().Add(-time.Second)})
+		to := replicasOf(w, "data")[0].Node
+		reportReplica(w, "data", replica.Report{Node: to, At: time.Now()})
+		reportReplica(w, "wal", replica.Report{Node: to, At: time.Now().Add(-time.Second)})
 		w.Settle()
 		if got := w.VolumeStateOf("wal").FailoverProblem; !strings.Contains(got, "different times") {
 			t.Errorf("FailoverProblem is %q", got)
@@ -76,9 +76,9 @@ func TestFailoverFromDifferentTimesNeedsForce(t *testing.T) {
 		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "different times") {
 			t.Fatalf("without force: got %v", err)
 		}
-		said, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.Force)
-		if err != nil || !strings.Contains(said, "warning") || w.VolumeNode("data") != to || w.VolumeNode("wal") != to {
-			t.Errorf("with force: got %q, %v", said, err)
+		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.Force)
+		if err != nil || !strings.Contains(summary, "warning") || w.VolumeNode("data") != to || w.VolumeNode("wal") != to {
+			t.Errorf("with force: got %q, %v", summary, err)
 		}
 	})
 }
@@ -94,14 +94,14 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 		w.StopLeader()
 		setFormat(storage.FormatVolumeState - 1)
 		deployWithClaims(w, "data", "wal")
-		home, first := w.VolumeNode("data"), copiesOf(w, "data")[0].Node
-		copied(w, "data", replica.Report{Node: first, At: time.Now(), Bytes: 1000})
+		owner, first := w.VolumeNode("data"), replicasOf(w, "data")[0].Node
+		reportReplica(w, "data", replica.Report{Node: first, At: time.Now(), Bytes: 1000})
 		typed := len(w.Store.List(object.KindVolumeState, "", "")) + len(w.Store.List(object.KindVolumeAssignment, "", ""))
 		if typed > 0 || w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies] == "" {
 			t.Fatalf("format 11 has %d typed objects and annotations %v", typed, w.VolumeOf("data").Annotations)
 		}
 		w.StopLeader()
-		second := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == home || n == first })[0]
+		second := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == owner || n == first })[0]
 		wal := w.VolumeOf("wal")
 		if err := (&storage.VolumeState{Copies: []storage.VolumeCopy{{Node: second, At: time.Now(), Bytes: 10}}}).WriteAnnotations(wal); err != nil {
 			t.Fatal(err)
@@ -109,18 +109,18 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 		w.Put(wal)
 
 		setFormat(storage.FormatVolumeState)
-		if text := w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies]; text != "" || copiesOf(w, "data")[0].Bytes != 1000 {
-			t.Errorf("after the upgrade: annotation %q, replicas %v", text, copiesOf(w, "data"))
+		if text := w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies]; text != "" || replicasOf(w, "data")[0].Bytes != 1000 {
+			t.Errorf("after the upgrade: annotation %q, replicas %v", text, replicasOf(w, "data"))
 		}
 		for _, row := range w.Store.List(object.KindNode, "", "") {
 			if text := leadertest.Decode[corev1.Node](w, row).Annotations[storage.AnnotationNodeVolumes]; text != "" {
 				t.Errorf("node %s still has the annotation %s", row.Key.Name, text)
 			}
 		}
-		if got := copiesOf(w, "wal"); len(got) != 2 || w.VolumeStateOf("wal").FailoverProblem == "" {
+		if got := replicasOf(w, "wal"); len(got) != 2 || w.VolumeStateOf("wal").FailoverProblem == "" {
 			t.Errorf("before the new replica is complete: wal has %v and no problem", got)
 		}
-		copied(w, "wal", replica.Report{Node: first, At: copiesOf(w, "data")[0].At})
+		reportReplica(w, "wal", replica.Report{Node: first, At: replicasOf(w, "data")[0].At})
 		w.Settle()
 		if s := w.VolumeStateOf("wal"); len(s.Copies) != 1 || s.Copies[0].Node != first || s.FailoverProblem != "" {
 			t.Errorf("afterwards: wal has %v and problem %q", s.Copies, s.FailoverProblem)
@@ -146,21 +146,21 @@ func TestReplicaFollowsWhereThePodMayRun(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3", "n4"}
 	leadertest.Run(t, nodes, func(w *leadertest.World) {
 		keepLeaderFree(w)
-		home := others(w, nodes)[0]
-		label(w, home)
+		owner := others(w, nodes)[0]
+		label(w, owner)
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), onSSD)
 		w.Settle()
-		first := copiesOf(w, "data")[0].Node
-		copied(w, "data", replica.Report{Node: first, At: time.Now()})
+		first := replicasOf(w, "data")[0].Node
+		reportReplica(w, "data", replica.Report{Node: first, At: time.Now()})
 		w.Settle()
 		if got := w.VolumeStateOf("data").FailoverProblem; !strings.Contains(got, "node selector") {
 			t.Errorf("with no other matching node: FailoverProblem is %q", got)
 		}
-		second := others(w, nodes, home, first)[0]
+		second := others(w, nodes, owner, first)[0]
 		label(w, second)
 		w.Settle()
-		copied(w, "data", replica.Report{Node: second, At: time.Now()})
+		reportReplica(w, "data", replica.Report{Node: second, At: time.Now()})
 		w.Settle()
 		if s := w.VolumeStateOf("data"); len(s.Copies) != 1 || s.Copies[0].Node != second || s.FailoverProblem != "" {
 			t.Errorf("with a matching node %s: replicas %v, problem %q", second, s.Copies, s.FailoverProblem)
@@ -173,7 +173,7 @@ func (d *disks) reinstall(name string) {
 	d.PowerOff(name)
 	time.Sleep(time.Minute)
 	d.mu.Lock()
-	d.of[name] = &disk{own: map[string]*folder{}, copies: map[string]*folder{}, left: map[string]*folder{}, refusesToStart: true}
+	d.byNode[name] = &disk{own: map[string]*volumeDir{}, copies: map[string]*volumeDir{}, quarantinedDirs: map[string]*volumeDir{}, refusesToStart: true}
 	d.mu.Unlock()
 	d.Restore(name)
 }
@@ -184,13 +184,13 @@ func TestReinstalledOwnerDoesNotBlockFailover(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3"}
 	withDisks(t, nodes, func(d *disks) {
 		keepLeaderFree(d.World)
-		home := others(d.World, nodes)[0]
-		label(d.World, home)
+		owner := others(d.World, nodes)[0]
+		label(d.World, owner)
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), onSSD)
 		time.Sleep(6 * time.Minute)
 		before := d.lines("data")
-		d.reinstall(home)
+		d.reinstall(owner)
 		time.Sleep(30 * time.Second)
 		if !d.VolumeStateOf("data").Missing() {
 			t.Fatal("the leader has not noticed that the data is missing")
@@ -199,26 +199,26 @@ func TestReinstalledOwnerDoesNotBlockFailover(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if got := d.VolumeNode("data"); got != home || d.PodsByNode()[home] != 1 || d.VolumeStateOf("data").Missing() {
-			t.Errorf("the data is on %s and the Pods on %v, want both on %s", got, d.PodsByNode(), home)
+		if got := d.VolumeNode("data"); got != owner || d.PodsByNode()[owner] != 1 || d.VolumeStateOf("data").Missing() {
+			t.Errorf("the data is on %s and the Pods on %v, want both on %s", got, d.PodsByNode(), owner)
 		}
-		d.lost(before, 5*time.Minute)
+		d.lostLines(before, 5*time.Minute)
 	})
 }
 
 func TestReplicaOnAReinstalledNodeIsNotCounted(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
-		home := d.aDatabase("")
-		to := copiesOf(d.World, "data")[0].Node
+		owner := d.deployDatabase("")
+		to := replicasOf(d.World, "data")[0].Node
 		d.reinstall(to)
 		time.Sleep(30 * time.Second)
-		v, _ := nodeVolume(d.World, home, "data")
-		if c := copiesOf(d.World, "data")[0]; !c.At.IsZero() || c.Problem == "" || !slices.Equal(v.Lost, []string{to}) {
+		v, _ := nodeVolume(d.World, owner, "data")
+		if c := replicasOf(d.World, "data")[0]; !c.At.IsZero() || c.Problem == "" || !slices.Equal(v.Lost, []string{to}) {
 			t.Errorf("the replica is %+v, and the owner's assignment %+v", c, v)
 		}
 		time.Sleep(5 * time.Minute)
-		if c := copiesOf(d.World, "data")[0]; c.At.IsZero() || c.Lost || c.Problem != "" {
+		if c := replicasOf(d.World, "data")[0]; c.At.IsZero() || c.Lost || c.Problem != "" {
 			t.Errorf("after the next transfer the replica is %+v", c)
 		}
 	})
@@ -227,19 +227,19 @@ func TestReplicaOnAReinstalledNodeIsNotCounted(t *testing.T) {
 func TestLossOfAnUnusedMemberDoesNotAffectThePod(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
-		home := d.aDatabase("copy-after=2m")
+		owner := d.deployDatabase("copy-after=2m")
 		d.PutClaim("wal", corev1.ReadWriteOnce)
-		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data", "wal"), recreates)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data", "wal"), useRecreate)
 		time.Sleep(6 * time.Minute)
-		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), recreates)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), useRecreate)
 		time.Sleep(time.Minute)
 		pod := d.Store.List(object.KindPod, "", "")[0].UID
 		d.mu.Lock()
-		delete(d.of[home].own, d.VolumeOf("wal").Name)
+		delete(d.byNode[owner].own, d.VolumeOf("wal").Name)
 		d.mu.Unlock()
 		time.Sleep(10 * time.Minute)
-		if pods := d.Store.List(object.KindPod, "", ""); len(pods) != 1 || pods[0].UID != pod || d.VolumeNode("data") != home {
-			t.Errorf("the Pod was replaced, or its data has left %s", home)
+		if pods := d.Store.List(object.KindPod, "", ""); len(pods) != 1 || pods[0].UID != pod || d.VolumeNode("data") != owner {
+			t.Errorf("the Pod was replaced, or its data moved off %s", owner)
 		}
 		if wal, data := d.VolumeStateOf("wal"), d.VolumeStateOf("data"); !wal.Missing() || data.Group != nil {
 			t.Errorf("wal is missing: %t; data has the group %v", wal.Missing(), data.Group)
@@ -251,8 +251,8 @@ func TestIdleGroupFailsOverTogether(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3", "n4"}
 	leadertest.Run(t, nodes, func(w *leadertest.World) {
 		keepLeaderFree(w)
-		home := others(w, nodes)[0]
-		label(w, home)
+		owner := others(w, nodes)[0]
+		label(w, owner)
 		for _, claim := range []string{"data", "wal", "other"} {
 			w.PutClaim(claim, corev1.ReadWriteOnce)
 		}
@@ -262,15 +262,15 @@ func TestIdleGroupFailsOverTogether(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		deploy(1)
-		to, at := copiesOf(w, "data")[0].Node, time.Now()
-		if elsewhere := copiesOf(w, "other")[0].Node; elsewhere == to {
+		to, at := replicasOf(w, "data")[0].Node, time.Now()
+		if elsewhere := replicasOf(w, "other")[0].Node; elsewhere == to {
 			t.Fatalf("all replicas are on %s", to)
 		}
 		for _, claim := range []string{"data", "wal", "other"} {
-			copied(w, claim, replica.Report{Node: copiesOf(w, claim)[0].Node, At: at})
+			reportReplica(w, claim, replica.Report{Node: replicasOf(w, claim)[0].Node, At: at})
 		}
 		deploy(0)
-		w.PowerOff(home)
+		w.PowerOff(owner)
 		time.Sleep(time.Minute)
 		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil || w.VolumeNode("wal") != to {
 			t.Errorf("wal is on %s, want %s (%v)", w.VolumeNode("wal"), to, err)
@@ -283,13 +283,13 @@ func TestVolumeGivenUpWithItsNodeIsNotRecovered(t *testing.T) {
 	leadertest.Run(t, nodes, func(w *leadertest.World) {
 		keepLeaderFree(w)
 		deployWithClaims(w, "data")
-		home, volume := w.VolumeNode("data"), object.KeyOf(w.VolumeOf("data"))
-		if _, err := w.Leader().PlaceVolumes(home, replica.Places{Own: map[string]int64{volume.Name: 1}}); err != nil {
+		owner, volume := w.VolumeNode("data"), object.KeyOf(w.VolumeOf("data"))
+		if _, err := w.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{volume.Name: 1}}); err != nil {
 			t.Fatal(err)
 		}
-		w.PowerOff(home)
+		w.PowerOff(owner)
 		time.Sleep(2 * time.Minute)
-		w.Delete(state.Key{Kind: object.KindNode, Name: home})
+		w.Delete(state.Key{Kind: object.KindNode, Name: owner})
 		w.Delete(volume)
 		time.Sleep(2 * time.Minute)
 		if _, exists := w.Store.Get(volume); exists {
@@ -302,14 +302,14 @@ func TestGroupWithOneEmptyMemberIsNotReportedAsEmpty(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		keepLeaderFree(w)
 		deployWithClaims(w, "data", "wal")
-		to, at := copiesOf(w, "data")[0].Node, time.Now()
-		copied(w, "data", replica.Report{Node: to, At: at, Files: 100})
-		copied(w, "wal", replica.Report{Node: to, At: at, Files: 1})
+		to, at := replicasOf(w, "data")[0].Node, time.Now()
+		reportReplica(w, "data", replica.Report{Node: to, At: at, Files: 100})
+		reportReplica(w, "wal", replica.Report{Node: to, At: at, Files: 1})
 		w.PowerOff(w.VolumeNode("data"))
 		time.Sleep(time.Minute)
-		said, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("wal"), replica.NodeIsOff)
-		if err != nil || strings.Contains(said, "empty") {
-			t.Errorf("got %q, %v", said, err)
+		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("wal"), replica.NodeIsOff)
+		if err != nil || strings.Contains(summary, "empty") {
+			t.Errorf("got %q, %v", summary, err)
 		}
 	})
 }

@@ -32,16 +32,17 @@ type absence struct {
 	replica    int64 // the time of the replica in Unix milliseconds; 0 for the owner's data
 }
 
-// absences returns what a node lacks. It returns none for a build that reports no inventory.
-func (c *Controller) absences(node string, has Places) map[absence]bool {
+// absences returns the data that a node is missing. It returns nil for a build that reports no
+// inventory.
+func (c *Controller) absences(node string, places Places) map[absence]bool {
 	assigned, err := object.VolumeAssignmentOf(c.Store, node)
-	if err != nil || has.Inventory == nil {
+	if err != nil || places.Inventory == nil {
 		return nil
 	}
 	out := map[absence]bool{}
 	for id, a := range assigned.Volumes {
-		isAside := func(aside storage.VolumeAside) bool { return aside.ID == id && aside.Name == a.Aside }
-		if has.holds(id) || slices.ContainsFunc(has.Asides, isAside) {
+		matches := func(q storage.VolumeAside) bool { return q.ID == id && q.Name == a.Aside }
+		if places.holds(id) || slices.ContainsFunc(places.Asides, matches) {
 			continue
 		}
 		row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: id})
@@ -71,8 +72,8 @@ func (v *volume) expectedOn(node string) (key absence, expected bool) {
 	return key, true
 }
 
-// checkInventory records data that a node has lacked in two consecutive reports. One report is not
-// enough: the node may have listed its disk just before the data arrived.
+// checkInventory records data that is missing from two consecutive reports of a node. One report is
+// not enough: the node may have listed its disk just before the data arrived.
 func (p *pass) checkInventory(v *volume) error {
 	if p.Format() < storage.FormatVolumeState {
 		return nil
@@ -84,7 +85,7 @@ func (p *pass) checkInventory(v *volume) error {
 		if key, expected := v.expectedOn(node); expected && p.absent[node][key] {
 			problem := "node " + node + " has lost its replica"
 			v.Copies[i] = storage.VolumeCopy{Node: node, Lost: true, Problem: problem, Since: p.now.UTC().Truncate(time.Second)}
-			p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; it gets a new one")
+			p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; a new one will be sent")
 		}
 	}
 	key, expected := v.expectedOn(v.owner())

@@ -18,127 +18,127 @@ import (
 )
 
 const (
-	// littleLeft is how much the last copy may have had to send for the rest to follow at once:
-	// a second at 1 Gbit/s.
-	littleLeft = 64 << 20
-	// steadyAfter is when a move goes on though each copy has to send more than that: the Pods
-	// write faster than the rest can get less.
-	steadyAfter = 10 * time.Minute
-	// patience is how long copies may fail until a move is given up.
-	patience = 30 * time.Second
+	// finalSyncBytes is the largest last transfer after which the Pods can stop for the final one.
+	// It takes about a second at 1 Gbit/s.
+	finalSyncBytes = 64 << 20
+	// convergeTimeout is when a move proceeds even though every transfer exceeds finalSyncBytes,
+	// because the Pods write too fast for the backlog to shrink.
+	convergeTimeout = 10 * time.Minute
+	// transferFailureTimeout is how long transfers may keep failing before a move is aborted.
+	transferFailureTimeout = 30 * time.Second
 )
 
-// A situation is what decides about the next step of a move.
-type situation struct {
-	from, to *node // nil: it is not in the cluster
-	lost     bool  // the verdict on from
-	lostTo   bool
-	wanted   bool // whoever asked for the move still does
-	stopping bool
-	stuck    string // what the disk of from has that lets nothing leave it, as core.StuckDisk says
-	pods     int    // of the log, on the owner
-	parts    []part
+// A moveState is the input for deciding the next step of a move.
+type moveState struct {
+	from, to  *node // nil if not in the cluster
+	fromLost  bool  // from has been declared lost
+	toLost    bool
+	requested bool // the move is still requested
+	stopping  bool
+	stuck     string // disk problem that blocks transfers from the source; see core.StuckDisk
+	pods      int    // Pods in the store that are bound to the owner
+	volumes   []moveVolume
 }
 
-// A part is one volume of those that go together.
-type part struct {
-	since  time.Time // when its move was asked for
-	copied storage.VolumeCopy
-	report Report // the last since this leader leads, the zero value if there was none
-	empty  bool   // no container has been started with it
+// A moveVolume is one of the volumes that move together.
+type moveVolume struct {
+	since   time.Time // when its move was requested
+	replica storage.VolumeCopy
+	report  Report // latest in this term, or the zero value
+	empty   bool   // no container has been started with it
 }
 
-// A step is what a move needs next.
+// A step is the next action of a move.
 type step int
 
 const (
 	wait   step = iota
-	stop        // the Pods, as little is left to be sent
-	finish      // the new owner has everything
-	giveUp      // the data stays where it is
+	stop        // stop the Pods, since little is left to send
+	finish      // the new owner has all data
+	abort       // leave the data where it is
 )
 
-// next decides about the next step of a move, and says why it is given up.
-func (s *situation) next(now time.Time) (do step, why string) {
+// next returns the next step of a move, with a reason if it is abort.
+func (s *moveState) next(now time.Time) (action step, why string) {
 	switch {
-	case s.from == nil || s.lost:
-		return giveUp, "the node that has the data is lost"
-	case s.to == nil || s.lostTo:
-		return giveUp, "the node that it was to go to is lost"
-	case !s.wanted && !s.stopping:
-		return giveUp, "the node is not drained any more"
+	case s.from == nil || s.fromLost:
+		return abort, "the source node is lost"
+	case s.to == nil || s.toLost:
+		return abort, "the target node is lost"
+	case !s.requested && !s.stopping:
+		return abort, "the node is no longer being drained"
 	case s.stopping && s.pods > 0:
 		return wait, ""
 	}
-	do = finish
+	action = finish
 	if !s.stopping {
-		do = stop
+		action = stop
 	}
-	for _, one := range s.parts {
-		if one.copied.Problem != "" && now.Sub(one.copied.Since) > patience {
-			return giveUp, "it cannot be copied: " + one.copied.Problem
+	for _, mv := range s.volumes {
+		if mv.replica.Problem != "" && now.Sub(mv.replica.Since) > transferFailureTimeout {
+			return abort, "replication is failing: " + mv.replica.Problem
 		}
-		if s.stopping && !one.whole() || !s.stopping && !one.nearly(now) {
-			do = wait
+		if s.stopping && !mv.complete() || !s.stopping && !mv.nearlyComplete(now) {
+			action = wait
 		}
 	}
-	if do == stop && s.stuck != "" {
-		do = wait // what they leave could not be sent
+	if action == stop && s.stuck != "" {
+		action = wait // their last writes could not be sent
 	}
-	return do, ""
+	return action, ""
 }
 
-// whole tells whether the new owner has everything that the last Pod has left.
-func (t *part) whole() bool {
+// complete reports whether the new owner has everything that the last Pod wrote.
+func (t *moveVolume) complete() bool {
 	return t.report.Stopped && t.report.Move.Equal(t.since) && (!t.report.At.IsZero() || t.empty)
 }
 
-// nearly tells whether so little is left to be sent that the Pods can stop.
-func (t *part) nearly(now time.Time) bool {
+// nearlyComplete reports whether so little is left to send that the Pods can stop.
+func (t *moveVolume) nearlyComplete(now time.Time) bool {
 	if t.empty {
 		return true
 	}
-	return !t.report.At.IsZero() && t.report.Problem == "" && t.report.Move.Equal(t.since) && (t.report.Sent <= littleLeft || now.Sub(t.since) > steadyAfter)
+	return !t.report.At.IsZero() && t.report.Problem == "" && t.report.Move.Equal(t.since) && (t.report.Sent <= finalSyncBytes || now.Sub(t.since) > convergeTimeout)
 }
 
-// move brings the move of a volume, and of those that go with it, a step further, and begins one
-// if its node is drained with its volumes.
+// move advances the move of a volume and its group. It starts a move if the node is being drained
+// with its volumes.
 func (p *pass) move(v *volume) error {
 	if v.Claim == nil || core.GoesWithPod(v.Claim) {
-		v.Move = nil // its data is in the bin, or its Pod's own, and stays there
+		v.Move = nil // deleted and ephemeral data stays where it is
 		return nil
 	}
 	drained := p.drained(v.owner())
 	if v.Move == nil && !drained {
 		return nil
 	}
-	g := p.together(v)
+	g := p.moveGroup(v)
 	if g.volumes[0] != v {
-		return nil // the first of them speaks for all
+		return nil // the first volume handles the whole group
 	}
-	if gone := g.missing(); gone != nil {
-		p.stay(g, "node "+v.owner()+" no longer has the data of "+gone.claimName())
+	if missing := g.missing(); missing != nil {
+		p.cancelMove(g, "node "+v.owner()+" no longer has the data of "+missing.claimName())
 		return nil
 	}
 	if v.Move == nil || v.Move.To == "" {
-		if at := p.nodes[v.owner()]; !drained || at == nil || !at.ready { // who is lost sends nothing
-			p.stay(g, "")
+		if owner := p.nodes[v.owner()]; !drained || owner == nil || !owner.ready { // a node that is down cannot send
+			p.cancelMove(g, "")
 			return nil
 		}
 		to, refused := p.target(g)
 		p.startMove(g, storage.VolumeMove{To: to, Drain: true, Problem: refused})
 		if to == "" {
-			p.after(lookForRoom)
+			p.after(placementRetryInterval)
 		}
 		return nil
 	}
 	for _, other := range g.volumes {
-		if other.Move == nil { // a Pod has begun to use it beside the others
+		if other.Move == nil { // a Pod has started using it with the others
 			other.Move = &storage.VolumeMove{To: v.Move.To, Since: v.Move.Since, Drain: v.Move.Drain, Stopping: v.Move.Stopping}
 		}
 	}
-	s := p.situation(g, !v.Move.Drain || drained)
-	switch do, why := s.next(p.now); do {
+	s := p.moveState(g, !v.Move.Drain || drained)
+	switch action, why := s.next(p.now); action {
 	case wait:
 		problem := ""
 		if s.stuck != "" {
@@ -149,45 +149,45 @@ func (p *pass) move(v *volume) error {
 				other.Move = &storage.VolumeMove{To: other.Move.To, Since: other.Move.Since, Drain: other.Move.Drain, Stopping: other.Move.Stopping, Problem: problem}
 			}
 		}
-		p.after(patience)
+		p.after(transferFailureTimeout)
 	case stop:
 		return p.stopPods(g)
 	case finish:
 		p.finish(g)
-	case giveUp:
-		p.stay(g, why)
+	case abort:
+		p.cancelMove(g, why)
 	}
 	return nil
 }
 
-// lookForRoom is how often a node is looked for that takes a volume.
-const lookForRoom = 5 * time.Second
+// placementRetryInterval is how often to look for a node that can take a volume.
+const placementRetryInterval = 5 * time.Second
 
-// drained tells whether a node is to be left, and its volumes with it.
+// drained reports whether a node is being drained with its volumes.
 func (p *pass) drained(node string) bool {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
 	n := p.Cache.Nodes[node]
-	return n != nil && takesVolumes(n)
+	return n != nil && drainsVolumes(n)
 }
 
-// takesVolumes tells whether a node is drained with its volumes.
-func takesVolumes(n *cache.Node) bool { return n.Drain.Leaving != nil && n.Drain.Leaving.Volumes }
+// drainsVolumes reports whether a node's drain request includes its volumes.
+func drainsVolumes(n *cache.Node) bool { return n.Drain.Leaving != nil && n.Drain.Leaving.Volumes }
 
-func (p *pass) situation(g *group, wanted bool) *situation { //nolint:revive // wanted is a fact, not a mode
+func (p *pass) moveState(g *group, requested bool) *moveState { //nolint:revive // automatic is data, not a mode
 	first := g.volumes[0]
-	s := &situation{from: p.nodes[first.owner()], to: p.nodes[first.Move.To], wanted: wanted, stopping: first.Move.Stopping, pods: len(g.here())}
+	s := &moveState{from: p.nodes[first.owner()], to: p.nodes[first.Move.To], requested: requested, stopping: first.Move.Stopping, pods: len(g.localPods())}
 	s.stuck = p.stuckDisk(first)
-	s.lost, s.lostTo = p.isLost(first.owner()), p.isLost(first.Move.To)
+	s.fromLost, s.toLost = p.isLost(first.owner()), p.isLost(first.Move.To)
 	for _, v := range g.volumes {
-		one := part{since: v.Move.Since, empty: v.Annotations[storage.AnnotationVolumeNew] != ""}
+		mv := moveVolume{since: v.Move.Since, empty: v.Annotations[storage.AnnotationVolumeNew] != ""}
 		if c := storage.CopyOn(v.Copies, v.Move.To); c != nil {
-			one.copied = *c
+			mv.replica = *c
 		}
-		if r, told := p.lastReport(v.id(), v.Move.To); told && r.Generation == storage.VolumeGeneration(v.PersistentVolume) {
-			one.report = r
+		if r, ok := p.lastReport(v.id(), v.Move.To); ok && r.Generation == storage.VolumeGeneration(v.PersistentVolume) {
+			mv.report = r
 		}
-		s.parts = append(s.parts, one)
+		s.volumes = append(s.volumes, mv)
 	}
 	return s
 }
@@ -199,67 +199,67 @@ func (p *pass) isLost(node string) bool {
 	return n == nil || n.Lost()
 }
 
-// startMove has the volumes of a group move.
+// startMove starts moving the volumes of a group.
 func (p *pass) startMove(g *group, to storage.VolumeMove) {
 	to.Since = p.now.UTC().Truncate(time.Millisecond)
 	for _, v := range g.volumes {
 		if v.Move != nil && v.Move.To == to.To && v.Move.Problem == to.Problem {
 			continue
 		}
-		this := to
-		v.Move = &this
+		move := to
+		v.Move = &move
 		if to.To != "" {
-			p.event(v, corev1.EventTypeNormal, "VolumeMoves", "the data goes from "+v.owner()+" to "+to.To+"; its Pods run until little is left to be sent")
+			p.event(v, corev1.EventTypeNormal, "VolumeMoves", "moving the data from "+v.owner()+" to "+to.To+"; its Pods keep running until the final transfer")
 		} else {
-			p.event(v, corev1.EventTypeWarning, "VolumeStays", "no other node takes the data and its Pods: "+to.Problem)
+			p.event(v, corev1.EventTypeWarning, "VolumeStays", "no other node can take the data and its Pods: "+to.Problem)
 		}
 	}
 }
 
-// stay takes the move of a group back. Its Pods start again where the data is.
-func (p *pass) stay(g *group, why string) {
+// cancelMove cancels the move of a group. Its Pods restart on the current owner.
+func (p *pass) cancelMove(g *group, why string) {
 	for _, v := range g.volumes {
 		if v.Move != nil && why != "" {
-			p.event(v, corev1.EventTypeWarning, "VolumeStays", "the data stays on "+v.owner()+" and does not go to "+v.Move.To+": "+why)
+			p.event(v, corev1.EventTypeWarning, "VolumeStays", "canceled the move from "+v.owner()+" to "+v.Move.To+": "+why)
 		}
 		v.Move = nil
 	}
 }
 
-// stopPods stops the Pods of a group, unless a budget needs them. No other starts until the data
-// is there, see the cache's Volume.MovesTo.
+// stopPods stops the Pods of a group, unless a disruption budget forbids it. No replacement starts
+// until the data has moved; see cache.Volume.MovesTo.
 func (p *pass) stopPods(g *group) error {
-	here := g.here()
+	localPods := g.localPods()
 	p.Cache.Lock()
-	left := p.cfg.Budgets.DisruptionsAllowed(g.volumes[0].Spec.ClaimRef.Namespace)
+	allowed := p.cfg.Budgets.DisruptionsAllowed(g.volumes[0].Spec.ClaimRef.Namespace)
 	problem := ""
-	for _, pod := range here {
-		if left == nil || !pod.Active() {
+	for _, pod := range localPods {
+		if allowed == nil || !pod.Active() {
 			continue
 		}
-		if against := left.Against(pod); len(against) > 0 {
-			problem = "pod " + pod.Key.Name + ": " + core.BlockByBudgets(against, left.Never(pod)).Message
+		if against := allowed.Against(pod); len(against) > 0 {
+			problem = "pod " + pod.Key.Name + ": " + core.BlockByBudgets(against, allowed.Never(pod)).Message
 			break
 		}
-		left.Spend(pod)
+		allowed.Spend(pod)
 	}
 	p.Cache.Unlock()
 	if problem != "" {
 		for _, v := range g.volumes {
 			v.Move.Problem = problem
 		}
-		p.after(lookForRoom)
+		p.after(placementRetryInterval)
 		return nil
 	}
-	p.keepPods(g, here)
-	for _, pod := range here {
+	p.savePods(g, localPods)
+	for _, pod := range localPods {
 		op, err := controller.StopPod(p.Store, pod, p.now)
 		if err != nil {
 			return err
 		}
 		if op != nil {
 			p.ops = append(p.ops, op)
-			p.events = append(p.events, controller.NewEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Killing", "stopped: its data goes on to "+g.volumes[0].Move.To))
+			p.events = append(p.events, controller.NewEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Killing", "stopping the Pod to move its data to "+g.volumes[0].Move.To))
 		}
 	}
 	for _, v := range g.volumes {
@@ -268,21 +268,21 @@ func (p *pass) stopPods(g *group) error {
 	return nil
 }
 
-// finish makes the node that has everything the owner of a group.
+// finish makes the target node, which has all data, the owner of a group.
 func (p *pass) finish(g *group) {
 	for _, v := range g.volumes {
 		from, to := v.owner(), v.Move.To
 		r, _ := p.lastReport(v.id(), to)
-		p.own(v, to)
+		p.setOwner(v, to)
 		if !r.At.IsZero() {
 			v.Copies = append(v.Copies, storage.VolumeCopy{Node: from, At: r.At.UTC().Truncate(time.Millisecond), Bytes: r.Bytes, Files: r.Files})
 		}
-		p.event(v, corev1.EventTypeNormal, "VolumeMoved", fmt.Sprintf("the data is on %s now, and not on %s any more", to, from))
+		p.event(v, corev1.EventTypeNormal, "VolumeMoved", fmt.Sprintf("moved the data to %s from %s", to, from))
 	}
 }
 
-// own makes a node the owner of a volume.
-func (p *pass) own(v *volume, node string) {
+// setOwner makes a node the owner of a volume.
+func (p *pass) setOwner(v *volume, node string) {
 	storage.SetVolumeNode(v.PersistentVolume, node)
 	storage.SetVolumeGeneration(v.PersistentVolume, storage.VolumeGeneration(v.PersistentVolume)+1)
 	storage.SetVolumeFrom(v.PersistentVolume, "")
@@ -290,8 +290,8 @@ func (p *pass) own(v *volume, node string) {
 	v.Copies = without(v.Copies, node)
 }
 
-// Move has the volume of a claim go to another node, and those that go with it. to is empty where
-// any will do. It answers with the node.
+// Move starts moving a claim's volume and its group to another node, or to any suitable node if to
+// is empty. It returns the target node.
 func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (string, error) {
 	err := c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
 		from, disk := p.nodes[v.owner()], p.stuckDisk(v)
@@ -299,28 +299,28 @@ func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (stri
 		case g.missing() != nil:
 			return refuse(failoverCommand(g.missing()), "node %s no longer has the data of %s", v.owner(), g.missing().claimName())
 		case to == v.owner():
-			return refuse("", "the data of %s is on %s already", v.claimName(), to)
+			return refuse("", "the data of %s is already on %s", v.claimName(), to)
 		case from != nil && from.ready && disk != "":
-			return refuse(storage.PastStuckDisk(v.PersistentVolume, v.state, disk), "the disk of node %s %s, and the data of %s cannot leave it", v.owner(), disk, v.claimName())
+			return refuse(storage.PastStuckDisk(v.PersistentVolume, v.state, disk), "the disk of node %s %s, so the data of %s cannot be moved", v.owner(), disk, v.claimName())
 		case v.Move != nil && v.Move.To != "" && (to == "" || to == v.Move.To):
 			to = v.Move.To
 			return nil
 		case v.Move != nil && v.Move.Stopping:
-			return refuse("wait until it is there", "the data of %s is on its way to %s", v.claimName(), v.Move.To)
+			return refuse("wait for that move to finish", "the data of %s is already being moved to %s", v.claimName(), v.Move.To)
 		case from == nil || !from.ready:
-			return refuse(failoverCommand(v), "node %s has the data of %s, and is not there to send it", v.owner(), v.claimName())
+			return refuse(failoverCommand(v), "node %s has the data of %s but is not ready", v.owner(), v.claimName())
 		case to == "":
 			var refused string
 			if to, refused = p.target(g); to == "" {
-				return refuse("", "no other node takes the data of %s and its Pods: %s", v.claimName(), refused)
+				return refuse("", "no other node can take the data of %s and its Pods: %s", v.claimName(), refused)
 			}
 		case p.nodes[to] == nil:
-			return refuse("see them with \"skein node ls\"", "there is no node %s", to)
+			return refuse(`list the nodes with "skein node ls"`, "node %s not found", to)
 		case !p.nodes[to].ready:
 			return refuse("", "node %s is not ready", to)
 		default:
 			if refused := p.fits(g, to); refused != "" {
-				return refuse("", "node %s does not take the Pods that use %s: %s", to, v.claimName(), refused)
+				return refuse("", "node %s cannot run the Pods that use %s: %s", to, v.claimName(), refused)
 			}
 		}
 		p.startMove(g, storage.VolumeMove{To: to})
@@ -333,10 +333,11 @@ func refuse(hint, format string, args ...any) error {
 	return &store.Error{Reason: store.Refused, Hint: hint, Message: fmt.Sprintf(format, args...) + "; nothing was changed"}
 }
 
-// change has a person's wish about the volume of a claim written, with its group as it is then.
-func (c *Controller) change(ctx context.Context, claim state.Key, do func(*pass, *volume, *group) error) error {
+// change applies a user's request to the volume of a claim and its current group, and commits the
+// result.
+func (c *Controller) change(ctx context.Context, claim state.Key, apply func(*pass, *volume, *group) error) error {
 	if c.Format() < storage.FormatVolumeCopies {
-		return refuse("upgrade every node first", "a node has an older build, which knows nothing of moves")
+		return refuse("upgrade every node first", "a node runs an older build that does not support moving volumes")
 	}
 	return c.Step(ctx, claim, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		release, err := c.TakeTurn(ctx)
@@ -350,12 +351,12 @@ func (c *Controller) change(ctx context.Context, claim state.Key, do func(*pass,
 		}
 		i := slices.IndexFunc(p.volumes, func(v *volume) bool { return v.Claim != nil && object.KeyOf(v.Claim) == claim })
 		if i < 0 {
-			if _, there := c.Store.Get(claim); !there {
+			if _, ok := c.Store.Get(claim); !ok {
 				return 0, store.NotFoundError(*object.KindsByName[claim.Kind], claim.Namespace, claim.Name)
 			}
-			return 0, refuse("", "persistentvolumeclaim %s/%s has no data on a node of its own", claim.Namespace, claim.Name)
+			return 0, refuse("", "persistentvolumeclaim %s/%s has no built-in volume on a node", claim.Namespace, claim.Name)
 		}
-		if err := do(p, p.volumes[i], p.together(p.volumes[i])); err != nil {
+		if err := apply(p, p.volumes[i], p.moveGroup(p.volumes[i])); err != nil {
 			return 0, err
 		}
 		if err := p.write(); err != nil {

@@ -20,33 +20,32 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// moved fails the test unless a claim's data has left a node with all its lines, and is written to
-// again.
-func (d *disks) moved(claim, from string, before []int) {
+// wantMoved checks that a claim's data has left a node intact and is being written again.
+func (d *disks) wantMoved(claim, from string, before []int) {
 	d.T.Helper()
-	if now := d.VolumeNode(claim); now == from {
-		d.T.Fatalf("the data is still on %s, its volume %v, events %v", from, d.VolumeOf(claim).Annotations, d.Events(claim))
+	if current := d.VolumeNode(claim); current == from {
+		d.T.Fatalf("data is still on %s; annotations %v, events %v", from, d.VolumeOf(claim).Annotations, d.Events(claim))
 	}
-	d.whole(claim, before)
+	d.wantIntact(claim, before)
 }
 
-// whole fails the test unless all lines are there, and new ones come.
-func (d *disks) whole(claim string, before []int) {
+// wantIntact checks that a claim's volume has all lines of before and is being written.
+func (d *disks) wantIntact(claim string, before []int) {
 	d.T.Helper()
-	now := d.lines(claim)
+	current := d.lines(claim)
 	for _, n := range before {
-		if !slices.Contains(now, n) {
+		if !slices.Contains(current, n) {
 			d.T.Fatalf("line %d of %d is lost", n, len(before))
 		}
 	}
 	time.Sleep(time.Second)
-	if later := d.lines(claim); len(later) <= len(now) {
-		d.T.Errorf("nobody writes to %s on %s: the Pods are on %v, as %q", claim, d.VolumeNode(claim), d.PodsByNode(), d.UnschedulableMessage())
+	if later := d.lines(claim); len(later) <= len(current) {
+		d.T.Errorf("no writes to %s on %s: Pods are on %v with message %q", claim, d.VolumeNode(claim), d.PodsByNode(), d.UnschedulableMessage())
 	}
 }
 
-// setKeeps has the Pods of a StatefulSet mount claims.
-func setKeeps(claims ...string) func(*appsv1.StatefulSet) {
+// mountInSet mounts claims in the Pods of a StatefulSet.
+func mountInSet(claims ...string) func(*appsv1.StatefulSet) {
 	return func(s *appsv1.StatefulSet) {
 		c := &s.Spec.Template.Spec.Containers[0]
 		for _, claim := range claims {
@@ -58,17 +57,17 @@ func setKeeps(claims ...string) func(*appsv1.StatefulSet) {
 	}
 }
 
-func recreates(d *appsv1.Deployment) { d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType }
+func useRecreate(d *appsv1.Deployment) { d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType }
 
 func TestAVolumeMovesWithItsPodsAndLosesNothing(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, deploy := range map[string]func(*disks){
-		"a Deployment that rolls":   func(d *disks) { d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data")) },
-		"one that stops first":      func(d *disks) { d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), recreates) },
-		"a StatefulSet":             func(d *disks) { d.PutStatefulSet("db", 1, "db:v1", setKeeps("data")) },
+		"rolling Deployment":        func(d *disks) { d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data")) },
+		"Recreate Deployment":       func(d *disks) { d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), useRecreate) },
+		"StatefulSet":               func(d *disks) { d.PutStatefulSet("db", 1, "db:v1", mountInSet("data")) },
 		"several Pods on one claim": func(d *disks) { d.Deploy("db", 3, "db:v1", leadertest.MountClaims("data")) },
-		"a Pod that nobody owns": func(d *disks) {
+		"bare Pod": func(d *disks) {
 			d.Put(&corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "bare"},
 				Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "db:v1", VolumeMounts: []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}}}, Volumes: []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
@@ -83,37 +82,37 @@ func TestAVolumeMovesWithItsPodsAndLosesNothing(t *testing.T) {
 				d.PutClaim("data", corev1.ReadWriteOnce)
 				deploy(d)
 				time.Sleep(10 * time.Second)
-				home, before := d.VolumeNode("data"), d.lines("data")
+				owner, before := d.VolumeNode("data"), d.lines("data")
 				if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), ""); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(15 * time.Second)
-				d.moved("data", home, before)
-				if asides := d.VolumeStateOf("data").Asides; len(asides) > 0 {
-					t.Errorf("the old owner has set %v aside", asides)
+				d.wantMoved("data", owner, before)
+				if quarantined := d.VolumeStateOf("data").Asides; len(quarantined) > 0 {
+					t.Errorf("old owner has quarantined data %v, want none", quarantined)
 				}
 				time.Sleep(10 * time.Minute)
-				if c := copiesOf(d.World, "data"); len(c) != 1 || time.Since(c[0].At) > 6*time.Minute {
-					t.Errorf("later the copies are %+v", c)
+				if c := replicasOf(d.World, "data"); len(c) != 1 || time.Since(c[0].At) > 6*time.Minute {
+					t.Errorf("got replicas %+v, want one recent replica", c)
 				}
 			})
 		})
 	}
 }
 
-// Both ways out of a node: a move, and the copies once it is lost.
-// The owner of data says when all of it has been sent. If others could, the last changes would be lost.
+// Only the owner can report that all data has been sent. If other nodes could, the last writes
+// would be lost.
 func TestOnlyTheOwnerEndsAMove(t *testing.T) {
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(time.Minute)
-		home, v, before := d.VolumeNode("data"), d.VolumeOf("data"), d.lines("data")
+		owner, v, before := d.VolumeNode("data"), d.VolumeOf("data"), d.lines("data")
 		to, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		for d.VolumeNode("data") == home {
+		for d.VolumeNode("data") == owner {
 			var err error
 			if move := d.VolumeStateOf("data").Move; move != nil {
 				err = d.Leader().ReportVolumes(d.Ctx, to, []replica.Report{{
@@ -126,9 +125,9 @@ func TestOnlyTheOwnerEndsAMove(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(30 * time.Second)
-		d.moved("data", home, before)
-		if asides := d.VolumeStateOf("data").Asides; len(asides) > 0 {
-			t.Errorf("the old owner has data that was not sent: %v", asides)
+		d.wantMoved("data", owner, before)
+		if quarantined := d.VolumeStateOf("data").Asides; len(quarantined) > 0 {
+			t.Errorf("the old owner has data that was not sent: %v", quarantined)
 		}
 	})
 }
@@ -139,25 +138,25 @@ func TestWhatAPodUsesTogetherStaysTogether(t *testing.T) {
 		d.EditNode(d.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.PutClaim("wal", corev1.ReadWriteOnce)
-		d.PutStatefulSet("db", 1, "db:v1", setKeeps("data", "wal"))
+		d.PutStatefulSet("db", 1, "db:v1", mountInSet("data", "wal"))
 		time.Sleep(10 * time.Second)
-		home, data, wal := d.VolumeNode("data"), d.lines("data"), d.lines("wal")
+		owner, data, wal := d.VolumeNode("data"), d.lines("data"), d.lines("wal")
 		if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("wal"), ""); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(15 * time.Second)
-		d.moved("data", home, data)
-		d.moved("wal", home, wal)
+		d.wantMoved("data", owner, data)
+		d.wantMoved("wal", owner, wal)
 		time.Sleep(12 * time.Minute)
-		home = d.VolumeNode("data")
-		d.PowerOff(home)
+		owner = d.VolumeNode("data")
+		d.PowerOff(owner)
 		time.Sleep(time.Minute)
 		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(15 * time.Second)
-		d.moved("data", home, data)
-		d.moved("wal", home, wal)
+		d.wantMoved("data", owner, data)
+		d.wantMoved("wal", owner, wal)
 	})
 }
 
@@ -166,61 +165,61 @@ func TestADrainTakesVolumesAlongWhereAsked(t *testing.T) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(10 * time.Second)
-		home := d.VolumeNode("data")
-		d.Drain(home, time.Minute, false)
+		owner := d.VolumeNode("data")
+		d.Drain(owner, time.Minute, false)
 		time.Sleep(30 * time.Second)
-		if got := d.PodsByNode(); d.VolumeNode("data") != home || got[home] != 1 || got[""] != 0 {
-			t.Fatalf("a drain without volumes leaves the data on %s, the Pods on %v", d.VolumeNode("data"), got)
+		if got := d.PodsByNode(); d.VolumeNode("data") != owner || got[owner] != 1 || got[""] != 0 {
+			t.Fatalf("after a drain without volumes: data is on %s, Pods are on %v", d.VolumeNode("data"), got)
 		}
 		before := d.lines("data")
-		d.EditNode(home, func(n *corev1.Node) {
+		d.EditNode(owner, func(n *corev1.Node) {
 			if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: object.ReasonDrain, Until: time.Now().Add(time.Minute), Volumes: true}); err != nil {
 				t.Fatal(err)
 			}
 		})
 		time.Sleep(15 * time.Second)
-		d.moved("data", home, before)
+		d.wantMoved("data", owner, before)
 	})
 }
 
 func TestANodeThatIsLostWhileItIsDrainedBeginsNoMove(t *testing.T) {
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
-		home := d.aDatabase("")
-		d.PowerOff(home)
+		owner := d.deployDatabase("")
+		d.PowerOff(owner)
 		time.Sleep(time.Minute)
-		d.EditNode(home, func(n *corev1.Node) {
+		d.EditNode(owner, func(n *corev1.Node) {
 			if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: object.ReasonDrain, Until: time.Now().Add(time.Hour), Volumes: true}); err != nil {
 				t.Fatal(err)
 			}
 		})
 		time.Sleep(time.Minute)
-		if n := d.Events("data")["VolumeStays"]; n > 0 || d.VolumeNode("data") != home {
-			t.Errorf("%d moves were given up, the data is on %s", n, d.VolumeNode("data"))
+		if n := d.Events("data")["VolumeStays"]; n > 0 || d.VolumeNode("data") != owner {
+			t.Errorf("%d moves were canceled, and the data is on %s", n, d.VolumeNode("data"))
 		}
 	})
 }
 
-// Whoever fails at whatever step of a move, it ends, and nothing is lost.
+// A move finishes without data loss, whichever component fails at whichever step.
 func TestAMoveSurvivesFailuresAtEveryStep(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
-	for _, who := range []string{"leader", "owner's agent", "target's agent", "target"} {
+	for _, victim := range []string{"leader", "owner's agent", "target's agent", "target"} {
 		for at := range 7 {
-			t.Run(fmt.Sprintf("%s %d", who, at), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s %d", victim, at), func(t *testing.T) {
 				withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 					d.EditNode(d.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 					d.PutClaim("data", corev1.ReadWriteOnce)
 					d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 					time.Sleep(10 * time.Second)
-					home, before := d.VolumeNode("data"), d.lines("data")
-					now := make(chan struct{})
+					owner, before := d.VolumeNode("data"), d.lines("data")
+					reached := make(chan struct{})
 					steps := 0
 					d.Watch(func(txn *logv1.Txn) {
 						if !slices.ContainsFunc(txn.GetOps(), func(op *logv1.Op) bool { return op.GetKey().GetKind() == object.KindPersistentVolume }) {
 							return
 						}
 						if steps++; steps == at+1 {
-							close(now)
+							close(reached)
 						}
 					})
 					to, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
@@ -228,17 +227,17 @@ func TestAMoveSurvivesFailuresAtEveryStep(t *testing.T) {
 						t.Fatal(err)
 					}
 					select {
-					case <-now:
-					case <-time.After(20 * time.Second): // it took fewer steps
+					case <-reached:
+					case <-time.After(20 * time.Second): // the move took fewer steps
 					}
-					switch who {
+					switch victim {
 					case "leader":
 						d.StopLeader()
 						d.StartLeader()
 					case "owner's agent":
-						d.CrashAgent(home)
+						d.CrashAgent(owner)
 						time.Sleep(5 * time.Second)
-						d.Restore(home)
+						d.Restore(owner)
 					case "target's agent":
 						d.CrashAgent(to)
 						time.Sleep(5 * time.Second)
@@ -248,17 +247,17 @@ func TestAMoveSurvivesFailuresAtEveryStep(t *testing.T) {
 					}
 					time.Sleep(2 * time.Minute)
 					d.Watch(nil)
-					if who != "target" {
-						d.moved("data", home, before)
+					if victim != "target" {
+						d.wantMoved("data", owner, before)
 						return
 					}
-					if d.VolumeNode("data") == to { // it had arrived: what the old owner has is a copy with everything
+					if d.VolumeNode("data") == to { // the move completed, so the old owner has a full replica
 						if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
 							t.Fatal(err)
 						}
 						time.Sleep(15 * time.Second)
 					}
-					d.whole("data", before)
+					d.wantIntact("data", before)
 				})
 			})
 		}
@@ -270,35 +269,35 @@ func TestAMoveWithoutRoomIsRefused(t *testing.T) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(5 * time.Second)
-		home := d.VolumeNode("data")
-		for to, want := range map[string]string{home: "is on " + home + " already", "n7": "no node n7"} {
+		owner := d.VolumeNode("data")
+		for to, want := range map[string]string{owner: "is already on " + owner, "n7": "node n7 not found"} {
 			if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), to); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("to %s: %v, want %q", to, err, want)
 			}
 		}
 		if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("nothing"), ""); err == nil || !strings.Contains(err.Error(), "not found") {
-			t.Errorf("a claim that is not there: %v", err)
+			t.Errorf("missing claim: got %v", err)
 		}
 		other := "n1"
-		if home == other {
+		if owner == other {
 			other = "n2"
 		}
 		d.EditNode(other, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		d.Settle()
 		if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), ""); err == nil || !strings.Contains(err.Error(), "no other node") {
-			t.Errorf("where no other node takes Pods: %v", err)
+			t.Errorf("no schedulable node: got %v", err)
 		}
 	})
 }
 
-// Two databases of one StatefulSet are on one node only where no other takes them.
+// Two Pods of a StatefulSet share a node only if no other node is available.
 func TestADrainBringsNoPodOfAStatefulSetToAnother(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		d.PutStatefulSet("db", 2, "db:v1", leadertest.ClaimTemplate("1Gi"))
 		time.Sleep(10 * time.Second)
 		for range 3 {
-			v := d.VolumeOf("data-db-0") // its copy is where the other Pod runs
+			v := d.VolumeOf("data-db-0") // put its replica on the other Pod's node
 			if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: d.VolumeNode("data-db-1")}}); err != nil {
 				t.Fatal(err)
 			}
@@ -319,7 +318,7 @@ func TestADrainBringsNoPodOfAStatefulSetToAnother(t *testing.T) {
 			})
 			time.Sleep(30 * time.Second)
 			if first, second := d.VolumeNode("data-db-0"), d.VolumeNode("data-db-1"); first == from || first == second {
-				t.Fatalf("db-0 went from %s to %s, and db-1 is on %s", from, first, second)
+				t.Fatalf("db-0 moved from %s to %s, and db-1 is on %s", from, first, second)
 			}
 			d.Uncordon(from)
 			time.Sleep(10 * time.Second)

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// A Pod may start, write and be gone before the leader has looked at its volume.
+// A Pod may start, write and exit before the leader syncs its volume.
 func TestAVolumeThatItsNodeHasOnDiskIsNotNew(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
@@ -18,19 +18,19 @@ func TestAVolumeThatItsNodeHasOnDiskIsNotNew(t *testing.T) {
 		w.Settle()
 		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		v, home := w.VolumeOf("data"), w.VolumeNode("data")
+		v, owner := w.VolumeOf("data"), w.VolumeNode("data")
 		v.Annotations[storage.AnnotationVolumeNew] = "true"
 		w.Put(v)
 		w.Settle()
 		if w.VolumeOf("data").Annotations[storage.AnnotationVolumeNew] == "" {
-			t.Fatal("without any Pod or word of a node it is not new")
+			t.Fatal("volume stopped being new without a Pod or a node report")
 		}
-		if _, err := w.Leader().PlaceVolumes(home, replica.Places{Own: map[string]int64{v.Name: 1}}); err != nil {
+		if _, err := w.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{v.Name: 1}}); err != nil {
 			t.Fatal(err)
 		}
 		w.Settle()
 		if got := w.VolumeOf("data").Annotations[storage.AnnotationVolumeNew]; got != "" {
-			t.Errorf("its node has it on disk, and the log calls it new: %q", got)
+			t.Errorf("volume is on disk but still marked as new: %q", got)
 		}
 	})
 }

@@ -12,20 +12,21 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// longLost is how long a node has to be lost, or unable to keep a copy, until another node gets
-// one: a reboot and a repair are shorter, and to send all data again costs more than they do.
-const longLost = 30 * time.Minute
+// replaceReplicaAfter is how long a node must be lost, or unable to update a replica, before
+// another node gets one. Reboots and repairs take less time, and are cheaper than sending all data
+// again.
+const replaceReplicaAfter = 30 * time.Minute
 
-// A node is one that may keep copies.
+// A node is a candidate for keeping replicas.
 type node struct {
-	name  string
-	zone  string
-	ready bool
-	taken bool // it is to get nothing new: cordoned, about to go, or its disk is full
-	// lost is how long it has been away, as this leader knows; 0 while it is there.
-	lost time.Duration
-	free int64 // bytes of its disk, as far as is known
-	kept int   // copies that it has in this pass
+	name          string
+	zone          string
+	ready         bool
+	unschedulable bool // gets no new replicas: cordoned, shutting down or short of disk
+	// lost is how long this leader has seen the node as not ready, or 0 if it is ready.
+	lost     time.Duration
+	free     int64 // estimated free disk space in bytes
+	replicas int   // replicas assigned to it in this pass
 }
 
 func (p *pass) readNodes() {
@@ -35,7 +36,7 @@ func (p *pass) readNodes() {
 	for name, n := range p.Cache.Nodes {
 		out := &node{
 			name: name, zone: n.Place.Zone, ready: n.Place.Ready, free: n.Place.Disk,
-			taken: n.Place.Cordoned || n.Place.Leaving || n.Place.Unfit || n.Place.Slow,
+			unschedulable: n.Place.Cordoned || n.Place.Leaving || n.Place.Unfit || n.Place.Slow,
 		}
 		if !out.ready {
 			out.lost = max(time.Since(n.Since), time.Nanosecond)
@@ -55,40 +56,40 @@ func (p *pass) readNodes() {
 // assign updates the assignment of each node. While there are volumes every node gets one, even if
 // it is empty, because only then does a node remove replicas that are not listed.
 func (p *pass) assign() error {
-	here := map[string]map[string]storage.NodeVolume{}
-	tell := func(node, id string, v storage.NodeVolume) {
-		if here[node] == nil {
-			here[node] = map[string]storage.NodeVolume{}
+	assigned := map[string]map[string]storage.NodeVolume{}
+	set := func(node, id string, v storage.NodeVolume) {
+		if assigned[node] == nil {
+			assigned[node] = map[string]storage.NodeVolume{}
 		}
-		here[node][id] = v
+		assigned[node][id] = v
 	}
 	for _, v := range p.volumes {
-		known := storage.NodeVolume{
+		ownerEntry := storage.NodeVolume{
 			Claim: v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name, Generation: storage.VolumeGeneration(v.PersistentVolume),
 			Size: v.Spec.Capacity.Storage().Value(),
 		}
-		kept := known
-		kept.Owner = v.owner()
+		replicaEntry := ownerEntry
+		replicaEntry.Owner = v.owner()
 		for _, c := range v.Copies {
-			tell(c.Node, v.id(), kept)
-			if v.sends(c) {
-				known.Copies = append(known.Copies, c.Node)
+			set(c.Node, v.id(), replicaEntry)
+			if v.shouldSend(c) {
+				ownerEntry.Copies = append(ownerEntry.Copies, c.Node)
 			}
 			if c.Lost {
-				known.Lost = append(known.Lost, c.Node)
+				ownerEntry.Lost = append(ownerEntry.Lost, c.Node)
 			}
 		}
 		if len(v.state.Group) > 0 {
-			known.Group, known.New = v.state.Group[0], v.Annotations[storage.AnnotationVolumeNew] != ""
+			ownerEntry.Group, ownerEntry.New = v.state.Group[0], v.Annotations[storage.AnnotationVolumeNew] != ""
 		}
 		if v.Move != nil && v.Move.To != "" {
-			known.Move = v.Move
+			ownerEntry.Move = v.Move
 		}
-		p.keepAsides(v, here, kept, tell)
-		known.Aside = v.Annotations[storage.AnnotationVolumeFrom]
-		tell(v.owner(), v.id(), known)
+		p.keepQuarantined(v, assigned, replicaEntry, set)
+		ownerEntry.Aside = v.Annotations[storage.AnnotationVolumeFrom]
+		set(v.owner(), v.id(), ownerEntry)
 	}
-	if err := p.removeCopies(tell); err != nil {
+	if err := p.removeReplicas(set); err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
@@ -98,7 +99,7 @@ func (p *pass) assign() error {
 		ops, err := object.UpdateVolumeAssignment(p.Store, p.Format(), name, func(a *storage.VolumeAssignment) {
 			if len(p.volumes) > 0 || a.Volumes != nil {
 				a.Volumes = map[string]storage.NodeVolume{}
-				maps.Copy(a.Volumes, here[name])
+				maps.Copy(a.Volumes, assigned[name])
 			}
 		})
 		if err != nil {
@@ -109,7 +110,7 @@ func (p *pass) assign() error {
 	return nil
 }
 
-// mayHaveAssignment saves decoding every Node in a cluster that never had volumes.
+// mayHaveAssignment avoids decoding every Node in a cluster that never had volumes.
 func (p *pass) mayHaveAssignment(node string) bool {
 	if _, ok := p.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: node}); ok {
 		return true
@@ -118,9 +119,9 @@ func (p *pass) mayHaveAssignment(node string) bool {
 	return ok && object.MayHave(row, object.HintNodeVolumes)
 }
 
-// keepAsides tells the nodes with what earlier owners of a volume have left to keep that, while its
-// owner is away for long.
-func (p *pass) keepAsides(v *volume, here map[string]map[string]storage.NodeVolume, kept storage.NodeVolume, tell func(node, id string, v storage.NodeVolume)) {
+// keepQuarantined makes nodes keep the quarantined data of a volume's earlier owners while the
+// current owner has been down for a long time.
+func (p *pass) keepQuarantined(v *volume, assigned map[string]map[string]storage.NodeVolume, replicaEntry storage.NodeVolume, set func(node, id string, v storage.NodeVolume)) {
 	if !p.stranded(v) {
 		return
 	}
@@ -128,16 +129,16 @@ func (p *pass) keepAsides(v *volume, here map[string]map[string]storage.NodeVolu
 		if a.Node == v.owner() {
 			continue
 		}
-		if told, is := here[a.Node][v.id()]; is {
-			kept = told
+		if existing, ok := assigned[a.Node][v.id()]; ok {
+			replicaEntry = existing
 		}
-		kept.KeepAside = true
-		tell(a.Node, v.id(), kept)
+		replicaEntry.KeepAside = true
+		set(a.Node, v.id(), replicaEntry)
 	}
 }
 
-// removeCopies tells nodes to remove the copies of data that is being removed.
-func (p *pass) removeCopies(tell func(node, id string, v storage.NodeVolume)) error {
+// removeReplicas makes nodes remove the replicas of volumes that are being deleted.
+func (p *pass) removeReplicas(set func(node, id string, v storage.NodeVolume)) error {
 	for _, row := range p.Store.List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -151,7 +152,7 @@ func (p *pass) removeCopies(tell func(node, id string, v storage.NodeVolume)) er
 			return err
 		}
 		for _, c := range recorded.Copies {
-			tell(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.VolumeGeneration(v), Remove: true})
+			set(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.VolumeGeneration(v), Remove: true})
 		}
 	}
 	return nil

@@ -25,13 +25,14 @@ func (p *pass) siblings(g *group) map[string]int {
 	return out
 }
 
-// target returns the node that a group goes to best: one that takes its Pods, with few others of their
-// workload, and as many of its copies as possible, so that little is left to send. refused says why there is none.
+// target returns the best node to move a group to. It must be able to run the Pods, and should have
+// few other Pods of the same workloads and as many of the replicas as possible, so that little is
+// left to send. refused explains why there is no such node.
 func (p *pass) target(g *group) (best, refused string) {
-	most, siblings := -1, p.siblings(g)
+	bestScore, siblings := -1, p.siblings(g)
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
 		n := p.nodes[name]
-		if name == g.volumes[0].owner() || !n.ready || n.taken {
+		if name == g.volumes[0].owner() || !n.ready || n.unschedulable {
 			continue
 		}
 		score, broken := 0, false
@@ -43,22 +44,22 @@ func (p *pass) target(g *group) (best, refused string) {
 				broken = broken || c.Node == name && c.Problem != ""
 			}
 		}
-		if broken || best != "" && cmp.Or(cmp.Compare(siblings[best], siblings[name]), cmp.Compare(score, most)) <= 0 {
+		if broken || best != "" && cmp.Or(cmp.Compare(siblings[best], siblings[name]), cmp.Compare(score, bestScore)) <= 0 {
 			continue
 		}
 		if why := p.fits(g, name); why != "" {
 			refused = why
 			continue
 		}
-		best, most = name, score
+		best, bestScore = name, score
 	}
 	if best == "" && refused == "" {
-		refused = "there is no other node that takes volumes"
+		refused = "all other nodes are down, unschedulable or failing to replicate"
 	}
 	return best, refused
 }
 
-// fits returns why a node does not take the Pods of a group now, or "" if it does.
+// fits returns why a node cannot currently run the Pods of a group, or "" if it can.
 func (p *pass) fits(g *group, node string) (why string) {
 	return p.refusal(g, node, func(*scheduling.Shape) {})
 }
@@ -66,7 +67,7 @@ func (p *pass) fits(g *group, node string) (why string) {
 // refusal asks the scheduler's algorithm to place the Pods of a group on a node, after relax has
 // changed their requirements.
 func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (why string) {
-	var asked []scheduling.Pod
+	var pods []scheduling.Pod
 	var moved []string
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
@@ -77,11 +78,11 @@ func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (wh
 		shape := *p.Replacement(pod).Shape
 		shape.Claims, shape.Pin = nil, node
 		relax(&shape)
-		asked = append(asked, scheduling.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbour})
+		pods = append(pods, scheduling.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbour})
 		moved = append(moved, pod.Placed().Key)
 	}
 	p.Cache.View.Without(moved, func() {
-		for _, c := range scheduling.Choose(p.Cache.View, asked) {
+		for _, c := range scheduling.Choose(p.Cache.View, pods) {
 			if c.Refused != nil && why == "" {
 				why = c.Refused.String()
 			}
@@ -90,7 +91,7 @@ func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (wh
 	return why
 }
 
-// A suitability says whether the Pods of a group could run on a node.
+// A suitability rates whether the Pods of a group could run on a node.
 type suitability int
 
 const (
@@ -108,7 +109,7 @@ type suitabilityKey struct{ pod, node string }
 // suitability rates a node for the Pods of a group. A node that is down or cordoned counts as
 // suitable, because that says nothing about the Pods.
 func (p *pass) suitability(g *group, node string) suitability {
-	if n := p.nodes[node]; len(g.pods) == 0 || !n.ready || n.taken {
+	if n := p.nodes[node]; len(g.pods) == 0 || !n.ready || n.unschedulable {
 		return suitable
 	}
 	key := suitabilityKey{g.pods[0].Placed().Key, node}

@@ -10,19 +10,19 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// What an earlier owner has left may be the newest data that there is: the later owner was lost
-// before it had made a whole copy. Only a person can tell whether it is worth going on from.
+// Data left behind by an earlier owner may be the newest that exists, if the later owner was lost
+// before it completed a replica. Only the user can decide whether to fail over to it.
 
-// remains tells what earlier owners of a group have left, and what can be done with it; empty if
-// there is nothing that is newer than a moment.
-func (p *pass) remains(g *group, than time.Time) (text, hint string) {
+// remains describes the data that earlier owners of a group left behind, with a hint on how to use
+// it. Both are empty if there is none newer than since.
+func (p *pass) remains(g *group, since time.Time) (text, hint string) {
 	var found []string
 	for _, v := range g.volumes {
 		last := storage.AsideOn(v.state.Asides, "")
-		if last == nil || !last.Written.After(than) && !than.IsZero() {
+		if last == nil || !last.Written.After(since) && !since.IsZero() {
 			continue
 		}
-		found = append(found, g.of(v)+last.Text())
+		found = append(found, g.prefix(v)+last.Text())
 		if hint == "" {
 			hint = storage.RemainsCommands(v.PersistentVolume, last)
 		}
@@ -30,96 +30,97 @@ func (p *pass) remains(g *group, than time.Time) (text, hint string) {
 	return strings.Join(found, ", "), hint
 }
 
-// of says of which volume of a group something is told, if there are several.
-func (g *group) of(v *volume) string {
+// prefix returns the claim name to put before a message about v, if the group has several volumes.
+func (g *group) prefix(v *volume) string {
 	if len(g.volumes) == 1 {
 		return ""
 	}
-	return "of " + v.claimName() + " "
+	return v.claimName() + ": "
 }
 
-// A source is what a volume goes on from on another node.
+// A source is the data on another node that a volume fails over to.
 type source struct {
-	copied *storage.VolumeCopy
-	aside  *storage.VolumeAside
+	replica     *storage.VolumeCopy
+	quarantined *storage.VolumeAside
 }
 
 // sourceOn returns the newest data of a volume on a node that is not its owner.
 func (v *volume) sourceOn(node string) source {
-	if c := storage.CopyOn(v.Copies, node); c != nil && !c.At.IsZero() { // it is of a later owner
-		return source{copied: c}
+	if c := storage.CopyOn(v.Copies, node); c != nil && !c.At.IsZero() { // from a later owner than any remains
+		return source{replica: c}
 	}
-	return source{aside: storage.AsideOn(v.state.Asides, node)}
+	return source{quarantined: storage.AsideOn(v.state.Asides, node)}
 }
 
 func (s source) text() string {
-	if s.copied != nil {
-		return "node " + s.copied.Node + " has a copy of " + s.copied.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
+	if s.replica != nil {
+		return "node " + s.replica.Node + " has a replica from " + s.replica.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	}
-	return s.aside.Text()
+	return s.quarantined.Text()
 }
 
-// FailoverRemains has the work on the volume of a claim go on from what an earlier owner has left on
-// a node, and on those that its Pods use with it. It returns a description of what was lost.
-func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node string, consent Consent) (said string, err error) {
+// FailoverRemains fails a claim's volume, and the volumes used with it, over to the data that an
+// earlier owner left on a node. It returns a description of what was lost.
+func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node string, consent Consent) (summary string, err error) {
 	err = c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
-		if err := p.mayFailOver(v, fmt.Sprintf("\"skein volume backup %s FILE -n %s --remains %s\" saves what is there", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, node)); err != nil {
+		if err := p.checkFailover(v, fmt.Sprintf(`save that data with "skein volume backup %s FILE -n %s --remains %s"`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, node)); err != nil {
 			return err
 		}
 		if n := p.nodes[node]; n == nil || !n.ready {
-			return refuse("see \"skein node ls\"", "node %s is not there", node)
+			return refuse("see \"skein node ls\"", "node %s does not exist or is not ready", node)
 		}
-		g = g.only(func(other *volume) bool { return other == v || other.used || other.sourceOn(node) != source{} })
+		g = g.filter(func(other *volume) bool { return other == v || other.used || other.sourceOn(node) != source{} })
 		sources, texts := make([]source, len(g.volumes)), make([]string, len(g.volumes))
-		for i, one := range g.volumes {
-			from := one.sourceOn(node)
-			if from.copied == nil && from.aside == nil {
-				return refuse("\"skein volume describe "+one.Spec.ClaimRef.Name+"\" tells who has what", "an earlier owner has left nothing of %s on node %s", one.claimName(), node)
+		for i, member := range g.volumes {
+			from := member.sourceOn(node)
+			if from.replica == nil && from.quarantined == nil {
+				return refuse(`run "skein volume describe `+member.Spec.ClaimRef.Name+`" to see which nodes have data`, "there is no quarantined data of %s on node %s", member.claimName(), node)
 			}
-			sources[i], texts[i] = from, g.of(one)+from.text()
+			sources[i], texts[i] = from, g.prefix(member)+from.text()
 		}
 		if why := p.fits(g, node); why != "" {
-			return refuse("", "node %s does not take the Pods that use %s: %s", node, g.names(), why)
+			return refuse("", "node %s cannot run the Pods that use %s: %s", node, g.names(), why)
 		}
-		what := strings.Join(texts, ", ")
+		description := strings.Join(texts, ", ")
 		if consent == Preview {
-			return refuse(fmt.Sprintf("\"skein volume failover %s -n %s --remains %s --node-is-off\" goes on from it, if node %s is off for good", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, node, v.owner()),
-				"%s; what was written on %s since is lost then", what, v.owner())
+			return refuse(fmt.Sprintf("run \"skein volume failover %s -n %s --remains %s --node-is-off\" to fail over to it, if "+
+				"node %s is permanently down", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, node, v.owner()),
+				"%s; later writes on %s will be lost", description, v.owner())
 		}
-		said = g.names() + " goes on: " + what
-		here := g.here()
-		for i, one := range g.volumes {
-			text := "it goes on from what is left, as " + one.owner() + " is lost: " + sources[i].text()
-			p.own(one, node)
-			if sources[i].aside != nil {
-				storage.SetVolumeFrom(one.PersistentVolume, sources[i].aside.Name)
+		summary = g.names() + " failed over: " + description
+		localPods := g.localPods()
+		for i, member := range g.volumes {
+			text := "failed over to quarantined data because " + member.owner() + " is lost: " + sources[i].text()
+			p.setOwner(member, node)
+			if sources[i].quarantined != nil {
+				storage.SetVolumeFrom(member.PersistentVolume, sources[i].quarantined.Name)
 			}
-			p.event(one, "Warning", "FailedOver", text)
+			p.event(member, "Warning", "FailedOver", text)
 		}
-		p.dropPods(g, here)
+		p.dropPods(g, localPods)
 		return nil
 	})
-	return said, err
+	return summary, err
 }
 
-// mayFailOver refuses to go on elsewhere while the node that has the data is there.
-func (p *pass) mayFailOver(v *volume, hint string) error {
+// checkFailover refuses a failover while the node that has the data is still up.
+func (p *pass) checkFailover(v *volume, hint string) error {
 	if v.state.Missing() || v.group.missing() != nil {
 		return nil
 	}
 	owner := p.cached(v.owner())
 	if owner != nil && owner.Place.Ready {
-		return refuse(hint, "node %s has the data of %s and is there", v.owner(), v.claimName())
+		return refuse(hint, "node %s has the data of %s and is still running", v.owner(), v.claimName())
 	}
 	if owner != nil && owner.Away() {
-		return refuse("start its agent again, or switch the machine off", "the machine of node %s, which has the data of %s, still answers", v.owner(), v.claimName())
+		return refuse("restart its agent, or power off the host", "the host of node %s, which has the data of %s, still responds", v.owner(), v.claimName())
 	}
 	return nil
 }
 
-// stranded tells whether a volume's owner has been away for long: what earlier ones have left may be
-// all that there is.
+// stranded reports whether a volume's owner has been down for a long time or has lost the data, so
+// that quarantined data may be the only copy.
 func (p *pass) stranded(v *volume) bool {
-	at := p.nodes[v.owner()]
-	return at == nil || at.lost >= longLost || v.state.Missing()
+	owner := p.nodes[v.owner()]
+	return owner == nil || owner.lost >= replaceReplicaAfter || v.state.Missing()
 }

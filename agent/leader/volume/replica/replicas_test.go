@@ -16,21 +16,21 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// copiesOf are those of a claim's volume.
-func copiesOf(w *leadertest.World, claim string) []storage.VolumeCopy {
+// replicasOf returns the replicas of a claim's volume.
+func replicasOf(w *leadertest.World, claim string) []storage.VolumeCopy {
 	w.T.Helper()
 	return w.VolumeStateOf(claim).Copies
 }
 
-// nodeVolume is what a node is told of the volume of a claim.
-func nodeVolume(w *leadertest.World, node, claim string) (v storage.NodeVolume, is bool) {
+// nodeVolume returns a node's assignment for a claim's volume.
+func nodeVolume(w *leadertest.World, node, claim string) (v storage.NodeVolume, ok bool) {
 	w.T.Helper()
-	v, is = w.AssignmentOf(node).Volumes[w.VolumeOf(claim).Name]
-	return v, is
+	v, ok = w.AssignmentOf(node).Volumes[w.VolumeOf(claim).Name]
+	return v, ok
 }
 
-// copied has the owner of a claim's volume report a copy.
-func copied(w *leadertest.World, claim string, r replica.Report) {
+// reportReplica sends a report as the owner of a claim's volume.
+func reportReplica(w *leadertest.World, claim string, r replica.Report) {
 	w.T.Helper()
 	v := w.VolumeOf(claim)
 	r.Volume, r.Generation = v.Name, storage.VolumeGeneration(v)
@@ -44,23 +44,23 @@ func TestDataHasACopyOnAnotherNode(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		home, copies := w.VolumeNode("data"), copiesOf(w, "data")
-		if len(copies) != 1 || copies[0].Node == home || !copies[0].At.IsZero() {
-			t.Fatalf("the data is on %s, the copies are %+v, want one elsewhere without data yet", home, copies)
+		owner, copies := w.VolumeNode("data"), replicasOf(w, "data")
+		if len(copies) != 1 || copies[0].Node == owner || !copies[0].At.IsZero() {
+			t.Fatalf("data is on %s with replicas %+v, want one empty replica elsewhere", owner, copies)
 		}
-		at := copies[0].Node
-		if v, _ := nodeVolume(w, home, "data"); v.Claim != "default/data" || v.Owner != "" || strings.Join(v.Copies, " ") != at || v.Generation != 1 {
-			t.Errorf("the owner is told %+v", v)
+		replicaNode := copies[0].Node
+		if v, _ := nodeVolume(w, owner, "data"); v.Claim != "default/data" || v.Owner != "" || strings.Join(v.Copies, " ") != replicaNode || v.Generation != 1 {
+			t.Errorf("unexpected owner assignment %+v", v)
 		}
-		if v, _ := nodeVolume(w, at, "data"); v.Owner != home || v.Copies != nil {
-			t.Errorf("the copy's node is told %+v", v)
+		if v, _ := nodeVolume(w, replicaNode, "data"); v.Owner != owner || v.Copies != nil {
+			t.Errorf("unexpected replica assignment %+v", v)
 		}
 		moment := time.Now()
-		copied(w, "data", replica.Report{Node: at, At: moment, Bytes: 7, Files: 2})
-		copied(w, "data", replica.Report{Node: at, Problem: "its disk is full"})
+		reportReplica(w, "data", replica.Report{Node: replicaNode, At: moment, Bytes: 7, Files: 2})
+		reportReplica(w, "data", replica.Report{Node: replicaNode, Problem: "its disk is full"})
 		w.Settle()
-		if c := copiesOf(w, "data")[0]; !c.At.Equal(moment) || c.Bytes != 7 || c.Files != 2 || c.Problem != "its disk is full" || c.Since.IsZero() {
-			t.Errorf("the copy is %+v", c)
+		if c := replicasOf(w, "data")[0]; !c.At.Equal(moment) || c.Bytes != 7 || c.Files != 2 || c.Problem != "its disk is full" || c.Since.IsZero() {
+			t.Errorf("unexpected replica %+v", c)
 		}
 		if got := w.Events("data"); got["CopyMade"] != 1 || got["CopyFailed"] != 1 {
 			t.Errorf("events %v", got)
@@ -74,10 +74,10 @@ func TestIncompleteReplicaIsReportedOnce(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		for range 2 {
-			copied(w, "data", replica.Report{Node: copiesOf(w, "data")[0].Node, At: time.Now(), Warning: "an attribute is missing"})
+			reportReplica(w, "data", replica.Report{Node: replicasOf(w, "data")[0].Node, At: time.Now(), Warning: "an attribute is missing"})
 			w.Settle()
 		}
-		if got, c := w.Events("data"), copiesOf(w, "data")[0]; got["ReplicaIncomplete"] != 1 || c.At.IsZero() || c.Problem != "" {
+		if got, c := w.Events("data"), replicasOf(w, "data")[0]; got["ReplicaIncomplete"] != 1 || c.At.IsZero() || c.Problem != "" {
 			t.Errorf("events %v and replica %+v, want one warning and a usable replica", got, c)
 		}
 	})
@@ -85,36 +85,37 @@ func TestIncompleteReplicaIsReportedOnce(t *testing.T) {
 
 func TestACopyIsReplacedWhenItsNodeStaysAway(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
-		leads := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: w.Self})))
-		leads.Spec.Unschedulable = true // it gets nothing that this test cuts off
-		w.Put(leads)
+		leaderNode := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: w.Self})))
+		leaderNode.Spec.Unschedulable = true // keep data off the leader
+		w.Put(leaderNode)
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		first := copiesOf(w, "data")[0].Node
-		copied(w, "data", replica.Report{Node: first, At: time.Now()})
+		first := replicasOf(w, "data")[0].Node
+		reportReplica(w, "data", replica.Report{Node: first, At: time.Now()})
 		w.PowerOff(first)
 		time.Sleep(10 * time.Minute)
-		if got := copiesOf(w, "data"); len(got) != 1 || got[0].Node != first {
-			t.Fatalf("after ten minutes the copies are %+v, want that on %s", got, first)
+		if got := replicasOf(w, "data"); len(got) != 1 || got[0].Node != first {
+			t.Fatalf("after ten minutes: got replicas %+v, want one on %s", got, first)
 		}
 		time.Sleep(25 * time.Minute)
-		got := copiesOf(w, "data")
+		got := replicasOf(w, "data")
 		if len(got) != 2 {
-			t.Fatalf("after half an hour the copies are %+v, want the old one and a new one", got)
+			t.Fatalf("after half an hour: got replicas %+v, want the old one and a new one", got)
 		}
-		copied(w, "data", replica.Report{Node: got[1].Node, At: time.Now()})
+		reportReplica(w, "data", replica.Report{Node: got[1].Node, At: time.Now()})
 		w.Settle()
-		if now := copiesOf(w, "data"); len(now) != 1 || now[0].Node != got[1].Node {
-			t.Errorf("with a whole new one the copies are %+v", now)
+		if current := replicasOf(w, "data"); len(current) != 1 || current[0].Node != got[1].Node {
+			t.Errorf("after the new replica completed: got %+v", current)
 		}
-		if v, is := nodeVolume(w, first, "data"); is {
-			t.Errorf("the lost node is still told to keep %+v", v)
+		if v, ok := nodeVolume(w, first, "data"); ok {
+			t.Errorf("lost node is still assigned %+v", v)
 		}
 	})
 }
 
-// A cluster at rest writes nothing, and neither does one whose builds know no copies.
+// An idle cluster writes nothing, and no replicas are assigned in a stored format that predates
+// them.
 func TestCopiesAreWrittenOnceAndInNoOlderFormat(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		format := uint32(storage.FormatVolumeCopies - 1)
@@ -126,18 +127,18 @@ func TestCopiesAreWrittenOnceAndInNoOlderFormat(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(5 * time.Minute)
-		if got := copiesOf(w, "data"); got != nil {
-			t.Errorf("in an older format there are copies %+v", got)
+		if got := replicasOf(w, "data"); got != nil {
+			t.Errorf("older format: got replicas %+v, want none", got)
 		}
 		w.StopLeader()
 		format++
 		w.StartLeader()
 		w.Settle()
-		if got := copiesOf(w, "data"); len(got) != 1 {
-			t.Errorf("in the new format the copies are %+v, want one", got)
+		if got := replicasOf(w, "data"); len(got) != 1 {
+			t.Errorf("new format: got replicas %+v, want one", got)
 		}
-		w.Watch(func(txn *logv1.Txn) { t.Errorf("a cluster at rest writes %v", txn) })
-		time.Sleep(30 * time.Minute) // then Events expire
+		w.Watch(func(txn *logv1.Txn) { t.Errorf("idle cluster wrote %v", txn) })
+		time.Sleep(30 * time.Minute) // Events would expire after this
 		w.Watch(nil)
 	})
 }

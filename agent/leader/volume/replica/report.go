@@ -12,44 +12,44 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Report is what the owner of a volume says of one of its copies.
+// A Report is a volume owner's report on one of its replicas.
 type Report struct {
-	Volume     string // its ID
-	Generation int64  // of the owner's data
-	Node       string // that keeps the copy
-	// At is the moment of the volume that the last whole copy has; the zero time if there is
-	// none, or nothing new to say of it.
+	Volume     string // volume ID
+	Generation int64  // generation of the owner's data
+	Node       string // node that keeps the replica
+	// At is the point in time of the last complete replica. It is zero if there is none or it has
+	// not changed.
 	At           time.Time
 	Bytes, Files int64
-	Problem      string // why there is no newer one
+	Problem      string // why the replica is not newer
 	Warning      string // metadata that the replica lacks, although it is usable
-	// Sent is how many bytes the last copy had to send: where it is little the next is quick.
+	// Sent is the size of the last transfer in bytes. If it is small, the next one will be quick.
 	Sent int64
-	// Stopped tells that no container had the volume when the copy was made, and that none gets
-	// it: it was made once the volume's move was Stopping, and nothing newer comes.
+	// Stopped is set if the replica is final: it was taken while the move was Stopping and no
+	// container used the volume, so no newer data will follow.
 	Stopped bool
-	Move    time.Time // the Since of the move that it was made for
+	Move    time.Time // Since of the move that it was taken for
 }
 
-// A copyKey names a copy of a volume.
-type copyKey struct{ volume, node string }
+// A replicaKey identifies a replica of a volume.
+type replicaKey struct{ volume, node string }
 
-// lastReport returns what was last said of a copy since this leader leads.
+// lastReport returns the latest report on a replica in this term.
 func (c *Controller) lastReport(volume, node string) (Report, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r, there := c.reports[copyKey{volume, node}]
-	return r, there
+	r, ok := c.reports[replicaKey{volume, node}]
+	return r, ok
 }
 
-// Report writes down what a node says of the copies of its volumes, in one transaction. It
-// returns once that is in the log.
+// Report records a node's reports on the replicas of its volumes in one transaction, and returns
+// once that is committed.
 func (c *Controller) Report(ctx context.Context, node string, reports []Report) error {
 	err := c.Step(ctx, controller.Everything, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		return 0, c.report(ctx, node, reports)
 	})
 	if err == nil {
-		c.queue.Add(controller.Everything) // a move may go on
+		c.queue.Add(controller.Everything) // a move may be able to advance
 	}
 	return err
 }
@@ -62,13 +62,13 @@ func (c *Controller) report(ctx context.Context, node string, reports []Report) 
 	defer release()
 	p := &pass{Controller: c, now: c.Now()}
 	volumes := map[string]*volume{}
-	var taken []Report // what a node says of others' volumes must not end a move
+	var accepted []Report // reports on other nodes' volumes must not complete a move
 	for _, r := range reports {
-		v, there := volumes[r.Volume]
-		if !there {
-			row, is := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: r.Volume})
-			if !is {
-				continue // it was deleted meanwhile
+		v, seen := volumes[r.Volume]
+		if !seen {
+			row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: r.Volume})
+			if !ok {
+				continue // deleted in the meantime
 			}
 			if v, err = c.read(row); err != nil {
 				return err
@@ -76,14 +76,14 @@ func (c *Controller) report(ctx context.Context, node string, reports []Report) 
 			volumes[r.Volume] = v
 		}
 		if v == nil || v.id() != r.Volume || v.owner() != node || storage.VolumeGeneration(v.PersistentVolume) != r.Generation {
-			continue // its data has another owner by now
+			continue // the owner has changed
 		}
-		have := storage.CopyOn(v.Copies, r.Node)
-		if have == nil {
-			continue // nobody wants it any more
+		replica := storage.CopyOn(v.Copies, r.Node)
+		if replica == nil {
+			continue // the replica is no longer needed
 		}
-		p.take(v, have, r)
-		taken = append(taken, r)
+		p.applyReport(v, replica, r)
+		accepted = append(accepted, r)
 	}
 	for _, v := range volumes {
 		if v == nil {
@@ -99,30 +99,30 @@ func (c *Controller) report(ctx context.Context, node string, reports []Report) 
 	c.Events.Add(p.events...)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, r := range taken {
-		c.reports[copyKey{r.Volume, r.Node}] = r
+	for _, r := range accepted {
+		c.reports[replicaKey{r.Volume, r.Node}] = r
 	}
 	return nil
 }
 
-// take writes a report into the copy that it is of.
-func (p *pass) take(v *volume, have *storage.VolumeCopy, r Report) {
+// applyReport updates a replica from a report.
+func (p *pass) applyReport(v *volume, replica *storage.VolumeCopy, r Report) {
 	if !r.At.IsZero() {
-		if have.At.IsZero() {
-			p.event(v, corev1.EventTypeNormal, "CopyMade", "node "+r.Node+" has a copy of the data")
+		if replica.At.IsZero() {
+			p.event(v, corev1.EventTypeNormal, "CopyMade", "node "+r.Node+" has a complete replica")
 		}
-		have.At, have.Bytes, have.Files, have.Lost = r.At.UTC().Truncate(time.Millisecond), r.Bytes, r.Files, false
+		replica.At, replica.Bytes, replica.Files, replica.Lost = r.At.UTC().Truncate(time.Millisecond), r.Bytes, r.Files, false
 	}
 	switch {
 	case r.Problem == "":
-		have.Since = time.Time{}
-	case have.Problem == "":
-		have.Since = p.now.UTC().Truncate(time.Second)
+		replica.Since = time.Time{}
+	case replica.Problem == "":
+		replica.Since = p.now.UTC().Truncate(time.Second)
 	}
-	if r.Problem != "" && r.Problem != have.Problem {
-		p.event(v, corev1.EventTypeWarning, "CopyFailed", "no copy of the data on node "+r.Node+": "+r.Problem)
+	if r.Problem != "" && r.Problem != replica.Problem {
+		p.event(v, corev1.EventTypeWarning, "CopyFailed", "cannot replicate to node "+r.Node+": "+r.Problem)
 	}
-	have.Problem = r.Problem
+	replica.Problem = r.Problem
 	if last, _ := p.lastReport(r.Volume, r.Node); r.Warning != "" && r.Warning != last.Warning {
 		p.event(v, corev1.EventTypeWarning, "ReplicaIncomplete", "the replica on node "+r.Node+" is incomplete: "+r.Warning)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A fit is how well a node suits a restore; less is better. A restore is not refused for lack of a
-// good node, because getting the data back matters more and a volume can be moved afterwards.
+// A fit rates how well a node suits a restore; lower is better. A restore is not refused for lack
+// of a good node, because getting the data back matters more and a volume can be moved afterwards.
 type fit int
 
 const (
@@ -33,7 +33,7 @@ type chooser struct {
 	cache   *cache.Cache
 	ns      *namespace
 	req     *Request
-	users   []*user  // of the restored and the related claims
+	users   []*user  // users of the restored and related claims
 	related []string // sorted
 }
 
@@ -133,13 +133,13 @@ func (c *chooser) refusal(node string, level fit) string {
 		}
 		for _, reason := range choice.Refused.Reasons {
 			if reason.Filter > scheduling.Pinned { // the earlier filters may have refused other nodes
-				return strings.TrimSuffix("it counts as \""+reason.Filter.String()+"\": "+reason.Detail, ": ")
+				return strings.TrimSuffix(`the scheduler reports "`+reason.Filter.String()+"\": "+reason.Detail, ": ")
 			}
 		}
 		if n := c.cache.Nodes[node]; n != nil && n.Place.Cordoned {
 			return "it is cordoned"
 		}
-		return "it does not accept them now"
+		return "it cannot currently run them"
 	}
 	return ""
 }

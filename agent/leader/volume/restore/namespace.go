@@ -31,7 +31,7 @@ type namespace struct {
 type claim struct {
 	size    int64
 	bound   bool      // it names a volume, which may be missing
-	node    string    // that has or is receiving its data; empty if there is none
+	node    string    // node that has or is receiving its data, if any
 	running bool      // a restore is in progress
 	since   time.Time // when its volume was created
 }

@@ -129,7 +129,7 @@ func TestRestoreGoesWhereThePodCanRun(t *testing.T) {
 				s.NodeSelector = map[string]string{corev1.LabelHostname: "n3"}
 				s.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("1Ti")}
 			},
-			warning: "too little memory",
+			warning: "insufficient memory",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

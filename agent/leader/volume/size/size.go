@@ -1,6 +1,6 @@
-// Package size owns what follows from how full volumes and their disks are: it has nodes
-// measure them, tells people before one is full, tells placement what is free, and has the data
-// of deleted claims make room. Where a volume goes it leaves to package scheduler.
+// Package size monitors volume and disk usage. It polls the nodes, warns users before a volume or
+// disk is full, gives the scheduler each disk's free space, and deletes the retained data of
+// deleted claims when space runs out. Package scheduler decides where volumes go.
 package size
 
 import (
@@ -20,32 +20,33 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// An Asker asks nodes about their disks.
+// A UsageFetcher fetches disk usage from nodes.
 type Asker interface {
-	// VolumeUsage asks a node what its volumes hold, and says what each may grow to, by ID.
+	// VolumeUsage returns the usage of a node's volumes. sizes gives the node each volume's size
+	// limit, by ID.
 	VolumeUsage(ctx context.Context, node string, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error)
 }
 
 const (
-	askEvery   = time.Minute
-	askTimeout = 30 * time.Second // a node may have to walk through many files
+	pollInterval = time.Minute
+	pollTimeout  = 30 * time.Second // a node may have to walk many files
 )
 
-// A Controller looks at all volumes once a minute.
+// A Controller checks all volumes once a minute.
 type Controller struct {
 	*controller.Term
-	from  Asker
-	queue *reconcile.Queue[state.Key]
+	fetcher Asker
+	queue   *reconcile.Queue[state.Key]
 }
 
 // New returns a controller for one term.
-func New(t *controller.Term, from Asker) *Controller {
-	return &Controller{Term: t, from: from, queue: controller.NewQueue()}
+func New(t *controller.Term, fetcher Asker) *Controller {
+	return &Controller{Term: t, fetcher: fetcher, queue: controller.NewQueue()}
 }
 
-// Controller returns how to run it.
+// Controller returns the controller for the leader to run.
 func (c *Controller) Controller() *controller.Controller {
-	return &controller.Controller{Name: "volume-size", Queue: c.queue, Reconcile: c.reconcile, Resync: askEvery, Watches: cache.Watches{}}
+	return &controller.Controller{Name: "volume-size", Queue: c.queue, Reconcile: c.reconcile, Resync: pollInterval, Watches: cache.Watches{}}
 }
 
 func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
@@ -54,23 +55,23 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 		return err
 	}
 	c.measure(ctx, disks)
-	c.tellPlacement(disks)
+	c.updateFreeSpace(disks)
 	return c.Step(ctx, key, func(ctx context.Context, _ state.Key) (time.Duration, error) {
-		return 0, c.judge(ctx, disks)
+		return 0, c.sync(ctx, disks)
 	})
 }
 
-// A disk is what is known of a node's.
+// A disk holds the state of one node's disk.
 type disk struct {
-	volumes map[string]int64                // what the volumes of its claims may grow to, by ID
-	claims  map[string]state.Key            // whose they are, by ID
-	usage   *skeinv1.VolumeUsageResponse    // nil: it did not answer
-	used    map[string]*skeinv1.VolumeUsage // by ID
-	ending  map[string]bool                 // whose data was to go before the node was asked, by ID
+	volumes  map[string]int64                // size limits of bound volumes, by ID
+	claims   map[string]state.Key            // claims, by volume ID
+	usage    *skeinv1.VolumeUsageResponse    // nil if the node did not respond
+	used     map[string]*skeinv1.VolumeUsage // by ID
+	deleting map[string]bool                 // volumes marked for deletion before the poll, by ID
 }
 
-// share tells how much of the disk is in use, in hundredths.
-func (d *disk) share() int64 {
+// usedPercent returns the disk's usage in percent.
+func (d *disk) usedPercent() int64 {
 	size := d.usage.GetDiskBytes()
 	if size <= 0 {
 		return 0
@@ -78,7 +79,7 @@ func (d *disk) share() int64 {
 	return 100 * (size - d.usage.GetFreeBytes()) / size
 }
 
-// disks finds the nodes that have volumes.
+// disks returns the disks of the nodes that have volumes.
 func (c *Controller) disks() (map[string]*disk, error) {
 	out := map[string]*disk{}
 	for _, row := range c.Store.List(object.KindPersistentVolume, "", "") {
@@ -91,10 +92,10 @@ func (c *Controller) disks() (map[string]*disk, error) {
 			continue
 		}
 		if out[node] == nil {
-			out[node] = &disk{volumes: map[string]int64{}, claims: map[string]state.Key{}, used: map[string]*skeinv1.VolumeUsage{}, ending: map[string]bool{}}
+			out[node] = &disk{volumes: map[string]int64{}, claims: map[string]state.Key{}, used: map[string]*skeinv1.VolumeUsage{}, deleting: map[string]bool{}}
 		}
 		if v.DeletionTimestamp != nil {
-			out[node].ending[v.Spec.CSI.VolumeHandle] = true
+			out[node].deleting[v.Spec.CSI.VolumeHandle] = true
 		}
 		if _, released := storage.KeptUntil(v); !released {
 			out[node].volumes[v.Spec.CSI.VolumeHandle] = v.Spec.Capacity.Storage().Value()
@@ -106,16 +107,16 @@ func (c *Controller) disks() (map[string]*disk, error) {
 	return out, nil
 }
 
-// measure asks the nodes, all at once.
+// measure polls the nodes concurrently.
 func (c *Controller) measure(ctx context.Context, disks map[string]*disk) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	var wait sync.WaitGroup
+	var wg sync.WaitGroup
 	for node, d := range disks {
-		wait.Go(func() {
-			usage, err := c.from.VolumeUsage(ctx, node, d.volumes)
+		wg.Go(func() {
+			usage, err := c.fetcher.VolumeUsage(ctx, node, d.volumes)
 			if err != nil {
-				return // it is away, or of an older build: what was known of it stays
+				return // down or an older build; keep the previous state
 			}
 			d.usage = usage
 			for _, u := range usage.GetVolumes() {
@@ -123,12 +124,12 @@ func (c *Controller) measure(ctx context.Context, disks map[string]*disk) {
 			}
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 }
 
-// tellPlacement says how much new volumes may ask for on each disk: what is free, or held by
-// deleted claims, less what is set aside for the volumes there.
-func (c *Controller) tellPlacement(disks map[string]*disk) {
+// updateFreeSpace tells the scheduler how much space each disk has for new volumes: the free space
+// plus the data of deleted claims, minus the unused reservations of existing volumes.
+func (c *Controller) updateFreeSpace(disks map[string]*disk) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
 	for node, d := range disks {
@@ -151,8 +152,8 @@ func (c *Controller) tellPlacement(disks map[string]*disk) {
 	}
 }
 
-// judge writes down what people should know, and has deleted data make room.
-func (c *Controller) judge(ctx context.Context, disks map[string]*disk) error {
+// sync updates the claims' conditions and deletes retained data where a disk needs space.
+func (c *Controller) sync(ctx context.Context, disks map[string]*disk) error {
 	release, err := c.TakeTurn(ctx)
 	if err != nil {
 		return err
@@ -168,7 +169,7 @@ func (c *Controller) judge(ctx context.Context, disks map[string]*disk) error {
 		ops = append(ops, op)
 		return err
 	}
-	bins := map[string][]*corev1.PersistentVolume{}
+	releasedByNode := map[string][]*corev1.PersistentVolume{}
 	for _, row := range c.Store.List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -178,26 +179,26 @@ func (c *Controller) judge(ctx context.Context, disks map[string]*disk) error {
 		if d == nil || d.usage == nil || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
 			continue
 		}
-		if d.gone(v) {
+		if d.removed(v) {
 			c.Cache.NoteRemoved(v.Name)
 			continue
 		}
 		if _, released := storage.KeptUntil(v); released {
-			bins[storage.VolumeNode(v)] = append(bins[storage.VolumeNode(v)], v)
+			releasedByNode[storage.VolumeNode(v)] = append(releasedByNode[storage.VolumeNode(v)], v)
 			continue
 		}
-		row, there := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name})
+		row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name})
 		used := d.used[v.Spec.CSI.VolumeHandle]
-		if !there || used == nil {
+		if !ok || used == nil {
 			continue
 		}
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return err
 		}
-		changed, worse := note(claim, look{
-			node: storage.VolumeNode(v), size: v.Spec.Capacity.Storage().Value(), used: used.GetBytes(), held: used.GetLimitBytes() > 0,
-			disk: d.share(), most: d.most() == used.GetId(),
+		changed, worse := updateConditions(claim, measurement{
+			node: storage.VolumeNode(v), size: v.Spec.Capacity.Storage().Value(), used: used.GetBytes(), enforced: used.GetLimitBytes() > 0,
+			disk: d.usedPercent(), largest: d.largest() == used.GetId(),
 		}, now)
 		if !changed {
 			continue
@@ -209,12 +210,12 @@ func (c *Controller) judge(ctx context.Context, disks map[string]*disk) error {
 			events = append(events, controller.NewEvent(controller.AboutObject(claim), corev1.EventTypeWarning, "NearlyFull", text))
 		}
 	}
-	for node, bin := range bins {
-		v := disks[node].goesFirst(bin)
+	for node, volumes := range releasedByNode {
+		v := disks[node].nextEviction(volumes)
 		if v == nil {
 			continue
 		}
-		events = append(events, controller.NewEvent(controller.AboutObject(v), corev1.EventTypeWarning, "DeletedDataRemoved", disks[node].whyRemoved(node, v)))
+		events = append(events, controller.NewEvent(controller.AboutObject(v), corev1.EventTypeWarning, "DeletedDataRemoved", disks[node].evictionMessage(node, v)))
 		storage.EndVolume(v, now)
 		if err := put(v, object.Version(v)); err != nil {
 			return err

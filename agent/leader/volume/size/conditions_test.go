@@ -23,15 +23,15 @@ func TestAClaimSaysThatItsVolumeIsNearlyFullAndThatItIsOver(t *testing.T) {
 		worse   string
 	}{
 		{50, "", false, ""},
-		{80, "Above80Percent", true, "holds more than 80% of the 100Gi"},
+		{80, "Above80Percent", true, "uses more than 80% of the requested 100Gi"},
 		{76, "Above80Percent", false, ""},
 		{96, "Above95Percent", true, "95%"},
 		{91, "Above95Percent", false, ""},
 		{85, "Above80Percent", true, ""},
-		{101, "Above100Percent", true, "bounded by the disk of n1 alone"},
+		{101, "Above100Percent", true, "limited only by the disk of n1"},
 		{10, "", true, ""},
 	} {
-		changed, worse := note(claim, look{node: "n1", size: 100 * gi, used: step.used * gi}, time.Unix(0, 0))
+		changed, worse := updateConditions(claim, measurement{node: "n1", size: 100 * gi, used: step.used * gi}, time.Unix(0, 0))
 		reason := ""
 		for _, c := range claim.Status.Conditions {
 			reason += c.Reason
@@ -40,9 +40,9 @@ func TestAClaimSaysThatItsVolumeIsNearlyFullAndThatItIsOver(t *testing.T) {
 			t.Errorf("at %d%%: %q, changed %v, %q", step.used, reason, changed, worse)
 		}
 	}
-	if _, worse := note(claim, look{node: "n1", size: 10 * gi, used: 10 * gi, held: true, disk: 85, most: true}, time.Unix(0, 0)); len(worse) != 2 ||
-		!strings.Contains(worse[0], "nothing more can be written; raise") || !strings.Contains(worse[1], "the disk of n1 is more than 80% full, and no volume holds more of it than this one, 10Gi") {
-		t.Errorf("a full volume on a disk that it fills: %q", worse)
+	if _, worse := updateConditions(claim, measurement{node: "n1", size: 10 * gi, used: 10 * gi, enforced: true, disk: 85, largest: true}, time.Unix(0, 0)); len(worse) != 2 ||
+		!strings.Contains(worse[0], "further writes fail; increase") || !strings.Contains(worse[1], "the disk of n1 is more than 80% full, and this is its largest volume (10Gi)") {
+		t.Errorf("full volume on a nearly full disk: got %q", worse)
 	}
 }
 
@@ -55,29 +55,29 @@ func TestTheOldestDeletedDataMakesRoomFirst(t *testing.T) {
 		storage.ReleaseVolume(v, time.Unix(until, 0))
 		return v
 	}
-	bin := []*corev1.PersistentVolume{volume("new", 3), volume("old", 1), volume("mounted", 0), volume("middle", 2), volume("tiny", 0)}
+	released := []*corev1.PersistentVolume{volume("new", 3), volume("old", 1), volume("mounted", 0), volume("middle", 2), volume("tiny", 0)}
 	first := func(free int64) string {
 		d := &disk{usage: &skeinv1.VolumeUsageResponse{DiskBytes: 100 * gi, FreeBytes: free * gi}, used: map[string]*skeinv1.VolumeUsage{}}
-		for _, v := range bin {
+		for _, v := range released {
 			d.used[v.Name] = &skeinv1.VolumeUsage{Id: v.Name, Bytes: gi, Deleted: v.Name != "mounted"}
 		}
-		d.used["tiny"].Bytes = 8 << 10 // its end would make no room
-		if v := d.goesFirst(bin); v != nil {
+		d.used["tiny"].Bytes = 8 << 10 // too small to free useful space
+		if v := d.nextEviction(released); v != nil {
 			return v.Name
 		}
 		return ""
 	}
 	if got := first(11); got != "" {
-		t.Errorf("with enough room %s goes", got)
+		t.Errorf("evicted %s despite enough space", got)
 	}
 	if got := first(10); got != "old" {
-		t.Errorf("%q goes first", got)
+		t.Errorf("evicted %q first, want old", got)
 	}
-	storage.EndVolume(bin[1], time.Unix(1, 0))
+	storage.EndVolume(released[1], time.Unix(1, 0))
 	if got := first(10); got != "" {
-		t.Errorf("%s goes while another is being removed", got)
+		t.Errorf("evicted %s while another deletion is in progress", got)
 	}
-	if bin = bin[4:]; first(1) != "" {
-		t.Error("8Ki go from a full disk of 100Gi")
+	if released = released[4:]; first(1) != "" {
+		t.Error("evicted 8Ki from a full 100Gi disk")
 	}
 }

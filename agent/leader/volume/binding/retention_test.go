@@ -16,27 +16,27 @@ func TestDeletedDataIsKeptForSevenDaysWhateverTheWallClockAndTheLeader(t *testin
 		v.Name = "v"
 		storage.ReleaseVolume(v, time.Now().Add(storage.KeepDeleted))
 		released := time.Now()
-		var b bin
+		var b retentionClock
 		written := 0
 		for n := 0; ; n++ {
 			if n%300 == 0 {
-				b = bin{} // another leader
+				b = retentionClock{} // leader change
 			}
 			wall := time.Now().Add(time.Duration(n%7-3) * 1000 * time.Hour)
-			over, news := b.keep(v, b.tick(), wall)
-			if news {
+			expired, changed := b.advance(v, b.tick(), wall)
+			if changed {
 				written++
 			}
-			if over {
+			if expired {
 				break
 			}
-			if until, _ := storage.KeptUntil(v); news && until.Sub(wall) > storage.KeepDeleted {
-				t.Fatalf("at %s it is said to be kept until %s", wall, until)
+			if until, _ := storage.KeptUntil(v); changed && until.Sub(wall) > storage.KeepDeleted {
+				t.Fatalf("at %s: retention deadline %s is too late", wall, until)
 			}
 			time.Sleep(10 * time.Minute)
 		}
 		if kept := time.Since(released); kept < storage.KeepDeleted || kept > storage.KeepDeleted+6*time.Hour || written > 7*24 {
-			t.Errorf("it was kept for %s, and written %d times", kept, written)
+			t.Errorf("retained for %s with %d writes", kept, written)
 		}
 	})
 }

@@ -16,23 +16,23 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// facts is what a plan asks for beside a CronJob and its Jobs.
-type facts interface {
-	// isTaken tells whether there is a Job of a name.
+// environment provides the state that a plan needs besides the CronJob and its Jobs.
+type environment interface {
+	// isTaken reports whether a Job with this name exists.
 	isTaken(namespace, name string) bool
-	// hasBegun tells whether any Pod of a Job has run.
-	hasBegun(j *batchv1.Job) bool
-	// isStuck tells whether a Job is known to have run nothing, and has a Pod that cannot start.
+	// hasStarted reports whether any Pod of a Job has run.
+	hasStarted(j *batchv1.Job) bool
+	// isStuck reports whether a Job is known never to have run and has a Pod that cannot start.
 	isStuck(j *batchv1.Job) bool
-	// lastLine is the last that a Job that has ended wrote.
+	// lastLine returns the last line of a finished Job's output.
 	lastLine(j *batchv1.Job) string
-	// overQuota names the quota that does not allow some changes, "" if all do.
+	// overQuota describes the quota that ops would exceed, or returns "" if there is none.
 	overQuota(ops []*logv1.Op) (why string, err error)
 }
 
 func (c *Controller) overQuota(ops []*logv1.Op) (why string, err error) {
 	_, err = store.CheckCounts(c.Store, ops)
-	if refused, is := errors.AsType[*store.Error](err); is {
+	if refused, ok := errors.AsType[*store.Error](err); ok {
 		return refused.Why, nil
 	}
 	return "", err
@@ -43,7 +43,7 @@ func (c *Controller) isTaken(namespace, name string) bool {
 	return taken
 }
 
-func (c *Controller) hasBegun(j *batchv1.Job) bool {
+func (c *Controller) hasStarted(j *batchv1.Job) bool {
 	if s := &j.Status; s.Succeeded > 0 || s.Failed > 0 || s.Ready != nil && *s.Ready > 0 {
 		return true
 	}
@@ -56,10 +56,10 @@ func (c *Controller) hasBegun(j *batchv1.Job) bool {
 	return false
 }
 
-// isStuck wants the Job to have all Pods that it was ever given: one that is gone may have run. The
-// first are made in the step that writes startTime, which a Job that is resumed gets anew.
+// isStuck requires all of the Job's original Pods to exist, because a deleted Pod may have run. The
+// first Pods are created in the same step that sets startTime, which is reset when a Job resumes.
 func (c *Controller) isStuck(j *batchv1.Job) bool {
-	if c.hasBegun(j) || batch.RecordOf(j).Moved > 0 || j.Generation > 1 || batch.JobCondition(j, batchv1.JobSuspended).Type != "" {
+	if c.hasStarted(j) || batch.RecordOf(j).Moved > 0 || j.Generation > 1 || batch.JobCondition(j, batchv1.JobSuspended).Type != "" {
 		return false
 	}
 	missing, stuck := kind.Deref(j.Spec.Parallelism), false
@@ -78,8 +78,8 @@ func (c *Controller) isStuck(j *batchv1.Job) bool {
 }
 
 func (c *Controller) lastLine(j *batchv1.Job) string {
-	row, there := c.Store.Get(state.Key{Kind: object.KindPod, Namespace: j.Namespace, Name: batch.RecordOf(j).LastPod})
-	if !there {
+	row, ok := c.Store.Get(state.Key{Kind: object.KindPod, Namespace: j.Namespace, Name: batch.RecordOf(j).LastPod})
+	if !ok {
 		return ""
 	}
 	p, err := object.Decode[corev1.Pod](row)

@@ -1,0 +1,96 @@
+package replica
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+var now = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
+
+// completeReplica returns a replica of the given age.
+func completeReplica(node string, ago time.Duration) storage.VolumeCopy {
+	return storage.VolumeCopy{Node: node, At: now.Add(-ago), Bytes: 1 << 30}
+}
+
+func TestWhichNodesKeepCopies(t *testing.T) {
+	full := completeReplica("b", time.Hour)
+	full.Problem, full.Since = "no space left on device", now.Add(-time.Hour)
+	for name, tt := range map[string]struct {
+		copies   string // the claim's annotation
+		existing []storage.VolumeCopy
+		change   func(map[string]*node)
+		move     string
+		want     string
+	}{
+		"prefers another zone": {want: "c"},
+		"two replicas":         {copies: "2", want: "c d"},
+		"zero replicas":        {copies: "0", existing: []storage.VolumeCopy{completeReplica("b", 0)}},
+		"existing replica stays despite a better node": {existing: []storage.VolumeCopy{completeReplica("b", 0)}, want: "b"},
+		"briefly lost node keeps its replica": {
+			existing: []storage.VolumeCopy{completeReplica("b", time.Minute)}, want: "b",
+			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter-1 },
+		},
+		"long lost replica stays until its replacement is complete": {
+			existing: []storage.VolumeCopy{completeReplica("b", time.Hour)}, want: "b c",
+			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter },
+		},
+		"replacement is complete": {
+			existing: []storage.VolumeCopy{completeReplica("b", time.Hour), completeReplica("c", 0)}, want: "c",
+			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter },
+		},
+		"lost node returns before the replacement is complete": {existing: []storage.VolumeCopy{completeReplica("b", time.Hour), {Node: "c"}}, want: "b"},
+		"removed node is replaced": {
+			existing: []storage.VolumeCopy{completeReplica("gone", 0)}, want: "c",
+		},
+		"node with a full disk is replaced": {
+			existing: []storage.VolumeCopy{full}, want: "b c",
+			change: func(n map[string]*node) { n["b"].unschedulable = true },
+		},
+		"no node has room": {
+			existing: []storage.VolumeCopy{full},
+			change:   func(n map[string]*node) { n["b"].unschedulable, n["c"].free, n["d"].free = true, 1, 1 }, want: "b",
+		},
+		"owner is down":              {change: func(n map[string]*node) { n["a"].ready = false }},
+		"cordoned node is skipped":   {change: func(n map[string]*node) { n["c"].unschedulable = true }, want: "d"},
+		"prefers more free disk":     {change: func(n map[string]*node) { n["c"].unschedulable, n["b"].free = true, 1<<50 }, want: "b"},
+		"prefers fewer replicas":     {change: func(n map[string]*node) { n["c"].unschedulable, n["d"].replicas = true, 5 }, want: "b"},
+		"move target gets a replica": {existing: []storage.VolumeCopy{completeReplica("b", 0)}, move: "d", want: "b d"},
+		"owner keeps no replica":     {existing: []storage.VolumeCopy{completeReplica("a", 0), completeReplica("b", 0)}, want: "b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := &pass{Controller: &Controller{Term: &controller.Term{Cache: cache.New(slog.New(slog.DiscardHandler), time.Now)}}, now: now, nodes: map[string]*node{}}
+			for _, n := range []node{{name: "a", zone: "1"}, {name: "b", zone: "1"}, {name: "c", zone: "2"}, {name: "d", zone: "1"}} {
+				n.ready, n.free = true, 100<<30
+				p.nodes[n.name] = &n
+			}
+			p.nodes["d"].free++ // chosen before b
+			if tt.change != nil {
+				tt.change(p.nodes)
+			}
+			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "1"}}
+			if tt.copies != "" {
+				claim.Annotations = map[string]string{storage.AnnotationCopies: tt.copies}
+			}
+			v := &volume{PersistentVolume: storage.ProvisionedVolume{Claim: claim, Node: "a"}.Object(), Claim: claim, Copies: tt.existing, state: &storage.VolumeState{}}
+			v.group = &group{volumes: []*volume{v}}
+			if tt.move != "" {
+				v.Move = &storage.VolumeMove{To: tt.move}
+			}
+			if err := p.chooseReplicas(v); err != nil {
+				t.Fatal(err)
+			}
+			if got := strings.Join(replicaNodes(v.Copies), " "); got != tt.want {
+				t.Errorf("replicas are on %q, want %q", got, tt.want)
+			}
+		})
+	}
+}
