@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// configPath is where `skein` keeps its contexts.
+// configPath returns the path of the CLI's configuration file.
 func configPath() (string, error) {
 	if path := os.Getenv("SKEIN_CONFIG"); path != "" {
 		return filepath.Abs(path)
@@ -29,14 +29,13 @@ func configPath() (string, error) {
 func defaultConfigPath() (string, error) {
 	home, err := os.UserHomeDir()
 	if err != nil {
-		return "", fault("set SKEIN_CONFIG to a file of your own", "find the home folder: %v", err)
+		return "", hintError("set SKEIN_CONFIG to the path of a configuration file", "find home directory: %v", err)
 	}
 	return filepath.Join(home, ".config", "skein", "config.json"), nil
 }
 
-// access gives the person a context for the lab, with a token that may do
-// everything, and selects it.
-func (l *Lab) access(ctx context.Context) error {
+// addContext adds a CLI context for the lab, with an admin token, and makes it the current one.
+func (l *Lab) addContext(ctx context.Context) error {
 	path, err := configPath()
 	if err != nil {
 		return err
@@ -50,31 +49,31 @@ func (l *Lab) access(ctx context.Context) error {
 		name = "lab-" + l.Name
 	}
 	server := fmt.Sprintf("https://127.0.0.1:%d", l.Port)
-	at := slices.IndexFunc(config.GetContexts(), func(c *skeinv1.ClientContext) bool { return c.GetName() == name })
-	ours := at >= 0 && l.Context == name && l.ConfigPath == path
+	i := slices.IndexFunc(config.GetContexts(), func(c *skeinv1.ClientContext) bool { return c.GetName() == name })
+	ours := i >= 0 && l.Context == name && l.ConfigPath == path
 	if !ours {
 		token, err := l.createToken(ctx, "admin")
 		if err != nil {
 			return err
 		}
-		made := &skeinv1.ClientContext{Name: name, CaPem: token.GetCaPem(), Token: token.GetToken()}
-		if at < 0 {
-			at = len(config.GetContexts())
-			config.Contexts = append(config.Contexts, made)
+		created := &skeinv1.ClientContext{Name: name, CaPem: token.GetCaPem(), Token: token.GetToken()}
+		if i < 0 {
+			i = len(config.GetContexts())
+			config.Contexts = append(config.Contexts, created)
 		}
-		config.Contexts[at] = made // in place of a lab's that went without `down`
+		config.Contexts[i] = created // may replace the context of a lab that was never taken down
 		if config.GetCurrent() != name {
 			l.Previous = config.GetCurrent()
 		}
 		l.ConfigPath, l.Context = path, name
 	}
-	config.Contexts[at].Server = server
+	config.Contexts[i].Server = server
 	config.Current = name
 	return errors.Join(writeConfig(path, config), l.save())
 }
 
-// forget removes the context, selects the one that was selected before, and says so.
-func (l *Lab) forget(context.Context) error {
+// removeContext removes the lab's CLI context, switches back to the previous one, and reports that.
+func (l *Lab) removeContext(context.Context) error {
 	if l.Context == "" {
 		return nil
 	}
@@ -82,19 +81,19 @@ func (l *Lab) forget(context.Context) error {
 	if err != nil {
 		return err
 	}
-	before, said := len(config.GetContexts()), ""
+	before, notice := len(config.GetContexts()), ""
 	config.Contexts = slices.DeleteFunc(config.GetContexts(), func(c *skeinv1.ClientContext) bool { return c.GetName() == l.Context })
 	if config.GetCurrent() == l.Context {
 		config.Current = ""
-		said = "no context is selected now: choose one with \"skein ctx use NAME\""
+		notice = `no context is selected; select one with "skein ctx use NAME"`
 		if slices.ContainsFunc(config.GetContexts(), func(c *skeinv1.ClientContext) bool { return c.GetName() == l.Previous }) {
 			config.Current = l.Previous
-			said = fmt.Sprintf("the context is %q again, as before the lab; \"skein ctx use NAME\" chooses another", l.Previous)
+			notice = fmt.Sprintf(`switched back to context %q; select another with "skein ctx use NAME"`, l.Previous)
 		}
 	}
 	switch {
 	case len(config.GetContexts()) == before:
-		return nil // the person has removed it
+		return nil // the user already removed it
 	case len(config.GetContexts()) == 0:
 		if err := os.Remove(l.ConfigPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the last context: %w", err)
@@ -108,8 +107,8 @@ func (l *Lab) forget(context.Context) error {
 	if err := writeConfig(l.ConfigPath, config); err != nil {
 		return err
 	}
-	if said != "" {
-		l.say("%s", said)
+	if notice != "" {
+		l.printf("%s", notice)
 	}
 	return nil
 }
@@ -124,7 +123,7 @@ func readConfig(path string) (*skeinv1.ClientConfig, error) {
 		return nil, fmt.Errorf("read contexts: %w", err)
 	}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, config); err != nil {
-		return nil, fault("repair or remove that file", "read contexts in %s: %v", path, err)
+		return nil, hintError("fix or delete that file", "read contexts in %s: %v", path, err)
 	}
 	return config, nil
 }
@@ -140,7 +139,7 @@ func writeConfig(path string, config *skeinv1.ClientConfig) error {
 	}
 	text.WriteByte('\n')
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("keep contexts: %w", err)
+		return fmt.Errorf("save contexts: %w", err)
 	}
 	return atomicfile.WriteUnsynced(path, text.Bytes())
 }

@@ -11,16 +11,16 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Who takes a lab down must know where the next command goes.
+// After taking a lab down, the user must learn which cluster the next command will reach.
 func TestForgetTellsWhichContextIsSelected(t *testing.T) {
 	for name, tt := range map[string]struct {
 		current, previous string
-		selected, said    string
+		selected, output  string
 	}{
-		"the one before":           {current: "lab-x", previous: "office", selected: "office", said: `the context is "office" again`},
-		"none before":              {current: "lab-x", said: "no context is selected now"},
-		"one that is gone":         {current: "lab-x", previous: "old", said: "no context is selected now"},
-		"another was selected yet": {current: "office", previous: "office", selected: "office"},
+		"previous context exists":    {current: "lab-x", previous: "office", selected: "office", output: `switched back to context "office"`},
+		"no previous context":        {current: "lab-x", output: "no context is selected"},
+		"previous context deleted":   {current: "lab-x", previous: "old", output: "no context is selected"},
+		"another context is current": {current: "office", previous: "office", selected: "office"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "skein", "config.json")
@@ -30,15 +30,15 @@ func TestForgetTellsWhichContextIsSelected(t *testing.T) {
 			}
 			var out bytes.Buffer
 			l := &Lab{state: state{Name: "x", ConfigPath: path, Context: "lab-x", Previous: tt.previous}, out: &out}
-			if err := l.forget(t.Context()); err != nil {
+			if err := l.removeContext(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			config, err := readConfig(path)
 			if err != nil || config.GetCurrent() != tt.selected || len(config.GetContexts()) != 1 {
-				t.Errorf("left %v, %v", config, err)
+				t.Errorf("got config %v, error %v", config, err)
 			}
-			if !strings.Contains(out.String(), tt.said) || (out.Len() == 0) != (tt.said == "") {
-				t.Errorf("said %q, want %q", &out, tt.said)
+			if !strings.Contains(out.String(), tt.output) || (out.Len() == 0) != (tt.output == "") {
+				t.Errorf("got output %q, want %q", &out, tt.output)
 			}
 		})
 	}
@@ -53,7 +53,7 @@ func TestForgetRemovesOnlyTheDefaultDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := &Lab{state: state{Name: "x", ConfigPath: path, Context: "lab-x"}, out: io.Discard}
-		if err := l.forget(t.Context()); err != nil {
+		if err := l.removeContext(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(dir); (err == nil) != wantKept {

@@ -33,7 +33,7 @@ func mounts() ([]mount, error) {
 	return out, nil
 }
 
-// unescape undoes \040 and its like.
+// unescape decodes octal escapes such as \040.
 func unescape(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
@@ -49,24 +49,24 @@ func unescape(s string) string {
 	return b.String()
 }
 
-// unmountBelow removes every mount in a directory, the last one first. Those that
-// are in use elsewhere go when they no longer are.
+// unmountBelow unmounts dir and everything below it, in reverse mount order. Busy mounts are
+// detached lazily.
 func unmountBelow(dir string) error {
 	return unmount(dir, func(point string) bool { return point == dir || strings.HasPrefix(point, dir+"/") })
 }
 
-// unmountInside is unmountBelow, but for a mount of the directory itself.
+// unmountInside is like unmountBelow, but leaves dir itself mounted.
 func unmountInside(dir string) error {
 	return unmount(dir, func(point string) bool { return strings.HasPrefix(point, dir+"/") })
 }
 
-func unmount(dir string, ours func(point string) bool) error {
-	for range 8 { // a mount may hide others of the same place
+func unmount(dir string, match func(point string) bool) error {
+	for range 8 { // mounts may be stacked on one mount point
 		all, err := mounts()
 		if err != nil {
 			return err
 		}
-		all = slices.DeleteFunc(all, func(m mount) bool { return !ours(m.point) })
+		all = slices.DeleteFunc(all, func(m mount) bool { return !match(m.point) })
 		if len(all) == 0 {
 			return nil
 		}
@@ -76,10 +76,10 @@ func unmount(dir string, ours func(point string) bool) error {
 			}
 		}
 	}
-	return fmt.Errorf("mounts below %s come back again and again", dir)
+	return fmt.Errorf("mounts under %s keep reappearing", dir)
 }
 
-// cgroupDirs are the directories of one cgroup in every hierarchy that has it.
+// cgroupDirs returns the directories of a cgroup in all hierarchies where it exists.
 func cgroupDirs(path string) ([]string, error) {
 	all, err := mounts()
 	if err != nil {
@@ -98,12 +98,12 @@ func cgroupDirs(path string) ([]string, error) {
 	return out, nil
 }
 
-// below walks a cgroup, children before parents.
-func below(dir string) ([]string, error) {
+// cgroupTree returns dir and its descendants, children before parents.
+func cgroupTree(dir string) ([]string, error) {
 	var out []string
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
-		case errors.Is(err, fs.ErrNotExist): // removed while we walked
+		case errors.Is(err, fs.ErrNotExist): // removed during the walk
 		case err != nil:
 			return err
 		case e.IsDir():
@@ -115,9 +115,9 @@ func below(dir string) ([]string, error) {
 	return out, err
 }
 
-// members are the processes in a cgroup and all below it. Those that are frozen
-// are thawed, or SIGKILL would wait.
-func members(path string) ([]process, error) {
+// cgroupProcesses returns the processes in a cgroup and its descendants. It thaws frozen cgroups,
+// in which SIGKILL would have no effect.
+func cgroupProcesses(path string) ([]process, error) {
 	dirs, err := cgroupDirs(path)
 	if err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func members(path string) ([]process, error) {
 	seen := map[int]bool{}
 	var out []process
 	for _, top := range dirs {
-		all, err := below(top)
+		all, err := cgroupTree(top)
 		if err != nil {
 			return nil, fmt.Errorf("walk cgroup %s: %w", top, err)
 		}
@@ -133,7 +133,7 @@ func members(path string) ([]process, error) {
 			thaw(dir)
 			text, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 			if err != nil {
-				continue // it was removed just now
+				continue // removed concurrently
 			}
 			for _, f := range strings.Fields(string(text)) {
 				pid, err := strconv.Atoi(f)
@@ -150,17 +150,17 @@ func members(path string) ([]process, error) {
 	return out, nil
 }
 
-// thawed finds the processes in some network namespaces. What is frozen in a cgroup is
-// thawed, as the first process of a container that was about to start is still in its
-// node's namespace, and its shim dies with the node.
-func thawed(path string, netns ...string) func() ([]process, error) {
+// thawAndList returns a function that thaws the cgroup at path and lists the processes in the given
+// network namespaces. Thawing is needed because the frozen init process of a container that has not
+// started yet is still in its node's namespace, and its shim dies with the node.
+func thawAndList(path string, netns ...string) func() ([]process, error) {
 	return func() ([]process, error) {
 		dirs, err := cgroupDirs(path)
 		if err != nil {
 			return nil, err
 		}
 		for _, top := range dirs {
-			all, err := below(top)
+			all, err := cgroupTree(top)
 			if err != nil {
 				return nil, fmt.Errorf("walk cgroup %s: %w", top, err)
 			}
@@ -168,22 +168,22 @@ func thawed(path string, netns ...string) func() ([]process, error) {
 				thaw(dir)
 			}
 		}
-		return residents(netns...)
+		return netnsProcesses(netns...)
 	}
 }
 
-// thaw is for either version; the other's file does not exist.
+// thaw unfreezes a cgroup. It tries the files of both cgroup v1 and v2; only one exists.
 func thaw(dir string) {
 	for file, value := range map[string]string{"freezer.state": "THAWED", "cgroup.freeze": "0"} {
 		if f, err := os.OpenFile(filepath.Join(dir, file), os.O_WRONLY, 0); err == nil {
-			_, _ = f.WriteString(value) // what stays frozen is told by who waits for it
+			_, _ = f.WriteString(value) // on failure, the wait for the processes reports them
 			_ = f.Close()
 		}
 	}
 }
 
-// removeCgroup removes an empty cgroup and all below it, in every hierarchy. One
-// whose last process has just died is busy for a moment.
+// removeCgroup removes an empty cgroup and its descendants from every hierarchy. It may fail
+// briefly with EBUSY after the last process exits.
 func removeCgroup(path string) error {
 	dirs, err := cgroupDirs(path)
 	if err != nil {
@@ -191,7 +191,7 @@ func removeCgroup(path string) error {
 	}
 	var errs []error
 	for _, top := range dirs {
-		all, err := below(top)
+		all, err := cgroupTree(top)
 		errs = append(errs, err)
 		for _, dir := range all {
 			if err := unix.Rmdir(dir); err != nil && !errors.Is(err, unix.ENOENT) {

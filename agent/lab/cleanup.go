@@ -25,75 +25,74 @@ import (
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
-// A Place is where one agent of this machine has left its traces.
+// Installation identifies the resources of one agent on this host.
 type Place struct {
 	DataDir  string
-	Cgroup   string // below each controller's mount
+	Cgroup   string // relative to each controller's mount point
 	Socket   string
-	KeepData bool // leave the data, with which an agent can go on
+	KeepData bool // keep the data directory, so that an agent can start from it again
 }
 
-// Clean removes everything that skein made on this machine, data last, so that
-// a second try finds its way when the first was cut off. It goes by what the
-// kernel shows: processes in the cgroup, the shim and the agent by the files
-// they wrote, mounts below the data directory.
-func Clean(ctx context.Context, place Place, out io.Writer) error {
-	say := func(format string, args ...any) { fmt.Fprintf(out, format+"\n", args...) }
-	named, err := filepath.Abs(place.DataDir)
+// Clean removes everything that skein created on this host. It deletes the data last, so that an
+// interrupted run can be repeated. It finds containers by their cgroup, the shim and the agent by
+// their pid files, and mounts by the data directory.
+func Clean(ctx context.Context, inst Place, out io.Writer) error {
+	printf := func(format string, args ...any) { fmt.Fprintf(out, format+"\n", args...) }
+	configured, err := filepath.Abs(inst.DataDir)
 	if err != nil {
 		return err
 	}
-	data := named
-	if target, err := filepath.EvalSymlinks(named); err == nil {
+	data := configured
+	if target, err := filepath.EvalSymlinks(configured); err == nil {
 		data = target
 	}
 	if data == "/" {
-		return errors.New("the data directory is the whole file system")
+		return errors.New("the data directory must not be the root directory")
 	}
-	if err := endAgent(ctx, filepath.Join(data, "keeper"), say); err != nil {
-		return fmt.Errorf("end the agent: %w", err)
+	if err := stopAgent(ctx, filepath.Join(data, "keeper"), printf); err != nil {
+		return fmt.Errorf("stop agent: %w", err)
 	}
-	say("agent ended")
+	printf("agent stopped")
 	var l Lab
-	if err := l.clearCgroup(ctx, place.Cgroup); err != nil {
-		return fmt.Errorf("end the containers: %w", err)
+	if err := l.clearCgroup(ctx, inst.Cgroup); err != nil {
+		return fmt.Errorf("stop containers: %w", err)
 	}
-	say("containers ended")
-	if err := errors.Join(clearUsers(named), unmountInside(data)); err != nil {
+	printf("containers stopped")
+	if err := errors.Join(clearUsers(configured), unmountInside(data)); err != nil {
 		return err
 	}
-	if err := unwire(); err != nil {
-		return fmt.Errorf("leave the cluster's network: %w", err)
+	if err := removeNetwork(); err != nil {
+		return fmt.Errorf("remove cluster network: %w", err)
 	}
-	say("network left")
-	if err := os.Remove(place.Socket); err != nil && !errors.Is(err, os.ErrNotExist) {
+	printf("network removed")
+	if err := os.Remove(inst.Socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(place.Socket)) // labs may be in it
+	_ = os.Remove(filepath.Dir(inst.Socket)) // fails if it contains labs
 	if err := logfiles.Remove(data); err != nil {
-		return fmt.Errorf("remove the logs that collectors read: %w", err)
+		return fmt.Errorf("remove log files for collectors: %w", err)
 	}
-	if place.KeepData {
+	if inst.KeepData {
 		return nil
 	}
-	return removeData(named, data, say)
+	return removeData(configured, data, printf)
 }
 
-// removeData removes what a data directory holds, and the directory. One that is a
-// disk of its own, or lies behind a link, was put there by a person, and stays.
-func removeData(named, data string, say func(string, ...any)) error {
+// removeData deletes the data directory. If it is a mount point or is reached through a symlink,
+// the user set it up, so only its contents are deleted.
+func removeData(configured, data string, printf func(string, ...any)) error {
 	all, err := mounts()
 	if err != nil {
 		return err
 	}
-	link, err := os.Lstat(named)
+	link, err := os.Lstat(configured)
 	kept := err == nil && link.Mode()&os.ModeSymlink != 0 ||
 		slices.ContainsFunc(all, func(m mount) bool { return m.point == data })
 	if !kept {
 		if err := os.RemoveAll(data); err != nil {
 			return err
 		}
-		say("%s removed", data)
+		printf("%s removed", data)
 		return nil
 	}
 	entries, err := os.ReadDir(data)
@@ -102,36 +101,36 @@ func removeData(named, data string, say func(string, ...any)) error {
 	}
 	for _, e := range entries {
 		if e.Name() == "lost+found" {
-			continue // the file system's own
+			continue // belongs to the file system
 		}
 		if err := os.RemoveAll(filepath.Join(data, e.Name())); err != nil {
 			return err
 		}
 	}
-	say("%s emptied; it is a disk of its own or behind a link, and stays", data)
+	printf("%s emptied but not removed: it is a mount point or a symlink target", data)
 	return nil
 }
 
-// unwire takes away what an agent has made in this network: the table of Services,
-// the ways to other machines, and the links of Pods.
-func unwire() error {
+// removeNetwork removes what an agent created in this network namespace: the Service rules, the
+// overlay to other nodes, floating addresses and Pod interfaces.
+func removeNetwork() error {
 	table, err := loadbalancer.Open()
 	if err != nil {
 		return err
 	}
-	ways, err := overlay.Open(slog.New(slog.DiscardHandler))
+	tunnels, err := overlay.Open(slog.New(slog.DiscardHandler))
 	if err != nil {
 		return errors.Join(err, table.Close())
 	}
-	moving, err := floating.Open(netip.Addr{})
+	floatingIPs, err := floating.Open(netip.Addr{})
 	if err != nil {
-		return errors.Join(err, table.Close(), ways.Close())
+		return errors.Join(err, table.Close(), tunnels.Close())
 	}
-	return errors.Join(table.Remove(), table.Close(), ways.Remove(), ways.Close(), moving.Remove(), moving.Close(), network.RemoveLinks())
+	return errors.Join(table.Remove(), table.Close(), tunnels.Remove(), tunnels.Close(), floatingIPs.Remove(), floatingIPs.Close(), network.RemoveLinks())
 }
 
-// clearUsers takes away where Pods of an agent with that data directory, that had
-// users of their own, found their roots.
+// clearUsers removes the root file system mounts of Pods with user namespaces, for the agent with
+// the given data directory.
 func clearUsers(data string) error {
 	dir := runc.UsersDir(data)
 	if err := unmountBelow(dir); err != nil {
@@ -140,33 +139,32 @@ func clearUsers(data string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(dir)) // others may be in it
+	_ = os.Remove(filepath.Dir(dir)) // fails if other agents use it
 	return nil
 }
 
-// endAgent ends the shim and the agent that meet in a folder. It returns once
-// nobody serves that folder any more: a shim that is left would start an agent
-// that begins anew.
-func endAgent(ctx context.Context, dir string, say func(string, ...any)) error {
+// stopAgent kills the shim and the agent that use the shim directory dir. It waits until the
+// directory's lock is free, because a surviving shim would start a new agent with empty state.
+func stopAgent(ctx context.Context, dir string, printf func(string, ...any)) error {
 	if p, ok := readPID(filepath.Join(dir, "keeper.pid"), ""); ok && isShim(p.PID, dir) {
-		if unit := serviceOf(ctx, p.PID); unit != "" { // systemd would start it again
-			if out, err := exec.CommandContext(ctx, "systemctl", "stop", unit).CombinedOutput(); err != nil { //nolint:gosec // a unit's name, from the kernel
+		if unit := systemdUnit(ctx, p.PID); unit != "" { // systemd would restart it
+			if out, err := exec.CommandContext(ctx, "systemctl", "stop", unit).CombinedOutput(); err != nil { //nolint:gosec // the unit name comes from the kernel
 				return fmt.Errorf("stop %s: %w: %s", unit, err, bytes.TrimSpace(out))
 			}
-			say("%s stopped; \"systemctl disable %s\" keeps it from starting with the machine", unit, unit)
+			printf(`%s stopped; run "systemctl disable %s" to keep it from starting at boot`, unit, unit)
 		}
 	}
 	find := func() ([]process, error) {
 		var found []process
 		if p, ok := readPID(filepath.Join(dir, "keeper.pid"), ""); ok && isShim(p.PID, dir) {
-			found = append(found, p) // the shim first: it would start the agent again
+			found = append(found, p) // kill the shim first, or it restarts the agent
 		}
 		if p, ok := readPID(filepath.Join(dir, "agent.pid"), ""); ok && isAgent(p.PID) {
 			found = append(found, p)
 		}
 		return found, nil
 	}
-	if err := exterminate(ctx, find); err != nil {
+	if err := killAll(ctx, find); err != nil {
 		return err
 	}
 	lock, err := os.Open(filepath.Join(dir, "lock"))
@@ -177,15 +175,15 @@ func endAgent(ctx context.Context, dir string, say func(string, ...any)) error {
 		return err
 	}
 	defer lock.Close()
-	free := until(ctx, killWait, func() bool { return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil }) //nolint:gosec // a descriptor is small
+	free := poll(ctx, killTimeout, func() bool { return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil }) //nolint:gosec // file descriptors are small
 	if !free {
-		return fault("end it by hand: \"fuser -v "+lock.Name()+"\" names it", "another shim serves %s, and its pid file does not tell which", dir)
+		return hintError(`find it with "fuser -v `+lock.Name()+`" and stop it manually`, "another shim is using %s, and the pid file does not identify it", dir)
 	}
 	return nil
 }
 
-// isShim tells whether a process is the shim of a folder, by its command line:
-// it was executed out of memory, so its name is a number.
+// isShim reports whether pid is the shim for dir. It checks the command line, because the shim is
+// executed from memory and its process name is a number.
 func isShim(pid int, dir string) bool {
 	args := commandLine(pid)
 	if len(args) < 2 || args[0] != "skeeper" {
@@ -209,8 +207,8 @@ func commandLine(pid int) []string {
 	return strings.Split(strings.TrimRight(string(text), "\x00"), "\x00")
 }
 
-// serviceOf is the unit of systemd that a process is the service of, or empty.
-func serviceOf(ctx context.Context, pid int) string {
+// systemdUnit returns the systemd service whose main process is pid, or "" if there is none.
+func systemdUnit(ctx context.Context, pid int) string {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
 		return ""
 	}
@@ -223,7 +221,7 @@ func serviceOf(ctx context.Context, pid int) string {
 		if !strings.HasSuffix(unit, ".service") {
 			continue
 		}
-		main, err := exec.CommandContext(ctx, "systemctl", "show", "--property=MainPID", "--value", unit).Output() //nolint:gosec // a unit's name, from the kernel
+		main, err := exec.CommandContext(ctx, "systemctl", "show", "--property=MainPID", "--value", unit).Output() //nolint:gosec // the unit name comes from the kernel
 		if err == nil && strings.TrimSpace(string(main)) == strconv.Itoa(pid) {
 			return unit
 		}

@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// serveFolder is a shim as cleanup finds it: executed by a descriptor, so that its
-// name in /proc is not its own, and with the lock of its folder.
-func serveFolder(dir string) int {
+// runIdleShim imitates a shim for the cleanup tests. It holds the lock of dir, and like the real
+// shim it has a process name in /proc that does not identify it.
+func runIdleShim(dir string) int {
 	lock, err := os.Create(filepath.Join(dir, "lock"))
 	if err == nil {
-		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) //nolint:gosec // a descriptor is small
+		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) //nolint:gosec // file descriptors are small
 	}
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "keeper.pid"), []byte(strconv.Itoa(os.Getpid())+"\n"), 0o600)
@@ -27,13 +27,13 @@ func serveFolder(dir string) int {
 		return 1
 	}
 	fmt.Println("serves")
-	_ = unix.Pause() // until it is killed
+	_ = unix.Pause() // blocks until killed
 	return 1
 }
 
 func TestCleanupEndsTheShimWhateverItsNameIs(t *testing.T) {
 	dir := t.TempDir()
-	other := exec.Command("/proc/self/exe", "container") // has a number that an agent had once
+	other := exec.Command("/proc/self/exe", "container") // stands for a process that reused an agent's PID
 	if err := other.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -41,31 +41,31 @@ func TestCleanupEndsTheShimWhateverItsNameIs(t *testing.T) {
 		_ = other.Process.Kill()
 		_ = other.Wait()
 	}()
-	keeper := exec.Command("/proc/self/exe")
-	keeper.Args = []string{"skeeper", dir, "--", "skeind"}
-	out, err := keeper.StdoutPipe()
+	shim := exec.Command("/proc/self/exe")
+	shim.Args = []string{"skeeper", dir, "--", "skeind"}
+	out, err := shim.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := keeper.Start(); err != nil {
+	if err := shim.Start(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := out.Read(make([]byte, 6)); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- keeper.Wait() }()
+	exited := make(chan error, 1)
+	go func() { exited <- shim.Wait() }()
 	if err := os.WriteFile(filepath.Join(dir, "agent.pid"), []byte(strconv.Itoa(other.Process.Pid)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := endAgent(t.Context(), dir, func(string, ...any) {}); err != nil {
+	if err := stopAgent(t.Context(), dir, func(string, ...any) {}); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-ended; err == nil || !strings.Contains(err.Error(), "killed") {
-		t.Errorf("the shim ended with %v, want that it was killed", err)
+	if err := <-exited; err == nil || !strings.Contains(err.Error(), "killed") {
+		t.Errorf("shim exited with %v, want it killed", err)
 	}
 	if _, alive := findProcess(other.Process.Pid); !alive {
-		t.Error("a process that is not skein's was ended")
+		t.Error("an unrelated process was killed")
 	}
 }
 
@@ -102,9 +102,9 @@ func checkRemoveData(t *testing.T, data string, kept bool) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(target, "identity")); err == nil {
-		t.Error("the key is still there")
+		t.Error("the key was not deleted")
 	}
 	if _, err := os.Stat(data); (err == nil) != kept {
-		t.Errorf("the directory itself: %v", err)
+		t.Errorf("stat data directory: %v", err)
 	}
 }

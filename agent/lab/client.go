@@ -17,20 +17,20 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// callTimeout bounds one call to an agent, which may have to find its leader.
+// callTimeout limits one call to an agent, including the time it takes to find the leader.
 const callTimeout = 5 * time.Second
 
-// call asks the agent of a node by its local socket, as root does.
+// call calls the agent of n over its Unix socket.
 func call[T any](ctx context.Context, l *Lab, n *node, do func(context.Context, skeinv1connect.ClusterServiceClient) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	client, hangUp := l.client(n)
-	defer hangUp()
+	client, closeClient := l.client(n)
+	defer closeClient()
 	return do(ctx, client)
 }
 
-// client is how root asks the agent of a node, until it hangs up.
-func (l *Lab) client(n *node) (client skeinv1connect.ClusterServiceClient, hangUp func()) {
+// client returns a client for the Unix socket of n's agent, and a function that closes it.
+func (l *Lab) client(n *node) (client skeinv1connect.ClusterServiceClient, closeClient func()) {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -41,24 +41,24 @@ func (l *Lab) client(n *node) (client skeinv1connect.ClusterServiceClient, hangU
 		connecthttp.NewTransport(&http.Client{Transport: transport}, "http://"+n.Name))), transport.CloseIdleConnections
 }
 
-// answers tells whether the agent of a node is there, leader or not.
-func (l *Lab) answers(ctx context.Context, n *node) bool {
+// responds reports whether the agent of n responds, even if it has no leader.
+func (l *Lab) responds(ctx context.Context, n *node) bool {
 	_, err := call(ctx, l, n, func(ctx context.Context, c skeinv1connect.ClusterServiceClient) (*skeinv1.VersionResponse, error) {
 		return c.Version(ctx, &skeinv1.VersionRequest{})
 	})
 	return err == nil
 }
 
-// createToken makes a token as soon as there is a leader. It asks one node after
-// the other: root is an administrator on those that vote.
+// createToken creates a token, retrying until there is a leader. It tries each node in turn,
+// because root is an administrator only on voters. It gives up if a process in watch exits.
 func (l *Lab) createToken(ctx context.Context, role string, watch ...*launch) (*skeinv1.CreateTokenResponse, error) {
 	req := &skeinv1.CreateTokenRequest{Role: role, Description: "lab " + l.Name}
 	var res *skeinv1.CreateTokenResponse
-	var last error
-	done := until(ctx, startWait, func() bool {
+	var lastErr error
+	done := poll(ctx, startTimeout, func() bool {
 		for _, w := range watch {
-			if w.ended() {
-				last = l.notUp(ctx, w)
+			if w.exited() {
+				lastErr = l.startError(ctx, w)
 				return true
 			}
 		}
@@ -66,10 +66,10 @@ func (l *Lab) createToken(ctx context.Context, role string, watch ...*launch) (*
 			if !n.Joined && len(watch) == 0 || l.removed(n) {
 				continue
 			}
-			res, last = call(ctx, l, n, func(ctx context.Context, c skeinv1connect.ClusterServiceClient) (*skeinv1.CreateTokenResponse, error) {
+			res, lastErr = call(ctx, l, n, func(ctx context.Context, c skeinv1connect.ClusterServiceClient) (*skeinv1.CreateTokenResponse, error) {
 				return c.CreateToken(ctx, req)
 			})
-			if last == nil {
+			if lastErr == nil {
 				return true
 			}
 		}
@@ -78,20 +78,20 @@ func (l *Lab) createToken(ctx context.Context, role string, watch ...*launch) (*
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
-	case done && last == nil && res != nil:
+	case done && lastErr == nil && res != nil:
 		return res, nil
-	case last == nil:
-		last = errors.New("no node is a part of the cluster")
+	case lastErr == nil:
+		lastErr = errors.New("no node has joined the cluster")
 	}
-	var own *Error
-	if errors.As(last, &own) {
-		return nil, own
+	var labErr *Error
+	if errors.As(lastErr, &labErr) {
+		return nil, labErr
 	}
-	return nil, fault("look for the cause in "+l.dir+"/*/agent.log", "the cluster of lab %q makes no token: %s", l.Name, plain(last))
+	return nil, hintError("check the logs in "+l.dir+"/*/agent.log", "cannot create a token in lab %q: %s", l.Name, errorMessage(lastErr))
 }
 
-// plain is what an agent said, without what the client puts before it.
-func plain(err error) string {
+// errorMessage returns the agent's error message without the client's prefix.
+func errorMessage(err error) string {
 	var e *connect.Error
 	if errors.As(err, &e) && e.Message() != "" {
 		return e.Message()
@@ -99,8 +99,7 @@ func plain(err error) string {
 	return err.Error()
 }
 
-// readyNodes are the names of the nodes that the cluster calls ready, and whether
-// each votes.
+// readyNodes returns a map from the name of each ready node to whether it is a voter.
 func (l *Lab) readyNodes(ctx context.Context) (voters map[string]bool, err error) {
 	req := &skeinv1.GetRequest{Kind: "nodes", Format: skeinv1.Format_FORMAT_JSON}
 	var errs []error
@@ -114,12 +113,12 @@ func (l *Lab) readyNodes(ctx context.Context) (voters map[string]bool, err error
 		if err == nil {
 			return parseReady(res.GetDocument())
 		}
-		errs = append(errs, fmt.Errorf("node %s: %s", n.Name, plain(err)))
+		errs = append(errs, fmt.Errorf("node %s: %s", n.Name, errorMessage(err)))
 	}
 	return nil, errors.Join(errs...)
 }
 
-// voterLabel is on the nodes that vote.
+// voterLabel marks the nodes that are voters.
 const voterLabel = "skein.dev/voter"
 
 func parseReady(doc []byte) (map[string]bool, error) {
@@ -135,7 +134,7 @@ func parseReady(doc []byte) (map[string]bool, error) {
 		}
 	}
 	if err := json.Unmarshal(doc, &list); err != nil {
-		return nil, fmt.Errorf("read the list of nodes: %w", err)
+		return nil, fmt.Errorf("decode node list: %w", err)
 	}
 	out := map[string]bool{}
 	for _, item := range list.Items {
@@ -148,15 +147,15 @@ func parseReady(doc []byte) (map[string]bool, error) {
 	return out, nil
 }
 
-// What `up` waits for at the end.
+// Parameters of the final wait in "lab up".
 const (
-	wantVoters = 3 // of as many nodes or more: only then is any of them dispensable
-	votersWait = 15 * time.Second
+	wantVoters    = 3 // the fewest voters that can survive the loss of one
+	votersTimeout = 15 * time.Second
 	// largeLabPoll slows the polling of a large lab, whose list of nodes is costly for the leader.
 	largeLabPoll = 200 * time.Millisecond
 )
 
-// settle waits until every node is ready, and then for a limited time until three nodes vote.
+// settle waits until every node is ready, and then for a limited time until there are three voters.
 func (l *Lab) settle(ctx context.Context) error {
 	if err := l.awaitReady(ctx, l.Nodes); err != nil {
 		return err
@@ -175,10 +174,10 @@ func (l *Lab) settle(ctx context.Context) error {
 // awaitReady waits until the cluster reports each of nodes as ready, unless it was removed.
 func (l *Lab) awaitReady(ctx context.Context, nodes []*node) error {
 	var missing []string
-	var last error
-	done := until(ctx, readyWait, func() bool {
+	var lastErr error
+	done := poll(ctx, readyTimeout, func() bool {
 		var ready map[string]bool
-		ready, last = l.readyNodes(ctx)
+		ready, lastErr = l.readyNodes(ctx)
 		missing = nil
 		for _, n := range nodes {
 			if _, ok := ready[n.Name]; !ok && !l.removed(n) {
@@ -186,7 +185,7 @@ func (l *Lab) awaitReady(ctx context.Context, nodes []*node) error {
 			}
 		}
 		if len(missing) > 0 && len(l.Nodes) > joinBatch {
-			pause(ctx, largeLabPoll)
+			sleep(ctx, largeLabPoll)
 		}
 		return len(missing) == 0
 	})
@@ -195,31 +194,31 @@ func (l *Lab) awaitReady(ctx context.Context, nodes []*node) error {
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case last != nil:
-		return fmt.Errorf("list the nodes of lab %s: %w", l.Name, last)
+	case lastErr != nil:
+		return fmt.Errorf("list the nodes of lab %s: %w", l.Name, lastErr)
 	}
-	return fault("look for the cause in "+l.dir+"/*/agent.log", "not ready after %v: %s", readyWait, strings.Join(missing, ", "))
+	return hintError("check the logs in "+l.dir+"/*/agent.log", "nodes not ready after %v: %s", readyTimeout, strings.Join(missing, ", "))
 }
 
-// awaitVoters says so and goes on where too few vote: a person may have kept
-// nodes from it.
+// awaitVoters waits until count reaches wantVoters, if the lab has that many nodes. On timeout it
+// only warns, because the user may have excluded nodes from voting.
 func (l *Lab) awaitVoters(ctx context.Context, count func() int) error {
-	left := 0
+	remaining := 0
 	for _, n := range l.Nodes {
 		if !l.removed(n) {
-			left++
+			remaining++
 		}
 	}
-	if left < wantVoters {
+	if remaining < wantVoters {
 		return nil
 	}
 	voters := 0
-	until(ctx, votersWait, func() bool {
+	poll(ctx, votersTimeout, func() bool {
 		voters = count()
 		return voters >= wantVoters
 	})
 	if voters < wantVoters && ctx.Err() == nil {
-		l.say("only %d of the nodes vote", voters)
+		l.printf("only %d of the nodes are voters", voters)
 	}
 	return ctx.Err()
 }

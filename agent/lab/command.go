@@ -12,44 +12,44 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Command is `skeind lab`.
+// Command returns the "skeind lab" command.
 func Command() *cli.Command {
 	return &cli.Command{
 		Name:  "lab",
-		Usage: "raise a cluster on this machine, and do to it what happens to clusters",
-		UsageText: `skeind lab up                      three nodes, ready in seconds
-skeind lab status                  how they are
-skeind lab kill n2                 take the power from one
-skeind lab partition n1,n2 n3      cut the network in two
+		Usage: "run a test cluster on this host and inject failures",
+		UsageText: `skeind lab up                      start a cluster of three nodes
+skeind lab status                  show the nodes
+skeind lab kill n2                 simulate a power loss
+skeind lab partition n1,n2 n3      split the network in two
 skeind lab firewall n1 ufw         turn on a host firewall
-skeind lab heal                    undo all of that
-skeind lab disk n2 hang            make a disk bad, of a lab raised with --disk 2G
-skeind lab exec n1 -- ss -tn       a command inside a node's network
-skeind lab down                    nothing stays behind`,
+skeind lab heal                    undo all injected failures
+skeind lab disk n2 hang            make a disk hang (needs "up --disk 2G")
+skeind lab exec n1 -- ss -tn       run a command in a node's network
+skeind lab down                    delete the lab`,
 		Subcommands: []*cli.Command{
 			upCommand(), downCommand(), statusCommand(),
-			onNode("kill", "NODE", "take the power from a node: its link goes down, then all of its processes", (*Lab).Kill),
-			onNode("stop", "NODE", "end a node's agent alone, as a crash would; its containers run on", (*Lab).Stop),
-			onNode("start", "NODE", "let a stopped agent run again, or a node join again that was removed from the cluster", (*Lab).Start),
+			nodeCommand("kill", "NODE", "simulate a power loss: disconnect a node and kill its processes", (*Lab).Kill),
+			nodeCommand("stop", "NODE", "simulate an agent crash; the node's containers keep running", (*Lab).Stop),
+			nodeCommand("start", "NODE", "restart a stopped agent, or rejoin a removed node", (*Lab).Start),
 			partitionCommand(), healCommand(), renumberCommand(), slowCommand(), diskCommand(), execCommand(), forwardCommand(), serveDiskCommand(),
 			filterCommand(), firewallCommand(), mtuCommand(), blackHoleCommand(),
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
-				return misuse("see them with \"skeind lab --help\"", "there is no command \"lab %s\"", c.Args().First())
+				return usageError(`run "skeind lab --help" to list the commands`, `unknown command "lab %s"`, c.Args().First())
 			}
 			return cli.ShowSubcommandHelp(c)
 		},
 	}
 }
 
-func flags(more ...cli.Flag) []cli.Flag {
-	return append([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "which `LAB`", Value: defaultName}}, more...)
+func flags(extra ...cli.Flag) []cli.Flag {
+	return append([]cli.Flag{&cli.StringFlag{Name: "name", Usage: "`NAME` of the lab", Value: defaultName}}, extra...)
 }
 
-// operands takes a command's arguments apart: flags may stand behind them, as in
-// `slow n1 --loss 5%`. What follows "--" is left alone.
-func operands(c *cli.Context, least, most int, usage string) ([]string, error) {
+// operands returns a command's positional arguments and applies any flags among them, as in "slow
+// n1 --loss 5%". Arguments after "--" are returned unparsed.
+func operands(c *cli.Context, minArgs, maxArgs int, usage string) ([]string, error) {
 	var out []string
 	args := c.Args().Slice()
 	for i := 0; i < len(args); i++ {
@@ -67,17 +67,17 @@ func operands(c *cli.Context, least, most int, usage string) ([]string, error) {
 				value, inline = args[i], true
 			}
 			if !inline {
-				return nil, misuse("", "flag %s needs a value", arg)
+				return nil, usageError("", "flag %s needs a value", arg)
 			}
 			if err := c.Set(name, value); err != nil {
-				return nil, misuse("see \"skeind lab "+c.Command.Name+" --help\"", "%s: %v", arg, err)
+				return nil, usageError("see \"skeind lab "+c.Command.Name+" --help\"", "%s: %v", arg, err)
 			}
 		default:
 			out = append(out, arg)
 		}
 	}
-	if len(out) < least || most >= 0 && len(out) > most {
-		return nil, misuse("skeind lab "+c.Command.Name+" "+usage, "lab %s: wrong number of arguments", c.Command.Name)
+	if len(out) < minArgs || maxArgs >= 0 && len(out) > maxArgs {
+		return nil, usageError("skeind lab "+c.Command.Name+" "+usage, "lab %s: wrong number of arguments", c.Command.Name)
 	}
 	return out, nil
 }
@@ -91,15 +91,15 @@ func isBoolFlag(cmd *cli.Command, name string) bool {
 
 func upCommand() *cli.Command {
 	return &cli.Command{
-		Name: "up", Usage: "raise a lab, or make one that is there whole again",
+		Name: "up", Usage: "start a lab, or repair an existing one",
 		Flags: append(flags(
-			&cli.IntFlag{Name: "nodes", Usage: "how `MANY` machines (default: 3, or as many as there are)"},
-			&cli.IntFlag{Name: "port", Usage: "the API's `PORT` on 127.0.0.1 (default: 7380, or as it is)"},
-			&cli.StringFlag{Name: "pod-network", Usage: "as of \"skeind run\": `MODE`"},
-			&cli.BoolFlag{Name: "encrypt-pods", Usage: "as of \"skeind run\""},
+			&cli.IntFlag{Name: "nodes", Usage: "`NUMBER` of nodes (default: 3, or the current number)"},
+			&cli.IntFlag{Name: "port", Usage: "API `PORT` on 127.0.0.1 (default: 7380, or the current port)"},
+			&cli.StringFlag{Name: "pod-network", Usage: "Pod network `MODE`, as in \"skeind run\""},
+			&cli.BoolFlag{Name: "encrypt-pods", Usage: `encrypt Pod traffic, as in "skeind run"`},
 			&cli.StringFlag{Name: "node-prefix", Usage: "name the nodes `PREFIX`1, PREFIX2, … (default: n)"},
-			&cli.IntFlag{Name: "max-pods", Usage: "as of \"skeind run\": how `MANY`"},
-			&cli.StringFlag{Name: "disk", Usage: "give each node a disk of its own of this `SIZE`, like 2G, that can be made bad"},
+			&cli.IntFlag{Name: "max-pods", Usage: "maximum `NUMBER` of Pods per node, as in \"skeind run\""},
+			&cli.StringFlag{Name: "disk", Usage: "give each node a virtual disk of this `SIZE`, such as 2G, for use with \"lab disk\""},
 		), environmentFlags()...),
 		Action: func(c *cli.Context) error {
 			if _, err := operands(c, 0, 0, "[--nodes 3] [--name default] [--port 7380] [--disk 2G] [--pod-network tunnel] [--encrypt-pods]"); err != nil {
@@ -107,13 +107,13 @@ func upCommand() *cli.Command {
 			}
 			o := Order{Name: c.String("name"), Nodes: c.Int("nodes"), Port: c.Int("port"), NodePrefix: c.String("node-prefix"), NAT: c.Bool("nat"), Out: os.Stderr}
 			if c.IsSet("nodes") && o.Nodes < 1 || c.IsSet("port") && o.Port < 1 {
-				return misuse("", "--nodes and --port begin at 1")
+				return usageError("", "--nodes and --port must be at least 1")
 			}
 			var err error
 			if o.Disk, err = parseSize(c.String("disk")); err != nil {
 				return err
 			}
-			if o.Environment, err = environmentOf(c); err != nil {
+			if o.Environment, err = environmentFromFlags(c); err != nil {
 				return err
 			}
 			if mode := c.String("pod-network"); mode != "" {
@@ -144,7 +144,7 @@ func upCommand() *cli.Command {
 
 func downCommand() *cli.Command {
 	return &cli.Command{
-		Name: "down", Usage: "remove a lab: no process, namespace, mount, link, cgroup or file stays behind",
+		Name: "down", Usage: "delete a lab and all its processes, networks and files",
 		Flags: flags(),
 		Action: func(c *cli.Context) error {
 			if _, err := operands(c, 0, 0, "[--name default]"); err != nil {
@@ -172,8 +172,8 @@ func statusCommand() *cli.Command {
 	}
 }
 
-// change is a command that locks the lab.
-func change(c *cli.Context, do func(*Lab) error) error {
+// withLock calls do with the lab locked.
+func withLock(c *cli.Context, do func(*Lab) error) error {
 	l, err := Open(c.Context, c.String("name"), os.Stderr)
 	if err != nil {
 		return err
@@ -182,7 +182,7 @@ func change(c *cli.Context, do func(*Lab) error) error {
 	return do(l)
 }
 
-func onNode(name, args, usage string, do func(*Lab, context.Context, string) error) *cli.Command {
+func nodeCommand(name, args, usage string, do func(*Lab, context.Context, string) error) *cli.Command {
 	return &cli.Command{
 		Name: name, ArgsUsage: args, Usage: usage, Flags: flags(),
 		Action: func(c *cli.Context) error {
@@ -190,14 +190,14 @@ func onNode(name, args, usage string, do func(*Lab, context.Context, string) err
 			if err != nil {
 				return err
 			}
-			return change(c, func(l *Lab) error { return do(l, c.Context, nodes[0]) })
+			return withLock(c, func(l *Lab) error { return do(l, c.Context, nodes[0]) })
 		},
 	}
 }
 
 func partitionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "partition", ArgsUsage: "n1,n2 n3", Usage: "cut the network between groups of nodes",
+		Name: "partition", ArgsUsage: "n1,n2 n3", Usage: "partition the network between groups of nodes",
 		Flags: flags(),
 		Action: func(c *cli.Context) error {
 			args, err := operands(c, 2, -1, "n1,n2 n3")
@@ -208,43 +208,43 @@ func partitionCommand() *cli.Command {
 			for _, a := range args {
 				groups = append(groups, strings.Split(a, ","))
 			}
-			return change(c, func(l *Lab) error { return l.Partition(groups) })
+			return withLock(c, func(l *Lab) error { return l.Partition(groups) })
 		},
 	}
 }
 
 func healCommand() *cli.Command {
 	return &cli.Command{
-		Name: "heal", Usage: "undo partition, slow, disk and kill, and reset filter, firewall, mtu and blackhole to what \"up\" set",
+		Name: "heal", Usage: `undo all injected failures and restore the settings of "up"`,
 		Flags: flags(),
 		Action: func(c *cli.Context) error {
 			if _, err := operands(c, 0, 0, "[--name default]"); err != nil {
 				return err
 			}
-			return change(c, func(l *Lab) error { return l.Heal(c.Context) })
+			return withLock(c, func(l *Lab) error { return l.Heal(c.Context) })
 		},
 	}
 }
 
 func renumberCommand() *cli.Command {
 	return &cli.Command{
-		Name: "renumber", Usage: "take the power from all nodes at once, and give each another address with it back",
+		Name: "renumber", Usage: "power cycle all nodes at once and change their addresses",
 		Flags: flags(),
 		Action: func(c *cli.Context) error {
 			if _, err := operands(c, 0, 0, "[--name default]"); err != nil {
 				return err
 			}
-			return change(c, func(l *Lab) error { return l.Renumber(c.Context) })
+			return withLock(c, func(l *Lab) error { return l.Renumber(c.Context) })
 		},
 	}
 }
 
 func slowCommand() *cli.Command {
 	return &cli.Command{
-		Name: "slow", ArgsUsage: "NODE", Usage: "make a node's link lose packets, or delay them, each way",
+		Name: "slow", ArgsUsage: "NODE", Usage: "add packet loss or delay to a node's link, in both directions",
 		Flags: flags(
-			&cli.StringFlag{Name: "loss", Usage: "`SHARE` of the packets to lose, like 5%", Value: "0%"},
-			&cli.DurationFlag{Name: "delay", Usage: "`TIME` to hold each packet back, like 50ms; takes a kernel with netem"},
+			&cli.StringFlag{Name: "loss", Usage: "`PERCENT` of packets to drop, such as 5%", Value: "0%"},
+			&cli.DurationFlag{Name: "delay", Usage: "`DURATION` to delay each packet, such as 50ms; requires a kernel with netem"},
 		),
 		Action: func(c *cli.Context) error {
 			nodes, err := operands(c, 1, 1, "NODE --loss 5% [--delay 50ms]")
@@ -252,7 +252,7 @@ func slowCommand() *cli.Command {
 				return err
 			}
 			if !c.IsSet("loss") && !c.IsSet("delay") {
-				return misuse("skeind lab slow "+nodes[0]+" --loss 5%", "lab slow: give --loss, --delay or both")
+				return usageError("skeind lab slow "+nodes[0]+" --loss 5%", "lab slow: specify --loss, --delay or both")
 			}
 			loss, err := parsePercent(c.String("loss"))
 			if err != nil {
@@ -260,9 +260,9 @@ func slowCommand() *cli.Command {
 			}
 			delay := c.Duration("delay")
 			if delay < 0 || delay > maxDelay {
-				return misuse("for example --delay 50ms", "--delay %v: it is 0 to %v", delay, maxDelay)
+				return usageError("for example --delay 50ms", "invalid --delay %v: must be 0 to %v", delay, maxDelay)
 			}
-			return change(c, func(l *Lab) error { return l.Slow(nodes[0], loss, delay) })
+			return withLock(c, func(l *Lab) error { return l.Slow(nodes[0], loss, delay) })
 		},
 	}
 }
@@ -270,8 +270,8 @@ func slowCommand() *cli.Command {
 func diskCommand() *cli.Command {
 	const usage = "NODE full|slow|hang|ro|heal [--delay 150ms]"
 	return &cli.Command{
-		Name: "disk", ArgsUsage: usage, Usage: "make a node's own disk bad, or well again (of a lab with --disk)",
-		Flags: flags(&cli.DurationFlag{Name: "delay", Usage: "`TIME` that a flush takes on a slow disk; a sync of a file is two to four", Value: slowFlush}),
+		Name: "disk", ArgsUsage: usage, Usage: `inject or clear a disk fault (needs "up --disk")`,
+		Flags: flags(&cli.DurationFlag{Name: "delay", Usage: "`DURATION` of each flush on a slow disk; syncing a file takes two to four flushes", Value: slowFlush}),
 		Action: func(c *cli.Context) error {
 			args, err := operands(c, 2, 2, usage)
 			if err != nil {
@@ -279,34 +279,34 @@ func diskCommand() *cli.Command {
 			}
 			delay := c.Duration("delay")
 			if delay < 0 || delay > maxDelay {
-				return misuse("for example --delay 150ms", "--delay %v: it is 0 to %v", delay, maxDelay)
+				return usageError("for example --delay 150ms", "invalid --delay %v: must be 0 to %v", delay, maxDelay)
 			}
-			return change(c, func(l *Lab) error { return l.SetDisk(c.Context, args[0], DiskState(args[1]), delay) })
+			return withLock(c, func(l *Lab) error { return l.SetDisk(c.Context, args[0], DiskState(args[1]), delay) })
 		},
 	}
 }
 
 func serveDiskCommand() *cli.Command {
 	return &cli.Command{
-		Name: "serve-disk", Hidden: true, Usage: "the process under a node's disk",
+		Name: "serve-disk", Hidden: true, Usage: "serve a node's virtual disk",
 		Action: func(c *cli.Context) error {
 			if c.NArg() != 3 {
-				return misuse("", "lab serve-disk: wrong number of arguments")
+				return usageError("", "lab serve-disk: wrong number of arguments")
 			}
 			return ServeDisk(c.Args().Get(0), c.Args().Get(1), c.Args().Get(2))
 		},
 	}
 }
 
-// parseSize reads an amount like 256M or 1G; "" is 0.
+// parseSize parses a size such as 256M or 1G. It returns 0 for "".
 func parseSize(text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
 	unit := map[byte]int64{'M': 1 << 20, 'G': 1 << 30}[text[len(text)-1]]
 	n, err := strconv.ParseInt(text[:len(text)-1], 10, 32)
-	if err != nil || unit == 0 || n*unit < leastDisk || n*unit > 64<<30 {
-		return 0, misuse("for example --disk 2G", "--disk %s: it is 64M to 64G", text)
+	if err != nil || unit == 0 || n*unit < minDiskSize || n*unit > 64<<30 {
+		return 0, usageError("for example --disk 2G", "invalid --disk %s: must be 64M to 64G", text)
 	}
 	return n * unit, nil
 }
@@ -322,7 +322,7 @@ func execCommand() *cli.Command {
 				return err
 			}
 			if args[1] != "--" {
-				return misuse("skeind lab exec "+usage, "lab exec: \"--\" is missing before the command")
+				return usageError("skeind lab exec "+usage, `lab exec: missing "--" before the command`)
 			}
 			l, err := Look(c.String("name"))
 			if err != nil {
@@ -335,7 +335,7 @@ func execCommand() *cli.Command {
 
 func forwardCommand() *cli.Command {
 	return &cli.Command{
-		Name: "forward", Hidden: true, Usage: "pass connections from this machine's loopback on to a lab",
+		Name: "forward", Hidden: true, Usage: "forward connections from the host's loopback interface to a lab",
 		Flags: flags(&cli.IntFlag{Name: "port", Required: true}),
 		Action: func(c *cli.Context) error {
 			return Forward(c.Context, c.String("name"), c.Int("port"), slog.New(slog.NewTextHandler(os.Stderr, nil)))

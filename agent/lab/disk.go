@@ -19,33 +19,33 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// What makes a disk of a node's own, in the node's folder. The image is a file of
-// this machine, the device the same file seen through a process that can make it
-// bad, and a loop device on that has the file system in which the data lies.
+// Files of a node's virtual disk, in the node's directory. The image is a regular file on the host.
+// The device is the same file served by a FUSE process that injects faults. A loop device on top of
+// that holds the file system of the data directory.
 const (
-	diskImage  = "disk.img"
-	diskDevice = "disk"
-	diskMode   = "disk.json" // its diskFault; absent: it is well
-	diskLog    = "disk.log"
-	diskPID    = "disk.pid"
-	diskFill   = ".lab-fill" // what fills it
-	leastDisk  = 64 << 20
-	slowFlush  = 150 * time.Millisecond // makes a sync of the log take about 500 ms
+	diskImage   = "disk.img"
+	diskDevice  = "disk"
+	diskMode    = "disk.json" // the current diskFault; absent if the disk is healthy
+	diskLog     = "disk.log"
+	diskPID     = "disk.pid"
+	diskFill    = ".lab-fill" // ballast file that fills the disk
+	minDiskSize = 64 << 20
+	slowFlush   = 150 * time.Millisecond // makes a sync of the Raft log take about 500 ms
 )
 
 func (l *Lab) diskFile(n *node, name string) string { return filepath.Join(l.nodeDir(n), name) }
 
-// attach gives a node its disk, if nodes here have one and it is not there.
+// attach mounts n's virtual disk, if the lab uses disks and it is not mounted yet.
 func (l *Lab) attach(ctx context.Context, n *node) error {
 	if l.Disk == 0 || isMount(l.dataDir(n)) {
 		return nil
 	}
 	if err := os.MkdirAll(l.dataDir(n), 0o700); err != nil {
-		return fmt.Errorf("make the directories of node %s: %w", n.Name, err)
+		return fmt.Errorf("create directories of node %s: %w", n.Name, err)
 	}
 	image, device := l.diskFile(n, diskImage), l.diskFile(n, diskDevice)
 	if !isMount(device) {
-		if err := l.endDisks(ctx, n.Name); err != nil {
+		if err := l.stopDisks(ctx, n.Name); err != nil {
 			return err
 		}
 	}
@@ -57,16 +57,17 @@ func (l *Lab) attach(ctx context.Context, n *node) error {
 	}
 	loop, err := attachLoop(device)
 	if err != nil {
-		return fmt.Errorf("give node %s a disk: %w", n.Name, err)
+		return fmt.Errorf("attach disk to node %s: %w", n.Name, err)
 	}
-	defer loop.Close() // it clears itself once it is not mounted any more
+	defer loop.Close() // the device detaches itself when it is unmounted
 	if err := unix.Mount(loop.Name(), l.dataDir(n), "ext4", unix.MS_NOATIME, "errors=remount-ro,noinit_itable"); err != nil {
-		return fmt.Errorf("mount the disk of node %s: %w", n.Name, err)
+		return fmt.Errorf("mount disk of node %s: %w", n.Name, err)
 	}
-	// It has no disk only after a loss of power, which leaves nothing of what runs. By what is left here
-	// the agent would take the ends of its containers for crashes, as its kernel is the same.
+	// The disk was only unmounted if the node lost power, which destroys all runtime state. The
+	// kernel has not rebooted, so leftover state would make the agent think its containers had
+	// crashed.
 	if err := os.RemoveAll(filepath.Join(l.dataDir(n), "run")); err != nil {
-		return fmt.Errorf("clear what ran on node %s: %w", n.Name, err)
+		return fmt.Errorf("clear runtime state of node %s: %w", n.Name, err)
 	}
 	return nil
 }
@@ -76,12 +77,12 @@ func isMount(path string) bool {
 	return err == nil && slices.ContainsFunc(all, func(m mount) bool { return m.point == path })
 }
 
-// format makes an image, or repairs one that is there.
+// format creates a disk image, or checks and repairs an existing one.
 func (l *Lab) format(image string) error {
 	if _, err := os.Stat(image); err == nil {
-		out, err := exec.Command("e2fsck", "-y", image).CombinedOutput() //nolint:gosec // a file of ours
+		out, err := exec.Command("e2fsck", "-y", image).CombinedOutput() //nolint:gosec // the path is inside the lab's directory
 		var exit *exec.ExitError
-		if errors.As(err, &exit) && exit.ExitCode() < 4 { // it has repaired what there was
+		if errors.As(err, &exit) && exit.ExitCode() < 4 { // all errors were corrected
 			err = nil
 		}
 		if err != nil {
@@ -91,25 +92,24 @@ func (l *Lab) format(image string) error {
 	}
 	file, err := os.OpenFile(image, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("make a disk: %w", err)
+		return fmt.Errorf("create disk: %w", err)
 	}
 	if err := errors.Join(file.Truncate(l.Disk), file.Close()); err != nil {
-		return fmt.Errorf("make a disk: %w", err)
+		return fmt.Errorf("create disk: %w", err)
 	}
-	out, err := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", image).CombinedOutput() //nolint:gosec // a file of ours
+	out, err := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", image).CombinedOutput() //nolint:gosec // the path is inside the lab's directory
 	if errors.Is(err, exec.ErrNotFound) {
 		_ = os.Remove(image)
-		return fault("install e2fsprogs", "there is no mkfs.ext4, which makes the disks of nodes")
+		return hintError("install e2fsprogs", "cannot format node disks: mkfs.ext4 not found")
 	}
 	if err != nil {
 		_ = os.Remove(image)
-		return fmt.Errorf("make a file system in %s: %w: %s", image, err, out)
+		return fmt.Errorf("create file system in %s: %w: %s", image, err, out)
 	}
 	return nil
 }
 
-// serveDisk starts the process under a node's disk. It ends when the disk is
-// unmounted.
+// serveDisk starts the FUSE server of a node's disk. The server exits when the disk is unmounted.
 func (l *Lab) serveDisk(ctx context.Context, n *node, image, device string) error {
 	if err := os.Remove(l.diskFile(n, diskMode)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -118,36 +118,36 @@ func (l *Lab) serveDisk(ctx context.Context, n *node, image, device string) erro
 		return nil
 	}
 	if err := os.WriteFile(device, nil, 0o600); err != nil {
-		return fmt.Errorf("make a disk: %w", err)
+		return fmt.Errorf("create disk: %w", err)
 	}
 	log, err := os.OpenFile(l.diskFile(n, diskLog), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("open the log of a disk: %w", err)
+		return fmt.Errorf("open disk log: %w", err)
 	}
 	defer func() { _ = log.Close() }()
-	cmd := exec.Command(l.exe, "lab", "serve-disk", image, device, l.diskFile(n, diskMode)) //nolint:gosec // this very program
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", plainEnv(), log, log
+	cmd := exec.Command(l.exe, "lab", "serve-disk", image, device, l.diskFile(n, diskMode)) //nolint:gosec // runs this executable
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", childEnv(), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("start a disk: %w", err)
+		return fmt.Errorf("start disk server: %w", err)
 	}
-	ended := make(chan struct{})
-	go func() { // ends with the child, or with this process
-		_ = cmd.Wait() // how it ended is in its log
-		close(ended)
+	exited := make(chan struct{})
+	go func() { // exits with the child or with this process
+		_ = cmd.Wait() // the child logs why it exited
+		close(exited)
 	}()
-	w := &launch{done: ended}
-	if !until(ctx, startWait, func() bool { return w.ended() || isMount(device) }) || w.ended() {
-		return fault("read "+log.Name(), "the disk of node %s did not start: %s", n.Name, lastLine(log.Name()))
+	w := &launch{done: exited}
+	if !poll(ctx, startTimeout, func() bool { return w.exited() || isMount(device) }) || w.exited() {
+		return hintError("see "+log.Name(), "the disk of node %s did not start: %s", n.Name, lastLine(log.Name()))
 	}
 	return nil
 }
 
-// endDisks waits for the processes under disks that were unmounted, of nodes whose names
-// match a pattern. It kills those that stay because another program keeps a copy of the
-// mount in a mount namespace of its own, which then reads errors.
-func (l *Lab) endDisks(ctx context.Context, nodes string) error {
-	left := func() (out []process, _ error) {
+// stopDisks waits for the FUSE servers of unmounted disks to exit, on the nodes that match the glob
+// pattern nodes. It kills any server that stays alive because another program has a copy of the
+// mount in its own mount namespace. That program then gets I/O errors.
+func (l *Lab) stopDisks(ctx context.Context, nodes string) error {
+	remaining := func() (out []process, _ error) {
 		paths, err := filepath.Glob(filepath.Join(l.dir, nodes, diskPID))
 		for _, path := range paths {
 			if p, ok := readPID(path, ""); ok {
@@ -156,23 +156,23 @@ func (l *Lab) endDisks(ctx context.Context, nodes string) error {
 		}
 		return out, err
 	}
-	gone := func() bool { all, err := left(); return err == nil && len(all) == 0 }
-	if until(ctx, killWait, gone) {
+	gone := func() bool { all, err := remaining(); return err == nil && len(all) == 0 }
+	if poll(ctx, killTimeout, gone) {
 		return nil
 	}
-	return exterminate(ctx, left)
+	return killAll(ctx, remaining)
 }
 
-// ServeDisk is that process.
+// ServeDisk runs the FUSE server of a node's disk until the disk is unmounted.
 func ServeDisk(image, device, mode string) error {
 	self := filepath.Join(filepath.Dir(image), diskPID)
 	if err := atomicfile.WriteUnsynced(self, []byte(strconv.Itoa(os.Getpid())+"\n")); err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(self) }() // it may be gone with the lab
+	defer func() { _ = os.Remove(self) }() // may already be deleted with the lab
 	file, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
-		return fmt.Errorf("open a disk: %w", err)
+		return fmt.Errorf("open disk: %w", err)
 	}
 	defer file.Close()
 	b, err := mountBlockFile(file, device, func() diskFault { return readFault(mode) })
@@ -191,11 +191,12 @@ func readFault(mode string) diskFault {
 	return f
 }
 
-// diskHangs tells whether the data of a node must not be touched. Even to look a name up there may wait
-// for a write, and no timeout helps: a process does not end while one of its threads waits for a disk.
+// diskHangs reports whether n's disk hangs, in which case its data directory must not be accessed.
+// Even a path lookup may wait for a write, and a timeout does not help: a process cannot exit while
+// one of its threads is blocked on disk I/O.
 func (l *Lab) diskHangs(n *node) bool { return readFault(l.diskFile(n, diskMode)).Hang }
 
-// attachLoop puts a loop device on a file.
+// attachLoop attaches a loop device to the file at path.
 func attachLoop(path string) (*os.File, error) {
 	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -207,16 +208,16 @@ func attachLoop(path string) (*os.File, error) {
 		return nil, fmt.Errorf("open /dev/loop-control: %w", err)
 	}
 	defer func() { _ = unix.Close(control) }()
-	for range 20 { // others may take the one that was free
+	for range 20 { // another process may take the free device first
 		number, err := unix.IoctlRetInt(control, unix.LOOP_CTL_GET_FREE)
 		if err != nil {
-			return nil, fmt.Errorf("find a loop device: %w", err)
+			return nil, fmt.Errorf("find a free loop device: %w", err)
 		}
 		loop, err := os.OpenFile("/dev/loop"+strconv.Itoa(number), os.O_RDWR, 0)
 		if err != nil {
 			return nil, err
 		}
-		cfg := unix.LoopConfig{Fd: uint32(file.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}} //nolint:gosec // a descriptor is small
+		cfg := unix.LoopConfig{Fd: uint32(file.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}} //nolint:gosec // file descriptors are small
 		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &cfg); err == nil {
 			return loop, nil
 		}
@@ -228,11 +229,11 @@ func attachLoop(path string) (*os.File, error) {
 	return nil, errors.New("no loop device is free")
 }
 
-// A DiskState is what a node's disk can be made to do.
+// DiskState is a state that SetDisk can put a node's disk in.
 type DiskState string
 
-// The states. A disk that is ReadOnly has failed: its file system takes nothing
-// more until its machine has started again.
+// Disk states. DiskReadOnly simulates a failed disk: its file system rejects writes until the node
+// reboots.
 const (
 	DiskFull     DiskState = "full"
 	DiskSlow     DiskState = "slow"
@@ -241,15 +242,15 @@ const (
 	DiskWell     DiskState = "heal"
 )
 
-// SetDisk makes the disk of a node bad, or well again. delay is what a flush takes on
-// a slow disk; a file system needs two to four of them to sync a file.
+// SetDisk injects or clears a fault on a node's disk. delay is the duration of a flush on a slow
+// disk; a file system needs two to four flushes to sync a file.
 func (l *Lab) SetDisk(ctx context.Context, name string, state DiskState, delay time.Duration) error {
-	n, err := l.powered(name)
+	n, err := l.runningNode(name)
 	if err != nil {
 		return err
 	}
 	if l.Disk == 0 || !isMount(l.dataDir(n)) {
-		return fault("raise another with \"skeind lab up --disk 2G --name …\"", "the nodes of lab %q have no disks of their own", l.Name)
+		return hintError(`start another lab with "skeind lab up --disk 2G --name …"`, "the nodes of lab %q have no virtual disks", l.Name)
 	}
 	switch state {
 	case DiskFull:
@@ -266,14 +267,14 @@ func (l *Lab) SetDisk(ctx context.Context, name string, state DiskState, delay t
 	case DiskWell:
 		return l.healDisk(ctx, n)
 	}
-	return misuse("", "a disk is %s, %s, %s, %s or %s", DiskFull, DiskSlow, DiskHangs, DiskReadOnly, DiskWell)
+	return usageError("", "disk state must be %s, %s, %s, %s or %s", DiskFull, DiskSlow, DiskHangs, DiskReadOnly, DiskWell)
 }
 
-// healDisk makes a disk well, and starts its node again if the file system has given up.
+// healDisk clears a disk's fault, and reboots the node if its file system has become read-only.
 func (l *Lab) healDisk(ctx context.Context, n *node) error {
-	l.freeDisks(n) // else the look at one that hangs would hang, too
+	l.unblockDisks(n) // otherwise readOnly would block on a hanging disk
 	if !l.readOnly(n) {
-		return l.mend(n)
+		return l.clearFault(n)
 	}
 	if err := l.powerOff(ctx, n); err != nil {
 		return err
@@ -289,8 +290,8 @@ func (l *Lab) setFault(n *node, f diskFault) error {
 	return atomicfile.WriteUnsynced(l.diskFile(n, diskMode), text)
 }
 
-// mend makes a disk well whose file system has not given up.
-func (l *Lab) mend(n *node) error {
+// clearFault clears the fault of a disk whose file system is still writable.
+func (l *Lab) clearFault(n *node) error {
 	if err := os.Remove(l.diskFile(n, diskMode)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -300,74 +301,75 @@ func (l *Lab) mend(n *node) error {
 	return nil
 }
 
-// powerOff ends a machine whose file system takes nothing more until it starts again.
+// powerOff kills a node whose file system is read-only until the next boot.
 func (l *Lab) powerOff(ctx context.Context, n *node) error {
-	l.say("%s starts again: its file system has given up", n.Name)
-	l.freeDisks(n)
+	l.printf("rebooting %s: its file system is read-only", n.Name)
+	l.unblockDisks(n)
 	return l.Kill(ctx, n.Name)
 }
 
-// healDisks makes all disks well. A machine whose file system gave up loses its power,
-// and is to be given it back.
+// healDisks clears all disk faults. It powers off nodes whose file system is read-only; the caller
+// must power them on again.
 func (l *Lab) healDisks(ctx context.Context) error {
 	for _, n := range l.Nodes {
 		if l.Disk == 0 || n.Killed || !isMount(l.dataDir(n)) {
 			continue
 		}
-		l.freeDisks(n)
+		l.unblockDisks(n)
 		if l.readOnly(n) {
 			if err := l.powerOff(ctx, n); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := l.mend(n); err != nil {
+		if err := l.clearFault(n); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// fill takes all room that there is.
+// fill allocates all free space on n's disk.
 func (l *Lab) fill(n *node) error {
 	file, err := os.OpenFile(filepath.Join(l.dataDir(n), diskFill), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("fill the disk of node %s: %w", n.Name, err)
+		return fmt.Errorf("fill disk of node %s: %w", n.Name, err)
 	}
 	defer file.Close()
-	at := int64(0)
+	offset := int64(0)
 	if info, err := file.Stat(); err == nil {
-		at = info.Size()
+		offset = info.Size()
 	}
-	for piece := int64(8 << 20); piece >= 4096; {
-		switch err := unix.Fallocate(int(file.Fd()), 0, at, piece); {
+	for chunk := int64(8 << 20); chunk >= 4096; {
+		switch err := unix.Fallocate(int(file.Fd()), 0, offset, chunk); {
 		case err == nil:
-			at += piece
+			offset += chunk
 		case errors.Is(err, unix.ENOSPC):
-			piece /= 2
+			chunk /= 2
 		case !errors.Is(err, unix.EINTR):
-			return fmt.Errorf("fill the disk of node %s: %w", n.Name, err)
+			return fmt.Errorf("fill disk of node %s: %w", n.Name, err)
 		}
 	}
 	return nil
 }
 
-// awaitReadOnly writes until the file system has met an error and given up.
+// awaitReadOnly writes to n's disk until an I/O error makes the file system read-only.
 func (l *Lab) awaitReadOnly(n *node) error {
-	for end := time.Now().Add(killWait); time.Now().Before(end); {
+	for deadline := time.Now().Add(killTimeout); time.Now().Before(deadline); {
 		if l.readOnly(n) {
 			return nil
 		}
 		file, err := os.OpenFile(filepath.Join(l.dataDir(n), diskFill), os.O_CREATE|os.O_WRONLY|os.O_SYNC, 0o600)
 		if err == nil {
-			_, _ = file.Write(make([]byte, 4096)) // is to fail
+			_, _ = file.Write(make([]byte, 4096)) // expected to fail
 			_ = file.Close()
 		}
 	}
-	return fault("", "the file system of node %s does not give up", n.Name)
+	return hintError("", "the file system of node %s did not become read-only", n.Name)
 }
 
-// readOnly tries: a file system that gave up need not say so where it is mounted.
+// readOnly reports whether n's file system is read-only. It opens a file for writing, because the
+// mount options may not reflect an aborted file system.
 func (l *Lab) readOnly(n *node) bool {
 	file, err := os.OpenFile(filepath.Join(l.dataDir(n), diskFill), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err == nil {
@@ -376,8 +378,8 @@ func (l *Lab) readOnly(n *node) bool {
 	return errors.Is(err, unix.EROFS)
 }
 
-// cutDisk takes the power from a node's own disk: what was not synced to it is lost, though the
-// machine of the lab still has it in memory. Nobody dies who waits for a disk that hangs.
+// cutDisk simulates a power loss on n's disk: unsynced writes are lost, although they are still in
+// the host's page cache. It also ends a hang, since processes blocked on the disk cannot be killed.
 func (l *Lab) cutDisk(n *node) error {
 	if l.Disk == 0 {
 		return nil
@@ -385,11 +387,12 @@ func (l *Lab) cutDisk(n *node) error {
 	return l.setFault(n, diskFault{Fail: true})
 }
 
-// freeDisks lets go of disks that hang: nobody dies who waits for one.
-func (l *Lab) freeDisks(nodes ...*node) {
+// unblockDisks clears the injected faults of nodes' disks, since processes blocked on a hanging
+// disk cannot be killed.
+func (l *Lab) unblockDisks(nodes ...*node) {
 	for _, n := range nodes {
 		if l.Disk > 0 {
-			_ = os.Remove(l.diskFile(n, diskMode)) // absent: it does not hang
+			_ = os.Remove(l.diskFile(n, diskMode)) // absent if there is no fault
 		}
 	}
 }

@@ -13,9 +13,9 @@ import (
 )
 
 func TestANodeGetsItsDiskBackThoughAnotherProgramHasACopyOfTheMount(t *testing.T) {
-	name := raiseOrder(t, Order{Nodes: 1, Disk: leastDisk})
+	name := startLabWith(t, Order{Nodes: 1, Disk: minDiskSize})
 	other := exec.CommandContext(t.Context(), "sleep", "infinity")
-	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS} // its mounts are private copies
+	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS} // gets private copies of all mounts
 	if err := other.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -34,20 +34,20 @@ func TestANodeGetsItsDiskBackThoughAnotherProgramHasACopyOfTheMount(t *testing.T
 	if err := l.Heal(t.Context()); err != nil {
 		t.Fatalf("heal: %v", err)
 	}
-	if n := l.Nodes[0]; !isMount(l.dataDir(n)) || !l.answers(t.Context(), n) {
-		t.Error("the node has no disk, or does not answer")
+	if n := l.Nodes[0]; !isMount(l.dataDir(n)) || !l.responds(t.Context(), n) {
+		t.Error("the node has no disk or does not respond")
 	}
 }
 
 func TestOnlyWhatWasSyncedSurvivesALossOfPower(t *testing.T) {
-	name := raiseOrder(t, Order{Nodes: 1, Disk: leastDisk})
+	name := startLabWith(t, Order{Nodes: 1, Disk: minDiskSize})
 	l, err := Open(t.Context(), name, t.Output())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
 	dir := l.dataDir(l.Nodes[0])
-	write := func(name string, sync bool) { //nolint:revive // it is the difference
+	write := func(name string, sync bool) { //nolint:revive // the flag is what the test varies
 		t.Helper()
 		f, err := os.Create(filepath.Join(dir, name))
 		if err != nil {

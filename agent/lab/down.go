@@ -11,50 +11,49 @@ import (
 	"github.com/skein-dev/skein/runtime/logfiles"
 )
 
-// Down removes a lab so that nothing is left of it, whatever state it is in: it
-// goes by what the kernel shows, not by what was written down. Where there is no
-// lab, it has nothing to do.
+// Down deletes a lab completely, whatever state it is in. It finds the lab's resources in the
+// kernel and does not rely on the state file. It succeeds if the lab does not exist.
 func Down(ctx context.Context, name string, out io.Writer) error {
-	l, err := prepare(name, out)
+	l, err := newLab(name, out)
 	if err != nil {
 		return err
 	}
 	if err := l.acquire(ctx); err != nil {
-		if l.lock == nil && !isAbsent(err) {
+		if l.lock == nil && !isNotFound(err) {
 			return err
 		}
-		l.state = state{Name: name} // unreadable: everything is found by its name
+		l.state = state{Name: name} // the state is unreadable; find resources by name
 	}
-	if l.lock == nil && !l.traces() {
-		l.say("there is no lab %q", name)
+	if l.lock == nil && !l.hasResources() {
+		l.printf("lab %q not found", name)
 		return nil
 	}
 	defer func() { _ = l.Close() }()
-	steps := []func(context.Context) error{l.endForward, l.endNodes, l.forget, l.erase}
+	steps := []func(context.Context) error{l.stopForward, l.destroyNodes, l.removeContext, l.removeFiles}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return fmt.Errorf("take down lab %s: %w", name, err)
 		}
 	}
-	l.say("lab %q is gone", name)
+	l.printf("lab %q deleted", name)
 	return nil
 }
 
-// traces tells whether anything in the kernel bears the lab's name.
-func (l *Lab) traces() bool {
-	spaces, err := l.namespaces()
+// hasResources reports whether any network namespace or cgroup of the lab may exist.
+func (l *Lab) hasResources() bool {
+	namespaces, err := l.namespaces()
 	dirs, cerr := cgroupDirs(filepath.Join(cgroups, l.Name))
-	return err != nil || cerr != nil || len(spaces)+len(dirs) > 0
+	return err != nil || cerr != nil || len(namespaces)+len(dirs) > 0
 }
 
-// endNodes ends processes, then what they leave in the kernel.
-func (l *Lab) endNodes(ctx context.Context) error {
-	l.freeDisks(l.Nodes...)
-	spaces, err := l.namespaces()
+// destroyNodes kills the nodes' processes and then removes their kernel resources.
+func (l *Lab) destroyNodes(ctx context.Context) error {
+	l.unblockDisks(l.Nodes...)
+	namespaces, err := l.namespaces()
 	if err != nil {
 		return err
 	}
-	if err := exterminate(ctx, thawed(filepath.Join(cgroups, l.Name), spaces...)); err != nil {
+	if err := killAll(ctx, thawAndList(filepath.Join(cgroups, l.Name), namespaces...)); err != nil {
 		return err
 	}
 	if err := l.clearCgroup(ctx, filepath.Join(cgroups, l.Name)); err != nil {
@@ -62,14 +61,14 @@ func (l *Lab) endNodes(ctx context.Context) error {
 	}
 	if dirs, err := cgroupDirs(cgroups); err == nil {
 		for _, dir := range dirs {
-			_ = os.Remove(dir) // other labs may be in it
+			_ = os.Remove(dir) // fails if other labs use it
 		}
 	}
-	datas, err := filepath.Glob(l.dataDir(&node{Name: "*"}))
+	dataDirs, err := filepath.Glob(l.dataDir(&node{Name: "*"}))
 	if err != nil {
 		return err
 	}
-	for _, data := range datas {
+	for _, data := range dataDirs {
 		if err := errors.Join(clearUsers(data), logfiles.Remove(data)); err != nil {
 			return err
 		}
@@ -77,26 +76,26 @@ func (l *Lab) endNodes(ctx context.Context) error {
 	if err := unmountBelow(l.dir); err != nil {
 		return err
 	}
-	if err := l.endDisks(ctx, "*"); err != nil {
+	if err := l.stopDisks(ctx, "*"); err != nil {
 		return err
 	}
-	for _, name := range spaces {
+	for _, name := range namespaces {
 		if err := unpinNamespace(name); err != nil {
 			return err
 		}
 	}
-	_ = os.Remove(netnsDir) // others may have namespaces in it
+	_ = os.Remove(netnsDir) // fails if it contains other namespaces
 	return nil
 }
 
-// erase removes the files, last of all: until then a second `down` finds its way.
-func (l *Lab) erase(context.Context) error {
+// removeFiles deletes the lab's files. It runs last, so that an interrupted Down can be repeated.
+func (l *Lab) removeFiles(context.Context) error {
 	if err := os.RemoveAll(l.dir); err != nil {
 		return err
 	}
 	for dir := rootDir; dir != "/run"; dir = filepath.Dir(dir) {
 		if err := os.Remove(dir); err != nil && !errors.Is(err, os.ErrNotExist) {
-			break // other labs, or this machine's own agent
+			break // in use by other labs or the host's agent
 		}
 	}
 	return nil

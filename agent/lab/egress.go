@@ -19,28 +19,27 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// The nodes of a lab reach each other alone: nothing of this machine's network is
-// in their namespaces. To pull images they have a way out all the same, a socket in
-// the lab's folder, on which the forwarder answers CONNECT requests (RFC 9110,
-// section 9.3.6) with connections of this machine. Containers do not see it.
+// Lab nodes have no access to the host's network. To pull images, agents use an egress proxy: a
+// Unix socket in the lab's directory on which the forwarder handles CONNECT requests (RFC 9110,
+// section 9.3.6) by dialing from the host. Containers cannot reach the socket.
 
 const (
 	egressSocket = "egress.sock"
-	// egressConns bounds how many connections go out at the same time.
+	// egressConns limits concurrent outgoing connections.
 	egressConns = 256
-	// egressWait bounds how long a request may take to come, and a dial to succeed.
-	egressWait = 10 * time.Second
+	// egressTimeout limits both reading a request and dialing its target.
+	egressTimeout = 10 * time.Second
 )
 
 func (l *Lab) egress() string { return filepath.Join(l.dir, egressSocket) }
 
-// An exit serves a lab's way out.
-type exit struct {
+// egressProxy serves a lab's egress socket.
+type egressProxy struct {
 	log   *slog.Logger
 	slots *semaphore.Weighted
 }
 
-// listenEgress makes the socket, which only root can reach.
+// listenEgress creates the egress socket, accessible only to root.
 func listenEgress(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -55,8 +54,8 @@ func listenEgress(path string) (net.Listener, error) {
 	return ln, nil
 }
 
-// serve answers on ln until ctx ends.
-func (e *exit) serve(ctx context.Context, ln net.Listener) error {
+// serve accepts connections on ln until ctx is done.
+func (e *egressProxy) serve(ctx context.Context, ln net.Listener) error {
 	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
 	var conns sync.WaitGroup
 	defer conns.Wait()
@@ -73,26 +72,26 @@ func (e *exit) serve(ctx context.Context, ln net.Listener) error {
 			case errors.Is(err, net.ErrClosed):
 				return err
 			}
-			e.log.Warn("cannot accept", "err", err)
-			pause(ctx, pollEvery)
+			e.log.Warn("accept failed", "err", err)
+			sleep(ctx, pollInterval)
 			continue
 		}
 		conns.Go(func() {
 			defer e.slots.Release(1)
-			e.carry(ctx, c)
+			e.handle(ctx, c)
 		})
 	}
 }
 
-// carry takes one request and then whatever both sides say.
-func (e *exit) carry(ctx context.Context, client net.Conn) {
+// handle reads one CONNECT request and then copies data in both directions.
+func (e *egressProxy) handle(ctx context.Context, client net.Conn) {
 	defer func() { _ = client.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = client.Close() })()
-	_ = client.SetDeadline(time.Now().Add(egressWait))
-	from := bufio.NewReader(client)
-	req, err := http.ReadRequest(from)
+	_ = client.SetDeadline(time.Now().Add(egressTimeout))
+	reader := bufio.NewReader(client)
+	req, err := http.ReadRequest(reader)
 	if err != nil {
-		return // nobody to tell: it broke off
+		return // the client disconnected
 	}
 	out, err := e.dial(ctx, req)
 	if err != nil {
@@ -105,22 +104,22 @@ func (e *exit) carry(ctx context.Context, client net.Conn) {
 		return
 	}
 	_ = client.SetDeadline(time.Time{})
-	var both sync.WaitGroup
-	both.Go(func() { pipe(out, buffered{client, from}) })
-	both.Go(func() { pipe(client, out) })
-	both.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { pipe(out, bufferedConn{client, reader}) })
+	wg.Go(func() { pipe(client, out) })
+	wg.Wait()
 }
 
-// buffered reads what a reader has taken from a connection already.
-type buffered struct {
+// bufferedConn is a connection whose reads go through a bufio.Reader that may already hold data.
+type bufferedConn struct {
 	net.Conn
-	from *bufio.Reader
+	reader *bufio.Reader
 }
 
-func (b buffered) Read(p []byte) (int, error) { return b.from.Read(p) }
+func (b bufferedConn) Read(p []byte) (int, error) { return b.reader.Read(p) }
 
-// CloseWrite tells the other side that no more will come.
-func (b buffered) CloseWrite() error {
+// CloseWrite shuts down the writing side of the connection.
+func (b bufferedConn) CloseWrite() error {
 	half, ok := b.Conn.(interface{ CloseWrite() error })
 	if !ok {
 		return errors.ErrUnsupported
@@ -128,14 +127,14 @@ func (b buffered) CloseWrite() error {
 	return half.CloseWrite()
 }
 
-func (e *exit) dial(ctx context.Context, req *http.Request) (net.Conn, error) {
+func (e *egressProxy) dial(ctx context.Context, req *http.Request) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(req.RequestURI)
 	if req.Method != http.MethodConnect || err != nil {
-		return nil, fmt.Errorf("only CONNECT host:port is answered, not %s %.100q", req.Method, req.RequestURI)
+		return nil, fmt.Errorf("only CONNECT host:port is supported, got %s %.100q", req.Method, req.RequestURI)
 	}
-	ctx, cancel := context.WithTimeout(ctx, egressWait)
+	ctx, cancel := context.WithTimeout(ctx, egressTimeout)
 	defer cancel()
-	addrs, err := outward(ctx, host)
+	addrs, err := resolveAllowed(ctx, host)
 	if err != nil {
 		return nil, err
 	}
@@ -150,57 +149,57 @@ func (e *exit) dial(ctx context.Context, req *http.Request) (net.Conn, error) {
 	return nil, errors.Join(errs...)
 }
 
-// outward resolves a host once, to the addresses that may be dialled. Loopback is
-// meant by who writes it down, as in localhost:5000/web, and by no name that
-// happens to point there.
-func outward(ctx context.Context, host string) ([]netip.Addr, error) {
+// resolveAllowed resolves host once and returns the addresses that may be dialed. Loopback
+// addresses are allowed only if host is an IP literal or "localhost", as in localhost:5000/web, and
+// not for other names that resolve to them.
+func resolveAllowed(ctx context.Context, host string) ([]netip.Addr, error) {
 	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		return nil, err
 	}
-	_, literal := netip.ParseAddr(host)
-	meant := literal == nil || host == "localhost"
+	_, parseErr := netip.ParseAddr(host)
+	allowLoopback := parseErr == nil || host == "localhost"
 	var out []netip.Addr
 	for _, a := range all {
 		a = a.Unmap()
-		if a.IsGlobalUnicast() || a.IsLoopback() && meant {
+		if a.IsGlobalUnicast() || a.IsLoopback() && allowLoopback {
 			out = append(out, a)
 		}
 	}
 	if len(out) == 0 {
-		return nil, fmt.Errorf("%s has no address that may be dialled: %v", host, all)
+		return nil, fmt.Errorf("%s has no allowed address: %v", host, all)
 	}
 	return out, nil
 }
 
-// Egress returns how to dial through the way out of a lab, whose socket is given.
-// An error has the other end's words.
+// Egress returns a dial function that connects through the egress proxy at socket. Dial errors
+// include the proxy's message.
 func Egress(socket string) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, _, addr string) (_ net.Conn, err error) {
 		c, err := new(net.Dialer).DialContext(ctx, "unix", socket)
 		if err != nil {
-			return nil, fmt.Errorf("reach the way out of the lab: %w", err)
+			return nil, fmt.Errorf("connect to the lab's egress proxy: %w", err)
 		}
 		defer func() {
 			if err != nil {
 				_ = c.Close()
 			}
 		}()
-		undo := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-		defer undo()
+		stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+		defer stop()
 		if _, err := fmt.Fprintf(c, "CONNECT %s HTTP/1.1\r\nHost: %s\r\n\r\n", addr, addr); err != nil {
 			return nil, err
 		}
-		from := bufio.NewReaderSize(c, 4<<10)
-		res, err := http.ReadResponse(from, &http.Request{Method: http.MethodConnect})
+		reader := bufio.NewReaderSize(c, 4<<10)
+		res, err := http.ReadResponse(reader, &http.Request{Method: http.MethodConnect})
 		if err != nil {
 			return nil, fmt.Errorf("dial %s: %w", addr, err)
 		}
-		defer res.Body.Close() // of an answer to CONNECT: empty, and not the stream
+		defer res.Body.Close() // the body of a CONNECT response is empty; this does not close the tunnel
 		if res.StatusCode != http.StatusOK {
-			why, _ := io.ReadAll(io.LimitReader(res.Body, 1<<10))
-			return nil, fmt.Errorf("dial %s: %s", addr, bytes.TrimSpace(why))
+			reason, _ := io.ReadAll(io.LimitReader(res.Body, 1<<10))
+			return nil, fmt.Errorf("dial %s: %s", addr, bytes.TrimSpace(reason))
 		}
-		return buffered{c, from}, nil
+		return bufferedConn{c, reader}, nil
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// out raises a way out in a folder of its own.
-func out(t *testing.T) string {
+// startEgress starts an egress proxy in a temporary directory and returns the path of its socket.
+func startEgress(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), egressSocket)
 	ln, err := listenEgress(path)
 	if err != nil {
@@ -26,7 +26,7 @@ func out(t *testing.T) string {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	e := &exit{log: slog.New(slog.DiscardHandler), slots: semaphore.NewWeighted(2)}
+	e := &egressProxy{log: slog.New(slog.DiscardHandler), slots: semaphore.NewWeighted(2)}
 	go func() { done <- e.serve(ctx, ln) }()
 	t.Cleanup(func() {
 		cancel()
@@ -37,8 +37,8 @@ func out(t *testing.T) string {
 	return path
 }
 
-// leave sends one request line and returns what comes back, and the connection.
-func leave(t *testing.T, path, request string) (*http.Response, *bufio.Reader, net.Conn) {
+// sendRequest sends one request line and returns the response and the connection.
+func sendRequest(t *testing.T, path, request string) (*http.Response, *bufio.Reader, net.Conn) {
 	t.Helper()
 	c, err := net.Dial("unix", path)
 	if err != nil {
@@ -57,14 +57,14 @@ func leave(t *testing.T, path, request string) (*http.Response, *bufio.Reader, n
 }
 
 func TestEgressConnectsToWhatIsWrittenDown(t *testing.T) {
-	path := out(t)
+	path := startEgress(t)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the socket is %v, %v, want one for root alone", info, err)
+		t.Errorf("got socket %v, error %v, want mode 0600", info, err)
 	}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, "hello "+r.URL.Path) }))
 	defer s.Close()
-	for range 5 { // more than there are slots: each is given back
-		res, r, c := leave(t, path, "CONNECT "+s.Listener.Addr().String())
+	for range 5 { // more connections than slots, to check that slots are released
+		res, r, c := sendRequest(t, path, "CONNECT "+s.Listener.Addr().String())
 		if res.StatusCode != http.StatusOK {
 			t.Fatalf("got %s, want 200", res.Status)
 		}
@@ -79,11 +79,11 @@ func TestEgressConnectsToWhatIsWrittenDown(t *testing.T) {
 }
 
 func TestEgressRefuses(t *testing.T) {
-	path := out(t)
+	path := startEgress(t)
 	s := httptest.NewServer(http.NotFoundHandler())
 	defer s.Close()
 	for _, request := range []string{"GET " + s.URL, "CONNECT nowhere", "CONNECT " + loopbackAlias(s)} {
-		if res, _, _ := leave(t, path, request); res.StatusCode != http.StatusBadGateway {
+		if res, _, _ := sendRequest(t, path, request); res.StatusCode != http.StatusBadGateway {
 			t.Errorf("%s: got %s, want 502", request, res.Status)
 		}
 	}
@@ -97,14 +97,14 @@ func loopbackAlias(s *httptest.Server) string {
 // The filter is called directly, so that a regression cannot make the test dial these addresses.
 func TestEgressFiltersLocalAddresses(t *testing.T) {
 	for _, host := range []string{"169.254.1.1", "0.0.0.0", "fe80::1", "224.0.0.1", "LOCALHOST"} {
-		if got, err := outward(t.Context(), host); err == nil {
-			t.Errorf("outward(%s) = %v, want an error", host, got)
+		if got, err := resolveAllowed(t.Context(), host); err == nil {
+			t.Errorf("resolveAllowed(%s) = %v, want an error", host, got)
 		}
 	}
 }
 
 func TestDialThroughEgress(t *testing.T) {
-	dial := Egress(out(t))
+	dial := Egress(startEgress(t))
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
 	defer s.Close()
 	c := s.Client()
@@ -121,10 +121,10 @@ func TestDialThroughEgress(t *testing.T) {
 		}
 	}
 	c.CloseIdleConnections()
-	if _, err := dial(t.Context(), "tcp", loopbackAlias(s)); err == nil || !strings.Contains(err.Error(), "may be dialled") {
-		t.Errorf("got %v, want the reason", err)
+	if _, err := dial(t.Context(), "tcp", loopbackAlias(s)); err == nil || !strings.Contains(err.Error(), "has no allowed address") {
+		t.Errorf("got %v, want the proxy's error message", err)
 	}
 	if _, err := Egress(filepath.Join(t.TempDir(), "none"))(t.Context(), "tcp", "127.0.0.1:1"); err == nil {
-		t.Error("dialled by a socket that is not there")
+		t.Error("dial through a missing socket succeeded")
 	}
 }

@@ -47,7 +47,7 @@ func parseMTU(text string) (int, error) {
 	}
 	size, err := strconv.Atoi(text)
 	if err != nil || size < minMTU || size > defaultMTU {
-		return 0, misuse("for example 1400", "invalid packet size %q: must be %d to %d, or off", text, minMTU, defaultMTU)
+		return 0, usageError("for example 1400", "invalid packet size %q: must be %d to %d, or off", text, minMTU, defaultMTU)
 	}
 	return size, nil
 }
@@ -143,7 +143,7 @@ func (l *Lab) setOffload() error {
 }
 
 func (l *Lab) withUplink(n *node, do func(*netlink.Handle, netlink.Link) error) error {
-	return within(l.namespace(n), func(h *netlink.Handle, _ netns.NsHandle) error {
+	return withNetlink(l.namespace(n), func(h *netlink.Handle, _ netns.NsHandle) error {
 		link, err := h.LinkByName(uplink)
 		if err != nil {
 			return err

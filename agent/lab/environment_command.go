@@ -17,8 +17,8 @@ func environmentFlags() []cli.Flag {
 	}
 }
 
-// environmentOf returns a function that applies the environment flags that the user set.
-func environmentOf(c *cli.Context) (func(*Environment), error) {
+// environmentFromFlags returns a function that applies the environment flags that the user set.
+func environmentFromFlags(c *cli.Context) (func(*Environment), error) {
 	var given Environment
 	var err error
 	if c.IsSet("firewall") {
@@ -58,21 +58,21 @@ func editEnvironment(c *cli.Context, nodes string, edit func(*Environment)) erro
 	if nodes != "all" {
 		names = strings.Split(nodes, ",")
 	}
-	return change(c, func(l *Lab) error { return l.SetEnvironment(c.Context, names, edit) })
+	return withLock(c, func(l *Lab) error { return l.SetEnvironment(c.Context, names, edit) })
 }
 
 func filterCommand() *cli.Command {
 	const usage = "on|off"
 	return &cli.Command{
 		Name: "filter", ArgsUsage: usage, Flags: flags(),
-		Usage: "make the switch drop packets with addresses other than the nodes' own, as a cloud subnet does",
+		Usage: "drop packets with non-node addresses, as a cloud subnet does",
 		Action: func(c *cli.Context) error {
 			args, err := operands(c, 1, 1, usage)
 			if err != nil {
 				return err
 			}
 			if args[0] != "on" && args[0] != "off" {
-				return misuse("skeind lab filter on", "lab filter: expected on or off, got %q", args[0])
+				return usageError("skeind lab filter on", "lab filter: expected on or off, got %q", args[0])
 			}
 			return editEnvironment(c, "all", func(e *Environment) { e.Filter = args[0] == "on" })
 		},
@@ -83,7 +83,7 @@ func firewallCommand() *cli.Command {
 	const usage = "n1,n2|all ufw,firewalld,docker|none"
 	return &cli.Command{
 		Name: "firewall", ArgsUsage: usage, Flags: flags(),
-		Usage: "give nodes the rules of ufw or firewalld with skein's ports open, or those of Docker",
+		Usage: "load ufw, firewalld (both with skein's ports open) or Docker rules",
 		Action: func(c *cli.Context) error {
 			args, err := operands(c, 2, 2, usage)
 			if err != nil {
@@ -121,7 +121,7 @@ func blackHoleCommand() *cli.Command {
 	const usage = "n1,n2|all BYTES|off [--agents]"
 	return &cli.Command{
 		Name: "blackhole", ArgsUsage: usage,
-		Usage: "make the switch silently drop larger packets from and to nodes",
+		Usage: "silently drop large packets to and from nodes",
 		Flags: flags(&cli.BoolFlag{Name: "agents", Usage: "also drop large packets of the agents' TCP connections"}),
 		Action: func(c *cli.Context) error {
 			args, err := operands(c, 2, 2, usage)

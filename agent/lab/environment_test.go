@@ -26,7 +26,7 @@ func runLab(t *testing.T, name, args string) *Lab {
 	if out, err := exec.CommandContext(t.Context(), "/proc/self/exe", argv...).CombinedOutput(); err != nil {
 		t.Fatalf("lab %s: %v: %s", args, err, out)
 	}
-	return look(t, name)
+	return loadLab(t, name)
 }
 
 func must(t *testing.T, err error) {
@@ -42,26 +42,26 @@ type flow struct {
 	src      netip.Addr // optional
 	dst      netip.Addr
 	port     uint16
-	size     int // of the IP packet; optional
+	size     int // IP packet size; optional
 }
 
 // send returns the source address that the receiver saw, or "dropped".
 func (f flow) send(t *testing.T, timeout time.Duration) string {
 	t.Helper()
 	var sender, receiver *net.UDPConn
-	must(t, inside(f.to, func() (err error) {
+	must(t, inNamespace(f.to, func() (err error) {
 		receiver, err = net.ListenUDP("udp4", &net.UDPAddr{Port: int(f.port)})
 		return err
 	}))
 	defer receiver.Close()
-	must(t, inside(f.from, func() (err error) {
+	must(t, inNamespace(f.from, func() (err error) {
 		sender, err = net.ListenUDP("udp4", &net.UDPAddr{IP: f.src.AsSlice()})
 		return err
 	}))
 	defer sender.Close()
 	const headers = 28
 	packet := make([]byte, max(f.size-headers, 1))
-	for end := time.Now().Add(timeout); time.Now().Before(end); {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
 		_, err := sender.WriteToUDPAddrPort(packet, netip.AddrPortFrom(f.dst, f.port))
 		must(t, err)
 		receiver.SetDeadline(time.Now().Add(20 * time.Millisecond))
@@ -76,7 +76,7 @@ func (f flow) expect(t *testing.T, when string, pass bool) {
 	t.Helper()
 	timeout := 60 * time.Millisecond
 	if pass {
-		timeout = patience
+		timeout = replyTimeout
 	}
 	if got := f.send(t, timeout); (got != "dropped") != pass {
 		t.Errorf("%s: %+v: got %s, want pass = %v", when, f, got, pass)
@@ -89,8 +89,8 @@ func between(l *Lab, from, to int, port uint16) flow {
 }
 
 func TestFilterDropsForeignAddresses(t *testing.T) {
-	name := raiseLab(t, 2)
-	l := look(t, name)
+	name := startLab(t, 2)
+	l := loadLab(t, name)
 	foreign := netip.MustParseAddr("10.213.0.222")
 	must(t, l.withUplink(l.Nodes[1], func(h *netlink.Handle, link netlink.Link) error {
 		return h.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: foreign.AsSlice(), Mask: mask()}})
@@ -109,8 +109,8 @@ func TestFilterDropsForeignAddresses(t *testing.T) {
 }
 
 func TestFirewalls(t *testing.T) {
-	name := raiseLab(t, 3)
-	l := look(t, name)
+	name := startLab(t, 3)
+	l := loadLab(t, name)
 	// n1 reaches an address of n3 through n2, which exercises n2's forward hook.
 	routed := between(l, 1, 3, 9000)
 	routed.dst = netip.MustParseAddr("10.64.0.1")
@@ -123,7 +123,7 @@ func TestFirewalls(t *testing.T) {
 			return h.RouteAdd(&netlink.Route{Dst: host, Gw: l.Nodes[i+1].addr().AsSlice()})
 		}))
 	}
-	must(t, inside(l.namespace(l.Nodes[1]), func() error {
+	must(t, inNamespace(l.namespace(l.Nodes[1]), func() error {
 		return errors.Join(
 			os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0),
 			os.WriteFile("/proc/sys/net/ipv4/conf/all/send_redirects", []byte("0"), 0),
@@ -142,8 +142,8 @@ func TestFirewalls(t *testing.T) {
 		{"heal", "up", true, true},
 	} {
 		l = runLab(t, name, step.command)
-		expect(t, step.command, l.link(l.Nodes[1]), step.link)
-		expect(t, step.command, ask(t, l, 1, 2, patience), "n2")
+		expect(t, step.command, l.linkStatus(l.Nodes[1]), step.link)
+		expect(t, step.command, ping(t, l, 1, 2, replyTimeout), "n2")
 		between(l, 1, 2, 4789).expect(t, step.command, true)
 		between(l, 1, 2, 53).expect(t, step.command, step.input)
 		routed.expect(t, step.command, step.forward)
@@ -154,7 +154,7 @@ func TestFirewalls(t *testing.T) {
 func transfer(t *testing.T, l *Lab, timeout time.Duration) bool {
 	t.Helper()
 	var ln net.Listener
-	must(t, inside(l.namespace(l.Nodes[1]), func() (err error) {
+	must(t, inNamespace(l.namespace(l.Nodes[1]), func() (err error) {
 		ln, err = net.Listen("tcp4", ":0")
 		return err
 	}))
@@ -165,7 +165,7 @@ func transfer(t *testing.T, l *Lab, timeout time.Duration) bool {
 func transferTo(t *testing.T, l *Lab, ln net.Listener, timeout time.Duration) bool {
 	t.Helper()
 	var sender net.Conn
-	must(t, inside(l.namespace(l.Nodes[0]), func() (err error) {
+	must(t, inNamespace(l.namespace(l.Nodes[0]), func() (err error) {
 		sender, err = net.DialTCP("tcp4", nil, &net.TCPAddr{IP: l.public(l.Nodes[1]).AsSlice(), Port: ln.Addr().(*net.TCPAddr).Port})
 		return err
 	}))
@@ -181,7 +181,7 @@ func transferTo(t *testing.T, l *Lab, ln net.Listener, timeout time.Duration) bo
 }
 
 func TestSmallMTU(t *testing.T) {
-	name := raiseLab(t, 2)
+	name := startLab(t, 2)
 	l := runLab(t, name, "blackhole n2 1300")
 	for _, f := range []flow{between(l, 1, 2, 9000), between(l, 2, 1, 9000)} {
 		f.size = 1300
@@ -189,10 +189,10 @@ func TestSmallMTU(t *testing.T) {
 		f.size = 1301
 		f.expect(t, "black hole", false)
 	}
-	expect(t, "TCP into a black hole", transfer(t, l, silence), false)
+	expect(t, "TCP into a black hole", transfer(t, l, noReplyTimeout), false)
 
 	l = runLab(t, name, "mtu all 1300")
-	expect(t, "TCP with a matching MTU", transfer(t, l, patience), true)
+	expect(t, "TCP with a matching MTU", transfer(t, l, replyTimeout), true)
 	expect(t, "status", states(l), "running up, MTU 1300; running up, MTU 1300, drops packets above 1300 bytes")
 
 	l = runLab(t, name, "heal")
@@ -200,43 +200,43 @@ func TestSmallMTU(t *testing.T) {
 		expect(t, "MTU and offload after heal", []int{link.Attrs().MTU, int(link.Attrs().GSOMaxSegs)}, []int{defaultMTU, defaultGSOSegments})
 		return nil
 	}))
-	expect(t, "TCP after heal", transfer(t, l, patience), true)
+	expect(t, "TCP after heal", transfer(t, l, replyTimeout), true)
 }
 
 func TestBlackHoleExemptsAgentsByDefault(t *testing.T) {
-	name := raiseLab(t, 2)
+	name := startLab(t, 2)
 	l := runLab(t, name, "stop n2") // frees the agents' port
 	var ln net.Listener
-	must(t, inside(l.namespace(l.Nodes[1]), func() (err error) {
+	must(t, inNamespace(l.namespace(l.Nodes[1]), func() (err error) {
 		ln, err = net.Listen("tcp4", ":7373")
 		return err
 	}))
 	defer ln.Close()
 	runLab(t, name, "blackhole all 1300")
-	expect(t, "by default", transferTo(t, l, ln, patience), true)
+	expect(t, "by default", transferTo(t, l, ln, replyTimeout), true)
 	runLab(t, name, "blackhole all 1300 --agents")
-	expect(t, "with --agents", transferTo(t, l, ln, silence), false)
+	expect(t, "with --agents", transferTo(t, l, ln, noReplyTimeout), false)
 }
 
 func TestNAT(t *testing.T) {
-	name := raiseOrder(t, Order{Nodes: 3, NAT: true})
-	l := look(t, name)
+	name := startLabWith(t, Order{Nodes: 3, NAT: true})
+	l := loadLab(t, name)
 	expect(t, "advertised address", l.Status()[1].Address, "203.0.113.2")
 	public := between(l, 1, 2, 9000)
-	expect(t, "source address", public.send(t, patience), "203.0.113.1")
-	expect(t, "TCP", transfer(t, l, patience), true)
+	expect(t, "source address", public.send(t, replyTimeout), "203.0.113.1")
+	expect(t, "TCP", transfer(t, l, replyTimeout), true)
 	private := public
 	private.dst = l.Nodes[1].addr()
 	private.expect(t, "private address", false)
 
 	// Failure detection depends on ICMP errors, whose payload must be translated too.
-	must(t, inside(public.from, func() error {
+	must(t, inNamespace(public.from, func() error {
 		c, err := net.DialUDP("udp4", nil, &net.UDPAddr{IP: public.dst.AsSlice(), Port: 9001})
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		c.SetDeadline(time.Now().Add(patience))
+		c.SetDeadline(time.Now().Add(replyTimeout))
 		c.Write([]byte{0})
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNREFUSED) {
 			t.Errorf("closed port: got %v, want ECONNREFUSED", err)
@@ -252,7 +252,7 @@ func TestNAT(t *testing.T) {
 }
 
 func TestRulesOfTheLargestLabLoad(t *testing.T) {
-	l := look(t, raiseLab(t, 1))
+	l := loadLab(t, startLab(t, 1))
 	l.NAT, l.Nodes = true, nil
 	for i := range maxNodes {
 		n := newNode(i + 1)

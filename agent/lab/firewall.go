@@ -47,7 +47,7 @@ func parseFirewalls(text string) (Firewalls, error) {
 		case "docker":
 			f.Docker = true
 		default:
-			return Firewalls{}, misuse("use ufw, firewalld or docker, a list such as ufw,docker, or none", "unknown firewall %q", name)
+			return Firewalls{}, usageError("use ufw, firewalld or docker, a list such as ufw,docker, or none", "unknown firewall %q", name)
 		}
 	}
 	return f, nil
@@ -103,7 +103,7 @@ func (f Firewalls) loadersFrom(old Firewalls) []ruleLoader {
 func (f Firewalls) checkPrograms() error {
 	for _, loader := range f.loadersFrom(Firewalls{}) {
 		if _, err := exec.LookPath(loader.argv[0]); err != nil {
-			return fault("apt install "+loader.pkg, "firewall %s needs the program %s", f, loader.argv[0])
+			return hintError("apt install "+loader.pkg, "firewall %s needs the program %s", f, loader.argv[0])
 		}
 	}
 	return nil
@@ -117,7 +117,7 @@ func (l *Lab) loadFirewalls(ctx context.Context, n *node, f Firewalls) error {
 		var out bytes.Buffer
 		cmd := exec.CommandContext(ctx, loader.argv[0], loader.argv[1:]...) //nolint:gosec // constant arguments
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(loader.rules), &out, &out
-		err := inside(l.namespace(n), cmd.Start)
+		err := inNamespace(l.namespace(n), cmd.Start)
 		if err == nil {
 			err = cmd.Wait()
 		}

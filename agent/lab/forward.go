@@ -28,26 +28,27 @@ import (
 const (
 	forwardFile = "forward.json"
 	forwardLog  = "forward.log"
-	// dialWait bounds one attempt. An agent that is gone refuses at once.
-	dialWait = time.Second
-	// deafFor is how long a node may leave unanswered what was sent to it. One
-	// without power says no goodbye, and a client would wait for it.
-	deafFor = time.Second
+	// dialTimeout limits one connection attempt. If the agent has exited, the dial is refused at
+	// once.
+	dialTimeout = time.Second
+	// ackTimeout is how long data sent to a node may stay unacknowledged. A node that loses power
+	// does not close its connections, so clients would otherwise hang.
+	ackTimeout = time.Second
 )
 
-// keepalive asks a node that has nothing to say whether it is there.
+// keepalive detects dead nodes on idle connections.
 var keepalive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 1}
 
-// impatient gives a connection up after deafFor.
-func impatient(_, _ string, c syscall.RawConn) error {
+// setAckTimeout sets TCP_USER_TIMEOUT on a socket to ackTimeout.
+func setAckTimeout(_, _ string, c syscall.RawConn) error {
 	var err error
 	cerr := c.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deafFor.Milliseconds()))
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(ackTimeout.Milliseconds()))
 	})
 	return errors.Join(cerr, err)
 }
 
-// A forwarder is written down by the process itself, before it listens.
+// forwarder identifies the forwarder process, which writes this record before it starts listening.
 type forwarder struct {
 	process
 	Port int `json:"port"`
@@ -62,69 +63,70 @@ func (l *Lab) forwarder() (forwarder, bool) {
 	return f, f.alive()
 }
 
-// claimPort refuses a port on which somebody else listens.
-func (l *Lab) claimPort(port int) error {
+// checkPort returns an error if a process other than the lab's forwarder listens on port.
+func (l *Lab) checkPort(port int) error {
 	if f, ok := l.forwarder(); ok && f.Port == port {
 		return nil
 	}
 	ln, err := net.Listen("tcp4", loopback(port))
 	if err != nil {
-		return fault("choose another with --port", "port %d of this machine is not free: %v", port, err)
+		return hintError("choose another port with --port", "port %d is not available: %v", port, err)
 	}
 	return ln.Close()
 }
 
 func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
-// ensureForward starts the process that puts the API on the machine's loopback.
+// ensureForward starts the process that exposes the API on the host's loopback interface, unless it
+// is already running on the right port.
 func (l *Lab) ensureForward(ctx context.Context) error {
 	if f, ok := l.forwarder(); ok {
 		if f.Port == l.Port {
 			return nil
 		}
-		if err := l.endForward(ctx); err != nil {
+		if err := l.stopForward(ctx); err != nil {
 			return err
 		}
 	}
 	path := filepath.Join(l.dir, forwardLog)
 	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("open the forwarder's log: %w", err)
+		return fmt.Errorf("open forwarder log: %w", err)
 	}
 	defer func() { _ = log.Close() }()
-	cmd := exec.Command(l.exe, "lab", "forward", "--name", l.Name, "--port", strconv.Itoa(l.Port)) //nolint:gosec // this very program
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", plainEnv(), log, log
+	cmd := exec.Command(l.exe, "lab", "forward", "--name", l.Name, "--port", strconv.Itoa(l.Port)) //nolint:gosec // runs this executable
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", childEnv(), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("start the forwarder: %w", err)
+		return fmt.Errorf("start forwarder: %w", err)
 	}
-	ended := make(chan struct{})
-	go func() { // ends with the child, or with this process
-		_ = cmd.Wait() // how it ended is in its log
-		close(ended)
+	exited := make(chan struct{})
+	go func() { // exits with the child or with this process
+		_ = cmd.Wait() // the child logs why it exited
+		close(exited)
 	}()
-	w := &launch{done: ended}
-	up := until(ctx, startWait, func() bool {
+	w := &launch{done: exited}
+	up := poll(ctx, startTimeout, func() bool {
 		f, ok := l.forwarder()
-		return w.ended() || ok && f.Port == l.Port && listens(l.Port)
+		return w.exited() || ok && f.Port == l.Port && isListening(l.Port)
 	})
-	if !up || w.ended() {
-		return fault("read "+path, "the forwarder did not start: %s", lastLine(path))
+	if !up || w.exited() {
+		return hintError("see "+path, "the forwarder did not start: %s", lastLine(path))
 	}
 	return nil
 }
 
-func listens(port int) bool {
-	c, err := net.DialTimeout("tcp4", loopback(port), dialWait)
+func isListening(port int) bool {
+	c, err := net.DialTimeout("tcp4", loopback(port), dialTimeout)
 	if err != nil {
 		return false
 	}
-	_ = c.Close() // it was only a question
+	_ = c.Close() // only a probe
 	return true
 }
 
-func (l *Lab) endForward(ctx context.Context) error {
-	return exterminate(ctx, func() ([]process, error) {
+func (l *Lab) stopForward(ctx context.Context) error {
+	return killAll(ctx, func() ([]process, error) {
 		if f, ok := l.forwarder(); ok {
 			return []process{f.process}, nil
 		}
@@ -132,9 +134,9 @@ func (l *Lab) endForward(ctx context.Context) error {
 	})
 }
 
-// Forward listens on the machine's loopback until ctx ends and passes every
-// connection on to the agent of some node, byte by byte: TLS is between the
-// client and the agent. It also serves the way out of the lab.
+// Forward listens on the host's loopback interface until ctx is done and proxies each connection to
+// an agent. It does not terminate TLS. It also runs the lab's egress proxy and publishes Service
+// ports.
 func Forward(ctx context.Context, name string, port int, logger *slog.Logger) error {
 	l, err := Look(name)
 	if err != nil {
@@ -155,21 +157,21 @@ func Forward(ctx context.Context, name string, port int, logger *slog.Logger) er
 	if err != nil {
 		return err
 	}
-	way, err := listenEgress(l.egress())
+	egressListener, err := listenEgress(l.egress())
 	if err != nil {
 		return errors.Join(err, ln.Close())
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	e := &exit{log: logger, slots: semaphore.NewWeighted(egressConns)}
-	group.Go(func() error { return e.serve(ctx, way) })
-	p := &pass{name: name, log: logger, vigil: newVigil()}
+	e := &egressProxy{log: logger, slots: semaphore.NewWeighted(egressConns)}
+	group.Go(func() error { return e.serve(ctx, egressListener) })
+	p := &proxy{name: name, log: logger, health: newHealthChecker()}
 	group.Go(func() error { return p.serve(ctx, ln) })
 	group.Go(func() error { return (&publisher{name: name, log: logger}).run(ctx) })
 	return group.Wait()
 }
 
-// serve passes every connection on until ctx ends.
-func (p *pass) serve(ctx context.Context, ln net.Listener) error {
+// serve proxies connections from ln until ctx is done.
+func (p *proxy) serve(ctx context.Context, ln net.Listener) error {
 	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
 	var conns sync.WaitGroup
 	defer conns.Wait()
@@ -180,76 +182,76 @@ func (p *pass) serve(ctx context.Context, ln net.Listener) error {
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return err
-		case err != nil: // out of descriptors, or a client that is gone already
-			p.log.Warn("cannot accept", "err", err)
-			pause(ctx, pollEvery)
+		case err != nil: // out of file descriptors, or the client already disconnected
+			p.log.Warn("accept failed", "err", err)
+			sleep(ctx, pollInterval)
 			continue
 		}
-		conns.Go(func() { p.carry(ctx, c) })
+		conns.Go(func() { p.handle(ctx, c) })
 	}
 }
 
-// pass carries connections to the nodes of a lab.
-type pass struct {
+// proxy forwards TCP connections to the nodes of a lab.
+type proxy struct {
 	name string
 	log  *slog.Logger
 
-	to func(*node) string // where at a node; nil: its agent
+	target func(*node) string // address to dial on a node; nil means its agent
 
-	vigil *vigil // of agents; not needed where they are not asked
+	health *healthChecker // used only if target is nil
 
 	mu   sync.Mutex
-	last string // the node that answered last
+	last string // the node that last accepted a connection
 }
 
-func (p *pass) carry(ctx context.Context, client net.Conn) {
+func (p *proxy) handle(ctx context.Context, client net.Conn) {
 	defer func() { _ = client.Close() }()
 	l, err := Look(p.name)
 	if err != nil {
-		p.log.Warn("there is no lab", "err", err)
+		p.log.Warn("cannot load lab", "err", err)
 		return
 	}
-	agent, at, err := p.dial(ctx, l)
+	agent, n, err := p.dial(ctx, l)
 	if err != nil {
-		p.log.Warn("no agent answers", "err", err)
+		p.log.Warn("cannot connect to any node", "err", err)
 		return
 	}
 	defer func() { _ = agent.Close() }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer context.AfterFunc(ctx, func() { _ = client.Close(); _ = agent.Close() })()
-	var all sync.WaitGroup
-	if p.to == nil {
-		all.Go(func() { p.vigil.whileAwake(ctx, l, at, cancel) })
+	var monitors sync.WaitGroup
+	if p.target == nil {
+		monitors.Go(func() { p.health.monitor(ctx, l, n, cancel) })
 	}
-	var both sync.WaitGroup
-	both.Go(func() { pipe(agent, client) })
-	both.Go(func() { pipe(client, agent) })
-	both.Wait()
+	var copies sync.WaitGroup
+	copies.Go(func() { pipe(agent, client) })
+	copies.Go(func() { pipe(client, agent) })
+	copies.Wait()
 	cancel()
-	all.Wait()
+	monitors.Wait()
 }
 
-// pipe copies one direction to its end, and passes the end on. When it breaks,
-// the other direction has nobody to talk to either.
-func pipe(to, from net.Conn) {
-	_, err := io.Copy(to, from)
-	half, ok := to.(interface{ CloseWrite() error })
+// pipe copies from one connection to the other and propagates EOF. On an error it closes both,
+// which also stops the opposite direction.
+func pipe(dst, src net.Conn) {
+	_, err := io.Copy(dst, src)
+	half, ok := dst.(interface{ CloseWrite() error })
 	if err == nil && ok && half.CloseWrite() == nil {
 		return
 	}
-	_ = to.Close()
-	_ = from.Close()
+	_ = dst.Close()
+	_ = src.Close()
 }
 
-// dial tries the nodes until one answers: first those that reach most others, and
-// among them the one that answered last. Where the agents all stand still, the first
-// of them has to do.
-func (p *pass) dial(ctx context.Context, l *Lab) (net.Conn, *node, error) {
+// dial connects to the first node that responds. It prefers nodes that can reach the most other
+// nodes, and among those the one used last. If no agent is healthy, it dials the first unresponsive
+// one.
+func (p *proxy) dial(ctx context.Context, l *Lab) (net.Conn, *node, error) {
 	p.mu.Lock()
 	last := p.last
 	p.mu.Unlock()
 	slices.SortStableFunc(l.Nodes, func(a, b *node) int {
-		if d := l.reach(b) - l.reach(a); d != 0 {
+		if d := l.reachable(b) - l.reachable(a); d != 0 {
 			return d
 		}
 		switch last {
@@ -261,15 +263,15 @@ func (p *pass) dial(ctx context.Context, l *Lab) (net.Conn, *node, error) {
 		return 0
 	})
 	var errs []error
-	var still *node
+	var unresponsive *node
 	for _, n := range l.Nodes {
 		if n.Killed || l.held(n) || l.removed(n) {
 			continue
 		}
-		if p.to == nil && !p.vigil.awake(ctx, l, n) {
-			errs = append(errs, fmt.Errorf("node %s: %w", n.Name, errStill))
-			if still == nil {
-				still = n
+		if p.target == nil && !p.health.healthy(ctx, l, n) {
+			errs = append(errs, fmt.Errorf("node %s: %w", n.Name, errUnresponsive))
+			if unresponsive == nil {
+				unresponsive = n
 			}
 			continue
 		}
@@ -279,22 +281,22 @@ func (p *pass) dial(ctx context.Context, l *Lab) (net.Conn, *node, error) {
 		}
 		errs = append(errs, err)
 	}
-	if still != nil {
-		c, err := p.dialNode(ctx, l, still)
-		return c, still, err
+	if unresponsive != nil {
+		c, err := p.dialNode(ctx, l, unresponsive)
+		return c, unresponsive, err
 	}
-	return nil, nil, errors.Join(append(errs, errors.New("none of the lab's nodes has an agent"))...)
+	return nil, nil, errors.Join(append(errs, errors.New("no agent is running in the lab"))...)
 }
 
-func (p *pass) dialNode(ctx context.Context, l *Lab, n *node) (c net.Conn, err error) {
-	err = inside(l.namespace(n), func() error {
-		d := net.Dialer{Timeout: dialWait, Control: impatient, KeepAliveConfig: keepalive} // an address needs no other goroutine
-		at := netip.AddrPortFrom(n.addr(), apiPort).String()
-		if p.to != nil {
-			at = p.to(n)
+func (p *proxy) dialNode(ctx context.Context, l *Lab, n *node) (c net.Conn, err error) {
+	err = inNamespace(l.namespace(n), func() error {
+		d := net.Dialer{Timeout: dialTimeout, Control: setAckTimeout, KeepAliveConfig: keepalive} // dialing an IP address stays on this goroutine
+		addr := netip.AddrPortFrom(n.addr(), apiPort).String()
+		if p.target != nil {
+			addr = p.target(n)
 		}
 		var err error
-		c, err = d.DialContext(ctx, "tcp4", at)
+		c, err = d.DialContext(ctx, "tcp4", addr)
 		return err
 	})
 	if err != nil {

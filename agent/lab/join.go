@@ -41,26 +41,26 @@ func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
 		if err := l.awaitReady(ctx, batch); err != nil {
 			return err
 		}
-		l.say("%d of %d nodes have joined", len(members)+len(batch), len(l.Nodes))
+		l.printf("%d of %d nodes have joined", len(members)+len(batch), len(l.Nodes))
 	}
 	return nil
 }
 
-// joinTogether starts the agents of nodes with args, and waits until each answers.
+// joinTogether starts the agents of nodes with args, and waits until each responds.
 func (l *Lab) joinTogether(ctx context.Context, nodes []*node, args []string) error {
 	errs := make([]error, len(nodes))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, n := range nodes {
-		l.say("%s joins", n.Name)
+		l.printf("joining %s", n.Name)
 		w := &launch{node: n, done: make(chan struct{})}
 		if _, running := l.shim(n); !running { // It runs if an earlier "up" was interrupted.
 			if w, errs[i] = l.start(n, args...); errs[i] != nil {
 				continue
 			}
 		}
-		all.Go(func() { errs[i] = l.awaitAPIFor(ctx, w, joinWait) })
+		wg.Go(func() { errs[i] = l.awaitAPIFor(ctx, w, joinTimeout) })
 	}
-	all.Wait()
+	wg.Wait()
 	for i, n := range nodes {
 		n.Joined = errs[i] == nil
 	}

@@ -8,18 +8,18 @@ import (
 )
 
 func TestUpJoinsNodesInBatches(t *testing.T) {
-	name := raiseLab(t, 1)
+	name := startLab(t, 1)
 	var out strings.Builder
 	must(t, Up(t.Context(), Order{Name: name, Nodes: 8, Out: &out}))
-	expect(t, "progress", out.String(), `n1 runs already
-n2 joins
-n3 joins
-n4 joins
-n5 joins
-n6 joins
+	expect(t, "progress", out.String(), `n1 is already running
+joining n2
+joining n3
+joining n4
+joining n5
+joining n6
 6 of 8 nodes have joined
-n7 joins
-n8 joins
+joining n7
+joining n8
 8 of 8 nodes have joined
 `)
 }

@@ -1,14 +1,13 @@
-// Package lab makes a cluster out of one machine: every node is a network
-// namespace with a real agent in it, and all of them hang on a bridge that has a
-// namespace of its own, where links are cut and packets lost. The machine's own
-// network is never touched, but for one port on its loopback that is forwarded to
-// the nodes.
+// Package lab runs a cluster on a single host. Each node is a network namespace with a real agent.
+// The nodes are connected by a bridge in a separate namespace, where partitions and packet loss are
+// injected. The host's own network is not modified, except for ports on its loopback interface that
+// are forwarded to the nodes.
 //
-// It owns namespaces, links, processes and files of labs. It knows of an agent
-// only how it is started and stopped and what its API says, as any client does.
+// The package manages the namespaces, links, processes and files of labs. It treats agents as black
+// boxes: it starts them, stops them and calls their API like any other client.
 //
-// What a lab is lies in its directory and in the kernel, not in a process: every
-// command reads both, so labs outlive the commands that made them.
+// A lab's state is kept in its directory and in the kernel, not in a process. Every command reads
+// both, so a lab outlives the command that created it.
 package lab
 
 import (
@@ -26,95 +25,95 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Where labs live.
+// Locations and limits of labs.
 const (
 	rootDir  = "/run/skein/lab"
 	netnsDir = "/run/netns"
-	cgroups  = "/skein-lab" // below the mount of every hierarchy
-	maxNodes = 200          // of 10.213.0.0/24
+	cgroups  = "/skein-lab" // relative to each hierarchy's mount point
+	maxNodes = 200          // must fit in 10.213.0.0/24
 	maxDelay = time.Minute
 	apiPort  = 7373
 )
 
-// How long commands wait for what should be there in a moment.
+// Timeouts of lab commands, and their polling interval.
 const (
-	lockWait  = time.Minute
-	killWait  = 10 * time.Second
-	startWait = 30 * time.Second
-	joinWait  = 2 * time.Minute // the agent retries meanwhile
-	readyWait = time.Minute
-	pollEvery = 20 * time.Millisecond
+	lockTimeout  = time.Minute
+	killTimeout  = 10 * time.Second
+	startTimeout = 30 * time.Second
+	joinTimeout  = 2 * time.Minute // the agent retries meanwhile
+	readyTimeout = time.Minute
+	pollInterval = 20 * time.Millisecond
 )
 
-// An Error is what went wrong, and the way out of it.
+// Error is an error with a hint and an exit code.
 type Error struct {
 	Text, hint string
-	Code       int  // to exit with; 0 means 1
-	absent     bool // there is no such lab
+	Code       int  // exit code; 0 means 1
+	notFound   bool // the lab does not exist
 }
 
 func (e *Error) Error() string { return e.Text }
 
-// Hint is the command to run next, or empty.
+// Hint returns a suggested next step, or "".
 func (e *Error) Hint() string { return e.hint }
 
-// ExitCode is what the process ends with.
+// ExitCode returns the exit code for the process.
 func (e *Error) ExitCode() int { return max(e.Code, 1) }
 
-func fault(hint, format string, args ...any) *Error {
+func hintError(hint, format string, args ...any) *Error {
 	return &Error{Text: fmt.Sprintf(format, args...), hint: hint}
 }
 
-func misuse(hint, format string, args ...any) *Error {
+func usageError(hint, format string, args ...any) *Error {
 	return &Error{Text: fmt.Sprintf(format, args...), hint: hint, Code: 2}
 }
 
-// A Lab is one lab of this machine, locked against other commands that change it.
+// Lab is a handle to a lab on this host. Unless it is read-only, it holds the lab's lock.
 type Lab struct {
 	state
 	dir  string
-	exe  string    // skeind
-	out  io.Writer // progress, a line at a time
-	lock *os.File  // nil: for reading alone
+	exe  string    // path of skeind
+	out  io.Writer // receives progress messages
+	lock *os.File  // nil if read-only
 }
 
-// labName leaves room for "-switch" in what is made of it.
+// labName limits the length of a name so that derived names have room for "-switch".
 var labName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,28}[a-z0-9])?$`)
 
-func prepare(name string, out io.Writer) (*Lab, error) {
+func newLab(name string, out io.Writer) (*Lab, error) {
 	if !labName.MatchString(name) {
-		return nil, misuse("choose one like --name demo", "lab name %q: it is 1 to 30 of a-z, 0-9 and -", name)
+		return nil, usageError("for example --name demo", "invalid lab name %q: must be 1 to 30 characters from a-z, 0-9 and -", name)
 	}
 	if os.Geteuid() != 0 {
-		return nil, fault("run it with sudo", "a lab is made of network namespaces, which takes root")
+		return nil, hintError("run it with sudo", "a lab requires root to create network namespaces")
 	}
 	if out == nil {
 		out = io.Discard
 	}
 	exe, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("find this program: %w", err)
+		return nil, fmt.Errorf("find executable: %w", err)
 	}
 	return &Lab{state: state{Name: name}, dir: filepath.Join(rootDir, name), exe: exe, out: out}, nil
 }
 
-// Look reads a lab without changing it, or waiting for who does.
+// Load returns a read-only handle to a lab, without waiting for its lock.
 func Look(name string) (*Lab, error) {
-	l, err := prepare(name, io.Discard)
+	l, err := newLab(name, io.Discard)
 	if err != nil {
 		return nil, err
 	}
 	return l, l.load()
 }
 
-// Open locks a lab that is there. Close it.
+// Open locks and loads an existing lab. The caller must call Close.
 func Open(ctx context.Context, name string, out io.Writer) (*Lab, error) {
-	l, err := prepare(name, out)
+	l, err := newLab(name, out)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(l.dir); err != nil {
-		return nil, l.missing()
+		return nil, l.notFoundError()
 	}
 	if err := l.acquire(ctx); err != nil {
 		return nil, errors.Join(err, l.Close())
@@ -122,61 +121,62 @@ func Open(ctx context.Context, name string, out io.Writer) (*Lab, error) {
 	return l, nil
 }
 
-func (l *Lab) missing() error {
-	e := fault("raise it with \"skeind lab up"+l.flag()+"\"", "there is no lab %q", l.Name)
-	e.absent = true
+func (l *Lab) notFoundError() error {
+	e := hintError(`start it with "skeind lab up`+l.nameFlag()+"\"", "lab %q not found", l.Name)
+	e.notFound = true
 	return e
 }
 
-func isAbsent(err error) bool {
+func isNotFound(err error) bool {
 	var e *Error
-	return errors.As(err, &e) && e.absent
+	return errors.As(err, &e) && e.notFound
 }
 
-// flag is what a hint needs to name this lab.
-func (l *Lab) flag() string {
+// nameFlag returns the --name flag that selects this lab in a suggested command, or "" for the
+// default lab.
+func (l *Lab) nameFlag() string {
 	if l.Name == defaultName {
 		return ""
 	}
 	return " --name " + l.Name
 }
 
-// create makes a lab's directory, or takes one that is there, and locks it.
+// create locks a lab's directory, creating it if necessary.
 func create(ctx context.Context, name string, out io.Writer) (*Lab, error) {
-	l, err := prepare(name, out)
+	l, err := newLab(name, out)
 	if err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the lab's directory: %w", err)
+		return nil, fmt.Errorf("create lab directory: %w", err)
 	}
-	if err := l.acquire(ctx); err != nil && (!isAbsent(err) || l.lock == nil) {
+	if err := l.acquire(ctx); err != nil && (!isNotFound(err) || l.lock == nil) {
 		return nil, errors.Join(err, l.Close())
 	}
-	return l, nil // new, where it was absent
+	return l, nil // the state is empty for a new lab
 }
 
-// acquire locks the directory and reads the state. The lock is on the directory
-// itself, so nothing is left of it when the lab is gone.
+// acquire locks the directory and loads the state. It locks the directory itself, so that no lock
+// file is left when the lab is deleted.
 func (l *Lab) acquire(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, lockWait)
+	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
 	for {
 		f, err := os.Open(l.dir)
 		if err != nil {
-			return l.missing()
+			return l.notFoundError()
 		}
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		if err == nil && sameFile(f, l.dir) {
 			l.lock = f
 			return l.load()
 		}
-		_ = f.Close() // somebody has it, or has removed what we locked
+		_ = f.Close() // locked by another process, or deleted after we opened it
 		if err != nil && !errors.Is(err, unix.EWOULDBLOCK) {
 			return fmt.Errorf("lock lab %s: %w", l.Name, err)
 		}
-		if !pause(ctx, pollEvery) {
-			return fault("wait for it, or end it", "another command has been changing lab %q all the time", l.Name)
+		if !sleep(ctx, pollInterval) {
+			return hintError("wait for that command to finish, or stop it", "timed out waiting for another command that is changing lab %q", l.Name)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func sameFile(f *os.File, path string) bool {
 	return aerr == nil && berr == nil && os.SameFile(a, b)
 }
 
-// Close lets others change the lab.
+// Close releases the lab's lock.
 func (l *Lab) Close() error {
 	if l.lock == nil {
 		return nil
@@ -195,18 +195,18 @@ func (l *Lab) Close() error {
 	return l.lock.Close()
 }
 
-func (l *Lab) say(format string, args ...any) {
-	_, _ = fmt.Fprintf(l.out, format+"\n", args...) // a closed terminal stops no lab
+func (l *Lab) printf(format string, args ...any) {
+	_, _ = fmt.Fprintf(l.out, format+"\n", args...) // a closed terminal must not abort the command
 }
 
-// Node finds a node by name.
+// node returns the node with the given name.
 func (l *Lab) node(name string) (*node, error) {
 	for _, n := range l.Nodes {
 		if n.Name == name {
 			return n, nil
 		}
 	}
-	return nil, misuse("see them with \"skeind lab status"+l.flag()+"\"", "lab %q has no node %q: it has %s", l.Name, name, strings.Join(l.names(), ", "))
+	return nil, usageError(`list the nodes with "skeind lab status`+l.nameFlag()+"\"", "lab %q has no node %q; its nodes are %s", l.Name, name, strings.Join(l.names(), ", "))
 }
 
 func (l *Lab) names() []string {
@@ -217,7 +217,7 @@ func (l *Lab) names() []string {
 	return out
 }
 
-// What belongs to a node, and where.
+// Paths and names of a node's resources.
 func (l *Lab) nodeDir(n *node) string   { return filepath.Join(l.dir, n.Name) }
 func (l *Lab) dataDir(n *node) string   { return filepath.Join(l.dir, n.Name, "data") }
 func (l *Lab) socket(n *node) string    { return filepath.Join(l.dir, n.Name, "skein.sock") }
@@ -228,8 +228,8 @@ func (l *Lab) cgroup(n *node) string    { return filepath.Join(cgroups, l.Name, 
 func (l *Lab) switchName() string       { return "skein-" + l.Name + "-switch" }
 func (l *Lab) namespace(n *node) string { return "skein-" + l.Name + "-" + n.Name }
 
-// pause waits, and tells whether ctx has outlived it.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -240,13 +240,14 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// until looks again and again whether something is so.
-func until(ctx context.Context, limit time.Duration, so func() bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// poll calls cond until it returns true, the timeout expires or ctx is done. It returns the last
+// result.
+func poll(ctx context.Context, timeout time.Duration, cond func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for !so() {
-		if !pause(ctx, pollEvery) {
-			return so()
+	for !cond() {
+		if !sleep(ctx, pollInterval) {
+			return cond()
 		}
 	}
 	return true
@@ -255,7 +256,7 @@ func until(ctx context.Context, limit time.Duration, so func() bool) bool {
 func (n *node) addr() netip.Addr {
 	last := byte(n.number())
 	if n.Moved {
-		last += movedBy
+		last += renumberOffset
 	}
 	return netip.AddrFrom4([4]byte{10, 213, 0, last})
 }

@@ -22,39 +22,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// How long an answer may take. In a lab it takes well under a millisecond; on a
-// machine that is busy with other tests, longer. Where none is expected, we do
-// not wait as long to find that there is none.
+// Timeouts for replies. A reply normally takes well under a millisecond, but much longer on a host
+// that is busy with other tests. The shorter timeout is used when no reply is expected.
 const (
-	patience = 30 * time.Second
-	silence  = 400 * time.Millisecond
+	replyTimeout   = 30 * time.Second
+	noReplyTimeout = 400 * time.Millisecond
 )
 
-func raiseLab(t *testing.T, nodes int) string {
+func startLab(t *testing.T, nodes int) string {
 	t.Helper()
-	return raiseOrder(t, Order{Nodes: nodes})
+	return startLabWith(t, Order{Nodes: nodes})
 }
 
-// raiseOrder makes a lab of a name and port that are free, and after the test checks that
-// nothing is left of it.
-func raiseOrder(t *testing.T, o Order) string {
+// startLabWith starts a lab with an unused name and port. After the test it deletes the lab and
+// checks for leaks.
+func startLabWith(t *testing.T, o Order) string {
 	t.Helper()
 	name := fmt.Sprintf("t%d-%d", os.Getpid(), time.Now().UnixNano()%1e9)
 	if os.Getenv("SKEIN_CONFIG") == "" {
 		t.Setenv("SKEIN_CONFIG", filepath.Join(t.TempDir(), "skein", "config.json"))
 	}
-	before := census(t, name)
+	before := listResources(t, name)
 	t.Cleanup(func() {
 		if err := Down(context.WithoutCancel(t.Context()), name, t.Output()); err != nil {
 			t.Errorf("down: %v", err)
 		}
 		var after []string
-		until(t.Context(), patience, func() bool { // the kernel takes links away when it finds time
-			after = census(t, name)
+		poll(t.Context(), replyTimeout, func() bool { // the kernel deletes links asynchronously
+			after = listResources(t, name)
 			return slices.Equal(before, after)
 		})
 		if diff := cmp.Diff(before, after); diff != "" {
-			t.Errorf("the lab has left something (-before +after):\n%s", diff)
+			t.Errorf("the lab leaked resources (-before +after):\n%s", diff)
 		}
 	})
 	o.Name, o.Port, o.Out = name, freePort(t), t.Output()
@@ -74,8 +73,8 @@ func freePort(t *testing.T) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-// census lists what there is of a lab, and what it could disturb.
-func census(t *testing.T, lab string) []string {
+// listResources lists a lab's resources, and the host resources that it could affect.
+func listResources(t *testing.T, lab string) []string {
 	t.Helper()
 	var out []string
 	links, err := net.Interfaces()
@@ -119,7 +118,7 @@ func census(t *testing.T, lab string) []string {
 	return out
 }
 
-// change runs a command on a lab.
+// onLab calls do with the named lab locked.
 func onLab(t *testing.T, name string, do func(*Lab) error) {
 	t.Helper()
 	l, err := Open(t.Context(), name, t.Output())
@@ -132,7 +131,7 @@ func onLab(t *testing.T, name string, do func(*Lab) error) {
 	}
 }
 
-func look(t *testing.T, name string) *Lab {
+func loadLab(t *testing.T, name string) *Lab {
 	t.Helper()
 	l, err := Look(name)
 	if err != nil {
@@ -141,12 +140,12 @@ func look(t *testing.T, name string) *Lab {
 	return l
 }
 
-// ask sends datagrams from one node to another until one is answered, and returns the answer: its
-// name, "refused" where its kernel says so, or "silent".
-func ask(t *testing.T, l *Lab, from, to int, wait time.Duration) string {
+// ping sends datagrams from one node to another until it gets a reply. It returns the name in the
+// reply, "refused" on ECONNREFUSED, or "silent" on timeout.
+func ping(t *testing.T, l *Lab, from, to int, wait time.Duration) string {
 	t.Helper()
 	var c net.Conn
-	err := inside(l.namespace(newNode(from)), func() error {
+	err := inNamespace(l.namespace(newNode(from)), func() error {
 		var err error
 		c, err = net.DialUDP("udp4", nil, &net.UDPAddr{IP: newNode(to).addr().AsSlice(), Port: apiPort})
 		return err
@@ -156,38 +155,38 @@ func ask(t *testing.T, l *Lab, from, to int, wait time.Duration) string {
 	}
 	defer func() { _ = c.Close() }()
 	b := make([]byte, 64)
-	for end := time.Now().Add(wait); time.Now().Before(end); { // a datagram may be lost, and so may its refusal
-		_ = c.SetDeadline(time.Now().Add(min(time.Until(end), silence)))
+	for deadline := time.Now().Add(wait); time.Now().Before(deadline); { // a datagram or its ICMP error may be lost
+		_ = c.SetDeadline(time.Now().Add(min(time.Until(deadline), noReplyTimeout)))
 		if _, err = c.Write([]byte("who")); err == nil {
 			var n int
 			if n, err = c.Read(b); err == nil {
 				return string(b[:n])
 			}
 		}
-		var late net.Error
+		var netErr net.Error
 		switch {
 		case errors.Is(err, unix.ECONNREFUSED):
 			return "refused"
-		case !errors.As(err, &late) || !late.Timeout():
+		case !errors.As(err, &netErr) || !netErr.Timeout():
 			return err.Error()
 		}
 	}
 	return "silent"
 }
 
-// expectLinks asks everybody about everybody. All should answer, but for those
-// that want names, as in "n1>n2": "silent".
+// expectLinks pings between all pairs of nodes. Every node must reply, except for the pairs in
+// want, such as "n1>n2": "silent".
 func expectLinks(t *testing.T, when string, l *Lab, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
 	for from := range len(l.Nodes) {
 		for to := range len(l.Nodes) {
 			name := newNode(to + 1).Name
-			link, wait := newNode(from+1).Name+">"+name, patience
+			link, wait := newNode(from+1).Name+">"+name, replyTimeout
 			if want[link] == "silent" {
-				wait = silence
+				wait = noReplyTimeout
 			}
-			if answer := ask(t, l, from+1, to+1, wait); answer != name {
+			if answer := ping(t, l, from+1, to+1, wait); answer != name {
 				got[link] = answer
 			}
 		}
@@ -202,7 +201,7 @@ func expect(t *testing.T, when string, got, want any) {
 	}
 }
 
-// states are how status calls the nodes.
+// states returns the state and link status of each node.
 func states(l *Lab) string {
 	var out []string
 	for _, r := range l.Status() {
@@ -226,58 +225,58 @@ func container(t *testing.T, l *Lab, node int) process {
 }
 
 func TestLabThroughItsWholeLife(t *testing.T) {
-	name := raiseLab(t, 3)
-	l := look(t, name)
-	all := map[string]string{} // reach all
+	name := startLab(t, 3)
+	l := loadLab(t, name)
+	all := map[string]string{} // no exceptions
 	expect(t, "after up", states(l), "running up; running up; running up")
 	expectLinks(t, "after up", l, all)
 
-	was := container(t, l, 2)
-	begin := time.Now()
+	before := container(t, l, 2)
+	start := time.Now()
 	onLab(t, name, func(l *Lab) error { return l.Kill(t.Context(), "n2") })
-	t.Logf("kill took %v", time.Since(begin))
-	l = look(t, name)
+	t.Logf("kill took %v", time.Since(start))
+	l = loadLab(t, name)
 	expect(t, "after kill", states(l), "running up; killed down; running up")
-	if was.PID == 0 || was.alive() {
-		t.Errorf("container %+v of the killed node is alive", was)
+	if before.PID == 0 || before.alive() {
+		t.Errorf("container %+v of the killed node is still running", before)
 	}
 	for from := range 3 {
 		if from != 1 {
-			if got := ask(t, l, from+1, 2, silence); got != "silent" {
-				t.Errorf("the killed node's kernel answers: %s", got)
+			if got := ping(t, l, from+1, 2, noReplyTimeout); got != "silent" {
+				t.Errorf("the killed node's network stack replied: %s", got)
 			}
 		}
 	}
 
 	onLab(t, name, func(l *Lab) error { return l.Heal(t.Context()) })
-	l = look(t, name)
+	l = loadLab(t, name)
 	expect(t, "after heal", states(l), "running up; running up; running up")
 	expectLinks(t, "after heal", l, all)
 
-	was = container(t, l, 3)
+	before = container(t, l, 3)
 	onLab(t, name, func(l *Lab) error { return l.Stop(t.Context(), "n3") })
-	l = look(t, name)
+	l = loadLab(t, name)
 	expect(t, "after stop", states(l), "running up; running up; stopped up")
-	expect(t, "after stop, n3's kernel", ask(t, l, 1, 3, patience), "refused")
+	expect(t, "after stop, n3's kernel", ping(t, l, 1, 3, replyTimeout), "refused")
 	onLab(t, name, func(l *Lab) error { return l.Start(t.Context(), "n3") })
-	l = look(t, name)
+	l = loadLab(t, name)
 	expect(t, "after start", states(l), "running up; running up; running up")
-	expect(t, "the container of a stopped agent", container(t, l, 3), was)
-	if !was.alive() {
-		t.Error("the container of a stopped agent has ended")
+	expect(t, "the container of a stopped agent", container(t, l, 3), before)
+	if !before.alive() {
+		t.Error("the container of a stopped agent exited")
 	}
 
 	onLab(t, name, func(l *Lab) error { return l.Partition([][]string{{"n1", "n2"}, {"n3"}}) })
-	l = look(t, name)
+	l = loadLab(t, name)
 	expectLinks(t, "partitioned", l, map[string]string{"n1>n3": "silent", "n2>n3": "silent", "n3>n1": "silent", "n3>n2": "silent"})
 	expect(t, "partitioned", states(l), "running up, cut off from n3; running up, cut off from n3; running up, cut off from n1,n2")
 	onLab(t, name, func(l *Lab) error { return l.Heal(t.Context()) })
-	expectLinks(t, "healed", look(t, name), all)
+	expectLinks(t, "healed", loadLab(t, name), all)
 }
 
 func TestUpAdoptsAndResumes(t *testing.T) {
-	name := raiseLab(t, 2)
-	l := look(t, name)
+	name := startLab(t, 2)
+	l := loadLab(t, name)
 	pids := func() []int {
 		var out []int
 		for _, r := range l.Status() {
@@ -285,71 +284,71 @@ func TestUpAdoptsAndResumes(t *testing.T) {
 		}
 		return out
 	}
-	was := pids()
-	kept, _ := l.forwarder()
+	before := pids()
+	oldForwarder, _ := l.forwarder()
 	up := func(nodes int) error {
 		return Up(t.Context(), Order{Name: name, Nodes: nodes, Out: t.Output()})
 	}
 	if err := up(0); err != nil {
 		t.Fatal(err)
 	}
-	l = look(t, name)
-	expect(t, "agents after a second up", pids(), was)
-	if now, _ := l.forwarder(); now != kept {
-		t.Errorf("the forwarder was %+v and is %+v", kept, now)
+	l = loadLab(t, name)
+	expect(t, "agents after a second up", pids(), before)
+	if now, _ := l.forwarder(); now != oldForwarder {
+		t.Errorf("forwarder changed from %+v to %+v", oldForwarder, now)
 	}
 
 	onLab(t, name, func(l *Lab) error { return l.Stop(t.Context(), "n2") })
 	if err := up(0); err != nil {
 		t.Fatal(err)
 	}
-	l = look(t, name)
+	l = loadLab(t, name)
 	expect(t, "after up with a stopped agent", states(l), "running up; running up")
 
-	// A machine that crashed: nothing runs, and links are as they were.
+	// Simulate a host crash: all processes are gone, but the links remain.
 	onLab(t, name, func(l *Lab) error {
 		for _, n := range l.Nodes {
 			if err := l.clear(t.Context(), n); err != nil {
 				return err
 			}
 		}
-		return l.endForward(t.Context())
+		return l.stopForward(t.Context())
 	})
-	if err := up(3); err != nil { // and one more
+	if err := up(3); err != nil { // also adds a node
 		t.Fatal(err)
 	}
-	l = look(t, name)
+	l = loadLab(t, name)
 	expect(t, "after a third up", states(l), "running up; running up; running up")
 	expectLinks(t, "after a third up", l, map[string]string{})
 	var e *Error
 	if err := up(2); !errors.As(err, &e) || e.ExitCode() != 2 {
-		t.Errorf("a lab of three shrank to two: %v", err)
+		t.Errorf("shrinking from three nodes to two: got %v, want a usage error", err)
 	}
 }
 
 func TestANodeThatWasRemovedFromTheClusterJoinsAgain(t *testing.T) {
-	name := raiseLab(t, 2)
-	l := look(t, name)
-	mark := filepath.Join(l.dataDir(l.Nodes[1]), "removed") // as its agent leaves it
+	name := startLab(t, 2)
+	l := loadLab(t, name)
+	mark := filepath.Join(l.dataDir(l.Nodes[1]), "removed") // the marker that a removed agent writes
 	if err := os.WriteFile(mark, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	was := container(t, l, 2)
+	before := container(t, l, 2)
 	onLab(t, name, func(l *Lab) error { return l.Start(t.Context(), "n2") })
-	l = look(t, name)
-	if was.alive() || l.removed(l.Nodes[1]) {
-		t.Error("it goes on with what it had")
+	l = loadLab(t, name)
+	if before.alive() || l.removed(l.Nodes[1]) {
+		t.Error("the node kept its old state")
 	}
 	expect(t, "after start", states(l), "running up; running up")
 	expectLinks(t, "after start", l, map[string]string{})
 }
 
 func TestSlowLosesAShareOfThePackets(t *testing.T) {
-	name := raiseLab(t, 2)
+	name := startLab(t, 2)
 	onLab(t, name, func(l *Lab) error { return l.Slow("n2", 0.3, 0) })
-	l := look(t, name)
+	l := loadLab(t, name)
 	var c *net.UDPConn
-	err := inside(l.namespace(newNode(1)), func() error {
+	err := inNamespace(l.namespace(newNode(1)), func() error {
 		var err error
 		c, err = net.DialUDP("udp4", nil, &net.UDPAddr{IP: newNode(2).addr().AsSlice(), Port: apiPort})
 		return err
@@ -362,20 +361,20 @@ func TestSlowLosesAShareOfThePackets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const asked, burst = 1000, 100 // a burst fits into a socket's buffer
-	answers := 0
-	for range asked / burst {
+	const requests, burst = 1000, 100 // a burst fits into a socket's buffer
+	replies := 0
+	for range requests / burst {
 		for range burst {
 			if _, err := c.Write([]byte("who")); err != nil {
 				t.Fatal(err)
 			}
 		}
 		// The agent replies in order: after its reply to another socket, the burst is done.
-		if !until(t.Context(), patience, func() bool { return ask(t, l, 1, 2, 10*time.Millisecond) == "n2" }) {
+		if !poll(t.Context(), replyTimeout, func() bool { return ping(t, l, 1, 2, 10*time.Millisecond) == "n2" }) {
 			t.Fatal("n2 does not reply")
 		}
 		err := raw.Control(func(fd uintptr) {
-			for b := make([]byte, 64); ; answers++ {
+			for b := make([]byte, 64); ; replies++ {
 				if _, _, err := unix.Recvfrom(int(fd), b, unix.MSG_DONTWAIT); err != nil {
 					return
 				}
@@ -385,24 +384,24 @@ func TestSlowLosesAShareOfThePackets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if answers < 350 || answers > 600 { // 0.7 each way: 490
-		t.Errorf("%d of %d questions were answered at 30 %% loss each way, want about 490", answers, asked)
+	if replies < 350 || replies > 600 { // 0.7 each way: 490
+		t.Errorf("got %d replies to %d requests at 30%% loss each way, want about 490", replies, requests)
 	}
 	expect(t, "slow", states(l), "running up; running up, loses 30%")
 	onLab(t, name, func(l *Lab) error {
 		var e *Error
 		if err := l.Slow("n2", 0, 50*time.Millisecond); err != nil && (!errors.As(err, &e) || !strings.Contains(e.Hint(), "--loss")) {
-			t.Errorf("delay where the kernel has no netem: %v", err)
+			t.Errorf("delay without netem: %v", err)
 		}
 		return l.Heal(t.Context())
 	})
-	expectLinks(t, "healed", look(t, name), map[string]string{})
+	expectLinks(t, "healed", loadLab(t, name), map[string]string{})
 }
 
 func TestForwarderFindsALivingAgent(t *testing.T) {
-	name := raiseLab(t, 3)
-	l := look(t, name)
-	who := func() string {
+	name := startLab(t, 3)
+	l := loadLab(t, name)
+	connectedNode := func() string {
 		c, err := net.Dial("tcp4", loopback(l.Port))
 		if err != nil {
 			t.Fatal(err)
@@ -414,52 +413,52 @@ func TestForwarderFindsALivingAgent(t *testing.T) {
 		}
 		return string(got)
 	}
-	first := who()
-	if again := who(); first == "" || again != first {
-		t.Errorf("first %q answered, then %q", first, again)
+	first := connectedNode()
+	if again := connectedNode(); first == "" || again != first {
+		t.Errorf("connected to %q, then to %q, want the same node", first, again)
 	}
 	onLab(t, name, func(l *Lab) error { return l.Kill(t.Context(), first) })
-	second := who()
+	second := connectedNode()
 	if second == "" || second == first {
-		t.Errorf("after %s was killed, %q answered", first, second)
+		t.Errorf("after killing %s, connected to %q", first, second)
 	}
 	onLab(t, name, func(l *Lab) error { return l.Stop(t.Context(), second) })
-	third := who()
+	third := connectedNode()
 	if third == "" || third == first || third == second {
-		t.Errorf("after %s was stopped too, %q answered", second, third)
+		t.Errorf("after also stopping %s, connected to %q", second, third)
 	}
 	onLab(t, name, func(l *Lab) error {
 		return errors.Join(l.Heal(t.Context()), l.Start(t.Context(), second), l.Partition([][]string{{third}, {first, second}}))
 	})
-	if got := who(); got == third || got == "" {
-		t.Errorf("%q answered, which has no quorum", got)
+	if got := connectedNode(); got == third || got == "" {
+		t.Errorf("connected to %q, which has no quorum", got)
 	}
 }
 
 func TestLabsDoNotMeet(t *testing.T) {
-	one, two := raiseLab(t, 2), raiseLab(t, 1)
-	onLab(t, one, func(l *Lab) error { return l.Kill(t.Context(), "n1") })
-	expect(t, "the other lab", states(look(t, two)), "running up")
+	labA, labB := startLab(t, 2), startLab(t, 1)
+	onLab(t, labA, func(l *Lab) error { return l.Kill(t.Context(), "n1") })
+	expect(t, "the other lab", states(loadLab(t, labB)), "running up")
 	config, err := readConfig(os.Getenv("SKEIN_CONFIG"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect(t, "the selected context", config.GetCurrent(), "lab-"+two)
-	if err := Down(t.Context(), two, t.Output()); err != nil {
+	expect(t, "the selected context", config.GetCurrent(), "lab-"+labB)
+	if err := Down(t.Context(), labB, t.Output()); err != nil {
 		t.Fatal(err)
 	}
 	if config, err = readConfig(os.Getenv("SKEIN_CONFIG")); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, "the selected context after one is gone", config.GetCurrent(), "lab-"+one)
+	expect(t, "the selected context after deleting one lab", config.GetCurrent(), "lab-"+labA)
 	c := config.GetContexts()[0]
 	expect(t, "its context", []string{c.GetServer(), c.GetToken(), c.GetCaPem()},
-		[]string{fmt.Sprintf("https://127.0.0.1:%d", look(t, one).Port), "skeinp1-lab", "ca of lab " + one})
-	expect(t, "the other lab's nodes", states(look(t, one)), "killed down; running up")
+		[]string{fmt.Sprintf("https://127.0.0.1:%d", loadLab(t, labA).Port), "skeinp1-lab", "ca of lab " + labA})
+	expect(t, "the other lab's nodes", states(loadLab(t, labA)), "killed down; running up")
 }
 
 func TestExecRunsInsideANode(t *testing.T) {
-	name := raiseLab(t, 1)
+	name := startLab(t, 1)
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -472,14 +471,14 @@ func TestExecRunsInsideANode(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: %s", err, got)
 	}
-	agent, _ := look(t, name).agent(newNode(1))
+	agent, _ := loadLab(t, name).agent(newNode(1))
 	want, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", agent.PID))
 	if err != nil {
 		t.Fatal(err)
 	}
 	expect(t, "the command's namespace", strings.TrimSpace(got), want)
 	if _, err := run("exec", "--name", name, "n1", "--", "sh", "-c", "exit 7"); err == nil || !strings.Contains(err.Error(), "7") {
-		t.Errorf("exit 7 came back as %v", err)
+		t.Errorf("got %v, want exit status 7", err)
 	}
 	if got, err := run("status", "--name", name); err != nil || !strings.HasPrefix(got, "NODE  STATE    PID") {
 		t.Errorf("status: %v, %q", err, got)

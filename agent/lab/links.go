@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Partition cuts all links between groups of nodes, both ways and in silence.
-// Nodes in no group go on reaching everybody. It replaces an earlier partition.
+// Partition silently drops all traffic between groups of nodes, in both directions. Nodes that are
+// in no group can still reach every node. It replaces any earlier partition.
 func (l *Lab) Partition(groups [][]string) error {
 	if len(groups) < 2 {
-		return misuse("for example \"skeind lab partition n1,n2 n3\"", "a partition has two groups or more")
+		return usageError("for example \"skeind lab partition n1,n2 n3\"", "a partition needs at least two groups")
 	}
 	var seen []string
 	for _, g := range groups {
@@ -24,7 +24,7 @@ func (l *Lab) Partition(groups [][]string) error {
 				return err
 			}
 			if slices.Contains(seen, name) {
-				return misuse("", "node %s cannot be on two sides of a partition", name)
+				return usageError("", "node %s cannot be on two sides of a partition", name)
 			}
 			seen = append(seen, name)
 		}
@@ -33,17 +33,17 @@ func (l *Lab) Partition(groups [][]string) error {
 	return l.apply()
 }
 
-// Slow makes a node's link lose packets and take its time, each way. What is 0
-// is as before the first Slow.
+// Slow sets the packet loss and delay of a node's link, in both directions. A zero value clears
+// that setting.
 func (l *Lab) Slow(name string, loss float64, delay time.Duration) error {
-	n, err := l.powered(name)
+	n, err := l.runningNode(name)
 	if err != nil {
 		return err
 	}
 	n.Loss, n.Delay = loss, delay
 	if err := l.setDelay(n); err != nil {
 		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EINVAL) {
-			return fault("use --loss, which needs no module, or a kernel with CONFIG_NET_SCH_NETEM", "this kernel cannot delay packets: it has no netem; nothing was changed")
+			return hintError("use --loss, which needs no kernel module, or use a kernel with CONFIG_NET_SCH_NETEM", "cannot delay packets: this kernel has no netem; nothing was changed")
 		}
 		return err
 	}
@@ -60,8 +60,8 @@ func (l *Lab) apply() error {
 	return l.save()
 }
 
-// Heal undoes partitions, slow links, bad disks and kills, and restores the environment that Up
-// set. Killed nodes start with the data that they had, and answer when it returns.
+// Heal undoes partitions, slow links, disk faults and kills, and restores the environment that Up
+// set. It restarts killed nodes with their existing data and waits until they respond.
 func (l *Lab) Heal(ctx context.Context) error {
 	if err := l.healDisks(ctx); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (l *Lab) Heal(ctx context.Context) error {
 	return l.powerOn(ctx, killed...)
 }
 
-// powerOn starts killed machines with the data that they had, and returns when they answer.
+// powerOn restarts killed nodes with their existing data and waits until they respond.
 func (l *Lab) powerOn(ctx context.Context, killed ...*node) error {
 	var g errgroup.Group
 	for _, n := range killed {
@@ -95,7 +95,7 @@ func (l *Lab) powerOn(ctx context.Context, killed ...*node) error {
 		}
 		n.Killed = false
 		if !n.Joined || l.removed(n) {
-			continue // it has nothing to start with; `up` lets it join
+			continue // not a member; "lab up" will join it
 		}
 		w, err := l.start(n)
 		if err != nil {
@@ -106,17 +106,17 @@ func (l *Lab) powerOn(ctx context.Context, killed ...*node) error {
 	return errors.Join(l.save(), g.Wait())
 }
 
-// link describes a node's link for people.
-func (l *Lab) link(n *node) string {
+// linkStatus returns the LINK column of "lab status" for n.
+func (l *Lab) linkStatus(n *node) string {
 	if !l.plugged(n) {
 		return "down"
 	}
 	out := []string{"up"}
-	mine := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
-	if mine >= 0 {
+	group := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
+	if group >= 0 {
 		var cut []string
 		for i, g := range l.Cuts {
-			if i != mine {
+			if i != group {
 				cut = append(cut, g...)
 			}
 		}
@@ -134,17 +134,17 @@ func (l *Lab) link(n *node) string {
 	return strings.Join(append(out, n.Env.describe()...), ", ")
 }
 
-// reach says with how many nodes a node can talk, itself included: those that
-// reach most are the best to ask.
-func (l *Lab) reach(n *node) int {
+// reachable returns the number of nodes that n can reach, including itself. Nodes with the highest
+// count are the most likely to have a quorum.
+func (l *Lab) reachable(n *node) int {
 	if n.Killed || l.removed(n) {
 		return 0
 	}
-	mine := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
+	group := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
 	count := 0
 	for _, other := range l.Nodes {
-		theirs := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, other.Name) })
-		if !other.Killed && !l.removed(other) && (mine < 0 || theirs < 0 || mine == theirs) {
+		otherGroup := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, other.Name) })
+		if !other.Killed && !l.removed(other) && (group < 0 || otherGroup < 0 || group == otherGroup) {
 			count++
 		}
 	}

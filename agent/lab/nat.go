@@ -33,7 +33,7 @@ func (l *Lab) advertise(n *node) string {
 
 // enableRouting turns the switch into a router.
 func (l *Lab) enableRouting() error {
-	err := inside(l.switchName(), func() error {
+	err := inNamespace(l.switchName(), func() error {
 		for _, s := range []struct {
 			key, value string
 			optional   bool // exists only while its module is loaded
@@ -55,7 +55,7 @@ func (l *Lab) enableRouting() error {
 	})
 	if err == nil {
 		// As without NAT, packets to addresses outside the lab are dropped without an ICMP error.
-		err = within(l.switchName(), func(h *netlink.Handle, _ netns.NsHandle) error {
+		err = withNetlink(l.switchName(), func(h *netlink.Handle, _ netns.NsHandle) error {
 			return h.RouteReplace(&netlink.Route{Type: unix.RTN_BLACKHOLE, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}})
 		})
 	}

@@ -13,16 +13,15 @@ import (
 
 func netnsPath(name string) string { return filepath.Join(netnsDir, name) }
 
-// inside runs do on a thread that is in a pinned network namespace. What do
-// starts, processes and sockets, stays there; it must not hand work to other
-// goroutines.
-func inside(name string, do func() error) error {
+// inNamespace calls do on a thread in the named network namespace. Processes and sockets that do
+// creates stay in that namespace. do must not hand work to other goroutines.
+func inNamespace(name string, do func() error) error {
 	ns, err := unix.Open(netnsPath(name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("open network namespace %s: %w", name, err)
 	}
 	defer func() { _ = unix.Close(ns) }()
-	return apart(func() error {
+	return onLockedThread(func() error {
 		if err := unix.Setns(ns, unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("enter network namespace %s: %w", name, err)
 		}
@@ -30,20 +29,20 @@ func inside(name string, do func() error) error {
 	})
 }
 
-// apart runs do on a thread that may leave the machine's namespace: it is put
-// back, or else ends with its goroutine.
-func apart(do func() error) error {
+// onLockedThread calls do on a dedicated thread, which may change its network namespace. Afterwards
+// the thread returns to the host's namespace; if that fails, it exits with its goroutine.
+func onLockedThread(do func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		home, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		hostNS, err := unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
-			done <- fmt.Errorf("open the machine's network namespace: %w", err)
+			done <- fmt.Errorf("open host network namespace: %w", err)
 			return
 		}
-		defer func() { _ = unix.Close(home) }()
+		defer func() { _ = unix.Close(hostNS) }()
 		err = do()
-		if unix.Setns(home, unix.CLONE_NEWNET) == nil {
+		if unix.Setns(hostNS, unix.CLONE_NEWNET) == nil {
 			runtime.UnlockOSThread()
 		}
 		done <- err
@@ -51,23 +50,23 @@ func apart(do func() error) error {
 	return <-done
 }
 
-// pinNamespace makes a network namespace that lasts, where `ip netns` finds it.
+// pinNamespace creates a persistent network namespace that "ip netns" can find, unless it exists.
 func pinNamespace(name string) error {
 	path := netnsPath(name)
 	if isNamespace(path) {
 		return nil
 	}
 	if err := os.MkdirAll(netnsDir, 0o755); err != nil {
-		return fmt.Errorf("make network namespace %s: %w", name, err)
+		return fmt.Errorf("create network namespace %s: %w", name, err)
 	}
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDONLY, 0o444)
 	if err != nil {
-		return fmt.Errorf("make network namespace %s: %w", name, err)
+		return fmt.Errorf("create network namespace %s: %w", name, err)
 	}
 	_ = f.Close() // nothing was written
-	return apart(func() error {
+	return onLockedThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("make network namespace %s: %w", name, err)
+			return fmt.Errorf("create network namespace %s: %w", name, err)
 		}
 		if err := unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, ""); err != nil {
 			return fmt.Errorf("pin network namespace %s: %w", name, err)
@@ -81,11 +80,11 @@ func isNamespace(path string) bool {
 	return unix.Statfs(path, &fs) == nil && int64(fs.Type) == unix.NSFS_MAGIC //nolint:unconvert // 32 bits wide on some systems
 }
 
-// unpinNamespace lets a namespace go. The kernel removes it with all its links
-// once no process and no socket is in it.
+// unpinNamespace releases a namespace. The kernel deletes it and its links once no process or
+// socket uses it.
 func unpinNamespace(name string) error {
 	path := netnsPath(name)
-	for range 8 { // the folder may have been covered more than once
+	for range 8 { // the directory may have been mounted over several times
 		if err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
 			return fmt.Errorf("unpin network namespace %s: %w", name, err)
 		}
@@ -100,20 +99,20 @@ func unpinNamespace(name string) error {
 			return fmt.Errorf("unpin network namespace %s: %w", name, err)
 		}
 	}
-	return fmt.Errorf("unpin network namespace %s: it is mounted again and again", name)
+	return fmt.Errorf("unpin network namespace %s: mount keeps reappearing", name)
 }
 
-// uncoverNetnsDir undoes what the first "ip netns add" of a machine does: it mounts
-// the folder over itself, and with it once more whatever was pinned there, so that
-// the mounts below are out of reach. What others have pinned since is pinned again.
+// uncoverNetnsDir undoes the effect of the first "ip netns add" on a host. That command recursively
+// bind-mounts netnsDir onto itself, which duplicates the pinned namespaces and hides the original
+// mounts. Namespaces that were pinned since then are pinned again.
 func uncoverNetnsDir() error {
 	dir, err := os.Open(netnsDir)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil { //nolint:gosec // a descriptor is small
-		return fmt.Errorf("lock %s: %w", netnsDir, err) // as ip does
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil { //nolint:gosec // file descriptors are small
+		return fmt.Errorf("lock %s: %w", netnsDir, err) // ip takes the same lock
 	}
 	names, err := dir.Readdirnames(-1)
 	if err != nil {
@@ -128,7 +127,7 @@ func uncoverNetnsDir() error {
 		if err != nil {
 			return err
 		}
-		defer f.Close() // all of them live until they are pinned again
+		defer f.Close() // keeps the namespace alive until it is pinned again
 		pinned[name] = f
 	}
 	if err := unix.Unmount(netnsDir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
@@ -143,9 +142,9 @@ func uncoverNetnsDir() error {
 	return errors.Join(errs...)
 }
 
-var ofLab = regexp.MustCompile(`^(switch|[a-z]{1,4}[0-9]+)$`)
+var namespaceSuffix = regexp.MustCompile(`^(switch|[a-z]{1,4}[0-9]+)$`)
 
-// namespaces are those of the lab that are there, whatever its state says.
+// namespaces returns the lab's existing network namespaces, regardless of its state file.
 func (l *Lab) namespaces() ([]string, error) {
 	prefix := "skein-" + l.Name + "-"
 	paths, err := filepath.Glob(netnsPath(prefix + "*"))
@@ -155,7 +154,7 @@ func (l *Lab) namespaces() ([]string, error) {
 	var out []string
 	for _, path := range paths {
 		name := filepath.Base(path)
-		if ofLab.MatchString(name[len(prefix):]) { // not those of a lab whose name begins like ours
+		if namespaceSuffix.MatchString(name[len(prefix):]) { // skip labs whose name has ours as a prefix
 			out = append(out, name)
 		}
 	}

@@ -13,12 +13,12 @@ import (
 )
 
 func TestANamespaceGoesThoughIPNetnsHasCoveredIt(t *testing.T) {
-	const inside = "SKEIN_TEST_OWN_MOUNTS"
-	if os.Getenv(inside) == "" {
-		own := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
-		own.Env = append(os.Environ(), inside+"=1")
-		own.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}
-		if out, err := own.CombinedOutput(); err != nil {
+	const childVar = "SKEIN_TEST_OWN_MOUNTS"
+	if os.Getenv(childVar) == "" {
+		child := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
+		child.Env = append(os.Environ(), childVar+"=1")
+		child.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}
+		if out, err := child.CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		return

@@ -12,17 +12,17 @@ import (
 
 const (
 	bridge = "br0"
-	uplink = "eth0" // of a node, to the bridge; the other end has the node's name
+	uplink = "eth0" // a node's end of its veth pair; the bridge's end is named after the node
 )
 
-// gateway is the bridge's own address. It leads nowhere: a default route only
-// makes a node's kernel choose a source address as a real machine's does.
+// gateway is the bridge's address. It routes nowhere: the default route exists only so that a node
+// selects source addresses as a real host does.
 var gateway = net.IPv4(10, 213, 0, 254)
 
 func mask() net.IPMask { return net.CIDRMask(24, 32) }
 
-// kernel opens netlink in a pinned namespace.
-func kernel(name string) (*netlink.Handle, netns.NsHandle, error) {
+// openNetlink returns a netlink handle for a pinned namespace.
+func openNetlink(name string) (*netlink.Handle, netns.NsHandle, error) {
 	ns, err := netns.GetFromPath(netnsPath(name))
 	if err != nil {
 		return nil, ns, fmt.Errorf("open network namespace %s: %w", name, err)
@@ -30,13 +30,13 @@ func kernel(name string) (*netlink.Handle, netns.NsHandle, error) {
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		_ = ns.Close()
-		return nil, ns, fmt.Errorf("talk to the kernel in namespace %s: %w", name, err)
+		return nil, ns, fmt.Errorf("open netlink in namespace %s: %w", name, err)
 	}
 	return h, ns, nil
 }
 
-func within(name string, do func(h *netlink.Handle, ns netns.NsHandle) error) error {
-	h, ns, err := kernel(name)
+func withNetlink(name string, do func(h *netlink.Handle, ns netns.NsHandle) error) error {
+	h, ns, err := openNetlink(name)
 	if err != nil {
 		return err
 	}
@@ -44,13 +44,13 @@ func within(name string, do func(h *netlink.Handle, ns netns.NsHandle) error) er
 	return do(h, ns)
 }
 
-// wire makes everything of a lab's network that is missing: it may be called
-// again, and then repairs what a kill has undone.
-func (l *Lab) wire() error {
+// ensureNetwork creates any missing parts of the lab's network. It is idempotent, and also
+// reconnects killed nodes.
+func (l *Lab) ensureNetwork() error {
 	if err := pinNamespace(l.switchName()); err != nil {
 		return err
 	}
-	if err := within(l.switchName(), setBridge); err != nil {
+	if err := withNetlink(l.switchName(), setBridge); err != nil {
 		return fmt.Errorf("set up the switch: %w", err)
 	}
 	if l.NAT {
@@ -76,12 +76,12 @@ func setBridge(h *netlink.Handle, _ netns.NsHandle) error {
 		return err
 	}
 	if err := h.AddrReplace(link, &netlink.Addr{IPNet: &net.IPNet{IP: gateway, Mask: mask()}}); err != nil {
-		return fmt.Errorf("set the bridge's address: %w", err)
+		return fmt.Errorf("set bridge address: %w", err)
 	}
-	return raise(h, bridge, "lo")
+	return setLinksUp(h, bridge, "lo")
 }
 
-func raise(h *netlink.Handle, names ...string) error {
+func setLinksUp(h *netlink.Handle, names ...string) error {
 	for _, name := range names {
 		link, err := h.LinkByName(name)
 		if err != nil {
@@ -94,27 +94,27 @@ func raise(h *netlink.Handle, names ...string) error {
 	return nil
 }
 
-// plug gives a node its namespace and its cable, both ends up.
+// plug creates n's namespace and veth pair if necessary, and brings both ends up.
 func (l *Lab) plug(n *node) error {
 	if err := pinNamespace(l.namespace(n)); err != nil {
 		return err
 	}
-	err := within(l.namespace(n), func(inner *netlink.Handle, ns netns.NsHandle) error {
-		err := within(l.switchName(), func(outer *netlink.Handle, _ netns.NsHandle) error {
-			return cable(outer, inner, ns, n.Name)
+	err := withNetlink(l.namespace(n), func(inner *netlink.Handle, ns netns.NsHandle) error {
+		err := withNetlink(l.switchName(), func(outer *netlink.Handle, _ netns.NsHandle) error {
+			return ensureVeth(outer, inner, ns, n.Name)
 		})
 		if err != nil {
 			return err
 		}
-		return address(inner, n)
+		return configureAddress(inner, n)
 	})
 	if err != nil {
-		return fmt.Errorf("plug in node %s: %w", n.Name, err)
+		return fmt.Errorf("connect node %s: %w", n.Name, err)
 	}
 	return nil
 }
 
-func cable(outer, inner *netlink.Handle, ns netns.NsHandle, name string) error {
+func ensureVeth(outer, inner *netlink.Handle, ns netns.NsHandle, name string) error {
 	br, err := outer.LinkByName(bridge)
 	if err != nil {
 		return fmt.Errorf("find bridge: %w", err)
@@ -126,11 +126,11 @@ func cable(outer, inner *netlink.Handle, ns netns.NsHandle, name string) error {
 			return fmt.Errorf("add link: %w", err)
 		}
 	}
-	return raise(outer, name)
+	return setLinksUp(outer, name)
 }
 
-func address(h *netlink.Handle, n *node) error {
-	if err := raise(h, "lo", uplink); err != nil {
+func configureAddress(h *netlink.Handle, n *node) error {
+	if err := setLinksUp(h, "lo", uplink); err != nil {
 		return err
 	}
 	link, err := h.LinkByName(uplink)
@@ -147,11 +147,11 @@ func address(h *netlink.Handle, n *node) error {
 	return nil
 }
 
-// unplug cuts a node's cable, the far end first: nothing that the node sends from
-// now on reaches anybody.
+// unplug brings n's veth pair down, starting with the switch's end so that nothing more that the
+// node sends is delivered.
 func (l *Lab) unplug(n *node) error {
 	for _, end := range []struct{ ns, link string }{{l.switchName(), n.Name}, {l.namespace(n), uplink}} {
-		err := within(end.ns, func(h *netlink.Handle, _ netns.NsHandle) error {
+		err := withNetlink(end.ns, func(h *netlink.Handle, _ netns.NsHandle) error {
 			link, err := h.LinkByName(end.link)
 			if err != nil {
 				return fmt.Errorf("find link %s: %w", end.link, err)
@@ -159,17 +159,17 @@ func (l *Lab) unplug(n *node) error {
 			return h.LinkSetDown(link)
 		})
 		if err != nil {
-			return fmt.Errorf("unplug node %s: %w", n.Name, err)
+			return fmt.Errorf("disconnect node %s: %w", n.Name, err)
 		}
 	}
 	return nil
 }
 
-// plugged tells whether both ends of a node's cable are up.
+// plugged reports whether both ends of n's veth pair are up.
 func (l *Lab) plugged(n *node) bool {
 	up := true
 	for _, end := range []struct{ ns, link string }{{l.switchName(), n.Name}, {l.namespace(n), uplink}} {
-		err := within(end.ns, func(h *netlink.Handle, _ netns.NsHandle) error {
+		err := withNetlink(end.ns, func(h *netlink.Handle, _ netns.NsHandle) error {
 			link, err := h.LinkByName(end.link)
 			up = up && err == nil && link.Attrs().Flags&net.FlagUp != 0
 			return err
@@ -179,11 +179,10 @@ func (l *Lab) plugged(n *node) bool {
 	return up
 }
 
-// setDelay makes both directions of a node's cable slow, or fast again. It fails
-// where the kernel has no netem.
+// setDelay applies n.Delay to both directions of n's link. It fails if the kernel has no netem.
 func (l *Lab) setDelay(n *node) error {
 	for _, end := range []struct{ ns, link string }{{l.switchName(), n.Name}, {l.namespace(n), uplink}} {
-		err := within(end.ns, func(h *netlink.Handle, _ netns.NsHandle) error {
+		err := withNetlink(end.ns, func(h *netlink.Handle, _ netns.NsHandle) error {
 			link, err := h.LinkByName(end.link)
 			if err != nil {
 				return fmt.Errorf("find link %s: %w", end.link, err)
@@ -192,7 +191,7 @@ func (l *Lab) setDelay(n *node) error {
 			if n.Delay == 0 {
 				err := h.QdiscDel(&netlink.GenericQdisc{QdiscAttrs: attrs, QdiscType: "netem"})
 				if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) {
-					return nil // there is none
+					return nil // no delay was set
 				}
 				return err
 			}

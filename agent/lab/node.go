@@ -16,27 +16,27 @@ import (
 	"github.com/skein-dev/skein/runtime/logfiles"
 )
 
-// A launch is a shim that was just started.
+// launch tracks a child process that was just started, usually a node's shim.
 type launch struct {
 	node *node
-	done chan struct{} // closed when it has ended
+	done chan struct{} // closed when the process exits
 }
 
-// start starts a node's shim, and with it the agent, inside its namespace. It
-// outlives this process. how tells what to do where there is no data yet.
-func (l *Lab) start(n *node, how ...string) (*launch, error) {
-	if err := l.attach(context.Background(), n); err != nil { //nolint:contextcheck // bounded by itself, and to be done whole
+// start starts n's shim, and thus its agent, in n's namespace. The shim outlives this process.
+// bootstrapArgs are the flags that tell a node without data to create or join a cluster.
+func (l *Lab) start(n *node, bootstrapArgs ...string) (*launch, error) {
+	if err := l.attach(context.Background(), n); err != nil { //nolint:contextcheck // has its own timeouts, and must not be interrupted
 		return nil, err
 	}
 	if err := os.MkdirAll(l.shimDir(n), 0o700); err != nil {
-		return nil, fmt.Errorf("make the directories of node %s: %w", n.Name, err)
+		return nil, fmt.Errorf("create directories of node %s: %w", n.Name, err)
 	}
 	if err := os.Remove(l.holdFile(n)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	log, err := os.OpenFile(l.agentLog(n), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open the log of node %s: %w", n.Name, err)
+		return nil, fmt.Errorf("open log of node %s: %w", n.Name, err)
 	}
 	defer func() { _ = log.Close() }()
 	args := []string{
@@ -44,23 +44,23 @@ func (l *Lab) start(n *node, how ...string) (*launch, error) {
 		"--listen", fmt.Sprintf("0.0.0.0:%d", apiPort), "--advertise", l.advertise(n),
 		"--cgroup-parent", l.cgroup(n), "--demo-images", "--way-out", l.egress(),
 	}
-	cmd := exec.Command(l.exe, slices.Concat(args, l.Agent, how)...) //nolint:gosec // this very program
+	cmd := exec.Command(l.exe, slices.Concat(args, l.Agent, bootstrapArgs)...) //nolint:gosec // runs this executable
 	cmd.Dir = "/"
-	cmd.Env = plainEnv()
+	cmd.Env = childEnv()
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := inside(l.namespace(n), cmd.Start); err != nil {
+	if err := inNamespace(l.namespace(n), cmd.Start); err != nil {
 		return nil, fmt.Errorf("start node %s: %w", n.Name, err)
 	}
 	out := &launch{node: n, done: make(chan struct{})}
-	go func() { // ends with the child, or with this process
-		_ = cmd.Wait() // how it ended is in its log
+	go func() { // exits with the child or with this process
+		_ = cmd.Wait() // the child logs why it exited
 		close(out.done)
 	}()
 	return out, nil
 }
 
-func (w *launch) ended() bool {
+func (w *launch) exited() bool {
 	select {
 	case <-w.done:
 		return true
@@ -69,8 +69,8 @@ func (w *launch) ended() bool {
 	}
 }
 
-// plainEnv is the environment without what would set a flag of every agent.
-func plainEnv() []string {
+// childEnv returns the environment without the variables that would set a flag on every agent.
+func childEnv() []string {
 	return slices.DeleteFunc(os.Environ(), func(kv string) bool {
 		return strings.HasPrefix(kv, "SKEIN_") && !strings.HasPrefix(kv, "SKEIN_LOG_")
 	})
@@ -84,10 +84,11 @@ func (l *Lab) agent(n *node) (process, bool) {
 	return readPID(filepath.Join(l.shimDir(n), "agent.pid"), l.namespace(n))
 }
 
-func (l *Lab) held(n *node) bool { return l.marked(n, l.holdFile(n)) }
+func (l *Lab) held(n *node) bool { return l.hasMarker(n, l.holdFile(n)) }
 
-// marked tells whether a file is in the data of a node, as far as its disk answers.
-func (l *Lab) marked(n *node, path string) bool {
+// hasMarker reports whether a file exists in n's data directory. It returns false if the disk
+// hangs.
+func (l *Lab) hasMarker(n *node, path string) bool {
 	if l.diskHangs(n) {
 		return false
 	}
@@ -95,43 +96,43 @@ func (l *Lab) marked(n *node, path string) bool {
 	return err == nil
 }
 
-// removed tells whether the agent of a node has learned that it is not in the
-// cluster any more. Its data stays until the lab goes.
+// removed reports whether n's agent has recorded its removal from the cluster. The node's data is
+// kept until the lab is deleted.
 func (l *Lab) removed(n *node) bool {
-	return l.marked(n, filepath.Join(l.dataDir(n), "removed"))
+	return l.hasMarker(n, filepath.Join(l.dataDir(n), "removed"))
 }
 
-// awaitAPI waits until the agent of a node answers on its socket, or has ended
-// because the node was removed from the cluster meanwhile.
+// awaitAPI waits until an agent responds on its socket, or exits because its node was removed from
+// the cluster.
 func (l *Lab) awaitAPI(ctx context.Context, w *launch) error {
-	return l.awaitAPIFor(ctx, w, startWait)
+	return l.awaitAPIFor(ctx, w, startTimeout)
 }
 
 func (l *Lab) awaitAPIFor(ctx context.Context, w *launch, timeout time.Duration) error {
-	if until(ctx, timeout, func() bool { return w.ended() || l.answers(ctx, w.node) }) && !w.ended() {
+	if poll(ctx, timeout, func() bool { return w.exited() || l.responds(ctx, w.node) }) && !w.exited() {
 		return nil
 	}
 	if l.removed(w.node) {
-		l.say("%s was removed from the cluster, and runs nothing; %s", w.node.Name, l.again(w.node.Name))
+		l.printf("%s was removed from the cluster and is not running; %s", w.node.Name, l.rejoinHint(w.node.Name))
 		return nil
 	}
-	return l.notUp(ctx, w)
+	return l.startError(ctx, w)
 }
 
-// notUp says why a node is not there, by its own last words.
-func (l *Lab) notUp(ctx context.Context, w *launch) error {
+// startError returns an error for an agent that did not start, including the end of its log.
+func (l *Lab) startError(ctx context.Context, w *launch) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	what := "does not answer"
-	if w.ended() {
-		what = "has ended at once"
+	problem := "is not responding"
+	if w.exited() {
+		problem = "exited during startup"
 	}
-	words := lastLine(l.agentLog(w.node))
-	if words == "" {
-		words = "it has logged nothing"
+	logTail := lastLine(l.agentLog(w.node))
+	if logTail == "" {
+		logTail = "its log is empty"
 	}
-	return fault("read "+l.agentLog(w.node)+", and end the lab with \"skeind lab down"+l.flag()+"\"", "the agent of node %s %s: %s", w.node.Name, what, words)
+	return hintError("see "+l.agentLog(w.node)+`, then delete the lab with "skeind lab down`+l.nameFlag()+"\"", "the agent of node %s %s: %s", w.node.Name, problem, logTail)
 }
 
 // lastLine returns the last line of a log, shortened. If the program exited with an error that has a
@@ -152,8 +153,8 @@ func lastLine(path string) string {
 	return last[:min(len(last), 300)]
 }
 
-// Kill takes the power from a node: nothing that it or its kernel might still
-// want to say gets out.
+// Kill simulates a power loss. The link goes down first, so neither the node's processes nor its
+// network stack can send any further packets.
 func (l *Lab) Kill(ctx context.Context, name string) error {
 	n, err := l.node(name)
 	if err != nil {
@@ -169,7 +170,7 @@ func (l *Lab) Kill(ctx context.Context, name string) error {
 	if err := l.save(); err != nil {
 		return err
 	}
-	for _, find := range []func(*node) (process, bool){l.shim, l.agent} { // the shim first: it would start another agent
+	for _, find := range []func(*node) (process, bool){l.shim, l.agent} { // kill the shim first, or it restarts the agent
 		if p, ok := find(n); ok {
 			if err := p.kill(); err != nil {
 				return err
@@ -182,10 +183,10 @@ func (l *Lab) Kill(ctx context.Context, name string) error {
 	return nil
 }
 
-// clear removes what no machine keeps without power: processes, cgroups, mounts
-// and what lies in memory.
+// clear removes everything that a power loss would destroy: processes, cgroups, mounts and runtime
+// state.
 func (l *Lab) clear(ctx context.Context, n *node) error {
-	if err := exterminate(ctx, thawed(l.cgroup(n), l.namespace(n))); err != nil {
+	if err := killAll(ctx, thawAndList(l.cgroup(n), l.namespace(n))); err != nil {
 		return err
 	}
 	if err := l.clearCgroup(ctx, l.cgroup(n)); err != nil {
@@ -198,44 +199,44 @@ func (l *Lab) clear(ctx context.Context, n *node) error {
 }
 
 func (l *Lab) clearCgroup(ctx context.Context, path string) error {
-	if err := exterminate(ctx, func() ([]process, error) { return members(path) }); err != nil {
+	if err := killAll(ctx, func() ([]process, error) { return cgroupProcesses(path) }); err != nil {
 		return err
 	}
 	var err error
-	if until(ctx, killWait, func() bool { err = removeCgroup(path); return err == nil }) {
+	if poll(ctx, killTimeout, func() bool { err = removeCgroup(path); return err == nil }) {
 		return nil
 	}
 	return err
 }
 
-// Stop ends a node's agent alone, as a crash would. Its containers run on.
+// Stop kills only a node's agent, as if it had crashed. Its containers keep running.
 func (l *Lab) Stop(ctx context.Context, name string) error {
-	n, err := l.powered(name)
+	n, err := l.runningNode(name)
 	if err != nil {
 		return err
 	}
 	if err := os.WriteFile(l.holdFile(n), nil, 0o600); err != nil {
-		return fmt.Errorf("hold the agent of node %s: %w", name, err)
+		return fmt.Errorf("disable agent restarts on node %s: %w", name, err)
 	}
-	err = exterminate(ctx, func() ([]process, error) {
+	err = killAll(ctx, func() ([]process, error) {
 		if p, ok := l.agent(n); ok {
 			return []process{p}, nil
 		}
 		return nil, nil
 	})
 	if err != nil {
-		return fmt.Errorf("stop the agent of node %s: %w", name, err)
+		return fmt.Errorf("stop agent of node %s: %w", name, err)
 	}
 	return nil
 }
 
-// Start lets a node's agent run again, and waits until it answers. A node that was removed from the
-// cluster begins anew, and joins again.
+// Start restarts a node's agent and waits until it responds. A node that was removed from the
+// cluster is wiped and joins again.
 func (l *Lab) Start(ctx context.Context, name string) error {
 	if n, err := l.node(name); err == nil && !n.Killed && l.removed(n) {
 		return l.rejoin(ctx, n)
 	}
-	n, err := l.powered(name)
+	n, err := l.runningNode(name)
 	if err != nil {
 		return err
 	}
@@ -247,19 +248,18 @@ func (l *Lab) Start(ctx context.Context, name string) error {
 		return l.awaitAPI(ctx, w)
 	}
 	if err := os.Remove(l.holdFile(n)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("let the agent of node %s go: %w", name, err)
+		return fmt.Errorf("enable agent restarts on node %s: %w", name, err)
 	}
 	return l.awaitAPI(ctx, &launch{node: n, done: make(chan struct{})})
 }
 
-// rejoin gives a node that was removed from the cluster a data directory without anything in it, with
-// which it joins as a machine that is new.
+// rejoin wipes the data of a node that was removed from the cluster, and joins it as a new node.
 func (l *Lab) rejoin(ctx context.Context, n *node) error {
-	l.freeDisks(n)
+	l.unblockDisks(n)
 	if err := l.clear(ctx, n); err != nil {
 		return fmt.Errorf("clear node %s: %w", n.Name, err)
 	}
-	if err := l.endDisks(ctx, n.Name); err != nil {
+	if err := l.stopDisks(ctx, n.Name); err != nil {
 		return err
 	}
 	if err := errors.Join(logfiles.Remove(l.dataDir(n)), os.RemoveAll(l.nodeDir(n))); err != nil {
@@ -276,18 +276,18 @@ func (l *Lab) rejoin(ctx context.Context, n *node) error {
 	return l.join(ctx, []*node{n}, token.GetToken())
 }
 
-// again says how a node that was removed from the cluster comes back.
-func (l *Lab) again(name string) string {
-	return "\"skeind lab start " + name + l.flag() + "\" makes it new, and it joins again"
+// rejoinHint returns the hint for a node that was removed from the cluster.
+func (l *Lab) rejoinHint(name string) string {
+	return `run "skeind lab start ` + name + l.nameFlag() + `" to wipe it and join it again`
 }
 
-func (l *Lab) powered(name string) (*node, error) {
+func (l *Lab) runningNode(name string) (*node, error) {
 	n, err := l.node(name)
 	if err == nil && n.Killed {
-		err = fault("give it power with \"skeind lab heal"+l.flag()+"\"", "node %s was killed: it has no agent", name)
+		err = hintError(`power it on with "skeind lab heal`+l.nameFlag()+"\"", "node %s was killed and has no running agent", name)
 	}
 	if err == nil && l.removed(n) {
-		err = fault(l.again(name), "node %s was removed from the cluster: it has no agent", name)
+		err = hintError(l.rejoinHint(name), "node %s was removed from the cluster and has no running agent", name)
 	}
 	return n, err
 }

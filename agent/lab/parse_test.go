@@ -11,7 +11,7 @@ func TestParsePercent(t *testing.T) {
 			got = -1
 		}
 		if got != want {
-			t.Errorf("%q is %v, want %v", text, got, want)
+			t.Errorf("parsePercent(%q) = %v, want %v", text, got, want)
 		}
 	}
 }
@@ -19,7 +19,7 @@ func TestParsePercent(t *testing.T) {
 func TestUnescape(t *testing.T) {
 	for in, want := range map[string]string{`/a\040b`: "/a b", `/a\134`: `/a\`, `/a\9`: `/a\9`, `/a\`: `/a\`, "": ""} {
 		if got := unescape(in); got != want {
-			t.Errorf("%q is %q, want %q", in, got, want)
+			t.Errorf("unescape(%q) = %q, want %q", in, got, want)
 		}
 	}
 }

@@ -14,21 +14,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process is one that was running when we looked. Its start time tells it from
-// a later one with the same number.
+// process identifies a process. The start time distinguishes it from a later process that reuses
+// its PID.
 type process struct {
 	PID   int    `json:"pid"`
 	Start uint64 `json:"start"` // in clock ticks since boot
 }
 
-// findProcess looks one up; it is false for those that are gone or only wait to
-// be reaped.
+// findProcess looks up a process. It returns false if the process has exited or is a zombie.
 func findProcess(pid int) (process, bool) {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return process{}, false
 	}
-	// The second field is a name in parentheses, which may hold anything.
+	// The second field is the command name in parentheses, which may contain any character.
 	f := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(f) < 20 || f[0][0] == 'Z' || f[0][0] == 'X' {
 		return process{}, false
@@ -42,7 +41,7 @@ func (p process) alive() bool {
 	return ok && p.PID > 0 && now == p
 }
 
-// kill ends a process, and no other that has got its number since.
+// kill sends SIGKILL to p. It never signals another process that has reused the PID.
 func (p process) kill() error {
 	if p.PID <= 1 {
 		return nil
@@ -64,8 +63,8 @@ func (p process) kill() error {
 	return nil
 }
 
-// readPID reads the file in which a process has written its number. It is false
-// where no such process is in the given network namespace.
+// readPID returns the process named in a pid file. It returns false unless that process is running
+// in the given network namespace.
 func readPID(path, netns string) (process, bool) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -83,7 +82,7 @@ func readPID(path, netns string) (process, bool) {
 	return p, ok && inNetns(pid, netns)
 }
 
-// inNetns tells whether a process is in a named network namespace; any is in "".
+// inNetns reports whether a process is in the named network namespace. "" matches any namespace.
 func inNetns(pid int, netns string) bool {
 	if netns == "" {
 		return true
@@ -93,9 +92,8 @@ func inNetns(pid int, netns string) bool {
 	return aerr == nil && berr == nil && os.SameFile(a, b)
 }
 
-// residents are the processes in some network namespaces: shims and agents,
-// and whatever else was started there. This process is never among them.
-func residents(netns ...string) ([]process, error) {
+// netnsProcesses returns all processes in the given network namespaces, except this one.
+func netnsProcesses(netns ...string) ([]process, error) {
 	var pins []os.FileInfo
 	for _, name := range netns {
 		if st, err := os.Stat(netnsPath(name)); err == nil && isNamespace(netnsPath(name)) {
@@ -114,7 +112,7 @@ func residents(netns ...string) ([]process, error) {
 		}
 		st, err := os.Stat(filepath.Join("/proc", e.Name(), "ns", "net"))
 		if err != nil || !slices.ContainsFunc(pins, func(p os.FileInfo) bool { return os.SameFile(p, st) }) {
-			continue // it is gone, or elsewhere
+			continue // exited, or in another namespace
 		}
 		if p, ok := findProcess(pid); ok {
 			out = append(out, p)
@@ -123,26 +121,26 @@ func residents(netns ...string) ([]process, error) {
 	return out, nil
 }
 
-// exterminate kills what find finds, until it finds nothing: a shim may start
-// an agent just before it dies.
-func exterminate(ctx context.Context, find func() ([]process, error)) error {
-	var left []process
-	var failed error
-	gone := until(ctx, killWait, func() bool {
-		if left, failed = find(); failed != nil {
+// killAll kills the processes that find returns until it returns none. One pass is not enough,
+// because a shim may start an agent just before it dies.
+func killAll(ctx context.Context, find func() ([]process, error)) error {
+	var remaining []process
+	var lastErr error
+	done := poll(ctx, killTimeout, func() bool {
+		if remaining, lastErr = find(); lastErr != nil {
 			return false
 		}
-		for _, p := range left {
-			failed = errors.Join(failed, p.kill())
+		for _, p := range remaining {
+			lastErr = errors.Join(lastErr, p.kill())
 		}
-		return len(left) == 0
+		return len(remaining) == 0
 	})
-	if gone {
+	if done {
 		return nil
 	}
 	var pids []string
-	for _, p := range left {
+	for _, p := range remaining {
 		pids = append(pids, strconv.Itoa(p.PID))
 	}
-	return errors.Join(fmt.Errorf("processes do not die: %s", strings.Join(pids, ", ")), failed)
+	return errors.Join(fmt.Errorf("processes did not exit after SIGKILL: %s", strings.Join(pids, ", ")), lastErr)
 }

@@ -9,13 +9,13 @@ import (
 func TestProcessIsNotItsSuccessor(t *testing.T) {
 	self, ok := findProcess(os.Getpid())
 	if !ok || !self.alive() {
-		t.Fatalf("this process is %+v, %v", self, ok)
+		t.Fatalf("findProcess(self) = %+v, %v", self, ok)
 	}
 	earlier := process{PID: self.PID, Start: self.Start - 1}
 	if earlier.alive() {
-		t.Error("a process with our number and another start is alive")
+		t.Error("a process with the same PID but another start time is reported as alive")
 	}
-	if err := earlier.kill(); err != nil { // or this test has ended
+	if err := earlier.kill(); err != nil { // a bug here kills the test process
 		t.Error(err)
 	}
 }

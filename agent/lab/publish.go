@@ -24,105 +24,105 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Services are reached on the loopback of the machine that the lab is on: by their
-// node ports, by the ports that they are published with, and by those of a load balancer. One watch follows them.
+// The forwarder exposes Services on the host's loopback interface: their node ports, published
+// ports and load balancer ports. A single watch tracks all Services.
 const (
-	publishEvery = time.Second // a port that was taken may be free; an agent that was gone may be back
-	publishFile  = "published.json"
+	publishInterval = time.Second // retries ports that are in use and agents that are down
+	publishFile     = "published.json"
 )
 
-// An outlet is a port of the machine's loopback that leads to a Service.
-type outlet struct {
+// portForward is a port on the host's loopback interface that is forwarded to a Service.
+type portForward struct {
 	Port    int32  `json:"port"`
 	Service string `json:"service"`           // namespace/name
-	Trouble string `json:"trouble,omitempty"` // why nobody listens there; empty: somebody does
+	Trouble string `json:"trouble,omitempty"` // why the port is not forwarded; empty if it is
 
-	addr string // where the Service is, seen from a node; empty: at NodePort of the node
-	node int32  // that port
+	addr     string // the Service's address as seen from a node; if empty, nodePort is used
+	nodePort int32  // port to dial on the node's own address
 }
 
-// A publisher listens for Services.
+// publisher maintains the port forwards of a lab.
 type publisher struct {
 	name string
 	log  *slog.Logger
 
-	open    map[int32]*opened
-	trouble map[outlet]string // that the log knows of
-	told    string            // what was written down last
+	open         map[int32]*openForward
+	loggedErrors map[portForward]string // errors that were already logged
+	saved        string                 // the contents last written to publishFile
 }
 
-type opened struct {
-	outlet
+type openForward struct {
+	portForward
 	listener net.Listener
 	cancel   context.CancelFunc
 	done     chan struct{}
 }
 
-// run keeps the outlets as the cluster's Services want them until ctx ends. Where
-// nobody answers, what was there stays.
+// run keeps the port forwards in sync with the cluster's Services until ctx is done. While no agent
+// responds, the existing forwards stay open.
 func (p *publisher) run(ctx context.Context) error {
-	p.open = map[int32]*opened{}
+	p.open = map[int32]*openForward{}
 	defer func() {
 		for _, o := range p.open {
 			o.close()
 		}
 	}()
-	news := make(chan []outlet)
-	var following sync.WaitGroup
-	defer following.Wait()
-	following.Go(func() { p.follow(ctx, news) })
-	again := time.NewTicker(publishEvery)
-	defer again.Stop()
-	var want []outlet
+	updates := make(chan []portForward)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { p.follow(ctx, updates) })
+	ticker := time.NewTicker(publishInterval)
+	defer ticker.Stop()
+	var want []portForward
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case want = <-news:
-		case <-again.C:
-			if len(p.trouble) == 0 {
+		case want = <-updates:
+		case <-ticker.C:
+			if len(p.loggedErrors) == 0 {
 				continue
 			}
 		}
 		if err := p.set(ctx, filepath.Join(rootDir, p.name), want); err != nil {
-			p.log.Warn("cannot write down what is published", "err", err)
+			p.log.Warn("cannot save published ports", "err", err)
 		}
 	}
 }
 
-// follow watches the Services by one node after the other until ctx ends.
-func (p *publisher) follow(ctx context.Context, news chan<- []outlet) {
-	for ; ctx.Err() == nil; pause(ctx, publishEvery) {
+// follow watches Services until ctx is done, moving to the next node whenever a watch fails.
+func (p *publisher) follow(ctx context.Context, updates chan<- []portForward) {
+	for ; ctx.Err() == nil; sleep(ctx, publishInterval) {
 		l, err := Look(p.name)
 		if err != nil {
-			continue // it is being taken down
+			continue // the lab is being deleted
 		}
 		for _, n := range l.Nodes {
 			if n.Killed || l.held(n) || l.removed(n) {
 				continue
 			}
-			if err := l.followServices(ctx, n, news); err != nil && ctx.Err() == nil {
-				p.log.Debug("a node does not tell the Services any more", "node", n.Name, "err", err)
+			if err := l.followServices(ctx, n, updates); err != nil && ctx.Err() == nil {
+				p.log.Debug("service watch ended", "node", n.Name, "err", err)
 			}
 		}
 	}
 }
 
-// followServices sends what is to be reached whenever that changes, until the node
-// stops telling.
-func (l *Lab) followServices(ctx context.Context, n *node, news chan<- []outlet) error {
+// followServices watches Services through n and sends the desired port forwards after each change,
+// until the watch fails.
+func (l *Lab) followServices(ctx context.Context, n *node, updates chan<- []portForward) error {
 	ctx, cancel := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	defer watching.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
-	client, hangUp := l.client(n)
-	defer hangUp()
-	watching.Go(func() { newVigil().whileAwake(ctx, l, n, cancel) })
+	client, closeClient := l.client(n)
+	defer closeClient()
+	wg.Go(func() { newHealthChecker().monitor(ctx, l, n, cancel) })
 	stream, err := client.Watch(ctx, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive has reported any error
 	services := map[string]corev1.Service{}
 	for {
 		change, err := stream.Receive()
@@ -138,34 +138,34 @@ func (l *Lab) followServices(ctx context.Context, n *node, news chan<- []outlet)
 		if doc := change.GetDocument(); len(doc) > 0 {
 			var s corev1.Service
 			if err := json.Unmarshal(doc, &s); err != nil {
-				return fmt.Errorf("read a Service: %w", err)
+				return fmt.Errorf("decode Service: %w", err)
 			}
-			services[nameOf(&s)] = s
+			services[serviceKey(&s)] = s
 		}
 		if !change.GetSynced() {
 			continue
 		}
 		select {
-		case news <- outletsOf(slices.Collect(maps.Values(services))):
+		case updates <- portForwards(slices.Collect(maps.Values(services))):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// set opens and closes outlets, and writes down in the lab's folder what became of
-// them. Outlets that come with trouble are only written down.
-func (p *publisher) set(ctx context.Context, dir string, want []outlet) error {
+// set opens and closes listeners to match want, and records the result in dir. Entries that already
+// have an error are only recorded.
+func (p *publisher) set(ctx context.Context, dir string, want []portForward) error {
 	for port, o := range p.open {
-		if !slices.Contains(want, o.outlet) {
+		if !slices.Contains(want, o.portForward) {
 			o.close()
 			delete(p.open, port)
 		}
 	}
-	trouble := map[outlet]string{}
-	list := make([]outlet, 0, len(want))
+	errs := map[portForward]string{}
+	list := make([]portForward, 0, len(want))
 	for _, o := range want {
-		plain := o
+		key := o
 		if o.Trouble == "" && p.open[o.Port] == nil {
 			ln, err := net.Listen("tcp4", loopback(int(o.Port)))
 			if err != nil {
@@ -175,62 +175,62 @@ func (p *publisher) set(ctx context.Context, dir string, want []outlet) error {
 			}
 		}
 		if o.Trouble != "" {
-			if trouble[plain] = o.Trouble; p.trouble[plain] != o.Trouble { // it is tried each time, and told once
-				p.log.Warn("cannot publish", "port", o.Port, "service", o.Service, "err", o.Trouble)
+			if errs[key] = o.Trouble; p.loggedErrors[key] != o.Trouble { // retry every time, but log once
+				p.log.Warn("cannot publish port", "port", o.Port, "service", o.Service, "err", o.Trouble)
 			}
 		}
 		list = append(list, o)
 	}
-	p.trouble = trouble
+	p.loggedErrors = errs
 	text, err := json.Marshal(list)
-	if err != nil || string(text) == p.told {
+	if err != nil || string(text) == p.saved {
 		return err
 	}
 	if err := atomicfile.WriteUnsynced(filepath.Join(dir, publishFile), text); err != nil {
 		return err
 	}
-	p.told = string(text)
+	p.saved = string(text)
 	return nil
 }
 
-func (p *publisher) serve(ctx context.Context, ln net.Listener, o outlet) {
+func (p *publisher) serve(ctx context.Context, ln net.Listener, o portForward) {
 	ctx, cancel := context.WithCancel(ctx)
-	one := &opened{outlet: o, listener: ln, cancel: cancel, done: make(chan struct{})}
-	p.open[o.Port] = one
-	to := &pass{name: p.name, log: p.log, to: func(n *node) string {
+	fwd := &openForward{portForward: o, listener: ln, cancel: cancel, done: make(chan struct{})}
+	p.open[o.Port] = fwd
+	prx := &proxy{name: p.name, log: p.log, target: func(n *node) string {
 		if o.addr != "" {
 			return o.addr
 		}
-		return netip.AddrPortFrom(n.addr(), uint16(o.node)).String() //nolint:gosec // a port
+		return netip.AddrPortFrom(n.addr(), uint16(o.nodePort)).String() //nolint:gosec // a valid port number
 	}}
 	go func() {
-		defer close(one.done)
-		if err := to.serve(ctx, ln); err != nil && !errors.Is(err, net.ErrClosed) {
-			p.log.Warn("a published port is closed", "port", o.Port, "err", err)
+		defer close(fwd.done)
+		if err := prx.serve(ctx, ln); err != nil && !errors.Is(err, net.ErrClosed) {
+			p.log.Warn("listener of published port failed", "port", o.Port, "err", err)
 		}
 	}()
 }
 
-// close returns when the port is free. It closes the listener itself, because only the first Close
-// waits for that, and cancelling would call it on another goroutine.
-func (o *opened) close() {
+// close returns when the port is free. It closes the listener directly, because only the first
+// Close call waits for that, and cancel would make that call on another goroutine.
+func (o *openForward) close() {
 	_ = o.listener.Close()
 	o.cancel()
 	<-o.done
 }
 
-// outletsOf lists by port what is to be reached. A port has one Service: a node
-// port is the cluster's choice and comes first, then whoever asked first, then load
-// balancers. The others are listed with their trouble.
-func outletsOf(services []corev1.Service) []outlet {
+// portForwards returns the forwards for services, sorted by port. If several Services claim a port,
+// node ports win because the cluster assigned them, then published ports (oldest Service first),
+// then load balancers. The losers are returned with an error.
+func portForwards(services []corev1.Service) []portForward {
 	slices.SortFunc(services, func(a, b corev1.Service) int {
-		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(nameOf(&a), nameOf(&b)))
+		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(serviceKey(&a), serviceKey(&b)))
 	})
-	var out []outlet
+	var out []portForward
 	for i := range services {
 		for _, p := range services[i].Spec.Ports {
 			if p.NodePort > 0 && p.Protocol == corev1.ProtocolTCP {
-				out = append(out, outlet{Port: p.NodePort, Service: nameOf(&services[i]), node: p.NodePort})
+				out = append(out, portForward{Port: p.NodePort, Service: serviceKey(&services[i]), nodePort: p.NodePort})
 			}
 		}
 	}
@@ -238,10 +238,10 @@ func outletsOf(services []corev1.Service) []outlet {
 		s := &services[i]
 		ports, err := networking.Published(s)
 		if err != nil || s.Spec.ClusterIP == "" {
-			continue // it was validated, and will have an address
+			continue // it passed validation, and will get an address later
 		}
 		for _, p := range ports {
-			out = append(out, outlet{Port: p.Host, Service: nameOf(s), addr: net.JoinHostPort(s.Spec.ClusterIP, fmt.Sprint(p.Port.Port))})
+			out = append(out, portForward{Port: p.Host, Service: serviceKey(s), addr: net.JoinHostPort(s.Spec.ClusterIP, fmt.Sprint(p.Port.Port))})
 		}
 	}
 	for i := range services {
@@ -249,34 +249,34 @@ func outletsOf(services []corev1.Service) []outlet {
 		if !networking.Balanced(s) || networking.AwaitsPorts(s) || s.Spec.ClusterIP == "" {
 			continue
 		}
-		for _, p := range s.Spec.Ports { // every node answers there at its own loopback, too
-			asked := func(o outlet) bool { return o.Port == p.Port && o.Service == nameOf(s) }
-			if p.Protocol == corev1.ProtocolTCP && !slices.ContainsFunc(out, asked) {
-				out = append(out, outlet{Port: p.Port, Service: nameOf(s), addr: net.JoinHostPort(s.Spec.ClusterIP, fmt.Sprint(p.Port))})
+		for _, p := range s.Spec.Ports { // nodes also serve these ports on their own loopback
+			isDuplicate := func(o portForward) bool { return o.Port == p.Port && o.Service == serviceKey(s) }
+			if p.Protocol == corev1.ProtocolTCP && !slices.ContainsFunc(out, isDuplicate) {
+				out = append(out, portForward{Port: p.Port, Service: serviceKey(s), addr: net.JoinHostPort(s.Spec.ClusterIP, fmt.Sprint(p.Port))})
 			}
 		}
 	}
-	has := map[int32]string{}
+	owners := map[int32]string{}
 	for i := range out {
-		if who, taken := has[out[i].Port]; taken {
-			out[i].Trouble = "service " + who + " has this port"
+		if owner, taken := owners[out[i].Port]; taken {
+			out[i].Trouble = "port is used by service " + owner
 		} else {
-			has[out[i].Port] = out[i].Service
+			owners[out[i].Port] = out[i].Service
 		}
 	}
-	slices.SortStableFunc(out, func(a, b outlet) int { return cmp.Compare(a.Port, b.Port) })
+	slices.SortStableFunc(out, func(a, b portForward) int { return cmp.Compare(a.Port, b.Port) })
 	return out
 }
 
-func nameOf(s *corev1.Service) string { return s.Namespace + "/" + s.Name }
+func serviceKey(s *corev1.Service) string { return s.Namespace + "/" + s.Name }
 
-// showPublished lists what is reached on the loopback.
+// showPublished prints the port forwards.
 func (l *Lab) showPublished(w io.Writer) error {
 	text, err := os.ReadFile(filepath.Join(l.dir, publishFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	var list []outlet
+	var list []portForward
 	if err == nil {
 		err = json.Unmarshal(text, &list)
 	}
@@ -284,14 +284,14 @@ func (l *Lab) showPublished(w io.Writer) error {
 		return err
 	}
 	_, alive := l.forwarder()
-	_, _ = fmt.Fprintln(w) // the last write tells of errors
+	_, _ = fmt.Fprintln(w) // the last write reports any error
 	for _, o := range list {
-		if !alive { // what it has written down is not so any more
+		if !alive { // the recorded state is stale
 			o.Trouble = "the lab's forwarder is not running"
 		}
-		line := loopback(int(o.Port)) + " leads to service " + o.Service
+		line := loopback(int(o.Port)) + " forwards to service " + o.Service
 		if o.Trouble != "" {
-			line = loopback(int(o.Port)) + " does not lead to service " + o.Service + ": " + o.Trouble
+			line = loopback(int(o.Port)) + " does not forward to service " + o.Service + ": " + o.Trouble
 		}
 		if _, err = fmt.Fprintln(w, line); err != nil {
 			return err

@@ -40,38 +40,38 @@ func TestWhatIsPublishedOfServices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := outletsOf(list.Items)
-	want := []outlet{
+	got := portForwards(list.Items)
+	want := []portForward{
 		{Port: 443, Service: "blog/open", addr: "10.96.0.6:443"},
 		{Port: 8080, Service: "default/web", addr: "10.96.0.7:80"},
-		{Port: 8080, Service: "shop/late", addr: "10.96.0.8:1", Trouble: "service default/web has this port"},
-		{Port: 8080, Service: "blog/open", addr: "10.96.0.6:8080", Trouble: "service default/web has this port"},
+		{Port: 8080, Service: "shop/late", addr: "10.96.0.8:1", Trouble: "port is used by service default/web"},
+		{Port: 8080, Service: "blog/open", addr: "10.96.0.6:8080", Trouble: "port is used by service default/web"},
 		{Port: 8088, Service: "blog/open", addr: "10.96.0.6:8088"},
 		{Port: 9000, Service: "shop/late", addr: "10.96.0.8:90"},
-		{Port: 30080, Service: "default/web", node: 30080},
-		{Port: 30080, Service: "shop/late", addr: "10.96.0.8:90", Trouble: "service default/web has this port"},
+		{Port: 30080, Service: "default/web", nodePort: 30080},
+		{Port: 30080, Service: "shop/late", addr: "10.96.0.8:90", Trouble: "port is used by service default/web"},
 	}
-	if diff := cmp.Diff(want, got, cmp.AllowUnexported(outlet{})); diff != "" {
+	if diff := cmp.Diff(want, got, cmp.AllowUnexported(portForward{})); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
-// changing is an agent whose Services are what it is told.
-type changing struct {
+// watchAgent is a fake agent whose watches send the changes that the test provides.
+type watchAgent struct {
 	skeinv1connect.UnimplementedClusterServiceHandler
 	changes chan *skeinv1.WatchResponse
 	watches atomic.Int32
-	still   atomic.Bool // it answers nothing
+	hung    atomic.Bool // never respond to health checks
 }
 
-func (c *changing) Version(ctx context.Context, _ *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
-	if c.still.Load() {
+func (c *watchAgent) Version(ctx context.Context, _ *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
+	if c.hung.Load() {
 		<-ctx.Done()
 	}
 	return &skeinv1.VersionResponse{}, ctx.Err()
 }
 
-func (c *changing) Watch(ctx context.Context, _ *skeinv1.GetRequest, s skeinv1connect.ClusterServiceWatchServerStream) error {
+func (c *watchAgent) Watch(ctx context.Context, _ *skeinv1.GetRequest, s skeinv1connect.ClusterServiceWatchServerStream) error {
 	c.watches.Add(1)
 	for {
 		select {
@@ -85,8 +85,8 @@ func (c *changing) Watch(ctx context.Context, _ *skeinv1.GetRequest, s skeinv1co
 	}
 }
 
-// serve answers at a node's socket until the test ends.
-func (c *changing) serve(t *testing.T, l *Lab, n *node) {
+// serve serves the API on n's socket until the test ends.
+func (c *watchAgent) serve(t *testing.T, l *Lab, n *node) {
 	t.Helper()
 	if err := os.MkdirAll(l.nodeDir(n), 0o700); err != nil {
 		t.Fatal(err)
@@ -99,17 +99,17 @@ func (c *changing) serve(t *testing.T, l *Lab, n *node) {
 	skeinv1connect.RegisterClusterServiceHandler(server, c)
 	connecthttp.Mount(mux, server)
 	srv := &http.Server{Handler: mux, ReadHeaderTimeout: time.Second}
-	go func() { _ = srv.Serve(ln) }() // it ends with the test
+	go func() { _ = srv.Serve(ln) }() // stopped by the cleanup below
 	t.Cleanup(func() { _ = srv.Close() })
 }
 
 func TestOneWatchFollowsAllServices(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}}}}
-	agent := &changing{changes: make(chan *skeinv1.WatchResponse)}
+	agent := &watchAgent{changes: make(chan *skeinv1.WatchResponse)}
 	agent.serve(t, l, l.Nodes[0])
 	ctx, cancel := context.WithCancel(t.Context())
-	news, ended := make(chan []outlet), make(chan error, 1)
-	go func() { ended <- l.followServices(ctx, l.Nodes[0], news) }()
+	updates, done := make(chan []portForward), make(chan error, 1)
+	go func() { done <- l.followServices(ctx, l.Nodes[0], updates) }()
 	service := func(name string, port int) []byte {
 		return fmt.Appendf(nil, `{"metadata":{"name":%q,"namespace":"default"},"spec":{"ports":[{"port":80,"nodePort":%d,"protocol":"TCP"}]}}`, name, port)
 	}
@@ -126,7 +126,7 @@ func TestOneWatchFollowsAllServices(t *testing.T) {
 			agent.changes <- change
 		}
 		var got []int32
-		for _, o := range <-news {
+		for _, o := range <-updates {
 			got = append(got, o.Port)
 		}
 		if !slices.Equal(got, step.want) {
@@ -134,33 +134,33 @@ func TestOneWatchFollowsAllServices(t *testing.T) {
 		}
 	}
 	if n := agent.watches.Load(); n != 1 {
-		t.Errorf("the agent was asked %d times", n)
+		t.Errorf("got %d watches, want 1", n)
 	}
 	cancel()
-	if err := <-ended; err == nil {
-		t.Error("it ended without a reason")
+	if err := <-done; err == nil {
+		t.Error("followServices returned nil after cancellation")
 	}
 }
 
 func TestAnAgentThatStandsStillIsNotAsked(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}, {Name: "n2"}}}}
-	still, well := &changing{}, &changing{}
-	still.still.Store(true)
-	still.serve(t, l, l.Nodes[0])
-	well.serve(t, l, l.Nodes[1])
-	v := newVigil()
-	v.wait = time.Minute
-	if !v.awake(t.Context(), l, l.Nodes[1]) {
-		t.Error("one that answers is not asked either")
+	hung, responsive := &watchAgent{}, &watchAgent{}
+	hung.hung.Store(true)
+	hung.serve(t, l, l.Nodes[0])
+	responsive.serve(t, l, l.Nodes[1])
+	v := newHealthChecker()
+	v.timeout = time.Minute
+	if !v.healthy(t.Context(), l, l.Nodes[1]) {
+		t.Error("a responsive agent is reported as unhealthy")
 	}
-	v = newVigil()
-	v.wait, v.every = 50*time.Millisecond, 2*awakeFor
-	if v.awake(t.Context(), l, l.Nodes[0]) {
-		t.Error("one that answers nothing is asked")
+	v = newHealthChecker()
+	v.timeout, v.interval = 50*time.Millisecond, 2*healthCacheTTL
+	if v.healthy(t.Context(), l, l.Nodes[0]) {
+		t.Error("an unresponsive agent is reported as healthy")
 	}
-	off := make(chan struct{})
-	go v.whileAwake(t.Context(), l, l.Nodes[0], func() { close(off) })
-	<-off // a connection to it is given up
+	failed := make(chan struct{})
+	go v.monitor(t.Context(), l, l.Nodes[0], func() { close(failed) })
+	<-failed // monitor must report the failure
 }
 
 func TestAPortThatIsTakenIsPublishedOnceItIsFree(t *testing.T) {
@@ -172,13 +172,13 @@ func TestAPortThatIsTakenIsPublishedOnceItIsFree(t *testing.T) {
 	port := taken.Addr().(*net.TCPAddr).Port
 	var log bytes.Buffer
 	dir := t.TempDir()
-	p := &publisher{name: "none", log: slog.New(slog.NewTextHandler(&log, nil)), open: map[int32]*opened{}}
+	p := &publisher{name: "none", log: slog.New(slog.NewTextHandler(&log, nil)), open: map[int32]*openForward{}}
 	t.Cleanup(func() {
 		for _, o := range p.open {
 			o.close()
 		}
 	})
-	set := func(want ...outlet) string {
+	set := func(want ...portForward) string {
 		t.Helper()
 		if err := p.set(t.Context(), dir, want); err != nil {
 			t.Fatal(err)
@@ -189,24 +189,24 @@ func TestAPortThatIsTakenIsPublishedOnceItIsFree(t *testing.T) {
 		}
 		return string(text)
 	}
-	web := outlet{Port: int32(port), Service: "default/web", addr: "10.96.0.7:80"} //nolint:gosec // a port
+	web := portForward{Port: int32(port), Service: "default/web", addr: "10.96.0.7:80"} //nolint:gosec // a valid port number
 	for range 3 {
 		if got := set(web); !strings.Contains(got, "address already in use") {
-			t.Errorf("somebody else listens there, and written down is %s", got)
+			t.Errorf("port is in use, but the recorded state is %s", got)
 		}
 	}
-	if n := strings.Count(log.String(), "cannot publish"); n != 1 {
-		t.Errorf("the log tells %d times of one trouble:\n%s", n, log.String())
+	if n := strings.Count(log.String(), "cannot publish port"); n != 1 {
+		t.Errorf("the error was logged %d times, want 1:\n%s", n, log.String())
 	}
 	if err := taken.Close(); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if got := set(web); strings.Contains(got, "trouble") || !listens(port) {
-			t.Errorf("the port is free, and written down is %s", got)
+		if got := set(web); strings.Contains(got, "trouble") || !isListening(port) {
+			t.Errorf("port is free, but the recorded state is %s", got)
 		}
 	}
-	if got := set(); got != "[]" || listens(port) {
-		t.Errorf("the Service is gone, and written down is %s; somebody listens: %v", got, listens(port))
+	if got := set(); got != "[]" || isListening(port) {
+		t.Errorf("after deleting the Service: recorded state %s, listening = %v", got, isListening(port))
 	}
 }

@@ -14,16 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// movedBy is how far apart the two addresses of a node are, and so how many
-// nodes a lab may have that is to be renumbered.
-const movedBy = 100
+// renumberOffset is the distance between a node's two addresses. It is therefore also the largest
+// number of nodes that can be renumbered.
+const renumberOffset = 100
 
-// Renumber takes the power from every node at once and gives it back with
-// another address for each: what a power cut does where addresses are leased.
-// All a node is told is the new address of one other, as an operator would.
+// Renumber power cycles all nodes at once and gives each a different address, as a power outage can
+// in a DHCP network. Each node is restarted with only the new address of one peer, which is what an
+// operator would provide.
 func (l *Lab) Renumber(ctx context.Context) error {
-	if len(l.Nodes) < 2 || len(l.Nodes) > movedBy {
-		return misuse("", "lab %q has %d nodes: 2 to %d can be renumbered", l.Name, len(l.Nodes), movedBy)
+	if len(l.Nodes) < 2 || len(l.Nodes) > renumberOffset {
+		return usageError("", "lab %q has %d nodes; renumbering needs 2 to %d", l.Name, len(l.Nodes), renumberOffset)
 	}
 	for _, n := range l.Nodes {
 		if n.Killed {
@@ -34,10 +34,10 @@ func (l *Lab) Renumber(ctx context.Context) error {
 		}
 	}
 	for _, n := range l.Nodes {
-		if !until(ctx, killWait, func() bool { return l.shimGone(n) }) {
-			return fault("", "the shim of node %s does not end", n.Name)
+		if !poll(ctx, killTimeout, func() bool { return l.shimExited(n) }) {
+			return hintError("", "the shim of node %s did not exit", n.Name)
 		}
-		if err := l.unaddress(n); err != nil {
+		if err := l.removeAddress(n); err != nil {
 			return err
 		}
 		n.Moved = !n.Moved
@@ -52,13 +52,13 @@ func (l *Lab) Renumber(ctx context.Context) error {
 	var g errgroup.Group
 	for i, n := range l.Nodes {
 		if !n.Joined || l.removed(n) {
-			continue // it has nothing to start with; `up` lets it join
+			continue // not a member; "lab up" will join it
 		}
-		other := l.Nodes[0]
+		peer := l.Nodes[0]
 		if i == 0 {
-			other = l.Nodes[1]
+			peer = l.Nodes[1]
 		}
-		w, err := l.start(n, "--join", l.advertise(other))
+		w, err := l.start(n, "--join", l.advertise(peer))
 		if err != nil {
 			return errors.Join(err, g.Wait())
 		}
@@ -67,9 +67,9 @@ func (l *Lab) Renumber(ctx context.Context) error {
 	return g.Wait()
 }
 
-// shimGone tells whether the lock of a node's shim is free: a killed process
-// of many threads looks dead a moment before the last of them lets go.
-func (l *Lab) shimGone(n *node) bool {
+// shimExited reports whether the lock of n's shim is free. A killed multithreaded process looks
+// dead shortly before its last thread releases the lock.
+func (l *Lab) shimExited(n *node) bool {
 	f, err := os.Open(filepath.Join(l.shimDir(n), "lock"))
 	if err != nil {
 		return true // it never ran
@@ -78,9 +78,9 @@ func (l *Lab) shimGone(n *node) bool {
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
 }
 
-// unaddress takes a node's address away.
-func (l *Lab) unaddress(n *node) error {
-	err := within(l.namespace(n), func(h *netlink.Handle, _ netns.NsHandle) error {
+// removeAddress removes n's address from its interface.
+func (l *Lab) removeAddress(n *node) error {
+	err := withNetlink(l.namespace(n), func(h *netlink.Handle, _ netns.NsHandle) error {
 		link, err := h.LinkByName(uplink)
 		if err != nil {
 			return err
@@ -92,7 +92,7 @@ func (l *Lab) unaddress(n *node) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("take the address of node %s: %w", n.Name, err)
+		return fmt.Errorf("remove address of node %s: %w", n.Name, err)
 	}
 	return nil
 }

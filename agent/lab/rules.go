@@ -71,7 +71,7 @@ func largeBuffers(c *netlink.Conn) error {
 
 func replaceTable(c *nftables.Conn, family nftables.TableFamily, chains []chain) {
 	table := &nftables.Table{Family: family, Name: ruleTable}
-	c.AddTable(table) // so that there is one to delete
+	c.AddTable(table) // so that DelTable cannot fail
 	c.DelTable(table)
 	for _, ch := range chains {
 		if len(ch.rules) == 0 {
@@ -99,15 +99,15 @@ func (l *Lab) bridgeChains() []chain {
 			switch {
 			case !l.separated(from, to):
 			case l.NAT:
-				egress.add(is(expr.MetaKeyOIFNAME, to.Name), ipv4(), ipAddr(ipSource, expr.CmpOpEq, l.public(from)), drop())
+				egress.add(matchInterface(expr.MetaKeyOIFNAME, to.Name), ipv4(), ipAddr(ipSource, expr.CmpOpEq, l.public(from)), drop())
 			default:
-				forward.add(is(expr.MetaKeyIIFNAME, from.Name), is(expr.MetaKeyOIFNAME, to.Name), drop())
+				forward.add(matchInterface(expr.MetaKeyIIFNAME, from.Name), matchInterface(expr.MetaKeyOIFNAME, to.Name), drop())
 			}
 		}
 	}
 	for _, n := range l.Nodes {
-		l.addPortRules(&ingress, n, is(expr.MetaKeyIIFNAME, n.Name), ipSource)
-		l.addPortRules(&egress, n, is(expr.MetaKeyOIFNAME, n.Name), ipDestination)
+		l.addPortRules(&ingress, n, matchInterface(expr.MetaKeyIIFNAME, n.Name), ipSource)
+		l.addPortRules(&egress, n, matchInterface(expr.MetaKeyOIFNAME, n.Name), ipDestination)
 	}
 	return []chain{ingress, forward, egress}
 }
@@ -125,7 +125,7 @@ func (l *Lab) separated(a, b *node) bool {
 // header's field that has n's address in that direction.
 func (l *Lab) addPortRules(c *chain, n *node, port []expr.Any, ownAddr uint32) {
 	if n.Loss > 0 {
-		c.add(port, sometimes(n.Loss), drop())
+		c.add(port, matchRandom(n.Loss), drop())
 	}
 	if n.Env.Filter || l.NAT {
 		c.add(port, ipv4(), ipAddr(ownAddr, expr.CmpOpNeq, n.addr()), drop())
@@ -166,8 +166,8 @@ func agentPort(offset uint32) []expr.Any {
 		field(expr.PayloadBaseTransportHeader, offset, expr.CmpOpEq, binaryutil.BigEndian.PutUint16(apiPort)))
 }
 
-// is matches frames that come from or go to the port of a node.
-func is(key expr.MetaKey, port string) []expr.Any {
+// matchInterface matches frames whose input or output interface, depending on key, is port.
+func matchInterface(key expr.MetaKey, port string) []expr.Any {
 	name := make([]byte, unix.IFNAMSIZ)
 	copy(name, port)
 	return []expr.Any{
@@ -176,14 +176,14 @@ func is(key expr.MetaKey, port string) []expr.Any {
 	}
 }
 
-// sometimes matches a share of all frames, to a hundredth of a percent.
-func sometimes(share float64) []expr.Any {
-	const of = 10000
+// matchRandom matches the given fraction of frames, with a resolution of 0.01%.
+func matchRandom(fraction float64) []expr.Any {
+	const modulus = 10000
 	return []expr.Any{
-		&expr.Numgen{Register: 1, Modulus: of, Type: unix.NFT_NG_RANDOM},
-		// Numbers are compared as bytes, the first one first.
+		&expr.Numgen{Register: 1, Modulus: modulus, Type: unix.NFT_NG_RANDOM},
+		// nftables compares bytes, so the number must be big-endian.
 		&expr.Byteorder{SourceRegister: 1, DestRegister: 1, Op: expr.ByteorderHton, Len: 4, Size: 4},
-		&expr.Cmp{Op: expr.CmpOpLt, Register: 1, Data: binaryutil.BigEndian.PutUint32(uint32(share * of))},
+		&expr.Cmp{Op: expr.CmpOpLt, Register: 1, Data: binaryutil.BigEndian.PutUint32(uint32(fraction * modulus))},
 	}
 }
 

@@ -17,32 +17,32 @@ import (
 
 const stateFile = "lab.json"
 
-// state is what a lab is meant to be, as far as the kernel cannot tell.
+// state is the part of a lab's configuration that cannot be read from the kernel.
 type state struct {
 	Name  string     `json:"name"`
-	Port  int        `json:"port"`            // of the API, on the machine's loopback
-	Disk  int64      `json:"disk,omitempty"`  // bytes of each node's own; 0: they have none
-	Agent []string   `json:"agent,omitempty"` // flags of every agent
+	Port  int        `json:"port"`            // API port on the host's loopback interface
+	Disk  int64      `json:"disk,omitempty"`  // size of each node's virtual disk in bytes; 0 for none
+	Agent []string   `json:"agent,omitempty"` // extra flags for every agent
 	Nodes []*node    `json:"nodes"`
 	Cuts  [][]string `json:"cuts,omitempty"` // groups that cannot reach each other
 
 	NAT      bool        `json:"nat,omitempty"`     // every node is behind 1:1 NAT
 	Baseline Environment `json:"baseline,omitzero"` // set by Up, restored by Heal
 
-	// What `down` undoes in the person's contexts.
+	// What Down needs to restore the user's CLI configuration.
 	ConfigPath string `json:"configPath,omitempty"`
 	Context    string `json:"context,omitempty"`
-	Previous   string `json:"previous,omitempty"` // selected before
+	Previous   string `json:"previous,omitempty"` // the context that was current before
 }
 
-// node is one machine of the lab.
+// node is one node of a lab.
 type node struct {
 	Name   string        `json:"name"`             // n1, n2 …
-	Joined bool          `json:"joined,omitempty"` // has been a part of the cluster
-	Killed bool          `json:"killed,omitempty"` // without power
-	Moved  bool          `json:"moved,omitempty"`  // has its other address
-	Loss   float64       `json:"loss,omitempty"`   // of packets, 0…1, each way
-	Delay  time.Duration `json:"delay,omitempty"`  // each way
+	Joined bool          `json:"joined,omitempty"` // has joined the cluster at some point
+	Killed bool          `json:"killed,omitempty"` // powered off
+	Moved  bool          `json:"moved,omitempty"`  // uses its alternate address; see Renumber
+	Loss   float64       `json:"loss,omitempty"`   // fraction of packets dropped in each direction
+	Delay  time.Duration `json:"delay,omitempty"`  // in each direction
 
 	Env       Environment `json:"env,omitzero"`
 	NoOffload bool        `json:"noOffload,omitempty"` // see setOffload
@@ -60,7 +60,7 @@ func (n *node) prefix() string { return strings.TrimRight(n.Name, "0123456789") 
 func (n *node) number() int {
 	i, err := strconv.Atoi(strings.TrimPrefix(n.Name, n.prefix()))
 	if err != nil || i < 1 || i > maxNodes {
-		panic(fmt.Sprintf("a lab's node is named %q", n.Name)) // load checks it
+		panic(fmt.Sprintf("invalid lab node name %q", n.Name)) // load validates names
 	}
 	return i
 }
@@ -68,23 +68,23 @@ func (n *node) number() int {
 func (l *Lab) load() error {
 	text, err := os.ReadFile(filepath.Join(l.dir, stateFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return l.missing()
+		return l.notFoundError()
 	}
 	if err != nil {
 		return fmt.Errorf("read lab %s: %w", l.Name, err)
 	}
-	read := state{}
-	if err := json.Unmarshal(text, &read); err != nil {
-		return fault("take it down with \"skeind lab down"+l.flag()+"\"", "read lab %s: %v", l.Name, err)
+	loaded := state{}
+	if err := json.Unmarshal(text, &loaded); err != nil {
+		return hintError(`delete it with "skeind lab down`+l.nameFlag()+"\"", "read lab %s: %v", l.Name, err)
 	}
-	if read.Name != l.Name || !numbered(read.Nodes) {
-		return fault("take it down with \"skeind lab down"+l.flag()+"\"", "what is kept of lab %s makes no sense", l.Name)
+	if loaded.Name != l.Name || !validNodeNames(loaded.Nodes) {
+		return hintError(`delete it with "skeind lab down`+l.nameFlag()+"\"", "the state file of lab %s is invalid", l.Name)
 	}
-	l.state = read
+	l.state = loaded
 	return nil
 }
 
-func numbered(nodes []*node) bool {
+func validNodeNames(nodes []*node) bool {
 	for i, n := range nodes {
 		if n == nil || i >= maxNodes || !validNodePrefix.MatchString(n.prefix()) || n.Name != prefixedNode(nodes[0].prefix(), i+1).Name {
 			return false
@@ -93,7 +93,7 @@ func numbered(nodes []*node) bool {
 	return true
 }
 
-// save replaces the file whole: others read it without the lock.
+// save writes the state file atomically, because readers do not take the lock.
 func (l *Lab) save() error {
 	text, err := json.MarshalIndent(l.state, "", "  ")
 	if err != nil {

@@ -12,27 +12,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Row is one node as `status` shows it.
+// Row is one row of "lab status".
 type Row struct {
 	Node    string
-	State   string // running, stopped, killed; starting while its shim has no agent; down without a shim; removed from the cluster; disk-hangs
-	PID     int    // of the agent; 0 for none
+	State   string // running, stopped, killed, starting (shim but no agent), down (no shim), removed or disk-hangs
+	PID     int    // the agent's PID, or 0
 	Address string
 	Link    string
 }
 
-// Status tells how the nodes are, by what the kernel shows.
+// Status returns the state of each node as observed in the kernel.
 func (l *Lab) Status() []Row {
 	var out []Row
 	for _, n := range l.Nodes {
-		r := Row{Node: n.Name, Address: l.public(n).String(), Link: l.link(n)}
-		if l.diskHangs(n) { // what tells of its processes is on that disk
+		r := Row{Node: n.Name, Address: l.public(n).String(), Link: l.linkStatus(n)}
+		if l.diskHangs(n) { // the pid files are on that disk
 			r.State = "disk-hangs"
 			out = append(out, r)
 			continue
 		}
 		agent, running := l.agent(n)
-		_, kept := l.shim(n)
+		_, hasShim := l.shim(n)
 		switch {
 		case n.Killed:
 			r.State = "killed"
@@ -42,7 +42,7 @@ func (l *Lab) Status() []Row {
 			r.State = "removed"
 		case l.held(n):
 			r.State = "stopped"
-		case kept:
+		case hasShim:
 			r.State = "starting"
 		default:
 			r.State = "down"
@@ -55,7 +55,7 @@ func (l *Lab) Status() []Row {
 // show prints the table of nodes.
 func (l *Lab) show(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	_, _ = fmt.Fprintln(t, "NODE\tSTATE\tPID\tADDRESS\tLINK") // Flush tells of errors
+	_, _ = fmt.Fprintln(t, "NODE\tSTATE\tPID\tADDRESS\tLINK") // Flush reports any error
 	for _, r := range l.Status() {
 		pid := "-"
 		if r.PID > 0 {
@@ -69,8 +69,8 @@ func (l *Lab) show(w io.Writer) error {
 	return l.showPublished(w)
 }
 
-// Exec turns this process into a command that runs in a node's network. It
-// returns only when it fails.
+// Exec replaces this process with a command that runs in a node's network namespace. It returns
+// only on failure.
 func (l *Lab) Exec(name string, argv, env []string) error {
 	n, err := l.node(name)
 	if err != nil {
@@ -78,9 +78,9 @@ func (l *Lab) Exec(name string, argv, env []string) error {
 	}
 	path, err := exec.LookPath(argv[0])
 	if err != nil {
-		return fault("", "there is no program %q on this machine", argv[0])
+		return hintError("", "program %q not found on this host", argv[0])
 	}
-	return inside(l.namespace(n), func() error {
+	return inNamespace(l.namespace(n), func() error {
 		if err := unix.Exec(path, argv, env); err != nil {
 			return fmt.Errorf("start %s in node %s: %w", argv[0], name, err)
 		}
@@ -88,15 +88,15 @@ func (l *Lab) Exec(name string, argv, env []string) error {
 	})
 }
 
-// parsePercent reads a share as people write it: 5% or 0.5%.
+// parsePercent parses a percentage such as 5% or 0.5% and returns it as a fraction.
 func parsePercent(text string) (float64, error) {
 	p, err := strconv.ParseFloat(strings.TrimSuffix(text, "%"), 64)
 	if err != nil || math.IsNaN(p) || p < 0 || p > 100 {
-		return 0, misuse("for example --loss 5%", "--loss %q: it is 0%% to 100%%", text)
+		return 0, usageError("for example --loss 5%", "invalid --loss %q: must be 0%% to 100%%", text)
 	}
 	return p / 100, nil
 }
 
-func percent(share float64) string {
-	return strconv.FormatFloat(share*100, 'g', 4, 64) + "%"
+func percent(fraction float64) string {
+	return strconv.FormatFloat(fraction*100, 'g', 4, 64) + "%"
 }

@@ -13,11 +13,11 @@ import (
 
 func TestStatusAnswersWhileADiskHangs(t *testing.T) {
 	n := newNode(1)
-	l := &Lab{state: state{Name: "never-raised", Disk: leastDisk, Nodes: []*node{n}}, dir: t.TempDir()}
+	l := &Lab{state: state{Name: "never-raised", Disk: minDiskSize, Nodes: []*node{n}}, dir: t.TempDir()}
 	if err := os.MkdirAll(l.shimDir(n), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := unix.Mkfifo(filepath.Join(l.shimDir(n), "agent.pid"), 0o600); err != nil { // who reads it waits for ever
+	if err := unix.Mkfifo(filepath.Join(l.shimDir(n), "agent.pid"), 0o600); err != nil { // reading it blocks forever
 		t.Fatal(err)
 	}
 	if err := l.setFault(n, diskFault{Hang: true}); err != nil {
@@ -32,24 +32,24 @@ func TestStatusAnswersWhileADiskHangs(t *testing.T) {
 			t.Errorf("got %v and\n%s\nwant the state disk-hangs", err, &text)
 		}
 	case <-time.After(30 * time.Second):
-		t.Fatal("status does not answer")
+		t.Fatal("status blocked")
 	}
 }
 
-// A look at a disk that hangs would hang, too.
+// Probing a disk that still hangs would block.
 func TestAHangEndsBeforeTheDiskIsLookedAt(t *testing.T) {
 	n := newNode(1)
-	l := &Lab{state: state{Name: "never-raised", Disk: leastDisk, Nodes: []*node{n}}, dir: t.TempDir()}
+	l := &Lab{state: state{Name: "never-raised", Disk: minDiskSize, Nodes: []*node{n}}, dir: t.TempDir()}
 	probe := filepath.Join(l.dataDir(n), diskFill)
 	if err := errors.Join(os.MkdirAll(l.dataDir(n), 0o700), unix.Mkfifo(probe, 0o600), l.setFault(n, diskFault{Hang: true})); err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
 	go func() { done <- l.healDisk(t.Context(), n) }()
-	if !until(t.Context(), 30*time.Second, func() bool { return !readFault(l.diskFile(n, diskMode)).Hang }) {
-		t.Error("the disk hangs on")
+	if !poll(t.Context(), 30*time.Second, func() bool { return !readFault(l.diskFile(n, diskMode)).Hang }) {
+		t.Error("the hang was not cleared")
 	}
-	reader, err := os.Open(probe) // the disk answers
+	reader, err := os.Open(probe) // unblocks the probe
 	if err = errors.Join(err, <-done, reader.Close()); err != nil {
 		t.Error(err)
 	}

@@ -37,7 +37,7 @@ skeind lab down` + flag + `
 func TestANodeThatWasRemovedIsNotCountedAsUp(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Name: "demo", Nodes: []*node{newNode(1), newNode(2), newNode(3)}}}
 	if got := l.Summary(); !strings.Contains(got, "is up: 3 nodes, ") {
-		t.Errorf("whole: %s", got)
+		t.Errorf("with all nodes: %s", got)
 	}
 	if err := os.MkdirAll(l.dataDir(l.Nodes[2]), 0o700); err != nil {
 		t.Fatal(err)

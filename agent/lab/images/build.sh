@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# build.sh DIR makes images of well-known programs out of Debian's packages, from
-# the mirror this machine is set to use: DIR/NAME.tar, each as "docker save" writes
-# it, all upon one layer. As root. What is there already and was made by this very
-# script is kept.
+# build.sh DIR builds images of well-known programs from Debian packages, using this host's mirror.
+# It writes DIR/NAME.tar in the format of "docker save"; all images share one base layer. Run it as
+# root. It does nothing if this version of the script already built the images.
 set -euo pipefail
 out=$(mkdir -p "$1" && cd "$1" && pwd)
 made=$(sha256sum <"$0")
@@ -27,13 +26,13 @@ mmdebstrap --quiet --variant=minbase --aptopt='Acquire::Retries "3"' "${lean[@]}
 tar -C "$work/base" --numeric-owner -xpf "$work/base.tar"
 rm -rf "$work"/base/{var/lib/apt/lists,var/cache/apt,dev}/*
 
-# layer DIR FILE packs a folder so that the same content gives the same bytes.
+# layer DIR FILE packs a directory reproducibly.
 layer() {
 	tar -C "$1" --sort=name --numeric-owner --mtime=@0 --xattrs --xattrs-exclude='trusted.*' -cf "$2" .
 }
 layer "$work/base" "$work/layers/base.tar"
 
-# install NAME PACKAGE... puts packages upon the base and keeps what they add.
+# install NAME PACKAGE... installs packages on top of the base and saves the added files as a layer.
 install() {
 	local name=$1 upper=$work/$1
 	shift
@@ -43,7 +42,7 @@ install() {
 	cp /etc/resolv.conf "$work/root/etc/"
 	mkdir -p "$work/root/usr/share/keyrings"
 	cp /usr/share/keyrings/debian-archive-keyring.gpg "$work/root/usr/share/keyrings/"
-	printf '#!/bin/sh\nexit 101\n' >"$work/root/usr/sbin/policy-rc.d" # nothing is started here
+	printf '#!/bin/sh\nexit 101\n' >"$work/root/usr/sbin/policy-rc.d" # do not start services
 	chmod 755 "$work/root/usr/sbin/policy-rc.d"
 	# shellcheck disable=SC2016
 	unshare --mount --pid --fork sh -ec '
@@ -59,7 +58,7 @@ install() {
 		{ tail -n 20 "$work/$name.log" >&2; exit 1; }
 	umount "$work/root"
 	rm -rf "$upper"/{etc/apt,etc/resolv.conf,usr/sbin/policy-rc.d,usr/share/keyrings,dev,proc,run,tmp}
-	if find "$upper" -type c | grep -q .; then # a whiteout: packages only add here
+	if find "$upper" -type c | grep -q .; then # a whiteout; packages must only add files
 		echo "$name removes files of the base:" >&2
 		find "$upper" -type c >&2
 		exit 1
@@ -92,7 +91,7 @@ install apache apache2
 install postgres postgresql
 install python python3
 
-# Nobody reads a log file in a container: these two go where it is read.
+# Send the web servers' logs to stdout and stderr.
 mkdir -p "$work"/logs/var/log/{nginx,apache2}
 for f in nginx/access.log apache2/access.log apache2/other_vhosts_access.log; do ln -s /dev/stdout "$work/logs/var/log/$f"; done
 for f in nginx/error.log apache2/error.log; do ln -s /dev/stderr "$work/logs/var/log/$f"; done

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// agentLog is what a node's shim and agent have said.
+// agentLog returns the log of a node's shim and agent.
 func (l *lab) agentLog(node string) string {
 	l.Helper()
 	text, err := os.ReadFile(filepath.Join(l.dir, node, "agent.log"))
@@ -27,16 +27,16 @@ type token struct {
 	Token string `json:"token"`
 }
 
-func (l *lab) token(flags ...string) (made token) {
+func (l *lab) token(flags ...string) (created token) {
 	l.Helper()
 	text := l.skein(append([]string{"token", "create", "-o", "json"}, flags...)...)
-	if err := json.Unmarshal([]byte(text), &made); err != nil {
+	if err := json.Unmarshal([]byte(text), &created); err != nil {
 		l.Fatalf("read %s: %v", text, err)
 	}
-	return made
+	return created
 }
 
-// join tries to join from inside the network of a node, as a machine of its own.
+// join starts an extra agent in n1's network namespace and tries to join it with token.
 func (l *lab) join(token string) result {
 	l.Helper()
 	dir := l.TempDir()
@@ -46,91 +46,91 @@ func (l *lab) join(token string) result {
 }
 
 func TestAMachineWithoutAGoodTokenIsTurnedAwayInOneLine(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	other := l.token("--role", "view").Token
 	revoked, short := l.token(), l.token("--ttl", "1ms")
 	l.skein("token", "revoke", revoked.ID)
 	good := l.token().Token
-	flip := func(s string, at int) string {
+	flip := func(s string, i int) string {
 		c := "a"
-		if s[at] == 'a' {
+		if s[i] == 'a' {
 			c = "b"
 		}
-		return s[:at] + c + s[at+1:]
+		return s[:i] + c + s[i+1:]
 	}
-	for what, try := range map[string]struct{ token, words string }{
+	for desc, tt := range map[string]struct{ token, want string }{
 		"revoked":           {revoked.Token, "token"},
 		"expired":           {short.Token, "expired"},
-		"a person's":        {other, "token"},
-		"with a wrong mark": {flip(good, len("skein1-")+5), "token"},
-		"not one at all":    {"hello", "token"},
+		"user token":        {other, "token"},
+		"wrong fingerprint": {flip(good, len("skein1-")+5), "token"},
+		"malformed":         {"hello", "token"},
 	} {
-		got := l.join(try.token)
+		got := l.join(tt.token)
 		lines := strings.Split(strings.TrimSpace(got.err), "\n")
-		told := lines[len(lines)-1]
-		if strings.HasPrefix(told, "hint:") && len(lines) > 1 {
-			told = lines[len(lines)-2]
+		errLine := lines[len(lines)-1]
+		if strings.HasPrefix(errLine, "hint:") && len(lines) > 1 {
+			errLine = lines[len(lines)-2]
 		}
-		t.Logf("%s: %s", what, told)
-		if got.code == 0 || !strings.HasPrefix(told, "skeind: ") || !strings.Contains(told, try.words) || len(lines) > 3 {
-			t.Errorf("joining by a token that is %s: exit code %d, want an error in a line that says %q\n%s", what, got.code, try.words, got.err)
+		t.Logf("%s: %s", desc, errLine)
+		if got.code == 0 || !strings.HasPrefix(errLine, "skeind: ") || !strings.Contains(errLine, tt.want) || len(lines) > 3 {
+			t.Errorf("join with token (%s): got exit code %d, want a one-line error containing %q\n%s", desc, got.code, tt.want, got.err)
 		}
 	}
 	if n := len(l.nodes()); n != 1 {
-		t.Errorf("there are %d nodes, want 1", n)
+		t.Errorf("got %d nodes, want 1", n)
 	}
 }
 
 func TestAPersonMayDoWhatTheirTokenSays(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	view := l.token("--role", "view")
 	l.skein("ctx", "add", "viewer", "--server", fmt.Sprintf("https://127.0.0.1:%d", l.port), "--token", view.Token)
 	l.skein("ctx", "use", "viewer")
 	l.skein("get", "nodes")
-	l.refused(6, "", "run", "web", "--image", "skein/demo:v1")
-	l.refused(6, "", "token", "create")
+	l.expectError(6, "", "run", "web", "--image", "skein/demo:v1")
+	l.expectError(6, "", "token", "create")
 	l.skein("ctx", "use", "lab-"+name)
 	l.skein("token", "revoke", view.ID)
 	l.skein("ctx", "use", "viewer")
-	l.refused(6, "", "get", "nodes")
+	l.expectError(6, "", "get", "nodes")
 	l.skein("ctx", "use", "lab-"+name)
 }
 
 func TestAWrongManifestChangesNothing(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	got := l.tryApply(onePod("good", "Always", "sleep") + strings.Replace(onePod("bad", "Always", "sleep"), "restartPolicy:", "restartPolice:", 1))
 	if got.code != 2 || !strings.Contains(got.err, "restartPolice") || !strings.Contains(got.err, "restartPolicy") || !strings.Contains(got.err, "stdin:16:") {
-		t.Errorf("exit code %d, want 2, the line 16, the field and the nearest one\n%s", got.code, got.err)
+		t.Errorf("got exit code %d, want 2 and an error with line 16, the field and a suggestion\n%s", got.code, got.err)
 	}
 	if n := len(l.pods("")); n != 0 {
-		t.Errorf("there are %d Pods, want none", n)
+		t.Errorf("got %d Pods, want none", n)
 	}
 }
 
 func TestWhatFitsNowhereIsTold(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	got := l.try("run", "huge", "--image", "skein/demo:v1", "--cpu", "1000", "--timeout", "3s")
 	if got.code != 3 || !strings.Contains(got.err, "cpu") || !strings.Contains(got.err, "3") {
-		t.Errorf("exit code %d, want 3 and which filter refused how many nodes\n%s", got.code, got.err)
+		t.Errorf("got exit code %d, want 3 and the number of nodes that each filter rejected\n%s", got.code, got.err)
 	}
 	t.Log(strings.TrimSpace(got.err))
-	contains(l, "describe", l.skein("describe", "pod", l.only("huge")), "cpu")
+	contains(l, "describe", l.skein("describe", "pod", l.onlyPod("huge")), "cpu")
 	l.skein("node", "cordon", "n1")
 	l.skein("scale", "deploy/huge", "--replicas", "0")
 }
 
 func TestDeletingWaitsUntilAllIsGone(t *testing.T) {
-	l := raise(t, 2)
+	l := startLab(t, 2)
 	runWeb(l, "4")
-	begin := time.Now()
+	start := time.Now()
 	l.skein("delete", "deploy/web")
-	t.Logf("four Pods were gone after %.2f s", time.Since(begin).Seconds())
+	t.Logf("deleted four Pods in %.2f s", time.Since(start).Seconds())
 	if n := len(l.pods("app=web")); n != 0 {
-		t.Errorf("%d Pods are left", n)
+		t.Errorf("%d Pods remain", n)
 	}
 	for _, n := range []string{"n1", "n2"} {
 		if got := processes(t, n); len(got) > 0 {
-			t.Errorf("on %s %v is left", n, got)
+			t.Errorf("processes remain on %s: %v", n, got)
 		}
 	}
 	l.apply("{apiVersion: v1, kind: Namespace, metadata: {name: team}}")
@@ -138,11 +138,11 @@ func TestDeletingWaitsUntilAllIsGone(t *testing.T) {
 	l.skein("delete", "namespace", "team")
 	for _, n := range []string{"n1", "n2"} {
 		if got := processes(t, n); len(got) > 0 {
-			t.Errorf("on %s %v is left of the namespace", n, got)
+			t.Errorf("processes of the namespace remain on %s: %v", n, got)
 		}
 	}
 	if out := l.skein("get", "deployments", "-A"); strings.Contains(out, "web") {
-		t.Errorf("the namespace is gone, and this is left:\n%s", out)
+		t.Errorf("objects remain after the namespace was deleted:\n%s", out)
 	}
-	l.refused(1, "team", "get", "namespace", "team")
+	l.expectError(1, "team", "get", "namespace", "team")
 }

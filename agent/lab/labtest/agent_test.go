@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// agentPID is the process of a node's agent, 0 while there is none.
+// agentPID returns the PID of a node's agent, or 0 if there is none.
 func (l *lab) agentPID(node string) int {
 	l.Helper()
 	text, err := os.ReadFile(filepath.Join(l.dir, node, "data", "keeper", "agent.pid"))
@@ -37,7 +37,7 @@ func (l *lab) agentPID(node string) int {
 	return pid
 }
 
-// pids are the processes in all containers of the lab.
+// pids returns the container processes of the given nodes.
 func pids(t *testing.T, nodes ...string) map[string]map[string][]int {
 	t.Helper()
 	out := map[string]map[string][]int{}
@@ -51,13 +51,13 @@ func (l *lab) restarts() map[string]int32 {
 	l.Helper()
 	out := map[string]int32{}
 	for _, p := range l.pods("") {
-		out[p.Name+" on "+p.Spec.NodeName] = first(&p).RestartCount
+		out[p.Name+" on "+p.Spec.NodeName] = firstStatus(&p).RestartCount
 	}
 	return out
 }
 
 func TestAKilledAgentAdoptsWhatItRan(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "6")
 	leader, follower := l.leader()
 	for _, node := range []string{follower, leader} {
@@ -65,17 +65,17 @@ func TestAKilledAgentAdoptsWhatItRan(t *testing.T) {
 		if err := syscall.Kill(agent, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		took := l.await(comeback, "the agent of "+node+" is back", func() string {
+		took := l.await(recoveryTimeout, "the agent of "+node+" to restart", func() string {
 			if got := l.agentPID(node); got == agent || got == 0 {
-				return "there is no new process"
+				return "no new process"
 			}
 			if got := l.try("get", "node", node, "-o", "json"); got.code != 0 || !strings.Contains(got.out, `"AgentReady"`) {
 				return got.err + "not ready."
 			}
 			return ""
 		})
-		t.Logf("the agent of %s was killed: back and ready after %.2f s", node, took.Seconds())
-		l.awaitSpread(comeback, "app=web", map[string]int{"n1": 2, "n2": 2, "n3": 2})
+		t.Logf("the agent of %s was ready again %.2f s after it was killed", node, took.Seconds())
+		l.awaitSpread(recoveryTimeout, "app=web", map[string]int{"n1": 2, "n2": 2, "n3": 2})
 		if diff := cmp.Diff(containers, pids(t, "n1", "n2", "n3")); diff != "" {
 			t.Errorf("processes in containers (-before +after):\n%s", diff)
 		}
@@ -85,12 +85,13 @@ func TestAKilledAgentAdoptsWhatItRan(t *testing.T) {
 	}
 }
 
-// fetchInside asks a server on the loopback of the network namespace of a process.
+// fetchInside sends a GET request to port 8080 on the loopback interface of pid's network
+// namespace.
 func fetchInside(t *testing.T, pid int, url string) {
 	t.Helper()
 	failed := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // and never unlock: the thread ends with us
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		ns, err := unix.Open(fmt.Sprintf("/proc/%d/ns/net", pid), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err == nil {
 			err = unix.Setns(ns, unix.CLONE_NEWNET)
@@ -113,35 +114,35 @@ func fetchInside(t *testing.T, pid int, url string) {
 		failed <- err
 	}()
 	if err := <-failed; err != nil {
-		t.Logf("GET %s: %v", url, err) // it may have ended before it answered
+		t.Logf("GET %s: %v", url, err) // the server may exit before it responds
 	}
 }
 
 func TestAnEndWhileTheAgentWasAwayIsToldWithItsCode(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "6")
 	_, node := l.leader()
-	var doomed string
+	var victim string
 	var uid string
 	for _, p := range l.pods("app=web") {
 		if p.Spec.NodeName == node {
-			doomed, uid = p.Name, string(p.UID)
+			victim, uid = p.Name, string(p.UID)
 		}
 	}
 	containers := pids(t, "n1", "n2", "n3")
 	l.lab("stop", node)
-	l.awaitNode(comeback, node, "Unknown AgentGone")
+	l.awaitNode(recoveryTimeout, node, "Unknown AgentGone")
 	fetchInside(t, containers[node][uid+"/web.0"][0], "/exit?code=7")
-	l.await(5*time.Second, "the container ends", func() string {
-		if left := processes(t, node)[uid+"/web.0"]; len(left) > 0 {
-			return fmt.Sprint(left)
+	l.await(5*time.Second, "the container to exit", func() string {
+		if remaining := processes(t, node)[uid+"/web.0"]; len(remaining) > 0 {
+			return fmt.Sprint(remaining)
 		}
 		return ""
 	})
 	l.lab("start", node)
-	l.await(comeback, "the end is told", func() string {
-		s := first(l.pod(doomed))
-		if end := s.LastTerminationState.Terminated; end == nil || end.ExitCode != 7 || s.RestartCount != 1 || s.State.Running == nil {
+	l.await(recoveryTimeout, "the exit to be reported", func() string {
+		s := firstStatus(l.pod(victim))
+		if term := s.LastTerminationState.Terminated; term == nil || term.ExitCode != 7 || s.RestartCount != 1 || s.State.Running == nil {
 			return string(marshal(t, s))
 		}
 		return ""
@@ -152,29 +153,29 @@ func TestAnEndWhileTheAgentWasAwayIsToldWithItsCode(t *testing.T) {
 	if diff := cmp.Diff(containers, after); diff != "" {
 		t.Errorf("processes in the other containers (-before +after):\n%s", diff)
 	}
-	l.awaitSpread(comeback, "app=web", map[string]int{"n1": 2, "n2": 2, "n3": 2})
+	l.awaitSpread(recoveryTimeout, "app=web", map[string]int{"n1": 2, "n2": 2, "n3": 2})
 }
 
 func TestAnAgentAwayForLongerThanItsGraceLosesItsPods(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "6")
 	_, node := l.leader()
-	begin := time.Now()
+	start := time.Now()
 	l.lab("stop", node)
 	want := map[string]int{"n1": 3, "n2": 3, "n3": 3}
 	delete(want, node)
 	l.awaitSpread(45*time.Second, "app=web", want)
-	took := time.Since(begin)
-	t.Logf("an agent was away: its Pods were ready elsewhere after %.2f s", took.Seconds())
+	took := time.Since(start)
+	t.Logf("Pods were ready on other nodes %.2f s after the agent stopped", took.Seconds())
 	if took < 29*time.Second {
-		t.Errorf("its Pods were replaced after %v, want 30 s of grace", took)
+		t.Errorf("Pods were replaced after %v, want a grace period of 30 s", took)
 	}
 	if got := processes(t, node); len(got) != 2 {
-		t.Errorf("without its agent %s runs %v, want its two containers untouched", node, got)
+		t.Errorf("without its agent, %s runs %v, want its two containers untouched", node, got)
 	}
 	l.lab("start", node)
-	l.awaitNode(comeback, node, "True AgentReady")
-	l.await(comeback, "it sheds what is surplus", func() string {
+	l.awaitNode(recoveryTimeout, node, "True AgentReady")
+	l.await(recoveryTimeout, "the replaced containers to stop", func() string {
 		if got := processes(t, node); len(got) > 0 {
 			return fmt.Sprint(got)
 		}

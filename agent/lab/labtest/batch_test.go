@@ -45,11 +45,11 @@ spec:
 `
 
 func TestAJobACronJobAndADaemonSetRunRealContainers(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(batchManifest)
-	l.awaitSpread(comeback, "app=agent", map[string]int{"n1": 1, "n2": 1, "n3": 1})
+	l.awaitSpread(recoveryTimeout, "app=agent", map[string]int{"n1": 1, "n2": 1, "n3": 1})
 
-	l.skein("wait", "--for", "condition=complete", "job/shards", "--timeout", comeback.String())
+	l.skein("wait", "--for", "condition=complete", "job/shards", "--timeout", recoveryTimeout.String())
 	output := ""
 	for _, p := range l.pods("app=shards") {
 		output += l.skein("logs", p.Name)
@@ -58,13 +58,13 @@ func TestAJobACronJobAndADaemonSetRunRealContainers(t *testing.T) {
 
 	l.skein("create", "job", "backup-now", "--from", "cronjob/backup")
 	row := regexp.MustCompile(`backup-now +Complete +\S+ +0 +wrote 3 rows`)
-	l.await(comeback, "the run is listed with its output", func() string {
+	l.await(recoveryTimeout, "the run to be listed with its output", func() string {
 		if runs := l.skein("runs", "backup"); !row.MatchString(runs) {
-			return "it lists\n" + runs
+			return "got\n" + runs
 		}
 		return ""
 	})
 
 	l.skein("taint", "nodes", "n3", "reserved=yes:NoExecute")
-	l.awaitSpread(comeback, "app=agent", map[string]int{"n1": 1, "n2": 1})
+	l.awaitSpread(recoveryTimeout, "app=agent", map[string]int{"n1": 1, "n2": 1})
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// agentOf is the process of a node's agent.
-func agentOf(t *testing.T, node string) int {
+// findAgent returns the PID of a node's agent.
+func findAgent(t *testing.T, node string) int {
 	t.Helper()
 	paths, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
@@ -41,12 +41,11 @@ func agentOf(t *testing.T, node string) int {
 	return 0
 }
 
-// holdings counts what an agent and its machine hold: descriptors by what they
-// are, and the mounts and cgroups of the lab. Others may mount meanwhile what
-// is none of its business.
-func holdings(t *testing.T, node string) map[string]int {
+// resourceCounts counts an agent's file descriptors by type, and the lab's mounts and cgroups. It
+// ignores other mounts, which unrelated programs may create at any time.
+func resourceCounts(t *testing.T, node string) map[string]int {
 	t.Helper()
-	pid := agentOf(t, node)
+	pid := findAgent(t, node)
 	out := map[string]int{"cgroups": len(cgroups(t))}
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", pid))
 	if err != nil {
@@ -62,12 +61,12 @@ func holdings(t *testing.T, node string) map[string]int {
 		t.Fatal(err)
 	}
 	for _, fd := range fds {
-		to, err := os.Readlink(fd)
+		target, err := os.Readlink(fd)
 		if err != nil {
-			continue // closed meanwhile
+			continue // closed concurrently
 		}
-		kind, _, _ := strings.Cut(to, ":")
-		if filepath.IsAbs(to) {
+		kind, _, _ := strings.Cut(target, ":")
+		if filepath.IsAbs(target) {
 			kind = "files"
 		}
 		out[kind]++
@@ -75,7 +74,7 @@ func holdings(t *testing.T, node string) map[string]int {
 	return out
 }
 
-// abandon begins calls of people and kills who made them.
+// abandon starts long-running CLI commands and kills them.
 func (l *lab) abandon(pod string) {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.Context()), 2*time.Second)
@@ -88,7 +87,7 @@ func (l *lab) abandon(pod string) {
 			calls.Go(func() {
 				cmd := exec.CommandContext(ctx, filepath.Join(bin, "skein"), args...)
 				cmd.Env = append(os.Environ(), "SKEIN_CONFIG="+l.config)
-				_ = cmd.Run() // it is killed in the middle
+				_ = cmd.Run() // killed when ctx expires
 			})
 		}
 	}
@@ -102,17 +101,17 @@ func (l *lab) crash(node string) {
 	if err := syscall.Kill(agent, syscall.SIGKILL); err != nil {
 		l.Fatal(err)
 	}
-	l.await(comeback, "the agent of "+node+" is back", func() string {
+	l.await(recoveryTimeout, "the agent of "+node+" to restart", func() string {
 		if got := l.agentPID(node); got == agent || got == 0 {
-			return "there is no new process"
+			return "no new process"
 		}
 		return l.try("get", "nodes").err
 	})
-	l.awaitNode(comeback, node, "True AgentReady")
+	l.awaitNode(recoveryTimeout, node, "True AgentReady")
 }
 
 func TestWhatIsHeldReturnsToItsCountAfterChurn(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	churn := func(replicas, calls int) {
 		l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(replicas), "--timeout", "60s")
 		for range calls {
@@ -120,11 +119,11 @@ func TestWhatIsHeldReturnsToItsCountAfterChurn(t *testing.T) {
 		}
 		l.skein("delete", "deploy/web")
 	}
-	churn(2, 1) // what is opened once and kept
-	before := holdings(t, "n1")
-	for range 10 { // a file that is being written is open for a moment
+	churn(2, 1) // warm up resources that are opened once and kept
+	before := resourceCounts(t, "n1")
+	for range 10 { // take the minimum, to exclude files that are open only briefly
 		time.Sleep(100 * time.Millisecond)
-		now := holdings(t, "n1")
+		now := resourceCounts(t, "n1")
 		maps.DeleteFunc(before, func(kind string, _ int) bool { return now[kind] == 0 })
 		for kind, n := range before {
 			before[kind] = min(n, now[kind])
@@ -134,10 +133,10 @@ func TestWhatIsHeldReturnsToItsCountAfterChurn(t *testing.T) {
 	l.crash("n1")
 	churn(25, 1)
 	l.crash("n1")
-	churn(2, 1) // what the new one opens once and keeps
+	churn(2, 1) // warm up the new agent
 	l.await(30*time.Second, "descriptors, mounts and cgroups", func() string {
-		after := holdings(t, "n1")
-		delete(after, "socket") // those of people come and go: see below
+		after := resourceCounts(t, "n1")
+		delete(after, "socket") // client connections vary; checked below
 		want := map[string]int{}
 		for k, n := range before {
 			if k != "socket" {
@@ -147,10 +146,10 @@ func TestWhatIsHeldReturnsToItsCountAfterChurn(t *testing.T) {
 		return cmp.Diff(want, after)
 	})
 	l.await(30*time.Second, "sockets", func() string {
-		if have := holdings(t, "n1")["socket"]; have > before["socket"]+8 {
-			return fmt.Sprintf("%d are open, %d were before 40 calls were abandoned and 50 Pods had been there", have, before["socket"])
+		if got := resourceCounts(t, "n1")["socket"]; got > before["socket"]+8 {
+			return fmt.Sprintf("%d are open after 40 abandoned calls and 50 Pods, %d before", got, before["socket"])
 		}
 		return ""
 	})
-	t.Logf("before %v, after %v", before, holdings(t, "n1"))
+	t.Logf("before %v, after %v", before, resourceCounts(t, "n1"))
 }

@@ -77,35 +77,35 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 	var imageIDs []string
 
 	if !t.Run("backup", func(t *testing.T) { // its cleanup takes the lab down
-		l := raise(t, 3)
+		l := startLab(t, 3)
 		l.skein("image", "import", visitor(t))
 		l.apply(threeApps)
 		for _, f := range []file{{"db-0", "/data/rows"}, {"db-0", "/wal/log"}, {"db-1", "/data/rows"}, {"db-1", "/wal/log"}} {
 			files[f] = strings.Repeat(rand.Text(), 20_000)
 			l.skein("cp", "-n", "shop", writeFile("in", files[f]), f.pod+":"+f.path)
 		}
-		imageIDs, _ = l.ids("pushed")
-		l.refused(2, "--passphrase-file", "backup", "create", backups)
+		imageIDs, _ = l.imageIDs("pushed")
+		l.expectError(2, "--passphrase-file", "backup", "create", backups)
 		contains(l, "create", l.skein("backup", "create", backups, "--passphrase-file", passphrase), "the whole cluster", "4 volumes")
 		contains(l, "ls", l.skein("backup", "ls", backups), "<all>")
 		contains(l, "verify", l.skein("backup", "verify", backups), "no restore was tested")
 		contains(l, "verify with the key", l.skein("backup", "verify", backups, "--passphrase-file", passphrase),
 			"image visitor:1: ok", "data of shop/data-db-0, shop/wal-db-0: ok")
-		if leaks := finds(t, backups, "correct-horse-battery", "data-db-0"); len(leaks) > 0 {
+		if leaks := findInFiles(t, backups, "correct-horse-battery", "data-db-0"); len(leaks) > 0 {
 			t.Errorf("not encrypted: %v", leaks)
 		}
 	}) {
 		return
 	}
 
-	l := raise(t, 3, "--node-prefix", "new")
-	l.refused(1, "wrong passphrase", "backup", "restore", backups, "--passphrase-file", writeFile("wrong", rand.Text()))
+	l := startLab(t, 3, "--node-prefix", "new")
+	l.expectError(1, "wrong passphrase", "backup", "restore", backups, "--passphrase-file", writeFile("wrong", rand.Text()))
 	t.Log(l.skein("backup", "restore", backups, "--passphrase-file", passphrase, "--timeout", "2m"))
 	for f, want := range files {
 		out := filepath.Join(t.TempDir(), "out")
 		l.skein("cp", "-n", "shop", f.pod+":"+f.path, out)
 		if got, err := os.ReadFile(out); err != nil || string(got) != want {
-			t.Errorf("%v has %d other bytes: %v", f, len(got), err)
+			t.Errorf("%v has wrong contents (%d bytes): %v", f, len(got), err)
 		}
 	}
 	out := filepath.Join(dir, "password")
@@ -113,7 +113,7 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 	if got, err := os.ReadFile(out); err != nil || string(got) != "correct-horse-battery" {
 		t.Errorf("the Secret's value is %q: %v", got, err)
 	}
-	if got, _ := l.ids("pushed"); len(got) != 1 || got[0] != imageIDs[0] {
+	if got, _ := l.imageIDs("pushed"); len(got) != 1 || got[0] != imageIDs[0] {
 		t.Errorf("the pushed image is %v, want %v", got, imageIDs)
 	}
 	contains(l, "a repeated restore", l.skein("backup", "restore", backups, "--passphrase-file", passphrase), "kept the current data of shop/data-db-0")

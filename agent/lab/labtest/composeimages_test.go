@@ -45,7 +45,7 @@ func (l *lab) check(err error) {
 	}
 }
 
-// debianImage reads an image of "make images".
+// debianImage loads an image built by "make images".
 func (l *lab) debianImage(program string) imageSpec {
 	l.Helper()
 	img, err := tarball.ImageFromPath(filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), program+".tar"), nil)

@@ -42,8 +42,8 @@ type composeProject struct {
 	store     string // the service that writes the data; it is crashed, and receives the dump
 	load      string // the command that reads a dump from its input: psql, redis-cli or tar
 	extraSees string // a file that the added service shares with the others
-	uploads   bool   // the proxy serves each record as a file, and the project comes with one
-	greets    bool   // the configuration file of the proxy has the variable's value too
+	uploads   bool   // the proxy serves each record as a file, and the project includes one
+	greets    bool   // the proxy's configuration file also contains the variable's value
 	migration bool   // a migration adds a record for each release
 	anonymous bool   // the data is in an anonymous volume, which does not outlive "down"
 }
@@ -61,10 +61,10 @@ var composeProjects = []composeProject{
 	{name: "forum", port: 8110, services: "proxy app cache db", rename: "db", store: "db", load: "psql -U postgres", extraSees: "/volumes/postgres/PG_VERSION", greets: true},
 }
 
-// TestComposeProjects takes ten projects with real programs through a project's life and a drain.
-// After each step, every node must answer at the published port with all data written so far.
+// TestComposeProjects runs ten projects with real programs through their lifecycle and a node
+// drain. After each step, every node must serve all data written so far on the published port.
 func TestComposeProjects(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.importServerImages()
 	l.importAppImages("1")
 	client := l.client("10.213.0.240").Client(false)
@@ -82,9 +82,9 @@ func TestComposeProjects(t *testing.T) {
 	// step runs an action on all projects at once. A project that fails skips the later steps.
 	step := func(step string, action func(*runningProject)) {
 		t.Run(step, func(t *testing.T) {
-			var all sync.WaitGroup
+			var wg sync.WaitGroup
 			for _, p := range projects {
-				all.Go(func() {
+				wg.Go(func() {
 					t.Run(p.name, func(t *testing.T) {
 						if p.failed {
 							t.Skip("an earlier step failed")
@@ -97,7 +97,7 @@ func TestComposeProjects(t *testing.T) {
 					})
 				})
 			}
-			all.Wait()
+			wg.Wait()
 		})
 	}
 
@@ -179,7 +179,7 @@ type runningProject struct {
 	*lab      // reports to the current subtest
 	root      string
 	http      *http.Client
-	addresses []string // of the nodes
+	addresses []string // node addresses
 	failed    bool
 
 	files             map[string]string // the contents of root
@@ -292,7 +292,7 @@ func (p *runningProject) crash() {
 			}
 		}
 	}
-	p.await(composeTimeout, "the container is restarted", func() string {
+	p.await(composeTimeout, "the container to restart", func() string {
 		for _, c := range p.containers() {
 			if c.Name == victim.Name && c.RestartCount > victim.RestartCount {
 				return ""
@@ -360,10 +360,10 @@ func (p *runningProject) request(address, method, path, body string) (string, er
 	return string(text), err
 }
 
-// answer repeats a request until it succeeds, because a program may still be starting.
-func (p *runningProject) answer(address, method, path, body string) (text string) {
+// mustRequest retries a request until it succeeds, because a program may still be starting.
+func (p *runningProject) mustRequest(address, method, path, body string) (text string) {
 	p.Helper()
-	p.await(composeTimeout/2, "the published port answers", func() string {
+	p.await(composeTimeout/2, "the published port to respond", func() string {
 		var err error
 		if text, err = p.request(address, method, path, body); err != nil {
 			return err.Error()
@@ -375,11 +375,11 @@ func (p *runningProject) answer(address, method, path, body string) (text string
 
 func (p *runningProject) getMap(address, path string) (values map[string]string) {
 	p.Helper()
-	p.check(json.Unmarshal([]byte(p.answer(address, http.MethodGet, path, "")), &values))
+	p.check(json.Unmarshal([]byte(p.mustRequest(address, http.MethodGet, path, "")), &values))
 	return values
 }
 
-// verify compares the project with its expected state. The first answer must be the right one.
+// verify compares the project with its expected state. It does not retry after a wrong response.
 func (p *runningProject) verify() {
 	p.Helper()
 	expect := func(what string, want, got any) {
@@ -392,12 +392,12 @@ func (p *runningProject) verify() {
 		expect("configuration at "+address, map[string]string{"greeting": p.greeting, "release": p.release}, p.getMap(address, "/info"))
 	}
 	if p.greets {
-		expect("the proxy's configuration", p.greeting, p.answer(p.addresses[0], http.MethodGet, "/greeting", ""))
+		expect("the proxy's configuration", p.greeting, p.mustRequest(p.addresses[0], http.MethodGet, "/greeting", ""))
 	}
 	expect("records", p.records, p.getMap(p.addresses[0], "/records"))
 	if p.uploads {
 		for key, value := range p.records {
-			expect("upload "+key, value, p.answer(p.addresses[0], http.MethodGet, "/uploads/"+key, ""))
+			expect("upload "+key, value, p.mustRequest(p.addresses[0], http.MethodGet, "/uploads/"+key, ""))
 		}
 	}
 
@@ -420,8 +420,8 @@ func (p *runningProject) verify() {
 func (p *runningProject) write(key string) {
 	p.Helper()
 	p.records[key] = p.name + "-" + key
-	p.answer(p.addresses[0], http.MethodPut, "/records/"+key, p.records[key])
-	p.await(composeTimeout/2, "the record is stored", func() string {
+	p.mustRequest(p.addresses[0], http.MethodPut, "/records/"+key, p.records[key])
+	p.await(composeTimeout/2, "the record to be stored", func() string {
 		return cmp.Diff(p.records, p.getMap(p.addresses[0], "/records"))
 	})
 }

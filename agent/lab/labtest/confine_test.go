@@ -28,16 +28,15 @@ spec:
   volumes: [{name: etc, emptyDir: {}}]
 `
 
-// A Pod whose containers share processes outlives restarts of its containers and
-// of the agent, with its limits.
+// A Pod's shared PID namespace and its ulimits survive restarts of its containers and of the agent.
 func TestAPodSharesProcessesAndKeepsItsLimits(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	l.apply(confined)
 	ready := func() {
 		t.Helper()
-		l.await(20*time.Second, "the Pod is ready", func() string {
+		l.await(20*time.Second, "the Pod to be ready", func() string {
 			if p := l.pod("team"); p == nil || !isReady(p) {
-				return "it is not"
+				return "not yet"
 			}
 			return ""
 		})
@@ -57,25 +56,25 @@ func TestAPodSharesProcessesAndKeepsItsLimits(t *testing.T) {
 	}
 	for _, c := range []string{"a", "b"} {
 		if got := limits(c); got != "512:512" {
-			t.Errorf("open files of %s: %s", c, got)
+			t.Errorf("open file limit of %s: %s", c, got)
 		}
 		if got := cat(c, "/proc/1/cmdline"); !strings.HasPrefix(got, "/hold") {
-			t.Errorf("the first process in %s is %q", c, got)
+			t.Errorf("PID 1 in %s is %q", c, got)
 		}
 	}
 	if got := strings.TrimSpace(cat("a", "/etc/hostname")); got != "crew" {
 		t.Errorf("/etc/hostname in a volume: %q", got)
 	}
-	holder := l.holderOf("n1")
+	holder := l.holderPID("n1")
 	l.killAgent("n1")
 	ready()
-	if got := l.holderOf("n1"); got != holder {
-		t.Errorf("another agent has another holder: %d, before %d", got, holder)
+	if got := l.holderPID("n1"); got != holder {
+		t.Errorf("holder PID after the agent restarted = %d, want %d", got, holder)
 	}
-	if err := syscall.Kill(l.mainOf("n1", "b"), syscall.SIGKILL); err != nil {
+	if err := syscall.Kill(l.mainPID("n1", "b"), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	l.await(20*time.Second, "b runs again, and a as before", func() string {
+	l.await(20*time.Second, "only b to restart", func() string {
 		p := l.pod("team")
 		got := map[string]int32{}
 		for _, s := range p.Status.ContainerStatuses {
@@ -85,19 +84,19 @@ func TestAPodSharesProcessesAndKeepsItsLimits(t *testing.T) {
 	})
 	ready()
 	if a, b := cat("a", "/proc/1/stat"), cat("b", "/proc/1/stat"); strings.Fields(a)[21] != strings.Fields(b)[21] {
-		t.Errorf("they are not in one namespace: %q, %q", a, b)
+		t.Errorf("the containers are in different PID namespaces: %q, %q", a, b)
 	}
 	l.skein("delete", "pod", "team")
-	l.await(20*time.Second, "nothing is left of the Pod", func() string {
-		if pid := l.holderOf("n1"); pid != 0 {
-			return fmt.Sprintf("process %d holds it", pid)
+	l.await(20*time.Second, "the holder to exit", func() string {
+		if pid := l.holderPID("n1"); pid != 0 {
+			return fmt.Sprintf("holder %d is still running", pid)
 		}
 		return ""
 	})
 }
 
-// mainOf is the main process of the one container of that name.
-func (l *lab) mainOf(node, container string) int {
+// mainPID returns the main process of the only container with the given name on node.
+func (l *lab) mainPID(node, container string) int {
 	l.Helper()
 	for key, pids := range processes(l.T, node) {
 		if strings.Contains(key, "/"+container+".") {
@@ -108,9 +107,9 @@ func (l *lab) mainOf(node, container string) int {
 	return 0
 }
 
-// holderOf is the process that holds shared processes of a node's Pod, 0 if there
+// holderPID returns the process that holds the shared PID namespace of a Pod on node, or 0 if there
 // is none.
-func (l *lab) holderOf(node string) int {
+func (l *lab) holderPID(node string) int {
 	l.Helper()
 	for key, pids := range processes(l.T, node) {
 		if strings.HasSuffix(key, "/holder") {
@@ -120,9 +119,10 @@ func (l *lab) holderOf(node string) int {
 	return 0
 }
 
-// What a namespace or a node does not give is told, in words that say what to do.
+// Security settings that a Namespace or node does not allow are reported with a message that says
+// what to do.
 func TestWhatConfinesIsRefusedInWords(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	pod := func(name, spec string) string {
 		return "apiVersion: v1\nkind: Pod\nmetadata: {name: " + name + "}\nspec:\n  containers: [{name: c, image: \"skein/demo:v1\", args: [sleep], " + spec + "}]\n"
 	}
@@ -138,13 +138,13 @@ func TestWhatConfinesIsRefusedInWords(t *testing.T) {
 	l.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: default, annotations: {skein.dev/capabilities: \"SYS_TIME\"}}\n---\n"+
 		pod("clock", "securityContext: {capabilities: {add: [SYS_TIME], drop: [ALL]}}")+"---\n"+
 		pod("later", "securityContext: {seccompProfile: {type: Localhost, localhostProfile: labtest/missing.json}}"), "--no-wait")
-	l.await(20*time.Second, "the one runs, the other says why it does not", func() string {
+	l.await(20*time.Second, "clock to run and later to report its error", func() string {
 		if p := l.pod("clock"); p == nil || !isReady(p) {
-			return "clock does not run"
+			return "clock is not running"
 		}
 		p := l.pod("later")
 		if p == nil || len(p.Status.ContainerStatuses) == 0 || p.Status.ContainerStatuses[0].State.Waiting == nil {
-			return "later says nothing"
+			return "later has no waiting reason"
 		}
 		w := p.Status.ContainerStatuses[0].State.Waiting
 		if w.Reason != "StartError" || !strings.Contains(w.Message, "labtest/missing.json") || !strings.Contains(w.Message, "/etc/skein/seccomp") {
@@ -154,6 +154,6 @@ func TestWhatConfinesIsRefusedInWords(t *testing.T) {
 	})
 	status := l.skein("exec", "clock", "--", "/bin/demo", "cat", "/proc/self/status")
 	if !strings.Contains(status, "CapBnd:\t0000000002000000") {
-		t.Errorf("its capabilities:\n%s", status)
+		t.Errorf("unexpected capabilities:\n%s", status)
 	}
 }

@@ -20,12 +20,12 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// What is done to a disk, and what its node then says of it.
+// diskFaults lists the injected faults and the node condition that each one causes.
 var diskFaults = []struct {
 	state     string
 	condition corev1.NodeConditionType
-	words     string
-	writes    bool // a cluster of this node alone takes writes all the same
+	message   string
+	writes    bool // a single-node cluster still accepts writes
 }{
 	{"full", corev1.NodeDiskPressure, "is full", true},
 	{"slow", "DiskSlow", "is slow", true},
@@ -33,35 +33,35 @@ var diskFaults = []struct {
 	{"ro", "DiskReadOnly", "is read-only", false},
 }
 
-// writers write all along through one node, each write a label of its own.
+// writers write continuously through one node. Each write adds a distinct label.
 type writers struct {
-	l    *lab
-	node string
-	stop context.CancelFunc
-	all  sync.WaitGroup
+	l      *lab
+	node   string
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 
 	mu    sync.Mutex
 	acked []string // labels
 }
 
-func (l *lab) write(node string) *writers {
+func (l *lab) startWriters(node string) *writers {
 	ctx, cancel := context.WithCancel(l.Context())
-	w := &writers{l: l, node: node, stop: cancel}
-	begun := time.Now().UnixMilli()
-	for who := range 2 {
-		w.all.Go(func() {
+	w := &writers{l: l, node: node, cancel: cancel}
+	runID := time.Now().UnixMilli()
+	for writer := range 2 {
+		w.wg.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
-				label := fmt.Sprintf("w%d-%d-%d", begun, who, i) // one that is there already would be no write
-				one, done := context.WithTimeout(ctx, 6*time.Second)
+				label := fmt.Sprintf("w%d-%d-%d", runID, writer, i) // must be unique; an existing label would be a no-op
+				writeCtx, done := context.WithTimeout(ctx, 6*time.Second)
 				cmd := l.command("skein", "--socket", l.dir+"/"+node+"/skein.sock", "label", "deploy/web", label+"=x")
 				if err := cmd.Start(); err == nil {
-					ended := make(chan error, 1)
-					go func() { ended <- cmd.Wait() }()
+					exited := make(chan error, 1)
+					go func() { exited <- cmd.Wait() }()
 					select {
-					case err = <-ended:
-					case <-one.Done():
+					case err = <-exited:
+					case <-writeCtx.Done():
 						_ = cmd.Process.Kill()
-						err = <-ended
+						err = <-exited
 					}
 					if err == nil {
 						w.mu.Lock()
@@ -77,7 +77,7 @@ func (l *lab) write(node string) *writers {
 			}
 		})
 	}
-	l.Cleanup(w.end)
+	l.Cleanup(w.stop)
 	return w
 }
 
@@ -87,27 +87,27 @@ func (w *writers) count() int {
 	return len(w.acked)
 }
 
-func (w *writers) end() {
-	w.stop()
-	w.all.Wait()
+func (w *writers) stop() {
+	w.cancel()
+	w.wg.Wait()
 }
 
-// verify ends them and looks that every acknowledged write is there.
+// verify stops the writers and checks that no acknowledged write was lost.
 func (w *writers) verify() {
 	w.l.Helper()
-	w.end()
+	w.stop()
 	var web struct {
 		Metadata struct{ Labels map[string]string }
 	}
 	w.l.object(&web, "deploy", "web")
 	lost := slices.DeleteFunc(slices.Clone(w.acked), func(label string) bool { return web.Metadata.Labels[label] == "x" })
 	if len(lost) > 0 {
-		w.l.Errorf("of %d acknowledged writes %d are lost: %v", len(w.acked), len(lost), lost)
+		w.l.Errorf("%d writes were acknowledged, but %d are lost: %v", len(w.acked), len(lost), lost)
 	}
-	w.l.Logf("%d acknowledged writes through %s, all there", len(w.acked), w.node)
+	w.l.Logf("verified %d acknowledged writes through %s", len(w.acked), w.node)
 }
 
-// condition is what a node says of itself, "" while it does not.
+// condition returns the message of a node condition, or "" unless the condition is true.
 func condition(n corev1.Node, t corev1.NodeConditionType) string {
 	if c := core.NodeCondition(&n, t); c.Status == corev1.ConditionTrue {
 		return c.Message
@@ -115,85 +115,85 @@ func condition(n corev1.Node, t corev1.NodeConditionType) string {
 	return ""
 }
 
-// seen asks one node about another.
-func (l *lab) seen(by, node string) (n corev1.Node, why string) {
-	got := l.at(by, "get", "node", node, "-o", "json")
+// getNodeVia reads a Node through the socket of the node via. On failure it returns the error text.
+func (l *lab) getNodeVia(via, node string) (n corev1.Node, problem string) {
+	got := l.tryOn(via, "get", "node", node, "-o", "json")
 	if err := json.Unmarshal([]byte(got.out), &n); got.code != 0 || err != nil {
 		return n, got.err + "."
 	}
 	return n, ""
 }
 
-// spoil makes a disk bad, looks what comes of it, and makes it well.
-func (l *lab) spoil(w *writers, victim, other string, fault int) {
+// injectDiskFault injects diskFaults[fault] on victim and checks how the cluster reacts.
+func (l *lab) injectDiskFault(w *writers, victim, other string, fault int) {
 	l.Helper()
 	f := diskFaults[fault]
 	before := w.count()
 	l.lab("disk", victim, f.state)
-	took := l.await(20*time.Second, "node "+victim+" says that its disk is bad", func() string {
-		n, why := l.seen(other, victim)
-		if why == "" && !strings.Contains(condition(n, f.condition), f.words) {
-			why = fmt.Sprint(n.Status.Conditions)
+	took := l.await(20*time.Second, "node "+victim+" to report its disk fault", func() string {
+		n, problem := l.getNodeVia(other, victim)
+		if problem == "" && !strings.Contains(condition(n, f.condition), f.message) {
+			problem = fmt.Sprint(n.Status.Conditions)
 		}
-		return why
+		return problem
 	})
-	l.await(20*time.Second, "writes go on", func() string {
+	l.await(20*time.Second, "writes to continue", func() string {
 		if w.count() < before+10 {
-			return fmt.Sprintf("%d since the disk of %s is bad", w.count()-before, victim)
+			return fmt.Sprintf("%d writes since the disk of %s failed", w.count()-before, victim)
 		}
 		return ""
 	})
-	l.Logf("%s %s: told after %.1f s", victim, f.state, took.Seconds())
+	l.Logf("%s %s: reported after %.1f s", victim, f.state, took.Seconds())
 	app := "extra-" + f.state + "-" + victim
-	if got := l.at(other, "run", app, "--image", "skein/demo:v1", "--replicas", "3", "--port", "8080", "--timeout", "20s"); got.code != 0 {
-		l.Errorf("Pods do not start elsewhere: exit code %d\n%s%s", got.code, got.out, got.err)
+	if got := l.tryOn(other, "run", app, "--image", "skein/demo:v1", "--replicas", "3", "--port", "8080", "--timeout", "20s"); got.code != 0 {
+		l.Errorf("Pods did not start on other nodes: exit code %d\n%s%s", got.code, got.out, got.err)
 	}
 	var pods corev1.PodList
-	if err := json.Unmarshal([]byte(l.at(other, "get", "pods", "-l", "app="+app, "-o", "json").out), &pods); err != nil {
+	if err := json.Unmarshal([]byte(l.tryOn(other, "get", "pods", "-l", "app="+app, "-o", "json").out), &pods); err != nil {
 		l.Error(err)
 	}
 	for _, p := range pods.Items {
 		if p.Spec.NodeName == victim {
-			l.Errorf("Pod %s was placed on %s, whose disk is bad", p.Name, victim)
+			l.Errorf("Pod %s was scheduled on %s, whose disk is faulty", p.Name, victim)
 		}
 	}
-	contains(l, "status", l.at(other, "status").out, "node "+victim+" takes no new Pods", f.words)
-	contains(l, "get nodes", l.at(other, "get", "nodes").out, string(f.condition))
-	if n, why := l.seen(other, victim); why != "" || readiness(n) != "True AgentReady" {
-		l.Errorf("node %s is %q, want it there all along (%s)", victim, readiness(n), why)
+	contains(l, "status", l.tryOn(other, "status").out, "node "+victim+" takes no new Pods", f.message)
+	contains(l, "get nodes", l.tryOn(other, "get", "nodes").out, string(f.condition))
+	if n, problem := l.getNodeVia(other, victim); problem != "" || readiness(n) != "True AgentReady" {
+		l.Errorf("node %s is %q, want it to stay ready (%s)", victim, readiness(n), problem)
 	}
 	for _, word := range []string{"NodeLost", "Suspect"} {
-		if events := l.at(other, "events").out; strings.Contains(events, word) {
-			l.Errorf("%s of the node with the bad disk in the events:\n%s", word, events)
+		if events := l.tryOn(other, "events").out; strings.Contains(events, word) {
+			l.Errorf("unexpected %s event for the node with the faulty disk:\n%s", word, events)
 		}
 	}
-	l.at(other, "delete", "deploy", app)
+	l.tryOn(other, "delete", "deploy", app)
 }
 
-// mend makes a disk well, by a start of the machine if nothing else helps, and
-// waits until the node takes Pods again.
-func (l *lab) mend(victim, state string) {
+// healDisk clears a disk fault, which may reboot the node, and waits until the node accepts Pods
+// again.
+func (l *lab) healDisk(victim, state string) {
 	l.Helper()
 	l.lab("disk", victim, "heal")
-	took := l.await(30*time.Second, "node "+victim+" is well again", func() string {
-		n, why := l.seen(victim, victim)
-		if why == "" && readiness(n) != "True AgentReady" {
-			why = readiness(n)
+	took := l.await(30*time.Second, "node "+victim+" to recover", func() string {
+		n, problem := l.getNodeVia(victim, victim)
+		if problem == "" && readiness(n) != "True AgentReady" {
+			problem = readiness(n)
 		}
 		for _, f := range diskFaults {
 			if c := condition(n, f.condition); c != "" {
-				why = c
+				problem = c
 			}
 		}
-		return why
+		return problem
 	})
-	l.Logf("%s %s: well again after %.1f s", victim, state, took.Seconds())
+	l.Logf("%s %s: recovered after %.1f s", victim, state, took.Seconds())
 }
 
 func TestABadDiskCostsNoWriteAndNoNode(t *testing.T) {
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {
-			l := raise(t, 3, "--disk", "2G")
+			l := startLab(t, 3, "--disk", "2G")
 			runWeb(l, "3")
 			l.awaitVoters(3)
 			restarts := l.restarts()
@@ -203,25 +203,25 @@ func TestABadDiskCostsNoWriteAndNoNode(t *testing.T) {
 					victim = leader
 				}
 				names := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == victim })
-				w := l.write(names[0])
-				l.await(comeback, "writes begin", func() string {
+				w := l.startWriters(names[0])
+				l.await(recoveryTimeout, "the first writes", func() string {
 					if w.count() < 3 {
 						return "none yet"
 					}
 					return ""
 				})
-				l.spoil(w, victim, names[1], i)
+				l.injectDiskFault(w, victim, names[1], i)
 				if now, _ := l.leader(); role == "leader" && now == victim && (f.state == "hang" || f.state == "ro") {
-					t.Errorf("%s still leads although nothing can be written there", victim)
+					t.Errorf("%s is still the leader although its disk is not writable", victim)
 				}
-				if f.state == "ro" { // its containers die with the power that makes it well
+				if f.state == "ro" { // check now: healing this fault reboots the node
 					now := l.restarts()
 					maps.DeleteFunc(now, func(pod string, _ int32) bool { return strings.HasPrefix(pod, "extra") })
 					if diff := cmp.Diff(restarts, now); diff != "" {
 						t.Errorf("containers were restarted (-before +after):\n%s", diff)
 					}
 				}
-				l.mend(victim, f.state)
+				l.healDisk(victim, f.state)
 				w.verify()
 				if t.Failed() {
 					return
@@ -232,11 +232,11 @@ func TestABadDiskCostsNoWriteAndNoNode(t *testing.T) {
 }
 
 func TestASingleNodeOutlivesABadDisk(t *testing.T) {
-	l := raise(t, 1, "--disk", "2G")
+	l := startLab(t, 1, "--disk", "2G")
 	runWeb(l, "2")
 	for _, f := range diskFaults {
-		w := l.write("n1")
-		l.await(comeback, "writes begin", func() string {
+		w := l.startWriters("n1")
+		l.await(recoveryTimeout, "the first writes", func() string {
 			if w.count() < 3 {
 				return "none yet"
 			}
@@ -244,34 +244,34 @@ func TestASingleNodeOutlivesABadDisk(t *testing.T) {
 		})
 		l.lab("disk", "n1", f.state)
 		l.Logf("%s since %s, %d writes before", f.state, time.Now().Format(time.TimeOnly), w.count())
-		took := l.await(20*time.Second, "status says that the disk is bad", func() string {
-			if got := l.at("n1", "status"); !strings.Contains(got.out, f.words) {
+		took := l.await(20*time.Second, "status to report the disk fault", func() string {
+			if got := l.tryOn("n1", "status"); !strings.Contains(got.out, f.message) {
 				return got.out + got.err
 			}
 			return ""
 		})
-		l.Logf("n1 %s: told after %.1f s, at %s", f.state, took.Seconds(), time.Now().Format(time.TimeOnly))
+		l.Logf("n1 %s: reported after %.1f s, at %s", f.state, took.Seconds(), time.Now().Format(time.TimeOnly))
 		before := w.count()
-		begin := time.Now()
-		if got := l.at("n1", "get", "pods"); got.code != 0 || strings.Contains(got.err, "age") {
+		start := time.Now()
+		if got := l.tryOn("n1", "get", "pods"); got.code != 0 || strings.Contains(got.err, "age") {
 			t.Errorf("a read: exit code %d\n%s", got.code, got.err)
 		}
-		if took := time.Since(begin); took > 2*time.Second {
-			t.Errorf("a read took %v on a disk that is %s", took, f.state)
+		if took := time.Since(start); took > 2*time.Second {
+			t.Errorf("a read took %v with disk fault %s", took, f.state)
 		}
-		l.await(20*time.Second, "writes go on if they can", func() string {
+		l.await(20*time.Second, "writes to continue, if the fault allows it", func() string {
 			if f.writes && w.count() < before+3 {
-				return fmt.Sprintf("%d since its disk is %s", w.count()-before, f.state)
+				return fmt.Sprintf("%d writes since disk fault %s", w.count()-before, f.state)
 			}
 			return ""
 		})
 		if pods := processes(t, "n1"); len(pods) != 2 {
-			t.Errorf("of two containers %v run", pods)
+			t.Errorf("got containers %v, want two", pods)
 		}
-		l.mend("n1", f.state)
-		l.await(20*time.Second, "writes go on", func() string {
+		l.healDisk("n1", f.state)
+		l.await(20*time.Second, "writes to continue", func() string {
 			if w.count() < before+3 {
-				return fmt.Sprintf("%d since its disk was bad", w.count()-before)
+				return fmt.Sprintf("%d writes since the disk fault", w.count()-before)
 			}
 			return ""
 		})
@@ -281,6 +281,6 @@ func TestASingleNodeOutlivesABadDisk(t *testing.T) {
 		}
 	}
 	if found, _ := filepath.Glob(filepath.Join(l.dir, "n1", "data", ".reserve")); len(found) == 0 {
-		t.Error("the reserve was not made again")
+		t.Error("the reserve file was not recreated")
 	}
 }

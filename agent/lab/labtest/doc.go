@@ -1,9 +1,8 @@
-// Package labtest is the acceptance suite: it raises labs with the real programs,
-// does to them what a person and the world do, and checks what that person sees
-// and what the kernel shows. It owns nothing but tests, and those run only when
-// asked for: "make lab-test", as root, or
+// Package labtest is the acceptance test suite. It starts labs with the real binaries, runs user
+// commands, injects failures, and checks the output and the kernel's state. It contains only tests,
+// which run only on request: run "make lab-test" as root, or
 //
 //	go test -tags lab -count=1 ./agent/lab/labtest
 //
-// SKEIN_BIN names the folder of the programs, if it is not bin.
+// Set SKEIN_BIN if the binaries are not in bin.
 package labtest

@@ -15,10 +15,10 @@ import (
 	"github.com/skein-dev/skein/agent/lab/place"
 )
 
-// An ear hears all that goes by in a network.
-type ear struct{ fd int }
+// sniffer captures all frames in a network namespace.
+type sniffer struct{ fd int }
 
-func listenTo(t *testing.T, p place.Place) (e ear) {
+func newSniffer(t *testing.T, p place.Place) (e sniffer) {
 	t.Helper()
 	err := p.Do(func() (err error) {
 		const all = unix.ETH_P_ALL<<8&0xff00 | unix.ETH_P_ALL>>8
@@ -32,23 +32,24 @@ func listenTo(t *testing.T, p place.Place) (e ear) {
 	return e
 }
 
-// count tells how many frames came since it was last asked, and how many had the word.
-func (e ear) count(word string) (frames, with int) {
+// count returns the number of frames captured since the last call, and how many of them contain
+// word.
+func (e sniffer) count(word string) (frames, matches int) {
 	b := make([]byte, 1<<16)
 	for {
 		n, _, err := unix.Recvfrom(e.fd, b, 0)
 		if err != nil {
-			return frames, with
+			return frames, matches
 		}
 		frames++
 		if bytes.Contains(b[:n], []byte(word)) {
-			with++
+			matches++
 		}
 	}
 }
 
-// apart are two Pods on two machines.
-func apart(t *testing.T, pods []corev1.Pod) (from, to *corev1.Pod) {
+// podsOnDifferentNodes returns two Pods that run on different nodes.
+func podsOnDifferentNodes(t *testing.T, pods []corev1.Pod) (from, to *corev1.Pod) {
 	t.Helper()
 	for i := range pods {
 		for k := range pods {
@@ -57,56 +58,56 @@ func apart(t *testing.T, pods []corev1.Pod) (from, to *corev1.Pod) {
 			}
 		}
 	}
-	t.Fatal("all Pods are on one machine")
+	t.Fatal("all Pods are on one node")
 	return nil, nil
 }
 
-// What Pods say to those of other machines is read by nobody on the way, and what holds
-// without WireGuard holds with it.
+// With WireGuard, Pod traffic between nodes cannot be read on the wire, and the network otherwise
+// works as usual.
 func TestPodsOfALabSpeakEncrypted(t *testing.T) {
-	l := raise(t, 3, "--encrypt-pods")
+	l := startLab(t, 3, "--encrypt-pods")
 	l.apply(shop)
 	vip, port := l.service("shop")
-	well := func() string {
+	doctor := func() string {
 		if got := l.try("doctor", "net"); got.code != 0 {
 			return got.out
 		}
 		return ""
 	}
-	l.await(10*time.Second, "all is well", well)
-	from, to := apart(t, l.pods("app=shop"))
-	ear := listenTo(t, place.Machine(name, "switch"))
+	l.await(10*time.Second, "doctor net to pass", doctor)
+	from, to := podsOnDifferentNodes(t, l.pods("app=shop"))
+	capture := newSniffer(t, place.Machine(name, "switch"))
 	const word = "the-plans-of-the-castle"
-	ask := func(p place.Place, at string) {
+	get := func(p place.Place, addr string) {
 		t.Helper()
-		res, err := p.Client(false).Get("http://" + at + "/" + word)
+		res, err := p.Client(false).Get("http://" + addr + "/" + word)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = res.Body.Close()
 	}
-	ear.count(word)
+	capture.count(word)
 	for range 20 {
-		ask(l.inPod(from), to.Status.PodIP+":8080")
-		ask(l.inPod(from), vip+":80")
-		ask(l.machine(from.Spec.NodeName), vip+":80")
+		get(l.inPod(from), to.Status.PodIP+":8080")
+		get(l.inPod(from), vip+":80")
+		get(l.onHost(from.Spec.NodeName), vip+":80")
 	}
-	if frames, with := ear.count(word); frames == 0 || with > 0 {
-		t.Errorf("of %d frames between machines, %d have what a Pod asked", frames, with)
+	if frames, matches := capture.count(word); frames == 0 || matches > 0 {
+		t.Errorf("captured %d frames between nodes, %d with a Pod's request in plain text", frames, matches)
 	}
-	ask(l.machine("n1"), fmt.Sprintf("10.213.0.3:%d", port)) // a machine asks another in the clear
-	if _, with := ear.count(word); with == 0 {
-		t.Error("the ear is deaf")
+	get(l.onHost("n1"), fmt.Sprintf("10.213.0.3:%d", port)) // control: traffic between hosts is not encrypted
+	if _, matches := capture.count(word); matches == 0 {
+		t.Error("the sniffer missed a plain-text request")
 	}
 	for _, p := range l.pods("app=shop") {
-		if who, err := who(l.inPod(from), p.Status.PodIP+":8080"); err != nil || who != p.Name {
-			t.Errorf("%s answers as %q, %v", p.Name, who, err)
+		if got, err := getPodName(l.inPod(from), p.Status.PodIP+":8080"); err != nil || got != p.Name {
+			t.Errorf("%s responded as %q, %v", p.Name, got, err)
 		}
 	}
 	l.lab("stop", "n2")
 	l.lab("start", "n2")
-	l.await(20*time.Second, "n2's Pods are reached, and reach others", well)
+	l.await(20*time.Second, "the network of n2 to recover", doctor)
 	if got := l.skein("get", "node", "n2", "-o", "yaml"); !strings.Contains(got, "skein.dev/wireguard-key: ") {
-		t.Errorf("n2 shows no key:\n%s", got)
+		t.Errorf("n2 has no WireGuard key:\n%s", got)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-const illManifest = `
+const unhealthyManifest = `
 apiVersion: v1
 kind: Pod
 metadata: {name: ill}
@@ -24,14 +24,15 @@ spec:
   - {name: c, image: "skein/demo:v1", resources: {requests: {memory: 400Ti}}}
 `
 
-// awaitWhy waits until an explanation has some words in it.
-func (l *lab) awaitWhy(what string, words ...string) string {
+// awaitExplain waits until the output of "skein explain" for target contains all of words, and
+// returns it.
+func (l *lab) awaitExplain(target string, words ...string) string {
 	l.Helper()
 	var text string
-	l.await(comeback, "explain "+what, func() string {
-		got := l.try("explain", what)
+	l.await(recoveryTimeout, "explain "+target, func() string {
+		got := l.try("explain", target)
 		text = got.out
-		flat := strings.Join(strings.Fields(text), " ") // lines are broken between words
+		flat := strings.Join(strings.Fields(text), " ") // undo line wrapping
 		for _, w := range words {
 			if !strings.Contains(flat, w) {
 				return "want " + w + " in\n" + text + got.err
@@ -43,7 +44,7 @@ func (l *lab) awaitWhy(what string, words ...string) string {
 }
 
 func TestExplainTellsWhyAPodMovedAlsoOfAnotherLeader(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "3")
 	leader, victim := l.leader()
 	old := ""
@@ -55,23 +56,23 @@ func TestExplainTellsWhyAPodMovedAlsoOfAnotherLeader(t *testing.T) {
 	l.lab("kill", victim)
 	want := map[string]int{"n1": 1, "n2": 1, "n3": 1}
 	delete(want, victim)
-	l.await(comeback, "three Pods are ready", func() string {
+	l.await(recoveryTimeout, "three ready Pods", func() string {
 		if n := len(l.pods("app=web")); n != 3 || spread(l.pods("app=web"))[victim] > 0 {
 			return l.skein("get", "pods", "-o", "wide")
 		}
 		return ""
 	})
 	moved := []string{"Why it moved here from " + victim, "It runs instead of pod/" + old, victim + " was declared lost at", "missed its beats", "verified ", "This Pod was ready"}
-	text := l.awaitWhy("pod/"+old, moved...)
+	text := l.awaitExplain("pod/"+old, moved...)
 	t.Logf("skein explain pod/%s\n%s", old, text)
-	l.awaitWhy("deploy/web", "Why 1 Pod moved: node "+victim+" was lost")
-	l.awaitWhy("node/"+victim, "Why it was declared lost", leader)
+	l.awaitExplain("deploy/web", "Why 1 Pod moved: node "+victim+" was lost")
+	l.awaitExplain("node/"+victim, "Why it was declared lost", leader)
 	l.lab("heal")
-	l.awaitNode(comeback, victim, "True AgentReady")
-	l.awaitWhy("node/"+victim, "Why it was away for", "it was lost", "missed its beats")
+	l.awaitNode(recoveryTimeout, victim, "True AgentReady")
+	l.awaitExplain("node/"+victim, "Why it was away for", "it was lost", "missed its beats")
 
-	l.lab("stop", leader) // its agent alone: the Pods go on, and another leads
-	l.await(20*time.Second, "another leads", func() string {
+	l.lab("stop", leader) // only the agent: its Pods keep running, and a new leader is elected
+	l.await(20*time.Second, "a new leader", func() string {
 		got := l.try("get", "nodes", "--no-headers")
 		for line := range strings.Lines(got.out) {
 			if cells := strings.Fields(line); len(cells) > 3 && cells[3] == "yes" && cells[0] != leader {
@@ -80,17 +81,17 @@ func TestExplainTellsWhyAPodMovedAlsoOfAnotherLeader(t *testing.T) {
 		}
 		return got.out + got.err + "."
 	})
-	l.awaitWhy("pod/"+old, moved[:5]...)
+	l.awaitExplain("pod/"+old, moved[:5]...)
 }
 
 func TestExplainTellsWhyContainersEndAndPodsWait(t *testing.T) {
-	l := raise(t, 3)
-	l.apply(illManifest, "--no-wait")
-	text := l.awaitWhy("pod/ill", "has ended 2 times", "it failed its liveness probe", "500 Internal Server Error", "| ", "Next try at")
+	l := startLab(t, 3)
+	l.apply(unhealthyManifest, "--no-wait")
+	text := l.awaitExplain("pod/ill", "has ended 2 times", "it failed its liveness probe", "500 Internal Server Error", "| ", "Next try at")
 	t.Logf("skein explain pod/ill\n%s", text)
-	l.awaitWhy("pod/huge", "0 of 3 nodes can take it", "3 nodes too little memory: needs 400Ti", "The smallest change: a request of")
+	l.awaitExplain("pod/huge", "0 of 3 nodes can take it", "3 nodes too little memory: needs 400Ti", "The smallest change: a request of")
 	node := l.pod("ill").Spec.NodeName
 	l.lab("stop", node)
 	l.lab("start", node)
-	l.awaitWhy("pod/ill", "it failed its liveness probe") // its next agent knows what the last one saw
+	l.awaitExplain("pod/ill", "it failed its liveness probe") // the reason survives an agent restart
 }

@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-const single = `
+const exclusiveWriter = `
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: writer}
@@ -30,98 +30,97 @@ spec:
       - {name: c, image: "skein/demo:v1"}
 `
 
-// sharedAfter is how long an exclusive Pod may take to come back: 11 s after its
-// last lease, which is up to a second old, and what a start takes here. A leader
-// that is elected meanwhile, as on a busy machine one may be more than once,
-// waits anew.
-const sharedAfter = 60 * time.Second
+// fenceTimeout is how long an exclusive Pod may take to be replaced: 11 s after its last lease
+// renewal, which is up to a second old, plus its startup time. Each newly elected leader restarts
+// the wait, and a busy host may see several elections.
+const fenceTimeout = 60 * time.Second
 
-// A lookout counts, every 20 ms, on how many nodes a process of a container is.
-type lookout struct {
+// containerMonitor checks every 20 ms which nodes run container processes.
+type containerMonitor struct {
 	stop, done chan struct{}
 
-	mu    sync.Mutex
-	twice []string
-	since map[string]time.Time // when a node was last seen to run something after it ran nothing
-	last  map[string]time.Time
+	mu       sync.Mutex
+	overlaps []string
+	since    map[string]time.Time // start of each node's current run
+	last     map[string]time.Time
 }
 
-func (l *lab) lookOut() *lookout {
-	o := &lookout{stop: make(chan struct{}), done: make(chan struct{}), since: map[string]time.Time{}, last: map[string]time.Time{}}
-	l.Cleanup(o.end)
+func (l *lab) monitorContainers() *containerMonitor {
+	m := &containerMonitor{stop: make(chan struct{}), done: make(chan struct{}), since: map[string]time.Time{}, last: map[string]time.Time{}}
+	l.Cleanup(m.close)
 	go func() {
-		defer close(o.done)
+		defer close(m.done)
 		tick := time.NewTicker(20 * time.Millisecond)
 		defer tick.Stop()
 		for {
 			select {
-			case <-o.stop:
+			case <-m.stop:
 				return
 			case <-tick.C:
 			}
-			o.look(l.T)
+			m.sample(l.T)
 		}
 	}()
-	return o
+	return m
 }
 
-func (o *lookout) look(t *testing.T) {
+func (m *containerMonitor) sample(t *testing.T) {
 	var runs []string
 	now := time.Now()
-	o.mu.Lock()
-	defer o.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for _, n := range []string{"n1", "n2", "n3"} {
 		if len(processes(t, n)) == 0 {
-			delete(o.since, n)
+			delete(m.since, n)
 			continue
 		}
 		runs = append(runs, n)
-		if o.since[n].IsZero() {
-			o.since[n] = now
+		if m.since[n].IsZero() {
+			m.since[n] = now
 		}
-		o.last[n] = now
+		m.last[n] = now
 	}
 	if len(runs) > 1 {
-		o.twice = append(o.twice, fmt.Sprint(now.Format("15:04:05.000"), runs))
+		m.overlaps = append(m.overlaps, fmt.Sprint(now.Format("15:04:05.000"), runs))
 	}
 }
 
-func (o *lookout) end() {
+func (m *containerMonitor) close() {
 	select {
-	case <-o.stop:
+	case <-m.stop:
 	default:
-		close(o.stop)
+		close(m.stop)
 	}
-	<-o.done
+	<-m.done
 }
 
-func (o *lookout) times(node string) (since, last time.Time) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.since[node], o.last[node]
+func (m *containerMonitor) times(node string) (since, last time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.since[node], m.last[node]
 }
 
-// runsOn waits until the one Pod is ready on one of the nodes.
-func (l *lab) runsOn(nodes ...string) string {
+// awaitWriterOn waits until the exclusive Pod is ready on one of nodes, and returns that node.
+func (l *lab) awaitWriterOn(nodes ...string) string {
 	l.Helper()
-	on := ""
-	l.await(sharedAfter, "the Pod is ready on "+fmt.Sprint(nodes), func() string {
+	node := ""
+	l.await(fenceTimeout, "the Pod to be ready on "+fmt.Sprint(nodes), func() string {
 		var list corev1.PodList
 		got := l.try("get", "pods", "-l", "app=writer", "-o", "json")
 		if err := json.Unmarshal([]byte(got.out), &list); err != nil {
-			return got.err // who was asked may be the one whose agent was killed
+			return got.err // the request may have gone to the killed agent
 		}
 		for _, p := range list.Items {
-			if on = p.Spec.NodeName; p.DeletionTimestamp == nil && isReady(&p) && slices.Contains(nodes, on) {
+			if node = p.Spec.NodeName; p.DeletionTimestamp == nil && isReady(&p) && slices.Contains(nodes, node) {
 				return ""
 			}
 		}
-		return "it is on " + on + "."
+		return "it is on " + node + "."
 	})
-	return on
+	return node
 }
 
-// move makes sure that the Pod is on a node, which is then one that votes.
+// move moves the exclusive Pod to the given node.
 func (l *lab) move(to string) {
 	l.Helper()
 	for _, n := range []string{"n1", "n2", "n3"} {
@@ -130,7 +129,7 @@ func (l *lab) move(to string) {
 		}
 	}
 	l.skein("restart", "deploy/writer", "--timeout", "30s")
-	l.runsOn(to)
+	l.awaitWriterOn(to)
 	for _, n := range []string{"n1", "n2", "n3"} {
 		if n != to {
 			l.skein("node", "uncordon", n)
@@ -148,64 +147,64 @@ func TestAnExclusivePodNeverRunsTwice(t *testing.T) {
 		}
 	}
 	for name, test := range map[string]struct {
-		leader bool // the node that is cut off leads
-		then   func(l *lab, lone string)
-		after  func(l *lab, lone string)
+		leader bool // partition the leader instead of a follower
+		then   func(l *lab, isolated string)
+		after  func(l *lab, isolated string)
 	}{
-		"a follower is cut off":                      {},
-		"the leader is cut off":                      {leader: true},
-		"and its agent is killed":                    {then: signal(syscall.SIGKILL)},
-		"and its agent stands still":                 {then: signal(syscall.SIGSTOP), after: signal(syscall.SIGCONT)},
-		"the leader, and its agent stands still":     {leader: true, then: signal(syscall.SIGSTOP), after: signal(syscall.SIGCONT)},
-		"and those who remain change the leader too": {then: changeLeader},
+		"follower partitioned":                    {},
+		"leader partitioned":                      {leader: true},
+		"follower partitioned and agent killed":   {then: signal(syscall.SIGKILL)},
+		"follower partitioned and agent paused":   {then: signal(syscall.SIGSTOP), after: signal(syscall.SIGCONT)},
+		"leader partitioned and agent paused":     {leader: true, then: signal(syscall.SIGSTOP), after: signal(syscall.SIGCONT)},
+		"follower partitioned and leader changed": {then: changeLeader},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := raise(t, 3)
-			l.apply(single, "--timeout", "30s")
-			leader, lone := l.leader()
+			l := startLab(t, 3)
+			l.apply(exclusiveWriter, "--timeout", "30s")
+			leader, isolated := l.leader()
 			if test.leader {
-				lone = leader
+				isolated = leader
 			}
-			o := l.lookOut()
-			l.move(lone)
-			var rest []string
+			m := l.monitorContainers()
+			l.move(isolated)
+			var others []string
 			for _, n := range []string{"n1", "n2", "n3"} {
-				if n != lone {
-					rest = append(rest, n)
+				if n != isolated {
+					others = append(others, n)
 				}
 			}
 			cut := time.Now()
-			l.lab("partition", rest[0]+","+rest[1], lone)
+			l.lab("partition", others[0]+","+others[1], isolated)
 			if test.then != nil {
-				test.then(l, lone)
+				test.then(l, isolated)
 			}
-			on := l.runsOn(rest...)
-			since, _ := o.times(on)
-			_, last := o.times(lone)
-			t.Logf("cut off: killed after %.2f s, started on %s after %.2f s", last.Sub(cut).Seconds(), on, since.Sub(cut).Seconds())
+			node := l.awaitWriterOn(others...)
+			since, _ := m.times(node)
+			_, last := m.times(isolated)
+			t.Logf("after the partition: killed at %.2f s, started on %s at %.2f s", last.Sub(cut).Seconds(), node, since.Sub(cut).Seconds())
 			if last.Sub(cut) < 7*time.Second || since.Sub(last) < 100*time.Millisecond {
 				t.Errorf("killed after %v, started %v later", last.Sub(cut), since.Sub(last))
 			}
 			if test.after != nil {
-				test.after(l, lone)
+				test.after(l, isolated)
 			}
 			l.lab("heal")
-			l.awaitNode(comeback, lone, "True AgentReady")
-			l.runsOn(rest...)
-			o.end()
-			if len(o.twice) > 0 {
-				t.Errorf("it ran twice at once: %d times, first at %s", len(o.twice), o.twice[0])
+			l.awaitNode(recoveryTimeout, isolated, "True AgentReady")
+			l.awaitWriterOn(others...)
+			m.close()
+			if len(m.overlaps) > 0 {
+				t.Errorf("the Pod ran on two nodes at once in %d samples, first at %s", len(m.overlaps), m.overlaps[0])
 			}
 		})
 	}
 }
 
-// changeLeader kills the agent of the leader while another node is cut off.
-func changeLeader(l *lab, lone string) {
+// changeLeader kills the leader's agent while another node is partitioned.
+func changeLeader(l *lab, isolated string) {
 	l.Helper()
 	leader, _ := l.leader()
-	if leader == lone {
-		l.Fatal("the lonely side has a leader")
+	if leader == isolated {
+		l.Fatal("the isolated node is the leader")
 	}
 	if err := syscall.Kill(l.agentPID(leader), syscall.SIGKILL); err != nil {
 		l.Fatal(err)
@@ -213,35 +212,35 @@ func changeLeader(l *lab, lone string) {
 }
 
 func TestAFencedPodThatIsNotReplacedSaysWhyItEnded(t *testing.T) {
-	l := raise(t, 1)
-	l.apply(single, "--timeout", "30s")
+	l := startLab(t, 1)
+	l.apply(exclusiveWriter, "--timeout", "30s")
 	pods := l.pods("app=writer")
 	if len(pods) != 1 {
 		t.Fatalf("%d Pods, want 1", len(pods))
 	}
 	before := processes(t, "n1")
-	// An agent that stands still renews nothing; once it goes on it finds the Pod
-	// killed, and starts it again under a new lease.
+	// A paused agent does not renew its lease. When it resumes, it finds the Pod killed and
+	// restarts it under a new lease.
 	if err := syscall.Kill(l.agentPID("n1"), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	begin := time.Now()
-	for len(processes(t, "n1")) > 0 && time.Since(begin) < sharedAfter {
+	start := time.Now()
+	for len(processes(t, "n1")) > 0 && time.Since(start) < fenceTimeout {
 		pause := time.NewTimer(20 * time.Millisecond)
 		<-pause.C
 	}
-	took := time.Since(begin)
+	took := time.Since(start)
 	if err := syscall.Kill(l.agentPID("n1"), syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
 	if took < 8*time.Second || took > 11*time.Second {
 		t.Errorf("%v was killed after %v, want 9 to 10 s", before, took)
 	}
-	l.await(sharedAfter, "it runs again and tells why it ended", func() string {
+	l.await(fenceTimeout, "the Pod to restart with reason LeaseLost", func() string {
 		p := l.pods("app=writer")[0]
-		end := first(&p).LastTerminationState.Terminated
-		if !isReady(&p) || end == nil || end.Reason != "LeaseLost" {
-			return fmt.Sprintf("ready %v, %+v", isReady(&p), end)
+		term := firstStatus(&p).LastTerminationState.Terminated
+		if !isReady(&p) || term == nil || term.Reason != "LeaseLost" {
+			return fmt.Sprintf("ready %v, %+v", isReady(&p), term)
 		}
 		return ""
 	})

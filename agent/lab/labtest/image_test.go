@@ -18,9 +18,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// visitor builds the program in testdata and makes an archive of it as "docker
-// save" does: one image, visitor:1. more is in its layer, too.
-func visitor(t *testing.T, more ...entry) string {
+// visitor builds testdata/visitor into the image visitor:1 and returns the path of an archive in
+// the format of "docker save". It adds the extra files to the image's layer.
+func visitor(t *testing.T, extra ...entry) string {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "visitor")
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w", "-o", program, "./testdata/visitor")
@@ -32,7 +32,7 @@ func visitor(t *testing.T, more ...entry) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	layer := archive(t, append([]entry{{"visitor", 0o755, code}}, more...)...)
+	layer := archive(t, append([]entry{{"visitor", 0o755, code}}, extra...)...)
 	config := marshal(t, map[string]any{
 		"architecture": runtime.GOARCH, "os": "linux",
 		"config": map[string]any{"Entrypoint": []string{"/visitor"}, "User": "1000"},
@@ -40,8 +40,8 @@ func visitor(t *testing.T, more ...entry) string {
 	})
 	manifest := marshal(t, []map[string]any{{"Config": "config.json", "RepoTags": []string{"visitor:1"}, "Layers": []string{"one/layer.tar"}}})
 	path := filepath.Join(t.TempDir(), "visitor.tar")
-	whole := archive(t, entry{"config.json", 0o644, config}, entry{"one/layer.tar", 0o644, layer}, entry{"manifest.json", 0o644, manifest})
-	if err := os.WriteFile(path, whole, 0o600); err != nil {
+	data := archive(t, entry{"config.json", 0o644, config}, entry{"one/layer.tar", 0o644, layer}, entry{"manifest.json", 0o644, manifest})
+	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return path
@@ -81,12 +81,12 @@ func marshal(t *testing.T, v any) []byte {
 }
 
 func TestAnImageImportedToOneNodeRunsOnAllAndDiesOfTooMuchMemory(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.skein("image", "import", visitor(t))
 	contains(l, "image ls", l.skein("image", "ls"), "visitor")
-	begin := time.Now()
+	start := time.Now()
 	l.skein("run", "calm", "--image", "visitor:1", "--replicas", "3", "--memory", "64Mi", "--timeout", "30s", "--", "eat", "5")
-	t.Logf("an image that one node had ran on three after %.2f s", time.Since(begin).Seconds())
+	t.Logf("an image imported on one node ran on three after %.2f s", time.Since(start).Seconds())
 	l.awaitSpread(time.Second, "app=calm", map[string]int{"n1": 1, "n2": 1, "n3": 1})
 
 	l.apply(`
@@ -101,7 +101,7 @@ spec:
     args: [eat, "200"]
     resources: {limits: {memory: 20Mi}}
 `, "--no-wait")
-	l.await(20*time.Second, "the glutton is killed", func() string {
+	l.await(20*time.Second, "the container to be OOM-killed", func() string {
 		p := l.pod("glutton")
 		if len(p.Status.ContainerStatuses) == 0 || p.Status.ContainerStatuses[0].State.Terminated == nil {
 			return string(marshal(t, p.Status))
@@ -109,9 +109,9 @@ spec:
 		return ""
 	})
 	p := l.pod("glutton")
-	end := p.Status.ContainerStatuses[0].State.Terminated
-	if end.Reason != "OOMKilled" || end.ExitCode != 137 || p.Status.Phase != corev1.PodFailed {
-		t.Errorf("a container that outgrew its limit: %s, code %d, phase %s, want OOMKilled, 137, Failed", end.Reason, end.ExitCode, p.Status.Phase)
+	term := p.Status.ContainerStatuses[0].State.Terminated
+	if term.Reason != "OOMKilled" || term.ExitCode != 137 || p.Status.Phase != corev1.PodFailed {
+		t.Errorf("container over its memory limit: got %s, code %d, phase %s, want OOMKilled, 137, Failed", term.Reason, term.ExitCode, p.Status.Phase)
 	}
 	contains(l, "get pods", l.skein("get", "pods"), "OOMKilled")
 }

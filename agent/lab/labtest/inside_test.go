@@ -29,18 +29,18 @@ spec:
 `
 
 func TestContainersOfAPodShareLoopbackAndHostname(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	l.apply(pair + "---" + strings.ReplaceAll(pair, "name: pair", "name: other"))
 	out := l.skein("exec", "pair", "-c", "side", "--", "/bin/demo", "get", "http://127.0.0.1:8080/")
 	contains(l, "from the other container", out, `"pod":"pair"`, `"version":"v1"`)
 	for _, c := range []string{"web", "side"} {
 		contains(l, "hostname in "+c, l.skein("exec", "pair", "-c", c, "--", "/bin/demo", "cat", "/proc/sys/kernel/hostname"), "pair")
 	}
-	l.refused(5, "", "exec", "pair", "-c", "side", "--", "/bin/demo", "exit", "5")
+	l.expectError(5, "", "exec", "pair", "-c", "side", "--", "/bin/demo", "exit", "5")
 }
 
 func TestExecPassesCodesInputAndTerminalsOn(t *testing.T) {
-	l := raise(t, 2)
+	l := startLab(t, 2)
 	l.skein("image", "import", visitor(t))
 	l.skein("run", "calm", "--image", "visitor:1", "--replicas", "2", "--timeout", "20s", "--", "eat", "1")
 	for _, p := range l.pods("app=calm") {
@@ -52,9 +52,9 @@ func TestExecPassesCodesInputAndTerminalsOn(t *testing.T) {
 }
 
 func TestCtrlCEndsWhatRunsOnATerminal(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	runWeb(l, "1")
-	pod := l.only("web")
+	pod := l.onlyPod("web")
 	master, slave, err := openPTY()
 	if err != nil {
 		t.Fatal(err)
@@ -67,9 +67,9 @@ func TestCtrlCEndsWhatRunsOnATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = slave.Close()
-	stuck := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
-	defer stuck.Stop()
-	l.await(comeback, "the program runs", func() string {
+	watchdog := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
+	defer watchdog.Stop()
+	l.await(recoveryTimeout, "the program to start", func() string {
 		if got := processes(t, l.pod(pod).Spec.NodeName); len(got[string(l.pod(pod).UID)+"/web.0"]) < 2 {
 			return fmt.Sprint(got)
 		}
@@ -77,7 +77,7 @@ func TestCtrlCEndsWhatRunsOnATerminal(t *testing.T) {
 	})
 	_, _ = master.Write([]byte("hello\n"))
 	lines := bufio.NewReader(master)
-	for range 2 { // its own echo, and the program's
+	for range 2 { // the terminal's echo, then the program's output
 		if line, err := lines.ReadString('\n'); err != nil || strings.TrimSpace(line) != "hello" {
 			t.Fatalf("the terminal shows %q (%v), want hello", line, err)
 		}
@@ -87,11 +87,11 @@ func TestCtrlCEndsWhatRunsOnATerminal(t *testing.T) {
 	err = cmd.Wait()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != 128+int(syscall.SIGINT) {
-		t.Errorf("exec -it ended with %v, want 130", err)
+		t.Errorf("exec -it exited with %v, want 130", err)
 	}
 }
 
-// resize runs a program on a terminal in a Pod, whose size changes.
+// resize runs a program on a terminal in a Pod and checks that it sees size changes.
 func (l *lab) resize(pod string) {
 	l.Helper()
 	master, slave, err := openPTY()
@@ -112,8 +112,8 @@ func (l *lab) resize(pod string) {
 		l.Fatal(err)
 	}
 	_ = slave.Close()
-	stuck := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
-	defer stuck.Stop()
+	watchdog := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
+	defer watchdog.Stop()
 	lines := bufio.NewReader(master)
 	last := ""
 	expect := func(want string) {
@@ -122,10 +122,10 @@ func (l *lab) resize(pod string) {
 			text, err := lines.ReadString('\n')
 			line := strings.TrimSpace(text)
 			if err == nil && line == last {
-				continue // a program may hear twice of the size that it begins with
+				continue // the initial size may be reported twice
 			}
 			if last = line; line != want {
-				l.Errorf("the program in %s says %q (%v), want %q", pod, line, err, want)
+				l.Errorf("the program in %s printed %q (%v), want %q", pod, line, err, want)
 			}
 			return
 		}
@@ -133,12 +133,12 @@ func (l *lab) resize(pod string) {
 	expect("100x30")
 	size(80, 25)
 	expect("80x25")
-	_, _ = master.Write([]byte{4}) // Ctrl-D ends its input
+	_, _ = master.Write([]byte{4}) // Ctrl-D sends EOF
 	go func() { _, _ = io.Copy(io.Discard, lines) }()
 	err = cmd.Wait()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != 42 {
-		l.Errorf("exec -it in %s ended with %v, want the program's own code 42", pod, err)
+		l.Errorf("exec -it in %s exited with %v, want the program's exit code 42", pod, err)
 	}
 }
 
@@ -159,7 +159,7 @@ func openPTY() (master, slave *os.File, err error) {
 }
 
 func TestLogsOfAllReplicasComeTogether(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "3")
 	cmd := l.command("skein", "logs", "-f", "-l", "app=web")
 	out, err := cmd.StdoutPipe()
@@ -169,8 +169,8 @@ func TestLogsOfAllReplicasComeTogether(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	stuck := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
-	defer stuck.Stop()
+	watchdog := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
+	defer watchdog.Stop()
 	lines := bufio.NewScanner(out)
 	pods := l.pods("app=web")
 	seen := map[string]bool{}
@@ -179,7 +179,7 @@ func TestLogsOfAllReplicasComeTogether(t *testing.T) {
 			seen[lines.Text()] = true
 		}
 	}
-	for _, p := range pods { // and what they say from now on
+	for _, p := range pods { // new lines must be followed too
 		l.fetch(p.Name, "/healthz?of="+p.Name)
 	}
 	for missing := len(pods); missing > 0 && lines.Scan(); {
@@ -196,7 +196,7 @@ func TestLogsOfAllReplicasComeTogether(t *testing.T) {
 			found = found || strings.Contains(line, "of="+p.Name) && strings.Contains(strings.SplitN(line, "of=", 2)[0], p.Name)
 		}
 		if !found {
-			t.Errorf("no line of Pod %s under its name in %v", p.Name, seen)
+			t.Errorf("no line from Pod %s is prefixed with its name in %v", p.Name, seen)
 		}
 	}
 }

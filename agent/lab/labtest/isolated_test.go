@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// isolation is a Deployment with a policy for nodes that are cut off.
+// isolation returns a Deployment with the given when-isolated policy.
 func isolation(policy string) string {
-	return strings.NewReplacer("writer", policy, "replicas: 1", "replicas: 3", "skein.dev/exclusive: \"true\"", "skein.dev/when-isolated: "+policy).Replace(single)
+	return strings.NewReplacer("writer", policy, "replicas: 1", "replicas: 3", "skein.dev/exclusive: \"true\"", "skein.dev/when-isolated: "+policy).Replace(exclusiveWriter)
 }
 
 func TestOnlyWhatIsToStopStopsOnANodeThatIsCutOff(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(isolation("stop"), "--timeout", "30s")
 	l.apply(isolation("keep"), "--timeout", "30s")
-	policy := map[string]string{} // by uid
+	policy := map[string]string{} // by Pod UID
 	for _, app := range []string{"stop", "keep"} {
 		for _, p := range l.pods("app=" + app) {
 			policy[string(p.UID)] = app
@@ -33,13 +33,13 @@ func TestOnlyWhatIsToStopStopsOnANodeThatIsCutOff(t *testing.T) {
 		return n
 	}
 	restarts := l.restarts()
-	l.lab("partition", "n1", "n2", "n3") // nobody has a quorum, so nobody replaces anything
+	l.lab("partition", "n1", "n2", "n3") // no side has a quorum, so no Pod is replaced
 	cut := time.Now()
 	for _, node := range []string{"n1", "n2", "n3"} {
-		l.await(30*time.Second, node+" stops what is to stop", func() string {
+		l.await(30*time.Second, node+" to stop the Pod with policy stop", func() string {
 			n := runs(node)
 			if n["keep"] != 1 {
-				t.Fatalf("%v run on %s %.1f s after the cut, want what is to be kept", n, node, time.Since(cut).Seconds())
+				t.Fatalf("%v running on %s %.1f s after the partition, want one Pod with policy keep", n, node, time.Since(cut).Seconds())
 			}
 			if n["stop"] != 0 {
 				return fmt.Sprint(n)
@@ -48,22 +48,22 @@ func TestOnlyWhatIsToStopStopsOnANodeThatIsCutOff(t *testing.T) {
 		})
 	}
 	if took := time.Since(cut); took < 8*time.Second || took > 13*time.Second {
-		t.Errorf("stopped %v after the cut, want 9 to 11 s", took)
+		t.Errorf("stopped %v after the partition, want 9 to 11 s", took)
 	}
 	l.lab("heal")
-	l.await(comeback, "all run again", func() string {
+	l.await(recoveryTimeout, "all Pods to run again", func() string {
 		for _, app := range []string{"stop", "keep"} {
 			ready := 0
 			for _, p := range l.pods("app=" + app) {
 				if _, same := policy[string(p.UID)]; same && isReady(&p) {
 					ready++
 				}
-				if end := first(&p).LastTerminationState.Terminated; app == "stop" && (end == nil || end.Reason != "LeaseLost") {
-					return fmt.Sprintf("%s ended with %+v", p.Name, end)
+				if term := firstStatus(&p).LastTerminationState.Terminated; app == "stop" && (term == nil || term.Reason != "LeaseLost") {
+					return fmt.Sprintf("%s terminated with %+v", p.Name, term)
 				}
 			}
 			if ready != 3 {
-				return fmt.Sprintf("%d of %s are ready", ready, app)
+				return fmt.Sprintf("%d Pods of %s are ready", ready, app)
 			}
 		}
 		return ""

@@ -17,10 +17,9 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 )
 
-// knock opens a protocol of nodes at the lab's door with a node's own
-// certificate, and returns what ended the connection: os.ErrDeadlineExceeded if
-// nothing did.
-func (l *lab) knock(node, proto string) error {
+// dialAsNode opens a node-to-node protocol on the lab's forwarded port with node's certificate. It
+// returns the error that ended the connection, or os.ErrDeadlineExceeded if it stayed open.
+func (l *lab) dialAsNode(node, proto string) error {
 	l.Helper()
 	id, err := identity.Load(filepath.Join(l.dir, node, "data", "identity"))
 	if err != nil {
@@ -31,8 +30,8 @@ func (l *lab) knock(node, proto string) error {
 		l.Fatal(err)
 	}
 	id.SetGeneration(epoch)
-	anybody := func(string, crypto.PublicKey, string) error { return nil }
-	dialer := identity.NewDialer(id, anybody, new(net.Dialer).DialContext)
+	acceptAny := func(string, crypto.PublicKey, string) error { return nil }
+	dialer := identity.NewDialer(id, acceptAny, new(net.Dialer).DialContext)
 	ctx, cancel := context.WithTimeout(l.Context(), 5*time.Second)
 	defer cancel()
 	conn, err := dialer.Dial(ctx, fmt.Sprintf("127.0.0.1:%d", l.port), proto, "")
@@ -48,9 +47,9 @@ func (l *lab) knock(node, proto string) error {
 }
 
 func TestANodeWithoutAVoteDoesNotOpenRaft(t *testing.T) {
-	l := raise(t, 4)
+	l := startLab(t, 4)
 	voters := map[string]bool{}
-	l.await(comeback, "three of four vote", func() string {
+	l.await(recoveryTimeout, "three voters", func() string {
 		clear(voters)
 		for line := range strings.Lines(l.skein("get", "nodes")) {
 			if f := strings.Fields(line); len(f) > 2 && f[2] == "yes" {
@@ -58,18 +57,18 @@ func TestANodeWithoutAVoteDoesNotOpenRaft(t *testing.T) {
 			}
 		}
 		if len(voters) != 3 {
-			return fmt.Sprintf("%d do", len(voters))
+			return fmt.Sprintf("got %d", len(voters))
 		}
 		return ""
 	})
 	for _, node := range []string{"n1", "n2", "n3", "n4"} {
-		open := func(proto string) bool { return errors.Is(l.knock(node, proto), os.ErrDeadlineExceeded) }
+		open := func(proto string) bool { return errors.Is(l.dialAsNode(node, proto), os.ErrDeadlineExceeded) }
 		if got := open(identity.ProtoRaft); got != voters[node] {
-			t.Errorf("%s opens raft: %v; it votes: %v", node, got, voters[node])
+			t.Errorf("%s can open Raft: %v, want %v", node, got, voters[node])
 		}
-		if !open(identity.ProtoGossip) { // what is wrong is not its certificate
-			t.Errorf("%s does not open gossip", node)
+		if !open(identity.ProtoGossip) { // control: the certificate itself is valid
+			t.Errorf("%s cannot open gossip", node)
 		}
 	}
-	contains(l, "the log of the lab's door", l.agentLog("n1"), "not a member of raft")
+	contains(l, "the log of n1", l.agentLog("n1"), "not a member of raft")
 }

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// A scraper asks the nodes of a lab as Prometheus does, from the network of one.
+// scraper scrapes a lab's nodes as Prometheus does, from n1's network namespace.
 type scraper struct {
 	lab    *lab
 	client *http.Client
@@ -25,15 +25,15 @@ type scraper struct {
 
 func (l *lab) scraper(role string) scraper {
 	l.Helper()
-	var made struct{ Token, CAPEM string }
-	if err := json.Unmarshal([]byte(l.skein("token", "create", "--role", role, "-o", "json")), &made); err != nil {
+	var created struct{ Token, CAPEM string }
+	if err := json.Unmarshal([]byte(l.skein("token", "create", "--role", role, "-o", "json")), &created); err != nil {
 		l.Fatal(err)
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(made.CAPEM))
-	transport := &http.Transport{DialContext: l.machine("n1").Dial, TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "skein"}}
+	roots.AppendCertsFromPEM([]byte(created.CAPEM))
+	transport := &http.Transport{DialContext: l.onHost("n1").Dial, TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "skein"}}
 	l.Cleanup(transport.CloseIdleConnections)
-	return scraper{l, &http.Client{Transport: transport, Timeout: 10 * time.Second}, made.Token}
+	return scraper{l, &http.Client{Transport: transport, Timeout: 10 * time.Second}, created.Token}
 }
 
 func (s scraper) get(address, path string) (code int, text string) {
@@ -43,24 +43,24 @@ func (s scraper) get(address, path string) (code int, text string) {
 		s.lab.Fatal(err)
 	}
 	req.Header.Set("Authorization", "Bearer "+s.token)
-	answer, err := s.client.Do(req)
+	res, err := s.client.Do(req)
 	if err != nil {
 		s.lab.Fatal(err)
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
 	if err != nil {
 		s.lab.Fatal(err)
 	}
-	return answer.StatusCode, string(body)
+	return res.StatusCode, string(body)
 }
 
 var workingSet = regexp.MustCompile(`(?m)^container_memory_working_set_bytes\{.*pod="([^"]+)"\} (\S+)$`)
 
-// Four nodes, one of them without a vote, are found and read by a token that opens nothing
-// else, and "skein top" shows what they tell.
+// A metrics token can discover and scrape four nodes, including a non-voter, but grants nothing
+// else. "skein top" shows the same values.
 func TestPrometheusReadsEveryNode(t *testing.T) {
-	l := raise(t, 4)
+	l := startLab(t, 4)
 	l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", "8", "--port", "8080")
 	s := l.scraper("metrics")
 	code, text := s.get("10.213.0.4:7373", "/metrics/targets")
@@ -96,7 +96,7 @@ func TestPrometheusReadsEveryNode(t *testing.T) {
 		}
 	}
 	if len(seen) != 5 || len(memory) != 8 {
-		t.Errorf("%d targets tell of %d Pods, want 4 nodes and the cluster, and 8 Pods", len(seen), len(memory))
+		t.Errorf("got %d targets and %d Pods, want 5 targets (4 nodes and the cluster) and 8 Pods", len(seen), len(memory))
 	}
 	for line := range strings.Lines(l.skein("top", "pods", "--no-headers")) {
 		f := strings.Fields(line)
@@ -104,8 +104,8 @@ func TestPrometheusReadsEveryNode(t *testing.T) {
 		if _, err := fmt.Sscanf(f[2], "%dMi", &shown); err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
-		if told := memory[f[0]] >> 20; shown < told-1 || shown > told+1 {
-			t.Errorf("top shows %d MiB of %s, its node tells Prometheus of %d", shown, f[0], told)
+		if exported := memory[f[0]] >> 20; shown < exported-1 || shown > exported+1 {
+			t.Errorf("top shows %d MiB for %s, but its node exports %d", shown, f[0], exported)
 		}
 		delete(memory, f[0])
 	}
@@ -115,10 +115,10 @@ func TestPrometheusReadsEveryNode(t *testing.T) {
 	admin := l.scraper("admin")
 	for _, address := range []string{"10.213.0.1:7373", "10.213.0.4:7373"} {
 		if code, _ := s.get(address, "/debug/pprof/heap"); code != http.StatusForbidden {
-			t.Errorf("a profile of %s with a token of the role metrics: %d, want %d", address, code, http.StatusForbidden)
+			t.Errorf("profile of %s with a metrics token: got %d, want %d", address, code, http.StatusForbidden)
 		}
 		if code, text := admin.get(address, "/debug/pprof/heap"); code != http.StatusOK || text == "" {
-			t.Errorf("a profile of %s for an administrator: %d", address, code)
+			t.Errorf("profile of %s with an admin token: got %d", address, code)
 		}
 	}
 }

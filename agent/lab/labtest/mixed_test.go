@@ -21,8 +21,8 @@ import (
 
 const nextFormat = object.FormatNewest + 1
 
-// built is a build of skeind of another version, which reads one more format.
-func built(t *testing.T) string {
+// buildNext builds skeind with the version "next" and support for one more stored format.
+func buildNext(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "skeind")
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=next -X main.format="+strconv.Itoa(nextFormat), "-o", path, "./agent/skeind")
@@ -33,8 +33,8 @@ func built(t *testing.T) string {
 	return path
 }
 
-// take has a node's shim take another build into use.
-func (l *lab) take(node, program string) result {
+// tryReload makes a node's shim reload with another build of skeind.
+func (l *lab) tryReload(node, program string) result {
 	l.Helper()
 	data := filepath.Join(l.dir, node, "data")
 	path := filepath.Join(data, "keeper", "reload")
@@ -51,20 +51,20 @@ func (l *lab) take(node, program string) result {
 	return l.do(cmd)
 }
 
-// reload takes a build into use, which must work, and waits for its node.
+// reload is like tryReload, but fails the test on error and waits until the node is ready.
 func (l *lab) reload(node, program, version string) {
 	l.Helper()
-	if got := l.take(node, program); got.code != 0 {
+	if got := l.tryReload(node, program); got.code != 0 {
 		l.Fatalf("reload %s: exit code %d\n%s%s", node, got.code, got.out, got.err)
 	}
-	l.await(comeback, node+" runs "+version, func() string {
+	l.await(recoveryTimeout, node+" to run "+version, func() string {
 		n := l.nodes()[node]
 		return cmp.Diff(version+" True AgentReady", n.Status.NodeInfo.KubeletVersion+" "+readiness(n))
 	})
 }
 
-// keepWriting makes objects one after the other until stopped, and returns the names
-// of those that were acknowledged.
+// keepWriting creates objects until stop is called. stop returns the names of the acknowledged
+// ones.
 func (l *lab) keepWriting() (stop func() []string) {
 	done := make(chan struct{})
 	var names []string
@@ -85,18 +85,19 @@ func (l *lab) keepWriting() (stop func() []string) {
 	return func() []string { close(done); writer.Wait(); return names }
 }
 
-// wereKept checks that what keepWriting was told of is there, and was not little.
-func (l *lab) wereKept(names []string) {
+// checkWrites checks that the objects created by keepWriting exist, and that there are enough of
+// them.
+func (l *lab) checkWrites(names []string) {
 	l.Helper()
-	have := l.skein("get", "namespaces", "-o", "name")
+	got := l.skein("get", "namespaces", "-o", "name")
 	for _, name := range names {
-		if !strings.Contains(have+"\n", "/"+name+"\n") {
-			l.Errorf("the acknowledged %s is not there", name)
+		if !strings.Contains(got+"\n", "/"+name+"\n") {
+			l.Errorf("acknowledged Namespace %s is missing", name)
 		}
 	}
-	l.Logf("%d writes were acknowledged meanwhile", len(names))
+	l.Logf("%d writes were acknowledged", len(names))
 	if len(names) < 20 {
-		l.Errorf("only %d writes went through meanwhile", len(names))
+		l.Errorf("only %d writes were acknowledged", len(names))
 	}
 }
 
@@ -111,8 +112,8 @@ func (l *lab) raisedFormats() string {
 }
 
 func TestNodesAreUpgradedOneByOneAndGoBackUntilAllAreNew(t *testing.T) {
-	l := raise(t, 3)
-	old, next := filepath.Join(bin, "skeind"), built(t)
+	l := startLab(t, 3)
+	old, next := filepath.Join(bin, "skeind"), buildNext(t)
 	version := l.nodes()["n1"].Status.NodeInfo.KubeletVersion
 	runWeb(l, "6")
 	containers, restarts := pids(t, "n1", "n2", "n3"), l.restarts()
@@ -120,7 +121,7 @@ func TestNodesAreUpgradedOneByOneAndGoBackUntilAllAreNew(t *testing.T) {
 	l.reload("n1", next, "next")
 	l.reload("n2", next, "next")
 	contains(l, "get nodes", l.skein("get", "nodes", "-o", "wide"), "next", version)
-	l.reload("n2", old, version) // while one is old, any may go back
+	l.reload("n2", old, version) // downgrades work while any node is old
 	l.reload("n1", old, version)
 	if got := l.raisedFormats(); strings.Contains(got, " "+strconv.Itoa(nextFormat)) {
 		t.Errorf("the format was raised with an old build in the cluster: %s", got)
@@ -128,19 +129,19 @@ func TestNodesAreUpgradedOneByOneAndGoBackUntilAllAreNew(t *testing.T) {
 	for _, node := range []string{"n3", "n1", "n2"} {
 		l.reload(node, next, "next")
 	}
-	l.await(comeback, "the format is raised", func() string {
+	l.await(recoveryTimeout, "the format to be raised", func() string {
 		return cmp.Diff(strings.ReplaceAll("n1 N,n2 N,n3 N", "N", strconv.Itoa(nextFormat)), l.raisedFormats())
 	})
 	agent := l.agentPID("n2")
-	got := l.take("n2", old)
+	got := l.tryReload("n2", old)
 	if got.code == 0 || !strings.Contains(got.err, fmt.Sprintf("has format %d, and this build reads up to %d", nextFormat, nextFormat-1)) {
 		t.Errorf("the old build: exit code %d, want a refusal\n%s%s", got.code, got.out, got.err)
 	}
 	t.Log(strings.TrimSpace(got.err))
 	if now := l.agentPID("n2"); now != agent {
-		t.Errorf("the agent that ran was changed by it: pid %d, was %d", now, agent)
+		t.Errorf("the rejected reload restarted the agent: pid %d, was %d", now, agent)
 	}
-	l.wereKept(stop())
+	l.checkWrites(stop())
 	if diff := cmp.Diff(containers, pids(t, "n1", "n2", "n3")); diff != "" {
 		t.Errorf("processes in containers (-before +after):\n%s", diff)
 	}

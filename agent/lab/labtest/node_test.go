@@ -11,7 +11,7 @@ import (
 )
 
 func TestANodeIsCordonedDrainedAndUncordoned(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "6")
 	_, node := l.leader()
 	want := map[string]int{"n1": 3, "n2": 3, "n3": 3}
@@ -19,52 +19,52 @@ func TestANodeIsCordonedDrainedAndUncordoned(t *testing.T) {
 	contains(l, "cordon", l.skein("node", "cordon", node), "node/"+node+" cordoned")
 	l.skein("scale", "deploy/web", "--replicas", "8")
 	if got := spread(l.pods("app=web")); got[node] != 2 {
-		t.Errorf("after cordon and scaling up %v, want nothing new on %s", got, node)
+		t.Errorf("after cordon and scale-up: got %v, want no new Pods on %s", got, node)
 	}
-	begin := time.Now()
+	start := time.Now()
 	contains(l, "drain", l.skein("node", "drain", node, "--timeout", "60s"), "node/"+node+" drained")
-	t.Logf("drained in %.2f s", time.Since(begin).Seconds())
+	t.Logf("drained in %.2f s", time.Since(start).Seconds())
 	want = map[string]int{"n1": 4, "n2": 4, "n3": 4}
 	delete(want, node)
 	l.awaitSpread(time.Second, "app=web", want)
 	if got := processes(t, node); len(got) > 0 {
-		t.Errorf("%s was drained, and still runs %v", node, got)
+		t.Errorf("%s was drained but still runs %v", node, got)
 	}
 	l.skein("node", "uncordon", node)
 	l.skein("scale", "deploy/web", "--replicas", "10")
 	if got := spread(l.pods("app=web")); got[node] != 2 {
-		t.Errorf("after uncordon %v, want the new Pods on %s", got, node)
+		t.Errorf("after uncordon: got %v, want the new Pods on %s", got, node)
 	}
 
 	l.apply(onePod("lonely", "Always", "sleep"))
-	on := l.pod("lonely").Spec.NodeName
-	l.refused(5, "belongs to no Deployment", "node", "drain", on)
+	podNode := l.pod("lonely").Spec.NodeName
+	l.expectError(5, "belongs to no Deployment", "node", "drain", podNode)
 }
 
 func TestOnlyALostNodeIsRemovedAndThenItOpensNothing(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "3")
 	leader, node := l.leader()
-	l.refused(5, node, "node", "rm", node)
-	l.refused(5, leader, "node", "rm", leader)
+	l.expectError(5, node, "node", "rm", node)
+	l.expectError(5, leader, "node", "rm", leader)
 	l.lab("kill", node)
-	l.awaitNode(comeback, node, "Unknown NodeLost")
-	l.await(20*time.Second, "it is removed", func() string {
+	l.awaitNode(recoveryTimeout, node, "Unknown NodeLost")
+	l.await(20*time.Second, "node rm to succeed", func() string {
 		if got := l.try("node", "rm", node); got.code != 0 {
 			return fmt.Sprintf("exit code %d: %s", got.code, got.err)
 		}
 		return ""
 	})
-	l.refused(1, node, "get", "node", node)
+	l.expectError(1, node, "get", "node", node)
 	l.lab("heal")
 	l.awaitRemoved(node)
 	if n := len(l.nodes()); n != 2 {
-		t.Errorf("there are %d nodes, want 2: it must not come back by itself", n)
+		t.Errorf("got %d nodes, want 2: a removed node must not rejoin by itself", n)
 	}
 	l.awaitReplaced(node, 3)
 }
 
-// other is the one of n1, n2 and n3 that is none of these.
+// other returns the first of n1, n2 and n3 that is not in nodes.
 func (l *lab) other(nodes ...string) string {
 	l.Helper()
 	for _, n := range []string{"n1", "n2", "n3"} {
@@ -72,14 +72,14 @@ func (l *lab) other(nodes ...string) string {
 			return n
 		}
 	}
-	l.Fatalf("no node but %v", nodes)
+	l.Fatalf("no node other than %v", nodes)
 	return ""
 }
 
-// awaitReplaced waits until all Pods of web run elsewhere.
+// awaitReplaced waits until want Pods of web are ready, none of them on node.
 func (l *lab) awaitReplaced(node string, want int) {
 	l.Helper()
-	l.await(comeback, "its Pods are replaced", func() string {
+	l.await(recoveryTimeout, "the Pods to be replaced", func() string {
 		got := spread(l.pods("app=web"))
 		sum := 0
 		for _, n := range got {
@@ -92,11 +92,11 @@ func (l *lab) awaitReplaced(node string, want int) {
 	})
 }
 
-// awaitRemoved waits until a node has ended because it was removed, and checks
-// that it left nothing behind and does not begin anew.
+// awaitRemoved waits until a removed node has shut down, and checks that it left no containers and
+// does not start again.
 func (l *lab) awaitRemoved(node string) {
 	l.Helper()
-	l.await(comeback, "it ends, and its Pods", func() string {
+	l.await(recoveryTimeout, "the node and its Pods to stop", func() string {
 		if got := processes(l.T, node); len(got) > 0 {
 			return fmt.Sprint(got)
 		}
@@ -106,37 +106,37 @@ func (l *lab) awaitRemoved(node string) {
 		return ""
 	})
 	if n := strings.Count(l.agentLog(node), "this node was removed from the cluster: its Pods end"); n != 1 {
-		l.Errorf("its log says %d times that it was removed, want once", n)
+		l.Errorf("the removal was logged %d times, want 1", n)
 	}
 	contains(l, "status", l.do(l.command("skeind", "lab", "status", "--name", name)).out, "removed")
-	l.skeind("lab", "up", "--name", name) // without it
+	l.skeind("lab", "up", "--name", name) // must skip the removed node
 	if pid := l.agentPID(node); pid != 0 {
-		l.Errorf("it has an agent again, process %d", pid)
+		l.Errorf("the removed node's agent was restarted with pid %d", pid)
 	}
 }
 
 func TestANodeThatIsRemovedWhileItRunsEnds(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "3")
 	_, node := l.leader()
 	l.skein("node", "rm", node, "--force")
-	begin := time.Now()
+	start := time.Now()
 	l.awaitRemoved(node)
-	t.Logf("a removed node had ended, with its Pods, after %.2f s", time.Since(begin).Seconds())
+	t.Logf("the removed node and its Pods stopped after %.2f s", time.Since(start).Seconds())
 	l.awaitReplaced(node, 3)
 	l.lab("start", node)
-	l.awaitNode(comeback, node, "True AgentReady")
+	l.awaitNode(recoveryTimeout, node, "True AgentReady")
 }
 
 func TestANodeThatIsCutOffIsNotTakenForRemoved(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "3")
 	_, node := l.leader()
 	l.lab("partition", node, l.other(node)+","+l.other(node, l.other(node)))
-	l.awaitNode(comeback, node, "Unknown NodeLost")
+	l.awaitNode(recoveryTimeout, node, "Unknown NodeLost")
 	l.lab("heal")
-	l.awaitNode(comeback, node, "True AgentReady")
+	l.awaitNode(recoveryTimeout, node, "True AgentReady")
 	if log := l.agentLog(node); strings.Contains(log, "was removed") {
-		t.Errorf("it was told that it is removed:\n%s", log)
+		t.Errorf("the node logged that it was removed:\n%s", log)
 	}
 }

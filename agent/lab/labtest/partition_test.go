@@ -14,38 +14,38 @@ func TestACutOffNodeLosesItsPodsAndShedsThemWhenItReturns(t *testing.T) {
 		"the leader": func(leader, _ string) string { return leader },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := raise(t, 3)
+			l := startLab(t, 3)
 			runWeb(l, "6")
-			lone := pick(l.leader())
-			most, want := "", map[string]int{}
+			isolated := pick(l.leader())
+			majority, want := "", map[string]int{}
 			for _, n := range []string{"n1", "n2", "n3"} {
-				if n != lone {
-					most += "," + n
+				if n != isolated {
+					majority += "," + n
 					want[n] = 3
 				}
 			}
-			begin := time.Now()
-			l.lab("partition", most[1:], lone)
-			l.await(comeback, "a write is accepted", func() string {
-				if got := l.try("label", "--overwrite", "deploy/web", "cut="+lone); got.code != 0 {
+			start := time.Now()
+			l.lab("partition", majority[1:], isolated)
+			l.await(recoveryTimeout, "a write to succeed", func() string {
+				if got := l.try("label", "--overwrite", "deploy/web", "cut="+isolated); got.code != 0 {
 					return got.err + "."
 				}
 				return ""
 			})
-			wrote := time.Since(begin)
-			l.awaitSpread(comeback, "app=web", want)
-			t.Logf("%s was cut off: a write was accepted after %.2f s, all Pods were ready elsewhere after %.2f s",
-				name, wrote.Seconds(), time.Since(begin).Seconds())
-			if got := processes(t, lone); len(got) != 2 {
-				t.Errorf("on the lonely side %v runs, want its two containers", got)
+			wrote := time.Since(start)
+			l.awaitSpread(recoveryTimeout, "app=web", want)
+			t.Logf("%s was partitioned: a write succeeded after %.2f s, all Pods were ready on other nodes after %.2f s",
+				name, wrote.Seconds(), time.Since(start).Seconds())
+			if got := processes(t, isolated); len(got) != 2 {
+				t.Errorf("the isolated node runs %v, want its two containers", got)
 			}
-			if leader, _ := l.leader(); leader == lone {
-				t.Errorf("%s still leads", lone)
+			if leader, _ := l.leader(); leader == isolated {
+				t.Errorf("%s is still the leader", isolated)
 			}
 			l.lab("heal")
-			l.awaitNode(comeback, lone, "True AgentReady")
-			l.await(comeback, "it sheds what is surplus", func() string {
-				if got := processes(t, lone); len(got) > 0 {
+			l.awaitNode(recoveryTimeout, isolated, "True AgentReady")
+			l.await(recoveryTimeout, "the replaced containers to stop", func() string {
+				if got := processes(t, isolated); len(got) > 0 {
 					return fmt.Sprint(got)
 				}
 				return ""

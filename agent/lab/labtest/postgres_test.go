@@ -68,10 +68,10 @@ func (l *lab) transactions() int {
 }
 
 // awaitPostgres waits until a Pod other than the one with the given UID is ready.
-func (l *lab) awaitPostgres(not string) {
+func (l *lab) awaitPostgres(oldUID string) {
 	l.Helper()
-	l.await(2*time.Minute, "PostgreSQL is ready", func() string {
-		if pods := l.pods("app=db"); len(pods) == 1 && string(pods[0].UID) != not && isReady(&pods[0]) {
+	l.await(2*time.Minute, "PostgreSQL to be ready", func() string {
+		if pods := l.pods("app=db"); len(pods) == 1 && string(pods[0].UID) != oldUID && isReady(&pods[0]) {
 			return ""
 		}
 		return l.try("logs", "db-0", "-c", "postgres", "--tail", "5").out + "(not ready)"
@@ -82,7 +82,7 @@ func (l *lab) awaitPostgres(not string) {
 func (l *lab) awaitLoad() (count int) {
 	l.Helper()
 	before := l.transactions()
-	l.await(time.Minute, "pgbench commits", func() string {
+	l.await(time.Minute, "pgbench to commit", func() string {
 		if count = l.transactions(); count < before+300 {
 			return fmt.Sprintf("%d transactions", count)
 		}
@@ -94,7 +94,7 @@ func (l *lab) awaitLoad() (count int) {
 var frozenFor = regexp.MustCompile(`([0-9.]+m?s)\W*$`)
 
 func TestPostgreSQL(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), "postgres.tar"))
 	l.apply(postgresSet, "--timeout", "3m")
 
@@ -102,7 +102,7 @@ func TestPostgreSQL(t *testing.T) {
 	for round := range *postgresRounds {
 		committed, pod := l.awaitLoad(), l.pod("db-0")
 		var copied result
-		l.await(time.Minute, "a replica is made", func() string { // the previous owner may still be starting
+		l.await(time.Minute, "the volume to be replicated", func() string { // the previous owner may still be starting
 			if copied = l.try("volume", "copy", "data-db-0"); copied.code != 0 {
 				return copied.err
 			}
@@ -114,7 +114,7 @@ func TestPostgreSQL(t *testing.T) {
 		}
 		freezes = append(freezes, frozen)
 		l.lab("kill", pod.Spec.NodeName)
-		l.await(time.Minute, "the failover is accepted", func() string { return l.try("volume", "failover", "wal-db-0", "--node-is-off").failure() })
+		l.await(time.Minute, "the failover to be accepted", func() string { return l.try("volume", "failover", "wal-db-0", "--node-is-off").failure() })
 		l.awaitPostgres(string(pod.UID))
 		if got := l.transactions(); got < committed {
 			t.Fatalf("failover %d: %d transactions, but %d were committed before the replica was made", round+1, got, committed)
@@ -138,7 +138,7 @@ func TestPostgreSQL(t *testing.T) {
 	}
 }
 
-// failure returns "" if the command has succeeded.
+// failure describes the command's failure, or returns "" if it succeeded.
 func (r result) failure() string {
 	if r.code == 0 {
 		return ""

@@ -14,9 +14,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// comeback is the longest that Pods may be missing after their machine was lost.
-// The promise is 3 s; a machine that runs other things too gets some more.
-const comeback = 10 * time.Second
+// recoveryTimeout is how long Pods may be missing after their node is lost. The documented time is
+// 3 s; the rest is slack for a busy host.
+const recoveryTimeout = 10 * time.Second
 
 func runWeb(l *lab, replicas string) {
 	l.Helper()
@@ -24,10 +24,10 @@ func runWeb(l *lab, replicas string) {
 }
 
 func TestADeploymentRunsEvenlyOnEveryNode(t *testing.T) {
-	l := raise(t, 3)
-	begin := time.Now()
+	l := startLab(t, 3)
+	start := time.Now()
 	runWeb(l, "6")
-	t.Logf("six replicas were ready after %.2f s", time.Since(begin).Seconds())
+	t.Logf("six replicas were ready after %.2f s", time.Since(start).Seconds())
 	if diff := cmp.Diff(map[string]int{"n1": 2, "n2": 2, "n3": 2}, spread(l.pods("app=web"))); diff != "" {
 		t.Errorf("Pods on nodes (-want +got):\n%s", diff)
 	}
@@ -38,7 +38,7 @@ func TestADeploymentRunsEvenlyOnEveryNode(t *testing.T) {
 		}
 	}
 	if voters != 3 {
-		t.Errorf("%d nodes vote, want 3", voters)
+		t.Errorf("got %d voters, want 3", voters)
 	}
 	contains(l, "status", l.skein("status"), "6 of 6", "Everything is as wanted", "survives the loss of 1 machine")
 	l.skein("scale", "deploy/web", "--replicas", "3")
@@ -46,16 +46,16 @@ func TestADeploymentRunsEvenlyOnEveryNode(t *testing.T) {
 }
 
 func TestThePodsOfAFollowerWithoutPowerRunElsewhere(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "6")
 	leader, victim := l.leader()
 	before := l.pods("app=web")
-	begin := time.Now()
+	start := time.Now()
 	l.lab("kill", victim)
 	want := map[string]int{"n1": 3, "n2": 3, "n3": 3}
 	delete(want, victim)
-	l.awaitSpread(comeback, "app=web", want)
-	t.Logf("a follower lost power: all Pods were ready elsewhere after %.2f s", time.Since(begin).Seconds())
+	l.awaitSpread(recoveryTimeout, "app=web", want)
+	t.Logf("a follower lost power: all Pods were ready on other nodes after %.2f s", time.Since(start).Seconds())
 	l.awaitNode(time.Second, victim, "Unknown NodeLost")
 	text := l.skein("describe", "node", victim)
 	contains(l, "describe node", text, "NodeLost", "missed its beats", "verified", leader)
@@ -66,41 +66,41 @@ func TestThePodsOfAFollowerWithoutPowerRunElsewhere(t *testing.T) {
 	}
 	for _, p := range before {
 		if p.Spec.NodeName != victim && after[p.Name] != p.Spec.NodeName {
-			t.Errorf("Pod %s was on %s and is on %q now: it had no reason to move", p.Name, p.Spec.NodeName, after[p.Name])
+			t.Errorf("Pod %s moved from healthy node %s to %q", p.Name, p.Spec.NodeName, after[p.Name])
 		}
 	}
 
 	l.lab("heal")
-	took := l.awaitNode(comeback, victim, "True AgentReady")
-	t.Logf("it was ready again %.2f s after its agent answered", took.Seconds())
+	took := l.awaitNode(recoveryTimeout, victim, "True AgentReady")
+	t.Logf("the node was ready %.2f s after its agent responded", took.Seconds())
 	if got := processes(t, victim); len(got) != 0 {
-		t.Errorf("%s came back with surplus containers: %v", victim, got)
+		t.Errorf("%s came back with extra containers: %v", victim, got)
 	}
 	if diff := cmp.Diff(want, spread(l.pods("app=web"))); diff != "" {
-		t.Errorf("Pods have moved back (-want +got):\n%s", diff)
+		t.Errorf("Pods moved back (-want +got):\n%s", diff)
 	}
 }
 
 func TestWritesGoOnAfterTheLeaderLostPower(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "6")
 	leader, _ := l.leader()
-	begin := time.Now()
+	start := time.Now()
 	l.lab("kill", leader)
-	l.await(comeback, "a write is accepted", func() string {
+	l.await(recoveryTimeout, "a write to succeed", func() string {
 		if got := l.try("label", "deploy/web", "seen=after"); got.code != 0 {
 			return got.err + "."
 		}
 		return ""
 	})
-	t.Logf("the leader lost power: a write was accepted after %.2f s", time.Since(begin).Seconds())
+	t.Logf("the leader lost power: a write was accepted after %.2f s", time.Since(start).Seconds())
 	want := map[string]int{"n1": 3, "n2": 3, "n3": 3}
 	delete(want, leader)
-	l.awaitSpread(comeback, "app=web", want)
-	t.Logf("all Pods were ready elsewhere after %.2f s", time.Since(begin).Seconds())
+	l.awaitSpread(recoveryTimeout, "app=web", want)
+	t.Logf("all Pods were ready on other nodes after %.2f s", time.Since(start).Seconds())
 	l.lab("heal")
-	l.awaitNode(comeback, leader, "True AgentReady")
-	l.await(20*time.Second, "three nodes vote", func() string {
+	l.awaitNode(recoveryTimeout, leader, "True AgentReady")
+	l.await(20*time.Second, "three voters", func() string {
 		var list corev1.NodeList
 		got := l.try("get", "nodes", "-o", "json")
 		if err := json.Unmarshal([]byte(got.out), &list); err != nil {
@@ -117,7 +117,7 @@ func TestWritesGoOnAfterTheLeaderLostPower(t *testing.T) {
 }
 
 func TestAClusterThatLostAllPowerComesBackWithAllItHad(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	runWeb(l, "6")
 	l.skein("label", "deploy/web", "kept=yes")
 	uids := func() map[string]string {
@@ -139,22 +139,22 @@ func TestAClusterThatLostAllPowerComesBackWithAllItHad(t *testing.T) {
 	for _, n := range []string{"n1", "n2", "n3"} {
 		l.lab("kill", n)
 	}
-	begin := time.Now()
+	start := time.Now()
 	l.lab("up")
-	l.await(30*time.Second, "six Pods are ready", func() string {
+	l.await(30*time.Second, "six ready Pods", func() string {
 		total := 0
 		for n := range maps.Values(spread(l.pods("app=web"))) {
 			total += n
 		}
 		return cmp.Diff(6, total)
 	})
-	t.Logf("after the power came back, six Pods were ready in %.2f s", time.Since(begin).Seconds())
+	t.Logf("after the power came back, six Pods were ready in %.2f s", time.Since(start).Seconds())
 	if diff := cmp.Diff(before, uids()); diff != "" {
 		t.Errorf("objects (-before +after):\n%s", diff)
 	}
 	contains(l, "labels", l.skein("get", "deploy", "web", "-o", "yaml"), "kept: \"yes\"")
 	for _, p := range l.pods("app=web") {
-		l.await(10*time.Second, "logs of "+p.Name, func() string { // it runs before it has said something
+		l.await(10*time.Second, "logs of "+p.Name, func() string { // it may not have logged anything yet
 			if text := l.skein("logs", p.Name); !strings.Contains(text, "listens on") {
 				return "got " + strconv.Quote(text)
 			}
@@ -164,28 +164,28 @@ func TestAClusterThatLostAllPowerComesBackWithAllItHad(t *testing.T) {
 }
 
 func TestOfTwoNodesOnlyTheVoterJudges(t *testing.T) {
-	l := raise(t, 2)
+	l := startLab(t, 2)
 	runWeb(l, "4")
 	voter, other := l.leader()
-	begin := time.Now()
+	start := time.Now()
 	l.lab("kill", other)
-	l.awaitSpread(comeback+3*time.Second, "app=web", map[string]int{voter: 4})
-	took := time.Since(begin)
-	t.Logf("of two nodes, the one without a vote lost power: its Pods were ready elsewhere after %.2f s", took.Seconds())
+	l.awaitSpread(recoveryTimeout+3*time.Second, "app=web", map[string]int{voter: 4})
+	took := time.Since(start)
+	t.Logf("the non-voter lost power: its Pods were ready on the voter after %.2f s", took.Seconds())
 	if took < 3*time.Second {
-		t.Errorf("judged after %v, want 3 s of silence at least", took)
+		t.Errorf("the node was declared lost after %v, want at least 3 s", took)
 	}
 	l.lab("heal")
-	l.awaitNode(comeback, other, "True AgentReady")
+	l.awaitNode(recoveryTimeout, other, "True AgentReady")
 	l.skein("scale", "deploy/web", "--replicas", "6")
-	l.awaitSpread(comeback, "app=web", map[string]int{voter: 4, other: 2})
+	l.awaitSpread(recoveryTimeout, "app=web", map[string]int{voter: 4, other: 2})
 	before := processes(t, other)
 
 	l.lab("kill", voter)
-	l.refused(7, "led the cluster and does not answer", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
-	l.refused(7, "cannot check your token", "get", "pods") // its root it knows
-	contains(l, "get pods by the socket", l.at(other, "get", "pods").out, "web-")
+	l.expectError(7, "led the cluster and does not answer", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
+	l.expectError(7, "cannot check your token", "get", "pods") // but root on the local socket needs no token
+	contains(l, "get pods by the socket", l.tryOn(other, "get", "pods").out, "web-")
 	if diff := cmp.Diff(before, processes(t, other)); diff != "" || len(before) != 2 {
-		t.Errorf("containers on the survivor (-before +after), want the two that it had, %v:\n%s", before, diff)
+		t.Errorf("containers on the survivor (-before +after), want the original two, %v:\n%s", before, diff)
 	}
 }

@@ -12,23 +12,23 @@ import (
 	"time"
 )
 
-// locked has a registry ask for a user and a password.
-func (c *counter) locked(user, password string) {
-	open := c.Config.Handler
+// requireAuth makes the registry require basic authentication.
+func (c *testRegistry) requireAuth(user, password string) {
+	next := c.Config.Handler
 	c.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if u, p, ok := r.BasicAuth(); !ok || u != user || p != password {
 			w.Header().Set("WWW-Authenticate", `Basic realm="private"`)
 			http.Error(w, `{"errors":[{"code":"UNAUTHORIZED","message":"who are you"}]}`, http.StatusUnauthorized)
 			return
 		}
-		open.ServeHTTP(w, r)
+		next.ServeHTTP(w, r)
 	})
 }
 
-// login is a Secret with a password for a registry.
-func (c *counter) login(t *testing.T, name, user, password string) string {
+// login returns the manifest of an image pull Secret for the registry.
+func (c *testRegistry) login(t *testing.T, name, user, password string) string {
 	t.Helper()
-	config, err := json.Marshal(map[string]any{"auths": map[string]any{c.at: map[string]string{"username": user, "password": password}}})
+	config, err := json.Marshal(map[string]any{"auths": map[string]any{c.addr: map[string]string{"username": user, "password": password}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,15 +36,15 @@ func (c *counter) login(t *testing.T, name, user, password string) string {
 		name, base64.StdEncoding.EncodeToString(config))
 }
 
-// A registry that asks who it is gives its image to the Pod that names a login, once
-// that is right, and the password is nowhere to be read.
+// A Pod can pull from a private registry once its image pull Secret is correct, and the password
+// appears in no output.
 func TestAPrivateRegistryTakesThePodsLogin(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "private:1", 1, 2)
 	const password = "correct-horse-canary"
-	r.locked("app", password)
-	l := raise(t, 3)
-	l.refused(3, "401", "run", "stranger", "--image", ref, "--timeout", "4s")
+	r.requireAuth("app", password)
+	l := startLab(t, 3)
+	l.expectError(3, "401", "run", "stranger", "--image", ref, "--timeout", "4s")
 	l.apply(r.login(t, "login", "app", "wrong"))
 	deployment := fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: private}, spec: {replicas: 3, selector: {matchLabels: {app: private}},
   template: {metadata: {labels: {app: private}}, spec: {imagePullSecrets: [{name: login}, {name: none}], containers: [{name: c, image: %q}]}}}}`, ref)
@@ -52,7 +52,7 @@ func TestAPrivateRegistryTakesThePodsLogin(t *testing.T) {
 	l.awaitEvents("FailedToRetrieveImagePullSecret", "none")
 	l.awaitEvents("ErrImagePull", "401")
 	l.apply(r.login(t, "login", "app", password))
-	l.await(30*time.Second, "three Pods with the right password", func() string {
+	l.await(30*time.Second, "three running Pods with the right password", func() string {
 		ready := 0
 		for _, p := range l.pods("app=private") {
 			if p.Status.Phase == "Running" {
@@ -60,30 +60,30 @@ func TestAPrivateRegistryTakesThePodsLogin(t *testing.T) {
 			}
 		}
 		if ready < 3 {
-			return fmt.Sprint(ready, " run")
+			return fmt.Sprint(ready, " running")
 		}
 		return ""
 	})
 	l.awaitEvents("Pulled", "private:1")
 	for _, args := range [][]string{{"get", "events", "-o", "yaml"}, {"describe", "deploy/private"}, {"get", "pods", "-o", "yaml"}, {"get", "images", "-o", "yaml"}} {
 		if got := l.skein(args...); strings.Contains(got, password) {
-			t.Errorf("skein %s tells the password", strings.Join(args, " "))
+			t.Errorf("skein %s printed the password", strings.Join(args, " "))
 		}
 	}
 }
 
-// Who waits sees how the image comes.
+// A command that waits for Pods shows the progress of image pulls.
 func TestWhoWaitsSeesTheImageCome(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "large:1", 2, 80)
-	l := raise(t, 2)
+	l := startLab(t, 2)
 	got := l.try("run", "large", "--image", ref, "--replicas", "2", "--timeout", "2m")
 	if got.code != 0 {
 		t.Fatalf("run: exit code %d\n%s", got.code, got.err)
 	}
 	for _, node := range []string{"n1", "n2"} {
 		if !strings.Contains(got.err, node+" pulls "+ref) || !strings.Contains(got.err, node+" has "+ref) {
-			t.Errorf("it does not tell of %s:\n%s", node, got.err)
+			t.Errorf("no pull progress for %s:\n%s", node, got.err)
 		}
 	}
 }

@@ -11,40 +11,41 @@ import (
 	"time"
 )
 
-// at runs skein as root of one node, by its socket.
-func (l *lab) at(node string, args ...string) result {
+// tryOn runs skein as root on a node, through its Unix socket.
+func (l *lab) tryOn(node string, args ...string) result {
 	l.Helper()
 	return l.try(append([]string{"--socket", l.dir + "/" + node + "/skein.sock"}, args...)...)
 }
 
+// Without a quorum, Pods keep running, reads report their age and writes exit with code 7.
 func TestWithoutAQuorumPodsGoOnReadsTellTheirAgeAndWritesExit7(t *testing.T) {
-	l := raise(t, 4)
+	l := startLab(t, 4)
 	runWeb(l, "8")
 	voters := l.awaitVoters(3)
 	nodes := l.nodes()
-	outside := ""
+	nonVoter := ""
 	for name := range nodes {
 		if !slices.Contains(voters, name) {
-			outside = name
+			nonVoter = name
 		}
 	}
-	left := voters[0]
+	survivor := voters[0]
 	l.lab("kill", voters[1])
 	l.lab("kill", voters[2])
 
-	for _, node := range []string{left, outside} {
-		l.await(30*time.Second, node+" answers with the age of what it says", func() string {
-			got := l.at(node, "get", "pods")
+	for _, node := range []string{survivor, nonVoter} {
+		l.await(30*time.Second, node+" to serve a stale read with its age", func() string {
+			got := l.tryOn(node, "get", "pods")
 			if got.code != 0 || !strings.Contains(got.err, "warning: no leader; this answer is") {
 				return fmt.Sprintf("exit code %d\n%s%s", got.code, got.out, got.err)
 			}
 			return ""
 		})
-		status := l.at(node, "status")
+		status := l.tryOn(node, "status")
 		contains(l, "status at "+node, status.out, "no leader", "nothing can be changed", "skeind recover")
-		l.killed(node)
+		l.checkContainerRestarts(node)
 	}
-	got := l.at(left, "scale", "deploy/web", "--replicas", "9", "--timeout", "3s")
+	got := l.tryOn(survivor, "scale", "deploy/web", "--replicas", "9", "--timeout", "3s")
 	if got.code != 7 || !strings.Contains(got.err, "hint:") {
 		t.Errorf("a write: exit code %d, want 7 and a hint\n%s", got.code, got.err)
 	}
@@ -57,31 +58,31 @@ func TestWithoutAQuorumPodsGoOnReadsTellTheirAgeAndWritesExit7(t *testing.T) {
 	})
 }
 
-// killed kills a container's process and waits until another runs in its place.
-func (l *lab) killed(node string) {
+// checkContainerRestarts kills a container's process on node and waits until it is restarted.
+func (l *lab) checkContainerRestarts(node string) {
 	l.Helper()
 	before := processes(l.T, node)
 	for key, pids := range before {
 		if err := syscall.Kill(pids[0], syscall.SIGKILL); err != nil {
 			l.Fatal(err)
 		}
-		took := l.await(comeback, "what died on "+node+" runs again", func() string {
+		took := l.await(recoveryTimeout, "the killed container on "+node+" to restart", func() string {
 			now := processes(l.T, node)
 			if len(now) != len(before) || slices.Contains(now[key], pids[0]) {
 				return fmt.Sprint(now)
 			}
 			return ""
 		})
-		l.Logf("on %s a container ran again %.2f s after it was killed", node, took.Seconds())
+		l.Logf("a container on %s restarted %.2f s after it was killed", node, took.Seconds())
 		return
 	}
-	l.Errorf("nothing runs on %s", node)
+	l.Errorf("no container runs on %s", node)
 }
 
-// awaitVoters waits until so many nodes vote, and names them.
+// awaitVoters waits until there are want voters, and returns their names.
 func (l *lab) awaitVoters(want int) (names []string) {
 	l.Helper()
-	l.await(comeback, "nodes vote", func() string {
+	l.await(recoveryTimeout, "voters", func() string {
 		names = nil
 		for name, n := range l.nodes() {
 			if n.Labels["skein.dev/voter"] == "true" {

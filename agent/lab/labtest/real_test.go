@@ -19,11 +19,11 @@ import (
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
-// programs are images of Debian's packages, as "make images" leaves them, with
-// what they are started by in their package, as their usual users.
+// programs are the images that "make images" builds from Debian packages. Each runs its package's
+// usual command as its usual user.
 var programs = []struct {
 	image, manifest string
-	ask             []string // in the container
+	command         []string // command to run in the container
 	want            string
 }{
 	{"nginx:1.22", `
@@ -114,13 +114,13 @@ spec:
 `, []string{"python3", "-c", "import os; open('/data/x', 'w'); print(os.getuid(), os.listdir('/data'))"}, "65534 ['x']"},
 }
 
-// debianRegistry runs Debian's docker-registry on this machine's loopback, as somebody
-// would who tries skein on a laptop, and returns its address.
+// debianRegistry runs Debian's docker-registry on the host's loopback interface, as a user who
+// tries skein on a laptop would, and returns its address.
 func debianRegistry(t *testing.T) string {
 	t.Helper()
-	at := fmt.Sprintf("localhost:%d", freePort(t))
+	addr := fmt.Sprintf("localhost:%d", freePort(t))
 	config := filepath.Join(t.TempDir(), "registry.yml")
-	text := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q}\n", t.TempDir(), at)
+	text := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: %q}\n", t.TempDir(), addr)
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -134,27 +134,27 @@ func debianRegistry(t *testing.T) string {
 		_ = cmd.Wait()
 	})
 	for deadline := time.Now().Add(20 * time.Second); ; {
-		c, err := net.Dial("tcp", at)
+		c, err := net.Dial("tcp", addr)
 		if err == nil {
 			_ = c.Close()
-			return at
+			return addr
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("docker-registry does not listen: %v", err)
+			t.Fatalf("docker-registry is not listening: %v", err)
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// upload puts an image of "make images" into a registry.
-func upload(t *testing.T, at, image string) string {
+// upload pushes an image built by "make images" to a registry and returns its reference.
+func upload(t *testing.T, addr, image string) string {
 	t.Helper()
 	archive := filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), strings.Split(image, ":")[0]+".tar")
 	img, err := tarball.ImageFromPath(archive, nil)
 	if err != nil {
-		t.Fatalf("read what \"make images\" makes: %v", err)
+		t.Fatalf(`read the image built by "make images": %v`, err)
 	}
-	ref, err := refs.ParseReference(at+"/"+image, refs.Insecure)
+	ref, err := refs.ParseReference(addr+"/"+image, refs.Insecure)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,38 +164,37 @@ func upload(t *testing.T, at, image string) string {
 	return ref.String()
 }
 
-// Programs as Debian has them run from a real registry, unmodified, as their usual
-// users, and keep their data in a volume. And so they do where their root is nobody on
-// the machine.
+// Unmodified Debian programs run from a real registry as their usual users, and store their data in
+// a volume. They also run in a user namespace.
 func TestRealPrograms(t *testing.T) {
-	l := raise(t, 3)
-	at := debianRegistry(t)
+	l := startLab(t, 3)
+	addr := debianRegistry(t)
 	var manifests, pods []string
 	for _, p := range programs {
-		manifests = append(manifests, strings.ReplaceAll(p.manifest, "$IMAGE", upload(t, at, p.image)))
+		manifests = append(manifests, strings.ReplaceAll(p.manifest, "$IMAGE", upload(t, addr, p.image)))
 		pods = append(pods, strings.Split(p.image, ":")[0])
 	}
-	everything := strings.Join(manifests, "---")
-	l.runPrograms(everything)
+	manifest := strings.Join(manifests, "---")
+	l.runPrograms(manifest)
 	l.skein(append([]string{"delete", "pods", "--now"}, pods...)...)
 
-	l.runPrograms(strings.ReplaceAll(everything, "\nspec:\n", "\nspec:\n  hostUsers: false\n"))
-	// Root of nginx is not that of the machine.
-	said := l.skein("exec", "nginx", "--", "cat", "/proc/self/uid_map")
-	if f := strings.Fields(said); len(f) != 3 || f[0] != "0" || f[1] == "0" || f[2] != "65536" {
-		t.Errorf("its users are %q", said)
+	l.runPrograms(strings.ReplaceAll(manifest, "\nspec:\n", "\nspec:\n  hostUsers: false\n"))
+	// Root in the nginx container is not root on the host.
+	out := l.skein("exec", "nginx", "--", "cat", "/proc/self/uid_map")
+	if f := strings.Fields(out); len(f) != 3 || f[0] != "0" || f[1] == "0" || f[2] != "65536" {
+		t.Errorf("uid_map = %q, want 65536 IDs mapped to a non-root range", out)
 	}
 	if got := l.copyIn("nginx", "/var/www/html/new", 10); got.code != 0 {
 		t.Errorf("cp: %s", got.err)
 	}
-	if said := l.skein("exec", "nginx", "--", "ls", "-n", "/var/www/html/new"); len(strings.Fields(said)) < 4 || strings.Fields(said)[2] != "0" {
-		t.Errorf("what was copied in belongs to %q", said)
+	if out := l.skein("exec", "nginx", "--", "ls", "-n", "/var/www/html/new"); len(strings.Fields(out)) < 4 || strings.Fields(out)[2] != "0" {
+		t.Errorf("the copied file is not owned by root: %q", out)
 	}
 	l.skein(append([]string{"delete", "pods", "--now"}, pods...)...)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		users, err := filepath.Glob(filepath.Join(runc.UsersDir(filepath.Join(l.dir, node, "data")), "*"))
 		if err != nil || len(users) > 0 {
-			t.Errorf("left of the Pods on %s: %v, %v", node, users, err)
+			t.Errorf("user namespace state left on %s: %v, %v", node, users, err)
 		}
 	}
 }
@@ -205,8 +204,8 @@ func (l *lab) runPrograms(manifest string) {
 	l.apply(manifest, "--timeout", "5m")
 	for _, p := range programs {
 		pod := strings.Split(p.image, ":")[0]
-		if got := l.skein(append([]string{"exec", pod, "--"}, p.ask...)...); !strings.Contains(got, p.want) {
-			l.Errorf("%s: %v printed %q, want %q in it", pod, p.ask, got, p.want)
+		if got := l.skein(append([]string{"exec", pod, "--"}, p.command...)...); !strings.Contains(got, p.want) {
+			l.Errorf("%s: %v printed %q, want %q in it", pod, p.command, got, p.want)
 		}
 	}
 }

@@ -39,21 +39,21 @@ func TestReleasedCommandLinesWork(t *testing.T) {
 }
 
 func checkCommandLines(t *testing.T, release string) {
-	old, now := releasedBin(t, release), bin
-	t.Cleanup(func() { bin = now })
+	old, current := releasedBin(t, release), bin
+	t.Cleanup(func() { bin = current })
 	if *writeReleased {
 		bin = old
 		checkPage(t, release)
 		first, second := runLines(t, release, old), runLines(t, release, old)
 		if diff := cmp.Diff(first.codes, second.codes); diff != "" {
-			t.Errorf("the released build itself does not do the same twice:\n%s", diff)
+			t.Errorf("two runs of the released build differ:\n%s", diff)
 		}
-		always := slices.DeleteFunc(first.paths, func(p string) bool { return !slices.Contains(second.paths, p) })
+		stable := slices.DeleteFunc(first.paths, func(p string) bool { return !slices.Contains(second.paths, p) })
 		writeLines(t, release, "codes.txt", first.codes)
-		writeLines(t, release, "paths.txt", always)
+		writeLines(t, release, "paths.txt", stable)
 		return
 	}
-	for _, client := range []struct{ name, dir string }{{"a released client", old}, {"this client", now}} {
+	for _, client := range []struct{ name, dir string }{{"released client", old}, {"current client", current}} {
 		t.Run(client.name, func(t *testing.T) {
 			got := runLines(t, release, client.dir)
 			if diff := cmp.Diff(readLines(t, release, "codes.txt"), got.codes); diff != "" {
@@ -61,7 +61,7 @@ func checkCommandLines(t *testing.T, release string) {
 			}
 			for _, path := range readLines(t, release, "paths.txt") {
 				if !slices.Contains(got.paths, path) {
-					t.Errorf("not in its JSON any more: %s", path)
+					t.Errorf("missing from the JSON output: %s", path)
 				}
 			}
 		})
@@ -85,8 +85,8 @@ func writeLines(t *testing.T, release, name string, lines []string) {
 }
 
 var (
-	pageBlock = regexp.MustCompile("(?ms)^```\n(.*?)^```$")
-	remark    = regexp.MustCompile(` {2,}.*| +#.*`)
+	pageBlock       = regexp.MustCompile("(?ms)^```\n(.*?)^```$")
+	trailingComment = regexp.MustCompile(` {2,}.*| +#.*`)
 )
 
 // checkPage checks that every command line in the release's manual is listed for it or for an
@@ -103,17 +103,18 @@ func checkPage(t *testing.T, release string) {
 	}
 	for _, block := range pageBlock.FindAllStringSubmatch(string(page), -1) {
 		for line := range strings.Lines(block[1]) {
-			line = remark.ReplaceAllString(strings.TrimSpace(line), "")
+			line = trailingComment.ReplaceAllString(strings.TrimSpace(line), "")
 			if !slices.Contains(lines, line) && !slices.Contains(lines, "~ "+line) && !slices.Contains(lines, "# "+line) {
-				t.Errorf("commands.txt lacks %s", line)
+				t.Errorf("missing from commands.txt: %s", line)
 			}
 		}
 	}
 }
 
-// runLines runs all of them with the skein in a folder, on a node of a new lab.
+// runLines runs the release's command lines on a node of a new lab, using the skein binary in the
+// directory client.
 func runLines(t *testing.T, release, client string) outcome {
-	l := raise(t, 4) // where one is removed, each of the others goes on voting
+	l := startLab(t, 4) // three voters remain after one node is removed
 	work := t.TempDir()
 	if err := os.CopyFS(work, os.DirFS("testdata/released/files")); err != nil {
 		t.Fatal(err)
@@ -123,7 +124,7 @@ func runLines(t *testing.T, release, client string) outcome {
 		t.Fatal(err)
 	}
 	ageRecipient := identity.Recipient().String()
-	own := strings.NewReplacer(
+	replacer := strings.NewReplacer(
 		"https://192.0.2.10:7373", "https://10.213.0.2:7373", "skeinp1-…", `"$PERSON"`, "--token TOKEN", `--token "$PERSON"`,
 		"nginx:1.27", "skein/demo:v1", "--publish 8080", fmt.Sprintf("--publish %d", freePort(t)), "revoke 7f3k9q", `revoke "$TOKEN_ID"`,
 		"postgres:17", "skein/demo:v1", "shop/app:v2", "app:v2", "--node nas", "--node n2", "curl …", "cat compose.yaml", "ssh …", "cat >/dev/null",
@@ -132,22 +133,22 @@ func runLines(t *testing.T, release, client string) outcome {
 	socket := filepath.Join(l.dir, "n1", "skein.sock")
 	script := []string{
 		`skein() { timeout --foreground --preserve-status -s INT "$limit" "$CLIENT/skein" "$@"; }`,
-		`tries() { for try in 1 2 3 4 5; do "$1"; code=$?; [ $code = 7 ] || break; sleep 1; done; }`, // 7: there is no leader just then
+		`tries() { for try in 1 2 3 4 5; do "$1"; code=$?; [ $code = 7 ] || break; sleep 1; done; }`, // 7 means there is no leader at the moment
 		"limit=100", "mkdir out",
 	}
 	var lines []string
 	for _, line := range readLines(t, release, "commands.txt") {
-		text, prepares := strings.CutPrefix(line, "+ ")
+		text, isSetup := strings.CutPrefix(line, "+ ")
 		text, endless := strings.CutPrefix(text, "~ ")
 		switch {
 		case line == "" || line[0] == '#':
-		case prepares:
-			script = append(script, fmt.Sprintf("line() { %s\n}\ntries line >out/prepare 2>&1 </dev/null; [ $code = 0 ] || { cat out/prepare; exit 1; }", own.Replace(text)))
+		case isSetup:
+			script = append(script, fmt.Sprintf("line() { %s\n}\ntries line >out/prepare 2>&1 </dev/null; [ $code = 0 ] || { cat out/prepare; exit 1; }", replacer.Replace(text)))
 		default:
 			if endless {
 				script = append(script, "limit=1")
 			}
-			script = append(script, fmt.Sprintf("line() { %s\n}\ntries line >out/%[2]d 2>out/%[2]d.err </dev/null; echo $code >out/%[2]d.code; limit=100", own.Replace(text), len(lines)))
+			script = append(script, fmt.Sprintf("line() { %s\n}\ntries line >out/%[2]d 2>out/%[2]d.err </dev/null; echo $code >out/%[2]d.code; limit=100", replacer.Replace(text), len(lines)))
 			lines = append(lines, text)
 		}
 	}
@@ -159,28 +160,28 @@ func runLines(t *testing.T, release, client string) outcome {
 	if got := l.do(cmd); got.code != 0 {
 		t.Fatalf("exit code %d\n%s%s", got.code, got.out, got.err)
 	}
-	return l.outcomeOf(lines, filepath.Join(work, "out"))
+	return l.readOutcome(lines, filepath.Join(work, "out"))
 }
 
-// tokenID makes a token and returns by what it is revoked.
+// tokenID creates a token and returns its ID.
 func (l *lab) tokenID() string {
 	l.Helper()
 	var token struct{ ID string }
 	if err := json.Unmarshal([]byte(l.skein("token", "create", "-o", "json")), &token); err != nil || token.ID == "" {
-		l.Fatalf("make a token: %+v, %v", token, err)
+		l.Fatalf("create a token: %+v, %v", token, err)
 	}
 	return token.ID
 }
 
-func (l *lab) outcomeOf(lines []string, dir string) (out outcome) {
+func (l *lab) readOutcome(lines []string, dir string) (out outcome) {
 	l.Helper()
 	for i, line := range lines {
 		code, err := os.ReadFile(filepath.Join(dir, fmt.Sprint(i, ".code")))
 		if err != nil {
 			l.Fatal(err)
 		}
-		said, _ := os.ReadFile(filepath.Join(dir, fmt.Sprint(i, ".err")))
-		l.Logf("%s $ %s\n%s", strings.TrimSpace(string(code)), line, said)
+		stderr, _ := os.ReadFile(filepath.Join(dir, fmt.Sprint(i, ".err")))
+		l.Logf("%s $ %s\n%s", strings.TrimSpace(string(code)), line, stderr)
 		out.codes = append(out.codes, strings.TrimSpace(string(code))+" "+line)
 		if !strings.HasSuffix(line, "-o json") {
 			continue
@@ -191,7 +192,7 @@ func (l *lab) outcomeOf(lines []string, dir string) (out outcome) {
 		}
 		var value any
 		if err := json.Unmarshal(text, &value); err != nil {
-			l.Errorf("%s prints no JSON: %v", line, err)
+			l.Errorf("%s printed invalid JSON: %v", line, err)
 		}
 		paths := map[string]bool{}
 		walkJSON(value, "", paths)
@@ -203,20 +204,20 @@ func (l *lab) outcomeOf(lines []string, dir string) (out outcome) {
 	return out
 }
 
-// walkJSON notes all paths that lead to a value. Names that people and nodes choose are
-// in them as "*".
+// walkJSON records the path of every leaf value in found. Keys chosen by users or nodes appear as
+// "*".
 func walkJSON(value any, path string, found map[string]bool) {
 	switch v := value.(type) {
 	case map[string]any:
-		for name, below := range v {
+		for name, child := range v {
 			if strings.HasSuffix(path, ".labels") || strings.HasSuffix(path, ".annotations") || strings.ContainsAny(name, "./:") {
 				name = "*"
 			}
-			walkJSON(below, path+"."+name, found)
+			walkJSON(child, path+"."+name, found)
 		}
 	case []any:
-		for _, below := range v {
-			walkJSON(below, path+"[]", found)
+		for _, child := range v {
+			walkJSON(child, path+"[]", found)
 		}
 	default:
 		found[path] = true

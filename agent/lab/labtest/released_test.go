@@ -28,8 +28,8 @@ func releasedBin(t *testing.T, release string) string {
 	return filepath.Join(root, dir)
 }
 
-// everyday has something of all that a released build runs.
-const everyday = `
+// typicalWorkload covers each feature that a released build can run.
+const typicalWorkload = `
 {apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {mode: fast}}
 ---
 {apiVersion: v1, kind: Secret, metadata: {name: password}, stringData: {password: swordfish}}
@@ -82,26 +82,26 @@ func TestAReleasedClusterIsUpgradedAndReplacesNothing(t *testing.T) {
 }
 
 func upgradeFrom(t *testing.T, release string) {
-	old, now := releasedBin(t, release), bin
+	old, current := releasedBin(t, release), bin
 	bin = old
-	t.Cleanup(func() { bin = now })
-	l := raise(t, 3)
-	l.apply(everyday)
+	t.Cleanup(func() { bin = current })
+	l := startLab(t, 3)
+	l.apply(typicalWorkload)
 	containers, restarts := pids(t, "n1", "n2", "n3"), l.restarts()
 	stop := l.keepWriting()
-	bin = now
+	bin = current
 	next := strings.Fields(l.do(l.command("skeind", "--version")).out)[2]
 	for _, node := range []string{"n3", "n1", "n2"} {
-		l.reload(node, filepath.Join(now, "skeind"), next)
+		l.reload(node, filepath.Join(current, "skeind"), next)
 	}
-	got := l.tryApply(everyday)
+	got := l.tryApply(typicalWorkload)
 	for line := range strings.Lines(got.out) {
 		if !strings.HasSuffix(line, " unchanged\n") {
-			t.Errorf("the same manifest again: %s", line)
+			t.Errorf("reapplying the manifest changed an object: %s", line)
 		}
 	}
 	if got.code != 0 || got.out == "" {
-		t.Errorf("the same manifest again: exit code %d\n%s%s", got.code, got.out, got.err)
+		t.Errorf("reapply the manifest: exit code %d\n%s%s", got.code, got.out, got.err)
 	}
 	if diff := cmp.Diff(containers, pids(t, "n1", "n2", "n3")); diff != "" {
 		t.Errorf("processes in containers (-before +after):\n%s", diff)
@@ -109,7 +109,7 @@ func upgradeFrom(t *testing.T, release string) {
 	if diff := cmp.Diff(restarts, l.restarts()); diff != "" {
 		t.Errorf("restarts (-before +after):\n%s", diff)
 	}
-	l.wereKept(stop())
+	l.checkWrites(stop())
 
 	// The new agents also control the containers that the release started, and start new ones.
 	l.skein("exec", "deploy/web", "--", "/bin/demo", "exit")

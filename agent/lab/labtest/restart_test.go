@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// onePod is the manifest of a Pod with one container of the demo image.
+// onePod returns the manifest of a Pod with one container of the demo image.
 func onePod(name, policy string, args ...string) string {
 	return fmt.Sprintf(`
 apiVersion: v1
@@ -33,8 +33,9 @@ func quoted(args []string) string {
 	return out
 }
 
-// first is the status of a Pod's first container; empty before there is one.
-func first(p *corev1.Pod) corev1.ContainerStatus {
+// firstStatus returns the status of a Pod's first container, or the zero value if there is none
+// yet.
+func firstStatus(p *corev1.Pod) corev1.ContainerStatus {
 	if len(p.Status.ContainerStatuses) == 0 {
 		return corev1.ContainerStatus{}
 	}
@@ -42,47 +43,47 @@ func first(p *corev1.Pod) corev1.ContainerStatus {
 }
 
 func TestACrashingContainerStartsAgainAtOnceAndThenBacksOff(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	l.apply(onePod("crash", "Always", "exit", "3"), "--no-wait")
-	took := l.await(8*time.Second, "it waits", func() string {
-		s := first(l.pod("crash"))
+	took := l.await(8*time.Second, "CrashLoopBackOff", func() string {
+		s := firstStatus(l.pod("crash"))
 		if s.State.Waiting == nil || s.State.Waiting.Reason != "CrashLoopBackOff" {
 			return string(marshal(t, s))
 		}
 		return ""
 	})
-	t.Logf("it backed off after %.2f s", took.Seconds())
-	s := first(l.pod("crash"))
+	t.Logf("the container backed off after %.2f s", took.Seconds())
+	s := firstStatus(l.pod("crash"))
 	if s.RestartCount != 1 {
-		t.Errorf("restarted %d times before it waits, want 1: the first time at once", s.RestartCount)
+		t.Errorf("got %d restarts before the backoff, want 1: the first restart is immediate", s.RestartCount)
 	}
-	if end := s.LastTerminationState.Terminated; end == nil || end.ExitCode != 3 {
-		t.Errorf("its last end was %+v, want exit code 3", end)
+	if term := s.LastTerminationState.Terminated; term == nil || term.ExitCode != 3 {
+		t.Errorf("last termination = %+v, want exit code 3", term)
 	}
-	contains(l, "why it waits", s.State.Waiting.Message, "back-off 10s, next try at ")
+	contains(l, "waiting message", s.State.Waiting.Message, "back-off 10s, next try at ")
 	contains(l, "get pods", l.skein("get", "pods"), "CrashLoopBackOff")
 	contains(l, "describe", l.skein("describe", "pod", "crash"), "CrashLoopBackOff", "next try at ", "3")
 }
 
 func TestARestartPolicyDecidesWhatAnEndMeans(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	l.apply(onePod("never", "Never", "exit", "3")+onePod("done", "OnFailure", "exit", "0")+onePod("again", "OnFailure", "exit", "4"), "--no-wait")
 	want := map[string]struct {
 		phase corev1.PodPhase
 		code  int32
 	}{"never": {corev1.PodFailed, 3}, "done": {corev1.PodSucceeded, 0}}
 	for name, w := range want {
-		l.await(8*time.Second, name+" ends", func() string {
+		l.await(8*time.Second, name+" to exit", func() string {
 			p := l.pod(name)
-			s := first(p)
+			s := firstStatus(p)
 			if p.Status.Phase != w.phase || s.State.Terminated == nil || s.State.Terminated.ExitCode != w.code || s.RestartCount != 0 {
 				return string(marshal(t, p.Status))
 			}
 			return ""
 		})
 	}
-	l.await(8*time.Second, "again is started again", func() string {
-		if s := first(l.pod("again")); s.RestartCount < 1 {
+	l.await(8*time.Second, "the failed container to restart", func() string {
+		if s := firstStatus(l.pod("again")); s.RestartCount < 1 {
 			return string(marshal(t, s))
 		}
 		return ""
@@ -90,25 +91,25 @@ func TestARestartPolicyDecidesWhatAnEndMeans(t *testing.T) {
 }
 
 func TestTheLogsOfThePreviousRunAreKept(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	l.skein("run", "web", "--image", "skein/demo:v1", "--timeout", "20s")
 	pod := l.pods("app=web")[0].Name
 	l.skein("exec", pod, "--", "/bin/demo", "get", "http://127.0.0.1:8080/healthz")
 	l.try("exec", pod, "--", "/bin/demo", "get", "http://127.0.0.1:8080/exit?code=7")
-	l.await(8*time.Second, "it runs again", func() string {
-		s := first(l.pod(pod))
+	l.await(8*time.Second, "the container to restart", func() string {
+		s := firstStatus(l.pod(pod))
 		if s.RestartCount != 1 || s.State.Running == nil {
 			return string(marshal(t, s))
 		}
 		return ""
 	})
-	if end := first(l.pod(pod)).LastTerminationState.Terminated; end == nil || end.ExitCode != 7 {
-		t.Errorf("its last end was %+v, want exit code 7", end)
+	if term := firstStatus(l.pod(pod)).LastTerminationState.Terminated; term == nil || term.ExitCode != 7 {
+		t.Errorf("last termination = %+v, want exit code 7", term)
 	}
 	contains(l, "logs -p", l.skein("logs", "-p", pod), "GET /healthz 200", "exit with code 7")
-	now := l.skein("logs", pod)
-	contains(l, "logs", now, "listens on")
-	if n := len(now); n > 200 {
-		t.Errorf("logs of the present run: %q, want one line", now)
+	current := l.skein("logs", pod)
+	contains(l, "logs", current, "listens on")
+	if n := len(current); n > 200 {
+		t.Errorf("logs of the current run = %q, want one line", current)
 	}
 }

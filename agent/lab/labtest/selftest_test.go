@@ -19,8 +19,8 @@ import (
 // selfTestDeadline is the time in which a network fault, or its repair, must show in status.
 const selfTestDeadline = 30 * time.Second
 
-// networkTroubles returns the lines of status about the self-test.
-func (l *lab) networkTroubles() []string {
+// networkProblems returns the problems in "skein status" that come from the network self-test.
+func (l *lab) networkProblems() []string {
 	l.Helper()
 	var status struct{ Troubles []string }
 	if err := json.Unmarshal([]byte(l.skein("status", "-o", "json")), &status); err != nil {
@@ -35,22 +35,23 @@ func (l *lab) networkTroubles() []string {
 	return out
 }
 
-// awaitAdvice waits until status reports a fault of node with the words, and returns its command.
-func (l *lab) awaitAdvice(node, words string) (command string) {
+// awaitAdvice waits until status reports a problem on node that contains want, and returns the
+// suggested command.
+func (l *lab) awaitAdvice(node, want string) (command string) {
 	l.Helper()
-	took := l.await(selfTestDeadline, "status reports "+words, func() string {
-		troubles := l.networkTroubles()
-		for _, line := range troubles {
-			if strings.HasPrefix(line, "node "+node+" ") && strings.Contains(line, words) {
+	took := l.await(selfTestDeadline, "status to report "+want, func() string {
+		problems := l.networkProblems()
+		for _, line := range problems {
+			if strings.HasPrefix(line, "node "+node+" ") && strings.Contains(line, want) {
 				_, command, _ = strings.Cut(line, "Run as root on "+node+": ")
 				return ""
 			}
 		}
-		return fmt.Sprint(troubles)
+		return fmt.Sprint(problems)
 	})
-	l.Logf("%q was in status after %v", words, took)
-	if got := l.try("doctor", "net"); got.code != 1 || !strings.Contains(got.out, words) {
-		l.Errorf("doctor net exits with %d and lacks %q:\n%s", got.code, words, got.out)
+	l.Logf("%q was in status after %v", want, took)
+	if got := l.try("doctor", "net"); got.code != 1 || !strings.Contains(got.out, want) {
+		l.Errorf("doctor net exited with %d, want 1 and %q in:\n%s", got.code, want, got.out)
 	}
 	return command
 }
@@ -58,7 +59,7 @@ func (l *lab) awaitAdvice(node, words string) (command string) {
 // awaitSelfTest waits until every node has passed the self-test, and doctor net agrees.
 func (l *lab) awaitSelfTest() {
 	l.Helper()
-	l.await(selfTestDeadline, "the self-test passes", func() string {
+	l.await(selfTestDeadline, "the self-test to pass", func() string {
 		for _, n := range l.nodes() {
 			if c := core.NodeCondition(&n, corev1.NodeNetworkUnavailable); c.Status != corev1.ConditionFalse {
 				return fmt.Sprintf("%s: %+v", n.Name, c)
@@ -75,16 +76,16 @@ func (l *lab) awaitSelfTest() {
 func (l *lab) checkConnectivity(podMTU int) {
 	l.Helper()
 	vip, nodePort := l.service("shop")
-	from, to := apart(l.T, l.pods("app=shop"))
+	from, to := podsOnDifferentNodes(l.T, l.pods("app=shop"))
 	targets := []string{to.Status.PodIP + ":8080"}
 	for range 8 { // so that some connections get an endpoint on another node
 		targets = append(targets, vip+":80", fmt.Sprintf("%s:%d", to.Status.HostIP, nodePort), fmt.Sprintf("%s:%d", from.Status.HostIP, nodePort))
 	}
 	for _, target := range targets {
-		if _, err := who(l.inPod(from), target); err != nil {
+		if _, err := getPodName(l.inPod(from), target); err != nil {
 			l.Fatalf("Pod to %s: %v", target, err)
 		}
-		if _, err := who(l.machine(from.Spec.NodeName), target); err != nil {
+		if _, err := getPodName(l.onHost(from.Spec.NodeName), target); err != nil {
 			l.Fatalf("node to %s: %v", target, err)
 		}
 	}
@@ -101,7 +102,7 @@ func (l *lab) checkConnectivity(podMTU int) {
 }
 
 func TestFilteringSwitchCausesFallbackToVXLAN(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(shop)
 	l.awaitSelfTest()
 	l.lab("filter", "on")
@@ -119,7 +120,7 @@ func TestFilteringSwitchCausesFallbackToVXLAN(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	l.await(comeback, "the agent is restarted", func() string {
+	l.await(recoveryTimeout, "the agent to restart", func() string {
 		if now := l.agentPID(note); now == 0 || now == pid || l.try("doctor", "net").code != 0 {
 			return "not yet"
 		}
@@ -129,14 +130,14 @@ func TestFilteringSwitchCausesFallbackToVXLAN(t *testing.T) {
 }
 
 func TestExplicitDirectModeIsReportedAndKept(t *testing.T) {
-	l := raise(t, 2, "--pod-network", "direct", "--filter")
+	l := startLab(t, 2, "--pod-network", "direct", "--filter")
 	l.awaitAdvice("n1", "--pod-network direct")
 	l.lab("filter", "off")
 	l.awaitSelfTest()
 }
 
 func TestHostFirewallsAreReportedWithTheirCommands(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(shop)
 	l.awaitSelfTest()
 	l.lab("firewall", "n1", "ufw,docker")
@@ -151,7 +152,7 @@ func TestHostFirewallsAreReportedWithTheirCommands(t *testing.T) {
 }
 
 func TestNodesBehindNAT(t *testing.T) {
-	l := raise(t, 3, "--nat", "--filter")
+	l := startLab(t, 3, "--nat", "--filter")
 	l.apply(shop)
 	l.awaitSelfTest()
 	l.checkConnectivity(1450)
@@ -170,12 +171,12 @@ func TestNodesBehindNAT(t *testing.T) {
 }
 
 func TestSelfTestIgnoresPoliciesAndLostNodes(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}, policyTypes: [Ingress, Egress]}}`)
 	l.awaitSelfTest()
 	_, follower := l.leader()
 	l.lab("kill", follower)
-	l.awaitNode(comeback, follower, "Unknown NodeLost")
+	l.awaitNode(recoveryTimeout, follower, "Unknown NodeLost")
 	l.lab("heal")
 	l.awaitSelfTest()
 	for _, reason := range []string{"FellBackToVXLAN", core.ReasonPeerUnreachable, core.ReasonDNSBlocked, core.ReasonForwardingBlocked} {

@@ -40,48 +40,48 @@ metadata: {name: shop}
 spec: {type: NodePort, selector: {app: shop}, ports: [{name: http, port: 80, targetPort: http}]}
 `
 
-func (l *lab) machine(node string) place.Place { return place.Machine(name, node) }
+func (l *lab) onHost(node string) place.Place { return place.Machine(name, node) }
 
-// inPod is a Pod's own network.
+// inPod returns a Pod's network namespace.
 func (l *lab) inPod(p *corev1.Pod) place.Place {
 	return place.Pod(name, p.Spec.NodeName, string(p.UID))
 }
 
-// who asks a demo Pod its name.
-func who(p place.Place, addr string) (string, error) {
+// getPodName requests addr from the namespace p and returns the name of the demo Pod that responds.
+func getPodName(p place.Place, addr string) (string, error) {
 	res, err := p.Client(false).Get("http://" + addr + "/")
 	if err != nil {
 		return "", err
 	}
 	defer res.Body.Close()
-	var said struct{ Pod string }
-	err = json.NewDecoder(res.Body).Decode(&said)
-	return said.Pod, err
+	var body struct{ Pod string }
+	err = json.NewDecoder(res.Body).Decode(&body)
+	return body.Pod, err
 }
 
-func (l *lab) service(named string) (vip string, nodePort int32) {
+func (l *lab) service(serviceName string) (vip string, nodePort int32) {
 	l.Helper()
 	var s corev1.Service
-	l.object(&s, "service", named)
+	l.object(&s, "service", serviceName)
 	return s.Spec.ClusterIP, s.Spec.Ports[0].NodePort
 }
 
 func TestAServiceIsReachedFromEverywhere(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(shop)
 	vip, port := l.service("shop")
 	pods := l.pods("app=shop")
-	from := map[string]place.Place{"n1": l.machine("n1"), "n3": l.machine("n3"), "a Pod of it": l.inPod(&pods[0])}
+	from := map[string]place.Place{"n1": l.onHost("n1"), "n3": l.onHost("n3"), "a backend Pod": l.inPod(&pods[0])}
 	for where, p := range from {
-		for _, at := range []string{vip + ":80", fmt.Sprintf("10.213.0.2:%d", port)} {
-			l.await(5*time.Second, at+" from "+where+" leads to all four", func() string {
+		for _, target := range []string{vip + ":80", fmt.Sprintf("10.213.0.2:%d", port)} {
+			l.await(5*time.Second, target+" from "+where+" to reach all four Pods", func() string {
 				seen := map[string]bool{}
 				for range 40 {
-					who, err := who(p, at)
+					got, err := getPodName(p, target)
 					if err != nil {
 						return err.Error()
 					}
-					seen[who] = true
+					seen[got] = true
 				}
 				if len(seen) != 4 {
 					return fmt.Sprint(seen)
@@ -101,54 +101,54 @@ func TestAServiceIsReachedFromEverywhere(t *testing.T) {
 		}
 	}
 	if _, srv, err := in.Resolver().LookupSRV(t.Context(), "http", "tcp", "shop.default.svc.cluster.local"); err != nil || len(srv) != 1 || srv[0].Port != 80 {
-		t.Errorf("its port: %v, %v", srv, err)
+		t.Errorf("SRV record: %v, %v", srv, err)
 	}
-	for i := range pods { // by their own addresses, across nodes
-		if who, err := who(in, pods[i].Status.PodIP+":8080"); err != nil || who != pods[i].Name {
-			t.Errorf("%s answers as %q, %v", pods[i].Name, who, err)
+	for i := range pods { // by Pod IP, across nodes
+		if got, err := getPodName(in, pods[i].Status.PodIP+":8080"); err != nil || got != pods[i].Name {
+			t.Errorf("%s responded as %q, %v", pods[i].Name, got, err)
 		}
 	}
 }
 
 func TestAServiceIsPublishedOnTheLaptop(t *testing.T) {
-	l := raise(t, 2)
+	l := startLab(t, 2)
 	l.apply(shop)
 	_, nodePort := l.service("shop")
 	host := freePort(t)
 	l.skein("expose", "deploy/shop", "--name", "front", "--port", "80", "--publish", fmt.Sprint(host))
-	here := place.Place{Path: "/proc/self/ns/net"}
-	for what, at := range map[string]int{"its node port": int(nodePort), "where it is published": host} {
-		l.await(5*time.Second, what, func() string {
-			who, err := who(here, fmt.Sprintf("127.0.0.1:%d", at))
-			if err != nil || !strings.HasPrefix(who, "shop-") {
-				return fmt.Sprint(who, err)
+	hostNS := place.Place{Path: "/proc/self/ns/net"}
+	for desc, target := range map[string]int{"the node port": int(nodePort), "the published port": host} {
+		l.await(5*time.Second, desc, func() string {
+			got, err := getPodName(hostNS, fmt.Sprintf("127.0.0.1:%d", target))
+			if err != nil || !strings.HasPrefix(got, "shop-") {
+				return fmt.Sprint(got, err)
 			}
 			return ""
 		})
 	}
 	l.skein("delete", "svc/front")
-	l.await(5*time.Second, "nobody listens any more", func() string {
-		if who, err := who(here, fmt.Sprintf("127.0.0.1:%d", host)); err == nil {
-			return who
+	l.await(5*time.Second, "the published port to close", func() string {
+		if got, err := getPodName(hostNS, fmt.Sprintf("127.0.0.1:%d", host)); err == nil {
+			return got
 		}
 		return ""
 	})
 }
 
-// traffic asks again and again, so many times a second, until it is told to stop.
+// traffic sends requests at a fixed rate until it is stopped.
 type traffic struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	mu         sync.Mutex
-	ok, failed int
-	last       time.Time // of those that failed
-	why        map[string]int
+	mu          sync.Mutex
+	ok, failed  int
+	lastFailure time.Time // time of the last failure
+	failures    map[string]int
 }
 
 func load(p place.Place, url string, rate int) *traffic {
 	ctx, cancel := context.WithCancel(context.Background())
-	tr := &traffic{cancel: cancel, done: make(chan struct{}), why: map[string]int{}}
+	tr := &traffic{cancel: cancel, done: make(chan struct{}), failures: map[string]int{}}
 	client := p.Client(false)
 	go func() {
 		defer close(tr.done)
@@ -175,8 +175,8 @@ func load(p place.Place, url string, rate int) *traffic {
 				defer tr.mu.Unlock()
 				if tr.ok++; err != nil {
 					tr.ok--
-					tr.failed, tr.last = tr.failed+1, time.Now()
-					tr.why[err.Error()]++
+					tr.failed, tr.lastFailure = tr.failed+1, time.Now()
+					tr.failures[err.Error()]++
 				}
 			})
 		}
@@ -184,17 +184,17 @@ func load(p place.Place, url string, rate int) *traffic {
 	return tr
 }
 
-func (tr *traffic) end() {
+func (tr *traffic) stop() {
 	tr.cancel()
 	<-tr.done
 }
 
 func TestNoRequestIsLostWhilePodsComeAndGo(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(shop)
 	vip, _ := l.service("shop")
-	load := load(l.machine("n1"), "http://"+vip+"/", 300)
-	defer load.end()
+	load := load(l.onHost("n1"), "http://"+vip+"/", 300)
+	defer load.stop()
 	for range 3 {
 		l.skein("delete", "pod/"+l.pods("app=shop")[0].Name)
 	}
@@ -203,26 +203,26 @@ func TestNoRequestIsLostWhilePodsComeAndGo(t *testing.T) {
 	l.skein("node", "drain", "n3")
 	l.skein("node", "uncordon", "n3")
 	l.skein("restart", "deploy/shop")
-	load.end()
+	load.stop()
 	if load.failed > 0 || load.ok < 300 {
-		t.Errorf("%d of %d requests failed: %v", load.failed, load.ok+load.failed, load.why)
+		t.Errorf("%d of %d requests failed: %v", load.failed, load.ok+load.failed, load.failures)
 	}
 }
 
 func TestAPowerLossLeavesAServiceStanding(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(shop)
 	vip, _ := l.service("shop")
 	_, follower := l.leader()
-	load := load(l.machine("n1"), "http://"+vip+"/", 200)
-	defer load.end()
+	load := load(l.onHost("n1"), "http://"+vip+"/", 200)
+	defer load.stop()
 	victim := follower
 	if victim == "n1" {
 		victim = "n3"
 	}
 	killed := time.Now()
 	l.lab("kill", victim)
-	l.await(20*time.Second, "the Pods run elsewhere", func() string {
+	l.await(20*time.Second, "the Pods to run on other nodes", func() string {
 		ready := 0
 		for _, p := range l.pods("app=shop") {
 			if isReady(&p) && p.Spec.NodeName != victim {
@@ -234,40 +234,40 @@ func TestAPowerLossLeavesAServiceStanding(t *testing.T) {
 		}
 		return ""
 	})
-	load.end()
-	t.Logf("%d requests, %d failed, the last %v after the power was cut: %v", load.ok+load.failed, load.failed, load.last.Sub(killed), load.why)
+	load.stop()
+	t.Logf("%d requests, %d failed, the last %v after the power was cut: %v", load.ok+load.failed, load.failed, load.lastFailure.Sub(killed), load.failures)
 	if load.ok < 100 {
-		t.Error("there was hardly any load")
+		t.Error("fewer than 100 requests succeeded")
 	}
-	// A request on its way to the dead machine may wait out its 5 s.
-	if load.failed > 0 && load.last.Sub(killed) > 7*time.Second {
-		t.Errorf("requests failed up to %v after the power was cut", load.last.Sub(killed))
+	// A request in flight to the dead node may take its full 5 s timeout.
+	if load.failed > 0 && load.lastFailure.Sub(killed) > 7*time.Second {
+		t.Errorf("requests failed up to %v after the power was cut", load.lastFailure.Sub(killed))
 	}
 }
 
 func TestWhatOthersBreakInTheNetworkIsMended(t *testing.T) {
-	l := raise(t, 2)
+	l := startLab(t, 2)
 	l.apply(shop)
 	vip, _ := l.service("shop")
-	var near *corev1.Pod
+	var localPod *corev1.Pod
 	for _, p := range l.pods("app=shop") {
 		if p.Spec.NodeName == "n2" {
-			near = &p
+			localPod = &p
 		}
 	}
-	for what, command := range map[string]string{
-		"the table of Services":   "nft delete table ip skein",
-		"the routes to the other": "ip route flush proto 74",
-		"the resolver's address":  "ip addr del 169.254.53.53/32 dev lo",
+	for desc, command := range map[string]string{
+		"the Service table":            "nft delete table ip skein",
+		"the routes to the other node": "ip route flush proto 74",
+		"the resolver's address":       "ip addr del 169.254.53.53/32 dev lo",
 	} {
 		l.lab("exec", "n2", "--", "sh", "-c", command)
-		l.await(5*time.Second, what+" is there again", func() string {
+		l.await(5*time.Second, desc+" to be restored", func() string {
 			for range 8 {
-				if _, err := who(l.machine("n2"), vip+":80"); err != nil {
+				if _, err := getPodName(l.onHost("n2"), vip+":80"); err != nil {
 					return err.Error()
 				}
 			}
-			if got, err := l.inPod(near).Resolver().LookupHost(t.Context(), "shop.default.svc.cluster.local"); err != nil || got[0] != vip {
+			if got, err := l.inPod(localPod).Resolver().LookupHost(t.Context(), "shop.default.svc.cluster.local"); err != nil || got[0] != vip {
 				return fmt.Sprint(got, err)
 			}
 			return ""
@@ -276,9 +276,9 @@ func TestWhatOthersBreakInTheNetworkIsMended(t *testing.T) {
 }
 
 func TestTheDoctorFindsWhatIsWrong(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(shop)
-	l.await(10*time.Second, "nothing is wrong", func() string {
+	l.await(10*time.Second, "doctor net to pass", func() string {
 		if got := l.try("doctor", "net"); got.code != 0 {
 			return got.out
 		}
@@ -288,7 +288,7 @@ func TestTheDoctorFindsWhatIsWrong(t *testing.T) {
 		{[]string{"exec", "n2", "--", "nft", "add", "table", "ip", "other", ";", "add", "chain", "ip", "other", "c", "{ type filter hook forward priority 0; policy drop; }"}, []string{"exec", "n2", "--", "nft", "delete", "table", "ip", "other"}},
 	} {
 		l.lab(tt.do[0], tt.do[1:]...)
-		l.await(10*time.Second, "n2's Pods are not reached", func() string {
+		l.await(10*time.Second, "doctor net to report n2's Pods as unreachable", func() string {
 			if got := l.try("doctor", "net"); got.code != 1 || !strings.Contains(got.out, "on n2 (direct): no answer") {
 				return got.out
 			}
@@ -298,7 +298,7 @@ func TestTheDoctorFindsWhatIsWrong(t *testing.T) {
 	}
 }
 
-const fence = `
+const ingressPolicy = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: fence}
@@ -320,15 +320,15 @@ spec: {containers: [{name: c, image: skein/demo:v1}]}
 `
 
 func TestANetworkPolicyIsKeptOnEveryNode(t *testing.T) {
-	l := raise(t, 2)
+	l := startLab(t, 2)
 	l.apply(shop)
-	l.apply(fence)
+	l.apply(ingressPolicy)
 	vip, _ := l.service("shop")
 	friend, stranger := l.inPod(l.pod("friend")), l.inPod(l.pod("stranger"))
-	l.await(5*time.Second, "a friend is heard, and a stranger is not", func() string {
+	l.await(5*time.Second, "the policy to allow friend and block stranger", func() string {
 		for range 8 {
-			if _, err := who(friend, vip+":80"); err != nil {
-				return "the friend: " + err.Error()
+			if _, err := getPodName(friend, vip+":80"); err != nil {
+				return "friend: " + err.Error()
 			}
 		}
 		for _, p := range l.pods("app=shop") {
@@ -337,14 +337,14 @@ func TestANetworkPolicyIsKeptOnEveryNode(t *testing.T) {
 			cancel()
 			if err == nil {
 				_ = conn.Close()
-				return "the stranger reaches " + p.Name
+				return "stranger can reach " + p.Name
 			}
 		}
 		return ""
 	})
 	l.skein("label", "pod/stranger", "role=friend")
-	l.await(5*time.Second, "the stranger has become a friend", func() string {
-		if _, err := who(stranger, vip+":80"); err != nil {
+	l.await(5*time.Second, "the relabeled Pod to be allowed", func() string {
+		if _, err := getPodName(stranger, vip+":80"); err != nil {
 			return err.Error()
 		}
 		return ""

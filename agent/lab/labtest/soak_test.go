@@ -16,103 +16,103 @@ import (
 	"time"
 )
 
-// soakFor bounds the soak: a round that has begun is ended.
-var soakFor = flag.Duration("soak.for", 15*time.Minute, "begin no round of the soak after this time")
+// soakFor limits the duration of the soak test. A round that has started runs to completion.
+var soakFor = flag.Duration("soak.for", 15*time.Minute, "do not start another soak round after this long")
 
-// Rounds that fill caches and open what is kept open; nothing is compared with them.
+// warmUp is the number of initial rounds that fill caches and open long-lived connections. Their
+// measurements are ignored.
 const warmUp = 3
 
-// allowance is how far a figure may lie above what it was when the rounds began to
-// count: a share of it, and an amount for what comes and goes by itself. What is not
-// listed may not grow at all.
+// allowance is how much each measurement may grow: a fraction of its baseline, plus a fixed amount
+// for normal fluctuation. Measurements that are not listed must not grow at all.
 var allowance = map[string]struct {
-	share  float64
-	amount int
+	fraction float64
+	amount   int
 }{
-	"agent KiB":       {share: 0.15, amount: 12 << 10}, // recent changes are kept for who follows, 10 MB of them
-	"shim KiB":        {share: 0.10, amount: 4 << 10},  // it collects its garbage at 4 MB for the first time
-	"descriptors":     {amount: 8},                     // connections between nodes
+	"agent KiB":       {fraction: 0.15, amount: 12 << 10}, // 10 MB of recent changes are kept for watches
+	"shim KiB":        {fraction: 0.10, amount: 4 << 10},  // its first garbage collection is at 4 MB
+	"descriptors":     {amount: 8},                        // connections between nodes
 	"threads":         {amount: 6},
-	"raft KiB":        {share: 1, amount: 16 << 10}, // Events live for an hour; the log is cut in steps
-	"other data KiB":  {share: 0.10, amount: 4 << 10},
-	"conntrack flows": {share: 1, amount: 500}, // closed connections are remembered for two minutes
-	"files":           {share: 0.05, amount: 24},
+	"raft KiB":        {fraction: 1, amount: 16 << 10}, // Events live for an hour; the log is compacted in steps
+	"other data KiB":  {fraction: 0.10, amount: 4 << 10},
+	"conntrack flows": {fraction: 1, amount: 500}, // closed connections are tracked for two minutes
+	"files":           {fraction: 0.05, amount: 24},
 }
 
-// TestNothingGrowsWithTheNumberOfRounds repeats what people do to a cluster in a day,
-// and measures after each round what every node holds.
+// TestSoakNoResourceGrowth repeats a day's typical operations, and measures each node's resource
+// usage after every round.
 func TestNothingGrowsWithTheNumberOfRounds(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.awaitVoters(3)
 	var measured []map[string]int
-	for begin := time.Now(); len(measured) < warmUp+4 || time.Since(begin) < *soakFor; {
-		l.day(len(measured))
-		measured = append(measured, l.held())
-		t.Logf("round %d, after %v:%s", len(measured), time.Since(begin).Round(time.Second), list(measured[len(measured)-1]))
+	for start := time.Now(); len(measured) < warmUp+4 || time.Since(start) < *soakFor; {
+		l.runRound(len(measured))
+		measured = append(measured, l.measure())
+		t.Logf("round %d, after %v:%s", len(measured), time.Since(start).Round(time.Second), formatMetrics(measured[len(measured)-1]))
 	}
 	t.Logf("%d rounds", len(measured))
 	counted := measured[warmUp:]
 	half := len(counted) / 2
-	for what := range maps.Keys(counted[0]) {
-		first, last := median(counted[:half], what), median(counted[len(counted)-half:], what)
-		_, figure, _ := strings.Cut(what, " ")
-		a := allowance[figure]
-		if limit := first + int(a.share*float64(first)) + a.amount; last > limit {
-			t.Errorf("%s grows with the rounds: %d in the first half, %d in the second, at most %d expected", what, first, last, limit)
+	for key := range maps.Keys(counted[0]) {
+		first, last := median(counted[:half], key), median(counted[len(counted)-half:], key)
+		_, metric, _ := strings.Cut(key, " ")
+		a := allowance[metric]
+		if limit := first + int(a.fraction*float64(first)) + a.amount; last > limit {
+			t.Errorf("%s grows with the rounds: %d in the first half, %d in the second, at most %d expected", key, first, last, limit)
 		}
 	}
 }
 
-// median is that of one figure over several rounds.
-func median(rounds []map[string]int, what string) int {
+// median returns the median of one measurement over several rounds.
+func median(rounds []map[string]int, key string) int {
 	all := make([]int, 0, len(rounds))
 	for _, r := range rounds {
-		all = append(all, r[what])
+		all = append(all, r[key])
 	}
 	slices.Sort(all)
 	return all[len(all)/2]
 }
 
-func list(figures map[string]int) string {
+func formatMetrics(metrics map[string]int) string {
 	var out strings.Builder
-	for _, what := range slices.Sorted(maps.Keys(figures)) {
-		fmt.Fprintf(&out, "\n    %-26s %d", what, figures[what])
+	for _, key := range slices.Sorted(maps.Keys(metrics)) {
+		fmt.Fprintf(&out, "\n    %-26s %d", key, metrics[key])
 	}
 	return out.String()
 }
 
-// day is one round: an application comes in a namespace of its own, is looked at,
-// changed, spoiled, scaled and taken away, while a node is drained and an agent crashes.
-func (l *lab) day(round int) {
+// runRound deploys an application in its own namespace, then inspects, scales, updates, breaks and
+// deletes it. It also drains a node and crashes an agent.
+func (l *lab) runRound(round int) {
 	l.Helper()
 	ns := fmt.Sprintf("day-%d", round)
 	l.skein("create", "namespace", ns)
 	in := func(args ...string) []string { return append([]string{"-n", ns}, args...) }
-	l.apply(fmt.Sprintf(soaked, ns))
+	l.apply(fmt.Sprintf(soakManifest, ns))
 	l.skein(in("expose", "deploy/web", "--port", "80", "--type", "NodePort", "--name", "web-out")...)
 
 	pod := strings.Fields(l.skein(in("get", "pods", "-l", "app=web", "-q")...))[0]
 	l.skein(in("logs", pod)...)
 	l.skein(in("exec", pod, "--", "/bin/demo", "print", "hello")...)
-	here := filepath.Join(l.TempDir(), "file")
-	if err := os.WriteFile(here, make([]byte, 1<<20), 0o600); err != nil {
+	localFile := filepath.Join(l.TempDir(), "file")
+	if err := os.WriteFile(localFile, make([]byte, 1<<20), 0o600); err != nil {
 		l.Fatal(err)
 	}
-	l.skein(in("cp", here, pod+":/tmp/file")...)
+	l.skein(in("cp", localFile, pod+":/tmp/file")...)
 	l.skein("status")
 	l.skein("top", "pods", "-A")
 	l.skein(in("explain", "deploy/web")...)
 
 	l.skein(in("scale", "deploy/web", "--replicas", "6")...)
 	l.skein(in("set", "image", "deploy/web", "web=skein/demo:v2")...)
-	crashes := strings.Replace(fmt.Sprintf(soaked, ns), "image: skein/demo:v1", "image: skein/demo:v1\n        args: [exit, '1']", 1)
+	crashes := strings.Replace(fmt.Sprintf(soakManifest, ns), "image: skein/demo:v1", "image: skein/demo:v1\n        args: [exit, '1']", 1)
 	if got := l.tryApply(crashes, "--force"); got.code != 4 {
 		l.Fatalf("a bad version: exit code %d, want 4\n%s%s", got.code, got.out, got.err)
 	}
 	l.skein(in("rollout", "undo", "deploy/web")...)
 	l.apply(fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: %s}, data: {round: '%d'}}", ns, round))
 
-	l.skein("node", "drain", "n3") // and the agents of the others live on, so that theirs is the memory to look at
+	l.skein("node", "drain", "n3") // the other agents keep running, so leaks show in their memory
 	l.skein("node", "uncordon", "n3")
 	l.crash("n3")
 
@@ -121,11 +121,11 @@ func (l *lab) day(round int) {
 	token := l.token("--role", "view")
 	l.skein("token", "revoke", token.ID)
 	l.skein("delete", "namespace", ns)
-	l.await(time.Minute, "the round's Pods are gone", func() string { return l.skein("get", "pods", "-A", "-q") })
+	l.await(time.Minute, "the round's Pods to be deleted", func() string { return l.skein("get", "pods", "-A", "-q") })
 }
 
-// soaked is the application of a round: its namespace is filled in.
-const soaked = `
+// soakManifest is the application that each round deploys. Its format argument is the namespace.
+const soakManifest = `
 {apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: %[1]s}, data: {round: "none"}}
 ---
 {apiVersion: v1, kind: Secret, metadata: {name: password, namespace: %[1]s}, stringData: {password: swordfish}}
@@ -153,13 +153,13 @@ spec:
 {apiVersion: v1, kind: Service, metadata: {name: web, namespace: %[1]s}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}
 `
 
-// held measures every node.
-func (l *lab) held() map[string]int {
+// measure returns the resource usage of every node.
+func (l *lab) measure() map[string]int {
 	l.Helper()
 	out := map[string]int{}
 	for node := range l.nodes() {
 		agent := l.agentPID(node)
-		add := func(what string, n int) { out[node+" "+what] += n }
+		add := func(key string, n int) { out[node+" "+key] += n }
 		add("agent KiB", memory(l.T, agent))
 		add("shim KiB", memory(l.T, parent(l.T, agent)))
 		add("threads", len(glob(l.T, fmt.Sprintf("/proc/%d/task/*", agent))))
@@ -172,9 +172,9 @@ func (l *lab) held() map[string]int {
 		for _, top := range cgroups(l.T) {
 			add("cgroups", len(glob(l.T, filepath.Join(top, node, "*", "*"))))
 		}
-		add("links", strings.Count(l.machineRuns(node, "ip", "-o", "link"), "\n"))
-		add("routes", strings.Count(l.machineRuns(node, "ip", "route", "show", "table", "all"), "\n"))
-		add("rules of nftables", strings.Count(l.machineRuns(node, "nft", "list", "ruleset"), "\n"))
+		add("links", strings.Count(l.runOnHost(node, "ip", "-o", "link"), "\n"))
+		add("routes", strings.Count(l.runOnHost(node, "ip", "route", "show", "table", "all"), "\n"))
+		add("nftables rules", strings.Count(l.runOnHost(node, "nft", "list", "ruleset"), "\n"))
 		flows, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/stat/nf_conntrack", agent))
 		if err == nil { // entries is the first column, in hexadecimal, the same in each row
 			if rows := strings.Split(string(flows), "\n"); len(rows) > 1 {
@@ -190,8 +190,8 @@ func (l *lab) held() map[string]int {
 	return out
 }
 
-// machineRuns runs a command in the network of a node.
-func (l *lab) machineRuns(node string, args ...string) string {
+// runOnHost runs a command in a node's network namespace and returns its output.
+func (l *lab) runOnHost(node string, args ...string) string {
 	l.Helper()
 	got := l.do(l.command("skeind", append([]string{"lab", "exec", "--name", name, node, "--"}, args...)...))
 	if got.code != 0 {
@@ -200,7 +200,7 @@ func (l *lab) machineRuns(node string, args ...string) string {
 	return got.out
 }
 
-// disk counts a node's files, those of the raft log apart from all others.
+// disk counts a node's files and their sizes. The size of the Raft log is counted separately.
 func (l *lab) disk(node string, add func(string, int)) {
 	l.Helper()
 	top := filepath.Join(l.dir, node)
@@ -234,7 +234,7 @@ func glob(t *testing.T, pattern string) []string {
 	return found
 }
 
-// memory is what a process holds of its own, in KiB.
+// memory returns a process's anonymous resident memory in KiB.
 func memory(t *testing.T, pid int) int { return procStatus(t, pid, "RssAnon:") }
 
 func parent(t *testing.T, pid int) int { return procStatus(t, pid, "PPid:") }

@@ -30,38 +30,38 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// A counter is a registry on this machine's loopback that counts what it gives.
-type counter struct {
+// testRegistry is a registry on the host's loopback interface that counts the bytes it serves.
+type testRegistry struct {
 	*httptest.Server
-	at   string
+	addr string
 	sent atomic.Int64
 }
 
-func countingRegistry(t *testing.T) *counter {
+func countingRegistry(t *testing.T) *testRegistry {
 	t.Helper()
-	c := &counter{}
-	behind := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	c := &testRegistry{}
+	handler := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	c.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		behind.ServeHTTP(&counted{w, &c.sent}, r)
+		handler.ServeHTTP(&countingWriter{w, &c.sent}, r)
 	}))
 	t.Cleanup(c.Close)
-	c.at = strings.Replace(c.Listener.Addr().String(), "127.0.0.1", "localhost", 1)
+	c.addr = strings.Replace(c.Listener.Addr().String(), "127.0.0.1", "localhost", 1)
 	return c
 }
 
-type counted struct {
+type countingWriter struct {
 	http.ResponseWriter
 	n *atomic.Int64
 }
 
-func (c *counted) Write(p []byte) (int, error) {
+func (c *countingWriter) Write(p []byte) (int, error) {
 	c.n.Add(int64(len(p)))
 	return c.ResponseWriter.Write(p)
 }
 
-// sleeper makes an image of a program that sleeps, and of layers that hold so many
-// megabytes of noise each, and puts it into a registry.
-func (c *counter) sleeper(t *testing.T, image string, layers, megabytes int) (ref string, size int64) {
+// sleeper pushes an image that contains a program that sleeps and the given number of random
+// layers, each of the given size. It returns the image's reference and total size.
+func (c *testRegistry) sleeper(t *testing.T, image string, layers, megabytes int) (ref string, size int64) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "sleeper")
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w", "-o", program, "./testdata/sleeper")
@@ -93,7 +93,7 @@ func (c *counter) sleeper(t *testing.T, image string, layers, megabytes int) (re
 	if img, err = mutate.ConfigFile(img, cfg); err != nil {
 		t.Fatal(err)
 	}
-	full, err := refs.ParseReference(c.at+"/"+image, refs.Insecure)
+	full, err := refs.ParseReference(c.addr+"/"+image, refs.Insecure)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,54 +111,54 @@ func (c *counter) sleeper(t *testing.T, image string, layers, megabytes int) (re
 	return full.String(), size
 }
 
-// Five machines start the same image at once: it leaves the registry once.
+// When five nodes start the same image at once, the registry serves it only once.
 func TestAnImageLeavesTheRegistryOnce(t *testing.T) {
 	r := countingRegistry(t)
 	ref, size := r.sleeper(t, "big:1", 3, 20)
-	l := raise(t, 5)
+	l := startLab(t, 5)
 	l.skein("run", "big", "--image", ref, "--replicas", "5", "--timeout", "2m")
 	if sent := r.sent.Load(); sent > size*11/10 || sent < size {
-		t.Errorf("the registry gave %d bytes for an image of %d on five machines", sent, size)
+		t.Errorf("the registry served %d bytes to five nodes for an image of %d bytes", sent, size)
 	}
 	if got := l.skein("image", "ls"); !strings.Contains(got, "/big:1") {
-		t.Errorf("image ls does not tell of it:\n%s", got)
+		t.Errorf("image ls does not list the image:\n%s", got)
 	}
 }
 
-// The registry goes down after one machine has the image, whose copies then come
-// from machine to machine; one of them is spoiled on its disk.
+// After the registry goes down, nodes fetch the image from each other, even if one node's copy is
+// corrupt.
 func TestARegistryThatIsDownStopsNobody(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "web:1", 2, 5)
-	l := raise(t, 4)
+	l := startLab(t, 4)
 	l.skein("run", "web", "--image", ref, "--replicas", "2", "--timeout", "1m")
 	r.Close()
-	var has []string
+	var holders []string
 	for _, p := range l.pods("app=web") {
-		has = append(has, p.Spec.NodeName)
+		holders = append(holders, p.Spec.NodeName)
 	}
-	if len(has) != 2 || has[0] == has[1] {
-		t.Fatalf("two replicas run on %v, want two machines", has)
+	if len(holders) != 2 || holders[0] == holders[1] {
+		t.Fatalf("two replicas run on %v, want two nodes", holders)
 	}
-	l.spoilBlobs(has[0])
+	l.corruptBlobs(holders[0])
 	l.skein("scale", "deploy/web", "--replicas", "4", "--timeout", "1m")
 	nodes := map[string]bool{}
 	for _, p := range l.pods("app=web") {
 		nodes[p.Spec.NodeName] = true
 	}
 	if len(nodes) != 4 {
-		t.Errorf("four replicas run on %v, want four machines", nodes)
+		t.Errorf("four replicas run on %v, want four nodes", nodes)
 	}
-	// An image that nobody has cannot come from anywhere, and the Pod says why.
-	l.refused(3, "refused", "run", "none", "--image", r.at+"/none:1", "--timeout", "3s")
+	// An image that no node has cannot be pulled, and the Pod reports why.
+	l.expectError(3, "refused", "run", "none", "--image", r.addr+"/none:1", "--timeout", "3s")
 }
 
-// spoilBlobs changes a byte of each layer that a node keeps.
-func (l *lab) spoilBlobs(node string) {
+// corruptBlobs flips a byte in each large layer that a node stores.
+func (l *lab) corruptBlobs(node string) {
 	l.Helper()
 	files, err := filepath.Glob(filepath.Join(l.dataDir(node), "images", "content", "blobs", "sha256", "*"))
 	if err != nil || len(files) == 0 {
-		l.Fatalf("node %s keeps no blobs: %v", node, err)
+		l.Fatalf("node %s has no blobs: %v", node, err)
 	}
 	n := 0
 	for _, path := range files {
@@ -180,24 +180,24 @@ func (l *lab) spoilBlobs(node string) {
 		n++
 	}
 	if n == 0 {
-		l.Fatal("no layer was large enough to spoil")
+		l.Fatal("no layer is large enough to corrupt")
 	}
 }
 
-// The machine that fetches loses its power in the middle: the others go on.
+// If the node that is pulling an image loses power, another node takes over.
 func TestWhoFetchesLosesPower(t *testing.T) {
 	r := countingRegistry(t)
 	ref, size := r.sleeper(t, "big:2", 1, 150)
-	l := raise(t, 4)
+	l := startLab(t, 4)
 	l.skein("run", "big", "--image", ref, "--replicas", "4", "--no-wait")
-	l.await(20*time.Second, "a part of the image to be sent", func() string {
+	l.await(20*time.Second, "part of the image to be sent", func() string {
 		if sent := r.sent.Load(); sent < size/10 {
 			return fmt.Sprint(sent, " bytes")
 		}
 		return ""
 	})
 	var fetching string
-	l.await(20*time.Second, "a machine to fetch", func() string {
+	l.await(20*time.Second, "a node to start pulling", func() string {
 		for node := range l.nodes() {
 			if files, _ := filepath.Glob(filepath.Join(l.dataDir(node), "images", "content", "ingest", "*", "data")); len(files) > 0 {
 				fetching = node
@@ -207,11 +207,11 @@ func TestWhoFetchesLosesPower(t *testing.T) {
 		return "none"
 	})
 	l.lab("kill", fetching)
-	l.await(2*time.Minute, "all replicas on the machines that are left", func() string {
+	l.await(2*time.Minute, "all replicas to run on the remaining nodes", func() string {
 		var list corev1.PodList
 		got := l.try("get", "pods", "-l", "app=big", "-o", "json")
 		if got.code != 0 {
-			return got.err // it may have led
+			return got.err // the killed node may have been the leader
 		}
 		if err := json.Unmarshal([]byte(got.out), &list); err != nil {
 			return err.Error()
@@ -228,12 +228,12 @@ func TestWhoFetchesLosesPower(t *testing.T) {
 		return ""
 	})
 	if sent := r.sent.Load(); sent > size*22/10 {
-		t.Errorf("the registry gave %d bytes for an image of %d", sent, size)
+		t.Errorf("the registry served %d bytes for an image of %d bytes", sent, size)
 	}
 }
 
-// derived puts an image into the registry that adds a little to another one.
-func (c *counter) derived(t *testing.T, from, image string) (ref string) {
+// derived pushes an image that adds a small layer to the image from.
+func (c *testRegistry) derived(t *testing.T, from, image string) (ref string) {
 	t.Helper()
 	old, err := refs.ParseReference(from, refs.Insecure)
 	if err != nil {
@@ -247,7 +247,7 @@ func (c *counter) derived(t *testing.T, from, image string) (ref string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	full, err := refs.ParseReference(c.at+"/"+image, refs.Insecure)
+	full, err := refs.ParseReference(c.addr+"/"+image, refs.Insecure)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,24 +258,24 @@ func (c *counter) derived(t *testing.T, from, image string) (ref string) {
 	return full.String()
 }
 
-// A layer that a machine has as part of another image comes from there, although
-// all agents were started again meanwhile and no desk remembers it.
+// A layer that a node has as part of another image is fetched from that node, even after all agents
+// have restarted and lost their in-memory state.
 func TestALayerOfAnotherImageComesFromAMachine(t *testing.T) {
 	r := countingRegistry(t)
 	ref, size := r.sleeper(t, "base:1", 2, 10)
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.skein("run", "base", "--image", ref, "--timeout", "1m")
 	next := r.derived(t, ref, "next:1")
-	on := l.pods("app=base")[0].Spec.NodeName
+	holder := l.pods("app=base")[0].Spec.NodeName
 	for node := range l.nodes() {
 		l.lab("stop", node)
-		l.awaitNode(comeback, node, "Unknown AgentGone")
+		l.awaitNode(recoveryTimeout, node, "Unknown AgentGone")
 		l.lab("start", node)
-		l.awaitNode(comeback, node, "True AgentReady")
+		l.awaitNode(recoveryTimeout, node, "True AgentReady")
 	}
-	began := time.Now()
-	l.await(10*time.Second, "hints that are told within 3 s", func() string {
-		if since := time.Since(began); since < 3*time.Second {
+	start := time.Now()
+	l.await(10*time.Second, "the 3 s that nodes take to announce their blobs", func() string {
+		if since := time.Since(start); since < 3*time.Second {
 			return since.String()
 		}
 		return ""
@@ -286,9 +286,9 @@ func TestALayerOfAnotherImageComesFromAMachine(t *testing.T) {
 		nodes[p.Spec.NodeName] = true
 	}
 	if len(nodes) != 3 {
-		t.Fatalf("it runs on %v, want three machines", nodes)
+		t.Fatalf("the Pods run on %v, want three nodes", nodes)
 	}
 	if sent := r.sent.Load(); sent > size/10 {
-		t.Errorf("the registry gave %d bytes of layers that %s had, of %d", sent, on, size)
+		t.Errorf("the registry served %d bytes although %s had the layers (%d bytes)", sent, holder, size)
 	}
 }

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	canary = "hunter2-canary-5f0c"
-	second = "hunter3-canary-a91e"
+	canary       = "hunter2-canary-5f0c"
+	secondCanary = "hunter3-canary-a91e"
 )
 
 func conf(mode string) string {
@@ -31,8 +31,9 @@ func secret(value string) string {
 	return "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\nstringData: {password: " + value + "}\n---\n"
 }
 
-// keeper follows its ConfigMap and Secret, as a bare Pod does.
-const keeper = `
+// liveConfigDeployment sees changes to its ConfigMap and Secret without a rollout, as a bare Pod
+// does.
+const liveConfigDeployment = `
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: keep, labels: {app: keep}, annotations: {skein.dev/config: live}}
@@ -82,8 +83,8 @@ spec:
           - {downwardAPI: {items: [{path: name, fieldRef: {fieldPath: metadata.name}}]}}
 `
 
-// reads is what a file in a container holds, or why it cannot be read.
-func (l *lab) reads(pod, path string) string {
+// readFile returns the contents of a file in a container, or the error output if it cannot be read.
+func (l *lab) readFile(pod, path string) string {
 	l.Helper()
 	got := l.try("exec", pod, "--", "/bin/demo", "cat", path)
 	if got.code != 0 {
@@ -92,7 +93,7 @@ func (l *lab) reads(pod, path string) string {
 	return strings.TrimSpace(got.out)
 }
 
-// copyIn puts so many bytes into a container.
+// copyIn copies a file of size bytes into a container.
 func (l *lab) copyIn(pod, path string, size int) result {
 	l.Helper()
 	from := filepath.Join(l.TempDir(), "in")
@@ -102,9 +103,8 @@ func (l *lab) copyIn(pod, path string, size int) result {
 	return l.try("cp", from, pod+":"+path)
 }
 
-// finds lists the files below a folder that hold one of some words, in clear or in
-// base64.
-func finds(t *testing.T, dir string, words ...string) (out []string) {
+// findInFiles returns the files under dir that contain any of words, in plain text or base64.
+func findInFiles(t *testing.T, dir string, words ...string) (out []string) {
 	t.Helper()
 	var all [][]byte
 	for _, w := range words {
@@ -132,8 +132,8 @@ func finds(t *testing.T, dir string, words ...string) (out []string) {
 	return out
 }
 
-// inMemory lists the file systems below a folder that no disk is under.
-func inMemory(t *testing.T, dir string) (out []string) {
+// tmpfsMounts returns the tmpfs mount points under dir.
+func tmpfsMounts(t *testing.T, dir string) (out []string) {
 	t.Helper()
 	body, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -148,13 +148,14 @@ func inMemory(t *testing.T, dir string) (out []string) {
 	return out
 }
 
-// holders are the nodes in whose files, on disk or in memory, a secret is found.
-func (l *lab) holders() string {
+// secretHolders returns the comma-separated nodes whose files, on disk or in memory, contain the
+// secret.
+func (l *lab) secretHolders() string {
 	l.Helper()
 	var out []string
 	for name := range l.nodes() {
 		if pid := l.agentPID(name); pid != 0 {
-			if found := finds(l.T, fmt.Sprintf("/proc/%d/root%s", pid, filepath.Join(l.dir, name)), canary, second); len(found) > 0 {
+			if found := findInFiles(l.T, fmt.Sprintf("/proc/%d/root%s", pid, filepath.Join(l.dir, name)), canary, secondCanary); len(found) > 0 {
 				out = append(out, name)
 			}
 		}
@@ -162,28 +163,28 @@ func (l *lab) holders() string {
 	return strings.Join(out, ",")
 }
 
-// keeps names the Pod that is ready on a node, once there is one.
-func (l *lab) keeps(node string) string {
+// awaitPodOn waits until the Deployment has a ready Pod on node, and returns the Pod's name.
+func (l *lab) awaitPodOn(node string) string {
 	l.Helper()
 	name := ""
-	l.await(20*time.Second, "the Pod runs on "+node, func() string {
+	l.await(20*time.Second, "a ready Pod on "+node, func() string {
 		for _, p := range l.pods("app=keep") {
 			if isReady(&p) && p.Spec.NodeName == node {
 				name = p.Name
 				return ""
 			}
 		}
-		return "it does not"
+		return "there is none"
 	})
 	return name
 }
 
-func (l *lab) holds(pod string, want map[string]string) {
+func (l *lab) awaitFiles(pod string, want map[string]string) {
 	l.Helper()
 	l.await(10*time.Second, "the files of "+pod, func() string {
 		got := map[string]string{}
 		for path := range want {
-			got[path] = l.reads(pod, path)
+			got[path] = l.readFile(pod, path)
 		}
 		return cmp.Diff(want, got)
 	})
@@ -195,77 +196,77 @@ func (l *lab) killAgent(node string) {
 	if err := syscall.Kill(agent, syscall.SIGKILL); err != nil {
 		l.Fatal(err)
 	}
-	l.await(comeback, "the agent of "+node+" is back", func() string {
+	l.await(recoveryTimeout, "the agent of "+node+" to restart", func() string {
 		if got := l.agentPID(node); got == agent || got == 0 {
-			return "there is no new process"
+			return "no new process"
 		}
 		return ""
 	})
-	l.awaitNode(comeback, node, "True AgentReady")
+	l.awaitNode(recoveryTimeout, node, "True AgentReady")
 }
 
 func TestPodsHaveTheirVolumesAndHearOfChanges(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	leader, node := l.leader()
 	other := l.other(leader, node)
-	on := func(node string) string {
-		return strings.Replace(keeper, "terminationGrace", "nodeSelector: {kubernetes.io/hostname: "+node+"}\n      terminationGrace", 1)
+	pinnedTo := func(node string) string {
+		return strings.Replace(liveConfigDeployment, "terminationGrace", "nodeSelector: {kubernetes.io/hostname: "+node+"}\n      terminationGrace", 1)
 	}
-	l.apply(conf("one") + secret(canary) + on(node))
-	pod := l.keeps(node)
+	l.apply(conf("one") + secret(canary) + pinnedTo(node))
+	pod := l.awaitPodOn(node)
 	contains(l, "the environment", l.skein("exec", pod, "--", "/bin/demo", "env"), "C_mode=one", "PASSWORD="+canary, "ME="+pod, "MILLI=500")
-	l.holds(pod, map[string]string{
+	l.awaitFiles(pod, map[string]string{
 		"/conf/mode": "one", "/fixed": "one", "/secret/deep/pw": canary, "/down/memory": "64", "/all/mode": "one", "/all/password": canary, "/all/name": pod,
 	})
-	contains(l, "labels", l.reads(pod, "/down/labels"), `app="keep"`)
-	for path, fits := range map[string]bool{"/scratch/f": true, "/mine/f": true, "/quick/f": false, "/conf/f": false, "/secret/f": false} {
-		if got := l.copyIn(pod, path, 2<<20); (got.code == 0) != fits {
-			t.Errorf("two MiB at %s: exit code %d, %s", path, got.code, got.err)
+	contains(l, "labels", l.readFile(pod, "/down/labels"), `app="keep"`)
+	for path, writable := range map[string]bool{"/scratch/f": true, "/mine/f": true, "/quick/f": false, "/conf/f": false, "/secret/f": false} {
+		if got := l.copyIn(pod, path, 2<<20); (got.code == 0) != writable {
+			t.Errorf("copy 2 MiB to %s: exit code %d, %s", path, got.code, got.err)
 		}
 	}
 
-	l.apply(conf("two") + secret(second))
-	l.holds(pod, map[string]string{
-		"/conf/mode": "two", "/fixed": "one", "/secret/deep/pw": second, "/all/mode": "two", "/all/password": second,
+	l.apply(conf("two") + secret(secondCanary))
+	l.awaitFiles(pod, map[string]string{
+		"/conf/mode": "two", "/fixed": "one", "/secret/deep/pw": secondCanary, "/all/mode": "two", "/all/password": secondCanary,
 	})
 	l.killAgent(node)
-	if got := len(l.reads(pod, "/scratch/f")); got != 2<<20 {
-		t.Errorf("after the agent was killed its folder has %d bytes of what it wrote", got)
+	if got := len(l.readFile(pod, "/scratch/f")); got != 2<<20 {
+		t.Errorf("after the agent was killed the file in the emptyDir has %d bytes, want 2 MiB", got)
 	}
 	l.lab("kill", leader)
-	l.await(20*time.Second, "a change without the first leader", func() string {
+	l.await(20*time.Second, "a write after the leader was killed", func() string {
 		return l.tryApply(conf("three")).err
 	})
-	l.holds(pod, map[string]string{"/conf/mode": "three", "/all/mode": "three"})
-	if s := first(l.pod(pod)); s.RestartCount != 0 {
-		t.Errorf("it was restarted %d times", s.RestartCount)
+	l.awaitFiles(pod, map[string]string{"/conf/mode": "three", "/all/mode": "three"})
+	if s := firstStatus(l.pod(pod)); s.RestartCount != 0 {
+		t.Errorf("the container restarted %d times", s.RestartCount)
 	}
-	if diff := cmp.Diff(node, l.holders()); diff != "" {
-		t.Errorf("nodes that hold the secret in clear (-want +got):\n%s", diff)
+	if diff := cmp.Diff(node, l.secretHolders()); diff != "" {
+		t.Errorf("nodes that hold the secret in plain text (-want +got):\n%s", diff)
 	}
-	memory := inMemory(t, l.dir)
-	for _, path := range finds(t, l.dir, canary, second) {
+	memory := tmpfsMounts(t, l.dir)
+	for _, path := range findInFiles(t, l.dir, canary, secondCanary) {
 		if !slices.ContainsFunc(memory, func(dir string) bool { return strings.HasPrefix(path, dir+"/") }) {
-			t.Errorf("the secret is on a disk: %s", path)
+			t.Errorf("the secret is on disk: %s", path)
 		}
 	}
 
-	l.apply(on(other))
-	pod = l.keeps(other)
-	l.holds(pod, map[string]string{"/conf/mode": "three", "/fixed": "three", "/secret/deep/pw": second})
-	l.await(20*time.Second, "the first node forgets", func() string { return cmp.Diff(other, l.holders()) })
+	l.apply(pinnedTo(other))
+	pod = l.awaitPodOn(other)
+	l.awaitFiles(pod, map[string]string{"/conf/mode": "three", "/fixed": "three", "/secret/deep/pw": secondCanary})
+	l.await(20*time.Second, "the first node to delete the secret", func() string { return cmp.Diff(other, l.secretHolders()) })
 	l.skein("delete", "deployment", "keep")
-	l.await(20*time.Second, "all forget", l.holders)
-	if got := l.skein("describe", "secret", "db") + l.skein("events") + l.skein("get", "secrets", "-A", "-o", "wide"); strings.Contains(got, second) {
-		t.Errorf("the secret is told:\n%s", got)
+	l.await(20*time.Second, "all nodes to delete the secret", l.secretHolders)
+	if got := l.skein("describe", "secret", "db") + l.skein("events") + l.skein("get", "secrets", "-A", "-o", "wide"); strings.Contains(got, secondCanary) {
+		t.Errorf("the secret appears in the output:\n%s", got)
 	}
 	l.lab("heal")
-	l.awaitNode(comeback, leader, "True AgentReady")
+	l.awaitNode(recoveryTimeout, leader, "True AgentReady")
 }
 
 func TestAPodWaitsForWhatItNames(t *testing.T) {
-	l := raise(t, 1)
-	const waits = `
+	l := startLab(t, 1)
+	const manifest = `
 apiVersion: v1
 kind: Pod
 metadata: {name: waits}
@@ -278,28 +279,28 @@ spec:
     volumeMounts: [{name: conf, mountPath: /conf}]
   volumes: [{name: conf, configMap: {name: app}}]
 `
-	l.apply(waits, "--no-wait")
-	l.await(10*time.Second, "it says what it waits for", func() string {
-		w := first(l.pod("waits")).State.Waiting
+	l.apply(manifest, "--no-wait")
+	l.await(10*time.Second, "the Pod to report the missing ConfigMap", func() string {
+		w := firstStatus(l.pod("waits")).State.Waiting
 		if w == nil || w.Reason != "CreateContainerConfigError" || !strings.Contains(w.Message, `ConfigMap "app"`) {
 			return fmt.Sprint(w)
 		}
 		return ""
 	})
 	l.apply(conf("late"))
-	took := l.await(10*time.Second, "it runs", func() string {
+	took := l.await(10*time.Second, "the Pod to be ready", func() string {
 		if p := l.pod("waits"); !isReady(p) {
-			return fmt.Sprint(first(p).State)
+			return fmt.Sprint(firstStatus(p).State)
 		}
 		return ""
 	})
-	t.Logf("it ran %.2f s after its ConfigMap was there", took.Seconds())
+	t.Logf("the Pod was ready %.2f s after its ConfigMap was created", took.Seconds())
 }
 
 func TestFoldersOfTheMachineTakeTheirNamespacesPolicy(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "f"), []byte("of the machine"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "f"), []byte("from the host"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	pod := `
@@ -321,21 +322,21 @@ spec:
 	}
 	l.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/host-path: allow}}\n")
 	l.apply(pod)
-	if got := l.try("exec", "-n", "ops", "host", "--", "/bin/demo", "cat", "/host/f"); got.out != "of the machine" {
+	if got := l.try("exec", "-n", "ops", "host", "--", "/bin/demo", "cat", "/host/f"); got.out != "from the host" {
 		t.Errorf("read %q, %s", got.out, got.err)
 	}
 	l.skein("delete", "pod", "-n", "ops", "host")
 	if _, err := os.Stat(filepath.Join(dir, "f")); err != nil {
-		t.Errorf("the machine's file went with the Pod: %v", err)
+		t.Errorf("the host's file was deleted with the Pod: %v", err)
 	}
 }
 
 func TestWhoWritesMoreThanItsLimitIsEvicted(t *testing.T) {
-	l := raise(t, 1)
+	l := startLab(t, 1)
 	l.apply(`
 apiVersion: v1
 kind: Pod
-metadata: {name: folder}
+metadata: {name: emptydir}
 spec:
   terminationGracePeriodSeconds: 1
   containers:
@@ -357,20 +358,20 @@ spec:
     securityContext: {runAsUser: 0}
     resources: {requests: {ephemeral-storage: 1Mi}, limits: {ephemeral-storage: 2Mi}}
 `)
-	for pod, path := range map[string]string{"folder": "/data/f", "root": "/f"} {
+	for pod, path := range map[string]string{"emptydir": "/data/f", "root": "/f"} {
 		if got := l.copyIn(pod, path, 3<<20); got.code != 0 {
 			t.Fatal(got.err)
 		}
 	}
-	for pod, named := range map[string]string{"folder": `"data"`, "root": "container main has written 31"} {
-		took := l.await(30*time.Second, pod+" is evicted", func() string {
+	for pod, want := range map[string]string{"emptydir": `"data"`, "root": "container main has written 31"} {
+		took := l.await(30*time.Second, pod+" to be evicted", func() string {
 			s := l.pod(pod).Status
-			if s.Phase != "Failed" || s.Reason != "Evicted" || !strings.Contains(s.Message, named) {
+			if s.Phase != "Failed" || s.Reason != "Evicted" || !strings.Contains(s.Message, want) {
 				return fmt.Sprint(s.Phase, s.Reason, s.Message)
 			}
 			return ""
 		})
-		t.Logf("%s is evicted after %.1f s", pod, took.Seconds())
+		t.Logf("%s was evicted after %.1f s", pod, took.Seconds())
 	}
 	l.apply(`
 apiVersion: v1
@@ -382,7 +383,7 @@ spec:
     image: "skein/demo:v1"
     resources: {requests: {ephemeral-storage: 1Pi}}
 `, "--no-wait")
-	l.await(30*time.Second, "nobody has so much", func() string {
+	l.await(30*time.Second, "the Pod to be unschedulable", func() string {
 		for _, c := range l.pod("vast").Status.Conditions {
 			if c.Type == "PodScheduled" && strings.Contains(c.Message, "too little disk (needs 1Pi") {
 				return ""

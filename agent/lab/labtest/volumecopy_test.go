@@ -32,8 +32,9 @@ spec:
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 `
 
-// copied returns where the only volume is, and who is to keep its copy.
-func (l *lab) copied() (volume, owner, keeper string) {
+// volumePlacement returns the name of the only volume, its owner, and the node that holds its
+// replica.
+func (l *lab) volumePlacement() (volume, owner, replicaNode string) {
 	l.Helper()
 	var list struct{ Items []corev1.PersistentVolume }
 	l.object(&list, "pv")
@@ -44,7 +45,7 @@ func (l *lab) copied() (volume, owner, keeper string) {
 	return list.Items[0].Name, l.pod("writer").Spec.NodeName, row[1]
 }
 
-// tree reads all files below a folder of a node's agent.
+// tree reads all files under a subdirectory of a node's persistent volume directory.
 func (l *lab) tree(node string, parts ...string) map[string]string {
 	l.Helper()
 	dir, out := filepath.Join(append([]string{l.dir, node, "data", "persistent"}, parts...)...), map[string]string{}
@@ -62,19 +63,19 @@ func (l *lab) tree(node string, parts ...string) map[string]string {
 }
 
 func TestTheDataOfAClaimHasACopyOnAnotherNode(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.apply(withClaim)
-	volume, owner, keeper := l.copied()
-	same := func(when string) {
+	volume, owner, replicaNode := l.volumePlacement()
+	checkReplica := func(when string) {
 		t.Helper()
-		contains(l, when, l.skein("volume", "copy", "data"), "copied to "+keeper)
-		want, got := l.tree(owner, volume, "data"), l.tree(keeper, ".copies", volume, "data")
+		contains(l, when, l.skein("volume", "copy", "data"), "copied to "+replicaNode)
+		want, got := l.tree(owner, volume, "data"), l.tree(replicaNode, ".copies", volume, "data")
 		if len(want) == 0 || len(want) != len(got) {
-			t.Fatalf("%s the volume has %d files, and its copy %d", when, len(want), len(got))
+			t.Fatalf("%s the volume has %d files and its replica has %d", when, len(want), len(got))
 		}
 		for name, body := range want {
 			if got[name] != body {
-				t.Errorf("%s %s has %d bytes, and other ones in the copy", when, name, len(body))
+				t.Errorf("%s %s (%d bytes) differs in the replica", when, name, len(body))
 			}
 		}
 	}
@@ -85,19 +86,19 @@ func TestTheDataOfAClaimHasACopyOnAnotherNode(t *testing.T) {
 		}
 	}
 	write("first")
-	same("at first")
+	checkReplica("at first")
 
 	write("second")
 	l.killAgent(owner)
-	same("after the owner's agent was killed")
+	checkReplica("after the owner's agent was killed")
 
-	l.lab("kill", keeper)
-	if r := l.try("volume", "copy", "data"); r.code != 1 || !strings.Contains(r.err, "no copy on "+keeper) {
-		t.Errorf("while the copy's node is away: exit code %d, %s", r.code, r.err)
+	l.lab("kill", replicaNode)
+	if r := l.try("volume", "copy", "data"); r.code != 1 || !strings.Contains(r.err, "no copy on "+replicaNode) {
+		t.Errorf("while the replica's node is down: exit code %d, %s", r.code, r.err)
 	}
 	l.lab("heal")
-	l.awaitNode(comeback, keeper, "True AgentReady")
+	l.awaitNode(recoveryTimeout, replicaNode, "True AgentReady")
 	write("fourth")
-	l.await(20*time.Second, "the node takes copies again", func() string { return l.try("volume", "copy", "data").err })
-	same("after the copy's node was away")
+	l.await(20*time.Second, "replication to resume", func() string { return l.try("volume", "copy", "data").err })
+	checkReplica("after the replica's node was down")
 }

@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// writer writes lines, each with its Pod and the time, and says so of each once it is on disk.
+// writer appends lines that contain its Pod's name and the time, and logs each line once it is
+// synced to disk.
 const writer = `
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -49,13 +50,13 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 `
 
-// A listener collects what writers have said.
-type listener struct {
+// logCollector collects the log output of writers.
+type logCollector struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (l *listener) Write(p []byte) (int, error) {
+func (l *logCollector) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
@@ -63,8 +64,8 @@ func (l *listener) Write(p []byte) (int, error) {
 
 var keptLine = regexp.MustCompile(`kept ([0-9a-f]{32} \S+ [0-9.]+)\n`)
 
-// lines are those that writers have said are on disk.
-func (l *listener) lines() (out []string) {
+// lines returns the lines that writers have reported as synced.
+func (l *logCollector) lines() (out []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, m := range keptLine.FindAllStringSubmatch(l.text.String(), -1) {
@@ -73,92 +74,92 @@ func (l *listener) lines() (out []string) {
 	return out
 }
 
-// listen follows what a Pod says until it ends.
-func (l *lab) listen(pod string) (said *listener, wait func()) {
-	said = &listener{}
+// followLogs collects a Pod's logs until the Pod exits.
+func (l *lab) followLogs(pod string) (logs *logCollector, wait func()) {
+	logs = &logCollector{}
 	cmd := l.command("skein", "logs", "-f", pod)
-	cmd.Stdout = said
+	cmd.Stdout = logs
 	if err := cmd.Start(); err != nil {
 		l.Fatal(err)
 	}
-	return said, func() { _ = cmd.Wait() }
+	return logs, func() { _ = cmd.Wait() }
 }
 
-// writerOn waits for the writer to run, and not on a node.
-func (l *lab) writerOn(not string) (pod, node string) {
+// writerOn waits until the writer is ready on a node other than exclude.
+func (l *lab) writerOn(exclude string) (pod, node string) {
 	l.Helper()
-	l.await(time.Minute, "the writer runs elsewhere than on "+not, func() string {
+	l.await(time.Minute, "a ready writer on a node other than "+exclude, func() string {
 		for _, p := range l.pods("app=writer") {
-			if isReady(&p) && p.Spec.NodeName != not {
+			if isReady(&p) && p.Spec.NodeName != exclude {
 				pod, node = p.Name, p.Spec.NodeName
 				return ""
 			}
 		}
-		return "it does not"
+		return "there is none"
 	})
 	return pod, node
 }
 
-// lacks returns those lines that the volume does not have, and fails the test if the Pod that has it
-// now wrote before the last one had ended.
-func (l *lab) lacks(pod string, said []string) []string {
+// missingLines returns the lines of synced that are not in the volume. It fails the test if pod
+// started writing before the previous writer stopped.
+func (l *lab) missingLines(pod string, synced []string) []string {
 	l.Helper()
-	if len(said) < 20 {
-		l.Fatalf("the writer has said %d lines", len(said))
+	if len(synced) < 20 {
+		l.Fatalf("the writer logged only %d lines", len(synced))
 	}
-	there := strings.Split(strings.TrimSpace(l.skein("exec", pod, "--", "cat", "/data/lines")), "\n")
-	at := func(line string) string { return line[strings.LastIndexByte(line, ' ')+1:] }
-	last := slices.MaxFunc(said, func(a, b string) int { return cmp.Compare(at(a), at(b)) })
-	for _, line := range there {
-		if strings.Contains(line, " "+pod+" ") && at(line) <= at(last) {
-			l.Errorf("two write at a time: %s and %s", line, last)
+	stored := strings.Split(strings.TrimSpace(l.skein("exec", pod, "--", "cat", "/data/lines")), "\n")
+	timestamp := func(line string) string { return line[strings.LastIndexByte(line, ' ')+1:] }
+	last := slices.MaxFunc(synced, func(a, b string) int { return cmp.Compare(timestamp(a), timestamp(b)) })
+	for _, line := range stored {
+		if strings.Contains(line, " "+pod+" ") && timestamp(line) <= timestamp(last) {
+			l.Errorf("two writers overlapped: %s and %s", line, last)
 			break
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(said), func(line string) bool { return slices.Contains(there, line) })
+	return slices.DeleteFunc(slices.Clone(synced), func(line string) bool { return slices.Contains(stored, line) })
 }
 
 func TestAVolumeLosesNothingInADrainAndLittleWithItsNode(t *testing.T) {
-	l := raise(t, 3)
+	l := startLab(t, 3)
 	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), "python.tar"))
 	l.apply(writer, "--timeout", "2m")
 	pod, node := l.writerOn("")
-	said, ended := l.listen(pod)
-	time.Sleep(2 * time.Second) // lines to lose
-	l.refused(5, "--move-volumes", "node", "drain", node, "--timeout", "30s")
-	begin := time.Now()
+	logs, waitLogs := l.followLogs(pod)
+	time.Sleep(2 * time.Second) // let the writer produce some lines
+	l.expectError(5, "--move-volumes", "node", "drain", node, "--timeout", "30s")
+	start := time.Now()
 	l.skein("node", "drain", node, "--move-volumes", "--timeout", "1m")
-	t.Logf("the drain took %.2f s", time.Since(begin).Seconds())
-	ended()
+	t.Logf("the drain took %.2f s", time.Since(start).Seconds())
+	waitLogs()
 	pod, next := l.writerOn(node)
-	if lost := l.lacks(pod, said.lines()); len(lost) > 0 {
-		t.Errorf("of %d lines %d are lost in a drain, the first is %s", len(said.lines()), len(lost), lost[0])
+	if lost := l.missingLines(pod, logs.lines()); len(lost) > 0 {
+		t.Errorf("of %d lines, %d were lost in the drain; the first is %s", len(logs.lines()), len(lost), lost[0])
 	}
 	l.skein("node", "uncordon", node)
 
 	var copied string
-	l.await(time.Minute, "the data has a copy", func() string {
+	l.await(time.Minute, "the volume to have a replica", func() string {
 		if copied = l.skein("get", "pv", "-o", "yaml"); strings.Contains(copied, `"at":`) {
 			return ""
 		}
 		return copied
 	})
-	said, ended = l.listen(pod)
+	logs, waitLogs = l.followLogs(pod)
 	time.Sleep(2 * time.Second)
-	l.refused(1, "is there", "volume", "failover", "data", "--node-is-off")
+	l.expectError(1, "is there", "volume", "failover", "data", "--node-is-off")
 	l.lab("kill", next)
-	l.awaitNode(comeback, next, "Unknown NodeLost")
-	ended()
-	l.refused(1, "before the node was lost", "volume", "failover", "data")
+	l.awaitNode(recoveryTimeout, next, "Unknown NodeLost")
+	waitLogs()
+	l.expectError(1, "before the node was lost", "volume", "failover", "data")
 	contains(l, "explain", l.skein("explain", "pod/"+l.pods("app=writer")[0].Name), "skein volume failover data -n default")
-	begin = time.Now()
+	start = time.Now()
 	l.skein("volume", "failover", "data", "--node-is-off")
 	pod, _ = l.writerOn(next)
-	t.Logf("the writer went on from the copy after %.2f s", time.Since(begin).Seconds())
-	lost := l.lacks(pod, said.lines())
-	t.Logf("%d of %d lines were newer than the copy", len(lost), len(said.lines()))
+	t.Logf("the writer failed over to the replica after %.2f s", time.Since(start).Seconds())
+	lost := l.missingLines(pod, logs.lines())
+	t.Logf("%d of %d lines were newer than the replica", len(lost), len(logs.lines()))
 	l.lab("heal")
-	l.await(time.Minute, "the old owner's data is set aside", func() string {
+	l.await(time.Minute, "the old owner's data to be quarantined", func() string {
 		if got := l.skein("get", "pv", "-o", "yaml"); !strings.Contains(got, `"node":"`+next+`","name":"owner-2"`) {
 			return got
 		}

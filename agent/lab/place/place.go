@@ -1,5 +1,5 @@
-// Package place speaks from within the networks of a lab, a machine's or a Pod's, for
-// tests and benchmarks, which run beside it.
+// Package place lets tests and benchmarks that run outside a lab use the network namespaces of its
+// nodes and Pods.
 package place
 
 import (
@@ -15,29 +15,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Place is a network namespace, by its file.
+// A Place is a network namespace, identified by its path.
 type Place struct{ Path string }
 
-// Machine is the network of a lab's machine; "switch" is what joins them.
+// Node returns the network namespace of a lab node. The name "switch" selects the namespace that
+// connects the nodes.
 func Machine(lab, node string) Place { return Place{"/run/netns/skein-" + lab + "-" + node} }
 
-// Pod is a Pod's own network.
+// Pod returns the network namespace of a Pod.
 func Pod(lab, node, uid string) Place {
 	return Place{filepath.Join("/run/skein/lab", lab, node, "data", "run", "ns", uid, "net")}
 }
 
-// Do calls f on a thread that is there, and ends with it.
+// Do calls f on a thread in the namespace. The thread exits when f returns.
 func (p Place) Do(f func() error) error {
 	done := make(chan error, 1)
-	var away func()
-	away = func() {
-		runtime.LockOSThread() // and ends with it
+	var enter func()
+	enter = func() {
+		runtime.LockOSThread() // left locked, so the thread exits with the goroutine
 		if unix.Gettid() == unix.Getpid() {
-			// The main thread cannot end, and where it is the lab takes us for one of its own.
+			// Avoid the main thread: it cannot exit, and the lab would treat a process whose main
+			// thread is in its namespace as one of its own.
 			defer runtime.UnlockOSThread()
-			over := make(chan struct{})
-			go func() { defer close(over); away() }()
-			<-over
+			finished := make(chan struct{})
+			go func() { defer close(finished); enter() }()
+			<-finished
 			return
 		}
 		ns, err := netns.GetFromPath(p.Path)
@@ -51,11 +53,12 @@ func (p Place) Do(f func() error) error {
 		}
 		done <- f()
 	}
-	go away()
+	go enter()
 	return <-done
 }
 
-// Dial connects from there. The address is literal, so no other thread helps.
+// Dial connects from the namespace. addr must be an IP literal, because name resolution may use
+// other threads.
 func (p Place) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
 	err = p.Do(func() (err error) {
 		conn, err = new(net.Dialer).DialContext(ctx, network, addr)
@@ -64,7 +67,7 @@ func (p Place) Dial(ctx context.Context, network, addr string) (conn net.Conn, e
 	return conn, err
 }
 
-// Listen listens there, at an address of TCP.
+// Listen listens on a TCP address in the namespace.
 func (p Place) Listen(addr string) (l net.Listener, err error) {
 	err = p.Do(func() (err error) {
 		l, err = net.Listen("tcp4", addr)
@@ -73,12 +76,12 @@ func (p Place) Listen(addr string) (l net.Listener, err error) {
 	return l, err
 }
 
-// Client asks from there. It gives up after 5 s.
-func (p Place) Client(keep bool) *http.Client {
-	return &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: p.Dial, DisableKeepAlives: !keep, MaxIdleConnsPerHost: 64}}
+// Client returns an HTTP client that connects from the namespace and times out after 5 s.
+func (p Place) Client(keepAlive bool) *http.Client {
+	return &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: p.Dial, DisableKeepAlives: !keepAlive, MaxIdleConnsPerHost: 64}}
 }
 
-// Resolver asks the cluster's own for names.
+// Resolver returns a resolver that queries the cluster's DNS server from the namespace.
 func (p Place) Resolver() *net.Resolver {
 	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return p.Dial(ctx, network, "169.254.53.53:53")

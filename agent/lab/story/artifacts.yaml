@@ -1,8 +1,8 @@
-# The artifact server: what was built is kept here, under its SHA-256.
+# The artifact server: stores build results under their SHA-256 digest.
 #
-# There are no volumes yet that outlive a Pod. So each of the three keeps all of it
-# in a folder of its own, and they copy from each other: one or two may go at any
-# time. Were all three gone at once, it would have to be built again.
+# It uses no persistent volume. Each of the three replicas stores all artifacts in
+# an emptyDir and copies them from the others, so one or two can fail at any time.
+# If all three fail at once, the artifacts must be rebuilt.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -11,7 +11,7 @@ spec:
   replicas: 3
   selector:
     matchLabels: {app: artifacts}
-  progressDeadlineSeconds: 10      # a version that is not ready by then is given up
+  progressDeadlineSeconds: 10      # a rollout that stalls for this long fails
   template:
     metadata:
       labels: {app: artifacts}
@@ -21,11 +21,11 @@ spec:
         image: skein/demo:v1
         args: [artifacts, /data]
         env:
-        - name: SIBLINGS           # where the other two answer
+        - name: SIBLINGS           # address of the other replicas
           value: artifacts-each:8080
         ports:
         - {name: http, containerPort: 8080}
-        readinessProbe:            # ready once it has all that the others have
+        readinessProbe:            # ready once it has synced with the others
           httpGet: {path: /healthz, port: http}
           periodSeconds: 1
         volumeMounts:
@@ -34,7 +34,7 @@ spec:
       - name: data
         emptyDir: {}
 ---
-# One name and address for whichever of them is ready: http://artifacts
+# A stable name and address for the ready replicas: http://artifacts
 apiVersion: v1
 kind: Service
 metadata:
@@ -44,7 +44,7 @@ spec:
   ports:
   - {port: 80, targetPort: http}
 ---
-# The address of each, by which they find one another.
+# A headless Service, which the replicas use to find each other.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# How many may be away at a time by our own doing: while a machine is drained, say.
+# How many Pods must stay available during voluntary disruptions, such as a node drain.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,6 +1,6 @@
-# The build server: packs the source that it is sent, and gives the result to the
-# artifact server. It is one alone and keeps nothing. Orders wait at the web
-# server while it is away.
+# The build server: packages the source that it receives and uploads the result to
+# the artifact server. It is a single stateless replica. While it is down, build
+# requests wait at the web server.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

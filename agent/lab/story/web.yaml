@@ -1,9 +1,9 @@
-# The web server in front: a page of what was built, /artifacts/ and /build.
+# The front end: serves a page that lists the builds, /artifacts/ and /build.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: web
-data:                              # each of these is a variable of the container
+data:                              # each key becomes an environment variable
   TITLE: What we have built
   ARTIFACTS: http://artifacts
   BUILD: http://build
@@ -37,7 +37,7 @@ kind: Service
 metadata:
   name: web
 spec:
-  type: NodePort                   # also at a port of every machine: "skein get svc web" tells which
+  type: NodePort                   # also opens a port on every node; see "skein get svc web"
   selector: {app: web}
   ports:
   - {port: 80, targetPort: http}

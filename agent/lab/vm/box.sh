@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# box.sh NAME adds a box for vagrant-libvirt, made of Debian packages alone, whose machines
-# are emulated in software. As root; VAGRANT_HOME says where it goes.
+# box.sh NAME builds a vagrant-libvirt box from Debian packages and adds it to VAGRANT_HOME. Its VMs
+# use software emulation. Run it as root.
 set -euo pipefail
 export LC_ALL=C
 name=$1
@@ -12,8 +12,8 @@ sources=/etc/apt/sources.list.d/debian.sources
 [[ -s $sources ]] || sources=/etc/apt/sources.list
 packages=systemd-sysv,udev,dbus,kmod,procps,netbase,ifupdown,isc-dhcp-client,iproute2,openssh-server,sudo,linux-image-cloud-amd64,initramfs-tools,zstd
 
-# The modules that find the disk are all that the first files hold: unfolding more
-# takes an emulated machine long.
+# The initramfs holds only the modules needed to find the disk, because unpacking more is slow under
+# emulation.
 root=$work/root
 mkdir "$root"
 mmdebstrap --variant=minbase --format=tar --include="$packages" \
@@ -32,7 +32,7 @@ END
 echo debian >"$root/etc/hostname"
 printf '127.0.0.1 localhost\n127.0.1.1 debian\n' >"$root/etc/hosts"
 : >"$root/etc/fstab"
-: >"$root/etc/machine-id" # each machine makes its own
+: >"$root/etc/machine-id" # each VM generates its own
 : >"$root/etc/resolv.conf"
 for unit in apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer; do ln -sf /dev/null "$root/etc/systemd/system/$unit"; done
 
@@ -57,7 +57,7 @@ cat >Vagrantfile <<-'END'
 	  config.ssh.connect_timeout = 120
 	  config.vm.boot_timeout = 1800
 	  config.vm.provider :libvirt do |domain|
-	    domain.driver = "qemu" # in software
+	    domain.driver = "qemu" # software emulation
 	    domain.cpu_mode = "custom"
 	    domain.cpu_model = "Westmere"
 	    domain.graphics_type = "none"

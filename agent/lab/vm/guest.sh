@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs in the machine, once after every boot, and goes on where the boot before
-# left off. It says a line for each check; see run.sh.
+# Runs in the VM after every boot and resumes where the previous boot left off. It prints one line
+# per check; see run.sh.
 set -uo pipefail
 export LC_ALL=C HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 in=/mnt/in
@@ -14,7 +14,7 @@ fail() {
 	echo "--- FAIL $*" >/dev/console
 	{ systemctl status --no-pager skein; journalctl -q --no-pager -u skein -n 25; skein get pods -o wide; } >/dev/console 2>&1
 }
-# check WHAT COMMAND...: the command succeeds.
+# check DESCRIPTION COMMAND... runs the command and reports whether it succeeded.
 check() {
 	local what=$1
 	shift
@@ -23,12 +23,12 @@ check() {
 		sed 's/^/# /' $state/out | tail -n 8
 	fi
 }
-# soon SECONDS COMMAND...: the command succeeds within so many.
+# soon SECONDS COMMAND... retries the command until it succeeds or SECONDS have passed.
 soon() {
 	local end=$((SECONDS + $1))
 	shift
 	until "$@" >$state/soon 2>&1; do
-		((SECONDS < end)) || { cat $state/soon; echo "not so in time: $*"; return 1; }
+		((SECONDS < end)) || { cat $state/soon; echo "timed out: $*"; return 1; }
 		sleep 0.3
 	done
 }
@@ -37,7 +37,7 @@ differ() { [[ -n $2 && $1 != "$2" ]] || { echo "before and after: $1, $2"; retur
 
 main_pid() { systemctl show -p MainPID --value skein; }
 agent_pid() { cat /var/lib/skein/keeper/agent.pid; }
-# containers lists every process in a container, with when it started.
+# containers lists every process in a container, with its start time.
 containers() {
 	local pid
 	find /sys/fs/cgroup/skein -name cgroup.procs -exec cat {} + 2>/dev/null | sort -n | while read -r pid; do
@@ -58,7 +58,7 @@ install_skein() {
 	systemctl enable -q skein
 }
 
-# busybox_image writes FILE, as docker save would, with the machine's busybox.
+# busybox_image FILE writes an image of the VM's busybox in the format of "docker save".
 busybox_image() {
 	local dir
 	dir=$(mktemp -d)
@@ -74,7 +74,7 @@ busybox_image() {
 	rm -rf "$dir"
 }
 
-# pod NAME MEMORY CPU COMMAND prints a Pod that is not started again.
+# pod NAME MEMORY CPU COMMAND prints a Pod that is never restarted.
 pod() {
 	cat <<-END
 		apiVersion: v1
@@ -91,7 +91,7 @@ pod() {
 	END
 }
 
-# spinner NAME REQUEST prints a Pod that takes all of the processor that it gets.
+# spinner NAME REQUEST prints a Pod that uses as much CPU as it can.
 spinner() {
 	cat <<-END
 		---
@@ -108,26 +108,26 @@ spinner() {
 	END
 }
 
-# used POD tells how much of the processor it has had, in microseconds.
+# used POD prints the Pod's CPU time in microseconds.
 used() { file_of "$1" cpu.stat | awk '$1 == "usage_usec" { print $2 }'; }
 
-# weights has two Pods compete for the only processor.
+# weights checks how two Pods share the only CPU.
 weights() {
-	{ spinner asks 500m; spinner asksnot 0; } >$state/weights.yaml
-	check "two Pods that spin are accepted" skein apply -f $state/weights.yaml
-	spin() { [[ $(skein get pods --no-headers | grep -c '^asks.* Running') == 2 ]]; }
+	{ spinner burstable 500m; spinner besteffort 0; } >$state/weights.yaml
+	check "two CPU-bound Pods are accepted" skein apply -f $state/weights.yaml
+	spin() { [[ $(skein get pods --no-headers | grep -c -E '^(burstable|besteffort) .* Running') == 2 ]]; }
 	check "both run" soon 60 spin
-	local asks asksnot
-	asks=$(used asks) asksnot=$(used asksnot)
+	local burstable besteffort
+	burstable=$(used burstable) besteffort=$(used besteffort)
 	sleep 20
-	asks=$(($(used asks) - asks)) asksnot=$(($(used asksnot) - asksnot))
-	echo "# of the processor the one had ${asks} us, the other ${asksnot} us"
-	more() { ((asks > 9 * asksnot)); }
-	check "cpu: who requests 500m gets nine times as much as who requests nothing" more
-	check "both are deleted" skein delete pod asks asksnot
+	burstable=$(($(used burstable) - burstable)) besteffort=$(($(used besteffort) - besteffort))
+	echo "# CPU time: ${burstable} us with a request, ${besteffort} us without"
+	more() { ((burstable > 9 * besteffort)); }
+	check "cpu: a Pod that requests 500m gets nine times as much as one with no request" more
+	check "both are deleted" skein delete pod burstable besteffort
 }
 
-# file_of POD NAME reads a file of a container's group.
+# file_of POD NAME prints a file from the cgroup of the Pod's container.
 file_of() {
 	local uid
 	uid=$(skein get pod "$1" -o json | sed -n 's/.*"uid": *"\([^"]*\)".*/\1/p' | head -n 1)
@@ -141,26 +141,26 @@ limits() {
 	pod spinner 64Mi 200m 'while :; do :; done' >$state/spinner.yaml
 	check "two Pods with limits are accepted" skein apply -f $state/eater.yaml -f $state/spinner.yaml
 	oom() { skein get pod eater -o json | grep -q '"OOMKilled"'; }
-	check "memory: who takes more than the limit is killed, and the Pod says OOMKilled" soon 60 oom
+	check "memory: a container over its limit is killed, and the Pod reports OOMKilled" soon 60 oom
 	spins() { skein get pod spinner --no-headers | grep -q Running; }
-	check "cpu: a Pod that spins runs" soon 60 spins
+	check "cpu: a CPU-bound Pod runs" soon 60 spins
 	check "memory.max is the limit" same "$((64 << 20))" "$(file_of spinner memory.max)"
 	check "cpu.max is the limit" same '20000 100000' "$(file_of spinner cpu.max)"
 	check "pids.max is set" same 4096 "$(file_of spinner pids.max)"
-	local began used
-	began=$(date +%s%N)
+	local start used
+	start=$(date +%s%N)
 	used=$(used spinner)
 	sleep 5
 	used=$(($(used spinner) - used))
-	local share=$((used * 1000 * 1000 / ($(date +%s%N) - began))) # thousandths of a processor
-	within() { ((share > 100 && share < 260)) || { echo "$share thousandths of a processor"; return 1; }; }
+	local share=$((used * 1000 * 1000 / ($(date +%s%N) - start))) # millicores
+	within() { ((share > 100 && share < 260)) || { echo "$share millicores"; return 1; }; }
 	check "cpu: a Pod limited to 200m gets about that" within
 	check "both are deleted" skein delete pod eater spinner
 	weights
 }
 
-# alike says whether the same processes run in containers, and else what does.
-alike() {
+# same_processes checks that the containers' processes are unchanged, and lists them if they are not.
+same_processes() {
 	same "$before" "$(containers)" && return
 	find /sys/fs/cgroup/skein -name cgroup.procs | while read -r file; do
 		for pid in $(cat "$file"); do echo "$pid $(tr '\0' ' ' <"/proc/$pid/cmdline") in ${file#/sys/fs/cgroup}"; done
@@ -168,54 +168,54 @@ alike() {
 	return 1
 }
 
-# untouched WHAT: the containers are those of before, and the agent has them all.
-# What an agent that died was about to do in one is ended soon.
+# untouched LABEL checks that the containers are unchanged and that the agent has adopted them all.
+# It retries, because a process that the dead agent was starting in a container may linger briefly.
 untouched() {
-	check "$1: the same processes run in the containers" soon 30 alike
+	check "$1: the same processes run in the containers" soon 30 same_processes
 	check "$1: both Pods are ready" soon 60 ready 2
-	check "$1: no container was started again" same "$count" "$(restarts)"
+	check "$1: no container was restarted" same "$count" "$(restarts)"
 }
 
 first_boot() {
 	echo "# $(uname -r), systemd $(systemctl --version | awk 'NR == 1 { print $2 }'), $(nproc) processors"
-	check "this is cgroup v2 alone" same cgroup2fs "$(stat -fc %T /sys/fs/cgroup)"
+	check "the system uses only cgroup v2" same cgroup2fs "$(stat -fc %T /sys/fs/cgroup)"
 	install_skein
 	check "systemctl start" systemctl start skein
-	check "once started, it serves" skein status
+	check "the agent serves after the start" skein status
 	serving() { systemctl show -p StatusText --value skein | grep -q '^serving'; }
-	check "systemctl status says so" serving
+	check "systemctl status reports that it is serving" serving
 	secret() { ! journalctl -q -u skein | grep -q 'skein1-'; }
 	check "the journal holds no token" secret
 	check "the watchdog is on" same 30s "$(systemctl show -p WatchdogUSec --value skein)"
 	check "two Pods start" skein run web --image skein/demo:v1 --replicas 2 --memory 64Mi --cpu 200m --timeout 3m
-	check "the agent is in the unit's group" same /system.slice/skein.service "$(group_of "$(agent_pid)")"
-	check "no container is in the unit's group" same "$(main_pid) $(agent_pid)" "$(sort -n /sys/fs/cgroup/system.slice/skein.service/cgroup.procs | paste -sd' ')"
+	check "the agent is in the unit's cgroup" same /system.slice/skein.service "$(group_of "$(agent_pid)")"
+	check "no container is in the unit's cgroup" same "$(main_pid) $(agent_pid)" "$(sort -n /sys/fs/cgroup/system.slice/skein.service/cgroup.procs | paste -sd' ')"
 	controllers() { local c; for c in cpu memory pids; do grep -qw $c /sys/fs/cgroup/skein/cgroup.subtree_control || return 1; done; }
-	check "limits are enabled where containers are" controllers
+	check "controllers are enabled in the containers' cgroup" controllers
 	systemctl daemon-reload
-	check "and systemd leaves them so" controllers
+	check "they stay enabled after daemon-reload" controllers
 	limits
 
 	before=$(containers) count=$(restarts)
-	local keeper agent
-	keeper=$(main_pid) agent=$(agent_pid)
-	anew() { [[ $(cat /var/lib/skein/keeper/agent.ready) != "$agent" ]]; }
+	local shim agent
+	shim=$(main_pid) agent=$(agent_pid)
+	agent_replaced() { [[ $(cat /var/lib/skein/keeper/agent.ready) != "$agent" ]]; }
 
 	kill -9 "$agent"
-	check "agent killed: another serves" soon 30 anew
+	check "agent killed: a new agent serves" soon 30 agent_replaced
 	untouched "agent killed"
 
 	agent=$(agent_pid)
 	kill -STOP "$agent"
-	check "agent wedged: another serves" soon 60 anew
-	untouched "agent wedged"
+	check "agent hung: a new agent serves" soon 60 agent_replaced
+	untouched "agent hung"
 
 	agent=$(agent_pid)
 	check "apt upgrades the package" apt-get -qq install -y --no-install-recommends $in/skein-next.deb
-	check "upgrade: the new agent serves already" anew
+	check "upgrade: the new agent is already serving" agent_replaced
 	version() { skein version | grep -q next; }
-	check "upgrade: it is of the new build" version
-	check "upgrade: the service is the same process" same "$keeper" "$(main_pid)"
+	check "upgrade: the agent runs the new build" version
+	check "upgrade: the service is the same process" same "$shim" "$(main_pid)"
 	check "upgrade: the service did not fail" same "active 0" "$(systemctl show -p ActiveState --value skein) $(systemctl show -p NRestarts --value skein)"
 	untouched upgrade
 
@@ -224,37 +224,38 @@ first_boot() {
 	agent=$(agent_pid)
 	refused() { ! systemctl reload skein; }
 	check "a broken build: reload is refused" refused
-	check "a broken build: agent and keeper go on" same "$keeper $agent active" "$(main_pid) $(agent_pid) $(systemctl show -p ActiveState --value skein)"
+	check "a broken build: the agent and the shim keep running" same "$shim $agent active" "$(main_pid) $(agent_pid) $(systemctl show -p ActiveState --value skein)"
 	install -m 0755 $state/skeind /usr/bin/skeind
 	check "systemctl reload" systemctl reload skein
 	untouched "broken build"
 
 	check "systemctl restart" systemctl restart skein
-	check "restart: another keeper" differ "$keeper" "$(main_pid)"
+	check "restart: a new shim runs" differ "$shim" "$(main_pid)"
 	untouched restart
 
-	keeper=$(main_pid)
-	kill -9 "$keeper"
-	another() { local pid; pid=$(main_pid); ((pid > 0 && pid != keeper)) && [[ $(systemctl show -p ActiveState --value skein) == active ]]; }
-	check "keeper killed: systemd starts another" soon 60 another
-	untouched "keeper killed"
+	shim=$(main_pid)
+	kill -9 "$shim"
+	another() { local pid; pid=$(main_pid); ((pid > 0 && pid != shim)) && [[ $(systemctl show -p ActiveState --value skein) == active ]]; }
+	check "shim killed: systemd starts another" soon 60 another
+	untouched "shim killed"
 
-	keeper=$(main_pid)
-	kill -STOP "$keeper"
-	check "keeper wedged: the watchdog replaces it" soon 150 another
-	untouched "keeper wedged"
+	shim=$(main_pid)
+	kill -STOP "$shim"
+	check "shim hung: the watchdog replaces it" soon 150 another
+	untouched "shim hung"
 
 	check "systemctl stop" systemctl stop skein
-	check "stop: the containers run on" alike
-	check "stop: neither keeper nor agent runs" same 0 "$(main_pid)"
-	told() { systemctl show -p StatusText --value skein | grep -q 'containers that run on: 2'; }
-	check "stop: systemctl status says what runs on" told
+	check "stop: the containers keep running" same_processes
+	check "stop: neither the shim nor the agent runs" same 0 "$(main_pid)"
+	reported() { systemctl show -p StatusText --value skein | grep -q 'containers that run on: 2'; }
+	check "stop: systemctl status reports the running containers" reported
 	check "systemctl start" systemctl start skein
 	untouched start
 	after_boot reboot
 }
 
-# after_boot PHASE notes what there is before the machine goes down.
+# after_boot PHASE saves the current state and the next phase, then reboots the VM or cuts its
+# power.
 after_boot() {
 	echo "$1" >$state/phase
 	cat /proc/sys/kernel/random/boot_id >$state/boot
@@ -273,13 +274,13 @@ after_boot() {
 	sleep 600
 }
 
-# booted WHAT: what was there before the machine went down is there again.
+# booted LABEL checks that the service and the Pods came back after a boot.
 booted() {
-	check "$1: this is another boot" differ "$(cat $state/boot)" "$(cat /proc/sys/kernel/random/boot_id)"
+	check "$1: the boot ID changed" differ "$(cat $state/boot)" "$(cat /proc/sys/kernel/random/boot_id)"
 	active() { [[ $(systemctl show -p ActiveState --value skein) == active ]]; }
 	check "$1: the service is up" soon 120 active
 	check "$1: both Pods run again" soon 120 ready 2
-	echo "# $1: $(cut -d' ' -f1 /proc/uptime) s after the kernel began"
+	echo "# $1: $(cut -d' ' -f1 /proc/uptime) s after the kernel started"
 }
 
 runtime_tests() {
@@ -306,23 +307,23 @@ unit_test() {
 	return $code
 }
 
-# lab is a cluster of three in namespaces of this machine.
+# lab tests a three-node cluster in network namespaces of the VM.
 lab() {
 	install -m 0755 $in/bin/skeind $in/bin/skein /usr/local/bin/
-	check "lab: three machines that encrypt" skeind lab up --encrypt-pods
-	check "lab: three Pods on them" skein run web --image skein/demo:v1 --replicas 3 --memory 32Mi --cpu 50m --timeout 3m
-	sealed() { ip netns exec skein-default-n1 ip -d link show sk-wg | grep -q wireguard; }
-	check "lab: the kernel does it" sealed
-	well() { skein doctor net; }
-	check "lab: each reaches the others' Pods" soon 60 well
+	check "lab: three nodes start with encryption" skeind lab up --encrypt-pods
+	check "lab: three Pods start" skein run web --image skein/demo:v1 --replicas 3 --memory 32Mi --cpu 50m --timeout 3m
+	wireguard() { ip netns exec skein-default-n1 ip -d link show sk-wg | grep -q wireguard; }
+	check "lab: the kernel's WireGuard is in use" wireguard
+	healthy() { skein doctor net; }
+	check "lab: each node reaches the other nodes' Pods" soon 60 healthy
 	tail -n 30 /run/skein/lab/*/*/agent.log >/dev/console 2>&1
 	check "lab: down" skeind lab down
-	check "lab: no group is left" test ! -e /sys/fs/cgroup/skein-lab
+	check "lab: no cgroup is left" test ! -e /sys/fs/cgroup/skein-lab
 }
 
-# counter prints a claim, and a Pod that counts in it: first in file a, then in file z. No write
-# makes a file shorter, so that each always has a whole number. File m, which changes between them, is
-# long: who reads all three while the Pod runs finds z far ahead of a.
+# counter prints a claim and a Pod that writes an increasing number to file a and then to file z. No
+# write truncates a file, so each always holds a complete number. A large file m changes in between,
+# so a reader that copies all three without freezing the Pod finds z far ahead of a.
 counter() {
 	cat <<-END
 		apiVersion: v1
@@ -333,18 +334,18 @@ counter() {
 	sharer counter data 500m 'cat /bin/busybox /bin/busybox >/share/m; i=100000000; while :; do i=$((i+1)); printf $i 1<>/share/a; printf x 1<>/share/m; printf $i 1<>/share/z; done'
 }
 
-# copies has a volume copied to the other machine of a lab while a Pod writes to it all the time.
+# copies replicates a volume to the other node of a lab while a Pod writes to it continuously.
 copies() {
 	local volumes=/run/skein/lab/default/*/data/persistent
 	install -m 0755 $in/bin/skeind $in/bin/skein /usr/local/bin/
-	check "copy: two machines" skeind lab up --nodes 2
+	check "copy: two nodes start" skeind lab up --nodes 2
 	busybox_image $state/busybox.tar
 	check "copy: an image is imported" skein image import $state/busybox.tar
 	counter >$state/counter.yaml
 	check "copy: a Pod counts" skein apply -f $state/counter.yaml --timeout 5m
 	count() { cat $volumes/*/data/z; }
-	on() { (($(count) > before + 10)) || { echo "it is at $(count), and was at $before"; return 1; }; }
-	moment() {
+	advanced() { (($(count) > before + 10)) || { echo "the counter is $(count), and was $before"; return 1; }; }
+	consistent() {
 		local a z
 		a=$(cat $volumes/.copies/*/data/a) z=$(cat $volumes/.copies/*/data/z)
 		echo "a is $a, z is $z"
@@ -354,20 +355,20 @@ copies() {
 	none() { [[ -z $(frozen) ]] || { frozen; return 1; }; }
 	local i before=0
 	for i in 1 2 3; do
-		check "copy $i: the Pod counts" soon 60 on
+		check "copy $i: the Pod counts" soon 60 advanced
 		before=$(count)
-		check "copy $i: it is made" skein volume copy data
+		check "copy $i: the volume is replicated" skein volume copy data
 		sed 's/^/# /' $state/out
-		check "copy $i: it has both files as they were at one moment" moment
+		check "copy $i: the replica is a consistent snapshot" consistent
 		before=$(count)
-		check "copy $i: the Pod goes on" soon 60 on
-		check "copy $i: no group is left frozen" none
+		check "copy $i: the Pod resumes" soon 60 advanced
+		check "copy $i: no cgroup is left frozen" none
 	done
 	{ skein events; tail -n 60 /run/skein/lab/*/*/agent.log; } >/dev/console 2>&1
 	check "copy: down" skeind lab down
 }
 
-# claimed NAME OPTIONS prints a PersistentVolume of this machine's NFS server, and a claim that has it.
+# claimed NAME OPTIONS prints a PersistentVolume on the VM's NFS server, and a claim bound to it.
 claimed() {
 	cat <<-END
 		---
@@ -388,7 +389,7 @@ claimed() {
 	END
 }
 
-# sharer NAME CLAIM CPU COMMAND prints a Pod that has a claim at /share.
+# sharer NAME CLAIM CPU COMMAND prints a Pod that mounts a claim at /share.
 sharer() {
 	echo ---
 	pod "$1" 64Mi "$3" "$4"
@@ -398,11 +399,11 @@ sharer() {
 	END
 }
 
-# nfs has Pods share a folder of an NFS server, by the newest version and by an old one.
+# nfs checks that Pods can share an NFS export, using the latest protocol version and an old one.
 nfs() {
 	mkdir -p /srv/share
 	echo '/srv/share *(rw,no_root_squash,insecure,no_subtree_check)' >/etc/exports
-	check "nfs: a server exports a folder" systemctl start nfs-server
+	check "nfs: a server exports a directory" systemctl start nfs-server
 	modprobe nfs
 	busybox_image $state/busybox.tar
 	check "nfs: an image is imported" skein image import $state/busybox.tar
@@ -413,20 +414,20 @@ nfs() {
 	} >$state/nfs.yaml
 	check "nfs: Pods that use it are accepted" skein apply -f $state/nfs.yaml --no-wait
 	arrived() { [[ $(cat /srv/share/two) == 'from one' ]]; }
-	check "nfs: what a Pod writes, another one reads, and the server has it" soon 180 arrived
+	check "nfs: one Pod's write reaches another Pod and the server" soon 180 arrived
 	skein get events >/dev/console 2>&1
 	versions() { same '3 4.2' "$(sed -n 's/.* nfs4* .*vers=\([0-9.]*\),.*/\1/p' /proc/self/mountinfo /proc/mounts | sort -u | paste -sd' ')"; }
-	check "nfs: one mount is of version 4.2, the other of 3" versions
+	check "nfs: one mount uses version 4.2 and the other version 3" versions
 	check "nfs: the Pods are deleted" skein delete pod one two
 	unmounted() { ! grep -q ' nfs4* ' /proc/mounts; }
 	check "nfs: nothing is mounted any more" soon 60 unmounted
-	check "nfs: and the server has the files" arrived
+	check "nfs: the server still has the files" arrived
 	systemctl stop nfs-server
 	sharer late new 200m 'exec sleep 1000' >$state/late.yaml
 	check "nfs: without the server another Pod is accepted" skein apply -f $state/late.yaml --no-wait
 	explained() { skein explain pod/late | grep -q 'nfs server 10.99.0.1 does not answer'; }
-	check "nfs: without the server a Pod says what it waits for" soon 60 explained
-	check "nfs: and is deleted" skein delete pod late
+	check "nfs: without the server the Pod reports why it is waiting" soon 60 explained
+	check "nfs: the waiting Pod is deleted" skein delete pod late
 }
 
 finish() {
@@ -464,7 +465,7 @@ nfs/*)
 	booted "power loss"
 	nfs
 	check "systemctl stop" systemctl stop skein
-	check "nothing is left of skein after cleanup" skeind cleanup --yes
+	check "cleanup succeeds" skeind cleanup --yes
 	if [[ $only == all ]]; then
 		lab
 		copies

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# image.sh DIR makes a Debian of packages alone, from the mirror this machine is
-# set to use: DIR/root.img (ext4), DIR/vmlinuz and DIR/initrd. As root.
+# image.sh DIR builds a Debian system from the host's package mirror, and writes DIR/root.img
+# (ext4), DIR/vmlinuz and DIR/initrd. Run it as root.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 out=$1
@@ -25,13 +25,13 @@ root=$work/root
 echo vm >"$root/etc/hostname"
 echo '127.0.0.1 localhost vm' >"$root/etc/hosts"
 : >"$root/etc/fstab"
-: >"$root/etc/machine-id" # made anew at the first boot, and kept
+: >"$root/etc/machine-id" # generated at first boot, then kept
 mkdir -p "$root/mnt/in" "$root/etc/systemd/system/multi-user.target.wants" "$root/var/log/journal"
 cp "$here/vm-test.service" "$here/vm-net.service" "$root/etc/systemd/system/"
 for unit in vm-test vm-net; do
 	ln -s "../$unit.service" "$root/etc/systemd/system/multi-user.target.wants/$unit.service"
 done
-# The test starts what it needs of these.
+# The test starts these units when it needs them.
 for unit in nfs-server.service rpcbind.service rpcbind.socket nfs-client.target; do
 	rm -f "$root"/etc/systemd/system/*.wants/"$unit"
 done

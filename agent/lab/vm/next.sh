@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# next.sh PACKAGE OUT writes, to upgrade to, the package of a version "next" after PACKAGE.
+# next.sh PACKAGE OUT writes a copy of PACKAGE with the version "next", for upgrade tests.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# What `make vm-test` runs: boots a Debian under software emulation, with cgroup
-# v2 and systemd, and lets guest.sh try skein in it. It prints a line for each
-# check, and exits 0 only if all were made and passed.
+# `make vm-test` runs this script. It boots Debian with cgroup v2 and systemd under software
+# emulation, and runs guest.sh in it. It prints one line per check, and exits 0 only if all checks
+# ran and passed.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."
 here=agent/lab/vm
 cache=.cache/vm
-limit=${VM_LIMIT:-1800} # seconds for all of it
+limit=${VM_LIMIT:-1800} # overall timeout in seconds
 only=${VM_ONLY:-all}     # or: service, lab, copy, nfs, runtime
 
 key=$(cat $here/image.sh $here/*.service | sha256sum | cut -c1-12)
 if [[ ! -f $cache/$key/root.img ]]; then
-	echo "making the machine's image of Debian packages (once)"
+	echo "building the VM image from Debian packages (first run only)"
 	rm -rf "$cache"
 	mkdir -p "$cache"
 	bash $here/image.sh "$cache/$key" >"$cache/image.log" 2>&1 || { tail -n 30 "$cache/image.log" >&2; exit 1; }
@@ -26,7 +26,7 @@ finish() {
 	[[ -z $qemu ]] || kill "$qemu" 2>/dev/null || true
 	[[ ! -f $work/console.1 ]] || cat "$work"/console.* >$cache/console.log
 	if ((code != 0)) && [[ -f $work/console.1 ]]; then
-		echo "the last words of the machine (all of them: $cache/console.log):" >&2
+		echo "end of the VM's console output (full log: $cache/console.log):" >&2
 		tail -n 40 $cache/console.log | tr -d '\r' >&2
 	fi
 	rm -rf "$work"
@@ -35,8 +35,8 @@ finish() {
 trap finish EXIT
 trap 'exit 130' INT TERM
 
-# The second disk: skein's package, a next one, and the tests of the runtime, compiled,
-# with what they would compile themselves.
+# The second disk holds skein's package, a package to upgrade to, the compiled runtime tests, and
+# the programs that those tests would otherwise build.
 in=$work/in
 mkdir -p "$in/bin" "$in/built" "$in/src"
 build() { CGO_ENABLED=0 go build -trimpath -buildvcs=false "$@"; }
@@ -57,20 +57,20 @@ for dir in $tests; do
 	CGO_ENABLED=0 go test -c -tags kernel -trimpath -buildvcs=false -ldflags '-s -w' -o "$in/src/$dir/test" "./$dir"
 	[[ ! -d $dir/testdata ]] || cp -r "$dir/testdata" "$in/src/$dir/"
 done
-echo "${VM_RUN:-.}" >"$in/run" # which of their tests
+echo "${VM_RUN:-.}" >"$in/run" # pattern for -test.run
 cp $here/guest.sh $here/go "$in/"
 truncate -s 512M "$work/in.img"
 mke2fs -q -t ext4 -d "$in" "$work/in.img"
 rm -rf "$in"
 
-# The lab keeps its data in /run, which gets a tenth of the memory.
-# One processor: emulated ones that wait for each other stall on a busy machine.
-# The image stays as it is: what the machine writes is for this run.
+# The lab stores its data in /run, which gets a tenth of the memory. The VM has one CPU, because
+# emulated CPUs that wait for each other stall on a busy host. Writes go to an overlay, so the
+# cached image does not change.
 qemu-img create -q -f qcow2 -F raw -b "$PWD/$cache/$key/root.img" "$work/root.qcow2"
-mkfifo "$work/said"
+mkfifo "$work/results"
 
-# boot is one boot. A reboot is another process: emulation is many times slower
-# over memory that has held code before.
+# boot runs the VM until it shuts down or reboots. Each boot uses a new process, because emulation
+# is many times slower in memory that has held code before.
 boot() {
 	exec timeout "$((limit - SECONDS))" qemu-system-x86_64 -nodefaults -no-user-config -no-reboot -display none \
 		-machine "q35,accel=${VM_ACCEL:-tcg}" -cpu max -smp "${VM_CPUS:-1}" -m 4096 -nic none \
@@ -79,13 +79,13 @@ boot() {
 		-drive "file=$work/root.qcow2,if=virtio,format=qcow2,cache=unsafe" \
 		-drive "file=$work/in.img,if=virtio,format=raw,readonly=on" \
 		-device virtio-rng-pci \
-		-serial "file:$work/console.$1" -serial "file:$work/said" </dev/null >/dev/null
+		-serial "file:$work/console.$1" -serial "file:$work/results" </dev/null >/dev/null
 }
 (
-	exec 4>"$work/said" # open until the last boot
+	exec 4>"$work/results" # keep the pipe open across boots
 	trap 'kill "$pid" 2>/dev/null; exit 1' TERM
 	for i in 1 2 3; do
-		[[ ! -f $work/over ]] && ((SECONDS < limit)) || break
+		[[ ! -f $work/finished ]] && ((SECONDS < limit)) || break
 		boot "$i" &
 		pid=$!
 		wait "$pid" || break
@@ -93,18 +93,18 @@ boot() {
 ) &
 qemu=$!
 
-# A line is "ok WHAT", "FAIL WHAT", "# remark" or, at the very end, "done".
-began=$SECONDS passed=0 failed=0 complete=
+# Each line is "ok DESCRIPTION", "FAIL DESCRIPTION", "# comment" or, at the end, "done".
+start=$SECONDS passed=0 failed=0 complete=
 while IFS= read -r line; do
 	line=${line%$'\r'}
 	case $line in
 	'ok '*) passed=$((passed + 1)) ;;
 	'FAIL '*) failed=$((failed + 1)) ;;
-	done) complete=1; touch "$work/over"; break ;;
+	done) complete=1; touch "$work/finished"; break ;;
 	esac
-	printf '%4d s  %s\n' "$((SECONDS - began))" "$line"
-done <"$work/said"
-printf 'vm-test: %d passed, %d failed in %d s\n' "$passed" "$failed" "$((SECONDS - began))"
-[[ ! $complete ]] || timeout 20 tail --pid="$qemu" -f /dev/null || true # it is about to go
-[[ $complete ]] || { echo "vm-test: the machine ended, or its $limit s were over, before the test did" >&2; exit 1; }
+	printf '%4d s  %s\n' "$((SECONDS - start))" "$line"
+done <"$work/results"
+printf 'vm-test: %d passed, %d failed in %d s\n' "$passed" "$failed" "$((SECONDS - start))"
+[[ ! $complete ]] || timeout 20 tail --pid="$qemu" -f /dev/null || true # the VM is shutting down
+[[ $complete ]] || { echo "vm-test: the VM exited or timed out ($limit s) before the test finished" >&2; exit 1; }
 ((failed == 0))

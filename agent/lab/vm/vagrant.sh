@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# What `make vagrant-test` runs: the Vagrantfile as docs/start/install.md has it, with a machine
-# that is emulated in software, or NODES of them. vagrant, libvirt and the machines live in
-# namespaces of their own, and end with them.
+# `make vagrant-test` runs this script. It uses the Vagrantfile as docs/start/install.md describes,
+# with NODES software-emulated VMs (default 1). Vagrant, libvirt and the VMs run in their own
+# namespaces and are destroyed with them.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."
@@ -10,39 +10,39 @@ cache=$PWD/.cache/vagrant-test
 box=skein-emulated
 export VAGRANT_HOME=$cache/home VAGRANT_DEFAULT_PROVIDER=libvirt VAGRANT_CHECKPOINT_DISABLE=1
 
-# --- outside: the box, made once, and what the machine gets ------------------------
+# --- on the host: build the box once, and prepare the VM's files ---
 
-if [[ ${1-} != apart ]]; then
-	made=$cache/$(sha256sum $here/box.sh | cut -c1-12)
-	if [[ ! -e $made ]]; then
-		echo "making the box of Debian packages (once)"
+if [[ ${1-} != isolated ]]; then
+	stamp=$cache/$(sha256sum $here/box.sh | cut -c1-12)
+	if [[ ! -e $stamp ]]; then
+		echo "building the box from Debian packages (first run only)"
 		rm -rf --one-file-system "$cache"
 		mkdir -p "$cache"
 		bash $here/box.sh $box >"$cache.log" 2>&1 || { tail -n 30 "$cache.log" >&2; exit 1; }
-		touch "$made"
+		touch "$stamp"
 	fi
 	work=$(mktemp -d)
 	trap 'rm -rf --one-file-system "$work"' EXIT
 
-	# As after a clone and "make package", in a folder of its own.
+	# Reproduce the layout after a clone and "make package", in a temporary directory.
 	mkdir -p "$work/skein/bin/package"
 	cp Vagrantfile "$work/skein/"
 	cp bin/skein "$work/skein/bin/"
 	cp bin/package/skein_*_"$(dpkg --print-architecture)".deb "$work/skein/bin/package/"
 	bash $here/next.sh "$work"/skein/bin/package/*.deb "$work/next.deb"
 
-	unshare --mount --net --pid --fork --kill-child --mount-proc bash $here/vagrant.sh apart "$work"
+	unshare --mount --net --pid --fork --kill-child --mount-proc bash $here/vagrant.sh isolated "$work"
 	exit
 fi
 
-# --- apart: libvirt, then what a user types ----------------------------------------
+# --- in the namespaces: start libvirt, then run the user's commands ---
 
 work=$2
 finish() {
 	code=$?
 	trap - EXIT
 	if ((code != 0)); then
-		echo "vagrant-test: failed; the last words of libvirt:" >&2
+		echo "vagrant-test: failed; end of the libvirt log:" >&2
 		tail -n 10 "$work/libvirtd.log" >&2 || true
 	fi
 	exit "$code"
@@ -77,7 +77,7 @@ await() {
 	local end=$((SECONDS + 900)) text=$1
 	shift
 	until "$@"; do
-		((SECONDS < end)) || fail "in vain: $text"
+		((SECONDS < end)) || fail "timed out waiting for $text"
 		sleep 1
 	done
 }
@@ -85,25 +85,25 @@ type() {
 	printf '\n%4d s  $ %s\n' "$SECONDS" "$*"
 	"$@"
 }
-vagrant() { command vagrant --no-tty "$@"; } # which draws no progress
+vagrant() { command vagrant --no-tty "$@"; } # no progress bars
 answers() { virsh --connect qemu:///system list >/dev/null 2>&1; }
-await "libvirt was to answer" answers
+await "libvirt to respond" answers
 
 cd "$work/skein"
 export NODES=${NODES:-1} VM_BOX=$box VM_CPUS=1 SKEIN_CONFIG=.vagrant/skein.json
 
-# A disk that is slow, as emulated ones are, is told beside Ready.
+# The status may also report a slow disk after "Ready", which is normal under emulation.
 ready() { [[ $(bin/skein get nodes --no-headers 2>/dev/null | awk '$2 ~ /^Ready/' | wc -l) == "$NODES" ]]; }
 serves() { [[ $(bin/skein get deploy web -o json 2>/dev/null | jq .status.readyReplicas) == 3 ]]; }
-whole() {
-	await "all machines were to be ready" ready
-	await "web was to have three Pods again" serves
+await_healthy() {
+	await "all nodes to be ready" ready
+	await "web to have three ready Pods" serves
 }
-# runs prints each container with when it was started, which a restart changes.
+# runs prints each container with its start time, which changes on a restart.
 runs() { bin/skein get pods -o json | jq -r '.items[] | .metadata.name + " " + .status.containerStatuses[0].state.running.startedAt' | sort; }
 
 type vagrant up
-await "all machines were to be ready" ready
+await "all nodes to be ready" ready
 type bin/skein status
 type bin/skein run web --image skein/demo:v1 --replicas 3 --port 8080 --timeout 15m
 
@@ -111,26 +111,26 @@ before=$(runs)
 rm bin/package/*
 cp "$work/next.deb" "bin/package/skein_next_$(dpkg --print-architecture).deb"
 type vagrant provision
-whole
-[[ $(runs) == "$before" ]] || fail "an upgrade by the package ended a container: $before, then $(runs)"
+await_healthy
+[[ $(runs) == "$before" ]] || fail "the package upgrade restarted a container: $before, then $(runs)"
 versions=$(bin/skein get nodes -o json | jq -r '.items[].status.nodeInfo.kubeletVersion' | sort -u)
-[[ $versions == next ]] || fail "the new package was to be in use, not: $versions"
+[[ $versions == next ]] || fail "nodes run version $versions, want next"
 
 type vagrant halt
 type vagrant up
-whole
+await_healthy
 
 if ((NODES > 1)); then
 	type vagrant destroy -f n2
 	type vagrant up n2
-	whole
+	await_healthy
 fi
-if ((NODES > 2)); then # of two machines only the first one votes
+if ((NODES > 2)); then # with two nodes, only the first is a voter
 	type vagrant destroy -f n1
 	type vagrant up
-	whole # of another cluster web would not be known
+	await_healthy # a new cluster would not have web
 fi
 
 type vagrant destroy -f
-[[ -z $(virsh --connect qemu:///system list --all --name) ]] || fail "machines are left"
-printf '\nvagrant-test: all of it worked, in %d s\n' "$SECONDS"
+[[ -z $(virsh --connect qemu:///system list --all --name) ]] || fail "some VMs were not destroyed"
+printf '\nvagrant-test: passed in %d s\n' "$SECONDS"

@@ -1,4 +1,4 @@
-// Sleeper does nothing until it is told to end.
+// Sleeper sleeps until it receives SIGTERM or SIGINT.
 package main
 
 import (

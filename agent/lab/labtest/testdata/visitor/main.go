@@ -1,4 +1,4 @@
-// Package main is the program of an image that the tests make and import.
+// Visitor is the program in an image that the tests build and import.
 package main
 
 import (
@@ -33,7 +33,7 @@ func main() {
 	}
 }
 
-// eat takes so many megabytes of memory and keeps them.
+// eat allocates the given number of megabytes and holds on to them.
 func eat(megabytes string) {
 	n, err := strconv.Atoi(megabytes)
 	if err != nil {
@@ -52,7 +52,7 @@ func eat(megabytes string) {
 	time.Sleep(time.Hour)
 }
 
-// health answers every question about health with a status: 1 is serving.
+// health responds to every gRPC health check with the given status; 1 means SERVING.
 func health(status string) {
 	n, err := strconv.Atoi(status)
 	if err != nil {
@@ -72,8 +72,7 @@ func health(status string) {
 	os.Exit(1)
 }
 
-// size prints the size of its terminal, and again whenever that changes, to the
-// end of its input.
+// size prints the size of its terminal at startup and after every change, until EOF on its input.
 func size() {
 	changes := make(chan os.Signal, 1)
 	signal.Notify(changes, unix.SIGWINCH)
@@ -97,14 +96,14 @@ func size() {
 	}
 }
 
-// long writes one line of so many megabytes, slowly enough to be read on, and
-// then a short one.
+// long prints one line of the given number of megabytes, slowly enough for a reader to keep up, and
+// then a short line.
 func long(megabytes string) {
 	n, err := strconv.Atoi(megabytes)
 	if err != nil {
 		os.Exit(2)
 	}
-	time.Sleep(2 * time.Second) // somebody is to listen
+	time.Sleep(2 * time.Second) // give the test time to follow the log
 	piece := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
 	for range n {
 		os.Stdout.Write(piece)
@@ -113,7 +112,7 @@ func long(megabytes string) {
 	fmt.Println("\nthe end")
 }
 
-// back sends back what comes by each connection, and when that has ended says so.
+// back echoes the data on each connection. At EOF it sends the number of bytes that it received.
 func back(addr string) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {

@@ -1,4 +1,4 @@
-# The Pods by whose names the page calls some. None of their programs ends by SIGTERM.
+# The Pods that the CLI reference refers to by name. None of their programs exits on SIGTERM.
 apiVersion: v1
 kind: Pod
 metadata: {name: web-1, labels: {app: site}}

@@ -1,4 +1,4 @@
-# Makes what the command lines take and no text can hold: images and a certificate.
+# Creates the binary inputs of the command lines: images and a certificate.
 set -euo pipefail
 root=$(mktemp -d)
 programs=(/bin/sh /bin/cat /bin/sleep /bin/tar /bin/ls)

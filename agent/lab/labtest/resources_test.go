@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// census lists what there is of the suite's labs in the kernel and on disk, and
-// what they could have left in this machine's own network.
-func census(t *testing.T) []string {
+// listResources lists the kernel resources and files of the suite's labs, and the host's network
+// interfaces, where a lab could leak links.
+func listResources(t *testing.T) []string {
 	t.Helper()
 	var out []string
 	links, err := net.Interfaces()
@@ -23,7 +23,7 @@ func census(t *testing.T) []string {
 		t.Fatal(err)
 	}
 	for _, l := range links {
-		if !strings.HasPrefix(l.Name, "veth") { // others may be at work
+		if !strings.HasPrefix(l.Name, "veth") { // other programs may create these
 			out = append(out, "link "+l.Name)
 		}
 	}
@@ -60,12 +60,13 @@ func census(t *testing.T) []string {
 	return out
 }
 
-// settled is the census once the kernel has found time to take things away.
-func settled(t *testing.T, want []string) []string {
+// awaitResources polls listResources until it equals want, and returns the last result. The kernel
+// frees resources asynchronously.
+func awaitResources(t *testing.T, want []string) []string {
 	t.Helper()
-	for end := time.Now().Add(5 * time.Second); ; {
-		after := census(t)
-		if slices.Equal(want, after) || time.Now().After(end) {
+	for deadline := time.Now().Add(5 * time.Second); ; {
+		after := listResources(t)
+		if slices.Equal(want, after) || time.Now().After(deadline) {
 			return after
 		}
 		<-time.After(50 * time.Millisecond)
@@ -97,8 +98,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// processes lists what runs in the containers of a node: process ids, by the
-// container's cgroup ("<uid of the Pod>/<name>.<attempt>").
+// processes returns the PIDs in a node's containers, keyed by cgroup ("<Pod
+// UID>/<name>.<attempt>").
 func processes(t *testing.T, node string) map[string][]int {
 	t.Helper()
 	out := map[string][]int{}
@@ -110,7 +111,7 @@ func processes(t *testing.T, node string) map[string][]int {
 		for _, path := range found {
 			text, err := os.ReadFile(path)
 			if err != nil {
-				continue // it went away just now
+				continue // removed concurrently
 			}
 			dir := filepath.Dir(path)
 			key := filepath.Base(filepath.Dir(dir)) + "/" + filepath.Base(dir)

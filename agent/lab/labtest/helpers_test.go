@@ -24,7 +24,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// name is that of every lab that this suite raises, one after the other.
+// name is the name of every lab that this suite starts. Only one exists at a time.
 var name = cmpOr(os.Getenv("SKEIN_LAB_NAME"), "acc")
 
 func cmpOr(a, b string) string {
@@ -34,7 +34,7 @@ func cmpOr(a, b string) string {
 	return b
 }
 
-// bin is where the programs are.
+// bin is the directory of the binaries under test.
 var bin string
 
 func TestMain(m *testing.M) {
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 
 func prepare() error {
 	if os.Geteuid() != 0 {
-		return errors.New("a lab is made of network namespaces: run this as root")
+		return errors.New("run these tests as root: a lab needs network namespaces")
 	}
 	var err error
 	if bin, err = filepath.Abs(cmpOr(os.Getenv("SKEIN_BIN"), "../../../bin")); err != nil {
@@ -55,43 +55,43 @@ func prepare() error {
 	}
 	for _, program := range []string{"skein", "skeind"} {
 		if _, err := exec.LookPath(filepath.Join(bin, program)); err != nil {
-			return fmt.Errorf("there is no program %s in %s: run \"make\", or say with SKEIN_BIN where it is", program, bin)
+			return fmt.Errorf(`%s not found in %s: run "make", or set SKEIN_BIN`, program, bin)
 		}
 	}
 	return nil
 }
 
-// A lab is one that is up for the time of a test.
+// lab is a lab that runs for the duration of a test.
 type lab struct {
 	*testing.T
 	port   int
-	config string // the person's contexts
+	config string // path of the CLI's configuration file
 	dir    string
 
 	mu      sync.Mutex
-	changed chan struct{} // closed when a watch has told of something
+	changed chan struct{} // closed and replaced on each watch event
 }
 
-// raise makes a lab, with more flags of "lab up" if need be. When the test ends it
-// is taken down, and nothing may be left.
-func raise(t *testing.T, nodes int, more ...string) *lab {
+// startLab starts a lab, passing flags to "lab up". When the test ends, it deletes the lab and
+// checks for leaks.
+func startLab(t *testing.T, nodes int, flags ...string) *lab {
 	t.Helper()
 	l := &lab{
 		T: t, port: freePort(t), config: filepath.Join(t.TempDir(), "config.json"),
 		dir: filepath.Join("/run/skein/lab", name), changed: make(chan struct{}),
 	}
-	l.skeind("lab", "down", "--name", name) // of a run that was broken off
-	before := census(t)
+	l.skeind("lab", "down", "--name", name) // left over from an interrupted run
+	before := listResources(t)
 	t.Cleanup(func() {
 		if t.Failed() {
-			l.lastWords()
+			l.logDiagnostics()
 		}
 		l.skeind("lab", "down", "--name", name)
-		if diff := cmp.Diff(before, settled(t, before)); diff != "" {
-			t.Errorf("the lab has left something (-before +after):\n%s", diff)
+		if diff := cmp.Diff(before, awaitResources(t, before)); diff != "" {
+			t.Errorf("the lab leaked resources (-before +after):\n%s", diff)
 		}
 	})
-	l.skeind(append([]string{"lab", "up", "--name", name, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(l.port)}, more...)...)
+	l.skeind(append([]string{"lab", "up", "--name", name, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(l.port)}, flags...)...)
 	l.watch()
 	return l
 }
@@ -106,8 +106,8 @@ func freePort(t *testing.T) int {
 	return ln.Addr().(*net.TCPAddr).Port
 }
 
-// lastWords tells what explains most failures.
-func (l *lab) lastWords() {
+// logDiagnostics logs the Pods, nodes, events and agent logs, which explain most failures.
+func (l *lab) logDiagnostics() {
 	for _, args := range [][]string{{"get", "pods", "-A", "-o", "wide"}, {"get", "nodes"}, {"events"}} {
 		got := l.try(args...)
 		l.Logf("skein %s\n%s%s", strings.Join(args, " "), got.out, got.err)
@@ -120,7 +120,7 @@ func (l *lab) lastWords() {
 	}
 }
 
-// A result is what came of a command.
+// result is the output and exit code of a command.
 type result struct {
 	out, err string
 	code     int
@@ -144,13 +144,13 @@ func (l *lab) do(cmd *exec.Cmd) result {
 	return result{out.String(), errs.String(), cmd.ProcessState.ExitCode()}
 }
 
-// try runs skein, whatever comes of it.
+// try runs skein and returns the result, even if the command fails.
 func (l *lab) try(args ...string) result {
 	l.Helper()
 	return l.do(l.command("skein", args...))
 }
 
-// skein runs a command that must work and returns what it prints.
+// skein runs skein and returns its standard output. It fails the test if the command fails.
 func (l *lab) skein(args ...string) string {
 	l.Helper()
 	got := l.try(args...)
@@ -160,17 +160,17 @@ func (l *lab) skein(args ...string) string {
 	return got.out
 }
 
-// refused runs a command that must end with a code, and one line that has the
-// words in it.
-func (l *lab) refused(code int, words string, args ...string) {
+// expectError runs skein and checks that it exits with code and that its standard error contains
+// want.
+func (l *lab) expectError(code int, want string, args ...string) {
 	l.Helper()
 	got := l.try(args...)
-	if got.code != code || !strings.Contains(got.err, words) {
-		l.Errorf("skein %s: exit code %d, want %d and %q\n%s%s", strings.Join(args, " "), got.code, code, words, got.out, got.err)
+	if got.code != code || !strings.Contains(got.err, want) {
+		l.Errorf("skein %s: exit code %d, want %d and %q\n%s%s", strings.Join(args, " "), got.code, code, want, got.out, got.err)
 	}
 }
 
-// skeind runs a command that must work.
+// skeind runs skeind. It fails the test if the command fails.
 func (l *lab) skeind(args ...string) {
 	l.Helper()
 	if got := l.do(l.command("skeind", args...)); got.code != 0 {
@@ -179,12 +179,12 @@ func (l *lab) skeind(args ...string) {
 }
 
 // lab runs `skeind lab`.
-func (l *lab) lab(verb string, args ...string) {
+func (l *lab) lab(subcommand string, args ...string) {
 	l.Helper()
-	l.skeind(append([]string{"lab", verb, "--name", name}, args...)...)
+	l.skeind(append([]string{"lab", subcommand, "--name", name}, args...)...)
 }
 
-// apply sends a manifest, with flags, and must work.
+// apply applies a manifest. It fails the test if the command fails.
 func (l *lab) apply(manifest string, flags ...string) {
 	l.Helper()
 	if got := l.tryApply(manifest, flags...); got.code != 0 {
@@ -199,7 +199,7 @@ func (l *lab) tryApply(manifest string, flags ...string) result {
 	return l.do(cmd)
 }
 
-// object decodes one object.
+// object runs "skein get" and decodes its JSON output.
 func (l *lab) object(into any, args ...string) {
 	l.Helper()
 	text := l.skein(append(append([]string{"get"}, args...), "-o", "json")...)
@@ -208,7 +208,7 @@ func (l *lab) object(into any, args ...string) {
 	}
 }
 
-// pods lists the Pods that a selector takes, "" for all.
+// pods lists the Pods that match selector. "" matches all Pods.
 func (l *lab) pods(selector string) []corev1.Pod {
 	l.Helper()
 	var list corev1.PodList
@@ -216,7 +216,7 @@ func (l *lab) pods(selector string) []corev1.Pod {
 	return list.Items
 }
 
-// pod finds one by its name.
+// pod returns the Pod with the given name.
 func (l *lab) pod(name string) *corev1.Pod {
 	l.Helper()
 	pod := &corev1.Pod{}
@@ -235,7 +235,7 @@ func (l *lab) nodes() map[string]corev1.Node {
 	return out
 }
 
-// leader names the leader, and a node that is none.
+// leader returns the names of the leader and of one follower.
 func (l *lab) leader() (leader, follower string) {
 	l.Helper()
 	for name, n := range l.nodes() {
@@ -249,7 +249,7 @@ func (l *lab) leader() (leader, follower string) {
 	return leader, follower
 }
 
-// readiness is the Ready condition of a node: its status and its reason.
+// readiness returns the status and reason of a node's Ready condition.
 func readiness(n corev1.Node) string {
 	c := core.NodeCondition(&n, corev1.NodeReady)
 	if c.Type == "" {
@@ -275,18 +275,18 @@ func spread(pods []corev1.Pod) map[string]int {
 	return out
 }
 
-// watch tells of every change of Pods and nodes for as long as the test runs, so
-// that await need not ask all the time.
+// watch signals l.changed whenever a Pod or node changes, so that await does not have to poll
+// quickly. It runs until the test ends.
 func (l *lab) watch() {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(l.Context()))
 	var watches sync.WaitGroup
 	for _, kind := range []string{"pods", "nodes"} {
 		watches.Go(func() {
-			for ctx.Err() == nil { // it ends when a leader does
+			for ctx.Err() == nil { // a watch ends when the leader changes
 				cmd := exec.CommandContext(ctx, filepath.Join(bin, "skein"), "get", kind, "-A", "-w")
 				cmd.Env = append(os.Environ(), "SKEIN_CONFIG="+l.config)
-				cmd.Stdout = bell{l}
-				_ = cmd.Run() // await looks by itself now and then
+				cmd.Stdout = changeNotifier{l}
+				_ = cmd.Run() // await also polls, so errors do not matter
 				select {
 				case <-ctx.Done():
 				case <-time.After(200 * time.Millisecond):
@@ -297,9 +297,9 @@ func (l *lab) watch() {
 	l.Cleanup(func() { cancel(); watches.Wait() })
 }
 
-type bell struct{ l *lab }
+type changeNotifier struct{ l *lab }
 
-func (b bell) Write(p []byte) (int, error) {
+func (b changeNotifier) Write(p []byte) (int, error) {
 	b.l.mu.Lock()
 	defer b.l.mu.Unlock()
 	close(b.l.changed)
@@ -307,22 +307,22 @@ func (b bell) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// await waits until check finds nothing missing. It looks at every change, and
-// a few times a second for what no watch tells. It returns how long it took.
-func (l *lab) await(limit time.Duration, what string, check func() (missing string)) time.Duration {
+// await waits until check returns "", and returns the elapsed time. It calls check after each watch
+// event, and a few times a second for changes that no watch reports.
+func (l *lab) await(timeout time.Duration, what string, check func() (missing string)) time.Duration {
 	l.Helper()
-	begin := time.Now()
+	start := time.Now()
 	for {
 		l.mu.Lock()
 		changed := l.changed
 		l.mu.Unlock()
 		missing := check()
-		took := time.Since(begin)
+		took := time.Since(start)
 		if missing == "" {
 			return took
 		}
-		if took > limit {
-			l.Fatalf("%s: not within %v: %s", what, limit, missing)
+		if took > timeout {
+			l.Fatalf("timed out after %v waiting for %s: %s", timeout, what, missing)
 		}
 		select {
 		case <-changed:
@@ -331,10 +331,10 @@ func (l *lab) await(limit time.Duration, what string, check func() (missing stri
 	}
 }
 
-// awaitSpread waits until so many Pods are ready on each node.
-func (l *lab) awaitSpread(limit time.Duration, selector string, want map[string]int) time.Duration {
+// awaitSpread waits until the number of ready Pods on each node matches want.
+func (l *lab) awaitSpread(timeout time.Duration, selector string, want map[string]int) time.Duration {
 	l.Helper()
-	return l.await(limit, "Pods "+selector+" on nodes", func() string {
+	return l.await(timeout, "Pods "+selector+" on nodes", func() string {
 		got := l.try("get", "pods", "-l", selector, "-o", "json")
 		var list corev1.PodList
 		if err := json.Unmarshal([]byte(got.out), &list); got.code != 0 || err != nil {
@@ -345,9 +345,9 @@ func (l *lab) awaitSpread(limit time.Duration, selector string, want map[string]
 }
 
 // awaitNode waits until a node is in a state like "True AgentReady".
-func (l *lab) awaitNode(limit time.Duration, node, want string) time.Duration {
+func (l *lab) awaitNode(timeout time.Duration, node, want string) time.Duration {
 	l.Helper()
-	return l.await(limit, "node "+node, func() string {
+	return l.await(timeout, "node "+node, func() string {
 		got := l.try("get", "node", node, "-o", "json")
 		var n corev1.Node
 		if err := json.Unmarshal([]byte(got.out), &n); got.code != 0 || err != nil {
@@ -366,14 +366,14 @@ func contains(l *lab, what, text string, words ...string) {
 	}
 }
 
-// awaitEvents waits until the events have some words in them.
+// awaitEvents waits until the output of "skein events" contains all of words.
 func (l *lab) awaitEvents(words ...string) {
 	l.Helper()
-	l.await(comeback, "the events tell", func() string {
+	l.await(recoveryTimeout, "events", func() string {
 		text := l.skein("events")
 		for _, w := range words {
 			if !strings.Contains(text, w) {
-				return fmt.Sprintf("%q in\n%s", w, text)
+				return fmt.Sprintf("want %q in\n%s", w, text)
 			}
 		}
 		return ""

@@ -16,39 +16,40 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A neighbour is a cluster of one node, of its own, on a lab's network.
-type neighbour struct {
-	lab  *lab
-	dir  string
-	said bytes.Buffer // whole once it has stopped
-	stop func()
+// otherCluster is a separate single-node cluster on a lab's network.
+type otherCluster struct {
+	lab    *lab
+	dir    string
+	output bytes.Buffer // complete only after stop
+	stop   func()
 }
 
 const (
-	neighbourAddr = "10.213.0.1:7999"
-	refusal       = "bad certificate" // is what a node logs of one of another cluster
+	otherClusterAddr = "10.213.0.1:7999"
+	refusal          = "bad certificate" // logged by a node that rejects a peer from another cluster
 )
 
-// agent is the command of an agent in the network of n1, with its own data.
-func (n *neighbour) agent(ctx context.Context, how ...string) *exec.Cmd {
+// agent returns the command that runs the other cluster's agent in n1's network namespace, with its
+// own data directory.
+func (n *otherCluster) agent(ctx context.Context, flags ...string) *exec.Cmd {
 	args := append([]string{
 		"--net=/run/netns/skein-" + name + "-n1", filepath.Join(bin, "skeind"), "agent",
 		"--name", "m1", "--data-dir", filepath.Join(n.dir, "data"), "--socket", filepath.Join(n.dir, "s"),
-		"--cgroup-parent", "/skein-lab/" + name + "/m1", "--listen", "0.0.0.0:7999", "--advertise", neighbourAddr, "--log-level", "debug",
-	}, how...)
+		"--cgroup-parent", "/skein-lab/" + name + "/m1", "--listen", "0.0.0.0:7999", "--advertise", otherClusterAddr, "--log-level", "debug",
+	}, flags...)
 	cmd := exec.CommandContext(ctx, "nsenter", args...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // nsenter has become skeind
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // nsenter has exec'd skeind
 	cmd.WaitDelay = 10 * time.Second
 	return cmd
 }
 
-// run starts its agent and returns once it answers.
-func (n *neighbour) run(how ...string) {
+// run starts the agent and waits until it responds.
+func (n *otherCluster) run(flags ...string) {
 	n.lab.Helper()
-	n.said.Reset()
+	n.output.Reset()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(n.lab.Context()))
-	cmd := n.agent(ctx, how...)
-	cmd.Stdout, cmd.Stderr = &n.said, &n.said
+	cmd := n.agent(ctx, flags...)
+	cmd.Stdout, cmd.Stderr = &n.output, &n.output
 	if err := cmd.Start(); err != nil {
 		n.lab.Fatal(err)
 	}
@@ -57,14 +58,14 @@ func (n *neighbour) run(how ...string) {
 		if !stopped {
 			stopped = true
 			cancel()
-			_ = cmd.Wait() // it was told to end
+			_ = cmd.Wait() // canceled, so an error is expected
 		}
 	}
 	n.lab.Cleanup(func() {
 		n.stop()
 		n.unmount()
 		if n.lab.Failed() {
-			n.lab.Logf("the other cluster's agent\n%s", n.said.String())
+			n.lab.Logf("the other cluster's agent\n%s", n.output.String())
 		}
 	})
 	n.lab.await(20*time.Second, "the other cluster", func() string {
@@ -76,8 +77,8 @@ func (n *neighbour) run(how ...string) {
 	})
 }
 
-// unmount takes away what its agent has mounted below its folder.
-func (n *neighbour) unmount() {
+// unmount unmounts everything that the agent mounted under its directory.
+func (n *otherCluster) unmount() {
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		n.lab.Error(err)
@@ -91,14 +92,14 @@ func (n *neighbour) unmount() {
 	}
 }
 
-// skein asks the other cluster, by its socket.
-func (n *neighbour) skein(args ...string) result {
+// skein runs skein against the other cluster's Unix socket.
+func (n *otherCluster) skein(args ...string) result {
 	n.lab.Helper()
 	return n.lab.do(n.lab.command("skein", append([]string{"--server", "unix://" + filepath.Join(n.dir, "s")}, args...)...))
 }
 
-// own checks that two clusters are what they were, each with its one node.
-func (n *neighbour) own(when string) {
+// checkSeparate checks that each cluster still has only its own node.
+func (n *otherCluster) checkSeparate(when string) {
 	n.lab.Helper()
 	if got := n.skein("get", "nodes", "-o", "name"); got.code != 0 || strings.Count(got.out, "\n") != 1 || !strings.Contains(got.out, "m1") {
 		n.lab.Errorf("%s the other cluster has these nodes:\n%s%s", when, got.out, got.err)
@@ -109,19 +110,19 @@ func (n *neighbour) own(when string) {
 }
 
 func TestTwoClustersOnOneLinkStayTwo(t *testing.T) {
-	l := raise(t, 1)
-	n := &neighbour{lab: l, dir: t.TempDir()}
+	l := startLab(t, 1)
+	n := &otherCluster{lab: l, dir: t.TempDir()}
 	n.run("--init")
-	n.own("at first")
+	n.checkSeparate("at first")
 	token := l.token().Token
 	n.stop()
 
-	// One that has a cluster stays in it, whatever it is told to join.
+	// A node that already belongs to a cluster ignores --join.
 	n.run("--join", "10.213.0.1:7373", "--token", token)
-	n.own("told to join the other,")
+	n.checkSeparate("after --join,")
 	n.stop()
 
-	// Its memory of who its peers are leads to the other cluster's door.
+	// Point its stored peer list at the lab's node.
 	path := filepath.Join(n.dir, "data", "identity", "identity.json")
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -139,15 +140,15 @@ func TestTwoClustersOnOneLinkStayTwo(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.run()
-	l.await(20*time.Second, "the lab's node turns it away", func() string {
+	l.await(20*time.Second, "the lab's node to reject the peer", func() string {
 		if !strings.Contains(l.agentLog("n1"), refusal) {
-			return "its log says nothing"
+			return "no rejection in its log"
 		}
 		return ""
 	})
-	n.own("with each other's address")
+	n.checkSeparate("with the wrong peer address,")
 	n.stop()
-	contains(l, "the other cluster's agent", n.said.String(), "certificate signed by unknown authority")
+	contains(l, "the other cluster's agent", n.output.String(), "certificate signed by unknown authority")
 	for line := range strings.Lines(l.agentLog("n1")) {
 		if strings.Contains(line, refusal) {
 			t.Logf("the lab's node: %s", strings.TrimSpace(line))
@@ -155,16 +156,16 @@ func TestTwoClustersOnOneLinkStayTwo(t *testing.T) {
 		}
 	}
 
-	// A newcomer with the token of one cluster at the door of the other.
+	// A new node presents one cluster's token to the other cluster.
 	n.run()
 	defer n.stop()
 	dir := t.TempDir()
 	got := l.do(l.command("skeind", "lab", "exec", "--name", name, "n1", "--", filepath.Join(bin, "skeind"), "agent",
 		"--name", "stranger", "--data-dir", dir, "--socket", filepath.Join(dir, "s"), "--cgroup-parent", "/skein-lab/"+name+"/stranger",
-		"--listen", "0.0.0.0:7998", "--advertise", "10.213.0.1:7998", "--join", neighbourAddr, "--token", token))
+		"--listen", "0.0.0.0:7998", "--advertise", "10.213.0.1:7998", "--join", otherClusterAddr, "--token", token))
 	if lines := strings.Split(strings.TrimSpace(got.err), "\n"); got.code == 0 || !strings.HasPrefix(lines[max(0, len(lines)-2)], "skeind: ") && !strings.HasPrefix(lines[len(lines)-1], "skeind: ") {
-		t.Errorf("a token at the wrong door: exit code %d, want one line\n%s", got.code, got.err)
+		t.Errorf("join with another cluster's token: exit code %d, want a one-line error\n%s", got.code, got.err)
 	}
-	t.Logf("a token at the wrong door: %s", strings.TrimSpace(got.err))
-	n.own("after a stranger came,")
+	t.Logf("join with another cluster's token: %s", strings.TrimSpace(got.err))
+	n.checkSeparate("after the rejected join,")
 }

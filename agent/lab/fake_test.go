@@ -27,11 +27,11 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// The test program stands in for skeind: labs start it again as shim, agent
-// and forwarder, with the arguments that skeind would get.
+// TestMain lets the test binary act as skeind. Labs re-execute it as the shim, agent and forwarder,
+// with the arguments that skeind would get.
 func TestMain(m *testing.M) {
 	if os.Args[0] == "skeeper" {
-		os.Exit(serveFolder(os.Args[1]))
+		os.Exit(runIdleShim(os.Args[1]))
 	}
 	if len(os.Args) < 2 {
 		os.Exit(m.Run())
@@ -39,11 +39,11 @@ func TestMain(m *testing.M) {
 	var err error
 	switch os.Args[1] {
 	case "run":
-		err = standInShim(os.Args[2:])
+		err = fakeShim(os.Args[2:])
 	case "agent":
-		err = standInAgent(os.Args[2:])
+		err = fakeAgent(os.Args[2:])
 	case "container":
-		err = unix.Pause() // until it is killed
+		err = unix.Pause() // blocks until killed
 	case "lab":
 		app := &cli.App{Name: "skeind", Commands: []*cli.Command{Command()}, ExitErrHandler: func(*cli.Context, error) {}}
 		ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM)
@@ -58,14 +58,14 @@ func TestMain(m *testing.M) {
 	}
 }
 
-type standIn struct {
+type fakeNode struct {
 	name, data, socket, cgroup, advertise, token string
 	init                                         bool
 	join                                         []string
 }
 
-func parseStandIn(args []string) (*standIn, error) {
-	s := &standIn{}
+func parseFakeNode(args []string) (*fakeNode, error) {
+	s := &fakeNode{}
 	f := flag.NewFlagSet("run", flag.ContinueOnError)
 	f.StringVar(&s.name, "name", "", "")
 	f.StringVar(&s.data, "data-dir", "", "")
@@ -81,18 +81,18 @@ func parseStandIn(args []string) (*standIn, error) {
 	return s, f.Parse(args)
 }
 
-func (s *standIn) path(parts ...string) string {
+func (s *fakeNode) path(parts ...string) string {
 	return filepath.Join(append([]string{s.data}, parts...)...)
 }
 
-func (s *standIn) has(parts ...string) bool {
+func (s *fakeNode) has(parts ...string) bool {
 	_, err := os.Stat(s.path(parts...))
 	return err == nil
 }
 
-// standInShim starts an agent as often as it ends, unless it is held.
-func standInShim(args []string) error {
-	s, err := parseStandIn(args)
+// fakeShim restarts the agent whenever it exits, unless the hold file exists.
+func fakeShim(args []string) error {
+	s, err := parseFakeNode(args)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func standInShim(args []string) error {
 	}
 	for {
 		if s.has("keeper", "hold") {
-			time.Sleep(5 * time.Millisecond) // as the stand-in's own way to look again
+			time.Sleep(5 * time.Millisecond) // poll for the removal of the hold file
 			continue
 		}
 		cmd := exec.Command("/proc/self/exe", append([]string{"agent"}, args...)...)
@@ -122,10 +122,10 @@ func standInShim(args []string) error {
 	}
 }
 
-// standInAgent joins, starts a container that outlives it, and says its name to
-// whoever asks by TCP or UDP.
-func standInAgent(args []string) error {
-	s, err := parseStandIn(args)
+// fakeAgent joins the cluster, starts a container that outlives it, and replies with its name on
+// TCP and UDP.
+func fakeAgent(args []string) error {
+	s, err := parseFakeNode(args)
 	if err != nil {
 		return err
 	}
@@ -180,15 +180,15 @@ func standInAgent(args []string) error {
 		return err
 	}
 	server := connect.NewServer()
-	skeinv1connect.RegisterClusterServiceHandler(server, &standInAPI{s: s})
+	skeinv1connect.RegisterClusterServiceHandler(server, &fakeAPI{s: s})
 	mux := http.NewServeMux()
 	connecthttp.Mount(mux, server)
 	return (&http.Server{Handler: mux, ReadHeaderTimeout: time.Second}).Serve(l)
 }
 
-// container leaves what a container leaves: a process in a cgroup and a network
-// of its own, and a mount.
-func (s *standIn) container() error {
+// container creates what a real container would: a mount, and a process with its own cgroup and
+// network namespace.
+func (s *fakeNode) container() error {
 	if text, err := os.ReadFile(s.path("container.pid")); err == nil {
 		pid, _ := strconv.Atoi(string(text))
 		if _, ok := findProcess(pid); ok {
@@ -227,16 +227,16 @@ func (s *standIn) container() error {
 	return os.WriteFile(s.path("container.pid"), pid, 0o600)
 }
 
-type standInAPI struct {
+type fakeAPI struct {
 	skeinv1connect.UnimplementedClusterServiceHandler
-	s *standIn
+	s *fakeNode
 }
 
-func (a *standInAPI) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
+func (a *fakeAPI) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
 	return &skeinv1.VersionResponse{Node: a.s.name}, nil
 }
 
-func (a *standInAPI) CreateToken(_ context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
+func (a *fakeAPI) CreateToken(_ context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
 	if req.GetRole() == "admin" {
 		return &skeinv1.CreateTokenResponse{Token: "skeinp1-lab", CaPem: "ca of " + req.GetDescription()}, nil
 	}
@@ -244,7 +244,7 @@ func (a *standInAPI) CreateToken(_ context.Context, req *skeinv1.CreateTokenRequ
 }
 
 // Get reports every node that has joined as a ready voter.
-func (a *standInAPI) Get(context.Context, *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
+func (a *fakeAPI) Get(context.Context, *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
 	paths, err := filepath.Glob(filepath.Join(filepath.Dir(filepath.Dir(a.s.socket)), "*", "data", "joined"))
 	if err != nil {
 		return nil, err

@@ -1,0 +1,70 @@
+package lab
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+// Health checks of agents. A successful dial proves nothing: the kernel still accepts connections
+// for an agent that is paused, for example by a debugger or by memory pressure.
+const (
+	healthTimeout  = 2 * time.Second
+	healthCacheTTL = 50 * time.Millisecond // lets concurrent connections share one check
+	healthInterval = time.Second           // while connections are open
+)
+
+var errUnresponsive = errors.New("agent is not responding")
+
+// healthChecker checks whether agents respond, and briefly caches the results.
+type healthChecker struct {
+	timeout, interval time.Duration // healthTimeout and healthInterval, except in tests
+
+	mu    sync.Mutex
+	nodes map[string]*healthResult
+}
+
+func newHealthChecker() *healthChecker {
+	return &healthChecker{timeout: healthTimeout, interval: healthInterval, nodes: map[string]*healthResult{}}
+}
+
+type healthResult struct {
+	mu        sync.Mutex // held during a check, so that concurrent callers share its result
+	checkedAt time.Time
+	healthy   bool
+}
+
+// healthy reports whether the agent of n responds.
+func (h *healthChecker) healthy(ctx context.Context, l *Lab, n *node) bool {
+	h.mu.Lock()
+	p := h.nodes[n.Name]
+	if p == nil {
+		p = &healthResult{}
+		h.nodes[n.Name] = p
+	}
+	h.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.checkedAt) < healthCacheTTL {
+		return p.healthy
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.timeout)
+	defer cancel()
+	p.healthy, p.checkedAt = l.responds(ctx, n), time.Now()
+	return p.healthy
+}
+
+// monitor calls onFailure when the agent of n fails two consecutive checks. It returns after that,
+// or when ctx is done.
+func (h *healthChecker) monitor(ctx context.Context, l *Lab, n *node, onFailure func()) {
+	for missed := 0; missed < 2; {
+		if !sleep(ctx, h.interval) {
+			return
+		}
+		if missed++; h.healthy(ctx, l, n) {
+			missed = 0
+		}
+	}
+	onFailure()
+}
