@@ -34,9 +34,9 @@ func (c *converter) imageMounts(s types.ServiceConfig, mounts []volumeMount) []v
 }
 
 // replacesVolume reports whether a mount takes the place of an image's VOLUME. Docker nests an
-// anonymous volume in any mount of a parent directory. Here that happens only in a local directory,
-// as for node_modules in a source tree. In other mounts, and in claims from older converters, it
-// would hide existing data.
+// anonymous volume inside any mount of a parent directory. skein does so only inside a local
+// directory, as for node_modules in a source tree. Inside other mounts, and inside claims from
+// older converters, the nested volume would hide existing data.
 func (c *converter) replacesVolume(m volumeMount, target string) bool {
 	switch {
 	case m.Target == target:
@@ -46,7 +46,7 @@ func (c *converter) replacesVolume(m volumeMount, target string) bool {
 	case !c.isLocal(m):
 		return true
 	}
-	root, ok := c.rootAround(m.Source)
+	root, ok := c.containingRoot(m.Source)
 	return ok && (m.ReadOnly || !strings.HasPrefix(c.claimName(root.source), preferredName(root.source)))
 }
 
@@ -66,7 +66,8 @@ func (p *pod) anonymousVolume(m volumeMount) string {
 	options := volumeOptions(m)
 	options.PerReplica = !m.inherited
 	if isGlobal(m.owner) && p.c.claims.names[source] == "" {
-		p.c.warn(m.at, "the anonymous volume at %s is emptied when a Pod of a global service is replaced; mount a directory of the node to keep it", m.Target)
+		p.c.warn(m.at, "the anonymous volume at %s is emptied when a Pod of a global service is replaced; mount a "+
+			"host directory to keep the data", m.Target)
 		options.PerReplica = false
 		volume := p.volume(preferredName(source), ephemeralVolume())
 		p.setOptions(volume, options)
@@ -84,7 +85,7 @@ func (p *pod) anonymousVolume(m volumeMount) string {
 	return p.claimVolume(claim, m, options)
 }
 
-// InspectedImages reports whether a Pod was converted with knowledge of its images' VOLUMEs.
+// InspectedImages reports whether a Pod's images were inspected for VOLUMEs when it was converted.
 func InspectedImages(annotations map[string]string) bool {
 	return annotations[imageDigestsAnnotation] != ""
 }
@@ -103,7 +104,7 @@ func RenewAnonymousVolumes(spec, annotations map[string]any) {
 	options, _ := mountopts.Parse(text) // the node reports errors
 	volumes, _ := spec["volumes"].([]any)
 	for i, volume := range volumes {
-		if name, _ := below(volume)["name"].(string); options[name].PerReplica {
+		if name, _ := nestedObject(volume)["name"].(string); options[name].PerReplica {
 			renewed := ephemeralVolume()
 			renewed["name"], volumes[i] = name, renewed
 		}

@@ -22,16 +22,16 @@ type Build struct {
 
 	Context    string   // a directory or a URL
 	Dockerfile string   // the text of dockerfile_inline, or ""
-	Flags      []string // of the build command, except for --platform and an inline Dockerfile
-	Env        []string // KEY=VALUE of the secrets that Flags name
-	After      []*Build // the images that this one may be built from
+	Flags      []string // build command flags, except --platform and an inline Dockerfile
+	Env        []string // KEY=VALUE for the secrets referenced in Flags
+	After      []*Build // builds that must run first: possible base images
 
-	platform  string   // the service's
+	platform  string   // the service's platform key
 	platforms []string // build.platforms
 	selector  object   // the Pod's node selector
 }
 
-// planBuilds names the images of the services that only have build, and fills c.builds.
+// planBuilds fills c.builds and assigns an image name to each service that has build but no image.
 func (c *converter) planBuilds() {
 	c.builds = map[string]*Build{}
 	builders := map[string]types.ServiceConfig{} // by image
@@ -47,14 +47,14 @@ func (c *converter) planBuilds() {
 		}
 		builders[image] = s
 		if s.Image == "" || build.Always {
-			// No registry has this image; one with the same name would be a stranger's.
+			// Never pull this image: one with the same name in a registry would be unrelated.
 			s.Image, s.PullPolicy = image, types.PullPolicyNever
 			c.project.Services[name] = s
 		} else {
 			c.out.Builds = append(c.out.Builds, Note{At: build.At, Text: image, Hint: "add --build"})
 		}
 		if c.oldCluster {
-			c.warn(build.At, "while some nodes have an older build, a rebuilt image only runs after \"skein restart %s\"", name)
+			c.warn(build.At, `until all nodes are upgraded, run "skein restart %s" to use a rebuilt image`, name)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func (c *converter) planBuild(service string) *Build {
 	return b
 }
 
-// flag adds a flag for each value that is not empty.
+// flag adds a flag for each non-empty value.
 func (b *Build) flag(name string, values ...string) {
 	for _, value := range values {
 		if value != "" {
@@ -104,7 +104,7 @@ func (b *Build) flag(name string, values ...string) {
 	}
 }
 
-// addFlags adds the keys that need nothing from the rest of the project.
+// addFlags adds flags for the build keys that do not depend on the rest of the project.
 func (b *Build) addFlags(config *types.BuildConfig) {
 	b.flag("tag", b.Tags...)
 	file := config.Dockerfile
@@ -160,12 +160,12 @@ func (c *converter) addBuildSecret(b *Build, ref types.ServiceSecretConfig) {
 			b.Env = append(b.Env, secret.Environment+"="+value)
 		}
 	default:
-		c.refuse(c.sources.at("services", b.Service, "build", "secrets"), "give it a file or an environment variable", "the external secret %s is not available to a build", ref.Source)
+		c.refuse(c.sources.at("services", b.Service, "build", "secrets"), "define the secret with file or environment", "the external secret %s is not available to a build", ref.Source)
 	}
 }
 
-// buildOf returns the build of one of the Pod's services, or nil.
-func (p *pod) buildOf(s types.ServiceConfig) *Build {
+// serviceBuild returns the build of one of the Pod's services, or nil.
+func (p *pod) serviceBuild(s types.ServiceConfig) *Build {
 	b := p.c.builds[s.Name]
 	if b != nil {
 		b.selector = p.selector // placement fills it later
@@ -173,8 +173,9 @@ func (p *pod) buildOf(s types.ServiceConfig) *Build {
 	return b
 }
 
-// Platform returns the platform to build for, given the labels of each node. It is the service's own,
-// or else that of the nodes where the service can run. It is "" if no node reports an architecture.
+// Platform returns the platform to build for, given the labels of each node: the service's platform
+// if set, otherwise the platform of the nodes that can run the service. It returns "" if no node
+// reports an architecture.
 func (b *Build) Platform(nodes []map[string]any) (string, error) {
 	if arch, _ := architectureOf(b.platform); arch != "" {
 		if parts := strings.Split(b.platform, "/"); len(parts) == 3 {
@@ -200,7 +201,7 @@ func (b *Build) Platform(nodes []map[string]any) (string, error) {
 		return "", nil
 	case len(archs) > 1:
 		return "", Refusals{{
-			At: b.At, Text: b.Service + " is built for one architecture, but its nodes have " + strings.Join(archs, " and "),
+			At: b.At, Text: b.Service + " can be built for only one architecture, but its nodes have " + strings.Join(archs, " and "),
 			Hint: "add \"platform: linux/" + archs[0] + "\" to the service; it then runs on those nodes only",
 		}}
 	case len(b.platforms) == 0:
@@ -211,5 +212,5 @@ func (b *Build) Platform(nodes []map[string]any) (string, error) {
 			return platform, nil
 		}
 	}
-	return "", Refusals{{At: b.At, Text: "build.platforms lacks linux/" + archs[0] + ", the platform of the nodes"}}
+	return "", Refusals{{At: b.At, Text: "build.platforms does not include linux/" + archs[0] + ", which the nodes require"}}
 }

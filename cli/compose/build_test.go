@@ -15,12 +15,12 @@ func TestBuildPlatform(t *testing.T) {
 		want  string
 	}{
 		{"build: .", mixed[1:], "linux/arm64"},
-		{"build: .", mixed, "stdin:2: web is built for one architecture, but its nodes have amd64 and arm64"},
+		{"build: .", mixed, "stdin:2: web can be built for only one architecture, but its nodes have amd64 and arm64"},
 		{"build: ., platform: linux/x86_64", mixed, "linux/amd64"},
 		{"build: ., platform: linux/arm/v7", mixed, "linux/arm/v7"},
 		{"build: ., deploy: {placement: {constraints: [node.hostname == pi]}}", mixed, "linux/arm64"},
 		{"build: {platforms: [linux/amd64, linux/arm64/v8]}", mixed[1:], "linux/arm64/v8"},
-		{"build: {platforms: [linux/amd64]}", mixed[1:], "stdin:2: build.platforms lacks linux/arm64, the platform of the nodes"},
+		{"build: {platforms: [linux/amd64]}", mixed[1:], "stdin:2: build.platforms does not include linux/arm64, which the nodes require"},
 	} {
 		text := "services:\n  web: {" + tc.keys + "}\n"
 		manifest, err := Convert(t.Context(), Options{Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte(text)}, Name: "shop"})
@@ -28,7 +28,7 @@ func TestBuildPlatform(t *testing.T) {
 			t.Fatal(err)
 		}
 		if request := manifest.Images[0]; request.Reference != "shop-web" || !request.Never {
-			t.Errorf("%s: the image must be shop-web and never be pulled: %+v", tc.keys, request)
+			t.Errorf("%s: got %+v, want image shop-web that is never pulled", tc.keys, request)
 		}
 		got, err := manifest.Images[0].Build.Platform(tc.nodes)
 		if err != nil {
@@ -57,7 +57,7 @@ func TestSettings(t *testing.T) {
 
 func TestSettingsFallBackOnAnOldCluster(t *testing.T) {
 	t.Parallel()
-	got := converted(t, Options{
+	got := convertToText(t, Options{
 		Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte("services:\n  web:\n    image: web\n    pids_limit: 50\n")}, Name: "shop",
 		Inspect: func(context.Context, []ImageRequest) (map[string]*Image, error) { return nil, ErrOldCluster },
 	})

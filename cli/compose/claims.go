@@ -15,7 +15,8 @@ import (
 )
 
 // SourceAnnotation records which volume of the Compose file a claim stores. Existing claims are
-// looked up by it, never by name. Its value is a prefix below and an identifier.
+// looked up by this annotation, never by name. Its value is one of the prefixes below followed by
+// an identifier.
 const SourceAnnotation = "compose.skein.dev/source"
 
 const (
@@ -39,7 +40,8 @@ func IsLocal(source string) bool {
 // volume between projects.
 func GlobalName(source string) (name string, ok bool) { return strings.CutPrefix(source, sourceNamed) }
 
-// IsVolumeOf reports whether Docker would call a source in another project by the given name.
+// IsVolumeOf reports whether name is Docker's name for the volume source of the project in
+// namespace.
 func IsVolumeOf(source, namespace, name string) bool {
 	key, ok := strings.CutPrefix(source, sourceVolume)
 	project, found := strings.CutSuffix(name, "_"+key)
@@ -49,8 +51,8 @@ func IsVolumeOf(source, namespace, name string) bool {
 // claimSize is the size of a claim if the file specifies none.
 const claimSize = "10Gi"
 
-// smallReservation is the disk space reserved for anonymous volumes and single files, of which a
-// project can have many that the user never asked for.
+// smallReservation is the disk space reserved for an anonymous volume or a single file. It is small
+// because a project can have many of these that the user never asked for.
 const smallReservation = "64Mi"
 
 // defaultSizeAnnotation marks a claim that requests claimSize by default. The scheduler reserves
@@ -69,14 +71,14 @@ type Stored struct {
 type StoredClaim struct {
 	Name        string
 	Annotations map[string]string
-	Deleted     bool // only its data is left, which the next claim of this name gets
+	Deleted     bool // only the data remains; the next claim with this name inherits it
 }
 
 // A ClaimUse is a mount of a claim in a stored workload.
 type ClaimUse struct {
 	Claim, Container, Target string
 	ReadOnly                 bool
-	FromImage                bool // the volume is filled from the image
+	FromImage                bool // the volume is populated from the image
 }
 
 // A StoredFunc returns the existing claims and scaled services of a namespace.
@@ -85,9 +87,9 @@ type StoredFunc func(ctx context.Context, namespace string) (*Stored, error)
 // A Claim is a PersistentVolumeClaim of the manifest.
 type Claim struct {
 	Name, Source, At string
-	legacyName       string // under converters that did not record sources
+	legacyName       string // name used by converters that did not record sources
 
-	// For a VOLUME of an image: the workload and the container that mount it, and where.
+	// For an image's VOLUME: the workload and container that mount it, and the mount path.
 	App, Container, Target string
 }
 
@@ -116,7 +118,7 @@ func (c *converter) planClaims() {
 			continue
 		}
 		if other, ok := c.claims.names[source]; ok {
-			c.refuse("", "detach the one that is not needed: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
+			c.refuse("", "detach the one you do not need: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
 		}
 		c.claims.names[source] = claim.Name
 	}
@@ -132,7 +134,7 @@ func (c *converter) annotateCommand(claim, source string) string {
 }
 
 // volumeSource returns the source of a top-level volume. Compose names a volume PROJECT_KEY by
-// default, so "name: PROJECT_old" continues the volume that had the key "old".
+// default, so "name: PROJECT_old" refers to the volume that used to have the key "old".
 func (c *converter) volumeSource(key string) string {
 	name := c.project.Volumes[key].Name
 	if own, ok := strings.CutPrefix(name, c.project.Name+"_"); ok || name == "" {
@@ -143,7 +145,7 @@ func (c *converter) volumeSource(key string) string {
 
 func anonymousSource(service, target string) string { return sourceAnonymous + service + ":" + target }
 
-// maxName is the length to which objectName shortens a name.
+// maxName is the length to which objectName truncates a name.
 const maxName = 50
 
 // uniqueName returns an object name that is readable and differs for each identity.
@@ -154,8 +156,8 @@ func uniqueName(readable, identity string) string {
 	return strings.TrimLeft(fmt.Sprintf("%s-%x", name, sum[:4]), "-")
 }
 
-// preferredName returns the name of a new claim for a source. Only the names of two top-level
-// volumes can coincide.
+// preferredName returns the name of a new claim for a source. Names can collide only between two
+// top-level volumes.
 func preferredName(source string) string {
 	kind, id, _ := strings.Cut(source, ":")
 	switch kind + ":" {
@@ -211,7 +213,7 @@ func (c *converter) externalClaim(key string) string {
 	if claim := c.claims.find(name); claim != nil && !recorded && !slices.Contains([]string{"", sourceNone}, claim.Annotations[SourceAnnotation]) {
 		c.refuse(at, "to use it for this volume: "+c.annotateCommand(name, source), "the volume %s is external, and the claim %s stores %s", key, name, claim.Annotations[SourceAnnotation])
 	}
-	c.external(at, "persistentvolumeclaim", name, "the volume "+key, "skein create pvc "+name)
+	c.external(at, "persistentvolumeclaim", name, "volume "+key, "skein create pvc "+name)
 	return name
 }
 
@@ -226,7 +228,7 @@ type claimSpec struct {
 // addClaim adds the claim of a source to the manifest at its first use, and returns its name.
 func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 	want.Name = c.claimName(want.Source)
-	if slices.ContainsFunc(c.out.Claims, func(have Claim) bool { return have.Name == want.Name }) {
+	if slices.ContainsFunc(c.out.Claims, func(existing Claim) bool { return existing.Name == want.Name }) {
 		return want.Name, false
 	}
 	c.out.Claims = append(c.out.Claims, want.Claim)
@@ -237,7 +239,7 @@ func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 		annotations[defaultSizeAnnotation] = "none"
 	}
 	maps.Copy(annotations, want.annotations)
-	below(c.put(want.At, "v1", "PersistentVolumeClaim", want.Name, c.data(), object{"spec": spec}), "metadata")["annotations"] = annotations
+	nestedObject(c.put(want.At, "v1", "PersistentVolumeClaim", want.Name, c.claimLabels(), object{"spec": spec}), "metadata")["annotations"] = annotations
 	return want.Name, true
 }
 
@@ -286,7 +288,8 @@ func (m *Manifest) Volumes() []string {
 	return names
 }
 
-// HasVolumesIn reports whether claims, of another project, has a name for each of m.Volumes.
+// HasVolumesIn reports whether claims, the claim names of another project, include all of
+// m.Volumes.
 func (m *Manifest) HasVolumesIn(claims []string) bool {
 	return !slices.ContainsFunc(m.Claims, func(c Claim) bool {
 		return c.holdsUserData() && !slices.Contains(claims, c.Name) && !slices.Contains(claims, c.legacyName)

@@ -19,7 +19,7 @@ import (
 // has the VOLUME /image/data.
 func convertStored(t *testing.T, text string, stored Stored, files ...string) (*Manifest, error) {
 	t.Helper()
-	dir := write(t, map[string]string{"compose.yaml": text})
+	dir := writeProject(t, map[string]string{"compose.yaml": text})
 	for _, name := range files {
 		at := filepath.Join(dir, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(at), 0o755), os.WriteFile(at, []byte(name), 0o644)); err != nil {
@@ -49,22 +49,22 @@ var checksumSuffix = regexp.MustCompile(`-[0-9a-f]{8}$`)
 func mountTable(m *Manifest) []string {
 	var out []string
 	for _, o := range m.Objects {
-		spec := below(o.Fields, "spec", "template", "spec")
+		spec := nestedObject(o.Fields, "spec", "template", "spec")
 		volumes, _ := spec["volumes"].([]any)
 		containers, _ := spec["containers"].([]any)
 		for _, container := range containers {
-			mounts, _ := below(container)["volumeMounts"].([]any)
+			mounts, _ := nestedObject(container)["volumeMounts"].([]any)
 			for _, item := range mounts {
-				mount := below(item)
-				volume := volumes[slices.IndexFunc(volumes, func(v any) bool { return below(v)["name"] == mount["name"] })]
+				mount := nestedObject(item)
+				volume := volumes[slices.IndexFunc(volumes, func(v any) bool { return nestedObject(v)["name"] == mount["name"] })]
 				source := "other"
-				if claim, ok := below(volume, "persistentVolumeClaim")["claimName"].(string); ok {
+				if claim, ok := nestedObject(volume, "persistentVolumeClaim")["claimName"].(string); ok {
 					subPath, _ := mount["subPath"].(string)
 					source = path.Join(checksumSuffix.ReplaceAllString(claim, "-#"), subPath)
-				} else if below(volume, "secret") != nil {
+				} else if nestedObject(volume, "secret") != nil {
 					source = "files"
 				}
-				out = append(out, fmt.Sprint(below(container)["name"], " ", mount["mountPath"], " ", source))
+				out = append(out, fmt.Sprint(nestedObject(container)["name"], " ", mount["mountPath"], " ", source))
 			}
 		}
 	}
@@ -72,7 +72,7 @@ func mountTable(m *Manifest) []string {
 	return out
 }
 
-func recorded(name, source string) StoredClaim {
+func claimWithSource(name, source string) StoredClaim {
 	return StoredClaim{Name: name, Annotations: map[string]string{SourceAnnotation: source}}
 }
 
@@ -88,34 +88,34 @@ volumes: {data: {}}`
 		want    []string
 		refusal string
 	}{
-		"a directory does not take a volume's name": {file: volumeAndDirectory, want: []string{"app /up dir-data", "db /db data"}},
-		"a recorded source decides, not the name": {
-			file: volumeAndDirectory, stored: Stored{Claims: []StoredClaim{recorded("data", "dir:data")}},
+		"directory does not take a volume's name": {file: volumeAndDirectory, want: []string{"app /up dir-data", "db /db data"}},
+		"recorded source overrides the name": {
+			file: volumeAndDirectory, stored: Stored{Claims: []StoredClaim{claimWithSource("data", "dir:data")}},
 			want: []string{"app /up data", "db /db data-#"},
 		},
 		"similar names": {
 			file:   "services: {a: {image: x, volumes: [a_b:/1, a-b:/2]}}\nvolumes: {a_b: {}, a-b: {}}",
-			stored: Stored{Claims: []StoredClaim{recorded("a-b", "volume:a_b")}}, want: []string{"a /1 a-b", "a /2 a-b-#"},
+			stored: Stored{Claims: []StoredClaim{claimWithSource("a-b", "volume:a_b")}}, want: []string{"a /1 a-b", "a /2 a-b-#"},
 		},
 		"name": {
 			file: "services: {a: {image: x, volumes: [pp:/1, qq:/2, rr:/3]}}\nvolumes: {pp: {name: shared}, qq: {name: shop_old}, rr: {name: made, external: true}}",
 			want: []string{"a /1 shared", "a /2 old", "a /3 made"},
 		},
 		"nested directories": {file: nested, want: []string{"a /data dir-data", "b /up dir-data/up"}},
-		"the parent is mounted later": {
-			file: nested, stored: Stored{Claims: []StoredClaim{recorded("up", "dir:data/up")}},
+		"parent mounted later": {
+			file: nested, stored: Stored{Claims: []StoredClaim{claimWithSource("up", "dir:data/up")}},
 			want: []string{"a /data dir-data", "a /data/up up", "b /up up"},
 		},
-		"the parent is no longer mounted": {
+		"parent no longer mounted": {
 			file:   `services: {b: {image: x, volumes: ["./data/up:/up:ro"]}}`,
-			stored: Stored{Claims: []StoredClaim{recorded("dir-data", "dir:data")}}, want: []string{"b /up dir-data/up"},
+			stored: Stored{Claims: []StoredClaim{claimWithSource("dir-data", "dir:data")}}, want: []string{"b /up dir-data/up"},
 		},
 		"files": {
 			file:  `services: {a: {image: x, volumes: [./c:/c, ./w:/w]}, b: {image: x, volumes: ["./c/f:/f:ro", "./w:/w:ro", "./r:/r:ro"]}}`,
 			files: []string{"c/f", "w", "r"},
 			want:  []string{"a /c dir-c", "a /w file-w/w", "b /f dir-c/f", "b /r files", "b /w file-w/w"},
 		},
-		"a writable directory in a read-only one": {
+		"writable directory inside a read-only one": {
 			file:  `services: {a: {image: x, volumes: ["./c:/c:ro"]}, b: {image: x, volumes: [./c/certs:/certs]}}`,
 			files: []string{"c/f"}, want: []string{"a /c files", "a /c/certs dir-c-certs-#", "b /certs dir-c-certs-#"},
 		},
@@ -131,7 +131,7 @@ volumes: {all: {}}`,
 			}},
 			want: []string{"app /up data", "db /db data-folder"},
 		},
-		"a new service does not take a legacy claim": {
+		"new service does not take a legacy claim": {
 			file:   volumeAndDirectory,
 			stored: Stored{Claims: []StoredClaim{{Name: "data"}}, Uses: []ClaimUse{{Claim: "data", Container: "db", Target: "/db"}}},
 			want:   []string{"app /up dir-data", "db /db data"},
@@ -141,10 +141,10 @@ volumes: {all: {}}`,
 			stored: Stored{Claims: []StoredClaim{{Name: "files"}, {Name: "key"}, {Name: "a-tmp-x"}}},
 			want:   []string{"a /1 files", "a /2 key", "a /tmp/x a-tmp-x"},
 		},
-		"an ambiguous legacy claim": {file: volumeAndDirectory, stored: Stored{Claims: []StoredClaim{{Name: "data"}}}, refusal: "may store dir:data or volume:data"},
-		"separate legacy copies":    {file: nested, stored: Stored{Claims: []StoredClaim{{Name: "data"}, {Name: "data-up"}}}, refusal: "twice, and the copies may differ"},
-		"the user has detached one copy": {
-			file: nested, stored: Stored{Claims: []StoredClaim{{Name: "data"}, recorded("data-up", "none")}},
+		"ambiguous legacy claim": {file: volumeAndDirectory, stored: Stored{Claims: []StoredClaim{{Name: "data"}}}, refusal: "may store dir:data or volume:data"},
+		"separate legacy copies": {file: nested, stored: Stored{Claims: []StoredClaim{{Name: "data"}, {Name: "data-up"}}}, refusal: "twice, and the copies may differ"},
+		"one legacy copy detached by the user": {
+			file: nested, stored: Stored{Claims: []StoredClaim{{Name: "data"}, claimWithSource("data-up", "none")}},
 			want: []string{"a /data data", "b /up data/up"},
 		},
 	} {
@@ -152,7 +152,7 @@ volumes: {all: {}}`,
 			m, err := convertStored(t, test.file, test.stored, test.files...)
 			if err != nil || test.refusal != "" {
 				if err == nil || test.refusal == "" || !strings.Contains(err.Error(), test.refusal) {
-					t.Fatalf("error %v, want %q", err, test.refusal)
+					t.Fatalf("got error %v, want %q", err, test.refusal)
 				}
 				return
 			}
@@ -172,7 +172,7 @@ volumes: {dir-a-b: {}, `+long+`1: {}, `+long+`2: {}}`, Stored{})
 		t.Fatal(err)
 	}
 	if len(m.Claims) != 10 {
-		t.Errorf("10 sources have %d claims: %v", len(m.Claims), mountTable(m))
+		t.Errorf("got %d claims, want 10: %v", len(m.Claims), mountTable(m))
 	}
 }
 

@@ -6,8 +6,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// command sets the entrypoint and the arguments of a container as Docker Engine merges them with
-// the image's: an entrypoint discards the image's command, and an empty command is the same as none.
+// command sets the container's entrypoint and arguments. It merges them with the image's as Docker
+// Engine does: an entrypoint discards the image's command, and an empty command is the same as
+// none.
 func (p *pod) command(s types.ServiceConfig, container object) {
 	blank := slices.Equal(s.Entrypoint, []string{""})
 	if s.Entrypoint == nil || len(s.Entrypoint) > 0 && !blank {
@@ -24,7 +25,7 @@ func (p *pod) command(s types.ServiceConfig, container object) {
 	case len(command) > 0:
 		container["command"] = literals(command)
 	case image == nil && !blank && !p.c.oldCluster:
-		p.c.warn(p.at(s, "entrypoint"), "entrypoint: it is kept, because the image was not inspected and its command is unknown")
+		p.c.warn(p.at(s, "entrypoint"), "entrypoint cannot be cleared: the image was not inspected, so its command is unknown")
 	default:
 		p.c.refuse(p.at(s, "entrypoint"), "add a command", "the entrypoint is empty and there is no command")
 	}

@@ -1,10 +1,8 @@
-// Package compose turns Compose files into Kubernetes manifests.
+// Package compose converts Compose files to Kubernetes manifests.
 //
-// It owns what a line of a Compose file means in a cluster, and what is told of
-// the lines that mean nothing there: each attribute is either kept, or left out
-// with a warning because it changes nothing that a program or its user relies
-// on, or refused. It reads the files that a project names on this machine. The
-// caller inspects images, applies the objects and copies directories into volumes.
+// Each key of a Compose file is either implemented, ignored with a warning because neither the
+// program nor its user depends on it, or refused. The package reads the local files that a project
+// references. The caller inspects images, applies the objects and copies directories into volumes.
 package compose
 
 import (
@@ -20,27 +18,27 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// Options say which project is read, and how.
+// Options specify which project to load and how.
 type Options struct {
-	Folder   string            // in which [Options.Find] has found the files, "" if they are named
-	Files    []string          // in the order in which later ones override earlier ones
-	Texts    map[string][]byte // of those Files that are no paths: [Stdin], or addresses
-	Name     string            // of the project; without it that of the files, else of their folder
-	Profiles []string          // in place of those of COMPOSE_PROFILES
-	Environ  []string          // KEY=VALUE, which precede those of files
-	EnvFiles []string          // files of variables, in place of .env
-	Root     string            // of this machine's own files, whose time zone a service may ask for
-	Inspect  Inspector         // returns the images of the services; nil leaves them unknown
+	Folder   string            // directory searched by [Options.Find]; "" if the files were given explicitly
+	Files    []string          // later files override earlier ones
+	Texts    map[string][]byte // contents of the Files that are [Stdin] or URLs
+	Name     string            // project name; defaults to the name in the files, then the directory name
+	Profiles []string          // overrides COMPOSE_PROFILES
+	Environ  []string          // KEY=VALUE; takes precedence over env files
+	EnvFiles []string          // env files to read instead of .env
+	Root     string            // root of the local file system, used to look up the time zone
+	Inspect  Inspector         // inspects the services' images; if nil, they stay unknown
 	Service  string            // for "run": activate its profiles, and inspect only the images that it needs
-	Scale    map[string]int    // replicas by service name, in place of those in the files
+	Scale    map[string]int    // replicas by service name; overrides the files
 	Stored   StoredFunc        // returns the existing claims; nil if there is no cluster
 }
 
-// A Note says something of a line.
+// Note is a warning or error about a line of a Compose file.
 type Note struct {
-	At   string // compose.yaml:12, or "" if it is of no line
+	At   string // for example compose.yaml:12; "" if no line applies
 	Text string
-	Hint string // what to write instead, or ""
+	Hint string // suggested fix, or ""
 }
 
 func (n Note) String() string {
@@ -51,7 +49,7 @@ func (n Note) String() string {
 	return text
 }
 
-// Refusals are all the lines that stand in the way.
+// Refusals is an error that lists every line that prevents conversion.
 type Refusals []Note
 
 func (r Refusals) Error() string {
@@ -62,42 +60,42 @@ func (r Refusals) Error() string {
 	return strings.Join(texts, "\n")
 }
 
-// A Manifest is what a project becomes.
+// Manifest is the result of converting a project.
 type Manifest struct {
-	Project      string // the namespace
-	Objects      []Object
-	Warnings     []Note
-	Folders      []Folder // that are copied into volumes before anything starts
-	NodePaths    []Note   // lines that need the folder of a certain node, which the file does not name
-	Builds       []Note   // images that the file can build, with the commands for it; they may be there
-	Claims       []Claim
-	Files        []string                // Secrets that keep mounted files
-	Source       string                  // absolute path of the first file
-	onNode       []object                // specs of the Pods that have such lines
-	owners       map[string]string       // of each service, the one that starts its Pod
-	dependencies map[string][]Dependency // by the service that starts the Pod
-	services     []string                // as their objects are called
-	disabled     []string                // services of other profiles, likewise
-	remoteClaims map[string]bool
-	External     []External
-	Images       []ImageRequest // one for each service
+	Project       string // the namespace
+	Objects       []Object
+	Warnings      []Note
+	Folders       []Folder // copied into volumes before any service starts
+	NodePaths     []Note   // lines that mount a host path without selecting a node
+	Builds        []Note   // images that can be built but may already exist, with a hint for building them
+	Claims        []Claim
+	Files         []string                // names of the Secrets that hold mounted files
+	Source        string                  // absolute path of the first file
+	hostPathSpecs []object                // specs of the Pods that mount NodePaths
+	owners        map[string]string       // maps each service to the first service of its Pod
+	dependencies  map[string][]Dependency // keyed by the first service of each Pod
+	services      []string                // object names of the active services
+	disabled      []string                // object names of the services in inactive profiles
+	remoteClaims  map[string]bool
+	External      []External
+	Images        []ImageRequest // one for each service
 }
 
-// An External is an object that the file says is there, made by somebody else.
+// External is an object that the Compose file declares as external, so it must already exist.
 type External struct {
-	Note              // with the command that makes one
-	Kind, Name string // as the command line takes them
+	Note              // the hint is the command that creates it
+	Kind, Name string // in the form that the CLI accepts
 }
 
-// An Object is one document of the manifest.
+// Object is one document of the manifest.
 type Object struct {
 	Fields map[string]any
-	At     string // the line that it was made of
+	At     string // source line in the Compose file
 
-	Service string // that it starts, "" if it starts none
+	Service string // the service that this workload runs; "" for other objects
 }
 
-// defaultFiles are the names that Compose looks for, with the overrides that stand beside them.
+// defaultFiles maps the file names that Compose looks for to the names of their override files.
 var defaultFiles = map[string][]string{
 	"compose.yaml":        {"compose.override.yaml", "compose.override.yml"},
 	"compose.yml":         {"compose.override.yml", "compose.override.yaml"},
@@ -105,13 +103,14 @@ var defaultFiles = map[string][]string{
 	"docker-compose.yaml": {"docker-compose.override.yaml", "docker-compose.override.yml"},
 }
 
-// Named tells whether a file is called like a Compose file.
+// IsComposeFileName reports whether path has a conventional Compose file name.
 func Named(path string) bool {
 	base := filepath.Base(path)
 	return strings.Contains(base, "compose") && defaultFiles[base] != nil || strings.HasPrefix(base, "docker-compose")
 }
 
-// withOverride adds the override file that stands beside a single file of a default name.
+// withOverride appends the override file from the same directory if files is a single file with a
+// default name.
 func withOverride(files []string) []string {
 	if len(files) != 1 {
 		return files
@@ -125,54 +124,54 @@ func withOverride(files []string) []string {
 	return files
 }
 
-// Convert reads a project and returns the objects that it becomes. What stands in the way of
-// it is returned as [Refusals], all at once.
+// Convert loads a project and returns its manifest. Problems in the project are returned together
+// as [Refusals].
 func Convert(ctx context.Context, options Options) (*Manifest, error) {
-	place, err := options.place()
+	input, err := options.locate()
 	if err != nil {
 		return nil, err
 	}
-	defer place.leave()
-	sources, err := readSources(place)
+	defer input.cleanup()
+	sources, err := readSources(input)
 	if err != nil {
 		return nil, err
 	}
-	settings, err := settingsOf(place, options)
+	settings, err := loaderOptions(input, options)
 	if err != nil {
 		return nil, err
 	}
-	if place.fetched {
-		if _, err := nameOf(place, sources, settings, options); err != nil {
+	if input.fetched {
+		if _, err := resolveName(input, sources, settings, options); err != nil {
 			return nil, err
 		}
 	}
-	whole, err := sources.loadProject(ctx, settings)
+	loaded, err := sources.loadProject(ctx, settings)
 	if err != nil {
 		return nil, err
 	}
-	if s, inactive := whole.DisabledServices[options.Service]; inactive && !slices.Contains(options.Profiles, s.Profiles[0]) {
-		options.Profiles = slices.Concat(whole.Profiles, s.Profiles)
+	if s, inactive := loaded.DisabledServices[options.Service]; inactive && !slices.Contains(options.Profiles, s.Profiles[0]) {
+		options.Profiles = slices.Concat(loaded.Profiles, s.Profiles)
 		return Convert(ctx, options)
 	}
-	written, err := asWritten(ctx, settings)
+	unresolved, err := loadUnresolved(ctx, settings)
 	if err != nil {
 		return nil, sources.explain(err)
 	}
 	var stored Stored
-	fresh := func() *converter {
+	newConverter := func() *converter {
 		c := &converter{
 			// Without arguments, WithServicesDisabled returns a deep copy.
-			project: whole.WithServicesDisabled(), written: written.WithServicesDisabled(),
-			root: options.Root, fetched: place.fetched, sources: sources, namespace: objectName(whole.Name),
-			out: &Manifest{Project: objectName(whole.Name), Source: options.source()},
+			project: loaded.WithServicesDisabled(), unresolved: unresolved.WithServicesDisabled(),
+			root: options.Root, fetched: input.fetched, sources: sources, namespace: objectName(loaded.Name),
+			out: &Manifest{Project: objectName(loaded.Name), Source: options.source()},
 		}
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
 		c.scale(options.Scale)
-		c.tellUnset(settings)
+		c.warnUnset(settings)
 		return c
 	}
 	// The first pass finds the errors in the file before any registry is contacted.
-	c := fresh()
+	c := newConverter()
 	c.convert()
 	if len(c.refused) == 0 && options.Stored != nil {
 		found, err := options.Stored(ctx, c.namespace)
@@ -180,11 +179,11 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			return nil, &InspectError{err}
 		}
 		stored = *found
-		c = fresh()
+		c = newConverter()
 		c.convert()
 	}
 	if len(c.refused) == 0 && options.Inspect != nil {
-		if c, err = c.withImages(ctx, options, fresh); err != nil {
+		if c, err = c.withImages(ctx, options, newConverter); err != nil {
 			return nil, &InspectError{err}
 		}
 	}
@@ -195,26 +194,26 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	return c.out, nil
 }
 
-// asWritten loads the project with its paths as they stand in the files, which tells a folder
-// beside them from one of a node.
-func asWritten(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
+// loadUnresolved loads the project without resolving paths. The paths as written distinguish a
+// local directory from a host path on a node.
+func loadUnresolved(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
 	return loadWith(ctx, settings,
 		project.WithResolvedPaths(false), project.WithoutEnvironmentResolution, project.WithoutLabelsResolution,
 		project.WithLoadOptions(func(o *loader.Options) { o.SkipConsistencyCheck = true }))
 }
 
-// loadWith loads the project with further options. It does not modify settings.
+// loadWith loads the project with additional options. It does not modify settings.
 func loadWith(ctx context.Context, settings *project.ProjectOptions, options ...project.ProjectOptionsFn) (*types.Project, error) {
-	changed := *settings
+	modified := *settings
 	for _, set := range options {
-		if err := set(&changed); err != nil {
+		if err := set(&modified); err != nil {
 			return nil, err
 		}
 	}
-	return changed.LoadProject(ctx)
+	return modified.LoadProject(ctx)
 }
 
-// sorted returns each note once, in the order of the lines.
+// sorted sorts notes by line and removes duplicates.
 func sorted(notes []Note) []Note {
 	slices.SortStableFunc(notes, func(a, b Note) int { return compareLines(a.At, b.At) })
 	return slices.Compact(notes)

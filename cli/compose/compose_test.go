@@ -11,25 +11,25 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "update the golden files")
 
-// Each folder of testdata is a project as people write them. golden.txt has what is told of it,
-// and the manifest that it becomes.
+// Each directory in testdata is a realistic project. Its golden.txt holds the warnings or refusals
+// and the resulting manifest.
 func TestProjectsBecomeManifests(t *testing.T) {
-	folders, err := filepath.Glob("testdata/*/*compose.y*ml")
-	if err != nil || len(folders) == 0 {
-		t.Fatalf("no samples: %v", err)
+	files, err := filepath.Glob("testdata/*/*compose.y*ml")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no sample projects found: %v", err)
 	}
-	for _, file := range folders {
-		folder := filepath.Dir(file)
-		t.Run(filepath.Base(folder), func(t *testing.T) {
-			here, err := os.Getwd()
+	for _, file := range files {
+		dir := filepath.Dir(file)
+		t.Run(filepath.Base(dir), func(t *testing.T) {
+			wd, err := os.Getwd()
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := converted(t, Options{Files: []string{file}, Environ: []string{"HOME=/home/ann"}, Root: "testdata/machine"})
-			got = strings.ReplaceAll(got, here, "/home/ann")
-			golden := filepath.Join(folder, "golden.txt")
+			got := convertToText(t, Options{Files: []string{file}, Environ: []string{"HOME=/home/ann"}, Root: "testdata/machine"})
+			got = strings.ReplaceAll(got, wd, "/home/ann")
+			golden := filepath.Join(dir, "golden.txt")
 			if *update {
 				if err := os.WriteFile(golden, []byte(got), 0o600); err != nil {
 					t.Fatal(err)
@@ -46,13 +46,13 @@ func TestProjectsBecomeManifests(t *testing.T) {
 	}
 }
 
-// converted is what a person sees of a project.
-func converted(t *testing.T, options Options) string {
+// convertToText converts a project and returns its notes and manifest as text.
+func convertToText(t *testing.T, options Options) string {
 	t.Helper()
 	manifest, err := Convert(t.Context(), options)
 	var refused Refusals
 	if errors.As(err, &refused) {
-		return told("refused", refused)
+		return formatNotes("refused", refused)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -62,12 +62,12 @@ func converted(t *testing.T, options Options) string {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	out.WriteString(told("warning", manifest.Warnings))
-	for _, folder := range manifest.Folders {
-		out.WriteString("copied: " + folder.At + ": " + folder.Claim + "\n")
+	out.WriteString(formatNotes("warning", manifest.Warnings))
+	for _, local := range manifest.Folders {
+		out.WriteString("copied: " + local.At + ": " + local.Claim + "\n")
 	}
 	for _, note := range manifest.NodePaths {
-		out.WriteString("of a node: " + note.String() + "\n")
+		out.WriteString("host path: " + note.String() + "\n")
 	}
 	for _, document := range documents {
 		out.WriteString("--- # " + document.At + "\n" + string(document.Text))
@@ -75,10 +75,10 @@ func converted(t *testing.T, options Options) string {
 	return out.String()
 }
 
-func told(what string, notes []Note) string {
+func formatNotes(prefix string, notes []Note) string {
 	var out strings.Builder
 	for _, note := range notes {
-		out.WriteString(what + ": " + note.String() + "\n")
+		out.WriteString(prefix + ": " + note.String() + "\n")
 		if note.Hint != "" {
 			out.WriteString("  hint: " + note.Hint + "\n")
 		}

@@ -11,22 +11,22 @@ import (
 
 type object = map[string]any
 
-// A converter makes the objects of one project.
+// converter builds the objects of one project.
 type converter struct {
 	project    *types.Project
-	written    *types.Project // with paths as they stand in the files
+	unresolved *types.Project // the project with paths as written in the files
 	sources    *sources
 	namespace  string
-	root       string            // of this machine's own files
-	fetched    bool              // the Compose file is from an address
+	root       string            // root of the local file system
+	fetched    bool              // the Compose file came from a URL
 	builds     map[string]*Build // by service name
 	out        *Manifest
 	refused    []Note
 	images     map[string]*Image // by service name; see image
-	oldCluster bool              // some nodes have a build of format 11 or older
+	oldCluster bool              // some nodes support only stored format 11 or older
 	claims     claimSet
-	mounted    map[string]string // paths of files by the objects that keep them, as KIND/NAME
-	objects    map[string]bool   // others, as KIND/NAME
+	mounted    map[string]string // maps KIND/NAME to the path of the mounted file that the object holds
+	objects    map[string]bool   // other objects already added, as KIND/NAME
 	bindings   []binding         // published ports
 }
 
@@ -34,11 +34,11 @@ func (c *converter) refuse(at, hint, format string, args ...any) {
 	c.refused = append(c.refused, Note{At: at, Text: fmt.Sprintf(format, args...), Hint: hint})
 }
 
-// external notes an object that is to be there already, once.
-func (c *converter) external(at, kind, name, what, create string) {
-	one := External{Note: Note{At: at, Text: what + " is external, and not there", Hint: create}, Kind: kind, Name: name}
-	if !slices.Contains(c.out.External, one) {
-		c.out.External = append(c.out.External, one)
+// external records an object that must already exist, ignoring duplicates.
+func (c *converter) external(at, kind, name, subject, create string) {
+	external := External{Note: Note{At: at, Text: subject + " is declared external but does not exist", Hint: create}, Kind: kind, Name: name}
+	if !slices.Contains(c.out.External, external) {
+		c.out.External = append(c.out.External, external)
 	}
 }
 
@@ -46,7 +46,7 @@ func (c *converter) warn(at, format string, args ...any) {
 	c.out.Warnings = append(c.out.Warnings, Note{At: at, Text: fmt.Sprintf(format, args...)})
 }
 
-// PartOf is the label of all objects of a project but its namespace.
+// PartOf is the label on every object of a project except its Namespace.
 const PartOf = "app.kubernetes.io/part-of"
 
 // put adds an object to the manifest.
@@ -66,8 +66,8 @@ func (c *converter) put(at, apiVersion, kind, name string, labels object, rest o
 	return fields
 }
 
-// starts says that the last object is what starts a service.
-func (c *converter) starts(s types.ServiceConfig) {
+// markWorkload marks the most recently added object as the workload that runs s.
+func (c *converter) markWorkload(s types.ServiceConfig) {
 	c.out.Objects[len(c.out.Objects)-1].Service = s.Name
 }
 
@@ -79,13 +79,13 @@ func (c *converter) labels(app string) object {
 	return labels
 }
 
-// data are the labels of a claim.
-func (c *converter) data() object { return object{PartOf: c.namespace, Component: Data} }
+// claimLabels returns the labels of a claim.
+func (c *converter) claimLabels() object { return object{PartOf: c.namespace, Component: Data} }
 
 func (c *converter) convert() {
 	c.mounted, c.objects = map[string]string{}, map[string]bool{}
 	if c.namespace == "" {
-		c.refuse("", "name it with -p", "the project has no name")
+		c.refuse("", "set a project name with -p", "the project has no name")
 		return
 	}
 	namespace := c.put(c.sources.at("name"), "v1", "Namespace", c.namespace, nil, nil)
@@ -94,13 +94,13 @@ func (c *converter) convert() {
 	if len(c.project.Services) == 0 {
 		hint := ""
 		if len(c.project.DisabledServices) > 0 {
-			hint = "choose one with --profile"
+			hint = "select a profile with --profile"
 		}
-		c.refuse(c.sources.at("services"), hint, "no service is to run")
+		c.refuse(c.sources.at("services"), hint, "there are no services to run")
 		return
 	}
 	c.checkNames()
-	c.byService()
+	c.resolveContainerRefs()
 	c.planBuilds()
 	c.planClaims()
 	c.out.remoteClaims = c.claims.remote
@@ -124,18 +124,18 @@ func (c *converter) checkNames() {
 	for _, name := range c.project.ServiceNames() {
 		short := objectName(name)
 		if short == "" {
-			c.refuse(c.sources.at("services", name), "", "%s has no letter or digit", quote(name))
+			c.refuse(c.sources.at("services", name), "", "service name %s must contain a letter or digit", quote(name))
 		}
 		if other, ok := taken[short]; ok {
-			c.refuse(c.sources.at("services", name), "rename one of them", "%s and %s (%s) are both called %s here", name, other, c.sources.at("services", other), short)
+			c.refuse(c.sources.at("services", name), "rename one of them", "%s and %s (%s) would both be named %s in the cluster", name, other, c.sources.at("services", other), short)
 		}
 		taken[short] = name
 	}
 }
 
-// byService names the services whose containers are meant: "container:db1" is of the service that
-// has this container_name.
-func (c *converter) byService() {
+// resolveContainerRefs rewrites references such as "container:db1" to refer to the service with
+// that container_name.
+func (c *converter) resolveContainerRefs() {
 	owners := map[string]string{}
 	for name, s := range c.project.Services {
 		if s.ContainerName != "" {
@@ -150,24 +150,24 @@ func (c *converter) byService() {
 	}
 }
 
-// groups are the services that run together: one that has the network of another is in its Pod.
-// The first of each gives the Pod its name.
+// groups partitions the services into Pods. A service that uses another service's network joins
+// that service's Pod. Each Pod is named after the first service of its group.
 func (c *converter) groups() [][]types.ServiceConfig {
 	owner := func(s types.ServiceConfig) string {
 		for range len(c.project.Services) {
-			of, ok := strings.CutPrefix(s.NetworkMode, types.ServicePrefix)
+			target, ok := strings.CutPrefix(s.NetworkMode, types.ServicePrefix)
 			if !ok {
 				break
 			}
-			s = c.project.Services[of]
+			s = c.project.Services[target]
 		}
 		return s.Name
 	}
 	members := map[string][]types.ServiceConfig{}
 	for _, name := range c.project.ServiceNames() {
 		s := c.project.Services[name]
-		if of := owner(s); of != name {
-			members[of] = append(members[of], s)
+		if target := owner(s); target != name {
+			members[target] = append(members[target], s)
 		}
 	}
 	var out [][]types.ServiceConfig
@@ -179,7 +179,7 @@ func (c *converter) groups() [][]types.ServiceConfig {
 	return out
 }
 
-// workload makes the objects of services that share a Pod.
+// workload adds the objects for a group of services that share a Pod.
 func (c *converter) workload(group []types.ServiceConfig) {
 	first := group[0]
 	app := objectName(first.Name)
@@ -193,7 +193,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	}
 	spec := p.spec()
 	if p.nodePaths {
-		c.out.onNode = append(c.out.onNode, spec)
+		c.out.hostPathSpecs = append(c.out.hostPathSpecs, spec)
 	}
 	template := object{"metadata": p.meta(), "spec": spec}
 	if c.runsOnce(first) {
@@ -206,32 +206,32 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	if first.Deploy == nil || first.Deploy.Mode != "global" {
 		kind = "Deployment"
 		if first.Scale != nil || first.Deploy != nil && first.Deploy.Replicas != nil {
-			spec["replicas"] = first.GetScale() // else it begins with one, and stays as "skein scale" sets it
+			spec["replicas"] = first.GetScale() // if unset, it starts at 1 and "skein scale" is preserved
 		}
-		put(spec, "strategy", p.update(first))
+		put(spec, "strategy", p.updateStrategy(first))
 	}
 	c.put(at, "apps/v1", kind, app, c.labels(app), object{"spec": spec})
-	c.starts(first)
+	c.markWorkload(first)
 	c.expose(p)
 }
 
-// FileAnnotation says on the namespace which file it was made of, by the name that Compose gives
-// this itself.
+// FileAnnotation records on the Namespace which file the project was applied from. Compose uses the
+// same key for this.
 const FileAnnotation = "com.docker.compose.project.config_files"
 
-// NodeAnnotation says on the namespace which node has the folders that the file names.
+// NodeAnnotation records on the Namespace which node has the host paths that the file mounts.
 const NodeAnnotation = "compose.skein.dev/node"
 
-// Component tells two sorts of objects of a project from the others: the Jobs of services that run
-// once, of which the last version alone is kept, and the claims of its volumes, which nothing
-// removes but a person who asks for that.
+// Component is the label that marks two special kinds of project objects. Once marks the Jobs of
+// services that run once; only their latest version is kept. Data marks claims, which are deleted
+// only at the user's explicit request.
 const (
 	Component = "app.kubernetes.io/component"
 	Once      = "once"
 	Data      = "data"
 )
 
-// sortedKeys are the keys of a map in their order.
+// sortedKeys returns the keys of m in sorted order.
 func sortedKeys[V any](m map[string]V) []string {
 	keys := make([]string, 0, len(m))
 	for key := range m {

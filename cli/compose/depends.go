@@ -23,17 +23,17 @@ const (
 
 // A Dependency is an entry of depends_on, or one that links, volumes_from or network_mode implies.
 type Dependency struct {
-	Service   string // as in the file
-	Container string // of Service
+	Service   string // as named in the file
+	Container string // the container of Service
 	Workload  string // the service whose Pod has that container, as in Document.Service
 	Condition Condition
 	Optional  bool          // required: false
 	Restart   bool          // restart: true
-	Timeout   time.Duration // that the health check may take to reach a verdict
-	OfMember  bool          // declared by a service that shares the Pod, not by the first one
+	Timeout   time.Duration // maximum time for the health check to report a result
+	OfMember  bool          // declared by a service of the Pod other than the first
 }
 
-// Dependencies returns the dependencies of the Pod that a service starts on other Pods.
+// Dependencies returns the dependencies of a service's Pod on other Pods.
 func (m *Manifest) Dependencies(service string) []Dependency { return m.dependencies[service] }
 
 const (
@@ -78,7 +78,7 @@ func (c *converter) linkDependencies() {
 				Optional: !d.Required, Restart: d.Restart, OfMember: name != owner,
 			}
 			if h := c.healthcheck(c.project.Services[other]); h != nil && dependency.Condition == Healthy {
-				dependency.Timeout = h.verdictTime()
+				dependency.Timeout = h.maxDuration()
 			}
 			c.out.dependencies[owner] = append(c.out.dependencies[owner], dependency)
 		}
@@ -90,7 +90,7 @@ func (c *converter) annotateDependencies() {
 	versions := map[string]string{} // computed first, because the loop below changes the templates
 	for _, o := range c.out.Objects {
 		if o.Service != "" {
-			versions[o.Service] = hash(below(o.Fields, "spec", "template"), c.out.mountedData(o))
+			versions[o.Service] = hash(nestedObject(o.Fields, "spec", "template"), c.out.mountedData(o))
 		}
 	}
 	for _, o := range c.out.Objects {
@@ -103,19 +103,19 @@ func (c *converter) annotateDependencies() {
 			entries = append(entries, entry)
 		}
 		if slices.Sort(entries); len(entries) > 0 {
-			annotate(below(o.Fields, "metadata"), DependsOnAnnotation, strings.Join(slices.Compact(entries), ","))
+			annotate(nestedObject(o.Fields, "metadata"), DependsOnAnnotation, strings.Join(slices.Compact(entries), ","))
 		}
 		if len(restartWith) > 0 && !o.IsJob() {
-			annotate(below(o.Fields, "spec", "template", "metadata"), restartWithAnnotation, hash(restartWith))
+			annotate(nestedObject(o.Fields, "spec", "template", "metadata"), restartWithAnnotation, hash(restartWith))
 		}
 	}
 }
 
 func annotate(metadata object, key, value string) {
-	if below(metadata, "annotations") == nil {
+	if nestedObject(metadata, "annotations") == nil {
 		metadata["annotations"] = object{}
 	}
-	below(metadata, "annotations")[key] = value
+	nestedObject(metadata, "annotations")[key] = value
 }
 
 // hash returns a short digest of values that consist of maps, slices, strings and numbers.
@@ -124,7 +124,7 @@ func hash(values ...any) string {
 	return fmt.Sprintf("%x", sha256.Sum256(text))[:8]
 }
 
-// Closure returns the services that start the Pods which service needs, directly or not.
+// Closure returns the workloads that service depends on, directly or indirectly.
 func (m *Manifest) Closure(service string) []string {
 	all := []string{service}
 	for i := 0; i < len(all); i++ {

@@ -52,9 +52,10 @@ func (p *pod) resources(s types.ServiceConfig) object {
 	return out
 }
 
-// cpuWeight returns the CPU request, in cores, that stands for cpu_shares. Nodes share CPU time in
-// proportion to requests; these are small so that they hardly affect scheduling. Shares are relative,
-// so once one service sets them, the other long-running services need Docker's default.
+// cpuWeight returns the CPU request, in cores, that corresponds to cpu_shares. Nodes share CPU time
+// in proportion to requests; the requests are kept small so that they barely affect scheduling.
+// Shares are relative, so once one service sets them, the other long-running services need Docker's
+// default.
 func (p *pod) cpuWeight(s types.ServiceConfig) float64 {
 	const defaultShares, sharesPerCore = 1024, 32_000
 	if s.CPUShares > 0 {
@@ -90,7 +91,7 @@ func quantity(n types.UnitBytes) string {
 	return strconv.FormatInt(int64(n), 10)
 }
 
-// checkDeploy warns of the deploy keys that the Pod's workload cannot follow.
+// checkDeploy warns about deploy keys that the Pod's workload cannot honor.
 func (p *pod) checkDeploy(s types.ServiceConfig) {
 	first := p.group[0]
 	if s.GetScale() != first.GetScale() && (s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil) {
@@ -109,12 +110,13 @@ func (p *pod) checkDeploy(s types.ServiceConfig) {
 	case s.Deploy.Mode == "global":
 		p.c.warn(at, "update_config is ignored: a global service is updated on one node at a time")
 	case (p.writes || p.hostPorts) && (s.Deploy.UpdateConfig.Order == "start-first" || s.GetScale() > 1):
-		p.c.warn(at, "update_config is ignored: %s writes to a volume or uses ports of its node, so all its replicas stop before the new ones start", s.Name)
+		p.c.warn(at, "update_config is ignored: %s writes to a volume or uses host ports, so all its replicas "+
+			"stop before the new ones start", s.Name)
 	}
 }
 
-// update returns the strategy by which the Pods of a service are replaced.
-func (p *pod) update(s types.ServiceConfig) object {
+// updateStrategy returns the strategy for replacing the Pods of a service.
+func (p *pod) updateStrategy(s types.ServiceConfig) object {
 	if p.writes || p.hostPorts {
 		return object{"type": "Recreate"}
 	}
@@ -134,7 +136,7 @@ func (p *pod) update(s types.ServiceConfig) object {
 	return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": 0, "maxUnavailable": count}}
 }
 
-func texts(list []string) []any {
+func anySlice(list []string) []any {
 	var out []any
 	for _, text := range list {
 		out = append(out, fmt.Sprint(text))

@@ -17,7 +17,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// registerRawFormat adds "format: raw" to the library, which leaves that format to its users.
+// registerRawFormat registers "format: raw" with compose-go, which does not implement it.
 var registerRawFormat = sync.OnceFunc(func() { dotenv.RegisterFormat("raw", parseRaw) })
 
 // parseRaw reads an env_file as "docker run --env-file" does: a value is the rest of its line,
@@ -46,9 +46,9 @@ func parseRaw(r io.Reader, filename string, vars map[string]string, lookup func(
 
 var envFileError = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bline (\d+): (.*)`) })
 
-// checkEnvFile returns the errors in the encoding and the syntax of a file of variables. The loader
-// reports a file that cannot be read.
-func checkEnvFile(path, shown, format string) []Note {
+// checkEnvFile returns the encoding and syntax errors in an env file. Unreadable files are left for
+// the loader to report.
+func checkEnvFile(path, displayName, format string) []Note {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
 		return nil
 	}
@@ -57,12 +57,12 @@ func checkEnvFile(path, shown, format string) []Note {
 		return nil
 	}
 	if utf16Order(text) != nil {
-		return []Note{{At: lineAt(shown, 1), Text: "the file is in UTF-16", Hint: saveAsUTF8}}
+		return []Note{{At: lineAt(displayName, 1), Text: "the file is encoded in UTF-16", Hint: saveAsUTF8}}
 	}
 	vars := map[string]string{}
-	if err := dotenv.ParseWithFormat(bytes.NewReader(text), shown, vars, func(string) (string, bool) { return "x", true }, format); err != nil {
+	if err := dotenv.ParseWithFormat(bytes.NewReader(text), displayName, vars, func(string) (string, bool) { return "x", true }, format); err != nil {
 		if found := envFileError().FindStringSubmatch(oneLine(err)); found != nil {
-			return []Note{{At: shown + ":" + found[1], Text: found[2]}}
+			return []Note{{At: displayName + ":" + found[1], Text: found[2]}}
 		}
 		return nil
 	}
@@ -73,7 +73,7 @@ func checkEnvFile(path, shown, format string) []Note {
 	var notes []Note
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if !valid && hasContent(line) && !utf8.Valid(line) {
-			notes = append(notes, Note{At: lineAt(shown, i+1), Text: notUTF8, Hint: saveAsUTF8})
+			notes = append(notes, Note{At: lineAt(displayName, i+1), Text: notUTF8, Hint: saveAsUTF8})
 		}
 	}
 	return notes
@@ -86,7 +86,7 @@ func (s *sources) checkEnvFiles(p *types.Project) []Note {
 	check := func(file types.EnvFile) {
 		if !checked[file] {
 			checked[file] = true
-			notes = append(notes, checkEnvFile(file.Path, s.shown(file.Path), file.Format)...)
+			notes = append(notes, checkEnvFile(file.Path, s.displayPath(file.Path), file.Format)...)
 		}
 	}
 	for _, service := range p.Services {
@@ -102,15 +102,15 @@ func (s *sources) checkEnvFiles(p *types.Project) []Note {
 
 // loadProject loads the project. Errors name the file and the line that cause them.
 func (s *sources) loadProject(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
-	whole, loadErr := settings.LoadProject(ctx)
-	checked := whole
+	loaded, loadErr := settings.LoadProject(ctx)
+	checked := loaded
 	if loadErr != nil {
 		for _, file := range append(s.files[:len(s.files):len(s.files)], s.referenced...) {
-			if err := CheckSyntax(file.shown, file.text); err != nil {
+			if err := CheckSyntax(file.displayName, file.text); err != nil {
 				return nil, err
 			}
 		}
-		checked, _ = loadWith(ctx, settings, project.WithoutEnvironmentResolution, project.WithoutLabelsResolution) // faults reports the error
+		checked, _ = loadWith(ctx, settings, project.WithoutEnvironmentResolution, project.WithoutLabelsResolution) // loadErrors reports the error
 	}
 	if checked != nil {
 		if notes := s.checkEnvFiles(checked); len(notes) > 0 {
@@ -118,12 +118,12 @@ func (s *sources) loadProject(ctx context.Context, settings *project.ProjectOpti
 		}
 	}
 	if loadErr != nil {
-		return nil, s.faults(ctx, settings, loadErr)
+		return nil, s.loadErrors(ctx, settings, loadErr)
 	}
-	return whole, nil
+	return loaded, nil
 }
 
-// checkEnvironment refuses values that came from the shell in another encoding.
+// checkEnvironment refuses values from the shell that are not valid UTF-8.
 func (p *pod) checkEnvironment(s types.ServiceConfig) {
 	for name, value := range s.Environment {
 		if value != nil && !utf8.ValidString(*value) {

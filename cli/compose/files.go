@@ -17,22 +17,23 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// maxConfig is how much a ConfigMap or Secret holds, in bytes, less what its names need.
+// maxConfig is the capacity of a ConfigMap or Secret in bytes, minus room for the key names.
 const maxConfig = 1<<20 - 16<<10
 
-// maxConfigFiles is how many files of a folder are kept in a Secret.
+// maxConfigFiles is the maximum number of files in a directory that is stored as a Secret.
 const maxConfigFiles = 500
 
-// relative names a path as from the Compose file, without dots.
+// relative returns source relative to the project directory, without leading or trailing dots and
+// slashes.
 func (c *converter) relative(source string) string {
-	inside, err := filepath.Rel(c.project.WorkingDir, source)
+	rel, err := filepath.Rel(c.project.WorkingDir, source)
 	if err != nil {
 		return filepath.Base(source)
 	}
-	return strings.Trim(filepath.ToSlash(inside), "./")
+	return strings.Trim(filepath.ToSlash(rel), "./")
 }
 
-// file mounts one file, which an object of the kind keeps.
+// file mounts a single file from an object of the given kind.
 func (p *pod) file(source, at string, mount object, kind fileKind) object {
 	file, err := readFile(source)
 	if err != nil {
@@ -40,25 +41,25 @@ func (p *pod) file(source, at string, mount object, kind fileKind) object {
 		return nil
 	}
 	if len(file.text) > maxConfig {
-		p.c.refuse(at, "put it into a folder, and mount that", "%s is larger than 1 MiB", source)
+		p.c.refuse(at, "move it into a directory and mount the directory", "%s is larger than 1 MiB", source)
 		return nil
 	}
-	file.key = keyOf(filepath.Base(source))
+	file.key = fileKey(filepath.Base(source))
 	file.path = file.key
 	name := p.c.files(source, at, []configFile{file}, kind)
 	mount["name"], mount["subPath"] = p.volume(name, kind.source(name, object{"defaultMode": file.mode})), file.key
-	p.owned(mount["name"], file)
+	p.recordOwner(mount["name"], file)
 	return mount
 }
 
 type configFile struct {
-	key, path string // below the folder
+	key, path string // path is relative to the directory
 	text      []byte
 	mode      int
-	uid, gid  uint32 // who has it
+	uid, gid  uint32 // owner
 }
 
-// private tells whether not everybody may read the file.
+// private reports whether the file is not world-readable.
 func (f configFile) private() bool { return f.mode&0o004 == 0 }
 
 func readFile(name string) (file configFile, err error) {
@@ -70,17 +71,18 @@ func readFile(name string) (file configFile, err error) {
 		return file, &fs.PathError{Op: "read", Path: name, Err: fs.ErrInvalid}
 	}
 	file.mode = fileMode(info.Mode())
-	file.uid, file.gid = ownerOf(info)
+	file.uid, file.gid = fileOwner(info)
 	if info.Size() > maxConfig {
-		file.text = make([]byte, maxConfig+1) // it is refused by its size
+		file.text = make([]byte, maxConfig+1) // the caller refuses it as too large
 		return file, nil
 	}
 	file.text, err = os.ReadFile(name)
 	return file, err
 }
 
-// fileMode is that of a file in a container. Of one that everybody may read it does not depend on
-// the umask of who has checked it out: a colleague's "apply" would restart the service.
+// fileMode returns the mode that a file gets in a container. World-readable modes are normalized so
+// that they do not depend on the umask of the checkout; otherwise a colleague's "apply" would
+// restart the service.
 func fileMode(mode fs.FileMode) int {
 	switch {
 	case mode&0o004 == 0:
@@ -92,18 +94,20 @@ func fileMode(mode fs.FileMode) int {
 	}
 }
 
-// fileOwners says on a Pod who has the files of its volumes that not everybody may read.
+// fileOwners is the Pod annotation that records, for each volume, the owner of the files that are
+// not world-readable.
 const fileOwners = "compose.skein.dev/file-owners"
 
-// owned says who has the files of a volume, where that matters: one entry serves all of them.
-func (p *pod) owned(volume any, files ...configFile) {
+// recordOwner records the owner of a volume's files if any of them is not world-readable. One entry
+// applies to all files of the volume.
+func (p *pod) recordOwner(volume any, files ...configFile) {
 	i := slices.IndexFunc(files, configFile.private)
 	if i < 0 {
 		return
 	}
-	have, _ := p.annotations[fileOwners].(string)
-	list := strings.Split(have, ",")
-	if have == "" {
+	existing, _ := p.annotations[fileOwners].(string)
+	list := strings.Split(existing, ",")
+	if existing == "" {
 		list = nil
 	}
 	if entry := fmt.Sprintf("%s=%d:%d", volume, files[i].uid, files[i].gid); !slices.Contains(list, entry) {
@@ -111,8 +115,8 @@ func (p *pod) owned(volume any, files ...configFile) {
 	}
 }
 
-// keyOf is a file's name as a key of a ConfigMap or Secret.
-func keyOf(name string) string {
+// fileKey converts a file name to a valid ConfigMap or Secret key.
+func fileKey(name string) string {
 	return strings.Map(func(r rune) rune {
 		if r < utf8.RuneSelf && (r >= '0' && r <= '9' || r >= 'A' && r <= 'Z' || r >= 'a' && r <= 'z' || strings.ContainsRune("-._", r)) {
 			return r
@@ -123,14 +127,14 @@ func keyOf(name string) string {
 
 // smallFiles reads a directory, except for the nested paths. It reports whether the files fit in a
 // Secret and there is anything to mount.
-func smallFiles(folder string, nested []Nested) (files []configFile, ok bool) {
+func smallFiles(dir string, nested []Nested) (files []configFile, ok bool) {
 	size := 0
-	folder = resolveLinks(folder)
-	err := filepath.WalkDir(folder, func(at string, entry fs.DirEntry, err error) error {
+	dir = resolveLinks(dir)
+	err := filepath.WalkDir(dir, func(at string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		skip := slices.ContainsFunc(nested, func(n Nested) bool { return filepath.Join(folder, n.Path) == at })
+		skip := slices.ContainsFunc(nested, func(n Nested) bool { return filepath.Join(dir, n.Path) == at })
 		if skip && entry.IsDir() {
 			return fs.SkipDir
 		}
@@ -141,11 +145,11 @@ func smallFiles(folder string, nested []Nested) (files []configFile, ok bool) {
 		if err != nil {
 			return err
 		}
-		below, err := filepath.Rel(folder, at)
+		rel, err := filepath.Rel(dir, at)
 		if size += len(file.text); size > maxConfig || len(files) == maxConfigFiles {
 			return fs.ErrInvalid
 		}
-		file.path, file.key = filepath.ToSlash(below), keyOf(strings.ReplaceAll(filepath.ToSlash(below), "/", "_"))
+		file.path, file.key = filepath.ToSlash(rel), fileKey(strings.ReplaceAll(filepath.ToSlash(rel), "/", "_"))
 		for slices.ContainsFunc(files, func(f configFile) bool { return f.key == file.key }) {
 			file.key += "_"
 		}
@@ -159,7 +163,7 @@ func items(files []configFile) []any {
 	var out []any
 	for _, f := range files {
 		item := object{"key": f.key, "path": f.path}
-		if f.mode != modeOf(files) {
+		if f.mode != defaultMode(files) {
 			item["mode"] = f.mode
 		}
 		out = append(out, item)
@@ -167,23 +171,23 @@ func items(files []configFile) []any {
 	return out
 }
 
-func modeOf(files []configFile) int {
+func defaultMode(files []configFile) int {
 	if len(files) == 0 {
 		return 0o644
 	}
 	return files[0].mode
 }
 
-func hasFiles(folder string) bool {
-	list, err := os.ReadDir(folder)
+func hasFiles(dir string) bool {
+	list, err := os.ReadDir(dir)
 	return err == nil && len(list) > 0
 }
 
-// files makes the object that keeps mounted files, and returns its name. One that is there already
-// of the same path is used again.
+// files adds the object that holds mounted files and returns its name. An object already added for
+// the same path is reused.
 //
-// It is a Secret for all files of a person's own: a key or password can stand in any of them, and no
-// rule on names or contents would find each.
+// Bind-mounted files always go in a Secret: any of them may contain a key or password, and no rule
+// based on names or contents would catch them all.
 func (c *converter) files(path, at string, files []configFile, kind fileKind) string {
 	name := cmp.Or(objectName(c.relative(path)), "files")
 	other, taken := c.mounted[kind.kind+"/"+name]
@@ -201,7 +205,7 @@ func (c *converter) files(path, at string, files []configFile, kind fileKind) st
 	return name
 }
 
-// defines tells whether the Compose file itself has a secret or config of that name.
+// defines reports whether the Compose file defines a secret or config with that name.
 func (c *converter) defines(kind fileKind, name string) bool {
 	if kind == secretKind {
 		return slices.ContainsFunc(sortedKeys(c.project.Secrets), func(s string) bool { return objectName(s) == name })
@@ -209,28 +213,29 @@ func (c *converter) defines(kind fileKind, name string) bool {
 	return slices.ContainsFunc(sortedKeys(c.project.Configs), func(s string) bool { return objectName(s) == name })
 }
 
-// meansFile tells by the names whether a path that is missing was to be a file: "./app.conf", not
-// "./data" or "./conf.d".
-func meansFile(source, target string) bool {
+// looksLikeFile guesses from the names whether a missing path was meant to be a file, like
+// "./app.conf", rather than a directory, like "./data" or "./conf.d".
+func looksLikeFile(source, target string) bool {
 	base := strings.ToLower(filepath.Base(source))
 	extension := path.Ext(base)
 	return extension != "" && extension != ".d" && extension == strings.ToLower(path.Ext(target)) || strings.HasSuffix(base, "file")
 }
 
-// nearest names a file beside the one that is missing.
-func nearest(missing string) string {
+// suggestFile returns a hint for a missing path, such as a similar name in the same directory, or
+// "" if it has none.
+func suggestFile(missing string) string {
 	list, err := os.ReadDir(filepath.Dir(missing))
 	if err != nil {
-		return "there is no folder " + filepath.Dir(missing) + " either"
+		return "directory " + filepath.Dir(missing) + " does not exist either"
 	}
-	best, least := "", len(filepath.Base(missing))/2+1
+	best, bestDistance := "", len(filepath.Base(missing))/2+1
 	for _, entry := range list {
 		name := entry.Name()
 		if strings.HasPrefix(name, filepath.Base(missing)+".") || strings.TrimSuffix(name, filepath.Ext(name)) == filepath.Base(missing) {
-			return "did you mean " + name + ", or is it to be copied?"
+			return "did you mean " + name + ", or do you need to copy it first?"
 		}
-		if d := distance(name, filepath.Base(missing)); d < least {
-			best, least = name, d
+		if d := distance(name, filepath.Base(missing)); d < bestDistance {
+			best, bestDistance = name, d
 		}
 	}
 	if best == "" {
@@ -239,7 +244,7 @@ func nearest(missing string) string {
 	return "did you mean " + best + "?"
 }
 
-// distance counts the letters by which two names differ.
+// distance returns the Levenshtein distance between a and b.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
@@ -283,16 +288,17 @@ func (p *pod) config(s types.ServiceConfig, ref types.FileReferenceConfig) objec
 	return p.fileObject(s, ref, defined, configKind, path.Join("/", target))
 }
 
-// A fileKind is what a secret or config becomes.
+// fileKind describes the Kubernetes kind that a Compose secret or config is converted to.
 type fileKind struct{ kind, section, volume, name, create string }
 
-// source is a volume with the files of an object.
-func (k fileKind) source(name string, with object) object {
-	with[k.name] = name
-	return object{k.volume: with}
+// source returns a volume source that mounts the named object.
+func (k fileKind) source(name string, fields object) object {
+	fields[k.name] = name
+	return object{k.volume: fields}
 }
 
-// data are the contents of an object. Those of a Secret are always encoded.
+// data returns the data fields of an object that holds files. A Secret's data is always
+// base64-encoded.
 func (k fileKind) data(files []configFile) object {
 	data, binary := object{}, object{}
 	for _, f := range files {
@@ -318,9 +324,9 @@ var (
 
 func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, defined types.FileObjectConfig, kind fileKind, target string) object {
 	at := p.c.sources.at(kind.section, ref.Source)
-	name, key := p.c.fileObjectName(kind, ref.Source), keyOf(ref.Source)
+	name, key := p.c.fileObjectName(kind, ref.Source), fileKey(ref.Source)
 	if defined.External && defined.Name != "" {
-		name, key = objectName(defined.Name), keyOf(defined.Name)
+		name, key = objectName(defined.Name), fileKey(defined.Name)
 	}
 	file := configFile{key: key, mode: 0o444}
 	if info, err := os.Stat(defined.File); err == nil && info.Mode()&0o004 != 0 {
@@ -329,14 +335,14 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 	if ref.Mode != nil {
 		file.mode = int(*ref.Mode)
 	}
-	var known, knownToo bool
-	file.uid, known = account(ref.UID)
-	file.gid, knownToo = account(ref.GID)
-	if file.private() && !(known && knownToo) {
-		p.c.warn(p.at(s, kind.section), "%s: uid and gid are numbers here, and root has the file", ref.Source)
+	var uidOK, gidOK bool
+	file.uid, uidOK = parseID(ref.UID)
+	file.gid, gidOK = parseID(ref.GID)
+	if file.private() && !(uidOK && gidOK) {
+		p.c.warn(p.at(s, kind.section), "%s: uid and gid must be numeric; the file will be owned by root", ref.Source)
 	}
 	volume := objectName(kind.volume + "-" + name)
-	explicit := ref.UID+ref.GID != "" && known && knownToo && !p.c.oldCluster
+	explicit := ref.UID+ref.GID != "" && uidOK && gidOK && !p.c.oldCluster
 	if explicit { // each owner needs its own copy
 		volume = uniqueName(volume, fmt.Sprint(name, ":", file.uid, ":", file.gid))
 	}
@@ -344,18 +350,18 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 	if explicit {
 		p.setOptions(volume, mountopts.Options{UID: &file.uid, GID: &file.gid})
 	} else {
-		p.owned(volume, file)
+		p.recordOwner(volume, file)
 	}
 	mount := object{"name": volume, "mountPath": target, "subPath": key, "readOnly": true}
 	if defined.External {
-		p.c.external(at, strings.ToLower(kind.kind), name, "the "+strings.TrimSuffix(kind.section, "s")+" "+ref.Source,
+		p.c.external(at, strings.ToLower(kind.kind), name, strings.TrimSuffix(kind.section, "s")+" "+ref.Source,
 			fmt.Sprintf("skein create %s %s --from-file %s=FILE", kind.create, name, key))
 		return mount
 	}
 	var ok bool
 	file.text, ok = p.c.contents(ref.Source, defined, at)
-	if made := kind.kind + "/" + name; ok && !p.c.objects[made] {
-		p.c.objects[made] = true
+	if id := kind.kind + "/" + name; ok && !p.c.objects[id] {
+		p.c.objects[id] = true
 		p.c.put(at, "v1", kind.kind, name, p.c.labels(""), kind.data([]configFile{file}))
 	}
 	return mount
@@ -375,30 +381,30 @@ func (c *converter) fileObjectName(kind fileKind, key string) string {
 	return name
 }
 
-// account is the number of a user or group, that of root where none is named.
-func account(text string) (id uint32, ok bool) {
+// parseID parses a numeric user or group ID. An empty string means root.
+func parseID(text string) (id uint32, ok bool) {
 	number, err := strconv.ParseUint(cmp.Or(text, "0"), 10, 31)
-	return uint32(number), err == nil //nolint:gosec // of 31 bits
+	return uint32(number), err == nil //nolint:gosec // at most 31 bits
 }
 
-// contents reads what a secret or config is made of.
+// contents returns the contents of a secret or config.
 func (c *converter) contents(name string, defined types.FileObjectConfig, at string) (text []byte, ok bool) {
 	text = []byte(defined.Content)
 	switch {
 	case defined.File != "":
-		if c.keepsOut(defined.File, at) {
+		if c.refuseIfFetched(defined.File, at) {
 			return nil, false
 		}
 		file, err := readFile(defined.File)
 		if err != nil {
-			c.refuse(at, nearest(defined.File), "there is no file %s", defined.File)
+			c.refuse(at, suggestFile(defined.File), "file %s does not exist", defined.File)
 			return nil, false
 		}
 		text = file.text
 	case defined.Environment != "" && defined.Content == "":
 		value, set := c.project.Environment[defined.Environment]
 		if !set {
-			c.refuse(at, "", "the variable %s is not set, and %s is made of it", defined.Environment, name)
+			c.refuse(at, "", "variable %s is not set, but %s takes its value from it", defined.Environment, name)
 			return nil, false
 		}
 		text = []byte(value)

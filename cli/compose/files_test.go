@@ -12,11 +12,11 @@ import (
 	"testing"
 )
 
-// made converts a project of these files, and returns its objects by KIND/NAME.
-func made(t *testing.T, files map[string]string) map[string]object {
+// convertObjects converts a project with the given files and returns its objects by KIND/NAME.
+func convertObjects(t *testing.T, files map[string]string) map[string]object {
 	t.Helper()
-	folder := write(t, files)
-	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(folder, "compose.yaml")}, Root: "testdata/machine"})
+	dir := writeProject(t, files)
+	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(dir, "compose.yaml")}, Root: "testdata/machine"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func made(t *testing.T, files map[string]string) map[string]object {
 		meta, _ := o.Fields["metadata"].(object)
 		name, _ := meta["name"].(string)
 		if out[kind+"/"+name] != nil {
-			t.Errorf("there are two of %s/%s", kind, name)
+			t.Errorf("duplicate object %s/%s", kind, name)
 		}
 		out[kind+"/"+name] = o.Fields
 	}
@@ -34,7 +34,7 @@ func made(t *testing.T, files map[string]string) map[string]object {
 }
 
 func TestMountedFilesAreSecrets(t *testing.T) {
-	objects := made(t, map[string]string{
+	objects := convertObjects(t, map[string]string{
 		"compose.yaml": `
 services:
   web:
@@ -48,7 +48,7 @@ configs: {app.conf: {content: x}}
 		"password": "one", "app.conf": "two", "other": "three",
 	})
 	for name, want := range map[string]string{
-		"Secret/password-file": "b25l", "Secret/app-conf": "dHdv", "Secret/password": "dGhyZWU=", "ConfigMap/app-conf": "x", // those of the file keep their names
+		"Secret/password-file": "b25l", "Secret/app-conf": "dHdv", "Secret/password": "dGhyZWU=", "ConfigMap/app-conf": "x", // declared secrets and configs keep their names
 	} {
 		data, _ := objects[name]["data"].(object)
 		if got := slices.Collect(func(yield func(any) bool) {
@@ -56,32 +56,32 @@ configs: {app.conf: {content: x}}
 				yield(v)
 			}
 		}); !slices.Equal(got, []any{want}) {
-			t.Errorf("%s has %v, want %s", name, got, want)
+			t.Errorf("%s contains %v, want %s", name, got, want)
 		}
 	}
 	if objects["ConfigMap/localtime"] == nil && objects["ConfigMap/etc-localtime"] == nil {
-		t.Errorf("the time zone is no secret, and in none of %v", sortedKeys(objects))
+		t.Errorf("got objects %v, want a ConfigMap for the time zone", sortedKeys(objects))
 	}
 }
 
-// Docker's resolver has the same address here, so nothing is written in its place.
+// skein's resolver has the same address as Docker's, so the address must not be rewritten.
 func TestTextsStayAsTheyAre(t *testing.T) {
 	const text = "resolver 127.0.0.11 valid=2s; allow 127.0.0.110;"
-	objects := made(t, map[string]string{
+	objects := convertObjects(t, map[string]string{
 		"compose.yaml": "services:\n  web:\n    image: web\n    command: [ask, 127.0.0.11]\n    volumes: [./nginx.conf:/n:ro]\n",
 		"nginx.conf":   text,
 	})
 	data, _ := objects["Secret/nginx-conf"]["data"].(object)
 	if got, want := data["nginx.conf"], base64.StdEncoding.EncodeToString([]byte(text)); got != want {
-		t.Errorf("the file is %v, want %s", got, want)
+		t.Errorf("file content = %v, want %s", got, want)
 	}
-	if args := containersOf(objects["Deployment/web"])[0].(object)["args"]; !slices.Equal(args.([]any), []any{"ask", "127.0.0.11"}) { //nolint:forcetypeassert // it has them
-		t.Errorf("the command is %v", args)
+	if args := podContainers(objects["Deployment/web"])[0].(object)["args"]; !slices.Equal(args.([]any), []any{"ask", "127.0.0.11"}) { //nolint:forcetypeassert // the type is known
+		t.Errorf("args = %v, want [ask 127.0.0.11]", args)
 	}
 }
 
 func TestMountedFilesKeepWhoMayReadThem(t *testing.T) {
-	folder := write(t, map[string]string{"compose.yaml": `
+	dir := writeProject(t, map[string]string{"compose.yaml": `
 services:
   db:
     image: db
@@ -89,16 +89,16 @@ services:
     secrets: [{source: password, mode: 0400, uid: "999"}, other]
 secrets: {password: {file: ./server.key}, other: {file: ./server.key}}
 `, "server.key": "key", "open.conf": "x"})
-	if err := os.Mkdir(filepath.Join(folder, "tls"), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, "tls"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for name, mode := range map[string]fs.FileMode{"server.key": 0o600, "open.conf": 0o664, "tls/ca.pem": 0o444, "tls/own.key": 0o640, "tls/run": 0o775} {
-		at := filepath.Join(folder, name)
+		at := filepath.Join(dir, name)
 		if err := errors.Join(os.WriteFile(at, []byte(name), 0o600), os.Chmod(at, mode)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(folder, "compose.yaml")}})
+	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(dir, "compose.yaml")}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,49 +108,49 @@ secrets: {password: {file: ./server.key}, other: {file: ./server.key}}
 		if o.Fields["kind"] != "Deployment" {
 			continue
 		}
-		template := o.Fields["spec"].(object)["template"].(object)                 //nolint:forcetypeassert // it has one
-		owners = template["metadata"].(object)["annotations"].(object)[fileOwners] //nolint:forcetypeassert // likewise
-		for _, v := range template["spec"].(object)["volumes"].([]any) {           //nolint:forcetypeassert // likewise
-			source := v.(object)["secret"].(object)                                            //nolint:forcetypeassert // of files, all of them
-			got = append(got, fmt.Sprintf("%s %o", v.(object)["name"], source["defaultMode"])) //nolint:forcetypeassert // likewise
+		template := o.Fields["spec"].(object)["template"].(object)                 //nolint:forcetypeassert // the type is known
+		owners = template["metadata"].(object)["annotations"].(object)[fileOwners] //nolint:forcetypeassert // the type is known
+		for _, v := range template["spec"].(object)["volumes"].([]any) {           //nolint:forcetypeassert // the type is known
+			source := v.(object)["secret"].(object)                                            //nolint:forcetypeassert // all volumes are Secrets
+			got = append(got, fmt.Sprintf("%s %o", v.(object)["name"], source["defaultMode"])) //nolint:forcetypeassert // the type is known
 			list, _ := source["items"].([]any)
 			for _, item := range list {
-				if mode := item.(object)["mode"]; mode != nil { //nolint:forcetypeassert // likewise
-					got = append(got, fmt.Sprintf("%s %o", item.(object)["path"], mode)) //nolint:forcetypeassert // likewise
+				if mode := item.(object)["mode"]; mode != nil { //nolint:forcetypeassert // the type is known
+					got = append(got, fmt.Sprintf("%s %o", item.(object)["path"], mode)) //nolint:forcetypeassert // the type is known
 				}
 			}
 		}
 	}
 	want := []string{"open-conf 644", "secret-other 444", uniqueName("secret-password", "password:999:0") + " 400", "server-key 600", "tls 644", "own.key 640", "run 755"}
 	if !slices.Equal(got, want) {
-		t.Errorf("the modes are %v, want %v", got, want)
+		t.Errorf("modes = %v, want %v", got, want)
 	}
-	me := fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid())
-	if want := "server-key=" + me + ",tls=" + me; owners != want {
-		t.Errorf("the owners are %v, want %s", owners, want)
+	currentUser := fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid())
+	if want := "server-key=" + currentUser + ",tls=" + currentUser; owners != want {
+		t.Errorf("owners = %v, want %s", owners, want)
 	}
 }
 
-// What writes to a folder of a node must not run twice, as with any other volume.
+// As with any other volume, two Pods must not write to a host path at the same time.
 func TestWhoWritesFoldersOfANodeIsStoppedFirst(t *testing.T) {
 	for mount, want := range map[string]any{"/srv/db:/data": "Recreate", "/srv/db:/data:ro": "RollingUpdate", "/proc:/host": "RollingUpdate"} {
-		objects := made(t, map[string]string{"compose.yaml": "services: {db: {image: db, volumes: [\"" + mount + "\"]}}\n"})
+		objects := convertObjects(t, map[string]string{"compose.yaml": "services: {db: {image: db, volumes: [\"" + mount + "\"]}}\n"})
 		spec, _ := objects["Deployment/db"]["spec"].(object)
 		strategy, _ := spec["strategy"].(object)
 		if strategy["type"] != want {
-			t.Errorf("with %s the strategy is %v, want %v", mount, strategy["type"], want)
+			t.Errorf("%s: strategy = %v, want %v", mount, strategy["type"], want)
 		}
 	}
 }
 
 func TestAContainerIsMeantByItsName(t *testing.T) {
-	objects := made(t, map[string]string{"compose.yaml": `
+	objects := convertObjects(t, map[string]string{"compose.yaml": `
 services:
   vpn: {image: vpn, container_name: gluetun}
   app: {image: app, network_mode: "container:gluetun"}
 `})
-	if n := len(containersOf(objects["Deployment/vpn"])); n != 2 {
-		t.Errorf("%d containers are in the Pod of vpn, want 2", n)
+	if n := len(podContainers(objects["Deployment/vpn"])); n != 2 {
+		t.Errorf("got %d containers in the vpn Pod, want 2", n)
 	}
 }
 
@@ -159,15 +159,15 @@ func TestWhoGoesOutByAVPNWaitsForIt(t *testing.T) {
   vpn: {image: vpn%s}
   app: {image: app, network_mode: "service:vpn", depends_on: {vpn: {condition: service_healthy}}}
 `
-	objects := made(t, map[string]string{"compose.yaml": strings.Replace(file, "%s", ", healthcheck: {test: [CMD, up]}", 1)})
+	objects := convertObjects(t, map[string]string{"compose.yaml": strings.Replace(file, "%s", ", healthcheck: {test: [CMD, up]}", 1)})
 	spec, _ := objects["Deployment/vpn"]["spec"].(object)
-	pod, _ := spec["template"].(object)["spec"].(object) //nolint:forcetypeassert // each has one
-	before, _ := pod["initContainers"].([]any)
-	if len(before) != 1 || len(containersOf(objects["Deployment/vpn"])) != 1 {
-		t.Fatalf("the Pod has the containers %v before %v", before, pod["containers"])
+	pod, _ := spec["template"].(object)["spec"].(object) //nolint:forcetypeassert // every Deployment has a spec
+	initContainers, _ := pod["initContainers"].([]any)
+	if len(initContainers) != 1 || len(podContainers(objects["Deployment/vpn"])) != 1 {
+		t.Fatalf("got init containers %v and containers %v, want one of each", initContainers, pod["containers"])
 	}
-	if vpn, _ := before[0].(object); vpn["name"] != "vpn" || vpn["restartPolicy"] != "Always" || vpn["startupProbe"] == nil {
-		t.Errorf("first runs %v, want vpn until it is healthy, and on", vpn)
+	if vpn, _ := initContainers[0].(object); vpn["name"] != "vpn" || vpn["restartPolicy"] != "Always" || vpn["startupProbe"] == nil {
+		t.Errorf("init container = %v, want vpn as a sidecar with a startup probe", vpn)
 	}
 	const want = "compose.yaml:3: app waits until vpn is healthy, but neither the file nor its image has a health check"
 	if _, err := convertWithImage(t, Image{}, map[string]string{"compose.yaml": strings.Replace(file, "%s", "", 1)}); err == nil || !strings.HasSuffix(err.Error(), want) {
@@ -175,7 +175,7 @@ func TestWhoGoesOutByAVPNWaitsForIt(t *testing.T) {
 	}
 }
 
-func containersOf(deployment object) []any {
+func podContainers(deployment object) []any {
 	spec, _ := deployment["spec"].(object)
 	template, _ := spec["template"].(object)
 	pod, _ := template["spec"].(object)
@@ -184,21 +184,21 @@ func containersOf(deployment object) []any {
 }
 
 func TestAMissingFolderIsTold(t *testing.T) {
-	folder := write(t, map[string]string{
+	dir := writeProject(t, map[string]string{
 		"compose.yaml": "services:\n  web:\n    image: web\n    volumes: [./cert:/certs:ro, ./data:/data]\n",
 		"certs":        "x",
 	})
-	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(folder, "compose.yaml")}, Root: "testdata/machine"})
+	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(dir, "compose.yaml")}, Root: "testdata/machine"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var told []string
+	var warnings []string
 	for _, w := range manifest.Warnings {
-		if strings.Contains(w.Text, "there is no folder") {
-			told = append(told, w.Text)
+		if strings.Contains(w.Text, "does not exist") {
+			warnings = append(warnings, w.Text)
 		}
 	}
-	if len(told) != 1 || !strings.Contains(told[0], "cert: an empty one is mounted") || !strings.Contains(told[0], "did you mean certs?") {
-		t.Errorf("told %q, want that ./cert is missing, and the name of the one beside it", told)
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "cert does not exist, so an empty read-only directory is mounted") || !strings.Contains(warnings[0], "did you mean certs?") {
+		t.Errorf("got warnings %q, want one that reports ./cert as missing and suggests certs", warnings)
 	}
 }

@@ -10,11 +10,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Whatever a file holds, it is refused with a reason or becomes a manifest that can be read.
+// FuzzConvert checks that any input is either refused with a reason or converted to a valid
+// manifest.
 func FuzzConvert(f *testing.F) {
 	files, err := filepath.Glob("testdata/*/*compose.y*ml")
 	if err != nil || len(files) == 0 {
-		f.Fatalf("no samples: %v", err)
+		f.Fatalf("no sample projects found: %v", err)
 	}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
@@ -26,7 +27,7 @@ func FuzzConvert(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, word := range []string{"include", "file", "..", "~", "/dev", "/proc", "/etc"} {
 			if strings.Contains(text, word) {
-				return // it could have files of this machine read, some of which have no end
+				return // the input could read local files, including endless ones
 			}
 		}
 		file := filepath.Join(t.TempDir(), "compose.yaml")
@@ -42,7 +43,7 @@ func FuzzConvert(f *testing.F) {
 			return
 		}
 		if err != nil {
-			t.Fatalf("not refused, and not converted: %v", err)
+			t.Fatalf("got error %v, want success or a refusal", err)
 		}
 		documents, err := manifest.Documents()
 		if err != nil {
@@ -62,13 +63,13 @@ func FuzzConvert(f *testing.F) {
 	})
 }
 
-// The text that a variable is found in is the one that the file has on that line.
+// FuzzUnset checks that each reported variable appears on the reported line.
 func FuzzUnset(f *testing.F) {
 	f.Add("A=$b\nC='$d'\n# $e\nF=\"x$$y ${z} ${u:-1}\"\n", true)
 	f.Add("image: a:${TAG}\n", false)
-	f.Fuzz(func(t *testing.T, text string, ofVariables bool) {
+	f.Fuzz(func(t *testing.T, text string, isEnvFile bool) {
 		lines := strings.Split(text, "\n")
-		for _, u := range unsetIn(text, ofVariables, func(string) bool { return false }) {
+		for _, u := range findUnset(text, isEnvFile, func(string) bool { return false }) {
 			if u.line < 1 || u.line > len(lines) || !strings.Contains(lines[u.line-1], u.text) || !strings.Contains(u.text, u.name) {
 				t.Fatalf("%+v is not in line %d of %q", u, u.line, text)
 			}

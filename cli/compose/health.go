@@ -46,9 +46,9 @@ func (c *converter) healthcheck(s types.ServiceConfig) *Healthcheck {
 	return &h
 }
 
-// verdictTime returns the longest time that the check can take to report healthy or unhealthy, up
-// to a day.
-func (h *Healthcheck) verdictTime() time.Duration {
+// maxDuration returns the longest time that the check can take to report healthy or unhealthy,
+// capped at one day.
+func (h *Healthcheck) maxDuration() time.Duration {
 	total := h.StartPeriod.Seconds() + float64(h.Retries)*(h.Interval.Seconds()+h.Timeout.Seconds())
 	return time.Duration(min(total, 24*60*60)) * time.Second
 }
@@ -68,7 +68,7 @@ func (p *pod) probe(s types.ServiceConfig) object {
 		command = []any{"/bin/sh", "-c", strings.Join(h.Test[1:], " ")}
 	}
 	if len(command) == 0 {
-		p.c.refuse(p.at(s, "healthcheck", "test"), "", "the test is empty")
+		p.c.refuse(p.at(s, "healthcheck", "test"), "", "the healthcheck test is empty")
 		return nil
 	}
 	p.annotations[healthAnnotation+objectName(s.Name)] = h.StartPeriod.String() + "," + h.StartInterval.String()
@@ -78,8 +78,8 @@ func (p *pod) probe(s types.ServiceConfig) object {
 	}
 }
 
-// checkHealthy refuses a dependency on the health of a service that has no health check, for which
-// "docker compose up" fails too.
+// checkHealthy refuses a dependency on the health of a service that has no health check. "docker
+// compose up" also fails in that case.
 func (c *converter) checkHealthy(s types.ServiceConfig) {
 	for _, name := range sortedKeys(s.DependsOn) {
 		other, active := c.project.Services[name]
@@ -96,10 +96,10 @@ func (c *converter) checkHealthy(s types.ServiceConfig) {
 	}
 }
 
-// startsFirst turns a container into an init container if another service of the same Pod waits
-// for its health or its completion. It reports whether it did. A program that goes out through a
-// VPN, for example, must not start before the VPN is up.
-func (p *pod) startsFirst(s types.ServiceConfig, container object) bool {
+// addIfInit adds a container as an init container if another service of the same Pod waits for it
+// to become healthy or to complete, and reports whether it did. For example, a program whose
+// traffic goes through a VPN must not start before the VPN is up.
+func (p *pod) addIfInit(s types.ServiceConfig, container object) bool {
 	for _, other := range p.group {
 		probe, probed := container["readinessProbe"].(object)
 		switch condition := other.DependsOn[s.Name].Condition; {
@@ -108,7 +108,7 @@ func (p *pod) startsFirst(s types.ServiceConfig, container object) bool {
 			startup["failureThreshold"] = 1_000_000 // a slow start must not restart it
 			container["startupProbe"], container["restartPolicy"] = startup, "Always"
 		case condition == types.ServiceConditionHealthy && p.c.oldCluster:
-			p.c.refuse(p.at(other, "depends_on", s.Name), "add its healthcheck to the file", "%s waits until %s is healthy, which has no healthcheck", other.Name, s.Name)
+			p.c.refuse(p.at(other, "depends_on", s.Name), "add its healthcheck to the file", "%s waits until %s is healthy, but that service has no healthcheck", other.Name, s.Name)
 			return false
 		case condition == types.ServiceConditionCompletedSuccessfully && s.Name != p.group[0].Name:
 			delete(container, "readinessProbe")
@@ -116,7 +116,7 @@ func (p *pod) startsFirst(s types.ServiceConfig, container object) bool {
 		default:
 			continue
 		}
-		p.before = append(p.before, container)
+		p.initContainers = append(p.initContainers, container)
 		return true
 	}
 	return false

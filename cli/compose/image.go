@@ -40,7 +40,7 @@ type ImageRequest struct {
 	Reference    string
 	Architecture string        // from platform, or ""
 	Always       bool          // resolve the tag at the registry
-	MaxAge       time.Duration // with Always: only if it was last resolved longer ago
+	MaxAge       time.Duration // with Always: resolve only if the last result is older than this
 	Never        bool          // do not contact the registry
 	Build        *Build        // nil unless the service has build
 }
@@ -49,7 +49,7 @@ type ImageRequest struct {
 // error.
 type Inspector func(ctx context.Context, requests []ImageRequest) (map[string]*Image, error)
 
-// An InspectError is the error of an Inspector or a StoredFunc, as Convert returns it.
+// InspectError wraps an error from an Inspector or a StoredFunc when Convert returns it.
 type InspectError struct{ Err error }
 
 func (e *InspectError) Error() string { return e.Err.Error() }
@@ -65,8 +65,8 @@ var ErrOldCluster = errors.New("the cluster cannot inspect images")
 func (c *converter) image(s types.ServiceConfig) *Image { return c.images[s.Name] }
 
 // withImages inspects the images of a project that has no refusals, and converts it again.
-// fresh returns a new converter for the project.
-func (c *converter) withImages(ctx context.Context, options Options, fresh func() *converter) (*converter, error) {
+// newConverter returns a new converter for the project.
+func (c *converter) withImages(ctx context.Context, options Options, newConverter func() *converter) (*converter, error) {
 	requests := c.out.Images
 	if options.Service != "" {
 		needed := append(c.out.Closure(options.Service), options.Service)
@@ -77,10 +77,11 @@ func (c *converter) withImages(ctx context.Context, options Options, fresh func(
 	if err != nil && !old {
 		return nil, err
 	}
-	next := fresh()
+	next := newConverter()
 	next.images, next.oldCluster = images, old
 	if old {
-		next.warn("", "some nodes have an older build, so the VOLUME and HEALTHCHECK of images are ignored and moved tags are not detected; upgrade all nodes and apply again")
+		next.warn("", "some nodes run an older build, so VOLUME and HEALTHCHECK in images are ignored and tag "+
+			"updates are not detected; upgrade all nodes and apply again")
 	}
 	next.convert()
 	return next, nil
@@ -94,14 +95,14 @@ const imageDigestsAnnotation = "compose.skein.dev/image-digests"
 func (p *pod) pinImage(s types.ServiceConfig, container object) {
 	policy, maxAge, err := s.GetPullPolicy()
 	if err != nil {
-		p.c.refuse(p.at(s, "pull_policy"), "write always, never, missing, daily, weekly or every_12h", "pull_policy: %s", err)
+		p.c.refuse(p.at(s, "pull_policy"), "use always, never, missing, daily, weekly or every_12h", "pull_policy: %s", err)
 	}
 	request := ImageRequest{
 		Service: s.Name, At: p.at(s, "image"), Reference: s.Image, MaxAge: maxAge,
 		Always: policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh, Never: policy == types.PullPolicyNever,
 	}
 	request.Architecture, _ = architectureOf(s.Platform)
-	if request.Build = p.buildOf(s); request.Build != nil && request.At == p.at(s) {
+	if request.Build = p.serviceBuild(s); request.Build != nil && request.At == p.at(s) {
 		request.At = request.Build.At
 	}
 	p.c.out.Images = append(p.c.out.Images, request)

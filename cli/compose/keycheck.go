@@ -13,34 +13,34 @@ import (
 type verdict int
 
 const (
-	keyHonoured verdict = iota // the converter implements it, and reports the values that it cannot
-	keyUnused                  // it has no effect under "docker compose up -d" on Linux either
-	keyWarned                  // it is ignored with a warning
-	keyRefused                 // it restricts the service, or the service would not work without it
+	keyHonored verdict = iota // implemented; unsupported values are reported individually
+	keyUnused                 // also has no effect under "docker compose up -d" on Linux
+	keyWarned                 // ignored with a warning
+	keyRefused                // refused: it restricts the service, or the service needs it
 )
 
-// A decision is the verdict for each of keys below each of parents.
+// decision assigns a verdict to each of keys under each of parents.
 type decision struct {
 	verdict verdict
 	parents []string
 	keys    []string
-	text    string // the reason of a warning, the hint of a refusal, or a note for the manual
+	text    string // the reason for a warning, the hint for a refusal, or a note for the manual
 
 	// These match a scalar by its value, and an entry of a map by KEY or KEY=VALUE.
-	accepted []string // describe what skein does anyway, so they are not reported
-	refused  []string // are refused although the key only gets a warning
+	accepted []string // values that match skein's behavior, so they are not reported
+	refused  []string // values that are refused even though the key only gets a warning
 }
 
 func decide(v verdict, parents, keys, text string) decision {
 	return decision{verdict: v, parents: strings.Split(parents, " "), keys: strings.Fields(keys), text: text}
 }
 
-func honour(parents, keys string) decision       { return decide(keyHonoured, parents, keys, "") }
+func honor(parents, keys string) decision        { return decide(keyHonored, parents, keys, "") }
 func unused(parents, keys string) decision       { return decide(keyUnused, parents, keys, "") }
 func warn(parents, keys, reason string) decision { return decide(keyWarned, parents, keys, reason) }
 func refuse(parents, keys, hint string) decision { return decide(keyRefused, parents, keys, hint) }
 
-func (d decision) noting(text string) decision {
+func (d decision) withNote(text string) decision {
 	d.text = text
 	return d
 }
@@ -100,8 +100,8 @@ func keyFields(t reflect.Type) map[string]reflect.StructField {
 	return fields
 }
 
-// checkKeys reports every key that the project sets and the converter does not honour. Like
-// Compose, it skips the services of inactive profiles and the resources that no service uses.
+// checkKeys reports every key that the project sets and the converter does not honor. Like Compose,
+// it skips the services of inactive profiles and the resources that no service uses.
 func (c *converter) checkKeys() {
 	c.checkValue(reflect.ValueOf(c.project.WithoutUnnecessaryResources()), "", nil)
 }
@@ -134,14 +134,14 @@ func (c *converter) checkKey(v reflect.Value, pattern string, path []string) {
 	switch {
 	case !decided:
 		c.refuse(c.sources.at(path...), "", "%s is not supported", shortKey(pattern))
-	case d.verdict == keyHonoured:
+	case d.verdict == keyHonored:
 		c.checkValue(v, pattern, path)
 	case d.verdict != keyUnused:
 		c.report(d, reflect.Indirect(v), shortKey(pattern), path)
 	}
 }
 
-// isSet reports whether a key has a value other than the one it gets when it is left out.
+// isSet reports whether a key has a non-default value.
 func (c *converter) isSet(v reflect.Value, path []string) bool {
 	switch {
 	case v.Kind() == reflect.Map, v.Kind() == reflect.Slice:
@@ -179,12 +179,12 @@ func (c *converter) report(d decision, v reflect.Value, key string, path []strin
 	}
 }
 
-// shortKey is a key as messages show it: without the service, and without user-chosen names.
+// shortKey returns a key as messages show it: without the service and without user-chosen names.
 func shortKey(pattern string) string {
 	return strings.ReplaceAll(strings.TrimPrefix(pattern, svc+"."), ".*", "")
 }
 
-// unknownKeyHint returns the hint for a key that the library's schema rejects. path is dotted, as in
+// unknownKeyHint returns the hint for a key that compose-go's schema rejects. path is dotted, as in
 // "services.web.comand".
 func unknownKeyHint(path string) string {
 	words := strings.Split(path, ".")
@@ -194,7 +194,7 @@ func unknownKeyHint(path string) string {
 		_, err := strconv.Atoi(word)
 		return err == nil
 	})
-	hint, least := "", len(typed)/2+1
+	hint, bestDistance := "", len(typed)/2+1
 	for _, pattern := range sortedKeys(decisionsByKey()) {
 		keys := strings.Split(pattern, ".")
 		key := keys[len(keys)-1]
@@ -205,8 +205,8 @@ func unknownKeyHint(path string) string {
 		if key == typed && d.verdict == keyRefused {
 			return d.text
 		}
-		if n := distance(typed, key); n > 0 && n < least && d.verdict != keyRefused {
-			hint, least = "did you mean "+key+"?", n
+		if n := distance(typed, key); n > 0 && n < bestDistance && d.verdict != keyRefused {
+			hint, bestDistance = "did you mean "+key+"?", n
 		}
 	}
 	return hint

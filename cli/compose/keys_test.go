@@ -33,7 +33,7 @@ func libraryKeys(t reflect.Type, pattern string) []string {
 	}
 }
 
-// specificationKeys returns the path of every key of the JSON schema. It also has the keys that the
+// specificationKeys returns the path of every key in the JSON schema, including the keys that the
 // loader consumes, such as include.
 func specificationKeys() []string {
 	var keys []string
@@ -53,7 +53,7 @@ func TestEveryKeyHasOneDecision(t *testing.T) {
 	slices.Sort(keys)
 	covered := func(key string) bool {
 		for parent, d := range decisionsByKey() {
-			if parent == key || d.verdict != keyHonoured && strings.HasPrefix(key, parent+".") {
+			if parent == key || d.verdict != keyHonored && strings.HasPrefix(key, parent+".") {
 				return true
 			}
 		}
@@ -77,8 +77,8 @@ func TestEveryKeyHasOneDecision(t *testing.T) {
 	}
 }
 
-// sampleValues has a valid value, in YAML, for the keys that do not accept "1". A key is looked up by
-// its last two words, then by its last word.
+// sampleValues holds a valid YAML value for each key that does not accept "1". A key is looked up
+// by its last two path segments, then by its last one.
 var sampleValues = map[string]string{
 	"jobs": "{y: {image: x, triggers: {manual: true}}}", "models": "{x: {model: x}}", "*.models": "[x]",
 	"pull_refresh_after": "1h", "privileged": "true", "environment": "{A: b}", "pre_start": "[{command: x}]",
@@ -115,13 +115,13 @@ func projectWith(t *testing.T, key, value string) (text string, line int) {
 	parent := file
 	for _, word := range words[:len(words)-1] {
 		if list, ok := parent[word].([]any); ok {
-			parent = below(list[0])
+			parent = nestedObject(list[0])
 			continue
 		}
 		if parent[word] == nil {
 			parent[word] = object{}
 		}
-		parent = below(parent, word)
+		parent = nestedObject(parent, word)
 	}
 	parent[words[len(words)-1]] = "VALUE"
 	data, err := yaml.Marshal(file)
@@ -137,12 +137,12 @@ func TestWarnedAndRefusedKeysAreReportedWithTheirLine(t *testing.T) {
 	check := func(t *testing.T, key, value, kind, text string) {
 		t.Helper()
 		file, line := projectWith(t, key, value)
-		got := converted(t, Options{Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte(file)}, Name: "x"})
+		got := convertToText(t, Options{Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte(file)}, Name: "x"})
 		last := key[strings.LastIndexByte(key, '.')+1:]
 		want := fmt.Sprintf(`(?m)^%s: stdin:%d: .*%s.*(\n  hint: )?.*%s`, kind, line, last, regexp.QuoteMeta(text))
 		if reported := regexp.MustCompile(want).MatchString(got); reported != (text != "") {
 			notes, _, _ := strings.Cut(got, "--- #")
-			t.Errorf("%s: %s: match of %s is %v in:\n%s", key, value, want, reported, notes)
+			t.Errorf("%s: %s: unexpected match result for %s: %v in:\n%s", key, value, want, reported, notes)
 		}
 	}
 	for _, d := range decisions {
@@ -161,17 +161,17 @@ func TestWarnedAndRefusedKeysAreReportedWithTheirLine(t *testing.T) {
 					}
 				}
 				check(t, key, value, kind, d.text)
-				written := func(entry string) string {
+				asYAML := func(entry string) string {
 					if name, setting, _ := strings.Cut(entry, "="); strings.HasPrefix(value, "{") {
 						return fmt.Sprintf("{%s: %q}", name, setting)
 					}
 					return entry
 				}
 				for _, entry := range d.accepted {
-					check(t, key, written(entry), "(warning|refused)", "")
+					check(t, key, asYAML(entry), "(warning|refused)", "")
 				}
 				for _, entry := range d.refused {
-					check(t, key, written(entry), "refused", d.text)
+					check(t, key, asYAML(entry), "refused", d.text)
 				}
 			})
 		}
@@ -203,7 +203,7 @@ func reference() string {
 		var names []string
 		for _, parent := range d.parents {
 			switch name := parentName(parent); {
-			case d.verdict == keyHonoured && d.text == "":
+			case d.verdict == keyHonored && d.text == "":
 				plain[name] = append(plain[name], d.keys...)
 			case len(d.keys) > 1 && name != "":
 				names = append(names, name+"{"+strings.Join(d.keys, ", ")+"}")
@@ -233,7 +233,7 @@ func reference() string {
 		}
 		page += "| " + name + " | " + code(slices.Sorted(slices.Values(plain[parent]))) + " |\n"
 	}
-	page += "\n## Supported with limits\n\n| Key | Limit |\n|---|---|\n" + rows[keyHonoured] +
+	page += "\n## Supported with limits\n\n| Key | Limit |\n|---|---|\n" + rows[keyHonored] +
 		"\n## Ignored with a warning\n\n| Key | Reason |\n|---|---|\n" + rows[keyWarned] +
 		"\n## Rejected\n\n| Key | Alternative |\n|---|---|\n" + rows[keyRefused] +
 		"\n## No effect\n\nThese keys do not change what ~docker compose up -d~ runs on Linux without SELinux, so they are\nignored without a warning.\n\n" + rows[keyUnused]

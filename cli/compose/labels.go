@@ -25,7 +25,7 @@ var labelReaders = map[string]string{
 func labelReader(key, value string) string {
 	program, isSwitch := strings.CutSuffix(strings.TrimSuffix(key, "d"), ".enable")
 	if isSwitch && value == "false" {
-		return "" // the program is to ignore the service, and it will
+		return "" // the label opts out of the program, so nothing is lost
 	}
 	for prefix, name := range labelReaders {
 		if strings.HasPrefix(key, prefix) {
@@ -61,8 +61,8 @@ func isSelectorLabel(key string) bool {
 		strings.HasPrefix(key, networkLabel("")) || strings.HasPrefix(key, "batch.kubernetes.io/")
 }
 
-// applyLabels puts the labels of each service on its Pod template, and deploy.labels on its workload.
-// A Job gets both itself: a change of its template would run it again.
+// applyLabels puts the labels of each service on its Pod template, and deploy.labels on its
+// workload. For a Job, both go on the Job itself, because changing its template would run it again.
 func (c *converter) applyLabels() {
 	for _, group := range c.groups() {
 		i := slices.IndexFunc(c.out.Objects, func(o Object) bool { return o.Service == group[0].Name })
@@ -70,16 +70,16 @@ func (c *converter) applyLabels() {
 			continue
 		}
 		workload := c.out.Objects[i].Fields
-		target := below(workload, "spec", "template", "metadata")
+		target := nestedObject(workload, "spec", "template", "metadata")
 		if workload["kind"] == "Job" {
-			target = below(workload, "metadata")
+			target = nestedObject(workload, "metadata")
 		}
 		for _, s := range group {
 			var deployLabels types.Labels
 			if s.Deploy != nil {
 				deployLabels = s.Deploy.Labels
 			}
-			dropped := slices.Concat(addLabels(target, s.Labels), addLabels(below(workload, "metadata"), deployLabels))
+			dropped := slices.Concat(addLabels(target, s.Labels), addLabels(nestedObject(workload, "metadata"), deployLabels))
 			c.warnLabels(s, deployLabels, dropped)
 		}
 	}
@@ -99,8 +99,8 @@ func addLabels(meta object, from types.Labels) (dropped []string) {
 			annotations[key] = value
 		}
 	}
-	maps.Copy(labels, below(meta, "labels"))
-	maps.Copy(annotations, below(meta, "annotations"))
+	maps.Copy(labels, nestedObject(meta, "labels"))
+	maps.Copy(annotations, nestedObject(meta, "annotations"))
 	put(meta, "labels", labels)
 	put(meta, "annotations", annotations)
 	return dropped

@@ -25,19 +25,19 @@ func (c *converter) candidates() []candidate {
 	var out []candidate
 	for _, s := range c.allServices() {
 		for _, m := range c.ownMounts(s) {
-			one := candidate{volumeMount: m}
+			match := candidate{volumeMount: m}
 			switch defined := c.project.Volumes[m.Source]; {
 			case c.isLocal(m) && !isFile(m.Source):
-				one.source, one.legacyName, one.directory = c.localSource(sourceDirectory, m.Source), c.legacyDirectoryName(m.Source), true
+				match.source, match.legacyName, match.directory = c.localSource(sourceDirectory, m.Source), c.legacyDirectoryName(m.Source), true
 			case m.Type != types.VolumeTypeVolume || bool(defined.External) || slices.Contains([]string{"none", "tmpfs"}, defined.DriverOpts["type"]):
 				continue
 			case m.Source == "":
-				one.source, one.legacyName = anonymousSource(s.Name, m.Target), objectName(s.Name+"-"+m.Target)
+				match.source, match.legacyName = anonymousSource(s.Name, m.Target), objectName(s.Name+"-"+m.Target)
 			default:
-				one.source, one.legacyName = c.volumeSource(m.Source), cmp.Or(objectName(m.Source), "data")
+				match.source, match.legacyName = c.volumeSource(m.Source), cmp.Or(objectName(m.Source), "data")
 			}
-			if c.claims.names[one.source] == "" {
-				out = append(out, one)
+			if c.claims.names[match.source] == "" {
+				out = append(out, match)
 			}
 		}
 	}
@@ -72,18 +72,18 @@ func (c *converter) mayStore(claim StoredClaim, m candidate) bool {
 	return !slices.ContainsFunc(uses, func(u ClaimUse) bool { return u.FromImage })
 }
 
-// matches reports whether a stored workload has this very mount.
+// matches reports whether u is the same mount in a stored workload.
 func (m candidate) matches(u ClaimUse) bool {
 	return u.Container == objectName(m.owner.Name) && filepath.ToSlash(filepath.Clean(u.Target)) == m.Target
 }
 
-// adoptLegacyClaims assigns sources to the claims that have none. The mounts of stored workloads
-// decide first, then names alone. It refuses the file if either leaves a choice.
+// adoptLegacyClaims assigns sources to the claims that have none. It matches by the mounts of
+// stored workloads first, then by name alone. It refuses the file if a match is ambiguous.
 func (c *converter) adoptLegacyClaims() {
-	open := slices.DeleteFunc(slices.Clone(c.claims.stored.Claims), func(claim StoredClaim) bool {
+	unassigned := slices.DeleteFunc(slices.Clone(c.claims.stored.Claims), func(claim StoredClaim) bool {
 		return claim.Annotations[SourceAnnotation] != "" || c.isExternal(claim.Name)
 	})
-	if len(open) == 0 {
+	if len(unassigned) == 0 {
 		return
 	}
 	mounts := c.candidates()
@@ -91,7 +91,7 @@ func (c *converter) adoptLegacyClaims() {
 	for _, byUse := range []bool{true, false} {
 		var rest []StoredClaim
 		before := len(adopted)
-		for _, claim := range open {
+		for _, claim := range unassigned {
 			var found []candidate
 			for _, m := range mounts {
 				sameSource := func(other candidate) bool { return other.source == m.source }
@@ -113,7 +113,7 @@ func (c *converter) adoptLegacyClaims() {
 				c.claims.names[found[0].source], adopted = claim.Name, append(adopted, found[0])
 			}
 		}
-		open = rest
+		unassigned = rest
 	}
 	for _, m := range adopted {
 		if m.directory {
@@ -147,17 +147,17 @@ func (c *converter) checkSeparateCopy(m candidate) {
 	}
 	for _, source := range sortedKeys(c.claims.names) {
 		parent, ok := c.localRootOf(source)
-		if _, inside := parent.holds(m.Source); !ok || !inside || source == m.source {
+		if _, inside := parent.contains(m.Source); !ok || !inside || source == m.source {
 			continue
 		}
 		uses := c.claims.usesOf(claim.Name)
 		if len(uses) > 0 && !slices.ContainsFunc(uses, func(u ClaimUse) bool { return !u.ReadOnly }) {
-			c.warn(m.at, "%s now comes from the claim %s; its read-only copy in the claim %s is no longer used", c.shownPath(m.Source), c.claims.names[source], claim.Name)
+			c.warn(m.at, "%s now comes from the claim %s; its read-only copy in the claim %s is no longer used", c.displayPath(m.Source), c.claims.names[source], claim.Name)
 			delete(c.claims.names, m.source)
 			return
 		}
 		c.refuse(m.at, "merge them with \"skein cp\", then keep the first copy with \""+c.assignCommand(*claim, m.source)+"\", or the second with the value "+sourceNone,
-			"an older release stored %s twice, and the copies may differ: in the claim %s, and inside the claim %s", c.shownPath(m.Source), claim.Name, c.claims.names[source])
+			"an older release stored %s twice, and the copies may differ: in the claim %s, and inside the claim %s", c.displayPath(m.Source), claim.Name, c.claims.names[source])
 		return
 	}
 }

@@ -14,7 +14,7 @@ import (
 func convertWithImage(t *testing.T, image Image, files map[string]string) (*Manifest, error) {
 	t.Helper()
 	return Convert(t.Context(), Options{
-		Files: []string{filepath.Join(write(t, files), "compose.yaml")},
+		Files: []string{filepath.Join(writeProject(t, files), "compose.yaml")},
 		Inspect: func(_ context.Context, requests []ImageRequest) (map[string]*Image, error) {
 			images := map[string]*Image{}
 			for _, r := range requests {
@@ -35,7 +35,7 @@ func mustConvertWithImage(t *testing.T, image Image, text string) *Manifest {
 }
 
 func templateAnnotation(m *Manifest, service, key string) any {
-	return below(m.Workload(service).Fields, "spec", "template", "metadata", "annotations")[key]
+	return nestedObject(m.Workload(service).Fields, "spec", "template", "metadata", "annotations")[key]
 }
 
 func TestKindAndRestartPolicy(t *testing.T) {
@@ -102,11 +102,11 @@ func TestTheVersionOfAJob(t *testing.T) {
 	}
 	first := name("1", "one", "")
 	if first != name("1", "one", ", mem_limit: 1g") {
-		t.Error("a limit changes the version")
+		t.Error("changing a limit changed the Job's version")
 	}
-	for what, other := range map[string]string{"digest": name("2", "one", ""), "file": name("1", "two", ""), "command": name("1", "one", ", command: up")} {
+	for field, other := range map[string]string{"digest": name("2", "one", ""), "file": name("1", "two", ""), "command": name("1", "one", ", command: up")} {
 		if other == first {
-			t.Errorf("another %s has the same version", what)
+			t.Errorf("changing the %s did not change the Job's version", field)
 		}
 	}
 }

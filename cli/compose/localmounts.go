@@ -15,12 +15,12 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// A local path is a bind mount whose files are on the user's machine. Small read-only ones are
-// sent as Secrets. All others are stored in claims, and every path is in exactly one place: in the
-// claim of the deepest root that contains it. A path below a root is mounted as a subPath. If a
+// A local path is a bind mount whose files are on the user's computer. Small read-only paths are
+// sent as Secrets. All others are stored in claims, and every path is stored in exactly one place:
+// the claim of the deepest root that contains it. A path below a root is mounted as a subPath. If a
 // root is below a mounted directory, because it got its claim first, it is mounted on top.
 
-// FolderAnnotation holds, on a claim, the checksum of its local directory at the last apply.
+// ChecksumAnnotation holds, on a claim, the checksum of its local directory at the last apply.
 const FolderAnnotation = "compose.skein.dev/folder"
 
 // rootAnnotation holds, on a claim, the owner and mode with which its volume was created. Without
@@ -31,18 +31,18 @@ const rootAnnotation = "compose.skein.dev/root"
 // claims. A container keeps seeing a file that was replaced, so an edit must restart it.
 const filesAnnotation = "compose.skein.dev/files"
 
-// A Folder is a local directory or file that is copied into a claim.
+// LocalCopy is a local directory or file that is copied into a claim.
 type Folder struct {
 	Claim, Path, At string
 	IsFile          bool     // the claim holds only this file, under its base name
 	Nested          []Nested // paths below Path that other claims store
 	Mounted         []string // paths below Path that services mount separately
 
-	App, Image string // of the first service that mounts it
-	Target     string // where that service mounts all of it writable, or ""
+	App, Image string // from the first service that mounts it
+	Target     string // where that service mounts the whole path read-write, or ""
 }
 
-// A Nested is a file or directory below a Folder, as a slash-separated relative path.
+// Nested is a file or directory below a LocalCopy, as a slash-separated relative path.
 type Nested struct {
 	Path   string
 	IsFile bool
@@ -54,9 +54,9 @@ type localRoot struct {
 	file         bool
 }
 
-// holds returns the path of name relative to the root. A path that leaves the root through a
-// symbolic link is not in it.
-func (r localRoot) holds(name string) (rel string, ok bool) {
+// contains returns the path of name relative to the root, and whether it is inside the root. A path
+// that leaves the root through a symbolic link is not inside it.
+func (r localRoot) contains(name string) (rel string, ok bool) {
 	rel, err := filepath.Rel(r.path, name)
 	if err != nil || !filepath.IsLocal(rel) || r.file && rel != "." {
 		return "", false
@@ -80,10 +80,10 @@ func isFile(name string) bool {
 	return err == nil && !info.IsDir()
 }
 
-// isLocal reports whether a mount is of a local path: one that is written relative to the Compose
-// file or to ~, or that is inside the project's directory.
+// isLocal reports whether a mount refers to a local path: one that is written relative to the
+// Compose file or to ~, or that is inside the project's directory.
 func (c *converter) isLocal(m volumeMount) bool {
-	if m.Type != types.VolumeTypeBind || slices.Contains(engines, filepath.ToSlash(m.Source)) {
+	if m.Type != types.VolumeTypeBind || slices.Contains(engineSockets, filepath.ToSlash(m.Source)) {
 		return false
 	}
 	inside, err := filepath.Rel(c.project.WorkingDir, m.Source)
@@ -104,8 +104,8 @@ func (c *converter) localSource(kind, name string) string {
 	return kind + filepath.ToSlash(rel)
 }
 
-// shownPath returns a local path as the Compose file would write it.
-func (c *converter) shownPath(name string) string {
+// displayPath returns a local path as it would be written in the Compose file.
+func (c *converter) displayPath(name string) string {
 	text := c.localSource("", name)
 	if filepath.IsLocal(text) && !strings.HasPrefix(text, "~/") && text != "." {
 		return "./" + text
@@ -129,7 +129,7 @@ func (c *converter) localRootOf(source string) (localRoot, bool) {
 	}
 	base := c.project.WorkingDir
 	if rest, ok := strings.CutPrefix(name, "~/"); ok {
-		base, _ = os.UserHomeDir() // the source was written with it
+		base, _ = os.UserHomeDir() // the source was recorded relative to it
 		name = rest
 	}
 	if name = filepath.FromSlash(name); !filepath.IsAbs(name) {
@@ -155,7 +155,7 @@ func (c *converter) planLocalRoots() {
 		return cmp.Or(rank[a.ReadOnly]-rank[b.ReadOnly], len(a.Source)-len(b.Source))
 	})
 	for _, m := range mounts {
-		if _, ok := c.rootAround(m.Source); ok || !c.needsClaim(m) {
+		if _, ok := c.containingRoot(m.Source); ok || !c.needsClaim(m) {
 			continue
 		}
 		root := localRoot{source: c.localSource(sourceDirectory, m.Source), path: m.Source}
@@ -166,7 +166,7 @@ func (c *converter) planLocalRoots() {
 	}
 }
 
-// localMounts returns the local mounts of the services that run.
+// localMounts returns the local mounts of the active services.
 func (c *converter) localMounts() []volumeMount {
 	var mounts []volumeMount
 	for _, name := range c.project.ServiceNames() {
@@ -179,7 +179,7 @@ func (c *converter) needsClaim(m volumeMount) bool {
 	info, err := os.Stat(m.Source)
 	switch {
 	case err != nil:
-		return !meansFile(m.Source, m.Target) && (m.Bind == nil || bool(m.Bind.CreateHostPath))
+		return !looksLikeFile(m.Source, m.Target) && (m.Bind == nil || bool(m.Bind.CreateHostPath))
 	case info.IsDir() && m.ReadOnly:
 		_, small := smallFiles(m.Source, c.nestedIn(m.Source))
 		return !small
@@ -189,10 +189,10 @@ func (c *converter) needsClaim(m volumeMount) bool {
 	return info.Mode().IsRegular() && (info.Size() > maxConfig || !m.ReadOnly && c.claims.connected && !isGlobal(m.owner))
 }
 
-// rootAround returns the root whose claim stores a path.
-func (c *converter) rootAround(name string) (deepest localRoot, ok bool) {
+// containingRoot returns the root whose claim stores a path.
+func (c *converter) containingRoot(name string) (deepest localRoot, ok bool) {
 	for _, root := range c.claims.local {
-		if _, inside := root.holds(name); inside && len(root.path) > len(deepest.path) {
+		if _, inside := root.contains(name); inside && len(root.path) > len(deepest.path) {
 			deepest, ok = root, true
 		}
 	}
@@ -203,7 +203,7 @@ func (c *converter) rootAround(name string) (deepest localRoot, ok bool) {
 func (c *converter) nestedIn(dir string) []Nested {
 	var nested []Nested
 	for _, root := range c.claims.local {
-		if rel, ok := (localRoot{path: dir}).holds(root.path); ok && rel != "." {
+		if rel, ok := (localRoot{path: dir}).contains(root.path); ok && rel != "." {
 			nested = append(nested, Nested{Path: rel, IsFile: root.file})
 		}
 	}
@@ -213,11 +213,11 @@ func (c *converter) nestedIn(dir string) []Nested {
 
 // localMount returns the volume mounts for a local path: its own, then those of nested roots.
 func (p *pod) localMount(m volumeMount) []object {
-	if p.c.keepsOut(m.Source, m.at) {
+	if p.c.refuseIfFetched(m.Source, m.at) {
 		return nil
 	}
 	var first object
-	if root, ok := p.c.rootAround(m.Source); ok {
+	if root, ok := p.c.containingRoot(m.Source); ok {
 		first = p.mountRoot(root, m)
 	} else if first = p.mountSecret(m); first == nil {
 		return nil
@@ -226,7 +226,7 @@ func (p *pod) localMount(m volumeMount) []object {
 	for _, nested := range p.c.nestedIn(m.Source) {
 		inner := m
 		inner.Source, inner.Target = filepath.Join(m.Source, filepath.FromSlash(nested.Path)), path.Join(m.Target, nested.Path)
-		root, _ := p.c.rootAround(inner.Source)
+		root, _ := p.c.containingRoot(inner.Source)
 		mounts = append(mounts, p.mountRoot(root, inner))
 	}
 	return mounts
@@ -237,27 +237,27 @@ func (p *pod) mountSecret(m volumeMount) object {
 	mount := m.object()
 	info, err := os.Stat(m.Source)
 	switch {
-	case err != nil && meansFile(m.Source, m.Target):
-		p.c.refuse(m.at, nearest(m.Source), "there is no file %s", m.Source)
+	case err != nil && looksLikeFile(m.Source, m.Target):
+		p.c.refuse(m.at, suggestFile(m.Source), "file %s does not exist", m.Source)
 		return nil
 	case err != nil:
-		p.c.refuse(m.at, nearest(m.Source), "there is no folder %s", m.Source)
+		p.c.refuse(m.at, suggestFile(m.Source), "directory %s does not exist", m.Source)
 		return nil
 	case info.IsDir():
 		files, _ := smallFiles(m.Source, p.c.nestedIn(m.Source))
 		name := p.c.files(m.Source, m.at, files, secretKind)
-		source := object{"defaultMode": modeOf(files)}
+		source := object{"defaultMode": defaultMode(files)}
 		put(source, "items", items(files))
 		volume := p.volume(name, secretKind.source(name, source))
 		mount["name"] = volume
-		p.owned(volume, files...)
+		p.recordOwner(volume, files...)
 		// A DaemonSet is not restarted for a changed Secret, so it needs the links that updates swap.
 		p.setOptions(volume, mountopts.Options{Plain: !isGlobal(p.group[0])})
 		return mount
 	case !m.ReadOnly && isGlobal(m.owner):
-		p.c.warn(m.at, "%s is mounted read-only, because the service runs on every node", p.c.shownPath(m.Source))
+		p.c.warn(m.at, "%s is mounted read-only, because the service runs on every node", p.c.displayPath(m.Source))
 	case !m.ReadOnly && !p.c.claims.connected:
-		p.c.warn(m.at, "%s is read-only in this output; \"skein apply\" copies it into a writable volume", p.c.shownPath(m.Source))
+		p.c.warn(m.at, "%s is read-only in this output; \"skein apply\" copies it into a writable volume", p.c.displayPath(m.Source))
 	}
 	return p.file(m.Source, m.at, mount, secretKind)
 }
@@ -269,7 +269,7 @@ func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 	var options mountopts.Options
 	if root.file {
 		want.annotations[mountopts.AnnotationReserve], mount["subPath"] = smallReservation, filepath.Base(root.path)
-	} else if rel, _ := root.holds(m.Source); rel != "." {
+	} else if rel, _ := root.contains(m.Source); rel != "." {
 		mount["subPath"] = rel
 	}
 	if text := p.c.initialRoot(root); text != "" && options.Set(text) == nil {
@@ -277,11 +277,11 @@ func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 	}
 	claim, added := p.c.addClaim(want)
 	if added {
-		p.addFolder(root, claim, m)
+		p.addLocalCopy(root, claim, m)
 	}
 	if _, err := os.Stat(m.Source); err != nil && m.ReadOnly && p.c.claims.find(claim) == nil && !p.c.hasWriter(m.Source) {
-		text := "there is no folder " + m.Source + ": an empty one is mounted, and nothing can write to it"
-		if similar := nearest(m.Source); similar != "" {
+		text := "directory " + m.Source + " does not exist, so an empty read-only directory is mounted"
+		if similar := suggestFile(m.Source); similar != "" {
 			text += "; " + similar
 		}
 		p.c.warn(m.at, "%s", text)
@@ -300,7 +300,7 @@ func (c *converter) claimedData(services []types.ServiceConfig) []string {
 	var out []string
 	for _, s := range services {
 		for _, m := range c.allMounts(s) {
-			if _, claimed := c.rootAround(m.Source); !claimed || !c.isLocal(m) {
+			if _, claimed := c.containingRoot(m.Source); !claimed || !c.isLocal(m) {
 				continue
 			}
 			files, small := smallFiles(m.Source, c.nestedIn(m.Source))
@@ -318,14 +318,15 @@ func (c *converter) claimedData(services []types.ServiceConfig) []string {
 // hasWriter reports whether a service can write to a directory, or to a part of it.
 func (c *converter) hasWriter(dir string) bool {
 	return slices.ContainsFunc(c.localMounts(), func(m volumeMount) bool {
-		_, above := (localRoot{path: m.Source}).holds(dir)
-		_, inside := (localRoot{path: dir}).holds(m.Source)
+		_, above := (localRoot{path: m.Source}).contains(dir)
+		_, inside := (localRoot{path: dir}).contains(m.Source)
 		return !m.ReadOnly && (above || inside)
 	})
 }
 
-// initialRoot returns the owner and mode of a directory that has no files to copy, as mount options.
-// Docker creates a missing directory for root. Only Docker on Linux enforces local owners.
+// initialRoot returns, as mount options, the owner and mode of a directory that has no files to
+// copy. Docker creates a missing directory owned by root. Only Docker on Linux enforces local
+// owners.
 func (c *converter) initialRoot(root localRoot) string {
 	if claim := c.claims.find(c.claimName(root.source)); claim != nil {
 		return claim.Annotations[rootAnnotation]
@@ -335,7 +336,7 @@ func (c *converter) initialRoot(root localRoot) string {
 	}
 	options := mountopts.Options{Mode: new(uint32(0o755))}
 	if info, err := os.Stat(root.path); err == nil {
-		uid, gid := ownerOf(info)
+		uid, gid := fileOwner(info)
 		mode := uint32(info.Mode().Perm())
 		for flag, bit := range map[os.FileMode]uint32{os.ModeSetgid: 0o2000, os.ModeSticky: 0o1000} {
 			if info.Mode()&flag != 0 {
@@ -347,20 +348,20 @@ func (c *converter) initialRoot(root localRoot) string {
 	return options.String()
 }
 
-// addFolder asks the caller to copy a root into its claim. A root without files is copied only for
-// the mount points of nested roots, which cannot be created in a read-only mount.
-func (p *pod) addFolder(root localRoot, claim string, m volumeMount) {
-	folder := Folder{Claim: claim, Path: root.path, At: m.at, IsFile: root.file, Nested: p.c.nestedIn(root.path), App: p.app, Image: m.owner.Image}
-	if !isFile(root.path) && !hasFiles(root.path) && len(folder.Nested) == 0 || p.c.keepsOut(root.path, m.at) {
+// addLocalCopy asks the caller to copy a root into its claim. A root without files is copied only
+// to create the mount points of nested roots, which cannot be created in a read-only mount.
+func (p *pod) addLocalCopy(root localRoot, claim string, m volumeMount) {
+	local := Folder{Claim: claim, Path: root.path, At: m.at, IsFile: root.file, Nested: p.c.nestedIn(root.path), App: p.app, Image: m.owner.Image}
+	if !isFile(root.path) && !hasFiles(root.path) && len(local.Nested) == 0 || p.c.refuseIfFetched(root.path, m.at) {
 		return
 	}
 	if m.Source == root.path && !m.ReadOnly {
-		folder.Target = m.Target
+		local.Target = m.Target
 	}
 	for _, other := range p.c.localMounts() {
-		if rel, ok := root.holds(other.Source); ok && rel != "." && !slices.Contains(folder.Mounted, rel) {
-			folder.Mounted = append(folder.Mounted, rel)
+		if rel, ok := root.contains(other.Source); ok && rel != "." && !slices.Contains(local.Mounted, rel) {
+			local.Mounted = append(local.Mounted, rel)
 		}
 	}
-	p.c.out.Folders = append(p.c.out.Folders, folder)
+	p.c.out.Folders = append(p.c.out.Folders, local)
 }

@@ -15,63 +15,63 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Namespace is what a project of this name has.
+// Namespace returns the namespace for a project name.
 func Namespace(project string) string { return objectName(project) }
 
-// ProjectName returns the namespace of a project. Of its files it reads the name alone: what else
-// is in them may have changed since they were applied, or be wrong.
+// ProjectName returns the namespace of a project. It reads only the name from the files, because
+// the rest may be invalid or may have changed since they were applied.
 func ProjectName(options Options) (string, error) {
-	place, err := options.place()
+	input, err := options.locate()
 	if err != nil {
 		return "", err
 	}
-	defer place.leave()
-	sources, err := readSources(place)
+	defer input.cleanup()
+	sources, err := readSources(input)
 	if err != nil {
 		return "", err
 	}
-	settings, err := settingsOf(place, options)
+	settings, err := loaderOptions(input, options)
 	if err != nil {
 		return "", err
 	}
-	return nameOf(place, sources, settings, options)
+	return resolveName(input, sources, settings, options)
 }
 
-// nameOf finds the name: the one that is asked for, else that of the variables, of the files, or of
-// their folder.
-func nameOf(place *place, sources *sources, settings *project.ProjectOptions, options Options) (string, error) {
+// resolveName returns the project name. In order of precedence, it comes from the options,
+// COMPOSE_PROJECT_NAME, the files, or their directory.
+func resolveName(input *projectFiles, sources *sources, settings *project.ProjectOptions, options Options) (string, error) {
 	if name := settings.Environment["COMPOSE_PROJECT_NAME"]; options.Name == "" && name != "" {
 		return objectName(name), nil
 	}
 	var err error
 	name := options.Name
 	for _, file := range sources.files {
-		written, err := nameIn(file.text)
+		declared, err := declaredName(file.text)
 		if err != nil {
-			return "", cmp.Or(CheckSyntax(file.shown, file.text), sources.explain(err))
+			return "", cmp.Or(CheckSyntax(file.displayName, file.text), sources.explain(err))
 		}
-		if options.Name == "" && written != "" {
-			name = written
+		if options.Name == "" && declared != "" {
+			name = declared
 		}
 	}
 	if name, err = template.Substitute(name, settings.Environment.Resolve); err != nil {
 		return "", sources.explain(err)
 	}
 	if name = loader.NormalizeProjectName(name); name == "" {
-		if place.fetched { // what comes from two addresses is not one project
-			return "", Refusals{{At: sources.files[0].shown, Text: "the file gives the project no name", Hint: "name it with -p"}}
+		if input.fetched { // without a name, files from different URLs would share a project
+			return "", Refusals{{At: sources.files[0].displayName, Text: "the file does not set a project name", Hint: "set a project name with -p"}}
 		}
-		folder, err := filepath.Abs(place.folder)
+		dir, err := filepath.Abs(input.dir)
 		if err != nil {
 			return "", err
 		}
-		name = loader.NormalizeProjectName(filepath.Base(folder))
+		name = loader.NormalizeProjectName(filepath.Base(dir))
 	}
 	return objectName(name), nil
 }
 
-// nameIn is the name that a file gives its project, "" if it gives none.
-func nameIn(text []byte) (string, error) {
+// declaredName returns the project name that a file sets, or "".
+func declaredName(text []byte) (string, error) {
 	name := ""
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for {
@@ -91,19 +91,19 @@ func nameIn(text []byte) (string, error) {
 	}
 }
 
-// settingsOf are how the library reads a project, with its variables.
-func settingsOf(place *place, options Options) (*project.ProjectOptions, error) {
-	logrus.SetOutput(io.Discard) // what the library says of variables is told here with its lines
+// loaderOptions returns the compose-go options for loading a project, including its variables.
+func loaderOptions(input *projectFiles, options Options) (*project.ProjectOptions, error) {
+	logrus.SetOutput(io.Discard) // warnUnset reports unset variables, with line numbers
 	registerRawFormat()
-	files := options.variablesOf(place.folder)
+	files := options.projectEnvFiles(input.dir)
 	for _, file := range files {
 		if notes := checkEnvFile(file, file, ""); len(notes) > 0 {
 			return nil, Refusals(notes)
 		}
 	}
 	settings, err := project.NewProjectOptions(
-		place.paths(),
-		project.WithWorkingDirectory(place.folder),
+		input.paths(),
+		project.WithWorkingDirectory(input.dir),
 		project.WithEnv(options.Environ),
 		project.WithEnvFiles(files...),
 		project.WithDotEnv,
@@ -116,7 +116,7 @@ func settingsOf(place *place, options Options) (*project.ProjectOptions, error) 
 	return settings, nil
 }
 
-// objectName makes a name of Kubernetes out of one of Compose.
+// objectName converts a Compose name to a valid Kubernetes name.
 func objectName(name string) string {
 	var out strings.Builder
 	for _, r := range strings.ToLower(name) {
@@ -127,7 +127,7 @@ func objectName(name string) string {
 		}
 	}
 	text := out.String()
-	if len(text) > 50 { // room for what is added to it
+	if len(text) > 50 { // leave room for suffixes
 		text = text[:50]
 	}
 	return strings.Trim(text, "-")

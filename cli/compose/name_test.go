@@ -6,22 +6,22 @@ import (
 	"testing"
 )
 
-// write makes the files of a project in a folder called shop, and returns that.
-func write(t *testing.T, files map[string]string) string {
+// writeProject writes the given files to a new directory named shop, and returns its path.
+func writeProject(t *testing.T, files map[string]string) string {
 	t.Helper()
-	folder := filepath.Join(t.TempDir(), "shop")
-	if err := os.Mkdir(folder, 0o700); err != nil {
+	dir := filepath.Join(t.TempDir(), "shop")
+	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range files {
-		if err := os.MkdirAll(filepath.Dir(filepath.Join(folder, name)), 0o700); err != nil {
+		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return folder
+	return dir
 }
 
 func TestNameOfAProjectNeedsNothingElseOfItsFiles(t *testing.T) {
@@ -31,17 +31,17 @@ func TestNameOfAProjectNeedsNothingElseOfItsFiles(t *testing.T) {
 		environ []string
 		want    string
 	}{
-		"of the folder":    {map[string]string{"compose.yaml": web}, nil, "shop"},
-		"of the file":      {map[string]string{"compose.yaml": "name: my_app\n" + web}, nil, "my-app"},
-		"of a variable":    {map[string]string{"compose.yaml": "name: app-${STAGE}\n" + web, ".env": "STAGE=test\n"}, nil, "app-test"},
-		"of the override":  {map[string]string{"compose.yaml": "name: one\n" + web, "compose.override.yaml": "name: two\n"}, nil, "two"},
-		"of .env":          {map[string]string{"compose.yaml": "name: one\n" + web, ".env": "COMPOSE_PROJECT_NAME=three\n"}, nil, "three"},
-		"of the user":      {map[string]string{"compose.yaml": "name: one\n" + web}, []string{"COMPOSE_PROJECT_NAME=four"}, "four"},
-		"of the next file": {map[string]string{"compose.yaml": web + "---\nname: five\n"}, nil, "five"},
+		"from the directory":     {map[string]string{"compose.yaml": web}, nil, "shop"},
+		"from the file":          {map[string]string{"compose.yaml": "name: my_app\n" + web}, nil, "my-app"},
+		"from a variable":        {map[string]string{"compose.yaml": "name: app-${STAGE}\n" + web, ".env": "STAGE=test\n"}, nil, "app-test"},
+		"from the override":      {map[string]string{"compose.yaml": "name: one\n" + web, "compose.override.yaml": "name: two\n"}, nil, "two"},
+		"from .env":              {map[string]string{"compose.yaml": "name: one\n" + web, ".env": "COMPOSE_PROJECT_NAME=three\n"}, nil, "three"},
+		"from the environment":   {map[string]string{"compose.yaml": "name: one\n" + web}, []string{"COMPOSE_PROJECT_NAME=four"}, "four"},
+		"from a second document": {map[string]string{"compose.yaml": web + "---\nname: five\n"}, nil, "five"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			folder := write(t, test.files)
-			got, err := ProjectName(Options{Files: []string{filepath.Join(folder, "compose.yaml")}, Environ: test.environ})
+			dir := writeProject(t, test.files)
+			got, err := ProjectName(Options{Files: []string{filepath.Join(dir, "compose.yaml")}, Environ: test.environ})
 			if err != nil || got != test.want {
 				t.Errorf("got %q, %v, want %q", got, err, test.want)
 			}

@@ -86,7 +86,8 @@ func (c *converter) expose(p *pod) {
 	own := c.serviceName(p.app, "")
 	put(annotations, extraNamesAnnotation, strings.Join(slices.DeleteFunc(c.allNames(s), func(name string) bool { return name == own }), ","))
 	if c.oldCluster {
-		c.warn("", "some nodes have an older build, so a service's address changes when it restarts and all of its names resolve on all networks; upgrade all nodes and apply again")
+		c.warn("", "some nodes run an older build, so a service's address changes when it restarts and all of "+
+			"its names resolve on all networks; upgrade all nodes and apply again")
 		spec["clusterIP"] = "None"
 		put(spec, "publishNotReadyAddresses", s.GetScale() <= 1 && p.isProbed())
 	} else {
@@ -211,22 +212,22 @@ func (p *pod) dns(s types.ServiceConfig, spec object) {
 		spec["dnsPolicy"] = "None"
 	case s.NetworkMode == "host":
 		spec["dnsPolicy"] = "ClusterFirstWithHostNet"
-		// Try a dotted name as it is first, so that a Service cannot shadow a public name.
+		// Try a dotted name unchanged first, so that a Service cannot shadow a public name.
 		if !slices.ContainsFunc(s.DNSOpts, func(option string) bool { return strings.HasPrefix(option, "ndots:") }) {
 			options = append(options, object{"name": "ndots", "value": "1"})
 		}
 	case p.c.oldCluster && len(servers) > 0:
-		p.c.warn(p.at(s, "dns"), "dns: these servers are only a fallback for the node's until all nodes are upgraded")
+		p.c.warn(p.at(s, "dns"), "dns: until all nodes are upgraded, these servers are only a fallback for the node's DNS servers")
 	}
 	for _, option := range s.DNSOpts {
 		name, value, _ := strings.Cut(option, ":")
-		one := object{"name": name}
-		put(one, "value", value)
-		options = append(options, one)
+		entry := object{"name": name}
+		put(entry, "value", value)
+		options = append(options, entry)
 	}
 	config := object{}
-	put(config, "nameservers", texts(servers))
-	put(config, "searches", texts(s.DNSSearch))
+	put(config, "nameservers", anySlice(servers))
+	put(config, "searches", anySlice(s.DNSSearch))
 	put(config, "options", options)
 	put(spec, "dnsConfig", config)
 }
@@ -242,9 +243,9 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 	switch at := p.at(s, "external_links"); {
 	case len(s.ExternalLinks) == 0:
 	case !p.resolvesNetworks():
-		p.c.refuse(at, "use the name SERVICE.PROJECT in the program's settings", "external_links needs a network of its own, and all nodes upgraded")
+		p.c.refuse(at, "use the name SERVICE.PROJECT in the program's settings", "external_links cannot be used with network_mode: host, or until all nodes are upgraded")
 	case !slices.ContainsFunc(attachedNetworks(s), p.c.isShared):
-		p.c.warn(at, "external_links: the container must be a service in this cluster, on an external network that %s joins too", s.Name)
+		p.c.warn(at, "external_links: the container must be a service in this cluster, on an external network that %s also joins", s.Name)
 	}
 	return links
 }
@@ -260,7 +261,7 @@ func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
 			switch gateway := address == "host-gateway"; {
 			case gateway && name == dockerHost:
 			case err != nil && !gateway:
-				p.c.refuse(p.at(s, "extra_hosts"), "write an IP address or host-gateway", "extra_hosts: %s is not an address", quote(address))
+				p.c.refuse(p.at(s, "extra_hosts"), "use an IP address or host-gateway", "extra_hosts: %s is not an IP address", quote(address))
 			case !gateway && hostAliasName().MatchString(name):
 				byAddress[address] = append(byAddress[address], name)
 			case gateway && p.resolvesNetworks():

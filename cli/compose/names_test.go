@@ -16,15 +16,15 @@ func TestOldClusterGetsHeadlessServices(t *testing.T) {
 		t.Fatal(err)
 	}
 	old := func(context.Context, []ImageRequest) (map[string]*Image, error) { return nil, ErrOldCluster }
-	got := converted(t, Options{Files: []string{file}, Name: "shop", Inspect: old})
+	got := convertToText(t, Options{Files: []string{file}, Name: "shop", Inspect: old})
 	for _, want := range []string{"clusterIP: None", "publishNotReadyAddresses: true", "address changes when it restarts", "compose.yaml:4: hostname is ignored"} {
 		if !strings.Contains(got, want) {
-			t.Errorf("the output lacks %q:\n%s", want, got)
+			t.Errorf("output does not contain %q:\n%s", want, got)
 		}
 	}
 	for _, annotation := range []string{allPortsAnnotation, networksAnnotation, hostnameAnnotation} {
 		if strings.Contains(got, annotation) {
-			t.Errorf("the output has %s, which the cluster does not support", annotation)
+			t.Errorf("output contains %s, which an old cluster does not support", annotation)
 		}
 	}
 }

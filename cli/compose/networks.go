@@ -37,9 +37,9 @@ func (c *converter) isShared(key string) bool {
 	return bool(c.project.Networks[key].External) || c.networkName(key) != c.project.Name+"_"+key
 }
 
-// separate reports whether the networks isolate services from each other or from the outside. If
-// not, the project needs no NetworkPolicies.
-func (c *converter) separate() bool {
+// needsIsolation reports whether the networks isolate services from each other or from the outside.
+// If not, the project needs no NetworkPolicies.
+func (c *converter) needsIsolation() bool {
 	for _, a := range c.project.Services {
 		if a.NetworkMode == "none" {
 			return true
@@ -61,8 +61,8 @@ func (c *converter) separate() bool {
 // networkLabel marks the project's Pods on a network.
 func networkLabel(key string) string { return "network-" + objectName(key) }
 
-// sharedLabel marks the Pods of all projects on a network. The hash keeps names apart that
-// objectName makes equal.
+// sharedLabel marks the Pods of all projects on a network. The hash distinguishes names that
+// objectName maps to the same string.
 func (c *converter) sharedLabel(key string) string {
 	name := c.networkName(key)
 	sum := sha256.Sum256([]byte(name))
@@ -89,8 +89,8 @@ func (c *converter) peers(key string) []any {
 		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{"matchLabels": object{c.sharedLabel(key): "true"}}})
 	}
 	if c.project.Networks[key].External {
-		// Projects that an older CLI applied have only the label of the key. Other Pods must not match
-		// by it, because unrelated networks can have the same key.
+		// Projects applied by an older CLI have only networkLabel. Other Pods must not be matched
+		// by that label, because unrelated networks can have the same key.
 		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{
 			"matchLabels":      object{networkLabel(key): "true"},
 			"matchExpressions": []any{object{"key": byNameLabel, "operator": "DoesNotExist"}},
@@ -102,7 +102,7 @@ func (c *converter) peers(key string) []any {
 // policies adds the NetworkPolicies that isolate services without a common network.
 func (c *converter) policies() {
 	c.checkNetworks()
-	if !c.separate() {
+	if !c.needsIsolation() {
 		return
 	}
 	for _, key := range sortedKeys(c.project.Networks) {
@@ -113,7 +113,7 @@ func (c *converter) policies() {
 		}
 	}
 	for _, name := range c.project.ServiceNames() {
-		c.policyOf(c.project.Services[name])
+		c.servicePolicy(c.project.Services[name])
 	}
 }
 
@@ -123,9 +123,9 @@ func (c *converter) checkNetworks() {
 		switch at := c.sources.at("networks", key); {
 		case !bool(c.project.Networks[key].External) || !c.used(key):
 		case c.oldCluster:
-			c.warn(at, "services of other projects in the network %s are reached as NAME.PROJECT", key)
+			c.warn(at, "use NAME.PROJECT to reach services of other projects on the network %s", key)
 		default:
-			c.warn(at, "the external network %s connects the projects in this cluster that use it; it is not a network of the host or of Docker", c.networkName(key))
+			c.warn(at, "the external network %s only connects projects in this cluster; it is not a host or Docker network", c.networkName(key))
 		}
 	}
 	owners := map[string]string{}
@@ -146,8 +146,8 @@ func (c *converter) checkNetworks() {
 	}
 }
 
-// checkFixedAddress checks the ipv4_address of a service on a network. owners has the services of
-// the addresses that were checked before.
+// checkFixedAddress checks the ipv4_address of a service on a network. owners maps the addresses
+// checked so far to their services.
 func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners map[string]string) {
 	at, text := c.sources.at("services", s.Name, "networks", key, "ipv4_address"), s.Networks[key].Ipv4Address
 	addr, err := netip.ParseAddr(text)
@@ -162,7 +162,7 @@ func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners 
 	case taken && other != s.Name:
 		c.refuse(at, "", "ipv4_address: %s is already the address of %s", addr, other)
 	default:
-		c.warn(at, "ipv4_address: only the services of this project reach %s at %s, and it cannot bind to that address", s.Name, addr)
+		c.warn(at, "ipv4_address: only services in this project can reach %s at %s, and it cannot bind to that address", s.Name, addr)
 	}
 	owners[text] = s.Name
 }
@@ -176,15 +176,15 @@ func (c *converter) used(network string) bool {
 	return false
 }
 
-func (c *converter) policy(at, name string, selects, rules object) {
-	spec := object{"podSelector": object{"matchLabels": selects}}
+func (c *converter) policy(at, name string, selector, rules object) {
+	spec := object{"podSelector": object{"matchLabels": selector}}
 	maps.Copy(spec, rules)
 	c.put(at, "networking.k8s.io/v1", "NetworkPolicy", name, c.labels(""), object{"spec": spec})
 }
 
-// policyOf opens the published ports of a service, or blocks its egress if all of its networks are
-// internal.
-func (c *converter) policyOf(s types.ServiceConfig) {
+// servicePolicy opens the published ports of a service, or blocks its egress if all of its networks
+// are internal.
+func (c *converter) servicePolicy(s types.ServiceConfig) {
 	app := objectName(s.Name)
 	at := c.sources.at("services", s.Name, "networks")
 	if s.NetworkMode == "none" {

@@ -1,9 +1,9 @@
 package compose
 
-// OnNode has the services that use folders of a node run there. The namespace remembers which one it
-// is.
+// PinToNode schedules the services that mount host paths on the given node, and records the node on
+// the Namespace.
 func (m *Manifest) OnNode(node string) {
-	for _, spec := range m.onNode {
+	for _, spec := range m.hostPathSpecs {
 		selector, _ := spec["nodeSelector"].(object)
 		if selector == nil {
 			selector = object{}

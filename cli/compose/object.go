@@ -5,20 +5,20 @@ import (
 	"strings"
 )
 
-// App returns the label app of an object: the name of its service's workload, or "".
+// App returns the object's app label, which names its service's workload, or "".
 func (o Object) App() string {
-	app, _ := below(o.Fields, "metadata", "labels")["app"].(string)
+	app, _ := nestedObject(o.Fields, "metadata", "labels")["app"].(string)
 	return app
 }
 
-// Named returns the name of the object.
+// Name returns the name of the object.
 func (o Object) Named() string {
-	name, _ := below(o.Fields, "metadata")["name"].(string)
+	name, _ := nestedObject(o.Fields, "metadata")["name"].(string)
 	return name
 }
 
-// name returns the object's kind and name: deployment/web.
-func (o Object) name() string {
+// ref returns the object's kind and name, such as deployment/web.
+func (o Object) ref() string {
 	kind, _ := o.Fields["kind"].(string)
 	return strings.ToLower(kind) + "/" + o.Named()
 }
@@ -26,10 +26,10 @@ func (o Object) name() string {
 // Mounts returns the Secrets, ConfigMaps and claims that a workload mounts, as in Document.Object.
 func (o Object) Mounts() []string {
 	var out []string
-	volumes, _ := below(o.Fields, "spec", "template", "spec")["volumes"].([]any)
+	volumes, _ := nestedObject(o.Fields, "spec", "template", "spec")["volumes"].([]any)
 	for _, volume := range volumes {
 		for source, key := range map[string]string{"secret": "secretName", "configMap": "name", "persistentVolumeClaim": "claimName"} {
-			if name, ok := below(volume, source)[key].(string); ok {
+			if name, ok := nestedObject(volume, source)[key].(string); ok {
 				out = append(out, strings.ToLower(source)+"/"+name)
 			}
 		}
@@ -43,11 +43,11 @@ func (m *Manifest) mountedData(workload Object) []string {
 	var out []string
 	mounts := workload.Mounts()
 	for _, o := range m.Objects {
-		if !slices.Contains(mounts, o.name()) {
+		if !slices.Contains(mounts, o.ref()) {
 			continue
 		}
 		for _, section := range []string{"data", "binaryData"} {
-			for _, value := range below(o.Fields, section) {
+			for _, value := range nestedObject(o.Fields, section) {
 				text, _ := value.(string)
 				out = append(out, text)
 			}
@@ -57,11 +57,11 @@ func (m *Manifest) mountedData(workload Object) []string {
 	return out
 }
 
-// below returns the object at a path within value, or nil.
-func below(value any, path ...string) object {
-	in, _ := value.(object)
+// nestedObject returns the object at a path within value, or nil.
+func nestedObject(value any, path ...string) object {
+	current, _ := value.(object)
 	for _, name := range path {
-		in, _ = in[name].(object)
+		current, _ = current[name].(object)
 	}
-	return in
+	return current
 }

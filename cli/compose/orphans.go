@@ -5,18 +5,19 @@ import (
 	"strings"
 )
 
-// Orphans selects what may be deleted once the files no longer name it. Claims of volumes are never
-// among it, nor are services of a profile that was not asked for.
+// OrphanSelector returns a label selector for the objects that may be pruned once they are removed
+// from the files. It never matches claims or the services of inactive profiles.
 func (m *Manifest) Orphans() string {
 	selector := PartOf + "=" + m.Project + "," + Component + "!=" + Data
-	if len(m.disabled) > 0 { // their ConfigMaps and Secrets have no label that tells them apart
+	if len(m.disabled) > 0 { // their ConfigMaps and Secrets have no distinguishing label
 		selector += ",app,app notin (" + strings.Join(m.disabled, ",") + ")"
 	}
 	return selector
 }
 
-// Former selects what may be left of services that the files have: all but volumes, and but the
-// objects of services that the files do not have, or not in these profiles.
+// LeftoverSelector returns a label selector for possible leftovers of the active services. It
+// matches all of the project's objects except claims, those of the given orphans, and those of
+// services in inactive profiles.
 func (m *Manifest) Former(orphans []string) string {
 	selector := PartOf + "=" + m.Project + "," + Component + "!=" + Data
 	if others := append(slices.Clone(orphans), m.disabled...); len(others) > 0 {
@@ -25,16 +26,16 @@ func (m *Manifest) Former(orphans []string) string {
 	return selector
 }
 
-// Has tells whether a service runs by the files; Knows, whether they have it at all.
+// HasActive reports whether the files define the service in an active profile.
 func (m *Manifest) Has(service string) bool { return slices.Contains(m.services, service) }
 
-// Knows is the same with the services of other profiles.
+// Defines reports whether the files define the service in any profile.
 func (m *Manifest) Knows(service string) bool {
 	return m.Has(service) || slices.Contains(m.disabled, service)
 }
 
-// Made tells by the name of an object whether it is made of a service that the files have: its
-// Deployment, the name that others find it by, its published ports, the policies for its networks.
+// BelongsToService reports whether an object's name is one generated for an active service: its
+// workload, its Services or its NetworkPolicies.
 func (m *Manifest) Made(kind, name string) bool {
 	switch kind {
 	case "deployment", "daemonset":

@@ -7,7 +7,7 @@ import (
 )
 
 func TestServicesOfOtherProfilesAreNoOrphans(t *testing.T) {
-	folder := write(t, map[string]string{"compose.yaml": "services:\n  web: {image: web}\n  debug_ui: {image: debug, profiles: [debug]}\n"})
+	dir := writeProject(t, map[string]string{"compose.yaml": "services:\n  web: {image: web}\n  debug_ui: {image: debug, profiles: [debug]}\n"})
 	for _, test := range []struct {
 		profiles []string
 		want     string
@@ -15,24 +15,24 @@ func TestServicesOfOtherProfilesAreNoOrphans(t *testing.T) {
 		{nil, "app.kubernetes.io/part-of=shop,app.kubernetes.io/component!=data,app,app notin (debug-ui)"},
 		{[]string{"debug"}, "app.kubernetes.io/part-of=shop,app.kubernetes.io/component!=data"},
 	} {
-		manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(folder, "compose.yaml")}, Profiles: test.profiles})
+		manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(dir, "compose.yaml")}, Profiles: test.profiles})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got := manifest.Orphans(); got != test.want {
-			t.Errorf("with the profiles %v it is %q, want %q", test.profiles, got, test.want)
+			t.Errorf("profiles %v: selector = %q, want %q", test.profiles, got, test.want)
 		}
 	}
 }
 
 func TestWhatWasMadeOfAServiceIsKnownByItsName(t *testing.T) {
-	folder := write(t, map[string]string{"compose.yaml": "services:\n  web: {image: web}\n  debug_ui: {image: debug, profiles: [debug]}\n"})
-	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(folder, "compose.yaml")}})
+	dir := writeProject(t, map[string]string{"compose.yaml": "services:\n  web: {image: web}\n  debug_ui: {image: debug, profiles: [debug]}\n"})
+	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(dir, "compose.yaml")}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got, want := manifest.Former([]string{"old"}), "app.kubernetes.io/part-of=shop,app.kubernetes.io/component!=data,app notin (old,debug-ui)"; got != want {
-		t.Errorf("it is %q, want %q", got, want)
+		t.Errorf("selector = %q, want %q", got, want)
 	}
 	for object, want := range map[string]bool{
 		"service/web-published": true, "service/web-published-ports": true, "service/web": true, "networkpolicy/web-internal": true, "daemonset/web": true,
@@ -41,7 +41,7 @@ func TestWhatWasMadeOfAServiceIsKnownByItsName(t *testing.T) {
 	} {
 		kind, name, _ := strings.Cut(object, "/")
 		if got := manifest.Made(kind, name); got != want {
-			t.Errorf("%s: %t, want %t", object, got, want)
+			t.Errorf("%s: got %t, want %t", object, got, want)
 		}
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// ownerOf is the user and group that have a file, and that have it in a container, too.
-func ownerOf(info fs.FileInfo) (uid, gid uint32) {
+// fileOwner returns the user and group that own a file. They also own it inside a container.
+func fileOwner(info fs.FileInfo) (uid, gid uint32) {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return st.Uid, st.Gid
 	}

@@ -4,5 +4,5 @@ package compose
 
 import "io/fs"
 
-// ownerOf is root: containers run on Linux, where this machine's users are not known.
-func ownerOf(fs.FileInfo) (uid, gid uint32) { return 0, 0 }
+// fileOwner always returns root: containers run on Linux, where the local user IDs have no meaning.
+func fileOwner(fs.FileInfo) (uid, gid uint32) { return 0, 0 }

@@ -39,7 +39,7 @@ func (p *pod) placement(spec object) {
 	var excluded, spread []any
 	for _, s := range p.group {
 		if arch, ok := architectureOf(s.Platform); !ok {
-			p.c.refuse(p.at(s, "platform"), "write a Linux platform, such as linux/amd64 or linux/arm64", "platform: %s is not supported", s.Platform)
+			p.c.refuse(p.at(s, "platform"), "use a Linux platform, such as linux/amd64 or linux/arm64", "platform: %s is not supported", s.Platform)
 		} else if arch != "" {
 			p.requireLabel(p.at(s, "platform"), archLabel, arch)
 		}
@@ -83,7 +83,7 @@ func (p *pod) constrain(at, constraint string) []any {
 	case isLabel && value != "":
 	case (key == "node.hostname" || key == "node.id") && value != "":
 		if key == "node.id" {
-			p.c.warn(at, "a node's ID is its name here; see \"skein node ls\"")
+			p.c.warn(at, `node.id is matched against the node name; see "skein node ls"`)
 		}
 		label, value = hostnameLabel, strings.ToLower(value)
 	case key == "node.platform.arch" && arch != "":
@@ -96,7 +96,7 @@ func (p *pod) constrain(at, constraint string) []any {
 		}
 		return nil
 	default:
-		p.c.refuse(at, "write node.hostname == NAME, node.labels.KEY == VALUE or node.platform.arch == ARCH", "the constraint %s is not supported", quote(constraint))
+		p.c.refuse(at, "use node.hostname == NAME, node.labels.KEY == VALUE or node.platform.arch == ARCH", "the constraint %s is not supported", quote(constraint))
 		return nil
 	}
 	if equal {
@@ -120,7 +120,7 @@ func (p *pod) spread(s types.ServiceConfig) []any {
 	for i, preference := range s.Deploy.Placement.Preferences {
 		label, ok := strings.CutPrefix(preference.Spread, "node.labels.")
 		if !ok {
-			p.c.warn(p.at(s, "deploy", "placement", "preferences", strconv.Itoa(i)), "spread: %s is ignored: write node.labels.KEY", preference.Spread)
+			p.c.warn(p.at(s, "deploy", "placement", "preferences", strconv.Itoa(i)), "spread: %s is ignored: use node.labels.KEY", preference.Spread)
 			continue
 		}
 		out = append(out, object{"maxSkew": 1, "topologyKey": label, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": replicas()})

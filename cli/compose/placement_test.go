@@ -28,7 +28,7 @@ func convertWeb(t *testing.T, keys, path string) (notes, value string) {
 		if list, ok := at.([]any); ok {
 			at = list[0]
 		}
-		at = below(at)[word]
+		at = nestedObject(at)[word]
 	}
 	var node yaml.Node
 	if err := node.Encode(at); err != nil {
@@ -88,10 +88,10 @@ func TestPlacement(t *testing.T) {
 
 func TestLabels(t *testing.T) {
 	t.Parallel()
-	const meta, own = "spec template metadata ", "app: web, app.kubernetes.io/part-of: shop, network-default: \"true\", network.compose.skein.dev/by-name: \"true\", network.compose.skein.dev/shop-default-4aececf0: \"true\""
+	const meta, builtin = "spec template metadata ", "app: web, app.kubernetes.io/part-of: shop, network-default: \"true\", network.compose.skein.dev/by-name: \"true\", network.compose.skein.dev/shop-default-4aececf0: \"true\""
 	runKeyCases(t, []keyCase{
-		{"labels: {tier: front}", meta + "labels", "{" + own + ", tier: front}", ""},
-		{"labels: {app: db, network-back: 'true'}", meta + "labels", "{" + own + "}", ""},
+		{"labels: {tier: front}", meta + "labels", "{" + builtin + ", tier: front}", ""},
+		{"labels: {app: db, network-back: 'true'}", meta + "labels", "{" + builtin + "}", ""},
 		{"labels: {description: two words}", meta + "annotations description", "two words", ""},
 		{"deploy: {labels: {tier: front}}", "metadata labels tier", "front", ""},
 		{"labels: {tier: front}\n    restart: 'no'", "metadata labels tier", "front", ""},
@@ -102,7 +102,7 @@ func TestLabels(t *testing.T) {
 			"stdin:4: labels for Traefik, backup have no effect: there is no Docker API to read them from; put the routes in the proxy's configuration file, or publish a port",
 		},
 		{
-			"labels: {a b: c, skein.dev/exclusive: 'true'}", meta + "labels", "{" + own + "}",
+			"labels: {a b: c, skein.dev/exclusive: 'true'}", meta + "labels", "{" + builtin + "}",
 			"stdin:4: labels are ignored because Kubernetes does not allow their names: a b, skein.dev/exclusive",
 		},
 	})
@@ -116,7 +116,8 @@ func TestUpdateConfig(t *testing.T) {
 		{"deploy: {update_config: {parallelism: 0}}", rolling, "{maxSurge: 0, maxUnavailable: 100%}", ""},
 		{
 			startFirst + "\n    volumes: [data:/data]\nvolumes: {data: {}}", rolling, "null",
-			"stdin:4: update_config is ignored: web writes to a volume or uses ports of its node, so all its replicas stop before the new ones start",
+			"stdin:4: update_config is ignored: web writes to a volume or uses host ports, so all its " +
+				"replicas stop before the new ones start",
 		},
 		{"deploy: {mode: global, update_config: {parallelism: 2}}", rolling, "null", "stdin:4: update_config is ignored: a global service is updated on one node at a time"},
 		{"\n  vpn: {image: vpn, network_mode: 'service:web', scale: 2}", "spec replicas", "null", "stdin:5: the number of replicas is ignored: vpn runs in the Pods of web"},

@@ -10,24 +10,24 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// A pod gathers what the services of one Pod ask for.
+// pod accumulates the settings of the services that share one Pod.
 type pod struct {
-	c           *converter
-	app         string
-	group       []types.ServiceConfig
-	containers  []any
-	before      []any // containers that the others wait for, and that go on
-	volumes     map[string]object
-	labels      object
-	annotations object
-	selector    object   // of its node
-	security    object   // of the whole Pod
-	groups      []any    // of its processes
-	published   []any    // ports that are open on every node
-	ephemeral   []object // the same, on ports that the cluster chooses
-	hostPorts   bool     // it has ports of its node, so its successor cannot start beside it
-	writes      bool     // to volumes that outlive it, so that no two may run at once
-	nodePaths   bool     // it has folders of a node, and the file does not say of which
+	c              *converter
+	app            string
+	group          []types.ServiceConfig
+	containers     []any
+	initContainers []any // containers that the others wait for, including sidecars
+	volumes        map[string]object
+	labels         object
+	annotations    object
+	selector       object   // node selector
+	security       object   // Pod-level security context
+	groups         []any    // supplemental groups
+	published      []any    // ports published on every node
+	ephemeral      []object // ports published on a node port that the cluster chooses
+	hostPorts      bool     // uses host ports, so old and new Pods cannot overlap
+	writes         bool     // writes to persistent volumes, so only one Pod may run at a time
+	nodePaths      bool     // mounts host paths without selecting a node
 }
 
 func (p *pod) meta() object {
@@ -36,10 +36,10 @@ func (p *pod) meta() object {
 	return meta
 }
 
-// spec is all of the Pod's. What a Pod has once is taken from its first service.
+// spec returns the Pod spec. Pod-wide settings come from the first service.
 func (p *pod) spec() object {
 	spec := object{"containers": p.containers, "enableServiceLinks": false}
-	put(spec, "initContainers", p.before)
+	put(spec, "initContainers", p.initContainers)
 	var volumes []any
 	for _, name := range sortedKeys(p.volumes) {
 		volumes = append(volumes, p.volumes[name])
@@ -62,12 +62,12 @@ func (p *pod) spec() object {
 	return spec
 }
 
-// at is the line of an attribute of a service.
+// at returns the file and line of a service's attribute.
 func (p *pod) at(s types.ServiceConfig, path ...string) string {
 	return p.c.sources.at(append([]string{"services", s.Name}, path...)...)
 }
 
-// add makes the container of a service.
+// add adds the container for a service.
 func (p *pod) add(s types.ServiceConfig) {
 	p.checkEnvironment(s)
 	p.unsetEnvironment(s)
@@ -82,25 +82,25 @@ func (p *pod) add(s types.ServiceConfig) {
 	put(container, "stdin", s.StdinOpen)
 	put(container, "readinessProbe", p.probe(s))
 	put(container, "resources", p.resources(s))
-	put(container, "securityContext", p.securityOf(s))
+	put(container, "securityContext", p.securityContext(s))
 	put(container, "lifecycle", p.lifecycle(s))
 	p.pinImage(s, container)
 	for _, name := range sortedKeys(s.Annotations) {
 		p.annotations[name] = s.Annotations[name]
 	}
-	if !p.startsFirst(s, container) {
+	if !p.addIfInit(s, container) {
 		p.restart(s)
 		p.containers = append(p.containers, container)
 	}
 }
 
-// volume adds a volume to the Pod, and returns its name there. Another one of that name gets a
-// number.
+// volume adds a volume to the Pod and returns its name. If a different volume has that name, a
+// numeric suffix is added.
 func (p *pod) volume(name string, source object) string {
 	for i := 2; ; i++ {
 		source["name"] = name
-		have, taken := p.volumes[name]
-		if !taken || reflect.DeepEqual(have, source) {
+		existing, taken := p.volumes[name]
+		if !taken || reflect.DeepEqual(existing, source) {
 			p.volumes[name] = source
 			return name
 		}
@@ -108,15 +108,15 @@ func (p *pod) volume(name string, source object) string {
 	}
 }
 
-// isProbed tells whether a container is not ready as soon as it runs.
+// isProbed reports whether the Pod can be running but not yet ready.
 func (p *pod) isProbed() bool {
-	return len(p.before) > 0 || slices.ContainsFunc(p.containers, func(c any) bool {
+	return len(p.initContainers) > 0 || slices.ContainsFunc(p.containers, func(c any) bool {
 		container, _ := c.(object)
 		return container["readinessProbe"] != nil
 	})
 }
 
-// lifecycle are the commands that run after the start and before the end.
+// lifecycle returns the container's stop signal and its post-start and pre-stop hooks.
 func (p *pod) lifecycle(s types.ServiceConfig) object {
 	out := object{}
 	put(out, "stopSignal", s.StopSignal)
@@ -125,7 +125,7 @@ func (p *pod) lifecycle(s types.ServiceConfig) object {
 			continue
 		}
 		if len(hooks) > 1 {
-			p.c.refuse(p.at(s, name), "join them in one shell command", "%s: several commands are not supported", name)
+			p.c.refuse(p.at(s, name), "combine them into one shell command", "%s: multiple commands are not supported", name)
 			continue
 		}
 		key := map[string]string{"post_start": "postStart", "pre_stop": "preStop"}[name]
@@ -134,7 +134,8 @@ func (p *pod) lifecycle(s types.ServiceConfig) object {
 	return out
 }
 
-// environment is the list of variables. A name without a value is one that the shell does not have.
+// environment returns the container's env list. It skips variables without a value, which are those
+// not set in the shell.
 func environment(variables types.MappingWithEquals) []any {
 	var out []any
 	for _, name := range sortedKeys(variables) {
@@ -145,7 +146,7 @@ func environment(variables types.MappingWithEquals) []any {
 	return out
 }
 
-// literal writes a text so that Kubernetes puts nothing in place of $(NAME).
+// literal escapes text so that Kubernetes does not expand $(NAME) in it.
 func literal(text string) string {
 	var out strings.Builder
 	for i := range len(text) {
@@ -165,12 +166,12 @@ func literals(words []string) []any {
 	return out
 }
 
-// seconds rounds up, as nothing here is shorter than a second.
+// seconds converts d to whole seconds, rounding up.
 func seconds(d *types.Duration) int {
 	return int((*d + 999_999_999) / 1_000_000_000)
 }
 
-// put sets what is not empty.
+// put sets o[key] unless value is empty.
 func put[V any](o object, key string, value V) {
 	switch v := any(value).(type) {
 	case string:

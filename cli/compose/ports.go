@@ -11,11 +11,11 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// portsAnnotation makes the cluster refuse a published port that is taken, as Docker does, and
-// forward it before the service is healthy.
+// portsAnnotation makes the cluster reject a published port that is in use, as Docker does, and
+// forward the port before the service is healthy.
 const portsAnnotation = "compose.skein.dev/ports"
 
-// A binding is a published port of the nodes.
+// binding is a port published on the nodes.
 type binding struct {
 	addr     netip.Addr // zero for all addresses
 	port     int
@@ -72,7 +72,7 @@ func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at s
 		p.bindEphemeral(b)
 		return true
 	}
-	if b.port = p.c.choosePort(b, port.Published); b.port == 0 || !p.c.take(b) {
+	if b.port = p.c.choosePort(b, port.Published); b.port == 0 || !p.c.reserve(b) {
 		return false
 	}
 	if !b.addr.IsValid() && !p.c.runsOnce(p.group[0]) {
@@ -99,18 +99,18 @@ func servicePort(number int, b binding) object {
 // bindEphemeral publishes a port on a node port that the cluster chooses.
 func (p *pod) bindEphemeral(b binding) {
 	if b.addr.IsValid() {
-		p.c.warn(b.at, "port %d is not published: a port on one address must be named, as in \"%s:%d:%d\"", b.target, b.addr, b.target, b.target)
+		p.c.warn(b.at, `port %d is not published: binding to an address requires an explicit host port, as in "%s:%d:%d"`, b.target, b.addr, b.target, b.target)
 		return
 	}
 	port := servicePort(int(b.target), b)
-	if !slices.ContainsFunc(p.ephemeral, func(have object) bool { return have["name"] == port["name"] }) {
+	if !slices.ContainsFunc(p.ephemeral, func(existing object) bool { return existing["name"] == port["name"] }) {
 		p.ephemeral = append(p.ephemeral, port)
 	}
-	p.c.warn(b.at, "port %d is published on a free port of every node, which \"skein get svc/%s -n %s\" shows", b.target, p.c.serviceName(p.app, ephemeralSuffix), p.c.namespace)
+	p.c.warn(b.at, `port %d is published on a free port on every node; run "skein get svc/%s -n %s" to see which`, b.target, p.c.serviceName(p.app, ephemeralSuffix), p.c.namespace)
 }
 
 // choosePort returns the published port, or 0 after a refusal. From a range it picks the first port
-// that no other line names.
+// that no other line uses.
 func (c *converter) choosePort(b binding, published string) int {
 	first, last, isRange := strings.Cut(published, "-")
 	from, err := strconv.ParseUint(first, 10, 16)
@@ -126,17 +126,17 @@ func (c *converter) choosePort(b binding, published string) int {
 		return int(from)
 	}
 	for b.port = int(from); b.port <= int(to); b.port++ {
-		if !slices.ContainsFunc(c.bindings, b.overlaps) && !c.namesPort(b) {
-			c.warn(b.at, "of the range %s, port %d is published; it leads to all replicas", published, b.port)
+		if !slices.ContainsFunc(c.bindings, b.overlaps) && !c.publishesPort(b) {
+			c.warn(b.at, "from the range %s, only port %d is published; it forwards to all replicas", published, b.port)
 			return b.port
 		}
 	}
-	c.refuse(b.at, "publish another range", "all ports of %s are published already", published)
+	c.refuse(b.at, "publish another range", "all ports in %s are already published", published)
 	return 0
 }
 
-// namesPort reports whether some line of the project publishes exactly this port.
-func (c *converter) namesPort(b binding) bool {
+// publishesPort reports whether any line of the project publishes exactly this port.
+func (c *converter) publishesPort(b binding) bool {
 	for _, s := range c.project.Services {
 		for _, port := range s.Ports {
 			if port.Published == strconv.Itoa(b.port) && protocolOf(port) == b.protocol {
@@ -147,20 +147,20 @@ func (c *converter) namesPort(b binding) bool {
 	return false
 }
 
-// take records a binding and reports whether it is new. It refuses one that conflicts with another.
-// The same mapping twice, as for 0.0.0.0 and [::], is no conflict.
-func (c *converter) take(b binding) bool {
+// reserve records a binding and reports whether it is new. It refuses a binding that conflicts with
+// another. A repeated mapping, as for 0.0.0.0 and [::], is not a conflict.
+func (c *converter) reserve(b binding) bool {
 	i := slices.IndexFunc(c.bindings, b.overlaps)
 	if i < 0 {
 		c.bindings = append(c.bindings, b)
 		return true
 	}
 	if other := c.bindings[i]; other.service != b.service || other.target != b.target || other.addr != b.addr {
-		hint := "publish another one"
+		hint := "publish a different port"
 		if fileOf(other.at) != fileOf(b.at) {
-			hint = "lists of several files are joined; to replace that of the first write \"ports: !override\" in the second"
+			hint = `port lists from multiple files are merged; to replace the list, use "ports: !override" in the later file`
 		}
-		c.refuse(b.at, hint, "port %d is published already, on %s", b.port, other.at)
+		c.refuse(b.at, hint, "port %d is already published at %s", b.port, other.at)
 	}
 	return false
 }

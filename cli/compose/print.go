@@ -8,15 +8,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A Document is an object as it is sent and shown.
+// Document is an object encoded as YAML, ready to send or print.
 type Document struct {
 	Text    []byte
-	At      string // the line that it was made of
-	Object  string // as it is shown: deployment/web
-	Service string // that it starts, "" if it starts none
+	At      string // source line in the Compose file
+	Object  string // kind and name, such as deployment/web
+	Service string // the service that this workload runs; "" for other objects
 }
 
-// Documents writes the objects as YAML.
+// Documents encodes the objects as YAML.
 func (m *Manifest) Documents() ([]Document, error) {
 	out := make([]Document, 0, len(m.Objects))
 	for _, o := range m.Objects {
@@ -24,18 +24,18 @@ func (m *Manifest) Documents() ([]Document, error) {
 		encoder := yaml.NewEncoder(&text)
 		encoder.SetIndent(2)
 		if err := encoder.Encode(o.Fields); err != nil {
-			return nil, fmt.Errorf("write the object of %s: %w", o.At, err)
+			return nil, fmt.Errorf("encode the object for %s: %w", o.At, err)
 		}
-		out = append(out, Document{Text: text.Bytes(), At: o.At, Object: o.name(), Service: o.Service})
+		out = append(out, Document{Text: text.Bytes(), At: o.At, Object: o.ref(), Service: o.Service})
 	}
 	return out, nil
 }
 
-// Secrets lists those that the documents have the contents of.
+// Secrets returns the names of the Secrets whose contents are in the manifest.
 func (m *Manifest) Secrets() []string {
 	var out []string
 	for _, o := range m.Objects {
-		if name, is := strings.CutPrefix(o.name(), "secret/"); is {
+		if name, ok := strings.CutPrefix(o.ref(), "secret/"); ok {
 			out = append(out, name)
 		}
 	}

@@ -12,17 +12,18 @@ import (
 // maxReferenced limits how many included and extended files are indexed.
 const maxReferenced = 100
 
-// references are the keys of a file that pull in keys from elsewhere.
+// references holds the keys of a file that import keys from elsewhere.
 type references struct {
 	Include  []yaml.Node
 	Services map[string]struct{ Extends yaml.Node }
 }
 
-// inherit returns lines, the index of one file, extended by the keys that the file gets through
-// include and extends. The file's own lines win. dir is the base of its relative paths.
+// inherit adds to lines, the index of one file, the keys that the file imports through include and
+// extends, and returns it. The file's own lines take precedence. dir is the base for its relative
+// paths.
 func (s *sources) inherit(lines map[string]string, text []byte, dir string) map[string]string {
 	var refs references
-	_ = yaml.Unmarshal(text, &refs) // the loader reports errors; whatever was decoded is used
+	_ = yaml.Unmarshal(text, &refs) // the loader reports errors; use whatever was decoded
 	for _, include := range refs.Include {
 		for _, path := range includePaths(&include) {
 			copyLines(lines, s.indexReferenced(dir, path), "", "")
@@ -37,7 +38,7 @@ func (s *sources) inherit(lines map[string]string, text []byte, dir string) map[
 		}
 		done[name] = true
 		var base struct{ File, Service string }
-		_ = node.Decode(&base) // fails for the short form, a service's name
+		_ = node.Decode(&base) // fails for the short form, which is just a service name
 		base.Service = cmp.Or(base.Service, node.Value)
 		from := lines
 		if base.File != "" {
@@ -82,16 +83,17 @@ func (s *sources) indexReferenced(dir, path string) map[string]string {
 		return nil
 	}
 	text = ToUTF8(text)
-	s.referenced = append(s.referenced, source{path: path, shown: path, text: text})
+	s.referenced = append(s.referenced, source{path: path, displayName: path, text: text})
 	s.indexed[path] = s.index(path, text)
 	return s.inherit(s.indexed[path], text, filepath.Dir(path))
 }
 
-// copyLines adds the entries of from that start with prefix to lines, under another prefix.
-func copyLines(lines, from map[string]string, prefix, as string) {
+// copyLines copies the entries of from that start with prefix into lines, replacing prefix with
+// newPrefix. Existing entries are kept.
+func copyLines(lines, from map[string]string, prefix, newPrefix string) {
 	for _, path := range sortedKeys(from) {
-		if rest, ok := strings.CutPrefix(path, prefix); ok && lines[as+rest] == "" {
-			lines[as+rest] = from[path]
+		if rest, ok := strings.CutPrefix(path, prefix); ok && lines[newPrefix+rest] == "" {
+			lines[newPrefix+rest] = from[path]
 		}
 	}
 }

@@ -13,47 +13,48 @@ import (
 // to a container of a Deployment or DaemonSet. Without it the container is always restarted.
 const restartAnnotation = "compose.skein.dev/restart."
 
-// A restartPolicy is the restart policy of a service.
+// restartPolicy is the restart policy of a service.
 type restartPolicy struct {
-	when    string // "" if the file has none, else "no", "on-failure" or "always"
-	retries int    // with on-failure; 0 is unlimited
-	key     []string
+	condition string // "no", "on-failure", "always", or "" if unset
+	retries   int    // for on-failure; 0 means unlimited
+	key       []string
 }
 
-// restartOf returns the policy of a service. As in Compose, deploy.restart_policy overrides restart.
-func restartOf(s types.ServiceConfig) restartPolicy {
-	when, count, _ := strings.Cut(s.Restart, ":")
+// serviceRestartPolicy returns the restart policy of a service. As in Compose,
+// deploy.restart_policy overrides restart.
+func serviceRestartPolicy(s types.ServiceConfig) restartPolicy {
+	condition, count, _ := strings.Cut(s.Restart, ":")
 	policy := restartPolicy{key: []string{"restart"}}
-	policy.retries, _ = strconv.Atoi(count) // checkRestart refuses other text
+	policy.retries, _ = strconv.Atoi(count) // checkRestart refuses invalid counts
 	if s.Deploy != nil && s.Deploy.RestartPolicy != nil {
-		when, policy = s.Deploy.RestartPolicy.Condition, restartPolicy{key: []string{"deploy", "restart_policy"}}
+		condition, policy = s.Deploy.RestartPolicy.Condition, restartPolicy{key: []string{"deploy", "restart_policy"}}
 		if n := s.Deploy.RestartPolicy.MaxAttempts; n != nil {
 			policy.retries = int(min(*n, 1<<31-1))
 		}
 	}
-	switch when {
+	switch condition {
 	case "no", "none":
-		policy.when = "no"
+		policy.condition = "no"
 	case "on-failure":
-		policy.when = when
+		policy.condition = condition
 	case "always", "any", "unless-stopped":
-		policy.when = "always"
+		policy.condition = "always"
 	}
 	return policy
 }
 
-// checkRestart refuses a restart policy that does not exist.
+// checkRestart refuses an unknown restart policy.
 func (c *converter) checkRestart(s types.ServiceConfig) {
-	name, retries, counted := strings.Cut(s.Restart, ":")
+	name, retries, hasCount := strings.Cut(s.Restart, ":")
 	_, err := strconv.ParseUint(retries, 10, 31)
-	if !slices.Contains([]string{"", "no", "always", "on-failure", "unless-stopped"}, name) || counted && (name != "on-failure" || err != nil) {
-		c.refuse(c.sources.at("services", s.Name, "restart"), `write "no", always, unless-stopped, on-failure or on-failure:NUMBER`, "restart: there is no %s", quote(s.Restart))
+	if !slices.Contains([]string{"", "no", "always", "on-failure", "unless-stopped"}, name) || hasCount && (name != "on-failure" || err != nil) {
+		c.refuse(c.sources.at("services", s.Name, "restart"), `use "no", always, unless-stopped, on-failure or on-failure:NUMBER`, "restart: unknown policy %s", quote(s.Restart))
 	}
 	if s.Deploy == nil || s.Deploy.RestartPolicy == nil {
 		return
 	}
-	if when := s.Deploy.RestartPolicy.Condition; !slices.Contains([]string{"", "none", "no", "on-failure", "any", "always", "unless-stopped"}, when) {
-		c.refuse(c.sources.at("services", s.Name, "deploy", "restart_policy", "condition"), "write none, on-failure or any", "restart_policy: there is no condition %s", quote(when))
+	if condition := s.Deploy.RestartPolicy.Condition; !slices.Contains([]string{"", "none", "no", "on-failure", "any", "always", "unless-stopped"}, condition) {
+		c.refuse(c.sources.at("services", s.Name, "deploy", "restart_policy", "condition"), "use none, on-failure or any", "restart_policy: unknown condition %s", quote(condition))
 	}
 }
 
@@ -69,24 +70,25 @@ func (c *converter) runsOnce(s types.ServiceConfig) bool {
 		needed = needed || depends
 	}
 	server := needed || len(s.Ports)+len(s.Expose) > 0 || s.HealthCheck != nil || s.GetScale() != 1 || s.Deploy != nil && s.Deploy.Mode == "global"
-	return !server && restartOf(s).when == "no"
+	return !server && serviceRestartPolicy(s).condition == "no"
 }
 
 // restart sets the restart policy of a service that is not a Job.
 func (p *pod) restart(s types.ServiceConfig) {
-	policy := restartOf(s)
-	if policy.when == "always" || p.c.runsOnce(p.group[0]) {
+	policy := serviceRestartPolicy(s)
+	if policy.condition == "always" || p.c.runsOnce(p.group[0]) {
 		return
 	}
 	if p.c.oldCluster {
-		if policy.when != "" {
-			p.c.warn(p.at(s, policy.key...), "%s is restarted whenever it exits, because some nodes have an older build", s.Name)
+		if policy.condition != "" {
+			p.c.warn(p.at(s, policy.key...), "%s is restarted whenever it exits, because some nodes run an older build", s.Name)
 		}
 		return
 	}
-	// Docker's default is "no". Here a service without a policy is restarted after a crash.
+	// Unlike Docker, whose default is "no", skein restarts a service without a policy after a
+	// crash.
 	value := "on-failure"
-	if policy.when == "no" {
+	if policy.condition == "no" {
 		value = "no"
 	} else if policy.retries > 0 {
 		value += ":" + strconv.Itoa(policy.retries)
@@ -94,22 +96,25 @@ func (p *pod) restart(s types.ServiceConfig) {
 	p.annotations[restartAnnotation+objectName(s.Name)] = value
 }
 
-// defaultJobRetries limits a policy without a count, so that apply ends. It is Kubernetes' default.
+// defaultJobRetries applies to a policy without a count, so that apply terminates. It is
+// Kubernetes' default.
 const defaultJobRetries = 6
 
 // jobRetries returns the backoffLimit of a service that becomes a Job.
 func (c *converter) jobRetries(s types.ServiceConfig) int {
-	policy := restartOf(s)
+	policy := serviceRestartPolicy(s)
 	at := c.sources.at(append([]string{"services", s.Name}, policy.key...)...)
 	switch {
-	case policy.when == "" || policy.when == "no":
+	case policy.condition == "" || policy.condition == "no":
 		return 0
-	case policy.when == "always":
-		c.warn(at, "another service waits for %s to complete, so it is not restarted after it succeeds, and at most %d times if it fails", s.Name, defaultJobRetries)
+	case policy.condition == "always":
+		c.warn(at, "another service waits for %s to complete, so it is not restarted on success, and is "+
+			"restarted at most %d times on failure", s.Name, defaultJobRetries)
 	case policy.retries > 0:
 		return policy.retries
 	default:
-		c.warn(at, "another service waits for %s to complete, so it is restarted at most %d times; set another limit with on-failure:N", s.Name, defaultJobRetries)
+		c.warn(at, "another service waits for %s to complete, so it is restarted at most %d times; use "+
+			"on-failure:N to change the limit", s.Name, defaultJobRetries)
 	}
 	return defaultJobRetries
 }

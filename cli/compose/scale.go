@@ -18,8 +18,8 @@ func (c *converter) scale(replicas map[string]int) {
 	}
 }
 
-// hasReplicas reports whether a service's replicas need distinct host names. If the file gives no
-// number, the service keeps the replicas of an earlier "apply --scale".
+// hasReplicas reports whether a service has several replicas, which need distinct host names. If
+// the file sets no count, the service keeps the count from an earlier "apply --scale".
 func (c *converter) hasReplicas(s types.ServiceConfig) bool {
 	if s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil {
 		return s.GetScale() > 1

@@ -25,8 +25,8 @@ func TestReplicasGetDistinctHostNames(t *testing.T) {
 		"scaled back to one": {Options{Stored: scaled, Scale: map[string]int{"my_worker": 1}}, true},
 	} {
 		test.options.Files, test.options.Name = []string{file}, "shop"
-		if got := converted(t, test.options); strings.Contains(got, "hostname: my-worker") != test.shared {
-			t.Errorf("%s: want a fixed host name: %t, got:\n%s", name, test.shared, got)
+		if got := convertToText(t, test.options); strings.Contains(got, "hostname: my-worker") != test.shared {
+			t.Errorf("%s: want fixed host name = %t, got:\n%s", name, test.shared, got)
 		}
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// securityOf is what a container may do. What cannot be kept of it is refused, as it keeps
-// something closed.
-func (p *pod) securityOf(s types.ServiceConfig) object {
+// securityContext returns the security context of a service's container. Unsupported options are
+// refused, because ignoring them could weaken isolation.
+func (p *pod) securityContext(s types.ServiceConfig) object {
 	out := object{}
 	p.user(s, out)
-	p.moreGroups(s)
+	p.supplementalGroups(s)
 	put(out, "privileged", s.Privileged)
 	put(out, "readOnlyRootFilesystem", s.ReadOnly)
 	capabilities := object{}
-	put(capabilities, "add", names(s.CapAdd))
-	put(capabilities, "drop", names(s.CapDrop))
+	put(capabilities, "add", capabilityNames(s.CapAdd))
+	put(capabilities, "drop", capabilityNames(s.CapDrop))
 	put(out, "capabilities", capabilities)
 	for i, option := range s.SecurityOpt {
 		at := p.at(s, "security_opt", strconv.Itoa(i))
@@ -36,7 +36,7 @@ func (p *pod) securityOf(s types.ServiceConfig) object {
 			p.c.refuse(at, "", "security_opt: %s is not supported", option)
 		}
 	}
-	p.namespaces(s)
+	p.checkNamespaces(s)
 	for _, name := range sortedKeys(s.Ulimits) {
 		limit := s.Ulimits[name]
 		if limit.Single != 0 {
@@ -52,29 +52,30 @@ func (p *pod) securityOf(s types.ServiceConfig) object {
 	return out
 }
 
-// user sets whose a container's processes are. The node finds names in the image.
+// user sets the user and group that a container runs as. The node resolves names against the image.
 func (p *pod) user(s types.ServiceConfig, out object) {
 	user, group, _ := strings.Cut(s.User, ":")
-	if !isNumber(user) || !isNumber(group) {
+	if !isNumericID(user) || !isNumericID(group) {
 		p.annotations["skein.dev/user."+objectName(s.Name)] = s.User
 		return
 	}
-	for _, one := range []struct{ name, key string }{{user, "runAsUser"}, {group, "runAsGroup"}} {
-		if one.name == "" {
+	for _, field := range []struct{ name, key string }{{user, "runAsUser"}, {group, "runAsGroup"}} {
+		if field.name == "" {
 			continue
 		}
-		out[one.key], _ = strconv.Atoi(one.name) // root is 0
+		out[field.key], _ = strconv.Atoi(field.name) // "root" yields 0
 	}
 }
 
-// isNumber tells what needs no look into the image.
-func isNumber(account string) bool {
-	_, err := strconv.ParseUint(account, 10, 31)
-	return err == nil || account == "" || account == "root"
+// isNumericID reports whether a user or group can be resolved without reading the image.
+func isNumericID(name string) bool {
+	_, err := strconv.ParseUint(name, 10, 31)
+	return err == nil || name == "" || name == "root"
 }
 
-// moreGroups adds the numeric groups of a service to the Pod. Names are left to [pod.settings].
-func (p *pod) moreGroups(s types.ServiceConfig) {
+// supplementalGroups adds the numeric groups of a service to the Pod. [pod.settings] handles group
+// names.
+func (p *pod) supplementalGroups(s types.ServiceConfig) {
 	for _, name := range s.GroupAdd {
 		id, err := strconv.Atoi(name)
 		if err != nil {
@@ -86,27 +87,27 @@ func (p *pod) moreGroups(s types.ServiceConfig) {
 	}
 }
 
-// namespaces refuses those that are shared with a container elsewhere.
-func (p *pod) namespaces(s types.ServiceConfig) {
-	together := func(mode string) bool {
-		of, ok := strings.CutPrefix(mode, types.ServicePrefix)
-		return ok && slices.ContainsFunc(p.group, func(other types.ServiceConfig) bool { return other.Name == of })
+// checkNamespaces refuses Linux namespaces that are shared with a container outside the Pod.
+func (p *pod) checkNamespaces(s types.ServiceConfig) {
+	inSamePod := func(mode string) bool {
+		target, ok := strings.CutPrefix(mode, types.ServicePrefix)
+		return ok && slices.ContainsFunc(p.group, func(other types.ServiceConfig) bool { return other.Name == target })
 	}
 	if s.Pid != "" && s.Pid != "host" {
 		p.c.refuse(p.at(s, "pid"), "", "pid: %s is not supported", s.Pid)
 	}
-	if !slices.Contains([]string{"", "host", "private", "shareable", "none"}, s.Ipc) && !together(s.Ipc) {
-		p.c.refuse(p.at(s, "ipc"), "give it the network of that service, too: then they share one Pod", "ipc: %s is not supported", s.Ipc)
+	if !slices.Contains([]string{"", "host", "private", "shareable", "none"}, s.Ipc) && !inSamePod(s.Ipc) {
+		p.c.refuse(p.at(s, "ipc"), "also set network_mode to that service, so that both run in one Pod", "ipc: %s is not supported", s.Ipc)
 	}
 	switch mode := s.NetworkMode; {
-	case mode == "", mode == "host", mode == "none", mode == "bridge", mode == "default", together(mode):
+	case mode == "", mode == "host", mode == "none", mode == "bridge", mode == "default", inSamePod(mode):
 	default:
-		p.c.refuse(p.at(s, "network_mode"), "put both into one file, and write network_mode: service:NAME", "network_mode: %s is not supported", mode)
+		p.c.refuse(p.at(s, "network_mode"), "define both services in one file and use network_mode: service:NAME", "network_mode: %s is not supported", mode)
 	}
 }
 
-// names are those of capabilities, as Kubernetes writes them.
-func names(capabilities []string) []any {
+// capabilityNames converts capability names to the form that Kubernetes uses.
+func capabilityNames(capabilities []string) []any {
 	var out []any
 	for _, name := range capabilities {
 		out = append(out, strings.TrimPrefix(strings.ToUpper(name), "CAP_"))

@@ -22,7 +22,7 @@ func (p *pod) settings(s types.ServiceConfig) {
 	var pairs []string
 	set := func(name string, value any, path ...string) {
 		if p.c.oldCluster {
-			p.c.warn(p.at(s, path...), "%s is ignored while some nodes have an older build", strings.Join(path, "."))
+			p.c.warn(p.at(s, path...), "%s is ignored until all nodes are upgraded", strings.Join(path, "."))
 			return
 		}
 		pairs = append(pairs, fmt.Sprint(name, "=", value))
@@ -35,7 +35,7 @@ func (p *pod) settings(s types.ServiceConfig) {
 	if cpuList().MatchString(s.CPUSet) {
 		set("cpuset", s.CPUSet, "cpuset")
 	} else if s.CPUSet != "" {
-		p.c.refuse(p.at(s, "cpuset"), "write a list such as 0-2,5", "cpuset: %s is not a list of CPUs", quote(s.CPUSet))
+		p.c.refuse(p.at(s, "cpuset"), "use a list such as 0-2,5", "cpuset: %s is not a list of CPUs", quote(s.CPUSet))
 	}
 	if s.OomScoreAdj != 0 {
 		set("oom-score-adj", s.OomScoreAdj, "oom_score_adj")
@@ -56,8 +56,9 @@ func (p *pod) settings(s types.ServiceConfig) {
 	put(p.annotations, settingsAnnotation+objectName(s.Name), strings.Join(pairs, " "))
 }
 
-// raisesOOMScore reports whether a service asks to be killed before the others. They then need
-// Docker's default score, because that of a Pod without a memory request is already the highest.
+// raisesOOMScore reports whether any service asks to be OOM-killed before the others. The others
+// then need Docker's default score, because a Pod without a memory request already has the highest
+// score.
 func (c *converter) raisesOOMScore() bool {
 	for _, s := range c.project.Services {
 		if s.OomScoreAdj > 0 {
@@ -73,7 +74,7 @@ func (p *pod) logBytes(s types.ServiceConfig) int64 {
 		return 0
 	}
 	size, files := s.Logging.Options["max-size"], cmp.Or(s.Logging.Options["max-file"], "1")
-	if s.Logging.Driver == "local" && len(s.Logging.Options) > 0 { // this driver has other defaults
+	if s.Logging.Driver == "local" && len(s.Logging.Options) > 0 { // this driver has different defaults
 		size, files = cmp.Or(size, "20m"), cmp.Or(s.Logging.Options["max-file"], "5")
 	}
 	if size == "" || size == "-1" {
@@ -82,7 +83,7 @@ func (p *pod) logBytes(s types.ServiceConfig) int64 {
 	var bytes types.UnitBytes
 	count, err := strconv.ParseUint(files, 10, 16)
 	if err != nil || count == 0 || bytes.DecodeMapstructure(size) != nil || bytes <= 0 || bytes > 1<<40 {
-		p.c.refuse(p.at(s, "logging", "options"), `write max-size: 10m and max-file: "3"`, "logging.options: max-size %s or max-file %s is not valid", quote(size), quote(files))
+		p.c.refuse(p.at(s, "logging", "options"), `use values such as max-size: 10m and max-file: "3"`, "logging.options: max-size %s or max-file %s is not valid", quote(size), quote(files))
 		return 0
 	}
 	return min(int64(bytes)*int64(count), 1<<40)

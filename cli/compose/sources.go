@@ -16,74 +16,75 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxVisits bounds the walk through a file: an alias is walked wherever it is used.
+// maxVisits limits the number of YAML nodes visited, because an alias is walked again at each use.
 const maxVisits = 200_000
 
-// maxSource is the size of a Compose file that is read, in bytes.
+// maxSource is the maximum size of a Compose file, in bytes.
 const maxSource = 4 << 20
 
-// sources know on which line each attribute of the files stands.
+// sources maps each attribute of the Compose files to its file and line.
 type sources struct {
-	files  []source
-	folder string            // from which their relative paths lead
-	lines  map[string]string // by the attribute's path, like services/web/image: FILE:LINE
-	left   int
+	files      []source
+	dir        string            // base directory for relative paths
+	lines      map[string]string // attribute path, such as services/web/image, to FILE:LINE
+	visitsLeft int
 
 	referenced []source                     // included and extended files
-	indexed    map[string]map[string]string // their lines, by path
+	indexed    map[string]map[string]string // index of each referenced file, by path
 }
 
 type source struct {
-	path, shown string
-	text        []byte
+	path, displayName string
+	text              []byte
 }
 
-// readSources reads and indexes the files. A file that the library could not read as it is saved is
-// replaced in p by a plain copy.
-func readSources(p *place) (*sources, error) {
-	s := &sources{folder: p.folder, lines: map[string]string{}, left: maxVisits, indexed: map[string]map[string]string{}}
+// readSources reads and indexes the files. If compose-go cannot read a file as saved, the file is
+// replaced in p by a plain UTF-8 copy.
+func readSources(p *projectFiles) (*sources, error) {
+	s := &sources{dir: p.dir, lines: map[string]string{}, visitsLeft: maxVisits, indexed: map[string]map[string]string{}}
 	for i, file := range p.files {
 		info, err := os.Stat(file.path)
 		if err != nil {
 			return nil, err
 		}
 		if info.Size() > maxSource {
-			return nil, Refusals{{At: file.shown, Text: "the file is larger than 4 MB"}}
+			return nil, Refusals{{At: file.displayName, Text: "the file is larger than 4 MB"}}
 		}
-		saved, err := os.ReadFile(file.path)
+		raw, err := os.ReadFile(file.path)
 		if err != nil {
 			return nil, err
 		}
-		if file.text, err = plainYAML(file.shown, saved); err != nil {
+		if file.text, err = plainYAML(file.displayName, raw); err != nil {
 			return nil, err
 		}
-		if !bytes.Equal(file.text, saved) {
+		if !bytes.Equal(file.text, raw) {
 			if file.path, err = p.write(file.text); err != nil {
 				return nil, err
 			}
 			p.files[i].path = file.path
 		}
 		s.files = append(s.files, file)
-		maps.Copy(s.lines, s.inherit(s.index(file.shown, file.text), file.text, p.folder))
+		maps.Copy(s.lines, s.inherit(s.index(file.displayName, file.text), file.text, p.dir))
 	}
 	return s, nil
 }
 
 // index returns FILE:LINE for each key and list item of a file, up to its first syntax error.
-func (s *sources) index(shown string, text []byte) map[string]string {
+func (s *sources) index(displayName string, text []byte) map[string]string {
 	lines := map[string]string{}
 	documents, _ := parseYAML(text)
 	for _, document := range documents {
 		for _, node := range document.Content {
-			s.walk(nil, node, func(path []string, line int) { lines[strings.Join(path, "/")] = lineAt(shown, line) })
+			s.walk(nil, node, func(path []string, line int) { lines[strings.Join(path, "/")] = lineAt(displayName, line) })
 		}
 	}
 	return lines
 }
 
-// walk calls add for everything below node. A scalar list item is added by index and as "=VALUE".
+// walk calls add for every key and list item below node. A scalar list item is added both by index
+// and as "=VALUE".
 func (s *sources) walk(path []string, node *yaml.Node, add func(path []string, line int)) {
-	if s.left--; s.left < 0 || len(path) > 20 {
+	if s.visitsLeft--; s.visitsLeft < 0 || len(path) > 20 {
 		return
 	}
 	switch node.Kind {
@@ -117,28 +118,28 @@ func (s *sources) walk(path []string, node *yaml.Node, add func(path []string, l
 	}
 }
 
-// at returns where an attribute stands, or else the nearest one above it.
+// at returns the file and line of an attribute, or of its nearest indexed ancestor.
 func (s *sources) at(path ...string) string {
 	for ; len(path) > 0; path = path[:len(path)-1] {
 		if line, ok := s.lines[strings.Join(path, "/")]; ok {
 			return line
 		}
 	}
-	return s.files[0].shown
+	return s.files[0].displayName
 }
 
 var attributes = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`\b(?:services|volumes|networks|configs|secrets|jobs)\.[\w.-]+`)
 })
 
-// bracketed finds 'services[web].mem_limit', as the library writes some attributes.
+// bracketed matches compose-go's alternative attribute notation, as in 'services[web].mem_limit'.
 var bracketed = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`'(\w+)\[([^]]+)\]([^']*)'`) })
 
-var ofService = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bservice "([^"]+)"`) })
+var serviceInError = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bservice "([^"]+)"`) })
 
-var lineOf = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bline (\d+)`) })
+var lineInError = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bline (\d+)`) })
 
-// explain adds to what the library says the line that it speaks of.
+// explain converts a compose-go error to [Refusals] that point to the offending line.
 func (s *sources) explain(err error) error {
 	var refused Refusals
 	if errors.As(err, &refused) {
@@ -148,47 +149,49 @@ func (s *sources) explain(err error) error {
 	text = bracketed().ReplaceAllString(strings.TrimSuffix(text, ": invalid compose project"), "$1.$2$3:")
 	for _, file := range s.files {
 		if abs, err := filepath.Abs(file.path); err == nil {
-			text = strings.ReplaceAll(text, abs, file.shown)
+			text = strings.ReplaceAll(text, abs, file.displayName)
 		}
 	}
 	at := ""
-	if found := attributes().FindString(text); found != "" {
-		at = s.longest(strings.Split(strings.Trim(found, "."), "."))
-	} else if found := lineOf().FindStringSubmatch(text); found != nil {
-		at = s.files[0].shown + ":" + found[1]
-	} else if found := ofService().FindStringSubmatch(text); found != nil {
-		at = s.at("services", found[1])
+	if match := attributes().FindString(text); match != "" {
+		at = s.longestMatch(strings.Split(strings.Trim(match, "."), "."))
+	} else if match := lineInError().FindStringSubmatch(text); match != nil {
+		at = s.files[0].displayName + ":" + match[1]
+	} else if match := serviceInError().FindStringSubmatch(text); match != nil {
+		at = s.at("services", match[1])
 	}
-	text = strings.TrimPrefix(strings.TrimPrefix(text, "validating "+s.files[0].shown+": "), "failed to parse "+s.files[0].shown+": ")
+	text = strings.TrimPrefix(strings.TrimPrefix(text, "validating "+s.files[0].displayName+": "), "failed to parse "+s.files[0].displayName+": ")
 	if path, unknown := strings.CutSuffix(text, " false schema"); unknown {
 		dot := strings.LastIndexByte(path, '.')
 		return s.unknownKeys(path[:max(dot, 0)], path[dot+1:])
 	}
-	if found := additional().FindStringSubmatch(text); found != nil {
-		return s.unknownKeys(found[1], strings.Split(found[2], "', '")...)
+	if match := additional().FindStringSubmatch(text); match != nil {
+		return s.unknownKeys(match[1], strings.Split(match[2], "', '")...)
 	}
 	return Refusals{{At: at, Text: text}}
 }
 
-// additional matches the schema's error for unknown keys. The library has no type for it.
+// additional matches the schema error for unknown keys. compose-go has no type for it.
 var additional = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^ ?(\S*) ?additional properties '(.+)' not allowed$`)
 })
 
-// unknownKeys refuses keys that the specification does not have below the dotted path parent.
+// unknownKeys refuses keys that the Compose specification does not define under the dotted path
+// parent.
 func (s *sources) unknownKeys(parent string, keys ...string) Refusals {
 	var notes []Note
 	for _, key := range keys {
 		path := joinKey(parent, key)
 		notes = append(notes, Note{
-			At: s.longest(strings.Split(path, ".")), Text: cmp.Or(parent, "a Compose file") + " has no attribute " + key, Hint: unknownKeyHint(path),
+			At: s.longestMatch(strings.Split(path, ".")), Text: cmp.Or(parent, "a Compose file") + " has no attribute " + key, Hint: unknownKeyHint(path),
 		})
 	}
 	return sorted(notes)
 }
 
-// longest finds the line of an attribute whose names may have dots in them.
-func (s *sources) longest(words []string) string {
+// longestMatch returns the line of the longest attribute path that is a prefix of words. Attribute
+// names may themselves contain dots.
+func (s *sources) longestMatch(words []string) string {
 	best := ""
 	for path, line := range s.lines {
 		dotted := strings.Split(strings.ReplaceAll(path, "/", "."), ".")
@@ -199,7 +202,7 @@ func (s *sources) longest(words []string) string {
 	return s.lines[best]
 }
 
-// cutLine takes FILE:LINE apart; the line is 0 where there is none.
+// cutLine splits FILE:LINE. line is 0 if at has no line number.
 func cutLine(at string) (file string, line int) {
 	i := strings.LastIndexByte(at, ':')
 	if i < 0 {

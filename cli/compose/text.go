@@ -17,8 +17,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// ToUTF8 decodes UTF-16, which PowerShell and Notepad write, and removes a byte-order mark. UTF-16
-// without a mark is recognised by the zero byte of its first character, which is ASCII in YAML.
+// ToUTF8 decodes UTF-16, which PowerShell and Notepad write, and removes any byte-order mark.
+// UTF-16 without a mark is recognized by the zero byte in its first character, which is ASCII in
+// YAML.
 func ToUTF8(data []byte) []byte {
 	if order := utf16Order(data); order != nil {
 		units := make([]uint16, len(data)/2)
@@ -30,7 +31,7 @@ func ToUTF8(data []byte) []byte {
 	return bytes.TrimPrefix(data, []byte("\ufeff"))
 }
 
-// utf16Order returns the byte order of UTF-16 text, and nil for any other.
+// utf16Order returns the byte order of UTF-16 text, or nil if data is not UTF-16.
 func utf16Order(data []byte) binary.ByteOrder {
 	switch {
 	case len(data) < 2:
@@ -43,16 +44,17 @@ func utf16Order(data []byte) binary.ByteOrder {
 }
 
 var (
-	// Inside a Compose file's block scalars a fence is indented, so one in the first column is never YAML.
+	// A Markdown fence inside a block scalar is indented, so one in the first column is never valid
+	// YAML content.
 	fence       = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^(```|~~~)[\\w `~-]*\\s*$") })
 	servicesKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(services|include)\s*:`) })
 	kindKey     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(kind|apiVersion)\s*:`) })
 	yamlPrefix  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^yaml: (unmarshal errors: )?(line \d+: )?`) })
 )
 
-// Classify reports whether UTF-8 text is a Compose file or a Kubernetes manifest. Text that is not
-// valid YAML is judged by its top-level keys and its name, so that the right parser reports the error.
-// An override file without services is neither.
+// Classify reports whether UTF-8 text is a Compose file or a Kubernetes manifest. Invalid YAML is
+// classified by its top-level keys and file name, so that the right parser reports the error. An
+// override file without services is neither.
 func Classify(name string, text []byte) (isCompose, isManifest bool) {
 	var top map[string]yaml.Node
 	if err := yaml.Unmarshal(text, &top); err != nil || len(top) == 0 {
@@ -66,7 +68,7 @@ func Classify(name string, text []byte) (isCompose, isManifest bool) {
 const saveAsUTF8 = "save the file as UTF-8"
 
 // plainYAML returns a Compose file as UTF-8 without Markdown fences. Line numbers are preserved.
-func plainYAML(shown string, data []byte) ([]byte, error) {
+func plainYAML(displayName string, data []byte) ([]byte, error) {
 	lines := slices.Collect(bytes.Lines(ToUTF8(data)))
 	var fences []int
 	for i, line := range lines {
@@ -76,14 +78,15 @@ func plainYAML(shown string, data []byte) ([]byte, error) {
 	}
 	if len(fences) > 1 && slices.ContainsFunc(slices.Concat(lines[:fences[0]], lines[fences[1]:]), hasContent) {
 		return nil, Refusals{{
-			At: lineAt(shown, fences[0]+1), Text: "this is Markdown: there is text outside the code fence", Hint: "keep only the lines between the fences",
+			At: lineAt(displayName, fences[0]+1), Text: "the file is Markdown: it has text outside the code fence", Hint: "keep only the lines between the fences",
 		}}
 	}
 	text := bytes.Join(lines, nil)
 	if utf8.Valid(text) {
 		return text, nil
 	}
-	// Another encoding is harmless in comments. In a value, decoding it would be a guess.
+	// Invalid UTF-8 is harmless in comments. In a value it is refused, because decoding it would be
+	// a guess.
 	const marker = "\uf8ff\ufffd"
 	text = bytes.ToValidUTF8(text, []byte(marker))
 	documents, _ := parseYAML(text) // the loader reports syntax errors
@@ -91,7 +94,7 @@ func plainYAML(shown string, data []byte) ([]byte, error) {
 		node := documents[0]
 		if documents = append(documents[1:], node.Content...); strings.Contains(node.Value, marker) {
 			line := node.Line + max(0, slices.IndexFunc(lines[min(node.Line-1, len(lines)):], func(l []byte) bool { return !utf8.Valid(l) }))
-			return nil, Refusals{{At: lineAt(shown, line), Text: notUTF8, Hint: saveAsUTF8}}
+			return nil, Refusals{{At: lineAt(displayName, line), Text: notUTF8, Hint: saveAsUTF8}}
 		}
 	}
 	return text, nil
@@ -136,21 +139,21 @@ func yamlError(text []byte) string {
 }
 
 // CheckSyntax returns [Refusals] with the line at which text stops being valid YAML, or nil.
-func CheckSyntax(shown string, text []byte) error {
+func CheckSyntax(displayName string, text []byte) error {
 	lines := slices.Collect(bytes.Lines(text))
 	for i, line := range lines {
 		if bytes.HasPrefix(bytes.TrimLeft(line, " "), []byte("\u00a0")) {
-			return Refusals{{At: lineAt(shown, i+1), Text: "the line is indented with no-break spaces, as copied from a web page", Hint: "replace them with ordinary spaces"}}
+			return Refusals{{At: lineAt(displayName, i+1), Text: "the line is indented with non-breaking spaces, probably copied from a web page", Hint: "replace them with ordinary spaces"}}
 		}
 	}
 	message := yamlError(text)
 	if message == "" {
 		return nil
 	}
-	// The parser often names the line where the enclosing block starts, or none. The shortest prefix
-	// of the file with the same error ends at the line that causes it.
+	// The parser often reports the line where the enclosing block starts, or no line at all. Find
+	// the shortest prefix of the file that gives the same error: its last line is the cause.
 	i := sort.Search(len(lines)-1, func(i int) bool { return yamlError(bytes.Join(lines[:i+1], nil)) == message })
-	note := Note{At: lineAt(shown, i+1), Text: "invalid YAML: " + yamlPrefix().ReplaceAllString(message, "")}
+	note := Note{At: lineAt(displayName, i+1), Text: "invalid YAML: " + yamlPrefix().ReplaceAllString(message, "")}
 	if bytes.HasPrefix(bytes.TrimLeft(lines[i], " "), []byte("\t")) {
 		note.Hint = "indent with spaces, not tabs"
 	}

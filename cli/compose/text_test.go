@@ -21,10 +21,10 @@ func toUTF16(text string) string {
 func TestFilesAsTheyAreSaved(t *testing.T) {
 	t.Parallel()
 	const (
-		web     = "services:\n  web:\n    image: web\n"
-		plain   = web + "    environment: {A: grün}\n"
-		withEnv = web + "    env_file: web.env\n"
-		works   = "value: grün\n"
+		web       = "services:\n  web:\n    image: web\n"
+		plain     = web + "    environment: {A: grün}\n"
+		withEnv   = web + "    env_file: web.env\n"
+		wantValue = "value: grün\n"
 	)
 	type files = map[string]string
 	for name, tc := range map[string]struct {
@@ -32,38 +32,38 @@ func TestFilesAsTheyAreSaved(t *testing.T) {
 		others  files
 		want    string
 	}{
-		"UTF-16":             {toUTF16(plain), nil, works},
-		"BOM and CRLF":       {"\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n"), nil, works},
-		"fence":              {"```yaml\r\n" + withEnv + "```\r\n", files{"web.env": "A=grün"}, works},
-		"closing fence only": {plain + "```", nil, works},
-		"line after a fence": {"```yaml\n" + web + "    uts: host\n```\n", nil, "refused: compose.yaml:5: uts is not supported"},
-		"Markdown":           {"Save this:\n\n```yaml\n" + plain + "```\n", nil, "refused: compose.yaml:3: this is Markdown"},
-		"Latin-1 comment":    {"# gr\xfcn\n" + plain, nil, works},
-		"Latin-1 value":      {web + "    command: |\n      echo\n      gr\xfcn\n", nil, "refused: compose.yaml:6: " + notUTF8},
-		"tab":                {web + "\tuser: a\n", nil, "hint: indent with spaces"},
-		"no-break spaces":    {"services:\n\u00a0\u00a0web:\n    image: web\n", nil, "refused: compose.yaml:2: the line is indented with no-break spaces"},
-		"indentation":        {plain + "    ports:\n      - 80:80\n   user: a\n    tty: true\n", nil, "refused: compose.yaml:7: invalid YAML: did not find expected key"},
-		"open quote":         {web + "    user: \"a\n    tty: true\n", nil, "refused: compose.yaml:4: invalid YAML"},
-		"unknown anchor":     {web + "    <<: *base\n    tty: true\n", nil, "refused: compose.yaml:4: invalid YAML: unknown anchor"},
-		"duplicate key":      {plain + "    image: db\n", nil, `refused: compose.yaml:5: invalid YAML: mapping key "image" already defined at line 3`},
-		"unknown top key":    {web + "volume: {}\n", nil, "refused: compose.yaml:4: a Compose file has no attribute volume\n  hint: did you mean volumes?\n"},
-		"unknown nested key": {web + "    healthcheck:\n      intervall: 1s\n", nil, "compose.yaml:5: services.web.healthcheck has no attribute intervall\n  hint: did you mean interval?\n"},
-		"error in override":  {plain, files{"compose.override.yaml": "services:\n  web: [\n"}, "refused: compose.override.yaml:2: invalid YAML"},
-		"error in include":   {"include: [db.yaml]\n" + web, files{"db.yaml": "services:\n  db: a: b\n"}, "refused: db.yaml:2: invalid YAML"},
-		"key in include":     {"include: [{path: db.yaml}]\n", files{"db.yaml": web + "    uts: host\n"}, "refused: db.yaml:4: uts is not supported"},
-		"key by extends": {
+		"UTF-16":              {toUTF16(plain), nil, wantValue},
+		"BOM and CRLF":        {"\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n"), nil, wantValue},
+		"fence":               {"```yaml\r\n" + withEnv + "```\r\n", files{"web.env": "A=grün"}, wantValue},
+		"closing fence only":  {plain + "```", nil, wantValue},
+		"line after a fence":  {"```yaml\n" + web + "    uts: host\n```\n", nil, "refused: compose.yaml:5: uts is not supported"},
+		"Markdown":            {"Save this:\n\n```yaml\n" + plain + "```\n", nil, "refused: compose.yaml:3: the file is Markdown"},
+		"Latin-1 comment":     {"# gr\xfcn\n" + plain, nil, wantValue},
+		"Latin-1 value":       {web + "    command: |\n      echo\n      gr\xfcn\n", nil, "refused: compose.yaml:6: " + notUTF8},
+		"tab":                 {web + "\tuser: a\n", nil, "hint: indent with spaces"},
+		"non-breaking spaces": {"services:\n\u00a0\u00a0web:\n    image: web\n", nil, "refused: compose.yaml:2: the line is indented with non-breaking spaces"},
+		"indentation":         {plain + "    ports:\n      - 80:80\n   user: a\n    tty: true\n", nil, "refused: compose.yaml:7: invalid YAML: did not find expected key"},
+		"open quote":          {web + "    user: \"a\n    tty: true\n", nil, "refused: compose.yaml:4: invalid YAML"},
+		"unknown anchor":      {web + "    <<: *base\n    tty: true\n", nil, "refused: compose.yaml:4: invalid YAML: unknown anchor"},
+		"duplicate key":       {plain + "    image: db\n", nil, `refused: compose.yaml:5: invalid YAML: mapping key "image" already defined at line 3`},
+		"unknown top key":     {web + "volume: {}\n", nil, "refused: compose.yaml:4: a Compose file has no attribute volume\n  hint: did you mean volumes?\n"},
+		"unknown nested key":  {web + "    healthcheck:\n      intervall: 1s\n", nil, "compose.yaml:5: services.web.healthcheck has no attribute intervall\n  hint: did you mean interval?\n"},
+		"error in override":   {plain, files{"compose.override.yaml": "services:\n  web: [\n"}, "refused: compose.override.yaml:2: invalid YAML"},
+		"error in include":    {"include: [db.yaml]\n" + web, files{"db.yaml": "services:\n  db: a: b\n"}, "refused: db.yaml:2: invalid YAML"},
+		"key in include":      {"include: [{path: db.yaml}]\n", files{"db.yaml": web + "    uts: host\n"}, "refused: db.yaml:4: uts is not supported"},
+		"key from extends": {
 			"services:\n  a: {extends: b}\n  b: {extends: {file: base.yaml, service: web}}\n",
 			files{"base.yaml": web + "    uts: host\n"},
 			"refused: base.yaml:4: uts is not supported",
 		},
-		"env BOM and CRLF":    {withEnv, files{"web.env": "\ufeffA=grün\r\nB=b\r\n"}, works},
-		"env Latin-1 comment": {withEnv, files{"web.env": "# gr\xfcn\nA=grün # gr\xfcn\n"}, works},
+		"env BOM and CRLF":    {withEnv, files{"web.env": "\ufeffA=grün\r\nB=b\r\n"}, wantValue},
+		"env Latin-1 comment": {withEnv, files{"web.env": "# gr\xfcn\nA=grün # gr\xfcn\n"}, wantValue},
 		"env Latin-1 value":   {withEnv, files{"web.env": "# gr\xfcn\nB=b\nA=gr\xfcn\n"}, "refused: web.env:3: " + notUTF8},
-		"env UTF-16":          {withEnv, files{"web.env": toUTF16("A=a\n")}, "refused: web.env:1: the file is in UTF-16"},
+		"env UTF-16":          {withEnv, files{"web.env": toUTF16("A=a\n")}, "refused: web.env:1: the file is encoded in UTF-16"},
 		"env syntax":          {withEnv, files{"web.env": "A=a\nB C=b\n"}, "refused: web.env:2: key cannot contain a space"},
 		"env missing":         {withEnv, nil, "refused: compose.yaml:4: env file"},
 		"env raw":             {web + "    env_file: [{path: web.env, format: raw}]\n", files{"web.env": "# c\r\nA=\"p$w\" #1\r\n"}, `value: '"p$w" #1'`},
-		".env UTF-16":         {plain, files{".env": toUTF16("A=a\n")}, "refused: .env:1: the file is in UTF-16"},
+		".env UTF-16":         {plain, files{".env": toUTF16("A=a\n")}, "refused: .env:1: the file is encoded in UTF-16"},
 		".env Latin-1":        {plain, files{".env": "B=b\nA=gr\xfcn\n"}, "refused: .env:2: " + notUTF8},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -72,13 +72,13 @@ func TestFilesAsTheyAreSaved(t *testing.T) {
 			for name, text := range tc.others {
 				all[name] = text
 			}
-			dir := write(t, all)
-			got := converted(t, Options{Files: []string{filepath.Join(dir, "compose.yaml")}})
+			dir := writeProject(t, all)
+			got := convertToText(t, Options{Files: []string{filepath.Join(dir, "compose.yaml")}})
 			got = strings.ReplaceAll(got, dir+string(filepath.Separator), "")
 			if !strings.Contains(got, tc.want) || strings.Contains(got, "warning") || strings.Count(got, "refused:") > 1 {
 				t.Errorf("want only %q, got:\n%s", tc.want, got)
 			}
-			if tc.want == works && !strings.Contains(got, FileAnnotation+": compose.yaml\n") {
+			if tc.want == wantValue && !strings.Contains(got, FileAnnotation+": compose.yaml\n") {
 				t.Errorf("the project does not record its file:\n%s", got)
 			}
 		})
@@ -119,7 +119,7 @@ func FuzzPlainYAML(f *testing.F) {
 		}
 		var refused Refusals
 		if err != nil && (!errors.As(err, &refused) || !strings.HasPrefix(refused[0].At, "f:")) {
-			t.Errorf("%v has no line", err)
+			t.Errorf("error %v has no line number", err)
 		}
 	})
 }

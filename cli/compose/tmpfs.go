@@ -12,8 +12,9 @@ import (
 
 var sizeWithUnit = regexp.MustCompile(`^([0-9.]+) ?([kmgtpe])i?b?$`)
 
-// sizeOf converts a size of mount(8) or Docker, whose units are binary, to a Kubernetes quantity.
-func sizeOf(text string) string {
+// sizeToQuantity converts a mount(8) or Docker size, whose units are binary, to a Kubernetes
+// quantity.
+func sizeToQuantity(text string) string {
 	text = strings.ToLower(text)
 	if text == "" || strings.HasSuffix(text, "%") {
 		return ""
@@ -24,7 +25,7 @@ func sizeOf(text string) string {
 	return text
 }
 
-// memoryVolume adds an emptyDir in memory to the Pod, and returns its name.
+// memoryVolume adds a memory-backed emptyDir to the Pod and returns its name.
 func (p *pod) memoryVolume(name, size string) string {
 	empty := object{"medium": "Memory"}
 	put(empty, "sizeLimit", size)
@@ -47,11 +48,11 @@ func (p *pod) tmpfsLine(s types.ServiceConfig, i int) object {
 			options.Exec = key == "exec"
 		case "mode", "uid", "gid":
 			if err := options.Set(option); err != nil {
-				p.c.refuse(at, "write mode in octal, and uid and gid as numbers", "tmpfs: %s", err)
+				p.c.refuse(at, "use an octal mode and a numeric uid and gid", "tmpfs: %s", err)
 			}
 		case "size":
-			if size = sizeOf(value); size == "" {
-				p.c.warn(at, "tmpfs: %s is ignored; write a size such as 64m", option)
+			if size = sizeToQuantity(value); size == "" {
+				p.c.warn(at, "tmpfs: %s is ignored; use a size such as 64m", option)
 			}
 		default:
 			p.c.warn(at, "tmpfs: the option %s is ignored", option)
@@ -61,7 +62,7 @@ func (p *pod) tmpfsLine(s types.ServiceConfig, i int) object {
 	return mount
 }
 
-// tmpfsMount converts a mount of the type tmpfs.
+// tmpfsMount converts a mount of type tmpfs.
 func (p *pod) tmpfsMount(m volumeMount) object {
 	var options mountopts.Options
 	size := ""
@@ -76,7 +77,7 @@ func (p *pod) tmpfsMount(m volumeMount) object {
 	return mount
 }
 
-// tmpfs adds a volume that is a new tmpfs at each start of the container, and returns its name.
+// tmpfs adds a volume that is a fresh tmpfs each time the container starts, and returns its name.
 func (p *pod) tmpfs(name, size string, options mountopts.Options, at string) string {
 	if p.c.oldCluster && (options.Mode != nil || options.UID != nil || options.GID != nil) {
 		p.c.warn(at, "tmpfs: mode, uid and gid are ignored until all nodes are upgraded")

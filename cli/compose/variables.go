@@ -13,24 +13,24 @@ import (
 	project "github.com/compose-spec/compose-go/v2/cli"
 )
 
-// variable finds $$, which is a dollar, and variables without a default.
+// variable matches escaped dollar signs and references to variables without a default.
 var variable = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`\$\$|\\\$|\$(?:([A-Za-z_][A-Za-z0-9_]*)|\{([A-Za-z_][A-Za-z0-9_]*)\})`)
 })
 
-// An unset variable is replaced by nothing.
-type unset struct {
-	line int
-	name string
-	text string // as it is written: $pot, or ${TAG}
-	word bool   // it stands in the middle of a word, as in pa$word
+// unsetVariable is a reference to a variable that is not set, which expands to an empty string.
+type unsetVariable struct {
+	line    int
+	name    string
+	text    string // as written, such as $pot or ${TAG}
+	midWord bool   // in the middle of a word, as in pa$word
 }
 
-// unsetIn lists the variables in a text that are not known. Of a file of variables, values in
-// single quotes are literal, and each line adds to what is known.
-func unsetIn(text string, ofVariables bool, known func(string) bool) []unset { //nolint:revive // two kinds of files
-	var out []unset
-	own := map[string]bool{}
+// findUnset returns the references in text to variables that are not set. In an env file,
+// single-quoted values are literal, and each line defines a variable.
+func findUnset(text string, isEnvFile bool, isSet func(string) bool) []unsetVariable { //nolint:revive // the two file types differ only slightly
+	var out []unsetVariable
+	defined := map[string]bool{}
 	number := 0
 	for line := range strings.Lines(text) {
 		number++
@@ -41,79 +41,81 @@ func unsetIn(text string, ofVariables bool, known func(string) bool) []unset { /
 		if i := strings.Index(line, " #"); i >= 0 {
 			line = line[:i]
 		}
-		if ofVariables {
+		if isEnvFile {
 			name, value, _ := strings.Cut(strings.TrimPrefix(line, "export "), "=")
 			line = strings.TrimSpace(value)
-			own[strings.TrimSpace(name)] = true
+			defined[strings.TrimSpace(name)] = true
 			if strings.HasPrefix(line, "'") {
 				continue
 			}
 		}
-		if !ofVariables { // there a backslash is one
+		if !isEnvFile { // in YAML, a backslash does not escape $
 			line = strings.ReplaceAll(line, `\$`, ` $`)
 		}
 		for _, at := range variable().FindAllStringIndex(line, -1) {
-			found := variable().FindStringSubmatch(line[at[0]:at[1]])
-			name := found[1] + found[2]
-			if name != "" && !known(name) && !own[name] {
-				inWord := found[1] != "" && at[0] > 0 && (unicode.IsLetter(rune(line[at[0]-1])) || unicode.IsDigit(rune(line[at[0]-1])))
-				out = append(out, unset{line: number, name: name, text: found[0], word: inWord})
+			match := variable().FindStringSubmatch(line[at[0]:at[1]])
+			name := match[1] + match[2]
+			if name != "" && !isSet(name) && !defined[name] {
+				inWord := match[1] != "" && at[0] > 0 && (unicode.IsLetter(rune(line[at[0]-1])) || unicode.IsDigit(rune(line[at[0]-1])))
+				out = append(out, unsetVariable{line: number, name: name, text: match[0], midWord: inWord})
 			}
 		}
 	}
 	return out
 }
 
-// tellUnset warns of variables that are not set and have no default, wherever they stand.
-func (c *converter) tellUnset(settings *project.ProjectOptions) {
-	known := func(name string) bool {
+// warnUnset warns about every reference to a variable that is not set and has no default.
+func (c *converter) warnUnset(settings *project.ProjectOptions) {
+	isSet := func(name string) bool {
 		_, ok := settings.Environment.Resolve(name)
 		return ok
 	}
 	for _, file := range c.sources.files {
-		for _, u := range unsetIn(string(file.text), false, known) {
-			if u.word {
-				c.warn(fmt.Sprintf("%s:%d", file.shown, u.line), "%s is taken for a variable, which is not set: it is cut out of the value; write $%s", u.text, u.text)
+		for _, u := range findUnset(string(file.text), false, isSet) {
+			if u.midWord {
+				c.warn(fmt.Sprintf("%s:%d", file.displayName, u.line), "%s is treated as a variable and removed from the value because it is not set; to keep it, write $%s", u.text, u.text)
 				continue
 			}
-			c.warn(fmt.Sprintf("%s:%d", file.shown, u.line), "the variable %s is not set, and becomes empty", u.name)
+			c.warn(fmt.Sprintf("%s:%d", file.displayName, u.line), "the variable %s is not set; using an empty string", u.name)
 		}
 	}
 	seen := map[string]bool{}
-	read := func(path string, known func(string) bool) {
+	read := func(path string, isSet func(string) bool) {
 		text, err := os.ReadFile(path)
 		if err != nil || seen[path] {
-			return // the library tells of files that it needs
+			return // compose-go reports missing required files
 		}
 		seen[path] = true
-		for _, u := range unsetIn(string(text), true, known) {
-			c.warn(fmt.Sprintf("%s:%d", c.sources.shown(path), u.line), "%s is taken for a variable, which is not set: it is cut out of the value; write $%s, or the value in single quotes", u.text, u.text)
+		for _, u := range findUnset(string(text), true, isSet) {
+			c.warn(fmt.Sprintf("%s:%d", c.sources.displayPath(path), u.line), "%s is treated as a variable and removed from the value because it is not set; to keep it, "+
+				"write $%s or put the value in single quotes", u.text, u.text)
 		}
 	}
 	for _, path := range settings.EnvFiles {
-		read(path, known)
+		read(path, isSet)
 	}
 	for _, service := range c.project.Services {
 		for i, file := range service.EnvFiles {
-			if c.keepsOut(file.Path, c.sources.at("services", service.Name, "env_file", strconv.Itoa(i))) || file.Format == "raw" {
+			if c.refuseIfFetched(file.Path, c.sources.at("services", service.Name, "env_file", strconv.Itoa(i))) || file.Format == "raw" {
 				continue
 			}
 			read(file.Path, func(name string) bool {
 				_, ok := service.Environment[name]
-				return ok || known(name)
+				return ok || isSet(name)
 			})
 		}
 	}
 }
 
-// shown returns a path as the user would type it: relative if the Compose file's path is.
-func (s *sources) shown(path string) string {
-	root, err := filepath.Abs(s.folder)
+// displayPath returns a path as the user would type it: relative if the Compose file's path is
+// relative.
+func (s *sources) displayPath(path string) string {
+	root, err := filepath.Abs(s.dir)
 	if err != nil {
 		return path
 	}
-	if inside, err := filepath.Rel(root, path); err == nil && !strings.HasPrefix(inside, "..") {
-		return filepath.Join(s.folder, inside)
+	if rel, err := filepath.Rel(root, path); err == nil && !strings.HasPrefix(rel, "..") {
+		return filepath.Join(s.dir, rel)
 	}
 	return path
 }

@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// A VolumeGroup is a set of claims that must be on one node, because Pods share them directly or
+// VolumeGroup is a set of claims that must be on the same node, because Pods share them directly or
 // through a chain of other Pods.
 type VolumeGroup struct {
 	Claims       []string
-	Specs        []map[string]any // of the Pods that use them
-	NodeSelector map[string]any   // of all those Pods
+	Specs        []map[string]any // specs of the Pods that use the claims
+	NodeSelector map[string]any   // union of those Pods' node selectors
 	At           string
 	Conflict     *Note // set if no node can match NodeSelector
 }
@@ -21,10 +21,10 @@ type VolumeGroup struct {
 func (m *Manifest) VolumeGroups(remote func(claim string) bool) []VolumeGroup {
 	var groups []VolumeGroup
 	for _, o := range m.Objects {
-		spec := below(o.Fields, "spec", "template", "spec")
+		spec := nestedObject(o.Fields, "spec", "template", "spec")
 		group := VolumeGroup{Specs: []object{spec}, At: o.At, NodeSelector: object{}}
-		maps.Copy(group.NodeSelector, below(spec, "nodeSelector"))
-		group.Claims = slices.DeleteFunc(claimsOf(spec), func(claim string) bool { return m.remoteClaims[claim] || remote(claim) })
+		maps.Copy(group.NodeSelector, nestedObject(spec, "nodeSelector"))
+		group.Claims = slices.DeleteFunc(claimNames(spec), func(claim string) bool { return m.remoteClaims[claim] || remote(claim) })
 		if len(group.Claims) == 0 {
 			continue
 		}
@@ -36,7 +36,7 @@ func (m *Manifest) VolumeGroups(remote func(claim string) bool) []VolumeGroup {
 	return groups
 }
 
-// merge adds other to g if they share a claim.
+// merge adds other to g if they share a claim, and reports whether it did.
 func (g *VolumeGroup) merge(other VolumeGroup) bool {
 	i := slices.IndexFunc(other.Claims, func(claim string) bool { return slices.Contains(g.Claims, claim) })
 	if i < 0 {
@@ -46,10 +46,10 @@ func (g *VolumeGroup) merge(other VolumeGroup) bool {
 		g.Conflict = other.Conflict
 	}
 	for _, key := range sortedKeys(other.NodeSelector) {
-		if have, ok := g.NodeSelector[key]; ok && have != other.NodeSelector[key] {
+		if existing, ok := g.NodeSelector[key]; ok && existing != other.NodeSelector[key] {
 			g.Conflict = &Note{
 				At: g.At, Hint: "place both on the same node, or share an NFS volume",
-				Text: fmt.Sprintf("the service needs a node with %s=%s, but shares the volume %s with one that needs %s (%s)", key, have, other.Claims[i], other.NodeSelector[key], other.At),
+				Text: fmt.Sprintf("the service needs a node with %s=%s, but shares the volume %s with a service that needs %s (%s)", key, existing, other.Claims[i], other.NodeSelector[key], other.At),
 			}
 		}
 		g.NodeSelector[key] = other.NodeSelector[key]
@@ -61,14 +61,14 @@ func (g *VolumeGroup) merge(other VolumeGroup) bool {
 // Constrained reports whether the Pods may run only on some nodes.
 func (g *VolumeGroup) Constrained() bool { return len(g.NodeSelector) > 0 || g.NodeAffinity() != nil }
 
-// NodeAffinity returns the affinity that satisfies all Pods of the group, or nil. The converter
-// writes at most one term for a Pod.
+// NodeAffinity returns the affinity that satisfies all Pods in the group, or nil. The converter
+// generates at most one term per Pod.
 func (g *VolumeGroup) NodeAffinity() map[string]any {
 	const required = "requiredDuringSchedulingIgnoredDuringExecution"
 	var all []any
 	for _, spec := range g.Specs {
-		if terms, _ := below(spec, "affinity", "nodeAffinity", required)["nodeSelectorTerms"].([]any); len(terms) > 0 {
-			expressions, _ := below(terms[0])["matchExpressions"].([]any)
+		if terms, _ := nestedObject(spec, "affinity", "nodeAffinity", required)["nodeSelectorTerms"].([]any); len(terms) > 0 {
+			expressions, _ := nestedObject(terms[0])["matchExpressions"].([]any)
 			all = append(all, expressions...)
 		}
 	}
@@ -78,20 +78,20 @@ func (g *VolumeGroup) NodeAffinity() map[string]any {
 	return object{"nodeAffinity": object{required: object{"nodeSelectorTerms": []any{object{"matchExpressions": all}}}}}
 }
 
-// CanSplit reports whether placing the Pods one by one could leave one of them without a node: the
-// first might not bind all claims, or bind them where another may not run.
+// CanSplit reports whether scheduling the Pods one at a time could leave one unschedulable: the
+// first Pod might not bind all claims, or might bind them on a node where another Pod cannot run.
 func (g *VolumeGroup) CanSplit() bool {
 	return len(g.Specs) > 1 && (g.Constrained() || slices.ContainsFunc(g.Specs, func(spec object) bool {
-		own := claimsOf(spec)
-		return slices.ContainsFunc(g.Claims, func(claim string) bool { return !slices.Contains(own, claim) })
+		podClaims := claimNames(spec)
+		return slices.ContainsFunc(g.Claims, func(claim string) bool { return !slices.Contains(podClaims, claim) })
 	}))
 }
 
-func claimsOf(spec object) []string {
+func claimNames(spec object) []string {
 	var claims []string
 	volumes, _ := spec["volumes"].([]any)
 	for _, volume := range volumes {
-		if name, ok := below(volume, "persistentVolumeClaim")["claimName"].(string); ok {
+		if name, ok := nestedObject(volume, "persistentVolumeClaim")["claimName"].(string); ok {
 			claims = append(claims, name)
 		}
 	}

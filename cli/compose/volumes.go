@@ -14,16 +14,17 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// imageFilesAnnotation lists the volumes of a Pod that start with the image's files at their path.
+// imageFilesAnnotation lists the volumes of a Pod that are initially populated with the image's
+// files at their mount path.
 const imageFilesAnnotation = "skein.dev/image-files"
 
-// A volumeMount is an entry of a service's volumes, or a VOLUME of its image. Target is clean.
+// volumeMount is an entry in a service's volumes, or a VOLUME of its image. Target is a clean path.
 type volumeMount struct {
 	types.ServiceVolumeConfig
 	owner     types.ServiceConfig // the service that declares it
 	at        string
-	relative  bool // the file writes the source relative to itself or to ~
-	inHome    bool // the file writes it with ~
+	relative  bool // the source is written relative to the file or to ~
+	inHome    bool // the source is written with ~
 	fromImage bool
 	inherited bool // through volumes_from
 }
@@ -54,14 +55,14 @@ func (c *converter) allServices() []types.ServiceConfig {
 
 // ownMounts returns the entries of a service's volumes.
 func (c *converter) ownMounts(s types.ServiceConfig) []volumeMount {
-	written, ok := c.written.Services[s.Name]
+	unresolved, ok := c.unresolved.Services[s.Name]
 	if !ok {
-		written = c.written.DisabledServices[s.Name]
+		unresolved = c.unresolved.DisabledServices[s.Name]
 	}
 	var out []volumeMount
 	for i, v := range s.Volumes {
 		m := volumeMount{ServiceVolumeConfig: v, owner: s, at: c.sources.at("services", s.Name, "volumes", strconv.Itoa(i))}
-		for _, raw := range written.Volumes {
+		for _, raw := range unresolved.Volumes {
 			if raw.Target == v.Target {
 				m.inHome = strings.HasPrefix(raw.Source, "~")
 				m.relative = m.inHome || strings.HasPrefix(raw.Source, ".")
@@ -87,15 +88,16 @@ func (c *converter) volumesFrom(line string) (from types.ServiceConfig, readOnly
 	return from, false, false
 }
 
-// allMounts returns the mounts of a service in order of precedence: its own, those of volumes_from,
-// and those of its image. visiting lists the services that inherit from s.
+// allMounts returns the mounts of a service in order of precedence: its own, those from
+// volumes_from, and those of its image. visiting lists the services that inherit from s, to detect
+// cycles.
 func (c *converter) allMounts(s types.ServiceConfig, visiting ...string) []volumeMount {
 	mounts := c.ownMounts(s)
 	visiting = append(slices.Clip(visiting), s.Name)
 	for i, line := range slices.Backward(s.VolumesFrom) { // the last entry wins
 		from, readOnly, ok := c.volumesFrom(line)
 		if !ok || slices.Contains(visiting, from.Name) {
-			c.refuse(c.sources.at("services", s.Name, "volumes_from", strconv.Itoa(i)), "", "volumes_from: %s is not another service of the project", line)
+			c.refuse(c.sources.at("services", s.Name, "volumes_from", strconv.Itoa(i)), "", "volumes_from: %s is not another service in the project", line)
 			continue
 		}
 		for _, m := range c.allMounts(from, visiting...) {
@@ -112,8 +114,8 @@ func (c *converter) allMounts(s types.ServiceConfig, visiting ...string) []volum
 func (p *pod) mounts(s types.ServiceConfig) []any {
 	var all, nested []object
 	for _, m := range p.c.allMounts(s) {
-		if found := p.mount(m); len(found) > 0 {
-			all, nested = append(all, found[0]), append(nested, found[1:]...)
+		if mounts := p.mount(m); len(mounts) > 0 {
+			all, nested = append(all, mounts[0]), append(nested, mounts[1:]...)
 		}
 	}
 	for i := range s.Tmpfs {
@@ -132,7 +134,7 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 		all = append(all, p.device(s, i))
 	}
 	for _, inner := range nested {
-		if !hidden(inner, all) {
+		if !isShadowed(inner, all) {
 			all = append(all, inner)
 		}
 	}
@@ -145,13 +147,13 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 	return out
 }
 
-// hidden reports whether another mount has the path of a nested root.
-func hidden(inner object, mounts []object) bool {
+// isShadowed reports whether another mount has the same path as a nested root.
+func isShadowed(inner object, mounts []object) bool {
 	return slices.ContainsFunc(mounts, func(m object) bool { return m["mountPath"] == inner["mountPath"] })
 }
 
 // mount converts one mount. The first result is at the mount's target and the others are below it.
-// There is none if the mount is skipped or refused.
+// The result is empty if the mount is skipped or refused.
 func (p *pod) mount(m volumeMount) []object {
 	var mount object
 	switch {
@@ -162,9 +164,9 @@ func (p *pod) mount(m volumeMount) []object {
 	case m.Type == types.VolumeTypeTmpfs:
 		mount = p.tmpfsMount(m)
 	case m.Type != types.VolumeTypeVolume:
-		p.c.refuse(m.at, "", "volumes of the type %s are not supported", m.Type)
+		p.c.refuse(m.at, "", "volumes of type %s are not supported", m.Type)
 	case m.Source == "":
-		mount = p.fill(m, p.anonymousVolume(m))
+		mount = p.populatedMount(m, p.anonymousVolume(m))
 	default:
 		mount = p.namedMount(m)
 	}
@@ -181,7 +183,7 @@ func (p *pod) namedMount(m volumeMount) object {
 	options := defined.DriverOpts
 	switch {
 	case defined.Driver != "" && defined.Driver != "local":
-		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "leave driver out: the cluster keeps the data, with a copy on another node", "the volume driver %s is not supported", defined.Driver)
+		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "remove the driver key; the cluster stores the data and keeps a replica on another node", "the volume driver %s is not supported", defined.Driver)
 		return nil
 	case options["type"] == "none" && strings.Contains(options["o"], "bind"):
 		p.writes = p.writes || !m.ReadOnly
@@ -193,16 +195,16 @@ func (p *pod) namedMount(m volumeMount) object {
 		mount["name"] = p.tmpfsVolume(key, m)
 		return mount
 	case options["type"] != "" || options["device"] != "":
-		p.c.refuse(p.c.sources.at("volumes", key, "driver_opts"), "mount it on a node, and write its folder", "volumes of the type %s are not supported", options["type"])
+		p.c.refuse(p.c.sources.at("volumes", key, "driver_opts"), "mount the file system on a node and use a bind mount of that directory", "volumes of type %s are not supported", options["type"])
 		return nil
 	case bool(defined.External):
-		return p.fill(m, p.claimVolume(p.c.externalClaim(key), m, volumeOptions(m)))
+		return p.populatedMount(m, p.claimVolume(p.c.externalClaim(key), m, volumeOptions(m)))
 	}
-	claim, _ := p.c.addClaim(claimSpec{Claim: Claim{Source: p.c.volumeSource(key), At: m.at, legacyName: objectName(key)}, size: sizeOf(options["size"])})
-	return p.fill(m, p.claimVolume(claim, m, volumeOptions(m)))
+	claim, _ := p.c.addClaim(claimSpec{Claim: Claim{Source: p.c.volumeSource(key), At: m.at, legacyName: objectName(key)}, size: sizeToQuantity(options["size"])})
+	return p.populatedMount(m, p.claimVolume(claim, m, volumeOptions(m)))
 }
 
-// tmpfsVolume adds a top-level volume of the type tmpfs, which only the containers of one Pod share.
+// tmpfsVolume adds a top-level volume of type tmpfs, which is shared only within one Pod.
 func (p *pod) tmpfsVolume(key string, m volumeMount) string {
 	for _, s := range p.c.project.Services {
 		samePod := slices.ContainsFunc(p.group, func(member types.ServiceConfig) bool { return member.Name == s.Name })
@@ -213,29 +215,31 @@ func (p *pod) tmpfsVolume(key string, m volumeMount) string {
 	size := ""
 	for option := range strings.SplitSeq(p.c.project.Volumes[key].DriverOpts["o"], ",") {
 		if value, ok := strings.CutPrefix(option, "size="); ok {
-			size = sizeOf(value)
+			size = sizeToQuantity(value)
 		} else if name, _, ok := strings.Cut(option, "="); ok {
-			p.c.warn(p.c.sources.at("volumes", key, "driver_opts"), "the option %s is ignored; the service's tmpfs key honours mode, uid and gid", name)
+			p.c.warn(p.c.sources.at("volumes", key, "driver_opts"), "the option %s is ignored; to set mode, uid or gid, use the service's tmpfs key", name)
 		}
 	}
 	return p.memoryVolume(objectName(key), size)
 }
 
-// copiesImage reports whether an empty volume gets the image's files at this mount.
+// copiesImage reports whether an empty volume is populated with the image's files at this mount.
 func (m volumeMount) copiesImage() bool {
 	return !m.inherited && (m.Volume == nil || !m.Volume.NoCopy && m.Volume.Subpath == "")
 }
 
-// volumeOptions returns the options of a named or anonymous volume. Docker creates it for root.
+// volumeOptions returns the options of a named or anonymous volume. As in Docker, it is owned by
+// root.
 func volumeOptions(m volumeMount) mountopts.Options {
 	return mountopts.Options{Mode: new(uint32(0o755)), Populate: m.copiesImage()}
 }
 
-// fill returns the mount of a volume, and has the node copy the image's files into it.
-func (p *pod) fill(m volumeMount, volume string) object {
-	have, _ := p.annotations[imageFilesAnnotation].(string)
-	if m.copiesImage() && !slices.Contains(strings.Split(have, ","), volume) {
-		p.annotations[imageFilesAnnotation] = strings.TrimPrefix(have+","+volume, ",")
+// populatedMount returns the mount for a volume. If the mount copies image files, it also annotates
+// the Pod so that the node populates the volume.
+func (p *pod) populatedMount(m volumeMount, volume string) object {
+	existing, _ := p.annotations[imageFilesAnnotation].(string)
+	if m.copiesImage() && !slices.Contains(strings.Split(existing, ","), volume) {
+		p.annotations[imageFilesAnnotation] = strings.TrimPrefix(existing+","+volume, ",")
 	}
 	mount := m.object()
 	mount["name"] = volume
@@ -261,11 +265,11 @@ func (p *pod) setOptions(volume string, options mountopts.Options) {
 	text, _ := p.annotations[mountopts.Annotation].(string)
 	all, err := mountopts.Parse(text)
 	if err != nil {
-		return // the file sets the annotation, and the node reports the error
+		return // the user set the annotation; the node reports the error
 	}
-	have := all[volume]
-	if err := have.Set(options.String()); err == nil {
-		all[volume] = have
+	existing := all[volume]
+	if err := existing.Set(options.String()); err == nil {
+		all[volume] = existing
 		p.annotations[mountopts.Annotation] = mountopts.Format(all)
 	}
 }
@@ -281,7 +285,7 @@ func (p *pod) device(s types.ServiceConfig, i int) object {
 	mount := object{"name": name, "mountPath": cmp.Or(device.Target, device.Source)}
 	put(mount, "readOnly", device.Permissions != "" && !strings.Contains(device.Permissions, "w"))
 	if device.Source != "/dev/net/tun" && device.Source != "/dev/fuse" {
-		p.c.ofNode(p, at, device.Source)
+		p.c.recordNodePath(p, at, device.Source)
 		p.setOptions(name, mountopts.Options{Device: true})
 		if p.c.oldCluster {
 			p.c.warn(at, "devices: %s must be a character device until all nodes are upgraded", device.Source)
@@ -290,44 +294,44 @@ func (p *pod) device(s types.ServiceConfig, i int) object {
 	return mount
 }
 
-// engines are the sockets of container engines, which the nodes do not have.
-var engines = []string{"/var/run/docker.sock", "/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock"}
+// engineSockets lists the sockets of container engines, which nodes do not run.
+var engineSockets = []string{"/var/run/docker.sock", "/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock"}
 
-// everywhere are folders that each node has alike.
-var everywhere = []string{"/", "/proc", "/sys", "/dev", "/run", "/boot", "/lib/modules", "/etc/machine-id", "/etc/os-release", "/etc/passwd", "/etc/group", "/var/log", "/run/udev"}
+// commonHostPaths lists paths that exist on every node, so mounting them does not tie a Pod to one.
+var commonHostPaths = []string{"/", "/proc", "/sys", "/dev", "/run", "/boot", "/lib/modules", "/etc/machine-id", "/etc/os-release", "/etc/passwd", "/etc/group", "/var/log", "/run/udev"}
 
-// nodeMount mounts a file or directory of the node.
+// nodeMount mounts a file or directory from the node.
 func (p *pod) nodeMount(m volumeMount) object {
 	source := filepath.ToSlash(m.Source)
 	switch {
-	case slices.Contains(engines, source):
-		p.c.warn(m.at, "%s is left out: there is no Docker engine whose containers %s could see", source, m.owner.Name)
+	case slices.Contains(engineSockets, source):
+		p.c.warn(m.at, "%s is not mounted: nodes have no Docker engine for %s to connect to", source, m.owner.Name)
 		return nil
 	case source == "/etc/localtime" || source == "/etc/timezone":
-		own := filepath.Join(p.c.root, m.Source)
-		if _, err := os.Stat(own); err != nil {
-			return nil // this machine has no time zone
+		localPath := filepath.Join(p.c.root, m.Source)
+		if _, err := os.Stat(localPath); err != nil {
+			return nil // the local host has no time zone file
 		}
-		return p.file(own, m.at, m.object(), configKind) // it is not secret
+		return p.file(localPath, m.at, m.object(), configKind) // not sensitive
 	}
-	if !slices.Contains(everywhere, source) {
-		p.c.ofNode(p, m.at, source)
+	if !slices.Contains(commonHostPaths, source) {
+		p.c.recordNodePath(p, m.at, source)
 		p.writes = p.writes || !m.ReadOnly
 	}
 	return p.hostPath(source, "", m.at, m.object())
 }
 
 func (p *pod) hostPath(source, kind, at string, mount object) object {
-	folder := object{"path": source}
-	put(folder, "type", kind)
-	mount["name"] = p.volume(objectName("node-"+source), object{"hostPath": folder})
+	volume := object{"path": source}
+	put(volume, "type", kind)
+	mount["name"] = p.volume(objectName("node-"+source), object{"hostPath": volume})
 	if kind != "" {
-		p.c.ofNode(p, at, source)
+		p.c.recordNodePath(p, at, source)
 	}
 	return mount
 }
 
-// node is the one that the service is bound to, "" if it is free.
+// node returns the node that the service is pinned to, or "".
 func (p *pod) node() string {
 	if p.group[0].Deploy == nil {
 		return ""
@@ -340,10 +344,11 @@ func (p *pod) node() string {
 	return ""
 }
 
-// ofNode notes a line that means a file of one certain node, which the file does not name.
-func (c *converter) ofNode(p *pod, at, source string) {
+// recordNodePath records a line that mounts a node-specific path, unless the service is pinned to a
+// node or runs on all nodes.
+func (c *converter) recordNodePath(p *pod, at, source string) {
 	if p.node() == "" && (p.group[0].Deploy == nil || p.group[0].Deploy.Mode != "global") {
 		p.nodePaths = true
-		c.out.NodePaths = append(c.out.NodePaths, Note{At: at, Text: source + " is of one node, and there are several"})
+		c.out.NodePaths = append(c.out.NodePaths, Note{At: at, Text: source + " is a path on a single node, but the cluster has several nodes"})
 	}
 }

@@ -17,7 +17,7 @@ func TestClaimSizeAndItsAnnotation(t *testing.T) {
 		if size != "" {
 			volume = "{driver_opts: {size: " + size + "}}"
 		}
-		objects := made(t, map[string]string{
+		objects := convertObjects(t, map[string]string{
 			"compose.yaml": "services: {db: {image: db, volumes: [data:/data]}}\nvolumes: {data: " + volume + "}\n",
 		})
 		claim := objects["PersistentVolumeClaim/data"]

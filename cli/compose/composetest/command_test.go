@@ -18,11 +18,11 @@ import (
 )
 
 type options struct {
-	stdin    string // a file of the project
+	stdin    string // name of a project file
 	terminal bool
 }
 
-// A result is the output and exit code of a command.
+// result is the output and exit code of a command.
 type result struct {
 	args           []string
 	stdout, stderr string
@@ -33,7 +33,7 @@ func (r result) detail() string {
 	return fmt.Sprintf("%q exited with code %d:\n%s", r.args, r.code, indent(r.stdout+r.stderr))
 }
 
-// outcome observes only whether the command succeeded, because the engines word their output
+// outcome records only whether the command succeeded, because the engines word their output
 // differently.
 func (r result) outcome() observation {
 	if r.code != 0 {
@@ -42,7 +42,7 @@ func (r result) outcome() observation {
 	return observation{detail: r.detail()}
 }
 
-// output observes standard output and the exit code.
+// output records standard output and the exit code.
 func (r result) output() observation {
 	text := strings.ReplaceAll(r.stdout, "\r", `\r`)
 	if text != "" && !strings.HasSuffix(text, "\n") {
@@ -78,12 +78,12 @@ func (p *project) compose(opts options, args ...string) result {
 }
 
 func (p *project) execute(opts options, command func(context.Context) *exec.Cmd) result {
-	// The commands have their own timeout, which explains more than being killed.
+	// Let the command's own timeout fire first: its error is more useful than a kill.
 	ctx, cancel := context.WithTimeout(context.Background(), 2**stepTimeout)
 	defer cancel()
 	cmd := command(ctx)
 	cmd.Dir, cmd.WaitDelay = p.dir, time.Minute
-	// No other variable is inherited: it could change what a Compose file means.
+	// Inherit no other variables, because they could change how a Compose file is interpreted.
 	cmd.Env = append(cmd.Env, "PATH="+os.Getenv("PATH"), "HOME="+filepath.Dir(p.dir))
 	for name, value := range p.env {
 		cmd.Env = append(cmd.Env, name+"="+value)

@@ -62,13 +62,13 @@ func TestReplay(t *testing.T) {
 
 				if o.text == step.want() {
 					if o.failed && step.command == "up" && step.difference != nil {
-						return // skein deliberately refuses the project, so nothing is left to compare
+						return // skein refuses the project by design; nothing is left to compare
 					}
 					continue
 				}
 				t.Errorf("%s\nwant:\n%sgot:\n%s%s", step.line, indent(step.want()), indent(o.text), o.detail)
 				if o.failed {
-					// Later steps depend on this one, and would each run into their timeout.
+					// Later steps depend on this one and would each time out.
 					t.Fatalf("Pods:\n%s", lab.describe(p))
 				}
 			}

@@ -18,14 +18,14 @@ import (
 	"time"
 )
 
-// docker is a private Docker Engine in mount, network and PID namespaces of its own.
+// docker is a private Docker Engine in its own mount, network and PID namespaces.
 type docker struct {
 	socket  string
 	netns   string
 	version string
 }
 
-// dockerAddress stands for the address of Docker's host in its LAN.
+// dockerAddress is the simulated LAN address of the Docker host.
 const dockerAddress = "192.0.2.1"
 
 // dockerScript starts the engine. Its arguments are a directory, a cgroup and dockerAddress.
@@ -61,7 +61,8 @@ func startDocker(t *testing.T, r *registry) *docker {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		// The engine is PID 1 of its namespace, so its containers and mounts end with it.
+		// The engine is PID 1 in its namespace, so killing it also removes its containers and
+		// mounts.
 		cmd.Process.Kill()
 		cmd.Wait()
 		removeCgroups(t, cgroup)
@@ -82,7 +83,7 @@ func startDocker(t *testing.T, r *registry) *docker {
 	}
 	d.version = fmt.Sprintf("Docker Engine %s, Compose %s", engine.text, strings.TrimSpace(string(compose)))
 
-	// The registry has the same address in the engine's network namespace.
+	// Serve the registry at the same address in the engine's network namespace.
 	var listener net.Listener
 	err = inNetns(d.netns, func() (err error) {
 		listener, err = net.Listen("tcp4", r.server.Listener.Addr().String())
@@ -143,7 +144,7 @@ func (d *docker) command(ctx context.Context, args []string) *exec.Cmd {
 		case args[0] == "up" && (arg == "-f" || arg == "--profile" || arg == "--env-file"):
 			global = append(global, arg, args[i+1])
 			i++
-		case arg == "--node": // Docker has only one
+		case arg == "--node": // Docker has only one node
 			i++
 		case arg == "--pull":
 			rest = append(rest, "--pull", "always")

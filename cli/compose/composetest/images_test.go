@@ -34,7 +34,7 @@ type registry struct {
 	base    v1.Layer
 }
 
-// An imageSpec is the content of an image file in a scenario: changes to the base image.
+// imageSpec is the content of a scenario's image file. It describes changes to the base image.
 type imageSpec struct {
 	Config map[string]any // fields of the image configuration, as in "docker image inspect"
 	Files  []imageFile

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// lab is a skein cluster on this machine.
+// lab is a skein cluster on the local host.
 type lab struct {
 	bin    string
 	config string
@@ -44,7 +44,7 @@ func startLab(t *testing.T, nodes int) *lab {
 		}
 		return string(out)
 	}
-	skeind("down") // left over from an interrupted run
+	skeind("down") // clean up after an interrupted run
 	t.Cleanup(func() { skeind("down") })
 	skeind("up", "--nodes", fmt.Sprint(nodes), "--port", cmp.Or(os.Getenv("SKEIN_LAB_PORT"), freePort(t)))
 
@@ -93,7 +93,7 @@ func (l *lab) command(ctx context.Context, args []string) *exec.Cmd {
 	return cmd
 }
 
-// pod has the fields of a Pod that determine the state of its containers.
+// pod holds the fields of a Pod that determine the state of its containers.
 type pod struct {
 	Metadata struct {
 		CreationTimestamp time.Time
@@ -141,7 +141,7 @@ func (l *lab) states(p *project, service string) ([]string, error) {
 	slices.SortFunc(list.Items, func(a, b pod) int { return a.Metadata.CreationTimestamp.Compare(b.Metadata.CreationTimestamp) })
 	var states []string
 	for _, pod := range list.Items {
-		// A Job creates a Pod for each attempt, where Docker restarts one container.
+		// A Job creates a Pod for each attempt, whereas Docker restarts one container.
 		if owners := pod.Metadata.OwnerReferences; len(owners) > 0 && owners[0].Kind == "Job" {
 			states = nil
 		}

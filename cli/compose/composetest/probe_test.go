@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// A host is a machine on which ports are published.
+// host is a host on which ports are published.
 type host struct {
 	address string
 	netns   string // the path of its network namespace
@@ -38,7 +38,8 @@ func inNetns(path string, f func() error) error {
 	if err := netns.Set(target); err != nil {
 		return err
 	}
-	// The thread must return: "lab down" kills every process that it finds in a node's namespace.
+	// Restore the thread's namespace: "lab down" kills every process that it finds in a node's
+	// namespace.
 	defer func() {
 		if err := netns.Set(original); err != nil {
 			panic(fmt.Sprint("restore network namespace: ", err))
@@ -49,8 +50,9 @@ func inNetns(path string, f func() error) error {
 
 const closed = "closed"
 
-// probe requests a published port: "[--udp] [--loopback] PORT". Every host must give the same
-// answer. A loopback port exists only where the service runs, so one host is enough for that.
+// probe sends a request to a published port: "[--udp] [--loopback] PORT". Every host must give the
+// same response. A loopback port exists only where the service runs, so one responding host is
+// enough in that case.
 func (p *project) probe(words []string, want string) observation {
 	port, loopback := words[len(words)-1], slices.Contains(words, "--loopback")
 	network := "tcp"
@@ -79,7 +81,7 @@ func (p *project) probe(words []string, want string) observation {
 	return observation{text: got + "\n", failed: got != want, detail: detail.String()}
 }
 
-// request returns the body of an HTTP response, or the answer to a datagram.
+// request returns the body of an HTTP response, or the reply to a datagram.
 func request(from, network, address string) (string, error) {
 	const timeout = 5 * time.Second
 	var conn net.Conn

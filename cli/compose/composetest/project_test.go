@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// An engine runs Compose projects: Docker, or skein in a lab.
+// engine runs Compose projects. It is either Docker or a skein lab.
 type engine interface {
 	// command translates the arguments of "docker compose" into a command of this engine.
 	command(ctx context.Context, args []string) *exec.Cmd
@@ -26,24 +26,24 @@ type engine interface {
 	hosts() []host
 }
 
-// Each scenario has its own range of ports, ${PORT1} to ${PORT4}, below the ephemeral ones.
+// Each scenario has its own ports, ${PORT1} to ${PORT4}, below the ephemeral range.
 const (
 	firstPort       = 21000
 	portsPerProject = 4
 )
 
-// A project is one run of a scenario on one engine.
+// project is one run of a scenario on one engine.
 type project struct {
 	t        *testing.T
 	name     string
 	dir      string
 	engine   engine
 	registry *registry
-	env      map[string]string // for interpolation in Compose files and in the words of steps
+	env      map[string]string // interpolated into Compose files and step arguments
 	saved    string            // shell assignments from "set" steps
 }
 
-// An observation is the outcome of a step.
+// observation is the outcome of a step.
 type observation struct {
 	text   string // compared between the engines; empty or complete lines
 	failed bool   // the command failed, or the condition was not met in time
@@ -51,8 +51,8 @@ type observation struct {
 }
 
 // newProject writes a scenario's files to a directory in root. The directory must outlive the
-// scenario: apply treats a project whose directory is gone as renamed, and refuses to start
-// another one with the same volumes.
+// scenario: apply treats a project whose directory no longer exists as renamed, and refuses to
+// start another one with the same volumes.
 func newProject(t *testing.T, root string, s *scenario, index int, e engine, r *registry) *project {
 	t.Helper()
 	p := &project{
@@ -68,7 +68,7 @@ func newProject(t *testing.T, root string, s *scenario, index int, e engine, r *
 		p.must(os.WriteFile(path, file.Data, 0o644))
 	}
 	t.Cleanup(func() {
-		// This only frees resources for other scenarios: the engine is removed at the end.
+		// This only frees resources for other scenarios; the whole engine is removed at the end.
 		p.compose(options{}, "discard", p.name)
 	})
 	return p
@@ -81,7 +81,7 @@ func (p *project) must(err error) {
 	}
 }
 
-// run performs a step. A step that waits also ends when it observes the declared difference.
+// run executes a step. A step that waits also returns when it observes the declared difference.
 func (p *project) run(s *step, declared *difference) observation {
 	start := time.Now()
 	defer func() { p.t.Logf("%5.1fs %s", time.Since(start).Seconds(), s.line) }()

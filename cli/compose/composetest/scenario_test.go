@@ -13,13 +13,14 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// Sections of a scenario's archive that are not files of the project.
+// Sections of a scenario's archive that are not project files.
 const (
 	scriptSection    = "script"
 	recordingSection = "recorded from Docker"
 )
 
-// A scenario is a Compose project, a script, and what Docker did at each step of the script.
+// scenario is a Compose project, a script, and Docker's recorded behavior at each step of the
+// script.
 type scenario struct {
 	name  string
 	path  string
@@ -30,7 +31,7 @@ type scenario struct {
 	recording string
 }
 
-// A step is one line of a script: "[try] COMMAND [WORD...][: TEXT]".
+// step is one line of a script: "[try] COMMAND [WORD...][: TEXT]".
 type step struct {
 	line    string
 	command string
@@ -42,7 +43,7 @@ type step struct {
 	difference *difference // nil if skein must agree with Docker
 }
 
-// A difference is a deliberate difference from Docker at one step.
+// difference is an intentional deviation from Docker at one step.
 type difference struct {
 	observation string
 	row         string // text in a row of the table "Differences from Docker"

@@ -7,7 +7,7 @@ import (
 )
 
 func TestAllFaultsAreToldAtOnceWithTheirLines(t *testing.T) {
-	t.Chdir(write(t, map[string]string{"compose.yaml": `services:
+	t.Chdir(writeProject(t, map[string]string{"compose.yaml": `services:
   web:
     image: web
     ports:
@@ -26,15 +26,15 @@ refused: compose.yaml:8: services.web has no attribute comand
   hint: did you mean command?
 refused: compose.yaml:11: service "db" refers to undefined volume data
 `
-	if diff := cmp.Diff(want, refusalsOf(t, "compose.yaml")); diff != "" {
+	if diff := cmp.Diff(want, refusalText(t, "compose.yaml")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
 func TestAServiceWithoutImageHasALine(t *testing.T) {
-	t.Chdir(write(t, map[string]string{"compose.yaml": "services:\n  db: {image: db}\n  web:\n    command: run\n"}))
+	t.Chdir(writeProject(t, map[string]string{"compose.yaml": "services:\n  db: {image: db}\n  web:\n    command: run\n"}))
 	want := "refused: compose.yaml:3: service \"web\" has neither an image nor a build context specified\n"
-	if got := refusalsOf(t, "compose.yaml"); got != want {
+	if got := refusalText(t, "compose.yaml"); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -14,12 +14,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxPieces bounds how many attributes are read by themselves.
-const maxPieces = 500
+// maxIsolatedLoads limits how many attributes loadErrors loads individually.
+const maxIsolatedLoads = 500
 
-// faults finds all that the library refuses. It stops at the first fault, so each attribute is
-// given to it alone, in a project whose other services are empty.
-func (s *sources) faults(ctx context.Context, settings *project.ProjectOptions, first error) error {
+// loadErrors returns all errors that compose-go finds in the project. The loader stops at the first
+// error, so each attribute is loaded on its own, in a project whose other services are empty.
+func (s *sources) loadErrors(ctx context.Context, settings *project.ProjectOptions, first error) error {
 	top, services := object{}, object{}
 	var files []object
 	for _, file := range s.files {
@@ -27,9 +27,9 @@ func (s *sources) faults(ctx context.Context, settings *project.ProjectOptions, 
 		if err := yaml.Unmarshal(file.text, &all); err != nil {
 			return s.explain(first)
 		}
-		own, _ := all["services"].(object)
-		files = append(files, own)
-		for name := range own {
+		fileServices, _ := all["services"].(object)
+		files = append(files, fileServices)
+		for name := range fileServices {
 			services[name] = object{"image": "none"}
 		}
 		delete(all, "services")
@@ -38,18 +38,18 @@ func (s *sources) faults(ctx context.Context, settings *project.ProjectOptions, 
 	}
 	top["name"] = "none"
 	var found Refusals
-	left := maxPieces
+	remaining := maxIsolatedLoads
 	try := func(service, attribute string, value any, path ...string) {
-		if left--; left < 0 {
+		if remaining--; remaining < 0 {
 			return
 		}
-		one := object{"image": "none"}
-		one[attribute] = value
-		whole := maps.Clone(top)
-		with := maps.Clone(services)
-		with[service] = one
-		whole["services"] = with
-		if err := s.load(ctx, settings, whole); err != nil {
+		isolated := object{"image": "none"}
+		isolated[attribute] = value
+		doc := maps.Clone(top)
+		docServices := maps.Clone(services)
+		docServices[service] = isolated
+		doc["services"] = docServices
+		if err := s.load(ctx, settings, doc); err != nil {
 			var notes Refusals
 			if errors.As(s.explain(err), &notes) {
 				at := s.at(append([]string{"services", service, attribute}, path...)...)
@@ -61,12 +61,12 @@ func (s *sources) faults(ctx context.Context, settings *project.ProjectOptions, 
 		}
 	}
 	top["services"] = services
-	if s.load(ctx, settings, top) != nil { // otherwise every attribute would be blamed for it
+	if s.load(ctx, settings, top) != nil { // otherwise every attribute would be blamed for this error
 		return s.explain(first)
 	}
-	for _, own := range files {
-		for _, service := range sortedKeys(own) {
-			attributes, _ := own[service].(object)
+	for _, fileServices := range files {
+		for _, service := range sortedKeys(fileServices) {
+			attributes, _ := fileServices[service].(object)
 			for _, name := range sortedKeys(attributes) {
 				items, isList := attributes[name].([]any)
 				for i, item := range items {
@@ -78,21 +78,21 @@ func (s *sources) faults(ctx context.Context, settings *project.ProjectOptions, 
 			}
 		}
 	}
-	var known Refusals
-	if !errors.As(s.explain(first), &known) {
+	var firstNotes Refusals
+	if !errors.As(s.explain(first), &firstNotes) {
 		return first
 	}
 	for _, note := range found {
-		if strings.Contains(known[0].Text, note.Text) {
+		if strings.Contains(firstNotes[0].Text, note.Text) {
 			return Refusals(sorted(found))
 		}
 	}
-	return Refusals(sorted(append(found, known...)))
+	return Refusals(sorted(append(found, firstNotes...)))
 }
 
-// load gives the library a project that is in no file.
-func (s *sources) load(ctx context.Context, settings *project.ProjectOptions, whole object) error {
-	text, err := yaml.Marshal(whole)
+// load loads an in-memory project with compose-go and returns the error.
+func (s *sources) load(ctx context.Context, settings *project.ProjectOptions, doc object) error {
+	text, err := yaml.Marshal(doc)
 	if err != nil {
 		return err
 	}
@@ -100,12 +100,12 @@ func (s *sources) load(ctx context.Context, settings *project.ProjectOptions, wh
 	if err != nil {
 		return err
 	}
-	folder, err := filepath.Abs(s.folder)
+	dir, err := filepath.Abs(s.dir)
 	if err != nil {
 		return err
 	}
 	_, err = loader.LoadWithContext(ctx, types.ConfigDetails{
-		WorkingDir: folder, Environment: maps.Clone(settings.Environment), ConfigFiles: []types.ConfigFile{{Filename: path, Content: text}},
+		WorkingDir: dir, Environment: maps.Clone(settings.Environment), ConfigFiles: []types.ConfigFile{{Filename: path, Content: text}},
 	}, func(o *loader.Options) { o.SetProjectName("none", true) })
 	return err
 }

@@ -14,11 +14,11 @@ func TestAFileFromTheWebGetsNoFilesOfThisMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("HOME", filepath.Dir(outside))
-	t.Chdir(write(t, map[string]string{"own.conf": "x", ".env": "A=b\n"}))
+	t.Chdir(writeProject(t, map[string]string{"own.conf": "x", ".env": "A=b\n"}))
 	if err := os.Symlink(outside, "link"); err != nil {
 		t.Fatal(err)
 	}
-	const address = "https://example.com/compose.yaml"
+	const url = "https://example.com/compose.yaml"
 	for line, refused := range map[string]bool{
 		"volumes: [./new:/c]":                            false,
 		"env_file: .env":                                 false,
@@ -31,22 +31,22 @@ func TestAFileFromTheWebGetsNoFilesOfThisMachine(t *testing.T) {
 	} {
 		text := "services: {web: {image: web, " + line + "}}\n"
 		_, err := Convert(t.Context(), Options{
-			Files: []string{address}, Texts: map[string][]byte{address: []byte(text)}, Name: "p",
+			Files: []string{url}, Texts: map[string][]byte{url: []byte(text)}, Name: "p",
 		})
 		var notes Refusals
-		if got := errors.As(err, &notes) && strings.Contains(notes[0].Text, "is of this machine"); got != refused || err != nil && !refused {
-			t.Errorf("%s: %v, want it refused: %v", line, err, refused)
+		if got := errors.As(err, &notes) && strings.Contains(notes[0].Text, "from a URL cannot use the local path"); got != refused || err != nil && !refused {
+			t.Errorf("%s: got error %v, want refused = %v", line, err, refused)
 		}
 	}
 }
 
 func TestAFileFromStandardInputIsOfThisFolder(t *testing.T) {
-	t.Chdir(write(t, map[string]string{".env": "TAG=v2\n"}))
+	t.Chdir(writeProject(t, map[string]string{".env": "TAG=v2\n"}))
 	manifest, err := Convert(t.Context(), Options{Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte("services: {web: {image: \"web:${TAG}\"}}\n")}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if manifest.Project != "shop" || manifest.Source != Stdin || manifest.Objects[1].At != "stdin:1" {
-		t.Errorf("it is %s of %s, from line %s", manifest.Project, manifest.Source, manifest.Objects[1].At)
+		t.Errorf("got project %s, source %s, line %s; want shop, -, stdin:1", manifest.Project, manifest.Source, manifest.Objects[1].At)
 	}
 }
