@@ -83,7 +83,7 @@ func TestAChangedConfigMapOrSecretIsRolledOut(t *testing.T) {
 	l.await(20*time.Second, "a new Pod to read the ConfigMap's snapshot", func() string { return l.checkConfig("two second") })
 
 	got := l.try("restart", "deploy/keep", "--timeout", "2s")
-	if got.code != 3 || !strings.Contains(got.err, `ConfigMap "app" is not there`) {
+	if got.code != 3 || !strings.Contains(got.err, `ConfigMap "app" is missing`) {
 		t.Errorf("a restart without the ConfigMap: exit code %d, %s", got.code, got.err)
 	}
 	l.apply(conf("three"))

@@ -129,7 +129,7 @@ func TestWhatConfinesIsRefusedInWords(t *testing.T) {
 	for spec, want := range map[string]string{
 		"securityContext: {capabilities: {add: [SYS_TIME]}}":                           "skein.dev/capabilities=SYS_TIME",
 		"securityContext: {privileged: true}":                                          "skein.dev/privileged=allow",
-		"securityContext: {seccompProfile: {type: Localhost, localhostProfile: ../x}}": "want a path below",
+		"securityContext: {seccompProfile: {type: Localhost, localhostProfile: ../x}}": "must be a relative path inside",
 	} {
 		if got := l.tryApply(pod("no", spec)); got.code == 0 || !strings.Contains(got.err, want) {
 			t.Errorf("%s: exit code %d, %s", spec, got.code, got.err)

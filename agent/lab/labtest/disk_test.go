@@ -29,7 +29,7 @@ var diskFaults = []struct {
 }{
 	{"full", corev1.NodeDiskPressure, "is full", true},
 	{"slow", "DiskSlow", "is slow", true},
-	{"hang", "DiskSlow", "hangs", false},
+	{"hang", "DiskSlow", "is not responding", false},
 	{"ro", "DiskReadOnly", "is read-only", false},
 }
 
@@ -157,7 +157,7 @@ func (l *lab) injectDiskFault(w *writers, victim, other string, fault int) {
 			l.Errorf("Pod %s was scheduled on %s, whose disk is faulty", p.Name, victim)
 		}
 	}
-	contains(l, "status", l.tryOn(other, "status").out, "node "+victim+" takes no new Pods", f.message)
+	contains(l, "status", l.tryOn(other, "status").out, "node "+victim+" accepts no new Pods", f.message)
 	contains(l, "get nodes", l.tryOn(other, "get", "nodes").out, string(f.condition))
 	if n, problem := l.getNodeVia(other, victim); problem != "" || readiness(n) != "True AgentReady" {
 		l.Errorf("node %s is %q, want it to stay ready (%s)", victim, readiness(n), problem)

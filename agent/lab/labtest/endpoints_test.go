@@ -45,7 +45,7 @@ func TestAServiceWithoutASelectorLeadsToMachinesBesideTheCluster(t *testing.T) {
 	l.apply(selectorlessService)
 	contains(l, "describe svc/db", l.skein("describe", "svc/db"), "it has no selector and no endpoints yet")
 	contains(l, "status", l.skein("status"), "service default/db: it has no selector and no endpoints yet")
-	for addr, wantErr := range map[string]string{"10.213.0.2": "node n", "127.0.0.1": "of the loopback", "10.96.0.1": "among the addresses of Services"} {
+	for addr, wantErr := range map[string]string{"10.213.0.2": "node n", "127.0.0.1": "is a loopback address", "10.96.0.1": "is in the Service range"} {
 		if r := l.tryApply(strings.Replace(manualEndpoints, "10.213.0.240", addr, 1)); r.code == 0 || !strings.Contains(r.err, wantErr) {
 			t.Errorf("%s: %+v", addr, r)
 		}

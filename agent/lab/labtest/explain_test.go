@@ -62,14 +62,14 @@ func TestExplainTellsWhyAPodMovedAlsoOfAnotherLeader(t *testing.T) {
 		}
 		return ""
 	})
-	moved := []string{"Why it moved here from " + victim, "It runs instead of pod/" + old, victim + " was declared lost at", "missed its beats", "verified ", "This Pod was ready"}
+	moved := []string{"Why it moved here from " + victim, "It replaces pod/" + old, victim + " was declared lost at", "missed its heartbeats", "verified ", "This Pod became ready"}
 	text := l.awaitExplain("pod/"+old, moved...)
 	t.Logf("skein explain pod/%s\n%s", old, text)
 	l.awaitExplain("deploy/web", "Why 1 Pod moved: node "+victim+" was lost")
 	l.awaitExplain("node/"+victim, "Why it was declared lost", leader)
 	l.lab("heal")
 	l.awaitNode(recoveryTimeout, victim, "True AgentReady")
-	l.awaitExplain("node/"+victim, "Why it was away for", "it was lost", "missed its beats")
+	l.awaitExplain("node/"+victim, "Why it was unavailable for", "it was lost", "missed its heartbeats")
 
 	l.lab("stop", leader) // only the agent: its Pods keep running, and a new leader is elected
 	l.await(20*time.Second, "a new leader", func() string {
@@ -87,9 +87,9 @@ func TestExplainTellsWhyAPodMovedAlsoOfAnotherLeader(t *testing.T) {
 func TestExplainTellsWhyContainersEndAndPodsWait(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(unhealthyManifest, "--no-wait")
-	text := l.awaitExplain("pod/ill", "has ended 2 times", "it failed its liveness probe", "500 Internal Server Error", "| ", "Next try at")
+	text := l.awaitExplain("pod/ill", "terminated 2 times", "it failed its liveness probe", "500 Internal Server Error", "| ", "Next restart at")
 	t.Logf("skein explain pod/ill\n%s", text)
-	l.awaitExplain("pod/huge", "0 of 3 nodes can take it", "3 nodes too little memory: needs 400Ti", "The smallest change: a request of")
+	l.awaitExplain("pod/huge", "0 of 3 nodes can run it", "3 nodes with insufficient memory: needs 400Ti", "Smallest fix: a request of")
 	node := l.pod("ill").Spec.NodeName
 	l.lab("stop", node)
 	l.lab("start", node)

@@ -81,8 +81,8 @@ func TestClientsOutsideReachAServiceAtEachNode(t *testing.T) {
 			_ = conn.Close()
 		}
 	}
-	contains(l, "a second Service with the same port", l.try("expose", "deploy/shop", "--name", "other", "--port", "80", "--type", "LoadBalancer").err, "waits for its address: service default/front has port 80/TCP")
-	l.expectError(1, "that of the agent", "expose", "deploy/shop", "--name", "third", "--port", "7373", "--type", "LoadBalancer")
+	contains(l, "a second Service with the same port", l.try("expose", "deploy/shop", "--name", "other", "--port", "80", "--type", "LoadBalancer").err, "is waiting for an address: service default/front is using port 80/TCP")
+	l.expectError(1, "the agent uses it", "expose", "deploy/shop", "--name", "third", "--port", "7373", "--type", "LoadBalancer")
 }
 
 const pool = `{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: public}, spec: {addresses: [10.213.0.230-231]}}`

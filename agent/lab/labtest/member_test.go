@@ -70,5 +70,5 @@ func TestANodeWithoutAVoteDoesNotOpenRaft(t *testing.T) {
 			t.Errorf("%s cannot open gossip", node)
 		}
 	}
-	contains(l, "the log of n1", l.agentLog("n1"), "not a member of raft")
+	contains(l, "the log of n1", l.agentLog("n1"), "not a Raft member")
 }

@@ -134,7 +134,7 @@ func TestNodesAreUpgradedOneByOneAndGoBackUntilAllAreNew(t *testing.T) {
 	})
 	agent := l.agentPID("n2")
 	got := l.tryReload("n2", old)
-	if got.code == 0 || !strings.Contains(got.err, fmt.Sprintf("has format %d, and this build reads up to %d", nextFormat, nextFormat-1)) {
+	if got.code == 0 || !strings.Contains(got.err, fmt.Sprintf("has format %d, but this build supports only up to format %d", nextFormat, nextFormat-1)) {
 		t.Errorf("the old build: exit code %d, want a refusal\n%s%s", got.code, got.out, got.err)
 	}
 	t.Log(strings.TrimSpace(got.err))

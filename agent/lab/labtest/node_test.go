@@ -38,7 +38,7 @@ func TestANodeIsCordonedDrainedAndUncordoned(t *testing.T) {
 
 	l.apply(onePod("lonely", "Always", "sleep"))
 	podNode := l.pod("lonely").Spec.NodeName
-	l.expectError(5, "belongs to no Deployment", "node", "drain", podNode)
+	l.expectError(5, "has no controller", "node", "drain", podNode)
 }
 
 func TestOnlyALostNodeIsRemovedAndThenItOpensNothing(t *testing.T) {
@@ -100,12 +100,12 @@ func (l *lab) awaitRemoved(node string) {
 		if got := processes(l.T, node); len(got) > 0 {
 			return fmt.Sprint(got)
 		}
-		if log := l.agentLog(node); !strings.Contains(log, "not started again: this node was removed") {
+		if log := l.agentLog(node); !strings.Contains(log, "not restarting the agent: this node was removed") {
 			return log[max(0, len(log)-500):]
 		}
 		return ""
 	})
-	if n := strings.Count(l.agentLog(node), "this node was removed from the cluster: its Pods end"); n != 1 {
+	if n := strings.Count(l.agentLog(node), "node was removed from the cluster, stopping Pods"); n != 1 {
 		l.Errorf("the removal was logged %d times, want 1", n)
 	}
 	contains(l, "status", l.do(l.command("skeind", "lab", "status", "--name", name)).out, "removed")

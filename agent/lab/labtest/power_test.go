@@ -40,7 +40,7 @@ func TestADeploymentRunsEvenlyOnEveryNode(t *testing.T) {
 	if voters != 3 {
 		t.Errorf("got %d voters, want 3", voters)
 	}
-	contains(l, "status", l.skein("status"), "6 of 6", "Everything is as wanted", "survives the loss of 1 machine")
+	contains(l, "status", l.skein("status"), "6 of 6", "No problems found", "tolerates the loss of 1 node")
 	l.skein("scale", "deploy/web", "--replicas", "3")
 	l.awaitSpread(10*time.Second, "app=web", map[string]int{"n1": 1, "n2": 1, "n3": 1})
 }
@@ -58,7 +58,7 @@ func TestThePodsOfAFollowerWithoutPowerRunElsewhere(t *testing.T) {
 	t.Logf("a follower lost power: all Pods were ready on other nodes after %.2f s", time.Since(start).Seconds())
 	l.awaitNode(time.Second, victim, "Unknown NodeLost")
 	text := l.skein("describe", "node", victim)
-	contains(l, "describe node", text, "NodeLost", "missed its beats", "verified", leader)
+	contains(l, "describe node", text, "NodeLost", "missed its heartbeats", "verified", leader)
 	l.awaitEvents("NodeLost", "Replaced", "node/"+victim)
 	after := map[string]string{}
 	for _, p := range l.pods("app=web") {
@@ -182,8 +182,8 @@ func TestOfTwoNodesOnlyTheVoterJudges(t *testing.T) {
 	before := processes(t, other)
 
 	l.lab("kill", voter)
-	l.expectError(7, "led the cluster and does not answer", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
-	l.expectError(7, "cannot check your token", "get", "pods") // but root on the local socket needs no token
+	l.expectError(7, "the leader, node "+voter+", is not responding", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
+	l.expectError(7, "cannot verify your token", "get", "pods") // but root on the local socket needs no token
 	contains(l, "get pods by the socket", l.tryOn(other, "get", "pods").out, "web-")
 	if diff := cmp.Diff(before, processes(t, other)); diff != "" || len(before) != 2 {
 		t.Errorf("containers on the survivor (-before +after), want the original two, %v:\n%s", before, diff)

@@ -82,7 +82,7 @@ func TestWhoWaitsSeesTheImageCome(t *testing.T) {
 		t.Fatalf("run: exit code %d\n%s", got.code, got.err)
 	}
 	for _, node := range []string{"n1", "n2"} {
-		if !strings.Contains(got.err, node+" pulls "+ref) || !strings.Contains(got.err, node+" has "+ref) {
+		if !strings.Contains(got.err, node+" is pulling "+ref) || !strings.Contains(got.err, node+" pulled "+ref) {
 			t.Errorf("no pull progress for %s:\n%s", node, got.err)
 		}
 	}

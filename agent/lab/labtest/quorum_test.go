@@ -36,13 +36,13 @@ func TestWithoutAQuorumPodsGoOnReadsTellTheirAgeAndWritesExit7(t *testing.T) {
 	for _, node := range []string{survivor, nonVoter} {
 		l.await(30*time.Second, node+" to serve a stale read with its age", func() string {
 			got := l.tryOn(node, "get", "pods")
-			if got.code != 0 || !strings.Contains(got.err, "warning: no leader; this answer is") {
+			if got.code != 0 || !strings.Contains(got.err, "warning: no leader; this data is") {
 				return fmt.Sprintf("exit code %d\n%s%s", got.code, got.out, got.err)
 			}
 			return ""
 		})
 		status := l.tryOn(node, "status")
-		contains(l, "status at "+node, status.out, "no leader", "nothing can be changed", "skeind recover")
+		contains(l, "status at "+node, status.out, "no leader", "changes are rejected", "skeind recover")
 		l.checkContainerRestarts(node)
 	}
 	got := l.tryOn(survivor, "scale", "deploy/web", "--replicas", "9", "--timeout", "3s")

@@ -38,7 +38,7 @@ func TestAClusterThatLostTwoOfThreeForGoodIsReformedOnTheThird(t *testing.T) {
 	before := processes(t, "n1")
 
 	dryRun := l.inNode("n1", "recover", "--data-dir", l.dataDir("n1"))
-	contains(l, "recover without --yes", dryRun.out, "last entry", "voters       n1, n2, n3", "What may be lost", "n2 and n3", "Nothing was changed")
+	contains(l, "recover without --yes", dryRun.out, "last entry", "voters       n1, n2, n3", "may be lost", "only on n2 and n3", "Nothing was changed")
 	l.await(recoveryTimeout, "writes to be refused again", func() string { // the agent restarts after its state was read
 		if got := l.try("label", "deploy/web", "in=between"); got.code != exitNoLeader {
 			return got.out + got.err + "."
@@ -48,7 +48,7 @@ func TestAClusterThatLostTwoOfThreeForGoodIsReformedOnTheThird(t *testing.T) {
 
 	start := time.Now()
 	done := l.inNode("n1", "recover", "--data-dir", l.dataDir("n1"), "--yes")
-	contains(l, "recover --yes", done.out, "n1 is the only voter of generation 1", "n2 and n3 count as lost")
+	contains(l, "recover --yes", done.out, "n1 is now the only voter of generation 1", "Marked n2 and n3 as lost")
 	l.await(20*time.Second, "a write to succeed", func() string {
 		if got := l.try("label", "deploy/web", "seen=after"); got.code != 0 {
 			return got.err + "."
@@ -71,7 +71,7 @@ func TestAClusterThatLostTwoOfThreeForGoodIsReformedOnTheThird(t *testing.T) {
 	l.awaitNode(40*time.Second, "n2", "True AgentReady")
 	l.awaitNode(40*time.Second, "n3", "True AgentReady")
 	l.await(40*time.Second, "three voters", func() string {
-		if got := l.try("status"); !strings.Contains(got.out, "survives the loss of 1 machine") {
+		if got := l.try("status"); !strings.Contains(got.out, "tolerates the loss of 1 node") {
 			return got.out + got.err + "."
 		}
 		return ""

@@ -60,9 +60,9 @@ func TestACrashingContainerStartsAgainAtOnceAndThenBacksOff(t *testing.T) {
 	if term := s.LastTerminationState.Terminated; term == nil || term.ExitCode != 3 {
 		t.Errorf("last termination = %+v, want exit code 3", term)
 	}
-	contains(l, "waiting message", s.State.Waiting.Message, "back-off 10s, next try at ")
+	contains(l, "waiting message", s.State.Waiting.Message, "back-off 10s, next restart at ")
 	contains(l, "get pods", l.skein("get", "pods"), "CrashLoopBackOff")
-	contains(l, "describe", l.skein("describe", "pod", "crash"), "CrashLoopBackOff", "next try at ", "3")
+	contains(l, "describe", l.skein("describe", "pod", "crash"), "CrashLoopBackOff", "next restart at ", "3")
 }
 
 func TestARestartPolicyDecidesWhatAnEndMeans(t *testing.T) {

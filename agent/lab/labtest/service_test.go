@@ -289,7 +289,7 @@ func TestTheDoctorFindsWhatIsWrong(t *testing.T) {
 	} {
 		l.lab(tt.do[0], tt.do[1:]...)
 		l.await(10*time.Second, "doctor net to report n2's Pods as unreachable", func() string {
-			if got := l.try("doctor", "net"); got.code != 1 || !strings.Contains(got.out, "on n2 (direct): no answer") {
+			if got := l.try("doctor", "net"); got.code != 1 || !strings.Contains(got.out, "on n2 (direct): no response") {
 				return got.out
 			}
 			return ""

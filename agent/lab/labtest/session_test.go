@@ -97,7 +97,7 @@ func TestATerminalIsThereAfterItsAgentWas(t *testing.T) {
 	l := startLab(t, 2)
 	l.apply(shell, "--timeout", "20s")
 	before := l.pod("shell")
-	const greeting = "If no prompt shows, press Enter. Ctrl-P Ctrl-Q leaves it running."
+	const greeting = "If you don't see a prompt, press Enter. Press Ctrl-P Ctrl-Q to detach."
 	first := l.startTTY("attach", "-it", "shell")
 	first.expectLine(greeting)
 	first.send("one\n")
@@ -160,7 +160,7 @@ func TestFilesGoInAndOutOfAContainer(t *testing.T) {
 			t.Errorf("%s: %v, %v", p.Name, info, err)
 		}
 		l.expectError(1, "permission denied", "cp", filepath.Join(dir, "tree/a"), p.Name+":/etc/a")
-		l.expectError(1, "is not in the container", "cp", p.Name+":/no/such", back+"2")
+		l.expectError(1, "does not exist in the container", "cp", p.Name+":/no/such", back+"2")
 	}
 }
 
@@ -208,7 +208,7 @@ func TestAHundredMegabytesGoThroughAForwardedPort(t *testing.T) {
 			t.Errorf("port-forward exited with %v, want 130", err)
 		}
 		watchdog.Stop()
-		contains(l, "port-forward", stderr.String(), "nothing listens on port 7001 of the Pod")
+		contains(l, "port-forward", stderr.String(), "nothing is listening on port 7001 of the Pod")
 	}
 }
 

@@ -385,7 +385,7 @@ spec:
 `, "--no-wait")
 	l.await(30*time.Second, "the Pod to be unschedulable", func() string {
 		for _, c := range l.pod("vast").Status.Conditions {
-			if c.Type == "PodScheduled" && strings.Contains(c.Message, "too little disk (needs 1Pi") {
+			if c.Type == "PodScheduled" && strings.Contains(c.Message, "with insufficient disk (needs 1Pi") {
 				return ""
 			}
 		}

@@ -93,7 +93,7 @@ func TestTheDataOfAClaimHasACopyOnAnotherNode(t *testing.T) {
 	checkReplica("after the owner's agent was killed")
 
 	l.lab("kill", replicaNode)
-	if r := l.try("volume", "copy", "data"); r.code != 1 || !strings.Contains(r.err, "no copy on "+replicaNode) {
+	if r := l.try("volume", "copy", "data"); r.code != 1 || !strings.Contains(r.err, "cannot replicate to "+replicaNode) {
 		t.Errorf("while the replica's node is down: exit code %d, %s", r.code, r.err)
 	}
 	l.lab("heal")

@@ -146,7 +146,7 @@ func TestAVolumeLosesNothingInADrainAndLittleWithItsNode(t *testing.T) {
 	})
 	logs, waitLogs = l.followLogs(pod)
 	time.Sleep(2 * time.Second)
-	l.expectError(1, "is there", "volume", "failover", "data", "--node-is-off")
+	l.expectError(1, "is still running", "volume", "failover", "data", "--node-is-off")
 	l.lab("kill", next)
 	l.awaitNode(recoveryTimeout, next, "Unknown NodeLost")
 	waitLogs()

@@ -182,8 +182,8 @@ first_boot() {
 	install_skein
 	check "systemctl start" systemctl start skein
 	check "the agent serves after the start" skein status
-	serving() { systemctl show -p StatusText --value skein | grep -q '^serving'; }
-	check "systemctl status reports that it is serving" serving
+	serving() { systemctl show -p StatusText --value skein | grep -q '^running'; }
+	check "systemctl status reports that it is running" serving
 	secret() { ! journalctl -q -u skein | grep -q 'skein1-'; }
 	check "the journal holds no token" secret
 	check "the watchdog is on" same 30s "$(systemctl show -p WatchdogUSec --value skein)"
@@ -247,7 +247,7 @@ first_boot() {
 	check "systemctl stop" systemctl stop skein
 	check "stop: the containers keep running" same_processes
 	check "stop: neither the shim nor the agent runs" same 0 "$(main_pid)"
-	reported() { systemctl show -p StatusText --value skein | grep -q 'containers that run on: 2'; }
+	reported() { systemctl show -p StatusText --value skein | grep -q 'containers still running: 2'; }
 	check "stop: systemctl status reports the running containers" reported
 	check "systemctl start" systemctl start skein
 	untouched start
@@ -425,7 +425,7 @@ nfs() {
 	systemctl stop nfs-server
 	sharer late new 200m 'exec sleep 1000' >$state/late.yaml
 	check "nfs: without the server another Pod is accepted" skein apply -f $state/late.yaml --no-wait
-	explained() { skein explain pod/late | grep -q 'nfs server 10.99.0.1 does not answer'; }
+	explained() { skein explain pod/late | grep -q 'nfs server 10.99.0.1 is not responding'; }
 	check "nfs: without the server the Pod reports why it is waiting" soon 60 explained
 	check "nfs: the waiting Pod is deleted" skein delete pod late
 }
