@@ -55,41 +55,41 @@ func coerceScalar(v *value, t reflect.Type) {
 			v.shape, v.text = boolean, strconv.FormatBool(b)
 		}
 	case v.shape == decimal && (t == intOrStringType || reflect.Zero(t).CanInt()):
-		if f, ok := numberOf(v); ok && f == math.Trunc(f) && math.Abs(f) < 1<<63 {
+		if f, ok := parseNumber(v); ok && f == math.Trunc(f) && math.Abs(f) < 1<<63 {
 			v.shape, v.text = integer, strconv.FormatInt(int64(f), 10)
 		}
 	case t == quantityType && (v.shape == integer || v.shape == decimal):
 		if _, err := resource.ParseQuantity(v.text); err == nil {
 			return
 		}
-		if f, ok := numberOf(v); ok { // 1_000, 0x10
+		if f, ok := parseNumber(v); ok { // 1_000, 0x10
 			v.text = strconv.FormatFloat(f, 'f', -1, 64)
 		}
 	}
 }
 
-// numberOf returns the value of a finite number in any of YAML's notations.
-func numberOf(v *value) (f float64, ok bool) {
+// parseNumber returns the value of a finite number in any of YAML's notations.
+func parseNumber(v *value) (f float64, ok bool) {
 	n := yaml.Node{Kind: yaml.ScalarNode, Value: v.text}
 	err := n.Decode(&f)
 	return f, err == nil && !math.IsInf(f, 0) && !math.IsNaN(f)
 }
 
-// A repeatedKey is a key that a mapping has more than once.
+// A repeatedKey is a key that appears more than once in a mapping.
 type repeatedKey struct {
 	path string
 	pair
 }
 
 func (r repeatedKey) problem() schema.Problem {
-	msg := "is given twice; the value on line " + strconv.Itoa(r.replaces) + " is ignored"
+	msg := "is specified twice; the value on line " + strconv.Itoa(r.replaces) + " is ignored"
 	if r.path == "kind" {
 		msg += " (separate objects with a line of ---)"
 	}
 	return schema.Problem{Path: r.path, Msg: msg}
 }
 
-// repeatedKeys lists the repeated keys in v, whose own path is given.
+// repeatedKeys lists the repeated keys in v, which is located at path.
 func repeatedKeys(v *value, path string) (out []repeatedKey) {
 	for _, f := range v.fields {
 		if f.replaces == 0 && len(f.val.fields)+len(f.val.items) == 0 {
@@ -107,13 +107,13 @@ func repeatedKeys(v *value, path string) (out []repeatedKey) {
 	return out
 }
 
-// readUnique is read for patches and edits. Their responses carry no warning about a repeated key,
-// so it is an error.
+// readUnique is like read, but a repeated key is an error. It is used for patches and edits, whose
+// responses cannot carry a warning.
 func readUnique(data []byte) ([]*value, error) {
 	docs, err := read(data)
 	for _, doc := range docs {
 		if all := repeatedKeys(doc, ""); len(all) > 0 {
-			return nil, &treeError{line: all[0].line, msg: all[0].twice()}
+			return nil, &treeError{line: all[0].line, msg: all[0].duplicateMessage()}
 		}
 	}
 	return docs, err

@@ -76,7 +76,7 @@ func TestRepeatedKeysAreReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{`t.yaml:6: secret "a": stringData.k: is given twice; the value on line 5 is ignored`}
+	want := []string{`t.yaml:6: secret "a": stringData.k: is specified twice; the value on line 5 is ignored`}
 	if diff := cmp.Diff(want, Doubts(got)); diff != "" {
 		t.Errorf("warnings (-want +got):\n%s", diff)
 	}
@@ -84,7 +84,7 @@ func TestRepeatedKeysAreReported(t *testing.T) {
 		"objects": secret + "apiVersion: v1\nkind: Namespace\nmetadata: {name: b}\n",
 		"Lists":   "apiVersion: v1\nkind: List\nitems: []\nitems: [{apiVersion: v1, kind: Namespace, metadata: {name: b}}]\n",
 	} {
-		if _, err := Parse("t.yaml", []byte(text), ""); err == nil || !strings.Contains(err.Error(), "is given twice") {
+		if _, err := Parse("t.yaml", []byte(text), ""); err == nil || !strings.Contains(err.Error(), "is specified twice") {
 			t.Errorf("two %s without a separator: got %v, want an error about the repeated key", name, err)
 		}
 	}

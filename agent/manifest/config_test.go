@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// readsAll reads ConfigMaps and Secrets in every way that there is.
-const readsAll = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {
+// allConfigRefs is a Deployment that refers to ConfigMaps and Secrets in every possible way.
+const allConfigRefs = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {
   selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {
     imagePullSecrets: [{name: login}],
     volumes: [
@@ -24,9 +24,9 @@ const readsAll = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web},
     containers: [{name: c, image: x, env: [
       {name: A, valueFrom: {configMapKeyRef: {name: files, key: k}}}, {name: B, valueFrom: {secretKeyRef: {name: db, key: k}}}]}]}}}}`
 
-func readerOf(t *testing.T) *appsv1.Deployment {
+func configDeployment(t *testing.T) *appsv1.Deployment {
 	t.Helper()
-	m, err := Parse("web.yaml", []byte(readsAll), "default")
+	m, err := Parse("web.yaml", []byte(allConfigRefs), "default")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,43 +42,43 @@ func sourceNames(keys []state.Key) string {
 }
 
 func TestWhatATemplateReadsIsPartOfItsRevision(t *testing.T) {
-	d := readerOf(t)
+	d := configDeployment(t)
 	if got, want := sourceNames(object.ConfigKeys(d)), "C/all C/files C/more S/cert S/db S/keys S/token"; got != want {
-		t.Errorf("a change of %s is a new revision, want %s", got, want)
+		t.Errorf("ConfigKeys = %s, want %s", got, want)
 	}
-	there := map[string]string{"all": "1", "files": "1", "more": "1", "cert": "1", "db": "1"}
-	look := func() object.Wanted {
+	hashes := map[string]string{"all": "1", "files": "1", "more": "1", "cert": "1", "db": "1"}
+	desired := func() object.Wanted {
 		return object.WantRevision(d, func(key state.Key) (*state.Row, bool) {
-			_, ok := there[key.Name]
+			_, ok := hashes[key.Name]
 			return &state.Row{Key: key}, ok
-		}, func(row *state.Row) (string, error) { return there[row.Key.Name], nil })
+		}, func(row *state.Row) (string, error) { return hashes[row.Key.Name], nil })
 	}
-	first := look()
+	first := desired()
 	if len(first.Missing) != 0 || first.Hash == object.TemplateHash(&d.Spec.Template) {
-		t.Errorf("missing %s, hash %s; want nothing, and a hash of its own", sourceNames(first.Missing), first.Hash)
+		t.Errorf("missing %s, hash %s; want none missing and a hash that differs from the template's", sourceNames(first.Missing), first.Hash)
 	}
 	for _, name := range []string{"all", "files", "more", "cert", "db", "keys", "token"} {
-		old, was := there[name]
-		there[name] = "2"
-		if look().Hash == first.Hash {
-			t.Errorf("a change of %s is no new revision", name)
+		old, existed := hashes[name]
+		hashes[name] = "2"
+		if desired().Hash == first.Hash {
+			t.Errorf("changing %s did not change the revision hash", name)
 		}
-		if there[name] = old; !was {
-			delete(there, name)
+		if hashes[name] = old; !existed {
+			delete(hashes, name)
 		}
 	}
-	delete(there, "db")
-	if got := sourceNames(look().Missing); got != "S/db" {
+	delete(hashes, "db")
+	if got := sourceNames(desired().Missing); got != "S/db" {
 		t.Errorf("missing %q, want S/db", got)
 	}
 	d.Annotations = map[string]string{object.AnnotationConfig: object.ConfigLive}
-	if w := look(); w.Hash != object.TemplateHash(&d.Spec.Template) || len(w.Missing) != 0 {
-		t.Errorf("live: hash %s and missing %s, want the template's own", w.Hash, sourceNames(w.Missing))
+	if w := desired(); w.Hash != object.TemplateHash(&d.Spec.Template) || len(w.Missing) != 0 {
+		t.Errorf("live config: hash %s, missing %s; want the template's hash and none missing", w.Hash, sourceNames(w.Missing))
 	}
 }
 
 func TestPodsReadTheCopiesOfTheirRevision(t *testing.T) {
-	spec := &readerOf(t).Spec.Template.Spec
+	spec := &configDeployment(t).Spec.Template.Spec
 	var config []object.RevisionConfig
 	for _, c := range []string{"C/all", "C/files", "C/more", "S/cert", "S/db", "S/keys", "S/token"} {
 		kind := map[byte]string{'C': object.KindConfigMap, 'S': object.KindSecret}[c[0]]
@@ -94,7 +94,7 @@ func TestPodsReadTheCopiesOfTheirRevision(t *testing.T) {
 func TestCopyNamesAreValidHoweverLongTheirSource(t *testing.T) {
 	for _, name := range []string{"app", strings.Repeat("a", 253), strings.Repeat("a", 241) + ".b" + strings.Repeat("c", 10)} {
 		if got := object.CopyName(name, "web-1"); len(got) > 253 || strings.Contains(got, ".-") || got == object.CopyName(name, "web-2") {
-			t.Errorf("the copy of %.20s… is called %s (%d characters)", name, got, len(got))
+			t.Errorf("CopyName(%.20s…) = %s (%d characters)", name, got, len(got))
 		}
 	}
 }
@@ -118,18 +118,18 @@ func TestContentHashIsOfTheContentAlone(t *testing.T) {
 		return metav1.ObjectMeta{Name: name, Namespace: "default", UID: "u", Labels: map[string]string{"l": uid}}
 	}
 	value := map[string][]byte{"k": []byte(objecttest.SecretValue)}
-	one := hash(&corev1.Secret{ObjectMeta: meta("db", "1"), Data: value})
-	if again := hash(&corev1.Secret{ObjectMeta: meta("db", "2"), Data: value}); again != one {
-		t.Errorf("equal Secrets have the hashes %s and %s", one, again)
+	base := hash(&corev1.Secret{ObjectMeta: meta("db", "1"), Data: value})
+	if again := hash(&corev1.Secret{ObjectMeta: meta("db", "2"), Data: value}); again != base {
+		t.Errorf("equal Secrets have different hashes: %s and %s", base, again)
 	}
-	if other := hash(&corev1.Secret{ObjectMeta: meta("web", "1"), Data: value}); other == one {
-		t.Error("the hashes of two Secrets tell that they hold the same")
+	if other := hash(&corev1.Secret{ObjectMeta: meta("web", "1"), Data: value}); other == base {
+		t.Error("hashes reveal that two Secrets have the same content")
 	}
 	first := hash(&corev1.ConfigMap{ObjectMeta: meta("a", "1"), Data: map[string]string{"k": "v"}})
 	if got := hash(&corev1.ConfigMap{ObjectMeta: meta("a", "2"), BinaryData: map[string][]byte{"k": []byte("v")}}); got == first {
-		t.Error("text and binary data have one hash")
+		t.Error("text and binary data have the same hash")
 	}
 	if _, err := object.ContentHash(objecttest.Sealer{Other: true})(objecttest.SecretRow(t)); err == nil || strings.Contains(err.Error(), objecttest.SecretValue) {
-		t.Errorf("a Secret that cannot be opened: %v", err)
+		t.Errorf("undecryptable Secret: got %v, want an error without the value", err)
 	}
 }

@@ -22,12 +22,12 @@ func TestASecretGoesIntoTheLogSealedOrNotAtAll(t *testing.T) {
 		bare := s.DeepCopy()
 		change(bare)
 		if _, err := object.Put(bare, 0); err == nil || strings.Contains(err.Error(), objecttest.SecretValue) {
-			t.Errorf("%s in clear: %v, want a refusal without the value", name, err)
+			t.Errorf("unencrypted %s: got %v, want an error without the value", name, err)
 		}
 	}
 	row := objecttest.SecretRow(t)
 	if strings.Contains(string(row.Body), objecttest.SecretValue) || strings.Contains(string(row.Body), base64.StdEncoding.EncodeToString([]byte(objecttest.SecretValue))[:20]) {
-		t.Errorf("the row holds the value: %s", row.Body)
+		t.Errorf("row contains the plaintext: %s", row.Body)
 	}
 	open, err := object.OpenSecret(row, objecttest.Sealer{})
 	if err != nil || string(open.Data["password"]) != objecttest.SecretValue {
@@ -37,16 +37,16 @@ func TestASecretGoesIntoTheLogSealedOrNotAtAll(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if have, _ := object.Decode[corev1.Secret](row); string(have.Data["password"]) != string(again.Data["password"]) {
-		t.Error("a value that did not change was sealed anew")
+	if prev, _ := object.Decode[corev1.Secret](row); string(prev.Data["password"]) != string(again.Data["password"]) {
+		t.Error("unchanged value was sealed again")
 	}
 	if _, err := object.OpenSecret(row, objecttest.Sealer{Other: true}); !errors.Is(err, objecttest.ErrOtherKey) {
-		t.Errorf("another key: %v", err)
+		t.Errorf("wrong key: got %v, want ErrOtherKey", err)
 	}
 	moved := *row
 	moved.Body = []byte(strings.Replace(string(row.Body), `"name":"db"`, `"name":"eb"`, 1))
 	if _, err := object.OpenSecret(&moved, objecttest.Sealer{}); err == nil {
-		t.Error("sealed values of one Secret open as another's")
+		t.Error("sealed values can be opened under another Secret's name")
 	}
 }
 
@@ -58,30 +58,29 @@ func TestAManifestOfASecretIsTakenAsKubernetesDoes(t *testing.T) {
 	}
 }
 
-// TestNoErrorTellsAValue writes what is wrong in every way, with a value that must
-// not come back.
+// TestErrorsRedactValues checks that no validation error includes a Secret or ConfigMap value.
 func TestNoErrorTellsAValue(t *testing.T) {
 	const head = "apiVersion: v1\nmetadata: {name: db}\n"
 	for name, text := range map[string]string{
-		"no base64":     head + "kind: Secret\ndata: {a: '" + objecttest.SecretValue + "!'}\n",
-		"a list":        head + "kind: Secret\nstringData: {a: [" + objecttest.SecretValue + "]}\n",
-		"a number":      head + "kind: Secret\nstringData: {a: 712345678}\n",
-		"as a whole":    head + "kind: Secret\nstringData: " + objecttest.SecretValue + "\n",
-		"of ConfigMap":  head + "kind: ConfigMap\ndata: {a: [" + objecttest.SecretValue + "]}\n",
-		"number there":  head + "kind: ConfigMap\ndata: {a: 712345678}\n",
-		"binary there":  head + "kind: ConfigMap\nbinaryData: {a: '" + objecttest.SecretValue + "!'}\n",
-		"bad key":       head + "kind: Secret\nstringData: {'a b': " + objecttest.SecretValue + "}\n",
-		"tls":           head + "kind: Secret\ntype: kubernetes.io/tls\nstringData: {tls.crt: " + objecttest.SecretValue + "}\n",
-		"ssh":           head + "kind: Secret\ntype: kubernetes.io/ssh-auth\nstringData: {a: " + objecttest.SecretValue + "}\n",
-		"basic":         head + "kind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {a: " + objecttest.SecretValue + "}\n",
-		"docker":        head + "kind: Secret\ntype: kubernetes.io/dockerconfigjson\nstringData: {.dockerconfigjson: " + objecttest.SecretValue + "}\n",
-		"docker misses": head + "kind: Secret\ntype: kubernetes.io/dockercfg\nstringData: {a: " + objecttest.SecretValue + "}\n",
-		"kubectl's":     "apiVersion: v1\nkind: Secret\nmetadata: {name: db, annotations: {kubectl.kubernetes.io/last-applied-configuration: " + objecttest.SecretValue + "}}\n",
-		"token":         head + "kind: Secret\ntype: kubernetes.io/service-account-token\nstringData: {a: " + objecttest.SecretValue + "}\n",
-		"too large":     head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + strings.Repeat("x", 1<<20) + "}\n",
-		"twice":         head + "kind: ConfigMap\ndata: {a: " + objecttest.SecretValue + "}\nbinaryData: {a: ''}\n",
-		"YAML":          head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + "\n",
-		"key twice":     head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + ", a: [" + objecttest.SecretValue + "]}\n",
+		"invalid base64":     head + "kind: Secret\ndata: {a: '" + objecttest.SecretValue + "!'}\n",
+		"a list":             head + "kind: Secret\nstringData: {a: [" + objecttest.SecretValue + "]}\n",
+		"a number":           head + "kind: Secret\nstringData: {a: 712345678}\n",
+		"scalar stringData":  head + "kind: Secret\nstringData: " + objecttest.SecretValue + "\n",
+		"ConfigMap list":     head + "kind: ConfigMap\ndata: {a: [" + objecttest.SecretValue + "]}\n",
+		"ConfigMap number":   head + "kind: ConfigMap\ndata: {a: 712345678}\n",
+		"ConfigMap binary":   head + "kind: ConfigMap\nbinaryData: {a: '" + objecttest.SecretValue + "!'}\n",
+		"bad key":            head + "kind: Secret\nstringData: {'a b': " + objecttest.SecretValue + "}\n",
+		"tls":                head + "kind: Secret\ntype: kubernetes.io/tls\nstringData: {tls.crt: " + objecttest.SecretValue + "}\n",
+		"ssh":                head + "kind: Secret\ntype: kubernetes.io/ssh-auth\nstringData: {a: " + objecttest.SecretValue + "}\n",
+		"basic":              head + "kind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {a: " + objecttest.SecretValue + "}\n",
+		"docker":             head + "kind: Secret\ntype: kubernetes.io/dockerconfigjson\nstringData: {.dockerconfigjson: " + objecttest.SecretValue + "}\n",
+		"docker missing key": head + "kind: Secret\ntype: kubernetes.io/dockercfg\nstringData: {a: " + objecttest.SecretValue + "}\n",
+		"kubectl's":          "apiVersion: v1\nkind: Secret\nmetadata: {name: db, annotations: {kubectl.kubernetes.io/last-applied-configuration: " + objecttest.SecretValue + "}}\n",
+		"token":              head + "kind: Secret\ntype: kubernetes.io/service-account-token\nstringData: {a: " + objecttest.SecretValue + "}\n",
+		"too large":          head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + strings.Repeat("x", 1<<20) + "}\n",
+		"twice":              head + "kind: ConfigMap\ndata: {a: " + objecttest.SecretValue + "}\nbinaryData: {a: ''}\n",
+		"YAML":               head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + "\n",
+		"duplicate key":      head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + ", a: [" + objecttest.SecretValue + "]}\n",
 	} {
 		_, err := Parse("s.yaml", []byte(text), "")
 		if err == nil {
@@ -89,19 +88,19 @@ func TestNoErrorTellsAValue(t *testing.T) {
 			continue
 		}
 		var m *Error
-		if told := err.Error(); !errors.As(err, &m) || strings.Contains(told+m.Hint, objecttest.SecretValue) || strings.Contains(told+m.Hint, "712345678") {
+		if msg := err.Error(); !errors.As(err, &m) || strings.Contains(msg+m.Hint, objecttest.SecretValue) || strings.Contains(msg+m.Hint, "712345678") {
 			t.Errorf("%s: %v (%s)", name, err, m.Hint)
 		}
 	}
 }
 
 func TestImmutableDataStays(t *testing.T) {
-	was := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "u"}, Data: map[string]string{"a": "1"}, Immutable: new(bool)}
-	*was.Immutable = true
-	row := objecttest.Row(t, was, 3)
+	old := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "u"}, Data: map[string]string{"a": "1"}, Immutable: new(bool)}
+	*old.Immutable = true
+	row := objecttest.Row(t, old, 3)
 	for text, want := range map[string]string{
 		"data: {a: '2'}\nimmutable: true": "data: cannot be changed",
-		"data: {a: '1'}":                  "immutable: cannot be taken back",
+		"data: {a: '1'}":                  "immutable: cannot be unset",
 		"data: {a: '1'}\nimmutable: true": "",
 	} {
 		m := parseOne(t, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: app}\n"+text+"\n")

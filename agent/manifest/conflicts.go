@@ -17,65 +17,66 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-const hintForce = "take it over with --force, or write the manifest as it is now; \"skein diff\" shows all"
+const hintForce = `overwrite it with --force, or update the manifest to match; "skein diff" shows all differences`
 
-// Conflicts returns the values of old that would be lost in next, what the manifest
-// makes of it, though another manager has set them since a manifest was last
-// applied. Objects without managedFields have no such values, and who prints an
-// object, edits that and applies it has seen what others had set.
+// Conflicts returns an error for each field that another manager has set since the last apply and
+// that would be lost by replacing old with next, the result of applying m. Objects without
+// managedFields never conflict. Neither does a manifest that was exported from the live object and
+// edited, because its author has seen the other changes.
 func (m *Manifest) Conflicts(next, old object.Object, now time.Time) ([]*Error, error) {
 	updated := setByUpdate(managersOf(old))
 	if len(updated) == 0 {
 		return nil, nil
 	}
-	was, err := leavesOf(old)
+	oldLeaves, err := leafValues(old)
 	if err != nil {
 		return nil, err
 	}
-	is, err := leavesOf(next)
+	newLeaves, err := leafValues(next)
 	if err != nil {
 		return nil, err
 	}
 	var lost schema.Problems
 	for _, path := range slices.Sorted(maps.Keys(updated)) {
-		have, there := was[path]
-		want, stays := is[path]
-		if !there || stays && want.text == have.text || m.seen.of(old, have.at) {
+		live, exists := oldLeaves[path]
+		want, kept := newLeaves[path]
+		if !exists || kept && want.text == live.text || m.source.covers(old, live.at) {
 			continue
 		}
-		since := "since " + updated[path].Manager + " set it"
+		setBy := "(set by " + updated[path].Manager
 		if t := updated[path].Time; t != nil {
-			since += " " + duration.HumanDuration(max(0, now.Sub(t.Time))) + " ago"
+			setBy += ", " + duration.HumanDuration(max(0, now.Sub(t.Time))) + " ago"
 		}
 		switch {
-		case stays && m.named(want.at):
-			have, want := differing(have, want)
-			lost.Hint(want.at, hintForceOr(want.at), "is %s %s, the manifest says %s", conflictValue(old, have), since, conflictValue(next, want))
+		case kept && m.declares(want.at):
+			live, want := narrowDiff(live, want)
+			lost.Hint(want.at, conflictHint(want.at), "is %s %s), but the manifest specifies %s", conflictValue(old, live), setBy, conflictValue(next, want))
 		default:
-			lost.Hint(have.at, "write it into the manifest, or let go of it with --force", "is %s %s, and the manifest does not have it", conflictValue(old, have), since)
+			lost.Hint(live.at, "add it to the manifest, or discard it with --force", "is %s %s), but the manifest omits it", conflictValue(old, live), setBy)
 		}
 	}
-	return m.placed(lost.List), nil
+	return m.locate(lost.List), nil
 }
 
-// of reports that old still has at a path what it had when somebody read it.
-func (s seen) of(old object.Object, path string) bool {
+// covers reports whether the field at path in old is unchanged since the manifest was exported.
+func (s seen) covers(old object.Object, path string) bool {
 	if s.uid == "" || s.uid != string(old.GetUID()) {
 		return false
 	}
 	return s.version == object.Version(old) || strings.HasPrefix(path, "spec.") && s.generation == old.GetGeneration()
 }
 
-// hintForceOr offers to leave out what stays as others set it where no manifest
-// names it.
-func hintForceOr(at string) string {
+// conflictHint returns the hint for a conflict at the given path. For fields that keep their value
+// when a manifest omits them, it suggests omitting the field.
+func conflictHint(at string) string {
 	if at == "spec.replicas" || at == "spec.paused" || strings.HasPrefix(at, "metadata.") {
-		return "take it over with --force, or leave " + at + " out of the manifest: then it stays as others set it"
+		return "overwrite it with --force, or leave " + at + " out of the manifest to keep the current value"
 	}
 	return hintForce
 }
 
-// setByUpdate returns, by path, what was set by an Update and not by a manifest.
+// setByUpdate returns the entries with operation Update, keyed by field path. These fields were
+// changed by something other than a manifest.
 func setByUpdate(managers []manager) map[string]metav1.ManagedFieldsEntry {
 	out := make(map[string]metav1.ManagedFieldsEntry)
 	for _, h := range managers {
@@ -88,30 +89,31 @@ func setByUpdate(managers []manager) map[string]metav1.ManagedFieldsEntry {
 	return out
 }
 
-// named reports whether the person wrote this field, a Secret's value in either way.
-func (m *Manifest) named(at string) bool {
-	return m.gives(at) || strings.HasPrefix(at, "data") && m.gives("stringData"+strings.TrimPrefix(at, "data"))
+// declares reports whether the manifest sets the field. A Secret's value counts whether it is under
+// data or stringData.
+func (m *Manifest) declares(at string) bool {
+	return m.specifies(at) || strings.HasPrefix(at, "data") && m.specifies("stringData"+strings.TrimPrefix(at, "data"))
 }
 
-// conflictValue is a value as an error shows it: of a Secret only its size.
+// conflictValue formats a value for an error message. For Secret data it shows only the size.
 func conflictValue(obj object.Object, g leaf) string {
 	if _, secret := obj.(*corev1.Secret); secret && strings.HasPrefix(g.at, "data") {
 		var value []byte
-		_ = json.Unmarshal([]byte(g.text), &value) // it was written from bytes
+		_ = json.Unmarshal([]byte(g.text), &value) // encoded from []byte, so it cannot fail
 		return fmt.Sprintf("a value of %d bytes", object.ClearSize(value))
 	}
 	return schema.Clip(g.text)
 }
 
-// differing are the parts of two values of one field that are not alike. A value that is shown
-// whole anyway stays as it is.
-func differing(have, want leaf) (leaf, leaf) {
-	if schema.Clip(have.text) == have.text && schema.Clip(want.text) == want.text {
-		return have, want
+// narrowDiff reduces two values of a field to the parts that differ. Values that are short enough
+// to print in full are returned unchanged.
+func narrowDiff(live, want leaf) (leaf, leaf) {
+	if schema.Clip(live.text) == live.text && schema.Clip(want.text) == want.text {
+		return live, want
 	}
 	var a, b any
-	if json.Unmarshal([]byte(have.text), &a) != nil || json.Unmarshal([]byte(want.text), &b) != nil {
-		return have, want
+	if json.Unmarshal([]byte(live.text), &a) != nil || json.Unmarshal([]byte(want.text), &b) != nil {
+		return live, want
 	}
 	at := want.at
 	for {
@@ -123,7 +125,7 @@ func differing(have, want leaf) (leaf, leaf) {
 	}
 	listA, isList := a.([]any)
 	listB, areLists := b.([]any)
-	if isList && areLists { // what both have is not told
+	if isList && areLists { // omit common items
 		has := func(list []any, item any) bool {
 			return slices.ContainsFunc(list, func(other any) bool { return reflect.DeepEqual(item, other) })
 		}
@@ -136,12 +138,13 @@ func differing(have, want leaf) (leaf, leaf) {
 	textA, errA := json.Marshal(a)
 	textB, errB := json.Marshal(b)
 	if errA != nil || errB != nil {
-		return have, want
+		return live, want
 	}
 	return leaf{at: at, text: string(textA)}, leaf{at: at, text: string(textB)}
 }
 
-// onlyDifference goes one step down to the single element in which two values differ.
+// onlyDifference returns the one child in which a and b differ. ok is false unless there is exactly
+// one.
 func onlyDifference(at string, a, b any) (path string, nextA, nextB any, ok bool) {
 	found := 0
 	switch a := a.(type) {
@@ -171,26 +174,27 @@ func onlyDifference(at string, a, b any) (path string, nextA, nextB any, ok bool
 	return path, nextA, nextB, found == 1
 }
 
-// Confirm gives to a manifest what it says just as somebody set it beside the
-// manifests: the next one may change it. It reports whether there was such a thing.
+// Confirm makes the manifest the manager of fields that were set by an Update and that the manifest
+// now declares with the same value, so that the next manifest can change them without a conflict.
+// It reports whether there were any.
 func (m *Manifest) Confirm(next object.Object, w Writer) (bool, error) {
 	managers := managersOf(next)
 	updated := setByUpdate(managers)
 	if len(updated) == 0 {
 		return false, nil
 	}
-	is, err := leavesOf(next)
+	newLeaves, err := leafValues(next)
 	if err != nil {
 		return false, err
 	}
-	said := make(map[string]bool)
+	declared := make(map[string]bool)
 	for path := range updated {
-		if g, there := is[path]; there && m.named(g.at) {
-			said[path] = true
+		if g, exists := newLeaves[path]; exists && m.declares(g.at) {
+			declared[path] = true
 		}
 	}
-	if len(said) == 0 {
+	if len(declared) == 0 {
 		return false, nil
 	}
-	return true, take(next, managers, said, w)
+	return true, assignFields(next, managers, declared, w)
 }

@@ -2,17 +2,17 @@ package manifest
 
 import "github.com/skein-dev/skein/agent/object"
 
-// current returns a document of an older version of its kind as one of the version that is
-// stored, or the document itself.
-func current(kind *object.Kind, doc *value) *value {
+// convertAutoscaler converts an autoscaling/v1 HorizontalPodAutoscaler to the stored version. It
+// returns any other document unchanged.
+func convertAutoscaler(kind *object.Kind, doc *value) *value {
 	if kind.Name == object.KindHorizontalPodAutoscaler && doc.at("apiVersion").text == "autoscaling/v1" {
 		return autoscalerV1(kind, doc)
 	}
 	return doc
 }
 
-// with returns a copy of an object in which another field stands in the place of one. An
-// object without that field stays as it is.
+// with returns a copy of the mapping v in which the named field is replaced by the result of
+// change. If v has no such field, it returns v.
 func (v *value) with(name string, change func(*value) pair) *value {
 	if v == nil || v.at(name) == nil {
 		return v
@@ -32,8 +32,8 @@ func (v *value) with(name string, change func(*value) pair) *value {
 
 func scalar(line int, s string) *value { return &value{shape: text, line: line, text: s} }
 
-// mappingOf is an object of the fields whose names and values follow each other.
-func mappingOf(line int, fields ...any) *value {
+// newMapping builds a mapping from alternating names and values.
+func newMapping(line int, fields ...any) *value {
 	out := &value{shape: mapping, line: line}
 	for i := 0; i < len(fields); i += 2 {
 		out.fields = append(out.fields, pair{name: fields[i].(string), line: line, val: fields[i+1].(*value)})

@@ -12,7 +12,7 @@ import (
 )
 
 func TestCronJobErrors(t *testing.T) {
-	faulty(t, "cronjob_errors.txt", objecttest.CronJob, []fault{
+	checkErrors(t, "cronjob_errors.txt", objecttest.CronJob, []mutation{
 		{"30 2 * * mon-fri", `"* */15 * * * *"`},
 		{"30 2 * * mon-fri", `"@every 1d"`},
 		{"30 2 * * mon-fri", `"CRON_TZ=Asia/Tokyo 0 3 * * *"`},
@@ -29,7 +29,7 @@ func TestCronJobErrors(t *testing.T) {
 	})
 }
 
-// A snapshot may be older than the last run: restored, the times count from then.
+// A snapshot may predate the last run, so the schedule must restart from the time of the restore.
 func TestARestoredCronJobStartsNothingThatHasRun(t *testing.T) {
 	c := parseOne(t, objecttest.CronJob).Object.(*batchv1.CronJob)
 	c.SetUID("u")
@@ -54,7 +54,7 @@ func TestTheNameInTheTemplateOfAJobIsReadPast(t *testing.T) {
 	for _, given := range []string{"creationTimestamp: null, name: bk", "generateName: bk-, namespace: other"} {
 		text := strings.Replace(objecttest.CronJob, "labels: {app: db}, annotations", given+", annotations", 1)
 		if meta := parseOne(t, text).Object.(*batchv1.CronJob).Spec.JobTemplate.ObjectMeta; text == objecttest.CronJob || meta.Name+meta.GenerateName+meta.Namespace != "" {
-			t.Errorf("of %s it keeps %+v", given, meta)
+			t.Errorf("%s: got metadata %+v, want no name or namespace", given, meta)
 		}
 	}
 }

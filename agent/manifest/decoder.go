@@ -16,69 +16,70 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// hush keeps what a person wrote as a value out of every error.
-func hush(kind string, doc *value) {
+// redactData keeps the data values of a ConfigMap or Secret out of error messages.
+func redactData(kind string, doc *value) {
 	if kind != object.KindConfigMap && kind != object.KindSecret {
 		return
 	}
 	for _, name := range []string{"data", "stringData", "binaryData"} {
 		if v := doc.at(name); v != nil {
-			v.silence()
+			v.redact()
 		}
 	}
 }
 
-func (v *value) silence() {
-	v.quiet = true
+func (v *value) redact() {
+	v.redacted = true
 	for _, item := range v.items {
-		item.silence()
+		item.redact()
 	}
 	for _, f := range v.fields {
-		f.val.silence()
+		f.val.redact()
 	}
 }
 
-// A decoder walks what a person wrote beside the type that it should be and the
-// verdicts on its fields, and writes the JSON of what is accepted.
+// A decoder checks a parsed document against its Go type and field schema, and writes the accepted
+// fields as JSON.
 type decoder struct {
 	schema.Problems
-	out    []byte
-	lines  map[string]int   // of every path that was given
-	doubts []schema.Problem // what is accepted, and may not be what the person means
-	// stored lets pass what the cluster has written: the object comes out of
-	// the store, with a person's patch applied.
-	stored bool
-	leave  bool // out what is not supported, where that is harmless
-	// guessed are the structures with a field of no known name, which may be any of theirs.
-	guessed []string
+	out      []byte
+	lines    map[string]int   // line of each path in the manifest
+	warnings []schema.Problem // accepted, but possibly not what the user intended
+	// stored allows fields that are set by the cluster. It is used to decode a stored object after
+	// a patch has been applied.
+	stored          bool
+	skipUnsupported bool // drop unsupported fields where that is safe
+	// hasUnknown lists the paths of structs with an unknown field, which may be a misspelling of
+	// any of their fields.
+	hasUnknown []string
 }
 
-// blames reports whether a fault at a path may follow from one that was found before, when the
-// object was read: it is at the same place, around it or within. A field that is missing may be
-// so because another of its structure, or one right below, was refused.
-func (d *decoder) blames(path string) bool {
+// alreadyReported reports whether a validation error at path may be caused by an earlier decoding
+// error at the same path, an ancestor or a descendant. A missing field may also be caused by an
+// error in a sibling field or in a sibling's child.
+func (d *decoder) alreadyReported(path string) bool {
 	_, given := d.lines[path]
 	for _, p := range d.Problems.List {
 		if within(path, p.Path) || within(p.Path, path) {
 			return true
 		}
-		if around := outer(path); !given && (outer(p.Path) == around || outer(outer(p.Path)) == around) {
+		if parent := parentPath(path); !given && (parentPath(p.Path) == parent || parentPath(parentPath(p.Path)) == parent) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(d.guessed, func(at string) bool { return within(path, at) })
+	return slices.ContainsFunc(d.hasUnknown, func(at string) bool { return within(path, at) })
 }
 
-// within reports whether a path is that of a field, or leads on from it.
+// within reports whether path is field or one of its descendants.
 func within(path, field string) bool {
 	rest, ok := strings.CutPrefix(path, field)
 	return ok && (rest == "" || field == "" || rest[0] == '.' || rest[0] == '[')
 }
 
-// read walks a whole object of a kind.
+// read decodes a whole object of the given kind.
 func (d *decoder) read(kind *object.Kind, v *value) {
 	d.lines = make(map[string]int)
-	hush(kind.Name, v)
+	redactData(kind.Name, v)
 	coerce(v, kind.Type)
 	d.value(v, kind.Type, object.Schemas()[kind.Name], "")
 	for _, r := range repeatedKeys(v, "") {
@@ -86,13 +87,13 @@ func (d *decoder) read(kind *object.Kind, v *value) {
 		if r.path == "kind" && len(d.Problems.List) > 0 { // the likely cause of the other errors
 			d.Problems.List = append(d.Problems.List, r.problem())
 		}
-		d.doubts = append(d.doubts, r.problem())
+		d.warnings = append(d.warnings, r.problem())
 	}
 }
 
-// value writes v, which is not null.
+// value writes v, which must not be null.
 func (d *decoder) value(v *value, t reflect.Type, f *schema.Field, path string) {
-	if _, told := d.lines[path]; !told { // that of its name, if it has one
+	if _, known := d.lines[path]; !known { // prefer the line of the key
 		d.lines[path] = v.line
 	}
 	for t.Kind() == reflect.Pointer {
@@ -111,7 +112,7 @@ func (d *decoder) value(v *value, t reflect.Type, f *schema.Field, path string) 
 }
 
 func (d *decoder) mismatch(path string, v *value, want string) {
-	d.Add(path, "want %s, got %s", want, v.short())
+	d.Add(path, "expected %s, got %s", want, v.short())
 	d.out = append(d.out, "null"...)
 }
 
@@ -127,9 +128,9 @@ func (d *decoder) structure(v *value, t reflect.Type, f *schema.Field, path stri
 		member, known := m.types[p.name]
 		if !known {
 			d.lines[at] = p.line
-			if around := m.around(p.name, v.fields[:i]); around != "" {
-				d.guessed = append(d.guessed, path)
-				d.Add(at, "unknown field; indent it below %s", around)
+			if parent := m.intendedParent(p.name, v.fields[:i]); parent != "" {
+				d.hasUnknown = append(d.hasUnknown, path)
+				d.Add(at, "unknown field; indent it under %s", parent)
 				continue
 			}
 			d.unknown(at, p.name, m.names)
@@ -145,18 +146,18 @@ func (d *decoder) structure(v *value, t reflect.Type, f *schema.Field, path stri
 	d.out = append(d.out, '}')
 }
 
-// around returns the field, of those before it, to which one belongs that was indented too little: it
-// knows the name, and does not have it.
-func (m *members) around(name string, before []pair) string {
+// intendedParent returns the preceding field under which name was probably meant to be indented:
+// one whose type has a field of that name that is not yet set. It returns "" if there is none.
+func (m *members) intendedParent(name string, before []pair) string {
 	for _, p := range slices.Backward(before) {
 		t, known := m.types[p.name]
 		for known && t.Kind() == reflect.Pointer {
 			t = t.Elem()
 		}
-		if !known || t.Kind() != reflect.Struct || isLeaf(t) || p.val.shape != nothing && p.val.shape != mapping {
+		if !known || t.Kind() != reflect.Struct || isLeaf(t) || p.val.shape != null && p.val.shape != mapping {
 			continue
 		}
-		if _, its := membersOf(t).types[name]; its && p.val.at(name) == nil {
+		if _, found := membersOf(t).types[name]; found && p.val.at(name) == nil {
 			return p.name
 		}
 	}
@@ -164,30 +165,30 @@ func (m *members) around(name string, before []pair) string {
 }
 
 func (d *decoder) unknown(path, name string, known []string) {
-	d.guessed = append(d.guessed, outer(path))
-	if near := schema.NearestName(name, known); near != "" {
-		d.Add(path, "unknown field; did you mean %s?", near)
+	d.hasUnknown = append(d.hasUnknown, parentPath(path))
+	if nearest := schema.NearestName(name, known); nearest != "" {
+		d.Add(path, "unknown field; did you mean %s?", nearest)
 		return
 	}
 	d.Add(path, "unknown field")
 }
 
-// admits reports whether a field is to be walked. If it is not, it has been
-// copied, read past or refused.
+// admits reports whether the caller should decode the field. If not, admits has copied, ignored or
+// rejected it.
 func (d *decoder) admits(f *schema.Field, p pair, path string) bool {
 	d.lines[path] = p.line
-	if p.val.shape == nothing {
-		return false // null is as good as absent
+	if p.val.shape == null {
+		return false // null is the same as absent
 	}
 	if p.val.shape != list && p.val.shape != mapping && slices.Contains(f.Moot, p.val.text) {
-		d.leaveOut(f, path)
+		d.warnIgnored(f, path)
 		return false
 	}
 	switch f.Verdict {
 	case schema.Nested, schema.Accepted:
 		return true
 	case schema.Unserved:
-		return !d.leaves(f, path)
+		return !d.dropUnsupported(f, path)
 	case schema.ClusterSet:
 		if d.stored {
 			d.key(p.name)
@@ -203,34 +204,34 @@ func (d *decoder) admits(f *schema.Field, p pair, path string) bool {
 		if p.val.shape == text && p.val.text == "" {
 			return false
 		}
-		if d.leaves(f, path) {
+		if d.dropUnsupported(f, path) {
 			return false
 		}
-		d.Hint(path, f.Hint, "%s is not supported; accepted is %s", p.val.short(), strings.Join(f.Values, " or "))
+		d.Hint(path, f.Hint, "%s is not supported; use %s", p.val.short(), strings.Join(f.Values, " or "))
 		return false
 	}
-	if !p.val.empty() && !d.leaves(f, path) {
+	if !p.val.empty() && !d.dropUnsupported(f, path) {
 		d.Hint(path, f.Hint, "%s", map[schema.Verdict]string{schema.NotYet: object.TellNotYet, schema.Never: "not supported"}[f.Verdict])
 	}
 	return false
 }
 
-// leaves reports whether a field that is not supported is left out, and tells so.
-func (d *decoder) leaves(f *schema.Field, path string) bool {
+// dropUnsupported reports whether an unsupported field can be dropped, and records a warning if so.
+func (d *decoder) dropUnsupported(f *schema.Field, path string) bool {
 	if slices.Contains(f.Moot, "*") {
-		d.leaveOut(f, path)
+		d.warnIgnored(f, path)
 		return true
 	}
-	if !d.leave || !f.Dispensable {
+	if !d.skipUnsupported || !f.Dispensable {
 		return false
 	}
-	d.doubts = append(d.doubts, schema.Problem{Path: path, Msg: "is not supported, and left out"})
+	d.warnings = append(d.warnings, schema.Problem{Path: path, Msg: "is not supported and was skipped"})
 	return true
 }
 
-// leaveOut tells that a field is left out, without which the same runs.
-func (d *decoder) leaveOut(f *schema.Field, path string) {
-	d.doubts = append(d.doubts, schema.Problem{Path: path, Msg: "is left out: " + f.Hint})
+// warnIgnored records a warning that a field was dropped because it has no effect.
+func (d *decoder) warnIgnored(f *schema.Field, path string) {
+	d.warnings = append(d.warnings, schema.Problem{Path: path, Msg: "is ignored: " + f.Hint})
 }
 
 func (d *decoder) mapping(v *value, t reflect.Type, f *schema.Field, path string) {
@@ -245,7 +246,7 @@ func (d *decoder) mapping(v *value, t reflect.Type, f *schema.Field, path string
 		if f.Verdict == schema.Nested {
 			child = f.Child(p.name)
 		}
-		if p.val.shape == nothing && f.Verdict == schema.Accepted && (t.Elem().Kind() == reflect.String || t.Elem() == bytesType) {
+		if p.val.shape == null && f.Verdict == schema.Accepted && (t.Elem().Kind() == reflect.String || t.Elem() == bytesType) {
 			p.val = &value{shape: text, line: p.line} // `key:` is an empty label, as in Kubernetes
 		}
 		if !d.admits(child, p, at) {
@@ -268,7 +269,7 @@ func (d *decoder) list(v *value, t reflect.Type, f *schema.Field, path string) {
 			d.out = append(d.out, ',')
 		}
 		at := schema.Indexed(path, i)
-		if item.shape == nothing {
+		if item.shape == null {
 			d.lines[at] = item.line
 			d.mismatch(at, item, "a value")
 			continue
@@ -288,13 +289,13 @@ func (d *decoder) leaf(v *value, t reflect.Type, path string) {
 			d.quote(v.text)
 			return
 		}
-		d.integer(v, reflect.TypeFor[int32](), path, "a whole number or a string")
+		d.integer(v, reflect.TypeFor[int32](), path, "an integer or a string")
 		return
 	case bytesType:
 		d.binary(v, path)
 		return
 	case timeType, microTimeType:
-		d.copy(v) // never given by people
+		d.copy(v) // never set by users
 		return
 	}
 	switch t.Kind() {
@@ -304,16 +305,16 @@ func (d *decoder) leaf(v *value, t reflect.Type, path string) {
 				d.mismatch(path, v, "a string")
 				return
 			}
-			how := "put it in quotes"
-			if !v.quiet {
-				how += ": " + strconv.Quote(v.text)
+			hint := "put it in quotes"
+			if !v.redacted {
+				hint += ": " + strconv.Quote(v.text)
 			}
-			d.Hint(path, how, "want a string, got %s", v.short())
+			d.Hint(path, hint, "expected a string, got %s", v.short())
 			d.out = append(d.out, "null"...)
 			return
 		}
 		if v.curly {
-			d.doubts = append(d.doubts, schema.Problem{Path: path, Msg: "keeps its curly quotes: YAML takes off only plain ones (\" or ')"})
+			d.warnings = append(d.warnings, schema.Problem{Path: path, Msg: `keeps its curly quotes; YAML only removes straight quotes (" or ')`})
 		}
 		d.quote(v.text)
 	case reflect.Bool:
@@ -323,7 +324,7 @@ func (d *decoder) leaf(v *value, t reflect.Type, path string) {
 		}
 		d.out = append(d.out, v.text...)
 	default:
-		d.integer(v, t, path, "a whole number")
+		d.integer(v, t, path, "an integer")
 	}
 }
 
@@ -332,7 +333,7 @@ func (d *decoder) integer(v *value, t reflect.Type, path, want string) {
 		d.mismatch(path, v, want)
 		return
 	}
-	n := yaml.Node{Kind: yaml.ScalarNode, Tag: "!!int", Value: v.text} // knows 0x1f, 0644 and 1_000
+	n := yaml.Node{Kind: yaml.ScalarNode, Tag: "!!int", Value: v.text} // accepts 0x1f, 0644 and 1_000
 	var i int64
 	if err := n.Decode(&i); err != nil || reflect.Zero(t).OverflowInt(i) {
 		d.mismatch(path, v, fmt.Sprintf("%s of at most %d bits", want, t.Bits()))
@@ -347,50 +348,49 @@ func (d *decoder) quantity(v *value, path string) {
 		return
 	}
 	if _, err := resource.ParseQuantity(v.text); err != nil || len(v.text) > 64 {
-		d.Hint(path, quantityHint(v.text), "%q is no quantity", schema.Clip(v.text))
+		d.Hint(path, quantityHint(v.text), "%q is not a valid quantity", schema.Clip(v.text))
 		d.out = append(d.out, "null"...)
 		return
 	}
 	d.quote(v.text)
 }
 
-// binary writes bytes, which are given in base64 as one string, folded over lines
-// or not.
+// binary writes a byte slice. The input is a base64 string, which may span several lines.
 func (d *decoder) binary(v *value, path string) {
 	if v.shape != text {
-		d.Hint(path, "write it in base64, or under stringData of a Secret and data of a ConfigMap as it is", "want a string in base64, got %s", v.short())
+		d.Hint(path, "encode it in base64, or put plain text under stringData (Secret) or data (ConfigMap)", "expected a base64 string, got %s", v.short())
 		d.out = append(d.out, "null"...)
 		return
 	}
 	body, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(v.text), ""))
 	if err != nil {
-		d.Hint(path, "write what is not encoded under stringData of a Secret and data of a ConfigMap", "is no base64")
+		d.Hint(path, "put plain text under stringData (Secret) or data (ConfigMap)", "is not valid base64")
 		d.out = append(d.out, "null"...)
 		return
 	}
 	d.quote(base64.StdEncoding.EncodeToString(body))
 }
 
-// quantityHint knows what people mean who write quantities otherwise.
+// quantityHint suggests the correct spelling of an invalid quantity.
 func quantityHint(s string) string {
 	number := strings.TrimRight(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ ")
 	unit := strings.TrimSpace(strings.ToLower(s[len(number):]))
 	if number != "" {
 		switch unit {
 		case "kb", "kib", "ki", "k":
-			return "write " + number + "Ki"
+			return "use " + number + "Ki"
 		case "mb", "mib", "mi":
-			return "write " + number + "Mi"
+			return "use " + number + "Mi"
 		case "gb", "gib", "gi", "g":
-			return "write " + number + "Gi"
+			return "use " + number + "Gi"
 		case "tb", "tib", "ti", "t":
-			return "write " + number + "Ti"
+			return "use " + number + "Ti"
 		}
 	}
-	return "write cpu like 500m or 2, memory like 512Mi or 1Gi"
+	return "use values like 500m or 2 for cpu, and 512Mi or 1Gi for memory"
 }
 
-// key writes the name of a field, and the comma before it.
+// key writes a field name, preceded by a comma if needed.
 func (d *decoder) key(name string) {
 	if d.out[len(d.out)-1] != '{' {
 		d.out = append(d.out, ',')
@@ -402,17 +402,17 @@ func (d *decoder) key(name string) {
 func (d *decoder) quote(s string) {
 	b, err := json.Marshal(s)
 	if err != nil {
-		panic(err) // strings can always be written
+		panic(err) // marshaling a string cannot fail
 	}
 	d.out = append(d.out, b...)
 }
 
-// copy writes v as it is.
+// copy writes v without checking it.
 func (d *decoder) copy(v *value) {
 	switch v.shape {
 	case text:
 		d.quote(v.text)
-	case nothing:
+	case null:
 		d.out = append(d.out, "null"...)
 	case integer, decimal, boolean:
 		d.out = append(d.out, v.text...)

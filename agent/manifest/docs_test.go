@@ -158,7 +158,7 @@ func docFields(t reflect.Type, f *schema.Field) string {
 	if tree := docTree(t, f, ""); tree != "" {
 		fmt.Fprintf(b, "```\n%s```\n\n", tree)
 	}
-	rest := docRefused(t, f)
+	rest := docRestricted(t, f)
 	var order []string
 	paths := make(map[string][]string)
 	for _, r := range rest {
@@ -181,7 +181,7 @@ func docFields(t reflect.Type, f *schema.Field) string {
 }
 
 // docElement unwraps pointers and slices. It also returns "[]" if t is a list.
-func docElement(t reflect.Type) (of reflect.Type, list string) {
+func docElement(t reflect.Type) (elem reflect.Type, list string) {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		if t.Kind() == reflect.Slice {
 			list = "[]"
@@ -191,8 +191,8 @@ func docElement(t reflect.Type) (of reflect.Type, list string) {
 	return t, list
 }
 
-// fieldsBelow returns the fields of a struct in declaration order, or the sorted keys of a map.
-func fieldsBelow(t reflect.Type, f *schema.Field) (names []string, types func(string) reflect.Type) {
+// childFields returns the fields of a struct in declaration order, or the sorted keys of a map.
+func childFields(t reflect.Type, f *schema.Field) (names []string, types func(string) reflect.Type) {
 	if t.Kind() == reflect.Map {
 		return slices.Sorted(maps.Keys(f.Children)), func(string) reflect.Type { return t.Elem() }
 	}
@@ -210,14 +210,14 @@ func docTree(t reflect.Type, f *schema.Field, indent string) string {
 	}
 	type branch struct{ names, own, deeper string }
 	var branches []branch
-	names, types := fieldsBelow(t, f)
+	names, types := childFields(t, f)
 	for _, name := range names {
 		child := f.Children[name]
 		if len(child.Children) == 0 {
 			continue
 		}
-		of, list := docElement(types(name))
-		next := branch{name + list, docAccepted(of, child), docTree(of, child, indent+"  ")}
+		elem, list := docElement(types(name))
+		next := branch{name + list, docAccepted(elem, child), docTree(elem, child, indent+"  ")}
 		if next.own+next.deeper == "" {
 			continue
 		}
@@ -234,13 +234,13 @@ func docTree(t reflect.Type, f *schema.Field, indent string) string {
 		}
 	}
 	for _, br := range branches {
-		fmt.Fprintf(&b, "%s\n%s", docFolded(indent, strings.TrimSuffix(br.names+": "+br.own, ": ")), br.deeper)
+		fmt.Fprintf(&b, "%s\n%s", docWrap(indent, strings.TrimSuffix(br.names+": "+br.own, ": ")), br.deeper)
 	}
 	return b.String()
 }
 
-// docFolded wraps a long line after commas.
-func docFolded(indent, line string) string {
+// docWrap wraps a long line after commas.
+func docWrap(indent, line string) string {
 	const width = 100
 	var b strings.Builder
 	for len(indent)+len(line) > width {
@@ -256,7 +256,7 @@ func docFolded(indent, line string) string {
 
 // docAccepted lists the accepted leaf fields of a struct.
 func docAccepted(t reflect.Type, f *schema.Field) string {
-	names, _ := fieldsBelow(t, f)
+	names, _ := childFields(t, f)
 	return strings.Join(slices.DeleteFunc(names, func(name string) bool {
 		return f.Children[name].Verdict != schema.Accepted || len(f.Children[name].Children) > 0
 	}), ", ")
@@ -265,11 +265,11 @@ func docAccepted(t reflect.Type, f *schema.Field) string {
 // bySystem marks fields that the cluster sets. They are skipped in manifests.
 const bySystem = "set by the cluster"
 
-type docRefusal struct{ path, verdict string }
+type docRestriction struct{ path, verdict string }
 
-// docRefused lists the restricted and unsupported fields. Siblings with the same verdict are
+// docRestricted lists the restricted and unsupported fields. Siblings with the same verdict are
 // combined as "{a, b}".
-func docRefused(t reflect.Type, f *schema.Field) []docRefusal {
+func docRestricted(t reflect.Type, f *schema.Field) []docRestriction {
 	switch f.Verdict {
 	case schema.Harmless:
 		only := "only `" + strings.Join(f.Values, "`, `") + "`"
@@ -278,29 +278,29 @@ func docRefused(t reflect.Type, f *schema.Field) []docRefusal {
 		} else if len(f.Moot) > 0 {
 			only += "; `" + strings.Join(f.Moot, "`, `") + "` is dropped"
 		}
-		return []docRefusal{{"", only + " | " + f.Hint}}
+		return []docRestriction{{"", only + " | " + f.Hint}}
 	case schema.ClusterSet:
-		return []docRefusal{{"", bySystem}}
+		return []docRestriction{{"", bySystem}}
 	case schema.NotYet:
-		return []docRefusal{{"", "planned | " + f.Hint}}
+		return []docRestriction{{"", "planned | " + f.Hint}}
 	case schema.Unserved:
-		return []docRefusal{{"", "unavailable | " + f.Hint}}
+		return []docRestriction{{"", "unavailable | " + f.Hint}}
 	case schema.Never:
 		if len(f.Moot) > 0 {
-			return []docRefusal{{"", "dropped | " + f.Hint}}
+			return []docRestriction{{"", "dropped | " + f.Hint}}
 		}
-		return []docRefusal{{"", "no | " + f.Hint}}
+		return []docRestriction{{"", "no | " + f.Hint}}
 	}
 	if len(f.Children) == 0 {
 		return nil
 	}
-	var order []docRefusal // paths are relative to the siblings
-	siblings := make(map[docRefusal][]string)
+	var order []docRestriction // paths are relative to the siblings
+	siblings := make(map[docRestriction][]string)
 	t, _ = docElement(t)
-	names, types := fieldsBelow(t, f)
+	names, types := childFields(t, f)
 	for _, name := range names {
 		_, list := docElement(types(name))
-		for _, r := range docRefused(types(name), f.Children[name]) {
+		for _, r := range docRestricted(types(name), f.Children[name]) {
 			at := name
 			if r.path != "" {
 				at += list
@@ -311,7 +311,7 @@ func docRefused(t reflect.Type, f *schema.Field) []docRefusal {
 			siblings[r] = append(siblings[r], at)
 		}
 	}
-	out := make([]docRefusal, len(order))
+	out := make([]docRestriction, len(order))
 	for i, r := range order {
 		path := strings.Join(siblings[r], ", ")
 		switch {
@@ -320,7 +320,7 @@ func docRefused(t reflect.Type, f *schema.Field) []docRefusal {
 		case len(siblings[r]) > 1:
 			path = "{" + path + "}"
 		}
-		out[i] = docRefusal{strings.TrimSuffix(path+"."+r.path, "."), r.verdict}
+		out[i] = docRestriction{strings.TrimSuffix(path+"."+r.path, "."), r.verdict}
 	}
 	return out
 }

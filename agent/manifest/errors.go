@@ -6,31 +6,30 @@ import (
 	"strings"
 )
 
-// maxTold bounds the faults that one answer tells.
-const maxTold = 50
+// maxErrors limits the number of errors in one response.
+const maxErrors = 50
 
-// maxDoubts bounds the warnings likewise.
-const maxDoubts = 10
+// maxWarnings limits the number of warnings in one response.
+const maxWarnings = 10
 
-// An Error is what is wrong with an object as a person wrote it. Its
-// text begins with the first fault; a line follows for each of the others.
+// An Error describes the problems in a manifest. Its text has one line per problem.
 type Error struct {
-	File   string // empty when there is none: the object came by a patch
-	Line   int    // 0 when there is none
-	Object string // `deployment "web"`, empty before it is known
-	Path   string // "spec.template.spec.containers[0].image", empty for the whole
+	File   string // empty for a patch
+	Line   int    // 0 if unknown
+	Object string // such as `deployment "web"`; empty if unknown
+	Path   string // such as "spec.template.spec.containers[0].image"; empty for the whole object
 	Msg    string
 	Hint   string
-	More   []*Error // others, up to maxTold in all
-	Unsaid int      // how many there are beyond those
+	More   []*Error // further errors, up to maxErrors in total
+	Unsaid int      // number of errors beyond that limit
 }
 
-// Error tells all that is wrong, in the order of the lines.
+// Error lists all problems in line order.
 func (e *Error) Error() string {
 	var b strings.Builder
-	b.WriteString(e.first())
+	b.WriteString(e.summary())
 	for _, m := range e.More {
-		b.WriteString("\n" + m.first())
+		b.WriteString("\n" + m.summary())
 		if m.Hint != "" && m.Hint != e.Hint {
 			b.WriteString(" (" + m.Hint + ")")
 		}
@@ -41,7 +40,7 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-func (e *Error) first() string {
+func (e *Error) summary() string {
 	var b strings.Builder
 	if e.File != "" {
 		b.WriteString(e.File)
@@ -60,19 +59,19 @@ func (e *Error) first() string {
 	return b.String()
 }
 
-// Join makes one error of many, of which there is one at least.
-func Join(all []*Error) *Error { return join(all).(*Error) } //nolint:errorlint,forcetypeassert // it is none other
+// Join combines errors into one. all must not be empty.
+func Join(all []*Error) *Error { return join(all).(*Error) } //nolint:errorlint,forcetypeassert // join always returns an *Error
 
-// join makes one error of many, nil of none.
+// join combines errors into one. It returns nil if there are none.
 func join(all []*Error) error {
 	if len(all) == 0 {
 		return nil
 	}
 	first := *all[0]
 	rest := all[1:]
-	if len(rest) > maxTold-1 {
-		first.Unsaid = len(rest) - (maxTold - 1)
-		rest = rest[:maxTold-1]
+	if len(rest) > maxErrors-1 {
+		first.Unsaid = len(rest) - (maxErrors - 1)
+		rest = rest[:maxErrors-1]
 	}
 	first.More = rest
 	return &first

@@ -12,43 +12,43 @@ import (
 
 // An UnknownFieldError names a field that a kind does not have.
 type UnknownFieldError struct {
-	Path, Near string // Near is a field of about that name, or empty
+	Path, Near string // Near is a field with a similar name, or empty
 }
 
-func (e *UnknownFieldError) Error() string { return "there is no field " + e.Path }
+func (e *UnknownFieldError) Error() string { return "field " + e.Path + " does not exist" }
 
-// documented are the types of Kubernetes, which describe their fields by JSON name, and
-// themselves as "".
+// documented is implemented by Kubernetes types. SwaggerDoc maps JSON field names to descriptions;
+// the key "" describes the type itself.
 type documented interface{ SwaggerDoc() map[string]string }
 
-func describedBy(t reflect.Type) map[string]string {
+func swaggerDoc(t reflect.Type) map[string]string {
 	if d, ok := reflect.Zero(t).Interface().(documented); ok {
 		return d.SwaggerDoc()
 	}
 	return nil
 }
 
-// ExplainFields describes a field of a kind as "kubectl explain" does, and says of each field
-// below it what skein makes of it. With all it lists those of all levels by name alone.
-func ExplainFields(kind object.Kind, path []string, all bool) (string, error) { //nolint:revive // all is what a person asks for
-	at, rules := kind.Type, object.Schemas()[kind.Name]
-	shown, description := "", describedBy(at)[""]
+// ExplainFields describes a field of a kind like "kubectl explain", and marks how skein supports
+// each of its subfields. If all is set, it lists the subfields recursively without descriptions.
+func ExplainFields(kind object.Kind, path []string, all bool) (string, error) { //nolint:revive // all is a user-facing flag
+	typ, rules := kind.Type, object.Schemas()[kind.Name]
+	header, description := "", swaggerDoc(typ)[""]
 	for i, name := range path {
-		of := elementOf(at)
+		elem := elemType(typ)
 		next, ok := reflect.Type(nil), false
-		if of.Kind() == reflect.Struct && !isLeaf(of) {
-			next, ok = membersOf(of).types[name]
+		if elem.Kind() == reflect.Struct && !isLeaf(elem) {
+			next, ok = membersOf(elem).types[name]
 		}
 		if !ok {
 			unknown := &UnknownFieldError{Path: kind.Singular + "." + strings.Join(path[:i+1], ".")}
-			if of.Kind() == reflect.Struct && !isLeaf(of) {
-				unknown.Near = schema.NearestName(name, membersOf(of).names)
+			if elem.Kind() == reflect.Struct && !isLeaf(elem) {
+				unknown.Near = schema.NearestName(name, membersOf(elem).names)
 			}
 			return "", unknown
 		}
-		rules = below(rules, name)
-		description = describedBy(of)[name]
-		shown, at = fmt.Sprintf("FIELD: %s <%s>%s\n", name, typeName(next), markOf(rules)), next
+		rules = childRules(rules, name)
+		description = swaggerDoc(elem)[name]
+		header, typ = fmt.Sprintf("FIELD: %s <%s>%s\n", name, typeName(next), supportMark(rules)), next
 	}
 	var b strings.Builder
 	group, version, grouped := strings.Cut(kind.APIVersion, "/")
@@ -59,44 +59,46 @@ func ExplainFields(kind object.Kind, path []string, all bool) (string, error) { 
 		fmt.Fprintf(&b, "GROUP:      %s\n", group)
 	}
 	fmt.Fprintf(&b, "KIND:       %s\nVERSION:    %s\n\n", kind.Name, version)
-	if shown != "" {
-		b.WriteString(shown + "\n")
+	if header != "" {
+		b.WriteString(header + "\n")
 	}
-	b.WriteString("DESCRIPTION:\n" + paragraphs(description, "    "))
-	if of := elementOf(at); len(path) > 0 && of.Kind() == reflect.Struct && !isLeaf(of) {
-		b.WriteString(paragraphs(describedBy(of)[""], "    "))
+	b.WriteString("DESCRIPTION:\n" + wrap(description, "    "))
+	if elem := elemType(typ); len(path) > 0 && elem.Kind() == reflect.Struct && !isLeaf(elem) {
+		b.WriteString(wrap(swaggerDoc(elem)[""], "    "))
 	}
-	if fields := fieldList(elementOf(at), rules, all, "  "); fields != "" {
+	if fields := fieldList(elemType(typ), rules, all, "  "); fields != "" {
 		b.WriteString("\nFIELDS:\n" + fields)
 	}
 	return b.String(), nil
 }
 
-// fieldList has a line for each field of a struct, and a description or, with all, what is below.
+// fieldList lists the fields of a struct, each followed by its description or, if all is set, by
+// its subfields.
 func fieldList(t reflect.Type, rules *schema.Field, all bool, indent string) string { //nolint:revive // see ExplainFields
 	if t.Kind() != reflect.Struct || isLeaf(t) {
 		return ""
 	}
-	m, docs := membersOf(t), describedBy(t)
+	m, docs := membersOf(t), swaggerDoc(t)
 	var b strings.Builder
 	for _, name := range slices.Sorted(slices.Values(m.names)) {
-		if len(indent) > 60 { // a type that has itself below it, as that of JSON schemas
+		if len(indent) > 60 { // stop at recursive types, such as JSON schemas
 			break
 		}
-		of, rule := m.types[name], below(rules, name)
-		fmt.Fprintf(&b, "%s%s\t<%s>%s\n", indent, name, typeName(of), markOf(rule))
+		elem, rule := m.types[name], childRules(rules, name)
+		fmt.Fprintf(&b, "%s%s\t<%s>%s\n", indent, name, typeName(elem), supportMark(rule))
 		switch {
 		case !all:
-			b.WriteString(paragraphs(docs[name], indent+"  ") + "\n")
+			b.WriteString(wrap(docs[name], indent+"  ") + "\n")
 		case rule == nil || rule.Verdict != schema.NotYet && rule.Verdict != schema.Never:
-			b.WriteString(fieldList(elementOf(of), rule, all, indent+"  "))
+			b.WriteString(fieldList(elemType(elem), rule, all, indent+"  "))
 		}
 	}
 	return b.String()
 }
 
-// below are the rules of a field. What has none is as that which it is part of.
-func below(rules *schema.Field, name string) *schema.Field {
+// childRules returns the rules for the named field. A field without its own rules inherits its
+// parent's.
+func childRules(rules *schema.Field, name string) *schema.Field {
 	if rules == nil {
 		return nil
 	}
@@ -106,8 +108,9 @@ func below(rules *schema.Field, name string) *schema.Field {
 	return rules
 }
 
-// markOf says what becomes of a field, unless it does what Kubernetes says.
-func markOf(rule *schema.Field) string {
+// supportMark returns the marker that shows how a field is supported, or "" if it behaves as in
+// Kubernetes.
+func supportMark(rule *schema.Field) string {
 	if rule == nil {
 		return ""
 	}
@@ -121,21 +124,21 @@ func markOf(rule *schema.Field) string {
 	case schema.Never:
 		return " -not supported-"
 	case schema.Unserved:
-		return " -kept, but no node has it-"
+		return " -stored, but not provided by any node-"
 	default:
 		return ""
 	}
 }
 
-// elementOf is what a pointer, list or map is of.
-func elementOf(t reflect.Type) reflect.Type {
+// elemType returns the element type of t, unwrapping pointers, slices and maps.
+func elemType(t reflect.Type) reflect.Type {
 	for !isLeaf(t) && t.Kind() != reflect.Struct {
 		t = t.Elem()
 	}
 	return t
 }
 
-// typeName is a type as "kubectl explain" calls it.
+// typeName returns the name that "kubectl explain" uses for t.
 func typeName(t reflect.Type) string {
 	switch {
 	case t == bytesType:
@@ -160,8 +163,8 @@ func typeName(t reflect.Type) string {
 	return "Object"
 }
 
-// paragraphs folds a text at 80 columns.
-func paragraphs(text, indent string) string {
+// wrap wraps text at 80 columns.
+func wrap(text, indent string) string {
 	if text == "" {
 		return indent + "<no description>\n"
 	}

@@ -31,7 +31,7 @@ func TestExplainFieldsDescribesThemAndMarksWhatIsNotSupported(t *testing.T) {
 		}
 		for _, want := range tt.want {
 			if !strings.Contains(got, want) {
-				t.Errorf("%s.%s says no %q:\n%s", tt.kind, tt.path, want, got)
+				t.Errorf("%s.%s: output does not contain %q:\n%s", tt.kind, tt.path, want, got)
 			}
 		}
 	}
@@ -39,7 +39,7 @@ func TestExplainFieldsDescribesThemAndMarksWhatIsNotSupported(t *testing.T) {
 	_, err := ExplainFields(pod, []string{"spec", "containres"}, false)
 	var unknown *UnknownFieldError
 	if !errors.As(err, &unknown) || unknown.Near != "containers" {
-		t.Errorf("a misspelt field gives %v, want one that names containers", err)
+		t.Errorf("misspelled field: got %v, want a suggestion of containers", err)
 	}
 }
 

@@ -10,19 +10,19 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// A leaf is one value of an object that people may write: a scalar, or a list
-// that is only ever replaced as a whole.
+// A leaf is a user-settable value of an object: a scalar, or a list that is always replaced as a
+// whole.
 type leaf struct {
-	at   string // as errors name it: spec.template.spec.containers[0].image
-	text string // its JSON
+	at   string // path as shown in errors: spec.template.spec.containers[0].image
+	text string // JSON encoding
 }
 
 // pathSeparator separates the elements of a leaf's path.
 const pathSeparator = "\x00"
 
-// leavesOf returns what people may write of an object, by paths whose elements are
-// those of Kubernetes' fieldsV1: "f:spec", `k:{"name":"web"}`.
-func leavesOf(obj object.Object) (map[string]leaf, error) {
+// leafValues returns the user-settable values of obj, keyed by path. Path elements use Kubernetes'
+// fieldsV1 syntax: "f:spec", `k:{"name":"web"}`.
+func leafValues(obj object.Object) (map[string]leaf, error) {
 	enc, err := object.EncodeClear(obj)
 	if err != nil {
 		return nil, err
@@ -32,8 +32,8 @@ func leavesOf(obj object.Object) (map[string]leaf, error) {
 		return nil, err
 	}
 	meta, _ := body["metadata"].(map[string]any)
-	notes, _ := meta["annotations"].(map[string]any)
-	maps.DeleteFunc(notes, func(key string, _ any) bool { return object.IsClusterAnnotation(key) })
+	annotations, _ := meta["annotations"].(map[string]any)
+	maps.DeleteFunc(annotations, func(key string, _ any) bool { return object.IsClusterAnnotation(key) })
 	maps.DeleteFunc(meta, func(name string, _ any) bool { return name != "labels" && name != "annotations" })
 	for _, name := range []string{"apiVersion", "kind", "status"} {
 		delete(body, name)
@@ -73,16 +73,15 @@ func flatten(out map[string]leaf, v any, path, at, name string) error {
 	return err
 }
 
-// listKeys tell the items of a list apart, as Kubernetes does. Other lists are
-// one value.
+// listKeys holds the fields that identify the items of each list, as in Kubernetes. Other lists are
+// atomic.
 var listKeys = map[string][]string{
 	"containers": {"name"}, "initContainers": {"name"}, "env": {"name"}, "volumes": {"name"}, "imagePullSecrets": {"name"},
 	"volumeMounts": {"mountPath"}, "volumeDevices": {"devicePath"}, "hostAliases": {"ip"},
 	"ports": {"containerPort", "port", "protocol"},
 }
 
-// itemKeys returns how each item of a list is named in a path, nil if the list is
-// one value.
+// itemKeys returns the path element for each item of a list, or nil if the list is atomic.
 func itemKeys(list string, items []any) []string {
 	names := listKeys[list]
 	out := make([]string, 0, len(items))
@@ -95,7 +94,7 @@ func itemKeys(list string, items []any) []string {
 			}
 		}
 		if list == "ports" && fields != nil && key["protocol"] == nil {
-			key["protocol"] = "TCP" // the default: it is the same port before and after it is filled in
+			key["protocol"] = "TCP" // the key must not change when the default is filled in
 		}
 		text, err := json.Marshal(key)
 		if err != nil || len(key) == 0 || slices.Contains(out, "k:"+string(text)) {

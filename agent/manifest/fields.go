@@ -18,8 +18,7 @@ var (
 	bytesType       = reflect.TypeFor[[]byte]()
 )
 
-// leaf reports whether values of t have no fields of their own, in spite of
-// what they are in Go.
+// isLeaf reports whether t is encoded as a JSON scalar, even if it is a struct or slice in Go.
 func isLeaf(t reflect.Type) bool {
 	switch t {
 	case quantityType, intOrStringType, timeType, microTimeType, bytesType:
@@ -28,14 +27,13 @@ func isLeaf(t reflect.Type) bool {
 	return t.Kind() != reflect.Struct && t.Kind() != reflect.Map && t.Kind() != reflect.Slice && t.Kind() != reflect.Pointer
 }
 
-// members are the JSON fields of a struct by name, those of embedded structs
-// included.
+// members holds the JSON fields of a struct by name, including those of embedded structs.
 type members struct {
 	types map[string]reflect.Type
 	names []string
 }
 
-var memberCache sync.Map // of reflect.Type to *members
+var memberCache sync.Map // reflect.Type -> *members
 
 func membersOf(t reflect.Type) *members {
 	if m, ok := memberCache.Load(t); ok {

@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// TestEveryField walks the types of Kubernetes: each field must have a verdict,
-// and each verdict must be about a field that there is.
+// TestEveryField walks the Kubernetes types and checks that every field has a verdict, and that
+// every verdict refers to an existing field.
 func TestEveryField(t *testing.T) {
 	for name, root := range object.Schemas() {
 		t.Run(name, func(t *testing.T) {
@@ -25,20 +25,20 @@ func walkFields(t *testing.T, path string, typ reflect.Type, f *schema.Field) {
 	}
 	if f.Verdict != schema.Nested {
 		if f.Verdict == schema.Accepted && !isLeaf(typ) && !(typ.Kind() == reflect.Map && isLeaf(typ.Elem())) {
-			t.Errorf("%s is accepted as a whole; say so of each field in it", path)
+			t.Errorf("%s is accepted as a whole; give each of its fields a verdict", path)
 		}
 		if len(f.Children) > 0 {
-			t.Errorf("%s has a verdict, and so have fields in it", path)
+			t.Errorf("%s and its fields both have verdicts", path)
 		}
 		if (f.Verdict == schema.NotYet || f.Verdict == schema.Never || f.Verdict == schema.Unserved || f.Verdict == schema.Harmless) && f.Hint == "" {
-			t.Errorf("%s is refused without a way out", path)
+			t.Errorf("%s is rejected without a hint", path)
 		}
 		return
 	}
 	switch {
 	case typ.Kind() == reflect.Map:
 		if f.Children["*"] == nil {
-			t.Errorf("%s: no verdict on keys that are not listed", path)
+			t.Errorf("%s: no verdict for unlisted keys", path)
 		}
 		for key, child := range f.Children {
 			walkFields(t, path+"."+key, typ.Elem(), child)
@@ -55,7 +55,7 @@ func walkFields(t *testing.T, path string, typ reflect.Type, f *schema.Field) {
 		}
 		for name := range f.Children {
 			if m.types[name] == nil {
-				t.Errorf("%s.%s has a verdict, but Kubernetes does not know it", path, name)
+				t.Errorf("%s.%s has a verdict but is not a Kubernetes field", path, name)
 			}
 		}
 	default:

@@ -12,7 +12,7 @@ import (
 )
 
 func TestAutoscalerErrors(t *testing.T) {
-	faulty(t, "autoscaler_errors.txt", objecttest.HorizontalPodAutoscaler, []fault{
+	checkErrors(t, "autoscaler_errors.txt", objecttest.HorizontalPodAutoscaler, []mutation{
 		{"autoscaling/v2", "autoscaling/v3"},
 		{"minReplicas: 2", "minReplicas: 0"},
 		{"minReplicas: 2", "minReplicas: 11"},
@@ -60,11 +60,11 @@ func TestAnAutoscalerOfTheOldVersionIsRead(t *testing.T) {
 	_, err := Parse("web.yaml", []byte(strings.Replace(autoscalerV1Manifest, "70", "many", 1)), "")
 	var m *Error
 	if !errors.As(err, &m) || m.Line != 7 {
-		t.Errorf("got %v, want an error in line 7", err)
+		t.Errorf("got %v, want an error on line 7", err)
 	}
 }
 
-// autoscaling/v1 keeps in annotations what it has no field for.
+// autoscaling/v1 uses annotations for settings that it has no field for.
 func TestTheAnnotationsOfAnOldAutoscalerBecomeItsSpec(t *testing.T) {
 	old := strings.Replace(autoscalerV1Manifest, "metadata: {name: web}", `metadata:
   name: web
@@ -95,7 +95,7 @@ spec:
 	}
 	_, err := Parse("web.yaml", []byte(strings.Replace(old, ":600", ":-1", 1)), "")
 	if m := (*Error)(nil); !errors.As(err, &m) || m.Line != 12 {
-		t.Errorf("got %v, want an error in the line of the annotation", err)
+		t.Errorf("got %v, want an error on the annotation's line", err)
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 )
 
 func TestAPodWithUsersOfItsOwn(t *testing.T) {
-	tests := map[string]string{ // what is written, what is said of it
+	tests := map[string]string{ // spec fields -> expected error
 		"hostUsers: false": "",
 		"hostUsers: true, hostNetwork: true, securityContext: {runAsUser: 70000}":                      "",
 		"hostUsers: false, securityContext: {runAsUser: 65535, fsGroup: 65535}":                        "",
@@ -22,8 +22,8 @@ func TestAPodWithUsersOfItsOwn(t *testing.T) {
 	}
 	for text, want := range tests {
 		_, err := Parse("p.yaml", []byte("{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i}], "+text+"}}"), "")
-		if said := errText(err); want == "" && err != nil || !strings.Contains(said, want) {
-			t.Errorf("%s: said %q, want %q", text, said, want)
+		if got := errText(err); want == "" && err != nil || !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", text, got, want)
 		}
 	}
 }

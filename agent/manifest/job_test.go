@@ -13,7 +13,7 @@ import (
 )
 
 func TestJobErrors(t *testing.T) {
-	faulty(t, "job_errors.txt", objecttest.Job, []fault{
+	checkErrors(t, "job_errors.txt", objecttest.Job, []mutation{
 		{"restartPolicy: Never", "restartPolicy: Always"},
 		{"      restartPolicy: Never\n", ""},
 		{"completions: 3\n", "completions: -1\n"},
@@ -40,22 +40,23 @@ func TestJobErrors(t *testing.T) {
 	})
 }
 
-// A change that a Job cannot take is told in one line, with both values and the way to run it anew.
+// A change to an immutable Job field is reported in one line, with both values and a hint on
+// rerunning the Job.
 func TestWhatAJobCannotChangeIsTold(t *testing.T) {
-	was := parseOne(t, objecttest.Job).Object.(*batchv1.Job)
-	was.SetUID("u")
-	began := objecttest.Before(time.Hour)
-	was.Status.StartTime = &began
-	row := objecttest.Row(t, was, 1)
+	old := parseOne(t, objecttest.Job).Object.(*batchv1.Job)
+	old.SetUID("u")
+	start := objecttest.Before(time.Hour)
+	old.Status.StartTime = &start
+	row := objecttest.Row(t, old, 1)
 	for change, want := range map[string]string{
-		"images:v1>images:v2":           `spec.template.spec.containers[0].image: is "images:v1", and a Job cannot change it to "images:v2"`,
-		"[--all]>[--all, -v]":           `spec.template.spec.containers[0].args: is ["--all"], and a Job cannot change it to ["--all","-v"]`,
-		"completions: 3>completions: 4": "spec.completions: is 3, and a Job cannot change it to 4",
+		"images:v1>images:v2":           `spec.template.spec.containers[0].image: is "images:v1" and cannot be changed to "images:v2" in a Job`,
+		"[--all]>[--all, -v]":           `spec.template.spec.containers[0].args: is ["--all"] and cannot be changed to ["--all","-v"] in a Job`,
+		"completions: 3>completions: 4": "spec.completions: is 3 and cannot be changed to 4 in a Job",
 	} {
 		from, to, _ := strings.Cut(change, ">")
 		_, _, err := parseOne(t, strings.Replace(objecttest.Job, from, to, 1)).Update(row)
-		var refused *Error
-		if !errors.As(err, &refused) || !strings.HasSuffix(refused.Error(), want) || !strings.Contains(refused.Hint, `"skein delete job/resize"`) {
+		var manifestErr *Error
+		if !errors.As(err, &manifestErr) || !strings.HasSuffix(manifestErr.Error(), want) || !strings.Contains(manifestErr.Hint, `"skein delete job/resize"`) {
 			t.Errorf("%s: got %v, want %q", change, err, want)
 		}
 	}
@@ -67,14 +68,14 @@ func TestWhatAJobCannotChangeIsTold(t *testing.T) {
 	}
 }
 
-// What has run to its end does not run again when a snapshot is restored.
+// A finished Job must not run again after a snapshot is restored.
 func TestARestoredJobThatHasEndedStaysSo(t *testing.T) {
 	j := parseOne(t, objecttest.Job).Object.(*batchv1.Job)
 	j.SetUID("u")
-	began, ended := objecttest.Before(time.Hour), objecttest.Before(time.Minute)
+	start, end := objecttest.Before(time.Hour), objecttest.Before(time.Minute)
 	j.Status = batchv1.JobStatus{
-		StartTime: &began, CompletionTime: &ended, Succeeded: 3, CompletedIndexes: "0-2",
-		Conditions: []batchv1.JobCondition{{Type: batchv1.JobComplete, Status: corev1.ConditionTrue, LastTransitionTime: ended}},
+		StartTime: &start, CompletionTime: &end, Succeeded: 3, CompletedIndexes: "0-2",
+		Conditions: []batchv1.JobCondition{{Type: batchv1.JobComplete, Status: corev1.ConditionTrue, LastTransitionTime: end}},
 	}
 	saved, err := FromSnapshot(objecttest.Row(t, j, 1))
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 // readJSON reads any number of JSON values.
 func readJSON(data []byte) ([]*value, error) { return readJSONFrom(data, 0) }
 
-// readJSONFrom counts lines from one of a file, from 0.
+// readJSONFrom is like readJSON for data that starts at the given 0-based line of a file.
 func readJSONFrom(data []byte, line int) ([]*value, error) {
 	r := jsonReader{dec: json.NewDecoder(bytes.NewReader(data)), data: data, line: line}
 	r.dec.UseNumber()
@@ -26,16 +26,16 @@ func readJSONFrom(data []byte, line int) ([]*value, error) {
 			return docs, nil
 		}
 		if err != nil {
-			return nil, r.fault(err)
+			return nil, r.wrapError(err)
 		}
 		if r.dec.InputOffset()-from > maxDocument {
-			return nil, &treeError{line: v.line, msg: fmt.Sprintf("is a document larger than %d MB", maxDocument>>20)}
+			return nil, &treeError{line: v.line, msg: fmt.Sprintf("document is larger than %d MB", maxDocument>>20)}
 		}
-		if v.shape != nothing {
+		if v.shape != null {
 			docs = append(docs, v)
 		}
 		if len(docs) > maxDocuments {
-			return nil, &treeError{line: v.line, msg: fmt.Sprintf("holds more than %d documents", maxDocuments)}
+			return nil, &treeError{line: v.line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
 		}
 	}
 }
@@ -44,36 +44,36 @@ type jsonReader struct {
 	budget
 	dec  *json.Decoder
 	data []byte
-	at   int64 // up to here lines have been counted
+	at   int64 // offset up to which lines have been counted
 	line int
 }
 
-// here returns the line that has been read up to.
-func (r *jsonReader) here() int {
+// currentLine returns the line at the decoder's position.
+func (r *jsonReader) currentLine() int {
 	to := min(r.dec.InputOffset(), int64(len(r.data)))
 	r.line += bytes.Count(r.data[r.at:to], []byte("\n"))
 	r.at = to
 	return r.line + 1
 }
 
-func (r *jsonReader) fault(err error) error {
-	var own *treeError
-	if errors.As(err, &own) {
+func (r *jsonReader) wrapError(err error) error {
+	var treeErr *treeError
+	if errors.As(err, &treeErr) {
 		return err
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("it ends too early")
+		err = errors.New("unexpected end of input")
 	}
 	var syntax *json.SyntaxError
-	line := r.here()
+	line := r.currentLine()
 	if errors.As(err, &syntax) {
 		to := min(max(syntax.Offset-1, 0), int64(len(r.data)))
 		line = 1 + bytes.Count(r.data[:to], []byte("\n"))
 	}
-	return &treeError{line: line, syntax: true, msg: "cannot be read as JSON: " + err.Error()}
+	return &treeError{line: line, syntax: true, msg: "invalid JSON: " + err.Error()}
 }
 
-// next reads one value. At the end of all it returns nil and io.EOF.
+// next reads one value. At the end of the input it returns nil and io.EOF.
 func (r *jsonReader) next(depth int) (*value, error) {
 	token, err := r.dec.Token()
 	if err != nil {
@@ -82,7 +82,7 @@ func (r *jsonReader) next(depth int) (*value, error) {
 		}
 		return nil, err
 	}
-	v := &value{line: r.here()}
+	v := &value{line: r.currentLine()}
 	if err := r.spend(v.line, depth); err != nil {
 		return v, err
 	}
@@ -116,7 +116,7 @@ func (r *jsonReader) list(v *value, depth int) error {
 		v.items = append(v.items, item)
 	}
 	_, err := r.dec.Token()
-	return early(err)
+	return unexpectedEOF(err)
 }
 
 func (r *jsonReader) object(v *value, depth int) error {
@@ -124,10 +124,10 @@ func (r *jsonReader) object(v *value, depth int) error {
 	for r.dec.More() {
 		token, err := r.dec.Token()
 		if err != nil {
-			return early(err)
+			return unexpectedEOF(err)
 		}
-		name, _ := token.(string) // the decoder takes no other
-		line := r.here()
+		name, _ := token.(string) // the decoder only accepts string keys
+		line := r.currentLine()
 		val, err := r.next(depth + 1)
 		if err != nil {
 			return err
@@ -135,10 +135,10 @@ func (r *jsonReader) object(v *value, depth int) error {
 		v.set(index, pair{name: name, line: line, val: val})
 	}
 	_, err := r.dec.Token()
-	return early(err)
+	return unexpectedEOF(err)
 }
 
-func early(err error) error {
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}

@@ -9,65 +9,65 @@ import (
 	"unicode/utf8"
 )
 
-// What people bring is not always what they mean to bring: a text out of a blog or a
-// chat, a file of another program. This file tells what it is, or reads past it.
+// Users sometimes apply text copied from a blog or chat, or a file meant for another tool. This
+// file repairs such input where possible, and otherwise identifies it in the error.
 
-// fence is a line of Markdown around a text that somebody copied with it. At the start
-// of a line it can be no part of a manifest.
+// fence matches a Markdown code fence that was copied along with a manifest. At the start of a line
+// it cannot be part of a manifest.
 var fence = regexp.MustCompile("(?m)^```[A-Za-z]*[ \t\r]*$")
 
-// unfenced blanks such lines, so that all others keep their numbers.
-func unfenced(data []byte) []byte {
+// stripFences blanks out code fences, preserving line numbers.
+func stripFences(data []byte) []byte {
 	if !bytes.Contains(data, []byte("```")) {
 		return data
 	}
 	return fence.ReplaceAll(data, nil)
 }
 
-// asMeant is a text of one or more files, each as whoever saved it meant it. One file
-// says nothing of another: what is read past in one must be no part of any other.
-func asMeant(data []byte, starts []int32) []byte {
+// repair repairs each file in data separately, so that a repair to one file cannot drop part of
+// another. starts holds the first line of each file.
+func repair(data []byte, starts []int32) []byte {
 	var out, file []byte
 	next, number := 0, int32(0)
 	for line := range bytes.Lines(data) {
 		number++
 		if next < len(starts) && number >= starts[next] {
 			next++
-			out, file = append(out, fileAsMeant(file)...), nil
+			out, file = append(out, repairFile(file)...), nil
 		}
 		file = append(file, line...)
 	}
-	return append(out, fileAsMeant(file)...)
+	return append(out, repairFile(file)...)
 }
 
-// fileAsMeant leaves alone what can be read as it is, or in no way.
-func fileAsMeant(data []byte) []byte {
-	for _, meant := range [][]byte{withPlainSpaces(data), insideFences(data)} {
-		if meant == nil {
+// repairFile undoes copy-and-paste damage. It returns data unchanged if it already parses or if no
+// repair helps.
+func repairFile(data []byte) []byte {
+	for _, repaired := range [][]byte{withPlainSpaces(data), insideFences(data)} {
+		if repaired == nil {
 			continue
 		}
 		if err := parse("", data, ""); err == nil {
 			return data
 		}
-		if err := parse("", meant, ""); err == nil {
-			return meant
+		if err := parse("", repaired, ""); err == nil {
+			return repaired
 		}
 	}
 	return data
 }
 
-// manifestHead is how every manifest begins, in YAML and in JSON, also one that cannot be
-// read as a whole.
+// manifestHead matches the start of a YAML or JSON manifest, even one that does not parse.
 var manifestHead = regexp.MustCompile(`(?m)^\W*(?:apiVersion|kind)["']?[ \t]*:|["'](?:apiVersion|kind)["'][ \t]*:`)
 
-// insideFences is what stands between such lines, the rest blanked: somebody copied
-// the words around it too. It is nil where there are none, and where the rest is more
-// than words: a manifest there would be dropped.
+// insideFences returns the text inside code fences, with the surrounding prose blanked out. It
+// returns nil if there are no fences, or if the text outside them contains a manifest, which would
+// be dropped.
 func insideFences(data []byte) []byte {
 	if !bytes.Contains(data, []byte("```")) {
 		return nil
 	}
-	var out, words []byte
+	var out, prose []byte
 	inside := false
 	for line := range bytes.Lines(data) {
 		switch {
@@ -77,18 +77,17 @@ func insideFences(data []byte) []byte {
 		case inside:
 			out = append(out, line...)
 		default:
-			words = append(words, line...)
+			prose = append(prose, line...)
 			out = append(out, '\n')
 		}
 	}
-	if manifestHead.Match(words) {
+	if manifestHead.Match(prose) {
 		return nil
 	}
 	return out
 }
 
-// withLineFeeds ends lines as others do where a program ends them with a carriage
-// return alone.
+// withLineFeeds converts CR-only line endings to LF.
 func withLineFeeds(data []byte) []byte {
 	if bytes.IndexByte(data, '\n') >= 0 {
 		return data
@@ -96,19 +95,21 @@ func withLineFeeds(data []byte) []byte {
 	return bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 }
 
-// noBreak are spaces of web pages and word processors, which YAML takes for letters.
+// noBreak holds the non-breaking spaces used by web pages and word processors. YAML does not treat
+// them as whitespace.
 const noBreak = "\u00a0\u2007\u202f"
 
-// spaced are the places where such a space can only be meant as a space: before a
-// line's first letter, behind a key or a dash, and at the end.
-var spaced = regexp.MustCompile(`(?m)^[ ` + noBreak + `]*(?:-[ ` + noBreak + `]+)*[\w./-]+:[ ` + noBreak + `]+|^[ ` + noBreak + `]+|[ ` + noBreak + `]+\r?$`)
+// noBreakPositions matches the places where a non-breaking space must be meant as whitespace: in
+// indentation, after a key or a dash, and at the end of a line.
+var noBreakPositions = regexp.MustCompile(`(?m)^[ ` + noBreak + `]*(?:-[ ` + noBreak + `]+)*[\w./-]+:[ ` + noBreak + `]+|^[ ` + noBreak + `]+|[ ` + noBreak + `]+\r?$`)
 
-// withPlainSpaces puts spaces there, nil if there is nothing to put right.
+// withPlainSpaces replaces non-breaking spaces in those places with plain ones. It returns nil if
+// data has no non-breaking spaces.
 func withPlainSpaces(data []byte) []byte {
 	if !bytes.ContainsAny(data, noBreak) {
 		return nil
 	}
-	return spaced.ReplaceAllFunc(data, func(found []byte) []byte {
+	return noBreakPositions.ReplaceAllFunc(data, func(found []byte) []byte {
 		return bytes.Map(func(r rune) rune {
 			if strings.ContainsRune(noBreak, r) {
 				return ' '
@@ -118,85 +119,86 @@ func withPlainSpaces(data []byte) []byte {
 	})
 }
 
-// inCurlyQuotes reports whether a text stands as a whole between quotes that word
-// processors and web pages put in the place of plain ones. YAML takes them for letters.
+// inCurlyQuotes reports whether text is enclosed in typographic quotes, which word processors and
+// web pages substitute for straight ones. YAML treats them as ordinary characters.
 func inCurlyQuotes(text string) bool {
 	first, n := utf8.DecodeRuneInString(text)
 	last, _ := utf8.DecodeLastRuneInString(text[n:])
 	return strings.ContainsRune("“”„‘’‚", first) && strings.ContainsRune("“”‘’", last)
 }
 
-// webPage is how a web page begins, as the first of several files too.
+// webPage matches the start of an HTML page, at the start of the input or of any file in it.
 var webPage = regexp.MustCompile(`(?is)(?:\A|\n---[ \t\r]*\n)[\s\x{feff}]*(?:<\?xml[^>]*>\s*|<!--.*?-->\s*)*<(?:!doctype\s+html|html)\b`)
 
-// otherText knows texts that hold a manifest as it looks, not as it is written.
-func otherText(filename string, data []byte) *Error {
+// detectRichText returns an error if data is HTML or RTF, which may display a manifest but is not
+// one.
+func detectRichText(filename string, data []byte) *Error {
 	if at := webPage.FindIndex(data); at != nil {
 		return &Error{
 			File: filename, Line: 1 + bytes.Count(data[:at[1]], []byte("\n")), Msg: "is a web page, not a manifest",
-			Hint: "save the file that the page shows: on GitHub the button \"Raw\" leads to it",
+			Hint: `download the file itself; on GitHub, use the "Raw" button`,
 		}
 	}
 	if bytes.HasPrefix(data, []byte(`{\rtf`)) {
-		return &Error{File: filename, Line: 1, Msg: "is a text with fonts (RTF), not a manifest", Hint: "save it as plain text"}
+		return &Error{File: filename, Line: 1, Msg: "is a rich text (RTF) file, not a manifest", Hint: "save it as plain text"}
 	}
 	return nil
 }
 
-// template is what Helm fills in. ConfigMaps hold templates of other programs, so it
-// says something only of a line that cannot be read.
+// template matches Helm template syntax. ConfigMaps can hold templates for other programs, so a
+// match only matters on a line that fails to parse.
 var template = regexp.MustCompile(`\{\{-?\s*(?:\.(?:Values|Release|Chart|Capabilities|Files|Template)\b|(?:include|template|toYaml|tpl|if|range|with|end|define|else)\b|/\*|\$)`)
 
-// asSaved says of a manifest that cannot be read what the text is, or holds, that
-// nobody sees: a web page, a template that Helm has yet to fill in, or letters that only
-// look like signs of YAML.
-func asSaved(filename string, data []byte, err error) error {
-	var fault *Error
-	if !errors.As(err, &fault) {
+// explainParseError improves err if its cause is easy to overlook: the input is a web page or an
+// unrendered Helm template, or has characters that only look like YAML syntax.
+func explainParseError(filename string, data []byte, err error) error {
+	var parseErr *Error
+	if !errors.As(err, &parseErr) {
 		return err
 	}
-	if other := otherText(filename, data); other != nil {
+	if other := detectRichText(filename, data); other != nil {
 		return other
 	}
 	n := 0
 	for line := range bytes.Lines(data) {
 		n++
-		at := n == fault.Line
-		if (at || fault.Object == "" && fault.Path == "") && template.Match(line) {
+		at := n == parseErr.Line
+		if (at || parseErr.Object == "" && parseErr.Path == "") && template.Match(line) {
 			return &Error{
-				File: filename, Line: n, Msg: "is a template of Helm, which has yet to fill it in",
-				Hint: "apply what Helm makes of its chart: helm template NAME CHART | skein apply -f -",
+				File: filename, Line: n, Msg: "is an unrendered Helm template",
+				Hint: "render the chart first: helm template NAME CHART | skein apply -f -",
 			}
 		}
-		if odd := bytes.IndexFunc(line, lookalike); at && odd >= 0 && fault.Hint == "" {
-			r, _ := utf8.DecodeRune(line[odd:])
-			fault.Hint = fmt.Sprintf("line %d holds %+q, which only looks like a quote, a dash or nothing: type it anew", n, r)
+		if idx := bytes.IndexFunc(line, lookalike); at && idx >= 0 && parseErr.Hint == "" {
+			r, _ := utf8.DecodeRune(line[idx:])
+			parseErr.Hint = fmt.Sprintf("line %d contains %+q, which is invisible or only looks like a quote or dash; retype the line", n, r)
 		}
 	}
 	return err
 }
 
-// lookalike reports whether a letter is one that word processors and web pages put in
-// the place of quotes, dashes and spaces, or that is not seen at all.
+// lookalike reports whether r is invisible or is a typographic substitute for a quote, dash or
+// space.
 func lookalike(r rune) bool {
 	return strings.ContainsRune("“”„‘’‚–—\u00ad\u200b\u200c\u200d\u2060\ufeff"+noBreak, r)
 }
 
-// otherFormat knows the files of other programs that lie beside manifests. It is ""
-// of any other.
+// otherFormat recognizes files for other tools that are often kept next to manifests. It returns
+// empty strings for anything else.
 func otherFormat(doc *value) (msg, hint string) {
 	kind, version := doc.at("kind"), doc.at("apiVersion")
 	kustomize := version != nil && strings.HasPrefix(version.text, "kustomize.config.k8s.io/")
 	has := func(name string, want shape) bool { v := doc.at(name); return v != nil && v.shape == want }
 	switch {
 	case kustomize, kind == nil && (has("resources", list) || has("bases", list) || has("patches", list) || has("configMapGenerator", list)):
-		return "is for kustomize, which makes manifests of it", "apply what it makes: kustomize build FOLDER | skein apply -f -; without kustomize: kubectl kustomize FOLDER | skein apply -f -"
+		return "is a kustomization file, not a manifest", "build it first: kustomize build DIR | skein apply -f -; without kustomize: kubectl " +
+			"kustomize DIR | skein apply -f -"
 	case kind != nil:
 		return "", ""
 	case has("services", mapping):
-		return "is a Compose file, not a manifest", "the command line converts it: skein apply -f FILE"
+		return "is a Compose file, not a manifest", "the CLI converts Compose files: skein apply -f FILE"
 	case version != nil && has("name", text) && doc.at("version") != nil:
-		return "describes a chart of Helm", "apply what Helm makes of it: helm template NAME CHART | skein apply -f -"
+		return "is a Helm chart definition, not a manifest", "render the chart first: helm template NAME CHART | skein apply -f -"
 	}
 	return "", ""
 }

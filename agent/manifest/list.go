@@ -7,23 +7,23 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// items takes the objects out of a List, or of one of a kind: what its items do
-// not say of themselves, a DeploymentList says for them.
+// items parses the objects in a List or a typed list. Items of a typed list such as DeploymentList
+// may omit apiVersion and kind.
 func (p *parser) items(doc, items *value) {
-	word, version := doc.at("kind"), doc.at("apiVersion")
-	of, want := strings.TrimSuffix(word.text, "List"), "v1"
+	kindField, version := doc.at("kind"), doc.at("apiVersion")
+	itemKind, want := strings.TrimSuffix(kindField.text, "List"), "v1"
 	var kind *object.Kind
-	if of != "" {
-		known, ok := object.KindsByName[of]
+	if itemKind != "" {
+		known, ok := object.KindsByName[itemKind]
 		if !ok || !known.Manifest {
-			msg, hint := object.RefusedKind(of)
-			p.fault(word.line, "kind", hint, "%s", msg)
+			msg, hint := object.RefusedKind(itemKind)
+			p.errorf(kindField.line, "kind", hint, "%s", msg)
 			return
 		}
 		kind, want = known, known.APIVersion
 	}
 	if version.text != want {
-		p.fault(version.line, "apiVersion", "write "+want, "%q does not have the kind %s", schema.Clip(version.text), word.text)
+		p.errorf(version.line, "apiVersion", "use "+want, "%q is not a valid apiVersion for kind %s", schema.Clip(version.text), kindField.text)
 		return
 	}
 	for _, f := range doc.fields {
@@ -31,38 +31,38 @@ func (p *parser) items(doc, items *value) {
 		case "apiVersion", "kind", "metadata":
 		case "items":
 			if f.replaces != 0 { // the last value would silently drop whole objects
-				p.fault(f.line, "", "separate Lists with a line of ---", "%s", f.twice())
+				p.errorf(f.line, "", "separate Lists with a line of ---", "%s", f.duplicateMessage())
 			}
 		default:
-			p.fault(f.line, f.name, "", "unknown field of a List")
+			p.errorf(f.line, f.name, "", "unknown field in a List")
 		}
 	}
-	if items.shape != list && items.shape != nothing {
-		p.fault(items.line, "items", "", "want a list, got %s", items.short())
+	if items.shape != list && items.shape != null {
+		p.errorf(items.line, "items", "", "expected a list, got %s", items.short())
 		return
 	}
-	outer := p.within
-	defer func() { p.within = outer }()
+	outer := p.listPath
+	defer func() { p.listPath = outer }()
 	for i, item := range items.items {
-		p.within = schema.Dotted(outer, schema.Indexed("items", i))
+		p.listPath = schema.Dotted(outer, schema.Indexed("items", i))
 		if kind != nil && item.shape == mapping {
-			if item = inherited(kind, item); item.at("kind").text != kind.Name {
-				p.fault(item.at("kind").line, "kind", "write kind: List", "a %s holds no other kind", word.text)
+			if item = withListType(kind, item); item.at("kind").text != kind.Name {
+				p.errorf(item.at("kind").line, "kind", "use kind: List", "a %s cannot contain other kinds", kindField.text)
 				continue
 			}
 		}
-		if ownMake(item) {
-			p.past++
+		if isGenerated(item) {
+			p.generated++
 			continue
 		}
 		p.document(item)
 	}
 }
 
-// ownMake reports whether an item of a List is what a Deployment makes anew by itself: a
-// Revision, or a ConfigMap or Secret that one keeps. They are printed among what people
-// made, and come back when that is applied.
-func ownMake(item *value) bool {
+// isGenerated reports whether a List item is an object that a Deployment recreates automatically: a
+// Revision, or a Revision's copy of a ConfigMap or Secret. Exported Lists contain these next to the
+// user's objects, and applying the latter recreates them.
+func isGenerated(item *value) bool {
 	kind, version := item.at("kind"), item.at("apiVersion")
 	if kind == nil || version == nil {
 		return false
@@ -71,14 +71,15 @@ func ownMake(item *value) bool {
 	case object.KindRevision:
 		return version.text == object.Group
 	case object.KindConfigMap, object.KindSecret:
-		kept := item.at("metadata").at("labels").at(object.LabelCopy)
-		return version.text == "v1" && kept != nil && kept.text == "true"
+		label := item.at("metadata").at("labels").at(object.LabelCopy)
+		return version.text == "v1" && label != nil && label.text == "true"
 	}
 	return false
 }
 
-// inherited is an item of a list of a kind, with what it leaves to the list.
-func inherited(k *object.Kind, item *value) *value {
+// withListType returns a copy of an item of a typed list with any missing apiVersion and kind
+// filled in.
+func withListType(k *object.Kind, item *value) *value {
 	out := *item
 	out.fields = item.fields[:len(item.fields):len(item.fields)]
 	for _, f := range [][2]string{{"apiVersion", k.APIVersion}, {"kind", k.Name}} {

@@ -9,8 +9,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// deploymentList is a list as Kubernetes' API gives it: its items leave to the list
-// what they are.
+// deploymentList is a typed list as the Kubernetes API returns it: items may omit apiVersion and
+// kind.
 const deploymentList = `apiVersion: apps/v1
 kind: DeploymentList
 metadata: {resourceVersion: "7"}
@@ -42,18 +42,18 @@ func TestListsAreTheirItems(t *testing.T) {
 	}
 	text := "apiVersion: v1\nkind: Namespace\nmetadata: {name: x}\n---\n" + string(printed)
 	if got, err = Parse("x.yaml", []byte(text), ""); err != nil || len(got) != len(serviceRows(t))+2 {
-		t.Errorf("what was printed: %d objects, %v", len(got), err)
+		t.Errorf("printed List: got %d objects, %v", len(got), err)
 	}
 }
 
 func TestFaultsInAListAreToldWithLineAndPath(t *testing.T) {
 	tests := map[string]struct{ old, new, want string }{
 		"a field":         {"{name: b}\n  spec:\n", "{name: b}\n  spec:\n    replcas: 3\n", `x.yaml:15: deployment "b": items[1].spec.replcas: unknown field; did you mean replicas?`},
-		"another kind":    {"apiVersion: apps/v1\n  kind: Deployment", "apiVersion: v1\n  kind: Pod", "x.yaml:12: items[1].kind: a DeploymentList holds no other kind"},
-		"an unknown list": {"DeploymentList", "DeploymntList", `x.yaml:2: kind: there is no kind "Deploymnt"`},
-		"another version": {"apps/v1\nkind: D", "v1\nkind: D", `x.yaml:1: apiVersion: "v1" does not have the kind DeploymentList`},
-		"a List of none":  {"apps/v1\nkind: DeploymentList", "v1\nkind: List", "x.yaml:5: items[0].kind: is missing"},
-		"twice":           {"{name: b}", "{name: a}", `x.yaml:11: items[1]: deployment "a" is given twice, first on line 5`},
+		"another kind":    {"apiVersion: apps/v1\n  kind: Deployment", "apiVersion: v1\n  kind: Pod", "x.yaml:12: items[1].kind: a DeploymentList cannot contain other kinds"},
+		"an unknown list": {"DeploymentList", "DeploymntList", `x.yaml:2: kind: unknown kind "Deploymnt"`},
+		"another version": {"apps/v1\nkind: D", "v1\nkind: D", `x.yaml:1: apiVersion: "v1" is not a valid apiVersion for kind DeploymentList`},
+		"untyped List":    {"apps/v1\nkind: DeploymentList", "v1\nkind: List", "x.yaml:5: items[0].kind: is missing"},
+		"twice":           {"{name: b}", "{name: a}", `x.yaml:11: items[1]: deployment "a" is specified twice, first on line 5`},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -73,6 +73,6 @@ func TestJSONAmongYAMLMayBeIndentedByTabs(t *testing.T) {
 	}
 	_, err = Parse("x", []byte(strings.Replace(text, "\"Namespace\"", "\"Namespac\"", 1)), "")
 	if err == nil || !strings.HasPrefix(err.Error(), "x:8: kind: ") {
-		t.Errorf("got %v, want a fault on line 8", err)
+		t.Errorf("got %v, want an error on line 8", err)
 	}
 }

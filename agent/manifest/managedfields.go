@@ -12,25 +12,24 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// metadata.managedFields says who last changed which field, in Kubernetes' form.
-// Unlike there a field has one manager, the last to change it, and an entry is one
-// change. An entry of operation Apply is a whole manifest, of whomever: manifests
-// follow one another. One of operation Update is a change beside them, which a
-// manifest does not overwrite unasked.
+// metadata.managedFields records who last changed each field, in the Kubernetes format. Unlike in
+// Kubernetes, a field has a single manager, the last one to change it, and each entry is one
+// change. An Apply entry is a whole manifest; any manifest may overwrite it, whoever applies it. An
+// Update entry is any other change, and a manifest overwrites it only when forced.
 
-// Bounds of managedFields. What goes beyond is forgotten, the oldest manifests
-// first: a field that nobody is known to have changed is anybody's.
+// Limits on managedFields. Entries beyond them are dropped, starting with the oldest Apply entries.
+// A field without a manager never conflicts.
 const (
-	maxManagers    = 10
-	maxManaged     = 8 << 10 // bytes of all fieldsV1 together
-	maxManager     = 128     // bytes, as in Kubernetes
-	earlierChanges = "several people"
+	maxManagers       = 10
+	maxManagedBytes   = 8 << 10 // total bytes of fieldsV1
+	maxManagerName    = 128     // bytes in a name, as in Kubernetes
+	mergedManagerName = "several people"
 )
 
-// A Writer is who changes an object, and when.
+// A Writer identifies who changes an object, and when.
 type Writer struct {
-	Name  string // "anna (skein scale)"
-	Whole bool   // by a manifest of the whole object
+	Name  string // such as "anna (skein scale)"
+	Whole bool   // the change applies a whole manifest
 	Time  time.Time
 }
 
@@ -40,12 +39,12 @@ func (w Writer) entry(obj object.Object) metav1.ManagedFieldsEntry {
 		op = metav1.ManagedFieldsOperationApply
 	}
 	return metav1.ManagedFieldsEntry{
-		Manager: strings.ToValidUTF8(w.Name[:min(len(w.Name), maxManager)], ""), Operation: op, APIVersion: object.KindOf(obj).APIVersion,
+		Manager: strings.ToValidUTF8(w.Name[:min(len(w.Name), maxManagerName)], ""), Operation: op, APIVersion: object.KindOf(obj).APIVersion,
 		Time: &metav1.Time{Time: w.Time.UTC().Truncate(time.Second)}, FieldsType: "FieldsV1",
 	}
 }
 
-// A manager is an entry of managedFields, with the paths of its leaves.
+// A manager is a managedFields entry with the paths of its fields.
 type manager struct {
 	metav1.ManagedFieldsEntry
 	paths map[string]bool
@@ -57,7 +56,7 @@ func managersOf(obj object.Object) []manager {
 		h := manager{ManagedFieldsEntry: e, paths: make(map[string]bool)}
 		var tree map[string]any
 		if e.FieldsV1 == nil || json.Unmarshal(e.FieldsV1.GetRawBytes(), &tree) != nil {
-			continue // not ours: its fields are anybody's
+			continue // unknown format: treat its fields as unmanaged
 		}
 		h.collect(tree, "")
 		out = append(out, h)
@@ -66,8 +65,8 @@ func managersOf(obj object.Object) []manager {
 }
 
 func (h *manager) collect(tree map[string]any, path string) {
-	for name, below := range tree {
-		fields, _ := below.(map[string]any)
+	for name, child := range tree {
+		fields, _ := child.(map[string]any)
 		if len(fields) == 0 {
 			h.paths[path+name] = true
 			continue
@@ -76,78 +75,79 @@ func (h *manager) collect(tree map[string]any, path string) {
 	}
 }
 
-// fields writes the paths as fieldsV1.
+// fields encodes the paths as fieldsV1.
 func (h *manager) fields() (*metav1.FieldsV1, error) {
 	tree := make(map[string]any)
 	for path := range h.paths {
 		at := tree
 		for name := range strings.SplitSeq(path, pathSeparator) {
-			below, ok := at[name].(map[string]any)
+			child, ok := at[name].(map[string]any)
 			if !ok {
-				below = make(map[string]any)
-				at[name] = below
+				child = make(map[string]any)
+				at[name] = child
 			}
-			at = below
+			at = child
 		}
 	}
 	raw, err := json.Marshal(tree)
 	if err != nil {
-		return nil, fmt.Errorf("write who changed which field: %w", err)
+		return nil, fmt.Errorf("encode managed fields: %w", err)
 	}
 	return metav1.NewFieldsV1(string(raw)), nil
 }
 
-// Sign notes in next who changed it from old, which is nil for a new object. Where
-// asked is not nil, that alone is the writer's: what the cluster filled in beside it is
-// anybody's. Only what people write from manifests is signed.
-func Sign(next, old, asked object.Object, w Writer) error {
+// RecordManager records w in next's managedFields as the manager of the fields that differ from
+// old, which is nil for a new object. If requested is not nil, only its values are attributed to w,
+// and values that the cluster filled in stay unmanaged. Kinds that cannot be applied from a
+// manifest are not tracked.
+func Sign(next, old, requested object.Object, w Writer) error {
 	if kind := object.KindOf(next); kind == nil || !kind.Manifest {
 		return nil
 	}
-	is, err := leavesOf(next)
+	newLeaves, err := leafValues(next)
 	if err != nil {
 		return err
 	}
-	var was map[string]leaf
+	var oldLeaves map[string]leaf
 	if old != nil {
-		if was, err = leavesOf(old); err != nil {
+		if oldLeaves, err = leafValues(old); err != nil {
 			return err
 		}
 	}
-	given := is
-	if asked != nil {
-		if given, err = leavesOf(asked); err != nil {
+	given := newLeaves
+	if requested != nil {
+		if given, err = leafValues(requested); err != nil {
 			return err
 		}
 	}
 	changed := make(map[string]bool)
-	for path, g := range is {
-		if given[path].text != g.text { // some fields have a zero that is written
+	for path, g := range newLeaves {
+		if given[path].text != g.text { // compare values: some fields encode their zero value
 			continue
 		}
-		if have, ok := was[path]; !ok || have.text != g.text {
+		if prev, ok := oldLeaves[path]; !ok || prev.text != g.text {
 			changed[path] = true
 		}
 	}
 	managers := managersOf(next)
 	for _, h := range managers {
 		for path := range h.paths {
-			if _, there := is[path]; !there {
+			if _, exists := newLeaves[path]; !exists {
 				delete(h.paths, path)
 			}
 		}
 	}
-	return take(next, managers, changed, w)
+	return assignFields(next, managers, changed, w)
 }
 
-// take gives paths to a writer, and writes all down.
-func take(obj object.Object, managers []manager, paths map[string]bool, w Writer) error {
+// assignFields makes w the manager of paths and writes all managers to obj.
+func assignFields(obj object.Object, managers []manager, paths map[string]bool, w Writer) error {
 	for _, h := range managers {
 		for path := range paths {
 			delete(h.paths, path)
 		}
 	}
-	managers = bounded(append(managers, manager{ManagedFieldsEntry: w.entry(obj), paths: paths}))
+	managers = compactManagers(append(managers, manager{ManagedFieldsEntry: w.entry(obj), paths: paths}))
 	size := 0
 	var out []metav1.ManagedFieldsEntry
 	for _, h := range slices.Backward(manifestsFirst(managers)) {
@@ -155,7 +155,7 @@ func take(obj object.Object, managers []manager, paths map[string]bool, w Writer
 		if err != nil {
 			return err
 		}
-		if size += len(fields.GetRawBytes()); size > maxManaged {
+		if size += len(fields.GetRawBytes()); size > maxManagedBytes {
 			break
 		}
 		h.FieldsV1 = fields
@@ -166,26 +166,25 @@ func take(obj object.Object, managers []manager, paths map[string]bool, w Writer
 	return nil
 }
 
-// manifestsFirst puts manifests before what was changed beside them: they are
-// forgotten first.
+// manifestsFirst sorts Apply entries before Update entries, so that they are dropped first.
 func manifestsFirst(managers []manager) []manager {
 	slices.SortStableFunc(managers, func(a, b manager) int { return strings.Compare(string(a.Operation), string(b.Operation)) })
 	return managers
 }
 
-// bounded drops entries without fields and joins those of one change. While there
-// are too many it joins the oldest, those of one manager first.
-func bounded(managers []manager) []manager {
+// compactManagers drops entries without fields and merges entries of the same change. While there
+// are too many, it merges the oldest, preferring entries with the same manager.
+func compactManagers(managers []manager) []manager {
 	managers = slices.DeleteFunc(managers, func(h manager) bool { return len(h.paths) == 0 })
-	join := func(alike func(a, b *manager) bool) bool {
+	join := func(match func(a, b *manager) bool) bool {
 		for i := range managers {
 			for j := i + 1; j < len(managers); j++ {
-				if a, b := &managers[i], &managers[j]; a.Operation == b.Operation && alike(a, b) {
+				if a, b := &managers[i], &managers[j]; a.Operation == b.Operation && match(a, b) {
 					for path := range a.paths {
 						b.paths[path] = true
 					}
 					if a.Manager != b.Manager {
-						b.Manager = earlierChanges
+						b.Manager = mergedManagerName
 					}
 					managers = slices.Delete(managers, i, i+1)
 					return true
@@ -194,10 +193,10 @@ func bounded(managers []manager) []manager {
 		}
 		return false
 	}
-	sameMan := func(a, b *manager) bool { return a.Manager == b.Manager }
-	for join(func(a, b *manager) bool { return sameMan(a, b) && a.Time.Equal(b.Time) }) {
+	sameManager := func(a, b *manager) bool { return a.Manager == b.Manager }
+	for join(func(a, b *manager) bool { return sameManager(a, b) && a.Time.Equal(b.Time) }) {
 	}
-	for len(managers) > maxManagers && (join(sameMan) || join(func(_, _ *manager) bool { return true })) {
+	for len(managers) > maxManagers && (join(sameManager) || join(func(_, _ *manager) bool { return true })) {
 	}
 	return managers
 }

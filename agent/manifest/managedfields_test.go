@@ -15,8 +15,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// signed is a row that a manifest made and its maker signed.
-func signed(t testing.TB, text string) *state.Row {
+// appliedRow returns the row created by applying a manifest, with its manager recorded.
+func appliedRow(t testing.TB, text string) *state.Row {
 	t.Helper()
 	obj := objecttest.Decode(t, stored(t, text))
 	if err := Sign(obj, nil, nil, Writer{Name: "anna (skein apply)", Whole: true, Time: objecttest.Now}); err != nil {
@@ -25,20 +25,20 @@ func signed(t testing.TB, text string) *state.Row {
 	return objecttest.Row(t, obj, 5)
 }
 
-// changed is a row that somebody patched a while later.
-func changed(t testing.TB, row *state.Row, who, patch string, later time.Duration) *state.Row {
+// patchedRow returns row after the given manager has patched it.
+func patchedRow(t testing.TB, row *state.Row, manager, patch string, later time.Duration) *state.Row {
 	t.Helper()
 	out, err := Patch(row, &skeinv1.PatchRequest{MergePatch: []byte(patch)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := Sign(out.Object, objecttest.Decode(t, row), out.Asked, Writer{Name: who, Time: objecttest.Now.Add(later)}); err != nil {
+	if err := Sign(out.Object, objecttest.Decode(t, row), out.Asked, Writer{Name: manager, Time: objecttest.Now.Add(later)}); err != nil {
 		t.Fatal(err)
 	}
 	return objecttest.Row(t, out.Object, row.Version+1)
 }
 
-// managers lists who changed what, one a line.
+// managers formats the managedFields of obj, one entry per line.
 func managers(obj object.Object) string {
 	var b strings.Builder
 	for _, e := range obj.GetManagedFields() {
@@ -48,64 +48,64 @@ func managers(obj object.Object) string {
 }
 
 func TestObjectsSayWhoChangedWhichField(t *testing.T) {
-	row := signed(t, objecttest.SmallService)
-	row = changed(t, row, "ben (skein label)", `{"metadata":{"labels":{"app":"shop","tier":"front"}}}`, time.Minute)
+	row := appliedRow(t, objecttest.SmallService)
+	row = patchedRow(t, row, "ben (skein label)", `{"metadata":{"labels":{"app":"shop","tier":"front"}}}`, time.Minute)
 	want := `Apply anna (skein apply) 12:00 {"f:spec":{"f:internalTrafficPolicy":{},"f:ipFamilies":{},"f:ipFamilyPolicy":{},"f:ports":{"k:{\"port\":80,\"protocol\":\"TCP\"}":{"f:port":{},"f:protocol":{},"f:targetPort":{}}},"f:selector":{"f:app":{}},"f:sessionAffinity":{},"f:type":{}}}
 Update ben (skein label) 12:01 {"f:metadata":{"f:labels":{"f:app":{},"f:tier":{}}}}
 `
 	if got := managers(objecttest.Decode(t, row)); got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
-	row = changed(t, row, "ben (skein label)", `{"metadata":{"labels":{"app":"web","tier":null}}}`, time.Hour)
+	row = patchedRow(t, row, "ben (skein label)", `{"metadata":{"labels":{"app":"web","tier":null}}}`, time.Hour)
 	if got := managers(objecttest.Decode(t, row)); !strings.HasSuffix(got, "Update ben (skein label) 13:00 {\"f:metadata\":{\"f:labels\":{\"f:app\":{}}}}\n") || strings.Contains(got, "tier") {
 		t.Errorf("got:\n%s", got)
 	}
-	if who, at := object.LastChanged(objecttest.Decode(t, row)); who != "ben (skein label)" || !at.Equal(objecttest.Now.Add(time.Hour)) {
-		t.Errorf("last changed by %s at %s", who, at)
+	if manager, at := object.LastChanged(objecttest.Decode(t, row)); manager != "ben (skein label)" || !at.Equal(objecttest.Now.Add(time.Hour)) {
+		t.Errorf("last changed by %s at %s", manager, at)
 	}
 }
 
 func TestAManifestOverwritesNothingThatSomebodySetBesideIt(t *testing.T) {
 	const scaled = `{"spec":{"replicas":5}}`
 	tests := map[string]struct {
-		patch string
-		edit  [2]string
-		want  string // the start of what is told
-		lost  int
+		patch     string
+		edit      [2]string
+		want      string // the first conflict
+		conflicts int
 	}{
-		"the same value":          {patch: scaled, edit: [2]string{"replicas: 3", "replicas: 5"}},
-		"a value that is not its": {patch: scaled, edit: [2]string{"  replicas: 3\n", ""}},
-		"another value": {
-			patch: scaled, lost: 1,
-			want: `web.yaml:9: deployment "web": spec.replicas: is 5 since ben (skein scale) set it 3m ago, the manifest says 3`,
+		"same value":       {patch: scaled, edit: [2]string{"replicas: 3", "replicas: 5"}},
+		"omitted replicas": {patch: scaled, edit: [2]string{"  replicas: 3\n", ""}},
+		"different value": {
+			patch: scaled, conflicts: 1,
+			want: `web.yaml:9: deployment "web": spec.replicas: is 5 (set by ben (skein scale), 3m ago), but the manifest specifies 3`,
 		},
-		"another label": {
-			patch: `{"metadata":{"labels":{"tier":"back"}}}`, lost: 1,
-			want: `web.yaml:5: deployment "web": metadata.labels.tier: is "back" since ben (skein scale) set it 3m ago, the manifest says "front"`,
+		"different label": {
+			patch: `{"metadata":{"labels":{"tier":"back"}}}`, conflicts: 1,
+			want: `web.yaml:5: deployment "web": metadata.labels.tier: is "back" (set by ben (skein scale), 3m ago), but the manifest specifies "front"`,
 		},
-		"a label more": {patch: `{"metadata":{"labels":{"more":"x"}}}`},
-		"a field that it lacks": {
-			patch: `{"spec":{"progressDeadlineSeconds":77}}`, lost: 1,
-			want: `web.yaml:8: deployment "web": spec.progressDeadlineSeconds: is 77 since ben (skein scale) set it 3m ago, and the manifest does not have it`,
+		"extra label": {patch: `{"metadata":{"labels":{"more":"x"}}}`},
+		"omitted field": {
+			patch: `{"spec":{"progressDeadlineSeconds":77}}`, conflicts: 1,
+			want: `web.yaml:8: deployment "web": spec.progressDeadlineSeconds: is 77 (set by ben (skein scale), 3m ago), but the manifest omits it`,
 		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			row := changed(t, signed(t, objecttest.Deployment), "ben (skein scale)", tt.patch, time.Minute)
+			row := patchedRow(t, appliedRow(t, objecttest.Deployment), "ben (skein scale)", tt.patch, time.Minute)
 			text := objecttest.Deployment
 			if tt.edit[0] != "" {
 				text = objecttest.Edit(t, objecttest.Deployment, tt.edit[0], tt.edit[1])
 			}
-			_, lost := reapplied(t, row, text)
-			if len(lost) != tt.lost || len(lost) > 0 && lost[0].Error() != tt.want {
-				t.Errorf("got %v, want %d: %s", lost, tt.lost, tt.want)
+			_, conflicts := reapply(t, row, text)
+			if len(conflicts) != tt.conflicts || len(conflicts) > 0 && conflicts[0].Error() != tt.want {
+				t.Errorf("got %v, want %d: %s", conflicts, tt.conflicts, tt.want)
 			}
 		})
 	}
 }
 
-// reapplied is what a manifest makes of a row, and what of others would be lost.
-func reapplied(t *testing.T, row *state.Row, text string) (object.Object, []*Error) {
+// reapply applies a manifest to row and returns the result and its conflicts.
+func reapply(t *testing.T, row *state.Row, text string) (object.Object, []*Error) {
 	t.Helper()
 	list, err := Parse("web.yaml", []byte(text), "")
 	if err != nil {
@@ -117,42 +117,42 @@ func reapplied(t *testing.T, row *state.Row, text string) (object.Object, []*Err
 	}
 	old := objecttest.Decode(t, row)
 	object.Default(old)
-	lost, err := list[0].Conflicts(next, old, objecttest.Now.Add(4*time.Minute))
+	conflicts, err := list[0].Conflicts(next, old, objecttest.Now.Add(4*time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := list[0].Confirm(next, Writer{Name: "anna (skein apply)", Whole: true, Time: objecttest.Now.Add(4 * time.Minute)}); err != nil {
 		t.Fatal(err)
 	}
-	return next, lost
+	return next, conflicts
 }
 
-// What the cluster fills in beside a patch is set by nobody: a manifest that takes the patch
-// back is told of the patch alone.
+// Defaults that are filled in after a patch have no manager, so a manifest that reverts the patch
+// conflicts only with the patched fields.
 func TestWhatIsFilledInBesideAPatchIsNotThePersons(t *testing.T) {
-	row := changed(t, signed(t, objecttest.SmallService), "ben (skein patch)", `{"spec":{"type":"NodePort","ports":[{"name":"web","port":80},{"name":"admin","port":81}]}}`, time.Minute)
+	row := patchedRow(t, appliedRow(t, objecttest.SmallService), "ben (skein patch)", `{"spec":{"type":"NodePort","ports":[{"name":"web","port":80},{"name":"admin","port":81}]}}`, time.Minute)
 	want := `Update ben (skein patch) 12:01 {"f:spec":{"f:ports":{"k:{\"port\":80,\"protocol\":\"TCP\"}":{"f:name":{}},"k:{\"port\":81,\"protocol\":\"TCP\"}":{"f:name":{},"f:port":{}}},"f:type":{}}}` + "\n"
 	if got := managers(objecttest.Decode(t, row)); !strings.HasSuffix(got, want) {
-		t.Errorf("got:\n%swant at its end:\n%s", got, want)
+		t.Errorf("got:\n%swant suffix:\n%s", got, want)
 	}
-	_, lost := reapplied(t, row, objecttest.SmallService)
+	_, conflicts := reapply(t, row, objecttest.SmallService)
 	var at []string
-	for _, e := range lost {
+	for _, e := range conflicts {
 		at = append(at, e.Path)
 	}
 	if diff := cmp.Diff([]string{"spec.ports[0].name", "spec.ports[1].name", "spec.ports[1].port", "spec.type"}, at); diff != "" {
-		t.Errorf("what would be lost (-want +got):\n%s", diff)
+		t.Errorf("conflicts (-want +got):\n%s", diff)
 	}
 }
 
 func TestAManifestThatSaysTheSameMayChangeItLater(t *testing.T) {
-	row := changed(t, signed(t, objecttest.Deployment), "anna (skein scale)", `{"spec":{"replicas":5}}`, time.Minute)
-	next, lost := reapplied(t, row, objecttest.Edit(t, objecttest.Deployment, "replicas: 3", "replicas: 5"))
-	if len(lost) > 0 || strings.Contains(managers(next), "skein scale") {
-		t.Fatalf("lost %v, managers:\n%s", lost, managers(next))
+	row := patchedRow(t, appliedRow(t, objecttest.Deployment), "anna (skein scale)", `{"spec":{"replicas":5}}`, time.Minute)
+	next, conflicts := reapply(t, row, objecttest.Edit(t, objecttest.Deployment, "replicas: 3", "replicas: 5"))
+	if len(conflicts) > 0 || strings.Contains(managers(next), "skein scale") {
+		t.Fatalf("conflicts %v, managers:\n%s", conflicts, managers(next))
 	}
-	if _, lost = reapplied(t, objecttest.Row(t, next, 7), objecttest.Deployment); len(lost) > 0 {
-		t.Errorf("the next manifest: %v", lost[0])
+	if _, conflicts = reapply(t, objecttest.Row(t, next, 7), objecttest.Deployment); len(conflicts) > 0 {
+		t.Errorf("next manifest: unexpected conflict %v", conflicts[0])
 	}
 }
 
@@ -161,22 +161,22 @@ func TestWhatAnOldBuildWroteIsAnybodys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, lost := reapplied(t, objecttest.Row(t, next, 6), objecttest.Deployment); len(lost) > 0 {
-		t.Errorf("got %v", lost[0])
+	if _, conflicts := reapply(t, objecttest.Row(t, next, 6), objecttest.Deployment); len(conflicts) > 0 {
+		t.Errorf("got %v", conflicts[0])
 	}
 }
 
 func TestManagedFieldsAreBounded(t *testing.T) {
-	row := signed(t, objecttest.Deployment)
+	row := appliedRow(t, objecttest.Deployment)
 	for i := range 30 {
-		row = changed(t, row, fmt.Sprintf("p%d (skein label)", i), fmt.Sprintf(`{"metadata":{"labels":{"l%d":"x"}}}`, i), time.Duration(i)*time.Minute)
+		row = patchedRow(t, row, fmt.Sprintf("p%d (skein label)", i), fmt.Sprintf(`{"metadata":{"labels":{"l%d":"x"}}}`, i), time.Duration(i)*time.Minute)
 	}
 	all := objecttest.Decode(t, row).GetManagedFields()
 	last := all[len(all)-1]
 	if len(all) != maxManagers || all[0].Operation != metav1.ManagedFieldsOperationApply || last.Manager != "p29 (skein label)" {
-		t.Errorf("%d entries, the last of %s", len(all), last.Manager)
+		t.Errorf("got %d entries, last manager %s", len(all), last.Manager)
 	}
-	if got := managers(objecttest.Decode(t, row)); !strings.Contains(got, earlierChanges) || !strings.Contains(got, `"f:l0":{}`) {
+	if got := managers(objecttest.Decode(t, row)); !strings.Contains(got, mergedManagerName) || !strings.Contains(got, `"f:l0":{}`) {
 		t.Errorf("got:\n%s", got)
 	}
 
@@ -184,26 +184,26 @@ func TestManagedFieldsAreBounded(t *testing.T) {
 	for i := range 2000 {
 		big += fmt.Sprintf("  key-%d: x\n", i)
 	}
-	row = changed(t, signed(t, big), "ben", `{"data":{"key-7":"y"}}`, time.Minute)
+	row = patchedRow(t, appliedRow(t, big), "ben", `{"data":{"key-7":"y"}}`, time.Minute)
 	if got := managers(objecttest.Decode(t, row)); got != "Update ben 12:01 {\"f:data\":{\"f:key-7\":{}}}\n" {
 		t.Errorf("got:\n%.300s", got)
 	}
 }
 
 func TestNoPatchAndNoManifestTouchesManagedFields(t *testing.T) {
-	row := signed(t, objecttest.SmallService)
+	row := appliedRow(t, objecttest.SmallService)
 	_, _, err := MergePatch(row, []byte(`{"metadata":{"managedFields":[{"manager":"me"}]}}`))
-	if err == nil || !strings.Contains(err.Error(), "metadata.managedFields: cannot be changed: the cluster writes it") {
+	if err == nil || !strings.Contains(err.Error(), "metadata.managedFields: cannot be changed: it is set by the cluster") {
 		t.Errorf("got %v", err)
 	}
-	next, _ := reapplied(t, row, objecttest.Edit(t, objecttest.SmallService, "labels: {", "managedFields: [{manager: me}], labels: {"))
+	next, _ := reapply(t, row, objecttest.Edit(t, objecttest.SmallService, "labels: {", "managedFields: [{manager: me}], labels: {"))
 	if got, want := managers(next), managers(objecttest.Decode(t, row)); got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
 }
 
 func BenchmarkDecodeDeployment(b *testing.B) {
-	for name, row := range map[string]*state.Row{"plain": stored(b, objecttest.Deployment), "signed": signed(b, objecttest.Deployment)} {
+	for name, row := range map[string]*state.Row{"plain": stored(b, objecttest.Deployment), "signed": appliedRow(b, objecttest.Deployment)} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
@@ -215,24 +215,25 @@ func BenchmarkDecodeDeployment(b *testing.B) {
 	}
 }
 
-// Generated names are alike at their beginning, and lists are long.
+// Generated names share a prefix and lists are long, so a truncated value would hide the
+// difference.
 func TestAConflictShowsWhatDiffers(t *testing.T) {
 	value := func(text string) leaf { return leaf{at: "spec.envFrom", text: text} }
 	source := func(name string) string { return `{"configMapRef":{"name":"` + name + `"}}` }
-	for name, tt := range map[string]struct{ have, want, at, is, says string }{
+	for name, tt := range map[string]struct{ have, want, at, wantLive, wantManifest string }{
 		"one element": {
 			have: "[" + source("common") + "," + source("app-config-7f8k2m") + "]", want: "[" + source("common") + "," + source("app-config-9d4t6h") + "]",
-			at: "spec.envFrom[1].configMapRef.name", is: `"app-config-7f8k2m"`, says: `"app-config-9d4t6h"`,
+			at: "spec.envFrom[1].configMapRef.name", wantLive: `"app-config-7f8k2m"`, wantManifest: `"app-config-9d4t6h"`,
 		},
-		"one more": {
+		"extra element": {
 			have: "[" + source("app-config-7f8k2m") + "]", want: "[" + source("app-config-7f8k2m") + `,{"prefix":"A"}]`,
-			at: "spec.envFrom", is: "[]", says: `[{"prefix":"A"}]`,
+			at: "spec.envFrom", wantLive: "[]", wantManifest: `[{"prefix":"A"}]`,
 		},
-		"short ones": {have: `["a","b"]`, want: `["a","c"]`, at: "spec.envFrom", is: `["a","b"]`, says: `["a","c"]`},
+		"short values": {have: `["a","b"]`, want: `["a","c"]`, at: "spec.envFrom", wantLive: `["a","b"]`, wantManifest: `["a","c"]`},
 	} {
-		have, want := differing(value(tt.have), value(tt.want))
-		if want.at != tt.at || have.text != tt.is || want.text != tt.says {
-			t.Errorf("%s: %s is %s, the manifest says %s", name, want.at, have.text, want.text)
+		have, want := narrowDiff(value(tt.have), value(tt.want))
+		if want.at != tt.at || have.text != tt.wantLive || want.text != tt.wantManifest {
+			t.Errorf("%s: got path %s, live %s, manifest %s", name, want.at, have.text, want.text)
 		}
 	}
 }

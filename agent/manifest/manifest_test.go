@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// parseOne reads a manifest of one object.
+// parseOne parses a manifest with exactly one object.
 func parseOne(t testing.TB, text string) *Manifest {
 	t.Helper()
 	list, err := Parse("test.yaml", []byte(text), "")
@@ -62,7 +62,7 @@ func TestDefaultTwiceChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(before) != string(after) {
-		t.Errorf("was %s\nis  %s", before, after)
+		t.Errorf("before %s\nafter  %s", before, after)
 	}
 }
 
@@ -78,12 +78,12 @@ func TestParseReadsWhatPeopleWrite(t *testing.T) {
 		"several documents":   {pod("a") + "---\n" + pod("b") + "--- # last\n" + pod("c"), "Pod default/a:1 Pod default/b:6 Pod default/c:11"},
 		"comments and blanks": {"# hello\n---\n\n---\n%YAML 1.2\n---\n" + pod("a") + "...\n# bye\n", "Pod default/a:7"},
 		"a byte order mark":   {"\ufeff" + pod("a"), "Pod default/a:1"},
-		"Windows line ends":   {strings.ReplaceAll(pod("a")+"---\n"+pod("b"), "\n", "\r\n"), "Pod default/a:1 Pod default/b:6"},
+		"CRLF line endings":   {strings.ReplaceAll(pod("a")+"---\n"+pod("b"), "\n", "\r\n"), "Pod default/a:1 Pod default/b:6"},
 		"JSON": {
 			`{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"x"}}` + "\n" +
 				`{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"y"}}`, "Namespace x:1 Namespace y:2",
 		},
-		"flow style that is no JSON": {`{apiVersion: v1, kind: Namespace, metadata: {name: x}}`, "Namespace x:1"},
+		"YAML flow style": {`{apiVersion: v1, kind: Namespace, metadata: {name: x}}`, "Namespace x:1"},
 		"a List": {
 			"apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: Namespace, metadata: {name: x}}\n- {apiVersion: v1, kind: Namespace, metadata: {name: y}}\n",
 			"Namespace x:4 Namespace y:5",
@@ -91,11 +91,11 @@ func TestParseReadsWhatPeopleWrite(t *testing.T) {
 		"anchors and merges": {
 			"apiVersion: v1\nkind: Namespace\nmetadata:\n  name: x\n  labels: &l {a: b}\n  annotations:\n    <<: *l\n    c: d\n", "Namespace x:1",
 		},
-		"what the cluster wrote": {
+		"fields set by the cluster": {
 			"apiVersion: v1\nkind: Namespace\nmetadata: {name: x, creationTimestamp: null, uid: u, resourceVersion: '7'}\nstatus: {phase: Active}\n", "Namespace x:1",
 		},
-		"a namespace of its own": {strings.Replace(pod("a"), "{name: a}", "{name: a, namespace: other}", 1), "Pod other/a:1"},
-		"emptiness that asks for nothing": {
+		"explicit namespace": {strings.Replace(pod("a"), "{name: a}", "{name: a, namespace: other}", 1), "Pod other/a:1"},
+		"empty and default values": {
 			strings.Replace(pod("a"), "spec: {", "spec: {volumes: [], affinity: {}, initContainers: null, dnsPolicy: ClusterFirst, hostPID: false, ", 1), "Pod default/a:1",
 		},
 	}
@@ -126,10 +126,10 @@ func TestQuantitiesAndNumbersAreReadAsKubernetesDoes(t *testing.T) {
 	}
 }
 
-// TestManifestErrors holds what people are told, word for word: one fault in
-// each manifest, made by a replacement in one that is good.
+// TestManifestErrors checks the exact error messages. Each case introduces one error into a valid
+// manifest.
 func TestManifestErrors(t *testing.T) {
-	faults := []fault{
+	mutations := []mutation{
 		{"replicas: 3", "replcas: 3"},
 		{"replicas: 3", "replicas: three"},
 		{"replicas: 3", "replicas: 3.5"},
@@ -219,17 +219,17 @@ func TestManifestErrors(t *testing.T) {
 		{"replicas: 3", "replicas: *x"},
 		{"metadata:\n  name", "metadata: &m\n  <<: 7\n  name"},
 	}
-	faulty(t, "errors.txt", objecttest.Deployment, faults)
+	checkErrors(t, "errors.txt", objecttest.Deployment, mutations)
 }
 
-// A fault is a replacement in a manifest that makes it a wrong one.
-type fault struct{ old, new string }
+// A mutation is a text replacement that makes a manifest invalid.
+type mutation struct{ old, new string }
 
-// faulty keeps in a golden file what is told of each fault.
-func faulty(t *testing.T, file, good string, faults []fault) {
+// checkErrors compares the error for each mutation with a golden file.
+func checkErrors(t *testing.T, file, good string, mutations []mutation) {
 	t.Helper()
 	var b strings.Builder
-	for _, f := range faults {
+	for _, f := range mutations {
 		if !strings.Contains(good, f.old) {
 			t.Fatalf("%q is not in the manifest", f.old)
 		}
@@ -238,7 +238,7 @@ func faulty(t *testing.T, file, good string, faults []fault) {
 		fmt.Fprintf(&b, "# %s\n", strings.ReplaceAll(f.new, "\n", `\n`))
 		var m *Error
 		if !errors.As(err, &m) {
-			t.Errorf("%q: got %v, want a ManifestError", f.new, err)
+			t.Errorf("%q: got %v, want an *Error", f.new, err)
 			continue
 		}
 		fmt.Fprintf(&b, "%s\n", m.Error())
@@ -249,7 +249,7 @@ func faulty(t *testing.T, file, good string, faults []fault) {
 	objecttest.Golden(t, file, b.String())
 }
 
-// A limit of no processor is none, whatever is requested.
+// A CPU limit of zero means no limit, whatever the request is.
 func TestALimitOfNoProcessorIsNone(t *testing.T) {
 	text := strings.Replace(objecttest.Deployment, "limits: {cpu: 1,", "limits: {cpu: \"0\",", 1)
 	if text == objecttest.Deployment {
@@ -272,15 +272,15 @@ func TestParseTellsFiftyFaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(m.More) != 49 || m.Unsaid != 3 || m.Line != 5 || m.Path != "spec.wrong0" {
-		t.Errorf("got %d more, %d unsaid, line %d, path %s", len(m.More), m.Unsaid, m.Line, m.Path)
+		t.Errorf("got %d more, %d omitted, line %d, path %s", len(m.More), m.Unsaid, m.Line, m.Path)
 	}
 	if lines := strings.Split(m.Error(), "\n"); len(lines) != 51 || lines[50] != "and 3 more" {
 		t.Errorf("got:\n%s", m.Error())
 	}
 }
 
-// TestParseTellsWhatEveryStepFinds has a field that is not supported, beside values that only
-// validation refuses. What follows from a fault is no second one.
+// Decoding and validation errors are reported together. Errors that only result from another error
+// are omitted.
 func TestParseTellsWhatEveryStepFinds(t *testing.T) {
 	_, err := Parse("x.yaml", []byte(`apiVersion: apps/v1
 kind: Deployment
@@ -304,8 +304,8 @@ spec:
 x.yaml:9: deployment "a": spec.template.metadata.lables: unknown field; did you mean labels?
 x.yaml:11: deployment "a": spec.template.spec.runtimeClassName: not supported (containers run under runc)
 x.yaml:13: deployment "a": spec.template.spec.volumes[0].iscsi: not supported (use persistentVolumeClaim, ephemeral, emptyDir, configMap, secret, downwardAPI, projected, nfs or hostPath)
-x.yaml:16: deployment "a": spec.template.spec.containers[0].image: want a string, got a list
-x.yaml:17: deployment "a": spec.template.spec.containers[0].workingDir: "tmp": want an absolute path`
+x.yaml:16: deployment "a": spec.template.spec.containers[0].image: expected a string, got a list
+x.yaml:17: deployment "a": spec.template.spec.containers[0].workingDir: "tmp": must be an absolute path`
 	if err == nil || err.Error() != want {
 		t.Errorf("got:\n%v\nwant:\n%s", err, want)
 	}
@@ -316,16 +316,16 @@ func TestANamespaceOfWhatHasNoneIsLeftOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told := Doubts(all); all[0].Object.GetNamespace() != "" || len(told) != 1 || !strings.HasSuffix(told[0], "metadata.namespace: is left out: a priorityclass belongs to no namespace") {
-		t.Errorf("it is of namespace %q, told %q", all[0].Object.GetNamespace(), told)
+	if warnings := Doubts(all); all[0].Object.GetNamespace() != "" || len(warnings) != 1 || !strings.HasSuffix(warnings[0], "metadata.namespace: is ignored: a priorityclass is not namespaced") {
+		t.Errorf("got namespace %q, warnings %q", all[0].Object.GetNamespace(), warnings)
 	}
 }
 
 func TestParseFindsFaultsInEveryDocument(t *testing.T) {
 	_, err := Parse("x.yaml", []byte("kind: Pod\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\njust text\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: C}\n"), "")
 	want := `x.yaml:1: apiVersion: is missing
-x.yaml:7: namespace "a" is given twice, first on line 3
-x.yaml:11: want an object with apiVersion and kind, got the string "just text"
+x.yaml:7: namespace "a" is specified twice, first on line 3
+x.yaml:11: expected an object with apiVersion and kind, got the string "just text"
 x.yaml:15: namespace "C": metadata.name: "C": a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character`
 	if err == nil || err.Error() != want {
 		t.Errorf("got:\n%v\nwant:\n%s", err, want)
@@ -342,22 +342,22 @@ func TestLimitsHoldBeforeDecoding(t *testing.T) {
 		bomb += fmt.Sprintf("%c: &%c [%s]\n", c, c, strings.TrimSuffix(strings.Repeat(fmt.Sprintf("*%c,", c-1), 10), ","))
 	}
 	tests := map[string]struct{ text, want string }{
-		"the file":           {strings.Repeat("#", maxManifest+1), "is larger than 4 MB"},
-		"a document":         {"a: " + strings.Repeat("x", maxDocument), "is a document larger than 2 MB"},
-		"a JSON document":    {`{"a":"` + strings.Repeat("x", maxDocument) + `"}`, "is a document larger than 2 MB"},
-		"documents":          {strings.Repeat("---\na: b\n", maxDocuments+1), "holds more than 5000 documents"},
-		"JSON documents":     {strings.Repeat("{}\n", maxDocuments+1), "holds more than 5000 documents"},
-		"depth":              {"a: " + strings.Repeat("[", 60) + strings.Repeat("]", 60), "is nested more than 50 deep"},
-		"JSON depth":         {strings.Repeat(`{"a":`, 60) + "1" + strings.Repeat("}", 60), "is nested more than 50 deep"},
-		"brackets":           {"a: " + strings.Repeat("[", 200_000), "holds more than 20000 values"},
-		"values":             {"a: [" + strings.Repeat("1,", maxNodes) + "]", "holds more than 20000 values"},
-		"JSON values":        {"[" + strings.Repeat("1,", maxNodes) + "1]", "holds more than 20000 values"},
-		"a billion laughs":   {bomb, "holds more than 20000 values"},
-		"an alias of itself": {"a: &a [*a]", "is nested more than 50 deep"},
-		"what follows":       {"{a: b}\n{c: d}\n", "cannot be read as JSON"},
-		"what follows YAML":  {"a: b\n...\nc: d\n", "is missing"},
-		"no text":            {"a: \xff", "is no UTF-8 text"},
-		"nothing":            {"# nothing\n", "holds no object"},
+		"the file":                   {strings.Repeat("#", maxManifest+1), "is larger than 4 MB"},
+		"a document":                 {"a: " + strings.Repeat("x", maxDocument), "document is larger than 2 MB"},
+		"a JSON document":            {`{"a":"` + strings.Repeat("x", maxDocument) + `"}`, "document is larger than 2 MB"},
+		"documents":                  {strings.Repeat("---\na: b\n", maxDocuments+1), "contains more than 5000 documents"},
+		"JSON documents":             {strings.Repeat("{}\n", maxDocuments+1), "contains more than 5000 documents"},
+		"depth":                      {"a: " + strings.Repeat("[", 60) + strings.Repeat("]", 60), "is nested more than 50 levels deep"},
+		"JSON depth":                 {strings.Repeat(`{"a":`, 60) + "1" + strings.Repeat("}", 60), "is nested more than 50 levels deep"},
+		"brackets":                   {"a: " + strings.Repeat("[", 200_000), "contains more than 20000 values"},
+		"values":                     {"a: [" + strings.Repeat("1,", maxNodes) + "]", "contains more than 20000 values"},
+		"JSON values":                {"[" + strings.Repeat("1,", maxNodes) + "1]", "contains more than 20000 values"},
+		"a billion laughs":           {bomb, "contains more than 20000 values"},
+		"recursive alias":            {"a: &a [*a]", "is nested more than 50 levels deep"},
+		"trailing content":           {"{a: b}\n{c: d}\n", "invalid JSON"},
+		"content after document end": {"a: b\n...\nc: d\n", "is missing"},
+		"invalid UTF-8":              {"a: \xff", "is not valid UTF-8"},
+		"nothing":                    {"# nothing\n", "contains no objects"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -384,11 +384,11 @@ func FuzzParse(f *testing.F) {
 		if (err == nil) != (len(list) > 0) {
 			t.Fatalf("%d objects and %v", len(list), err)
 		}
-		for _, m := range list { // what was accepted can be stored and read again
+		for _, m := range list { // accepted objects must encode and validate
 			obj, err := m.Create("u", objecttest.Now)
 			if err != nil {
-				var refused *Error
-				if errors.As(err, &refused) || m.expect != 0 {
+				var manifestErr *Error
+				if errors.As(err, &manifestErr) || m.expect != 0 {
 					continue
 				}
 				t.Fatal(err)
@@ -406,22 +406,22 @@ func FuzzParse(f *testing.F) {
 func TestTemplateHash(t *testing.T) {
 	template := parseOne(t, objecttest.Deployment).Object.(*appsv1.Deployment).Spec.Template
 	hash := object.TemplateHash(&template)
-	// This very value is in the names of stored Revisions: should it change,
-	// every Deployment would be rolled out again by an upgrade.
+	// This hash is part of stored Revision names. If it changes, an upgrade rolls out every
+	// Deployment again.
 	if want := "f4srkgl2h5"; hash != want {
 		t.Errorf("got %s, want %s", hash, want)
 	}
 	marked := *template.DeepCopy()
 	marked.Labels[object.LabelTemplateHash] = hash
 	if got := object.TemplateHash(&marked); got != hash {
-		t.Errorf("with its own label: got %s, want %s", got, hash)
+		t.Errorf("with the hash label: got %s, want %s", got, hash)
 	}
 	if marked.Labels[object.LabelTemplateHash] != hash {
 		t.Error("the template was modified")
 	}
 	marked.Spec.Containers[0].Image = "other"
 	if got := object.TemplateHash(&marked); got == hash {
-		t.Error("another image has the same hash")
+		t.Error("a different image has the same hash")
 	}
 }
 
@@ -458,7 +458,7 @@ func BenchmarkParse(b *testing.B) {
 	}
 }
 
-// benchPod is a running Pod of the Deployment web.
+// benchPod returns a running Pod of the Deployment web.
 func benchPod(b *testing.B) *state.Row {
 	b.Helper()
 	template := parseOne(b, objecttest.Deployment).Object.(*appsv1.Deployment).Spec.Template

@@ -7,14 +7,14 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// ParseNames is ParseFiles for those who ask only which objects are meant, as a deletion does: of
-// an object that is not valid it reads the kind and the name alone.
-func ParseNames(filename string, data []byte, starts []int32, namespace string) (out []Manifest, past int, err error) {
-	if out, past, err = ParseFiles(filename, data, starts, namespace); err == nil {
-		return out, past, nil
+// ParseNames is like ParseFiles for callers that only need to identify the objects, such as delete.
+// If the manifest is invalid, it reads only each object's kind, namespace and name.
+func ParseNames(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, err error) {
+	if out, generated, err = ParseFiles(filename, data, starts, namespace); err == nil {
+		return out, generated, nil
 	}
-	docs, unread := read(data)
-	if unread != nil {
+	docs, readErr := read(data)
+	if readErr != nil {
 		return nil, 0, err
 	}
 	if namespace == "" {
@@ -24,14 +24,14 @@ func ParseNames(filename string, data []byte, starts []int32, namespace string) 
 	for len(docs) > 0 {
 		doc := docs[0]
 		docs = docs[1:]
-		if items := doc.at("items"); items != nil && strings.HasSuffix(textOf(doc.at("kind")), "List") {
+		if items := doc.at("items"); items != nil && strings.HasSuffix(stringValue(doc.at("kind")), "List") {
 			docs = append(items.items, docs...)
 			continue
 		}
-		if word := textOf(doc.at("kind")); object.KindsByName[word] == nil && object.Dispensable(word, textOf(doc.at("apiVersion"))) {
-			continue // there is none, whatever its name
+		if kindName := stringValue(doc.at("kind")); object.KindsByName[kindName] == nil && object.Dispensable(kindName, stringValue(doc.at("apiVersion"))) {
+			continue // no object of this kind can exist
 		}
-		m, ok := named(doc, namespace)
+		m, ok := parseName(doc, namespace)
 		if !ok {
 			return nil, 0, err
 		}
@@ -46,35 +46,35 @@ func ParseNames(filename string, data []byte, starts []int32, namespace string) 
 	return out, 0, nil
 }
 
-// versionNow is the apiVersion of a document once it is converted.
-func versionNow(kind *object.Kind, doc *value) string {
-	if textOf(doc.at("apiVersion")) == "" {
+// convertedVersion returns the apiVersion of doc after conversion.
+func convertedVersion(kind *object.Kind, doc *value) string {
+	if stringValue(doc.at("apiVersion")) == "" {
 		return ""
 	}
-	now, _ := modern(kind, current(kind, doc))
-	return textOf(now.at("apiVersion"))
+	converted, _ := upgradeVersion(kind, convertAutoscaler(kind, doc))
+	return stringValue(converted.at("apiVersion"))
 }
 
-// named reads kind, name and namespace of an object.
-func named(doc *value, namespace string) (m Manifest, ok bool) {
-	kind := object.KindsByName[textOf(doc.at("kind"))]
-	name := textOf(doc.at("metadata").at("name"))
-	if kind == nil || !kind.Manifest || name == "" || versionNow(kind, doc) != kind.APIVersion {
+// parseName reads the kind, name and namespace of an object.
+func parseName(doc *value, namespace string) (m Manifest, ok bool) {
+	kind := object.KindsByName[stringValue(doc.at("kind"))]
+	name := stringValue(doc.at("metadata").at("name"))
+	if kind == nil || !kind.Manifest || name == "" || convertedVersion(kind, doc) != kind.APIVersion {
 		return m, false
 	}
 	obj := kind.New()
 	obj.SetName(name)
 	if kind.Namespaced {
-		if own := textOf(doc.at("metadata").at("namespace")); own != "" {
-			namespace = own
+		if ns := stringValue(doc.at("metadata").at("namespace")); ns != "" {
+			namespace = ns
 		}
 		obj.SetNamespace(namespace)
 	}
 	return Manifest{Kind: *kind, Object: obj, Line: doc.line}, true
 }
 
-// textOf is a string of a manifest, "" of anything else.
-func textOf(v *value) string {
+// stringValue returns the text of v, or "" if v is not a string.
+func stringValue(v *value) string {
 	if v == nil || v.shape != text {
 		return ""
 	}

@@ -33,12 +33,12 @@ metadata: {name: shop, Labels: {}}
 		t.Errorf("got %q, want %q", got, want)
 	}
 	for name, text := range map[string]string{
-		"without a name":    "{apiVersion: apps/v1, kind: Deployment, spec: {}}",
-		"of an odd kind":    "{apiVersion: apps/v1, kind: Deploy, metadata: {name: web}}",
-		"of an odd version": "{apiVersion: apps/v7, kind: Deployment, metadata: {name: web}}",
+		"without a name":  "{apiVersion: apps/v1, kind: Deployment, spec: {}}",
+		"unknown kind":    "{apiVersion: apps/v1, kind: Deploy, metadata: {name: web}}",
+		"unknown version": "{apiVersion: apps/v7, kind: Deployment, metadata: {name: web}}",
 	} {
 		if list, _, err := ParseNames("web.yaml", []byte(text), nil, ""); err == nil {
-			t.Errorf("%s it means %v", name, list)
+			t.Errorf("%s: got %v, want an error", name, list)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestNetworkPolicyDefaults(t *testing.T) {
 }
 
 func TestNetworkPolicyErrors(t *testing.T) {
-	faulty(t, "networkpolicy_errors.txt", objecttest.NetworkPolicy, []fault{
+	checkErrors(t, "networkpolicy_errors.txt", objecttest.NetworkPolicy, []mutation{
 		{"networking.k8s.io/v1", "extensions/v1"},
 		{"app: db", "'no good': db"},
 		{"operator: In,", "operator: Is,"},
@@ -73,10 +73,10 @@ func TestNetworkPolicyErrors(t *testing.T) {
 func TestNetworkPolicyUpdate(t *testing.T) {
 	row := policyRow(t)
 	if _, action, err := parseOne(t, objecttest.NetworkPolicy).Update(row); err != nil || action != Unchanged {
-		t.Errorf("the same again: %s, %v", action, err)
+		t.Errorf("reapply: %s, %v", action, err)
 	}
 	next, action, err := parseOne(t, objecttest.Edit(t, objecttest.NetworkPolicy, "port: 5432", "port: 5433")).Update(row)
 	if err != nil || action != Configured || next.GetGeneration() != 2 {
-		t.Errorf("another port: %s, %v", action, err)
+		t.Errorf("changed port: %s, %v", action, err)
 	}
 }

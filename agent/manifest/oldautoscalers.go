@@ -7,40 +7,41 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// alphaAutoscaling begins the annotations in which autoscaling/v1 keeps what it has no field for.
+// alphaAutoscaling is the prefix of the annotations that autoscaling/v1 uses for settings without a
+// field.
 const alphaAutoscaling = "autoscaling.alpha.kubernetes.io/"
 
-// autoscalerV1 writes the percentage of autoscaling/v1 as a metric, after those of its annotation. Their
-// lines stay known.
+// autoscalerV1 converts an autoscaling/v1 document. The CPU percentage becomes a metric, which
+// follows the metrics from the annotation. Line numbers are preserved.
 func autoscalerV1(kind *object.Kind, doc *value) *value {
-	spec, notes := doc.at("spec"), doc.at("metadata").at("annotations")
+	spec, annotations := doc.at("spec"), doc.at("metadata").at("annotations")
 	doc = doc.plus("apiVersion", scalar(doc.at("apiVersion").line, kind.APIVersion))
 	if spec == nil || spec.shape != mapping {
 		return doc
 	}
-	taken := []string{alphaAutoscaling + "conditions", alphaAutoscaling + "current-metrics"} // they are status
+	consumed := []string{alphaAutoscaling + "conditions", alphaAutoscaling + "current-metrics"} // status annotations
 	metrics := &value{shape: list, line: spec.line}
-	if more := embeddedJSON(notes.at(alphaAutoscaling+"metrics"), list); more != nil {
-		taken, metrics = append(taken, alphaAutoscaling+"metrics"), more
+	if more := embeddedJSON(annotations.at(alphaAutoscaling+"metrics"), list); more != nil {
+		consumed, metrics = append(consumed, alphaAutoscaling+"metrics"), more
 	}
-	if behavior := embeddedJSON(notes.at(alphaAutoscaling+"behavior"), mapping); behavior != nil {
-		taken, spec = append(taken, alphaAutoscaling+"behavior"), spec.plus("behavior", behavior)
+	if behavior := embeddedJSON(annotations.at(alphaAutoscaling+"behavior"), mapping); behavior != nil {
+		consumed, spec = append(consumed, alphaAutoscaling+"behavior"), spec.plus("behavior", behavior)
 	}
 	if percent := spec.at("targetCPUUtilizationPercentage"); percent != nil {
 		at := percent.line
-		metrics.items = append(metrics.items, mappingOf(at, "type", scalar(at, "Resource"), "resource", mappingOf(at, "name", scalar(at, "cpu"), "targetAverageUtilization", percent)))
+		metrics.items = append(metrics.items, newMapping(at, "type", scalar(at, "Resource"), "resource", newMapping(at, "name", scalar(at, "cpu"), "targetAverageUtilization", percent)))
 	}
 	if len(metrics.items) > 0 {
-		spec, _ = flatMetrics(spec.minus("targetCPUUtilizationPercentage").plus("metrics", metrics))
+		spec, _ = convertMetrics(spec.minus("targetCPUUtilizationPercentage").plus("metrics", metrics))
 	}
-	if notes != nil {
-		doc = doc.plus("metadata", doc.at("metadata").plus("annotations", notes.minus(taken...)))
+	if annotations != nil {
+		doc = doc.plus("metadata", doc.at("metadata").plus("annotations", annotations.minus(consumed...)))
 	}
 	return doc.plus("spec", spec)
 }
 
-// embeddedJSON reads the JSON in a string, as if it stood in its line. It is nil of all but one value of that
-// shape: Kubernetes reads past such an annotation, too.
+// embeddedJSON parses the JSON in the string v and gives all values v's line. It returns nil unless
+// the string holds exactly one value of the given shape; Kubernetes ignores such annotations too.
 func embeddedJSON(v *value, want shape) *value {
 	if v == nil {
 		return nil
@@ -57,7 +58,7 @@ func embeddedJSON(v *value, want shape) *value {
 		}
 		for i := range in.fields {
 			f := &in.fields[i]
-			first := min(1, len(f.name)) // behavior is written with the names of Go
+			first := min(1, len(f.name)) // the behavior annotation uses Go field names
 			f.name, f.line = strings.ToLower(f.name[:first])+f.name[first:], v.line
 			adopt(f.val)
 		}
@@ -66,15 +67,16 @@ func embeddedJSON(v *value, want shape) *value {
 	return all[0]
 }
 
-// minus returns a copy of an object without some fields.
+// minus returns a copy of the mapping v without the named fields.
 func (v *value) minus(names ...string) *value {
 	out := *v
 	out.fields = slices.DeleteFunc(slices.Clone(v.fields), func(f pair) bool { return slices.Contains(names, f.name) })
 	return &out
 }
 
-// flatMetrics converts the metrics of autoscaling/v2beta1, whose names and targets are fields of their source.
-func flatMetrics(spec *value) (*value, string) {
+// convertMetrics converts autoscaling/v2beta1 metrics, which have their name and target directly in
+// the metric source.
+func convertMetrics(spec *value) (*value, string) {
 	metrics := spec.at("metrics")
 	if metrics == nil || metrics.shape != list {
 		return spec, ""
@@ -82,17 +84,18 @@ func flatMetrics(spec *value) (*value, string) {
 	out := *metrics
 	out.items = nil
 	for _, m := range metrics.items {
-		m = m.with("object", func(source *value) pair { return pair{name: "object", val: described(source)} })
+		m = m.with("object", func(source *value) pair { return pair{name: "object", val: normalizeObjectMetric(source)} })
 		for _, name := range []string{"resource", "containerResource", "pods", "external", "object"} {
-			m = m.with(name, func(source *value) pair { return pair{name: name, val: targeted(source)} })
+			m = m.with(name, func(source *value) pair { return pair{name: name, val: convertTarget(source)} })
 		}
 		out.items = append(out.items, m)
 	}
 	return spec.plus("metrics", &out), ""
 }
 
-// described gives an Object metric the fields of the other sources. Its average value counts if it has one.
-func described(source *value) *value {
+// normalizeObjectMetric renames the fields of an Object metric to match the other sources.
+// averageValue takes precedence over targetValue.
+func normalizeObjectMetric(source *value) *value {
 	if source.at("metricName") == nil {
 		return source
 	}
@@ -102,19 +105,19 @@ func described(source *value) *value {
 	return source.with("target", func(v *value) pair { return pair{name: "describedObject", val: v} })
 }
 
-func targeted(source *value) *value {
+func convertTarget(source *value) *value {
 	for _, t := range [][3]string{
 		{"targetAverageUtilization", "Utilization", "averageUtilization"}, {"targetAverageValue", "AverageValue", "averageValue"}, {"targetValue", "Value", "value"},
 	} {
 		source = source.with(t[0], func(v *value) pair {
-			return pair{name: "target", val: mappingOf(v.line, "type", scalar(v.line, t[1]), t[2], v)}
+			return pair{name: "target", val: newMapping(v.line, "type", scalar(v.line, t[1]), t[2], v)}
 		})
 	}
 	name := source.at("metricName")
 	if name == nil {
 		return source
 	}
-	metric := mappingOf(name.line, "name", name)
+	metric := newMapping(name.line, "name", name)
 	for _, old := range []string{"selector", "metricSelector"} {
 		if selector := source.at(old); selector != nil {
 			metric = metric.plus("selector", selector)

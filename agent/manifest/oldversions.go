@@ -7,36 +7,35 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// An oldVersion is an apiVersion that Kubernetes had of a kind and has no more. fill writes
-// what it meant by fields that were left out, where today's version means something else, and
-// says so in words.
+// An oldVersion is an apiVersion that Kubernetes has removed. fill sets the old defaults that
+// differ from the current version's, and returns a description of each.
 type oldVersion struct {
 	fill func(spec *value) (*value, []string)
 }
 
-// oldVersions are those that published manifests still have, by kind.
+// oldVersions lists, by kind, the removed versions that published manifests still use.
 var oldVersions = map[string]map[string]oldVersion{
 	object.KindDeployment: {
-		"extensions/v1beta1": {fills(ownLabels, oneByOne)},
-		"apps/v1beta1":       {fills(ownLabels)},
+		"extensions/v1beta1": {fills(defaultSelector, defaultRollingUpdate)},
+		"apps/v1beta1":       {fills(defaultSelector)},
 		"apps/v1beta2":       {},
 	},
 	object.KindStatefulSet: {
-		"apps/v1beta1": {fills(ownLabels, onDelete)},
+		"apps/v1beta1": {fills(defaultSelector, defaultOnDelete)},
 		"apps/v1beta2": {},
 	},
 	object.KindDaemonSet: {
-		"extensions/v1beta1": {fills(ownLabels, onDelete)},
+		"extensions/v1beta1": {fills(defaultSelector, defaultOnDelete)},
 		"apps/v1beta2":       {},
 	},
 	object.KindReplicaSet: {
-		"extensions/v1beta1": {fills(ownLabels)},
+		"extensions/v1beta1": {fills(defaultSelector)},
 		"apps/v1beta2":       {},
 	},
 	object.KindCronJob:                 {"batch/v1beta1": {}, "batch/v2alpha1": {}},
 	object.KindNetworkPolicy:           {"extensions/v1beta1": {}},
-	object.KindPodDisruptionBudget:     {"policy/v1beta1": {fills(noPods)}},
-	object.KindHorizontalPodAutoscaler: {"autoscaling/v2beta2": {}, "autoscaling/v2beta1": {fills(flatMetrics)}},
+	object.KindPodDisruptionBudget:     {"policy/v1beta1": {fills(dropEmptySelector)}},
+	object.KindHorizontalPodAutoscaler: {"autoscaling/v2beta2": {}, "autoscaling/v2beta1": {fills(convertMetrics)}},
 	object.KindPriorityClass:           {"scheduling.k8s.io/v1beta1": {}, "scheduling.k8s.io/v1alpha1": {}},
 	object.KindStorageClass:            {"storage.k8s.io/v1beta1": {}},
 	object.KindRole:                    {"rbac.authorization.k8s.io/v1beta1": {}, "rbac.authorization.k8s.io/v1alpha1": {}},
@@ -45,81 +44,80 @@ var oldVersions = map[string]map[string]oldVersion{
 	object.KindClusterRoleBinding:      {"rbac.authorization.k8s.io/v1beta1": {}, "rbac.authorization.k8s.io/v1alpha1": {}},
 }
 
-// modern returns a document of an apiVersion that Kubernetes has no more as one of the version
-// that is stored, with a sentence about it; else the document itself, and none.
-func modern(kind *object.Kind, doc *value) (now *value, told string) {
-	was := doc.at("apiVersion").text
-	old, known := oldVersions[kind.Name][was]
+// upgradeVersion converts a document with a removed apiVersion to the stored version and returns a
+// warning. It returns any other document unchanged, without a warning.
+func upgradeVersion(kind *object.Kind, doc *value) (converted *value, warning string) {
+	version := doc.at("apiVersion").text
+	old, known := oldVersions[kind.Name][version]
 	if !known {
 		return doc, ""
 	}
-	told = fmt.Sprintf("%s is an old version, which is read as %s", was, kind.APIVersion)
-	now = doc.with("apiVersion", func(v *value) pair { return pair{name: "apiVersion", val: scalar(v.line, kind.APIVersion)} })
+	warning = fmt.Sprintf("%s is deprecated and was converted to %s", version, kind.APIVersion)
+	converted = doc.with("apiVersion", func(v *value) pair { return pair{name: "apiVersion", val: scalar(v.line, kind.APIVersion)} })
 	if old.fill != nil {
-		now = now.with("spec", func(spec *value) pair {
+		converted = converted.with("spec", func(spec *value) pair {
 			next, filled := old.fill(spec)
 			if len(filled) > 0 {
-				told += " with " + strings.Join(filled, " and ")
+				warning += " with " + strings.Join(filled, " and ")
 			}
 			return pair{name: "spec", val: next}
 		})
 	}
-	return now, told
+	return converted, warning
 }
 
-// fills applies several changes to a spec.
+// fills combines several fill functions.
 func fills(all ...func(*value) (*value, string)) func(*value) (*value, []string) {
 	return func(spec *value) (*value, []string) {
-		var told []string
+		var warning []string
 		for _, fill := range all {
-			next, what := fill(spec)
-			if spec = next; what != "" {
-				told = append(told, what)
+			next, desc := fill(spec)
+			if spec = next; desc != "" {
+				warning = append(warning, desc)
 			}
 		}
-		return spec, told
+		return spec, warning
 	}
 }
 
-// ownLabels selects Pods by the labels of the template, where no selector is given.
-func ownLabels(spec *value) (*value, string) {
+// defaultSelector defaults the selector to the template's labels.
+func defaultSelector(spec *value) (*value, string) {
 	labels := spec.at("template").at("metadata").at("labels")
 	if s := spec.at("selector"); s != nil && !s.empty() || labels == nil {
 		return spec, ""
 	}
-	return spec.plus("selector", mappingOf(labels.line, "matchLabels", labels)), "the labels of the template as its selector"
+	return spec.plus("selector", newMapping(labels.line, "matchLabels", labels)), "the template's labels as the selector"
 }
 
-// oneByOne replaces one Pod at a time, where nothing else is given.
-func oneByOne(spec *value) (*value, string) {
+// defaultRollingUpdate defaults the strategy to replacing one Pod at a time.
+func defaultRollingUpdate(spec *value) (*value, string) {
 	strategy := spec.at("strategy")
 	if kind := strategy.at("type"); kind != nil && kind.text != "RollingUpdate" || strategy.at("rollingUpdate") != nil {
 		return spec, ""
 	}
 	one := &value{shape: integer, line: spec.line, text: "1"}
-	return spec.plus("strategy", mappingOf(spec.line, "type", scalar(spec.line, "RollingUpdate"),
-		"rollingUpdate", mappingOf(spec.line, "maxUnavailable", one, "maxSurge", one))), "maxUnavailable: 1 and maxSurge: 1"
+	return spec.plus("strategy", newMapping(spec.line, "type", scalar(spec.line, "RollingUpdate"),
+		"rollingUpdate", newMapping(spec.line, "maxUnavailable", one, "maxSurge", one))), "maxUnavailable: 1 and maxSurge: 1"
 }
 
-// onDelete leaves the Pods of an older template alone until they are deleted, where nothing
-// else is given.
-func onDelete(spec *value) (*value, string) {
+// defaultOnDelete defaults the update strategy to OnDelete, which keeps outdated Pods until they
+// are deleted.
+func defaultOnDelete(spec *value) (*value, string) {
 	if s := spec.at("updateStrategy"); s != nil && !s.empty() {
 		return spec, ""
 	}
-	return spec.plus("updateStrategy", mappingOf(spec.line, "type", scalar(spec.line, "OnDelete"))), "updateStrategy: OnDelete"
+	return spec.plus("updateStrategy", newMapping(spec.line, "type", scalar(spec.line, "OnDelete"))), "updateStrategy: OnDelete"
 }
 
-// noPods takes away an empty selector, which meant no Pod and means all today.
-func noPods(spec *value) (*value, string) {
+// dropEmptySelector removes an empty selector, which used to match no Pods and now matches all.
+func dropEmptySelector(spec *value) (*value, string) {
 	if s := spec.at("selector"); s == nil || !s.empty() {
 		return spec, ""
 	}
-	return spec.plus("selector", &value{line: spec.line}), "an empty selector that finds no Pod"
+	return spec.plus("selector", &value{line: spec.line}), "an empty selector that matches no Pods"
 }
 
-// plus returns a copy of an object with a field of this name and value, in the place of one of
-// that name.
+// plus returns a copy of the mapping v with the named field added or replaced.
 func (v *value) plus(name string, val *value) *value {
 	if v.at(name) != nil {
 		return v.with(name, func(*value) pair { return pair{name: name, val: val} })

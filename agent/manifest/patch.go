@@ -20,7 +20,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// MergePatch is a [Patch] by a JSON merge patch (RFC 7386).
+// MergePatch calls [Patch] with a JSON merge patch (RFC 7386).
 func MergePatch(row *state.Row, patch []byte) (object.Object, string, error) {
 	out, err := Patch(row, &skeinv1.PatchRequest{MergePatch: patch})
 	if err != nil {
@@ -29,17 +29,16 @@ func MergePatch(row *state.Row, patch []byte) (object.Object, string, error) {
 	return out.Object, out.Action, nil
 }
 
-// A Patched is what a change makes of one object.
+// Patched is the result of patching an object.
 type Patched struct {
 	Object object.Object
-	Asked  object.Object // as Object, without what the cluster filled in; nil: Object is all asked for
+	Asked  object.Object // Object before defaulting; nil means the same as Object
 	Action string        // Configured or Unchanged
 }
 
-// Patch returns what the object in a row becomes by the patch that a request holds.
-// The result is checked as strictly as
-// a manifest. A patch may change what people write: spec, labels and annotations,
-// and nothing that the cluster does.
+// Patch applies the patch in req to the object in row. The result is validated as strictly as a
+// manifest. A patch may change the spec, labels and annotations, but not fields that the cluster
+// sets.
 func Patch(row *state.Row, req *skeinv1.PatchRequest) (*Patched, error) {
 	kind, ok := object.KindsByName[row.Key.Kind]
 	if !ok || object.Schemas()[row.Key.Kind] == nil {
@@ -49,9 +48,9 @@ func Patch(row *state.Row, req *skeinv1.PatchRequest) (*Patched, error) {
 	if err != nil {
 		return nil, err
 	}
-	object.Default(old) // a default that came later is no change
+	object.Default(old) // a newly introduced default is not a change
 	p := patcher{kind: kind, row: row}
-	next, err := p.patched(req)
+	next, err := p.decodePatched(req)
 	if err != nil {
 		return nil, err
 	}
@@ -62,34 +61,34 @@ func Patch(row *state.Row, req *skeinv1.PatchRequest) (*Patched, error) {
 		if service, ok := next.(*corev1.Service); ok {
 			networking.DropService(service, old.(*corev1.Service))
 		}
-		if _, secret := next.(*corev1.Secret); !secret { // its stringData becomes data
+		if _, secret := next.(*corev1.Secret); !secret { // defaulting moves stringData to data
 			out.Asked = clone(next)
 		}
 		object.Default(next)
-		if p.containersKnown(next, old); len(p.List) == 0 {
+		if p.checkContainerNames(next, old); len(p.List) == 0 {
 			object.ValidateUpdate(next, old, &p.Problems)
 			object.Validate(next, &p.Problems)
-			p.annotationsKept(next, old)
+			p.checkClusterAnnotations(next, old)
 		}
 	}
 	if len(p.List) > 0 {
-		return nil, join(place(req.GetEdit().GetFilename(), title(old), 1, p.lines, p.List))
+		return nil, join(locateProblems(req.GetEdit().GetFilename(), title(old), 1, p.lines, p.List))
 	}
-	out.Action, err = settle(next, old)
+	out.Action, err = finishUpdate(next, old)
 	return out, err
 }
 
-// containersKnown refuses a container that a patch would add without an image: its name is
-// that of no container that there is.
-func (p *patcher) containersKnown(next, old object.Object) {
-	is, _ := object.PodTemplateOf(next)
-	was, makes := object.PodTemplateOf(old)
-	if !makes {
+// checkContainerNames rejects a patch that would add a container without an image, which means that
+// the name matches no existing container.
+func (p *patcher) checkContainerNames(next, old object.Object) {
+	after, _ := object.PodTemplateOf(next)
+	before, hasTemplate := object.PodTemplateOf(old)
+	if !hasTemplate {
 		return
 	}
 	for name, lists := range map[string][2][]corev1.Container{
-		"containers":     {was.Spec.Containers, is.Spec.Containers},
-		"initContainers": {was.Spec.InitContainers, is.Spec.InitContainers},
+		"containers":     {before.Spec.Containers, after.Spec.Containers},
+		"initContainers": {before.Spec.InitContainers, after.Spec.InitContainers},
 	} {
 		var names []string
 		for i := range lists[0] {
@@ -97,35 +96,35 @@ func (p *patcher) containersKnown(next, old object.Object) {
 		}
 		for i, c := range lists[1] {
 			if c.Image == "" && c.Name != "" && !slices.Contains(names, c.Name) {
-				p.Hint(schema.Indexed(schema.Dotted(schema.Dotted(is.Path, "spec"), name), i), "a new one needs an image",
-					"there is no container %s, but %s", strconv.Quote(schema.Clip(c.Name)), cmp.Or(strings.Join(names, ", "), "none"))
+				p.Hint(schema.Indexed(schema.Dotted(schema.Dotted(after.Path, "spec"), name), i), "a new container needs an image",
+					"container %s not found; existing containers: %s", strconv.Quote(schema.Clip(c.Name)), cmp.Or(strings.Join(names, ", "), "none"))
 			}
 		}
 	}
 }
 
-// A patcher changes the object in a row.
+// A patcher applies a patch to the object in a row.
 type patcher struct {
 	schema.Problems
 	kind  *object.Kind
 	row   *state.Row
-	lines map[string]int // of every path that an edited text gives
+	lines map[string]int // line of each path in the edited text
 }
 
-// patched reads the row with the patch merged into it.
-func (p *patcher) patched(req *skeinv1.PatchRequest) (object.Object, error) {
-	var have map[string]any
-	if err := object.DecodeMap(p.row.Body, &have); err != nil {
+// decodePatched applies the patch and decodes the result.
+func (p *patcher) decodePatched(req *skeinv1.PatchRequest) (object.Object, error) {
+	var current map[string]any
+	if err := object.DecodeMap(p.row.Body, &current); err != nil {
 		return nil, fmt.Errorf("patch %s: %w", p.row.Key, err)
 	}
-	if meta, ok := have["metadata"].(map[string]any); ok {
-		delete(meta, "managedFields") // no patch touches it, and it counts towards no limit
+	if meta, ok := current["metadata"].(map[string]any); ok {
+		delete(meta, "managedFields") // cannot be patched and does not count toward limits
 	}
-	merged, err := p.merged(have, req)
+	merged, err := p.apply(current, req)
 	if err != nil || len(p.List) > 0 {
 		return nil, err
 	}
-	p.kept(p.kind, have, merged)
+	p.checkImmutable(p.kind, current, merged)
 	if len(p.List) > 0 {
 		return nil, nil
 	}
@@ -149,36 +148,36 @@ func (p *patcher) patched(req *skeinv1.PatchRequest) (object.Object, error) {
 	return next, nil
 }
 
-// merged is what a patch, of whichever sort, makes of an object. It changes neither.
-func (p *patcher) merged(have map[string]any, req *skeinv1.PatchRequest) (map[string]any, error) {
+// apply applies a patch of any type to current. It modifies neither.
+func (p *patcher) apply(current map[string]any, req *skeinv1.PatchRequest) (map[string]any, error) {
 	switch {
 	case len(req.GetStrategicPatch()) > 0:
-		patch, err := p.json(req.GetStrategicPatch(), mapping, "one object as a strategic merge patch")
+		patch, err := p.json(req.GetStrategicPatch(), mapping, "a single object as a strategic merge patch")
 		if err != nil {
 			return nil, err
 		}
-		return p.strategic(have, patch)
+		return p.strategic(current, patch)
 	case len(req.GetJsonPatch()) > 0:
 		patch, err := p.json(req.GetJsonPatch(), list, "a list of operations as a JSON patch")
 		if err != nil {
 			return nil, err
 		}
-		return p.operations(have, patch)
+		return p.applyJSONPatch(current, patch)
 	case req.GetEdit() != nil:
-		patch, err := p.edited(req.GetEdit())
+		patch, err := p.editPatch(req.GetEdit())
 		if err != nil || len(p.List) > 0 {
 			return nil, err
 		}
-		return p.strategic(have, patch)
+		return p.strategic(current, patch)
 	}
-	patch, err := p.json(req.GetMergePatch(), mapping, "one JSON object as a merge patch")
+	patch, err := p.json(req.GetMergePatch(), mapping, "a single JSON object as a merge patch")
 	if err != nil {
 		return nil, err
 	}
-	return p.mergeWith(have, patch, jsonpatch.MergePatch)
+	return p.mergeWith(current, patch, jsonpatch.MergePatch)
 }
 
-// precondition takes the resourceVersion out of a patch and checks it.
+// precondition removes the resourceVersion from patch and checks it against row.
 func precondition(row *state.Row, patch map[string]any) error {
 	meta, ok := patch["metadata"].(map[string]any)
 	if !ok {
@@ -191,7 +190,7 @@ func precondition(row *state.Row, patch map[string]any) error {
 	}
 	want, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return &Error{Object: row.Key.String(), Path: "metadata.resourceVersion", Msg: fmt.Sprintf("%q is no version of this cluster", schema.Clip(text))}
+		return &Error{Object: row.Key.String(), Path: "metadata.resourceVersion", Msg: fmt.Sprintf("%q is not a valid resourceVersion for this cluster", schema.Clip(text))}
 	}
 	if want != row.Version {
 		return &state.ConflictError{Key: row.Key, Have: row.Version, Want: want}
@@ -199,51 +198,51 @@ func precondition(row *state.Row, patch map[string]any) error {
 	return nil
 }
 
-// kept refuses a patch of what a patch may not touch.
-func (p *patcher) kept(kind *object.Kind, have, merged map[string]any) {
+// checkImmutable rejects changes to fields that a patch may not modify.
+func (p *patcher) checkImmutable(kind *object.Kind, current, merged map[string]any) {
 	if _, ok := merged["metadata"].(map[string]any); !ok {
 		p.Add("metadata", "cannot be removed")
 		return
 	}
 	for _, path := range []string{"apiVersion", "kind", "metadata.name", "metadata.namespace"} {
-		if object.TextAt(have, path) != object.TextAt(merged, path) {
+		if object.TextAt(current, path) != object.TextAt(merged, path) {
 			p.Add(path, "cannot be changed")
 		}
 	}
-	p.same("", object.Schemas()[kind.Name], have, merged)
+	p.checkClusterFields("", object.Schemas()[kind.Name], current, merged)
 }
 
-// same tells which of the fields that the cluster writes differ.
-func (p *patcher) same(path string, f *schema.Field, was, is map[string]any) {
+// checkClusterFields rejects changes to fields that the cluster sets.
+func (p *patcher) checkClusterFields(path string, f *schema.Field, before, after map[string]any) {
 	for _, name := range slices.Sorted(maps.Keys(f.Children)) {
 		child, at := f.Children[name], schema.Dotted(path, name)
 		switch child.Verdict {
 		case schema.ClusterSet:
-			if !reflect.DeepEqual(was[name], is[name]) {
-				p.Add(at, "cannot be changed: the cluster writes it")
+			if !reflect.DeepEqual(before[name], after[name]) {
+				p.Add(at, "cannot be changed: it is set by the cluster")
 			}
 		case schema.Nested:
-			a, _ := was[name].(map[string]any)
-			b, there := is[name].(map[string]any)
-			if a != nil && !there {
-				continue // a person has removed all of it
+			a, _ := before[name].(map[string]any)
+			b, exists := after[name].(map[string]any)
+			if a != nil && !exists {
+				continue // the user removed the whole parent
 			}
-			p.same(at, child, a, b)
+			p.checkClusterFields(at, child, a, b)
 		}
 	}
 }
 
-// annotationsKept refuses a patch of the annotations that the cluster writes.
-func (p *patcher) annotationsKept(next, old object.Object) {
-	is, was := next.GetAnnotations(), old.GetAnnotations()
-	union := maps.Clone(was)
+// checkClusterAnnotations rejects changes to annotations that the cluster sets.
+func (p *patcher) checkClusterAnnotations(next, old object.Object) {
+	after, before := next.GetAnnotations(), old.GetAnnotations()
+	union := maps.Clone(before)
 	if union == nil {
 		union = make(map[string]string)
 	}
-	maps.Copy(union, is)
+	maps.Copy(union, after)
 	for _, key := range slices.Sorted(maps.Keys(union)) {
-		if object.IsClusterAnnotation(key) && is[key] != was[key] {
-			p.Add(schema.Keyed("metadata.annotations", key), "cannot be changed: the cluster writes it")
+		if object.IsClusterAnnotation(key) && after[key] != before[key] {
+			p.Add(schema.Keyed("metadata.annotations", key), "cannot be changed: it is set by the cluster")
 		}
 	}
 }

@@ -15,36 +15,36 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// maxOperations bounds a JSON patch, as Kubernetes does.
+// maxOperations limits the length of a JSON patch, as in Kubernetes.
 const maxOperations = 10_000
 
-// json reads a patch, which people write as JSON or as YAML, and returns its JSON.
-func (p *patcher) json(patch []byte, want shape, what string) ([]byte, error) {
+// json parses a JSON or YAML patch and returns it as JSON.
+func (p *patcher) json(patch []byte, want shape, desc string) ([]byte, error) {
 	docs, err := readUnique(patch)
 	if err != nil {
 		return nil, textError("", err)
 	}
 	if len(patch) > maxDocument || len(docs) != 1 || docs[0].shape != want {
-		return nil, &Error{Object: p.row.Key.String(), Msg: "want " + what}
+		return nil, &Error{Object: p.row.Key.String(), Msg: "expected " + desc}
 	}
 	coerce(docs[0], p.kind.Type)
 	var r decoder
 	r.copy(docs[0])
-	if !json.Valid(r.out) { // YAML has other ways to write numbers
-		return nil, &Error{Object: p.row.Key.String(), Msg: "the patch has a number that JSON has not: write it in decimal"}
+	if !json.Valid(r.out) { // YAML has more number formats
+		return nil, &Error{Object: p.row.Key.String(), Msg: "the patch contains a number that is not valid JSON; use decimal notation"}
 	}
 	return r.out, nil
 }
 
-// strategic merges as Kubernetes does: lists whose items have a key by that key.
-func (p *patcher) strategic(have map[string]any, patch []byte) (map[string]any, error) {
-	return p.mergeWith(have, patch, func(body, patch []byte) ([]byte, error) {
-		return strategicpatch.StrategicMergePatch(body, patch, p.like())
+// strategic applies a strategic merge patch, which merges keyed lists item by item.
+func (p *patcher) strategic(current map[string]any, patch []byte) (map[string]any, error) {
+	return p.mergeWith(current, patch, func(body, patch []byte) ([]byte, error) {
+		return strategicpatch.StrategicMergePatch(body, patch, p.zeroObject())
 	})
 }
 
 // mergeWith checks the resourceVersion of a patch and applies the rest of it with merge.
-func (p *patcher) mergeWith(have map[string]any, patch []byte, merge func(body, patch []byte) ([]byte, error)) (map[string]any, error) {
+func (p *patcher) mergeWith(current map[string]any, patch []byte, merge func(body, patch []byte) ([]byte, error)) (map[string]any, error) {
 	var want map[string]any
 	if err := object.DecodeMap(patch, &want); err != nil {
 		return nil, fmt.Errorf("patch %s: %w", p.row.Key, err)
@@ -56,59 +56,59 @@ func (p *patcher) mergeWith(have map[string]any, patch []byte, merge func(body, 
 	if err != nil {
 		return nil, fmt.Errorf("patch %s: %w", p.row.Key, err)
 	}
-	return p.rewritten(have, func(body []byte) ([]byte, error) { return merge(body, patch) })
+	return p.transform(current, func(body []byte) ([]byte, error) { return merge(body, patch) })
 }
 
-// operations carries out a JSON patch. Its tests may ask for a resourceVersion.
-func (p *patcher) operations(have map[string]any, text []byte) (map[string]any, error) {
+// applyJSONPatch applies a JSON patch. Its test operations may refer to the resourceVersion.
+func (p *patcher) applyJSONPatch(current map[string]any, text []byte) (map[string]any, error) {
 	patch, err := jsonpatch.DecodePatch(text)
 	switch {
 	case err != nil:
-		return nil, p.fault(err)
+		return nil, p.patchError(err)
 	case len(patch) > maxOperations:
-		return nil, p.fault(fmt.Errorf("it has more than %d operations", maxOperations))
+		return nil, p.patchError(fmt.Errorf("more than %d operations", maxOperations))
 	}
 	opt := jsonpatch.NewApplyOptions()
 	opt.AccumulatedCopySizeLimit = maxDocument
-	meta, _ := have["metadata"].(map[string]any)
+	meta, _ := current["metadata"].(map[string]any)
 	meta["resourceVersion"] = strconv.FormatUint(p.row.Version, 10)
 	defer delete(meta, "resourceVersion")
-	merged, err := p.rewritten(have, func(body []byte) ([]byte, error) { return patch.ApplyWithOptions(body, opt) })
+	merged, err := p.transform(current, func(body []byte) ([]byte, error) { return patch.ApplyWithOptions(body, opt) })
 	if err != nil {
 		return nil, err
 	}
 	return merged, precondition(p.row, merged)
 }
 
-// rewritten passes an object through a library that changes its JSON.
-func (p *patcher) rewritten(have map[string]any, change func([]byte) ([]byte, error)) (map[string]any, error) {
-	body, err := json.Marshal(have)
+// transform applies change to the JSON encoding of an object.
+func (p *patcher) transform(current map[string]any, change func([]byte) ([]byte, error)) (map[string]any, error) {
+	body, err := json.Marshal(current)
 	if err != nil {
 		return nil, fmt.Errorf("patch %s: %w", p.row.Key, err)
 	}
 	if body, err = change(body); err != nil {
-		return nil, p.fault(err)
+		return nil, p.patchError(err)
 	}
 	if len(body) > 2*maxDocument {
-		return nil, p.fault(errors.New("the object would be too large"))
+		return nil, p.patchError(errors.New("the object would be too large"))
 	}
 	var merged map[string]any
 	if err := object.DecodeMap(body, &merged); err != nil {
-		return nil, p.fault(errors.New("it leaves no object"))
+		return nil, p.patchError(errors.New("the result is not an object"))
 	}
 	return merged, nil
 }
 
-func (p *patcher) fault(err error) error {
-	return &Error{Object: p.row.Key.String(), Msg: "the patch cannot be applied: " + err.Error()}
+func (p *patcher) patchError(err error) error {
+	return &Error{Object: p.row.Key.String(), Msg: "cannot apply the patch: " + err.Error()}
 }
 
-// like is an object of the kind, whose type says how its lists are merged.
-func (p *patcher) like() any { return reflect.Zero(p.kind.Type).Interface() }
+// zeroObject returns a zero object of the kind. Its struct tags define how lists are merged.
+func (p *patcher) zeroObject() any { return reflect.Zero(p.kind.Type).Interface() }
 
-// edited returns the strategic merge patch that leads from one text to another. What
-// is wrong with the second is told by its lines.
-func (p *patcher) edited(edit *skeinv1.Edit) ([]byte, error) {
+// editPatch returns the strategic merge patch between the two texts of an edit. Problems in the
+// edited text are recorded with their lines.
+func (p *patcher) editPatch(edit *skeinv1.Edit) ([]byte, error) {
 	var sides [2][]byte
 	for i, text := range [][]byte{edit.GetBefore(), edit.GetAfter()} {
 		docs, err := readUnique(text)
@@ -116,18 +116,18 @@ func (p *patcher) edited(edit *skeinv1.Edit) ([]byte, error) {
 			return nil, textError(edit.GetFilename(), err)
 		}
 		if len(docs) != 1 || docs[0].shape != mapping {
-			return nil, &Error{File: edit.GetFilename(), Line: 1, Msg: "want the one object that was there to edit"}
+			return nil, &Error{File: edit.GetFilename(), Line: 1, Msg: "expected exactly one object, the one being edited"}
 		}
-		var r decoder // it reads past what the cluster writes, as of a manifest
+		var r decoder // ignores fields set by the cluster, as for a manifest
 		r.read(p.kind, docs[0])
 		sides[i], p.lines, p.List = r.out, r.lines, r.Problems.List
 	}
 	if len(p.List) > 0 || bytes.Equal(sides[0], sides[1]) {
 		return []byte("{}"), nil
 	}
-	patch, err := strategicpatch.CreateTwoWayMergePatch(sides[0], sides[1], p.like())
+	patch, err := strategicpatch.CreateTwoWayMergePatch(sides[0], sides[1], p.zeroObject())
 	if err != nil {
-		return nil, p.fault(err)
+		return nil, p.patchError(err)
 	}
 	return patch, nil
 }

@@ -30,8 +30,8 @@ spec:
       - {name: log, image: "log:1"}
 `
 
-// said is what containers a Deployment has, and how many replicas.
-func said(obj object.Object) string {
+// summarize returns the replica count and containers of a Deployment.
+func summarize(obj object.Object) string {
 	d := obj.(*appsv1.Deployment)
 	out := strconv.Itoa(int(*d.Spec.Replicas))
 	for _, c := range d.Spec.Template.Spec.Containers {
@@ -46,7 +46,7 @@ func TestPatchesOfAllSorts(t *testing.T) {
 		req        *skeinv1.PatchRequest
 		want, fail string
 	}{
-		"strategic: by the names of items": {
+		"strategic: merges items by name": {
 			req:  &skeinv1.PatchRequest{StrategicPatch: []byte(`{"spec":{"template":{"spec":{"containers":[{"name":"web","image":"web:2"}]}}}}`)},
 			want: "2 web=web:2ab log=log:1",
 		},
@@ -62,17 +62,17 @@ func TestPatchesOfAllSorts(t *testing.T) {
 			req:  &skeinv1.PatchRequest{JsonPatch: []byte(`[{"op":"test","path":"/metadata/resourceVersion","value":"5"},{"op":"remove","path":"/spec/template/spec/containers/0/args/1"}]`)},
 			want: "2 web=web:1a log=log:1",
 		},
-		"operations on another version": {
+		"failed test operation": {
 			req:  &skeinv1.PatchRequest{JsonPatch: []byte(`[{"op":"test","path":"/metadata/resourceVersion","value":"4"}]`)},
-			fail: "the patch cannot be applied: ",
+			fail: "cannot apply the patch: ",
 		},
-		"operations that make what cannot be": {
+		"operation on an immutable field": {
 			req:  &skeinv1.PatchRequest{JsonPatch: []byte(`[{"op":"replace","path":"/metadata/name","value":"b"}]`)},
 			fail: "metadata.name: cannot be changed",
 		},
-		"operations that leave nothing": {
+		"operation replaces the root": {
 			req:  &skeinv1.PatchRequest{JsonPatch: []byte(`[{"op":"replace","path":"","value":7}]`)},
-			fail: "the patch cannot be applied: ",
+			fail: "cannot apply the patch: ",
 		},
 		"an old version": {
 			req:  &skeinv1.PatchRequest{StrategicPatch: []byte(`{"metadata":{"resourceVersion":"4"}}`)},
@@ -82,17 +82,17 @@ func TestPatchesOfAllSorts(t *testing.T) {
 			req:  &skeinv1.PatchRequest{StrategicPatch: []byte(`{"spec":{"replicsa":4}}`)},
 			fail: "spec.replicsa: unknown field; did you mean replicas?",
 		},
-		"a container that is not there": {
+		"unknown container": {
 			req:  &skeinv1.PatchRequest{StrategicPatch: []byte(`{"spec":{"template":{"spec":{"containers":[{"name":"wbe","args":["c"]}]}}}}`)},
-			fail: `spec.template.spec.containers[0]: there is no container "wbe", but web, log`,
+			fail: `spec.template.spec.containers[0]: container "wbe" not found; existing containers: web, log`,
 		},
-		"a container that is new": {
+		"new container": {
 			req:  &skeinv1.PatchRequest{StrategicPatch: []byte(`{"spec":{"template":{"spec":{"containers":[{"name":"new","image":"new:1"}]}}}}`)},
 			want: "2 new=new:1 web=web:1ab log=log:1",
 		},
-		"a list where an object is wanted": {
+		"list instead of object": {
 			req:  &skeinv1.PatchRequest{StrategicPatch: []byte(`[]`)},
-			fail: "want one object as a strategic merge patch",
+			fail: "expected a single object as a strategic merge patch",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestPatchesOfAllSorts(t *testing.T) {
 				}
 				return
 			}
-			if err != nil || out.Action != Configured || said(out.Object) != tt.want {
+			if err != nil || out.Action != Configured || summarize(out.Object) != tt.want {
 				t.Errorf("got %v %v, want %s", out, err, tt.want)
 			}
 		})
@@ -117,58 +117,58 @@ func TestACopyBombIsDefused(t *testing.T) {
 	}
 	row := stored(t, strings.Replace(twoContainers, "{name: web}", "{name: web, annotations: {a: b}}", 1))
 	if _, err := Patch(row, &skeinv1.PatchRequest{JsonPatch: []byte("[" + strings.Join(ops, ",") + "]")}); err == nil {
-		t.Error("a patch that doubles the object sixty times was taken")
+		t.Error("a patch that doubles the object 60 times was accepted")
 	}
 }
 
-// What is edited is what a person was shown, while others go on.
+// An edit is based on the text that the user saw, and must preserve concurrent changes.
 func TestAnEditChangesOnlyWhatThePersonChanged(t *testing.T) {
 	row := stored(t, twoContainers)
 	before, err := printer.Document([]*state.Row{row}, skeinv1.Format_FORMAT_YAML, true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	row = changed(t, row, "ben (skein scale)", `{"spec":{"replicas":7}}`, 0)
+	row = patchedRow(t, row, "ben (skein scale)", `{"spec":{"replicas":7}}`, 0)
 	row = objecttest.Row(t, objecttest.Decode(t, row), 9)
-	after := strings.NewReplacer("web:1", "web:2", "status: {}", "status: {replicas: 3}").Replace(string(before)) // the cluster's own is read past
+	after := strings.NewReplacer("web:1", "web:2", "status: {}", "status: {replicas: 3}").Replace(string(before)) // status is ignored
 	out, err := Patch(row, &skeinv1.PatchRequest{Edit: &skeinv1.Edit{Before: before, After: []byte(after)}})
-	if err != nil || out.Action != Configured || said(out.Object) != "7 web=web:2ab log=log:1" {
+	if err != nil || out.Action != Configured || summarize(out.Object) != "7 web=web:2ab log=log:1" {
 		t.Fatalf("got %v, %v", out, err)
 	}
 	if out, err = Patch(row, &skeinv1.PatchRequest{Edit: &skeinv1.Edit{Before: before, After: before}}); err != nil || out.Action != Unchanged {
-		t.Errorf("as it was: %v, %v", out, err)
+		t.Errorf("unchanged edit: %v, %v", out, err)
 	}
 	wrong := strings.Replace(string(before), "replicas: 2", "replicsa: 2", 1)
 	line := 1 + strings.Count(wrong[:strings.Index(wrong, "replicsa")], "\n")
 	_, err = Patch(row, &skeinv1.PatchRequest{Edit: &skeinv1.Edit{Before: before, After: []byte(wrong), Filename: "text"}})
-	var fault *Error
-	if !errors.As(err, &fault) || fault.Line != line || fault.Path != "spec.replicsa" {
-		t.Errorf("got %v, want a fault of line %d", err, line)
+	var manifestErr *Error
+	if !errors.As(err, &manifestErr) || manifestErr.Line != line || manifestErr.Path != "spec.replicsa" {
+		t.Errorf("got %v, want an error on line %d", err, line)
 	}
 }
 
 func TestWhatWasPrintedCanBeEditedAndApplied(t *testing.T) {
-	row := signed(t, twoContainers)
-	row = changed(t, row, "ben (skein scale)", `{"spec":{"replicas":7}}`, 0)
+	row := appliedRow(t, twoContainers)
+	row = patchedRow(t, row, "ben (skein scale)", `{"spec":{"replicas":7}}`, 0)
 	printed, err := printer.Document([]*state.Row{row}, skeinv1.Format_FORMAT_YAML, true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	later := objecttest.Row(t, objecttest.Decode(t, row), 40) // its status went on
+	later := objecttest.Row(t, objecttest.Decode(t, row), 40) // as after a status update
 	m := parseOne(t, strings.Replace(string(printed), "replicas: 7", "replicas: 3", 1))
 	next, action, err := m.Update(later)
-	if err != nil || action != Configured || said(next) != "3 web=web:1ab log=log:1" {
+	if err != nil || action != Configured || summarize(next) != "3 web=web:1ab log=log:1" {
 		t.Fatalf("got %v, %s, %v", next, action, err)
 	}
-	if lost, err := m.Conflicts(next, objecttest.Decode(t, later), objecttest.Now); err != nil || len(lost) > 0 {
-		t.Errorf("who has seen 7 and writes 3 is refused: %v, %v", lost, err)
+	if conflicts, err := m.Conflicts(next, objecttest.Decode(t, later), objecttest.Now); err != nil || len(conflicts) > 0 {
+		t.Errorf("changing a value that was exported: got conflicts %v, %v; want none", conflicts, err)
 	}
-	again := changed(t, later, "ben (skein scale)", `{"spec":{"replicas":9}}`, 0)
+	again := patchedRow(t, later, "ben (skein scale)", `{"spec":{"replicas":9}}`, 0)
 	if next, _, err = m.Update(again); err != nil {
 		t.Fatal(err)
 	}
-	if lost, err := m.Conflicts(next, objecttest.Decode(t, again), objecttest.Now); err != nil || len(lost) != 1 {
-		t.Errorf("9 was set since and would be lost: got %v, %v", lost, err)
+	if conflicts, err := m.Conflicts(next, objecttest.Decode(t, again), objecttest.Now); err != nil || len(conflicts) != 1 {
+		t.Errorf("value changed after the export: got conflicts %v, %v; want one", conflicts, err)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 func TestClaimErrors(t *testing.T) {
-	faulty(t, "claim_errors.txt", objecttest.PersistentVolumeClaim, []fault{
+	checkErrors(t, "claim_errors.txt", objecttest.PersistentVolumeClaim, []mutation{
 		{"  accessModes: [ReadWriteOnce]\n", ""},
 		{"ReadWriteOnce", "ReadWriteOnce, ReadWriteOncePod"},
 		{"ReadWriteOnce", "RWO"},
@@ -26,7 +26,7 @@ func TestClaimErrors(t *testing.T) {
 }
 
 func TestVolumeErrors(t *testing.T) {
-	faulty(t, "volume_errors.txt", objecttest.PersistentVolume, []fault{
+	checkErrors(t, "volume_errors.txt", objecttest.PersistentVolume, []mutation{
 		{"  capacity: {storage: 10Gi}\n", ""},
 		{"  accessModes: [ReadWriteOnce]\n", ""},
 		{"ReadWriteOnce", "RWO"},
@@ -46,7 +46,7 @@ func TestVolumeErrors(t *testing.T) {
 }
 
 func TestClassErrors(t *testing.T) {
-	faulty(t, "class_errors.txt", objecttest.StorageClass, []fault{
+	checkErrors(t, "class_errors.txt", objecttest.StorageClass, []mutation{
 		{"provisioner: ebs.csi.aws.com\n", ""},
 		{"reclaimPolicy: Retain", "reclaimPolicy: Recycle"},
 		{"WaitForFirstConsumer", "Later"},
@@ -54,7 +54,8 @@ func TestClassErrors(t *testing.T) {
 	})
 }
 
-// A restored claim still names its volume: it gets that, or waits, and never an empty one.
+// A restored claim keeps its volume name, so it binds to that volume or waits. It never gets an
+// empty volume.
 func TestARestoredClaimNamesItsVolume(t *testing.T) {
 	c := &corev1.PersistentVolumeClaim{ObjectMeta: objecttest.Meta("data", time.Hour)}
 	c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
@@ -73,8 +74,8 @@ func TestARestoredClaimNamesItsVolume(t *testing.T) {
 	}
 }
 
-// A claim that was deleted and made again since the snapshot has data: it is never bound to
-// anything else.
+// A claim that was recreated after the snapshot holds new data and must not be bound to another
+// volume.
 func TestARestoredClaimKeepsTheVolumeThatItHasNow(t *testing.T) {
 	claim := func(volume, size string) *corev1.PersistentVolumeClaim {
 		c := &corev1.PersistentVolumeClaim{ObjectMeta: objecttest.Meta("data", time.Hour)}
@@ -87,9 +88,9 @@ func TestARestoredClaimKeepsTheVolumeThatItHasNow(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	now := claim("pvc-new", "1Gi")
-	now.Spec.AccessModes[0] = corev1.ReadWriteOncePod
-	next, action, err := saved.Update(objecttest.Row(t, now, 7))
+	live := claim("pvc-new", "1Gi")
+	live.Spec.AccessModes[0] = corev1.ReadWriteOncePod
+	next, action, err := saved.Update(objecttest.Row(t, live, 7))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,8 +98,8 @@ func TestARestoredClaimKeepsTheVolumeThatItHasNow(t *testing.T) {
 	if got.Spec.VolumeName != "pvc-new" || got.Spec.AccessModes[0] != corev1.ReadWriteOncePod || got.Spec.Resources.Requests.Storage().String() != "2Gi" || action != Configured {
 		t.Errorf("%s: %+v", action, got.Spec)
 	}
-	if text := saved.OtherVolume(next); !strings.Contains(text, "keeps volume pvc-new") || !strings.Contains(text, "had pvc-old") {
-		t.Errorf("it is told as %q", text)
+	if text := saved.OtherVolume(next); !strings.Contains(text, "keeps its current volume pvc-new") || !strings.Contains(text, "had volume pvc-old") {
+		t.Errorf("OtherVolume = %q", text)
 	}
 }
 
@@ -110,11 +111,11 @@ func TestAReleasedVolumeIsGivenToAnyClaim(t *testing.T) {
 		t.Errorf("without its claimRef: %v, %v", next, err)
 	}
 	if _, _, err := MergePatch(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": {"uid": "forged"}}}`)); err == nil {
-		t.Error("a person writes the uid of its claim")
+		t.Error("patching the claimRef's UID succeeded, want an error")
 	}
 }
 
-// The class may come from the default one, or from an undelete.
+// The class may have been set from the default class or by an undelete.
 func TestAClaimKeepsTheClassThatItsManifestDoesNotName(t *testing.T) {
 	m := parseOne(t, strings.Replace(objecttest.PersistentVolumeClaim, "  storageClassName: fast\n", "", 1))
 	first, err := m.Create("u", objecttest.Now)

@@ -11,7 +11,7 @@ import (
 )
 
 func TestBudgetErrors(t *testing.T) {
-	faulty(t, "budget_errors.txt", objecttest.PodDisruptionBudget, []fault{
+	checkErrors(t, "budget_errors.txt", objecttest.PodDisruptionBudget, []mutation{
 		{"policy/v1", "policy/v2"},
 		{"minAvailable: 2", "minAvailable: -1"},
 		{"minAvailable: 2", "minAvailable: 101%"},

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// edge is a Pod that takes ports of its node and has a whole name.
+// edge is a Pod with host ports and a fully qualified hostname.
 const edge = `apiVersion: v1
 kind: Pod
 metadata:
@@ -44,7 +44,7 @@ spec:
 
 func TestPodPortErrors(t *testing.T) {
 	parseOne(t, edge)
-	faulty(t, "ports_errors.txt", edge, []fault{
+	checkErrors(t, "ports_errors.txt", edge, []mutation{
 		{"hostPort: 80\n", "hostPort: 80800\n"},
 		{"hostPort: 80\n", "hostPort: 15000\n"},
 		{"hostPort: 80\n", "hostPort: 443\n"},
@@ -73,25 +73,24 @@ func TestHostNetworkMeansHostPorts(t *testing.T) {
 		got = append(got, p.HostPort)
 	}
 	if fmt.Sprint(got) != "[80 81]" {
-		t.Errorf("got the host ports %v", got)
+		t.Errorf("got host ports %v, want [80 81]", got)
 	}
 	pod.Spec.Containers[0].Ports[0].HostPort = 0 // as an older agent stored it
 	row = objecttest.Row(t, pod, 6)
 	if _, action, err := parseOne(t, text).Update(row); err != nil || action != Unchanged {
-		t.Errorf("the same again: %s, %v", action, err)
+		t.Errorf("reapply: %s, %v", action, err)
 	}
 	if _, action, err := MergePatch(row, []byte(`{"metadata":{"labels":{"a":"b"}}}`)); err != nil || action != Configured {
-		t.Errorf("a label: %s, %v", action, err)
+		t.Errorf("label patch: %s, %v", action, err)
 	}
 }
 
-// TestImpliedHostPortsAreNoNewRevision: what an older agent stored without them is
-// not rolled out again.
+// A template that an older agent stored without implied host ports must not be rolled out again.
 func TestImpliedHostPortsAreNoNewRevision(t *testing.T) {
 	template := parseOne(t, objecttest.Edit(t, objecttest.Deployment, "nodeSelector:", "hostNetwork: true\n      nodeSelector:")).Object.(*appsv1.Deployment).Spec.Template
 	port := &template.Spec.Containers[0].Ports[0]
 	if port.HostPort != 8080 {
-		t.Fatalf("got the host port %d", port.HostPort)
+		t.Fatalf("got host port %d, want 8080", port.HostPort)
 	}
 	with := object.TemplateHash(&template)
 	port.HostPort = 0
@@ -102,7 +101,7 @@ func TestImpliedHostPortsAreNoNewRevision(t *testing.T) {
 	before := object.TemplateHash(&template)
 	port.HostPort = 8080
 	if object.TemplateHash(&template) == before {
-		t.Error("a host port of its own is no change")
+		t.Error("an explicit host port did not change the hash")
 	}
 }
 

@@ -16,33 +16,34 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Saved is an object that a person made, as a snapshot has it. Unlike a manifest
-// it speaks of all fields: what others have set since is gone afterwards.
+// Saved is a user-created object from a snapshot. Unlike a manifest, it specifies every field, so
+// restoring it discards later changes.
 type Saved struct {
 	Manifest
-	Size  int        // in a transaction, about
-	Begin *Beginning // of a Deployment that is made anew; nil: with the template that it has
+	Size  int        // approximate size in a transaction
+	Begin *Beginning // for a recreated Deployment; nil to use its own template
 
-	last string        // AnnotationApplied as it was: what the next manifest may take back
-	was  object.Object // with its status
+	lastApplied string        // saved AnnotationApplied: the keys that the next manifest may remove
+	original    object.Object // includes status
 }
 
-// A Beginning is the revision with which a Deployment begins, in place of one that never was complete.
+// A StartRevision is the revision that a restored Deployment starts with, in place of one whose
+// rollout never completed.
 type Beginning struct {
 	Revision *object.Revision
-	Asked    int64 // the number of the other
+	Asked    int64 // number of the incomplete revision
 }
 
-// Text continues "created".
+// Text returns the text that follows "created" in the result line.
 func (b *Beginning) Text() string {
-	return fmt.Sprintf(" with revision %d, which was complete last: revision %d was not when the snapshot was saved", b.Revision.Spec.Number, b.Asked)
+	return fmt.Sprintf(" with revision %d, the last complete one; revision %d was incomplete when the snapshot was saved", b.Revision.Spec.Number, b.Asked)
 }
 
-// Was returns the object as the snapshot has it, with its status.
-func (s *Saved) Was() object.Object { return s.was }
+// Original returns the object as stored in the snapshot, including its status.
+func (s *Saved) Was() object.Object { return s.original }
 
-// FromSnapshot reads a row of a snapshot, of a Secret with its values in clear. It
-// returns nil for what the cluster made by itself, and makes anew.
+// FromSnapshot parses a snapshot row. Secret values must already be decrypted. It returns nil for
+// objects that the cluster generates and will recreate.
 func FromSnapshot(row *state.Row) (*Saved, error) {
 	kind, known := object.KindsByName[row.Key.Kind]
 	if !known || !kind.Manifest || object.CopyOf(row) != "" {
@@ -55,7 +56,7 @@ func FromSnapshot(row *state.Row) (*Saved, error) {
 	if MadeAnew(obj) {
 		return nil, nil
 	}
-	text, err := written(kind, obj, row)
+	text, err := toManifest(kind, obj, row)
 	if err != nil {
 		return nil, err
 	}
@@ -63,19 +64,18 @@ func FromSnapshot(row *state.Row) (*Saved, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", row.Key, err)
 	}
-	return &Saved{Manifest: list[0], Size: len(row.Body), last: obj.GetAnnotations()[object.AnnotationApplied], was: obj}, nil
+	return &Saved{Manifest: list[0], Size: len(row.Body), lastApplied: obj.GetAnnotations()[object.AnnotationApplied], original: obj}, nil
 }
 
-// MadeAnew tells whether the cluster made an object by itself, or ends it: no snapshot puts it
-// back.
+// SkipRestore reports whether obj is never restored from a snapshot, because the cluster generated
+// it or is deleting it.
 func MadeAnew(obj object.Object) bool {
-	v, is := obj.(*corev1.PersistentVolume)
-	return len(obj.GetOwnerReferences()) > 0 || obj.GetDeletionTimestamp() != nil || is && !storage.ByHand(v)
+	v, ok := obj.(*corev1.PersistentVolume)
+	return len(obj.GetOwnerReferences()) > 0 || obj.GetDeletionTimestamp() != nil || ok && !storage.ByHand(v)
 }
 
-// written is an object as a person would write it today: without what the cluster
-// has made of it.
-func written(kind *object.Kind, obj object.Object, row *state.Row) ([]byte, error) {
+// toManifest returns obj as a manifest, without the fields that the cluster sets.
+func toManifest(kind *object.Kind, obj object.Object, row *state.Row) ([]byte, error) {
 	var doc map[string]any
 	if err := object.DecodeMap(row.Body, &doc); err != nil {
 		return nil, fmt.Errorf("%s: %w", row.Key, err)
@@ -89,49 +89,48 @@ func written(kind *object.Kind, obj object.Object, row *state.Row) ([]byte, erro
 	if labels := obj.GetLabels(); len(labels) > 0 {
 		meta["labels"] = labels
 	}
-	notes := maps.Clone(obj.GetAnnotations())
-	maps.DeleteFunc(notes, func(key, _ string) bool { return object.IsClusterAnnotation(key) })
-	if len(notes) > 0 {
-		meta["annotations"] = notes
+	annotations := maps.Clone(obj.GetAnnotations())
+	maps.DeleteFunc(annotations, func(key, _ string) bool { return object.IsClusterAnnotation(key) })
+	if len(annotations) > 0 {
+		meta["annotations"] = annotations
 	}
 	doc["metadata"] = meta
 	if spec, ok := doc["spec"].(map[string]any); ok && kind.Name == object.KindPod {
-		delete(spec, "nodeName") // the machine may be no more
+		delete(spec, "nodeName") // the node may no longer exist
 	}
 	return json.Marshal(doc)
 }
 
-// Create returns the object where there is none.
+// Create returns the object to create if it does not exist.
 func (s *Saved) Create(uid string, now time.Time) (object.Object, error) {
 	next, err := s.Manifest.Create(uid, now)
 	if err != nil {
 		return nil, err
 	}
-	if d, is := next.(*appsv1.Deployment); is && s.Begin != nil {
+	if d, ok := next.(*appsv1.Deployment); ok && s.Begin != nil {
 		template := s.Begin.Revision.Spec.Template.DeepCopy()
 		delete(template.Labels, object.LabelTemplateHash)
 		d.Spec.Template = *template
 		object.SetCause(d, s.Begin.Revision.Annotations[object.AnnotationCause])
 	}
 	if s.Kind.RestoreStatus != nil {
-		s.Kind.RestoreStatus(next, s.was)
+		s.Kind.RestoreStatus(next, s.original)
 	}
-	s.mark(next, nil)
+	s.restoreAnnotations(next, nil)
 	return next, nil
 }
 
-// Update returns what the object in a row becomes, and whether that is Configured or
-// Unchanged.
+// Update returns the restored form of the object in row, and either Configured or Unchanged.
 func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 	old, err := object.DecodeAny(row)
 	if err != nil {
 		return nil, "", err
 	}
-	if err := s.meets(old); err != nil {
+	if err := s.checkPreconditions(old); err != nil {
 		return nil, "", err
 	}
-	object.Default(old) // a default that came later is no change
-	next := s.copyOf()
+	object.Default(old) // a newly introduced default is not a change
+	next := s.copyObject()
 	keepMeta(next, old)
 	object.KeepStatus(next, old)
 	switch next := next.(type) {
@@ -140,18 +139,18 @@ func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 	case *corev1.PersistentVolumeClaim:
 		keepVolume(next, old.(*corev1.PersistentVolumeClaim))
 	}
-	s.mark(next, old)
+	s.restoreAnnotations(next, old)
 	var p schema.Problems
 	object.ValidateUpdate(next, old, &p)
 	object.Validate(next, &p)
 	if len(p.List) > 0 {
 		return nil, "", s.fail(p.List)
 	}
-	action, err := settle(next, old)
+	action, err := finishUpdate(next, old)
 	return next, action, err
 }
 
-// keepAddress lets a Service that was made anew since have the address that it has.
+// keepAddress preserves the current address of a Service that was recreated after the snapshot.
 func keepAddress(next, old *corev1.Service) {
 	networking.KeepAllPorts(next, old)
 	for _, s := range []*corev1.Service{next, old} {
@@ -164,51 +163,51 @@ func keepAddress(next, old *corev1.Service) {
 	}
 }
 
-// keepVolume leaves a claim that was made anew since the data that it has now.
+// keepVolume preserves the current volume, and so the data, of a claim that was recreated after the
+// snapshot.
 func keepVolume(next, old *corev1.PersistentVolumeClaim) {
 	if next.Spec.VolumeName == old.Spec.VolumeName || old.Spec.VolumeName == "" {
 		return
 	}
-	size, has := next.Spec.Resources.Requests[corev1.ResourceStorage], old.Spec.Resources.Requests[corev1.ResourceStorage]
+	size, current := next.Spec.Resources.Requests[corev1.ResourceStorage], old.Spec.Resources.Requests[corev1.ResourceStorage]
 	old.Spec.DeepCopyInto(&next.Spec)
-	if size.Cmp(has) > 0 {
+	if size.Cmp(current) > 0 {
 		next.Spec.Resources.Requests[corev1.ResourceStorage] = size
 	}
 }
 
-// OtherVolume says which volume a claim keeps that had another one in the snapshot, empty if it
-// has the same.
-func (s *Saved) OtherVolume(now object.Object) string {
-	was, ok := s.Object.(*corev1.PersistentVolumeClaim)
-	if !ok || was.Spec.VolumeName == "" {
+// OtherVolume returns a message if a claim keeps a different volume than it had in the snapshot, or
+// "" otherwise.
+func (s *Saved) OtherVolume(live object.Object) string {
+	saved, ok := s.Object.(*corev1.PersistentVolumeClaim)
+	if !ok || saved.Spec.VolumeName == "" {
 		return ""
 	}
-	if has := now.(*corev1.PersistentVolumeClaim).Spec.VolumeName; has != was.Spec.VolumeName {
-		return fmt.Sprintf("it keeps volume %s, with which it was made again; in the snapshot it had %s", has, was.Spec.VolumeName)
+	if current := live.(*corev1.PersistentVolumeClaim).Spec.VolumeName; current != saved.Spec.VolumeName {
+		return fmt.Sprintf("it was recreated and keeps its current volume %s; the snapshot had volume %s", current, saved.Spec.VolumeName)
 	}
 	return ""
 }
 
-// mark writes what the last manifest named, and keeps what the cluster has written
-// on old.
-func (s *Saved) mark(next, old object.Object) {
-	notes := maps.Clone(next.GetAnnotations())
-	if notes == nil {
-		notes = make(map[string]string)
+// restoreAnnotations restores AnnotationApplied and keeps the other cluster annotations of old.
+func (s *Saved) restoreAnnotations(next, old object.Object) {
+	annotations := maps.Clone(next.GetAnnotations())
+	if annotations == nil {
+		annotations = make(map[string]string)
 	}
 	if old != nil {
 		for key, value := range old.GetAnnotations() {
 			if object.IsClusterAnnotation(key) {
-				notes[key] = value
+				annotations[key] = value
 			}
 		}
 	}
-	delete(notes, object.AnnotationApplied)
-	if s.last != "" {
-		notes[object.AnnotationApplied] = s.last
+	delete(annotations, object.AnnotationApplied)
+	if s.lastApplied != "" {
+		annotations[object.AnnotationApplied] = s.lastApplied
 	}
-	if len(notes) == 0 {
-		notes = nil
+	if len(annotations) == 0 {
+		annotations = nil
 	}
-	next.SetAnnotations(notes)
+	next.SetAnnotations(annotations)
 }

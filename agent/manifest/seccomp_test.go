@@ -8,13 +8,13 @@ import (
 func TestSeccompProfilesAreCheckedAtTheirPath(t *testing.T) {
 	for profile, want := range map[string]string{
 		"{type: RuntimeDefault}": "", "{type: Unconfined}": "", "{type: Localhost, localhostProfile: team/web.json}": "",
-		"{type: Localhost}":                                "localhostProfile: is missing",
-		"{type: Localhost, localhostProfile: \"\"}":        "localhostProfile: is missing",
-		"{type: Localhost, localhostProfile: /etc/passwd}": "localhostProfile: \"/etc/passwd\": want a path below",
-		"{type: Localhost, localhostProfile: a/../../b}":   "want a path below",
-		"{type: Localhost, localhostProfile: \"a\\nb\"}":   "one line",
-		"{type: RuntimeDefault, localhostProfile: x.json}": "localhostProfile: belongs to the type Localhost",
-		"{type: Other}": "type: \"Other\": want RuntimeDefault, Localhost or Unconfined",
+		"{type: Localhost}":                                "localhostProfile: is required",
+		"{type: Localhost, localhostProfile: \"\"}":        "localhostProfile: is required",
+		"{type: Localhost, localhostProfile: /etc/passwd}": "localhostProfile: \"/etc/passwd\": must be a relative path inside",
+		"{type: Localhost, localhostProfile: a/../../b}":   "must be a relative path inside",
+		"{type: Localhost, localhostProfile: \"a\\nb\"}":   "a single line",
+		"{type: RuntimeDefault, localhostProfile: x.json}": "localhostProfile: requires the type Localhost",
+		"{type: Other}": "type: \"Other\": must be RuntimeDefault, Localhost or Unconfined",
 	} {
 		for _, where := range []string{
 			"spec:\n  securityContext: {seccompProfile: " + profile + "}\n  containers: [{name: c, image: a}]\n",
@@ -28,8 +28,7 @@ func TestSeccompProfilesAreCheckedAtTheirPath(t *testing.T) {
 	}
 }
 
-// No container is confined by AppArmor, and a Pod that asks for it is not run
-// without.
+// AppArmor is not supported, and a Pod that requires it must not run unconfined.
 func TestAppArmorIsRefusedUnlessItIsUnconfined(t *testing.T) {
 	for profile, want := range map[string]string{
 		"{type: Unconfined}":                        "",

@@ -34,11 +34,11 @@ func TestServiceDefaults(t *testing.T) {
 			"ports: [{port: 80}]",
 			"ClusterIP address [] IPv4 SingleStack affinity None 0 internal Cluster external  ports [80/TCP->80:0]",
 		},
-		"an address asked for": {
+		"explicit clusterIP": {
 			"clusterIP: 10.96.0.9, ports: [{port: 80, targetPort: web, protocol: UDP}]",
 			"ClusterIP address 10.96.0.9[10.96.0.9] IPv4 SingleStack affinity None 0 internal Cluster external  ports [80/UDP->web:0]",
 		},
-		"an address asked for as a list": {
+		"explicit clusterIPs": {
 			"clusterIPs: [10.96.0.9], ports: [{port: 80, targetPort: 0}]",
 			"ClusterIP address 10.96.0.9[10.96.0.9] IPv4 SingleStack affinity None 0 internal Cluster external  ports [80/TCP->80:0]",
 		},
@@ -49,7 +49,7 @@ func TestServiceDefaults(t *testing.T) {
 			"type: NodePort, sessionAffinity: ClientIP, ports: [{port: 80, nodePort: 30001}]",
 			"NodePort address [] IPv4 SingleStack affinity ClientIP 10800 internal Cluster external Cluster ports [80/TCP->80:30001]",
 		},
-		"another name": {
+		"external name": {
 			"type: ExternalName, externalName: x.example.com, ports: [{port: 80}]",
 			"ExternalName address []  - affinity None 0 internal - external  ports [80/TCP->80:0]",
 		},
@@ -78,7 +78,7 @@ func created(t *testing.T, m *Manifest) object.Object {
 	return obj
 }
 
-// serviceLine is what a Service says, on one line.
+// serviceLine summarizes a Service in one line.
 func serviceLine(svc *corev1.Service) string {
 	s := &svc.Spec
 	var families, ports []string
@@ -88,7 +88,7 @@ func serviceLine(svc *corev1.Service) string {
 	for _, p := range s.Ports {
 		ports = append(ports, fmt.Sprintf("%d/%s->%s:%d", p.Port, p.Protocol, p.TargetPort.String(), p.NodePort))
 	}
-	stack, internal, stays := "-", "-", int32(0)
+	stack, internal, affinityTimeout := "-", "-", int32(0)
 	if s.IPFamilyPolicy != nil {
 		stack = string(*s.IPFamilyPolicy)
 	}
@@ -96,14 +96,14 @@ func serviceLine(svc *corev1.Service) string {
 		internal = string(*s.InternalTrafficPolicy)
 	}
 	if s.SessionAffinityConfig != nil {
-		stays = *s.SessionAffinityConfig.ClientIP.TimeoutSeconds
+		affinityTimeout = *s.SessionAffinityConfig.ClientIP.TimeoutSeconds
 	}
 	return fmt.Sprintf("%s address %s%v %s %s affinity %s %d internal %s external %s ports %v",
-		s.Type, s.ClusterIP, s.ClusterIPs, strings.Join(families, ","), stack, s.SessionAffinity, stays, internal, s.ExternalTrafficPolicy, ports)
+		s.Type, s.ClusterIP, s.ClusterIPs, strings.Join(families, ","), stack, s.SessionAffinity, affinityTimeout, internal, s.ExternalTrafficPolicy, ports)
 }
 
 func TestServiceErrors(t *testing.T) {
-	faulty(t, "service_errors.txt", objecttest.Service, []fault{
+	checkErrors(t, "service_errors.txt", objecttest.Service, []mutation{
 		{"name: front", "name: front.end"},
 		{"name: front", "name: 1front"},
 		{"type: NodePort", "type: LoadBalancer\n  loadBalancerSourceRanges: [somewhere, 'fd00::/8']"},
@@ -156,7 +156,7 @@ func TestPublished(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"": "[]", "8080": "[8080:http]", "8080:tls, 9090:80": "[8080:tls 9090:http]", "8080:443": "[8080:tls]", "1:80,65535:80": "[1:http 65535:http]",
-		"0:80": `"0" is no port`, "80,80": "80 is there twice", "8080:": "the Service has no TCP port ", "8080:53": "the Service has no TCP port 53",
+		"0:80": `"0" is not a valid port`, "80,80": "duplicate port 80", "8080:": "the Service has no TCP port ", "8080:53": "the Service has no TCP port 53",
 	} {
 		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{object.AnnotationPublish: text}}, Spec: corev1.ServiceSpec{Ports: ports}}
 		list, err := networking.Published(s)
@@ -190,13 +190,13 @@ func TestSelects(t *testing.T) {
 
 func TestPublishIsOfServices(t *testing.T) {
 	_, err := Parse("x.yaml", []byte(objecttest.Edit(t, objecttest.Deployment, `team: "blue"`, `skein.dev/publish: "80"`)), "")
-	if want := `x.yaml:7: deployment "web": metadata.annotations["skein.dev/publish"]: is of Services`; errText(err) != want {
+	if want := `x.yaml:7: deployment "web": metadata.annotations["skein.dev/publish"]: is only valid on Services`; errText(err) != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
 
-// given is front as the cluster has completed it.
-func given(t *testing.T) *corev1.Service {
+// allocatedService returns the Service front with its node ports allocated.
+func allocatedService(t *testing.T) *corev1.Service {
 	t.Helper()
 	s, err := object.Decode[corev1.Service](stored(t, objecttest.Service))
 	if err != nil {
@@ -209,20 +209,20 @@ func given(t *testing.T) *corev1.Service {
 func TestServiceUpdate(t *testing.T) {
 	tests := map[string]struct {
 		from, to string
-		want     string // what the Service says, or the error
+		want     string // the serviceLine, or the error
 	}{
-		"what the cluster chose stays": {
+		"keeps allocated values": {
 			"  clusterIP: 10.96.7.7\n", "",
 			"NodePort address 10.96.7.7[10.96.7.7] IPv4 SingleStack affinity ClientIP 10800 internal Cluster external Local ports [80/TCP->http:30080 443/TCP->8443:30001 53/UDP->53:30002]",
 		},
-		"a port more": {
+		"added port": {
 			"  - name: dns", "  - {name: more, port: 81}\n  - name: dns",
 			"NodePort address 10.96.7.7[10.96.7.7] IPv4 SingleStack affinity ClientIP 10800 internal Cluster external Local ports [80/TCP->http:30080 443/TCP->8443:30001 81/TCP->81:0 53/UDP->53:30002]",
 		},
-		"another address": {"10.96.7.7", "10.96.7.8", `test.yaml:9: service "front": spec.clusterIP: 10.96.7.7 cannot be changed`},
-		"no more node ports": {
+		"changed address": {"10.96.7.7", "10.96.7.8", `test.yaml:9: service "front": spec.clusterIP: cannot be changed from 10.96.7.7`},
+		"type ClusterIP with a node port": {
 			"type: NodePort\n  clusterIP: 10.96.7.7\n  selector:\n    app: web\n  sessionAffinity: ClientIP\n  externalTrafficPolicy: Local\n", "selector: {app: web}\n",
-			`test.yaml:13: service "front": spec.ports[0].nodePort: a Service of type ClusterIP has none`,
+			`test.yaml:13: service "front": spec.ports[0].nodePort: not allowed on a Service of type ClusterIP`,
 		},
 	}
 	for name, tt := range tests {
@@ -231,7 +231,7 @@ func TestServiceUpdate(t *testing.T) {
 			list, err := Parse("test.yaml", []byte(text), "")
 			if err == nil {
 				var next object.Object
-				if next, _, err = list[0].Update(objecttest.Row(t, given(t), 6)); err == nil {
+				if next, _, err = list[0].Update(objecttest.Row(t, allocatedService(t), 6)); err == nil {
 					if diff := cmp.Diff(tt.want, serviceLine(next.(*corev1.Service))); diff != "" {
 						t.Errorf("(-want +got):\n%s", diff)
 					}
@@ -248,11 +248,11 @@ func TestServiceUpdate(t *testing.T) {
 func TestServicePatch(t *testing.T) {
 	const rest = " IPv4 SingleStack affinity ClientIP 10800 internal Cluster external "
 	tests := map[string]struct{ patch, want string }{
-		"to no node ports": {
+		"change to ClusterIP": {
 			`{"metadata":{"annotations":{"skein.dev/publish":null}},"spec":{"type":"ClusterIP"}}`,
 			"ClusterIP address 10.96.7.7[10.96.7.7]" + rest + " ports [80/TCP->http:0 443/TCP->8443:0 53/UDP->53:0]",
 		},
-		"published elsewhere": {
+		"change published port": {
 			`{"metadata":{"annotations":{"skein.dev/publish":"9000"}}}`,
 			"NodePort address 10.96.7.7[10.96.7.7]" + rest + "Local ports [80/TCP->http:30080 443/TCP->8443:30001 53/UDP->53:30002]",
 		},
@@ -260,12 +260,12 @@ func TestServicePatch(t *testing.T) {
 			`{"spec":{"sessionAffinity":"None"}}`,
 			"NodePort address 10.96.7.7[10.96.7.7] IPv4 SingleStack affinity None 0 internal Cluster external Local ports [80/TCP->http:30080 443/TCP->8443:30001 53/UDP->53:30002]",
 		},
-		"no address": {`{"spec":{"clusterIP":null,"clusterIPs":null}}`, `service "front": spec.clusterIP: 10.96.7.7 cannot be changed`},
-		"a status":   {`{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}}}`, `service "front": status: cannot be changed: the cluster writes it`},
+		"no address": {`{"spec":{"clusterIP":null,"clusterIPs":null}}`, `service "front": spec.clusterIP: cannot be changed from 10.96.7.7`},
+		"a status":   {`{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}}}`, `service "front": status: cannot be changed: it is set by the cluster`},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			next, _, err := MergePatch(objecttest.Row(t, given(t), 6), []byte(tt.patch))
+			next, _, err := MergePatch(objecttest.Row(t, allocatedService(t), 6), []byte(tt.patch))
 			got := errText(err)
 			if err == nil {
 				got = serviceLine(next.(*corev1.Service))
@@ -278,7 +278,7 @@ func TestServicePatch(t *testing.T) {
 }
 
 func TestServiceToAnotherNameAndBack(t *testing.T) {
-	s := given(t)
+	s := allocatedService(t)
 	s.Annotations = nil
 	next, _, err := MergePatch(objecttest.Row(t, s, 6), []byte(`{"spec":{"type":"ExternalName","externalName":"x.example.com"}}`))
 	if err != nil {
@@ -299,7 +299,7 @@ func TestServiceToAnotherNameAndBack(t *testing.T) {
 func TestTunnelKeyIsTheClusters(t *testing.T) {
 	row := objecttest.Row(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u", Annotations: map[string]string{object.AnnotationTunnelKey: "abc"}}}, 5)
 	_, _, err := MergePatch(row, []byte(`{"metadata":{"annotations":{"skein.dev/wireguard-key":"x"}}}`))
-	if want := `node "n1": metadata.annotations["skein.dev/wireguard-key"]: cannot be changed: the cluster writes it`; errText(err) != want {
+	if want := `node "n1": metadata.annotations["skein.dev/wireguard-key"]: cannot be changed: it is set by the cluster`; errText(err) != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }

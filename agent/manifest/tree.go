@@ -9,20 +9,20 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Limits on what people send. They hold before anything is decoded.
+// Limits on user input. They are enforced before decoding.
 const (
-	maxManifest  = 4 << 20 // bytes, all documents together
+	maxManifest  = 4 << 20 // bytes, across all documents
 	maxDocument  = 2 << 20 // bytes
 	maxDocuments = 5000
 	maxDepth     = 50
-	maxNodes     = 20_000 // values in one document, aliases counted as often as they are used
+	maxNodes     = 20_000 // values per document; an alias counts each time it is used
 )
 
-// shape is what a value is, whatever language it was written in.
+// shape is the type of a value, independent of YAML or JSON.
 type shape uint8
 
 const (
-	nothing shape = iota // null
+	null shape = iota // null
 	text
 	integer
 	decimal
@@ -32,19 +32,19 @@ const (
 )
 
 func (s shape) String() string {
-	return [...]string{"nothing", "a string", "a whole number", "a number", "true or false", "a list", "a mapping"}[s]
+	return [...]string{"nothing", "a string", "an integer", "a number", "true or false", "a list", "a mapping"}[s]
 }
 
-// A value is one node of a manifest, with the line it was written on.
+// A value is a node of a parsed manifest, with its line number.
 type value struct {
-	shape  shape
-	line   int
-	text   string // of a scalar, as written
-	items  []*value
-	fields []pair // of an object, no name twice
-	quiet  bool   // it is not told in errors
-	curly  bool   // text without quotes of YAML that stands between those of a word processor
-	plain  bool   // a YAML string without quotes or a tag
+	shape    shape
+	line     int
+	text     string // scalar text, as written
+	items    []*value
+	fields   []pair // mapping fields, with unique names
+	redacted bool   // never shown in errors
+	curly    bool   // an unquoted string enclosed in curly quotes
+	plain    bool   // a YAML string without quotes or a tag
 }
 
 type pair struct {
@@ -55,9 +55,9 @@ type pair struct {
 	replaces int
 }
 
-// twice describes a repeated key where that is an error.
-func (p pair) twice() string {
-	return fmt.Sprintf("%q is given twice, first on line %d", schema.Clip(p.name), p.replaces)
+// duplicateMessage returns the error message for a repeated key.
+func (p pair) duplicateMessage() string {
+	return fmt.Sprintf("%q is specified twice, first on line %d", schema.Clip(p.name), p.replaces)
 }
 
 // set adds a field to a mapping. The last value of a repeated key wins, as in kubectl. index holds
@@ -72,7 +72,7 @@ func (v *value) set(index map[string]int, p pair) {
 	v.fields = append(v.fields, p)
 }
 
-// at returns the field of an object, nil if it has none of that name.
+// at returns the named field of a mapping, or nil.
 func (v *value) at(name string) *value {
 	if v == nil {
 		return nil
@@ -85,14 +85,14 @@ func (v *value) at(name string) *value {
 	return nil
 }
 
-// empty reports that v says nothing: null, [] or {}.
+// empty reports whether v is null, [] or {}.
 func (v *value) empty() bool {
-	return v.shape == nothing || v.shape == list && len(v.items) == 0 || v.shape == mapping && len(v.fields) == 0
+	return v.shape == null || v.shape == list && len(v.items) == 0 || v.shape == mapping && len(v.fields) == 0
 }
 
-// short returns v as it is told in an error.
+// short describes v for an error message.
 func (v *value) short() string {
-	if v.quiet {
+	if v.redacted {
 		return v.shape.String()
 	}
 	switch v.shape {
@@ -107,31 +107,31 @@ func (v *value) short() string {
 	}
 }
 
-// A treeError is a fault of the text itself.
+// A treeError is an error in the YAML or JSON text, as opposed to the object that it describes.
 type treeError struct {
 	line   int
 	msg    string
 	hint   string
-	syntax bool // it is no text of its language at all
+	syntax bool // the text is not valid YAML or JSON
 }
 
 func (e *treeError) Error() string { return fmt.Sprintf("line %d: %s", e.line, e.msg) }
 
-// budget counts what one document may still hold.
+// budget enforces the size and depth limits of one document.
 type budget struct{ nodes int }
 
 func (b *budget) spend(line, depth int) error {
 	b.nodes++
 	switch {
 	case b.nodes > maxNodes:
-		return &treeError{line: line, msg: fmt.Sprintf("holds more than %d values", maxNodes)}
+		return &treeError{line: line, msg: fmt.Sprintf("contains more than %d values", maxNodes)}
 	case depth > maxDepth:
-		return &treeError{line: line, msg: fmt.Sprintf("is nested more than %d deep", maxDepth)}
+		return &treeError{line: line, msg: fmt.Sprintf("is nested more than %d levels deep", maxDepth)}
 	}
 	return nil
 }
 
-// fromYAML turns a parsed document into values. Lines count from offset.
+// fromYAML converts a parsed document to values. offset is added to line numbers.
 func fromYAML(n *yaml.Node, offset int) (*value, error) {
 	if n.Kind == yaml.DocumentNode {
 		n = n.Content[0]
@@ -153,7 +153,7 @@ func (c *converter) value(n *yaml.Node, depth int) (*value, error) {
 	v := &value{line: line}
 	switch n.Kind {
 	case yaml.AliasNode:
-		return c.value(n.Alias, depth+1) // an alias of itself ends at the depth limit
+		return c.value(n.Alias, depth+1) // the depth limit stops recursive aliases
 	case yaml.ScalarNode:
 		return v, c.scalar(v, n)
 	case yaml.SequenceNode:
@@ -176,7 +176,7 @@ func (c *converter) value(n *yaml.Node, depth int) (*value, error) {
 		v.shape = mapping
 		return v, c.mapping(v, n, depth)
 	}
-	return nil, &treeError{line: line, msg: "cannot be read"}
+	return nil, &treeError{line: line, msg: "cannot be parsed"}
 }
 
 func (c *converter) tag(n *yaml.Node, want string) error {
@@ -194,7 +194,7 @@ func (c *converter) scalar(v *value, n *yaml.Node) error {
 		v.curly = n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) == 0 && inCurlyQuotes(n.Value)
 		v.plain = n.Style == 0
 	case "!!null":
-		v.shape = nothing
+		v.shape = null
 	case "!!bool":
 		v.shape = boolean
 		b, ok := yaml11Booleans[n.Value]
@@ -242,7 +242,7 @@ func (c *converter) mapping(v *value, n *yaml.Node, depth int) error {
 	return nil
 }
 
-// merge adds the fields of `<<: *anchor` that v does not have itself.
+// merge adds the fields of `<<: *anchor` that v does not already have.
 func (c *converter) merge(v *value, n *yaml.Node, index map[string]int, depth int) error {
 	from, err := c.value(n, depth)
 	if err != nil {
@@ -254,10 +254,10 @@ func (c *converter) merge(v *value, n *yaml.Node, index map[string]int, depth in
 	}
 	for _, s := range sources {
 		if s.shape != mapping {
-			return &treeError{line: n.Line + c.offset, msg: "<< takes a mapping, or a list of them"}
+			return &treeError{line: n.Line + c.offset, msg: "<< requires a mapping or a list of mappings"}
 		}
 		for _, f := range s.fields {
-			if _, own := index[f.name]; !own {
+			if _, exists := index[f.name]; !exists {
 				v.set(index, f)
 			}
 		}

@@ -25,19 +25,19 @@ func TestUlimitsAreReadAsDockerHasThem(t *testing.T) {
 
 func TestUlimitsAreRefusedAtTheirPath(t *testing.T) {
 	for value, want := range map[string]string{
-		"nofile=":                     `"" is no limit`,
-		"nofile=1:":                   `"" is no limit`,
-		"nofile=4096:1024":            "above the hard one",
-		"nofile=-1":                   "write a number",
-		"nofile=-2":                   `"-2" is no limit`,
-		"nofile=+5":                   `"+5" is no limit`,
-		"nofile=0x10":                 `"0x10" is no limit`,
-		"nofile=1:2:3":                `"2:3" is no limit`,
-		"nofile=01":                   `"01" is no limit`,
-		"nproc=-1:5":                  "above the hard one",
-		"as=5":                        `"as" is no limit; there are core`,
-		"NOFILE=5":                    `"NOFILE" is no limit`,
-		"core=9999999999999999999999": "is no limit",
+		"nofile=":                     `invalid limit ""`,
+		"nofile=1:":                   `invalid limit ""`,
+		"nofile=4096:1024":            "exceeds the hard limit",
+		"nofile=-1":                   "use a number",
+		"nofile=-2":                   `invalid limit "-2"`,
+		"nofile=+5":                   `invalid limit "+5"`,
+		"nofile=0x10":                 `invalid limit "0x10"`,
+		"nofile=1:2:3":                `invalid limit "2:3"`,
+		"nofile=01":                   `invalid limit "01"`,
+		"nproc=-1:5":                  "exceeds the hard limit",
+		"as=5":                        `unknown limit "as"; valid limits: core`,
+		"NOFILE=5":                    `unknown limit "NOFILE"`,
+		"core=9999999999999999999999": "invalid limit",
 	} {
 		name, v, _ := strings.Cut(value, "=")
 		key := podspec.AnnotationUlimit + name
@@ -49,7 +49,7 @@ func TestUlimitsAreRefusedAtTheirPath(t *testing.T) {
 	ns := &corev1.Namespace{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Namespace"}, ObjectMeta: metav1.ObjectMeta{
 		Name: "n", Annotations: map[string]string{podspec.AnnotationUlimit + "core": "0"},
 	}}
-	if err := Validate(ns); err == nil || !strings.Contains(err.Error(), "limit of Pods") {
-		t.Errorf("of a namespace: %v", err)
+	if err := Validate(ns); err == nil || !strings.Contains(err.Error(), "is only valid on Pods") {
+		t.Errorf("ulimit on a Namespace: got %v", err)
 	}
 }

@@ -8,22 +8,23 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// An opening is a quotation mark or bracket that its line does not close.
+// An opening is a quotation mark or bracket that is not closed on its line.
 type opening struct {
-	line, column int // from 1
+	line, column int // 1-based
 	mark         byte
-	end          int    // of what the line says, in the document
-	closing      []byte // what is missing there
+	end          int    // document offset where the line's content ends
+	closing      []byte // the missing closing marks
 }
 
-// closers are what ends what begins with a mark.
+// closers maps each opening mark to its closing mark.
 var closers = map[byte]byte{'"': '"', '\'': '\'', '{': '}', '[': ']'}
 
-// maxOpenings bounds how often a document is read to find which mark was forgotten.
+// maxOpenings limits how many times a document is parsed in search of an unclosed mark.
 const maxOpenings = 50
 
-// unclosed finds the mark that somebody forgot to close: closed on its own line, the document can be
-// read. The parser itself names a place further down, where what follows makes no sense any more.
+// unclosed finds a mark that the user forgot to close: one that makes the document parse if it is
+// closed on its own line. The parser only reports a later position, where the text stops making
+// sense.
 func (c chunk) unclosed() (opening, bool) {
 	if len(c.data) > maxSearched {
 		return opening{}, false
@@ -47,8 +48,8 @@ func (c chunk) unclosed() (opening, bool) {
 
 // openedIn finds the last mark that a line opens and does not close.
 func openedIn(line []byte) (opening, bool) {
-	var open []opening // around the place that is read
-	begins := true     // a value may begin here
+	var open []opening   // marks open at position i
+	atValueStart := true // a value may start here
 	end := len(bytes.TrimRight(line, " \t\r\n"))
 	for i := 0; i < end; i++ {
 		b := line[i]
@@ -64,13 +65,13 @@ func openedIn(line []byte) (opening, bool) {
 		switch {
 		case b == '#' && (i == 0 || line[i-1] == ' ' || line[i-1] == '\t'):
 			end = len(bytes.TrimRight(line[:i], " \t"))
-		case (b == '"' || b == '\'' || b == '{' || b == '[') && (begins || len(open) > 0 && b != '\''):
+		case (b == '"' || b == '\'' || b == '{' || b == '[') && (atValueStart || len(open) > 0 && b != '\''):
 			open = append(open, opening{column: i + 1, mark: b})
 		case len(open) > 0 && b == closers[open[len(open)-1].mark]:
 			open = open[:len(open)-1]
 		}
 		if b != ' ' {
-			begins = bytes.IndexByte([]byte(":-?,[{"), b) >= 0
+			atValueStart = bytes.IndexByte([]byte(":-?,[{"), b) >= 0
 		}
 	}
 	if len(open) == 0 {
@@ -84,15 +85,15 @@ func openedIn(line []byte) (opening, bool) {
 	return last, true
 }
 
-// fault tells of it without what stands there, which may be secret.
-func (o opening) fault(offset int) *treeError {
-	what := "bracket"
+// toError returns the syntax error. It does not quote the line, which may contain a secret.
+func (o opening) toError(offset int) *treeError {
+	markName := "bracket"
 	if o.mark == '"' || o.mark == '\'' {
-		what = "quotation mark"
+		markName = "quotation mark"
 	}
 	return &treeError{
 		line: offset + o.line, syntax: true,
-		msg:  fmt.Sprintf("cannot be read as YAML: the %s %c that opens in column %d is not closed", what, o.mark, o.column),
-		hint: fmt.Sprintf("end it with %c", closers[o.mark]),
+		msg:  fmt.Sprintf("invalid YAML: the %s %c in column %d is not closed", markName, o.mark, o.column),
+		hint: fmt.Sprintf("close it with %c", closers[o.mark]),
 	}
 }

@@ -21,16 +21,15 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// What became of an object that was applied or patched.
+// Results of applying or patching an object.
 const (
 	Created    = "created"
 	Configured = "configured"
 	Unchanged  = "unchanged"
 )
 
-// applied says which keys the last manifest named, so that the next one takes
-// back those that it no longer names and leaves alone what others have set. It
-// is kept in AnnotationApplied.
+// applied lists the keys that the last manifest set, so that the next one can remove those it omits
+// without touching keys set by others. It is stored in AnnotationApplied.
 type applied struct {
 	Labels              []string `json:"labels,omitempty"`
 	Annotations         []string `json:"annotations,omitempty"`
@@ -41,30 +40,30 @@ type applied struct {
 
 func appliedOf(obj object.Object) applied {
 	var out applied
-	_ = json.Unmarshal([]byte(obj.GetAnnotations()[object.AnnotationApplied]), &out) // none, or not ours: nothing is taken back
+	_ = json.Unmarshal([]byte(obj.GetAnnotations()[object.AnnotationApplied]), &out) // if missing or invalid, no keys are removed
 	return out
 }
 
-// record writes down what m names, as the last manifest of next.
+// record stores the keys that m sets in next's AnnotationApplied.
 func (m *Manifest) record(next object.Object) error {
 	a := applied{Labels: sortedKeys(m.Object.GetLabels()), Annotations: sortedKeys(m.Object.GetAnnotations()), Alone: m.Alone}
-	if t, makes := object.PodTemplateOf(m.Object); makes && t.Path != "" {
+	if t, hasTemplate := object.PodTemplateOf(m.Object); hasTemplate && t.Path != "" {
 		a.TemplateLabels = sortedKeys(t.Meta.Labels)
 		a.TemplateAnnotations = sortedKeys(t.Meta.Annotations)
 	}
 	body, err := json.Marshal(a)
 	if err != nil {
-		return fmt.Errorf("record what was applied: %w", err)
+		return fmt.Errorf("record applied keys: %w", err)
 	}
-	notes := maps.Clone(next.GetAnnotations())
-	delete(notes, object.AnnotationApplied)
+	annotations := maps.Clone(next.GetAnnotations())
+	delete(annotations, object.AnnotationApplied)
 	if string(body) != "{}" {
-		if notes == nil {
-			notes = make(map[string]string)
+		if annotations == nil {
+			annotations = make(map[string]string)
 		}
-		notes[object.AnnotationApplied] = string(body)
+		annotations[object.AnnotationApplied] = string(body)
 	}
-	next.SetAnnotations(notes)
+	next.SetAnnotations(annotations)
 	return nil
 }
 
@@ -72,30 +71,30 @@ func sortedKeys(m map[string]string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(m)), object.IsClusterAnnotation)
 }
 
-// clone returns a copy of an object that shares nothing with it.
+// clone returns a deep copy of obj.
 func clone(obj object.Object) object.Object {
 	return obj.(interface{ DeepCopyObject() runtime.Object }).DeepCopyObject().(object.Object)
 }
 
-// copyOf returns a copy of m's object, without the cluster's annotations.
-func (m *Manifest) copyOf() object.Object {
+// copyObject returns a copy of m's object without cluster annotations.
+func (m *Manifest) copyObject() object.Object {
 	obj := clone(m.Object)
-	notes := maps.Clone(obj.GetAnnotations())
-	maps.DeleteFunc(notes, func(k, _ string) bool { return object.IsClusterAnnotation(k) })
-	obj.SetAnnotations(notes)
+	annotations := maps.Clone(obj.GetAnnotations())
+	maps.DeleteFunc(annotations, func(k, _ string) bool { return object.IsClusterAnnotation(k) })
+	obj.SetAnnotations(annotations)
 	return obj
 }
 
-// Create returns the object that a manifest makes where there is none yet. It
-// may be called again, and m stays as it is.
+// Create returns the object to create if it does not exist. It does not modify m and may be called
+// repeatedly.
 func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
-	if m.gives("metadata.ownerReferences") {
+	if m.specifies("metadata.ownerReferences") {
 		return nil, m.fail([]schema.Problem{{Path: "metadata.ownerReferences", Msg: "are set by the cluster", Hint: "remove them"}})
 	}
 	if m.expect != 0 {
 		return nil, &state.ConflictError{Key: m.Key(), Want: m.expect}
 	}
-	next := m.copyOf()
+	next := m.copyObject()
 	next.SetUID(types.UID(uid))
 	next.SetGeneration(1)
 	next.SetCreationTimestamp(metav1.Time{Time: now.UTC().Truncate(time.Second)})
@@ -108,20 +107,20 @@ func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
 	return next, m.record(next)
 }
 
-// Update returns what the object in a row becomes by a manifest, and whether
-// that is Configured or Unchanged. What the manifest gives replaces what is
-// there; replicas, pause, labels and annotations that it does not name stay as
-// others have set them. It may be called again, and m stays as it is.
+// Update applies m to the object in row. It returns the result and either Configured or Unchanged.
+// The manifest replaces the live object, except that replicas, paused, labels and annotations set
+// by others are kept if the manifest omits them. Update does not modify m and may be called
+// repeatedly.
 func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 	old, err := object.DecodeAny(row)
 	if err != nil {
 		return nil, "", err
 	}
-	if err := m.meets(old); err != nil {
+	if err := m.checkPreconditions(old); err != nil {
 		return nil, "", err
 	}
-	object.Default(old) // a default that came later is no change
-	next := m.copyOf()
+	object.Default(old) // a newly introduced default is not a change
+	next := m.copyObject()
 	before := appliedOf(old)
 	keepMeta(next, old)
 	next.SetLabels(threeWay(old.GetLabels(), before.Labels, next.GetLabels()))
@@ -130,58 +129,59 @@ func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 		return nil, "", err
 	}
 	object.KeepStatus(next, old)
-	m.keepUngiven(next, old, before)
+	m.keepUnspecified(next, old, before)
 	var p schema.Problems
 	object.ValidateUpdate(next, old, &p)
 	object.Validate(next, &p)
 	if len(p.List) > 0 {
 		return nil, "", m.fail(p.List)
 	}
-	action, err := settle(next, old)
+	action, err := finishUpdate(next, old)
 	return next, action, err
 }
 
-// meets checks that old is the object which the manifest means.
-func (m *Manifest) meets(old object.Object) error {
+// checkPreconditions checks that m may be applied to old.
+func (m *Manifest) checkPreconditions(old object.Object) error {
 	switch {
 	case object.KeyOf(old) != m.Key():
-		return fmt.Errorf("%s updated by a manifest of %s", object.KeyOf(old), m.Key())
+		return fmt.Errorf("cannot update %s with a manifest for %s", object.KeyOf(old), m.Key())
 	case m.uid != "" && m.uid != string(old.GetUID()):
-		return m.fail([]schema.Problem{{Path: "metadata.uid", Msg: "the object of this name is another one by now", Hint: "remove uid and resourceVersion"}})
+		return m.fail([]schema.Problem{{Path: "metadata.uid", Msg: "the object was deleted and recreated with a different UID", Hint: "remove uid and resourceVersion"}})
 	case m.expect != 0 && m.expect != object.Version(old):
 		return &state.ConflictError{Key: m.Key(), Have: object.Version(old), Want: m.expect}
-	case old.GetDeletionTimestamp() != nil && !stays(old):
-		return m.fail([]schema.Problem{{Msg: "is being deleted", Hint: "try again once it is gone"}})
+	case old.GetDeletionTimestamp() != nil && !canUndelete(old):
+		return m.fail([]schema.Problem{{Msg: "is being deleted", Hint: "try again after the deletion completes"}})
 	}
 	return nil
 }
 
-// stays tells whether an object that is being deleted is no more so once it is applied again: a
-// claim that a Pod uses still has its data.
-func stays(obj object.Object) bool {
-	_, is := obj.(*corev1.PersistentVolumeClaim)
-	return is
+// canUndelete reports whether applying obj again cancels its deletion. That is the case for claims,
+// which keep their data while a Pod uses them.
+func canUndelete(obj object.Object) bool {
+	_, isClaim := obj.(*corev1.PersistentVolumeClaim)
+	return isClaim
 }
 
-// KeepReplicas has the object keep the replicas that it has, whatever the manifest says. It
-// answers whether that says anything.
+// KeepReplicas makes Update keep the live replica count, whatever the manifest specifies. It
+// reports whether the manifest specifies one.
 func (m *Manifest) KeepReplicas() bool {
 	m.keepReplicas = true
-	return m.gives("spec.replicas")
+	return m.specifies("spec.replicas")
 }
 
-// keepUngiven takes over what others have set, or the cluster chose, and m leaves out.
-func (m *Manifest) keepUngiven(next, old object.Object, before applied) {
-	if k := m.Kind; k.Scale != nil && (m.keepReplicas || !m.gives("spec.replicas")) {
+// keepUnspecified copies to next the fields that m omits and that were set by others or by the
+// cluster.
+func (m *Manifest) keepUnspecified(next, old object.Object, before applied) {
+	if k := m.Kind; k.Scale != nil && (m.keepReplicas || !m.specifies("spec.replicas")) {
 		*k.Scale(next) = *k.Scale(old)
 	}
-	if k := m.Kind; k.Suspend != nil && m.leaves(old, "suspend") {
+	if k := m.Kind; k.Suspend != nil && m.defersToUpdate(old, "suspend") {
 		*k.Suspend(next) = *k.Suspend(old)
 	}
-	if t, makes := object.PodTemplateOf(next); makes && t.Path != "" {
-		was, _ := object.PodTemplateOf(old)
-		t.Meta.Labels = threeWay(was.Meta.Labels, before.TemplateLabels, t.Meta.Labels)
-		t.Meta.Annotations = threeWay(was.Meta.Annotations, before.TemplateAnnotations, t.Meta.Annotations)
+	if t, hasTemplate := object.PodTemplateOf(next); hasTemplate && t.Path != "" {
+		oldTemplate, _ := object.PodTemplateOf(old)
+		t.Meta.Labels = threeWay(oldTemplate.Meta.Labels, before.TemplateLabels, t.Meta.Labels)
+		t.Meta.Annotations = threeWay(oldTemplate.Meta.Annotations, before.TemplateAnnotations, t.Meta.Annotations)
 	}
 	switch n := next.(type) {
 	case *corev1.Pod:
@@ -189,41 +189,40 @@ func (m *Manifest) keepUngiven(next, old object.Object, before applied) {
 	case *corev1.Service:
 		networking.KeepService(n, old.(*corev1.Service))
 	case *appsv1.Deployment:
-		if !m.gives("spec.paused") {
+		if !m.specifies("spec.paused") {
 			n.Spec.Paused = old.(*appsv1.Deployment).Spec.Paused
 		}
 	}
 }
 
-// leaves tells whether m says nothing of a field that somebody has set beside the manifests: it stays, as
-// with "kubectl apply".
-func (m *Manifest) leaves(old object.Object, field string) bool {
-	_, beside := setByUpdate(managersOf(old))["f:spec"+pathSeparator+"f:"+field]
-	return beside && !m.gives("spec."+field)
+// defersToUpdate reports whether m omits a spec field that was set by an Update. Such a field keeps
+// its value, as with "kubectl apply".
+func (m *Manifest) defersToUpdate(old object.Object, field string) bool {
+	_, updated := setByUpdate(managersOf(old))["f:spec"+pathSeparator+"f:"+field]
+	return updated && !m.specifies("spec."+field)
 }
 
-// threeWay is what is there, less what the last manifest named, plus what this
-// one names.
-func threeWay(have map[string]string, last []string, want map[string]string) map[string]string {
-	out := make(map[string]string, len(have)+len(want))
-	maps.Copy(out, have)
+// threeWay returns the live map without the keys of the last manifest, plus the desired entries.
+func threeWay(live map[string]string, last []string, desired map[string]string) map[string]string {
+	out := make(map[string]string, len(live)+len(desired))
+	maps.Copy(out, live)
 	for _, k := range last {
 		delete(out, k)
 	}
-	maps.Copy(out, want)
+	maps.Copy(out, desired)
 	if len(out) == 0 {
 		return nil
 	}
 	return out
 }
 
-// keepMeta takes over what no person writes.
+// keepMeta copies the metadata that users cannot set from old to next.
 func keepMeta(next, old object.Object) {
 	next.SetUID(old.GetUID())
 	next.SetResourceVersion(old.GetResourceVersion())
 	next.SetGeneration(old.GetGeneration())
 	next.SetCreationTimestamp(old.GetCreationTimestamp())
-	if !stays(old) {
+	if !canUndelete(old) {
 		next.SetDeletionTimestamp(old.GetDeletionTimestamp())
 	}
 	next.SetDeletionGracePeriodSeconds(old.GetDeletionGracePeriodSeconds())
@@ -232,18 +231,18 @@ func keepMeta(next, old object.Object) {
 	next.SetManagedFields(old.GetManagedFields())
 }
 
-// settle counts the generation on when the spec has changed, and tells whether
-// anything has.
-func settle(next, old object.Object) (string, error) {
-	was, err := object.SpecOf(old)
+// finishUpdate increments the generation if the spec changed. It returns Configured if anything
+// changed, and Unchanged otherwise.
+func finishUpdate(next, old object.Object) (string, error) {
+	oldSpec, err := object.SpecOf(old)
 	if err != nil {
 		return "", err
 	}
-	is, err := object.SpecOf(next)
+	newSpec, err := object.SpecOf(next)
 	if err != nil {
 		return "", err
 	}
-	if !bytes.Equal(was, is) {
+	if !bytes.Equal(oldSpec, newSpec) {
 		next.SetGeneration(old.GetGeneration() + 1)
 		return Configured, nil
 	}
@@ -261,9 +260,9 @@ func settle(next, old object.Object) (string, error) {
 	return Configured, nil
 }
 
-// Prunable reports whether an object was made by a manifest of a set which a
-// selector finds: by all its labels, and by those that the manifest gave it. What
-// a verb made by itself is not, nor what belongs to another object.
+// Prunable reports whether obj was created by a manifest and matches a selector, both by all of its
+// labels and by the labels that the manifest set. Objects created by a command or owned by another
+// object are never prunable.
 func Prunable(obj object.Object, matches func(labels map[string]string) bool) bool {
 	a := appliedOf(obj)
 	given := maps.Clone(obj.GetLabels())
@@ -272,8 +271,8 @@ func Prunable(obj object.Object, matches func(labels map[string]string) bool) bo
 		matches(given) && matches(obj.GetLabels())
 }
 
-// Preview returns an object as a row that is not stored, with the values of a
-// Secret in clear: for a person to see, never for the log.
+// Preview returns obj as an unsaved row, with Secret values unencrypted. The row is for display and
+// must never be written to the Raft log.
 func Preview(obj object.Object) (*state.Row, error) {
 	enc, err := object.EncodeClear(obj)
 	if err != nil {

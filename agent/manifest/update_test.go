@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// stored creates what a manifest says, at version 5.
+// stored returns the row that a manifest creates, at version 5.
 func stored(t testing.TB, text string) *state.Row {
 	t.Helper()
 	obj, err := parseOne(t, text).Create("uid-1", objecttest.Now)
@@ -46,41 +46,41 @@ func TestCreateGivesIdentity(t *testing.T) {
 
 func TestUpdate(t *testing.T) {
 	tests := map[string]struct {
-		others string // a merge patch that somebody made meanwhile
+		others string // a merge patch applied before the update
 		edit   [2]string
 		action string
 		gen    int64
 		has    []string
 		hasNot []string
 	}{
-		"the same again": {action: Unchanged, gen: 1},
-		"another image": {
+		"unchanged": {action: Unchanged, gen: 1},
+		"changed image": {
 			edit: [2]string{"demo:v1", "demo:v2"}, action: Configured, gen: 2, has: []string{"skein/demo:v2"},
 		},
 		"an equal quantity": {edit: [2]string{"cpu: 1,", "cpu: 1000m,"}, action: Unchanged, gen: 1},
-		"a label less": {
+		"removed label": {
 			edit: [2]string{", tier: front", ""}, action: Configured, gen: 1, hasNot: []string{"front"},
 		},
-		"a label of somebody else stays": {
+		"keeps a label set by others": {
 			others: `{"metadata":{"labels":{"extra":"yes"}}}`, action: Unchanged, gen: 1, has: []string{`"extra":"yes"`},
 		},
-		"a named label goes back": {
+		"resets a specified label": {
 			others: `{"metadata":{"labels":{"tier":"back"}}}`, action: Configured, gen: 1, has: []string{`"tier":"front"`},
 		},
-		"named replicas go back": {
+		"resets specified replicas": {
 			others: `{"spec":{"replicas":7}}`, action: Configured, gen: 3, has: []string{`"replicas":3`},
 		},
-		"replicas that are not named stay": {
+		"keeps omitted replicas": {
 			others: `{"spec":{"replicas":7}}`, edit: [2]string{"  replicas: 3\n", ""}, action: Unchanged, gen: 2, has: []string{`"replicas":7`},
 		},
-		"a pause stays": {
+		"keeps paused": {
 			others: `{"spec":{"paused":true}}`, action: Unchanged, gen: 2, has: []string{`"paused":true`},
 		},
-		"a restart stays": {
+		"keeps the restart annotation": {
 			others: `{"spec":{"template":{"metadata":{"annotations":{"skein.dev/restarted-at":"now"}}}}}`, action: Unchanged, gen: 2,
 			has: []string{`"skein.dev/restarted-at":"now"`},
 		},
-		"an environment variable less": {
+		"removed environment variable": {
 			edit: [2]string{"        - name: PORT\n          value: \"8080\"\n", ""}, action: Configured, gen: 2, hasNot: []string{`"PORT"`},
 		},
 	}
@@ -140,20 +140,20 @@ func TestUpdateKeepsWhatTheClusterWrites(t *testing.T) {
 	m := parseOne(t, string(doc))
 	next, action, err := m.Update(row)
 	if err != nil || action != Unchanged {
-		t.Fatalf("its own document: %s, %v", action, err)
+		t.Fatalf("exported manifest: %s, %v", action, err)
 	}
 	if got := next.(*corev1.Pod); got.Spec.NodeName != "n1" || got.Status.PodIP != "10.64.0.2" || len(got.OwnerReferences) != 1 {
 		t.Errorf("got %+v", got)
 	}
 	if _, action, err := m.Update(objecttest.Row(t, pod, 10)); err != nil || action != Unchanged {
-		t.Errorf("a document of an old version: %s, %v", action, err)
+		t.Errorf("stale resourceVersion: %s, %v", action, err)
 	}
 	m.IfUnchanged()
 	if _, _, err := m.Update(objecttest.Row(t, pod, 10)); !errors.As(err, new(*state.ConflictError)) {
-		t.Errorf("a document of an old version that must be the present one: got %v", err)
+		t.Errorf("stale resourceVersion with IfUnchanged: got %v, want a conflict", err)
 	}
 	if _, err := m.Create("u2", objecttest.Now); err == nil {
-		t.Error("an owned Pod was made by a manifest")
+		t.Error("Create accepted a Pod with an owner")
 	}
 	label := parseOne(t, "{apiVersion: v1, kind: Pod, metadata: {name: a, labels: {x: z}}, spec: {containers: [{name: c, image: 'a:2'}]}}")
 	next, action, err = label.Update(row)
@@ -174,22 +174,22 @@ func TestUpdateRefuses(t *testing.T) {
 		text string
 		want string
 	}{
-		"another selector": {
+		"changed selector": {
 			stored(t, objecttest.Deployment), strings.ReplaceAll(objecttest.Deployment, "app: web", "app: wob"),
 			`test.yaml:10: deployment "web": spec.selector: cannot be changed`,
 		},
-		"another command of a Pod": {
+		"changed Pod command": {
 			stored(t, pod), objecttest.Edit(t, pod, "image: 'a:1'", "image: 'a:1', command: [x]"),
-			`test.yaml:1: pod "a": spec.containers: of a Pod cannot be changed, only the images of its containers`,
+			`test.yaml:1: pod "a": spec.containers: cannot be changed on an existing Pod; only container images can`,
 		},
-		"another node of a Pod": {
+		"changed Pod node": {
 			stored(t, objecttest.Edit(t, pod, "spec: {", "spec: {nodeName: n1, ")), objecttest.Edit(t, pod, "spec: {", "spec: {nodeName: n2, "),
-			`test.yaml:1: pod "a": spec.nodeName: of a Pod cannot be changed, only the images of its containers`,
+			`test.yaml:1: pod "a": spec.nodeName: cannot be changed on an existing Pod; only container images can`,
 		},
-		"what is being deleted": {objecttest.Row(t, deleted, 6), pod, `test.yaml:1: pod "a": is being deleted`},
-		"another object of that name": {
+		"being deleted": {objecttest.Row(t, deleted, 6), pod, `test.yaml:1: pod "a": is being deleted`},
+		"different UID": {
 			stored(t, pod), objecttest.Edit(t, pod, "{name: a}", "{name: a, uid: other}"),
-			`test.yaml:1: pod "a": metadata.uid: the object of this name is another one by now`,
+			`test.yaml:1: pod "a": metadata.uid: the object was deleted and recreated with a different UID`,
 		},
 	}
 	for name, tt := range tests {
@@ -216,39 +216,39 @@ func TestMergePatch(t *testing.T) {
 		patch  string
 		action string
 		gen    int64
-		want   string // in the body, or the error
+		want   string // substring of the body, or the error
 	}{
-		"scale":              {deployment, `{"spec":{"replicas":5}}`, Configured, 2, `"replicas":5`},
-		"nothing":            {deployment, `{}`, Unchanged, 1, `"replicas":3`},
-		"to what it is":      {deployment, `{"spec":{"replicas":3}}`, Unchanged, 1, `"replicas":3`},
-		"null takes away":    {deployment, `{"metadata":{"labels":{"tier":null}}}`, Configured, 1, `"labels":{"app":"web"}`},
-		"a default returns":  {deployment, `{"spec":{"replicas":null}}`, Configured, 2, `"replicas":1`},
-		"cordon":             {node, `{"spec":{"unschedulable":true}}`, Configured, 1, `"spec":{"podCIDR":"10.64.0.0/24","unschedulable":true}`},
-		"never vote":         {node, `{"metadata":{"labels":{"skein.dev/voter":"never"}}}`, Configured, 0, `"skein.dev/voter":"never"`},
-		"its own version":    {deployment, `{"metadata":{"resourceVersion":"5"},"spec":{"replicas":5}}`, Configured, 2, `"replicas":5`},
-		"an old version":     {deployment, `{"metadata":{"resourceVersion":"4"}}`, "", 0, `Deployment default/web has changed: it is at version 5, 4 was expected`},
-		"a typo":             {deployment, `{"spec":{"replcas":5}}`, "", 0, `deployment "web": spec.replcas: unknown field; did you mean replicas?`},
-		"a wrong type":       {deployment, `{"spec":{"replicas":"5"}}`, "", 0, `deployment "web": spec.replicas: want a whole number, got the string "5"`},
-		"out of bounds":      {deployment, `{"spec":{"replicas":-5}}`, "", 0, `deployment "web": spec.replicas: -5 is less than 0`},
-		"not supported":      {deployment, `{"spec":{"template":{"spec":{"volumes":[{"name":"x","fc":{"monitors":["x"]}}]}}}}`, "", 0, `deployment "web": spec.template.spec.volumes[0].fc: not supported`},
-		"a status":           {deployment, `{"status":{"replicas":9}}`, "", 0, `deployment "web": status: cannot be changed: the cluster writes it`},
-		"a uid":              {deployment, `{"metadata":{"uid":"x"}}`, "", 0, `deployment "web": metadata.uid: cannot be changed: the cluster writes it`},
-		"an owner":           {deployment, `{"metadata":{"ownerReferences":[{"name":"x"}]}}`, "", 0, `deployment "web": metadata.ownerReferences: cannot be changed: the cluster writes it`},
-		"a name":             {deployment, `{"metadata":{"name":"x"}}`, "", 0, `deployment "web": metadata.name: cannot be changed`},
-		"a kind":             {deployment, `{"kind":"Pod"}`, "", 0, `deployment "web": kind: cannot be changed`},
-		"a selector":         {deployment, `{"spec":{"selector":{"matchLabels":{"tier":"front"}},"template":{"metadata":{"labels":{"tier":"front"}}}}}`, "", 0, `deployment "web": spec.selector: cannot be changed`},
-		"a node's key":       {node, `{"metadata":{"annotations":{"skein.dev/key":"x"}}}`, "", 0, `node "n1": metadata.annotations["skein.dev/key"]: cannot be changed: the cluster writes it`},
-		"who leaves a node":  {node, `{"metadata":{"annotations":{"skein.dev/leaving":"x"}}}`, "", 0, `node "n1": metadata.annotations["skein.dev/leaving"]: cannot be changed: the cluster writes it`},
-		"what runs instead":  {deployment, `{"metadata":{"annotations":{"skein.dev/runs-instead":"x"}}}`, "", 0, `deployment "web": metadata.annotations["skein.dev/runs-instead"]: cannot be changed: the cluster writes it`},
-		"whom Pods replace":  {deployment, `{"spec":{"template":{"metadata":{"annotations":{"skein.dev/instead-of":"x"}}}}}`, "", 0, `deployment "web": spec.template.metadata.annotations["skein.dev/instead-of"]: is written by the cluster`},
-		"a canary":           {deployment, `{"metadata":{"annotations":{"skein.dev/canary":"1"}}}`, Configured, 1, `"skein.dev/canary":"1"`},
-		"a node's block":     {node, `{"spec":{"podCIDR":"10.65.0.0/24"}}`, "", 0, `node "n1": spec.podCIDR: cannot be changed: the cluster writes it`},
-		"a node that votes":  {node, `{"metadata":{"labels":{"skein.dev/voter":"true"}}}`, "", 0, `node "n1": metadata.labels["skein.dev/voter"]: labels of skein.dev are the cluster's own`},
-		"no object":          {deployment, `[]`, "", 0, `Deployment default/web: want one JSON object as a merge patch`},
-		"no JSON":            {deployment, `{`, "", 0, `cannot be read as JSON: it ends too early`},
-		"no metadata":        {deployment, `{"metadata":null}`, "", 0, `deployment "web": metadata: cannot be removed`},
-		"no spec":            {deployment, `{"spec":null}`, "", 0, `deployment "web": spec.selector: cannot be changed`},
-		"the same key twice": {deployment, `{"spec":{"replicas":1,"replicas":2}}`, "", 0, `"replicas" is given twice, first on line 1`},
+		"scale":                     {deployment, `{"spec":{"replicas":5}}`, Configured, 2, `"replicas":5`},
+		"nothing":                   {deployment, `{}`, Unchanged, 1, `"replicas":3`},
+		"same value":                {deployment, `{"spec":{"replicas":3}}`, Unchanged, 1, `"replicas":3`},
+		"null deletes":              {deployment, `{"metadata":{"labels":{"tier":null}}}`, Configured, 1, `"labels":{"app":"web"}`},
+		"null restores the default": {deployment, `{"spec":{"replicas":null}}`, Configured, 2, `"replicas":1`},
+		"cordon":                    {node, `{"spec":{"unschedulable":true}}`, Configured, 1, `"spec":{"podCIDR":"10.64.0.0/24","unschedulable":true}`},
+		"never vote":                {node, `{"metadata":{"labels":{"skein.dev/voter":"never"}}}`, Configured, 0, `"skein.dev/voter":"never"`},
+		"current version":           {deployment, `{"metadata":{"resourceVersion":"5"},"spec":{"replicas":5}}`, Configured, 2, `"replicas":5`},
+		"an old version":            {deployment, `{"metadata":{"resourceVersion":"4"}}`, "", 0, `Deployment default/web has changed: it is at version 5, expected 4`},
+		"a typo":                    {deployment, `{"spec":{"replcas":5}}`, "", 0, `deployment "web": spec.replcas: unknown field; did you mean replicas?`},
+		"a wrong type":              {deployment, `{"spec":{"replicas":"5"}}`, "", 0, `deployment "web": spec.replicas: expected an integer, got the string "5"`},
+		"out of bounds":             {deployment, `{"spec":{"replicas":-5}}`, "", 0, `deployment "web": spec.replicas: -5 is less than 0`},
+		"not supported":             {deployment, `{"spec":{"template":{"spec":{"volumes":[{"name":"x","fc":{"monitors":["x"]}}]}}}}`, "", 0, `deployment "web": spec.template.spec.volumes[0].fc: not supported`},
+		"a status":                  {deployment, `{"status":{"replicas":9}}`, "", 0, `deployment "web": status: cannot be changed: it is set by the cluster`},
+		"a uid":                     {deployment, `{"metadata":{"uid":"x"}}`, "", 0, `deployment "web": metadata.uid: cannot be changed: it is set by the cluster`},
+		"an owner":                  {deployment, `{"metadata":{"ownerReferences":[{"name":"x"}]}}`, "", 0, `deployment "web": metadata.ownerReferences: cannot be changed: it is set by the cluster`},
+		"a name":                    {deployment, `{"metadata":{"name":"x"}}`, "", 0, `deployment "web": metadata.name: cannot be changed`},
+		"a kind":                    {deployment, `{"kind":"Pod"}`, "", 0, `deployment "web": kind: cannot be changed`},
+		"a selector":                {deployment, `{"spec":{"selector":{"matchLabels":{"tier":"front"}},"template":{"metadata":{"labels":{"tier":"front"}}}}}`, "", 0, `deployment "web": spec.selector: cannot be changed`},
+		"a node's key":              {node, `{"metadata":{"annotations":{"skein.dev/key":"x"}}}`, "", 0, `node "n1": metadata.annotations["skein.dev/key"]: cannot be changed: it is set by the cluster`},
+		"leaving annotation":        {node, `{"metadata":{"annotations":{"skein.dev/leaving":"x"}}}`, "", 0, `node "n1": metadata.annotations["skein.dev/leaving"]: cannot be changed: it is set by the cluster`},
+		"runs-instead annotation":   {deployment, `{"metadata":{"annotations":{"skein.dev/runs-instead":"x"}}}`, "", 0, `deployment "web": metadata.annotations["skein.dev/runs-instead"]: cannot be changed: it is set by the cluster`},
+		"instead-of annotation":     {deployment, `{"spec":{"template":{"metadata":{"annotations":{"skein.dev/instead-of":"x"}}}}}`, "", 0, `deployment "web": spec.template.metadata.annotations["skein.dev/instead-of"]: is managed by the cluster`},
+		"a canary":                  {deployment, `{"metadata":{"annotations":{"skein.dev/canary":"1"}}}`, Configured, 1, `"skein.dev/canary":"1"`},
+		"Pod CIDR":                  {node, `{"spec":{"podCIDR":"10.65.0.0/24"}}`, "", 0, `node "n1": spec.podCIDR: cannot be changed: it is set by the cluster`},
+		"voter label":               {node, `{"metadata":{"labels":{"skein.dev/voter":"true"}}}`, "", 0, `node "n1": metadata.labels["skein.dev/voter"]: skein.dev labels are reserved for the cluster`},
+		"not an object":             {deployment, `[]`, "", 0, `Deployment default/web: expected a single JSON object as a merge patch`},
+		"invalid JSON":              {deployment, `{`, "", 0, `invalid JSON: unexpected end of input`},
+		"no metadata":               {deployment, `{"metadata":null}`, "", 0, `deployment "web": metadata: cannot be removed`},
+		"no spec":                   {deployment, `{"spec":null}`, "", 0, `deployment "web": spec.selector: cannot be changed`},
+		"the same key twice":        {deployment, `{"spec":{"replicas":1,"replicas":2}}`, "", 0, `"replicas" is specified twice, first on line 1`},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -306,8 +306,7 @@ func FuzzMergePatch(f *testing.F) {
 	})
 }
 
-// patchTwice checks that what a patch makes is whole: a patch of nothing changes
-// nothing of it.
+// patchTwice checks that the result of a patch is stable: an empty patch leaves it unchanged.
 func patchTwice(t *testing.T, row *state.Row, patch []byte) {
 	t.Helper()
 	next, action, err := MergePatch(row, patch)
@@ -319,12 +318,12 @@ func patchTwice(t *testing.T, row *state.Row, patch []byte) {
 		t.Fatalf("%s after %s: %s, %v", patch, action, second, err)
 	}
 	if again.UID != row.UID || again.Key != row.Key {
-		t.Fatalf("%s made it %s %s", patch, again.Key, again.UID)
+		t.Fatalf("%s changed the identity to %s %s", patch, again.Key, again.UID)
 	}
 }
 
-// The names of Revisions are these hashes: another one would replace every Pod when the
-// cluster is upgraded. A new default belongs into podspec.DefaultNewPod.
+// Revision names contain these hashes, so a change would replace every Pod when the cluster is
+// upgraded. New defaults belong in podspec.DefaultNewPod.
 func TestTemplatesHaveTheHashOfTheFirstRelease(t *testing.T) {
 	for text, want := range map[string]string{
 		objecttest.Deployment: "f4srkgl2h5",
@@ -341,7 +340,7 @@ func TestTemplatesHaveTheHashOfTheFirstRelease(t *testing.T) {
       livenessProbe: {grpc: {port: 80}}, readinessProbe: {tcpSocket: {port: 80}}, lifecycle: {preStop: {httpGet: {port: 80}}}}]}}}}`: "j2dnrfjwtc",
 	} {
 		if got := object.TemplateHash(&parseOne(t, text).Object.(*appsv1.Deployment).Spec.Template); got != want {
-			t.Errorf("the hash is %s, want %s, of\n%s", got, want, text)
+			t.Errorf("got hash %s, want %s for\n%s", got, want, text)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func TestAnnotationsThatSteerRolloutsAreChecked(t *testing.T) {
-	faulty(t, "rollout_errors.txt", objecttest.Deployment, []fault{
+	checkErrors(t, "rollout_errors.txt", objecttest.Deployment, []mutation{
 		{`team: "blue"`, `skein.dev/rollback: never`},
 		{`team: "blue"`, `skein.dev/canary: "0"`},
 		{`team: "blue"`, `skein.dev/canary: 10%`},

@@ -6,10 +6,10 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// idleWebhook says why nothing would ever ask the webhooks of a configuration: all their rules are about
-// custom resources, of which there are none here. It is empty of any that may guard something, and of
-// other kinds.
-func idleWebhook(kind, version string, doc *value) string {
+// unusedWebhookReason returns the reason why a webhook configuration would never be called: all of
+// its rules match custom resources, which skein does not have. It returns "" for other kinds and
+// for configurations that could match something.
+func unusedWebhookReason(kind, version string, doc *value) string {
 	if !strings.HasPrefix(version, "admissionregistration.k8s.io/") || kind != "ValidatingWebhookConfiguration" && kind != "MutatingWebhookConfiguration" {
 		return ""
 	}
@@ -34,5 +34,5 @@ func idleWebhook(kind, version string, doc *value) string {
 			}
 		}
 	}
-	return "it guards custom resources alone, and there are none"
+	return "it only applies to custom resources, and the cluster has none"
 }

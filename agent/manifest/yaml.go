@@ -16,13 +16,13 @@ import (
 
 // A chunk is the text of one document.
 type chunk struct {
-	line int // of its first line in the file, from 0
+	line int // 0-based line of the file on which it starts
 	data []byte
 }
 
-// split cuts a YAML file at its "---" and "..." lines. Neither can be part of a
-// value: at the start of a line they always end the document. So does a byte-order
-// mark, with which another file begins that was joined to the first.
+// split splits a YAML file at its "---" and "..." lines. At the start of a line these always end a
+// document, so they cannot be part of a value. A byte-order mark also ends a document, since it
+// marks the start of a concatenated file.
 func split(data []byte) []chunk {
 	var out []chunk
 	start, startLine, line := 0, 0, 0
@@ -36,9 +36,9 @@ func split(data []byte) []chunk {
 		if n := bytes.IndexByte(data[at:], '\n'); n >= 0 {
 			next = at + n + 1
 		}
-		if ends, skip := marks(data[at:next]); ends {
+		if ends, skip := documentMarker(data[at:next]); ends {
 			end(at)
-			start, startLine = at+skip, line // what follows on the same line belongs to the next one
+			start, startLine = at+skip, line // the rest of the line belongs to the next document
 		}
 		at = next
 	}
@@ -46,8 +46,8 @@ func split(data []byte) []chunk {
 	return out
 }
 
-// marks reports whether a line ends a document, and how many bytes of it say so.
-func marks(line []byte) (ends bool, skip int) {
+// documentMarker reports whether line ends a document, and returns the length of the marker.
+func documentMarker(line []byte) (ends bool, skip int) {
 	rest := bytes.TrimPrefix(line, byteOrderMark)
 	skip = len(line) - len(rest)
 	if (bytes.HasPrefix(rest, []byte("---")) || bytes.HasPrefix(rest, []byte("..."))) &&
@@ -57,7 +57,7 @@ func marks(line []byte) (ends bool, skip int) {
 	return skip > 0, skip
 }
 
-// byteOrderMark is what some editors write in front of a file.
+// byteOrderMark is the UTF-8 BOM, which some editors write at the start of a file.
 var byteOrderMark = []byte("\ufeff")
 
 // blank reports whether a document holds only comments and directives.
@@ -71,28 +71,27 @@ func blank(data []byte) bool {
 	return true
 }
 
-// read turns a file into its documents, within the limits. A document is nil
-// when it is null.
+// read parses a file into its documents, enforcing the input limits. Null documents are skipped.
 func read(data []byte) ([]*value, error) {
 	data = bytes.TrimPrefix(data, byteOrderMark)
 	if len(data) > maxManifest {
 		return nil, &treeError{line: 1, msg: fmt.Sprintf("is larger than %d MB", maxManifest>>20)}
 	}
 	if bytes.IndexByte(data, 0) >= 0 {
-		return nil, &treeError{line: 1, msg: "is no text"}
+		return nil, &treeError{line: 1, msg: "is not a text file"}
 	}
 	if !utf8.Valid(data) {
-		return nil, &treeError{line: 1 + bytes.Count(data[:invalidUTF8(data)], []byte("\n")), msg: "is no UTF-8 text", hint: "save it as UTF-8"}
+		return nil, &treeError{line: 1 + bytes.Count(data[:invalidUTF8(data)], []byte("\n")), msg: "is not valid UTF-8", hint: "save it as UTF-8"}
 	}
-	data = unfenced(withLineFeeds(data))
+	data = stripFences(withLineFeeds(data))
 	if first := bytes.TrimLeft(data, " \t\r\n"); len(first) > 0 && (first[0] == '{' || first[0] == '[') {
 		docs, jsonErr := readJSON(data)
-		var fault *treeError
-		if !errors.As(jsonErr, &fault) || !fault.syntax {
+		var treeErr *treeError
+		if !errors.As(jsonErr, &treeErr) || !treeErr.syntax {
 			return docs, jsonErr
 		}
 		if docs, err := readYAML(data); err == nil {
-			return docs, nil // flow style, which looks alike
+			return docs, nil // YAML flow style looks like JSON
 		}
 		return nil, jsonErr
 	}
@@ -114,13 +113,13 @@ func invalidUTF8(data []byte) int {
 func readYAML(data []byte) ([]*value, error) {
 	chunks := split(data)
 	if len(chunks) > maxDocuments {
-		return nil, &treeError{line: 1 + chunks[maxDocuments].line, msg: fmt.Sprintf("holds more than %d documents", maxDocuments)}
+		return nil, &treeError{line: 1 + chunks[maxDocuments].line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
 	}
 	var docs []*value
 	for _, c := range chunks {
 		if list, err := c.json(); err == nil && list != nil {
 			if docs = append(docs, list...); len(docs) > maxDocuments {
-				return nil, &treeError{line: 1 + c.line, msg: fmt.Sprintf("holds more than %d documents", maxDocuments)}
+				return nil, &treeError{line: 1 + c.line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
 			}
 			continue
 		}
@@ -135,15 +134,15 @@ func readYAML(data []byte) ([]*value, error) {
 		if err != nil {
 			return nil, err
 		}
-		if v.shape != nothing {
+		if v.shape != null {
 			docs = append(docs, v)
 		}
 	}
 	return docs, nil
 }
 
-// json reads a document that is JSON, as files of a folder may be that are sent as
-// one: YAML would not take tabs before a line. It is nil of any other.
+// json parses the chunk as JSON, or returns nil if it is not a JSON object. Concatenated files may
+// mix JSON and YAML, and the YAML parser rejects JSON that is indented with tabs.
 func (c chunk) json() ([]*value, error) {
 	if first := bytes.TrimLeft(c.data, " \t\r\n"); len(first) == 0 || first[0] != '{' {
 		return nil, nil
@@ -151,47 +150,47 @@ func (c chunk) json() ([]*value, error) {
 	return readJSONFrom(c.data, c.line)
 }
 
-// maxMarks bounds the signs by which a YAML text makes values, before it is
-// parsed: a parsed value costs some 300 bytes of memory.
+// maxMarks limits the number of characters that can start a YAML value. It is checked before
+// parsing, because each parsed value takes about 300 bytes of memory.
 const maxMarks = 5 * maxNodes
 
-// check refuses a document that would be costly to parse.
+// check rejects a document that would be expensive to parse.
 func (c chunk) check() error {
 	if len(c.data) > maxDocument {
-		return &treeError{line: c.line + 1, msg: fmt.Sprintf("is a document larger than %d MB", maxDocument>>20)}
+		return &treeError{line: c.line + 1, msg: fmt.Sprintf("document is larger than %d MB", maxDocument>>20)}
 	}
-	marks, deep := 0, 0
+	documentMarker, brackets := 0, 0
 	for i, b := range c.data {
 		switch b {
 		case '\n', ',':
-			marks++
+			documentMarker++
 		case '[', '{':
-			marks++
-			if deep++; deep > 10*maxNodes {
-				return &treeError{line: c.line + 1, msg: "is nested too deep"}
+			documentMarker++
+			if brackets++; brackets > 10*maxNodes {
+				return &treeError{line: c.line + 1, msg: "is nested too deeply"}
 			}
 		case ':', '-', '?':
 			if i+1 == len(c.data) || c.data[i+1] <= ' ' {
-				marks++
+				documentMarker++
 			}
 		}
 	}
-	if marks > maxMarks {
-		return &treeError{line: c.line + 1, msg: fmt.Sprintf("holds more than %d values", maxNodes)}
+	if documentMarker > maxMarks {
+		return &treeError{line: c.line + 1, msg: fmt.Sprintf("contains more than %d values", maxNodes)}
 	}
 	return nil
 }
 
-// parse reads the one document that a chunk holds.
+// parse parses the chunk's single document.
 func (c chunk) parse() (*yaml.Node, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(c.data))
 	var n, more yaml.Node
 	if err := dec.Decode(&n); err != nil {
 		return nil, c.syntax(err)
 	}
-	if err := dec.Decode(&more); !errors.Is(err, io.EOF) { // the parser stops where a document seems to end
+	if err := dec.Decode(&more); !errors.Is(err, io.EOF) { // the parser stops at the apparent end of a document
 		if err == nil {
-			err = fmt.Errorf("line %d: a document ends before this, without a line of ---", more.Line)
+			err = fmt.Errorf("line %d: missing --- before this document", more.Line)
 		}
 		return nil, c.syntax(err)
 	}
@@ -200,11 +199,11 @@ func (c chunk) parse() (*yaml.Node, error) {
 
 var yamlLine = regexp.MustCompile(`^(?:yaml: )?(?:line (\d+): )?(.*)$`)
 
-// maxSearched is how large a document may be that is read several times to find its fault.
+// maxSearched is the size limit for parsing a document repeatedly to locate an error.
 const maxSearched = 256 << 10
 
-// unreadableFrom returns the first line with which a document cannot be read for this reason, 0 if
-// that is not known. The parser names the line before, or that on which the structure around it begins.
+// unreadableFrom returns the first line at which parsing fails with the given reason, or 0 if
+// unknown. The parser itself reports the previous line, or the start of the enclosing structure.
 func (c chunk) unreadableFrom(reason string) int {
 	if len(c.data) > maxSearched {
 		return 0
@@ -226,36 +225,36 @@ func (c chunk) unreadableFrom(reason string) int {
 	return n + 1
 }
 
-// syntax places a parser's error in the file.
+// syntax converts a parser error to a treeError with a line number in the file.
 func (c chunk) syntax(err error) error {
 	if o, found := c.unclosed(); found {
-		return o.fault(c.line)
+		return o.toError(c.line)
 	}
 	m := yamlLine.FindStringSubmatch(strings.SplitN(err.Error(), "\n", 2)[0])
-	out := &treeError{line: c.line + 1, syntax: true, msg: "cannot be read as YAML: " + err.Error()}
+	out := &treeError{line: c.line + 1, syntax: true, msg: "invalid YAML: " + err.Error()}
 	if m == nil {
 		return out
 	}
-	out.msg = "cannot be read as YAML: " + m[2]
+	out.msg = "invalid YAML: " + m[2]
 	if n, err := strconv.Atoi(m[1]); err == nil {
 		out.line = c.line + n
 	}
-	indented := m[2] == "did not find expected key" || m[2] == "did not find expected '-' indicator"
-	if indented || strings.HasPrefix(m[2], "found a tab") {
+	badIndent := m[2] == "did not find expected key" || m[2] == "did not find expected '-' indicator"
+	if badIndent || strings.HasPrefix(m[2], "found a tab") {
 		if n := c.unreadableFrom(m[2]); n > 0 {
 			out.line = c.line + n
 		}
 	}
-	if indented {
-		out.hint = "indent the line like those beside it"
+	if badIndent {
+		out.hint = "align the line with its siblings"
 	}
 	for line := range bytes.Lines(c.data) {
 		if indent := line[:len(line)-len(bytes.TrimLeft(line, " \t"))]; bytes.ContainsRune(indent, '\t') {
-			out.hint = "indent with spaces: YAML does not take tabs"
+			out.hint = "indent with spaces; YAML does not allow tabs"
 			break
 		}
 		if bytes.HasPrefix(bytes.TrimSpace(line), []byte("//")) {
-			out.hint = "remove lines that begin with //: JSON has no comments, and those of YAML begin with #"
+			out.hint = "remove lines that start with //; JSON has no comments, and YAML comments start with #"
 			break
 		}
 	}

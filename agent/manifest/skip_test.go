@@ -25,18 +25,18 @@ metadata: {name: m}
 
 func TestWhatIsNotSupportedIsLeftOutWhenAPersonAsks(t *testing.T) {
 	if _, err := Parse("x.yaml", []byte(unsupportedText), ""); err == nil {
-		t.Error("it is taken without a word")
+		t.Error("Parse accepted unsupported input")
 	}
-	all, _, left, err := ParseSupported("x.yaml", []byte(unsupportedText), nil, "")
+	all, _, skipped, err := ParseSupported("x.yaml", []byte(unsupportedText), nil, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := strings.Join(append(left, Doubts(all)...), "\n")
-	want := `x.yaml:10: kind: the kind Widget of example.com/v1 is a custom resource, which is not supported: m is left out
-x.yaml:5: pod "a": spec.schedulerName: is not supported, and left out
-x.yaml:7: pod "a": spec.containers[0].resources.limits["nvidia.com/gpu"]: is not supported, and left out`
-	if diff := cmp.Diff(want, told); diff != "" {
-		t.Errorf("told (-want +got):\n%s", diff)
+	warnings := strings.Join(append(skipped, Doubts(all)...), "\n")
+	want := `x.yaml:10: kind: kind Widget in example.com/v1 is a custom resource, which is not supported: m was skipped
+x.yaml:5: pod "a": spec.schedulerName: is not supported and was skipped
+x.yaml:7: pod "a": spec.containers[0].resources.limits["nvidia.com/gpu"]: is not supported and was skipped`
+	if diff := cmp.Diff(want, warnings); diff != "" {
+		t.Errorf("warnings (-want +got):\n%s", diff)
 	}
 	limits := all[0].Object.(*corev1.Pod).Spec.Containers[0].Resources.Limits
 	if len(all) != 1 || len(limits) != 1 || limits.Cpu().Value() != 1 {
@@ -44,7 +44,7 @@ x.yaml:7: pod "a": spec.containers[0].resources.limits["nvidia.com/gpu"]: is not
 	}
 }
 
-// TestWhatKeepsSomethingClosedIsNeverLeftOut has settings and kinds that restrict.
+// Settings and kinds that restrict access must never be skipped.
 func TestWhatKeepsSomethingClosedIsNeverLeftOut(t *testing.T) {
 	pod := "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: c, image: 'i:1'}], "
 	for _, text := range []string{
@@ -62,58 +62,58 @@ func TestWhatKeepsSomethingClosedIsNeverLeftOut(t *testing.T) {
 }
 
 func TestWhatChangesNothingThatRunsIsLeftOutWithAWarning(t *testing.T) {
-	for _, tt := range []struct{ manifest, was, is, told string }{
-		{objecttest.PersistentVolumeClaim, "{requests: {storage: 10Gi}}", "{requests: {storage: 10Gi}, limits: {storage: 20Gi}}", "spec.resources.limits: is left out: a claim gets"},
-		{objecttest.PersistentVolume, "Retain", "Recycle", "spec.persistentVolumeReclaimPolicy: is left out: with Retain"},
-		{objecttest.Service, "10.96.7.7", "10.96.7.7\n  ipFamilyPolicy: PreferDualStack", "spec.ipFamilyPolicy: is left out: the cluster's addresses are IPv4"},
-		{objecttest.Service, "10.96.7.7", "10.96.7.7\n  trafficDistribution: PreferClose", "spec.trafficDistribution: is left out"},
-		{objecttest.Service, "sessionAffinity: ClientIP", "sessionAffinity: ClientIP\n  sessionAffinityConfig: {clientIP: {timeoutSeconds: 60}}", "timeoutSeconds: is left out: a client stays"},
+	for _, tt := range []struct{ manifest, from, to, warnings string }{
+		{objecttest.PersistentVolumeClaim, "{requests: {storage: 10Gi}}", "{requests: {storage: 10Gi}, limits: {storage: 20Gi}}", "spec.resources.limits: is ignored: a claim's size is set by"},
+		{objecttest.PersistentVolume, "Retain", "Recycle", "spec.persistentVolumeReclaimPolicy: is ignored: with Retain"},
+		{objecttest.Service, "10.96.7.7", "10.96.7.7\n  ipFamilyPolicy: PreferDualStack", "spec.ipFamilyPolicy: is ignored: only IPv4 is supported"},
+		{objecttest.Service, "10.96.7.7", "10.96.7.7\n  trafficDistribution: PreferClose", "spec.trafficDistribution: is ignored"},
+		{objecttest.Service, "sessionAffinity: ClientIP", "sessionAffinity: ClientIP\n  sessionAffinityConfig: {clientIP: {timeoutSeconds: 60}}", "timeoutSeconds: is ignored: a client stays"},
 	} {
-		changed := strings.Replace(tt.manifest, tt.was, tt.is, 1)
+		changed := strings.Replace(tt.manifest, tt.from, tt.to, 1)
 		if changed == tt.manifest {
-			t.Fatalf("%q is not in the manifest", tt.was)
+			t.Fatalf("%q is not in the manifest", tt.from)
 		}
 		with, err := Parse("m.yaml", []byte(changed), "")
 		if err != nil {
-			t.Errorf("%s: %v", tt.is, err)
+			t.Errorf("%s: %v", tt.to, err)
 			continue
 		}
 		without, err := Parse("m.yaml", []byte(tt.manifest), "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := Doubts(with); len(told) != 1 || !strings.Contains(told[0], tt.told) {
-			t.Errorf("%s: told %q", tt.is, told)
+		if warnings := Doubts(with); len(warnings) != 1 || !strings.Contains(warnings[0], tt.warnings) {
+			t.Errorf("%s: got warnings %q", tt.to, warnings)
 		}
 		if diff := cmp.Diff(without[0].Object, with[0].Object); diff != "" {
-			t.Errorf("%s changes the object (-without +with):\n%s", tt.is, diff)
+			t.Errorf("%s changes the object (-without +with):\n%s", tt.to, diff)
 		}
 	}
 }
 
 func TestKindsWithoutWhichTheSameRunsAreLeftOut(t *testing.T) {
 	const watch = "apiVersion: monitoring.coreos.com/v1\nkind: ServiceMonitor\nmetadata: {name: m}\n"
-	all, _, left, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), nil, "")
+	all, _, skipped, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), nil, "")
 	if err != nil || len(all) != 1 {
 		t.Fatalf("%d objects, %v", len(all), err)
 	}
-	if len(left) != 2 || !strings.HasSuffix(left[0], "ServiceMonitor m is left out: it is for an operator of Prometheus") || !strings.Contains(left[1], "CSIDriver d is left out") {
-		t.Errorf("told %q", left)
+	if len(skipped) != 2 || !strings.HasSuffix(skipped[0], "ServiceMonitor m is ignored: it configures a Prometheus operator") || !strings.Contains(skipped[1], "CSIDriver d is ignored") {
+		t.Errorf("got warnings %q", skipped)
 	}
-	if all, _, left, err := ParseApplied("m.yaml", []byte(watch), nil, ""); err != nil || len(all) > 0 || len(left) != 1 {
-		t.Errorf("of nothing else %d objects, told %q, %v", len(all), left, err)
+	if all, _, skipped, err := ParseApplied("m.yaml", []byte(watch), nil, ""); err != nil || len(all) > 0 || len(skipped) != 1 {
+		t.Errorf("only skipped kinds: got %d objects, warnings %q, %v", len(all), skipped, err)
 	}
 	if all, _, err := ParseNames("m.yaml", []byte(watch), nil, ""); err != nil || len(all) > 0 {
-		t.Errorf("a deletion of it means %d objects, %v", len(all), err)
+		t.Errorf("ParseNames: got %d objects, %v; want none", len(all), err)
 	}
 	if _, _, _, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+strings.Replace(watch, "ServiceMonitor", "Prometheus", 1)), nil, ""); err == nil {
-		t.Error("a Prometheus that was to run is left out")
+		t.Error("a Prometheus, which runs Pods, was skipped")
 	}
 }
 
 func TestADeletionReadsPastKindsThatThereAreNot(t *testing.T) {
 	all, _, err := ParseNames("x.yaml", []byte(unsupportedText), nil, "")
 	if err != nil || len(all) != 1 || all[0].Object.GetName() != "a" {
-		t.Errorf("it means %d objects, %v", len(all), err)
+		t.Errorf("got %d objects, %v; want only Pod a", len(all), err)
 	}
 }

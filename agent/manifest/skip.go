@@ -1,0 +1,49 @@
+package manifest
+
+// ParseApplied is like ParseFiles, but also returns a message for each object that it skipped
+// because the object would have no effect.
+func ParseApplied(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, skipped []string, err error) {
+	p := parser{file: filename, namespace: namespace}
+	if err := p.files(data, starts); err != nil {
+		return nil, 0, nil, err
+	}
+	return p.out, p.generated, p.skippedMessages(), nil
+}
+
+func (p *parser) skippedMessages() (msgs []string) {
+	for _, e := range p.skipped {
+		msgs = append(msgs, e.Error())
+	}
+	return msgs
+}
+
+// ParseSupported is like ParseFiles, but skips unsupported objects and fields if the rest runs the
+// same without them. skipped has a message for each skipped object; [Warnings] reports skipped
+// fields.
+func ParseSupported(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, skipped []string, err error) {
+	p := parser{file: filename, namespace: namespace, skipUnsupported: true}
+	if err := p.files(data, starts); err != nil {
+		return nil, 0, nil, err
+	}
+	if len(p.out) == 0 && !p.skippedNoop {
+		return nil, 0, nil, &Error{File: filename, Msg: "contains no supported objects"}
+	}
+	return p.out, p.generated, p.skippedMessages(), nil
+}
+
+// ParsePartial returns whatever objects can be decoded from an invalid manifest. Use them only to
+// find further errors.
+func Readable(filename string, data []byte, namespace string) []Manifest {
+	p := parser{file: filename, namespace: namespace}
+	_ = p.text(data) // the caller already has the error
+	return append(p.out, p.partial...)
+}
+
+// displayName returns the name of an object of any kind, for use in a message.
+func displayName(doc *value) string {
+	name := stringValue(doc.at("metadata").at("name"))
+	if name == "" {
+		return "(unnamed)"
+	}
+	return name
+}
