@@ -14,42 +14,42 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// tellAccess warns, once for a set, that Pods cannot reach Kubernetes' API: where bindings give
-// rights to a ServiceAccount, what runs as that one most likely asks for it.
-func (s *Store) tellAccess(all *applySet, i int) ([]string, error) {
-	binds := func(obj object.Object) bool { return len(subjectsOf(obj)) > 0 }
-	if !binds(all.out.Objects[i]) || all.out.Results[i].Action == manifest.Unchanged || slices.IndexFunc(all.out.Objects, binds) != i {
+// warnAPIAccess warns, once per apply set, that Pods cannot reach the Kubernetes API. A workload
+// whose ServiceAccount has a role binding most likely needs it.
+func (s *Store) warnAPIAccess(set *applySet, i int) ([]string, error) {
+	binds := func(obj object.Object) bool { return len(bindingSubjects(obj)) > 0 }
+	if !binds(set.out.Objects[i]) || set.out.Results[i].Action == manifest.Unchanged || slices.IndexFunc(set.out.Objects, binds) != i {
 		return nil, nil
 	}
 	bound := make(map[state.Key]bool)
-	for _, obj := range all.out.Objects {
-		for _, subject := range subjectsOf(obj) {
+	for _, obj := range set.out.Objects {
+		for _, subject := range bindingSubjects(obj) {
 			if subject.Kind == rbacv1.ServiceAccountKind {
 				bound[state.Key{Kind: object.KindServiceAccount, Namespace: subject.Namespace, Name: subject.Name}] = true
 			}
 		}
 	}
-	var run []string
-	for _, obj := range all.out.Objects {
-		template, makes := object.PodTemplateOf(obj)
-		if makes && bound[state.Key{Kind: object.KindServiceAccount, Namespace: obj.GetNamespace(), Name: core.AccountOf(template.Spec)}] && !declines(template.Spec) {
-			run = append(run, singular(object.KeyOf(obj))+"/"+obj.GetName())
+	var workloads []string
+	for _, obj := range set.out.Objects {
+		template, hasTemplate := object.PodTemplateOf(obj)
+		if hasTemplate && bound[state.Key{Kind: object.KindServiceAccount, Namespace: obj.GetNamespace(), Name: core.AccountOf(template.Spec)}] && !tokenDisabled(template.Spec) {
+			workloads = append(workloads, singular(object.KeyOf(obj))+"/"+obj.GetName())
 		}
 	}
-	out := "bindings of roles are kept, and have no effect yet: Pods cannot reach Kubernetes' API"
-	if len(run) > 0 {
-		out += fmt.Sprintf("; what asks it will fail, which %s may do", some(run))
+	out := "role bindings are stored but have no effect yet: Pods cannot reach the Kubernetes API"
+	if len(workloads) > 0 {
+		out += fmt.Sprintf("; %s may depend on it and fail", joinFew(workloads))
 	}
 	return []string{out}, nil
 }
 
-// declines tells whether a Pod says that it wants no token.
-func declines(spec *corev1.PodSpec) bool {
+// tokenDisabled reports whether a Pod opts out of its ServiceAccount token.
+func tokenDisabled(spec *corev1.PodSpec) bool {
 	return spec.AutomountServiceAccountToken != nil && !*spec.AutomountServiceAccountToken
 }
 
-// subjectsOf are those to whom a binding gives rights.
-func subjectsOf(obj object.Object) []rbacv1.Subject {
+// bindingSubjects returns the subjects of a RoleBinding or ClusterRoleBinding.
+func bindingSubjects(obj object.Object) []rbacv1.Subject {
 	switch b := obj.(type) {
 	case *rbacv1.RoleBinding:
 		return rbac.SubjectsOf(b)

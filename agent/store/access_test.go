@@ -40,43 +40,43 @@ func TestABindingIsKeptAndSaysOnceThatItHasNoEffect(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var told []string
+	var warnings []string
 	for _, r := range done.Results {
-		told = append(told, r.Warnings...)
+		warnings = append(warnings, r.Warnings...)
 	}
-	if len(told) != 1 || !strings.HasSuffix(told[0], "what asks it will fail, which pod/state may do") {
-		t.Errorf("told %q", told)
+	if len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may depend on it and fail") {
+		t.Errorf("got warnings %q", warnings)
 	}
 }
 
-// As in Kubernetes, the namespace of a RoleBinding is that of its ServiceAccounts that name none.
+// As in Kubernetes, a ServiceAccount subject defaults to the namespace of the RoleBinding.
 func TestAServiceAccountOfARoleBindingNeedsNoNamespace(t *testing.T) {
-	cluster, own, found := strings.Cut(accessText, "kind: RoleBinding")
+	cluster, namespaced, found := strings.Cut(accessText, "kind: RoleBinding")
 	if !found {
 		t.Fatal("the manifest has no RoleBinding")
 	}
-	bare := strings.Replace(own, ", namespace: default", "", 1)
+	bare := strings.Replace(namespaced, ", namespace: default", "", 1)
 	done, err := withDefault(t).Apply(t.Context(), Writer{}, manifests(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding"+bare), ApplyOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told := done.Results[0].Warnings; len(told) != 1 || !strings.HasSuffix(told[0], "which pod/state may do") {
-		t.Errorf("told %q", told)
+	if warnings := done.Results[0].Warnings; len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may depend on it and fail") {
+		t.Errorf("got warnings %q", warnings)
 	}
-	_, err = manifest.Parse("m.yaml", []byte(strings.Replace(cluster, ", namespace: default", "", 1)+own), "")
-	if err == nil || !strings.Contains(err.Error(), `clusterrolebinding "system:state": subjects[0].namespace: is missing`) {
-		t.Errorf("a ClusterRoleBinding without it: %v", err)
+	_, err = manifest.Parse("m.yaml", []byte(strings.Replace(cluster, ", namespace: default", "", 1)+namespaced), "")
+	if err == nil || !strings.Contains(err.Error(), `clusterrolebinding "system:state": subjects[0].namespace: is required`) {
+		t.Errorf("ClusterRoleBinding without a subject namespace: got %v", err)
 	}
 }
 
 func TestOnlyAnAdministratorWritesRolesAndBindings(t *testing.T) {
 	s := withDefault(t)
-	denied := errors.New("anna may not do this")
+	denied := errors.New("permission denied for anna")
 	_, err := s.Apply(t.Context(), Writer{Name: "anna", Denied: denied}, manifests(t, accessText), ApplyOptions{})
 	if !errors.Is(err, denied) {
 		t.Errorf("got %v", err)
 	}
 	if _, err := s.Apply(t.Context(), Writer{Name: "anna", Denied: denied}, manifests(t, accessText[:strings.Index(accessText, "---")]), ApplyOptions{}); err != nil {
-		t.Errorf("a ServiceAccount: %v", err)
+		t.Errorf("apply ServiceAccount: %v", err)
 	}
 }

@@ -11,11 +11,11 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// ErrNoSealer says that Secrets can be neither read nor written here.
-var ErrNoSealer = errors.New("this node holds no sealing key")
+// ErrNoSealer is returned when this node cannot read or write Secrets.
+var ErrNoSealer = errors.New("this node has no sealing key")
 
-// Unsealed returns a row with the values of a Secret in clear, any other as it is.
-// It must not be kept, logged or written.
+// Unsealed returns row with its values decrypted if it is a Secret, and unchanged otherwise. The
+// result must not be retained, logged or written.
 func (s *Store) Unsealed(row *state.Row) (*state.Row, error) {
 	if row.Key.Kind != object.KindSecret {
 		return row, nil
@@ -26,10 +26,10 @@ func (s *Store) Unsealed(row *state.Row) (*state.Row, error) {
 	return object.OpenRow(row, s.cfg.Sealer)
 }
 
-// admit is the last look at an object that somebody writes, and the operation that writes
-// it over before, nil for a new one. set are the objects of the same manifest; nil where
-// the change comes beside the manifests. asked is obj without what the cluster filled in, or nil.
-func (s *Store) admit(by Writer, obj, asked object.Object, before *state.Row, set []manifest.Manifest) (*logv1.Op, error) {
+// admit runs the final checks on obj and returns the operation that writes it. before is the
+// current row, or nil for a new object. set holds the manifests applied with obj, and is nil for
+// changes that do not come from a manifest. requested is obj before defaulting, or nil.
+func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row, set []manifest.Manifest) (*logv1.Op, error) {
 	if err := s.checkFormat(obj); err != nil {
 		return nil, err
 	}
@@ -78,32 +78,34 @@ func (s *Store) admit(by Writer, obj, asked object.Object, before *state.Row, se
 			return nil, err
 		}
 	}
-	if err := s.trackFields(by, obj, asked, before, set != nil); err != nil {
+	if err := s.trackFields(by, obj, requested, before, set != nil); err != nil {
 		return nil, err
 	}
 	return object.Put(obj, expect)
 }
 
-// checkFormat refuses what a member of the cluster would misread.
+// checkFormat rejects an object that some node in the cluster would misread.
 func (s *Store) checkFormat(obj object.Object) error {
 	if s.cfg.Format == nil {
 		return nil
 	}
-	need, because, err := object.Format(obj)
+	need, feature, err := object.Format(obj)
 	if err != nil {
 		return err
 	}
-	if have := s.cfg.Format(); need > have {
+	if current := s.cfg.Format(); need > current {
 		return errorf(Refused,
-			"upgrade every node, and try again a few seconds after the last of them is back (\"skein get nodes -o wide\" shows their versions)",
-			"%s of %s needs format %d, and the cluster has %d: a node is away or has an older build; nothing was changed",
-			because, object.KeyOf(obj), need, have)
+			"upgrade all nodes, then try again a few seconds after the last one is back (\"skein get "+
+				"nodes -o wide\" shows their versions)",
+			"%s in %s requires stored format %d, but the cluster is at format %d because a node is "+
+				"down or runs an older version; nothing was changed",
+			feature, object.KeyOf(obj), need, current)
 	}
 	return nil
 }
 
-// checkPolicyChange lets only administrators say what the Pods of a namespace may do
-// to their machines.
+// checkPolicyChange allows only administrators to change the host access that a namespace grants to
+// its Pods.
 func checkPolicyChange(by Writer, obj object.Object, before *state.Row) error {
 	ns, ok := obj.(*corev1.Namespace)
 	if !ok {
@@ -122,11 +124,11 @@ func checkPolicyChange(by Writer, obj object.Object, before *state.Row) error {
 	return by.Denied
 }
 
-// checkPodSecurity refuses what the namespace of a Pod does not allow. The node looks
-// again at what it is about to run.
+// checkPodSecurity rejects Pod privileges that the namespace does not allow. The node checks again
+// before it runs the Pod.
 func (s *Store) checkPodSecurity(obj object.Object, set []manifest.Manifest) error {
-	wants := object.PrivilegesOf(obj)
-	if len(wants) == 0 {
+	privileges := object.PrivilegesOf(obj)
+	if len(privileges) == 0 {
 		return nil
 	}
 	key := state.Key{Kind: object.KindNamespace, Name: obj.GetNamespace()}
@@ -142,20 +144,20 @@ func (s *Store) checkPodSecurity(obj object.Object, set []manifest.Manifest) err
 			ns = given
 		}
 	}
-	var lacks []lack
-	for _, w := range wants {
+	var violations []violation
+	for _, w := range privileges {
 		if !w.AllowedBy(ns) {
-			lacks = append(lacks, lack{Privilege: w, of: object.KeyOf(obj)})
+			violations = append(violations, violation{Privilege: w, key: object.KeyOf(obj)})
 		}
 	}
-	if len(lacks) == 0 {
+	if len(violations) == 0 {
 		return nil
 	}
-	return lacking(lacks)[0] // of one namespace
+	return violationErrors(violations)[0] // all violations are in one namespace
 }
 
-// CheckNotKept refuses to change or delete the copy of a ConfigMap or Secret that a
-// Revision keeps: its Pods would not start again. row may be nil.
+// CheckNotRevisionCopy rejects changing or deleting a Revision's copy of a ConfigMap or Secret,
+// without which its Pods could not restart. row may be nil.
 func (s *Store) CheckNotKept(row *state.Row) error {
 	if row == nil || row.Key.Kind != object.KindConfigMap && row.Key.Kind != object.KindSecret {
 		return nil
@@ -166,15 +168,14 @@ func (s *Store) CheckNotKept(row *state.Row) error {
 	}
 	for _, rev := range s.state().List(object.KindRevision, row.Key.Namespace, "") {
 		if rev.UID == uid {
-			return errorf(Refused, "change the one that it was copied from: that makes a new revision",
-				"%s %q is kept with revision %s, and goes with it; nothing was changed", row.Key.Kind, row.Key.Name, rev.Key.Name)
+			return errorf(Refused, "change the original instead, which creates a new revision",
+				"%s %q belongs to revision %s and is deleted with it; nothing was changed", row.Key.Kind, row.Key.Name, rev.Key.Name)
 		}
 	}
 	return nil
 }
 
-// checkNamespace refuses objects in a namespace that neither is there nor comes
-// with them.
+// checkNamespace returns an error unless the namespace exists or is part of set.
 func (s *Store) checkNamespace(ns string, set []manifest.Manifest) error {
 	if ns == "" || ns == DefaultNamespace {
 		return nil
@@ -192,12 +193,12 @@ func (s *Store) checkNamespace(ns string, set []manifest.Manifest) error {
 			return nil
 		}
 	}
-	return errorf(NoNamespace, "make it with \"skein create namespace "+ns+"\"", "namespace %q not found; nothing was changed", ns)
+	return errorf(NoNamespace, `create it with "skein create namespace `+ns+"\"", "namespace %q not found; nothing was changed", ns)
 }
 
-// trackFields notes in obj who changes it, before it is written over a row, nil for a new
-// one. Of what asked lacks, the cluster has filled it in.
-func (s *Store) trackFields(by Writer, obj, asked object.Object, before *state.Row, whole bool) error { //nolint:revive // whole is a fact, not a mode
+// trackFields records the writer in the managedFields of obj. before is the current row, or nil for
+// a new object. Values that are not in requested were filled in by the cluster.
+func (s *Store) trackFields(by Writer, obj, requested object.Object, before *state.Row, whole bool) error { //nolint:revive // whole describes the change; it is not a mode
 	var old object.Object
 	if before != nil {
 		var err error
@@ -206,9 +207,9 @@ func (s *Store) trackFields(by Writer, obj, asked object.Object, before *state.R
 		}
 		object.Default(old)
 	}
-	return manifest.Sign(obj, old, asked, s.manager(by, whole))
+	return manifest.Sign(obj, old, requested, s.manager(by, whole))
 }
 
-func (s *Store) manager(by Writer, whole bool) manifest.Writer { //nolint:revive // likewise
+func (s *Store) manager(by Writer, whole bool) manifest.Writer { //nolint:revive // see trackFields
 	return manifest.Writer{Name: by.Name, Whole: whole, Time: s.cfg.Now()}
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// allocations are the addresses and node ports that no Service may be given: those of all
-// Services in the store, and the ports that agents listen on. They are
-// kept from one transaction to the next, so that to write one Service costs what
-// has changed since the last, and not what is there. The zero value knows nothing.
+// allocations caches the addresses and node ports that are in use: those of all stored Services,
+// and the ports that agents listen on. It is kept across transactions, so the cost of writing a
+// Service depends on the changes since the last write rather than on the number of Services. The
+// zero value is an empty cache.
 type allocations struct {
-	index  uint64 // up to where the store has been read
+	index  uint64 // store index up to which the cache is current
 	epoch  string
 	held   map[state.Key]allocation
-	owners map[string][]string // as ownerOf names them, by address or port
+	owners map[string][]string // ownerName values, by address or port
 }
 
 type allocation struct {
@@ -28,18 +28,18 @@ type allocation struct {
 	keys    []string
 }
 
-// update reads what has changed in the store.
+// update catches up with changes in the store.
 func (c *allocations) update(ctx context.Context, store *state.Store) error {
 	for batch, err := range state.Whole(store.Follow(ctx, c.index, c.epoch, []state.Selector{{Kind: object.KindService}, {Kind: object.KindNode}})) {
 		if err != nil {
 			return err
 		}
-		return c.take(batch)
+		return c.applyBatch(batch)
 	}
 	return ctx.Err()
 }
 
-func (c *allocations) take(batch state.Batch) error {
+func (c *allocations) applyBatch(batch state.Batch) error {
 	before := c.held
 	if batch.Reset {
 		c.held, c.owners = map[state.Key]allocation{}, map[string][]string{}
@@ -47,24 +47,24 @@ func (c *allocations) take(batch state.Batch) error {
 	for _, key := range batch.Deletes {
 		c.drop(key)
 	}
-	for _, row := range batch.Puts { // first all that is given up: one may have what another had
+	for _, row := range batch.Puts { // release first: an allocation may have moved between objects
 		if !batch.Reset {
 			c.drop(row.Key)
 		}
 	}
 	for _, row := range batch.Puts {
-		has, known := before[row.Key]
-		if !known || has.uid != row.UID || has.version != row.Version {
+		alloc, known := before[row.Key]
+		if !known || alloc.uid != row.UID || alloc.version != row.Version {
 			keys, err := allocatedBy(row)
 			if err != nil {
-				c.index = 0 // begin anew next time
+				c.index = 0 // rebuild on the next update
 				return err
 			}
-			has = allocation{uid: row.UID, version: row.Version, keys: keys}
+			alloc = allocation{uid: row.UID, version: row.Version, keys: keys}
 		}
-		c.held[row.Key] = has
-		for _, key := range has.keys {
-			c.owners[key] = append(c.owners[key], ownerOf(row.Key))
+		c.held[row.Key] = alloc
+		for _, key := range alloc.keys {
+			c.owners[key] = append(c.owners[key], ownerName(row.Key))
 		}
 	}
 	c.index, c.epoch = batch.Index, batch.StoreID
@@ -73,34 +73,35 @@ func (c *allocations) take(batch state.Batch) error {
 
 func (c *allocations) drop(key state.Key) {
 	for _, k := range c.held[key].keys {
-		left := slices.DeleteFunc(c.owners[k], func(who string) bool { return who == ownerOf(key) })
-		if c.owners[k] = left; len(left) == 0 {
+		remaining := slices.DeleteFunc(c.owners[k], func(name string) bool { return name == ownerName(key) })
+		if c.owners[k] = remaining; len(remaining) == 0 {
 			delete(c.owners, k)
 		}
 	}
 	delete(c.held, key)
 }
 
-// ownerOf names whoever has an address or a port, for a person to read.
-func ownerOf(key state.Key) string {
+// ownerName returns the display name of the owner of an address or port.
+func ownerName(key state.Key) string {
 	if key.Kind == object.KindNode {
 		return "node " + key.Name
 	}
 	return "service " + key.Namespace + "/" + key.Name
 }
 
-// owner returns who has an address or a port, "" if nobody or only me, or those who leave.
-func (c *allocations) owner(key, me string, leaving ...string) string {
+// owner returns the owner of an address or port, ignoring self and the leaving owners. It returns
+// "" if there is none.
+func (c *allocations) owner(key, self string, leaving ...string) string {
 	first := ""
-	for _, who := range c.owners[key] {
-		if who != me && !slices.Contains(leaving, who) && (first == "" || who < first) {
-			first = who // of several always the same is told
+	for _, name := range c.owners[key] {
+		if name != self && !slices.Contains(leaving, name) && (first == "" || name < first) {
+			first = name // pick deterministically
 		}
 	}
 	return first
 }
 
-// allocatedBy lists what a stored Service or an agent has that no Service may be given.
+// allocatedBy lists the addresses and ports that a stored Service or Node uses.
 func allocatedBy(row *state.Row) ([]string, error) {
 	var keys []string
 	if row.Key.Kind == object.KindNode {

@@ -30,19 +30,19 @@ func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.
 	return out
 }
 
-// allow has namespaces allow what the objects of a set were refused for, if the request asks
-// for that and who makes it may. It reports whether the set is worth another look.
-func (s *Store) allow(set *applySet, lacks []lack) (bool, error) {
-	may := set.Allow && set.by.Denied == nil
-	if !may || len(lacks) == 0 || len(set.allowed) > 0 {
+// allow grants namespaces the privileges that the set's objects were rejected for, if the request
+// asks for that and the writer is permitted to. It reports whether the set should be planned again.
+func (s *Store) allow(set *applySet, violations []violation) (bool, error) {
+	permitted := set.Allow && set.by.Denied == nil
+	if !permitted || len(violations) == 0 || len(set.allowed) > 0 {
 		return false, nil
 	}
 	kind, _ := object.KindNamed(object.KindNamespace)
-	set.allowed = make(map[string][]lack)
-	for _, l := range lacks {
-		set.allowed[l.of.Namespace] = append(set.allowed[l.of.Namespace], l)
+	set.allowed = make(map[string][]violation)
+	for _, l := range violations {
+		set.allowed[l.key.Namespace] = append(set.allowed[l.key.Namespace], l)
 	}
-	for name, lacks := range set.allowed {
+	for name, violations := range set.allowed {
 		ns := &corev1.Namespace{}
 		if row, ok := s.state().Get(state.Key{Kind: object.KindNamespace, Name: name}); ok {
 			var err error
@@ -55,48 +55,48 @@ func (s *Store) allow(set *applySet, lacks []lack) (bool, error) {
 				ns = given
 			}
 		}
-		ns = allowing(ns, lacks)
+		ns = withPrivileges(ns, violations)
 		ns.Name = name
 		set.given = append(set.given, manifest.Manifest{Kind: kind, Object: ns})
 	}
 	return true, nil
 }
 
-// writeAllowed adds to a transaction what namespaces allow from now on.
+// writeAllowed adds the newly granted namespace privileges to the transaction.
 func (s *Store) writeAllowed(set *applySet) error {
 	for _, name := range slices.Sorted(maps.Keys(set.allowed)) {
 		key := state.Key{Kind: object.KindNamespace, Name: name}
-		told := "its Pods may have from now on what they ask for: " + strings.Join(words(set.allowed[name]), ", ")
+		warning := "its Pods are now allowed to use: " + strings.Join(privilegeNames(set.allowed[name]), ", ")
 		at := slices.IndexFunc(set.txn.GetOps(), func(op *logv1.Op) bool { return op.GetPut() != nil && state.KeyOf(op.GetKey()) == key })
-		if at >= 0 { // the manifest makes or changes it
+		if at >= 0 { // the manifest also creates or changes the namespace
 			op := set.txn.GetOps()[at]
 			ns, err := object.Decode[corev1.Namespace](state.RowOf(op.GetPut()))
 			if err != nil {
 				return err
 			}
-			next, err := object.Put(allowing(ns, set.allowed[name]), op.GetExpect())
+			next, err := object.Put(withPrivileges(ns, set.allowed[name]), op.GetExpect())
 			if err != nil {
 				return err
 			}
 			set.txn.Ops[at] = next
 			i := slices.IndexFunc(set.out.Results, func(r Result) bool { return r.Key == key })
-			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, "namespace/"+name+": "+told)
+			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, "namespace/"+name+": "+warning)
 			continue
 		}
 		row, ok := s.state().Get(key)
 		if !ok {
-			return errorf(NoNamespace, "make it with \"skein create namespace "+name+"\"", "namespace %q not found%s", name, nothingChanged)
+			return errorf(NoNamespace, `create it with "skein create namespace `+name+"\"", "namespace %q not found%s", name, nothingChanged)
 		}
 		ns, err := object.Decode[corev1.Namespace](row)
 		if err != nil {
 			return err
 		}
-		op, err := s.admit(set.by, allowing(ns, set.allowed[name]), nil, row, nil)
+		op, err := s.admit(set.by, withPrivileges(ns, set.allowed[name]), nil, row, nil)
 		if err != nil {
 			return err
 		}
 		set.txn.Ops = append(set.txn.Ops, op)
-		result := Result{Key: key, Action: manifest.Configured, Version: row.Version, Warnings: []string{"namespace/" + name + ": " + told}}
+		result := Result{Key: key, Action: manifest.Configured, Version: row.Version, Warnings: []string{"namespace/" + name + ": " + warning}}
 		if i := slices.IndexFunc(set.out.Results, func(r Result) bool { return r.Key == key }); i >= 0 {
 			set.out.Results[i] = result
 		} else {
@@ -106,9 +106,9 @@ func (s *Store) writeAllowed(set *applySet) error {
 	return nil
 }
 
-func words(lacks []lack) []string {
+func privilegeNames(violations []violation) []string {
 	var out []string
-	for _, l := range lacks {
+	for _, l := range violations {
 		out = append(out, l.Words())
 	}
 	slices.Sort(out)

@@ -11,45 +11,45 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// TestANamespaceAllowsWhatAnAdministratorAppliesSo has namespaces that are there, and that come
-// with the manifest. A manifest that is applied again takes nothing back.
+// TestApplyAllow covers both an existing namespace and one in the manifest. Applying the manifest
+// again must not revoke the privileges.
 func TestANamespaceAllowsWhatAnAdministratorAppliesSo(t *testing.T) {
-	for name, text := range map[string]string{"there": needy, "new": strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: ops}}\n---"+needy, "metadata: {name: ", "metadata: {namespace: ops, name: ")} {
+	for name, text := range map[string]string{"existing": privilegedWorkloads, "new": strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: ops}}\n---"+privilegedWorkloads, "metadata: {name: ", "metadata: {namespace: ops, name: ")} {
 		s := withDefault(t)
-		space := map[string]string{"there": "default", "new": "ops"}[name]
+		namespace := map[string]string{"existing": "default", "new": "ops"}[name]
 		if _, err := s.Apply(t.Context(), Writer{Denied: errors.New("not an administrator")}, manifests(t, text), ApplyOptions{Allow: true}); err == nil {
-			t.Errorf("%s: somebody else may", name)
+			t.Errorf("%s: apply succeeded for a non-administrator", name)
 		}
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{Allow: true})
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		var told []string
+		var warnings []string
 		for _, r := range done.Results {
-			told = append(told, r.Warnings...)
+			warnings = append(warnings, r.Warnings...)
 		}
-		if !strings.Contains(strings.Join(told, "\n"), "namespace/"+space+": its Pods may have from now on what they ask for: hostPath volumes, privileged containers") {
-			t.Errorf("%s: told %q", name, told)
+		if !strings.Contains(strings.Join(warnings, "\n"), "namespace/"+namespace+": its Pods are now allowed to use: hostPath volumes, privileged containers") {
+			t.Errorf("%s: got warnings %q", name, warnings)
 		}
 		again, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
 		if err != nil {
-			t.Errorf("%s, again: %v", name, err)
+			t.Errorf("%s: second apply: %v", name, err)
 			continue
 		}
 		for _, r := range again.Results {
 			if r.Action != "unchanged" {
-				t.Errorf("%s: applied again, %s is %s", name, r.Key, r.Action)
+				t.Errorf("%s: second apply: %s is %s, want unchanged", name, r.Key, r.Action)
 			}
 		}
-		row, _ := s.state().Get(state.Key{Kind: object.KindNamespace, Name: space})
+		row, _ := s.state().Get(state.Key{Kind: object.KindNamespace, Name: namespace})
 		ns, err := object.Decode[corev1.Namespace](row)
 		if err != nil {
 			t.Fatal(err)
 		}
-		caps := map[string]string{"there": "NET_ADMIN,SYS_PTRACE,SYS_TIME", "new": "NET_ADMIN,SYS_TIME"}[name]
+		caps := map[string]string{"existing": "NET_ADMIN,SYS_PTRACE,SYS_TIME", "new": "NET_ADMIN,SYS_TIME"}[name]
 		if a := ns.Annotations; a[object.AnnotationHostPath] != "allow" || a[object.AnnotationPrivileged] != "allow" || a[object.AnnotationCapabilities] != caps {
-			t.Errorf("%s: it allows %v", name, ns.Annotations)
+			t.Errorf("%s: annotations = %v", name, ns.Annotations)
 		}
 	}
 }
@@ -66,16 +66,16 @@ func TestPermissionsOutliveAManifestThatNamesTheNamespace(t *testing.T) {
 	}
 	for _, step := range []struct {
 		annotations, pod, capabilities string
-		allow, refused                 bool
+		allow, wantErr                 bool
 	}{
 		{pod: "granted", capabilities: "NET_ADMIN", allow: true},
 		{pod: "kept", capabilities: "NET_ADMIN"},
-		{pod: "more", capabilities: "NET_ADMIN, SYS_TIME", refused: true},
+		{pod: "more", capabilities: "NET_ADMIN, SYS_TIME", wantErr: true},
 		{pod: "more", capabilities: "NET_ADMIN, SYS_TIME", allow: true},
 		{annotations: "skein.dev/privileged: allow", pod: "named", capabilities: "SYS_ADMIN"},
-		{pod: "revoked", capabilities: "SYS_ADMIN", refused: true},
+		{pod: "revoked", capabilities: "SYS_ADMIN", wantErr: true},
 	} {
-		if err := apply(step.annotations, step.pod, step.capabilities, step.allow); (err != nil) != step.refused {
+		if err := apply(step.annotations, step.pod, step.capabilities, step.allow); (err != nil) != step.wantErr {
 			t.Errorf("%+v: error = %v", step, err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestPermissionsOutliveAManifestThatNamesTheNamespace(t *testing.T) {
 func TestWhatWasAskedForInADryRunIsNotAllowed(t *testing.T) {
 	s := withDefault(t)
 	before := s.state().Index()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, needy), ApplyOptions{Allow: true, DryRun: true}); err != nil || s.state().Index() != before {
-		t.Errorf("the store went from %d to %d, %v", before, s.state().Index(), err)
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, privilegedWorkloads), ApplyOptions{Allow: true, DryRun: true}); err != nil || s.state().Index() != before {
+		t.Errorf("index went from %d to %d, error %v; want no change", before, s.state().Index(), err)
 	}
 }

@@ -12,47 +12,47 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// ApplyOptions say how to apply manifests. The zero value changes what differs.
+// ApplyOptions controls how manifests are applied. The zero value creates or updates objects.
 type ApplyOptions struct {
-	Create bool // nothing of that name may be there
-	Force  bool // overwrite what others have set since by other verbs
-	DryRun bool // change nothing
-	Diff   bool // likewise, and tell the differences and conflicts
-	Allow  bool // have namespaces allow what the Pods ask of their machines
-	// Prune selects by labels what earlier manifests made and these no longer name, to
-	// delete it; nil: nothing.
+	Create bool // fail if an object already exists
+	Force  bool // overwrite fields that other commands have set
+	DryRun bool // do not commit
+	Diff   bool // like DryRun, and report differences and conflicts
+	Allow  bool // grant namespaces the host access that their Pods request
+	// Prune, if not nil, selects by label the objects to delete among those that earlier manifests
+	// created and these manifests omit.
 	Prune func(labels map[string]string) bool
 }
 
-// Applied is what became of all manifests.
+// Applied is the result of applying a set of manifests.
 type Applied struct {
 	Results []Result
-	Objects []object.Object // as they are, or would be, values in clear
-	Skipped int             // manifests of what the cluster makes by itself
+	Objects []object.Object // resulting objects, with Secret values unencrypted
+	Skipped int             // number of manifests skipped because the cluster generates their objects
 }
 
-// An applySet is the objects of one request to apply, all or none of which are changed.
+// An applySet holds the objects of one apply request, which are changed atomically.
 type applySet struct {
 	ApplyOptions
 	by        Writer
 	manifests []manifest.Manifest
 
-	allowed map[string][]lack   // what namespaces allow from now on
-	given   []manifest.Manifest // the manifests, and the namespaces that allow more
+	allowed map[string][]violation // newly granted privileges, by namespace
+	given   []manifest.Manifest    // the manifests, plus the namespaces with new privileges
 
-	// What follows is found anew whenever the transaction is made anew.
+	// The remaining fields are recomputed each time the transaction is rebuilt.
 	txn           *logv1.Txn
 	out           *Applied
-	conflicts     []*manifest.Error  // what others have set and would be lost
-	changedConfig map[state.Key]bool // ConfigMaps and Secrets whose contents are others
+	conflicts     []*manifest.Error  // fields set by others that would be overwritten
+	changedConfig map[state.Key]bool // ConfigMaps and Secrets whose contents change
 }
 
-// Create makes new objects, all or none.
+// Create atomically creates new objects.
 func (s *Store) Create(ctx context.Context, by Writer, manifests []manifest.Manifest) (*Applied, error) {
 	return s.Apply(ctx, by, manifests, ApplyOptions{Create: true})
 }
 
-// Apply makes objects what manifests say, all or none.
+// Apply atomically creates or updates objects to match the manifests.
 func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions) (*Applied, error) {
 	opt.DryRun = opt.DryRun || opt.Diff
 	set := &applySet{ApplyOptions: opt, by: by, manifests: manifests, given: manifests}
@@ -91,56 +91,57 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 	if set.DryRun {
 		return set.out, nil
 	}
-	followers, err := s.followers(set.changedConfig, set.names)
+	followers, err := s.followers(set.changedConfig, set.contains)
 	set.out.Results = append(set.out.Results, followers...)
 	return set.out, err
 }
 
-// names reports whether the set has a manifest of an object.
-func (a *applySet) names(key state.Key) bool {
+// contains reports whether the set has a manifest for key.
+func (a *applySet) contains(key state.Key) bool {
 	return slices.ContainsFunc(a.manifests, func(m manifest.Manifest) bool { return m.Key() == key })
 }
 
-// planApply finds out what a set changes, and what speaks against it.
+// planApply builds the transaction, results and warnings for a set, or returns the reasons to
+// reject it.
 func (s *Store) planApply(set *applySet) error {
 	set.txn, set.out, set.conflicts, set.changedConfig = &logv1.Txn{}, &Applied{}, nil, map[state.Key]bool{}
 	if err := s.freePruned(set); err != nil {
 		return err
 	}
-	refused := refusals{by: set.by}
+	rejected := rejections{by: set.by}
 	for i := range set.manifests {
 		m := &set.manifests[i]
-		if _, there := s.state().Get(m.Key()); !there && m.Remade() {
+		if _, exists := s.state().Get(m.Key()); !exists && m.Remade() {
 			set.out.Skipped++
 			continue
 		}
-		if err := s.planNext(set, m); !refused.take(m.Key(), err) {
+		if err := s.planNext(set, m); !rejected.add(m.Key(), err) {
 			return err
 		}
 	}
-	if again, err := s.allow(set, refused.lacks); again || err != nil {
+	if retry, err := s.allow(set, rejected.violations); retry || err != nil {
 		if err != nil {
 			return err
 		}
 		return s.planApply(set)
 	}
-	if err := refused.err(); err != nil {
+	if err := rejected.err(); err != nil {
 		return err
 	}
 	for i := range set.out.Objects {
-		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.warnMetalLB, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass, s.warnTwoWriters, s.warnChanged} {
-			told, err := tell(set, i)
+		for _, warn := range []func(*applySet, int) ([]string, error){s.warnAutoscaler, s.warnReusedData, s.warnStorage, s.warnImageFiles, s.warnCreated, s.warnBlockedPods, s.warnLimitRange, s.warnReplaced, s.warnLabelClash, s.warnExposed, s.warnMetalLB, s.warnUnusedEndpoints, s.warnAPIAccess, s.warnRestartNeeded, s.warnDefaultClass, s.warnTwoWriters, s.warnChanged} {
+			warnings, err := warn(set, i)
 			if err != nil {
 				return err
 			}
-			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, told...)
+			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warnings...)
 		}
 	}
-	s.tellMissing(set)
-	s.tellIneffective(set)
+	s.warnMissingConfig(set)
+	s.warnIneffective(set)
 	if len(set.conflicts) > 0 {
 		err := manifest.Join(set.conflicts)
-		return in(set.conflicts[0].Path, errorf(Refused, err.Hint, "%s; nothing was changed", err))
+		return withField(set.conflicts[0].Path, errorf(Refused, err.Hint, "%s; nothing was changed", err))
 	}
 	if err := s.writeAllowed(set); err != nil {
 		return err
@@ -148,42 +149,42 @@ func (s *Store) planApply(set *applySet) error {
 	return s.prune(set)
 }
 
-// planNext decides about one object of a set.
+// planNext plans one manifest and adds the result to the set.
 func (s *Store) planNext(set *applySet, m *manifest.Manifest) error {
-	one, err := s.planObject(set, m)
+	plan, err := s.planObject(set, m)
 	if err != nil {
 		return err
 	}
 	if set.Diff {
-		if one.result.Diff, err = printer.Diff(one.was, one.is); err != nil {
+		if plan.result.Diff, err = printer.Diff(plan.old, plan.next); err != nil {
 			return err
 		}
-		for _, e := range one.conflicts {
-			one.result.Conflicts = append(one.result.Conflicts, e.Error())
+		for _, e := range plan.conflicts {
+			plan.result.Conflicts = append(plan.result.Conflicts, e.Error())
 		}
 	} else if !set.Force {
-		set.conflicts = append(set.conflicts, one.conflicts...)
+		set.conflicts = append(set.conflicts, plan.conflicts...)
 	}
-	if !object.SameContent(one.was, one.is) {
+	if !object.SameContent(plan.old, plan.next) {
 		set.changedConfig[m.Key()] = true
 	}
-	set.out.Objects = append(set.out.Objects, one.is)
-	set.out.Results = append(set.out.Results, one.result)
-	if one.op != nil {
-		set.txn.Ops = append(set.txn.Ops, one.op)
+	set.out.Objects = append(set.out.Objects, plan.next)
+	set.out.Results = append(set.out.Results, plan.result)
+	if plan.op != nil {
+		set.txn.Ops = append(set.txn.Ops, plan.op)
 	}
 	return nil
 }
 
-// An objectPlan is what a manifest makes of one object.
+// An objectPlan is the effect of a manifest on one object.
 type objectPlan struct {
-	was, is   object.Object // values in clear; was is nil for a new one
+	old, next object.Object // Secret values unencrypted; old is nil for a new object
 	op        *logv1.Op     // nil if there is nothing to write
 	result    Result
-	conflicts []*manifest.Error // what others have set since, and is overwritten
+	conflicts []*manifest.Error // fields set by others that would be overwritten
 }
 
-// planObject decides about one object of a manifest, whatever others have set.
+// planObject plans the change to one object. It records conflicts but does not fail on them.
 func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, error) {
 	key := m.Key()
 	row, exists := s.state().Get(key)
@@ -192,8 +193,8 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		return system, err
 	}
 	if (exists || system != nil) && set.Create {
-		return nil, errorf(AlreadyExists, "change it with \"skein apply\", or delete it first",
-			"%s %q exists already%s; nothing was changed", m.Kind.Singular, key.Name, inNamespace(key.Namespace))
+		return nil, errorf(AlreadyExists, `update it with "skein apply", or delete it first`,
+			"%s %q already exists%s; nothing was changed", m.Kind.Singular, key.Name, inNamespace(key.Namespace))
 	}
 	if err := s.checkNamespace(key.Namespace, set.manifests); err != nil {
 		return nil, err
@@ -202,60 +203,60 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	action, claimed := manifest.Created, false
 	var warnings []string
 	if exists {
-		if warnings, err = s.yield(m, row); err != nil {
+		if warnings, err = s.deferToAutoscaler(m, row); err != nil {
 			return nil, err
 		}
-		action, claimed, err = s.updated(set.by, m, row, out)
+		action, claimed, err = s.planUpdate(set.by, m, row, out)
 	} else {
 		row = nil
-		if out.is, err = m.Create(s.cfg.UID(), s.cfg.Now()); err == nil {
-			err = s.setLimits(out.is, set.manifests)
+		if out.next, err = m.Create(s.cfg.UID(), s.cfg.Now()); err == nil {
+			err = s.setLimits(out.next, set.manifests)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	out.result = Result{Key: key, Action: action, Generation: out.is.GetGeneration(), Settles: settles(key.Kind), Warnings: warnings}
+	out.result = Result{Key: key, Action: action, Generation: out.next.GetGeneration(), Settles: settles(key.Kind), Warnings: warnings}
 	if row != nil {
 		out.result.Version = row.Version
 	}
 	if action != manifest.Unchanged || claimed {
-		if err := checkSize(out.is, row); err != nil {
+		if err := checkSize(out.next, row); err != nil {
 			return nil, err
 		}
-		if err := s.checkStated(out.is, row); err != nil {
+		if err := s.checkManualEndpoints(out.next, row); err != nil {
 			return nil, err
 		}
-		out.op, err = s.admit(set.by, out.is, nil, row, set.given)
+		out.op, err = s.admit(set.by, out.next, nil, row, set.given)
 	}
 	return out, err
 }
 
-// updated finds out what a manifest makes of an object that is there. It has claimed
-// something if it says what somebody set beside the manifests: the object stays as
-// it is, and the next manifest may change that.
-func (s *Store) updated(by Writer, m *manifest.Manifest, row *state.Row, out *objectPlan) (action string, claimed bool, err error) {
-	open, err := s.Unsealed(row)
+// planUpdate applies m to an existing object. claimed reports that the manifest took over fields
+// that another command had set to the same values. The values do not change, but the next manifest
+// can change them without a conflict.
+func (s *Store) planUpdate(by Writer, m *manifest.Manifest, row *state.Row, out *objectPlan) (action string, claimed bool, err error) {
+	unsealed, err := s.Unsealed(row)
 	if err != nil {
 		return "", false, err
 	}
-	if out.was, err = object.DecodeAny(open); err != nil {
+	if out.old, err = object.DecodeAny(unsealed); err != nil {
 		return "", false, err
 	}
-	object.Default(out.was)
-	if out.is, action, err = m.Update(open); err != nil {
+	object.Default(out.old)
+	if out.next, action, err = m.Update(unsealed); err != nil {
 		return action, false, err
 	}
-	if out.conflicts, err = m.Conflicts(out.is, out.was, s.cfg.Now()); err != nil {
+	if out.conflicts, err = m.Conflicts(out.next, out.old, s.cfg.Now()); err != nil {
 		return "", false, err
 	}
-	claimed, err = m.Confirm(out.is, s.manager(by, true))
+	claimed, err = m.Confirm(out.next, s.manager(by, true))
 	return action, claimed, err
 }
 
-// prune adds the deletion of what earlier manifests made, which the selector finds
-// and this set does not name, in the namespaces that it names. A namespace is
-// never among it: all that is in it would go too.
+// prune adds deletions for objects that earlier manifests created, that match the selector and that
+// the set omits. It only looks in the set's namespaces. Namespaces are never pruned, since that
+// would delete their contents.
 func (s *Store) prune(set *applySet) error {
 	if set.Prune == nil {
 		return nil
@@ -271,29 +272,29 @@ func (s *Store) prune(set *applySet) error {
 	return nil
 }
 
-// freePruned lets the Services of a set have the ports of those that it deletes.
+// freePruned makes the ports of pruned Services available to the Services in the set.
 func (s *Store) freePruned(set *applySet) error {
 	if set.Prune == nil || !slices.ContainsFunc(set.manifests, func(m manifest.Manifest) bool { return m.Kind.Name == object.KindService }) {
 		return nil
 	}
 	s.serviceIPs.leaving = nil
 	return s.eachPruned(set, object.KindService, func(row *state.Row, _ object.Object) error {
-		s.serviceIPs.leaving = append(s.serviceIPs.leaving, ownerOf(row.Key))
+		s.serviceIPs.leaving = append(s.serviceIPs.leaving, ownerName(row.Key))
 		return nil
 	})
 }
 
-// eachPruned calls f for all of a kind that a set deletes.
+// eachPruned calls f for each object of the kind that the set prunes.
 func (s *Store) eachPruned(set *applySet, kind string, f func(*state.Row, object.Object) error) error {
-	named, spaces := make(map[state.Key]bool), make(map[string]bool)
+	named, namespaces := make(map[state.Key]bool), make(map[string]bool)
 	for i := range set.manifests {
 		key := set.manifests[i].Key()
 		named[key] = true
 		if key.Namespace != "" {
-			spaces[key.Namespace] = true
+			namespaces[key.Namespace] = true
 		}
 	}
-	for _, ns := range slices.Sorted(maps.Keys(spaces)) {
+	for _, ns := range slices.Sorted(maps.Keys(namespaces)) {
 		for _, row := range s.state().List(kind, ns, "") {
 			if named[row.Key] || !set.Prune(object.Labels(row)) {
 				continue
@@ -314,7 +315,7 @@ func (s *Store) eachPruned(set *applySet, kind string, f func(*state.Row, object
 }
 
 func (s *Store) pruneOne(set *applySet, row *state.Row, obj object.Object) error {
-	txn, err := s.deletion(row, -1)
+	txn, err := s.deleteTxn(row, -1)
 	if err != nil {
 		return err
 	}

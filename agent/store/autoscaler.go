@@ -13,14 +13,13 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// targetOf is the key of what an autoscaler scales.
-func targetOf(a *autoscalingv2.HorizontalPodAutoscaler) state.Key {
+// scaleTargetKey returns the key of the workload that an autoscaler scales.
+func scaleTargetKey(a *autoscalingv2.HorizontalPodAutoscaler) state.Key {
 	return state.Key{Kind: a.Spec.ScaleTargetRef.Kind, Namespace: a.Namespace, Name: a.Spec.ScaleTargetRef.Name}
 }
 
-// autoscalerOf returns the autoscaler that sets the replicas of a workload, nil if there is
-// none.
-func (s *Store) autoscalerOf(workload state.Key) (*autoscalingv2.HorizontalPodAutoscaler, error) {
+// findAutoscaler returns the autoscaler that controls a workload, or nil.
+func (s *Store) findAutoscaler(workload state.Key) (*autoscalingv2.HorizontalPodAutoscaler, error) {
 	if kind, known := object.KindNamed(workload.Kind); !known || kind.Scale == nil {
 		return nil, nil
 	}
@@ -37,10 +36,10 @@ func (s *Store) autoscalerOf(workload state.Key) (*autoscalingv2.HorizontalPodAu
 	return first, nil
 }
 
-// yield leaves to the autoscaler of a workload how many replicas that has: the number in a
-// manifest is the first count only. It returns what to tell about that.
-func (s *Store) yield(m *manifest.Manifest, row *state.Row) ([]string, error) {
-	a, err := s.autoscalerOf(row.Key)
+// deferToAutoscaler makes m keep the live replica count if the workload has an autoscaler; the
+// manifest's count is only the initial value. It returns a warning if the counts differ.
+func (s *Store) deferToAutoscaler(m *manifest.Manifest, row *state.Row) ([]string, error) {
+	a, err := s.findAutoscaler(row.Key)
 	if a == nil || err != nil {
 		return nil, err
 	}
@@ -48,34 +47,34 @@ func (s *Store) yield(m *manifest.Manifest, row *state.Row) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	have := *m.Kind.Scale(old)
-	if have == nil || !m.KeepReplicas() || *have == **m.Kind.Scale(m.Object) {
+	live := *m.Kind.Scale(old)
+	if live == nil || !m.KeepReplicas() || *live == **m.Kind.Scale(m.Object) {
 		return nil, nil
 	}
-	text := fmt.Sprintf("%s/%s keeps %d replicas, and not the manifest's %d: horizontalpodautoscaler/%s sets them",
-		m.Kind.Singular, row.Key.Name, *have, **m.Kind.Scale(m.Object), a.Name)
-	if *have == 0 {
-		text = fmt.Sprintf("%s/%s keeps 0 replicas: it was turned off; \"skein scale %s/%s --replicas %d\" turns it on, and horizontalpodautoscaler/%s goes on from there",
+	text := fmt.Sprintf("%s/%s keeps %d replicas instead of the manifest's %d, because horizontalpodautoscaler/%s controls the count",
+		m.Kind.Singular, row.Key.Name, *live, **m.Kind.Scale(m.Object), a.Name)
+	if *live == 0 {
+		text = fmt.Sprintf("%s/%s stays at 0 replicas because it was scaled to zero; start it with \"skein scale %s/%s "+
+			"--replicas %d\", and horizontalpodautoscaler/%s will resume scaling",
 			m.Kind.Singular, row.Key.Name, m.Kind.Singular, row.Key.Name, **m.Kind.Scale(m.Object), a.Name)
 	}
 	return []string{text}, nil
 }
 
-// tellScaling says what of an autoscaler, or of a workload that has one, may not be as the
-// person means.
-func (s *Store) tellScaling(all *applySet, i int) ([]string, error) {
-	obj := all.out.Objects[i]
-	a, is := obj.(*autoscalingv2.HorizontalPodAutoscaler)
-	if !is {
+// warnAutoscaler returns warnings about an autoscaler or an autoscaled workload.
+func (s *Store) warnAutoscaler(set *applySet, i int) ([]string, error) {
+	obj := set.out.Objects[i]
+	a, ok := obj.(*autoscalingv2.HorizontalPodAutoscaler)
+	if !ok {
 		var err error
-		if a, err = s.autoscalerOf(object.KeyOf(obj)); a == nil || err != nil {
+		if a, err = s.findAutoscaler(object.KeyOf(obj)); a == nil || err != nil {
 			return nil, err
 		}
-		out, err := s.unmeasured(a, obj, all.manifests)
-		return about(a, out), err
+		out, err := s.unmeasured(a, obj, set.manifests)
+		return prefixAutoscaler(a, out), err
 	}
-	out, err := s.tellTarget(all, a)
-	return append(out, about(a, s.missingServices(a, all.out.Objects))...), err
+	out, err := s.warnScaleTarget(set, a)
+	return append(out, prefixAutoscaler(a, s.missingServices(a, set.out.Objects))...), err
 }
 
 // missingServices names the Services of Object metrics that are neither stored nor applied
@@ -88,98 +87,100 @@ func (s *Store) missingServices(a *autoscalingv2.HorizontalPodAutoscaler, set []
 		}
 		key := state.Key{Kind: object.KindService, Namespace: a.Namespace, Name: m.Object.DescribedObject.Name}
 		_, stored := s.state().Get(key)
-		if !stored && !slices.ContainsFunc(set, func(one object.Object) bool { return object.KeyOf(one) == key }) {
-			out = append(out, fmt.Sprintf("there is no service %q yet: until there is, %s is unknown and the autoscaler does not scale down", key.Name, m.Object.Metric.Name))
+		if !stored && !slices.ContainsFunc(set, func(o object.Object) bool { return object.KeyOf(o) == key }) {
+			out = append(out, fmt.Sprintf("service %q does not exist yet; until it does, %s is unknown and the autoscaler does not scale down", key.Name, m.Object.Metric.Name))
 		}
 	}
 	return out
 }
 
-// tellTarget says what keeps an autoscaler from scaling or measuring its workload.
-func (s *Store) tellTarget(all *applySet, a *autoscalingv2.HorizontalPodAutoscaler) ([]string, error) {
-	key := targetOf(a)
+// warnScaleTarget warns if an autoscaler cannot scale or measure its workload.
+func (s *Store) warnScaleTarget(set *applySet, a *autoscalingv2.HorizontalPodAutoscaler) ([]string, error) {
+	key := scaleTargetKey(a)
 	kind, known := object.KindNamed(key.Kind)
 	if !known || kind.Scale == nil {
-		return nil, nil // it is refused
+		return nil, nil // rejected by validation
 	}
-	other, err := s.autoscalerOf(key)
+	other, err := s.findAutoscaler(key)
 	if err != nil {
 		return nil, err
 	}
 	if other != nil && other.Name != a.Name {
-		rests := a.Name
-		if autoscaling.Compare(other, a) > 0 { // made within the same second
-			rests = other.Name
+		inactive := a.Name
+		if autoscaling.Compare(other, a) > 0 { // created within the same second
+			inactive = other.Name
 		}
-		return about(a, []string{fmt.Sprintf("horizontalpodautoscaler/%s scales %s/%s, too: delete one of them; until then %s does nothing", other.Name, kind.Singular, key.Name, rests)}), nil
+		return prefixAutoscaler(a, []string{fmt.Sprintf("horizontalpodautoscaler/%s also scales %s/%s; %s is inactive until you delete one of them", other.Name, kind.Singular, key.Name, inactive)}), nil
 	}
 	var target object.Object
-	for _, one := range all.out.Objects {
-		if object.KeyOf(one) == key {
-			target = one
+	for _, o := range set.out.Objects {
+		if object.KeyOf(o) == key {
+			target = o
 		}
 	}
 	if target == nil {
-		row, there := s.state().Get(key)
-		if !there {
-			return about(a, []string{fmt.Sprintf("there is no %s %q yet: it begins once there is", kind.Singular, key.Name)}), nil
+		row, exists := s.state().Get(key)
+		if !exists {
+			return prefixAutoscaler(a, []string{fmt.Sprintf("%s %q does not exist yet; scaling starts once it is created", kind.Singular, key.Name)}), nil
 		}
 		if target, err = object.DecodeAny(row); err != nil {
 			return nil, err
 		}
 	}
-	out, err := s.unmeasured(a, target, all.manifests)
+	out, err := s.unmeasured(a, target, set.manifests)
 	if err != nil {
 		return nil, err
 	}
 	if n := *kind.Scale(target); n != nil && *n == 0 {
-		out = append(out, fmt.Sprintf("%s/%s has 0 replicas, which means off: \"skein scale %s/%s --replicas 1\" turns it on", kind.Singular, key.Name, kind.Singular, key.Name))
+		out = append(out, fmt.Sprintf(`%s/%s has 0 replicas, which disables autoscaling; start it with "skein scale %s/%s --replicas 1"`, kind.Singular, key.Name, kind.Singular, key.Name))
 	}
-	return about(a, out), nil
+	return prefixAutoscaler(a, out), nil
 }
 
 func (s *Store) unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, workload object.Object, set []manifest.Manifest) ([]string, error) {
-	template, makes := object.PodTemplateOf(workload)
-	if !makes {
+	template, hasTemplate := object.PodTemplateOf(workload)
+	if !hasTemplate {
 		return nil, nil
 	}
-	ranges, err := listed[corev1.LimitRange](s, set, object.KindLimitRange, workload.GetNamespace())
+	ranges, err := listWithSet[corev1.LimitRange](s, set, object.KindLimitRange, workload.GetNamespace())
 	if err != nil {
 		return nil, err
 	}
-	return autoscaling.Unmeasured(a, &podOf(workload.GetNamespace(), template.Spec, ranges).Spec), nil
+	return autoscaling.Unmeasured(a, &podFromTemplate(workload.GetNamespace(), template.Spec, ranges).Spec), nil
 }
 
-func about(a *autoscalingv2.HorizontalPodAutoscaler, texts []string) []string {
+func prefixAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler, texts []string) []string {
 	for i, text := range texts {
 		texts[i] = "horizontalpodautoscaler/" + a.Name + ": " + text
 	}
 	return texts
 }
 
-// tellScaled says who goes on from a number of replicas that a person has set by hand.
-func (s *Store) tellScaled(was, next object.Object) ([]string, error) {
+// warnManualScale explains how an autoscaler will react to a replica count that was set manually.
+func (s *Store) warnManualScale(old, next object.Object) ([]string, error) {
 	kind := object.KindOf(next)
-	if kind.Scale == nil || *kind.Scale(was) == nil || *kind.Scale(next) == nil || **kind.Scale(was) == **kind.Scale(next) {
+	if kind.Scale == nil || *kind.Scale(old) == nil || *kind.Scale(next) == nil || **kind.Scale(old) == **kind.Scale(next) {
 		return nil, nil
 	}
-	a, err := s.autoscalerOf(object.KeyOf(next))
+	a, err := s.findAutoscaler(object.KeyOf(next))
 	if a == nil || err != nil {
 		return nil, err
 	}
 	name := kind.Singular + "/" + next.GetName()
 	if **kind.Scale(next) == 0 {
-		return []string{fmt.Sprintf("%s is off, and horizontalpodautoscaler/%s rests until \"skein scale %s --replicas 1\"", name, a.Name, name)}, nil
+		return []string{fmt.Sprintf(`%s is scaled to zero; horizontalpodautoscaler/%s is inactive until you run "skein scale %s --replicas 1"`, name, a.Name, name)}, nil
 	}
 	from := fmt.Sprintf("%d replicas", **kind.Scale(next))
 	if **kind.Scale(next) == 1 {
-		from = "one replica"
+		from = "1 replica"
 	}
 	switch n := **kind.Scale(next); {
 	case n > a.Spec.MaxReplicas:
-		return []string{fmt.Sprintf("horizontalpodautoscaler/%s will cut %s to %d, its maxReplicas; \"skein edit hpa/%s\" changes that", a.Name, from, a.Spec.MaxReplicas, a.Name)}, nil
+		return []string{fmt.Sprintf("horizontalpodautoscaler/%s will scale down from %s to its maxReplicas of %d; change the "+
+			"limit with \"skein edit hpa/%s\"", a.Name, from, a.Spec.MaxReplicas, a.Name)}, nil
 	case n < *a.Spec.MinReplicas:
-		return []string{fmt.Sprintf("horizontalpodautoscaler/%s will raise %s to %d, its minReplicas; \"skein edit hpa/%s\" changes that", a.Name, from, *a.Spec.MinReplicas, a.Name)}, nil
+		return []string{fmt.Sprintf("horizontalpodautoscaler/%s will scale up from %s to its minReplicas of %d; change the "+
+			"limit with \"skein edit hpa/%s\"", a.Name, from, *a.Spec.MinReplicas, a.Name)}, nil
 	}
-	return []string{fmt.Sprintf("horizontalpodautoscaler/%s goes on from %s, between %d and %d", a.Name, from, *a.Spec.MinReplicas, a.Spec.MaxReplicas)}, nil
+	return []string{fmt.Sprintf("horizontalpodautoscaler/%s will continue scaling from %s, between %d and %d", a.Name, from, *a.Spec.MinReplicas, a.Spec.MaxReplicas)}, nil
 }

@@ -19,20 +19,20 @@ const (
 	main       = "{name: main, image: i, resources: {requests: {cpu: 100m}}}"
 )
 
-// A shop applies manifests and tells what it was warned of.
-type shop struct {
+// A fixture wraps a Store with helpers that return warnings.
+type fixture struct {
 	*testing.T
 	*Store
 }
 
-func newShop(t *testing.T) shop {
+func newFixture(t *testing.T) fixture {
 	n := 0
 	s := newStore()
 	s.cfg.UID = func() string { n++; return fmt.Sprint("u", n) }
-	return shop{t, s}
+	return fixture{t, s}
 }
 
-func (s shop) apply(opt ApplyOptions, text string, args ...any) (warnings []string, done *Applied) {
+func (s fixture) apply(opt ApplyOptions, text string, args ...any) (warnings []string, done *Applied) {
 	s.Helper()
 	done, err := s.Apply(s.Context(), Writer{Name: "anna"}, manifests(s.T, fmt.Sprintf(text, args...)), opt)
 	if err != nil {
@@ -44,7 +44,7 @@ func (s shop) apply(opt ApplyOptions, text string, args ...any) (warnings []stri
 	return warnings, done
 }
 
-func (s shop) scale(n int32) []string {
+func (s fixture) scale(n int32) []string {
 	s.Helper()
 	kind, _ := object.Lookup("deploy")
 	done, _, err := s.Update(s.Context(), Writer{Name: "anna"}, kind, DefaultNamespace, "web", UpdateOptions{}, func(row *state.Row) (*manifest.Patched, error) {
@@ -61,7 +61,7 @@ func (s shop) scale(n int32) []string {
 	return done.Warnings
 }
 
-func (s shop) replicas() int32 {
+func (s fixture) replicas() int32 {
 	row, _ := s.state().Get(state.Key{Kind: object.KindDeployment, Namespace: DefaultNamespace, Name: "web"})
 	d, err := object.Decode[appsv1.Deployment](row)
 	if err != nil {
@@ -70,42 +70,44 @@ func (s shop) replicas() int32 {
 	return *d.Spec.Replicas
 }
 
-func (s shop) wantTold(got []string, want string) {
+func (s fixture) wantWarning(got []string, want string) {
 	s.Helper()
 	if text := strings.Join(got, "; "); want == "" && text != "" || !strings.Contains(text, want) {
-		s.Errorf("told %q, want %q", text, want)
+		s.Errorf("got warning %q, want %q", text, want)
 	}
 }
 
 func TestAManifestLeavesReplicasToTheAutoscaler(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.apply(ApplyOptions{}, scaledWeb, 2, main)
-	told, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
-	s.wantTold(told, "")
-	s.wantTold(s.scale(1), "horizontalpodautoscaler/web goes on from one replica, between 1 and 9")
-	s.wantTold(s.scale(8), "horizontalpodautoscaler/web goes on from 8 replicas, between 1 and 9")
+	warnings, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
+	s.wantWarning(warnings, "")
+	s.wantWarning(s.scale(1), "horizontalpodautoscaler/web will continue scaling from 1 replica, between 1 and 9")
+	s.wantWarning(s.scale(8), "horizontalpodautoscaler/web will continue scaling from 8 replicas, between 1 and 9")
 
 	_, diff := s.apply(ApplyOptions{Diff: true}, scaledWeb, 2, main)
 	if r := diff.Results[0]; r.Diff != "" || len(r.Conflicts) > 0 {
-		t.Errorf("the same manifest differs: %s%v", r.Diff, r.Conflicts)
+		t.Errorf("unchanged manifest has a diff or conflicts: %s%v", r.Diff, r.Conflicts)
 	}
-	told, done := s.apply(ApplyOptions{}, scaledWeb, 2, strings.Replace(main, "image: i", "image: j", 1))
-	s.wantTold(told, "deployment/web keeps 8 replicas, and not the manifest's 2: horizontalpodautoscaler/web sets them")
+	warnings, done := s.apply(ApplyOptions{}, scaledWeb, 2, strings.Replace(main, "image: i", "image: j", 1))
+	s.wantWarning(warnings, "deployment/web keeps 8 replicas instead of the manifest's 2, because "+
+		"horizontalpodautoscaler/web controls the count")
 	if s.replicas() != 8 || done.Results[0].Action != manifest.Configured {
-		t.Errorf("%d replicas, %s; want 8 and another image", s.replicas(), done.Results[0].Action)
+		t.Errorf("got %d replicas, %s; want 8, configured", s.replicas(), done.Results[0].Action)
 	}
 
-	s.wantTold(s.scale(0), "deployment/web is off, and horizontalpodautoscaler/web rests until \"skein scale deployment/web --replicas 1\"")
-	told, _ = s.apply(ApplyOptions{}, scaledWeb, 2, main)
-	s.wantTold(told, "keeps 0 replicas: it was turned off")
-	s.wantTold(s.scale(3), "goes on from 3")
+	s.wantWarning(s.scale(0), "deployment/web is scaled to zero; horizontalpodautoscaler/web is inactive until you run "+
+		"\"skein scale deployment/web --replicas 1\"")
+	warnings, _ = s.apply(ApplyOptions{}, scaledWeb, 2, main)
+	s.wantWarning(warnings, "stays at 0 replicas because it was scaled to zero")
+	s.wantWarning(s.scale(3), "continue scaling from 3")
 
 	hpa, _ := object.Lookup("hpa")
 	row, err := s.Get(hpa, DefaultNamespace, "web", "web")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.state().Apply(s.state().Index()+1, txnOf(object.Delete(row.Key, row.Version))); err != nil {
+	if err := s.state().Apply(s.state().Index()+1, newTxn(object.Delete(row.Key, row.Version))); err != nil {
 		t.Fatal(err)
 	}
 	s.apply(ApplyOptions{Force: true}, scaledWeb, 2, main)
@@ -122,11 +124,11 @@ func TestAManifestOfAnyKindLeavesReplicasToTheAutoscaler(t *testing.T) {
 		"ReplicationController": {"apiVersion: v1", "selector: {app: web}"},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			s, head := newShop(t), parts[0]+", kind: "+kind
+			s, head := newFixture(t), parts[0]+", kind: "+kind
 			s.apply(ApplyOptions{}, workload, head, 8, parts[1])
 			s.apply(ApplyOptions{}, autoscaler, "web", kind, "web")
-			told, _ := s.apply(ApplyOptions{}, workload, head, 2, parts[1])
-			s.wantTold(told, strings.ToLower(kind)+"/web keeps 8 replicas, and not the manifest's 2")
+			warnings, _ := s.apply(ApplyOptions{}, workload, head, 2, parts[1])
+			s.wantWarning(warnings, strings.ToLower(kind)+"/web keeps 8 replicas instead of the manifest's 2")
 			row, _ := s.state().Get(state.Key{Kind: kind, Namespace: DefaultNamespace, Name: "web"})
 			obj, err := object.DecodeAny(row)
 			if err != nil {
@@ -140,54 +142,55 @@ func TestAManifestOfAnyKindLeavesReplicasToTheAutoscaler(t *testing.T) {
 }
 
 func TestWhatAnAutoscalerCannotDoIsToldWhenItIsApplied(t *testing.T) {
-	s := newShop(t)
-	told, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
-	s.wantTold(told, `there is no deployment "web" yet`)
+	s := newFixture(t)
+	warnings, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
+	s.wantWarning(warnings, `deployment "web" does not exist yet`)
 
-	told, _ = s.apply(ApplyOptions{}, scaledWeb, 2, main+", {name: proxy, image: i}")
-	s.wantTold(told, "horizontalpodautoscaler/web: container proxy requests no cpu and is left out")
-	s.wantTold(told, "{type: ContainerResource, containerResource: {name: cpu, container: main, target: {type: Utilization, averageUtilization: 80}}}")
-	told, _ = s.apply(ApplyOptions{}, scaledWeb, 2, "{name: main, image: i}")
-	s.wantTold(told, "container main requests no cpu, so that 80% is a share of one whole core")
+	warnings, _ = s.apply(ApplyOptions{}, scaledWeb, 2, main+", {name: proxy, image: i}")
+	s.wantWarning(warnings, "horizontalpodautoscaler/web: container proxy has no cpu request and is not measured")
+	s.wantWarning(warnings, "{type: ContainerResource, containerResource: {name: cpu, container: main, target: {type: Utilization, averageUtilization: 80}}}")
+	warnings, _ = s.apply(ApplyOptions{}, scaledWeb, 2, "{name: main, image: i}")
+	s.wantWarning(warnings, "container main has no cpu request, so 80% refers to one whole core")
 
-	told, _ = s.apply(ApplyOptions{}, autoscaler, "web2", "Deployment", "web")
-	s.wantTold(told, "horizontalpodautoscaler/web2: horizontalpodautoscaler/web scales deployment/web, too: delete one of them; until then web2 does nothing")
+	warnings, _ = s.apply(ApplyOptions{}, autoscaler, "web2", "Deployment", "web")
+	s.wantWarning(warnings, "horizontalpodautoscaler/web2: horizontalpodautoscaler/web also scales deployment/web; "+
+		"web2 is inactive until you delete one of them")
 	s.scale(0)
-	told, _ = s.apply(ApplyOptions{}, strings.Replace(autoscaler, "9", "8", 1), "web", "Deployment", "web")
-	s.wantTold(told, "deployment/web has 0 replicas, which means off")
+	warnings, _ = s.apply(ApplyOptions{}, strings.Replace(autoscaler, "9", "8", 1), "web", "Deployment", "web")
+	s.wantWarning(warnings, "deployment/web has 0 replicas, which disables autoscaling")
 }
 
 func TestScalingBeyondTheRangeOfAnAutoscalerSaysWhatFollows(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	s.apply(ApplyOptions{}, scaledWeb, 4, main)
 	s.apply(ApplyOptions{}, strings.Replace(autoscaler, "maxReplicas: 9", "minReplicas: 3, maxReplicas: 6", 1), "web", "Deployment", "web")
-	s.wantTold(s.scale(8), `horizontalpodautoscaler/web will cut 8 replicas to 6, its maxReplicas; "skein edit hpa/web" changes that`)
-	s.wantTold(s.scale(6), "goes on from 6 replicas, between 3 and 6")
-	s.wantTold(s.scale(3), "goes on from 3 replicas, between 3 and 6")
-	s.wantTold(s.scale(1), "horizontalpodautoscaler/web will raise one replica to 3, its minReplicas")
-	s.wantTold(s.scale(0), "deployment/web is off")
+	s.wantWarning(s.scale(8), `horizontalpodautoscaler/web will scale down from 8 replicas to its maxReplicas of 6; change the limit with "skein edit hpa/web"`)
+	s.wantWarning(s.scale(6), "continue scaling from 6 replicas, between 3 and 6")
+	s.wantWarning(s.scale(3), "continue scaling from 3 replicas, between 3 and 6")
+	s.wantWarning(s.scale(1), "horizontalpodautoscaler/web will scale up from 1 replica to its minReplicas of 3")
+	s.wantWarning(s.scale(0), "deployment/web is scaled to zero")
 }
 
 func TestAMetricOfAMissingServiceIsToldWhenItIsApplied(t *testing.T) {
 	const (
 		metric  = "metrics: [{type: Object, object: {describedObject: {apiVersion: v1, kind: Service, name: front}, metric: {name: open_connections}, target: {type: Value, value: 5}}}]"
 		service = "{apiVersion: v1, kind: Service, metadata: {name: front}, spec: {selector: {app: web}, ports: [{port: 80}]}}"
-		missing = `horizontalpodautoscaler/web: there is no service "front" yet: until there is, open_connections is unknown`
+		missing = `horizontalpodautoscaler/web: service "front" does not exist yet; until it does, open_connections is unknown`
 	)
 	upTo := func(n int) string {
 		return fmt.Sprintf(strings.Replace(autoscaler, "9", "%d, "+metric, 1), "web", n, "Deployment", "web")
 	}
-	s := newShop(t)
-	told, _ := s.apply(ApplyOptions{}, "%s", upTo(2))
-	s.wantTold(told, `there is no deployment "web" yet`)
-	s.wantTold(told, missing)
+	s := newFixture(t)
+	warnings, _ := s.apply(ApplyOptions{}, "%s", upTo(2))
+	s.wantWarning(warnings, `deployment "web" does not exist yet`)
+	s.wantWarning(warnings, missing)
 	s.apply(ApplyOptions{}, scaledWeb, 2, main)
-	told, _ = s.apply(ApplyOptions{}, "%s", upTo(3))
-	s.wantTold(told, missing)
-	told, _ = s.apply(ApplyOptions{}, "%s\n---\n%s", upTo(4), service)
-	s.wantTold(told, "")
-	told, _ = s.apply(ApplyOptions{}, "%s", upTo(5))
-	s.wantTold(told, "")
+	warnings, _ = s.apply(ApplyOptions{}, "%s", upTo(3))
+	s.wantWarning(warnings, missing)
+	warnings, _ = s.apply(ApplyOptions{}, "%s\n---\n%s", upTo(4), service)
+	s.wantWarning(warnings, "")
+	warnings, _ = s.apply(ApplyOptions{}, "%s", upTo(5))
+	s.wantWarning(warnings, "")
 }
 
-func txnOf(ops ...*logv1.Op) *logv1.Txn { return &logv1.Txn{Ops: ops} }
+func newTxn(ops ...*logv1.Op) *logv1.Txn { return &logv1.Txn{Ops: ops} }

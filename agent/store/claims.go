@@ -17,7 +17,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// deleteClaims gives up the claims of a StatefulSet that is deleted, if it asks for that.
+// deleteClaims releases the claims of a deleted StatefulSet if its retention policy requires that.
 func (s *Store) deleteClaims(owner *state.Row) ([]*logv1.Op, error) {
 	if owner.Key.Kind != object.KindStatefulSet {
 		return nil, nil
@@ -28,7 +28,7 @@ func (s *Store) deleteClaims(owner *state.Row) ([]*logv1.Op, error) {
 	}
 	var out []*logv1.Op
 	for _, row := range s.state().List(object.KindPersistentVolumeClaim, set.Namespace, "") {
-		if _, ours := apps.OrdinalOfClaim(set, row.Key.Name); !ours {
+		if _, owned := apps.OrdinalOfClaim(set, row.Key.Name); !owned {
 			continue
 		}
 		ops, err := object.DiscardClaim(s.state().Get, row, s.cfg.Now())
@@ -40,18 +40,19 @@ func (s *Store) deleteClaims(owner *state.Row) ([]*logv1.Op, error) {
 	return out, nil
 }
 
-// tellOldData says which data of before a new StatefulSet or claim takes up, and how to begin without.
-func (s *Store) tellOldData(all *applySet, i int) ([]string, error) {
-	if row, there := s.state().Get(all.out.Results[i].Key); there {
-		was, err := object.DecodeAny(row)
+// warnReusedData warns if a StatefulSet or claim will reuse existing data, and explains how to
+// start empty.
+func (s *Store) warnReusedData(all *applySet, i int) ([]string, error) {
+	if row, exists := s.state().Get(all.out.Results[i].Key); exists {
+		prev, err := object.DecodeAny(row)
 		if err != nil {
 			return nil, err
 		}
-		return s.tellScaledData(was, all.out.Objects[i])
+		return s.warnScaleUpData(prev, all.out.Objects[i])
 	}
 	switch obj := all.out.Objects[i].(type) {
 	case *appsv1.StatefulSet:
-		return s.takenUp(obj, 0, "")
+		return s.reusedDataWarnings(obj, 0, "")
 	case *corev1.PersistentVolumeClaim:
 		key := object.KeyOf(obj)
 		v, err := s.volumeFor(key)
@@ -61,26 +62,28 @@ func (s *Store) tellOldData(all *applySet, i int) ([]string, error) {
 		if stock, err := s.stock(all.out.Objects); err != nil || stock.SkipsRetained(obj) {
 			return nil, err
 		}
-		return []string{fmt.Sprintf("persistentvolumeclaim/%s takes up the data of the deleted claim of that name, %s; to begin empty: \"skein volume rm %s%s\", and apply again",
-			key.Name, storage.LastUsedText(v, s.cfg.Now()), key.Name, option(key.Namespace))}, nil
+		return []string{fmt.Sprintf("persistentvolumeclaim/%s reuses the data of a deleted claim with the same name, %s; to "+
+			"start empty, run \"skein volume rm %s%s\" and apply again",
+			key.Name, storage.LastUsedText(v, s.cfg.Now()), key.Name, namespaceFlag(key.Namespace))}, nil
 	}
 	return nil, nil
 }
 
-// tellScaledData says which data of before the Pods take up by which a StatefulSet grows.
-func (s *Store) tellScaledData(was, next object.Object) ([]string, error) {
-	old, is := was.(*appsv1.StatefulSet)
-	set, still := next.(*appsv1.StatefulSet)
-	if !is || !still || *set.Spec.Replicas <= *old.Spec.Replicas {
+// warnScaleUpData warns if the Pods added by scaling up a StatefulSet will reuse existing data.
+func (s *Store) warnScaleUpData(prev, next object.Object) ([]string, error) {
+	old, ok := prev.(*appsv1.StatefulSet)
+	set, nextOK := next.(*appsv1.StatefulSet)
+	if !ok || !nextOK || *set.Spec.Replicas <= *old.Spec.Replicas {
 		return nil, nil
 	}
-	return s.takenUp(set, int(*old.Spec.Replicas), fmt.Sprintf(" --replicas %d", *old.Spec.Replicas))
+	return s.reusedDataWarnings(set, int(*old.Spec.Replicas), fmt.Sprintf(" --replicas %d", *old.Spec.Replicas))
 }
 
-// takenUp says which data the Pods of a StatefulSet take up, from the nth on. back are the options
-// of "skein scale" that take these Pods away again; empty: they go with the StatefulSet.
-func (s *Store) takenUp(set *appsv1.StatefulSet, from int, back string) ([]string, error) {
-	const most = 5
+// reusedDataWarnings warns about existing data that a StatefulSet's Pods will reuse, starting with
+// the Pod at index from. scaleFlags holds the "skein scale" flags that remove those Pods again; if
+// it is empty, the StatefulSet must be deleted instead.
+func (s *Store) reusedDataWarnings(set *appsv1.StatefulSet, from int, scaleFlags string) ([]string, error) {
+	const maxListed = 5
 	start := 0
 	if set.Spec.Ordinals != nil {
 		start = int(set.Spec.Ordinals.Start)
@@ -112,30 +115,31 @@ func (s *Store) takenUp(set *appsv1.StatefulSet, from int, back string) ([]strin
 	if len(claims) == 0 {
 		return nil, nil
 	}
-	named := strings.Join(claims[:min(most, len(claims))], ", ")
-	if more := len(claims) - most; more > 0 {
-		named += fmt.Sprintf(" and %d more", more)
+	list := strings.Join(claims[:min(maxListed, len(claims))], ", ")
+	if more := len(claims) - maxListed; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
 	}
-	space := option(set.Namespace)
-	undo := fmt.Sprintf("\"skein delete sts/%s%s\"", set.Name, space)
-	if back != "" {
-		undo = fmt.Sprintf("\"skein scale sts/%s%s%s\"", set.Name, back, space)
+	nsFlag := namespaceFlag(set.Namespace)
+	undo := fmt.Sprintf("\"skein delete sts/%s%s\"", set.Name, nsFlag)
+	if scaleFlags != "" {
+		undo = fmt.Sprintf("\"skein scale sts/%s%s%s\"", set.Name, scaleFlags, nsFlag)
 	}
-	return []string{fmt.Sprintf("statefulset/%s takes up %s, %s; to begin empty: %s, \"skein volume rm %s%s\", and again",
-		set.Name, named, storage.LastUsedText(newest, s.cfg.Now()), undo, strings.Join(claims, " "), space)}, nil
+	return []string{fmt.Sprintf(`statefulset/%s reuses the data of %s, %s; to start empty, run %s and "skein volume rm %s%s", then try again`,
+		set.Name, list, storage.LastUsedText(newest, s.cfg.Now()), undo, strings.Join(claims, " "), nsFlag)}, nil
 }
 
-// volumeFor returns the volume whose data a claim has, or gets when it is made; nil if it begins empty.
+// volumeFor returns the volume that a claim is bound to, or would be bound to when created. It
+// returns nil if the claim would start empty.
 func (s *Store) volumeFor(claim state.Key) (*corev1.PersistentVolume, error) {
 	name := ""
-	if row, there := s.state().Get(claim); there {
+	if row, exists := s.state().Get(claim); exists {
 		c, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return nil, err
 		}
 		name = c.Spec.VolumeName
 	}
-	var kept []*corev1.PersistentVolume
+	var retained []*corev1.PersistentVolume
 	for _, row := range s.state().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -147,34 +151,34 @@ func (s *Store) volumeFor(claim state.Key) (*corev1.PersistentVolume, error) {
 		case v.Name == name:
 			return v, nil
 		case name == "" && !storage.Discarded(v):
-			kept = append(kept, v)
+			retained = append(retained, v)
 		}
 	}
-	if len(kept) == 0 {
+	if len(retained) == 0 {
 		return nil, nil
 	}
-	return slices.MaxFunc(kept, func(a, b *corev1.PersistentVolume) int {
+	return slices.MaxFunc(retained, func(a, b *corev1.PersistentVolume) int {
 		return cmp.Compare(a.Annotations[storage.AnnotationKeptUntil], b.Annotations[storage.AnnotationKeptUntil])
 	}), nil
 }
 
-// option is how a command names a namespace that is not the default.
-func option(namespace string) string {
+// namespaceFlag returns the -n flag for a suggested command, or "" for the default namespace.
+func namespaceFlag(namespace string) string {
 	if namespace == DefaultNamespace {
 		return ""
 	}
 	return " -n " + namespace
 }
 
-// tellImageFiles names what a Pod has no claim of, though it is to begin with the files of the image.
-func (*Store) tellImageFiles(all *applySet, i int) ([]string, error) {
+// warnImageFiles warns if the image-files annotation names a claim that the Pods do not have.
+func (*Store) warnImageFiles(all *applySet, i int) ([]string, error) {
 	obj := all.out.Objects[i]
-	template, makes := object.PodTemplateOf(obj)
-	if !makes {
+	template, hasTemplate := object.PodTemplateOf(obj)
+	if !hasTemplate {
 		return nil, nil
 	}
 	var claims []string
-	if set, is := obj.(*appsv1.StatefulSet); is {
+	if set, ok := obj.(*appsv1.StatefulSet); ok {
 		for i := range set.Spec.VolumeClaimTemplates {
 			claims = append(claims, set.Spec.VolumeClaimTemplates[i].Name)
 		}
@@ -190,7 +194,7 @@ func (*Store) tellImageFiles(all *applySet, i int) ([]string, error) {
 	var out []string
 	for _, name := range storage.ImageFiles(template.Meta.Annotations) {
 		if !slices.Contains(claims, name) {
-			out = append(out, fmt.Sprintf("%s %q: the annotation %s names %q, and its Pods have no such claim", object.KindOf(obj).Singular, obj.GetName(), storage.AnnotationImageFiles, name))
+			out = append(out, fmt.Sprintf("%s %q: annotation %s refers to %q, but its Pods have no such claim", object.KindOf(obj).Singular, obj.GetName(), storage.AnnotationImageFiles, name))
 		}
 	}
 	return out, nil

@@ -20,7 +20,7 @@ const database = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db},
   template: {metadata: {labels: {app: db}}, spec: {containers: [{name: db, image: db}]}}, persistentVolumeClaimRetentionPolicy: {whenDeleted: WHEN},
   volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]}}`
 
-// withData makes a claim whose volume was last used three days ago.
+// withData creates a claim whose volume was last used three days ago.
 func withData(t *testing.T, s *Store, name string) *corev1.PersistentVolume {
 	t.Helper()
 	claim := &corev1.PersistentVolumeClaim{}
@@ -41,17 +41,17 @@ func TestAWorkloadThatTakesUpOldDataSaysSo(t *testing.T) {
 	withData(t, s, "data-db-2")
 	retains := strings.Replace(database, "WHEN", "Retain", 1)
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, retains), ApplyOptions{})
-	const want = `statefulset/db takes up data-db-0, last used 3 days ago; to begin empty: "skein delete sts/db", "skein volume rm data-db-0", and again`
+	const want = `statefulset/db reuses the data of data-db-0, last used 3 days ago; to start empty, run "skein delete sts/db" and "skein volume rm data-db-0", then try again`
 	if err != nil || !slices.Contains(done.Results[0].Warnings, want) {
-		t.Errorf("applied: %q, %v; want %q", done.Results[0].Warnings, err, want)
+		t.Errorf("apply: got %q, %v; want %q", done.Results[0].Warnings, err, want)
 	}
 	done, err = s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(retains, "replicas: 2", "replicas: 3", 1)), ApplyOptions{})
-	const grown = `statefulset/db takes up data-db-2, last used 3 days ago; to begin empty: "skein scale sts/db --replicas 2", "skein volume rm data-db-2", and again`
+	const grown = `statefulset/db reuses the data of data-db-2, last used 3 days ago; to start empty, run "skein scale sts/db --replicas 2" and "skein volume rm data-db-2", then try again`
 	if err != nil || !slices.Equal(done.Results[0].Warnings, []string{grown}) {
-		t.Errorf("scaled: %q, %v; want %q", done.Results[0].Warnings, err, grown)
+		t.Errorf("scale up: got %q, %v; want %q", done.Results[0].Warnings, err, grown)
 	}
 	if done, err = s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(retains, "image: db", "image: db:2", 1)), ApplyOptions{}); err != nil || len(done.Results[0].Warnings) > 0 {
-		t.Errorf("with another image: %q, %v", done.Results[0].Warnings, err)
+		t.Errorf("image change: got %q, %v; want no warnings", done.Results[0].Warnings, err)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestAClaimThatIsMadeAgainSaysThatItHasData(t *testing.T) {
 }
 
 func TestClaimsGoWithAStatefulSetThatAsksForIt(t *testing.T) {
-	for when, goes := range map[string]bool{"Retain": false, "Delete": true} {
+	for when, wantDeleted := range map[string]bool{"Retain": false, "Delete": true} {
 		s := newStore()
 		v := withData(t, s, "data-db-0")
 		withData(t, s, "data-dbs-0")
@@ -88,15 +88,15 @@ func TestClaimsGoWithAStatefulSetThatAsksForIt(t *testing.T) {
 		if _, err := s.Delete(t.Context(), sets, DefaultNamespace, "db", -1); err != nil {
 			t.Fatal(err)
 		}
-		_, there := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data-db-0"})
+		_, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data-db-0"})
 		_, others := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data-dbs-0"})
 		row, kept := s.state().Get(object.KeyOf(v))
-		if there == goes || !others || !kept {
-			t.Errorf("%s: the claim is there: %v, another's %v, the data %v", when, there, others, kept)
+		if exists == wantDeleted || !others || !kept {
+			t.Errorf("%s: claim exists = %v, unrelated claim exists = %v, volume exists = %v", when, exists, others, kept)
 			continue
 		}
-		if now, err := object.Decode[corev1.PersistentVolume](row); err != nil || storage.Discarded(now) != goes {
-			t.Errorf("%s: the data was given up: %v, %v", when, storage.Discarded(now), err)
+		if got, err := object.Decode[corev1.PersistentVolume](row); err != nil || storage.Discarded(got) != wantDeleted {
+			t.Errorf("%s: discarded = %v, error = %v", when, storage.Discarded(got), err)
 		}
 	}
 }
@@ -104,7 +104,7 @@ func TestClaimsGoWithAStatefulSetThatAsksForIt(t *testing.T) {
 func TestAClaimTemplateGrowsAndNothingElse(t *testing.T) {
 	s := newStore()
 	text := strings.Replace(database, "WHEN", "Retain", 1)
-	for _, change := range []struct{ old, next, refused string }{
+	for _, change := range []struct{ old, next, wantErr string }{
 		{"", "", ""},
 		{"storage: 1Gi", "storage: 2Gi", ""},
 		{"storage: 1Gi", "storage: 1Gi", "spec.volumeClaimTemplates[0].spec.resources.requests.storage"},
@@ -112,11 +112,11 @@ func TestAClaimTemplateGrowsAndNothingElse(t *testing.T) {
 		{"name: data", "name: files", "spec.volumeClaimTemplates[0].metadata.name"},
 	} {
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(text, change.old, change.next, 1)), ApplyOptions{})
-		if (err == nil) != (change.refused == "") || err != nil && !strings.Contains(err.Error(), change.refused) {
+		if (err == nil) != (change.wantErr == "") || err != nil && !strings.Contains(err.Error(), change.wantErr) {
 			t.Errorf("%q instead of %q: %v", change.next, change.old, err)
 		}
-		if fault := new(manifest.Error); err != nil && (!errors.As(err, &fault) || fault.Hint == "") {
-			t.Errorf("%q: %v does not say the way", change.next, err)
+		if manifestErr := new(manifest.Error); err != nil && (!errors.As(err, &manifestErr) || manifestErr.Hint == "") {
+			t.Errorf("%q: error %v has no hint", change.next, err)
 		}
 	}
 }
@@ -125,19 +125,19 @@ func TestAMisspeltClaimThatBeginsWithTheImageIsTold(t *testing.T) {
 	const workload = `{apiVersion: apps/v1, kind: %s, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},%s template: {metadata: {labels: {app: web},
   annotations: {skein.dev/image-files: %q}}, spec: {containers: [{name: c, image: c}], volumes: [{name: site, persistentVolumeClaim: {claimName: web-data}}]}}}}`
 	const template = ` serviceName: web, volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}],`
-	for _, tt := range []struct{ kind, more, names, told string }{
+	for _, tt := range []struct{ kind, more, names, want string }{
 		{"Deployment", "", "site", ""},
 		{"Deployment", "", "web-data", ""},
-		{"Deployment", "", "site,data", `deployment "web": the annotation skein.dev/image-files names "data", and its Pods have no such claim`},
+		{"Deployment", "", "site,data", `deployment "web": annotation skein.dev/image-files refers to "data", but its Pods have no such claim`},
 		{"StatefulSet", template, "site,data", ""},
 	} {
 		done, err := newStore().Apply(t.Context(), Writer{}, manifests(t, fmt.Sprintf(workload, tt.kind, tt.more, tt.names)), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		told := slices.DeleteFunc(done.Results[0].Warnings, func(w string) bool { return !strings.Contains(w, "image-files") })
-		if strings.Join(told, "; ") != tt.told {
-			t.Errorf("%s of %q: told %q, want %q", tt.kind, tt.names, told, tt.told)
+		warnings := slices.DeleteFunc(done.Results[0].Warnings, func(w string) bool { return !strings.Contains(w, "image-files") })
+		if strings.Join(warnings, "; ") != tt.want {
+			t.Errorf("%s with %q: warnings = %q, want %q", tt.kind, tt.names, warnings, tt.want)
 		}
 	}
 }

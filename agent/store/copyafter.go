@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// warnChanged returns the warnings about a changed object of a set that need nothing else of it.
+// warnChanged returns the warnings for a changed object that do not depend on the rest of the set.
 func (s *Store) warnChanged(set *applySet, i int) ([]string, error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
@@ -39,7 +39,7 @@ func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 		if _, err := core.PodVolumeOf(pod, claim.Name); err != nil || core.PodFinished(pod) || core.HasLeasedVolume(pod.Annotations) {
 			continue
 		}
-		restart := fmt.Sprintf("restart it with \"skein delete pod %s%s\"", pod.Name, option(pod.Namespace))
+		restart := fmt.Sprintf("restart it with \"skein delete pod %s%s\"", pod.Name, namespaceFlag(pod.Namespace))
 		if metav1.GetControllerOfNoCopy(pod) == nil {
 			restart = "delete pod " + pod.Name + " and apply it again"
 		}

@@ -19,7 +19,7 @@ func TestCopyAfterWarnsAboutPodsWithoutALease(t *testing.T) {
 			t.Fatal(err)
 		}
 		put(t, s, pod, 0)
-		claim := strings.Replace(ask, "name: data", "name: data, annotations: {skein.dev/on-node-loss: copy-after=5m}", 1)
+		claim := strings.Replace(dataClaim, "name: data", "name: data, annotations: {skein.dev/on-node-loss: copy-after=5m}", 1)
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)

@@ -35,7 +35,7 @@ func TestACronJobThatGoesOnIsToldToStartAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	for change, want := range map[string]string{
-		"suspend: false": "12 times passed while it was suspended",
+		"suspend: false": "12 scheduled times passed while it was suspended",
 		"suspend: false, startingDeadlineSeconds: 0": "",
 		"suspend: true": "",
 	} {
@@ -44,18 +44,18 @@ func TestACronJobThatGoesOnIsToldToStartAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.Join(out.Results[0].Warnings, "; "); !strings.Contains(got, want) || (got == "") != (want == "") {
-			t.Errorf("%s: it is told %q, want %q", change, got, want)
+			t.Errorf("%s: warnings = %q, want %q", change, got, want)
 		}
 	}
-	// A patch makes the same change, and is told the same.
+	// The same change as a patch gets the same warning.
 	kind, _ := object.KindNamed(object.KindCronJob)
-	resume := func(open *state.Row) (*manifest.Patched, error) {
-		c, err := object.Decode[batchv1.CronJob](open)
+	resume := func(row *state.Row) (*manifest.Patched, error) {
+		c, err := object.Decode[batchv1.CronJob](row)
 		c.Spec.Suspend = new(bool)
 		return &manifest.Patched{Object: c, Action: manifest.Configured}, err
 	}
 	out, _, err := s.Update(t.Context(), by, kind, DefaultNamespace, "nightly", UpdateOptions{}, resume)
-	if got := strings.Join(out.Warnings, "; "); err != nil || !strings.Contains(got, "12 times passed while it was suspended") {
-		t.Errorf("a patch is told %q, %v", got, err)
+	if got := strings.Join(out.Warnings, "; "); err != nil || !strings.Contains(got, "12 scheduled times passed while it was suspended") {
+		t.Errorf("patch: warnings = %q, error = %v", got, err)
 	}
 }

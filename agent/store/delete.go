@@ -14,12 +14,12 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Delete ends an object, and what it owns with it. grace is the time for Pods to end, in
-// seconds; below 0: their own.
+// Delete deletes an object and everything it owns. grace is the termination grace period for Pods
+// in seconds; if negative, each Pod's own period applies.
 func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name string, grace int64) (Result, error) {
 	out := Result{Key: state.Key{Kind: kind.Name, Namespace: namespace, Name: name}, Action: Deleted, Settles: true}
 	var err error
-	out.Settles = kind.Name != object.KindPersistentVolume // it is listed for as long as its data is kept
+	out.Settles = kind.Name != object.KindPersistentVolume // a volume stays listed while its data is retained
 	out.Version, err = s.Commit(ctx, func() (*logv1.Txn, error) {
 		row, err := s.Get(kind, namespace, name, name)
 		if err != nil {
@@ -27,21 +27,21 @@ func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name st
 		}
 		out.UID = row.UID
 		if kind.Name == object.KindPersistentVolumeClaim {
-			user, err := s.userOf(row.Key)
+			user, err := s.podUsingClaim(row.Key)
 			if err != nil {
 				return nil, err
 			}
-			out.Settles = user == "" // else it goes with the last Pod that uses it, which may be never
+			out.Settles = user == "" // otherwise it stays until its last Pod is gone, possibly forever
 		}
-		return s.deletion(row, grace)
+		return s.deleteTxn(row, grace)
 	})
 	return out, err
 }
 
-// deletion is what ends one object. A Deployment takes its Revisions and Pods
-// with it, in the same transaction.
-func (s *Store) deletion(row *state.Row, grace int64) (*logv1.Txn, error) {
-	if err := errors.Join(s.CheckNotKept(row), s.checkNotMade(row)); err != nil {
+// deleteTxn returns the transaction that deletes one object. For a Deployment it includes the
+// Revisions and Pods.
+func (s *Store) deleteTxn(row *state.Row, grace int64) (*logv1.Txn, error) {
+	if err := errors.Join(s.CheckNotKept(row), s.checkNotGenerated(row)); err != nil {
 		return nil, err
 	}
 	txn := &logv1.Txn{}
@@ -49,7 +49,7 @@ func (s *Store) deletion(row *state.Row, grace int64) (*logv1.Txn, error) {
 	switch kind.Deletion {
 	case object.DeleteInOrder:
 		if grace == 0 {
-			if err := s.checkForgettable(row); err != nil {
+			if err := s.checkForceDelete(row); err != nil {
 				return nil, err
 			}
 		}
@@ -99,14 +99,14 @@ func (s *Store) deletion(row *state.Row, grace int64) (*logv1.Txn, error) {
 			return txn, err
 		}
 		if kind.Name == object.KindNode {
-			return nil, errorf(MethodNotAllowed, "use \"skein node rm "+row.Key.Name+"\"", "a node is not deleted like other objects")
+			return nil, errorf(MethodNotAllowed, "use \"skein node rm "+row.Key.Name+"\"", "nodes cannot be deleted with this command")
 		}
-		return nil, errorf(MethodNotAllowed, "", "a %s cannot be deleted by itself", singular(row.Key))
+		return nil, errorf(MethodNotAllowed, "", "a %s cannot be deleted directly", singular(row.Key))
 	}
 	return txn, nil
 }
 
-// deleteOwned ends the Pods that an object owns, and deletes what made them for it.
+// deleteOwned deletes the Pods that owner owns, and any intermediate controllers.
 func (s *Store) deleteOwned(owner *state.Row, grace int64) ([]*logv1.Op, error) {
 	var ops []*logv1.Op
 	for _, kind := range object.Kinds() {
@@ -134,35 +134,35 @@ func (s *Store) deleteOwned(owner *state.Row, grace int64) ([]*logv1.Op, error) 
 	return ops, nil
 }
 
-// checkForgettable refuses to forget a Pod that may still run on its lost node while nothing but
-// that node can tell that it is gone.
-func (s *Store) checkForgettable(row *state.Row) error {
+// checkForceDelete rejects force-deleting a Pod that may still be running on a lost node, if only
+// that node can confirm that the Pod has stopped.
+func (s *Store) checkForceDelete(row *state.Row) error {
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil || !core.StaysWithNode(pod) || core.PodFinished(pod) {
 		return err
 	}
-	at, ok := s.state().Get(state.Key{Kind: object.KindNode, Name: pod.Spec.NodeName})
+	nodeRow, ok := s.state().Get(state.Key{Kind: object.KindNode, Name: pod.Spec.NodeName})
 	if !ok {
 		return nil
 	}
-	node, err := object.Decode[corev1.Node](at)
+	node, err := object.Decode[corev1.Node](nodeRow)
 	if err != nil || !core.NodeLost(node) {
 		return err
 	}
 	return errorf(Refused, core.HowToReplace(pod),
-		"pod %q may still run on %s, which is lost, and there may never be two of it; nothing was changed", pod.Name, node.Name)
+		"pod %q may still be running on lost node %s, and two instances must never run at once; nothing was changed", pod.Name, node.Name)
 }
 
-// deletePod asks a Pod's node to stop it. One that is bound to no node, or has
-// ended already, goes at once; so does any with a grace of 0.
+// deletePod marks a Pod for deletion so that its node stops it. An unscheduled Pod is removed
+// immediately. So is a Pod with a grace period of 0, unless it must run at most once.
 func deletePod(row *state.Row, grace int64, now time.Time) (*logv1.Op, error) {
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {
 		return nil, err
 	}
 	owner := metav1.GetControllerOf(pod)
-	once := core.Exclusive(pod.Annotations) || owner != nil && owner.Kind == object.KindStatefulSet // its node must say that it is gone, or its lease run out
-	if pod.Spec.NodeName == "" || grace == 0 && !once {
+	atMostOnce := core.Exclusive(pod.Annotations) || owner != nil && owner.Kind == object.KindStatefulSet // its node must confirm the stop, or its lease expire
+	if pod.Spec.NodeName == "" || grace == 0 && !atMostOnce {
 		return object.Delete(row.Key, row.Version), nil
 	}
 	if grace < 0 {
@@ -172,11 +172,11 @@ func deletePod(row *state.Row, grace int64, now time.Time) (*logv1.Op, error) {
 		}
 	}
 	if old := pod.DeletionGracePeriodSeconds; pod.DeletionTimestamp != nil && old != nil && *old <= grace {
-		return nil, nil // it goes sooner already
+		return nil, nil // already terminating with a grace period at least as short
 	}
-	by := metav1.Time{Time: now.Add(time.Duration(grace) * time.Second).Truncate(time.Second)}
-	if pod.DeletionTimestamp == nil || by.Before(pod.DeletionTimestamp) {
-		pod.DeletionTimestamp = &by
+	deadline := metav1.Time{Time: now.Add(time.Duration(grace) * time.Second).Truncate(time.Second)}
+	if pod.DeletionTimestamp == nil || deadline.Before(pod.DeletionTimestamp) {
+		pod.DeletionTimestamp = &deadline
 	}
 	pod.DeletionGracePeriodSeconds = &grace
 	return object.Put(pod, row.Version)
@@ -184,7 +184,7 @@ func deletePod(row *state.Row, grace int64, now time.Time) (*logv1.Op, error) {
 
 func deleteNamespace(row *state.Row, now time.Time) (*logv1.Op, error) {
 	if row.Key.Name == DefaultNamespace {
-		return nil, errorf(Invalid, "", "the namespace %q is always there", DefaultNamespace)
+		return nil, errorf(Invalid, "", "namespace %q cannot be deleted", DefaultNamespace)
 	}
 	ns, err := object.Decode[corev1.Namespace](row)
 	if err != nil {

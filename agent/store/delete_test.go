@@ -17,15 +17,15 @@ import (
 func TestAPodOfAStatefulSetIsNotForgottenWhileItsLostNodeMayRunIt(t *testing.T) {
 	yes := true
 	for name, tt := range map[string]struct {
-		owner   string
-		reason  string
-		grace   int64
-		refused bool
+		owner    string
+		reason   string
+		grace    int64
+		rejected bool
 	}{
-		"forced":              {"StatefulSet", core.ReasonNodeLost, 0, true},
-		"asked":               {"StatefulSet", core.ReasonNodeLost, -1, false},
-		"its node is there":   {"StatefulSet", "", 0, false},
-		"another may be made": {"ReplicaSet", core.ReasonNodeLost, 0, false},
+		"forced":          {"StatefulSet", core.ReasonNodeLost, 0, true},
+		"graceful":        {"StatefulSet", core.ReasonNodeLost, -1, false},
+		"node not lost":   {"StatefulSet", "", 0, false},
+		"replaceable Pod": {"ReplicaSet", core.ReasonNodeLost, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
@@ -51,16 +51,16 @@ func TestAPodOfAStatefulSetIsNotForgottenWhileItsLostNodeMayRunIt(t *testing.T) 
 			}
 			kind, _ := object.Lookup("pod")
 			_, err = s.Delete(t.Context(), kind, DefaultNamespace, "db-0", tt.grace)
-			var no *Error
-			if refused := errors.As(err, &no); refused != tt.refused || !refused && err != nil {
-				t.Fatalf("delete: %v, want it refused: %v", err, tt.refused)
+			var storeErr *Error
+			if rejected := errors.As(err, &storeErr); rejected != tt.rejected || !rejected && err != nil {
+				t.Fatalf("delete: got %v, want rejected = %v", err, tt.rejected)
 			}
-			if tt.refused && (no.Reason != Refused || !strings.Contains(no.Hint, "skein node rm n3")) {
-				t.Errorf("refused with %s, hint %q; want the way on", no.Reason, no.Hint)
+			if tt.rejected && (storeErr.Reason != Refused || !strings.Contains(storeErr.Hint, "skein node rm n3")) {
+				t.Errorf("got reason %s, hint %q; want a hint to remove the node", storeErr.Reason, storeErr.Hint)
 			}
-			row, there := s.state().Get(state.Key{Kind: object.KindPod, Namespace: DefaultNamespace, Name: "db-0"})
-			if tt.refused && (!there || row.Version != 1) {
-				t.Error("the Pod was changed all the same")
+			row, exists := s.state().Get(state.Key{Kind: object.KindPod, Namespace: DefaultNamespace, Name: "db-0"})
+			if tt.rejected && (!exists || row.Version != 1) {
+				t.Error("the rejected request changed the Pod")
 			}
 		})
 	}

@@ -17,68 +17,68 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// checkStated refuses endpoints that a person writes for addresses of the cluster's own, and for a
-// Service whose endpoints the cluster writes. before is nil for a new object.
-func (s *Store) checkStated(obj object.Object, before *state.Row) error {
+// checkManualEndpoints rejects user-written endpoints that point to the cluster's own addresses or
+// belong to a Service with a selector. before is nil for a new object.
+func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error {
 	if before != nil {
-		if err := s.checkNotMade(before); err != nil {
+		if err := s.checkNotGenerated(before); err != nil {
 			return err
 		}
 	}
-	service, stated := networking.StatedAddresses(obj)
+	service, addrs := networking.StatedAddresses(obj)
 	if service == "" {
 		return nil
 	}
 	key := object.KeyOf(obj)
-	if row, there := s.state().Get(state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: service}); there {
+	if row, exists := s.state().Get(state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: service}); exists {
 		svc, err := object.Decode[corev1.Service](row)
 		if err != nil {
 			return err
 		}
 		if len(svc.Spec.Selector) > 0 {
-			return errorf(Refused, "leave this object out; or remove the selector of the Service",
-				"%s/%s: service %q selects its Pods, and the cluster writes its endpoints%s", singular(key), key.Name, service, nothingChanged)
+			return errorf(Refused, "omit this object, or remove the Service's selector",
+				"%s/%s: service %q has a selector, so the cluster manages its endpoints%s", singular(key), key.Name, service, nothingChanged)
 		}
 	}
 	owners, err := s.addressOwners()
 	if err != nil {
 		return err
 	}
-	pods, err := s.podAddresses(key.Namespace, stated)
+	pods, err := s.podAddresses(key.Namespace, addrs)
 	if err != nil {
 		return err
 	}
-	var told []string
-	for _, text := range stated {
+	var problems []string
+	for _, text := range addrs {
 		a, err := netip.ParseAddr(text)
 		switch {
-		case err != nil: // its validation tells
+		case err != nil: // reported by validation
 		case owners[a] != "":
-			told = append(told, text+" is "+owners[a])
+			problems = append(problems, text+" belongs to "+owners[a])
 		case networking.PodRange.Contains(a) && !slices.Contains(pods, text):
-			told = append(told, text+" is among the addresses of Pods, and no Pod of namespace "+key.Namespace+" has it")
+			problems = append(problems, text+" is in the Pod range, but no Pod in namespace "+key.Namespace+" has it")
 		}
 	}
-	if len(told) == 0 {
+	if len(problems) == 0 {
 		return nil
 	}
-	return errorf(Refused, "write addresses outside of the cluster; to Pods leads a Service with a selector",
-		"%s/%s cannot lead to these addresses: %s%s", singular(key), key.Name, some(told), nothingChanged)
+	return errorf(Refused, "use addresses outside the cluster; to reach Pods, use a Service with a selector",
+		"%s/%s cannot use these addresses: %s%s", singular(key), key.Name, joinFew(problems), nothingChanged)
 }
 
-// tellStated says of endpoints that a person writes that no Service leads to them.
-func (s *Store) tellStated(set *applySet, i int) ([]string, error) {
+// warnUnusedEndpoints warns about user-written endpoints whose Service does not exist.
+func (s *Store) warnUnusedEndpoints(set *applySet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	service, _ := networking.StatedAddresses(obj)
 	key := state.Key{Kind: object.KindService, Namespace: obj.GetNamespace(), Name: service}
-	if _, there := s.state().Get(key); service == "" || there || set.names(key) || set.out.Results[i].Action == manifest.Unchanged {
+	if _, exists := s.state().Get(key); service == "" || exists || set.contains(key) || set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}
-	return []string{fmt.Sprintf("%s %q: nothing leads to these addresses until there is a Service %q without a selector", object.KindOf(obj).Singular, obj.GetName(), service)}, nil
+	return []string{fmt.Sprintf("%s %q has no effect until a Service %q without a selector exists", object.KindOf(obj).Singular, obj.GetName(), service)}, nil
 }
 
-// checkNotMade refuses to change or delete the EndpointSlices that the cluster makes.
-func (s *Store) checkNotMade(row *state.Row) error {
+// checkNotGenerated rejects changing or deleting an EndpointSlice that the cluster generates.
+func (s *Store) checkNotGenerated(row *state.Row) error {
 	if row.Key.Kind != object.KindEndpointSlice {
 		return nil
 	}
@@ -90,10 +90,10 @@ func (s *Store) checkNotMade(row *state.Row) error {
 	if owner == nil {
 		return nil
 	}
-	return errorf(MethodNotAllowed, "change "+strings.ToLower(owner.Kind)+"/"+owner.Name, "endpointslice %q is made from %s/%s%s", slice.Name, strings.ToLower(owner.Kind), owner.Name, nothingChanged)
+	return errorf(MethodNotAllowed, "change "+strings.ToLower(owner.Kind)+"/"+owner.Name, "endpointslice %q is generated from %s/%s%s", slice.Name, strings.ToLower(owner.Kind), owner.Name, nothingChanged)
 }
 
-// addressOwners says whose the addresses of nodes and AddressPools are.
+// addressOwners maps the addresses of nodes and AddressPools to a description of their owner.
 func (s *Store) addressOwners() (map[netip.Addr]string, error) {
 	out := map[netip.Addr]string{}
 	for _, row := range s.state().List(object.KindAddressPool, "", "") {
@@ -102,7 +102,7 @@ func (s *Store) addressOwners() (map[netip.Addr]string, error) {
 			return nil, err
 		}
 		for _, a := range networking.PoolAddresses(pool) {
-			out[a] = "of addresspool/" + pool.Name
+			out[a] = "addresspool/" + pool.Name
 		}
 	}
 	for _, row := range s.state().List(object.KindNode, "", "") {
@@ -110,19 +110,19 @@ func (s *Store) addressOwners() (map[netip.Addr]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		out[networking.NodeIP(node)] = "node " + node.Name + "'s"
-		for _, one := range node.Status.Addresses {
-			if a, err := netip.ParseAddr(one.Address); err == nil && one.Type != networking.AddressReturn {
-				out[a] = "node " + node.Name + "'s"
+		out[networking.NodeIP(node)] = "node " + node.Name
+		for _, item := range node.Status.Addresses {
+			if a, err := netip.ParseAddr(item.Address); err == nil && item.Type != networking.AddressReturn {
+				out[a] = "node " + node.Name
 			}
 		}
 	}
 	return out, nil
 }
 
-// podAddresses picks the addresses that Pods of a namespace have.
-func (s *Store) podAddresses(namespace string, of []string) ([]string, error) {
-	if !slices.ContainsFunc(of, func(text string) bool {
+// podAddresses returns the candidates that are in use by Pods in the namespace.
+func (s *Store) podAddresses(namespace string, candidates []string) ([]string, error) {
+	if !slices.ContainsFunc(candidates, func(text string) bool {
 		a, err := netip.ParseAddr(text)
 		return err == nil && networking.PodRange.Contains(a)
 	}) {
@@ -134,7 +134,7 @@ func (s *Store) podAddresses(namespace string, of []string) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if slices.Contains(of, pod.Status.PodIP) && !pod.Spec.HostNetwork && !core.PodFinished(pod) {
+		if slices.Contains(candidates, pod.Status.PodIP) && !pod.Spec.HostNetwork && !core.PodFinished(pod) {
 			out = append(out, pod.Status.PodIP)
 		}
 	}
@@ -142,28 +142,29 @@ func (s *Store) podAddresses(namespace string, of []string) ([]string, error) {
 	return slices.Compact(out), nil
 }
 
-// notePodAddresses writes on stated endpoints which of their addresses Pods of their namespace
-// have. The leader takes back what is no longer true.
+// notePodAddresses records on user-written endpoints which of their addresses belong to Pods in the
+// same namespace. The leader removes entries that become stale.
 func (s *Store) notePodAddresses(obj object.Object) error {
-	service, stated := networking.StatedAddresses(obj)
+	service, addrs := networking.StatedAddresses(obj)
 	if service == "" {
 		return nil
 	}
-	pods, err := s.podAddresses(obj.GetNamespace(), stated)
+	pods, err := s.podAddresses(obj.GetNamespace(), addrs)
 	if err == nil {
 		networking.SetPodAddresses(obj, pods)
 	}
 	return err
 }
 
-// selectedEndpoints are the Endpoints of Services that select their Pods, or of the one with this name.
-// Kubernetes keeps them beside the EndpointSlices, and here they are made of those when they are read.
+// selectedEndpoints returns the Endpoints of Services with a selector, or only of the named
+// Service. Kubernetes stores them next to the EndpointSlices; skein derives them from the slices on
+// each read.
 func (s *Store) selectedEndpoints(namespace, name string) (out []*state.Row) {
 	v := s.state()
 	services := v.List(object.KindService, namespace, "")
 	if name != "" {
 		services = nil
-		if row, there := v.Get(state.Key{Kind: object.KindService, Namespace: namespace, Name: name}); there {
+		if row, exists := v.Get(state.Key{Kind: object.KindService, Namespace: namespace, Name: name}); exists {
 			services = []*state.Row{row}
 		}
 	}
@@ -172,30 +173,30 @@ func (s *Store) selectedEndpoints(namespace, name string) (out []*state.Row) {
 		if err != nil || len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 			continue
 		}
-		if _, written := v.Get(state.Key{Kind: object.KindEndpoints, Namespace: svc.Namespace, Name: svc.Name}); written {
-			continue // before the Service had a selector
+		if _, stored := v.Get(state.Key{Kind: object.KindEndpoints, Namespace: svc.Namespace, Name: svc.Name}); stored {
+			continue // written before the Service had a selector
 		}
 		version := row.Version
 		var parts []*discoveryv1.EndpointSlice
-		for _, one := range v.List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
-			if slice, err := object.Decode[discoveryv1.EndpointSlice](one); err == nil && networking.Selected(slice) {
-				parts, version = append(parts, slice), max(version, one.Version)
+		for _, item := range v.List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
+			if slice, err := object.Decode[discoveryv1.EndpointSlice](item); err == nil && networking.Selected(slice) {
+				parts, version = append(parts, slice), max(version, item.Version)
 			}
 		}
 		if enc, err := object.Encode(networking.EndpointsOf(svc, parts)); err == nil {
-			made := state.RowOf(enc)
-			made.Version = version
-			out = append(out, made)
+			derived := state.RowOf(enc)
+			derived.Version = version
+			out = append(out, derived)
 		}
 	}
 	return out
 }
 
-// Read reads an object as Get does, and also Endpoints that are made of EndpointSlices.
-func (s *Store) Read(kind object.Kind, namespace, name, asked string) (row *state.Row, err error) {
-	if row, err = s.Get(kind, namespace, name, asked); err != nil && kind.Name == object.KindEndpoints {
-		if made := s.selectedEndpoints(namespace, name); len(made) > 0 {
-			return made[0], nil
+// Read is like Get, but also returns Endpoints that are derived from EndpointSlices.
+func (s *Store) Read(kind object.Kind, namespace, name, displayName string) (row *state.Row, err error) {
+	if row, err = s.Get(kind, namespace, name, displayName); err != nil && kind.Name == object.KindEndpoints {
+		if derived := s.selectedEndpoints(namespace, name); len(derived) > 0 {
+			return derived[0], nil
 		}
 	}
 	return row, err

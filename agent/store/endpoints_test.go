@@ -14,7 +14,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// withNetwork has a node, an AddressPool, a Pod in each of two namespaces, and two Services.
+// withNetwork returns a Store with a node, an AddressPool, a Pod in each of two namespaces, and two
+// Services.
 func withNetwork(t *testing.T) *Store {
 	t.Helper()
 	s := withDefault(t)
@@ -41,17 +42,17 @@ func TestStatedEndpointsLeadToNothingOfTheCluster(t *testing.T) {
 	s := withNetwork(t)
 	denied := errors.New("not an administrator")
 	for _, tt := range []struct {
-		by                    Writer
-		service, addr, refuse string
+		by                     Writer
+		service, addr, wantErr string
 	}{
 		{Writer{}, "db", "198.51.100.7", ""},
 		{Writer{}, "db", "10.64.0.4", ""},
-		{Writer{}, "db", "10.64.0.5", "no Pod of namespace default has it"},
-		{Writer{}, "db", "10.64.0.6", "no Pod of namespace default has it"},
-		{Writer{}, "db", "192.0.2.1", "is node n1's"},
-		{Writer{}, "db", "198.51.100.1", "is node n1's"},
-		{Writer{}, "db", "192.0.2.55", "is of addresspool/public"},
-		{Writer{}, "web", "198.51.100.7", `service "web" selects its Pods`},
+		{Writer{}, "db", "10.64.0.5", "no Pod in namespace default has it"},
+		{Writer{}, "db", "10.64.0.6", "no Pod in namespace default has it"},
+		{Writer{}, "db", "192.0.2.1", "belongs to node n1"},
+		{Writer{}, "db", "198.51.100.1", "belongs to node n1"},
+		{Writer{}, "db", "192.0.2.55", "belongs to addresspool/public"},
+		{Writer{}, "web", "198.51.100.7", `service "web" has a selector`},
 		{Writer{Denied: denied}, "db", "198.51.100.9", denied.Error()},
 	} {
 		for _, text := range []string{
@@ -59,15 +60,15 @@ func TestStatedEndpointsLeadToNothingOfTheCluster(t *testing.T) {
 			"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: SERVICE-1, labels: {kubernetes.io/service-name: SERVICE}}, addressType: IPv4, endpoints: [{addresses: [ADDR]}], ports: [{port: 5432}]}",
 		} {
 			_, err := s.Apply(t.Context(), tt.by, manifests(t, strings.NewReplacer("SERVICE", tt.service, "ADDR", tt.addr).Replace(text)), ApplyOptions{})
-			if got := err == nil; got != (tt.refuse == "") || err != nil && !strings.Contains(err.Error(), tt.refuse) {
-				t.Errorf("%s to %s: got %v, want %q\n%s", tt.service, tt.addr, err, tt.refuse, text)
+			if got := err == nil; got != (tt.wantErr == "") || err != nil && !strings.Contains(err.Error(), tt.wantErr) {
+				t.Errorf("%s to %s: got %v, want %q\n%s", tt.service, tt.addr, err, tt.wantErr, text)
 			}
 		}
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindEndpoints, Namespace: "default", Name: "db"})
 	e, err := object.Decode[object.Endpoints](row)
 	if err != nil || e.Annotations[networking.AnnotationPodAddresses] != "10.64.0.4" {
-		t.Errorf("the Pod's address is not noted: %v, %v", e.Annotations, err)
+		t.Errorf("Pod address not recorded: %v, %v", e.Annotations, err)
 	}
 }
 
@@ -78,15 +79,15 @@ func TestNobodyChangesTheSlicesOfTheCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{
+	generated := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{
 		Name: "web-1", Namespace: "default", UID: "e", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.Controls(svc)},
 	}, AddressType: discoveryv1.AddressTypeIPv4}
-	put(t, s, made, 0)
+	put(t, s, generated, 0)
 	kind, _ := object.Lookup("endpointslice")
 	_, applied := s.Apply(t.Context(), Writer{}, manifests(t, "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, endpoints: [{addresses: [198.51.100.7]}]}"), ApplyOptions{})
 	_, deleted := s.Delete(t.Context(), kind, "default", "web-1", -1)
 	for verb, err := range map[string]error{"apply": applied, "delete": deleted} {
-		if err == nil || !strings.Contains(err.Error(), "is made from service/web") {
+		if err == nil || !strings.Contains(err.Error(), "is generated from service/web") {
 			t.Errorf("%s: %v", verb, err)
 		}
 	}
@@ -99,7 +100,7 @@ func TestStatedEndpointsWaitForNodesThatKnowThem(t *testing.T) {
 		"{apiVersion: v1, kind: Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: 198.51.100.7}]}]}",
 		"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db-1, labels: {kubernetes.io/service-name: db}}, endpoints: [{addresses: [198.51.100.7]}]}",
 	} {
-		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "needs format 9") {
+		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "requires stored format 9") {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
@@ -112,8 +113,8 @@ func TestEndpointsOfNoServiceAreTakenWithAWarning(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := done.Results[0].Warnings; len(told) != want || want > 0 && !strings.Contains(told[0], `until there is a Service "lost"`) {
-			t.Errorf("beside %q: told %q", more, told)
+		if warnings := done.Results[0].Warnings; len(warnings) != want || want > 0 && !strings.Contains(warnings[0], `until a Service "lost"`) {
+			t.Errorf("with %q: warnings = %q", more, warnings)
 		}
 	}
 }

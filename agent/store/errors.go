@@ -7,31 +7,31 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Reason is why a request is refused, for programs. The names are Kubernetes' own where
-// it has one.
+// A Reason is a machine-readable cause of a rejected request. The values match Kubernetes where it
+// has an equivalent.
 type Reason string
 
-// The reasons of an Error. A manifest that is wrong is an *manifest.Error, and a write
-// that is based on an old version a *state.ConflictError.
+// Reasons for an Error. An invalid manifest is reported as a *manifest.Error instead, and a write
+// based on a stale version as a *state.ConflictError.
 const (
 	Invalid          Reason = "Invalid"
 	NotFound         Reason = "NotFound"
-	NoNamespace      Reason = "NamespaceNotFound" // that of an object to be made
+	NoNamespace      Reason = "NamespaceNotFound" // the namespace of a new object does not exist
 	AlreadyExists    Reason = "AlreadyExists"
-	Conflict         Reason = "Conflict"           // others change it at the same time
-	Refused          Reason = "PreconditionFailed" // as things are now
+	Conflict         Reason = "Conflict"           // concurrent modification
+	Refused          Reason = "PreconditionFailed" // not allowed in the current state
 	Forbidden        Reason = "Forbidden"
 	Exhausted        Reason = "Exhausted" // no address or port is free
 	MethodNotAllowed Reason = "MethodNotAllowed"
 )
 
-// An Error refuses a request. Nothing was changed.
+// An Error is a rejected request. Nothing was changed.
 type Error struct {
 	Reason  Reason
-	Field   string // path of the field that is to blame; may be empty
-	Hint    string // what to do about it; may be empty
+	Field   string // path of the offending field; may be empty
+	Hint    string // suggested fix; may be empty
 	Message string
-	Why     string // as the message says it, without what became of the request; may be empty
+	Why     string // the cause alone, without the outcome of the request; may be empty
 }
 
 func (e *Error) Error() string { return e.Message }
@@ -40,21 +40,21 @@ func errorf(reason Reason, hint, format string, args ...any) error {
 	return &Error{Reason: reason, Hint: hint, Message: fmt.Sprintf(format, args...)}
 }
 
-// in returns e with the field that is to blame.
-func in(field string, err error) error {
-	if e, ok := err.(*Error); ok { //nolint:errorlint // it was made just before
+// withField sets the offending field of err if it is an *Error.
+func withField(field string, err error) error {
+	if e, ok := err.(*Error); ok { //nolint:errorlint // never wrapped: the caller just created it
 		e.Field = field
 	}
 	return err
 }
 
-// NotFoundError says that an object is not there. name is what it was asked for by.
+// NotFoundError returns the error for a missing object. name is the name that the caller requested.
 func NotFoundError(kind object.Kind, namespace, name string) *Error {
-	e := &Error{Reason: NotFound, Message: fmt.Sprintf("%s %q not found", kind.Singular, name), Hint: "see what there is with \"skein get " + kind.Singular + "\""}
+	e := &Error{Reason: NotFound, Message: fmt.Sprintf("%s %q not found", kind.Singular, name), Hint: `list them with "skein get ` + kind.Singular + "\""}
 	if namespace != "" {
 		e.Message += " in namespace " + namespace
 		if namespace != DefaultNamespace {
-			e.Hint = "see what there is with \"skein get " + kind.Singular + " -n " + namespace + "\""
+			e.Hint = `list them with "skein get ` + kind.Singular + " -n " + namespace + "\""
 		}
 	}
 	return e
@@ -67,7 +67,7 @@ func inNamespace(ns string) string {
 	return " in namespace " + ns
 }
 
-// DefaultNamespace is always there.
+// DefaultNamespace is the namespace that always exists.
 const DefaultNamespace = "default"
 
 func singular(key state.Key) string {

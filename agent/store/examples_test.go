@@ -17,14 +17,15 @@ const (
 	examplesPage = "../../docs/deploy/examples.md"
 )
 
-// created finds the keys that a command in the head of an example gives a Secret.
+// These patterns find the Secrets and keys that the commands in an example's header create.
 var (
-	created = regexp.MustCompile(`skein create secret generic (\S+)((?:[^\n]*\\\n#)*[^\n]*)`)
-	given   = regexp.MustCompile(`--(?:random|from-literal) ([^\s=]+)`)
+	createSecretRE = regexp.MustCompile(`skein create secret generic (\S+)((?:[^\n]*\\\n#)*[^\n]*)`)
+	secretKeyRE    = regexp.MustCompile(`--(?:random|from-literal) ([^\s=]+)`)
 )
 
-// All examples run side by side in one namespace, each of them as its head says: applied with no
-// warning but that of open ports and of the Secret that is made before, which has all keys that it reads.
+// All examples must apply together in one namespace. The only expected warnings are about exposed
+// ports, the Secret that the header tells the user to create, and two writers where the header
+// mentions them. That Secret must have all keys that the example reads.
 func TestExamplesAreAppliedAsTheySay(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(examples, "*.yaml"))
 	if err != nil || len(files) < 9 {
@@ -42,16 +43,16 @@ func TestExamplesAreAppliedAsTheySay(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			head, _, _ := strings.Cut(string(text), "apiVersion:")
-			if !strings.Contains(head, "skein apply -f "+name) {
-				t.Errorf("its head does not say how to apply it:\n%s", head)
+			header, _, _ := strings.Cut(string(text), "apiVersion:")
+			if !strings.Contains(header, "skein apply -f "+name) {
+				t.Errorf("header has no apply command:\n%s", header)
 			}
 			if !strings.Contains(string(page), "(../examples/"+name+")") {
-				t.Errorf("%s has no link to it", examplesPage)
+				t.Errorf("%s does not link to the example", examplesPage)
 			}
 			secrets := map[string][]string{}
-			for _, m := range created.FindAllStringSubmatch(head, -1) {
-				for _, key := range given.FindAllStringSubmatch(m[2], -1) {
+			for _, m := range createSecretRE.FindAllStringSubmatch(header, -1) {
+				for _, key := range secretKeyRE.FindAllStringSubmatch(m[2], -1) {
 					secrets[m[1]] = append(secrets[m[1]], key[1])
 				}
 			}
@@ -62,19 +63,19 @@ func TestExamplesAreAppliedAsTheySay(t *testing.T) {
 			}
 			for _, r := range done.Results {
 				warnings := slices.DeleteFunc(r.Warnings, func(w string) bool {
-					return strings.Contains(w, "of every node to everybody") || strings.Contains(w, "waits for the Secret") ||
-						strings.Contains(w, "two writers") && strings.Contains(head, "two Pods can write")
+					return strings.Contains(w, "on every node to all clients") || strings.Contains(w, "is waiting for Secret") ||
+						strings.Contains(w, "two writers") && strings.Contains(header, "two Pods can write")
 				})
 				if r.Action != manifest.Created || len(warnings) > 0 {
-					t.Errorf("%s: %s, with the warnings %q", r.Key, r.Action, warnings)
+					t.Errorf("%s: got %s with warnings %q, want created with none", r.Key, r.Action, warnings)
 				}
 			}
 			for _, obj := range done.Objects {
-				if template, makes := object.PodTemplateOf(obj); makes {
+				if template, hasTemplate := object.PodTemplateOf(obj); hasTemplate {
 					for name, keys := range secretKeys(template.Spec) {
 						for _, key := range keys {
 							if !slices.Contains(secrets[name], key) {
-								t.Errorf("%s reads the key %q of the Secret %q, which no command in its head gives", object.KeyOf(obj), key, name)
+								t.Errorf("%s reads key %q of Secret %q, which no command in the header creates", object.KeyOf(obj), key, name)
 							}
 						}
 					}

@@ -17,20 +17,20 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// followers are the Deployments that make a new revision because the contents of the
-// ConfigMaps and Secrets in changed are others, less those that the request names: whoever
-// changes a ConfigMap wants to hear how its Pods take it.
-func (s *Store) followers(changed map[state.Key]bool, named func(state.Key) bool) ([]Result, error) {
-	spaces := make(map[string]bool)
+// followers returns a result for each Deployment that gets a new revision because a ConfigMap or
+// Secret in changed has new contents, except for those in the request. This lets the user follow
+// the rollouts that a configuration change causes.
+func (s *Store) followers(changed map[state.Key]bool, inRequest func(state.Key) bool) ([]Result, error) {
+	namespaces := make(map[string]bool)
 	var hints []object.Hint
-	for key, is := range changed {
-		if is {
-			spaces[key.Namespace] = true
+	for key, isChanged := range changed {
+		if isChanged {
+			namespaces[key.Namespace] = true
 			hints = append(hints, object.ConfigHint(key.Kind, key.Name))
 		}
 	}
 	var out []Result
-	for _, ns := range slices.Sorted(maps.Keys(spaces)) {
+	for _, ns := range slices.Sorted(maps.Keys(namespaces)) {
 		for _, row := range s.state().List(object.KindDeployment, ns, "") {
 			if !slices.ContainsFunc(hints, func(hint object.Hint) bool { return object.MayHave(row, hint) }) {
 				continue
@@ -39,7 +39,7 @@ func (s *Store) followers(changed map[state.Key]bool, named func(state.Key) bool
 			if err != nil {
 				return nil, err
 			}
-			if !named(row.Key) && slices.ContainsFunc(object.ConfigKeys(d), func(key state.Key) bool { return changed[key] }) {
+			if !inRequest(row.Key) && slices.ContainsFunc(object.ConfigKeys(d), func(key state.Key) bool { return changed[key] }) {
 				out = append(out, s.follower(d, row.Version))
 			}
 		}
@@ -49,21 +49,21 @@ func (s *Store) followers(changed map[state.Key]bool, named func(state.Key) bool
 
 func (s *Store) follower(d *appsv1.Deployment, version uint64) Result {
 	out := Result{Key: object.KeyOf(d), Action: Follows, Generation: d.Generation, Version: version, Settles: true}
-	if lacks := object.WantRevision(d, s.state().Get, object.ContentHash(s.cfg.Sealer)).Missing; len(lacks) > 0 {
-		out.Action, out.Settles = "still lacks "+lacks[0].Kind+" "+strconv.Quote(lacks[0].Name), false
+	if missing := object.WantRevision(d, s.state().Get, object.ContentHash(s.cfg.Sealer)).Missing; len(missing) > 0 {
+		out.Action, out.Settles = "still lacks "+missing[0].Kind+" "+strconv.Quote(missing[0].Name), false
 	}
 	return out
 }
 
-// readers are the workloads, and Pods by themselves, whose templates name a ConfigMap or Secret that must
-// be there.
-func (s *Store) readers(of state.Key) (out []object.Object, err error) {
-	hint := object.ConfigHint(of.Kind, of.Name)
+// readers returns the workloads and standalone Pods whose templates require the given ConfigMap or
+// Secret.
+func (s *Store) readers(key state.Key) (out []object.Object, err error) {
+	hint := object.ConfigHint(key.Kind, key.Name)
 	for _, kind := range object.Kinds() {
 		if kind.PodTemplate == nil || !kind.Manifest {
 			continue
 		}
-		for _, row := range s.state().List(kind.Name, of.Namespace, "") {
+		for _, row := range s.state().List(kind.Name, key.Namespace, "") {
 			if !object.MayHave(row, hint) {
 				continue
 			}
@@ -71,7 +71,7 @@ func (s *Store) readers(of state.Key) (out []object.Object, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if template, _ := object.PodTemplateOf(obj); metav1.GetControllerOfNoCopy(obj) == nil && !ended(obj) && reads(template.Spec, of) {
+			if template, _ := object.PodTemplateOf(obj); metav1.GetControllerOfNoCopy(obj) == nil && !ended(obj) && reads(template.Spec, key) {
 				out = append(out, obj)
 			}
 		}
@@ -79,7 +79,7 @@ func (s *Store) readers(of state.Key) (out []object.Object, err error) {
 	return out, nil
 }
 
-// ended tells whether an object starts no container any more.
+// ended reports whether obj will start no more containers.
 func ended(obj object.Object) bool {
 	if ended := object.KindOf(obj).Ended; ended != nil {
 		return ended(obj)
@@ -94,8 +94,9 @@ func reads(spec *corev1.PodSpec, key state.Key) (found bool) {
 	return found
 }
 
-// atStart is what containers read when they start, and never again: variables, and mounts of a subPath.
-func atStart(spec *corev1.PodSpec) *corev1.PodSpec {
+// startupSpec returns spec with only the volumes that are mounted with a subPath. Like environment
+// variables, these are read only when a container starts.
+func startupSpec(spec *corev1.PodSpec) *corev1.PodSpec {
 	out := *spec
 	out.Volumes = slices.DeleteFunc(slices.Clone(spec.Volumes), func(v corev1.Volume) bool {
 		for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
@@ -110,18 +111,20 @@ func atStart(spec *corev1.PodSpec) *corev1.PodSpec {
 	return &out
 }
 
-// tellRestart names the workloads of a set that go on with the old contents of a ConfigMap or Secret.
-func (s *Store) tellRestart(set *applySet, i int) ([]string, error) {
+// warnRestartNeeded warns about workloads that keep using the old contents of a changed ConfigMap
+// or Secret.
+func (s *Store) warnRestartNeeded(set *applySet, i int) ([]string, error) {
 	key := object.KeyOf(set.out.Objects[i])
 	if !set.changedConfig[key] || set.out.Results[i].Action == manifest.Created {
 		return nil, nil
 	}
-	return s.restarts(key, set.out.Objects)
+	return s.restartWarnings(key, set.out.Objects)
 }
 
-// restarts says how the workloads get the new contents of a ConfigMap or Secret that roll out none by
-// themselves. Those that get another template in the same request start anew by that.
-func (s *Store) restarts(key state.Key, changed []object.Object) (out []string, err error) {
+// restartWarnings returns a restart hint for each workload that does not pick up a changed
+// ConfigMap or Secret automatically. Workloads whose template changes in the same request are
+// omitted, since they restart anyway.
+func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []string, err error) {
 	all, err := s.readers(key)
 	if err != nil {
 		return nil, err
@@ -135,22 +138,22 @@ func (s *Store) restarts(key state.Key, changed []object.Object) (out []string, 
 		template, _ := object.PodTemplateOf(obj)
 		hash := object.TemplateHash(&corev1.PodTemplateSpec{Spec: *template.Spec, ObjectMeta: *template.Meta})
 		replaced := slices.ContainsFunc(changed, func(next object.Object) bool {
-			t, makes := object.PodTemplateOf(next)
-			return makes && object.KeyOf(next) == object.KeyOf(obj) && object.TemplateHash(&corev1.PodTemplateSpec{Spec: *t.Spec, ObjectMeta: *t.Meta}) != hash
+			t, hasTemplate := object.PodTemplateOf(next)
+			return hasTemplate && object.KeyOf(next) == object.KeyOf(obj) && object.TemplateHash(&corev1.PodTemplateSpec{Spec: *t.Spec, ObjectMeta: *t.Meta}) != hash
 		})
-		off := kind.Scale != nil && *kind.Scale(obj) != nil && **kind.Scale(obj) == 0
-		if !replaced && !off && reads(atStart(template.Spec), key) {
+		scaledToZero := kind.Scale != nil && *kind.Scale(obj) != nil && **kind.Scale(obj) == 0
+		if !replaced && !scaledToZero && reads(startupSpec(template.Spec), key) {
 			name := kind.Singular + "/" + obj.GetName()
-			out = append(out, fmt.Sprintf("%s keeps the old values of %s %q until its Pods start anew: skein rollout restart %s%s",
-				name, strings.ToLower(key.Kind), key.Name, name, option(key.Namespace)))
+			out = append(out, fmt.Sprintf("%s keeps the old values of %s %q until its Pods restart: skein rollout restart %s%s",
+				name, strings.ToLower(key.Kind), key.Name, name, namespaceFlag(key.Namespace)))
 		}
 	}
 	return out, nil
 }
 
-// Readers says what becomes of the workloads that name a ConfigMap or Secret once that is deleted; empty:
-// there are none. Those in going are deleted with it.
-func (s *Store) Readers(key state.Key, going func(state.Key) bool) (string, error) {
+// InUseWarning describes how deleting a ConfigMap or Secret affects the workloads that use it. It
+// returns "" if there are none. Workloads for which deleting returns true are ignored.
+func (s *Store) Readers(key state.Key, deleting func(state.Key) bool) (string, error) {
 	if key.Kind != object.KindSecret && key.Kind != object.KindConfigMap {
 		return "", nil
 	}
@@ -158,27 +161,27 @@ func (s *Store) Readers(key state.Key, going func(state.Key) bool) (string, erro
 	if err != nil {
 		return "", err
 	}
-	var wait, copied []string
+	var blocked, copied []string
 	for _, obj := range all {
 		name := object.KindOf(obj).Singular + "/" + obj.GetName()
 		d, follows := obj.(*appsv1.Deployment)
 		switch {
-		case going(object.KeyOf(obj)):
+		case deleting(object.KeyOf(obj)):
 		case follows && len(object.ConfigKeys(d)) > 0:
 			copied = append(copied, name)
 		default:
-			wait = append(wait, name)
+			blocked = append(blocked, name)
 		}
 	}
-	var told []string
-	if len(wait) > 0 {
-		told = append(told, "containers of "+some(wait)+" cannot start again until it is back")
+	var effects []string
+	if len(blocked) > 0 {
+		effects = append(effects, "containers of "+joinFew(blocked)+" cannot restart until it is recreated")
 	}
 	if len(copied) > 0 {
-		told = append(told, some(copied)+" runs on with a copy, and rolls out no change until it is back")
+		effects = append(effects, joinFew(copied)+" will keep running with a copy but cannot roll out changes until it is recreated")
 	}
-	if len(told) == 0 {
+	if len(effects) == 0 {
 		return "", nil
 	}
-	return fmt.Sprintf("%s %q is still needed: %s", strings.ToLower(key.Kind), key.Name, strings.Join(told, "; ")), nil
+	return fmt.Sprintf("%s %q is still in use: %s", strings.ToLower(key.Kind), key.Name, strings.Join(effects, "; ")), nil
 }

@@ -37,7 +37,7 @@ func TestConfigUsersAreFoundWithAndWithoutHints(t *testing.T) {
 	if err := rows.Apply(1, txn); err != nil {
 		t.Fatal(err)
 	}
-	s := New(Config{Log: log{rows}, Now: time.Now})
+	s := New(Config{Log: fakeLog{rows}, Now: time.Now})
 	key := state.Key{Kind: object.KindConfigMap, Namespace: DefaultNamespace, Name: "settings"}
 
 	readers, err := s.readers(key)

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-const readsShop = `
+const shopWorkloads = `
 {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {serviceName: db, selector: {matchLabels: {app: db}}, template: {metadata: {labels: {app: db}}, spec: {containers: [{name: c, image: "i:v1", envFrom: [{secretRef: {name: shop}}]}]}}}}
 ---
 {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: files}, spec: {serviceName: files, selector: {matchLabels: {app: files}}, template: {metadata: {labels: {app: files}}, spec: {containers: [{name: c, image: i}], volumes: [{name: v, secret: {secretName: shop}}]}}}}
@@ -17,37 +17,37 @@ const readsShop = `
 `
 
 func TestAChangeThatPodsReadOnlyAtTheirStartNamesTheCommand(t *testing.T) {
-	s := newShop(t)
+	s := newFixture(t)
 	const secret = "\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}, data: {a: %s}}"
-	workloads := strings.ReplaceAll(strings.ReplaceAll(readsShop, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name")
-	restart := `statefulset/db keeps the old values of configmap "shop" until its Pods start anew: skein rollout restart statefulset/db`
+	workloads := strings.ReplaceAll(strings.ReplaceAll(shopWorkloads, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name")
+	restart := `statefulset/db keeps the old values of configmap "shop" until its Pods restart: skein rollout restart statefulset/db`
 	for _, step := range []struct{ text, value, want string }{
 		{workloads + secret, "b", ""},
 		{secret, "b", ""},
 		{secret, "c", restart},
-		{strings.Replace(workloads, "i:v1", "i:v2", 1) + secret, "d", ""}, // it starts anew by that
+		{strings.Replace(workloads, "i:v1", "i:v2", 1) + secret, "d", ""}, // the new image restarts it
 	} {
-		told, _ := s.apply(ApplyOptions{}, step.text, step.value)
-		if got := strings.Join(told, "\n"); got != step.want {
-			t.Errorf("after a: %s it warns of %q, want %q", step.value, got, step.want)
+		warnings, _ := s.apply(ApplyOptions{}, step.text, step.value)
+		if got := strings.Join(warnings, "\n"); got != step.want {
+			t.Errorf("a: %s: warnings = %q, want %q", step.value, got, step.want)
 		}
 	}
 }
 
 func TestWhoNeedsADeletedConfigMapIsNamed(t *testing.T) {
-	s := newShop(t)
-	s.apply(ApplyOptions{}, "%s", strings.ReplaceAll(strings.ReplaceAll(readsShop, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name"))
-	for _, tt := range []struct{ name, going, want string }{
+	s := newFixture(t)
+	s.apply(ApplyOptions{}, "%s", strings.ReplaceAll(strings.ReplaceAll(shopWorkloads, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name"))
+	for _, tt := range []struct{ name, deleting, want string }{
 		{"other", "", ""},
-		{"shop", "", `configmap "shop" is still needed: containers of statefulset/db, statefulset/files cannot start again until it is back; deployment/web runs on with a copy, and rolls out no change until it is back`},
-		{"shop", "db files", `configmap "shop" is still needed: deployment/web runs on with a copy, and rolls out no change until it is back`},
+		{"shop", "", `configmap "shop" is still in use: containers of statefulset/db, statefulset/files cannot restart until it is recreated; deployment/web will keep running with a copy but cannot roll out changes until it is recreated`},
+		{"shop", "db files", `configmap "shop" is still in use: deployment/web will keep running with a copy but cannot roll out changes until it is recreated`},
 		{"shop", "db files web", ""},
 	} {
 		got, err := s.Readers(state.Key{Kind: object.KindConfigMap, Namespace: DefaultNamespace, Name: tt.name}, func(key state.Key) bool {
-			return strings.Contains(tt.going, key.Name)
+			return strings.Contains(tt.deleting, key.Name)
 		})
 		if err != nil || got != tt.want {
-			t.Errorf("%s, while %q go too: %v, %q, want %q", tt.name, tt.going, err, got, tt.want)
+			t.Errorf("%s, also deleting %q: got %v, %q, want %q", tt.name, tt.deleting, err, got, tt.want)
 		}
 	}
 }

@@ -10,28 +10,28 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Get reads an object. asked is the name that a person gave, if it is another one.
-func (s *Store) Get(kind object.Kind, namespace, name, asked string) (*state.Row, error) {
+// Get returns an object's row. displayName is the name that the user gave, which is used in errors.
+func (s *Store) Get(kind object.Kind, namespace, name, displayName string) (*state.Row, error) {
 	row, ok := s.state().Get(state.Key{Kind: kind.Name, Namespace: namespace, Name: name})
 	if !ok {
-		return nil, s.Missing(kind, namespace, asked)
+		return nil, s.Missing(kind, namespace, displayName)
 	}
 	return row, nil
 }
 
-// Missing says that an object is not there, and which one may be meant.
+// Missing returns a NotFound error, with a hint if a similar object exists.
 func (s *Store) Missing(kind object.Kind, namespace, name string) error {
-	var here, elsewhere []string
+	var local, elsewhere []string
 	for _, row := range s.state().List(kind.Name, "", "") {
 		switch {
 		case row.Key.Namespace == namespace:
-			here = append(here, row.Key.Name)
+			local = append(local, row.Key.Name)
 		case row.Key.Name == name:
 			elsewhere = append(elsewhere, row.Key.Namespace)
 		}
 	}
 	err := NotFoundError(kind, namespace, name)
-	if near := schema.NearestName(name, here); near != "" {
+	if near := schema.NearestName(name, local); near != "" {
 		err.Hint = "did you mean " + near + "?"
 	} else if len(elsewhere) > 0 {
 		err.Hint = "there is one with -n " + elsewhere[0]
@@ -39,11 +39,11 @@ func (s *Store) Missing(kind object.Kind, namespace, name string) error {
 	return err
 }
 
-// A View makes of a row what a reader is shown, nil for one that is not meant.
+// A View returns the version of a row that a reader sees, or nil to filter the row out.
 type View func(*state.Row) *state.Row
 
-// List reads objects of a kind, in one namespace or in all ("") and of one name or of any
-// (""), all as they were at one index.
+// List returns the objects of a kind from a consistent snapshot, and the snapshot's index. An empty
+// namespace or name matches all.
 func (s *Store) List(kind object.Kind, namespace, name string, view View) (rows []*state.Row, index uint64) {
 	var all []*state.Row
 	s.state().Read(func(v state.View) {
@@ -69,25 +69,25 @@ func (s *Store) List(kind object.Kind, namespace, name string, view View) (rows 
 	return rows, index
 }
 
-// Events are changes that became visible together.
+// Events is a batch of changes that became visible together.
 type Events struct {
-	Reset   bool // what was told before is void: Put is all that there is
-	Synced  bool // all that there is has been told
+	Reset   bool // discard all earlier events; a new snapshot starts here
+	Synced  bool // the watcher has received the full current state
 	Index   uint64
 	Put     []*state.Row
-	Deleted []*state.Row // as they were last; also those that are not meant any more
+	Deleted []*state.Row // last state of objects that were deleted or no longer match the view
 }
 
-// Watch tells what there is, and then every change, until ctx ends.
+// Watch sends a snapshot and then every change, until ctx is done.
 func (s *Store) Watch(ctx context.Context, kind object.Kind, namespace string, view View) iter.Seq2[Events, error] {
 	if kind.Name == object.KindEndpoints {
 		return s.watchEndpoints(ctx, kind, namespace, view)
 	}
 	return func(yield func(Events, error) bool) {
-		told := map[state.Key]*state.Row{}
+		sent := map[state.Key]*state.Row{}
 		drop := func(out *Events, key state.Key) {
-			if last := told[key]; last != nil {
-				delete(told, key)
+			if last := sent[key]; last != nil {
+				delete(sent, key)
 				out.Deleted = append(out.Deleted, last)
 			}
 		}
@@ -98,11 +98,11 @@ func (s *Store) Watch(ctx context.Context, kind object.Kind, namespace string, v
 			}
 			out := Events{Reset: batch.Reset, Synced: !batch.More, Index: batch.Index}
 			if batch.Reset {
-				clear(told)
+				clear(sent)
 			}
 			for _, row := range batch.Puts {
 				if shown := view(row); shown != nil {
-					told[row.Key] = shown
+					sent[row.Key] = shown
 					out.Put = append(out.Put, shown)
 				} else {
 					drop(&out, row.Key)

@@ -11,16 +11,16 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
-const unlabelledJob = `{apiVersion: batch/v1, kind: Job, metadata: {name: x}, spec: {template: {metadata: {labels: {app: mig}}, spec: {restartPolicy: Never, containers: [{name: a, image: i}]}}}}`
+const unlabeledJob = `{apiVersion: batch/v1, kind: Job, metadata: {name: x}, spec: {template: {metadata: {labels: {app: mig}}, spec: {restartPolicy: Never, containers: [{name: a, image: i}]}}}}`
 
 func TestAnObjectWithoutLabelsGetsThoseOfItsTemplate(t *testing.T) {
 	for name, tt := range map[string]struct {
 		text string
 		want map[string]string
 	}{
-		"a Job":            {unlabelledJob, map[string]string{"app": "mig", "job-name": "x", "batch.kubernetes.io/job-name": "x"}},
-		"one with its own": {strings.Replace(unlabelledJob, "name: x", "name: x, labels: {a: b}", 1), map[string]string{"a": "b"}},
-		"a ReplicationController": {
+		"Job":             {unlabeledJob, map[string]string{"app": "mig", "job-name": "x", "batch.kubernetes.io/job-name": "x"}},
+		"Job with labels": {strings.Replace(unlabeledJob, "name: x", "name: x, labels: {a: b}", 1), map[string]string{"a": "b"}},
+		"ReplicationController": {
 			`{apiVersion: v1, kind: ReplicationController, metadata: {name: x}, spec: {template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: i}]}}}}`,
 			map[string]string{"app": "web"},
 		},
@@ -30,11 +30,11 @@ func TestAnObjectWithoutLabelsGetsThoseOfItsTemplate(t *testing.T) {
 			for _, action := range []string{manifest.Created, manifest.Unchanged, manifest.Unchanged} {
 				done, err := s.Apply(t.Context(), Writer{Name: "me"}, manifests(t, tt.text), ApplyOptions{})
 				if err != nil || done.Results[0].Action != action {
-					t.Fatalf("%+v, %v; want it %s", done, err, action)
+					t.Fatalf("got %+v, %v; want %s", done, err, action)
 				}
 				row, _ := s.state().Get(done.Results[0].Key)
 				if diff := cmp.Diff(tt.want, object.Labels(row)); diff != "" {
-					t.Errorf("labels once it is %s (-want +got):\n%s", action, diff)
+					t.Errorf("%s: labels (-want +got):\n%s", action, diff)
 				}
 			}
 		})
@@ -42,13 +42,13 @@ func TestAnObjectWithoutLabelsGetsThoseOfItsTemplate(t *testing.T) {
 }
 
 func TestAJobThatWasStoredWithoutLabelsIsUnchangedByItsManifest(t *testing.T) {
-	m := &manifests(t, unlabelledJob)[0]
-	was, err := m.Create("u", objecttest.Now)
+	m := &manifests(t, unlabeledJob)[0]
+	old, err := m.Create("u", objecttest.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	was.SetLabels(nil)
-	if _, action, err := m.Update(objecttest.Row(t, was, 1)); err != nil || action != manifest.Unchanged {
-		t.Errorf("%s, %v; want it unchanged", action, err)
+	old.SetLabels(nil)
+	if _, action, err := m.Update(objecttest.Row(t, old, 1)); err != nil || action != manifest.Unchanged {
+		t.Errorf("got %s, %v; want unchanged", action, err)
 	}
 }

@@ -15,12 +15,12 @@ import (
 
 const migrate = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {ttlSecondsAfterFinished: 100, template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}"
 
-// Somebody applies the file every two minutes: the migration runs each time, and is told to.
+// If the file is applied every two minutes, the migration runs each time, so apply must warn.
 func TestAJobThatItsTimeToLiveRemovedIsToldToRunAgain(t *testing.T) {
 	s, by := newStore(), Writer{Name: "anna"}
 	first, err := s.Apply(t.Context(), by, manifests(t, migrate), ApplyOptions{})
 	if err != nil || len(first.Results[0].Warnings) > 0 {
-		t.Fatalf("the first time: %v, %v", first, err)
+		t.Fatalf("first apply: %v, %v", first, err)
 	}
 	job, _ := object.Lookup("job")
 	if _, err := s.Delete(t.Context(), job, DefaultNamespace, "migrate", -1); err != nil {
@@ -42,7 +42,7 @@ func TestAJobThatItsTimeToLiveRemovedIsToldToRunAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(again.Results[0].Warnings, "; "); got != "job/migrate runs again: it ended at 10:04" {
-		t.Errorf("it is told %q", got)
+	if got := strings.Join(again.Results[0].Warnings, "; "); got != "job/migrate will run again: it ended at 10:04" {
+		t.Errorf("warnings = %q", got)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/quota"
 )
 
-// tellCreated returns the warnings of its kind about a new object.
-func (s *Store) tellCreated(set *applySet, i int) ([]string, error) {
+// warnCreated returns the kind-specific warnings for a new object.
+func (s *Store) warnCreated(set *applySet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	kind := object.KindOf(obj)
 	if kind.TellCreated == nil || set.out.Results[i].Action != manifest.Created {
@@ -31,37 +31,36 @@ func (s *Store) tellCreated(set *applySet, i int) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if about := &e.InvolvedObject; about.Kind == kind.Name && about.Name == obj.GetName() {
+		if ref := &e.InvolvedObject; ref.Kind == kind.Name && ref.Name == obj.GetName() {
 			earlier = append(earlier, e)
 		}
 	}
 	return kind.TellCreated(obj, earlier), nil
 }
 
-func (s *Store) tellChanged(set *applySet, i int) ([]string, error) {
+func (s *Store) warnReplaced(set *applySet, i int) ([]string, error) {
 	return s.changeWarnings(set.out.Objects[i])
 }
 
-// changeWarnings returns the warnings of its kind about an object that replaces the stored one.
+// changeWarnings returns the kind-specific warnings for replacing the stored object with next.
 func (s *Store) changeWarnings(next object.Object) ([]string, error) {
-	tell := object.KindOf(next).TellChanged
-	if tell == nil {
+	warn := object.KindOf(next).TellChanged
+	if warn == nil {
 		return nil, nil
 	}
-	row, there := s.state().Get(object.KeyOf(next))
-	if !there {
+	row, exists := s.state().Get(object.KeyOf(next))
+	if !exists {
 		return nil, nil
 	}
 	old, err := object.DecodeAny(row)
 	if err != nil {
 		return nil, err
 	}
-	return tell(next, old, s.cfg.Now())
+	return warn(next, old, s.cfg.Now())
 }
 
-// tellIneffective warns of what the objects of a set say that is valid, and cannot have the effect
-// that was meant.
-func (s *Store) tellIneffective(set *applySet) {
+// warnIneffective warns about settings that are valid but cannot have the intended effect.
+func (s *Store) warnIneffective(set *applySet) {
 	nodes := s.nodeLabels()
 	for i, obj := range set.out.Objects {
 		if r := &set.out.Results[i]; r.Action != manifest.Unchanged {
@@ -70,8 +69,8 @@ func (s *Store) tellIneffective(set *applySet) {
 	}
 }
 
-// nodeLabels reads the nodes once, and only if they are asked for. One that cannot be read is left out:
-// that is no reason to refuse a workload.
+// nodeLabels returns an iterator that reads the nodes once, on first use. It skips nodes that
+// cannot be decoded, since that is no reason to reject a workload.
 func (s *Store) nodeLabels() podspec.NodeLabels {
 	read := sync.OnceValue(func() (all []map[string]string) {
 		for _, row := range s.state().List(object.KindNode, "", "") {
@@ -85,10 +84,10 @@ func (s *Store) nodeLabels() podspec.NodeLabels {
 }
 
 func ineffective(obj object.Object, nodes podspec.NodeLabels) (out []string) {
-	if template, makes := object.PodTemplateOf(obj); makes {
-		out = slices.Concat(podspec.Misspelt(template.Spec, nodes), podspec.MissingTopology(template.Spec, nodes), thousandths(template.Spec))
-	} else if q, is := obj.(*corev1.ResourceQuota); is {
-		out = countsNothing(q)
+	if template, hasTemplate := object.PodTemplateOf(obj); hasTemplate {
+		out = slices.Concat(podspec.Misspelt(template.Spec, nodes), podspec.MissingTopology(template.Spec, nodes), warnMillibytes(template.Spec))
+	} else if q, ok := obj.(*corev1.ResourceQuota); ok {
+		out = warnUnknownCounts(q)
 	}
 	for i := range out {
 		out[i] = object.KindOf(obj).Singular + "/" + obj.GetName() + ": " + out[i]
@@ -96,8 +95,8 @@ func ineffective(obj object.Object, nodes podspec.NodeLabels) (out []string) {
 	return out
 }
 
-// thousandths tells of requests like "memory: 256m". A limit like that is refused.
-func thousandths(spec *corev1.PodSpec) (out []string) {
+// warnMillibytes warns about requests such as "memory: 256m". Validation rejects such limits.
+func warnMillibytes(spec *corev1.PodSpec) (out []string) {
 	all := slices.Concat(spec.InitContainers, spec.Containers)
 	for i := range all {
 		for _, name := range []corev1.ResourceName{corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
@@ -109,21 +108,21 @@ func thousandths(spec *corev1.PodSpec) (out []string) {
 	return out
 }
 
-// countsNothing tells of the lines of a quota that count a kind which no namespace has.
-func countsNothing(q *corev1.ResourceQuota) (out []string) {
+// warnUnknownCounts warns about quota entries that do not count any namespaced kind.
+func warnUnknownCounts(q *corev1.ResourceQuota) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		count, counts := quota.CountOf(name)
 		if !counts || slices.ContainsFunc(object.Kinds(), func(k object.Kind) bool { return k.Namespaced && count.Counts(&k) }) {
 			continue
 		}
-		text := string(name) + " bounds nothing, as a namespace has no objects of that name"
-		meant, known := object.Lookup(count.Plural)
+		text := string(name) + " has no effect because there is no namespaced resource with that name"
+		suggested, known := object.Lookup(count.Plural)
 		if _, _, other := object.Unsupported(count.Plural); !known && !other {
-			meant, known = object.Lookup(object.Nearest(count.Plural))
+			suggested, known = object.Lookup(object.Nearest(count.Plural))
 		}
-		if known && meant.Namespaced {
-			text += "; did you mean count/" + meant.Plural
-			if group, _, grouped := strings.Cut(meant.APIVersion, "/"); grouped {
+		if known && suggested.Namespaced {
+			text += "; did you mean count/" + suggested.Plural
+			if group, _, grouped := strings.Cut(suggested.APIVersion, "/"); grouped {
 				text += "." + group
 			}
 			text += "?"

@@ -12,26 +12,26 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// tellClash says of a new Pod that a workload may adopt it, and of a new workload that adopts Pods which
-// ones have its labels already.
-func (s *Store) tellClash(set *applySet, i int) ([]string, error) {
+// warnLabelClash warns if an existing workload may adopt a new Pod, or if a new workload's selector
+// matches existing Pods.
+func (s *Store) warnLabelClash(set *applySet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	if set.out.Results[i].Action != manifest.Created {
 		return nil, nil
 	}
-	if pod, is := obj.(*corev1.Pod); is {
-		return s.tellAdoption(pod)
+	if pod, ok := obj.(*corev1.Pod); ok {
+		return s.warnAdoption(pod)
 	}
-	own := object.KindOf(obj)
-	if own.Pods.Adopted != object.Yes {
+	objKind := object.KindOf(obj)
+	if objKind.Pods.Adopted != object.Yes {
 		return nil, nil
 	}
-	match, err := metav1.LabelSelectorAsSelector(own.Selector(obj))
+	match, err := metav1.LabelSelectorAsSelector(objKind.Selector(obj))
 	if err != nil {
-		return nil, nil //nolint:nilerr // it is refused
+		return nil, nil //nolint:nilerr // rejected by validation
 	}
 	var out []string
-	told := map[string]bool{}
+	seen := map[string]bool{}
 	for _, row := range s.state().List(object.KindPod, obj.GetNamespace(), "") {
 		if !match.Matches(labels.Set(object.Labels(row))) {
 			continue
@@ -41,19 +41,20 @@ func (s *Store) tellClash(set *applySet, i int) ([]string, error) {
 			return nil, err
 		}
 		kind, name := object.WorkloadOf(pod)
-		text := fmt.Sprintf("%s/%s takes over pod/%s, which has its labels, in place of a new one", own.Singular, obj.GetName(), pod.Name)
+		text := fmt.Sprintf("%s/%s will adopt pod/%s, which matches its selector, instead of creating a new Pod", objKind.Singular, obj.GetName(), pod.Name)
 		if kind != "" {
-			text = fmt.Sprintf("%s/%s has the labels of %s/%s: it takes none of its Pods, but a Service with these labels leads to both", own.Singular, obj.GetName(), singular(state.Key{Kind: kind}), name)
+			text = fmt.Sprintf("%s/%s has the same labels as %s/%s; they keep separate Pods, but a Service that selects "+
+				"these labels sends traffic to both", objKind.Singular, obj.GetName(), singular(state.Key{Kind: kind}), name)
 		}
-		if !told[text] && len(out) < 5 {
-			told[text] = true
+		if !seen[text] && len(out) < 5 {
+			seen[text] = true
 			out = append(out, text)
 		}
 	}
 	return out, nil
 }
 
-func (s *Store) tellAdoption(pod *corev1.Pod) (out []string, err error) {
+func (s *Store) warnAdoption(pod *corev1.Pod) (out []string, err error) {
 	if metav1.GetControllerOfNoCopy(pod) != nil {
 		return nil, nil
 	}
@@ -67,7 +68,8 @@ func (s *Store) tellAdoption(pod *corev1.Pod) (out []string, err error) {
 				return nil, err
 			}
 			if match, err := metav1.LabelSelectorAsSelector(kind.Selector(owner)); err == nil && match.Matches(labels.Set(pod.Labels)) {
-				out = append(out, fmt.Sprintf("pod/%s has the labels that %s/%s selects, which takes it over when it lacks one: give it others if it is not meant to be", pod.Name, kind.Singular, owner.GetName()))
+				out = append(out, fmt.Sprintf("pod/%s matches the selector of %s/%s and will be adopted when a Pod is missing; change "+
+					"its labels if that is not intended", pod.Name, kind.Singular, owner.GetName()))
 			}
 		}
 	}

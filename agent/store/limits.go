@@ -13,12 +13,12 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// listed returns the objects of a kind in a namespace, by name, as they are once a set of manifests is
-// applied.
-func listed[T any](s *Store, set []manifest.Manifest, kind, namespace string) (out []*T, err error) {
+// listWithSet returns the objects of a kind in a namespace as they will be after set is applied,
+// sorted by name.
+func listWithSet[T any](s *Store, set []manifest.Manifest, kind, namespace string) (out []*T, err error) {
 	given := map[state.Key]bool{}
 	for i := range set {
-		if obj, is := any(set[i].Object).(*T); is && set[i].Key().Namespace == namespace {
+		if obj, ok := any(set[i].Object).(*T); ok && set[i].Key().Namespace == namespace {
 			out, given[set[i].Key()] = append(out, obj), true
 		}
 	}
@@ -32,95 +32,95 @@ func listed[T any](s *Store, set []manifest.Manifest, kind, namespace string) (o
 		}
 		out = append(out, obj)
 	}
-	name := func(obj *T) string { return any(obj).(object.Object).GetName() } //nolint:forcetypeassert // as it was read
+	name := func(obj *T) string { return any(obj).(object.Object).GetName() } //nolint:forcetypeassert // T is always an object type
 	slices.SortFunc(out, func(a, b *T) int { return strings.Compare(name(a), name(b)) })
 	return out, nil
 }
 
-// setLimits completes a Pod that is made by the LimitRanges of its namespace.
+// setLimits applies the defaults of the namespace's LimitRanges to a new Pod.
 func (s *Store) setLimits(obj object.Object, set []manifest.Manifest) error {
-	p, is := obj.(*corev1.Pod)
-	if !is {
+	p, ok := obj.(*corev1.Pod)
+	if !ok {
 		return nil
 	}
-	ranges, err := listed[corev1.LimitRange](s, set, object.KindLimitRange, p.Namespace)
+	ranges, err := listWithSet[corev1.LimitRange](s, set, object.KindLimitRange, p.Namespace)
 	if err == nil {
 		quota.SetLimits(p, ranges)
 	}
 	return err
 }
 
-// checkLimits refuses new Pods, and claims that change how much they ask for, that the LimitRanges of
-// their namespace do not allow.
+// checkLimits rejects new Pods, and new or resized claims, that violate a LimitRange.
 func (s *Store) checkLimits(obj object.Object, before *state.Row, set []manifest.Manifest) error {
 	var field string
-	var against func([]*corev1.LimitRange) string
+	var violation func([]*corev1.LimitRange) string
 	switch o := obj.(type) {
 	case *corev1.Pod:
 		if before != nil {
 			return nil
 		}
-		field, against = "spec.containers", func(r []*corev1.LimitRange) string { return quota.ForbidPod(o.Namespace, &o.Spec, r) }
+		field, violation = "spec.containers", func(r []*corev1.LimitRange) string { return quota.ForbidPod(o.Namespace, &o.Spec, r) }
 	case *corev1.PersistentVolumeClaim:
 		if before != nil {
-			was, err := object.Decode[corev1.PersistentVolumeClaim](before)
-			if err != nil || was.Spec.Resources.Requests.Storage().Cmp(*o.Spec.Resources.Requests.Storage()) == 0 {
+			old, err := object.Decode[corev1.PersistentVolumeClaim](before)
+			if err != nil || old.Spec.Resources.Requests.Storage().Cmp(*o.Spec.Resources.Requests.Storage()) == 0 {
 				return err
 			}
 		}
-		field, against = "spec.resources.requests.storage", func(r []*corev1.LimitRange) string { return quota.ForbidClaim(o, r) }
+		field, violation = "spec.resources.requests.storage", func(r []*corev1.LimitRange) string { return quota.ForbidClaim(o, r) }
 	default:
 		return nil
 	}
-	ranges, err := listed[corev1.LimitRange](s, set, object.KindLimitRange, obj.GetNamespace())
+	ranges, err := listWithSet[corev1.LimitRange](s, set, object.KindLimitRange, obj.GetNamespace())
 	if err != nil {
 		return err
 	}
-	if why := against(ranges); why != "" {
-		return in(field, errorf(Forbidden, "change that, or have an administrator change the limitrange",
-			"%s/%s: %s; nothing was changed", object.KindOf(obj).Singular, obj.GetName(), why))
+	if reason := violation(ranges); reason != "" {
+		return withField(field, errorf(Forbidden, "change the resources, or ask an administrator to change the limitrange",
+			"%s/%s: %s; nothing was changed", object.KindOf(obj).Singular, obj.GetName(), reason))
 	}
 	return nil
 }
 
-// podOf is what a Pod of a template would be, with what LimitRanges give it.
-func podOf(namespace string, template *corev1.PodSpec, ranges []*corev1.LimitRange) *corev1.Pod {
+// podFromTemplate returns the Pod that a template produces, with LimitRange defaults applied.
+func podFromTemplate(namespace string, template *corev1.PodSpec, ranges []*corev1.LimitRange) *corev1.Pod {
 	p := &corev1.Pod{Spec: *template.DeepCopy()}
 	p.Namespace = namespace
 	quota.SetLimits(p, ranges)
 	return p
 }
 
-// tellLimits says of a LimitRange that is applied what containers without figures get by it, and which
-// workloads will have no more new Pods.
-func (s *Store) tellLimits(set *applySet, i int) (out []string, err error) {
-	r, is := set.out.Objects[i].(*corev1.LimitRange)
-	if !is || set.out.Results[i].Action == manifest.Unchanged {
+// warnLimitRange warns about a LimitRange's effect on containers that specify no resources, and
+// about workloads that can no longer start Pods.
+func (s *Store) warnLimitRange(set *applySet, i int) (out []string, err error) {
+	r, ok := set.out.Objects[i].(*corev1.LimitRange)
+	if !ok || set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}
-	about := "limitrange/" + r.Name + ": "
+	prefix := "limitrange/" + r.Name + ": "
 	for j := range r.Spec.Limits {
 		l := &r.Spec.Limits[j]
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
-			most, bounded := l.Max[name]
-			if usual, given := l.DefaultRequest[name]; bounded && given && usual.Cmp(most) == 0 {
-				out = append(out, fmt.Sprintf("%sa container that says nothing of %s requests %s, all that max allows, and nodes are soon full: write default and defaultRequest for less", about, name, most.String()))
+			maxQty, bounded := l.Max[name]
+			if request, given := l.DefaultRequest[name]; bounded && given && request.Cmp(maxQty) == 0 {
+				out = append(out, fmt.Sprintf("%sa container that does not specify %s will request the max of %s, which fills nodes "+
+					"quickly; set a lower default and defaultRequest", prefix, name, maxQty.String()))
 			}
 		}
 	}
-	plain := podOf(r.Namespace, &corev1.PodSpec{Containers: []corev1.Container{{Name: "NAME"}}}, []*corev1.LimitRange{r})
-	if why := quota.ForbidPod(r.Namespace, &plain.Spec, []*corev1.LimitRange{r}); why != "" {
-		out = append(out, about+"containers without figures are refused: "+why)
+	plain := podFromTemplate(r.Namespace, &corev1.PodSpec{Containers: []corev1.Container{{Name: "NAME"}}}, []*corev1.LimitRange{r})
+	if reason := quota.ForbidPod(r.Namespace, &plain.Spec, []*corev1.LimitRange{r}); reason != "" {
+		out = append(out, prefix+"containers that specify no resources will be rejected: "+reason)
 	}
-	stranded, err := s.stranded(set, r)
-	return append(out, stranded...), err
+	blocked, err := s.warnBlockedWorkloads(set, r)
+	return append(out, blocked...), err
 }
 
-// stranded tells which workloads of its namespace a LimitRange allows no new Pods. Those that are applied
-// with it tell it of themselves.
-func (s *Store) stranded(set *applySet, r *corev1.LimitRange) (out []string, err error) {
-	const most = 5
-	ranges, more := []*corev1.LimitRange{r}, 0
+// warnBlockedWorkloads warns about workloads whose new Pods would violate a LimitRange. Workloads
+// in the set are skipped because they get their own warning.
+func (s *Store) warnBlockedWorkloads(set *applySet, r *corev1.LimitRange) (out []string, err error) {
+	const maxListed = 5
+	ranges, count := []*corev1.LimitRange{r}, 0
 	for _, k := range object.Kinds() {
 		if k.PodTemplate == nil || !k.Manifest || k.Name == object.KindPod {
 			continue
@@ -131,17 +131,17 @@ func (s *Store) stranded(set *applySet, r *corev1.LimitRange) (out []string, err
 				return nil, err
 			}
 			template, _ := object.PodTemplateOf(obj)
-			why := quota.ForbidPod(r.Namespace, &podOf(r.Namespace, template.Spec, ranges).Spec, ranges)
-			if why == "" || set.names(row.Key) || len(obj.GetOwnerReferences()) > 0 {
+			reason := quota.ForbidPod(r.Namespace, &podFromTemplate(r.Namespace, template.Spec, ranges).Spec, ranges)
+			if reason == "" || set.contains(row.Key) || len(obj.GetOwnerReferences()) > 0 {
 				continue
 			}
-			if more++; more <= most {
-				out = append(out, k.Singular+"/"+row.Key.Name+": its next Pods will wait: "+why)
+			if count++; count <= maxListed {
+				out = append(out, k.Singular+"/"+row.Key.Name+": new Pods will not start: "+reason)
 			}
 		}
 	}
-	if more > most {
-		out = append(out, fmt.Sprintf("and %d more workloads like these", more-most))
+	if count > maxListed {
+		out = append(out, fmt.Sprintf("and %d more workloads", count-maxListed))
 	}
 	return out, nil
 }

@@ -23,7 +23,7 @@ func deployment(name, resources string) string {
 		"{apiVersion: apps/v1, kind: Deployment, metadata: {name: NAME}, spec: {selector: {matchLabels: {app: NAME}}, template: {metadata: {labels: {app: NAME}}, spec: {containers: [{name: front, image: i, resources: {RESOURCES}}]}}}}")
 }
 
-// apply applies manifests and returns what is told of the last one.
+// apply applies manifests and returns the warnings for the last one.
 func apply(t *testing.T, s *Store, texts ...string) []string {
 	t.Helper()
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Join(texts, "\n---\n")), ApplyOptions{})
@@ -34,29 +34,30 @@ func apply(t *testing.T, s *Store, texts ...string) []string {
 }
 
 func TestALimitRangeSaysWhatContainersGetAndWhoIsForbiddenThen(t *testing.T) {
-	const by = `limitrange "team" of its namespace default `
+	const by = `limitrange "team" in namespace default `
 	for name, tt := range map[string]struct {
 		limits string
 		want   []string
 	}{
-		"max alone": {"{type: Container, max: {memory: 2Gi}}", []string{
-			"limitrange/team: a container that says nothing of memory requests 2Gi, all that max allows, and nodes are soon full: write default and defaultRequest for less",
-			"deployment/large: its next Pods will wait: " + by + "allows a container at most 2Gi of memory, and container front takes 4Gi",
+		"max only": {"{type: Container, max: {memory: 2Gi}}", []string{
+			"limitrange/team: a container that does not specify memory will request the max of 2Gi, " +
+				"which fills nodes quickly; set a lower default and defaultRequest",
+			"deployment/large: new Pods will not start: " + by + "allows a container at most 2Gi of memory, but container front specifies 4Gi",
 		}},
 		"with defaults": {"{type: Container, max: {memory: 4Gi}, default: {memory: 512Mi}}", nil},
-		"a contradiction": {"{type: Container, default: {memory: 512Mi}, defaultRequest: {memory: 64Mi}, maxLimitRequestRatio: {memory: 2}}", []string{
-			"limitrange/team: containers without figures are refused: " + by + "allows a container a limit of memory of at most 2 times its request, and container NAME has a limit of 512Mi and a request of 64Mi",
+		"contradictory": {"{type: Container, default: {memory: 512Mi}, defaultRequest: {memory: 64Mi}, maxLimitRequestRatio: {memory: 2}}", []string{
+			"limitrange/team: containers that specify no resources will be rejected: " + by + "allows a container a memory limit of at most 2 times its request, but container NAME has a limit of 512Mi and a request of 64Mi",
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
 			apply(t, s, deployment("large", "limits: {memory: 4Gi}"), deployment("small", ""))
 			got := apply(t, s, limitRange(tt.limits))
-			if name == "a contradiction" { // which says the same of the Deployment without figures
+			if name == "contradictory" { // ignore the same warning for the Deployments
 				got = got[:1]
 			}
 			if !slices.Equal(got, tt.want) {
-				t.Errorf("applied: %q, want %q", got, tt.want)
+				t.Errorf("warnings = %q, want %q", got, tt.want)
 			}
 		})
 	}
@@ -64,10 +65,10 @@ func TestALimitRangeSaysWhatContainersGetAndWhoIsForbiddenThen(t *testing.T) {
 
 func TestALimitRangeSatisfiesAQuota(t *testing.T) {
 	s := newStore()
-	bounded := strings.Replace(counted, "configmaps: 3, ", "", 1)
-	const want = `deployment/web: its Pods will wait: quota "team" of its namespace default bounds limits.memory, and container front sets none: add resources.limits.memory`
+	bounded := strings.Replace(teamQuota, "configmaps: 3, ", "", 1)
+	const want = `deployment/web: its Pods will not start: quota "team" in namespace default constrains limits.memory, but container front sets none: add resources.limits.memory`
 	if got := apply(t, s, bounded, deployment("web", "")); len(got) != 1 || got[0] != want {
-		t.Errorf("with a quota of the same file: %q, want %q", got, want)
+		t.Errorf("quota in the same file: got %q, want %q", got, want)
 	}
 	if got := apply(t, s, limitRange("{type: Container, default: {memory: 512Mi}}"), deployment("web", "requests: {cpu: 1}")); len(got) != 0 {
 		t.Errorf("with a default limit: %q", got)
@@ -85,12 +86,12 @@ func TestSinglePodsAndClaimsOutOfRangeAreRefused(t *testing.T) {
 	}
 	apply(t, s, claim("4Gi"))
 	for text, want := range map[string]string{
-		pod("requests: {memory: 3Gi}"): `pod/one: limitrange "team" of its namespace default allows a container at most 2Gi of memory, and container c takes 3Gi; nothing was changed`,
-		claim("6Gi"):                   `persistentvolumeclaim/data: limitrange "team" of its namespace default allows a claim at most 5Gi, and it requests 6Gi; nothing was changed`,
+		pod("requests: {memory: 3Gi}"): `pod/one: limitrange "team" in namespace default allows a container at most 2Gi of memory, but container c specifies 3Gi; nothing was changed`,
+		claim("6Gi"):                   `persistentvolumeclaim/data: limitrange "team" in namespace default allows claims of at most 5Gi, but this one requests 6Gi; nothing was changed`,
 	} {
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
-		var refused *Error
-		if !errors.As(err, &refused) || refused.Reason != Forbidden || refused.Message != want {
+		var storeErr *Error
+		if !errors.As(err, &storeErr) || storeErr.Reason != Forbidden || storeErr.Message != want {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
@@ -98,12 +99,12 @@ func TestSinglePodsAndClaimsOutOfRangeAreRefused(t *testing.T) {
 	row, _ := s.state().Get(state.Key{Kind: object.KindPod, Namespace: DefaultNamespace, Name: "one"})
 	p, err := object.Decode[corev1.Pod](row)
 	if err != nil || p.Spec.Containers[0].Resources.Limits.Memory().String() != "1Gi" || quota.LimitedBy(p, "c", "limits.memory") != "team" {
-		t.Errorf("a Pod without a limit got %v, %v", p.Spec.Containers[0].Resources, err)
+		t.Errorf("Pod without a limit: got %v, %v", p.Spec.Containers[0].Resources, err)
 	}
-	apply(t, s, limitRange("{type: Container, max: {memory: 512Mi}}")) // of later Pods alone
+	apply(t, s, limitRange("{type: Container, max: {memory: 512Mi}}")) // affects only new Pods
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, pod("requests: {memory: 1Gi}")), ApplyOptions{})
 	if err != nil || done.Results[0].Action != manifest.Unchanged {
-		t.Errorf("the same manifest again: %v, %v", done, err)
+		t.Errorf("second apply: %v, %v", done, err)
 	}
 }
 
@@ -112,12 +113,13 @@ func TestAMissingPriorityClassIsTold(t *testing.T) {
 	web := func(class string) string {
 		return strings.Replace(deployment("web", ""), "spec: {containers", "spec: {priorityClassName: "+class+", containers", 1)
 	}
-	const want = "deployment/web: its Pods will wait: there is no priorityclass urgent: apply one, or remove priorityClassName"
+	const want = "deployment/web: its Pods will not start: priorityclass urgent does not exist; create it, " +
+		"or remove priorityClassName"
 	if got := apply(t, s, web("urgent")); len(got) != 1 || got[0] != want {
-		t.Errorf("applied: %q, want %q", got, want)
+		t.Errorf("warnings = %q, want %q", got, want)
 	}
 	class := "{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 10}"
 	if got := append(apply(t, s, web("system-node-critical")), apply(t, s, class, web("high"))...); len(got) != 0 {
-		t.Errorf("of classes that are there: %q", got)
+		t.Errorf("existing classes: got warnings %q", got)
 	}
 }

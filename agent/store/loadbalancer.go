@@ -18,91 +18,96 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// programKey is that of a port at which a program of some node listens.
+// programKey returns the allocation key for a port that a host process listens on.
 func programKey(port int32, p corev1.Protocol) string { return "program " + portKey(port, p) }
 
-// hintPort names the line to change for another port of the nodes, and or what else helps.
-func hintPort(svc *corev1.Service, p *corev1.ServicePort, or string) string {
+// hintPort suggests how to choose a different port. alternatives is appended, except for Compose
+// services.
+func hintPort(svc *corev1.Service, p *corev1.ServicePort, alternatives string) string {
 	if networking.ComposePorts(svc) {
-		return fmt.Sprintf("publish another port of the nodes in the Compose file: \"PORT:%s\" instead of \"%d:%s\"", p.TargetPort.String(), p.Port, p.TargetPort.String())
+		return fmt.Sprintf(`publish a different host port in the Compose file: "PORT:%s" instead of "%d:%s"`, p.TargetPort.String(), p.Port, p.TargetPort.String())
 	}
-	return "write another port" + or
+	return "use a different port" + alternatives
 }
 
-// awaitedKey is that of a port that a Service waits for: who comes later waits, too.
+// awaitedKey returns the allocation key for a port that a Service is waiting for. Later Services
+// wait behind it.
 func awaitedKey(port string) string { return "awaited " + port }
 
-// hasPort returns who has a port of the nodes, or came first to wait for it, "" if it is free for a Service.
-func (a *serviceIPs) hasPort(key, me string, svc *corev1.Service) string {
-	if who := a.owner(key, me); who != "" || slices.Contains(a.allocated.held[object.KeyOf(svc)].keys, key) {
-		return who
+// portOwner returns the owner of a port on the nodes, or a Service that is already waiting for it.
+// It returns "" if svc can use the port.
+func (a *serviceIPs) portOwner(key, self string, svc *corev1.Service) string {
+	if owner := a.owner(key, self); owner != "" || slices.Contains(a.allocated.held[object.KeyOf(svc)].keys, key) {
+		return owner
 	}
-	return a.owner(awaitedKey(key), me)
+	return a.owner(awaitedKey(key), self)
 }
 
-// awaitPorts has a Service wait for ports that another has, unless it is reached from outside already: a
-// change must not end that. It answers whether it waits.
-func (a *serviceIPs) awaitPorts(svc *corev1.Service, me string) bool {
-	if !a.turns || networking.ComposePorts(svc) || len(svc.Status.LoadBalancer.Ingress) > 0 {
+// awaitPorts makes a Service wait for ports that another Service uses, and reports whether it
+// waits. A Service that is already reachable from outside never waits, because an update must not
+// take it offline.
+func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
+	if !a.canAwaitPorts || networking.ComposePorts(svc) || len(svc.Status.LoadBalancer.Ingress) > 0 {
 		return false
 	}
-	why := ""
+	reason := ""
 	for i := range svc.Spec.Ports {
 		key := portKey(svc.Spec.Ports[i].Port, svc.Spec.Ports[i].Protocol)
-		who := a.hasPort(key, me, svc)
-		if strings.HasPrefix(who, "node ") {
+		owner := a.portOwner(key, self, svc)
+		if strings.HasPrefix(owner, "node ") {
 			return false
 		}
-		if who != "" && why == "" {
-			why = fmt.Sprintf("%s has port %s of every node", who, key)
+		if owner != "" && reason == "" {
+			reason = fmt.Sprintf("%s uses port %s on every node", owner, key)
 		}
 	}
-	if why == "" {
+	if reason == "" {
 		return false
 	}
 	for i := range svc.Spec.Ports {
-		a.pending[awaitedKey(portKey(svc.Spec.Ports[i].Port, svc.Spec.Ports[i].Protocol))] = me
+		a.pending[awaitedKey(portKey(svc.Spec.Ports[i].Port, svc.Spec.Ports[i].Protocol))] = self
 	}
-	networking.AwaitPorts(svc, why, metav1.Time{Time: a.now().UTC().Truncate(time.Second)})
+	networking.AwaitPorts(svc, reason, metav1.Time{Time: a.now().UTC().Truncate(time.Second)})
 	return true
 }
 
-// openPorts takes the ports of a Service of type LoadBalancer on every node, and refuses those
-// that somebody else has there. What the Service has already it keeps, whoever came later.
-func (a *serviceIPs) openPorts(svc *corev1.Service, me string) error {
-	if a.awaitPorts(svc, me) {
+// openPorts reserves the ports of a LoadBalancer Service on every node, and rejects ports that are
+// in use. The Service keeps the ports it already has, even if something else started using them
+// later.
+func (a *serviceIPs) openPorts(svc *corev1.Service, self string) error {
+	if a.awaitPorts(svc, self) {
 		return nil
 	}
-	had := a.allocated.held[object.KeyOf(svc)].keys
+	held := a.allocated.held[object.KeyOf(svc)].keys
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
 		key := portKey(p.Port, p.Protocol)
-		refuse := func(hint, format string, args ...any) error {
-			return in(fmt.Sprintf("spec.ports[%d].port", i), errorf(Refused, hint, "the port %s of every node is %s; nothing was changed", key, fmt.Sprintf(format, args...)))
+		reject := func(hint, format string, args ...any) error {
+			return withField(fmt.Sprintf("spec.ports[%d].port", i), errorf(Refused, hint, "port %s is not available on the nodes: %s; nothing was changed", key, fmt.Sprintf(format, args...)))
 		}
-		if who := a.hasPort(key, me, svc); strings.HasPrefix(who, "node ") {
-			return refuse(hintPort(svc, p, ""), "that of the agent")
-		} else if who != "" {
-			return refuse(hintPort(svc, p, ", or type: NodePort; with an AddressPool each Service has all ports of an address of its own"), "%s's", who)
+		if owner := a.portOwner(key, self, svc); strings.HasPrefix(owner, "node ") {
+			return reject(hintPort(svc, p, ""), "the agent uses it")
+		} else if owner != "" {
+			return reject(hintPort(svc, p, " or type: NodePort, or create an AddressPool so that each Service gets its own address"), "%s uses it", owner)
 		}
-		a.pending[key] = me
-		if slices.Contains(had, key) {
+		a.pending[key] = self
+		if slices.Contains(held, key) {
 			continue
 		}
-		if who := a.allocated.owner(programKey(p.Port, p.Protocol), me); who != "" {
-			program, end := a.program(who, p), "end that program"
-			if strings.HasPrefix(program, "pod ") { // it has the network of its node
-				end = "delete that Pod"
+		if owner := a.allocated.owner(programKey(p.Port, p.Protocol), self); owner != "" {
+			program, remedy := a.program(owner, p), "stop that program"
+			if strings.HasPrefix(program, "pod ") { // a Pod on the host network
+				remedy = "delete that Pod"
 			}
-			return refuse(hintPort(svc, p, "")+", or "+end+"; with the label "+corev1.LabelNodeExcludeBalancers+" a node is left out",
-				"wanted, and %s listens there on %s", program, who)
+			return reject(hintPort(svc, p, "")+", or "+remedy+"; to exclude a node, give it the label "+corev1.LabelNodeExcludeBalancers,
+				"%s is listening on it on %s", program, owner)
 		}
 		pods, err := a.podPorts()
 		if err != nil {
 			return err
 		}
-		if who := pods[key]; who != "" {
-			return refuse(hintPort(svc, p, ", or another hostPort"), "wanted, and %s has it as its hostPort", who)
+		if owner := pods[key]; owner != "" {
+			return reject(hintPort(svc, p, " or a different hostPort"), "%s uses it as a hostPort", owner)
 		}
 	}
 	return nil
@@ -134,38 +139,39 @@ func (a *serviceIPs) pools() (map[netip.Addr]string, error) {
 func poolsIn(manifests []manifest.Manifest) []*object.AddressPool {
 	var out []*object.AddressPool
 	for i := range manifests {
-		if p, is := manifests[i].Object.(*object.AddressPool); is {
+		if p, ok := manifests[i].Object.(*object.AddressPool); ok {
 			out = append(out, p)
 		}
 	}
 	return out
 }
 
-// checkPooled refuses addresses that are of no AddressPool, or that another Service has.
-func (a *serviceIPs) checkPooled(svc *corev1.Service, me string, pools map[netip.Addr]string) error {
-	had := a.allocated.held[object.KeyOf(svc)].keys
+// checkPooled rejects requested addresses that are not in an AddressPool or that another Service
+// uses.
+func (a *serviceIPs) checkPooled(svc *corev1.Service, self string, pools map[netip.Addr]string) error {
+	held := a.allocated.held[object.KeyOf(svc)].keys
 	for _, addr := range networking.PoolWants(svc) {
 		text := addr.String()
 		path := "spec.externalIPs"
 		if text == svc.Spec.LoadBalancerIP {
 			path = "spec.loadBalancerIP"
 		}
-		if who := a.owner(text, me); who != "" {
-			return in(path, errorf(Refused, "name another address, or none", "the address %s is %s's; nothing was changed", text, who))
+		if owner := a.owner(text, self); owner != "" {
+			return withField(path, errorf(Refused, "request a different address, or omit it", "address %s is already used by %s; nothing was changed", text, owner))
 		}
-		if pools[addr] == "" && !slices.Contains(had, text) {
-			return in(path, errorf(Refused, "an administrator offers addresses by an AddressPool; see \"skein get addresspools\"",
-				"the address %s is in no AddressPool; nothing was changed", text))
+		if pools[addr] == "" && !slices.Contains(held, text) {
+			return withField(path, errorf(Refused, `an administrator can add addresses with an AddressPool; see "skein get addresspools"`,
+				"address %s is not in any AddressPool; nothing was changed", text))
 		}
-		a.pending[text] = me
+		a.pending[text] = self
 	}
 	return nil
 }
 
-// program names what listens at a port of a node.
+// program returns the name of the process that listens on a port of a node.
 func (a *serviceIPs) program(node string, p *corev1.ServicePort) string {
-	row, there := a.store().Get(state.Key{Kind: object.KindNode, Name: strings.TrimPrefix(node, "node ")})
-	if !there {
+	row, exists := a.store().Get(state.Key{Kind: object.KindNode, Name: strings.TrimPrefix(node, "node ")})
+	if !exists {
 		return "a program"
 	}
 	n, err := object.Decode[corev1.Node](row)
@@ -180,7 +186,7 @@ func (a *serviceIPs) program(node string, p *corev1.ServicePort) string {
 	return "a program"
 }
 
-// podPorts are the ports of nodes that Pods have, each with the name of one of them.
+// podPorts maps the host ports that Pods use to the name of one such Pod.
 func (a *serviceIPs) podPorts() (map[string]string, error) {
 	if a.hostPorts != nil {
 		return a.hostPorts, nil
@@ -206,15 +212,16 @@ func (a *serviceIPs) podPorts() (map[string]string, error) {
 	return out, nil
 }
 
-// tellOpen says which ports become open to everybody, where: people take a firewall of their nodes
-// for one that is asked.
-func (s *Store) tellOpen(set *applySet, i int) ([]string, error) {
-	svc, is := set.out.Objects[i].(*corev1.Service)
-	if !is || set.out.Results[i].Action == manifest.Unchanged || !networking.Balanced(svc) {
+// warnExposed warns about ports that become publicly reachable, because users tend to assume that
+// the nodes' firewalls apply to them.
+func (s *Store) warnExposed(set *applySet, i int) ([]string, error) {
+	svc, ok := set.out.Objects[i].(*corev1.Service)
+	if !ok || set.out.Results[i].Action == manifest.Unchanged || !networking.Balanced(svc) {
 		return nil, nil
 	}
 	if c := meta.FindStatusCondition(svc.Status.Conditions, networking.ServiceAwaitsPorts); c != nil {
-		return []string{fmt.Sprintf("service %q waits for its address: %s; write another port, or type: NodePort; with an AddressPool each Service has all ports of an address of its own", svc.Name, c.Message)}, nil
+		return []string{fmt.Sprintf("service %q is waiting for an address: %s; use a different port or type: NodePort, or "+
+			"create an AddressPool so that each Service gets its own address", svc.Name, c.Message)}, nil
 	}
 	if len(svc.Spec.LoadBalancerSourceRanges) > 0 {
 		return nil, nil
@@ -227,12 +234,12 @@ func (s *Store) tellOpen(set *applySet, i int) ([]string, error) {
 	if svc.Spec.LoadBalancerIP != "" {
 		where = svc.Spec.LoadBalancerIP
 	} else if !networking.OnNodes(svc, len(s.state().List(object.KindAddressPool, "", "")) > 0) {
-		where = "its address of the AddressPool"
+		where = "its AddressPool address"
 	}
-	limit := "spec.loadBalancerSourceRanges limits that"
+	limit := "restrict access with spec.loadBalancerSourceRanges"
 	if p := svc.Spec.Ports[0]; networking.ComposePorts(svc) {
-		limit = fmt.Sprintf("\"127.0.0.1:%d:%s\" in the Compose file opens it to the service's own node alone", p.Port, p.TargetPort.String())
+		limit = fmt.Sprintf(`use "127.0.0.1:%d:%s" in the Compose file to allow access only from the service's own node`, p.Port, p.TargetPort.String())
 	}
-	return []string{fmt.Sprintf("service %q opens %s of %s to everybody, whatever the nodes' firewalls say; %s",
+	return []string{fmt.Sprintf("service %q exposes %s on %s to all clients, bypassing the nodes' firewalls; %s",
 		svc.Name, strings.Join(ports, ", "), where, limit)}, nil
 }

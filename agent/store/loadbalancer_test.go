@@ -32,10 +32,10 @@ func TestAPortOfEveryNodeHasOneOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	for port, want := range map[string]string{
-		"80":   "", // it waits
-		"22":   "the port 22/TCP of every node is wanted, and sshd listens there on node n1",
-		"7373": "the port 7373/TCP of every node is that of the agent",
-		"443":  "the port 443/TCP of every node is wanted, and pod default/proxy has it as its hostPort",
+		"80":   "", // waits for the port
+		"22":   "port 22/TCP is not available on the nodes: sshd is listening on it on node n1",
+		"7373": "port 7373/TCP is not available on the nodes: the agent uses it",
+		"443":  "port 443/TCP is not available on the nodes: pod default/proxy uses it as a hostPort",
 		"53":   "",
 	} {
 		err := apply(strings.NewReplacer("name: web", "name: other"+port, "port: 80", "port: "+port).Replace(balancedWeb))
@@ -47,7 +47,7 @@ func TestAPortOfEveryNodeHasOneOwner(t *testing.T) {
 	row, _ := s.state().Get(object.KeyOf(node))
 	put(t, s, node, row.Version)
 	if err := apply(strings.Replace(balancedWeb, "name: web", "name: web, labels: {x: y}", 1)); err != nil {
-		t.Errorf("a program that came later keeps the Service from being changed: %v", err)
+		t.Errorf("a listener that started later blocks updating the Service: %v", err)
 	}
 	svc, _ := object.Lookup("svc")
 	for _, name := range []string{"web", "other80"} {
@@ -56,33 +56,33 @@ func TestAPortOfEveryNodeHasOneOwner(t *testing.T) {
 		}
 	}
 	if err := apply(strings.Replace(balancedWeb, "port: 80", "port: 80, nodePort: 30080", 1)); err == nil || !strings.Contains(err.Error(), "nginx") {
-		t.Errorf("now the program was first, and the Service gets the port: %v", err)
+		t.Errorf("got %v, want a conflict with the existing listener", err)
 	}
 }
 
-// Published applications bring Services with the port 80, each on its own.
+// Published applications commonly each include a Service on port 80.
 func TestAServiceWaitsForThePortOfAnother(t *testing.T) {
 	s := newStore()
 	named := func(name, port string) string {
 		return strings.NewReplacer("name: web", "name: "+name, "port: 80", "port: "+port).Replace(balancedWeb)
 	}
-	check := func(what, text, want string) {
+	check := func(desc, text, want string) {
 		t.Helper()
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
 		if err != nil {
-			t.Fatalf("%s: %v", what, err)
+			t.Fatalf("%s: %v", desc, err)
 		}
 		svc := done.Objects[len(done.Objects)-1].(*corev1.Service)
-		told := strings.Join(done.Results[len(done.Objects)-1].Warnings, "; ")
-		if networking.AwaitsPorts(svc) != (want != "") || want != "" && !strings.Contains(told, want) {
-			t.Errorf("%s: it waits: %t, and apply says %q; want %q", what, networking.AwaitsPorts(svc), told, want)
+		warnings := strings.Join(done.Results[len(done.Objects)-1].Warnings, "; ")
+		if networking.AwaitsPorts(svc) != (want != "") || want != "" && !strings.Contains(warnings, want) {
+			t.Errorf("%s: waiting = %t, warnings = %q; want %q", desc, networking.AwaitsPorts(svc), warnings, want)
 		}
 	}
-	check("the first", named("web", "80"), "")
-	check("the second", named("second", "80"), "service default/web has port 80/TCP of every node")
-	check("the first, changed", strings.Replace(named("web", "80"), "name: web", "name: web, labels: {x: y}", 1), "")
-	check("the second, at another port", named("second", "81"), "")
-	check("two at once", named("third", "82")+"\n---\n"+named("fourth", "82"), "service default/third has port 82/TCP of every node")
+	check("first", named("web", "80"), "")
+	check("second", named("second", "80"), "service default/web uses port 80/TCP on every node")
+	check("first, updated", strings.Replace(named("web", "80"), "name: web", "name: web, labels: {x: y}", 1), "")
+	check("second, on another port", named("second", "81"), "")
+	check("two at once", named("third", "82")+"\n---\n"+named("fourth", "82"), "service default/third uses port 82/TCP on every node")
 
 	row, _ := s.state().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "second"})
 	svc, err := object.Decode[corev1.Service](row)
@@ -92,17 +92,17 @@ func TestAServiceWaitsForThePortOfAnother(t *testing.T) {
 	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 	put(t, s, svc, row.Version)
 	_, err = s.Apply(t.Context(), Writer{}, manifests(t, named("second", "80")), ApplyOptions{})
-	if err == nil || !strings.Contains(err.Error(), "the port 80/TCP of every node is service default/web's") || !strings.Contains(hintOf(err), "with an AddressPool each Service has all ports") {
-		t.Errorf("a Service that is reached would lose its address: %v (%s)", err, hintOf(err))
+	if err == nil || !strings.Contains(err.Error(), "port 80/TCP is not available on the nodes: service default/web uses it") || !strings.Contains(errorHint(err), "create an AddressPool so that each Service gets its own address") {
+		t.Errorf("reachable Service: got %v (%s), want a port conflict", err, errorHint(err))
 	}
 
 	s.cfg.Format = func() uint32 { return networking.FormatPortTurn - 1 }
 	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, named("fifth", "80")), ApplyOptions{}); err == nil {
-		t.Error("it waits though some node would open the port for it")
+		t.Error("the Service waits, although an older node would open the port for it")
 	}
 }
 
-// Who writes a Compose file expects what Docker does, and can change no field of a Service.
+// Compose users expect Docker's behavior, and cannot set the fields of a Service.
 func TestAPublishedPortOfAComposeFileIsRefusedWhereItIsTaken(t *testing.T) {
 	s := newStore()
 	compose := strings.NewReplacer("name: web", "name: shop, annotations: {compose.skein.dev/ports: 'true'}", "{port: 80}", "{port: 80, targetPort: 8080}").Replace(balancedWeb)
@@ -110,24 +110,24 @@ func TestAPublishedPortOfAComposeFileIsRefusedWhereItIsTaken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told := strings.Join(done.Results[0].Warnings, "; "); !strings.Contains(told, `"127.0.0.1:81:8080" in the Compose file`) || strings.Contains(told, "spec.") {
-		t.Errorf("of an open port it tells %q", told)
+	if warnings := strings.Join(done.Results[0].Warnings, "; "); !strings.Contains(warnings, `"127.0.0.1:81:8080" in the Compose file`) || strings.Contains(warnings, "spec.") {
+		t.Errorf("exposed port: warnings = %q", warnings)
 	}
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, balancedWeb), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	_, err = s.Apply(t.Context(), Writer{}, manifests(t, compose), ApplyOptions{})
-	if err == nil || !strings.Contains(err.Error(), "the port 80/TCP of every node is service default/web's") || !strings.Contains(hintOf(err), `"PORT:8080" instead of "80:8080"`) || strings.Contains(hintOf(err), "NodePort") {
-		t.Errorf("a port that is taken: %v (%s)", err, hintOf(err))
+	if err == nil || !strings.Contains(err.Error(), "port 80/TCP is not available on the nodes: service default/web uses it") || !strings.Contains(errorHint(err), `"PORT:8080" instead of "80:8080"`) || strings.Contains(errorHint(err), "NodePort") {
+		t.Errorf("port in use: got %v (%s)", err, errorHint(err))
 	}
 }
 
-func hintOf(err error) string {
-	var refused *Error
-	if !errors.As(err, &refused) {
+func errorHint(err error) string {
+	var storeErr *Error
+	if !errors.As(err, &storeErr) {
 		return ""
 	}
-	return refused.Hint
+	return storeErr.Hint
 }
 
 func TestNodePortsOfALoadBalancerAreItsOwnToRefuse(t *testing.T) {
@@ -143,7 +143,7 @@ func TestNodePortsOfALoadBalancerAreItsOwnToRefuse(t *testing.T) {
 	}
 }
 
-// A Compose file gives a published port to another of its services.
+// A Compose file moves a published port to another of its services.
 func TestAPrunedServiceLeavesItsPortToTheOthersOfTheSet(t *testing.T) {
 	s := newStore()
 	published := func(name string) string {
@@ -156,8 +156,8 @@ func TestAPrunedServiceLeavesItsPortToTheOthersOfTheSet(t *testing.T) {
 	if err := apply("web", ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := apply("proxy", ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "service default/web's") {
-		t.Fatalf("two have the port: %v", err)
+	if err := apply("proxy", ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "service default/web uses it") {
+		t.Fatalf("got %v, want a conflict with web", err)
 	}
 	prune := func(labels map[string]string) bool { return labels["set"] == "shop" }
 	for _, dry := range []bool{true, false} {
@@ -165,14 +165,14 @@ func TestAPrunedServiceLeavesItsPortToTheOthersOfTheSet(t *testing.T) {
 			t.Errorf("dry run %t: %v", dry, err)
 		}
 	}
-	if err := apply("web", ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "service default/proxy's") {
-		t.Errorf("the port is not that of the new one: %v", err)
+	if err := apply("web", ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "service default/proxy uses it") {
+		t.Errorf("got %v, want a conflict with proxy", err)
 	}
 }
 
 func TestApplySaysWhereAPortIsOpened(t *testing.T) {
 	const pool = "{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: lan}, spec: {addresses: [192.0.2.50-59]}}\n---\n"
-	for before, want := range map[string]string{"": "80/TCP of every node to everybody", pool: "80/TCP of its address of the AddressPool to everybody"} {
+	for before, want := range map[string]string{"": "80/TCP on every node to all clients", pool: "80/TCP on its AddressPool address to all clients"} {
 		s := newStore()
 		if before != "" {
 			if _, err := s.Apply(t.Context(), Writer{}, manifests(t, before), ApplyOptions{}); err != nil {
@@ -183,8 +183,8 @@ func TestApplySaysWhereAPortIsOpened(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := strings.Join(done.Results[0].Warnings, "; "); !strings.Contains(told, want) {
-			t.Errorf("apply says %q, want %q", told, want)
+		if warnings := strings.Join(done.Results[0].Warnings, "; "); !strings.Contains(warnings, want) {
+			t.Errorf("warnings = %q, want %q", warnings, want)
 		}
 	}
 }

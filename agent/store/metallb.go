@@ -16,7 +16,7 @@ import (
 // metalLBPrefixes are the prefixes of MetalLB's annotations, the current one first.
 var metalLBPrefixes = []string{"metallb.io/", "metallb.universe.tf/"}
 
-// metalLBAddresses is the name of the one MetalLB annotation that is honoured.
+// metalLBAddresses is the only MetalLB annotation that is honored.
 const metalLBAddresses = "loadBalancerIPs"
 
 // metalLBAddress returns the first IPv4 address that a Service requests by annotation.
@@ -31,12 +31,12 @@ func metalLBAddress(svc *corev1.Service) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// honourMetalLB copies the address of MetalLB's annotation to spec.loadBalancerIP, if it is a free
-// pool address and the request does not set another one. It refuses nothing, because earlier releases
-// accepted any value; warnMetalLB reports the rest.
-func (a *serviceIPs) honourMetalLB(svc *corev1.Service, me string, pools map[netip.Addr]string) {
+// honorMetalLB copies the address in MetalLB's annotation to spec.loadBalancerIP, if it is a free
+// pool address and the request does not set a different one. It never fails, because earlier
+// releases accepted any value; warnMetalLB reports ignored annotations.
+func (a *serviceIPs) honorMetalLB(svc *corev1.Service, self string, pools map[netip.Addr]string) {
 	addr, ok := metalLBAddress(svc)
-	if !ok || !networking.Balanced(svc) || pools[addr] == "" || a.owner(addr.String(), me) != "" {
+	if !ok || !networking.Balanced(svc) || pools[addr] == "" || a.owner(addr.String(), self) != "" {
 		return
 	}
 	if current := svc.Spec.LoadBalancerIP; current == "" || slices.Contains(a.allocated.held[object.KeyOf(svc)].keys, current) {
@@ -46,8 +46,8 @@ func (a *serviceIPs) honourMetalLB(svc *corev1.Service, me string, pools map[net
 
 // warnMetalLB returns a warning for each MetalLB annotation of a Service that has no effect.
 func (s *Store) warnMetalLB(set *applySet, i int) ([]string, error) {
-	svc, is := set.out.Objects[i].(*corev1.Service)
-	if !is || svc.Spec.LoadBalancerClass != nil {
+	svc, ok := set.out.Objects[i].(*corev1.Service)
+	if !ok || svc.Spec.LoadBalancerClass != nil {
 		return nil, nil
 	}
 	var out []string
@@ -57,15 +57,15 @@ func (s *Store) warnMetalLB(set *applySet, i int) ([]string, error) {
 			if !found {
 				continue
 			}
-			if why := metalLBIgnored(svc, name, svc.Annotations[key]); why != "" {
-				out = append(out, fmt.Sprintf("service %q: annotation %s %s", svc.Name, key, why))
+			if reason := metalLBIgnored(svc, name, svc.Annotations[key]); reason != "" {
+				out = append(out, fmt.Sprintf("service %q: annotation %s %s", svc.Name, key, reason))
 			}
 		}
 	}
 	return out, nil
 }
 
-// metalLBIgnored explains why an annotation has no effect, or returns "" if it is honoured.
+// metalLBIgnored explains why an annotation has no effect, or returns "" if it is honored.
 func metalLBIgnored(svc *corev1.Service, name, value string) string {
 	switch {
 	case !networking.Balanced(svc):
@@ -73,14 +73,15 @@ func metalLBIgnored(svc *corev1.Service, name, value string) string {
 	case name == "allow-shared-ip":
 		return "is ignored: each Service gets its own address; to share one, list all ports in one Service"
 	case name != metalLBAddresses:
-		return "is ignored; request an address of an AddressPool with spec.loadBalancerIP"
+		return "is ignored; request an AddressPool address with spec.loadBalancerIP"
 	}
 	requested := strings.Split(strings.ReplaceAll(value, " ", ""), ",")
 	switch current := svc.Spec.LoadBalancerIP; {
 	case current == "" || !slices.Contains(requested, current):
-		return fmt.Sprintf("is ignored: %q must be a free IPv4 address of an AddressPool, and spec.loadBalancerIP must not name another; see \"skein get addresspools\"", value)
+		return fmt.Sprintf("is ignored: %q must be a free IPv4 address in an AddressPool, and spec.loadBalancerIP "+
+			"must not be set to a different address; see \"skein get addresspools\"", value)
 	case len(requested) > 1:
-		return "is honoured only for " + current + ": a Service has one IPv4 address"
+		return "is honored only for " + current + ": a Service has one IPv4 address"
 	}
 	return ""
 }

@@ -16,7 +16,7 @@ func TestMetalLBAnnotations(t *testing.T) {
 		{"web", "metallb.io/loadBalancerIPs: 192.0.2.55", "192.0.2.55", ""}, // unchanged
 		{"web", "metallb.io/loadBalancerIPs: 192.0.2.56", "192.0.2.56", ""},
 		{"old", "metallb.universe.tf/loadBalancerIPs: 192.0.2.55", "192.0.2.55", ""},
-		{"dual", "metallb.io/loadBalancerIPs: '2001:db8::1, 192.0.2.57'", "192.0.2.57", "is honoured only for 192.0.2.57"},
+		{"dual", "metallb.io/loadBalancerIPs: '2001:db8::1, 192.0.2.57'", "192.0.2.57", "is honored only for 192.0.2.57"},
 		{"taken", "metallb.io/loadBalancerIPs: 192.0.2.56", "", "is ignored"},
 		{"outside", "metallb.io/loadBalancerIPs: 198.51.100.1", "", "is ignored"},
 		{"invalid", "metallb.io/loadBalancerIPs: none", "", "is ignored"},

@@ -13,15 +13,15 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// tellMissing says which Secrets and ConfigMaps the set's workloads wait for that are neither there nor
-// in the set. Each is told once, with all keys that are read of it.
-func (s *Store) tellMissing(set *applySet) {
-	missing := map[state.Key]int{} // which result tells of it
+// warnMissingConfig warns about required Secrets and ConfigMaps that neither exist nor are in the
+// set. Each is reported once; for a Secret, the warning includes all keys that the set reads.
+func (s *Store) warnMissingConfig(set *applySet) {
+	missing := map[state.Key]int{} // index of the result that gets the warning
 	keys := map[state.Key][]string{}
 	var order []state.Key
 	for i, obj := range set.out.Objects {
-		template, makes := object.PodTemplateOf(obj)
-		if !makes || set.out.Results[i].Action == manifest.Unchanged {
+		template, hasTemplate := object.PodTemplateOf(obj)
+		if !hasTemplate || set.out.Results[i].Action == manifest.Unchanged {
 			continue
 		}
 		podspec.EachConfig(template.Spec, func(kind string, name *string, optional *bool) {
@@ -29,7 +29,7 @@ func (s *Store) tellMissing(set *applySet) {
 			if _, seen := missing[key]; seen || *name == "" || optional != nil && *optional {
 				return
 			}
-			if _, there := s.state().Get(key); !there && !set.names(key) {
+			if _, exists := s.state().Get(key); !exists && !set.contains(key) {
 				missing[key], order = i, append(order, key)
 			}
 		})
@@ -41,15 +41,15 @@ func (s *Store) tellMissing(set *applySet) {
 	for _, key := range order {
 		i := missing[key]
 		obj := set.out.Objects[i]
-		told := fmt.Sprintf("%s %q waits for the %s %q, which is not there", object.KindOf(obj).Singular, obj.GetName(), key.Kind, key.Name)
+		warning := fmt.Sprintf("%s %q is waiting for %s %q, which does not exist", object.KindOf(obj).Singular, obj.GetName(), key.Kind, key.Name)
 		if key.Kind == object.KindSecret {
-			told += ": skein create secret generic " + key.Name + option(key.Namespace) + makeKeys(keys[key])
+			warning += ": skein create secret generic " + key.Name + namespaceFlag(key.Namespace) + secretKeyFlags(keys[key])
 		}
-		set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, told)
+		set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warning)
 	}
 }
 
-// secretKeys are the keys that a Pod reads by name, by Secret.
+// secretKeys returns the keys that a Pod references, by Secret name.
 func secretKeys(spec *corev1.PodSpec) map[string][]string {
 	out := map[string][]string{}
 	for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
@@ -72,8 +72,9 @@ func secretKeys(spec *corev1.PodSpec) map[string][]string {
 	return out
 }
 
-// makeKeys are the flags that give a new Secret its keys: a password can be any.
-func makeKeys(keys []string) string {
+// secretKeyFlags returns the "skein create secret" flags for keys. It suggests random values for
+// passwords.
+func secretKeyFlags(keys []string) string {
 	if len(keys) == 0 {
 		return " --from-literal KEY=VALUE"
 	}

@@ -19,11 +19,11 @@ func TestWhatWorkloadsWaitForIsToldOnceWithTheCommandThatMakesIt(t *testing.T) {
 		want []string
 	}{
 		{db + "\n---\n" + web, []string{
-			`deployment "db" waits for the Secret "shop", which is not there: skein create secret generic shop --random PASSWORD --random root-password --from-literal user=VALUE`,
-			`pod "web" waits for the ConfigMap "settings", which is not there`,
-			`pod "web" waits for the Secret "all", which is not there: skein create secret generic all --from-literal KEY=VALUE`,
+			`deployment "db" is waiting for Secret "shop", which does not exist: skein create secret generic shop --random PASSWORD --random root-password --from-literal user=VALUE`,
+			`pod "web" is waiting for ConfigMap "settings", which does not exist`,
+			`pod "web" is waiting for Secret "all", which does not exist: skein create secret generic all --from-literal KEY=VALUE`,
 		}},
-		{db + "\n---\n" + settings, nil}, // nothing new waits
+		{db + "\n---\n" + settings, nil}, // unchanged workloads get no warning
 	} {
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, tt.text), ApplyOptions{})
 		if err != nil {
@@ -34,7 +34,7 @@ func TestWhatWorkloadsWaitForIsToldOnceWithTheCommandThatMakesIt(t *testing.T) {
 			got = append(got, r.Warnings...)
 		}
 		if diff := cmp.Diff(tt.want, got); diff != "" {
-			t.Errorf("told (-want +got):\n%s", diff)
+			t.Errorf("warnings (-want +got):\n%s", diff)
 		}
 	}
 }

@@ -41,6 +41,6 @@ func TestPublishedManifestsFindTheNamespacesOfKubernetes(t *testing.T) {
 		}
 	}
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: kube}}"), ApplyOptions{}); err == nil {
-		t.Error("another namespace that is missing was made, too")
+		t.Error("a missing non-system namespace was created")
 	}
 }

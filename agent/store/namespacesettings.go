@@ -30,7 +30,7 @@ type namespaceSettings struct {
 	Policies map[string]string `json:"policies,omitempty"`
 }
 
-func settingsOf(ns *corev1.Namespace) namespaceSettings {
+func newNamespaceSettings(ns *corev1.Namespace) namespaceSettings {
 	out := namespaceSettings{Labels: maps.Clone(ns.Labels), Annotations: map[string]string{}, Policies: map[string]string{}}
 	delete(out.Labels, corev1.LabelMetadataName)
 	size := 0
@@ -59,7 +59,7 @@ func (s *Store) saveNamespaceSettings(row *state.Row) (ops []*logv1.Op, err erro
 	if err != nil {
 		return nil, err
 	}
-	settings, err := json.Marshal(settingsOf(ns))
+	settings, err := json.Marshal(newNamespaceSettings(ns))
 	if err != nil {
 		return nil, err
 	}

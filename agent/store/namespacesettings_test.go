@@ -32,7 +32,7 @@ func TestVolumesKeepTheSettingsOfADeletedNamespace(t *testing.T) {
 		"other": "",
 	} {
 		if got := s.volume(t, volume).Annotations[annotationNamespaceSettings]; got != want {
-			t.Errorf("volume %s has the settings %s, want %s", volume, got, want)
+			t.Errorf("volume %s: settings = %s, want %s", volume, got, want)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (a *serviceIPs) releasePorts(manifests []manifest.Manifest) error {
 		}
 		for _, p := range old.Spec.Ports {
 			if !slices.ContainsFunc(next.Spec.Ports, func(n corev1.ServicePort) bool { return n.Port == p.Port && n.Protocol == p.Protocol }) {
-				a.released[portKey(p.Port, p.Protocol)] = ownerOf(row.Key)
+				a.released[portKey(p.Port, p.Protocol)] = ownerName(row.Key)
 			}
 		}
 	}

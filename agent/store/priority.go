@@ -16,7 +16,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// systemClasses are the classes of priority that are there without an object, or the one of this name.
+// systemClasses returns rows for the built-in PriorityClasses, which are not stored. If name is not
+// empty, it returns only that class.
 func systemClasses(name string) (out []*state.Row) {
 	for _, class := range slices.Sorted(maps.Keys(scheduling.System)) {
 		if name != "" && name != class {
@@ -32,42 +33,44 @@ func systemClasses(name string) (out []*state.Row) {
 	return out
 }
 
-// missingClass says that there is no such class of priority as Pods name; empty: there is.
+// missingClass returns a warning if spec names a PriorityClass that does not exist, and ""
+// otherwise.
 func (s *Store) missingClass(spec *corev1.PodSpec, set []manifest.Manifest) string {
 	name := spec.PriorityClassName
-	if _, ours := scheduling.System[name]; ours || name == "" {
+	if _, builtin := scheduling.System[name]; builtin || name == "" {
 		return ""
 	}
 	key := state.Key{Kind: object.KindPriorityClass, Name: name}
-	_, there := s.state().Get(key)
-	if there || slices.ContainsFunc(set, func(m manifest.Manifest) bool { return m.Key() == key }) {
+	_, exists := s.state().Get(key)
+	if exists || slices.ContainsFunc(set, func(m manifest.Manifest) bool { return m.Key() == key }) {
 		return ""
 	}
-	return "there is no priorityclass " + name + ": apply one, or remove priorityClassName"
+	return "priorityclass " + name + " does not exist; create it, or remove priorityClassName"
 }
 
-// planSystemClass is what a manifest makes of one of the system's classes, nil of any other object. It
-// is valid only if it says what is so, and nothing is stored.
+// planSystemClass returns the plan for a built-in PriorityClass, or nil for any other object.
+// Validation ensures that the manifest matches the built-in class, so nothing is stored.
 func planSystemClass(key state.Key) (*objectPlan, error) {
-	if _, ours := scheduling.System[key.Name]; !ours || key.Kind != object.KindPriorityClass {
+	if _, builtin := scheduling.System[key.Name]; !builtin || key.Kind != object.KindPriorityClass {
 		return nil, nil
 	}
 	class, err := object.DecodeAny(systemClasses(key.Name)[0])
-	return &objectPlan{was: class, is: class, result: Result{Key: key, Action: manifest.Unchanged}}, err
+	return &objectPlan{old: class, next: class, result: Result{Key: key, Action: manifest.Unchanged}}, err
 }
 
-// tellDefaultClass says which class holds where an object is one of several with globalDefault.
-func (s *Store) tellDefaultClass(all *applySet, i int) ([]string, error) {
-	if all.out.Results[i].Action == manifest.Unchanged {
+// warnDefaultClass reports which PriorityClass applies if several set globalDefault.
+func (s *Store) warnDefaultClass(set *applySet, i int) ([]string, error) {
+	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}
-	return s.otherDefaults(all.out.Objects[i], all.out.Objects)
+	return s.otherDefaults(set.out.Objects[i], set.out.Objects)
 }
 
-// otherDefaults is the same of an object that is written together with others.
-func (s *Store) otherDefaults(obj object.Object, with []object.Object) ([]string, error) {
-	class, is := obj.(*schedulingv1.PriorityClass)
-	if !is || !class.GlobalDefault {
+// otherDefaults implements warnDefaultClass for obj. batch holds the objects that are written with
+// it.
+func (s *Store) otherDefaults(obj object.Object, batch []object.Object) ([]string, error) {
+	class, ok := obj.(*schedulingv1.PriorityClass)
+	if !ok || !class.GlobalDefault {
 		return nil, nil
 	}
 	all := map[string]*schedulingv1.PriorityClass{}
@@ -78,8 +81,8 @@ func (s *Store) otherDefaults(obj object.Object, with []object.Object) ([]string
 		}
 		all[c.Name] = c
 	}
-	for _, other := range with {
-		if c, is := other.(*schedulingv1.PriorityClass); is {
+	for _, other := range batch {
+		if c, ok := other.(*schedulingv1.PriorityClass); ok {
 			all[c.Name] = c
 		}
 	}
@@ -91,7 +94,7 @@ func (s *Store) otherDefaults(obj object.Object, with []object.Object) ([]string
 		return cmp.Or(cmp.Compare(a.Value, b.Value), cmp.Compare(a.Name, b.Name))
 	}
 	other := slices.MinFunc(slices.Collect(maps.Values(all)), byValue)
-	holds := slices.MinFunc([]*schedulingv1.PriorityClass{class, other}, byValue)
-	return []string{fmt.Sprintf("priorityclass/%s: %s is a globalDefault, too; Pods that name no class get the lowest: %s, with %d",
-		class.Name, other.Name, holds.Name, holds.Value)}, nil
+	effective := slices.MinFunc([]*schedulingv1.PriorityClass{class, other}, byValue)
+	return []string{fmt.Sprintf("priorityclass/%s: %s also sets globalDefault; Pods without a class get the one with the lowest value: %s (%d)",
+		class.Name, other.Name, effective.Name, effective.Value)}, nil
 }

@@ -29,10 +29,10 @@ func TestTheSystemsPriorityClassesAreListed(t *testing.T) {
 		values[c.Name] = c.Value
 	}
 	if len(values) != 3 || values["high"] != 10 || values["system-cluster-critical"] != 2000000000 || values["system-node-critical"] != 2000001000 {
-		t.Errorf("listed: %v", values)
+		t.Errorf("list: got %v", values)
 	}
 	if rows, _ = s.List(k, "", "system-node-critical", all); len(rows) != 1 || rows[0].Key.Name != "system-node-critical" {
-		t.Errorf("by its name: %v", rows)
+		t.Errorf("list by name: got %v", rows)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestTheSystemsPriorityClassesAreAppliedAsTheyAreListed(t *testing.T) {
 	}
 	changed := strings.Replace(string(listed), "2000001000", "5", 1)
 	if _, _, _, err := manifest.ParseApplied("pc.yaml", []byte(changed), nil, DefaultNamespace); err == nil {
-		t.Error("one with another value is taken")
+		t.Error("a system class with a different value was accepted")
 	}
 }
 
@@ -60,8 +60,10 @@ func TestASecondDefaultPriorityClassIsToldWhichHolds(t *testing.T) {
 		want  string
 	}{
 		{"usual", 10, ""},
-		{"high", 20, "priorityclass/high: usual is a globalDefault, too; Pods that name no class get the lowest: usual, with 10"},
-		{"low", 5, "priorityclass/low: usual is a globalDefault, too; Pods that name no class get the lowest: low, with 5"},
+		{"high", 20, "priorityclass/high: usual also sets globalDefault; Pods without a class get the one with " +
+			"the lowest value: usual (10)"},
+		{"low", 5, "priorityclass/low: usual also sets globalDefault; Pods without a class get the one with " +
+			"the lowest value: low (5)"},
 	} {
 		text := fmt.Sprintf("{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: %s}, value: %d, globalDefault: true}", tt.name, tt.value)
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
@@ -69,7 +71,7 @@ func TestASecondDefaultPriorityClassIsToldWhichHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.Join(done.Results[0].Warnings, "\n"); got != tt.want {
-			t.Errorf("%q, want %q", got, tt.want)
+			t.Errorf("got %q, want %q", got, tt.want)
 		}
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
-// The files are as applications and clouds publish their volumes, claims and classes.
+// The files resemble the volumes, claims and classes that applications and cloud providers publish.
 func TestPublishedVolumesAreTakenOrRefusedInWords(t *testing.T) {
 	files, err := filepath.Glob("testdata/published/*.yaml")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("there are %d files, %v", len(files), err)
+		t.Fatalf("found %d files, %v", len(files), err)
 	}
 	var b strings.Builder
 	for _, file := range files {

@@ -17,8 +17,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// WithUsage returns a ResourceQuota with what its namespace uses, reckoned from what is there, and
-// any other row as it is.
+// WithUsage returns a ResourceQuota row with the namespace's current usage filled in. Other rows
+// are returned unchanged.
 func (s *Store) WithUsage(row *state.Row) *state.Row {
 	if row.Key.Kind != object.KindResourceQuota {
 		return row
@@ -28,13 +28,13 @@ func (s *Store) WithUsage(row *state.Row) *state.Row {
 		return row
 	}
 	pods := func(yield func(*corev1.Pod) bool) {
-		for _, one := range s.state().List(object.KindPod, q.Namespace, "") {
-			if p, err := object.Decode[corev1.Pod](one); err == nil && !yield(p) {
+		for _, podRow := range s.state().List(object.KindPod, q.Namespace, "") {
+			if p, err := object.Decode[corev1.Pod](podRow); err == nil && !yield(p) {
 				return
 			}
 		}
 	}
-	quota.SetUsed(q, pods, func(c quota.Count) int64 { return sum(c, rowsOf(s.state(), c, q.Namespace)) })
+	quota.SetUsed(q, pods, func(c quota.Count) int64 { return sum(c, countedRows(s.state(), c, q.Namespace)) })
 	enc, err := object.Encode(q)
 	if err != nil {
 		return row
@@ -44,8 +44,8 @@ func (s *Store) WithUsage(row *state.Row) *state.Row {
 	return &out
 }
 
-// rowsOf lists the objects of a namespace that a quota counts.
-func rowsOf(store *state.Store, c quota.Count, namespace string) map[state.Key]*state.Row {
+// countedRows returns the rows in a namespace that a quota entry counts.
+func countedRows(store *state.Store, c quota.Count, namespace string) map[state.Key]*state.Row {
 	out := map[state.Key]*state.Row{}
 	for name, k := range object.KindsByName {
 		if !c.Counts(k) {
@@ -53,7 +53,7 @@ func rowsOf(store *state.Store, c quota.Count, namespace string) map[state.Key]*
 		}
 		for _, row := range store.List(name, namespace, "") {
 			copied := (name == object.KindConfigMap || name == object.KindSecret) && object.CopyOf(row) != ""
-			if !copied { // what Revisions keep does not count
+			if !copied { // copies that belong to Revisions do not count
 				out[row.Key] = row
 			}
 		}
@@ -72,8 +72,8 @@ func sum(c quota.Count, rows map[state.Key]*state.Row) (n int64) {
 	return n
 }
 
-// CheckCounts refuses changes by which a namespace would have more objects than a quota allows. It
-// returns what goes into their transaction, so that of two that are made at a time only one passes.
+// CheckCounts rejects operations that would exceed an object count quota. It returns guard
+// operations to add to the transaction, so that only one of two concurrent transactions can commit.
 func CheckCounts(store *state.Store, ops []*logv1.Op) (guards []*logv1.Op, err error) {
 	touched := map[string]map[string]bool{} // kinds by namespace
 	for _, op := range ops {
@@ -85,7 +85,7 @@ func CheckCounts(store *state.Store, ops []*logv1.Op) (guards []*logv1.Op, err e
 		}
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(touched)) {
-		for _, row := range counting(store, namespace, touched[namespace]) {
+		for _, row := range quotasCounting(store, namespace, touched[namespace]) {
 			q, err := object.Decode[corev1.ResourceQuota](row)
 			if err != nil {
 				return nil, err
@@ -98,7 +98,7 @@ func CheckCounts(store *state.Store, ops []*logv1.Op) (guards []*logv1.Op, err e
 			if !grows || changes {
 				continue
 			}
-			op, err := object.Put(q, row.Version) // as it is: its version alone is another
+			op, err := object.Put(q, row.Version) // unchanged; only bumps the version
 			if err != nil {
 				return nil, err
 			}
@@ -108,8 +108,8 @@ func CheckCounts(store *state.Store, ops []*logv1.Op) (guards []*logv1.Op, err e
 	return guards, nil
 }
 
-// counting lists the quotas of a namespace that count objects of some kinds.
-func counting(store *state.Store, namespace string, kinds map[string]bool) (out []*state.Row) {
+// quotasCounting returns the quotas in a namespace that count any of the kinds.
+func quotasCounting(store *state.Store, namespace string, kinds map[string]bool) (out []*state.Row) {
 	for _, name := range slices.Sorted(maps.Keys(kinds)) {
 		k := object.KindsByName[name]
 		if k == nil {
@@ -124,14 +124,14 @@ func counting(store *state.Store, namespace string, kinds map[string]bool) (out 
 	return out
 }
 
-// checkCounts looks at one quota, and tells whether the changes take something of it.
+// checkCounts checks ops against one quota and reports whether they increase its usage.
 func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, kinds map[string]bool) (grows bool, err error) {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
-		count, is := quota.CountOf(name)
-		if !is || !slices.ContainsFunc(slices.Collect(maps.Keys(kinds)), func(k string) bool { return count.Counts(object.KindsByName[k]) }) {
+		count, ok := quota.CountOf(name)
+		if !ok || !slices.ContainsFunc(slices.Collect(maps.Keys(kinds)), func(k string) bool { return count.Counts(object.KindsByName[k]) }) {
 			continue
 		}
-		rows := rowsOf(store, count, q.Namespace)
+		rows := countedRows(store, count, q.Namespace)
 		before := sum(count, rows)
 		var last *kind.Kind
 		for _, op := range ops {
@@ -152,60 +152,59 @@ func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, k
 		grows = true
 		if after > hard.Value() {
 			used, next := quota.CountQuantity(name, before), quota.CountQuantity(name, after)
-			why := fmt.Sprintf("quota %q of namespace %s bounds %s at %s, and this would make it %s, from %s", q.Name, q.Namespace, name, hard.String(), next.String(), used.String())
+			reason := fmt.Sprintf("quota %q in namespace %s limits %s to %s, but this request would raise it to %s (currently %s)", q.Name, q.Namespace, name, hard.String(), next.String(), used.String())
 			return false, &Error{
-				Reason: Forbidden, Why: why, Message: why + "; nothing was changed",
-				Hint: fmt.Sprintf("delete what is not needed (\"skein get %s -n %s\"), or have an administrator raise %s of the quota", last.Plural, q.Namespace, name),
+				Reason: Forbidden, Why: reason, Message: reason + "; nothing was changed",
+				Hint: fmt.Sprintf(`delete unused objects ("skein get %s -n %s"), or ask an administrator to raise %s in the quota`, last.Plural, q.Namespace, name),
 			}
 		}
 	}
 	return grows, nil
 }
 
-// tellPods says why the Pods of an object will wait, as its namespace is now: for what LimitRanges do not
-// allow, for an amount that a quota bounds and a container does not say, for a class of priority that is
-// missing.
-func (s *Store) tellPods(all *applySet, i int) ([]string, error) {
-	if all.out.Results[i].Action == manifest.Unchanged {
+// warnBlockedPods warns if an object's Pods cannot start in the namespace's current state: they
+// violate a LimitRange, omit a resource that a quota limits, or name a missing PriorityClass.
+func (s *Store) warnBlockedPods(set *applySet, i int) ([]string, error) {
+	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}
-	return s.podsWait(all.out.Objects[i], all.manifests)
+	return s.blockedPodWarnings(set.out.Objects[i], set.manifests)
 }
 
-func (s *Store) podsWait(obj object.Object, set []manifest.Manifest) (out []string, err error) {
-	template, makes := object.PodTemplateOf(obj)
-	if !makes {
+func (s *Store) blockedPodWarnings(obj object.Object, set []manifest.Manifest) (out []string, err error) {
+	template, hasTemplate := object.PodTemplateOf(obj)
+	if !hasTemplate {
 		return nil, nil
 	}
 	namespace, name := obj.GetNamespace(), object.KindOf(obj).Singular+"/"+obj.GetName()
-	wait := name + ": its Pods will wait: "
+	prefix := name + ": its Pods will not start: "
 	if template.Path == "" {
-		wait = name + ": it will wait: "
+		prefix = name + ": it will not start: "
 	}
-	ranges, err := listed[corev1.LimitRange](s, set, object.KindLimitRange, namespace)
+	ranges, err := listWithSet[corev1.LimitRange](s, set, object.KindLimitRange, namespace)
 	if err != nil {
 		return nil, err
 	}
-	spec := &podOf(namespace, template.Spec, ranges).Spec
-	if why := quota.ForbidPod(namespace, spec, ranges); why != "" {
-		out = append(out, wait+why)
+	spec := &podFromTemplate(namespace, template.Spec, ranges).Spec
+	if reason := quota.ForbidPod(namespace, spec, ranges); reason != "" {
+		out = append(out, prefix+reason)
 	}
-	quotas, err := listed[corev1.ResourceQuota](s, set, object.KindResourceQuota, namespace)
+	quotas, err := listWithSet[corev1.ResourceQuota](s, set, object.KindResourceQuota, namespace)
 	if err != nil {
 		return nil, err
 	}
-	takes := quota.Takes(spec)
+	usage := quota.Takes(spec)
 	for _, q := range quotas {
 		bounds := quota.ForPods(q)
-		if why := bounds.Missing(namespace, takes); why != "" {
-			out = append(out, wait+why)
+		if reason := bounds.Missing(namespace, usage); reason != "" {
+			out = append(out, prefix+reason)
 		}
 	}
-	if lacks := podspec.Absent(spec); len(lacks) > 0 {
-		out = append(out, wait+"no node has "+strings.Join(lacks, " or ")+"; leave that out to run without it")
+	if absent := podspec.Absent(spec); len(absent) > 0 {
+		out = append(out, prefix+"no node has "+strings.Join(absent, " or ")+"; remove it from the spec to run without it")
 	}
 	if missing := s.missingClass(spec, set); missing != "" {
-		out = append(out, wait+missing)
+		out = append(out, prefix+missing)
 	}
 	return out, nil
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-const counted = `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {configmaps: 3, requests.storage: 3Gi, limits.memory: 4Gi}}}`
+const teamQuota = `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {configmaps: 3, requests.storage: 3Gi, limits.memory: 4Gi}}}`
 
 func configMap(name string) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {a: b}}", name)
@@ -24,25 +24,25 @@ func configMap(name string) string {
 
 func TestAQuotaRefusesOneObjectTooMany(t *testing.T) {
 	s := newStore()
-	for _, text := range []string{counted, configMap("a"), configMap("b")} {
+	for _, text := range []string{teamQuota, configMap("a"), configMap("b")} {
 		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	_, err := s.Apply(t.Context(), Writer{}, manifests(t, configMap("c")+"\n---\n"+configMap("d")), ApplyOptions{})
-	var refused *Error
-	const want = `quota "team" of namespace default bounds configmaps at 3, and this would make it 4, from 2; nothing was changed`
-	if !errors.As(err, &refused) || refused.Message != want || !strings.Contains(refused.Hint, "skein get configmaps") {
-		t.Errorf("two more: %v, want %s", err, want)
+	var storeErr *Error
+	const want = `quota "team" in namespace default limits configmaps to 3, but this request would raise it to 4 (currently 2); nothing was changed`
+	if !errors.As(err, &storeErr) || storeErr.Message != want || !strings.Contains(storeErr.Hint, "skein get configmaps") {
+		t.Errorf("two more ConfigMaps: got %v, want %s", err, want)
 	}
-	for _, name := range []string{"c", "a"} { // the last that fits, and one that is there
+	for _, name := range []string{"c", "a"} { // the last one that fits, and an existing one
 		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(configMap(name), "a: b", "a: c", 1)), ApplyOptions{}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	claim := "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 4Gi}}}}"
-	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "bounds requests.storage at 3Gi, and this would make it 4Gi, from 0") {
-		t.Errorf("a claim that is too large: %v", err)
+	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits requests.storage to 3Gi, but this request would raise it to 4Gi (currently 0)") {
+		t.Errorf("oversized claim: got %v", err)
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindResourceQuota, Namespace: DefaultNamespace, Name: "team"})
 	q, err := object.Decode[corev1.ResourceQuota](s.WithUsage(row))
@@ -50,13 +50,13 @@ func TestAQuotaRefusesOneObjectTooMany(t *testing.T) {
 		t.Fatal(err)
 	}
 	if used := q.Status.Used[corev1.ResourceConfigMaps]; used.String() != "3" {
-		t.Errorf("%s ConfigMaps are used, want 3", used.String())
+		t.Errorf("used ConfigMaps = %s, want 3", used.String())
 	}
 }
 
 func TestOfManyThatAreMadeAtATimeNoMorePassThanAQuotaAllows(t *testing.T) {
 	s := newStore()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, counted), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, teamQuota), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	var passed atomic.Int32
@@ -71,20 +71,20 @@ func TestOfManyThatAreMadeAtATimeNoMorePassThanAQuotaAllows(t *testing.T) {
 	}
 	group.Wait()
 	if got := len(s.state().List(object.KindConfigMap, DefaultNamespace, "")); got != 3 || passed.Load() != 3 {
-		t.Errorf("%d ConfigMaps are there, and %d were made; want 3", got, passed.Load())
+		t.Errorf("%d ConfigMaps exist and %d applies succeeded, want 3", got, passed.Load())
 	}
 }
 
 func TestAWorkloadThatLacksWhatAQuotaBoundsIsToldSo(t *testing.T) {
 	s := newStore()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, counted), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, teamQuota), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	web := `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: front, image: i}]}}}}`
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, web), ApplyOptions{})
-	const want = `deployment/web: its Pods will wait: quota "team" of its namespace default bounds limits.memory, and container front sets none: add resources.limits.memory`
+	const want = `deployment/web: its Pods will not start: quota "team" in namespace default constrains limits.memory, but container front sets none: add resources.limits.memory`
 	if err != nil || len(done.Results[0].Warnings) != 1 || done.Results[0].Warnings[0] != want {
-		t.Errorf("applied: %q, %v; want %q", done.Results[0].Warnings, err, want)
+		t.Errorf("apply: got %q, %v; want %q", done.Results[0].Warnings, err, want)
 	}
 	limited := strings.Replace(web, "image: i", "image: i, resources: {limits: {memory: 1Gi}}", 1)
 	if done, err = s.Apply(t.Context(), Writer{}, manifests(t, limited), ApplyOptions{}); err != nil || len(done.Results[0].Warnings) != 0 {
@@ -96,12 +96,12 @@ func TestAQuotaBoundsReplicationControllers(t *testing.T) {
 	s := newStore()
 	apply(t, s, `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {replicationcontrollers: 0, resourcequotas: 1}}}`)
 	rc := `{apiVersion: v1, kind: ReplicationController, metadata: {name: x}, spec: {template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: i}]}}}}`
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, rc), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "bounds count/replicationcontrollers at 0") {
-		t.Errorf("one too many: %v", err)
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, rc), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits count/replicationcontrollers to 0") {
+		t.Errorf("got %v, want a quota error", err)
 	}
 }
 
-func quotaOf(hard string) string {
+func quotaManifest(hard string) string {
 	return "{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {" + hard + "}}}"
 }
 
@@ -109,9 +109,9 @@ func TestWhatAnOlderLeaderRefusesIsNotStored(t *testing.T) {
 	const daemons = `{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: logs}, spec: {selector: {matchLabels: {app: logs}},
   updateStrategy: {type: OnDelete, rollingUpdate: {maxUnavailable: 2}}, template: {metadata: {labels: {app: logs}}, spec: {containers: [{name: a, image: "i:1"}]}}}}`
 	for name, tt := range map[string]struct{ text, want string }{
-		"a rollingUpdate with OnDelete": {daemons, `"updateStrategy":{"type":"OnDelete"}`},
-		"replicationcontrollers":        {quotaOf("replicationcontrollers: 2"), `"spec":{"hard":{"count/replicationcontrollers":"2"}}`},
-		"devices":                       {quotaOf("pods: 1, requests.nvidia.com/gpu: 2, hugepages-2Mi: 1Gi, requests.hugepages-1Gi: 2Gi"), `"spec":{"hard":{"pods":"1"}}`},
+		"rollingUpdate with OnDelete": {daemons, `"updateStrategy":{"type":"OnDelete"}`},
+		"replicationcontrollers":      {quotaManifest("replicationcontrollers: 2"), `"spec":{"hard":{"count/replicationcontrollers":"2"}}`},
+		"devices":                     {quotaManifest("pods: 1, requests.nvidia.com/gpu: 2, hugepages-2Mi: 1Gi, requests.hugepages-1Gi: 2Gi"), `"spec":{"hard":{"pods":"1"}}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
@@ -121,10 +121,10 @@ func TestWhatAnOlderLeaderRefusesIsNotStored(t *testing.T) {
 					t.Fatal(err)
 				}
 				if got := done.Results[0].Action; got != action {
-					t.Errorf("it is %s, want %s", got, action)
+					t.Errorf("action = %s, want %s", got, action)
 				}
 				if got, err := json.Marshal(done.Objects[0]); err != nil || !strings.Contains(string(got), tt.want) {
-					t.Errorf("stored %s, %v; want %s in it", got, err, tt.want)
+					t.Errorf("stored %s, %v; want it to contain %s", got, err, tt.want)
 				}
 			}
 		})
@@ -132,15 +132,15 @@ func TestWhatAnOlderLeaderRefusesIsNotStored(t *testing.T) {
 }
 
 func TestABoundThatIsNotStoredIsToldOf(t *testing.T) {
-	const want = `spec.hard["requests.nvidia.com/gpu"]: is left out: no node has devices or huge pages`
-	if got := fmt.Sprint(manifest.Doubts(manifests(t, quotaOf("pods: 1, requests.nvidia.com/gpu: 2")))); !strings.Contains(got, want) {
+	const want = `spec.hard["requests.nvidia.com/gpu"]: is ignored: no node has devices or huge pages`
+	if got := fmt.Sprint(manifest.Doubts(manifests(t, quotaManifest("pods: 1, requests.nvidia.com/gpu: 2")))); !strings.Contains(got, want) {
 		t.Errorf("warnings %q, want %q", got, want)
 	}
 	for hard, want := range map[string]string{
-		"requests.nvidia.com/gpu: 2":                                 "bounds nothing: no node has",
-		"replicationcontrollers: 1, count/replicationcontrollers: 2": "is the same as count/replicationcontrollers",
+		"requests.nvidia.com/gpu: 2":                                 "has no effect: no node has",
+		"replicationcontrollers: 1, count/replicationcontrollers: 2": "duplicates count/replicationcontrollers",
 	} {
-		if _, err := manifest.Parse("t.yaml", []byte(quotaOf(hard)), DefaultNamespace); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := manifest.Parse("t.yaml", []byte(quotaManifest(hard)), DefaultNamespace); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", hard, err, want)
 		}
 	}

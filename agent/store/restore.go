@@ -31,10 +31,10 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 		txn := &logv1.Txn{}
 		out = nil
 		s.serviceIPs.applied = poolsIn(prerequisites)
-		for _, one := range saved {
-			op, result, err := s.restoreOne(by, one, prerequisites)
-			if refusal := (*Error)(nil); errors.As(err, &refusal) && refusal.Field != "" {
-				refusal.Message = describeKey(one.Key()) + ": " + refusal.Message
+		for _, item := range saved {
+			op, result, err := s.restoreOne(by, item, prerequisites)
+			if storeErr := (*Error)(nil); errors.As(err, &storeErr) && storeErr.Field != "" {
+				storeErr.Message = describeKey(item.Key()) + ": " + storeErr.Message
 			}
 			if err != nil {
 				return nil, err
@@ -49,22 +49,22 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 	return out, err
 }
 
-// restoreOne decides about one object of a snapshot, within commitServices.
-func (s *Store) restoreOne(by Writer, saved *manifest.Saved, spaces []manifest.Manifest) (*logv1.Op, Result, error) {
+// restoreOne plans the restore of one object. It must run inside commitServices.
+func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []manifest.Manifest) (*logv1.Op, Result, error) {
 	key := saved.Key()
 	out := Result{Key: key, Action: manifest.Created}
-	if err := s.checkNamespace(key.Namespace, spaces); err != nil {
+	if err := s.checkNamespace(key.Namespace, prerequisites); err != nil {
 		return nil, out, err
 	}
 	row, exists := s.state().Get(key)
 	var next object.Object
 	if exists {
-		open, err := s.Unsealed(row)
+		unsealed, err := s.Unsealed(row)
 		if err != nil {
 			return nil, out, err
 		}
 		var action string
-		if next, action, err = saved.Update(open); err != nil {
+		if next, action, err = saved.Update(unsealed); err != nil {
 			return nil, out, err
 		}
 		out.Action = action
@@ -83,7 +83,7 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, spaces []manifest.M
 		if saved.Begin != nil {
 			out.Action += saved.Begin.Text()
 		}
-		if claim, is := next.(*corev1.PersistentVolumeClaim); is && storage.Provisioned(claim.Spec.VolumeName) && !s.hasVolume(claim) {
+		if claim, ok := next.(*corev1.PersistentVolumeClaim); ok && storage.Provisioned(claim.Spec.VolumeName) && !s.hasVolume(claim) {
 			out.Action += " without its data: " + storage.RestoreCommand(claim.Namespace, claim.Name)
 		}
 	}
@@ -96,7 +96,7 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, spaces []manifest.M
 			out.Warnings = append(out.Warnings, describeKey(key)+" does not keep "+text)
 		}
 	}
-	op, err := s.admit(by, next, nil, row, spaces)
+	op, err := s.admit(by, next, nil, row, prerequisites)
 	return op, out, err
 }
 
@@ -112,16 +112,16 @@ func (a *serviceIPs) dropUnavailable(svc *corev1.Service) ([]string, error) {
 		return nil, err
 	}
 	var dropped []string
-	me, held := ownerOf(object.KeyOf(svc)), a.allocated.held[object.KeyOf(svc)].keys
+	self, held := ownerName(object.KeyOf(svc)), a.allocated.held[object.KeyOf(svc)].keys
 	unavailable := func(text string) bool {
 		addr, err := netip.ParseAddr(text)
-		switch who := a.owner(text, me); {
+		switch owner := a.owner(text, self); {
 		case err != nil || slices.Contains(held, text):
 			return false
-		case who != "":
-			dropped = append(dropped, fmt.Sprintf("the address %s, which %s has", text, who))
+		case owner != "":
+			dropped = append(dropped, fmt.Sprintf("address %s, which is used by %s", text, owner))
 		case pools[addr] == "":
-			dropped = append(dropped, fmt.Sprintf("the address %s, which is in no AddressPool", text))
+			dropped = append(dropped, fmt.Sprintf("address %s, which is not in any AddressPool", text))
 		default:
 			return false
 		}
@@ -131,13 +131,13 @@ func (a *serviceIPs) dropUnavailable(svc *corev1.Service) ([]string, error) {
 		svc.Spec.LoadBalancerIP = ""
 	}
 	svc.Spec.ExternalIPs = slices.DeleteFunc(svc.Spec.ExternalIPs, unavailable)
-	if a.owner(svc.Spec.ClusterIP, me) != "" {
+	if a.owner(svc.Spec.ClusterIP, self) != "" {
 		svc.Spec.ClusterIP, svc.Spec.ClusterIPs = "", nil
 	}
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
-		if who := a.owner(portKey(p.NodePort, p.Protocol), me); who != "" {
-			dropped = append(dropped, fmt.Sprintf("the node port %d, which %s has", p.NodePort, who))
+		if owner := a.owner(portKey(p.NodePort, p.Protocol), self); owner != "" {
+			dropped = append(dropped, fmt.Sprintf("node port %d, which is used by %s", p.NodePort, owner))
 			p.NodePort = 0
 		}
 	}

@@ -18,23 +18,23 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// serviceIPs keeps two Services from being given the same address or node port: who
-// writes any holds mu from reading those of the others until the log has its own. A
-// leader that was deposed meanwhile commits nothing.
+// serviceIPs allocates Service addresses and node ports. To prevent duplicates, a writer holds mu
+// from reading the existing allocations until its own are committed. A leader that is deposed in
+// between cannot commit.
 type serviceIPs struct {
-	mu        sync.Mutex
-	allocated allocations
-	pending   map[string]string     // what the transaction that is being made has given out; nil: there is none
-	leaving   []string              // Services that it deletes, as ownerOf names them: what they have is free
-	released  map[string]string     // ports that it takes from a Service, with that owner
-	hostPorts map[string]string     // of Pods, for this transaction; nil: nobody has asked yet
-	applied   []*object.AddressPool // pools that the transaction writes
-	store     func() *state.Store
-	now       func() time.Time
-	turns     bool // every node knows of Services that wait for a port of another
+	mu            sync.Mutex
+	allocated     allocations
+	pending       map[string]string     // allocations of the current transaction; nil outside of one
+	leaving       []string              // ownerName of each Service that it deletes, whose allocations are free
+	released      map[string]string     // ports that it releases, with their previous owner
+	hostPorts     map[string]string     // host ports of Pods, loaded on first use in each transaction
+	applied       []*object.AddressPool // pools that the transaction writes
+	store         func() *state.Store
+	now           func() time.Time
+	canAwaitPorts bool // all nodes support Services that wait for a port
 }
 
-// commitServices is Commit for a transaction in which Services may be written.
+// commitServices is like Commit, for a transaction that may write Services.
 func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, error)) (uint64, error) {
 	a := &s.serviceIPs
 	a.mu.Lock()
@@ -46,65 +46,65 @@ func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, err
 		}
 		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
 		a.applied, a.released = nil, nil
-		a.turns = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortTurn
+		a.canAwaitPorts = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortTurn
 		return plan()
 	})
 }
 
-// commitKinds commits a transaction that may write Services, or none.
-func (s *Store) commitKinds(ctx context.Context, services bool, plan func() (*logv1.Txn, error)) (uint64, error) { //nolint:revive // services is a fact, not a mode
+// commitKinds calls commitServices if the transaction may write Services, and Commit otherwise.
+func (s *Store) commitKinds(ctx context.Context, services bool, plan func() (*logv1.Txn, error)) (uint64, error) { //nolint:revive // services describes the transaction; it is not a mode
 	if services {
 		return s.commitServices(ctx, plan)
 	}
 	return s.Commit(ctx, plan)
 }
 
-// owner returns who has an address or a port, "" if nobody or only me.
-func (a *serviceIPs) owner(key, me string) string {
-	if who := a.pending[key]; who != "" && who != me {
-		return who
+// owner returns the owner of an address or port, or "" if it is free or belongs to self.
+func (a *serviceIPs) owner(key, self string) string {
+	if owner := a.pending[key]; owner != "" && owner != self {
+		return owner
 	}
-	if who := a.released[key]; who != "" {
-		return a.allocated.owner(key, me, append([]string{who}, a.leaving...)...)
+	if owner := a.released[key]; owner != "" {
+		return a.allocated.owner(key, self, append([]string{owner}, a.leaving...)...)
 	}
-	return a.allocated.owner(key, me, a.leaving...)
+	return a.allocated.owner(key, self, a.leaving...)
 }
 
-// allocate gives a Service the address and the node ports that it lacks, and refuses
-// those that another has.
+// allocate assigns a cluster IP and node ports to a Service where they are unset, and rejects
+// requested ones that are in use.
 func (a *serviceIPs) allocate(svc *corev1.Service) error {
 	if a.pending == nil {
-		return errors.New("a Service is written outside of commitServices")
+		return errors.New("cannot write a Service outside commitServices")
 	}
 	spec := &svc.Spec
 	if spec.Type == corev1.ServiceTypeExternalName {
 		return nil
 	}
-	me := ownerOf(object.KeyOf(svc))
+	self := ownerName(object.KeyOf(svc))
 	if spec.ClusterIP == "" {
-		addr, err := a.freeAddress(me)
+		addr, err := a.freeAddress(self)
 		if err != nil {
 			return err
 		}
 		spec.ClusterIP, spec.ClusterIPs = addr, []string{addr}
 	}
 	if spec.ClusterIP != corev1.ClusterIPNone {
-		if who := a.owner(spec.ClusterIP, me); who != "" {
-			return in("spec.clusterIP", errorf(AlreadyExists, "leave clusterIP out: the cluster chooses one", "the address %s is %s's; nothing was changed", spec.ClusterIP, who))
+		if owner := a.owner(spec.ClusterIP, self); owner != "" {
+			return withField("spec.clusterIP", errorf(AlreadyExists, "omit clusterIP to have one allocated automatically", "address %s is already used by %s; nothing was changed", spec.ClusterIP, owner))
 		}
-		a.pending[spec.ClusterIP] = me
+		a.pending[spec.ClusterIP] = self
 	}
 	pools, err := a.pools()
 	if err != nil {
 		return err
 	}
-	a.honourMetalLB(svc, me, pools)
-	if err := a.checkPooled(svc, me, pools); err != nil {
+	a.honorMetalLB(svc, self, pools)
+	if err := a.checkPooled(svc, self, pools); err != nil {
 		return err
 	}
 	networking.TakePorts(svc)
 	if networking.OnNodes(svc, len(pools) > 0) {
-		if err := a.openPorts(svc, me); err != nil {
+		if err := a.openPorts(svc, self); err != nil {
 			return err
 		}
 	}
@@ -117,54 +117,54 @@ func (a *serviceIPs) allocate(svc *corev1.Service) error {
 			continue
 		}
 		if p.NodePort == 0 {
-			port, err := a.freePort(me, p)
+			port, err := a.freePort(self, p)
 			if err != nil {
 				return err
 			}
 			p.NodePort = port
 		}
 		key := portKey(p.NodePort, p.Protocol)
-		if who := a.owner(key, me); who != "" {
-			return in(fmt.Sprintf("spec.ports[%d].nodePort", i), errorf(AlreadyExists, "leave nodePort out: the cluster chooses one", "the node port %s is %s's; nothing was changed", key, who))
+		if owner := a.owner(key, self); owner != "" {
+			return withField(fmt.Sprintf("spec.ports[%d].nodePort", i), errorf(AlreadyExists, "omit nodePort to have one allocated automatically", "node port %s is already used by %s; nothing was changed", key, owner))
 		}
-		a.pending[key] = me
+		a.pending[key] = self
 	}
 	return nil
 }
 
 func portKey(port int32, p corev1.Protocol) string { return fmt.Sprintf("%d/%s", port, p) }
 
-// start is where to begin to look: elsewhere for each name, so that what was given
-// back is not given out again at once.
-func start(text string, n uint32) uint32 {
+// searchStart returns the offset at which to start searching for a free value. It varies by name,
+// so that a released value is not reused immediately.
+func searchStart(text string, n uint32) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(text)) // never fails
 	return h.Sum32() % n
 }
 
-func svcName(me string) string { return strings.TrimPrefix(me, "service ") }
+func svcName(self string) string { return strings.TrimPrefix(self, "service ") }
 
-func (a *serviceIPs) freeAddress(me string) (string, error) {
-	const n = 1<<16 - 2 // less the first and the last
+func (a *serviceIPs) freeAddress(self string) (string, error) {
+	const n = 1<<16 - 2 // excluding the first and last address
 	base := object.ServiceRange.Addr().As4()
 	for i := range uint32(n) {
-		at := (start(svcName(me), n)+i)%n + 1
-		addr := netip.AddrFrom4([4]byte{base[0], base[1], byte(at >> 8), byte(at)}).String()
-		if a.owner(addr, me) == "" {
+		offset := (searchStart(svcName(self), n)+i)%n + 1
+		addr := netip.AddrFrom4([4]byte{base[0], base[1], byte(offset >> 8), byte(offset)}).String()
+		if a.owner(addr, self) == "" {
 			return addr, nil
 		}
 	}
-	return "", errorf(Exhausted, "", "no address of %s is free; nothing was changed", object.ServiceRange)
+	return "", errorf(Exhausted, "", "no free address in %s; nothing was changed", object.ServiceRange)
 }
 
-func (a *serviceIPs) freePort(me string, p *corev1.ServicePort) (int32, error) {
+func (a *serviceIPs) freePort(self string, p *corev1.ServicePort) (int32, error) {
 	const n = object.NodePortLast - object.NodePortFirst + 1
 	for i := range uint32(n) {
-		port := int32((start(fmt.Sprint(svcName(me), p.Port, p.Protocol), n)+i)%n) + object.NodePortFirst //nolint:gosec // small
+		port := int32((searchStart(fmt.Sprint(svcName(self), p.Port, p.Protocol), n)+i)%n) + object.NodePortFirst //nolint:gosec // within the node port range
 		key := portKey(port, p.Protocol)
-		if a.owner(key, me) == "" && a.pending[key] == "" {
+		if a.owner(key, self) == "" && a.pending[key] == "" {
 			return port, nil
 		}
 	}
-	return 0, errorf(Exhausted, "", "no node port from %d to %d is free; nothing was changed", object.NodePortFirst, object.NodePortLast)
+	return 0, errorf(Exhausted, "", "no free node port in the range %d-%d; nothing was changed", object.NodePortFirst, object.NodePortLast)
 }

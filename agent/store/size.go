@@ -41,7 +41,7 @@ func checkSize(obj object.Object, before *state.Row) error {
 			return err
 		}
 	}
-	return in("spec", errorf(Invalid, "move large values into a ConfigMap or Secret and mount it",
+	return withField("spec", errorf(Invalid, "move large values into a ConfigMap or Secret and mount it",
 		"%s %q is too large: its spec is %d KiB as JSON, and the limit is %d KiB; nothing was changed",
 		kind.Singular, obj.GetName(), (len(spec)+1023)>>10, limit>>10))
 }

@@ -24,7 +24,7 @@ func TestOversizedWorkloadsAreRejected(t *testing.T) {
 	}
 	for _, kind := range []string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Job", "CronJob"} {
 		_, err := newStore().Apply(t.Context(), Writer{}, manifests(t, workload(kind, 1280<<10)), ApplyOptions{})
-		if refused := new(Error); !errors.As(err, &refused) || refused.Reason != Invalid || !strings.Contains(err.Error(), "the limit is 1280 KiB") {
+		if storeErr := new(Error); !errors.As(err, &storeErr) || storeErr.Reason != Invalid || !strings.Contains(err.Error(), "the limit is 1280 KiB") {
 			t.Errorf("%s: got %v, want an error that names the limit", kind, err)
 		}
 	}
@@ -44,6 +44,6 @@ func TestOversizedWorkloadsAreRejected(t *testing.T) {
 		t.Errorf("scaling an oversized Deployment: %v", err)
 	}
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, workload("Deployment", 1301<<10)), ApplyOptions{}); err == nil {
-		t.Error("an oversized Deployment may grow")
+		t.Error("growing an oversized Deployment succeeded")
 	}
 }

@@ -12,23 +12,23 @@ import (
 )
 
 const (
-	ask   = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}\n"
-	share = "---\n{apiVersion: v1, kind: PersistentVolume, metadata: {name: nas}, spec: {capacity: {storage: 5Gi}, accessModes: [ReadWriteMany], nfs: {server: nas, path: /data}}}\n"
+	dataClaim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}\n"
+	nfsVolume = "---\n{apiVersion: v1, kind: PersistentVolume, metadata: {name: nas}, spec: {capacity: {storage: 5Gi}, accessModes: [ReadWriteMany], nfs: {server: nas, path: /data}}}\n"
 )
 
 func TestClaimsAreToldWhatTheyGet(t *testing.T) {
-	for name, tt := range map[string]struct{ text, told string }{
-		"nothing to tell":           {text: ask},
-		"no such class":             {text: strings.Replace(ask, "spec: {", "spec: {storageClassName: gp2, ", 1), told: `there is no StorageClass "gp2"`},
-		"of an old manifest":        {text: strings.Replace(ask, "name: data", "name: data, annotations: {volume.beta.kubernetes.io/storage-class: slow}", 1), told: `there is no StorageClass "slow"`},
-		"a volume without a class":  {text: strings.Replace(ask, "spec: {", "spec: {storageClassName: gp2, ", 1) + strings.NewReplacer("Many", "Once", "name: nas", "name: data-disk").Replace(share), told: `and not persistentvolume data-disk: to take that, write storageClassName: ""`},
-		"no such volume":            {text: strings.Replace(ask, "spec: {", "spec: {volumeName: disk, ", 1), told: "names persistentvolume disk, which is missing"},
-		"ReadWriteMany":             {text: strings.Replace(ask, "Once", "Many", 1), told: "offers it ReadWriteMany, so it gets a local volume"},
-		"ReadOnlyMany":              {text: strings.Replace(ask, "WriteOnce", "OnlyMany", 1), told: "offers it ReadOnlyMany, so it gets a local volume"},
-		"ReadWriteMany, with one":   {text: strings.Replace(ask, "Once", "Many", 1) + share},
-		"ReadWriteMany, too large":  {text: strings.Replace(strings.Replace(ask, "Once", "Many", 1), "1Gi", "9Gi", 1) + share, told: "does not match persistentvolume nas, which holds 5Gi, and not 9Gi"},
-		"the provisioner of others": {text: "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: gp2}, provisioner: ebs.csi.aws.com, parameters: {type: gp2}}", told: "none of ebs.csi.aws.com"},
-		"a node that is not there":  {text: "{apiVersion: v1, kind: PersistentVolume, metadata: {name: d}, spec: {capacity: {storage: 5Gi}, accessModes: [ReadWriteOnce], local: {path: /d}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [minikube]}]}]}}}}", told: "is for nodes with kubernetes.io/hostname in (minikube), and no node is one"},
+	for name, tt := range map[string]struct{ text, warnings string }{
+		"no warning":                     {text: dataClaim},
+		"no such class":                  {text: strings.Replace(dataClaim, "spec: {", "spec: {storageClassName: gp2, ", 1), warnings: `StorageClass "gp2" does not exist`},
+		"beta class annotation":          {text: strings.Replace(dataClaim, "name: data", "name: data, annotations: {volume.beta.kubernetes.io/storage-class: slow}", 1), warnings: `StorageClass "slow" does not exist`},
+		"volume without a class":         {text: strings.Replace(dataClaim, "spec: {", "spec: {storageClassName: gp2, ", 1) + strings.NewReplacer("Many", "Once", "name: nas", "name: data-disk").Replace(nfsVolume), warnings: `instead of persistentvolume data-disk; to use that volume, set storageClassName: ""`},
+		"no such volume":                 {text: strings.Replace(dataClaim, "spec: {", "spec: {volumeName: disk, ", 1), warnings: "refers to persistentvolume disk, which does not exist"},
+		"ReadWriteMany":                  {text: strings.Replace(dataClaim, "Once", "Many", 1), warnings: "supports ReadWriteMany, so it gets a local volume"},
+		"ReadOnlyMany":                   {text: strings.Replace(dataClaim, "WriteOnce", "OnlyMany", 1), warnings: "supports ReadOnlyMany, so it gets a local volume"},
+		"ReadWriteMany, matching volume": {text: strings.Replace(dataClaim, "Once", "Many", 1) + nfsVolume},
+		"ReadWriteMany, too large":       {text: strings.Replace(strings.Replace(dataClaim, "Once", "Many", 1), "1Gi", "9Gi", 1) + nfsVolume, warnings: "does not match persistentvolume nas, which has a capacity of 5Gi, less than 9Gi"},
+		"foreign provisioner":            {text: "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: gp2}, provisioner: ebs.csi.aws.com, parameters: {type: gp2}}", warnings: "provisioner ebs.csi.aws.com is not used"},
+		"no such node":                   {text: "{apiVersion: v1, kind: PersistentVolume, metadata: {name: d}, spec: {capacity: {storage: 5Gi}, accessModes: [ReadWriteOnce], local: {path: /d}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [minikube]}]}]}}}}", warnings: "requires a node with kubernetes.io/hostname in (minikube), but no node matches"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
@@ -39,12 +39,12 @@ func TestClaimsAreToldWhatTheyGet(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var told []string
+			var warnings []string
 			for _, r := range done.Results {
-				told = append(told, r.Warnings...)
+				warnings = append(warnings, r.Warnings...)
 			}
-			if all := strings.Join(told, "\n"); !strings.Contains(all, tt.told) || tt.told == "" && all != "" {
-				t.Errorf("told %q, want %q", all, tt.told)
+			if all := strings.Join(warnings, "\n"); !strings.Contains(all, tt.warnings) || tt.warnings == "" && all != "" {
+				t.Errorf("got warning %q, want %q", all, tt.warnings)
 			}
 		})
 	}
@@ -52,17 +52,17 @@ func TestClaimsAreToldWhatTheyGet(t *testing.T) {
 
 func TestOlderLeadersAreSparedNewSchedulesAndLocalSharedClaims(t *testing.T) {
 	t.Parallel()
-	many := strings.Replace(ask, "Once", "Many", 1)
+	many := strings.Replace(dataClaim, "Once", "Many", 1)
 	cron := func(schedule string) string {
 		return "{apiVersion: batch/v1, kind: CronJob, metadata: {name: a}, spec: {schedule: '" + schedule +
 			"', jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}}}"
 	}
-	for text, refused := range map[string]bool{many: true, many + share: false, cron("@every 90m"): true, cron("0 0 31 2 *"): true, cron("@daily"): false} {
+	for text, wantErr := range map[string]bool{many: true, many + nfsVolume: false, cron("@every 90m"): true, cron("0 0 31 2 *"): true, cron("@daily"): false} {
 		s := newStore()
 		s.cfg.Format = func() uint32 { return 11 }
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
-		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "needs format 12") {
-			t.Errorf("%s: got %v, want refused = %v", text, err, refused)
+		if (err != nil) != wantErr || wantErr && !strings.Contains(err.Error(), "requires stored format 12") {
+			t.Errorf("%s: got %v, want rejected = %v", text, err, wantErr)
 		}
 	}
 }
@@ -70,17 +70,17 @@ func TestOlderLeadersAreSparedNewSchedulesAndLocalSharedClaims(t *testing.T) {
 func TestOnlyAdministratorsWriteVolumes(t *testing.T) {
 	s := newStore()
 	denied := errors.New("denied")
-	if _, err := s.Apply(t.Context(), Writer{Denied: denied}, manifests(t, share), ApplyOptions{}); !errors.Is(err, denied) {
-		t.Errorf("somebody else makes a volume: %v", err)
+	if _, err := s.Apply(t.Context(), Writer{Denied: denied}, manifests(t, nfsVolume), ApplyOptions{}); !errors.Is(err, denied) {
+		t.Errorf("non-administrator creates a volume: got %v, want denied", err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{Denied: denied}, manifests(t, ask), ApplyOptions{}); err != nil {
-		t.Errorf("somebody else makes a claim: %v", err)
+	if _, err := s.Apply(t.Context(), Writer{Denied: denied}, manifests(t, dataClaim), ApplyOptions{}); err != nil {
+		t.Errorf("non-administrator creates a claim: %v", err)
 	}
 }
 
 func TestAClaimIsDeletedWithTheLastPodThatUsesIt(t *testing.T) {
 	s := newStore()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, ask), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, dataClaim), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	pod := &corev1.Pod{}
@@ -89,10 +89,10 @@ func TestAClaimIsDeletedWithTheLastPodThatUsesIt(t *testing.T) {
 	put(t, s, pod, 0)
 	kind, _ := object.Lookup("pvc")
 	key := state.Key{Kind: kind.Name, Namespace: DefaultNamespace, Name: "data"}
-	ending := func() bool {
-		row, there := s.state().Get(key)
-		if !there {
-			t.Fatal("the claim is gone")
+	terminating := func() bool {
+		row, exists := s.state().Get(key)
+		if !exists {
+			t.Fatal("the claim was removed")
 		}
 		c, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
@@ -100,11 +100,11 @@ func TestAClaimIsDeletedWithTheLastPodThatUsesIt(t *testing.T) {
 		}
 		return c.DeletionTimestamp != nil
 	}
-	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "data", -1); err != nil || !ending() {
-		t.Fatalf("deleted while a Pod uses it, it ends: %v, %v", ending(), err)
+	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "data", -1); err != nil || !terminating() {
+		t.Fatalf("delete while in use: terminating = %v, error = %v", terminating(), err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, ask), ApplyOptions{}); err != nil || ending() {
-		t.Errorf("applied again, it ends: %v, %v", ending(), err)
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, dataClaim), ApplyOptions{}); err != nil || terminating() {
+		t.Errorf("apply after delete: terminating = %v, error = %v", terminating(), err)
 	}
 	pod.Status.Phase = corev1.PodSucceeded
 	row, _ := s.state().Get(object.KeyOf(pod))
@@ -112,21 +112,21 @@ func TestAClaimIsDeletedWithTheLastPodThatUsesIt(t *testing.T) {
 	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "data", -1); err != nil {
 		t.Fatal(err)
 	}
-	if _, there := s.state().Get(key); there {
-		t.Error("it is there, and no Pod uses it")
+	if _, exists := s.state().Get(key); exists {
+		t.Error("the unused claim still exists")
 	}
 }
 
 func TestAClaimGrowsAsFarAsItCan(t *testing.T) {
 	s := newStore()
 	grow := func(size string) error {
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(ask, "1Gi", size, 1)), ApplyOptions{})
+		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(dataClaim, "1Gi", size, 1)), ApplyOptions{})
 		return err
 	}
 	if err := errors.Join(grow("1Gi"), grow("2Gi")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(share, "Many", "Once", 1)), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(nfsVolume, "Many", "Once", 1)), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data"})
@@ -137,16 +137,16 @@ func TestAClaimGrowsAsFarAsItCan(t *testing.T) {
 	c.Spec.VolumeName, c.Status.Phase = "nas", corev1.ClaimBound
 	put(t, s, c, row.Version)
 	if err := grow("5Gi"); err != nil {
-		t.Errorf("to what its volume holds: %v", err)
+		t.Errorf("grow to the volume's capacity: %v", err)
 	}
-	if err := grow("6Gi"); err == nil || !strings.Contains(err.Error(), "persistentvolume nas holds 5Gi") {
-		t.Errorf("beyond what its volume holds: %v", err)
+	if err := grow("6Gi"); err == nil || !strings.Contains(err.Error(), "persistentvolume nas has a capacity of 5Gi") {
+		t.Errorf("grow beyond the volume's capacity: got %v", err)
 	}
 	const fixed = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fixed, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}, provisioner: x, allowVolumeExpansion: false}"
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, fixed), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := grow("7Gi"); err == nil || !strings.Contains(err.Error(), "StorageClass fixed forbids it") {
-		t.Errorf("against its class: %v", err)
+	if err := grow("7Gi"); err == nil || !strings.Contains(err.Error(), "StorageClass fixed does not allow expansion") {
+		t.Errorf("grow with expansion disabled: got %v", err)
 	}
 }

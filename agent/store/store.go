@@ -1,7 +1,7 @@
-// Package store reads and writes the cluster's objects under the rules that hold for
-// whoever does: what is admitted, who may have which address, what goes with what is
-// deleted. It knows no protocol. Each API translates its requests to the verbs here, and
-// their errors to its own; who may ask at all, and who leads, is settled before.
+// Package store reads and writes the cluster's objects and enforces the rules that apply to every
+// client: admission, address allocation and cascading deletion. It is independent of any protocol.
+// Each API translates its requests to Store methods, and their errors to its own. The caller is
+// responsible for authorization and for routing writes to the leader.
 package store
 
 import (
@@ -16,73 +16,74 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Log is the agreed state and the way to change it.
+// Log provides the replicated state and commits changes to it.
 type Log interface {
 	Store() *state.Store
 	Commit(ctx context.Context, txn *logv1.Txn) (uint64, error)
 	IsLeader() bool
 }
 
-// Config is what a Store needs.
+// Config holds the dependencies of a Store.
 type Config struct {
 	Log    Log
-	Sealer object.Sealer // of Secrets; nil: there can be none
-	Format func() uint32 // newest that may be written, see object.Format; nil: any
+	Sealer object.Sealer // encrypts Secrets; if nil, Secrets are unavailable
+	Format func() uint32 // newest writable format (see object.Format); nil means no limit
 	Now    func() time.Time
 	UID    func() string
 }
 
-// A Store has the verbs. Those that write are for the leader.
+// A Store implements the operations on objects. Writes succeed only on the leader.
 type Store struct {
 	cfg        Config
 	serviceIPs serviceIPs
-	counted    sync.Mutex // held by who makes objects that a quota counts
+	quotaMu    sync.Mutex // serializes writes that increase quota usage
 }
 
 // New returns a Store.
 func New(cfg Config) *Store { return &Store{cfg: cfg} }
 
-// A Writer is who changes something.
+// A Writer identifies the author of a change.
 type Writer struct {
-	Name string // as objects remember it
-	// Denied is why they may not do what takes an administrator; nil: they may.
+	Name string // recorded in managedFields
+	// Denied is the error to return for operations that require an administrator. It is nil if the
+	// writer is an administrator.
 	Denied error
 
 	restoring bool // the object may predate the LimitRanges of its namespace
 }
 
-// A Result is what became of one object.
+// A Result is the outcome of a request for one object.
 type Result struct {
 	Key        state.Key
-	UID        string // of what is deleted
-	Action     string // manifest.Created and so on, or one of those here
+	UID        string // set for deletions
+	Action     string // a manifest action such as manifest.Created, or one of the constants below
 	Version    uint64
 	Generation int64
-	Settles    bool     // the cluster takes a while to be as the object says
-	Diff       string   // where it was asked for
-	Conflicts  []string // likewise: what others have set and would be overwritten
-	Warnings   []string // what may not be as the person means
-	// Object is what a change of one object made of it, or would; its values are in clear.
+	Settles    bool     // the change takes effect asynchronously
+	Diff       string   // set only if a diff was requested
+	Conflicts  []string // with a diff: fields set by others that would be overwritten
+	Warnings   []string // effects that the user may not intend
+	// Object is the result of an Update, including a dry run. Secret values are unencrypted.
 	Object object.Object
 }
 
-// What became of an object that the request does not name.
+// Values of Result.Action, in addition to those in package manifest.
 const (
-	Follows = "follows" // it reads a ConfigMap or Secret that was changed
-	Pruned  = "pruned"  // no manifest names it any more
+	Follows = "follows" // the object uses a ConfigMap or Secret that changed
+	Pruned  = "pruned"  // the object is no longer in any manifest
 	Deleted = "deleted"
 )
 
-// conflictTries is how often a read-modify-write is tried again.
-const conflictTries = 10
+// maxCommitAttempts limits the attempts of a read-modify-write.
+const maxCommitAttempts = 10
 
-// Commit runs a read-modify-write until nothing has changed in between.
+// Commit calls plan and commits the transaction that it returns, retrying both on conflict.
 func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (uint64, error) {
 	if !s.cfg.Log.IsLeader() {
 		return 0, consensus.ErrNotLeader
 	}
-	alone := false
-	for range conflictTries {
+	locked := false
+	for range maxCommitAttempts {
 		txn, err := plan()
 		if err != nil {
 			return 0, err
@@ -91,10 +92,10 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 		if err != nil {
 			return 0, err
 		}
-		if len(guards) > 0 && !alone { // one after the other, as each changes the quota
-			s.counted.Lock()
-			defer s.counted.Unlock()
-			alone = true
+		if len(guards) > 0 && !locked { // serialize, since each of these writes updates the quota
+			s.quotaMu.Lock()
+			defer s.quotaMu.Unlock()
+			locked = true
 			continue
 		}
 		txn.Ops = append(txn.Ops, guards...)
@@ -107,7 +108,7 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 			return index, err
 		}
 	}
-	return 0, errorf(Conflict, "try again", "the objects keep changing; nothing was changed")
+	return 0, errorf(Conflict, "try again", "too many concurrent changes to these objects; nothing was changed")
 }
 
 func (s *Store) state() *state.Store { return s.cfg.Log.Store() }

@@ -14,18 +14,18 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// log is agreed on by one.
-type log struct{ store *state.Store }
+// fakeLog is a single-node Log that applies transactions immediately.
+type fakeLog struct{ store *state.Store }
 
-func (l log) Store() *state.Store { return l.store }
-func (log) IsLeader() bool        { return true }
-func (l log) Commit(_ context.Context, txn *logv1.Txn) (uint64, error) {
+func (l fakeLog) Store() *state.Store { return l.store }
+func (fakeLog) IsLeader() bool        { return true }
+func (l fakeLog) Commit(_ context.Context, txn *logv1.Txn) (uint64, error) {
 	index := l.store.Index() + 1
 	return index, l.store.Apply(index, txn)
 }
 
 func newStore() *Store {
-	return New(Config{Log: log{state.New()}, Now: time.Now, UID: func() string { return "u" }})
+	return New(Config{Log: fakeLog{state.New()}, Now: time.Now, UID: func() string { return "u" }})
 }
 
 func manifests(t *testing.T, text string) []manifest.Manifest {
@@ -48,11 +48,11 @@ func TestErrorsNameTheirReason(t *testing.T) {
 	}
 	_, exists := s.Create(ctx, by, manifests(t, settings))
 	_, missing := s.Get(cm, DefaultNamespace, "setings", "setings")
-	_, nowhere := s.Create(ctx, by, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: shop}}"))
-	for reason, err := range map[Reason]error{AlreadyExists: exists, NotFound: missing, NoNamespace: nowhere} {
+	_, noNamespace := s.Create(ctx, by, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: shop}}"))
+	for reason, err := range map[Reason]error{AlreadyExists: exists, NotFound: missing, NoNamespace: noNamespace} {
 		var got *Error
 		if !errors.As(err, &got) || got.Reason != reason || got.Hint == "" {
-			t.Errorf("got %v, want the reason %s and a hint", err, reason)
+			t.Errorf("got %v, want reason %s and a hint", err, reason)
 		}
 	}
 }
@@ -65,13 +65,13 @@ func TestAWatchCarriesWhatWasDeleted(t *testing.T) {
 	if _, err := s.Create(ctx, Writer{}, manifests(t, settings)); err != nil {
 		t.Fatal(err)
 	}
-	labelled := func(row *state.Row) *state.Row {
+	labeled := func(row *state.Row) *state.Row {
 		if object.Labels(row)["app"] != "web" {
 			return nil
 		}
 		return row
 	}
-	for events, err := range s.Watch(ctx, cm, "", labelled) {
+	for events, err := range s.Watch(ctx, cm, "", labeled) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +86,7 @@ func TestAWatchCarriesWhatWasDeleted(t *testing.T) {
 		}
 		got, err := object.Decode[corev1.ConfigMap](events.Deleted[0])
 		if err != nil || got.Data["a"] != "b" {
-			t.Errorf("deleted: %v, %v; want the object as it was last", got, err)
+			t.Errorf("deleted: got %v, %v; want the object's last state", got, err)
 		}
 		return
 	}
@@ -98,9 +98,9 @@ func TestAWatchTakesBackWhatIsNotMeantAnyMore(t *testing.T) {
 	if _, err := s.Create(t.Context(), Writer{}, manifests(t, settings)); err != nil {
 		t.Fatal(err)
 	}
-	meant := true
+	visible := true
 	view := func(row *state.Row) *state.Row {
-		if !meant {
+		if !visible {
 			return nil
 		}
 		return row
@@ -110,7 +110,7 @@ func TestAWatchTakesBackWhatIsNotMeantAnyMore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(events.Put) > 0 {
-			meant = false
+			visible = false
 			if _, err := s.Apply(t.Context(), Writer{}, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {a: c}}"), ApplyOptions{}); err != nil {
 				t.Fatal(err)
 			}

@@ -35,7 +35,7 @@ func (s *Store) warnTwoWriters(set *applySet, i int) (out []string, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if slices.Contains(overlappingClaims(d), obj.Name) && !set.names(row.Key) {
+			if slices.Contains(overlappingClaims(d), obj.Name) && !set.contains(row.Key) {
 				out = append(out, twoWritersWarning(d, obj)...)
 			}
 		}

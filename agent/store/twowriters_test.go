@@ -9,15 +9,17 @@ func TestRollingUpdateWithAWrittenClaimWarns(t *testing.T) {
 	t.Parallel()
 	const deployment = "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {name: db}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, " +
 		"spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}], containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /v}]}]}}}}\n"
-	with := func(old, changed string) []string { return []string{strings.Replace(ask+deployment, old, changed, 1)} }
+	with := func(old, changed string) []string {
+		return []string{strings.Replace(dataClaim+deployment, old, changed, 1)}
+	}
 	for name, tt := range map[string]struct {
 		applies  []string
 		warnings int
 	}{
-		"together":         {[]string{ask + deployment}, 1},
-		"applied again":    {[]string{ask + deployment, ask + deployment}, 1},
-		"claim first":      {[]string{ask, deployment}, 1},
-		"claim last":       {[]string{deployment, ask}, 1},
+		"together":         {[]string{dataClaim + deployment}, 1},
+		"applied again":    {[]string{dataClaim + deployment, dataClaim + deployment}, 1},
+		"claim first":      {[]string{dataClaim, deployment}, 1},
+		"claim last":       {[]string{deployment, dataClaim}, 1},
 		"no surge":         {with("selector:", "strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}, selector:"), 1},
 		"Recreate":         {with("selector:", "strategy: {type: Recreate}, selector:"), 0},
 		"exclusive":        {with("{labels:", "{annotations: {skein.dev/exclusive: 'true'}, labels:"), 0},

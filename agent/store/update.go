@@ -10,22 +10,22 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A Change says what becomes of an object, whose values are in clear. It may be called
-// several times.
-type Change func(open *state.Row) (*manifest.Patched, error)
+// A Change computes the new state of an object from its unsealed row. It may be called more than
+// once.
+type Change func(unsealed *state.Row) (*manifest.Patched, error)
 
-// UpdateOptions say how to change one object.
+// UpdateOptions controls how one object is updated.
 type UpdateOptions struct {
-	Expect uint64 // the version that the change is based on; 0: whichever is there
-	DryRun bool   // check all, change nothing
+	Expect uint64 // version that the change is based on; 0 means any
+	DryRun bool   // run all checks but do not commit
 }
 
-// Update changes one object: by a patch, or as a verb of its own does. It also returns what
-// became of the Deployments that read the object.
+// Update applies change to one object, for a patch or a dedicated command. It also returns results
+// for the Deployments that roll out because they use the object.
 func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespace, name string, opt UpdateOptions, change Change) (Result, []Result, error) {
 	var (
-		out  Result
-		read map[state.Key]bool // the object itself, if Pods find other contents in it
+		out           Result
+		changedConfig map[state.Key]bool // true for the object if its ConfigMap or Secret contents changed
 	)
 	index, err := s.commitKinds(ctx, kind.Name == object.KindService, func() (*logv1.Txn, error) {
 		row, err := s.Get(kind, namespace, name, name)
@@ -35,11 +35,11 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if opt.Expect != 0 && opt.Expect != row.Version {
 			return nil, &state.ConflictError{Key: row.Key, Have: row.Version, Want: opt.Expect}
 		}
-		open, err := s.Unsealed(row)
+		unsealed, err := s.Unsealed(row)
 		if err != nil {
 			return nil, err
 		}
-		changed, err := change(open)
+		changed, err := change(unsealed)
 		if err != nil {
 			return nil, err
 		}
@@ -48,18 +48,18 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if changed.Action == manifest.Unchanged {
 			return &logv1.Txn{}, nil
 		}
-		was, err := object.DecodeAny(open)
+		old, err := object.DecodeAny(unsealed)
 		if err != nil {
 			return nil, err
 		}
-		if out.Warnings, err = s.tellScaled(was, next); err != nil {
+		if out.Warnings, err = s.warnManualScale(old, next); err != nil {
 			return nil, err
 		}
-		old, err := s.tellScaledData(was, next)
+		reused, err := s.warnScaleUpData(old, next)
 		if err != nil {
 			return nil, err
 		}
-		ofKind, err := s.changeWarnings(next)
+		kindWarnings, err := s.changeWarnings(next)
 		if err != nil {
 			return nil, err
 		}
@@ -67,7 +67,7 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err != nil {
 			return nil, err
 		}
-		writers, err := s.newTwoWriters(was, next)
+		writers, err := s.newTwoWriters(old, next)
 		if err != nil {
 			return nil, err
 		}
@@ -75,20 +75,20 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err != nil {
 			return nil, err
 		}
-		out.Warnings = slices.Concat(out.Warnings, old, ofKind, defaults, writers, unleased)
+		out.Warnings = slices.Concat(out.Warnings, reused, kindWarnings, defaults, writers, unleased)
 		if template, makes := object.PodTemplateOf(next); makes && template.Path != "" {
-			wait, err := s.podsWait(next, nil)
+			wait, err := s.blockedPodWarnings(next, nil)
 			if err != nil {
 				return nil, err
 			}
 			out.Warnings = append(out.Warnings, wait...)
 		}
-		if next.GetGeneration() != was.GetGeneration() {
+		if next.GetGeneration() != old.GetGeneration() {
 			out.Warnings = append(out.Warnings, slices.Concat(ineffective(next, s.nodeLabels()), warnSize(next))...)
 		}
-		read = map[state.Key]bool{row.Key: !object.SameContent(was, next)}
-		if read[row.Key] {
-			restarts, err := s.restarts(row.Key, nil)
+		changedConfig = map[state.Key]bool{row.Key: !object.SameContent(old, next)}
+		if changedConfig[row.Key] {
+			restarts, err := s.restartWarnings(row.Key, nil)
 			if err != nil {
 				return nil, err
 			}
@@ -97,7 +97,7 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err := checkSize(next, row); err != nil {
 			return nil, err
 		}
-		if err := s.checkStated(next, row); err != nil {
+		if err := s.checkManualEndpoints(next, row); err != nil {
 			return nil, err
 		}
 		op, err := s.admit(by, next, changed.Asked, row, nil)
@@ -117,6 +117,6 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 	if out.Action != manifest.Unchanged {
 		out.Version = index
 	}
-	followers, err := s.followers(read, func(state.Key) bool { return false })
+	followers, err := s.followers(changedConfig, func(state.Key) bool { return false })
 	return out, followers, err
 }

@@ -33,9 +33,9 @@ func TestOnlyAVolumeWithoutAClaimIsDeleted(t *testing.T) {
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	put(t, s, v, 0)
 	kind, _ := object.Lookup("pv")
-	var refused *Error
-	if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); !errors.As(err, &refused) || !strings.Contains(refused.Hint, "skein delete pvc data") {
-		t.Fatalf("a volume with a claim: %v", err)
+	var storeErr *Error
+	if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Hint, "skein delete pvc data") {
+		t.Fatalf("delete bound volume: got %v", err)
 	}
 	row, _ := s.state().Get(object.KeyOf(v))
 	storage.ReleaseVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
@@ -43,26 +43,26 @@ func TestOnlyAVolumeWithoutAClaimIsDeleted(t *testing.T) {
 	read := func() *corev1.PersistentVolume {
 		t.Helper()
 		row, _ := s.state().Get(object.KeyOf(v))
-		now, err := object.Decode[corev1.PersistentVolume](row)
+		got, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return now
+		return got
 	}
-	for range 2 { // the second time changes nothing
+	for range 2 { // idempotent
 		if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); err != nil {
 			t.Fatal(err)
 		}
-		now := read()
-		if until, _ := storage.KeptUntil(now); now.DeletionTimestamp != nil || !storage.Discarded(now) || until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
-			t.Errorf("deleted, its data is kept until %s, deletion %v, %v", until, now.DeletionTimestamp, now.Annotations)
+		got := read()
+		if until, _ := storage.KeptUntil(got); got.DeletionTimestamp != nil || !storage.Discarded(got) || until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
+			t.Errorf("after delete: retained until %s, deletionTimestamp %v, annotations %v", until, got.DeletionTimestamp, got.Annotations)
 		}
 	}
 	if _, err := s.Delete(t.Context(), kind, "", v.Name, 0); err != nil {
 		t.Fatal(err)
 	}
-	if now := read(); now.DeletionTimestamp == nil {
-		t.Errorf("deleted by force, its data is kept: %v", now.Annotations)
+	if got := read(); got.DeletionTimestamp == nil {
+		t.Errorf("force delete retained the data: %v", got.Annotations)
 	}
 }
 
@@ -79,13 +79,13 @@ func TestARetainedVolumeThatIsDeletedIsKeptForAWhile(t *testing.T) {
 		t.Fatal(err)
 	}
 	row, _ := s.state().Get(object.KeyOf(v))
-	now, err := object.Decode[corev1.PersistentVolume](row)
+	got, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil {
 		t.Fatal(err)
 	}
-	until, _ := storage.KeptUntil(now)
-	if left := until.Sub(s.cfg.Now()); now.DeletionTimestamp != nil || left < storage.KeepDeleted-time.Hour || left > storage.KeepDeleted+time.Hour || now.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
-		t.Errorf("its data is kept until %s, by the policy %s", until, now.Spec.PersistentVolumeReclaimPolicy)
+	until, _ := storage.KeptUntil(got)
+	if remaining := until.Sub(s.cfg.Now()); got.DeletionTimestamp != nil || remaining < storage.KeepDeleted-time.Hour || remaining > storage.KeepDeleted+time.Hour || got.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+		t.Errorf("retained until %s with policy %s", until, got.Spec.PersistentVolumeReclaimPolicy)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestNobodyGivesAPodVolumes(t *testing.T) {
 	}
 	p, version := get()
 	if core.UsesVolume(p, "forged") {
-		t.Error("a manifest gave a Pod a volume")
+		t.Error("the manifest set the Pod's volume annotation")
 	}
 	if err := core.SetPodVolumes(p, map[string]core.PodVolume{"data": {ID: "real"}}); err != nil {
 		t.Fatal(err)
@@ -116,6 +116,6 @@ func TestNobodyGivesAPodVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p, _ := get(); p.Labels["a"] != "b" || !core.UsesVolume(p, "real") {
-		t.Errorf("labelled, the Pod has %v and %v", p.Labels, p.Annotations)
+		t.Errorf("after update: labels = %v, annotations = %v", p.Labels, p.Annotations)
 	}
 }

@@ -15,25 +15,25 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A RemovedVolume is what became of a claim and its data.
+// A RemovedVolume is the result of RemoveVolume.
 type RemovedVolume struct {
 	Claim, Volume string
-	Until         time.Time // when the data goes; the zero time: now
+	Until         time.Time // when the data will be deleted; zero means immediately
 }
 
-// RemoveVolume deletes a claim together with its data: the next claim of its name begins empty.
-// The data is kept for a while all the same, unless it shall go now. Then that of earlier claims
-// of this name goes, too.
+// RemoveVolume deletes a claim and discards its data, so the next claim with that name starts
+// empty. The data is still retained for a while, unless now is set. In that case the data of
+// earlier claims with that name is deleted too.
 func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bool) (out RemovedVolume, err error) {
 	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
 		out = RemovedVolume{Claim: name}
-		if err := s.unused(namespace, name); err != nil {
+		if err := s.checkUnused(namespace, name); err != nil {
 			return nil, err
 		}
 		txn := &logv1.Txn{}
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
-		row, there := s.state().Get(key)
-		if there {
+		row, exists := s.state().Get(key)
+		if exists {
 			txn.Ops = append(txn.Ops, object.Delete(key, row.Version))
 		}
 		for _, row := range s.state().List(object.KindPersistentVolume, "", "") {
@@ -45,13 +45,13 @@ func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bo
 			if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != namespace || ref.Name != name || !storage.IsOwnVolume(v) || v.DeletionTimestamp != nil || storage.Discarded(v) && !now {
 				continue
 			}
-			if until, _ := storage.KeptUntil(v); out.Volume == "" || !released || out.Until.Before(until) && !there {
+			if until, _ := storage.KeptUntil(v); out.Volume == "" || !released || out.Until.Before(until) && !exists {
 				out.Volume, out.Until = v.Name, until
 			}
 			switch {
 			case now:
 				storage.EndVolume(v, s.cfg.Now())
-			case released: // of an earlier claim, or from before a restore: it goes when it would have
+			case released: // from an earlier claim or from before a restore; keep its expiry
 				v.Annotations[storage.AnnotationVolumeDiscarded] = "true"
 			default:
 				storage.DiscardVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
@@ -67,31 +67,31 @@ func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bo
 			out.Until = time.Time{}
 		}
 		if len(txn.Ops) == 0 {
-			return nil, errorf(NotFound, "\"skein volume ls\" lists the claims, and what is kept of deleted ones", "persistentvolumeclaim %q not found in namespace %s", name, namespace)
+			return nil, errorf(NotFound, `run "skein volume ls" to list claims and the retained data of deleted claims`, "persistentvolumeclaim %q not found in namespace %s", name, namespace)
 		}
 		return txn, nil
 	})
 	return out, err
 }
 
-// unused refuses a claim that a Pod uses. One that has no node yet uses nothing, as in Kubernetes:
-// it may be the data that it waits for.
-func (s *Store) unused(namespace, claim string) error {
+// checkUnused rejects removing a claim that a Pod uses. As in Kubernetes, unscheduled Pods do not
+// count: they may be waiting for this very data.
+func (s *Store) checkUnused(namespace, claim string) error {
 	for _, row := range s.state().List(object.KindPod, namespace, "") {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return err
 		}
 		if pod.Spec.NodeName != "" && !core.PodFinished(pod) && slices.Contains(core.Claims(pod), claim) {
-			return errorf(Refused, "end what uses it first, with \"skein delete\", or \"skein scale\" to 0 replicas", "persistentvolumeclaim %q is in use by pod/%s; nothing was changed", claim, pod.Name)
+			return errorf(Refused, `stop the workload first, with "skein delete" or by scaling it to 0 replicas with "skein scale"`, "persistentvolumeclaim %q is in use by pod/%s; nothing was changed", claim, pod.Name)
 		}
 	}
 	return nil
 }
 
-// deleteVolume gives up the data of a PersistentVolume whose claim is gone. It is kept for a while
-// all the same, and only a claim that names the volume gets it. With a grace of 0 it goes now: the
-// leader forgets the volume once its node has removed the data.
+// deleteVolume discards the data of a released PersistentVolume. The data is still retained for a
+// while, but only a claim that names the volume can bind to it. If grace is 0, the data is deleted
+// immediately, and the leader removes the object once the node has done so.
 func (s *Store) deleteVolume(row *state.Row, grace int64) (*logv1.Op, error) {
 	v, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil || v.DeletionTimestamp != nil {
@@ -105,54 +105,54 @@ func (s *Store) deleteVolume(row *state.Row, grace int64) (*logv1.Op, error) {
 		if ref := v.Spec.ClaimRef; ref != nil {
 			hint = "delete the claim first: \"skein delete pvc " + ref.Name + " -n " + ref.Namespace + "\""
 		}
-		return nil, errorf(Refused, hint, "persistentvolume %q has a claim; nothing was changed", v.Name)
+		return nil, errorf(Refused, hint, "persistentvolume %q is bound to a claim; nothing was changed", v.Name)
 	}
 	retained := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 	switch {
 	case grace == 0:
 		storage.EndVolume(v, s.cfg.Now())
 	case storage.Discarded(v) && !retained:
-		return nil, nil // it goes when it would have
+		return nil, nil // already discarded; keep its expiry
 	default:
-		v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete // Retain has kept it until now
+		v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete // Retain would prevent expiry
 		storage.DiscardVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
 	}
 	return object.Put(v, row.Version)
 }
 
-// keepVolumeAnnotations has a Pod, Node or PersistentVolume that a person writes say the same of
-// volumes as before: where data is, and which of it a Pod may mount, is for the leader to say.
+// keepVolumeAnnotations preserves the volume annotations when a user writes a Pod, Node or
+// PersistentVolume. Only the leader decides where data is stored and which data a Pod may mount.
 func keepVolumeAnnotations(obj object.Object, before *state.Row) error {
-	var kept []string
+	var keys []string
 	switch object.KeyOf(obj).Kind {
 	case object.KindPod, object.KindNode:
-		kept = storage.VolumeAnnotations
+		keys = storage.VolumeAnnotations
 	case object.KindPersistentVolume:
-		kept = storage.VolumeFacts
+		keys = storage.VolumeFacts
 	default:
 		return nil
 	}
-	var had map[string]string
+	var oldAnnotations map[string]string
 	if before != nil {
 		old, err := object.DecodeAny(before)
 		if err != nil {
 			return err
 		}
-		had = old.GetAnnotations()
+		oldAnnotations = old.GetAnnotations()
 	}
-	now := obj.GetAnnotations()
-	if !slices.ContainsFunc(kept, func(key string) bool { return now[key] != had[key] }) {
+	annotations := obj.GetAnnotations()
+	if !slices.ContainsFunc(keys, func(key string) bool { return annotations[key] != oldAnnotations[key] }) {
 		return nil
 	}
-	now = maps.Clone(now)
-	if now == nil {
-		now = map[string]string{}
+	annotations = maps.Clone(annotations)
+	if annotations == nil {
+		annotations = map[string]string{}
 	}
-	for _, key := range kept {
-		if delete(now, key); had[key] != "" {
-			now[key] = had[key]
+	for _, key := range keys {
+		if delete(annotations, key); oldAnnotations[key] != "" {
+			annotations[key] = oldAnnotations[key]
 		}
 	}
-	obj.SetAnnotations(now)
+	obj.SetAnnotations(annotations)
 	return nil
 }

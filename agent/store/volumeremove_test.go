@@ -26,9 +26,9 @@ func TestAVolumeIsRemovedWithItsClaim(t *testing.T) {
 		return object.KeyOf(v)
 	}
 	read := func(key state.Key) *corev1.PersistentVolume {
-		row, there := s.state().Get(key)
-		if !there {
-			t.Fatalf("%s is gone", key.Name)
+		row, exists := s.state().Get(key)
+		if !exists {
+			t.Fatalf("%s not found", key.Name)
 		}
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -49,9 +49,9 @@ func TestAVolumeIsRemovedWithItsClaim(t *testing.T) {
 	}
 	placed.Spec.NodeName = "n1"
 	put(t, s, placed, row.Version)
-	var refused *Error
-	if _, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false); !errors.As(err, &refused) || !strings.Contains(refused.Message, "in use by pod/db") {
-		t.Fatalf("a volume in use: %v", err)
+	var storeErr *Error
+	if _, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "in use by pod/db") {
+		t.Fatalf("remove volume in use: got %v", err)
 	}
 	kind, _ := object.Lookup("pod")
 	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "db", 0); err != nil {
@@ -59,25 +59,25 @@ func TestAVolumeIsRemovedWithItsClaim(t *testing.T) {
 	}
 	got, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false)
 	if err != nil || got.Volume != first.Name || got.Until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
-		t.Fatalf("removed %+v, %v", got, err)
+		t.Fatalf("remove: got %+v, %v", got, err)
 	}
 	if v := read(first); !storage.Discarded(v) || v.DeletionTimestamp != nil {
-		t.Errorf("its data is %v", v.Annotations)
+		t.Errorf("volume annotations = %v, want discarded but not deleted", v.Annotations)
 	}
-	if _, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false); !errors.As(err, &refused) || refused.Reason != NotFound {
-		t.Errorf("a second time: %v", err)
+	if _, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false); !errors.As(err, &storeErr) || storeErr.Reason != NotFound {
+		t.Errorf("second remove: got %v, want NotFound", err)
 	}
 
 	second := volume("v2")
-	if _, err := s.Create(t.Context(), Writer{}, manifests(t, pod)); err != nil { // it waits for its data, on no node
+	if _, err := s.Create(t.Context(), Writer{}, manifests(t, pod)); err != nil { // unscheduled, so it does not block removal
 		t.Fatal(err)
 	}
 	if got, err = s.RemoveVolume(t.Context(), DefaultNamespace, "data", true); err != nil || got.Volume != second.Name || !got.Until.IsZero() {
-		t.Fatalf("removed now: %+v, %v", got, err)
+		t.Fatalf("remove now: got %+v, %v", got, err)
 	}
 	for _, key := range []state.Key{first, second} {
 		if v := read(key); v.DeletionTimestamp == nil {
-			t.Errorf("the data of %s stays", key.Name)
+			t.Errorf("%s is not marked for deletion", key.Name)
 		}
 	}
 }

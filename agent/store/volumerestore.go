@@ -24,7 +24,8 @@ import (
 type Restore struct {
 	Namespace, Node string
 	Volumes         []RestoredVolume
-	// Replace restarts the Pods that use the claims. Without it, such Pods cause a refusal.
+	// Replace restarts the Pods that use the claims. Without it, the restore fails if there are
+	// any.
 	Replace bool
 	// NodeIsOff is the user's confirmation that lost nodes no longer run those Pods.
 	NodeIsOff bool
@@ -57,7 +58,7 @@ type RestoredVolume struct {
 type RestoreResult struct {
 	Claims []RestoredClaim // in the order of the volumes
 	Pods   []string        // the Pods that were deleted so that their owners replace them
-	// Stranded lists those of them that cannot be replaced while their node is lost.
+	// Stranded lists the deleted Pods that cannot be replaced while their node is lost.
 	Stranded []*corev1.Pod
 }
 
@@ -85,18 +86,18 @@ func (s *Store) prepareRestore(r *Restore, out *RestoreResult) ([]*logv1.Op, err
 		if problems := validation.IsDNS1123Subdomain(v.Claim); len(problems) > 0 {
 			return nil, errorf(Invalid, "", "%.300q is not a valid claim name: %s", v.Claim, problems[0])
 		}
-		if err := s.replaceable(r.Namespace, v.Claim); err != nil {
+		if err := s.checkReplaceable(r.Namespace, v.Claim); err != nil {
 			return nil, err
 		}
 	}
 	return s.restartUsers(r, out)
 }
 
-// replaceable refuses a claim that is being deleted, and one whose volume was created manually: the
-// application would silently lose its directory.
-func (s *Store) replaceable(namespace, name string) error {
-	row, there := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
-	if !there {
+// checkReplaceable rejects a claim that is being deleted. It also rejects one whose volume was
+// created manually, because the application would silently lose its directory.
+func (s *Store) checkReplaceable(namespace, name string) error {
+	row, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
+	if !exists {
 		return nil
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -104,14 +105,15 @@ func (s *Store) replaceable(namespace, name string) error {
 		return err
 	}
 	if claim.DeletionTimestamp != nil {
-		return errorf(Refused, "wait until it is gone, or give another name", "persistentvolumeclaim %q is being deleted; nothing was changed", name)
+		return errorf(Refused, "wait until it is deleted, or use a different name", "persistentvolumeclaim %q is being deleted; nothing was changed", name)
 	}
-	if row, there = s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !there {
+	if row, exists = s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !exists {
 		return nil
 	}
 	volume, err := object.Decode[corev1.PersistentVolume](row)
 	if err == nil && (!storage.IsOwnVolume(volume)) {
-		err = errorf(Refused, "restore into a claim of another name, and copy from there what you need", "persistentvolumeclaim %q has persistentvolume %q, which was made by hand and is not replaced; nothing was changed", name, volume.Name)
+		err = errorf(Refused, "restore into a claim with a different name, and copy the files you need from there", "persistentvolumeclaim %q is bound to persistentvolume %q, which was created manually and "+
+			"cannot be replaced; nothing was changed", name, volume.Name)
 	}
 	return err
 }
@@ -199,21 +201,21 @@ func (s *Store) restoredVolume(claim *corev1.PersistentVolumeClaim, id, node str
 	return pv
 }
 
-// hasVolume tells whether the volume that a claim names is there, and the claim's. That of a claim
-// which came from the snapshot of another cluster is not.
+// hasVolume reports whether the volume that a claim names exists and belongs to the claim. It does
+// not if the claim came from another cluster's snapshot.
 func (s *Store) hasVolume(claim *corev1.PersistentVolumeClaim) bool {
-	row, there := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
-	if !there {
+	row, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
+	if !exists {
 		return false
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
 	return err == nil && v.DeletionTimestamp == nil && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.Namespace == claim.Namespace && v.Spec.ClaimRef.Name == claim.Name
 }
 
-// claimFor returns the claim that is to get a volume, with version 0 if it is new.
+// claimFor returns the claim to bind to v and its version, which is 0 for a new claim.
 func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.PersistentVolumeClaim, uint64, error) {
 	key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: v.Claim}
-	if row, there := s.state().Get(key); there {
+	if row, exists := s.state().Get(key); exists {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		return claim, row.Version, err
 	}
@@ -223,13 +225,13 @@ func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.Persisten
 	}
 	size, err := resource.ParseQuantity(v.Size)
 	if err != nil || size.Sign() <= 0 {
-		return nil, 0, errorf(Invalid, "make the claim first, and restore into it", "the backup does not say how large the claim %q was", v.Claim)
+		return nil, 0, errorf(Invalid, "create the claim first, then restore into it", "the backup does not record the size of claim %q", v.Claim)
 	}
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
 		Namespace: namespace, Name: v.Claim, UID: types.UID(s.cfg.UID()), Generation: 1, CreationTimestamp: metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy(),
 	}}
-	// What is applied next mostly says so, as it does of a folder that a Compose file mounts, and a
-	// claim's mode cannot be changed.
+	// The access mode is immutable, so choose the one that a later apply most likely uses.
+	// Directories mounted by a Compose file use it too.
 	claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: size}
 	if v.Class != "" {
@@ -242,7 +244,8 @@ func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.Persisten
 // restartUsers returns the operations that delete the Pods of a restore, and records the Pods in
 // out. It ignores unscheduled Pods, which get the new volumes when they are placed.
 func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, err error) {
-	inUse, hint := "", "end them first, like by \"skein scale\" to 0 replicas, or have them restarted with the restored data by --replace"
+	inUse, hint := "", "stop the Pods first, for example with \"skein scale\" to 0 replicas, or use --replace to "+
+		"restart them with the restored data"
 	for _, row := range s.state().List(object.KindPod, r.Namespace, "") {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
@@ -257,10 +260,10 @@ func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, e
 		switch {
 		case !r.Replace:
 			if stranded { // scaling down would not delete it
-				hint = "node " + pod.Spec.NodeName + " is lost; if its machine is off and stays off, add --replace --node-is-off"
+				hint = "node " + pod.Spec.NodeName + " is lost; if it is powered off and will stay off, add --replace --node-is-off"
 			}
 		case metav1.GetControllerOf(pod) == nil:
-			return nil, errorf(Refused, "delete it first, and make it again afterwards", "pod/%s uses persistentvolumeclaim %q, and nobody would make it again; nothing was changed", pod.Name, r.Volumes[i].Claim)
+			return nil, errorf(Refused, "delete it first, and recreate it after the restore", "pod/%s uses persistentvolumeclaim %q and has no controller to recreate it; nothing was changed", pod.Name, r.Volumes[i].Claim)
 		case stranded && r.NodeIsOff:
 			ops = append(ops, object.Delete(row.Key, row.Version))
 		default:

@@ -20,7 +20,7 @@ import (
 
 func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	s := newStore()
-	claimNow := func() *corev1.PersistentVolumeClaim {
+	getClaim := func() *corev1.PersistentVolumeClaim {
 		t.Helper()
 		row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data"})
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -29,10 +29,10 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 		}
 		return claim
 	}
-	give := Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
-	out, err := s.BindRestored(t.Context(), give)
-	if err != nil || !out.Claims[0].Made || out.Claims[0].Old != "" || claimNow().Spec.VolumeName != "pvc-1" || claimNow().Status.Phase != corev1.ClaimBound {
-		t.Fatalf("%+v, %v: the claim is %+v", out, err, claimNow())
+	restore := Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
+	out, err := s.BindRestored(t.Context(), restore)
+	if err != nil || !out.Claims[0].Made || out.Claims[0].Old != "" || getClaim().Spec.VolumeName != "pvc-1" || getClaim().Status.Phase != corev1.ClaimBound {
+		t.Fatalf("%+v, %v: the claim is %+v", out, err, getClaim())
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: "pvc-1"})
 	v, err := object.Decode[corev1.PersistentVolume](row)
@@ -44,34 +44,35 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	pod.Spec.NodeName = "n2"
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	put(t, s, pod, 0)
-	give.Volumes[0].ID = "pvc-2"
-	refused := func(hint string) {
+	restore.Volumes[0].ID = "pvc-2"
+	wantRejected := func(hint string) {
 		t.Helper()
-		var why *Error
-		if _, err := s.BindRestored(t.Context(), give); !errors.As(err, &why) || !strings.Contains(why.Message, "pod/db") || !strings.Contains(why.Hint, hint) {
-			t.Errorf("while a Pod runs: %v", err)
+		var storeErr *Error
+		if _, err := s.BindRestored(t.Context(), restore); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "pod/db") || !strings.Contains(storeErr.Hint, hint) {
+			t.Errorf("BindRestored with a running Pod: got %v", err)
 		}
-		if _, err := s.CheckRestore(give); !errors.As(err, &why) {
-			t.Errorf("checked beforehand: %v", err)
+		if _, err := s.CheckRestore(restore); !errors.As(err, &storeErr) {
+			t.Errorf("CheckRestore: got %v, want an *Error", err)
 		}
 	}
-	refused("--replace")
-	give.Replace = true
-	refused("delete it first")
+	wantRejected("--replace")
+	restore.Replace = true
+	wantRejected("delete it first")
 	controls := true
 	pod.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: "db-1", Controller: &controls}}
 	row, _ = s.state().Get(object.KeyOf(pod))
 	put(t, s, pod, row.Version)
-	out, err = s.BindRestored(t.Context(), give)
-	if err != nil || out.Claims[0].Made || out.Claims[0].Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || claimNow().Spec.VolumeName != "pvc-2" {
-		t.Errorf("replaced: %+v, %v", out, err)
+	out, err = s.BindRestored(t.Context(), restore)
+	if err != nil || out.Claims[0].Made || out.Claims[0].Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || getClaim().Spec.VolumeName != "pvc-2" {
+		t.Errorf("replace: got %+v, %v", out, err)
 	}
 	row, _ = s.state().Get(object.KeyOf(pod))
-	if now, err := object.Decode[corev1.Pod](row); err != nil || now.DeletionTimestamp == nil {
-		t.Errorf("the Pod goes on with the old data: %v", err)
+	if got, err := object.Decode[corev1.Pod](row); err != nil || got.DeletionTimestamp == nil {
+		t.Errorf("the Pod was not restarted: %v", err)
 	}
 
-	// The next claim of a name that was removed begins empty: it gets nothing from before the restore.
+	// After RemoveVolume, the next claim with that name starts empty. It must not get the data from
+	// before the restore.
 	s.remove(t, object.KeyOf(pod))
 	old := s.volume(t, "pvc-1")
 	row, _ = s.state().Get(object.KeyOf(old))
@@ -82,37 +83,37 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	}
 	for _, name := range []string{"pvc-1", "pvc-2"} {
 		if v := s.volume(t, name); !storage.Discarded(v) || v.DeletionTimestamp != nil {
-			t.Errorf("%s: %v, want that it is kept for who names it", name, v.Annotations)
+			t.Errorf("%s: annotations = %v, want discarded but not deleted", name, v.Annotations)
 		}
 	}
 }
 
 func TestARestoredClaimIsAsItWas(t *testing.T) {
 	class := "kept"
-	was := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
+	original := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
 		Namespace: "prod", Name: "pgdata", UID: "old", Labels: map[string]string{"app": "pg"},
 		Annotations: map[string]string{"skein.dev/copies": "2", storage.AnnotationVolumeUnused: "x", "kubectl.kubernetes.io/last-applied-configuration": "{}"},
 	}}
-	was.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
-	was.Spec.StorageClassName, was.Spec.VolumeName = &class, "pvc-old"
-	was.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("3Gi")}
-	volume := storage.ProvisionedVolume{Claim: was, Node: "n1", UID: "v"}.Object()
-	saved, err := object.BackupSource(was, volume)
+	original.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
+	original.Spec.StorageClassName, original.Spec.VolumeName = &class, "pvc-old"
+	original.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("3Gi")}
+	volume := storage.ProvisionedVolume{Claim: original, Node: "n1", UID: "v"}.Object()
+	saved, err := object.BackupSource(original, volume)
 	if err != nil {
 		t.Fatal(err)
 	}
 	retain := corev1.PersistentVolumeReclaimRetain
-	// The claims of Compose files have this mode, and "apply" comes after their folders were copied.
+	// Compose claims use this mode, and "apply" runs after their directories are copied.
 	unknown := corev1.PersistentVolumeClaimSpec{AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}}
 	for name, tt := range map[string]struct {
-		manifest []byte
-		want     corev1.PersistentVolumeClaimSpec
-		notes    map[string]string
-		guessed  bool
+		manifest    []byte
+		want        corev1.PersistentVolumeClaimSpec
+		annotations map[string]string
+		guessed     bool
 	}{
-		"the backup tells":        {manifest: saved.GetManifest(), want: was.Spec, notes: map[string]string{"skein.dev/copies": "2"}},
-		"it is of an older build": {want: unknown, guessed: true},
-		"it has an invalid mode":  {manifest: []byte(`{"spec":{"accessModes":["RWX"],"resources":{"requests":{"storage":"3Gi"}}}}`), want: unknown, guessed: true},
+		"recorded in backup":      {manifest: saved.GetManifest(), want: original.Spec, annotations: map[string]string{"skein.dev/copies": "2"}},
+		"backup from older build": {want: unknown, guessed: true},
+		"invalid access mode":     {manifest: []byte(`{"spec":{"accessModes":["RWX"],"resources":{"requests":{"storage":"3Gi"}}}}`), want: unknown, guessed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
@@ -127,19 +128,20 @@ func TestARestoredClaimIsAsItWas(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !slices.Equal(got.Spec.AccessModes, tt.want.AccessModes) || *got.Spec.StorageClassName != class || got.Spec.Resources.Requests.Storage().String() != "3Gi" || got.Spec.VolumeName != "pvc-1" {
-				t.Errorf("the claim asks for %+v", got.Spec)
+				t.Errorf("claim spec = %+v", got.Spec)
 			}
-			if !maps.Equal(got.Annotations, tt.notes) || got.UID == was.UID {
-				t.Errorf("it has the annotations %v and the UID %s", got.Annotations, got.UID)
+			if !maps.Equal(got.Annotations, tt.annotations) || got.UID == original.UID {
+				t.Errorf("annotations = %v, UID = %s", got.Annotations, got.UID)
 			}
 			if v := s.volume(t, "pvc-1"); v.Spec.PersistentVolumeReclaimPolicy != retain || !slices.Equal(v.Spec.AccessModes, tt.want.AccessModes) {
-				t.Errorf("the volume is %+v", v.Spec)
+				t.Errorf("volume spec = %+v", v.Spec)
 			}
 		})
 	}
 }
 
-// A claim from the snapshot of another cluster names a volume that never was here: nothing of it is kept.
+// A claim from another cluster's snapshot names a volume that never existed here, so there is no
+// old volume to retain.
 func TestARestoreKeepsNothingOfAVolumeThatNeverWas(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "data", UID: "c"}}
@@ -147,7 +149,7 @@ func TestARestoreKeepsNothingOfAVolumeThatNeverWas(t *testing.T) {
 	put(t, s, claim, 0)
 	out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}})
 	if err != nil || out.Claims[0].Made || out.Claims[0].Old != "" {
-		t.Errorf("%+v, %v: want that no old volume is told of", out, err)
+		t.Errorf("got %+v, %v; want no old volume", out, err)
 	}
 	if v := s.volume(t, "pvc-1"); v.Spec.ClaimRef.Name != "data" {
 		t.Errorf("the volume belongs to %v", v.Spec.ClaimRef)
@@ -179,12 +181,12 @@ func TestAVolumeMadeByHandIsNotReplaced(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "data", UID: "c"}}
 	claim.Spec.VolumeName = "hp"
 	put(t, s, claim, 0)
-	give := Restore{Namespace: DefaultNamespace, Node: "n2", Replace: true, Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
-	var why *Error
-	if _, err := s.CheckRestore(give); !errors.As(err, &why) || !strings.Contains(why.Message, "made by hand") {
-		t.Errorf("checked beforehand: %v", err)
+	restore := Restore{Namespace: DefaultNamespace, Node: "n2", Replace: true, Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
+	var storeErr *Error
+	if _, err := s.CheckRestore(restore); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "created manually") {
+		t.Errorf("CheckRestore: got %v, want an *Error", err)
 	}
-	if _, err := s.BindRestored(t.Context(), give); !errors.As(err, &why) {
-		t.Errorf("replaced: %v", err)
+	if _, err := s.BindRestored(t.Context(), restore); !errors.As(err, &storeErr) {
+		t.Errorf("BindRestored: got %v, want an *Error", err)
 	}
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// watchEndpoints is Watch of Endpoints, most of which are made of Services and EndpointSlices when they
-// are read: a change of one of these is a change of the Endpoints.
+// watchEndpoints implements Watch for Endpoints. Most of them are derived from Services and
+// EndpointSlices on read, so it watches those kinds too.
 func (s *Store) watchEndpoints(ctx context.Context, kind object.Kind, namespace string, view View) iter.Seq2[Events, error] {
 	selectors := []state.Selector{
 		{Kind: object.KindEndpoints, Namespace: namespace}, {Kind: object.KindService, Namespace: namespace}, {Kind: object.KindEndpointSlice, Namespace: namespace},
 	}
 	return func(yield func(Events, error) bool) {
-		told := map[state.Key]*state.Row{}
-		serves := map[state.Key]string{} // the Service of each EndpointSlice
+		sent := map[state.Key]*state.Row{}
+		sliceService := map[state.Key]string{} // the Service of each EndpointSlice
 		synced := false
 		for batch, err := range s.state().Follow(ctx, 0, "", selectors) {
 			if err != nil {
@@ -29,24 +29,24 @@ func (s *Store) watchEndpoints(ctx context.Context, kind object.Kind, namespace 
 				return
 			}
 			if batch.Reset {
-				clear(told)
-				clear(serves)
+				clear(sent)
+				clear(sliceService)
 			}
 			out := Events{Reset: batch.Reset, Synced: !batch.More, Index: batch.Index}
-			for _, key := range changedEndpoints(&batch, serves) {
+			for _, key := range changedEndpoints(&batch, sliceService) {
 				rows, _ := s.List(kind, key.Namespace, key.Name, view)
-				last := told[key]
+				last := sent[key]
 				switch {
 				case len(rows) == 0 && last != nil:
-					delete(told, key)
+					delete(sent, key)
 					out.Deleted = append(out.Deleted, last)
 				case len(rows) > 0 && (last == nil || !bytes.Equal(last.Body, rows[0].Body)):
-					told[key] = rows[0]
+					sent[key] = rows[0]
 					out.Put = append(out.Put, rows[0])
 				}
 			}
 			if !out.Reset && synced && len(out.Put)+len(out.Deleted) == 0 {
-				continue // another field of the Service has changed
+				continue // no Endpoints changed
 			}
 			synced = out.Synced
 			if !yield(out, nil) {
@@ -56,8 +56,9 @@ func (s *Store) watchEndpoints(ctx context.Context, kind object.Kind, namespace 
 	}
 }
 
-// changedEndpoints lists the Endpoints that a batch of changes may concern, in the order of their names.
-func changedEndpoints(batch *state.Batch, serves map[state.Key]string) []state.Key {
+// changedEndpoints returns the sorted keys of the Endpoints that a batch may affect, and updates
+// sliceService.
+func changedEndpoints(batch *state.Batch, sliceService map[state.Key]string) []state.Key {
 	changed := map[state.Key]bool{}
 	touch := func(namespace, name string) {
 		if name != "" {
@@ -69,10 +70,10 @@ func changedEndpoints(batch *state.Batch, serves map[state.Key]string) []state.K
 			touch(row.Key.Namespace, row.Key.Name)
 			continue
 		}
-		touch(row.Key.Namespace, serves[row.Key])
+		touch(row.Key.Namespace, sliceService[row.Key])
 		if slice, err := object.Decode[discoveryv1.EndpointSlice](row); err == nil {
-			serves[row.Key] = slice.Labels[object.LabelServiceName]
-			touch(row.Key.Namespace, serves[row.Key])
+			sliceService[row.Key] = slice.Labels[object.LabelServiceName]
+			touch(row.Key.Namespace, sliceService[row.Key])
 		}
 	}
 	for _, key := range batch.Deletes {
@@ -80,8 +81,8 @@ func changedEndpoints(batch *state.Batch, serves map[state.Key]string) []state.K
 			touch(key.Namespace, key.Name)
 			continue
 		}
-		touch(key.Namespace, serves[key])
-		delete(serves, key)
+		touch(key.Namespace, sliceService[key])
+		delete(sliceService, key)
 	}
 	return slices.SortedFunc(maps.Keys(changed), state.Key.Compare)
 }

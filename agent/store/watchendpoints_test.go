@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// The Endpoints of a Service with a selector are stored nowhere.
+// The Endpoints of a Service with a selector are not stored.
 func TestAWatchOfEndpointsFollowsThoseOfSelectedPods(t *testing.T) {
 	s := withNetwork(t)
 	kind, _ := object.Lookup("endpoints")
@@ -37,13 +37,13 @@ func TestAWatchOfEndpointsFollowsThoseOfSelectedPods(t *testing.T) {
 		}
 		switch step++; step {
 		case 1:
-			if len(events.Put) != 1 || events.Put[0].Key.Name != "web" || len(addressesOf(t, events.Put[0])) > 0 {
-				t.Fatalf("at first %d are told", len(events.Put))
+			if len(events.Put) != 1 || events.Put[0].Key.Name != "web" || len(endpointAddresses(t, events.Put[0])) > 0 {
+				t.Fatalf("initial event has %d puts, want 1 without addresses", len(events.Put))
 			}
 			put(t, s, slice, 0)
 		case 2:
-			if got := addressesOf(t, events.Put[0]); len(got) != 1 || got[0].IP != "10.64.0.4" {
-				t.Fatalf("with a Pod it has %v", got)
+			if got := endpointAddresses(t, events.Put[0]); len(got) != 1 || got[0].IP != "10.64.0.4" {
+				t.Fatalf("addresses = %v, want 10.64.0.4", got)
 			}
 			service, _ := object.Lookup("service")
 			if _, err := s.Delete(t.Context(), service, "default", "web", -1); err != nil {
@@ -51,7 +51,7 @@ func TestAWatchOfEndpointsFollowsThoseOfSelectedPods(t *testing.T) {
 			}
 		default:
 			if len(events.Deleted) != 1 || events.Deleted[0].Key.Name != "web" {
-				t.Errorf("without the Service %d are gone, and %d told", len(events.Deleted), len(events.Put))
+				t.Errorf("after deleting the Service: %d deletes, %d puts", len(events.Deleted), len(events.Put))
 			}
 			return
 		}
@@ -62,12 +62,12 @@ func mustGet(t *testing.T, s *Store, key state.Key) *state.Row {
 	t.Helper()
 	row, ok := s.state().Get(key)
 	if !ok {
-		t.Fatalf("there is no %s", key)
+		t.Fatalf("%s not found", key)
 	}
 	return row
 }
 
-func addressesOf(t *testing.T, row *state.Row) (out []corev1.EndpointAddress) {
+func endpointAddresses(t *testing.T, row *state.Row) (out []corev1.EndpointAddress) {
 	t.Helper()
 	e, err := object.Decode[object.Endpoints](row)
 	if err != nil {

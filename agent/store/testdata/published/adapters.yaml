@@ -1,4 +1,4 @@
-# An autoscaler by a metric of its program, the API that brings it, and a webhook for custom resources.
+# An autoscaler on an application metric, the API that serves it, and a webhook for custom resources.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: {name: inference}

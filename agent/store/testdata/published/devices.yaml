@@ -1,4 +1,4 @@
-# What asks for a device or a disk that no node has is taken, and its Pods wait.
+# Requests for a device or disk that no node has are accepted, and the Pods stay pending.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: inference}

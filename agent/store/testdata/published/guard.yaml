@@ -1,4 +1,4 @@
-# A webhook that may refuse Pods is not left out.
+# A webhook that can reject Pods is not skipped.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: pods}

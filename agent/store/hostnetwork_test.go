@@ -10,11 +10,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// A Pod with the network of its node listens there like any program, and ends by its deletion alone.
+// A host network Pod listens like any other program, but the only way to stop it is to delete it.
 func TestAPodThatListensOnItsNodeIsNamed(t *testing.T) {
 	for program, want := range map[string][2]string{
-		"sshd":           {"sshd listens there on node n1", "end that program"},
-		"pod shop/proxy": {"pod shop/proxy listens there on node n1", "delete that Pod"},
+		"sshd":           {"sshd is listening on it on node n1", "stop that program"},
+		"pod shop/proxy": {"pod shop/proxy is listening on it on node n1", "delete that Pod"},
 	} {
 		s := newStore()
 		node := &corev1.Node{}
@@ -22,9 +22,9 @@ func TestAPodThatListensOnItsNodeIsNamed(t *testing.T) {
 		node.Status.Addresses = []corev1.NodeAddress{networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: program}.Address()}
 		put(t, s, node, 0)
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, balancedWeb), ApplyOptions{})
-		var refused *Error
-		if !errors.As(err, &refused) || !strings.Contains(err.Error(), want[0]) || !strings.Contains(refused.Hint, want[1]) {
-			t.Errorf("%s: %v, hint %+v", program, err, refused)
+		var storeErr *Error
+		if !errors.As(err, &storeErr) || !strings.Contains(err.Error(), want[0]) || !strings.Contains(storeErr.Hint, want[1]) {
+			t.Errorf("%s: %v, hint %+v", program, err, storeErr)
 		}
 	}
 }

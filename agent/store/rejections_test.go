@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-const needy = `
+const privilegedWorkloads = `
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: logs}
@@ -39,17 +39,17 @@ func withDefault(t *testing.T) *Store {
 
 func TestAllThatANamespaceDoesNotAllowIsToldAtOnce(t *testing.T) {
 	s := withDefault(t)
-	err := s.Refusals(Writer{}, manifests(t, needy+`
+	err := s.Refusals(Writer{}, manifests(t, privilegedWorkloads+`
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: nowhere}}
 `), ApplyOptions{})
-	var refused *Error
-	if !errors.As(err, &refused) {
+	var storeErr *Error
+	if !errors.As(err, &storeErr) {
 		t.Fatal(err)
 	}
 	want := `namespace "nowhere" not found
-the namespace "default" does not allow its Pods hostPath volumes (daemonset/logs: spec.template.spec.volumes[0].hostPath, daemonset/logs: spec.template.spec.volumes[1].hostPath), privileged containers (pod/probe: spec.hostPID), the capability NET_ADMIN (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[1]), the capability SYS_TIME (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[0]) (an administrator allows it with "skein apply --allow", or beforehand: skein annotate namespace default skein.dev/capabilities=NET_ADMIN,SYS_TIME skein.dev/host-path=allow skein.dev/privileged=allow); nothing was changed`
-	if diff := cmp.Diff(want, refused.Message); diff != "" {
+namespace "default" does not allow its Pods to use hostPath volumes (daemonset/logs: spec.template.spec.volumes[0].hostPath, daemonset/logs: spec.template.spec.volumes[1].hostPath), privileged containers (pod/probe: spec.hostPID), the capability NET_ADMIN (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[1]), the capability SYS_TIME (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[0]) (an administrator can allow this with "skein apply --allow", or in advance with: skein annotate namespace default skein.dev/capabilities=NET_ADMIN,SYS_TIME skein.dev/host-path=allow skein.dev/privileged=allow); nothing was changed`
+	if diff := cmp.Diff(want, storeErr.Message); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }

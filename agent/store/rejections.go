@@ -1,0 +1,201 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// nothingChanged is the suffix of a rejection message.
+const nothingChanged = "; nothing was changed"
+
+// rejections collects the errors for all objects of a request, so that the user sees them at once.
+type rejections struct {
+	by           Writer
+	denied       []string // objects that only an administrator may write
+	violations   []violation
+	others       []*Error
+	manifestErrs []*manifest.Error // invalid updates
+}
+
+// A violation is a host privilege that an object requests and its namespace does not allow.
+type violation struct {
+	object.Privilege
+	key state.Key
+}
+
+// A violationError is an Error caused by violations.
+type violationError struct {
+	cause      *Error
+	violations []violation
+}
+
+func (e *violationError) Error() string { return e.cause.Message }
+
+func (e *violationError) Unwrap() error { return e.cause }
+
+// add records err and reports whether to continue with the next object.
+func (r *rejections) add(key state.Key, err error) bool {
+	var storeErr *Error
+	var manifestErr *manifest.Error
+	var violationErr *violationError
+	switch {
+	case err == nil:
+	case errors.As(err, &manifestErr):
+		more := manifestErr.More
+		manifestErr.More = nil
+		r.manifestErrs = append(append(r.manifestErrs, manifestErr), more...)
+	case r.by.Denied != nil && errors.Is(err, r.by.Denied):
+		r.denied = append(r.denied, singular(key)+"/"+key.Name)
+	case errors.As(err, &violationErr):
+		r.violations = append(r.violations, violationErr.violations...)
+	case errors.As(err, &storeErr) && storeErr.Reason != Conflict:
+		same := func(e *Error) bool { return e.Message == storeErr.Message }
+		if !slices.ContainsFunc(r.others, same) {
+			r.others = append(r.others, storeErr)
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// err combines the recorded errors. It returns nil if there are none.
+func (r *rejections) err() error {
+	all := r.others
+	for _, e := range violationErrors(r.violations) {
+		all = append(all, e.cause)
+	}
+	switch {
+	case len(r.denied) == 0 && len(all) == 0 && len(r.manifestErrs) == 0:
+		return nil
+	case len(r.denied) == 0 && len(all) == 0:
+		return manifest.Join(r.manifestErrs)
+	case len(r.manifestErrs) > 0:
+		e := manifest.Join(r.manifestErrs)
+		all = append([]*Error{{Reason: Invalid, Hint: e.Hint, Message: e.Error()}}, all...)
+	case len(all) == 0:
+		return r.by.Denied
+	}
+	if len(r.denied) > 0 {
+		all = append(all, &Error{Reason: Forbidden, Message: fmt.Sprintf("%v to write %s", r.by.Denied, joinFew(r.denied))})
+	}
+	if len(all) == 1 {
+		return all[0]
+	}
+	out := *all[0]
+	var text strings.Builder
+	for i, e := range all {
+		if i > 0 {
+			text.WriteString("\n")
+		}
+		text.WriteString(strings.TrimSuffix(e.Message, nothingChanged))
+		if i > 0 && e.Hint != "" && e.Hint != out.Hint {
+			text.WriteString(" (" + e.Hint + ")")
+		}
+	}
+	out.Message = text.String() + nothingChanged
+	return &out
+}
+
+// Precheck returns the reasons, other than manifest errors, for which the objects would be
+// rejected, or nil. The manifests may be only partly parsed, so it reports no field errors.
+func (s *Store) Refusals(by Writer, manifests []manifest.Manifest, opt ApplyOptions) error {
+	manifests, err := s.withSystemNamespaces(manifests)
+	if err != nil {
+		return err
+	}
+	set := &applySet{ApplyOptions: opt, by: by, manifests: manifests, given: manifests}
+	found := rejections{by: by}
+	for i := range manifests {
+		m := &manifests[i]
+		var err error
+		if m.Kind.Name == object.KindService { // planning a Service would allocate an address
+			err = s.checkNamespace(m.Key().Namespace, manifests)
+		} else {
+			_, err = s.planObject(set, m)
+		}
+		if !found.add(m.Key(), err) {
+			break
+		}
+	}
+	found.manifestErrs = nil
+	if opt.Allow && by.Denied == nil {
+		found.violations = nil
+	}
+	return found.err()
+}
+
+// violationErrors returns one error per namespace, listing the privileges that it would have to
+// allow.
+func violationErrors(violations []violation) []*violationError {
+	byNamespace := make(map[string][]violation)
+	for _, l := range violations {
+		byNamespace[l.key.Namespace] = append(byNamespace[l.key.Namespace], l)
+	}
+	var out []*violationError
+	for _, ns := range slices.Sorted(maps.Keys(byNamespace)) {
+		fields := make(map[string][]string) // requesting fields, by privilege
+		for _, l := range byNamespace[ns] {
+			fields[l.Words()] = append(fields[l.Words()], singular(l.key)+"/"+l.key.Name+": "+l.Path)
+		}
+		var parts []string
+		for _, privilege := range slices.Sorted(maps.Keys(fields)) {
+			parts = append(parts, privilege+" ("+joinAtMost(fields[privilege], maxListedFields)+")")
+		}
+		allowed := withPrivileges(&corev1.Namespace{}, byNamespace[ns])
+		var set []string
+		for _, key := range slices.Sorted(maps.Keys(allowed.Annotations)) {
+			set = append(set, key+"="+allowed.Annotations[key])
+		}
+		out = append(out, &violationError{violations: byNamespace[ns], cause: &Error{
+			Reason: Forbidden, Field: byNamespace[ns][0].Path,
+			Message: fmt.Sprintf("namespace %q does not allow its Pods to use %s%s", ns, strings.Join(parts, ", "), nothingChanged),
+			Hint:    fmt.Sprintf(`an administrator can allow this with "skein apply --allow", or in advance with: skein annotate namespace %s %s`, ns, strings.Join(set, " ")),
+		}})
+	}
+	return out
+}
+
+// maxListedFields limits how many fields are listed for one privilege.
+const maxListedFields = 20
+
+// joinFew lists up to three names and counts the rest.
+func joinFew(names []string) string { return joinAtMost(names, 3) }
+
+// joinAtMost lists up to limit distinct names in sorted order and counts the rest.
+func joinAtMost(names []string, limit int) string {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if len(names) > limit {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
+	}
+	return strings.Join(names, ", ")
+}
+
+// withPrivileges returns a copy of ns that allows the privileges in violations.
+func withPrivileges(ns *corev1.Namespace, violations []violation) *corev1.Namespace {
+	out := ns.DeepCopy()
+	if out.Annotations == nil {
+		out.Annotations = make(map[string]string)
+	}
+	for _, l := range violations {
+		if l.Policy != object.AnnotationCapabilities {
+			out.Annotations[l.Policy] = object.PolicyAllow
+			continue
+		}
+		caps := strings.FieldsFunc(out.Annotations[l.Policy], func(r rune) bool { return r == ',' || r == ' ' })
+		if caps = append(caps, l.Value); l.Value != "" {
+			slices.Sort(caps)
+			out.Annotations[l.Policy] = strings.Join(slices.Compact(caps), ",")
+		}
+	}
+	return out
+}
