@@ -6,37 +6,37 @@ import (
 	"sync"
 )
 
-// probesAtOnce is on how many of those that are not here one round of probeAbsent
-// probes. More than a few are away for long only where a leader has judged them.
-const probesAtOnce = 16
+// maxAbsentProbes is the number of absent nodes that one call of probeAbsent probes. More than a
+// few nodes stay absent for long only if a leader has already issued verdicts on them.
+const maxAbsentProbes = 16
 
-// probeAbsent sees whether the machines answer of nodes that were given up, or have
-// not been met since this agent started. Where one does its Pods run, whatever became
-// of its agent. Nobody observes such a node, and without a quorum nobody judges it.
+// probeAbsent probes the hosts of nodes that memberlist declared dead, or that have not been seen
+// since this agent started. If a host responds, its Pods are still running, whatever happened to
+// its agent. Such nodes have no observers, and without a quorum no leader issues a verdict on them.
 func (g *Gossip) probeAbsent(ctx context.Context) {
 	if g.cfg.Simulated != nil {
 		return
 	}
-	absent := g.givenUp()
+	absent := g.absentPeers()
 	rand.Shuffle(len(absent), func(i, j int) { absent[i], absent[j] = absent[j], absent[i] })
-	var probing sync.WaitGroup
-	for _, p := range absent[:min(probesAtOnce, len(absent))] {
-		probing.Go(func() {
+	var wg sync.WaitGroup
+	for _, p := range absent[:min(maxAbsentProbes, len(absent))] {
+		wg.Go(func() {
 			switch g.Probe(ctx, p.Name, p.Addr).Outcome {
 			case Silent:
-				g.answered(p.Name, false)
+				g.setHostReachable(p.Name, false)
 			case Alive, AgentGone:
-				g.answered(p.Name, true)
+				g.setHostReachable(p.Name, true)
 			case Unknown:
 			}
 		})
 	}
-	probing.Wait()
+	wg.Wait()
 }
 
-// givenUp lists the nodes of the cluster that are no living members, with their last
-// addresses, and forgets those that are in the cluster no more.
-func (g *Gossip) givenUp() []Peer {
+// absentPeers returns the cluster's nodes that are not live members, with their last known
+// addresses. It also forgets nodes that have left the cluster.
+func (g *Gossip) absentPeers() []Peer {
 	var peers []Peer
 	if g.cfg.Peers != nil {
 		peers = g.cfg.Peers()
@@ -51,9 +51,9 @@ func (g *Gossip) givenUp() []Peer {
 			out = append(out, p)
 		}
 	}
-	for name := range g.unmet {
+	for name := range g.unseen {
 		if !known[name] {
-			delete(g.unmet, name)
+			delete(g.unseen, name)
 		}
 	}
 	for name, m := range g.members {
@@ -64,19 +64,19 @@ func (g *Gossip) givenUp() []Peer {
 	return out
 }
 
-// answered notes whether the machine of a node that is not here answers.
-func (g *Gossip) answered(name string, yes bool) {
+// setHostReachable records whether the host of an absent node responded.
+func (g *Gossip) setHostReachable(name string, reachable bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	m := g.members[name]
 	switch {
-	case m == nil && g.unmet[name] == yes:
-		if delete(g.unmet, name); !yes {
-			g.unmet[name] = true
+	case m == nil && g.unseen[name] == reachable:
+		if delete(g.unseen, name); !reachable {
+			g.unseen[name] = true
 		}
 		g.notify()
-	case m != nil && !m.dead.IsZero() && m.silent == yes:
-		m.silent = !yes
+	case m != nil && !m.dead.IsZero() && m.silent == reachable:
+		m.silent = !reachable
 		g.notify()
 	}
 }

@@ -14,24 +14,24 @@ import (
 )
 
 var (
-	simHours = flag.Float64("sim.nodehours", 0, "node-hours to simulate in the search for false alarms; 10000 is what is promised; 0: by test tier")
-	simSeed  = flag.Uint64("sim.seed", 0, "replay one run of the search for false alarms; 0: many")
+	simHours = flag.Float64("sim.nodehours", 0, "node-hours to simulate when searching for false alarms; the guarantee is 10000; 0 chooses by test tier")
+	simSeed  = flag.Uint64("sim.seed", 0, "seed of one false-alarm run to replay; 0 runs many")
 )
 
-// alarmHours is how much each run simulates, in node-hours.
+// alarmHours is the length of each run, in node-hours.
 const alarmHours = 10
 
 var alarmSizes = []int{2, 3, 5, 10, 20, 40}
 
-func alarmRun(seed uint64, hours float64, key maphash.Seed, say func(string, ...any)) (uint64, alarmCounts) {
+func alarmRun(seed uint64, hours float64, key maphash.Seed, logf func(string, ...any)) (uint64, alarmCounts) {
 	size := alarmSizes[seed%uint64(len(alarmSizes))]
 	w := newAlarmWorld(seed, size, key)
-	w.say = say
+	w.logf = logf
 	w.run(time.Duration(hours / float64(size) * float64(time.Hour)))
 	return w.fingerprint()
 }
 
-// alarms runs seeds until they make up so many node-hours, on all processors.
+// alarms runs seeds on all CPUs until they total the given node-hours.
 func alarms(hours float64, report func(seed uint64, c alarmCounts)) alarmCounts {
 	var next atomic.Uint64
 	var mu sync.Mutex
@@ -54,17 +54,16 @@ func alarms(hours float64, report func(seed uint64, c alarmCounts)) alarmCounts 
 	return total
 }
 
-// TestNoFalseAlarm is the promise that nobody's Pods are moved because datagrams
-// are lost or processes stand still: 5 % loss, and each node's process stopped
-// every 30 s for 0.3, 0.6 or 1.5 s. Short in itself; -sim.nodehours=10000 is
-// the whole of it, and -sim.seed repeats a run that failed.
+// TestNoFalseAlarm verifies that lost datagrams and paused processes never cause Pods to be moved.
+// It simulates 5% loss, with each node paused every 30 s for 0.3, 0.6 or 1.5 s. The default run is
+// short. Use -sim.nodehours=10000 for the full run, and -sim.seed to replay a failure.
 func TestNoFalseAlarm(t *testing.T) {
 	t.Parallel()
 	if *simSeed != 0 {
 		_, c := alarmRun(*simSeed, alarmHours, maphash.MakeSeed(), t.Logf)
 		t.Logf("seed %d, %d nodes: %+v", *simSeed, alarmSizes[*simSeed%uint64(len(alarmSizes))], c)
 		if c.Moves > 0 {
-			t.Errorf("%d moves, though nobody died", c.Moves)
+			t.Errorf("got %d moves without a node failure, want 0", c.Moves)
 		}
 		return
 	}
@@ -72,15 +71,15 @@ func TestNoFalseAlarm(t *testing.T) {
 		t.Skip("too slow under the race detector")
 	}
 	hours := cmp.Or(*simHours, testtier.Size(0.0, 20, 200))
-	begun := time.Now()
+	start := time.Now()
 	c := alarms(hours, func(seed uint64, c alarmCounts) {
 		if c.Moves > 0 {
-			t.Errorf("seed %d: %d moves, though nobody died; -sim.seed=%d repeats it", seed, c.Moves, seed)
+			t.Errorf("seed %d: got %d moves without a node failure; replay with -sim.seed=%d", seed, c.Moves, seed)
 		}
 	})
-	t.Logf("%.0f node-hours in %v: %+v", hours, time.Since(begun).Round(time.Millisecond), c)
+	t.Logf("%.0f node-hours in %v: %+v", hours, time.Since(start).Round(time.Millisecond), c)
 	if c.Stalls < int(hours*60) || c.Gones == 0 || c.Elections == 0 {
-		t.Errorf("%+v: too little happened to show anything", c)
+		t.Errorf("%+v: too few events for a meaningful result", c)
 	}
 }
 
@@ -94,13 +93,13 @@ func TestTheSearchForFalseAlarmsRepeatsExactly(t *testing.T) {
 		a, first := alarmRun(seed, 1, key, nil)
 		b, second := alarmRun(seed, 1, key, nil)
 		if a != b || first != second {
-			t.Errorf("seed %d ran as %x %+v, then as %x %+v", seed, a, first, b, second)
+			t.Errorf("seed %d: first run %x %+v, second run %x %+v", seed, a, first, b, second)
 		}
 	}
 }
 
-// Without the kernels, which answer for a process that stands still, 1.5 s would
-// be a death: the search finds that.
+// If kernels did not respond for paused processes, a 1.5 s pause would look like a node failure.
+// The simulation must detect that.
 func TestTheSearchFindsFalseAlarms(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -116,18 +115,17 @@ func TestTheSearchFindsFalseAlarms(t *testing.T) {
 		}
 	}
 	if moves == 0 {
-		t.Error("nobody was moved, though nothing tells a process that stands still from a machine without power")
+		t.Error("got no moves, although a paused process is indistinguishable from a powered-off host")
 	}
 }
 
-// BenchmarkFalseAlarms says what a node-hour costs, and how many of each
-// million end in a move.
+// BenchmarkFalseAlarms measures the cost of a node-hour, and the moves per million node-hours.
 func BenchmarkFalseAlarms(b *testing.B) {
 	var c alarmCounts
 	key := maphash.MakeSeed()
 	for i := range b.N {
-		_, one := alarmRun(uint64(i), 1, key, nil)
-		c.add(one)
+		_, counts := alarmRun(uint64(i), 1, key, nil)
+		c.add(counts)
 	}
 	b.ReportMetric(float64(c.Steps)/float64(b.N), "steps/node-hour")
 	b.ReportMetric(float64(c.Moves)/float64(b.N)*1e6, "moves/Mnode-hour")

@@ -6,9 +6,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/verdict"
 )
 
-// probe asks a node whether it lives, as prober.probe does: pings, with each a datagram to
-// a closed port until one is refused, and two connections, in a window that is begun again
-// if the prober itself stood still.
+// probe models prober.probe. It sends pings, each with a datagram to a closed port until one is
+// refused, and opens two connections. The window restarts if the prober itself was paused.
 func (w *alarmWorld) probe(from, to int, window time.Duration, answer func(Outcome)) {
 	p := &alarmProbe{w: w, from: from, to: to, window: window, answer: answer}
 	p.begin()
@@ -22,17 +21,17 @@ type alarmProbe struct {
 	started  time.Duration
 	tries    int
 	done     bool
-	there    bool // its kernel has answered
+	hostUp   bool // the target's kernel responded
 }
 
 func (p *alarmProbe) begin() {
 	p.started = p.w.now
 	p.tries++
-	p.part(0)
+	p.slot(0)
 }
 
-// part is one of the equal parts of the window, each of which begins with a ping.
-func (p *alarmProbe) part(i int) {
+// slot runs one of the equal parts of the window, each of which starts with a ping.
+func (p *alarmProbe) slot(i int) {
 	switch {
 	case p.done:
 		return
@@ -40,64 +39,64 @@ func (p *alarmProbe) part(i int) {
 		p.end()
 		return
 	case i%2 == 1:
-		p.probeClosedPort() // by a stream
+		p.probeClosedPort() // models the TCP probe
 	}
 	p.ping()
 	p.w.after(max(p.started+p.window*time.Duration(i+1)/probePings-p.w.now, 0), func() {
-		p.w.in(p.from, func() { p.part(i + 1) })
+		p.w.in(p.from, func() { p.slot(i + 1) })
 	})
 }
 
 func (p *alarmProbe) ping() {
 	w := p.w
-	if !p.there {
+	if !p.hostUp {
 		p.probeClosedPort()
 	}
 	if w.lost() {
 		return
 	}
 	w.after(w.latency(), func() {
-		w.in(p.to, func() { // its process answers
+		w.in(p.to, func() { // the target process replies
 			if !w.lost() {
-				w.after(w.latency(), func() { w.in(p.from, func() { p.tell(Alive) }) })
+				w.after(w.latency(), func() { w.in(p.from, func() { p.finish(Alive) }) })
 			}
 		})
 	})
 }
 
-// probeClosedPort asks the kernel, which does not stand still.
+// probeClosedPort probes the kernel, which is never paused.
 func (p *alarmProbe) probeClosedPort() {
-	if p.w.mute || p.w.rng.Float64() < 1-(1-alarmLoss)*(1-alarmLoss) { // there, or back
+	if p.w.mute || p.w.rng.Float64() < 1-(1-alarmLoss)*(1-alarmLoss) { // lost in either direction
 		return
 	}
-	p.w.after(2*p.w.latency(), func() { p.there = true })
+	p.w.after(2*p.w.latency(), func() { p.hostUp = true })
 }
 
 func (p *alarmProbe) end() {
 	switch {
 	case p.w.now-p.started >= p.window+probeLate && p.tries < probeTries:
 		p.begin()
-	case p.there:
-		p.tell(AgentGone)
+	case p.hostUp:
+		p.finish(AgentGone)
 	default:
-		p.tell(Silent)
+		p.finish(Silent)
 	}
 }
 
-func (p *alarmProbe) tell(o Outcome) {
+func (p *alarmProbe) finish(o Outcome) {
 	if !p.done {
 		p.done = true
 		p.answer(o)
 	}
 }
 
-// report brings what an observer says to the leader.
+// report delivers an observer's report to the leader.
 func (w *alarmWorld) report(r verdict.Report) {
 	term := w.term
 	w.after(w.stream(), func() { w.judge(term, r) })
 }
 
-// judge steps the leader's machine, unless another leads by then.
+// judge steps the leader's state machine, unless the term has changed.
 func (w *alarmWorld) judge(term int, ev verdict.Event) {
 	w.in(w.leader, func() {
 		if term != w.term {
@@ -111,15 +110,15 @@ func (w *alarmWorld) judge(term int, ev verdict.Event) {
 }
 
 func (w *alarmWorld) do(ev verdict.Event) {
-	if w.say != nil {
+	if w.logf != nil {
 		if _, ok := ev.(verdict.Members); !ok {
-			w.say("%v term %d: heard %T %+v", w.now, w.term, ev, ev)
+			w.logf("%v term %d: received %T %+v", w.now, w.term, ev, ev)
 		}
 	}
-	for _, a := range w.machine.Step(w.time(), ev) {
+	for _, a := range w.host.Step(w.time(), ev) {
 		w.perform(a)
 	}
-	d := w.machine.Deadline()
+	d := w.host.Deadline()
 	if d.IsZero() || d.Equal(w.ticking) {
 		return
 	}
@@ -136,8 +135,8 @@ func (w *alarmWorld) do(ev verdict.Event) {
 }
 
 func (w *alarmWorld) perform(a verdict.Action) {
-	if w.say != nil {
-		w.say("%v term %d: %T %+v", w.now, w.term, a, a)
+	if w.logf != nil {
+		w.logf("%v term %d: %T %+v", w.now, w.term, a, a)
 	}
 	switch a := a.(type) {
 	case verdict.Suspect:
@@ -157,7 +156,7 @@ func (w *alarmWorld) perform(a verdict.Action) {
 	}
 }
 
-// write puts a verdict into the log, which this leader may not be able to.
+// write commits a verdict, unless the term changes first.
 func (w *alarmWorld) write(node string, s verdict.State, until time.Time) {
 	w.mark(4, w.index[node], int(s))
 	term := w.term
@@ -179,14 +178,14 @@ func (w *alarmWorld) members() verdict.Members {
 	return verdict.Members{Nodes: out, Observers: w.ring.Observers}
 }
 
-// verify does what the leader's court does: it probes, has helpers probe, and
-// asks a quorum of voters whether it leads.
+// verify models the leader's verification: it probes, has helpers probe, and confirms its
+// leadership with a quorum of voters.
 func (w *alarmWorld) verify(v verdict.Verify) {
 	out := verdict.Probed{ID: v.ID, Helpers: map[string]verdict.Outcome{}}
-	term, left, done, ended := w.term, len(v.Helpers)+1, false, false
+	term, pending, done, ended := w.term, len(v.Helpers)+1, false, false
 	to := w.index[v.Node]
 	agreed, confirmed := 1, 2 > w.voters
-	tell := func() {
+	deliver := func() {
 		if ended && confirmed {
 			out.Confirmed = true
 			w.judge(term, out)
@@ -196,20 +195,20 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 	end := func() {
 		if !done {
 			done, ended = true, true
-			tell()
+			deliver()
 		}
 	}
-	heard := func(o verdict.Outcome, note func()) {
+	collect := func(o verdict.Outcome, record func()) {
 		if done {
 			return
 		}
-		note()
-		if left--; left == 0 || o == verdict.Alive {
+		record()
+		if pending--; pending == 0 || o == verdict.Alive {
 			end()
 		}
 	}
 	w.probe(w.leader, to, probeWindow, func(o Outcome) {
-		heard(verdict.Outcome(o), func() { out.Self = verdict.Outcome(o) })
+		collect(verdict.Outcome(o), func() { out.Self = verdict.Outcome(o) })
 	})
 	for _, helper := range v.Helpers {
 		h := w.index[helper]
@@ -217,7 +216,7 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 			w.in(h, func() {
 				w.probe(h, to, probeWindow, func(o Outcome) {
 					w.after(w.stream(), func() {
-						w.in(w.leader, func() { heard(verdict.Outcome(o), func() { out.Helpers[helper] = verdict.Outcome(o) }) })
+						w.in(w.leader, func() { collect(verdict.Outcome(o), func() { out.Helpers[helper] = verdict.Outcome(o) }) })
 					})
 				})
 			})
@@ -230,13 +229,13 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 		w.after(w.stream(), func() {
 			w.in(voter, func() {
 				if term != w.term {
-					return // it follows another
+					return // the voter has a new leader
 				}
 				w.after(w.stream(), func() {
 					w.in(w.leader, func() {
 						if agreed++; 2*agreed > w.voters {
 							confirmed = true
-							tell()
+							deliver()
 						}
 					})
 				})
@@ -244,7 +243,7 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 		})
 	}
 	w.after(alarmVerify, func() { w.in(w.leader, end) })
-	w.after(2*alarmVerify, func() { // without a quorum
+	w.after(2*alarmVerify, func() { // no quorum responded
 		w.in(w.leader, func() {
 			if end(); ended && !confirmed && term == w.term {
 				ended = false
@@ -254,15 +253,14 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 	})
 }
 
-// doubt lets voters elect another if the leader stands still for longer than
-// they wait.
-func (w *alarmWorld) doubt(term int) {
-	if w.voters == 1 || w.settling {
+// maybeElect elects a new leader if the current one stays paused beyond the election timeout.
+func (w *alarmWorld) maybeElect(term int) {
+	if w.voters == 1 || w.electing {
 		return
 	}
-	w.settling = true
+	w.electing = true
 	w.after(200*time.Millisecond+time.Duration(w.rng.Int64N(int64(400*time.Millisecond))), func() {
-		w.settling = false
+		w.electing = false
 		if term != w.term || w.now >= w.nodes[w.leader].awake {
 			return
 		}
@@ -273,32 +271,32 @@ func (w *alarmWorld) doubt(term int) {
 			}
 		}
 		if 2*len(awake) <= w.voters {
-			w.doubt(term) // nobody gets the votes
+			w.maybeElect(term) // no quorum; try again
 			return
 		}
 		w.lead(awake[w.rng.IntN(len(awake))])
 	})
 }
 
-// lead begins the term of a node.
+// lead starts a new term with node as the leader.
 func (w *alarmWorld) lead(node int) {
 	w.Elections++
 	w.term++
 	w.mark(5, node, w.term)
-	w.leader, w.machine, w.ticking = node, verdict.New(w.nodes[node].name, verdict.Defaults()), time.Time{}
+	w.leader, w.host, w.ticking = node, verdict.New(w.nodes[node].name, verdict.Defaults()), time.Time{}
 	term := w.term
-	w.after(20*time.Millisecond, func() { // its barrier
+	w.after(20*time.Millisecond, func() { // the leader's barrier
 		w.in(w.leader, func() {
 			if term == w.term {
 				w.do(w.members())
 				w.do(verdict.Term{})
-				w.write(w.names[node], verdict.OK, time.Time{}) // the court greets its own node
+				w.write(w.names[node], verdict.OK, time.Time{}) // the leader marks its own node as OK
 			}
 		})
 	})
 	for i, n := range w.nodes {
 		w.after(100*time.Millisecond+w.stream(), func() {
-			w.in(i, func() { // it hears of the leader
+			w.in(i, func() { // the node learns of the leader
 				if term != w.term {
 					return
 				}
@@ -310,6 +308,6 @@ func (w *alarmWorld) lead(node int) {
 		})
 	}
 	if w.now < w.nodes[node].awake {
-		w.doubt(term)
+		w.maybeElect(term)
 	}
 }

@@ -11,12 +11,10 @@ import (
 	"github.com/skein-dev/skein/agent/leader/verdict"
 )
 
-// An alarmWorld is a discrete-event simulation of the path from a beat to a
-// verdict: the detector of each node, the probes, the reports, elections, and
-// the machine by which the leader judges. The detectors and the machine are the
-// real ones; kernels, network and raft are modelled. Everybody lives, but
-// processes stand still now and then, and datagrams are lost. One seed is one
-// run, to the last event.
+// alarmWorld is a discrete-event simulation of the path from heartbeat to verdict: each node's
+// detector, probes, reports, elections and the leader's verdict state machine. The detectors and
+// the state machine are real; kernels, the network and Raft are modeled. No node fails, but
+// processes pause and datagrams are lost. The seed determines every event of a run.
 type alarmWorld struct {
 	rng    *rand.Rand
 	now    time.Duration
@@ -27,22 +25,22 @@ type alarmWorld struct {
 	names  []string
 	ring   *Ring
 	voters int
-	mute   bool // kernels do not answer for processes that stand still
+	mute   bool // kernels do not respond for paused processes
 
 	leader   int
 	term     int
-	machine  *verdict.Machine
+	host     *verdict.Machine
 	ticking  time.Time
 	logged   map[string]verdict.State
 	until    map[string]time.Time
-	settling bool // a new leader is being elected
+	electing bool // an election is in progress
 
 	alarmCounts
-	finger maphash.Hash                     // of all events, in order
-	say    func(format string, args ...any) // of what is judged; nil: nothing
+	hash maphash.Hash                     // hash of all events, in order
+	logf func(format string, args ...any) // traces verdict events; may be nil
 }
 
-// alarmCounts is what came of it.
+// alarmCounts are the results of a run.
 type alarmCounts struct {
 	Steps, Stalls, Suspicions, Verifications, Gones, Elections int
 	Moves                                                      int // verdicts that replace a node's Pods
@@ -62,17 +60,17 @@ type alarmNode struct {
 	name     string
 	detector *detector
 	seq      uint64
-	awake    time.Duration // until then its process stands still
-	tick     time.Duration // for when it is to be woken
+	awake    time.Duration // the process is paused until then
+	tick     time.Duration // time of the next tick
 	buf      []action
 }
 
-// The modelled world.
+// Model parameters.
 const (
-	alarmLoss   = 0.05
-	retransmit  = 200 * time.Millisecond // of a stream, where a segment was lost
-	alarmEvery  = 30 * time.Second       // between two stalls of a node
-	alarmVerify = 500 * time.Millisecond // what the leader's court waits for helpers
+	alarmLoss     = 0.05
+	retransmit    = 200 * time.Millisecond // for a lost stream segment
+	stallInterval = 30 * time.Second       // mean time between stalls of a node
+	alarmVerify   = 500 * time.Millisecond // how long the leader waits for helpers
 )
 
 var alarmStart = time.Unix(1_000_000, 0)
@@ -82,7 +80,7 @@ func newAlarmWorld(seed uint64, size int, key maphash.Seed) *alarmWorld {
 		rng: rand.New(rand.NewPCG(seed, 17)), index: map[string]int{}, names: names(size), voters: 5,
 		logged: map[string]verdict.State{}, until: map[string]time.Time{},
 	}
-	w.finger.SetSeed(key)
+	w.hash.SetSeed(key)
 	switch {
 	case size < 3:
 		w.voters = 1
@@ -95,7 +93,7 @@ func newAlarmWorld(seed uint64, size int, key maphash.Seed) *alarmWorld {
 		w.nodes = append(w.nodes, &alarmNode{name: name, detector: newDetector(name)})
 	}
 	for i := range w.nodes {
-		w.after(time.Duration(w.rng.Int64N(int64(beatEvery))), func() { w.step(i, event{kind: evView, ring: w.ring}) })
+		w.after(time.Duration(w.rng.Int64N(int64(heartbeatInterval))), func() { w.step(i, event{kind: evView, ring: w.ring}) })
 	}
 	w.stallAll(seed)
 	w.lead(0)
@@ -114,7 +112,7 @@ func (w *alarmWorld) push(e alarmEvent) {
 	w.queue.push(e)
 }
 
-// in runs do in a node's process: later, if that stands still.
+// in runs do in a node's process, after any pause has ended.
 func (w *alarmWorld) in(node int, do func()) {
 	if n := w.nodes[node]; w.now < n.awake {
 		w.after(n.awake-w.now+w.jitter(), func() { w.in(node, do) })
@@ -123,7 +121,7 @@ func (w *alarmWorld) in(node int, do func()) {
 	do()
 }
 
-// jitter is what a scheduler takes to wake somebody.
+// jitter returns a random scheduling delay.
 func (w *alarmWorld) jitter() time.Duration {
 	return time.Duration(w.rng.Int64N(int64(200 * time.Microsecond)))
 }
@@ -134,7 +132,7 @@ func (w *alarmWorld) latency() time.Duration {
 
 func (w *alarmWorld) lost() bool { return w.rng.Float64() < alarmLoss }
 
-// stream is how long a message on a connection takes one way.
+// stream returns the one-way latency of a message on a connection.
 func (w *alarmWorld) stream() time.Duration {
 	d := w.latency()
 	for wait := retransmit; w.lost(); wait *= 2 {
@@ -155,16 +153,16 @@ func (w *alarmWorld) run(d time.Duration) {
 		switch e.kind {
 		case alarmCall:
 			e.do()
-		case alarmBeat:
-			w.beaten(e)
+		case alarmHeartbeat:
+			w.deliverHeartbeat(e)
 		case alarmTick:
-			w.woken(e)
+			w.deliverTick(e)
 		}
 	}
 }
 
-// beaten delivers a beat: the socket of a process that stands still keeps it.
-func (w *alarmWorld) beaten(e alarmEvent) {
+// deliverHeartbeat delivers a heartbeat. If the process is paused, its socket buffers it.
+func (w *alarmWorld) deliverHeartbeat(e alarmEvent) {
 	n := w.nodes[e.node]
 	if w.now < n.awake {
 		e.at = n.awake + w.jitter()
@@ -172,13 +170,13 @@ func (w *alarmWorld) beaten(e alarmEvent) {
 		return
 	}
 	from := w.nodes[e.from]
-	w.step(int(e.node), event{kind: evBeat, name: from.name, incarnation: 1, seq: e.seq, view: w.ring.Hash()})
+	w.step(int(e.node), event{kind: evHeartbeat, name: from.name, incarnation: 1, seq: e.seq, view: w.ring.Hash()})
 }
 
-func (w *alarmWorld) woken(e alarmEvent) {
+func (w *alarmWorld) deliverTick(e alarmEvent) {
 	n := w.nodes[e.node]
 	if e.at != n.tick {
-		return // another deadline took its place
+		return // superseded by another deadline
 	}
 	if w.now < n.awake {
 		e.at = n.awake + w.jitter()
@@ -190,25 +188,25 @@ func (w *alarmWorld) woken(e alarmEvent) {
 	w.step(int(e.node), event{kind: evTick})
 }
 
-// step steps a node's detector and does what it wants.
+// step steps a node's detector and performs its actions.
 func (w *alarmWorld) step(node int, ev event) {
 	n := w.nodes[node]
 	n.buf = n.detector.step(w.time(), ev, n.buf[:0])
 	for _, a := range n.buf {
 		to := w.index[a.name]
 		switch a.kind {
-		case actBeat:
+		case actHeartbeat:
 			if n.seq++; !w.lost() {
-				w.push(alarmEvent{at: w.now + w.latency(), kind: alarmBeat, node: int32(to), from: int32(node), seq: n.seq})
+				w.push(alarmEvent{at: w.now + w.latency(), kind: alarmHeartbeat, node: int32(to), from: int32(node), seq: n.seq})
 			}
-		case actAsk:
-			w.probe(node, to, askWindow, func(o Outcome) {
+		case actProbe:
+			w.probe(node, to, peerProbeWindow, func(o Outcome) {
 				w.nodes[to].seq++
-				w.step(node, event{kind: evAnswer, name: a.name, incarnation: 1, seq: w.nodes[to].seq, answer: o})
+				w.step(node, event{kind: evProbeResult, name: a.name, incarnation: 1, seq: w.nodes[to].seq, outcome: o})
 			})
-		case actSay:
-			w.report(verdict.Report{Reporter: n.name, Node: a.name, Epoch: a.incarnation, Cleared: a.what == claimCleared, MachineSilent: a.unanswered})
-		case actMeet:
+		case actAnnounce:
+			w.report(verdict.Report{Reporter: n.name, Node: a.name, Epoch: a.incarnation, Cleared: a.claim == claimCleared, MachineSilent: a.unanswered})
+		case actExchange:
 		}
 	}
 	at := n.detector.deadline()
@@ -222,36 +220,36 @@ func (w *alarmWorld) step(node int, ev event) {
 	}
 }
 
-// stallAll lets the stalls of a seed happen, one after the other.
+// stallAll schedules the seed's stalls, one at a time.
 func (w *alarmWorld) stallAll(seed uint64) {
-	next, _ := iter.Pull(gossiptest.Stalls(seed, len(w.nodes), alarmEvery))
-	var one func(gossiptest.Stall)
-	one = func(s gossiptest.Stall) {
+	next, _ := iter.Pull(gossiptest.Stalls(seed, len(w.nodes), stallInterval))
+	var stall func(gossiptest.Stall)
+	stall = func(s gossiptest.Stall) {
 		w.Stalls++
 		w.mark(1, s.Node, int(s.For))
-		if w.say != nil {
-			w.say("%v %s stands still for %v", w.now, w.names[s.Node], s.For)
+		if w.logf != nil {
+			w.logf("%v %s pauses for %v", w.now, w.names[s.Node], s.For)
 		}
 		n := w.nodes[s.Node]
 		n.awake = max(n.awake, w.now+s.For)
 		if s.Node == w.leader {
-			w.doubt(w.term)
+			w.maybeElect(w.term)
 		}
 		s, _ = next()
-		w.after(s.At-w.now, func() { one(s) })
+		w.after(s.At-w.now, func() { stall(s) })
 	}
 	first, _ := next()
-	w.after(first.At, func() { one(first) })
+	w.after(first.At, func() { stall(first) })
 }
 
-// mark adds to the fingerprint of the run.
-func (w *alarmWorld) mark(kind, who, what int) {
-	for _, v := range []int{kind, who, what, int(w.now)} {
-		maphash.WriteComparable(&w.finger, v)
+// mark adds an event to the fingerprint of the run.
+func (w *alarmWorld) mark(kind, node, value int) {
+	for _, v := range []int{kind, node, value, int(w.now)} {
+		maphash.WriteComparable(&w.hash, v)
 	}
 }
 
-// An alarmEvent is of one of three kinds; beats and ticks are most of them.
+// alarmEvent is a call, a heartbeat or a tick. Most events are heartbeats and ticks.
 type alarmEvent struct {
 	at         time.Duration
 	seq        uint64
@@ -263,11 +261,11 @@ type alarmEvent struct {
 
 const (
 	alarmCall = iota
-	alarmBeat
+	alarmHeartbeat
 	alarmTick
 )
 
-// An alarmQueue is a binary heap, by time and then by order of arrival.
+// alarmQueue is a binary heap ordered by time, then by insertion order.
 type alarmQueue []alarmEvent
 
 func (q alarmQueue) before(i, j int) bool {
@@ -287,7 +285,7 @@ func (q *alarmQueue) push(e alarmEvent) {
 	}
 }
 
-// pop takes out the first event, if it is not after end.
+// pop removes and returns the first event, unless it is after end.
 func (q *alarmQueue) pop(end time.Duration) (alarmEvent, bool) {
 	h := *q
 	if len(h) == 0 || h[0].at > end {
@@ -311,7 +309,7 @@ func (q *alarmQueue) pop(end time.Duration) (alarmEvent, bool) {
 	}
 }
 
-// fingerprint tells runs apart.
+// fingerprint returns a hash that identifies the run, and its counts.
 func (w *alarmWorld) fingerprint() (uint64, alarmCounts) {
 	for _, name := range slices.Sorted(func(yield func(string) bool) {
 		for name := range w.logged {
@@ -322,5 +320,5 @@ func (w *alarmWorld) fingerprint() (uint64, alarmCounts) {
 	}) {
 		w.mark(2, w.index[name], int(w.logged[name]))
 	}
-	return w.finger.Sum64(), w.alarmCounts
+	return w.hash.Sum64(), w.alarmCounts
 }

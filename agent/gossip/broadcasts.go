@@ -5,41 +5,41 @@ import (
 	"time"
 )
 
-// So many members are told of a claim by a datagram of their own, the others
-// by gossip.
-const tellAtOnce = 64
+// maxDirectRecipients is the number of members that receive a claim in a direct datagram. The
+// others receive it through gossip.
+const maxDirectRecipients = 64
 
-// telling is how far the news of one of our claims got.
-type telling struct {
-	what  claimed
-	next  time.Time
-	pause time.Duration
+// sentClaim tracks when a claim of this node may be broadcast again.
+type sentClaim struct {
+	kind    claimKind
+	next    time.Time
+	backoff time.Duration
 }
 
-// say reports what we claim of a node and spreads it.
-func (g *Gossip) say(a action) {
+// announce reports this node's claim about a peer and broadcasts it, with backoff for repeats.
+func (g *Gossip) announce(a action) {
 	g.cfg.Report(Report{
-		Node: a.name, Incarnation: a.incarnation, Cleared: a.what == claimCleared, AgentGone: a.what == claimGone,
+		Node: a.name, Incarnation: a.incarnation, Cleared: a.claim == claimCleared, AgentGone: a.claim == claimGone,
 		MachineSilent: a.unanswered, View: g.Ring().Hash(), Silent: a.silent,
 	})
 	now := time.Now()
 	g.mu.Lock()
-	t, told := g.told[a.name]
-	if told && t.what == a.what && now.Before(t.next) || !told && a.what == claimCleared {
+	t, sent := g.sentClaims[a.name]
+	if sent && t.kind == a.claim && now.Before(t.next) || !sent && a.claim == claimCleared {
 		g.mu.Unlock()
 		return
 	}
-	if t.what != a.what || t.pause == 0 {
-		t = telling{what: a.what, pause: repeatEvery}
+	if t.kind != a.claim || t.backoff == 0 {
+		t = sentClaim{kind: a.claim, backoff: repeatInterval}
 	} else {
-		t.pause = min(2*t.pause, maxRepeat)
+		t.backoff = min(2*t.backoff, maxRepeatInterval)
 	}
-	t.next = now.Add(t.pause)
-	if g.told[a.name] = t; a.what == claimCleared {
-		delete(g.told, a.name)
+	t.next = now.Add(t.backoff)
+	if g.sentClaims[a.name] = t; a.claim == claimCleared {
+		delete(g.sentClaims, a.name)
 	}
 	g.seq++
-	c := claim{observer: g.cfg.Name, incarnation: g.cfg.Incarnation, seq: g.seq, node: a.name, boot: a.incarnation, what: a.what}
+	c := claim{observer: g.cfg.Name, incarnation: g.cfg.Incarnation, seq: g.seq, node: a.name, nodeIncarnation: a.incarnation, kind: a.claim}
 	g.mu.Unlock()
 
 	data := appendClaim(nil, c)
@@ -47,68 +47,68 @@ func (g *Gossip) say(a action) {
 		data = append(data, g.cfg.Sign(append([]byte(signedPrefix), data...))...)
 	}
 	g.record(c)
-	g.spread(c, data)
+	g.broadcastClaim(c, data)
 }
 
-// record puts a claim and works out what it changes.
+// record stores a claim and updates the member's state. It reports whether the claim was new.
 func (g *Gossip) record(c claim) bool {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.claims.news(c, g.ring) {
+	if !g.claims.isNew(c, g.ring) {
 		return false
 	}
 	g.claims.put(now, c)
-	if m := g.members[c.node]; m != nil && g.assess(now, m) {
+	if m := g.members[c.node]; m != nil && g.updateState(now, m) {
 		g.notify()
 	}
-	g.poke.Notify() // it will expire
+	g.wakeRing.Notify() // schedule its expiry
 	return true
 }
 
-// spread tells the others of a claim of ours: at once, and by gossip.
-func (g *Gossip) spread(c claim, data []byte) {
+// broadcastClaim sends a claim of this node both directly and through gossip.
+func (g *Gossip) broadcastClaim(c claim, data []byte) {
 	g.broadcasts.QueueBroadcast(newBroadcast(c, data))
 	plain := append([]byte{kindClaim}, data...)
-	g.toAll(plain)
+	g.sendToMembers(plain)
 }
 
-// toAll sends a datagram to the living members, the nearest on the ring first.
-func (g *Gossip) toAll(plain []byte) {
+// sendToMembers sends a datagram to up to maxDirectRecipients live members, in ring order.
+func (g *Gossip) sendToMembers(plain []byte) {
 	g.mu.Lock()
 	names := g.ring.Names()
 	self := g.ring.index[g.cfg.Name]
 	var addrs []netip.AddrPort
-	for i := 1; i < len(names) && len(addrs) < tellAtOnce; i++ {
+	for i := 1; i < len(names) && len(addrs) < maxDirectRecipients; i++ {
 		if m := g.members[names[(self+i)%len(names)]]; m != nil && m.dead.IsZero() {
 			addrs = append(addrs, m.Addr)
 		}
 	}
 	g.mu.Unlock()
-	out := g.seal.close(nil, plain)
+	out := g.sealer.encrypt(nil, plain)
 	for _, addr := range addrs {
 		_, _ = g.transport.write(out, addr)
 	}
 }
 
-// heardClaim takes in a claim of somebody's, which it may keep.
-func (g *Gossip) heardClaim(data []byte) {
+// handleClaim processes another node's claim. It may retain data.
+func (g *Gossip) handleClaim(data []byte) {
 	c, signed, err := parseClaim(data)
 	if err != nil || c.observer == g.cfg.Name {
 		return
 	}
 	g.mu.Lock()
-	news := g.claims.news(c, g.ring)
+	isNew := g.claims.isNew(c, g.ring)
 	g.mu.Unlock()
-	if !news {
+	if !isNew {
 		return
 	}
 	if g.cfg.Verify != nil {
-		if !g.checks.take(time.Now()) {
+		if !g.verifyLimit.take(time.Now()) {
 			return
 		}
 		if !g.cfg.Verify(c.observer, append([]byte(signedPrefix), signed...), c.sig) {
-			g.log.Warn("claim with a wrong signature", "observer", c.observer, "node", c.node)
+			g.log.Warn("claim has an invalid signature", "observer", c.observer, "node", c.node)
 			return
 		}
 	}

@@ -7,28 +7,28 @@ import (
 )
 
 const (
-	claimExpires = 25 * time.Second // without being said again
-	maxRepeat    = 8 * time.Second  // the longest pause between two sayings
-	needClaims   = 2                // observers who must agree
+	claimTTL          = 25 * time.Second // unless it is repeated
+	maxRepeatInterval = 8 * time.Second  // maximum interval between repeats
+	claimQuorum       = 2                // observers that must agree
 )
 
-// claims are what observers say of the nodes they watch. Pure; not safe for
-// concurrent use.
+// claims stores the observers' claims about the nodes that they watch. It does no I/O and is not
+// safe for concurrent use.
 type claims struct {
-	by map[string]map[string]heardClaim // node, observer
+	by map[string]map[string]storedClaim // by node, then by observer
 }
 
-type heardClaim struct {
+type storedClaim struct {
 	claim
 	until time.Time
 }
 
-func newClaims() *claims { return &claims{by: map[string]map[string]heardClaim{}} }
+func newClaims() *claims { return &claims{by: map[string]map[string]storedClaim{}} }
 
-// news says whether c could be put: it is newer than what its observer said
-// before of that node, and observer and node are so by the ring. This is cheap,
-// for use before the signature is checked.
-func (t *claims) news(c claim, ring *Ring) bool {
+// isNew reports whether c should be stored: its observer must watch the node according to ring, and
+// c must be newer than that observer's previous claim. It is cheap, so call it before verifying the
+// signature.
+func (t *claims) isNew(c claim, ring *Ring) bool {
 	if !ring.Observes(c.observer, c.node) {
 		return false
 	}
@@ -36,16 +36,16 @@ func (t *claims) news(c claim, ring *Ring) bool {
 	return !ok || c.incarnation > old.incarnation || c.incarnation == old.incarnation && c.seq > old.seq
 }
 
-// put records a claim for which news was true.
+// put stores a claim for which isNew returned true.
 func (t *claims) put(now time.Time, c claim) {
 	if t.by[c.node] == nil {
-		t.by[c.node] = map[string]heardClaim{}
+		t.by[c.node] = map[string]storedClaim{}
 	}
-	t.by[c.node][c.observer] = heardClaim{claim: c, until: now.Add(claimExpires)}
+	t.by[c.node][c.observer] = storedClaim{claim: c, until: now.Add(claimTTL)}
 }
 
-// prune drops what has expired and what the ring does not bear any more. It
-// says when to prune next (zero: never), and whether it dropped anything.
+// prune drops claims that have expired or whose observer no longer watches the node. It returns
+// when to prune next (zero for never), and whether it dropped anything.
 func (t *claims) prune(now time.Time, ring *Ring) (next time.Time, dropped bool) {
 	for node, by := range t.by {
 		for observer, c := range by {
@@ -65,16 +65,16 @@ func (t *claims) prune(now time.Time, ring *Ring) (next time.Time, dropped bool)
 	return next, dropped
 }
 
-// of tells what the observers of a node agree on: claimSilent or claimGone if
-// two of them miss it at this time, else claimCleared. Boot is the node's
-// newest incarnation that is known: what was said of an earlier one is void.
-func (t *claims) of(now time.Time, node string, boot uint64) claimed {
+// agreed returns what a node's observers agree on: claimSilent or claimGone if at least two
+// currently miss its heartbeats, otherwise claimCleared. Claims about an incarnation older than
+// nodeIncarnation are ignored.
+func (t *claims) agreed(now time.Time, node string, nodeIncarnation uint64) claimKind {
 	var silent, gone int
 	for _, c := range t.by[node] {
-		if !now.Before(c.until) || c.boot < boot {
+		if !now.Before(c.until) || c.nodeIncarnation < nodeIncarnation {
 			continue
 		}
-		switch c.what {
+		switch c.kind {
 		case claimSilent:
 			silent++
 		case claimGone:
@@ -83,17 +83,17 @@ func (t *claims) of(now time.Time, node string, boot uint64) claimed {
 		}
 	}
 	switch {
-	case silent+gone < needClaims:
+	case silent+gone < claimQuorum:
 		return claimCleared
-	case gone >= silent: // some kernels answer some only: rate limits
+	case gone >= silent: // rate limits make a kernel answer only some observers
 		return claimGone
 	default:
 		return claimSilent
 	}
 }
 
-// A broadcast is one claim on its way through memberlist's broadcasts. A newer
-// one of the same observer on the same node takes its place.
+// broadcast is a claim or hint in memberlist's broadcast queue. A newer claim by the same observer
+// about the same node replaces it.
 type broadcast struct {
 	name string
 	data []byte
@@ -103,7 +103,7 @@ func newBroadcast(c claim, data []byte) *broadcast {
 	return &broadcast{name: c.observer + "\x00" + c.node, data: data}
 }
 
-func (r *broadcast) Invalidates(memberlist.Broadcast) bool { return false } // by name instead
+func (r *broadcast) Invalidates(memberlist.Broadcast) bool { return false } // replaced by name instead
 func (r *broadcast) Name() string                          { return r.name }
 func (r *broadcast) Message() []byte                       { return r.data }
 func (r *broadcast) Finished()                             {}

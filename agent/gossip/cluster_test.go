@@ -21,13 +21,13 @@ const testPort = 7373
 
 var testKey = []byte("0123456789abcdef0123456789abcdef")
 
-// cluster is a number of nodes on one in-memory network, in one bubble.
+// cluster is a set of nodes on an in-memory network, in one synctest bubble.
 type cluster struct {
 	t     *testing.T
 	net   *gossiptest.Network
 	nodes []*node
 	keys  [][]byte
-	known sync.Map // name: true
+	known sync.Map // set of node names
 	sign  func(name string) (func([]byte) []byte, func(string, []byte, []byte) bool)
 }
 
@@ -35,7 +35,7 @@ type node struct {
 	*Gossip
 	name string
 	addr netip.AddrPort
-	stop func() // and wait
+	stop func() // stops the node and waits for it
 
 	mu      sync.Mutex
 	reports []timedReport
@@ -51,7 +51,7 @@ func newCluster(t *testing.T, n int) *cluster {
 	return newClusterWith(t, n, nil)
 }
 
-// newClusterWith gives every node a way to sign and check claims.
+// newClusterWith is like newCluster, but the nodes sign and verify claims.
 func newClusterWith(t *testing.T, n int, sign func(string) (func([]byte) []byte, func(string, []byte, []byte) bool)) *cluster {
 	c := &cluster{t: t, net: gossiptest.New(1), keys: [][]byte{testKey}, sign: sign}
 	c.net.SetDelay(500 * time.Microsecond)
@@ -67,7 +67,7 @@ func newClusterWith(t *testing.T, n int, sign func(string) (func([]byte) []byte,
 func nodeName(i int) string   { return fmt.Sprintf("n%d", i+1) }
 func nodeIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i / 250), byte(i%250 + 1)}) }
 
-// start runs one node, joined through the first one.
+// start starts a node and joins it through the first one.
 func (c *cluster) start(name string, ip netip.Addr, incarnation uint64) *node {
 	h := c.net.Host(ip)
 	packets, err := h.ListenPacket(testPort)
@@ -97,7 +97,7 @@ func (c *cluster) start(name string, ip netip.Addr, incarnation uint64) *node {
 			defer n.mu.Unlock()
 			n.reports = append(n.reports, timedReport{Report: r, at: time.Now()})
 		},
-		Logger: quiet(),
+		Logger: discardLogger(),
 	}
 	if c.sign != nil {
 		cfg.Sign, cfg.Verify = c.sign(name)
@@ -119,7 +119,7 @@ func (c *cluster) start(name string, ip netip.Addr, incarnation uint64) *node {
 	return n
 }
 
-func quiet() *slog.Logger { return testLogger(io.Discard) }
+func discardLogger() *slog.Logger { return testLogger(io.Discard) }
 
 func testLogger(to io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(to, nil)) }
 
@@ -133,7 +133,7 @@ func (c *cluster) stopAll() {
 	wg.Wait()
 }
 
-// alive counts the members that n holds alive, itself among them.
+// alive returns the number of members that n considers alive, including itself.
 func (n *node) alive() int {
 	count := 0
 	for _, m := range n.Members() {
@@ -144,7 +144,7 @@ func (n *node) alive() int {
 	return count
 }
 
-// settle waits until all hold all alive.
+// settle waits until every node sees every node as alive.
 func (c *cluster) settle() {
 	c.t.Helper()
 	defer func() {
@@ -152,7 +152,7 @@ func (c *cluster) settle() {
 			return
 		}
 		for _, n := range c.nodes {
-			c.t.Logf("%s: ring of %d, strange %v, members %v", n.name, n.Ring().Len(), n.strange, n.Members())
+			c.t.Logf("%s: ring of %d, unknown %v, members %v", n.name, n.Ring().Len(), n.unknownPeers, n.Members())
 		}
 	}()
 	c.eventually(10*time.Second, func() bool {
@@ -162,18 +162,18 @@ func (c *cluster) settle() {
 			}
 		}
 		return true
-	}, "all see all alive")
+	}, "all nodes see each other as alive")
 	time.Sleep(2 * time.Second)
 }
 
-func (c *cluster) eventually(within time.Duration, ok func() bool, what string) {
+func (c *cluster) eventually(within time.Duration, ok func() bool, desc string) {
 	c.t.Helper()
 	for start := time.Now(); time.Since(start) < within; time.Sleep(5 * time.Millisecond) {
 		if ok() {
 			return
 		}
 	}
-	c.t.Fatalf("not within %v: %s", within, what)
+	c.t.Fatalf("timed out after %v waiting until %s", within, desc)
 }
 
 func (n *node) reported() []timedReport {
@@ -200,12 +200,12 @@ func TestTwentyNodesFindADeathWithinSixHundredMilliseconds(t *testing.T) {
 					}
 				}
 				return true
-			}, "everybody suspects "+dead.name)
+			}, "all nodes suspect "+dead.name)
 			t.Logf("%s suspected by all after %v", dead.name, time.Since(died))
 			if got := c.nodes[0].Suspects(); !slices.Contains(got, dead.name) {
-				t.Errorf("Suspects() = %v, want %s among them", got, dead.name)
+				t.Errorf("Suspects() = %v, want it to include %s", got, dead.name)
 			}
-			time.Sleep(15 * time.Second) // for memberlist to find it dead
+			time.Sleep(15 * time.Second) // for memberlist to declare it dead
 			if m, _ := c.nodes[0].Member(dead.name); m.State != StateDead {
 				t.Errorf("%s is %v after 15 s, want dead", dead.name, m.State)
 			}
@@ -213,18 +213,18 @@ func TestTwentyNodesFindADeathWithinSixHundredMilliseconds(t *testing.T) {
 		for _, n := range c.nodes {
 			for _, r := range n.reported() {
 				if c.on(n) && !slices.Contains([]string{"n4", "n12", "n18"}, r.Node) {
-					t.Errorf("%s suspected %s, which lives", n.name, r.Node)
+					t.Errorf("%s suspected live node %s", n.name, r.Node)
 				}
 			}
 		}
 	})
 }
 
-// on says whether a node was not powered off.
+// on reports whether a node is still powered on.
 func (c *cluster) on(n *node) bool { return !slices.Contains([]string{"n4", "n12", "n18"}, n.name) }
 
-// Without a quorum nobody gives a verdict, and Services must not lead to what is dead
-// for as long as that lasts. A machine that answers is there, whatever its agent does.
+// Without a quorum there are no verdicts, and Services must avoid a dead host for as long as that
+// lasts. A host that responds is not suspect, whatever the state of its agent.
 func TestADeadMachineIsSuspectForAsLongAsItIsDead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -234,16 +234,16 @@ func TestADeadMachineIsSuspectForAsLongAsItIsDead(t *testing.T) {
 		first, dead, gone := c.nodes[0], c.nodes[2], c.nodes[3]
 		c.net.PowerOff(dead.addr.Addr())
 		c.net.Crash(gone.addr.Addr())
-		c.eventually(time.Second, func() bool { return slices.Equal(first.Suspects(), []string{dead.name}) }, "the dead one alone is suspect")
+		c.eventually(time.Second, func() bool { return slices.Equal(first.Suspects(), []string{dead.name}) }, "only the dead node is suspect")
 		for range testtier.Size(20, 600, 600) {
 			time.Sleep(time.Second)
 			if got := first.Suspects(); !slices.Equal(got, []string{dead.name}) {
-				t.Fatalf("%v are suspect, want %s alone", got, dead.name)
+				t.Fatalf("got suspects %v, want only %s", got, dead.name)
 			}
 		}
 		c.net.PowerOff(gone.addr.Addr())
-		c.eventually(10*time.Second, func() bool { return slices.Equal(first.Suspects(), []string{dead.name, gone.name}) }, "the other one is found dead, too")
+		c.eventually(10*time.Second, func() bool { return slices.Equal(first.Suspects(), []string{dead.name, gone.name}) }, "the second node is suspect too")
 		c.net.PowerOn(gone.addr.Addr())
-		c.eventually(10*time.Second, func() bool { return slices.Equal(first.Suspects(), []string{dead.name}) }, "it answers again")
+		c.eventually(10*time.Second, func() bool { return slices.Equal(first.Suspects(), []string{dead.name}) }, "the second node is no longer suspect")
 	})
 }

@@ -39,19 +39,19 @@ func TestMetaIsReadAsItWasWritten(t *testing.T) {
 		want := anyMeta(t)
 		data := appendMeta(nil, want)
 		if len(data) > 60 {
-			t.Fatalf("%d bytes, want few", len(data))
+			t.Fatalf("got %d bytes, want at most 60", len(data))
 		}
 		got, err := parseMeta(data)
 		if err != nil || got != want {
 			t.Fatalf("got %+v (%v), want %+v", got, err, want)
 		}
-		// A later build may say more.
+		// A newer build may append fields.
 		if got, err := parseMeta(append(data, "and more"...)); err != nil || got != want {
-			t.Fatalf("with more behind: got %+v (%v), want %+v", got, err, want)
+			t.Fatalf("with trailing data: got %+v (%v), want %+v", got, err, want)
 		}
 		for n := range data {
 			if _, err := parseMeta(data[:n]); err == nil {
-				t.Fatalf("read from the first %d of %d bytes", n, len(data))
+				t.Fatalf("parsed only the first %d of %d bytes without error", n, len(data))
 			}
 		}
 	})
@@ -63,23 +63,23 @@ func TestOnlyWhatIsNoticeableIsSaid(t *testing.T) {
 		change func(*Meta)
 		want   bool
 	}{
-		"nothing":          {func(*Meta) {}, false},
-		"a little work":    {func(m *Meta) { m.Load.CPU += 49 }, false},
-		"more work":        {func(m *Meta) { m.Load.CPU += 50 }, true},
-		"less memory used": {func(m *Meta) { m.Load.Memory -= 60 }, true},
-		"a little load":    {func(m *Meta) { m.Load.Load1 += 199 }, false},
-		"load":             {func(m *Meta) { m.Load.Load1 += 200 }, true},
-		"pressure":         {func(m *Meta) { m.Load.Pressure.IO = 100 }, true},
-		"another format":   {func(m *Meta) { m.Format++ }, true},
-		"another boot":     {func(m *Meta) { m.Incarnation++ }, true},
-		"more memory":      {func(m *Meta) { m.Load.MemoryMB *= 2 }, true},
+		"nothing":           {func(*Meta) {}, false},
+		"small CPU change":  {func(m *Meta) { m.Load.CPU += 49 }, false},
+		"large CPU change":  {func(m *Meta) { m.Load.CPU += 50 }, true},
+		"less memory used":  {func(m *Meta) { m.Load.Memory -= 60 }, true},
+		"small load change": {func(m *Meta) { m.Load.Load1 += 199 }, false},
+		"load":              {func(m *Meta) { m.Load.Load1 += 200 }, true},
+		"pressure":          {func(m *Meta) { m.Load.Pressure.IO = 100 }, true},
+		"new format":        {func(m *Meta) { m.Format++ }, true},
+		"new incarnation":   {func(m *Meta) { m.Incarnation++ }, true},
+		"more memory":       {func(m *Meta) { m.Load.MemoryMB *= 2 }, true},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			after := base
 			tt.change(&after)
-			if got := noticeable(base, after); got != tt.want {
-				t.Errorf("noticeable = %v, want %v", got, tt.want)
+			if got := significantChange(base, after); got != tt.want {
+				t.Errorf("significantChange = %v, want %v", got, tt.want)
 			}
 		})
 	}
@@ -118,145 +118,145 @@ func TestLoadIsReadFromProc(t *testing.T) {
 	delete(proc, "meminfo")
 	got, err = s.Sample()
 	if !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("without meminfo: error %v, want it said", err)
+		t.Errorf("without meminfo: got error %v, want fs.ErrNotExist", err)
 	}
 	if got.Memory != 250 || got.Pressure.Known {
-		t.Errorf("without meminfo and pressure: %+v, want the memory of before and no pressure", got)
+		t.Errorf("without meminfo and pressure: got %+v, want the previous memory value and no pressure", got)
 	}
 }
 
-func mustSeal(t testing.TB, name string, keys ...[]byte) *seal {
+func mustSealer(t testing.TB, name string, keys ...[]byte) *sealer {
 	t.Helper()
-	s, err := newSeal(name, 1, keys)
+	s, err := newSealer(name, 1, keys)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
-func everybody(string) bool { return true }
+func allKnown(string) bool { return true }
 
 var otherKey = []byte("another key of thirty-two bytes!")
 
 func TestASealedDatagramOpensOnlyAsItWas(t *testing.T) {
-	a, b, stranger := mustSeal(t, "a", testKey), mustSeal(t, "b", testKey), mustSeal(t, "b", otherKey)
-	sealed := a.close(nil, []byte("\x01hello"))
-	h, plain, err := b.open(sealed, nil, everybody)
+	a, b, outsider := mustSealer(t, "a", testKey), mustSealer(t, "b", testKey), mustSealer(t, "b", otherKey)
+	sealed := a.encrypt(nil, []byte("\x01hello"))
+	h, plain, err := b.decrypt(sealed, nil, allKnown)
 	if err != nil || string(plain) != "\x01hello" || string(h.name) != "a" || h.incarnation != 1 || h.seq != 1 {
 		t.Fatalf("got %+v %q %v", h, plain, err)
 	}
-	if _, _, err := stranger.open(sealed, nil, everybody); err == nil {
-		t.Error("opened with another key")
+	if _, _, err := outsider.decrypt(sealed, nil, allKnown); err == nil {
+		t.Error("decrypted with the wrong key")
 	}
-	if _, _, err := b.open(sealed, nil, func(string) bool { return false }); err != nil {
-		t.Error("a sender that was heard before is asked for again")
+	if _, _, err := b.decrypt(sealed, nil, func(string) bool { return false }); err != nil {
+		t.Error("a cached sender was checked again")
 	}
-	if _, _, err := mustSeal(t, "c", testKey).open(sealed, nil, func(string) bool { return false }); err == nil {
-		t.Error("opened from an unknown sender")
+	if _, _, err := mustSealer(t, "c", testKey).decrypt(sealed, nil, func(string) bool { return false }); err == nil {
+		t.Error("decrypted a datagram from an unknown sender")
 	}
 	for i := range sealed {
 		for _, bit := range []byte{1, 128} {
 			bad := bytes.Clone(sealed)
 			bad[i] ^= bit
-			if _, _, err := b.open(bad, nil, everybody); err == nil {
-				t.Errorf("opened with byte %d changed", i)
+			if _, _, err := b.decrypt(bad, nil, allKnown); err == nil {
+				t.Errorf("decrypted with byte %d modified", i)
 			}
 		}
 	}
 	for n := range sealed {
-		if _, _, err := b.open(sealed[:n], nil, everybody); err == nil {
-			t.Errorf("opened from the first %d bytes", n)
+		if _, _, err := b.decrypt(sealed[:n], nil, allKnown); err == nil {
+			t.Errorf("decrypted when truncated to %d bytes", n)
 		}
 	}
 }
 
 func TestKeysRotateWithoutAGap(t *testing.T) {
-	a, b := mustSeal(t, "a", testKey), mustSeal(t, "b", testKey)
-	talk := func(when string) {
+	a, b := mustSealer(t, "a", testKey), mustSealer(t, "b", testKey)
+	checkBothWays := func(when string) {
 		t.Helper()
-		for _, way := range [][2]*seal{{a, b}, {b, a}} {
-			if _, _, err := way[1].open(way[0].close(nil, []byte{kindBeat}), nil, everybody); err != nil {
-				t.Errorf("%s: %s does not hear %s", when, way[1].name, way[0].name)
+		for _, way := range [][2]*sealer{{a, b}, {b, a}} {
+			if _, _, err := way[1].decrypt(way[0].encrypt(nil, []byte{kindHeartbeat}), nil, allKnown); err != nil {
+				t.Errorf("%s: %s cannot decrypt datagrams from %s", when, way[1].name, way[0].name)
 			}
 		}
 	}
 	for _, round := range [][][]byte{{testKey, otherKey}, {otherKey, testKey}, {otherKey}} {
 		_ = a.setKeys(round)
-		talk("half way")
+		checkBothWays("mid-rotation")
 		_ = b.setKeys(round)
-		talk("at the end of a round")
+		checkBothWays("after a rotation step")
 	}
-	if _, _, err := a.open(mustSeal(t, "c", testKey).close(nil, []byte{kindBeat}), nil, everybody); err == nil {
-		t.Error("the old key still opens")
+	if _, _, err := a.decrypt(mustSealer(t, "c", testKey).encrypt(nil, []byte{kindHeartbeat}), nil, allKnown); err == nil {
+		t.Error("the old key is still accepted")
 	}
 	if err := a.setKeys([][]byte{[]byte("short")}); err == nil {
-		t.Error("took a key of five bytes")
+		t.Error("accepted a five-byte key")
 	}
-	talk("after a refused key")
+	checkBothWays("after a rejected key")
 }
 
 func TestBeatsCostNoMemory(t *testing.T) {
-	a, b := mustSeal(t, "a", testKey), mustSeal(t, "b", testKey)
+	a, b := mustSealer(t, "a", testKey), mustSealer(t, "b", testKey)
 	var out, plain, scratch []byte
-	beatOnce := func() {
-		plain = appendBeat(plain[:0], beat{view: 1})
-		out = a.close(out[:0], plain)
-		_, body, err := b.open(out, scratch[:0], everybody)
+	heartbeatOnce := func() {
+		plain = appendHeartbeat(plain[:0], heartbeat{view: 1})
+		out = a.encrypt(out[:0], plain)
+		_, body, err := b.decrypt(out, scratch[:0], allKnown)
 		if err != nil {
 			t.Fatal(err)
 		}
 		scratch = body[:0]
 	}
-	beatOnce()
-	if n := testing.AllocsPerRun(100, beatOnce); n > 0 {
-		t.Errorf("%v allocations to seal and open a beat, want none", n)
+	heartbeatOnce()
+	if n := testing.AllocsPerRun(100, heartbeatOnce); n > 0 {
+		t.Errorf("got %v allocations to encrypt and decrypt a heartbeat, want 0", n)
 	}
 }
 
 func BenchmarkBeat(b *testing.B) {
-	from, to := mustSeal(b, "a", testKey), mustSeal(b, "b", testKey)
+	from, to := mustSealer(b, "a", testKey), mustSealer(b, "b", testKey)
 	var out, scratch []byte
-	plain := appendBeat(nil, beat{view: 1})
+	plain := appendHeartbeat(nil, heartbeat{view: 1})
 	b.ReportAllocs()
 	for b.Loop() {
-		out = from.close(out[:0], plain)
-		_, body, _ := to.open(out, scratch[:0], everybody)
+		out = from.encrypt(out[:0], plain)
+		_, body, _ := to.decrypt(out, scratch[:0], allKnown)
 		scratch = body[:0]
 	}
 }
 
 func FuzzDatagrams(f *testing.F) {
-	s := mustSeal(f, "a", testKey)
-	f.Add(appendBeat(nil, beat{view: 3, farewell: true}))
+	s := mustSealer(f, "a", testKey)
+	f.Add(appendHeartbeat(nil, heartbeat{view: 3, farewell: true}))
 	f.Add(appendPing(nil, ping{1, 2}))
 	f.Add(appendPong(nil, pong{1}))
-	f.Add(append([]byte{kindClaim}, appendClaim(nil, claim{observer: "a", node: "b", what: claimGone, sig: []byte("x")})...))
-	f.Add(s.close(nil, []byte{kindLeave}))
+	f.Add(append([]byte{kindClaim}, appendClaim(nil, claim{observer: "a", node: "b", kind: claimGone, sig: []byte("x")})...))
+	f.Add(s.encrypt(nil, []byte{kindLeave}))
 	f.Add(appendHint(nil, hint{name: "a", incarnation: 1, seq: 2, data: []byte("blobs")}))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		// As it comes, and as the plain text of somebody with the key.
-		_, _, _ = s.open(data, nil, everybody)
+		// Use data both as a raw datagram and as plaintext from a key holder.
+		_, _, _ = s.decrypt(data, nil, allKnown)
 		if len(data) > 0 && len(data) < 900 {
-			if _, plain, err := s.open(s.close(nil, data), nil, everybody); err != nil || !bytes.Equal(plain, data) {
-				t.Fatalf("sealed %q, opened %q (%v)", data, plain, err)
+			if _, plain, err := s.decrypt(s.encrypt(nil, data), nil, allKnown); err != nil || !bytes.Equal(plain, data) {
+				t.Fatalf("encrypted %q, decrypted %q (%v)", data, plain, err)
 			}
-			_, _ = parseBeat(data[1:])
+			_, _ = parseHeartbeat(data[1:])
 			_, _ = parsePing(data[1:])
 			_, _ = parsePong(data[1:])
 		}
 		c, signed, err := parseClaim(data)
 		if err == nil && !bytes.Equal(append(appendClaim(nil, c), c.sig...), data) {
-			t.Fatalf("claim %+v is not what was read", c)
+			t.Fatalf("claim %+v does not round-trip", c)
 		}
 		if err == nil && len(signed)+len(c.sig) != len(data) {
-			t.Fatal("a part of the claim is neither signed nor signature")
+			t.Fatal("part of the claim is not covered by the signature")
 		}
 		if h, err := parseHint(data); err == nil && !bytes.Equal(appendHint(nil, h), data) {
-			t.Fatalf("hint %+v is not what was read", h)
+			t.Fatalf("hint %+v does not round-trip", h)
 		}
 		if _, err := parseHint(data); err == nil {
 			if _, _, err := parseClaim(data); err == nil {
-				t.Fatal("what is a hint is a claim to builds before")
+				t.Fatal("older builds would parse this hint as a claim")
 			}
 		}
 		if m, err := parseMeta(data); err == nil {
@@ -271,61 +271,61 @@ func FuzzDatagrams(f *testing.F) {
 
 func TestClaimsNeedTwoObserversOfMyView(t *testing.T) {
 	ring := NewRing(names(12), nil)
-	by := ring.Observers("n1")
-	var stranger string
+	observers := ring.Observers("n1")
+	var outsider string
 	for _, n := range names(12) {
-		if n != "n1" && !slices.Contains(by, n) {
-			stranger = n
+		if n != "n1" && !slices.Contains(observers, n) {
+			outsider = n
 		}
 	}
 	now := nowForTests
-	say := func(seq uint64, observer string, what claimed) claim {
-		return claim{observer: observer, incarnation: 1, seq: seq, node: "n1", boot: 5, what: what}
+	newClaim := func(seq uint64, observer string, kind claimKind) claim {
+		return claim{observer: observer, incarnation: 1, seq: seq, node: "n1", nodeIncarnation: 5, kind: kind}
 	}
 	tests := map[string]struct {
-		said []claim
-		want claimed
+		sent []claim
+		want claimKind
 	}{
-		"one":                     {[]claim{say(1, by[0], claimSilent)}, claimCleared},
-		"one, twice":              {[]claim{say(1, by[0], claimSilent), say(2, by[0], claimSilent)}, claimCleared},
-		"two":                     {[]claim{say(1, by[0], claimSilent), say(1, by[1], claimSilent)}, claimSilent},
-		"one and a stranger":      {[]claim{say(1, by[0], claimSilent), say(1, stranger, claimSilent)}, claimCleared},
-		"one and the node itself": {[]claim{say(1, by[0], claimSilent), say(1, "n1", claimSilent)}, claimCleared},
-		"two, one takes it back":  {[]claim{say(1, by[0], claimSilent), say(1, by[1], claimSilent), say(2, by[1], claimCleared)}, claimCleared},
-		"taken back, and played back": {
-			[]claim{say(1, by[0], claimSilent), say(2, by[1], claimCleared), say(1, by[1], claimSilent)}, claimCleared,
+		"one":                     {[]claim{newClaim(1, observers[0], claimSilent)}, claimCleared},
+		"one, twice":              {[]claim{newClaim(1, observers[0], claimSilent), newClaim(2, observers[0], claimSilent)}, claimCleared},
+		"two":                     {[]claim{newClaim(1, observers[0], claimSilent), newClaim(1, observers[1], claimSilent)}, claimSilent},
+		"one and a non-observer":  {[]claim{newClaim(1, observers[0], claimSilent), newClaim(1, outsider, claimSilent)}, claimCleared},
+		"one and the node itself": {[]claim{newClaim(1, observers[0], claimSilent), newClaim(1, "n1", claimSilent)}, claimCleared},
+		"two, one retracted":      {[]claim{newClaim(1, observers[0], claimSilent), newClaim(1, observers[1], claimSilent), newClaim(2, observers[1], claimCleared)}, claimCleared},
+		"retracted, then replayed": {
+			[]claim{newClaim(1, observers[0], claimSilent), newClaim(2, observers[1], claimCleared), newClaim(1, observers[1], claimSilent)}, claimCleared,
 		},
-		"the kernel answers both": {[]claim{say(1, by[0], claimGone), say(1, by[1], claimGone)}, claimGone},
-		"the kernel answers one":  {[]claim{say(1, by[0], claimGone), say(1, by[1], claimSilent)}, claimGone},
+		"the kernel answers both": {[]claim{newClaim(1, observers[0], claimGone), newClaim(1, observers[1], claimGone)}, claimGone},
+		"the kernel answers one":  {[]claim{newClaim(1, observers[0], claimGone), newClaim(1, observers[1], claimSilent)}, claimGone},
 		"the kernel answers one of three": {
-			[]claim{say(1, by[0], claimGone), say(1, by[1], claimSilent), say(1, by[2], claimSilent)}, claimSilent,
+			[]claim{newClaim(1, observers[0], claimGone), newClaim(1, observers[1], claimSilent), newClaim(1, observers[2], claimSilent)}, claimSilent,
 		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			table := newClaims()
-			for _, c := range tt.said {
-				if table.news(c, ring) {
+			for _, c := range tt.sent {
+				if table.isNew(c, ring) {
 					table.put(now, c)
 				}
 			}
-			if got := table.of(now, "n1", 5); got != tt.want {
-				t.Errorf("agreed on %v, want %v", got, tt.want)
+			if got := table.agreed(now, "n1", 5); got != tt.want {
+				t.Errorf("got %v, want %v", got, tt.want)
 			}
-			if got := table.of(now, "n1", 6); got != claimCleared {
-				t.Errorf("of the boot after: agreed on %v, want nothing", got)
+			if got := table.agreed(now, "n1", 6); got != claimCleared {
+				t.Errorf("next incarnation: got %v, want claimCleared", got)
 			}
-			if got := table.of(now.Add(claimExpires), "n1", 5); got != claimCleared {
-				t.Errorf("later: agreed on %v, want it forgotten", got)
+			if got := table.agreed(now.Add(claimTTL), "n1", 5); got != claimCleared {
+				t.Errorf("after expiry: got %v, want claimCleared", got)
 			}
-			if table.prune(now.Add(claimExpires), ring); len(table.by) > 0 {
-				t.Errorf("%d claims kept, want none", len(table.by))
+			if table.prune(now.Add(claimTTL), ring); len(table.by) > 0 {
+				t.Errorf("got %d claims after prune, want 0", len(table.by))
 			}
 		})
 	}
 }
 
-// message seals a plain text as memberlist seals its streams.
+// message encrypts plain the way memberlist encrypts its streams.
 func message(version byte, plain string) []byte {
 	length := sealHead + len(plain) + tagSize
 	head := binary.BigEndian.AppendUint32([]byte{streamSealed}, uint32(length))
@@ -344,20 +344,20 @@ func TestStreamsOfOtherShapesNeverReachMemberlist(t *testing.T) {
 		data []byte
 		ok   bool
 	}{
-		"a ping":                     {message(1, "\x00..."), true},
-		"an exchange of two":         {message(1, header("\x02")+member+member), true},
-		"one that promises too many": {message(1, header("\xce\x00\x0f\xff\xff")+member), false},
-		"or less than none":          {message(1, header("\xd3\xff\xff\xff\xff\xff\xff\xff\xff")+member), false},
-		"one with a rider":           {message(1, "\x06\x83\xa4Join\xc2\xa5Nodes\x00\xacUserStateLen\xce\x01\x00\x00\x00"+member), false},
-		"fields in another order":    {message(1, "\x06\x83\xa5Nodes\x00\xa4Join\xc2\xacUserStateLen\x00"), false},
-		"a message to the user":      {message(1, "\x08..."), false},
-		"a compressed one":           {message(1, "\x09..."), false},
-		"padded":                     {message(0, "\x00..."), false},
-		"empty":                      {message(1, ""), false},
-		"plain":                      {[]byte(header("\x01") + member), false},
-		"labelled":                   {append([]byte{244, 1, 'x'}, message(1, "\x00...")...), false},
-		"sixteen MB long":            {huge, false},
-		"cut short":                  {message(1, header("\x01")+member)[:40], false},
+		"ping":                    {message(1, "\x00..."), true},
+		"exchange of two members": {message(1, header("\x02")+member+member), true},
+		"member count too large":  {message(1, header("\xce\x00\x0f\xff\xff")+member), false},
+		"negative member count":   {message(1, header("\xd3\xff\xff\xff\xff\xff\xff\xff\xff")+member), false},
+		"user state":              {message(1, "\x06\x83\xa4Join\xc2\xa5Nodes\x00\xacUserStateLen\xce\x01\x00\x00\x00"+member), false},
+		"fields out of order":     {message(1, "\x06\x83\xa5Nodes\x00\xa4Join\xc2\xacUserStateLen\x00"), false},
+		"user message":            {message(1, "\x08..."), false},
+		"compressed":              {message(1, "\x09..."), false},
+		"padded":                  {message(0, "\x00..."), false},
+		"empty":                   {message(1, ""), false},
+		"plain":                   {[]byte(header("\x01") + member), false},
+		"labelled":                {append([]byte{244, 1, 'x'}, message(1, "\x00...")...), false},
+		"16 MB length":            {huge, false},
+		"truncated":               {message(1, header("\x01")+member)[:40], false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -371,10 +371,10 @@ func TestStreamsOfOtherShapesNeverReachMemberlist(t *testing.T) {
 
 func TestMemberlistsLinesBecomeOurs(t *testing.T) {
 	var out strings.Builder
-	logger := bridge(testLogger(&out))
+	logger := newMemberlistLogger(testLogger(&out))
 	logger.Printf("[ERR] memberlist: Failed to send %s", "x")
 	logger.Printf("[DEBUG] memberlist: noise")
-	if got := out.String(); !strings.Contains(got, `level=WARN msg="memberlist says" text="Failed to send x"`) || strings.Contains(got, "noise") {
+	if got := out.String(); !strings.Contains(got, `level=WARN msg="memberlist message" text="Failed to send x"`) || strings.Contains(got, "noise") {
 		t.Errorf("got %q", got)
 	}
 }

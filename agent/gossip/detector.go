@@ -5,140 +5,139 @@ import (
 	"time"
 )
 
-// The rhythm of the ring.
+// Timing of the failure detector.
 const (
-	beatEvery = 150 * time.Millisecond
-	// A peer is asked directly once a beat is overdue, and suspect once three are: the leader
-	// then knows whether its machine has answered meanwhile. The margin is for a network's and
-	// a scheduler's jitter.
-	beatMargin = 30 * time.Millisecond
-	// Beats may be sent so much early when a peer's beat has woken us anyway:
-	// neighbours fall into step, and a period costs one wake-up, not several.
-	beatEarly    = 30 * time.Millisecond
-	askAfter     = beatEvery + beatMargin
-	suspectAfter = 3*beatEvery + beatMargin
-	// How long the answer to the direct question may take, so that it is here
-	// before the peer is suspect.
-	askWindow = suspectAfter - askAfter - beatMargin
-	// A suspicion is said again while it lasts.
-	repeatEvery = time.Second
-	// Beats go on to an observer that the view dropped, until its view will
-	// have changed too.
+	heartbeatInterval = 150 * time.Millisecond
+	// A peer is probed when one heartbeat is overdue, and becomes suspect when three are. The
+	// report to the leader can then include whether the peer's host responded. The margin allows
+	// for network and scheduler jitter.
+	heartbeatMargin = 30 * time.Millisecond
+	// Heartbeats may be sent this much early when a peer's heartbeat has woken the process anyway.
+	// Neighbors then synchronize, and each period costs one wakeup instead of several.
+	heartbeatEarly = 30 * time.Millisecond
+	probeAfter     = heartbeatInterval + heartbeatMargin
+	suspectAfter   = 3*heartbeatInterval + heartbeatMargin
+	// A direct probe must finish within this window, so that its result arrives before the peer
+	// becomes suspect.
+	peerProbeWindow = suspectAfter - probeAfter - heartbeatMargin
+	// A suspicion is repeated at this interval while it lasts.
+	repeatInterval = time.Second
+	// A former observer receives heartbeats for this long, until its own ring has changed too.
 	lingerFor = 3 * time.Second
-	// A step this much later than asked for means that this process slept, and
-	// says nothing of the others.
-	lateAfter = beatEvery / 2
-	// Two views of the ring that differ for longer than news take to spread:
-	// somebody missed one, and is told by an exchange of the membership.
-	oddFor    = 2 * time.Second
-	meetPause = 5 * time.Second  // between two such exchanges
-	meetAgain = 20 * time.Second // with the same peer
+	// A step that runs this long after its deadline means that this process was paused. The delay
+	// says nothing about the peers.
+	pauseThreshold = heartbeatInterval / 2
+	// If two nodes' rings differ for longer than gossip takes to spread, one of them missed an
+	// update. A membership exchange repairs that.
+	ringMismatchTimeout  = 2 * time.Second
+	exchangeInterval     = 5 * time.Second  // between any two exchanges
+	peerExchangeInterval = 20 * time.Second // between exchanges with the same peer
 )
 
-// An event is something the detector is told. Which fields count depends on kind.
+// event is an input to the detector. The fields that are set depend on kind.
 type event struct {
 	kind        eventKind
-	name        string // evBeat, evAnswer
-	incarnation uint64 // of the sender; evBeat, evAnswer
+	name        string // evHeartbeat, evProbeResult
+	incarnation uint64 // the sender's; evHeartbeat, evProbeResult
 	seq         uint64
-	farewell    bool    // evBeat
-	view        uint64  // evBeat: hash of the sender's ring
-	answer      Outcome // evAnswer
+	farewell    bool    // evHeartbeat
+	view        uint64  // evHeartbeat: hash of the sender's ring
+	outcome     Outcome // evProbeResult
 	ring        *Ring   // evView
 }
 
 type eventKind int
 
 const (
-	evTick   eventKind = iota // the deadline has come
-	evBeat                    // a beat arrived
-	evAnswer                  // what became of an ask
-	evView                    // the ring has changed
-	evLeader                  // there is a new leader, who has heard no report yet
+	evTick        eventKind = iota // the deadline has passed
+	evHeartbeat                    // a heartbeat arrived
+	evProbeResult                  // a probe finished
+	evView                         // the ring has changed
+	evLeader                       // a new leader, which has no reports yet
 )
 
-// An action is something the detector wants done.
+// action is an output of the detector, for the caller to perform.
 type action struct {
 	kind        actionKind
 	name        string
-	farewell    bool          // actBeat
-	incarnation uint64        // actSay: of the suspect
-	what        claimed       // actSay
-	silent      time.Duration // actSay
-	unanswered  bool          // actSay: the suspect was asked in vain
+	farewell    bool          // actHeartbeat
+	incarnation uint64        // actAnnounce: the suspect's
+	claim       claimKind     // actAnnounce
+	silent      time.Duration // actAnnounce
+	unanswered  bool          // actAnnounce: a probe got no response
 }
 
 type actionKind int
 
 const (
-	actBeat actionKind = iota // send a beat to name
-	actAsk                    // probe name within askWindow and tell the outcome
-	actSay                    // report what is claimed of name, and spread it
-	actMeet                   // exchange the membership with name
+	actHeartbeat actionKind = iota // send a heartbeat to name
+	actProbe                       // probe name within peerProbeWindow and pass back the outcome
+	actAnnounce                    // report and broadcast a claim about name
+	actExchange                    // exchange membership with name
 )
 
-// A detector decides whom to send beats to and whose beats are missed. It is
-// pure: it knows the time and the news it is given and nothing else, so that
-// it can be run by the million. It is not safe for concurrent use.
+// detector decides which nodes to send heartbeats to and which peers are suspect. It is a pure
+// state machine, driven only by the times and events passed to it, so that millions of runs can be
+// simulated. It is not safe for concurrent use.
 type detector struct {
-	self     string
-	ring     *Ring
-	targets  []target
-	peers    []*peer // whom I watch, in the order of the ring: few
-	nextBeat time.Time
-	wake     time.Time // when step wants to be called again; zero: nothing to wait for
-	slept    time.Duration
-	meet     time.Time // no exchange before
+	self          string
+	ring          *Ring
+	targets       []target
+	peers         []*peer // the few watched nodes, in ring order
+	nextHeartbeat time.Time
+	wake          time.Time // when step must be called next; zero if never
+	paused        time.Duration
+	nextExchange  time.Time // earliest time of the next exchange
 }
 
-// A target is an observer of mine.
+// target is a node that observes this one.
 type target struct {
 	name  string
-	until time.Time // zero: for as long as the view lasts
+	until time.Time // zero while it is a current observer
 }
 
-// A peer is a node that I watch.
+// peer is a node that this one watches.
 type peer struct {
 	name             string
 	incarnation, seq uint64
-	heard            time.Time // zero until the first beat: nothing is missed before
-	asked            time.Time // since it was last heard
-	said             time.Time // when the suspicion was last told
-	odd              time.Time // since when its view differs from mine
+	lastSeen         time.Time // zero until the first heartbeat, before which none is missed
+	lastProbe        time.Time // last probe since the last heartbeat
+	lastAnnounced    time.Time // when the suspicion was last announced
+	mismatchSince    time.Time // since when its ring differs from this node's
 	suspect          bool
-	gone             bool // its kernel answers, its agent does not
-	unanswered       bool // neither answered when it was last asked
+	gone             bool // its kernel responds, but its agent does not
+	unanswered       bool // neither responded to the last probe
 }
 
 func newDetector(self string) *detector {
 	return &detector{self: self, ring: NewRing(nil, nil)}
 }
 
-// step takes in one event at a time that never goes back, and appends what to
-// do to buf. Afterwards deadline says when to step again at the latest.
+// step processes one event and appends the resulting actions to buf. now must never decrease. The
+// caller must call step again no later than deadline.
 func (d *detector) step(now time.Time, ev event, buf []action) []action {
-	d.forgive(now)
+	d.compensatePause(now)
 	switch ev.kind {
 	case evTick:
-	case evBeat:
-		buf = d.beat(now, ev, buf)
-	case evAnswer:
-		buf = d.answer(now, ev, buf)
+	case evHeartbeat:
+		buf = d.onHeartbeat(now, ev, buf)
+	case evProbeResult:
+		buf = d.onProbeResult(now, ev, buf)
 	case evView:
-		d.view(now, ev.ring)
+		d.onRing(now, ev.ring)
 	case evLeader:
 		for _, p := range d.peers {
-			p.said = time.Time{}
+			p.lastAnnounced = time.Time{}
 		}
 	}
-	buf = d.beats(now, ev.kind == evBeat, buf)
-	buf = d.judge(now, buf)
-	d.plan()
+	buf = d.sendHeartbeats(now, ev.kind == evHeartbeat, buf)
+	buf = d.checkPeers(now, buf)
+	d.updateDeadline()
 	return buf
 }
 
-// peer returns the one of this name, nil if I do not watch it. Names come from
-// packets: this allocates nothing.
+// peer returns the named peer, or nil if it is not watched. It is called for every packet and does
+// not allocate.
 func (d *detector) peer(name string) *peer {
 	for _, p := range d.peers {
 		if p.name == name {
@@ -148,23 +147,23 @@ func (d *detector) peer(name string) *peer {
 	return nil
 }
 
-// deadline is when to step again; zero means that nothing is waited for.
+// deadline returns when step must be called next, or zero if nothing is pending.
 func (d *detector) deadline() time.Time { return d.wake }
 
-// forgive moves everything that is waited for by the time that this process
-// slept beyond its deadline: packets may have been dropped or not been sent.
-func (d *detector) forgive(now time.Time) {
-	if d.wake.IsZero() || now.Sub(d.wake) <= lateAfter {
+// compensatePause extends all deadlines by the time that this process was paused, because packets
+// may have been dropped or not sent in the meantime.
+func (d *detector) compensatePause(now time.Time) {
+	if d.wake.IsZero() || now.Sub(d.wake) <= pauseThreshold {
 		return
 	}
 	late := now.Sub(d.wake)
-	d.slept += late
+	d.paused += late
 	for _, p := range d.peers {
-		if !p.heard.IsZero() {
-			p.heard = p.heard.Add(late)
+		if !p.lastSeen.IsZero() {
+			p.lastSeen = p.lastSeen.Add(late)
 		}
-		if !p.asked.IsZero() {
-			p.asked = p.asked.Add(late)
+		if !p.lastProbe.IsZero() {
+			p.lastProbe = p.lastProbe.Add(late)
 		}
 	}
 	for i := range d.targets {
@@ -175,67 +174,67 @@ func (d *detector) forgive(now time.Time) {
 	d.wake = now
 }
 
-func (d *detector) beat(now time.Time, ev event, buf []action) []action {
+func (d *detector) onHeartbeat(now time.Time, ev event, buf []action) []action {
 	p := d.peer(ev.name)
 	if p == nil || ev.incarnation < p.incarnation || ev.incarnation == p.incarnation && ev.seq <= p.seq {
-		return buf // not mine to watch, or played back
+		return buf // not watched, or a replay
 	}
-	if p.heard.IsZero() { // of its first beat on we are in step with it
-		d.nextBeat = now
+	if p.lastSeen.IsZero() { // synchronize with the peer's first heartbeat
+		d.nextHeartbeat = now
 	}
-	buf = d.alive(now, p, ev, buf)
+	buf = d.markAlive(now, p, ev, buf)
 	if ev.farewell {
-		p.heard = time.Time{}
+		p.lastSeen = time.Time{}
 	}
 	switch {
 	case ev.view == d.ring.Hash():
-		p.odd = time.Time{}
-	case p.odd.IsZero():
-		p.odd = now
-	case now.Sub(p.odd) >= oddFor && !now.Before(d.meet):
-		p.odd, d.meet = now.Add(meetAgain), now.Add(meetPause)
-		buf = append(buf, action{kind: actMeet, name: p.name})
+		p.mismatchSince = time.Time{}
+	case p.mismatchSince.IsZero():
+		p.mismatchSince = now
+	case now.Sub(p.mismatchSince) >= ringMismatchTimeout && !now.Before(d.nextExchange):
+		p.mismatchSince, d.nextExchange = now.Add(peerExchangeInterval), now.Add(exchangeInterval)
+		buf = append(buf, action{kind: actExchange, name: p.name})
 	}
 	return buf
 }
 
-// alive notes a sign of life and takes a suspicion back.
-func (d *detector) alive(now time.Time, p *peer, ev event, buf []action) []action {
+// markAlive records a sign of life and clears any suspicion.
+func (d *detector) markAlive(now time.Time, p *peer, ev event, buf []action) []action {
 	p.incarnation, p.seq = ev.incarnation, ev.seq
-	if now.After(p.heard) {
-		p.heard = now
+	if now.After(p.lastSeen) {
+		p.lastSeen = now
 	}
-	p.asked, p.gone, p.unanswered = time.Time{}, false, false
+	p.lastProbe, p.gone, p.unanswered = time.Time{}, false, false
 	if p.suspect {
 		p.suspect = false
-		buf = append(buf, action{kind: actSay, name: p.name, incarnation: p.incarnation, what: claimCleared})
+		buf = append(buf, action{kind: actAnnounce, name: p.name, incarnation: p.incarnation, claim: claimCleared})
 	}
 	return buf
 }
 
-func (d *detector) answer(now time.Time, ev event, buf []action) []action {
+func (d *detector) onProbeResult(now time.Time, ev event, buf []action) []action {
 	p := d.peer(ev.name)
-	if p == nil || p.heard.IsZero() {
+	if p == nil || p.lastSeen.IsZero() {
 		return buf
 	}
-	switch ev.answer {
+	switch ev.outcome {
 	case Alive:
-		// The pong echoes a fresh challenge, so its incarnation counts even if it is
-		// lower than one heard before: a clock went back, or somebody lied.
-		return d.alive(now, p, ev, buf)
+		// The pong echoes a fresh challenge, so its incarnation is trusted even if it is lower than
+		// a previous one. That happens if a clock went backward or a heartbeat was forged.
+		return d.markAlive(now, p, ev, buf)
 	case AgentGone, Silent:
-		gone := ev.answer == AgentGone
+		gone := ev.outcome == AgentGone
 		if p.suspect && (gone != p.gone || gone == p.unanswered) {
-			p.said = time.Time{} // what is claimed has changed
+			p.lastAnnounced = time.Time{} // the claim has changed
 		}
 		p.gone, p.unanswered = gone, !gone
 	}
 	return buf
 }
 
-func (d *detector) view(now time.Time, ring *Ring) {
+func (d *detector) onRing(now time.Time, ring *Ring) {
 	d.ring = ring
-	targets := make([]target, 0, observersEach)
+	targets := make([]target, 0, observersPerNode)
 	for _, name := range ring.Observers(d.self) {
 		targets = append(targets, target{name: name})
 	}
@@ -249,7 +248,7 @@ func (d *detector) view(now time.Time, ring *Ring) {
 		targets = append(targets, old)
 	}
 	d.targets = targets
-	watched := make([]*peer, 0, observersEach)
+	watched := make([]*peer, 0, observersPerNode)
 	for _, name := range ring.Observed(d.self) {
 		p := d.peer(name)
 		if p == nil {
@@ -260,49 +259,50 @@ func (d *detector) view(now time.Time, ring *Ring) {
 	d.peers = watched
 }
 
-// beats sends those that are due, or nearly so if we are awake for another's.
-func (d *detector) beats(now time.Time, woken bool, buf []action) []action {
+// sendHeartbeats emits the heartbeats that are due, or almost due if a peer's heartbeat woke the
+// process.
+func (d *detector) sendHeartbeats(now time.Time, woken bool, buf []action) []action {
 	d.targets = slices.DeleteFunc(d.targets, func(t target) bool { return !t.until.IsZero() && !now.Before(t.until) })
-	due := d.nextBeat
+	due := d.nextHeartbeat
 	if woken {
-		due = due.Add(-beatEarly)
+		due = due.Add(-heartbeatEarly)
 	}
 	if len(d.targets) == 0 || now.Before(due) {
 		return buf
 	}
 	for _, t := range d.targets {
-		buf = append(buf, action{kind: actBeat, name: t.name, farewell: !t.until.IsZero()})
+		buf = append(buf, action{kind: actHeartbeat, name: t.name, farewell: !t.until.IsZero()})
 	}
-	d.nextBeat = now.Add(beatEvery) // late or early: no volley to catch up
+	d.nextHeartbeat = now.Add(heartbeatInterval) // never send a burst to catch up
 	return buf
 }
 
-func (d *detector) judge(now time.Time, buf []action) []action {
+func (d *detector) checkPeers(now time.Time, buf []action) []action {
 	for _, p := range d.peers {
-		if p.heard.IsZero() {
+		if p.lastSeen.IsZero() {
 			continue
 		}
-		silent := now.Sub(p.heard)
-		if silent >= askAfter && (p.asked.IsZero() || now.Sub(p.asked) >= repeatEvery) {
-			p.asked = now
-			buf = append(buf, action{kind: actAsk, name: p.name})
+		silent := now.Sub(p.lastSeen)
+		if silent >= probeAfter && (p.lastProbe.IsZero() || now.Sub(p.lastProbe) >= repeatInterval) {
+			p.lastProbe = now
+			buf = append(buf, action{kind: actProbe, name: p.name})
 		}
-		if silent < suspectAfter || p.suspect && now.Sub(p.said) < repeatEvery {
+		if silent < suspectAfter || p.suspect && now.Sub(p.lastAnnounced) < repeatInterval {
 			continue
 		}
-		p.suspect, p.said = true, now
-		what := claimSilent
+		p.suspect, p.lastAnnounced = true, now
+		kind := claimSilent
 		if p.gone {
-			what = claimGone
+			kind = claimGone
 		}
-		buf = append(buf, action{kind: actSay, name: p.name, incarnation: p.incarnation, what: what, silent: silent, unanswered: p.unanswered})
+		buf = append(buf, action{kind: actAnnounce, name: p.name, incarnation: p.incarnation, claim: kind, silent: silent, unanswered: p.unanswered})
 	}
 	return buf
 }
 
-// plan works out the deadline. While all is well it is the next beat, so that
-// watching wakes nobody.
-func (d *detector) plan() {
+// updateDeadline computes the next deadline. In a healthy cluster it is the next heartbeat, so
+// watching peers causes no extra wakeups.
+func (d *detector) updateDeadline() {
 	d.wake = time.Time{}
 	sooner := func(t time.Time) {
 		if d.wake.IsZero() || t.Before(d.wake) {
@@ -310,21 +310,21 @@ func (d *detector) plan() {
 		}
 	}
 	if len(d.targets) > 0 {
-		sooner(d.nextBeat)
+		sooner(d.nextHeartbeat)
 	}
 	for _, p := range d.peers {
-		if p.heard.IsZero() {
+		if p.lastSeen.IsZero() {
 			continue
 		}
-		if p.asked.IsZero() {
-			sooner(p.heard.Add(askAfter))
+		if p.lastProbe.IsZero() {
+			sooner(p.lastSeen.Add(probeAfter))
 		} else {
-			sooner(p.asked.Add(repeatEvery))
+			sooner(p.lastProbe.Add(repeatInterval))
 		}
 		if p.suspect {
-			sooner(p.said.Add(repeatEvery))
+			sooner(p.lastAnnounced.Add(repeatInterval))
 		} else {
-			sooner(p.heard.Add(suspectAfter))
+			sooner(p.lastSeen.Add(suspectAfter))
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// A drill drives one detector, "n1", which watches and is watched by n2 and n3.
-type drill struct {
+// harness drives the detector of n1, which watches and is watched by n2 and n3.
+type harness struct {
 	t     *testing.T
 	d     *detector
 	start time.Time
@@ -21,43 +21,43 @@ type drill struct {
 	beats int
 }
 
-func newDrill(t *testing.T) *drill {
-	r := &drill{t: t, d: newDetector("n1"), start: time.Unix(100, 0), now: time.Unix(100, 0)}
+func newHarness(t *testing.T) *harness {
+	r := &harness{t: t, d: newDetector("n1"), start: time.Unix(100, 0), now: time.Unix(100, 0)}
 	r.do(event{kind: evView, ring: NewRing(names(3), nil)})
 	return r
 }
 
-func (r *drill) do(ev event) *drill {
+func (r *harness) do(ev event) *harness {
 	for _, a := range r.d.step(r.now, ev, nil) {
 		switch a.kind {
-		case actBeat:
+		case actHeartbeat:
 			r.beats++
 			if a.farewell {
 				r.log = append(r.log, "farewell "+a.name)
 			}
-		case actAsk:
+		case actProbe:
 			r.log = append(r.log, "ask "+a.name)
-		case actMeet:
+		case actExchange:
 			r.log = append(r.log, "meet "+a.name)
-		case actSay:
-			r.log = append(r.log, fmt.Sprintf("%s %s", [...]string{"clear", "silent", "gone"}[a.what], a.name))
+		case actAnnounce:
+			r.log = append(r.log, fmt.Sprintf("%s %s", [...]string{"clear", "silent", "gone"}[a.claim], a.name))
 		}
 	}
 	return r
 }
 
-func (r *drill) beat(from ...string) *drill { return r.beatAs(1, from...) }
+func (r *harness) heartbeat(from ...string) *harness { return r.heartbeatAs(1, from...) }
 
-func (r *drill) beatAs(incarnation uint64, from ...string) *drill {
+func (r *harness) heartbeatAs(incarnation uint64, from ...string) *harness {
 	for _, name := range from {
 		r.seq++
-		r.do(event{kind: evBeat, name: name, incarnation: incarnation, seq: r.seq, view: r.d.ring.Hash()})
+		r.do(event{kind: evHeartbeat, name: name, incarnation: incarnation, seq: r.seq, view: r.d.ring.Hash()})
 	}
 	return r
 }
 
-// wait steps at every deadline.
-func (r *drill) wait(d time.Duration) *drill {
+// wait advances time by d, stepping at every deadline.
+func (r *harness) wait(d time.Duration) *harness {
 	for end := r.now.Add(d); ; {
 		at := r.d.deadline()
 		if at.IsZero() || at.After(end) {
@@ -72,148 +72,148 @@ func (r *drill) wait(d time.Duration) *drill {
 	}
 }
 
-// hear lets time pass with beats from these.
-func (r *drill) hear(d time.Duration, from ...string) *drill {
-	for range d / beatEvery {
-		r.wait(beatEvery).beat(from...)
+// receive advances time by d while the given nodes send heartbeats.
+func (r *harness) receive(d time.Duration, from ...string) *harness {
+	for range d / heartbeatInterval {
+		r.wait(heartbeatInterval).heartbeat(from...)
 	}
 	return r
 }
 
 func TestDetector(t *testing.T) {
 	tests := map[string]struct {
-		run  func(r *drill) *drill
+		run  func(r *harness) *harness
 		want []string
 	}{
-		"says nothing while beats come": {
-			func(r *drill) *drill { return r.hear(60*time.Second, "n2", "n3") }, nil,
+		"no actions while heartbeats arrive": {
+			func(r *harness) *harness { return r.receive(60*time.Second, "n2", "n3") }, nil,
 		},
-		"waits for the first beat of a member for as long as it takes": {
-			func(r *drill) *drill { return r.hear(60*time.Second, "n3") }, nil,
+		"waits indefinitely for the first heartbeat": {
+			func(r *harness) *harness { return r.receive(60*time.Second, "n3") }, nil,
 		},
-		"asks after a missed beat, suspects after three, repeats": {
-			func(r *drill) *drill { return r.beat("n2", "n3").hear(1600*time.Millisecond, "n3") },
+		"probes after one missed heartbeat, suspects after three, repeats": {
+			func(r *harness) *harness { return r.heartbeat("n2", "n3").receive(1600*time.Millisecond, "n3") },
 			[]string{"ask n2", "silent n2", "ask n2", "silent n2"},
 		},
-		"two missed beats are not enough": {
-			func(r *drill) *drill {
-				return r.beat("n2").wait(460 * time.Millisecond).beat("n2").wait(150 * time.Millisecond)
+		"two missed heartbeats are not enough": {
+			func(r *harness) *harness {
+				return r.heartbeat("n2").wait(460 * time.Millisecond).heartbeat("n2").wait(150 * time.Millisecond)
 			},
 			[]string{"ask n2"},
 		},
-		"an answer to the question is as good as a beat": {
-			func(r *drill) *drill {
-				r.beat("n2").wait(400 * time.Millisecond)
-				r.do(event{kind: evAnswer, name: "n2", incarnation: 1, seq: 5, answer: Alive})
+		"probe reply counts as a heartbeat": {
+			func(r *harness) *harness {
+				r.heartbeat("n2").wait(400 * time.Millisecond)
+				r.do(event{kind: evProbeResult, name: "n2", incarnation: 1, seq: 5, outcome: Alive})
 				return r.wait(150 * time.Millisecond)
 			},
 			[]string{"ask n2"},
 		},
-		"a kernel that answers for its agent is told as such": {
-			func(r *drill) *drill {
-				r.beat("n2").wait(400 * time.Millisecond)
-				return r.do(event{kind: evAnswer, name: "n2", answer: AgentGone}).wait(200 * time.Millisecond)
+		"kernel reply is reported as agent gone": {
+			func(r *harness) *harness {
+				r.heartbeat("n2").wait(400 * time.Millisecond)
+				return r.do(event{kind: evProbeResult, name: "n2", outcome: AgentGone}).wait(200 * time.Millisecond)
 			},
 			[]string{"ask n2", "gone n2"},
 		},
-		"and that it does not any more, at once": {
-			func(r *drill) *drill {
-				r.beat("n2").wait(400 * time.Millisecond)
-				r.do(event{kind: evAnswer, name: "n2", answer: AgentGone}).wait(200 * time.Millisecond)
-				return r.do(event{kind: evAnswer, name: "n2", answer: Silent})
+		"change from gone to silent is reported immediately": {
+			func(r *harness) *harness {
+				r.heartbeat("n2").wait(400 * time.Millisecond)
+				r.do(event{kind: evProbeResult, name: "n2", outcome: AgentGone}).wait(200 * time.Millisecond)
+				return r.do(event{kind: evProbeResult, name: "n2", outcome: Silent})
 			},
 			[]string{"ask n2", "gone n2", "silent n2"},
 		},
-		"an answer that could not be had says nothing": {
-			func(r *drill) *drill {
-				r.beat("n2").wait(400 * time.Millisecond)
-				return r.do(event{kind: evAnswer, name: "n2", answer: Unknown}).wait(200 * time.Millisecond)
+		"unknown probe outcome is ignored": {
+			func(r *harness) *harness {
+				r.heartbeat("n2").wait(400 * time.Millisecond)
+				return r.do(event{kind: evProbeResult, name: "n2", outcome: Unknown}).wait(200 * time.Millisecond)
 			},
 			[]string{"ask n2", "silent n2"},
 		},
-		"a beat clears": {
-			func(r *drill) *drill { return r.beat("n2").wait(500 * time.Millisecond).beat("n2") },
+		"heartbeat clears suspicion": {
+			func(r *harness) *harness { return r.heartbeat("n2").wait(500 * time.Millisecond).heartbeat("n2") },
 			[]string{"ask n2", "silent n2", "clear n2"},
 		},
-		"a beat played back does not": {
-			func(r *drill) *drill {
-				r.beat("n2").wait(500 * time.Millisecond)
-				return r.do(event{kind: evBeat, name: "n2", incarnation: 1, seq: 1}).do(event{kind: evBeat, name: "n2", incarnation: 0, seq: 99})
+		"replayed heartbeat does not clear suspicion": {
+			func(r *harness) *harness {
+				r.heartbeat("n2").wait(500 * time.Millisecond)
+				return r.do(event{kind: evHeartbeat, name: "n2", incarnation: 1, seq: 1}).do(event{kind: evHeartbeat, name: "n2", incarnation: 0, seq: 99})
 			},
 			[]string{"ask n2", "silent n2"},
 		},
-		"an agent that started again begins anew": {
-			func(r *drill) *drill {
-				r.beat("n2").wait(500 * time.Millisecond).do(event{kind: evBeat, name: "n2", incarnation: 2, seq: 1})
-				r.do(event{kind: evBeat, name: "n2", incarnation: 1, seq: 1000}) // the old one's, played back
+		"restarted agent resets the sequence": {
+			func(r *harness) *harness {
+				r.heartbeat("n2").wait(500 * time.Millisecond).do(event{kind: evHeartbeat, name: "n2", incarnation: 2, seq: 1})
+				r.do(event{kind: evHeartbeat, name: "n2", incarnation: 1, seq: 1000}) // replay from the old incarnation
 				for range 10 {
-					r.wait(beatEvery).beatAs(2, "n2")
+					r.wait(heartbeatInterval).heartbeatAs(2, "n2")
 				}
 				return r
 			},
 			[]string{"ask n2", "silent n2", "clear n2"},
 		},
-		"a fresh answer sets the epoch straight, also backwards": {
-			func(r *drill) *drill {
-				r.beatAs(9, "n2").wait(500*time.Millisecond).beatAs(1, "n2")
-				r.do(event{kind: evAnswer, name: "n2", incarnation: 1, seq: 2, answer: Alive})
-				return r.hear(time.Second, "n2")
+		"probe reply can lower the incarnation": {
+			func(r *harness) *harness {
+				r.heartbeatAs(9, "n2").wait(500*time.Millisecond).heartbeatAs(1, "n2")
+				r.do(event{kind: evProbeResult, name: "n2", incarnation: 1, seq: 2, outcome: Alive})
+				return r.receive(time.Second, "n2")
 			},
 			[]string{"ask n2", "silent n2", "clear n2"},
 		},
-		"a new leader is told at once": {
-			func(r *drill) *drill {
-				return r.beat("n2").wait(500 * time.Millisecond).do(event{kind: evLeader})
+		"reports to a new leader immediately": {
+			func(r *harness) *harness {
+				return r.heartbeat("n2").wait(500 * time.Millisecond).do(event{kind: evLeader})
 			},
 			[]string{"ask n2", "silent n2", "silent n2"},
 		},
-		"whoever slept forgives": {
-			func(r *drill) *drill {
-				r.hear(time.Second, "n2", "n3")
+		"local pause extends deadlines": {
+			func(r *harness) *harness {
+				r.receive(time.Second, "n2", "n3")
 				r.now = r.now.Add(5 * time.Second)
-				return r.do(event{kind: evTick}).hear(time.Second, "n2", "n3")
+				return r.do(event{kind: evTick}).receive(time.Second, "n2", "n3")
 			},
 			[]string{"ask n2", "ask n3"},
 		},
-		"also when a packet wakes it": {
-			func(r *drill) *drill {
-				r.hear(time.Second, "n2", "n3")
+		"local pause is detected on a packet too": {
+			func(r *harness) *harness {
+				r.receive(time.Second, "n2", "n3")
 				r.now = r.now.Add(5 * time.Second)
-				return r.beat("n3").hear(time.Second, "n2", "n3")
+				return r.heartbeat("n3").receive(time.Second, "n2", "n3")
 			},
 			[]string{"ask n2"},
 		},
-		"but not for longer than it slept": {
-			func(r *drill) *drill {
-				r.hear(time.Second, "n2", "n3")
+		"deadlines are extended only by the pause": {
+			func(r *harness) *harness {
+				r.receive(time.Second, "n2", "n3")
 				r.now = r.now.Add(5 * time.Second)
 				return r.do(event{kind: evTick}).wait(600 * time.Millisecond)
 			},
 			[]string{"ask n2", "ask n3", "silent n2", "silent n3"},
 		},
-		"who left the view is not missed": {
-			func(r *drill) *drill {
-				r.beat("n2", "n3").do(event{kind: evView, ring: NewRing([]string{"n1", "n3"}, nil)})
-				return r.hear(5*time.Second, "n3")
+		"node removed from the ring is not suspected": {
+			func(r *harness) *harness {
+				r.heartbeat("n2", "n3").do(event{kind: evView, ring: NewRing([]string{"n1", "n3"}, nil)})
+				return r.receive(5*time.Second, "n3")
 			},
 			nil,
 		},
-		"compares with a member whose view stays another": {
-			func(r *drill) *drill {
+		"exchanges membership when rings keep differing": {
+			func(r *harness) *harness {
 				for i := range 40 {
-					r.wait(beatEvery).beat("n3")
+					r.wait(heartbeatInterval).heartbeat("n3")
 					r.seq++
-					r.do(event{kind: evBeat, name: "n2", incarnation: 1, seq: r.seq, view: 1 + uint64(i)})
+					r.do(event{kind: evHeartbeat, name: "n2", incarnation: 1, seq: r.seq, view: 1 + uint64(i)})
 				}
 				return r
 			},
 			[]string{"meet n2"},
 		},
-		"alone it does nothing": {
-			func(r *drill) *drill {
-				r.beat("n2", "n3").do(event{kind: evView, ring: NewRing([]string{"n1"}, nil)})
+		"single node is idle": {
+			func(r *harness) *harness {
+				r.heartbeat("n2", "n3").do(event{kind: evView, ring: NewRing([]string{"n1"}, nil)})
 				if r.wait(5 * time.Second); !r.d.deadline().IsZero() {
-					r.t.Error("a lone node wants to be woken")
+					r.t.Error("a single node has a deadline")
 				}
 				return r
 			},
@@ -222,15 +222,14 @@ func TestDetector(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			if diff := cmp.Diff(tt.want, sortedRuns(tt.run(newDrill(t)).log)); diff != "" {
+			if diff := cmp.Diff(tt.want, sortedRuns(tt.run(newHarness(t)).log)); diff != "" {
 				t.Errorf("actions (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// sortedRuns sorts neighbours that say the same of different nodes: peers are
-// looked at in no order.
+// sortedRuns sorts each run of identical actions by node, because the order of peers is arbitrary.
 func sortedRuns(log []string) []string {
 	verb := func(s string) string { return s[:len(s)-2] }
 	for i := 0; i < len(log); {
@@ -245,57 +244,57 @@ func sortedRuns(log []string) []string {
 }
 
 func TestWatchingWakesNobodyWhileAllIsWell(t *testing.T) {
-	r := newDrill(t).hear(time.Second, "n2", "n3")
+	r := newHarness(t).receive(time.Second, "n2", "n3")
 	steps := 0
 	for begin := r.now; r.now.Sub(begin) < 10*time.Second; {
 		next := r.d.deadline()
 		r.now = next
 		r.do(event{kind: evTick})
 		steps++
-		r.beat("n2", "n3")
+		r.heartbeat("n2", "n3")
 	}
-	if want := int(10*time.Second/beatEvery) + 1; steps > want {
-		t.Errorf("%d wake-ups in 10 s, want no more than the %d beats", steps, want)
+	if want := int(10*time.Second/heartbeatInterval) + 1; steps > want {
+		t.Errorf("got %d wakeups in 10s, want at most %d", steps, want)
 	}
 }
 
 func TestAnObserverThatTheViewDropsIsToldGoodbyeForAWhile(t *testing.T) {
-	r := newDrill(t)
+	r := newHarness(t)
 	big := names(40)
 	r.do(event{kind: evView, ring: NewRing(big, nil)})
 	old := NewRing(names(3), nil).Observers("n1")
-	gone := slices.DeleteFunc(old, func(n string) bool { return NewRing(big, nil).Observes(n, "n1") })
-	if len(gone) == 0 {
-		t.Fatal("the views do not differ: choose other names")
+	dropped := slices.DeleteFunc(old, func(n string) bool { return NewRing(big, nil).Observes(n, "n1") })
+	if len(dropped) == 0 {
+		t.Fatal("the rings do not differ; choose other names")
 	}
 	r.wait(10 * time.Second)
-	byes := map[string]int{}
+	counts := map[string]int{}
 	for _, line := range r.log {
-		byes[line]++
+		counts[line]++
 	}
-	for _, name := range gone {
-		if got := byes["farewell "+name]; got < 15 || got > 21 {
-			t.Errorf("%d farewells to %s, want them for 3 s", got, name)
+	for _, name := range dropped {
+		if got := counts["farewell "+name]; got < 15 || got > 21 {
+			t.Errorf("got %d farewells to %s, want 15 to 21", got, name)
 		}
 	}
 }
 
 func TestAFarewellIsNotMissed(t *testing.T) {
-	r := newDrill(t).beat("n2")
-	r.do(event{kind: evBeat, name: "n2", incarnation: 1, seq: 50, farewell: true})
+	r := newHarness(t).heartbeat("n2")
+	r.do(event{kind: evHeartbeat, name: "n2", incarnation: 1, seq: 50, farewell: true})
 	if r.wait(10 * time.Second); len(r.log) > 0 {
-		t.Errorf("after a farewell: %v", r.log)
+		t.Errorf("got actions %v after a farewell, want none", r.log)
 	}
 }
 
-// TestDetectorsInABigSimulation runs the detectors of a whole cluster without a
-// network: 40 nodes, 5 % loss, six minutes, a death in each.
+// TestDetectorSimulation runs the detectors of a 40-node cluster without a network, for six minutes
+// with 5% loss and one failure per minute.
 func TestDetectorsInABigSimulation(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")
 	}
-	const size, long = 40, 6 * time.Minute
+	const size, duration = 40, 6 * time.Minute
 	rng := rand.New(rand.NewPCG(3, 9))
 	ring := NewRing(names(size), nil)
 	start := time.Unix(0, 0)
@@ -303,7 +302,7 @@ func TestDetectorsInABigSimulation(t *testing.T) {
 	seq := map[string]uint64{}
 	dead := map[string]time.Time{}
 	claims := newClaims()
-	double, steps := 0, 0
+	falseAlarms, steps := 0, 0
 	var perform func(now time.Time, self string, actions []action)
 	step := func(now time.Time, name string, ev event) {
 		steps++
@@ -312,21 +311,21 @@ func TestDetectorsInABigSimulation(t *testing.T) {
 	perform = func(now time.Time, self string, actions []action) {
 		for _, a := range actions {
 			switch a.kind {
-			case actBeat:
+			case actHeartbeat:
 				seq[self]++
 				if rng.Float64() >= 0.05 && dead[a.name].IsZero() {
-					step(now, a.name, event{kind: evBeat, name: self, incarnation: 1, seq: seq[self], view: ring.Hash()})
+					step(now, a.name, event{kind: evHeartbeat, name: self, incarnation: 1, seq: seq[self], view: ring.Hash()})
 				}
-			case actAsk: // two pings, each lost on one of two ways or not
+			case actProbe: // two pings, each of which may be lost in either direction
 				if rng.Float64() >= 0.0975*0.0975 && dead[a.name].IsZero() {
 					seq[a.name]++
-					step(now, self, event{kind: evAnswer, name: a.name, incarnation: 1, seq: seq[a.name], answer: Alive})
+					step(now, self, event{kind: evProbeResult, name: a.name, incarnation: 1, seq: seq[a.name], outcome: Alive})
 				}
-			case actSay:
+			case actAnnounce:
 				seq[self]++
-				claims.put(now, claim{observer: self, incarnation: 1, seq: seq[self], node: a.name, boot: a.incarnation, what: a.what})
-				if claims.of(now, a.name, 1) == claimSilent && dead[a.name].IsZero() {
-					double++
+				claims.put(now, claim{observer: self, incarnation: 1, seq: seq[self], node: a.name, nodeIncarnation: a.incarnation, kind: a.claim})
+				if claims.agreed(now, a.name, 1) == claimSilent && dead[a.name].IsZero() {
+					falseAlarms++
 				}
 			}
 		}
@@ -335,13 +334,13 @@ func TestDetectorsInABigSimulation(t *testing.T) {
 		detectors[name] = newDetector(name)
 	}
 	for _, name := range names(size) {
-		step(start.Add(time.Duration(rng.Int64N(int64(beatEvery)))), name, event{kind: evView, ring: ring})
+		step(start.Add(time.Duration(rng.Int64N(int64(heartbeatInterval)))), name, event{kind: evView, ring: ring})
 	}
 	found := map[string]time.Duration{}
-	for now := start; now.Sub(start) < long; now = now.Add(time.Millisecond) {
+	for now := start; now.Sub(start) < duration; now = now.Add(time.Millisecond) {
 		for _, name := range ring.Names() {
 			if !dead[name].IsZero() {
-				if claims.of(now, name, 1) == claimSilent && found[name] == 0 {
+				if claims.agreed(now, name, 1) == claimSilent && found[name] == 0 {
 					found[name] = now.Sub(dead[name])
 				}
 				continue
@@ -354,8 +353,8 @@ func TestDetectorsInABigSimulation(t *testing.T) {
 			dead[ring.Names()[rng.IntN(size)]] = now
 		}
 	}
-	if double > 0 {
-		t.Errorf("%d times two observers suspected a node that lives", double)
+	if falseAlarms > 0 {
+		t.Errorf("two observers suspected a live node %d times", falseAlarms)
 	}
 	for name, at := range dead {
 		if after := found[name]; after == 0 || after > 600*time.Millisecond {

@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func (n *node) state(of string) State {
-	m, ok := n.Member(of)
+func (n *node) state(name string) State {
+	m, ok := n.Member(name)
 	if !ok {
 		return -1
 	}
@@ -34,11 +34,11 @@ func TestNobodyIsSuspectAtFivePercentLoss(t *testing.T) {
 		for end := time.Now().Add(testtier.Size(5*time.Second, time.Minute, time.Minute)); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 			for _, n := range c.nodes {
 				if s := n.Suspects(); len(s) > 0 {
-					t.Fatalf("%s holds %v suspect", n.name, s)
+					t.Fatalf("%s suspects %v", n.name, s)
 				}
 				for _, m := range n.Members() {
 					if m.State != StateAlive {
-						t.Fatalf("%s holds %s %v", n.name, m.Name, m.State)
+						t.Fatalf("%s sees %s as %v", n.name, m.Name, m.State)
 					}
 				}
 			}
@@ -56,22 +56,22 @@ func TestACrashedAgentIsGoneAndNotSuspect(t *testing.T) {
 		c.eventually(600*time.Millisecond, func() bool {
 			for _, n := range c.nodes {
 				if n.state(crashed.name) == StateSuspect {
-					t.Fatalf("%s is suspect, though its kernel answers", crashed.name)
+					t.Fatalf("%s is suspect although its kernel responds", crashed.name)
 				}
 				if n != crashed && n.state(crashed.name) != StateGone {
 					return false
 				}
 			}
 			return true
-		}, "all hold it gone")
+		}, "all nodes see it as gone")
 		if got := c.nodes[0].Probe(t.Context(), crashed.name, crashed.addr).Outcome; got != AgentGone {
-			t.Errorf("probe says %v, want agent gone", got)
+			t.Errorf("got outcome %v, want agent gone", got)
 		}
-		// And the machine a little later, too.
+		// Now power off the host too.
 		c.net.PowerOff(crashed.addr.Addr())
 		c.eventually(3*time.Second, func() bool { return c.nodes[0].state(crashed.name) == StateSuspect }, "it is suspect")
 		if got := c.nodes[0].Probe(t.Context(), crashed.name, crashed.addr).Outcome; got != Silent {
-			t.Errorf("probe says %v, want silent", got)
+			t.Errorf("got outcome %v, want silent", got)
 		}
 	})
 }
@@ -90,7 +90,7 @@ func TestASuspectThatIsHeardAgainIsAlive(t *testing.T) {
 		select {
 		case <-changed:
 		default:
-			t.Error("Changed was not told")
+			t.Error("Changed was not signaled")
 		}
 		var cleared bool
 		for _, o := range c.nodes {
@@ -114,12 +114,12 @@ func TestReportsAreRepeatedAndSaidToANewLeaderAtOnce(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		got := c.nodes[0].reported()
 		if len(got) < 4 || len(got) > 6 {
-			t.Errorf("%d reports in 5 s, want one a second", len(got))
+			t.Errorf("got %d reports in 5s, want one per second", len(got))
 		}
 		before := len(got)
 		c.nodes[0].LeaderChanged()
 		if got := c.nodes[0].reported(); len(got) != before+1 {
-			t.Errorf("%d new reports to a new leader, want 1", len(got)-before)
+			t.Errorf("got %d reports after a leader change, want 1", len(got)-before)
 		}
 	})
 }
@@ -137,23 +137,23 @@ func TestKeysOfAClusterRotateWhileItRuns(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 		}
-		time.Sleep(40 * time.Second) // full exchanges, too
+		time.Sleep(40 * time.Second) // long enough for full exchanges
 		for _, n := range c.nodes {
 			if n.alive() != 5 || len(n.reported()) > 0 {
-				t.Errorf("%s holds %d alive after %d reports, want 5 and none", n.name, n.alive(), len(n.reported()))
+				t.Errorf("%s has %d live members and %d reports, want 5 and 0", n.name, n.alive(), len(n.reported()))
 			}
 			if keys := n.keyring.GetKeys(); len(keys) != 1 || !bytes.Equal(keys[0], otherKey) {
-				t.Errorf("%s keeps %d keys in its keyring", n.name, len(keys))
+				t.Errorf("%s has %d keys in its keyring, want only the new one", n.name, len(keys))
 			}
 		}
-		stranger := mustSeal(t, "n1", testKey)
-		if _, _, err := c.nodes[1].seal.open(stranger.close(nil, []byte{kindBeat}), nil, everybody); err == nil {
-			t.Error("the old key still opens")
+		stranger := mustSealer(t, "n1", testKey)
+		if _, _, err := c.nodes[1].sealer.decrypt(stranger.encrypt(nil, []byte{kindHeartbeat}), nil, allKnown); err == nil {
+			t.Error("the old key is still accepted")
 		}
 	})
 }
 
-// signatures gives each node a key of its own, as certificates do.
+// signatures gives each node its own signing key.
 func signatures() func(name string) (func([]byte) []byte, func(string, []byte, []byte) bool) {
 	keyOf := func(name string) ed25519.PrivateKey {
 		seed := make([]byte, ed25519.SeedSize)
@@ -189,36 +189,36 @@ func TestALiarWithTheGossipKeyKillsNobody(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 			incarnation++
 			for _, n := range c.nodes {
-				// Claims in the observers' names, under their names and an unknown one.
+				// Forge claims from the observers and from an unknown node.
 				for i, by := range append(ring.Observers(victim.name), "nobody") {
-					liar, _ := newSeal(by, incarnation, c.keys)
+					forger, _ := newSealer(by, incarnation, c.keys)
 					data := appendClaim([]byte{kindClaim}, claim{
-						observer: by, incarnation: incarnation, seq: uint64(i), node: victim.name, boot: incarnation, what: claimSilent,
+						observer: by, incarnation: incarnation, seq: uint64(i), node: victim.name, nodeIncarnation: incarnation, kind: claimSilent,
 						sig: []byte("forged"),
 					})
-					_, _ = write(liar.close(nil, append(data, "forged"...)), n.addr)
+					_, _ = write(forger.encrypt(nil, append(data, "forged"...)), n.addr)
 				}
-				liar, _ := newSeal("nobody", incarnation, c.keys)
-				_, _ = write(liar.close(nil, appendBeat(nil, beat{})), n.addr)
-				left, _ := newSeal(victim.name, incarnation, c.keys)
-				_, _ = write(left.close(nil, []byte{kindLeave}), n.addr)
-				// memberlist's packets, wrongly padded, too short, and noise.
+				forger, _ := newSealer("nobody", incarnation, c.keys)
+				_, _ = write(forger.encrypt(nil, appendHeartbeat(nil, heartbeat{})), n.addr)
+				left, _ := newSealer(victim.name, incarnation, c.keys)
+				_, _ = write(left.encrypt(nil, []byte{kindLeave}), n.addr)
+				// Send memberlist packets that are badly padded, truncated or random.
 				for _, b := range [][]byte{{0, 1, 2}, {1}, bytes.Repeat([]byte{1}, 40), noise(200), {244, 3, 1}} {
 					_, _ = write(b, n.addr)
 				}
 			}
 			for _, n := range c.nodes {
 				if n != victim && n.state(victim.name) != StateAlive {
-					t.Fatalf("%s holds %s %v", n.name, victim.name, n.state(victim.name))
+					t.Fatalf("%s sees %s as %v", n.name, victim.name, n.state(victim.name))
 				}
 				if len(n.Members()) != 6 {
-					t.Fatalf("%s holds %d members, want 6", n.name, len(n.Members()))
+					t.Fatalf("%s has %d members, want 6", n.name, len(n.Members()))
 				}
 			}
 		}
-		// A real death is found all the same.
+		// A real failure is still detected.
 		c.net.PowerOff(victim.addr.Addr())
-		c.eventually(time.Second, func() bool { return c.nodes[0].state(victim.name) == StateSuspect }, "the death is found")
+		c.eventually(time.Second, func() bool { return c.nodes[0].state(victim.name) == StateSuspect }, "the failure is detected")
 	})
 }
 
@@ -236,29 +236,29 @@ func TestWhoIsThrownOutCountsNoMore(t *testing.T) {
 		defer c.stopAll()
 		c.known.Store("outcast", true)
 		c.settle()
-		outcast := c.start("outcast", netip.MustParseAddr("10.9.9.9"), 1)
+		removed := c.start("outcast", netip.MustParseAddr("10.9.9.9"), 1)
 		time.Sleep(2 * time.Second)
-		defer outcast.stop()
-		c.known.Delete("outcast") // thrown out
+		defer removed.stop()
+		c.known.Delete("outcast") // remove it from the cluster
 		for _, n := range c.nodes {
 			n.Refresh()
 		}
 		time.Sleep(time.Second)
 		for _, n := range c.nodes {
 			if _, ok := n.Member("outcast"); ok || n.Ring().Has("outcast") {
-				t.Errorf("%s still holds the one that was thrown out", n.name)
+				t.Errorf("%s still has the removed node", n.name)
 			}
 			if slices.Contains(n.Ring().Observers("n1"), "outcast") {
-				t.Errorf("%s lets it observe", n.name)
+				t.Errorf("%s still has the removed node as an observer", n.name)
 			}
 		}
-		if got := outcast.Probe(t.Context(), "n1", c.nodes[0].addr).Outcome; got == Alive {
-			t.Error("n1 answers the pings of one that is no member")
+		if got := removed.Probe(t.Context(), "n1", c.nodes[0].addr).Outcome; got == Alive {
+			t.Error("n1 answers pings from a removed node")
 		}
 		time.Sleep(40 * time.Second)
 		for _, n := range c.nodes {
 			if n.alive() != 5 {
-				t.Errorf("%s holds %d alive, want 5", n.name, n.alive())
+				t.Errorf("%s has %d live members, want 5", n.name, n.alive())
 			}
 		}
 	})
@@ -275,14 +275,14 @@ func TestAPartitionHealsAndAllFindBack(t *testing.T) {
 				c.net.Cut(a.addr.Addr(), b.addr.Addr())
 			}
 		}
-		time.Sleep(3 * time.Minute) // memberlist forgets the dead after 30 s
+		time.Sleep(3 * time.Minute) // memberlist forgets dead members after 30 s
 		if got := c.nodes[0].alive(); got != 3 {
-			t.Errorf("%d alive on one side, want 3", got)
+			t.Errorf("got %d live members on one side, want 3", got)
 		}
 		c.net.Heal()
 		c.eventually(40*time.Second, func() bool {
 			return !slices.ContainsFunc(c.nodes, func(n *node) bool { return n.alive() != 6 })
-		}, "all hold all alive")
+		}, "all nodes see each other as alive")
 	})
 }
 
@@ -294,10 +294,10 @@ func TestANodeThatLostEverybodyFindsBackByItself(t *testing.T) {
 		c.net.PowerOff(c.nodes[2].addr.Addr())
 		time.Sleep(3 * time.Minute)
 		if got := c.nodes[2].alive(); got != 1 {
-			t.Errorf("the lone one holds %d alive, want itself", got)
+			t.Errorf("the isolated node has %d live members, want 1", got)
 		}
 		c.net.PowerOn(c.nodes[2].addr.Addr())
-		c.eventually(20*time.Second, func() bool { return c.nodes[2].alive() == 3 && c.nodes[0].alive() == 3 }, "all are back")
+		c.eventually(20*time.Second, func() bool { return c.nodes[2].alive() == 3 && c.nodes[0].alive() == 3 }, "all nodes have reconnected")
 	})
 }
 
@@ -318,9 +318,9 @@ func TestAnAgentMayComeBackAtAnotherAddress(t *testing.T) {
 				}
 			}
 			return true
-		}, "all know the new address")
+		}, "all nodes have the new address")
 		if got := c.nodes[0].Probe(t.Context(), old.name, moved.addr); got.Outcome != Alive || got.Incarnation != 2 {
-			t.Errorf("probe says %+v, want alive with epoch 2", got)
+			t.Errorf("got %+v, want alive with incarnation 2", got)
 		}
 	})
 }
@@ -334,7 +334,7 @@ func TestANewcomerThatIsNotYetKnownIsWelcomedLater(t *testing.T) {
 		defer n.stop()
 		time.Sleep(10 * time.Second)
 		if _, ok := c.nodes[0].Member("late"); ok {
-			t.Error("a member that nobody enrolled")
+			t.Error("an unenrolled node became a member")
 		}
 		c.known.Store("late", true)
 		for _, o := range append(c.nodes, n) {
@@ -342,7 +342,7 @@ func TestANewcomerThatIsNotYetKnownIsWelcomedLater(t *testing.T) {
 		}
 		c.eventually(3*time.Second, func() bool {
 			return c.nodes[0].alive() == 4 && c.nodes[2].alive() == 4 && n.alive() == 4
-		}, "all know the newcomer")
+		}, "all nodes see the new node")
 	})
 }
 
@@ -354,10 +354,10 @@ func TestWhoStopsOnPurposeHasLeft(t *testing.T) {
 		c.nodes[3].stop()
 		for _, n := range c.nodes[:3] {
 			if got := n.state("n4"); got != StateLeft {
-				t.Errorf("%s holds it %v, want left", n.name, got)
+				t.Errorf("%s sees it as %v, want left", n.name, got)
 			}
 			if len(n.reported()) > 0 {
-				t.Errorf("%s misses its beats, though it said that it stops", n.name)
+				t.Errorf("%s suspects a node that announced its shutdown", n.name)
 			}
 		}
 		c.nodes[3] = c.start("n4", nodeIP(3), 2)
@@ -374,7 +374,7 @@ func TestEverybodyKnowsEverybodysLoad(t *testing.T) {
 		busy.mu.Lock()
 		busy.meta.Load.CPU, busy.meta.Load.Pressure = 900, Pressure{Known: true, IO: 450}
 		busy.mu.Unlock()
-		// Gossip misses a node now and then; the next full exchange repairs it.
+		// Gossip occasionally misses a node; the next full exchange repairs that.
 		c.eventually(45*time.Second, func() bool {
 			for _, n := range c.nodes {
 				m, _ := n.Member(busy.name)
@@ -383,7 +383,7 @@ func TestEverybodyKnowsEverybodysLoad(t *testing.T) {
 				}
 			}
 			return true
-		}, "all know it")
+		}, "all nodes have the new load")
 	})
 }
 
@@ -395,25 +395,25 @@ func TestAProbeTellsWhoAnswers(t *testing.T) {
 		n, at := c.nodes[0], c.nodes[1].addr
 		probe := func(name string, addr netip.AddrPort) Outcome { return n.Probe(t.Context(), name, addr).Outcome }
 		if got := probe("n2", at); got != Alive {
-			t.Errorf("a living one: %v", got)
+			t.Errorf("live agent: got %v, want alive", got)
 		}
 		if got := probe("n1", at); got != AgentGone {
-			t.Errorf("another agent at the address: %v, want agent gone (its machine answers)", got)
+			t.Errorf("different agent at the address: got %v, want agent gone", got)
 		}
 		if got := probe("n2", netip.AddrPortFrom(at.Addr(), 9)); got != AgentGone {
-			t.Errorf("a closed port: %v", got)
+			t.Errorf("closed port: got %v, want agent gone", got)
 		}
-		begin := time.Now()
+		start := time.Now()
 		if got := probe("n2", netip.MustParseAddrPort("10.77.0.1:7373")); got != Silent {
-			t.Errorf("nobody there: %v", got)
+			t.Errorf("no host: got %v, want silent", got)
 		}
-		if took := time.Since(begin); took != probeWindow {
+		if took := time.Since(start); took != probeWindow {
 			t.Errorf("a silent probe took %v, want %v", took, probeWindow)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if got := n.Probe(ctx, "n2", netip.MustParseAddrPort("10.77.0.1:7373")).Outcome; got != Unknown {
-			t.Errorf("cut short: %v, want unknown", got)
+			t.Errorf("canceled: got %v, want unknown", got)
 		}
 	})
 }
@@ -429,7 +429,7 @@ func TestAKeyringIsSetInAnyOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := ring.GetKeys(); !slices.EqualFunc(got, want, bytes.Equal) {
-			t.Errorf("keyring holds %q, want %q", got, want)
+			t.Errorf("got keys %q, want %q", got, want)
 		}
 	}
 }

@@ -1,11 +1,11 @@
-// Package gossip owns who is here, how well each is, and what each says of
-// itself: memberlist over our own transport for membership and news, a ring of
-// observers that miss a node's beats within half a second, and probes by fresh
-// datagrams that tell a dead agent from a dead machine.
+// Package gossip tracks cluster membership, the health of each member and the metadata that members
+// publish. It has three parts: memberlist over a custom transport, for membership and broadcasts; a
+// ring of observers that detect missed heartbeats within half a second; and UDP probes that
+// distinguish a dead agent from a dead host.
 //
-// All of it is advice: anyone with the gossip key can lie in it. It decides
-// nothing. Verdicts on nodes are the leader's, with certified reports and
-// probes, and go through the log.
+// All of this is advisory, because any holder of the gossip key can forge it. Verdicts on nodes are
+// issued by the leader, based on authenticated reports and probes, and are committed to the Raft
+// log.
 package gossip
 
 import (
@@ -24,186 +24,182 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// Config is what the agent hands in. Fields without a remark are required.
+// Config configures a Gossip. Fields are required unless noted otherwise.
 //
-// The functions are called from several goroutines, some with memberlist's
-// lock held: they must be quick, not block, and not call back into Gossip.
+// The functions are called from several goroutines, sometimes with memberlist's lock held. They
+// must be fast, must not block, and must not call back into Gossip.
 type Config struct {
-	Name      string         // of this node
-	Advertise netip.AddrPort // where the others reach Packets and Streams
-	// Incarnation is this agent's incarnation. It must grow from one start of the
-	// agent to the next, also when the clock went back meanwhile.
+	Name      string         // this node's name
+	Advertise netip.AddrPort // address at which other nodes reach Packets and Streams
+	// Incarnation must increase with every agent start, even if the clock went backward.
 	Incarnation uint64
 
-	// Packets carries memberlist's packets and our own. Run closes it.
+	// Packets carries memberlist's packets and this package's own datagrams. Run closes it.
 	Packets net.PacketConn
-	// Streams accepts connections from certified members only. Run closes it.
+	// Streams accepts connections from authenticated members only. Run closes it.
 	Streams net.Listener
-	// Dial connects to the Streams of the node called name, or of whichever
-	// member is at addr if name is empty.
+	// Dial connects to the Streams listener of the named node. If name is empty, it accepts any
+	// member at addr.
 	Dial func(ctx context.Context, name string, addr netip.AddrPort) (net.Conn, error)
-	// DialPacket opens a connected UDP socket. The kernel must report refusals
-	// of the other end (ECONNREFUSED) on it.
+	// DialPacket opens a connected UDP socket, on which the kernel must report ECONNREFUSED.
 	DialPacket func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
-	// ProbeTCP tells whether the kernel at an address takes or refuses a
-	// connection: then its machine is there. It ends with ctx. It may be nil
-	// where every datagram to a closed port is refused.
+	// ProbeTCP reports whether the kernel at addr accepts or refuses a connection, either of which
+	// shows that the host is up. It returns when ctx is done. It may be nil if every datagram to a
+	// closed port is refused.
 	ProbeTCP func(ctx context.Context, addr netip.AddrPort) bool
-	// Keys are the gossip keys, 16, 24 or 32 bytes each. The first one seals.
+	// Keys are the gossip keys, of 16, 24 or 32 bytes each. The first is used to encrypt.
 	Keys [][]byte
 
-	// Meta is asked every few seconds what this node says of itself.
+	// Meta returns this node's metadata. It is polled every few seconds.
 	Meta func() Meta
-	// Known says whether a node belongs to the cluster. All others are ignored.
+	// Known reports whether a node belongs to the cluster. Other nodes are ignored.
 	Known func(name string) bool
-	// Domain names a node's failure domain, "" for none. Optional.
+	// Domain returns a node's failure domain, or "" if it has none. Optional.
 	Domain func(name string) string
-	// Peers lists all nodes of the cluster with the last address that is known
-	// of each, to find back to them. Optional.
+	// Peers returns all nodes of the cluster with their last known addresses, which are used to
+	// reconnect. Optional.
 	Peers func() []Peer
-	// Report is told when this node misses the beats of a node that it
-	// observes, again every second while it does, and when it has them again.
+	// Report is called when an observed node's heartbeats stop, every second while they are
+	// missing, and when they resume.
 	Report func(Report)
 
-	// Simulated is for machines of which there are many on one processor; nil: not
-	// one of those.
+	// Simulated is set only for simulated nodes, many of which share one CPU.
 	Simulated *Simulated
 
-	// Sign signs a claim of this node, in at most 256 bytes; Verify checks one
-	// of another. Optional, both or none: without them, claims in gossip are
-	// as good as the gossip key.
+	// Sign signs a claim of this node, in at most 256 bytes. Verify checks another node's claim.
+	// Set both or neither. Without them, any holder of the gossip key can forge claims.
 	Sign   func(message []byte) []byte
 	Verify func(name string, message, signature []byte) bool
 
 	Logger *slog.Logger
 }
 
-// Simulated is what simulated machines would all work out alike, handed in. Each
-// beats and answers as any node does, and exchanges the membership with real nodes
-// alone: those hear of it what they would, and it passes on no news and keeps to
-// itself whom it misses.
+// Simulated supplies state that all simulated nodes would otherwise compute separately. A simulated
+// node sends heartbeats and answers probes like any other, but exchanges membership only with real
+// nodes. To those it looks like a real node, except that it relays no broadcasts and reports no
+// suspicions.
 type Simulated struct {
-	Ring func() *Ring                             // of all nodes; see Refresh
-	Addr func(name string) (netip.AddrPort, bool) // of any node
-	Real func(name string) bool                   // whether a node is no simulated one
+	Ring func() *Ring                             // ring of all nodes; see Refresh
+	Addr func(name string) (netip.AddrPort, bool) // address of any node
+	Real func(name string) bool                   // reports whether a node is real
 }
 
-// A Peer is a node and where it was last.
+// Peer is a node and its last known address.
 type Peer struct {
 	Name string
 	Addr netip.AddrPort
 }
 
-// A Report is this node's word, as an observer, on another.
+// Report is this node's observation of a node that it watches.
 type Report struct {
 	Node        string
-	Incarnation uint64 // the node's incarnation as it was last heard
-	Cleared     bool   // the beats are back
-	// AgentGone says that the node's kernel still answers.
+	Incarnation uint64 // the node's last known incarnation
+	Cleared     bool   // heartbeats have resumed
+	// AgentGone is set if the node's kernel still responds.
 	AgentGone bool
-	// MachineSilent says that the node was asked, and neither its agent nor its kernel answered.
+	// HostSilent is set if neither the node's agent nor its kernel responded to a probe.
 	MachineSilent bool
-	View          uint64        // hash of this node's view of the ring
-	Silent        time.Duration // since the last beat
+	View          uint64        // hash of this node's ring
+	Silent        time.Duration // time since the last heartbeat
 }
 
-// Gossip is this node's part in the gossip of the cluster.
+// Gossip runs the gossip protocol on one node.
 type Gossip struct {
-	cfg  Config
-	log  *slog.Logger
-	seal *seal
+	cfg    Config
+	log    *slog.Logger
+	sealer *sealer
 
-	roundTrips roundTrips
-	prober     *prober
-	keyring    *memberlist.Keyring
-	answers    *bucket // pings that we answer
-	checks     *bucket // signatures that we check
+	roundTrips  roundTrips
+	prober      *prober
+	keyring     *memberlist.Keyring
+	pingLimit   *bucket // limits replies to pings
+	verifyLimit *bucket // limits signature checks
 
-	ready chan struct{} // closed when list is set
-	done  chan struct{} // closed when Run returns
-	list  *memberlist.Memberlist
-	poke  notify.Signal // the ring loop should look again
-	tend  notify.Signal // the tender should look again
+	ready           chan struct{} // closed when list is set
+	done            chan struct{} // closed when Run returns
+	list            *memberlist.Memberlist
+	wakeRing        notify.Signal // wakes runRing
+	wakeMaintenance notify.Signal // wakes runMaintenance
 
 	broadcasts memberlist.TransmitLimitedQueue
 
-	// mu guards all below. memberlist calls us with its lock held and we take
-	// mu then, so nothing of memberlist may be called with mu held.
-	mu        sync.Mutex
-	members   map[string]*member
-	strange   map[string]netip.AddrPort // met, but not known
-	unmet     map[string]bool           // known, not met since this agent started, and silent
-	ring      *Ring
-	detector  *detector
-	claims    *claims
-	told      map[string]telling
-	seq       uint64           // of my claims
-	hints     map[hintKey]hint // mine among them
-	hinted    map[Topic]chan struct{}
-	unheard   map[string]bool // members that were not told mine
-	seeds     []netip.AddrPort
-	meta      []byte
-	meet      string      // member to exchange the membership with, "" for none
-	displaced time.Time   // until then members are told where we are now
-	timer     *time.Timer // of the ring: its next deadline or lookAt
-	lookAt    time.Time   // when claims expire or the ring is made again
-	dirty     bool        // the ring may have changed
-	changed   chan struct{}
+	// mu guards the fields below. memberlist holds its own lock during callbacks, which take mu, so
+	// memberlist must never be called with mu held.
+	mu            sync.Mutex
+	members       map[string]*member
+	unknownPeers  map[string]netip.AddrPort // seen in gossip, but not in the cluster
+	unseen        map[string]bool           // in the cluster, unseen since startup, and not responding
+	ring          *Ring
+	detector      *detector
+	claims        *claims
+	sentClaims    map[string]sentClaim
+	seq           uint64           // sequence number of this node's claims
+	hints         map[hintKey]hint // includes this node's
+	hintsChanged  map[Topic]chan struct{}
+	hintPending   map[string]bool // members that have not been sent this node's hints
+	seeds         []netip.AddrPort
+	meta          []byte
+	exchangeWith  string      // member to exchange membership with, or ""
+	announceUntil time.Time   // keep announcing this node's new address until then
+	timer         *time.Timer // fires at the detector's deadline or at ringSyncAt
+	ringSyncAt    time.Time   // next claim expiry or ring rebuild
+	dirty         bool        // the ring may have changed
+	changed       chan struct{}
 
 	transport *transport      // set by Run
-	ctx       context.Context // of Run: ends what it began
-	asks      sync.WaitGroup
+	ctx       context.Context // canceled when Run stops
+	probes    sync.WaitGroup
 }
 
-// New checks the configuration. Nothing runs before Run.
+// New validates cfg and returns a Gossip. Call Run to start it.
 func New(cfg Config) (*Gossip, error) {
 	switch {
 	case cfg.Packets == nil, cfg.Streams == nil, cfg.Dial == nil, cfg.DialPacket == nil,
 		cfg.Meta == nil, cfg.Known == nil, cfg.Report == nil, cfg.Logger == nil:
-		return nil, errors.New("gossip: a required field of the configuration is missing")
+		return nil, errors.New("gossip: a required configuration field is missing")
 	case !cfg.Advertise.IsValid() || cfg.Advertise.Port() == 0 || cfg.Advertise.Addr().IsUnspecified():
-		return nil, fmt.Errorf("gossip: %v is no address that others could reach", cfg.Advertise)
+		return nil, fmt.Errorf("gossip: other nodes cannot reach the advertise address %v", cfg.Advertise)
 	case (cfg.Sign == nil) != (cfg.Verify == nil):
-		return nil, errors.New("gossip: Sign and Verify go together")
+		return nil, errors.New("gossip: Sign and Verify must be set together")
 	}
-	s, err := newSeal(cfg.Name, cfg.Incarnation, cfg.Keys)
+	s, err := newSealer(cfg.Name, cfg.Incarnation, cfg.Keys)
 	if err != nil {
 		return nil, err
 	}
 	keyring, err := memberlist.NewKeyring(cfg.Keys, cfg.Keys[0])
 	if err != nil {
-		return nil, fmt.Errorf("make keyring: %w", err)
+		return nil, fmt.Errorf("create keyring: %w", err)
 	}
 	g := &Gossip{
-		cfg: cfg, log: cfg.Logger.With("component", "gossip"), seal: s, keyring: keyring,
-		prober:  &prober{seal: s, dial: cfg.DialPacket, probeTCP: cfg.ProbeTCP, known: cfg.Known},
-		answers: newBucket(500), checks: newBucket(200),
+		cfg: cfg, log: cfg.Logger.With("component", "gossip"), sealer: s, keyring: keyring,
+		prober:    &prober{sealer: s, dial: cfg.DialPacket, probeTCP: cfg.ProbeTCP, known: cfg.Known},
+		pingLimit: newBucket(500), verifyLimit: newBucket(200),
 		ready: make(chan struct{}), done: make(chan struct{}),
-		poke: notify.New(), tend: notify.New(),
-		members: map[string]*member{}, strange: map[string]netip.AddrPort{}, unmet: map[string]bool{},
+		wakeRing: notify.New(), wakeMaintenance: notify.New(),
+		members: map[string]*member{}, unknownPeers: map[string]netip.AddrPort{}, unseen: map[string]bool{},
 		ring: NewRing(nil, nil), detector: newDetector(cfg.Name), claims: newClaims(),
-		told: map[string]telling{}, hints: map[hintKey]hint{}, hinted: map[Topic]chan struct{}{}, unheard: map[string]bool{}, dirty: true, changed: make(chan struct{}),
+		sentClaims: map[string]sentClaim{}, hints: map[hintKey]hint{}, hintsChanged: map[Topic]chan struct{}{}, hintPending: map[string]bool{}, dirty: true, changed: make(chan struct{}),
 		timer: time.NewTimer(0),
 	}
 	g.broadcasts = memberlist.TransmitLimitedQueue{RetransmitMult: 4, NumNodes: g.size}
 	return g, nil
 }
 
-// Join exchanges the whole membership with nodes at addrs (ip:port), the first
-// ones first, until three have answered, and remembers these addresses for when
-// this node finds itself alone. It returns how many answered, and why none did if
-// so. It waits for Run to have begun, and for at most six seconds an address.
+// Join exchanges the full membership with the nodes at addrs (ip:port), in order, until three have
+// responded. It keeps the addresses for reconnecting if this node becomes isolated. It returns the
+// number of nodes that responded, or an error if none did. Join waits for Run to start, and then
+// for at most six seconds per address.
 func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
-	var at []netip.AddrPort
+	var targets []netip.AddrPort
 	for _, a := range addrs {
 		addr, err := netip.ParseAddrPort(a)
 		if err != nil {
 			return 0, fmt.Errorf("join %q: %w", a, err)
 		}
-		at = append(at, addr)
+		targets = append(targets, addr)
 	}
 	g.mu.Lock()
-	for _, addr := range at {
+	for _, addr := range targets {
 		if addr != g.cfg.Advertise && !slices.Contains(g.seeds, addr) && len(g.seeds) < maxSeeds {
 			g.seeds = append(g.seeds, addr)
 		}
@@ -212,30 +208,30 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 	select {
 	case <-g.ready:
 	case <-g.done:
-		return 0, errors.New("join: gossip has ended")
+		return 0, errors.New("join: gossip has stopped")
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	at = slices.DeleteFunc(at, func(addr netip.AddrPort) bool { return addr == g.cfg.Advertise })
-	return g.reach(ctx, at, joinEnough)
+	targets = slices.DeleteFunc(targets, func(addr netip.AddrPort) bool { return addr == g.cfg.Advertise })
+	return g.exchangeMany(ctx, targets, joinTarget)
 }
 
 const (
-	joinEnough  = 3 // each of them hands on the whole membership
-	reachAtOnce = 8
+	joinTarget          = 3 // each one sends the full membership
+	exchangeConcurrency = 8
 )
 
-// reach exchanges the membership with those at these addresses, several at once,
-// as one where nobody is any more takes seconds to say so, until enough have
-// answered. It returns how many did, and why none if so.
-func (g *Gossip) reach(ctx context.Context, at []netip.AddrPort, enough int) (int, error) {
-	next := make(chan netip.AddrPort, len(at))
-	for _, addr := range at {
+// exchangeMany exchanges membership with the given addresses until enough have responded. It
+// contacts several in parallel, because an unused address takes seconds to fail. It returns the
+// number that responded, or an error if none did.
+func (g *Gossip) exchangeMany(ctx context.Context, targets []netip.AddrPort, enough int) (int, error) {
+	next := make(chan netip.AddrPort, len(targets))
+	for _, addr := range targets {
 		next <- addr
 	}
 	close(next)
 	var (
-		asking sync.WaitGroup
+		wg     sync.WaitGroup
 		mu     sync.Mutex
 		joined int
 		errs   []error
@@ -250,8 +246,8 @@ func (g *Gossip) reach(ctx context.Context, at []netip.AddrPort, enough int) (in
 		}
 		return joined >= enough || ctx.Err() != nil
 	}
-	for range min(reachAtOnce, len(at)) {
-		asking.Go(func() {
+	for range min(exchangeConcurrency, len(targets)) {
+		wg.Go(func() {
 			for addr := range next {
 				if count(g.exchange(addr)) {
 					return
@@ -259,14 +255,14 @@ func (g *Gossip) reach(ctx context.Context, at []netip.AddrPort, enough int) (in
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	if joined > 0 {
 		return joined, nil
 	}
 	return 0, errors.Join(append(errs, ctx.Err())...)
 }
 
-// exchange pushes and pulls the whole membership with the node at addr.
+// exchange runs a full push/pull with the node at addr.
 func (g *Gossip) exchange(addr netip.AddrPort) error {
 	if _, err := g.list.Join([]string{addr.String()}); err != nil {
 		return fmt.Errorf("join %v: %w", addr, err)
@@ -274,29 +270,29 @@ func (g *Gossip) exchange(addr netip.AddrPort) error {
 	return nil
 }
 
-// Observers lists the nodes that observe a node, by this node's view.
+// Observers returns the observers of a node, according to this node's ring.
 func (g *Gossip) Observers(name string) []string { return g.Ring().Observers(name) }
 
-// Ring is this node's view of who observes whom.
+// Ring returns this node's current ring.
 func (g *Gossip) Ring() *Ring {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.ring
 }
 
-// SetKeys replaces the gossip keys at once: the first one seals, all open. To
-// change the key of a cluster without a gap, every node first gets the new one
-// as the last, then as the first, then alone.
+// SetKeys replaces the gossip keys immediately. The first key encrypts, and all keys decrypt. To
+// rotate a cluster's key without interruption, give every node the new key as its last key, then as
+// its first, then as its only key.
 func (g *Gossip) SetKeys(keys [][]byte) error {
-	if err := g.seal.setKeys(keys); err != nil {
+	if err := g.sealer.setKeys(keys); err != nil {
 		return err
 	}
 	return setKeyring(g.keyring, keys)
 }
 
-// setKeyring makes keyring hold keys, in their order. Readers of the keyring
-// hold its slice without its lock, and RemoveKey moves elements inside that
-// slice: so keys to remove are brought to the end first.
+// setKeyring sets keyring to keys, in order. Readers use the keyring's slice without holding its
+// lock, and RemoveKey shifts elements within that slice. Keys are therefore moved to the end before
+// they are removed.
 func setKeyring(keyring *memberlist.Keyring, keys [][]byte) error {
 	for _, key := range keys {
 		if err := keyring.AddKey(slices.Clone(key)); err != nil {
@@ -316,17 +312,16 @@ func setKeyring(keyring *memberlist.Keyring, keys [][]byte) error {
 	return nil
 }
 
-// Refresh says that Known or Domain may answer differently from now on.
+// Refresh signals that the results of Known or Domain may have changed.
 func (g *Gossip) Refresh() {
 	g.mu.Lock()
 	g.dirty = true
 	g.mu.Unlock()
-	g.poke.Notify()
-	g.tend.Notify()
+	g.wakeRing.Notify()
+	g.wakeMaintenance.Notify()
 }
 
-// LeaderChanged says that there is a new leader: every suspicion that lasts is
-// reported again at once.
+// LeaderChanged reports all current suspicions again, for the new leader.
 func (g *Gossip) LeaderChanged() {
 	var scratch buffers
 	g.step(&scratch, event{kind: evLeader})

@@ -11,38 +11,38 @@ import (
 	"sync"
 )
 
-// What memberlist sends over streams: one sealed message each way.
+// On a stream, memberlist sends one encrypted message in each direction.
 const (
 	streamSealed = 10        // message type of an encrypted stream
-	streamHead   = 5         // type, length in four bytes
-	sealHead     = 1 + 12    // version of the encryption, nonce
-	msgPing      = 0         // first byte of the plain text …
+	streamHead   = 5         // type and four-byte length
+	sealHead     = 1 + 12    // encryption version and nonce
+	msgPing      = 0         // expected message types,
 	msgAck       = 2         //
 	msgExchange  = 6         //
-	msgError     = 13        // … of what we expect
-	streamBase   = 256 << 10 // what a message may measure, in bytes, …
-	streamNode   = 1 << 10   // … and for each member more
-	minState     = 20        // bytes of one member in an exchange, at the least
+	msgError     = 13        // in the first byte of the plaintext
+	streamBase   = 256 << 10 // base message size limit, in bytes
+	streamNode   = 1 << 10   // additional bytes allowed per member
+	minState     = 20        // minimum bytes per member in an exchange
 	packedFalse  = 0xc2
 	packedTrue   = 0xc3
 )
 
-var errStream = errors.New("stream is not what memberlist seals, or is too long")
+var errStream = errors.New("stream is not a valid encrypted memberlist message, or is too long")
 
-// A guard checks a message before memberlist reads it, which panics on an empty
-// one and on a wrong padding, and otherwise takes a peer's word for up to a
-// million members and 20 MB: memory for some 100 MB, on every stream.
+// guard validates a message before memberlist reads it. memberlist panics on an empty message and
+// on invalid padding. It also trusts a peer's header for up to a million members and 20 MB, which
+// would allocate about 100 MB per stream.
 type guard struct {
 	net.Conn
 	g       *Gossip
-	message []byte // checked, not yet read
+	message []byte // validated but not yet read
 	err     error
 	checked bool
 	once    sync.Once
 	closed  func()
 }
 
-// Read returns the message once it has been checked, and nothing behind it.
+// Read returns the stream's message after validating it.
 func (c *guard) Read(b []byte) (int, error) {
 	if !c.checked {
 		c.checked = true
@@ -52,15 +52,15 @@ func (c *guard) Read(b []byte) (int, error) {
 		return 0, c.err
 	}
 	if len(c.message) == 0 {
-		return c.Conn.Read(b) // the end
+		return c.Conn.Read(b) // expected to return EOF
 	}
 	n := copy(b, c.message)
 	c.message = c.message[n:]
 	return n, nil
 }
 
-// readMessage reads one sealed message and refuses what memberlist of ours does
-// not send.
+// readMessage reads one encrypted message, and rejects anything that memberlist does not send in
+// this configuration.
 func readMessage(from io.Reader, keys [][]byte, members int) ([]byte, error) {
 	head := make([]byte, streamHead)
 	if _, err := io.ReadFull(from, head); err != nil {
@@ -82,7 +82,7 @@ func readMessage(from io.Reader, keys [][]byte, members int) ([]byte, error) {
 	return message, nil
 }
 
-// unseal decrypts as memberlist does; nil if no key fits.
+// unseal decrypts a message as memberlist does. It returns nil if no key works.
 func unseal(message []byte, keys [][]byte) []byte {
 	body := message[streamHead:]
 	if body[0] != sealedVersion {
@@ -104,9 +104,8 @@ func unseal(message []byte, keys [][]byte) []byte {
 	return nil
 }
 
-// plausible says whether an exchange is long enough for the members that its
-// header promises, and promises nothing of the application's, which we never
-// send. The header is a map of three fields, in msgpack and sorted.
+// plausible reports whether an exchange is long enough for the number of members in its header, and
+// declares no user state, which is never sent. The header is a msgpack map of three sorted fields.
 func plausible(exchange []byte) bool {
 	rest, ok := cutPrefix(exchange, "\x83\xa4Join")
 	if !ok || len(rest) == 0 || rest[0] != packedFalse && rest[0] != packedTrue {
@@ -135,7 +134,7 @@ func cutPrefix(b []byte, prefix string) ([]byte, bool) {
 	return b[len(prefix):], true
 }
 
-// packedInt reads one msgpack integer that is not negative.
+// packedInt reads one non-negative msgpack integer.
 func packedInt(b []byte) (uint64, []byte, bool) {
 	if len(b) == 0 {
 		return 0, nil, false

@@ -9,49 +9,49 @@ import (
 	"slices"
 )
 
-// MaxHint bounds a hint, in bytes: with two of the longest names it still fits
-// into one datagram of ours.
+// MaxHint is the maximum size of a hint in bytes. It fits in one datagram along with two names of
+// maximum length.
 const MaxHint = 640
 
-// maxHints bounds the hints that are kept, of all topics together.
+// maxHints limits the number of stored hints across all topics.
 const maxHints = 10_000
 
-// A Topic is what a hint is about: each node has one hint of each. It is the first
-// byte of a hint on its way as a broadcast, where claims begin with theirs: builds that
-// do not know it take it for a claim that they cannot read.
+// Topic identifies the subject of a hint. Each node has one hint per topic. The topic is the first
+// byte of a hint's broadcast, where a claim has its version. Builds that do not know the topic
+// therefore drop it as an unreadable claim.
 type Topic byte
 
-// Topics of hints.
+// Hint topics.
 const (
-	Pieces    Topic = 2 // which pieces of images a node has
-	Readiness Topic = 3 // which of its Pods are ready, when no leader hears it
+	Pieces    Topic = 2 // the image pieces that a node has
+	Readiness Topic = 3 // a node's ready Pods, while it cannot reach a leader
 )
 
-// topics are all of them, in the order in which they are told.
+// topics lists all topics, in the order in which they are sent.
 var topics = []Topic{Readiness, Pieces}
 
 const (
-	// hintEach is how many newcomers are told our hint at one look around. What
-	// gets lost is repaired by telling one member by chance each time.
-	hintEach = 32
+	// hintBatchSize is the number of new members that are sent this node's hints in one pass. Each
+	// pass also sends them to one random member, which repairs losses.
+	hintBatchSize = 32
 )
 
-// A hint is what a node says to whom it may concern. Its meaning is the owner's.
+// hint is opaque data that a node publishes to all members. The topic's owner defines its meaning.
 type hint struct {
 	topic       Topic
 	name        string
-	incarnation uint64 // incarnation of the node; with seq it orders its hints
+	incarnation uint64 // with seq, orders the node's hints
 	seq         uint64
 	data        []byte
 }
 
-// A hintKey is whose hint it is, and of what.
+// hintKey identifies a hint by topic and node.
 type hintKey struct {
 	topic Topic
 	name  string
 }
 
-var errHint = errors.New("hint cut short or too long")
+var errHint = errors.New("hint is truncated or too long")
 
 func appendHint(b []byte, h hint) []byte {
 	b = append(b, byte(h.topic))
@@ -76,12 +76,12 @@ func parseHint(b []byte) (hint, error) {
 	return h, nil
 }
 
-// Tell spreads a hint of this node in place of the last one of that topic. A small
-// cluster hears it at once, a large one by gossip, in its time, and those who come
-// later are told too; it is signed by nobody. It must not be longer than MaxHint.
+// SetHint publishes this node's hint for topic, replacing the previous one. In a small cluster it
+// arrives immediately; in a large one it spreads through gossip. Members that join later receive it
+// too. Hints are not signed. data must not be longer than MaxHint.
 func (g *Gossip) Tell(topic Topic, data []byte) error {
 	if len(data) > MaxHint {
-		return fmt.Errorf("a hint of %d bytes: %d allowed", len(data), MaxHint)
+		return fmt.Errorf("hint is %d bytes, the maximum is %d", len(data), MaxHint)
 	}
 	g.mu.Lock()
 	key := hintKey{topic, g.cfg.Name}
@@ -94,20 +94,19 @@ func (g *Gossip) Tell(topic Topic, data []byte) error {
 	g.hints[key] = own
 	g.mu.Unlock()
 	g.broadcasts.QueueBroadcast(newHintBroadcast(own))
-	g.toAll(appendHint([]byte{kindHint}, own))
+	g.sendToMembers(appendHint([]byte{kindHint}, own))
 	return nil
 }
 
-// Hint is what a member has told last of a topic, nil if nothing. It must not be
-// changed.
+// Hint returns a member's latest hint for topic, or nil. The caller must not modify it.
 func (g *Gossip) Hint(topic Topic, name string) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.hints[hintKey{topic, name}].data
 }
 
-// Hints are those of a topic, by the member that told them last. changed is closed
-// when one of them is new. What is in it must not be changed.
+// Hints returns the other members' latest hints for topic, by member, and a channel that is closed
+// when one of them changes. The caller must not modify the hints.
 func (g *Gossip) Hints(topic Topic) (hints map[string][]byte, changed <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -117,25 +116,25 @@ func (g *Gossip) Hints(topic Topic) (hints map[string][]byte, changed <-chan str
 			hints[key.name] = h.data
 		}
 	}
-	if g.hinted[topic] == nil {
-		g.hinted[topic] = make(chan struct{})
+	if g.hintsChanged[topic] == nil {
+		g.hintsChanged[topic] = make(chan struct{})
 	}
-	return hints, g.hinted[topic]
+	return hints, g.hintsChanged[topic]
 }
 
-// heardHint takes in what came by memberlist's broadcasts.
-func (g *Gossip) heardBroadcast(data []byte) {
+// handleBroadcast processes a claim or hint received through memberlist's broadcasts.
+func (g *Gossip) handleBroadcast(data []byte) {
 	if len(data) == 0 || !slices.Contains(topics, Topic(data[0])) {
-		g.heardClaim(data)
+		g.handleClaim(data)
 		return
 	}
-	if h, ok := g.heardHint(data); ok {
+	if h, ok := g.handleHint(data); ok {
 		g.broadcasts.QueueBroadcast(newHintBroadcast(h))
 	}
 }
 
-// heardHint keeps a hint, unless it is no news. It keeps data.
-func (g *Gossip) heardHint(data []byte) (hint, bool) {
+// handleHint stores a hint if it is new, and reports whether it was. It retains data.
+func (g *Gossip) handleHint(data []byte) (hint, bool) {
 	h, err := parseHint(data)
 	if err != nil || g.cfg.Simulated != nil || h.name == g.cfg.Name || !g.cfg.Known(h.name) {
 		return hint{}, false
@@ -148,44 +147,44 @@ func (g *Gossip) heardHint(data []byte) (hint, bool) {
 		return hint{}, false
 	}
 	g.hints[key] = h
-	if c := g.hinted[h.topic]; c != nil {
+	if c := g.hintsChanged[h.topic]; c != nil {
 		close(c)
-		delete(g.hinted, h.topic)
+		delete(g.hintsChanged, h.topic)
 	}
 	return h, true
 }
 
-// newcomer notes that a member should be told our hints. With mu held.
-func (g *Gossip) newcomer(name string) {
+// queueHints schedules this node's hints to be sent to a member. It must be called with mu held.
+func (g *Gossip) queueHints(name string) {
 	if name == g.cfg.Name || g.cfg.Simulated != nil {
 		return
 	}
-	if g.unheard[name] = true; len(g.unheard) == 1 {
-		g.tend.Notify() // the first; for more it comes back by itself
+	if g.hintPending[name] = true; len(g.hintPending) == 1 {
+		g.wakeMaintenance.Notify() // only for the first; the loop repeats while more remain
 	}
 }
 
-// tellHints tells our hints to some newcomers, and to one member by chance. It says
-// whether newcomers are left.
-func (g *Gossip) tellHints() (more bool) {
+// sendHints sends this node's hints to a batch of new members and one random member. It reports
+// whether any new members remain.
+func (g *Gossip) sendHints() (more bool) {
 	g.mu.Lock()
 	to := map[string]netip.AddrPort{}
-	for name := range g.unheard {
-		if len(to) == hintEach {
+	for name := range g.hintPending {
+		if len(to) == hintBatchSize {
 			break
 		}
-		delete(g.unheard, name)
+		delete(g.hintPending, name)
 		if m := g.members[name]; m != nil && m.dead.IsZero() {
 			to[name] = m.Addr
 		}
 	}
-	for name, m := range g.members { // in random order
+	for name, m := range g.members { // map order is random
 		if name != g.cfg.Name && m.dead.IsZero() {
 			to[name] = m.Addr
 			break
 		}
 	}
-	more = len(g.unheard) > 0
+	more = len(g.hintPending) > 0
 	var own []hint
 	for _, topic := range topics {
 		if h := g.hints[hintKey{topic, g.cfg.Name}]; h.seq > 0 {
@@ -194,32 +193,31 @@ func (g *Gossip) tellHints() (more bool) {
 	}
 	g.mu.Unlock()
 	for _, h := range own {
-		g.send(h, to)
+		g.sendHint(h, to)
 	}
 	return more
 }
 
-// send tells members of a hint by datagrams of their own. Who does not know of hints
-// drops them.
-func (g *Gossip) send(h hint, to map[string]netip.AddrPort) {
+// sendHint sends a hint to each member in a direct datagram. Builds without hints drop it.
+func (g *Gossip) sendHint(h hint, to map[string]netip.AddrPort) {
 	plain := appendHint([]byte{kindHint}, h)
 	for _, addr := range to {
-		_, _ = g.transport.write(g.seal.close(nil, plain), addr) // another time, if not now
+		_, _ = g.transport.write(g.sealer.encrypt(nil, plain), addr) // a later pass repairs losses
 	}
 }
 
-// forgetHints drops those of nodes that are none. With mu held.
+// forgetHints drops the hints of nodes that have left the cluster. It must be called with mu held.
 func (g *Gossip) forgetHints(names []string) {
 	for _, name := range names {
 		for _, topic := range topics {
 			delete(g.hints, hintKey{topic, name})
 		}
-		delete(g.unheard, name)
+		delete(g.hintPending, name)
 	}
 }
 
-// newHintBroadcast puts a hint on its way through memberlist's broadcasts. A newer
-// one of the same node and topic takes its place; no claim is named so.
+// newHintBroadcast wraps a hint for memberlist's broadcast queue. A newer hint from the same node
+// on the same topic replaces it. The name cannot collide with a claim's.
 func newHintBroadcast(h hint) *broadcast {
 	return &broadcast{name: "\x00hint\x00" + string(rune(h.topic)) + h.name, data: appendHint(nil, h)}
 }

@@ -15,12 +15,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TestProbesAgainstARealKernel checks what the in-memory network only claims:
-// which sockets are told of a refusal, and when. It needs root, for a network
-// namespace of its own.
+// TestProbeOnKernel verifies what the in-memory network assumes: which sockets report a refusal,
+// and when. It needs root to create a network namespace.
 func TestProbesAgainstARealKernel(t *testing.T) {
 	done := make(chan struct{})
-	go func() { // on a thread that ends with its namespace
+	go func() { // the locked thread, and its namespace, exit with the goroutine
 		defer close(done)
 		runtime.LockOSThread()
 		if err := syscall.Unshare(syscall.CLONE_NEWNET); err != nil {
@@ -34,86 +33,86 @@ func TestProbesAgainstARealKernel(t *testing.T) {
 
 func probeInNamespace(t *testing.T) {
 	p := &prober{
-		seal: mustSeal(t, "n1", testKey), known: everybody,
+		sealer: mustSealer(t, "n1", testKey), known: allKnown,
 		dial: func(_ context.Context, a netip.AddrPort) (net.Conn, error) {
 			return net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(a))
 		},
 	}
-	check := func(what string, addr netip.AddrPort, want Outcome) {
+	check := func(desc string, addr netip.AddrPort, want Outcome) {
 		t.Helper()
 		window := probeWindow
 		if want == Alive {
 			window = time.Minute // the probe ends with the reply, however late the responder is scheduled
 		}
 		if got := p.probe(t.Context(), "n2", addr, window).Outcome; got != want {
-			t.Errorf("%s: %v, want %v", what, got, want)
+			t.Errorf("%s: got %v, want %v", desc, got, want)
 		}
 	}
-	there := netip.MustParseAddrPort("127.0.0.1:7373")
-	check("without any network", there, Unknown)
+	target := netip.MustParseAddrPort("127.0.0.1:7373")
+	check("no network", target, Unknown)
 
 	lo, err := netlink.LinkByName("lo")
 	if err == nil {
 		err = netlink.LinkSetUp(lo)
 	}
 	if err != nil {
-		t.Errorf("raise loopback: %v", err)
+		t.Errorf("bring up loopback: %v", err)
 		return
 	}
-	check("a closed port", there, AgentGone)
-	// What is routed to the loopback and nobody's address is dropped there.
-	_, nobody, _ := net.ParseCIDR("192.0.2.0/24")
-	if err := netlink.RouteAdd(&netlink.Route{LinkIndex: lo.Attrs().Index, Dst: nobody, Scope: netlink.SCOPE_LINK}); err != nil {
+	check("closed port", target, AgentGone)
+	// Packets routed to loopback for an unassigned address are dropped.
+	_, unassigned, _ := net.ParseCIDR("192.0.2.0/24")
+	if err := netlink.RouteAdd(&netlink.Route{LinkIndex: lo.Attrs().Index, Dst: unassigned, Scope: netlink.SCOPE_LINK}); err != nil {
 		t.Errorf("add route: %v", err)
 		return
 	}
-	check("a machine that is not there", netip.MustParseAddrPort("192.0.2.9:7373"), Silent)
+	check("no host", netip.MustParseAddrPort("192.0.2.9:7373"), Silent)
 
-	socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(there))
+	socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(target))
 	if err != nil {
 		t.Errorf("listen: %v", err)
 		return
 	}
 	defer func() { _ = socket.Close() }()
-	check("an agent that is stopped", there, AgentGone)
+	check("stopped agent", target, AgentGone)
 
-	checkKnocks(t, p.seal, there)
+	checkTCPProbe(t, p.sealer, target)
 
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		answerPings(socket, mustSeal(t, "n2", testKey))
+		answerPings(socket, mustSealer(t, "n2", testKey))
 	}()
-	check("a living agent", there, Alive)
+	check("live agent", target, Alive)
 	_ = socket.Close()
 	<-answered
 }
 
-func answerPings(socket *net.UDPConn, s *seal) {
+func answerPings(socket *net.UDPConn, s *sealer) {
 	b := make([]byte, maxDatagram)
 	for {
 		n, from, err := socket.ReadFromUDPAddrPort(b)
 		if err != nil {
 			return
 		}
-		_, body, err := s.open(b[:n], nil, everybody)
+		_, body, err := s.decrypt(b[:n], nil, allKnown)
 		if err != nil || body[0] != kindPing {
 			continue
 		}
 		if m, err := parsePing(body[1:]); err == nil {
-			_, _ = socket.WriteToUDPAddrPort(s.close(nil, appendPong(nil, pong{challenge: m.challenge})), from)
+			_, _ = socket.WriteToUDPAddrPort(s.encrypt(nil, appendPong(nil, pong{challenge: m.challenge})), from)
 		}
 	}
 }
 
-// checkKnocks probes where datagrams vanish, as they do once a kernel has refused
-// as many as it is willing to.
-func checkKnocks(t *testing.T, s *seal, there netip.AddrPort) {
-	dialled := make(chan error, probePings)
+// checkTCPProbe probes a host whose ICMP errors never arrive, as happens once its kernel
+// rate-limits them.
+func checkTCPProbe(t *testing.T, s *sealer, target netip.AddrPort) {
+	dialErrs := make(chan error, probePings)
 	p := &prober{
-		seal: s, known: everybody,
+		sealer: s, known: allKnown,
 		dial: func(_ context.Context, a netip.AddrPort) (net.Conn, error) {
-			if a != there {
+			if a != target {
 				return nil, errors.New("closed ports do not answer")
 			}
 			return net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(a))
@@ -123,15 +122,15 @@ func checkKnocks(t *testing.T, s *seal, there netip.AddrPort) {
 			if err == nil {
 				_ = conn.Close()
 			}
-			dialled <- err
+			dialErrs <- err
 			return errors.Is(err, syscall.ECONNREFUSED)
 		},
 	}
-	if got := p.probe(t.Context(), "n2", there, probeWindow).Outcome; got != AgentGone {
-		t.Errorf("a machine that refuses connections alone (%v): %v, want %v", <-dialled, got, AgentGone)
+	if got := p.probe(t.Context(), "n2", target, probeWindow).Outcome; got != AgentGone {
+		t.Errorf("host that only refuses connections (%v): got %v, want %v", <-dialErrs, got, AgentGone)
 	}
 	p.probeTCP = func(ctx context.Context, _ netip.AddrPort) bool { <-ctx.Done(); return false }
-	if got := p.probe(t.Context(), "n2", there, probeWindow).Outcome; got != Silent {
-		t.Errorf("a machine that answers nothing: %v, want %v", got, Silent)
+	if got := p.probe(t.Context(), "n2", target, probeWindow).Outcome; got != Silent {
+		t.Errorf("host that never responds: got %v, want %v", got, Silent)
 	}
 }

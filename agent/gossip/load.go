@@ -8,25 +8,25 @@ import (
 	"sync"
 )
 
-// A Sampler measures this machine's load from its proc file system.
+// Sampler measures the host's load from procfs.
 type Sampler struct {
 	proc fs.FS
 	disk func() (used, total uint64, err error)
 
 	mu         sync.Mutex
-	busy, idle uint64 // ticks of all cores at the last look
+	busy, idle uint64 // ticks of all cores at the last sample
 	last       Load
 }
 
-// NewSampler reads from proc (os.DirFS("/proc") on a real machine); disk tells
-// the bytes of the file system that holds the data directory.
+// NewSampler returns a Sampler that reads from proc, normally os.DirFS("/proc"). disk returns the
+// usage, in bytes, of the file system that holds the data directory.
 func NewSampler(proc fs.FS, disk func() (used, total uint64, err error)) *Sampler {
 	return &Sampler{proc: proc, disk: disk}
 }
 
-// Sample returns the load now: CPU as the mean since the call before. What
-// cannot be read keeps its value of the call before, and the error says so.
-// It reads six small files, about 0.1 ms.
+// Sample returns the current load. CPU is averaged since the previous call. A value that cannot be
+// read keeps its previous value, and an error is returned. Sample reads six small files, which
+// takes about 0.1 ms.
 func (s *Sampler) Sample() (Load, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,7 @@ func (s *Sampler) Sample() (Load, error) {
 func (s *Sampler) cpu(l *Load) error {
 	data, err := fs.ReadFile(s.proc, "stat")
 	if err != nil {
-		return fmt.Errorf("read processor time: %w", err)
+		return fmt.Errorf("read CPU time: %w", err)
 	}
 	var busy, idle uint64
 	var cores uint32
@@ -58,7 +58,7 @@ func (s *Sampler) cpu(l *Load) error {
 			cores++
 			continue
 		}
-		for i, f := range fields[1:min(9, len(fields))] { // guest time is in user time already
+		for i, f := range fields[1:min(9, len(fields))] { // user time already includes guest time
 			ticks, _ := strconv.ParseUint(string(f), 10, 64)
 			if i == 3 || i == 4 { // idle, iowait
 				idle += ticks
@@ -122,7 +122,7 @@ func (s *Sampler) space(l *Load) error {
 	return nil
 }
 
-// pressure is the zero value on a kernel without pressure stall information.
+// pressure returns the zero value if the kernel has no pressure stall information.
 func (s *Sampler) pressure() Pressure {
 	var p Pressure
 	for file, to := range map[string]*Permille{"cpu": &p.CPU, "memory": &p.Memory, "io": &p.IO} {
@@ -140,7 +140,7 @@ func (s *Sampler) pressure() Pressure {
 	return p
 }
 
-// parseHundredths reads "1.23" as 123; what is no number is 0.
+// parseHundredths parses "1.23" as 123. It returns 0 for invalid input.
 func parseHundredths(word []byte) uint64 {
 	f, err := strconv.ParseFloat(string(bytes.TrimSpace(word)), 64)
 	if err != nil || !(f > 0) {

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// loadAge bounds how old a cached load may be.
-const loadAge = 2 * time.Second
+// maxLoadAge is how long a load sample is cached.
+const maxLoadAge = 2 * time.Second
 
-// A LoadCache measures this machine's load no more often than needed.
+// LoadCache caches the host's load to avoid measuring it too often.
 type LoadCache struct {
 	log     *slog.Logger
 	measure func() (Load, error)
@@ -19,16 +19,16 @@ type LoadCache struct {
 	at   time.Time
 }
 
-// NewLoadCache returns a cache of what measure returns.
+// NewLoadCache returns a cache for the results of measure.
 func NewLoadCache(measure func() (Load, error), log *slog.Logger) *LoadCache {
 	return &LoadCache{log: log, measure: measure}
 }
 
-// Load returns the load as it was at most 2 s ago.
+// Load returns a sample that is at most two seconds old.
 func (c *LoadCache) Load() Load {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := time.Now(); now.Sub(c.at) >= loadAge {
+	if now := time.Now(); now.Sub(c.at) >= maxLoadAge {
 		c.at = now
 		load, err := c.measure()
 		if err != nil {

@@ -6,22 +6,22 @@ import (
 	"log/slog"
 )
 
-// bridge makes memberlist's logger one of ours. What memberlist calls an error
-// heals by itself or is somebody else's fault, so nothing is above Warn.
-func bridge(to *slog.Logger) *log.Logger { return log.New(bridged{to}, "", 0) }
+// newMemberlistLogger forwards memberlist's log to a slog.Logger. memberlist's errors are transient
+// or caused by peers, so they are logged at Warn at most.
+func newMemberlistLogger(logger *slog.Logger) *log.Logger { return log.New(logWriter{logger}, "", 0) }
 
-type bridged struct{ to *slog.Logger }
+type logWriter struct{ logger *slog.Logger }
 
-// Write takes in one line of memberlist: "[LEVEL] memberlist: text".
-func (b bridged) Write(line []byte) (int, error) {
+// Write logs one memberlist line of the form "[LEVEL] memberlist: text".
+func (b logWriter) Write(line []byte) (int, error) {
 	text := bytes.TrimSpace(line)
-	say := b.to.Debug
+	emit := b.logger.Debug
 	if bytes.HasPrefix(text, []byte("[ERR]")) && !bytes.Contains(text, []byte("Push/Pull with")) {
-		say = b.to.Warn
+		emit = b.logger.Warn
 	}
 	if _, after, ok := bytes.Cut(text, []byte("memberlist: ")); ok {
 		text = after
 	}
-	say("memberlist says", "text", string(text))
+	emit("memberlist message", "text", string(text))
 	return len(line), nil
 }

@@ -11,54 +11,53 @@ import (
 )
 
 const (
-	maxSeeds   = 64
-	maxStrange = 256
-	// A member that memberlist gave up stays on the ring this long, so that
-	// its observers tell a leader who comes late.
-	ringKeeps = time.Minute
+	maxSeeds        = 64
+	maxUnknownPeers = 256
+	// A member that memberlist declared dead stays on the ring for this long, so that its observers
+	// can report it to a leader that is elected later.
+	deadRingRetention = time.Minute
 )
 
-// A State is how a member is, by this node's view.
+// State is a member's health as seen by this node.
 type State int
 
-// The states, in no order.
+// Member states. Their order has no meaning.
 const (
 	StateAlive State = iota
-	// StateSuspect: two of its observers miss its beats. Reversible.
+	// StateSuspect means that two observers miss its heartbeats. The member may recover.
 	StateSuspect
-	// StateGone: two of its observers miss its beats, but its kernel answers.
+	// StateGone means that two observers miss its heartbeats, but its kernel responds.
 	StateGone
-	// StateDead: memberlist gave it up, after several seconds.
+	// StateDead means that memberlist declared it dead, which takes several seconds.
 	StateDead
-	// StateLeft: it said that it stops.
+	// StateLeft means that it announced its shutdown.
 	StateLeft
 )
 
-// String returns the state in a word.
+// String returns the name of the state.
 func (s State) String() string {
 	return [...]string{"alive", "suspect", "agent-gone", "dead", "left"}[s]
 }
 
-// A Member is a node of the cluster that has been heard of since this agent
-// started.
+// Member is a node of the cluster that has been seen since this agent started.
 type Member struct {
 	Name  string
-	Addr  netip.AddrPort // the last one that is known
-	Meta  Meta           // what it said of itself last
+	Addr  netip.AddrPort // last known address
+	Meta  Meta           // last published metadata
 	State State
-	Since time.Time // of this state
+	Since time.Time // when it entered State
 }
 
-// member is what we keep of one. Its State is worked out by assess.
+// member is the internal record of a Member. updateState computes its State.
 type member struct {
 	Member
-	dead    time.Time // when memberlist gave it up; zero: it did not
-	leaving bool      // it said so
-	silent  bool      // while it is dead: its machine does not answer us either
-	cleared time.Time // when it was a suspect last, and was one no more
+	dead    time.Time // when memberlist declared it dead, or zero
+	leaving bool      // it announced its shutdown
+	silent  bool      // while dead: its host does not respond to probes either
+	cleared time.Time // when it last stopped being suspect
 }
 
-// Members lists all members, this node among them, by name.
+// Members returns all members, including this node, sorted by name.
 func (g *Gossip) Members() []Member {
 	g.mu.Lock()
 	list := make([]Member, 0, len(g.members))
@@ -70,7 +69,7 @@ func (g *Gossip) Members() []Member {
 	return list
 }
 
-// Member returns one of Members.
+// Member returns the named member.
 func (g *Gossip) Member(name string) (Member, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -81,22 +80,21 @@ func (g *Gossip) Member(name string) (Member, bool) {
 	return m.Member, true
 }
 
-// Alive tells whether a node is there, if it has been heard of since this agent started.
+// Alive reports whether a node is alive, and whether it has been seen since this agent started.
 func (g *Gossip) Alive(name string) (alive, known bool) {
 	m, known := g.Member(name)
 	return known && m.State == StateAlive, known
 }
 
-// Addr is the last known address of a node, dead or alive.
+// Addr returns the last known address of a node, dead or alive.
 func (g *Gossip) Addr(name string) (netip.AddrPort, bool) {
 	m, ok := g.Member(name)
 	return m.Addr, ok
 }
 
-// Suspects lists the nodes whose machine seems to be gone, by name: those that two of
-// their observers miss, and of those that were given up the ones that do not answer
-// this node. They are listed for as long as it lasts, as there may be no leader that
-// gives a verdict.
+// Suspects returns the sorted names of the nodes whose hosts appear to be down: those missed by two
+// observers, and absent nodes that do not respond to this node's probes. A node stays listed for as
+// long as that lasts, because there may be no leader to issue a verdict.
 func (g *Gossip) Suspects() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -106,7 +104,7 @@ func (g *Gossip) Suspects() []string {
 			names = append(names, m.Name)
 		}
 	}
-	for name := range g.unmet {
+	for name := range g.unseen {
 		if g.members[name] == nil {
 			names = append(names, name)
 		}
@@ -115,35 +113,36 @@ func (g *Gossip) Suspects() []string {
 	return names
 }
 
-// Changed returns a channel that is closed when Members would answer
-// differently. Take it before calling Members.
+// Changed returns a channel that is closed when the result of Members changes. Call it before
+// calling Members.
 func (g *Gossip) Changed() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.changed
 }
 
-// notify is called with mu held.
+// notify must be called with mu held.
 func (g *Gossip) notify() {
 	close(g.changed)
 	g.changed = make(chan struct{})
 }
 
-// assess works out a member's state and says whether it changed. With mu held.
-func (g *Gossip) assess(now time.Time, m *member) bool {
-	boot := m.Meta.Incarnation
+// updateState recomputes a member's state and reports whether it changed. It must be called with mu
+// held.
+func (g *Gossip) updateState(now time.Time, m *member) bool {
+	incarnation := m.Meta.Incarnation
 	if p := g.detector.peer(m.Name); p != nil {
-		boot = max(boot, p.incarnation)
+		incarnation = max(incarnation, p.incarnation)
 	}
 	state := StateAlive
-	switch said := g.claims.of(now, m.Name, boot); {
+	switch agreed := g.claims.agreed(now, m.Name, incarnation); {
 	case !m.dead.IsZero() && m.leaving:
 		state = StateLeft
 	case !m.dead.IsZero():
 		state = StateDead
-	case said == claimSilent:
+	case agreed == claimSilent:
 		state = StateSuspect
-	case said == claimGone:
+	case agreed == claimGone:
 		state = StateGone
 	}
 	if state == m.State {
@@ -157,26 +156,26 @@ func (g *Gossip) assess(now time.Time, m *member) bool {
 	return true
 }
 
-// assessAll is called with mu held.
-func (g *Gossip) assessAll(now time.Time) {
+// updateAllStates must be called with mu held.
+func (g *Gossip) updateAllStates(now time.Time) {
 	changed := false
 	for _, m := range g.members {
-		changed = g.assess(now, m) || changed
+		changed = g.updateState(now, m) || changed
 	}
 	if changed {
 		g.notify()
 	}
 }
 
-// size counts the living members, this node among them.
+// size returns the number of live members, including this node.
 func (g *Gossip) size() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.living()
+	return g.sizeLocked()
 }
 
-// living is called with mu held.
-func (g *Gossip) living() int {
+// sizeLocked must be called with mu held.
+func (g *Gossip) sizeLocked() int {
 	n := 0
 	for _, m := range g.members {
 		if m.dead.IsZero() {
@@ -186,20 +185,21 @@ func (g *Gossip) living() int {
 	return n
 }
 
-// claimGap is how long a suspect that memberlist gives up may have been without claims.
+// claimGap is how long a suspect's claims may lapse before memberlist declares it dead, with the
+// member still counting as silent.
 const claimGap = 2 * time.Second
 
-// events takes memberlist's callbacks. memberlist holds its lock while it
-// calls, so nothing here may block or call back into it.
+// events implements memberlist's delegates. memberlist holds its lock during the calls, so they
+// must not block or call back into it.
 type events struct{ g *Gossip }
 
-// NotifyJoin is told of a member that is new or back.
-func (e events) NotifyJoin(n *memberlist.Node) { e.g.heardOf(n) }
+// NotifyJoin is called when a member joins or returns.
+func (e events) NotifyJoin(n *memberlist.Node) { e.g.updateMember(n) }
 
-// NotifyUpdate is told of new metadata.
-func (e events) NotifyUpdate(n *memberlist.Node) { e.g.heardOf(n) }
+// NotifyUpdate is called when a member's metadata changes.
+func (e events) NotifyUpdate(n *memberlist.Node) { e.g.updateMember(n) }
 
-// NotifyLeave is told of a member that was given up or said that it leaves.
+// NotifyLeave is called when a member leaves or is declared dead.
 func (e events) NotifyLeave(n *memberlist.Node) {
 	g, now := e.g, time.Now()
 	g.mu.Lock()
@@ -208,22 +208,22 @@ func (e events) NotifyLeave(n *memberlist.Node) {
 	if m == nil || n.Name == g.cfg.Name {
 		return
 	}
-	// Claims lapse for a moment when the ring of observers changes, as it does when
-	// another node is given up. See probeAbsent for what follows.
+	// Claims lapse briefly when the ring changes, for example when another node is declared dead.
+	// probeAbsent keeps silent up to date from here on.
 	lapsed := m.State == StateAlive && !m.cleared.IsZero() && now.Sub(m.cleared) < claimGap
 	m.dead, m.silent = now, m.State == StateSuspect || lapsed
 	g.dirty = true
-	if g.assess(now, m) {
+	if g.updateState(now, m) {
 		g.notify()
 	}
-	g.poke.Notify()
+	g.wakeRing.Notify()
 }
 
-func (g *Gossip) heardOf(n *memberlist.Node) {
+func (g *Gossip) updateMember(n *memberlist.Node) {
 	addr, ok := nodeAddr(n)
 	meta, err := parseMeta(n.Meta)
 	if !ok || err != nil {
-		return // NotifyAlive has refused it
+		return // already rejected by NotifyAlive
 	}
 	now := time.Now()
 	g.mu.Lock()
@@ -237,34 +237,34 @@ func (g *Gossip) heardOf(n *memberlist.Node) {
 	if !m.dead.IsZero() {
 		m.dead, m.leaving, m.silent = time.Time{}, false, false
 		g.dirty = true
-		g.newcomer(n.Name)
+		g.queueHints(n.Name)
 	}
 	if m.Meta.Incarnation != meta.Incarnation {
-		g.newcomer(n.Name) // it has started again, and forgotten
+		g.queueHints(n.Name) // it restarted and lost its hints
 	}
 	m.Addr, m.Meta = addr, meta
-	delete(g.strange, n.Name)
-	g.assess(now, m)
+	delete(g.unknownPeers, n.Name)
+	g.updateState(now, m)
 	g.notify()
 	if g.dirty {
-		g.poke.Notify()
+		g.wakeRing.Notify()
 	}
 }
 
 var (
-	errUnknown  = errors.New("no node of this cluster")
-	errNonsense = errors.New("address or metadata make no sense")
+	errUnknown       = errors.New("not a node of this cluster")
+	errInvalidMember = errors.New("invalid address or metadata")
 )
 
-// NotifyAlive decides whether to believe in a member. Those we do not know may
-// only be news that has not reached us yet: a few are remembered.
+// NotifyAlive decides whether to accept a member. An unknown node may have joined so recently that
+// the cache does not have it yet, so a limited number of them are remembered.
 func (e events) NotifyAlive(n *memberlist.Node) error {
 	addr, ok := nodeAddr(n)
 	if !ok || n.Name == "" || len(n.Name) > maxName {
-		return errNonsense
+		return errInvalidMember
 	}
 	if _, err := parseMeta(n.Meta); err != nil {
-		return errNonsense
+		return errInvalidMember
 	}
 	g := e.g
 	if s := g.cfg.Simulated; s != nil && n.Name != g.cfg.Name && !s.Real(n.Name) {
@@ -275,14 +275,15 @@ func (e events) NotifyAlive(n *memberlist.Node) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.strange) < maxStrange {
-		g.strange[strings.Clone(n.Name)] = addr
+	if len(g.unknownPeers) < maxUnknownPeers {
+		g.unknownPeers[strings.Clone(n.Name)] = addr
 	}
 	return errUnknown
 }
 
-// NotifyConflict is told when a member is said to be elsewhere. memberlist
-// moves it once the old address is dead; if it is about us, we ask until then.
+// NotifyConflict is called when a member is reported at a different address. memberlist accepts the
+// new address once the old one is dead. If the conflict is about this node, it keeps announcing its
+// address until then.
 func (e events) NotifyConflict(existing, _ *memberlist.Node) {
 	g := e.g
 	if existing.Name != g.cfg.Name {
@@ -291,10 +292,10 @@ func (e events) NotifyConflict(existing, _ *memberlist.Node) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if now.After(g.displaced) {
-		g.tend.Notify() // the first; later ones come of what it does
+	if now.After(g.announceUntil) {
+		g.wakeMaintenance.Notify() // only for the first; the exchanges cause the later ones
 	}
-	g.displaced = now.Add(movedFor)
+	g.announceUntil = now.Add(announceDuration)
 }
 
 func nodeAddr(n *memberlist.Node) (netip.AddrPort, bool) {
@@ -305,7 +306,7 @@ func nodeAddr(n *memberlist.Node) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(ip.Unmap(), n.Port), true
 }
 
-// NodeMeta is what we say of ourselves.
+// NodeMeta returns this node's encoded metadata.
 func (e events) NodeMeta(limit int) []byte {
 	e.g.mu.Lock()
 	defer e.g.mu.Unlock()
@@ -315,17 +316,17 @@ func (e events) NodeMeta(limit int) []byte {
 	return e.g.meta
 }
 
-// NotifyMsg takes in a claim or a hint that came by gossip.
-func (e events) NotifyMsg(b []byte) { e.g.heardBroadcast(slices.Clone(b)) }
+// NotifyMsg processes a claim or hint received through gossip.
+func (e events) NotifyMsg(b []byte) { e.g.handleBroadcast(slices.Clone(b)) }
 
-// GetBroadcasts hands claims and hints to memberlist to pass on.
+// GetBroadcasts returns the claims and hints for memberlist to relay.
 func (e events) GetBroadcasts(overhead, limit int) [][]byte {
 	return e.g.broadcasts.GetBroadcasts(overhead, limit)
 }
 
-// LocalState adds nothing to an exchange of the membership: builds before hints
-// refuse one that says more.
+// LocalState adds nothing to a membership exchange, because builds that predate hints reject user
+// state.
 func (e events) LocalState(bool) []byte { return nil }
 
-// MergeRemoteState ignores what others add.
+// MergeRemoteState ignores user state.
 func (e events) MergeRemoteState([]byte, bool) {}

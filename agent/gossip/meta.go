@@ -6,47 +6,47 @@ import (
 	"fmt"
 )
 
-// metaVersion begins every encoded Meta. Later builds append fields and keep
-// it, so that older ones read what they know; it changes only if the old
-// fields change their meaning.
+// metaVersion is the first byte of an encoded Meta. Newer builds append fields without changing it,
+// so that older builds can read the fields they know. It changes only if an existing field changes
+// its meaning.
 const metaVersion = 1
 
-// maxMeta bounds what we encode and what we decode, in bytes.
+// maxMeta is the maximum size of an encoded Meta, in bytes.
 const maxMeta = 200
 
-// Meta is what an agent says of itself to all others. It is advice: whoever
-// holds the gossip key could have written it.
+// Meta is the metadata that an agent publishes to all members. It is advisory, because any holder
+// of the gossip key can forge it.
 type Meta struct {
 	// Format is the newest format of objects and log entries that the build reads.
 	Format uint32
-	// Incarnation is the agent's incarnation: it grows with every start of the agent.
+	// Incarnation increases with every agent start.
 	Incarnation uint64
 	Load        Load
 }
 
-// Permille is a share in thousandths, 0 to 1000.
+// Permille is a fraction in thousandths, from 0 to 1000.
 type Permille uint16
 
-// Load is how busy a machine is.
+// Load describes a host's resource usage.
 type Load struct {
-	CPU      Permille // of all cores, busy
-	Memory   Permille // of all memory, not available to new work
-	Disk     Permille // of the file system of the data directory, used
-	Load1    uint32   // load average over one minute, in hundredths
+	CPU      Permille // busy share of all cores
+	Memory   Permille // share of memory that is not available
+	Disk     Permille // used share of the data directory's file system
+	Load1    uint32   // one-minute load average, in hundredths
 	Cores    uint32
-	MemoryMB uint32 // in all, MiB
-	DiskMB   uint32 // of that file system, MiB
+	MemoryMB uint32 // total memory, in MiB
+	DiskMB   uint32 // size of that file system, in MiB
 	Pressure Pressure
 }
 
-// Pressure is the share of the last ten seconds in which some task waited for
-// a resource, as the kernel's pressure stall information has it.
+// Pressure is the share of the last ten seconds in which some task was stalled on a resource,
+// according to the kernel's pressure stall information.
 type Pressure struct {
-	Known           bool // the kernel tells
+	Known           bool // the kernel provides it
 	CPU, Memory, IO Permille
 }
 
-// metaPressure is a flag of an encoded Meta: its pressure is known.
+// metaPressure is the flag that encodes Pressure.Known.
 const metaPressure = 1
 
 // appendMeta encodes m, in fewer than maxMeta bytes.
@@ -75,16 +75,16 @@ func (m *Meta) permilles() [6]*Permille {
 	return [...]*Permille{&l.CPU, &l.Memory, &l.Disk, &l.Pressure.CPU, &l.Pressure.Memory, &l.Pressure.IO}
 }
 
-var errMeta = errors.New("metadata cut short or out of bounds")
+var errMeta = errors.New("metadata is truncated or out of range")
 
-// parseMeta decodes what appendMeta wrote, or a later build did.
+// parseMeta decodes the output of appendMeta from this or a newer build.
 func parseMeta(b []byte) (Meta, error) {
 	var m Meta
 	if len(b) > maxMeta || len(b) < 10 {
 		return Meta{}, errMeta
 	}
 	if b[0] != metaVersion {
-		return Meta{}, fmt.Errorf("metadata of version %d is not known to this build", b[0])
+		return Meta{}, fmt.Errorf("unsupported metadata version %d", b[0])
 	}
 	m.Load.Pressure.Known = b[1]&metaPressure != 0
 	m.Incarnation = binary.BigEndian.Uint64(b[2:])
@@ -108,8 +108,8 @@ func parseMeta(b []byte) (Meta, error) {
 	return m, nil
 }
 
-// noticeable says whether the others should hear of b after they heard a.
-func noticeable(a, b Meta) bool {
+// significantChange reports whether b differs enough from a to be published.
+func significantChange(a, b Meta) bool {
 	far := func(x, y Permille) bool { return max(x, y)-min(x, y) >= 50 }
 	if a.Format != b.Format || a.Incarnation != b.Incarnation ||
 		a.Load.Cores != b.Load.Cores || a.Load.Pressure.Known != b.Load.Pressure.Known {
@@ -124,7 +124,7 @@ func noticeable(a, b Meta) bool {
 			return true
 		}
 	}
-	// The load average is told by halves of a core for each that there is.
+	// Publish the load average in steps of 0.5 per core.
 	step := max(50*b.Load.Cores, 50)
 	return max(a.Load.Load1, b.Load.Load1)-min(a.Load.Load1, b.Load.Load1) >= step
 }

@@ -5,46 +5,45 @@ import (
 	"errors"
 )
 
-// Kinds of our own datagrams, the first sealed byte.
+// Datagram kinds, stored in the first encrypted byte.
 const (
-	kindBeat  = 1
-	kindPing  = 2
-	kindPong  = 3
-	kindClaim = 4
-	kindLeave = 5 // no payload: the sender stops on purpose
-	kindHint  = 6 // as in a broadcast
+	kindHeartbeat = 1
+	kindPing      = 2
+	kindPong      = 3
+	kindClaim     = 4
+	kindLeave     = 5 // no payload; the sender is shutting down
+	kindHint      = 6 // same encoding as in a broadcast
 )
 
-// A beat says "I live" to an observer.
-type beat struct {
+// heartbeat shows an observer that the sender is alive.
+type heartbeat struct {
 	view uint64 // hash of the sender's ring
-	// farewell says that the sender does not count the receiver among its
-	// observers any more, and will fall silent to it.
+	// farewell is set if the receiver is no longer one of the sender's observers, and will stop
+	// receiving its heartbeats.
 	farewell bool
 }
 
-// A ping asks a node to answer; the pong carries the challenge back, so that
-// no recorded one will do. Target is the hash of the name that is asked for:
-// another node at that address stays silent.
+// ping requests a pong. The pong echoes challenge, which prevents replays. target is the hash of
+// the expected node's name; a different node at that address does not reply.
 type ping struct{ challenge, target uint64 }
 
 type pong struct{ challenge uint64 }
 
-var errPacket = errors.New("datagram cut short")
+var errPacket = errors.New("truncated datagram")
 
-func appendBeat(b []byte, m beat) []byte {
-	b = append(b, kindBeat, 0)
+func appendHeartbeat(b []byte, m heartbeat) []byte {
+	b = append(b, kindHeartbeat, 0)
 	if m.farewell {
 		b[len(b)-1] = 1
 	}
 	return binary.BigEndian.AppendUint64(b, m.view)
 }
 
-func parseBeat(b []byte) (beat, error) {
+func parseHeartbeat(b []byte) (heartbeat, error) {
 	if len(b) < 9 {
-		return beat{}, errPacket
+		return heartbeat{}, errPacket
 	}
-	return beat{farewell: b[0]&1 != 0, view: binary.BigEndian.Uint64(b[1:])}, nil
+	return heartbeat{farewell: b[0]&1 != 0, view: binary.BigEndian.Uint64(b[1:])}, nil
 }
 
 func appendPing(b []byte, m ping) []byte {
@@ -70,26 +69,26 @@ func parsePong(b []byte) (pong, error) {
 	return pong{challenge: binary.BigEndian.Uint64(b)}, nil
 }
 
-// A claim is an observer's word that it misses the beats of a node, or has
-// them again. It travels as news: sealed, and signed by the observer, because
-// whoever holds the gossip key could write it in another's name.
+// claim is an observer's statement that a node's heartbeats have stopped or resumed. Claims are
+// broadcast encrypted. The observer also signs them, because any holder of the gossip key could
+// otherwise forge one.
 type claim struct {
-	observer    string
-	incarnation uint64 // the observer's incarnation; with seq it orders its claims
-	seq         uint64
-	node        string
-	boot        uint64 // the node's incarnation as the observer knows it
-	what        claimed
-	sig         []byte // over all the rest
+	observer        string
+	incarnation     uint64 // the observer's; with seq, orders its claims
+	seq             uint64
+	node            string
+	nodeIncarnation uint64 // as known to the observer
+	kind            claimKind
+	sig             []byte // covers all other fields
 }
 
-// claimed is what an observer says of a node.
-type claimed byte
+// claimKind is what an observer claims about a node.
+type claimKind byte
 
 const (
-	claimCleared claimed = iota // the beats are back
-	claimSilent                 // no beat, and no answer either
-	claimGone                   // no beat, but its kernel answers: only the agent is gone
+	claimCleared claimKind = iota // heartbeats have resumed
+	claimSilent                   // no heartbeat and no response
+	claimGone                     // no heartbeat, but the kernel responds: only the agent is down
 )
 
 const (
@@ -99,10 +98,10 @@ const (
 )
 
 func appendClaim(b []byte, c claim) []byte {
-	b = append(b, claimVersion, byte(c.what))
+	b = append(b, claimVersion, byte(c.kind))
 	b = binary.BigEndian.AppendUint64(b, c.incarnation)
 	b = binary.BigEndian.AppendUint64(b, c.seq)
-	b = binary.BigEndian.AppendUint64(b, c.boot)
+	b = binary.BigEndian.AppendUint64(b, c.nodeIncarnation)
 	b = append(append(b, byte(len(c.observer))), c.observer...)
 	return append(append(b, byte(len(c.node))), c.node...)
 }
@@ -113,10 +112,10 @@ func parseClaim(b []byte) (claim, []byte, error) {
 		return claim{}, nil, errPacket
 	}
 	c := claim{
-		what:        claimed(b[1]),
-		incarnation: binary.BigEndian.Uint64(b[2:]),
-		seq:         binary.BigEndian.Uint64(b[10:]),
-		boot:        binary.BigEndian.Uint64(b[18:]),
+		kind:            claimKind(b[1]),
+		incarnation:     binary.BigEndian.Uint64(b[2:]),
+		seq:             binary.BigEndian.Uint64(b[10:]),
+		nodeIncarnation: binary.BigEndian.Uint64(b[18:]),
 	}
 	rest := b[26:]
 	for _, to := range []*string{&c.observer, &c.node} {

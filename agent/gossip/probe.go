@@ -13,29 +13,29 @@ import (
 
 const (
 	probeWindow = 250 * time.Millisecond
-	probeLate   = 75 * time.Millisecond // woken this much later than asked for: I slept
-	probeTries  = 3                     // windows, when I slept in them
-	probePings  = 5                     // in a window: a machine that stood still answers the last ones
+	probeLate   = 75 * time.Millisecond // a longer overrun means that this process was paused
+	probeTries  = 3                     // maximum windows, if this process was paused
+	probePings  = 5                     // per window; a briefly paused host answers the last ones
 )
 
-// An Outcome is what a probe found.
+// Outcome is the finding of a probe.
 type Outcome int
 
-// The outcomes.
+// Probe outcomes.
 const (
-	// Unknown: the probe could not be carried out from here, or was cancelled.
-	// It says nothing of the node.
+	// Unknown means that the probe could not be sent or was canceled. It says nothing about the
+	// node.
 	Unknown Outcome = iota
-	// Alive: the node's agent answered.
+	// Alive means that the node's agent responded.
 	Alive
-	// AgentGone: the node's kernel answered in place of its agent, which does
-	// not run or does not come to answer.
+	// AgentGone means that the node's kernel responded, but its agent is not running or not
+	// responding.
 	AgentGone
-	// Silent: nothing was heard.
+	// Silent means that there was no response.
 	Silent
 )
 
-// String returns the outcome in words.
+// String returns the name of the outcome.
 func (o Outcome) String() string {
 	switch o {
 	case Alive:
@@ -49,75 +49,74 @@ func (o Outcome) String() string {
 	}
 }
 
-// A Result is an Outcome; Incarnation is the incarnation of the agent that answered,
-// 0 if none did.
+// Result is the result of a probe. Incarnation is that of the responding agent, or 0 if none
+// responded.
 type Result struct {
 	Outcome     Outcome
 	Incarnation uint64
 	seq         uint64
 }
 
-// Probe tries to reach a node by datagrams from fresh connected sockets: only
-// these are told when the node's kernel answers that nobody listens. It takes
-// at most 250 ms, or three times that if this process slept meanwhile, and
-// returns as soon as the node or its kernel has answered for its agent.
+// Probe pings a node from new connected UDP sockets, because only connected sockets report ICMP
+// port unreachable errors. It returns as soon as the agent responds or the kernel refuses the
+// agent's port. It takes at most 250 ms, or three times that if this process is paused in the
+// meantime.
 func (g *Gossip) Probe(ctx context.Context, name string, addr netip.AddrPort) Result {
 	return g.prober.probe(ctx, name, addr, probeWindow)
 }
 
 type prober struct {
-	seal     *seal
+	sealer   *sealer
 	dial     func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
-	probeTCP func(ctx context.Context, addr netip.AddrPort) bool // nil: datagrams alone tell
+	probeTCP func(ctx context.Context, addr netip.AddrPort) bool // nil to rely on UDP alone
 	known    func(name string) bool
 }
 
 func (p *prober) probe(ctx context.Context, name string, addr netip.AddrPort, window time.Duration) Result {
 	conn, err := p.dial(ctx, addr)
 	if err != nil {
-		return Result{Outcome: undialled(err)}
+		return Result{Outcome: dialOutcome(err)}
 	}
 	defer func() { _ = conn.Close() }()
-	// Is the machine there at all? Its kernel refuses a datagram to a port that
-	// nobody listens on, also for an agent that is stopped or starved. Ports
-	// above the usual range for outgoing connections are free.
+	// Check whether the host is up. Its kernel refuses datagrams to a closed port even if the agent
+	// is stopped or starved. Ports above the usual ephemeral range are normally closed.
 	if closed, err := p.dial(ctx, netip.AddrPortFrom(addr.Addr(), closedPort(addr.Port()))); err == nil {
 		defer func() { _ = closed.Close() }()
-		conn = &askedConn{Conn: conn, closed: closed}
+		conn = &hostProbeConn{Conn: conn, closed: closed}
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Now()) })
 	defer stop()
-	challenge := rand.Uint64() // unguessable enough: the pong is sealed
-	there := false
+	challenge := rand.Uint64() // random enough, because the pong is encrypted
+	hostUp := false
 	for range probeTries {
 		start := time.Now()
 		end := start.Add(window)
 		var answers []<-chan bool
 		for i := range probePings {
-			if i%2 == 1 { // nothing was heard, and what is lost is not sent again in time
-				answers = append(answers, p.probingTCP(ctx, addr, end))
+			if i%2 == 1 { // no response yet, and TCP would retransmit too late
+				answers = append(answers, p.startTCPProbe(ctx, addr, end))
 			}
-			if r := p.ask(ctx, conn, name, challenge, start.Add(window*time.Duration(i+1)/probePings)); r.Outcome != Silent {
+			if r := p.ping(ctx, conn, name, challenge, start.Add(window*time.Duration(i+1)/probePings)); r.Outcome != Silent {
 				return r
 			}
 		}
 		for _, answer := range answers {
-			there = <-answer || there
+			hostUp = <-answer || hostUp
 		}
 		if time.Since(start) < window+probeLate {
 			break
 		}
 	}
-	if c, ok := conn.(*askedConn); ok && c.machineAnswers() || there {
+	if c, ok := conn.(*hostProbeConn); ok && c.hostResponded() || hostUp {
 		return Result{Outcome: AgentGone}
 	}
 	return Result{Outcome: Silent}
 }
 
-// probingTCP asks the machine until a time whether it is there by a way other than
-// datagrams. A kernel refuses only so many datagrams, after that one a second,
-// and the beats of its observers use these up; it refuses every connection.
-func (p *prober) probingTCP(ctx context.Context, addr netip.AddrPort, until time.Time) <-chan bool {
+// startTCPProbe checks over TCP, until the given time, whether the host is up. A kernel rate-limits
+// ICMP errors to a small burst and then one per second, and observers' heartbeats use up that
+// allowance. Refused connections are not rate-limited.
+func (p *prober) startTCPProbe(ctx context.Context, addr netip.AddrPort, until time.Time) <-chan bool {
 	answer := make(chan bool, 1)
 	if p.probeTCP == nil {
 		answer <- false
@@ -131,14 +130,14 @@ func (p *prober) probingTCP(ctx context.Context, addr netip.AddrPort, until time
 	return answer
 }
 
-// ask sends one ping and waits for the answer until a time.
-func (p *prober) ask(ctx context.Context, conn net.Conn, name string, challenge uint64, until time.Time) Result {
+// ping sends one ping and waits for the pong until the given time.
+func (p *prober) ping(ctx context.Context, conn net.Conn, name string, challenge uint64, until time.Time) Result {
 	_ = conn.SetReadDeadline(until)
 	if ctx.Err() != nil {
-		return Result{} // before or after the deadline was pulled in: one of the two
+		return Result{} // the deadline above may have overwritten the cancellation's
 	}
 	var plain [32]byte
-	out := p.seal.close(nil, appendPing(plain[:0], ping{challenge: challenge, target: hashString(name)}))
+	out := p.sealer.encrypt(nil, appendPing(plain[:0], ping{challenge: challenge, target: hashString(name)}))
 	if _, err := conn.Write(out); errors.Is(err, syscall.ECONNREFUSED) {
 		return Result{Outcome: AgentGone}
 	}
@@ -152,13 +151,13 @@ func (p *prober) ask(ctx context.Context, conn net.Conn, name string, challenge 
 			return Result{Outcome: AgentGone}
 		case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, net.ErrClosed):
 			return Result{Outcome: Silent}
-		case err != nil: // host unreachable, from a router or our own kernel: proves nothing
+		case err != nil: // host unreachable, from a router or the local kernel, is inconclusive
 			if failures++; failures > 16 {
 				return Result{Outcome: Silent}
 			}
 			continue
 		}
-		h, body, err := p.seal.open(in[:n], nil, p.known)
+		h, body, err := p.sealer.decrypt(in[:n], nil, p.known)
 		if err != nil || string(h.name) != name || body[0] != kindPong {
 			continue
 		}
@@ -168,8 +167,9 @@ func (p *prober) ask(ctx context.Context, conn net.Conn, name string, challenge 
 	}
 }
 
-// undialled tells what a failed connect means. A missing route is ours, not the node's.
-func undialled(err error) Outcome {
+// dialOutcome maps a dial error to an outcome. A missing route is a local problem and says nothing
+// about the node.
+func dialOutcome(err error) Outcome {
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return AgentGone
@@ -180,31 +180,31 @@ func undialled(err error) Outcome {
 	}
 }
 
-func closedPort(not uint16) uint16 {
+func closedPort(exclude uint16) uint16 {
 	const low, high = 61000, 65535
 	for {
-		if port := uint16(low + rand.IntN(high-low)); port != not {
+		if port := uint16(low + rand.IntN(high-low)); port != exclude {
 			return port
 		}
 	}
 }
 
-// An askedConn also sends a byte to a closed port with every write until that is refused,
-// and so learns whether the machine answers.
-type askedConn struct {
+// hostProbeConn detects whether the host is up. With every write it also sends a byte to a closed
+// port, until one is refused.
+type hostProbeConn struct {
 	net.Conn
 	closed  net.Conn
 	refused bool
 }
 
-func (c *askedConn) Write(b []byte) (int, error) {
+func (c *hostProbeConn) Write(b []byte) (int, error) {
 	c.probeClosedPort()
 	return c.Conn.Write(b)
 }
 
-// probeClosedPort sends to it; the refusal of the one before comes back as
-// the error of the next. A kernel refuses only so many.
-func (c *askedConn) probeClosedPort() {
+// probeClosedPort sends a byte to the closed port. A refusal is returned as the error of the next
+// write. It stops after the first refusal, because kernels rate-limit them.
+func (c *hostProbeConn) probeClosedPort() {
 	if c.refused {
 		return
 	}
@@ -213,7 +213,7 @@ func (c *askedConn) probeClosedPort() {
 	}
 }
 
-func (c *askedConn) machineAnswers() bool {
+func (c *hostProbeConn) hostResponded() bool {
 	c.probeClosedPort()
 	return c.refused
 }

@@ -6,16 +6,16 @@ import (
 	"slices"
 )
 
-// The shape of the ring.
+// Ring parameters.
 const (
-	observersEach = 4  // nodes that watch one node, fewer where there are fewer
-	ringWindow    = 64 // successors looked at for observers in other failure domains
+	observersPerNode = 4  // fewer in a smaller cluster
+	ringWindow       = 64 // successors searched for observers in other failure domains
 )
 
-// A Ring is one view of who watches whom: the members on a circle, by the hash
-// of their names, each watched by some of its successors. Two nodes that know
-// the same members and failure domains have the same Ring, and one member more
-// or less changes who watches its neighbours and nobody else. It is immutable.
+// Ring assigns observers to members. Members are ordered on a circle by the hash of their names,
+// and each is watched by some of its successors. Nodes that know the same members and failure
+// domains compute the same Ring. Adding or removing a member changes only its neighbors' observers.
+// A Ring is immutable.
 type Ring struct {
 	nodes []ringNode
 	index map[string]int
@@ -27,8 +27,8 @@ type ringNode struct {
 	hash         uint64
 }
 
-// NewRing makes the ring of these members. Domain names the failure domain of
-// each (a zone, say), or is empty where nothing is known; it may be nil.
+// NewRing returns the ring of the named members. domain returns a member's failure domain, such as
+// a zone, or "" if it is unknown. domain may be nil.
 func NewRing(names []string, domain func(name string) string) *Ring {
 	r := &Ring{nodes: make([]ringNode, 0, len(names)), index: make(map[string]int, len(names))}
 	for _, name := range names {
@@ -49,19 +49,19 @@ func NewRing(names []string, domain func(name string) string) *Ring {
 	return r
 }
 
-// Len is the number of members.
+// Len returns the number of members.
 func (r *Ring) Len() int { return len(r.nodes) }
 
-// Has says whether a node is on the ring.
+// Has reports whether a node is on the ring.
 func (r *Ring) Has(name string) bool {
 	_, ok := r.index[name]
 	return ok
 }
 
-// Hash tells views apart: equal for equal members and domains.
+// Hash returns a hash that is equal for rings with the same members and domains.
 func (r *Ring) Hash() uint64 { return r.hash }
 
-// Names lists the members in the order of the ring.
+// Names returns the members in ring order.
 func (r *Ring) Names() []string {
 	names := make([]string, len(r.nodes))
 	for i, n := range r.nodes {
@@ -70,16 +70,16 @@ func (r *Ring) Names() []string {
 	return names
 }
 
-// Observers lists those who watch a node: min(4, N-1) of its successors. Where
-// labels allow, no failure domain has more than half of them, so that the loss
-// of one neither hides a death nor makes one up.
+// Observers returns the min(4, N-1) successors that watch a node. If the labels allow it, no
+// failure domain holds more than half of them, so that losing one domain neither hides a failure
+// nor causes a false one.
 func (r *Ring) Observers(name string) []string {
 	i, ok := r.index[name]
 	if !ok {
 		return nil
 	}
-	var picked [observersEach]int
-	n := r.observersOf(i, &picked)
+	var picked [observersPerNode]int
+	n := r.pickObservers(i, &picked)
 	names := make([]string, n)
 	for j, at := range picked[:n] {
 		names[j] = r.nodes[at].name
@@ -87,40 +87,40 @@ func (r *Ring) Observers(name string) []string {
 	return names
 }
 
-// Observes says whether one node is among the observers of another.
+// Observes reports whether observer watches the named node.
 func (r *Ring) Observes(observer, name string) bool {
 	i, ok := r.index[name]
-	o, there := r.index[observer]
-	if !ok || !there {
+	o, found := r.index[observer]
+	if !ok || !found {
 		return false
 	}
-	var picked [observersEach]int
-	return slices.Contains(picked[:r.observersOf(i, &picked)], o)
+	var picked [observersPerNode]int
+	return slices.Contains(picked[:r.pickObservers(i, &picked)], o)
 }
 
-// Observed lists the nodes that a node watches.
+// Observed returns the nodes that the named node watches.
 func (r *Ring) Observed(name string) []string {
 	self, ok := r.index[name]
 	if !ok {
 		return nil
 	}
 	var names []string
-	var picked [observersEach]int
+	var picked [observersPerNode]int
 	for back := 1; back <= min(ringWindow, len(r.nodes)-1); back++ {
 		i := (self - back + len(r.nodes)) % len(r.nodes)
-		if slices.Contains(picked[:r.observersOf(i, &picked)], self) {
+		if slices.Contains(picked[:r.pickObservers(i, &picked)], self) {
 			names = append(names, r.nodes[i].name)
 		}
 	}
 	return names
 }
 
-// observersOf fills in the positions of the observers of position i and says
-// how many there are.
-func (r *Ring) observersOf(i int, picked *[observersEach]int) int {
+// pickObservers stores the positions of the observers of position i in picked, and returns their
+// number.
+func (r *Ring) pickObservers(i int, picked *[observersPerNode]int) int {
 	others := len(r.nodes) - 1
-	want := min(observersEach, others)
-	most := (want + 1) / 2
+	want := min(observersPerNode, others)
+	maxPerDomain := (want + 1) / 2
 	n := 0
 	for step := 1; step <= min(ringWindow, others) && n < want; step++ {
 		at := (i + step) % len(r.nodes)
@@ -130,12 +130,12 @@ func (r *Ring) observersOf(i int, picked *[observersEach]int) int {
 				same++
 			}
 		}
-		if same < most {
+		if same < maxPerDomain {
 			picked[n] = at
 			n++
 		}
 	}
-	for step := 1; n < want; step++ { // labels do not allow: the nearest that are left
+	for step := 1; n < want; step++ { // too few domains: take the nearest remaining nodes
 		if at := (i + step) % len(r.nodes); !slices.Contains(picked[:n], at) {
 			picked[n] = at
 			n++
@@ -150,8 +150,8 @@ func hashString(s string) uint64 {
 	return mix(h.Sum64())
 }
 
-// mix spreads every bit over all of them: FNV alone leaves "n1" and "n2"
-// neighbours, and neighbours would watch each other.
+// mix improves the avalanche of a hash. With FNV alone, "n1" and "n2" would be neighbors and would
+// watch each other.
 func mix(x uint64) uint64 {
 	x ^= x >> 30
 	x *= 0xbf58476d1ce4e5b9

@@ -34,34 +34,34 @@ func TestRingLaws(t *testing.T) {
 		r := NewRing(all, zone)
 		shuffled := rapid.Permutation(append(all, all[0])).Draw(t, "order")
 		if other := NewRing(shuffled, zone); other.Hash() != r.Hash() || other.Len() != len(all) {
-			t.Fatalf("the order or a repetition of names makes another ring")
+			t.Fatalf("reordering or repeating names changed the ring")
 		}
 		want := min(4, len(all)-1)
 		for _, name := range all {
-			by := r.Observers(name)
-			if len(by) != want || slices.Contains(by, name) {
-				t.Fatalf("%s of %d has observers %v", name, len(all), by)
+			observers := r.Observers(name)
+			if len(observers) != want || slices.Contains(observers, name) {
+				t.Fatalf("%s of %d has observers %v", name, len(all), observers)
 			}
-			slices.Sort(by)
-			if len(slices.Compact(by)) != want {
-				t.Fatalf("%s has observers %v, some twice", name, by)
+			slices.Sort(observers)
+			if len(slices.Compact(observers)) != want {
+				t.Fatalf("%s has duplicate observers: %v", name, observers)
 			}
-			for _, o := range by {
+			for _, o := range observers {
 				if !r.Observes(o, name) || !slices.Contains(r.Observed(o), name) {
-					t.Fatalf("%s observes %s by one answer and not by another", o, name)
+					t.Fatalf("Observers, Observes and Observed disagree on whether %s observes %s", o, name)
 				}
 			}
 			inZone := map[string]int{}
-			for _, o := range by {
+			for _, o := range observers {
 				inZone[zone(o)]++
 			}
-			// Whoever could be chosen instead is in no other zone.
+			// A zone may exceed its share only if no node in another zone is left.
 			for z, count := range inZone {
 				if z == "" || count <= (want+1)/2 {
 					continue
 				}
 				for _, o := range all {
-					if o != name && zone(o) != z && !slices.Contains(by, o) {
+					if o != name && zone(o) != z && !slices.Contains(observers, o) {
 						t.Fatalf("%s has %d of %d observers in %s, though %s is in %s", name, count, want, z, o, zone(o))
 					}
 				}
@@ -80,7 +80,7 @@ func TestANodeMoreChangesOnlyItsNeighboursObservers(t *testing.T) {
 		}
 	}
 	if changed != 4 {
-		t.Errorf("a newcomer changed the observers of %d nodes, want 4", changed)
+		t.Errorf("adding a node changed the observers of %d nodes, want 4", changed)
 	}
 }
 
@@ -96,6 +96,6 @@ func TestObserversAreSpreadEvenly(t *testing.T) {
 func TestDomainsChangeTheView(t *testing.T) {
 	plain, zoned := NewRing(names(9), nil), NewRing(names(9), zoneOf(3))
 	if plain.Hash() == zoned.Hash() {
-		t.Error("two views with other observers have one hash")
+		t.Error("rings with different observers have the same hash")
 	}
 }

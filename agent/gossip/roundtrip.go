@@ -7,17 +7,17 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// roundTrips take how long memberlist's probes of other nodes took. memberlist probes one
-// member after the other, each twice a second at the most.
+// roundTrips records the latency of memberlist's probes. memberlist probes one member at a time, at
+// most twice per second.
 type roundTrips struct {
 	mu   sync.Mutex
 	last map[string]time.Duration
 }
 
-// AckPayload adds nothing to an answer: older builds read none.
+// AckPayload returns nil, because older builds read no payload.
 func (*roundTrips) AckPayload() []byte { return nil }
 
-// NotifyPingComplete is told of a probe that was answered.
+// NotifyPingComplete records the latency of a successful probe.
 func (r *roundTrips) NotifyPingComplete(other *memberlist.Node, took time.Duration, _ []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -27,8 +27,8 @@ func (r *roundTrips) NotifyPingComplete(other *memberlist.Node, took time.Durati
 	r.last[other.Name] = took
 }
 
-// RoundTrip returns how long the last probe took that a member answered, 0 if none has been
-// answered since this agent started. It has waited for the other's processor, too.
+// RoundTrip returns the latency of the last successful probe of a member, or 0 if there has been
+// none since this agent started. It includes scheduling delay on the member.
 func (g *Gossip) RoundTrip(name string) time.Duration {
 	g.roundTrips.mu.Lock()
 	defer g.roundTrips.mu.Unlock()

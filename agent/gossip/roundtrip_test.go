@@ -13,11 +13,11 @@ func TestProbesTellTheRoundTrip(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		for _, name := range []string{"n2", "n3"} {
 			if got := c.nodes[0].RoundTrip(name); got != time.Millisecond {
-				t.Errorf("round trip to %s: %s, want twice the delay of half a millisecond", name, got)
+				t.Errorf("round trip to %s: got %s, want 1ms", name, got)
 			}
 		}
 		if got := c.nodes[0].RoundTrip("nobody"); got != 0 {
-			t.Errorf("round trip to nobody: %s", got)
+			t.Errorf("round trip to an unknown node: got %s, want 0", got)
 		}
 	})
 }

@@ -14,43 +14,42 @@ import (
 )
 
 const (
-	metaEvery        = 5 * time.Second       // at most so often do we say something new of ourselves
-	metaPerNode      = 10 * time.Millisecond // and for each member so much less often
-	aloneEvery       = time.Second           // first pause before looking for the others again
-	aloneMost        = 10 * time.Second
-	movedFor         = 15 * time.Second // after we last heard of an old address of ours, tell members of the new one
-	seekEvery        = 15 * time.Second // look for one of those that are not here
-	probeAbsentEvery = 5 * time.Second  // see whether the machines of some of them answer
-	probeEvery       = 500 * time.Millisecond
-	// memberlist's ticker wakes also when there is nothing to say: at 100 ms it
-	// took a third of all that idle gossip costs. News that must be quick do not
-	// wait for it: claims go to everybody at once.
-	gossipEvery = 500 * time.Millisecond
-	leaveWithin = 400 * time.Millisecond
+	metaInterval        = 5 * time.Second       // minimum interval between metadata updates
+	metaPerNode         = 10 * time.Millisecond // added to metaInterval per member
+	minReconnectBackoff = time.Second           // initial backoff for reconnecting while isolated
+	maxReconnectBackoff = 10 * time.Second
+	announceDuration    = 15 * time.Second // keep announcing a new address this long after the last conflict
+	reconnectInterval   = 15 * time.Second // try to reach one absent member
+	probeAbsentInterval = 5 * time.Second  // probe the hosts of some absent members
+	probeInterval       = 500 * time.Millisecond
+	// memberlist's ticker fires even when there is nothing to send. At 100 ms it would account for
+	// a third of the idle cost of gossip. Urgent claims do not wait for it, because they are also
+	// sent directly.
+	gossipInterval = 500 * time.Millisecond
+	leaveTimeout   = 400 * time.Millisecond
 )
 
-// settings are memberlist's for a local network, but quicker to probe and to
-// gossip. It is the slow safety net under the ring, and how news travel when
-// there is no leader.
-func (g *Gossip) settings(t *transport) *memberlist.Config {
+// memberlistConfig returns memberlist's LAN configuration with adjusted probe and gossip intervals.
+// memberlist is the slower fallback behind the ring, and carries updates when there is no leader.
+func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Transport, c.Keyring = g.cfg.Name, t, g.keyring
-	c.Logger = bridge(g.log)
-	c.GossipInterval = gossipEvery
-	c.ProbeInterval = probeEvery
+	c.Logger = newMemberlistLogger(g.log)
+	c.GossipInterval = gossipInterval
+	c.ProbeInterval = probeInterval
 	c.ProbeTimeout = 300 * time.Millisecond
 	c.SuspicionMult = 4
 	c.AwarenessMaxMultiplier = 8
 	c.TCPTimeout = 3 * time.Second
 	c.GossipToTheDeadTime = 30 * time.Second
-	c.DeadNodeReclaimTime = time.Nanosecond // a dead node may come back elsewhere
+	c.DeadNodeReclaimTime = time.Nanosecond // a dead node may return at another address
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true
 	c.EnableCompression = false
 	c.UDPBufferSize = 1400
-	c.DNSConfigPath = "" // addresses only
+	c.DNSConfigPath = "" // no name resolution
 	if g.cfg.Simulated != nil {
-		// It knows but the few real nodes, and would ask each of them as often as
-		// it would ask all the others together.
+		// A simulated node knows only the few real nodes, and would direct all the probes meant for
+		// the whole cluster at them.
 		c.ProbeInterval, c.PushPullInterval = 0, 0
 	}
 	e := events{g}
@@ -58,20 +57,20 @@ func (g *Gossip) settings(t *transport) *memberlist.Config {
 	return c
 }
 
-// Run takes part until ctx ends, then says goodbye and closes Packets and
-// Streams. That takes about a second: memberlist cannot be told to drop a probe
-// under way, so Run waits for it, longer (up to 4 s) if many probes failed.
+// Run participates in gossip until ctx is done, then announces its departure and closes Packets and
+// Streams. Shutdown takes about a second, or up to four if many probes have failed, because
+// memberlist cannot cancel a probe in progress.
 func (g *Gossip) Run(ctx context.Context) error {
 	defer close(g.done)
 	work, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	t := newTransport(work, g)
-	g.publish()
+	g.refreshMeta()
 	g.mu.Lock()
 	g.transport, g.ctx = t, work
 	g.mu.Unlock()
 
-	list, err := memberlist.Create(g.settings(t))
+	list, err := memberlist.Create(g.memberlistConfig(t))
 	if err != nil {
 		return errors.Join(fmt.Errorf("start memberlist: %w", err), t.Shutdown())
 	}
@@ -81,30 +80,31 @@ func (g *Gossip) Run(ctx context.Context) error {
 	sockets.Go(t.receive)
 	sockets.Go(t.accept)
 	loops.Go(func() { g.runRing(ctx) })
-	loops.Go(func() { g.runTender(ctx) })
-	loops.Wait() // until ctx ends
+	loops.Go(func() { g.runMaintenance(ctx) })
+	loops.Wait() // until ctx is done
 
 	g.leave()
 	stop()
-	g.mu.Lock()   // no ask begins after this
+	g.mu.Lock()   // barrier: no probe starts after this
 	g.mu.Unlock() //nolint:staticcheck // see above
-	g.asks.Wait()
+	g.probes.Wait()
 	err = list.Shutdown()
 	sockets.Wait()
-	// A probe under way hears of nothing and ends with its interval.
-	time.Sleep(time.Duration(list.GetHealthScore()+1) * probeEvery)
+	// Wait for a probe in progress, which gets no reply and ends with its interval.
+	time.Sleep(time.Duration(list.GetHealthScore()+1) * probeInterval)
 	if err != nil {
 		return fmt.Errorf("stop memberlist: %w", err)
 	}
 	return nil
 }
 
-// leave says goodbye: by our own datagrams, which take us off the ring at once,
-// and by memberlist, whose news would wait for its ticker: they travel with pings.
+// leave announces this node's departure. Direct datagrams remove it from the ring immediately.
+// memberlist's leave message would wait for the gossip ticker, so leave sends pings for it to
+// piggyback on.
 func (g *Gossip) leave() {
-	g.toAll([]byte{kindLeave})
+	g.sendToMembers([]byte{kindLeave})
 	left := make(chan error, 1)
-	go func() { left <- g.list.Leave(leaveWithin) }()
+	go func() { left <- g.list.Leave(leaveTimeout) }()
 	for {
 		for _, m := range g.Members() {
 			if m.Name != g.cfg.Name && m.State == StateAlive && len(left) == 0 {
@@ -114,115 +114,115 @@ func (g *Gossip) leave() {
 		select {
 		case err := <-left:
 			if err != nil {
-				g.log.Debug("goodbye not heard", "err", err)
+				g.log.Debug("cannot broadcast leave message", "err", err)
 			}
 			return
-		case <-time.After(leaveWithin / 8):
+		case <-time.After(leaveTimeout / 8):
 		}
 	}
 }
 
-// publish encodes what we say of ourselves now and says whether the others
-// should hear of it.
-func (g *Gossip) publish() bool {
+// refreshMeta encodes this node's current metadata if it changed significantly, and reports whether
+// it did.
+func (g *Gossip) refreshMeta() bool {
 	m := g.cfg.Meta()
 	m.Incarnation = g.cfg.Incarnation
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before, err := parseMeta(g.meta)
-	if err == nil && !noticeable(before, m) {
+	if err == nil && !significantChange(before, m) {
 		return false
 	}
 	g.meta = appendMeta(nil, m)
 	return true
 }
 
-// runTender does what may take long: it publishes our metadata and looks for
-// members that are not here.
-func (g *Gossip) runTender(ctx context.Context) {
-	timer := time.NewTimer(metaEvery)
+// runMaintenance runs the slow tasks: publishing metadata and reconnecting to absent members.
+func (g *Gossip) runMaintenance(ctx context.Context) {
+	timer := time.NewTimer(metaInterval)
 	defer timer.Stop()
-	alone, metaAt, seekAt, probeAbsentAt := aloneEvery, time.Now(), time.Now(), time.Now().Add(probeAbsentEvery)
+	backoff, metaAt, reconnectAt, probeAbsentAt := minReconnectBackoff, time.Now(), time.Now(), time.Now().Add(probeAbsentInterval)
 	for {
-		asked := false
+		woken := false
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.tend:
-			asked = true
+		case <-g.wakeMaintenance:
+			woken = true
 		case <-timer.C:
 		}
 		now := time.Now()
-		if asked || !now.Before(metaAt) {
-			if g.publish() {
-				_ = g.list.UpdateNode(time.Millisecond) // does not wait for it to be sent
+		if woken || !now.Before(metaAt) {
+			if g.refreshMeta() {
+				_ = g.list.UpdateNode(time.Millisecond) // do not wait for the broadcast
 			}
-			metaAt = now.Add(metaEvery + time.Duration(g.size())*metaPerNode)
+			metaAt = now.Add(metaInterval + time.Duration(g.size())*metaPerNode)
 		}
-		g.welcome(ctx)
-		g.meetOdd()
+		g.admitKnownPeers(ctx)
+		g.syncMismatchedPeer()
 		if !now.Before(probeAbsentAt) {
-			probeAbsentAt = now.Add(probeAbsentEvery)
+			probeAbsentAt = now.Add(probeAbsentInterval)
 			g.probeAbsent(ctx)
 		}
-		more := g.tellHints()
-		wait := metaEvery
+		more := g.sendHints()
+		wait := metaInterval
 		switch {
 		case g.size() <= 1:
-			g.seek(ctx, len(g.absent()))
-			wait, alone = alone, min(2*alone, aloneMost)
-		case !now.Before(seekAt):
-			g.seek(ctx, 1)
-			seekAt, alone = now.Add(seekEvery), aloneEvery
+			g.reconnect(ctx, len(g.absent()))
+			wait, backoff = backoff, min(2*backoff, maxReconnectBackoff)
+		case !now.Before(reconnectAt):
+			g.reconnect(ctx, 1)
+			reconnectAt, backoff = now.Add(reconnectInterval), minReconnectBackoff
 		}
-		if g.moved(ctx) || more {
-			wait = aloneEvery
+		if g.announceAddress(ctx) || more {
+			wait = minReconnectBackoff
 		}
 		timer.Reset(wait)
 	}
 }
 
-// meetOdd exchanges the membership with a member whose view differs from ours.
-func (g *Gossip) meetOdd() {
+// syncMismatchedPeer exchanges membership with a member whose ring differs from this node's.
+func (g *Gossip) syncMismatchedPeer() {
 	g.mu.Lock()
-	m := g.members[g.meet]
-	g.meet = ""
+	m := g.members[g.exchangeWith]
+	g.exchangeWith = ""
 	g.mu.Unlock()
 	if m == nil {
 		return
 	}
 	if addr, ok := g.Addr(m.Name); ok {
 		if err := g.exchange(addr); err != nil {
-			g.log.Debug("membership not compared", "node", m.Name, "err", err)
+			g.log.Debug("cannot exchange membership", "node", m.Name, "err", err)
 		}
 	}
 }
 
-// welcome exchanges the membership with nodes that we met before we knew them.
-func (g *Gossip) welcome(ctx context.Context) {
+// admitKnownPeers exchanges membership with nodes that were seen before they were known to belong
+// to the cluster.
+func (g *Gossip) admitKnownPeers(ctx context.Context) {
 	g.mu.Lock()
-	met := make([]Peer, 0, len(g.strange))
-	for name, addr := range g.strange {
-		met = append(met, Peer{Name: name, Addr: addr})
+	seen := make([]Peer, 0, len(g.unknownPeers))
+	for name, addr := range g.unknownPeers {
+		seen = append(seen, Peer{Name: name, Addr: addr})
 	}
-	full := len(met) >= maxStrange
+	full := len(seen) >= maxUnknownPeers
 	g.mu.Unlock()
-	for _, p := range met {
+	for _, p := range seen {
 		known := g.cfg.Known(p.Name)
 		if known || full {
 			g.mu.Lock()
-			delete(g.strange, p.Name)
+			delete(g.unknownPeers, p.Name)
 			g.mu.Unlock()
 		}
 		if known && ctx.Err() == nil {
 			if err := g.exchange(p.Addr); err != nil {
-				g.log.Debug("newcomer not reached", "node", p.Name, "err", err)
+				g.log.Debug("cannot reach new member", "node", p.Name, "err", err)
 			}
 		}
 	}
 }
 
-// absent lists where members might be that are not here.
+// absent returns the addresses at which absent members might be found.
 func (g *Gossip) absent() []netip.AddrPort {
 	var peers []Peer
 	if g.cfg.Peers != nil {
@@ -252,29 +252,29 @@ func (g *Gossip) absent() []netip.AddrPort {
 	return list
 }
 
-// seek tries up to so many of the absent, until one answers.
-func (g *Gossip) seek(ctx context.Context, most int) {
+// reconnect tries up to limit absent addresses, until one responds.
+func (g *Gossip) reconnect(ctx context.Context, limit int) {
 	at := g.absent()
 	rand.Shuffle(len(at), func(i, j int) { at[i], at[j] = at[j], at[i] })
-	_, _ = g.reach(ctx, at[:min(most, len(at))], 1) // it is tried again
+	_, _ = g.exchangeMany(ctx, at[:min(limit, len(at))], 1) // retried at the next tick
 }
 
-// moved exchanges the membership with somebody if the others hold another
-// address of ours, until we have not heard of that for a while.
-func (g *Gossip) moved(ctx context.Context) bool {
+// announceAddress exchanges membership with a random member while other nodes recently had an old
+// address for this node. It reports whether it did.
+func (g *Gossip) announceAddress(ctx context.Context) bool {
 	g.mu.Lock()
-	displaced := time.Now().Before(g.displaced)
+	conflicted := time.Now().Before(g.announceUntil)
 	var to netip.AddrPort
-	for _, m := range g.members { // in random order
+	for _, m := range g.members { // map order is random
 		if m.Name != g.cfg.Name && m.dead.IsZero() {
 			to = m.Addr
 			break
 		}
 	}
 	g.mu.Unlock()
-	if !displaced || !to.IsValid() || ctx.Err() != nil {
+	if !conflicted || !to.IsValid() || ctx.Err() != nil {
 		return false
 	}
-	_ = g.exchange(to) // tells us by a conflict if it is still so
+	_ = g.exchange(to) // causes another conflict if the old address persists
 	return true
 }

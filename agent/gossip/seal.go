@@ -14,35 +14,34 @@ import (
 	"sync/atomic"
 )
 
-// magic is the first byte of our own datagrams. memberlist's sealed ones begin
-// with the version of its encryption, 0 or 1, and its labels with 244.
+// magic is the first byte of this package's own datagrams. memberlist's packets start with an
+// encryption version, 0 or 1, or with 244 for a label.
 const magic = 0xb5
 
-// A datagram of ours:
+// Datagram layout:
 //
-//	0      magic
-//	1      which gossip key: the first byte of its SHA-256
-//	2:10   session, random for every run of the sender
-//	10:18  incarnation of the sender
-//	18:26  sequence
-//	26     length of the sender's name, then the name
-//	…      sealed: kind and payload; the tag's 16 bytes
-//
-// All before the seal is authenticated with it. The key is derived from the
-// gossip key, the sender's name and its session, so that the sequence can be
-// the nonce and never repeats, however many nodes share the gossip key.
+//		0      magic
+//		1      gossip key ID: the first byte of its SHA-256
+//		2:10   session, random for each run of the sender
+//		10:18  incarnation of the sender
+//		18:26  sequence number
+//		26     length of the sender's name, then the name
+//		…      encrypted kind and payload, then a 16-byte tag
+//	 The header is authenticated as additional data. The key is derived from the gossip key, the
+//	 sender's name and its session. The sequence number can therefore serve as the nonce and never
+//	 repeats, however many nodes share the gossip key.
 const (
 	headFixed   = 27
 	maxName     = 253
 	tagSize     = 16
-	maxDatagram = 1280 // all of ours, so that no path has to cut one
+	maxDatagram = 1280 // small enough to avoid fragmentation
 )
 
-// The number of gossip keys that may be valid at a time.
+// maxKeys is the number of gossip keys that may be valid at once.
 const maxKeys = 8
 
-// A header is what a datagram says before its seal. Once open has returned it,
-// it is as true as the gossip key.
+// header is the unencrypted part of a datagram. A header returned by decrypt was written by a
+// holder of the gossip key.
 type header struct {
 	name             []byte // points into the datagram
 	incarnation, seq uint64
@@ -53,44 +52,44 @@ type sealKey struct {
 	secret []byte
 }
 
-// A seal closes and opens our own datagrams. It is safe for concurrent use.
-type seal struct {
+// sealer encrypts and decrypts datagrams. It is safe for concurrent use.
+type sealer struct {
 	name        string
 	incarnation uint64
 	session     [8]byte
 	seq         atomic.Uint64
 
 	mu   sync.RWMutex
-	keys []sealKey // the first one closes
+	keys []sealKey // the first one encrypts
 	out  cipher.AEAD
-	in   map[string]inbound // by sender; only of datagrams that opened
+	in   map[string]inbound // by sender; added only after a successful decryption
 }
 
-// An inbound is the key of one sender in one session.
+// inbound is the derived key for one sender's session.
 type inbound struct {
 	session [8]byte
 	key     byte
 	aead    cipher.AEAD
 }
 
-func newSeal(name string, incarnation uint64, keys [][]byte) (*seal, error) {
+func newSealer(name string, incarnation uint64, keys [][]byte) (*sealer, error) {
 	if name == "" || len(name) > maxName {
-		return nil, fmt.Errorf("node name of %d bytes: 1 to %d allowed", len(name), maxName)
+		return nil, fmt.Errorf("node name is %d bytes, must be 1 to %d", len(name), maxName)
 	}
-	s := &seal{name: name, incarnation: incarnation}
+	s := &sealer{name: name, incarnation: incarnation}
 	_, _ = rand.Read(s.session[:]) // never fails
 	return s, s.setKeys(keys)
 }
 
-// setKeys replaces the gossip keys. The first one closes, all open.
-func (s *seal) setKeys(keys [][]byte) error {
+// setKeys replaces the gossip keys. The first key encrypts, and all keys decrypt.
+func (s *sealer) setKeys(keys [][]byte) error {
 	if len(keys) == 0 || len(keys) > maxKeys {
-		return fmt.Errorf("%d gossip keys: 1 to %d allowed", len(keys), maxKeys)
+		return fmt.Errorf("got %d gossip keys, need 1 to %d", len(keys), maxKeys)
 	}
 	fresh := make([]sealKey, len(keys))
 	for i, key := range keys {
 		if l := len(key); l != 16 && l != 24 && l != 32 {
-			return fmt.Errorf("gossip key of %d bytes: 16, 24 or 32 allowed", l)
+			return fmt.Errorf("gossip key is %d bytes, must be 16, 24 or 32", l)
 		}
 		sum := sha256.Sum256(key)
 		fresh[i] = sealKey{id: sum[0], secret: bytes.Clone(key)}
@@ -105,7 +104,7 @@ func (s *seal) setKeys(keys [][]byte) error {
 	return nil
 }
 
-// nonce is the part of a datagram's head that never repeats under one key.
+// nonce returns the part of a datagram's header that is unique for each key.
 func nonce(datagram []byte) []byte { return datagram[14:26] }
 
 func derive(secret []byte, name string, session [8]byte) (cipher.AEAD, error) {
@@ -120,9 +119,9 @@ func derive(secret []byte, name string, session [8]byte) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// close appends a sealed datagram to dst, which must not share memory with
-// plain. With room in dst it allocates nothing.
-func (s *seal) close(dst, plain []byte) []byte {
+// encrypt appends an encrypted datagram to dst, which must not overlap plain. It does not allocate
+// if dst has enough capacity.
+func (s *sealer) encrypt(dst, plain []byte) []byte {
 	seq := s.seq.Add(1)
 	s.mu.RLock()
 	id, aead := s.keys[0].id, s.out
@@ -137,17 +136,17 @@ func (s *seal) close(dst, plain []byte) []byte {
 	return aead.Seal(dst, nonce(dst[start:]), plain, dst[start:])
 }
 
-var errSeal = errors.New("datagram not sealed by a key of ours")
+var errDecrypt = errors.New("datagram is not encrypted with a known key")
 
-// open checks a datagram and decrypts it into scratch[:0]. Known decides whose
-// datagrams are worth the work; it is not called for senders we have heard.
-func (s *seal) open(datagram, scratch []byte, known func(name string) bool) (header, []byte, error) {
+// decrypt authenticates a datagram and decrypts it into scratch[:0]. Keys are derived only for
+// senders that known accepts. known is not called for senders with a cached key.
+func (s *sealer) decrypt(datagram, scratch []byte, known func(name string) bool) (header, []byte, error) {
 	if len(datagram) < headFixed+1+1+tagSize || len(datagram) > maxDatagram || datagram[0] != magic {
-		return header{}, nil, errSeal
+		return header{}, nil, errDecrypt
 	}
 	end := headFixed + int(datagram[headFixed-1])
 	if end == headFixed || len(datagram) < end+1+tagSize {
-		return header{}, nil, errSeal
+		return header{}, nil, errDecrypt
 	}
 	h := header{
 		name:        datagram[headFixed:end],
@@ -167,7 +166,7 @@ func (s *seal) open(datagram, scratch []byte, known func(name string) bool) (hea
 	}
 	name := string(h.name)
 	if !known(name) {
-		return header{}, nil, errSeal
+		return header{}, nil, errDecrypt
 	}
 	for _, key := range keys {
 		if key.id != datagram[1] {
@@ -182,17 +181,17 @@ func (s *seal) open(datagram, scratch []byte, known func(name string) bool) (hea
 			continue
 		}
 		s.mu.Lock()
-		if len(s.keys) > 0 && &s.keys[0] == &keys[0] { // the keys are still these
+		if len(s.keys) > 0 && &s.keys[0] == &keys[0] { // the keys have not changed
 			s.in[name] = inbound{session: session, key: key.id, aead: aead}
 		}
 		s.mu.Unlock()
 		return h, plain, nil
 	}
-	return header{}, nil, errSeal
+	return header{}, nil, errDecrypt
 }
 
-// forget drops the cached keys of all senders but those to keep.
-func (s *seal) forget(keep func(name string) bool) {
+// forget drops the cached keys of senders for which keep returns false.
+func (s *sealer) forget(keep func(name string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name := range s.in {

@@ -14,47 +14,48 @@ import (
 )
 
 const (
-	// The version of memberlist's sealing that we speak. Version 0 is padded,
-	// and a wrong padding makes memberlist panic: dropped here.
-	sealedVersion = 1
-	minSealed     = 1 + 12 + 16 + 1
-	maxPacket     = 1472
-	maxWaiting    = 256 // packets that memberlist has not taken; more are dropped
-	maxStreams    = 32  // open at a time; more are closed at once
+	// The supported version of memberlist's encryption. Version 0 packets are dropped, because they
+	// are padded and invalid padding makes memberlist panic.
+	sealedVersion    = 1
+	minSealed        = 1 + 12 + 16 + 1
+	maxPacket        = 1472
+	maxQueuedPackets = 256 // packets queued for memberlist; more are dropped
+	maxStreams       = 32  // concurrent inbound streams; more are closed immediately
 )
 
-// transport is memberlist's network: our one packet socket, shared with our
-// own datagrams, and certified streams.
+// transport implements memberlist's transport over authenticated streams and one UDP socket, which
+// it shares with this package's own datagrams.
 type transport struct {
 	g        *Gossip
-	ctx      context.Context // ends dials
+	ctx      context.Context // cancels dials
 	packets  chan *memberlist.Packet
 	accepted chan net.Conn
 	stopped  chan struct{}
 	open     atomic.Int32 // accepted streams
-	streams  sync.Map     // *guard: every open stream
+	streams  sync.Map     // set of open streams, keyed by *guard
 	read     func(b []byte) (int, netip.AddrPort, error)
 	write    func(b []byte, addr netip.AddrPort) (int, error)
 }
 
 func newTransport(ctx context.Context, g *Gossip) *transport {
 	t := &transport{
-		g: g, ctx: ctx, packets: make(chan *memberlist.Packet, maxWaiting),
+		g: g, ctx: ctx, packets: make(chan *memberlist.Packet, maxQueuedPackets),
 		accepted: make(chan net.Conn), stopped: make(chan struct{}),
 	}
 	t.read, t.write = packetIO(g.cfg.Packets)
 	return t
 }
 
-// packetIO finds the calls that do not allocate an address for every packet.
+// packetIO returns read and write functions for c, preferring those that do not allocate an address
+// per packet.
 func packetIO(c net.PacketConn) (
 	read func([]byte) (int, netip.AddrPort, error), write func([]byte, netip.AddrPort) (int, error),
 ) {
-	type lean interface {
+	type addrPortConn interface {
 		ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error)
 		WriteToUDPAddrPort(b []byte, addr netip.AddrPort) (int, error)
 	}
-	if l, ok := c.(lean); ok {
+	if l, ok := c.(addrPortConn); ok {
 		return l.ReadFromUDPAddrPort, l.WriteToUDPAddrPort
 	}
 	read = func(b []byte) (int, netip.AddrPort, error) {
@@ -81,8 +82,8 @@ func (t *transport) receive() {
 			return
 		}
 		if err != nil {
-			t.g.log.Warn("packet not read", "err", err)
-			t.pause()
+			t.g.log.Warn("cannot read packet", "err", err)
+			t.backoff()
 			continue
 		}
 		if n == 0 || n > maxPacket {
@@ -90,17 +91,17 @@ func (t *transport) receive() {
 		}
 		switch buf[0] {
 		case magic:
-			t.g.heard(&scratch, buf[:n], from)
+			t.g.handleDatagram(&scratch, buf[:n], from)
 		case sealedVersion:
 			if n >= minSealed {
-				t.pass(buf[:n], from)
+				t.enqueue(buf[:n], from)
 			}
 		}
 	}
 }
 
-// pass hands a packet to memberlist, or drops it as a network would.
-func (t *transport) pass(b []byte, from netip.AddrPort) {
+// enqueue queues a packet for memberlist, or drops it if the queue is full.
+func (t *transport) enqueue(b []byte, from netip.AddrPort) {
 	p := &memberlist.Packet{
 		Buf: append([]byte(nil), b...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now(),
 	}
@@ -110,7 +111,7 @@ func (t *transport) pass(b []byte, from netip.AddrPort) {
 	}
 }
 
-// accept takes in streams until the listener is closed.
+// accept accepts streams until the listener is closed.
 func (t *transport) accept() {
 	for {
 		conn, err := t.g.cfg.Streams.Accept()
@@ -118,8 +119,8 @@ func (t *transport) accept() {
 			return
 		}
 		if err != nil {
-			t.g.log.Warn("stream not accepted", "err", err)
-			t.pause()
+			t.g.log.Warn("cannot accept stream", "err", err)
+			t.backoff()
 			continue
 		}
 		if t.open.Add(1) > maxStreams {
@@ -136,8 +137,8 @@ func (t *transport) accept() {
 	}
 }
 
-// pause keeps an error that comes again at once from burning a core.
-func (t *transport) pause() {
+// backoff sleeps briefly, so that a persistent error does not cause a busy loop.
+func (t *transport) backoff() {
 	select {
 	case <-time.After(100 * time.Millisecond):
 	case <-t.stopped:
@@ -153,7 +154,7 @@ func (t *transport) isStopped() bool {
 	}
 }
 
-// FinalAdvertiseAddr is where the others reach us.
+// FinalAdvertiseAddr returns the advertised address.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	a := t.g.cfg.Advertise
 	return a.Addr().Unmap().AsSlice(), int(a.Port()), nil
@@ -175,7 +176,7 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	return t.WriteTo(b, a.Addr)
 }
 
-// DialTimeout opens a stream to whoever is there.
+// DialTimeout opens a stream to any member at addr.
 func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
@@ -195,7 +196,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return t.guard(conn, func() {}), nil
 }
 
-// guard wraps a stream and keeps it until it is closed.
+// guard wraps a stream in a guard and tracks it until it is closed.
 func (t *transport) guard(conn net.Conn, closed func()) net.Conn {
 	g := &guard{Conn: conn, g: t.g}
 	g.closed = func() { t.streams.Delete(g); closed() }
@@ -206,10 +207,10 @@ func (t *transport) guard(conn net.Conn, closed func()) net.Conn {
 	return g
 }
 
-// PacketCh is where memberlist takes packets from.
+// PacketCh returns the channel of incoming packets.
 func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
-// StreamCh is where memberlist takes streams from.
+// StreamCh returns the channel of incoming streams.
 func (t *transport) StreamCh() <-chan net.Conn { return t.accepted }
 
 // Shutdown closes both sockets and every stream.

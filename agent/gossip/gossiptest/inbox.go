@@ -8,23 +8,23 @@ import (
 	"time"
 )
 
-// inbox holds what arrived at one end of a stream.
+// inbox buffers the data received at one end of a stream.
 type inbox struct {
-	mu    sync.Mutex
-	data  []byte
-	err   error // after data
-	news  chan struct{}
-	fatal bool // err counts at once, data is lost
+	mu      sync.Mutex
+	data    []byte
+	err     error // returned after data is drained
+	changed chan struct{}
+	fatal   bool // return err immediately, discarding data
 }
 
-func newInbox() *inbox { return &inbox{news: make(chan struct{})} }
+func newInbox() *inbox { return &inbox{changed: make(chan struct{})} }
 
 func isEOF(err error) bool { return errors.Is(err, io.EOF) }
 
-// wake is called with mu held.
+// wake must be called with mu held.
 func (i *inbox) wake() {
-	close(i.news)
-	i.news = make(chan struct{})
+	close(i.changed)
+	i.changed = make(chan struct{})
 }
 
 func (i *inbox) put(b []byte) {
@@ -36,7 +36,7 @@ func (i *inbox) put(b []byte) {
 	}
 }
 
-// end says that nothing more will come.
+// end marks the end of the stream.
 func (i *inbox) end() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -46,7 +46,7 @@ func (i *inbox) end() {
 	}
 }
 
-// fail breaks this end.
+// fail makes this end fail immediately with err.
 func (i *inbox) fail(err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -65,19 +65,19 @@ func (i *inbox) broken() error {
 	return nil
 }
 
-// wakeUp makes whoever reads look again.
+// wakeUp wakes blocked readers.
 func (i *inbox) wakeUp() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.wake()
 }
 
-func (i *inbox) read(b []byte, by *deadline, frozen func() bool) (int, error) {
+func (i *inbox) read(b []byte, dl *deadline, frozen func() bool) (int, error) {
 	for {
-		still := frozen()
+		paused := frozen()
 		i.mu.Lock()
 		switch {
-		case still && !i.fatal: // it reads when it goes on
+		case paused && !i.fatal: // wait for the host to be thawed
 		case i.fatal:
 			defer i.mu.Unlock()
 			return 0, i.err
@@ -90,31 +90,31 @@ func (i *inbox) read(b []byte, by *deadline, frozen func() bool) (int, error) {
 			defer i.mu.Unlock()
 			return 0, i.err
 		}
-		news := i.news
+		changed := i.changed
 		i.mu.Unlock()
 		select {
-		case <-news:
-		case <-by.passed():
+		case <-changed:
+		case <-dl.passed():
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
 }
 
-// deadline is a time that may be moved while somebody waits for it.
+// deadline is a deadline that can be changed while a goroutine waits for it.
 type deadline struct {
-	mu    sync.Mutex
-	timer *time.Timer
-	over  chan struct{} // closed when it has passed; nil: never asked for or set
-	done  bool
+	mu      sync.Mutex
+	timer   *time.Timer
+	expired chan struct{} // closed on expiry; nil until first used
+	done    bool
 }
 
 func (d *deadline) passed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.over == nil {
-		d.over = make(chan struct{})
+	if d.expired == nil {
+		d.expired = make(chan struct{})
 	}
-	return d.over
+	return d.expired
 }
 
 func (d *deadline) set(t time.Time) {
@@ -124,8 +124,8 @@ func (d *deadline) set(t time.Time) {
 		d.timer.Stop()
 		d.timer = nil
 	}
-	if d.over == nil || d.done {
-		d.over, d.done = make(chan struct{}), false
+	if d.expired == nil || d.done {
+		d.expired, d.done = make(chan struct{}), false
 	}
 	if t.IsZero() {
 		return
@@ -136,7 +136,7 @@ func (d *deadline) set(t time.Time) {
 		defer d.mu.Unlock()
 		if d.timer == timer && !d.done {
 			d.done = true
-			close(d.over)
+			close(d.expired)
 		}
 	})
 	d.timer = timer

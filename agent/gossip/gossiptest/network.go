@@ -1,8 +1,7 @@
-// Package gossiptest is a network of machines inside one test: datagrams and
-// streams between hosts, with loss, delay, cut links, crashed agents and lost
-// power. It opens no socket and, but for its clock being the test's, behaves as
-// the kernel's: it drops when a queue is full, refuses at closed ports, and
-// keeps silent where nobody is. It runs inside a synctest bubble.
+// Package gossiptest provides an in-memory network for tests. It carries datagrams and streams
+// between hosts, and simulates loss, delay, cut links, crashed agents and power failures. It opens
+// no sockets, but behaves like the kernel: it drops packets when a queue is full, refuses traffic
+// to closed ports, and does not respond for missing hosts. It runs inside a synctest bubble.
 package gossiptest
 
 import (
@@ -16,21 +15,20 @@ import (
 )
 
 const (
-	queueLen = 256             // datagrams that wait in one socket
-	giveUp   = 4 * time.Second // after which a stream over a cut link breaks
+	queueLen      = 256             // datagrams queued per socket
+	streamTimeout = 4 * time.Second // a stream over a cut link fails after this
 )
 
-// A Kind is what a link carries. Firewalls and broken switches may drop one and
-// let the other through.
+// Kind is a type of traffic. Firewalls and faulty switches may drop one type and pass the other.
 type Kind int
 
-// The kinds. A link may be cut for both.
+// Traffic types. They can be combined.
 const (
 	Datagrams Kind = 1 << iota
 	Streams
 )
 
-// A Network joins hosts. It is safe for concurrent use.
+// Network connects hosts. It is safe for concurrent use.
 type Network struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
@@ -38,12 +36,12 @@ type Network struct {
 	cut     map[[2]netip.Addr]Kind // from, to
 	loss    float64
 	delay   time.Duration
-	lag     map[[2]netip.Addr]time.Duration // of streams; from, to
+	lag     map[[2]netip.Addr]time.Duration // stream latency, by from and to
 	streams map[*stream]bool
 	sent    int
 }
 
-// New makes a network without hosts. The seed decides which datagrams are lost.
+// New returns an empty network. The seed determines which datagrams are lost.
 func New(seed uint64) *Network {
 	return &Network{
 		rng: rand.New(rand.NewPCG(seed, seed)), hosts: map[netip.Addr]*Host{},
@@ -51,88 +49,88 @@ func New(seed uint64) *Network {
 	}
 }
 
-// A Host is a machine with one address.
+// Host is a host with one address.
 type Host struct {
-	net     *Network
-	addr    netip.Addr
-	off     bool // no power
-	frozen  bool // its processes stand still; its kernel does not
-	packets map[uint16]*packetConn
-	listens map[uint16]*listener
-	next    uint16
+	net       *Network
+	addr      netip.Addr
+	off       bool // powered off
+	frozen    bool // its processes are paused, but its kernel is not
+	packets   map[uint16]*packetConn
+	listeners map[uint16]*listener
+	next      uint16
 }
 
-// Host returns the host with an address, and makes it the first time.
+// Host returns the host at addr, creating it if necessary.
 func (n *Network) Host(addr netip.Addr) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h := n.hosts[addr]
 	if h == nil {
-		h = &Host{net: n, addr: addr, packets: map[uint16]*packetConn{}, listens: map[uint16]*listener{}, next: 32768}
+		h = &Host{net: n, addr: addr, packets: map[uint16]*packetConn{}, listeners: map[uint16]*listener{}, next: 32768}
 		n.hosts[addr] = h
 	}
 	return h
 }
 
-// SetLoss loses this share of all datagrams, 0 to 1.
+// SetLoss sets the fraction of datagrams that are lost, from 0 to 1.
 func (n *Network) SetLoss(share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = share
 }
 
-// SetDelay makes every datagram take this long.
+// SetDelay sets the latency of datagrams.
 func (n *Network) SetDelay(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay = d
 }
 
-// SetLag makes what one host sends to another on streams take this long.
+// SetLag sets the one-way latency of streams between two hosts.
 func (n *Network) SetLag(from, to netip.Addr, d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lag[[2]netip.Addr{from, to}] = d
 }
 
-// Sent counts the datagrams sent so far.
+// Sent returns the number of datagrams sent so far.
 func (n *Network) Sent() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.sent
 }
 
-// Cut cuts the link between two hosts; Heal joins all that were cut. A stream
-// over a link that stays cut for four seconds breaks.
+// Cut cuts the link between two hosts until it is healed. A stream fails if its link stays cut for
+// four seconds.
 func (n *Network) Cut(a, b netip.Addr) { n.CutKind(a, b, Datagrams|Streams) }
 
-// CutKind cuts a link for one kind alone.
+// CutKind cuts a link for one type of traffic only.
 func (n *Network) CutKind(a, b netip.Addr, kind Kind) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[[2]netip.Addr{a, b}] |= kind
 	n.cut[[2]netip.Addr{b, a}] |= kind
-	time.AfterFunc(giveUp, n.breakStuck)
+	time.AfterFunc(streamTimeout, n.breakStuck)
 }
 
-// CutOneWay loses what one host sends to another, but not the answers. Streams
-// between them stand still, as nothing is acknowledged.
+// CutOneWay drops traffic in one direction only. Streams between the hosts stall in both
+// directions, because nothing is acknowledged.
 func (n *Network) CutOneWay(from, to netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[[2]netip.Addr{from, to}] = Datagrams | Streams
-	time.AfterFunc(giveUp, n.breakStuck)
+	time.AfterFunc(streamTimeout, n.breakStuck)
 }
 
-// Freeze stops the processes of a host: what they send waits, and what comes for
-// them waits in their sockets as far as these reach. Thaw lets them go on.
+// Freeze pauses the processes of a host until Thaw. Their outgoing stream data is held back, and
+// incoming data is buffered up to the sockets' capacity.
 func (n *Network) Freeze(addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.hosts[addr].frozen = true
 }
 
-// Thaw ends a Freeze.
+// Thaw resumes a frozen host.
 func (n *Network) Thaw(addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -142,7 +140,7 @@ func (n *Network) Thaw(addr netip.Addr) {
 		for _, p := range c.held {
 			select {
 			case c.queue <- p:
-			default: // full: dropped
+			default: // queue is full; drop
 			}
 		}
 		c.held = nil
@@ -155,8 +153,7 @@ func (n *Network) Thaw(addr netip.Addr) {
 	n.flush()
 }
 
-// Heal joins every cut link, and no stream lags any more. Hosts without power
-// stay so.
+// Heal restores all cut links and clears all stream latency. Hosts that are powered off stay off.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -165,7 +162,7 @@ func (n *Network) Heal() {
 	n.flush()
 }
 
-// Mend joins the cut links of one host.
+// HealHost restores the cut links of one host.
 func (n *Network) Mend(addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -177,16 +174,16 @@ func (n *Network) Mend(addr netip.Addr) {
 	n.flush()
 }
 
-// PowerOff takes a host off the network at once: nothing leaves it or answers
-// for it any more. What runs on it in the test goes on, unheard.
+// PowerOff disconnects a host immediately, so that it neither sends nor responds. Its goroutines
+// keep running.
 func (n *Network) PowerOff(addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.hosts[addr].off = true
-	time.AfterFunc(giveUp, n.breakStuck)
+	time.AfterFunc(streamTimeout, n.breakStuck)
 }
 
-// PowerOn brings a host back.
+// PowerOn reconnects a host.
 func (n *Network) PowerOn(addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -194,41 +191,42 @@ func (n *Network) PowerOn(addr netip.Addr) {
 	n.flush()
 }
 
-// Crash closes all sockets of a host, as the kernel does when a process dies:
-// streams are reset, and its ports refuse.
+// Crash closes all sockets of a host, as the kernel does when a process dies. Its streams are
+// reset, and its ports refuse traffic.
 func (n *Network) Crash(addr netip.Addr) {
 	n.mu.Lock()
 	h := n.hosts[addr]
-	var ends []func() error
+	var closers []func() error
 	for _, c := range h.packets {
-		ends = append(ends, c.Close)
+		closers = append(closers, c.Close)
 	}
-	for _, l := range h.listens {
-		ends = append(ends, l.Close)
+	for _, l := range h.listeners {
+		closers = append(closers, l.Close)
 	}
 	for s := range n.streams {
 		if s.local.Addr() == addr {
-			ends = append(ends, s.reset)
+			closers = append(closers, s.reset)
 		}
 	}
 	n.mu.Unlock()
-	for _, f := range ends {
+	for _, f := range closers {
 		_ = f()
 	}
 }
 
-// apart says whether nothing of a kind gets from one address to another. With mu held.
-func (n *Network) apart(a, b netip.Addr, kind Kind) bool {
+// blocked reports whether traffic of the given kind cannot get from a to b. It must be called with
+// mu held.
+func (n *Network) blocked(a, b netip.Addr, kind Kind) bool {
 	x, y := n.hosts[a], n.hosts[b]
 	return x == nil || y == nil || x.off || y.off || a != b && n.cut[[2]netip.Addr{a, b}]&kind != 0
 }
 
-// severed says whether a stream between two addresses stands still. With mu held.
+// severed reports whether streams between a and b are stalled. It must be called with mu held.
 func (n *Network) severed(a, b netip.Addr) bool {
-	return n.apart(a, b, Streams) || n.apart(b, a, Streams)
+	return n.blocked(a, b, Streams) || n.blocked(b, a, Streams)
 }
 
-// flush brings what waited on streams whose link is whole again. With mu held.
+// flush delivers the data held on streams whose link is restored. It must be called with mu held.
 func (n *Network) flush() {
 	for s := range n.streams {
 		if !n.severed(s.local.Addr(), s.remote.Addr()) && !n.hosts[s.local.Addr()].frozen {
@@ -237,7 +235,7 @@ func (n *Network) flush() {
 	}
 }
 
-// breakStuck breaks the streams between hosts that are still apart.
+// breakStuck fails the streams between hosts that are still disconnected.
 func (n *Network) breakStuck() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -249,13 +247,12 @@ func (n *Network) breakStuck() {
 	}
 }
 
-// send carries one datagram. Refused is told if the other end's kernel answers
-// that nobody listens; it may be nil.
+// send sends one datagram. If the destination port is closed, it calls refused, which may be nil.
 func (n *Network) send(from, to netip.AddrPort, data []byte, refused func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.sent++
-	if n.hosts[from.Addr()].frozen || n.apart(from.Addr(), to.Addr(), Datagrams) || n.rng.Float64() < n.loss {
+	if n.hosts[from.Addr()].frozen || n.blocked(from.Addr(), to.Addr(), Datagrams) || n.rng.Float64() < n.loss {
 		return
 	}
 	p := packet{data: append([]byte(nil), data...), from: from}
@@ -266,17 +263,17 @@ func (n *Network) send(from, to netip.AddrPort, data []byte, refused func()) {
 	time.AfterFunc(n.delay, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if !n.apart(from.Addr(), to.Addr(), Datagrams) {
+		if !n.blocked(from.Addr(), to.Addr(), Datagrams) {
 			n.arrive(p, to, refused)
 		}
 	})
 }
 
-// arrive is called with mu held.
+// arrive must be called with mu held.
 func (n *Network) arrive(p packet, to netip.AddrPort, refused func()) {
 	c := n.hosts[to.Addr()].packets[to.Port()]
 	switch {
-	case c == nil && refused != nil && !n.apart(to.Addr(), p.from.Addr(), Datagrams) && n.rng.Float64() >= n.loss:
+	case c == nil && refused != nil && !n.blocked(to.Addr(), p.from.Addr(), Datagrams) && n.rng.Float64() >= n.loss:
 		refused()
 	case c != nil && (!c.peer.IsValid() || c.peer == p.from):
 		if n.hosts[to.Addr()].frozen {
@@ -287,17 +284,17 @@ func (n *Network) arrive(p packet, to netip.AddrPort, refused func()) {
 		}
 		select {
 		case c.queue <- p:
-		default: // full: dropped
+		default: // queue is full; drop
 		}
 	}
 }
 
-// ListenPacket opens a datagram socket; port 0 picks one.
+// ListenPacket opens a datagram socket. If port is 0, a free port is chosen.
 func (h *Host) ListenPacket(port uint16) (net.PacketConn, error) {
 	return h.socket(port, netip.AddrPort{})
 }
 
-// DialPacket opens a connected datagram socket, which is told of refusals.
+// DialPacket opens a connected datagram socket, which reports refusals.
 func (h *Host) DialPacket(_ context.Context, to netip.AddrPort) (net.Conn, error) {
 	return h.socket(0, to)
 }
@@ -324,25 +321,25 @@ func (h *Host) socket(port uint16, peer netip.AddrPort) (*packetConn, error) {
 	return c, nil
 }
 
-// Listen accepts streams at a port.
+// Listen listens for streams on port.
 func (h *Host) Listen(port uint16) (net.Listener, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	if h.listens[port] != nil {
+	if h.listeners[port] != nil {
 		return nil, syscall.EADDRINUSE
 	}
 	l := &listener{host: h, port: port, queue: make(chan net.Conn, queueLen), closed: make(chan struct{})}
-	h.listens[port] = l
+	h.listeners[port] = l
 	return l, nil
 }
 
-// Dial opens a stream. Where nobody answers it waits for ctx to end.
+// Dial opens a stream. If the host is unreachable, it blocks until ctx is done.
 func (h *Host) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	n := h.net
 	n.mu.Lock()
-	delay, apart := n.delay, n.severed(h.addr, to.Addr()) || h.frozen
+	delay, blocked := n.delay, n.severed(h.addr, to.Addr()) || h.frozen
 	n.mu.Unlock()
-	if apart {
+	if blocked {
 		<-ctx.Done()
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: ctx.Err()}
 	}
@@ -355,17 +352,17 @@ func (h *Host) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := n.hosts[to.Addr()].listens[to.Port()]
+	l := n.hosts[to.Addr()].listeners[to.Port()]
 	if l == nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
 	h.next++
-	here, there := pair(n, netip.AddrPortFrom(h.addr, h.next), to)
+	client, server := pair(n, netip.AddrPortFrom(h.addr, h.next), to)
 	select {
-	case l.queue <- there:
+	case l.queue <- server:
 	default:
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
-	n.streams[here], n.streams[there] = true, true
-	return here, nil
+	n.streams[client], n.streams[server] = true, true
+	return client, nil
 }

@@ -16,17 +16,17 @@ type packet struct {
 
 // packetConn is a datagram socket, connected if peer is set.
 type packetConn struct {
-	host        *Host
-	local, peer netip.AddrPort
-	queue       chan packet
-	refused     chan struct{}
-	closed      chan struct{}
-	once        sync.Once
-	readBy      deadline
-	held        []packet // came while the host was frozen; guarded by net.mu
+	host         *Host
+	local, peer  netip.AddrPort
+	queue        chan packet
+	refused      chan struct{}
+	closed       chan struct{}
+	once         sync.Once
+	readDeadline deadline
+	held         []packet // received while the host was frozen; guarded by net.mu
 }
 
-// ReadFromUDPAddrPort takes the next datagram, cut to the length of b.
+// ReadFromUDPAddrPort reads the next datagram, truncated to len(b).
 func (c *packetConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
 	select {
 	case <-c.closed:
@@ -40,7 +40,7 @@ func (c *packetConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) 
 	select {
 	case <-c.closed:
 		return 0, netip.AddrPort{}, c.fail("read", net.ErrClosed)
-	case <-c.readBy.passed():
+	case <-c.readDeadline.passed():
 		return 0, netip.AddrPort{}, c.fail("read", os.ErrDeadlineExceeded)
 	case <-c.refused:
 		return 0, netip.AddrPort{}, c.fail("read", syscall.ECONNREFUSED)
@@ -100,7 +100,7 @@ func (c *packetConn) Write(b []byte) (int, error) { return c.WriteToUDPAddrPort(
 
 func (c *packetConn) Close() error {
 	c.once.Do(func() {
-		c.readBy.set(time.Time{})
+		c.readDeadline.set(time.Time{})
 		n := c.host.net
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -113,13 +113,12 @@ func (c *packetConn) Close() error {
 func (c *packetConn) LocalAddr() net.Addr              { return net.UDPAddrFromAddrPort(c.local) }
 func (c *packetConn) RemoteAddr() net.Addr             { return net.UDPAddrFromAddrPort(c.peer) }
 func (c *packetConn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
-func (c *packetConn) SetWriteDeadline(time.Time) error { return nil } // writes never wait
+func (c *packetConn) SetWriteDeadline(time.Time) error { return nil } // writes never block
 func (c *packetConn) SetReadDeadline(t time.Time) error {
-	c.readBy.set(t)
+	c.readDeadline.set(t)
 	return nil
 }
 
-// listener accepts streams.
 type listener struct {
 	host   *Host
 	port   uint16
@@ -141,7 +140,7 @@ func (l *listener) Close() error {
 	l.once.Do(func() {
 		n := l.host.net
 		n.mu.Lock()
-		delete(l.host.listens, l.port)
+		delete(l.host.listeners, l.port)
 		close(l.closed)
 		n.mu.Unlock()
 		for {
@@ -164,17 +163,17 @@ func (l *listener) Addr() net.Addr {
 type stream struct {
 	net           *Network
 	local, remote netip.AddrPort
-	in            *inbox // what this end reads
+	in            *inbox // data received by this end
 	peer          *stream
-	held          []byte // sent, but the link is cut; guarded by net.mu
-	flight        []part // on its way to the other end; guarded by net.mu
-	readBy        deadline
+	held          []byte    // written but held back by a cut link; guarded by net.mu
+	inFlight      []segment // in transit to the peer; guarded by net.mu
+	readDeadline  deadline
 }
 
-// A part of a stream arrives at a time of its own.
-type part struct {
+// segment is stream data with its arrival time.
+type segment struct {
 	due  time.Time
-	data []byte // nil: the stream ends
+	data []byte // nil marks the end of the stream
 }
 
 func pair(n *Network, a, b netip.AddrPort) (*stream, *stream) {
@@ -185,14 +184,14 @@ func pair(n *Network, a, b netip.AddrPort) (*stream, *stream) {
 }
 
 func (s *stream) Read(b []byte) (int, error) {
-	n, err := s.in.read(b, &s.readBy, s.frozen)
+	n, err := s.in.read(b, &s.readDeadline, s.frozen)
 	if err != nil && !isEOF(err) {
 		err = &net.OpError{Op: "read", Net: "tcp", Err: err}
 	}
 	return n, err
 }
 
-// frozen tells whether the process that would read stands still.
+// frozen reports whether the reading process is paused.
 func (s *stream) frozen() bool {
 	s.net.mu.Lock()
 	defer s.net.mu.Unlock()
@@ -208,7 +207,7 @@ func (s *stream) Write(b []byte) (int, error) {
 	s.held = append(s.held, b...)
 	switch {
 	case s.net.severed(s.local.Addr(), s.remote.Addr()):
-		time.AfterFunc(giveUp, s.net.breakStuck)
+		time.AfterFunc(streamTimeout, s.net.breakStuck)
 		return len(b), nil
 	case s.net.hosts[s.local.Addr()].frozen:
 		return len(b), nil
@@ -217,54 +216,54 @@ func (s *stream) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// deliver brings what was sent to the other end. With net.mu held.
+// deliver transmits the held data. It must be called with net.mu held.
 func (s *stream) deliver() {
 	if len(s.held) > 0 {
-		s.carry(s.held)
+		s.transmit(s.held)
 		s.held = nil
 	}
 }
 
-// carry brings data to the other end, or for nil the end of the stream, after
-// all that is on its way already. With net.mu held.
-func (s *stream) carry(data []byte) {
+// transmit sends data to the peer, after everything already in transit. nil marks the end of the
+// stream. It must be called with net.mu held.
+func (s *stream) transmit(data []byte) {
 	due := time.Now().Add(s.net.lag[[2]netip.Addr{s.local.Addr(), s.remote.Addr()}])
-	if n := len(s.flight); n > 0 && due.Before(s.flight[n-1].due) {
-		due = s.flight[n-1].due
+	if n := len(s.inFlight); n > 0 && due.Before(s.inFlight[n-1].due) {
+		due = s.inFlight[n-1].due
 	}
-	s.flight = append(s.flight, part{due, data})
+	s.inFlight = append(s.inFlight, segment{due, data})
 	if due.After(time.Now()) {
 		time.AfterFunc(time.Until(due), s.arrive)
 		return
 	}
-	s.land()
+	s.arriveLocked()
 }
 
 func (s *stream) arrive() {
 	s.net.mu.Lock()
 	defer s.net.mu.Unlock()
-	s.land()
+	s.arriveLocked()
 }
 
-// land is called with net.mu held.
-func (s *stream) land() {
-	for len(s.flight) > 0 && !s.flight[0].due.After(time.Now()) {
-		if data := s.flight[0].data; data != nil {
+// arriveLocked must be called with net.mu held.
+func (s *stream) arriveLocked() {
+	for len(s.inFlight) > 0 && !s.inFlight[0].due.After(time.Now()) {
+		if data := s.inFlight[0].data; data != nil {
 			s.peer.in.put(data)
 		} else {
 			s.peer.in.end()
 		}
-		s.flight = s.flight[1:]
+		s.inFlight = s.inFlight[1:]
 	}
 }
 
 func (s *stream) Close() error {
-	s.readBy.set(time.Time{})
+	s.readDeadline.set(time.Time{})
 	s.net.mu.Lock()
 	defer s.net.mu.Unlock()
 	s.in.fail(net.ErrClosed)
 	if !s.net.severed(s.local.Addr(), s.remote.Addr()) {
-		s.carry(nil)
+		s.transmit(nil)
 	}
 	delete(s.net.streams, s)
 	return nil
@@ -284,8 +283,8 @@ func (s *stream) reset() error {
 func (s *stream) LocalAddr() net.Addr              { return net.TCPAddrFromAddrPort(s.local) }
 func (s *stream) RemoteAddr() net.Addr             { return net.TCPAddrFromAddrPort(s.remote) }
 func (s *stream) SetDeadline(t time.Time) error    { return s.SetReadDeadline(t) }
-func (s *stream) SetWriteDeadline(time.Time) error { return nil } // writes never wait
+func (s *stream) SetWriteDeadline(time.Time) error { return nil } // writes never block
 func (s *stream) SetReadDeadline(t time.Time) error {
-	s.readBy.set(t)
+	s.readDeadline.set(t)
 	return nil
 }
