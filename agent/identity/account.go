@@ -13,21 +13,21 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-// AccountIssuerURL is who the tokens of ServiceAccounts say that has signed them, and whom they are for
-// unless their Pod names another: what clusters of Kubernetes say that were set up without a name.
+// AccountIssuerURL is the issuer of ServiceAccount tokens, and their audience unless the Pod
+// specifies another. It matches the default of Kubernetes clusters.
 const AccountIssuerURL = "https://kubernetes.default.svc.cluster.local"
 
-// purposeAccounts is that for which the key of an AccountIssuer is derived.
+// purposeAccounts is the purpose string used to derive an AccountIssuer's key.
 const purposeAccounts = "serviceaccount tokens"
 
-// An AccountIssuer signs the tokens by which Pods tell other programs whose ServiceAccount they have. The
-// cluster itself takes none of them.
+// AccountIssuer signs the tokens with which Pods prove their ServiceAccount to other programs. The
+// cluster itself does not accept these tokens.
 type AccountIssuer struct {
 	signer jose.Signer
 	public jose.JSONWebKey
 }
 
-// An Account is whom a token speaks of.
+// Account is the subject of a token.
 type Account struct {
 	Namespace string      `json:"namespace"`
 	Account   AccountRef  `json:"serviceaccount"`
@@ -36,23 +36,23 @@ type Account struct {
 	Secret    *AccountRef `json:"secret,omitempty"`
 }
 
-// An AccountRef names an object.
+// AccountRef refers to an object.
 type AccountRef struct {
 	Name string `json:"name"`
 	UID  string `json:"uid,omitempty"`
 }
 
-// NewAccountIssuer derives the key by mark, see [Mark]: so every voter has the same one, and none is
-// stored.
+// NewAccountIssuer derives the signing key with mark (see [Mark]), so that every voter has the same
+// key and none is stored.
 func NewAccountIssuer(mark func(secret []byte, purpose string) ([]byte, error)) (*AccountIssuer, error) {
 	var key *ecdsa.PrivateKey
-	for n := byte(0); key == nil; n++ { // one in 2^32 is no key of this curve
+	for n := byte(0); key == nil; n++ { // one seed in 2^32 is not a valid P-256 key
 		seed, err := mark([]byte{n}, purposeAccounts)
 		if err != nil {
 			return nil, err
 		}
 		if key, err = ecdsa.ParseRawPrivateKey(elliptic.P256(), seed); err != nil && n > 8 {
-			return nil, fmt.Errorf("derive a key for tokens: %w", err)
+			return nil, fmt.Errorf("derive token signing key: %w", err)
 		}
 	}
 	public := jose.JSONWebKey{Key: key.Public(), Algorithm: string(jose.ES256), Use: "sig"}
@@ -68,10 +68,10 @@ func NewAccountIssuer(mark func(secret []byte, purpose string) ([]byte, error)) 
 	return &AccountIssuer{signer: signer, public: public}, nil
 }
 
-// Sign returns a token that holds from now on; 0: for ever.
-func (i *AccountIssuer) Sign(a Account, audience string, now time.Time, lasts time.Duration) (string, error) {
+// Sign returns a token that is valid from now for ttl. If ttl is 0, it never expires.
+func (i *AccountIssuer) Sign(a Account, audience string, now time.Time, ttl time.Duration) (string, error) {
 	if a.Namespace == "" || a.Account.Name == "" {
-		return "", errors.New("a token is of a ServiceAccount")
+		return "", errors.New("a token requires a ServiceAccount")
 	}
 	if audience == "" {
 		audience = AccountIssuerURL
@@ -80,15 +80,15 @@ func (i *AccountIssuer) Sign(a Account, audience string, now time.Time, lasts ti
 		Issuer: AccountIssuerURL, Subject: "system:serviceaccount:" + a.Namespace + ":" + a.Account.Name, Audience: jwt.Audience{audience},
 		IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now),
 	}
-	if lasts > 0 {
-		claims.Expiry = jwt.NewNumericDate(now.Add(lasts))
+	if ttl > 0 {
+		claims.Expiry = jwt.NewNumericDate(now.Add(ttl))
 	}
 	return jwt.Signed(i.signer).Claims(claims).Claims(struct {
 		About Account `json:"kubernetes.io"`
 	}{a}).Serialize()
 }
 
-// Keys are those by which others check the tokens.
+// Keys returns the public keys for verifying tokens.
 func (i *AccountIssuer) Keys() jose.JSONWebKeySet {
 	return jose.JSONWebKeySet{Keys: []jose.JSONWebKey{i.public}}
 }

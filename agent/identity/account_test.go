@@ -11,7 +11,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-func issuerOf(t *testing.T, key byte) *AccountIssuer {
+func newIssuer(t *testing.T, key byte) *AccountIssuer {
 	t.Helper()
 	i, err := NewAccountIssuer(func(secret []byte, purpose string) ([]byte, error) {
 		return Mark(bytes.Repeat([]byte{key}, SealingKeySize), secret, purpose)
@@ -22,10 +22,10 @@ func issuerOf(t *testing.T, key byte) *AccountIssuer {
 	return i
 }
 
-// Any voter signs, and any other tells the keys.
+// A token signed by one voter verifies with the keys published by another.
 func TestATokenOfOneVoterIsCheckedByTheKeysOfAnother(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	text, err := issuerOf(t, 1).Sign(Account{Namespace: "shop", Account: AccountRef{Name: "web"}, Pod: &AccountRef{Name: "web-1", UID: "u"}}, "vault", now, time.Hour)
+	text, err := newIssuer(t, 1).Sign(Account{Namespace: "shop", Account: AccountRef{Name: "web"}, Pod: &AccountRef{Name: "web-1", UID: "u"}}, "vault", now, time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,20 +34,20 @@ func TestATokenOfOneVoterIsCheckedByTheKeysOfAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	var claims jwt.Claims
-	var about map[string]any
-	if err := token.Claims(issuerOf(t, 1).Keys(), &claims, &about); err != nil {
+	var extra map[string]any
+	if err := token.Claims(newIssuer(t, 1).Keys(), &claims, &extra); err != nil {
 		t.Fatal(err)
 	}
 	want := jwt.Expected{Issuer: AccountIssuerURL, Subject: "system:serviceaccount:shop:web", AnyAudience: jwt.Audience{"vault"}}
-	for after, holds := range map[time.Duration]bool{0: true, time.Minute: true, 2 * time.Hour: false} {
-		if err := claims.ValidateWithLeeway(want.WithTime(now.Add(after)), 0); (err == nil) != holds {
+	for after, valid := range map[time.Duration]bool{0: true, time.Minute: true, 2 * time.Hour: false} {
+		if err := claims.ValidateWithLeeway(want.WithTime(now.Add(after)), 0); (err == nil) != valid {
 			t.Errorf("after %s: %v", after, err)
 		}
 	}
-	if pod, _ := about["kubernetes.io"].(map[string]any)["pod"].(map[string]any); pod["name"] != "web-1" || strings.Contains(fmt.Sprint(about), "secret") {
-		t.Errorf("it tells %v", about)
+	if pod, _ := extra["kubernetes.io"].(map[string]any)["pod"].(map[string]any); pod["name"] != "web-1" || strings.Contains(fmt.Sprint(extra), "secret") {
+		t.Errorf("unexpected claims: %v", extra)
 	}
-	if token.Claims(issuerOf(t, 2).Keys(), &claims) == nil {
-		t.Error("the keys of another cluster open it")
+	if token.Claims(newIssuer(t, 2).Keys(), &claims) == nil {
+		t.Error("token verified with another cluster's keys")
 	}
 }

@@ -17,33 +17,33 @@ import (
 	"time"
 )
 
-// ServerName is what every node's certificate is good for, so that a client
-// needs to know the cluster's CA and no names of machines.
+// ServerName is a name that every node certificate is valid for, so that a client needs only the
+// cluster's CA and no node names.
 const ServerName = "skein"
 
 const (
-	authorityLife   = 10 * 365 * 24 * time.Hour
-	certificateLife = 7 * 24 * time.Hour
-	// backdate forgives clocks of machines that differ.
+	authorityLifetime   = 10 * 365 * 24 * time.Hour
+	certificateLifetime = 7 * 24 * time.Hour
+	// backdate allows for clock skew between nodes.
 	backdate = 5 * time.Minute
 )
 
-// An Authority is the cluster's own CA. Whoever holds it can make any node, so
-// its key lives sealed in the log and opened only in the memory of voters.
+// Authority is the cluster's CA. Its holder can impersonate any node, so the key is stored sealed
+// in the Raft log and is unsealed only in the memory of voters.
 type Authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 	rand io.Reader
 }
 
-// NewAuthority makes the CA of a new cluster, good for ten years from now.
+// NewAuthority creates the CA of a new cluster, valid for ten years from now.
 func NewAuthority(clusterID string, now time.Time, rand io.Reader) (*Authority, error) {
 	if clusterID == "" {
-		return nil, errors.New("make a certificate authority: no cluster id")
+		return nil, errors.New("create certificate authority: no cluster ID")
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand)
 	if err != nil {
-		return nil, fmt.Errorf("make the key of the certificate authority: %w", err)
+		return nil, fmt.Errorf("generate certificate authority key: %w", err)
 	}
 	serial, err := newSerial(rand)
 	if err != nil {
@@ -53,10 +53,10 @@ func NewAuthority(clusterID string, now time.Time, rand io.Reader) (*Authority, 
 		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: "skein CA", Organization: []string{clusterID}},
 		NotBefore:             now.Add(-backdate).UTC(),
-		NotAfter:              now.Add(authorityLife).UTC(),
+		NotAfter:              now.Add(authorityLifetime).UTC(),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
-		MaxPathLenZero:        true, // it signs nodes, never another CA
+		MaxPathLenZero:        true, // signs only node certificates, never another CA
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}
 	der, err := x509.CreateCertificate(rand, template, template, key.Public(), key)
@@ -65,13 +65,13 @@ func NewAuthority(clusterID string, now time.Time, rand io.Reader) (*Authority, 
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("read back the certificate authority: %w", err)
+		return nil, fmt.Errorf("parse the new certificate authority: %w", err)
 	}
 	return &Authority{cert: cert, key: key, rand: rand}, nil
 }
 
-// ParseAuthority is the way back from Certificate and MarshalKey. It draws its
-// serial numbers from rand.
+// ParseAuthority restores an Authority from the results of Certificate and MarshalKey. Serial
+// numbers are read from rand.
 func ParseAuthority(cert, key []byte, rand io.Reader) (*Authority, error) {
 	c, err := parseCA(cert)
 	if err != nil {
@@ -83,7 +83,7 @@ func ParseAuthority(cert, key []byte, rand io.Reader) (*Authority, error) {
 	}
 	private, ok := parsed.(*ecdsa.PrivateKey)
 	if !ok || !private.PublicKey.Equal(c.PublicKey) {
-		return nil, errors.New("the key is not that of the certificate authority")
+		return nil, errors.New("the key does not match the certificate authority")
 	}
 	return &Authority{cert: c, key: private, rand: rand}, nil
 }
@@ -94,18 +94,18 @@ func parseCA(der []byte) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("parse the certificate authority: %w", err)
 	}
 	if !c.IsCA || len(c.Subject.Organization) != 1 {
-		return nil, errors.New("the certificate is not of a certificate authority")
+		return nil, errors.New("not a certificate authority certificate")
 	}
 	return c, nil
 }
 
-// Certificate is the public part, DER.
+// Certificate returns the CA certificate in DER form.
 func (a *Authority) Certificate() []byte { return a.cert.Raw }
 
-// ClusterID tells whose it is.
+// ClusterID returns the ID of the CA's cluster.
 func (a *Authority) ClusterID() string { return a.cert.Subject.Organization[0] }
 
-// MarshalKey is the private part, PKCS #8 DER. Seal it before it goes anywhere.
+// MarshalKey returns the private key in PKCS #8 DER form. Seal it before storing or sending it.
 func (a *Authority) MarshalKey() ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(a.key)
 	if err != nil {
@@ -114,12 +114,12 @@ func (a *Authority) MarshalKey() ([]byte, error) {
 	return der, nil
 }
 
-// Sign makes the certificate of a node, DER, good for a week from now, with
-// which it may both serve and call. That the node may have this name is for the
-// caller to know. Node keys are Ed25519; others are refused.
+// Sign issues a node certificate in DER form, valid for one week from now for both server and
+// client authentication. The caller must check that the node is entitled to name. Only Ed25519 keys
+// are accepted.
 func (a *Authority) Sign(pub crypto.PublicKey, name string, now time.Time) ([]byte, error) {
 	if _, ok := pub.(ed25519.PublicKey); !ok {
-		return nil, fmt.Errorf("sign node %s: its key is %T, nodes have Ed25519 keys", name, pub)
+		return nil, fmt.Errorf("sign node %s: key is %T, not Ed25519", name, pub)
 	}
 	if err := checkName(name); err != nil {
 		return nil, fmt.Errorf("sign node %q: %w", name, err)
@@ -132,7 +132,7 @@ func (a *Authority) Sign(pub crypto.PublicKey, name string, now time.Time) ([]by
 		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: name, Organization: a.cert.Subject.Organization},
 		NotBefore:             now.Add(-backdate).UTC(),
-		NotAfter:              now.Add(certificateLife).UTC(),
+		NotAfter:              now.Add(certificateLifetime).UTC(),
 		DNSNames:              []string{ServerName, name},
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageDigitalSignature,
@@ -148,8 +148,8 @@ func (a *Authority) Sign(pub crypto.PublicKey, name string, now time.Time) ([]by
 	return der, nil
 }
 
-// Fingerprint tells keys apart: SHA-256 of the PKIX form, in hex. A key that has
-// no such form has the fingerprint "", which no node has.
+// Fingerprint returns the hex SHA-256 of a key's PKIX form. It returns "", which matches no node,
+// if the key has no such form.
 func Fingerprint(pub crypto.PublicKey) string {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
@@ -159,14 +159,15 @@ func Fingerprint(pub crypto.PublicKey) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// nodeName is what a DNS name may look like, in lower case.
+// nodeName matches a lower-case DNS name.
 var nodeName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 
-// checkName refuses what cannot stand in a certificate; 63 bytes is the most
-// that a common name can hold and many tools show.
+// checkName rejects names that cannot be used in a certificate. The 63-byte limit is what a common
+// name can hold and many tools display.
 func checkName(name string) error {
 	if len(name) > 63 || !nodeName.MatchString(name) {
-		return errors.New("a node's name is 1 to 63 of a-z, 0-9, - and ., and begins and ends with a letter or digit")
+		return errors.New("a node name must be 1 to 63 characters from a-z, 0-9, '-' and '.', and must start and end " +
+			"with a letter or digit")
 	}
 	return nil
 }
@@ -174,9 +175,9 @@ func checkName(name string) error {
 func newSerial(rand io.Reader) (*big.Int, error) {
 	b := make([]byte, 16)
 	if _, err := io.ReadFull(rand, b); err != nil {
-		return nil, fmt.Errorf("draw a serial number: %w", err)
+		return nil, fmt.Errorf("generate serial number: %w", err)
 	}
-	b[0] &= 0x7f // positive, also as DER has it
+	b[0] &= 0x7f // keep it positive in DER
 	b[15] |= 1   // never 0
 	return new(big.Int).SetBytes(b), nil
 }

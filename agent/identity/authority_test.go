@@ -30,7 +30,7 @@ func TestSignedCertificateServesAndCallsForAWeek(t *testing.T) {
 		t.Fatal(err)
 	}
 	if leaf.Subject.CommonName != "n7" || !slices.Equal(leaf.DNSNames, []string{"skein", "n7"}) || !slices.Equal(leaf.Subject.Organization, []string{"c1"}) {
-		t.Errorf("names are %q, %q, %q", leaf.Subject.CommonName, leaf.DNSNames, leaf.Subject.Organization)
+		t.Errorf("got names %q, %q, %q", leaf.Subject.CommonName, leaf.DNSNames, leaf.Subject.Organization)
 	}
 	roots := x509.NewCertPool()
 	ca, err := x509.ParseCertificate(c.ca.Certificate())
@@ -46,12 +46,12 @@ func TestSignedCertificateServesAndCallsForAWeek(t *testing.T) {
 	for d, good := range map[time.Duration]bool{-10 * time.Minute: false, -4 * time.Minute: true, 0: true, week - time.Minute: true, week + time.Minute: false} {
 		for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 			if err := at(d, use); (err == nil) != good {
-				t.Errorf("%v from its signing, for use %v: got %v, want good=%v", d, use, err, good)
+				t.Errorf("%v after signing, usage %v: got %v, want valid=%v", d, use, err, good)
 			}
 		}
 	}
 	if err := at(0, x509.ExtKeyUsageCodeSigning); err == nil {
-		t.Error("the certificate may sign code")
+		t.Error("certificate is valid for code signing")
 	}
 }
 
@@ -66,17 +66,17 @@ func TestSignRefuses(t *testing.T) {
 		key  crypto.PublicKey
 		name string
 	}{
-		"an empty name":       {key, ""},
-		"a path":              {key, "../n1"},
-		"upper case":          {key, "N1"},
-		"a wildcard":          {key, "*"},
-		"64 letters":          {key, strings.Repeat("a", 64)},
-		"a dot at the end":    {key, "n1."},
-		"another kind of key": {weak.Public(), "n1"},
-		"no key":              {nil, "n1"},
+		"empty name":     {key, ""},
+		"path":           {key, "../n1"},
+		"upper case":     {key, "N1"},
+		"wildcard":       {key, "*"},
+		"64 characters":  {key, strings.Repeat("a", 64)},
+		"trailing dot":   {key, "n1."},
+		"wrong key type": {weak.Public(), "n1"},
+		"no key":         {nil, "n1"},
 	} {
 		if _, err := c.ca.Sign(tt.key, tt.name, time.Now()); err == nil {
-			t.Errorf("%s was signed", name)
+			t.Errorf("%s: Sign succeeded, want an error", name)
 		}
 	}
 }
@@ -87,25 +87,25 @@ func TestAuthorityGoesThroughStorage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := ParseAuthority(c.ca.Certificate(), key, rand.Reader)
+	parsed, err := ParseAuthority(c.ca.Certificate(), key, rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again.ClusterID() != "c1" {
-		t.Errorf("cluster is %q, want c1", again.ClusterID())
+	if parsed.ClusterID() != "c1" {
+		t.Errorf("cluster is %q, want c1", parsed.ClusterID())
 	}
 	m := c.material("n1")
-	if m.Certificate, err = again.Sign(m.Key.Public(), "n1", time.Now()); err != nil {
+	if m.Certificate, err = parsed.Sign(m.Key.Public(), "n1", time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := New(m); err != nil {
-		t.Errorf("what it signs is not good: %v", err)
+		t.Errorf("certificate from the parsed CA is invalid: %v", err)
 	}
 	if _, err := ParseAuthority(newCluster(t, "c1").ca.Certificate(), key, rand.Reader); err == nil {
-		t.Error("another authority's certificate was taken with this key")
+		t.Error("ParseAuthority accepted another CA's certificate")
 	}
 	if _, err := ParseAuthority(m.Certificate, key, rand.Reader); err == nil {
-		t.Error("a node's certificate was taken for an authority's")
+		t.Error("ParseAuthority accepted a node certificate")
 	}
 }
 
@@ -121,7 +121,7 @@ func TestSealOpensOnlyWithKeyAndPurpose(t *testing.T) {
 			t.Fatalf("got %x, %v, want %x", got, err, secret)
 		}
 		if _, err := Unseal(key, sealed, "secret"); !errors.Is(err, ErrUnseal) {
-			t.Errorf("another purpose: got %v, want ErrUnseal", err)
+			t.Errorf("wrong purpose: got %v, want ErrUnseal", err)
 		}
 		at := rapid.IntRange(0, len(sealed)-1).Draw(t, "at")
 		bad := bytes.Clone(sealed)
@@ -130,11 +130,11 @@ func TestSealOpensOnlyWithKeyAndPurpose(t *testing.T) {
 			t.Errorf("byte %d changed: got %v, want ErrUnseal", at, err)
 		}
 		if _, err := Unseal(key, sealed[:at], "authority"); !errors.Is(err, ErrUnseal) {
-			t.Errorf("cut to %d bytes: got %v, want ErrUnseal", at, err)
+			t.Errorf("truncated to %d bytes: got %v, want ErrUnseal", at, err)
 		}
 		key[0] ^= 1
 		if _, err := Unseal(key, sealed, "authority"); !errors.Is(err, ErrUnseal) {
-			t.Errorf("another key: got %v, want ErrUnseal", err)
+			t.Errorf("wrong key: got %v, want ErrUnseal", err)
 		}
 	})
 }

@@ -19,21 +19,21 @@ func TestAClaimHoldsForItsSignerAndItsWordsAlone(t *testing.T) {
 	message := []byte("n2 is silent")
 	claim := id.Claim(message)
 	if !ClaimedBy(Fingerprint(public), message, claim) {
-		t.Fatal("the signer's own claim is refused")
+		t.Fatal("valid claim was rejected")
 	}
 	flipped := slices.Clone(claim)
 	flipped[len(flipped)-1] ^= 1
-	for what, ok := range map[string]bool{
-		"another signer":   ClaimedBy(Fingerprint(other), message, claim),
-		"no signer":        ClaimedBy("", message, claim),
-		"other words":      ClaimedBy(Fingerprint(public), []byte("n3 is silent"), claim),
-		"a flipped bit":    ClaimedBy(Fingerprint(public), message, flipped),
-		"nothing":          ClaimedBy(Fingerprint(public), message, nil),
-		"a length too big": ClaimedBy(Fingerprint(public), message, []byte{200, 1}),
-		"the longest":      ClaimedBy(Fingerprint(public), message, slices.Repeat([]byte{255}, 400)),
+	for name, ok := range map[string]bool{
+		"wrong signer":        ClaimedBy(Fingerprint(other), message, claim),
+		"no signer":           ClaimedBy("", message, claim),
+		"different message":   ClaimedBy(Fingerprint(public), []byte("n3 is silent"), claim),
+		"flipped bit":         ClaimedBy(Fingerprint(public), message, flipped),
+		"empty claim":         ClaimedBy(Fingerprint(public), message, nil),
+		"length out of range": ClaimedBy(Fingerprint(public), message, []byte{200, 1}),
+		"maximum length":      ClaimedBy(Fingerprint(public), message, slices.Repeat([]byte{255}, 400)),
 	} {
 		if ok {
-			t.Errorf("%s: the claim is believed", what)
+			t.Errorf("%s: claim was accepted", name)
 		}
 	}
 }

@@ -10,14 +10,14 @@ import (
 	"sync"
 )
 
-// The protocols of the port, as ALPN names them. Those of people, "h2" and
-// "http/1.1", come out of one listener.
+// ALPN names of the protocols served on the agent's port. The client protocols, "h2" and
+// "http/1.1", share one listener.
 const (
 	ProtoRaft   = "skein-raft"
 	ProtoGossip = "skein-gossip"
-	ProtoNode   = "skein-node" // HTTP/2, prior knowledge, inside the TLS
-	ProtoJoin   = "skein-join" // HTTP/1.1 inside the TLS
-	ProtoPeople = "people"     // not an ALPN name: h2, http/1.1, or none offered
+	ProtoNode   = "skein-node" // HTTP/2 with prior knowledge, inside TLS
+	ProtoJoin   = "skein-join" // HTTP/1.1 inside TLS
+	ProtoPeople = "people"     // not an ALPN name; stands for h2, http/1.1 or no ALPN
 )
 
 const (
@@ -25,60 +25,60 @@ const (
 	alpnHTTP1 = "http/1.1"
 )
 
-// nodeProto tells whether a protocol demands a node's certificate.
+// nodeProto reports whether a protocol requires a node certificate.
 func nodeProto(proto string) bool {
 	return proto == ProtoRaft || proto == ProtoGossip || proto == ProtoNode
 }
 
-// A Conn is a TLS connection whose other end has shown a certificate, or was
-// asked for one. It is no *tls.Conn and does not show a ConnectionState, by which
-// net/http would know TLS and, for a protocol that is none of its own, hang up.
+// Conn is a TLS connection on which the peer presented, or was asked for, a certificate. It
+// deliberately is not a *tls.Conn and has no ConnectionState method. Otherwise net/http would
+// detect TLS and close connections with an ALPN protocol that it does not know.
 type Conn struct {
 	net.Conn          // a *tls.Conn
-	raw      net.Conn // below the TLS
+	raw      net.Conn // the underlying connection
 	proto    string
 	peer     string           // the node's name; empty on skein-join
-	key      crypto.PublicKey // nil where no certificate was shown
+	key      crypto.PublicKey // nil if no certificate was presented
 
 	once    sync.Once
 	closed  func()
-	refused func() // the other end will not speak to this one; set by who dials
+	refused func() // called if the peer rejects this node; set by the dialer
 }
 
-// newConn reads who the other end is off a finished handshake. closed, which may
-// be nil, is called once, when the connection is closed.
+// newConn identifies the peer from a completed handshake. closed, which may be nil, is called once
+// when the connection is closed.
 func newConn(t *tls.Conn, proto string, closed func()) *Conn {
 	c := &Conn{Conn: t, raw: t.NetConn(), proto: proto, closed: closed}
-	if g, ok := c.raw.(*guest); ok {
+	if g, ok := c.raw.(*limitedConn); ok {
 		c.raw = g.Conn
 	}
 	if certs := t.ConnectionState().PeerCertificates; len(certs) > 0 {
 		c.key = certs[0].PublicKey
-		if proto != ProtoJoin { // there, nobody has signed for the name
+		if proto != ProtoJoin { // a join certificate's name is not verified
 			c.peer = certs[0].Subject.CommonName
 		}
 	}
 	return c
 }
 
-// Peer is the node at the other end.
+// Peer returns the name of the peer node.
 func (c *Conn) Peer() string { return c.peer }
 
-// PeerKey is what the other end has proved to hold.
+// PeerKey returns the public key that the peer authenticated with.
 func (c *Conn) PeerKey() crypto.PublicKey { return c.key }
 
-// Protocol is what was agreed on.
+// Protocol returns the negotiated protocol.
 func (c *Conn) Protocol() string { return c.proto }
 
-// cut ends the connection at once, without the farewell of TLS, for which a peer
-// that no longer reads would keep us waiting.
-func (c *Conn) cut() {
+// abort closes the connection without a TLS close_notify, which could block on a peer that has
+// stopped reading.
+func (c *Conn) abort() {
 	_ = c.raw.Close()
 	_ = c.Close()
 }
 
-// Read tells refused when the other end answers with an alert: in TLS 1.3 a
-// certificate is refused after the handshake is over for who showed it.
+// Read calls refused if the peer sends an alert. In TLS 1.3, a client learns that its certificate
+// was rejected only after its handshake has completed.
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	var op *net.OpError
@@ -88,7 +88,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the connection. It may be called more than once.
+// Close closes the connection. It may be called more than once.
 func (c *Conn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() {
@@ -101,8 +101,7 @@ func (c *Conn) Close() error {
 
 type connKey struct{}
 
-// ConnContext is for http.Server.ConnContext: it makes PeerName and PeerKey work
-// in handlers.
+// ConnContext implements http.Server.ConnContext, so that handlers can use PeerName and PeerKey.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	if own, ok := c.(*Conn); ok {
 		return context.WithValue(ctx, connKey{}, own)
@@ -110,8 +109,8 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// PeerName is the node that makes a request, as its certificate has it; empty
-// where it has shown none, or none that was checked.
+// PeerName returns the name in the requesting node's certificate, or "" if there is no verified
+// certificate.
 func PeerName(ctx context.Context) string {
 	if c, ok := ctx.Value(connKey{}).(*Conn); ok {
 		return c.peer
@@ -119,8 +118,8 @@ func PeerName(ctx context.Context) string {
 	return ""
 }
 
-// PeerKey is the key that whoever makes a request has proved to hold, on
-// skein-node and skein-join; nil for none.
+// PeerKey returns the public key that the caller authenticated with on skein-node or skein-join, or
+// nil.
 func PeerKey(ctx context.Context) crypto.PublicKey {
 	if c, ok := ctx.Value(connKey{}).(*Conn); ok {
 		return c.key
@@ -128,9 +127,9 @@ func PeerKey(ctx context.Context) crypto.PublicKey {
 	return nil
 }
 
-// hostOf is what limits are counted by: an IPv4 address, an IPv6 network of 64
-// bits, or whatever a network that is no IP calls its addresses.
-func hostOf(addr net.Addr) string {
+// limitKey returns the key for per-host limits: an IPv4 address, an IPv6 /64 prefix, or the address
+// string on other networks.
+func limitKey(addr net.Addr) string {
 	ap, err := netip.ParseAddrPort(addr.String())
 	if err != nil {
 		return addr.String()

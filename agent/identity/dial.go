@@ -7,41 +7,40 @@ import (
 	"net"
 )
 
-// A Dialer calls other nodes.
+// Dialer connects to other nodes.
 type Dialer struct {
 	id     *Identity
 	verify Verify
 	base   DialFunc
 
-	// Refused is told of every address where somebody answers and refuses to
-	// speak to this node: it may obey another generation, or know that this node was
-	// removed. It must not block. Optional.
+	// Refused is called with the address of a peer that responds but rejects this node. The peer
+	// may be in a different generation, or know that this node was removed. Refused must not block.
+	// Optional.
 	Refused func(addr string)
 }
 
-// NewDialer returns a dialer over a network; verify is asked about the other end
-// as Mux asks about callers.
+// NewDialer returns a Dialer that connects through base. verify checks the peer, as it checks
+// callers in a Mux.
 func NewDialer(id *Identity, verify Verify, base DialFunc) *Dialer {
 	return &Dialer{id: id, verify: verify, base: base}
 }
 
-// Dial reaches the node wantName at addr for one of the protocols of nodes. It
-// fails where another answers, however good its certificate; wantName may be
-// empty where any node of the cluster will do. That the other end
-// refuses us shows only when we first read: TLS 1.3 has it so.
+// Dial connects to the node wantName at addr, using a node protocol. It fails if a different node
+// responds, even with a valid certificate. An empty wantName accepts any node of the cluster. With
+// TLS 1.3, a rejection by the peer is reported only by the first Read.
 func (d *Dialer) Dial(ctx context.Context, addr, proto, wantName string) (*Conn, error) {
 	if !nodeProto(proto) {
-		return nil, fmt.Errorf("dial node %s: %q is no protocol of nodes", wantName, proto)
+		return nil, fmt.Errorf("dial node %s: %q is not a node protocol", wantName, proto)
 	}
-	answered := false
+	connected := false
 	base := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := d.base(ctx, network, addr)
-		answered = err == nil
+		connected = err == nil
 		return c, err
 	}
 	t, err := dialTLS(ctx, base, addr, d.id.clientConfig(proto, wantName, d.verify))
 	if err != nil {
-		if answered && d.Refused != nil && ctx.Err() == nil {
+		if connected && d.Refused != nil && ctx.Err() == nil {
 			d.Refused(addr)
 		}
 		return nil, fmt.Errorf("dial node %s at %s: %w", wantName, addr, err)
@@ -62,7 +61,7 @@ func dialTLS(ctx context.Context, base DialFunc, addr string, config *tls.Config
 	}
 	t := tls.Client(c, config)
 	if err := t.HandshakeContext(ctx); err != nil {
-		_ = c.Close() // the handshake's error is the one to tell
+		_ = c.Close() // return the handshake error instead
 		return nil, err
 	}
 	return t, nil

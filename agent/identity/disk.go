@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// What lies in the directory. identity.json is written last and makes the rest
-// an identity: without it there is at most a key.
+// Files in the identity directory. identity.json is written last and marks the identity as
+// complete. Without it, only the key is meaningful.
 const (
 	keyFile     = "node.key"
 	certFile    = "node.crt"
@@ -26,7 +26,7 @@ const (
 	stateFile   = "identity.json"
 )
 
-// formatVersion is what this build writes, and the newest that it reads.
+// formatVersion is the version that this build writes, and the newest that it reads.
 const formatVersion = 1
 
 type stateDoc struct {
@@ -37,33 +37,32 @@ type stateDoc struct {
 	Peers      []Peer   `json:"peers"`
 }
 
-// ErrExists says that a directory holds an identity already.
-var ErrExists = errors.New("there is an identity already")
+// ErrExists is returned if a directory already holds an identity.
+var ErrExists = errors.New("an identity already exists")
 
-// A PermissionError says that others than its owner may get at a secret.
+// PermissionError reports a secret that is accessible to other users.
 type PermissionError struct {
 	Path string
 	Mode fs.FileMode
-	UID  uint32 // of the owner
+	UID  uint32 // the file's owner
 }
 
 func (e *PermissionError) Error() string {
-	return fmt.Sprintf("%s has mode %04o and owner %d: it holds keys, and must be its owner's alone (chown root, chmod go=)", e.Path, e.Mode.Perm(), e.UID)
+	return fmt.Sprintf("%s has mode %04o and owner %d: it holds keys and must be accessible only to its owner (chown root, chmod go=)", e.Path, e.Mode.Perm(), e.UID)
 }
 
-// A FormatError says that a newer build wrote the directory.
+// FormatError reports a directory that was written by a newer build.
 type FormatError struct {
 	Path string
 	Have int
 }
 
 func (e *FormatError) Error() string {
-	return fmt.Sprintf("%s has format %d, this build reads up to %d: upgrade skein", e.Path, e.Have, formatVersion)
+	return fmt.Sprintf("%s has format %d, but this build supports only up to format %d: upgrade skein", e.Path, e.Have, formatVersion)
 }
 
-// EnsureKey returns the node's key of a directory, which it makes where there is
-// none. A machine keeps its key before it asks to join, so that a join that was
-// cut off can be tried again.
+// EnsureKey returns the node key in dir, generating it if necessary. A node saves its key before it
+// asks to join, so that an interrupted join can be retried.
 func EnsureKey(dir string, rand io.Reader) (ed25519.PrivateKey, error) {
 	if err := ensureDir(dir); err != nil {
 		return nil, err
@@ -73,7 +72,7 @@ func EnsureKey(dir string, rand io.Reader) (ed25519.PrivateKey, error) {
 		return key, err
 	}
 	if _, key, err = ed25519.GenerateKey(rand); err != nil {
-		return nil, fmt.Errorf("make the node's key: %w", err)
+		return nil, fmt.Errorf("generate node key: %w", err)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -84,17 +83,17 @@ func EnsureKey(dir string, rand io.Reader) (ed25519.PrivateKey, error) {
 
 func ensureDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make the identity's directory: %w", err)
+		return fmt.Errorf("create identity directory: %w", err)
 	}
-	// What lies in a folder whose name is lost is lost with it.
+	// Sync the parent, or a crash could lose the directory with all its files.
 	if err := atomicfile.SyncDir(filepath.Dir(filepath.Clean(dir))); err != nil {
 		return err
 	}
-	return checkOwn(dir, fs.ModeDir)
+	return checkPrivate(dir, fs.ModeDir)
 }
 
-// checkOwn refuses what others can read, what somebody else owns, and links.
-func checkOwn(path string, kind fs.FileMode) error {
+// checkPrivate rejects symlinks, and files that other users own or can access.
+func checkPrivate(path string, kind fs.FileMode) error {
 	st, err := os.Lstat(path)
 	if err != nil {
 		return err
@@ -104,7 +103,7 @@ func checkOwn(path string, kind fs.FileMode) error {
 	}
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	if !ok {
-		return fmt.Errorf("%s: no owner is known", path)
+		return fmt.Errorf("%s: cannot determine the owner", path)
 	}
 	if st.Mode().Perm()&0o077 != 0 || int(sys.Uid) != os.Geteuid() {
 		return &PermissionError{Path: path, Mode: st.Mode(), UID: sys.Uid}
@@ -112,8 +111,8 @@ func checkOwn(path string, kind fs.FileMode) error {
 	return nil
 }
 
-// Create makes an identity and keeps it in dir, from where Load reads it. It
-// fails with ErrExists where there is one.
+// Create creates an identity and saves it in dir, for Load to read. It returns ErrExists if dir
+// already holds one.
 func Create(dir string, m Material) (*Identity, error) {
 	id, err := New(m)
 	if err != nil {
@@ -147,11 +146,10 @@ func Create(dir string, m Material) (*Identity, error) {
 	return id, id.saveState()
 }
 
-// Load reads the identity of dir. It fails with fs.ErrNotExist where there is
-// none, with *PermissionError where others could read it and with *FormatError
-// where a newer build wrote it.
+// Load reads the identity in dir. It returns fs.ErrNotExist if there is none, a *PermissionError if
+// other users can access it, and a *FormatError if a newer build wrote it.
 func Load(dir string) (*Identity, error) {
-	if err := checkOwn(dir, fs.ModeDir); err != nil {
+	if err := checkPrivate(dir, fs.ModeDir); err != nil {
 		return nil, fmt.Errorf("load identity: %w", err)
 	}
 	id, err := load(dir)
@@ -162,7 +160,7 @@ func Load(dir string) (*Identity, error) {
 }
 
 func load(dir string) (*Identity, error) {
-	text, err := readOwn(dir, stateFile)
+	text, err := readPrivate(dir, stateFile)
 	if err != nil {
 		return nil, err
 	}
@@ -175,13 +173,13 @@ func load(dir string) (*Identity, error) {
 	}
 	m := Material{Name: doc.Name, ClusterID: doc.ClusterID, GossipKeys: doc.GossipKeys, Peers: doc.Peers}
 	if m.Key, err = loadKey(dir); err != nil {
-		return nil, missing(err)
+		return nil, incomplete(err)
 	}
 	if m.Certificate, err = readPEM(dir, certFile, "CERTIFICATE"); err != nil {
-		return nil, missing(err)
+		return nil, incomplete(err)
 	}
 	if m.CA, err = readPEM(dir, caFile, "CERTIFICATE"); err != nil {
-		return nil, missing(err)
+		return nil, incomplete(err)
 	}
 	m.SealingKey, err = readPEM(dir, sealingFile, "SKEIN SEALING KEY")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -192,20 +190,20 @@ func load(dir string) (*Identity, error) {
 		return nil, fmt.Errorf("%s: %w", dir, err)
 	}
 	id.dir = dir
-	return id, removeHalves(dir)
+	return id, removeTempFiles(dir)
 }
 
-// removeHalves removes what a write that was cut off has left.
-func removeHalves(dir string) error {
-	halves, err := filepath.Glob(filepath.Join(dir, ".*.new"))
+// removeTempFiles deletes the files left by interrupted writes.
+func removeTempFiles(dir string) error {
+	temps, err := filepath.Glob(filepath.Join(dir, ".*.new"))
 	if err != nil {
 		return err
 	}
-	older, err := filepath.Glob(filepath.Join(dir, "*.new-*")) // of an older build
+	older, err := filepath.Glob(filepath.Join(dir, "*.new-*")) // written by older builds
 	if err != nil {
 		return err
 	}
-	for _, path := range append(halves, older...) {
+	for _, path := range append(temps, older...) {
 		if err := os.Remove(path); err != nil {
 			return err
 		}
@@ -213,11 +211,11 @@ func removeHalves(dir string) error {
 	return nil
 }
 
-// missing hides that a file does not exist: half an identity is damage, and must
-// not be taken for none, over which a new one could be written.
-func missing(err error) error {
+// incomplete hides fs.ErrNotExist. A partial identity is corrupt, and must not be mistaken for a
+// missing one and overwritten.
+func incomplete(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New(err.Error() + ": a part of the identity is lost")
+		return errors.New(err.Error() + ": the identity is incomplete")
 	}
 	return err
 }
@@ -233,7 +231,7 @@ func loadKey(dir string) (ed25519.PrivateKey, error) {
 	}
 	private, ok := key.(ed25519.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("%s holds a %T, not an Ed25519 key", filepath.Join(dir, keyFile), key)
+		return nil, fmt.Errorf("%s contains a %T, not an Ed25519 key", filepath.Join(dir, keyFile), key)
 	}
 	return private, nil
 }
@@ -262,37 +260,37 @@ func (id *Identity) saveState() error {
 	}
 	text, err := json.MarshalIndent(doc, "", "  ")
 	if err != nil {
-		return fmt.Errorf("marshal the identity: %w", err)
+		return fmt.Errorf("marshal identity: %w", err)
 	}
-	return writeAside(id.dir, stateFile, append(text, '\n'))
+	return writeAtomic(id.dir, stateFile, append(text, '\n'))
 }
 
-func readOwn(dir, name string) ([]byte, error) {
+func readPrivate(dir, name string) ([]byte, error) {
 	path := filepath.Join(dir, name)
-	if err := checkOwn(path, 0); err != nil {
+	if err := checkPrivate(path, 0); err != nil {
 		return nil, err
 	}
 	return os.ReadFile(path)
 }
 
 func readPEM(dir, name, kind string) ([]byte, error) {
-	text, err := readOwn(dir, name)
+	text, err := readPrivate(dir, name)
 	if err != nil {
 		return nil, err
 	}
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != kind {
-		return nil, fmt.Errorf("%s holds no %s", filepath.Join(dir, name), kind)
+		return nil, fmt.Errorf("%s contains no %s", filepath.Join(dir, name), kind)
 	}
 	return block.Bytes, nil
 }
 
 func writePEM(dir, name, kind string, der []byte) error {
-	return writeAside(dir, name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+	return writeAtomic(dir, name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// writeAside replaces a file whole, or not at all, also when the power fails.
-func writeAside(dir, name string, data []byte) error {
+// writeAtomic replaces a file atomically, even across a power failure.
+func writeAtomic(dir, name string, data []byte) error {
 	if err := atomicfile.Write(filepath.Join(dir, name), data); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}

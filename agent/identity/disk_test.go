@@ -24,7 +24,7 @@ func TestLoadUndoesCreate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Create(dir, m); !errors.Is(err, ErrExists) {
-		t.Errorf("created over another: got %v, want ErrExists", err)
+		t.Errorf("second Create: got %v, want ErrExists", err)
 	}
 	check := func(want Material) {
 		t.Helper()
@@ -66,41 +66,41 @@ func TestEnsureKeyKeepsTheKey(t *testing.T) {
 	}
 	b, err := EnsureKey(dir, rand.Reader)
 	if err != nil || !a.Equal(b) {
-		t.Errorf("a second key was made, or %v", err)
+		t.Errorf("second EnsureKey returned a different key (err: %v)", err)
 	}
 	if _, err := Load(dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a key alone loads as an identity: %v", err)
+		t.Errorf("Load with only a key: got %v, want fs.ErrNotExist", err)
 	}
 }
 
 func TestLoadRefuses(t *testing.T) {
 	isPermission := func(err error) bool { var e *PermissionError; return errors.As(err, &e) }
-	isDamage := func(err error) bool { return err != nil && !errors.Is(err, fs.ErrNotExist) }
+	isCorrupt := func(err error) bool { return err != nil && !errors.Is(err, fs.ErrNotExist) }
 	for name, tt := range map[string]struct {
-		spoil func(dir string) error
-		want  func(error) bool
+		corrupt func(dir string) error
+		want    func(error) bool
 	}{
-		"a directory that others can enter": {func(d string) error { return os.Chmod(d, 0o710) }, isPermission},
-		"a key that others can read":        {func(d string) error { return os.Chmod(filepath.Join(d, keyFile), 0o640) }, isPermission},
-		"gossip keys that others can read":  {func(d string) error { return os.Chmod(filepath.Join(d, stateFile), 0o604) }, isPermission},
-		"a link in the key's place": {func(d string) error {
+		"group-accessible directory": {func(d string) error { return os.Chmod(d, 0o710) }, isPermission},
+		"group-readable key":         {func(d string) error { return os.Chmod(filepath.Join(d, keyFile), 0o640) }, isPermission},
+		"world-readable gossip keys": {func(d string) error { return os.Chmod(filepath.Join(d, stateFile), 0o604) }, isPermission},
+		"key is a symlink": {func(d string) error {
 			return errors.Join(os.Rename(filepath.Join(d, keyFile), filepath.Join(d, "x")), os.Symlink("x", filepath.Join(d, keyFile)))
-		}, isDamage},
-		"a lost key":         {func(d string) error { return os.Remove(filepath.Join(d, keyFile)) }, isDamage},
-		"a lost certificate": {func(d string) error { return os.Remove(filepath.Join(d, certFile)) }, isDamage},
-		"a cut-off state":    {func(d string) error { return os.Truncate(filepath.Join(d, stateFile), 20) }, isDamage},
-		"an empty key":       {func(d string) error { return os.Truncate(filepath.Join(d, keyFile), 0) }, isDamage},
-		"a newer format": {func(d string) error {
+		}, isCorrupt},
+		"missing key":          {func(d string) error { return os.Remove(filepath.Join(d, keyFile)) }, isCorrupt},
+		"missing certificate":  {func(d string) error { return os.Remove(filepath.Join(d, certFile)) }, isCorrupt},
+		"truncated state file": {func(d string) error { return os.Truncate(filepath.Join(d, stateFile), 20) }, isCorrupt},
+		"empty key":            {func(d string) error { return os.Truncate(filepath.Join(d, keyFile), 0) }, isCorrupt},
+		"newer format": {func(d string) error {
 			return os.WriteFile(filepath.Join(d, stateFile), []byte(`{"version": 2}`), 0o600)
 		}, func(err error) bool { var e *FormatError; return errors.As(err, &e) && e.Have == 2 }},
-		"nothing there": {os.RemoveAll, func(err error) bool { return errors.Is(err, fs.ErrNotExist) }},
+		"missing directory": {os.RemoveAll, func(err error) bool { return errors.Is(err, fs.ErrNotExist) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "identity")
 			if _, err := Create(dir, newCluster(t, "c1").material("n1")); err != nil {
 				t.Fatal(err)
 			}
-			if err := tt.spoil(dir); err != nil {
+			if err := tt.corrupt(dir); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := Load(dir); !tt.want(err) {
@@ -115,34 +115,34 @@ func TestLoadRemovesHalfWrittenFiles(t *testing.T) {
 	if _, err := Create(dir, newCluster(t, "c1").material("n1")); err != nil {
 		t.Fatal(err)
 	}
-	half := filepath.Join(dir, certFile+".new-123")
-	if err := os.WriteFile(half, []byte("-----BEG"), 0o600); err != nil {
+	temp := filepath.Join(dir, certFile+".new-123")
+	if err := os.WriteFile(temp, []byte("-----BEG"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Load(dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(half); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("still there: %v", err)
+	if _, err := os.Stat(temp); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("temporary file still exists: %v", err)
 	}
 }
 
 func TestNewRefusesWhatDoesNotFit(t *testing.T) {
 	c, other := newCluster(t, "c1"), newCluster(t, "c2")
-	for name, spoil := range map[string]func(*Material){
-		"another cluster's CA":     func(m *Material) { m.CA = other.ca.Certificate() },
-		"another cluster's name":   func(m *Material) { m.ClusterID = "c2" },
-		"another's certificate":    func(m *Material) { m.Certificate = c.material("n1").Certificate },
-		"another node's name":      func(m *Material) { m.Name = "n2" },
-		"a twin cluster's":         func(m *Material) { m.CA = newCluster(t, "c1").ca.Certificate() },
-		"a short sealing key":      func(m *Material) { m.SealingKey = []byte("short") },
-		"no key":                   func(m *Material) { m.Key = nil },
-		"a certificate for the CA": func(m *Material) { m.Certificate = m.CA },
+	for name, corrupt := range map[string]func(*Material){
+		"wrong CA":                          func(m *Material) { m.CA = other.ca.Certificate() },
+		"wrong cluster ID":                  func(m *Material) { m.ClusterID = "c2" },
+		"certificate for another key":       func(m *Material) { m.Certificate = c.material("n1").Certificate },
+		"wrong node name":                   func(m *Material) { m.Name = "n2" },
+		"wrong CA with the same cluster ID": func(m *Material) { m.CA = newCluster(t, "c1").ca.Certificate() },
+		"short sealing key":                 func(m *Material) { m.SealingKey = []byte("short") },
+		"no key":                            func(m *Material) { m.Key = nil },
+		"CA as node certificate":            func(m *Material) { m.Certificate = m.CA },
 	} {
 		m := c.material("n1")
-		spoil(&m)
+		corrupt(&m)
 		if _, err := New(m); err == nil {
-			t.Errorf("%s was taken", name)
+			t.Errorf("%s: New succeeded, want an error", name)
 		}
 	}
 }

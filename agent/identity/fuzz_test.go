@@ -11,8 +11,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// FuzzJoinAnswer reads what a node says to a newcomer. What is no answer of this
-// cluster to this key is refused before anything is kept.
+// FuzzJoinAnswer checks that a join response is rejected, before anything is saved, unless the
+// cluster issued it for this key.
 func FuzzJoinAnswer(f *testing.F) {
 	ca, err := NewAuthority("c1", time.Now(), rand.Reader)
 	if err != nil {
@@ -51,7 +51,7 @@ func FuzzJoinAnswer(f *testing.F) {
 			return
 		}
 		if id.Name() != "n2" || !id.Public().Equal(public) || len(id.GossipKeys()) == 0 {
-			t.Fatalf("an answer made this node %q", id.Name())
+			t.Fatalf("response produced an invalid identity named %q", id.Name())
 		}
 	})
 }

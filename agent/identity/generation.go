@@ -23,28 +23,26 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A Generation is one life of a cluster. The first one needs no word for it and is
-// the zero value; every later one was begun by a person who re-formed a cluster
-// that had lost its quorum for good, and is signed by the cluster's CA, which
-// only voters can open. So a node believes in a newer generation whoever tells it,
-// and nobody but a voter can make one up.
+// A Generation identifies one incarnation of a cluster. The first generation is the zero value.
+// Each later one starts when a user recovers a cluster that has permanently lost quorum, and is
+// signed by the cluster's CA, whose key only voters can unseal. A node can therefore accept a newer
+// generation from any source, and only a voter can create one.
 //
-// Nodes of different generations do not talk to each other: the generation is a part of
-// the name of every protocol that nodes speak, so both ends refuse before
-// anything else is read.
+// Nodes of different generations cannot communicate: the generation is part of every node
+// protocol's name, so both ends reject the connection before reading anything else.
 type Generation struct {
-	Number  uint64 // how often the cluster has been re-formed
-	Lineage string // of the log; begins with the generation
-	Node    string // that re-formed it
+	Number  uint64 // number of recoveries so far
+	Lineage string // identifies the Raft log; starts with Number
+	Node    string // node that ran the recovery
 	At      time.Time
 
 	signed []byte // skeinv1.SignedEpoch
 }
 
-// epochPurpose keeps a signature from being taken for one of something else.
+// generationPurpose separates generation signatures from signatures of other data.
 const generationPurpose = "skein epoch\n"
 
-// BeginGeneration makes and signs the generation that follows old.
+// BeginGeneration creates and signs the generation that follows old.
 func BeginGeneration(ca *Authority, old Generation, node string, at time.Time) (Generation, error) {
 	e := Generation{Number: old.Number + 1, Node: node, At: at.Truncate(time.Second)}
 	e.Lineage = strconv.FormatUint(e.Number, 10) + "." + rand.Text()
@@ -52,34 +50,34 @@ func BeginGeneration(ca *Authority, old Generation, node string, at time.Time) (
 		ClusterId: ca.ClusterID(), Generation: e.Number, Lineage: e.Lineage, Node: node, TimeUnix: e.At.Unix(),
 	})
 	if err != nil {
-		return e, fmt.Errorf("encode the generation: %w", err)
+		return e, fmt.Errorf("encode generation: %w", err)
 	}
 	sum := sha256.Sum256(append([]byte(generationPurpose), body...))
 	signature, err := ca.key.Sign(rand.Reader, sum[:], nil)
 	if err != nil {
-		return e, fmt.Errorf("sign the generation: %w", err)
+		return e, fmt.Errorf("sign generation: %w", err)
 	}
 	e.signed, err = proto.Marshal(&skeinv1.SignedEpoch{Epoch: body, Signature: signature})
 	return e, err
 }
 
-// Newer tells whether e follows other. Of two that were begun side by side
-// neither does: a person has to begin a third.
+// Newer reports whether e supersedes other. If two generations were started concurrently, neither
+// is newer, and a user must start a third.
 func (e Generation) Newer(other Generation) bool { return e.Number > other.Number }
 
-// Proto is the generation as nodes tell it to each other, nil for the first one.
+// Proto returns the wire form of the generation, or nil for the first generation.
 func (e Generation) Proto() *skeinv1.SignedEpoch {
 	if e.Number == 0 {
 		return nil
 	}
 	var out skeinv1.SignedEpoch
 	if err := proto.Unmarshal(e.signed, &out); err != nil {
-		return nil // it was read before
+		return nil // unreachable: it has been parsed before
 	}
 	return &out
 }
 
-// suffix is what the generation adds to the name of a protocol between nodes.
+// suffix returns the string that the generation appends to node protocol names.
 func (e Generation) suffix() string {
 	if e.Number == 0 {
 		return ""
@@ -87,10 +85,10 @@ func (e Generation) suffix() string {
 	return "@" + e.Lineage
 }
 
-// maxLineage bounds the name of a generation, which is part of an ALPN name.
+// maxLineage limits the length of a lineage, which is part of an ALPN name.
 const maxLineage = 64
 
-// CheckGeneration reads a generation that somebody told, and believes the CA's word alone.
+// CheckGeneration parses a generation received from a peer and verifies the CA's signature.
 func (id *Identity) CheckGeneration(signed *skeinv1.SignedEpoch) (Generation, error) {
 	if signed == nil {
 		return Generation{}, nil
@@ -98,14 +96,14 @@ func (id *Identity) CheckGeneration(signed *skeinv1.SignedEpoch) (Generation, er
 	pub, ok := id.ca.PublicKey.(*ecdsa.PublicKey)
 	sum := sha256.Sum256(append([]byte(generationPurpose), signed.GetEpoch()...))
 	if !ok || !ecdsa.VerifyASN1(pub, sum[:], signed.GetSignature()) {
-		return Generation{}, errors.New("a generation that this cluster's CA has not signed")
+		return Generation{}, errors.New("generation is not signed by this cluster's CA")
 	}
 	var body skeinv1.Epoch
 	if err := proto.Unmarshal(signed.GetEpoch(), &body); err != nil {
-		return Generation{}, fmt.Errorf("decode the generation: %w", err)
+		return Generation{}, fmt.Errorf("decode generation: %w", err)
 	}
 	if body.GetClusterId() != id.ClusterID() || body.GetGeneration() == 0 || body.GetLineage() == "" || len(body.GetLineage()) > maxLineage {
-		return Generation{}, errors.New("a generation of another cluster, or of none")
+		return Generation{}, errors.New("generation is invalid or belongs to another cluster")
 	}
 	e := Generation{Number: body.GetGeneration(), Lineage: body.GetLineage(), Node: body.GetNode(), At: time.Unix(body.GetTimeUnix(), 0)}
 	var err error
@@ -113,14 +111,14 @@ func (id *Identity) CheckGeneration(signed *skeinv1.SignedEpoch) (Generation, er
 	return e, err
 }
 
-// LoadGeneration reads what SaveGeneration wrote; no file is the first generation.
+// LoadGeneration reads a file written by SaveGeneration. A missing file means the first generation.
 func (id *Identity) LoadGeneration(path string) (Generation, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Generation{}, nil
 	}
 	if err != nil {
-		return Generation{}, fmt.Errorf("read the cluster's generation: %w", err)
+		return Generation{}, fmt.Errorf("read cluster generation: %w", err)
 	}
 	var signed skeinv1.SignedEpoch
 	if err := proto.Unmarshal(data, &signed); err != nil {
@@ -133,19 +131,20 @@ func (id *Identity) LoadGeneration(path string) (Generation, error) {
 	return e, nil
 }
 
-// SaveGeneration keeps a generation in a file, whole or not at all. The first one has none.
+// SaveGeneration writes a generation to a file atomically. It writes nothing for the first
+// generation.
 func SaveGeneration(path string, e Generation) error {
 	if e.Number == 0 {
 		return nil
 	}
-	return writeAside(filepath.Dir(path), filepath.Base(path), bytes.Clone(e.signed))
+	return writeAtomic(filepath.Dir(path), filepath.Base(path), bytes.Clone(e.signed))
 }
 
-// SetGeneration makes this node speak to the nodes of a generation alone. Call it before
-// the port opens.
+// SetGeneration restricts this node to peers of the given generation. Call it before opening the
+// port.
 func (id *Identity) SetGeneration(e Generation) { id.generation.Store(&e) }
 
-// Generation is the one that this node obeys.
+// Generation returns the generation that this node belongs to.
 func (id *Identity) Generation() Generation {
 	if e := id.generation.Load(); e != nil {
 		return *e
@@ -153,38 +152,38 @@ func (id *Identity) Generation() Generation {
 	return Generation{}
 }
 
-// Word is what another node says of the cluster.
+// GenerationReply is a peer's response to QueryGeneration.
 type Word struct {
-	Epoch   Generation // that it obeys, good by the CA's signature
-	Removed bool       // it leads, and the cluster has no node of this name and key
-	Leader  string     // address of who leads, if it knows of another
+	Epoch   Generation // the peer's generation; signature verified
+	Removed bool       // the peer leads and has no node with our name and key
+	Leader  string     // the leader's address, if known and not the peer itself
 
-	By  string // the node that says so, as its certificate has it
+	By  string // the peer's name, from its certificate
 	Key crypto.PublicKey
 }
 
-// AskGeneration asks the node at addr which generation it obeys, and whether this node is
-// in its cluster still. Any node of this cluster may be asked, whatever its generation.
-// Who answers has shown a certificate of the CA; whether it is still a node of
-// the cluster is for the caller to check before it believes more than the generation.
+// QueryGeneration asks the node at addr for its generation, and whether this node is still in its
+// cluster. Any node of the cluster can be queried, regardless of generation. The peer has presented
+// a certificate signed by the CA, but the caller must check that it is still a member before
+// trusting anything except the generation.
 func (id *Identity) AskGeneration(ctx context.Context, addr string, base DialFunc) (Word, error) {
-	j := joining{addr: addr, key: id.key, name: id.name, own: id.cert.Load(), ca: caSum(id.ca.Raw), now: id.now}
+	j := joinAttempt{addr: addr, key: id.key, name: id.name, cert: id.cert.Load(), ca: caSum(id.ca.Raw), now: id.now}
 	conn, err := dialTLS(ctx, base, addr, j.config())
 	if err != nil {
-		return Word{}, fmt.Errorf("ask %s for its generation: %w", addr, err)
+		return Word{}, fmt.Errorf("query generation of %s: %w", addr, err)
 	}
 	wrapped := newConn(conn, ProtoJoin, nil)
-	defer wrapped.cut() // the answer is read whole, or not wanted
-	transport := overOne(wrapped)
+	defer wrapped.abort() // the response is fully read or no longer needed
+	transport := singleConnTransport(wrapped)
 	defer transport.CloseIdleConnections()
 	client := skeinv1connect.NewJoinServiceClient(connect.NewClient(connecthttp.NewTransport(
-		httpOver(transport), "http://"+ServerName, connecthttp.WithReadMaxBytes(16<<10))))
+		newHTTPClient(transport), "http://"+ServerName, connecthttp.WithReadMaxBytes(16<<10))))
 	res, err := client.Epoch(ctx, &skeinv1.EpochRequest{Node: id.name})
 	if err != nil {
-		return Word{}, fmt.Errorf("ask %s for its generation: %w", addr, err)
+		return Word{}, fmt.Errorf("query generation of %s: %w", addr, err)
 	}
-	word := Word{Removed: res.GetRemoved(), Leader: res.GetLeader(), Key: wrapped.PeerKey()}
-	word.By = conn.ConnectionState().PeerCertificates[0].Subject.CommonName
-	word.Epoch, err = id.CheckGeneration(res.GetEpoch())
-	return word, err
+	reply := Word{Removed: res.GetRemoved(), Leader: res.GetLeader(), Key: wrapped.PeerKey()}
+	reply.By = conn.ConnectionState().PeerCertificates[0].Subject.CommonName
+	reply.Epoch, err = id.CheckGeneration(res.GetEpoch())
+	return reply, err
 }

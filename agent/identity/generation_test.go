@@ -10,8 +10,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// memberOf makes a node of a new cluster, and the cluster's CA.
-func memberOf(t *testing.T) (*Identity, *Authority) {
+// newMember returns a node of a new cluster, and the cluster's CA.
+func newMember(t *testing.T) (*Identity, *Authority) {
 	t.Helper()
 	ca, err := NewAuthority("c-"+rand.Text(), time.Now(), rand.Reader)
 	if err != nil {
@@ -33,8 +33,8 @@ func memberOf(t *testing.T) (*Identity, *Authority) {
 }
 
 func TestAnEpochIsBelievedOnTheWordOfTheCAAlone(t *testing.T) {
-	id, ca := memberOf(t)
-	_, stranger := memberOf(t)
+	id, ca := newMember(t)
+	_, otherCA := newMember(t)
 	first, err := BeginGeneration(ca, Generation{}, "n1", time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -47,28 +47,28 @@ func TestAnEpochIsBelievedOnTheWordOfTheCAAlone(t *testing.T) {
 	if err != nil || !second.Newer(first) || first.Newer(second) || first.Newer(first) {
 		t.Errorf("%+v does not follow %+v (%v)", second, first, err)
 	}
-	forged, err := BeginGeneration(stranger, first, "n1", time.Now())
+	forged, err := BeginGeneration(otherCA, first, "n1", time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := id.CheckGeneration(forged.Proto()); err == nil {
-		t.Error("an epoch signed by another cluster's CA is believed")
+		t.Error("accepted a generation signed by another cluster's CA")
 	}
 	altered := first.Proto()
 	altered.Epoch = second.Proto().GetEpoch()
 	if _, err := id.CheckGeneration(altered); err == nil {
-		t.Error("an epoch with the signature of another is believed")
+		t.Error("accepted a generation with another generation's signature")
 	}
 	if _, err := id.CheckGeneration(&skeinv1.SignedEpoch{}); err == nil {
-		t.Error("an empty epoch is believed")
+		t.Error("accepted an empty generation")
 	}
 }
 
 func TestAnEpochIsKept(t *testing.T) {
-	id, ca := memberOf(t)
+	id, ca := newMember(t)
 	path := filepath.Join(t.TempDir(), "cluster-epoch")
 	if got, err := id.LoadGeneration(path); err != nil || got.Number != 0 {
-		t.Errorf("no file: got %+v, %v, want the first epoch", got, err)
+		t.Errorf("no file: got %+v, %v, want the first generation", got, err)
 	}
 	want, err := BeginGeneration(ca, Generation{Number: 4}, "n1", time.Now())
 	if err != nil {
@@ -83,26 +83,26 @@ func TestAnEpochIsKept(t *testing.T) {
 }
 
 func TestNodesOfDifferentEpochsDoNotAgreeOnAProtocol(t *testing.T) {
-	const one, other = "@1.AAAA", "@1.BBBB"
+	const current, other = "@1.AAAA", "@1.BBBB"
 	for _, proto := range []string{ProtoRaft, ProtoGossip, ProtoNode} {
 		for _, tt := range []struct {
-			offered, own string
-			agree        bool
+			offered, suffix string
+			agree           bool
 		}{
 			{proto, "", true},
-			{proto + one, one, true},
-			{proto, one, false},
-			{proto + one, "", false},
-			{proto + one, other, false},
-			{proto + one + "x", one, false},
+			{proto + current, current, true},
+			{proto, current, false},
+			{proto + current, "", false},
+			{proto + current, other, false},
+			{proto + current + "x", current, false},
 		} {
-			got, alpn, err := choose([]string{tt.offered}, tt.own)
+			got, alpn, err := negotiate([]string{tt.offered}, tt.suffix)
 			if agree := err == nil; agree != tt.agree || agree && (got != proto || alpn != tt.offered) {
-				t.Errorf("offered %s to epoch %q: got %q, %q, %v, want agreement: %v", tt.offered, tt.own, got, alpn, err, tt.agree)
+				t.Errorf("offered %s to generation %q: got %q, %q, %v, want agreement: %v", tt.offered, tt.suffix, got, alpn, err, tt.agree)
 			}
 		}
 	}
-	if got, _, err := choose([]string{ProtoJoin}, one); err != nil || got != ProtoJoin {
-		t.Errorf("to ask for the epoch and to join is refused in a later one: %q, %v", got, err)
+	if got, _, err := negotiate([]string{ProtoJoin}, current); err != nil || got != ProtoJoin {
+		t.Errorf("join protocol rejected in a later generation: %q, %v", got, err)
 	}
 }

@@ -11,37 +11,36 @@ import (
 	"time"
 )
 
-// Verify tells whether a node of this name and key may speak a protocol, from
-// what the cluster knows now: the key is that of its Node object, and raft is for
-// members. It is asked in every handshake between nodes, by both ends, after the
-// certificate was found good; it must not block.
+// Verify checks against the current cluster state that the node with this name and key may use a
+// protocol: the key must match its Node object, and only Raft members may use Raft. Both ends call
+// it in every handshake between nodes, after verifying the certificate. It must not block.
 type Verify func(name string, key crypto.PublicKey, proto string) error
 
 var (
-	errSeveral = errors.New("several protocols offered, of which one is skein's: a connection speaks one")
-	errUnknown = errors.New("no protocol offered that is spoken here")
-	errClosed  = errors.New("this protocol is not served now")
-	errEpoch   = errors.New("the other end obeys another generation of this cluster")
-	errFull    = errors.New("too many connections are open already")
-	errOften   = errors.New("too many attempts to join from this address")
+	errMultipleProtocols = errors.New("a skein protocol cannot be offered together with other protocols")
+	errUnknownProtocol   = errors.New("no supported protocol offered")
+	errNotServed         = errors.New("protocol is not currently served")
+	errWrongGeneration   = errors.New("peer belongs to a different generation of this cluster")
+	errTooManyConns      = errors.New("too many open connections")
+	errJoinRateLimited   = errors.New("too many join attempts from this address")
 )
 
-// choose picks the protocol of a connection: the listener it goes to, and the
-// ALPN name to answer with, which is empty for a client that offered none. The
-// protocols of nodes bear the generation of those who may speak them.
-func choose(offered []string, epoch string) (proto, alpn string, err error) {
+// negotiate selects a connection's protocol. It returns the listener to use and the ALPN name to
+// reply with, which is empty if the client offered none. Node protocol names must end in the
+// generation suffix.
+func negotiate(offered []string, suffix string) (proto, alpn string, err error) {
 	for _, p := range offered {
 		bare, _, _ := strings.Cut(p, "@")
 		switch {
 		case !strings.HasPrefix(p, "skein-"):
 		case len(offered) > 1:
-			return "", "", errSeveral
-		case nodeProto(bare) && p != bare+epoch:
-			return "", "", errEpoch
+			return "", "", errMultipleProtocols
+		case nodeProto(bare) && p != bare+suffix:
+			return "", "", errWrongGeneration
 		case nodeProto(bare), p == ProtoJoin:
 			return bare, p, nil
 		default:
-			return "", "", errUnknown
+			return "", "", errUnknownProtocol
 		}
 	}
 	for _, p := range []string{alpnH2, alpnHTTP1} {
@@ -50,13 +49,13 @@ func choose(offered []string, epoch string) (proto, alpn string, err error) {
 		}
 	}
 	if len(offered) == 0 {
-		return ProtoPeople, "", nil // old and simple clients speak HTTP/1.1
+		return ProtoPeople, "", nil // clients without ALPN use HTTP/1.1
 	}
-	return "", "", errUnknown
+	return "", "", errUnknownProtocol
 }
 
-// base is what all of our TLS has in common.
-func base() *tls.Config {
+// baseTLSConfig returns the settings shared by all TLS connections.
+func baseTLSConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		// A resumed session would keep a certificate in use that has since
@@ -65,9 +64,9 @@ func base() *tls.Config {
 	}
 }
 
-// serverConfig is for connections that have chosen a protocol.
+// serverConfig returns the TLS configuration for a negotiated protocol.
 func (id *Identity) serverConfig(proto, alpn string, verify Verify) *tls.Config {
-	c := base()
+	c := baseTLSConfig()
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return id.cert.Load(), nil }
 	if alpn != "" {
 		c.NextProtos = []string{alpn}
@@ -80,17 +79,17 @@ func (id *Identity) serverConfig(proto, alpn string, verify Verify) *tls.Config 
 			return err
 		}
 	case proto == ProtoJoin:
-		// It proves which key the newcomer holds, nothing else.
+		// The certificate only proves which key the joining node holds.
 		c.ClientAuth = tls.RequestClientCert
 	}
 	return c
 }
 
-// checkPeer reads the node's name off a certificate that our CA has signed, and
-// asks verify.
+// checkPeer verifies that the cluster's CA signed the peer's certificate, calls verify, and returns
+// the peer's name.
 func (id *Identity) checkPeer(s tls.ConnectionState, usage x509.ExtKeyUsage, proto string, verify Verify) (string, error) {
 	if len(s.PeerCertificates) == 0 {
-		return "", errors.New("no certificate of this cluster")
+		return "", errors.New("peer presented no certificate")
 	}
 	leaf := s.PeerCertificates[0]
 	if err := checkCertificate(leaf, id.ca, usage, id.now()); err != nil {
@@ -98,7 +97,7 @@ func (id *Identity) checkPeer(s tls.ConnectionState, usage x509.ExtKeyUsage, pro
 	}
 	name := leaf.Subject.CommonName
 	if !slices.Equal(leaf.Subject.Organization, id.ca.Subject.Organization) {
-		return "", errors.New("a certificate of another cluster")
+		return "", errors.New("certificate belongs to another cluster")
 	}
 	if err := verify(name, leaf.PublicKey, proto); err != nil {
 		return "", fmt.Errorf("node %q: %w", name, err)
@@ -106,9 +105,9 @@ func (id *Identity) checkPeer(s tls.ConnectionState, usage x509.ExtKeyUsage, pro
 	return name, nil
 }
 
-// clientConfig is for calling another node.
+// clientConfig returns the TLS configuration for dialing another node.
 func (id *Identity) clientConfig(proto, want string, verify Verify) *tls.Config {
-	c := base()
+	c := baseTLSConfig()
 	c.ServerName = ServerName
 	c.InsecureSkipVerify = true // checkPeer verifies it
 	alpn := proto + id.Generation().suffix()
@@ -116,29 +115,29 @@ func (id *Identity) clientConfig(proto, want string, verify Verify) *tls.Config 
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.cert.Load(), nil }
 	c.VerifyConnection = func(s tls.ConnectionState) error {
 		if s.NegotiatedProtocol != alpn {
-			return fmt.Errorf("the other end agreed to %q, not %q", s.NegotiatedProtocol, alpn)
+			return fmt.Errorf("peer negotiated protocol %q, expected %q", s.NegotiatedProtocol, alpn)
 		}
 		name, err := id.checkPeer(s, x509.ExtKeyUsageServerAuth, proto, verify)
 		if err == nil && want != "" && name != want {
-			err = fmt.Errorf("this is node %q, not %q", name, want)
+			err = fmt.Errorf("peer is node %q, expected %q", name, want)
 		}
 		return err
 	}
 	return c
 }
 
-// checkChain verifies a server that shows its CA too: both must be good, at now.
-// It returns the CA.
+// checkChain verifies a server chain that consists of a leaf and its CA, both of which must be
+// valid at now. It returns the CA.
 func checkChain(certs []*x509.Certificate, now time.Time) (*x509.Certificate, error) {
 	if len(certs) != 2 {
-		return nil, fmt.Errorf("the other end shows %d certificates, not its own and the cluster's", len(certs))
+		return nil, fmt.Errorf("peer presented %d certificates, expected its own and the cluster CA", len(certs))
 	}
 	return certs[1], checkCertificate(certs[0], certs[1], x509.ExtKeyUsageServerAuth, now)
 }
 
-// checkCertificate verifies a node's certificate against the cluster's CA. Where
-// it is from the future, this machine's clock is behind, as that of a board
-// without a battery is when it starts: no certificate is refused for its youth.
+// checkCertificate verifies a node's certificate against the cluster's CA. It accepts certificates
+// that are not yet valid, because that means the local clock is behind, as on a board that boots
+// without a clock battery.
 func checkCertificate(leaf, ca *x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	for _, c := range []*x509.Certificate{leaf, ca} {
 		if now.Before(c.NotBefore) {
@@ -151,7 +150,7 @@ func checkCertificate(leaf, ca *x509.Certificate, usage x509.ExtKeyUsage, now ti
 		DNSName: ServerName, Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
 	})
 	if err != nil {
-		return fmt.Errorf("the certificate of the other end: %w", err)
+		return fmt.Errorf("verify peer certificate: %w", err)
 	}
 	return nil
 }

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// Requests between nodes are HTTP/2 with prior knowledge inside TLS: net/http
-// speaks HTTP/2 over TLS only where ALPN says "h2", which is what people speak.
+// Requests between nodes use HTTP/2 with prior knowledge inside TLS. net/http only uses HTTP/2 over
+// TLS if ALPN selects "h2", and that name is reserved for API clients.
 
-// NodeClient makes requests to http://<node>/… over connections that dial makes,
-// one a node as a rule. A connection that dies silently is noticed by pings.
+// NodeClient returns a client for http://<node>/… URLs that connects with dial, normally once per
+// node. Pings detect dead connections.
 func NodeClient(dial func(ctx context.Context, node string) (net.Conn, error)) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		Protocols:          onlyHTTP2(),
@@ -33,8 +33,8 @@ func NodeClient(dial func(ctx context.Context, node string) (net.Conn, error)) *
 	}}
 }
 
-// NodeServer serves requests of other nodes on Mux's listener of ProtoNode. In
-// its handlers PeerName says which node asks. Streams may last for ever.
+// NodeServer returns a server for the Mux's ProtoNode listener. Handlers can identify the calling
+// node with PeerName. Streams have no time limit.
 func NodeServer(h http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           h,
@@ -45,8 +45,8 @@ func NodeServer(h http.Handler, logger *slog.Logger) *http.Server {
 		MaxHeaderBytes:    16 << 10,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: 1000,
-			// Who is cut off asks no more: what runs for it here must end. A client
-			// that is there pings sooner than this.
+			// Ping, so that the requests of a partitioned client get canceled. A live client sends
+			// its own ping before this timeout.
 			SendPingTimeout: 10 * time.Second,
 			PingTimeout:     5 * time.Second,
 		},
@@ -54,11 +54,11 @@ func NodeServer(h http.Handler, logger *slog.Logger) *http.Server {
 	}
 }
 
-// maxJoinBytes bounds a request to join.
+// maxJoinBytes limits the size of a join request.
 const maxJoinBytes = 16 << 10
 
-// JoinServer serves Mux's listener of ProtoJoin: one small request a connection.
-// In its handlers PeerKey says which key the caller holds.
+// JoinServer returns a server for the Mux's ProtoJoin listener. It accepts one small request per
+// connection. Handlers can get the caller's key with PeerKey.
 func JoinServer(h http.Handler, logger *slog.Logger) *http.Server {
 	s := &http.Server{
 		Handler:           http.MaxBytesHandler(h, maxJoinBytes),

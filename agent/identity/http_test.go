@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// whoami tells how it was asked, and by which node.
+// whoami replies with the HTTP version and the calling node.
 func whoami(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, "%s from %q", r.Proto, PeerName(r.Context()))
 }
@@ -37,7 +37,7 @@ func get(t *testing.T, c *http.Client, url string) string {
 }
 
 func TestNodesSpeakHTTP2OverOneConnection(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		s := NodeServer(http.HandlerFunc(whoami), slog.New(slog.DiscardHandler))
 		l := p.mux.Listener(ProtoNode)
 		go func() { _ = s.Serve(l) }()
@@ -53,12 +53,12 @@ func TestNodesSpeakHTTP2OverOneConnection(t *testing.T) {
 			if got, want := get(t, c, "http://n1/x"), `HTTP/2.0 from "n2"`; got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
-			// net/http hands a new connection to the request that asked for it
-			// first, and only then keeps it for the next one to find.
+			// net/http adds a new connection to its pool only after handing it to the request that
+			// dialed it.
 			synctest.Wait()
 		}
 		if dials.Load() != 1 {
-			t.Errorf("dialled %d times, want once", dials.Load())
+			t.Errorf("dialed %d times, want 1", dials.Load())
 		}
 		if res, err := c.Get("http://n3/x"); err == nil {
 			t.Errorf("node n1 answered for n3: %v", res.Status)
@@ -66,25 +66,25 @@ func TestNodesSpeakHTTP2OverOneConnection(t *testing.T) {
 	})
 }
 
-// A machine that vanishes answers nothing more, not even that it is gone.
+// A host that vanishes sends nothing, not even a reset.
 func TestNodeClientNoticesASilentPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ours, theirs := net.Pipe()
-		go func() { _, _ = io.Copy(io.Discard, theirs) }()
-		defer func() { _ = theirs.Close() }()
-		c := NodeClient(func(context.Context, string) (net.Conn, error) { return ours, nil })
+		local, remote := net.Pipe()
+		go func() { _, _ = io.Copy(io.Discard, remote) }()
+		defer func() { _ = remote.Close() }()
+		c := NodeClient(func(context.Context, string) (net.Conn, error) { return local, nil })
 		start := time.Now()
 		if res, err := c.Get("http://n1/stream"); err == nil {
-			t.Errorf("an answer from nobody: %v", res.Status)
+			t.Errorf("got response %v, want an error", res.Status)
 		}
 		if d := time.Since(start); d > 15*time.Second {
-			t.Errorf("noticed after %v", d)
+			t.Errorf("failure detected after %v, want at most 15s", d)
 		}
 	})
 }
 
 func TestNodeServerTakesNoHTTP1(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		s := NodeServer(http.HandlerFunc(whoami), slog.New(slog.DiscardHandler))
 		l := p.mux.Listener(ProtoNode)
 		go func() { _ = s.Serve(l) }()
@@ -101,8 +101,7 @@ func TestNodeServerTakesNoHTTP1(t *testing.T) {
 	})
 }
 
-// The real network: people's two protocols, and what a connection between nodes
-// has set on it.
+// Over real TCP, check both client protocols and the socket options of node connections.
 func TestPortOnLoopback(t *testing.T) {
 	c := newCluster(t, "c1")
 	id := c.node("n1")
@@ -120,12 +119,12 @@ func TestPortOnLoopback(t *testing.T) {
 			t.Errorf("Run: %v", err)
 		}
 	}()
-	people := &http.Server{Handler: http.HandlerFunc(whoami), ReadHeaderTimeout: time.Second}
-	port := m.Listener(ProtoPeople) // before anybody dials
-	go func() { _ = people.Serve(port) }()
-	defer func() { _ = people.Close() }()
+	server := &http.Server{Handler: http.HandlerFunc(whoami), ReadHeaderTimeout: time.Second}
+	port := m.Listener(ProtoPeople) // must exist before the first dial
+	go func() { _ = server.Serve(port) }()
+	defer func() { _ = server.Close() }()
 	for _, http2 := range []bool{true, false} {
-		tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: rootsOf(id), ServerName: ServerName}, ForceAttemptHTTP2: http2}
+		tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: caPool(id), ServerName: ServerName}, ForceAttemptHTTP2: http2}
 		want := `HTTP/1.1 from ""`
 		if http2 {
 			want = `HTTP/2.0 from ""`
@@ -137,19 +136,19 @@ func TestPortOnLoopback(t *testing.T) {
 	}
 
 	l := m.Listener(ProtoRaft)
-	ours, err := NewDialer(c.node("n2"), c.verify, TCPDialer()).Dial(t.Context(), base.Addr().String(), ProtoRaft, "n1")
+	local, err := NewDialer(c.node("n2"), c.verify, TCPDialer()).Dial(t.Context(), base.Addr().String(), ProtoRaft, "n1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	theirs, err := l.Accept()
+	remote, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	accepted, ok := theirs.(*Conn)
+	accepted, ok := remote.(*Conn)
 	if !ok {
-		t.Fatalf("the listener gave a %T", theirs)
+		t.Fatalf("Accept returned %T, want *Conn", remote)
 	}
-	for name, conn := range map[string]*Conn{"dialled": ours, "accepted": accepted} {
+	for name, conn := range map[string]*Conn{"dialed": local, "accepted": accepted} {
 		tcp, ok := conn.raw.(*net.TCPConn)
 		if !ok {
 			t.Fatalf("%s: a %T", name, conn.raw)

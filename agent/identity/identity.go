@@ -1,10 +1,10 @@
-// Package identity owns who is who: the cluster's CA, a node's key and
-// certificate and how it renews, tokens, and the one port on which everybody
-// proves who they are before anything else of theirs is read.
+// Package identity implements authentication: the cluster's CA, node keys and certificates and
+// their renewal, tokens, and the single port on which every caller is authenticated before its data
+// is read.
 //
-// It knows no objects and no log. Whether a node is still in the cluster, whether
-// a token was revoked and what a person may do is decided by the functions and
-// handlers that are handed in; it makes sure that they are asked.
+// The package does not depend on objects or the Raft log. Callbacks and handlers decide whether a
+// node is still a member, whether a token is revoked and what a user may do. This package ensures
+// that they are consulted.
 package identity
 
 import (
@@ -25,58 +25,58 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A Peer is another node and where it was last.
+// A Peer is another node and its last known address.
 type Peer struct {
 	Name string         `json:"name"`
 	Addr netip.AddrPort `json:"addr"`
 }
 
-// Material is what makes a node: all that it must keep.
+// Material is the persistent data that makes up a node's identity.
 type Material struct {
 	Name        string
 	ClusterID   string
 	Key         ed25519.PrivateKey
 	Certificate []byte   // DER
 	CA          []byte   // DER
-	GossipKeys  [][]byte // the first one seals
-	SealingKey  []byte   // of voters; else empty
+	GossipKeys  [][]byte // the first one encrypts
+	SealingKey  []byte   // empty except on voters
 	Peers       []Peer
 }
 
-// An Identity is a node's own. It is safe for use by many; a renewed certificate
-// is used by the next handshake.
+// An Identity holds a node's credentials. It is safe for concurrent use. A renewed certificate
+// takes effect with the next handshake.
 type Identity struct {
-	dir        string // empty: in memory alone
+	dir        string // empty if in memory only
 	name       string
 	key        ed25519.PrivateKey
 	ca         *x509.Certificate
 	cert       atomic.Pointer[tls.Certificate]
-	generation atomic.Pointer[Generation] // nil: the first one
-	now        func() time.Time           // the wall clock
+	generation atomic.Pointer[Generation] // nil for the first generation
+	now        func() time.Time           // wall clock
 
-	mu      sync.Mutex // held while writing to disk, too
+	mu      sync.Mutex // also held during disk writes
 	gossip  [][]byte
 	sealing []byte
 	peers   []Peer
 }
 
-// New makes an identity that lives in memory alone; see Create.
+// New returns an in-memory identity. Use Create for a persistent one.
 func New(m Material) (*Identity, error) {
 	if err := checkName(m.Name); err != nil {
 		return nil, fmt.Errorf("node name %q: %w", m.Name, err)
 	}
 	if len(m.Key) != ed25519.PrivateKeySize {
-		return nil, errors.New("the node has no key")
+		return nil, errors.New("node key is missing")
 	}
 	ca, err := parseCA(m.CA)
 	if err != nil {
 		return nil, err
 	}
 	if got := ca.Subject.Organization[0]; got != m.ClusterID {
-		return nil, fmt.Errorf("the certificate authority is of cluster %s, not %s", got, m.ClusterID)
+		return nil, fmt.Errorf("CA belongs to cluster %s, not %s", got, m.ClusterID)
 	}
 	if len(m.SealingKey) != 0 && len(m.SealingKey) != SealingKeySize {
-		return nil, fmt.Errorf("a sealing key has %d bytes, not %d", SealingKeySize, len(m.SealingKey))
+		return nil, fmt.Errorf("sealing key must be %d bytes, got %d", SealingKeySize, len(m.SealingKey))
 	}
 	id := &Identity{
 		name: m.Name, key: m.Key, ca: ca,
@@ -90,29 +90,29 @@ func New(m Material) (*Identity, error) {
 	return id, nil
 }
 
-// certificate checks one that is meant for this node. It may have expired: then
-// the node must renew it before anybody listens.
+// certificate parses der and checks that it was issued to this node. An expired certificate is
+// accepted, but peers reject the node until it renews.
 func (id *Identity) certificate(der []byte) (*tls.Certificate, error) {
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("parse the node's certificate: %w", err)
+		return nil, fmt.Errorf("parse node certificate: %w", err)
 	}
 	if pub, ok := leaf.PublicKey.(ed25519.PublicKey); !ok || !pub.Equal(id.key.Public()) {
-		return nil, errors.New("the certificate is for another key than the node's")
+		return nil, errors.New("certificate does not match the node key")
 	}
 	if leaf.Subject.CommonName != id.name {
-		return nil, fmt.Errorf("the certificate names node %q, not %q", leaf.Subject.CommonName, id.name)
+		return nil, fmt.Errorf("certificate is for node %q, not %q", leaf.Subject.CommonName, id.name)
 	}
 	if err := leaf.CheckSignatureFrom(id.ca); err != nil {
-		return nil, fmt.Errorf("the certificate is not of this cluster: %w", err)
+		return nil, fmt.Errorf("certificate is not signed by this cluster's CA: %w", err)
 	}
 	if !slices.Equal(leaf.Subject.Organization, id.ca.Subject.Organization) {
-		return nil, errors.New("the certificate names another cluster")
+		return nil, errors.New("certificate is for another cluster")
 	}
 	return &tls.Certificate{Certificate: [][]byte{leaf.Raw, id.ca.Raw}, PrivateKey: id.key, Leaf: leaf}, nil
 }
 
-// FromJoin is the material of a node that has just joined.
+// FromJoin builds a node's Material from its join response.
 func FromJoin(name string, key ed25519.PrivateKey, res *skeinv1.JoinResponse) (Material, error) {
 	m := Material{
 		Name: name, ClusterID: res.GetClusterId(), Key: key,
@@ -128,28 +128,28 @@ func FromJoin(name string, key ed25519.PrivateKey, res *skeinv1.JoinResponse) (M
 	return m, nil
 }
 
-// SetClock has certificates judged by another wall clock than time.Now. Call it
-// before anything else.
+// SetClock replaces time.Now as the clock for validating certificates. Call it before any other
+// method.
 func (id *Identity) SetClock(now func() time.Time) { id.now = now }
 
-// Name is the node's, and its id everywhere.
+// Name returns the node's name, which is also its ID.
 func (id *Identity) Name() string { return id.name }
 
-// ClusterID tells clusters apart; the CA carries it.
+// ClusterID returns the cluster ID from the CA certificate.
 func (id *Identity) ClusterID() string { return id.ca.Subject.Organization[0] }
 
-// CA is the cluster's CA certificate, DER.
+// CA returns the cluster's DER-encoded CA certificate.
 func (id *Identity) CA() []byte { return id.ca.Raw }
 
-// Public is the node's key, which the cluster knows it by.
+// Public returns the public key that identifies the node to the cluster.
 func (id *Identity) Public() ed25519.PublicKey {
-	return id.key.Public().(ed25519.PublicKey) //nolint:forcetypeassert // so says crypto/ed25519
+	return id.key.Public().(ed25519.PublicKey) //nolint:forcetypeassert // guaranteed by crypto/ed25519
 }
 
-// Expires is when the certificate in use does.
+// Expires returns the expiry time of the current certificate.
 func (id *Identity) Expires() time.Time { return id.cert.Load().Leaf.NotAfter }
 
-// SetCertificate puts a renewed certificate (DER) into use and on disk.
+// SetCertificate activates and saves a renewed, DER-encoded certificate.
 func (id *Identity) SetCertificate(der []byte) error {
 	cert, err := id.certificate(der)
 	if err != nil {
@@ -157,18 +157,19 @@ func (id *Identity) SetCertificate(der []byte) error {
 	}
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	id.cert.Store(cert) // in use even where the disk is full
+	id.cert.Store(cert) // use it even if saving fails
 	return id.saveCertificate(der)
 }
 
-// GossipKeys are those that open gossip; the first one seals. Do not modify them.
+// GossipKeys returns the keys that decrypt gossip. The first one also encrypts. The caller must not
+// modify them.
 func (id *Identity) GossipKeys() [][]byte {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.gossip
 }
 
-// SetGossipKeys keeps new keys; it writes only when they differ.
+// SetGossipKeys saves keys if they have changed.
 func (id *Identity) SetGossipKeys(keys [][]byte) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -179,14 +180,14 @@ func (id *Identity) SetGossipKeys(keys [][]byte) error {
 	return id.saveState()
 }
 
-// Peers are the nodes to look for after a restart. Do not modify them.
+// Peers returns the nodes to contact after a restart. The caller must not modify them.
 func (id *Identity) Peers() []Peer {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.peers
 }
 
-// SetPeers keeps where others are; it writes only when that differs.
+// SetPeers saves the peers' addresses if they have changed.
 func (id *Identity) SetPeers(peers []Peer) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -195,24 +196,24 @@ func (id *Identity) SetPeers(peers []Peer) error {
 	}
 	id.peers = slices.Clone(peers)
 	if id.dir != "" {
-		_ = keepBesides(filepath.Dir(id.dir), peers) // it is a second copy, where there can be one
+		_ = savePeersFile(filepath.Dir(id.dir), peers) // best-effort second copy
 	}
 	return id.saveState()
 }
 
-// SealingKey opens what is sealed in the log; empty on a node that never was
-// asked to vote. Do not modify it.
+// SealingKey returns the key that decrypts sealed values in the Raft log. It is empty if the node
+// was never asked to become a voter. The caller must not modify it.
 func (id *Identity) SealingKey() []byte {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.sealing
 }
 
-// SetSealingKey keeps what a voter must hold. When it returns nil, the key is
-// safe on disk.
+// SetSealingKey saves the sealing key, which every voter needs. If it returns nil, the key is
+// durable.
 func (id *Identity) SetSealingKey(key []byte) error {
 	if len(key) != SealingKeySize {
-		return fmt.Errorf("a sealing key has %d bytes, not %d", SealingKeySize, len(key))
+		return fmt.Errorf("sealing key must be %d bytes, got %d", SealingKeySize, len(key))
 	}
 	id.mu.Lock()
 	defer id.mu.Unlock()

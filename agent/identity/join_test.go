@@ -23,24 +23,24 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// An admission takes everybody in, as the cluster would.
-type admission struct {
+// fakeJoinService admits every node, except one named "taken".
+type fakeJoinService struct {
 	skeinv1connect.UnimplementedJoinServiceHandler
-	p     *port
-	spoil func(*skeinv1.JoinResponse)
+	p       *port
+	corrupt func(*skeinv1.JoinResponse)
 
-	mu    sync.Mutex
-	asked []*skeinv1.JoinRequest
-	key   crypto.PublicKey // that the last caller held
+	mu       sync.Mutex
+	requests []*skeinv1.JoinRequest
+	key      crypto.PublicKey // key presented by the last caller
 }
 
-func (a *admission) Join(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1.JoinResponse, error) {
+func (a *fakeJoinService) Join(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1.JoinResponse, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.asked = append(a.asked, req)
+	a.requests = append(a.requests, req)
 	a.key = PeerKey(ctx)
 	if req.GetName() == "taken" {
-		return nil, connect.Errorf(connect.CodeAlreadyExists, "there is a node of this name")
+		return nil, connect.Errorf(connect.CodeAlreadyExists, "node already exists")
 	}
 	key, err := x509.ParsePKIXPublicKey(req.GetPublicKey())
 	if err != nil {
@@ -54,15 +54,15 @@ func (a *admission) Join(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv
 		Certificate: der, Ca: a.p.ca.Certificate(), ClusterId: a.p.ca.ClusterID(), GossipKeys: [][]byte{make([]byte, 32)},
 		Peers: []*skeinv1.Peer{{Name: "n1", Addr: "10.0.0.1:7373"}},
 	}
-	if a.spoil != nil {
-		a.spoil(res)
+	if a.corrupt != nil {
+		a.corrupt(res)
 	}
 	return res, nil
 }
 
-// admit serves joins on the port.
-func (p *port) admit() *admission {
-	a := &admission{p: p}
+// serveJoins starts a fakeJoinService on the port.
+func (p *port) serveJoins() *fakeJoinService {
+	a := &fakeJoinService{p: p}
 	server := connect.NewServer()
 	skeinv1connect.RegisterJoinServiceHandler(server, a)
 	mux := http.NewServeMux()
@@ -79,8 +79,8 @@ func (p *port) join(key ed25519.PrivateKey, name, token string) (*skeinv1.JoinRe
 }
 
 func TestJoinGivesANodeItsIdentity(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
-		a := p.admit()
+	withMux(t, func(t *testing.T, p *port) {
+		a := p.serveJoins()
 		key := newKey(t)
 		token := newToken(t, false, time.Now().Add(time.Hour), p.ca.Certificate()).String()
 		res, err := p.join(key, "n2", token)
@@ -95,19 +95,19 @@ func TestJoinGivesANodeItsIdentity(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req := a.asked[0]
+		req := a.requests[0]
 		got := []string{req.GetName(), req.GetAdvertise(), req.GetToken()}
 		if diff := cmp.Diff([]string{"n2", "10.0.0.2:7373", token}, got); diff != "" {
-			t.Errorf("the cluster was asked (-want +got):\n%s", diff)
+			t.Errorf("join request (-want +got):\n%s", diff)
 		}
 		if Fingerprint(a.key) != Fingerprint(key.Public()) {
-			t.Error("the newcomer did not prove that it holds its key")
+			t.Error("joining node did not present its key")
 		}
-		p.enrol("n2", Fingerprint(id.Public()))
+		p.enroll("n2", Fingerprint(id.Public()))
 		p.echo(ProtoNode)
 		c, err := NewDialer(id, p.verify, p.from("10.0.0.2")).Dial(t.Context(), "n1", ProtoNode, "n1")
 		if err != nil {
-			t.Fatalf("the new node cannot talk: %v", err)
+			t.Fatalf("dial from the new node: %v", err)
 		}
 		_ = c.Close()
 	})
@@ -116,57 +116,59 @@ func TestJoinGivesANodeItsIdentity(t *testing.T) {
 func TestJoinRefuses(t *testing.T) {
 	other := func(p *port) []byte { return newCluster(p.t, "c2").ca.Certificate() }
 	for name, tt := range map[string]struct {
-		token func(p *port) string
-		name  string
-		spoil func(*skeinv1.JoinResponse)
-		want  func(error) bool
-		asked int
+		token    func(p *port) string
+		name     string
+		corrupt  func(*skeinv1.JoinResponse)
+		want     func(error) bool
+		requests int
 	}{
-		"half a token": {token: func(*port) string { return "skein1-abc" }, want: func(err error) bool { return errors.Is(err, ErrTokenMalformed) }},
-		"a person's token": {
+		"truncated token": {token: func(*port) string { return "skein1-abc" }, want: func(err error) bool { return errors.Is(err, ErrTokenMalformed) }},
+		"user token": {
 			token: func(p *port) string {
 				return newToken(p.t, true, time.Now().Add(time.Hour), p.ca.Certificate()).String()
 			},
 			want: func(err error) bool { return errors.Is(err, ErrTokenKind) },
 		},
-		"an expired token": {
+		"expired token": {
 			token: func(p *port) string {
 				return newToken(p.t, false, time.Now().Add(-time.Minute), p.ca.Certificate()).String()
 			},
 			want: func(err error) bool { var e *ExpiredError; return errors.As(err, &e) },
 		},
-		"another cluster's token": {
+		"token for another cluster": {
 			token: func(p *port) string { return newToken(p.t, false, time.Now().Add(time.Hour), other(p)).String() },
 			want:  func(err error) bool { var e *AuthorityError; return errors.As(err, &e) },
 		},
-		"a name that is no name": {name: "../n2", want: func(err error) bool { return err != nil }},
-		"a name that is taken": {
-			name: "taken", asked: 1,
+		"invalid name": {name: "../n2", want: func(err error) bool { return err != nil }},
+		"name in use": {
+			name: "taken", requests: 1,
 			want: func(err error) bool {
-				return connect.CodeOf(err) == connect.CodeAlreadyExists && strings.Contains(err.Error(), "there is a node of this name")
+				return connect.CodeOf(err) == connect.CodeAlreadyExists && strings.Contains(err.Error(), "node already exists")
 			},
 		},
-		"an answer with another CA": {
-			asked: 1, spoil: func(r *skeinv1.JoinResponse) { r.Ca = r.GetCertificate() },
-			want: func(err error) bool { return strings.Contains(err.Error(), "another certificate authority") },
+		"response with wrong CA": {
+			requests: 1, corrupt: func(r *skeinv1.JoinResponse) { r.Ca = r.GetCertificate() },
+			want: func(err error) bool {
+				return strings.Contains(err.Error(), "differs from the CA that the server presented")
+			},
 		},
-		"an answer for another cluster": {
-			asked: 1, spoil: func(r *skeinv1.JoinResponse) { r.ClusterId = "c2" },
+		"response for another cluster": {
+			requests: 1, corrupt: func(r *skeinv1.JoinResponse) { r.ClusterId = "c2" },
 			want: func(err error) bool { return strings.Contains(err.Error(), "not c2") },
 		},
-		"an answer without a certificate": {
-			asked: 1, spoil: func(r *skeinv1.JoinResponse) { r.Certificate = nil },
-			want: func(err error) bool { return strings.Contains(err.Error(), "parse the node's certificate") },
+		"response without certificate": {
+			requests: 1, corrupt: func(r *skeinv1.JoinResponse) { r.Certificate = nil },
+			want: func(err error) bool { return strings.Contains(err.Error(), "parse node certificate") },
 		},
-		"an answer with a bad address": {
-			asked: 1, spoil: func(r *skeinv1.JoinResponse) { r.GetPeers()[0].Addr = "nowhere" },
+		"response with invalid address": {
+			requests: 1, corrupt: func(r *skeinv1.JoinResponse) { r.GetPeers()[0].Addr = "nowhere" },
 			want: func(err error) bool { return strings.Contains(err.Error(), `address of node "n1"`) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, p *port) {
-				a := p.admit()
-				a.spoil = tt.spoil
+			withMux(t, func(t *testing.T, p *port) {
+				a := p.serveJoins()
+				a.corrupt = tt.corrupt
 				token := newToken(t, false, time.Now().Add(time.Hour), p.ca.Certificate()).String()
 				if tt.token != nil {
 					token = tt.token(p)
@@ -177,37 +179,36 @@ func TestJoinRefuses(t *testing.T) {
 				if _, err := p.join(newKey(t), tt.name, token); err == nil || !tt.want(err) {
 					t.Errorf("got %v", err)
 				}
-				if got := len(a.asked); got != tt.asked {
-					t.Errorf("the cluster was asked %d times, want %d", got, tt.asked)
+				if got := len(a.requests); got != tt.requests {
+					t.Errorf("got %d join requests, want %d", got, tt.requests)
 				}
 			})
 		})
 	}
 }
 
-// An impostor knows the real CA's certificate, which is no secret, but has no
-// node's key.
+// An impostor can copy the real CA's certificate, which is public, but has no node key.
 func TestJoinIsNotFooledByACopiedCA(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		impostor := newCluster(t, "c1").node("n1").cert.Load()
-		shown := &tls.Certificate{Certificate: [][]byte{impostor.Certificate[0], p.ca.Certificate()}, PrivateKey: impostor.PrivateKey}
-		p.id.cert.Store(shown)
-		a := p.admit()
+		chain := &tls.Certificate{Certificate: [][]byte{impostor.Certificate[0], p.ca.Certificate()}, PrivateKey: impostor.PrivateKey}
+		p.id.cert.Store(chain)
+		a := p.serveJoins()
 		token := newToken(t, false, time.Now().Add(time.Hour), p.ca.Certificate()).String()
 		if _, err := p.join(newKey(t), "n2", token); err == nil || !strings.Contains(err.Error(), "unknown authority") {
 			t.Errorf("got %v, want an unknown authority", err)
 		}
-		if len(a.asked) != 0 {
-			t.Error("the token was shown to an impostor")
+		if len(a.requests) != 0 {
+			t.Error("token was sent to an impostor")
 		}
 	})
 }
 
 func TestReattestBringsANodeBack(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
-		a := p.admit()
+	withMux(t, func(t *testing.T, p *port) {
+		a := p.serveJoins()
 		id := p.node("n2")
-		time.Sleep(2 * certificateLife) // virtual: the node was off
+		time.Sleep(2 * certificateLifetime) // the node is offline (virtual time)
 		fresh, err := p.ca.Sign(p.id.Public(), "n1", time.Now())
 		if err != nil {
 			t.Fatal(err)
@@ -218,13 +219,13 @@ func TestReattestBringsANodeBack(t *testing.T) {
 		if err := id.Reattest(t.Context(), "10.0.0.1:7373", "10.0.0.2:7373", p.from("10.0.0.2")); err != nil {
 			t.Fatal(err)
 		}
-		if Fingerprint(a.key) != Fingerprint(id.Public()) || a.asked[0].GetToken() != "" {
-			t.Error("the node did not show its key, or showed a token")
+		if Fingerprint(a.key) != Fingerprint(id.Public()) || a.requests[0].GetToken() != "" {
+			t.Error("node did not present its key, or sent a token")
 		}
 		p.echo(ProtoNode)
 		c, err := NewDialer(id, p.verify, p.from("10.0.0.2")).Dial(t.Context(), "n1", ProtoNode, "n1")
 		if err != nil {
-			t.Fatalf("the node cannot talk: %v", err)
+			t.Fatalf("dial after Reattest: %v", err)
 		}
 		got := make([]byte, 32)
 		n, _ := c.Read(got)

@@ -8,36 +8,36 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// What strangers may cost. Handshakes are the only thing that they can make this
-// node do, and joins the only request. Whoever has shown no certificate of a
-// node is a stranger to the port, people too: their tokens are read later.
+// Limits on anonymous callers, which can only perform handshakes and send join requests. At this
+// layer every caller without a node certificate is anonymous, including users, whose tokens are
+// checked later.
 const (
-	maxHandshakes     = 512 // in flight, all together
-	maxHandshakesHost = 64  // in flight, from one host
-	joinsPerSecond    = 2   // from one host
-	joinBurst         = 10
-	maxJoinHosts      = 4096 // remembered
-	maxStrangers      = 4096 // connections that are open, all together
-	maxStrangersHost  = 1024 // connections that are open, from one host
+	maxHandshakes        = 512 // in flight, in total
+	maxHandshakesPerHost = 64  // in flight, per host
+	joinsPerSecond       = 2   // per host
+	joinBurst            = 10
+	maxJoinHosts         = 4096 // hosts tracked by the join limiter
+	maxAnonymous         = 4096 // open connections in total
+	maxAnonymousPerHost  = 1024 // open connections per host
 )
 
-// A gate counts what is open at once, in all and from each host.
-type gate struct {
-	most, mostHost int
+// A connLimiter limits concurrent connections, in total and per host.
+type connLimiter struct {
+	limit, hostLimit int
 
 	mu    sync.Mutex
 	total int
 	hosts map[string]int
 }
 
-func newGate(most, mostHost int) *gate {
-	return &gate{most: most, mostHost: mostHost, hosts: map[string]int{}}
+func newConnLimiter(limit, hostLimit int) *connLimiter {
+	return &connLimiter{limit: limit, hostLimit: hostLimit, hosts: map[string]int{}}
 }
 
-func (g *gate) enter(host string) bool {
+func (g *connLimiter) acquire(host string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.total >= g.most || g.hosts[host] >= g.mostHost {
+	if g.total >= g.limit || g.hosts[host] >= g.hostLimit {
 		return false
 	}
 	g.total++
@@ -45,7 +45,7 @@ func (g *gate) enter(host string) bool {
 	return true
 }
 
-func (g *gate) leave(host string) {
+func (g *connLimiter) release(host string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.total--
@@ -54,38 +54,38 @@ func (g *gate) leave(host string) {
 	}
 }
 
-// A guest is a connection that leaves a gate when it is closed. It lies below
-// the TLS, as net/http must see a *tls.Conn to find out about h2.
-type guest struct {
+// A limitedConn releases its connLimiter slot when closed. It sits below TLS, because net/http
+// needs a *tls.Conn to detect h2.
+type limitedConn struct {
 	net.Conn
-	once  sync.Once
-	leave func() // nil until it has entered
+	once    sync.Once
+	release func() // nil until a slot is acquired
 }
 
-// Close ends the connection. It may be called more than once.
-func (g *guest) Close() error {
+// Close closes the connection. It may be called more than once.
+func (g *limitedConn) Close() error {
 	err := g.Conn.Close()
 	g.once.Do(func() {
-		if g.leave != nil {
-			g.leave()
+		if g.release != nil {
+			g.release()
 		}
 	})
 	return err
 }
 
-// A brake limits how often each host may ask to join.
-type brake struct {
+// A joinLimiter rate-limits join attempts per host.
+type joinLimiter struct {
 	mu    sync.Mutex
 	hosts map[string]*rate.Limiter
 }
 
-func (b *brake) allow(host string, now time.Time) bool {
+func (b *joinLimiter) allow(host string, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	l, ok := b.hosts[host]
 	if !ok {
 		if len(b.hosts) >= maxJoinHosts {
-			b.forget(now)
+			b.evict(now)
 		}
 		l = rate.NewLimiter(joinsPerSecond, joinBurst)
 		b.hosts[host] = l
@@ -93,10 +93,9 @@ func (b *brake) allow(host string, now time.Time) bool {
 	return l.AllowN(now, 1)
 }
 
-// forget makes room: for hosts that have been quiet, else for all. Memory is
-// bounded either way; the worst is that a flood from thousands of hosts is
-// slowed less.
-func (b *brake) forget(now time.Time) {
+// evict removes idle hosts, or all hosts if none is idle. This bounds memory. At worst, a flood
+// from thousands of hosts is throttled less.
+func (b *joinLimiter) evict(now time.Time) {
 	for host, l := range b.hosts {
 		if l.TokensAt(now) >= joinBurst {
 			delete(b.hosts, host)

@@ -16,42 +16,40 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// handshakeTimeout bounds a handshake, and then how long a connection may wait
-// to be accepted.
+// handshakeTimeout limits the handshake and the subsequent wait to be accepted.
 const handshakeTimeout = 5 * time.Second
 
-// A Mux shares one port between the protocols. Nothing of what a client sends
-// reaches a listener before TLS 1.3 and one protocol are agreed on, and for the
-// protocols of nodes a certificate of this cluster has been checked.
+// A Mux multiplexes protocols on one port. No client data reaches a listener until TLS 1.3 and a
+// single protocol are negotiated and, for node protocols, the peer's certificate is verified.
 type Mux struct {
 	base       net.Listener
 	id         *Identity
 	verify     Verify
 	log        *slog.Logger
 	configs    map[string]*tls.Config // by ALPN name
-	generation string                 // what it adds to the protocols of nodes
-	gate       *gate                  // handshakes
-	guests     *gate                  // connections of those who have shown no certificate
-	joins      brake
-	noise      *rate.Limiter // of the log: a port scan must not fill a disk
+	generation string                 // suffix of node protocol names
+	handshakes *connLimiter           // limits handshakes in flight
+	anonymous  *connLimiter           // limits connections without a node certificate
+	joins      joinLimiter
+	logLimit   *rate.Limiter // keeps a port scan from filling the disk
 
 	mu        sync.Mutex
 	stopped   bool
 	listeners map[string]*listener
-	conns     map[*Conn]struct{} // of nodes, as long as they are open
+	conns     map[*Conn]struct{} // open connections from nodes
 }
 
-// NewMux returns a mux on l, which is closed when Run returns.
+// NewMux returns a Mux that accepts from l. Run closes l when it returns.
 func NewMux(l net.Listener, id *Identity, verify Verify, logger *slog.Logger) *Mux {
 	m := &Mux{
 		base: l, id: id, verify: verify, log: logger.With("component", "port"),
-		configs:   map[string]*tls.Config{},
-		gate:      newGate(maxHandshakes, maxHandshakesHost),
-		guests:    newGate(maxStrangers, maxStrangersHost),
-		joins:     brake{hosts: map[string]*rate.Limiter{}},
-		noise:     rate.NewLimiter(1, 20),
-		listeners: map[string]*listener{},
-		conns:     map[*Conn]struct{}{},
+		configs:    map[string]*tls.Config{},
+		handshakes: newConnLimiter(maxHandshakes, maxHandshakesPerHost),
+		anonymous:  newConnLimiter(maxAnonymous, maxAnonymousPerHost),
+		joins:      joinLimiter{hosts: map[string]*rate.Limiter{}},
+		logLimit:   rate.NewLimiter(1, 20),
+		listeners:  map[string]*listener{},
+		conns:      map[*Conn]struct{}{},
 	}
 	m.generation = id.Generation().suffix()
 	for _, p := range []string{ProtoRaft, ProtoGossip, ProtoNode} {
@@ -64,10 +62,9 @@ func NewMux(l net.Listener, id *Identity, verify Verify, logger *slog.Logger) *M
 	return m
 }
 
-// Listener gives the connections of one protocol: *Conn for those of nodes and
-// for ProtoJoin, the bare *tls.Conn for ProtoPeople, whose h2 net/http would not
-// find otherwise. A protocol whose listener is closed, or was never asked for, is
-// refused; asking again opens it again.
+// Listener returns the listener for a protocol. It yields *Conn for node protocols and ProtoJoin,
+// and a bare *tls.Conn for ProtoClient so that net/http can detect h2. Connections are rejected
+// while a protocol has no open listener. Calling Listener again reopens a closed one.
 func (m *Mux) Listener(proto string) net.Listener {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -84,49 +81,49 @@ func (m *Mux) Listener(proto string) net.Listener {
 	return l
 }
 
-// Run accepts until ctx ends, and then closes the port, its listeners and the
-// connections of nodes. It fails when the port does.
+// Run accepts connections until ctx is done, then closes the port, the listeners and all node
+// connections. It returns an error if the port fails.
 func (m *Mux) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer context.AfterFunc(ctx, func() { _ = m.base.Close() })()
 	var handshakes sync.WaitGroup
 	defer func() {
 		cancel()
-		_ = m.base.Close() // may be closed already
+		_ = m.base.Close() // may already be closed
 		m.stop()
 		handshakes.Wait()
 	}()
-	for wait := time.Duration(0); ; {
+	for backoff := time.Duration(0); ; {
 		c, err := m.base.Accept()
 		switch {
 		case err == nil:
-			wait = 0
+			backoff = 0
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("accept on %s: %w", m.base.Addr(), err)
-		default: // out of descriptors, or a client that is gone already
-			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-			m.log.Warn("cannot accept", "err", err)
-			if !sleep(ctx, wait) {
+		default: // out of file descriptors, or the client already disconnected
+			backoff = min(max(2*backoff, 5*time.Millisecond), time.Second)
+			m.log.Warn("accept failed", "err", err)
+			if !sleep(ctx, backoff) {
 				return nil
 			}
 			continue
 		}
-		host := hostOf(c.RemoteAddr())
-		if !m.gate.enter(host) {
-			m.refused(host, errors.New("too many handshakes at once"))
+		host := limitKey(c.RemoteAddr())
+		if !m.handshakes.acquire(host) {
+			m.logRejected(host, errors.New("too many concurrent handshakes"))
 			_ = c.Close()
 			continue
 		}
 		handshakes.Go(func() {
-			defer m.gate.leave(host)
+			defer m.handshakes.release(host)
 			m.serve(ctx, c, host)
 		})
 	}
 }
 
-// stop closes everything that was handed out and can still be used.
+// stop closes all listeners and node connections.
 func (m *Mux) stop() {
 	m.mu.Lock()
 	m.stopped = true
@@ -137,68 +134,68 @@ func (m *Mux) stop() {
 		_ = l.Close()
 	}
 	for c := range conns {
-		c.cut()
+		c.abort()
 	}
 }
 
-// Recheck asks about every open connection of another node again, and cuts those
-// that are not welcome any more. Call it when nodes have been removed.
+// Recheck verifies every open node connection again and closes those that are no longer authorized.
+// Call it after nodes are removed.
 func (m *Mux) Recheck() {
 	m.mu.Lock()
 	open := slices.Collect(maps.Keys(m.conns))
 	m.mu.Unlock()
 	for _, c := range open {
 		if err := m.verify(c.peer, c.key, c.proto); err != nil {
-			m.log.Info("connection cut", "node", c.peer, "addr", c.RemoteAddr(), "proto", c.proto, "err", err)
-			c.cut()
+			m.log.Info("closing unauthorized connection", "node", c.peer, "addr", c.RemoteAddr(), "proto", c.proto, "err", err)
+			c.abort()
 		}
 	}
 }
 
-// serve takes one connection from its first byte to its listener.
+// serve performs the handshake and passes the connection to its listener.
 func (m *Mux) serve(ctx context.Context, conn net.Conn, host string) {
-	c := &guest{Conn: conn}
+	c := &limitedConn{Conn: conn}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	var proto, alpn string
-	config := base()
+	config := baseTLSConfig()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (conf *tls.Config, err error) {
-		if proto, alpn, err = choose(hello.SupportedProtos, m.generation); err != nil {
+		if proto, alpn, err = negotiate(hello.SupportedProtos, m.generation); err != nil {
 			return nil, err
 		}
 		if !m.serves(proto) {
-			return nil, errClosed
+			return nil, errNotServed
 		}
 		if proto == ProtoJoin && !m.joins.allow(host, time.Now()) {
-			return nil, errOften
+			return nil, errJoinRateLimited
 		}
 		return m.configs[alpn], nil
 	}
 	t := tls.Server(c, config)
 	if err := t.HandshakeContext(ctx); err != nil {
-		if !errors.Is(err, io.EOF) { // who leaves without a byte looks whether this machine is there, as nodes do
-			m.refused(host, err)
+		if !errors.Is(err, io.EOF) { // an immediate EOF is a liveness probe, such as nodes send
+			m.logRejected(host, err)
 		}
-		answerPlain(err)
+		replyToPlainHTTP(err)
 		_ = c.Close()
 		return
 	}
 	if got := t.ConnectionState().NegotiatedProtocol; got != alpn || proto == "" {
-		m.refused(host, fmt.Errorf("agreed to %q, not %q", got, alpn))
+		m.logRejected(host, fmt.Errorf("negotiated protocol %q, expected %q", got, alpn))
 		_ = c.Close()
 		return
 	}
-	tune(conn, nodeProto(proto))
+	relaxTimeouts(conn, nodeProto(proto))
 	if !nodeProto(proto) {
-		if !m.guests.enter(host) {
-			m.refused(host, errFull)
+		if !m.anonymous.acquire(host) {
+			m.logRejected(host, errTooManyConns)
 			_ = c.Close()
 			return
 		}
-		c.leave = func() { m.guests.leave(host) }
+		c.release = func() { m.anonymous.release(host) }
 	}
 	if err := m.deliver(ctx, proto, t); err != nil {
-		m.refused(host, err)
+		m.logRejected(host, err)
 		_ = c.Close()
 	}
 }
@@ -216,16 +213,16 @@ func (m *Mux) deliver(ctx context.Context, proto string, t *tls.Conn) error {
 	m.mu.Lock()
 	l, ok := m.listeners[proto]
 	if ok && proto != ProtoPeople {
-		own := newConn(t, proto, nil)
-		own.closed = func() { m.forget(own) }
+		nodeConn := newConn(t, proto, nil)
+		nodeConn.closed = func() { m.untrack(nodeConn) }
 		if nodeProto(proto) {
-			m.conns[own] = struct{}{}
+			m.conns[nodeConn] = struct{}{}
 		}
-		c = own
+		c = nodeConn
 	}
 	m.mu.Unlock()
 	if !ok {
-		return errClosed
+		return errNotServed
 	}
 	select {
 	case l.conns <- c:
@@ -233,26 +230,26 @@ func (m *Mux) deliver(ctx context.Context, proto string, t *tls.Conn) error {
 	case <-l.done:
 	case <-ctx.Done():
 	}
-	if own, ok := c.(*Conn); ok {
-		m.forget(own)
+	if nodeConn, ok := c.(*Conn); ok {
+		m.untrack(nodeConn)
 	}
-	return fmt.Errorf("%s: nobody accepts", proto)
+	return fmt.Errorf("%s: listener is not accepting connections", proto)
 }
 
-func (m *Mux) forget(c *Conn) {
+func (m *Mux) untrack(c *Conn) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.conns, c)
 }
 
-func (m *Mux) refused(host string, err error) {
-	if m.noise.Allow() {
+func (m *Mux) logRejected(host string, err error) {
+	if m.logLimit.Allow() {
 		m.log.Info("connection refused", "addr", host, "err", err)
 	}
 }
 
-// answerPlain tells somebody who speaks HTTP without TLS what is wrong.
-func answerPlain(err error) {
+// replyToPlainHTTP sends an error response to a client that uses HTTP without TLS.
+func replyToPlainHTTP(err error) {
 	var plain tls.RecordHeaderError
 	if !errors.As(err, &plain) || plain.Conn == nil {
 		return
@@ -260,13 +257,17 @@ func answerPlain(err error) {
 	for _, method := range []string{"GET /", "POST ", "HEAD ", "PUT /", "PRI *", "OPTIO", "DELET", "PATCH"} {
 		if string(plain.RecordHeader[:]) == method {
 			_ = plain.Conn.SetWriteDeadline(time.Now().Add(time.Second))
-			_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nskein: this port speaks TLS only: use https://\n")
+			_, _ = io.WriteString(plain.Conn, "HTTP/1.0 400 Bad Request\r\n"+
+				"Content-Type: text/plain\r\n"+
+				"Connection: close\r\n"+
+				"\r\n"+
+				"skein: this port requires TLS: use https://\n")
 			return
 		}
 	}
 }
 
-// A listener is one protocol's share of the port.
+// A listener accepts the connections of one protocol.
 type listener struct {
 	mux    *Mux
 	proto  string
@@ -284,7 +285,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close stops the protocol alone; the port stays.
+// Close stops serving the protocol. The port stays open.
 func (l *listener) Close() error {
 	l.mux.mu.Lock()
 	defer l.mux.mu.Unlock()
@@ -301,7 +302,7 @@ func (l *listener) Close() error {
 
 func (l *listener) Addr() net.Addr { return l.mux.base.Addr() }
 
-// sleep waits, and tells whether ctx has outlived it.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

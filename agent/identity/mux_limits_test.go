@@ -12,7 +12,7 @@ import (
 )
 
 func TestMuxDoesNotWaitForSlowHandshakes(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		p.echo(ProtoPeople)
 		var slow []net.Conn
 		for range 5 {
@@ -24,21 +24,21 @@ func TestMuxDoesNotWaitForSlowHandshakes(t *testing.T) {
 			slow = append(slow, c)
 		}
 		start := time.Now()
-		if got, err := p.hear(&tls.Config{RootCAs: rootsOf(p.id)}); got == "" {
-			t.Errorf("a client behind slow ones was refused: %v", err)
+		if got, err := p.dialAndRead(&tls.Config{RootCAs: caPool(p.id)}); got == "" {
+			t.Errorf("client was rejected while slow handshakes were pending: %v", err)
 		}
 		if d := time.Since(start); d > 0 {
-			t.Errorf("it waited %v", d)
+			t.Errorf("client waited %v, want 0", d)
 		}
 		_, err := slow[0].Read(make([]byte, 1))
 		if d := time.Since(start); err == nil || d != handshakeTimeout {
-			t.Errorf("a slow client was cut after %v with %v, want %v", d, err, handshakeTimeout)
+			t.Errorf("slow client was disconnected after %v with %v, want %v", d, err, handshakeTimeout)
 		}
 	})
 }
 
 func TestMuxBoundsHandshakesOfOneHost(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		p.echo(ProtoPeople)
 		var flood []net.Conn
 		defer func() {
@@ -46,7 +46,7 @@ func TestMuxBoundsHandshakesOfOneHost(t *testing.T) {
 				_ = c.Close()
 			}
 		}()
-		for range maxHandshakesHost + 10 {
+		for range maxHandshakesPerHost + 10 {
 			c, err := p.from("10.0.0.8")(t.Context(), "", "")
 			if err != nil {
 				t.Fatal(err)
@@ -62,20 +62,20 @@ func TestMuxBoundsHandshakesOfOneHost(t *testing.T) {
 				open++
 			}
 		}
-		if open != maxHandshakesHost {
-			t.Errorf("%d handshakes of one host are open, want %d", open, maxHandshakesHost)
+		if open != maxHandshakesPerHost {
+			t.Errorf("%d handshakes open from one host, want %d", open, maxHandshakesPerHost)
 		}
-		if got, err := p.hear(&tls.Config{RootCAs: rootsOf(p.id)}); got == "" {
+		if got, err := p.dialAndRead(&tls.Config{RootCAs: caPool(p.id)}); got == "" {
 			t.Errorf("another host was refused: %v", err)
 		}
 	})
 }
 
 func TestMuxLimitsJoinsOfOneHost(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		p.echo(ProtoJoin)
 		join := func() bool {
-			got, _ := p.hear(&tls.Config{RootCAs: rootsOf(p.id), NextProtos: []string{ProtoJoin}})
+			got, _ := p.dialAndRead(&tls.Config{RootCAs: caPool(p.id), NextProtos: []string{ProtoJoin}})
 			return got != ""
 		}
 		served := 0
@@ -85,28 +85,28 @@ func TestMuxLimitsJoinsOfOneHost(t *testing.T) {
 			}
 		}
 		if served != joinBurst {
-			t.Errorf("%d of %d joins at once were served, want %d", served, 3*joinBurst, joinBurst)
+			t.Errorf("served %d of %d simultaneous joins, want %d", served, 3*joinBurst, joinBurst)
 		}
 		time.Sleep(time.Second)
 		if !join() {
-			t.Error("a second later, a join was refused")
+			t.Error("join was still rejected a second later")
 		}
 	})
 }
 
 func TestBrakeForgetsHosts(t *testing.T) {
-	b := brake{hosts: map[string]*rate.Limiter{}}
+	b := joinLimiter{hosts: map[string]*rate.Limiter{}}
 	now := time.Now()
 	for i := range 3 * maxJoinHosts {
 		b.allow(string(rune(i)), now)
 		if len(b.hosts) > maxJoinHosts {
-			t.Fatalf("%d hosts are remembered, want at most %d", len(b.hosts), maxJoinHosts)
+			t.Fatalf("tracking %d hosts, want at most %d", len(b.hosts), maxJoinHosts)
 		}
 	}
 }
 
 func TestMuxCutsConnectionsThatNobodyAccepts(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		p.mux.Listener(ProtoRaft)
 		c, err := NewDialer(p.node("n2"), p.verify, p.from("10.0.0.2")).Dial(t.Context(), "n1", ProtoRaft, "n1")
 		if err != nil {
@@ -114,15 +114,15 @@ func TestMuxCutsConnectionsThatNobodyAccepts(t *testing.T) {
 		}
 		start := time.Now()
 		if _, err := c.Read(make([]byte, 1)); err == nil || time.Since(start) != handshakeTimeout {
-			t.Errorf("cut after %v with %v", time.Since(start), err)
+			t.Errorf("closed after %v with %v", time.Since(start), err)
 		}
 		_ = c.Close()
 	})
 }
 
 func TestMuxBoundsTheConnectionsOfStrangers(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
-		p.mux.guests = newGate(5, 3)
+	withMux(t, func(t *testing.T, p *port) {
+		p.mux.anonymous = newConnLimiter(5, 3)
 		l := p.mux.Listener(ProtoPeople)
 		accepted := make(chan net.Conn, 1)
 		go func() {
@@ -139,27 +139,27 @@ func TestMuxBoundsTheConnectionsOfStrangers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c := tls.Client(raw, &tls.Config{RootCAs: rootsOf(p.id), ServerName: ServerName})
+			c := tls.Client(raw, &tls.Config{RootCAs: caPool(p.id), ServerName: ServerName})
 			if err := c.HandshakeContext(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			defer func() { _ = raw.Close() }() // the other end counts until it is closed there
+			defer func() { _ = raw.Close() }() // counted until the server closes its end
 			synctest.Wait()
 			select {
-			case theirs := <-accepted:
-				return theirs, nil
+			case remote := <-accepted:
+				return remote, nil
 			default:
-				return nil, errFull
+				return nil, errTooManyConns
 			}
 		}
 		var open []net.Conn
-		for i, try := range []struct {
+		for i, tt := range []struct {
 			host string
 			want bool
 		}{{"10.0.0.1", true}, {"10.0.0.1", true}, {"10.0.0.1", true}, {"10.0.0.1", false}, {"10.0.0.2", true}, {"10.0.0.3", true}, {"10.0.0.4", false}} {
-			c, err := dial(try.host)
-			if (err == nil) != try.want {
-				t.Fatalf("connection %d, from %s: %v, want it served: %v", i, try.host, err, try.want)
+			c, err := dial(tt.host)
+			if (err == nil) != tt.want {
+				t.Fatalf("connection %d from %s: got %v, want served=%v", i, tt.host, err, tt.want)
 			}
 			if c != nil {
 				open = append(open, c)
@@ -167,18 +167,18 @@ func TestMuxBoundsTheConnectionsOfStrangers(t *testing.T) {
 		}
 		_ = open[0].Close()
 		if c, err := dial("10.0.0.1"); err != nil {
-			t.Errorf("after one was closed, the next was refused: %v", err)
+			t.Errorf("connection rejected after a slot was freed: %v", err)
 		} else {
 			open = append(open, c)
 		}
 		for _, c := range open {
 			_ = c.Close()
 		}
-		if p.mux.guests.total != 0 || len(p.mux.guests.hosts) != 0 {
-			t.Errorf("%d are counted after all were closed", p.mux.guests.total)
+		if p.mux.anonymous.total != 0 || len(p.mux.anonymous.hosts) != 0 {
+			t.Errorf("%d connections counted after all were closed", p.mux.anonymous.total)
 		}
-		// A node is no stranger: however many those are, it gets in.
-		p.mux.guests = newGate(0, 0)
+		// The limit on anonymous connections does not apply to nodes.
+		p.mux.anonymous = newConnLimiter(0, 0)
 		p.echo(ProtoNode)
 		c, err := NewDialer(p.node("n2"), p.verify, p.from("10.0.0.1")).Dial(t.Context(), "n1", ProtoNode, "n1")
 		if err != nil {

@@ -9,49 +9,49 @@ import (
 	"time"
 )
 
-// When to renew. A third of a week gone leaves two thirds to try again in.
+// Renewal timing. Renewing after a third of the one-week lifetime leaves two thirds for retries.
 const (
-	renewAfter    = 3 // 1/3 of the lifetime
-	firstRetry    = 10 * time.Second
-	longestRetry  = 10 * time.Minute
-	renewTimeout  = 30 * time.Second
-	longestAsleep = time.Hour // timers stand still while a machine is suspended
+	renewAfter   = 3 // 1/3 of the lifetime
+	firstRetry   = 10 * time.Second
+	maxRetry     = 10 * time.Minute
+	renewTimeout = 30 * time.Second
+	maxSleep     = time.Hour // timers pause while the host is suspended
 )
 
-// RenewFunc gets a new certificate (DER) for the node's key from the cluster. It
-// is also called once the old one has expired, with which nobody talks: then it
-// must use Identity.Reattest's way.
+// RenewFunc requests a new DER-encoded certificate for the node's key. It is also called after the
+// old certificate has expired. Peers reject that certificate, so the function must then use
+// Identity.Reattest.
 type RenewFunc func(ctx context.Context, pub crypto.PublicKey) ([]byte, error)
 
-// A Renewer keeps a node's certificate young.
+// A Renewer renews a node's certificate before it expires.
 type Renewer struct {
 	id    *Identity
 	renew RenewFunc
 	log   *slog.Logger
 }
 
-// NewRenewer returns a renewer of id's certificate.
+// NewRenewer returns a Renewer for id's certificate.
 func NewRenewer(id *Identity, renew RenewFunc, logger *slog.Logger) *Renewer {
 	return &Renewer{id: id, renew: renew, log: logger.With("component", "identity")}
 }
 
-// Run renews until ctx ends: when a third of the lifetime is over, a little later
-// on some nodes than on others, and again until it succeeds.
+// Run renews the certificate after a third of its lifetime plus jitter, and retries until it
+// succeeds. It returns when ctx is done.
 func (r *Renewer) Run(ctx context.Context) error {
 	for {
 		if !r.sleepUntil(ctx, r.due()) {
 			return nil
 		}
-		for retry := firstRetry; ; retry = min(2*retry, longestRetry) {
-			err := r.once(ctx)
+		for retry := firstRetry; ; retry = min(2*retry, maxRetry) {
+			err := r.renewOnce(ctx)
 			if err == nil {
 				r.log.Info("certificate renewed", "expires", r.id.Expires())
 				break
 			}
 			if ctx.Err() != nil {
-				return nil //nolint:nilerr // it failed because we stop
+				return nil //nolint:nilerr // shutting down
 			}
-			r.log.Warn("certificate not renewed", "expires", r.id.Expires(), "err", err)
+			r.log.Warn("certificate renewal failed", "expires", r.id.Expires(), "err", err)
 			if !sleep(ctx, retry/2+rand.N(retry/2)) {
 				return nil
 			}
@@ -59,40 +59,40 @@ func (r *Renewer) Run(ctx context.Context) error {
 	}
 }
 
-// due is when the present certificate should be replaced. Nodes that were made
-// together spread over a twelfth of the lifetime.
+// due returns when to renew the current certificate. Jitter spreads nodes that were created
+// together over a twelfth of the lifetime.
 func (r *Renewer) due() time.Time {
 	leaf := r.id.cert.Load().Leaf
-	life := leaf.NotAfter.Sub(leaf.NotBefore)
-	return leaf.NotBefore.Add(life/renewAfter + rand.N(life/(4*renewAfter)))
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	return leaf.NotBefore.Add(lifetime/renewAfter + rand.N(lifetime/(4*renewAfter)))
 }
 
-func (r *Renewer) once(ctx context.Context) error {
+func (r *Renewer) renewOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	der, err := r.renew(ctx, r.id.Public())
 	if err != nil {
 		return err
 	}
-	before := r.id.Expires()
+	oldExpiry := r.id.Expires()
 	if err := r.id.SetCertificate(der); err != nil {
 		return err
 	}
-	if !r.id.Expires().After(before) {
-		return fmt.Errorf("the new certificate expires at %s, no later than the old one", r.id.Expires())
+	if !r.id.Expires().After(oldExpiry) {
+		return fmt.Errorf("new certificate expires at %s, no later than the old one", r.id.Expires())
 	}
 	return nil
 }
 
-// sleepUntil follows the wall clock, also when that is set or the machine was
+// sleepUntil waits until the wall clock reaches at, even if the clock is changed or the host is
 // suspended.
 func (r *Renewer) sleepUntil(ctx context.Context, at time.Time) bool {
 	for at = at.Round(0); ; {
-		left := at.Sub(r.id.now().Round(0))
-		if left <= 0 {
+		remaining := at.Sub(r.id.now().Round(0))
+		if remaining <= 0 {
 			return true
 		}
-		if !sleep(ctx, min(left, longestAsleep)) {
+		if !sleep(ctx, min(remaining, maxSleep)) {
 			return false
 		}
 	}

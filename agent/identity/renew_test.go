@@ -13,9 +13,9 @@ import (
 )
 
 func TestCertificateRenewsWithoutRestart(t *testing.T) {
-	bubble(t, func(t *testing.T, p *port) {
+	withMux(t, func(t *testing.T, p *port) {
 		p.echo(ProtoNode)
-		renewing := func(id *Identity, count *atomic.Int32) *Renewer {
+		newRenewer := func(id *Identity, count *atomic.Int32) *Renewer {
 			return NewRenewer(id, func(_ context.Context, pub crypto.PublicKey) ([]byte, error) {
 				count.Add(1)
 				return p.ca.Sign(pub, id.Name(), time.Now())
@@ -25,8 +25,8 @@ func TestCertificateRenewsWithoutRestart(t *testing.T) {
 		defer cancel()
 		n2 := p.node("n2")
 		var first, second atomic.Int32
-		go func() { _ = renewing(p.id, &first).Run(ctx) }()
-		go func() { _ = renewing(n2, &second).Run(ctx) }()
+		go func() { _ = newRenewer(p.id, &first).Run(ctx) }()
+		go func() { _ = newRenewer(n2, &second).Run(ctx) }()
 		d := NewDialer(n2, p.verify, p.from("10.0.0.2"))
 		for day := range 70 {
 			c, err := d.Dial(ctx, "n1", ProtoNode, "n1")
@@ -37,12 +37,12 @@ func TestCertificateRenewsWithoutRestart(t *testing.T) {
 				t.Fatalf("day %d: got %q, %v", day, got, err)
 			}
 			_ = c.Close()
-			if left := time.Until(n2.Expires()); left < certificateLife/2 {
+			if left := time.Until(n2.Expires()); left < certificateLifetime/2 {
 				t.Fatalf("day %d: the certificate has %v left", day, left)
 			}
 			time.Sleep(24 * time.Hour)
 		}
-		// 70 days, each certificate used for a third to five twelfths of a week.
+		// Each certificate is used for between a third and five twelfths of a week.
 		for _, n := range []int32{first.Load(), second.Load()} {
 			if n < 23 || n > 31 {
 				t.Errorf("renewed %d times in 70 days, want 23 to 31", n)
@@ -61,26 +61,26 @@ func TestRenewerTriesAgain(t *testing.T) {
 			calls = append(calls, time.Now())
 			switch {
 			case len(calls) == 1:
-				<-ctx.Done() // a leader that does not answer
+				<-ctx.Done() // unresponsive leader
 				return nil, ctx.Err()
 			case len(calls) == 2:
 				return nil, errors.New("no leader")
 			case len(calls) == 3:
 				return newCluster(t, "c1").ca.Sign(pub, "n1", time.Now())
 			case time.Until(id.Expires()) > 0:
-				return nil, errors.New("still no leader") // until long past its expiry
+				return nil, errors.New("still no leader") // until the certificate has expired
 			}
 			return c.ca.Sign(pub, "n1", time.Now())
 		}, slog.New(slog.DiscardHandler))
 		done := make(chan error)
 		go func() { done <- r.Run(ctx) }()
-		time.Sleep(certificateLife + time.Hour)
+		time.Sleep(certificateLifetime + time.Hour)
 		synctest.Wait()
-		if left := time.Until(id.Expires()); left < certificateLife-time.Hour {
-			t.Errorf("the certificate has %v left after the cluster came back", left)
+		if left := time.Until(id.Expires()); left < certificateLifetime-time.Hour {
+			t.Errorf("certificate has only %v left after the cluster recovered", left)
 		}
 		for i, at := range calls[1:] {
-			if d := at.Sub(calls[i]); d < firstRetry/2 || d > longestRetry+renewTimeout {
+			if d := at.Sub(calls[i]); d < firstRetry/2 || d > maxRetry+renewTimeout {
 				t.Errorf("attempt %d came after %v", i+2, d)
 			}
 		}

@@ -11,21 +11,21 @@ import (
 	"io"
 )
 
-// SealingKeySize is how many bytes a sealing key has.
+// SealingKeySize is the length of a sealing key in bytes.
 const SealingKeySize = 32
 
-// SealAuthority is the purpose for which the key of the cluster's CA is sealed.
+// SealAuthority is the purpose used to seal the cluster's CA key.
 const SealAuthority = "authority"
 
-// sealVersion stands before what is sealed, so that the way of sealing can change.
+// sealVersion prefixes sealed data, so that the scheme can change.
 const sealVersion = 1
 
-// ErrUnseal says that something was sealed with another key or for another
-// purpose, or was tampered with; which of them cannot be told.
-var ErrUnseal = errors.New("cannot be opened with this sealing key")
+// ErrUnseal is returned if data was sealed with another key or for another purpose, or was tampered
+// with. These cases are indistinguishable.
+var ErrUnseal = errors.New("cannot decrypt with this sealing key")
 
-// Seal encrypts a secret so that it can stand in the log. What is sealed for one
-// purpose, as [SealAuthority], opens for no other.
+// Seal encrypts a secret for storage in the Raft log. It can only be unsealed with the same
+// purpose, such as [SealAuthority].
 func Seal(key, secret []byte, purpose string, rand io.Reader) ([]byte, error) {
 	aead, err := newAEAD(key)
 	if err != nil {
@@ -34,12 +34,12 @@ func Seal(key, secret []byte, purpose string, rand io.Reader) ([]byte, error) {
 	out := make([]byte, 1+aead.NonceSize(), 1+aead.NonceSize()+len(secret)+aead.Overhead())
 	out[0] = sealVersion
 	if _, err := io.ReadFull(rand, out[1:]); err != nil {
-		return nil, fmt.Errorf("draw a nonce: %w", err)
+		return nil, fmt.Errorf("generate nonce: %w", err)
 	}
 	return aead.Seal(out, out[1:], secret, []byte(purpose)), nil
 }
 
-// Unseal is the way back from Seal. It fails with ErrUnseal.
+// Unseal decrypts the output of Seal. It returns ErrUnseal if that fails.
 func Unseal(key, sealed []byte, purpose string) ([]byte, error) {
 	aead, err := newAEAD(key)
 	if err != nil {
@@ -48,36 +48,36 @@ func Unseal(key, sealed []byte, purpose string) ([]byte, error) {
 	if len(sealed) < 1+aead.NonceSize()+aead.Overhead() || sealed[0] != sealVersion {
 		return nil, ErrUnseal
 	}
-	nonce, box := sealed[1:1+aead.NonceSize()], sealed[1+aead.NonceSize():]
-	secret, err := aead.Open(nil, nonce, box, []byte(purpose))
+	nonce, ciphertext := sealed[1:1+aead.NonceSize()], sealed[1+aead.NonceSize():]
+	secret, err := aead.Open(nil, nonce, ciphertext, []byte(purpose))
 	if err != nil {
 		return nil, ErrUnseal
 	}
 	return secret, nil
 }
 
-// Mark names a secret by 32 bytes: equal secrets of one purpose have equal marks,
-// and who lacks the key can neither read them nor try a guess.
+// Mark returns a 32-byte keyed hash of a secret. Equal secrets with the same purpose have equal
+// marks. Without the key, a mark neither reveals the secret nor allows testing a guess.
 func Mark(key, secret []byte, purpose string) ([]byte, error) {
 	if len(key) != SealingKeySize {
-		return nil, fmt.Errorf("a sealing key has %d bytes, not %d", SealingKeySize, len(key))
+		return nil, fmt.Errorf("sealing key must be %d bytes, got %d", SealingKeySize, len(key))
 	}
-	own, err := hkdf.Key(sha256.New, key, nil, "mark\x00"+purpose, sha256.Size) // the key itself encrypts
+	macKey, err := hkdf.Key(sha256.New, key, nil, "mark\x00"+purpose, sha256.Size) // key itself is reserved for encryption
 	if err != nil {
-		return nil, fmt.Errorf("derive a key for marks: %w", err)
+		return nil, fmt.Errorf("derive HMAC key: %w", err)
 	}
-	mac := hmac.New(sha256.New, own)
+	mac := hmac.New(sha256.New, macKey)
 	_, _ = mac.Write(secret) // never fails
 	return mac.Sum(nil), nil
 }
 
 func newAEAD(key []byte) (cipher.AEAD, error) {
 	if len(key) != SealingKeySize {
-		return nil, fmt.Errorf("a sealing key has %d bytes, not %d", SealingKeySize, len(key))
+		return nil, fmt.Errorf("sealing key must be %d bytes, got %d", SealingKeySize, len(key))
 	}
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		return nil, fmt.Errorf("use the sealing key: %w", err)
+		return nil, fmt.Errorf("invalid sealing key: %w", err)
 	}
 	return cipher.NewGCM(block)
 }

@@ -11,35 +11,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A DialFunc reaches an address; (*net.Dialer).DialContext is one.
+// A DialFunc connects to an address, like (*net.Dialer).DialContext.
 type DialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// How long a dead machine is waited for: what we sent goes unacknowledged for
-// userTimeout, or three probes of an idle connection unanswered.
+// Timeouts for detecting a dead host. A connection fails if sent data stays unacknowledged for
+// userTimeout, or if three keepalive probes go unanswered.
 const (
-	userTimeout   = 3 * time.Second
-	dialTimeout   = 3 * time.Second
-	keepaliveWait = time.Second
-	keepalives    = 3
+	userTimeout       = 3 * time.Second
+	dialTimeout       = 3 * time.Second
+	keepaliveInterval = time.Second
+	keepalives        = 3
 )
 
-// People's machines sleep and change networks: they get longer.
+// Client machines sleep and change networks, so they get longer timeouts.
 const (
-	peopleKeepaliveWait = 15 * time.Second
-	peopleUserTimeout   = time.Minute
+	clientKeepaliveInterval = 15 * time.Second
+	clientUserTimeout       = time.Minute
 )
 
 func nodeKeepalive() net.KeepAliveConfig {
-	return net.KeepAliveConfig{Enable: true, Idle: keepaliveWait, Interval: keepaliveWait, Count: keepalives}
+	return net.KeepAliveConfig{Enable: true, Idle: keepaliveInterval, Interval: keepaliveInterval, Count: keepalives}
 }
 
-// TCPDialer dials other nodes over the machine's own network.
+// TCPDialer returns a DialFunc that uses the host network.
 func TCPDialer() DialFunc {
 	d := &net.Dialer{Timeout: dialTimeout, KeepAliveConfig: nodeKeepalive(), Control: control}
 	return d.DialContext
 }
 
-// ListenTCP opens the port on the machine's own network.
+// ListenTCP listens on the host network.
 func ListenTCP(ctx context.Context, addr string) (net.Listener, error) {
 	c := net.ListenConfig{KeepAliveConfig: nodeKeepalive(), Control: control}
 	l, err := c.Listen(ctx, "tcp", addr)
@@ -49,7 +49,7 @@ func ListenTCP(ctx context.Context, addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// control is inherited by the connections that a socket accepts.
+// control sets socket options, which accepted connections inherit.
 func control(_, _ string, raw syscall.RawConn) error {
 	return setUserTimeout(raw, userTimeout)
 }
@@ -65,15 +65,15 @@ func setUserTimeout(raw syscall.RawConn, d time.Duration) error {
 	return nil
 }
 
-// tune relaxes a connection that turned out to be a person's. What fails here
-// only makes it break sooner.
-func tune(c net.Conn, node bool) {
+// relaxTimeouts lengthens the timeouts unless the connection is from a node. Errors are ignored,
+// since they only make the connection time out sooner.
+func relaxTimeouts(c net.Conn, node bool) {
 	t, ok := c.(*net.TCPConn)
 	if !ok || node {
 		return
 	}
-	_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: peopleKeepaliveWait, Interval: peopleKeepaliveWait, Count: keepalives})
+	_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: clientKeepaliveInterval, Interval: clientKeepaliveInterval, Count: keepalives})
 	if raw, err := t.SyscallConn(); err == nil {
-		_ = setUserTimeout(raw, peopleUserTimeout)
+		_ = setUserTimeout(raw, clientUserTimeout)
 	}
 }

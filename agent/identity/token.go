@@ -15,82 +15,81 @@ import (
 	"time"
 )
 
-// What tokens begin with: the kind, and the format of what follows.
+// Token prefixes, which identify the kind and the format version.
 const (
-	joinPrefix   = "skein1-"
-	personPrefix = "skeinp1-"
+	joinPrefix = "skein1-"
+	userPrefix = "skeinp1-"
 )
 
-// A token's bytes: id, secret, CA, expiry, checksum. 60 of them are 96
-// characters without padding.
+// A token consists of an ID, a secret, the CA hash, an expiry and a checksum. Its 60 bytes encode
+// to 96 characters without padding.
 const (
 	tokenIDLen     = 5
 	tokenSecretLen = 16
-	tokenExpiryLen = 5 // seconds since 1970, enough until the year 36812
-	tokenSumLen    = 2 // for slips of the hand, not for forgers
+	tokenExpiryLen = 5 // Unix seconds; sufficient until the year 36812
+	tokenSumLen    = 2 // detects typos, not forgery
 	tokenLen       = tokenIDLen + tokenSecretLen + sha256.Size + tokenExpiryLen + tokenSumLen
 )
 
-// tokenText is one word to a double click, and survives being upper-cased.
-var tokenText = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+// tokenEncoding yields text that a double click selects whole and that survives upper-casing.
+var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 var (
-	// ErrTokenMalformed says that a text is no token, or not all of one.
-	ErrTokenMalformed = errors.New("malformed token: copy all of it, from its \"skein\" to its last letter")
-	// ErrTokenKind says that a person's token was given to a machine.
-	ErrTokenKind = errors.New("this token is a person's, not one to join with")
+	// ErrTokenMalformed is returned for text that is not a complete token.
+	ErrTokenMalformed = errors.New(`malformed token: copy the whole token, starting with "skein"`)
+	// ErrTokenKind is returned if a node tries to join with a user token.
+	ErrTokenKind = errors.New("this is a user token, not a join token")
 )
 
-// An ExpiredError says that a token is of no use any more.
+// An ExpiredError reports an expired token.
 type ExpiredError struct{ At time.Time }
 
 func (e *ExpiredError) Error() string {
-	return "this token has expired at " + e.At.UTC().Format(time.RFC3339)
+	return "token expired at " + e.At.UTC().Format(time.RFC3339)
 }
 
-// A Token lets a machine join a cluster, or a person use it. It names the
-// cluster's CA, so its holder cannot be fooled by another. The log keeps its ID
-// and Hash, never its secret.
+// A Token lets a node join a cluster or a user access it. It pins the cluster's CA, so its holder
+// can detect an impostor. The Raft log stores its ID and Hash, never its secret.
 type Token struct {
-	ID      string // 8 characters; also the name of its object
-	Person  bool   // else it is to join with
+	ID      string // 8 characters; also the object's name
+	Person  bool   // false for a join token
 	Expires time.Time
 
 	secret [tokenSecretLen]byte
 	ca     [sha256.Size]byte
 }
 
-// NewToken makes a token of the cluster with this CA (DER), good until expires,
-// to the second.
-func NewToken(person bool, expires time.Time, ca []byte, rand io.Reader) (Token, error) {
-	t := Token{Person: person, Expires: expires.UTC().Truncate(time.Second), ca: sha256.Sum256(ca)}
+// NewToken creates a token for the cluster with the given DER-encoded CA. The expiry is truncated
+// to seconds.
+func NewToken(user bool, expires time.Time, ca []byte, rand io.Reader) (Token, error) {
+	t := Token{Person: user, Expires: expires.UTC().Truncate(time.Second), ca: sha256.Sum256(ca)}
 	if s := t.Expires.Unix(); s < 0 || s >= 1<<(8*tokenExpiryLen) {
-		return Token{}, fmt.Errorf("a token cannot expire at %s", t.Expires)
+		return Token{}, fmt.Errorf("token expiry %s is out of range", t.Expires)
 	}
 	var id [tokenIDLen]byte
 	for _, b := range [][]byte{id[:], t.secret[:]} {
 		if _, err := io.ReadFull(rand, b); err != nil {
-			return Token{}, fmt.Errorf("draw a token: %w", err)
+			return Token{}, fmt.Errorf("generate token: %w", err)
 		}
 	}
-	t.ID = tokenText.EncodeToString(id[:])
+	t.ID = tokenEncoding.EncodeToString(id[:])
 	return t, nil
 }
 
-// ParseToken is the way back from String. It fails with ErrTokenMalformed.
+// ParseToken parses the output of String. It returns ErrTokenMalformed for any other text.
 func ParseToken(text string) (Token, error) {
 	var t Token
 	text = strings.ToLower(strings.TrimSpace(text))
 	body, ok := strings.CutPrefix(text, joinPrefix)
 	if !ok {
-		if body, t.Person = strings.CutPrefix(text, personPrefix); !t.Person {
+		if body, t.Person = strings.CutPrefix(text, userPrefix); !t.Person {
 			return Token{}, ErrTokenMalformed
 		}
 	}
-	if len(body) != tokenText.EncodedLen(tokenLen) {
+	if len(body) != tokenEncoding.EncodedLen(tokenLen) {
 		return Token{}, ErrTokenMalformed
 	}
-	raw, err := tokenText.DecodeString(body)
+	raw, err := tokenEncoding.DecodeString(body)
 	if err != nil || len(raw) != tokenLen {
 		return Token{}, ErrTokenMalformed
 	}
@@ -98,7 +97,7 @@ func ParseToken(text string) (Token, error) {
 	if !bytes.Equal(sum, t.sum(data)) {
 		return Token{}, ErrTokenMalformed
 	}
-	t.ID = tokenText.EncodeToString(data[:tokenIDLen])
+	t.ID = tokenEncoding.EncodeToString(data[:tokenIDLen])
 	data = data[tokenIDLen:]
 	data = data[copy(t.secret[:], data):]
 	data = data[copy(t.ca[:], data):]
@@ -106,11 +105,11 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-// String is all of the token, secret and CA included, as people pass it on.
+// String returns the full token as given to users, including the secret and the CA hash.
 func (t Token) String() string {
-	id, err := tokenText.DecodeString(t.ID)
+	id, err := tokenEncoding.DecodeString(t.ID)
 	if err != nil || len(id) != tokenIDLen {
-		return "" // not made by NewToken or ParseToken
+		return "" // not created by NewToken or ParseToken
 	}
 	raw := make([]byte, 0, tokenLen)
 	raw = append(raw, id...)
@@ -118,12 +117,12 @@ func (t Token) String() string {
 	raw = append(raw, t.ca[:]...)
 	raw = append(raw, binary.BigEndian.AppendUint64(nil, uint64(t.Expires.Unix()))[8-tokenExpiryLen:]...)
 	raw = append(raw, t.sum(raw)...)
-	return t.prefix() + tokenText.EncodeToString(raw)
+	return t.prefix() + tokenEncoding.EncodeToString(raw)
 }
 
 func (t Token) prefix() string {
 	if t.Person {
-		return personPrefix
+		return userPrefix
 	}
 	return joinPrefix
 }
@@ -136,12 +135,12 @@ func (t Token) sum(data []byte) []byte {
 // LogValue keeps the secret out of logs.
 func (t Token) LogValue() slog.Value { return slog.StringValue(t.prefix() + t.ID + "…") }
 
-// MarshalText refuses: nothing but a person may carry a token on.
+// MarshalText always fails, so that a token is never serialized by accident.
 func (t Token) MarshalText() ([]byte, error) {
-	return nil, errors.New("a token is not written down")
+	return nil, errors.New("tokens must not be serialized")
 }
 
-// Usable refuses a token that has expired, with an *ExpiredError.
+// Usable returns an *ExpiredError if the token has expired.
 func (t Token) Usable(now time.Time) error {
 	if now.After(t.Expires) {
 		return &ExpiredError{At: t.Expires}
@@ -149,15 +148,14 @@ func (t Token) Usable(now time.Time) error {
 	return nil
 }
 
-// Hash is what the log may know of the secret: SHA-256, in hex. The secret is
-// random and long, so no more is needed.
+// Hash returns the hex-encoded SHA-256 of the secret, for storage in the Raft log. The secret is
+// long and random, so a plain hash is sufficient.
 func (t Token) Hash() string {
 	sum := sha256.Sum256(t.secret[:])
 	return hex.EncodeToString(sum[:])
 }
 
-// SecretMatches tells whether the token's secret has this hash, in the same time
-// whatever the answer is.
-func SecretMatches(shown Token, hash string) bool {
-	return subtle.ConstantTimeCompare([]byte(shown.Hash()), []byte(hash)) == 1
+// SecretMatches reports, in constant time, whether the token's secret has the given hash.
+func SecretMatches(token Token, hash string) bool {
+	return subtle.ConstantTimeCompare([]byte(token.Hash()), []byte(hash)) == 1
 }

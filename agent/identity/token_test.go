@@ -15,9 +15,9 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func newToken(t *testing.T, person bool, expires time.Time, ca []byte) Token {
+func newToken(t *testing.T, user bool, expires time.Time, ca []byte) Token {
 	t.Helper()
-	token, err := NewToken(person, expires, ca, rand.Reader)
+	token, err := NewToken(user, expires, ca, rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func newToken(t *testing.T, person bool, expires time.Time, ca []byte) Token {
 
 func TestParseTokenUndoesString(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		want, err := NewToken(rapid.Bool().Draw(t, "person"), time.Unix(rapid.Int64Range(0, 1<<40-1).Draw(t, "expires"), 0),
+		want, err := NewToken(rapid.Bool().Draw(t, "user"), time.Unix(rapid.Int64Range(0, 1<<40-1).Draw(t, "expires"), 0),
 			rapid.SliceOf(rapid.Byte()).Draw(t, "ca"), rand.Reader)
 		if err != nil {
 			t.Fatal(err)
@@ -46,10 +46,10 @@ func TestParseTokenUndoesString(t *testing.T) {
 
 func TestTokenHasItsPrefix(t *testing.T) {
 	if got := newToken(t, false, time.Now(), nil).String(); !strings.HasPrefix(got, "skein1-") {
-		t.Errorf("a token to join with is %q", got)
+		t.Errorf("join token %q has the wrong prefix", got)
 	}
 	if got := newToken(t, true, time.Now(), nil).String(); !strings.HasPrefix(got, "skeinp1-") {
-		t.Errorf("a person's token is %q", got)
+		t.Errorf("user token %q has the wrong prefix", got)
 	}
 }
 
@@ -61,16 +61,16 @@ func TestParseTokenRefuses(t *testing.T) {
 		swap[20] = 'a'
 	}
 	for name, text := range map[string]string{
-		"nothing":            "",
-		"a prefix alone":     "skein1-",
-		"another word":       "hello",
-		"a part":             good[:len(good)-1],
-		"more":               good + "a",
-		"a slip of the hand": string(swap),
-		"another kind":       strings.Replace(good, "skein1-", "skeinp1-", 1),
-		"a foreign letter":   good[:30] + "!" + good[31:],
-		"a line break in it": good[:30] + "\n" + good[30:],
-		"a megabyte":         "skein1-" + strings.Repeat("a", 1<<20),
+		"empty":             "",
+		"prefix only":       "skein1-",
+		"not a token":       "hello",
+		"truncated":         good[:len(good)-1],
+		"too long":          good + "a",
+		"typo":              string(swap),
+		"wrong kind":        strings.Replace(good, "skein1-", "skeinp1-", 1),
+		"invalid character": good[:30] + "!" + good[31:],
+		"embedded newline":  good[:30] + "\n" + good[30:],
+		"oversized":         "skein1-" + strings.Repeat("a", 1<<20),
 	} {
 		if _, err := ParseToken(text); !errors.Is(err, ErrTokenMalformed) {
 			t.Errorf("%s: got %v, want ErrTokenMalformed", name, err)
@@ -82,23 +82,23 @@ func TestTokenExpires(t *testing.T) {
 	at := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	token := newToken(t, false, at, nil)
 	if err := token.Usable(at); err != nil {
-		t.Errorf("in its last second: %v", err)
+		t.Errorf("at the expiry time: %v", err)
 	}
 	var expired *ExpiredError
 	if err := token.Usable(at.Add(time.Second)); !errors.As(err, &expired) || !expired.At.Equal(at) {
 		t.Errorf("a second later: got %v, want *ExpiredError at %v", err, at)
 	}
 	if _, err := NewToken(false, time.Unix(-1, 0), nil, rand.Reader); err == nil {
-		t.Error("a token that expires before 1970 was made")
+		t.Error("NewToken accepted an expiry before 1970")
 	}
 }
 
 func TestSecretMatchesOnlyItsOwn(t *testing.T) {
 	a, b := newToken(t, false, time.Now(), nil), newToken(t, false, time.Now(), nil)
 	if a.ID == b.ID || a.Hash() == b.Hash() {
-		t.Error("two tokens are alike")
+		t.Error("two tokens have the same ID or hash")
 	}
-	for name, hash := range map[string]string{"another's": b.Hash(), "none": "", "half": a.Hash()[:32]} {
+	for name, hash := range map[string]string{"other": b.Hash(), "empty": "", "truncated": a.Hash()[:32]} {
 		if SecretMatches(a, hash) {
 			t.Errorf("%s hash matches", name)
 		}
@@ -108,12 +108,12 @@ func TestSecretMatchesOnlyItsOwn(t *testing.T) {
 func TestTokenStaysOutOfLogsAndDocuments(t *testing.T) {
 	token := newToken(t, true, time.Now(), nil)
 	var out bytes.Buffer
-	slog.New(slog.NewTextHandler(&out, nil)).Info("made", "token", token)
+	slog.New(slog.NewTextHandler(&out, nil)).Info("created", "token", token)
 	if strings.Contains(out.String(), token.String()) || !strings.Contains(out.String(), token.ID) {
-		t.Errorf("the log says %q", out.String())
+		t.Errorf("log should contain the ID but not the token: %q", out.String())
 	}
 	if _, err := json.Marshal(token); err == nil {
-		t.Error("a token was marshalled")
+		t.Error("json.Marshal succeeded, want an error")
 	}
 }
 
@@ -130,8 +130,8 @@ func FuzzParseToken(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again := token.String(); again != strings.ToLower(strings.TrimSpace(text)) {
-			t.Errorf("%q was read as %q", text, again)
+		if got := token.String(); got != strings.ToLower(strings.TrimSpace(text)) {
+			t.Errorf("%q was parsed as %q", text, got)
 		}
 	})
 }

@@ -14,8 +14,8 @@ const (
 	tunnelKind = "PRIVATE KEY"
 )
 
-// TunnelKey is the key of a machine with an identity in dir, by which it encrypts what
-// goes to others' Pods. It is made once, and stays.
+// TunnelKey returns the key that encrypts this node's traffic to Pods on other nodes. It is
+// generated on first use, stored in the identity directory dir and never changed.
 func TunnelKey(dir string) (*ecdh.PrivateKey, error) {
 	der, err := readPEM(dir, tunnelFile, tunnelKind)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -30,7 +30,7 @@ func TunnelKey(dir string) (*ecdh.PrivateKey, error) {
 	}
 	key, ok := parsed.(*ecdh.PrivateKey)
 	if !ok || key.Curve() != ecdh.X25519() {
-		return nil, fmt.Errorf("%s holds no key for X25519", tunnelFile)
+		return nil, fmt.Errorf("%s does not contain an X25519 key", tunnelFile)
 	}
 	return key, nil
 }

@@ -12,21 +12,21 @@ func TestAMachinesTunnelKeyStays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := TunnelKey(dir)
-	if err != nil || !again.Equal(first) {
-		t.Errorf("another key the second time, %v", err)
+	second, err := TunnelKey(dir)
+	if err != nil || !second.Equal(first) {
+		t.Errorf("second call returned a different key (err: %v)", err)
 	}
 	info, err := os.Stat(filepath.Join(dir, tunnelFile))
 	if err != nil || info.Mode() != 0o600 {
-		t.Errorf("its file: %v, %v, want mode 0600", info.Mode(), err)
+		t.Errorf("key file: got %v, %v, want mode 0600", info.Mode(), err)
 	}
 	if other, err := TunnelKey(t.TempDir()); err != nil || other.Equal(first) {
-		t.Errorf("another machine has the same key, %v", err)
+		t.Errorf("two directories have the same key (err: %v)", err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, tunnelFile), []byte("scratched"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, tunnelFile), []byte("corrupt"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := TunnelKey(dir); err == nil {
-		t.Error("a file that holds no key is taken for one")
+		t.Error("TunnelKey accepted a corrupt file")
 	}
 }

@@ -14,56 +14,56 @@ import (
 	"time"
 )
 
-// Seek asks whether a node of a cluster is at addr, of whichever cluster. It takes
-// no token and learns nothing but that.
+// Probe checks whether a node of any cluster is listening at addr. It needs no token and returns no
+// other information.
 func (n Newcomer) Seek(ctx context.Context, addr string) error {
 	if n.Now == nil {
 		n.Now = time.Now
 	}
-	own, err := selfSigned(n.Key, n.Name, n.Now())
+	cert, err := selfSigned(n.Key, n.Name, n.Now())
 	if err != nil {
 		return err
 	}
-	config := joining{own: own}.config()
+	config := joinAttempt{cert: cert}.config()
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		if len(s.PeerCertificates) != 2 {
-			return errors.New("it shows no certificate of a node")
+			return errors.New("server did not present a node certificate")
 		}
 		_, err := checkChain(s.PeerCertificates, n.Now())
 		return err
 	}
 	conn, err := dialTLS(ctx, n.Dial, addr, config)
 	if err != nil {
-		return fmt.Errorf("ask %s for its cluster: %w", addr, err)
+		return fmt.Errorf("probe %s: %w", addr, err)
 	}
 	return conn.Close()
 }
 
-// besides is where the addresses of the other nodes are kept, too, when the data
-// directory is a disk of its own: whoever gets an empty one in its place still
-// finds the cluster.
-func besides(dataDir string) string { return filepath.Clean(dataDir) + ".peers" }
+// peersFile returns the path of a second copy of the peers' addresses, next to the data directory.
+// If that directory is a separate disk and is replaced by an empty one, the node can still find the
+// cluster.
+func peersFile(dataDir string) string { return filepath.Clean(dataDir) + ".peers" }
 
-// keepBesides writes them there. Nothing is written where both share a disk.
-func keepBesides(dataDir string, peers []Peer) error {
-	own, err := deviceOf(dataDir)
+// savePeersFile writes peersFile, unless it would be on the same device as dataDir.
+func savePeersFile(dataDir string, peers []Peer) error {
+	dataDev, err := deviceOf(dataDir)
 	if err != nil {
 		return err
 	}
-	around, err := deviceOf(filepath.Dir(filepath.Clean(dataDir)))
-	if err != nil || own == around {
+	parentDev, err := deviceOf(filepath.Dir(filepath.Clean(dataDir)))
+	if err != nil || dataDev == parentDev {
 		return err
 	}
 	var text strings.Builder
 	for _, p := range peers {
 		fmt.Fprintln(&text, p.Addr)
 	}
-	return os.WriteFile(besides(dataDir), []byte(text.String()), 0o600)
+	return os.WriteFile(peersFile(dataDir), []byte(text.String()), 0o600)
 }
 
-// Remembered are the addresses that were kept beside a data directory.
+// SavedPeers returns the peer addresses stored next to a data directory.
 func Remembered(dataDir string) ([]string, error) {
-	text, err := os.ReadFile(besides(dataDir))
+	text, err := os.ReadFile(peersFile(dataDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -86,7 +86,7 @@ func deviceOf(path string) (uint64, error) {
 	}
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	if !ok {
-		return 0, errors.New("this system does not tell which disk a file is on")
+		return 0, errors.New("cannot determine a file's device on this system")
 	}
 	return sys.Dev, nil
 }

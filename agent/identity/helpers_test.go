@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// A cluster is a CA and what it has enrolled.
+// A cluster is a CA and its enrolled nodes.
 type cluster struct {
 	t  *testing.T
 	ca *Authority
@@ -57,24 +57,24 @@ func (c *cluster) material(name string) Material {
 	}
 }
 
-// node makes an identity and enrols it.
+// node creates and enrolls an identity.
 func (c *cluster) node(name string) *Identity {
 	c.t.Helper()
 	id, err := New(c.material(name))
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.enrol(name, Fingerprint(id.Public()))
+	c.enroll(name, Fingerprint(id.Public()))
 	return id
 }
 
-func (c *cluster) enrol(name, fingerprint string) {
+func (c *cluster) enroll(name, fingerprint string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.enrolled[name] = fingerprint
 }
 
-var errNotEnrolled = errors.New("not the key that is enrolled")
+var errNotEnrolled = errors.New("key is not enrolled")
 
 func (c *cluster) verify(name string, key crypto.PublicKey, _ string) error {
 	c.mu.Lock()
@@ -85,7 +85,7 @@ func (c *cluster) verify(name string, key crypto.PublicKey, _ string) error {
 	return nil
 }
 
-// A memNet is a network of one listener, in memory.
+// A memNet is an in-memory network with one listener.
 type memNet struct {
 	conns chan net.Conn
 	done  chan struct{}
@@ -120,7 +120,7 @@ func (n *memNet) Accept() (net.Conn, error) {
 func (n *memNet) Close() error   { n.once.Do(func() { close(n.done) }); return nil }
 func (n *memNet) Addr() net.Addr { return memAddr("10.0.0.1:7373") }
 
-// from dials as a host.
+// from returns a DialFunc that connects from host.
 func (n *memNet) from(host string) DialFunc {
 	return func(ctx context.Context, _, _ string) (net.Conn, error) {
 		client, server := net.Pipe()
@@ -135,7 +135,7 @@ func (n *memNet) from(host string) DialFunc {
 	}
 }
 
-// A port is a running mux.
+// A port is a running Mux.
 type port struct {
 	*memNet
 	*cluster
@@ -144,9 +144,8 @@ type port struct {
 	stop func() error
 }
 
-// bubble runs a test in virtual time with a mux of node n1 in it. What the mux
-// leaves running fails the test.
-func bubble(t *testing.T, do func(t *testing.T, p *port)) {
+// withMux runs a test in a synctest bubble with a Mux for node n1. Leaked goroutines fail the test.
+func withMux(t *testing.T, fn func(t *testing.T, p *port)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "c1")
@@ -161,11 +160,11 @@ func bubble(t *testing.T, do func(t *testing.T, p *port)) {
 				t.Errorf("Run: %v", err)
 			}
 		}()
-		do(t, p)
+		fn(t, p)
 	})
 }
 
-// echo answers every connection of a protocol with who it takes the other for.
+// echo replies to every connection of a protocol with the authenticated peer's name.
 func (p *port) echo(proto string) {
 	l := p.mux.Listener(proto)
 	go func() {
@@ -176,19 +175,19 @@ func (p *port) echo(proto string) {
 			}
 			go func() {
 				defer func() { _ = c.Close() }()
-				who := "somebody"
-				if own, ok := c.(*Conn); ok && own.Peer() != "" {
-					who = own.Peer()
+				peer := "anonymous"
+				if conn, ok := c.(*Conn); ok && conn.Peer() != "" {
+					peer = conn.Peer()
 				}
 				_ = c.SetDeadline(time.Now().Add(time.Second))
-				_, _ = fmt.Fprintf(c, "%s is %s", proto, who)
+				_, _ = fmt.Fprintf(c, "%s is %s", proto, peer)
 			}()
 		}
 	}()
 }
 
-// hear dials with any configuration and reads what is said.
-func (p *port) hear(config *tls.Config) (string, error) {
+// dialAndRead connects with config and returns the server's reply.
+func (p *port) dialAndRead(config *tls.Config) (string, error) {
 	raw, err := p.from("10.0.0.9")(p.t.Context(), "", "")
 	if err != nil {
 		return "", err
@@ -202,8 +201,8 @@ func (p *port) hear(config *tls.Config) (string, error) {
 	return string(b[:n]), err
 }
 
-// rootsOf trusts the CA of a node's cluster.
-func rootsOf(id *Identity) *x509.CertPool {
+// caPool returns a pool that contains id's CA.
+func caPool(id *Identity) *x509.CertPool {
 	roots := x509.NewCertPool()
 	roots.AddCert(id.ca)
 	return roots
