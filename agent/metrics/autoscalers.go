@@ -10,50 +10,50 @@ import (
 var (
 	autoscalerFamilies families
 
-	autoscalerInfo       = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_info", "What the HorizontalPodAutoscaler scales. Always 1.", "namespace", "horizontalpodautoscaler", "scaletargetref_api_version", "scaletargetref_kind", "scaletargetref_name")
-	autoscalerGeneration = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_metadata_generation", "Generation of its spec.", "namespace", "horizontalpodautoscaler")
-	autoscalerMin        = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_min_replicas", "Fewest replicas that it may ask for.", "namespace", "horizontalpodautoscaler")
-	autoscalerMax        = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_max_replicas", "Most replicas that it may ask for.", "namespace", "horizontalpodautoscaler")
-	autoscalerCurrent    = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_current_replicas", "Replicas when it last looked.", "namespace", "horizontalpodautoscaler")
-	autoscalerDesired    = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_desired_replicas", "Replicas that it asked for last.", "namespace", "horizontalpodautoscaler")
-	autoscalerCondition  = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_condition", "Its conditions: 1 for the status that each has.", "namespace", "horizontalpodautoscaler", "condition", "status")
-	autoscalerTarget     = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_target_metric", "Value that it aims at, by metric; utilization is in percent.", "namespace", "horizontalpodautoscaler", "metric_name", "metric_target_type")
-	autoscalerMeasured   = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_target_metric", "Value that it measured last, by metric; utilization is in percent.", "namespace", "horizontalpodautoscaler", "metric_name", "metric_target_type")
+	autoscalerInfo       = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_info", "Scale target of the HorizontalPodAutoscaler. Always 1.", "namespace", "horizontalpodautoscaler", "scaletargetref_api_version", "scaletargetref_kind", "scaletargetref_name")
+	autoscalerGeneration = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_metadata_generation", "Generation of the autoscaler's spec.", "namespace", "horizontalpodautoscaler")
+	autoscalerMin        = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_min_replicas", "Minimum number of replicas.", "namespace", "horizontalpodautoscaler")
+	autoscalerMax        = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_max_replicas", "Maximum number of replicas.", "namespace", "horizontalpodautoscaler")
+	autoscalerCurrent    = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_current_replicas", "Number of replicas last observed by the autoscaler.", "namespace", "horizontalpodautoscaler")
+	autoscalerDesired    = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_desired_replicas", "Number of replicas last requested by the autoscaler.", "namespace", "horizontalpodautoscaler")
+	autoscalerCondition  = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_condition", "Conditions of the autoscaler: 1 for the current status of each.", "namespace", "horizontalpodautoscaler", "condition", "status")
+	autoscalerTarget     = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_target_metric", "Target value of each metric. Utilization is in percent.", "namespace", "horizontalpodautoscaler", "metric_name", "metric_target_type")
+	autoscalerMeasured   = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_target_metric", "Last measured value of each metric. Utilization is in percent.", "namespace", "horizontalpodautoscaler", "metric_name", "metric_target_type")
 )
 
 func (s *sink) autoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	labels := []string{a.Namespace, a.Name}
 	target := a.Spec.ScaleTargetRef
-	s.tell(autoscalerInfo, 1, a.Namespace, a.Name, target.APIVersion, target.Kind, target.Name)
-	s.tell(autoscalerGeneration, float64(a.Generation), labels...)
-	s.given(autoscalerMin, a.Spec.MinReplicas, labels...)
-	s.tell(autoscalerMax, float64(a.Spec.MaxReplicas), labels...)
-	s.tell(autoscalerCurrent, float64(a.Status.CurrentReplicas), labels...)
-	s.tell(autoscalerDesired, float64(a.Status.DesiredReplicas), labels...)
+	s.emit(autoscalerInfo, 1, a.Namespace, a.Name, target.APIVersion, target.Kind, target.Name)
+	s.emit(autoscalerGeneration, float64(a.Generation), labels...)
+	s.optional(autoscalerMin, a.Spec.MinReplicas, labels...)
+	s.emit(autoscalerMax, float64(a.Spec.MaxReplicas), labels...)
+	s.emit(autoscalerCurrent, float64(a.Status.CurrentReplicas), labels...)
+	s.emit(autoscalerDesired, float64(a.Status.DesiredReplicas), labels...)
 	for _, c := range a.Status.Conditions {
 		s.oneOf(autoscalerCondition, strings.ToLower(string(c.Status)), statuses, a.Namespace, a.Name, string(c.Type))
 	}
-	// Two metrics may have one name, as those of two containers have: the last one counts,
-	// since Prometheus takes no series twice.
-	wanted, measured := map[[2]string]float64{}, map[[2]string]float64{}
+	// Metrics can share a name, for example across containers. The last one wins, because
+	// Prometheus rejects duplicate series.
+	targets, measured := map[[2]string]float64{}, map[[2]string]float64{}
 	for _, m := range a.Spec.Metrics {
-		if name, t := metricOf(m); t != nil {
-			values(wanted, name, t.Value, t.AverageValue, t.AverageUtilization)
+		if name, t := metricTarget(m); t != nil {
+			addValues(targets, name, t.Value, t.AverageValue, t.AverageUtilization)
 		}
 	}
 	for _, m := range a.Status.CurrentMetrics {
-		if name, v := measuredOf(m); v != nil {
-			values(measured, name, v.Value, v.AverageValue, v.AverageUtilization)
+		if name, v := metricValue(m); v != nil {
+			addValues(measured, name, v.Value, v.AverageValue, v.AverageUtilization)
 		}
 	}
-	for f, all := range map[*family]map[[2]string]float64{autoscalerTarget: wanted, autoscalerMeasured: measured} {
+	for f, all := range map[*family]map[[2]string]float64{autoscalerTarget: targets, autoscalerMeasured: measured} {
 		for key, value := range all {
-			s.tell(f, value, a.Namespace, a.Name, key[0], key[1])
+			s.emit(f, value, a.Namespace, a.Name, key[0], key[1])
 		}
 	}
 }
 
-func metricOf(m autoscalingv2.MetricSpec) (string, *autoscalingv2.MetricTarget) {
+func metricTarget(m autoscalingv2.MetricSpec) (string, *autoscalingv2.MetricTarget) {
 	switch {
 	case m.Resource != nil:
 		return string(m.Resource.Name), &m.Resource.Target
@@ -65,7 +65,7 @@ func metricOf(m autoscalingv2.MetricSpec) (string, *autoscalingv2.MetricTarget) 
 	return "", nil
 }
 
-func measuredOf(m autoscalingv2.MetricStatus) (string, *autoscalingv2.MetricValueStatus) {
+func metricValue(m autoscalingv2.MetricStatus) (string, *autoscalingv2.MetricValueStatus) {
 	switch {
 	case m.Resource != nil:
 		return string(m.Resource.Name), &m.Resource.Current
@@ -77,15 +77,15 @@ func measuredOf(m autoscalingv2.MetricStatus) (string, *autoscalingv2.MetricValu
 	return "", nil
 }
 
-// values notes those of one metric that are given, by its name and the type of the value.
-func values(to map[[2]string]float64, name string, value, average *resource.Quantity, percent *int32) {
+// addValues stores a metric's non-nil values, keyed by name and value type.
+func addValues(dst map[[2]string]float64, name string, value, average *resource.Quantity, percent *int32) {
 	if value != nil {
-		to[[2]string{name, "value"}] = number(*value)
+		dst[[2]string{name, "value"}] = quantityToFloat(*value)
 	}
 	if average != nil {
-		to[[2]string{name, "average"}] = number(*average)
+		dst[[2]string{name, "average"}] = quantityToFloat(*average)
 	}
 	if percent != nil {
-		to[[2]string{name, "utilization"}] = float64(*percent)
+		dst[[2]string{name, "utilization"}] = float64(*percent)
 	}
 }

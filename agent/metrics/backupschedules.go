@@ -11,7 +11,7 @@ import (
 var (
 	backupScheduleFamilies families
 
-	clusterBackupSuccess = backupScheduleFamilies.gauge("skein_cluster_backup_last_success_timestamp_seconds", "Unix time at which the schedule's last good backup was complete. Absent before the first one.", "schedule")
+	clusterBackupSuccess = backupScheduleFamilies.gauge("skein_cluster_backup_last_success_timestamp_seconds", "Unix time at which the schedule's last successful backup completed. Absent before the first one.", "schedule")
 	clusterBackupFailed  = backupScheduleFamilies.gauge("skein_cluster_backup_failed", "1 if the schedule's last attempt failed.", "schedule")
 	clusterBackupOverdue = backupScheduleFamilies.gauge("skein_cluster_backup_overdue", "1 if a backup is late by more than an hour plus twice the duration of the last one.", "schedule")
 )
@@ -19,17 +19,17 @@ var (
 // backupSchedules reports the state of scheduled cluster backups.
 type backupSchedules struct{ store *state.Store }
 
-func (s backupSchedules) collect(to *sink) {
+func (s backupSchedules) collect(out *sink) {
 	for _, row := range s.store.List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)
 		if err != nil {
-			to.fail(err)
+			out.fail(err)
 			continue
 		}
 		if !b.Status.LastSuccess.IsZero() {
-			to.tell(clusterBackupSuccess, unixTime(b.Status.LastSuccess.Time), b.Name)
+			out.emit(clusterBackupSuccess, unixTime(b.Status.LastSuccess.Time), b.Name)
 		}
-		to.tell(clusterBackupFailed, truth(b.Status.Error != ""), b.Name)
-		to.tell(clusterBackupOverdue, truth(b.Overdue(time.Now())), b.Name)
+		out.emit(clusterBackupFailed, boolToFloat(b.Status.Error != ""), b.Name)
+		out.emit(clusterBackupOverdue, boolToFloat(b.Overdue(time.Now())), b.Name)
 	}
 }

@@ -47,7 +47,7 @@ var sections = []struct {
 	families    *families
 }{
 	{"Containers", "Served at `/metrics` on the container's node. The names and meanings match cAdvisor.", &containerFamilies},
-	{"Hosts", "Served at `/metrics` on each node. The names and meanings match the Prometheus node exporter.", &machineFamilies},
+	{"Hosts", "Served at `/metrics` on each node. The names and meanings match the Prometheus node exporter.", &hostFamilies},
 	{"Services", "Served at `/metrics` on each node. A connection is counted on the node where it entered, so sum over\nall nodes to get the total.", &trafficFamilies},
 	{"Pod network", "Served at `/metrics` on each node. See [Self-test](networking.md#self-test).", &selfTestFamilies},
 	{"Volumes", "Served at `/metrics` on the volume's node, and measured about once a minute. The names match the\nkubelet.", &volumeFamilies},
@@ -110,12 +110,12 @@ func exposed(t *testing.T) map[string][]string {
 		t.Fatal(err)
 	}
 	for _, f := range all {
-		out[f.GetName()] = labelsOf(f)
+		out[f.GetName()] = labelNames(f)
 	}
 	return out
 }
 
-func labelsOf(f *dto.MetricFamily) (out []string) {
+func labelNames(f *dto.MetricFamily) (out []string) {
 	for _, l := range f.GetMetric()[0].GetLabel() {
 		out = append(out, l.GetName())
 	}

@@ -20,9 +20,9 @@ type family struct {
 type families []*family
 
 func (f *families) add(kind prometheus.ValueType, name, help string, labels []string) *family {
-	one := &family{name: name, help: help, labels: labels, kind: kind, desc: prometheus.NewDesc(name, help, labels, nil)}
-	*f = append(*f, one)
-	return one
+	fam := &family{name: name, help: help, labels: labels, kind: kind, desc: prometheus.NewDesc(name, help, labels, nil)}
+	*f = append(*f, fam)
+	return fam
 }
 
 func (f *families) gauge(name, help string, labels ...string) *family {
@@ -53,8 +53,8 @@ func (s *sink) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// tell adds a sample. Label values are in the order in which the labels were declared.
-func (s *sink) tell(f *family, value float64, labels ...string) {
+// emit adds a sample. Label values must be in the order in which the labels were declared.
+func (s *sink) emit(f *family, value float64, labels ...string) {
 	valid := make([]string, len(labels))
 	for i, l := range labels {
 		valid[i] = strings.ToValidUTF8(l, "\uFFFD") // device and mount names are arbitrary bytes
@@ -67,15 +67,16 @@ func (s *sink) tell(f *family, value float64, labels ...string) {
 	s.samples = append(s.samples, m)
 }
 
-// oneOf adds a series for each value that the last label may have, of which one is so.
-func (s *sink) oneOf(f *family, is string, all []string, labels ...string) {
+// oneOf emits a series for each possible value of the last label: 1 for current and 0 for the
+// others.
+func (s *sink) oneOf(f *family, current string, all []string, labels ...string) {
 	for _, value := range all {
-		s.tell(f, truth(value == is), append(labels[:len(labels):len(labels)], value)...)
+		s.emit(f, boolToFloat(value == current), append(labels[:len(labels):len(labels)], value)...)
 	}
 }
 
-func truth(is bool) float64 {
-	if is {
+func boolToFloat(b bool) float64 {
+	if b {
 		return 1
 	}
 	return 0

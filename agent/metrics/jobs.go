@@ -12,37 +12,38 @@ import (
 var (
 	jobFamilies families
 
-	jobInfo        = jobFamilies.gauge("kube_job_info", "There is such a Job. Always 1.", "namespace", "job_name")
+	jobInfo        = jobFamilies.gauge("kube_job_info", "Information about the Job. Always 1.", "namespace", "job_name")
 	jobCreated     = jobFamilies.gauge("kube_job_created", "Unix time at which the Job was created.", "namespace", "job_name")
-	jobOwner       = jobFamilies.gauge("kube_job_owner", "Owner of the Job; without one the labels are empty. Always 1.", "namespace", "job_name", "owner_kind", "owner_name", "owner_is_controller")
-	jobCompletions = jobFamilies.gauge("kube_job_spec_completions", "Pods that have to succeed.", "namespace", "job_name")
-	jobParallelism = jobFamilies.gauge("kube_job_spec_parallelism", "Pods that may run at once.", "namespace", "job_name")
-	jobActive      = jobFamilies.gauge("kube_job_status_active", "Pods that run or wait to.", "namespace", "job_name")
-	jobSucceeded   = jobFamilies.gauge("kube_job_status_succeeded", "Pods that have succeeded.", "namespace", "job_name")
-	jobFailures    = jobFamilies.gauge("kube_job_status_failed", "Pods that have failed. The reason is why the Job has, and empty until then.", "namespace", "job_name", "reason")
-	jobStarted     = jobFamilies.gauge("kube_job_status_start_time", "Unix time at which the Job began.", "namespace", "job_name")
-	jobCompleted   = jobFamilies.gauge("kube_job_status_completion_time", "Unix time at which the Job was complete.", "namespace", "job_name")
-	jobComplete    = jobFamilies.gauge("kube_job_complete", "Whether the Job is complete, once it has that condition: 1 for the answer.", "namespace", "job_name", "condition")
-	jobFailed      = jobFamilies.gauge("kube_job_failed", "Whether the Job has failed, once it has that condition: 1 for the answer.", "namespace", "job_name", "condition")
+	jobOwner       = jobFamilies.gauge("kube_job_owner", "Owner of the Job. The owner labels are empty if it has none. Always 1.", "namespace", "job_name", "owner_kind", "owner_name", "owner_is_controller")
+	jobCompletions = jobFamilies.gauge("kube_job_spec_completions", "Number of Pods that must succeed.", "namespace", "job_name")
+	jobParallelism = jobFamilies.gauge("kube_job_spec_parallelism", "Maximum number of Pods that run in parallel.", "namespace", "job_name")
+	jobActive      = jobFamilies.gauge("kube_job_status_active", "Number of pending and running Pods.", "namespace", "job_name")
+	jobSucceeded   = jobFamilies.gauge("kube_job_status_succeeded", "Number of succeeded Pods.", "namespace", "job_name")
+	jobFailures    = jobFamilies.gauge("kube_job_status_failed", "Number of failed Pods. The reason label is empty unless the Job itself has failed.", "namespace", "job_name", "reason")
+	jobStarted     = jobFamilies.gauge("kube_job_status_start_time", "Unix time at which the Job started.", "namespace", "job_name")
+	jobCompleted   = jobFamilies.gauge("kube_job_status_completion_time", "Unix time at which the Job completed.", "namespace", "job_name")
+	jobComplete    = jobFamilies.gauge("kube_job_complete", "Complete condition of the Job, once set: 1 for the current status.", "namespace", "job_name", "condition")
+	jobFailed      = jobFamilies.gauge("kube_job_failed", "Failed condition of the Job, once set: 1 for the current status.", "namespace", "job_name", "condition")
 
-	cronInfo      = jobFamilies.gauge("kube_cronjob_info", "When the CronJob runs. Always 1.", "namespace", "cronjob", "schedule", "concurrency_policy", "timezone")
+	cronInfo      = jobFamilies.gauge("kube_cronjob_info", "Schedule and concurrency policy of the CronJob. Always 1.", "namespace", "cronjob", "schedule", "concurrency_policy", "timezone")
 	cronCreated   = jobFamilies.gauge("kube_cronjob_created", "Unix time at which the CronJob was created.", "namespace", "cronjob")
 	cronSuspended = jobFamilies.gauge("kube_cronjob_spec_suspend", "1 while the CronJob is suspended.", "namespace", "cronjob")
-	cronActive    = jobFamilies.gauge("kube_cronjob_status_active", "Jobs of it that have not ended.", "namespace", "cronjob")
-	cronLast      = jobFamilies.gauge("kube_cronjob_status_last_schedule_time", "Unix time for which its last Job was made.", "namespace", "cronjob")
-	cronSucceeded = jobFamilies.gauge("kube_cronjob_status_last_successful_time", "Unix time at which a Job of it last succeeded.", "namespace", "cronjob")
-	cronNext      = jobFamilies.gauge("kube_cronjob_next_schedule_time", "Unix time of the run that follows its last one: in the past while runs are missed, absent while it is suspended.", "namespace", "cronjob")
+	cronActive    = jobFamilies.gauge("kube_cronjob_status_active", "Number of unfinished Jobs of the CronJob.", "namespace", "cronjob")
+	cronLast      = jobFamilies.gauge("kube_cronjob_status_last_schedule_time", "Unix time for which the CronJob's last Job was scheduled.", "namespace", "cronjob")
+	cronSucceeded = jobFamilies.gauge("kube_cronjob_status_last_successful_time", "Unix time at which one of the CronJob's Jobs last succeeded.", "namespace", "cronjob")
+	cronNext      = jobFamilies.gauge("kube_cronjob_next_schedule_time", "Unix time of the next run after the last one. In the past if runs were missed, and absent "+
+		"while the CronJob is suspended.", "namespace", "cronjob")
 )
 
 func (s *sink) job(j *batchv1.Job) {
 	labels := []string{j.Namespace, j.Name}
-	s.tell(jobInfo, 1, labels...)
+	s.emit(jobInfo, 1, labels...)
 	s.created(jobCreated, j, labels...)
 	s.owners(jobOwner, j)
-	s.given(jobCompletions, j.Spec.Completions, labels...)
-	s.given(jobParallelism, j.Spec.Parallelism, labels...)
-	s.tell(jobActive, float64(j.Status.Active), labels...)
-	s.tell(jobSucceeded, float64(j.Status.Succeeded), labels...)
+	s.optional(jobCompletions, j.Spec.Completions, labels...)
+	s.optional(jobParallelism, j.Spec.Parallelism, labels...)
+	s.emit(jobActive, float64(j.Status.Active), labels...)
+	s.emit(jobSucceeded, float64(j.Status.Succeeded), labels...)
 	s.time(jobStarted, j.Status.StartTime, labels...)
 	s.time(jobCompleted, j.Status.CompletionTime, labels...)
 	reason := ""
@@ -55,7 +56,7 @@ func (s *sink) job(j *batchv1.Job) {
 			reason = c.Reason
 		}
 	}
-	s.tell(jobFailures, float64(j.Status.Failed), j.Namespace, j.Name, reason)
+	s.emit(jobFailures, float64(j.Status.Failed), j.Namespace, j.Name, reason)
 }
 
 func (s *sink) cronJob(c *batchv1.CronJob) {
@@ -63,10 +64,10 @@ func (s *sink) cronJob(c *batchv1.CronJob) {
 	if c.Spec.TimeZone != nil {
 		zone = *c.Spec.TimeZone
 	}
-	s.tell(cronInfo, 1, c.Namespace, c.Name, c.Spec.Schedule, string(c.Spec.ConcurrencyPolicy), zone)
+	s.emit(cronInfo, 1, c.Namespace, c.Name, c.Spec.Schedule, string(c.Spec.ConcurrencyPolicy), zone)
 	s.created(cronCreated, c, labels...)
-	s.tell(cronSuspended, truth(batch.Suspended(c)), labels...)
-	s.tell(cronActive, float64(len(c.Status.Active)), labels...)
+	s.emit(cronSuspended, boolToFloat(batch.Suspended(c)), labels...)
+	s.emit(cronActive, float64(len(c.Status.Active)), labels...)
 	s.time(cronLast, c.Status.LastScheduleTime, labels...)
 	s.time(cronSucceeded, c.Status.LastSuccessfulTime, labels...)
 	if batch.Suspended(c) {
@@ -77,14 +78,14 @@ func (s *sink) cronJob(c *batchv1.CronJob) {
 		s.fail(err)
 		return
 	}
-	if next := schedule.Next(servedUntil(c)); !next.IsZero() {
-		s.tell(cronNext, unixTime(next), labels...)
+	if next := schedule.Next(scheduledThrough(c)); !next.IsZero() {
+		s.emit(cronNext, unixTime(next), labels...)
 	}
 }
 
-// servedUntil is the time up to which a CronJob owes no run. A new schedule owes none from
-// before it was written.
-func servedUntil(c *batchv1.CronJob) time.Time {
+// scheduledThrough returns the time up to which a CronJob has no outstanding runs. Runs from before
+// a schedule was set do not count.
+func scheduledThrough(c *batchv1.CronJob) time.Time {
 	until := c.CreationTimestamp.Time
 	if last := c.Status.LastScheduleTime; last != nil {
 		until = last.Time

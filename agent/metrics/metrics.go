@@ -1,7 +1,7 @@
-// Package metrics owns what Prometheus reads from an agent: the names, labels and help
-// of every metric, and how each is worked out when it is asked for. Where a metric of
-// cAdvisor, the node exporter or kube-state-metrics has the same meaning it has their name.
-// Nothing is kept between scrapes, and no Secret is read. The API authorizes requests.
+// Package metrics serves an agent's Prometheus metrics. It defines the name, labels and help of
+// every metric, and computes the values at scrape time. Metrics that match one from cAdvisor, the
+// node exporter or kube-state-metrics use the same name. The package keeps no state between scrapes
+// and reads no Secrets. The API authorizes requests.
 package metrics
 
 import (
@@ -24,14 +24,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Where the metrics are.
+// Paths of the metrics endpoints.
 const (
-	PathNode    = "/metrics"         // of this node and its Pods
-	PathCluster = "/metrics/cluster" // of the cluster, as the leader knows it
-	PathTargets = "/metrics/targets" // whom to ask, for Prometheus' HTTP service discovery
+	PathNode    = "/metrics"         // this node and its Pods
+	PathCluster = "/metrics/cluster" // the cluster, as seen by the leader
+	PathTargets = "/metrics/targets" // Prometheus HTTP service discovery
 )
 
-// Consensus is this node's part in Raft.
+// Consensus is the local Raft node.
 type Consensus interface {
 	Store() *state.Store
 	IsLeader() bool
@@ -42,59 +42,60 @@ type Consensus interface {
 	Progress(name string) (consensus.Progress, bool)
 }
 
-// A Peer is another node, as gossip knows it.
+// A Peer is another node, as seen by gossip.
 type Peer struct {
 	Name      string
 	State     string        // alive, suspect, agent-gone, dead or left
-	RoundTrip time.Duration // of the last probe that it answered; 0: none yet
+	RoundTrip time.Duration // of the last successful probe; 0 if none
 }
 
-// A Controller is what the leader has a queue for.
+// A Controller holds the work queue statistics of one of the leader's controllers.
 type Controller struct {
 	Name       string
 	Ready      int // keys to be reconciled now
 	Waiting    int // keys to be reconciled later
 	Reconciled uint64
-	Failed     uint64        // of those
-	Busy       time.Duration // all of them together
+	Failed     uint64        // subset of Reconciled
+	Busy       time.Duration // total time spent reconciling
 }
 
-// Config is what a Server needs.
+// Config configures a Server.
 type Config struct {
-	Name      string // of this node
+	Name      string // this node's name
 	Version   string
 	Consensus Consensus
 	Peers     func() []Peer
-	// Controllers are those of this node while it leads.
+	// Controllers returns this node's controllers while it is the leader.
 	Controllers func() []Controller
-	// Pods are those of this node, and Samples what their containers have used.
+	// Pods returns this node's Pods, and Samples the usage of their containers.
 	Pods    func() []*state.Row
 	Samples func(context.Context) ([]*skeinv1.ContainerSample, error)
-	// Traffic is what has come to Services through this node.
+	// Traffic returns statistics on the Service traffic that passed through this node.
 	Traffic func(context.Context) ([]*skeinv1.ServiceTraffic, error)
 	// SelfTest returns the state of the network self-test. It may be nil.
 	SelfTest func() SelfTest
-	// Volumes returns the volumes of this node and their last measured usage; nil: there are none.
+	// Volumes returns this node's volumes and their last measured usage. It is nil if there are
+	// none.
 	Volumes func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error)
-	// PodLink names this machine's end of the link to a Pod, by its uid. All such names begin
-	// with PodLinks.
+	// PodLink returns the name of the host-side interface for a Pod UID. All such names start with
+	// PodLinks.
 	PodLink  func(uid string) string
 	PodLinks string
 	DataDir  string
 	Logger   *slog.Logger
 }
 
-// A Server answers scrapes.
+// A Server serves metrics.
 type Server struct {
 	cfg   Config
 	log   *slog.Logger
-	mount *procfs.MountInfo // that the data directory is on
-	slots chan struct{}     // one for each scrape at once
+	mount *procfs.MountInfo // mount that contains the data directory
+	slots chan struct{}     // limits concurrent scrapes
 
-	process *prometheus.Registry // what Go and the operating system count of the agent
+	process *prometheus.Registry // Go runtime and process metrics
 }
 
-// maxScrapes bounds how many are worked out at once.
+// maxScrapes limits concurrent scrapes.
 const maxScrapes = 4
 
 // New returns a Server.
@@ -102,14 +103,14 @@ func New(cfg Config) *Server {
 	process := prometheus.NewRegistry()
 	process.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return &Server{
-		cfg: cfg, log: cfg.Logger.With("component", "metrics"), mount: mountOf(cfg.DataDir), slots: make(chan struct{}, maxScrapes), process: process,
+		cfg: cfg, log: cfg.Logger.With("component", "metrics"), mount: findMount(cfg.DataDir), slots: make(chan struct{}, maxScrapes), process: process,
 	}
 }
 
-// A source is a part of what is told.
-type source interface{ collect(to *sink) }
+// A source provides a group of metrics.
+type source interface{ collect(out *sink) }
 
-// Node tells of this node, its Pods and its agent.
+// Node returns a handler for the metrics of this node, its Pods and its agent.
 func (s *Server) Node() http.Handler { return s.handler(s.node) }
 
 func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
@@ -121,24 +122,24 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 	if err != nil {
 		return nil, err
 	}
-	to := &sink{}
-	pods := podSpecs(decodeAll(s.cfg.Pods(), to))
-	counted, used := &traffic{}, &containers{pods: pods}
-	counted.services, counted.err = s.cfg.Traffic(ctx)
-	used.samples, used.err = s.cfg.Samples(ctx)
+	out := &sink{}
+	pods := podSpecs(decodeAll(s.cfg.Pods(), out))
+	trafficSource, usageSource := &traffic{}, &containers{pods: pods}
+	trafficSource.services, trafficSource.err = s.cfg.Traffic(ctx)
+	usageSource.samples, usageSource.err = s.cfg.Samples(ctx)
 	if s.cfg.SelfTest != nil {
-		s.cfg.SelfTest().collect(to)
+		s.cfg.SelfTest().collect(out)
 	}
-	own := gather(to, used, counted,
+	registry := gather(out, usageSource, trafficSource,
 		&podLinks{pods: pods, links: links, link: s.cfg.PodLink},
-		&machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},
+		&host{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},
 		&self{s.cfg},
 		&volumeStats{s.cfg.Volumes},
 	)
-	return prometheus.Gatherers{s.process, own}, nil
+	return prometheus.Gatherers{s.process, registry}, nil
 }
 
-// Cluster tells of the cluster.
+// Cluster returns a handler for cluster-wide metrics.
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
 func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
@@ -146,12 +147,12 @@ func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
 }
 
 // gather collects the sources into a sink and returns a registry for one scrape.
-func gather(to *sink, sources ...source) *prometheus.Registry {
-	for _, one := range sources {
-		one.collect(to)
+func gather(out *sink, sources ...source) *prometheus.Registry {
+	for _, src := range sources {
+		src.collect(out)
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(to) // cannot fail: a sink has no descriptors
+	registry.MustRegister(out) // cannot fail: a sink has no descriptors
 	return registry
 }
 
@@ -163,44 +164,45 @@ func (l errorLog) Println(v ...any) {
 	l.log.Warn("scrape is incomplete", "err", strings.TrimSpace(fmt.Sprintln(v...)))
 }
 
-// handler serves the gatherer that of returns for each scrape. Invalid samples and failed
+// handler serves the gatherer that newGatherer returns for each scrape. Invalid samples and failed
 // sources are logged and omitted.
-func (s *Server) handler(of func(context.Context) (prometheus.Gatherer, error)) http.Handler {
+func (s *Server) handler(newGatherer func(context.Context) (prometheus.Gatherer, error)) http.Handler {
 	opts := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, ErrorLog: errorLog{s.log}}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case s.slots <- struct{}{}:
 			defer func() { <-s.slots }()
 		default:
-			http.Error(w, "this node answers enough scrapes already", http.StatusServiceUnavailable)
+			http.Error(w, "too many concurrent scrapes", http.StatusServiceUnavailable)
 			return
 		}
-		all, err := of(r.Context())
+		gatherer, err := newGatherer(r.Context())
 		if err != nil {
-			s.log.Warn("a scrape failed", "err", err)
-			http.Error(w, "the metrics cannot be read; the log of the agent has the cause", http.StatusInternalServerError)
+			s.log.Warn("scrape failed", "err", err)
+			http.Error(w, "cannot collect metrics; see the agent's log for the cause", http.StatusInternalServerError)
 			return
 		}
-		promhttp.HandlerFor(all, opts).ServeHTTP(w, r)
+		promhttp.HandlerFor(gatherer, opts).ServeHTTP(w, r)
 	})
 }
 
-// A targetGroup is what Prometheus' HTTP service discovery reads.
+// A targetGroup is an entry in a Prometheus HTTP service discovery response.
 type targetGroup struct {
 	Targets []string          `json:"targets"`
 	Labels  map[string]string `json:"labels"`
 }
 
-// Targets tells Prometheus whom to ask: every node for itself, and one of them for the cluster.
+// Targets returns a handler for Prometheus service discovery. It lists every node for node metrics,
+// and one node for cluster metrics.
 func (s *Server) Targets() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		groups, err := s.targets()
 		if err != nil {
-			s.log.Warn("cannot list the nodes", "err", err)
-			http.Error(w, "the nodes cannot be listed", http.StatusInternalServerError)
+			s.log.Warn("cannot list nodes", "err", err)
+			http.Error(w, "cannot list nodes", http.StatusInternalServerError)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(groups) // the client may be gone
+		_ = json.NewEncoder(w).Encode(groups) // the client may have disconnected
 	})
 }

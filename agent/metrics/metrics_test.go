@@ -30,32 +30,32 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// agreement is the agreed state with n1 as its leader.
-type agreement struct {
+// fakeConsensus is a Consensus whose leader is n1.
+type fakeConsensus struct {
 	store *state.Store
 	t     testing.TB
 }
 
-func (a *agreement) Store() *state.Store { return a.store }
-func (*agreement) IsLeader() bool        { return true }
-func (*agreement) Leader() string        { return "n1" }
-func (*agreement) Term() uint64          { return 7 }
-func (*agreement) Contact() time.Time    { return time.Now() }
+func (a *fakeConsensus) Store() *state.Store { return a.store }
+func (*fakeConsensus) IsLeader() bool        { return true }
+func (*fakeConsensus) Leader() string        { return "n1" }
+func (*fakeConsensus) Term() uint64          { return 7 }
+func (*fakeConsensus) Contact() time.Time    { return time.Now() }
 
-func (*agreement) Members() ([]consensus.Member, uint64, error) {
+func (*fakeConsensus) Members() ([]consensus.Member, uint64, error) {
 	return []consensus.Member{{Name: "n1", Voter: true}, {Name: "n2", Voter: true}, {Name: "n3"}}, 1, nil
 }
 
-func (*agreement) Progress(string) (consensus.Progress, bool) {
+func (*fakeConsensus) Progress(string) (consensus.Progress, bool) {
 	return consensus.Progress{LastIndex: 5, Behind: 2, LastContact: time.Now()}, true
 }
 
-func (a *agreement) put(objects ...object.Object) {
+func (a *fakeConsensus) put(objects ...object.Object) {
 	a.t.Helper()
 	for _, obj := range objects {
-		if secret, is := obj.(*corev1.Secret); is {
+		if secret, ok := obj.(*corev1.Secret); ok {
 			var err error
-			if obj, err = object.SealSecret(secret, nil, unsealed{}); err != nil {
+			if obj, err = object.SealSecret(secret, nil, plainSealer{}); err != nil {
 				a.t.Fatal(err)
 			}
 		}
@@ -69,15 +69,15 @@ func (a *agreement) put(objects ...object.Object) {
 	}
 }
 
-// unsealed seals nothing, so that a Secret that is read can be found.
-type unsealed struct{ object.Sealer }
+// plainSealer does not encrypt, so that tests can detect leaked Secret data.
+type plainSealer struct{ object.Sealer }
 
-func (unsealed) Seal(secret []byte, _ string) ([]byte, error) {
+func (plainSealer) Seal(secret []byte, _ string) ([]byte, error) {
 	return append(make([]byte, 29), secret...), nil
 }
 
-func newServer(t testing.TB) (*Server, *agreement) {
-	a := &agreement{state.New(), t}
+func newServer(t testing.TB) (*Server, *fakeConsensus) {
+	a := &fakeConsensus{state.New(), t}
 	return New(Config{
 		Pods: func() []*state.Row { return a.store.List(object.KindPod, "", object.NodeIndex("n1")) }, Samples: samples(),
 		PodLink: func(string) string { return "lo" }, PodLinks: "lo", DataDir: t.TempDir(),
@@ -93,7 +93,8 @@ func newServer(t testing.TB) (*Server, *agreement) {
 	}), a
 }
 
-// samples is what a container has used of each of some Pods.
+// samples returns a Config.Samples function that reports fixed usage for each Pod's first
+// container.
 func samples(pods ...*corev1.Pod) func(context.Context) ([]*skeinv1.ContainerSample, error) {
 	return func(context.Context) ([]*skeinv1.ContainerSample, error) {
 		var out []*skeinv1.ContainerSample
@@ -139,8 +140,8 @@ func webPod(i int) *corev1.Pod {
 	}
 }
 
-// everything is one object of each kind that has metrics, with all that is told of it.
-func everything() []object.Object {
+// allObjects returns objects of every kind that has metrics, with all reported fields set.
+func allObjects() []object.Object {
 	two, yes := int32(2), true
 	return append(workloads(),
 		webPod(1),
@@ -213,7 +214,7 @@ func everything() []object.Object {
 
 func TestClusterTellsWhatKubeStateMetricsTells(t *testing.T) {
 	s, a := newServer(t)
-	a.put(everything()...)
+	a.put(allObjects()...)
 	out := scrape(t, s.Cluster())
 	for _, line := range []string{
 		`kube_deployment_spec_replicas{deployment="web",namespace="default"} 2`,
@@ -265,7 +266,7 @@ func TestClusterTellsWhatKubeStateMetricsTells(t *testing.T) {
 
 func TestANodeCountsTheRequestsOfPodsThatHaveNotEndedWithTheirSidecars(t *testing.T) {
 	s, a := newServer(t)
-	a.put(everything()...) // with one Pod of 100m and 64Mi on n1
+	a.put(allObjects()...) // includes one Pod on n1 that requests 100m and 64Mi
 	done, failed, waiting, withSidecar := webPod(2), webPod(3), webPod(4), webPod(5)
 	done.Status.Phase, failed.Status.Phase, waiting.Spec.NodeName = corev1.PodSucceeded, corev1.PodFailed, ""
 	sidecar, always := withSidecar.Spec.Containers[0], corev1.ContainerRestartPolicyAlways
@@ -286,12 +287,12 @@ func TestANodeCountsTheRequestsOfPodsThatHaveNotEndedWithTheirSidecars(t *testin
 
 func TestNothingTellsOfSecrets(t *testing.T) {
 	s, a := newServer(t)
-	a.put(everything()...)
+	a.put(allObjects()...)
 	for name, h := range map[string]http.Handler{"node": s.Node(), "cluster": s.Cluster(), "targets": s.Targets()} {
 		out := scrape(t, h)
 		for _, word := range []string{"dbpassword", "key-of-secret", "hunter2", "aHVudGVyMg"} {
 			if strings.Contains(out, word) {
-				t.Errorf("%s tells %q", name, word)
+				t.Errorf("%s metrics contain %q", name, word)
 			}
 		}
 	}
@@ -299,20 +300,20 @@ func TestNothingTellsOfSecrets(t *testing.T) {
 
 func TestMetricsAreAsPrometheusWantsThem(t *testing.T) {
 	s, a := newServer(t)
-	a.put(everything()...)
+	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
-	for name, of := range map[string]func(context.Context) (prometheus.Gatherer, error){"cluster": s.cluster, "node": s.node} {
-		all, err := of(t.Context())
+	for name, newGatherer := range map[string]func(context.Context) (prometheus.Gatherer, error){"cluster": s.cluster, "node": s.node} {
+		all, err := newGatherer(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		problems, err := testutil.GatherAndLint(all) // which compares all series
+		problems, err := testutil.GatherAndLint(all) // also checks consistency across series
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		for _, p := range problems {
 			if strings.HasPrefix(p.Metric, "node_memory_") && strings.Contains(p.Text, "camelCase") {
-				continue // the node exporter's names, which people know
+				continue // established node exporter names
 			}
 			t.Errorf("%s: %s: %s", name, p.Metric, p.Text)
 		}
@@ -321,7 +322,7 @@ func TestMetricsAreAsPrometheusWantsThem(t *testing.T) {
 
 func TestAllThatIsDescribedIsTold(t *testing.T) {
 	s, a := newServer(t)
-	a.put(everything()...)
+	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
 	a.put(&cluster.BackupSchedule{ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "nightly"}, Status: cluster.BackupScheduleStatus{LastSuccess: metav1.Unix(1e9, 0)}})
 	pod := webPod(1)
@@ -332,10 +333,10 @@ func TestAllThatIsDescribedIsTold(t *testing.T) {
 	for _, section := range sections {
 		for _, f := range *section.families {
 			if strings.HasPrefix(f.name, "node_pressure_") || strings.HasPrefix(f.name, "node_disk_") {
-				continue // not every kernel has them
+				continue // not available on every kernel
 			}
 			if !strings.Contains(out, "\n# HELP "+f.name+" ") && !strings.HasPrefix(out, "# HELP "+f.name+" ") || !strings.Contains(out, "\n# TYPE "+f.name+" ") {
-				t.Errorf("%s is told of nothing", f.name)
+				t.Errorf("%s has no samples", f.name)
 			}
 		}
 	}
@@ -343,7 +344,7 @@ func TestAllThatIsDescribedIsTold(t *testing.T) {
 
 func TestTargetsAreTheNodesAndOneForTheCluster(t *testing.T) {
 	s, a := newServer(t)
-	a.put(everything()...)
+	a.put(allObjects()...)
 	want := `[{"targets":["192.0.2.1:7373"],"labels":{"instance":"n1"}},` +
 		`{"targets":["192.0.2.1:7373"],"labels":{"__metrics_path__":"/metrics/cluster","instance":"cluster"}},` +
 		`{"targets":["192.0.2.2:7373"],"labels":{"instance":"n2"}}]` + "\n"
@@ -357,12 +358,12 @@ func TestNodeTellsWhatCAdvisorTells(t *testing.T) {
 	pod := webPod(1)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}
 	a.put(pod)
-	earlier := &skeinv1.ContainerSample{PodUid: "uid-1", Container: "web", CpuNs: 9e9} // it has not quite gone
-	gone := &skeinv1.ContainerSample{PodUid: "another", Container: "web", CpuNs: 9e9}
-	now := samples(pod)
+	earlier := &skeinv1.ContainerSample{PodUid: "uid-1", Container: "web", CpuNs: 9e9} // leftover from the previous attempt
+	unknown := &skeinv1.ContainerSample{PodUid: "another", Container: "web", CpuNs: 9e9}
+	current := samples(pod)
 	s.cfg.Samples = func(ctx context.Context) ([]*skeinv1.ContainerSample, error) {
-		out, err := now(ctx)
-		return append(out, earlier, gone), err
+		out, err := current(ctx)
+		return append(out, earlier, unknown), err
 	}
 	out := scrape(t, s.Node())
 	for _, line := range []string{
@@ -391,7 +392,7 @@ func TestNodeTellsWhatCAdvisorTells(t *testing.T) {
 		}
 	}
 	if n := strings.Count(out, "\ncontainer_cpu_usage_seconds_total{"); n != 1 {
-		t.Errorf("the processor time of %d containers is told, want that of the newest attempt alone", n)
+		t.Errorf("got CPU time for %d containers, want only the latest attempt", n)
 	}
 	if t.Failed() {
 		t.Log(out)

@@ -29,65 +29,65 @@ var (
 
 	deploymentCreated     = objectFamilies.gauge("kube_deployment_created", "Unix time at which the Deployment was created.", "namespace", "deployment")
 	deploymentGeneration  = objectFamilies.gauge("kube_deployment_metadata_generation", "Generation of the Deployment's spec.", "namespace", "deployment")
-	deploymentObserved    = objectFamilies.gauge("kube_deployment_status_observed_generation", "Generation that its controller has acted on.", "namespace", "deployment")
-	deploymentWanted      = objectFamilies.gauge("kube_deployment_spec_replicas", "Replicas that are wanted.", "namespace", "deployment")
-	deploymentPaused      = objectFamilies.gauge("kube_deployment_spec_paused", "1 while its rollouts are paused.", "namespace", "deployment")
-	deploymentReplicas    = objectFamilies.gauge("kube_deployment_status_replicas", "Replicas that there are.", "namespace", "deployment")
-	deploymentReady       = objectFamilies.gauge("kube_deployment_status_replicas_ready", "Replicas that are ready.", "namespace", "deployment")
-	deploymentAvailable   = objectFamilies.gauge("kube_deployment_status_replicas_available", "Replicas that have been ready for minReadySeconds.", "namespace", "deployment")
-	deploymentUnavailable = objectFamilies.gauge("kube_deployment_status_replicas_unavailable", "Replicas that are missing or not available.", "namespace", "deployment")
-	deploymentUpdated     = objectFamilies.gauge("kube_deployment_status_replicas_updated", "Replicas of the newest revision.", "namespace", "deployment")
-	deploymentCondition   = objectFamilies.gauge("kube_deployment_status_condition", "Conditions of the Deployment: 1 for the status that each has.", "namespace", "deployment", "condition", "status")
+	deploymentObserved    = objectFamilies.gauge("kube_deployment_status_observed_generation", "Generation last observed by the controller.", "namespace", "deployment")
+	deploymentDesired     = objectFamilies.gauge("kube_deployment_spec_replicas", "Desired number of replicas.", "namespace", "deployment")
+	deploymentPaused      = objectFamilies.gauge("kube_deployment_spec_paused", "1 while the Deployment is paused.", "namespace", "deployment")
+	deploymentReplicas    = objectFamilies.gauge("kube_deployment_status_replicas", "Current number of replicas.", "namespace", "deployment")
+	deploymentReady       = objectFamilies.gauge("kube_deployment_status_replicas_ready", "Number of ready replicas.", "namespace", "deployment")
+	deploymentAvailable   = objectFamilies.gauge("kube_deployment_status_replicas_available", "Number of replicas that have been ready for minReadySeconds.", "namespace", "deployment")
+	deploymentUnavailable = objectFamilies.gauge("kube_deployment_status_replicas_unavailable", "Number of missing or unavailable replicas.", "namespace", "deployment")
+	deploymentUpdated     = objectFamilies.gauge("kube_deployment_status_replicas_updated", "Number of replicas at the latest revision.", "namespace", "deployment")
+	deploymentCondition   = objectFamilies.gauge("kube_deployment_status_condition", "Conditions of the Deployment: 1 for the current status of each.", "namespace", "deployment", "condition", "status")
 
-	nodeInfo          = objectFamilies.gauge("kube_node_info", "What a node is. Always 1.", "node", "kernel_version", "os_image", "container_runtime_version", "kubelet_version", "pod_cidr", "internal_ip")
+	nodeInfo          = objectFamilies.gauge("kube_node_info", "Information about the node. Always 1.", "node", "kernel_version", "os_image", "container_runtime_version", "kubelet_version", "pod_cidr", "internal_ip")
 	nodeCreated       = objectFamilies.gauge("kube_node_created", "Unix time at which the node joined.", "node")
 	nodeUnschedulable = objectFamilies.gauge("kube_node_spec_unschedulable", "1 while the node is cordoned.", "node")
-	nodeCondition     = objectFamilies.gauge("kube_node_status_condition", "Conditions of the node: 1 for the status that each has.", "node", "condition", "status")
-	nodeCapacity      = objectFamilies.gauge("kube_node_status_capacity", "What the node has.", "node", "resource", "unit")
-	nodeAllocatable   = objectFamilies.gauge("kube_node_status_allocatable", "What the node has for Pods.", "node", "resource", "unit")
-	nodeRequested     = objectFamilies.gauge("skein_node_requested", "What the Pods on the node that have not ended request, with init containers and sidecars as placement counts them.", "node", "resource", "unit")
+	nodeCondition     = objectFamilies.gauge("kube_node_status_condition", "Conditions of the node: 1 for the current status of each.", "node", "condition", "status")
+	nodeCapacity      = objectFamilies.gauge("kube_node_status_capacity", "Total resources of the node.", "node", "resource", "unit")
+	nodeAllocatable   = objectFamilies.gauge("kube_node_status_allocatable", "Resources of the node that are available for Pods.", "node", "resource", "unit")
+	nodeRequested     = objectFamilies.gauge("skein_node_requested", "Resources requested by the node's unfinished Pods. Init containers and sidecars are counted as in scheduling.", "node", "resource", "unit")
 
 	namespaceCreated = objectFamilies.gauge("kube_namespace_created", "Unix time at which the Namespace was created.", "namespace")
-	namespacePhase   = objectFamilies.gauge("kube_namespace_status_phase", "Phase of the Namespace: 1 for the one that it is in.", "namespace", "phase")
+	namespacePhase   = objectFamilies.gauge("kube_namespace_status_phase", "Phase of the Namespace: 1 for the current phase.", "namespace", "phase")
 
 	serviceInfo      = objectFamilies.gauge("kube_service_info", "Address of a Service. Always 1.", "namespace", "service", "uid", "cluster_ip", "external_name", "load_balancer_ip")
 	serviceCreated   = objectFamilies.gauge("kube_service_created", "Unix time at which the Service was created.", "namespace", "service", "uid")
 	serviceType      = objectFamilies.gauge("kube_service_spec_type", "Type of the Service. Always 1.", "namespace", "service", "uid", "type")
 	serviceEndpoints = objectFamilies.gauge("skein_service_endpoints", "Endpoints of a Service, by readiness. Selected Pods that have no address yet count as not ready.", "namespace", "service", "ready")
 
-	budgetHealthy  = objectFamilies.gauge("kube_poddisruptionbudget_status_current_healthy", "Healthy Pods of the PodDisruptionBudget.", "namespace", "poddisruptionbudget")
-	budgetDesired  = objectFamilies.gauge("kube_poddisruptionbudget_status_desired_healthy", "Healthy Pods that must stay.", "namespace", "poddisruptionbudget")
-	budgetAllowed  = objectFamilies.gauge("kube_poddisruptionbudget_status_pod_disruptions_allowed", "Pods that may be evicted now.", "namespace", "poddisruptionbudget")
-	budgetExpected = objectFamilies.gauge("kube_poddisruptionbudget_status_expected_pods", "Pods that the PodDisruptionBudget counts.", "namespace", "poddisruptionbudget")
+	budgetHealthy  = objectFamilies.gauge("kube_poddisruptionbudget_status_current_healthy", "Number of healthy Pods covered by the PodDisruptionBudget.", "namespace", "poddisruptionbudget")
+	budgetDesired  = objectFamilies.gauge("kube_poddisruptionbudget_status_desired_healthy", "Minimum number of healthy Pods.", "namespace", "poddisruptionbudget")
+	budgetAllowed  = objectFamilies.gauge("kube_poddisruptionbudget_status_pod_disruptions_allowed", "Number of Pods that can currently be evicted.", "namespace", "poddisruptionbudget")
+	budgetExpected = objectFamilies.gauge("kube_poddisruptionbudget_status_expected_pods", "Total number of Pods counted by the PodDisruptionBudget.", "namespace", "poddisruptionbudget")
 
 	claimInfo  = objectFamilies.gauge("kube_persistentvolumeclaim_info", "Class and volume of the PersistentVolumeClaim. Always 1.", "namespace", "persistentvolumeclaim", "storageclass", "volumename")
-	claimPhase = objectFamilies.gauge("kube_persistentvolumeclaim_status_phase", "Phase of the PersistentVolumeClaim: 1 for the one that it is in.", "namespace", "persistentvolumeclaim", "phase")
-	claimSize  = objectFamilies.gauge("kube_persistentvolumeclaim_resource_requests_storage_bytes", "Storage that the PersistentVolumeClaim requests.", "namespace", "persistentvolumeclaim")
+	claimPhase = objectFamilies.gauge("kube_persistentvolumeclaim_status_phase", "Phase of the PersistentVolumeClaim: 1 for the current phase.", "namespace", "persistentvolumeclaim", "phase")
+	claimSize  = objectFamilies.gauge("kube_persistentvolumeclaim_resource_requests_storage_bytes", "Storage requested by the PersistentVolumeClaim.", "namespace", "persistentvolumeclaim")
 
-	volumePhase = objectFamilies.gauge("kube_persistentvolume_status_phase", "Phase of the PersistentVolume: 1 for the one that it is in.", "persistentvolume", "phase")
+	volumePhase = objectFamilies.gauge("kube_persistentvolume_status_phase", "Phase of the PersistentVolume: 1 for the current phase.", "persistentvolume", "phase")
 
-	copyTime = objectFamilies.gauge("skein_volume_copy_timestamp_seconds", "Unix time of the moment that the copy of a claim's data on another node has; 0: there is none yet.", "namespace", "persistentvolumeclaim", "node")
+	replicaTime = objectFamilies.gauge("skein_volume_copy_timestamp_seconds", "Unix time of the data in the claim's replica on another node; 0 before the first sync.", "namespace", "persistentvolumeclaim", "node")
 
-	imageSize = objectFamilies.gauge("skein_image_size_bytes", "Size of an image that the cluster knows, packed.", "image", "digest")
+	imageSize = objectFamilies.gauge("skein_image_size_bytes", "Compressed size of an image stored in the cluster.", "image", "digest")
 )
 
-// objects tells of the agreed objects. What it does not describe it does not read: of
-// Secrets, ConfigMaps and what the cluster keeps for itself their number alone is told.
+// objects reports on the objects in the store. It decodes only kinds that have metrics. Secrets,
+// ConfigMaps and internal kinds are only counted.
 type objects struct {
 	store func() *state.Store
 }
 
-func (o *objects) collect(to *sink) {
+func (o *objects) collect(out *sink) {
 	store := o.store()
-	endpoints := map[state.Key]*[2]int{} // of each Service, unready and ready
+	endpoints := map[state.Key]*[2]int{} // unready and ready counts per Service
 	all := map[string][]object.Object{}
 	for _, kind := range object.Kinds() {
 		rows := store.List(kind.Name, "", "")
-		to.tell(objectCount, float64(len(rows)), kind.Name)
-		if !told[kind.Name] {
+		out.emit(objectCount, float64(len(rows)), kind.Name)
+		if !exportedKinds[kind.Name] {
 			continue
 		}
-		list := decodeAll(rows, to)
+		list := decodeAll(rows, out)
 		all[kind.Name] = list
 		for _, obj := range list {
 			switch o := obj.(type) {
@@ -97,29 +97,29 @@ func (o *objects) collect(to *sink) {
 			case *corev1.Service:
 				countEndpoints(endpoints, o.Namespace, o.Name, nil)
 			case *corev1.PersistentVolume:
-				to.copies(store, o)
+				out.volumeReplicas(store, o)
 			}
-			to.object(obj)
+			out.object(obj)
 		}
 	}
 	countPendingEndpoints(endpoints, all)
-	to.requested(all)
-	to.quotas(store, all)
-	to.backups(store, all[object.KindPersistentVolumeClaim])
+	out.requested(all)
+	out.quotas(store, all)
+	out.backups(store, all[object.KindPersistentVolumeClaim])
 	for key, n := range endpoints {
 		for ready, count := range n {
-			to.tell(serviceEndpoints, float64(count), key.Namespace, key.Name, []string{"false", "true"}[ready])
+			out.emit(serviceEndpoints, float64(count), key.Namespace, key.Name, []string{"false", "true"}[ready])
 		}
 	}
 }
 
 // decodeAll decodes rows. It skips unreadable rows and records their errors in the sink.
-func decodeAll(rows []*state.Row, to *sink) []object.Object {
+func decodeAll(rows []*state.Row, s *sink) []object.Object {
 	out := make([]object.Object, 0, len(rows))
 	for _, row := range rows {
 		obj, err := object.DecodeAny(row)
 		if err != nil {
-			to.fail(err)
+			s.fail(err)
 			continue
 		}
 		out = append(out, obj)
@@ -127,8 +127,8 @@ func decodeAll(rows []*state.Row, to *sink) []object.Object {
 	return out
 }
 
-// told are the kinds that have metrics of their own.
-var told = map[string]bool{
+// exportedKinds lists the kinds that have their own metrics.
+var exportedKinds = map[string]bool{
 	object.KindPod: true, object.KindDeployment: true, object.KindNode: true, object.KindNamespace: true, object.KindService: true,
 	object.KindEndpointSlice: true, object.KindPodDisruptionBudget: true, object.KindImage: true,
 	object.KindHorizontalPodAutoscaler: true, object.KindPersistentVolumeClaim: true, object.KindPersistentVolume: true,
@@ -136,7 +136,7 @@ var told = map[string]bool{
 	object.KindReplicationController: true, object.KindResourceQuota: true,
 }
 
-// object tells of one.
+// object emits the metrics of one object.
 func (s *sink) object(obj object.Object) {
 	switch o := obj.(type) {
 	case *corev1.Pod:
@@ -162,14 +162,14 @@ func (s *sink) object(obj object.Object) {
 		s.oneOf(namespacePhase, string(o.Status.Phase), []string{string(corev1.NamespaceActive), string(corev1.NamespaceTerminating)}, o.Name)
 	case *corev1.Service:
 		uid := string(o.UID)
-		s.tell(serviceInfo, 1, o.Namespace, o.Name, uid, o.Spec.ClusterIP, o.Spec.ExternalName, "")
+		s.emit(serviceInfo, 1, o.Namespace, o.Name, uid, o.Spec.ClusterIP, o.Spec.ExternalName, "")
 		s.created(serviceCreated, o, o.Namespace, o.Name, uid)
-		s.tell(serviceType, 1, o.Namespace, o.Name, uid, string(o.Spec.Type))
+		s.emit(serviceType, 1, o.Namespace, o.Name, uid, string(o.Spec.Type))
 	case *policyv1.PodDisruptionBudget:
-		s.tell(budgetHealthy, float64(o.Status.CurrentHealthy), o.Namespace, o.Name)
-		s.tell(budgetDesired, float64(o.Status.DesiredHealthy), o.Namespace, o.Name)
-		s.tell(budgetAllowed, float64(o.Status.DisruptionsAllowed), o.Namespace, o.Name)
-		s.tell(budgetExpected, float64(o.Status.ExpectedPods), o.Namespace, o.Name)
+		s.emit(budgetHealthy, float64(o.Status.CurrentHealthy), o.Namespace, o.Name)
+		s.emit(budgetDesired, float64(o.Status.DesiredHealthy), o.Namespace, o.Name)
+		s.emit(budgetAllowed, float64(o.Status.DisruptionsAllowed), o.Namespace, o.Name)
+		s.emit(budgetExpected, float64(o.Status.ExpectedPods), o.Namespace, o.Name)
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		s.autoscaler(o)
 	case *corev1.PersistentVolumeClaim:
@@ -177,7 +177,7 @@ func (s *sink) object(obj object.Object) {
 	case *corev1.PersistentVolume:
 		s.oneOf(volumePhase, string(o.Status.Phase), volumePhases, o.Name)
 	case *object.Image:
-		s.tell(imageSize, float64(o.Spec.Size), o.Spec.Reference, o.Spec.Digest)
+		s.emit(imageSize, float64(o.Spec.Size), o.Spec.Reference, o.Spec.Digest)
 	}
 }
 
@@ -185,7 +185,7 @@ var volumePhases = []string{
 	string(corev1.VolumePending), string(corev1.VolumeAvailable), string(corev1.VolumeBound), string(corev1.VolumeReleased), string(corev1.VolumeFailed),
 }
 
-func (s *sink) copies(store *state.Store, v *corev1.PersistentVolume) {
+func (s *sink) volumeReplicas(store *state.Store, v *corev1.PersistentVolume) {
 	recorded, err := object.VolumeStateOf(store, v)
 	if err != nil {
 		s.fail(err)
@@ -198,7 +198,7 @@ func (s *sink) copies(store *state.Store, v *corev1.PersistentVolume) {
 		if !c.At.IsZero() {
 			at = unixTime(c.At)
 		}
-		s.tell(copyTime, at, v.Spec.ClaimRef.Namespace, v.Spec.ClaimRef.Name, c.Node)
+		s.emit(replicaTime, at, v.Spec.ClaimRef.Namespace, v.Spec.ClaimRef.Name, c.Node)
 	}
 }
 
@@ -207,10 +207,10 @@ func (s *sink) claim(c *corev1.PersistentVolumeClaim) {
 	if c.Spec.StorageClassName != nil {
 		class = *c.Spec.StorageClassName
 	}
-	s.tell(claimInfo, 1, c.Namespace, c.Name, class, c.Spec.VolumeName)
+	s.emit(claimInfo, 1, c.Namespace, c.Name, class, c.Spec.VolumeName)
 	phases := []string{string(corev1.ClaimPending), string(corev1.ClaimBound), string(corev1.ClaimLost)}
 	s.oneOf(claimPhase, string(c.Status.Phase), phases, c.Namespace, c.Name)
-	s.tell(claimSize, number(*c.Spec.Resources.Requests.Storage()), c.Namespace, c.Name)
+	s.emit(claimSize, quantityToFloat(*c.Spec.Resources.Requests.Storage()), c.Namespace, c.Name)
 }
 
 func (s *sink) created(f *family, obj object.Object, labels ...string) {
@@ -218,27 +218,27 @@ func (s *sink) created(f *family, obj object.Object, labels ...string) {
 	s.time(f, &at, labels...)
 }
 
-// time tells of a time, if there is one.
+// time emits a timestamp if it is set.
 func (s *sink) time(f *family, at *metav1.Time, labels ...string) {
 	if !at.IsZero() {
-		s.tell(f, unixTime(at.Time), labels...)
+		s.emit(f, unixTime(at.Time), labels...)
 	}
 }
 
-// given tells of a number, if there is one.
-func (s *sink) given(f *family, n *int32, labels ...string) {
+// optional emits n if it is not nil.
+func (s *sink) optional(f *family, n *int32, labels ...string) {
 	if n != nil {
-		s.tell(f, float64(*n), labels...)
+		s.emit(f, float64(*n), labels...)
 	}
 }
 
-// owners tells of each owner of an object, or that it has none.
+// owners emits a series per owner, or one with empty owner labels if there are none.
 func (s *sink) owners(f *family, obj object.Object) {
 	if len(obj.GetOwnerReferences()) == 0 {
-		s.tell(f, 1, obj.GetNamespace(), obj.GetName(), "", "", "")
+		s.emit(f, 1, obj.GetNamespace(), obj.GetName(), "", "", "")
 	}
 	for _, o := range obj.GetOwnerReferences() {
-		s.tell(f, 1, obj.GetNamespace(), obj.GetName(), o.Kind, o.Name, strconv.FormatBool(o.Controller != nil && *o.Controller))
+		s.emit(f, 1, obj.GetNamespace(), obj.GetName(), o.Kind, o.Name, strconv.FormatBool(o.Controller != nil && *o.Controller))
 	}
 }
 
@@ -247,21 +247,21 @@ func unixTime(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 func (s *sink) deployment(d *appsv1.Deployment) {
 	labels := []string{d.Namespace, d.Name}
 	s.created(deploymentCreated, d, labels...)
-	s.tell(deploymentGeneration, float64(d.Generation), labels...)
-	s.tell(deploymentObserved, float64(d.Status.ObservedGeneration), labels...)
-	s.given(deploymentWanted, d.Spec.Replicas, labels...)
-	s.tell(deploymentPaused, truth(d.Spec.Paused), labels...)
-	s.tell(deploymentReplicas, float64(d.Status.Replicas), labels...)
-	s.tell(deploymentReady, float64(d.Status.ReadyReplicas), labels...)
-	s.tell(deploymentAvailable, float64(d.Status.AvailableReplicas), labels...)
-	s.tell(deploymentUnavailable, float64(d.Status.UnavailableReplicas), labels...)
-	s.tell(deploymentUpdated, float64(d.Status.UpdatedReplicas), labels...)
+	s.emit(deploymentGeneration, float64(d.Generation), labels...)
+	s.emit(deploymentObserved, float64(d.Status.ObservedGeneration), labels...)
+	s.optional(deploymentDesired, d.Spec.Replicas, labels...)
+	s.emit(deploymentPaused, boolToFloat(d.Spec.Paused), labels...)
+	s.emit(deploymentReplicas, float64(d.Status.Replicas), labels...)
+	s.emit(deploymentReady, float64(d.Status.ReadyReplicas), labels...)
+	s.emit(deploymentAvailable, float64(d.Status.AvailableReplicas), labels...)
+	s.emit(deploymentUnavailable, float64(d.Status.UnavailableReplicas), labels...)
+	s.emit(deploymentUpdated, float64(d.Status.UpdatedReplicas), labels...)
 	for _, c := range d.Status.Conditions {
 		s.oneOf(deploymentCondition, strings.ToLower(string(c.Status)), statuses, d.Namespace, d.Name, string(c.Type))
 	}
 }
 
-// statuses are those that a condition may have.
+// statuses lists the possible statuses of a condition.
 var statuses = []string{"true", "false", "unknown"}
 
 func (s *sink) node(n *corev1.Node) {
@@ -273,9 +273,9 @@ func (s *sink) node(n *corev1.Node) {
 		}
 	}
 	i := n.Status.NodeInfo
-	s.tell(nodeInfo, 1, n.Name, i.KernelVersion, i.OSImage, i.ContainerRuntimeVersion, i.KubeletVersion, n.Spec.PodCIDR, address)
+	s.emit(nodeInfo, 1, n.Name, i.KernelVersion, i.OSImage, i.ContainerRuntimeVersion, i.KubeletVersion, n.Spec.PodCIDR, address)
 	s.created(nodeCreated, n, n.Name)
-	s.tell(nodeUnschedulable, truth(n.Spec.Unschedulable), n.Name)
+	s.emit(nodeUnschedulable, boolToFloat(n.Spec.Unschedulable), n.Name)
 	for _, c := range n.Status.Conditions {
 		s.oneOf(nodeCondition, strings.ToLower(string(c.Status)), statuses, n.Name, string(c.Type))
 	}
@@ -283,27 +283,27 @@ func (s *sink) node(n *corev1.Node) {
 	s.resources(nodeAllocatable, n.Status.Allocatable, n.Name)
 }
 
-// requested tells for each node how much of it is taken.
+// requested emits the total resource requests on each node.
 func (s *sink) requested(all map[string][]object.Object) {
 	byNode := map[string]podspec.Amounts{}
 	for _, obj := range all[object.KindPod] {
-		if p, is := obj.(*corev1.Pod); is && !core.PodFinished(p) {
-			sum, more := byNode[p.Spec.NodeName], podspec.Requests(&p.Spec)
-			byNode[p.Spec.NodeName] = podspec.Amounts{CPU: sum.CPU + more.CPU, Memory: sum.Memory + more.Memory, Disk: sum.Disk + more.Disk}
+		if p, ok := obj.(*corev1.Pod); ok && !core.PodFinished(p) {
+			sum, requests := byNode[p.Spec.NodeName], podspec.Requests(&p.Spec)
+			byNode[p.Spec.NodeName] = podspec.Amounts{CPU: sum.CPU + requests.CPU, Memory: sum.Memory + requests.Memory, Disk: sum.Disk + requests.Disk}
 		}
 	}
 	for _, node := range all[object.KindNode] {
 		sum := byNode[node.GetName()]
-		s.tell(nodeRequested, float64(sum.CPU)/1000, node.GetName(), "cpu", "core")
-		s.tell(nodeRequested, float64(sum.Memory), node.GetName(), "memory", "byte")
-		s.tell(nodeRequested, float64(sum.Disk), node.GetName(), "ephemeral_storage", "byte")
+		s.emit(nodeRequested, float64(sum.CPU)/1000, node.GetName(), "cpu", "core")
+		s.emit(nodeRequested, float64(sum.Memory), node.GetName(), "memory", "byte")
+		s.emit(nodeRequested, float64(sum.Disk), node.GetName(), "ephemeral_storage", "byte")
 	}
 }
 
-// underscores spells the name of a resource as kube-state-metrics does.
+// underscores converts resource names to the form that kube-state-metrics uses.
 var underscores = strings.NewReplacer("-", "_", ".", "_", "/", "_")
 
-// resources tells amounts in the units that kube-state-metrics uses.
+// resources emits quantities in the units that kube-state-metrics uses.
 func (s *sink) resources(f *family, list corev1.ResourceList, labels ...string) {
 	for name, amount := range list {
 		unit := "integer"
@@ -313,30 +313,30 @@ func (s *sink) resources(f *family, list corev1.ResourceList, labels ...string) 
 		case corev1.ResourceMemory, corev1.ResourceEphemeralStorage, corev1.ResourceStorage:
 			unit = "byte"
 		}
-		s.tell(f, number(amount), append(labels[:len(labels):len(labels)], underscores.Replace(string(name)), unit)...)
+		s.emit(f, quantityToFloat(amount), append(labels[:len(labels):len(labels)], underscores.Replace(string(name)), unit)...)
 	}
 }
 
-func number(q resource.Quantity) float64 { return q.AsApproximateFloat64() }
+func quantityToFloat(q resource.Quantity) float64 { return q.AsApproximateFloat64() }
 
-// countEndpoints counts some of a Service, unready and ready.
-func countEndpoints(to map[state.Key]*[2]int, namespace, service string, endpoints []discoveryv1.Endpoint) {
+// countEndpoints adds endpoints to a Service's unready and ready counts.
+func countEndpoints(counts map[state.Key]*[2]int, namespace, service string, endpoints []discoveryv1.Endpoint) {
 	key := state.Key{Namespace: namespace, Name: service}
-	if to[key] == nil {
-		to[key] = &[2]int{}
+	if counts[key] == nil {
+		counts[key] = &[2]int{}
 	}
 	for _, e := range endpoints {
 		ready := 0
 		if e.Conditions.Ready == nil || *e.Conditions.Ready {
 			ready = 1
 		}
-		to[key][ready]++
+		counts[key][ready]++
 	}
 }
 
 // countPendingEndpoints counts selected Pods that no EndpointSlice lists yet as unready endpoints.
 // Without them, a Service whose Pods are all Pending looks like one that is scaled to zero.
-func countPendingEndpoints(to map[state.Key]*[2]int, all map[string][]object.Object) {
+func countPendingEndpoints(counts map[state.Key]*[2]int, all map[string][]object.Object) {
 	pending := map[string][]*corev1.Pod{} // by namespace
 	for _, obj := range all[object.KindPod] {
 		if p, ok := obj.(*corev1.Pod); ok && p.Status.PodIP == "" && p.DeletionTimestamp == nil && !core.PodFinished(p) {
@@ -351,7 +351,7 @@ func countPendingEndpoints(to map[state.Key]*[2]int, all map[string][]object.Obj
 		selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
 		for _, p := range pending[svc.Namespace] {
 			if selector.Matches(labels.Set(p.Labels)) {
-				to[state.Key{Namespace: svc.Namespace, Name: svc.Name}][0]++
+				counts[state.Key{Namespace: svc.Namespace, Name: svc.Name}][0]++
 			}
 		}
 	}

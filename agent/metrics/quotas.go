@@ -13,44 +13,44 @@ import (
 var (
 	quotaFamilies families
 
-	quotaAmount  = quotaFamilies.gauge("kube_resourcequota", "What the ResourceQuota allows (type hard) and what its namespace uses (type used), in cores, bytes or objects.", "namespace", "resourcequota", "resource", "type")
+	quotaAmount  = quotaFamilies.gauge("kube_resourcequota", "Limits of the ResourceQuota (type hard) and usage in its namespace (type used), in cores, bytes or objects.", "namespace", "resourcequota", "resource", "type")
 	quotaCreated = quotaFamilies.gauge("kube_resourcequota_created", "Unix time at which the ResourceQuota was created.", "namespace", "resourcequota")
 )
 
-// quotas tells of all ResourceQuotas. What they use is not stored: it is worked out from the
-// objects of a scrape, which are by kind.
+// quotas emits the metrics of all ResourceQuotas. Usage is not stored, so it is computed from all,
+// the scraped objects by kind.
 func (s *sink) quotas(store *state.Store, all map[string][]object.Object) {
 	if len(all[object.KindResourceQuota]) == 0 {
 		return
 	}
 	pods := map[string][]*corev1.Pod{}
 	for _, obj := range all[object.KindPod] {
-		if p, is := obj.(*corev1.Pod); is {
+		if p, ok := obj.(*corev1.Pod); ok {
 			pods[p.Namespace] = append(pods[p.Namespace], p)
 		}
 	}
 	for _, obj := range all[object.KindResourceQuota] {
-		shared, is := obj.(*corev1.ResourceQuota)
-		if !is {
+		shared, ok := obj.(*corev1.ResourceQuota)
+		if !ok {
 			continue
 		}
 		q := shared.DeepCopy()
-		quota.SetUsed(q, slices.Values(pods[q.Namespace]), func(c quota.Count) int64 { return counted(store, all, c, q.Namespace) })
+		quota.SetUsed(q, slices.Values(pods[q.Namespace]), func(c quota.Count) int64 { return countUsage(store, all, c, q.Namespace) })
 		s.created(quotaCreated, q, q.Namespace, q.Name)
 		for typ, list := range map[string]corev1.ResourceList{"hard": q.Status.Hard, "used": q.Status.Used} {
 			for name, amount := range list {
-				s.tell(quotaAmount, number(amount), q.Namespace, q.Name, string(name), typ)
+				s.emit(quotaAmount, quantityToFloat(amount), q.Namespace, q.Name, string(name), typ)
 			}
 		}
 	}
 }
 
-// counted sums up what a quota counts of the objects of a namespace. It reads no Secret.
-func counted(store *state.Store, all map[string][]object.Object, c quota.Count, namespace string) (n int64) {
+// countUsage returns a namespace's usage of one quota resource. It does not decode Secrets.
+func countUsage(store *state.Store, all map[string][]object.Object, c quota.Count, namespace string) (n int64) {
 	for name, kind := range object.KindsByName {
 		switch {
 		case !c.Counts(kind):
-		case c.Of != nil: // of Services and claims, which have metrics
+		case c.Of != nil: // Services and claims, which are already decoded
 			for _, obj := range all[name] {
 				if obj.GetNamespace() == namespace {
 					n += c.Of(obj)
@@ -58,7 +58,7 @@ func counted(store *state.Store, all map[string][]object.Object, c quota.Count, 
 			}
 		default:
 			for _, row := range store.List(name, namespace, "") {
-				if name != object.KindConfigMap && name != object.KindSecret || object.CopyOf(row) == "" { // what Revisions keep does not count
+				if name != object.KindConfigMap && name != object.KindSecret || object.CopyOf(row) == "" { // skip copies held by Revisions
 					n++
 				}
 			}

@@ -17,7 +17,7 @@ import (
 
 type sourceFunc func(*sink)
 
-func (f sourceFunc) collect(to *sink) { f(to) }
+func (f sourceFunc) collect(out *sink) { f(out) }
 
 func TestBadSampleIsLoggedAndOmitted(t *testing.T) {
 	t.Parallel()
@@ -27,17 +27,17 @@ func TestBadSampleIsLoggedAndOmitted(t *testing.T) {
 		bad sourceFunc
 		log string
 	}{
-		"duplicate":     {func(to *sink) { to.tell(gauge, 1, "first") }, "collected before"},
-		"missing label": {func(to *sink) { to.tell(gauge, 1) }, "inconsistent label cardinality"},
-		"failed source": {func(to *sink) { to.fail(errors.New("no table")) }, "no table"},
+		"duplicate":     {func(out *sink) { out.emit(gauge, 1, "first") }, "collected before"},
+		"missing label": {func(out *sink) { out.emit(gauge, 1) }, "inconsistent label cardinality"},
+		"failed source": {func(out *sink) { out.fail(errors.New("no table")) }, "no table"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var log strings.Builder
 			s, _ := newServer(t)
 			s.log = slog.New(slog.NewTextHandler(&log, nil))
-			first := sourceFunc(func(to *sink) { to.tell(gauge, 1, "first") })
-			last := sourceFunc(func(to *sink) { to.tell(gauge, 2, "last\xff") })
+			first := sourceFunc(func(out *sink) { out.emit(gauge, 1, "first") })
+			last := sourceFunc(func(out *sink) { out.emit(gauge, 2, "last\xff") })
 			got := scrape(t, s.handler(func(context.Context) (prometheus.Gatherer, error) {
 				return gather(&sink{}, first, tt.bad, last), nil
 			}))

@@ -11,39 +11,39 @@ import (
 var (
 	selfFamilies families
 
-	buildInfo   = selfFamilies.gauge("skein_build_info", "Version of the agent. Always 1.", "version", "goversion")
-	raftLeads   = selfFamilies.gauge("skein_raft_is_leader", "1 while this node leads.")
-	raftVotes   = selfFamilies.gauge("skein_raft_is_voter", "1 while this node votes.")
-	raftContact = selfFamilies.gauge("skein_raft_leader_last_contact_seconds", "Time since a node that holds the log was up to date with its leader, 0 on the leader itself.")
-	roundTrip   = selfFamilies.gauge("skein_gossip_round_trip_seconds", "How long the last probe of another node took that it answered.", "peer")
-	gossipPeers = selfFamilies.gauge("skein_gossip_members", "Other nodes by their state, as this one sees them.", "state")
+	buildInfo    = selfFamilies.gauge("skein_build_info", "Version of the agent. Always 1.", "version", "goversion")
+	raftIsLeader = selfFamilies.gauge("skein_raft_is_leader", "1 while this node is the leader.")
+	raftIsVoter  = selfFamilies.gauge("skein_raft_is_voter", "1 while this node is a voter.")
+	raftContact  = selfFamilies.gauge("skein_raft_leader_last_contact_seconds", "Time since this Raft member was last up to date with the leader; 0 on the leader.")
+	roundTrip    = selfFamilies.gauge("skein_gossip_round_trip_seconds", "Round-trip time of the last successful probe of a peer.", "peer")
+	gossipPeers  = selfFamilies.gauge("skein_gossip_members", "Number of peers in each state, as seen by this node.", "state")
 )
 
-// self tells of this agent. Go's and the operating system's figures of its process come
-// from Prometheus' own collectors.
+// self reports on this agent. Go runtime and process metrics come from the standard Prometheus
+// collectors.
 type self struct{ cfg Config }
 
-func (c *self) collect(to *sink) {
+func (c *self) collect(out *sink) {
 	raft := c.cfg.Consensus
-	to.tell(buildInfo, 1, c.cfg.Version, runtime.Version())
-	to.tell(raftLeads, truth(raft.IsLeader()))
-	members, _, _ := raft.Members() // none outside of a cluster
+	out.emit(buildInfo, 1, c.cfg.Version, runtime.Version())
+	out.emit(raftIsLeader, boolToFloat(raft.IsLeader()))
+	members, _, _ := raft.Members() // empty if the node is not in a cluster
 	if i := slices.IndexFunc(members, func(m consensus.Member) bool { return m.Name == c.cfg.Name }); i >= 0 {
-		to.tell(raftVotes, truth(members[i].Voter))
-		if heard := raft.Contact(); !heard.IsZero() {
-			to.tell(raftContact, max(0, time.Since(heard).Seconds()))
+		out.emit(raftIsVoter, boolToFloat(members[i].Voter))
+		if contact := raft.Contact(); !contact.IsZero() {
+			out.emit(raftContact, max(0, time.Since(contact).Seconds()))
 		}
 	} else {
-		to.tell(raftVotes, 0)
+		out.emit(raftIsVoter, 0)
 	}
 	states := map[string]int{}
 	for _, p := range c.cfg.Peers() {
 		states[p.State]++
 		if p.RoundTrip > 0 {
-			to.tell(roundTrip, p.RoundTrip.Seconds(), p.Name)
+			out.emit(roundTrip, p.RoundTrip.Seconds(), p.Name)
 		}
 	}
 	for _, state := range memberStates {
-		to.tell(gossipPeers, float64(states[state]), state)
+		out.emit(gossipPeers, float64(states[state]), state)
 	}
 }

@@ -13,11 +13,11 @@ type SelfTest struct {
 	Mode   string
 }
 
-func (s SelfTest) collect(to *sink) {
+func (s SelfTest) collect(out *sink) {
 	for probe, ok := range s.Probes {
-		to.tell(probeSuccess, truth(ok), probe)
+		out.emit(probeSuccess, boolToFloat(ok), probe)
 	}
 	if s.Mode != "" {
-		to.tell(podNetworkInfo, 1, s.Mode)
+		out.emit(podNetworkInfo, 1, s.Mode)
 	}
 }

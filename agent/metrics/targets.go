@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// targets are the nodes by their names, which stay when addresses change, and the leader
-// once more for the cluster.
+// targets returns every node, and the leader again for cluster metrics. Instances are labeled with
+// node names, which outlast address changes.
 func (s *Server) targets() ([]targetGroup, error) {
 	groups := []targetGroup{}
 	leader := cmp.Or(s.cfg.Consensus.Leader(), s.cfg.Name)

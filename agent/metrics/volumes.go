@@ -35,13 +35,13 @@ type volumeStats struct {
 	read func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error)
 }
 
-func (v *volumeStats) collect(to *sink) {
+func (v *volumeStats) collect(out *sink) {
 	if v.read == nil {
 		return
 	}
 	assignment, usage, err := v.read()
 	if err != nil {
-		to.fail(err)
+		out.fail(err)
 		return
 	}
 	for _, u := range usage.GetVolumes() {
@@ -50,11 +50,11 @@ func (v *volumeStats) collect(to *sink) {
 			continue
 		}
 		namespace, claim, _ := strings.Cut(volume.Claim, "/")
-		to.tell(volumeCapacity, float64(volume.Size), namespace, claim)
-		to.tell(volumeUsed, float64(u.GetBytes()), namespace, claim)
-		to.tell(volumeAvailable, float64(max(0, min(volume.Size-u.GetBytes(), usage.GetFreeBytes()))), namespace, claim)
+		out.emit(volumeCapacity, float64(volume.Size), namespace, claim)
+		out.emit(volumeUsed, float64(u.GetBytes()), namespace, claim)
+		out.emit(volumeAvailable, float64(max(0, min(volume.Size-u.GetBytes(), usage.GetFreeBytes()))), namespace, claim)
 		if u.GetFiles() > 0 {
-			to.tell(volumeInodesUsed, float64(u.GetFiles()), namespace, claim)
+			out.emit(volumeInodesUsed, float64(u.GetFiles()), namespace, claim)
 		}
 	}
 }
@@ -76,13 +76,13 @@ func (s *sink) backups(store *state.Store, claims []object.Object) {
 		if m == nil || m.Status.Info() == nil {
 			continue
 		}
-		s.tell(backupTime, seconds(m.Status.Moment()), namespace, name)
-		s.tell(backupSize, float64(m.Status.Bytes), namespace, name)
-		s.tell(backupFailed, truth(m.Status.Problem != ""), namespace, name)
-		s.tell(backupOverdue, truth(!m.Status.Overdue.IsZero()), namespace, name)
-		s.tell(backupDamaged, truth(m.Status.Damage != ""), namespace, name)
-		s.tell(backupUnverifiable, truth(m.Status.VerifyProblem != ""), namespace, name)
-		s.tell(backupVerifiedTime, seconds(m.Status.Verified), namespace, name)
-		s.tell(backupRestoreTested, truth(m.Status.RestoreTested), namespace, name)
+		s.emit(backupTime, seconds(m.Status.Moment()), namespace, name)
+		s.emit(backupSize, float64(m.Status.Bytes), namespace, name)
+		s.emit(backupFailed, boolToFloat(m.Status.Problem != ""), namespace, name)
+		s.emit(backupOverdue, boolToFloat(!m.Status.Overdue.IsZero()), namespace, name)
+		s.emit(backupDamaged, boolToFloat(m.Status.Damage != ""), namespace, name)
+		s.emit(backupUnverifiable, boolToFloat(m.Status.VerifyProblem != ""), namespace, name)
+		s.emit(backupVerifiedTime, seconds(m.Status.Verified), namespace, name)
+		s.emit(backupRestoreTested, boolToFloat(m.Status.RestoreTested), namespace, name)
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // addBackedUpVolume adds a claim whose last backup has failed, and a replica of another claim.
-func addBackedUpVolume(s *Server, a *agreement) {
+func addBackedUpVolume(s *Server, a *fakeConsensus) {
 	s.cfg.Volumes = func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error) {
 		assignment := &storage.VolumeAssignment{Volumes: map[string]storage.NodeVolume{
 			"v1": {Claim: "default/saved", Size: 100}, "v2": {Claim: "default/replica", Size: 100, Owner: "n2"},

@@ -28,16 +28,16 @@ func hourly() *batchv1.CronJob {
 	}
 }
 
-// workloads are those of everything but Deployments, and a quota for them.
+// workloads returns every kind of workload except Deployments, and a ResourceQuota.
 func workloads() []object.Object {
 	nine, yes := int32(9), true
-	began, ended := metav1.Unix(3600, 0), metav1.Unix(3700, 0)
+	started, completed := metav1.Unix(3600, 0), metav1.Unix(3700, 0)
 	owned := meta("done")
 	owned.OwnerReferences = []metav1.OwnerReference{{Kind: "CronJob", Name: "hourly", Controller: &yes}}
 	return []object.Object{
 		hourly(),
 		&batchv1.Job{ObjectMeta: owned, Spec: batchv1.JobSpec{Completions: &nine, Parallelism: &nine}, Status: batchv1.JobStatus{
-			Succeeded: 9, StartTime: &began, CompletionTime: &ended, Conditions: []batchv1.JobCondition{{Type: batchv1.JobComplete, Status: corev1.ConditionTrue}},
+			Succeeded: 9, StartTime: &started, CompletionTime: &completed, Conditions: []batchv1.JobCondition{{Type: batchv1.JobComplete, Status: corev1.ConditionTrue}},
 		}},
 		&batchv1.Job{ObjectMeta: meta("broken"), Status: batchv1.JobStatus{
 			Active: 1, Failed: 7, Conditions: []batchv1.JobCondition{{Type: batchv1.JobFailed, Status: corev1.ConditionTrue, Reason: "BackoffLimitExceeded"}},
@@ -61,7 +61,7 @@ func workloads() []object.Object {
 
 func TestClusterTellsOfEveryKindOfWorkload(t *testing.T) {
 	s, a := newServer(t)
-	a.put(everything()...)
+	a.put(allObjects()...)
 	out := scrape(t, s.Cluster())
 	for line := range strings.Lines(`kube_job_owner{job_name="done",namespace="default",owner_is_controller="true",owner_kind="CronJob",owner_name="hourly"} 1
 kube_job_owner{job_name="broken",namespace="default",owner_is_controller="",owner_kind="",owner_name=""} 1
@@ -108,7 +108,8 @@ kube_persistentvolume_status_phase{persistentvolume="pvc-c",phase="Released"} 0
 	}
 }
 
-// An alert takes a next time that lies in the past for a run that is late.
+// Alerts treat a next schedule time in the past as a late run, so it may only be in the past while
+// a run is outstanding.
 func TestTheNextTimeOfACronJobStaysBehindOnlyWhileItOwesARun(t *testing.T) {
 	yes := true
 	record := func(runs ...batch.CronRun) func(*batchv1.CronJob) {
@@ -120,11 +121,11 @@ func TestTheNextTimeOfACronJobStaysBehindOnlyWhileItOwesARun(t *testing.T) {
 		change func(*batchv1.CronJob)
 		want   string
 	}{
-		"after its last run":    {func(*batchv1.CronJob) {}, "7200"},
-		"before its first":      {func(c *batchv1.CronJob) { c.Status.LastScheduleTime = nil }, "3600"},
-		"while runs are missed": {record(batch.CronRun{Missed: 4, Why: "a still ran"}), "7200"},
-		"by a new schedule":     {record(batch.CronRun{Job: "a"}), "21600"},
-		"while it is suspended": {func(c *batchv1.CronJob) { c.Spec.Suspend = &yes }, ""},
+		"after the last run":   {func(*batchv1.CronJob) {}, "7200"},
+		"before the first run": {func(c *batchv1.CronJob) { c.Status.LastScheduleTime = nil }, "3600"},
+		"missed runs":          {record(batch.CronRun{Missed: 4, Why: "a was still running"}), "7200"},
+		"new schedule":         {record(batch.CronRun{Job: "a"}), "21600"},
+		"suspended":            {func(c *batchv1.CronJob) { c.Spec.Suspend = &yes }, ""},
 	} {
 		s, a := newServer(t)
 		c := hourly()

@@ -1,4 +1,4 @@
-# Cases for "promtool test rules". Each lists all alerts that fire, by Prometheus' own metric ALERTS.
+# Test cases for "promtool test rules". Each lists every firing alert, using Prometheus' ALERTS metric.
 rule_files: [../../../docs/monitoring/alerts.yaml]
 tests:
 - name: a node is down, and a stale target for the cluster points to it
