@@ -8,22 +8,22 @@ import (
 	"net/netip"
 )
 
-// OwnAddress is the address by which others reach this machine: the one from
-// which it would talk to the first machine it joins, else its first one that is
-// not its own alone.
+// LocalAddress returns the address at which other nodes can reach this host: the source address of
+// the route to the first routable join address, or else the host's first global unicast IPv4
+// address.
 func OwnAddress(ctx context.Context, join []string) (netip.Addr, error) {
 	for _, peer := range join {
-		conn, err := new(net.Dialer).DialContext(ctx, "udp", peer) // sends nothing
+		conn, err := new(net.Dialer).DialContext(ctx, "udp", peer) // sends no packets
 		if err != nil {
 			continue
 		}
-		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr() //nolint:forcetypeassert // of a UDP socket
+		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr() //nolint:forcetypeassert // always a UDP socket
 		_ = conn.Close()                                           // nothing was sent
 		return local.Unmap(), nil
 	}
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("find this machine's address: %w", err)
+		return netip.Addr{}, fmt.Errorf("find this host's address: %w", err)
 	}
 	for _, a := range addrs {
 		prefix, err := netip.ParsePrefix(a.String())
@@ -31,11 +31,11 @@ func OwnAddress(ctx context.Context, join []string) (netip.Addr, error) {
 			return prefix.Addr(), nil
 		}
 	}
-	return netip.Addr{}, &UsageError{Text: "this machine has no address that others could reach", Hint: "name one with --advertise"}
+	return netip.Addr{}, &UsageError{Text: "this host has no address that other nodes can reach", Hint: "specify one with --advertise"}
 }
 
-// JoinAddresses returns the addresses, with their ports, of the machines that the operator
-// named to join by. Names are looked up.
+// JoinAddresses resolves the host:port addresses in join to ip:port addresses. It logs and skips
+// those that are invalid or do not resolve.
 func JoinAddresses(ctx context.Context, join []string, log *slog.Logger) []string {
 	var out []string
 	for _, text := range join {
@@ -45,12 +45,12 @@ func JoinAddresses(ctx context.Context, join []string, log *slog.Logger) []strin
 		}
 		host, port, err := net.SplitHostPort(text)
 		if err != nil {
-			log.Warn("an address to join makes no sense", "addr", text, "err", err)
+			log.Warn("invalid join address", "addr", text, "err", err)
 			continue
 		}
 		found, err := net.DefaultResolver.LookupHost(ctx, host)
 		if err != nil {
-			log.Warn("a machine to join is not found", "addr", text, "err", err)
+			log.Warn("cannot resolve join address", "addr", text, "err", err)
 		}
 		for _, ip := range found {
 			out = append(out, net.JoinHostPort(ip, port))

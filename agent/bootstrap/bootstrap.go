@@ -1,10 +1,10 @@
-// Package bootstrap makes a machine a node, of a new cluster or of one that it joins. It
-// decides which generation of its cluster a data directory belongs to, before an agent
-// opens it, and re-forms a cluster that has lost its quorum for good. It keeps the format of what is stored, raises it once every node reads more, and
-// ends what runs on a node that was removed.
+// Package bootstrap turns a host into a node by creating or joining a cluster. It determines which
+// cluster generation a data directory belongs to before the agent opens it, and re-forms a cluster
+// that has permanently lost quorum. It also tracks the stored format, raises it once every node
+// supports a newer one, and stops the Pods on a removed node.
 package bootstrap
 
-// An UsageError says that the configuration cannot work as it stands.
+// UsageError reports a configuration that cannot work until the user changes it.
 type UsageError struct{ Text, Hint string }
 
 func (e *UsageError) Error() string { return e.Text }

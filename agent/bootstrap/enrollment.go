@@ -17,34 +17,34 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// An Enrollment makes a machine a node: of the cluster that it is in, of a new one, or of
-// one that it joins.
+// Enrollment establishes a node's identity by resuming its membership, creating a cluster or
+// joining one.
 type Enrollment struct {
 	DataDir   string
 	Name      string
-	Advertise netip.AddrPort // how others reach this machine
-	Format    uint32         // newest that this build reads
+	Advertise netip.AddrPort // address at which other nodes reach this one
+	Format    uint32         // newest format that this build reads
 
-	Init  bool     // make a new cluster, unless one of Join is in one
-	Join  []string // ip:port of machines of the cluster to join
-	Token string   // to join with
+	Init  bool     // create a cluster, unless a host in Join already has one
+	Join  []string // ip:port of nodes of the cluster to join
+	Token string   // join token
 
 	Dial   identity.DialFunc
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// IdentityDir is where a data directory keeps who its node is.
+// IdentityDir returns the directory in dataDir that holds the node's identity.
 func IdentityDir(dataDir string) string { return filepath.Join(dataDir, "identity") }
 
-// Joined tells whether the machine of a data directory is in a cluster already, and so
-// needs to be told nothing to resume.
+// Joined reports whether the node in dataDir already belongs to a cluster, in which case it needs
+// no flags to resume.
 func Joined(dataDir string) bool {
 	_, err := identity.Load(IdentityDir(dataDir))
 	return err == nil
 }
 
-// Check refuses what cannot work, without changing anything.
+// Check validates the configuration without changing anything.
 func (e *Enrollment) Check() error {
 	if err := CheckFormat(e.DataDir, e.Format); err != nil {
 		return err
@@ -57,19 +57,19 @@ func (e *Enrollment) Check() error {
 		return err
 	case !e.Init && len(e.Join) == 0:
 		return &UsageError{
-			Text: "this machine is in no cluster yet: say whether to make one or to join one",
-			Hint: "\"skeind run --init\" on the first machine, \"skeind run --join ADDRESS --token TOKEN\" on every other",
+			Text: "this host is not in a cluster yet; create one or join one",
+			Hint: `use "skeind run --init" on the first node and "skeind run --join ADDRESS --token TOKEN" on the others`,
 		}
 	case e.Init:
 		return nil
 	case e.Token == "":
-		return &UsageError{Text: "joining takes a token", Hint: hintToken}
+		return &UsageError{Text: "a token is required to join a cluster", Hint: hintToken}
 	}
 	return checkToken(e.Token, time.Now())
 }
 
-// Identity returns who this node is: what it was, the first node of a new cluster, or a
-// newcomer to another. Join is then where it has found that cluster.
+// Identity loads the node's identity, or obtains one by creating or joining a cluster. If Init
+// finds an existing cluster, Identity sets e.Join to the addresses that responded.
 func (e *Enrollment) Identity(ctx context.Context) (*identity.Identity, error) {
 	if err := e.Check(); err != nil {
 		return nil, err
@@ -87,17 +87,17 @@ func (e *Enrollment) Identity(ctx context.Context) (*identity.Identity, error) {
 	}
 }
 
-// create makes the first node of a new cluster. Its CA waits, sealed, in a file until
-// [Seed.Write] has put it into the log.
+// create generates the identity of a new cluster's first node. The sealed CA key is stored in a
+// file until [Seed.Write] commits it to the Raft log.
 func (e *Enrollment) create() (*identity.Identity, error) {
 	dir, now := IdentityDir(e.DataDir), e.Now()
 	key, err := identity.EnsureKey(dir, rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make this node's key: %w", err)
+		return nil, fmt.Errorf("create node key: %w", err)
 	}
 	ca, err := identity.NewAuthority(uuid.NewString(), now, rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make the cluster's CA: %w", err)
+		return nil, fmt.Errorf("create cluster CA: %w", err)
 	}
 	cert, err := ca.Sign(key.Public(), e.Name, now)
 	if err != nil {
@@ -115,7 +115,7 @@ func (e *Enrollment) create() (*identity.Identity, error) {
 		return nil, fmt.Errorf("seal the cluster's CA: %w", err)
 	}
 	if err := atomicfile.Write(seedFile(e.DataDir), sealed); err != nil {
-		return nil, fmt.Errorf("keep the cluster's CA: %w", err)
+		return nil, fmt.Errorf("save the cluster's CA: %w", err)
 	}
 	return identity.Create(dir, identity.Material{
 		Name: e.Name, ClusterID: ca.ClusterID(), Key: key, Certificate: cert, CA: ca.Certificate(),

@@ -19,27 +19,26 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// The cluster's format is the newest that may be written. It is raised when every
-// node reads more, and never lowered: until then a node can go back to the build
-// that it had. It stands on the Keyring, which every build follows, and beside
-// the data of every node, so that a build that is too old for it finds out before
-// it reads anything else.
+// The cluster's format is the newest stored format that may be written. It is raised once every
+// node supports a newer one, and is never lowered. Until it is raised, a node can be downgraded to
+// its previous build. The format is recorded on the Keyring, which every build follows, and in each
+// data directory, so that an older build detects it before reading anything else.
 const (
 	FormatAnnotation = "skein.dev/format"
 	formatFile       = "format"
-	firstFormat      = object.FormatReleased // where nothing says otherwise
-	raiseEvery       = 5 * time.Second
+	firstFormat      = object.FormatReleased // assumed if no format is recorded
+	raiseInterval    = 5 * time.Second
 )
 
-// tooNew refuses to touch what a newer build may have written.
-func tooNew(what string, have, reads uint32) error {
+// formatTooNewError returns the error for data that a newer build may have written.
+func formatTooNewError(source string, current, supported uint32) error {
 	return &UsageError{
-		Text: fmt.Sprintf("%s has format %d, and this build reads up to %d", what, have, reads),
-		Hint: "use the newer build again: a format that was raised is never lowered",
+		Text: fmt.Sprintf("%s has format %d, but this build supports only up to format %d", source, current, supported),
+		Hint: "use the newer build again; the format cannot be downgraded",
 	}
 }
 
-// dataFormat is the format of a data directory.
+// dataFormat returns the format of a data directory.
 func dataFormat(dir string) (uint32, error) {
 	path := filepath.Join(dir, formatFile)
 	text, err := os.ReadFile(path)
@@ -52,38 +51,38 @@ func dataFormat(dir string) (uint32, error) {
 	return parseFormat(path, strings.TrimSpace(string(text)))
 }
 
-func parseFormat(what, text string) (uint32, error) {
+func parseFormat(source, text string) (uint32, error) {
 	n, err := strconv.ParseUint(text, 10, 32)
 	if err != nil || n < firstFormat {
-		return 0, fmt.Errorf("%s: %q is no format", what, text)
+		return 0, fmt.Errorf("%s: invalid format %q", source, text)
 	}
 	return uint32(n), nil
 }
 
-// CheckFormat refuses a data directory that a build is too old for which reads up to a
-// format.
-func CheckFormat(dataDir string, reads uint32) error {
-	have, err := dataFormat(dataDir)
-	if err == nil && have > reads {
-		err = tooNew(dataDir, have, reads)
+// CheckFormat returns an error if the format of dataDir is newer than supported.
+func CheckFormat(dataDir string, supported uint32) error {
+	current, err := dataFormat(dataDir)
+	if err == nil && current > supported {
+		err = formatTooNewError(dataDir, current, supported)
 	}
 	return err
 }
 
-// A Format is the cluster's, as one node keeps and raises it.
+// Format tracks and raises the cluster's stored format on one node.
 type Format struct {
-	Name    string // of this node
+	Name    string // this node's name
 	DataDir string
-	Newest  uint32 // that this build reads and writes
+	Newest  uint32 // newest format that this build reads and writes
 	Raft    *consensus.Node
 	Replica *consensus.Replica
-	Write   func(func() error) error // does what writes to the data directory
-	// ReadBy is the newest format that another node reads, if it is there.
+	Write   func(func() error) error // wraps writes to the data directory
+	// SupportedBy returns the newest format that another node supports, and whether that node is
+	// alive.
 	ReadBy func(node string) (format uint32, alive bool)
 	Logger *slog.Logger
 }
 
-// Writes is the newest format that may be written.
+// Writable returns the newest format that may be written.
 func (f *Format) Writes() uint32 {
 	format, _, err := clusterFormat(f.Raft.Store())
 	if err != nil {
@@ -92,7 +91,7 @@ func (f *Format) Writes() uint32 {
 	return min(format, f.Newest)
 }
 
-// clusterFormat is the format that a store says its cluster has.
+// clusterFormat returns the cluster's format as recorded in s.
 func clusterFormat(s *state.Store) (format uint32, ring *object.Keyring, err error) {
 	row, ok := s.Get(state.Key{Kind: object.KindKeyring, Name: object.KeyringName})
 	if !ok {
@@ -109,8 +108,8 @@ func clusterFormat(s *state.Store) (format uint32, ring *object.Keyring, err err
 	return format, ring, err
 }
 
-// Keep notes beside the data which format the cluster has, and ends an
-// agent that is too old for it: a newcomer, or one that was away.
+// Persist records the cluster's format in the data directory. It returns a fatal error if this
+// build is too old for that format, which can happen on a node that just joined or was offline.
 func (f *Format) Keep() error {
 	format, _, err := clusterFormat(f.Replica.Store())
 	if err != nil {
@@ -118,60 +117,59 @@ func (f *Format) Keep() error {
 		return nil
 	}
 	if format > f.Newest {
-		return tooNew("the cluster", format, f.Newest)
+		return formatTooNewError("the cluster", format, f.Newest)
 	}
-	if have, err := dataFormat(f.DataDir); err != nil || format <= have {
+	if current, err := dataFormat(f.DataDir); err != nil || format <= current {
 		return err
 	}
 	path := filepath.Join(f.DataDir, formatFile)
 	err = f.Write(func() error { return atomicfile.Write(path, []byte(strconv.FormatUint(uint64(format), 10)+"\n")) })
 	if err != nil {
-		return fmt.Errorf("keep the format of the data directory: %w", err)
+		return fmt.Errorf("save the format of the data directory: %w", err)
 	}
 	f.Logger.Info("format raised", "format", format)
 	return nil
 }
 
-// Raise raises the cluster's format, while this node leads, once every
-// node is there and reads a newer one, and did so when it was looked at before:
-// a machine that is off, or has another build, may not be known to be so yet.
+// Raise runs on the leader. It raises the cluster's format once every node is alive and supports a
+// newer one in two consecutive polls. One poll is not enough, because gossip may not have noticed
+// yet that a node went down or changed its build.
 func (f *Format) Raise(ctx context.Context, _ uint64) error {
-	again := time.NewTicker(raiseEvery)
-	defer again.Stop()
-	for before := uint32(0); ; {
+	ticker := time.NewTicker(raiseInterval)
+	defer ticker.Stop()
+	for previous := uint32(0); ; {
 		format, ring, err := clusterFormat(f.Raft.Store())
 		if err == nil && format >= f.Newest {
 			return nil
 		}
-		now := f.readByAll()
-		if both := min(now, before); err == nil && ring != nil && both > format {
-			err = f.write(ctx, ring, both)
+		latest := f.supportedByAll()
+		if stable := min(latest, previous); err == nil && ring != nil && stable > format {
+			err = f.write(ctx, ring, stable)
 		}
-		before = now
+		previous = latest
 		if err != nil {
-			f.Logger.Warn("cannot raise the format", "err", err) // it is tried again
+			f.Logger.Warn("cannot raise the format", "err", err) // retried at the next tick
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-again.C:
+		case <-ticker.C:
 		}
 	}
 }
 
-// readByAll is the newest format that all nodes read, 0 while one of them
-// is not there to be asked.
-func (f *Format) readByAll() uint32 {
+// supportedByAll returns the newest format that all nodes support, or 0 if any node is unreachable.
+func (f *Format) supportedByAll() uint32 {
 	all := f.Newest
 	for _, row := range f.Raft.Store().List(object.KindNode, "", "") {
 		if row.Key.Name == f.Name {
 			continue
 		}
-		reads, alive := f.ReadBy(row.Key.Name)
+		supported, alive := f.ReadBy(row.Key.Name)
 		if !alive {
 			return 0
 		}
-		all = min(all, reads)
+		all = min(all, supported)
 	}
 	return all
 }
@@ -189,38 +187,38 @@ func (f *Format) write(ctx context.Context, ring *object.Keyring, format uint32)
 	return err
 }
 
-// HeldBack names the nodes for which the cluster's format is not raised to the newest that
-// one of them reads, "" if it is.
+// HeldBack returns a message that names the nodes that block raising the format to the newest one
+// that any node supports. It returns "" if there are none.
 func (f *Format) HeldBack() string {
-	have, _, err := clusterFormat(f.Replica.Store())
+	current, _, err := clusterFormat(f.Replica.Store())
 	if err != nil {
 		return ""
 	}
 	newest := f.Newest
-	reads := map[string]uint32{f.Name: f.Newest} // 0: it is away
+	supported := map[string]uint32{f.Name: f.Newest} // 0 means unreachable
 	rows := f.Replica.Store().List(object.KindNode, "", "")
 	for _, row := range rows {
 		if row.Key.Name == f.Name {
 			continue
 		}
 		if format, alive := f.ReadBy(row.Key.Name); alive {
-			reads[row.Key.Name], newest = format, max(newest, format)
+			supported[row.Key.Name], newest = format, max(newest, format)
 		}
 	}
-	if have >= newest {
+	if current >= newest {
 		return ""
 	}
 	var nodes []string
 	for _, row := range rows {
-		switch format := reads[row.Key.Name]; {
+		switch format := supported[row.Key.Name]; {
 		case format == 0:
-			nodes = append(nodes, row.Key.Name+" is away")
+			nodes = append(nodes, row.Key.Name+" is unreachable")
 		case format < newest:
-			nodes = append(nodes, fmt.Sprintf("%s reads format %d", row.Key.Name, format))
+			nodes = append(nodes, fmt.Sprintf("%s supports format %d", row.Key.Name, format))
 		}
 	}
 	if len(nodes) == 0 {
-		return "" // it is raised in a moment
+		return "" // about to be raised
 	}
-	return fmt.Sprintf("what is new in format %d waits until every node reads it: %s", newest, strings.Join(nodes, ", "))
+	return fmt.Sprintf("features of format %d are disabled until every node supports it: %s", newest, strings.Join(nodes, ", "))
 }

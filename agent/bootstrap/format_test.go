@@ -22,17 +22,17 @@ func TestEachNodeNamesThoseThatHoldTheFormatBack(t *testing.T) {
 		want   string
 	}{
 		{firstFormat, map[string]uint32{"n2": firstFormat, "n3": firstFormat}, ""},
-		{next, map[string]uint32{"n2": next, "n3": next}, ""}, // it is raised in a moment
-		{next, map[string]uint32{"n2": firstFormat, "n3": next}, "what is new in format 5 waits until every node reads it: n2 reads format 4"},
-		{firstFormat, map[string]uint32{"n2": next, "n3": next}, "what is new in format 5 waits until every node reads it: n1 reads format 4"},
-		{firstFormat, map[string]uint32{"n2": next}, "what is new in format 5 waits until every node reads it: n1 reads format 4, n3 is away"},
+		{next, map[string]uint32{"n2": next, "n3": next}, ""}, // about to be raised
+		{next, map[string]uint32{"n2": firstFormat, "n3": next}, "features of format 5 are disabled until every node supports it: n2 supports format 4"},
+		{firstFormat, map[string]uint32{"n2": next, "n3": next}, "features of format 5 are disabled until every node supports it: n1 supports format 4"},
+		{firstFormat, map[string]uint32{"n2": next}, "features of format 5 are disabled until every node supports it: n1 supports format 4, n3 is unreachable"},
 	} {
 		f := Format{Name: "n1", Newest: tt.own, Replica: replica, ReadBy: func(node string) (uint32, bool) {
 			format, alive := tt.others[node]
 			return format, alive
 		}}
 		if got := f.HeldBack(); got != tt.want {
-			t.Errorf("n1 reads %d, others %v: got %q, want %q", tt.own, tt.others, got, tt.want)
+			t.Errorf("n1 supports %d, others %v: got %q, want %q", tt.own, tt.others, got, tt.want)
 		}
 	}
 }

@@ -12,85 +12,83 @@ import (
 	"github.com/skein-dev/skein/consensus"
 )
 
-// What the data directory keeps of the cluster's generation. The file beside the
-// stores is the newest generation that this node ever heard of, and it never obeys an
-// older one again; the file among them is that of the log that they hold.
+// Files that record the cluster generation. GenerationFile in the data directory holds the newest
+// generation that this node has ever seen; the node never accepts an older one again.
+// GenerationFile in RaftDir holds the generation of the Raft log stored there.
 const (
 	GenerationFile = "cluster-epoch"
 	RaftDir        = "raft"
-	reformedDir    = "raft.reformed" // of a recovery, until it is complete
+	reformedDir    = "raft.reformed" // stores of a recovery in progress
 )
 
-func asideDir(e identity.Generation) string {
+func archiveDir(e identity.Generation) string {
 	return RaftDir + ".epoch-" + strconv.FormatUint(e.Number, 10)
 }
 
-// SettleGeneration makes this node speak for the newest generation that it knows. A log of
-// an older generation is put aside: what it holds is no longer valid, and its
-// holder is a newcomer.
+// ResolveGeneration sets id to the newest generation that this node has seen. A Raft log from an
+// older generation is no longer valid, so it is archived and the node starts with an empty one.
 func SettleGeneration(dataDir string, id *identity.Identity) (identity.Generation, error) {
 	fence := filepath.Join(dataDir, GenerationFile)
 	if err := FinishReform(dataDir, id); err != nil {
 		return identity.Generation{}, err
 	}
-	epoch, err := id.LoadGeneration(fence)
+	gen, err := id.LoadGeneration(fence)
 	if err != nil {
-		return epoch, err
+		return gen, err
 	}
 	raft := filepath.Join(dataDir, RaftDir)
-	own, err := id.LoadGeneration(filepath.Join(raft, GenerationFile))
+	logGen, err := id.LoadGeneration(filepath.Join(raft, GenerationFile))
 	if err != nil {
-		return epoch, err
+		return gen, err
 	}
 	switch {
-	case own.Newer(epoch): // the power failed in the middle of a recovery
-		epoch = own
-		if err := identity.SaveGeneration(fence, epoch); err != nil {
-			return epoch, fmt.Errorf("keep the cluster's generation: %w", err)
+	case logGen.Newer(gen): // a recovery was interrupted by a power failure
+		gen = logGen
+		if err := identity.SaveGeneration(fence, gen); err != nil {
+			return gen, fmt.Errorf("save cluster generation: %w", err)
 		}
-	case epoch.Newer(own):
-		if err := putAside(dataDir, own); err != nil {
-			return epoch, err
+	case gen.Newer(logGen):
+		if err := archiveLog(dataDir, logGen); err != nil {
+			return gen, err
 		}
 		if err := os.MkdirAll(raft, 0o700); err != nil {
-			return epoch, fmt.Errorf("begin an empty log: %w", err)
+			return gen, fmt.Errorf("create empty Raft log: %w", err)
 		}
-		if err := identity.SaveGeneration(filepath.Join(raft, GenerationFile), epoch); err != nil {
-			return epoch, fmt.Errorf("keep the cluster's generation: %w", err)
+		if err := identity.SaveGeneration(filepath.Join(raft, GenerationFile), gen); err != nil {
+			return gen, fmt.Errorf("save cluster generation: %w", err)
 		}
 	}
-	id.SetGeneration(epoch)
-	return epoch, nil
+	id.SetGeneration(gen)
+	return gen, nil
 }
 
-// putAside takes the stores of an older generation out of the way. One of each generation
-// is kept, for a person who misses something.
-func putAside(dataDir string, own identity.Generation) error {
-	raft, aside := filepath.Join(dataDir, RaftDir), filepath.Join(dataDir, asideDir(own))
+// archiveLog moves the stores of an older generation out of the way. One archive is kept per
+// generation, so that the user can retrieve lost data.
+func archiveLog(dataDir string, logGen identity.Generation) error {
+	raft, archive := filepath.Join(dataDir, RaftDir), filepath.Join(dataDir, archiveDir(logGen))
 	if _, err := os.Stat(raft); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := os.RemoveAll(aside); err != nil {
-		return fmt.Errorf("remove an older log: %w", err)
+	if err := os.RemoveAll(archive); err != nil {
+		return fmt.Errorf("remove archived Raft log: %w", err)
 	}
-	if err := os.Rename(raft, aside); err != nil {
-		return fmt.Errorf("put the log of an older generation aside: %w", err)
+	if err := os.Rename(raft, archive); err != nil {
+		return fmt.Errorf("archive Raft log of older generation: %w", err)
 	}
 	return consensus.SyncDirs(dataDir)
 }
 
-// FinishReform completes a recovery that was cut off between its two renames:
-// its stores are whole once the generation lies among them. Those that are not are
-// removed.
+// FinishReform completes a recovery that was interrupted between its two renames. The new stores
+// are complete once they contain a generation file. Incomplete stores are deleted.
 func FinishReform(dataDir string, id *identity.Identity) error {
 	fresh := filepath.Join(dataDir, reformedDir)
-	epoch, err := id.LoadGeneration(filepath.Join(fresh, GenerationFile))
+	gen, err := id.LoadGeneration(filepath.Join(fresh, GenerationFile))
 	if err != nil {
 		return err
 	}
 	raft := filepath.Join(dataDir, RaftDir)
 	_, serr := os.Stat(raft)
-	if epoch.Number == 0 || serr == nil {
+	if gen.Number == 0 || serr == nil {
 		if err := os.RemoveAll(fresh); err != nil {
 			return fmt.Errorf("remove an unfinished recovery: %w", err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// NextIncarnation is a number that grows with every start of this agent, also when
-// the clock went back meanwhile.
+// NextIncarnation returns a number that increases with every agent start, even if the clock went
+// backward.
 func NextIncarnation(dir string, now time.Time) (uint64, error) {
 	path := filepath.Join(dir, "epoch")
 	last := uint64(0)
@@ -20,7 +20,7 @@ func NextIncarnation(dir string, now time.Time) (uint64, error) {
 	switch {
 	case err == nil:
 		if last, err = strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64); err != nil {
-			last = 0 // damaged; the clock will do
+			last = 0 // corrupt; fall back to the clock
 		}
 	case !errors.Is(err, os.ErrNotExist):
 		return 0, err

@@ -17,18 +17,18 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-const hintToken = "make one on a machine of the cluster with \"skein token create\""
+const hintToken = `run "skein token create" on a node of the cluster to get a token`
 
 const (
-	joinTimeout  = 15 * time.Second // for one node to answer a join request
-	seekPatience = 3 * time.Second  // for the others to say whether there is a cluster
+	joinTimeout      = 15 * time.Second // for one node to answer a join request
+	discoveryTimeout = 3 * time.Second  // for discovering an existing cluster
 
 	// Bounds of the backoff between attempts to join.
 	minJoinBackoff = 250 * time.Millisecond
 	maxJoinBackoff = 8 * time.Second
 )
 
-// checkToken refuses a token that will never let a machine in.
+// checkToken rejects a token that can never be used to join.
 func checkToken(text string, now time.Time) error {
 	token, err := identity.ParseToken(text)
 	if err == nil && token.Person {
@@ -43,69 +43,69 @@ func checkToken(text string, now time.Time) error {
 	return nil
 }
 
-func (e *Enrollment) newcomer() (identity.Newcomer, error) {
+func (e *Enrollment) joiner() (identity.Newcomer, error) {
 	key, err := identity.EnsureKey(IdentityDir(e.DataDir), rand.Reader)
 	if err != nil {
-		return identity.Newcomer{}, fmt.Errorf("make this node's key: %w", err)
+		return identity.Newcomer{}, fmt.Errorf("create node key: %w", err)
 	}
 	return identity.Newcomer{Name: e.Name, Advertise: e.Advertise.String(), Key: key, Dial: e.Dial, Now: e.Now}, nil
 }
 
-// initialize makes a new cluster, unless a machine that this one knows of is in one: its
-// disk may be new, and the cluster still there.
+// initialize creates a cluster, unless a known host already belongs to one. This host may have a
+// new disk while its cluster still exists.
 func (e *Enrollment) initialize(ctx context.Context) (*identity.Identity, error) {
 	others, err := identity.Remembered(e.DataDir)
 	if err != nil {
-		return nil, fmt.Errorf("read where the cluster was: %w", err)
+		return nil, fmt.Errorf("read saved cluster addresses: %w", err)
 	}
 	others = append(slices.Clone(e.Join), others...)
 	if len(others) == 0 {
 		return e.create()
 	}
-	self, err := e.newcomer()
+	self, err := e.joiner()
 	if err != nil {
 		return nil, err
 	}
-	there := e.seek(ctx, self, others)
-	if len(there) == 0 {
-		e.Logger.Info("no other machine is in a cluster: this one begins it", "asked", others)
+	found := e.discover(ctx, self, others)
+	if len(found) == 0 {
+		e.Logger.Info("no existing cluster found, creating one", "asked", others)
 		return e.create()
 	}
 	if e.Token == "" {
 		return nil, &UsageError{
-			Text: fmt.Sprintf("%s is in a cluster already, and this machine was about to make a second one", there[0]),
-			Hint: "to join it, remove the old node there (\"skein node rm " + e.Name + "\") and give a token (\"skein token create\") with --token",
+			Text: fmt.Sprintf("%s already belongs to a cluster; refusing to create a second one", found[0]),
+			Hint: `to join it, remove the old node from that cluster ("skein node rm ` + e.Name + `") and pass a token ("skein token create") with --token`,
 		}
 	}
-	e.Logger.Info("there is a cluster already: this machine joins it", "by", there)
-	e.Join = there
+	e.Logger.Info("found an existing cluster, joining it", "by", found)
+	e.Join = found
 	return e.join(ctx)
 }
 
-// seek returns which of some addresses a node of a cluster answers at.
-func (e *Enrollment) seek(ctx context.Context, self identity.Newcomer, addrs []string) []string {
-	ctx, cancel := context.WithTimeout(ctx, seekPatience)
+// discover returns the addresses in addrs at which a cluster node responds.
+func (e *Enrollment) discover(ctx context.Context, self identity.Newcomer, addrs []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	errs := make([]error, len(addrs))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		all.Go(func() { errs[i] = self.Seek(ctx, addr) })
+		wg.Go(func() { errs[i] = self.Seek(ctx, addr) })
 	}
-	all.Wait()
-	var there []string
+	wg.Wait()
+	var found []string
 	for i, addr := range addrs {
 		if errs[i] == nil && addr != e.Advertise.String() {
-			there = append(there, addr)
+			found = append(found, addr)
 		}
 	}
-	return there
+	return found
 }
 
 // join joins the cluster through one of the nodes in e.Join. It retries until it succeeds, ctx is
 // done, or the cluster refuses permanently, in which case the error is a [UsageError]. The token's
 // expiry is such a refusal.
 func (e *Enrollment) join(ctx context.Context) (*identity.Identity, error) {
-	self, err := e.newcomer()
+	self, err := e.joiner()
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (e *Enrollment) tryJoin(ctx context.Context, request joinFunc) (*skeinv1.Jo
 		if err == nil {
 			return res, nil
 		}
-		if refused := turnedAway(err); refused != nil {
+		if refused := permanentJoinError(err); refused != nil {
 			return nil, refused // The other nodes would refuse too.
 		}
 		var authority *identity.AuthorityError
@@ -172,9 +172,9 @@ func (e *Enrollment) tryJoin(ctx context.Context, request joinFunc) (*skeinv1.Jo
 	return nil, errors.Join(errs...)
 }
 
-// turnedAway is why a cluster will not let this machine in whenever it asks; nil
-// where that is not the trouble.
-func turnedAway(err error) error {
+// permanentJoinError converts err to a UsageError if retrying the join cannot help. Otherwise it
+// returns nil.
+func permanentJoinError(err error) error {
 	var expired *identity.ExpiredError
 	if errors.Is(err, identity.ErrTokenMalformed) || errors.Is(err, identity.ErrTokenKind) || errors.As(err, &expired) {
 		return &UsageError{Text: "join: " + err.Error(), Hint: hintToken}

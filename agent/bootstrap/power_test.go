@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// powerDir makes this program do what an agent does with its files, in a
-// directory, instead of the tests.
+// powerDir is an environment variable. If it is set, the test binary performs an agent's file
+// operations in that directory instead of running the tests.
 const powerDir = "SKEIN_POWER_DIR"
 
 func TestMain(m *testing.M) {
@@ -37,11 +37,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-var powerPast = time.UnixMilli(1000) // so that the epochs count from there
+var powerPast = time.UnixMilli(1000) // incarnations count up from here
 
-// powerWork begins a node's key, numbers its lives, keeps how a container ended,
-// and is removed in the end. It says what is done.
-func powerWork(dir string, said io.Writer) error {
+// powerWork creates a node key, increments the incarnation, saves a container's exit status and
+// finally marks the node as removed. It prints each completed step to acked.
+func powerWork(dir string, acked io.Writer) error {
 	if err := consensus.SyncDirs(dir); err != nil {
 		return err
 	}
@@ -49,58 +49,58 @@ func powerWork(dir string, said io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(said, "key %x\n", key)
+	fmt.Fprintf(acked, "key %x\n", key)
 	for range 3 {
 		boot, err := NextIncarnation(dir, powerPast)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintln(said, "boot", boot)
+		fmt.Fprintln(acked, "boot", boot)
 		if err := atomicfile.Write(filepath.Join(dir, "exit"), fmt.Append(nil, boot)); err != nil {
 			return err
 		}
-		fmt.Fprintln(said, "exit", boot)
+		fmt.Fprintln(acked, "exit", boot)
 	}
 	var removed *RemovedError
 	if err := MarkRemoved(dir, "n1", "n2", slog.New(slog.DiscardHandler)); !errors.As(err, &removed) {
 		return err
 	}
-	fmt.Fprintln(said, "removed")
+	fmt.Fprintln(acked, "removed")
 	return nil
 }
 
-// powerCheck compares what is left with what was said.
-func powerCheck(dir, said string) error {
-	var boot, exit, kept uint64
-	for line := range strings.Lines(said) {
-		_, _ = fmt.Sscanf(line, "boot %d", &boot) // one
-		_, _ = fmt.Sscanf(line, "exit %d", &exit) // or the other
+// powerCheck verifies that every acknowledged step survived in dir.
+func powerCheck(dir, acked string) error {
+	var boot, exit, saved uint64
+	for line := range strings.Lines(acked) {
+		_, _ = fmt.Sscanf(line, "boot %d", &boot) // at most one of the two matches
+		_, _ = fmt.Sscanf(line, "exit %d", &exit)
 	}
-	_, key, promised := strings.Cut(said, "key ")
+	_, key, promised := strings.Cut(acked, "key ")
 	key, _, _ = strings.Cut(key, "\n")
 	got, err := identity.EnsureKey(filepath.Join(dir, "identity"), rand.Reader)
 	if err != nil {
 		return err
 	}
 	if promised && hex.EncodeToString(got) != key {
-		return errors.New("the key is another")
+		return errors.New("the key changed")
 	}
 	raw, err := os.ReadFile(filepath.Join(dir, "exit"))
 	if err != nil && (exit > 0 || !errors.Is(err, os.ErrNotExist)) {
 		return err
 	}
-	if _, err := fmt.Sscan(string(raw), &kept); err == nil && len(raw) < 4 || kept < exit || kept > boot {
-		return fmt.Errorf("the exit is %q, want %d to %d", raw, exit, boot)
+	if _, err := fmt.Sscan(string(raw), &saved); err == nil && len(raw) < 4 || saved < exit || saved > boot {
+		return fmt.Errorf("got exit %q, want %d to %d", raw, exit, boot)
 	}
 	next, err := NextIncarnation(dir, powerPast)
 	if err != nil {
 		return err
 	}
 	if next <= boot || next > max(1002, boot+2) {
-		return fmt.Errorf("after life %d comes %d", boot, next)
+		return fmt.Errorf("incarnation %d is followed by %d", boot, next)
 	}
-	if strings.Contains(said, "removed") && !Removed(dir) {
-		return errors.New("the node does not know that it was removed")
+	if strings.Contains(acked, "removed") && !Removed(dir) {
+		return errors.New("the removal marker was lost")
 	}
 	return nil
 }
@@ -115,34 +115,34 @@ func powerLife(t *testing.T, skip func(string) bool, env ...string) power.Life {
 	return power.Life{Args: []string{program}, Env: append(append(os.Environ(), env...), powerDir+"="+dir), Root: dir, Skip: skip}
 }
 
-// powerNoticed tells whether a check finds what was not synced.
-func powerNoticed(t *testing.T, life power.Life, check power.Check) bool {
+// powerLossDetected reports whether check detects the loss of unsynced data.
+func powerLossDetected(t *testing.T, life power.Life, check power.Check) bool {
 	t.Helper()
-	death, err := power.Run(life)
+	crash, err := power.Run(life)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return len(death.Wrong(2, check)) > 0
+	return len(crash.Wrong(2, check)) > 0
 }
 
 func TestTheFilesOfAnAgentOutliveAPowerCutAtEverySync(t *testing.T) {
-	cuts, wrong, err := power.Survives(powerLife(t, nil), 2, powerCheck)
+	cuts, failures, err := power.Survives(powerLife(t, nil), 2, powerCheck)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range wrong {
+	for _, err := range failures {
 		t.Error(err)
 	}
 	if len(cuts) < 30 {
-		t.Errorf("the power was cut at %d moments: the test shows less than it should", len(cuts))
+		t.Errorf("got %d power cuts, want at least 30", len(cuts))
 	}
-	// And it would notice.
-	for _, forgotten := range []string{".", "epoch", "exit", "identity", "key"} {
-		if !powerNoticed(t, powerLife(t, func(path string) bool {
-			return path == forgotten || forgotten == "epoch" && path == ".epoch.new" ||
-				path != "identity" && filepath.Dir(path) != "." && forgotten == "key" || forgotten == "exit" && strings.Contains(path, forgotten)
+	// Verify that the check detects missing syncs.
+	for _, unsynced := range []string{".", "epoch", "exit", "identity", "key"} {
+		if !powerLossDetected(t, powerLife(t, func(path string) bool {
+			return path == unsynced || unsynced == "epoch" && path == ".epoch.new" ||
+				path != "identity" && filepath.Dir(path) != "." && unsynced == "key" || unsynced == "exit" && strings.Contains(path, unsynced)
 		}), powerCheck) {
-			t.Errorf("nobody notices that %s is not synced", forgotten)
+			t.Errorf("missing sync of %s was not detected", unsynced)
 		}
 	}
 }

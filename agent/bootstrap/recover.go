@@ -24,35 +24,35 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// askPatience is how long another voter may take to say which generation it is in.
-const askPatience = 3 * time.Second
+// voterQueryTimeout limits how long another voter may take to report its generation.
+const voterQueryTimeout = 3 * time.Second
 
-// A Recovery re-forms a cluster that has lost its quorum for good, with one
-// survivor as its only voter.
+// Recovery holds the options for re-forming a cluster that has permanently lost quorum, with one
+// surviving node as its only voter.
 type Recovery struct {
 	DataDir  string
-	PeerDirs []string // data directories of other voters, where their disks can be read here
-	Yes      bool     // go ahead; else it only shows what there is
-	Force    bool     // go ahead although another copy holds more
+	PeerDirs []string // locally readable data directories of other voters
+	Yes      bool     // re-form the cluster; otherwise only print the report
+	Force    bool     // proceed even if another log is more recent
 	Out      io.Writer
 	Logger   *slog.Logger
 }
 
-// A held is a copy of the log, and where it lies.
-type held struct {
+// voterLog is one voter's copy of the Raft log, and its location.
+type voterLog struct {
 	name, dir string
-	epoch     identity.Generation
+	gen       identity.Generation
 	copy      *consensus.Copy
 }
 
-// Recover shows what this machine's copy of the log holds, and those that were
-// named, and what may be lost; if told to it makes this node the only voter of a
-// new generation. The agent stands still meanwhile, its containers run on. Until the
-// last rename nothing of what is there is changed.
+// Recover prints a summary of this node's Raft log and of those in r.PeerDirs, and what may be
+// lost. If r.Yes is set, it then makes this node the only voter of a new generation. The agent is
+// stopped in the meantime, but its containers keep running. Existing data is not modified until the
+// final rename.
 func Recover(ctx context.Context, r Recovery) (err error) {
 	id, err := identity.Load(filepath.Join(r.DataDir, "identity"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return &UsageError{Text: r.DataDir + " holds no node of a cluster", Hint: "say with --data-dir where the agent keeps its state"}
+		return &UsageError{Text: r.DataDir + " is not the data directory of a cluster node", Hint: "specify the agent's data directory with --data-dir"}
 	}
 	if err != nil {
 		return err
@@ -69,22 +69,22 @@ func Recover(ctx context.Context, r Recovery) (err error) {
 	if err != nil {
 		return err
 	}
-	err = r.decide(ctx, id, own)
+	err = r.check(ctx, id, own)
 	if cerr := stores.Close(); err != nil || cerr != nil || !r.Yes {
 		return errors.Join(err, cerr)
 	}
 	return r.reform(id, own)
 }
 
-// open reads the copy that a data directory holds.
-func (r Recovery) open(id *identity.Identity, dataDir string) (*held, *consensus.Stores, error) {
+// open reads the Raft log in dataDir.
+func (r Recovery) open(id *identity.Identity, dataDir string) (*voterLog, *consensus.Stores, error) {
 	dir := filepath.Join(dataDir, RaftDir)
 	if _, err := os.Stat(filepath.Join(dir, "log")); err != nil {
-		return nil, nil, &UsageError{Text: dataDir + " holds no log", Hint: "only a machine that voted has one: run it there, or restore a snapshot into a new cluster"}
+		return nil, nil, &UsageError{Text: dataDir + " has no Raft log", Hint: "only voters have one; run this command on a voter, or restore a snapshot into a new cluster"}
 	}
-	f := &held{name: id.Name(), dir: dataDir}
+	f := &voterLog{name: id.Name(), dir: dataDir}
 	var err error
-	if f.epoch, err = id.LoadGeneration(filepath.Join(dir, GenerationFile)); err != nil {
+	if f.gen, err = id.LoadGeneration(filepath.Join(dir, GenerationFile)); err != nil {
 		return nil, nil, err
 	}
 	stores, err := consensus.OpenStores(dir, r.Logger)
@@ -93,7 +93,7 @@ func (r Recovery) open(id *identity.Identity, dataDir string) (*held, *consensus
 	}
 	f.copy, err = consensus.ReadCopy(stores)
 	if errors.Is(err, consensus.ErrNoCluster) {
-		err = &UsageError{Text: dataDir + " holds an empty log: this machine never voted", Hint: "run it on a machine that did, or restore a snapshot into a new cluster"}
+		err = &UsageError{Text: dataDir + " has an empty Raft log: this node was never a voter", Hint: "run this command on a voter, or restore a snapshot into a new cluster"}
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, stores.Close())
@@ -101,20 +101,21 @@ func (r Recovery) open(id *identity.Identity, dataDir string) (*held, *consensus
 	return f, stores, nil
 }
 
-// decide prints what is known, and refuses what would lose more than it must.
-func (r Recovery) decide(ctx context.Context, id *identity.Identity, own *held) error {
+// check prints the report, and returns an error if recovering here would lose more data than
+// necessary.
+func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLog) error {
 	fence, err := id.LoadGeneration(filepath.Join(r.DataDir, GenerationFile))
 	if err != nil {
 		return err
 	}
-	copies := []*held{own}
+	copies := []*voterLog{own}
 	for _, dir := range r.PeerDirs {
 		peer, err := identity.Load(filepath.Join(dir, "identity"))
 		if err != nil {
 			return fmt.Errorf("--peer-dir %s: %w", dir, err)
 		}
 		if peer.ClusterID() != id.ClusterID() {
-			return &UsageError{Text: fmt.Sprintf("--peer-dir %s is of another cluster", dir)}
+			return &UsageError{Text: fmt.Sprintf("--peer-dir %s belongs to a different cluster", dir)}
 		}
 		f, stores, err := r.open(peer, dir)
 		if err != nil {
@@ -125,18 +126,19 @@ func (r Recovery) decide(ctx context.Context, id *identity.Identity, own *held) 
 		}
 		copies = append(copies, f)
 	}
-	r.show(copies)
-	alive := r.answering(ctx, id, own)
-	if fence.Newer(own.epoch) {
-		return fmt.Errorf("the cluster was re-formed by %s at %s: this copy is of the generation before, and is of no use any more", fence.Node, fence.At.UTC().Format(time.RFC3339))
+	r.printReport(copies)
+	alive := r.countReachable(ctx, id, own)
+	if fence.Newer(own.gen) {
+		return fmt.Errorf("the cluster was re-formed by %s at %s: this Raft log belongs to an earlier generation and "+
+			"can no longer be used", fence.Node, fence.At.UTC().Format(time.RFC3339))
 	}
 	if !slices.ContainsFunc(own.copy.Members, func(m consensus.Member) bool { return m.Name == own.name && m.Voter }) {
-		return &UsageError{Text: "this machine has no vote: its copy may lack the end of the log", Hint: "run it on a machine that has one"}
+		return &UsageError{Text: "this node is not a voter, so its Raft log may be missing the latest entries", Hint: "run this command on a voter"}
 	}
 	for _, other := range copies[1:] {
-		if other.epoch.Newer(own.epoch) || other.epoch.Number == own.epoch.Number && other.copy.Further(own.copy) {
+		if other.gen.Newer(own.gen) || other.gen.Number == own.gen.Number && other.copy.Further(own.copy) {
 			if !r.Force {
-				return &UsageError{Text: fmt.Sprintf("the copy of %s holds more than this one: recover there", other.name), Hint: "--force goes on without what only it holds"}
+				return &UsageError{Text: fmt.Sprintf("the Raft log of %s is more recent than this one; recover on that node", other.name), Hint: "use --force to continue here and lose the entries that only that node has"}
 			}
 		}
 	}
@@ -147,40 +149,40 @@ func (r Recovery) decide(ctx context.Context, id *identity.Identity, own *held) 
 		}
 	}
 	if (1+alive)*2 > voters && voters > 1 && !r.Force {
-		return &UsageError{Text: "a majority of the voters answers: the cluster can go on by itself", Hint: "see why it does not with \"skein status\"; --force re-forms it all the same"}
+		return &UsageError{Text: "a majority of the voters is reachable, so the cluster can recover by itself", Hint: `run "skein status" to see why it has not; use --force to re-form it anyway`}
 	}
 	if !r.Yes {
-		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run it again with --yes.\n", own.name)
+		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run this command again with --yes.\n", own.name)
 	}
 	return nil
 }
 
-// answering asks the other voters where they were last, and counts those that
-// obey the generation of this copy.
-func (r Recovery) answering(ctx context.Context, id *identity.Identity, own *held) int {
+// countReachable queries the other voters at their last known addresses, and returns how many are
+// in the same generation as own.
+func (r Recovery) countReachable(ctx context.Context, id *identity.Identity, own *voterLog) int {
 	alive := 0
 	for _, p := range id.Peers() {
 		if !slices.ContainsFunc(own.copy.Members, func(m consensus.Member) bool { return m.Name == p.Name && m.Voter }) {
 			continue
 		}
-		ask, cancel := context.WithTimeout(ctx, askPatience)
-		word, err := id.AskGeneration(ask, p.Addr.String(), identity.TCPDialer())
+		queryCtx, cancel := context.WithTimeout(ctx, voterQueryTimeout)
+		reply, err := id.AskGeneration(queryCtx, p.Addr.String(), identity.TCPDialer())
 		cancel()
 		switch {
 		case err != nil:
-			fmt.Fprintf(r.Out, "%s does not answer at %s.\n", p.Name, p.Addr)
-		case word.Epoch.Lineage != own.epoch.Lineage:
-			fmt.Fprintf(r.Out, "%s answers at %s, and is in generation %d.\n", p.Name, p.Addr, word.Epoch.Number)
+			fmt.Fprintf(r.Out, "%s is unreachable at %s.\n", p.Name, p.Addr)
+		case reply.Epoch.Lineage != own.gen.Lineage:
+			fmt.Fprintf(r.Out, "%s is reachable at %s, but is in generation %d.\n", p.Name, p.Addr, reply.Epoch.Number)
 		default:
 			alive++
-			fmt.Fprintf(r.Out, "%s answers at %s.\n", p.Name, p.Addr)
+			fmt.Fprintf(r.Out, "%s is reachable at %s.\n", p.Name, p.Addr)
 		}
 	}
 	return alive
 }
 
-// show tells what each copy holds, and what may be missing.
-func (r Recovery) show(copies []*held) {
+// printReport prints a summary of each log, and what may be lost.
+func (r Recovery) printReport(copies []*voterLog) {
 	own := copies[0]
 	for _, f := range copies {
 		voters := []string{}
@@ -189,27 +191,27 @@ func (r Recovery) show(copies []*held) {
 				voters = append(voters, m.Name)
 			}
 		}
-		written := "not known"
+		written := "unknown"
 		if !f.copy.Written.IsZero() {
 			written = f.copy.Written.UTC().Format(time.RFC3339)
 		}
 		fmt.Fprintf(r.Out, "%s (%s)\n  last entry   %d of term %d, written %s\n  snapshot     up to %d\n  epoch        %d\n  voters       %s\n  objects      %s\n",
-			f.name, f.dir, f.copy.LastIndex, f.copy.LastTerm, written, f.copy.Snapshot, f.epoch.Number, strings.Join(voters, ", "), counts(f.copy.Store))
+			f.name, f.dir, f.copy.LastIndex, f.copy.LastTerm, written, f.copy.Snapshot, f.gen.Number, strings.Join(voters, ", "), objectCounts(f.copy.Store))
 	}
 	var unseen []string
 	for _, m := range own.copy.Members {
-		if m.Voter && !slices.ContainsFunc(copies, func(f *held) bool { return f.name == m.Name }) {
+		if m.Voter && !slices.ContainsFunc(copies, func(f *voterLog) bool { return f.name == m.Name }) {
 			unseen = append(unseen, m.Name)
 		}
 	}
-	fmt.Fprintf(r.Out, "\nWhat may be lost: changes after entry %d", own.copy.LastIndex)
+	fmt.Fprintf(r.Out, "\nChanges after entry %d may be lost", own.copy.LastIndex)
 	if len(unseen) > 0 {
-		fmt.Fprintf(r.Out, " that only %s had; they were acknowledged if a majority of the voters had them", strings.Join(unseen, " and "))
+		fmt.Fprintf(r.Out, " if they are only on %s, including acknowledged changes (those stored by a majority of the voters)", strings.Join(unseen, " and "))
 	}
-	fmt.Fprintln(r.Out, ".\nChanges before it that were never acknowledged may appear.")
+	fmt.Fprintln(r.Out, ".\nEarlier changes that were never acknowledged may take effect.")
 }
 
-func counts(store *state.Store) string {
+func objectCounts(store *state.Store) string {
 	n := map[string]int{}
 	for _, row := range store.List(state.AllKinds, "", "") {
 		n[row.Key.Kind]++
@@ -222,21 +224,21 @@ func counts(store *state.Store) string {
 	return strings.Join(out, ", ")
 }
 
-// reform writes the new generation: into stores of their own, which then take the
-// place of the old ones. Those are kept aside.
-func (r Recovery) reform(id *identity.Identity, own *held) error {
+// reform writes the new generation to new stores and then swaps them in. The old stores are
+// archived.
+func (r Recovery) reform(id *identity.Identity, own *voterLog) error {
 	now := time.Now()
-	ca, err := authority(own.copy.Store, id.SealingKey())
+	ca, err := loadAuthority(own.copy.Store, id.SealingKey())
 	if err != nil {
-		return fmt.Errorf("open the cluster's CA, which signs the new generation: %w", err)
+		return fmt.Errorf("load the cluster's CA to sign the new generation: %w", err)
 	}
-	epoch, err := identity.BeginGeneration(ca, own.epoch, own.name, now)
+	gen, err := identity.BeginGeneration(ca, own.gen, own.name, now)
 	if err != nil {
 		return err
 	}
 	keys := make([]byte, 32)
 	_, _ = rand.Read(keys) // never fails
-	txn, lost, err := afterReform(own, keys, now)
+	txn, lost, err := reformTxn(own, keys, now)
 	if err != nil {
 		return err
 	}
@@ -248,37 +250,38 @@ func (r Recovery) reform(id *identity.Identity, own *held) error {
 	if err != nil {
 		return err
 	}
-	index, err := consensus.Reform(own.copy, stores, own.name, epoch.Lineage, txn)
+	index, err := consensus.Reform(own.copy, stores, own.name, gen.Lineage, txn)
 	if err = errors.Join(err, stores.Close()); err != nil {
 		return err
 	}
-	if err := identity.SaveGeneration(filepath.Join(fresh, GenerationFile), epoch); err != nil {
+	if err := identity.SaveGeneration(filepath.Join(fresh, GenerationFile), gen); err != nil {
 		return err
 	}
-	// What follows is finished by the next start if it is cut off here.
-	if err := putAside(r.DataDir, own.epoch); err != nil {
+	// If the remaining steps are interrupted, the next start completes them.
+	if err := archiveLog(r.DataDir, own.gen); err != nil {
 		return err
 	}
 	if err := os.Rename(fresh, raft); err != nil {
-		return fmt.Errorf("put the new log in its place: %w", err)
+		return fmt.Errorf("move the new Raft log into place: %w", err)
 	}
-	if err := errors.Join(consensus.SyncDirs(r.DataDir), identity.SaveGeneration(filepath.Join(r.DataDir, GenerationFile), epoch), id.SetGossipKeys([][]byte{keys})); err != nil {
+	if err := errors.Join(consensus.SyncDirs(r.DataDir), identity.SaveGeneration(filepath.Join(r.DataDir, GenerationFile), gen), id.SetGossipKeys([][]byte{keys})); err != nil {
 		return err
 	}
-	fmt.Fprintf(r.Out, "\n%s is the only voter of generation %d, which begins with entry %d. The log as it was is in %s.\n",
-		own.name, epoch.Number, index, filepath.Join(r.DataDir, asideDir(own.epoch)))
+	fmt.Fprintf(r.Out, "\n%s is now the only voter of generation %d, which starts at entry %d. The previous Raft log is in %s.\n",
+		own.name, gen.Number, index, filepath.Join(r.DataDir, archiveDir(own.gen)))
 	if len(lost) > 0 {
-		fmt.Fprintf(r.Out, "%s count as lost: their Pods are made anew elsewhere. Should they come back, they are newcomers. If they never will: skein node rm %s\n",
+		fmt.Fprintf(r.Out, "Marked %s as lost. Pods on lost nodes are recreated elsewhere. A lost node that returns "+
+			"rejoins with an empty Raft log. To remove lost nodes permanently, run: skein node rm %s\n",
 			strings.Join(lost, " and "), strings.Join(lost, " "))
 	}
 	return nil
 }
 
-// authority opens the cluster's CA out of a store.
-func authority(store *state.Store, sealing []byte) (*identity.Authority, error) {
+// loadAuthority reads the cluster's CA from store and unseals its key.
+func loadAuthority(store *state.Store, sealing []byte) (*identity.Authority, error) {
 	row, ok := store.Get(state.Key{Kind: object.KindAuthority, Name: object.AuthorityName})
 	if !ok {
-		return nil, errors.New("the log does not hold it")
+		return nil, errors.New("not found in the Raft log")
 	}
 	obj, err := object.Decode[object.Authority](row)
 	if err != nil {
@@ -291,10 +294,10 @@ func authority(store *state.Store, sealing []byte) (*identity.Authority, error) 
 	return identity.ParseAuthority(obj.Spec.Certificate, key, rand.Reader)
 }
 
-// afterReform is what a new generation changes: another gossip key, so that nodes of
-// the old one are neither heard nor understood, and a verdict on the other
-// voters, which the operator alone can confirm.
-func afterReform(own *held, key []byte, now time.Time) (*logv1.Txn, []string, error) {
+// reformTxn returns the first transaction of a new generation and the names of the other voters.
+// The transaction replaces the gossip key, which cuts off gossip with nodes of the old generation.
+// It also marks the other voters as lost, which only the operator can confirm.
+func reformTxn(own *voterLog, key []byte, now time.Time) (*logv1.Txn, []string, error) {
 	at := metav1.Time{Time: now.Truncate(time.Second)}
 	txn := &logv1.Txn{}
 	put := func(obj object.Object, row *state.Row) error {
@@ -328,7 +331,7 @@ func afterReform(own *held, key []byte, now time.Time) (*logv1.Txn, []string, er
 		n.Status.Conditions = slices.DeleteFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady })
 		n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{
 			Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonNodeLost,
-			Message: "given up when the cluster was re-formed on " + own.name, LastHeartbeatTime: at, LastTransitionTime: at,
+			Message: "marked as lost when the cluster was re-formed on " + own.name, LastHeartbeatTime: at, LastTransitionTime: at,
 		})
 		if err := put(n, row); err != nil {
 			return nil, nil, err

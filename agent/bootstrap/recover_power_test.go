@@ -26,27 +26,27 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// powerFrom is a data directory, of which this program takes a copy that it
-// re-forms.
+// powerFrom is an environment variable that names a data directory for the test binary to copy and
+// re-form.
 const powerFrom = "SKEIN_POWER_FROM"
 
-func recoverWork(dir string, said io.Writer) error {
+func recoverWork(dir string, acked io.Writer) error {
 	if err := copySynced(os.Getenv(powerFrom), dir); err != nil {
 		return err
 	}
-	fmt.Fprintln(said, "ready")
-	if err := reformed(dir); err != nil {
+	fmt.Fprintln(acked, "ready")
+	if err := runRecover(dir); err != nil {
 		return err
 	}
-	fmt.Fprintln(said, "re-formed")
+	fmt.Fprintln(acked, "re-formed")
 	return nil
 }
 
-func reformed(dir string) error {
+func runRecover(dir string) error {
 	return Recover(context.Background(), Recovery{DataDir: dir, Yes: true, Out: io.Discard, Logger: slog.New(slog.DiscardHandler)})
 }
 
-// copySynced copies a directory, and is done when that is safe.
+// copySynced copies a directory and syncs the copy to disk.
 func copySynced(from, to string) error {
 	return filepath.WalkDir(from, func(path string, d os.DirEntry, err error) error {
 		if err != nil {
@@ -76,34 +76,34 @@ func copySynced(from, to string) error {
 	})
 }
 
-// reformCheck: there is the old log or the new one, whole; what was said to be
-// new is; and who tries again has the new one.
-func reformCheck(dir, said string) error {
-	before, err := heldIn(dir)
+// reformCheck verifies that dir holds a complete log, either the old or the new one, that an
+// acknowledged recovery left the new one, and that another recovery succeeds.
+func reformCheck(dir, acked string) error {
+	before, err := logGeneration(dir)
 	if err != nil {
 		return err
 	}
-	switch done := strings.Contains(said, "re-formed"); {
+	switch done := strings.Contains(acked, "re-formed"); {
 	case before > 1:
-		return fmt.Errorf("it is in epoch %d", before)
+		return fmt.Errorf("got generation %d, want 0 or 1", before)
 	case done && before != 1:
-		return errors.New("it was re-formed, and is in its old epoch")
+		return errors.New("recovery was acknowledged, but the log is still in the old generation")
 	}
-	if err := reformed(dir); err != nil {
-		return fmt.Errorf("another try: %w", err)
+	if err := runRecover(dir); err != nil {
+		return fmt.Errorf("retry: %w", err)
 	}
-	switch after, err := heldIn(dir); {
+	switch after, err := logGeneration(dir); {
 	case err != nil:
-		return fmt.Errorf("after another try: %w", err)
+		return fmt.Errorf("after retry: %w", err)
 	case after != before+1:
-		return fmt.Errorf("another try leads from epoch %d to %d", before, after)
+		return fmt.Errorf("retry went from generation %d to %d", before, after)
 	}
 	return nil
 }
 
-// heldIn finishes what was cut off, as an agent that starts does, and tells in
-// which epoch its log is. All objects must be in it.
-func heldIn(dir string) (epoch uint64, err error) {
+// logGeneration finishes an interrupted recovery, as a starting agent does, and returns the
+// generation of the log. It fails if any initial object is missing.
+func logGeneration(dir string) (epoch uint64, err error) {
 	id, err := identity.Load(filepath.Join(dir, "identity"))
 	if err != nil {
 		return 0, err
@@ -120,7 +120,7 @@ func heldIn(dir string) (epoch uint64, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, stores.Close()) }()
-	have, err := consensus.ReadCopy(stores)
+	logCopy, err := consensus.ReadCopy(stores)
 	if err != nil {
 		return 0, err
 	}
@@ -130,14 +130,14 @@ func heldIn(dir string) (epoch uint64, err error) {
 		{Kind: object.KindNamespace, Name: object.DefaultNamespace},
 		{Kind: object.KindNode, Name: "n1"},
 	} {
-		if _, there := have.Store.Get(key); !there {
-			return 0, fmt.Errorf("%s is not in its log of epoch %d", key, generation.Number)
+		if _, exists := logCopy.Store.Get(key); !exists {
+			return 0, fmt.Errorf("%s is missing from the log of generation %d", key, generation.Number)
 		}
 	}
 	return generation.Number, nil
 }
 
-// voterDir makes the data directory of a node that has a cluster of its own.
+// voterDir creates the data directory of a single-node cluster.
 func voterDir(t *testing.T) string {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
@@ -178,15 +178,15 @@ func voterDir(t *testing.T) string {
 		return nil
 	})
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- raft.Run(ctx) }()
+	done := make(chan error, 1)
+	go func() { done <- raft.Run(ctx) }()
 	select {
 	case err = <-seeded:
 	case <-time.After(20 * time.Second):
-		err = errors.New("nobody leads")
+		err = errors.New("no leader was elected")
 	}
 	cancel()
-	if err = errors.Join(err, <-ended, stores.Close()); err != nil {
+	if err = errors.Join(err, <-done, stores.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return e.DataDir
@@ -198,26 +198,26 @@ func TestARecoveryOutlivesAPowerCutAtEverySync(t *testing.T) {
 		t.Skip("too slow under the race detector")
 	}
 	from := powerFrom + "=" + voterDir(t)
-	var moments atomic.Int64
-	_, wrong, err := power.Survives(powerLife(t, nil, from), 2, func(dir, said string) error {
-		if !strings.Contains(said, "ready") {
+	var checked atomic.Int64
+	_, failures, err := power.Survives(powerLife(t, nil, from), 2, func(dir, acked string) error {
+		if !strings.Contains(acked, "ready") {
 			return nil
 		}
-		moments.Add(1)
-		return reformCheck(dir, said)
+		checked.Add(1)
+		return reformCheck(dir, acked)
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range wrong {
+	for _, err := range failures {
 		t.Error(err)
 	}
-	if moments.Load() < 4*20 {
-		t.Errorf("%d disks were looked at: the test shows less than it should", moments.Load())
+	if checked.Load() < 4*20 {
+		t.Errorf("checked %d disk states, want at least 80", checked.Load())
 	}
-	t.Logf("%d disks", moments.Load())
-	// And it would notice.
-	if !powerNoticed(t, powerLife(t, func(path string) bool { return strings.Contains(path, ".wal") || path == "." }, from), reformCheck) {
-		t.Error("nobody notices that nothing of the new log is synced")
+	t.Logf("checked %d disk states", checked.Load())
+	// Verify that the check detects missing syncs.
+	if !powerLossDetected(t, powerLife(t, func(path string) bool { return strings.Contains(path, ".wal") || path == "." }, from), reformCheck) {
+		t.Error("missing syncs of the new log were not detected")
 	}
 }

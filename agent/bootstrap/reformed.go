@@ -12,43 +12,43 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 )
 
-// errNewcomer ends an agent that has learned of a newer generation. Its shim starts
-// another, which enters that generation; the containers go on.
-var errNewcomer = errors.New("the cluster was re-formed without this node: starting again as a newcomer to it")
+// errNewGeneration makes the agent exit after it learns of a newer generation. The shim then starts
+// a new agent, which joins that generation. Containers keep running.
+var errNewGeneration = errors.New("the cluster was re-formed without this node; restarting to rejoin it")
 
 const (
-	wordPatience = 3 * time.Second // of one question
-	wordPause    = 2 * time.Second // between two questions to one address
+	generationQueryTimeout  = 3 * time.Second // per query
+	generationQueryInterval = 2 * time.Second // minimum time between queries to one address
 )
 
-// A GenerationWatch learns whether the cluster has been re-formed, or this node removed from
-// it, from those who refuse to speak to this node.
+// GenerationWatch queries nodes that reject this node's connections, to find out whether the
+// cluster was re-formed or this node was removed.
 type GenerationWatch struct {
 	dataDir  string
 	id       *identity.Identity
 	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
 	log      *slog.Logger
-	refusals chan string // addresses that refuse to speak to this node
+	refusals chan string // addresses that rejected a connection
 }
 
-// NewGenerationWatch returns one for a node and its data directory.
+// NewGenerationWatch returns a GenerationWatch for the node in dataDir.
 func NewGenerationWatch(dataDir string, id *identity.Identity, dial func(ctx context.Context, network, addr string) (net.Conn, error), log *slog.Logger) *GenerationWatch {
 	return &GenerationWatch{dataDir: dataDir, id: id, dial: dial, log: log, refusals: make(chan string, 16)}
 }
 
-// Refused is told of an address where a node refuses to speak to this one.
+// Refused is called when the node at addr rejects a connection from this node.
 func (w *GenerationWatch) Refused(addr string) {
 	select {
 	case w.refusals <- addr:
-	default: // it is refused again, and again doubted
+	default: // the next rejection triggers the query
 	}
 }
 
-// Run asks those who refuse, and fails if the agent must end. That the cluster was
-// re-formed it takes on no word but the CA's, that this node was removed on that of a
-// leader which the cluster has enrolled.
+// Run queries the nodes that reject connections, and returns an error if the agent must exit. It
+// accepts a new generation only if the CA signed it, and a removal only if an enrolled leader
+// reports it.
 func (w *GenerationWatch) Run(ctx context.Context, enrolled func(name string, key crypto.PublicKey) error) error {
-	asked := map[string]time.Time{}
+	lastQuery := map[string]time.Time{}
 	for {
 		var addr string
 		select {
@@ -56,16 +56,16 @@ func (w *GenerationWatch) Run(ctx context.Context, enrolled func(name string, ke
 			return nil
 		case addr = <-w.refusals:
 		}
-		if time.Since(asked[addr]) < wordPause {
+		if time.Since(lastQuery[addr]) < generationQueryInterval {
 			continue
 		}
-		if len(asked) > 1000 {
-			clear(asked)
+		if len(lastQuery) > 1000 {
+			clear(lastQuery)
 		}
-		asked[addr] = time.Now()
-		leader, err := w.ask(ctx, addr, enrolled)
+		lastQuery[addr] = time.Now()
+		leader, err := w.query(ctx, addr, enrolled)
 		if err == nil && leader != "" {
-			_, err = w.ask(ctx, leader, enrolled)
+			_, err = w.query(ctx, leader, enrolled)
 		}
 		if err != nil {
 			return err
@@ -73,32 +73,32 @@ func (w *GenerationWatch) Run(ctx context.Context, enrolled func(name string, ke
 	}
 }
 
-// ask asks one node. It returns the address of the leader where that is another,
-// and an error if this agent must end.
-func (w *GenerationWatch) ask(ctx context.Context, addr string, enrolled func(string, crypto.PublicKey) error) (leader string, err error) {
-	ask, cancel := context.WithTimeout(ctx, wordPatience)
-	word, err := w.id.AskGeneration(ask, addr, w.dial)
+// query queries one node. It returns the leader's address if the node refers to a different leader,
+// or an error if the agent must exit.
+func (w *GenerationWatch) query(ctx context.Context, addr string, enrolled func(string, crypto.PublicKey) error) (leader string, err error) {
+	queryCtx, cancel := context.WithTimeout(ctx, generationQueryTimeout)
+	reply, err := w.id.AskGeneration(queryCtx, addr, w.dial)
 	cancel()
 	if err != nil {
-		w.log.Debug("cannot learn what a node that refuses knows", "addr", addr, "err", err)
-		return "", nil // it is asked again when it refuses again
+		w.log.Debug("cannot query the generation of a node that rejected the connection", "addr", addr, "err", err)
+		return "", nil // retried at the next rejection
 	}
 	own := w.id.Generation()
-	switch epoch := word.Epoch; {
-	case epoch.Newer(own):
-		if err := identity.SaveGeneration(filepath.Join(w.dataDir, GenerationFile), epoch); err != nil {
-			w.log.Error("cannot keep the cluster's new generation", "err", err)
+	switch gen := reply.Epoch; {
+	case gen.Newer(own):
+		if err := identity.SaveGeneration(filepath.Join(w.dataDir, GenerationFile), gen); err != nil {
+			w.log.Error("cannot save the new cluster generation", "err", err)
 			return "", nil
 		}
-		w.log.Warn("the cluster was re-formed", "by", epoch.Node, "at", epoch.At, "generation", epoch.Number, "was", own.Number)
-		return "", errNewcomer
-	case epoch.Number == own.Number && epoch.Lineage != own.Lineage:
-		w.log.Error("the cluster was re-formed twice side by side: run \"skeind recover\" again where it shall go on", "addr", addr, "generation", epoch.Lineage, "own", own.Lineage)
-	case own.Newer(epoch): // what it says is no longer valid
-	case word.Removed && enrolled(word.By, word.Key) == nil:
-		return "", MarkRemoved(w.dataDir, w.id.Name(), word.By, w.log)
+		w.log.Warn("the cluster was re-formed", "by", gen.Node, "at", gen.At, "generation", gen.Number, "was", own.Number)
+		return "", errNewGeneration
+	case gen.Number == own.Number && gen.Lineage != own.Lineage:
+		w.log.Error(`the cluster was re-formed on two nodes independently; run "skeind recover" again on the node to keep`, "addr", addr, "generation", gen.Lineage, "own", own.Lineage)
+	case own.Newer(gen): // ignore replies from an older generation
+	case reply.Removed && enrolled(reply.By, reply.Key) == nil:
+		return "", MarkRemoved(w.dataDir, w.id.Name(), reply.By, w.log)
 	default:
-		return word.Leader, nil
+		return reply.Leader, nil
 	}
 	return "", nil
 }

@@ -22,49 +22,49 @@ import (
 
 func seedFile(dataDir string) string { return filepath.Join(dataDir, "authority.sealed") }
 
-// Unseeded tells that the node of a data directory has made a cluster, but has not put
-// its CA into the log yet.
+// Unseeded reports whether the node in dataDir has created a cluster but has not yet committed the
+// CA to the Raft log.
 func Unseeded(dataDir string) bool {
 	_, err := os.Stat(seedFile(dataDir))
 	return err == nil
 }
 
-// A Seed is what the log of a new cluster begins with.
+// Seed describes the initial objects of a new cluster.
 type Seed struct {
 	DataDir  string
 	Identity *identity.Identity
-	Format   uint32 // newest that this build reads and writes
+	Format   uint32 // newest format that this build reads and writes
 	Raft     *consensus.Node
-	// Node makes the object of the first node.
+	// Node builds the first Node object.
 	Node func(uid string, now time.Time) *corev1.Node
-	// Pool are the addresses of the first AddressPool; none: there is none.
+	// Pool lists the addresses of the default AddressPool. If it is empty, no pool is created.
 	Pool []string
-	// Made is called once, when the cluster is there.
+	// OnCreated is called once, after the initial objects are committed.
 	Made func(context.Context)
 	Now  func() time.Time
 }
 
-// Write writes the seed into the log of a new cluster. It is a duty of every term, and
-// does nothing once it is done.
+// Write commits the initial objects of a new cluster. It runs at the start of every leader term,
+// and does nothing once it has succeeded.
 func (s *Seed) Write(ctx context.Context, _ uint64) error {
 	if !Unseeded(s.DataDir) {
 		return nil
 	}
-	made, err := s.write(ctx)
+	created, err := s.write(ctx)
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the term is over; the next one tries again
+			return nil //nolint:nilerr // leadership was lost; the next term retries
 		}
 		return err
 	}
-	if made {
+	if created {
 		s.Made(ctx)
 	}
 	return os.Remove(seedFile(s.DataDir))
 }
 
-// write writes the first objects, unless they are there.
-func (s *Seed) write(ctx context.Context) (made bool, err error) {
+// write commits the initial objects that do not exist yet.
+func (s *Seed) write(ctx context.Context) (created bool, err error) {
 	sealed, err := os.ReadFile(seedFile(s.DataDir))
 	if err != nil {
 		return false, fmt.Errorf("read the cluster's CA: %w", err)
@@ -73,7 +73,7 @@ func (s *Seed) write(ctx context.Context) (made bool, err error) {
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Name: name, UID: types.UID(uuid.NewString()), CreationTimestamp: now}
 	}
-	ringMeta := meta(object.KeyringName) // a new cluster has no node with an older build
+	ringMeta := meta(object.KeyringName) // a new cluster has no older builds
 	ringMeta.Annotations = map[string]string{FormatAnnotation: strconv.FormatUint(uint64(s.Format), 10)}
 	objects := []object.Object{
 		&object.Authority{ObjectMeta: meta(object.AuthorityName), Spec: object.AuthoritySpec{Certificate: s.Identity.CA(), SealedKey: sealed}},
@@ -86,7 +86,7 @@ func (s *Seed) write(ctx context.Context) (made bool, err error) {
 	}
 	txn := &logv1.Txn{}
 	for _, obj := range objects {
-		if _, there := s.Raft.Store().Get(object.KeyOf(obj)); there {
+		if _, exists := s.Raft.Store().Get(object.KeyOf(obj)); exists {
 			continue
 		}
 		op, err := object.Put(obj, 0)
@@ -99,7 +99,7 @@ func (s *Seed) write(ctx context.Context) (made bool, err error) {
 		return false, nil
 	}
 	if _, err := s.Raft.Commit(ctx, txn); err != nil {
-		return false, fmt.Errorf("write the first objects: %w", err)
+		return false, fmt.Errorf("write initial objects: %w", err)
 	}
 	return true, nil
 }

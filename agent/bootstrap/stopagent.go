@@ -20,24 +20,23 @@ const (
 	stopPoll    = 50 * time.Millisecond
 )
 
-// stopAgent stops the agent of a shim and keeps it from being started, until
-// the function that it returns is called. Its containers run on. Where no agent
-// runs there is nothing to do but to keep one from starting.
+// stopAgent stops the agent that runs under the shim in dir, if any, and prevents the shim from
+// starting it until release is called. Containers keep running.
 func stopAgent(ctx context.Context, dir string, out io.Writer) (release func() error, err error) {
 	hold := shim.Dir(dir).Hold()
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return func() error { return nil }, nil // never ran under a shim
 	}
-	_, before := os.Stat(hold) // another program's, which will take it away
+	_, statErr := os.Stat(hold) // if it exists, another program owns and removes it
 	if err := os.WriteFile(hold, nil, 0o600); err != nil {
-		return nil, fmt.Errorf("hold the agent: %w", err)
+		return nil, fmt.Errorf("block agent restarts: %w", err)
 	}
 	release = func() error {
-		if before == nil {
+		if statErr == nil {
 			return nil
 		}
 		if err := os.Remove(hold); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("let the agent start again: %w", err)
+			return fmt.Errorf("unblock agent restarts: %w", err)
 		}
 		return nil
 	}
@@ -45,13 +44,13 @@ func stopAgent(ctx context.Context, dir string, out io.Writer) (release func() e
 	if !running {
 		return release, nil
 	}
-	fmt.Fprintf(out, "The agent (process %d) stands still meanwhile; its containers run on.\n\n", pid)
+	fmt.Fprintf(out, "Stopping the agent (process %d) until this command finishes. Its containers keep running.\n\n", pid)
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return nil, errors.Join(fmt.Errorf("stop the agent: %w", err), release())
 	}
-	for end := time.Now().Add(stopTimeout); running; _, running = runningAgent(shim.Dir(dir)) {
-		if time.Now().After(end) {
-			return nil, errors.Join(fmt.Errorf("stop the agent: process %d is still there", pid), release())
+	for deadline := time.Now().Add(stopTimeout); running; _, running = runningAgent(shim.Dir(dir)) {
+		if time.Now().After(deadline) {
+			return nil, errors.Join(fmt.Errorf("stop the agent: process %d is still running", pid), release())
 		}
 		select {
 		case <-ctx.Done():
@@ -62,8 +61,8 @@ func stopAgent(ctx context.Context, dir string, out io.Writer) (release func() e
 	return release, nil
 }
 
-// runningAgent finds the agent that a shim has started, by its process and
-// when that began.
+// runningAgent returns the PID of the agent that the shim started. It compares the process start
+// time to detect PID reuse.
 func runningAgent(dir shim.Dir) (pid int, running bool) {
 	text, err := os.ReadFile(dir.AgentState())
 	if err != nil {

@@ -13,12 +13,12 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// ErrNothingRemembered says that a data directory does not tell what the cluster was like: its node had no
-// vote, or its agent runs.
-var ErrNothingRemembered = errors.New("this node has no log of the cluster to read")
+// ErrNoLocalState is returned if the cluster state cannot be read from a data directory, because
+// the node was not a voter or its agent is running.
+var ErrNothingRemembered = errors.New("this node has no Raft log to read")
 
-// Remembered returns what a node with a vote knew of the cluster before its agent stopped, and when the last
-// of that was written. How much of its end was ever agreed on it cannot tell.
+// LastKnownState returns the cluster state that a voter had when its agent stopped, and the time of
+// the last write. The latest entries may never have been committed.
 func Remembered(dataDir string) (store *state.Store, at time.Time, err error) {
 	if _, running := runningAgent(shim.Dir(filepath.Join(dataDir, "keeper"))); running {
 		return nil, at, ErrNothingRemembered
