@@ -1,6 +1,6 @@
-// Package cluster knows who leads, who votes, and how to reach a node. It calls the
-// leader for the parts of this agent, and finds whom to follow where there is none.
-// What a leader does, and what a node does with what it hears, is left to others.
+// Package cluster tracks the leader, the voters and the addresses of nodes. It calls the leader on
+// behalf of the agent's components, and finds a node to follow when there is no leader. The
+// leader's own work, and acting on the replicated state, belong to other packages.
 package cluster
 
 import (
@@ -16,38 +16,38 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Config is what a Cluster needs from the start.
+// Config configures a Cluster.
 type Config struct {
 	Identity *identity.Identity
 	// Dial connects to a network address.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// Refused is told of an address where a node refuses to speak to this one.
+	// Refused is called when the node at addr rejects a connection from this node.
 	Refused func(addr string)
 	Logger  *slog.Logger
 }
 
-// Parts are the other parts of this agent that say who is there. They are made with
-// methods of the Cluster, and so come after it.
+// Parts are the agent components that provide membership information. They are built from methods
+// of the Cluster, so they cannot be passed to New.
 type Parts struct {
 	Raft    *consensus.Node
 	Replica *consensus.Replica
 	Gossip  Gossip
-	// Recheck looks again at who is connected to this node.
+	// Recheck verifies the peers of all open connections again.
 	Recheck func()
 }
 
-// Gossip says which nodes are there, and where.
+// Gossip provides the liveness and addresses of nodes.
 type Gossip interface {
 	Addr(name string) (netip.AddrPort, bool)
-	// Alive tells whether a node is there, if it has been heard of.
+	// Alive reports whether a node is alive, and whether gossip has seen it at all.
 	Alive(name string) (alive, known bool)
 	Changed() <-chan struct{}
-	// Refresh has it look again at who belongs to the cluster.
+	// Refresh makes gossip re-read the cluster membership.
 	Refresh()
 	LeaderChanged()
 }
 
-// Duties are what the leader does for nodes, where this one leads.
+// Duties are the services that this node provides to nodes while it is the leader.
 type Duties interface {
 	Reported(ctx context.Context, node string, req *skeinv1.ReportRequest) error
 	Released(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error)
@@ -59,9 +59,9 @@ type Duties interface {
 	EndpointsAcked(node string, index uint64)
 }
 
-// A Cluster is the cluster as this node sees it.
+// Cluster is this node's view of the cluster.
 type Cluster struct {
-	name       string // of this node
+	name       string // this node's name
 	id         *identity.Identity
 	log        *slog.Logger
 	view       *leaderView
@@ -78,7 +78,7 @@ type Cluster struct {
 	*peers
 }
 
-// New returns a Cluster that knows the voters of which this node knew when it stopped.
+// New returns a Cluster, initialized with the voters that were saved before the last shutdown.
 func New(cfg Config) *Cluster {
 	c := &Cluster{
 		name: cfg.Identity.Name(), id: cfg.Identity, log: cfg.Logger, view: newLeaderView(),
@@ -88,25 +88,25 @@ func New(cfg Config) *Cluster {
 	for _, p := range c.id.Peers() {
 		known[p.Name] = p.Addr
 	}
-	c.view.told("", known)
+	c.view.set("", known)
 	c.dialer = identity.NewDialer(c.id, c.Verify, cfg.Dial)
 	c.dialer.Refused = cfg.Refused
 	c.peers = newPeers(func(ctx context.Context, node string) (net.Conn, error) { return c.Dial(ctx, identity.ProtoNode, node) })
 	return c
 }
 
-// Connect hands over the parts, before anything runs.
+// Connect sets the components. It must be called before Run.
 func (c *Cluster) Connect(p Parts) {
 	c.raft, c.replica, c.gossip, c.recheck = p.Raft, p.Replica, p.Gossip, p.Recheck
 }
 
-// SetDuties says what this node does for others while it leads, before anything runs.
+// SetDuties sets the services that this node provides as leader. It must be called before Run.
 func (c *Cluster) SetDuties(d Duties) { c.duties = d }
 
-// Run keeps what is known of the cluster up to date, until ctx ends.
+// Run keeps the view of the cluster up to date until ctx is done.
 func (c *Cluster) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	for _, part := range []func(context.Context) error{c.watchLeader, c.doubtLeadership, c.watchPeers, c.tellSuspicions} {
+	for _, part := range []func(context.Context) error{c.watchLeader, c.pollLeader, c.watchPeers, c.sendSuspicions} {
 		group.Go(func() error { return part(ctx) })
 	}
 	return group.Wait()

@@ -17,23 +17,23 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// askPatience is how long one voter may take to say who leads.
-const askPatience = time.Second
+// leaderQueryTimeout limits how long one voter may take to name the leader.
+const leaderQueryTimeout = time.Second
 
-// Source finds a node to follow: the leader, else this node's own copy if it
-// votes and has heard a leader since it started, else any voter like that.
+// Source returns a store to follow. It prefers the leader, then this node's own store if it is a
+// voter that has been in contact with a leader since it started, then any other such voter.
 func (c *Cluster) Source(ctx context.Context) (consensus.Source, error) {
 	leader := c.raft.Leader()
-	in, votes := c.Member()
+	member, voter := c.Member()
 	switch {
 	case leader == c.name:
 		return consensus.Led{Source: c.raft.Store()}, nil
 	case leader != "":
 		return consensus.Led{Source: remote{client: c.Client(leader), node: leader}}, nil
-	case in && votes && c.raft.CaughtUp():
+	case member && voter && c.raft.CaughtUp():
 		return c.raft.Store(), nil
 	}
-	leader, last, err := c.inquire(ctx)
+	leader, last, err := c.findLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -43,14 +43,14 @@ func (c *Cluster) Source(ctx context.Context) (consensus.Source, error) {
 	if last == "" {
 		return nil, ErrNoLeader
 	}
-	return remote{client: c.Client(last), node: last}, nil // no leader: its copy is the best there is
+	return remote{client: c.Client(last), node: last}, nil // no leader; this voter's state is the best available
 }
 
-// known lists the other nodes that vote as far as this one was told or has it in
-// its log, sorted.
-func (c *Cluster) known() []string {
+// knownVoters returns the sorted names of the other voters, both those reported to this node and
+// those in its Raft log.
+func (c *Cluster) knownVoters() []string {
 	names := c.view.names()
-	members, _, _ := c.raft.Members() // none, if it never was one
+	members, _, _ := c.raft.Members() // empty if this node was never a Raft member
 	for _, m := range members {
 		if m.Voter {
 			names = append(names, m.Name)
@@ -60,51 +60,52 @@ func (c *Cluster) known() []string {
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == c.name })
 }
 
-// inquire asks one voter after the other who leads, and returns the last that
-// answered where none knows.
-func (c *Cluster) inquire(ctx context.Context) (leader, last string, err error) {
-	for _, name := range c.known() {
-		ask, cancel := context.WithTimeout(ctx, askPatience)
-		answer, err := c.Client(name).Leader(ask, &skeinv1.LeaderRequest{})
+// findLeader asks each voter in turn for the leader. It also returns the last voter that responded,
+// even if none named a leader.
+func (c *Cluster) findLeader(ctx context.Context) (leader, last string, err error) {
+	for _, name := range c.knownVoters() {
+		queryCtx, cancel := context.WithTimeout(ctx, leaderQueryTimeout)
+		resp, err := c.Client(name).Leader(queryCtx, &skeinv1.LeaderRequest{})
 		cancel()
 		if err != nil {
 			if ctx.Err() != nil {
 				return "", "", ctx.Err()
 			}
-			c.log.Debug("a voter does not answer", "node", name, "err", err)
+			c.log.Debug("voter did not respond", "node", name, "err", err)
 			continue
 		}
-		if leader := c.view.heard(c.name, answer.GetLeader(), peerAddrs(answer.GetVoters())); leader != "" {
+		if leader := c.view.recordReply(c.name, resp.GetLeader(), peerAddrs(resp.GetVoters())); leader != "" {
 			return leader, name, nil
 		}
 		last = name
 	}
-	c.view.told("", nil)
+	c.view.set("", nil)
 	return "", last, nil
 }
 
-// remote is another agent's store as something to follow.
+// remote is a consensus.Source backed by another agent's store.
 type remote struct {
 	client skeinv1connect.PeerServiceClient
 	node   string
 }
 
-// Follow streams from the other agent. A voter of an older build refuses kinds that it does not
-// know. While it is in the cluster there are none of them.
+// Follow streams changes from the other agent. A voter that runs an older build rejects kinds that
+// it does not support. Follow retries without them, which is safe because no such objects exist
+// while that voter is in the cluster.
 func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
 	return func(yield func(state.Batch, error) bool) {
 		for i := 0; ; i++ {
-			heard := i == len(newerKinds)
+			accepted := i == len(newerKinds)
 			for b, err := range r.follow(ctx, since, epoch, sels) {
-				if !heard && connect.CodeOf(err) == connect.CodePermissionDenied {
+				if !accepted && connect.CodeOf(err) == connect.CodePermissionDenied {
 					break
 				}
-				heard = true
+				accepted = true
 				if !yield(b, err) {
 					return
 				}
 			}
-			if heard {
+			if accepted {
 				return
 			}
 			sels = slices.DeleteFunc(slices.Clone(sels), func(s state.Selector) bool { return slices.Contains(newerKinds[i], s.Kind) })
@@ -112,11 +113,10 @@ func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []s
 	}
 }
 
-// networkKinds are those that make the network, as the first builds with one know them.
+// networkKinds are the kinds that the first builds with networking added.
 var networkKinds = []string{object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy}
 
-// newerKinds are left out of what is asked for, the newest first, until the other agent knows the
-// rest.
+// newerKinds are dropped from the request, newest first, until the other agent accepts it.
 var newerKinds = [][]string{{object.KindVolumeAssignment}, {object.KindAddressPool}, networkKinds}
 
 func (r remote) follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
@@ -139,15 +139,15 @@ func (r remote) follow(ctx context.Context, since uint64, epoch string, sels []s
 				yield(state.Batch{}, fmt.Errorf("follow node %s: %w", r.node, err))
 				return
 			}
-			if !yield(batch(msg), nil) {
+			if !yield(decodeBatch(msg), nil) {
 				return
 			}
 		}
 	}
 }
 
-// batch reads one frame of a stream.
-func batch(msg *skeinv1.FollowResponse) state.Batch {
+// decodeBatch converts one stream frame to a batch.
+func decodeBatch(msg *skeinv1.FollowResponse) state.Batch {
 	b := state.Batch{Index: msg.GetIndex(), Reset: msg.GetReset_(), More: msg.GetMore(), StoreID: msg.GetEpoch()}
 	for _, o := range msg.GetPuts() {
 		b.Puts = append(b.Puts, state.RowOf(o))
@@ -158,5 +158,5 @@ func batch(msg *skeinv1.FollowResponse) state.Batch {
 	return b
 }
 
-// ErrNoLeader says that there is no node to call or to follow.
-var ErrNoLeader = errors.New("nobody to follow: no leader, and no voter is known")
+// ErrNoLeader is returned when there is no node to call or follow.
+var ErrNoLeader = errors.New("no leader, and no known voter to follow")

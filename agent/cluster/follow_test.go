@@ -10,8 +10,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// FuzzFollowFrame takes in what a stream that a node follows may say. The copy
-// holds afterwards what was told, and nothing of what was deleted.
+// FuzzFollowFrame applies arbitrary follow frames. Afterward the store must contain every put and
+// none of the deleted rows.
 func FuzzFollowFrame(f *testing.F) {
 	key := &logv1.Key{Kind: "Pod", Namespace: "default", Name: "web"}
 	for _, msg := range []*skeinv1.FollowResponse{
@@ -34,25 +34,25 @@ func FuzzFollowFrame(f *testing.F) {
 		s.ApplyEntry(5, &logv1.Entry{Epoch: "e", Txns: []*logv1.Txn{{Ops: []*logv1.Op{
 			{Key: key, Change: &logv1.Op_Put{Put: &logv1.Object{Key: key, Uid: "old", Body: []byte("old")}}},
 		}}}})
-		b := batch(msg)
+		b := decodeBatch(msg)
 		s.ApplyBatch(b)
 		if s.Index() != b.Index || s.StoreID() != b.StoreID {
-			t.Fatalf("the copy is at %d of %q, its source at %d of %q", s.Index(), s.StoreID(), b.Index, b.StoreID)
+			t.Fatalf("got index %d in store %q, want %d in %q", s.Index(), s.StoreID(), b.Index, b.StoreID)
 		}
 		put := map[state.Key]bool{}
 		for _, row := range b.Puts {
 			put[row.Key] = true
 			if _, ok := s.Get(row.Key); !ok {
-				t.Fatalf("%s was told, and is not there", row.Key)
+				t.Fatalf("%s was put but is missing", row.Key)
 			}
 		}
-		for _, gone := range b.Deletes {
-			if _, ok := s.Get(gone); ok && !put[gone] {
-				t.Fatalf("%s was deleted, and is there", gone)
+		for _, deleted := range b.Deletes {
+			if _, ok := s.Get(deleted); ok && !put[deleted] {
+				t.Fatalf("%s was deleted but still exists", deleted)
 			}
 		}
 		if s.ApplyBatch(b) && len(b.Deletes) == 0 && len(put) == len(b.Puts) {
-			t.Fatal("the same frame again has changed something")
+			t.Fatal("reapplying the frame changed the store")
 		}
 	})
 }

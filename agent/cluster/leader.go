@@ -7,18 +7,18 @@ import (
 	"github.com/skein-dev/skein/consensus"
 )
 
-// Member tells whether this node takes part in raft. Its own log does not tell
-// when it was put out of it while it was away: no node sends it the entry that
-// says so. Who hears no leader therefore believes a voter that does. One whose
-// disk has made it leave raft takes no part either, until it is back.
-func (c *Cluster) Member() (in, votes bool) {
+// Member reports whether this node is a Raft member, and whether it is a voter. The local log is
+// not enough to decide: a node that was removed while offline never receives the entry that removed
+// it. A node without a leader therefore trusts a voter that has one. A node that left Raft because
+// of a disk failure is not a member until it returns.
+func (c *Cluster) Member() (member, voter bool) {
 	members, _, err := c.raft.Members()
 	if err != nil {
 		return false, false
 	}
 	for _, m := range members {
 		if m.Name == c.name {
-			if c.raft.Leader() == "" && (c.view.refused() || c.raft.Away()) {
+			if c.raft.Leader() == "" && (c.view.isRemoved() || c.raft.Away()) {
 				return false, false
 			}
 			return true, m.Voter
@@ -27,67 +27,67 @@ func (c *Cluster) Member() (in, votes bool) {
 	return false, false
 }
 
-// Leader names who leads as far as this node knows, "" if no node does.
+// Leader returns the name of the leader, or "" if none is known.
 func (c *Cluster) Leader() string {
 	if leader := c.raft.Leader(); leader != "" {
 		return leader
 	}
-	if in, _ := c.Member(); in {
+	if member, _ := c.Member(); member {
 		return ""
 	}
-	if leader := c.view.leads(); leader != c.name {
+	if leader := c.view.currentLeader(); leader != c.name {
 		return leader
 	}
-	return "" // it did, and no node has been asked since
+	return "" // stale: this node led and has not queried a voter since
 }
 
-// Consensus is raft as the API sees it: while this node's disk keeps it out
-// of raft, or the others have put it out, it is they who know who leads.
+// Consensus is the view of Raft that the API uses. While a disk failure keeps this node out of
+// Raft, or after it was removed, it reports the leader that the other nodes name.
 type Consensus struct {
 	*consensus.Node
 	cluster *Cluster
 }
 
-// Consensus returns this node's part in raft, with the leader as the others see it.
+// Consensus returns this node's Raft instance, wrapped as described at [Consensus].
 func (c *Cluster) Consensus() Consensus { return Consensus{c.raft, c} }
 
-// LeaderChanged returns a channel that is closed when Leader or Member may answer
-// differently. Take it before asking.
+// LeaderChanged returns a channel that is closed when the result of Leader or Member may have
+// changed. Call it before calling them.
 func (c *Cluster) LeaderChanged() <-chan struct{} { return c.view.changes() }
 
-// refused tells whether the others have put this node out of raft, which its own
-// log does not tell.
-func (n Consensus) refused() bool { return n.Node.Leader() == "" && n.cluster.view.refused() }
+// removed reports whether the other nodes removed this one from Raft, which the local log does not
+// show.
+func (n Consensus) removed() bool { return n.Node.Leader() == "" && n.cluster.view.isRemoved() }
 
-// Members lists who takes part. A node that was put out leaves itself out: what it has is
-// brought up to date no more.
+// Members returns the Raft members. A removed node omits itself, because its store is no longer
+// updated.
 func (n Consensus) Members() ([]consensus.Member, uint64, error) {
 	members, index, err := n.Node.Members()
-	if n.refused() {
+	if n.removed() {
 		members = slices.DeleteFunc(members, func(m consensus.Member) bool { return m.Name == n.cluster.name })
 	}
 	return members, index, err
 }
 
-// Leader names who leads, "" if it is not known.
+// Leader returns the name of the leader, or "" if none is known.
 func (n Consensus) Leader() string {
-	if n.Away() || n.refused() {
+	if n.Away() || n.removed() {
 		return n.cluster.Leader()
 	}
 	return n.Node.Leader()
 }
 
-// LeaderChanged returns a channel that is closed when Leader will answer
-// differently. Take it before asking.
+// LeaderChanged returns a channel that is closed when the result of Leader changes. Call it before
+// calling Leader.
 func (n Consensus) LeaderChanged() <-chan struct{} { return n.cluster.LeaderChanged() }
 
-// whileLeads ends the context when another node leads, or none.
-func (c *Cluster) whileLeads(ctx context.Context, leader string) (context.Context, context.CancelFunc) {
+// leaderContext returns a context that is canceled when leader is no longer the leader.
+func (c *Cluster) leaderContext(ctx context.Context, leader string) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
 		for {
-			changed, told := c.raft.LeaderChanged(), c.view.leaderChanged()
+			changed, viewChanged := c.raft.LeaderChanged(), c.view.leaderChanged()
 			if c.Leader() != leader {
 				return
 			}
@@ -95,7 +95,7 @@ func (c *Cluster) whileLeads(ctx context.Context, leader string) (context.Contex
 			case <-ctx.Done():
 				return
 			case <-changed:
-			case <-told:
+			case <-viewChanged:
 			}
 		}
 	}()

@@ -9,92 +9,93 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// leaderView caches, on a node without a vote, the leader and the voters' addresses as
-// a voter last reported them; the first report comes with the exchange in which it joins.
+// leaderView caches the leader and the voters' addresses on a non-voter, as last reported by a
+// voter. The first report is part of the join response.
 type leaderView struct {
 	mu      sync.Mutex
 	leader  string
 	changed chan struct{} // closed when leader changes
 	voters  map[string]netip.AddrPort
-	// refused: a voter that knows the leader does not count this node among the
-	// voters. Its own log may say otherwise, if it was away when it lost its vote.
-	outcast bool
-	turned  chan struct{} // closed when who leads may have changed in any way
+	// removed is set if a voter that has a leader does not list this node as a voter. The local log
+	// may disagree if this node was offline when it lost its vote.
+	removed    bool
+	anyChanged chan struct{} // closed when the leader may have changed, from any source
 }
 
 func newLeaderView() *leaderView {
-	return &leaderView{changed: make(chan struct{}), turned: make(chan struct{})}
+	return &leaderView{changed: make(chan struct{}), anyChanged: make(chan struct{})}
 }
 
-// changes returns a channel that is closed when the leader may be another, by this
-// leaderView or by raft's own. Take it before asking.
+// changes returns a channel that is closed when the leader may have changed, in this view or in
+// Raft. Call it before reading the leader.
 func (v *leaderView) changes() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.turned
+	return v.anyChanged
 }
 
-// notify is called with mu held.
+// notify must be called with mu held.
 func (v *leaderView) notify() {
-	close(v.turned)
-	v.turned = make(chan struct{})
+	close(v.anyChanged)
+	v.anyChanged = make(chan struct{})
 }
 
-// elected takes what raft itself says. Who hears a leader there is in it.
-func (v *leaderView) elected(leader string) {
-	v.told(leader, nil)
+// setRaftLeader records the leader that the local Raft instance reports. A node that has a Raft
+// leader is a member.
+func (v *leaderView) setRaftLeader(leader string) {
+	v.set(leader, nil)
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.outcast = v.outcast && leader == ""
+	v.removed = v.removed && leader == ""
 	v.notify()
 }
 
-func (v *leaderView) refused() bool {
+func (v *leaderView) isRemoved() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.outcast
+	return v.removed
 }
 
-// heard takes the answer of a voter to who leads, asked by this node, and
-// returns what to make of it: a voter that names this node, which would know, has
-// not noticed yet that it leads no more.
-func (v *leaderView) heard(self, leader string, voters map[string]netip.AddrPort) string {
+// recordReply records a voter's reply to a leader query and returns the leader, or "" if there is
+// none. A reply that names this node is stale: if this node were the leader, it would not have
+// asked.
+func (v *leaderView) recordReply(self, leader string, voters map[string]netip.AddrPort) string {
 	if leader == self {
 		leader = ""
 	}
 	if leader != "" {
-		v.told(leader, voters)
+		v.set(leader, voters)
 	} else {
-		v.told(v.leads(), voters) // the next one may know: a change makes all followers look again
+		v.set(v.currentLeader(), voters) // keep the leader: a change makes all followers reconnect
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if leader != "" { // else who says so knows no better
-		was := v.outcast
-		_, votes := voters[self]
-		v.outcast = !votes
-		if v.outcast != was {
+	if leader != "" { // a voter without a leader may be out of date too
+		wasRemoved := v.removed
+		_, isVoter := voters[self]
+		v.removed = !isVoter
+		if v.removed != wasRemoved {
 			v.notify()
 		}
 	}
 	return leader
 }
 
-func (v *leaderView) leads() string {
+func (v *leaderView) currentLeader() string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.leader
 }
 
-// leaderChanged returns a channel that is closed when leads will answer
-// differently. Take it before asking.
+// leaderChanged returns a channel that is closed when the result of currentLeader changes. Call it
+// before calling currentLeader.
 func (v *leaderView) leaderChanged() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.changed
 }
 
-func (v *leaderView) votes(name string) bool {
+func (v *leaderView) isVoter(name string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	_, ok := v.voters[name]
@@ -114,8 +115,8 @@ func (v *leaderView) names() []string {
 	return slices.Sorted(maps.Keys(v.voters))
 }
 
-// told takes the word of a voter.
-func (v *leaderView) told(leader string, voters map[string]netip.AddrPort) {
+// set records the leader and, unless voters is empty, the voters.
+func (v *leaderView) set(leader string, voters map[string]netip.AddrPort) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.leader != leader {

@@ -17,9 +17,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Found by the simulation: a voter that was put out of raft while it was away
-// waited for a leader for ever, as nobody sends it the entry that says so. Its
-// Pods ran, and nobody heard of it.
+// A voter that is removed from Raft while offline never receives the entry that removed it. It must
+// trust the other voters, or it would wait for a leader forever and never report its Pods.
 func TestAVoterPutOutOfRaftWhileItWasAwayBelievesTheVoters(t *testing.T) {
 	c := newLeaderView()
 	addr := netip.MustParseAddrPort("10.0.0.1:7373")
@@ -29,56 +28,56 @@ func TestAVoterPutOutOfRaftWhileItWasAwayBelievesTheVoters(t *testing.T) {
 		want   bool
 	}{
 		{leader: "n2", voters: map[string]netip.AddrPort{"n2": addr, "n3": addr, "n4": addr}, want: true},
-		{leader: "", voters: map[string]netip.AddrPort{"n2": addr, "n3": addr, "n4": addr}, want: true}, // who hears nobody knows no better
+		{leader: "", voters: map[string]netip.AddrPort{"n2": addr, "n3": addr, "n4": addr}, want: true}, // a reply without a leader changes nothing
 		{leader: "n2", voters: map[string]netip.AddrPort{"n1": addr, "n2": addr, "n3": addr}, want: false},
 	} {
-		c.heard("n1", tt.leader, tt.voters)
-		if got := c.refused(); got != tt.want {
-			t.Errorf("told that %q leads %v: out of raft = %t, want %t", tt.leader, tt.voters, got, tt.want)
+		c.recordReply("n1", tt.leader, tt.voters)
+		if got := c.isRemoved(); got != tt.want {
+			t.Errorf("leader %q, voters %v: got removed = %t, want %t", tt.leader, tt.voters, got, tt.want)
 		}
 	}
-	turned := c.changes()
-	c.heard("n1", "n2", map[string]netip.AddrPort{"n2": addr})
+	anyChanged := c.changes()
+	c.recordReply("n1", "n2", map[string]netip.AddrPort{"n2": addr})
 	select {
-	case <-turned:
+	case <-anyChanged:
 	default:
-		t.Error("who follows a node is not told that it is out of raft")
+		t.Error("removal from Raft did not notify followers")
 	}
-	if c.elected("n2"); c.refused() {
-		t.Error("raft itself hears the leader, and the node believes that it is out of it")
+	if c.setRaftLeader("n2"); c.isRemoved() {
+		t.Error("node is still marked as removed although Raft has a leader")
 	}
 }
 
-// A leader whose disk stopped taking writes left raft, asked a voter who leads,
-// was told "you" by one that had not noticed yet, and followed itself for good.
+// A leader that leaves Raft because of a disk failure may query a voter that still names it as the
+// leader. If it accepted that reply, it would follow itself forever.
 func TestANodeThatAsksWhoLeadsDoesNotBelieveThatItIsTheOne(t *testing.T) {
 	c := newLeaderView()
 	voters := map[string]netip.AddrPort{"n1": netip.MustParseAddrPort("10.0.0.1:7373")}
-	if got := c.heard("n1", "n1", voters); got != "" || c.leads() != "" {
-		t.Errorf("told that it leads, n1 heard %q and takes %q for the leader, want nobody", got, c.leads())
+	if got := c.recordReply("n1", "n1", voters); got != "" || c.currentLeader() != "" {
+		t.Errorf("reply names n1: got %q and leader %q, want both empty", got, c.currentLeader())
 	}
 	changed := c.leaderChanged()
-	if got := c.heard("n1", "n2", voters); got != "n2" || c.leads() != "n2" {
-		t.Errorf("told that n2 leads, n1 heard %q and takes %q for the leader", got, c.leads())
+	if got := c.recordReply("n1", "n2", voters); got != "n2" || c.currentLeader() != "n2" {
+		t.Errorf("reply names n2: got %q and leader %q, want n2", got, c.currentLeader())
 	}
 	select {
 	case <-changed:
 	default:
-		t.Error("who waits for a leader is not woken")
+		t.Error("leader change was not signaled")
 	}
 }
 
-// elder is a voter of a build that knows no kinds of the network.
-type elder struct {
+// oldVoter is a voter whose build predates the network kinds.
+type oldVoter struct {
 	skeinv1connect.UnimplementedPeerServiceHandler
 
-	network bool // it knows them, and not what came later
-	deaf    bool // refuses everybody
+	network   bool // supports the network kinds, but no later ones
+	rejectAll bool // rejects every request
 }
 
-func (e elder) Follow(_ context.Context, req *skeinv1.FollowRequest, stream skeinv1connect.PeerServiceFollowServerStream) error {
+func (e oldVoter) Follow(_ context.Context, req *skeinv1.FollowRequest, stream skeinv1connect.PeerServiceFollowServerStream) error {
 	for _, s := range req.GetSelectors() {
-		if e.deaf || s.GetKind() == object.KindAddressPool || !e.network && slices.Contains(networkKinds, s.GetKind()) {
+		if e.rejectAll || s.GetKind() == object.KindAddressPool || !e.network && slices.Contains(networkKinds, s.GetKind()) {
 			return connect.NewError(connect.CodePermissionDenied, "no "+s.GetKind())
 		}
 	}
@@ -87,13 +86,13 @@ func (e elder) Follow(_ context.Context, req *skeinv1.FollowRequest, stream skei
 
 func TestANodeFollowsAVoterThatKnowsLessKinds(t *testing.T) {
 	for _, tt := range []struct {
-		voter elder
+		voter oldVoter
 		index uint64
 		code  connect.Code
 	}{
-		{elder{}, 6, connect.CodeUnknown}, // the end of the stream
-		{elder{network: true}, 7, connect.CodeUnknown},
-		{elder{deaf: true}, 0, connect.CodePermissionDenied},
+		{oldVoter{}, 6, connect.CodeUnknown}, // end of stream
+		{oldVoter{network: true}, 7, connect.CodeUnknown},
+		{oldVoter{rejectAll: true}, 0, connect.CodePermissionDenied},
 	} {
 		server, mux := connect.NewServer(), http.NewServeMux()
 		skeinv1connect.RegisterPeerServiceHandler(server, tt.voter)
@@ -107,7 +106,7 @@ func TestANodeFollowsAVoterThatKnowsLessKinds(t *testing.T) {
 			got, last = max(got, b.Index), err
 		}
 		if got != tt.index || connect.CodeOf(last) != tt.code {
-			t.Errorf("followed to %d, ended with %v, want %d and %v", got, last, tt.index, tt.code)
+			t.Errorf("got index %d and error %v, want %d and %v", got, last, tt.index, tt.code)
 		}
 	}
 }

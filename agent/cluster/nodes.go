@@ -18,8 +18,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A nodeCache keeps what gossip and handshakes ask of every Node, decoded once for
-// each version: they ask whenever a node changes.
+// nodeCache caches the Node fields that gossip and handshakes need. They are read whenever any Node
+// changes, so each version is decoded only once.
 type nodeCache struct {
 	mu    sync.Mutex
 	infos map[string]nodeInfo
@@ -29,16 +29,16 @@ type nodeInfo struct {
 	uid     string
 	version uint64
 
-	key  string         // fingerprint of the node's own
-	zone string         // "" where it is not set
-	addr netip.AddrPort // where it was last, zero if that is not known
+	key  string         // fingerprint of the node's key
+	zone string         // "" if unset
+	addr netip.AddrPort // last known address, or zero
 }
 
-// maxNodeInfos bounds the cache: rows of nodes that are no more are dropped with it.
+// maxNodeInfos bounds the cache. A full cache is cleared, which also drops deleted Nodes.
 const maxNodeInfos = 20_000
 
-// open reads a Node's row. It reports whether it could.
-func (b *nodeCache) open(row *state.Row) (nodeInfo, bool) {
+// get returns the fields of a Node row, and false if the row cannot be decoded.
+func (b *nodeCache) get(row *state.Row) (nodeInfo, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p, ok := b.infos[row.Key.Name]
@@ -53,7 +53,7 @@ func (b *nodeCache) open(row *state.Row) (nodeInfo, bool) {
 		uid: row.UID, version: row.Version,
 		key: n.Annotations[object.AnnotationKey], zone: n.Labels[object.LabelZone],
 	}
-	p.addr, _ = netip.ParseAddrPort(n.Annotations[object.AnnotationAdvertise]) // zero says so
+	p.addr, _ = netip.ParseAddrPort(n.Annotations[object.AnnotationAdvertise]) // zero if invalid
 	if b.infos == nil || len(b.infos) >= maxNodeInfos {
 		b.infos = map[string]nodeInfo{}
 	}
@@ -61,8 +61,7 @@ func (b *nodeCache) open(row *state.Row) (nodeInfo, bool) {
 	return p, true
 }
 
-// nodeInfo reads what is known of a node: from the log where this agent holds it,
-// else from its copy of what concerns it.
+// nodeInfo looks up a Node in the Raft store, then in the local cache.
 func (c *Cluster) nodeInfo(name string) (nodeInfo, bool) {
 	key := state.Key{Kind: object.KindNode, Name: name}
 	row, ok := c.raft.Store().Get(key)
@@ -72,61 +71,61 @@ func (c *Cluster) nodeInfo(name string) (nodeInfo, bool) {
 	if !ok {
 		return nodeInfo{}, false
 	}
-	return c.nodes.open(row)
+	return c.nodes.get(row)
 }
 
-// Enrolled tells whether a key is the one by which the cluster knows a node.
+// Enrolled returns an error unless key is the one that the named node enrolled with.
 func (c *Cluster) Enrolled(name string, key crypto.PublicKey) error {
 	n, ok := c.nodeInfo(name)
 	switch {
 	case !ok && !c.replica.Synced():
-		return nil // a newcomer knows no node yet and has the CA's word alone
+		return nil // a new node has no Nodes yet and relies on the CA alone
 	case !ok:
 		return errors.New("no such node in the cluster")
 	case n.key != identity.Fingerprint(key):
-		return errors.New("the key is not the one that this node has enrolled")
+		return errors.New("key does not match the node's enrolled key")
 	}
 	return nil
 }
 
-// Knows tells gossip who belongs to the cluster.
+// Knows reports whether the named node belongs to the cluster.
 func (c *Cluster) Knows(name string) bool {
-	if name == c.name || c.view.votes(name) {
+	if name == c.name || c.view.isVoter(name) {
 		return true
 	}
 	key := state.Key{Kind: object.KindNode, Name: name}
 	_, ok := c.replica.Store().Get(key)
-	if in, _ := c.Member(); !ok && in { // who was cut off right after joining has nothing else
+	if member, _ := c.Member(); !ok && member { // the cache is empty if a partition followed the join
 		_, ok = c.raft.Store().Get(key)
 	}
 	return ok || c.inLog(name)
 }
 
-// inLog tells whether a node takes part in raft by this node's own log, where it
-// may stand before anything else tells of it.
+// inLog reports whether the local Raft log lists the node as a member. A node can appear there
+// before it appears anywhere else.
 func (c *Cluster) inLog(name string) bool {
-	members, _, _ := c.raft.Members() // none, if it never was one
+	members, _, _ := c.raft.Members() // empty if this node was never a Raft member
 	return slices.ContainsFunc(members, func(m consensus.Member) bool { return m.Name == name })
 }
 
-// Zone is a node's failure domain, "" where it is not set.
+// Zone returns a node's failure domain, or "" if it is unset.
 func (c *Cluster) Zone(name string) string {
 	n, _ := c.nodeInfo(name)
 	return n.zone
 }
 
-// Peers lists all other nodes with the last address that is known of each.
+// Peers returns all other nodes with their last known addresses.
 func (c *Cluster) Peers() []identity.Peer {
 	known := map[string]netip.AddrPort{}
 	for _, name := range c.view.names() {
 		known[name], _ = c.view.addr(name)
 	}
 	rows := c.replica.Store().List(object.KindNode, "", "")
-	if in, _ := c.Member(); in && len(rows) == 0 {
+	if member, _ := c.Member(); member && len(rows) == 0 {
 		rows = c.raft.Store().List(object.KindNode, "", "")
 	}
 	for _, row := range rows {
-		if n, ok := c.nodes.open(row); ok && n.addr.IsValid() {
+		if n, ok := c.nodes.get(row); ok && n.addr.IsValid() {
 			known[row.Key.Name] = n.addr
 		}
 	}
@@ -139,17 +138,16 @@ func (c *Cluster) Peers() []identity.Peer {
 	return out
 }
 
-// VerifyClaim tells whether a node has made a claim.
+// VerifyClaim reports whether claim is the named node's signature of message.
 func (c *Cluster) VerifyClaim(name string, message, claim []byte) bool {
 	n, known := c.nodeInfo(name)
 	return known && identity.ClaimedBy(n.key, message, claim)
 }
 
-// Verify tells whether a node certificate still stands for a node of the
-// cluster. Raft is for its members alone, and for those whom a voter has named as
-// voters: a member that was away would else refuse for ever a leader that became
-// one meanwhile. A node whose copy of the cluster is empty, a newcomer that is
-// just being let in, has only the word of the CA.
+// Verify returns an error unless a node certificate still belongs to a node of the cluster. Raft
+// connections are limited to Raft members and to nodes that a voter has reported as voters. Without
+// the latter, a member that was offline would forever reject a leader that joined in the meantime.
+// A joining node whose cache is still empty relies on the CA alone.
 func (c *Cluster) Verify(name string, key crypto.PublicKey, proto string) error {
 	if c.raft == nil {
 		return errors.New("this agent is still starting")
@@ -161,26 +159,26 @@ func (c *Cluster) Verify(name string, key crypto.PublicKey, proto string) error 
 					return c.Enrolled(name, key)
 				}
 			}
-			if c.raft.Leader() == "" && c.view.votes(name) {
+			if c.raft.Leader() == "" && c.view.isVoter(name) {
 				return c.Enrolled(name, key)
 			}
-			return errors.New("not a member of raft")
+			return errors.New("not a Raft member")
 		}
 	}
 	return c.Enrolled(name, key)
 }
 
-// Dial connects to a node by its name.
+// Dial connects to the named node.
 func (c *Cluster) Dial(ctx context.Context, proto, name string) (net.Conn, error) {
 	addr, ok := c.Addr(name)
 	if !ok {
-		return nil, fmt.Errorf("dial node %s: its address is not known", name)
+		return nil, fmt.Errorf("dial node %s: address unknown", name)
 	}
 	return c.dialer.Dial(ctx, addr.String(), proto, name)
 }
 
-// DialAt connects to a node that has an address, or to whichever has it if its name is
-// "": its key says who it is.
+// DialAt connects to the named node at addr. If name is "", it accepts any node, which is then
+// identified by its key.
 func (c *Cluster) DialAt(ctx context.Context, addr netip.AddrPort, proto, name string) (net.Conn, error) {
 	return c.dialer.Dial(ctx, addr.String(), proto, name)
 }

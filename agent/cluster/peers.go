@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// peers calls the other agents by name.
+// peers provides RPC clients for other agents, by node name.
 type peers struct {
 	http *http.Client
 
@@ -28,74 +28,73 @@ func newPeers(dial func(ctx context.Context, node string) (net.Conn, error)) *pe
 	return &peers{clients: map[string]skeinv1connect.PeerServiceClient{}, http: identity.NodeClient(dial)}
 }
 
-// maxAnswer bounds one message that another node answers, in bytes. A part of a
-// follow stream is small unless one object alone is larger, and none is larger
-// than a log entry may be.
-const maxAnswer = 64<<20 + 1<<10
+// maxResponseBytes limits one message from another node. A follow frame is small unless it holds a
+// single large object, and no object is larger than the maximum log entry.
+const maxResponseBytes = 64<<20 + 1<<10
 
-// Client returns how to call a node.
+// Client returns the peer service client for node.
 func (p *peers) Client(node string) skeinv1connect.PeerServiceClient {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c, ok := p.clients[node]; ok {
 		return c
 	}
-	c := skeinv1connect.NewPeerServiceClient(connect.NewClient(connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+	c := skeinv1connect.NewPeerServiceClient(connect.NewClient(connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 	p.clients[node] = c
 	return c
 }
 
-// Inside returns how to reach into the containers of a node.
+// Inside returns a client for accessing the containers on node.
 func (p *peers) Inside(node string) skeinv1connect.InsidePeerServiceClient {
 	return skeinv1connect.NewInsidePeerServiceClient(connect.NewClient(
-		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }
 
-// Records returns how to ask a node what it has written down of its Pods.
+// Records returns a client for the records that node keeps about its Pods.
 func (p *peers) Records(node string) skeinv1connect.ExplainPeerServiceClient {
 	return skeinv1connect.NewExplainPeerServiceClient(connect.NewClient(
-		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }
 
-// Layers returns how to ask a node about images on their way.
+// Layers returns a client for the image transfers on node.
 func (p *peers) Layers(node string) skeinv1connect.LayerServiceClient {
 	return skeinv1connect.NewLayerServiceClient(connect.NewClient(
-		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }
 
-// Images returns how to ask a node about its images.
+// Images returns a client for the images on node.
 func (p *peers) Images(node string) skeinv1connect.ImagePeerServiceClient {
 	return skeinv1connect.NewImagePeerServiceClient(connect.NewClient(
-		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }
 
-// Storage returns how to ask a node about its volumes.
+// Storage returns a client for the volumes on node.
 func (p *peers) Storage(node string) skeinv1connect.StoragePeerServiceClient {
 	return skeinv1connect.NewStoragePeerServiceClient(connect.NewClient(
-		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }
 
-// Transport carries requests for http://<node>/….
+// Transport returns a transport for URLs of the form http://<node>/….
 func (p *peers) Transport() http.RoundTripper { return p.http.Transport }
 
-// Addr returns where a node was last: by gossip, else by its object, else by what was
-// known when this agent stopped.
+// Addr returns the last known address of node. It tries gossip, then the Node object, then the
+// saved voter addresses.
 func (c *Cluster) Addr(node string) (netip.AddrPort, bool) {
 	if addr, ok := c.gossip.Addr(node); ok && addr.IsValid() {
 		return addr, true
 	}
 	row, ok := c.replica.Store().Get(state.Key{Kind: object.KindNode, Name: node})
 	if ok {
-		if n, ok := c.nodes.open(row); ok && n.addr.IsValid() {
+		if n, ok := c.nodes.get(row); ok && n.addr.IsValid() {
 			return n.addr, true
 		}
 	}
 	return c.view.addr(node)
 }
 
-// Votes tells whether a node votes, as far as this one was told. A node that
-// takes part in raft knows that itself.
+// Votes reports whether node was reported to this node as a voter. It returns false on a Raft
+// member, which uses its own configuration instead.
 func (c *Cluster) Votes(node string) bool {
-	in, _ := c.Member()
-	return !in && c.view.votes(node)
+	member, _ := c.Member()
+	return !member && c.view.isVoter(node)
 }

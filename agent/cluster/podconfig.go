@@ -13,55 +13,54 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// How long to wait before a voter is asked again for the sources of this node's
-// Pods.
+// Bounds of the backoff between attempts to stream ConfigMaps and Secrets from a voter.
 const (
 	sourceRetry    = 100 * time.Millisecond
 	sourceMaxRetry = 5 * time.Second
 )
 
-// FollowPodConfig has this node's Pods hear of the ConfigMaps and Secrets that they
-// name: from the leader, else from a voter, which may be this node.
-func (c *Cluster) FollowPodConfig(ctx context.Context, hear func(*skeinv1.SourcesResponse)) error {
+// FollowPodConfig streams the ConfigMaps and Secrets that this node's Pods reference to handle. It
+// reads from the leader, or else from a voter, which may be this node.
+func (c *Cluster) FollowPodConfig(ctx context.Context, handle func(*skeinv1.SourcesResponse)) error {
 	retry := sourceRetry
 	for ctx.Err() == nil {
-		turned := c.LeaderChanged() // taken before a node is asked
-		begun, err := c.hearPodConfig(ctx, hear)
-		if begun {
+		leaderChanged := c.LeaderChanged() // subscribe first, so that no change is missed
+		synced, err := c.streamPodConfig(ctx, handle)
+		if synced {
 			retry = sourceRetry
 		}
-		c.log.DebugContext(ctx, "nobody tells of ConfigMaps and Secrets", "err", err, "retry", retry)
-		pause := time.NewTimer(retry/2 + rand.N(retry/2)) //nolint:gosec // spreads load, keeps no secret
+		c.log.DebugContext(ctx, "ConfigMap and Secret stream ended", "err", err, "retry", retry)
+		timer := time.NewTimer(retry/2 + rand.N(retry/2)) //nolint:gosec // jitter, not a secret
 		select {
 		case <-ctx.Done():
-		case <-turned:
+		case <-leaderChanged:
 			retry = sourceRetry
-		case <-pause.C:
+		case <-timer.C:
 			retry = min(2*retry, sourceMaxRetry)
 		}
-		pause.Stop()
+		timer.Stop()
 	}
 	return nil
 }
 
-// hearPodConfig hears one voter until it ends, or another leads, and tells whether
-// it said anything.
-func (c *Cluster) hearPodConfig(ctx context.Context, hear func(*skeinv1.SourcesResponse)) (begun bool, err error) {
+// streamPodConfig streams from one voter until the stream ends or the leader changes. It reports
+// whether the initial sync completed.
+func (c *Cluster) streamPodConfig(ctx context.Context, handle func(*skeinv1.SourcesResponse)) (synced bool, err error) {
 	leader := c.Leader()
-	ctx, cancel := c.whileLeads(ctx, leader)
+	ctx, cancel := c.leaderContext(ctx, leader)
 	defer cancel()
-	take := func(msg *skeinv1.SourcesResponse) error {
-		begun = begun || msg.GetSynced()
-		hear(msg)
+	deliver := func(msg *skeinv1.SourcesResponse) error {
+		synced = synced || msg.GetSynced()
+		handle(msg)
 		return nil
 	}
-	in, votes := c.Member()
+	member, isVoter := c.Member()
 	voter := leader
 	switch {
-	case leader == c.name, leader == "" && in && votes && c.raft.CaughtUp():
-		return begun, errors.Join(c.duties.SourcesOf(ctx, c.name, take), ctx.Err())
+	case leader == c.name, leader == "" && member && isVoter && c.raft.CaughtUp():
+		return synced, errors.Join(c.duties.SourcesOf(ctx, c.name, deliver), ctx.Err())
 	case leader == "":
-		if _, voter, err = c.inquire(ctx); err != nil {
+		if _, voter, err = c.findLeader(ctx); err != nil {
 			return false, err
 		}
 		if voter == "" {
@@ -72,16 +71,16 @@ func (c *Cluster) hearPodConfig(ctx context.Context, hear func(*skeinv1.SourcesR
 	if err != nil {
 		return false, err
 	}
-	defer func() { _ = stream.Close() }() // it has ended, or is not needed
+	defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
 	for {
 		msg, err := stream.Receive()
 		if err != nil {
-			return begun, err
+			return synced, err
 		}
-		_ = take(msg) // it cannot fail
+		_ = deliver(msg) // never fails
 	}
 }
 
 func (p *peers) sources(node string) skeinv1connect.SourceServiceClient {
-	return skeinv1connect.NewSourceServiceClient(connect.NewClient(connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+	return skeinv1connect.NewSourceServiceClient(connect.NewClient(connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }

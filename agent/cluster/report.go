@@ -12,12 +12,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// callPatience is how long the leader may take to hear what is repeated anyway.
-const callPatience = 2 * time.Second
+// notifyTimeout limits calls to the leader that are repeated anyway.
+const notifyTimeout = 2 * time.Second
 
-// Report tells the leader, which may be this node, how this node's Pods are. When
-// another leads meanwhile, that one must hear it: a dead leader's connection takes
-// seconds to fail, in which the leader would not know what runs here.
+// Report sends the status of this node's Pods to the leader, which may be this node. The call is
+// canceled if the leader changes. A connection to a dead leader takes seconds to fail, and the new
+// leader needs the status sooner.
 func (c *Cluster) Report(ctx context.Context, req *skeinv1.ReportRequest) error {
 	leader := c.Leader()
 	switch leader {
@@ -26,13 +26,13 @@ func (c *Cluster) Report(ctx context.Context, req *skeinv1.ReportRequest) error 
 	case c.name:
 		return c.duties.Reported(ctx, leader, req)
 	}
-	ctx, cancel := c.whileLeads(ctx, leader)
+	ctx, cancel := c.leaderContext(ctx, leader)
 	defer cancel()
 	_, err := c.Client(leader).Report(ctx, req)
 	return err
 }
 
-// Lease asks the leader for leases of this node's Pods, and returns those granted.
+// Lease requests leases for this node's Pods from the leader, and returns those granted.
 func (c *Cluster) Lease(ctx context.Context, pods []string) ([]string, error) {
 	leader := c.Leader()
 	switch leader {
@@ -41,14 +41,14 @@ func (c *Cluster) Lease(ctx context.Context, pods []string) ([]string, error) {
 	case c.name:
 		return c.duties.Lease(ctx, leader, pods)
 	}
-	ctx, cancel := c.whileLeads(ctx, leader)
+	ctx, cancel := c.leaderContext(ctx, leader)
 	defer cancel()
-	answer, err := c.Client(leader).Lease(ctx, &skeinv1.LeaseRequest{Pods: pods})
-	return answer.GetGranted(), err
+	resp, err := c.Client(leader).Lease(ctx, &skeinv1.LeaseRequest{Pods: pods})
+	return resp.GetGranted(), err
 }
 
-// LeaseAddresses asks the leader for addresses of pools, and tells it which ones are let go. It
-// returns those granted.
+// LeaseAddresses sends the leader this node's requests for and releases of pool addresses. It
+// returns the addresses granted.
 func (c *Cluster) LeaseAddresses(ctx context.Context, claims []*skeinv1.AddressClaim) ([]string, error) {
 	leader := c.Leader()
 	switch leader {
@@ -57,13 +57,13 @@ func (c *Cluster) LeaseAddresses(ctx context.Context, claims []*skeinv1.AddressC
 	case c.name:
 		return c.duties.LeaseAddresses(ctx, leader, claims)
 	}
-	ctx, cancel := c.whileLeads(ctx, leader)
+	ctx, cancel := c.leaderContext(ctx, leader)
 	defer cancel()
-	answer, err := c.Client(leader).Lease(ctx, &skeinv1.LeaseRequest{Addresses: claims})
-	return answer.GetAddresses(), err
+	resp, err := c.Client(leader).Lease(ctx, &skeinv1.LeaseRequest{Addresses: claims})
+	return resp.GetAddresses(), err
 }
 
-// Release waits until no node sends a Pod of this node anything new.
+// Release waits until no node sends new connections to pod, which runs on this node.
 func (c *Cluster) Release(ctx context.Context, pod *corev1.Pod) error {
 	req := &skeinv1.ReleaseRequest{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID)}
 	leader := c.Leader()
@@ -75,20 +75,20 @@ func (c *Cluster) Release(ctx context.Context, pod *corev1.Pod) error {
 	case c.name:
 		late, err = c.duties.Released(ctx, leader, req)
 	default:
-		ctx, cancel := c.whileLeads(ctx, leader)
+		ctx, cancel := c.leaderContext(ctx, leader)
 		defer cancel()
-		var answer *skeinv1.ReleaseResponse
-		answer, err = c.Client(leader).Release(ctx, req)
-		late = answer.GetLate()
+		var resp *skeinv1.ReleaseResponse
+		resp, err = c.Client(leader).Release(ctx, req)
+		late = resp.GetLate()
 	}
 	if err == nil && len(late) > 0 {
-		c.log.Warn("nodes have not let go of a pod in time", "pod", pod.Namespace+"/"+pod.Name, "late", late)
+		c.log.Warn("timed out waiting for nodes to stop routing to pod", "pod", pod.Namespace+"/"+pod.Name, "late", late)
 	}
 	return err
 }
 
-// AckEndpoints tells the leader how far this node has taken in what the log says of
-// endpoints.
+// AckEndpoints reports to the leader the log index up to which this node has applied endpoint
+// changes.
 func (c *Cluster) AckEndpoints(ctx context.Context, index uint64) error {
 	leader := c.Leader()
 	switch leader {
@@ -98,13 +98,13 @@ func (c *Cluster) AckEndpoints(ctx context.Context, index uint64) error {
 		c.duties.EndpointsAcked(leader, index)
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
 	_, err := c.Client(leader).Ack(ctx, &skeinv1.AckRequest{Index: index})
 	return err
 }
 
-// Renew asks the leader for a new certificate of this node for a key.
+// Renew requests a new node certificate for key from the leader.
 func (c *Cluster) Renew(ctx context.Context, key crypto.PublicKey) ([]byte, error) {
 	der, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
@@ -124,16 +124,16 @@ func (c *Cluster) Renew(ctx context.Context, key crypto.PublicKey) ([]byte, erro
 	return res.GetCertificate(), nil
 }
 
-// Suspect has the leader told that this node misses another, or does so no more. It
-// does not wait: gossip, which reports it, must not.
+// Suspect queues a report to the leader that this node suspects another, or no longer does. It does
+// not block, because gossip calls it.
 func (c *Cluster) Suspect(req *skeinv1.SuspectRequest) {
 	select {
 	case c.suspicions <- req:
-	default: // it is repeated as long as it lasts
+	default: // gossip repeats the report while the suspicion lasts
 	}
 }
 
-func (c *Cluster) tellSuspicions(ctx context.Context) error {
+func (c *Cluster) sendSuspicions(ctx context.Context) error {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	slots := make(chan struct{}, 16)
@@ -146,7 +146,7 @@ func (c *Cluster) tellSuspicions(ctx context.Context) error {
 			case slots <- struct{}{}:
 				calls.Go(func() {
 					defer func() { <-slots }()
-					c.tellSuspicion(ctx, req)
+					c.sendSuspicion(ctx, req)
 				})
 			default:
 			}
@@ -154,18 +154,18 @@ func (c *Cluster) tellSuspicions(ctx context.Context) error {
 	}
 }
 
-func (c *Cluster) tellSuspicion(ctx context.Context, req *skeinv1.SuspectRequest) {
+func (c *Cluster) sendSuspicion(ctx context.Context, req *skeinv1.SuspectRequest) {
 	leader := c.Leader()
 	switch leader {
 	case "", req.GetNode():
-		return // it is repeated every second, and to the next leader at once
+		return // repeated every second, and immediately for a new leader
 	case c.name:
 		c.duties.Suspect(leader, req)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
 	if _, err := c.Client(leader).Suspect(ctx, req); err != nil {
-		c.log.Debug("the leader has not heard a suspicion", "node", req.GetNode(), "err", err)
+		c.log.Debug("cannot report suspicion to the leader", "node", req.GetNode(), "err", err)
 	}
 }

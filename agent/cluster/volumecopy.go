@@ -7,8 +7,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Volumes returns how to reach a node that keeps or makes copies of volumes.
+// Volumes returns a client for the volume replication service on node.
 func (p *peers) Volumes(node string) skeinv1connect.VolumePeerServiceClient {
 	return skeinv1connect.NewVolumePeerServiceClient(connect.NewClient(
-		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxAnswer))))
+		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }

@@ -11,29 +11,29 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// VoterKeys are the keys that this node holds as a voter, and hands to others before they
-// vote: the sealing key, and by it the cluster's CA.
+// VoterKeys gives access to the keys that only voters hold: the sealing key, and the cluster's CA
+// key that it protects. A node receives the sealing key before it becomes a voter.
 type VoterKeys struct{ cluster *Cluster }
 
-// VoterKeys returns those of this node.
+// VoterKeys returns this node's voter keys.
 func (c *Cluster) VoterKeys() VoterKeys { return VoterKeys{c} }
 
-var errNoSealingKey = errors.New("this node has no vote, and so no sealing key")
+var errNoSealingKey = errors.New("this node is not a voter and has no sealing key")
 
-// Accept keeps the sealing key that a voter has handed over.
+// Accept stores the sealing key sent by a voter.
 func (v VoterKeys) Accept(key []byte) error { return v.cluster.id.SetSealingKey(key) }
 
-// Prepare hands a node the sealing key, before it may vote.
+// Prepare sends the sealing key to a node that is about to become a voter.
 func (v VoterKeys) Prepare(ctx context.Context, name string) error {
 	_, err := v.cluster.Client(name).Prepare(ctx, &skeinv1.PrepareRequest{SealingKey: v.cluster.id.SealingKey()})
 	return err
 }
 
-// Authority opens the cluster's CA out of the log.
+// Authority reads the cluster's CA from the store and unseals its key.
 func (v VoterKeys) Authority(context.Context) (*identity.Authority, error) {
 	row, ok := v.cluster.raft.Store().Get(state.Key{Kind: object.KindAuthority, Name: object.AuthorityName})
 	if !ok {
-		return nil, errors.New("the log does not hold it yet")
+		return nil, errors.New("not in the Raft log yet")
 	}
 	obj, err := object.Decode[object.Authority](row)
 	if err != nil {
@@ -46,7 +46,7 @@ func (v VoterKeys) Authority(context.Context) (*identity.Authority, error) {
 	return identity.ParseAuthority(obj.Spec.Certificate, key, rand.Reader)
 }
 
-// Seal seals a value of a Secret with the sealing key.
+// Seal encrypts a Secret value with the sealing key.
 func (v VoterKeys) Seal(secret []byte, purpose string) ([]byte, error) {
 	key, err := v.sealingKey()
 	if err != nil {
@@ -55,7 +55,7 @@ func (v VoterKeys) Seal(secret []byte, purpose string) ([]byte, error) {
 	return identity.Seal(key, secret, purpose, rand.Reader)
 }
 
-// Unseal is the way back from Seal. It fails with identity.ErrUnseal.
+// Unseal reverses Seal. It returns identity.ErrUnseal if decryption fails.
 func (v VoterKeys) Unseal(sealed []byte, purpose string) ([]byte, error) {
 	key, err := v.sealingKey()
 	if err != nil {
@@ -64,7 +64,7 @@ func (v VoterKeys) Unseal(sealed []byte, purpose string) ([]byte, error) {
 	return identity.Unseal(key, sealed, purpose)
 }
 
-// Mark names a secret for those who lack the key.
+// Mark returns a keyed hash that identifies a secret to nodes that lack the sealing key.
 func (v VoterKeys) Mark(secret []byte, purpose string) ([]byte, error) {
 	key, err := v.sealingKey()
 	if err != nil {

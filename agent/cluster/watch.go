@@ -14,58 +14,58 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// doubtEvery is how often a node that knows of no leader asks whether it is the
-// only one.
-const doubtEvery = 2 * time.Second
+// leaderPollInterval is how often a node without a leader asks the voters whether they have one.
+const leaderPollInterval = 2 * time.Second
 
-// doubtLeadership asks the voters who leads, as long as this node follows its own
-// copy, or another's, for want of a leader. Its list of members may be so old that
-// it refuses the leader, or has a vote in it that was taken meanwhile; or its disk
-// has made it leave raft, and the others have elected since. While there is a
-// leader it asks that one now and then who votes, and often as long as there are
-// fewer voters than there will be: they are about to come.
-func (c *Cluster) doubtLeadership(ctx context.Context) error {
-	again := time.NewTimer(doubtEvery)
-	defer again.Stop()
-	asked := time.Now()
+// pollLeader asks the voters for the leader while this node has none and follows its own store or
+// another voter's. The local member list may be so old that this node rejects the leader or does
+// not know that it lost its vote. The node may also have left Raft because of a disk failure and
+// missed an election.
+//
+// While there is a leader, pollLeader periodically asks it for the voters. It polls faster while
+// there are too few voters, because more are about to be added.
+func (c *Cluster) pollLeader(ctx context.Context) error {
+	timer := time.NewTimer(leaderPollInterval)
+	defer timer.Stop()
+	lastRefresh := time.Now()
 	for {
-		told := c.view.leaderChanged()
+		viewChanged := c.view.leaderChanged()
 		few := c.Leader() != "" && c.fewVoters()
-		again.Reset(doubtEvery)
+		timer.Reset(leaderPollInterval)
 		if few {
-			again.Reset(fewEvery)
+			timer.Reset(fewVotersInterval)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-told:
+		case <-viewChanged:
 			continue
-		case <-again.C:
+		case <-timer.C:
 		}
 		if leader := c.Leader(); leader != "" {
-			if few || time.Since(asked) >= votersEvery {
-				c.hearVoters(ctx, leader)
-				asked = time.Now()
+			if few || time.Since(lastRefresh) >= votersInterval {
+				c.refreshVoters(ctx, leader)
+				lastRefresh = time.Now()
 			}
 			continue
 		}
-		if leader, _, err := c.inquire(ctx); err == nil && leader != "" {
+		if leader, _, err := c.findLeader(ctx); err == nil && leader != "" {
 			c.replica.Reconnect()
 		}
 	}
 }
 
-// fewEvery is how often a node asks who votes that knows of too few.
-const fewEvery = 250 * time.Millisecond
+// fewVotersInterval is how often a node polls for voters while it knows too few.
+const fewVotersInterval = 250 * time.Millisecond
 
-// fewVoters tells whether this node, which takes no part in raft, knows of fewer
-// voters than a cluster of this size keeps.
+// fewVoters reports whether this node is not a Raft member and knows fewer voters than a cluster of
+// this size should have.
 func (c *Cluster) fewVoters() bool {
-	if in, _ := c.Member(); in {
+	if member, _ := c.Member(); member {
 		return false
 	}
 	if !c.replica.Synced() {
-		return true // how many there are is not known yet
+		return true // the cluster size is not known yet
 	}
 	want := 1
 	switch nodes := len(c.replica.Store().List(object.KindNode, "", "")); {
@@ -77,34 +77,34 @@ func (c *Cluster) fewVoters() bool {
 	return len(c.view.names()) < want
 }
 
-// hearVoters asks the leader who votes, on a node that takes no part in raft. No
-// object tells it, and whoever knew only those of the day it joined would have
-// nobody left to ask when they are gone.
-func (c *Cluster) hearVoters(ctx context.Context, leader string) {
-	if in, _ := c.Member(); in {
+// refreshVoters fetches the voters from the leader if this node is not a Raft member. No object
+// lists the voters. A node that only knew the voters from when it joined could reach none after
+// they had all been replaced.
+func (c *Cluster) refreshVoters(ctx context.Context, leader string) {
+	if member, _ := c.Member(); member {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, leaderQueryTimeout)
 	defer cancel()
-	answer, err := c.Client(leader).Leader(ctx, &skeinv1.LeaderRequest{})
-	if err == nil && answer.GetLeader() != "" {
-		c.view.heard(c.name, answer.GetLeader(), peerAddrs(answer.GetVoters()))
+	resp, err := c.Client(leader).Leader(ctx, &skeinv1.LeaderRequest{})
+	if err == nil && resp.GetLeader() != "" {
+		c.view.recordReply(c.name, resp.GetLeader(), peerAddrs(resp.GetVoters()))
 	}
 }
 
-// watchLeader makes all followers look again when leadership moves, so
-// that none waits for a dead leader's connection to time out.
+// watchLeader makes all followers reconnect when the leader changes, so that none waits for a
+// connection to a dead leader to time out.
 func (c *Cluster) watchLeader(ctx context.Context) error {
 	last, elected := c.Leader(), c.raft.Leader()
 	for {
-		changed, told, heard := c.raft.LeaderChanged(), c.view.leaderChanged(), c.gossip.Changed()
-		if now := c.raft.Leader(); now != elected {
-			elected = now
-			c.view.elected(now)
+		changed, viewChanged, gossipChanged := c.raft.LeaderChanged(), c.view.leaderChanged(), c.gossip.Changed()
+		if current := c.raft.Leader(); current != elected {
+			elected = current
+			c.view.setRaftLeader(current)
 		}
-		if now := c.Leader(); now != last {
-			c.log.Info("leader changed", "node", now, "before", last)
-			last = now
+		if current := c.Leader(); current != last {
+			c.log.Info("leader changed", "node", current, "before", last)
+			last = current
 			c.replica.Reconnect()
 			c.gossip.LeaderChanged()
 		}
@@ -112,33 +112,33 @@ func (c *Cluster) watchLeader(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-told:
-		case <-heard:
-			c.missLeader()
+		case <-viewChanged:
+		case <-gossipChanged:
+			c.dropDeadLeader()
 		}
 	}
 }
 
-// missLeader makes a node that takes no part in raft look for another leader
-// when the one it was told of is not there. It is for the news of gossip alone:
-// voters may name that one until they have elected another.
-func (c *Cluster) missLeader() {
+// dropDeadLeader makes a node that is not a Raft member look for a new leader if gossip reports the
+// current one as down. Call it only on gossip changes, because voters may keep naming the old
+// leader until they have elected another.
+func (c *Cluster) dropDeadLeader() {
 	leader := c.Leader()
-	if in, _ := c.Member(); in || leader == "" {
+	if member, _ := c.Member(); member || leader == "" {
 		return
 	}
 	if alive, known := c.gossip.Alive(leader); known && !alive {
-		c.view.told("", nil)
+		c.view.set("", nil)
 		c.replica.Reconnect()
 	}
 }
 
-// voters lists the other nodes that vote, and where they are: those of raft's
-// own configuration, on a node that is in it. Only they are remembered for the
-// next start: whoever is asked then is believed in who leads and who votes.
+// voters returns the other voters and their addresses. On a Raft member they come from the Raft
+// configuration. Only voters are saved for the next start, because the saved nodes are trusted to
+// name the leader and the voters.
 func (c *Cluster) voters() []identity.Peer {
 	names := c.view.names()
-	if in, _ := c.Member(); in {
+	if member, _ := c.Member(); member {
 		names = nil
 		members, _, err := c.raft.Members()
 		if err != nil {
@@ -158,50 +158,49 @@ func (c *Cluster) voters() []identity.Peer {
 			known[name] = addr
 		}
 	}
-	c.view.told(c.view.leads(), known)
+	c.view.set(c.view.currentLeader(), known)
 	return out
 }
 
-// watchPeers tells gossip and the port when nodes come and go, and remembers
-// where the voters are for the next start.
+// watchPeers notifies gossip and the listener when nodes are added or removed, and saves the
+// voters' addresses for the next start.
 func (c *Cluster) watchPeers(ctx context.Context) error {
 	watch := c.replica.Store().Changed(state.Selector{Kind: object.KindNode})
 	defer watch.Close()
-	again := time.NewTimer(votersEvery)
-	defer again.Stop()
+	timer := time.NewTimer(votersInterval)
+	defer timer.Stop()
 	names := ""
 	for {
 		peers := c.Peers()
 		slices.SortFunc(peers, func(x, y identity.Peer) int { return strings.Compare(x.Name, y.Name) })
-		if now := fmt.Sprint(peers); now != names {
-			names = now
+		if current := fmt.Sprint(peers); current != names {
+			names = current
 			c.gossip.Refresh()
 			c.recheck()
 		}
-		if voters := c.voters(); len(voters) > 0 { // raft that is just starting names none
+		if voters := c.voters(); len(voters) > 0 { // empty while Raft is starting
 			if err := c.id.SetPeers(voters); err != nil {
-				c.log.Warn("cannot remember the voters", "err", err)
+				c.log.Warn("cannot save voters", "err", err)
 			}
 		}
-		again.Reset(votersEvery)
-		select { // all of them are listed each time: not for each of many that come at once
+		timer.Reset(votersInterval)
+		select { // each pass lists all nodes, so batch bursts of changes
 		case <-ctx.Done():
 			return nil
-		case <-time.After(time.Duration(len(peers)) * peersEach):
+		case <-time.After(time.Duration(len(peers)) * delayPerPeer):
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-watch.C():
-		case <-again.C:
+		case <-timer.C:
 		}
 	}
 }
 
-// peersEach is how much later the nodes are listed again for each that there is.
-const peersEach = 200 * time.Microsecond
+// delayPerPeer is the delay between two listings of the nodes, per node in the cluster.
+const delayPerPeer = 200 * time.Microsecond
 
-// votersEvery bounds how late a change of voters, of which no object tells, is
-// heard of and remembered for the next start. It costs a write only when they
-// have changed.
-const votersEvery = 5 * time.Second
+// votersInterval bounds how long it takes to notice and save a change of voters, which no object
+// reflects. The file is written only if they changed.
+const votersInterval = 5 * time.Second
