@@ -10,15 +10,15 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-// An addressWorld is one address, whose node the log holds, three machines that may have it and
-// lead, and a network that loses, delays and cuts. Times are true ones.
+// An addressWorld simulates one address assigned through the Raft log, three nodes that can hold it
+// or lead, and a network with loss, delays and partitions. Times are true time.
 type addressWorld struct {
-	*world   // its clock, queue and dice
+	*world   // provides the clock, event queue and randomness
 	leaders  []*addressLeader
 	nodes    [3]*addressNode
-	node     int           // as the log says
-	gen      uint64        // likewise
-	late     time.Duration // by how much the kernel is later than it should be: a bug on purpose
+	node     int           // holder according to the Raft log
+	gen      uint64        // generation according to the Raft log
+	late     time.Duration // injected bug: extra delay before the kernel's expiry
 	grants   int
 	releases int
 }
@@ -30,10 +30,10 @@ type addressLeader struct {
 }
 
 type addressNode struct {
-	rate        float64
-	hold        *AddressHolder
-	cut, paused time.Duration // until when nothing gets through, and until when its agent stands still
-	until       time.Duration // true time at which the kernel takes the address away
+	rate                  float64
+	holder                *AddressHolder
+	cutUntil, pausedUntil time.Duration // end of the partition and of the agent's pause
+	until                 time.Duration // true time at which the kernel drops the address
 }
 
 var floating = netip.MustParseAddr("192.0.2.50")
@@ -54,41 +54,41 @@ func (w *addressWorld) check() {
 			holders++
 		}
 	}
-	if holders > 1 && w.broken == "" {
-		w.broken = fmt.Sprintf("%v: %d machines answer, after %d moves and %d leaders", w.now, holders, w.gen, len(w.leaders))
+	if holders > 1 && w.violation == "" {
+		w.violation = fmt.Sprintf("%v: %d nodes hold the address, after %d moves and %d leaders", w.now, holders, w.gen, len(w.leaders))
 	}
 }
 
-// ask is one request of a node.
-func (w *addressWorld) ask(i int) {
+// request simulates one request from node i.
+func (w *addressWorld) request(i int) {
 	n := w.nodes[i]
-	if w.now < n.paused {
-		w.after(n.paused-w.now, func() { w.ask(i) })
+	if w.now < n.pausedUntil {
+		w.after(n.pausedUntil-w.now, func() { w.request(i) })
 		return
 	}
-	w.after(AddressRenew, func() { w.ask(i) })
+	w.after(AddressRenew, func() { w.request(i) })
 	sent := local(w.now, n.rate)
-	claim := Claim{Addr: floating, Generation: w.gen, Held: n.hold.Held(sent, floating)}
-	mine := w.node == i
-	if mine {
-		claim.Held = n.hold.Had(floating)
-	} else { // it reads so in the log, and lets go
+	claim := Claim{Addr: floating, Generation: w.gen, Held: n.holder.Held(sent, floating)}
+	assigned := w.node == i
+	if assigned {
+		claim.Held = n.holder.Had(floating)
+	} else { // the node sees the reassignment and releases the address
 		n.until = min(n.until, w.now)
-		n.hold.Drop(floating, w.gen)
+		n.holder.Drop(floating, w.gen)
 		if claim.Held == 0 {
 			return
 		}
 	}
-	if w.now < n.cut || w.rng.IntN(10) == 0 {
+	if w.now < n.cutUntil || w.rng.IntN(10) == 0 {
 		return
 	}
 	to := w.leaders[max(0, len(w.leaders)-1-w.rng.IntN(2))]
 	w.after(w.delay(), func() {
-		if to.table == nil || to.deposed { // no quorum confirms it
+		if to.table == nil || to.deposed { // leadership is not confirmed by a quorum
 			return
 		}
 		now := epoch.Add(local(w.now, to.rate))
-		if !mine {
+		if !assigned {
 			w.releases++
 			to.table.Release(now, claim)
 			return
@@ -103,28 +103,28 @@ func (w *addressWorld) ask(i int) {
 
 func (w *addressWorld) granted(i int, sent time.Duration, claim Claim) {
 	n := w.nodes[i]
-	if w.now < n.cut {
+	if w.now < n.cutUntil {
 		return
 	}
-	if w.now < n.paused {
-		w.after(n.paused-w.now, func() { w.granted(i, sent, claim) })
+	if w.now < n.pausedUntil {
+		w.after(n.pausedUntil-w.now, func() { w.granted(i, sent, claim) })
 		return
 	}
-	if n.hold.Granted(local(w.now, n.rate), sent, claim) {
-		n.until = w.now + time.Duration(float64(570*time.Millisecond+w.late)/n.rate) // as the kernel does at the latest
+	if n.holder.Granted(local(w.now, n.rate), sent, claim) {
+		n.until = w.now + time.Duration(float64(570*time.Millisecond+w.late)/n.rate) // the kernel's latest expiry
 		w.check()
 	}
 }
 
-func (w *addressWorld) trouble() {
-	w.after(time.Duration(w.rng.Int64N(int64(2*time.Second))), w.trouble)
+func (w *addressWorld) injectFault() {
+	w.after(time.Duration(w.rng.Int64N(int64(2*time.Second))), w.injectFault)
 	n := w.nodes[w.rng.IntN(3)]
-	long := time.Duration(w.rng.Int64N(int64(5 * time.Second)))
+	duration := time.Duration(w.rng.Int64N(int64(5 * time.Second)))
 	switch w.rng.IntN(5) {
 	case 0:
-		n.cut = w.now + long
+		n.cutUntil = w.now + duration
 	case 1:
-		n.paused = w.now + long
+		n.pausedUntil = w.now + duration
 	case 2:
 		w.lead()
 	default:
@@ -132,14 +132,14 @@ func (w *addressWorld) trouble() {
 	}
 }
 
-func playAddress(seed uint64, drift float64, late time.Duration) *addressWorld {
+func simulateAddress(seed uint64, drift float64, late time.Duration) *addressWorld {
 	w := &addressWorld{world: &world{rng: rand.New(rand.NewPCG(seed, 2)), drift: drift}, gen: 1, late: late}
 	for i := range w.nodes {
-		w.nodes[i] = &addressNode{rate: w.rate(), hold: NewAddressHolder()}
-		w.after(time.Duration(i)*time.Millisecond, func() { w.ask(i) })
+		w.nodes[i] = &addressNode{rate: w.rate(), holder: NewAddressHolder()}
+		w.after(time.Duration(i)*time.Millisecond, func() { w.request(i) })
 	}
 	w.lead()
-	w.after(time.Second, w.trouble)
+	w.after(time.Second, w.injectFault)
 	w.run(2 * time.Minute)
 	return w
 }
@@ -149,31 +149,31 @@ func TestAnAddressIsNeverAtTwoNodes(t *testing.T) {
 	worlds := testtier.Size(20, 500, 2000)
 	grants, releases, moves := 0, 0, uint64(0)
 	for seed := range uint64(worlds) {
-		w := playAddress(seed, drift, 0)
-		if w.broken != "" {
-			t.Fatalf("seed %d: %s", seed, w.broken)
+		w := simulateAddress(seed, drift, 0)
+		if w.violation != "" {
+			t.Fatalf("seed %d: %s", seed, w.violation)
 		}
 		grants, releases, moves = grants+w.grants, releases+w.releases, moves+w.gen
 	}
 	if grants < 50*worlds || releases < worlds || moves < uint64(10*worlds) {
-		t.Errorf("%d grants, %d releases and %d moves in %d worlds: too few to say anything", grants, releases, moves, worlds)
+		t.Errorf("only %d grants, %d releases and %d moves in %d simulations", grants, releases, moves, worlds)
 	}
 }
 
 func TestAnAddressAtTwoNodesIsFound(t *testing.T) {
 	for seed := range uint64(2000) {
-		if w := playAddress(seed, drift, 500*time.Millisecond); w.broken != "" {
+		if w := simulateAddress(seed, drift, 500*time.Millisecond); w.violation != "" {
 			return
 		}
 	}
-	t.Error("a kernel that takes half a second longer is not found")
+	t.Error("a kernel delay of 500ms was not detected")
 }
 
 func TestANodeOfAnEarlierBuildIsGivenItsTime(t *testing.T) {
 	table := NewAddressTable(epoch)
 	table.Wait = AddressWaitBefore
 	if table.Ask(epoch.Add(AddressWait), Claim{Addr: floating, Generation: 2, Held: 0}) || !table.Ask(epoch.Add(AddressWaitBefore), Claim{Addr: floating, Generation: 2, Held: 0}) {
-		t.Error("an address that such a node may still answer at is given at once, or not later")
+		t.Error("address was not granted exactly after the legacy wait")
 	}
 }
 
@@ -181,14 +181,14 @@ func TestANewLeaderLetsAnAddressWhereItIs(t *testing.T) {
 	table := NewAddressTable(epoch)
 	held, other := Claim{Addr: floating, Generation: 3, Held: 3}, Claim{Addr: netip.MustParseAddr("192.0.2.51"), Generation: 3, Held: 2}
 	if !table.Ask(epoch, held) {
-		t.Error("who has an address under the last leader loses it under the next")
+		t.Error("holder lost its address when the leader changed")
 	}
 	if table.Ask(epoch, other) || !table.Ask(epoch.Add(AddressWait), other) {
-		t.Error("an address that another may still have is given at once, or not later")
+		t.Error("address that another node may hold was not granted exactly after the wait")
 	}
-	again := Claim{Addr: other.Addr, Generation: 4, Held: 3}
-	table.Release(epoch.Add(AddressWait), again)
-	if !table.Ask(epoch.Add(AddressWait), again) {
-		t.Error("a node waits for an address that was let go")
+	next := Claim{Addr: other.Addr, Generation: 4, Held: 3}
+	table.Release(epoch.Add(AddressWait), next)
+	if !table.Ask(epoch.Add(AddressWait), next) {
+		t.Error("released address was not granted immediately")
 	}
 }

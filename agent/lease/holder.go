@@ -5,28 +5,27 @@ import (
 	"time"
 )
 
-// A Holder is what a node knows of its leases. Its times are those of one boot,
-// by a clock that goes on while the machine sleeps.
+// A Holder is a node's record of its Pod leases. Times are relative to boot, on a clock that keeps
+// running while the host is suspended.
 type Holder struct {
-	sent map[string]time.Duration // of the request whose answer counts, by uid of the Pod
+	sent map[string]time.Duration // send time of the latest granted request, by Pod UID
 }
 
-// NewHolder returns one that holds nothing.
+// NewHolder returns a Holder with no leases.
 func NewHolder() *Holder { return &Holder{sent: map[string]time.Duration{}} }
 
-// A Limit is how long a Pod may run.
+// A Limit holds the deadlines at which a Pod is frozen and killed.
 type Limit struct {
 	Pod          string
 	Freeze, Kill time.Duration // since boot
 }
 
-// Granted takes an answer to the request that was sent then, and returns the new
-// limits. An answer that was overtaken changes nothing, and neither does one
-// that came after the time was up.
+// Granted records the response to a request made at time sent, and returns the new limits. It
+// ignores responses that are out of order or arrive after the lease would have expired.
 func (h *Holder) Granted(now, sent time.Duration, pods []string) []Limit {
 	var out []Limit
 	for _, pod := range pods {
-		if before, ok := h.sent[pod]; ok && before >= sent || now >= sent+Kill {
+		if prev, ok := h.sent[pod]; ok && prev >= sent || now >= sent+Kill {
 			continue
 		}
 		h.sent[pod] = sent
@@ -35,14 +34,14 @@ func (h *Holder) Granted(now, sent time.Duration, pods []string) []Limit {
 	return out
 }
 
-// MayStart tells whether a container of the Pod may be started.
+// MayStart reports whether a container of the Pod may be started.
 func (h *Holder) MayStart(now time.Duration, pod string) bool {
 	sent, ok := h.sent[pod]
 	return ok && now < sent+Freeze-Margin
 }
 
-// Expired lists the Pods whose time is up, and says when the next one's is, 0
-// if none's.
+// Expired returns the Pods whose leases have expired, and the next expiry time, or 0 if there is
+// none.
 func (h *Holder) Expired(now time.Duration) (pods []string, next time.Duration) {
 	for pod, sent := range h.sent {
 		switch end := sent + Kill; {
@@ -56,7 +55,7 @@ func (h *Holder) Expired(now time.Duration) (pods []string, next time.Duration) 
 	return pods, next
 }
 
-// Keep forgets all Pods but these.
+// Keep forgets all Pods except the given ones.
 func (h *Holder) Keep(pods []string) {
 	for pod := range h.sent {
 		if !slices.Contains(pods, pod) {
@@ -65,5 +64,5 @@ func (h *Holder) Keep(pods []string) {
 	}
 }
 
-// Drop forgets a lease that could not be kept.
+// Drop forgets a lease that could not be maintained.
 func (h *Holder) Drop(pod string) { delete(h.sent, pod) }

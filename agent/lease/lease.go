@@ -1,117 +1,112 @@
-// Package lease owns the rule by which a Pod that must never run twice is held
-// by one node at a time. The leader's side is a [Table], the node's a [Holder].
-// Both are pure: what they answer depends on what they were told and on the
-// times that came with it. How a lease travels, and how its end is enforced, is
-// their callers' affair.
+// Package lease ensures that a Pod that must never run twice is held by one node at a time. [Table]
+// is the leader's side and [Holder] the node's. Both are pure state machines, driven by the events
+// and times passed to them. Callers transport leases and enforce their expiry.
 //
-// The rule is that of Gray and Cheriton (Leases, SOSP 1989). The node counts
-// from when it sent its request, the leader from when it answered, which was
-// later; the leader waits longer than the node holds. A leader grants only what
-// it has been asked for before a quorum confirmed it, so whoever leads after it
-// began later than any request that it could still answer, and counts every Pod
-// from that beginning.
+// The algorithm is from Gray and Cheriton (Leases, SOSP 1989). The node measures from when it sent
+// its request, and the leader from its reply, which is later. The leader also waits longer than the
+// node holds the lease. A leader grants only requests that arrived before a quorum confirmed its
+// leadership. Its successor therefore starts after every request that it could still grant, and
+// treats every Pod as leased from that start.
 package lease
 
 import "time"
 
-// How long things take. A lease ends at [Kill] by the node's clock and is given
-// away at [Wait] by the leader's: so clocks that run apart by less than 4 %
-// leave 0.1 s and more for the killing.
+// Lease timing. A lease expires after [Kill] on the node's clock and is reassigned after [Wait] on
+// the leader's. If each clock drifts by less than 4%, at least 0.1s remains to kill the Pod.
 const (
-	Renew  = time.Second      // between two renewals
-	Freeze = 8 * time.Second  // after the request: its processes stop
-	Kill   = 10 * time.Second // after the request: they are killed
-	Wait   = 11 * time.Second // after the answer: another may start
-	// Margin is what must be left until Freeze for a container to be started:
-	// a start that hangs must not reach beyond the lease.
+	Renew  = time.Second      // interval between renewals
+	Freeze = 8 * time.Second  // from the request until processes are frozen
+	Kill   = 10 * time.Second // from the request until processes are killed
+	Wait   = 11 * time.Second // from the grant until a replacement may start
+	// Margin is the time that must remain before Freeze for a container to be started, so that a
+	// slow start does not outlast the lease.
 	Margin = 3 * time.Second
 )
 
-// A Table is what a leader knows of leases in one term.
+// A Table is the leader's record of Pod leases during one term.
 type Table struct {
-	began   time.Time
-	granted map[string]time.Time // by uid of the Pod
-	closed  map[string]bool      // given away: never granted again
+	start   time.Time
+	granted map[string]time.Time // by Pod UID
+	revoked map[string]bool      // revoked; never granted again
 }
 
-// NewTable returns that of a term which begins now, after its barrier: whatever
-// earlier leaders granted is counted from here.
+// NewTable returns the table for a term that starts at now. Call it after the Raft barrier. Leases
+// from earlier leaders are treated as granted at now.
 func NewTable(now time.Time) *Table {
-	return &Table{began: now, granted: map[string]time.Time{}, closed: map[string]bool{}}
+	return &Table{start: now, granted: map[string]time.Time{}, revoked: map[string]bool{}}
 }
 
-// An Event is something that the leader hears or wants.
+// An Event is an input to a Table.
 type Event interface{ event() }
 
-// Asked is a request for a Pod's lease by the node that the log binds it to,
-// after which a quorum has confirmed the leader.
+// Request is a lease request from the node that the Raft log binds the Pod to. A quorum must have
+// confirmed the leader after it arrived.
 type Asked struct{ Pod string }
 
-// Take asks whether another may start in the Pod's place. From the answer that
-// it may, no lease of this Pod is granted any more.
+// Take asks whether a replacement for the Pod may start. Once that is allowed, the Pod's lease is
+// never granted again.
 type Take struct{ Pod string }
 
-// Gone tells that the Pod is not in the log any more.
+// Deleted reports that the Pod was deleted from the store.
 type Gone struct{ Pod string }
 
 func (Asked) event() {}
 func (Take) event()  {}
 func (Gone) event()  {}
 
-// An Answer is what comes of an Event.
+// A Result is the outcome of an Event.
 type Answer struct {
 	OK bool      // granted, or free to take
-	At time.Time // of a Take that must wait: when to ask again at the earliest
+	At time.Time // earliest time to retry a Take that was denied
 }
 
-// Step takes one event. Times must not go back.
+// Step applies an event. now must never decrease.
 func (t *Table) Step(now time.Time, ev Event) Answer {
 	switch ev := ev.(type) {
 	case Asked:
-		if t.closed[ev.Pod] {
+		if t.revoked[ev.Pod] {
 			return Answer{}
 		}
 		t.granted[ev.Pod] = now
 		return Answer{OK: true}
 	case Take:
-		if t.closed[ev.Pod] {
+		if t.revoked[ev.Pod] {
 			return Answer{OK: true}
 		}
-		since := t.began
+		since := t.start
 		if at, ok := t.granted[ev.Pod]; ok {
 			since = at
 		}
 		if at := since.Add(Wait); now.Before(at) {
 			return Answer{At: at}
 		}
-		t.closed[ev.Pod] = true
+		t.revoked[ev.Pod] = true
 		return Answer{OK: true}
 	case Gone:
 		delete(t.granted, ev.Pod)
-		delete(t.closed, ev.Pod)
+		delete(t.revoked, ev.Pod)
 	}
 	return Answer{}
 }
 
-// Pods lists those that the table remembers.
+// Pods returns the Pods in the table.
 func (t *Table) Pods() []string {
 	var out []string
 	for pod := range t.granted {
 		out = append(out, pod)
 	}
-	for pod := range t.closed {
-		if _, too := t.granted[pod]; !too {
+	for pod := range t.revoked {
+		if _, listed := t.granted[pod]; !listed {
 			out = append(out, pod)
 		}
 	}
 	return out
 }
 
-// Until returns when another may start in the Pod's place if its lease is not
-// renewed.
+// Until returns when a replacement for the Pod may start if its lease is not renewed.
 func (t *Table) Until(pod string) time.Time {
 	if at, ok := t.granted[pod]; ok {
 		return at.Add(Wait)
 	}
-	return t.began.Add(Wait)
+	return t.start.Add(Wait)
 }

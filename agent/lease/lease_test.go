@@ -11,29 +11,28 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-// drift bounds how far the rates of two clocks may be from true time's in these
-// tests: 4 %.
+// drift is the maximum deviation of a clock's rate from true time in these tests.
 const drift = 0.04
 
-// A world has one Pod, whose binding the log holds, three machines that may run
-// it and lead, and a network that loses, delays and cuts. Times are true ones;
-// each machine counts by a clock of its own rate.
+// A world simulates one Pod bound through the Raft log, three nodes that can run it or lead, and a
+// network with loss, delays and partitions. Times are true time, and each node's clock runs at its
+// own rate.
 type world struct {
-	rng    *rand.Rand
-	drift  float64       // of clocks
-	hurry  time.Duration // by how much a leader waits less than it should: a bug on purpose
-	broken string        // how the law was broken, "" so far
-	now    time.Duration
-	queue  events
-	seq    int
+	rng         *rand.Rand
+	drift       float64       // maximum clock drift
+	waitDeficit time.Duration // injected bug: shortens the leader's wait
+	violation   string        // first invariant violation, if any
+	now         time.Duration
+	queue       events
+	seq         int
 
 	term    int
-	leaders []*leader // by term: deposed ones go on answering as long as they do not know
+	leaders []*leader // by term; deposed leaders keep responding until they notice
 	nodes   [3]*holder
-	bound   int    // the node that the log binds the Pod to
-	pod     string // its uid, another one after each move
+	bound   int    // node that the Pod is bound to
+	pod     string // UID; changes with every move
 	moves   int
-	lost    bool // the leader wants the Pod elsewhere
+	lost    bool // the leader is trying to move the Pod
 }
 
 type leader struct {
@@ -41,18 +40,18 @@ type leader struct {
 	node    int
 	rate    float64
 	table   *Table
-	deposed time.Duration // since when a quorum follows another; 0: not
-	bound   int           // as its log said then
+	deposed time.Duration // when a quorum elected a successor, or 0
+	bound   int           // binding in its log when it was deposed
 	pod     string
 }
 
 type holder struct {
-	rate   float64
-	hold   *Holder
-	cut    time.Duration            // until when nothing gets through
-	paused time.Duration            // until when the agent stands still; its shim does not
-	dies   map[string]time.Duration // true time at which the shim kills, by Pod
-	runs   string
+	rate        float64
+	leases      *Holder
+	cutUntil    time.Duration            // end of the partition
+	pausedUntil time.Duration            // end of the agent's pause; the shim keeps running
+	killAt      map[string]time.Duration // true time at which the shim kills, by Pod
+	running     string
 }
 
 type event struct {
@@ -81,9 +80,9 @@ func (w *world) after(d time.Duration, do func()) {
 	heap.Push(&w.queue, event{w.now + d, w.seq, do})
 }
 
-// local is true time as a clock of that rate shows it.
-func local(true_ time.Duration, rate float64) time.Duration {
-	return time.Duration(float64(true_) * rate)
+// local converts true time to the reading of a clock with the given rate.
+func local(t time.Duration, rate float64) time.Duration {
+	return time.Duration(float64(t) * rate)
 }
 
 var epoch = time.Unix(0, 0)
@@ -92,7 +91,7 @@ func (w *world) rate() float64 { return 1 + w.drift*(2*w.rng.Float64()-1) }
 
 func (w *world) delay() time.Duration {
 	if w.rng.IntN(20) == 0 {
-		return time.Duration(w.rng.Int64N(int64(15 * time.Second))) // held up on the way
+		return time.Duration(w.rng.Int64N(int64(15 * time.Second))) // occasional long delay
 	}
 	return time.Duration(w.rng.Int64N(int64(50 * time.Millisecond)))
 }
@@ -104,25 +103,24 @@ func (w *world) elect() {
 	}
 	w.term++
 	l := &leader{term: w.term, node: w.rng.IntN(3), rate: w.rate()}
-	// The barrier comes after the election, the table after the barrier.
+	// The table is created after the barrier that follows the election.
 	w.after(w.delay(), func() {
 		l.table = NewTable(epoch.Add(local(w.now, l.rate)))
 	})
 	w.leaders = append(w.leaders, l)
 }
 
-func (w *world) leads() *leader { return w.leaders[len(w.leaders)-1] }
+func (w *world) currentLeader() *leader { return w.leaders[len(w.leaders)-1] }
 
-// ask is one renewal of a node, to whoever it takes for the leader, which may be
-// one that was deposed.
-func (w *world) ask(n int) {
+// request simulates one renewal by node n. It may go to a deposed leader.
+func (w *world) request(n int) {
 	h := w.nodes[n]
-	if w.now < h.paused {
-		w.after(h.paused-w.now, func() { w.ask(n) })
+	if w.now < h.pausedUntil {
+		w.after(h.pausedUntil-w.now, func() { w.request(n) })
 		return
 	}
-	w.after(Renew, func() { w.ask(n) })
-	if w.now < h.cut || w.rng.IntN(10) == 0 || w.bound != n {
+	w.after(Renew, func() { w.request(n) })
+	if w.now < h.cutUntil || w.rng.IntN(10) == 0 || w.bound != n {
 		return
 	}
 	pod, sent := w.pod, w.now
@@ -132,13 +130,13 @@ func (w *world) ask(n int) {
 
 func (w *world) confirm(l *leader, n int, pod string, sent time.Duration) {
 	if l.table == nil || l.deposed != 0 {
-		return // no quorum confirms it
+		return // leadership is not confirmed by a quorum
 	}
-	// The quorum has answered; the leader may stand still before it answers.
+	// The quorum has confirmed, but the leader may pause before it responds.
 	pause := w.delay()
 	w.after(pause, func() {
 		bound, known := w.bound, w.pod
-		if l.deposed != 0 { // its log goes no further
+		if l.deposed != 0 { // its log stopped advancing
 			bound, known = l.bound, l.pod
 		}
 		if bound != n || known != pod {
@@ -153,40 +151,40 @@ func (w *world) confirm(l *leader, n int, pod string, sent time.Duration) {
 
 func (w *world) granted(n int, pod string, sent time.Duration) {
 	h := w.nodes[n]
-	if w.now < h.cut {
+	if w.now < h.cutUntil {
 		return
 	}
-	if w.now < h.paused {
-		w.after(h.paused-w.now, func() { w.granted(n, pod, sent) })
+	if w.now < h.pausedUntil {
+		w.after(h.pausedUntil-w.now, func() { w.granted(n, pod, sent) })
 		return
 	}
-	for _, limit := range h.hold.Granted(local(w.now, h.rate), local(sent, h.rate), []string{pod}) {
-		h.dies[pod] = time.Duration(float64(limit.Kill) / h.rate)
+	for _, limit := range h.leases.Granted(local(w.now, h.rate), local(sent, h.rate), []string{pod}) {
+		h.killAt[pod] = time.Duration(float64(limit.Kill) / h.rate)
 	}
-	if h.hold.MayStart(local(w.now, h.rate), pod) {
-		h.runs = pod
+	if h.leases.MayStart(local(w.now, h.rate), pod) {
+		h.running = pod
 	}
 	w.check()
 }
 
-// check is the one law.
+// check verifies that at most one node runs the Pod.
 func (w *world) check() {
 	running := 0
 	for _, h := range w.nodes {
-		if h.runs != "" && w.now < h.dies[h.runs] {
+		if h.running != "" && w.now < h.killAt[h.running] {
 			running++
 		}
 	}
-	if running > 1 && w.broken == "" {
-		w.broken = fmt.Sprintf("%v: %d holders, after %d moves and %d terms", w.now, running, w.moves, w.term)
+	if running > 1 && w.violation == "" {
+		w.violation = fmt.Sprintf("%v: %d holders, after %d moves and %d terms", w.now, running, w.moves, w.term)
 	}
 }
 
-// move is the leader's wish to run the Pod elsewhere, whatever its node does.
+// move tries to reassign a lost Pod, regardless of what its node is doing.
 func (w *world) move() {
 	w.after(100*time.Millisecond, w.move)
-	l := w.leads()
-	if l.table == nil || !w.lost || !l.table.Step(epoch.Add(local(w.now, l.rate)+w.hurry), Take{w.pod}).OK {
+	l := w.currentLeader()
+	if l.table == nil || !w.lost || !l.table.Step(epoch.Add(local(w.now, l.rate)+w.waitDeficit), Take{w.pod}).OK {
 		return
 	}
 	l.table.Step(epoch.Add(local(w.now, l.rate)), Gone{w.pod})
@@ -196,41 +194,41 @@ func (w *world) move() {
 	w.lost = false
 }
 
-func (w *world) trouble() {
-	w.after(time.Duration(w.rng.Int64N(int64(6*time.Second))), w.trouble)
+func (w *world) injectFault() {
+	w.after(time.Duration(w.rng.Int64N(int64(6*time.Second))), w.injectFault)
 	h := w.nodes[w.rng.IntN(3)]
-	long := time.Duration(w.rng.Int64N(int64(25 * time.Second)))
+	duration := time.Duration(w.rng.Int64N(int64(25 * time.Second)))
 	switch w.rng.IntN(5) {
 	case 0:
-		h.cut = w.now + long
+		h.cutUntil = w.now + duration
 	case 1:
-		h.paused = w.now + long
+		h.pausedUntil = w.now + duration
 	case 2:
 		w.elect()
 	case 3:
 		w.lost = true
 	case 4:
-		w.nodes[w.bound].cut, w.lost = w.now+long, true
+		w.nodes[w.bound].cutUntil, w.lost = w.now+duration, true
 	}
 }
 
-func play(seed uint64, drift float64, hurry time.Duration) *world {
+func simulate(seed uint64, drift float64, waitDeficit time.Duration) *world {
 	const length = 5 * time.Minute
-	w := &world{rng: rand.New(rand.NewPCG(seed, 1)), pod: "a", drift: drift, hurry: hurry}
+	w := &world{rng: rand.New(rand.NewPCG(seed, 1)), pod: "a", drift: drift, waitDeficit: waitDeficit}
 	for i := range w.nodes {
-		w.nodes[i] = &holder{rate: w.rate(), hold: NewHolder(), dies: map[string]time.Duration{}}
-		w.after(time.Duration(i)*time.Millisecond, func() { w.ask(i) })
+		w.nodes[i] = &holder{rate: w.rate(), leases: NewHolder(), killAt: map[string]time.Duration{}}
+		w.after(time.Duration(i)*time.Millisecond, func() { w.request(i) })
 	}
 	w.elect()
 	w.move()
-	w.after(time.Second, w.trouble)
+	w.after(time.Second, w.injectFault)
 	w.run(length)
 	return w
 }
 
-// run lets time pass until that is over or the law is broken.
+// run processes events for the given duration, or until the invariant is violated.
 func (w *world) run(length time.Duration) {
-	for len(w.queue) > 0 && w.now < length && w.broken == "" {
+	for len(w.queue) > 0 && w.now < length && w.violation == "" {
 		e := heap.Pop(&w.queue).(event)
 		w.now = e.at
 		e.do()
@@ -242,53 +240,53 @@ func TestThereAreNeverTwoHolders(t *testing.T) {
 	worlds := testtier.Size(20, 1000, 4000)
 	moves, events := 0, 0
 	for seed := range uint64(worlds) {
-		w := play(seed, drift, 0)
-		if w.broken != "" {
-			t.Fatalf("seed %d: %s", seed, w.broken)
+		w := simulate(seed, drift, 0)
+		if w.violation != "" {
+			t.Fatalf("seed %d: %s", seed, w.violation)
 		}
 		moves, events = moves+w.moves, events+w.seq
 	}
 	if moves < worlds || events < 250*worlds {
-		t.Errorf("%d moves and %d events in %d worlds: too few to say anything", moves, events, worlds)
+		t.Errorf("only %d moves and %d events in %d simulations", moves, events, worlds)
 	}
-	t.Logf("%d worlds, %d moves, %d events", worlds, moves, events)
+	t.Logf("%d simulations, %d moves, %d events", worlds, moves, events)
 }
 
-// The law must be able to fail.
+// The simulation must detect injected bugs.
 func TestTwoHoldersAreFound(t *testing.T) {
 	for name, bug := range map[string]struct {
-		drift float64
-		hurry time.Duration
+		drift       float64
+		waitDeficit time.Duration
 	}{
-		"a leader that waits two seconds less": {drift: drift, hurry: 2 * time.Second},
-		"clocks that run apart by 20 %":        {drift: 5 * drift},
+		"leader waits 2s too little": {drift: drift, waitDeficit: 2 * time.Second},
+		"20% clock drift":            {drift: 5 * drift},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(4000) {
-				if w := play(seed, bug.drift, bug.hurry); w.broken != "" {
-					t.Logf("found with seed %d: %s", seed, w.broken)
+				if w := simulate(seed, bug.drift, bug.waitDeficit); w.violation != "" {
+					t.Logf("found with seed %d: %s", seed, w.violation)
 					return
 				}
 			}
-			t.Error("not found")
+			t.Error("no violation detected")
 		})
 	}
 	slow, fast := Kill.Seconds()/(1-drift), Wait.Seconds()/(1+drift)
 	if slow >= fast {
-		t.Errorf("a slow node is killed after %.2f s, a fast leader goes on after %.2f s", slow, fast)
+		t.Errorf("slow node kills after %.2fs, but fast leader reassigns after %.2fs", slow, fast)
 	}
 }
 
 func TestWhatWasGivenAwayIsNotGranted(t *testing.T) {
 	table := NewTable(epoch)
 	if a := table.Step(epoch, Take{"a"}); a.OK || !a.At.Equal(epoch.Add(Wait)) {
-		t.Errorf("a new leader gives away at once: %+v", a)
+		t.Errorf("new leader did not wait: %+v", a)
 	}
 	if a := table.Step(epoch.Add(Wait), Take{"a"}); !a.OK {
 		t.Errorf("not free after the wait: %+v", a)
 	}
 	if a := table.Step(epoch.Add(Wait), Asked{"a"}); a.OK {
-		t.Error("granted after it was given away")
+		t.Error("lease was granted after Take")
 	}
 }
 
@@ -296,12 +294,12 @@ func TestAnOldAnswerDoesNotShortenALease(t *testing.T) {
 	h := NewHolder()
 	h.Granted(5*time.Second, 4*time.Second, []string{"a"})
 	if l := h.Granted(6*time.Second, 3*time.Second, []string{"a"}); l != nil {
-		t.Errorf("an overtaken answer gave %+v", l)
+		t.Errorf("out-of-order response returned %+v", l)
 	}
 	if l := h.Granted(20*time.Second, 9*time.Second, []string{"a"}); l != nil {
-		t.Errorf("an answer that came too late gave %+v", l)
+		t.Errorf("late response returned %+v", l)
 	}
 	if !h.MayStart(8*time.Second, "a") || h.MayStart(9*time.Second, "a") {
-		t.Error("a container may be started until 5 s after the request, and no later")
+		t.Error("MayStart should be true until 5s after the request, and false from then on")
 	}
 }
