@@ -1,7 +1,7 @@
-// Package readiness carries by gossip which Pods of a node are ready, while no leader
-// hears it: without one nothing is agreed on, but a Pod that fails its probes must not
-// be sent requests for as long as that lasts. A node speaks of its own Pods alone and
-// signs it, so nobody else's word changes where requests go.
+// Package readiness gossips the readiness of a node's Pods while the node cannot report it to a
+// leader. Nothing can be committed without a leader, but a Pod that fails its probes must still
+// stop receiving requests. Each node reports only its own Pods and signs the report, so no other
+// node can affect where their requests are routed.
 package readiness
 
 import (
@@ -15,87 +15,86 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Report is what a node says of its Pods whose readiness is another than the one that
-// the cluster has agreed on.
-type Report struct{ ready, unready []mark }
+// A Report lists a node's Pods whose readiness differs from the committed state.
+type Report struct{ ready, unready []podHash }
 
-// A mark stands for the uid of a Pod, among those of one node.
-type mark [6]byte
+// A podHash is a truncated hash of a Pod's UID. It identifies the Pod within one node.
+type podHash [6]byte
 
-func markOf(uid types.UID) (m mark) {
+func hashUID(uid types.UID) (m podHash) {
 	sum := sha256.Sum256([]byte(uid))
 	copy(m[:], sum[:])
 	return m
 }
 
-// NewWord says that these Pods are ready now, and those are not any more.
+// NewReport returns a Report of Pods that have become ready and unready.
 func NewReport(ready, unready []types.UID) Report {
-	return Report{ready: marks(ready), unready: marks(unready)}
+	return Report{ready: hashUIDs(ready), unready: hashUIDs(unready)}
 }
 
-func marks(uids []types.UID) []mark {
-	var out []mark
+func hashUIDs(uids []types.UID) []podHash {
+	var out []podHash
 	for _, uid := range uids {
-		out = append(out, markOf(uid))
+		out = append(out, hashUID(uid))
 	}
-	slices.SortFunc(out, func(a, b mark) int { return bytes.Compare(a[:], b[:]) })
+	slices.SortFunc(out, func(a, b podHash) int { return bytes.Compare(a[:], b[:]) })
 	return out
 }
 
-// Ready tells whether a Pod is ready that was agreed to be so or not.
-func (w Report) Ready(uid types.UID, agreed bool) bool {
-	if agreed {
-		return len(w.unready) == 0 || !slices.Contains(w.unready, markOf(uid))
+// Ready reports whether a Pod is ready, given its committed readiness.
+func (r Report) Ready(uid types.UID, committed bool) bool {
+	if committed {
+		return len(r.unready) == 0 || !slices.Contains(r.unready, hashUID(uid))
 	}
-	return len(w.ready) > 0 && slices.Contains(w.ready, markOf(uid))
+	return len(r.ready) > 0 && slices.Contains(r.ready, hashUID(uid))
 }
 
-// Empty tells whether there is nothing to say.
-func (w Report) Empty() bool { return len(w.ready)+len(w.unready) == 0 }
+// Empty reports whether the Report lists no Pods.
+func (r Report) Empty() bool { return len(r.ready)+len(r.unready) == 0 }
 
-// Equal tells whether two reports say the same.
-func (w Report) Equal(o Report) bool {
-	return slices.Equal(w.ready, o.ready) && slices.Equal(w.unready, o.unready)
+// Equal reports whether two Reports are the same.
+func (r Report) Equal(o Report) bool {
+	return slices.Equal(r.ready, o.ready) && slices.Equal(r.unready, o.unready)
 }
 
-// claimLength is what Sign adds at most, in bytes.
+// claimLength is the maximum number of bytes that signing adds.
 const claimLength = 128
 
-// domain keeps the signature of a report from being one of anything else.
+// domain separates report signatures from signatures of other data.
 const domain = "readiness\x00"
 
-// encode puts a report into at most that many bytes. What does not fit is left out, the
-// Pods that have become ready first.
-func (w Report) encode(at time.Time, sign func([]byte) []byte, most int) []byte {
-	room := (most - claimLength - 9) / len(mark{})
-	unready := w.unready[:min(len(w.unready), room, 255)]
-	ready := w.ready[:min(len(w.ready), room-len(unready))]
-	b := binary.BigEndian.AppendUint64(nil, uint64(at.UnixNano())) //nolint:gosec // only its order counts
-	b = append(b, byte(len(unready)))                              //nolint:gosec // bounded above
+// encode serializes and signs the report in at most limit bytes. If it does not fit, ready Pods are
+// dropped before unready ones.
+func (r Report) encode(at time.Time, sign func([]byte) []byte, limit int) []byte {
+	capacity := (limit - claimLength - 9) / len(podHash{})
+	unready := r.unready[:min(len(r.unready), capacity, 255)]
+	ready := r.ready[:min(len(r.ready), capacity-len(unready))]
+	b := binary.BigEndian.AppendUint64(nil, uint64(at.UnixNano())) //nolint:gosec // only used for ordering
+	b = append(b, byte(len(unready)))                              //nolint:gosec // at most 255
 	for _, m := range slices.Concat(unready, ready) {
 		b = append(b, m[:]...)
 	}
 	claim := sign(append([]byte(domain), b...))
-	return append(append(b, claim...), byte(len(claim))) //nolint:gosec // claimLength
+	return append(append(b, claim...), byte(len(claim))) //nolint:gosec // at most claimLength
 }
 
-var errReport = errors.New("a word about readiness that cannot be read")
+var errInvalidReport = errors.New("invalid readiness report")
 
-// parse reads a report and when it was said.
-func parse(data []byte, signed func(message, claim []byte) bool) (Report, uint64, error) {
+// parse verifies and decodes a report, and returns it with its timestamp.
+func parse(data []byte, verify func(message, claim []byte) bool) (Report, uint64, error) {
 	if len(data) < 10 || len(data) < 10+int(data[len(data)-1]) {
-		return Report{}, 0, errReport
+		return Report{}, 0, errInvalidReport
 	}
 	end := len(data) - 1 - int(data[len(data)-1])
 	body, claim := data[:end], data[end:len(data)-1]
 	list := body[9:]
-	first := int(body[8])
-	if len(list)%len(mark{}) != 0 || first > len(list)/len(mark{}) || !signed(append([]byte(domain), body...), claim) {
-		return Report{}, 0, errReport
+	numUnready := int(body[8])
+	if len(list)%len(podHash{}) != 0 || numUnready > len(list)/len(podHash{}) || !verify(append([]byte(domain), body...), claim) {
+		return Report{}, 0, errInvalidReport
 	}
-	var all []mark
-	for m := range slices.Chunk(list, len(mark{})) {
-		all = append(all, mark(m))
+	var all []podHash
+	for m := range slices.Chunk(list, len(podHash{})) {
+		all = append(all, podHash(m))
 	}
-	return Report{unready: all[:first:first], ready: all[first:]}, binary.BigEndian.Uint64(body), nil
+	return Report{unready: all[:numUnready:numUnready], ready: all[numUnready:]}, binary.BigEndian.Uint64(body), nil
 }

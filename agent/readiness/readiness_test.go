@@ -15,29 +15,29 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A medium carries reports between stores that it makes.
-type medium struct {
+// fakeGossip carries reports between the Stores that it creates.
+type fakeGossip struct {
 	*testing.T
 
-	mu      sync.Mutex
-	words   map[string][]byte
-	heard   chan struct{}
-	own     Report
-	changed chan struct{}
-	told    int
-	lost    bool // nothing gets through
+	mu       sync.Mutex
+	reports  map[string][]byte
+	received chan struct{}
+	local    Report
+	changed  chan struct{}
+	sent     int
+	dropping bool // drop all messages
 }
 
-func seal(node string, message []byte) []byte {
+func sign(node string, message []byte) []byte {
 	sum := sha256.Sum256(append([]byte(node), message...))
 	return sum[:]
 }
 
-func (m *medium) book(node string, own func() (Report, <-chan struct{})) *Store {
+func (m *fakeGossip) startStore(node string, local func() (Report, <-chan struct{})) *Store {
 	b := New(Config{
-		Node: node, Own: own, Most: 640, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
-		Sign:   func(message []byte) []byte { return seal(node, message) },
-		Signed: func(node string, message, claim []byte) bool { return bytes.Equal(seal(node, message), claim) },
+		Node: node, Own: local, Most: 640, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
+		Sign:   func(message []byte) []byte { return sign(node, message) },
+		Signed: func(node string, message, claim []byte) bool { return bytes.Equal(sign(node, message), claim) },
 		Tell: func(data []byte) error {
 			m.put(node, data)
 			return nil
@@ -45,7 +45,7 @@ func (m *medium) book(node string, own func() (Report, <-chan struct{})) *Store 
 		Heard: func() (map[string][]byte, <-chan struct{}) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			return maps.Clone(m.words), m.heard
+			return maps.Clone(m.reports), m.received
 		},
 	})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -60,107 +60,107 @@ func (m *medium) book(node string, own func() (Report, <-chan struct{})) *Store 
 	return b
 }
 
-func (m *medium) put(node string, data []byte) {
+func (m *fakeGossip) put(node string, data []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.told++
-	if m.lost {
+	m.sent++
+	if m.dropping {
 		return
 	}
-	m.words[node] = data
-	close(m.heard)
-	m.heard = make(chan struct{})
+	m.reports[node] = data
+	close(m.received)
+	m.received = make(chan struct{})
 }
 
-func (m *medium) lose(yes bool) {
+func (m *fakeGossip) setDropping(drop bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.lost = yes
+	m.dropping = drop
 }
 
-func (m *medium) say(w Report) {
+func (m *fakeGossip) setLocal(w Report) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.own = w
+	m.local = w
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
 
-func newMedium(t *testing.T) (*medium, *Store, *Store) {
-	m := &medium{T: t, words: map[string][]byte{}, heard: make(chan struct{}), changed: make(chan struct{})}
-	one := m.book("n1", func() (Report, <-chan struct{}) {
+func newFakeGossip(t *testing.T) (*fakeGossip, *Store, *Store) {
+	m := &fakeGossip{T: t, reports: map[string][]byte{}, received: make(chan struct{}), changed: make(chan struct{})}
+	n1 := m.startStore("n1", func() (Report, <-chan struct{}) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		return m.own, m.changed
+		return m.local, m.changed
 	})
-	return m, one, m.book("n2", func() (Report, <-chan struct{}) { return Report{}, nil })
+	return m, n1, m.startStore("n2", func() (Report, <-chan struct{}) { return Report{}, nil })
 }
 
-func (m *medium) expect(b *Store, when string, want Report) {
+func (m *fakeGossip) expect(b *Store, when string, want Report) {
 	m.Helper()
 	synctest.Wait()
-	words, _ := b.Reports()
+	reports, _ := b.Reports()
 	got := Report{}
-	if w := words["n1"]; w != nil {
+	if w := reports["n1"]; w != nil {
 		got = *w
 	}
 	if !got.Equal(want) {
-		m.Errorf("%s %s believes %v of n1, want %v", when, b.cfg.Node, got, want)
+		m.Errorf("%s: %s has report %v for n1, want %v", when, b.cfg.Node, got, want)
 	}
 }
 
 func TestAWordHoldsAsLongAsItIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, one, two := newMedium(t)
-		word := NewReport([]types.UID{"a"}, []types.UID{"b", "c"})
-		m.say(word)
-		time.Sleep(pause)
-		m.expect(one, "at once", word)
+		m, n1, n2 := newFakeGossip(t)
+		report := NewReport([]types.UID{"a"}, []types.UID{"b", "c"})
+		m.setLocal(report)
+		time.Sleep(minInterval)
+		m.expect(n1, "immediately", report)
 		time.Sleep(time.Second)
-		m.expect(two, "at once", word)
+		m.expect(n2, "immediately", report)
 		time.Sleep(10 * time.Minute)
-		m.expect(two, "after ten minutes", word)
-		m.say(Report{}) // the leader has heard it
+		m.expect(n2, "after ten minutes", report)
+		m.setLocal(Report{}) // the leader has received the change
 		time.Sleep(linger / 2)
-		m.expect(two, "while the cluster takes it in", word)
+		m.expect(n2, "while the commit propagates", report)
 		time.Sleep(linger)
-		m.expect(two, "once all is agreed", Report{})
-		m.expect(one, "once all is agreed", Report{})
-		told := m.told
+		m.expect(n2, "after the commit propagated", Report{})
+		m.expect(n1, "after the commit propagated", Report{})
+		sent := m.sent
 		time.Sleep(time.Hour)
-		if m.told != told {
-			t.Errorf("with nothing to say it was said %d times in an hour", m.told-told)
+		if m.sent != sent {
+			t.Errorf("sent %d messages in an idle hour, want 0", m.sent-sent)
 		}
-		m.say(word)
+		m.setLocal(report)
 		time.Sleep(time.Second)
-		m.lose(true)
-		m.say(Report{})
-		time.Sleep(linger + holds)
-		m.expect(two, "when the end was not heard", Report{})
+		m.setDropping(true)
+		m.setLocal(Report{})
+		time.Sleep(linger + reportTTL)
+		m.expect(n2, "after the empty report was lost", Report{})
 	})
 }
 
 func TestOnlyANodeItselfSpeaksOfItsPods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, _, two := newMedium(t)
-		word := NewReport(nil, []types.UID{"a"})
+		m, _, n2 := newFakeGossip(t)
+		report := NewReport(nil, []types.UID{"a"})
 		now := time.Now()
-		forged := word.encode(now, func(message []byte) []byte { return seal("n3", message) }, 640)
+		forged := report.encode(now, func(message []byte) []byte { return sign("n3", message) }, 640)
 		m.put("n1", forged)
-		m.expect(two, "by another's signature", Report{})
-		own := word.encode(now, func(message []byte) []byte { return seal("n1", message) }, 640)
-		for at := range own {
-			spoiled := bytes.Clone(own)
-			spoiled[at] ^= 1
-			m.put("n1", spoiled)
-			m.expect(two, fmt.Sprintf("with byte %d changed", at), Report{})
-			m.put("n1", own[:at])
-			m.expect(two, fmt.Sprintf("cut to %d bytes", at), Report{})
+		m.expect(n2, "signed by another node", Report{})
+		local := report.encode(now, func(message []byte) []byte { return sign("n1", message) }, 640)
+		for at := range local {
+			corrupt := bytes.Clone(local)
+			corrupt[at] ^= 1
+			m.put("n1", corrupt)
+			m.expect(n2, fmt.Sprintf("with byte %d changed", at), Report{})
+			m.put("n1", local[:at])
+			m.expect(n2, fmt.Sprintf("truncated to %d bytes", at), Report{})
 		}
-		m.put("n1", own)
-		m.expect(two, "by its own signature", word)
-		m.put("n1", NewReport(nil, nil).encode(now.Add(-time.Second), func(message []byte) []byte { return seal("n1", message) }, 640))
-		m.expect(two, "after an older one came late", word)
+		m.put("n1", local)
+		m.expect(n2, "correctly signed", report)
+		m.put("n1", NewReport(nil, nil).encode(now.Add(-time.Second), func(message []byte) []byte { return sign("n1", message) }, 640))
+		m.expect(n2, "after a delayed older report", report)
 	})
 }
 
@@ -171,10 +171,10 @@ func TestOfTooManyPodsTheUnreadyAreTold(t *testing.T) {
 	}
 	data := NewReport(many[:200], many[200:]).encode(time.Now(), func(m []byte) []byte { return make([]byte, claimLength-1) }, 640)
 	if len(data) > 640 {
-		t.Fatalf("a word has %d bytes, and 640 are allowed", len(data))
+		t.Fatalf("report is %d bytes, want at most 640", len(data))
 	}
 	w, _, err := parse(data, func(_, _ []byte) bool { return true })
 	if err != nil || len(w.ready) > 0 || len(w.unready) < 80 {
-		t.Errorf("%d ready ones are told and %d unready ones, %v, want none and 80 at the least", len(w.ready), len(w.unready), err)
+		t.Errorf("got %d ready and %d unready Pods, %v, want 0 and at least 80", len(w.ready), len(w.unready), err)
 	}
 }

@@ -9,97 +9,96 @@ import (
 )
 
 const (
-	// repeatEvery is how often a report is said again, as long as it holds.
-	repeatEvery = 3 * time.Second
-	// holds is how long a report is believed that is not repeated.
-	holds = 10 * time.Second
-	// linger is how long a report is said on after the leader has heard of it: what the
-	// cluster agrees on takes a moment to be everywhere.
+	// repeatInterval is how often a non-empty report is sent again.
+	repeatInterval = 3 * time.Second
+	// reportTTL is how long a report stays valid unless it is repeated.
+	reportTTL = 10 * time.Second
+	// linger is how long a report stays in effect after the leader has received the change, because
+	// the committed state takes time to reach every node.
 	linger = 2 * time.Second
-	// pause is how much time passes between two reports at the least.
-	pause = 50 * time.Millisecond
+	// minInterval is the minimum time between two reports.
+	minInterval = 50 * time.Millisecond
 )
 
-// Config is what a Store needs.
+// Config configures a Store.
 type Config struct {
 	Node string
-	// Own is what this node has to say, and changed is closed when that is different.
-	Own func() (word Report, changed <-chan struct{})
-	// Tell tells the others, and Heard is what they told last. Both as gossip does.
+	// Local returns this node's report, and a channel that is closed when it changes.
+	Own func() (report Report, changed <-chan struct{})
+	// Broadcast gossips data to the other nodes. Received returns the latest data from each.
 	Tell  func(data []byte) error
-	Heard func() (words map[string][]byte, changed <-chan struct{})
-	Most  int // bytes of what is told
-	// Sign signs for this node, and Signed tells whether another has signed.
+	Heard func() (reports map[string][]byte, changed <-chan struct{})
+	Most  int // size limit for Broadcast
+	// Sign signs a message as this node. Verify checks another node's signature.
 	Sign   func(message []byte) []byte
 	Signed func(node string, message, claim []byte) bool
 	Now    func() time.Time
 	Logger *slog.Logger
 }
 
-// A Store has the reports of all nodes.
+// A Store holds the reports of all nodes.
 type Store struct {
 	cfg Config
 
 	mu      sync.Mutex
-	words   map[string]entry
+	reports map[string]entry
 	changed chan struct{}
 }
 
 type entry struct {
-	word  *Report
-	raw   string
-	at    uint64    // when it was said, by the clock of who said it
-	until time.Time // when it is believed no longer
+	report  *Report
+	raw     string
+	at      uint64    // timestamp, by the sender's clock
+	expires time.Time // when the report expires
 }
 
-// New returns a Store that knows nothing yet.
+// New returns an empty Store.
 func New(cfg Config) *Store {
-	return &Store{cfg: cfg, words: map[string]entry{}, changed: make(chan struct{})}
+	return &Store{cfg: cfg, reports: map[string]entry{}, changed: make(chan struct{})}
 }
 
-// Reports are what nodes say of their own Pods right now, this one among them. A pointer
-// stays as long as its node says the same; changed is closed when one says something
-// else.
-func (b *Store) Reports() (words map[string]*Report, changed <-chan struct{}) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	words = map[string]*Report{}
-	for node, e := range b.words {
-		if !e.word.Empty() {
-			words[node] = e.word
+// Reports returns the current non-empty reports by node, including this one. A node's pointer stays
+// the same until its report changes. changed is closed when any report changes.
+func (s *Store) Reports() (reports map[string]*Report, changed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	reports = map[string]*Report{}
+	for node, e := range s.reports {
+		if !e.report.Empty() {
+			reports[node] = e.report
 		}
 	}
-	return words, b.changed
+	return reports, s.changed
 }
 
-// put notes a report. With mu held.
-func (b *Store) put(node string, e entry) {
-	old := b.words[node].word
-	if old != nil && old.Equal(*e.word) {
-		e.word = old
+// putLocked stores a report. The caller must hold mu.
+func (s *Store) putLocked(node string, e entry) {
+	old := s.reports[node].report
+	if old != nil && old.Equal(*e.report) {
+		e.report = old
 	}
-	if b.words[node] = e; e.word != old {
-		close(b.changed)
-		b.changed = make(chan struct{})
+	if s.reports[node] = e; e.report != old {
+		close(s.changed)
+		s.changed = make(chan struct{})
 	}
 }
 
-// Run tells and hears until ctx ends.
-func (b *Store) Run(ctx context.Context) error {
-	var listening sync.WaitGroup
-	listening.Go(func() { b.listen(ctx) })
-	b.speak(ctx)
-	listening.Wait()
+// Run sends and receives reports until ctx is done.
+func (s *Store) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { s.receiveLoop(ctx) })
+	s.sendLoop(ctx)
+	wg.Wait()
 	return nil
 }
 
-// speak tells the others what this node has to say.
-func (b *Store) speak(ctx context.Context) {
-	var said Report
-	var last time.Time // steps of the clock do not make a report older than the last one
+// sendLoop broadcasts this node's report.
+func (s *Store) sendLoop(ctx context.Context) {
+	var sent Report
+	var last time.Time // keeps timestamps increasing if the clock steps back
 	for ctx.Err() == nil {
-		word, changed := b.cfg.Own()
-		if word.Empty() && !said.Empty() { // the leader has heard it
+		report, changed := s.cfg.Own()
+		if report.Empty() && !sent.Empty() { // the leader has received the change
 			select {
 			case <-ctx.Done():
 				return
@@ -108,42 +107,42 @@ func (b *Store) speak(ctx context.Context) {
 			case <-time.After(linger):
 			}
 		}
-		b.mu.Lock()
-		b.put(b.cfg.Node, entry{word: &word})
-		b.mu.Unlock()
-		if !word.Empty() || !said.Empty() {
-			if now := b.cfg.Now(); now.After(last) {
+		s.mu.Lock()
+		s.putLocked(s.cfg.Node, entry{report: &report})
+		s.mu.Unlock()
+		if !report.Empty() || !sent.Empty() {
+			if now := s.cfg.Now(); now.After(last) {
 				last = now
 			} else {
 				last = last.Add(1)
 			}
-			if err := b.cfg.Tell(word.encode(last, b.cfg.Sign, b.cfg.Most)); err != nil {
-				b.cfg.Logger.Warn("cannot tell which Pods are ready", "err", err)
+			if err := s.cfg.Tell(report.encode(last, s.cfg.Sign, s.cfg.Most)); err != nil {
+				s.cfg.Logger.Warn("cannot broadcast Pod readiness", "err", err)
 			}
 		}
-		said = word
-		var again <-chan time.Time
-		if !word.Empty() {
-			again = time.After(repeatEvery)
+		sent = report
+		var repeat <-chan time.Time
+		if !report.Empty() {
+			repeat = time.After(repeatInterval)
 		}
 		select {
 		case <-ctx.Done():
 		case <-changed:
 			select {
 			case <-ctx.Done():
-			case <-time.After(pause):
+			case <-time.After(minInterval):
 			}
-		case <-again:
+		case <-repeat:
 		}
 	}
 }
 
-// listen takes in what the others say.
-func (b *Store) listen(ctx context.Context) {
+// receiveLoop processes the reports of other nodes.
+func (s *Store) receiveLoop(ctx context.Context) {
 	for {
-		heard, changed := b.cfg.Heard()
+		received, changed := s.cfg.Heard()
 		now := time.Now()
-		next := b.hear(now, heard)
+		next := s.update(now, received)
 		select {
 		case <-ctx.Done():
 			return
@@ -153,41 +152,40 @@ func (b *Store) listen(ctx context.Context) {
 	}
 }
 
-// hear takes in reports, forgets those that nobody repeats, and returns when it has to
-// look again.
-func (b *Store) hear(now time.Time, heard map[string][]byte) time.Duration {
-	b.mu.Lock()
-	known := maps.Clone(b.words)
-	b.mu.Unlock()
-	news := map[string]entry{}
-	for node, data := range heard {
-		if node == b.cfg.Node || known[node].raw == string(data) {
+// update stores new reports, expires old ones, and returns the time until it must be called again.
+func (s *Store) update(now time.Time, received map[string][]byte) time.Duration {
+	s.mu.Lock()
+	known := maps.Clone(s.reports)
+	s.mu.Unlock()
+	updates := map[string]entry{}
+	for node, data := range received {
+		if node == s.cfg.Node || known[node].raw == string(data) {
 			continue
 		}
-		word, at, err := parse(data, func(message, claim []byte) bool { return b.cfg.Signed(node, message, claim) })
+		report, at, err := parse(data, func(message, claim []byte) bool { return s.cfg.Signed(node, message, claim) })
 		if err == nil && at > known[node].at {
-			news[node] = entry{word: &word, raw: string(data), at: at, until: now.Add(holds)}
+			updates[node] = entry{report: &report, raw: string(data), at: at, expires: now.Add(reportTTL)}
 		}
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for node, e := range news {
-		b.put(node, e)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for node, e := range updates {
+		s.putLocked(node, e)
 	}
 	next := time.Hour
-	for node, e := range b.words {
+	for node, e := range s.reports {
 		switch {
-		case node == b.cfg.Node || e.word.Empty():
-		case !e.until.After(now):
-			e.word = new(Report)
-			b.put(node, e)
+		case node == s.cfg.Node || e.report.Empty():
+		case !e.expires.After(now):
+			e.report = new(Report)
+			s.putLocked(node, e)
 		default:
-			next = min(next, e.until.Sub(now))
+			next = min(next, e.expires.Sub(now))
 		}
 	}
-	for node := range b.words {
-		if _, there := heard[node]; !there && node != b.cfg.Node && b.words[node].word.Empty() {
-			delete(b.words, node)
+	for node := range s.reports {
+		if _, ok := received[node]; !ok && node != s.cfg.Node && s.reports[node].report.Empty() {
+			delete(s.reports, node)
 		}
 	}
 	return next
