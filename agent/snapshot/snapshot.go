@@ -1,5 +1,5 @@
-// Package snapshot keeps snapshots of the cluster in a directory: one every so
-// often, the newest few of them. What a snapshot holds is for whoever writes it.
+// Package snapshot periodically writes cluster snapshots to a directory and keeps the most recent
+// ones. The caller provides their contents.
 package snapshot
 
 import (
@@ -17,103 +17,102 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// Config says where, how often and how many. All fields are required.
+// Config configures a Scheduler. All fields are required.
 type Config struct {
 	Dir   string
 	Every time.Duration
 	Keep  int
-	// Index tells how far the objects are, and whether this node's copy is good
-	// to be kept now. Nothing is written while the index stays what it was.
+	// Index returns the store's index, and whether the local state is currently fit for a snapshot.
+	// No snapshot is written while the index is unchanged.
 	Index  func() (index uint64, ok bool)
 	Write  func(ctx context.Context, w io.Writer) error
 	Logger *slog.Logger
 }
 
-// A Keeper keeps snapshots.
+// A Scheduler writes and prunes snapshots.
 type Keeper struct {
 	cfg  Config
 	log  *slog.Logger
-	last uint64 // index of the one written last
+	last uint64 // index of the last snapshot
 }
 
-// New returns a keeper; Run makes it work.
+// New returns a Scheduler. Call Run to start it.
 func New(cfg Config) *Keeper {
 	return &Keeper{cfg: cfg, log: cfg.Logger.With("component", "backup")}
 }
 
 const (
-	prefix = "skein-"
-	suffix = ".snap"
-	aside  = ".new" // of a snapshot that is being written
+	prefix     = "skein-"
+	suffix     = ".snap"
+	tempSuffix = ".new" // marks a snapshot that is being written
 )
 
-// Run writes snapshots until ctx ends. One that cannot be written, on a disk that
-// is full for example, is tried again when the next is due; those that are there
-// stay until there is a newer one.
-func (k *Keeper) Run(ctx context.Context) error {
-	ticker := time.NewTicker(k.cfg.Every)
+// Run writes snapshots until ctx is done. If one fails, for example on a full disk, Run tries again
+// at the next interval. Old snapshots are pruned only after a successful write.
+func (s *Keeper) Run(ctx context.Context) error {
+	ticker := time.NewTicker(s.cfg.Every)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case now := <-ticker.C:
-			if err := k.once(ctx, now); err != nil && ctx.Err() == nil {
-				k.log.Error("no snapshot written", "dir", k.cfg.Dir, "err", err)
+			if err := s.snapshot(ctx, now); err != nil && ctx.Err() == nil {
+				s.log.Error("cannot write snapshot", "dir", s.cfg.Dir, "err", err)
 			}
 		}
 	}
 }
 
-func (k *Keeper) once(ctx context.Context, now time.Time) error {
-	index, ok := k.cfg.Index()
-	if !ok || index == k.last {
+func (s *Keeper) snapshot(ctx context.Context, now time.Time) error {
+	index, ok := s.cfg.Index()
+	if !ok || index == s.last {
 		return nil
 	}
-	if err := os.MkdirAll(k.cfg.Dir, 0o700); err != nil {
-		return fmt.Errorf("make the directory of snapshots: %w", err)
+	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+		return fmt.Errorf("create snapshot directory: %w", err)
 	}
 	name := prefix + now.UTC().Format("20060102T150405Z") + suffix
-	if err := k.write(ctx, filepath.Join(k.cfg.Dir, name)); err != nil {
+	if err := s.write(ctx, filepath.Join(s.cfg.Dir, name)); err != nil {
 		return err
 	}
-	k.last = index
-	k.log.Info("snapshot written", "file", name, "index", index)
-	return k.prune()
+	s.last = index
+	s.log.Info("snapshot written", "file", name, "index", index)
+	return s.prune()
 }
 
-// write makes a file whole or not at all, and leaves no half one on a full disk.
-func (k *Keeper) write(ctx context.Context, path string) error {
-	err := atomicfile.Replace(path, atomicfile.Synced, func(w io.Writer) error { return k.cfg.Write(ctx, w) })
+// write creates the file atomically, and leaves no partial file if the disk is full.
+func (s *Keeper) write(ctx context.Context, path string) error {
+	err := atomicfile.Replace(path, atomicfile.Synced, func(w io.Writer) error { return s.cfg.Write(ctx, w) })
 	if err != nil {
-		return fmt.Errorf("write a snapshot: %w", err)
+		return fmt.Errorf("write snapshot: %w", err)
 	}
 	return nil
 }
 
-// prune removes all but the newest, by the time in their names, and what an
-// agent that was killed has left. Other files are nobody's business here.
-func (k *Keeper) prune() error {
-	entries, err := os.ReadDir(k.cfg.Dir)
+// prune deletes all but the newest snapshots, by the time in their names, and temporary files left
+// by a killed agent. It ignores other files.
+func (s *Keeper) prune() error {
+	entries, err := os.ReadDir(s.cfg.Dir)
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
 	}
-	var names, gone []string
+	var names, stale []string
 	for _, e := range entries {
 		switch name := e.Name(); {
-		case strings.HasPrefix(name, "."+prefix) && strings.HasSuffix(name, aside):
-			gone = append(gone, name)
+		case strings.HasPrefix(name, "."+prefix) && strings.HasSuffix(name, tempSuffix):
+			stale = append(stale, name)
 		case !strings.HasPrefix(name, prefix):
 		case strings.HasSuffix(name, suffix):
 			names = append(names, name)
-		case strings.HasSuffix(name, suffix+aside): // of an older build
-			gone = append(gone, name)
+		case strings.HasSuffix(name, suffix+tempSuffix): // written by older builds
+			stale = append(stale, name)
 		}
 	}
 	slices.Sort(names)
 	var errs []error
-	for _, name := range append(gone, names[:max(0, len(names)-k.cfg.Keep)]...) {
-		errs = append(errs, os.Remove(filepath.Join(k.cfg.Dir, name)))
+	for _, name := range append(stale, names[:max(0, len(names)-s.cfg.Keep)]...) {
+		errs = append(errs, os.Remove(filepath.Join(s.cfg.Dir, name)))
 	}
 	return errors.Join(errs...)
 }

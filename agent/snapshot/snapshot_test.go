@@ -49,17 +49,17 @@ func TestTheNewestSnapshotsAreKept(t *testing.T) {
 			},
 		})
 		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error)
-		go func() { ended <- k.Run(ctx) }()
+		done := make(chan error)
+		go func() { done <- k.Run(ctx) }()
 		hour := func() { time.Sleep(time.Hour); synctest.Wait() }
 		time.Sleep(time.Minute)
 		hour()
 		if got := files(t, dir); len(got) != 3 || got[0] != "notes.txt" {
-			t.Errorf("after an hour: %v, want the note, the old snapshot and a new one", got)
+			t.Errorf("after an hour: got %v, want notes.txt, the old snapshot and a new one", got)
 		}
 		hour()
 		if got := files(t, dir); len(got) != 3 {
-			t.Errorf("nothing has changed, yet there is another: %v", got)
+			t.Errorf("snapshot written although the index is unchanged: %v", got)
 		}
 		for i := range uint64(3) {
 			index.Store(2 + i)
@@ -67,21 +67,21 @@ func TestTheNewestSnapshotsAreKept(t *testing.T) {
 		}
 		before := files(t, dir)
 		if len(before) != 3 || before[1] < "skein-2000010" {
-			t.Errorf("%v, want the note and the newest two", before)
+			t.Errorf("got %v, want notes.txt and the two newest snapshots", before)
 		}
 		index.Store(9)
 		full.Store(true)
 		hour()
 		if got := files(t, dir); len(got) != len(before) || got[1] != before[1] {
-			t.Errorf("a full disk: %v, want %v as before", got, before)
+			t.Errorf("full disk: got %v, want %v", got, before)
 		}
 		full.Store(false)
 		hour()
 		if got := files(t, dir); got[2] == before[2] {
-			t.Errorf("the disk has room again, and there is no new snapshot: %v", got)
+			t.Errorf("no new snapshot after space was freed: %v", got)
 		}
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	})
