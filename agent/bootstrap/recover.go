@@ -269,12 +269,21 @@ func (r Recovery) reform(id *identity.Identity, own *voterLog) error {
 	}
 	fmt.Fprintf(r.Out, "\n%s is now the only voter of generation %d, which starts at entry %d. The previous Raft log is in %s.\n",
 		own.name, gen.Number, index, filepath.Join(r.DataDir, archiveDir(own.gen)))
-	if len(lost) > 0 {
-		fmt.Fprintf(r.Out, "Marked %s as lost. Pods on lost nodes are recreated elsewhere. A lost node that returns "+
-			"rejoins with an empty Raft log. To remove lost nodes permanently, run: skein node rm %s\n",
-			strings.Join(lost, " and "), strings.Join(lost, " "))
-	}
+	printLost(r.Out, lost)
 	return nil
+}
+
+// printLost lists the nodes that a recovery marked as lost. It suggests one command per node,
+// because "skein node rm" accepts only one.
+func printLost(w io.Writer, lost []string) {
+	if len(lost) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "Marked %s as lost. Pods on lost nodes are recreated elsewhere. A lost node that returns "+
+		"rejoins with an empty Raft log. To remove lost nodes permanently, run:\n", strings.Join(lost, " and "))
+	for _, name := range lost {
+		fmt.Fprintf(w, "  skein node rm %s\n", name)
+	}
 }
 
 // loadAuthority reads the cluster's CA from store and unseals its key.
