@@ -13,7 +13,7 @@ import (
 
 // CheckHost returns a UsageError if the host lacks something without which it cannot run Pods.
 func CheckHost(cfg preflight.Config) error {
-	if usage := usageErrorOf(preflight.Required(cfg)); usage != nil {
+	if usage := toUsageError(preflight.Required(cfg)); usage != nil {
 		return usage
 	}
 	return nil
@@ -25,7 +25,7 @@ func CheckHost(cfg preflight.Config) error {
 // Before the first join the error is a UsageError, so that the cluster gains no node that cannot be
 // reached. A member's error is temporary, so that the node returns as soon as its port is free.
 func CheckListen(dataDir string, addr netip.AddrPort) error {
-	usage := usageErrorOf(preflight.Listen(addr))
+	usage := toUsageError(preflight.Listen(addr))
 	switch {
 	case usage == nil:
 		return nil
@@ -42,8 +42,8 @@ func (e *temporaryError) Error() string { return e.text }
 
 func (e *temporaryError) Hint() string { return e.hint }
 
-// usageErrorOf combines findings into one message. It returns nil if there are none.
-func usageErrorOf(found []preflight.Finding) *UsageError {
+// toUsageError combines findings into one message. It returns nil if there are none.
+func toUsageError(found []preflight.Finding) *UsageError {
 	if len(found) == 0 {
 		return nil
 	}
