@@ -1,7 +1,7 @@
 # Test cases for "promtool test rules". Each lists every firing alert, using Prometheus' ALERTS metric.
 rule_files: [../../../docs/monitoring/alerts.yaml]
 tests:
-- name: a node is down, and a stale target for the cluster points to it
+- name: a node is down and a stale cluster target points to it
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1+0x10}
@@ -33,7 +33,7 @@ tests:
     eval_time: 5m
     exp_samples:
     - {labels: '{alertname="SkeinPodNetworkFailing"}', value: 1}
-- name: there is no leader, and the metrics of the cluster end
+- name: cluster metrics disappear while there is no leader
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1 1 stale}
@@ -44,7 +44,7 @@ tests:
     exp_samples:
     - {labels: '{alertname="SkeinClusterMetricsMissing"}', value: 1}
     - {labels: '{alertname="SkeinNoLeader"}', value: 1}
-- name: a crash loop at the longest back-off fires without a gap, and two restarts do not
+- name: a crash loop at the maximum backoff fires without a gap, and two restarts do not
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1+0x40}
@@ -58,7 +58,7 @@ tests:
     exp_samples:
     - {labels: '{alertname="SkeinContainerRestarts",alertstate="firing",severity="warning",pod="loop"}', value: 20}
     - {labels: '{alertname="SkeinContainerRestarts",alertstate="firing",severity="warning",pod="sidecar"}', value: 20}
-- name: one object that fails at the longest back-off fires, and a burst of failures does not
+- name: one object that fails at the maximum backoff fires, and a burst of failures does not
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
@@ -69,7 +69,7 @@ tests:
     eval_time: 20m
     exp_samples:
     - {labels: '{controller="stuck"}', value: 1}
-- name: lasting problems of volumes and backups fire, and so does damage that was repaired
+- name: lasting volume and backup problems fire, as does repaired damage
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
@@ -106,7 +106,7 @@ tests:
     exp_samples:
     - {labels: '{alertname="SkeinClusterBackupFailed",schedule="failing"}', value: 1}
     - {labels: '{alertname="SkeinClusterBackupOverdue",schedule="late"}', value: 1}
-- name: of each pair one is in trouble
+- name: only the unhealthy object of each pair fires
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
