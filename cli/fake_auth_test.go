@@ -9,12 +9,12 @@ import (
 
 // ReviewAccess answers for a user with the edit role.
 func (f *fake) ReviewAccess(_ context.Context, req *skeinv1.ReviewAccessRequest) (*skeinv1.ReviewAccessResponse, error) {
-	answer := &skeinv1.ReviewAccessResponse{Name: "token 7f3k9q", Person: "anna", Role: "edit"}
+	resp := &skeinv1.ReviewAccessResponse{Name: "token 7f3k9q", Person: "anna", Role: "edit"}
 	if req.GetVerb() != "" {
-		answer.Needs, answer.Allowed = "edit", true
+		resp.Needs, resp.Allowed = "edit", true
 		if resource.LookupKind(req.GetKind()).ClusterScoped {
-			answer.Needs, answer.Allowed = "admin", false
+			resp.Needs, resp.Allowed = "admin", false
 		}
 	}
-	return answer, nil
+	return resp, nil
 }

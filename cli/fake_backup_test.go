@@ -37,7 +37,7 @@ func (f *fake) SaveVolume(_ context.Context, req *skeinv1.SaveVolumeRequest, str
 		sum[0]++
 	}
 	return stream.Send(&skeinv1.SaveVolumeResponse{Saved: &skeinv1.SavedVolume{
-		Sha256: sum[:], MomentUnixMs: 1e12, Files: 3, Bytes: 2048, Notices: []string{"s.sock is a socket and was left out"},
+		Sha256: sum[:], MomentUnixMs: 1e12, Files: 3, Bytes: 2048, Notices: []string{"skipped s.sock because it is a socket"},
 	}})
 }
 

@@ -52,7 +52,7 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 		out.Applied = []*skeinv1.Applied{{Object: web, Action: "created", Awaitable: true}}
 	}
 	if f.fake.currentMode() == "tied" {
-		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is tied to node old1"}}
+		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is pinned to node old1"}}
 	}
 	return out, nil
 }

@@ -25,7 +25,7 @@ func (f *fake) Explain(_ context.Context, req *skeinv1.ExplainRequest) (*skeinv1
 // ExplainFields accepts any path except one that ends in the typo "spce".
 func (f *fake) ExplainFields(_ context.Context, req *skeinv1.ExplainFieldsRequest) (*skeinv1.TextResponse, error) {
 	if strings.HasSuffix(req.GetPath(), ".spce") {
-		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean spec?", "there is no field %s", req.GetPath())
+		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean spec?", "field %s not found", req.GetPath())
 	}
 	return &skeinv1.TextResponse{Text: "KIND: " + req.GetPath() + "\n"}, nil
 }

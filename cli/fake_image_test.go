@@ -39,7 +39,7 @@ func (f *fake) PullImage(_ context.Context, req *skeinv1.PullImageRequest, strea
 		}
 		p.Done, p.LayersDone, p.Fetched, p.BytesDone, p.ElapsedMs = true, 2, 2e6, 2e6, 1500
 		if strings.HasPrefix(req.GetReference(), "none") {
-			p.Error = "registry registry.example: 404 has no such image or tag"
+			p.Error = "registry registry.example: 404 image or tag not found"
 		}
 		if err := stream.Send(&skeinv1.PullImageResponse{Pull: p}); err != nil {
 			return err
@@ -54,7 +54,7 @@ func (f *fake) InspectImage(_ context.Context, req *skeinv1.InspectImageRequest)
 	ref := req.GetReference()
 	switch {
 	case strings.HasPrefix(ref, "missing"):
-		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "image %s: no such image or tag", ref)
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "image %s: image or tag not found", ref)
 	case strings.HasPrefix(ref, "oldcluster"):
 		return nil, apiError(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
 	case strings.HasSuffix(ref, ":moving") && req.GetPullPolicy() == skeinv1.PullPolicy_PULL_POLICY_ALWAYS:
@@ -65,7 +65,7 @@ func (f *fake) InspectImage(_ context.Context, req *skeinv1.InspectImageRequest)
 
 func (f *fake) RemoveImage(_ context.Context, req *skeinv1.RemoveImageRequest) (*skeinv1.RemoveImageResponse, error) {
 	if strings.HasPrefix(req.GetReference(), "used") && !req.GetForce() {
-		return nil, apiError(connect.CodeFailedPrecondition, 5, "delete what uses it first, or take the name away all the same with --force",
+		return nil, apiError(connect.CodeFailedPrecondition, 5, "delete the objects that use it first, or remove it anyway with --force",
 			"image %s is used by pod/web", req.GetReference())
 	}
 	return &skeinv1.RemoveImageResponse{Nodes: []*skeinv1.GivenUp{{Node: "n1"}, {Node: "n2"}}}, nil

@@ -31,7 +31,7 @@ func (f *fake) Attach(_ context.Context, stream skeinv1connect.InsideServiceAtta
 	}
 	start := first.GetStart()
 	if start.GetPod().GetName() == "deaf" && start.GetStdin() {
-		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "attach to deaf: it has no standard input")
+		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "attach to deaf: the container was started without stdin")
 	}
 	if !start.GetStdin() {
 		return errors.Join(out("output only\n"), exit(0))
@@ -73,7 +73,7 @@ func (f *fake) CopyOut(_ context.Context, req *skeinv1.CopyOutRequest, stream sk
 		"/deep":     {dir("deep/"), file("deep/" + string(bytes.Repeat([]byte("d/"), 3000)) + "evil")},
 	}[path.Clean(req.GetPath())]
 	if entries == nil {
-		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: %s is not in the container", req.GetPath())
+		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: %s does not exist in the container", req.GetPath())
 	}
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -99,7 +99,7 @@ func (f *fake) CopyOut(_ context.Context, req *skeinv1.CopyOutRequest, stream sk
 			return err
 		}
 	}
-	return stream.Send(&skeinv1.CopyOutResponse{Notice: "tree/socket: is a device, a pipe or a socket"})
+	return stream.Send(&skeinv1.CopyOutResponse{Notice: "tree/socket: devices, pipes and sockets cannot be copied"})
 }
 
 // CopyIn records each entry that it receives in the request log.
@@ -139,7 +139,7 @@ func (f *fake) CopyIn(_ context.Context, stream skeinv1connect.InsideServiceCopy
 // PortForward echoes data in upper case until both sides are closed. Port 9 has no listener.
 func (f *fake) PortForward(_ context.Context, stream skeinv1connect.InsideServicePortForwardServerStream) error {
 	if f.currentMode() == "viewer" {
-		return apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "ann may not do this: it takes the role edit")
+		return apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "permission denied for ann: the edit role is required")
 	}
 	first, err := stream.Receive()
 	if err != nil {
@@ -178,6 +178,6 @@ func (f *fake) Top(_ context.Context, req *skeinv1.TopRequest) (*skeinv1.TopResp
 			Columns: []string{"NAME", "CPU(cores)", "MEMORY(bytes)"},
 			Rows:    []*skeinv1.TableRow{{Key: "default/web-1", Cells: []string{"web-1", "1m", "2Mi"}}},
 		},
-		Notices: []string{"node n3 does not tell: node n3 does not answer"},
+		Notices: []string{"cannot get usage from node n3: node n3 is not responding"},
 	}, nil
 }

@@ -33,7 +33,7 @@ func (f *fake) watchJob(ctx context.Context, name string, stream skeinv1connect.
 	}
 	if name == "fails" || name == "retried" {
 		end = `{"type":"Failed","status":"True","reason":"BackoffLimitExceeded","message":"Job has reached the specified backoff limit"}`
-		record = `{"lastExit":42,"lastFailed":"` + name + `-1","lastWhy":"container main has ended with exit code 42 (Error)"}`
+		record = `{"lastExit":42,"lastFailed":"` + name + `-1","lastWhy":"container main exited with code 42 (Error)"}`
 	}
 	if name == "endless" {
 		end = ""

@@ -13,10 +13,10 @@ var projectFile = regexp.MustCompile(regexp.QuoteMeta(compose.FileAnnotation) + 
 
 // recordProject records the path of the last Compose file that was applied.
 func (f *fake) recordProject(manifest string) {
-	if found := projectFile.FindStringSubmatch(manifest); found != nil {
+	if match := projectFile.FindStringSubmatch(manifest); match != nil {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.file = found[1]
+		f.file = match[1]
 	}
 }
 

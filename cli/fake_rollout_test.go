@@ -12,7 +12,7 @@ import (
 )
 
 func (f *fake) RolloutStatus(context.Context, *skeinv1.RolloutStatusRequest) (*skeinv1.RolloutStatusResponse, error) {
-	resp := &skeinv1.RolloutStatusResponse{Text: "rolling out: 1 of 3 Pods are of revision 3, 3 available in all"}
+	resp := &skeinv1.RolloutStatusResponse{Text: "rolling out: 1 of 3 Pods updated to revision 3; 3 available in total"}
 	if f.currentMode() == "noleader" {
 		resp.AgeMs = 3200
 	}
@@ -25,7 +25,7 @@ func (f *fake) RolloutHistory(_ context.Context, req *skeinv1.RolloutHistoryRequ
 		if req.GetObject().GetName() != "new" {
 			resp.Table.Rows = []*skeinv1.TableRow{
 				{Cells: []string{"2026-12-21 03:00 CET", "backup-29964120", "Complete", "41s", "0", "wrote 3.1 GB"}},
-				{Cells: []string{"2026-12-20 03:00 CET", "-", "Missed", "-", "-", "no leader was there to start it"}},
+				{Cells: []string{"2026-12-20 03:00 CET", "-", "Missed", "-", "-", "the cluster had no leader at the scheduled time"}},
 			}
 		}
 		return resp, nil
@@ -45,7 +45,7 @@ func (f *fake) RolloutHistory(_ context.Context, req *skeinv1.RolloutHistoryRequ
 	case 2:
 		return &skeinv1.RolloutHistoryResponse{Text: "Name:  web-a\nState:  current\n"}, nil
 	}
-	return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "there are 3, 2", "deployment %q has no revision %d; nothing was changed", req.GetObject().GetName(), req.GetRevision())
+	return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "available revisions: 3, 2", "deployment %q has no revision %d; nothing was changed", req.GetObject().GetName(), req.GetRevision())
 }
 
 func (f *fake) ChangeRollout(_ context.Context, req *skeinv1.ChangeRolloutRequest) (*skeinv1.ChangeRolloutResponse, error) {

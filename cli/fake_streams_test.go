@@ -38,12 +38,12 @@ func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skei
 	switch name {
 	case "stuck":
 		return send(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}, done(clierr.ExitNotConverged, "0 of 1 ready after 2m0s", `see why with "skein describe pod/stuck-1"`))
-	case "unbegun":
-		return send(done(clierr.ExitNotConverged, "job/unbegun is not as wanted after 5s (0 of 1 complete); it stays accepted", `see why with "skein describe job/unbegun"`))
+	case "pending":
+		return send(done(clierr.ExitNotConverged, "job/pending is not ready after 5s (0 of 1 complete); it stays accepted and may still complete", `see why with "skein describe job/pending"`))
 	case "bad":
-		return send(done(4, "the new version never became ready, so the old one runs again", ""))
+		return send(done(4, "the new version never became ready and was rolled back", ""))
 	case "crash":
-		return send(&skeinv1.AwaitResponse{Line: "pod/crash-1: container app has ended with exit code 7 (Error)\nlast lines:\n  no such file"}, done(clierr.ExitFailed, "its Pods end as soon as they start", ""))
+		return send(&skeinv1.AwaitResponse{Line: "pod/crash-1: container app exited with code 7 (Error)\nlast lines:\n  no such file"}, done(clierr.ExitFailed, "its Pods exit immediately after starting", ""))
 	case "flaky": // the leader loses power during the wait
 		if f.count("flaky") == 0 {
 			if err := send(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}); err != nil {
@@ -66,15 +66,15 @@ func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skei
 }
 
 func notLeaderError() error {
-	return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, "", "this node leads no more")
+	return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, "", "this node is no longer the leader")
 }
 
 func (f *fake) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
 	if req.GetNode() == "n9" {
-		return apiError(connect.CodeFailedPrecondition, 5, "", "pod default/lonely belongs to no Deployment; nothing was moved")
+		return apiError(connect.CodeFailedPrecondition, 5, "", "pod default/lonely has no controller; nothing was moved")
 	}
 	for _, message := range []*skeinv1.AwaitResponse{
-		{Line: "node/" + req.GetNode() + " is cordoned"}, {Summary: "2 of 2 Pods still on n1"}, {Line: "pod/web-1 has left"}, {Summary: "0 of 2 Pods still on n1", Done: true},
+		{Line: "node/" + req.GetNode() + " is cordoned"}, {Summary: "2 of 2 Pods still on n1"}, {Line: "pod/web-1 evicted"}, {Summary: "0 of 2 Pods still on n1", Done: true},
 	} {
 		if err := stream.Send(message); err != nil {
 			return err
@@ -163,7 +163,7 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 		}
 		return stream.Send(line("starts", "a", 1, "first words"))
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "never":
-		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "no output of pod %q is kept", "never")
+		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "no logs found for pod %q", "never")
 	case len(req.GetObjects()) == 1 && slices.Contains([]string{"two", "begins"}, req.GetObjects()[0].GetName()):
 		lines = append(lines, line("two", "prepare", 1, "done"), line("two", "app", 2, "hello"), line("two", "sidecar", 3, "proxying"))
 		lines = slices.DeleteFunc(lines, func(l *skeinv1.LogsResponse) bool {
@@ -172,7 +172,7 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 	case len(req.GetObjects()) == 1 && resource.LookupKind(req.GetObjects()[0].GetKind()).Name == "Pod":
 		first := req.GetObjects()[0].GetName()
 		if slices.Contains([]string{"ghost", "till", "wbe"}, first) {
-			return apiError(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", first)
+			return apiError(connect.CodeNotFound, clierr.ExitFailed, `list Pods with "skein get pods"`, "pod %q not found in namespace default", first)
 		}
 		begin := line(first, "web", 1, "one ")
 		begin.Partial = true
@@ -206,7 +206,7 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 	}
 	start := cmp.Or(first.GetStart(), first.GetStartExactly())
 	if name := start.GetPod().GetName(); strings.HasPrefix(name, "wbe") || name == "shop" && start.GetPod().GetKind() == "pod" {
-		return apiError(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", name)
+		return apiError(connect.CodeNotFound, clierr.ExitFailed, `list Pods with "skein get pods"`, "pod %q not found in namespace default", name)
 	}
 	out := func(format string, args ...any) error {
 		return stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_Stdout{Stdout: fmt.Appendf(nil, format, args...)}})
@@ -259,5 +259,5 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 			}
 		}
 	}
-	return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "exec: %q is not in the container", start.GetCommand()[0])
+	return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "exec: %q not found in the container", start.GetCommand()[0])
 }

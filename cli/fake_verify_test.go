@@ -46,12 +46,12 @@ func (f *fake) VerifyBackup(_ context.Context, stream skeinv1connect.VolumeBacku
 		out.Problem = "it is truncated"
 	case "sealed":
 		if start.GetPassphrase() != "correct horse battery" {
-			out.NoKey, out.NotRestored = true, "there is no key"
+			out.NoKey, out.NotRestored = true, "no key is available"
 		}
 	case "new":
 		out = &skeinv1.VerifyBackupResponse{}
 	default:
-		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q has no bucket for backups", start.GetClaim())
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q has no backup destination", start.GetClaim())
 	}
 	return out, nil
 }

@@ -23,8 +23,8 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 	all := []*skeinv1.VolumeInfo{
 		{
 			Volume: "pvc-1", Namespace: "default", Claim: "data", Node: "n1", Phase: "Bound", SizeBytes: 10 * gib, UsedBytes: 5 * gib / 2, Files: 1200, Measured: true, LimitBytes: 10 * gib,
-			Pods: []string{"db-1"}, Mine: true, Copies: []*skeinv1.VolumeCopyInfo{{Node: "n2", At: in(-3 * time.Hour), Bytes: 2 * gib, Problem: "the disk for the copy is full"}, {Node: "n3", NodeStatus: "Lost"}},
-			Backup: &skeinv1.VolumeBackupInfo{Id: "2026-12-20T030000Z", At: in(-27 * time.Hour), State: "overdue", Problem: "the next one is overdue"},
+			Pods: []string{"db-1"}, Mine: true, Copies: []*skeinv1.VolumeCopyInfo{{Node: "n2", At: in(-3 * time.Hour), Bytes: 2 * gib, Problem: "the replica's disk is full"}, {Node: "n3", NodeStatus: "Lost"}},
+			Backup: &skeinv1.VolumeBackupInfo{Id: "2026-12-20T030000Z", At: in(-27 * time.Hour), State: "overdue", Problem: "the next backup is overdue"},
 		},
 		{Volume: "pvc-0", Namespace: "default", Claim: "data", Node: "n1", Phase: "Released", SizeBytes: gib, Measured: true, Mine: true, KeptUntil: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC).Unix(), Discarded: true},
 		{Volume: "pvc-9", Namespace: "default", Claim: "going", Node: "n1", Phase: "Terminating", SizeBytes: gib, Mine: true, Pods: []string{"db-2"}},
@@ -47,7 +47,7 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 		return &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{{Volume: "pvc-7", Namespace: "copied", Claim: "dusty", Node: "n1", Phase: "Bound"}}}, nil
 	}
 	return &skeinv1.ListVolumesResponse{
-		Notices: []string{"node n9 does not tell what its volumes hold: it is away"},
+		Notices: []string{"cannot get volume usage from node n9: the node is down"},
 		Volumes: slices.DeleteFunc(all, func(v *skeinv1.VolumeInfo) bool {
 			return req.GetNamespace() != "" && v.GetNamespace() != req.GetNamespace() || len(req.GetClaims()) > 0 && !slices.Contains(req.GetClaims(), v.GetClaim())
 		}),
@@ -57,7 +57,7 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 func (f *fake) RemoveVolumes(_ context.Context, req *skeinv1.RemoveVolumesRequest) (*skeinv1.RemoveVolumesResponse, error) {
 	removed := &skeinv1.RemovedVolume{Claim: req.GetClaims()[0], Volume: "pvc-1"}
 	if removed.GetClaim() == "busy" {
-		return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "end what uses it first", "persistentvolumeclaim %q is in use by pod/db-1; nothing was changed", "busy")
+		return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "delete the Pods that use it first", "persistentvolumeclaim %q is in use by pod/db-1; nothing was changed", "busy")
 	}
 	if !req.GetNow() {
 		removed.KeptUntil = time.Date(2026, 5, 8, 12, 0, 0, 0, time.UTC).Unix()
@@ -73,7 +73,7 @@ func (f *fake) CopyVolume(_ context.Context, req *skeinv1.CopyVolumeRequest, str
 	for _, m := range []*skeinv1.CopyVolumeResponse{
 		{Node: "n2", BytesRead: 1e6, BytesTotal: 2e6, BytesSent: 1000},
 		{Node: "n2", Done: true, TimeMs: time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC).UnixMilli(), Bytes: 2e6, Files: 3, FrozenUs: 12_000},
-		{Node: "n3", Done: true, Problem: "the disk of node n3 has no room for it"},
+		{Node: "n3", Done: true, Problem: "the disk of node n3 does not have enough free space for the replica"},
 	} {
 		if m.GetNode() == "n3" && req.GetClaim() == "data" {
 			break
