@@ -36,8 +36,8 @@ func (c *converter) refuse(at, hint, format string, args ...any) {
 
 // external records an object that must already exist, ignoring duplicates.
 func (c *converter) external(at, kind, name, subject, create string) {
-	// "skein convert" matches "and not there" in this text.
-	external := External{Note: Note{At: at, Text: subject + " is external, and not there", Hint: create}, Kind: kind, Name: name}
+	// "skein convert" replaces "but does not exist" in this text.
+	external := External{Note: Note{At: at, Text: subject + " is declared external but does not exist", Hint: create}, Kind: kind, Name: name}
 	if !slices.Contains(c.out.External, external) {
 		c.out.External = append(c.out.External, external)
 	}

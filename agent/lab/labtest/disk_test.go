@@ -253,7 +253,7 @@ func TestASingleNodeOutlivesABadDisk(t *testing.T) {
 		l.Logf("n1 %s: reported after %.1f s, at %s", f.state, took.Seconds(), time.Now().Format(time.TimeOnly))
 		before := w.count()
 		start := time.Now()
-		if got := l.tryOn("n1", "get", "pods"); got.code != 0 || strings.Contains(got.err, "age") {
+		if got := l.tryOn("n1", "get", "pods"); got.code != 0 || strings.Contains(got.err, "this data is") {
 			t.Errorf("a read: exit code %d\n%s", got.code, got.err)
 		}
 		if took := time.Since(start); took > 2*time.Second {

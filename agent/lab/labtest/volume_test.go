@@ -317,7 +317,7 @@ spec:
   volumes: [{name: host, hostPath: {path: ` + dir + `, type: Directory}}]
 `
 	l.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops}\n")
-	if got := l.tryApply(pod); got.code != 5 && got.code == 0 || !strings.Contains(got.err, "skein.dev/host-path") {
+	if got := l.tryApply(pod); got.code == 0 || !strings.Contains(got.err, "skein.dev/host-path") {
 		t.Errorf("without the policy: exit code %d, %s", got.code, got.err)
 	}
 	l.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/host-path: allow}}\n")

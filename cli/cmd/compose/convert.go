@@ -56,7 +56,7 @@ curl … | skein convert -f - -p shop`,
 				}
 			}
 			for _, external := range manifest.Project.External {
-				fmt.Fprintf(s.Stderr, "warning: %s: %s: skein -n %s %s\n", textutil.Sanitize(external.At), textutil.Sanitize(strings.Replace(external.Text, "and not there", "and has to be there", 1)),
+				fmt.Fprintf(s.Stderr, "warning: %s: %s: skein -n %s %s\n", textutil.Sanitize(external.At), textutil.Sanitize(strings.Replace(external.Text, "but does not exist", "and must already exist", 1)),
 					manifest.Project.Project, textutil.Sanitize(strings.TrimPrefix(external.Hint, "skein ")))
 			}
 			project.WarnUnbuilt(s, c, manifest.Project)
