@@ -9,60 +9,62 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// acks tells the leader, of all that was taken in, the last.
+// acks reports the latest applied log index to the leader.
 type acks struct {
-	tell func(ctx context.Context, index uint64) error
+	send func(ctx context.Context, index uint64) error
 	log  *slog.Logger
-	news notify.Signal
+	wake notify.Signal
 
 	mu    sync.Mutex
 	index uint64
 }
 
-func newAcks(tell func(ctx context.Context, index uint64) error, log *slog.Logger) *acks {
-	return &acks{tell: tell, log: log, news: notify.New()}
+func newAcks(send func(ctx context.Context, index uint64) error, log *slog.Logger) *acks {
+	return &acks{send: send, log: log, wake: notify.New()}
 }
 
-// reached says that all up to an index is in force, and that the leader waits for it.
+// reached records that everything up to index is in effect, and sends an acknowledgement because
+// the leader is waiting for one.
 func (a *acks) reached(index uint64) {
 	a.mu.Lock()
 	a.index = index
 	a.mu.Unlock()
-	a.news.Notify()
+	a.wake.Notify()
 }
 
-// passed says so where the leader does not wait. The next who asks is told.
+// passed records index without sending it, for changes that the leader does not wait for. The next
+// acknowledgement includes it.
 func (a *acks) passed(index uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.index = index
 }
 
-const ackPatience = 2 * time.Second
+const ackTimeout = 2 * time.Second
 
 func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) error {
-	again := time.NewTimer(time.Hour)
-	defer again.Stop()
+	retry := time.NewTimer(time.Hour)
+	defer retry.Stop()
 	for {
 		changed := leaderChanged()
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-a.news:
-		case <-changed: // the next one has heard nothing yet
-		case <-again.C:
+		case <-a.wake:
+		case <-changed: // the new leader has no acknowledgement yet
+		case <-retry.C:
 		}
 		a.mu.Lock()
 		index := a.index
 		a.mu.Unlock()
-		call, cancel := context.WithTimeout(ctx, ackPatience)
-		err := a.tell(call, index)
+		callCtx, cancel := context.WithTimeout(ctx, ackTimeout)
+		err := a.send(callCtx, index)
 		cancel()
 		if err != nil {
-			a.log.Debug("the leader has not heard an acknowledgement", "err", err)
-			again.Reset(100 * time.Millisecond)
+			a.log.Debug("failed to send acknowledgement to leader", "err", err)
+			retry.Reset(100 * time.Millisecond)
 			continue
 		}
-		again.Reset(time.Hour)
+		retry.Reset(time.Hour)
 	}
 }

@@ -10,44 +10,44 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// Admit lets a Pod of this machine onto the network, before its containers start:
-// with its address, and under the policies that it is in.
+// Admit connects a local Pod to the network and applies the policies that select it. It must be
+// called before the Pod's containers start.
 func (t *DataPlane) Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-t.ready:
 	}
-	now := localOf(pod, addr)
-	return t.pass(ctx, &passage{uid: string(pod.UID), now: &now})
+	now := newLocalPod(pod, addr)
+	return t.submit(ctx, &podChange{uid: string(pod.UID), pod: &now})
 }
 
-// Dismiss takes a Pod off the network, of which nothing is left here.
+// Dismiss removes a Pod from the network once it has been cleaned up on this node.
 func (t *DataPlane) Dismiss(ctx context.Context, uid string) error {
-	return t.pass(ctx, &passage{uid: uid})
+	return t.submit(ctx, &podChange{uid: uid})
 }
 
-// A passage is a Pod's way onto the network of this machine, or off it.
-type passage struct {
+// A podChange is a request to add a local Pod to the network or to remove it.
+type podChange struct {
 	uid  string
-	now  *local // nil: off it
-	over bool   // with mu of the data plane held, as err
+	pod  *localPod // nil to remove the Pod
+	done bool      // done and err are guarded by DataPlane.mu
 	err  error
 }
 
-// passages wait for the next change of the kernel's table.
-type passages struct {
+// podChangeQueue holds the requests that are waiting for the next update of the kernel table.
+type podChangeQueue struct {
 	mu   sync.Mutex
-	list []*passage
+	list []*podChange
 }
 
-func (w *passages) add(p *passage) {
+func (w *podChangeQueue) add(p *podChange) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.list = append(w.list, p)
 }
 
-func (w *passages) take() []*passage {
+func (w *podChangeQueue) take() []*podChange {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	list := w.list
@@ -55,83 +55,83 @@ func (w *passages) take() []*passage {
 	return list
 }
 
-// pass has one change of the table serve all Pods that wait for one: a change takes the
-// kernel the longer the more happens on the machine, and a hundred Pods may come at once.
-func (t *DataPlane) pass(ctx context.Context, p *passage) error {
-	t.waiting.add(p)
+// submit applies p together with all other queued changes in one table update. Updates get slower
+// as the node gets busier, and a hundred Pods may start at once.
+func (t *DataPlane) submit(ctx context.Context, p *podChange) error {
+	t.pending.add(p)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if p.over {
+	if p.done {
 		return p.err
 	}
-	all := t.waiting.take()
-	err := t.passAll(context.WithoutCancel(ctx), all) // the others' Pods may stay
-	for _, one := range all {
-		one.over, one.err = true, err
+	batch := t.pending.take()
+	err := t.applyPodChanges(context.WithoutCancel(ctx), batch) // the batch includes other callers' Pods
+	for _, c := range batch {
+		c.done, c.err = true, err
 	}
 	return err
 }
 
-// passAll changes the table for some Pods, in their order. With mu held.
-func (t *DataPlane) passAll(ctx context.Context, all []*passage) error {
-	touched := map[loadbalancer.Frontend]bool{} // their ports of this machine: whether a Pod that stays has it
-	var gone []removedEndpoint
-	before := map[string]*local{} // of the Pods that change; nil: it was not here
-	for _, p := range all {
-		old, there := t.here[p.uid]
-		if p.now == nil && !there || p.now != nil && there && old.same(*p.now) {
+// applyPodChanges applies the changes in order, in one table update. The caller holds mu.
+func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) error {
+	touched := map[loadbalancer.Frontend]bool{} // affected host ports; true if a remaining Pod uses the port
+	var removed []removedEndpoint
+	before := map[string]*localPod{} // previous state of each changed Pod; nil if it is new
+	for _, p := range batch {
+		old, exists := t.localPods[p.uid]
+		if p.pod == nil && !exists || p.pod != nil && exists && old.equal(*p.pod) {
 			continue
 		}
-		if _, noted := before[p.uid]; !noted {
-			if before[p.uid] = nil; there {
+		if _, saved := before[p.uid]; !saved {
+			if before[p.uid] = nil; exists {
 				before[p.uid] = &old
 			}
 		}
-		if p.now == nil {
-			delete(t.here, p.uid)
-			// Who came by its ports, or by its address, is told.
-			gone = append(gone, removedEndpoint{addr: old.Addr, dead: true, lazy: len(old.hostPorts) == 0})
+		if p.pod == nil {
+			delete(t.localPods, p.uid)
+			// Reset connections to its host ports and its address.
+			removed = append(removed, removedEndpoint{addr: old.Addr, dead: true, lazy: len(old.hostPorts) == 0})
 		} else {
-			t.here[p.uid] = *p.now
-			for f := range p.now.hostPorts {
+			t.localPods[p.uid] = *p.pod
+			for f := range p.pod.hostPorts {
 				touched[f] = true
 			}
 		}
 		for f := range old.hostPorts {
-			touched[f] = touched[f] || p.now != nil
+			touched[f] = touched[f] || p.pod != nil
 		}
 	}
-	if len(before) == 0 || !t.begun {
+	if len(before) == 0 || !t.initialized {
 		return nil
 	}
 	here, aliases := t.pods(), t.aliases()
 	change := loadbalancer.Change{Here: &here, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
-	if len(t.model.selections) > 0 {
+	if len(t.model.policies) > 0 {
 		policy := t.policy()
 		change.Policy = &policy
 	}
 	ports := t.hostPorts()
 	for f, stays := range touched {
-		one, has := ports[f]
-		if has {
-			change.Put[f] = one
+		svc, ok := ports[f]
+		if ok {
+			change.Put[f] = svc
 		} else {
 			change.Delete = append(change.Delete, f)
 		}
 		if stays {
-			t.lead(f, addrsIn(one))
+			t.retarget(f, endpointAddrs(svc))
 		}
 	}
-	t.giveBack(&change)
+	t.restoreServicePorts(&change)
 	if err := t.apply(ctx, &change); err != nil {
-		for uid, old := range before { // who tries again must not find it done
-			if delete(t.here, uid); old != nil {
-				t.here[uid] = *old
+		for uid, old := range before { // roll back, so that a retry is not a no-op
+			if delete(t.localPods, uid); old != nil {
+				t.localPods[uid] = *old
 			}
 		}
 		return err
 	}
 	t.cfg.Names.SetClients(t.dnsClients())
-	t.depart(gone...)
+	t.queueFlush(removed...)
 	return nil
 }

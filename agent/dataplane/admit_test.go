@@ -17,41 +17,41 @@ import (
 
 func TestManyPodsTakeOneChangeOfTheTable(t *testing.T) {
 	w := newWorld(t)
-	<-w.traffic.ready
+	<-w.dp.ready
 	const n = 50
-	all := func(each func(i int) error) int {
-		w.traffic.mu.Lock() // as a change that is under way does
+	runBatch := func(fn func(i int) error) int {
+		w.dp.mu.Lock() // simulate an update in progress
 		before := w.table.Changes()
-		var going sync.WaitGroup
+		var wg sync.WaitGroup
 		for i := range n {
-			going.Go(func() {
-				if err := each(i); err != nil {
+			wg.Go(func() {
+				if err := fn(i); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		for waiting := 0; waiting < n; runtime.Gosched() {
-			w.traffic.waiting.mu.Lock()
-			waiting = len(w.traffic.waiting.list)
-			w.traffic.waiting.mu.Unlock()
+			w.dp.pending.mu.Lock()
+			waiting = len(w.dp.pending.list)
+			w.dp.pending.mu.Unlock()
 		}
-		w.traffic.mu.Unlock()
-		going.Wait()
+		w.dp.mu.Unlock()
+		wg.Wait()
 		return w.table.Changes() - before
 	}
-	changes := all(func(i int) error {
-		return w.traffic.Admit(t.Context(), pod(fmt.Sprint(i), nil), netip.AddrFrom4([4]byte{10, 64, 0, byte(i + 1)}))
+	changes := runBatch(func(i int) error {
+		return w.dp.Admit(t.Context(), pod(fmt.Sprint(i), nil), netip.AddrFrom4([4]byte{10, 64, 0, byte(i + 1)}))
 	})
-	if here := len(w.table.Config().Here); here != n || changes != 1 {
-		t.Errorf("after %d changes %d Pods are here, want %d after one", changes, here, n)
+	if localPods := len(w.table.Config().Here); localPods != n || changes != 1 {
+		t.Errorf("got %d table updates and %d local Pods, want 1 update and %d Pods", changes, localPods, n)
 	}
-	changes = all(func(i int) error { return w.traffic.Dismiss(t.Context(), fmt.Sprint(i)) })
-	if here := len(w.table.Config().Here); here != 0 || changes != 1 {
-		t.Errorf("after %d changes %d Pods are here, want none after one", changes, here)
+	changes = runBatch(func(i int) error { return w.dp.Dismiss(t.Context(), fmt.Sprint(i)) })
+	if localPods := len(w.table.Config().Here); localPods != 0 || changes != 1 {
+		t.Errorf("got %d table updates and %d local Pods, want 1 update and no Pods", changes, localPods)
 	}
 }
 
-// A brokenTable refuses changes while it is told to.
+// A brokenTable rejects changes while broken is set.
 type brokenTable struct {
 	dataplanetest.Table
 	broken bool
@@ -66,22 +66,22 @@ func (b *brokenTable) Apply(ctx context.Context, change loadbalancer.Change) err
 
 func TestAPodIsOnTheNetworkOnlyOnceTheTableSaysSo(t *testing.T) {
 	table := &brokenTable{}
-	traffic := New(Config{Node: "n1", Names: &dataplanetest.Names{}, Table: table, Logger: slog.New(slog.DiscardHandler)})
-	traffic.begun = true
-	close(traffic.ready)
-	admit := func() error { return traffic.Admit(t.Context(), pod("a", nil), netip.MustParseAddr("10.64.0.1")) }
-	dismiss := func() error { return traffic.Dismiss(t.Context(), "a") }
+	dp := New(Config{Node: "n1", Names: &dataplanetest.Names{}, Table: table, Logger: slog.New(slog.DiscardHandler)})
+	dp.initialized = true
+	close(dp.ready)
+	admit := func() error { return dp.Admit(t.Context(), pod("a", nil), netip.MustParseAddr("10.64.0.1")) }
+	dismiss := func() error { return dp.Dismiss(t.Context(), "a") }
 	for _, step := range []struct {
-		do   func() error
-		here int // afterwards
+		do        func() error
+		localPods int // local Pods after the step
 	}{{admit, 1}, {dismiss, 0}} {
 		table.broken = true
 		if err := step.do(); !errors.Is(err, syscall.ENOBUFS) {
-			t.Errorf("the kernel refuses, and the answer is %v", err)
+			t.Errorf("got error %v, want ENOBUFS", err)
 		}
 		table.broken = false
-		if err := step.do(); err != nil || len(table.Config().Here) != step.here {
-			t.Errorf("the second try leaves %v there, %v: want %d", table.Config().Here, err, step.here)
+		if err := step.do(); err != nil || len(table.Config().Here) != step.localPods {
+			t.Errorf("retry: got Pods %v and error %v, want %d Pods", table.Config().Here, err, step.localPods)
 		}
 	}
 }

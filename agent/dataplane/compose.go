@@ -55,7 +55,7 @@ func (a attachment) equal(b attachment) bool {
 // dnsClients returns the local Pods that are on Compose networks. The caller holds mu.
 func (t *DataPlane) dnsClients() map[netip.Addr]dns.Client {
 	out := map[netip.Addr]dns.Client{}
-	for uid, l := range t.here {
+	for uid, l := range t.localPods {
 		if len(l.networks) == 0 {
 			continue
 		}
@@ -81,7 +81,7 @@ func (t *DataPlane) members(s *service) (running, terminating []candidate) {
 	for _, slice := range s.slices {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
-			addr, ok := addrOf(e)
+			addr, ok := endpointAddr(e)
 			switch {
 			case !ok || e.TargetRef == nil || t.model.nodes[nodeName(e)].lost:
 			case isTrue(e.Conditions.Terminating):
@@ -98,7 +98,7 @@ func (t *DataPlane) members(s *service) (running, terminating []candidate) {
 // targets returns the endpoints that get new connections, and those to use if there are none. A
 // Compose service prefers healthy Pods, and falls back to unhealthy ones as a last resort.
 func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
-	ready, fallback = t.candidates(s), t.leaving(s)
+	ready, fallback = t.candidates(s), t.terminatingEndpoints(s)
 	if !isCompose(s) {
 		return ready, fallback
 	}
@@ -125,8 +125,8 @@ func (t *DataPlane) addAllPorts(out map[loadbalancer.Frontend]loadbalancer.Servi
 	out[loadbalancer.Frontend{Addr: vip, Protocol: loadbalancer.Any}] = all
 	running, _ := t.members(s)
 	for i, addr := range replicaAddrs(s, len(running)) {
-		if one := netip.AddrPortFrom(running[i].addr, 0); slices.Contains(all.Endpoints, one) {
-			out[loadbalancer.Frontend{Addr: addr, Protocol: loadbalancer.Any}] = loadbalancer.Service{Endpoints: []netip.AddrPort{one}}
+		if endpoint := netip.AddrPortFrom(running[i].addr, 0); slices.Contains(all.Endpoints, endpoint) {
+			out[loadbalancer.Frontend{Addr: addr, Protocol: loadbalancer.Any}] = loadbalancer.Service{Endpoints: []netip.AddrPort{endpoint}}
 		}
 	}
 }
@@ -155,7 +155,7 @@ func candidateAddrs(list []candidate) []netip.Addr {
 // addComposeNames adds the names of a Service with all ports to its DNS entry.
 func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	running, _ := t.members(s)
-	for _, c := range running { // the server finds the namespace of a Pod by these
+	for _, c := range running { // the DNS server uses these to find a Pod's namespace
 		e.Hosts = append(e.Hosts, dns.Host{Addr: c.addr, Name: hostName(c.Endpoint)})
 	}
 	if len(s.networks) == 0 {
@@ -198,13 +198,13 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	e.Scope = scope
 }
 
-// aliases computes the address by which each local Pod knows each service on its Compose networks.
-// Connections from a service with one replica come from that address too, so that an allowlist of
-// names works. Replicas keep their own addresses, by which they tell each other apart. The caller
-// holds mu.
+// aliases computes the address at which each local Pod reaches each service on its Compose
+// networks. Connections from a service with one replica come from that address too, so that an
+// allowlist of names works. Replicas keep their own addresses, which they use to identify each
+// other. The caller holds mu.
 func (t *DataPlane) aliases() []loadbalancer.Alias {
-	var pods []local
-	for _, l := range t.here {
+	var pods []localPod
+	for _, l := range t.localPods {
 		if len(l.networks) > 0 {
 			pods = append(pods, l)
 		}
@@ -250,9 +250,9 @@ func (t *DataPlane) aliases() []loadbalancer.Alias {
 // must be called before their frontends are updated.
 func (t *DataPlane) affectsAliases(services []state.Key) bool {
 	return slices.ContainsFunc(services, func(key state.Key) bool {
-		fronts := t.model.forgotten[key]
+		fronts := t.model.deletedFrontends[key]
 		if s := t.model.services[key]; s != nil {
-			if fronts = s.fronts; networking.AllPorts(s.Service) {
+			if fronts = s.frontends; networking.AllPorts(s.Service) {
 				return true
 			}
 		}

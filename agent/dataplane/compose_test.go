@@ -26,16 +26,16 @@ func TestAllPortsServicePrefersHealthyPods(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		behind := w.behind(loadbalancer.Frontend{Addr: vip.Addr})
-		starting := end{addr: "10.64.0.2", node: "n1", unready: true}
+		endpoints := w.endpointsOf(loadbalancer.Frontend{Addr: vip.Addr})
+		starting := testEndpoint{addr: "10.64.0.2", node: "n1", unready: true}
 		w.put(composeService())
-		w.eventually("without Pods", "[]", behind)
+		w.eventually("without Pods", "[]", endpoints)
 		w.put(slice(starting))
-		w.eventually("only an unhealthy Pod", "[10.64.0.2:0]", behind)
-		w.put(slice(end{addr: "10.64.0.1", node: "n1"}, starting))
-		w.eventually("a healthy Pod", "[10.64.0.1:0]", behind)
-		w.put(slice(end{addr: "10.64.0.1", node: "n1", going: true}, starting))
-		w.eventually("the healthy Pod has stopped", "[10.64.0.2:0]", behind)
+		w.eventually("only an unhealthy Pod", "[10.64.0.2:0]", endpoints)
+		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, starting))
+		w.eventually("a healthy Pod", "[10.64.0.1:0]", endpoints)
+		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1", terminating: true}, starting))
+		w.eventually("the healthy Pod has stopped", "[10.64.0.2:0]", endpoints)
 	})
 }
 
@@ -45,11 +45,11 @@ func TestReplicasHaveStableAddresses(t *testing.T) {
 		w := newWorld(t)
 		s := composeService()
 		name := func() any { return w.names.Entries()[object.KeyOf(s).String()].Scope.Records[0].Addrs }
-		second := w.behind(loadbalancer.Frontend{Addr: loadbalancer.ReplicaAddr(vip.Addr, 2)})
-		w.put(s, slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.0.2", node: "n1"}))
+		second := w.endpointsOf(loadbalancer.Frontend{Addr: loadbalancer.ReplicaAddr(vip.Addr, 2)})
+		w.put(s, slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.0.2", node: "n1"}))
 		w.eventually("two replicas", "[240.1.0.7 240.2.0.7]", name)
 		w.eventually("the second address", "[10.64.0.2:0]", second)
-		w.put(slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.0.3", node: "n1", unready: true}))
+		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.0.3", node: "n1", unready: true}))
 		w.eventually("one healthy replica", "[10.96.0.7]", name)
 		w.eventually("the second address falls back to the Service", "nothing", second)
 	})
@@ -61,18 +61,18 @@ func TestAliasesFollowPodsAndServices(t *testing.T) {
 		w := newWorld(t)
 		aliases := func() any { return w.table.Config().Aliases }
 		s := composeService()
-		w.put(s, slice(end{addr: "10.64.1.1", node: "n2"}))
+		w.put(s, slice(testEndpoint{addr: "10.64.1.1", node: "n2"}))
 		for addr, network := range map[string]string{"10.64.0.5": "front", "10.64.0.6": "back"} {
 			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Annotations: map[string]string{podspec.AnnotationNetworks: network}}}
 			pod.UID = types.UID(addr)
-			if err := w.traffic.Admit(t.Context(), pod, netip.MustParseAddr(addr)); err != nil {
+			if err := w.dp.Admit(t.Context(), pod, netip.MustParseAddr(addr)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		w.eventually("DNS clients", 2, func() any { return len(w.names.Clients()) })
 		w.eventually("one replica", "[{10.64.0.5 10.96.0.7 10.96.0.7 [10.64.1.1]}]", aliases)
 		s.Annotations[networking.AnnotationNetworkAddresses] = "front/172.20.0.5"
-		w.put(s, slice(end{addr: "10.64.1.1", node: "n2"}, end{addr: "10.64.1.2", node: "n2"}))
+		w.put(s, slice(testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2"}))
 		w.eventually("two replicas and a fixed address", "[{10.64.0.5 10.96.0.7 172.20.0.5 []}]", aliases)
 		w.remove(s)
 		w.eventually("after the Service is deleted", "[]", aliases)

@@ -11,13 +11,13 @@ import (
 	"github.com/skein-dev/skein/agent/lease"
 )
 
-// probeEvery is the interval at which an address that this node holds is probed again.
-const probeEvery = 30 * time.Second
+// probeInterval is the interval at which an address that this node holds is probed again.
+const probeInterval = 30 * time.Second
 
 // A conflictProber checks whether other hosts answer for this node's pool addresses. Probes run in
 // the background, because they take longer than a lease renewal may be delayed.
 type conflictProber struct {
-	machine Floating
+	host    Floating
 	log     *slog.Logger
 	running sync.WaitGroup
 
@@ -52,12 +52,12 @@ func (p *conflictProber) startIfDue(c lease.Claim) {
 	if last == nil || last.generation != c.Generation {
 		last = &probe{generation: c.Generation}
 		p.probes[c.Addr] = last
-	} else if time.Since(last.started) < probeEvery {
+	} else if time.Since(last.started) < probeInterval {
 		return
 	}
 	last.started = time.Now()
 	p.running.Go(func() {
-		mac, err := p.machine.Probe(c.Addr)
+		mac, err := p.host.Probe(c.Addr)
 		if err != nil {
 			p.log.Warn("cannot probe pool address; assuming it is free", "addr", c.Addr, "err", err)
 		}

@@ -13,14 +13,15 @@ import (
 	"github.com/skein-dev/skein/agent/lease"
 )
 
-// sharedLink is a host on whose link another host may answer probes, and a leader that grants all.
+// sharedLink fakes a link on which another host may answer probes, and a leader that grants every
+// lease.
 type sharedLink struct {
 	Floating
 
 	mu       sync.Mutex
 	other    net.HardwareAddr
 	held     bool
-	conflict string // in the last claim
+	conflict string // reported in the last claim
 }
 
 func (l *sharedLink) Addresses() ([]netip.Addr, error) { return nil, nil }
@@ -38,32 +39,32 @@ func (l *sharedLink) Probe(netip.Addr) (net.HardwareAddr, error) {
 	return l.other, nil
 }
 
-func (l *sharedLink) ask(_ context.Context, wanted, _ []lease.Claim) ([]netip.Addr, error) {
+func (l *sharedLink) requestLeases(_ context.Context, claims, _ []lease.Claim) ([]netip.Addr, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conflict = wanted[0].Conflict
-	return []netip.Addr{wanted[0].Addr}, nil
+	l.conflict = claims[0].Conflict
+	return []netip.Addr{claims[0].Addr}, nil
 }
 
 func TestANewAddressIsProbedBeforeItIsUsed(t *testing.T) {
 	t.Parallel()
 	addr, other := netip.MustParseAddr("192.0.2.50"), net.HardwareAddr{2, 0, 0, 0, 0, 7}
 	for name, tt := range map[string]struct {
-		other                  net.HardwareAddr
-		unverified, unprobed   bool
-		heldAtOnce, heldAtLast bool
-		conflict               string
+		other                           net.HardwareAddr
+		unverified, unprobed            bool
+		heldDuringProbe, heldAfterProbe bool
+		conflict                        string
 	}{
-		"new and free":          {unverified: true, heldAtLast: true},
+		"new and free":          {unverified: true, heldAfterProbe: true},
 		"new and in use":        {unverified: true, other: other, conflict: other.String()},
-		"failover and in use":   {other: other, heldAtOnce: true, heldAtLast: true, conflict: other.String()},
-		"probes are turned off": {unverified: true, unprobed: true, other: other, heldAtOnce: true, heldAtLast: true},
+		"failover and in use":   {other: other, heldDuringProbe: true, heldAfterProbe: true, conflict: other.String()},
+		"probes are turned off": {unverified: true, unprobed: true, other: other, heldDuringProbe: true, heldAfterProbe: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			link := &sharedLink{other: tt.other}
-			f := newFloating(link, link.ask, slog.New(slog.DiscardHandler))
-			f.set(share{
-				mine:       []lease.Claim{{Addr: addr, Generation: 1}},
+			f := newFloating(link, link.requestLeases, slog.New(slog.DiscardHandler))
+			f.set(addressAssignment{
+				owned:      []lease.Claim{{Addr: addr, Generation: 1}},
 				unverified: map[netip.Addr]bool{addr: tt.unverified}, unprobed: map[netip.Addr]bool{addr: tt.unprobed},
 			})
 			go f.run(t.Context())
@@ -75,9 +76,9 @@ func TestANewAddressIsProbedBeforeItIsUsed(t *testing.T) {
 				}
 			}
 			time.Sleep(500 * time.Millisecond)
-			check("during", tt.heldAtOnce, "")
+			check("during", tt.heldDuringProbe, "")
 			time.Sleep(time.Second)
-			check("after", tt.heldAtLast, tt.conflict)
+			check("after", tt.heldAfterProbe, tt.conflict)
 		})
 	}
 }

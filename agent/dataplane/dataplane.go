@@ -1,8 +1,7 @@
-// Package dataplane owns what every node does so that Pods are reached: from the
-// objects that the cluster has agreed on, and from what gossip says right now, it
-// makes routes to other nodes, the table of Services and policies, and names. Who is
-// behind a Service the leader says; how the kernel is told, the runtime's packages
-// know.
+// Package dataplane programs a node's part of the Pod network. From committed objects and current
+// gossip state it computes the routes to other nodes, the table of Services and policies, and DNS
+// records. The leader selects each Service's endpoints, and the runtime packages program the
+// kernel.
 package dataplane
 
 import (
@@ -34,17 +33,17 @@ import (
 	"github.com/skein-dev/skein/runtime/overlay"
 )
 
-// Resolver is where Pods ask for names: an address that every node has for itself.
+// Resolver is the address of the DNS server for Pods. Every node serves it locally.
 var Resolver = netip.MustParseAddr("169.254.53.53")
 
-// Replica is this node's copy of what concerns it.
+// Replica is this node's local cache of the store.
 type Replica interface {
 	Store() *state.Store
 	Synced() bool
 	SyncedC() <-chan struct{}
 }
 
-// Table spreads connections; loadbalancer.Table is the real one.
+// Table load-balances connections. It is implemented by loadbalancer.Table.
 type Table interface {
 	Set(ctx context.Context, cfg loadbalancer.Config) error
 	Apply(ctx context.Context, change loadbalancer.Change) error
@@ -54,12 +53,13 @@ type Table interface {
 	Forget(stale loadbalancer.Stale) (uint, error)
 	Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error)
 	OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error)
-	// Returns tells whether this machine hands answers back to those that have let a client in.
+	// Returns reports whether this node sends replies back through the node that accepted the
+	// client's connection.
 	Returns() bool
 	Remove() error
 }
 
-// Overlay joins machines; overlay.Fabric is the real one.
+// Overlay routes Pod traffic between nodes. It is implemented by overlay.Fabric.
 type Overlay interface {
 	Set(ctx context.Context, cfg overlay.Config) error
 	Watch(ctx context.Context, changed func()) error
@@ -71,9 +71,10 @@ type Overlay interface {
 	Remove() error
 }
 
-// Floating has addresses that move between machines; floating.Machine is the real one.
+// Floating configures the addresses that move between nodes. The runtime's floating package
+// implements it.
 type Floating interface {
-	Hold(addr netip.Addr) error // for a little while
+	Hold(addr netip.Addr) error // expires unless renewed
 	Drop(addr netip.Addr) error
 	Addresses() ([]netip.Addr, error)
 	Announce(addr netip.Addr) error
@@ -83,137 +84,139 @@ type Floating interface {
 	Remove() error
 }
 
-// Names answers for names; dns.Server is the real one.
+// Names serves DNS records. It is implemented by dns.Server.
 type Names interface {
 	Set(all map[string]dns.Entry)
-	Apply(put map[string]dns.Entry, gone []string)
+	Apply(put map[string]dns.Entry, deleted []string)
 	SetClients(all map[netip.Addr]dns.Client)
 	Run(ctx context.Context) error
 }
 
-// A Readiness is what a node says of its own Pods.
+// A Readiness is a node's own report on the readiness of its Pods.
 type Readiness interface {
-	// Ready tells whether a Pod is ready that was agreed to be so or not.
-	Ready(uid types.UID, agreed bool) bool
+	// Ready reports whether a Pod is ready, given its committed readiness.
+	Ready(uid types.UID, committed bool) bool
 }
 
-// Config is what a DataPlane needs.
+// Config configures a DataPlane.
 type Config struct {
 	Node    string
-	Address netip.Addr // of this machine
-	Port    uint16     // of this agent, TCP and UDP
-	Network uint32     // of the cluster, as overlay.Config has it
+	Address netip.Addr // this node's address
+	Port    uint16     // the agent's TCP and UDP port
+	Network uint32     // the cluster's network ID; see overlay.Config
 	Mode    overlay.Mode
-	Key     *ecdh.PrivateKey // encrypts what goes to other machines; nil: nothing does
+	Key     *ecdh.PrivateKey // encrypts traffic to other nodes; nil disables encryption
 	Replica Replica
 	Table   Table
 	Overlay Overlay
 	Names   Names
-	// SelfTest makes room for the probe namespaces of the network self-test.
+	// SelfTest adds the probe namespaces of the network self-test.
 	SelfTest bool
-	// Sandboxes are the Pods that an earlier agent has left here.
+	// Sandboxes lists the sandboxes left by a previous run of the agent.
 	Sandboxes func(ctx context.Context) ([]container.Sandbox, error)
 	// DialFrom connects from inside the network of a local Pod, given by its UID.
 	DialFrom func(ctx context.Context, pod, network, address string) (net.Conn, error)
-	// Listener names the program of this machine that hears what comes to an address and
-	// port, as network.Listener does. nil: it is not looked for.
+	// Listener returns the name of the host program that listens on an address and port, like
+	// network.Listener. If it is nil, the check is skipped.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
-	// Listeners lists the ports that programs of this machine listen at, as network.Listeners
-	// does. nil: none is known.
+	// Listeners lists the ports that host programs listen on, like network.Listeners. If it is nil,
+	// no ports are reported.
 	Listeners func(without ...netip.Addr) ([]network.Listening, error)
-	// Listen opens a port of TCP at an address of this machine's loopback; nil: nobody
-	// listens there.
+	// Listen opens a TCP listener on a loopback address. If it is nil, loopback ports are not
+	// proxied.
 	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
-	// Links tells of links and routes to Pods of this machine that are torn, as
-	// network.WatchLinks does, and Torn has a Pod, by its uid, made whole. nil: links are not watched.
-	Links func(ctx context.Context, torn func(link string, addr netip.Addr)) error
+	// Links reports broken links and routes to local Pods, like network.WatchLinks. If it is nil,
+	// links are not watched. RepairPod requests a repair of the network of the Pod with the given
+	// UID.
+	Links func(ctx context.Context, broken func(link string, addr netip.Addr)) error
 	Torn  func(uid string)
-	// Floating is nil where no such address comes.
+	// Floating is nil if this node does not hold pool addresses.
 	Floating Floating
-	// LeaseAddresses asks the leader for addresses that move, tells it which ones are let go, and
-	// returns those granted.
+	// LeaseAddresses requests leases on pool addresses from the leader and reports the released
+	// ones. It returns the addresses that were granted.
 	LeaseAddresses func(ctx context.Context, wanted, released []lease.Claim) ([]netip.Addr, error)
-	// Suspects are the nodes that miss beats now, and SuspectsChanged is closed when
-	// that changes.
+	// Suspects returns the nodes that are missing heartbeats. SuspectsChanged returns a channel
+	// that is closed when that set changes.
 	Suspects        func() []string
 	SuspectsChanged func() <-chan struct{}
-	// Words are what nodes say of their own Pods right now, where no leader hears it.
-	// A word that is another is another value.
+	// ReadinessReports returns each node's current report on its own Pods, which is gossiped while
+	// the leader cannot be reached. A changed report compares unequal to the previous one.
 	Words func() (words map[string]Readiness, changed <-chan struct{})
-	// Ack tells the leader up to where this node has taken in endpoints, and
-	// LeaderChanged is closed when that is another.
+	// Ack sends the leader the log index up to which this node has applied endpoints. LeaderChanged
+	// returns a channel that is closed when the leader changes.
 	Ack           func(ctx context.Context, index uint64) error
 	LeaderChanged func() <-chan struct{}
 	Logger        *slog.Logger
 }
 
-// A DataPlane keeps this machine's part of the cluster's network.
+// A DataPlane maintains this node's part of the cluster network.
 type DataPlane struct {
-	cfg      Config
-	log      *slog.Logger
-	acks     *acks
-	flushes  chan removedEndpoint
-	loopback *loopback
-	moved    notify.Signal // led has something
-	resized  notify.Signal // the Pod MTU has changed
-	floating *floating
-	waiting  passages
-	topology atomic.Pointer[selftest.Topology]
+	cfg            Config
+	log            *slog.Logger
+	acks           *acks
+	flushes        chan removedEndpoint
+	loopback       *loopback
+	retargetSignal notify.Signal // retargeted has new entries
+	mtuChanged     notify.Signal // the Pod MTU has changed
+	floating       *floating
+	pending        podChangeQueue
+	topology       atomic.Pointer[selftest.Topology]
 
-	mu      sync.Mutex
-	model   *model
-	index   uint64 // up to where in the log all is in the model
-	begun   bool   // the table was written
-	trouble string // what the overlay cannot do
-	suspect map[string]bool
-	words   map[string]Readiness                   // by node
-	here    map[string]local                       // this machine's Pods, by uid
-	ready   chan struct{}                          // closed once the table was written
-	peers   []loadbalancer.Peer                    // as the table has them
-	tunnels []netip.Addr                           // nodes behind VXLAN, as the table has them
-	led     map[loadbalancer.Frontend][]netip.Addr // of UDP: to whom those lead that were changed
+	mu             sync.Mutex
+	model          *model
+	index          uint64 // last log index applied to the model
+	initialized    bool   // the table has been written
+	lastOverlayErr string // last logged overlay error
+	suspect        map[string]bool
+	readiness      map[string]Readiness                   // by node
+	localPods      map[string]localPod                    // local Pods, by UID
+	ready          chan struct{}                          // closed once the table has been written
+	peers          []loadbalancer.Peer                    // as written to the table
+	tunnels        []netip.Addr                           // nodes reached over VXLAN, as written to the table
+	retargeted     map[loadbalancer.Frontend][]netip.Addr // new targets of changed UDP frontends
 }
 
-// New returns a DataPlane that does nothing yet.
+// New returns a DataPlane. Call Run to start it.
 func New(cfg Config) *DataPlane {
 	log := cfg.Logger.With("component", "dataplane")
 	return &DataPlane{
-		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), moved: notify.New(), resized: notify.New(),
-		led:   map[loadbalancer.Frontend][]netip.Addr{},
-		model: newModel(cfg.Node), suspect: map[string]bool{}, here: map[string]local{}, ready: make(chan struct{}),
+		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
+		retargeted: map[loadbalancer.Frontend][]netip.Addr{},
+		model:      newModel(cfg.Node), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
 	}
 }
 
-// selectors are what a DataPlane looks at.
+// selectors returns the kinds that the DataPlane watches.
 func (t *DataPlane) selectors() []state.Selector {
 	return []state.Selector{{Kind: object.KindNode}, {Kind: object.KindService}, {Kind: object.KindEndpointSlice}, {Kind: object.KindResolvedNetworkPolicy}, {Kind: object.KindAddressPool}}
 }
 
-// Run keeps the network so until ctx ends. What it made stays then.
+// Run maintains the network until ctx is canceled. It leaves the kernel state in place when it
+// returns.
 func (t *DataPlane) Run(ctx context.Context) error {
 	store := t.cfg.Replica.Store()
-	if !t.awaitNews(ctx, store) {
+	if !t.waitForSync(ctx, store) {
 		return nil
 	}
 	if err := t.adopt(ctx); err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	mend := notify.New()
+	repair := notify.New()
 	group.Go(func() error { return t.follow(ctx, store) })
-	group.Go(func() error { return t.mend(ctx, mend) })
+	group.Go(func() error { return t.repairLoop(ctx, repair) })
 	group.Go(func() error { return t.watchGossip(ctx) })
-	group.Go(func() error { return t.watch(ctx, t.cfg.Table.Watch, mend.Notify) })
-	group.Go(func() error { return t.watch(ctx, t.cfg.Overlay.Watch, mend.Notify) })
+	group.Go(func() error { return t.watch(ctx, t.cfg.Table.Watch, repair.Notify) })
+	group.Go(func() error { return t.watch(ctx, t.cfg.Overlay.Watch, repair.Notify) })
 	if t.cfg.Links != nil {
-		group.Go(func() error { return t.watch(ctx, t.watchLinks, func() { t.torn("", netip.Addr{}) }) })
+		group.Go(func() error { return t.watch(ctx, t.watchLinks, func() { t.repairPods("", netip.Addr{}) }) })
 	}
 	group.Go(func() error { return t.acks.run(ctx, t.cfg.LeaderChanged) })
 	group.Go(func() error { return t.flushConntrack(ctx) })
 	group.Go(func() error { return t.loopback.run(ctx) })
 	group.Go(func() error { return t.floating.run(ctx) })
 	group.Go(func() error {
-		select { // its address is there once the overlay is set
+		select { // the resolver address exists once the overlay is set up
 		case <-ctx.Done():
 			return nil
 		case <-t.ready:
@@ -223,49 +226,48 @@ func (t *DataPlane) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// alonePatience is how long what an earlier agent has left in the kernel stands, which
-// may be newer than what this one remembers, while there is no word from a leader.
-const alonePatience = 3 * time.Second
+// syncTimeout is how long to wait for a leader before programming the network from the local cache.
+// The kernel state left by the previous agent may be newer than the cache.
+const syncTimeout = 3 * time.Second
 
-// awaitNews returns once there is something to make the network from: what the
-// cluster says now, or, with nobody to say it, what it said last. It is false when
-// ctx has ended.
-func (t *DataPlane) awaitNews(ctx context.Context, store *state.Store) bool {
-	alone := time.NewTimer(alonePatience)
-	defer alone.Stop()
-	over := alone.C
+// waitForSync blocks until the cache has synced with the leader, or until syncTimeout has passed
+// and the cache is not empty. It returns false if ctx is canceled.
+func (t *DataPlane) waitForSync(ctx context.Context, store *state.Store) bool {
+	timer := time.NewTimer(syncTimeout)
+	defer timer.Stop()
+	timeout := timer.C
 	for {
 		select {
 		case <-ctx.Done():
 			return false
 		case <-t.cfg.Replica.SyncedC():
 			return true
-		case <-over:
+		case <-timeout:
 			if store.Index() > 0 {
 				return true
 			}
-			over = nil // nothing was ever said
+			timeout = nil // the cache is empty, so keep waiting
 		}
 	}
 }
 
-// watch listens to the kernel until ctx ends. Who cannot hear looks each time anew,
-// and no agent ends for it.
-func (t *DataPlane) watch(ctx context.Context, listen func(context.Context, func()) error, ring func()) error {
+// watch runs a kernel watch until ctx is canceled. A failed watch is not fatal: it is restarted,
+// and onChange is called in case a change was missed.
+func (t *DataPlane) watch(ctx context.Context, listen func(context.Context, func()) error, onChange func()) error {
 	for {
-		if err := listen(ctx, ring); err != nil {
-			t.log.Warn("cannot listen to the kernel; trying on", "err", err)
+		if err := listen(ctx, onChange); err != nil {
+			t.log.Warn("kernel watch failed; retrying", "err", err)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(time.Second):
-			ring()
+			onChange()
 		}
 	}
 }
 
-// follow takes in what the cluster agrees on.
+// follow applies committed changes from the store.
 func (t *DataPlane) follow(ctx context.Context, store *state.Store) error {
 	for batch, err := range state.Whole(store.Follow(ctx, 0, "", t.selectors())) {
 		if ctx.Err() != nil {
@@ -274,109 +276,108 @@ func (t *DataPlane) follow(ctx context.Context, store *state.Store) error {
 		if err != nil {
 			return err
 		}
-		t.take(ctx, batch)
+		t.applyBatch(ctx, batch)
 	}
 	return nil
 }
 
-// take brings one step of the stream into force.
-func (t *DataPlane) take(ctx context.Context, b state.Batch) {
+// applyBatch applies one batch of changes to the model and the kernel.
+func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	news := t.model.apply(b, t.log)
-	if news.pools {
-		t.floating.set(t.model.pooled(t.cfg.Node))
+	diff := t.model.apply(b, t.log)
+	if diff.pools {
+		t.floating.set(t.model.assignment(t.cfg.Node))
 	}
-	t.depart(news.gone...)
+	t.queueFlush(diff.removed...)
 	t.index = b.Index
-	if !t.begun {
-		t.begin(ctx)
+	if !t.initialized {
+		t.initialize(ctx)
 		return
 	}
-	if news.nodes {
+	if diff.nodes {
 		t.setOverlay(ctx)
 	}
 	change := loadbalancer.Change{}
-	if news.nodes {
+	if diff.nodes {
 		nodes := t.model.addresses()
 		change.Nodes = &nodes
-		t.peers = t.whoReturns()
+		t.peers = t.returnPeers()
 		t.tunnels = t.tunneled()
 		change.Peers, change.Tunneled = &t.peers, &t.tunnels
 	}
-	if news.ownBlocks && t.cfg.SelfTest {
-		here := t.pods()
-		change.Here, change.Put = &here, map[loadbalancer.Frontend]loadbalancer.Service{}
+	if diff.ownBlocks && t.cfg.SelfTest {
+		pods := t.pods()
+		change.Here, change.Put = &pods, map[loadbalancer.Frontend]loadbalancer.Service{}
 		t.addProbeService(change.Put)
 	}
-	if news.pools {
+	if diff.pools {
 		all := t.model.floating()
 		change.Floating = &all
 	}
-	if news.policies {
+	if diff.policies {
 		policy := t.policy()
 		change.Policy = &policy
 	}
-	services := news.services
-	if news.verdicts {
+	services := diff.services
+	if diff.liveness {
 		services = t.model.all()
-	} else if news.self {
+	} else if diff.self {
 		services = unique(append(services, t.model.balanced()...))
 	}
 	t.change(ctx, &change, services)
-	if news.nodes || news.probes {
+	if diff.nodes || diff.probes {
 		t.updateTopology()
 	}
-	left := slices.ContainsFunc(news.gone, func(d removedEndpoint) bool { return !d.dead }) // its Pod may be to go
-	if news.endpoints && (t.model.going > 0 || left) {
+	withdrawn := slices.ContainsFunc(diff.removed, func(d removedEndpoint) bool { return !d.dead }) // its Pod may be terminating
+	if diff.endpoints && (t.model.terminating > 0 || withdrawn) {
 		t.acks.reached(b.Index)
 	} else {
 		t.acks.passed(b.Index)
 	}
 }
 
-// begin writes all of it for the first time. It is called again until it works.
-func (t *DataPlane) begin(ctx context.Context) {
+// initialize writes the full state for the first time. It is retried until it succeeds.
+func (t *DataPlane) initialize(ctx context.Context) {
 	t.setOverlay(ctx)
-	t.peers, t.tunnels = t.whoReturns(), t.tunneled()
+	t.peers, t.tunnels = t.returnPeers(), t.tunneled()
 	cfg := loadbalancer.Config{
 		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
-		Sealed: t.sealed(), Nodes: t.model.addresses(), Here: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
+		Sealed: t.encryptedLink(), Nodes: t.model.addresses(), Here: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
 		Aliases: t.aliases(),
 	}
 	names := map[string]dns.Entry{}
 	for _, key := range t.model.all() {
 		s := t.model.services[key]
-		now := t.frontends(s)
-		maps.Copy(cfg.Frontends, now)
-		t.leadAll(s, now) // for the last agent they may have been others
-		s.fronts = now
+		frontends := t.frontends(s)
+		maps.Copy(cfg.Frontends, frontends)
+		t.retargetChanged(s, frontends) // the previous agent may have had other targets
+		s.frontends = frontends
 		names[key.String()] = t.entry(s)
 	}
-	for f, one := range t.hostPorts() {
-		cfg.Frontends[f] = one
-		t.lead(f, addrsIn(one))
+	for f, svc := range t.hostPorts() {
+		cfg.Frontends[f] = svc
+		t.retarget(f, endpointAddrs(svc))
 	}
 	t.addProbeService(cfg.Frontends)
 	t.cfg.Names.Set(names)
 	t.cfg.Names.SetClients(t.dnsClients())
-	t.loopback.take(&loadbalancer.Change{Put: cfg.Frontends}, t.cfg.Address)
+	t.loopback.update(&loadbalancer.Change{Put: cfg.Frontends}, t.cfg.Address)
 	if err := t.cfg.Table.Set(ctx, cfg); err != nil {
 		if ctx.Err() == nil {
-			t.log.Error("cannot write the table of Services", "err", err)
+			t.log.Error("failed to write Service table", "err", err)
 		}
 		return
 	}
-	t.begun = true
+	t.initialized = true
 	t.updateTopology()
 	close(t.ready)
 	t.acks.reached(t.index)
 }
 
-// change writes what has become different of some Services, and whatever else the
-// change says.
+// change recomputes the given Services, adds the differences to change and applies it.
 func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, services []state.Key) {
-	put, gone := map[string]dns.Entry{}, []string(nil)
+	put, deleted := map[string]dns.Entry{}, []string(nil)
 	if change.Put == nil {
 		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
 	}
@@ -387,92 +388,93 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	for _, key := range services {
 		s := t.model.services[key]
 		if s == nil {
-			for f := range t.model.forgotten[key] {
+			for f := range t.model.deletedFrontends[key] {
 				change.Delete = append(change.Delete, f)
 			}
-			delete(t.model.forgotten, key)
-			gone = append(gone, key.String())
+			delete(t.model.deletedFrontends, key)
+			deleted = append(deleted, key.String())
 			continue
 		}
-		now := t.frontends(s)
-		for f := range s.fronts {
-			if _, still := now[f]; !still {
+		frontends := t.frontends(s)
+		for f := range s.frontends {
+			if _, ok := frontends[f]; !ok {
 				change.Delete = append(change.Delete, f)
 			}
 		}
-		for f, one := range now {
-			change.Put[f] = one
+		for f, svc := range frontends {
+			change.Put[f] = svc
 		}
-		t.leadAll(s, now)
-		s.fronts = now
+		t.retargetChanged(s, frontends)
+		s.frontends = frontends
 		put[key.String()] = t.entry(s)
 	}
-	for f := range change.Put { // one Service has left what another has now
+	for f := range change.Put { // a frontend may have moved from one Service to another
 		change.Delete = remove(change.Delete, f)
 	}
 	for _, f := range change.Delete {
-		t.lead(f, nil)
+		t.retarget(f, nil)
 	}
-	if len(put)+len(gone) > 0 {
-		t.cfg.Names.Apply(put, gone)
+	if len(put)+len(deleted) > 0 {
+		t.cfg.Names.Apply(put, deleted)
 	}
 	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.Here == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil {
 		return
 	}
 	if err := t.apply(ctx, change); err != nil && ctx.Err() == nil {
-		t.log.Error("cannot change the table of Services", "err", err)
+		t.log.Error("failed to update Service table", "err", err)
 	}
 }
 
-// apply writes a change to the table, and to the loopback what that cannot do.
+// apply writes a change to the table, and to the loopback proxy for ports that the table cannot
+// handle.
 func (t *DataPlane) apply(ctx context.Context, change *loadbalancer.Change) error {
-	t.loopback.take(change, t.cfg.Address)
+	t.loopback.update(change, t.cfg.Address)
 	return t.cfg.Table.Apply(ctx, *change)
 }
 
 func remove(list []loadbalancer.Frontend, f loadbalancer.Frontend) []loadbalancer.Frontend {
-	for i, have := range list {
-		if have == f {
+	for i, item := range list {
+		if item == f {
 			return append(list[:i], list[i+1:]...)
 		}
 	}
 	return list
 }
 
-// watchGossip takes endpoints away that gossip says are of no use right now, those of suspect
-// nodes and those that their own node has seen to be unready, and brings them back.
+// watchGossip removes and restores endpoints as gossip state changes. It removes the endpoints on
+// suspect nodes, and those that their own node reports as not ready.
 func (t *DataPlane) watchGossip(ctx context.Context) error {
 	for {
 		changed := t.cfg.SuspectsChanged()
-		words, said := t.cfg.Words()
-		now := map[string]bool{}
+		reports, reportsChanged := t.cfg.Words()
+		suspects := map[string]bool{}
 		for _, name := range t.cfg.Suspects() {
-			now[name] = true
+			suspects[name] = true
 		}
 		t.mu.Lock()
 		var services []state.Key
-		for name := range now {
+		for name := range suspects {
 			if !t.suspect[name] {
-				services = append(services, t.model.on(name)...)
+				services = append(services, t.model.servicesOn(name)...)
 			}
 		}
 		for name := range t.suspect {
-			if !now[name] {
-				services = append(services, t.model.on(name)...)
+			if !suspects[name] {
+				services = append(services, t.model.servicesOn(name)...)
 			}
 		}
-		for name, word := range words {
-			if t.words[name] != word {
-				services = append(services, t.model.on(name)...)
+		for name, report := range reports {
+			if t.readiness[name] != report {
+				services = append(services, t.model.servicesOn(name)...)
 			}
 		}
-		for name := range t.words {
-			if words[name] == nil {
-				services = append(services, t.model.on(name)...)
+		for name := range t.readiness {
+			if reports[name] == nil {
+				services = append(services, t.model.servicesOn(name)...)
 			}
 		}
-		t.suspect, t.words = now, words
-		if t.begun && len(services) > 0 {
+		t.suspect, t.readiness = suspects, reports
+		if t.initialized && len(services) > 0 {
 			t.change(ctx, &loadbalancer.Change{}, unique(services))
 		}
 		t.mu.Unlock()
@@ -480,7 +482,7 @@ func (t *DataPlane) watchGossip(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-said:
+		case <-reportsChanged:
 		}
 	}
 }
@@ -512,32 +514,32 @@ func (t *DataPlane) setOverlay(ctx context.Context) {
 		return
 	}
 	if t.MTU() != mtu {
-		t.resized.Notify()
+		t.mtuChanged.Notify()
 	}
 	text := ""
 	if err != nil {
 		text = err.Error()
 	}
-	if text != "" && text != t.trouble { // told once, as long as it lasts
-		t.log.Warn("not all nodes are reached", "err", text)
+	if text != "" && text != t.lastOverlayErr { // log each error once
+		t.log.Warn("failed to set up routes to some nodes", "err", text)
 	}
-	t.trouble = text
+	t.lastOverlayErr = text
 }
 
-// sealed is the link by which alone packets of other machines' Pods come, "" if any will
-// do.
-func (t *DataPlane) sealed() string {
+// encryptedLink returns the only link on which traffic from other nodes' Pods is accepted, or "" if
+// any link is allowed.
+func (t *DataPlane) encryptedLink() string {
 	if t.cfg.Key == nil {
 		return ""
 	}
 	return overlay.WireGuardLink
 }
 
-// MTU is what links of Pods are made with, in bytes.
+// MTU returns the MTU of Pod links, in bytes.
 func (t *DataPlane) MTU() int { return t.cfg.Overlay.MTU() }
 
-// Remove takes away all that this machine has of the network. It is for a machine
-// that leaves its cluster, and whose Pods are gone.
+// Remove deletes all of this node's network state. It is called when the node leaves the cluster,
+// after its Pods are deleted.
 func (t *DataPlane) Remove() error {
 	err := errors.Join(t.cfg.Table.Remove(), t.cfg.Overlay.Remove())
 	if t.cfg.Floating != nil {

@@ -28,38 +28,38 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// A world is a store that nodes agree on, and one node's part of the network.
+// A world is a test fixture with a store and one node's data plane.
 type world struct {
 	*testing.T
 	store   *state.Store
 	index   uint64
 	table   *dataplanetest.Table
-	fabric  *dataplanetest.Fabric
+	overlay *dataplanetest.Fabric
 	names   *dataplanetest.Names
-	traffic *DataPlane
+	dp      *DataPlane
 
-	mu       sync.Mutex
-	suspects []string
-	words    map[string]Readiness
-	changed  chan struct{}
-	acked    uint64
-	torn     chan loadbalancer.Pod // links and addresses
-	woken    []string              // Pods
+	mu          sync.Mutex
+	suspects    []string
+	reports     map[string]Readiness
+	changed     chan struct{}
+	acked       uint64
+	brokenLinks chan loadbalancer.Pod // reports broken links and addresses
+	repaired    []string              // UIDs passed to RepairPod
 }
 
 func (w *world) Store() *state.Store      { return w.store }
 func (w *world) Synced() bool             { return true }
 func (w *world) SyncedC() <-chan struct{} { c := make(chan struct{}); close(c); return c }
 
-func newWorld(t *testing.T, left ...container.Sandbox) *world {
-	return newWorldOf(t, state.New(), 0, left...)
+func newWorld(t *testing.T, sandboxes ...container.Sandbox) *world {
+	return newWorldWithStore(t, state.New(), 0, sandboxes...)
 }
 
-func newWorldOf(t *testing.T, store *state.Store, index uint64, left ...container.Sandbox) *world {
-	w := &world{T: t, store: store, index: index, table: &dataplanetest.Table{}, fabric: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), torn: make(chan loadbalancer.Pod)}
-	w.traffic = New(Config{
-		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Port: 30021, Replica: w, Table: w.table, Overlay: w.fabric, Names: w.names,
-		Sandboxes: func(context.Context) ([]container.Sandbox, error) { return left, nil },
+func newWorldWithStore(t *testing.T, store *state.Store, index uint64, sandboxes ...container.Sandbox) *world {
+	w := &world{T: t, store: store, index: index, table: &dataplanetest.Table{}, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
+	w.dp = New(Config{
+		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Port: 30021, Replica: w, Table: w.table, Overlay: w.overlay, Names: w.names,
+		Sandboxes: func(context.Context) ([]container.Sandbox, error) { return sandboxes, nil },
 		Suspects: func() []string {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -73,7 +73,7 @@ func newWorldOf(t *testing.T, store *state.Store, index uint64, left ...containe
 		Words: func() (map[string]Readiness, <-chan struct{}) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			return w.words, w.changed
+			return w.reports, w.changed
 		},
 		Ack: func(_ context.Context, index uint64) error {
 			w.mu.Lock()
@@ -82,17 +82,17 @@ func newWorldOf(t *testing.T, store *state.Store, index uint64, left ...containe
 			return nil
 		},
 		LeaderChanged: func() <-chan struct{} { return nil },
-		Links: func(ctx context.Context, torn func(string, netip.Addr)) error {
+		Links: func(ctx context.Context, onBroken func(string, netip.Addr)) error {
 			for {
 				select {
 				case <-ctx.Done():
 					return nil
-				case one := <-w.torn:
-					torn(one.Link, one.Addr)
+				case link := <-w.brokenLinks:
+					onBroken(link.Link, link.Addr)
 				}
 			}
 		},
-		Torn: func(uid string) { w.woken = append(w.woken, uid) },
+		Torn: func(uid string) { w.repaired = append(w.repaired, uid) },
 		Listener: func(protocol uint8, at netip.AddrPort, _ ...netip.Addr) (string, error) {
 			if at.String() == "0.0.0.0:22" && protocol == uint8(loadbalancer.TCP) || at.Port() == 30022 {
 				return `"sshd" (process 7)`, nil
@@ -101,10 +101,10 @@ func newWorldOf(t *testing.T, store *state.Store, index uint64, left ...containe
 		},
 		Logger: slog.New(slog.DiscardHandler),
 	})
-	w.put(aNode("n1", "192.0.2.1", "10.64.0.0/24"))
+	w.put(testNode("n1", "192.0.2.1", "10.64.0.0/24"))
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- w.traffic.Run(ctx) }()
+	go func() { done <- w.dp.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -156,56 +156,56 @@ func (w *world) suspect(names ...string) {
 	w.changed = make(chan struct{})
 }
 
-// A said is a node's word.
-type said struct{ ready, unready []types.UID }
+// A fakeReadiness is a node's readiness report.
+type fakeReadiness struct{ ready, unready []types.UID }
 
-func (s *said) Ready(uid types.UID, agreed bool) bool {
-	return slices.Contains(s.ready, uid) || agreed && !slices.Contains(s.unready, uid)
+func (s *fakeReadiness) Ready(uid types.UID, committed bool) bool {
+	return slices.Contains(s.ready, uid) || committed && !slices.Contains(s.unready, uid)
 }
 
-// say has a node say which of its Pods are ready, and which are not.
-func (w *world) say(node string, ready, unready []types.UID) {
+// reportReadiness makes a node report which of its Pods are ready and which are not.
+func (w *world) reportReadiness(node string, ready, unready []types.UID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	words := map[string]Readiness{node: &said{ready, unready}}
-	for other, word := range w.words {
+	reports := map[string]Readiness{node: &fakeReadiness{ready, unready}}
+	for other, report := range w.reports {
 		if other != node {
-			words[other] = word
+			reports[other] = report
 		}
 	}
-	w.words = words
+	w.reports = reports
 	close(w.changed)
 	w.changed = make(chan struct{})
 }
 
-// eventually looks whether something is so once nothing moves any more.
+// eventually waits until all goroutines are blocked, then compares got with want.
 func (w *world) eventually(what string, want any, got func() any) {
 	w.Helper()
 	synctest.Wait()
-	if is := fmt.Sprint(got()); is != fmt.Sprint(want) {
-		w.Fatalf("%s: %s, want %s", what, is, want)
+	if actual := fmt.Sprint(got()); actual != fmt.Sprint(want) {
+		w.Fatalf("%s: got %s, want %s", what, actual, want)
 	}
 }
 
-func (w *world) buried() any {
-	gone := w.table.Buried()
-	slices.SortFunc(gone, func(a, b dataplanetest.Burial) int {
+func (w *world) flushed() any {
+	entries := w.table.Buried()
+	slices.SortFunc(entries, func(a, b dataplanetest.Burial) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), strings.Compare(a.Only, b.Only))
 	})
-	return gone
+	return entries
 }
 
-func (w *world) behind(f loadbalancer.Frontend) func() any {
+func (w *world) endpointsOf(f loadbalancer.Frontend) func() any {
 	return func() any {
-		s, there := w.table.Config().Frontends[f]
-		if !there {
+		s, ok := w.table.Config().Frontends[f]
+		if !ok {
 			return "nothing"
 		}
 		return s.Endpoints
 	}
 }
 
-func aNode(name, addr, block string) *corev1.Node {
+func testNode(name, addr, block string) *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{object.AnnotationAdvertise: addr + ":7373"}},
 		Spec:       corev1.NodeSpec{PodCIDR: block, PodCIDRs: []string{block}},
@@ -224,14 +224,14 @@ func web() *corev1.Service {
 	return s
 }
 
-type end struct {
-	addr, node string
-	unready    bool
-	going      bool
-	serving    bool // though it is going
+type testEndpoint struct {
+	addr, node  string
+	unready     bool
+	terminating bool
+	serving     bool // applies while terminating
 }
 
-func slice(ends ...end) *discoveryv1.EndpointSlice {
+func slice(endpoints ...testEndpoint) *discoveryv1.EndpointSlice {
 	name, port, tcp := "", int32(8080), corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
@@ -239,10 +239,10 @@ func slice(ends ...end) *discoveryv1.EndpointSlice {
 		},
 		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Name: &name, Port: &port, Protocol: &tcp}},
 	}
-	for _, e := range ends {
-		ready := !e.unready && !e.going
+	for _, e := range endpoints {
+		ready := !e.unready && !e.terminating
 		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
-			Addresses: []string{e.addr}, NodeName: &e.node, TargetRef: &corev1.ObjectReference{UID: types.UID(e.addr)}, Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &e.serving, Terminating: &e.going},
+			Addresses: []string{e.addr}, NodeName: &e.node, TargetRef: &corev1.ObjectReference{UID: types.UID(e.addr)}, Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &e.serving, Terminating: &e.terminating},
 		})
 	}
 	return s
@@ -264,49 +264,49 @@ var (
 func TestAServiceLeadsToItsReadyEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.put(web(), slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2"}, end{addr: "10.64.1.2", node: "n2", unready: true}))
-		w.eventually("behind its address", at("10.64.0.1", "10.64.1.1"), w.behind(vip))
-		w.eventually("behind its node port", at("10.64.0.1", "10.64.1.1"), w.behind(port))
-		w.eventually("its name", "[10.96.0.7]", func() any { return w.names.Entries()[object.KeyOf(web()).String()].Addrs })
-		w.put(slice(end{addr: "10.64.1.2", node: "n2"}))
-		w.eventually("after a change", at("10.64.1.2"), w.behind(vip))
-		time.Sleep(2 * flushAfter)
-		w.eventually("whose datagrams are forgotten", "[{10.64.0.1 udp} {10.64.1.1 udp}]", w.buried)
-		w.put(slice(end{addr: "10.64.1.2", node: "n2", going: true}))
-		w.eventually("one that goes", at(), w.behind(vip))
+		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}))
+		w.eventually("ClusterIP endpoints", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
+		w.eventually("node port endpoints", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(port))
+		w.eventually("DNS entry", "[10.96.0.7]", func() any { return w.names.Entries()[object.KeyOf(web()).String()].Addrs })
+		w.put(slice(testEndpoint{addr: "10.64.1.2", node: "n2"}))
+		w.eventually("after an update", at("10.64.1.2"), w.endpointsOf(vip))
+		time.Sleep(2 * flushDelay)
+		w.eventually("flushed UDP flows", "[{10.64.0.1 udp} {10.64.1.1 udp}]", w.flushed)
+		w.put(slice(testEndpoint{addr: "10.64.1.2", node: "n2", terminating: true}))
+		w.eventually("terminating endpoint", at(), w.endpointsOf(vip))
 		w.put(slice())
-		time.Sleep(2 * flushAfter)
-		w.eventually("whose connections are, too", "[{10.64.0.1 udp} {10.64.1.1 udp} {10.64.1.2 }]", w.buried)
+		time.Sleep(2 * flushDelay)
+		w.eventually("flushed connections", "[{10.64.0.1 udp} {10.64.1.1 udp} {10.64.1.2 }]", w.flushed)
 		local := web()
-		yes := corev1.ServiceInternalTrafficPolicyLocal
-		local.Spec.InternalTrafficPolicy, local.Spec.ExternalTrafficPolicy = &yes, corev1.ServiceExternalTrafficPolicyLocal
-		w.put(local, slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2"}))
-		w.eventually("of this node alone", at("10.64.0.1"), w.behind(vip))
+		policy := corev1.ServiceInternalTrafficPolicyLocal
+		local.Spec.InternalTrafficPolicy, local.Spec.ExternalTrafficPolicy = &policy, corev1.ServiceExternalTrafficPolicyLocal
+		w.put(local, slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}))
+		w.eventually("Local traffic policy", at("10.64.0.1"), w.endpointsOf(vip))
 		if s := w.table.Config().Frontends[port]; !s.Keep || !s.Silent {
-			t.Errorf("the client's address is not kept: %+v", s)
+			t.Errorf("client address is not preserved: %+v", s)
 		}
 		w.remove(local)
-		w.eventually("once it is gone", "nothing", w.behind(vip))
-		w.eventually("its node port", "nothing", w.behind(port))
-		w.eventually("its name", "0", func() any { return len(w.names.Entries()) })
+		w.eventually("ClusterIP after deletion", "nothing", w.endpointsOf(vip))
+		w.eventually("node port after deletion", "nothing", w.endpointsOf(port))
+		w.eventually("DNS entry", "0", func() any { return len(w.names.Entries()) })
 	})
 }
 
 func TestASuspectNodesEndpointsLeaveAndComeBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.put(web(), slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2"}, end{addr: "10.64.2.1", node: "n3"}))
-		w.eventually("all", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.behind(vip))
+		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.2.1", node: "n3"}))
+		w.eventually("all", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.endpointsOf(vip))
 		w.suspect("n2")
-		w.eventually("without n2's", at("10.64.0.1", "10.64.2.1"), w.behind(vip))
-		w.suspect("n2", "n3") // gossip is only advice: half of them stay
-		w.eventually("with one of two that are doubtful", at("10.64.0.1", "10.64.1.1"), w.behind(vip))
+		w.eventually("n2 is suspect", at("10.64.0.1", "10.64.2.1"), w.endpointsOf(vip))
+		w.suspect("n2", "n3") // gossip is advisory, so half of the suspect endpoints stay
+		w.eventually("n2 and n3 are suspect", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
 		w.suspect()
-		w.eventually("all again", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.behind(vip))
-		lost := aNode("n3", "192.0.2.3", "10.64.2.0/24")
+		w.eventually("no suspects", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.endpointsOf(vip))
+		lost := testNode("n3", "192.0.2.3", "10.64.2.0/24")
 		lost.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonNodeLost}}
 		w.put(lost)
-		w.eventually("without those of a lost node", at("10.64.0.1", "10.64.1.1"), w.behind(vip))
+		w.eventually("n3 is lost", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
 	})
 }
 
@@ -316,43 +316,43 @@ func TestANodesWordOfItsPodsCountsUntilTheClusterAgrees(t *testing.T) {
 		headless := web()
 		headless.Name, headless.Spec.ClusterIP, headless.Spec.Type = "all", corev1.ClusterIPNone, corev1.ServiceTypeClusterIP
 		headless.Spec.Ports[0].NodePort = 0
-		all := slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2"})
+		all := slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"})
 		all.Name, all.Labels[object.LabelServiceName] = "all-1", "all"
-		w.put(web(), slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2"}, end{addr: "10.64.1.2", node: "n2", unready: true}), headless, all)
-		named := func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs }
-		w.say("n2", nil, []types.UID{"10.64.1.1"})
-		w.eventually("without one that is not ready", at("10.64.0.1"), w.behind(vip))
-		w.eventually("in names, too", "[10.64.0.1]", named)
-		w.say("n2", []types.UID{"10.64.1.2"}, []types.UID{"10.64.1.1"})
-		w.eventually("with one that has become ready", at("10.64.0.1", "10.64.1.2"), w.behind(vip))
-		w.say("n1", nil, []types.UID{"10.64.1.2"}) // of another's Pod
-		w.eventually("as before", at("10.64.0.1", "10.64.1.2"), w.behind(vip))
-		w.say("n2", nil, nil)
-		w.eventually("as agreed", at("10.64.0.1", "10.64.1.1"), w.behind(vip))
-		w.eventually("in names, too", "[10.64.0.1 10.64.1.1]", named)
-		w.say("n2", []types.UID{"10.64.1.1"}, nil)
-		w.put(slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2", going: true}))
-		w.eventually("without one that goes, whatever its node says", at("10.64.0.1"), w.behind(vip))
+		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}), headless, all)
+		dnsAddrs := func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs }
+		w.reportReadiness("n2", nil, []types.UID{"10.64.1.1"})
+		w.eventually("Pod reported unready", at("10.64.0.1"), w.endpointsOf(vip))
+		w.eventually("DNS addresses", "[10.64.0.1]", dnsAddrs)
+		w.reportReadiness("n2", []types.UID{"10.64.1.2"}, []types.UID{"10.64.1.1"})
+		w.eventually("Pod reported ready", at("10.64.0.1", "10.64.1.2"), w.endpointsOf(vip))
+		w.reportReadiness("n1", nil, []types.UID{"10.64.1.2"}) // the Pod is on another node
+		w.eventually("report from the wrong node", at("10.64.0.1", "10.64.1.2"), w.endpointsOf(vip))
+		w.reportReadiness("n2", nil, nil)
+		w.eventually("empty report", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
+		w.eventually("DNS addresses", "[10.64.0.1 10.64.1.1]", dnsAddrs)
+		w.reportReadiness("n2", []types.UID{"10.64.1.1"}, nil)
+		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", terminating: true}))
+		w.eventually("terminating Pod reported ready", at("10.64.0.1"), w.endpointsOf(vip))
 	})
 }
 
 func TestAnEndpointThatGoesIsAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.put(web(), slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2"}))
-		w.put(slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2", going: true}))
+		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}))
+		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", terminating: true}))
 		index := w.index
-		w.eventually("what the leader has heard", index, func() any {
+		w.eventually("acknowledged index", index, func() any {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return w.acked
 		})
-		if got := w.behind(vip)(); fmt.Sprint(got) != fmt.Sprint(at("10.64.0.1")) {
-			t.Errorf("it was acknowledged while connections go to %v", got)
+		if got := w.endpointsOf(vip)(); fmt.Sprint(got) != fmt.Sprint(at("10.64.0.1")) {
+			t.Errorf("acknowledged while still routing to %v", got)
 		}
 		w.remove(web())
 		w.remove(slice())
-		w.eventually("what the leader has heard once the Service is gone with one that was not to go", w.index, func() any {
+		w.eventually("acknowledged index after deleting a Service with a live endpoint", w.index, func() any {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return w.acked
@@ -363,21 +363,21 @@ func TestAnEndpointThatGoesIsAcknowledged(t *testing.T) {
 func TestNodesAreJoinedAsTheyCome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.put(aNode("n2", "192.0.2.2", "10.64.1.0/24"))
-		w.eventually("its peers", "n2 192.0.2.2 [10.64.1.0/24]", func() any {
-			cfg := w.fabric.Config()
+		w.put(testNode("n2", "192.0.2.2", "10.64.1.0/24"))
+		w.eventually("peers", "n2 192.0.2.2 [10.64.1.0/24]", func() any {
+			cfg := w.overlay.Config()
 			if len(cfg.Peers) != 1 || len(cfg.Self.Blocks) != 1 {
 				return cfg
 			}
 			return fmt.Sprint(cfg.Peers[0].Name, " ", cfg.Peers[0].Addr, " ", cfg.Peers[0].Blocks)
 		})
-		w.eventually("machines of the cluster", "[192.0.2.1 192.0.2.2]", func() any { return w.table.Config().Nodes })
-		sealed, key := aNode("n2", "192.0.2.2", "10.64.1.0/24"), [32]byte{1, 2, 3}
-		sealed.Annotations[object.AnnotationTunnelKey] = base64.StdEncoding.EncodeToString(key[:])
-		w.put(sealed)
-		w.eventually("its peer's key", key, func() any { return w.fabric.Config().Peers[0].Key })
-		w.remove(aNode("n2", "", ""))
-		w.eventually("machines of the cluster", "[192.0.2.1]", func() any { return w.table.Config().Nodes })
+		w.eventually("node addresses", "[192.0.2.1 192.0.2.2]", func() any { return w.table.Config().Nodes })
+		encrypted, key := testNode("n2", "192.0.2.2", "10.64.1.0/24"), [32]byte{1, 2, 3}
+		encrypted.Annotations[object.AnnotationTunnelKey] = base64.StdEncoding.EncodeToString(key[:])
+		w.put(encrypted)
+		w.eventually("peer key", key, func() any { return w.overlay.Config().Peers[0].Key })
+		w.remove(testNode("n2", "", ""))
+		w.eventually("node addresses", "[192.0.2.1]", func() any { return w.table.Config().Nodes })
 	})
 }
 
@@ -393,7 +393,7 @@ func pod(name string, labels map[string]string) *corev1.Pod {
 func TestAPodIsLetOntoTheNetworkUnderItsPolicies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, container.Sandbox{Pod: "old", Address: netip.MustParseAddr("10.64.0.9")})
-		w.eventually("the Pods of an earlier agent", "[10.64.0.9]", func() any { return podAddrs(w.table.Config().Here) })
+		w.eventually("Pods from the previous agent", "[10.64.0.9]", func() any { return podAddrs(w.table.Config().Here) })
 		w.put(&object.ResolvedNetworkPolicy{
 			ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"},
 			Spec: object.ResolvedNetworkPolicySpec{
@@ -403,35 +403,35 @@ func TestAPodIsLetOntoTheNetworkUnderItsPolicies(t *testing.T) {
 		})
 		web, free := pod("web", map[string]string{"app": "web"}), pod("free", nil)
 		addr := netip.MustParseAddr("10.64.0.1")
-		w.eventually("the policy is known", 1, func() any {
-			w.traffic.mu.Lock()
-			defer w.traffic.mu.Unlock()
-			return len(w.traffic.model.selections)
+		w.eventually("number of policies", 1, func() any {
+			w.dp.mu.Lock()
+			defer w.dp.mu.Unlock()
+			return len(w.dp.model.policies)
 		})
 		for p, a := range map[*corev1.Pod]string{web: "10.64.0.1", free: "10.64.0.2"} {
-			if err := w.traffic.Admit(t.Context(), p, netip.MustParseAddr(a)); err != nil {
+			if err := w.dp.Admit(t.Context(), p, netip.MustParseAddr(a)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		cfg := w.table.Config()
 		if got := fmt.Sprint(podAddrs(cfg.Here)); got != "[10.64.0.1 10.64.0.2 10.64.0.9]" {
-			t.Errorf("here are %s", got)
+			t.Errorf("unexpected local Pods %s", got)
 		}
 		want := []loadbalancer.Rule{{Peers: []netip.Addr{netip.MustParseAddr("10.64.1.1")}, Ports: []loadbalancer.PortRange{{Protocol: loadbalancer.TCP, First: 8080, Last: 8080}}}}
 		if diff := gocmp.Diff(fmt.Sprint(want), fmt.Sprint(cfg.Policy.Ingress[addr].Rules)); diff != "" || len(cfg.Policy.Ingress) != 1 || len(cfg.Policy.Egress) != 0 {
-			t.Errorf("what is let through (-want +got):\n%s\nof %v", diff, cfg.Policy)
+			t.Errorf("ingress rules (-want +got):\n%s\npolicy: %v", diff, cfg.Policy)
 		}
-		if _, there := cfg.Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8000}]; !there {
-			t.Error("its host port leads nowhere")
+		if _, ok := cfg.Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8000}]; !ok {
+			t.Error("host port has no frontend")
 		}
 		for _, p := range []*corev1.Pod{web, free} {
-			if err := w.traffic.Dismiss(t.Context(), string(p.UID)); err != nil {
+			if err := w.dp.Dismiss(t.Context(), string(p.UID)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		cfg = w.table.Config()
 		if len(cfg.Policy.Ingress)+len(cfg.Frontends) != 0 || len(cfg.Here) != 1 {
-			t.Errorf("of Pods that are gone there is left %v", cfg)
+			t.Errorf("config still refers to dismissed Pods: %v", cfg)
 		}
 	})
 }
@@ -448,14 +448,14 @@ func TestPodsOfAnEarlierAgentStayUnderTheirPolicies(t *testing.T) {
 			Spec:       object.ResolvedNetworkPolicySpec{PodSelector: metav1.LabelSelector{}, Ingress: &none},
 		})
 		addr := netip.MustParseAddr("10.64.0.9")
-		later := newWorldOf(t, store, w.index, container.Sandbox{Pod: "default/web", Address: addr, Namespace: "default"})
+		restarted := newWorldWithStore(t, store, w.index, container.Sandbox{Pod: "default/web", Address: addr, Namespace: "default"})
 		synctest.Wait()
-		cfg := later.table.Config()
-		if _, shut := cfg.Policy.Ingress[addr]; !shut || len(cfg.Here) != 1 {
-			t.Errorf("before anybody has looked at it: %v, here %v", cfg.Policy, cfg.Here)
+		cfg := restarted.table.Config()
+		if _, isolated := cfg.Policy.Ingress[addr]; !isolated || len(cfg.Here) != 1 {
+			t.Errorf("before the first Pod sync: got policy %v and local Pods %v, want one isolated Pod", cfg.Policy, cfg.Here)
 		}
-		if _, there := cfg.Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8000}]; !there {
-			t.Error("its host port leads nowhere")
+		if _, ok := cfg.Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8000}]; !ok {
+			t.Error("host port has no frontend")
 		}
 	})
 }

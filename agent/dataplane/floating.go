@@ -12,78 +12,78 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// announceAfter says when an address is announced that has come here, or may have to be known
-// anew: neighbours miss frames, and switches need a while to forward them.
+// announceAfter lists the delays at which a new or refreshed address is announced. Announcements
+// are repeated because neighbors can miss frames, and switches take a while to start forwarding.
 var announceAfter = []time.Duration{0, 100 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second}
 
 const (
-	// askSoon is how soon to ask again for an address that this node does not have yet.
-	askSoon = 50 * time.Millisecond
-	// sweepFloating is how often addresses are looked for that somebody has left here.
-	sweepFloating = time.Minute
+	// leaseRetryInterval is the delay before requesting an address again that was not granted.
+	leaseRetryInterval = 50 * time.Millisecond
+	// sweepInterval is how often the host is checked for leftover pool addresses.
+	sweepInterval = time.Minute
 )
 
-// A floating keeps this machine's part of the addresses that move between machines: those that
-// the log gives it it has, as long as the leader renews their leases, and no other.
+// A floating manages this node's pool addresses. The node holds exactly the addresses that are
+// assigned to it in the store, and only while the leader renews their leases.
 type floating struct {
-	machine Floating
-	ask     func(ctx context.Context, wanted, released []lease.Claim) ([]netip.Addr, error)
-	log     *slog.Logger
-	news    notify.Signal
-	began   time.Time
+	host          Floating
+	requestLeases func(ctx context.Context, claims, released []lease.Claim) ([]netip.Addr, error)
+	log           *slog.Logger
+	wake          notify.Signal
+	start         time.Time
 
 	networks hostNetworks
 	prober   conflictProber
 
-	mu    sync.Mutex
-	share *share // nil: the log was not read yet
+	mu         sync.Mutex
+	assignment *addressAssignment // nil until the store has been read
 
-	// What follows is of run alone.
+	// The remaining fields are only accessed by run.
 	leases    *lease.AddressHolder
-	here      map[netip.Addr]uint64 // addresses that this machine has, with their generations
+	held      map[netip.Addr]uint64 // held addresses and their generations
 	announced map[netip.Addr]announcement
-	swept     time.Time
-	trouble   string
+	lastSweep time.Time
+	lastErr   string
 }
 
-// An announcement is how often an address was announced since it came.
+// An announcement counts how often an address has been announced since it was acquired.
 type announcement struct {
 	since time.Time
-	times int
+	count int
 }
 
-func newFloating(machine Floating, ask func(context.Context, []lease.Claim, []lease.Claim) ([]netip.Addr, error), log *slog.Logger) *floating {
+func newFloating(host Floating, requestLeases func(context.Context, []lease.Claim, []lease.Claim) ([]netip.Addr, error), log *slog.Logger) *floating {
 	return &floating{
-		machine: machine, ask: ask, log: log, news: notify.New(), began: time.Now(),
-		networks: hostNetworks{machine: machine, log: log},
-		prober:   conflictProber{machine: machine, log: log, probes: map[netip.Addr]*probe{}},
-		leases:   lease.NewAddressHolder(), here: map[netip.Addr]uint64{}, announced: map[netip.Addr]announcement{},
+		host: host, requestLeases: requestLeases, log: log, wake: notify.New(), start: time.Now(),
+		networks: hostNetworks{host: host, log: log},
+		prober:   conflictProber{host: host, log: log, probes: map[netip.Addr]*probe{}},
+		leases:   lease.NewAddressHolder(), held: map[netip.Addr]uint64{}, announced: map[netip.Addr]announcement{},
 	}
 }
 
-// set takes in what the log says.
-func (f *floating) set(s share) {
+// set updates the address assignment.
+func (f *floating) set(s addressAssignment) {
 	f.mu.Lock()
-	f.share = &s
+	f.assignment = &s
 	f.mu.Unlock()
-	f.news.Notify()
+	f.wake.Notify()
 }
 
-// again has the neighbours told anew where this machine's addresses are: its link was away, or
-// is another.
-func (f *floating) again() {
+// reannounce announces this node's addresses again, after its link was down or has changed.
+func (f *floating) reannounce() {
 	f.networks.invalidate()
 	f.mu.Lock()
-	if f.share != nil {
-		f.share.again = true
+	if f.assignment != nil {
+		f.assignment.reannounce = true
 	}
 	f.mu.Unlock()
-	f.news.Notify()
+	f.wake.Notify()
 }
 
-// run works until ctx ends. Addresses go then, unless the next agent asks for them in time.
+// run maintains the addresses until ctx is canceled. They then expire unless the next agent renews
+// them in time.
 func (f *floating) run(ctx context.Context) error {
-	if f.machine == nil || f.ask == nil {
+	if f.host == nil || f.requestLeases == nil {
 		return nil
 	}
 	defer f.prober.running.Wait()
@@ -93,64 +93,64 @@ func (f *floating) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-f.news:
+		case <-f.wake:
 		case <-timer.C:
 		}
 		f.mu.Lock()
-		var now share
-		known := f.share != nil
+		var assigned addressAssignment
+		known := f.assignment != nil
 		if known {
-			now = *f.share
-			f.share.again = false
+			assigned = *f.assignment
+			f.assignment.reannounce = false
 		}
 		f.mu.Unlock()
 		if !known {
 			continue
 		}
-		timer.Reset(f.step(ctx, now))
+		timer.Reset(f.step(ctx, assigned))
 	}
 }
 
-func (f *floating) since() time.Duration { return time.Since(f.began) }
+func (f *floating) since() time.Duration { return time.Since(f.start) }
 
-// step does what is due and returns when to look again.
-func (f *floating) step(ctx context.Context, now share) time.Duration {
-	released := f.letGo(now)
-	f.prober.retain(now.mine)
-	if len(now.mine)+len(released) == 0 {
-		if len(now.others) == 0 {
+// step releases, renews and announces addresses, and returns the delay until the next step.
+func (f *floating) step(ctx context.Context, assigned addressAssignment) time.Duration {
+	released := f.release(assigned)
+	f.prober.retain(assigned.owned)
+	if len(assigned.owned)+len(released) == 0 {
+		if len(assigned.others) == 0 {
 			return time.Hour
 		}
-		return sweepFloating
+		return sweepInterval
 	}
-	if now.again {
+	if assigned.reannounce {
 		clear(f.announced)
 	}
-	wanted := slices.Clone(now.mine)
-	for i, c := range wanted {
-		if f.leases.Held(f.since(), c.Addr) == 0 { // the kernel does not answer at it any more, or it never came
-			delete(f.here, c.Addr)
+	claims := slices.Clone(assigned.owned)
+	for i, c := range claims {
+		if f.leases.Held(f.since(), c.Addr) == 0 { // expired in the kernel, or never configured
+			delete(f.held, c.Addr)
 			delete(f.announced, c.Addr)
 		}
-		wanted[i].Held = f.leases.Had(c.Addr)
-		wanted[i].Conflict, _ = f.prober.result(c)
+		claims[i].Held = f.leases.Had(c.Addr)
+		claims[i].Conflict, _ = f.prober.result(c)
 	}
 	sent := f.since()
-	call, cancel := context.WithTimeout(ctx, lease.AddressAnswer)
-	granted, err := f.ask(call, wanted, released)
+	callCtx, cancel := context.WithTimeout(ctx, lease.AddressAnswer)
+	granted, err := f.requestLeases(callCtx, claims, released)
 	cancel()
 	if err != nil && ctx.Err() == nil {
-		f.log.Debug("the leader has not heard who has which address", "err", err)
+		f.log.Debug("failed to renew address leases", "err", err)
 	}
 	wait := lease.AddressRenew
-	for _, c := range wanted {
-		if slices.Contains(granted, c.Addr) && f.mayHold(now, c) && f.leases.Granted(f.since(), sent, c) {
+	for _, c := range claims {
+		if slices.Contains(granted, c.Addr) && f.mayHold(assigned, c) && f.leases.Granted(f.since(), sent, c) {
 			f.hold(c, sent)
-		} else if _, here := f.here[c.Addr]; !here {
-			wait = askSoon
+		} else if _, held := f.held[c.Addr]; !held {
+			wait = leaseRetryInterval
 		}
 	}
-	for addr := range f.here {
+	for addr := range f.held {
 		f.announce(addr)
 	}
 	return wait
@@ -158,87 +158,88 @@ func (f *floating) step(ctx context.Context, now share) time.Duration {
 
 // mayHold reports whether a granted address may be configured, and starts a probe if one is due. A
 // new address waits for its probe. One that is in service does not, so that failover stays fast.
-func (f *floating) mayHold(now share, c lease.Claim) bool {
-	if now.unprobed[c.Addr] {
+func (f *floating) mayHold(assigned addressAssignment, c lease.Claim) bool {
+	if assigned.unprobed[c.Addr] {
 		return true
 	}
 	f.prober.startIfDue(c)
 	conflict, done := f.prober.result(c)
-	return !now.unverified[c.Addr] || done && conflict == ""
+	return !assigned.unverified[c.Addr] || done && conflict == ""
 }
 
-// letGo takes addresses away that are not this machine's, and returns those that it had.
-func (f *floating) letGo(now share) []lease.Claim {
+// release removes the addresses that are no longer assigned to this node, and returns the claims
+// that it still held.
+func (f *floating) release(assigned addressAssignment) []lease.Claim {
 	var released []lease.Claim
-	for addr := range f.here {
-		generation, others := now.others[addr]
-		if mine := slices.ContainsFunc(now.mine, func(c lease.Claim) bool { return c.Addr == addr }); mine {
+	for addr := range f.held {
+		generation, foreign := assigned.others[addr]
+		if mine := slices.ContainsFunc(assigned.owned, func(c lease.Claim) bool { return c.Addr == addr }); mine {
 			continue
 		}
 		if !f.drop(addr) {
-			continue // the kernel does it, soon
+			continue // it expires in the kernel soon
 		}
-		if held := f.leases.Held(f.since(), addr); others && held > 0 {
+		if held := f.leases.Held(f.since(), addr); foreign && held > 0 {
 			released = append(released, lease.Claim{Addr: addr, Generation: generation, Held: held})
 		}
 		f.leases.Drop(addr, generation)
-		delete(f.here, addr)
+		delete(f.held, addr)
 		delete(f.announced, addr)
 	}
-	if time.Since(f.swept) < sweepFloating {
+	if time.Since(f.lastSweep) < sweepInterval {
 		return released
 	}
-	f.swept = time.Now()
-	all, err := f.machine.Addresses()
+	f.lastSweep = time.Now()
+	all, err := f.host.Addresses()
 	if err != nil {
-		f.log.Warn("cannot look for addresses of pools that were left here", "err", err)
+		f.log.Warn("failed to list leftover pool addresses", "err", err)
 	}
 	for _, addr := range all {
-		if _, others := now.others[addr]; others && f.drop(addr) {
-			f.log.Warn("this machine had an address that is not its own; it was taken away", "addr", addr)
+		if _, foreign := assigned.others[addr]; foreign && f.drop(addr) {
+			f.log.Warn("removed pool address that is not assigned to this node", "addr", addr)
 		}
 	}
 	return released
 }
 
 func (f *floating) drop(addr netip.Addr) bool {
-	err := f.machine.Drop(addr)
+	err := f.host.Drop(addr)
 	if err != nil {
-		f.log.Error("cannot take an address away", "addr", addr, "err", err)
+		f.log.Error("failed to remove pool address", "addr", addr, "err", err)
 	}
 	return err == nil
 }
 
-// hold has the machine answer at an address for another while.
+// hold configures an address on the host, or extends its lifetime.
 func (f *floating) hold(c lease.Claim, sent time.Duration) {
-	if err := f.machine.Hold(c.Addr); err != nil {
-		if text := err.Error(); text != f.trouble {
-			f.trouble = text
-			f.log.Error("cannot answer at an address of a pool", "addr", c.Addr, "err", err)
+	if err := f.host.Hold(c.Addr); err != nil {
+		if text := err.Error(); text != f.lastErr {
+			f.lastErr = text
+			f.log.Error("failed to configure pool address", "addr", c.Addr, "err", err)
 		}
 		return
 	}
-	if f.since() > sent+lease.AddressAnswer { // this program was held up meanwhile
+	if f.since() > sent+lease.AddressAnswer { // the process stalled, so the lease may have expired
 		f.drop(c.Addr)
 		return
 	}
-	if f.here[c.Addr] != c.Generation {
+	if f.held[c.Addr] != c.Generation {
 		delete(f.announced, c.Addr)
-		f.log.Info("this node answers at an address of a pool", "addr", c.Addr)
+		f.log.Info("acquired pool address", "addr", c.Addr)
 	}
-	f.here[c.Addr] = c.Generation
+	f.held[c.Addr] = c.Generation
 }
 
-// announce tells the neighbours where an address is, if that is due.
+// announce announces an address to the neighbors if an announcement is due.
 func (f *floating) announce(addr netip.Addr) {
-	a, begun := f.announced[addr]
-	if !begun {
+	a, ok := f.announced[addr]
+	if !ok {
 		a.since = time.Now()
 	}
-	if a.times < len(announceAfter) && time.Since(a.since) >= announceAfter[a.times] {
-		a.times++
-		if err := f.machine.Announce(addr); err != nil {
-			f.log.Warn("the neighbours were not told where an address is", "addr", addr, "err", err)
+	if a.count < len(announceAfter) && time.Since(a.since) >= announceAfter[a.count] {
+		a.count++
+		if err := f.host.Announce(addr); err != nil {
+			f.log.Warn("failed to announce pool address", "addr", addr, "err", err)
 		}
 	}
 	f.announced[addr] = a

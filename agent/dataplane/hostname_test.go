@@ -12,11 +12,11 @@ func TestTheNameOfAPodAnswersBeforeItIsReady(t *testing.T) {
 		w := newWorld(t)
 		db := web()
 		db.Spec.ClusterIP = "None"
-		ends := slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2", unready: true})
+		endpoints := slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", unready: true})
 		for i, name := range []string{"db-0", "db-1"} {
-			ends.Endpoints[i].Hostname = &name
+			endpoints.Endpoints[i].Hostname = &name
 		}
-		w.put(db, ends)
+		w.put(db, endpoints)
 		entry := func() any {
 			e := w.names.Entries()[object.KeyOf(db).String()]
 			hosts := map[string]string{}
@@ -25,6 +25,6 @@ func TestTheNameOfAPodAnswersBeforeItIsReady(t *testing.T) {
 			}
 			return []any{e.Addrs, hosts}
 		}
-		w.eventually("the names of both, and the ready one for the Service", "[[10.64.0.1] map[db-0:10.64.0.1 db-1:10.64.1.1]]", entry)
+		w.eventually("ready Service addresses and all Pod hostnames", "[[10.64.0.1] map[db-0:10.64.0.1 db-1:10.64.1.1]]", entry)
 	})
 }

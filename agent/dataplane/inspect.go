@@ -14,53 +14,54 @@ import (
 	"time"
 )
 
-// A Report is what a node believes of the network, and what came of trying it.
+// A Report describes a node's view of the network and the results of its connectivity checks.
 type Report struct {
-	Index     uint64   // up to where in the log all is in force
-	Names     string   // a hash of Services and their ready endpoints, the same on all nodes
-	Services  int      // how many there are
-	MTU       int      // of Pods, in bytes
-	Wrong     []string // what in the kernel is not as it was written
+	Index     uint64   // last log index in effect
+	Names     string   // hash of Services and their ready endpoints; equal on all nodes
+	Services  int      // number of Services
+	MTU       int      // Pod MTU, in bytes
+	Wrong     []string // differences between the kernel state and what was written
 	Paths     map[string]string
 	Unreached map[string]string
 }
 
 const (
-	reachPatience = 2 * time.Second
-	// reachPort is one at which hardly anybody listens: that it is refused shows that
-	// packets go there and back.
+	reachTimeout = 2 * time.Second
+	// reachPort is a port that is rarely in use. A refused connection proves that packets travel in
+	// both directions.
 	reachPort = 9
 )
 
-// Inspect tells what this node believes, and tries to reach Pods of others, by node.
+// Inspect returns this node's view of the network. It also tries to reach the given Pod addresses,
+// which are keyed by node.
 func (t *DataPlane) Inspect(ctx context.Context, pods map[string]netip.Addr) (Report, error) {
 	r := Report{Paths: map[string]string{}, Unreached: map[string]string{}}
 	t.mu.Lock()
 	r.MTU, r.Services, r.Names, r.Index = t.MTU(), len(t.model.services), t.digest(), t.acks.last()
-	begun, ports := t.begun, t.nodePorts()
+	initialized, ports := t.initialized, t.nodePorts()
 	for name := range t.model.nodes {
 		if name != t.cfg.Node {
 			r.Paths[name], _ = t.cfg.Overlay.Path(name)
 		}
 	}
 	t.mu.Unlock()
-	if !begun {
-		r.Wrong = append(r.Wrong, "the table of Services was not written yet")
+	if !initialized {
+		r.Wrong = append(r.Wrong, "the Service table has not been written yet")
 		return r, nil
 	}
 	table, err := t.cfg.Table.Check(ctx)
 	if err != nil {
-		return r, fmt.Errorf("check the table of Services: %w", err)
+		return r, fmt.Errorf("check Service table: %w", err)
 	}
-	ways, err := t.cfg.Overlay.Check(ctx)
+	routes, err := t.cfg.Overlay.Check(ctx)
 	if err != nil {
-		return r, fmt.Errorf("check the routes to other nodes: %w", err)
+		return r, fmt.Errorf("check routes to other nodes: %w", err)
 	}
-	r.Wrong = slices.Concat(r.Wrong, table, ways, t.contested(ports))
+	r.Wrong = slices.Concat(r.Wrong, table, routes, t.portConflicts(ports))
 	var mu sync.Mutex
-	var tries sync.WaitGroup
+	var wg sync.WaitGroup
 	for name, addr := range pods {
-		tries.Go(func() {
+		wg.Go(func() {
 			if err := t.reach(ctx, addr); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
@@ -68,13 +69,13 @@ func (t *DataPlane) Inspect(ctx context.Context, pods map[string]netip.Addr) (Re
 			}
 		})
 	}
-	tries.Wait()
+	wg.Wait()
 	return r, nil
 }
 
-// reach sends a packet to a Pod that is answered, whoever listens there.
+// reach checks that a Pod is reachable, whether or not it listens on any port.
 func (*DataPlane) reach(ctx context.Context, addr netip.Addr) error {
-	ctx, cancel := context.WithTimeout(ctx, reachPatience)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", netip.AddrPortFrom(addr, reachPort).String())
 	if err == nil {
@@ -84,13 +85,13 @@ func (*DataPlane) reach(ctx context.Context, addr netip.Addr) error {
 		return nil
 	}
 	if ctx.Err() != nil {
-		return errors.New("no answer")
+		return errors.New("no response")
 	}
 	return err
 }
 
-// digest is a hash of what Services lead to, but for what is this node's own affair.
-// With mu held.
+// digest returns a hash of the Services and their endpoints, excluding node-specific state. The
+// caller holds mu.
 func (t *DataPlane) digest() string {
 	h := sha256.New()
 	for _, key := range t.model.all() {
@@ -101,15 +102,15 @@ func (t *DataPlane) digest() string {
 		}
 		for _, slice := range s.slices {
 			for i := range slice.Endpoints {
-				end := &slice.Endpoints[i]
-				fmt.Fprintln(h, end.Addresses, isTrue(end.Conditions.Ready), nodeName(end), hostName(end))
+				e := &slice.Endpoints[i]
+				fmt.Fprintln(h, e.Addresses, isTrue(e.Conditions.Ready), nodeName(e), hostName(e))
 			}
 		}
 	}
 	return hex.EncodeToString(h.Sum(nil)[:8])
 }
 
-// last is up to where all is in force.
+// last returns the latest log index that is in effect.
 func (a *acks) last() uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -15,38 +15,37 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// The kernel translates nothing that comes to 127.0.0.1: it would have to let packets of
-// that address out of the machine, and in, which opens what listens there alone to others
-// whenever a rule is missing. So this agent listens there itself, at the ports of TCP that
-// lead to Pods, and passes on what it hears. A program that has such a port keeps it, and one
-// that wants it later is told that it is taken.
+// The kernel does not translate traffic to 127.0.0.1. That would require routing loopback addresses
+// into and out of the host, which exposes loopback-only listeners whenever a rule is missing.
+// Instead, the agent listens on the TCP ports that lead to Pods and proxies the connections. A
+// program that already uses such a port keeps it, and one that binds it later gets EADDRINUSE.
 const (
-	maxLoopback     = 512 // ports
-	retryLoopback   = 5 * time.Second
-	loopbackPassing = 5 * time.Second // how long the way to a Pod may take
+	maxLoopbackPorts      = 512 // maximum number of ports
+	loopbackRetryInterval = 5 * time.Second
+	loopbackDialTimeout   = 5 * time.Second // timeout for connecting to a Pod
 )
 
-// A loopback is what this agent does at the machine's own 127.0.0.1.
+// A loopback proxies connections from the host's 127.0.0.1 to Pods.
 type loopback struct {
-	listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error) // nil: it does nothing
-	news   notify.Signal
+	listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error) // nil disables the proxy
+	wake   notify.Signal
 
-	mu   sync.Mutex
-	want map[netip.AddrPort]netip.AddrPort // where to listen, and where that leads
+	mu      sync.Mutex
+	desired map[netip.AddrPort]netip.AddrPort // listen address to target
 }
 
 func newLoopback(listen func(context.Context, netip.AddrPort) (net.Listener, error)) *loopback {
-	return &loopback{listen: listen, news: notify.New(), want: map[netip.AddrPort]netip.AddrPort{}}
+	return &loopback{listen: listen, wake: notify.New(), desired: map[netip.AddrPort]netip.AddrPort{}}
 }
 
-// take notes what a change makes of the ports that lead to Pods, and takes out of it what
-// is of the loopback alone. self is the machine's address, where all of them answer.
-func (l *loopback) take(c *loadbalancer.Change, self netip.Addr) {
+// update records the ports that c adds and deletes, and removes the loopback-only frontends from c.
+// self is the node's address, on which all other ports are served.
+func (l *loopback) update(c *loadbalancer.Change, self netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.Delete = slices.DeleteFunc(c.Delete, func(f loadbalancer.Frontend) bool {
 		if f.Protocol == loadbalancer.TCP {
-			delete(l.want, atLoopback(f))
+			delete(l.desired, loopbackAddr(f))
 		}
 		return f.Addr.IsLoopback()
 	})
@@ -54,106 +53,106 @@ func (l *loopback) take(c *loadbalancer.Change, self netip.Addr) {
 		switch {
 		case f.Protocol != loadbalancer.TCP:
 		case !f.Addr.IsValid():
-			l.want[atLoopback(f)] = netip.AddrPortFrom(self, f.Port)
+			l.desired[loopbackAddr(f)] = netip.AddrPortFrom(self, f.Port)
 		case f.Addr.IsLoopback() && len(s.Endpoints) > 0:
-			l.want[atLoopback(f)] = s.Endpoints[0]
+			l.desired[loopbackAddr(f)] = s.Endpoints[0]
 		}
 		return f.Addr.IsLoopback()
 	})
-	l.news.Notify()
+	l.wake.Notify()
 }
 
-// atLoopback is where a port is heard that is one of all addresses, or of the loopback.
-func atLoopback(f loadbalancer.Frontend) netip.AddrPort {
+// loopbackAddr returns the listen address for a frontend on all addresses or on a loopback address.
+func loopbackAddr(f loadbalancer.Frontend) netip.AddrPort {
 	if f.Addr.IsValid() {
 		return netip.AddrPortFrom(f.Addr, f.Port)
 	}
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), f.Port)
 }
 
-// run listens where it is wanted, and tries again where others do.
+// run opens and closes listeners to match the desired set, and retries ports that are in use.
 func (l *loopback) run(ctx context.Context) error {
 	if l.listen == nil {
 		return nil
 	}
-	type one struct {
+	type listener struct {
 		net.Listener
 		to netip.AddrPort
 	}
-	var serving sync.WaitGroup
-	have := map[netip.AddrPort]one{}
-	defer serving.Wait()
+	var wg sync.WaitGroup
+	active := map[netip.AddrPort]listener{}
+	defer wg.Wait()
 	defer func() {
-		for _, h := range have {
-			_ = h.Close() // nobody is heard there any more
+		for _, h := range active {
+			_ = h.Close() // shutting down
 		}
 	}()
-	retry := time.NewTicker(retryLoopback)
+	retry := time.NewTicker(loopbackRetryInterval)
 	defer retry.Stop()
 	for {
 		l.mu.Lock()
-		want := maps.Clone(l.want)
+		desired := maps.Clone(l.desired)
 		l.mu.Unlock()
-		for at, h := range have {
-			if want[at] != h.to {
+		for at, h := range active {
+			if desired[at] != h.to {
 				_ = h.Close()
-				delete(have, at)
+				delete(active, at)
 			}
 		}
-		for at, to := range want {
-			if _, there := have[at]; there || len(have) >= maxLoopback {
+		for at, to := range desired {
+			if _, ok := active[at]; ok || len(active) >= maxLoopbackPorts {
 				continue
 			}
-			if ln, err := l.listen(ctx, at); err == nil { // else a program has it
-				have[at] = one{ln, to}
-				serving.Go(func() { serveLoopback(ctx, ln, to) })
+			if ln, err := l.listen(ctx, at); err == nil { // otherwise another program uses the port
+				active[at] = listener{ln, to}
+				wg.Go(func() { serveLoopback(ctx, ln, to) })
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-l.news:
+		case <-l.wake:
 		case <-retry.C:
 		}
 	}
 }
 
-// serveLoopback passes connections on until its listener is closed, and they have ended.
+// serveLoopback proxies connections until the listener is closed and all connections have ended.
 func serveLoopback(ctx context.Context, l net.Listener, to netip.AddrPort) {
-	var open sync.WaitGroup
-	defer open.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	for {
 		c, err := l.Accept()
 		switch {
 		case err == nil:
-			open.Go(func() { pass(ctx, c, to) })
+			wg.Go(func() { proxyConn(ctx, c, to) })
 		case errors.Is(err, net.ErrClosed) || ctx.Err() != nil:
 			return
 		default:
-			time.Sleep(100 * time.Millisecond) // no descriptor is left, say
+			time.Sleep(100 * time.Millisecond) // for example, out of file descriptors
 		}
 	}
 }
 
-func pass(ctx context.Context, from net.Conn, addr netip.AddrPort) {
+func proxyConn(ctx context.Context, from net.Conn, addr netip.AddrPort) {
 	defer from.Close()
-	to, err := (&net.Dialer{Timeout: loopbackPassing}).DialContext(ctx, "tcp", addr.String())
+	to, err := (&net.Dialer{Timeout: loopbackDialTimeout}).DialContext(ctx, "tcp", addr.String())
 	if err != nil {
 		if c, ok := from.(*net.TCPConn); ok {
-			_ = c.SetLinger(0) // whoever asks is told, as if it were refused
+			_ = c.SetLinger(0) // send a reset, like a refused connection
 		}
 		return
 	}
 	defer to.Close()
 	defer context.AfterFunc(ctx, func() { _, _ = from.Close(), to.Close() })()
-	var both sync.WaitGroup
-	one := func(out, in net.Conn) {
-		_, _ = io.Copy(out, in) // the end of either is told to the other
+	var wg sync.WaitGroup
+	pipe := func(out, in net.Conn) {
+		_, _ = io.Copy(out, in) // EOF and errors are both propagated as a half-close
 		if c, ok := out.(*net.TCPConn); ok {
 			_ = c.CloseWrite()
 		}
 	}
-	both.Go(func() { one(to, from) })
-	one(from, to)
-	both.Wait()
+	wg.Go(func() { pipe(to, from) })
+	pipe(from, to)
+	wg.Wait()
 }

@@ -16,55 +16,55 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// A model is what of the agreed objects the network is made of, kept up to date by
-// their changes.
+// A model holds the committed objects that define the network. It is updated incrementally.
 type model struct {
-	self       string       // this node
-	here       *corev1.Node // its object; nil: it is not there
-	nodes      map[string]node
-	services   map[state.Key]*service
-	forgotten  map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service // of Services that are gone, until that is in force
-	slices     map[state.Key]*discoveryv1.EndpointSlice
-	of         map[state.Key]map[state.Key]bool // slices of a Service
-	near       map[string]map[state.Key]int     // how many endpoints a Service has on a node
-	addrs      map[netip.Addr]int               // how many endpoints have an address
-	going      int                              // how many endpoints are to go
-	selections map[state.Key]*object.ResolvedNetworkPolicy
-	pools      map[string]*object.AddressPool
+	self             string       // this node's name
+	selfNode         *corev1.Node // this node's object; nil if it does not exist
+	nodes            map[string]node
+	services         map[state.Key]*service
+	deletedFrontends map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service // frontends of deleted Services, until they are removed from the table
+	slices           map[state.Key]*discoveryv1.EndpointSlice
+	slicesByService  map[state.Key]map[state.Key]bool // EndpointSlices by Service
+	endpointsByNode  map[string]map[state.Key]int     // endpoint counts by node and Service
+	addrs            map[netip.Addr]int               // endpoint counts by address
+	terminating      int                              // number of terminating endpoints
+	policies         map[state.Key]*object.ResolvedNetworkPolicy
+	pools            map[string]*object.AddressPool
 }
 
-// A node is a machine of the cluster.
+// A node holds the network settings of a cluster node.
 type node struct {
-	addr   netip.Addr
-	blocks []netip.Prefix
-	key    [32]byte // of WireGuard; zero: it does not encrypt
-	lost   bool
-	apart  bool // it has no stream to the leader
-	// returns says that it hands answers of its Pods back to the node that has let a client in.
+	addr         netip.Addr
+	blocks       []netip.Prefix
+	key          [32]byte // WireGuard public key; zero if encryption is off
+	lost         bool
+	disconnected bool // has no stream to the leader
+	// returns is true if the node sends its Pods' replies back through the node that accepted the
+	// client's connection.
 	returns bool
-	mode    core.PodNetworkMode // empty: it has no probe namespaces
+	mode    core.PodNetworkMode // empty if the node has no probe namespaces
 	// answersProbes is false if lost probes are expected: the node is down, runs an older build, or
 	// has itself reported that it drops them.
 	answersProbes bool
 }
 
-// A service is a Service with what is in force of it.
+// A service is a Service with its EndpointSlices and its programmed frontends.
 type service struct {
 	*corev1.Service
-	networks map[string]networking.Membership // its Compose networks
-	slices   []*discoveryv1.EndpointSlice
-	fronts   map[loadbalancer.Frontend]loadbalancer.Service
+	networks  map[string]networking.Membership // its Compose networks
+	slices    []*discoveryv1.EndpointSlice
+	frontends map[loadbalancer.Frontend]loadbalancer.Service
 }
 
-// news is what a step has made different.
-type news struct {
-	services  []state.Key       // that have to be looked at
-	gone      []removedEndpoint // endpoints
-	nodes     bool              // addresses or blocks
-	verdicts  bool              // which nodes are lost
-	self      bool              // what this node says of itself
-	ownBlocks bool              // this node's blocks
-	probes    bool              // which nodes answer probes
+// modelDiff describes what a batch changed.
+type modelDiff struct {
+	services  []state.Key // Services to recompute
+	removed   []removedEndpoint
+	nodes     bool // a node's address or blocks changed
+	liveness  bool // the set of lost nodes changed
+	self      bool // this node's ingress settings changed
+	ownBlocks bool // this node's blocks changed
+	probes    bool // the set of nodes that answer probes changed
 	policies  bool
 	pools     bool
 	endpoints bool
@@ -72,16 +72,16 @@ type news struct {
 
 func newModel(self string) *model {
 	return &model{
-		self: self, nodes: map[string]node{}, services: map[state.Key]*service{}, forgotten: map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service{},
-		slices: map[state.Key]*discoveryv1.EndpointSlice{}, of: map[state.Key]map[state.Key]bool{},
-		near: map[string]map[state.Key]int{}, addrs: map[netip.Addr]int{}, selections: map[state.Key]*object.ResolvedNetworkPolicy{},
+		self: self, nodes: map[string]node{}, services: map[state.Key]*service{}, deletedFrontends: map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service{},
+		slices: map[state.Key]*discoveryv1.EndpointSlice{}, slicesByService: map[state.Key]map[state.Key]bool{},
+		endpointsByNode: map[string]map[state.Key]int{}, addrs: map[netip.Addr]int{}, policies: map[state.Key]*object.ResolvedNetworkPolicy{},
 		pools: map[string]*object.AddressPool{},
 	}
 }
 
-// apply takes in one step. A row that this build cannot read leaves what there was.
-func (m *model) apply(b state.Batch, log *slog.Logger) news {
-	n := news{}
+// apply applies one batch. If a row cannot be decoded, its previous version is kept.
+func (m *model) apply(b state.Batch, log *slog.Logger) modelDiff {
+	n := modelDiff{}
 	touched := map[state.Key]bool{}
 	if b.Reset {
 		kept := map[state.Key]bool{}
@@ -99,21 +99,21 @@ func (m *model) apply(b state.Batch, log *slog.Logger) news {
 	}
 	for _, row := range b.Puts {
 		if err := m.put(row, &n, touched); err != nil {
-			log.Error("object cannot be read", "key", row.Key, "err", err)
+			log.Error("failed to decode object", "key", row.Key, "err", err)
 		}
 	}
 	if n.nodes {
-		for _, key := range m.stated() {
-			m.gather(key)
+		for _, key := range m.manualServices() {
+			m.collectSlices(key)
 			touched[key] = true
 		}
 	}
 	n.services = slices.SortedFunc(maps.Keys(touched), state.Key.Compare)
-	n.gone = m.without(n.gone)
+	n.removed = m.dropInUse(n.removed)
 	return n
 }
 
-// keys are of all that is in the model.
+// keys returns the keys of all objects in the model.
 func (m *model) keys() []state.Key {
 	var out []state.Key
 	for name := range m.nodes {
@@ -124,20 +124,20 @@ func (m *model) keys() []state.Key {
 	for name := range m.pools {
 		out = append(out, state.Key{Kind: object.KindAddressPool, Name: name})
 	}
-	return slices.AppendSeq(out, maps.Keys(m.selections))
+	return slices.AppendSeq(out, maps.Keys(m.policies))
 }
 
-func (m *model) put(row *state.Row, n *news, touched map[state.Key]bool) error {
+func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) error {
 	switch row.Key.Kind {
 	case object.KindNode:
 		obj, err := object.Decode[corev1.Node](row)
 		if err != nil {
 			return err
 		}
-		m.putNode(row.Key.Name, nodeOf(obj), n)
+		m.putNode(row.Key.Name, newNode(obj), n)
 		if row.Key.Name == m.self {
-			n.self = n.self || m.here == nil || !sameIngress(m.here, obj)
-			m.here = obj
+			n.self = n.self || m.selfNode == nil || !sameIngress(m.selfNode, obj)
+			m.selfNode = obj
 		}
 	case object.KindService:
 		obj, err := object.Decode[corev1.Service](row)
@@ -151,13 +151,13 @@ func (m *model) put(row *state.Row, n *news, touched map[state.Key]bool) error {
 			}
 		}
 		if old := m.services[row.Key]; old != nil {
-			next.fronts, next.slices = old.fronts, old.slices
+			next.frontends, next.slices = old.frontends, old.slices
 		} else {
-			next.fronts = m.forgotten[row.Key]
-			delete(m.forgotten, row.Key)
+			next.frontends = m.deletedFrontends[row.Key]
+			delete(m.deletedFrontends, row.Key)
 		}
 		m.services[row.Key] = next
-		m.gather(row.Key)
+		m.collectSlices(row.Key)
 		touched[row.Key] = true
 	case object.KindEndpointSlice:
 		obj, err := object.Decode[discoveryv1.EndpointSlice](row)
@@ -176,22 +176,22 @@ func (m *model) put(row *state.Row, n *news, touched map[state.Key]bool) error {
 		if err != nil {
 			return err
 		}
-		m.selections[row.Key] = obj
+		m.policies[row.Key] = obj
 		n.policies = true
 	}
 	return nil
 }
 
-func (m *model) remove(key state.Key, n *news, touched map[state.Key]bool) {
+func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) {
 	switch key.Kind {
 	case object.KindNode:
-		if _, there := m.nodes[key.Name]; there {
+		if _, exists := m.nodes[key.Name]; exists {
 			delete(m.nodes, key.Name)
-			n.nodes, n.verdicts = true, true
+			n.nodes, n.liveness = true, true
 		}
 	case object.KindService:
 		if old := m.services[key]; old != nil {
-			m.forgotten[key] = old.fronts
+			m.deletedFrontends[key] = old.frontends
 			delete(m.services, key)
 			touched[key] = true
 		}
@@ -200,14 +200,14 @@ func (m *model) remove(key state.Key, n *news, touched map[state.Key]bool) {
 	case object.KindAddressPool:
 		m.putPool(key.Name, nil, n, touched)
 	case object.KindResolvedNetworkPolicy:
-		if m.selections[key] != nil {
-			delete(m.selections, key)
+		if m.policies[key] != nil {
+			delete(m.policies, key)
 			n.policies = true
 		}
 	}
 }
 
-func nodeOf(obj *corev1.Node) node {
+func newNode(obj *corev1.Node) node {
 	out := node{blocks: object.PodCIDRs(obj)}
 	if at, err := netip.ParseAddrPort(obj.Annotations[object.AnnotationAdvertise]); err == nil {
 		out.addr = at.Addr().Unmap()
@@ -215,7 +215,7 @@ func nodeOf(obj *corev1.Node) node {
 	out.key = object.TunnelKey(obj)
 	out.returns = slices.ContainsFunc(obj.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == networking.AddressReturn })
 	if c := core.NodeCondition(obj, corev1.NodeReady); c.Status == corev1.ConditionUnknown {
-		out.lost, out.apart = c.Reason == object.ReasonNodeLost, c.Reason == object.ReasonApart
+		out.lost, out.disconnected = c.Reason == object.ReasonNodeLost, c.Reason == object.ReasonApart
 	}
 	out.mode = core.PodNetworkOf(obj)
 	up := core.NodeCondition(obj, corev1.NodeReady).Status == corev1.ConditionTrue || core.NodeCondition(obj, corev1.NodeReady).Reason == core.ReasonSuspect
@@ -223,61 +223,61 @@ func nodeOf(obj *corev1.Node) node {
 	return out
 }
 
-func (m *model) putNode(name string, now node, n *news) {
-	old, there := m.nodes[name]
-	m.nodes[name] = now
-	if !there || old.addr != now.addr || old.key != now.key || old.returns != now.returns || old.mode != now.mode || !slices.Equal(old.blocks, now.blocks) {
+func (m *model) putNode(name string, next node, n *modelDiff) {
+	old, exists := m.nodes[name]
+	m.nodes[name] = next
+	if !exists || old.addr != next.addr || old.key != next.key || old.returns != next.returns || old.mode != next.mode || !slices.Equal(old.blocks, next.blocks) {
 		n.nodes = true
 	}
-	n.ownBlocks = n.ownBlocks || name == m.self && !slices.Equal(old.blocks, now.blocks)
-	n.probes = n.probes || old.answersProbes != now.answersProbes
-	n.verdicts = n.verdicts || old.lost != now.lost || old.apart != now.apart
+	n.ownBlocks = n.ownBlocks || name == m.self && !slices.Equal(old.blocks, next.blocks)
+	n.probes = n.probes || old.answersProbes != next.answersProbes
+	n.liveness = n.liveness || old.lost != next.lost || old.disconnected != next.disconnected
 }
 
-// putSlice takes in one slice, nil if it is gone.
-func (m *model) putSlice(key state.Key, now *discoveryv1.EndpointSlice, n *news, touched map[state.Key]bool) {
+// putSlice updates an EndpointSlice, or deletes it if slice is nil.
+func (m *model) putSlice(key state.Key, slice *discoveryv1.EndpointSlice, n *modelDiff, touched map[state.Key]bool) {
 	n.endpoints = true
 	old := m.slices[key]
 	if old != nil {
-		owner := serviceOf(old)
+		owner := serviceKey(old)
 		delete(m.slices, key)
-		delete(m.of[owner], key)
-		n.gone = append(n.gone, m.count(owner, old, -1)...)
-		m.gather(owner)
+		delete(m.slicesByService[owner], key)
+		n.removed = append(n.removed, m.count(owner, old, -1)...)
+		m.collectSlices(owner)
 		touched[owner] = true
 	}
-	if now != nil {
-		owner := serviceOf(now)
-		m.slices[key] = now
-		if m.of[owner] == nil {
-			m.of[owner] = map[state.Key]bool{}
+	if slice != nil {
+		owner := serviceKey(slice)
+		m.slices[key] = slice
+		if m.slicesByService[owner] == nil {
+			m.slicesByService[owner] = map[state.Key]bool{}
 		}
-		m.of[owner][key] = true
-		m.count(owner, now, 1)
-		m.gather(owner)
+		m.slicesByService[owner][key] = true
+		m.count(owner, slice, 1)
+		m.collectSlices(owner)
 		touched[owner] = true
 	}
 }
 
-// count keeps the numbers of endpoints, and returns those of the slice as they would
-// depart.
-func (m *model) count(owner state.Key, s *discoveryv1.EndpointSlice, by int) []removedEndpoint {
+// count adds delta to the endpoint counts for s, and returns its endpoints as candidates for
+// removal.
+func (m *model) count(owner state.Key, s *discoveryv1.EndpointSlice, delta int) []removedEndpoint {
 	var out []removedEndpoint
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
 		if isTrue(e.Conditions.Terminating) {
-			m.going += by
+			m.terminating += delta
 		}
 		if e.NodeName != nil {
-			if m.near[*e.NodeName] == nil {
-				m.near[*e.NodeName] = map[state.Key]int{}
+			if m.endpointsByNode[*e.NodeName] == nil {
+				m.endpointsByNode[*e.NodeName] = map[state.Key]int{}
 			}
-			if m.near[*e.NodeName][owner] += by; m.near[*e.NodeName][owner] == 0 {
-				delete(m.near[*e.NodeName], owner)
+			if m.endpointsByNode[*e.NodeName][owner] += delta; m.endpointsByNode[*e.NodeName][owner] == 0 {
+				delete(m.endpointsByNode[*e.NodeName], owner)
 			}
 		}
-		if addr, ok := addrOf(e); ok {
-			if m.addrs[addr] += by; m.addrs[addr] == 0 {
+		if addr, ok := endpointAddr(e); ok {
+			if m.addrs[addr] += delta; m.addrs[addr] == 0 {
 				delete(m.addrs, addr)
 			}
 			out = append(out, removedEndpoint{addr: addr, dead: isTrue(e.Conditions.Terminating) || m.nodes[nodeName(e)].lost})
@@ -286,14 +286,14 @@ func (m *model) count(owner state.Key, s *discoveryv1.EndpointSlice, by int) []r
 	return out
 }
 
-// gather lists the slices of a Service for those who read it.
-func (m *model) gather(owner state.Key) {
+// collectSlices rebuilds a Service's list of EndpointSlices.
+func (m *model) collectSlices(owner state.Key) {
 	s := m.services[owner]
 	if s == nil {
 		return
 	}
 	s.slices = nil
-	for _, key := range slices.SortedFunc(maps.Keys(m.of[owner]), state.Key.Compare) {
+	for _, key := range slices.SortedFunc(maps.Keys(m.slicesByService[owner]), state.Key.Compare) {
 		if slice := m.slices[key]; networking.Selected(slice) {
 			s.slices = append(s.slices, slice)
 		} else if len(s.Spec.Selector) == 0 {
@@ -302,34 +302,34 @@ func (m *model) gather(owner state.Key) {
 	}
 }
 
-// allowed is a slice that a person has stated, less the endpoints that no Service may lead to by
-// what is known now: a node may have joined, or a Pod gone, since it was written.
+// allowed returns a user-managed EndpointSlice without the endpoints that Services must not target.
+// A node may have joined, or a Pod may have been deleted, since the slice was validated.
 func (m *model) allowed(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
 	nodes, pods := m.addresses(), networking.PodAddresses(s.Annotations)
 	out := *s
 	out.Endpoints = slices.DeleteFunc(slices.Clone(s.Endpoints), func(e discoveryv1.Endpoint) bool {
-		addr, ok := addrOf(&e)
+		addr, ok := endpointAddr(&e)
 		return !ok || slices.Contains(nodes, addr) || object.PodRange.Contains(addr) && !slices.Contains(pods, addr.String())
 	})
 	return &out
 }
 
-// stated lists the Services whose endpoints a person has stated.
-func (m *model) stated() []state.Key {
+// manualServices returns the Services that have user-managed EndpointSlices.
+func (m *model) manualServices() []state.Key {
 	var out []state.Key
 	for _, slice := range m.slices {
 		if !networking.Selected(slice) {
-			out = append(out, serviceOf(slice))
+			out = append(out, serviceKey(slice))
 		}
 	}
 	return out
 }
 
-func serviceOf(s *discoveryv1.EndpointSlice) state.Key {
+func serviceKey(s *discoveryv1.EndpointSlice) state.Key {
 	return state.Key{Kind: object.KindService, Namespace: s.Namespace, Name: s.Labels[object.LabelServiceName]}
 }
 
-func addrOf(e *discoveryv1.Endpoint) (netip.Addr, bool) {
+func endpointAddr(e *discoveryv1.Endpoint) (netip.Addr, bool) {
 	if len(e.Addresses) == 0 {
 		return netip.Addr{}, false
 	}
@@ -337,9 +337,9 @@ func addrOf(e *discoveryv1.Endpoint) (netip.Addr, bool) {
 	return addr, err == nil && addr.Is4()
 }
 
-// on lists the Services with endpoints on a node.
-func (m *model) on(node string) []state.Key {
-	return slices.SortedFunc(maps.Keys(m.near[node]), state.Key.Compare)
+// servicesOn returns the Services with endpoints on a node.
+func (m *model) servicesOn(node string) []state.Key {
+	return slices.SortedFunc(maps.Keys(m.endpointsByNode[node]), state.Key.Compare)
 }
 
 // all lists every Service.
@@ -347,7 +347,7 @@ func (m *model) all() []state.Key {
 	return slices.SortedFunc(maps.Keys(m.services), state.Key.Compare)
 }
 
-// balanced lists the Services that are reached from outside at their own ports.
+// balanced returns the Services that are exposed externally on their own ports.
 func (m *model) balanced() []state.Key {
 	var out []state.Key
 	for key, s := range m.services {
@@ -358,12 +358,12 @@ func (m *model) balanced() []state.Key {
 	return out
 }
 
-// sameIngress tells whether a node lets in what it let in before.
+// sameIngress reports whether two versions of a Node accept the same external traffic.
 func sameIngress(a, b *corev1.Node) bool {
 	return networking.LetsIn(a) == networking.LetsIn(b) && slices.Equal(networking.Listeners(a), networking.Listeners(b))
 }
 
-// addresses are those of all nodes.
+// addresses returns the sorted addresses of all nodes.
 func (m *model) addresses() []netip.Addr {
 	var out []netip.Addr
 	for _, n := range m.nodes {
@@ -375,9 +375,9 @@ func (m *model) addresses() []netip.Addr {
 	return slices.Compact(out)
 }
 
-// without leaves out addresses that some endpoint has.
-func (m *model) without(list []removedEndpoint) []removedEndpoint {
-	return slices.DeleteFunc(list, func(one removedEndpoint) bool { return m.addrs[one.addr] > 0 })
+// dropInUse removes from list the addresses that still belong to an endpoint.
+func (m *model) dropInUse(list []removedEndpoint) []removedEndpoint {
+	return slices.DeleteFunc(list, func(e removedEndpoint) bool { return m.addrs[e.addr] > 0 })
 }
 
 func isTrue(b *bool) bool { return b != nil && *b }

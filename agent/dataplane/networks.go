@@ -22,39 +22,39 @@ const (
 
 // hostNetworks lists this host's subnets and gateways, so that pools can leave their addresses out.
 type hostNetworks struct {
-	machine Floating // nil: there are none
-	log     *slog.Logger
+	host Floating // nil if pool addresses are not supported
+	log  *slog.Logger
 
 	mu     sync.Mutex
 	cached []corev1.NodeAddress
-	read   time.Time
+	readAt time.Time
 }
 
 func (h *hostNetworks) invalidate() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.read = time.Time{}
+	h.readAt = time.Time{}
 }
 
 func (h *hostNetworks) list() []corev1.NodeAddress {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.machine != nil && time.Since(h.read) >= networksTTL {
-		if list, err := readNetworks(h.machine); err != nil {
+	if h.host != nil && time.Since(h.readAt) >= networksTTL {
+		if list, err := readNetworks(h.host); err != nil {
 			h.log.Debug("cannot list subnets and gateways", "err", err)
 		} else {
-			h.cached, h.read = list, time.Now()
+			h.cached, h.readAt = list, time.Now()
 		}
 	}
 	return slices.Clone(h.cached)
 }
 
-func readNetworks(machine Floating) ([]corev1.NodeAddress, error) {
-	subnets, err := machine.Subnets()
+func readNetworks(host Floating) ([]corev1.NodeAddress, error) {
+	subnets, err := host.Subnets()
 	if err != nil {
 		return nil, err
 	}
-	gateways, err := machine.Gateways(networking.PodRange)
+	gateways, err := host.Gateways(networking.PodRange)
 	if err != nil {
 		return nil, err
 	}

@@ -11,35 +11,35 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// putPool takes in one AddressPool, nil if it is gone. Services that have an address of it, or had
-// one, lead elsewhere.
-func (m *model) putPool(name string, now *object.AddressPool, n *news, touched map[state.Key]bool) {
+// putPool updates an AddressPool, or deletes it if pool is nil. It marks the Services that use or
+// used one of its addresses as changed.
+func (m *model) putPool(name string, pool *object.AddressPool, n *modelDiff, touched map[state.Key]bool) {
 	n.pools = true
-	first := len(m.pools) == 0
-	for _, p := range []*object.AddressPool{m.pools[name], now} {
+	wasEmpty := len(m.pools) == 0
+	for _, p := range []*object.AddressPool{m.pools[name], pool} {
 		if p == nil {
 			continue
 		}
 		for _, u := range p.Status.Uses {
-			touched[serviceNamed(u.Service)] = true
+			touched[parseServiceKey(u.Service)] = true
 		}
 	}
-	if m.pools[name] = now; now == nil {
+	if m.pools[name] = pool; pool == nil {
 		delete(m.pools, name)
 	}
-	if first != (len(m.pools) == 0) { // without a pool Services are reached at the nodes' addresses
+	if wasEmpty != (len(m.pools) == 0) { // without a pool, Services use the nodes' addresses
 		for _, key := range m.balanced() {
 			touched[key] = true
 		}
 	}
 	for key := range touched {
-		if m.services[key] == nil && m.forgotten[key] == nil {
-			delete(touched, key) // it was never here
+		if m.services[key] == nil && m.deletedFrontends[key] == nil {
+			delete(touched, key) // unknown Service
 		}
 	}
 }
 
-func serviceNamed(text string) state.Key {
+func parseServiceKey(text string) state.Key {
 	namespace, name, _ := strings.Cut(text, "/")
 	return state.Key{Kind: object.KindService, Namespace: namespace, Name: name}
 }
@@ -58,7 +58,7 @@ func (m *model) uses(key state.Key) []object.AddressUse {
 	return out
 }
 
-// floating are all addresses of pools that Services have, in order.
+// floating returns the sorted pool addresses that are in use by Services.
 func (m *model) floating() []netip.Addr {
 	out := []netip.Addr{}
 	for _, p := range m.pools {
@@ -72,19 +72,19 @@ func (m *model) floating() []netip.Addr {
 	return slices.Compact(out)
 }
 
-// A share is what the log says of the addresses of pools for one node.
-type share struct {
-	mine   []lease.Claim         // that the node is to have
-	others map[netip.Addr]uint64 // all else, with the generation by which another has it
-	again  bool                  // neighbours are to be told anew where those are
+// An addressAssignment describes the pool addresses from one node's point of view.
+type addressAssignment struct {
+	owned      []lease.Claim         // assigned to this node
+	others     map[netip.Addr]uint64 // all other addresses, with their holder's generation
+	reannounce bool                  // announce the addresses again
 
-	unverified map[netip.Addr]bool // of mine, those that must pass a probe first
-	unprobed   map[netip.Addr]bool // of mine, those whose pool has turned probes off
+	unverified map[netip.Addr]bool // owned addresses that must pass a probe first
+	unprobed   map[netip.Addr]bool // owned addresses whose pool disables probes
 }
 
-// pooled is the share of a node.
-func (m *model) pooled(node string) share {
-	out := share{others: map[netip.Addr]uint64{}, unverified: map[netip.Addr]bool{}, unprobed: map[netip.Addr]bool{}}
+// assignment returns the address assignment of a node.
+func (m *model) assignment(node string) addressAssignment {
+	out := addressAssignment{others: map[netip.Addr]uint64{}, unverified: map[netip.Addr]bool{}, unprobed: map[netip.Addr]bool{}}
 	for _, p := range m.pools {
 		for _, a := range networking.PoolAddresses(p) {
 			out.others[a] = 0
@@ -93,17 +93,17 @@ func (m *model) pooled(node string) share {
 	for _, p := range m.pools {
 		for _, u := range p.Status.Uses {
 			if u.Node == node {
-				out.mine = append(out.mine, lease.Claim{Addr: u.Address, Generation: u.Generation})
+				out.owned = append(out.owned, lease.Claim{Addr: u.Address, Generation: u.Generation})
 				out.unverified[u.Address], out.unprobed[u.Address] = u.Unverified, !networking.Probed(p)
 			} else {
 				out.others[u.Address] = u.Generation
 			}
 		}
 	}
-	for _, c := range out.mine {
+	for _, c := range out.owned {
 		delete(out.others, c.Addr)
 	}
-	for _, n := range m.nodes { // by mistake
+	for _, n := range m.nodes { // a pool may contain a node's address by mistake
 		delete(out.others, n.addr)
 	}
 	return out

@@ -15,43 +15,42 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// own tells whether a frontend is a port of this machine that its agent needs. What
-// comes to those is never sent elsewhere, whatever anybody has agreed on: the machine
-// would be lost to its cluster.
-func (t *DataPlane) own(f loadbalancer.Frontend) bool {
+// isAgentPort reports whether a frontend is a host port that the agent needs. Such ports are never
+// redirected, whatever the store says, because the node would lose contact with the cluster.
+func (t *DataPlane) isAgentPort(f loadbalancer.Frontend) bool {
 	if f.Addr.IsValid() && f.Addr != t.cfg.Address {
 		return false
 	}
 	return f.Port == t.cfg.Port || f.Protocol == loadbalancer.UDP && (f.Port == object.TunnelPort || f.Port == object.WireGuardPort && t.cfg.Key != nil)
 }
 
-// Vacant returns an error that names the program if one of this machine listens at a
-// port that a Pod wants, before the Pod is admitted: packets are sent to the Pod before
-// any program of the machine would see them.
+// CheckHostPorts returns an error that names the current user of a host port that the Pod requests.
+// It must be called before Admit, after which packets go to the Pod and no longer reach host
+// programs.
 func (t *DataPlane) Vacant(pod *corev1.Pod) error {
 	if pod.Spec.HostNetwork {
-		return nil // its program is told itself
+		return nil // its own bind fails
 	}
-	wants := localOf(pod, netip.Addr{}).hostPorts
-	for _, f := range slices.SortedFunc(maps.Keys(wants), compareFrontends) {
-		if t.own(f) {
-			return fmt.Errorf("port %d/%s of this node is its agent's: choose another hostPort", f.Port, f.Protocol)
+	ports := newLocalPod(pod, netip.Addr{}).hostPorts
+	for _, f := range slices.SortedFunc(maps.Keys(ports), compareFrontends) {
+		if t.isAgentPort(f) {
+			return fmt.Errorf("port %d/%s is used by the agent on this node: choose another hostPort", f.Port, f.Protocol)
 		}
-		if who := t.serviceAt(f); who != "" {
-			return fmt.Errorf("port %d/%s of every node is that of service %s: choose another hostPort, or delete the Service", f.Port, f.Protocol, who)
+		if owner := t.serviceAt(f); owner != "" {
+			return fmt.Errorf("port %d/%s is used by Service %s on every node: choose another hostPort, or delete the Service", f.Port, f.Protocol, owner)
 		}
-		who, err := t.listener(f)
+		owner, err := t.listener(f)
 		if err != nil {
 			return err
 		}
-		if who != "" {
-			return fmt.Errorf("port %d/%s of this node is taken by %s: end that, choose another hostPort, or another node", f.Port, f.Protocol, who)
+		if owner != "" {
+			return fmt.Errorf("port %d/%s on this node is in use by %s: stop it, or choose another hostPort or node", f.Port, f.Protocol, owner)
 		}
 	}
 	return nil
 }
 
-// listener names the program of this machine that listens where a frontend is.
+// listener returns the name of the host program that listens on a frontend's port, or "".
 func (t *DataPlane) listener(f loadbalancer.Frontend) (string, error) {
 	if t.cfg.Listener == nil {
 		return "", nil
@@ -67,25 +66,25 @@ func compareFrontends(a, b loadbalancer.Frontend) int {
 	return cmp.Or(cmp.Compare(a.Port, b.Port), cmp.Compare(a.Protocol, b.Protocol), a.Addr.Compare(b.Addr))
 }
 
-// A nodePort is a port of every node that leads to a Service.
+// A nodePort is a Service port that is opened on every node.
 type nodePort struct {
 	loadbalancer.Frontend
 	service state.Key
-	closed  bool // here a program has had it before
+	closed  bool // not opened here, because a host program had it first
 }
 
-// nodePorts lists them. With mu held.
+// nodePorts returns the node ports of all Services. The caller holds mu.
 func (t *DataPlane) nodePorts() []nodePort {
 	var out []nodePort
 	for _, key := range t.model.all() {
 		s := t.model.services[key]
 		for i := range s.Spec.Ports {
 			if p := &s.Spec.Ports[i]; p.NodePort > 0 {
-				out = append(out, nodePort{Frontend: loadbalancer.Frontend{Protocol: protocolOf(p.Protocol), Port: uint16(p.NodePort)}, service: key}) //nolint:gosec // validated
+				out = append(out, nodePort{Frontend: loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.NodePort)}, service: key}) //nolint:gosec // validated
 			}
 			if p := &s.Spec.Ports[i]; networking.Balanced(s.Service) {
-				f := frontOf(p)
-				_, open := s.fronts[f]
+				f := hostFrontend(p)
+				_, open := s.frontends[f]
 				out = append(out, nodePort{f, key, !open})
 			}
 		}
@@ -93,21 +92,21 @@ func (t *DataPlane) nodePorts() []nodePort {
 	return out
 }
 
-// contested says in words which node ports are also wanted by a program of this machine.
-func (t *DataPlane) contested(list []nodePort) []string {
+// portConflicts describes the node ports that conflict with a host program.
+func (t *DataPlane) portConflicts(list []nodePort) []string {
 	var out []string
 	for _, p := range list {
 		service := p.service.Namespace + "/" + p.service.Name
-		if t.own(p.Frontend) {
-			out = append(out, fmt.Sprintf("the node port %d/%s of service %s leads nowhere here: it is this node's agent's; choose another", p.Port, p.Protocol, service))
+		if t.isAgentPort(p.Frontend) {
+			out = append(out, fmt.Sprintf("node port %d/%s of Service %s is unavailable on this node because the agent uses it; choose another port", p.Port, p.Protocol, service))
 			continue
 		}
-		switch who, err := t.listener(p.Frontend); {
-		case err != nil || who == "":
+		switch owner, err := t.listener(p.Frontend); {
+		case err != nil || owner == "":
 		case p.closed:
-			out = append(out, fmt.Sprintf("the port %d/%s of service %s leads nowhere here: %s has had it before", p.Port, p.Protocol, service, who))
+			out = append(out, fmt.Sprintf("port %d/%s of Service %s is unavailable on this node because %s was already using it", p.Port, p.Protocol, service, owner))
 		default:
-			out = append(out, fmt.Sprintf("%s listens at port %d/%s and hears nothing there: it is the node port of service %s", who, p.Port, p.Protocol, service))
+			out = append(out, fmt.Sprintf("%s listens on port %d/%s but receives no traffic: that is the node port of Service %s", owner, p.Port, p.Protocol, service))
 		}
 	}
 	return out

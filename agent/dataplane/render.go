@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// frontends works out where the connections of a Service go, by what is known now.
+// frontends computes the frontends of a Service and their endpoints.
 func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer.Service {
 	out := map[loadbalancer.Frontend]loadbalancer.Service{}
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
@@ -20,114 +20,113 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 	}
 	vip, err := netip.ParseAddr(s.Spec.ClusterIP)
 	headless := err != nil
-	list, last := t.targets(s)
+	list, fallback := t.targets(s)
 	if networking.AllPorts(s.Service) && !headless {
 		t.addAllPorts(out, s, vip)
 	}
 	for i := range s.Spec.Ports {
 		p := &s.Spec.Ports[i]
-		protocol := protocolOf(p.Protocol)
+		protocol := toProtocol(p.Protocol)
 		port := uint16(p.Port) //nolint:gosec // validated
-		all, here := t.endpoints(list, p)
-		lastOfAll, lastHere := t.endpoints(last, p)
-		all, here = orLast(all, lastOfAll), orLast(here, lastHere)
-		one := loadbalancer.Service{Endpoints: all, Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
+		all, local := t.endpoints(list, p)
+		fallbackAll, fallbackLocal := t.endpoints(fallback, p)
+		all, local = orFallback(all, fallbackAll), orFallback(local, fallbackLocal)
+		svc := loadbalancer.Service{Endpoints: all, Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
 		if !headless {
-			inside := one
+			internal := svc
 			if s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal {
-				inside.Endpoints, inside.Silent = here, true
+				internal.Endpoints, internal.Silent = local, true
 			}
-			out[loadbalancer.Frontend{Addr: vip, Protocol: protocol, Port: port}] = inside
+			out[loadbalancer.Frontend{Addr: vip, Protocol: protocol, Port: port}] = internal
 		}
 		if !headless {
-			t.outer(out, s, p, one, here)
+			t.addExternalFrontends(out, s, p, svc, local)
 		}
-		if outer := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.own(outer) { //nolint:gosec // validated
-			outside := one
+		if nodeFrontend := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.isAgentPort(nodeFrontend) { //nolint:gosec // validated
+			external := svc
 			if networking.Balanced(s.Service) { // another load balancer connects from its own addresses
-				outside.Sources = networking.SourceRanges(s.Service)
+				external.Sources = networking.SourceRanges(s.Service)
 			}
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-				outside.Endpoints, outside.Keep, outside.Silent = here, true, true
+				external.Endpoints, external.Keep, external.Silent = local, true, true
 			}
-			out[outer] = outside
+			out[nodeFrontend] = external
 		}
 	}
 	return out
 }
 
-func protocolOf(p corev1.Protocol) loadbalancer.Protocol {
+func toProtocol(p corev1.Protocol) loadbalancer.Protocol {
 	if p == corev1.ProtocolUDP {
 		return loadbalancer.UDP
 	}
 	return loadbalancer.TCP
 }
 
-// A candidate is an endpoint that a Service's requests may be sent to now.
+// A candidate is an endpoint that is eligible for a Service's traffic.
 type candidate struct {
 	*discoveryv1.Endpoint
 	slice *discoveryv1.EndpointSlice
 	addr  netip.Addr
 }
 
-// candidates lists the endpoints of a Service that are ready: as was agreed, less what
-// gossip says right now.
+// candidates returns the ready endpoints of a Service: the committed ones, adjusted by gossip
+// state.
 func (t *DataPlane) candidates(s *service) []candidate {
-	var out, doubtful []candidate
+	var out, suspect []candidate
 	for _, slice := range s.slices {
 		for i := range slice.Endpoints {
 			c := candidate{Endpoint: &slice.Endpoints[i], slice: slice}
 			var ok bool
-			if c.addr, ok = addrOf(c.Endpoint); !ok || !t.serves(s, c.Endpoint) {
+			if c.addr, ok = endpointAddr(c.Endpoint); !ok || !t.serves(s, c.Endpoint) {
 				continue
 			}
 			switch node := nodeName(c.Endpoint); {
 			case t.model.nodes[node].lost:
-			case (t.suspect[node] || t.model.nodes[node].apart) && node != t.cfg.Node:
-				doubtful = append(doubtful, c)
+			case (t.suspect[node] || t.model.nodes[node].disconnected) && node != t.cfg.Node:
+				suspect = append(suspect, c)
 			default:
 				out = append(out, c)
 			}
 		}
 	}
-	// Before the verdict, which gossip is not, no more than half of a Service's
-	// endpoints are taken away.
-	slices.SortFunc(doubtful, func(a, b candidate) int { return a.addr.Compare(b.addr) })
-	for len(doubtful) > len(out) {
-		out, doubtful = append(out, doubtful[0]), doubtful[1:]
+	// Gossip is only advisory. Until the leader declares the nodes lost, remove at most half of a
+	// Service's endpoints.
+	slices.SortFunc(suspect, func(a, b candidate) int { return a.addr.Compare(b.addr) })
+	for len(suspect) > len(out) {
+		out, suspect = append(out, suspect[0]), suspect[1:]
 	}
 	return out
 }
 
-// serves tells whether an endpoint is ready, by the word of its node if that is newer than
-// what was agreed.
+// serves reports whether an endpoint is ready. A report from its node overrides the committed
+// state.
 func (t *DataPlane) serves(s *service, e *discoveryv1.Endpoint) bool {
-	agreed := isTrue(e.Conditions.Ready)
-	word, said := t.words[nodeName(e)]
-	if !said || e.TargetRef == nil || s.Spec.PublishNotReadyAddresses {
-		return agreed
+	committed := isTrue(e.Conditions.Ready)
+	report, reported := t.readiness[nodeName(e)]
+	if !reported || e.TargetRef == nil || s.Spec.PublishNotReadyAddresses {
+		return committed
 	}
-	return word.Ready(e.TargetRef.UID, agreed) && !isTrue(e.Conditions.Terminating)
+	return report.Ready(e.TargetRef.UID, committed) && !isTrue(e.Conditions.Terminating)
 }
 
-// endpoints lists where those who are sent to a port arrive, and those of them on this
-// node.
-func (t *DataPlane) endpoints(list []candidate, p *corev1.ServicePort) (all, here []netip.AddrPort) {
+// endpoints returns the target addresses for a Service port, and the subset on this node.
+func (t *DataPlane) endpoints(list []candidate, p *corev1.ServicePort) (all, local []netip.AddrPort) {
 	for _, c := range list {
-		at := slices.IndexFunc(c.slice.Ports, func(have discoveryv1.EndpointPort) bool {
-			return have.Name != nil && *have.Name == p.Name && have.Port != nil && (have.Protocol == nil || *have.Protocol == p.Protocol)
+		at := slices.IndexFunc(c.slice.Ports, func(port discoveryv1.EndpointPort) bool {
+			return port.Name != nil && *port.Name == p.Name && port.Port != nil && (port.Protocol == nil || *port.Protocol == p.Protocol)
 		})
 		if at < 0 {
 			continue
 		}
-		one := netip.AddrPortFrom(c.addr, uint16(*c.slice.Ports[at].Port)) //nolint:gosec // a port
-		all = append(all, one)
+		target := netip.AddrPortFrom(c.addr, uint16(*c.slice.Ports[at].Port)) //nolint:gosec // a valid port
+		all = append(all, target)
 		if nodeName(c.Endpoint) == t.cfg.Node {
-			here = append(here, one)
+			local = append(local, target)
 		}
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
-	return slices.Compact(all), here
+	return slices.Compact(all), local
 }
 
 func nodeName(e *discoveryv1.Endpoint) string {
@@ -144,7 +143,7 @@ func hostName(e *discoveryv1.Endpoint) string {
 	return *e.Hostname
 }
 
-// entry is what names of a Service lead to.
+// entry returns the DNS entry of a Service.
 func (t *DataPlane) entry(s *service) dns.Entry {
 	e := dns.Entry{Name: s.Name + "." + s.Namespace + ".svc"}
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
@@ -159,7 +158,7 @@ func (t *DataPlane) entry(s *service) dns.Entry {
 		e.Addrs = []netip.Addr{addr}
 		for i := range s.Spec.Ports {
 			p := &s.Spec.Ports[i]
-			e.Ports = append(e.Ports, dns.Port{Name: p.Name, Protocol: protocolOf(p.Protocol).String(), Number: uint16(p.Port)}) //nolint:gosec // validated
+			e.Ports = append(e.Ports, dns.Port{Name: p.Name, Protocol: toProtocol(p.Protocol).String(), Number: uint16(p.Port)}) //nolint:gosec // validated
 		}
 	}
 	if networking.AllPorts(s.Service) {
@@ -176,7 +175,7 @@ func (t *DataPlane) entry(s *service) dns.Entry {
 		}
 		for _, p := range c.slice.Ports {
 			if p.Port != nil && p.Name != nil {
-				host.Ports = append(host.Ports, dns.Port{Name: *p.Name, Protocol: protocolOf(protocolIn(p)).String(), Number: uint16(*p.Port)}) //nolint:gosec // a port
+				host.Ports = append(host.Ports, dns.Port{Name: *p.Name, Protocol: toProtocol(portProtocol(p)).String(), Number: uint16(*p.Port)}) //nolint:gosec // a valid port
 			}
 		}
 		e.Addrs = append(e.Addrs, c.addr)
@@ -188,15 +187,15 @@ func (t *DataPlane) entry(s *service) dns.Entry {
 	return e
 }
 
-// notReady are the Pods with a name of their own that are not among the ready ones. That name leads to
-// them as soon as they have an address: the members of a database look for each other before they
-// are ready.
+// notReady returns the Pods that have a hostname but are not in ready. The hostname resolves as
+// soon as the Pod has an address, because database members look each other up before they become
+// ready.
 func (t *DataPlane) notReady(s *service, ready []dns.Host) (out []dns.Host) {
 	for _, slice := range s.slices {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
 			name := hostName(e)
-			addr, ok := addrOf(e)
+			addr, ok := endpointAddr(e)
 			if !ok || name == "" || t.model.nodes[nodeName(e)].lost || slices.ContainsFunc(ready, func(h dns.Host) bool { return h.Name == name }) {
 				continue
 			}
@@ -206,7 +205,7 @@ func (t *DataPlane) notReady(s *service, ready []dns.Host) (out []dns.Host) {
 	return out
 }
 
-func protocolIn(p discoveryv1.EndpointPort) corev1.Protocol {
+func portProtocol(p discoveryv1.EndpointPort) corev1.Protocol {
 	if p.Protocol == nil {
 		return corev1.ProtocolTCP
 	}

@@ -21,7 +21,7 @@ func (n node) probeAddrs() [2]netip.Addr {
 	return [2]netip.Addr{primary, secondary}
 }
 
-// probePods returns this node's probe namespaces as the table knows them. They are not in t.here, so
+// probePods returns this node's probe namespaces as table entries. They are not in t.localPods, so
 // no NetworkPolicy selects them. The caller holds mu.
 func (t *DataPlane) probePods() []loadbalancer.Pod {
 	self := t.model.nodes[t.cfg.Node]
@@ -43,13 +43,13 @@ func (t *DataPlane) addProbeService(frontends map[loadbalancer.Frontend]loadbala
 	}
 }
 
-// Topology returns what the self-test has to probe, or nil until the network is set up.
+// Topology returns the targets of the self-test, or nil until the network is set up.
 func (t *DataPlane) Topology() *selftest.Topology { return t.topology.Load() }
 
 // updateTopology recomputes Topology. The caller holds mu.
 func (t *DataPlane) updateTopology() {
 	self := t.model.nodes[t.cfg.Node]
-	if !t.cfg.SelfTest || !t.begun || len(self.blocks) == 0 {
+	if !t.cfg.SelfTest || !t.initialized || len(self.blocks) == 0 {
 		return
 	}
 	var peers []selftest.Peer
@@ -67,7 +67,7 @@ func (t *DataPlane) updateTopology() {
 
 // fallsBack reports whether a pair of nodes uses VXLAN although direct routing is possible. Both
 // evaluate it on their published modes, so they switch with the same log entry. A peer that
-// publishes no mode, or was told to route directly, would not answer through the tunnel.
+// publishes no mode, or is configured to route directly, would not answer through the tunnel.
 func fallsBack(self, peer core.PodNetworkMode) bool {
 	return peer == core.PodNetworkFallback || self == core.PodNetworkFallback && peer != "" && peer != core.PodNetworkDirect
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// nodeInMode returns the ready node number i. An empty mode is that of an older build.
+// nodeInMode returns ready Node number i. An empty mode simulates an older build.
 func nodeInMode(i int, mode core.PodNetworkMode) *corev1.Node {
-	n := aNode(fmt.Sprint("n", i), fmt.Sprint("192.0.2.", i), fmt.Sprintf("10.64.%d.0/24", i-1))
+	n := testNode(fmt.Sprint("n", i), fmt.Sprint("192.0.2.", i), fmt.Sprintf("10.64.%d.0/24", i-1))
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 	if mode != "" {
 		n.Status.Addresses = []corev1.NodeAddress{{Type: core.AddressPodNetwork, Address: string(mode)}}
@@ -27,12 +27,12 @@ func TestFallbackTunnelsOnlyToPeersThatFollow(t *testing.T) {
 		tunneled := func() any { return w.table.Config().Tunneled }
 		w.put(nodeInMode(1, core.PodNetworkAuto), nodeInMode(2, core.PodNetworkAuto), nodeInMode(3, core.PodNetworkAuto), nodeInMode(4, ""), nodeInMode(5, core.PodNetworkDirect))
 		w.eventually("tunneled nodes", "[]", tunneled)
-		if err := w.traffic.Admit(t.Context(), pod("a", nil), netip.MustParseAddr("10.64.0.1")); err != nil {
+		if err := w.dp.Admit(t.Context(), pod("a", nil), netip.MustParseAddr("10.64.0.1")); err != nil {
 			t.Fatal(err)
 		}
 		w.put(nodeInMode(2, core.PodNetworkFallback))
 		w.eventually("after a peer's fallback", "[192.0.2.2]", tunneled)
-		w.eventually("Pods that get the new MTU", "[a]", func() any { return w.woken })
+		w.eventually("Pods that get the new MTU", "[a]", func() any { return w.repaired })
 		w.put(nodeInMode(1, core.PodNetworkFallback))
 		w.eventually("after its own fallback", "[192.0.2.2 192.0.2.3]", tunneled)
 	})
@@ -46,7 +46,7 @@ func TestOnlyNodesThatCanAnswerAreProbed(t *testing.T) {
 		n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionTrue, Reason: reason})
 	}
 	for n, want := range map[*corev1.Node]bool{nodeInMode(2, core.PodNetworkAuto): true, noDNS: true, nodeInMode(2, ""): false, lost: false, blocked: false} {
-		if got := nodeOf(n).answersProbes; got != want {
+		if got := newNode(n).answersProbes; got != want {
 			t.Errorf("answersProbes = %t for %+v and %+v", got, n.Status.Addresses, n.Status.Conditions)
 		}
 	}

@@ -10,55 +10,56 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// A removedEndpoint is an address that no endpoint has any more.
+// A removedEndpoint is an address that no longer belongs to any endpoint.
 type removedEndpoint struct {
 	addr netip.Addr
-	dead bool // its Pod is gone, or about to be, and not only withdrawn from a Service
-	lazy bool // no frontend has changed with it, so that it may wait for others
+	dead bool // its Pod is deleted or terminating, not just removed from a Service
+	lazy bool // no frontend changed, so the flush can be batched with later ones
 }
 
-// depart has connections to endpoints forgotten that are gone.
-func (t *DataPlane) depart(list ...removedEndpoint) {
-	for _, one := range list {
+// queueFlush schedules a conntrack flush for removed endpoints.
+func (t *DataPlane) queueFlush(list ...removedEndpoint) {
+	for _, e := range list {
 		select {
-		case t.flushes <- one:
-		default: // their connections end by themselves, in time
+		case t.flushes <- e:
+		default: // queue full; the connections time out eventually
 		}
 	}
 }
 
-// lead has the kernel told to whom a frontend leads, if it knows of others: whoever sends
-// datagrams without a pause would never notice that it is another. With mu held.
-func (t *DataPlane) lead(f loadbalancer.Frontend, to []netip.Addr) {
+// retarget records the new targets of a non-TCP frontend, so that conntrack entries for other
+// targets are flushed. Otherwise a client that keeps sending datagrams would stay on the old
+// target. The caller holds mu.
+func (t *DataPlane) retarget(f loadbalancer.Frontend, to []netip.Addr) {
 	if f.Protocol == loadbalancer.TCP {
 		return
 	}
-	t.led[f] = to
-	t.moved.Notify()
+	t.retargeted[f] = to
+	t.retargetSignal.Notify()
 }
 
-// leadAll does so for the frontends of a Service that lead to others than before. With mu
-// held.
-func (t *DataPlane) leadAll(s *service, now map[loadbalancer.Frontend]loadbalancer.Service) {
-	for f, one := range now {
-		switch was, there := s.fronts[f]; {
-		case there && slices.Equal(was.Endpoints, one.Endpoints):
-		case len(one.Endpoints) == 0:
-			t.lead(f, nil)
+// retargetChanged calls retarget for the frontends of a Service whose endpoints changed. The caller
+// holds mu.
+func (t *DataPlane) retargetChanged(s *service, frontends map[loadbalancer.Frontend]loadbalancer.Service) {
+	for f, svc := range frontends {
+		switch old, exists := s.frontends[f]; {
+		case exists && slices.Equal(old.Endpoints, svc.Endpoints):
+		case len(svc.Endpoints) == 0:
+			t.retarget(f, nil)
 		default:
-			t.lead(f, t.hosts(s))
+			t.retarget(f, t.hosts(s))
 		}
 	}
 }
 
-// hosts are the addresses of a Service's endpoints that answer, or that did and are to go:
-// also those that gossip doubts, which is no reason to tear anybody away.
+// hosts returns the addresses of a Service's serving and terminating endpoints. It includes those
+// on suspect nodes, because suspicion is no reason to break a connection.
 func (t *DataPlane) hosts(s *service) []netip.Addr {
 	var out []netip.Addr
 	for _, slice := range s.slices {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
-			if addr, ok := addrOf(e); ok && (t.serves(s, e) || isCompose(s) && !t.model.nodes[nodeName(e)].lost || isTrue(e.Conditions.Terminating)) {
+			if addr, ok := endpointAddr(e); ok && (t.serves(s, e) || isCompose(s) && !t.model.nodes[nodeName(e)].lost || isTrue(e.Conditions.Terminating)) {
 				out = append(out, addr)
 			}
 		}
@@ -66,58 +67,58 @@ func (t *DataPlane) hosts(s *service) []netip.Addr {
 	return out
 }
 
-// flushConntrack ends what the kernel knows of connections that lead nowhere: all of those to
-// endpoints that are dead, and by UDP, where nobody would ever notice, also those to others
-// that are gone, and those that an earlier target of a port has.
+// flushConntrack deletes stale conntrack entries. It deletes all entries for dead endpoints. For
+// UDP, where clients cannot detect a stale entry, it also deletes those for withdrawn endpoints and
+// for the previous targets of a port.
 func (t *DataPlane) flushConntrack(ctx context.Context) error {
 	var last time.Time
 	for {
-		gone, ok := t.gatherRemoved(ctx, last)
+		removed, ok := t.gatherRemoved(ctx, last)
 		if !ok {
 			return nil
 		}
 		last = time.Now()
 		t.mu.Lock()
-		gone = t.model.without(gone)
-		stale := loadbalancer.Stale{Led: maps.Clone(t.led)}
-		clear(t.led)
+		removed = t.model.dropInUse(removed)
+		stale := loadbalancer.Stale{Led: maps.Clone(t.retargeted)}
+		clear(t.retargeted)
 		t.mu.Unlock()
-		for _, one := range gone {
-			if one.dead {
-				stale.Gone = append(stale.Gone, one.addr)
+		for _, e := range removed {
+			if e.dead {
+				stale.Gone = append(stale.Gone, e.addr)
 			} else {
-				stale.UDP = append(stale.UDP, one.addr)
+				stale.UDP = append(stale.UDP, e.addr)
 			}
 		}
 		if _, err := t.cfg.Table.Forget(stale); err != nil {
-			t.log.Warn("cannot end connections that lead nowhere", "err", err)
+			t.log.Warn("failed to flush stale conntrack entries", "err", err)
 		}
 	}
 }
 
-// Each flush goes through all that the kernel tracks, which takes 10 ms or more, so removals gather.
+// A flush scans the whole conntrack table, which takes 10 ms or more, so removals are batched.
 const (
-	flushAfter     = 100 * time.Millisecond // the first removal
-	lazyFlushEvery = 2 * time.Second        // while Pods end one after the other, as those of Jobs do
+	flushDelay        = 100 * time.Millisecond // delay after the first removal
+	lazyFlushInterval = 2 * time.Second        // interval while Pods exit in succession, as in Jobs
 )
 
-// gatherRemoved waits until the flush after the last one is due, and returns the endpoints that were
-// removed meanwhile. ok is false when ctx has ended.
-func (t *DataPlane) gatherRemoved(ctx context.Context, last time.Time) (gone []removedEndpoint, ok bool) {
+// gatherRemoved waits until the next flush is due, and returns the endpoints that were removed in
+// the meantime. ok is false if ctx is canceled.
+func (t *DataPlane) gatherRemoved(ctx context.Context, last time.Time) (removed []removedEndpoint, ok bool) {
 	var due time.Time
 	var timeout <-chan time.Time
 	for {
-		wait := flushAfter
+		wait := flushDelay
 		select {
 		case <-ctx.Done():
 			return nil, false
 		case <-timeout:
-			return gone, true
-		case one := <-t.flushes:
-			if gone = append(gone, one); one.lazy {
-				wait = max(wait, time.Until(last.Add(lazyFlushEvery)))
+			return removed, true
+		case e := <-t.flushes:
+			if removed = append(removed, e); e.lazy {
+				wait = max(wait, time.Until(last.Add(lazyFlushInterval)))
 			}
-		case <-t.moved:
+		case <-t.retargetSignal:
 		}
 		if at := time.Now().Add(wait); due.IsZero() || at.Before(due) {
 			due, timeout = at, time.After(wait)

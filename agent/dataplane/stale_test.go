@@ -17,47 +17,47 @@ func TestDatagramsGoWhereAPortLeadsNow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		udp := corev1.ProtocolUDP
-		at := loadbalancer.Frontend{Protocol: loadbalancer.UDP, Port: 30514}
-		led := func(f loadbalancer.Frontend) func() any {
+		nodePort := loadbalancer.Frontend{Protocol: loadbalancer.UDP, Port: 30514}
+		targets := func(f loadbalancer.Frontend) func() any {
 			return func() any {
-				time.Sleep(2 * flushAfter)
-				to, known := w.table.Led()[f]
-				return fmt.Sprint(known, to)
+				time.Sleep(2 * flushDelay)
+				to, ok := w.table.Led()[f]
+				return fmt.Sprint(ok, to)
 			}
 		}
-		s, ends := web(), func(list ...end) object.Object {
+		s, udpSlice := web(), func(list ...testEndpoint) object.Object {
 			out := slice(list...)
 			out.Ports[0].Protocol = &udp
 			return out
 		}
-		w.put(s, ends(end{addr: "10.64.0.1", node: "n1"}))
-		w.eventually("before there is such a port", "false []", led(at))
+		w.put(s, udpSlice(testEndpoint{addr: "10.64.0.1", node: "n1"}))
+		w.eventually("before the UDP port exists", "false []", targets(nodePort))
 		s = web()
 		s.Spec.Ports[0].Protocol, s.Spec.Ports[0].NodePort = udp, 30514
 		w.put(s)
-		w.eventually("once there is", "true [10.64.0.1]", led(at))
-		w.put(ends(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.1.1", node: "n2"}, end{addr: "10.64.1.2", node: "n2", unready: true}))
-		w.eventually("with another", "true [10.64.0.1 10.64.1.1]", led(at))
+		w.eventually("after adding the UDP port", "true [10.64.0.1]", targets(nodePort))
+		w.put(udpSlice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}))
+		w.eventually("second endpoint is ready", "true [10.64.0.1 10.64.1.1]", targets(nodePort))
 		w.suspect("n2")
-		w.eventually("though one is doubted", "true [10.64.0.1 10.64.1.1]", led(at))
+		w.eventually("one node is suspect", "true [10.64.0.1 10.64.1.1]", targets(nodePort))
 		w.suspect()
-		w.put(ends(end{addr: "10.64.1.1", node: "n2", unready: true}))
-		w.eventually("with nobody", "true []", led(at))
+		w.put(udpSlice(testEndpoint{addr: "10.64.1.1", node: "n2", unready: true}))
+		w.eventually("no ready endpoints", "true []", targets(nodePort))
 		w.remove(s)
-		w.eventually("without the Service", "true []", led(at))
+		w.eventually("after deleting the Service", "true []", targets(nodePort))
 
-		p := onPorts("a", corev1.ContainerPort{HostPort: 5514, Protocol: udp})
+		p := podWithHostPorts("a", corev1.ContainerPort{HostPort: 5514, Protocol: udp})
 		host := loadbalancer.Frontend{Protocol: loadbalancer.UDP, Port: 5514}
-		if err := w.traffic.Admit(t.Context(), p, netip.MustParseAddr("10.64.0.5")); err != nil {
+		if err := w.dp.Admit(t.Context(), p, netip.MustParseAddr("10.64.0.5")); err != nil {
 			t.Fatal(err)
 		}
-		w.eventually("at a Pod's port", "true [10.64.0.5]", led(host))
-		if err := w.traffic.Dismiss(t.Context(), "a"); err != nil {
+		w.eventually("host port", "true [10.64.0.5]", targets(host))
+		if err := w.dp.Dismiss(t.Context(), "a"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * flushAfter)
-		if got := fmt.Sprint(w.buried()); got != "[{10.64.0.1 udp} {10.64.0.5 } {10.64.1.2 udp}]" {
-			t.Errorf("once the Pod is gone connections are forgotten to %s", got)
+		time.Sleep(2 * flushDelay)
+		if got := fmt.Sprint(w.flushed()); got != "[{10.64.0.1 udp} {10.64.0.5 } {10.64.1.2 udp}]" {
+			t.Errorf("after dismissing the Pod: unexpected flushed addresses %s", got)
 		}
 	})
 }
@@ -71,20 +71,20 @@ func TestPodsThatEndOneAfterTheOtherShareAFlush(t *testing.T) {
 			wait    time.Duration
 			flushed int
 		}{
-			{"the first", onPorts("a"), 2 * flushAfter, 1},
-			{"one soon after", onPorts("b"), 2 * flushAfter, 1},
-			{"one with a port of the machine", onPorts("c", corev1.ContainerPort{HostPort: 8080}), 2 * flushAfter, 3},
-			{"the last", onPorts("d"), lazyFlushEvery, 4},
+			{"the first Pod", podWithHostPorts("a"), 2 * flushDelay, 1},
+			{"a second Pod soon after", podWithHostPorts("b"), 2 * flushDelay, 1},
+			{"a Pod with a host port", podWithHostPorts("c", corev1.ContainerPort{HostPort: 8080}), 2 * flushDelay, 3},
+			{"the last Pod", podWithHostPorts("d"), lazyFlushInterval, 4},
 		} {
-			if err := w.traffic.Admit(t.Context(), step.pod, netip.MustParseAddr(fmt.Sprint("10.64.0.", i+1))); err != nil {
+			if err := w.dp.Admit(t.Context(), step.pod, netip.MustParseAddr(fmt.Sprint("10.64.0.", i+1))); err != nil {
 				t.Fatal(err)
 			}
-			if err := w.traffic.Dismiss(t.Context(), string(step.pod.UID)); err != nil {
+			if err := w.dp.Dismiss(t.Context(), string(step.pod.UID)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(step.wait)
 			if got := w.table.Buried(); len(got) != step.flushed {
-				t.Errorf("after %s connections are forgotten to %v, want %d addresses", step.name, got, step.flushed)
+				t.Errorf("after %s: got flushed addresses %v, want %d", step.name, got, step.flushed)
 			}
 		}
 	})

@@ -10,9 +10,9 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// Traffic is what has come to each Service through this machine, by all of its ports: from
-// this machine, from its Pods, and to its node ports. Services without a port of their own,
-// such as headless ones, are not in it.
+// Traffic returns each Service's connection counts on this node, summed over its ports. They cover
+// traffic from the node, from its Pods and to its node ports. Services without frontends, such as
+// headless ones, are omitted.
 func (t *DataPlane) Traffic(ctx context.Context) (map[state.Key]loadbalancer.Traffic, error) {
 	byPort, err := t.cfg.Table.Traffic(ctx)
 	if err != nil {
@@ -20,23 +20,23 @@ func (t *DataPlane) Traffic(ctx context.Context) (map[state.Key]loadbalancer.Tra
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.begun {
-		return nil, errors.New("the table of Services was not written yet")
+	if !t.initialized {
+		return nil, errors.New("the Service table has not been written yet")
 	}
 	out := map[state.Key]loadbalancer.Traffic{}
 	for key, s := range t.model.services {
-		for f := range s.fronts {
-			if one, counted := byPort[f]; counted {
+		for f := range s.frontends {
+			if traffic, counted := byPort[f]; counted {
 				sum := out[key]
-				out[key] = loadbalancer.Traffic{Begun: sum.Begun + one.Begun, Open: sum.Open + one.Open}
+				out[key] = loadbalancer.Traffic{Begun: sum.Begun + traffic.Begun, Open: sum.Open + traffic.Open}
 			}
 		}
 	}
 	return out, nil
 }
 
-// OpenByEndpoint counts the open connections that have come to some endpoints through this
-// machine, by any Service. Each of the addresses is in the answer.
+// OpenByEndpoint counts the open connections through this node to the given endpoints, across all
+// Services. The result has an entry for every address.
 func (t *DataPlane) OpenByEndpoint(ctx context.Context, addresses []string) (map[string]int64, error) {
 	open, err := t.cfg.Table.OpenByEndpoint(ctx)
 	if err != nil {
@@ -46,7 +46,7 @@ func (t *DataPlane) OpenByEndpoint(ctx context.Context, addresses []string) (map
 	for _, text := range addresses {
 		addr, err := netip.ParseAddr(text)
 		if err != nil {
-			return nil, fmt.Errorf("read the address of an endpoint: %w", err)
+			return nil, fmt.Errorf("parse endpoint address: %w", err)
 		}
 		out[text] = int64(open[addr]) //nolint:gosec // a count
 	}

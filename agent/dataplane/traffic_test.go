@@ -14,32 +14,32 @@ func TestWhatComesToAServiceCountsByAllItsPorts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(web())
-		w.eventually("behind its address", at(), w.behind(vip))
+		w.eventually("ClusterIP endpoints", at(), w.endpointsOf(vip))
 		w.table.Come(vip, 5, 2)
 		w.table.Come(port, 7, 1)
-		all, err := w.traffic.Traffic(t.Context())
+		all, err := w.dp.Traffic(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got := all[object.KeyOf(web())]; len(all) != 1 || got != (loadbalancer.Traffic{Begun: 12, Open: 3}) {
-			t.Errorf("it tells of %+v", all)
+			t.Errorf("got traffic %+v, want 12 started and 3 open connections", all)
 		}
 	})
 }
 
-// The leader tells an endpoint without connections from a node that does not count.
+// The leader must be able to distinguish an idle endpoint from a node that reports no counts.
 func TestAnIdleEndpointIsCountedToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(web())
-		w.eventually("behind its address", at(), w.behind(vip))
+		w.eventually("ClusterIP endpoints", at(), w.endpointsOf(vip))
 		w.table.Hold(map[netip.Addr]uint64{netip.MustParseAddr("10.64.0.2"): 3, netip.MustParseAddr("10.64.0.9"): 1})
-		got, err := w.traffic.OpenByEndpoint(t.Context(), []string{"10.64.0.2", "10.64.0.3"})
+		got, err := w.dp.OpenByEndpoint(t.Context(), []string{"10.64.0.2", "10.64.0.3"})
 		if want := map[string]int64{"10.64.0.2": 3, "10.64.0.3": 0}; err != nil || !maps.Equal(got, want) {
 			t.Errorf("got %v, %v; want %v", got, err, want)
 		}
-		if got, err := w.traffic.OpenByEndpoint(t.Context(), []string{"web"}); err == nil {
-			t.Errorf("a name is counted: %v", got)
+		if got, err := w.dp.OpenByEndpoint(t.Context(), []string{"web"}); err == nil {
+			t.Errorf("got %v for a hostname, want an error", got)
 		}
 	})
 }

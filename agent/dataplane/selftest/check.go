@@ -2,9 +2,10 @@ package selftest
 
 import "time"
 
-// A failure is confirmed when every probe was lost for minFailures rounds and for a timeout. The
-// rounds rule out packet loss and a stall of this agent; the timeout gives other nodes time to
-// apply a change. Local failures are confirmed first, so that peers learn of them and stay silent.
+// A failure is confirmed once every probe has been lost for both minFailures rounds and a timeout.
+// The rounds rule out packet loss and a stall of this agent; the timeout gives other nodes time to
+// apply a change. Local failures are confirmed first, so that peers learn of them and do not report
+// them too.
 const (
 	minFailures = 5
 
@@ -22,8 +23,8 @@ type check struct {
 
 	passedOnce bool
 	failures   int           // consecutive rounds
-	since      time.Time     // start of the first of them
-	failedFor  time.Duration // from since to the end of the last of them
+	since      time.Time     // start of the first failed round
+	failedFor  time.Duration // until the end of the last failed round
 }
 
 func (c *check) begin(timeout time.Duration) {

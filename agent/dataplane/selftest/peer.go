@@ -56,14 +56,15 @@ type peerState struct {
 	tunnelOnly     check
 	tunnelAnswered bool // in this round
 
-	size int // of a full-size probe: the Pod MTU, or less if a router has reported that
-	// While full-size probes are lost, the path MTU is at least passes, and presumably below lost.
-	passes, lost int
-	searched     []int // sizes sent in this round, ascending
+	size int // of a full-size probe: the Pod MTU, or a lower MTU reported by a router
+	// While full-size probes are lost, the path MTU is at least maxPassed and presumably below
+	// minLost.
+	maxPassed, minLost int
+	searched           []int // sizes sent in this round, ascending
 }
 
 func (p *peerState) resize(size int) {
-	p.size, p.passes, p.lost, p.searched = size, netprobe.MinSize, size, nil
+	p.size, p.maxPassed, p.minLost, p.searched = size, netprobe.MinSize, size, nil
 	p.full.reset()
 }
 
@@ -93,11 +94,11 @@ func (t *Tester) probePeer(p *peerState) {
 	})
 	p.searched = nil
 	if p.full.failing() {
-		p.searched = searchSizes(p.passes, p.lost)
+		p.searched = searchSizes(p.maxPassed, p.minLost)
 		for _, size := range p.searched {
 			t.transmit(netprobe.Probe{To: to, Size: size}, 1, func(r netprobe.Reply) {
 				if r.MTU == 0 {
-					p.passes = max(p.passes, size)
+					p.maxPassed = max(p.maxPassed, size)
 				}
 			})
 		}
@@ -107,11 +108,11 @@ func (t *Tester) probePeer(p *peerState) {
 // searchSteps is the number of sizes tried per round. Three rounds find any MTU up to 4 KiB.
 const searchSteps = 16
 
-// searchSizes returns evenly spaced sizes above passes, up to and including lost.
-func searchSizes(passes, lost int) []int {
+// searchSizes returns evenly spaced sizes above maxPassed, up to and including minLost.
+func searchSizes(maxPassed, minLost int) []int {
 	var sizes []int
 	for i := 1; i <= searchSteps; i++ {
-		sizes = append(sizes, passes+((lost-passes)*i+searchSteps-1)/searchSteps)
+		sizes = append(sizes, maxPassed+((minLost-maxPassed)*i+searchSteps-1)/searchSteps)
 	}
 	return slices.Compact(sizes)
 }
@@ -143,10 +144,10 @@ func (p *peerState) finish(alive func(string) bool) {
 		p.full.reset()
 	}
 
-	p.lost = p.size // also if every size has passed, because an earlier loss was accidental
+	p.minLost = p.size // also if every size has passed, because an earlier loss was accidental
 	if !p.full.failing() {
-		p.passes = netprobe.MinSize
-	} else if i := slices.IndexFunc(p.searched, func(size int) bool { return size > p.passes }); i >= 0 {
-		p.lost = p.searched[i]
+		p.maxPassed = netprobe.MinSize
+	} else if i := slices.IndexFunc(p.searched, func(size int) bool { return size > p.maxPassed }); i >= 0 {
+		p.minLost = p.searched[i]
 	}
 }

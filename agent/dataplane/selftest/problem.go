@@ -15,7 +15,7 @@ type Problem struct {
 	Reason   string   // of the Node condition
 	Text     string   // complete sentences
 	Peers    []string // the other nodes involved
-	Commands []string // that fix it on this node
+	Commands []string // commands that fix it on this node
 }
 
 // Hint returns the sentence that asks the user to run the commands on the node, or "".
@@ -40,7 +40,7 @@ type Verdict struct {
 	Message string
 }
 
-func verdictOf(node string, problems []Problem) Verdict {
+func newVerdict(node string, problems []Problem) Verdict {
 	if len(problems) == 0 {
 		return Verdict{Reason: core.ReasonSelfTestPassed}
 	}
@@ -145,7 +145,7 @@ func (t *Tester) smallMTU(failed func(*check) bool) []Problem {
 	var mtus []int
 	for _, p := range t.peers {
 		if failed(&p.full) && !failed(&p.small) {
-			names, mtus = append(names, p.Name), append(mtus, p.passes+overhead[p.Path])
+			names, mtus = append(names, p.Name), append(mtus, p.maxPassed+overhead[p.Path])
 		}
 	}
 	if len(names) == 0 {

@@ -43,19 +43,19 @@ type Prober interface {
 // Topology is what the node probes.
 type Topology struct {
 	Local   netprobe.Config
-	Service netip.Addr // is translated to the secondary namespace
+	Service netip.Addr // translated to the secondary namespace
 	Link    string     // the node's interface towards its peers
 	Peers   []Peer     // as returned by SelectPeers
 }
 
-// Config is what a Tester needs.
+// Config configures a Tester.
 type Config struct {
 	Node   string
 	Mode   core.PodNetworkMode // as configured
 	Prober Prober
 	// Topology returns the current topology, or nil until the node's network is set up.
 	Topology func() *Topology
-	// Alive reports whether gossip hears a peer.
+	// Alive reports whether gossip considers a peer alive.
 	Alive    func(peer string) bool
 	Firewall func() (firewall.Host, error)
 	// FallBack is called in each round in which VXLAN has proved to work where direct routing does
@@ -71,7 +71,7 @@ type Tester struct {
 	cfg    Config
 	checks chan chan []Problem // requests of Check
 
-	// These belong to Run.
+	// These fields are owned by Run.
 	topology          Topology
 	ready             bool  // Prober is set up for topology.Local
 	setupErr          error // of the last attempt
@@ -96,7 +96,7 @@ func New(cfg Config) *Tester {
 	return &Tester{cfg: cfg, checks: make(chan chan []Problem), inFlight: map[uint32]sentProbe{}}
 }
 
-// Run probes until ctx ends.
+// Run probes until ctx is canceled.
 func (t *Tester) Run(ctx context.Context) error {
 	defer t.cfg.Prober.Close()
 	timer := time.NewTimer(0)
@@ -110,14 +110,14 @@ func (t *Tester) Run(ctx context.Context) error {
 		case answer := <-t.checks:
 			answer <- t.checkNow(ctx)
 		}
-		t.judge()
+		t.updateVerdict()
 		t.send()
 		timer.Reset(t.interval())
 	}
 }
 
-// Check probes at once and returns the problems, without waiting until they are confirmed. It takes
-// 1.5 s if a probe fails.
+// Check probes immediately and returns the problems without waiting for confirmation. It takes 1.5
+// s if a probe fails.
 func (t *Tester) Check(ctx context.Context) ([]Problem, error) {
 	answer := make(chan []Problem, 1)
 	select {
@@ -267,8 +267,8 @@ func (t *Tester) transmit(probe netprobe.Probe, copies int, replied func(netprob
 	}
 }
 
-// judge reports the verdict if it has changed.
-func (t *Tester) judge() {
+// updateVerdict reports the verdict if it has changed.
+func (t *Tester) updateVerdict() {
 	problems := t.problems((*check).confirmed)
 	// After a restart the previous agent's verdict stands until this one has evidence.
 	if t.verdict == nil && len(problems) == 0 && slices.ContainsFunc(t.allChecks(), func(c *check) bool { return !c.passedOnce }) {
@@ -282,7 +282,7 @@ func (t *Tester) judge() {
 	t.mu.Lock()
 	t.results = results
 	t.mu.Unlock()
-	if v := verdictOf(t.cfg.Node, problems); t.verdict == nil || v != *t.verdict {
+	if v := newVerdict(t.cfg.Node, problems); t.verdict == nil || v != *t.verdict {
 		t.verdict = &v
 		t.cfg.Report(v)
 	}

@@ -30,7 +30,7 @@ type faults struct {
 	loss                   float64
 }
 
-// A network is the world around a Tester.
+// A network simulates the network around a Tester.
 type network struct {
 	*Tester
 
@@ -87,8 +87,8 @@ func (n *network) locked(f func()) {
 	f()
 }
 
-// pass lets d elapse under the faults, and returns the verdicts and fallbacks of that time.
-func (n *network) pass(d time.Duration, f faults) (verdicts []Verdict, fallbacks int) {
+// advance lets d elapse with the given faults, and returns the verdicts and fallbacks in that time.
+func (n *network) advance(d time.Duration, f faults) (verdicts []Verdict, fallbacks int) {
 	n.locked(func() { n.faults = f })
 	time.Sleep(d)
 	synctest.Wait()
@@ -145,10 +145,10 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 	t.Parallel()
 	const auto = core.PodNetworkAuto
 	tests := map[string]struct {
-		mode          core.PodNetworkMode
-		path          string
-		faults        faults
-		reason, words string
+		mode            core.PodNetworkMode
+		path            string
+		faults          faults
+		reason, message string
 	}{
 		"DNS":        {auto, PathDirect, faults{dns: true}, core.ReasonDNSBlocked, "Run as root on n1: ufw allow from 10.64.0.0/12 to 169.254.53.53 port 53"},
 		"forwarding": {auto, PathDirect, faults{forward: true}, core.ReasonForwardingBlocked, "forwarded packets. Run as root on n1: ufw route allow from 10.64.0.0/12 && ufw route allow to 10.64.0.0/12"},
@@ -172,16 +172,16 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 						n = start(t, tt.mode, tt.path, tt.faults)
 					} else {
 						n = start(t, tt.mode, tt.path, faults{})
-						n.pass(healthyFor, faults{})
+						n.advance(healthyFor, faults{})
 					}
-					got, _ := n.pass(25*time.Second, tt.faults)
-					if len(got) != 1 || !got[0].Failed || got[0].Reason != tt.reason || !strings.Contains(got[0].Message, tt.words) {
-						t.Fatalf("verdicts = %+v, want one %s with %q", got, tt.reason, tt.words)
+					got, _ := n.advance(25*time.Second, tt.faults)
+					if len(got) != 1 || !got[0].Failed || got[0].Reason != tt.reason || !strings.Contains(got[0].Message, tt.message) {
+						t.Fatalf("verdicts = %+v, want one %s with %q", got, tt.reason, tt.message)
 					}
-					if more, fallbacks := n.pass(10*time.Minute, tt.faults); len(more)+fallbacks > 0 {
+					if more, fallbacks := n.advance(10*time.Minute, tt.faults); len(more)+fallbacks > 0 {
 						t.Errorf("while nothing changed: verdicts %+v, %d fallbacks", more, fallbacks)
 					}
-					if got, _ := n.pass(10*time.Second, faults{}); len(got) != 1 || got[0].Failed {
+					if got, _ := n.advance(10*time.Second, faults{}); len(got) != 1 || got[0].Failed {
 						t.Errorf("verdicts after the repair = %+v, want one that passes", got)
 					}
 				})
@@ -193,8 +193,8 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 func TestNoFalseAlarm(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
-		faults faults
-		lasts  time.Duration
+		faults   faults
+		duration time.Duration
 	}{
 		"packet loss":        {faults{loss: 0.3}, time.Hour},
 		"peers are down":     {faults{peersDown: true}, time.Hour},
@@ -207,11 +207,11 @@ func TestNoFalseAlarm(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := start(t, core.PodNetworkAuto, PathDirect, faults{})
-				if got, _ := n.pass(time.Minute, faults{}); len(got) != 1 || got[0].Failed {
+				if got, _ := n.advance(time.Minute, faults{}); len(got) != 1 || got[0].Failed {
 					t.Fatalf("first verdicts = %+v, want one that passes", got)
 				}
-				during, fallbacks := n.pass(tt.lasts, tt.faults)
-				after, more := n.pass(time.Minute, faults{})
+				during, fallbacks := n.advance(tt.duration, tt.faults)
+				after, more := n.advance(time.Minute, faults{})
 				if len(during)+len(after)+fallbacks+more > 0 {
 					t.Errorf("verdicts %+v, then %+v; %d fallbacks", during, after, fallbacks+more)
 				}
@@ -224,8 +224,8 @@ func TestFallsBackBeforeItReportsAFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, core.PodNetworkAuto, PathDirect, faults{})
-		n.pass(time.Minute, faults{})
-		if verdicts, fallbacks := n.pass(12*time.Second, faults{direct: true}); fallbacks == 0 || len(verdicts) > 0 {
+		n.advance(time.Minute, faults{})
+		if verdicts, fallbacks := n.advance(12*time.Second, faults{direct: true}); fallbacks == 0 || len(verdicts) > 0 {
 			t.Errorf("%d fallbacks and verdicts %+v, want a fallback only", fallbacks, verdicts)
 		}
 	})
@@ -235,15 +235,15 @@ func TestCheckShowsThePresent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, core.PodNetworkAuto, PathDirect, faults{})
-		n.pass(time.Minute, faults{})
-		n.pass(0, faults{dns: true})
+		n.advance(time.Minute, faults{})
+		n.advance(0, faults{dns: true})
 		for range 3 {
 			if got, err := n.Check(t.Context()); err != nil || len(got) != 1 || got[0].Reason != core.ReasonDNSBlocked {
 				t.Errorf("Check() = %+v, %v; want %s", got, err, core.ReasonDNSBlocked)
 			}
 		}
-		if verdicts, _ := n.pass(0, faults{}); len(verdicts) > 0 {
-			t.Errorf("Check has hurried the verdict: %+v", verdicts)
+		if verdicts, _ := n.advance(0, faults{}); len(verdicts) > 0 {
+			t.Errorf("Check triggered an early verdict: %+v", verdicts)
 		}
 		if got, err := n.Check(t.Context()); err != nil || len(got) > 0 {
 			t.Errorf("Check() after the repair = %+v, %v", got, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// StatusConfig is what a Status needs.
+// StatusConfig configures a Status.
 type StatusConfig struct {
 	Mode core.PodNetworkMode // as configured
 	// Marker is the file whose existence records the fallback to VXLAN.
@@ -71,7 +71,8 @@ func (s *Status) FallBack(peer string) {
 	s.cfg.Logger.Warn("direct routing fails; falling back to VXLAN", "peer", peer)
 	s.cfg.Event(corev1.EventTypeWarning, "FellBackToVXLAN", message)
 	s.changed.Notify()
-	// Without the marker the next agent has to detect the fault again, which takes a few seconds.
+	// Without the marker, the next agent has to detect the failure again, which takes a few
+	// seconds.
 	if err := atomicfile.Write(s.cfg.Marker, []byte(message+"\n")); err != nil {
 		s.cfg.Logger.Warn("cannot record the fallback to VXLAN", "err", err)
 	}
@@ -118,5 +119,5 @@ func (s *Status) AddTo(status *corev1.NodeStatus) {
 	}
 }
 
-// Changed signals one receiver that AddTo has something new.
+// Changed signals a single receiver when the result of AddTo changes.
 func (s *Status) Changed() <-chan struct{} { return s.changed }

@@ -14,18 +14,18 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// local is a Pod of this machine with an address of its own.
-type local struct {
+// localPod is a Pod on this node that has its own address.
+type localPod struct {
 	loadbalancer.Pod
 	attachment
 	namespace string
 	labels    map[string]string
 	ports     map[string]loadbalancer.PortRange // by name
-	hostPorts map[loadbalancer.Frontend]uint16  // of this machine, to its own
+	hostPorts map[loadbalancer.Frontend]uint16  // host port to container port
 }
 
-func localOf(pod *corev1.Pod, addr netip.Addr) local {
-	l := local{
+func newLocalPod(pod *corev1.Pod, addr netip.Addr) localPod {
+	l := localPod{
 		Pod: loadbalancer.Pod{Addr: addr, Link: network.LinkName(string(pod.UID))}, namespace: pod.Namespace, labels: pod.Labels,
 		ports: map[string]loadbalancer.PortRange{}, hostPorts: map[loadbalancer.Frontend]uint16{}, attachment: attachmentOf(pod),
 	}
@@ -34,10 +34,10 @@ func localOf(pod *corev1.Pod, addr netip.Addr) local {
 			for _, p := range list[i].Ports {
 				number := uint16(p.ContainerPort) //nolint:gosec // validated
 				if p.Name != "" {
-					l.ports[p.Name] = loadbalancer.PortRange{Protocol: protocolOf(p.Protocol), First: number, Last: number}
+					l.ports[p.Name] = loadbalancer.PortRange{Protocol: toProtocol(p.Protocol), First: number, Last: number}
 				}
 				if p.HostPort > 0 {
-					f := loadbalancer.Frontend{Protocol: protocolOf(p.Protocol), Port: uint16(p.HostPort)} //nolint:gosec // validated
+					f := loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.HostPort)} //nolint:gosec // validated
 					if host, err := netip.ParseAddr(p.HostIP); err == nil && !host.IsUnspecified() {
 						f.Addr = host
 					}
@@ -49,27 +49,27 @@ func localOf(pod *corev1.Pod, addr netip.Addr) local {
 	return l
 }
 
-func (l local) same(o local) bool {
+func (l localPod) equal(o localPod) bool {
 	return l.Pod == o.Pod && l.namespace == o.namespace && maps.Equal(l.labels, o.labels) && maps.Equal(l.ports, o.ports) && maps.Equal(l.hostPorts, o.hostPorts) &&
 		l.attachment.equal(o.attachment)
 }
 
 // pods lists this node's Pods and probe namespaces.
 func (t *DataPlane) pods() []loadbalancer.Pod {
-	out := slices.Grow(t.probePods(), len(t.here))
-	for _, l := range t.here {
+	out := slices.Grow(t.probePods(), len(t.localPods))
+	for _, l := range t.localPods {
 		out = append(out, l.Pod)
 	}
 	slices.SortFunc(out, func(a, b loadbalancer.Pod) int { return a.Addr.Compare(b.Addr) })
 	return out
 }
 
-// hostPorts lead from ports of this machine to its Pods.
+// hostPorts returns the frontends that forward host ports to local Pods.
 func (t *DataPlane) hostPorts() map[loadbalancer.Frontend]loadbalancer.Service {
 	out := map[loadbalancer.Frontend]loadbalancer.Service{}
-	for _, l := range t.here {
+	for _, l := range t.localPods {
 		for f, port := range l.hostPorts {
-			if t.own(f) {
+			if t.isAgentPort(f) {
 				continue
 			}
 			out[f] = loadbalancer.Service{Endpoints: []netip.AddrPort{netip.AddrPortFrom(l.Addr, port)}, Keep: true}
@@ -78,8 +78,8 @@ func (t *DataPlane) hostPorts() map[loadbalancer.Frontend]loadbalancer.Service {
 	return out
 }
 
-// addrsIn are the addresses that a frontend leads to.
-func addrsIn(s loadbalancer.Service) []netip.Addr {
+// endpointAddrs returns the addresses of a frontend's endpoints.
+func endpointAddrs(s loadbalancer.Service) []netip.Addr {
 	var out []netip.Addr
 	for _, e := range s.Endpoints {
 		out = append(out, e.Addr())
@@ -87,32 +87,32 @@ func addrsIn(s loadbalancer.Service) []netip.Addr {
 	return out
 }
 
-// adopt takes in the Pods that an earlier agent has left: they stay on the network,
-// and under their policies, though they were not looked at yet.
+// adopt loads the sandboxes left by the previous agent, so that their Pods stay connected and
+// subject to their policies until they are synced.
 func (t *DataPlane) adopt(ctx context.Context) error {
-	left, err := t.cfg.Sandboxes(ctx)
+	sandboxes, err := t.cfg.Sandboxes(ctx)
 	if err != nil {
-		return fmt.Errorf("list the Pods that are here: %w", err)
+		return fmt.Errorf("list local sandboxes: %w", err)
 	}
 	known := map[string]*corev1.Pod{}
 	for _, row := range t.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(t.cfg.Node)) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
-			t.log.Error("object cannot be read", "key", row.Key, "err", err)
+			t.log.Error("failed to decode object", "key", row.Key, "err", err)
 			continue
 		}
 		known[row.UID] = pod
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, s := range left {
-		if _, there := t.here[s.Pod]; there || !s.Address.IsValid() {
+	for _, s := range sandboxes {
+		if _, ok := t.localPods[s.Pod]; ok || !s.Address.IsValid() {
 			continue
 		}
 		if pod := known[s.Pod]; pod != nil {
-			t.here[s.Pod] = localOf(pod, s.Address)
+			t.localPods[s.Pod] = newLocalPod(pod, s.Address)
 		} else {
-			t.here[s.Pod] = local{Pod: loadbalancer.Pod{Addr: s.Address, Link: network.LinkName(s.Pod)}, namespace: s.Namespace}
+			t.localPods[s.Pod] = localPod{Pod: loadbalancer.Pod{Addr: s.Address, Link: network.LinkName(s.Pod)}, namespace: s.Namespace}
 		}
 	}
 	return nil

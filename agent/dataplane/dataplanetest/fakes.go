@@ -1,5 +1,5 @@
-// Package dataplanetest has a kernel's part of the network in memory, for machines
-// that are simulated and for tests of what is told to it.
+// Package dataplanetest provides in-memory fakes of the kernel's networking state, for simulated
+// nodes and for tests of the data plane.
 package dataplanetest
 
 import (
@@ -15,18 +15,18 @@ import (
 	"github.com/skein-dev/skein/runtime/overlay"
 )
 
-// A Table is a table of Services in memory.
+// A Table is an in-memory Service table.
 type Table struct {
 	mu      sync.Mutex
 	cfg     loadbalancer.Config
-	buried  []Burial
-	come    map[loadbalancer.Frontend]loadbalancer.Traffic
+	flushes []Burial
+	traffic map[loadbalancer.Frontend]loadbalancer.Traffic
 	open    map[netip.Addr]uint64
-	led     map[loadbalancer.Frontend][]netip.Addr
-	changes int // how many were applied
+	targets map[loadbalancer.Frontend][]netip.Addr
+	changes int // number of Apply calls
 }
 
-// Set takes in the whole.
+// Set replaces the entire contents.
 func (t *Table) Set(ctx context.Context, cfg loadbalancer.Config) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -35,7 +35,7 @@ func (t *Table) Set(ctx context.Context, cfg loadbalancer.Config) error {
 	return ctx.Err()
 }
 
-// Apply takes in a change.
+// Apply applies an incremental change.
 func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -71,14 +71,14 @@ func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	return ctx.Err()
 }
 
-// Changes counts what was applied.
+// Changes returns the number of Apply calls.
 func (t *Table) Changes() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.changes
 }
 
-// Config is what it is by now.
+// Config returns the current configuration.
 func (t *Table) Config() loadbalancer.Config {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -87,94 +87,94 @@ func (t *Table) Config() loadbalancer.Config {
 	return out
 }
 
-// Repair finds nothing wrong.
+// Repair never repairs anything.
 func (*Table) Repair(ctx context.Context) (bool, error) { return false, ctx.Err() }
 
-// Watch sees nobody else.
+// Watch blocks until ctx is canceled and reports no external changes.
 func (*Table) Watch(ctx context.Context, _ func()) error {
 	<-ctx.Done()
 	return nil
 }
 
-// Check finds nothing wrong.
+// Check reports no problems.
 func (*Table) Check(ctx context.Context) ([]string, error) { return nil, ctx.Err() }
 
-// A Burial is an endpoint whose connections were forgotten, all or those by UDP.
+// A Flush records that an endpoint's conntrack entries were deleted, either all or only UDP.
 type Burial struct {
 	Addr netip.Addr
-	Only string // the protocol; empty: all
+	Only string // protocol, or empty for all
 }
 
-// Forget notes who is gone.
+// Forget records the stale endpoints.
 func (t *Table) Forget(s loadbalancer.Stale) (uint, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, addr := range s.Gone {
-		t.buried = append(t.buried, Burial{Addr: addr})
+		t.flushes = append(t.flushes, Burial{Addr: addr})
 	}
 	for _, addr := range s.UDP {
-		t.buried = append(t.buried, Burial{addr, loadbalancer.UDP.String()})
+		t.flushes = append(t.flushes, Burial{addr, loadbalancer.UDP.String()})
 	}
-	if t.led == nil {
-		t.led = map[loadbalancer.Frontend][]netip.Addr{}
+	if t.targets == nil {
+		t.targets = map[loadbalancer.Frontend][]netip.Addr{}
 	}
-	maps.Copy(t.led, s.Led)
+	maps.Copy(t.targets, s.Led)
 	return 0, nil
 }
 
-// Come has connections come to a frontend.
-func (t *Table) Come(f loadbalancer.Frontend, begun, open uint64) {
+// AddTraffic adds to a frontend's count of started connections and sets its open connections.
+func (t *Table) Come(f loadbalancer.Frontend, started, open uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.come == nil {
-		t.come = map[loadbalancer.Frontend]loadbalancer.Traffic{}
+	if t.traffic == nil {
+		t.traffic = map[loadbalancer.Frontend]loadbalancer.Traffic{}
 	}
-	t.come[f] = loadbalancer.Traffic{Begun: t.come[f].Begun + begun, Open: open}
+	t.traffic[f] = loadbalancer.Traffic{Begun: t.traffic[f].Begun + started, Open: open}
 }
 
-// Traffic tells what has come to each frontend.
+// Traffic returns the connection counts of each frontend.
 func (t *Table) Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := map[loadbalancer.Frontend]loadbalancer.Traffic{}
 	for f := range t.cfg.Frontends {
-		out[f] = t.come[f]
+		out[f] = t.traffic[f]
 	}
 	return out, ctx.Err()
 }
 
-// Hold has endpoints hold open connections.
+// SetOpen sets the number of open connections per endpoint.
 func (t *Table) Hold(open map[netip.Addr]uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open = maps.Clone(open)
 }
 
-// OpenByEndpoint tells what endpoints hold.
+// OpenByEndpoint returns the counts passed to SetOpen.
 func (t *Table) OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.open), ctx.Err()
 }
 
-// Buried are the endpoints that were forgotten.
+// Flushes returns the endpoints passed to Forget.
 func (t *Table) Buried() []Burial {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return append([]Burial(nil), t.buried...)
+	return append([]Burial(nil), t.flushes...)
 }
 
-// Led tells to whom frontends led when connections of theirs were last forgotten.
+// Targets returns each frontend's endpoints as of its last flush.
 func (t *Table) Led() map[loadbalancer.Frontend][]netip.Addr {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return maps.Clone(t.led)
+	return maps.Clone(t.targets)
 }
 
-// Returns says that answers are handed back.
+// Returns reports that return-path routing is supported.
 func (*Table) Returns() bool { return true }
 
-// Remove forgets all.
+// Remove clears the configuration.
 func (t *Table) Remove() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -182,7 +182,7 @@ func (t *Table) Remove() error {
 	return nil
 }
 
-// Remove forgets all.
+// Remove clears the configuration.
 func (f *Fabric) Remove() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -190,13 +190,13 @@ func (f *Fabric) Remove() error {
 	return nil
 }
 
-// A Overlay is the ways to other machines in memory.
+// A Fabric is an in-memory set of routes to other nodes.
 type Fabric struct {
 	mu  sync.Mutex
 	cfg overlay.Config
 }
 
-// Set takes them in.
+// Set records the configuration.
 func (f *Fabric) Set(ctx context.Context, cfg overlay.Config) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -204,23 +204,23 @@ func (f *Fabric) Set(ctx context.Context, cfg overlay.Config) error {
 	return ctx.Err()
 }
 
-// Config is what they are by now.
+// Config returns the current configuration.
 func (f *Fabric) Config() overlay.Config {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.cfg
 }
 
-// Watch sees no change.
+// Watch blocks until ctx is canceled and reports no changes.
 func (*Fabric) Watch(ctx context.Context, _ func()) error {
 	<-ctx.Done()
 	return nil
 }
 
-// Check finds nothing wrong.
+// Check reports no problems.
 func (*Fabric) Check(ctx context.Context) ([]string, error) { return nil, ctx.Err() }
 
-// Path is direct unless the peer is configured for the tunnel.
+// Path returns "direct", or "vxlan" if the peer is configured to use the tunnel.
 func (f *Fabric) Path(peer string) (kind, via string) {
 	if slices.ContainsFunc(f.Config().Peers, func(p overlay.Peer) bool { return p.Name == peer && p.Tunnel }) {
 		return "vxlan", ""
@@ -231,7 +231,7 @@ func (f *Fabric) Path(peer string) (kind, via string) {
 // Link returns a typical interface name.
 func (*Fabric) Link() string { return "eth0" }
 
-// Origins knows each peer by a link of its own.
+// Origins returns a distinct link-layer address for each peer.
 func (f *Fabric) Origins() []overlay.Origin {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -244,7 +244,7 @@ func (f *Fabric) Origins() []overlay.Origin {
 	return out
 }
 
-// MTU is Ethernet's, less the VXLAN headers if a peer uses the tunnel.
+// MTU returns the Ethernet MTU, less the VXLAN headers if any peer uses the tunnel.
 func (f *Fabric) MTU() int {
 	if slices.ContainsFunc(f.Config().Peers, func(p overlay.Peer) bool { return p.Tunnel }) {
 		return 1450
@@ -252,7 +252,7 @@ func (f *Fabric) MTU() int {
 	return 1500
 }
 
-// A Names is names in memory, that nobody can ask for.
+// Names is an in-memory DNS table that serves no queries.
 type Names struct {
 	mu      sync.Mutex
 	all     map[string]dns.Entry
@@ -273,31 +273,31 @@ func (n *Names) Clients() map[netip.Addr]dns.Client {
 	return n.clients
 }
 
-// Set takes in the whole.
+// Set replaces the entire contents.
 func (n *Names) Set(all map[string]dns.Entry) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.all = maps.Clone(all)
 }
 
-// Apply takes in a change.
-func (n *Names) Apply(put map[string]dns.Entry, gone []string) {
+// Apply applies an incremental change.
+func (n *Names) Apply(put map[string]dns.Entry, removed []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, key := range gone {
+	for _, key := range removed {
 		delete(n.all, key)
 	}
 	maps.Copy(n.all, put)
 }
 
-// Entries are what they are by now.
+// Entries returns the current entries.
 func (n *Names) Entries() map[string]dns.Entry {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return maps.Clone(n.all)
 }
 
-// Run waits.
+// Run blocks until ctx is canceled.
 func (*Names) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil

@@ -15,23 +15,23 @@ func TestAPodWhoseLinkIsTornIsMadeWhole(t *testing.T) {
 		w := newWorld(t)
 		synctest.Wait()
 		for uid, addr := range map[string]string{"a": "10.64.0.1", "b": "10.64.0.2"} {
-			if err := w.traffic.Admit(t.Context(), pod(uid, nil), netip.MustParseAddr(addr)); err != nil {
+			if err := w.dp.Admit(t.Context(), pod(uid, nil), netip.MustParseAddr(addr)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for _, tt := range []struct {
-			torn loadbalancer.Pod
-			want []string
+			broken loadbalancer.Pod
+			want   []string
 		}{
 			{loadbalancer.Pod{Link: network.LinkName("a")}, []string{"a"}},
 			{loadbalancer.Pod{Addr: netip.MustParseAddr("10.64.0.2")}, []string{"b"}},
-			{loadbalancer.Pod{Link: network.LinkName("nobody")}, nil},
+			{loadbalancer.Pod{Link: network.LinkName("unknown")}, nil},
 		} {
-			w.woken = nil
-			w.torn <- tt.torn
+			w.repaired = nil
+			w.brokenLinks <- tt.broken
 			synctest.Wait()
-			if !slices.Equal(w.woken, tt.want) {
-				t.Errorf("for %v looked at are %v, want %v", tt.torn, w.woken, tt.want)
+			if !slices.Equal(w.repaired, tt.want) {
+				t.Errorf("broken link %v: got repairs for %v, want %v", tt.broken, w.repaired, tt.want)
 			}
 		}
 	})

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// stated is an EndpointSlice that a person has written.
-func stated(addrs ...string) *discoveryv1.EndpointSlice {
+// manualSlice returns a user-managed EndpointSlice.
+func manualSlice(addrs ...string) *discoveryv1.EndpointSlice {
 	s := slice()
 	s.OwnerReferences = nil
 	for _, a := range addrs {
@@ -27,27 +27,27 @@ func TestAServiceWithoutASelectorLeadsToStatedEndpoints(t *testing.T) {
 		w := newWorld(t)
 		svc := web()
 		svc.Spec.Selector = nil
-		w.put(svc, stated("198.51.100.7", "198.51.100.8"))
-		w.eventually("behind its address", at("198.51.100.7", "198.51.100.8"), w.behind(vip))
-		w.eventually("behind its node port", at("198.51.100.7", "198.51.100.8"), w.behind(port))
+		w.put(svc, manualSlice("198.51.100.7", "198.51.100.8"))
+		w.eventually("ClusterIP endpoints", at("198.51.100.7", "198.51.100.8"), w.endpointsOf(vip))
+		w.eventually("node port endpoints", at("198.51.100.7", "198.51.100.8"), w.endpointsOf(port))
 
-		w.put(aNode("n2", "198.51.100.8", "10.64.1.0/24"))
-		w.eventually("without what has become a node", at("198.51.100.7"), w.behind(vip))
+		w.put(testNode("n2", "198.51.100.8", "10.64.1.0/24"))
+		w.eventually("address now belongs to a node", at("198.51.100.7"), w.endpointsOf(vip))
 
-		pods := stated("198.51.100.7", "10.64.1.4", "10.64.1.5")
+		pods := manualSlice("198.51.100.7", "10.64.1.4", "10.64.1.5")
 		networking.SetPodAddresses(pods, []string{"10.64.1.5"})
 		w.put(pods)
-		w.eventually("with the Pod of its own namespace alone", at("10.64.1.5", "198.51.100.7"), w.behind(vip))
+		w.eventually("only Pod addresses from the same namespace", at("10.64.1.5", "198.51.100.7"), w.endpointsOf(vip))
 
 		headless := svc.DeepCopy()
 		headless.Name, headless.Spec.Type, headless.Spec.ClusterIP, headless.Spec.Ports = "all", corev1.ServiceTypeClusterIP, corev1.ClusterIPNone, nil
-		named := stated("198.51.100.7", "198.51.100.9")
+		named := manualSlice("198.51.100.7", "198.51.100.9")
 		host := "db-0"
 		named.Name, named.Labels[object.LabelServiceName], named.Endpoints[1].Hostname = "all-1", "all", &host
 		w.put(headless, named)
-		w.eventually("in the name of a headless one", "[198.51.100.7 198.51.100.9]", func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs })
+		w.eventually("DNS addresses of a headless Service", "[198.51.100.7 198.51.100.9]", func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs })
 
 		w.put(web())
-		w.eventually("once it selects Pods", at(), w.behind(vip))
+		w.eventually("after adding a selector", at(), w.endpointsOf(vip))
 	})
 }

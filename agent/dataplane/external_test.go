@@ -18,8 +18,8 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// outer are the ports by which clients outside come, and where they lead.
-func (w *world) outer() any {
+// externalFrontends formats the frontends for external clients, with their endpoints.
+func (w *world) externalFrontends() any {
 	var out []string
 	for f, s := range w.table.Config().Frontends {
 		if s.Outside || f.Addr.IsValid() && !object.ServiceRange.Contains(f.Addr) {
@@ -29,7 +29,7 @@ func (w *world) outer() any {
 	return strings.Join(slices.Sorted(slices.Values(out)), ", ")
 }
 
-func balanced(addrs ...string) *corev1.Service {
+func loadBalancerService(addrs ...string) *corev1.Service {
 	s := web()
 	s.Spec.Type = corev1.ServiceTypeLoadBalancer
 	s.Spec.Ports[0].NodePort = 0
@@ -43,73 +43,73 @@ func balanced(addrs ...string) *corev1.Service {
 func TestAServiceIsOpenToClientsOutside(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.put(balanced(), slice(end{addr: "10.64.0.5", node: "n1"}, end{addr: "10.64.1.5", node: "n2"}))
+		w.put(loadBalancerService(), slice(testEndpoint{addr: "10.64.0.5", node: "n1"}, testEndpoint{addr: "10.64.1.5", node: "n2"}))
 		all := "[10.64.0.5:8080 10.64.1.5:8080]"
-		w.eventually("at this node's addresses", "invalid IP 80 "+all+"[] false", w.outer)
+		w.eventually("on this node's addresses", "invalid IP 80 "+all+"[] false", w.externalFrontends)
 
-		w.put(balanced("192.0.2.1", "192.0.2.2"))
-		w.eventually("and at other nodes', the short way", "192.0.2.2 80 "+all+"[] false, invalid IP 80 "+all+"[] false", w.outer)
+		w.put(loadBalancerService("192.0.2.1", "192.0.2.2"))
+		w.eventually("shortcut for other nodes' addresses", "192.0.2.2 80 "+all+"[] false, invalid IP 80 "+all+"[] false", w.externalFrontends)
 
-		s := balanced("192.0.2.1")
+		s := loadBalancerService("192.0.2.1")
 		s.Spec.ExternalTrafficPolicy, s.Spec.LoadBalancerSourceRanges = corev1.ServiceExternalTrafficPolicyLocal, []string{" 203.0.113.7/24"}
 		w.put(s)
-		w.eventually("to Pods of this node alone, and for some", "invalid IP 80 [10.64.0.5:8080][203.0.113.0/24] true", w.outer)
+		w.eventually("Local policy with source ranges", "invalid IP 80 [10.64.0.5:8080][203.0.113.0/24] true", w.externalFrontends)
 
 		class := "example.com/other"
-		s = balanced()
+		s = loadBalancerService()
 		s.Spec.LoadBalancerClass = &class
 		w.put(s)
-		w.eventually("not where another program sees to it", "", w.outer)
+		w.eventually("foreign load balancer class", "", w.externalFrontends)
 	})
 }
 
 func TestAProgramKeepsItsPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		node := aNode("n1", "192.0.2.1", "10.64.0.0/24")
+		node := testNode("n1", "192.0.2.1", "10.64.0.0/24")
 		taken := networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: "nginx"}.Address()
 		node.Status.Addresses = []corev1.NodeAddress{taken}
-		w.put(node, balanced(), slice(end{addr: "10.64.0.5", node: "n1"}))
-		w.eventually("a program was there first", "", w.outer)
-		w.put(aNode("n1", "192.0.2.1", "10.64.0.0/24"))
+		w.put(node, loadBalancerService(), slice(testEndpoint{addr: "10.64.0.5", node: "n1"}))
+		w.eventually("process had the port first", "", w.externalFrontends)
+		w.put(testNode("n1", "192.0.2.1", "10.64.0.0/24"))
 		open := "invalid IP 80 [10.64.0.5:8080][] false"
-		w.eventually("it has ended", open, w.outer)
-		w.put(balanced("192.0.2.1"))
+		w.eventually("process exited", open, w.externalFrontends)
+		w.put(loadBalancerService("192.0.2.1"))
 		w.put(node)
-		w.eventually("the Service was there first", open, w.outer)
-		node = aNode("n1", "192.0.2.1", "10.64.0.0/24")
+		w.eventually("Service had the port first", open, w.externalFrontends)
+		node = testNode("n1", "192.0.2.1", "10.64.0.0/24")
 		node.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""}
 		w.put(node)
-		w.eventually("the node lets nobody in", "", w.outer)
+		w.eventually("node is excluded from load balancers", "", w.externalFrontends)
 	})
 }
 
 func TestAHostPortOfAServiceIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.put(balanced())
+		w.put(loadBalancerService())
 		synctest.Wait()
 		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}}}}}
 		pod.UID = "p"
-		if err := w.traffic.Vacant(pod); err == nil || !strings.Contains(err.Error(), "service default/web") {
-			t.Errorf("got %v", err)
+		if err := w.dp.Vacant(pod); err == nil || !strings.Contains(err.Error(), "Service default/web") {
+			t.Errorf("got %v, want a conflict with the Service", err)
 		}
 		w.remove(web())
 		synctest.Wait()
-		if err := w.traffic.Vacant(pod); err != nil {
-			t.Errorf("once the Service is gone: %v", err)
+		if err := w.dp.Vacant(pod); err != nil {
+			t.Errorf("after deleting the Service: %v", err)
 		}
-		if err := w.traffic.Admit(t.Context(), pod, netip.MustParseAddr("10.64.0.9")); err != nil {
+		if err := w.dp.Admit(t.Context(), pod, netip.MustParseAddr("10.64.0.9")); err != nil {
 			t.Fatal(err)
 		}
-		w.put(balanced()) // by a leader that had not heard of the Pod
+		w.put(loadBalancerService()) // as if created by a leader that had not seen the Pod
 		synctest.Wait()
-		if err := w.traffic.Dismiss(t.Context(), "p"); err != nil {
+		if err := w.dp.Dismiss(t.Context(), "p"); err != nil {
 			t.Fatal(err)
 		}
 		f := loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 80}
-		if _, there := w.table.Config().Frontends[f]; !there {
-			t.Errorf("the port went with the Pod: %v", slices.Collect(maps.Keys(w.table.Config().Frontends)))
+		if _, ok := w.table.Config().Frontends[f]; !ok {
+			t.Errorf("Service frontend was removed with the Pod: %v", slices.Collect(maps.Keys(w.table.Config().Frontends)))
 		}
 	})
 }
@@ -117,13 +117,13 @@ func TestAHostPortOfAServiceIsRefused(t *testing.T) {
 func TestAnswersAreHandedBackToNodesThatTakeThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		other, third := aNode("n2", "192.0.2.2", "10.64.1.0/24"), aNode("n3", "192.0.2.3", "10.64.2.0/24")
+		other, third := testNode("n2", "192.0.2.2", "10.64.1.0/24"), testNode("n3", "192.0.2.3", "10.64.2.0/24")
 		other.Status.Addresses = []corev1.NodeAddress{{Type: networking.AddressReturn, Address: "10.64.1.0"}}
 		w.put(other, third)
 		w.eventually("peers", "[{10.64.1.0 [[2 0 192 0 2 2]] [10.64.1.0/24]} {10.64.2.0 [[2 0 192 0 2 3]] []}]", func() any { return w.table.Config().Peers })
 		want := []corev1.NodeAddress{{Type: networking.AddressReturn, Address: "10.64.0.0"}}
-		if got := w.traffic.NodeAddresses(); !slices.Equal(got, want) {
-			t.Errorf("this node says %v, want %v", got, want)
+		if got := w.dp.NodeAddresses(); !slices.Equal(got, want) {
+			t.Errorf("got node addresses %v, want %v", got, want)
 		}
 	})
 }
@@ -136,20 +136,20 @@ func TestAProgramThatListensIsNamedByItsPod(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.commit(pod)
-		w.traffic.cfg.Listeners = func(...netip.Addr) ([]network.Listening, error) {
+		w.dp.cfg.Listeners = func(...netip.Addr) ([]network.Listening, error) {
 			return []network.Listening{
 				{Protocol: uint8(loadbalancer.TCP), Port: 22, Program: "sshd", Cgroup: "/system.slice/ssh.service"},
 				{Protocol: uint8(loadbalancer.TCP), Port: 80, Program: "demo", Cgroup: "/skein/u-1/main.1"},
 			}, nil
 		}
 		var got []string
-		for _, a := range w.traffic.NodeAddresses() {
+		for _, a := range w.dp.NodeAddresses() {
 			if a.Type == networking.AddressListener {
 				got = append(got, a.Address)
 			}
 		}
 		if want := []string{"22/TCP sshd", "80/TCP pod shop/proxy"}; !slices.Equal(got, want) {
-			t.Errorf("this node says %q, want %q", got, want)
+			t.Errorf("got listeners %q, want %q", got, want)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestAProgramThatListensIsNamedByItsPod(t *testing.T) {
 func TestSourceRangesApplyToTheNodePort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		s := balanced()
+		s := loadBalancerService()
 		s.Spec.Ports[0].NodePort, s.Spec.LoadBalancerSourceRanges = 30080, []string{"203.0.113.0/24"}
 		w.put(s)
 		w.eventually("the node port is restricted", "[203.0.113.0/24]", func() any {

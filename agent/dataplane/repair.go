@@ -1,0 +1,81 @@
+package dataplane
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+)
+
+// repairInterval is how often the kernel state is compared with the desired state when no change is
+// reported.
+const (
+	repairInterval      = time.Minute
+	repairRetryInterval = time.Second // after a failure
+)
+
+// repairLoop reverts changes that other programs make to the kernel state.
+func (t *DataPlane) repairLoop(ctx context.Context, changed <-chan struct{}) error {
+	timer := time.NewTimer(repairRetryInterval)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+			t.floating.reannounce()
+		case <-t.mtuChanged:
+			t.repairPods("", netip.Addr{}) // preparing a sandbox again applies the MTU
+			continue
+		case <-timer.C:
+		}
+		wait := repairInterval
+		t.mu.Lock()
+		if !t.initialized {
+			t.initialize(ctx)
+			wait = repairRetryInterval
+		} else {
+			t.setOverlay(ctx)
+			if repaired, err := t.cfg.Table.Repair(ctx); err != nil && ctx.Err() == nil {
+				t.log.Error("failed to repair Service table", "err", err)
+				wait = repairRetryInterval
+			} else if repaired {
+				t.log.Warn("Service table was modified externally; rewrote it")
+			}
+			if peers := t.returnPeers(); !samePeers(peers, t.peers) {
+				t.peers = peers
+				t.change(ctx, &loadbalancer.Change{Peers: &peers}, nil)
+			}
+			if tunnels := t.tunneled(); !slices.Equal(tunnels, t.tunnels) {
+				t.tunnels = tunnels
+				t.change(ctx, &loadbalancer.Change{Tunneled: &tunnels}, nil)
+			}
+			t.updateTopology()
+		}
+		t.mu.Unlock()
+		timer.Reset(wait)
+	}
+}
+
+// watchLinks requests a repair of local Pods whose links are changed by another program.
+func (t *DataPlane) watchLinks(ctx context.Context, _ func()) error {
+	return t.cfg.Links(ctx, t.repairPods)
+}
+
+// repairPods requests a repair of the Pods with the given link or address, or of all Pods if
+// neither is set.
+func (t *DataPlane) repairPods(link string, addr netip.Addr) {
+	var uids []string
+	t.mu.Lock()
+	for uid, l := range t.localPods {
+		if l.Link == link || l.Addr == addr || link == "" && !addr.IsValid() {
+			uids = append(uids, uid)
+		}
+	}
+	t.mu.Unlock()
+	for _, uid := range uids {
+		t.cfg.Torn(uid)
+	}
+}
