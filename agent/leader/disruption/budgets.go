@@ -1,5 +1,5 @@
-// Package disruption owns evictions: it marks the Pods that are to leave their nodes, and
-// counts what PodDisruptionBudgets allow. Replacing marked Pods it leaves to their owners.
+// Package disruption manages evictions. It marks the Pods that must leave their nodes, and computes
+// how many disruptions each PodDisruptionBudget allows. The owners of marked Pods replace them.
 package disruption
 
 import (
@@ -23,36 +23,35 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A budget is a PodDisruptionBudget ready to be used. It is never modified.
+// A budget is a parsed PodDisruptionBudget. It is immutable.
 type budget struct {
-	key    state.Key
-	spec   policyv1.PodDisruptionBudgetSpec
-	match  labels.Selector
-	always bool // Pods that are not ready may always go
+	key                state.Key
+	spec               policyv1.PodDisruptionBudgetSpec
+	selector           labels.Selector
+	alwaysAllowUnready bool // unready Pods may always be evicted
 }
 
-func (b *budget) matches(p *cache.Pod) bool { return b.match.Matches(labels.Set(p.Labels)) }
+func (b *budget) matches(p *cache.Pod) bool { return b.selector.Matches(labels.Set(p.Labels)) }
 
-// A Controller keeps the status of PodDisruptionBudgets, and marks the Pods
-// that are to leave their nodes.
+// A Controller maintains the status of PodDisruptionBudgets and marks Pods for eviction.
 type Controller struct {
 	*controller.Term
 	owners    workload.Planners
-	stale     *reconcile.Queue[state.Key] // budgets whose status is to be looked at
+	stale     *reconcile.Queue[state.Key] // budgets whose status needs a sync
 	evictions *reconcile.Queue[state.Key]
 
-	// With the cache's lock held.
+	// These fields are guarded by the cache's lock.
 	budgets map[string]map[state.Key]*budget          // by namespace
-	Held    map[state.Key]heldWorkload                // those that a budget keeps from replacing Pods
+	Held    map[state.Key]heldWorkload                // workloads that a budget blocks from replacing Pods
 	drains  map[string]drainState                     // by node
-	tainted map[string]map[scheduling.Taint]time.Time // since when nodes have those that Pods leave for
-	evicted cache.Pods                                // Pods that are to leave
+	tainted map[string]map[scheduling.Taint]time.Time // when each NoExecute taint was first seen, by node
+	evicted cache.Pods                                // Pods marked for eviction
 }
 
-// A heldWorkload waits for a budget.
+// A heldWorkload is a workload that is blocked by a budget.
 type heldWorkload struct {
-	text string // of its Event
-	look func() // has it looked at again
+	message string // Event message
+	requeue func() // requeues the workload
 }
 
 func New(t *controller.Term, owners workload.Planners) *Controller {
@@ -81,66 +80,66 @@ func (d *Controller) budgetKeys() []state.Key {
 	d.Cache.Lock()
 	defer d.Cache.Unlock()
 	var keys []state.Key
-	for _, in := range d.budgets {
-		for key := range in {
+	for _, byKey := range d.budgets {
+		for key := range byKey {
 			keys = append(keys, key)
 		}
 	}
 	return keys
 }
 
-// Hold notes that a budget keeps a workload from replacing Pods, until release. It
-// answers whether that is new. The cache is locked.
-func (d *Controller) Hold(workload state.Key, text string, look func()) (news bool) {
-	news = d.Held[workload].text != text
-	d.Held[workload] = heldWorkload{text, look}
-	return news
+// Hold records that a budget blocks a workload from replacing Pods, until Release is called. It
+// reports whether the message changed. The caller must hold the cache's lock.
+func (d *Controller) Hold(workload state.Key, message string, requeue func()) (changed bool) {
+	changed = d.Held[workload].message != message
+	d.Held[workload] = heldWorkload{message, requeue}
+	return changed
 }
 
 func (d *Controller) Release(workload state.Key) { delete(d.Held, workload) }
 
-// putBudget hears of a PodDisruptionBudget; nil: it is gone.
+// putBudget handles a change to a PodDisruptionBudget. A nil row means that it was deleted.
 func (d *Controller) putBudget(key state.Key, row *state.Row) error {
-	d.stale.Add(key) // also whom one held that is gone may go on
+	d.stale.Add(key) // a deletion must also wake blocked workloads
 	if row == nil {
-		in := d.budgets[key.Namespace]
-		if delete(in, key); len(in) == 0 {
+		byKey := d.budgets[key.Namespace]
+		if delete(byKey, key); len(byKey) == 0 {
 			delete(d.budgets, key.Namespace)
 		}
 		return nil
 	}
-	full, err := object.Decode[policyv1.PodDisruptionBudget](row)
+	pdb, err := object.Decode[policyv1.PodDisruptionBudget](row)
 	if err != nil {
 		return err
 	}
-	b := &budget{key: row.Key, spec: full.Spec}
-	if b.match, err = metav1.LabelSelectorAsSelector(full.Spec.Selector); err != nil {
+	b := &budget{key: row.Key, spec: pdb.Spec}
+	if b.selector, err = metav1.LabelSelectorAsSelector(pdb.Spec.Selector); err != nil {
 		return fmt.Errorf("selector of %s: %w", row.Key, err)
 	}
-	b.always = full.Spec.UnhealthyPodEvictionPolicy != nil && *full.Spec.UnhealthyPodEvictionPolicy == policyv1.AlwaysAllow
-	in := d.budgets[row.Key.Namespace]
-	if in == nil {
-		in = map[state.Key]*budget{}
-		d.budgets[row.Key.Namespace] = in
+	b.alwaysAllowUnready = pdb.Spec.UnhealthyPodEvictionPolicy != nil && *pdb.Spec.UnhealthyPodEvictionPolicy == policyv1.AlwaysAllow
+	byKey := d.budgets[row.Key.Namespace]
+	if byKey == nil {
+		byKey = map[state.Key]*budget{}
+		d.budgets[row.Key.Namespace] = byKey
 	}
-	in[row.Key] = b
+	byKey[row.Key] = b
 	return nil
 }
 
-// MarkStale has the status of all budgets of a namespace looked at.
+// MarkStale queues a status sync for every budget in a namespace.
 func (d *Controller) MarkStale(namespace string) {
 	for key := range d.budgets[namespace] {
 		d.stale.Add(key)
 	}
 }
 
-// podChanged notes whom a change of a Pod concerns.
-func (d *Controller) podChanged(old, now *cache.Pod) {
-	for _, p := range []*cache.Pod{old, now} {
+// podChanged queues the budgets and evictions affected by a change to a Pod.
+func (d *Controller) podChanged(old, cur *cache.Pod) {
+	for _, p := range []*cache.Pod{old, cur} {
 		if p == nil {
 			continue
 		}
-		if _, leaves := d.drains[p.Node]; leaves || p.Evicted != "" || d.tainted[p.Node] != nil {
+		if _, draining := d.drains[p.Node]; draining || p.Evicted != "" || d.tainted[p.Node] != nil {
 			d.evictions.Add(controller.Everything)
 		}
 		for key, b := range d.budgets[p.Key.Namespace] {
@@ -152,19 +151,19 @@ func (d *Controller) podChanged(old, now *cache.Pod) {
 	if old != nil {
 		delete(d.evicted, old.Key)
 	}
-	if now != nil && now.Evicted != "" {
-		d.evicted[now.Key] = now
+	if cur != nil && cur.Evicted != "" {
+		d.evicted[cur.Key] = cur
 	}
 }
 
-// A budgetStatus is how the Pods of a budget are.
+// A budgetStatus holds the Pod counts of a budget.
 type budgetStatus struct{ expected, healthy, desired int }
 
-// allowed is how many healthy Pods may be taken away now.
+// allowed returns how many healthy Pods may be evicted now.
 func (s budgetStatus) allowed() int { return max(0, s.healthy-s.desired) }
 
-// budgetStatus counts the Pods of a budget. A workload is expected to have as many as it
-// asks for, whatever is there; of Pods without one those that are there count.
+// budgetStatus counts the Pods of a budget. The expected count is the desired replicas of each
+// workload, regardless of how many Pods exist, plus the active Pods that have no owner.
 func (d *Controller) budgetStatus(b *budget) budgetStatus {
 	var s budgetStatus
 	seen := map[state.Key]bool{}
@@ -188,32 +187,32 @@ func (d *Controller) budgetStatus(b *budget) budgetStatus {
 	return s
 }
 
-// An Allowance is what the budgets of a namespace still allow in one transaction.
+// An Allowance tracks the disruptions that a namespace's budgets still allow within one
+// transaction.
 type Allowance struct {
-	budgets map[state.Key]*budget
-	count   func(*budget) budgetStatus
-	left    map[*budget]budgetStatus
+	budgets   map[state.Key]*budget
+	count     func(*budget) budgetStatus
+	remaining map[*budget]budgetStatus
 }
 
-func (a *Allowance) of(b *budget) budgetStatus {
-	s, known := a.left[b]
-	if !known {
+func (a *Allowance) status(b *budget) budgetStatus {
+	s, ok := a.remaining[b]
+	if !ok {
 		s = a.count(b)
-		a.left[b] = s
+		a.remaining[b] = s
 	}
 	return s
 }
 
-// Against returns the budgets that keep a Pod from being taken away, in the order of
-// their names.
+// BlockedBy returns the sorted names of the budgets that block the eviction of p.
 func (a *Allowance) Against(p *cache.Pod) []string {
 	var out []string
 	for key, b := range a.budgets {
 		if !b.matches(p) {
 			continue
 		}
-		s := a.of(b)
-		if p.Ready && s.allowed() == 0 || !p.Ready && !b.always && s.healthy < s.desired {
+		s := a.status(b)
+		if p.Ready && s.allowed() == 0 || !p.Ready && !b.alwaysAllowUnready && s.healthy < s.desired {
 			out = append(out, key.Name)
 		}
 	}
@@ -221,52 +220,51 @@ func (a *Allowance) Against(p *cache.Pod) []string {
 	return out
 }
 
-// Never tells whether a budget would keep a Pod though all were healthy.
+// NeverAllows reports whether a budget would block the eviction of p even if all Pods were healthy.
 func (a *Allowance) Never(p *cache.Pod) bool {
 	for _, b := range a.budgets {
-		if s := a.of(b); b.matches(p) && s.desired >= s.expected {
+		if s := a.status(b); b.matches(p) && s.desired >= s.expected {
 			return true
 		}
 	}
 	return false
 }
 
-// Spend counts a Pod as taken away.
+// Spend counts p as evicted.
 func (a *Allowance) Spend(p *cache.Pod) {
 	for _, b := range a.budgets {
 		if p.Ready && b.matches(p) {
-			s := a.of(b)
+			s := a.status(b)
 			s.healthy--
-			a.left[b] = s
+			a.remaining[b] = s
 		}
 	}
 }
 
-// DisruptionsAllowed returns what budgets allow in a namespace now, nil where there are
-// none. The cache is locked.
+// DisruptionsAllowed returns the current allowance for a namespace, or nil if it has no budgets.
+// The caller must hold the cache's lock.
 func (d *Controller) DisruptionsAllowed(namespace string) *Allowance {
 	budgets := d.budgets[namespace]
 	if len(budgets) == 0 {
 		return nil
 	}
-	return &Allowance{budgets: budgets, left: map[*budget]budgetStatus{}, count: d.budgetStatus}
+	return &Allowance{budgets: budgets, remaining: map[*budget]budgetStatus{}, count: d.budgetStatus}
 }
 
-// reconcileBudget writes how many Pods a budget has and lets go, and has the workloads
-// looked at that wait for one.
+// reconcileBudget updates a budget's status and requeues the blocked workloads in its namespace.
 func (d *Controller) reconcileBudget(ctx context.Context, key state.Key) error {
 	d.Cache.Lock()
 	for workload, held := range d.Held {
 		if workload.Namespace == key.Namespace {
-			held.look()
+			held.requeue()
 		}
 	}
 	d.Cache.Unlock()
-	row, there := d.Store.Get(key)
-	if !there {
+	row, ok := d.Store.Get(key)
+	if !ok {
 		return nil
 	}
-	full, err := object.Decode[policyv1.PodDisruptionBudget](row)
+	pdb, err := object.Decode[policyv1.PodDisruptionBudget](row)
 	if err != nil {
 		return err
 	}
@@ -274,27 +272,27 @@ func (d *Controller) reconcileBudget(ctx context.Context, key state.Key) error {
 	b := d.budgets[key.Namespace][key]
 	if b == nil {
 		d.Cache.Unlock()
-		return nil // it is about to be heard of, or to be gone
+		return nil // the cache has not caught up; its watch will requeue the key
 	}
 	s := d.budgetStatus(b)
 	d.Cache.Unlock()
 	cond := metav1.Condition{
 		Type: policyv1.DisruptionAllowedCondition, Status: metav1.ConditionTrue, Reason: policyv1.SufficientPodsReason,
-		ObservedGeneration: full.Generation, LastTransitionTime: controller.Stamp(d.Now()),
+		ObservedGeneration: pdb.Generation, LastTransitionTime: controller.Stamp(d.Now()),
 	}
 	if s.allowed() == 0 {
 		cond.Status, cond.Reason = metav1.ConditionFalse, policyv1.InsufficientPodsReason
 	}
-	for _, old := range full.Status.Conditions {
+	for _, old := range pdb.Status.Conditions {
 		if old.Type == cond.Type && old.Status == cond.Status {
 			cond.LastTransitionTime = old.LastTransitionTime
 		}
 	}
-	full.Status = policyv1.PodDisruptionBudgetStatus{
-		ObservedGeneration: full.Generation, Conditions: []metav1.Condition{cond},
+	pdb.Status = policyv1.PodDisruptionBudgetStatus{
+		ObservedGeneration: pdb.Generation, Conditions: []metav1.Condition{cond},
 		ExpectedPods: int32(s.expected), CurrentHealthy: int32(s.healthy), DesiredHealthy: int32(s.desired), DisruptionsAllowed: int32(s.allowed()),
 	}
-	op, err := object.Put(full, row.Version)
+	op, err := object.Put(pdb, row.Version)
 	if err != nil || string(op.GetPut().GetBody()) == string(row.Body) {
 		return err
 	}

@@ -20,18 +20,18 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A drainState is a node that Pods are to leave.
+// A drainState describes a node whose Pods must be evicted.
 type drainState struct {
 	cache.DrainRequest
-	since    time.Time // when this leader heard of the fault
-	until    time.Time // when leaving ends, by the clock that durations are measured with
-	returned bool      // its machine has been down and is there again
+	since    time.Time // when this leader first saw the fault
+	until    time.Time // when the drain request expires, on the monotonic clock
+	returned bool      // the node went down and has come back
 }
 
-// failingFor is how long a node must have failed before its Pods leave it.
-const failingFor = time.Minute
+// failingGracePeriod is how long a node must be failing before its Pods are evicted.
+const failingGracePeriod = time.Minute
 
-// nodeChanged notes what a Node says now.
+// nodeChanged updates the taint and drain state of a node.
 func (d *Controller) nodeChanged(before, n *cache.Node) {
 	d.taintChanged(before, n)
 	if n == nil {
@@ -39,76 +39,76 @@ func (d *Controller) nodeChanged(before, n *cache.Node) {
 		return
 	}
 	name := n.Place.Name
-	old, there := d.drains[name]
+	old, exists := d.drains[name]
 	if n.Drain.Leaving == nil && !n.Drain.Void && n.Drain.Fault == "" {
-		if there {
+		if exists {
 			delete(d.drains, name)
 			d.evictions.Add(controller.Everything)
 		}
 		return
 	}
-	if !there || old.Fault == "" {
+	if !exists || old.Fault == "" {
 		old.since = time.Now()
 	}
 	same := old.Leaving != nil && n.Drain.Leaving != nil && old.Leaving.Until.Equal(n.Drain.Leaving.Until)
 	if n.Drain.Leaving != nil && !same {
 		old.until = time.Now().Add(n.Drain.Leaving.Until.Sub(d.Now()))
 	}
-	back := n.GoingDown() && (before != nil && before.Ready != corev1.ConditionTrue && n.Ready == corev1.ConditionTrue || old.returned && same)
-	d.drains[name] = drainState{n.Drain, old.since, old.until, back}
+	returned := n.GoingDown() && (before != nil && before.Ready != corev1.ConditionTrue && n.Ready == corev1.ConditionTrue || old.returned && same)
+	d.drains[name] = drainState{n.Drain, old.since, old.until, returned}
 	d.evictions.Add(controller.Everything)
 }
 
-// An evictionReason is why the Pods of a node are to leave it.
+// An evictionReason explains why a Pod is evicted.
 type evictionReason struct{ reason, message string }
 
-// reconcileEvictions marks the Pods that are to leave their nodes, and takes the marks
-// back where they may stay after all.
+// reconcileEvictions marks Pods for eviction, and unmarks those that may stay after all.
 func (d *Controller) reconcileEvictions(ctx context.Context, _ state.Key) error {
 	for {
-		again, more, err := d.markEvictions(ctx)
+		requeueAfter, more, err := d.markEvictions(ctx)
 		switch {
 		case controller.IsConflict(err):
 			d.Cache.AwaitChange(ctx)
 		case err != nil:
 			return err
-		case !more && again > 0:
-			return reconcile.After(again)
+		case !more && requeueAfter > 0:
+			return reconcile.After(requeueAfter)
 		case !more:
 			return nil
 		}
 	}
 }
 
-// markEvictions writes some marks, and says whether there are more and when to look again.
-func (d *Controller) markEvictions(ctx context.Context) (again time.Duration, more bool, err error) {
+// markEvictions commits one batch of marks. It returns when to sync again, and whether more marks
+// are pending.
+func (d *Controller) markEvictions(ctx context.Context) (requeueAfter time.Duration, more bool, err error) {
 	release, err := d.TakeTurn(ctx)
 	if err != nil {
 		return 0, false, err
 	}
 	defer release()
 	d.Cache.Lock()
-	marks, again := d.drainedNodes()
-	late, soon := d.outstayed()
-	if soon > 0 && (again == 0 || soon < again) {
-		again = soon
+	marks, requeueAfter := d.drainedNodes()
+	intolerant, taintDelay := d.intolerantPods()
+	if taintDelay > 0 && (requeueAfter == 0 || taintDelay < requeueAfter) {
+		requeueAfter = taintDelay
 	}
-	why := func(p *cache.Pod) evictionReason { return cmp.Or(marks[p.Node], late[p.Key]) }
-	set, unset := d.evictionChanges(marks, late)
-	var bare []*cache.Pod
+	reasonFor := func(p *cache.Pod) evictionReason { return cmp.Or(marks[p.Node], intolerant[p.Key]) }
+	set, unset := d.evictionChanges(marks, intolerant)
+	var unowned []*cache.Pod
 	for _, p := range d.evicted.Sorted() {
-		if !d.owners.Owns(p) && p.Active() && (d.isForced(p) && marks[p.Node].reason != "" || late[p.Key].reason != "") && !slices.Contains(unset, p) {
-			bare = append(bare, p)
+		if !d.owners.Owns(p) && p.Active() && (d.isForced(p) && marks[p.Node].reason != "" || intolerant[p.Key].reason != "") && !slices.Contains(unset, p) {
+			unowned = append(unowned, p)
 		}
 	}
-	ops, events, err := d.evictUnowned(bare)
-	void := d.endedDrains()
+	ops, events, err := d.evictUnowned(unowned)
+	ended := d.endedDrains()
 	d.Cache.Unlock()
 	if err != nil {
 		return 0, false, err
 	}
-	for _, name := range slices.Sorted(maps.Keys(void)) {
-		op, err := d.endDrain(name, void[name])
+	for _, name := range slices.Sorted(maps.Keys(ended)) {
+		op, err := d.endDrain(name, ended[name])
 		if err != nil {
 			return 0, false, err
 		}
@@ -121,42 +121,42 @@ func (d *Controller) markEvictions(ctx context.Context) (again time.Duration, mo
 			more = true
 			break
 		}
-		op, err := markPod(d.Store, p, why(p), d.Now())
+		op, err := markPod(d.Store, p, reasonFor(p), d.Now())
 		if err != nil {
 			return 0, false, err
 		}
 		ops = append(ops, op)
-		if to := why(p); to.reason != "" {
-			events = append(events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeNormal, to.reason, "it is to leave, as "+to.message))
+		if cause := reasonFor(p); cause.reason != "" {
+			events = append(events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeNormal, cause.reason, "Marked for eviction because "+cause.message))
 		}
 	}
 	if _, err := d.Commit(ctx, ops); err != nil {
 		return 0, false, err
 	}
 	d.Events.Add(events...)
-	return again, more, nil
+	return requeueAfter, more, nil
 }
 
-// drainedNodes says which nodes Pods are to leave now, and when that changes by time alone.
-// Nodes that fail are left one after the other, and none while fewer are sound: then
-// something else is wrong, and slow ones take Pods.
-func (d *Controller) drainedNodes() (out map[string]evictionReason, again time.Duration) {
+// drainedNodes returns the nodes whose Pods must be evicted now, and the time until the result next
+// changes. Failing nodes are drained one at a time. None is drained while failing nodes outnumber
+// healthy ones, because the cause is then probably elsewhere, and slow nodes still accept Pods.
+func (d *Controller) drainedNodes() (out map[string]evictionReason, requeueAfter time.Duration) {
 	out = map[string]evictionReason{}
-	soon := func(in time.Duration) {
-		if again == 0 || in < again {
-			again = max(in, time.Millisecond)
+	requeueIn := func(in time.Duration) {
+		if requeueAfter == 0 || in < requeueAfter {
+			requeueAfter = max(in, time.Millisecond)
 		}
 	}
 	var failing []string
-	for name, x := range d.drains {
+	for name, drain := range d.drains {
 		switch {
-		case x.Void, x.returned:
-		case x.Leaving != nil && time.Now().Before(x.until):
-			out[name] = evictionReason{x.Leaving.Reason, nodeText(name) + leaveText(x.Leaving.Reason)}
-			soon(time.Until(x.until))
-		case x.Leaving != nil && time.Since(x.until) < object.DrainRequestGrace:
-			soon(time.Until(x.until.Add(object.DrainRequestGrace + time.Millisecond)))
-		case x.Fault != "":
+		case drain.Void, drain.returned:
+		case drain.Leaving != nil && time.Now().Before(drain.until):
+			out[name] = evictionReason{drain.Leaving.Reason, nodeText(name) + drainText(drain.Leaving.Reason)}
+			requeueIn(time.Until(drain.until))
+		case drain.Leaving != nil && time.Since(drain.until) < object.DrainRequestGrace:
+			requeueIn(time.Until(drain.until.Add(object.DrainRequestGrace + time.Millisecond)))
+		case drain.Fault != "":
 			failing = append(failing, name)
 		}
 	}
@@ -167,35 +167,36 @@ func (d *Controller) drainedNodes() (out map[string]evictionReason, again time.D
 		return strings.Compare(a, b)
 	})
 	if len(failing) > d.Cache.View.Sound() {
-		return out, again
+		return out, requeueAfter
 	}
 	for _, name := range failing {
-		x := d.drains[name]
-		if left := failingFor - time.Since(x.since); left > 0 {
-			soon(left)
+		drain := d.drains[name]
+		if remaining := failingGracePeriod - time.Since(drain.since); remaining > 0 {
+			requeueIn(remaining)
 			break
 		}
-		out[name] = evictionReason{object.ReasonFailing, nodeText(name) + "fails: " + x.Fault}
+		out[name] = evictionReason{object.ReasonFailing, nodeText(name) + "is failing: " + drain.Fault}
 		if d.hasOwnedPods(name) {
-			break // the next one once this is empty
+			break // drain the next node once this one is empty
 		}
 	}
-	return out, again
+	return out, requeueAfter
 }
 
-// endedDrains lists the nodes that say what holds no longer, with what they say.
+// endedDrains returns the nodes whose drain request no longer applies, with their state.
 func (d *Controller) endedDrains() map[string]drainState {
 	out := map[string]drainState{}
-	for name, x := range d.drains {
-		if x.Void || x.returned || x.Leaving != nil && time.Since(x.until) > object.DrainRequestGrace {
-			out[name] = x
+	for name, drain := range d.drains {
+		if drain.Void || drain.returned || drain.Leaving != nil && time.Since(drain.until) > object.DrainRequestGrace {
+			out[name] = drain
 		}
 	}
 	return out
 }
 
-// endDrain proposes that Pods may stay on a node, unless that says something else by now.
-func (d *Controller) endDrain(name string, said drainState) (*logv1.Op, error) {
+// endDrain returns an operation that clears a node's drain request, or nil if the request has
+// changed in the meantime.
+func (d *Controller) endDrain(name string, seen drainState) (*logv1.Op, error) {
 	row, ok := d.Store.Get(state.Key{Kind: object.KindNode, Name: name})
 	if !ok {
 		return nil, nil
@@ -204,8 +205,8 @@ func (d *Controller) endDrain(name string, said drainState) (*logv1.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	now, err := cache.DrainRequestOf(n)
-	if err != nil || now.Void != said.Void || (now.Leaving == nil) != (said.Leaving == nil) || now.Leaving != nil && *now.Leaving != *said.Leaving {
+	cur, err := cache.DrainRequestOf(n)
+	if err != nil || cur.Void != seen.Void || (cur.Leaving == nil) != (seen.Leaving == nil) || cur.Leaving != nil && *cur.Leaving != *seen.Leaving {
 		return nil, err
 	}
 	if err := core.SetDrainRequest(n, nil); err != nil {
@@ -214,14 +215,14 @@ func (d *Controller) endDrain(name string, said drainState) (*logv1.Op, error) {
 	return object.Put(n, row.Version)
 }
 
-func leaveText(reason string) string {
+func drainText(reason string) string {
 	if reason == object.ReasonShutdown {
-		return "shuts down"
+		return "is shutting down"
 	}
-	return "is drained"
+	return "is being drained"
 }
 
-// hasOwnedPods tells whether a node has Pods that would be made again elsewhere.
+// hasOwnedPods reports whether a node has Pods that would be recreated elsewhere.
 func (d *Controller) hasOwnedPods(node string) bool {
 	for _, p := range d.Cache.ByNode[node] {
 		if d.owners.Leaves(p, workload.NodeDrained) && !p.Finished() && !d.Cache.Anchored(p) {
@@ -231,16 +232,16 @@ func (d *Controller) hasOwnedPods(node string) bool {
 	return false
 }
 
-// isForced tells whether a Pod without an owner may be evicted.
+// isForced reports whether a Pod without an owner may be evicted.
 func (d *Controller) isForced(p *cache.Pod) bool {
-	x := d.drains[p.Node]
-	return x.Leaving != nil && x.Leaving.Force
+	drain := d.drains[p.Node]
+	return drain.Leaving != nil && drain.Leaving.Force
 }
 
-// evictionChanges lists the Pods whose marks are not as they should be. A Pod whose data is on its
-// node is not evicted: it stays there, or goes with the data, see package volume.
-func (d *Controller) evictionChanges(marks map[string]evictionReason, late map[state.Key]evictionReason) (set, unset []*cache.Pod) {
-	for key := range late {
+// evictionChanges returns the Pods to mark and to unmark. A Pod with data on its node is not
+// evicted: it either stays or moves with the data (see package volume).
+func (d *Controller) evictionChanges(marks map[string]evictionReason, intolerant map[state.Key]evictionReason) (set, unset []*cache.Pod) {
+	for key := range intolerant {
 		if p := d.Cache.Pods[key]; p.Evicted == "" && marks[p.Node].reason == "" {
 			set = append(set, p)
 		}
@@ -254,37 +255,37 @@ func (d *Controller) evictionChanges(marks map[string]evictionReason, late map[s
 		}
 	}
 	for _, p := range d.evicted.Sorted() {
-		if _, leaves := marks[p.Node]; !leaves && late[p.Key].reason == "" && p.Active() && p.Eviction.Ours {
+		if _, draining := marks[p.Node]; !draining && intolerant[p.Key].reason == "" && p.Active() && p.Eviction.Ours {
 			unset = append(unset, p)
 		}
 	}
 	return set, unset
 }
 
-// markPod sets the condition DisruptionTarget of a Pod, or removes it.
-func markPod(store *state.Store, p *cache.Pod, to evictionReason, wall time.Time) (*logv1.Op, error) {
-	full, err := controller.ReadPod(store, p)
+// markPod sets or removes a Pod's DisruptionTarget condition.
+func markPod(store *state.Store, p *cache.Pod, cause evictionReason, wall time.Time) (*logv1.Op, error) {
+	pod, err := controller.ReadPod(store, p)
 	if err != nil {
 		return nil, err
 	}
-	core.SetEviction(full, corev1.PodCondition{Reason: to.reason, Message: to.message, LastTransitionTime: controller.Stamp(wall)})
-	return object.Put(full, p.Version)
+	core.SetEviction(pod, corev1.PodCondition{Reason: cause.reason, Message: cause.message, LastTransitionTime: controller.Stamp(wall)})
+	return object.Put(pod, p.Version)
 }
 
-// evictUnowned stops evicted Pods without an owner, as far as budgets allow. The cache
-// is locked.
-func (d *Controller) evictUnowned(bare []*cache.Pod) (ops []*logv1.Op, events []controller.Event, err error) {
+// evictUnowned stops marked Pods that have no owner, as far as budgets allow. The caller must hold
+// the cache's lock.
+func (d *Controller) evictUnowned(unowned []*cache.Pod) (ops []*logv1.Op, events []controller.Event, err error) {
 	allowances := map[string]*Allowance{}
-	for _, p := range bare {
-		left, known := allowances[p.Key.Namespace]
-		if !known {
-			left = d.DisruptionsAllowed(p.Key.Namespace)
-			allowances[p.Key.Namespace] = left
+	for _, p := range unowned {
+		allowance, ok := allowances[p.Key.Namespace]
+		if !ok {
+			allowance = d.DisruptionsAllowed(p.Key.Namespace)
+			allowances[p.Key.Namespace] = allowance
 		}
 		var op *logv1.Op
-		if left != nil {
-			if against := left.Against(p); len(against) > 0 {
-				held := core.BlockByBudgets(against, left.Never(p))
+		if allowance != nil {
+			if blockers := allowance.Against(p); len(blockers) > 0 {
+				held := core.BlockByBudgets(blockers, allowance.Never(p))
 				if p.Eviction.Held == held {
 					continue
 				}
@@ -295,14 +296,14 @@ func (d *Controller) evictUnowned(bare []*cache.Pod) (ops []*logv1.Op, events []
 				ops = append(ops, op)
 				continue
 			}
-			left.Spend(p)
+			allowance.Spend(p)
 		}
 		if op, err = controller.StopPod(d.Store, p, d.Now()); err != nil {
 			return nil, nil, err
 		}
 		if op != nil {
 			ops = append(ops, op)
-			events = append(events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeNormal, "Killing", "stopped, as "+p.Evicted+", and nobody makes it again"))
+			events = append(events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeNormal, "Killing", "Stopped because "+p.Evicted+"; the Pod has no owner and will not be recreated"))
 		}
 	}
 	return ops, events, nil

@@ -21,11 +21,11 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func budgetOf(w *leadertest.World, name string) policyv1.PodDisruptionBudgetStatus {
+func budgetStatus(w *leadertest.World, name string) policyv1.PodDisruptionBudgetStatus {
 	w.T.Helper()
 	row, ok := w.Store.Get(state.Key{Kind: object.KindPodDisruptionBudget, Namespace: "default", Name: name})
 	if !ok {
-		w.T.Fatalf("budget %s is gone", name)
+		w.T.Fatalf("budget %s not found", name)
 	}
 	return leadertest.Decode[policyv1.PodDisruptionBudget](w, row).Status
 }
@@ -33,26 +33,26 @@ func budgetOf(w *leadertest.World, name string) policyv1.PodDisruptionBudgetStat
 func TestADrainedNodeIsLeftWithoutAMomentWithFewerPods(t *testing.T) {
 	t.Parallel()
 	for name, spec := range map[string]func(*appsv1.Deployment){
-		"one more, none missing": leadertest.Rolling(1, 0), "one more, one missing": leadertest.Rolling(1, 1), "four more": leadertest.Rolling(4, 2),
+		"maxSurge 1, maxUnavailable 0": leadertest.Rolling(1, 0), "maxSurge 1, maxUnavailable 1": leadertest.Rolling(1, 1), "maxSurge 4, maxUnavailable 2": leadertest.Rolling(4, 2),
 	} {
 		t.Run(name, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				w.Deploy("web", 12, "web:v1", spec)
 				w.Settle()
-				least := w.TrackMinReady("web")
+				minReady := w.TrackMinReady("web")
 				w.Drain("n2", time.Minute, false)
 				for range 5 {
 					w.Settle()
 				}
-				if on := w.PodsByNode(); on["n2"] != 0 {
-					t.Errorf("Pods by node: %v", on)
+				if byNode := w.PodsByNode(); byNode["n2"] != 0 {
+					t.Errorf("Pods by node: %v", byNode)
 				}
 				w.WantComplete("web", 12)
-				if least() < 12 {
-					t.Errorf("at one time %d Pods were ready, want 12", least())
+				if minReady() < 12 {
+					t.Errorf("ready Pods dropped to %d, want 12", minReady())
 				}
 				if m := w.Evictions(); len(m) > 0 {
-					t.Errorf("Pods elsewhere are marked: %v", m)
+					t.Errorf("Pods on other nodes are marked: %v", m)
 				}
 			})
 		})
@@ -66,7 +66,7 @@ func TestWhatHasNotLeftByTheDeadlineStays(t *testing.T) {
 		})
 		w.EditNode("n2", func(n *corev1.Node) { n.Labels = map[string]string{"disk": "fast"} })
 		w.Settle()
-		least := w.TrackMinReady("web")
+		minReady := w.TrackMinReady("web")
 		w.Drain("n2", 10*time.Second, false)
 		w.Settle()
 		if got := len(w.Evictions()); got != 3 {
@@ -75,15 +75,15 @@ func TestWhatHasNotLeftByTheDeadlineStays(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		w.Settle()
 		if got := w.Evictions(); len(got) != 0 {
-			t.Errorf("after the deadline Pods are marked: %v", got)
+			t.Errorf("Pods are still marked after the deadline: %v", got)
 		}
 		w.WantComplete("web", 3)
 		row, _ := w.Store.Get(state.Key{Kind: object.KindNode, Name: "n2"})
 		if n := leadertest.Decode[corev1.Node](w, row); !n.Spec.Unschedulable || n.Annotations[object.AnnotationDrain] != "" {
-			t.Errorf("the node is cordoned %t and says %v", n.Spec.Unschedulable, n.Annotations)
+			t.Errorf("got cordoned %t and annotations %v, want a cordoned node without a drain request", n.Spec.Unschedulable, n.Annotations)
 		}
-		if least() != 3 || w.PodsByNode()["n2"] != 3 {
-			t.Errorf("%d were ready, %v", least(), w.PodsByNode())
+		if minReady() != 3 || w.PodsByNode()["n2"] != 3 {
+			t.Errorf("minimum ready Pods %d, Pods by node %v; want 3, all on n2", minReady(), w.PodsByNode())
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestUncordonTakesADrainBack(t *testing.T) {
 		w.EditNode("n2", func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		w.Settle()
 		if got := w.Evictions(); len(got) != 0 {
-			t.Errorf("a cordon has brought the drain back: %v", got)
+			t.Errorf("cordoning resumed the drain: %v", got)
 		}
 	})
 }
@@ -118,34 +118,34 @@ func TestABudgetHoldsPodsThatAreStoppedFirst(t *testing.T) {
 		d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 	}
 	for name, tt := range map[string]struct {
-		least, leave int
-		strategy     func(*appsv1.Deployment)
+		minAvailable, wantLeft int
+		strategy           func(*appsv1.Deployment)
 	}{
-		"none may be away":         {3, 1, recreate},
-		"one may be away":          {2, 0, recreate},
-		"none, without more Pods":  {3, 1, leadertest.Rolling(0, 1)},
-		"one, without more Pods":   {2, 0, leadertest.Rolling(0, 1)},
-		"more are wanted than are": {5, 1, recreate},
+		"Recreate, no disruption allowed":  {3, 1, recreate},
+		"Recreate, one disruption allowed": {2, 0, recreate},
+		"no surge, no disruption allowed":  {3, 1, leadertest.Rolling(0, 1)},
+		"no surge, one disruption allowed": {2, 0, leadertest.Rolling(0, 1)},
+		"minAvailable exceeds replicas":    {5, 1, recreate},
 	} {
 		t.Run(name, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-				w.PutBudget("web", tt.least)
+				w.PutBudget("web", tt.minAvailable)
 				w.Deploy("web", 3, "web:v1", tt.strategy)
 				w.Settle()
-				least := w.TrackMinReady("web")
+				minReady := w.TrackMinReady("web")
 				w.Drain("n2", time.Hour, false)
 				for range 4 {
 					w.Settle()
 				}
-				if got := w.PodsByNode()["n2"]; got != tt.leave {
-					t.Errorf("%d Pods are on the node, want %d", got, tt.leave)
+				if got := w.PodsByNode()["n2"]; got != tt.wantLeft {
+					t.Errorf("%d Pods are on the node, want %d", got, tt.wantLeft)
 				}
-				if least() < min(3, tt.least) {
-					t.Errorf("at one time %d were ready, want %d", least(), tt.least)
+				if minReady() < min(3, tt.minAvailable) {
+					t.Errorf("ready Pods dropped to %d, want %d", minReady(), tt.minAvailable)
 				}
 				for _, block := range w.Evictions() {
 					if block.Reason != core.BlockedForGood {
-						t.Errorf("the Pod is blocked by %+v", block)
+						t.Errorf("unexpected eviction block %+v", block)
 					}
 				}
 			})
@@ -158,17 +158,17 @@ func TestABudgetHoldsARolloutAndLetsGoOfWhatAPersonTakesAway(t *testing.T) {
 		w.PutBudget("web", 4)
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 4))
 		w.Settle()
-		if s := budgetOf(w, "web"); s.ExpectedPods != 4 || s.CurrentHealthy != 4 || s.DesiredHealthy != 4 || s.DisruptionsAllowed != 0 {
-			t.Errorf("the budget says %+v", s)
+		if s := budgetStatus(w, "web"); s.ExpectedPods != 4 || s.CurrentHealthy != 4 || s.DesiredHealthy != 4 || s.DisruptionsAllowed != 0 {
+			t.Errorf("unexpected budget status %+v", s)
 		}
-		least := w.TrackMinReady("web")
+		minReady := w.TrackMinReady("web")
 		w.Deploy("web", 4, "web:v2", leadertest.Rolling(1, 4))
 		for range 6 {
 			w.Settle()
 		}
 		w.WantComplete("web", 4)
-		if least() != 4 {
-			t.Errorf("at one time %d were ready, want 4", least())
+		if minReady() != 4 {
+			t.Errorf("ready Pods dropped to %d, want 4", minReady())
 		}
 		w.Deploy("web", 1, "web:v2", leadertest.Rolling(1, 4))
 		w.Settle()
@@ -194,14 +194,14 @@ func TestPodsThatFitNowhereElseAreNotStopped(t *testing.T) {
 			t.Errorf("%d Pods are ready, want 1", ready)
 		}
 		if got := w.Evictions(); !slices.ContainsFunc(got, func(b core.EvictionBlock) bool { return b.Reason == core.BlockedByRoom }) {
-			t.Errorf("the Pod says %q", got)
+			t.Errorf("got eviction blocks %q, want one for lack of room", got)
 		}
 		w.EditNode("n3", func(n *corev1.Node) { n.Labels = map[string]string{"disk": "fast"} })
 		w.Settle()
 		w.Settle()
 		w.WantComplete("db", 1)
-		if on := w.PodsByNode(); on["n3"] != 1 {
-			t.Errorf("Pods by node: %v", on)
+		if byNode := w.PodsByNode(); byNode["n3"] != 1 {
+			t.Errorf("Pods by node: %v", byNode)
 		}
 	})
 }
@@ -211,18 +211,18 @@ func TestTwoDrainsAtOnceRespectABudgetTogether(t *testing.T) {
 		w.PutBudget("web", 3)
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(0, 4))
 		w.Settle()
-		least := w.TrackMinReady("web")
+		minReady := w.TrackMinReady("web")
 		w.Drain("n2", time.Hour, false)
 		w.Drain("n3", time.Hour, false)
 		for range 4 {
 			w.Settle()
 		}
-		if on := w.PodsByNode(); on["n2"]+on["n3"] != 0 {
-			t.Errorf("Pods by node: %v", on)
+		if byNode := w.PodsByNode(); byNode["n2"]+byNode["n3"] != 0 {
+			t.Errorf("Pods by node: %v", byNode)
 		}
 		w.WantComplete("web", 4)
-		if least() < 3 {
-			t.Errorf("at one time %d were ready, want 3", least())
+		if minReady() < 3 {
+			t.Errorf("ready Pods dropped to %d, want 3", minReady())
 		}
 	})
 }
@@ -240,15 +240,15 @@ func TestPodsOfNobodyAreEvictedOnlyByForceAndWithinTheirBudget(t *testing.T) {
 		w.Settle()
 		w.Drain("n2", time.Hour, false)
 		w.Settle()
-		if on := w.PodsByNode()["n2"]; on != 2 {
-			t.Fatalf("%d Pods are left, want 2", on)
+		if byNode := w.PodsByNode()["n2"]; byNode != 2 {
+			t.Fatalf("%d Pods are left, want 2", byNode)
 		}
 		w.Drain("n2", time.Hour, true)
 		for range 3 {
 			w.Settle()
 		}
-		if on := w.PodsByNode()["n2"]; on != 1 {
-			t.Errorf("%d Pods are left, want 1, which its budget needs", on)
+		if byNode := w.PodsByNode()["n2"]; byNode != 1 {
+			t.Errorf("%d Pods are left, want the 1 that the budget requires", byNode)
 		}
 	})
 }
@@ -264,7 +264,7 @@ func TestADrainGoesOnWhereverItsLeaderDies(t *testing.T) {
 					d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 				})
 				w.Settle()
-				least := w.TrackMinReady("web")
+				minReady := w.TrackMinReady("web")
 				w.Drain("n2", time.Minute, false)
 				time.Sleep(time.Duration(after) * 47 * time.Millisecond)
 				w.StopLeader()
@@ -273,13 +273,13 @@ func TestADrainGoesOnWhereverItsLeaderDies(t *testing.T) {
 				for range 6 {
 					w.Settle()
 				}
-				if on := w.PodsByNode(); on["n2"] != 0 {
-					t.Errorf("Pods by node: %v", on)
+				if byNode := w.PodsByNode(); byNode["n2"] != 0 {
+					t.Errorf("Pods by node: %v", byNode)
 				}
 				w.WantComplete("web", 6)
 				w.WantComplete("db", 1)
-				if least() < 6 {
-					t.Errorf("at one time %d were ready, want 6", least())
+				if minReady() < 6 {
+					t.Errorf("ready Pods dropped to %d, want 6", minReady())
 				}
 			})
 		})
@@ -292,14 +292,14 @@ func TestAPausedDeploymentIsEvictedToo(t *testing.T) {
 		w.Settle()
 		w.Deploy("web", 6, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) { d.Spec.Paused = true })
 		w.Settle()
-		least := w.TrackMinReady("web")
+		minReady := w.TrackMinReady("web")
 		w.Drain("n2", time.Minute, false)
 		for range 4 {
 			w.Settle()
 		}
 		w.WantComplete("web", 6)
-		if on := w.PodsByNode(); on["n2"] != 0 || least() < 6 {
-			t.Errorf("Pods by node: %v; at one time %d were ready", on, least())
+		if byNode := w.PodsByNode(); byNode["n2"] != 0 || minReady() < 6 {
+			t.Errorf("Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
 		}
 	})
 }
@@ -309,10 +309,10 @@ func TestADrainLastsAsLongWhateverTheWallClock(t *testing.T) {
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(jump.String(), func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-				var ahead atomic.Int64
+				var skew atomic.Int64
 				w.StopLeader()
 				w.Configure(func(cfg *leader.Config) {
-					cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+					cfg.Now = func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }
 				})
 				w.StartLeader()
 				w.PutBudget("web", 3)
@@ -320,15 +320,15 @@ func TestADrainLastsAsLongWhateverTheWallClock(t *testing.T) {
 				w.Settle()
 				w.Drain("n2", time.Minute, false)
 				w.Settle()
-				ahead.Store(int64(jump))
+				skew.Store(int64(jump))
 				w.EditNode("n2", func(n *corev1.Node) { n.Labels = map[string]string{"some": "change"} })
 				w.Sleep(50 * time.Second)
 				if got := len(w.Evictions()); got != 1 {
-					t.Errorf("the clock has jumped by %s, and after 50 s of a minute %d Pods are marked, want 1", jump, got)
+					t.Errorf("clock jump of %s: %d Pods are marked 50s into a 1m drain, want 1", jump, got)
 				}
 				w.Sleep(20 * time.Second)
 				if got := len(w.Evictions()); got != 0 {
-					t.Errorf("the clock has jumped by %s, and after the minute %d Pods are marked", jump, got)
+					t.Errorf("clock jump of %s: %d Pods are marked after the deadline, want 0", jump, got)
 				}
 			})
 		})
@@ -340,24 +340,24 @@ func TestADrainTakesNoPodTooSoonWhateverTheWallClock(t *testing.T) {
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(jump.String(), func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-				var ahead atomic.Int64
+				var skew atomic.Int64
 				w.StopLeader()
 				w.Configure(func(cfg *leader.Config) {
-					cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+					cfg.Now = func() time.Time { return time.Now().Add(time.Duration(skew.Load())) }
 				})
 				w.StartLeader()
 				w.Deploy("web", 12, "web:v1", leadertest.Rolling(1, 3))
 				w.Sleep(5 * time.Minute)
-				least := w.TrackMinReady("web")
+				minReady := w.TrackMinReady("web")
 				w.Watch(func(*logv1.Txn) {
 					if len(w.Evictions()) > 0 {
-						ahead.Store(int64(jump))
+						skew.Store(int64(jump))
 					}
 				})
 				w.Drain("n2", time.Hour, false)
 				w.Sleep(20 * time.Second)
-				if on := w.PodsByNode()["n2"]; on > 0 || least() < 12 {
-					t.Errorf("the clock has jumped by %s: %d Pods are left, and at one time %d were ready, want 0 and 12", jump, on, least())
+				if byNode := w.PodsByNode()["n2"]; byNode > 0 || minReady() < 12 {
+					t.Errorf("clock jump of %s: got %d Pods left and a minimum of %d ready, want 0 and 12", jump, byNode, minReady())
 				}
 			})
 		})

@@ -10,38 +10,38 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func said(w *leadertest.World, name string) string {
+func drainAnnotation(w *leadertest.World, name string) string {
 	w.T.Helper()
-	said := ""
-	w.EditNode(name, func(n *corev1.Node) { said = n.Annotations[object.AnnotationDrain] })
-	return said
+	request := ""
+	w.EditNode(name, func(n *corev1.Node) { request = n.Annotations[object.AnnotationDrain] })
+	return request
 }
 
 func TestAMachineThatRebootsIsLeftFirstAndTakesPodsAgainOnceItIsBack(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1", leadertest.Rolling(2, 0))
 		w.Settle()
-		least := w.TrackMinReady("web")
+		minReady := w.TrackMinReady("web")
 		w.AnnounceShutdown("n2", 10*time.Minute)
 		w.Settle()
 		w.Settle()
-		if on := w.PodsByNode(); on["n2"] != 0 || least() < 6 {
-			t.Fatalf("Pods by node: %v; at one time %d were ready", on, least())
+		if byNode := w.PodsByNode(); byNode["n2"] != 0 || minReady() < 6 {
+			t.Fatalf("Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
 		}
 		w.PowerOff("n2")
 		time.Sleep(20 * time.Second)
-		if said(w, "n2") == "" {
-			t.Error("the mark is gone before the machine is back")
+		if drainAnnotation(w, "n2") == "" {
+			t.Error("drain request was cleared before the node came back")
 		}
 		w.Restore("n2")
 		time.Sleep(20 * time.Second)
-		if got := said(w, "n2"); got != "" {
-			t.Errorf("the machine is back, and its node still says %s", got)
+		if got := drainAnnotation(w, "n2"); got != "" {
+			t.Errorf("node is back but still has drain request %s", got)
 		}
 		w.Deploy("web", 9, "web:v1", leadertest.Rolling(2, 0))
 		w.Settle()
-		if on := w.PodsByNode(); on["n2"] == 0 {
-			t.Errorf("Pods by node: %v", on)
+		if byNode := w.PodsByNode(); byNode["n2"] == 0 {
+			t.Errorf("Pods by node: %v", byNode)
 		}
 	})
 }
@@ -51,7 +51,7 @@ func TestANodeThatFailsIsLeftAfterAMinuteAndOneAfterTheOther(t *testing.T) {
 		w.PutBudget("web", 10)
 		w.Deploy("web", 10, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()
-		fail := func(name string, status corev1.ConditionStatus) {
+		setDiskSlow := func(name string, status corev1.ConditionStatus) {
 			w.EditNode(name, func(n *corev1.Node) {
 				for i := range n.Status.Conditions {
 					if n.Status.Conditions[i].Type == object.NodeDiskSlow {
@@ -62,30 +62,30 @@ func TestANodeThatFailsIsLeftAfterAMinuteAndOneAfterTheOther(t *testing.T) {
 				n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: object.NodeDiskSlow, Status: status, Message: "a write took 9 s"})
 			})
 		}
-		least := w.TrackMinReady("web")
-		fail("n4", corev1.ConditionTrue)
+		minReady := w.TrackMinReady("web")
+		setDiskSlow("n4", corev1.ConditionTrue)
 		time.Sleep(50 * time.Second)
-		fail("n4", corev1.ConditionFalse) // it was no more than a bad moment
+		setDiskSlow("n4", corev1.ConditionFalse) // the fault was transient
 		time.Sleep(20 * time.Second)
-		if on := w.PodsByNode(); on["n4"] != 2 || len(w.Evictions()) != 0 {
-			t.Fatalf("Pods by node: %v, marked: %v", on, w.Evictions())
+		if byNode := w.PodsByNode(); byNode["n4"] != 2 || len(w.Evictions()) != 0 {
+			t.Fatalf("Pods by node: %v, marked: %v", byNode, w.Evictions())
 		}
-		fail("n4", corev1.ConditionTrue)
+		setDiskSlow("n4", corev1.ConditionTrue)
 		time.Sleep(100 * time.Millisecond)
-		fail("n5", corev1.ConditionTrue)
+		setDiskSlow("n5", corev1.ConditionTrue)
 		time.Sleep(time.Minute - 200*time.Millisecond)
 		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
-			on := w.PodsByNode()
-			if on["n4"] == 0 {
+			byNode := w.PodsByNode()
+			if byNode["n4"] == 0 {
 				break
 			}
-			if on["n5"] != 2 {
-				t.Fatalf("Pods by node: %v, want the second node left alone until the first is empty", on)
+			if byNode["n5"] != 2 {
+				t.Fatalf("Pods by node: %v, want the second node left alone until the first is empty", byNode)
 			}
 		}
 		time.Sleep(30 * time.Second)
-		if on := w.PodsByNode(); on["n4"] != 0 || on["n5"] != 0 || least() < 10 {
-			t.Errorf("in the end Pods by node: %v; at one time %d were ready", on, least())
+		if byNode := w.PodsByNode(); byNode["n4"] != 0 || byNode["n5"] != 0 || minReady() < 10 {
+			t.Errorf("final Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
 		}
 		w.WantComplete("web", 10)
 	})
@@ -101,13 +101,13 @@ func TestNobodyIsMovedWhileMostNodesFail(t *testing.T) {
 			})
 		}
 		time.Sleep(5 * time.Minute)
-		if on := w.PodsByNode(); on["n1"] != 2 || on["n2"] != 2 || len(w.Evictions()) != 0 {
-			t.Errorf("Pods by node: %v, marked: %v", on, w.Evictions())
+		if byNode := w.PodsByNode(); byNode["n1"] != 2 || byNode["n2"] != 2 || len(w.Evictions()) != 0 {
+			t.Errorf("Pods by node: %v, marked: %v", byNode, w.Evictions())
 		}
 		w.Deploy("api", 3, "api:v1", leadertest.Rolling(1, 0))
 		w.Settle()
-		if on := w.PodsByNode(); on["n1"] != 3 || on["n2"] != 3 || on["n3"] != 3 {
-			t.Errorf("Pods by node: %v, want new ones on slow disks, too", on)
+		if byNode := w.PodsByNode(); byNode["n1"] != 3 || byNode["n2"] != 3 || byNode["n3"] != 3 {
+			t.Errorf("Pods by node: %v, want new Pods on nodes with slow disks too", byNode)
 		}
 	})
 }

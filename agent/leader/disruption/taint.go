@@ -11,37 +11,37 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// taintChanged notes since when a node has taints that running Pods leave for, by this leader's clock:
-// a new one gives every Pod its whole time again.
+// taintChanged records when each NoExecute taint of a node was first seen. It uses this leader's
+// clock, so a new leader restarts every Pod's toleration period.
 func (d *Controller) taintChanged(before, n *cache.Node) {
 	if n == nil {
 		delete(d.tainted, before.Place.Name)
 		return
 	}
 	name := n.Place.Name
-	old, now := d.tainted[name], map[scheduling.Taint]time.Time{}
+	old, cur := d.tainted[name], map[scheduling.Taint]time.Time{}
 	for _, t := range n.Place.Taints {
 		if t.Effect != scheduling.NoExecute {
 			continue
 		}
-		since, known := old[t]
-		if !known {
+		since, ok := old[t]
+		if !ok {
 			since = time.Now()
 		}
-		now[t] = since
+		cur[t] = since
 	}
-	if len(now) == 0 && len(old) == 0 {
+	if len(cur) == 0 && len(old) == 0 {
 		return
 	}
-	if d.tainted[name] = now; len(now) == 0 {
+	if d.tainted[name] = cur; len(cur) == 0 {
 		delete(d.tainted, name)
 	}
 	d.evictions.Add(controller.Everything)
 }
 
-// outstayed returns the Pods that are to leave a node for its taints, with the reason, and when there
-// will be others.
-func (d *Controller) outstayed() (out map[state.Key]evictionReason, again time.Duration) {
+// intolerantPods returns the Pods that must be evicted because of taints, with the reasons, and the
+// time until the next toleration expires.
+func (d *Controller) intolerantPods() (out map[state.Key]evictionReason, requeueAfter time.Duration) {
 	out = map[state.Key]evictionReason{}
 	for name, taints := range d.tainted {
 		for _, p := range d.Cache.ByNode[name] {
@@ -49,19 +49,19 @@ func (d *Controller) outstayed() (out map[state.Key]evictionReason, again time.D
 				continue
 			}
 			for t, since := range taints {
-				stays := p.Shape.Endures(t)
-				if stays < 0 {
+				seconds := p.Shape.Endures(t)
+				if seconds < 0 {
 					continue
 				}
-				if left := time.Duration(stays)*time.Second - time.Since(since); left > 0 {
-					if again == 0 || left < again {
-						again = left
+				if remaining := time.Duration(seconds)*time.Second - time.Since(since); remaining > 0 {
+					if requeueAfter == 0 || remaining < requeueAfter {
+						requeueAfter = remaining
 					}
 					continue
 				}
-				out[p.Key] = evictionReason{core.ReasonTainted, nodeText(name) + "has the taint " + t.String() + ", which it does not tolerate"}
+				out[p.Key] = evictionReason{core.ReasonTainted, nodeText(name) + "has the taint " + t.String() + ", which the Pod does not tolerate"}
 			}
 		}
 	}
-	return out, again
+	return out, requeueAfter
 }

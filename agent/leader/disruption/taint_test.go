@@ -16,27 +16,27 @@ func setTaint(w *leadertest.World, node string, taints ...corev1.Taint) {
 
 func TestPodsLeaveANodeForATaintTheyDoNotTolerate(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		patience := int64(60)
+		tolerationSeconds := int64(60)
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Deploy("data", 3, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) {
-			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "team", Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: &patience}}
+			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "team", Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: &tolerationSeconds}}
 		})
 		w.Settle()
-		least := w.TrackMinReady("web")
+		minReady := w.TrackMinReady("web")
 		setTaint(w, "n2", corev1.Taint{Key: "team", Value: "data", Effect: corev1.TaintEffectNoExecute})
 		for range 5 {
 			w.Settle()
 		}
-		if on := w.AppPodsByNode("web"); on["n2"] != 0 || least() < 3 {
-			t.Errorf("Pods run on %v, and at one time %d were ready", on, least())
+		if byNode := w.AppPodsByNode("web"); byNode["n2"] != 0 || minReady() < 3 {
+			t.Errorf("Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
 		}
-		if on := w.AppPodsByNode("data"); on["n2"] != 1 {
-			t.Errorf("who tolerates it for a minute runs on %v", on)
+		if byNode := w.AppPodsByNode("data"); byNode["n2"] != 1 {
+			t.Errorf("tolerating Pods by node: %v, want 1 on n2", byNode)
 		}
 		time.Sleep(time.Minute)
 		w.Settle()
-		if on := w.AppPodsByNode("data"); on["n2"] != 0 || on[""] != 0 {
-			t.Errorf("a minute later it runs on %v", on)
+		if byNode := w.AppPodsByNode("data"); byNode["n2"] != 0 || byNode[""] != 0 {
+			t.Errorf("Pods by node after the toleration expired: %v, want all bound and none on n2", byNode)
 		}
 		w.WantComplete("web", 3)
 		w.WantComplete("data", 3)
@@ -54,14 +54,14 @@ func TestAPodStaysWhereEveryNodeHasATaint(t *testing.T) {
 			w.Settle()
 		}
 		if ready := w.ReadyPods("web"); ready < 3 {
-			t.Errorf("%d Pods are ready, want the 3 that nobody else would run", ready)
+			t.Errorf("%d Pods are ready, want 3 because no other node accepts them", ready)
 		}
 		setTaint(w, "n1")
 		for range 5 {
 			w.Settle()
 		}
-		if on := w.AppPodsByNode("web"); on["n1"] != 3 {
-			t.Errorf("Pods run on %v, want all on the node without a taint", on)
+		if byNode := w.AppPodsByNode("web"); byNode["n1"] != 3 {
+			t.Errorf("Pods run on %v, want all on the node without a taint", byNode)
 		}
 	})
 }

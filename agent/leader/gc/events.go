@@ -12,20 +12,20 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Of Events those of the last hour are kept, as far as they are not too many.
+// Events are kept for an hour, up to a total limit.
 const (
-	eventAge    = time.Hour
-	eventsInAll = 2000
+	eventTTL  = time.Hour
+	maxEvents = 2000
 )
 
-// trimEvents removes what is older than an hour, and the oldest of too many.
+// trimEvents deletes Events older than eventTTL, and the oldest ones in excess of maxEvents.
 func (g *Collector) trimEvents(ctx context.Context) error {
 	rows := g.Store.List(object.KindEvent, "", "")
-	type aged struct {
+	type entry struct {
 		row  *state.Row
 		last time.Time
 	}
-	all := make([]aged, 0, len(rows))
+	events := make([]entry, 0, len(rows))
 	for _, row := range rows {
 		e, err := object.Decode[corev1.Event](row)
 		if err != nil {
@@ -35,13 +35,13 @@ func (g *Collector) trimEvents(ctx context.Context) error {
 		if e.CreationTimestamp.After(last) {
 			last = e.CreationTimestamp.Time
 		}
-		all = append(all, aged{row, last})
+		events = append(events, entry{row, last})
 	}
-	slices.SortStableFunc(all, func(a, b aged) int { return a.last.Compare(b.last) })
-	tooOld := g.Now().Add(-eventAge)
+	slices.SortStableFunc(events, func(a, b entry) int { return a.last.Compare(b.last) })
+	cutoff := g.Now().Add(-eventTTL)
 	var ops []*logv1.Op
-	for i, e := range all {
-		if e.last.After(tooOld) && len(all)-i <= eventsInAll {
+	for i, e := range events {
+		if e.last.After(cutoff) && len(events)-i <= maxEvents {
 			break
 		}
 		ops = append(ops, object.Delete(e.row.Key, object.AnyVersion))

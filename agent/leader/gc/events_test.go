@@ -32,7 +32,7 @@ func TestEventsThatRepeatAreCounted(t *testing.T) {
 		record("another")
 		w.Settle()
 		if got := w.Events("x"); got["Seen"] != 7 {
-			t.Errorf("told %d times, want 7", got["Seen"])
+			t.Errorf("got count %d, want 7", got["Seen"])
 		}
 		n := 0
 		for _, row := range w.Store.List(object.KindEvent, "", "") {
@@ -42,7 +42,7 @@ func TestEventsThatRepeatAreCounted(t *testing.T) {
 			}
 			n++
 			if e.LastTimestamp.Before(&e.FirstTimestamp) || e.Namespace != "default" || e.Type != corev1.EventTypeNormal {
-				t.Errorf("event %+v", e)
+				t.Errorf("unexpected Event %+v", e)
 			}
 		}
 		if n != 2 {
@@ -51,11 +51,12 @@ func TestEventsThatRepeatAreCounted(t *testing.T) {
 	})
 }
 
-// Their timestamps have whole seconds, and what is written together has one version.
+// Timestamps have one-second resolution and Events that are written together share a version, so
+// neither gives the order.
 func TestEventsOfOneSecondAreSeenInOrder(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		want := []string{"Scheduled", "Pulled", "Created", "Started", "Unhealthy", "Killing", "Pulling"}
-		for _, reason := range append([]string{"Pulling"}, want...) { // the first is told again at the end
+		for _, reason := range append([]string{"Pulling"}, want...) { // the first Event repeats at the end
 			w.Leader().RecordEvent(&corev1.Event{
 				InvolvedObject: corev1.ObjectReference{Kind: object.KindNode, APIVersion: "v1", Name: "x", UID: "x"},
 				Type:           corev1.EventTypeNormal, Reason: reason, Message: "it happened",
@@ -101,7 +102,7 @@ func TestEventsAreTrimmed(t *testing.T) {
 			t.Errorf("%d events, want %d at most", len(rows), 2000)
 		}
 		if len(rows) < 2000-100 {
-			t.Errorf("%d events, want not many fewer than %d", len(rows), 2000)
+			t.Errorf("%d events, want close to %d", len(rows), 2000)
 		}
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()

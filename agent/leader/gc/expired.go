@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	// expiredTokenTTL is how long a token is listed after it has expired, so that a person who wonders
-	// why it is refused finds it.
+	// expiredTokenTTL is how long an expired token stays listed, so that a user can find out why it
+	// is rejected.
 	expiredTokenTTL = 24 * time.Hour
-	// unusedImageTTL is how long the name of an image is kept that no node has and nothing asks for.
+	// unusedImageTTL is how long an Image object is kept when no node has the image and nothing
+	// references it.
 	unusedImageTTL = time.Hour
 )
 
-// An unusedImage is one that no node has and nothing asks for.
+// An unusedImage is an Image that no node has and nothing references.
 type unusedImage struct {
 	version uint64
 	since   time.Time
 }
 
-// trimExpired removes tokens that expired long ago, and the names of images that are nowhere
-// any more.
+// trimExpired deletes tokens that expired long ago, and unused Images.
 func (g *Collector) trimExpired(ctx context.Context) error {
 	var ops []*logv1.Op
 	for _, row := range g.Store.List(object.KindToken, "", "") {
@@ -43,24 +43,24 @@ func (g *Collector) trimExpired(ctx context.Context) error {
 		return err
 	}
 	ops = append(ops, images...)
-	ops = ops[:min(len(ops), 2*controller.MaxPods)] // the rest follows a minute later
+	ops = ops[:min(len(ops), 2*controller.MaxPods)] // the next pass deletes the rest
 	if len(ops) == 0 {
 		return nil
 	}
 	if _, err = g.Commit(ctx, ops); controller.IsConflict(err) {
-		return nil // one has just changed: the next look tells
+		return nil // an object just changed; the next pass retries
 	}
 	return err
 }
 
-// unusedImages proposes the end of the names that have been unused for long, by this
-// leader's own clock.
+// unusedImages returns operations that delete the Images that have been unused for unusedImageTTL,
+// measured on this leader's clock.
 func (g *Collector) unusedImages() (ops []*logv1.Op, err error) {
-	now, still := time.Now(), map[state.Key]unusedImage{}
+	now, unused := time.Now(), map[state.Key]unusedImage{}
 	used, candidates := g.usedImages()
 	for _, key := range candidates {
-		row, there := g.Store.Get(key)
-		if !there {
+		row, ok := g.Store.Get(key)
+		if !ok {
 			continue
 		}
 		img, err := object.Decode[object.Image](row)
@@ -68,45 +68,45 @@ func (g *Collector) unusedImages() (ops []*logv1.Op, err error) {
 			return nil, err
 		}
 		if used[img.Spec.Digest] {
-			continue // nodes have it by another name
+			continue // a node has it under another name
 		}
 		old := g.unused[key]
 		if old.version != row.Version {
 			old = unusedImage{row.Version, now}
 		}
-		still[key] = old
+		unused[key] = old
 		if now.Sub(old.since) >= unusedImageTTL {
 			ops = append(ops, object.Delete(key, row.Version))
 		}
 	}
-	g.unused = still
+	g.unused = unused
 	return ops, nil
 }
 
-// usedImages tells what nodes have, by name and digest, and what Pods and Revisions ask for
-// by name; and which Images are not among those by their name.
-func (g *Collector) usedImages() (used map[string]bool, others []state.Key) {
+// usedImages returns the set of images in use: the names and digests that nodes have, and the names
+// that Pods and Revisions reference. It also returns the Images whose name is not in that set.
+func (g *Collector) usedImages() (used map[string]bool, candidates []state.Key) {
 	g.Cache.Lock()
 	defer g.Cache.Unlock()
 	used = map[string]bool{}
-	note := func(names []string) {
+	markUsed := func(names []string) {
 		for _, name := range names {
 			used[name] = true
 		}
 	}
 	for _, n := range g.Cache.Nodes {
-		note(n.Place.Images)
+		markUsed(n.Place.Images)
 	}
 	for _, owner := range g.owners {
-		owner.Images(note)
+		owner.Images(markUsed)
 	}
 	for _, p := range g.Cache.Pods {
-		note(p.Shape.Images)
+		markUsed(p.Shape.Images)
 	}
 	for key, name := range g.Cache.Images {
 		if !used[podspec.FamiliarImage(name)] && !used[name] {
-			others = append(others, key)
+			candidates = append(candidates, key)
 		}
 	}
-	return used, others
+	return used, candidates
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func namesOf(w *leadertest.World, kind string) []string {
+func listNames(w *leadertest.World, kind string) []string {
 	var out []string
 	for _, row := range w.Store.List(kind, "", "") {
 		out = append(out, row.Key.Name)
@@ -25,24 +25,24 @@ func namesOf(w *leadertest.World, kind string) []string {
 func TestTokensThatHaveExpiredGo(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		for name, in := range map[string]time.Duration{"old": -48 * time.Hour, "just": -time.Hour, "valid": time.Hour * 72} {
-			w.Put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: object.TokenSpec{Expires: &metav1.Time{Time: time.Now().Add(in)}}})
+		for name, ttl := range map[string]time.Duration{"old": -48 * time.Hour, "just": -time.Hour, "valid": time.Hour * 72} {
+			w.Put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: object.TokenSpec{Expires: &metav1.Time{Time: time.Now().Add(ttl)}}})
 		}
 		w.Put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: "ever", UID: "ever"}})
 		w.Sleep(3 * time.Minute)
-		if got := namesOf(w, object.KindToken); !slices.Equal(got, []string{"ever", "just", "valid"}) {
-			t.Errorf("after a while there are %v", got)
+		if got := listNames(w, object.KindToken); !slices.Equal(got, []string{"ever", "just", "valid"}) {
+			t.Errorf("unexpected tokens after 3 minutes: %v", got)
 		}
 		w.Sleep(24 * time.Hour)
-		if got := namesOf(w, object.KindToken); !slices.Equal(got, []string{"ever", "valid"}) {
-			t.Errorf("a day later there are %v", got)
+		if got := listNames(w, object.KindToken); !slices.Equal(got, []string{"ever", "valid"}) {
+			t.Errorf("unexpected tokens after a day: %v", got)
 		}
 	})
 }
 
 func TestNamesOfImagesThatAreNowhereGo(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Deploy("web", 0, "docker.io/library/web:v1") // it has no Pod, and may have
+		w.Deploy("web", 0, "docker.io/library/web:v1") // has no Pods, but may be scaled up
 		for _, ref := range []string{"web:v1", "held:v1", "renamed:v1", "gone:v1"} {
 			w.Put(&object.Image{ObjectMeta: metav1.ObjectMeta{Name: object.ImageName(ref), UID: types.UID(ref)}, Spec: object.ImageSpec{Reference: ref, Digest: "sha256:" + ref}})
 		}
@@ -52,13 +52,13 @@ func TestNamesOfImagesThatAreNowhereGo(t *testing.T) {
 		want := []string{object.ImageName("web:v1"), object.ImageName("held:v1"), object.ImageName("renamed:v1"), object.ImageName("gone:v1")}
 		slices.Sort(want)
 		w.Sleep(time.Hour / 2)
-		if got := namesOf(w, object.KindImage); !slices.Equal(got, want) {
-			t.Errorf("too early there are only %v", got)
+		if got := listNames(w, object.KindImage); !slices.Equal(got, want) {
+			t.Errorf("Images were deleted too early, leaving %v", got)
 		}
 		w.Sleep(time.Hour)
 		want = slices.DeleteFunc(want, func(name string) bool { return name == object.ImageName("gone:v1") })
-		if got := namesOf(w, object.KindImage); !slices.Equal(got, want) {
-			t.Errorf("there are %v, want %v", got, want)
+		if got := listNames(w, object.KindImage); !slices.Equal(got, want) {
+			t.Errorf("got Images %v, want %v", got, want)
 		}
 	})
 }

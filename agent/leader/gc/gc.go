@@ -1,5 +1,5 @@
-// Package gc owns removing what nothing needs any more: objects without their owner,
-// terminating namespaces, old Events, expired tokens and unused names of images.
+// Package gc deletes objects that are no longer needed: orphans, terminating namespaces, old
+// Events, expired tokens and unused Images.
 package gc
 
 import (
@@ -20,20 +20,20 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// trimEvery is how often a pass is made over all Events, and over what expires.
-const trimEvery = time.Minute
+// trimInterval is the time between passes over Events and other expiring objects.
+const trimInterval = time.Minute
 
-// A Collector removes what has lost its owner, what is in a namespace that is
-// deleted, Pods that are deleted and run nowhere, old Events, and what has expired.
+// A Collector deletes orphaned objects, the contents of terminating namespaces, terminating Pods
+// that have no node, old Events and expired objects.
 type Collector struct {
 	*controller.Term
-	owners  workload.Planners
-	queue   *reconcile.Queue[state.Key]
-	Orphans *reconcile.Queue[state.Key] // objects that may have lost their owner
-	trimmed time.Time
-	unused  map[state.Key]unusedImage // Images that are nowhere
+	owners   workload.Planners
+	queue    *reconcile.Queue[state.Key]
+	Orphans  *reconcile.Queue[state.Key] // objects that may have lost their owner
+	lastTrim time.Time
+	unused   map[state.Key]unusedImage // Images that no node has
 
-	unbound map[state.Key]struct{} // Pods that are deleted and have no node; with the cache's lock held
+	unbound map[state.Key]struct{} // terminating Pods without a node; guarded by the cache's lock
 }
 
 func New(t *controller.Term, owners workload.Planners) *Collector {
@@ -45,9 +45,9 @@ func (g *Collector) Controller() *controller.Controller {
 		Name: "garbage", Queue: g.queue, Reconcile: g.collect, Resync: time.Minute,
 		Watches: cache.Watches{
 			OnReset: func() { clear(g.unbound) },
-			OnPod: func(old, now *cache.Pod) {
-				if now != nil && now.Deleting && now.Node == "" {
-					g.unbound[now.Key] = struct{}{}
+			OnPod: func(old, cur *cache.Pod) {
+				if cur != nil && cur.Deleting && cur.Node == "" {
+					g.unbound[cur.Key] = struct{}{}
 				} else if old != nil {
 					delete(g.unbound, old.Key)
 				}
@@ -65,15 +65,15 @@ func (g *Collector) collect(ctx context.Context, _ state.Key) error {
 	if err := errors.Join(g.collectOrphans(ctx), g.collectUnbound(ctx), g.collectNamespaces(ctx)); err != nil {
 		return err
 	}
-	if time.Since(g.trimmed) < trimEvery {
+	if time.Since(g.lastTrim) < trimInterval {
 		return nil
 	}
-	g.trimmed = time.Now()
+	g.lastTrim = time.Now()
 	return errors.Join(g.trimEvents(ctx), g.trimExpired(ctx))
 }
 
-// collectOrphans removes what has lost its owner. It looks only at what something has
-// happened to.
+// collectOrphans deletes objects whose owner no longer exists. It checks only the keys queued in
+// Orphans.
 func (g *Collector) collectOrphans(ctx context.Context) error {
 	for {
 		keys := g.Orphans.Take(controller.MaxPods)
@@ -122,8 +122,8 @@ func (g *Collector) deleteOrphans(ctx context.Context, keys []state.Key) error {
 	return err
 }
 
-// isOrphan tells whether an object's controller is gone. One of a kind that is not known
-// here has none to lose.
+// isOrphan reports whether an object's controller no longer exists. An object whose controller is
+// of an unknown kind is never an orphan.
 func (g *Collector) isOrphan(row *state.Row) (bool, error) {
 	obj, err := object.DecodeAny(row)
 	if err != nil {
@@ -150,8 +150,8 @@ func (g *Collector) stopOrphan(key state.Key) (*logv1.Op, error) {
 	return controller.StopPod(g.Store, p, g.Now())
 }
 
-// collectUnbound removes Pods that are deleted and have no node. Those of a lost node
-// are replaceLost's.
+// collectUnbound deletes terminating Pods that have no node. Package nodehealth handles the Pods of
+// lost nodes.
 func (g *Collector) collectUnbound(ctx context.Context) error {
 	release, err := g.TakeTurn(ctx)
 	if err != nil {
@@ -170,8 +170,8 @@ func (g *Collector) collectUnbound(ctx context.Context) error {
 	return err
 }
 
-// collectNamespaces empties the namespaces that are being deleted, and deletes
-// those that are empty: owners first, so that nothing is made again that goes.
+// collectNamespaces empties terminating namespaces and deletes those that are empty. Owners are
+// deleted first, so that they do not recreate their Pods.
 func (g *Collector) collectNamespaces(ctx context.Context) error {
 	g.Cache.Lock()
 	terminating := slices.Sorted(maps.Keys(g.Cache.Terminating))
@@ -195,16 +195,16 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 		return nil
 	}
 	var ops []*logv1.Op
-	left := len(g.Store.List(object.KindPod, name, ""))
-	for _, one := range g.Store.List(state.AllKinds, name, "") {
+	remainingPods := len(g.Store.List(object.KindPod, name, ""))
+	for _, item := range g.Store.List(state.AllKinds, name, "") {
 		switch {
-		case one.Key.Kind == object.KindPod:
-		case one.Key.Kind == object.KindEndpointSlice && left > 0: // the endpoints' controller takes them, and notes when
+		case item.Key.Kind == object.KindPod:
+		case item.Key.Kind == object.KindEndpointSlice && remainingPods > 0: // the endpoints controller deletes these and records when
 		case len(ops) < 2*controller.MaxPods:
-			ops = append(ops, object.Delete(one.Key, one.Version))
+			ops = append(ops, object.Delete(item.Key, item.Version))
 		}
 	}
-	if left == 0 && len(ops) < 2*controller.MaxPods {
+	if remainingPods == 0 && len(ops) < 2*controller.MaxPods {
 		ops = append(ops, object.Delete(row.Key, row.Version))
 		_, err := g.Commit(ctx, ops)
 		return err
@@ -215,7 +215,7 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 		if err != nil && !controller.IsConflict(err) {
 			return err
 		}
-		if more = more || err != nil; op != nil { // after a conflict the cache is about to hear of it
+		if more = more || err != nil; op != nil { // after a conflict the cache is about to catch up
 			ops = append(ops, op)
 		}
 	}
@@ -228,7 +228,7 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 	return nil
 }
 
-// podsToStop lists Pods of a namespace that are not deleted yet, up to maxPods.
+// podsToStop returns up to controller.MaxPods Pods of a namespace that are not terminating yet.
 func (g *Collector) podsToStop(namespace string) (out []*cache.Pod) {
 	g.Cache.Lock()
 	defer g.Cache.Unlock()

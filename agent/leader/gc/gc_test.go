@@ -20,10 +20,10 @@ func TestDeletingADeploymentRemovesAllOfIt(t *testing.T) {
 		w.Delete(leadertest.DeploymentKey("web"))
 		w.Settle()
 		if got := len(w.Pods()); got != 2 {
-			t.Errorf("%d Pods left, want the 2 of api", got)
+			t.Errorf("%d Pods left, want api's 2", got)
 		}
 		if got := len(w.Store.List(object.KindRevision, "", "")); got != 1 {
-			t.Errorf("%d revisions left, want that of api", got)
+			t.Errorf("%d revisions left, want api's 1", got)
 		}
 		w.WantComplete("api", 2)
 	})
@@ -63,7 +63,7 @@ func TestANamespaceGoesWithAllThatIsInIt(t *testing.T) {
 			t.Errorf("left in the namespace: %v", left[0].Key)
 		}
 		if _, ok := w.Store.Get(state.Key{Kind: object.KindNamespace, Name: "shop"}); ok {
-			t.Error("the namespace is still there")
+			t.Error("namespace still exists")
 		}
 		w.WantComplete("web", 2)
 	})

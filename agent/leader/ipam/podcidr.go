@@ -1,5 +1,5 @@
-// Package ipam owns the blocks of addresses that nodes give to their Pods. Which Pod gets
-// which address it leaves to the node.
+// Package ipam assigns Pod CIDRs to nodes. Each node assigns addresses from its CIDRs to its own
+// Pods.
 package ipam
 
 import (
@@ -18,13 +18,13 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A node is given so many addresses for each Pod that it takes: those of Pods that
-// are gone rest for a while.
-const blockShare = 5.0 / 4
+// addressesPerPod is the number of addresses that a node gets per Pod of capacity. The surplus
+// covers the addresses of deleted Pods, which are not reused immediately.
+const addressesPerPod = 5.0 / 4
 
-var errNoPodCIDR = errors.New("the cluster has no block of addresses left for a node's Pods")
+var errNoPodCIDR = errors.New("no free Pod CIDR left in the cluster")
 
-// An Allocator gives nodes the addresses of their Pods.
+// An Allocator assigns Pod CIDRs to nodes.
 type Allocator struct {
 	*controller.Term
 	queue *reconcile.Queue[state.Key]
@@ -35,16 +35,16 @@ func New(t *controller.Term) *Allocator { return &Allocator{Term: t, queue: cont
 func (a *Allocator) Controller() *controller.Controller {
 	return &controller.Controller{
 		Name: "addresses", Queue: a.queue, Reconcile: a.reconcile, Resync: time.Minute,
-		Watches: cache.Watches{OnNode: func(_, now *cache.Node) {
-			if now != nil && now.PodCIDRs < podCIDRsFor(now.Capacity) {
+		Watches: cache.Watches{OnNode: func(_, cur *cache.Node) {
+			if cur != nil && cur.PodCIDRs < podCIDRsFor(cur.Capacity) {
 				a.queue.Add(controller.Everything)
 			}
 		}},
 	}
 }
 
-// reconcile gives each node the addresses of its Pods. A block is one node's, from
-// the entry in the log that says so until the node is removed.
+// reconcile assigns Pod CIDRs to the nodes that have too few. A CIDR belongs to a node from the log
+// entry that assigns it until the node is removed.
 func (a *Allocator) reconcile(ctx context.Context, _ state.Key) error {
 	for {
 		err := a.assignOnce(ctx)
@@ -65,32 +65,32 @@ func (a *Allocator) assignOnce(ctx context.Context) error {
 		return nil
 	}
 	used := map[netip.Prefix]bool{}
-	type lack struct {
-		node *corev1.Node
-		at   uint64
-		n    int
+	type shortfall struct {
+		node    *corev1.Node
+		version uint64
+		n       int
 	}
-	var lacks []lack
+	var shortfalls []shortfall
 	for _, row := range a.Store.List(object.KindNode, "", "") {
 		n, err := object.Decode[corev1.Node](row)
 		if err != nil {
 			return err
 		}
-		have := object.PodCIDRs(n)
-		for _, b := range have {
+		assigned := object.PodCIDRs(n)
+		for _, b := range assigned {
 			used[b] = true
 		}
-		if missing := podCIDRsFor(n.Status.Capacity.Pods().Value()) - len(have); missing > 0 {
-			lacks = append(lacks, lack{n, row.Version, missing})
+		if missing := podCIDRsFor(n.Status.Capacity.Pods().Value()) - len(assigned); missing > 0 {
+			shortfalls = append(shortfalls, shortfall{n, row.Version, missing})
 		}
 	}
 	var ops []*logv1.Op
 	next := netip.PrefixFrom(object.PodRange.Addr(), object.PodCIDRBits)
-	for _, l := range lacks {
+	for _, l := range shortfalls {
 		blocks := object.PodCIDRs(l.node)
 		for range l.n {
 			for used[next] {
-				next = after(next)
+				next = nextPrefix(next)
 			}
 			if !object.PodRange.Contains(next.Addr()) || object.ProbeRange.Contains(next.Addr()) {
 				return errNoPodCIDR
@@ -99,7 +99,7 @@ func (a *Allocator) assignOnce(ctx context.Context) error {
 			blocks = append(blocks, next)
 		}
 		object.SetPodCIDRs(l.node, blocks)
-		op, err := object.Put(l.node, l.at)
+		op, err := object.Put(l.node, l.version)
 		if err != nil {
 			return err
 		}
@@ -109,7 +109,7 @@ func (a *Allocator) assignOnce(ctx context.Context) error {
 	return err
 }
 
-// lacksPodCIDRs tells whether some node has too few, without reading any.
+// lacksPodCIDRs reports whether any node has too few CIDRs. It uses the cache and decodes no rows.
 func (a *Allocator) lacksPodCIDRs() bool {
 	a.Cache.Lock()
 	defer a.Cache.Unlock()
@@ -121,13 +121,13 @@ func (a *Allocator) lacksPodCIDRs() bool {
 	return false
 }
 
-// podCIDRsFor is how many blocks a node has that takes so many Pods.
+// podCIDRsFor returns the number of CIDRs needed for the given Pod capacity.
 func podCIDRsFor(pods int64) int {
-	const each = 1<<(32-object.PodCIDRBits) - 2
-	return max(1, int((float64(pods)*blockShare+each-1)/each))
+	const addressesPerCIDR = 1<<(32-object.PodCIDRBits) - 2
+	return max(1, int((float64(pods)*addressesPerPod+addressesPerCIDR-1)/addressesPerCIDR))
 }
 
-func after(p netip.Prefix) netip.Prefix {
+func nextPrefix(p netip.Prefix) netip.Prefix {
 	b := p.Addr().As4()
 	n := uint32(b[0])<<24 | uint32(b[1])<<16 | uint32(b[2])<<8 | uint32(b[3])
 	n += 1 << (32 - p.Bits())

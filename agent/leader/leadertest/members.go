@@ -103,7 +103,7 @@ func (w fakeRaft) TransferLeadership(context.Context, string) error {
 func (w fakeRaft) Progress(name string) (consensus.Progress, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	m := w.machines[name]
+	m := w.nodes[name]
 	return consensus.Progress{LastContact: time.Now()}, m != nil && m.power && m.agent
 }
 

@@ -30,19 +30,19 @@ func (w *World) ReadyCondition(name string) corev1.NodeCondition {
 func PodCount(n int64) *resource.Quantity { return resource.NewQuantity(n, resource.DecimalSI) }
 
 // AnnounceShutdown makes a node report that it will shut down within the given time.
-func (w *World) AnnounceShutdown(name string, within time.Duration) {
+func (w *World) AnnounceShutdown(name string, timeout time.Duration) {
 	w.T.Helper()
 	w.EditNode(name, func(n *corev1.Node) {
-		if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: object.ReasonShutdown, Until: time.Now().Add(within)}); err != nil {
+		if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: object.ReasonShutdown, Until: time.Now().Add(timeout)}); err != nil {
 			w.T.Fatal(err)
 		}
 	})
 }
 
-// PutBudget creates a PodDisruptionBudget that keeps least Pods of an app available.
-func (w *World) PutBudget(app string, least int) {
+// PutBudget creates a PodDisruptionBudget that keeps minAvailable Pods of an app available.
+func (w *World) PutBudget(app string, minAvailable int) {
 	w.T.Helper()
-	n := intstr.FromInt(least)
+	n := intstr.FromInt(minAvailable)
 	w.Put(&policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Name: app, Namespace: "default", UID: types.UID("budget-" + app), Generation: 1},
 		Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: &n, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}},
@@ -67,11 +67,11 @@ func (w *World) EditNode(name string, change func(*corev1.Node)) {
 }
 
 // Drain cordons a node and requests a drain with the given timeout.
-func (w *World) Drain(name string, within time.Duration, force bool) {
+func (w *World) Drain(name string, timeout time.Duration, force bool) {
 	w.T.Helper()
 	w.EditNode(name, func(n *corev1.Node) {
 		n.Spec.Unschedulable = true
-		if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: object.ReasonDrain, Until: time.Now().Add(within), Force: force}); err != nil {
+		if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: object.ReasonDrain, Until: time.Now().Add(timeout), Force: force}); err != nil {
 			w.T.Fatal(err)
 		}
 	})

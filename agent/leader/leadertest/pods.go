@@ -44,12 +44,12 @@ func (w *World) ReadyPods(app string) int {
 // TrackMinReady returns a function that reports the lowest number of ready Pods of an app after any
 // transaction from now on.
 func (w *World) TrackMinReady(app string) func() int {
-	least := 1 << 30
-	w.Watch(func(*logv1.Txn) { least = min(least, w.ReadyPods(app)) })
+	minReady := 1 << 30
+	w.Watch(func(*logv1.Txn) { minReady = min(minReady, w.ReadyPods(app)) })
 	return func() int {
 		w.logMu.Lock()
 		defer w.logMu.Unlock()
-		return least
+		return minReady
 	}
 }
 
@@ -64,9 +64,9 @@ func (w *World) Evictions() (out []core.EvictionBlock) {
 	return out
 }
 
-// EnforceBounds fails the test if any later transaction leaves more than most active Pods or fewer
-// than least ready ones.
-func (w *World) EnforceBounds(most, least int) {
+// EnforceBounds fails the test if any later transaction leaves more than maxActive active Pods or
+// fewer than minReady ready ones.
+func (w *World) EnforceBounds(maxActive, minReady int) {
 	w.Watch(func(*logv1.Txn) {
 		active, ready := 0, 0
 		for _, row := range w.Store.List(object.KindPod, "default", "") {
@@ -79,8 +79,8 @@ func (w *World) EnforceBounds(most, least int) {
 				ready++
 			}
 		}
-		if active > most || ready < least {
-			w.T.Errorf("%d Pods of which %d ready, want at most %d and at least %d", active, ready, most, least)
+		if active > maxActive || ready < minReady {
+			w.T.Errorf("%d Pods of which %d ready, want at most %d and at least %d", active, ready, maxActive, minReady)
 		}
 	})
 }
@@ -125,12 +125,12 @@ func (w *World) Relabel(app, value string) *corev1.Pod {
 // WantReleased checks that a Pod is still ready, has no owner and has one Released Event.
 func (w *World) WantReleased(p *corev1.Pod) {
 	w.T.Helper()
-	now := Decode[corev1.Pod](w, MustGet(w, object.KeyOf(p)))
-	if len(now.OwnerReferences) > 0 || now.DeletionTimestamp != nil || now.UID != p.UID || !core.PodReady(now) {
-		w.T.Errorf("pod %s is %+v, want it ready and without an owner", p.Name, now.ObjectMeta)
+	cur := Decode[corev1.Pod](w, MustGet(w, object.KeyOf(p)))
+	if len(cur.OwnerReferences) > 0 || cur.DeletionTimestamp != nil || cur.UID != p.UID || !core.PodReady(cur) {
+		w.T.Errorf("pod %s is %+v, want it ready and without an owner", p.Name, cur.ObjectMeta)
 	}
 	if n := w.Events(p.Name)["Released"]; n != 1 {
-		w.T.Errorf("pod %s was told %d times that it is released", p.Name, n)
+		w.T.Errorf("pod %s has %d Released events, want 1", p.Name, n)
 	}
 }
 

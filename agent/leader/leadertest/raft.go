@@ -95,7 +95,7 @@ func NewRaftCluster(b *testing.B, nodes int) *RaftCluster {
 	return v
 }
 
-func startVoter(b *testing.B, name string, l net.Listener, dial func(context.Context, string) (net.Conn, error), alone bool) *consensus.Node {
+func startVoter(b *testing.B, name string, l net.Listener, dial func(context.Context, string) (net.Conn, error), bootstrap bool) *consensus.Node {
 	b.Helper()
 	log := slog.New(slog.DiscardHandler)
 	dir, err := os.MkdirTemp(".", "bound-") // the temporary directory may be a tmpfs, where fsync is free
@@ -109,7 +109,7 @@ func startVoter(b *testing.B, name string, l net.Listener, dial func(context.Con
 	}
 	b.Cleanup(func() { _ = stores.Close() })
 	n, err := consensus.Open(consensus.Config{
-		Name: name, Log: stores.Log, Stable: stores.Stable, Snapshots: stores.Snapshots, Bootstrap: alone,
+		Name: name, Log: stores.Log, Stable: stores.Stable, Snapshots: stores.Snapshots, Bootstrap: bootstrap,
 		Transport: consensus.NewTransport(consensus.TransportConfig{Name: name, Listener: l, Dial: dial, Logger: log}),
 	})
 	if err != nil {
@@ -138,13 +138,13 @@ func (healthyNodes) ProbeSelf(context.Context, string, uint64) skeinv1.ProbeResu
 }
 
 func benchNode(name string) *corev1.Node {
-	have := corev1.ResourceList{
+	resources := corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse("32"), corev1.ResourceMemory: resource.MustParse("128Gi"), corev1.ResourcePods: resource.MustParse("250"),
 	}
 	n := &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("uid-" + name), Labels: map[string]string{}},
 		Status: corev1.NodeStatus{
-			Capacity: have, Allocatable: have,
+			Capacity: resources, Allocatable: resources,
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
 		},
 	}

@@ -17,23 +17,23 @@ import (
 
 // step is the status of a Pod's only container for a period of time.
 type step struct {
-	lasts  time.Duration // 0 means forever
-	set    func(*corev1.ContainerStatus)
-	ready  bool
-	pulled bool
-	init   bool            // set applies to the init container
-	phase  corev1.PodPhase // if empty, Pending or Running
+	duration time.Duration // 0 means forever
+	set      func(*corev1.ContainerStatus)
+	ready    bool
+	pulled   bool
+	init     bool            // set applies to the init container
+	phase    corev1.PodPhase // if empty, Pending or Running
 }
 
-func running(lasts time.Duration, restarts int32, ready bool) step {
-	return step{lasts: lasts, ready: ready, pulled: true, set: func(s *corev1.ContainerStatus) {
+func running(duration time.Duration, restarts int32, ready bool) step {
+	return step{duration: duration, ready: ready, pulled: true, set: func(s *corev1.ContainerStatus) {
 		s.RestartCount, s.Ready = restarts, ready
 		s.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
 	}}
 }
 
-func crashed(lasts time.Duration, restarts int32) step {
-	return step{lasts: lasts, pulled: true, set: func(s *corev1.ContainerStatus) {
+func crashed(duration time.Duration, restarts int32) step {
+	return step{duration: duration, pulled: true, set: func(s *corev1.ContainerStatus) {
 		s.RestartCount, s.Ready = restarts, false
 		s.State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff", Message: "restarting"}}
 		s.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error", Message: "cannot open the database\ngiving up\n"}
@@ -47,10 +47,10 @@ func initFailing(until time.Duration) []step {
 	for i, at := int32(0), time.Duration(0); at < until; i++ {
 		s := crashed(min(300*time.Millisecond<<(2*i), until-at, 5*time.Minute), i)
 		s.init, s.pulled = true, false
-		out, at = append(out, s), at+s.lasts
+		out, at = append(out, s), at+s.duration
 	}
 	done := exited(0)
-	done.init, done.phase, done.lasts = true, "", 100*time.Millisecond
+	done.init, done.phase, done.duration = true, "", 100*time.Millisecond
 	return append(out, done, running(0, 0, true))
 }
 
@@ -66,8 +66,8 @@ func exited(exit int32) step {
 }
 
 // restarted is the step of a container that runs again after an exit that was not reported.
-func restarted(lasts time.Duration, restarts int32) step {
-	s := running(lasts, restarts, true)
+func restarted(duration time.Duration, restarts int32) step {
+	s := running(duration, restarts, true)
 	run := s.set
 	s.set = func(c *corev1.ContainerStatus) {
 		run(c)
@@ -76,13 +76,13 @@ func restarted(lasts time.Duration, restarts int32) step {
 	return s
 }
 
-func waiting(lasts time.Duration, reason, message string) step {
-	return step{lasts: lasts, set: func(s *corev1.ContainerStatus) {
+func waiting(duration time.Duration, reason, message string) step {
+	return step{duration: duration, set: func(s *corev1.ContainerStatus) {
 		s.State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
 	}}
 }
 
-// scripts maps image tags to the behaviour of their Pods.
+// scripts maps image tags to the behavior of their Pods.
 var scripts = map[string]func() []step{
 	"crash": func() []step { return crashLoop(200*time.Millisecond, false, 12) },
 	// Crashes after a minute of being ready.
@@ -159,7 +159,7 @@ func hasScript(p *corev1.Pod) bool { return scriptOf(p) != nil && p.DeletionTime
 // runScript reports the steps of a Pod's script until the Pod is terminating.
 func (w *World) runScript(ctx context.Context, key state.Key, first *corev1.Pod) {
 	wait(ctx, 100*time.Millisecond)
-	for _, now := range scriptOf(first)() {
+	for _, current := range scriptOf(first)() {
 		for {
 			row, ok := w.Store.Get(key)
 			if !ok || ctx.Err() != nil || row.UID != string(first.UID) {
@@ -169,7 +169,7 @@ func (w *World) runScript(ctx context.Context, key state.Key, first *corev1.Pod)
 			if err != nil || p.DeletionTimestamp != nil {
 				return
 			}
-			now.apply(p)
+			current.apply(p)
 			op, err := object.Put(p, row.Version)
 			if err != nil {
 				w.T.Error(err)
@@ -179,10 +179,10 @@ func (w *World) runScript(ctx context.Context, key state.Key, first *corev1.Pod)
 				break
 			}
 		}
-		if now.lasts == 0 {
+		if current.duration == 0 {
 			return
 		}
-		wait(ctx, now.lasts)
+		wait(ctx, current.duration)
 	}
 }
 

@@ -150,7 +150,7 @@ func (w *World) WantOnlyImage(image string) {
 		}
 		pods := w.Store.List(object.KindPod, "", object.OwnerIndex(row.UID))
 		if int(rev.Status.Replicas) != len(pods) || rev.Status.AvailableReplicas != rev.Status.Replicas {
-			w.T.Errorf("revision %s says %+v, and has %d Pods", rev.Name, rev.Status, len(pods))
+			w.T.Errorf("revision %s has status %+v and %d Pods", rev.Name, rev.Status, len(pods))
 		}
 	}
 }
@@ -160,7 +160,7 @@ func JobKey(name string) state.Key {
 	return state.Key{Kind: object.KindJob, Namespace: "default", Name: name}
 }
 
-// PutJob creates a Job. The image tag selects the behaviour of its Pods.
+// PutJob creates a Job. The image tag selects the behavior of its Pods.
 func (w *World) PutJob(name, image string, change ...func(*batchv1.JobSpec)) {
 	w.T.Helper()
 	j := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("job-" + name), Generation: 1}}
@@ -205,7 +205,7 @@ func (w *World) Progressing(name string) appsv1.DeploymentCondition {
 	w.T.Helper()
 	c := deployment.ConditionOf(w.Deployment(name).Status.Conditions, appsv1.DeploymentProgressing)
 	if c == nil {
-		w.T.Fatalf("%s has no condition Progressing", name)
+		w.T.Fatalf("%s has no Progressing condition", name)
 	}
 	return *c
 }
@@ -220,7 +220,7 @@ func (w *World) WantProgress(when, reason string, words ...string) {
 	}
 	for _, word := range words {
 		if !strings.Contains(c.Message, word) {
-			w.T.Errorf("%s, progress says %q, want %q in it", when, c.Message, word)
+			w.T.Errorf("%s, progress message is %q, want it to contain %q", when, c.Message, word)
 		}
 	}
 }

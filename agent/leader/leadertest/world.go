@@ -54,7 +54,7 @@ type World struct {
 	stopAfter int                // transactions until stop is called; 0 means never
 
 	mu       sync.Mutex
-	machines map[string]*machine
+	nodes    map[string]*fakeNode
 	members  []consensus.Member
 	version  uint64 // of members
 	prepared []string
@@ -84,7 +84,7 @@ func Run(t *testing.T, names []string, test func(*World)) {
 func New(t testing.TB, self string) *World {
 	t.Helper()
 	w := &World{
-		T: t, Store: state.New(), Self: self, machines: map[string]*machine{},
+		T: t, Store: state.New(), Self: self, nodes: map[string]*fakeNode{},
 		random: rand.New(rand.NewPCG(1, 2)), Ctx: t.Context(),
 		members: []consensus.Member{{Name: self, Voter: true}}, version: 1,
 	}
@@ -123,7 +123,7 @@ func (w *World) Configure(change func(*leader.Config)) {
 	l := leader.New(w.cfg)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for name, m := range w.machines {
+	for name, m := range w.nodes {
 		for range m.streams {
 			l.StreamOpened(name)
 		}
@@ -179,7 +179,7 @@ func (w *World) Close() {
 	w.StopLeader()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, m := range w.machines {
+	for _, m := range w.nodes {
 		m.stop()
 	}
 }

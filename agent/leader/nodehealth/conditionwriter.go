@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// A conditionWriter writes verdicts into the log, one after the other, the latest of each
-// node. Losses that come together are written together.
+// A conditionWriter commits Ready conditions one at a time, keeping only the latest for each node.
+// Node losses that are pending together are committed together.
 type conditionWriter struct {
 	*Monitor
 	signal notify.Signal
@@ -23,14 +23,14 @@ type conditionWriter struct {
 	pending map[string]readyCondition
 }
 
-// A readyCondition is what shall be the condition Ready of a node.
+// A readyCondition is the desired Ready condition of a node.
 type readyCondition struct {
-	status corev1.ConditionStatus
-	reason string
-	text   string
+	status  corev1.ConditionStatus
+	reason  string
+	message string
 }
 
-var agentReady = readyCondition{status: corev1.ConditionTrue, reason: reasonReady, text: "its agent is there"}
+var agentReady = readyCondition{status: corev1.ConditionTrue, reason: reasonReady, message: "agent is running"}
 
 func newConditionWriter(h *Monitor) *conditionWriter {
 	return &conditionWriter{Monitor: h, signal: notify.New(), pending: map[string]readyCondition{}}
@@ -44,25 +44,25 @@ func (c *conditionWriter) write(node string, w readyCondition) {
 }
 
 func (c *conditionWriter) run(ctx context.Context) {
-	loop := reconcile.Loop{Name: "verdicts", Wake: c.signal.C, Do: c.do, Logger: c.Log}
-	_ = loop.Run(ctx) // is always nil
+	loop := reconcile.Loop{Name: "verdicts", Wake: c.signal.C, Do: c.flush, Logger: c.Log}
+	_ = loop.Run(ctx) // always returns nil
 }
 
-func (c *conditionWriter) do(ctx context.Context) error {
+func (c *conditionWriter) flush(ctx context.Context) error {
 	for {
 		c.mu.Lock()
-		taken := c.pending
+		batch := c.pending
 		c.pending = map[string]readyCondition{}
 		c.mu.Unlock()
-		if len(taken) == 0 {
+		if len(batch) == 0 {
 			return nil
 		}
-		if err := c.writeAll(ctx, taken); err != nil {
+		if err := c.writeAll(ctx, batch); err != nil {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			for name, w := range taken {
+			for name, w := range batch {
 				if _, newer := c.pending[name]; !newer {
-					c.pending[name] = w // what is written already changes nothing
+					c.pending[name] = w // rewriting a committed condition is a no-op
 				}
 			}
 			return err
@@ -70,12 +70,13 @@ func (c *conditionWriter) do(ctx context.Context) error {
 	}
 }
 
-// writeAll writes what was taken. Losses come first: Pods are missing until they are written.
-func (c *conditionWriter) writeAll(ctx context.Context, taken map[string]readyCondition) error {
+// writeAll commits a batch of conditions. Losses go first, because Pods are not replaced until they
+// are committed.
+func (c *conditionWriter) writeAll(ctx context.Context, batch map[string]readyCondition) error {
 	evidence := map[string]string{}
-	for name, w := range taken {
+	for name, w := range batch {
 		if w.reason == object.ReasonNodeLost {
-			evidence[name] = w.text
+			evidence[name] = w.message
 		}
 	}
 	if len(evidence) > 0 {
@@ -83,11 +84,11 @@ func (c *conditionWriter) writeAll(ctx context.Context, taken map[string]readyCo
 			return err
 		}
 	}
-	names := slices.Sorted(maps.Keys(taken))
-	names = slices.DeleteFunc(names, func(name string) bool { return taken[name].reason == object.ReasonNodeLost })
+	names := slices.Sorted(maps.Keys(batch))
+	names = slices.DeleteFunc(names, func(name string) bool { return batch[name].reason == object.ReasonNodeLost })
 	for _, name := range names {
-		w := taken[name]
-		if err := c.setReady(ctx, name, w.status, w.reason, w.text); err != nil {
+		w := batch[name]
+		if err := c.setReady(ctx, name, w.status, w.reason, w.message); err != nil {
 			return err
 		}
 	}

@@ -18,16 +18,16 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// leases are those of one term. Whoever grants one looks at the log and at the
-// table in one piece, so that none is granted of a Pod that was given away.
+// leases holds the Pod leases of one term. A grant reads the store and updates the table under mu,
+// so that no lease is granted for a Pod that has been replaced.
 type leases struct {
 	mu    sync.Mutex
 	table *lease.Table
-	due   time.Time // when the first of the Pods that wait is free, the zero time if none waits
+	due   time.Time // earliest expiry that a replacement is waiting for, or zero
 }
 
-// Lease grants a node the leases of its own Pods, by uid, and returns those that
-// it was granted. A quorum confirms this leader after it was asked.
+// Lease grants a node leases for the Pods that are bound to it, and returns the UIDs of those
+// granted. It first confirms this leader's leadership with a quorum.
 func (c *Monitor) Lease(ctx context.Context, node string, pods []string) ([]string, error) {
 	if err := c.Consensus.Confirm(ctx); err != nil {
 		return nil, err
@@ -48,8 +48,7 @@ func (c *Monitor) Lease(ctx context.Context, node string, pods []string) ([]stri
 	return granted, nil
 }
 
-// takeLease tells whether another Pod may start in a Pod's place. If so, the Pod
-// gets no lease any more.
+// takeLease reports whether a replacement for p may start. If so, p is never granted a lease again.
 func (c *Monitor) takeLease(p *cache.Pod) bool {
 	c.leases.mu.Lock()
 	defer c.leases.mu.Unlock()
@@ -60,7 +59,7 @@ func (c *Monitor) takeLease(p *cache.Pod) bool {
 	return a.OK
 }
 
-// leaseDue returns when a Pod that waits is free, and forgets it.
+// leaseDue returns and clears the earliest expiry that a replacement is waiting for.
 func (c *Monitor) leaseDue() time.Time {
 	c.leases.mu.Lock()
 	defer c.leases.mu.Unlock()
@@ -69,22 +68,22 @@ func (c *Monitor) leaseDue() time.Time {
 	return due
 }
 
-// leasesOver forgets the leases of Pods that are not in the log any more.
-func (c *Monitor) leasesOver() {
+// pruneLeases drops the leases of Pods that have been deleted from the store.
+func (c *Monitor) pruneLeases() {
 	c.Cache.Lock()
-	over := c.goneLeases
-	c.goneLeases = nil
+	deleted := c.deletedLeases
+	c.deletedLeases = nil
 	c.Cache.Unlock()
 	c.leases.mu.Lock()
 	defer c.leases.mu.Unlock()
-	for _, uid := range over {
+	for _, uid := range deleted {
 		c.leases.table.Step(time.Now(), lease.Gone{Pod: uid})
 	}
 }
 
-// gatherExpired lists the exclusive Pods that have ended with their leases on nodes
-// that are not lost: their nodes do not tell of it, or nothing can be leased there. With
-// the cache's mu held.
+// gatherExpired collects the exclusive Pods whose leases have expired on nodes that are not lost.
+// Such a node either does not report the expiry or cannot obtain leases. The caller must hold the
+// cache's lock.
 func (l *nodeLoss) gatherExpired(evidence map[string]string) (more bool) {
 	for _, slot := range slices.Sorted(maps.Keys(l.Cache.Exclusive)) {
 		for _, p := range l.Cache.Exclusive[slot].Sorted() {
@@ -98,35 +97,36 @@ func (l *nodeLoss) gatherExpired(evidence map[string]string) (more bool) {
 			if !l.leaseExpired(p, n) || !n.Away() && !p.Deleting && !p.Ready && !l.endedWithLease(p) || !l.takeLease(p) {
 				continue
 			}
-			l.why[p] = "its lease has run out on node " + p.Node
+			l.reasons[p] = "lease expired on node " + p.Node
 			l.pods = append(l.pods, p)
 		}
 	}
 	return false
 }
 
-// endedWithLease tells whether that is how a Pod has ended by the word of its node,
-// which has nothing running for it. One that ended otherwise needs no lease until its
-// node starts it again.
+// endedWithLease reports whether, according to its node, a Pod was stopped by the loss of its lease
+// and has no running container. A Pod that exited for another reason needs no lease until its node
+// restarts it.
 func (l *nodeLoss) endedWithLease(p *cache.Pod) bool {
-	full, err := controller.ReadPod(l.Store, p)
+	pod, err := controller.ReadPod(l.Store, p)
 	if err != nil {
 		return false
 	}
 	lost := false
-	for _, s := range full.Status.ContainerStatuses {
+	for _, s := range pod.Status.ContainerStatuses {
 		if s.State.Running != nil {
 			return false
 		}
-		for _, end := range []*corev1.ContainerStateTerminated{s.State.Terminated, s.LastTerminationState.Terminated} {
-			lost = lost || end != nil && end.Reason == object.ReasonLeaseLost
+		for _, terminated := range []*corev1.ContainerStateTerminated{s.State.Terminated, s.LastTerminationState.Terminated} {
+			lost = lost || terminated != nil && terminated.Reason == object.ReasonLeaseLost
 		}
 	}
 	return lost
 }
 
-// leaseExpired tells whether a Pod's lease has run out, and has its end looked at in time
-// if not. One that has none yet may be given one while its agent starts again.
+// leaseExpired reports whether a Pod's lease has expired. If it has not and the agent is away, it
+// schedules a sync for the expiry. A Pod without a lease may still get one while its agent
+// restarts.
 func (l *nodeLoss) leaseExpired(p *cache.Pod, n *cache.Node) bool {
 	l.leases.mu.Lock()
 	defer l.leases.mu.Unlock()
@@ -143,28 +143,28 @@ func (l *nodeLoss) leaseExpired(p *cache.Pod, n *cache.Node) bool {
 	return true
 }
 
-// holdForLease proposes the end of an exclusive Pod whose node is lost: it is to go, and
-// stays in the log, where no other takes its place, until its lease has run out or
-// its node has said that it is gone.
+// holdForLease returns an operation that marks an exclusive Pod on a lost node as terminating. The
+// Pod stays in the store, which blocks its replacement, until its lease expires or its node
+// confirms that it has stopped.
 func (l *nodeLoss) holdForLease(p *cache.Pod) (*logv1.Op, error) {
-	full, err := controller.ReadPod(l.Store, p)
+	pod, err := controller.ReadPod(l.Store, p)
 	if err != nil {
 		return nil, err
 	}
 	l.leases.mu.Lock()
 	until := l.leases.table.Until(p.Uid)
 	l.leases.mu.Unlock()
-	now, none := controller.Stamp(l.wall), int64(0)
-	full.DeletionTimestamp, full.DeletionGracePeriodSeconds = &now, &none
-	full.Status.Reason = object.ReasonLeaseHeld
-	full.Status.Message = fmt.Sprintf("%s; its replacement waits until %s for the lease of node %s",
-		l.why[p], until.UTC().Format("15:04:05.0"), p.Node)
-	for i := range full.Status.Conditions {
-		if c := &full.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
-			c.Status, c.Reason, c.Message = corev1.ConditionFalse, full.Status.Reason, full.Status.Message
+	now, noGrace := controller.Stamp(l.wall), int64(0)
+	pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = &now, &noGrace
+	pod.Status.Reason = object.ReasonLeaseHeld
+	pod.Status.Message = fmt.Sprintf("%s; its replacement waits until %s for the lease of node %s",
+		l.reasons[p], until.UTC().Format("15:04:05.0"), p.Node)
+	for i := range pod.Status.Conditions {
+		if c := &pod.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
+			c.Status, c.Reason, c.Message = corev1.ConditionFalse, pod.Status.Reason, pod.Status.Message
 			c.LastTransitionTime = metav1.Time{Time: now.Time}
 		}
 	}
-	l.events = append(l.events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeWarning, object.ReasonLeaseHeld, full.Status.Message))
-	return object.Put(full, p.Version)
+	l.events = append(l.events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeWarning, object.ReasonLeaseHeld, pod.Status.Message))
+	return object.Put(pod, p.Version)
 }

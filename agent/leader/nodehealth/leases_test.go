@@ -13,8 +13,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// away makes the exclusive Pod run on a machine that can be cut off.
-func away(w *leadertest.World) *corev1.Pod {
+// deployOffLeader runs an exclusive Pod on a node other than the leader, so that the node can be
+// cut off.
+func deployOffLeader(w *leadertest.World) *corev1.Pod {
 	w.T.Helper()
 	w.Deploy("writer", 1, "writer:v1", leadertest.Exclusive, func(d *appsv1.Deployment) {
 		d.Spec.Template.Spec.NodeSelector = nil
@@ -29,32 +30,31 @@ func away(w *leadertest.World) *corev1.Pod {
 
 func grant(w *leadertest.World, p *corev1.Pod) {
 	w.T.Helper()
-	got, err := w.Leader().Lease(w.Ctx, p.Spec.NodeName, []string{string(p.UID), "nobody's"})
+	got, err := w.Leader().Lease(w.Ctx, p.Spec.NodeName, []string{string(p.UID), "unknown"})
 	if err != nil || len(got) != 1 || got[0] != string(p.UID) {
-		w.T.Fatalf("granted %v, %v; want %s alone", got, err, p.UID)
+		w.T.Fatalf("granted %v, %v; want only %s", got, err, p.UID)
 	}
 }
 
-// awaitReplacement waits for another Pod to take the place of an old one, and fails if there
-// are ever two.
-func awaitReplacement(w *leadertest.World, old *corev1.Pod, within time.Duration) time.Duration {
+// awaitReplacement waits until old is replaced. It fails the test if two Pods ever exist at once.
+func awaitReplacement(w *leadertest.World, old *corev1.Pod, timeout time.Duration) time.Duration {
 	w.T.Helper()
-	for begin := time.Now(); time.Since(begin) < within; time.Sleep(10 * time.Millisecond) {
+	for start := time.Now(); time.Since(start) < timeout; time.Sleep(10 * time.Millisecond) {
 		synctest.Wait()
 		if p := w.Pods(); len(p) > 1 {
-			w.T.Fatalf("%d Pods after %v", len(p), time.Since(begin))
+			w.T.Fatalf("%d Pods after %v", len(p), time.Since(start))
 		} else if len(p) == 1 && p[0].UID != old.UID {
-			return time.Since(begin)
+			return time.Since(start)
 		}
 	}
-	w.T.Fatalf("nothing took its place in %v", within)
+	w.T.Fatalf("Pod was not replaced within %v", timeout)
 	return 0
 }
 
 func TestAnExclusivePodIsReplacedWhenItsLeaseHasRunOut(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
-		time.Sleep(lease.Wait) // this leader's own first wait
+		p := deployOffLeader(w)
+		time.Sleep(lease.Wait) // a new leader first waits out earlier leases
 		grant(w, p)
 		w.PowerOff(p.Spec.NodeName)
 		time.Sleep(5 * time.Second)
@@ -66,14 +66,14 @@ func TestAnExclusivePodIsReplacedWhenItsLeaseHasRunOut(t *testing.T) {
 			t.Errorf("replaced %v after its last lease, want %v", took, lease.Wait)
 		}
 		if got, err := w.Leader().Lease(w.Ctx, p.Spec.NodeName, []string{string(p.UID)}); len(got) > 0 {
-			t.Errorf("granted again after it was given away: %v, %v", got, err)
+			t.Errorf("lease granted after the Pod was replaced: %v, %v", got, err)
 		}
 	})
 }
 
 func TestANewLeaderWaitsForLeasesThatItDoesNotKnow(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
+		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
 		grant(w, p)
 		w.PowerOff(p.Spec.NodeName)
@@ -88,10 +88,10 @@ func TestANewLeaderWaitsForLeasesThatItDoesNotKnow(t *testing.T) {
 
 func TestNoLeaseWithoutAQuorum(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
+		p := deployOffLeader(w)
 		w.SetQuorum(false)
 		if got, err := w.Leader().Lease(w.Ctx, p.Spec.NodeName, []string{string(p.UID)}); err == nil {
-			t.Errorf("granted %v, though no quorum follows", got)
+			t.Errorf("granted %v without a quorum", got)
 		}
 		w.SetQuorum(true)
 		if got, err := w.Leader().Lease(w.Ctx, w.Self, []string{string(p.UID)}); err != nil || len(got) > 0 {
@@ -102,12 +102,12 @@ func TestNoLeaseWithoutAQuorum(t *testing.T) {
 
 func TestAnExclusivePodIsRolledOutOnlyWhenTheOldOneIsGone(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
+		p := deployOffLeader(w)
 		w.Deploy("writer", 1, "writer:new", leadertest.Exclusive)
 		if took := awaitReplacement(w, p, 10*time.Second); took < 200*time.Millisecond {
-			t.Errorf("replaced after %v, before its machine could say that it was gone", took)
+			t.Errorf("replaced after %v, before its node could confirm that it had stopped", took)
 		}
-		// Made again under its name, a Deployment is in the same slot.
+		// A Deployment that is recreated under the same name uses the same slot.
 		p = w.OnlyPod()
 		w.Delete(leadertest.DeploymentKey("writer"))
 		d := "writer"
@@ -116,11 +116,11 @@ func TestAnExclusivePodIsRolledOutOnlyWhenTheOldOneIsGone(t *testing.T) {
 	})
 }
 
-// An agent that stands still, or is gone, tells nobody that its keeper has killed the
-// Pod. Its node has 30 s to come back, the Pod does not need them.
+// An agent that is hung or has exited cannot report that the shim killed the Pod. The Pod is
+// replaced when its lease expires, without waiting for the node's 30 s grace period.
 func TestAnExclusivePodOfAnAgentThatIsGoneIsReplacedWithItsLease(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
+		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
 		grant(w, p)
 		w.CrashAgent(p.Spec.NodeName)
@@ -132,7 +132,7 @@ func TestAnExclusivePodOfAnAgentThatIsGoneIsReplacedWithItsLease(t *testing.T) {
 
 func TestAnExclusivePodOfAnAgentThatStartsAgainStays(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
+		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
 		grant(w, p)
 		w.CrashAgent(p.Spec.NodeName)
@@ -140,15 +140,15 @@ func TestAnExclusivePodOfAnAgentThatStartsAgainStays(t *testing.T) {
 		w.StartAgent(p.Spec.NodeName)
 		time.Sleep(30 * time.Second)
 		if w.OnlyPod().UID != p.UID {
-			t.Error("it was replaced")
+			t.Error("Pod was replaced")
 		}
 	})
 }
 
-// A node that cannot keep a lease asks for none, and its Pod is killed.
+// A node that cannot enforce a lease requests none, and its Pod is killed.
 func TestAnExclusivePodThatGetsNoLeaseOnAWellNodeIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
+		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
 		w.StopRenewingLeases(p.Spec.NodeName)
 		grant(w, p)
@@ -158,11 +158,11 @@ func TestAnExclusivePodThatGetsNoLeaseOnAWellNodeIsReplaced(t *testing.T) {
 	})
 }
 
-// Its node says so, and does not get it to run again: a disk may refuse whatever a
-// start has to write.
+// The node reports the lost lease but cannot restart the Pod, for example because its disk rejects
+// writes.
 func TestAnExclusivePodThatEndedWithItsLeaseIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		p := away(w)
+		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
 		w.StopRenewingLeases(p.Spec.NodeName)
 		grant(w, p)

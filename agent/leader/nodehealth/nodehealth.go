@@ -1,7 +1,6 @@
-// Package nodehealth owns the condition Ready of Nodes: it probes silent nodes, writes
-// which are lost, and has the owners of their Pods make new ones in the same transaction.
-// The rules by which a node is judged it leaves to package verdict, new Pods to their
-// workload's planner.
+// Package nodehealth maintains the Ready condition of Nodes. It probes unresponsive nodes, marks
+// them as lost, and replaces their Pods in the same transaction. Package verdict decides when a
+// node is lost, and each workload's planner creates the new Pods.
 package nodehealth
 
 import (
@@ -29,67 +28,64 @@ import (
 )
 
 const (
-	// verifyWithin bounds a verification. One that takes it all has a helper
-	// that does not answer.
-	verifyWithin = 500 * time.Millisecond
-	// maxHeard bounds the events that wait; of more, reports are dropped, as
+	// verifyTimeout bounds a verification. It is reached only if a helper does not answer.
+	verifyTimeout = 500 * time.Millisecond
+	// maxQueuedEvents bounds the event queue. Further reports are dropped, which is safe because
 	// they are repeated.
-	maxHeard = 10_000
-	// viewAge is how old the ring's view may be when a report is weighed.
-	viewAge = 200 * time.Millisecond
+	maxQueuedEvents = 10_000
+	// maxViewAge is how stale the view of the ring may be when a report is processed.
+	maxViewAge = 200 * time.Millisecond
 )
 
-// reasonReady is that of a Node whose agent is there.
+// reasonReady is the Ready reason of a Node whose agent is running.
 const reasonReady = "AgentReady"
 
-// A Monitor runs the verdict machine: it brings it what is heard of nodes, carries
-// out the probes that it asks for, and hands its verdicts to the conditionWriter.
+// A Monitor drives the verdict state machine. It feeds it events about nodes, runs the probes that
+// it requests, and passes its verdicts to the conditionWriter.
 type Monitor struct {
 	*controller.Term
 	Config
 	owners    workload.Planners
 	machine   *verdict.Machine
-	signal    notify.Signal // something is heard
-	changed   notify.Signal // nodes have changed in the log
+	signal    notify.Signal // an event is queued or a node was heard
+	changed   notify.Signal // Nodes changed in the store
 	writer    *conditionWriter
-	work      sync.WaitGroup
-	refreshed time.Time // when the machine was last told of the nodes
+	wg        sync.WaitGroup
+	refreshed time.Time // when the state machine last received the node list
 	Throttles *throttles
 
-	lost       *reconcile.Queue[state.Key] // of replaceLost
-	leases     leases
-	budget     verdict.Budget // of moves; spent by the one that has the turn
-	goneLeases []string       // uids of Pods with a lease that are not in the log any more; with the cache's lock held
+	lost          *reconcile.Queue[state.Key] // queue for replaceLost
+	leases        leases
+	budget        verdict.Budget // limits Pod moves; spent only while holding the turn
+	deletedLeases []string       // UIDs of deleted leased Pods; guarded by the cache's lock
 
 	mu    sync.Mutex
 	queue []verdict.Event
-	alive map[string]bool // nodes that were heard in this term
+	alive map[string]bool // nodes heard from in this term
 }
 
-// A Config is what judging nodes takes.
+// Config configures a Monitor.
 type Config struct {
 	Prober  Prober
 	Leaders Leaders
-	// Answers tells whether the agent of a node answers a call over TCP; nil: none can
-	// be called.
+	// Answers reports whether a node's agent answers an RPC over TCP. If nil, no agent is called.
 	Answers func(ctx context.Context, node string) bool
-	// Observers takes a snapshot of who observes whom, by this agent's own view
-	// of the ring: only their reports count. nil: every node observes every other.
+	// Observers returns a snapshot of each node's observers in this agent's view of the ring. Only
+	// their reports count. If nil, every node observes every other.
 	Observers func() func(node string) []string
-	// AgentGrace is how long an agent may be away from a machine that lives
-	// before its Pods are replaced.
+	// AgentGrace is how long an agent may be down on a running host before its Pods are replaced.
 	AgentGrace time.Duration
 }
 
-// Prober reaches nodes by fresh datagrams, to see whether they live.
+// Prober checks whether nodes are alive by sending them new datagrams.
 type Prober interface {
-	// Probe asks helper to try. An error means that helper did not answer.
+	// Probe asks helper to probe node. An error means that helper did not answer.
 	Probe(ctx context.Context, helper, node string, epoch uint64) (skeinv1.ProbeResult, error)
-	// ProbeSelf tries from here.
+	// ProbeSelf probes node from this node.
 	ProbeSelf(ctx context.Context, node string, epoch uint64) skeinv1.ProbeResult
 }
 
-// Leaders lets another node lead.
+// Leaders lists the Raft members and transfers leadership.
 type Leaders interface {
 	Members() (members []consensus.Member, index uint64, err error)
 	TransferLeadership(ctx context.Context, name string) error
@@ -115,25 +111,25 @@ func (c *Monitor) Controller() *controller.Controller {
 	}
 }
 
-func (c *Monitor) nodeChanged(old, now *cache.Node) {
-	if old == nil || now == nil || !old.SameHealth(now) {
+func (c *Monitor) nodeChanged(old, cur *cache.Node) {
+	if old == nil || cur == nil || !old.SameHealth(cur) {
 		c.lost.Add(controller.Everything)
 		c.changed.Notify()
 	}
 }
 
-func (c *Monitor) podChanged(old, now *cache.Pod) {
-	if now == nil && old.Leased {
-		c.goneLeases = append(c.goneLeases, old.Uid)
+func (c *Monitor) podChanged(old, cur *cache.Pod) {
+	if cur == nil && old.Leased {
+		c.deletedLeases = append(c.deletedLeases, old.Uid)
 	}
-	if now != nil && now.Node != "" && c.Cache.Nodes[now.Node] == nil {
-		c.lost.Add(controller.Everything) // it is bound to a machine that is not there
+	if cur != nil && cur.Node != "" && c.Cache.Nodes[cur.Node] == nil {
+		c.lost.Add(controller.Everything) // bound to a node that does not exist
 	}
 }
 
 func (c *Monitor) enqueue(ev verdict.Event) {
 	c.mu.Lock()
-	if _, report := ev.(verdict.Report); !report || len(c.queue) < maxHeard {
+	if _, report := ev.(verdict.Report); !report || len(c.queue) < maxQueuedEvents {
 		c.queue = append(c.queue, ev)
 	}
 	c.mu.Unlock()
@@ -145,23 +141,23 @@ func (c *Monitor) Suspect(reporter string, r *skeinv1.SuspectRequest) {
 }
 
 func (c *Monitor) StreamOpened(node string) {
-	c.seen(node, true)
+	c.setAlive(node, true)
 	c.enqueue(verdict.StreamOpen{Node: node})
 }
 
 func (c *Monitor) StreamClosed(node string) {
-	c.seen(node, false)
+	c.setAlive(node, false)
 	c.enqueue(verdict.StreamClosed{Node: node})
 }
 
 func (c *Monitor) Heard(node string) {
-	c.seen(node, true)
+	c.setAlive(node, true)
 	if !c.Cache.IsReady(node) {
 		c.signal.Notify()
 	}
 }
 
-func (c *Monitor) seen(node string, alive bool) {
+func (c *Monitor) setAlive(node string, alive bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if delete(c.alive, node); alive {
@@ -169,17 +165,17 @@ func (c *Monitor) seen(node string, alive bool) {
 	}
 }
 
-// Run judges until ctx ends.
+// Run monitors nodes until ctx is canceled.
 func (c *Monitor) Run(ctx context.Context) error {
-	c.work.Go(func() { c.writer.run(ctx) })
-	defer c.work.Wait()
+	c.wg.Go(func() { c.writer.run(ctx) })
+	defer c.wg.Wait()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	c.step(ctx, c.members())
 	c.step(ctx, verdict.Term{})
 	c.Throttles.hold(Throttle{
 		Name: throttleNewLeader, Until: time.Now().Add(verdict.Defaults().Settle),
-		Why: c.Name + " leads anew, and judges no node before it has heard the others",
+		Why: c.Name + " just became leader and declares no node lost until it has heard from the others",
 	})
 	for {
 		c.mu.Lock()
@@ -187,7 +183,7 @@ func (c *Monitor) Run(ctx context.Context) error {
 		c.queue = nil
 		c.mu.Unlock()
 		for _, ev := range events {
-			if _, report := ev.(verdict.Report); report && time.Since(c.refreshed) > viewAge {
+			if _, report := ev.(verdict.Report); report && time.Since(c.refreshed) > maxViewAge {
 				c.step(ctx, c.members())
 			}
 			c.step(ctx, ev)
@@ -210,7 +206,7 @@ func (c *Monitor) Run(ctx context.Context) error {
 	}
 }
 
-// members tells the machine of the nodes as the log has them.
+// members returns an event that lists the nodes in the store, for the state machine.
 func (c *Monitor) members() verdict.Members {
 	c.refreshed = time.Now()
 	var ev verdict.Members
@@ -218,26 +214,27 @@ func (c *Monitor) members() verdict.Members {
 	defer c.Cache.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(c.Cache.Nodes)) {
 		n := c.Cache.Nodes[name]
-		in := verdict.Node{Name: name}
+		member := verdict.Node{Name: name}
 		switch {
 		case n.Lost():
-			in.State = verdict.Lost
+			member.State = verdict.Lost
 		case n.Away():
-			in.State = verdict.Gone
-			in.Until = n.Since.Add(c.AgentGrace)
+			member.State = verdict.Gone
+			member.Until = n.Since.Add(c.AgentGrace)
 		}
-		ev.Nodes = append(ev.Nodes, in)
+		ev.Nodes = append(ev.Nodes, member)
 	}
 	if c.Observers != nil {
 		ev.Observers = c.Observers()
 	} else {
-		ev.Observers = everybodyElse(ev.Nodes)
+		ev.Observers = allOtherNodes(ev.Nodes)
 	}
 	return ev
 }
 
-// everybodyElse observes a node where there is no ring.
-func everybodyElse(nodes []verdict.Node) func(string) []string {
+// allOtherNodes returns an observer function for use without a ring: every node observes every
+// other.
+func allOtherNodes(nodes []verdict.Node) func(string) []string {
 	return func(node string) []string {
 		var names []string
 		for _, n := range nodes {
@@ -258,58 +255,62 @@ func (c *Monitor) step(ctx context.Context, ev verdict.Event) {
 func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 	switch a := a.(type) {
 	case verdict.Verify:
-		c.work.Go(func() { c.enqueue(c.verify(ctx, a)) })
+		c.wg.Go(func() { c.enqueue(c.verify(ctx, a)) })
 	case verdict.Suspect:
-		c.Log.Info("node suspect", "node", a.Node)
+		c.Log.Info("node is suspect", "node", a.Node)
 		c.Cache.MarkSuspect(a.Node, true)
 	case verdict.Clear:
-		c.Log.Info("node not suspect any more", "node", a.Node)
+		c.Log.Info("node is no longer suspect", "node", a.Node)
 		c.Cache.MarkSuspect(a.Node, false)
 	case verdict.GoneUntil:
-		c.goneUntil(a)
+		c.markAgentGone(a)
 	case verdict.Declare:
 		text := describeEvidence(a.Evidence)
 		c.Log.Warn("node lost", "node", a.Node, "why", text)
 		c.Cache.MarkSuspect(a.Node, true)
-		c.writer.write(a.Node, readyCondition{status: corev1.ConditionUnknown, reason: object.ReasonNodeLost, text: text})
+		c.writer.write(a.Node, readyCondition{status: corev1.ConditionUnknown, reason: object.ReasonNodeLost, message: text})
 	case verdict.Return:
-		c.Log.Info("node back", "node", a.Node)
+		c.Log.Info("node is back", "node", a.Node)
 		c.Cache.MarkSuspect(a.Node, false)
 		c.writer.write(a.Node, agentReady)
 	case verdict.Slow:
-		c.Log.Warn("many nodes suspect at once, verdicts slow down", "count", a.Suspects, "batch", a.Batch, "until", a.Until)
+		c.Log.Warn("many nodes became suspect at once; delaying failure detection", "count", a.Suspects, "batch", a.Batch, "until", a.Until)
 		c.Events.Eventf(controller.AboutNode(c.Name, c.Cache.UidOf(c.Name)), corev1.EventTypeWarning, "VerdictsSlowed",
-			"%d nodes became suspect at once, which may be this node's own link: verdicts wait and come %d at a time", a.Suspects, a.Batch)
+			"%d nodes became suspect at once, so this node's own network may be at fault; nodes will "+
+				"be declared lost after a delay, %d at a time", a.Suspects, a.Batch)
 		c.Throttles.hold(Throttle{
 			Name: throttleVerdicts, Until: a.Until, Open: true,
-			Why: fmt.Sprintf("%d nodes became suspect at once, which may be the link of %s: verdicts wait, and then come %d at a time", a.Suspects, c.Name, a.Batch),
+			Why: fmt.Sprintf("%d nodes became suspect at once, so the network of %s may be at fault; nodes will be "+
+				"declared lost after a delay, %d at a time", a.Suspects, c.Name, a.Batch),
 		})
 	case verdict.Unheard:
-		c.Log.Warn("node answers calls, and no datagrams", "node", a.Node)
+		c.Log.Warn("node is reachable over TCP but not UDP", "node", a.Node)
 		c.Events.Eventf(controller.AboutNode(a.Node, c.Cache.UidOf(a.Node)), corev1.EventTypeWarning, "DatagramsLost",
-			"its agent answers by TCP, and nobody gets its datagrams: see whether a firewall drops UDP between the nodes")
+			"The agent responds over TCP, but no node receives its UDP packets. Check whether a "+
+				"firewall drops UDP between the nodes")
 	case verdict.Yield:
-		c.work.Go(func() { c.transferLeadership(ctx, a.To) })
+		c.wg.Go(func() { c.transferLeadership(ctx, a.To) })
 	default:
 		c.actOnFlapping(a)
 	}
 }
 
-// goneUntil writes that a node has no agent that could be told what to run.
-func (c *Monitor) goneUntil(a verdict.GoneUntil) {
-	reason, why := object.ReasonAgentGone, "its agent does not run, its machine does"
+// markAgentGone records that a node has no agent that the leader can reach.
+func (c *Monitor) markAgentGone(a verdict.GoneUntil) {
+	reason, why := object.ReasonAgentGone, "the host is up but the agent is not running"
 	if a.Apart {
-		reason, why = object.ReasonApart, "its agent runs, and does not connect to the leader, "+c.Name
+		reason, why = object.ReasonApart, "the agent is running but is not connected to the leader, "+c.Name
 	}
 	c.Log.Warn("node not ready", "node", a.Node, "why", why, "until", a.Until)
 	c.writer.write(a.Node, readyCondition{
 		status: corev1.ConditionUnknown, reason: reason,
-		text: why + ": its Pods go on, and are replaced if it is not back by " + a.Until.UTC().Format(time.RFC3339),
+		message: why + "; its Pods keep running and will be replaced unless it is back by " + a.Until.UTC().Format(time.RFC3339),
 	})
-	c.Cache.MarkSuspect(a.Node, false) // not ready is reason enough
+	c.Cache.MarkSuspect(a.Node, false) // being not ready already keeps new Pods away
 }
 
-// transferLeadership hands leadership to one of those who reach nodes that this one does not.
+// transferLeadership hands leadership to one of the given nodes, which reach nodes that this one
+// cannot.
 func (c *Monitor) transferLeadership(ctx context.Context, to []string) {
 	members, _, err := c.Leaders.Members()
 	if err != nil {
@@ -320,41 +321,41 @@ func (c *Monitor) transferLeadership(ctx context.Context, to []string) {
 			continue
 		}
 		err := c.Leaders.TransferLeadership(ctx, name)
-		c.Log.Warn("most nodes do not connect to this leader, another is asked to lead", "node", name, "err", err)
+		c.Log.Warn("most nodes cannot connect to this leader; transferring leadership", "node", name, "err", err)
 		if err == nil {
 			return
 		}
 	}
 }
 
-// actOnFlapping keeps new Pods away from a node that comes and goes.
+// actOnFlapping handles the end of a slowdown, and keeps new Pods off flapping nodes.
 func (c *Monitor) actOnFlapping(a verdict.Action) {
 	switch a := a.(type) {
 	case verdict.SlowOver:
-		c.Log.Info("verdicts come as usual again")
+		c.Log.Info("failure detection is back to normal")
 		c.Throttles.release(throttleVerdicts, "")
 	case verdict.Distrust:
-		why := "node " + a.Node + " came and went too often: nothing new is placed on it, and its loss is declared later"
-		c.Log.Warn("node comes and goes, nothing new is placed on it", "node", a.Node, "until", a.Until)
+		why := "node " + a.Node + " is flapping: it gets no new Pods, and takes longer to be declared lost"
+		c.Log.Warn("node is flapping; not scheduling new Pods on it", "node", a.Node, "until", a.Until)
 		if c.Throttles.hold(Throttle{Name: ThrottleNode, Node: a.Node, Until: a.Until, Why: why}) {
 			c.Events.Eventf(controller.AboutNode(a.Node, c.Cache.UidOf(a.Node)), corev1.EventTypeWarning, "ComesAndGoes", "%s", why)
 		}
 		c.Cache.MarkFlapping(a.Node, true)
 	case verdict.Trust:
-		c.Log.Info("node trusted again", "node", a.Node)
+		c.Log.Info("node stopped flapping", "node", a.Node)
 		c.Throttles.release(ThrottleNode, a.Node)
 		c.Cache.MarkFlapping(a.Node, false)
 	}
 }
 
-// describeEvidence says in a line why a node was declared lost.
+// describeEvidence explains in one line why a node was declared lost.
 func describeEvidence(e verdict.Evidence) string {
 	parts := []string{e.Why}
 	if len(e.Reporters) > 0 {
-		parts = append(parts, strings.Join(e.Reporters, ", ")+" missed its beats")
+		parts = append(parts, strings.Join(e.Reporters, ", ")+" missed its heartbeats")
 	}
 	if e.StreamClosed {
-		parts = append(parts, "its stream was closed")
+		parts = append(parts, "its connection to the leader closed")
 	}
 	if !e.Since.IsZero() {
 		parts = append(parts, fmt.Sprintf("suspect since %s UTC, for %s", e.Since.UTC().Format("15:04:05.000"), time.Since(e.Since).Round(time.Millisecond)))
@@ -368,8 +369,8 @@ func describeEvidence(e verdict.Evidence) string {
 	return strings.Join(parts, "; ")
 }
 
-// markReady makes ready what has been heard: newcomers, and this node itself, which
-// the machine does not judge.
+// markReady marks as ready the nodes that were heard from but that the state machine does not
+// report on: new nodes and this node itself.
 func (c *Monitor) markReady() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,19 +19,18 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// maxLost is how many Pods of lost nodes one transaction deals with.
+// maxLost is the maximum number of Pods from lost nodes in one transaction.
 const maxLost = 256
 
-// declareLost writes that nodes are lost, and why, takes their Pods away and makes new
-// ones that are placed already, all in one transaction where that is not too
-// large: every step through the log in between would be added to the time for
-// which the Pods are missing.
+// declareLost marks nodes as lost, deletes their Pods and creates already scheduled replacements.
+// It uses a single transaction if the size allows, because each additional commit would lengthen
+// the outage.
 func (c *Monitor) declareLost(ctx context.Context, evidence map[string]string) error {
-	for try := 0; ; try++ {
-		// Whatever keeps changing must not hold up the verdict: then the loops
-		// make the new Pods.
-		more, err := c.replaceSome(ctx, evidence, try < 3)
-		if controller.IsConflict(err) && try < 10 {
+	for attempt := 0; ; attempt++ {
+		// Repeated conflicts must not delay the verdict. After three attempts, leave the
+		// replacements to the workload controllers.
+		more, err := c.replaceSome(ctx, evidence, attempt < 3)
+		if controller.IsConflict(err) && attempt < 10 {
 			c.Cache.AwaitChange(ctx)
 			continue
 		}
@@ -41,27 +40,27 @@ func (c *Monitor) declareLost(ctx context.Context, evidence map[string]string) e
 		if !more {
 			return nil
 		}
-		evidence = nil // is written; the rest is what replaceLost does
+		evidence = nil // committed; replaceLost does the rest
 		if err := c.replaceLost(ctx, controller.Everything); err != nil {
 			return err
 		}
 	}
 }
 
-// replaceLost deals with what is left on lost nodes and on those that are no more: of
-// a verdict that an earlier leader wrote, a Pod that was bound meanwhile, or
-// what the budget of moves had no room for.
+// replaceLost handles the Pods that remain on lost or removed nodes. Pods remain if an earlier
+// leader declared the loss, if they were bound in the meantime, or if the move budget was
+// exhausted.
 func (c *Monitor) replaceLost(ctx context.Context, _ state.Key) error {
-	for try := 0; ; {
+	for attempt := 0; ; {
 		more, err := c.replaceSome(ctx, nil, true)
 		switch {
-		case controller.IsConflict(err) && try < 5:
-			try++
+		case controller.IsConflict(err) && attempt < 5:
+			attempt++
 			c.Cache.AwaitChange(ctx)
 		case err != nil:
 			return err
 		case !more:
-			c.leasesOver()
+			c.pruneLeases()
 			wait := time.Duration(0)
 			if due := c.leaseDue(); !due.IsZero() {
 				wait = max(time.Until(due), time.Millisecond)
@@ -77,29 +76,29 @@ func (c *Monitor) replaceLost(ctx context.Context, _ state.Key) error {
 	}
 }
 
-// replaceSome does so for the nodes of new verdicts and for those whose verdict is
-// in the log, and tells whether there is more to do.
-func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string, refill bool) (more bool, err error) {
+// replaceSome commits one transaction for the newly lost nodes in evidence and for those already
+// marked as lost. It reports whether more work remains.
+func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string, replace bool) (more bool, err error) {
 	release, err := c.TakeTurn(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer release()
-	l := &nodeLoss{Monitor: c, now: time.Now(), wall: c.Now(), without: map[state.Key]bool{}}
+	l := &nodeLoss{Monitor: c, now: time.Now(), wall: c.Now(), deleted: map[state.Key]bool{}}
 	for _, name := range slices.Sorted(maps.Keys(evidence)) {
-		if err := l.verdict(name, evidence[name]); err != nil {
+		if err := l.markLost(name, evidence[name]); err != nil {
 			return false, err
 		}
 	}
 	more = l.gather(evidence)
 	l.throttleMoves(more)
-	if len(l.ops) == 0 && len(l.pods) == 0 && len(l.exclusive) == 0 && len(l.staying) == 0 {
+	if len(l.ops) == 0 && len(l.pods) == 0 && len(l.exclusive) == 0 && len(l.retained) == 0 {
 		return false, nil
 	}
 	if err := l.endPods(); err != nil {
 		return false, err
 	}
-	if refill {
+	if replace {
 		if err := l.planOwners(); err != nil {
 			return false, err
 		}
@@ -115,30 +114,30 @@ func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string, r
 	return more, nil
 }
 
-// A nodeLoss is the work on one such transaction.
+// A nodeLoss builds one replaceSome transaction.
 type nodeLoss struct {
 	*Monitor
 	now       time.Time
-	wall      time.Time // now, by the wall clock
+	wall      time.Time // wall clock time
 	pods      []*cache.Pod
-	exclusive []*cache.Pod // exclusive ones that are to go once their leases have run out
-	staying   []*cache.Pod // of which no other takes the place
-	why       map[*cache.Pod]string
-	without   map[state.Key]bool
+	exclusive []*cache.Pod // exclusive Pods to delete once their leases expire
+	retained  []*cache.Pod // Pods that are not replaced
+	reasons   map[*cache.Pod]string
+	deleted   map[state.Key]bool
 	ops       []*logv1.Op
 	events    []controller.Event
 
-	bytes   int // of the Pods that are written anew
-	moves   int // of pods
-	waiting int // Pods for which the budget has no room now
+	bytes   int // total size of the rewritten Pods
+	moves   int // number of Pods charged to the move budget
+	waiting int // number of Pods that exceed the move budget
 }
 
 func (l *nodeLoss) full() bool {
-	return len(l.pods)+len(l.exclusive)+len(l.staying) >= maxLost || l.bytes >= controller.MaxPodBytes
+	return len(l.pods)+len(l.exclusive)+len(l.retained) >= maxLost || l.bytes >= controller.MaxPodBytes
 }
 
-// verdict proposes the Node's new condition. A Node that is gone needs none.
-func (l *nodeLoss) verdict(name, evidence string) error {
+// markLost adds an operation that updates the Node's condition, unless the Node was deleted.
+func (l *nodeLoss) markLost(name, evidence string) error {
 	row, ok := l.Store.Get(state.Key{Kind: object.KindNode, Name: name})
 	if !ok {
 		return nil
@@ -152,12 +151,12 @@ func (l *nodeLoss) verdict(name, evidence string) error {
 	return nil
 }
 
-// gather lists the Pods that are lost with their nodes.
+// gather collects the Pods on lost nodes.
 func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 	m := l.Cache
 	m.Lock()
 	defer m.Unlock()
-	l.why = map[*cache.Pod]string{}
+	l.reasons = map[*cache.Pod]string{}
 	m.RecordLosses(evidence, l.wall)
 	for name := range evidence {
 		m.SetSuspect(name, true)
@@ -181,32 +180,32 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 					if l.full() {
 						return true
 					}
-					l.why[p], l.bytes = why, l.bytes+p.Size
-					l.staying = append(l.staying, p)
+					l.reasons[p], l.bytes = why, l.bytes+p.Size
+					l.retained = append(l.retained, p)
 				}
-				continue // deleted or not: it may run there
+				continue // it may still run there, even if terminating
 			}
 			if !l.owners.Owns(p) && p.Finished() && !p.Deleting {
-				continue // what it came to is still worth reading
+				continue // keep its result for the user to read
 			}
-			move := l.owners.Owns(p) && !p.Deleting && m.Nodes[name] != nil // who removed a node has asked for it
+			move := l.owners.Owns(p) && !p.Deleting && m.Nodes[name] != nil // removing a node bypasses the budget
 			if move && l.moves == left {
 				l.waiting++
 				continue
 			}
 			if p.Exclusive && p.Deleting && !l.takeLease(p) {
-				continue // replaceLost comes again when it falls due
+				continue // replaceLost runs again when the lease expires
 			}
 			if l.full() {
 				return true
 			}
-			if !p.Deleting && (p.Exclusive || !l.owners.Owns(p)) { // others are deleted
+			if !p.Deleting && (p.Exclusive || !l.owners.Owns(p)) { // other Pods are deleted, not rewritten
 				l.bytes += p.Size
 			}
 			if move {
 				l.moves++
 			}
-			l.why[p] = why
+			l.reasons[p] = why
 			if p.Exclusive && l.owners.Owns(p) && !p.Deleting {
 				l.exclusive = append(l.exclusive, p)
 				continue
@@ -217,7 +216,7 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 	return l.gatherExpired(evidence)
 }
 
-// endPods proposes what becomes of the lost Pods themselves.
+// endPods adds the operations that delete, fail or update the lost Pods.
 func (l *nodeLoss) endPods() error {
 	for _, p := range l.exclusive {
 		op, err := l.holdForLease(p)
@@ -226,12 +225,12 @@ func (l *nodeLoss) endPods() error {
 		}
 		l.ops = append(l.ops, op)
 	}
-	for _, p := range l.staying {
-		full, err := controller.ReadPod(l.Store, p)
+	for _, p := range l.retained {
+		pod, err := controller.ReadPod(l.Store, p)
 		if err != nil {
 			return err
 		}
-		text := l.why[p] + ", and may still run it: it is not replaced until the node is back; " + core.HowToReplace(full)
+		text := l.reasons[p] + " and may still be running this Pod, so it will not be replaced until the node is back; " + core.HowToReplace(pod)
 		op, err := controller.UnreadyPod(l.Store, p, object.ReasonNodeLost, text, l.wall)
 		if err != nil {
 			return err
@@ -242,69 +241,70 @@ func (l *nodeLoss) endPods() error {
 	for _, p := range l.pods {
 		if l.owners.Owns(p) || p.Deleting {
 			l.ops = append(l.ops, object.Delete(p.Key, p.Version))
-			l.without[p.Key] = true
+			l.deleted[p.Key] = true
 			continue
 		}
-		op, err := controller.FailPod(l.Store, p, object.ReasonNodeLost, l.why[p])
+		op, err := controller.FailPod(l.Store, p, object.ReasonNodeLost, l.reasons[p])
 		if err != nil {
 			return err
 		}
 		l.ops = append(l.ops, op)
 		l.events = append(l.events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeWarning, object.ReasonNodeLost,
-			l.why[p]+", and nobody owns this Pod, so nobody makes it again"))
+			l.reasons[p]+"; the Pod has no owner and will not be recreated"))
 	}
 	return nil
 }
 
-// planOwners proposes the next step of every workload that lost something, as if
-// that were gone. They see each other's new Pods, so that no node is given more
-// than it has.
+// planOwners adds the next step of every workload that lost Pods, planned as if those Pods were
+// already deleted. Each plan sees the new Pods of the earlier ones, so that no node is
+// overcommitted.
 func (l *nodeLoss) planOwners() error {
-	hit := map[state.Key]int{}
+	lostCount := map[state.Key]int{}
 	reason := map[state.Key]string{}
 	owner := map[state.Key]workload.Planner{}
 	m := l.Cache
 	m.Lock()
 	for _, p := range l.pods {
-		if !l.without[p.Key] {
+		if !l.deleted[p.Key] {
 			continue
 		}
 		m.View.RemovePod(p.Placed().Key)
 		if key, ok := l.owners.WorkloadOf(p); ok && (p.Active() || p.Exclusive) {
-			hit[key]++
-			owner[key], reason[key] = l.owners[p.OwnerKind], l.why[p]
+			lostCount[key]++
+			owner[key], reason[key] = l.owners[p.OwnerKind], l.reasons[p]
 		}
 	}
 	m.Unlock()
-	var made []string
-	defer func() { l.restoreView(made) }()
-	for _, key := range slices.SortedFunc(maps.Keys(hit), state.Key.Compare) {
-		next, err := owner[key].Plan(key, l.without, l.wall)
+	var created []string
+	defer func() { l.restoreView(created) }()
+	for _, key := range slices.SortedFunc(maps.Keys(lostCount), state.Key.Compare) {
+		next, err := owner[key].Plan(key, l.deleted, l.wall)
 		if err != nil {
 			return err
 		}
 		if next == nil || controller.Bytes(l.ops)+controller.Bytes(next.Ops) > 3*controller.MaxPodBytes {
-			continue // what does not fit is for its own controller
+			continue // too large; left to the workload's own controller
 		}
 		l.ops = append(l.ops, next.Ops...)
-		l.events = append(l.events, controller.NewEvent(next.About, corev1.EventTypeWarning, "Replaced", fmt.Sprintf("replaced %s, as %s", controller.PodsText(hit[key]), reason[key])))
+		l.events = append(l.events, controller.NewEvent(next.About, corev1.EventTypeWarning, "Replaced", fmt.Sprintf("Replaced %s because %s", controller.PodsText(lostCount[key]), reason[key])))
 		l.events = append(l.events, next.Events...)
 		m.Lock()
 		for _, p := range next.Made {
 			m.View.PutPod(p)
-			made = append(made, p.Key)
+			created = append(created, p.Key)
 		}
 		m.Unlock()
 	}
 	return nil
 }
 
-// restoreView makes the view what it was: until the log says so nothing has happened.
-func (l *nodeLoss) restoreView(made []string) {
+// restoreView undoes the changes that planOwners made to the view, which must reflect only
+// committed state.
+func (l *nodeLoss) restoreView(created []string) {
 	m := l.Cache
 	m.Lock()
 	defer m.Unlock()
-	for _, key := range made {
+	for _, key := range created {
 		m.View.RemovePod(key)
 	}
 	for _, p := range l.pods {

@@ -33,41 +33,41 @@ func TestPodsOfALostMachineRunElsewhereWithinASecondAndAHalf(t *testing.T) {
 		w.Deploy("api", 3, "api:v1")
 		putBarePod(w, "alone", "n3")
 		w.Settle()
-		began := time.Now()
-		var verdict []*logv1.Txn
+		start := time.Now()
+		var lossTxns []*logv1.Txn
 		w.Watch(func(txn *logv1.Txn) {
 			for _, op := range txn.GetOps() {
 				if op.GetKey().GetKind() == object.KindNode && strings.Contains(string(op.GetPut().GetBody()), object.ReasonNodeLost) {
-					verdict = append(verdict, txn)
+					lossTxns = append(lossTxns, txn)
 				}
 			}
 		})
 		w.PowerOff("n3")
-		for w.PodsByNode()["n3"] > 1 { // the bare one stays, as a failure
+		for w.PodsByNode()["n3"] > 1 { // the bare Pod stays, as Failed
 			time.Sleep(10 * time.Millisecond)
-			if time.Since(began) > 1200*time.Millisecond {
+			if time.Since(start) > 1200*time.Millisecond {
 				t.Fatalf("after 1.2 s Pods are on %v", w.PodsByNode())
 			}
 		}
-		t.Logf("replaced %s after the power went", time.Since(began))
+		t.Logf("replaced %s after power-off", time.Since(start))
 		w.Settle()
-		if diff := cmp.Diff(map[string]int{"n1": 5, "n2": 4, "n3": 1}, level(w.PodsByNode())); diff != "" {
+		if diff := cmp.Diff(map[string]int{"n1": 5, "n2": 4, "n3": 1}, normalize(w.PodsByNode())); diff != "" {
 			t.Errorf("Pods on nodes (-want +got):\n%s", diff)
 		}
 		w.WantComplete("web", 6)
 		w.WantComplete("api", 3)
-		if c := w.ReadyCondition("n3"); c.Status != corev1.ConditionUnknown || c.Reason != object.ReasonNodeLost || !strings.Contains(c.Message, "missed its beats") {
-			t.Errorf("condition of n3: %+v, want Unknown, %s and why", c, object.ReasonNodeLost)
+		if c := w.ReadyCondition("n3"); c.Status != corev1.ConditionUnknown || c.Reason != object.ReasonNodeLost || !strings.Contains(c.Message, "missed its heartbeats") {
+			t.Errorf("condition of n3: %+v, want Unknown, %s and the evidence", c, object.ReasonNodeLost)
 		}
-		alone, _ := w.Store.Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "alone"})
-		if p := leadertest.Decode[corev1.Pod](w, alone); p.Status.Phase != corev1.PodFailed || p.Status.Reason != object.ReasonNodeLost {
+		bare, _ := w.Store.Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "alone"})
+		if p := leadertest.Decode[corev1.Pod](w, bare); p.Status.Phase != corev1.PodFailed || p.Status.Reason != object.ReasonNodeLost {
 			t.Errorf("the bare Pod is %s (%s), want Failed (%s)", p.Status.Phase, p.Status.Reason, object.ReasonNodeLost)
 		}
-		if len(verdict) != 1 {
-			t.Fatalf("%d transactions say that n3 is lost, want one", len(verdict))
+		if len(lossTxns) != 1 {
+			t.Fatalf("%d transactions mark n3 as lost, want 1", len(lossTxns))
 		}
 		placed := 0
-		for _, op := range verdict[0].GetOps() {
+		for _, op := range lossTxns[0].GetOps() {
 			if op.GetKey().GetKind() == object.KindPod && op.GetExpect() == 0 && op.Expect != nil {
 				for _, node := range []string{"n1", "n2"} {
 					if slices.Contains(op.GetPut().GetIndex(), object.NodeIndex(node)) {
@@ -85,12 +85,12 @@ func TestPodsOfALostMachineRunElsewhereWithinASecondAndAHalf(t *testing.T) {
 	})
 }
 
-// level swaps n1 and n2 so that n1 has no fewer: which has more is the lot's.
-func level(on map[string]int) map[string]int {
-	if on["n1"] < on["n2"] {
-		on["n1"], on["n2"] = on["n2"], on["n1"]
+// normalize swaps the counts so that n1 has at least as many Pods as n2. Which gets more is random.
+func normalize(byNode map[string]int) map[string]int {
+	if byNode["n1"] < byNode["n2"] {
+		byNode["n1"], byNode["n2"] = byNode["n2"], byNode["n1"]
 	}
-	return on
+	return byNode
 }
 
 func TestAMachineThatIsBackGetsNewPods(t *testing.T) {
@@ -124,7 +124,7 @@ func TestAnAgentThatIsBackInTimeFindsItsPods(t *testing.T) {
 		if c := w.ReadyCondition("n3"); c.Status != corev1.ConditionUnknown || c.Reason != object.ReasonAgentGone {
 			t.Errorf("n3 is ready: %s (%s), want Unknown (%s)", c.Status, c.Reason, object.ReasonAgentGone)
 		}
-		w.Deploy("api", 4, "api:v1") // nothing new goes there
+		w.Deploy("api", 4, "api:v1") // no new Pods go to n3
 		w.Settle()
 		if got := w.PodsByNode()["n3"]; got != 2 {
 			t.Errorf("%d Pods on n3, want the 2 from before", got)
@@ -210,7 +210,7 @@ func TestPodsOfARemovedNodeAreReplaced(t *testing.T) {
 	})
 }
 
-// A new leader goes on from whatever its predecessor left, at any moment.
+// A new leader must resume correctly whenever its predecessor stops.
 func TestANewLeaderGoesOn(t *testing.T) {
 	t.Parallel()
 	for after := time.Duration(0); after < 900*time.Millisecond; after += leadertest.Stride(45 * time.Millisecond) {
@@ -237,8 +237,7 @@ func TestANewLeaderGoesOn(t *testing.T) {
 	}
 }
 
-// The leader's own machine died: whoever leads next judges it and moves its
-// Pods.
+// When the leader's own node dies, the next leader declares it lost and replaces its Pods.
 func TestTheNextLeaderJudgesTheLast(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
@@ -248,11 +247,11 @@ func TestTheNextLeaderJudgesTheLast(t *testing.T) {
 		w.Leader().StreamClosed("n1")
 		w.PowerOff("n1")
 		time.Sleep(700 * time.Millisecond)
-		began := time.Now()
+		start := time.Now()
 		w.StartLeader()
 		for w.PodsByNode()["n1"] > 0 {
 			time.Sleep(10 * time.Millisecond)
-			if time.Since(began) > 2300*time.Millisecond {
+			if time.Since(start) > 2300*time.Millisecond {
 				t.Fatalf("2.3 s after the election Pods are on %v", w.PodsByNode())
 			}
 		}
@@ -294,7 +293,7 @@ func TestALeaderThatWasSaidToBeLostIsReadyAgain(t *testing.T) {
 		w.StartLeader()
 		w.Settle()
 		if c := w.ReadyCondition("n1"); c.Status != corev1.ConditionTrue {
-			t.Errorf("n1, which leads, is ready: %s (%s), want True", c.Status, c.Reason)
+			t.Errorf("leader n1 is ready: %s (%s), want True", c.Status, c.Reason)
 		}
 	})
 }

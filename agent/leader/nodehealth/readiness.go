@@ -12,8 +12,9 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// setReadyCondition returns the change to a Node that gives it the condition Ready, and
-// whether it is one. How the node was lost before is noted where every node reads that.
+// setReadyCondition returns an operation that sets a Node's Ready condition, and reports whether
+// the condition changes. When an outage ends, it records the outage on the Node, where every node
+// can read it.
 func setReadyCondition(row *state.Row, status corev1.ConditionStatus, reason, message string, now time.Time) (op *logv1.Op, changed bool, err error) {
 	n, err := object.Decode[corev1.Node](row)
 	if err != nil {
@@ -25,17 +26,17 @@ func setReadyCondition(row *state.Row, status corev1.ConditionStatus, reason, me
 	}
 	found := false
 	for i := range n.Status.Conditions {
-		have := &n.Status.Conditions[i]
-		if have.Type != corev1.NodeReady {
+		cur := &n.Status.Conditions[i]
+		if cur.Type != corev1.NodeReady {
 			continue
 		}
-		if have.Status == status && have.Reason == reason {
+		if cur.Status == status && cur.Reason == reason {
 			return nil, false, nil
 		}
-		if wasAway(have.Reason) && !wasAway(reason) { // it may be there again, and not ready yet
-			object.NoteWasLost(n, object.WasLost{Reason: have.Reason, Why: have.Message, From: have.LastTransitionTime.Time, To: cond.LastTransitionTime.Time})
+		if wasAway(cur.Reason) && !wasAway(reason) { // the node may be back but not ready yet
+			object.NoteWasLost(n, object.WasLost{Reason: cur.Reason, Why: cur.Message, From: cur.LastTransitionTime.Time, To: cond.LastTransitionTime.Time})
 		}
-		*have, found = cond, true
+		*cur, found = cond, true
 	}
 	if !found {
 		n.Status.Conditions = append(n.Status.Conditions, cond)
@@ -44,15 +45,14 @@ func setReadyCondition(row *state.Row, status corev1.ConditionStatus, reason, me
 	return op, err == nil, err
 }
 
-// wasAway tells whether a node of which this reason was told ran no Pods as asked for.
+// wasAway reports whether reason means that the node was not running its Pods as specified.
 func wasAway(reason string) bool {
 	return reason == object.ReasonNodeLost || reason == object.ReasonAgentGone
 }
 
-// setReady writes the condition Ready of one node, unless it is so already or
-// the Node is gone.
+// setReady commits a node's Ready condition, unless it is unchanged or the Node was deleted.
 func (c *Monitor) setReady(ctx context.Context, name string, status corev1.ConditionStatus, reason, message string) error {
-	for try := 0; ; try++ {
+	for attempt := 0; ; attempt++ {
 		row, ok := c.Store.Get(state.Key{Kind: object.KindNode, Name: name})
 		if !ok {
 			return nil
@@ -61,15 +61,15 @@ func (c *Monitor) setReady(ctx context.Context, name string, status corev1.Condi
 		if err != nil || !changed {
 			return err
 		}
-		if _, err = c.Commit(ctx, []*logv1.Op{op}); controller.IsConflict(err) && try < 10 {
+		if _, err = c.Commit(ctx, []*logv1.Op{op}); controller.IsConflict(err) && attempt < 10 {
 			continue
 		}
 		if err == nil {
-			kind := corev1.EventTypeNormal
+			eventType := corev1.EventTypeNormal
 			if status != corev1.ConditionTrue {
-				kind = corev1.EventTypeWarning
+				eventType = corev1.EventTypeWarning
 			}
-			c.Events.Eventf(controller.AboutNode(name, row.UID), kind, reason, "%s", message)
+			c.Events.Eventf(controller.AboutNode(name, row.UID), eventType, reason, "%s", message)
 		}
 		return err
 	}

@@ -11,14 +11,14 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A node that comes back is often not ready at once.
+// A node that comes back is often not ready immediately.
 func TestHowANodeWasLostIsNotedWhicheverWayItComesBack(t *testing.T) {
 	lost := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	for name, reasons := range map[string][]string{
-		"at once": {object.ReasonNodeLost, "Ready"}, "without a stream": {object.ReasonNodeLost, object.ReasonApart, "Ready"},
-		"its agent last": {object.ReasonAgentGone, object.ReasonSuspect, "Ready"},
+		"immediately ready": {object.ReasonNodeLost, "Ready"}, "disconnected first": {object.ReasonNodeLost, object.ReasonApart, "Ready"},
+		"agent returns last": {object.ReasonAgentGone, object.ReasonSuspect, "Ready"},
 	} {
-		row := rowOf(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u1"}})
+		row := newRow(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u1"}})
 		for i, reason := range reasons {
 			status := corev1.ConditionFalse
 			if reason == "Ready" {
@@ -34,14 +34,14 @@ func TestHowANodeWasLostIsNotedWhicheverWayItComesBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		was := object.Noted[object.WasLost](n, object.AnnotationWasLost)
-		if was == nil || was.Reason != reasons[0] || !was.From.Equal(lost) || !was.To.Equal(lost.Add(time.Minute)) {
-			t.Errorf("%s: noted is %+v, want that it was %s for a minute", name, was, reasons[0])
+		outage := object.Noted[object.WasLost](n, object.AnnotationWasLost)
+		if outage == nil || outage.Reason != reasons[0] || !outage.From.Equal(lost) || !outage.To.Equal(lost.Add(time.Minute)) {
+			t.Errorf("%s: recorded %+v, want %s for one minute", name, outage, reasons[0])
 		}
 	}
 }
 
-func rowOf(t *testing.T, obj object.Object) *state.Row {
+func newRow(t *testing.T, obj object.Object) *state.Row {
 	t.Helper()
 	op, err := object.Put(obj, 0)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/verdict"
 )
 
-// The throttles that a leader may hold.
+// Names of the leader's throttles.
 const (
 	throttleNewLeader = "new-leader"
 	throttleVerdicts  = "verdicts"
@@ -21,41 +21,40 @@ const (
 	ThrottleNode      = "node"
 )
 
-// movesPause is how much of the budget gathers before more Pods are moved.
+// movesPause is how long the move budget refills before more Pods are moved.
 const movesPause = time.Second
 
-// A Throttle is something that the leader holds back so that one trouble does not
-// become another.
+// A Throttle describes work that the leader is delaying to prevent a cascading failure.
 type Throttle struct {
 	Name  string    // verdicts, moves, node or new-leader
-	Node  string    // of which it is held, empty: of the cluster
-	Since time.Time // when it began
-	Until time.Time // when it ends, or what waits is looked at next if Open
-	Open  bool      // it may be held for longer than that
-	Why   string    // a line for a person
+	Node  string    // affected node; empty for the whole cluster
+	Since time.Time // start time
+	Until time.Time // end time or, if Open, the time of the next check
+	Open  bool      // the throttle may last beyond Until
+	Why   string    // one-line explanation for the user
 }
 
-// throttles are those of one term.
+// throttles holds the active throttles of one term.
 type throttles struct {
 	mu   sync.Mutex
-	held map[Throttle]Throttle // by name and node alone
+	held map[Throttle]Throttle // keyed by Name and Node only
 }
 
 func throttleKey(name, node string) Throttle { return Throttle{Name: name, Node: node} }
 
-// hold notes a throttle and tells whether it is a new one. One that is held
-// already keeps when it began.
-func (b *throttles) hold(one Throttle) (fresh bool) {
+// hold activates a throttle and reports whether it is new. An already active throttle keeps its
+// start time.
+func (b *throttles) hold(throttle Throttle) (isNew bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	one.Since = now
-	old, there := b.held[throttleKey(one.Name, one.Node)]
-	if there = there && (old.Open || now.Before(old.Until)); there {
-		one.Since = old.Since
+	throttle.Since = now
+	old, active := b.held[throttleKey(throttle.Name, throttle.Node)]
+	if active = active && (old.Open || now.Before(old.Until)); active {
+		throttle.Since = old.Since
 	}
-	b.held[throttleKey(one.Name, one.Node)] = one
-	return !there
+	b.held[throttleKey(throttle.Name, throttle.Node)] = throttle
+	return !active
 }
 
 func (b *throttles) release(name, node string) {
@@ -64,7 +63,7 @@ func (b *throttles) release(name, node string) {
 	delete(b.held, throttleKey(name, node))
 }
 
-// holds tells whether a throttle of the cluster is held.
+// holds reports whether a cluster-wide throttle is active.
 func (b *throttles) holds(name string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -72,23 +71,23 @@ func (b *throttles) holds(name string) bool {
 	return held
 }
 
-// List returns what is held now, in a steady order.
+// List returns the active throttles, sorted by name and node.
 func (b *throttles) List(now time.Time) []Throttle {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var out []Throttle
-	for key, one := range b.held {
-		if !one.Open && !now.Before(one.Until) {
+	for key, throttle := range b.held {
+		if !throttle.Open && !now.Before(throttle.Until) {
 			delete(b.held, key)
 			continue
 		}
-		out = append(out, one)
+		out = append(out, throttle)
 	}
 	slices.SortFunc(out, func(x, y Throttle) int { return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Node, y.Node)) })
 	return out
 }
 
-// movesLeft returns how many Pods may be moved now. The cache is locked.
+// movesLeft returns how many Pods may be moved now. The caller must hold the cache's lock.
 func (l *nodeLoss) movesLeft() int {
 	var perNode []int
 	for name := range l.Cache.ByNode {
@@ -97,8 +96,8 @@ func (l *nodeLoss) movesLeft() int {
 	return l.budget.Left(l.now, verdict.Allowance(perNode))
 }
 
-// throttleMoves says that Pods wait for the budget, or that none do any more. There may
-// be more that were not counted.
+// throttleMoves activates the move throttle while Pods wait for the budget, and releases it when
+// none do. If more is set, some waiting Pods may not have been counted.
 func (l *nodeLoss) throttleMoves(more bool) {
 	if l.waiting == 0 {
 		if !more {
@@ -106,17 +105,17 @@ func (l *nodeLoss) throttleMoves(more bool) {
 		}
 		return
 	}
-	// All of them are moved once so much of the budget has come back.
+	// Estimate when the budget will have refilled enough to move them all.
 	until := l.now.Add(time.Duration(float64(l.waiting) / float64(l.budget.Allowance()) * float64(time.Minute)))
-	wait := "wait"
+	verb := "are"
 	if l.waiting == 1 {
-		wait = "waits"
+		verb = "is"
 	}
-	why := fmt.Sprintf("%s of lost nodes %s to be moved, in the order of their nodes' names: no more than %d are in a minute, "+
-		"what the two fullest nodes run, or 64", controller.PodsText(l.waiting), wait, l.budget.Allowance())
+	why := fmt.Sprintf("%s on lost nodes %s waiting to be replaced, in order of node name; the limit is %d per "+
+		"minute (the Pod count of the two fullest nodes, but at least 64)", controller.PodsText(l.waiting), verb, l.budget.Allowance())
 	if l.Throttles.hold(Throttle{Name: ThrottleMoves, Until: until, Open: true, Why: why}) {
-		l.Log.Warn("too many Pods to move at once, the rest waits", "count", l.waiting, "allowance", l.budget.Allowance())
+		l.Log.Warn("too many Pods to replace at once; delaying the rest", "count", l.waiting, "allowance", l.budget.Allowance())
 		l.Term.Events.Eventf(controller.AboutNode(l.Name, l.Cache.UidOf(l.Name)), corev1.EventTypeWarning, "MovesSlowed", "%s", why)
-		l.lost.Add(controller.Everything) // replaceLost goes on with it
+		l.lost.Add(controller.Everything) // replaceLost continues from here
 	}
 }

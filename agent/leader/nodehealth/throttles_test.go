@@ -11,9 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
 )
 
-// TestMoreThanTwoNodesWorthOfPodsMoveInOrder loses three of seven nodes that are
-// full: what two of them ran is replaced at once, the rest as the budget allows,
-// and somebody says why.
+// TestMoveBudgetThrottlesMassLoss powers off three of seven full nodes. Two nodes' worth of Pods
+// are replaced at once and the rest as the budget allows, with a throttle that explains the delay.
 func TestMoreThanTwoNodesWorthOfPodsMoveInOrder(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	names := []string{"n1", "n2", "n3", "n4", "n5", "n6", "n7"}
@@ -25,32 +24,31 @@ func TestMoreThanTwoNodesWorthOfPodsMoveInOrder(t *testing.T) {
 		w.PowerOff("n6")
 		w.PowerOff("n7")
 		time.Sleep(10 * time.Second)
-		synctest.Wait() // Pods may be moved at this very moment
+		synctest.Wait() // Pods may be moving at this instant
 		left := w.PodsByNode()["n5"] + w.PodsByNode()["n6"] + w.PodsByNode()["n7"]
 		if left == 0 || left > before["n7"] {
 			t.Errorf("after 10 s %d Pods wait on lost nodes, want some, and no more than one node's %d", left, before["n7"])
 		}
 		throttles := w.Leader().Throttles()
-		if len(throttles) != 1 || throttles[0].Name != nodehealth.ThrottleMoves || !strings.Contains(throttles[0].Why, fmt.Sprintf("%d Pods of lost nodes wait", left)) {
+		if len(throttles) != 1 || throttles[0].Name != nodehealth.ThrottleMoves || !strings.Contains(throttles[0].Why, fmt.Sprintf("%d Pods on lost nodes are waiting", left)) {
 			t.Errorf("throttles: %+v, want one on moves for %d Pods", throttles, left)
 		}
 		time.Sleep(time.Minute)
 		w.Settle()
-		if on := w.PodsByNode(); on["n5"]+on["n6"]+on["n7"] > 0 {
-			t.Errorf("a minute later Pods are still on lost nodes: %v", on)
+		if byNode := w.PodsByNode(); byNode["n5"]+byNode["n6"]+byNode["n7"] > 0 {
+			t.Errorf("a minute later Pods are still on lost nodes: %v", byNode)
 		}
 		if throttles := w.Leader().Throttles(); len(throttles) > 0 {
-			t.Errorf("all is moved, and a throttle is active: %+v", throttles)
+			t.Errorf("throttle is still active after all moves: %+v", throttles)
 		}
 		w.WantComplete("web", 400)
 		if got := w.Events("n1")["MovesSlowed"]; got != 1 {
-			t.Errorf("told %d times that moves wait, want once", got)
+			t.Errorf("got %d MovesSlowed events, want 1", got)
 		}
 	})
 }
 
-// TestTheLossOfTwoFullNodesIsNotHeldUp shows that the budget is never felt by
-// an ordinary loss.
+// TestTwoNodeLossIsNotThrottled checks that the budget never delays an ordinary loss.
 func TestTheLossOfTwoFullNodesIsNotHeldUp(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *leadertest.World) {
@@ -59,8 +57,8 @@ func TestTheLossOfTwoFullNodesIsNotHeldUp(t *testing.T) {
 		w.PowerOff("n4")
 		w.PowerOff("n5")
 		time.Sleep(5 * time.Second)
-		if on := w.PodsByNode(); on["n4"]+on["n5"] > 0 {
-			t.Errorf("after 5 s Pods are on %v, want none on what is lost", on)
+		if byNode := w.PodsByNode(); byNode["n4"]+byNode["n5"] > 0 {
+			t.Errorf("after 5 s Pods are on %v, want none on lost nodes", byNode)
 		}
 		if got := w.Leader().Throttles(); len(got) > 0 {
 			t.Errorf("a throttle is active: %+v", got)
@@ -68,7 +66,7 @@ func TestTheLossOfTwoFullNodesIsNotHeldUp(t *testing.T) {
 	})
 }
 
-// TestANodeThatComesAndGoesGetsNothingNew cuts one node off again and again.
+// TestFlappingNodeGetsNoNewPods powers one node off and on repeatedly.
 func TestANodeThatComesAndGoesGetsNothingNew(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *leadertest.World) {
 		w.Settle()
@@ -84,21 +82,21 @@ func TestANodeThatComesAndGoesGetsNothingNew(t *testing.T) {
 		}
 		w.Deploy("web", 10, "web:v1")
 		w.Settle()
-		if on := w.PodsByNode(); on["n5"] > 0 {
-			t.Errorf("Pods are on %v, want none on n5", on)
+		if byNode := w.PodsByNode(); byNode["n5"] > 0 {
+			t.Errorf("Pods are on %v, want none on n5", byNode)
 		}
 		w.WantComplete("web", 10)
 		time.Sleep(5*time.Minute + time.Second)
 		w.Deploy("api", 10, "api:v1")
 		w.Settle()
-		if on := w.PodsByNode(); on["n5"] == 0 {
-			t.Errorf("Pods are on %v, want some on n5 again", on)
+		if byNode := w.PodsByNode(); byNode["n5"] == 0 {
+			t.Errorf("Pods are on %v, want some on n5 again", byNode)
 		}
 		if got := w.Leader().Throttles(); len(got) > 0 {
 			t.Errorf("throttles: %+v, want none", got)
 		}
 		if got := w.Events("n5")["ComesAndGoes"]; got == 0 {
-			t.Error("nobody said so of n5")
+			t.Error("no ComesAndGoes event for n5")
 		}
 	})
 }

@@ -7,41 +7,41 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// verify probes a node from here and from its helpers, all at once, and
-// confirms that a quorum follows us meanwhile. One sign of life is enough.
+// verify probes a node from this node and from its helpers in parallel, while confirming leadership
+// with a quorum. It stops at the first sign of life.
 func (c *Monitor) verify(ctx context.Context, v verdict.Verify) verdict.Probed {
-	confirming, enough := context.WithTimeout(ctx, 2*verifyWithin)
-	defer enough()
-	ctx, cancel := context.WithTimeout(ctx, verifyWithin)
+	confirmCtx, cancelConfirm := context.WithTimeout(ctx, 2*verifyTimeout)
+	defer cancelConfirm()
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 	type answer struct {
-		helper  string // empty: ourselves
+		helper  string // empty for this node
 		outcome verdict.Outcome
 	}
 	answers := make(chan answer, len(v.Helpers)+1)
-	go func() { answers <- answer{"", outcomeOf(c.Prober.ProbeSelf(ctx, v.Node, 0))} }()
+	go func() { answers <- answer{"", toOutcome(c.Prober.ProbeSelf(ctx, v.Node, 0))} }()
 	for _, helper := range v.Helpers {
 		go func() {
 			result, err := c.Prober.Probe(ctx, helper, v.Node, 0)
 			if err != nil {
 				result = skeinv1.ProbeResult_PROBE_RESULT_UNSPECIFIED
 			}
-			answers <- answer{helper, outcomeOf(result)}
+			answers <- answer{helper, toOutcome(result)}
 		}()
 	}
 	called := make(chan bool, 1)
 	go func() { called <- c.Answers != nil && c.Answers(ctx, v.Node) }()
 	confirmed := make(chan bool, 1)
-	go func() { confirmed <- c.Consensus.Confirm(confirming) == nil }()
+	go func() { confirmed <- c.Consensus.Confirm(confirmCtx) == nil }()
 
 	out := verdict.Probed{ID: v.ID, Helpers: map[string]verdict.Outcome{}}
 	found := map[verdict.Outcome]bool{}
-	for left := len(v.Helpers) + 1; left > 0; left-- {
+	for remaining := len(v.Helpers) + 1; remaining > 0; remaining-- {
 		var a answer
 		select {
 		case a = <-answers:
 		case <-ctx.Done():
-			left = 1 // who has not answered by now counts as unknown
+			remaining = 1 // outstanding probes count as unknown
 			continue
 		}
 		if a.helper == "" {
@@ -53,7 +53,7 @@ func (c *Monitor) verify(ctx context.Context, v verdict.Verify) verdict.Probed {
 			break
 		}
 	}
-	if found[verdict.AgentGone] && !found[verdict.Alive] { // or datagrams alone are lost
+	if found[verdict.AgentGone] && !found[verdict.Alive] { // the agent may be running, with only UDP blocked
 		out.Called = <-called
 	}
 	cancel()
@@ -61,7 +61,7 @@ func (c *Monitor) verify(ctx context.Context, v verdict.Verify) verdict.Probed {
 	return out
 }
 
-func outcomeOf(r skeinv1.ProbeResult) verdict.Outcome {
+func toOutcome(r skeinv1.ProbeResult) verdict.Outcome {
 	switch r {
 	case skeinv1.ProbeResult_PROBE_RESULT_ALIVE:
 		return verdict.Alive

@@ -7,73 +7,73 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// Outlook says what preemption does for a Pod that waits and that no node takes, nil if nobody has
-// tried to place it yet. The cache is locked.
+// Outlook returns what preemption can do for an unschedulable Pod, or nil if the scheduler has not
+// tried the Pod yet. The caller must hold the cache's lock.
 func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 	view := p.Cache.View
-	rank, known := view.Priority(pod.Shape)
-	if !known || p.waiting[pod.Key] == nil {
+	priority, ok := view.Priority(pod.Shape)
+	if !ok || p.waiting[pod.Key] == nil {
 		return nil
 	}
 	if pod.Nominated != "" {
-		return &scheduling.Outlook{Priority: rank.Value, Node: pod.Nominated, Kept: true, Ending: true, Victims: view.Victims(p.ending(pod.Nominated))}
+		return &scheduling.Outlook{Priority: priority.Value, Node: pod.Nominated, Kept: true, Ending: true, Victims: view.Victims(p.terminatingPods(pod.Nominated))}
 	}
-	p.each(func(one *cache.Pod, asked scheduling.Pod, c scheduling.Choice) (done bool) {
-		if one != pod {
+	p.forEachWaiting(func(candidate *cache.Pod, request scheduling.Pod, c scheduling.Choice) (done bool) {
+		if candidate != pod {
 			return false
 		}
-		out = &scheduling.Outlook{Priority: rank.Value, Never: rank.Patient}
+		out = &scheduling.Outlook{Priority: priority.Value, Never: priority.Patient}
 		if c.Refused == nil {
 			out.Node, out.Ending = c.Node, true
 			return true
 		}
-		plan := view.Preempt(asked, p.guard)
+		plan := view.Preempt(request, p.guard)
 		if plan == nil {
-			if plan = view.Preempt(asked, p.unguarded); plan != nil {
-				out.Budgets = p.against(plan.Pods)
+			if plan = view.Preempt(request, p.unguarded); plan != nil {
+				out.Budgets = p.blockingBudgets(plan.Pods)
 			}
 		}
 		if plan != nil {
 			out.Node, out.Victims = plan.Node, view.Victims(plan.Pods)
 			return true
 		}
-		view.Futile(asked, out)
+		view.Futile(request, out)
 		return true
 	})
 	if out != nil && out.Ending {
-		out.Victims = view.Victims(p.ending(out.Node))
+		out.Victims = view.Victims(p.terminatingPods(out.Node))
 	}
 	return out
 }
 
-// ending are the Pods of a node that are being stopped.
-func (p *Controller) ending(node string) (keys []string) {
-	for _, one := range p.Cache.ByNode[node].Sorted() {
-		if one.Deleting && one.Holds() {
-			keys = append(keys, one.Placed().Key)
+// terminatingPods returns the terminating Pods that still hold resources on a node.
+func (p *Controller) terminatingPods(node string) (keys []string) {
+	for _, candidate := range p.Cache.ByNode[node].Sorted() {
+		if candidate.Deleting && candidate.Holds() {
+			keys = append(keys, candidate.Placed().Key)
 		}
 	}
 	return keys
 }
 
-// unguarded answers with who may be stopped whatever budgets say.
+// unguarded returns a predicate that reports whether a Pod may be preempted, ignoring budgets.
 func (p *Controller) unguarded() func(key string) bool {
-	return func(key string) bool { return stoppable(p.podOf(key)) }
+	return func(key string) bool { return preemptible(p.podByKey(key)) }
 }
 
-// against are the budgets that some Pods cannot be stopped for together.
-func (p *Controller) against(keys []string) (out []string) {
+// blockingBudgets returns the budgets that preempting all of the given Pods would violate.
+func (p *Controller) blockingBudgets(keys []string) (out []string) {
 	allowed := p.allowances()
 	for _, key := range keys {
-		one := p.podOf(key)
-		budgets := allowed(one.Key.Namespace)
+		candidate := p.podByKey(key)
+		budgets := allowed(candidate.Key.Namespace)
 		if budgets == nil {
 			continue
 		}
-		for _, name := range budgets.Against(one) {
-			out = append(out, one.Key.Namespace+"/"+name)
+		for _, name := range budgets.Against(candidate) {
+			out = append(out, candidate.Key.Namespace+"/"+name)
 		}
-		budgets.Spend(one)
+		budgets.Spend(candidate)
 	}
 	slices.Sort(out)
 	return slices.Compact(out)

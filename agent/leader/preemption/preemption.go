@@ -1,5 +1,5 @@
-// Package preemption owns making room: it stops Pods where one that is more important finds no node.
-// Which Pods these are it leaves to package place, and what becomes of them to their owners.
+// Package preemption stops lower-priority Pods to make room for a Pod that fits on no node. Package
+// scheduling selects the victims, and their owners replace them.
 package preemption
 
 import (
@@ -22,18 +22,18 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Budgets say what PodDisruptionBudgets allow in a namespace, nil where there are none. The cache is
-// locked.
+// Budgets returns what PodDisruptionBudgets allow in a namespace, or nil if it has none. The caller
+// must hold the cache's lock.
 type Budgets interface {
 	DisruptionsAllowed(namespace string) *disruption.Allowance
 }
 
-// A Controller stops Pods for others.
+// A Controller preempts Pods.
 type Controller struct {
 	*controller.Term
 	budgets Budgets
 	queue   *reconcile.Queue[state.Key]
-	waiting cache.Pods // that were refused, with the cache's lock held
+	waiting cache.Pods // unschedulable Pods; guarded by the cache's lock
 }
 
 func New(t *controller.Term, budgets Budgets) *Controller {
@@ -45,16 +45,16 @@ func (p *Controller) Controller() *controller.Controller {
 		Name: "preemption", Queue: p.queue, Reconcile: p.reconcile, Resync: time.Minute,
 		Watches: cache.Watches{
 			OnReset: func() { clear(p.waiting) },
-			OnPod: func(old, now *cache.Pod) {
+			OnPod: func(old, cur *cache.Pod) {
 				if old != nil {
 					delete(p.waiting, old.Key)
 				}
-				if now != nil && now.Waiting() && now.Refused != "" {
-					p.waiting[now.Key] = now
+				if cur != nil && cur.Waiting() && cur.Refused != "" {
+					p.waiting[cur.Key] = cur
 				}
 			},
 			OnUpdate: func() {
-				if p.urgent() {
+				if p.hasWork() {
 					p.queue.Add(controller.Everything)
 				}
 			},
@@ -62,24 +62,24 @@ func (p *Controller) Controller() *controller.Controller {
 	}
 }
 
-// urgent tells whether some Pod waits that is more important than one that has a node, or that room
-// is kept for.
-func (p *Controller) urgent() bool {
-	for _, one := range p.waiting {
-		if one.Nominated != "" {
+// hasWork reports whether any waiting Pod has a nominated node, or outranks a scheduled Pod and may
+// preempt it.
+func (p *Controller) hasWork() bool {
+	for _, candidate := range p.waiting {
+		if candidate.Nominated != "" {
 			return true
 		}
-		if rank, known := p.Cache.View.Priority(one.Shape); known && !rank.Patient && p.Cache.View.Less(rank.Value) {
+		if priority, ok := p.Cache.View.Priority(candidate.Shape); ok && !priority.Patient && p.Cache.View.Less(priority.Value) {
 			return true
 		}
 	}
 	return false
 }
 
-// reconcile makes room for one Pod after the other, until nobody is left to stop.
+// reconcile makes room for one Pod at a time, until no more preemption is possible.
 func (p *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	for {
-		more, err := p.next(ctx)
+		more, err := p.preemptNext(ctx)
 		switch {
 		case controller.IsConflict(err):
 			p.Cache.AwaitChange(ctx)
@@ -89,8 +89,8 @@ func (p *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	}
 }
 
-// next makes room for the most important Pod that needs it.
-func (p *Controller) next(ctx context.Context) (more bool, err error) {
+// preemptNext makes room for the highest-priority Pod that needs it.
+func (p *Controller) preemptNext(ctx context.Context) (more bool, err error) {
 	release, err := p.TakeTurn(ctx)
 	if err != nil {
 		return false, err
@@ -101,7 +101,7 @@ func (p *Controller) next(ctx context.Context) (more bool, err error) {
 	var victims []*cache.Pod
 	if plan != nil {
 		for _, key := range plan.Pods {
-			victims = append(victims, p.podOf(key))
+			victims = append(victims, p.podByKey(key))
 		}
 	}
 	p.Cache.Unlock()
@@ -120,24 +120,24 @@ func (p *Controller) next(ctx context.Context) (more bool, err error) {
 	ops := []*logv1.Op{op}
 	var events []controller.Event
 	names := make([]string, 0, len(victims))
-	why := fmt.Sprintf("pod %s/%s, which is more important, needs its place", pod.Key.Namespace, pod.Key.Name)
-	for _, one := range victims {
-		op, err := controller.PreemptPod(p.Store, one, why, p.Now())
+	reason := fmt.Sprintf("higher-priority Pod %s/%s needs its resources", pod.Key.Namespace, pod.Key.Name)
+	for _, candidate := range victims {
+		op, err := controller.PreemptPod(p.Store, candidate, reason, p.Now())
 		if err != nil {
 			return false, err
 		}
 		if op == nil {
-			return false, &state.ConflictError{Key: one.Key}
+			return false, &state.ConflictError{Key: candidate.Key}
 		}
 		ops = append(ops, op)
-		names = append(names, one.Key.Name)
-		events = append(events, controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Preempted",
-			fmt.Sprintf("preempted by pod %s/%s on node %s", pod.Key.Namespace, pod.Key.Name, plan.Node)))
-		events = append(events, controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Killing", "stopped, as "+why))
+		names = append(names, candidate.Key.Name)
+		events = append(events, controller.NewEvent(controller.AboutPod(candidate), corev1.EventTypeNormal, "Preempted",
+			fmt.Sprintf("Preempted by Pod %s/%s on node %s", pod.Key.Namespace, pod.Key.Name, plan.Node)))
+		events = append(events, controller.NewEvent(controller.AboutPod(candidate), corev1.EventTypeNormal, "Killing", "Stopped because "+reason))
 	}
 	if len(names) > 0 {
 		events = append(events, controller.NewEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Preempting",
-			fmt.Sprintf("makes room on %s: stops %s, less important than it", plan.Node, strings.Join(names, ", "))))
+			fmt.Sprintf("Making room on %s by stopping lower-priority Pods: %s", plan.Node, strings.Join(names, ", "))))
 	}
 	if _, err := p.Commit(ctx, ops); err != nil {
 		return false, err
@@ -146,103 +146,111 @@ func (p *Controller) next(ctx context.Context) (more bool, err error) {
 	return true, nil
 }
 
-func (p *Controller) podOf(key string) *cache.Pod {
+func (p *Controller) podByKey(key string) *cache.Pod {
 	namespace, name, _ := strings.Cut(key, "/")
 	return p.Cache.Pods[state.Key{Kind: object.KindPod, Namespace: namespace, Name: name}]
 }
 
-// plan returns the most important Pod that waits for room that nobody is about to leave, and who may
-// be stopped for it. Nobody is where room is kept for a Pod in vain: on another node there will be
-// enough, or, if the plan names none, nowhere. The cache is locked.
+// plan returns the highest-priority Pod for which terminating Pods will not free enough room, and
+// the victims to stop for it. A plan without victims corrects an outdated nomination: it names
+// another node that will have room, or no node if there is none. The caller must hold the cache's
+// lock.
 func (p *Controller) plan() (pod *cache.Pod, plan *scheduling.Preemption) {
-	if !p.urgent() {
+	if !p.hasWork() {
 		return nil, nil
 	}
-	p.each(func(one *cache.Pod, asked scheduling.Pod, c scheduling.Choice) (done bool) {
-		switch kept := one.Nominated; {
-		case c.Refused == nil && (kept == "" || kept == c.Node):
+	p.forEachWaiting(func(candidate *cache.Pod, request scheduling.Pod, c scheduling.Choice) (done bool) {
+		switch nominated := candidate.Nominated; {
+		case c.Refused == nil && (nominated == "" || nominated == c.Node):
 			return false
 		case c.Refused == nil:
 			plan = &scheduling.Preemption{Node: c.Node}
 		default:
-			if plan = p.Cache.View.Preempt(asked, p.guard); plan == nil && kept != "" {
+			if plan = p.Cache.View.Preempt(request, p.guard); plan == nil && nominated != "" {
 				plan = &scheduling.Preemption{}
 			}
 		}
 		if plan != nil {
-			pod = one
+			pod = candidate
 		}
 		return plan != nil
 	})
 	return pod, plan
 }
 
-// each shows do the Pods that wait, the most important first, with where they fit once those are gone
-// that are being stopped. Meanwhile the view is as it will be then, with those placed that came before.
-// The cache is locked.
-func (p *Controller) each(do func(one *cache.Pod, asked scheduling.Pod, c scheduling.Choice) (done bool)) {
-	var leaving []string
-	for _, one := range p.Cache.Pods {
-		if one.Deleting && one.Holds() {
-			leaving = append(leaving, one.Placed().Key)
+// forEachWaiting calls fn for each waiting Pod, highest priority first, with the node that it would
+// get once all terminating Pods are gone. During each call the view reflects that future state,
+// with the earlier Pods placed. The caller must hold the cache's lock.
+func (p *Controller) forEachWaiting(fn func(candidate *cache.Pod, request scheduling.Pod, c scheduling.Choice) (done bool)) {
+	var terminating []string
+	for _, candidate := range p.Cache.Pods {
+		if candidate.Deleting && candidate.Holds() {
+			terminating = append(terminating, candidate.Placed().Key)
 		}
 	}
 	waiting := p.waiting.Sorted()
-	value := func(one *cache.Pod) int32 { rank, _ := p.Cache.View.Priority(one.Shape); return rank.Value }
+	value := func(candidate *cache.Pod) int32 {
+		priority, _ := p.Cache.View.Priority(candidate.Shape)
+		return priority.Value
+	}
 	slices.SortStableFunc(waiting, func(a, b *cache.Pod) int {
 		return cmp.Or(cmp.Compare(value(b), value(a)), a.Created.Compare(b.Created))
 	})
 	view := p.Cache.View
-	view.Without(leaving, func() {
-		asked := make([]scheduling.Pod, len(waiting))
-		for i, one := range waiting {
-			asked[i] = one.Placed()
+	view.Without(terminating, func() {
+		request := make([]scheduling.Pod, len(waiting))
+		for i, candidate := range waiting {
+			request[i] = candidate.Placed()
 		}
-		choices := scheduling.Choose(view, asked)
+		choices := scheduling.Choose(view, request)
 		view.Suppose(func(put func(scheduling.Pod)) {
 			for i, c := range choices {
-				if do(waiting[i], asked[i], c) {
+				if fn(waiting[i], request[i], c) {
 					return
 				}
 				if c.Refused == nil {
-					asked[i].Node = c.Node
-					put(asked[i])
+					request[i].Node = c.Node
+					put(request[i])
 				}
 			}
 		})
 	})
 }
 
-func stoppable(one *cache.Pod) bool { return one != nil && one.Active() && one.Node != "" }
+func preemptible(candidate *cache.Pod) bool {
+	return candidate != nil && candidate.Active() && candidate.Node != ""
+}
 
-// guard answers with who may be stopped within all budgets, each yes counted.
+// guard returns a predicate that reports whether a Pod may be preempted within all budgets. Each
+// positive answer is charged to the budgets.
 func (p *Controller) guard() func(key string) bool {
 	allowed := p.allowances()
 	return func(key string) bool {
-		one := p.podOf(key)
-		if !stoppable(one) {
+		candidate := p.podByKey(key)
+		if !preemptible(candidate) {
 			return false
 		}
-		budgets := allowed(one.Key.Namespace)
+		budgets := allowed(candidate.Key.Namespace)
 		if budgets == nil {
 			return true
 		}
-		if len(budgets.Against(one)) > 0 {
+		if len(budgets.Against(candidate)) > 0 {
 			return false
 		}
-		budgets.Spend(one)
+		budgets.Spend(candidate)
 		return true
 	}
 }
 
-// allowances returns what budgets allow in each namespace, the same one each time it is asked.
+// allowances returns a function that looks up a namespace's allowance, and returns the same one on
+// every call.
 func (p *Controller) allowances() func(namespace string) *disruption.Allowance {
-	left := map[string]*disruption.Allowance{}
+	byNamespace := map[string]*disruption.Allowance{}
 	return func(namespace string) *disruption.Allowance {
-		budgets, known := left[namespace]
-		if !known {
+		budgets, ok := byNamespace[namespace]
+		if !ok {
 			budgets = p.budgets.DisruptionsAllowed(namespace)
-			left[namespace] = budgets
+			byNamespace[namespace] = budgets
 		}
 		return budgets
 	}

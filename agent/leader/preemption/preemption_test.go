@@ -19,14 +19,14 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// endingAfter has Pods go on for a while once they are asked to go.
-func endingAfter(seconds int64) func(*appsv1.Deployment) {
+// preStopSleep makes Pods take the given time to terminate.
+func preStopSleep(seconds int64) func(*appsv1.Deployment) {
 	return func(d *appsv1.Deployment) {
 		d.Spec.Template.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: seconds}}}
 	}
 }
 
-// nominated counts the Pods that room is kept for.
+// nominated counts the Pods that have a nominated node.
 func nominated(w *leadertest.World) (n int) {
 	for _, p := range w.Pods() {
 		if p.Status.NominatedNodeName != "" {
@@ -36,20 +36,20 @@ func nominated(w *leadertest.World) (n int) {
 	return n
 }
 
-// Whoever asks why a Pod waits hears what preemption does for it.
+// The explanation of an unschedulable Pod includes what preemption can do for it.
 func TestARefusalTellsWhatPreemptionDoes(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
-		budget int // of the Pods that fill the nodes
+		budget int // minAvailable of the Pods that fill the nodes
 		cpu    string
 		class  string
 		want   string
 	}{
-		"its class pushes nobody out": {0, "3", "patient", "its class does not, of 3 nodes 0 without victims"},
-		"none is less important":      {0, "3", "", "none is less important, of 3 nodes 3 without victims"},
-		"one is about to":             {0, "3", "high", "kept on n1, ends busy"},
-		"a budget needs them all":     {3, "3", "high", "would on n1, budgets [default/busy]"},
-		"it would fit nowhere":        {0, "5", "high", "0/3 nodes fit: 3 too little cpu (needs 5, most free 4 on n1), of 3 nodes 0 without victims"},
+		"class never preempts":   {0, "3", "patient", "never preempts, 3 nodes, 0 without victims"},
+		"no lower-priority Pods": {0, "3", "", "no lower-priority Pods, 3 nodes, 3 without victims"},
+		"victim is terminating":  {0, "3", "high", "nominated n1, stopping busy"},
+		"blocked by a budget":    {3, "3", "high", "would preempt on n1, budgets [default/busy]"},
+		"fits nowhere":           {0, "5", "high", "0/3 nodes fit: 3 too little cpu (needs 5, most free 4 on n1), of 3 nodes 0 without victims"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -59,17 +59,17 @@ func TestARefusalTellsWhatPreemptionDoes(t *testing.T) {
 				if tt.budget > 0 {
 					w.PutBudget("busy", tt.budget)
 				}
-				w.Deploy("busy", 3, "web:v1", leadertest.CPUAndPriority("3", ""), endingAfter(20))
+				w.Deploy("busy", 3, "web:v1", leadertest.CPUAndPriority("3", ""), preStopSleep(20))
 				w.Settle()
 				w.Deploy("next", 1, "web:v1", leadertest.CPUAndPriority(tt.cpu, tt.class))
 				w.Settle()
 				i := slices.IndexFunc(w.Pods(), func(p *corev1.Pod) bool { return p.Labels["app"] == "next" })
 				refused, _ := w.Leader().Refusal(object.KeyOf(w.Pods()[i]))
 				if refused == nil || refused.Outlook == nil {
-					t.Fatalf("nothing is said of it: %+v", refused)
+					t.Fatalf("refusal has no outlook: %+v", refused)
 				}
 				if got := outlookText(refused.Outlook); got != tt.want {
-					t.Errorf("it says %q, want %q", got, tt.want)
+					t.Errorf("got %q, want %q", got, tt.want)
 				}
 			})
 		})
@@ -77,25 +77,26 @@ func TestARefusalTellsWhatPreemptionDoes(t *testing.T) {
 }
 
 func outlookText(o *scheduling.Outlook) string {
-	futile := fmt.Sprintf(", of %d nodes %d without victims", o.Nodes, o.Victimless)
+	futile := fmt.Sprintf(", %d nodes, %d without victims", o.Nodes, o.Victimless)
 	switch {
 	case o.Kept && len(o.Victims) == 1:
 		owner, _, _ := strings.Cut(strings.TrimPrefix(o.Victims[0].Pod, "default/"), "-")
-		return "kept on " + o.Node + ", ends " + owner
+		return "nominated " + o.Node + ", stopping " + owner
 	case o.Never:
-		return "its class does not" + futile
+		return "never preempts" + futile
 	case o.Node != "":
-		return fmt.Sprintf("would on %s, budgets %v", o.Node, o.Budgets)
+		return fmt.Sprintf("would preempt on %s, budgets %v", o.Node, o.Budgets)
 	case o.Without != nil:
 		return o.Without.String() + futile
 	}
-	return "none is less important" + futile
+	return "no lower-priority Pods" + futile
 }
 
-// Two Pods have to go. The one that ends first is made again at once, and must not take the room.
+// Two Pods are preempted. The one that exits first is recreated immediately, and must not take the
+// freed room.
 func TestRoomIsKeptUntilTheLastPodThatMakesItHasEnded(t *testing.T) {
 	t.Parallel()
-	for name, meanwhile := range map[string]func(*leadertest.World){
+	for name, interrupt := range map[string]func(*leadertest.World){
 		"one leader":   func(*leadertest.World) {},
 		"a new leader": func(w *leadertest.World) { w.StopLeader(); w.StartLeader() },
 	} {
@@ -103,19 +104,19 @@ func TestRoomIsKeptUntilTheLastPodThatMakesItHasEnded(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				w.PutPriorityClass("high", 1_000_000)
 				w.Deploy("quick", 3, "web:v1", leadertest.CPUAndPriority("1400m", ""))
-				w.Deploy("slow", 3, "web:v1", leadertest.CPUAndPriority("1400m", ""), endingAfter(8))
+				w.Deploy("slow", 3, "web:v1", leadertest.CPUAndPriority("1400m", ""), preStopSleep(8))
 				w.Settle()
 				w.Deploy("vip", 1, "web:v1", leadertest.CPUAndPriority("3", "high"))
 				time.Sleep(100 * time.Millisecond)
-				meanwhile(w)
+				interrupt(w)
 				w.Settle()
 				if got := nominated(w); got != 1 {
-					t.Errorf("room is kept for %d Pods while one ends, want 1", got)
+					t.Errorf("%d Pods are nominated while a victim terminates, want 1", got)
 				}
 				w.Advance(20 * time.Second)
 				w.WantComplete("vip", 1)
 				if quick, slow := w.ReadyPods("quick"), w.ReadyPods("slow"); quick != 2 || slow != 2 || nominated(w) != 0 {
-					t.Errorf("%d and %d of the others are ready, want 2 each; room is kept for %d", quick, slow, nominated(w))
+					t.Errorf("%d quick and %d slow Pods are ready, want 2 each; %d are nominated, want 0", quick, slow, nominated(w))
 				}
 			})
 		})
@@ -126,7 +127,7 @@ func TestRoomIsKeptNoLongerThanItIsNeeded(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1_000_000)
 		w.Deploy("quick", 3, "web:v1", leadertest.CPUAndPriority("1400m", ""))
-		w.Deploy("slow", 3, "web:v1", leadertest.CPUAndPriority("1400m", ""), endingAfter(8))
+		w.Deploy("slow", 3, "web:v1", leadertest.CPUAndPriority("1400m", ""), preStopSleep(8))
 		w.Settle()
 		w.Deploy("vip", 1, "web:v1", leadertest.CPUAndPriority("3", "high"))
 		w.Settle()
@@ -137,7 +138,7 @@ func TestRoomIsKeptNoLongerThanItIsNeeded(t *testing.T) {
 	})
 }
 
-// Whatever is asked for, and however long Pods take to end: in the end all are where they stay.
+// Preemption must reach a stable placement for any requests and termination times.
 func TestMakingRoomComesToRest(t *testing.T) {
 	t.Parallel()
 	for seed := range leadertest.Seeds(10) {
@@ -150,7 +151,7 @@ func TestMakingRoomComesToRest(t *testing.T) {
 				}
 				for i := range 8 {
 					w.Deploy(fmt.Sprintf("d%d", i), int32(1+r.IntN(3)), "web:v1",
-						leadertest.CPUAndPriority(fmt.Sprintf("%dm", 300+100*r.IntN(30)), classes[r.IntN(4)]), endingAfter(int64(r.IntN(12))))
+						leadertest.CPUAndPriority(fmt.Sprintf("%dm", 300+100*r.IntN(30)), classes[r.IntN(4)]), preStopSleep(int64(r.IntN(12))))
 					w.Advance(time.Duration(r.IntN(5000)) * time.Millisecond)
 					if r.IntN(4) == 0 {
 						w.StopLeader()
@@ -163,13 +164,13 @@ func TestMakingRoomComesToRest(t *testing.T) {
 				for _, txn := range w.Transactions()[before:] {
 					for _, op := range txn.GetOps() {
 						if key := state.KeyOf(op.GetKey()); key.Kind == object.KindPod && !op.GetCheck() {
-							t.Errorf("pod %s changes though nothing happens", key.Name)
+							t.Errorf("pod %s changed in an idle cluster", key.Name)
 						}
 					}
 				}
 				for _, p := range w.Pods() {
 					if p.Status.NominatedNodeName != "" || p.DeletionTimestamp != nil {
-						t.Errorf("pod %s waits for room on %q", object.KeyOf(p), p.Status.NominatedNodeName)
+						t.Errorf("pod %s is still terminating or nominated to %q", object.KeyOf(p), p.Status.NominatedNodeName)
 					}
 				}
 			})
@@ -185,12 +186,12 @@ func TestAPodThatMakesRoomHasTheEventPreempted(t *testing.T) {
 		before := w.Pods()
 		w.Deploy("vip", 1, "web:v1", leadertest.CPUAndPriority("3", "high"))
 		w.Advance(5 * time.Second)
-		told := int32(0)
+		events := int32(0)
 		for _, p := range before {
-			told += w.Events(p.Name)["Preempted"]
+			events += w.Events(p.Name)["Preempted"]
 		}
-		if told != 1 {
-			t.Errorf("%d events Preempted, want 1", told)
+		if events != 1 {
+			t.Errorf("got %d Preempted events, want 1", events)
 		}
 	})
 }
@@ -208,28 +209,28 @@ func TestTheImportantGetRoomWithinBudgets(t *testing.T) {
 			w.Settle()
 		}
 		if got := w.ReadyPods("kept"); got != 2 {
-			t.Errorf("%d of the Pods are there that a budget needs", got)
+			t.Errorf("%d Pods under the budget are ready, want 2", got)
 		}
-		if on := w.AppPodsByNode("shop"); w.ReadyPods("shop") != 1 || on[""] != 1 {
-			t.Errorf("the important run on %v, want one, and one that waits", on)
+		if byNode := w.AppPodsByNode("shop"); w.ReadyPods("shop") != 1 || byNode[""] != 1 {
+			t.Errorf("high-priority Pods by node: %v, want one running and one pending", byNode)
 		}
-		if on := w.AppPodsByNode("batch"); on[""] != 1 {
-			t.Errorf("the Pod that made room runs on %v, want it to wait", on)
+		if byNode := w.AppPodsByNode("batch"); byNode[""] != 1 {
+			t.Errorf("preempted Pods by node: %v, want one pending", byNode)
 		}
 		for _, p := range w.Pods() {
 			if p.Labels["app"] == "shop" && p.Spec.NodeName != "" && (p.Spec.Priority == nil || *p.Spec.Priority != 1000) {
-				t.Errorf("the Pod does not say its priority: %v", p.Spec.Priority)
+				t.Errorf("got priority %v, want 1000", p.Spec.Priority)
 			}
 		}
 		before := len(w.Transactions())
 		time.Sleep(10 * time.Minute)
 		if n := len(w.Transactions()) - before; n > 10 {
-			t.Errorf("%d transactions in ten minutes in which nothing happened", n)
+			t.Errorf("%d transactions in ten idle minutes", n)
 		}
 		w.Delete(state.Key{Kind: object.KindPriorityClass, Name: "high"})
 		w.Settle()
 		if w.ReadyPods("shop") != 1 {
-			t.Error("a Pod went with its class")
+			t.Error("deleting the PriorityClass stopped a Pod")
 		}
 	})
 }

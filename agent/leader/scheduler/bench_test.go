@@ -18,10 +18,9 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// BenchmarkBound measures what it takes to bind Pods on a thousand nodes through
-// a log with three voters, on disk and synced, over TCP: how many a second when
-// many are created at once, and how long one alone takes from the request to
-// create it to its node's hearing of it.
+// BenchmarkBound measures Pod binding on a thousand nodes, through a three-voter Raft log that is
+// synced to disk and replicated over TCP. It reports the throughput when many Pods are created at
+// once, and the latency of a single Pod from its create request until its node sees it.
 func BenchmarkBound(b *testing.B) {
 	b.Run("nodes=1000/at-once=5000", func(b *testing.B) {
 		v := leadertest.NewRaftCluster(b, 1000)
@@ -42,28 +41,28 @@ func BenchmarkBound(b *testing.B) {
 	})
 	b.Run("nodes=1000/one-by-one", func(b *testing.B) {
 		v := leadertest.NewRaftCluster(b, 1000)
-		var took []time.Duration
+		var latencies []time.Duration
 		for i := 0; b.Loop(); i++ {
 			name := fmt.Sprintf("p-%d", i)
 			bound := awaitBound(v, []string{name})
-			begin := time.Now()
+			start := time.Now()
 			createPods(v, []string{name}, 1)
 			<-bound
-			took = append(took, time.Since(begin))
+			latencies = append(latencies, time.Since(start))
 		}
-		slices.Sort(took)
-		b.ReportMetric(float64(took[len(took)/2].Microseconds())/1000, "p50-ms")
-		b.ReportMetric(float64(took[len(took)*99/100].Microseconds())/1000, "p99-ms")
+		slices.Sort(latencies)
+		b.ReportMetric(float64(latencies[len(latencies)/2].Microseconds())/1000, "p50-ms")
+		b.ReportMetric(float64(latencies[len(latencies)*99/100].Microseconds())/1000, "p99-ms")
 	})
 }
 
-// createPods asks for Pods, so many in each transaction and several of these at once.
-func createPods(v *leadertest.RaftCluster, names []string, each int) {
-	var asking sync.WaitGroup
-	for some := range slices.Chunk(names, each) {
-		asking.Go(func() {
+// createPods creates Pods in concurrent transactions of batchSize Pods each.
+func createPods(v *leadertest.RaftCluster, names []string, batchSize int) {
+	var wg sync.WaitGroup
+	for batch := range slices.Chunk(names, batchSize) {
+		wg.Go(func() {
 			txn := &logv1.Txn{}
-			for _, name := range some {
+			for _, name := range batch {
 				txn.Ops = append(txn.Ops, v.CreateOp(&corev1.Pod{
 					ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("uid-" + name)},
 					Spec: corev1.PodSpec{Containers: []corev1.Container{{
@@ -76,10 +75,10 @@ func createPods(v *leadertest.RaftCluster, names []string, each int) {
 			v.Commit(txn)
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 }
 
-// deletePods takes the Pods away and waits until a node would not hear of them.
+// deletePods deletes the Pods and waits for the commit.
 func deletePods(v *leadertest.RaftCluster, names []string) {
 	txn := &logv1.Txn{}
 	for _, name := range names {
@@ -88,8 +87,8 @@ func deletePods(v *leadertest.RaftCluster, names []string) {
 	v.Commit(txn)
 }
 
-// awaitBound tells when all of the Pods have a node, by the stream that nodes
-// follow.
+// awaitBound returns a channel that is closed once all the Pods are bound, as seen on the stream
+// that nodes follow.
 func awaitBound(v *leadertest.RaftCluster, names []string) <-chan struct{} {
 	done := make(chan struct{})
 	ready := make(chan struct{})

@@ -28,7 +28,7 @@ func TestLargePodsAreMadeBoundAndRemovedInSeveralTransactions(t *testing.T) {
 		w.Deploy("web", 15, "web:v1", enlargeDeployment)
 		w.Settle()
 		if n := len(w.Pods()); n != 15 {
-			t.Fatalf("%d Pods were made, want 15", n)
+			t.Fatalf("%d Pods were created, want 15", n)
 		}
 		for _, name := range leadertest.ThreeNodes {
 			w.Uncordon(name)
@@ -56,7 +56,7 @@ func TestLargePodsOfAJobAndAStatefulSetAreMade(t *testing.T) {
 		})
 		w.Settle()
 		if n := len(w.Pods()); n != 30 {
-			t.Errorf("%d Pods were made, want 30", n)
+			t.Errorf("%d Pods were created, want 30", n)
 		}
 	})
 }
@@ -75,8 +75,8 @@ func TestANodeWithLargePodsOfManyWorkloadsIsDeclaredLost(t *testing.T) {
 		w.Uncordon("n1")
 		w.PowerOff("n3")
 		w.Advance(2 * time.Second)
-		if on := w.PodsByNode(); on["n1"] != 10 {
-			t.Errorf("after 2 s Pods are on %v, want 10 on n1", on)
+		if byNode := w.PodsByNode(); byNode["n1"] != 10 {
+			t.Errorf("after 2 s Pods are on %v, want 10 on n1", byNode)
 		}
 	})
 }
@@ -87,7 +87,7 @@ func TestNoWaitingPodIsBoundBeforeItHasItsLimits(t *testing.T) {
 		for _, name := range leadertest.ThreeNodes {
 			w.EditNode(name, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		}
-		w.Deploy("web", 300, "web:v1") // more than one transaction renews
+		w.Deploy("web", 300, "web:v1") // too many to update in one transaction
 		w.Settle()
 		w.StopLeader()
 		putLimitRange(w, corev1.LimitRangeItem{Default: memory("1Mi")})
@@ -96,7 +96,7 @@ func TestNoWaitingPodIsBoundBeforeItHasItsLimits(t *testing.T) {
 		}
 		w.StartLeader()
 		w.Settle()
-		if got := limitsOf(w); got != "1Mi" {
+		if got := memoryLimits(w); got != "1Mi" {
 			t.Errorf("the Pods have the limits %q, want 1Mi for all", got)
 		}
 	})

@@ -11,8 +11,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// renewLimits gives the Pods that wait what the LimitRanges of their namespaces say now: they may
-// have been made before those.
+// renewLimits applies the current LimitRanges to pending Pods, which may have been created before
+// them.
 func (p *Scheduler) renewLimits(ctx context.Context) error {
 	for {
 		ops, err := p.outdatedLimits()
@@ -23,37 +23,37 @@ func (p *Scheduler) renewLimits(ctx context.Context) error {
 			p.renewed = nil
 			return err
 		}
-		if !controller.Full(ops) { // else there may be more, which must not be bound as they are
+		if !controller.Full(ops) { // after a full batch, more Pods may need limits before binding
 			return nil
 		}
 	}
 }
 
-// outdatedLimits proposes the Pods that change by it.
+// outdatedLimits returns updates for the pending Pods that the current LimitRanges change.
 func (p *Scheduler) outdatedLimits() (ops []*logv1.Op, err error) {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
-	if p.renewed == nil || p.limits != p.Cache.LimitNews {
-		p.renewed, p.limits = map[*cache.Pod]bool{}, p.Cache.LimitNews
+	if p.renewed == nil || p.limitsGeneration != p.Cache.LimitNews {
+		p.renewed, p.limitsGeneration = map[*cache.Pod]bool{}, p.Cache.LimitNews
 	}
-	for _, one := range p.waiting.Sorted() {
-		if _, known := p.Cache.Limits(one.Key.Namespace); !known || p.renewed[one] {
+	for _, cached := range p.waiting.Sorted() {
+		if _, ok := p.Cache.Limits(cached.Key.Namespace); !ok || p.renewed[cached] {
 			continue
 		}
 		if controller.Full(ops) {
-			break // the others follow
+			break // the next batch takes the rest
 		}
-		p.renewed[one] = true
-		row, there := p.Store.Get(one.Key)
-		if !there || row.Version != one.Version {
+		p.renewed[cached] = true
+		row, ok := p.Store.Get(cached.Key)
+		if !ok || row.Version != cached.Version {
 			continue
 		}
-		full, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return nil, err
 		}
-		p.Cache.SetLimits(full)
-		op, err := object.Put(full, row.Version)
+		p.Cache.SetLimits(pod)
+		op, err := object.Put(pod, row.Version)
 		if err != nil {
 			return nil, err
 		}

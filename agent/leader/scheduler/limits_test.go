@@ -19,7 +19,7 @@ func memory(text string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(text)}
 }
 
-// putLimitRange says what containers of the namespace default get and may have.
+// putLimitRange creates or updates a container LimitRange in the default namespace.
 func putLimitRange(w *leadertest.World, item corev1.LimitRangeItem) {
 	w.T.Helper()
 	r := &corev1.LimitRange{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{item}}}
@@ -28,8 +28,8 @@ func putLimitRange(w *leadertest.World, item corev1.LimitRangeItem) {
 	w.Put(r)
 }
 
-// limitsOf lists the limits of memory of all Pods, each once.
-func limitsOf(w *leadertest.World) string {
+// memoryLimits returns the distinct memory limits of all Pods.
+func memoryLimits(w *leadertest.World) string {
 	var out []string
 	for _, p := range w.Pods() {
 		text := p.Spec.Containers[0].Resources.Limits.Memory().String()
@@ -54,11 +54,11 @@ func TestPodsOfEveryWorkloadGetWhatALimitRangeSays(t *testing.T) {
 			owners[p.OwnerReferences[0].Kind] = true
 			r := p.Spec.Containers[0].Resources
 			if r.Limits.Memory().String() != "256Mi" || r.Requests.Memory().String() != "64Mi" || quota.LimitedBy(p, "main", "limits.memory") != "team" {
-				t.Errorf("%s requests %s of %s, by %q", p.Name, r.Requests.Memory(), r.Limits.Memory(), p.Annotations[quota.AnnotationLimits])
+				t.Errorf("%s has request %s and limit %s, set by %q", p.Name, r.Requests.Memory(), r.Limits.Memory(), p.Annotations[quota.AnnotationLimits])
 			}
 		}
 		if len(owners) != 5 {
-			t.Errorf("there are Pods of %v, want those of five kinds", owners)
+			t.Errorf("got Pods owned by %v, want five kinds", owners)
 		}
 	})
 }
@@ -72,17 +72,17 @@ func TestALimitRangeReplacesNoPodThatRuns(t *testing.T) {
 		w.Advance(time.Minute)
 		for uid := range w.PodUIDs() {
 			if !before[uid] {
-				t.Errorf("Pod %s was made for a LimitRange", uid)
+				t.Errorf("Pod %s was created because of a LimitRange", uid)
 			}
 		}
 		w.Drain("n2", time.Minute, false)
 		w.Advance(10 * time.Second)
 		w.WantComplete("web", 3)
-		if got := limitsOf(w); got != "0 256Mi" && got != "256Mi 0" {
-			t.Errorf("after a drain Pods have the limits %q, want the new one's alone to be 256Mi", got)
+		if got := memoryLimits(w); got != "0 256Mi" && got != "256Mi 0" {
+			t.Errorf("got limits %q after a drain, want 256Mi on the new Pod only", got)
 		}
 		if n := w.Count(object.KindRevision); n != 1 {
-			t.Errorf("there are %d revisions, want 1", n)
+			t.Errorf("got %d revisions, want 1", n)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestPodsThatWaitForLimitsGetThoseOfALaterLimitRange(t *testing.T) {
 		w.Deploy("web", 2, "v1")
 		w.Settle()
 		if got := w.UnschedulableMessage(); !strings.Contains(got, "add resources.limits.memory") {
-			t.Errorf("without limits Pods wait as %q", got)
+			t.Errorf("without limits: unexpected message %q", got)
 		}
 		putLimitRange(w, corev1.LimitRangeItem{Default: memory("256Mi")})
 		w.Settle()
@@ -104,7 +104,7 @@ func TestPodsThatWaitForLimitsGetThoseOfALaterLimitRange(t *testing.T) {
 		w.Deploy("web", 3, "v1")
 		w.Settle()
 		if got := w.UnschedulableMessage(); !strings.Contains(got, "it takes 768Mi") {
-			t.Errorf("a third Pod waits as %q", got)
+			t.Errorf("third Pod: unexpected message %q", got)
 		}
 		putLimitRange(w, corev1.LimitRangeItem{Default: memory("512Mi")})
 		w.Settle()
@@ -123,10 +123,10 @@ func TestALimitRangeThatForbidsNewPodsCostsNoOldOne(t *testing.T) {
 		w.Deploy("web", 3, "v2", limited)
 		w.Advance(time.Minute)
 		if got := w.UnschedulableMessage(); got != want {
-			t.Errorf("Pods wait as %q, want %q", got, want)
+			t.Errorf("got message %q, want %q", got, want)
 		}
 		if text := w.Progressing("web").Message; !strings.Contains(text, `limitrange "team"`) {
-			t.Errorf("who waits for the rollout reads %q", text)
+			t.Errorf("progress message %q does not name the LimitRange", text)
 		}
 		putLimitRange(w, corev1.LimitRangeItem{Max: memory("1Gi")})
 		w.Advance(time.Minute)
@@ -142,29 +142,29 @@ func TestALimitRangeThatForbidsNewPodsCostsNoOldOne(t *testing.T) {
 
 func TestAStatefulSetWaitsForClaimsThatItsNamespaceDoesNotAllow(t *testing.T) {
 	t.Parallel()
-	bound := func(w *leadertest.World, most string) {
-		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsStorage: resource.MustParse(most)}}}
+	setQuota := func(w *leadertest.World, limit string) {
+		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsStorage: resource.MustParse(limit)}}}
 		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
 		w.Put(q)
 	}
 	t.Run("ResourceQuota", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-			bound(w, "3Gi")
+			setQuota(w, "3Gi")
 			w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("2Gi"))
 			w.Advance(time.Minute)
 			if n := w.Count(object.KindPersistentVolumeClaim); n != 1 {
-				t.Errorf("there are %d claims of 2Gi, and the quota allows 3Gi", n)
+				t.Errorf("got %d claims of 2Gi under a 3Gi quota, want 1", n)
 			}
 			w.WantStatefulPods("db", "db-0 v1 ready")
 			const want = `1 of 2 available, 1 of 2 updated; persistentvolumeclaim data-db-1 has to wait: quota "team" of namespace default bounds requests.storage at 3Gi, and this would make it 4Gi, from 2Gi`
 			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); got != want {
-				t.Errorf("it says %q, want %q", got, want)
+				t.Errorf("got %q, want %q", got, want)
 			}
-			bound(w, "4Gi")
+			setQuota(w, "4Gi")
 			w.Advance(time.Minute)
 			w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready")
 			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); got != "2 of 2 available" {
-				t.Errorf("with room again it says %q", got)
+				t.Errorf("after raising the quota: unexpected status %q", got)
 			}
 		})
 	})
@@ -176,7 +176,7 @@ func TestAStatefulSetWaitsForClaimsThatItsNamespaceDoesNotAllow(t *testing.T) {
 			w.PutStatefulSet("db", 1, "v1", leadertest.ClaimTemplate("2Gi"))
 			w.Advance(time.Minute)
 			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); !strings.Contains(got, "allows a claim at most 1Gi, and it requests 2Gi") {
-				t.Errorf("it says %q", got)
+				t.Errorf("unexpected message %q", got)
 			}
 		})
 	})

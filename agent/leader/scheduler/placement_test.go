@@ -25,7 +25,7 @@ func TestTwoDatabasesAreKeptApartWhicheverComesFirst(t *testing.T) {
 		first, second := w.AppPodsByNode("orders"), w.AppPodsByNode("stock")
 		for node := range first {
 			if len(first) != 1 || second[node] > 0 || second[""] > 0 || node == "" {
-				t.Errorf("one runs on %v, the other on %v", first, second)
+				t.Errorf("orders is on %v and stock on %v, want different nodes", first, second)
 			}
 		}
 	})
@@ -52,7 +52,7 @@ func TestARolloutIsHeldUpByThePodThatIsNotWell(t *testing.T) {
 		w.Deploy("web", 3, "web:sick", leadertest.Rolling(1, 0), leadertest.AntiAffinity("web"), leadertest.ProgressDeadline(60))
 		w.Sleep(30 * time.Second)
 		if got := w.AppPodsByNode("web")[""]; got != 1 {
-			t.Fatalf("%d Pods wait for an old one to go, want 1", got)
+			t.Fatalf("%d Pods are pending, want 1", got)
 		}
 		w.WantProgress("while a new one is not ready", deployment.ReasonProgress, "GET /healthz: 503")
 		w.Sleep(40 * time.Second)
@@ -65,7 +65,7 @@ func TestAPodOfAClassThatIsNotThereSaysSo(t *testing.T) {
 		w.Deploy("web", 1, "web:v1", leadertest.MemoryAndPriority("1Gi", "high"))
 		w.Settle()
 		if got := w.Pods()[0].Status.Conditions[0].Message; !strings.Contains(got, "there is no priorityclass high") {
-			t.Errorf("it says %q", got)
+			t.Errorf("unexpected message %q", got)
 		}
 		w.PutPriorityClass("high", 1)
 		w.Settle()
@@ -98,10 +98,10 @@ func TestPodsThatFitNowhereSaySoAndAreBoundOnceTheyDo(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if n := len(w.Transactions()) - before; n > 2 {
-			t.Errorf("%d transactions in a minute in which nothing happened", n)
+			t.Errorf("%d transactions in an idle minute", n)
 		}
 		if got := w.Events(refused.Name)["FailedScheduling"]; got != 1 {
-			t.Errorf("told %d times that it does not fit, want once", got)
+			t.Errorf("got %d FailedScheduling events, want 1", got)
 		}
 		w.Join("n4")
 		w.Settle()
@@ -118,7 +118,7 @@ func TestBarePodsArePlaced(t *testing.T) {
 		})
 		w.Settle()
 		if got := w.PodsByNode(); got[""] != 1 {
-			t.Fatalf("Pods on %v, want one that waits", got)
+			t.Fatalf("Pods on %v, want one pending", got)
 		}
 		w.Join("n4", func(n *corev1.Node) { n.Labels["disk"] = "ssd" })
 		w.Settle()

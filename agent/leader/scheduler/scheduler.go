@@ -1,5 +1,4 @@
-// Package scheduler assigns nodes to pending Pods. Which node fits
-// best it leaves to package place.
+// Package scheduler assigns nodes to pending Pods. Package scheduling selects the best node.
 package scheduler
 
 import (
@@ -21,29 +20,29 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Bounds of placement.
+// Scheduling limits.
 const (
-	placeBatch  = 512              // Pods in one transaction
-	retellAfter = 10 * time.Second // a refusal whose figures alone have changed is written this rarely
+	maxBatch              = 512              // Pods per transaction
+	messageUpdateInterval = 10 * time.Second // minimum time between updates of an unschedulable message
 )
 
-// Scheduler binds the Pods that wait.
+// Scheduler binds pending Pods to nodes.
 type Scheduler struct {
 	*controller.Term
-	queue  *reconcile.Queue[state.Key]
-	tried  map[*cache.Pod]bool // those that did not fit when the view was at gained
-	gained uint64
-	retell time.Time // when a refusal that was written too rarely is found again; zero: none was
+	queue   *reconcile.Queue[state.Key]
+	tried   map[*cache.Pod]bool // Pods that did not fit when View.Gained returned gained
+	gained  uint64
+	retryAt time.Time // when to retry a postponed message update; zero if there is none
 
-	renewed map[*cache.Pod]bool // Pods that have what LimitRanges gave when these were at limits
-	limits  uint64
+	renewed          map[*cache.Pod]bool // Pods that are up to date with LimitRange generation limitsGeneration
+	limitsGeneration uint64
 
 	volumes *binding.Lifecycle
 
-	// With the cache's lock held.
-	waiting cache.Pods
-	seen    uint64 // what the view had gained at the last update
-	heard   uint64 // and the news of claims and volumes
+	// These fields are guarded by the cache's lock.
+	waiting              cache.Pods
+	lastGained           uint64 // View.Gained at the last cache update
+	lastVolumeGeneration uint64 // Cache.VolumeGeneration at the last cache update
 }
 
 func New(t *controller.Term) *Scheduler {
@@ -55,17 +54,17 @@ func (p *Scheduler) Controller() *controller.Controller {
 		Name: "placement", Queue: p.queue, Reconcile: p.reconcile, Resync: 10 * time.Second,
 		Watches: cache.Watches{
 			OnReset: func() { clear(p.waiting) },
-			OnPod: func(old, now *cache.Pod) {
+			OnPod: func(old, cur *cache.Pod) {
 				if old != nil {
 					delete(p.waiting, old.Key)
 				}
-				if now != nil && now.Waiting() {
-					p.waiting[now.Key] = now
+				if cur != nil && cur.Waiting() {
+					p.waiting[cur.Key] = cur
 				}
 			},
 			OnUpdate: func() {
-				if gained := p.Cache.View.Gained(); len(p.waiting) > 0 || gained != p.seen || p.Cache.VolumeGeneration != p.heard {
-					p.seen, p.heard = gained, p.Cache.VolumeGeneration
+				if gained := p.Cache.View.Gained(); len(p.waiting) > 0 || gained != p.lastGained || p.Cache.VolumeGeneration != p.lastVolumeGeneration {
+					p.lastGained, p.lastVolumeGeneration = gained, p.Cache.VolumeGeneration
 					p.queue.Add(controller.Everything)
 				}
 			},
@@ -73,24 +72,24 @@ func (p *Scheduler) Controller() *controller.Controller {
 	}
 }
 
-// reconcile goes on until it has tried everything that waits. Claims come first: a Pod waits for
-// those that are about to be bound. One that cannot be read holds up no Pod.
+// reconcile runs until it has tried every pending Pod. It syncs claims first, because a Pod waits
+// for claims that are about to be bound. An unreadable claim blocks no Pod.
 func (p *Scheduler) reconcile(ctx context.Context, _ state.Key) error {
 	for {
-		unsettled := p.volumes.Sync(ctx)
+		volumeErr := p.volumes.Sync(ctx)
 		more, err := p.batch(ctx)
-		if controller.IsConflict(unsettled) || controller.IsConflict(err) {
+		if controller.IsConflict(volumeErr) || controller.IsConflict(err) {
 			p.Cache.AwaitChange(ctx)
 			continue
 		}
 		if err != nil || !more {
-			return errors.Join(err, unsettled)
+			return errors.Join(err, volumeErr)
 		}
 	}
 }
 
-// batch binds some of the Pods that wait, and tells whether there are more. What
-// was refused is tried again only once there is room that there was not.
+// batch binds one batch of pending Pods and reports whether more remain. An unschedulable Pod is
+// retried only after capacity has increased.
 func (p *Scheduler) batch(ctx context.Context) (more bool, err error) {
 	release, err := p.TakeTurn(ctx)
 	if err != nil {
@@ -119,30 +118,30 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice,
 	m := p.Cache
 	m.Lock()
 	defer m.Unlock()
-	if p.tried == nil || m.View.Gained() != p.gained || !p.retell.IsZero() && !p.Now().Before(p.retell) {
-		p.tried, p.gained, p.retell = map[*cache.Pod]bool{}, m.View.Gained(), time.Time{}
+	if p.tried == nil || m.View.Gained() != p.gained || !p.retryAt.IsZero() && !p.Now().Before(p.retryAt) {
+		p.tried, p.gained, p.retryAt = map[*cache.Pod]bool{}, m.View.Gained(), time.Time{}
 	}
-	for _, one := range p.waiting {
-		if !p.tried[one] && !m.Terminating[one.Key.Namespace] {
-			waiting = append(waiting, one)
+	for _, cached := range p.waiting {
+		if !p.tried[cached] && !m.Terminating[cached.Key.Namespace] {
+			waiting = append(waiting, cached)
 		}
 	}
 	slices.SortFunc(waiting, func(a, b *cache.Pod) int {
 		return cmp.Or(a.Created.Compare(b.Created), a.Key.Compare(b.Key))
 	})
 	n := 0
-	for bytes := 0; n < min(len(waiting), placeBatch) && bytes < controller.MaxPodBytes; n++ {
+	for bytes := 0; n < min(len(waiting), maxBatch) && bytes < controller.MaxPodBytes; n++ {
 		bytes += waiting[n].Size
 	}
 	waiting, more = waiting[:n], n < len(waiting)
 	p.UpdateLoads()
-	asked := make([]scheduling.Pod, len(waiting))
-	for i, one := range waiting {
-		asked[i] = one.Placed()
-		old := m.Pods[state.Key{Kind: object.KindPod, Namespace: one.Key.Namespace, Name: one.Replaces}]
-		asked[i].Instead = old != nil && old.Node != "" && old.Evicted != ""
+	requests := make([]scheduling.Pod, len(waiting))
+	for i, cached := range waiting {
+		requests[i] = cached.Placed()
+		old := m.Pods[state.Key{Kind: object.KindPod, Namespace: cached.Key.Namespace, Name: cached.Replaces}]
+		requests[i].Instead = old != nil && old.Node != "" && old.Evicted != ""
 	}
-	choices = scheduling.Choose(m.View, asked)
+	choices = scheduling.Choose(m.View, requests)
 	for i, c := range choices {
 		if c.Refused != nil {
 			p.tried[waiting[i]] = true
@@ -151,31 +150,31 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice,
 	return waiting, choices, more
 }
 
-// bind proposes what was chosen. A Pod that has changed meanwhile is left out: the
-// change wakes this loop again.
+// bind returns the operations that apply the choices. It skips Pods that have changed in the
+// meantime, because the change triggers another sync.
 func (p *Scheduler) bind(pods []*cache.Pod, choices []scheduling.Choice, now time.Time) (ops []*logv1.Op, events []controller.Event, err error) {
 	volumes := binding.NewTransaction(p.Term, now)
-	for i, one := range pods {
+	for i, cached := range pods {
 		c := choices[i]
-		if c.Refused != nil && one.Refused != "" && (one.Refused == c.Refused.String() || now.Sub(one.RefusedAt) < retellAfter) {
-			if one.Refused != c.Refused.String() && p.retell.IsZero() {
-				p.retell = now.Add(retellAfter)
+		if c.Refused != nil && cached.Refused != "" && (cached.Refused == c.Refused.String() || now.Sub(cached.RefusedAt) < messageUpdateInterval) {
+			if cached.Refused != c.Refused.String() && p.retryAt.IsZero() {
+				p.retryAt = now.Add(messageUpdateInterval)
 			}
 			continue
 		}
-		row, ok := p.Store.Get(one.Key)
-		if !ok || row.Version != one.Version {
+		row, ok := p.Store.Get(cached.Key)
+		if !ok || row.Version != cached.Version {
 			continue
 		}
-		full, err := object.Decode[corev1.Pod](row)
+		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return nil, nil, err
 		}
-		if !controller.SetScheduled(full, c, now) {
+		if !controller.SetScheduled(pod, c, now) {
 			continue
 		}
 		if c.Refused == nil {
-			ready, err := volumes.Bind(full, c.Node)
+			ready, err := volumes.Bind(pod, c.Node)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -183,13 +182,13 @@ func (p *Scheduler) bind(pods []*cache.Pod, choices []scheduling.Choice, now tim
 				continue
 			}
 		}
-		object.NotePlaced(full, c)
-		op, err := object.Put(full, row.Version)
+		object.NotePlaced(pod, c)
+		op, err := object.Put(pod, row.Version)
 		if err != nil {
 			return nil, nil, err
 		}
 		ops = append(ops, op)
-		t := controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Scheduled", "placed on "+c.Node)
+		t := controller.NewEvent(controller.AboutPod(cached), corev1.EventTypeNormal, "Scheduled", "Assigned to node "+c.Node)
 		if c.Refused != nil {
 			t.Kind, t.Reason, t.Text = corev1.EventTypeWarning, "FailedScheduling", c.Refused.String()
 		}

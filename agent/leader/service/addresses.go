@@ -11,31 +11,31 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// A pool is an AddressPool as far as it matters here.
+// A pool holds the parts of an AddressPool that assign needs.
 type pool struct {
 	name  string
 	addrs []netip.Addr
 }
 
-// A demand is what a Service wants of the pools.
+// A demand is a Service's request for pool addresses.
 type demand struct {
-	service string       // namespace/name
-	exact   []netip.Addr // that it names
-	any     bool         // one more, whichever is free
-	since   time.Time
-	near    map[string]bool // nodes that have a Pod for it; nil: any node will do
+	service    string       // namespace/name
+	exact      []netip.Addr // specific addresses
+	any        bool         // also request any one free address
+	since      time.Time
+	localNodes map[string]bool // nodes with a Pod of the Service; nil means any node
 }
 
-// A holder is a node that may answer at addresses.
+// A holder is a node that may announce pool addresses.
 type holder struct {
-	name string
-	fits bool // it is ready, stays, and lets clients in
+	name     string
+	eligible bool // ready, not drained and not excluded from load balancers
 }
 
-// A reply is what becomes of a demand.
+// A reply is the result of a demand.
 type reply struct {
 	addrs  []netip.Addr
-	reason string // why it has not all; empty if it has
+	reason string // why the demand was not fully met, or empty
 }
 
 // An assignment is the input of assign.
@@ -43,17 +43,17 @@ type assignment struct {
 	pools    []pool
 	demands  []demand
 	nodes    []holder
-	had      []object.AddressUse
+	current  []object.AddressUse
 	excluded map[netip.Addr]string // addresses that must not be used, each with the reason
 	failed   map[netip.Addr]bool   // addresses whose node has not renewed its lease in time
-	// index is the index of the log. A new use starts at the next generation above it, which exceeds
-	// every earlier generation of the address because each of those took a log entry.
+	// index is the current log index. A new use starts at the next generation above it, which
+	// exceeds every earlier generation of the address because each of those took a log entry.
 	index uint64
 }
 
-// assign decides which Service has which address, and which node answers for it. It is a pure
-// function. A Service keeps its address as long as it requests it, and a free address goes to the
-// Service that has waited longest. A node keeps an address as long as it fits.
+// assign allocates addresses to Services and picks the node that announces each address. It is a
+// pure function. A Service keeps its address as long as it requests it, and a free address goes to
+// the Service that has waited longest. A node keeps an address as long as it is eligible.
 func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 	pools, demands := in.pools, slices.Clone(in.demands)
 	slices.SortStableFunc(demands, func(a, b demand) int { return cmp.Or(a.since.Compare(b.since), strings.Compare(a.service, b.service)) })
@@ -65,14 +65,14 @@ func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 	}
 	before := map[netip.Addr]object.AddressUse{}
 	owner := map[netip.Addr]string{}
-	extra := map[string]netip.Addr{} // of those who want any
-	for _, u := range in.had {
+	extra := map[string]netip.Addr{} // by Service: the address that satisfies demand.any
+	for _, u := range in.current {
 		i := slices.IndexFunc(demands, func(d demand) bool { return d.service == u.Service })
 		if before[u.Address] = u; i < 0 || !offered[u.Address] || owner[u.Address] != "" {
 			continue
 		}
 		named := slices.Contains(demands[i].exact, u.Address)
-		if _, has := extra[u.Service]; !named && (!demands[i].any || has) {
+		if _, ok := extra[u.Service]; !named && (!demands[i].any || ok) {
 			continue
 		}
 		if owner[u.Address] = u.Service; !named {
@@ -80,16 +80,16 @@ func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 		}
 	}
 	replies := map[string]reply{}
-	for _, d := range demands { // who names an address goes before those who take any
+	for _, d := range demands { // specific requests take precedence
 		r := reply{}
 		for _, a := range d.exact {
-			switch who := owner[a]; {
+			switch usedBy := owner[a]; {
 			case in.excluded[a] != "":
 				r.reason = in.excluded[a]
 			case !offered[a]:
-				r.reason = fmt.Sprintf("%s is in no AddressPool", a)
-			case who != "" && who != d.service:
-				r.reason = fmt.Sprintf("%s is the address of service %s", a, who)
+				r.reason = fmt.Sprintf("%s is not in any AddressPool", a)
+			case usedBy != "" && usedBy != d.service:
+				r.reason = fmt.Sprintf("%s is already used by Service %s", a, usedBy)
 			default:
 				owner[a] = d.service
 				r.addrs = append(r.addrs, a)
@@ -102,15 +102,15 @@ func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 			continue
 		}
 		r := replies[d.service]
-		a, has := extra[d.service]
-		if !has {
-			a, has = firstFree(pools, offered, owner)
+		a, ok := extra[d.service]
+		if !ok {
+			a, ok = firstFree(pools, offered, owner)
 		}
-		if has {
+		if ok {
 			owner[a] = d.service
 			r.addrs = append(r.addrs, a)
 		} else {
-			r.reason = "no address is free: " + poolsText(pools, in.excluded)
+			r.reason = "no free address: " + poolsText(pools, in.excluded)
 		}
 		replies[d.service] = r
 	}
@@ -140,7 +140,7 @@ func poolsText(pools []pool, excluded map[netip.Addr]string) string {
 	const maxReasons = 3
 	out := make([]string, len(pools))
 	for i, p := range pools {
-		out[i] = fmt.Sprintf("AddressPool %s has %d, and all are taken", p.name, len(p.addrs))
+		out[i] = fmt.Sprintf("AddressPool %s is exhausted (size %d)", p.name, len(p.addrs))
 		var reasons []string
 		for _, a := range p.addrs {
 			if why := excluded[a]; why != "" && len(reasons) < maxReasons {
@@ -148,22 +148,22 @@ func poolsText(pools []pool, excluded map[netip.Addr]string) string {
 			}
 		}
 		if len(reasons) > 0 {
-			out[i] += " (" + strings.Join(reasons, "; ") + ")"
+			out[i] += ": " + strings.Join(reasons, "; ")
 		}
 	}
 	return strings.Join(out, ", ")
 }
 
-// place says which node answers at each address that has an owner.
+// place picks the node that announces each allocated address.
 func place(demands []demand, nodes []holder, before map[netip.Addr]object.AddressUse, owner map[netip.Addr]string, failed map[netip.Addr]bool) []object.AddressUse {
-	near := map[string]map[string]bool{}
+	localNodes := map[string]map[string]bool{}
 	for _, d := range demands {
-		near[d.service] = d.near
+		localNodes[d.service] = d.localNodes
 	}
 	load := map[string]int{}
-	fits := func(node, service string) bool {
-		at := near[service]
-		return (at == nil || at[node]) && slices.ContainsFunc(nodes, func(n holder) bool { return n.name == node && n.fits })
+	eligible := func(node, service string) bool {
+		at := localNodes[service]
+		return (at == nil || at[node]) && slices.ContainsFunc(nodes, func(n holder) bool { return n.name == node && n.eligible })
 	}
 	out := make([]object.AddressUse, 0, len(owner))
 	for a, service := range owner {
@@ -171,8 +171,8 @@ func place(demands []demand, nodes []holder, before map[netip.Addr]object.Addres
 			continue
 		}
 		u := before[a]
-		if u.Address, u.Service = a, service; u.Node != "" && (failed[a] || !fits(u.Node, service)) {
-			load[u.Node]-- // only if there is no other
+		if u.Address, u.Service = a, service; u.Node != "" && (failed[a] || !eligible(u.Node, service)) {
+			load[u.Node]-- // the address moves, unless no other node is eligible
 		}
 		load[u.Node]++
 		out = append(out, u)
@@ -180,17 +180,17 @@ func place(demands []demand, nodes []holder, before map[netip.Addr]object.Addres
 	slices.SortFunc(out, func(a, b object.AddressUse) int { return a.Address.Compare(b.Address) })
 	for i := range out {
 		u := &out[i]
-		if u.Node != "" && !failed[u.Address] && fits(u.Node, u.Service) {
+		if u.Node != "" && !failed[u.Address] && eligible(u.Node, u.Service) {
 			continue
 		}
 		best := ""
 		for _, n := range nodes {
-			if fits(n.name, u.Service) && (n.name != u.Node || !failed[u.Address]) && (best == "" || load[n.name] < load[best]) {
+			if eligible(n.name, u.Service) && (n.name != u.Node || !failed[u.Address]) && (best == "" || load[n.name] < load[best]) {
 				best = n.name
 			}
 		}
-		if best == "" && failed[u.Address] && fits(u.Node, u.Service) {
-			continue // it may come back, and there is no other
+		if best == "" && failed[u.Address] && eligible(u.Node, u.Service) {
+			continue // no other node is eligible, and this one may recover
 		}
 		if best != u.Node {
 			u.Node = best

@@ -17,7 +17,7 @@ import (
 
 func poolAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(50 + n)}) }
 
-// A history is a cluster whose Services, nodes and pools change, with time.
+// A history simulates a cluster whose Services, nodes and pools change over time.
 type history struct {
 	pools   []pool
 	demands map[string]demand
@@ -31,12 +31,12 @@ func (h *history) step() map[string]reply {
 	h.now = h.now.Add(time.Second)
 	var replies map[string]reply
 	h.uses, replies = assign(assignment{
-		pools: h.pools, demands: slices.Collect(maps.Values(h.demands)), nodes: h.nodes, had: h.uses, failed: h.failed, index: uint64(h.now.Unix()),
+		pools: h.pools, demands: slices.Collect(maps.Values(h.demands)), nodes: h.nodes, current: h.uses, failed: h.failed, index: uint64(h.now.Unix()),
 	})
 	return replies
 }
 
-func someHistory(t *rapid.T) *history {
+func drawHistory(t *rapid.T) *history {
 	h := &history{demands: map[string]demand{}, now: time.Unix(0, 0)}
 	p := pool{name: "public"}
 	for i := range rapid.IntRange(0, 4).Draw(t, "addresses") {
@@ -49,14 +49,14 @@ func someHistory(t *rapid.T) *history {
 	return h
 }
 
-// change does one thing that people or machines do.
+// change applies one random user action or node failure.
 func (h *history) change(t *rapid.T) {
 	h.failed = map[netip.Addr]bool{}
 	name := fmt.Sprint("default/s", rapid.IntRange(0, 5).Draw(t, "service"))
-	_, there := h.demands[name]
+	_, exists := h.demands[name]
 	switch rapid.IntRange(0, 4).Draw(t, "what") {
 	case 0, 1:
-		if there {
+		if exists {
 			delete(h.demands, name)
 		} else {
 			d := demand{service: name, any: rapid.Bool().Draw(t, "any"), since: h.now}
@@ -67,17 +67,17 @@ func (h *history) change(t *rapid.T) {
 		}
 	case 2:
 		n := &h.nodes[rapid.IntRange(0, 2).Draw(t, "node")]
-		n.fits = !n.fits
+		n.eligible = !n.eligible
 	case 3:
 		h.failed[poolAddr(rapid.IntRange(0, 3).Draw(t, "failed"))] = true
-	case 4: // another leader looks at all in another order
+	case 4: // a new leader sees the uses in a different order
 		slices.Reverse(h.uses)
 	}
 }
 
 func TestWhoHasAnAddressKeepsIt(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		h := someHistory(t)
+		h := drawHistory(t)
 		highest := map[netip.Addr]uint64{}
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			before := map[netip.Addr]object.AddressUse{}
@@ -88,8 +88,8 @@ func TestWhoHasAnAddressKeepsIt(t *testing.T) {
 			replies := h.step()
 			now := map[netip.Addr]object.AddressUse{}
 			for _, u := range h.uses {
-				if _, twice := now[u.Address]; twice {
-					t.Fatalf("%s is given twice: %v", u.Address, h.uses)
+				if _, dup := now[u.Address]; dup {
+					t.Fatalf("%s is allocated twice: %v", u.Address, h.uses)
 				}
 				now[u.Address] = u
 				if u.Node != "" && u.Node != before[u.Address].Node && u.Generation <= highest[u.Address] {
@@ -98,31 +98,31 @@ func TestWhoHasAnAddressKeepsIt(t *testing.T) {
 				highest[u.Address] = max(highest[u.Address], u.Generation)
 			}
 			for a, u := range before {
-				if _, wants := h.demands[u.Service]; wants && now[a].Service != u.Service {
+				if _, requested := h.demands[u.Service]; requested && now[a].Service != u.Service {
 					t.Fatalf("%s had %s, and %q has it now", u.Service, a, now[a].Service)
 				}
 				if moved := now[a].Node != u.Node; moved && now[a].Service == u.Service && now[a].Generation <= u.Generation {
-					t.Fatalf("%s moves from %s to %s by the generation %d", a, u.Node, now[a].Node, now[a].Generation)
+					t.Fatalf("%s moved from %s to %s without advancing generation %d", a, u.Node, now[a].Node, now[a].Generation)
 				}
-				n := slices.IndexFunc(h.nodes, func(n holder) bool { return n.name == u.Node && n.fits })
+				n := slices.IndexFunc(h.nodes, func(n holder) bool { return n.name == u.Node && n.eligible })
 				if now[a].Service == u.Service && n >= 0 && !h.failed[a] && now[a].Node != u.Node {
-					t.Fatalf("%s leaves %s, which is well", a, u.Node)
+					t.Fatalf("%s moved off healthy node %s", a, u.Node)
 				}
 			}
 			free := len(h.pools[0].addrs) - len(h.uses)
 			for name, d := range h.demands {
 				r := replies[name]
 				if d.any && len(r.addrs) == 0 && free > 0 {
-					t.Fatalf("%s waits, and %d are free", name, free)
+					t.Fatalf("%s has no address although %d are free", name, free)
 				}
 				if (len(r.addrs) == 0) != (r.reason != "") {
-					t.Fatalf("%s has %v, and is told %q", name, r.addrs, r.reason)
+					t.Fatalf("%s has addresses %v and reason %q", name, r.addrs, r.reason)
 				}
 			}
 			for _, u := range h.uses {
-				fits := slices.ContainsFunc(h.nodes, func(n holder) bool { return n.fits })
+				fits := slices.ContainsFunc(h.nodes, func(n holder) bool { return n.eligible })
 				if fits != (u.Node != "") {
-					t.Fatalf("%s is at %q, and nodes are %v", u.Address, u.Node, h.nodes)
+					t.Fatalf("%s is on %q with nodes %v", u.Address, u.Node, h.nodes)
 				}
 			}
 		}
@@ -135,26 +135,26 @@ func TestTheOneThatWaitedLongestIsNext(t *testing.T) {
 		h.demands[name] = demand{service: name, any: true, since: time.Unix(int64(i), 0)}
 		h.step()
 	}
-	who := func() string {
+	owners := func() string {
 		var out []string
 		for _, u := range h.uses {
 			out = append(out, u.Service)
 		}
 		return strings.Join(out, " ")
 	}
-	if who() != "z y" {
-		t.Fatalf("at first: %s", who())
+	if owners() != "z y" {
+		t.Fatalf("got initial owners %s, want z y", owners())
 	}
 	delete(h.demands, "z")
-	if replies := h.step(); who() != "x y" || !strings.Contains(replies["a"].reason, "AddressPool public has 2") {
-		t.Errorf("then: %s, and a is told %q", who(), replies["a"].reason)
+	if replies := h.step(); owners() != "x y" || !strings.Contains(replies["a"].reason, "AddressPool public is exhausted (size 2)") {
+		t.Errorf("after deleting z: got owners %s and reason %q for a", owners(), replies["a"].reason)
 	}
 }
 
 func TestAnAddressGoesWhereThePodsAre(t *testing.T) {
 	h := &history{pools: []pool{{"public", []netip.Addr{poolAddr(0)}}}, nodes: []holder{{"n1", true}, {"n2", true}}}
 	for _, at := range []string{"n2", "n1", ""} {
-		h.demands = map[string]demand{"web": {service: "web", any: true, near: map[string]bool{at: true}}}
+		h.demands = map[string]demand{"web": {service: "web", any: true, localNodes: map[string]bool{at: true}}}
 		if h.step(); h.uses[0].Node != at {
 			t.Errorf("the Pods are on %q, the address on %q", at, h.uses[0].Node)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// An address that another host has answered for is not handed out for as long as the conflict has
-// lasted, within these bounds. Each attempt writes to the log twice.
+// An address that another host has answered for is not allocated again for as long as the conflict
+// has lasted, within these bounds. Each attempt writes to the log twice.
 const (
 	conflictRetry    = 30 * time.Second
 	maxConflictRetry = 10 * time.Minute
@@ -26,7 +26,7 @@ type conflicts map[netip.Addr]networking.AddressConflict
 //
 // An unverified address with a conflict is released, so that its Service can get another one. An
 // address that is in service stays, because clients depend on it.
-func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]asked, now time.Time) (kept, found []object.AddressUse) {
+func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]leaseRequest, now time.Time) (kept, found []object.AddressUse) {
 	for _, u := range uses {
 		switch report := reports[u.Address]; {
 		case report.generation != u.Generation:
@@ -58,7 +58,7 @@ func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]asked
 // move to the end of their pool, so that they are probed again only when they are needed.
 func (c conflicts) exclude(in *assignment, now time.Time) {
 	for addr, conflict := range c {
-		inUse := slices.ContainsFunc(in.had, func(u object.AddressUse) bool { return u.Address == addr })
+		inUse := slices.ContainsFunc(in.current, func(u object.AddressUse) bool { return u.Address == addr })
 		backoff := min(max(conflict.Seen.Sub(conflict.FirstSeen.Time), conflictRetry), maxConflictRetry)
 		if !inUse && in.excluded[addr] == "" && now.Sub(conflict.Seen.Time).Abs() < backoff {
 			in.excluded[addr] = conflict.String()
@@ -72,8 +72,8 @@ func (c conflicts) exclude(in *assignment, now time.Time) {
 	}
 }
 
-// of returns the conflicts of a pool, sorted by address.
-func (c conflicts) of(p pool) []networking.AddressConflict {
+// inPool returns the conflicts of a pool, sorted by address.
+func (c conflicts) inPool(p pool) []networking.AddressConflict {
 	var out []networking.AddressConflict
 	for _, addr := range slices.SortedFunc(maps.Keys(c), netip.Addr.Compare) {
 		if slices.Contains(p.addrs, addr) {

@@ -43,7 +43,7 @@ func putPoolAndService(w *leadertest.World, addresses ...string) {
 // renewFor acts as the node of the pool's address, on a link where another host has the address inUse.
 func renewFor(w *leadertest.World, d time.Duration, inUse string) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(lease.AddressRenew) {
-		u := use(w)
+		u := poolUse(w)
 		claim := &skeinv1.AddressClaim{Address: u.Address.String(), Generation: u.Generation, Held: u.Generation}
 		if claim.GetAddress() == inUse {
 			claim.Conflict = otherHost
@@ -52,9 +52,9 @@ func renewFor(w *leadertest.World, d time.Duration, inUse string) {
 	}
 }
 
-func wantReached(w *leadertest.World, prefix, reason string) {
+func wantIngress(w *leadertest.World, prefix, reason string) {
 	w.T.Helper()
-	if got := reached(w); !strings.HasPrefix(got, prefix) || !strings.Contains(got, reason) {
+	if got := ingressStatus(w); !strings.HasPrefix(got, prefix) || !strings.Contains(got, reason) {
 		w.T.Errorf("the Service shows %q, want %q and %q", got, prefix, reason)
 	}
 }
@@ -68,7 +68,7 @@ func TestAPoolSkipsReservedAddresses(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putPoolAndService(w, "192.0.2.7", "192.0.2.0-6")
 		renewFor(w, 2*time.Second, "")
-		wantReached(w, "[192.0.2.6]", "")
+		wantIngress(w, "[192.0.2.6]", "")
 	})
 }
 
@@ -76,9 +76,9 @@ func TestAnAddressOfAnotherHostIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putPoolAndService(w, "192.0.2.50-51")
 		time.Sleep(100 * time.Millisecond)
-		wantReached(w, "[]", "")
+		wantIngress(w, "[]", "")
 		renewFor(w, 2*time.Second, "192.0.2.50")
-		wantReached(w, "[192.0.2.51]", "")
+		wantIngress(w, "[192.0.2.51]", "")
 		if n := w.Events("web")["AddressConflict"]; n != 1 {
 			t.Errorf("got %d AddressConflict events, want 1", n)
 		}
@@ -89,12 +89,12 @@ func TestAnAddressConflictIsReportedUntilItEnds(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putPoolAndService(w, "192.0.2.50")
 		renewFor(w, 40*time.Second, "192.0.2.50")
-		wantReached(w, "[]", "192.0.2.50 is in use by another host ("+otherHost+")")
+		wantIngress(w, "[]", "192.0.2.50 is in use by another host ("+otherHost+")")
 		renewFor(w, 40*time.Second, "")
-		wantReached(w, "[192.0.2.50]", "")
+		wantIngress(w, "[192.0.2.50]", "")
 
 		renewFor(w, 2*time.Second, "192.0.2.50") // the Service was first this time
-		wantReached(w, "[192.0.2.50]", "")
+		wantIngress(w, "[192.0.2.50]", "")
 		if got := poolProblems(w); len(got) != 1 || !strings.Contains(got[0], otherHost) {
 			t.Errorf("problems = %q, want the conflict", got)
 		}

@@ -12,25 +12,23 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// releasePatience bounds how long a Pod that is to go waits for the nodes to let go
-// of it. Verdicts on silent nodes take less.
+// drainTimeout bounds how long a terminating Pod waits for nodes to stop routing to it. An
+// unresponsive node is declared lost in less time.
 const drainTimeout = 5 * time.Second
 
-// flight is how long packets may be on their way to a Pod after the last node has
-// let go of it.
+// drainDelay allows packets in flight to reach a Pod after the last node has stopped routing to it.
 const drainDelay = 200 * time.Millisecond
 
-// Acks are how far each node has taken in what the log says of endpoints.
+// Acks tracks the log index up to which each node has applied endpoint changes.
 type Acks struct {
-	mu    sync.Mutex
-	upTo  map[string]uint64
-	moved chan struct{} // closed when one moves on
+	mu       sync.Mutex
+	upTo     map[string]uint64
+	advanced chan struct{} // closed when any index advances
 }
 
-func NewAcks() *Acks { return &Acks{upTo: map[string]uint64{}, moved: make(chan struct{})} }
+func NewAcks() *Acks { return &Acks{upTo: map[string]uint64{}, advanced: make(chan struct{})} }
 
-// Set hears that a node sends nothing new any more to endpoints that have gone by an
-// index of the log.
+// Set records that a node sends no new connections to the endpoints removed up to index.
 func (a *Acks) Set(node string, index uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -38,51 +36,51 @@ func (a *Acks) Set(node string, index uint64) {
 		return
 	}
 	a.upTo[node] = index
-	close(a.moved)
-	a.moved = make(chan struct{})
+	close(a.advanced)
+	a.advanced = make(chan struct{})
 }
 
 func (a *Acks) changed() <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.moved
+	return a.advanced
 }
 
-// DrainEndpoint waits until no node sends a Pod that is to go anything new: until each
-// has acknowledged it, or is held lost, or its agent gone. It answers no later than
-// after five seconds; late tells who had not answered then.
+// DrainEndpoint waits until no node sends new connections to a terminating Pod, that is, until
+// every node has acknowledged the removal, is lost or has no agent. It returns after at most
+// drainTimeout; late lists the nodes that had not acknowledged by then.
 func (w *Controller) DrainEndpoint(ctx context.Context, key state.Key, uid string) (late []string, err error) {
-	patience := time.NewTimer(drainTimeout)
-	defer patience.Stop()
-	look := time.NewTicker(drainPoll)
-	defer look.Stop()
+	timeout := time.NewTimer(drainTimeout)
+	defer timeout.Stop()
+	poll := time.NewTicker(drainPoll)
+	defer poll.Stop()
 	for {
 		acked := w.acks.changed()
-		index, told, news := w.endpointsWritten(key, uid)
-		if told && index == 0 {
-			return nil, nil // nothing was ever sent to it, or it is gone
+		index, upToDate, changed := w.endpointsWritten(key, uid)
+		if upToDate && index == 0 {
+			return nil, nil // the Pod was never an endpoint, or is deleted
 		}
-		if told {
+		if upToDate {
 			if late = w.notAcked(index); len(late) == 0 {
-				return nil, pause(ctx, drainDelay) // what was on its way when the last one let go still arrives
+				return nil, sleep(ctx, drainDelay) // let packets in flight arrive
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return late, context.Cause(ctx)
-		case <-patience.C:
+		case <-timeout.C:
 			return late, nil
-		case <-news:
+		case <-changed:
 		case <-acked:
-		case <-look.C:
+		case <-poll.C:
 		}
 	}
 }
 
-// releaseLook is how often to look for what no channel tells of: verdicts.
+// drainPoll is how often DrainEndpoint checks for lost nodes, which no channel signals.
 const drainPoll = 50 * time.Millisecond
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -93,26 +91,26 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// endpointsWritten says whether the endpoints in the log have all that is to be said of a Pod
-// that goes, and since which index: that of the newest slice that has it, or at which
-// one had it no longer; 0 if none ever did. news is closed when the answer may be another.
-func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, told bool, news <-chan struct{}) {
+// endpointsWritten reports whether the stored EndpointSlices are up to date for a terminating Pod.
+// index is the version of the newest slice that lists the Pod, or the index at which it was removed
+// from one, or 0 if it was never listed. changed is closed when the result may have changed.
+func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, upToDate bool, changed <-chan struct{}) {
 	w.Cache.Lock()
 	p, written, removed := w.Cache.Pods[key], w.writtenTo, w.removed[uid]
-	news = w.Cache.Changed
+	changed = w.Cache.Changed
 	if p != nil && p.Uid == uid && p.Deleting && written < p.Version {
-		news = w.written
+		changed = w.written
 	}
 	var services []state.Key
 	if p != nil && p.Addr.IsValid() {
-		w.behind(p, func(key state.Key) { services = append(services, key) })
+		w.forEachService(p, func(key state.Key) { services = append(services, key) })
 	}
 	w.Cache.Unlock()
 	switch {
 	case p == nil || p.Uid != uid:
-		return 0, true, news
+		return 0, true, changed
 	case !p.Deleting, written < p.Version:
-		return 0, false, news
+		return 0, false, changed
 	}
 	index = removed
 	for _, s := range services {
@@ -122,7 +120,7 @@ func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, 
 			}
 		}
 	}
-	return index, true, news
+	return index, true, changed
 }
 
 // mayListPod reports whether an EndpointSlice has an endpoint for a Pod. An unreadable slice
@@ -134,7 +132,7 @@ func mayListPod(row *state.Row, uid string) bool {
 	})
 }
 
-// notAcked names the nodes that are there and have not acknowledged an index.
+// notAcked returns the live nodes that have not acknowledged index.
 func (w *Controller) notAcked(index uint64) []string {
 	w.acks.mu.Lock()
 	defer w.acks.mu.Unlock()

@@ -15,18 +15,18 @@ import (
 
 func TestAPodBehindNoServiceIsToldToEndAtOnce(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
-		w.CrashAgent("n2") // nobody ends the Pod under our eyes
-		gone := controller.Stamp(time.Now())
+		w.CrashAgent("n2") // so that the Pod is not deleted during the test
+		deletedAt := controller.Stamp(time.Now())
 		p := &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "alone", Namespace: "default", UID: "alone", DeletionTimestamp: &gone},
+			ObjectMeta: metav1.ObjectMeta{Name: "alone", Namespace: "default", UID: "alone", DeletionTimestamp: &deletedAt},
 			Spec:       corev1.PodSpec{NodeName: "n2"}, Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.64.0.9"},
 		}
 		w.Put(p)
 		synctest.Wait()
-		began := time.Now()
+		start := time.Now()
 		late, err := w.Leader().DrainEndpoint(w.Ctx, object.KeyOf(p), "alone")
-		if took := time.Since(began); err != nil || late != nil || took > 50*time.Millisecond {
-			t.Errorf("released after %v, late are %v, %v", took, late, err)
+		if took := time.Since(start); err != nil || late != nil || took > 50*time.Millisecond {
+			t.Errorf("DrainEndpoint took %v and returned %v, %v; want an immediate nil, nil", took, late, err)
 		}
 	})
 }

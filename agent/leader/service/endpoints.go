@@ -26,20 +26,20 @@ import (
 )
 
 const (
-	maxEndpoints = 100 // of one EndpointSlice, as in Kubernetes
-	maxSlices    = 64  // Services looked at for one transaction
+	maxEndpoints      = 100 // per EndpointSlice, as in Kubernetes
+	maxServicesPerTxn = 64  // Services per transaction
 )
 
-// reconcileEndpoints writes which Pods are behind each Service that something has
-// changed about. Nothing else writes EndpointSlices, so it needs no turn.
+// reconcileEndpoints updates the EndpointSlices of all stale Services. It is the only writer of
+// these slices, so it does not call TakeTurn.
 func (w *Controller) reconcileEndpoints(ctx context.Context, _ state.Key) error {
-	if time.Since(w.swept) >= controller.ResyncEvery {
-		w.swept = time.Now()
+	if time.Since(w.lastSweep) >= controller.ResyncEvery {
+		w.lastSweep = time.Now()
 		w.enqueueLeftovers()
 		w.forgetRemoved()
 	}
 	for {
-		keys, upTo := w.takeStale(maxSlices)
+		keys, upTo := w.takeStale(maxServicesPerTxn)
 		if err := w.writeEndpoints(ctx, keys); err != nil {
 			for _, key := range keys {
 				w.stale.Add(key)
@@ -57,19 +57,19 @@ func (w *Controller) reconcileEndpoints(ctx context.Context, _ state.Key) error 
 	}
 }
 
-// enqueueLeftovers has all looked at whose Service or NetworkPolicy is gone, or has
-// none: it was deleted while no leader noticed.
+// enqueueLeftovers queues the EndpointSlices and ResolvedNetworkPolicies whose Service or
+// NetworkPolicy does not exist, because it was deleted while no leader was watching.
 func (w *Controller) enqueueLeftovers() {
-	ends, selections := w.Store.List(object.KindEndpointSlice, "", ""), w.Store.List(object.KindResolvedNetworkPolicy, "", "")
+	endpointSlices, resolved := w.Store.List(object.KindEndpointSlice, "", ""), w.Store.List(object.KindResolvedNetworkPolicy, "", "")
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
-	for _, row := range ends {
+	for _, row := range endpointSlices {
 		key := state.Key{Kind: object.KindService, Namespace: row.Key.Namespace, Name: object.Labels(row)[object.LabelServiceName]}
 		if w.services[key] == nil {
 			w.stale.Add(key)
 		}
 	}
-	for _, row := range selections {
+	for _, row := range resolved {
 		key := state.Key{Kind: object.KindNetworkPolicy, Namespace: row.Key.Namespace, Name: row.Key.Name}
 		if w.policies[key] == nil {
 			w.stalePolicies.Add(key)
@@ -77,18 +77,18 @@ func (w *Controller) enqueueLeftovers() {
 	}
 }
 
-// takeStale returns some Services to look at. upTo is the index up to which all are
-// told once these are, 0 if there are more.
-func (w *Controller) takeStale(most int) (keys []state.Key, upTo uint64) {
+// takeStale dequeues up to limit Services. upTo is the index up to which all endpoints are current
+// once these are written, or 0 if more Services remain.
+func (w *Controller) takeStale(limit int) (keys []state.Key, upTo uint64) {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
-	if keys = w.stale.Take(most); w.stale.Len() > 0 {
+	if keys = w.stale.Take(limit); w.stale.Len() > 0 {
 		return keys, 0
 	}
 	return keys, w.Cache.Index
 }
 
-// setWritten says that the endpoints of all that was known up to an index are in the log.
+// setWritten records that the stored endpoints reflect all changes up to the given index.
 func (w *Controller) setWritten(upTo uint64) {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
@@ -101,14 +101,14 @@ func (w *Controller) setWritten(upTo uint64) {
 
 func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error {
 	var ops []*logv1.Op
-	var gone []removedEndpoint
+	var removed []removedEndpoint
 	for _, key := range keys {
 		want := w.slices(key)
-		stay := map[types.UID]bool{}
+		keep := map[types.UID]bool{}
 		for _, slice := range want {
 			for i := range slice.Endpoints {
 				if ref := slice.Endpoints[i].TargetRef; ref != nil {
-					stay[ref.UID] = true
+					keep[ref.UID] = true
 				}
 			}
 		}
@@ -122,17 +122,17 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 			}
 			for i := range old.Endpoints {
 				e := &old.Endpoints[i]
-				if e.TargetRef == nil || stay[e.TargetRef.UID] {
+				if e.TargetRef == nil || keep[e.TargetRef.UID] {
 					continue
 				}
-				one := removedEndpoint{ref: e.TargetRef}
+				removal := removedEndpoint{ref: e.TargetRef}
 				if c := e.Conditions.Terminating; c != nil && *c {
-					one.since = row.Version // it got nothing new any more
+					removal.since = row.Version // it has received no new connections since this version
 				}
-				gone = append(gone, one)
+				removed = append(removed, removal)
 			}
-			slice, there := want[row.Key.Name]
-			if !there {
+			slice, exists := want[row.Key.Name]
+			if !exists {
 				ops = append(ops, object.Delete(row.Key, row.Version))
 				continue
 			}
@@ -159,39 +159,39 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 	}
 	index, err := w.Commit(ctx, ops)
 	if err == nil {
-		w.recordRemoved(gone, index)
+		w.recordRemoved(removed, index)
 	}
 	return err
 }
 
-// A removedEndpoint is a Pod that a Service's slices have no longer.
+// A removedEndpoint is a Pod that was removed from a Service's slices.
 type removedEndpoint struct {
 	ref   *corev1.ObjectReference
-	since uint64 // index by which it was deleted; 0: that at which it was taken out
+	since uint64 // index by which it was terminating; 0 means the index of the removal
 }
 
-// recordRemoved notes since when nothing new is sent to Pods that were taken out of slices at an
-// index: nodes may not know it yet when such a Pod is to go.
-func (w *Controller) recordRemoved(gone []removedEndpoint, index uint64) {
+// recordRemoved records the index from which each removed Pod receives no new connections. Nodes
+// may not have applied that index yet when the Pod is deleted.
+func (w *Controller) recordRemoved(removed []removedEndpoint, index uint64) {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
-	for _, one := range gone {
-		key := state.Key{Kind: object.KindPod, Namespace: one.ref.Namespace, Name: one.ref.Name}
-		if p := w.Cache.Pods[key]; p != nil && p.Uid == string(one.ref.UID) {
-			w.removed[p.Uid] = max(w.removed[p.Uid], cmp.Or(one.since, index))
+	for _, removal := range removed {
+		key := state.Key{Kind: object.KindPod, Namespace: removal.ref.Namespace, Name: removal.ref.Name}
+		if p := w.Cache.Pods[key]; p != nil && p.Uid == string(removal.ref.UID) {
+			w.removed[p.Uid] = max(w.removed[p.Uid], cmp.Or(removal.since, index))
 		}
 	}
 }
 
-// forgetRemoved drops what was noted of Pods that are gone.
+// forgetRemoved drops the removal records of deleted Pods.
 func (w *Controller) forgetRemoved() {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
-	there := map[string]bool{}
+	exists := map[string]bool{}
 	for _, p := range w.Cache.Pods {
-		there[p.Uid] = true
+		exists[p.Uid] = true
 	}
-	maps.DeleteFunc(w.removed, func(uid string, _ uint64) bool { return !there[uid] })
+	maps.DeleteFunc(w.removed, func(uid string, _ uint64) bool { return !exists[uid] })
 }
 
 func sameSlice(a, b *discoveryv1.EndpointSlice) bool {
@@ -199,8 +199,8 @@ func sameSlice(a, b *discoveryv1.EndpointSlice) bool {
 		a.Annotations[networking.AnnotationPodAddresses] == b.Annotations[networking.AnnotationPodAddresses]
 }
 
-// slices works out the EndpointSlices of a Service, by name; none, if it is gone.
-// Pods among which a name of a port means different numbers are in different ones.
+// slices computes the EndpointSlices of a Service, by name, or none if the Service was deleted.
+// Pods that resolve a named port to different numbers go into different slices.
 func (w *Controller) slices(key state.Key) map[string]*discoveryv1.EndpointSlice {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
@@ -219,14 +219,14 @@ func (w *Controller) slices(key state.Key) map[string]*discoveryv1.EndpointSlice
 	for ports, list := range groups {
 		n := 1
 		for n*maxEndpoints < len(list) {
-			n *= 2 // so that seldom many move from one to another
+			n *= 2 // doubling keeps reshuffles rare
 		}
 		for _, p := range list {
-			name := sliceName(s.Name, ports, n, int(sum(p.Key.Name))%n)
+			name := sliceName(s.Name, ports, n, int(hashString(p.Key.Name))%n)
 			if out[name] == nil {
 				out[name] = newSlice(s, name, portNumbers(s, p))
 			}
-			out[name].Endpoints = append(out[name].Endpoints, endpointOf(s, p))
+			out[name].Endpoints = append(out[name].Endpoints, newEndpoint(s, p))
 		}
 	}
 	for _, slice := range out {
@@ -235,19 +235,19 @@ func (w *Controller) slices(key state.Key) map[string]*discoveryv1.EndpointSlice
 	return out
 }
 
-func sum(text string) uint32 {
+func hashString(text string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(text)) // never fails
 	return h.Sum32() & (1<<31 - 1)
 }
 
-// sliceName tells apart the slices of a Service, the same way each time.
-func sliceName(service, ports string, of, at int) string {
-	return object.PodName(service, uint64(sum(fmt.Sprint(ports, of, at))))
+// sliceName returns a deterministic name for one slice of a Service.
+func sliceName(service, ports string, count, index int) string {
+	return object.PodName(service, uint64(hashString(fmt.Sprint(ports, count, index))))
 }
 
-// portNumbers is what each port of a Service is at a Pod, 0 where the Pod has none of
-// that name.
+// portNumbers returns the Pod's port number for each port of a Service, or 0 if the Pod has no port
+// of that name.
 func portNumbers(s *corev1.Service, p *cache.Pod) []int32 {
 	out := make([]int32, len(s.Spec.Ports))
 	for i := range s.Spec.Ports {
@@ -259,9 +259,9 @@ func portNumbers(s *corev1.Service, p *cache.Pod) []int32 {
 			}
 			continue
 		}
-		for _, have := range p.Ports {
-			if have.Name == want.TargetPort.StrVal && have.Protocol == want.Protocol {
-				out[i] = have.Number
+		for _, port := range p.Ports {
+			if port.Name == want.TargetPort.StrVal && port.Protocol == want.Protocol {
+				out[i] = port.Number
 				break
 			}
 		}
@@ -287,12 +287,12 @@ func newSlice(s *corev1.Service, name string, numbers []int32) *discoveryv1.Endp
 	return slice
 }
 
-func endpointOf(s *corev1.Service, p *cache.Pod) discoveryv1.Endpoint {
+func newEndpoint(s *corev1.Service, p *cache.Pod) discoveryv1.Endpoint {
 	ready := p.Serving && !p.Deleting || s.Spec.PublishNotReadyAddresses
-	serving, going := p.Serving || s.Spec.PublishNotReadyAddresses, p.Deleting
+	serving, terminating := p.Serving || s.Spec.PublishNotReadyAddresses, p.Deleting
 	e := discoveryv1.Endpoint{
 		Addresses:  []string{p.Addr.String()},
-		Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &going},
+		Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating},
 		NodeName:   &p.Node,
 		TargetRef:  &corev1.ObjectReference{Kind: object.KindPod, Namespace: p.Key.Namespace, Name: p.Key.Name, UID: types.UID(p.Uid)},
 	}

@@ -24,7 +24,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// withPods is a controller that knows Pods of a Service: each named after its address.
+// withPods returns a controller whose cache holds the given Pods.
 func withPods(pods ...*cache.Pod) *Controller {
 	store := state.New()
 	w := New(controller.NewTerm(controller.Config{Consensus: localLog{store: store}, Now: time.Now, UID: func() string { return "uid" }}, nil), NewAcks())
@@ -56,8 +56,9 @@ func service(target intstr.IntOrString) *corev1.Service {
 	}
 }
 
-// ends lists endpoints in short: address, port, and what is not as of a ready one.
-func ends(in map[string]*discoveryv1.EndpointSlice) []string {
+// formatEndpoints returns each endpoint's address and ports, and whether it is unready or
+// terminating.
+func formatEndpoints(in map[string]*discoveryv1.EndpointSlice) []string {
 	var out []string
 	for _, s := range in {
 		for _, e := range s.Endpoints {
@@ -69,7 +70,7 @@ func ends(in map[string]*discoveryv1.EndpointSlice) []string {
 				text += " unready"
 			}
 			if *e.Conditions.Terminating {
-				text += " going"
+				text += " terminating"
 			}
 			out = append(out, text)
 		}
@@ -85,15 +86,15 @@ func TestWhoIsBehindAService(t *testing.T) {
 		pods   []*cache.Pod
 		want   []string
 	}{
-		"Pods that are ready":      {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1"), webPod("10.64.0.2", other)}, []string{"10.64.0.1:8080"}},
-		"one that is not":          {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Serving = false })}, []string{"10.64.0.1:8080 unready"}},
-		"one that is to go":        {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = true })}, []string{"10.64.0.1:8080 unready going"}},
-		"none that has ended":      {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Phase = corev1.PodFailed })}, nil},
-		"none that is nowhere yet": {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Node = "" })}, nil},
-		"a port by name, of two numbers": {intstr.FromString("http"), []*cache.Pod{
+		"ready Pods":      {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1"), webPod("10.64.0.2", other)}, []string{"10.64.0.1:8080"}},
+		"unready Pod":     {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Serving = false })}, []string{"10.64.0.1:8080 unready"}},
+		"terminating Pod": {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = true })}, []string{"10.64.0.1:8080 unready terminating"}},
+		"failed Pod":      {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Phase = corev1.PodFailed })}, nil},
+		"unscheduled Pod": {intstr.FromInt32(8080), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Node = "" })}, nil},
+		"named port with two numbers": {intstr.FromString("http"), []*cache.Pod{
 			webPod("10.64.0.1"), webPod("10.64.0.2", func(p *cache.Pod) { p.Ports = []cache.Port{{Name: "http", Protocol: corev1.ProtocolTCP, Number: 9090}} }),
 		}, []string{"10.64.0.1:8080", "10.64.0.2:9090"}},
-		"a name that a Pod has not": {intstr.FromString("http"), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Ports = nil })}, []string{"10.64.0.1"}},
+		"named port missing from the Pod": {intstr.FromString("http"), []*cache.Pod{webPod("10.64.0.1", func(p *cache.Pod) { p.Ports = nil })}, []string{"10.64.0.1"}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -101,7 +102,7 @@ func TestWhoIsBehindAService(t *testing.T) {
 			s := service(tt.target)
 			key := object.KeyOf(s)
 			m.putService(key, s)
-			if diff := cmp.Diff(tt.want, ends(m.slices(key))); diff != "" {
+			if diff := cmp.Diff(tt.want, formatEndpoints(m.slices(key))); diff != "" {
 				t.Errorf("endpoints (-want +got):\n%s", diff)
 			}
 		})
@@ -118,18 +119,18 @@ func TestManyEndpointsAreInSeveralSlicesAndFewMove(t *testing.T) {
 	key := object.KeyOf(s)
 	m.putService(key, s)
 	before := m.slices(key)
-	if len(before) != 4 || len(ends(before)) != 350 {
-		t.Fatalf("%d endpoints in %d slices", len(ends(before)), len(before))
+	if len(before) != 4 || len(formatEndpoints(before)) != 350 {
+		t.Fatalf("%d endpoints in %d slices", len(formatEndpoints(before)), len(before))
 	}
 	m.Cache.RemovePod(list[7].Key)
 	changed := 0
-	for name, now := range m.slices(key) {
-		if !sameSlice(before[name], now) {
+	for name, cur := range m.slices(key) {
+		if !sameSlice(before[name], cur) {
 			changed++
 		}
 	}
 	if changed != 1 {
-		t.Errorf("one Pod goes, and %d slices change", changed)
+		t.Errorf("removing one Pod changed %d slices, want 1", changed)
 	}
 }
 
@@ -138,32 +139,32 @@ func TestOnlyServicesThatAChangeConcernsAreLookedAt(t *testing.T) {
 	s := service(intstr.FromInt32(8080))
 	key := object.KeyOf(s)
 	m.putService(key, s)
-	look := func() []state.Key {
+	takeStale := func() []state.Key {
 		keys, _ := m.takeStale(10)
 		return keys
 	}
-	look()
+	takeStale()
 	m.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Version = 9 }))
-	if got := look(); len(got) != 0 {
-		t.Errorf("a change that says nothing new: %v", got)
+	if got := takeStale(); len(got) != 0 {
+		t.Errorf("irrelevant change queued %v", got)
 	}
 	m.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Serving = false }))
-	if got := look(); len(got) != 1 {
-		t.Errorf("a Pod that is not ready any more: %v", got)
+	if got := takeStale(); len(got) != 1 {
+		t.Errorf("Pod became unready: queued %v, want one Service", got)
 	}
 	m.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Labels = map[string]string{"app": "other"} }))
-	if got := look(); len(got) != 1 {
-		t.Errorf("a Pod that is selected no more: %v", got)
+	if got := takeStale(); len(got) != 1 {
+		t.Errorf("Pod is no longer selected: queued %v, want one Service", got)
 	}
 	m.Cache.PutPod(webPod("10.64.0.2", func(p *cache.Pod) { p.Labels = map[string]string{"app": "other"} }))
-	if got := look(); len(got) != 0 {
-		t.Errorf("a Pod of nobody: %v", got)
+	if got := takeStale(); len(got) != 0 {
+		t.Errorf("Pod without a Service queued %v", got)
 	}
 }
 
-// leaving is a controller with a Pod of a Service that is to go, and three nodes of which
-// one is lost. What it returns says that the endpoints in the log tell of it.
-func leaving(t *testing.T) (m *Controller, key state.Key, tell func() (version uint64)) {
+// withTerminatingPod returns a controller with a terminating Pod of a Service and three nodes, one
+// of them lost. The returned function stores the EndpointSlices and returns their version.
+func withTerminatingPod(t *testing.T) (m *Controller, key state.Key, writeSlices func() (version uint64)) {
 	t.Helper()
 	p := webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting, p.Version = true, 5 })
 	m = withPods(p)
@@ -182,7 +183,7 @@ func leaving(t *testing.T) (m *Controller, key state.Key, tell func() (version u
 		for name, slice := range m.slices(object.KeyOf(s)) {
 			slice.UID = "e"
 			expect := uint64(0)
-			if row, there := m.Store.Get(state.Key{Kind: object.KindEndpointSlice, Namespace: "default", Name: name}); there {
+			if row, ok := m.Store.Get(state.Key{Kind: object.KindEndpointSlice, Namespace: "default", Name: name}); ok {
 				expect = row.Version
 			}
 			op, err := object.Put(slice, expect)
@@ -202,7 +203,7 @@ func leaving(t *testing.T) (m *Controller, key state.Key, tell func() (version u
 
 func TestAPodIsReleasedOnceAllHaveLetGo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, key, tell := leaving(t)
+		l, key, writeSlices := withTerminatingPod(t)
 		done := make(chan error, 1)
 		go func() {
 			_, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1")
@@ -213,34 +214,34 @@ func TestAPodIsReleasedOnceAllHaveLetGo(t *testing.T) {
 			time.Sleep(300 * time.Millisecond)
 			select {
 			case err := <-done:
-				t.Fatalf("it was released before %s: %v", what, err)
+				t.Fatalf("Pod was released before %s: %v", what, err)
 			default:
 			}
 			do()
 		}
 		var index uint64
-		step("its endpoints said so", func() { index = tell() })
-		step("n1 had let go", func() { l.acks.Set("n1", index) })
-		step("n2 had", func() { l.acks.Set("n2", index-1) })
-		step("n2 had let go of this one", func() {
-			// What else is written meanwhile is nobody's to acknowledge.
+		step("the slices were written", func() { index = writeSlices() })
+		step("n1 acknowledged", func() { l.acks.Set("n1", index) })
+		step("n2 acknowledged anything", func() { l.acks.Set("n2", index-1) })
+		step("n2 acknowledged the removal", func() {
+			// Later, unrelated writes need no acknowledgement.
 			if err := l.Store.Apply(index+50, &logv1.Txn{}); err != nil {
 				t.Error(err)
 			}
 			l.setWritten(60)
 			l.acks.Set("n2", index)
 		})
-		began := time.Now()
-		if err := <-done; err != nil || time.Since(began) != drainDelay {
-			t.Errorf("released %v after the last had let go: %v", time.Since(began), err)
+		start := time.Now()
+		if err := <-done; err != nil || time.Since(start) != drainDelay {
+			t.Errorf("released %v after the last acknowledgement: %v", time.Since(start), err)
 		}
 	})
 }
 
 func TestAPodThatIsForcedOutWaitsForNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, key, tell := leaving(t)
-		tell()
+		l, key, writeSlices := withTerminatingPod(t)
+		writeSlices()
 		done := make(chan error, 1)
 		go func() {
 			_, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1")
@@ -251,26 +252,26 @@ func TestAPodThatIsForcedOutWaitsForNobody(t *testing.T) {
 		m.Lock()
 		m.RemovePod(key)
 		m.Unlock()
-		began := time.Now()
-		if err := <-done; err != nil || time.Since(began) > drainPoll {
-			t.Errorf("released %v after it was gone: %v", time.Since(began), err)
+		start := time.Now()
+		if err := <-done; err != nil || time.Since(start) > drainPoll {
+			t.Errorf("released %v after the deletion: %v", time.Since(start), err)
 		}
 	})
 }
 
 func TestNodesThatDoNotAnswerDelayAPodForSoLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, key, tell := leaving(t)
-		l.acks.Set("n1", tell())
-		began := time.Now()
+		l, key, writeSlices := withTerminatingPod(t)
+		l.acks.Set("n1", writeSlices())
+		start := time.Now()
 		late, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1")
-		if err != nil || !slices.Equal(late, []string{"n2"}) || time.Since(began) != drainTimeout {
-			t.Errorf("late are %v after %v, %v", late, time.Since(began), err)
+		if err != nil || !slices.Equal(late, []string{"n2"}) || time.Since(start) != drainTimeout {
+			t.Errorf("got late nodes %v after %v, error %v; want n2 after drainTimeout", late, time.Since(start), err)
 		}
 	})
 }
 
-// A local log is one that agrees with itself.
+// A localLog commits transactions directly to a store.
 type localLog struct {
 	controller.Consensus
 	store *state.Store
@@ -283,35 +284,34 @@ func (l localLog) Commit(_ context.Context, txn *logv1.Txn) (uint64, error) {
 	return index, l.store.Apply(index, txn)
 }
 
-// Its Service was deleted with it: no slice tells of it any more, but nodes may still
-// send to it.
+// When the Service is deleted too, no slice lists the Pod, but nodes may still route to it.
 func TestAPodWhoseServiceIsGoneWaitsUntilAllKnow(t *testing.T) {
-	for _, told := range []bool{false, true} { // to go, before its Service was deleted
+	for _, terminating := range []bool{false, true} { // whether the Pod was terminating before the Service was deleted
 		synctest.Test(t, func(t *testing.T) {
-			l, key, tell := leaving(t)
-			l.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = told }))
-			needed := tell()
+			l, key, writeSlices := withTerminatingPod(t)
+			l.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = terminating }))
+			needed := writeSlices()
 			l.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting, p.Version = true, 5 }))
 			l.dropService(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
 			keys, _ := l.takeStale(10)
 			if err := l.writeEndpoints(t.Context(), keys); err != nil {
 				t.Fatal(err)
 			}
-			if left := l.Store.List(object.KindEndpointSlice, "", ""); len(left) > 0 {
-				t.Fatalf("there is still %v", left[0].Key)
+			if remaining := l.Store.List(object.KindEndpointSlice, "", ""); len(remaining) > 0 {
+				t.Fatalf("%v still exists", remaining[0].Key)
 			}
-			if !told {
+			if !terminating {
 				needed = l.Store.Index()
 			}
 			l.acks.Set("n1", needed)
 			l.acks.Set("n2", needed-1)
 			late, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1")
 			if err != nil || !slices.Equal(late, []string{"n2"}) {
-				t.Errorf("late are %v, %v, want n2, which does not know yet that the Service is gone", late, err)
+				t.Errorf("got late nodes %v, error %v; want n2, which has not seen the Service's deletion", late, err)
 			}
 			l.acks.Set("n2", needed)
 			if late, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1"); err != nil || late != nil {
-				t.Errorf("late are %v, %v", late, err)
+				t.Errorf("got late nodes %v, error %v; want none", late, err)
 			}
 		})
 	}
@@ -320,7 +320,7 @@ func TestAPodWhoseServiceIsGoneWaitsUntilAllKnow(t *testing.T) {
 func TestAPodOfNoServiceIsReleasedAtOnce(t *testing.T) {
 	m := withPods(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = true }))
 	if late, err := m.DrainEndpoint(t.Context(), state.Key{Kind: object.KindPod, Namespace: "default", Name: "p-10-64-0-1"}, "uid-10.64.0.1"); err != nil || late != nil {
-		t.Errorf("got %v, %v", late, err)
+		t.Errorf("got %v, %v; want nil, nil", late, err)
 	}
 }
 
@@ -376,14 +376,14 @@ func TestWhomAPolicyLetsThrough(t *testing.T) {
 }
 
 func TestWhatIsLeftOfAServiceIsLookedAt(t *testing.T) {
-	gone := service(intstr.FromInt32(8080))
-	gone.Name = "gone"
+	deleted := service(intstr.FromInt32(8080))
+	deleted.Name = "gone"
 	m := withPods()
 	m.putService(object.KeyOf(service(intstr.FromInt32(8080))), service(intstr.FromInt32(8080)))
 	m.takeStale(10)
 	var ops []*logv1.Op
 	for _, obj := range []object.Object{
-		newSlice(service(intstr.FromInt32(8080)), "web-1", []int32{8080}), newSlice(gone, "gone-1", []int32{8080}),
+		newSlice(service(intstr.FromInt32(8080)), "web-1", []int32{8080}), newSlice(deleted, "gone-1", []int32{8080}),
 		&object.ResolvedNetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default", UID: "f"}},
 	} {
 		obj.SetUID("u")
@@ -398,10 +398,10 @@ func TestWhatIsLeftOfAServiceIsLookedAt(t *testing.T) {
 	}
 	m.enqueueLeftovers()
 	keys, _ := m.takeStale(10)
-	if len(keys) != 1 || keys[0] != object.KeyOf(gone) {
-		t.Errorf("Services to look at: %v", keys)
+	if len(keys) != 1 || keys[0] != object.KeyOf(deleted) {
+		t.Errorf("got queued Services %v, want only the deleted one", keys)
 	}
 	if got := m.stalePolicies.Take(10); len(got) != 1 {
-		t.Errorf("policies to look at: %v", got)
+		t.Errorf("got queued policies %v, want one", got)
 	}
 }

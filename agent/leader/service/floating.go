@@ -19,17 +19,18 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// failedAfter is how long an address is free before another node gets it though the one that has
-// it looks well: its agent may be starting.
+// failedAfter is how long a seemingly healthy node may go without requesting its address before the
+// address moves. The node's agent may still be starting.
 const failedAfter = time.Second
 
-// formatPrompt is the first format whose builds let no address be told for longer than its lease.
-const formatPrompt = 10
+// formatShortAddressWait is the first stored format whose builds never announce an address for
+// longer than its lease.
+const formatShortAddressWait = 10
 
 func (w *Controller) poolChanged(key state.Key, row *state.Row) error {
-	w.floating.Add(controller.Everything)
-	for _, key := range w.balancedNow() {
-		w.outside.Add(key)
+	w.addressQueue.Add(controller.Everything)
+	for _, key := range w.loadBalancerKeysLocked() {
+		w.ingressQueue.Add(key)
 	}
 	if row == nil {
 		delete(w.pools, key.Name)
@@ -43,23 +44,22 @@ func (w *Controller) poolChanged(key state.Key, row *state.Row) error {
 	return nil
 }
 
-// reconcileAddresses writes which Service has which address of the pools, and which node answers
-// there.
+// reconcileAddresses allocates pool addresses to Services and assigns them to nodes.
 func (w *Controller) reconcileAddresses(ctx context.Context, _ state.Key) error {
-	again, err := w.writeUses(ctx)
+	requeue, err := w.writeUses(ctx)
 	switch {
 	case controller.IsConflict(err):
 		w.Cache.AwaitChange(ctx)
-		w.floating.Add(controller.Everything)
+		w.addressQueue.Add(controller.Everything)
 		return nil
-	case err == nil && again:
-		return reconcile.After(failedAfter / 2) // whether nodes ask for what they have
+	case err == nil && requeue:
+		return reconcile.After(failedAfter / 2) // check that nodes keep renewing their leases
 	}
 	return err
 }
 
 // writeUses assigns the addresses once. It returns true if it must run again soon.
-func (w *Controller) writeUses(ctx context.Context) (again bool, err error) {
+func (w *Controller) writeUses(ctx context.Context) (requeue bool, err error) {
 	// The pools come from the store and not from the cache, which may lack the last assignment.
 	in := assignment{index: w.Store.Index()}
 	var objects []*object.AddressPool
@@ -74,7 +74,7 @@ func (w *Controller) writeUses(ctx context.Context) (again bool, err error) {
 	slices.SortFunc(objects, func(a, b *object.AddressPool) int { return strings.Compare(a.Name, b.Name) })
 	for _, p := range objects {
 		in.pools = append(in.pools, pool{p.Name, networking.PoolAddresses(p)})
-		in.had = append(in.had, p.Status.Uses...)
+		in.current = append(in.current, p.Status.Uses...)
 		for _, c := range p.Status.Conflicts {
 			known[c.Address] = c
 		}
@@ -86,10 +86,10 @@ func (w *Controller) writeUses(ctx context.Context) (again bool, err error) {
 	if in.nodes, in.excluded, err = w.holders(); err != nil {
 		return false, err
 	}
-	in.demands, in.failed = w.demands(), w.failed(in.had)
+	in.demands, in.failed = w.demands(), w.failed(in.current)
 	var found []object.AddressUse
 	w.leases.Lock()
-	in.had, found = known.update(in.had, w.leases.asked, w.Now())
+	in.current, found = known.update(in.current, w.leases.requests, w.Now())
 	w.leases.Unlock()
 	known.exclude(&in, w.Now())
 
@@ -116,7 +116,7 @@ func (w *Controller) demands() []demand {
 		d.any = networking.Balanced(s) && s.Spec.LoadBalancerIP == "" && !networking.OnNodes(s, true)
 		if d.any || len(d.exact) > 0 {
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-				d.near = w.nodesWith(s)
+				d.localNodes = w.nodesWith(s)
 			}
 			out = append(out, d)
 		}
@@ -133,12 +133,12 @@ func (w *Controller) holders() ([]holder, map[netip.Addr]string, error) {
 	var holders []holder
 	var objects []*corev1.Node
 	for _, n := range nodes {
-		holders = append(holders, holder{n.node.Name, n.ready && n.stays && networking.LetsIn(n.node)})
+		holders = append(holders, holder{n.node.Name, n.ready && n.undrained && networking.LetsIn(n.node)})
 		objects = append(objects, n.node)
 	}
 	reserved := networking.ReservedAddresses(objects)
-	for addr, what := range reserved {
-		reserved[addr] = addr.String() + " is " + what
+	for addr, usage := range reserved {
+		reserved[addr] = addr.String() + " is " + usage
 	}
 	return holders, reserved, nil
 }
@@ -164,7 +164,7 @@ func (w *Controller) setReplies(replies map[string]reply) {
 	defer w.Cache.Unlock()
 	if !sameReplies(w.replies, replies) {
 		for service := range replies {
-			w.outside.Add(serviceKey(service))
+			w.ingressQueue.Add(serviceKey(service))
 		}
 	}
 	w.replies = replies
@@ -184,7 +184,8 @@ func (w *Controller) warnConflict(service string, c networking.AddressConflict) 
 	}
 }
 
-// nodesWith are the nodes that have Pods of a Service that are ready. The cache is locked.
+// nodesWith returns the nodes that have ready Pods of a Service. The caller must hold the cache's
+// lock.
 func (w *Controller) nodesWith(s *corev1.Service) map[string]bool {
 	out := map[string]bool{}
 	for _, p := range w.Cache.ByNamespace[s.Namespace] {
@@ -200,7 +201,7 @@ func sameReplies(a, b map[string]reply) bool {
 		return false
 	}
 	for name, x := range a {
-		if y, there := b[name]; !there || x.reason != y.reason || !slices.Equal(x.addrs, y.addrs) {
+		if y, ok := b[name]; !ok || x.reason != y.reason || !slices.Equal(x.addrs, y.addrs) {
 			return false
 		}
 	}
@@ -212,7 +213,7 @@ func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool,
 	var ops []*logv1.Op
 	written := map[netip.Addr]bool{}
 	for i, p := range pools {
-		status := networking.AddressPoolStatus{Conflicts: known.of(p)}
+		status := networking.AddressPoolStatus{Conflicts: known.inPool(p)}
 		for _, u := range uses {
 			if !written[u.Address] && slices.Contains(p.addrs, u.Address) {
 				written[u.Address] = true
@@ -234,32 +235,32 @@ func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool,
 	return err
 }
 
-// addresses is what this leader knows of their leases, which are locked.
-func (w *Controller) addresses() *lease.AddressTable {
+// addressTable returns this leader's table of address leases. The caller must hold w.leases.
+func (w *Controller) addressTable() *lease.AddressTable {
 	t := w.leases.table
-	if t.Wait = lease.AddressWait; w.Format() < formatPrompt {
+	if t.Wait = lease.AddressWait; w.Format() < formatShortAddressWait {
 		t.Wait = lease.AddressWaitBefore
 	}
 	return t
 }
 
-// failed are addresses whose node has not asked for them for a while, and whose lease has run out.
+// failed returns the addresses whose node has stopped requesting them and whose lease has expired.
 func (w *Controller) failed(uses []object.AddressUse) map[netip.Addr]bool {
 	w.leases.Lock()
 	defer w.leases.Unlock()
 	out, now := map[netip.Addr]bool{}, time.Now()
 	for _, u := range uses {
-		if last := w.leases.asked[u.Address]; last.generation != u.Generation {
-			w.leases.asked[u.Address] = asked{generation: u.Generation, at: now} // it has just got it
-		} else if u.Node != "" && now.Sub(last.at) > failedAfter && w.addresses().Free(now, u.Address) {
+		if last := w.leases.requests[u.Address]; last.generation != u.Generation {
+			w.leases.requests[u.Address] = leaseRequest{generation: u.Generation, at: now} // newly assigned
+		} else if u.Node != "" && now.Sub(last.at) > failedAfter && w.addressTable().Free(now, u.Address) {
 			out[u.Address] = true
 		}
 	}
 	return out
 }
 
-// LeaseAddresses grants a node the addresses that the log gives it, and returns them. A quorum
-// confirms this leader after it was asked.
+// LeaseAddresses grants a node leases for the addresses that are assigned to it, and returns those
+// addresses. It first confirms this leader's leadership with a quorum.
 func (w *Controller) LeaseAddresses(ctx context.Context, node string, claims []lease.Claim, released []lease.Claim) ([]netip.Addr, error) {
 	if err := w.Consensus.Confirm(ctx); err != nil {
 		return nil, err
@@ -278,7 +279,7 @@ func (w *Controller) LeaseAddresses(ctx context.Context, node string, claims []l
 	defer w.leases.Unlock()
 	now := time.Now()
 	for _, c := range released {
-		if u, there := uses[c.Addr]; there {
+		if u, ok := uses[c.Addr]; ok {
 			c.Generation = u.Generation
 			w.leases.table.Release(now, c)
 		}
@@ -288,15 +289,15 @@ func (w *Controller) LeaseAddresses(ctx context.Context, node string, claims []l
 		if u := uses[c.Addr]; u.Node != node || u.Generation != c.Generation {
 			continue
 		}
-		next := asked{generation: c.Generation, at: now, held: c.Held == c.Generation}
+		next := leaseRequest{generation: c.Generation, at: now, held: c.Held == c.Generation}
 		if mac, err := net.ParseMAC(c.Conflict); err == nil {
 			next.conflict = mac.String()
 		}
-		if last := w.leases.asked[c.Addr]; last.held != next.held || last.conflict != next.conflict {
-			w.floating.Add(controller.Everything)
+		if last := w.leases.requests[c.Addr]; last.held != next.held || last.conflict != next.conflict {
+			w.addressQueue.Add(controller.Everything)
 		}
-		w.leases.asked[c.Addr] = next
-		if w.addresses().Ask(now, c) {
+		w.leases.requests[c.Addr] = next
+		if w.addressTable().Ask(now, c) {
 			granted = append(granted, c.Addr)
 		}
 	}

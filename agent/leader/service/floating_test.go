@@ -17,8 +17,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// use is what the log says of the only address of the pool public.
-func use(w *leadertest.World) object.AddressUse {
+// poolUse returns the stored use of the only address of the pool "public".
+func poolUse(w *leadertest.World) object.AddressUse {
 	row, _ := w.Store.Get(state.Key{Kind: object.KindAddressPool, Name: "public"})
 	p, err := object.Decode[object.AddressPool](row)
 	if err != nil {
@@ -30,7 +30,7 @@ func use(w *leadertest.World) object.AddressUse {
 	return p.Status.Uses[0]
 }
 
-// leaseAddress asks for the address as its node does, and tells whether it is granted.
+// leaseAddress requests the address on behalf of its node, and reports whether it was granted.
 func leaseAddress(w *leadertest.World, u object.AddressUse, held uint64) bool {
 	got, _ := w.Leader().LeaseAddresses(w.Ctx, u.Node, []*skeinv1.AddressClaim{{Address: u.Address.String(), Generation: u.Generation, Held: held}})
 	return len(got) == 1
@@ -49,14 +49,14 @@ func TestAnAddressStaysWithItsNodeAndItsService(t *testing.T) {
 		object.Default(s)
 		w.Put(s)
 		time.Sleep(100 * time.Millisecond)
-		first := use(w)
+		first := poolUse(w)
 		if first.Node == "" || first.Service != "default/web" || first.Address != netip.MustParseAddr("192.0.2.50") {
-			t.Errorf("the log says %+v", first)
+			t.Errorf("unexpected address use %+v", first)
 			return
 		}
-		for began := time.Now(); !leaseAddress(w, first, 0); time.Sleep(50 * time.Millisecond) {
-			if time.Since(began) > lease.AddressWait { // another may have it since before this leader
-				t.Errorf("it is not granted in time")
+		for start := time.Now(); !leaseAddress(w, first, 0); time.Sleep(50 * time.Millisecond) {
+			if time.Since(start) > lease.AddressWait { // a previous leader may have leased it to another node
+				t.Errorf("lease was not granted in time")
 				return
 			}
 		}
@@ -64,32 +64,32 @@ func TestAnAddressStaysWithItsNodeAndItsService(t *testing.T) {
 		first.Unverified = false // the first renewal verifies it
 		for range 40 {
 			if !leaseAddress(w, first, held) {
-				t.Error("it is not renewed")
+				t.Error("lease was not renewed")
 				return
 			}
 			time.Sleep(lease.AddressRenew)
 		}
-		if now := use(w); now != first {
-			t.Errorf("it moved though its node asks for it: %+v", now)
+		if cur := poolUse(w); cur != first {
+			t.Errorf("address moved although its node renews the lease: %+v", cur)
 		}
 		w.StopLeader()
-		w.StartLeader() // another leader
+		w.StartLeader() // a new term
 		time.Sleep(100 * time.Millisecond)
-		if now := use(w); now != first || !leaseAddress(w, first, held) {
-			t.Errorf("under another leader: %+v", now)
+		if cur := poolUse(w); cur != first || !leaseAddress(w, first, held) {
+			t.Errorf("address moved or was refused after a leader change: %+v", cur)
 		}
-		second := use(w)
-		for began := time.Now(); second == first && time.Since(began) < lease.AddressWait+2*time.Second; second = use(w) { // its agent hangs
+		second := poolUse(w)
+		for start := time.Now(); second == first && time.Since(start) < lease.AddressWait+2*time.Second; second = poolUse(w) { // the agent hangs
 			time.Sleep(50 * time.Millisecond)
 		}
 		if second.Node == first.Node || second.Generation != first.Generation+1 || !leaseAddress(w, second, 0) {
-			t.Errorf("though its node is silent: %+v", second)
+			t.Errorf("address did not fail over from the unresponsive node: %+v", second)
 		}
 		if leaseAddress(w, first, held) {
-			t.Error("the first node gets it, too")
+			t.Error("the previous node was granted the lease too")
 		}
-		if got := reached(w); got != "[192.0.2.50] " {
-			t.Errorf("the Service says %s", got)
+		if got := ingressStatus(w); got != "[192.0.2.50] " {
+			t.Errorf("unexpected Service status %s", got)
 		}
 	})
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// reached says at which addresses the Service web is reached from outside, and why not.
-func reached(w *leadertest.World) string {
+// ingressStatus returns the external addresses of the Service "web", followed by the reason if it
+// is unreachable.
+func ingressStatus(w *leadertest.World) string {
 	row, _ := w.Store.Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
 	s, err := object.Decode[corev1.Service](row)
 	if err != nil {
@@ -24,7 +25,7 @@ func reached(w *leadertest.World) string {
 	return fmt.Sprint(networking.IngressAddresses(s), " ", networking.Unreached(s))
 }
 
-// setAddress gives a node the address where its agent is reached.
+// setAddress sets a node's advertised address.
 func setAddress(w *leadertest.World, name, addr string, change ...func(*corev1.Node)) {
 	key := state.Key{Kind: object.KindNode, Name: name}
 	row, _ := w.Store.Get(key)
@@ -52,28 +53,29 @@ func TestAServiceNamesTheNodesThatLeadToIt(t *testing.T) {
 		w.Put(s)
 		check := func(what, want string) {
 			t.Helper()
-			if w.Settle(); reached(w) != want {
-				t.Errorf("%s: %s, want %s", what, reached(w), want)
+			if w.Settle(); ingressStatus(w) != want {
+				t.Errorf("%s: got %s, want %s", what, ingressStatus(w), want)
 			}
 		}
-		check("at first", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
+		check("initially", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
 		setAddress(w, "n2", "192.0.2.2", func(n *corev1.Node) {
 			n.Status.Addresses = append(n.Status.Addresses, networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: "nginx"}.Address())
 		})
-		check("a program comes later", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
+		check("process takes the port later", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
 		exclude := func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: "true"} }
 		setAddress(w, "n2", "192.0.2.2", exclude)
-		check("a node is left out", "[192.0.2.1 192.0.2.3] ")
+		check("one node excluded", "[192.0.2.1 192.0.2.3] ")
 		setAddress(w, "n1", "192.0.2.1", exclude)
 		setAddress(w, "n3", "192.0.2.3", exclude)
-		check("all nodes are", "[] each node that is ready has the label node.kubernetes.io/exclude-from-external-load-balancers: take it off one of them")
+		check("all nodes excluded", "[] all ready nodes have the label "+
+			"node.kubernetes.io/exclude-from-external-load-balancers; remove it from at least one")
 	})
 }
 
 func TestAServiceGetsThePortOfAnotherThatGoes(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		setAddress(w, "n1", "192.0.2.1")
-		balanced := func(name string) *corev1.Service {
+		newLoadBalancer := func(name string) *corev1.Service {
 			s := &corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)},
 				Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Selector: map[string]string{"a": "b"}, Ports: []corev1.ServicePort{{Port: 80}}},
@@ -81,16 +83,17 @@ func TestAServiceGetsThePortOfAnotherThatGoes(t *testing.T) {
 			object.Default(s)
 			return s
 		}
-		first, later := balanced("first"), balanced("web")
+		first, second := newLoadBalancer("first"), newLoadBalancer("web")
 		w.Put(first)
-		networking.AwaitPorts(later, "service default/first has port 80/TCP of every node", metav1.Now())
-		w.Put(later)
-		if w.Settle(); reached(w) != "[] service default/first has port 80/TCP of every node: this one gets its address when that is gone" {
-			t.Errorf("while the other is there: %s", reached(w))
+		networking.AwaitPorts(second, "Service default/first is using port 80/TCP on every node", metav1.Now())
+		w.Put(second)
+		if w.Settle(); ingressStatus(w) != "[] Service default/first is using port 80/TCP on every node; this Service gets its "+
+			"address once the other is deleted" {
+			t.Errorf("while the other Service exists: got %s", ingressStatus(w))
 		}
 		w.Delete(state.Key{Kind: object.KindService, Namespace: "default", Name: "first"})
-		if w.Settle(); reached(w) != "[192.0.2.1] " {
-			t.Errorf("once it is gone: %s", reached(w))
+		if w.Settle(); ingressStatus(w) != "[192.0.2.1] " {
+			t.Errorf("after deleting the other Service: got %s", ingressStatus(w))
 		}
 	})
 }

@@ -19,60 +19,60 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A policy is a NetworkPolicy with its selectors ready to be used.
+// A policy is a NetworkPolicy with parsed selectors.
 type policy struct {
-	object      *networkingv1.NetworkPolicy
-	in, out     []side
-	looksAround bool // it looks at the labels of namespaces
+	object            *networkingv1.NetworkPolicy
+	ingress, egress   []rule
+	selectsNamespaces bool // some rule selects namespaces by label
 }
 
-// A side is one rule: its peers and its ports.
-type side struct {
+// A rule is a parsed ingress or egress rule.
+type rule struct {
 	all    bool
 	peers  []peer
 	blocks []networkingv1.IPBlock
 	ports  []networkingv1.NetworkPolicyPort
 }
 
-// A peer selects Pods; of its own namespace, where namespaces is nil.
+// A peer selects Pods. If namespaces is nil, it selects only from the policy's namespace.
 type peer struct{ namespaces, pods labels.Selector }
 
 func compile(n *networkingv1.NetworkPolicy) (*policy, error) {
 	p := &policy{object: n}
 	for _, r := range n.Spec.Ingress {
-		s, err := p.side(r.From, r.Ports)
+		s, err := p.compileRule(r.From, r.Ports)
 		if err != nil {
 			return nil, err
 		}
-		p.in = append(p.in, s)
+		p.ingress = append(p.ingress, s)
 	}
 	for _, r := range n.Spec.Egress {
-		s, err := p.side(r.To, r.Ports)
+		s, err := p.compileRule(r.To, r.Ports)
 		if err != nil {
 			return nil, err
 		}
-		p.out = append(p.out, s)
+		p.egress = append(p.egress, s)
 	}
 	return p, nil
 }
 
-func (p *policy) side(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) (side, error) {
-	s := side{all: len(peers) == 0, ports: ports}
-	for _, one := range peers {
-		if one.IPBlock != nil {
-			s.blocks = append(s.blocks, *one.IPBlock)
+func (p *policy) compileRule(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) (rule, error) {
+	s := rule{all: len(peers) == 0, ports: ports}
+	for _, item := range peers {
+		if item.IPBlock != nil {
+			s.blocks = append(s.blocks, *item.IPBlock)
 			continue
 		}
 		next := peer{pods: labels.Everything()}
 		var err error
-		if one.PodSelector != nil {
-			if next.pods, err = metav1.LabelSelectorAsSelector(one.PodSelector); err != nil {
+		if item.PodSelector != nil {
+			if next.pods, err = metav1.LabelSelectorAsSelector(item.PodSelector); err != nil {
 				return s, err
 			}
 		}
-		if one.NamespaceSelector != nil {
-			p.looksAround = true
-			if next.namespaces, err = metav1.LabelSelectorAsSelector(one.NamespaceSelector); err != nil {
+		if item.NamespaceSelector != nil {
+			p.selectsNamespaces = true
+			if next.namespaces, err = metav1.LabelSelectorAsSelector(item.NamespaceSelector); err != nil {
 				return s, err
 			}
 		}
@@ -81,43 +81,42 @@ func (p *policy) side(peers []networkingv1.NetworkPolicyPeer, ports []networking
 	return s, nil
 }
 
-func (p *policy) has(one peer, pod *cache.Pod, around map[string]string) bool {
-	if one.namespaces == nil && pod.Key.Namespace != p.object.Namespace || one.namespaces != nil && !one.namespaces.Matches(labels.Set(around)) {
+func (p *policy) matches(item peer, pod *cache.Pod, nsLabels map[string]string) bool {
+	if item.namespaces == nil && pod.Key.Namespace != p.object.Namespace || item.namespaces != nil && !item.namespaces.Matches(labels.Set(nsLabels)) {
 		return false
 	}
-	return one.pods.Matches(labels.Set(pod.Labels))
+	return item.pods.Matches(labels.Set(pod.Labels))
 }
 
-// concerns tells whether a Pod is a peer of some rule. around are the labels of its
-// namespace.
-func (p *policy) concerns(pod *cache.Pod, around map[string]string) bool {
-	for _, s := range p.out { // a name of a port may mean another number at each Pod
+// concerns reports whether a Pod affects any rule. nsLabels are the labels of the Pod's namespace.
+func (p *policy) concerns(pod *cache.Pod, nsLabels map[string]string) bool {
+	for _, s := range p.egress { // a named port may resolve differently on each Pod
 		if s.all && len(pod.Ports) > 0 && slices.ContainsFunc(s.ports, func(p networkingv1.NetworkPolicyPort) bool { return p.Port != nil && p.Port.Type == intstr.String }) {
 			return true
 		}
 	}
-	for _, s := range slices.Concat(p.in, p.out) {
-		if slices.ContainsFunc(s.peers, func(one peer) bool { return p.has(one, pod, around) }) {
+	for _, s := range slices.Concat(p.ingress, p.egress) {
+		if slices.ContainsFunc(s.peers, func(item peer) bool { return p.matches(item, pod, nsLabels) }) {
 			return true
 		}
 	}
 	return false
 }
 
-// reconcilePolicy writes whom a NetworkPolicy lets through now.
+// reconcilePolicy updates the ResolvedNetworkPolicy of a NetworkPolicy.
 func (w *Controller) reconcilePolicy(ctx context.Context, key state.Key) error {
-	at := state.Key{Kind: object.KindResolvedNetworkPolicy, Namespace: key.Namespace, Name: key.Name}
+	resolvedKey := state.Key{Kind: object.KindResolvedNetworkPolicy, Namespace: key.Namespace, Name: key.Name}
 	want := w.resolvePolicy(key)
-	row, there := w.Store.Get(at)
+	row, exists := w.Store.Get(resolvedKey)
 	var op *logv1.Op
 	switch {
-	case want == nil && !there:
+	case want == nil && !exists:
 		return nil
 	case want == nil:
-		op = object.Delete(at, row.Version)
+		op = object.Delete(resolvedKey, row.Version)
 	default:
 		expect := uint64(0)
-		if there {
+		if exists {
 			old, err := object.Decode[object.ResolvedNetworkPolicy](row)
 			if err != nil {
 				return err
@@ -138,7 +137,8 @@ func (w *Controller) reconcilePolicy(ctx context.Context, key state.Key) error {
 	return err
 }
 
-// resolvePolicy works out what a NetworkPolicy lets through; nil, if it is gone.
+// resolvePolicy computes the traffic that a NetworkPolicy allows, or returns nil if the policy was
+// deleted.
 func (w *Controller) resolvePolicy(key state.Key) *object.ResolvedNetworkPolicy {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
@@ -153,12 +153,12 @@ func (w *Controller) resolvePolicy(key state.Key) *object.ResolvedNetworkPolicy 
 	for _, t := range p.object.Spec.PolicyTypes {
 		rules := []object.ResolvedRule{}
 		if t == networkingv1.PolicyTypeIngress {
-			for _, s := range p.in {
+			for _, s := range p.ingress {
 				rules = append(rules, w.resolveRule(p, s, false))
 			}
 			out.Spec.Ingress = &rules
 		} else {
-			for _, s := range p.out {
+			for _, s := range p.egress {
 				rules = append(rules, w.resolveRule(p, s, true))
 			}
 			out.Spec.Egress = &rules
@@ -167,22 +167,22 @@ func (w *Controller) resolvePolicy(key state.Key) *object.ResolvedNetworkPolicy 
 	return out
 }
 
-func (w *Controller) resolveRule(p *policy, s side, egress bool) object.ResolvedRule {
+func (w *Controller) resolveRule(p *policy, s rule, egress bool) object.ResolvedRule {
 	r := object.ResolvedRule{All: s.all}
 	var peers []*cache.Pod
 	for namespace, list := range w.Cache.ByNamespace {
-		around := w.namespaces[namespace]
-		for _, one := range list {
-			if one.Reachable() && slices.ContainsFunc(s.peers, func(sel peer) bool { return p.has(sel, one, around) }) {
-				peers = append(peers, one)
+		nsLabels := w.namespaces[namespace]
+		for _, item := range list {
+			if item.Reachable() && slices.ContainsFunc(s.peers, func(sel peer) bool { return p.matches(sel, item, nsLabels) }) {
+				peers = append(peers, item)
 			}
 		}
 	}
-	for _, one := range peers {
-		r.Peers = append(r.Peers, one.Addr.String())
+	for _, item := range peers {
+		r.Peers = append(r.Peers, item.Addr.String())
 	}
 	slices.Sort(r.Peers)
-	r.Peers = slices.Compact(r.Peers) // those on a node's own network share its address
+	r.Peers = slices.Compact(r.Peers) // host-network Pods share their node's address
 	for _, b := range s.blocks {
 		for _, part := range subtract(b) {
 			r.Blocks = append(r.Blocks, part.String())
@@ -190,26 +190,26 @@ func (w *Controller) resolveRule(p *policy, s side, egress bool) object.Resolved
 	}
 	slices.Sort(r.Blocks)
 	for _, port := range s.ports {
-		one := object.ResolvedPort{Protocol: string(*port.Protocol)}
+		item := object.ResolvedPort{Protocol: string(*port.Protocol)}
 		switch {
 		case port.Port == nil:
 		case port.Port.Type == intstr.Int:
-			one.Port = port.Port.IntVal
+			item.Port = port.Port.IntVal
 			if port.EndPort != nil {
-				one.EndPort = *port.EndPort
+				item.EndPort = *port.EndPort
 			}
 		case egress:
 			if s.all {
 				peers = w.reachablePods()
 			}
-			r.Named = append(r.Named, namedAt(peers, port.Port.StrVal, *port.Protocol)...)
+			r.Named = append(r.Named, resolveNamedPort(peers, port.Port.StrVal, *port.Protocol)...)
 			continue
 		default:
-			one.Name = port.Port.StrVal
+			item.Name = port.Port.StrVal
 		}
-		r.Ports = append(r.Ports, one)
+		r.Ports = append(r.Ports, item)
 	}
-	if len(s.ports) > 0 && len(r.Ports) == 0 { // names alone: nothing else goes through
+	if len(s.ports) > 0 && len(r.Ports) == 0 { // only named ports, so nothing else is allowed
 		r.All, r.Peers, r.Blocks = false, nil, nil
 	}
 	return r
@@ -225,13 +225,13 @@ func (w *Controller) reachablePods() []*cache.Pod {
 	return out
 }
 
-// namedAt gathers what a name of a port means at some Pods.
-func namedAt(peers []*cache.Pod, name string, protocol corev1.Protocol) []object.ResolvedNamedPort {
+// resolveNamedPort resolves a port name on each of the given Pods.
+func resolveNamedPort(peers []*cache.Pod, name string, protocol corev1.Protocol) []object.ResolvedNamedPort {
 	numbers := map[int32][]string{}
 	for _, p := range peers {
-		for _, have := range p.Ports {
-			if have.Name == name && have.Protocol == protocol {
-				numbers[have.Number] = append(numbers[have.Number], p.Addr.String())
+		for _, port := range p.Ports {
+			if port.Name == name && port.Protocol == protocol {
+				numbers[port.Number] = append(numbers[port.Number], p.Addr.String())
 			}
 		}
 	}
@@ -244,39 +244,39 @@ func namedAt(peers []*cache.Pod, name string, protocol corev1.Protocol) []object
 	return out
 }
 
-// subtract returns the prefixes that are left of a block without what it excepts.
+// subtract returns the prefixes that cover a block minus its exceptions.
 func subtract(b networkingv1.IPBlock) []netip.Prefix {
-	whole, err := netip.ParsePrefix(b.CIDR)
+	cidr, err := netip.ParsePrefix(b.CIDR)
 	if err != nil {
 		return nil
 	}
-	left := []netip.Prefix{whole.Masked()}
+	remaining := []netip.Prefix{cidr.Masked()}
 	for _, text := range b.Except {
-		gone, err := netip.ParsePrefix(text)
+		excluded, err := netip.ParsePrefix(text)
 		if err != nil {
 			continue
 		}
-		gone = gone.Masked()
+		excluded = excluded.Masked()
 		var next []netip.Prefix
-		for _, p := range left {
-			next = append(next, without(p, gone)...)
+		for _, p := range remaining {
+			next = append(next, excludePrefix(p, excluded)...)
 		}
-		left = next
+		remaining = next
 	}
-	return left
+	return remaining
 }
 
-// without halves a prefix until one half is what is to go.
-func without(p, gone netip.Prefix) []netip.Prefix {
+// excludePrefix returns the prefixes that cover p minus excluded, by halving p recursively.
+func excludePrefix(p, excluded netip.Prefix) []netip.Prefix {
 	switch {
-	case !p.Overlaps(gone):
+	case !p.Overlaps(excluded):
 		return []netip.Prefix{p}
-	case gone.Bits() <= p.Bits():
+	case excluded.Bits() <= p.Bits():
 		return nil
 	}
 	low := netip.PrefixFrom(p.Addr(), p.Bits()+1)
 	b := low.Addr().As4()
 	b[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
 	high := netip.PrefixFrom(netip.AddrFrom4(b), low.Bits())
-	return append(without(low, gone), without(high, gone)...)
+	return append(excludePrefix(low, excluded), excludePrefix(high, excluded)...)
 }

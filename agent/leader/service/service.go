@@ -1,6 +1,6 @@
-// Package service owns which Pods are behind a Service, which traffic a NetworkPolicy
-// lets through, and when nothing new reaches a Pod that is deleted. Forwarding and
-// filtering packets it leaves to the nodes.
+// Package service computes the endpoints of Services and the traffic that NetworkPolicies allow,
+// and determines when a terminating Pod no longer receives new connections. The nodes forward and
+// filter the packets.
 package service
 
 import (
@@ -22,47 +22,46 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Controller writes which Pods are behind a Service, and whom a NetworkPolicy
-// lets through.
+// A Controller maintains the endpoints and addresses of Services, and resolves NetworkPolicies.
 type Controller struct {
 	*controller.Term
 	acks          *Acks
-	queue         *reconcile.Queue[state.Key] // of reconcileEndpoints
-	stale         *reconcile.Queue[state.Key] // Services whose endpoints are to be looked at
+	queue         *reconcile.Queue[state.Key] // for reconcileEndpoints
+	stale         *reconcile.Queue[state.Key] // Services whose endpoints need a sync
 	stalePolicies *reconcile.Queue[state.Key]
-	outside       *reconcile.Queue[state.Key] // Services whose addresses for clients outside are to be looked at
-	floating      *reconcile.Queue[state.Key] // of reconcileAddresses
-	lostAddresses *reconcile.Queue[state.Key] // of Pods, by namespace and address
+	ingressQueue  *reconcile.Queue[state.Key] // Services whose external addresses need a sync
+	addressQueue  *reconcile.Queue[state.Key] // for reconcileAddresses
+	lostAddresses *reconcile.Queue[state.Key] // released Pod addresses, keyed by namespace and address
 	leases        addressLeases
-	swept         time.Time // when EndpointSlices and Selections without an owner were last looked for
+	lastSweep     time.Time // last run of enqueueLeftovers
 
-	// With the cache's lock held.
+	// These fields are guarded by the cache's lock.
 	pools    map[string]*object.AddressPool
-	replies  map[string]reply // what became of the wish for addresses of pools, by Service
+	replies  map[string]reply // results of pool address requests, by Service
 	services map[state.Key]*corev1.Service
-	awaiting map[state.Key]bool              // Services that wait for a port of another
-	stated   map[state.Key]*object.Endpoints // by Service
-	// bySelector finds the Services that may select a Pod by one of their pairs of
-	// labels: the first, so each is found once.
+	awaiting map[state.Key]bool              // Services waiting for a port that another Service holds
+	manual   map[state.Key]*object.Endpoints // user-managed Endpoints, by Service
+	// bySelector indexes Services by the first label pair of their selector, so that a lookup by a
+	// Pod's labels finds each candidate once.
 	bySelector map[string]map[state.Key]*corev1.Service
 	policies   map[state.Key]*policy
 	namespaces map[string]map[string]string // labels, by name
-	removed    map[string]uint64            // index at which Pods were taken out of slices, by uid
-	writtenTo  uint64                       // endpoints in the log say all that the cache knew up to here
-	written    chan struct{}                // closed when writtenTo moves on
+	removed    map[string]uint64            // index at which each Pod was removed from slices, by UID
+	writtenTo  uint64                       // stored endpoints reflect all changes up to this index
+	written    chan struct{}                // closed when writtenTo advances
 }
 
-// addressLeases are those of one term. Whoever grants one looks at the log and at the table in
-// one piece.
+// addressLeases holds the address leases of one term. A grant checks the stored assignment and
+// updates the table as one step.
 type addressLeases struct {
 	sync.Mutex
-	table *lease.AddressTable
-	asked map[netip.Addr]asked
+	table    *lease.AddressTable
+	requests map[netip.Addr]leaseRequest
 }
 
-// asked is when the node that has an address by a generation last asked for it, or was first seen
-// to have it.
-type asked struct {
+// A leaseRequest records when the node that has an address in a given generation last requested it,
+// or was first seen to have it.
+type leaseRequest struct {
 	generation uint64
 	at         time.Time
 	held       bool   // the node has configured the address
@@ -70,8 +69,8 @@ type asked struct {
 }
 
 func New(t *controller.Term, acks *Acks) *Controller {
-	w := &Controller{Term: t, acks: acks, queue: controller.NewQueue(), stale: controller.NewQueue(), stalePolicies: controller.NewQueue(), outside: controller.NewQueue(), floating: controller.NewQueue(), lostAddresses: controller.NewQueue()}
-	w.leases.table, w.leases.asked = lease.NewAddressTable(time.Now()), map[netip.Addr]asked{}
+	w := &Controller{Term: t, acks: acks, queue: controller.NewQueue(), stale: controller.NewQueue(), stalePolicies: controller.NewQueue(), ingressQueue: controller.NewQueue(), addressQueue: controller.NewQueue(), lostAddresses: controller.NewQueue()}
+	w.leases.table, w.leases.requests = lease.NewAddressTable(time.Now()), map[netip.Addr]leaseRequest{}
 	w.clear()
 	return w
 }
@@ -79,7 +78,7 @@ func New(t *controller.Term, acks *Acks) *Controller {
 func (w *Controller) clear() {
 	w.awaiting = map[state.Key]bool{}
 	w.services, w.bySelector = map[state.Key]*corev1.Service{}, map[string]map[state.Key]*corev1.Service{}
-	w.pools, w.replies, w.stated = map[string]*object.AddressPool{}, nil, map[state.Key]*object.Endpoints{}
+	w.pools, w.replies, w.manual = map[string]*object.AddressPool{}, nil, map[state.Key]*object.Endpoints{}
 	w.policies, w.namespaces = map[state.Key]*policy{}, map[string]map[string]string{}
 	if w.written != nil {
 		close(w.written)
@@ -107,9 +106,9 @@ func (w *Controller) Controllers() []*controller.Controller {
 			},
 		},
 		{Name: "network policies", Queue: w.stalePolicies, Reconcile: w.reconcilePolicy, Keys: w.policyKeys, Resync: controller.ResyncEvery},
-		{Name: "load balancers", Queue: w.outside, Reconcile: w.reconcileIngress, Keys: w.balanced, Resync: controller.ResyncEvery},
-		{Name: "stated endpoints", Queue: w.lostAddresses, Reconcile: w.reconcileLostAddress, Keys: w.statedPodAddresses, Resync: controller.ResyncEvery},
-		{Name: "addresses", Queue: w.floating, Reconcile: w.reconcileAddresses, Resync: controller.ResyncEvery},
+		{Name: "load balancers", Queue: w.ingressQueue, Reconcile: w.reconcileIngress, Keys: w.loadBalancerKeys, Resync: controller.ResyncEvery},
+		{Name: "stated endpoints", Queue: w.lostAddresses, Reconcile: w.reconcileLostAddress, Keys: w.manualPodAddresses, Resync: controller.ResyncEvery},
+		{Name: "addresses", Queue: w.addressQueue, Reconcile: w.reconcileAddresses, Resync: controller.ResyncEvery},
 	}
 }
 
@@ -150,8 +149,7 @@ func (w *Controller) policyChanged(key state.Key, row *state.Row) error {
 	return nil
 }
 
-// firstPair is the pair of labels by which a Service is found; empty: it selects
-// nothing.
+// firstPair returns a Service's key in bySelector, or "" if it selects no Pods.
 func firstPair(s *corev1.Service) string {
 	if len(s.Spec.Selector) == 0 || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return ""
@@ -167,7 +165,7 @@ func (w *Controller) putService(key state.Key, s *corev1.Service) {
 		w.awaiting[key] = true
 	}
 	if networking.Balanced(s) || len(s.Status.LoadBalancer.Ingress) > 0 {
-		w.outside.Add(key)
+		w.ingressQueue.Add(key)
 	}
 	if pair := firstPair(s); pair != "" {
 		if w.bySelector[pair] == nil {
@@ -180,7 +178,7 @@ func (w *Controller) putService(key state.Key, s *corev1.Service) {
 func (w *Controller) dropService(key state.Key) {
 	w.stale.Add(key)
 	if len(w.pools) > 0 {
-		w.floating.Add(controller.Everything)
+		w.addressQueue.Add(controller.Everything)
 	}
 	old := w.services[key]
 	if old == nil {
@@ -188,8 +186,8 @@ func (w *Controller) dropService(key state.Key) {
 	}
 	delete(w.services, key)
 	delete(w.awaiting, key)
-	for other := range w.awaiting { // it may have had their port
-		w.outside.Add(other)
+	for other := range w.awaiting { // the Service may have held their port
+		w.ingressQueue.Add(other)
 	}
 	pair := firstPair(old)
 	if delete(w.bySelector[pair], key); len(w.bySelector[pair]) == 0 {
@@ -197,58 +195,59 @@ func (w *Controller) dropService(key state.Key) {
 	}
 }
 
-// behind calls each for the Services that select a Pod.
-func (w *Controller) behind(p *cache.Pod, each func(state.Key)) {
+// forEachService calls fn for each Service that selects p.
+func (w *Controller) forEachService(p *cache.Pod, fn func(state.Key)) {
 	for k, v := range p.Labels {
 		for key, s := range w.bySelector[p.Key.Namespace+"/"+k+"="+v] {
 			if networking.Selects(s, p.Labels) {
-				each(key)
+				fn(key)
 			}
 		}
 	}
 }
 
-// podChanged notes whom a change of a Pod concerns. Either side may be nil.
-func (w *Controller) podChanged(old, now *cache.Pod) {
-	if now != nil && now.Deleting {
-		w.queue.Add(controller.Everything) // its node waits to hear that all is said of it, also where no Service has it
+// podChanged queues the Services and policies affected by a change to a Pod. Either argument may be
+// nil.
+func (w *Controller) podChanged(old, cur *cache.Pod) {
+	if cur != nil && cur.Deleting {
+		w.queue.Add(controller.Everything) // its node waits in DrainEndpoint, even if no Service selects it
 	}
-	if old != nil && old.Addr.IsValid() && (now == nil || now.Finished() || now.Addr != old.Addr) {
+	if old != nil && old.Addr.IsValid() && (cur == nil || cur.Finished() || cur.Addr != old.Addr) {
 		w.lostAddresses.Add(state.Key{Namespace: old.Key.Namespace, Name: old.Addr.String()})
 	}
-	if old != nil && now != nil && old.Uid == now.Uid && old.Node == now.Node && old.Reachable() == now.Reachable() &&
-		old.Deleting == now.Deleting && old.PodNetwork.Same(&now.PodNetwork) {
+	if old != nil && cur != nil && old.Uid == cur.Uid && old.Node == cur.Node && old.Reachable() == cur.Reachable() &&
+		old.Deleting == cur.Deleting && old.PodNetwork.Same(&cur.PodNetwork) {
 		return
 	}
-	for _, p := range []*cache.Pod{old, now} {
+	for _, p := range []*cache.Pod{old, cur} {
 		if p == nil || !p.Addr.IsValid() {
 			continue
 		}
-		w.behind(p, func(key state.Key) {
+		w.forEachService(p, func(key state.Key) {
 			w.stale.Add(key)
 			if s := w.services[key]; networking.HasNodePorts(&s.Spec) && s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-				w.outside.Add(key)
-				w.floating.Add(controller.Everything)
+				w.ingressQueue.Add(key)
+				w.addressQueue.Add(controller.Everything)
 			}
 		})
-		for key, one := range w.policies {
-			if one.concerns(p, w.namespaces[p.Key.Namespace]) {
+		for key, pol := range w.policies {
+			if pol.concerns(p, w.namespaces[p.Key.Namespace]) {
 				w.stalePolicies.Add(key)
 			}
 		}
 	}
 }
 
-// putNamespace takes in the labels of a namespace.
+// putNamespace records the labels of a namespace.
 func (w *Controller) putNamespace(name string, labels map[string]string) {
-	if old, there := w.namespaces[name]; there && maps.Equal(old, labels) {
+	if old, ok := w.namespaces[name]; ok && maps.Equal(old, labels) {
 		return
 	}
 	if w.namespaces[name] = labels; labels == nil {
 		delete(w.namespaces, name)
 	}
 	for key, p := range w.policies {
-		if p.looksAround {
+		if p.selectsNamespaces {
 			w.stalePolicies.Add(key)
 		}
 	}

@@ -5,60 +5,60 @@ import (
 	"time"
 )
 
-// A breaker holds verdicts back when many nodes become suspect at once, which
-// is more often our own link than their end.
+// A breaker delays verdicts when many nodes become suspect at once, which more often means that the
+// leader's link has failed than that the nodes have.
 type breaker struct {
-	begun []begun // the suspicions in the window, the last one of each node
-	on    bool
-	until time.Time // verdicts wait at least so long
-	size  int       // of a batch
-	batch time.Time // when the present one began
-	lost  int       // in it
+	suspicions []suspicion // the latest suspicion of each node within the window
+	tripped    bool
+	until      time.Time // no verdicts before this time
+	batchSize  int       // verdicts per batch
+	batchStart time.Time // start of the current batch
+	lost       int       // verdicts in the current batch
 }
 
-// begun is when a node became suspect.
-type begun struct {
+// A suspicion records when a node became suspect.
+type suspicion struct {
 	node string
 	at   time.Time
 }
 
-// suspectAnother counts a node that becomes suspect, and trips the breaker. One
-// that does so again and again is still one.
-func (m *Machine) suspectAnother(now time.Time, n *node) {
+// recordSuspicion counts a node that has become suspect, and trips the breaker if there are too
+// many. Repeated suspicions of one node count once.
+func (m *Machine) recordSuspicion(now time.Time, n *node) {
 	b := &m.breaker
-	b.begun = slices.DeleteFunc(b.begun, func(s begun) bool { return now.Sub(s.at) > m.rules.Burst || s.node == n.name })
-	b.begun = append(b.begun, begun{n.name, now})
+	b.suspicions = slices.DeleteFunc(b.suspicions, func(s suspicion) bool { return now.Sub(s.at) > m.rules.Burst || s.node == n.name })
+	b.suspicions = append(b.suspicions, suspicion{n.name, now})
 	size := m.size()
-	most := max(burstLeast, (size*burstPercent+99)/100)
-	if b.on || len(b.begun) <= most {
+	threshold := max(minBurst, (size*burstPercent+99)/100)
+	if b.tripped || len(b.suspicions) <= threshold {
 		return
 	}
-	b.on, b.until, b.size = true, now.Add(m.rules.Burst), most
-	b.batch, b.lost = time.Time{}, 0
-	m.act(Slow{Suspects: len(b.begun), Batch: most, Until: b.until})
+	b.tripped, b.until, b.batchSize = true, now.Add(m.rules.Burst), threshold
+	b.batchStart, b.lost = time.Time{}, 0
+	m.emit(Slow{Suspects: len(b.suspicions), Batch: threshold, Until: b.until})
 }
 
-// allows says from when on a node may be declared lost.
-func (b *breaker) allows(now time.Time, n *node, rules Rules) time.Time {
-	if !b.on {
+// allowedAt returns the earliest time at which a node may be declared lost.
+func (b *breaker) allowedAt(now time.Time, n *node, rules Rules) time.Time {
+	if !b.tripped {
 		return now
 	}
 	at := maxTime(b.until, n.since.Add(rules.Burst))
 	if now.Before(at) {
 		return at
 	}
-	if b.batch.IsZero() || now.Sub(b.batch) >= rules.Batch {
-		b.batch, b.lost = now, 0
+	if b.batchStart.IsZero() || now.Sub(b.batchStart) >= rules.Batch {
+		b.batchStart, b.lost = now, 0
 	}
-	if b.lost >= b.size {
-		return b.batch.Add(rules.Batch)
+	if b.lost >= b.batchSize {
+		return b.batchStart.Add(rules.Batch)
 	}
 	return now
 }
 
-// rest switches the breaker off once nothing is left to decide, and tells if it did.
-func (b *breaker) rest(idle bool, now time.Time) bool {
-	if !b.on || !idle || now.Before(b.until) {
+// resetIfIdle resets the breaker once nothing is left to decide, and reports whether it did.
+func (b *breaker) resetIfIdle(idle bool, now time.Time) bool {
+	if !b.tripped || !idle || now.Before(b.until) {
 		return false
 	}
 	*b = breaker{}
@@ -66,10 +66,10 @@ func (b *breaker) rest(idle bool, now time.Time) bool {
 }
 
 func (b *breaker) shift(late time.Duration) {
-	for i := range b.begun {
-		b.begun[i].at = b.begun[i].at.Add(late)
+	for i := range b.suspicions {
+		b.suspicions[i].at = b.suspicions[i].at.Add(late)
 	}
-	for _, t := range []*time.Time{&b.until, &b.batch} {
+	for _, t := range []*time.Time{&b.until, &b.batchStart} {
 		if !t.IsZero() {
 			*t = t.Add(late)
 		}

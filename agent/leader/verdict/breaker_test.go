@@ -11,15 +11,15 @@ func TestOneNodeThatComesAndGoesIsNotMany(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for range 20 {
 		now = now.Add(100 * time.Millisecond)
-		m.suspectAnother(now, &node{name: "n2"})
+		m.recordSuspicion(now, &node{name: "n2"})
 	}
-	if m.breaker.on {
-		t.Fatal("twenty suspicions of one node hold all verdicts back")
+	if m.breaker.tripped {
+		t.Fatal("twenty suspicions of one node tripped the breaker")
 	}
-	for i := range burstLeast {
-		m.suspectAnother(now, &node{name: fmt.Sprint("m", i)})
+	for i := range minBurst {
+		m.recordSuspicion(now, &node{name: fmt.Sprint("m", i)})
 	}
-	if !m.breaker.on {
-		t.Errorf("%d nodes suspect at once, and verdicts go on", burstLeast+1)
+	if !m.breaker.tripped {
+		t.Errorf("%d simultaneous suspects did not trip the breaker", minBurst+1)
 	}
 }

@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// A Budget bounds how many Pods are moved by our own act, which is: replaced
-// because we say that their nodes are lost. It is a bucket that holds an
-// allowance and fills again in a minute. The zero Budget is full.
+// A Budget limits how many Pods the leader moves, that is, replaces because it has declared their
+// nodes lost. It is a token bucket that holds one allowance and refills in a minute. The zero
+// Budget is full.
 type Budget struct {
-	allowance int       // as it was when the bucket was last full
-	spent     float64   // of it; at least 0
-	at        time.Time // when spent was right
+	allowance int       // capacity, as of when the bucket was last full
+	spent     float64   // tokens used; never negative
+	at        time.Time // when spent was last updated
 }
 
-// leastMoves is what any cluster may move in a minute.
-const leastMoves = 64
+// minMoves is the minimum allowance per minute.
+const minMoves = 64
 
-// Allowance is how many Pods may be moved in a minute, given how many run on
-// each node, lost ones among them: all of the two fullest, so that the loss of
-// any two is never held up.
+// Allowance returns how many Pods may be moved per minute, given the Pod count of each node,
+// including lost ones. It covers the two fullest nodes, so that the loss of any two nodes is never
+// throttled.
 func Allowance(perNode []int) int {
 	sorted := slices.Clone(perNode)
 	slices.SortFunc(sorted, func(a, b int) int { return cmp.Compare(b, a) })
@@ -28,15 +28,15 @@ func Allowance(perNode []int) int {
 	for _, n := range sorted[:min(2, len(sorted))] {
 		sum += n
 	}
-	return max(sum, leastMoves)
+	return max(sum, minMoves)
 }
 
-// Left is how many may be moved now, and Allowance how many in a minute. What
-// the allowance is by now counts once the bucket is full: moving Pods makes
-// others' nodes fuller, which is no reason to move more.
+// Left returns how many Pods may be moved now, given the current allowance per minute. A new
+// allowance takes effect only when the bucket is full: moving Pods fills up other nodes, which must
+// not raise the limit.
 func (b *Budget) Left(now time.Time, allowance int) int {
-	if passed := now.Sub(b.at); passed > 0 {
-		b.spent = max(b.spent-passed.Minutes()*float64(b.allowance), 0)
+	if elapsed := now.Sub(b.at); elapsed > 0 {
+		b.spent = max(b.spent-elapsed.Minutes()*float64(b.allowance), 0)
 		b.at = now
 	}
 	if b.spent == 0 {
@@ -45,8 +45,8 @@ func (b *Budget) Left(now time.Time, allowance int) int {
 	return max(int(float64(b.allowance)-b.spent+1e-6), 0)
 }
 
-// Allowance is how many may be moved in a minute, by what Left was told.
+// Allowance returns the allowance per minute in effect at the last call to Left.
 func (b *Budget) Allowance() int { return b.allowance }
 
-// Spend counts so many as moved, of what Left allowed.
+// Spend records moves, which must not exceed the result of Left.
 func (b *Budget) Spend(moves int) { b.spent += float64(moves) }

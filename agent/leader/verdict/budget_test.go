@@ -14,10 +14,10 @@ func TestAllowance(t *testing.T) {
 		perNode []int
 		want    int
 	}{
-		"an empty cluster":                     {nil, 64},
-		"a small one":                          {[]int{3, 4, 5}, 64},
-		"the two fullest, wherever they stand": {[]int{10, 300, 20, 400, 30}, 700},
-		"one node":                             {[]int{100}, 100},
+		"empty cluster":     {nil, 64},
+		"small cluster":     {[]int{3, 4, 5}, 64},
+		"two fullest nodes": {[]int{10, 300, 20, 400, 30}, 700},
+		"one node":          {[]int{100}, 100},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -28,8 +28,7 @@ func TestAllowance(t *testing.T) {
 	}
 }
 
-// TestTheBudgetIsKept spends as much as it may at any times, and looks at every
-// minute of it.
+// TestBudgetLimitsMoves spends the budget at random times and checks every one-minute window.
 func TestTheBudgetIsKept(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		type spending struct {
@@ -41,7 +40,7 @@ func TestTheBudgetIsKept(t *testing.T) {
 		allowance := rapid.IntRange(64, 1000).Draw(t, "allowance")
 		now := time.Unix(1000, 0)
 		if left := b.Left(now, allowance); left != allowance {
-			t.Fatalf("at first %d are left, want all %d", left, allowance)
+			t.Fatalf("initially %d moves are left, want %d", left, allowance)
 		}
 		for range rapid.IntRange(1, 100).Draw(t, "times") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 20_000).Draw(t, "ms")) * time.Millisecond)
@@ -57,11 +56,11 @@ func TestTheBudgetIsKept(t *testing.T) {
 				}
 			}
 			if sum > 2*allowance {
-				t.Fatalf("%d moved within a minute, want at most what was saved and what comes back: %d", sum, 2*allowance)
+				t.Fatalf("%d moves within a minute, want at most a full bucket plus one refill (%d)", sum, 2*allowance)
 			}
 		}
 		if left := b.Left(now.Add(time.Minute), allowance); left != allowance {
-			t.Fatalf("a quiet minute later %d are left, want all %d", left, allowance)
+			t.Fatalf("after an idle minute %d moves are left, want %d", left, allowance)
 		}
 	})
 }

@@ -21,58 +21,59 @@ func (m *Machine) size() int {
 	return m.live
 }
 
-// fit says whether a node may be expected to answer.
-func (m *Machine) fit(n *node) bool {
-	return n.state == OK && n.since.IsZero() && n.stream != streamClosed && !n.deaf
+// healthy reports whether a node can be expected to answer.
+func (m *Machine) healthy(n *node) bool {
+	return n.state == OK && n.since.IsZero() && n.stream != streamClosed && !n.udpBlocked
 }
 
-// reporters lists those whose reports count now, by name. Who is missed itself may
-// be the one that hears nobody: its word counts only where no other is to be had.
+// reporters returns the sorted names of the observers whose reports currently count. An observer
+// that is itself suspect may be the one that is cut off, so its report counts only if the node has
+// no healthy observer.
 func (m *Machine) reporters(now time.Time, n *node) []string {
-	var names, unfit []string
+	var names, unhealthy []string
 	for by, until := range n.reports {
 		r := m.nodes[by]
 		if !now.Before(until) || r == nil || r.state == Lost {
 			delete(n.reports, by)
 			continue
 		}
-		if m.fit(r) {
+		if m.healthy(r) {
 			names = append(names, by)
-		} else if r.state == OK && !r.deaf {
-			unfit = append(unfit, by)
+		} else if r.state == OK && !r.udpBlocked {
+			unhealthy = append(unhealthy, by)
 		}
 	}
-	if m.fitObservers(n) == 0 {
-		names = append(names, unfit...)
+	if m.healthyObservers(n) == 0 {
+		names = append(names, unhealthy...)
 	}
 	slices.Sort(names)
 	return names
 }
 
-// enough is how many observers must miss a node: two, unless fewer are fit to
-// tell.
-func (m *Machine) enough(n *node) int {
-	return max(1, min(needReports, m.fitObservers(n)))
+// requiredReports returns how many observers must report a node: two, unless fewer are healthy.
+func (m *Machine) requiredReports(n *node) int {
+	return max(1, min(minReports, m.healthyObservers(n)))
 }
 
-// fitObservers counts those who can tell whether a node is there.
-func (m *Machine) fitObservers(n *node) int {
-	fit := 0
+// healthyObservers counts a node's healthy observers.
+func (m *Machine) healthyObservers(n *node) int {
+	count := 0
 	for _, by := range m.observers(n.name) {
-		if r := m.nodes[by]; r != nil && r != n && m.fit(r) {
-			fit++
+		if r := m.nodes[by]; r != nil && r != n && m.healthy(r) {
+			count++
 		}
 	}
-	return fit
+	return count
 }
 
-// helpers picks who is to verify a node with us: fit ones first, others each time.
+// helpers picks the nodes that help to verify n. It prefers healthy ones, and varies the choice
+// between attempts.
 func (m *Machine) helpers(now time.Time, n *node) []string {
 	type candidate struct {
 		name string
 		rank uint64
 	}
-	var all []candidate
+	var candidates []candidate
 	for _, h := range m.nodes {
 		if h.name == m.self || h == n || h.state == Lost {
 			continue
@@ -81,19 +82,19 @@ func (m *Machine) helpers(now time.Time, n *node) []string {
 		_, _ = fmt.Fprintf(hash, "%s %s %d", n.name, h.name, n.attempt)
 		rank := hash.Sum64() >> 2
 		switch {
-		case !m.fit(h):
+		case !m.healthy(h):
 			rank |= 1 << 63
-		case !h.failed.IsZero() && now.Sub(h.failed) < helperRest:
+		case !h.failed.IsZero() && now.Sub(h.failed) < helperBackoff:
 			rank |= 1 << 62
 		}
-		all = append(all, candidate{h.name, rank})
+		candidates = append(candidates, candidate{h.name, rank})
 	}
-	slices.SortFunc(all, func(a, b candidate) int {
+	slices.SortFunc(candidates, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.name, b.name))
 	})
-	want := min(maxHelpers, len(all)) // at most N-2: all but the two of us
+	want := min(maxHelpers, len(candidates)) // at most N-2: all but the leader and n
 	names := make([]string, 0, want)
-	for _, c := range all[:want] {
+	for _, c := range candidates[:want] {
 		names = append(names, c.name)
 	}
 	return names

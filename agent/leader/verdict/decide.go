@@ -8,133 +8,132 @@ import (
 	"time"
 )
 
-// decide looks at every node of which something is to be decided, in the order
-// of their names, and works out when to look again.
+// decide evaluates every active node in name order, and computes the next deadline.
 func (m *Machine) decide(now time.Time) {
 	m.wake = time.Time{}
 	if !m.leading {
 		return
 	}
-	m.connect(now)
+	m.checkConnected(now)
 	busy := false
 	for _, name := range slices.Sorted(maps.Keys(m.active)) {
 		n := m.active[name]
-		if again := m.look(now, n); again.IsZero() {
+		if next := m.evaluate(now, n); next.IsZero() {
 			delete(m.active, name)
 		} else {
-			m.sooner(again)
+			m.wakeBy(next)
 		}
 		busy = busy || n.state == OK && !n.since.IsZero()
 	}
-	if m.breaker.rest(!busy, now) {
-		m.act(SlowOver{})
+	if m.breaker.resetIfIdle(!busy, now) {
+		m.emit(SlowOver{})
 	}
 }
 
-func (m *Machine) sooner(t time.Time) {
+func (m *Machine) wakeBy(t time.Time) {
 	if m.wake.IsZero() || t.Before(m.wake) {
 		m.wake = t
 	}
 }
 
-// connect looks, once, at those that never opened a stream to this leader.
-func (m *Machine) connect(now time.Time) {
+// checkConnected activates, once per term, the nodes that never opened a stream to this leader.
+func (m *Machine) checkConnected(now time.Time) {
 	switch {
 	case m.connectAt.IsZero():
 	case now.Before(m.connectAt):
-		m.sooner(m.connectAt)
+		m.wakeBy(m.connectAt)
 	default:
 		m.connectAt = time.Time{}
 		for _, n := range m.nodes {
 			if n.stream == streamNever && n.state != Lost && n.name != m.self {
-				n.apart = now
-				m.touch(n)
+				n.disconnectedAt = now
+				m.activate(n)
 			}
 		}
 	}
 }
 
-// look decides on one node and returns when to look again; zero: only when
-// there is news of it.
-func (m *Machine) look(now time.Time, n *node) time.Time {
-	again := m.trusted(now, n)
-	if n.name == m.self || m.size() < 2 && n.state != Lost { // who is alone judges nobody, but welcomes who returns
-		return again
+// evaluate decides on one node. It returns when to evaluate the node again, or zero to wait for an
+// event.
+func (m *Machine) evaluate(now time.Time, n *node) time.Time {
+	next := m.updateTrust(now, n)
+	if n.name == m.self || m.size() < 2 && n.state != Lost { // a lone node declares no losses, but accepts returning nodes
+		return next
 	}
-	sooner := func(t time.Time) {
-		if again.IsZero() || t.Before(again) {
-			again = t
+	retryBy := func(t time.Time) {
+		if next.IsZero() || t.Before(next) {
+			next = t
 		}
 	}
-	if !n.unsaid.IsZero() { // the log does not show our verdict yet
-		if at := n.unsaid.Add(insistAfter); now.Before(at) {
-			sooner(at)
+	if !n.uncommittedSince.IsZero() { // the verdict is not committed yet
+		if at := n.uncommittedSince.Add(repeatAfter); now.Before(at) {
+			retryBy(at)
 		} else {
-			m.insist(n)
-			n.unsaid = now
-			sooner(now.Add(insistAfter))
+			m.repeatVerdict(n)
+			n.uncommittedSince = now
+			retryBy(now.Add(repeatAfter))
 		}
 	}
-	// A verification may begin so that its result is there when we may judge.
+	// A verification may start early enough to finish just as verdicts become allowed.
 	early := m.judgeAt.Add(-time.Duration(m.rules.Rounds) * m.rules.Verify)
 	if now.Before(early) {
-		sooner(early)
-		return again
+		retryBy(early)
+		return next
 	}
-	if !m.wanted(now, n) {
+	if !m.needsVerification(now, n) {
 		for _, until := range n.reports {
-			sooner(until)
+			retryBy(until)
 		}
-		return again
+		return next
 	}
-	if n.probe != 0 && now.Before(n.begun.Add(answerIn)) {
-		sooner(n.begun.Add(answerIn))
-		return again
+	if n.probe != 0 && now.Before(n.probeStart.Add(resultTimeout)) {
+		retryBy(n.probeStart.Add(resultTimeout))
+		return next
 	}
 	if now.Before(n.next) {
-		sooner(n.next)
-		return again
+		retryBy(n.next)
+		return next
 	}
 	m.verify(now, n)
-	sooner(n.begun.Add(answerIn))
-	return again
+	retryBy(n.probeStart.Add(resultTimeout))
+	return next
 }
 
-// insist gives again a verdict that did not reach the log.
-func (m *Machine) insist(n *node) {
+// repeatVerdict re-emits a verdict that has not been committed.
+func (m *Machine) repeatVerdict(n *node) {
 	switch n.state {
 	case OK:
-		m.act(Return{Node: n.name})
+		m.emit(Return{Node: n.name})
 	case Gone:
-		m.act(GoneUntil{Node: n.name, Until: n.until})
+		m.emit(GoneUntil{Node: n.name, Until: n.until})
 	case Lost:
-		m.act(Declare{Node: n.name, Evidence: Evidence{Why: "lost, as was said before"}})
+		m.emit(Declare{Node: n.name, Evidence: Evidence{Why: "already declared lost"}})
 	}
 }
 
-// wanted says whether there is reason to verify a node, and tells of a
-// suspicion that begins or ends.
-func (m *Machine) wanted(now time.Time, n *node) bool {
+// needsVerification reports whether a node must be verified. It emits an action when a suspicion
+// begins or ends.
+func (m *Machine) needsVerification(now time.Time, n *node) bool {
 	if n.state == Lost {
-		return !n.since.IsZero() // its stream is open again
+		return !n.since.IsZero() // set once its stream is open again
 	}
 	by := m.reporters(now, n)
-	n.deaf = n.deaf && len(n.reports) > 0
-	missed := !n.deaf && len(by) >= m.enough(n)
+	n.udpBlocked = n.udpBlocked && len(n.reports) > 0
+	missed := !n.udpBlocked && len(by) >= m.requiredReports(n)
 	if !missed {
 		m.clear(now, n)
 	}
-	if !missed && n.apart.IsZero() && n.state != Gone {
-		n.since, n.silent, n.rounds = time.Time{}, time.Time{}, 0
+	if !missed && n.disconnectedAt.IsZero() && n.state != Gone {
+		n.since, n.silentSince, n.rounds = time.Time{}, time.Time{}, 0
 		return false
 	}
 	if n.since.IsZero() {
 		n.since = now
-		m.suspectAnother(now, n)
+		m.recordSuspicion(now, n)
 	}
-	if missed && !n.told && n.state == OK {
-		n.told = true
-		m.act(Suspect{Node: n.name})
+	if missed && !n.suspected && n.state == OK {
+		n.suspected = true
+		m.emit(Suspect{Node: n.name})
 	}
 	return true
 }
@@ -142,11 +141,11 @@ func (m *Machine) wanted(now time.Time, n *node) bool {
 func (m *Machine) verify(now time.Time, n *node) {
 	m.lastID++
 	n.attempt++
-	n.probe, n.begun = m.lastID, now
-	m.act(Verify{ID: n.probe, Node: n.name, Helpers: m.helpers(now, n)})
+	n.probe, n.probeStart = m.lastID, now
+	m.emit(Verify{ID: n.probe, Node: n.name, Helpers: m.helpers(now, n)})
 }
 
-// probed weighs what a verification found.
+// probed handles the result of a verification.
 func (m *Machine) probed(now time.Time, ev Probed) {
 	var n *node
 	for _, c := range m.active {
@@ -155,7 +154,7 @@ func (m *Machine) probed(now time.Time, ev Probed) {
 		}
 	}
 	if n == nil {
-		return // void, or overtaken
+		return // canceled or superseded
 	}
 	n.probe = 0
 	found := map[Outcome]int{ev.Self: 1}
@@ -175,44 +174,44 @@ func (m *Machine) probed(now time.Time, ev Probed) {
 	switch {
 	case found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:
 		n.epoch = max(n.epoch, ev.Epoch)
-		m.unconnected(now, n, ev)
+		m.handleDisconnected(now, n, ev)
 	case found[Alive] > 0:
 		n.epoch = max(n.epoch, ev.Epoch)
 		m.refute(now, n)
 	case ev.Called && n.stream == streamOpen:
-		m.unheard(now, n)
+		m.handleUDPBlocked(now, n)
 	case n.state == Lost:
-		n.next = now.Add(pauseMost) // as it was, as long as its stream is open
+		n.next = now.Add(maxBackoff) // still lost; keep probing while its stream is open
 	case found[AgentGone] > 0:
-		m.gone(now, n, ev.Confirmed)
+		m.handleAgentGone(now, n, ev.Confirmed)
 	default:
-		m.silence(now, n, ev, silent)
+		m.handleSilence(now, n, ev, silent)
 	}
 }
 
-// refute ends a suspicion, and paces the next verifications of a node that
-// keeps being reported and keeps answering.
+// refute ends a suspicion, and backs off the verifications of a node that is reported repeatedly
+// but keeps answering.
 func (m *Machine) refute(now time.Time, n *node) {
-	m.pace(now, n)
+	m.backOff(now, n)
 	m.answered(now, n)
 }
 
-func (m *Machine) pace(now time.Time, n *node) {
+func (m *Machine) backOff(now time.Time, n *node) {
 	if now.Sub(n.refuted) > 10*time.Second {
-		n.pause = 0
+		n.backoff = 0
 	}
-	n.pause = min(max(2*n.pause, againEvery), pauseMost)
-	n.refuted, n.next = now, now.Add(n.pause)
+	n.backoff = min(max(2*n.backoff, retryInterval), maxBackoff)
+	n.refuted, n.next = now, now.Add(n.backoff)
 }
 
-func (m *Machine) gone(now time.Time, n *node, confirmed bool) {
-	n.silent, n.rounds = time.Time{}, 0
-	n.next = now.Add(goneEvery)
+func (m *Machine) handleAgentGone(now time.Time, n *node, confirmed bool) {
+	n.silentSince, n.rounds = time.Time{}, 0
+	n.next = now.Add(goneInterval)
 	if n.state != Gone {
 		n.state, n.until = Gone, now.Add(m.rules.Grace)
-		n.told = false
-		m.act(GoneUntil{Node: n.name, Until: n.until})
-		m.disagree(now, n)
+		n.suspected = false
+		m.emit(GoneUntil{Node: n.name, Until: n.until})
+		m.trackUncommitted(now, n)
 		return
 	}
 	if now.Before(n.until) {
@@ -220,89 +219,91 @@ func (m *Machine) gone(now time.Time, n *node, confirmed bool) {
 		return
 	}
 	if confirmed {
-		m.declare(now, n, fmt.Sprintf("its agent was gone for %v", m.rules.Grace), nil)
+		m.declare(now, n, fmt.Sprintf("the agent was down for %v", m.rules.Grace), nil)
 	}
 }
 
-// silence weighs a verification in which nobody heard anything of a node.
-func (m *Machine) silence(now time.Time, n *node, ev Probed, silent []string) {
-	n.next = now.Add(againEvery)
+// handleSilence handles a verification in which no probe was answered.
+func (m *Machine) handleSilence(now time.Time, n *node, ev Probed, silent []string) {
+	n.next = now.Add(retryInterval)
 	if !ev.Confirmed {
 		return
 	}
 	if m.size() == 2 {
-		m.alone(now, n, ev)
+		m.handleTwoNodes(now, n, ev)
 		return
 	}
-	// Nobody of the helpers answered us: we are the isolated one. And if we
-	// could not even send, one helper's word is not enough.
+	// If no helper answered, this leader is the isolated one. If its own probe could not be sent, a
+	// single helper's result is not enough.
 	if len(silent) == 0 || ev.Self != Silent && len(silent) < 2 {
-		n.silent, n.rounds = time.Time{}, 0
+		n.silentSince, n.rounds = time.Time{}, 0
 		return
 	}
-	if n.silent.IsZero() {
-		n.silent = n.begun
+	if n.silentSince.IsZero() {
+		n.silentSince = n.probeStart
 	}
-	if n.rounds++; n.rounds < m.rounds(n) {
+	if n.rounds++; n.rounds < m.requiredRounds(n) {
 		n.next = now
 		return
 	}
-	m.declare(now, n, "its machine answers neither "+strings.Join(append(slices.Clone(silent), m.self), " nor "), silent)
+	m.declare(now, n, "the host did not answer probes from "+strings.Join(append(slices.Clone(silent), m.self), ", "), silent)
 }
 
-// rounds is how many verifications in a row must meet silence. What enough observers have asked
-// in vain just before, for as long as one takes, counts for one.
-func (m *Machine) rounds(n *node) int {
-	asked := 0
-	for _, by := range m.reporters(n.begun, n) {
-		if at, vain := n.vain[by]; vain && !at.After(n.begun) && n.begun.Sub(at) < m.rules.Verify {
-			asked++
+// requiredRounds returns how many consecutive verifications must get no answer. Unanswered probes
+// by enough observers count as one round if they ended within one verification's duration before
+// this one started.
+func (m *Machine) requiredRounds(n *node) int {
+	unanswered := 0
+	for _, by := range m.reporters(n.probeStart, n) {
+		if at, ok := n.hostSilentAt[by]; ok && !at.After(n.probeStart) && n.probeStart.Sub(at) < m.rules.Verify {
+			unanswered++
 		}
 	}
-	if asked > 0 && asked >= m.enough(n) {
+	if unanswered > 0 && unanswered >= m.requiredReports(n) {
 		return max(1, m.rules.Rounds-1)
 	}
 	return m.rules.Rounds
 }
 
-// alone judges the other one of two nodes, which nobody else can see.
-func (m *Machine) alone(now time.Time, n *node, ev Probed) {
+// handleTwoNodes handles silence in a cluster of two nodes, where there is no helper.
+func (m *Machine) handleTwoNodes(now time.Time, n *node, ev Probed) {
 	if ev.Self != Silent {
-		n.silent, n.rounds = time.Time{}, 0
+		n.silentSince, n.rounds = time.Time{}, 0
 		return
 	}
 	n.rounds++
-	if n.silent.IsZero() {
-		n.silent = n.begun
+	if n.silentSince.IsZero() {
+		n.silentSince = n.probeStart
 	}
 	n.next = now
-	if now.Sub(n.silent) >= m.rules.Alone {
-		m.declare(now, n, fmt.Sprintf("%s did not reach its machine for %v, and there is nobody else to ask", m.self, m.rules.Alone), nil)
+	if now.Sub(n.silentSince) >= m.rules.Alone {
+		m.declare(now, n, fmt.Sprintf("%s could not reach the host for %v, and no other node is available to confirm", m.self, m.rules.Alone), nil)
 	}
 }
 
-// declare gives the verdict, unless the breaker holds it back.
+// declare declares a node lost, unless the verdict is delayed by a new term, flapping or the
+// breaker.
 func (m *Machine) declare(now time.Time, n *node, why string, silent []string) {
-	at := maxTime(m.judgeAt, n.since.Add(n.flaps.later(now)))
+	at := maxTime(m.judgeAt, n.since.Add(n.flaps.declareDelay(now)))
 	if !now.Before(at) {
-		at = m.breaker.allows(now, n, m.rules)
+		at = m.breaker.allowedAt(now, n, m.rules)
 	}
 	if now.Before(at) {
-		n.next = minTime(at, now.Add(slowEvery))
+		n.next = minTime(at, now.Add(slowInterval))
 		return
 	}
 	e := Evidence{
 		Why: why, Since: n.since, Reporters: m.reporters(now, n),
 		StreamClosed: n.stream == streamClosed, Silent: silent, Rounds: n.rounds,
 	}
-	n.state, n.told, m.live = Lost, false, -1
-	n.since, n.silent, n.until, n.reports, n.rounds = time.Time{}, time.Time{}, time.Time{}, nil, 0
-	if n.stream == streamOpen { // it may come back without ever closing it
-		n.since, n.next = now, now.Add(pauseMost)
+	n.state, n.suspected, m.live = Lost, false, -1
+	n.since, n.silentSince, n.until, n.reports, n.rounds = time.Time{}, time.Time{}, time.Time{}, nil, 0
+	if n.stream == streamOpen { // it may recover without ever closing the stream
+		n.since, n.next = now, now.Add(maxBackoff)
 	}
 	m.breaker.lost++
-	m.act(Declare{Node: n.name, Evidence: e})
-	m.disagree(now, n)
+	m.emit(Declare{Node: n.name, Evidence: e})
+	m.trackUncommitted(now, n)
 }
 
 func minTime(a, b time.Time) time.Time {

@@ -2,34 +2,33 @@ package verdict
 
 import "time"
 
-// A node that comes and goes is trusted less, by a leaky bucket: a suspicion
-// that is taken back adds one point, a return from being lost two, and one
-// leaks a minute. What is over flapFree makes two delays grow, each doubling:
-// that after which the node gets new Pods again, and that by which its next
-// loss is declared later. The first two returns in a row cost nothing, and
-// flapMost bounds both delays, and how long all of it is remembered.
+// Flapping is scored with a leaky bucket. A withdrawn suspicion adds one point, a return from being
+// lost adds two, and one point leaks per minute. Each point above flapThreshold doubles two delays:
+// the time until the node gets new Pods again, and the extra time before its next loss is declared.
+// The first two consecutive returns are free. maxFlapPoints bounds both delays and how long the
+// history is kept.
 const (
-	flapFree   = 4
-	flapMost   = 10
-	flapLeak   = time.Minute // a point
-	trustFirst = 15 * time.Second
-	trustMost  = 5 * time.Minute
-	declFirst  = time.Second
-	declMost   = 30 * time.Second
+	flapThreshold    = 4
+	maxFlapPoints    = 10
+	flapLeak         = time.Minute // per point
+	baseTrustDelay   = 15 * time.Second
+	maxTrustDelay    = 5 * time.Minute
+	baseDeclareDelay = time.Second
+	maxDeclareDelay  = 30 * time.Second
 )
 
-// flaps is what is remembered of one node's coming and going.
+// flaps holds the flapping score of one node.
 type flaps struct {
 	points int
 	leaked time.Time // when a point last leaked
-	until  time.Time // it gets nothing new; zero: it may have
+	until  time.Time // no new Pods before this time; zero if trusted
 }
 
-// add counts points and says how many are over what is free.
-func (f *flaps) add(now time.Time, points int) (over int) {
+// add adds points and returns the number of points above flapThreshold.
+func (f *flaps) add(now time.Time, points int) (excess int) {
 	f.leak(now)
-	f.points = min(f.points+points, flapMost)
-	return max(f.points-flapFree, 0)
+	f.points = min(f.points+points, maxFlapPoints)
+	return max(f.points-flapThreshold, 0)
 }
 
 func (f *flaps) leak(now time.Time) {
@@ -37,45 +36,44 @@ func (f *flaps) leak(now time.Time) {
 		f.leaked = now
 		return
 	}
-	gone := int(now.Sub(f.leaked) / flapLeak)
-	if gone <= 0 {
+	expired := int(now.Sub(f.leaked) / flapLeak)
+	if expired <= 0 {
 		return
 	}
-	f.leaked = f.leaked.Add(time.Duration(gone) * flapLeak)
-	if f.points -= gone; f.points <= 0 {
+	f.leaked = f.leaked.Add(time.Duration(expired) * flapLeak)
+	if f.points -= expired; f.points <= 0 {
 		f.points, f.leaked = 0, now
 	}
 }
 
-// later is by how much the node's loss is declared later than another's.
-func (f *flaps) later(now time.Time) time.Duration {
+// declareDelay returns the extra delay before the node may be declared lost.
+func (f *flaps) declareDelay(now time.Time) time.Duration {
 	f.leak(now)
-	return doubled(declFirst, max(f.points-flapFree, 0), declMost)
+	return backoff(baseDeclareDelay, max(f.points-flapThreshold, 0), maxDeclareDelay)
 }
 
-// doubled is first for one, twice that for two and so on, at most most.
-func doubled(first time.Duration, n int, most time.Duration) time.Duration {
+// backoff returns base doubled n-1 times, capped at limit, or 0 if n is not positive.
+func backoff(base time.Duration, n int, limit time.Duration) time.Duration {
 	if n <= 0 {
 		return 0
 	}
-	return min(first<<min(n-1, 20), most)
+	return min(base<<min(n-1, 20), limit)
 }
 
-// flapped counts that a node is back, and keeps new Pods away from one that has
-// come and gone too often: but from no more than half of all, as somebody must
-// have them.
+// flapped records that a node has returned, and keeps new Pods off it if it has flapped too often.
+// At most half of the nodes are distrusted, because the Pods must run somewhere.
 func (m *Machine) flapped(now time.Time, n *node, points int) {
-	over := n.flaps.add(now, points)
-	if over == 0 || m.leaving(n)*2 > m.size() {
+	excess := n.flaps.add(now, points)
+	if excess == 0 || m.countDistrusted(n)*2 > m.size() {
 		return
 	}
-	n.flaps.until = now.Add(doubled(trustFirst, over, trustMost))
-	m.touch(n)
-	m.act(Distrust{Node: n.name, Points: n.flaps.points, Until: n.flaps.until})
+	n.flaps.until = now.Add(backoff(baseTrustDelay, excess, maxTrustDelay))
+	m.activate(n)
+	m.emit(Distrust{Node: n.name, Points: n.flaps.points, Until: n.flaps.until})
 }
 
-// leaving counts the nodes that get nothing new for coming and going, with n.
-func (m *Machine) leaving(n *node) int {
+// countDistrusted returns the number of distrusted nodes, counting n as one.
+func (m *Machine) countDistrusted(n *node) int {
 	count := 1
 	for _, o := range m.active {
 		if o != n && o.state != Lost && !o.flaps.until.IsZero() {
@@ -85,12 +83,13 @@ func (m *Machine) leaving(n *node) int {
 	return count
 }
 
-// trusted ends the delay of a node, and says when it will.
-func (m *Machine) trusted(now time.Time, n *node) time.Time {
+// updateTrust trusts a node again once its delay has passed. It returns the end of the delay, or
+// zero if there is none.
+func (m *Machine) updateTrust(now time.Time, n *node) time.Time {
 	if n.flaps.until.IsZero() || now.Before(n.flaps.until) {
 		return n.flaps.until
 	}
 	n.flaps.until = time.Time{}
-	m.act(Trust{Node: n.name})
+	m.emit(Trust{Node: n.name})
 	return time.Time{}
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-// flap makes n2 die and return, and tells how long its loss took.
+// flap makes n2 fail and recover, and returns how long it took to be declared lost.
 func (s *script) flap() time.Duration {
 	s.report("n2", "n3", "n4")
-	begun := s.now
+	start := s.now
 	for s.m.nodes["n2"].state != Lost {
 		s.wait(250*time.Millisecond).report("n2", "n3", "n4")
 		if s.m.nodes["n2"].probe != 0 {
 			s.answer("n2", Silent, 3, Silent)
 		}
-		if s.now.Sub(begun) > 5*time.Minute {
-			s.t.Fatalf("n2 is not lost after %v", s.now.Sub(begun))
+		if s.now.Sub(start) > 5*time.Minute {
+			s.t.Fatalf("n2 is not lost after %v", s.now.Sub(start))
 		}
 	}
-	took := s.now.Sub(begun)
+	took := s.now.Sub(start)
 	s.members("n1", "n2=lost", "n3", "n4", "n5")
 	s.do(StreamOpen{Node: "n2", Epoch: 1}).answer("n2", Alive, 3, Alive)
 	s.members(five()...)
@@ -33,7 +33,7 @@ func (s *script) flap() time.Duration {
 }
 
 func TestANodeThatComesAndGoesIsTrustedLaterEachTime(t *testing.T) {
-	s := play(t, five()...).wait(2 * time.Second)
+	s := newScript(t, five()...).wait(2 * time.Second)
 	var took, trusted []time.Duration
 	for range 6 {
 		took = append(took, s.flap().Round(time.Second))
@@ -41,21 +41,21 @@ func TestANodeThatComesAndGoesIsTrustedLaterEachTime(t *testing.T) {
 	}
 	want := "[1s 1s 1s 2s 8s 30s] [0s 0s 30s 2m0s 5m0s 5m0s]"
 	if got := fmt.Sprint(took, " ", trusted); strings.ReplaceAll(got, "  ", " ") != want {
-		t.Errorf("lost after, trusted after: %s, want %s", got, want)
+		t.Errorf("got declare and trust delays %s, want %s", got, want)
 	}
 	s.log = nil
 	s.wait(5*time.Minute + time.Second)
 	if !slices.Contains(s.log, "trust n2") {
 		t.Errorf("five minutes later: %v, want n2 trusted", s.log)
 	}
-	s.wait(flapMost * flapLeak)
+	s.wait(maxFlapPoints * flapLeak)
 	if got := s.flap(); got > time.Second {
-		t.Errorf("ten quiet minutes later n2 is lost after %v, want as fast as the first time", got)
+		t.Errorf("after ten idle minutes n2 is lost after %v, want no extra delay", got)
 	}
 }
 
 func TestSomebodyIsTrustedWhateverHappens(t *testing.T) {
-	s := play(t, five()...).wait(2 * time.Second)
+	s := newScript(t, five()...).wait(2 * time.Second)
 	for _, name := range five()[1:] {
 		for range 6 {
 			s.m.flapped(s.now, s.m.nodes[name], 2)
@@ -68,7 +68,7 @@ func TestSomebodyIsTrustedWhateverHappens(t *testing.T) {
 		}
 	}
 	if distrusted != 2 {
-		t.Errorf("%d of 5 nodes get nothing new, want 2: no more than half", distrusted)
+		t.Errorf("%d of 5 nodes are distrusted, want 2 (at most half)", distrusted)
 	}
 }
 
@@ -78,17 +78,17 @@ func TestFlapsAreBoundedAndForgotten(t *testing.T) {
 		now := time.Unix(1000, 0)
 		for range rapid.IntRange(0, 60).Draw(t, "times") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 300).Draw(t, "s")) * time.Second)
-			before := f.later(now)
-			over := f.add(now, rapid.IntRange(1, 2).Draw(t, "points"))
-			switch after := f.later(now); {
+			before := f.declareDelay(now)
+			excess := f.add(now, rapid.IntRange(1, 2).Draw(t, "points"))
+			switch after := f.declareDelay(now); {
 			case after < before:
-				t.Fatalf("one more, and the delay shrinks from %v to %v", before, after)
-			case after > declMost, doubled(trustFirst, over, trustMost) > trustMost:
-				t.Fatalf("%d over: lost %v later, more than %v", over, after, declMost)
+				t.Fatalf("adding points reduced the delay from %v to %v", before, after)
+			case after > maxDeclareDelay, backoff(baseTrustDelay, excess, maxTrustDelay) > maxTrustDelay:
+				t.Fatalf("%d excess points: got delay %v, want at most %v", excess, after, maxDeclareDelay)
 			}
 		}
-		if later := f.later(now.Add(flapMost * flapLeak)); later != 0 || f.points != 0 {
-			t.Fatalf("%v of quiet later: %d points, lost %v later", flapMost*flapLeak, f.points, later)
+		if delay := f.declareDelay(now.Add(maxFlapPoints * flapLeak)); delay != 0 || f.points != 0 {
+			t.Fatalf("after %v idle: got %d points and delay %v, want none", maxFlapPoints*flapLeak, f.points, delay)
 		}
 	})
 }

@@ -5,30 +5,30 @@ import (
 	"time"
 )
 
-// A Machine judges nodes during one leader's term after another. It is not
-// safe for concurrent use.
+// A Machine is the state machine that decides on node health, across successive terms of a leader.
+// It is not safe for concurrent use.
 type Machine struct {
 	self      string
 	rules     Rules
 	nodes     map[string]*node
-	active    map[string]*node // of which something is to be decided
+	active    map[string]*node // nodes with a pending decision
 	observers func(string) []string
 	leading   bool
 	judgeAt   time.Time
-	connectAt time.Time // when nodes without a stream are looked at; zero: they were
+	connectAt time.Time // when to check for nodes without a stream; zero once done
 	wake      time.Time
-	live      int       // nodes that are not lost; -1: to be counted
-	yieldAt   time.Time // leadership is not offered to another before
+	live      int       // cached count of nodes that are not lost; -1 if stale
+	yieldAt   time.Time // earliest time to offer leadership to another node
 	lastID    uint64
 	breaker   breaker
 	out       []Action
 }
 
-// A stream is a node's connection to us.
+// A stream is the state of a node's connection to this leader.
 type stream int
 
 const (
-	streamNever stream = iota // not in this term
+	streamNever stream = iota // never opened in this term
 	streamOpen
 	streamClosed
 )
@@ -38,31 +38,32 @@ type node struct {
 	state State
 	epoch uint64
 
-	stream  stream
-	apart   time.Time            // since when it has no stream, though it had the time; zero: it has one
-	deaf    bool                 // its observers miss it, but it answers calls: its datagrams are lost
-	reports map[string]time.Time // until when each counts
-	vain    map[string]time.Time // when observers said that its machine does not answer them
-	since   time.Time            // of what is to be verified; zero: nothing
-	told    bool                 // Suspect was
-	until   time.Time            // of Gone
-	silent  time.Time            // since when probes of ours met silence only
-	rounds  int
+	stream         stream
+	disconnectedAt time.Time            // since when an expected stream is missing; zero if connected
+	udpBlocked     bool                 // answers RPCs, but its observers get no datagrams from it
+	reports        map[string]time.Time // expiry of each observer's report
+	hostSilentAt   map[string]time.Time // when each observer reported that the host does not answer
+	since          time.Time            // when the need for verification arose; zero if there is none
+	suspected      bool                 // Suspect has been emitted
+	until          time.Time            // end of the grace period in state Gone
+	silentSince    time.Time            // since when all probes have gone unanswered
+	rounds         int
 
-	probe   uint64 // under way, 0 if none
-	begun   time.Time
-	next    time.Time // not before
-	pause   time.Duration
-	refuted time.Time
-	failed  time.Time // as a helper
-	attempt int
-	flaps   flaps
+	probe      uint64 // ID of the verification in progress, or 0
+	probeStart time.Time
+	next       time.Time // earliest start of the next verification
+	backoff    time.Duration
+	refuted    time.Time
+	failed     time.Time // when it last failed to answer as a helper
+	attempt    int
+	flaps      flaps
 
-	logged State     // as the log has it
-	unsaid time.Time // since when the log shows something else than we said
+	logged           State     // committed state
+	uncommittedSince time.Time // since when state has differed from logged
 }
 
-// New makes a machine for the node called self. It judges nobody before Term.
+// New returns a Machine for the node named self. It makes no decisions until it receives a Term
+// event.
 func New(self string, rules Rules) *Machine {
 	return &Machine{
 		self: self, rules: rules, nodes: map[string]*node{}, active: map[string]*node{},
@@ -70,15 +71,15 @@ func New(self string, rules Rules) *Machine {
 	}
 }
 
-// Deadline is when Step wants to be called with a Tick if nothing else happens
-// before; zero: not at all.
+// Deadline returns when Step must be called with a Tick unless another event comes first, or zero
+// if no Tick is needed.
 func (m *Machine) Deadline() time.Time { return m.wake }
 
-// Step takes in an event and returns what to do, in order. Time never goes
-// back from one call to the next.
+// Step handles an event and returns the actions to perform, in order. now must never decrease
+// between calls.
 func (m *Machine) Step(now time.Time, ev Event) []Action {
 	m.out, m.live = nil, -1
-	m.forgive(now)
+	m.compensateStall(now)
 	switch ev := ev.(type) {
 	case Term:
 		m.term(now)
@@ -98,13 +99,13 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 	return m.out
 }
 
-func (m *Machine) act(a Action) { m.out = append(m.out, a) }
+func (m *Machine) emit(a Action) { m.out = append(m.out, a) }
 
-func (m *Machine) touch(n *node) { m.active[n.name] = n }
+func (m *Machine) activate(n *node) { m.active[n.name] = n }
 
-// forgive moves all that is waited for by the time that this process slept:
-// nobody could reach us meanwhile, and our own probes prove nothing.
-func (m *Machine) forgive(now time.Time) {
+// compensateStall postpones all deadlines by the time that this process was stalled. No node could
+// reach the leader in that time, and its own probes prove nothing.
+func (m *Machine) compensateStall(now time.Time) {
 	if m.wake.IsZero() || now.Sub(m.wake) <= m.rules.Late {
 		return
 	}
@@ -121,10 +122,10 @@ func (m *Machine) forgive(now time.Time) {
 		for by, until := range n.reports {
 			n.reports[by] = until.Add(late)
 		}
-		for _, t := range []*time.Time{&n.since, &n.until, &n.silent, &n.unsaid, &n.apart} {
+		for _, t := range []*time.Time{&n.since, &n.until, &n.silentSince, &n.uncommittedSince, &n.disconnectedAt} {
 			shift(t)
 		}
-		n.probe = 0 // what it brings is void: begin again
+		n.probe = 0 // discard the result and start over
 		n.next = time.Time{}
 	}
 	m.wake = now
@@ -134,15 +135,15 @@ func (m *Machine) term(now time.Time) {
 	m.leading, m.judgeAt = true, now.Add(m.rules.Settle)
 	m.connectAt = m.judgeAt.Add(m.rules.Connect)
 	m.yieldAt = m.connectAt.Add(yieldAfter)
-	if m.breaker.on {
-		m.act(SlowOver{})
+	if m.breaker.tripped {
+		m.emit(SlowOver{})
 	}
 	m.breaker = breaker{}
 	clear(m.active)
 	for name, n := range m.nodes {
 		m.nodes[name] = &node{name: name, state: n.logged, logged: n.logged, until: n.until}
 		if n.logged == Gone {
-			m.touch(m.nodes[name])
+			m.activate(m.nodes[name])
 		}
 	}
 }
@@ -151,43 +152,43 @@ func (m *Machine) members(now time.Time, ev Members) {
 	if m.observers = ev.Observers; m.observers == nil {
 		m.observers = func(string) []string { return nil }
 	}
-	here := make(map[string]bool, len(ev.Nodes))
-	for _, in := range ev.Nodes {
-		here[in.Name] = true
-		n := m.nodes[in.Name]
+	present := make(map[string]bool, len(ev.Nodes))
+	for _, member := range ev.Nodes {
+		present[member.Name] = true
+		n := m.nodes[member.Name]
 		if n == nil {
-			n = &node{name: in.Name, state: in.State, logged: in.State, until: in.Until}
-			if in.State == Gone && in.Until.IsZero() {
+			n = &node{name: member.Name, state: member.State, logged: member.State, until: member.Until}
+			if member.State == Gone && member.Until.IsZero() {
 				n.until = now.Add(m.rules.Grace)
 			}
 			if now.After(m.judgeAt) {
-				n.stream = streamOpen // a newcomer: it has not had the time
+				n.stream = streamOpen // a new node has not had time to connect
 			}
-			m.nodes[in.Name] = n
+			m.nodes[member.Name] = n
 			if n.state == Gone {
-				m.touch(n)
+				m.activate(n)
 			}
 		}
-		m.adopt(n, in)
+		m.adopt(n, member)
 	}
 	m.live = -1
 	for name := range m.nodes {
-		if !here[name] {
+		if !present[name] {
 			delete(m.nodes, name)
 			delete(m.active, name)
 		}
 	}
 }
 
-// adopt takes over what the log says, unless it does not say yet what we said.
-func (m *Machine) adopt(n *node, in Node) {
-	if in.State != n.logged && n.unsaid.IsZero() && in.State != n.state {
-		fresh := node{name: n.name, state: in.State, until: in.Until, stream: n.stream, apart: n.apart, deaf: n.deaf, epoch: n.epoch, attempt: n.attempt, flaps: n.flaps}
+// adopt takes over a node's committed state, unless a verdict of this leader is still uncommitted.
+func (m *Machine) adopt(n *node, member Node) {
+	if member.State != n.logged && n.uncommittedSince.IsZero() && member.State != n.state {
+		fresh := node{name: n.name, state: member.State, until: member.Until, stream: n.stream, disconnectedAt: n.disconnectedAt, udpBlocked: n.udpBlocked, epoch: n.epoch, attempt: n.attempt, flaps: n.flaps}
 		*n = fresh
-		m.touch(n)
+		m.activate(n)
 	}
-	if n.logged = in.State; n.logged == n.state {
-		n.unsaid = time.Time{}
+	if n.logged = member.State; n.logged == n.state {
+		n.uncommittedSince = time.Time{}
 	}
 }
 
@@ -199,24 +200,24 @@ func (m *Machine) report(now time.Time, ev Report) {
 	}
 	if ev.Cleared {
 		delete(n.reports, ev.Reporter)
-		delete(n.vain, ev.Reporter)
-		m.touch(n)
+		delete(n.hostSilentAt, ev.Reporter)
+		m.activate(n)
 		return
 	}
 	if !slices.Contains(m.observers(ev.Node), ev.Reporter) {
 		return
 	}
 	if n.reports == nil {
-		n.reports, n.vain = map[string]time.Time{}, map[string]time.Time{}
+		n.reports, n.hostSilentAt = map[string]time.Time{}, map[string]time.Time{}
 	}
-	if _, again := n.reports[ev.Reporter]; !again {
-		n.next = time.Time{} // news: no pause
+	if _, exists := n.reports[ev.Reporter]; !exists {
+		n.next = time.Time{} // a new reporter cancels the backoff
 	}
 	n.reports[ev.Reporter] = now.Add(m.rules.Forget)
-	if delete(n.vain, ev.Reporter); ev.MachineSilent {
-		n.vain[ev.Reporter] = now
+	if delete(n.hostSilentAt, ev.Reporter); ev.MachineSilent {
+		n.hostSilentAt[ev.Reporter] = now
 	}
-	m.touch(n)
+	m.activate(n)
 }
 
 func (m *Machine) closed(now time.Time, ev StreamClosed) {
@@ -224,61 +225,60 @@ func (m *Machine) closed(now time.Time, ev StreamClosed) {
 	if n == nil || n.name == m.self {
 		return
 	}
-	n.stream, n.next, n.deaf = streamClosed, time.Time{}, false
-	if n.apart.IsZero() {
-		n.apart = now
+	n.stream, n.next, n.udpBlocked = streamClosed, time.Time{}, false
+	if n.disconnectedAt.IsZero() {
+		n.disconnectedAt = now
 	}
 	if n.state == Lost {
 		n.since = time.Time{}
 	}
-	m.touch(n)
+	m.activate(n)
 }
 
-// opened takes in a certified sign of life.
+// opened handles a new stream, which is an authenticated sign of life.
 func (m *Machine) opened(now time.Time, ev StreamOpen) {
 	n := m.nodes[ev.Node]
 	if n == nil || n.name == m.self {
 		return
 	}
-	n.stream, n.apart = streamOpen, time.Time{}
+	n.stream, n.disconnectedAt = streamOpen, time.Time{}
 	n.epoch = max(n.epoch, ev.Epoch)
-	m.touch(n)
-	if n.state == Lost { // its beats too, before it gets work again
+	m.activate(n)
+	if n.state == Lost { // verify its datagrams too before it gets work again
 		n.since, n.next = now, time.Time{}
 		return
 	}
 	m.answered(now, n)
 }
 
-// answered notes that a node's agent lives and is connected, and ends every
-// suspicion.
+// answered records that a node's agent is alive and connected, and ends any suspicion.
 func (m *Machine) answered(now time.Time, n *node) {
 	m.clear(now, n)
 	if n.state != OK {
 		lost := n.state == Lost
 		n.state, m.live = OK, -1
-		m.act(Return{Node: n.name})
-		m.disagree(now, n)
+		m.emit(Return{Node: n.name})
+		m.trackUncommitted(now, n)
 		if lost {
 			m.flapped(now, n, 2)
 		}
 	}
-	n.reports, n.told, n.since, n.silent, n.until = nil, false, time.Time{}, time.Time{}, time.Time{}
+	n.reports, n.suspected, n.since, n.silentSince, n.until = nil, false, time.Time{}, time.Time{}, time.Time{}
 	n.probe, n.rounds = 0, 0
 }
 
-// clear takes a suspicion back.
+// clear withdraws a suspicion.
 func (m *Machine) clear(now time.Time, n *node) {
-	if n.told {
-		n.told = false
-		m.act(Clear{Node: n.name})
+	if n.suspected {
+		n.suspected = false
+		m.emit(Clear{Node: n.name})
 		m.flapped(now, n, 1)
 	}
 }
 
-func (m *Machine) disagree(now time.Time, n *node) {
-	n.unsaid = time.Time{}
+func (m *Machine) trackUncommitted(now time.Time, n *node) {
+	n.uncommittedSince = time.Time{}
 	if n.logged != n.state {
-		n.unsaid = now
+		n.uncommittedSince = now
 	}
 }

@@ -9,22 +9,22 @@ import (
 	"time"
 )
 
-// A world is a discrete-event simulation of nodes that beat, observers that
-// miss beats, a leader with a Machine, and helpers that probe. It is coarse:
-// what it must get right is who can hear whom, when.
+// A world is a discrete-event simulation of nodes that send heartbeats, their observers, a leader
+// with a Machine, and helpers that probe. It is coarse, and models accurately only which nodes can
+// reach each other at what time.
 type world struct {
-	rng     *rand.Rand
-	loss    float64
-	now     time.Time
-	queue   events
-	seq     int
-	steps   int
-	names   []string
-	nodes   map[string]*simNode
-	by      func(string) []string
-	machine *Machine
-	leader  string
-	ticking time.Time
+	rng      *rand.Rand
+	loss     float64
+	now      time.Time
+	queue    events
+	seq      int
+	steps    int
+	names    []string
+	nodes    map[string]*simNode
+	observer func(string) []string
+	machine  *Machine
+	leader   string
+	ticking  time.Time
 
 	lost              map[string]time.Time
 	gone              map[string]time.Time
@@ -33,21 +33,21 @@ type world struct {
 }
 
 type simNode struct {
-	name      string
-	machineUp bool
-	agentUp   bool
-	died      time.Time
-	stalled   time.Time            // until then its agent does nothing
-	frozen    time.Time            // until then its kernel does neither
-	heard     map[string]time.Time // of those it observes
-	said      map[string]time.Time // suspicions, when last told
-	asked     map[string]simAsk    // those whose beats are overdue
-	tick      time.Time            // when it wanted to look
-	observed  []string
+	name     string
+	hostUp   bool
+	agentUp  bool
+	died     time.Time
+	stalled  time.Time            // the agent is stalled until this time
+	frozen   time.Time            // the kernel is frozen until this time
+	heard    map[string]time.Time // last heartbeat from each observed node
+	reported map[string]time.Time // when each suspicion was last reported
+	probes   map[string]simProbe  // probes of nodes with overdue heartbeats
+	tick     time.Time            // scheduled time of the next check
+	observed []string
 }
 
-// A simAsk is a direct question of an observer.
-type simAsk struct {
+// A simProbe is a direct probe by an observer.
+type simProbe struct {
 	at, until time.Time
 	outcome   Outcome
 }
@@ -73,10 +73,10 @@ func (e *events) Pop() any {
 }
 
 const (
-	simBeat    = 150 * time.Millisecond
-	simAsked   = 180 * time.Millisecond
-	simSuspect = 480 * time.Millisecond
-	simLook    = 30 * time.Millisecond
+	simHeartbeat  = 150 * time.Millisecond
+	simProbeAfter = 180 * time.Millisecond
+	simSuspect    = 480 * time.Millisecond
+	simCheck      = 30 * time.Millisecond
 )
 
 func newWorld(seed uint64, size int, loss float64) *world {
@@ -88,21 +88,21 @@ func newWorld(seed uint64, size int, loss float64) *world {
 		name := fmt.Sprintf("n%02d", i+1)
 		w.names = append(w.names, name)
 		w.nodes[name] = &simNode{
-			name: name, machineUp: true, agentUp: true,
-			heard: map[string]time.Time{}, said: map[string]time.Time{}, asked: map[string]simAsk{},
+			name: name, hostUp: true, agentUp: true,
+			heard: map[string]time.Time{}, reported: map[string]time.Time{}, probes: map[string]simProbe{},
 		}
 	}
-	w.by = successors(w.names)
-	for _, of := range w.names {
-		for _, by := range w.by(of) {
-			w.nodes[by].observed = append(w.nodes[by].observed, of)
-			w.nodes[by].heard[of] = w.now
+	w.observer = successors(w.names)
+	for _, target := range w.names {
+		for _, observer := range w.observer(target) {
+			w.nodes[observer].observed = append(w.nodes[observer].observed, target)
+			w.nodes[observer].heard[target] = w.now
 		}
 	}
 	for _, name := range w.names {
-		offset := time.Duration(w.rng.Int64N(int64(simBeat)))
-		w.at(offset, func() { w.beat(name) })
-		w.at(offset, func() { w.look(name) })
+		offset := time.Duration(w.rng.Int64N(int64(simHeartbeat)))
+		w.at(offset, func() { w.heartbeat(name) })
+		w.at(offset, func() { w.checkPeers(name) })
 	}
 	w.lead(w.names[0])
 	return w
@@ -124,73 +124,73 @@ func (w *world) run(d time.Duration) {
 	w.now = end
 }
 
-// returns says whether a datagram and the answer to it both arrive.
-func (w *world) returns() bool {
+// roundTrip reports whether a datagram and its reply both arrive.
+func (w *world) roundTrip() bool {
 	return w.rng.Float64() >= 1-(1-w.loss)*(1-w.loss)
 }
 
-func (w *world) passes() bool { return w.rng.Float64() >= w.loss }
+func (w *world) delivered() bool { return w.rng.Float64() >= w.loss }
 
-// awake says whether a node's agent can act now.
+// awake reports whether a node's agent can act now.
 func (w *world) awake(n *simNode) bool {
-	return n.machineUp && n.agentUp && !w.now.Before(n.stalled)
+	return n.hostUp && n.agentUp && !w.now.Before(n.stalled)
 }
 
-func (w *world) beat(name string) {
+func (w *world) heartbeat(name string) {
 	n := w.nodes[name]
 	if w.awake(n) {
-		for _, by := range w.by(name) {
-			if o := w.nodes[by]; o.machineUp && w.passes() {
-				o.heard[name] = w.now // a socket hears for a sleeper, too
+		for _, observer := range w.observer(name) {
+			if o := w.nodes[observer]; o.hostUp && w.delivered() {
+				o.heard[name] = w.now // the socket receives even while the agent is stalled
 			}
 		}
 	}
-	w.at(simBeat, func() { w.beat(name) })
+	w.at(simHeartbeat, func() { w.heartbeat(name) })
 }
 
-func (w *world) look(name string) {
+func (w *world) checkPeers(name string) {
 	n := w.nodes[name]
 	if !w.awake(n) {
-		w.at(max(n.stalled.Sub(w.now), simLook), func() { w.look(name) })
+		w.at(max(n.stalled.Sub(w.now), simCheck), func() { w.checkPeers(name) })
 		return
 	}
 	late := time.Duration(0)
 	if !n.tick.IsZero() {
 		late = w.now.Sub(n.tick)
 	}
-	for _, of := range n.observed {
-		if late > simBeat/2 {
-			n.heard[of] = n.heard[of].Add(late)
+	for _, target := range n.observed {
+		if late > simHeartbeat/2 {
+			n.heard[target] = n.heard[target].Add(late)
 		}
-		silent := w.now.Sub(n.heard[of])
-		if silent >= simAsked && w.now.Sub(n.asked[of].at) >= time.Second {
-			outcome, until := w.probe(w.nodes[of], w.now)
-			n.asked[of] = simAsk{w.now, until, outcome}
+		silent := w.now.Sub(n.heard[target])
+		if silent >= simProbeAfter && w.now.Sub(n.probes[target].at) >= time.Second {
+			outcome, until := w.probe(w.nodes[target], w.now)
+			n.probes[target] = simProbe{w.now, until, outcome}
 		}
-		ask := n.asked[of]
-		said, told := n.said[of]
+		ask := n.probes[target]
+		reportedAt, ok := n.reported[target]
 		switch {
-		case silent >= simSuspect && (!told || w.now.Sub(said) >= time.Second):
-			n.said[of] = w.now
-			w.tell(Report{Reporter: name, Node: of, Epoch: 1, MachineSilent: ask.outcome == Silent && !ask.until.After(w.now)})
-		case silent < simSuspect && told:
-			delete(n.said, of)
-			w.tell(Report{Reporter: name, Node: of, Epoch: 1, Cleared: true})
+		case silent >= simSuspect && (!ok || w.now.Sub(reportedAt) >= time.Second):
+			n.reported[target] = w.now
+			w.send(Report{Reporter: name, Node: target, Epoch: 1, MachineSilent: ask.outcome == Silent && !ask.until.After(w.now)})
+		case silent < simSuspect && ok:
+			delete(n.reported, target)
+			w.send(Report{Reporter: name, Node: target, Epoch: 1, Cleared: true})
 		}
 	}
-	n.tick = w.now.Add(simLook)
-	w.at(simLook, func() { w.look(name) })
+	n.tick = w.now.Add(simCheck)
+	w.at(simCheck, func() { w.checkPeers(name) })
 }
 
-// tell brings an event to the leader, over a stream.
-func (w *world) tell(ev Event) {
+// send delivers an event to the leader over a stream.
+func (w *world) send(ev Event) {
 	w.at(time.Millisecond, func() { w.step(ev) })
 }
 
-// step runs the leader's machine, now or when the leader wakes.
+// step runs the leader's Machine, now or when the leader's stall ends.
 func (w *world) step(ev Event) {
 	l := w.nodes[w.leader]
-	if !l.machineUp {
+	if !l.hostUp {
 		return
 	}
 	if w.now.Before(l.stalled) {
@@ -242,7 +242,7 @@ func (w *world) members() {
 		}
 		nodes = append(nodes, n)
 	}
-	w.step(Members{Nodes: nodes, Observers: w.by})
+	w.step(Members{Nodes: nodes, Observers: w.observer})
 }
 
 // lead makes a node the leader; all others connect to it within half a second.
@@ -255,7 +255,7 @@ func (w *world) lead(name string) {
 	for _, other := range w.names {
 		w.at(time.Duration(w.rng.Int64N(int64(500*time.Millisecond))), func() {
 			n := w.nodes[other]
-			if w.term != term || other == name || !n.machineUp || !n.agentUp {
+			if w.term != term || other == name || !n.hostUp || !n.agentUp {
 				return
 			}
 			if wait := n.stalled.Sub(w.now); wait > 0 {
@@ -266,27 +266,27 @@ func (w *world) lead(name string) {
 		})
 	}
 	for _, n := range w.nodes {
-		clear(n.said) // told again to the new leader
+		clear(n.reported) // report again to the new leader
 	}
 }
 
-// verify probes from everywhere and answers.
+// verify runs the probes of the leader and its helpers, and delivers the result.
 func (w *world) verify(v Verify) {
 	p := Probed{ID: v.ID, Helpers: map[string]Outcome{}}
-	begun := w.now
+	started := w.now
 	var done time.Time
 	outcome := func(prober string) (Outcome, time.Time) {
 		from := w.nodes[prober]
-		if !from.machineUp || !from.agentUp {
-			return Unknown, begun.Add(400 * time.Millisecond)
+		if !from.hostUp || !from.agentUp {
+			return Unknown, started.Add(400 * time.Millisecond)
 		}
-		start := begun
+		start := started
 		if from.stalled.After(start) {
 			start = from.stalled
 		}
 		o, at := w.probe(w.nodes[v.Node], start)
-		if prober != w.leader && at.Sub(begun) > 400*time.Millisecond {
-			return Unknown, begun.Add(400 * time.Millisecond)
+		if prober != w.leader && at.Sub(started) > 400*time.Millisecond {
+			return Unknown, started.Add(400 * time.Millisecond)
 		}
 		return o, at
 	}
@@ -298,10 +298,10 @@ func (w *world) verify(v Verify) {
 		done = later(done, at)
 		p.Confirmed = p.Confirmed || p.Helpers[h] != Unknown
 	}
-	// A quorum answers if more than half of the voters do; take the nodes for it.
+	// A quorum needs more than half of the voters. Treat every node as a voter.
 	up := 0
 	for _, n := range w.nodes {
-		if n.machineUp && n.agentUp {
+		if n.hostUp && n.agentUp {
 			up++
 		}
 	}
@@ -319,21 +319,21 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// probe is five pings in a quarter of a second, and datagrams to a closed port and connections,
-// which the kernel refuses. What comes waits for a sleeper until it wakes.
+// probe simulates five pings in a quarter of a second, along with datagrams and connections to a
+// closed port, which the kernel refuses. A stalled agent answers when it resumes.
 func (w *world) probe(to *simNode, start time.Time) (Outcome, time.Time) {
 	const every = 50 * time.Millisecond
 	end := start.Add(5 * every)
-	if !to.machineUp {
+	if !to.hostUp {
 		return Silent, end
 	}
-	there := false
+	kernelAnswered := false
 	for i := range 5 {
 		sent := later(start.Add(time.Duration(i)*every), to.frozen)
 		if !sent.Before(end) {
 			continue
 		}
-		if w.returns() {
+		if w.roundTrip() {
 			if !to.agentUp {
 				return AgentGone, sent.Add(time.Millisecond)
 			}
@@ -341,9 +341,9 @@ func (w *world) probe(to *simNode, start time.Time) (Outcome, time.Time) {
 				return Alive, at
 			}
 		}
-		there = there || w.returns() || i%2 == 1 && w.returns()
+		kernelAnswered = kernelAnswered || w.roundTrip() || i%2 == 1 && w.roundTrip()
 	}
-	if there {
+	if kernelAnswered {
 		return AgentGone, end
 	}
 	return Silent, end
@@ -351,7 +351,7 @@ func (w *world) probe(to *simNode, start time.Time) (Outcome, time.Time) {
 
 func (w *world) powerOff(name string) {
 	n := w.nodes[name]
-	n.machineUp, n.agentUp, n.died = false, false, w.now
+	n.hostUp, n.agentUp, n.died = false, false, w.now
 }
 
 func TestNobodyIsLostToLossAndStalls(t *testing.T) {
@@ -362,22 +362,22 @@ func TestNobodyIsLostToLossAndStalls(t *testing.T) {
 		w := newWorld(seed, size, 0.05)
 		for range 300 {
 			victim := w.nodes[w.names[w.rng.IntN(size)]]
-			if w.rng.IntN(2) == 0 { // the whole machine stands still for up to half a second
+			if w.rng.IntN(2) == 0 { // the whole host freezes for up to half a second
 				victim.frozen = w.now.Add(time.Duration(w.rng.IntN(500)) * time.Millisecond)
 				victim.stalled = later(victim.stalled, victim.frozen)
-			} else { // its agent gets no CPU for up to 3 s, its kernel answers
+			} else { // the agent gets no CPU for up to 3 s, but the kernel answers
 				victim.stalled = later(victim.stalled, w.now.Add(time.Duration(w.rng.IntN(3000))*time.Millisecond))
 			}
 			w.run(time.Second)
 		}
 		w.run(10 * time.Second)
 		if len(w.lost) > 0 || len(w.gone) > 0 || w.declared > 0 {
-			t.Errorf("seed %d, %d nodes: lost %v, gone %v, though nobody died", seed, size, w.lost, w.gone)
+			t.Errorf("seed %d, %d nodes: lost %v, gone %v, although no node failed", seed, size, w.lost, w.gone)
 		}
 		steps += w.steps
 		gone += w.wasGone
 	}
-	t.Logf("%d steps, %d times an agent was held gone for a while", steps, gone)
+	t.Logf("%d steps, %d agents temporarily considered gone", steps, gone)
 }
 
 func TestEveryDeathIsFoundInTime(t *testing.T) {
@@ -418,15 +418,15 @@ func TestTheDeathOfTheLeaderWithAnotherIsFound(t *testing.T) {
 			second = w.names[2]
 		}
 		w.lead(second)
-		begun := w.now
+		started := w.now
 		w.run(20 * time.Second)
 		for _, dead := range []string{victim, first} {
 			at, ok := w.lost[dead]
-			if !ok || at.Sub(begun) > 4*time.Second {
-				t.Errorf("seed %d: %s lost %v into the term, want within 4 s", seed, dead, at.Sub(begun))
+			if !ok || at.Sub(started) > 4*time.Second {
+				t.Errorf("seed %d: %s lost %v into the term, want within 4 s", seed, dead, at.Sub(started))
 			}
-			if ok && at.Sub(begun) < time.Second {
-				t.Errorf("seed %d: %s judged %v into the term, want no verdict before 1 s", seed, dead, at.Sub(begun))
+			if ok && at.Sub(started) < time.Second {
+				t.Errorf("seed %d: %s judged %v into the term, want no verdict before 1 s", seed, dead, at.Sub(started))
 			}
 		}
 		if len(w.lost) != 2 {
@@ -443,23 +443,23 @@ func TestACrashedAgentIsNotALostMachine(t *testing.T) {
 		victim := w.names[1+w.rng.IntN(4)]
 		n := w.nodes[victim]
 		n.agentUp = false
-		w.tell(StreamClosed{victim})
+		w.send(StreamClosed{victim})
 		w.run(time.Duration(1+w.rng.IntN(27)) * time.Second)
 		if _, ok := w.gone[victim]; !ok || len(w.lost) > 0 {
-			t.Fatalf("seed %d: gone %v, lost %v, want %s gone alone", seed, w.gone, w.lost, victim)
+			t.Fatalf("seed %d: gone %v, lost %v, want only %s gone", seed, w.gone, w.lost, victim)
 		}
 		n.agentUp = true
-		w.tell(StreamOpen{Node: victim, Epoch: 2})
+		w.send(StreamOpen{Node: victim, Epoch: 2})
 		w.run(60 * time.Second)
 		if len(w.gone) > 0 || len(w.lost) > 0 {
 			t.Errorf("seed %d: gone %v, lost %v, want it back", seed, w.gone, w.lost)
 		}
 
 		n.agentUp = false
-		w.tell(StreamClosed{victim})
+		w.send(StreamClosed{victim})
 		w.run(29 * time.Second)
 		if len(w.lost) > 0 {
-			t.Errorf("seed %d: lost before its 30 s were over", seed)
+			t.Errorf("seed %d: lost before the 30 s grace period ended", seed)
 		}
 		w.run(10 * time.Second)
 		if !slices.Contains(keys(w.lost), victim) {

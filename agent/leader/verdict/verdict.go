@@ -1,28 +1,27 @@
-// Package verdict owns the rules by which the leader judges nodes: who is to be
-// verified, who is suspect, whose agent alone is gone, who is lost. It is a
-// pure machine: it knows the time and the events it is given and nothing else,
-// so it can be run by the million. Asking the helpers, confirming the quorum
-// and writing verdicts to the log is left to the leader.
+// Package verdict implements the leader's failure detector: it decides which nodes to verify, which
+// are suspect, which have lost only their agent, and which are lost. It is a pure state machine
+// that depends only on the times and events passed to it, so it can be simulated cheaply. The
+// caller runs the probes, confirms the quorum and commits the verdicts.
 package verdict
 
 import "time"
 
-// Rules are the machine's times and limits.
+// Rules holds the state machine's timeouts and limits.
 type Rules struct {
-	Settle  time.Duration // after the barrier a new leader judges nobody
-	Connect time.Duration // after that a node without a stream is verified
-	Verify  time.Duration // how long a verification takes at the most
-	Rounds  int           // verifications in a row that must meet silence: two bear a stall of half a second
-	Forget  time.Duration // a report counts so long without being repeated
-	Grace   time.Duration // for a gone agent to come back, and for one without a stream to connect
-	Apart   time.Duration // after so long without a stream a node is not ready, whoever reaches its agent
-	Alone   time.Duration // silence before one of two nodes judges the other
-	Burst   time.Duration // the window of the circuit breaker, and what it adds
-	Batch   time.Duration // between batches while the breaker is on
-	Late    time.Duration // a step this much later than asked for: we slept
+	Settle  time.Duration // time after the barrier in which a new leader declares no losses
+	Connect time.Duration // further time until a node without a stream is verified
+	Verify  time.Duration // maximum duration of a verification
+	Rounds  int           // consecutive unanswered verifications required; two tolerate a 500 ms stall
+	Forget  time.Duration // lifetime of a report that is not repeated
+	Grace   time.Duration // time for an agent to restart or reconnect
+	Apart   time.Duration // time without a stream until a node is not ready, even if others reach it
+	Alone   time.Duration // silence required for a verdict in a two-node cluster
+	Burst   time.Duration // the circuit breaker's window, and the delay that it adds
+	Batch   time.Duration // interval between batches while the breaker is tripped
+	Late    time.Duration // a Step later than this past the deadline means that the process stalled
 }
 
-// Defaults are the rules that were measured and simulated.
+// Defaults returns the rules that were validated by measurement and simulation.
 func Defaults() Rules {
 	return Rules{
 		Settle: time.Second, Connect: 2 * time.Second, Verify: 250 * time.Millisecond, Rounds: 2,
@@ -32,96 +31,95 @@ func Defaults() Rules {
 }
 
 const (
-	maxHelpers  = 3
-	needReports = 2
-	answerIn    = 2 * time.Second // a verification that brought no result by then is begun again
-	goneEvery   = 2 * time.Second // a gone agent's machine is verified so often
-	slowEvery   = time.Second     // and a suspect while the breaker is on
-	againEvery  = 500 * time.Millisecond
-	pauseMost   = 2 * time.Second // between verifications of a node that keeps answering
-	helperRest  = 5 * time.Second // for one that did not answer when asked
-	insistAfter = 2 * time.Second // a verdict that the log does not show is given again
-	// The breaker trips at more than so many suspects, or this share of all.
-	burstLeast   = 3
+	maxHelpers    = 3
+	minReports    = 2
+	resultTimeout = 2 * time.Second // restart a verification that has no result by then
+	goneInterval  = 2 * time.Second // between verifications of a host whose agent is down
+	slowInterval  = time.Second     // between verifications of a suspect while the breaker is tripped
+	retryInterval = 500 * time.Millisecond
+	maxBackoff    = 2 * time.Second // between verifications of a node that keeps answering
+	helperBackoff = 5 * time.Second // how long to avoid a helper that did not answer
+	repeatAfter   = 2 * time.Second // repeat a verdict that is not committed by then
+	// The breaker trips when the suspects exceed both this count and this percentage of the nodes.
+	minBurst     = 3
 	burstPercent = 15
 )
 
-// A State is what is held of a node.
+// A State is the leader's verdict on a node.
 type State int
 
-// The states. Suspicion is none of them: it is reversible and not in the log.
+// Node states. Suspicion is not a state, because it is reversible and is not stored.
 const (
 	OK   State = iota
-	Gone       // its machine lives, but its agent does not run, or has no stream to us
+	Gone       // the host is up, but the agent is not running or not connected
 	Lost
 )
 
-// An Outcome is what a probe found. The numbers are those of gossip.Outcome
-// and of the wire.
+// An Outcome is the result of a probe. The values match gossip.Outcome and the wire format.
 type Outcome int
 
-// The outcomes.
+// Probe outcomes.
 const (
-	Unknown   Outcome = iota // not carried out, or the helper did not answer
+	Unknown   Outcome = iota // not sent, or the helper did not answer
 	Alive                    // the node's agent answered
-	AgentGone                // its kernel did
-	Silent                   // nothing did
+	AgentGone                // only the kernel answered
+	Silent                   // no answer
 )
 
-// A Node is a node as the log has it.
+// A Node is a node's committed state.
 type Node struct {
 	Name  string
 	State State
-	Until time.Time // of Gone
+	Until time.Time // end of the grace period in state Gone
 }
 
-// An Event is one of the events below.
+// An Event is an input to the Machine.
 type Event interface{ event() }
 
-// Term says that this node leads and has passed its barrier. It forgets all
-// that was before.
+// Term signals that this node is the leader and has passed its barrier. It resets all earlier
+// state.
 type Term struct{}
 
-// Members are all enrolled nodes as the log has them, this one among them.
+// Members lists the committed state of all enrolled nodes, including this one.
 type Members struct {
 	Nodes []Node
-	// Observers lists those who watch a node, by this node's view of the ring.
-	// It must be of a snapshot: always the same answer.
+	// Observers returns a node's observers in this node's view of the ring. It must use a snapshot,
+	// so that its results never change.
 	Observers func(node string) []string
 }
 
-// Report is an observer's word, certified by its connection.
+// Report is an observer's report about a node. The observer is authenticated by its connection.
 type Report struct {
 	Reporter, Node string
-	Epoch          uint64 // the node's boot epoch that the observer knows; 0: none
-	Cleared        bool   // its beats are back
-	MachineSilent  bool   // neither the agent nor its kernel has answered the observer
+	Epoch          uint64 // the node's boot epoch as known to the observer, or 0
+	Cleared        bool   // the node's heartbeats have resumed
+	MachineSilent  bool   // neither the agent nor its kernel answered the observer
 }
 
-// StreamOpen says that a node opened its stream to us, certified.
+// StreamOpen signals that a node opened an authenticated stream to this leader.
 type StreamOpen struct {
 	Node  string
 	Epoch uint64
 }
 
-// StreamClosed says that a node's stream ended, however.
+// StreamClosed signals that a node's stream ended, for any reason.
 type StreamClosed struct{ Node string }
 
-// Probed answers a Verify.
+// Probed is the result of a Verify.
 type Probed struct {
 	ID   uint64
 	Self Outcome
-	// Helpers has an Outcome for each one that was asked; Unknown, or nothing,
-	// if it did not answer in time.
+	// Helpers holds each helper's Outcome. The entry is Unknown or absent if the helper did not
+	// answer in time.
 	Helpers map[string]Outcome
 	Epoch   uint64 // of the agent that answered, 0 if none did
-	// Called says that no datagram was answered, but a call of ours over TCP was.
+	// Called is true if no datagram was answered but an RPC over TCP was.
 	Called bool
-	// Confirmed says that a quorum took us for the leader after the probes began.
+	// Confirmed is true if a quorum confirmed this leader after the probes started.
 	Confirmed bool
 }
 
-// Tick says that the deadline has come.
+// Tick signals that the deadline has passed.
 type Tick struct{}
 
 func (Term) event()         {}
@@ -132,68 +130,67 @@ func (StreamClosed) event() {}
 func (Probed) event()       {}
 func (Tick) event()         {}
 
-// An Action is one of the actions below.
+// An Action is an output of the Machine.
 type Action interface{ action() }
 
-// Verify wants a node probed by ourselves and by the helpers, all at once, and
-// our quorum confirmed meanwhile. Answer with Probed, within two seconds.
+// Verify asks the caller to probe a node from this node and from the helpers in parallel, and to
+// confirm the quorum meanwhile. The caller must answer with Probed within two seconds.
 type Verify struct {
 	ID      uint64
 	Node    string
 	Helpers []string
 }
 
-// Suspect says that a node is being verified because its observers miss it.
+// Suspect reports that a node is being verified because its observers miss its heartbeats.
 type Suspect struct{ Node string }
 
-// Clear takes a Suspect back.
+// Clear withdraws a Suspect.
 type Clear struct{ Node string }
 
-// GoneUntil says that a node's agent is gone and its machine lives: its Pods
-// run, and it has until then to come back. It takes a Suspect back.
+// GoneUntil reports that a node's agent is down but its host is up. Its Pods keep running, and the
+// agent must return by Until. It withdraws a Suspect.
 type GoneUntil struct {
 	Node  string
 	Until time.Time
-	// Apart says that the agent runs, and has no stream to us.
+	// Apart is true if the agent is running but has no stream to this leader.
 	Apart bool
 }
 
-// Unheard says that a node's agent answers calls, and that its observers do not
-// get its datagrams. It takes a Suspect back.
+// Unheard reports that a node's agent answers RPCs but its observers receive no datagrams from it.
+// It withdraws a Suspect.
 type Unheard struct{ Node string }
 
-// Yield says that most nodes have no stream to us, though their agents answer
-// others: one of those, by name, is to lead instead.
+// Yield reports that most nodes have no stream to this leader although other nodes reach their
+// agents. One of the nodes in To should take over leadership.
 type Yield struct{ To []string }
 
-// Declare says that a node is lost: write it to the log and replace its Pods.
+// Declare reports that a node is lost. The caller must commit that and replace the node's Pods.
 type Declare struct {
 	Node     string
 	Evidence Evidence
 }
 
-// Return says that a node that was gone or lost is back.
+// Return reports that a node in state Gone or Lost is back.
 type Return struct{ Node string }
 
-// Slow says that so many became suspect at once that the trouble may be our
-// own: verdicts wait until then and come in batches of at most Batch.
+// Slow reports that so many nodes became suspect at once that the leader itself may be at fault.
+// Verdicts are delayed until Until, and then come in batches of at most Batch.
 type Slow struct {
 	Suspects, Batch int
 	Until           time.Time
 }
 
-// SlowOver ends Slow: nothing is left to decide.
+// SlowOver ends a Slow when nothing is left to decide.
 type SlowOver struct{}
 
-// Distrust says that a node has come and gone so often that nothing new shall
-// go there until then.
+// Distrust reports that a node is flapping and must get no new Pods until Until.
 type Distrust struct {
 	Node   string
 	Points int // see flaps
 	Until  time.Time
 }
 
-// Trust takes a Distrust back.
+// Trust withdraws a Distrust.
 type Trust struct{ Node string }
 
 func (Verify) action()    {}
@@ -209,12 +206,12 @@ func (SlowOver) action()  {}
 func (Distrust) action()  {}
 func (Trust) action()     {}
 
-// Evidence is why a node was declared lost.
+// Evidence explains why a node was declared lost.
 type Evidence struct {
-	Why          string    // one line for a person
+	Why          string    // one-line explanation for the user
 	Since        time.Time // when the suspicion began
-	Reporters    []string  // observers that missed it
+	Reporters    []string  // observers that missed its heartbeats
 	StreamClosed bool
-	Silent       []string // helpers that reached nobody, of the last verification
-	Rounds       int      // verifications that found it so
+	Silent       []string // helpers that got no answer in the last verification
+	Rounds       int      // consecutive unanswered verifications
 }

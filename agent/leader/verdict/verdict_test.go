@@ -10,8 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// A script drives one machine through a table test: lines of what happens and
-// what is expected.
+// A script drives a Machine through a sequence of events and logs the resulting actions.
 type script struct {
 	t     *testing.T
 	m     *Machine
@@ -21,7 +20,7 @@ type script struct {
 	log   []string
 }
 
-func play(t *testing.T, nodes ...string) *script {
+func newScript(t *testing.T, nodes ...string) *script {
 	s := &script{t: t, m: New("n1", Defaults()), start: time.Unix(1000, 0), last: map[string]Verify{}}
 	s.now = s.start
 	s.members(nodes...)
@@ -33,13 +32,13 @@ func play(t *testing.T, nodes ...string) *script {
 	return s
 }
 
-// name cuts a state off "n4=lost".
-func name(word string) string { n, _, _ := strings.Cut(word, "="); return n }
+// name strips the state from an argument such as "n4=lost".
+func name(spec string) string { n, _, _ := strings.Cut(spec, "="); return n }
 
-func (s *script) members(words ...string) {
+func (s *script) members(specs ...string) {
 	var nodes []Node
 	var names []string
-	for _, w := range words {
+	for _, w := range specs {
 		n := Node{Name: name(w)}
 		switch {
 		case strings.HasSuffix(w, "=lost"):
@@ -54,10 +53,10 @@ func (s *script) members(words ...string) {
 	s.do(Members{Nodes: nodes, Observers: successors(names)})
 }
 
-// successors is a ring without hashes: the next four, by position.
+// successors models a ring without hashing: a node's observers are the next four in the list.
 func successors(names []string) func(string) []string {
-	return func(of string) []string {
-		i := slices.Index(names, of)
+	return func(target string) []string {
+		i := slices.Index(names, target)
 		if i < 0 {
 			return nil
 		}
@@ -71,12 +70,12 @@ func successors(names []string) func(string) []string {
 
 func (s *script) do(ev Event) *script {
 	for _, a := range s.m.Step(s.now, ev) {
-		s.log = append(s.log, s.words(a))
+		s.log = append(s.log, s.describe(a))
 	}
 	return s
 }
 
-func (s *script) words(a Action) string {
+func (s *script) describe(a Action) string {
 	switch a := a.(type) {
 	case Verify:
 		s.last[a.Node] = a
@@ -101,7 +100,7 @@ func (s *script) words(a Action) string {
 	case Slow:
 		return fmt.Sprintf("slow: %d suspects", a.Suspects)
 	case SlowOver:
-		return "slow no more"
+		return "slow over"
 	case Distrust:
 		return "distrust " + a.Node
 	case Trust:
@@ -111,7 +110,7 @@ func (s *script) words(a Action) string {
 	}
 }
 
-// wait lets time pass, with a tick at every deadline.
+// wait advances the clock, with a Tick at every deadline.
 func (s *script) wait(d time.Duration) *script {
 	end := s.now.Add(d)
 	for {
@@ -129,21 +128,21 @@ func (s *script) wait(d time.Duration) *script {
 	return s
 }
 
-// answer brings the result of the last verification of a node: self's outcome,
-// then the same of so many helpers; the others do not answer.
-func (s *script) answer(node string, self Outcome, helpers int, theirs Outcome) *script {
-	return s.answerAs(node, self, helpers, theirs, true)
+// answer delivers the result of a node's last verification: the leader's outcome, and one outcome
+// for the given number of helpers. The other helpers do not answer.
+func (s *script) answer(node string, self Outcome, helpers int, helperOutcome Outcome) *script {
+	return s.answerAs(node, self, helpers, helperOutcome, true)
 }
 
-// answering lets time pass, in which every verification of a node finds the same.
-func (s *script) answering(node string, d time.Duration, what Outcome) {
+// answerFor advances the clock, answering every verification of a node with the same outcome.
+func (s *script) answerFor(node string, d time.Duration, outcome Outcome) {
 	for end := s.now.Add(d); s.now.Before(end); s.wait(250 * time.Millisecond) {
-		s.answer(node, what, 3, what)
+		s.answer(node, outcome, 3, outcome)
 	}
 	s.log = slices.Compact(s.log)
 }
 
-// dead answers two verifications of a node with silence, as a dead machine does.
+// dead answers two verifications of a node with silence, as for a dead host.
 func (s *script) dead(node string, helpers int) *script {
 	for range Defaults().Rounds {
 		s.wait(Defaults().Verify).answer(node, Silent, helpers, Silent)
@@ -151,12 +150,12 @@ func (s *script) dead(node string, helpers int) *script {
 	return s
 }
 
-func (s *script) answerAs(node string, self Outcome, helpers int, theirs Outcome, confirmed bool) *script {
+func (s *script) answerAs(node string, self Outcome, helpers int, helperOutcome Outcome, confirmed bool) *script {
 	v := s.last[node]
 	p := Probed{ID: v.ID, Self: self, Helpers: map[string]Outcome{}, Confirmed: confirmed}
 	for i, h := range v.Helpers {
 		if i < helpers {
-			p.Helpers[h] = theirs
+			p.Helpers[h] = helperOutcome
 		}
 	}
 	return s.do(p)
@@ -173,12 +172,12 @@ func five() []string { return []string{"n1", "n2", "n3", "n4", "n5"} }
 
 func TestVerdicts(t *testing.T) {
 	const second, quarter = time.Second, 250 * time.Millisecond
-	settled := func(t *testing.T, nodes ...string) *script { return play(t, nodes...).wait(2 * second) }
+	settled := func(t *testing.T, nodes ...string) *script { return newScript(t, nodes...).wait(2 * second) }
 	tests := map[string]struct {
 		run  func(t *testing.T) *script
 		want []string
 	}{
-		"a machine that does not answer its observers either is lost after one": {
+		"host also silent to observers is lost after one round": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...)
 				for _, by := range []string{"n3", "n4"} {
@@ -188,7 +187,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 3", "lost n2"},
 		},
-		"one observer whom its machine answers is enough for another": {
+		"host that answers one observer needs two rounds": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...)
 				s.do(Report{Reporter: "n3", Node: "n2", Epoch: 1, MachineSilent: true}).report("n2", "n4")
@@ -196,7 +195,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 3", "verify n2 by 3"},
 		},
-		"what observers asked long before counts no more": {
+		"old observer probes do not count": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...)
 				s.do(Report{Reporter: "n3", Node: "n2", Epoch: 1, MachineSilent: true}).wait(second)
@@ -205,7 +204,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 3", "verify n2 by 3"},
 		},
-		"a dead machine is lost after two verifications": {
+		"dead host is lost after two rounds": {
 			func(t *testing.T) *script {
 				return settled(t, five()...).report("n2", "n3", "n4").dead("n2", 3)
 			},
@@ -215,14 +214,14 @@ func TestVerdicts(t *testing.T) {
 			func(t *testing.T) *script { return settled(t, five()...).report("n2", "n3", "n3").wait(10 * second) },
 			nil,
 		},
-		"who does not observe a node cannot accuse it": {
+		"reports from non-observers are ignored": {
 			func(t *testing.T) *script {
 				s := settled(t, "n1", "n2", "n3", "n4", "n5", "n6", "n7")
 				return s.report("n2", "n7", "n1", "n2", "nobody").wait(10 * second)
 			},
 			nil,
 		},
-		"one pong refutes": {
+		"one answer refutes the suspicion": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).report("n2", "n3", "n4").wait(quarter)
 				v := s.last["n2"]
@@ -232,14 +231,14 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 3", "clear n2"},
 		},
-		"observers who hear it again clear it": {
+		"observer clears its report": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).report("n2", "n3", "n4")
 				return s.do(Report{Reporter: "n3", Node: "n2", Epoch: 1, Cleared: true})
 			},
 			[]string{"suspect n2", "verify n2 by 3", "clear n2"},
 		},
-		"reports that are not repeated are forgotten": {
+		"reports expire unless repeated": {
 			func(t *testing.T) *script {
 				return settled(t, five()...).report("n2", "n3").wait(4*second).report("n2", "n4").wait(second)
 			},
@@ -252,33 +251,33 @@ func TestVerdicts(t *testing.T) {
 			},
 			nil,
 		},
-		"no helper answers: I am the isolated one": {
+		"no helper answers an isolated leader": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).report("n2", "n3", "n4").wait(quarter).answer("n2", Silent, 0, Unknown)
 				return s.wait(second).answer("n2", Silent, 0, Unknown)
 			},
 			[]string{"suspect n2", "verify n2 by 3", "verify n2 by 3"},
 		},
-		"without a confirmed quorum nobody is lost": {
+		"no verdict without a confirmed quorum": {
 			func(t *testing.T) *script {
 				return settled(t, five()...).report("n2", "n3", "n4").wait(quarter).answerAs("n2", Silent, 3, Silent, false)
 			},
 			[]string{"suspect n2", "verify n2 by 3"},
 		},
-		"a closed stream is verified at once, and no suspicion if it answers": {
+		"closed stream is verified at once without suspicion": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"}).answer("n2", Alive, 3, Alive)
 				return s.do(StreamOpen{Node: "n2", Epoch: 2}).wait(20 * second)
 			},
 			[]string{"verify n2 by 3"},
 		},
-		"a closed stream and silence: power loss where a FIN came through": {
+		"closed stream followed by silence": {
 			func(t *testing.T) *script {
 				return settled(t, five()...).do(StreamClosed{"n2"}).dead("n2", 1)
 			},
 			[]string{"verify n2 by 3", "verify n2 by 3", "lost n2"},
 		},
-		"an agent that is gone has 30 s, then its node is lost": {
+		"node is lost 30s after its agent exits": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"}).answer("n2", AgentGone, 3, AgentGone)
 				s.members("n1", "n2=gone", "n3", "n4", "n5")
@@ -290,30 +289,30 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"verify n2 by 3", "gone n2 for 30s", "verify n2 by 3", "lost n2"},
 		},
-		"an agent that stops in order answers at first, and is gone all the same": {
+		"gracefully stopping agent answers once, then is gone": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"}).answer("n2", Alive, 3, Alive)
 				s.wait(second).answer("n2", AgentGone, 3, AgentGone)
 				s.members("n1", "n2=gone", "n3", "n4", "n5")
-				s.answering("n2", 31*second, AgentGone)
+				s.answerFor("n2", 31*second, AgentGone)
 				return s
 			},
 			[]string{"verify n2 by 3", "gone n2 for 30s", "verify n2 by 3", "lost n2"},
 		},
-		"whom only others reach is not ready after 5 s, and lost after 30 s": {
+		"disconnected node is not ready after 5s and lost after 30s": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"})
-				s.answering("n2", 7*second, Alive)
+				s.answerFor("n2", 7*second, Alive)
 				s.members("n1", "n2=gone", "n3", "n4", "n5")
-				s.answering("n2", 24*second, Alive)
+				s.answerFor("n2", 24*second, Alive)
 				return s
 			},
 			[]string{"verify n2 by 3", "apart n2 for 24.5s", "verify n2 by 3", "lost n2"},
 		},
-		"who connects again in time is back": {
+		"node that reconnects in time is back": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"})
-				s.answering("n2", 7*second, Alive)
+				s.answerFor("n2", 7*second, Alive)
 				s.members("n1", "n2=gone", "n3", "n4", "n5")
 				s.do(StreamOpen{Node: "n2", Epoch: 1})
 				s.members(five()...)
@@ -321,7 +320,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"verify n2 by 3", "apart n2 for 24.5s", "back n2"},
 		},
-		"a leader to which most do not connect offers to make way, and judges none of them": {
+		"leader with few connections yields without verdicts": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"}).do(StreamClosed{"n3"}).do(StreamClosed{"n4"})
 				for range 100 {
@@ -335,7 +334,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"yield to [n5]", "yield to [n5]"},
 		},
-		"a node that answers calls and hears no datagram is kept, and accuses nobody": {
+		"node with blocked UDP is kept and its reports are ignored": {
 			func(t *testing.T) *script {
 				s := settled(t, "n1", "n2", "n3")
 				s.report("n3", "n2").report("n2", "n1", "n3").wait(quarter)
@@ -348,7 +347,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 1", "clear n2", "unheard n2"},
 		},
-		"an agent that comes back in time: nothing moved": {
+		"agent returns within the grace period": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"}).answer("n2", AgentGone, 3, AgentGone)
 				s.members("n1", "n2=gone", "n3", "n4", "n5")
@@ -358,7 +357,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"verify n2 by 3", "gone n2 for 30s", "back n2"},
 		},
-		"a machine that dies while its agent is gone is lost at once": {
+		"host that dies while its agent is gone is lost at once": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).do(StreamClosed{"n2"}).answer("n2", AgentGone, 3, AgentGone)
 				s.members("n1", "n2=gone", "n3", "n4", "n5")
@@ -366,15 +365,15 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"verify n2 by 3", "gone n2 for 30s", "verify n2 by 3", "verify n2 by 3", "lost n2"},
 		},
-		"a suspect whose agent alone is gone goes back into Services": {
+		"suspect with only its agent gone returns to Services": {
 			func(t *testing.T) *script {
 				return settled(t, five()...).report("n2", "n3", "n4").answer("n2", Silent, 3, AgentGone)
 			},
 			[]string{"suspect n2", "verify n2 by 3", "gone n2 for 30s"},
 		},
-		"a new leader judges nobody for a second": {
+		"new leader waits a second before any verdict": {
 			func(t *testing.T) *script {
-				s := play(t, five()...).report("n2", "n3", "n4").wait(450 * time.Millisecond)
+				s := newScript(t, five()...).report("n2", "n3", "n4").wait(450 * time.Millisecond)
 				if len(s.log) > 0 {
 					t.Errorf("after 450 ms: %v", s.log)
 				}
@@ -388,14 +387,14 @@ func TestVerdicts(t *testing.T) {
 		},
 		"a node that never connects to a new leader is verified": {
 			func(t *testing.T) *script {
-				s := play(t, "n1", "n2", "n3")
+				s := newScript(t, "n1", "n2", "n3")
 				s.do(Members{Nodes: []Node{{Name: "n1"}, {Name: "n2"}, {Name: "n3"}}, Observers: successors([]string{"n1", "n2", "n3"})})
 				s.do(Term{}).do(StreamOpen{Node: "n2", Epoch: 1})
 				return s.wait(3*second).dead("n3", 1)
 			},
 			[]string{"verify n3 by 1", "verify n3 by 1", "lost n3"},
 		},
-		"of two nodes the voter judges alone after 3 s": {
+		"two-node cluster declares a loss after 3s": {
 			func(t *testing.T) *script {
 				s := settled(t, "n1", "n2").report("n2", "n1")
 				for range 11 {
@@ -412,7 +411,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 0", "lost n2"},
 		},
-		"one node alone judges nobody": {
+		"lone node declares no losses": {
 			func(t *testing.T) *script {
 				s := settled(t, "n1", "n2=lost").do(StreamClosed{Node: "n2"})
 				s.log = nil
@@ -420,7 +419,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			nil,
 		},
-		"whoever is alone welcomes the other one back": {
+		"lone node accepts a returning peer": {
 			func(t *testing.T) *script {
 				s := settled(t, "n1", "n2=lost").do(StreamOpen{Node: "n2", Epoch: 2}).answer("n2", Alive, 0, Unknown)
 				s.members("n1", "n2")
@@ -428,10 +427,10 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"verify n2 by 0", "back n2"},
 		},
-		"whoever slept begins again": {
+		"stalled leader restarts the verification": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).report("n2", "n3", "n4")
-				s.now = s.now.Add(4 * second) // with the verification under way
+				s.now = s.now.Add(4 * second) // during the verification
 				s.answer("n2", Silent, 3, Silent)
 				return s.wait(quarter).answer("n2", Alive, 3, Alive)
 			},
@@ -447,8 +446,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"verify n2 by 3", "verify n2 by 3", "back n2"},
 		},
-		// Found by the simulation: a link was mended just as the verdict fell,
-		// sooner than the stream over it broke.
+		// The link may recover just as the node is declared lost, before its stream has broken.
 		"a lost node whose stream never closed is back once it answers": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).report("n2", "n3", "n4").dead("n2", 3)
@@ -459,7 +457,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 3", "verify n2 by 3", "lost n2", "verify n2 by 3", "back n2"},
 		},
-		"a verdict that does not reach the log is given again": {
+		"uncommitted verdict is repeated": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...).report("n2", "n3", "n4").dead("n2", 3)
 				s.do(StreamClosed{Node: "n2"}).wait(2500 * time.Millisecond)
@@ -468,7 +466,7 @@ func TestVerdicts(t *testing.T) {
 			},
 			[]string{"suspect n2", "verify n2 by 3", "verify n2 by 3", "lost n2", "lost n2"},
 		},
-		"a verdict of the leader before that comes late is taken over": {
+		"late verdict of the previous leader is adopted": {
 			func(t *testing.T) *script {
 				s := settled(t, five()...)
 				s.members("n1", "n2=lost", "n3", "n4", "n5")
@@ -495,8 +493,8 @@ func TestVerdicts(t *testing.T) {
 }
 
 func TestEvidenceNamesWhoSaidAndWhoVerified(t *testing.T) {
-	s := play(t, five()...).wait(2*time.Second).report("n2", "n4", "n3")
-	begun := s.now
+	s := newScript(t, five()...).wait(2*time.Second).report("n2", "n4", "n3")
+	start := s.now
 	s.wait(250*time.Millisecond).answer("n2", Silent, 3, Silent).wait(250 * time.Millisecond)
 	v := s.last["n2"]
 	var got Evidence
@@ -509,7 +507,7 @@ func TestEvidenceNamesWhoSaidAndWhoVerified(t *testing.T) {
 		}
 	}
 	want := Evidence{
-		Why: "its machine answers neither n3 nor n5 nor n1", Since: begun,
+		Why: "the host did not answer probes from n3, n5, n1", Since: start,
 		Reporters: []string{"n3", "n4"}, Silent: []string{"n3", "n5"}, Rounds: 2,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -522,14 +520,14 @@ func TestManySuspectsAtOnceSlowTheVerdictsAndComeInBatches(t *testing.T) {
 	for i := range 20 {
 		nodes = append(nodes, fmt.Sprintf("n%d", i+1))
 	}
-	s := play(t, nodes...).wait(2 * time.Second)
+	s := newScript(t, nodes...).wait(2 * time.Second)
 	silent := nodes[10:18]
 	for _, n := range silent {
 		s.do(StreamClosed{n})
 	}
-	begun := s.now
+	start := s.now
 	lost := map[string]time.Duration{}
-	for s.now.Sub(begun) < 30*time.Second && len(lost) < len(silent) {
+	for s.now.Sub(start) < 30*time.Second && len(lost) < len(silent) {
 		s.wait(250 * time.Millisecond)
 		for _, n := range silent {
 			if s.m.nodes[n].probe == 0 || lost[n] != 0 {
@@ -543,14 +541,14 @@ func TestManySuspectsAtOnceSlowTheVerdictsAndComeInBatches(t *testing.T) {
 				}
 			}
 			for _, a := range s.m.Step(s.now, Probed{ID: v.ID, Self: Silent, Helpers: helpers, Confirmed: true}) {
-				if w := s.words(a); w == "lost "+n {
-					lost[n] = s.now.Sub(begun)
+				if w := s.describe(a); w == "lost "+n {
+					lost[n] = s.now.Sub(start)
 				}
 			}
 		}
 	}
 	if !slices.Contains(s.log, "slow: 4 suspects") {
-		t.Errorf("nobody said why it takes long: %v", s.log)
+		t.Errorf("no Slow action in %v", s.log)
 	}
 	if len(lost) != len(silent) {
 		t.Fatalf("lost %d of %d after 30 s: %v", len(lost), len(silent), lost)

@@ -28,7 +28,7 @@ func TestEndpointsOfAPersonBecomeSlices(t *testing.T) {
 	]`), &manifest.Subsets); err != nil {
 		t.Fatal(err)
 	}
-	m.stated[key] = manifest
+	m.manual[key] = manifest
 	var got []string
 	for name, slice := range m.slices(key) {
 		if slice.Name != name || slice.Labels[object.LabelServiceName] != s.Name || slice.Labels[discoveryv1.LabelManagedBy] == "" ||
@@ -49,7 +49,7 @@ func TestEndpointsOfAPersonBecomeSlices(t *testing.T) {
 	}
 	s = service(intstr.FromInt32(8080))
 	m.putService(key, s)
-	if diff := cmp.Diff([]string{"10.64.0.1:8080"}, ends(m.slices(key))); diff != "" {
+	if diff := cmp.Diff([]string{"10.64.0.1:8080"}, formatEndpoints(m.slices(key))); diff != "" {
 		t.Errorf("with a selector (-want +got):\n%s", diff)
 	}
 }

@@ -22,8 +22,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// machine simulates a node: it runs the Pods that are bound to it.
-type machine struct {
+// fakeNode simulates a node: it runs the Pods that are bound to it.
+type fakeNode struct {
 	power    bool // the host answers probes
 	agent    bool // the agent runs
 	noLeases bool // the agent does not renew leases
@@ -36,7 +36,7 @@ func (w *World) observersOf(node string) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var out []string
-	for _, name := range slices.Sorted(maps.Keys(w.machines)) {
+	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
 		if name != node && len(out) < 4 {
 			out = append(out, name)
 		}
@@ -44,7 +44,7 @@ func (w *World) observersOf(node string) []string {
 	return out
 }
 
-// prober answers the leader's probes from the state of the machines.
+// prober answers the leader's probes from the state of the fake nodes.
 type prober struct{ *World }
 
 func (w prober) ProbeSelf(ctx context.Context, node string, _ uint64) skeinv1.ProbeResult {
@@ -81,17 +81,17 @@ func (w *World) Join(name string, change ...func(*corev1.Node)) {
 	}
 	w.Put(n)
 	w.mu.Lock()
-	w.machines[name] = &machine{power: true, agent: true}
+	w.nodes[name] = &fakeNode{power: true, agent: true}
 	w.mu.Unlock()
 	w.StartAgent(name)
 }
 
 // StartAgent powers a node on and starts its agent. Any previous agent must have been stopped.
 func (w *World) StartAgent(name string) {
-	ctx, end := context.WithCancel(w.Ctx)
+	ctx, cancel := context.WithCancel(w.Ctx)
 	w.mu.Lock()
-	m := w.machines[name]
-	m.power, m.agent, m.stop = true, true, end
+	m := w.nodes[name]
+	m.power, m.agent, m.stop = true, true, cancel
 	m.streams++
 	w.mu.Unlock()
 	w.Leader().StreamOpened(name)
@@ -103,11 +103,11 @@ func (w *World) StartAgent(name string) {
 // PowerOff cuts a node's power. Two observers report it after 450 ms, and then every second.
 func (w *World) PowerOff(name string) {
 	w.mu.Lock()
-	m := w.machines[name]
+	m := w.nodes[name]
 	m.power, m.agent = false, false
 	m.stop()
-	ctx, end := context.WithCancel(w.Ctx)
-	m.stop = end
+	ctx, cancel := context.WithCancel(w.Ctx)
+	m.stop = cancel
 	w.mu.Unlock()
 	go func() {
 		for wait := 450 * time.Millisecond; ; wait = time.Second {
@@ -126,7 +126,7 @@ func (w *World) PowerOff(name string) {
 // CrashAgent kills a node's agent and closes its stream. The host still answers probes.
 func (w *World) CrashAgent(name string) {
 	w.mu.Lock()
-	m := w.machines[name]
+	m := w.nodes[name]
 	m.agent = false
 	m.streams = max(0, m.streams-1)
 	m.stop()
@@ -144,14 +144,14 @@ func (w *World) Restore(name string) {
 func (w *World) Freeze(name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.machines[name].stop()
+	w.nodes[name].stop()
 }
 
 // StopRenewingLeases makes a node stop renewing the leases of its Pods.
 func (w *World) StopRenewingLeases(name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.machines[name].noLeases = true
+	w.nodes[name].noLeases = true
 }
 
 // NodeState reports whether a node has power and whether its agent runs. Both are false for a
@@ -159,14 +159,14 @@ func (w *World) StopRenewingLeases(name string) {
 func (w *World) NodeState(name string) (power, agent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	m := w.machines[name]
+	m := w.nodes[name]
 	return m != nil && m.power, m != nil && m.agent
 }
 
 // runPods runs a node's Pods. They start in 100 ms and stop in 200 ms. A Pod whose image ends in
-// "bad" never becomes ready; see scripts for other behaviours.
+// "bad" never becomes ready; see scripts for other behaviors.
 func (w *World) runPods(ctx context.Context, name string) {
-	begun, ending := map[types.UID]bool{}, map[types.UID]bool{}
+	started, stopping := map[types.UID]bool{}, map[types.UID]bool{}
 	idle := map[string]uint64{} // by UID: the version of a Pod that needs no action
 	watch := w.Store.Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(name)})
 	defer watch.Close()
@@ -184,8 +184,8 @@ func (w *World) runPods(ctx context.Context, name string) {
 			var op *logv1.Op
 			switch {
 			case p.DeletionTimestamp != nil && preStopSleep(p) > 0:
-				if !ending[p.UID] {
-					ending[p.UID] = true
+				if !stopping[p.UID] {
+					stopping[p.UID] = true
 					go func() {
 						wait(ctx, preStopSleep(p))
 						_, _ = w.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{object.Delete(row.Key, object.AnyVersion)}})
@@ -195,11 +195,11 @@ func (w *World) runPods(ctx context.Context, name string) {
 			case p.DeletionTimestamp != nil:
 				op = object.Delete(row.Key, row.Version)
 				wait(ctx, 200*time.Millisecond)
-			case begun[p.UID]:
+			case started[p.UID]:
 				idle[row.UID] = row.Version
 				continue
 			case hasScript(p):
-				begun[p.UID] = true
+				started[p.UID] = true
 				go w.runScript(ctx, row.Key, p)
 				continue
 			case p.Status.Phase == corev1.PodPending:
@@ -249,11 +249,11 @@ func preStopSleep(p *corev1.Pod) time.Duration {
 
 // renewLeases renews the leases of a node's running Pods.
 func (w *World) renewLeases(ctx context.Context, name string) {
-	type read struct {
+	type podInfo struct {
 		version uint64
 		leased  bool
 	}
-	known := map[string]read{} // by UID: each version of a Pod is decoded once
+	known := map[string]podInfo{} // by UID: each version of a Pod is decoded once
 	watch := w.Store.Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(name)})
 	defer watch.Close()
 	for start := time.Now(); ctx.Err() == nil; {
@@ -261,14 +261,14 @@ func (w *World) renewLeases(ctx context.Context, name string) {
 		for _, row := range w.Store.List(object.KindPod, "", object.NodeIndex(name)) {
 			if known[row.UID].version != row.Version {
 				p, err := object.Decode[corev1.Pod](row)
-				known[row.UID] = read{row.Version, err == nil && p.Status.Phase == corev1.PodRunning && core.Leased(p.Annotations)}
+				known[row.UID] = podInfo{row.Version, err == nil && p.Status.Phase == corev1.PodRunning && core.Leased(p.Annotations)}
 			}
 			if known[row.UID].leased {
 				pods = append(pods, row.UID)
 			}
 		}
 		w.mu.Lock()
-		renews := !w.machines[name].noLeases
+		renews := !w.nodes[name].noLeases
 		w.mu.Unlock()
 		if renews && len(pods) > 0 {
 			_, _ = w.Leader().Lease(ctx, name, pods) // fails between terms

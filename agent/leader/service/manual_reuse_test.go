@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// The address of a Pod that is gone goes to another one later, of whichever namespace.
+// A deleted Pod's address is later reused by another Pod, possibly in another namespace.
 func TestAStatedAddressIsNoOtherPodsLater(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:v1")
@@ -33,12 +33,12 @@ func TestAStatedAddressIsNoOtherPodsLater(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 		if got := allowed(); !slices.Equal(got, addrs) {
-			t.Errorf("while the Pods are there their addresses are %v", got)
+			t.Errorf("while the Pods exist: got addresses %v, want both", got)
 		}
 		w.Delete(object.KeyOf(w.Pods()[0]))
 		time.Sleep(time.Second)
 		if got := allowed(); len(got) != 1 {
-			t.Errorf("a second after one Pod is gone the addresses are %v", got)
+			t.Errorf("after deleting one Pod: got addresses %v, want one", got)
 		}
 		w.StopLeader()
 		for _, p := range w.Pods() {
@@ -47,7 +47,7 @@ func TestAStatedAddressIsNoOtherPodsLater(t *testing.T) {
 		w.StartLeader()
 		time.Sleep(time.Second)
 		if got := allowed(); len(got) != 0 {
-			t.Errorf("of Pods that went while nobody led the addresses are %v", got)
+			t.Errorf("after deleting the Pods while there was no leader: got addresses %v, want none", got)
 		}
 	})
 }

@@ -16,26 +16,26 @@ import (
 )
 
 func (w *Controller) endpointsChanged(key state.Key, row *state.Row) error {
-	of := state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: key.Name}
-	w.stale.Add(of)
+	svcKey := state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: key.Name}
+	w.stale.Add(svcKey)
 	if row == nil {
-		delete(w.stated, of)
+		delete(w.manual, svcKey)
 		return nil
 	}
 	e, err := object.Decode[object.Endpoints](row)
 	if err == nil {
-		w.stated[of] = e
+		w.manual[svcKey] = e
 	}
 	return err
 }
 
-// mirrored are the EndpointSlices that are made of the Endpoints which a person wrote for a Service
-// without a selector. The cache is locked.
+// mirrored returns the EndpointSlices that mirror the user-managed Endpoints of a Service without a
+// selector. The caller must hold the cache's lock.
 func (w *Controller) mirrored(s *corev1.Service) map[string]*discoveryv1.EndpointSlice {
 	if s == nil || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return nil
 	}
-	e := w.stated[object.KeyOf(s)]
+	e := w.manual[object.KeyOf(s)]
 	if e == nil {
 		return nil
 	}
@@ -48,12 +48,12 @@ func (w *Controller) mirrored(s *corev1.Service) map[string]*discoveryv1.Endpoin
 	return out
 }
 
-// Stated endpoints may have the address of a Pod of their own namespace. Once that is gone the
-// address is given to another Pod, of whichever namespace, a minute later at the earliest: until
-// then it is taken off the list of what they may lead to.
+// User-managed endpoints may point to a Pod in their own namespace. When that Pod is deleted, its
+// address can be reused by a Pod in any namespace after a minute. Before then, the address is
+// removed from the list of Pod addresses that the endpoints may route to.
 
-// statedPodAddresses are all that are on such lists.
-func (w *Controller) statedPodAddresses() []state.Key {
+// manualPodAddresses returns all Pod addresses that user-managed endpoints may route to.
+func (w *Controller) manualPodAddresses() []state.Key {
 	var out []state.Key
 	for _, name := range []string{object.KindEndpoints, object.KindEndpointSlice} {
 		for _, row := range w.Store.List(name, "", "") {
