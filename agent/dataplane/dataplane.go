@@ -134,7 +134,7 @@ type Config struct {
 	Floating Floating
 	// LeaseAddresses requests leases on pool addresses from the leader and reports the released
 	// ones. It returns the addresses that were granted.
-	LeaseAddresses func(ctx context.Context, wanted, released []lease.Claim) ([]netip.Addr, error)
+	LeaseAddresses func(ctx context.Context, claims, released []lease.Claim) ([]netip.Addr, error)
 	// Suspects returns the nodes that are missing heartbeats. SuspectsChanged returns a channel
 	// that is closed when that set changes.
 	Suspects        func() []string

@@ -179,11 +179,11 @@ func (w *world) reportReadiness(node string, ready, unready []types.UID) {
 }
 
 // eventually waits until all goroutines are blocked, then compares got with want.
-func (w *world) eventually(what string, want any, got func() any) {
+func (w *world) eventually(desc string, want any, got func() any) {
 	w.Helper()
 	synctest.Wait()
 	if actual := fmt.Sprint(got()); actual != fmt.Sprint(want) {
-		w.Fatalf("%s: got %s, want %s", what, actual, want)
+		w.Fatalf("%s: got %s, want %s", desc, actual, want)
 	}
 }
 
