@@ -119,7 +119,7 @@ func TestABudgetHoldsPodsThatAreStoppedFirst(t *testing.T) {
 	}
 	for name, tt := range map[string]struct {
 		minAvailable, wantLeft int
-		strategy           func(*appsv1.Deployment)
+		strategy               func(*appsv1.Deployment)
 	}{
 		"Recreate, no disruption allowed":  {3, 1, recreate},
 		"Recreate, one disruption allowed": {2, 0, recreate},

@@ -49,7 +49,7 @@ func TestARefusalTellsWhatPreemptionDoes(t *testing.T) {
 		"no lower-priority Pods": {0, "3", "", "no lower-priority Pods, 3 nodes, 3 without victims"},
 		"victim is terminating":  {0, "3", "high", "nominated n1, stopping busy"},
 		"blocked by a budget":    {3, "3", "high", "would preempt on n1, budgets [default/busy]"},
-		"fits nowhere":           {0, "5", "high", "0/3 nodes fit: 3 too little cpu (needs 5, most free 4 on n1), of 3 nodes 0 without victims"},
+		"fits nowhere":           {0, "5", "high", "0/3 nodes fit: 3 with insufficient cpu (needs 5, most free 4 on n1), 3 nodes, 0 without victims"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

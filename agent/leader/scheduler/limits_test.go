@@ -103,7 +103,7 @@ func TestPodsThatWaitForLimitsGetThoseOfALaterLimitRange(t *testing.T) {
 		putLimitRange(w, corev1.LimitRangeItem{Default: memory("768Mi")})
 		w.Deploy("web", 3, "v1")
 		w.Settle()
-		if got := w.UnschedulableMessage(); !strings.Contains(got, "it takes 768Mi") {
+		if got := w.UnschedulableMessage(); !strings.Contains(got, "the Pod needs 768Mi") {
 			t.Errorf("third Pod: unexpected message %q", got)
 		}
 		putLimitRange(w, corev1.LimitRangeItem{Default: memory("512Mi")})
@@ -113,7 +113,7 @@ func TestPodsThatWaitForLimitsGetThoseOfALaterLimitRange(t *testing.T) {
 }
 
 func TestALimitRangeThatForbidsNewPodsCostsNoOldOne(t *testing.T) {
-	const want = `limitrange "team" of its namespace default allows a container at most 256Mi of memory, and container main takes 512Mi`
+	const want = `limitrange "team" in namespace default allows a container at most 256Mi of memory, but container main specifies 512Mi`
 	limited := func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Resources.Limits = memory("512Mi") }
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "v1")
@@ -156,7 +156,7 @@ func TestAStatefulSetWaitsForClaimsThatItsNamespaceDoesNotAllow(t *testing.T) {
 				t.Errorf("got %d claims of 2Gi under a 3Gi quota, want 1", n)
 			}
 			w.WantStatefulPods("db", "db-0 v1 ready")
-			const want = `1 of 2 available, 1 of 2 updated; persistentvolumeclaim data-db-1 has to wait: quota "team" of namespace default bounds requests.storage at 3Gi, and this would make it 4Gi, from 2Gi`
+			const want = `1 of 2 available, 1 of 2 updated; persistentvolumeclaim data-db-1 has to wait: quota "team" in namespace default limits requests.storage to 3Gi, but this request would raise it to 4Gi (currently 2Gi)`
 			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
@@ -175,7 +175,7 @@ func TestAStatefulSetWaitsForClaimsThatItsNamespaceDoesNotAllow(t *testing.T) {
 			w.Put(r)
 			w.PutStatefulSet("db", 1, "v1", leadertest.ClaimTemplate("2Gi"))
 			w.Advance(time.Minute)
-			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); !strings.Contains(got, "allows a claim at most 1Gi, and it requests 2Gi") {
+			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); !strings.Contains(got, "allows claims of at most 1Gi, but this one requests 2Gi") {
 				t.Errorf("unexpected message %q", got)
 			}
 		})

@@ -64,7 +64,7 @@ func TestAPodOfAClassThatIsNotThereSaysSo(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 1, "web:v1", leadertest.MemoryAndPriority("1Gi", "high"))
 		w.Settle()
-		if got := w.Pods()[0].Status.Conditions[0].Message; !strings.Contains(got, "there is no priorityclass high") {
+		if got := w.Pods()[0].Status.Conditions[0].Message; !strings.Contains(got, "priorityclass high not found") {
 			t.Errorf("unexpected message %q", got)
 		}
 		w.PutPriorityClass("high", 1)
@@ -90,7 +90,7 @@ func TestPodsThatFitNowhereSaySoAndAreBoundOnceTheyDo(t *testing.T) {
 			t.Fatalf("Pods on %v, want one unplaced", w.PodsByNode())
 		}
 		c := refused.Status.Conditions[0]
-		want := "0/3 nodes fit: 3 too little memory (needs 6Gi, most free 2Gi on n1); a request of 2Gi memory would fit on n1"
+		want := "0/3 nodes fit: 3 with insufficient memory (needs 6Gi, most free 2Gi on n1); a request of 2Gi memory would fit on n1"
 		if c.Type != corev1.PodScheduled || c.Status != corev1.ConditionFalse || c.Reason != corev1.PodReasonUnschedulable || c.Message != want {
 			t.Errorf("condition %+v, want message %q", c, want)
 		}

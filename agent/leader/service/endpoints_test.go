@@ -209,12 +209,12 @@ func TestAPodIsReleasedOnceAllHaveLetGo(t *testing.T) {
 			_, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1")
 			done <- err
 		}()
-		step := func(what string, do func()) {
+		step := func(desc string, do func()) {
 			t.Helper()
 			time.Sleep(300 * time.Millisecond)
 			select {
 			case err := <-done:
-				t.Fatalf("Pod was released before %s: %v", what, err)
+				t.Fatalf("Pod was released before %s: %v", desc, err)
 			default:
 			}
 			do()

@@ -51,10 +51,10 @@ func TestAServiceNamesTheNodesThatLeadToIt(t *testing.T) {
 		}
 		object.Default(s)
 		w.Put(s)
-		check := func(what, want string) {
+		check := func(desc, want string) {
 			t.Helper()
 			if w.Settle(); ingressStatus(w) != want {
-				t.Errorf("%s: got %s, want %s", what, ingressStatus(w), want)
+				t.Errorf("%s: got %s, want %s", desc, ingressStatus(w), want)
 			}
 		}
 		check("initially", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
@@ -85,9 +85,9 @@ func TestAServiceGetsThePortOfAnotherThatGoes(t *testing.T) {
 		}
 		first, second := newLoadBalancer("first"), newLoadBalancer("web")
 		w.Put(first)
-		networking.AwaitPorts(second, "Service default/first is using port 80/TCP on every node", metav1.Now())
+		networking.AwaitPorts(second, "service default/first is using port 80/TCP on every node", metav1.Now())
 		w.Put(second)
-		if w.Settle(); ingressStatus(w) != "[] Service default/first is using port 80/TCP on every node; this Service gets its "+
+		if w.Settle(); ingressStatus(w) != "[] service default/first is using port 80/TCP on every node; this Service gets its "+
 			"address once the other is deleted" {
 			t.Errorf("while the other Service exists: got %s", ingressStatus(w))
 		}

@@ -13,18 +13,18 @@ import (
 // with a Machine, and helpers that probe. It is coarse, and models accurately only which nodes can
 // reach each other at what time.
 type world struct {
-	rng      *rand.Rand
-	loss     float64
-	now      time.Time
-	queue    events
-	seq      int
-	steps    int
-	names    []string
-	nodes    map[string]*simNode
-	observer func(string) []string
-	machine  *Machine
-	leader   string
-	ticking  time.Time
+	rng       *rand.Rand
+	loss      float64
+	now       time.Time
+	queue     events
+	seq       int
+	steps     int
+	names     []string
+	nodes     map[string]*simNode
+	observers func(string) []string
+	machine   *Machine
+	leader    string
+	ticking   time.Time
 
 	lost              map[string]time.Time
 	gone              map[string]time.Time
@@ -92,9 +92,9 @@ func newWorld(seed uint64, size int, loss float64) *world {
 			heard: map[string]time.Time{}, reported: map[string]time.Time{}, probes: map[string]simProbe{},
 		}
 	}
-	w.observer = successors(w.names)
+	w.observers = successors(w.names)
 	for _, target := range w.names {
-		for _, observer := range w.observer(target) {
+		for _, observer := range w.observers(target) {
 			w.nodes[observer].observed = append(w.nodes[observer].observed, target)
 			w.nodes[observer].heard[target] = w.now
 		}
@@ -139,7 +139,7 @@ func (w *world) awake(n *simNode) bool {
 func (w *world) heartbeat(name string) {
 	n := w.nodes[name]
 	if w.awake(n) {
-		for _, observer := range w.observer(name) {
+		for _, observer := range w.observers(name) {
 			if o := w.nodes[observer]; o.hostUp && w.delivered() {
 				o.heard[name] = w.now // the socket receives even while the agent is stalled
 			}
@@ -242,7 +242,7 @@ func (w *world) members() {
 		}
 		nodes = append(nodes, n)
 	}
-	w.step(Members{Nodes: nodes, Observers: w.observer})
+	w.step(Members{Nodes: nodes, Observers: w.observers})
 }
 
 // lead makes a node the leader; all others connect to it within half a second.
