@@ -1,6 +1,5 @@
-// Package agent joins the parts of skein into the agent of one machine. It owns
-// the wiring and the order in which parts start and stop, and nothing else:
-// what has a decision in it is in a package of its own.
+// Package agent assembles skein's components into the agent that runs on each node. It contains
+// only the wiring and the startup and shutdown order. All decision logic lives in other packages.
 package agent
 
 import (
@@ -41,7 +40,7 @@ import (
 	"github.com/skein-dev/skein/runtime/logfiles"
 )
 
-// An Agent is all of skein on one machine.
+// An Agent runs all of skein's components on one node.
 type Agent struct {
 	cfg Config
 	log *slog.Logger
@@ -52,34 +51,34 @@ type Agent struct {
 	images  *images.Images
 	load    *gossip.LoadCache
 	disk    *disk.Disk
-	// volumesDisk is that of the volumes, where they have one of their own.
+	// volumesDisk monitors the volumes' disk, if they are on a separate one.
 	volumesDisk *disk.Disk
 	format      *bootstrap.Format
-	formed      *bootstrap.GenerationWatch
+	generations *bootstrap.GenerationWatch
 
-	ports     *hostnet.Ports
-	stores    *consensus.Stores
-	raft      *consensus.Node
-	replica   *consensus.Replica
-	gossip    *gossip.Gossip
-	driver    Driver
-	store     images.Store
-	volumes   VolumeStore
-	duties    *leader.Leader
-	node      *node.Node
-	copies    *nodevolume.Manager
-	dataplane *dataplane.DataPlane
-	selfTest  *selfTest
-	readiness *readiness.Store
-	tunnel    *ecdh.PrivateKey // nil: what goes to other machines is not encrypted
-	api       *api.Server
+	ports         *hostnet.Ports
+	stores        *consensus.Stores
+	raft          *consensus.Node
+	replica       *consensus.Replica
+	gossip        *gossip.Gossip
+	driver        Driver
+	store         images.Store
+	volumes       VolumeStore
+	leader        *leader.Leader
+	node          *node.Node
+	volumeManager *nodevolume.Manager
+	dataplane     *dataplane.DataPlane
+	selfTest      *selfTest
+	readiness     *readiness.Store
+	tunnel        *ecdh.PrivateKey // nil if Pod traffic between nodes is not encrypted
+	api           *api.Server
 }
 
-// Run runs an agent until ctx ends. Its Pods go on then, unless it ends with a
+// Run runs an agent until ctx is done. Pods keep running after it returns, unless it returns a
 // RemovedError.
 func Run(ctx context.Context, cfg Config) error {
 	if bootstrap.Removed(cfg.DataDir) {
-		return stayRemoved(ctx, cfg)
+		return cleanUpRemoved(ctx, cfg)
 	}
 	a, err := New(ctx, cfg)
 	if err != nil {
@@ -88,22 +87,23 @@ func Run(ctx context.Context, cfg Config) error {
 	return a.Run(ctx)
 }
 
-// stayRemoved ends what an agent that was cut off in the middle has left.
-func stayRemoved(ctx context.Context, cfg Config) error {
+// cleanUpRemoved finishes the cleanup of a removed node, in case the previous agent was
+// interrupted. On success it returns a RemovedError.
+func cleanUpRemoved(ctx context.Context, cfg Config) error {
 	if err := cfg.check(); err != nil {
 		return err
 	}
-	cfg.Host.complete(cfg.Logger)
+	cfg.Host.setDefaults(cfg.Logger)
 	driver, err := cfg.Host.Driver(cfg)
 	if err != nil {
-		return fmt.Errorf("open the runtime: %w", err)
+		return fmt.Errorf("open container runtime: %w", err)
 	}
 	if err := bootstrap.RemovePods(ctx, driver); err != nil {
 		return err
 	}
 	volumes, err := cfg.Host.Volumes(cfg)
 	if err != nil {
-		return fmt.Errorf("open the volumes: %w", err)
+		return fmt.Errorf("open volume store: %w", err)
 	}
 	if err := bootstrap.RemoveVolumes(volumes); err != nil {
 		return err
@@ -114,14 +114,14 @@ func stayRemoved(ctx context.Context, cfg Config) error {
 	return &RemovedError{Node: cfg.Name}
 }
 
-// New acquires what an agent needs: its identity, by making a cluster or joining
-// one if it has none yet, its ports, its stores and its runtime. What it has
-// acquired when it fails, it gives back.
+// New acquires the agent's identity, ports, stores and container runtime. A node without an
+// identity creates or joins a cluster to get one. On error, New releases everything it has
+// acquired.
 func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	cfg.Host.complete(cfg.Logger)
+	cfg.Host.setDefaults(cfg.Logger)
 	a = &Agent{cfg: cfg, log: cfg.Logger}
 	defer func() {
 		if err != nil {
@@ -130,9 +130,9 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 		}
 	}()
 	if err := os.MkdirAll(cfg.DataDir, 0o700); err != nil {
-		return a, fmt.Errorf("make the data directory: %w", err)
+		return a, fmt.Errorf("create data directory: %w", err)
 	}
-	if err := consensus.SyncDirs(filepath.Dir(filepath.Clean(cfg.DataDir))); err != nil { // its name, too, is to last
+	if err := consensus.SyncDirs(filepath.Dir(filepath.Clean(cfg.DataDir))); err != nil { // make the directory entry durable
 		return a, err
 	}
 	medium, err := cfg.Host.Disk(cfg)
@@ -156,8 +156,8 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	if _, err := bootstrap.SettleGeneration(a.cfg.DataDir, a.id); err != nil {
 		return a, err
 	}
-	a.formed = bootstrap.NewGenerationWatch(a.cfg.DataDir, a.id, a.cfg.Host.Network.Dial, a.log)
-	a.cluster = cluster.New(cluster.Config{Identity: a.id, Dial: a.cfg.Host.Network.Dial, Refused: a.formed.Refused, Logger: a.log})
+	a.generations = bootstrap.NewGenerationWatch(a.cfg.DataDir, a.id, a.cfg.Host.Network.Dial, a.log)
+	a.cluster = cluster.New(cluster.Config{Identity: a.id, Dial: a.cfg.Host.Network.Dial, Refused: a.generations.Refused, Logger: a.log})
 	if a.ports, err = hostnet.Listen(ctx, a.cfg.Host.Network, a.cfg.Listen, a.id, a.cluster.Verify, a.log); err != nil {
 		return a, err
 	}
@@ -169,11 +169,11 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	return a, a.assemble()
 }
 
-// openConsensus opens what consensus is made of.
+// openConsensus opens the Raft stores, the Raft node and the local state.
 func (a *Agent) openConsensus() error {
 	var err error
 	if a.stores, err = a.cfg.Host.Stores(filepath.Join(a.cfg.DataDir, bootstrap.RaftDir), a.log); err != nil {
-		return fmt.Errorf("open the raft log: %w", err)
+		return fmt.Errorf("open Raft log: %w", err)
 	}
 	transport := consensus.NewTransport(consensus.TransportConfig{
 		Name: a.cfg.Name, Listener: a.ports.Mux.Listener(identity.ProtoRaft), Logger: a.log,
@@ -192,8 +192,8 @@ func (a *Agent) openConsensus() error {
 		return fmt.Errorf("open consensus: %w", err)
 	}
 	a.disk.ProbeWhile(a.raft.IsLeader)
-	a.disk.TouchEvery(a.touchPace)
-	a.volumesDisk.TouchEvery(a.touchPace)
+	a.disk.TouchEvery(a.touchInterval)
+	a.volumesDisk.TouchEvery(a.touchInterval)
 	a.replica = consensus.NewReplica(consensus.ReplicaConfig{
 		Path: filepath.Join(a.cfg.DataDir, replicaFile), Source: a.cluster.Source, Logger: a.log, Writes: a.disk.Write,
 		Selectors: []state.Selector{
@@ -211,7 +211,7 @@ func (a *Agent) openConsensus() error {
 	return nil
 }
 
-// openGossip makes this node's part in the gossip.
+// openGossip creates this node's gossip member.
 func (a *Agent) openGossip() error {
 	var incarnation uint64
 	err := a.disk.Do(func() (err error) {
@@ -219,7 +219,7 @@ func (a *Agent) openGossip() error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("count the starts of this agent: %w", err)
+		return fmt.Errorf("increment incarnation number: %w", err)
 	}
 	a.load = gossip.NewLoadCache(a.cfg.Host.Load(a.cfg), a.log)
 	a.gossip, err = gossip.New(gossip.Config{
@@ -250,23 +250,22 @@ func (a *Agent) openGossip() error {
 	return nil
 }
 
-// commitTimeout is how late the other voters may learn of the last commit while
-// nothing else happens. Those who act on it follow the leader's stream, so
-// it matters only to reads without a leader, and a third of what an idle leader
-// does is telling it.
+// commitTimeout bounds how long followers take to learn of the last commit in an idle cluster.
+// Components that act on commits follow the leader's change stream, so the delay only affects reads
+// without a leader. These notifications make up a third of an idle leader's work.
 const commitTimeout = 250 * time.Millisecond
 
-// prepareRuntime opens what runs containers here.
+// prepareRuntime opens the container driver, the image store and the volume store.
 func (a *Agent) prepareRuntime() error {
 	var err error
 	if a.driver, err = a.cfg.Host.Driver(a.cfg); err != nil {
-		return fmt.Errorf("open the runtime: %w", err)
+		return fmt.Errorf("open container runtime: %w", err)
 	}
 	if a.store, err = a.cfg.Host.Images(a.cfg); err != nil {
-		return fmt.Errorf("open the image store: %w", err)
+		return fmt.Errorf("open image store: %w", err)
 	}
 	if a.volumes, err = a.cfg.Host.Volumes(a.cfg); err != nil {
-		return fmt.Errorf("open the volumes: %w", err)
+		return fmt.Errorf("open volume store: %w", err)
 	}
 	a.images = images.New(images.Config{
 		Name: a.cfg.Name, Store: a.store, Open: a.cfg.Host.Registry(a.cfg), Peers: imagePeers{a.cluster, a.cfg.Name, a.gossip}, Replica: a.replica,
@@ -275,58 +274,58 @@ func (a *Agent) prepareRuntime() error {
 	return nil
 }
 
-// assemble makes the parts that use the others.
+// assemble creates the components that depend on the others.
 func (a *Agent) assemble() error {
-	what, err := a.cfg.Host.Machine(a.cfg)
+	hostInfo, err := a.cfg.Host.Machine(a.cfg)
 	if err != nil {
 		return err
 	}
-	what.Addresses = a.dataplane.NodeAddresses
+	hostInfo.Addresses = a.dataplane.NodeAddresses
 	a.format = &bootstrap.Format{
-		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, ReadBy: a.formatOf, Logger: a.log,
+		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, ReadBy: a.nodeFormat, Logger: a.log,
 	}
 	voter := a.cluster.VoterKeys()
 	uid := func() string { return uuid.NewString() }
-	a.duties = leader.New(leader.Config{
-		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeAsker: volumeAsker{a}, Backups: dueBackups{a},
+	a.leader = leader.New(leader.Config{
+		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeAsker: volumeUsageClient{a}, Backups: dueBackups{a},
 		ClusterBackups: scheduledBackups{a},
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
-		Load:           a.loadOf, DiskUsed: a.diskUsedOf, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writes, Logger: a.log,
+		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writes, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
-		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.duties, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeCopies{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.duties.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
+		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, Holdings: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writes, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
-		Versions: versions(a.cfg), Simulate: a.duties.Simulate,
+		Versions: versions(a.cfg), Simulate: a.leader.Simulate,
 		Cluster: backend.Cluster{
 			ID: a.id.ClusterID(), CA: a.id.CA(), GossipKeys: a.id.GossipKeys,
 			Advertise: func() netip.AddrPort { return a.cfg.Advertise },
 			Epoch:     func() *skeinv1.SignedEpoch { return a.id.Generation().Proto() },
 		},
 	}, a.pages()...)
-	a.cluster.SetDuties(leaderDuties{a.api, a.duties})
+	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.node = node.New(node.Config{
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
-		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, VolumeSizes: a.volumes, Machine: what, Logger: a.log,
+		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hangs, Now: a.cfg.Host.Now,
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
 		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(),
 	})
-	a.copies = a.newVolumeManager()
+	a.volumeManager = a.newVolumeManager()
 	a.raft.Lead(a.seed)
 	a.raft.Lead(a.format.Raise)
-	a.raft.Lead(a.duties.Run)
+	a.raft.Lead(a.leader.Run)
 	a.raft.Lead(a.api.ReplicateImages)
 	return nil
 }
 
-// leaderDuties are what this node does for others while it leads.
+// leaderDuties combines the services that this node provides while it is the leader.
 type leaderDuties struct {
 	*api.Server
 	*leader.Leader
 }
 
-// followPodConfig has this node's Pods hear of the ConfigMaps and Secrets that they name.
+// followPodConfig delivers referenced ConfigMaps and Secrets to this node's Pods.
 func (a *Agent) followPodConfig(ctx context.Context) error {
 	return a.cluster.FollowPodConfig(ctx, a.node.TakePodConfig)
 }
@@ -337,23 +336,23 @@ func randomNumber() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// Run serves until ctx ends or a part fails. Parts start bottom-up and stop
-// top-down: the API first, raft last.
+// Run serves until ctx is done or a component fails. Components start bottom-up and stop top-down,
+// so the API stops first and Raft last.
 func (a *Agent) Run(ctx context.Context) error {
 	defer a.close()
-	a.log.Info("agent starts", "node", a.cfg.Name, "addr", a.cfg.Advertise, "version", a.cfg.Version, "format", a.cfg.Format)
+	a.log.Info("starting agent", "node", a.cfg.Name, "addr", a.cfg.Advertise, "version", a.cfg.Version, "format", a.cfg.Format)
 	err := runLayers(ctx,
 		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run),
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
-		together(a.cluster.Run, a.watchKeys, a.enter, a.watchGeneration, a.keepSnapshots),
-		together(a.node.Run, a.copies.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig),
-		together(a.servePeople, a.watchdog),
+		together(a.cluster.Run, a.watchKeys, a.joinGossip, a.watchGeneration, a.writeSnapshots),
+		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig),
+		together(a.serveClients, a.watchdog),
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {
-		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), bootstrap.RemoveVolumes(a.volumes), a.selfTest.remove(), a.dataplane.Remove()); err != nil { // the next start tries again
-			return fmt.Errorf("this node was removed, and its Pods do not end: %w", err)
+		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), bootstrap.RemoveVolumes(a.volumes), a.selfTest.remove(), a.dataplane.Remove()); err != nil { // retried at the next start
+			return fmt.Errorf("clean up after this node was removed from the cluster: %w", err)
 		}
 		return removed
 	}
@@ -363,7 +362,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	return nil
 }
 
-// close gives back what New acquired.
+// close releases the resources that New acquired.
 func (a *Agent) close() {
 	var errs []error
 	if a.ports != nil {
@@ -376,7 +375,7 @@ func (a *Agent) close() {
 		errs = append(errs, a.stores.Close())
 	}
 	if err := errors.Join(errs...); err != nil {
-		a.log.Warn("not all could be closed", "err", err)
+		a.log.Warn("cannot close all resources", "err", err)
 	}
 }
 
@@ -384,5 +383,5 @@ func versions(cfg Config) *skeinv1.VersionResponse {
 	return &skeinv1.VersionResponse{Version: cfg.Version, GoVersion: runtime.Version(), RuncVersion: cfg.RuncVersion}
 }
 
-// Consensus is this machine's part in the agreement, for those who look on.
+// Consensus returns the agent's Raft node, for inspection by tests.
 func (a *Agent) Consensus() *consensus.Node { return a.raft }

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/runtime/preflight"
 )
 
-// Check refuses a configuration that cannot work, without changing anything.
+// Check validates cfg without changing anything on the host.
 func Check(cfg Config) error {
 	if err := cfg.check(); err != nil {
 		return err
@@ -23,8 +23,8 @@ func Check(cfg Config) error {
 	return cfg.enrollment().Check()
 }
 
-// Joined tells whether this machine is in a cluster already, and so needs to be
-// told nothing to resume.
+// Joined reports whether this node already belongs to a cluster, in which case the agent can resume
+// without --init or --join.
 func Joined(cfg Config) bool { return bootstrap.Joined(cfg.DataDir) }
 
 func identityDir(cfg Config) string { return bootstrap.IdentityDir(cfg.DataDir) }
@@ -36,7 +36,7 @@ func (c *Config) enrollment() *bootstrap.Enrollment {
 	}
 }
 
-// identify finds out who this node is, and makes or joins a cluster if it is in none.
+// identify loads the node's identity, creating or joining a cluster if the node has none.
 func (a *Agent) identify(ctx context.Context) error {
 	e := a.cfg.enrollment()
 	e.Dial = a.cfg.Host.Network.Dial
@@ -49,7 +49,7 @@ func (a *Agent) identify(ctx context.Context) error {
 	return nil
 }
 
-// seed writes what a new cluster begins with.
+// seed writes the initial objects of a new cluster.
 func (a *Agent) seed(ctx context.Context, term uint64) error {
 	seed := bootstrap.Seed{
 		DataDir: a.cfg.DataDir, Identity: a.id, Format: a.cfg.Format, Raft: a.raft, Pool: a.cfg.Addresses, Made: a.announce, Now: a.cfg.Host.Now,
@@ -60,19 +60,19 @@ func (a *Agent) seed(ctx context.Context, term uint64) error {
 	return seed.Write(ctx, term)
 }
 
-// announce tells the operator that there is a cluster, and how other machines join it.
+// announce prints the command that joins other nodes to a new cluster.
 func (a *Agent) announce(ctx context.Context) {
-	a.log.Info("cluster made", "node", a.cfg.Name, "addr", a.cfg.Advertise)
-	token, err := a.api.Issue(ctx, &skeinv1.CreateTokenRequest{Description: "made with the cluster"})
+	a.log.Info("cluster created", "node", a.cfg.Name, "addr", a.cfg.Advertise)
+	token, err := a.api.Issue(ctx, &skeinv1.CreateTokenRequest{Description: "created with the cluster"})
 	if err != nil {
-		a.log.Warn("no token was made for others to join with", "err", err)
+		a.log.Warn("cannot create join token", "err", err)
 		return
 	}
-	a.cfg.Announcement("This machine is the first of a new cluster. On every other machine, run\n\n    " + token.GetJoinCommand() +
-		"\n\nThe token is good for 24 hours; \"skein token create\" makes another.")
+	a.cfg.Announcement("Created a new cluster. To add a node, run this command on it:\n\n    " + token.GetJoinCommand() +
+		"\n\nThe token is valid for 24 hours. To create another, run \"skein token create\".")
 }
 
-// renew gets a new certificate for a key.
+// renew requests a new certificate for key.
 func (a *Agent) renew(ctx context.Context, key crypto.PublicKey) ([]byte, error) {
 	if a.cfg.Host.Now().After(a.id.Expires()) {
 		return nil, a.reattest(ctx)
@@ -80,7 +80,7 @@ func (a *Agent) renew(ctx context.Context, key crypto.PublicKey) ([]byte, error)
 	return a.cluster.Renew(ctx, key)
 }
 
-// CheckHost returns a UsageError if the host lacks something without which it cannot run Pods.
+// CheckHost returns a UsageError if the host lacks a prerequisite for running Pods.
 func CheckHost(cfg Config) error { return bootstrap.CheckHost(cfg.preflight()) }
 
 // CheckListen returns an error if the agent cannot listen on its address. It must not be called
@@ -91,13 +91,13 @@ func (c *Config) preflight() preflight.Config {
 	return preflight.Config{DataDir: c.DataDir, VXLAN: c.PodNetwork != "direct" && !c.EncryptPods}
 }
 
-// seeds are the addresses that the operator named, also of a node that joined
-// long ago: after a change of every address they are where to look.
+// seeds resolves the configured join addresses. They remain useful after the node has joined: if
+// every node's address changes, they are the only way to find the cluster.
 func (a *Agent) seeds(ctx context.Context) []string {
 	return bootstrap.JoinAddresses(ctx, a.cfg.Join, a.log)
 }
 
-// reattest gets a certificate after the old one has expired.
+// reattest obtains a new certificate after the old one has expired.
 func (a *Agent) reattest(ctx context.Context) error {
 	var errs []error
 	addrs := a.seeds(ctx)
@@ -114,7 +114,7 @@ func (a *Agent) reattest(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// watchGeneration ends the agent when the cluster goes on without this node.
+// watchGeneration stops the agent if the cluster continues without this node.
 func (a *Agent) watchGeneration(ctx context.Context) error {
-	return a.formed.Run(ctx, a.cluster.Enrolled)
+	return a.generations.Run(ctx, a.cluster.Enrolled)
 }

@@ -18,100 +18,97 @@ import (
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
-// DefaultPort is where agents listen, TCP and UDP.
+// DefaultPort is the TCP and UDP port that agents listen on.
 const DefaultPort = 7373
 
-// DefaultFormat is the newest form of objects, log entries and files that this
-// build reads and writes. It reads all before it.
+// DefaultFormat is the newest stored format of objects, log entries and files that this build
+// supports. The build also reads all earlier formats.
 const DefaultFormat = object.FormatNewest
 
-// How many Pods a node takes unless it is told, and at most.
+// Default and maximum number of Pods per node.
 const (
 	DefaultPodLimit = 250
 	maxPodLimit     = 1000
 )
 
-// Config is what the operator says of one agent, and what it is handed of the
-// world.
+// Config holds an agent's settings and dependencies.
 type Config struct {
-	DataDir   string // state that survives a reboot, 0700
-	RunDir    string // what does not: namespaces, runc's own state
-	Socket    string // of root on this machine; empty: none
-	ShimDir   string // where the shim and its agents meet
-	UsersDir  string // where Pods with users of their own find their roots; every user can walk to it
+	DataDir   string // state that survives a reboot; mode 0700
+	RunDir    string // volatile state: namespaces and runc's state
+	Socket    string // local API socket for root; empty disables it
+	ShimDir   string // directory shared by the shim and its agents
+	UsersDir  string // root file systems of Pods with user namespaces; must be traversable by all users
 	Listen    netip.AddrPort
-	Advertise netip.AddrPort // how others reach this machine; zero: found out
+	Advertise netip.AddrPort // address that other nodes use; detected if zero
 	Name      string
 	Labels    map[string]string
 
-	Init bool     // make a new cluster, unless one of Join is in one
-	Join []string // ip:port of machines of the cluster to join
-	// Addresses are those that a new cluster may give to Services, as an AddressPool has them.
+	Init bool     // create a cluster, unless a node in Join already has one
+	Join []string // ip:port of nodes to join through
+	// Addresses is the initial address pool for Services in a new cluster, in AddressPool syntax.
 	Addresses []string
-	Token     string // to join with
+	Token     string // join token
 
-	SnapshotDir   string        // where to keep snapshots of the cluster, while this node votes; empty: nowhere
-	SnapshotEvery time.Duration // 0: 1 h
-	SnapshotKeep  int           // 0: 24
-	// SnapshotPassphraseFile holds what opens their Secrets on any cluster; empty: they
-	// open on this one alone.
+	SnapshotDir   string        // directory for cluster snapshots, written while this node is a voter; empty disables them
+	SnapshotEvery time.Duration // defaults to 1h
+	SnapshotKeep  int           // defaults to 24
+	// SnapshotPassphraseFile holds a passphrase that lets any cluster decrypt the Secrets in the
+	// snapshots. If it is empty, only this cluster can decrypt them.
 	SnapshotPassphraseFile string
 
-	RegistryConfig string // a folder as registry.Options.ConfigDir has it
-	RegistryKeys   string // a config.json of docker's
-	// RegistryDial reaches registries in the place of this machine's network; nil:
-	// that network.
+	RegistryConfig string // see registry.Options.ConfigDir
+	RegistryKeys   string // path of a Docker config.json
+	// RegistryDial, if set, is used instead of the host's network to connect to registries.
 	RegistryDial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	EncryptPods bool   // what goes to Pods of other machines; with those that do not there is no way
-	PodNetwork  string // how Pods reach those of other machines, as fabric.Mode has it; empty: auto
+	EncryptPods bool   // encrypt Pod traffic between nodes; nodes without it become unreachable for Pods
+	PodNetwork  string // an overlay.Mode; defaults to auto
 
-	SeccompDir string // seccomp profiles of this machine that Pods may name; empty: none
+	SeccompDir string // directory of seccomp profiles that Pods may use; optional
 
-	ImageGC imagegc.Policy // when images that nothing needs are given up
+	ImageGC imagegc.Policy // when to delete unused images
 
-	CgroupParent string // of all containers, below each controller's mount
-	PodLimit     int64  // how many Pods may run here
-	DemoImages   bool   // keep the images that are carried along
+	CgroupParent string // parent cgroup of all containers, relative to each controller's mount
+	PodLimit     int64  // maximum number of Pods on this node
+	DemoImages   bool   // import the embedded demo images
 
-	Runc         func() ([]byte, error) // the program
-	Resident     func() ([]byte, error) // the program that starts containers in place of runc; may be nil
-	PauseProgram func() ([]byte, error) // the shim's program, to hold processes that a Pod shares
-	RuncVersion  string                 // of it, for people
-	Demo         func() ([]byte, error) // the archive of the carried images
-	UnpackArgs   []string               // how to start the child that unpacks layers
-	CopyArgs     []string               // how to start the child that copies files in and out of containers
+	Runc         func() ([]byte, error) // returns the runc binary
+	Resident     func() ([]byte, error) // returns the binary that starts containers instead of runc; may be nil
+	PauseProgram func() ([]byte, error) // returns the shim binary, which holds a Pod's shared PID namespace
+	RuncVersion  string                 // for display
+	Demo         func() ([]byte, error) // returns the archive of demo images
+	UnpackArgs   []string               // command of the child process that unpacks layers
+	CopyArgs     []string               // command of the child process that copies files to and from containers
 	Version      string
-	Format       uint32 // newest that this build reads and writes; 0: DefaultFormat
+	Format       uint32 // newest supported stored format; defaults to DefaultFormat
 	Logger       *slog.Logger
-	Announcement func(string) // what the operator wants to read once
-	Heartbeat    func() error // tells the shim that the agent is well; nil: there is no shim
+	Announcement func(string) // prints a one-time message for the operator
+	Heartbeat    func() error // reports to the shim that the agent is healthy; nil without a shim
 
-	Host Host // the machine around the agent; zero: the real one
+	Host Host // the agent's environment; the zero value is the real host
 }
 
-// An UsageError says that the configuration cannot work as it stands.
+// A UsageError reports an invalid configuration.
 type UsageError = bootstrap.UsageError
 
-// A RemovedError says that this node is in its cluster no more, and that nothing
-// runs here.
+// A RemovedError reports that this node was removed from its cluster and no longer runs any Pods.
 type RemovedError = bootstrap.RemovedError
 
-// checkAddresses looks at the addresses that Services are to get.
+// checkAddresses validates the --addresses flag.
 func (c *Config) checkAddresses() error {
 	if len(c.Addresses) == 0 {
 		return nil
 	}
 	if !c.Init {
-		return &UsageError{Text: "--addresses is of a new cluster", Hint: "write an AddressPool, and apply it"}
+		return &UsageError{Text: "--addresses can only be used when creating a cluster", Hint: "to add addresses to an existing cluster, apply an AddressPool"}
 	}
 	if err := networking.CheckAddresses(c.Addresses); err != nil {
-		return &UsageError{Text: "--addresses: " + err.Error(), Hint: "write 192.0.2.7, 192.0.2.50-59 or 192.0.2.64/28"}
+		return &UsageError{Text: "--addresses: " + err.Error(), Hint: "use a form such as 192.0.2.7, 192.0.2.50-59 or 192.0.2.64/28"}
 	}
 	return nil
 }
 
-// check fills in defaults and refuses what cannot work.
+// check applies defaults and validates the configuration.
 func (c *Config) check() error {
 	if err := c.checkAddresses(); err != nil {
 		return err
@@ -134,12 +131,12 @@ func (c *Config) check() error {
 	if c.Name == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return fmt.Errorf("find this machine's name: %w", err)
+			return fmt.Errorf("get hostname: %w", err)
 		}
 		c.Name = host
 	}
 	if err := object.ValidName(c.Name); err != nil {
-		return &UsageError{Text: fmt.Sprintf("node name %q: %v", c.Name, err), Hint: "choose one with --name"}
+		return &UsageError{Text: fmt.Sprintf("node name %q: %v", c.Name, err), Hint: "set a valid name with --name"}
 	}
 	if c.CgroupParent == "" {
 		c.CgroupParent = "/skein"
@@ -151,7 +148,7 @@ func (c *Config) check() error {
 		c.SnapshotKeep = 24
 	}
 	if c.SnapshotEvery < time.Second || c.SnapshotKeep < 1 {
-		return &UsageError{Text: "snapshots are a second apart at the least, and one or more of them are kept"}
+		return &UsageError{Text: "the snapshot interval must be at least 1s, and at least one snapshot must be kept"}
 	}
 	if c.Format == 0 {
 		c.Format = DefaultFormat
@@ -159,16 +156,16 @@ func (c *Config) check() error {
 	switch c.PodNetwork {
 	case "", "auto", "tunnel", "direct":
 	default:
-		return &UsageError{Text: fmt.Sprintf("--pod-network %q: it is auto, tunnel or direct", c.PodNetwork)}
+		return &UsageError{Text: fmt.Sprintf("--pod-network %q: must be auto, tunnel or direct", c.PodNetwork)}
 	}
 	if c.PodLimit == 0 {
 		c.PodLimit = DefaultPodLimit
 	}
 	if c.PodLimit < 1 || c.PodLimit > maxPodLimit {
-		return &UsageError{Text: fmt.Sprintf("--max-pods %d: it is from 1 to %d", c.PodLimit, maxPodLimit)}
+		return &UsageError{Text: fmt.Sprintf("--max-pods %d: must be between 1 and %d", c.PodLimit, maxPodLimit)}
 	}
 	if c.Logger == nil {
-		return errors.New("no logger")
+		return errors.New("a logger is required")
 	}
 	return nil
 }

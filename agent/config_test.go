@@ -7,12 +7,12 @@ import (
 )
 
 func TestTheMostPodsOfANodeAreWithinBounds(t *testing.T) {
-	const refused = -1
-	for given, want := range map[int64]int64{0: DefaultPodLimit, 1: 1, maxPodLimit: maxPodLimit, maxPodLimit + 1: refused, -5: refused} {
+	const invalid = -1
+	for given, want := range map[int64]int64{0: DefaultPodLimit, 1: 1, maxPodLimit: maxPodLimit, maxPodLimit + 1: invalid, -5: invalid} {
 		c := Config{Name: "n1", PodLimit: given, Logger: slog.New(slog.DiscardHandler)}
 		err := c.check()
-		if want == refused && !errors.As(err, new(*UsageError)) || want != refused && (err != nil || c.PodLimit != want) {
-			t.Errorf("--max-pods %d: a limit of %d, %v", given, c.PodLimit, err)
+		if want == invalid && !errors.As(err, new(*UsageError)) || want != invalid && (err != nil || c.PodLimit != want) {
+			t.Errorf("--max-pods %d: got limit %d, error %v", given, c.PodLimit, err)
 		}
 	}
 }

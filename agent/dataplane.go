@@ -31,34 +31,34 @@ import (
 	"github.com/skein-dev/skein/runtime/overlay"
 )
 
-// DataPlane is this machine's part of the cluster's network, as its kernel has it.
+// DataPlane holds the host's implementations of the cluster network.
 type DataPlane struct {
 	Table  dataplane.Table
 	Fabric dataplane.Overlay
 	Names  dataplane.Names
-	// Listener names the program that listens where a Pod wants to, as dataplane.Config
-	// has it; nil: it is not looked for.
+	// Listener identifies the process that listens on a port that a Pod needs; see
+	// dataplane.Config. If it is nil, there is no lookup.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
-	// Listeners lists all ports that programs of this machine listen at; nil: none is known.
+	// Listeners lists the ports that host processes listen on. It may be nil.
 	Listeners func(without ...netip.Addr) ([]network.Listening, error)
-	// Floating has addresses that move between machines, as dataplane.Config has it; nil: none
-	// come here.
+	// Floating manages addresses that move between nodes; see dataplane.Config. If it is nil, this
+	// node takes no such addresses.
 	Floating dataplane.Floating
-	// Listen opens a port of the loopback; nil: Pods are not reached there.
+	// Listen opens a loopback port. If it is nil, Pods are not reachable over loopback.
 	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
-	// Links tells of those to Pods that are torn; nil: they are not watched.
-	Links func(ctx context.Context, torn func(link string, addr netip.Addr)) error
-	// Prober sends the packets of the network self-test; nil: there is no self-test.
+	// Links watches Pod interfaces and reports broken ones. It may be nil.
+	Links func(ctx context.Context, broken func(link string, addr netip.Addr)) error
+	// Prober sends the packets of the network self-test. If it is nil, the self-test is disabled.
 	Prober Prober
 }
 
-// openDataPlane opens that of the machine that this program runs on.
+// openDataPlane opens the real host's data plane.
 func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (DataPlane, error) {
 	table, err := loadbalancer.Open()
 	if err != nil {
 		return DataPlane{}, err
 	}
-	ways, err := overlay.Open(log)
+	fabric, err := overlay.Open(log)
 	if err != nil {
 		return DataPlane{}, errors.Join(err, table.Close())
 	}
@@ -66,12 +66,12 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 		Domain: podspec.ClusterDomain, Addr: netip.AddrPortFrom(dataplane.Resolver, 53), Pods: object.PodRange, Services: object.ServiceRange,
 		Host: cfg.Advertise.Addr(), Upstreams: upstreams, Logger: log,
 	})
-	moving, err := floating.Open(cfg.Advertise.Addr())
+	floatingAddrs, err := floating.Open(cfg.Advertise.Addr())
 	if err != nil {
-		return DataPlane{}, errors.Join(err, table.Close(), ways.Close())
+		return DataPlane{}, errors.Join(err, table.Close(), fabric.Close())
 	}
 	return DataPlane{
-		Table: table, Floating: moving, Fabric: ways, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
+		Table: table, Floating: floatingAddrs, Fabric: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
 		Prober: netprobe.New(filepath.Join(cfg.RunDir, "probes")),
 	}, nil
 }
@@ -80,7 +80,7 @@ func listenAt(ctx context.Context, at netip.AddrPort) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, "tcp4", at.String())
 }
 
-// upstreams are whom this machine asks for names.
+// upstreams returns the host's DNS servers.
 func (a *Agent) upstreams() []string {
 	var out []string
 	for _, server := range containerspec.Nameservers(a.cfg.Host.Resolv(true)) {
@@ -91,23 +91,23 @@ func (a *Agent) upstreams() []string {
 	return out
 }
 
-// connect makes this machine's part of the cluster's network.
+// connect creates the node's data plane.
 func (a *Agent) connect() error {
-	for what, taken := range map[string]netip.Prefix{"Pods": object.PodRange, "Services": object.ServiceRange} {
-		if addr := a.cfg.Advertise.Addr(); taken.Contains(addr) {
+	for kind, reserved := range map[string]netip.Prefix{"Pods": object.PodRange, "Services": object.ServiceRange} {
+		if addr := a.cfg.Advertise.Addr(); reserved.Contains(addr) {
 			return &UsageError{
-				Text: fmt.Sprintf("the address of this machine, %s, is among those of the cluster's %s, %s", addr, what, taken),
-				Hint: "give it another, or name another of its addresses with --advertise",
+				Text: fmt.Sprintf("this node's address %s is in the range reserved for %s (%s)", addr, kind, reserved),
+				Hint: "change the host's address, or select a different one with --advertise",
 			}
 		}
 	}
 	if a.cfg.EncryptPods {
 		var err error
 		if a.tunnel, err = identity.TunnelKey(identityDir(a.cfg)); err != nil {
-			return fmt.Errorf("the key that encrypts what Pods send: %w", err)
+			return fmt.Errorf("load Pod traffic encryption key: %w", err)
 		}
 	}
-	wires, err := a.cfg.Host.DataPlane(a.cfg, a.upstreams, a.log)
+	plane, err := a.cfg.Host.DataPlane(a.cfg, a.upstreams, a.log)
 	if err != nil {
 		return err
 	}
@@ -121,21 +121,21 @@ func (a *Agent) connect() error {
 		Heard: func() (map[string][]byte, <-chan struct{}) { return a.gossip.Hints(gossip.Readiness) },
 	})
 	a.dataplane = dataplane.New(dataplane.Config{
-		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkOf(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
-		Replica: a.replica, Table: wires.Table, Overlay: wires.Fabric, Names: wires.Names, Listener: wires.Listener, Listeners: wires.Listeners, Floating: wires.Floating, LeaseAddresses: a.leaseAddresses, Links: wires.Links, Listen: wires.Listen, Torn: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
+		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
+		Replica: a.replica, Table: plane.Table, Overlay: plane.Fabric, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, Torn: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, Words: a.readinessReports,
-		Ack: a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: wires.Prober != nil, Logger: a.log,
+		Ack: a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
 	})
-	if wires.Prober != nil {
-		a.selfTest, err = a.newSelfTest(wires.Prober)
+	if plane.Prober != nil {
+		a.selfTest, err = a.newSelfTest(plane.Prober)
 	}
 	return err
 }
 
-// leaseAddresses asks the leader for addresses of pools, and tells it which are let go.
-func (a *Agent) leaseAddresses(ctx context.Context, wanted, released []lease.Claim) ([]netip.Addr, error) {
+// leaseAddresses requests leases on pool addresses from the leader, and reports released ones.
+func (a *Agent) leaseAddresses(ctx context.Context, desired, released []lease.Claim) ([]netip.Addr, error) {
 	var claims []*skeinv1.AddressClaim
-	for i, list := range [][]lease.Claim{released, wanted} {
+	for i, list := range [][]lease.Claim{released, desired} {
 		for _, c := range list {
 			claims = append(claims, &skeinv1.AddressClaim{Address: c.Addr.String(), Generation: c.Generation, Held: c.Held, Released: i == 0, Conflict: c.Conflict})
 		}
@@ -150,18 +150,19 @@ func (a *Agent) leaseAddresses(ctx context.Context, wanted, released []lease.Cla
 	return out, err
 }
 
-// readinessReports is what nodes say of their own Pods while no leader hears it.
+// readinessReports returns the Pod readiness that nodes gossip while they cannot report to a
+// leader.
 func (a *Agent) readinessReports() (map[string]dataplane.Readiness, <-chan struct{}) {
-	words, changed := a.readiness.Reports()
+	reports, changed := a.readiness.Reports()
 	out := map[string]dataplane.Readiness{}
-	for name, w := range words {
+	for name, w := range reports {
 		out[name] = w
 	}
 	return out, changed
 }
 
-// tunnelKey is the key by which others encrypt what they send to this machine's Pods;
-// empty: they do not.
+// tunnelKey returns the public key that other nodes use to encrypt traffic to this node's Pods, or
+// nil if encryption is off.
 func (a *Agent) tunnelKey() []byte {
 	if a.tunnel == nil {
 		return nil
@@ -169,30 +170,31 @@ func (a *Agent) tunnelKey() []byte {
 	return a.tunnel.PublicKey().Bytes()
 }
 
-// networkOf is the number by which a cluster's tunnels are told from another's.
-func networkOf(cluster string) uint32 {
+// networkID returns the number that distinguishes a cluster's tunnels from those of other clusters.
+func networkID(cluster string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(cluster)) // never fails
 	return h.Sum32()>>8 | 1
 }
 
-// podNetwork is the network as the node sees it.
+// podNetwork implements the network interface of package node.
 type podNetwork struct {
 	*dataplane.DataPlane
 	*cluster.Cluster
 }
 
-// reporter tells the leader of this node.
+// reporter sends this node's status to the leader.
 type reporter struct{ agent *Agent }
 
-// Report adds how this node is reached: its key is who it is, its address is news.
+// Report adds the node's tunnel key and current address to req, and sends it. The node is
+// identified by its key, so its address may change.
 func (r reporter) Report(ctx context.Context, req *skeinv1.ReportRequest) error {
 	req.TunnelKey = r.agent.tunnelKey()
 	req.Advertise = r.agent.cfg.Advertise.String()
 	return r.agent.cluster.Report(ctx, req)
 }
 
-// dataPlaneReport is what this node says of the network, for the API.
+// dataPlaneReport exposes the state of the node's network to the API.
 type dataPlaneReport struct {
 	*dataplane.DataPlane
 	selfTest *selfTest
@@ -225,9 +227,9 @@ func (w dataPlaneReport) Traffic(ctx context.Context, services ...string) ([]*sk
 		return nil, err
 	}
 	var out []*skeinv1.ServiceTraffic
-	for key, one := range all {
+	for key, counts := range all {
 		if len(services) == 0 || slices.Contains(services, key.Namespace+"/"+key.Name) {
-			out = append(out, &skeinv1.ServiceTraffic{Namespace: key.Namespace, Name: key.Name, Begun: int64(one.Begun), Open: int64(one.Open)}) //nolint:gosec // counts
+			out = append(out, &skeinv1.ServiceTraffic{Namespace: key.Namespace, Name: key.Name, Begun: int64(counts.Begun), Open: int64(counts.Open)}) //nolint:gosec // connection counts fit
 		}
 	}
 	return out, nil

@@ -14,10 +14,10 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// idle is a driver that notices nothing, until its context ends.
-type idle struct{ *containertest.Driver }
+// idleDriver is a driver whose Run method only waits for its context.
+type idleDriver struct{ *containertest.Driver }
 
-func (idle) Run(ctx context.Context) error {
+func (idleDriver) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
@@ -35,22 +35,22 @@ func TestANodeThatWasRemovedEndsWhatItRanAndStartsNothing(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // the second start finds nothing, and is as good
+	for range 2 { // the second start has nothing to clean up and must behave the same
 		err := Run(t.Context(), Config{
 			Name: "n1", DataDir: dir, Logger: slog.New(slog.DiscardHandler),
-			Host: Host{Driver: func(Config) (Driver, error) { return idle{driver}, nil }},
+			Host: Host{Driver: func(Config) (Driver, error) { return idleDriver{driver}, nil }},
 		})
 		var removed *RemovedError
 		if !errors.As(err, &removed) || removed.Node != "n1" {
-			t.Errorf("it ended with %v, want a RemovedError of n1", err)
+			t.Errorf("Run() = %v, want a RemovedError for n1", err)
 		}
 	}
 	list, err := driver.List(t.Context())
 	if err != nil || len(list) > 0 {
-		t.Errorf("%v are left, %v", list, err)
+		t.Errorf("got containers %v, error %v; want none", list, err)
 	}
 	sandboxes, err := driver.Sandboxes(t.Context())
 	if err != nil || len(sandboxes) > 0 {
-		t.Errorf("sandboxes %v are left, %v", sandboxes, err)
+		t.Errorf("got sandboxes %v, error %v; want none", sandboxes, err)
 	}
 }

@@ -12,8 +12,8 @@ import (
 
 const module = "github.com/skein-dev/skein/"
 
-// A listed is what `go list` tells of a package.
-type listed struct {
+// A listedPackage is the output of `go list` for one package.
+type listedPackage struct {
 	ImportPath string
 	Doc        string
 	Standard   bool
@@ -21,7 +21,7 @@ type listed struct {
 	GoFiles    []string
 }
 
-func list(t *testing.T, args ...string) []listed {
+func listPackages(t *testing.T, args ...string) []listedPackage {
 	t.Helper()
 	cmd := exec.Command("go", append([]string{"list", "-json=ImportPath,Doc,Standard,Deps,GoFiles"}, args...)...)
 	cmd.Dir = ".."
@@ -29,9 +29,9 @@ func list(t *testing.T, args ...string) []listed {
 	if err != nil {
 		t.Fatalf("go list %v: %v", args, err)
 	}
-	var all []listed
+	var all []listedPackage
 	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
-		var p listed
+		var p listedPackage
 		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
 			return all
 		} else if err != nil {
@@ -41,31 +41,31 @@ func list(t *testing.T, args ...string) []listed {
 	}
 }
 
-// bans are what a folder must never reach, not even through others. The linter
-// checks direct imports; this test follows them.
-var bans = []struct{ from, never, because string }{
-	{"proto/", module, "it is generated, and everyone shares it"},
-	{"consensus", module + "agent", "agreement must not know that gossip or objects exist"},
-	{"consensus", module + "runtime", "agreement must not know that kernels exist"},
-	{"consensus/state", "net", "it is replayed on every machine"},
-	{"runtime/", module + "agent", "a driver that knows what a Service is cannot be tested alone"},
-	{"runtime/", module + "consensus", "a driver that knows the log cannot be tested alone"},
-	{"runtime/", module + "proto", "a driver that knows the API cannot be tested alone"},
+// bans lists forbidden dependencies, including transitive ones. The linter only checks direct
+// imports.
+var bans = []struct{ from, dep, reason string }{
+	{"proto/", module, "it is generated code that all other packages share"},
+	{"consensus", module + "agent", "consensus must be independent of gossip and object kinds"},
+	{"consensus", module + "runtime", "consensus must be independent of the kernel"},
+	{"consensus/state", "net", "the state machine is replayed on every node"},
+	{"runtime/", module + "agent", "a driver that depends on object kinds cannot be tested in isolation"},
+	{"runtime/", module + "consensus", "a driver that depends on the Raft log cannot be tested in isolation"},
+	{"runtime/", module + "proto", "a driver that depends on the API cannot be tested in isolation"},
 	{"cli", module + "agent", "it must build for darwin and windows"},
 	{"cli", module + "consensus", "it must build for darwin and windows"},
 	{"cli", module + "runtime", "it must build for darwin and windows"},
-	{"cli", "k8s.io/api", "it sends what it is given and prints what the server answers"},
-	{"cli", "k8s.io/apimachinery", "it sends what it is given and prints what the server answers"},
-	{"runtime/shim/skeeper", "net", "the shim knows no network, and stays small"},
-	{"runtime/shim/skeeper", "encoding/json", "the shim parses nothing, and stays small"},
-	{"agent/lease", module + "consensus", "the rule of leases is a pure function"},
+	{"cli", "k8s.io/api", "the CLI only forwards manifests and prints the server's response"},
+	{"cli", "k8s.io/apimachinery", "the CLI only forwards manifests and prints the server's response"},
+	{"runtime/shim/skeeper", "net", "the shim must stay small and does no networking"},
+	{"runtime/shim/skeeper", "encoding/json", "the shim must stay small and does no parsing"},
+	{"agent/lease", module + "consensus", "lease logic is a pure function"},
 	{"agent/scheduling", module + "consensus", "placement is a pure function"},
 	{"agent/leader/verdict", module + "consensus", "a verdict is a pure function"},
-	{"agent/gossip", module + "consensus", "gossip is advice, and knows nothing of what was agreed"},
+	{"agent/gossip", module + "consensus", "gossip is advisory and must be independent of the cluster state"},
 }
 
 func TestNoFolderReachesWhatItMustNotKnow(t *testing.T) {
-	for _, p := range list(t, "./...") {
+	for _, p := range listPackages(t, "./...") {
 		rel := strings.TrimPrefix(p.ImportPath, module)
 		for _, ban := range bans {
 			if rel != ban.from && !strings.HasPrefix(rel, strings.TrimSuffix(ban.from, "/")+"/") {
@@ -73,8 +73,8 @@ func TestNoFolderReachesWhatItMustNotKnow(t *testing.T) {
 			}
 			for _, dep := range p.Deps {
 				same := strings.HasPrefix(dep, module+strings.TrimSuffix(ban.from, "/"))
-				if !same && (dep == ban.never || strings.HasPrefix(dep, strings.TrimSuffix(ban.never, "/")+"/")) {
-					t.Errorf("%s reaches %s: %s", rel, dep, ban.because)
+				if !same && (dep == ban.dep || strings.HasPrefix(dep, strings.TrimSuffix(ban.dep, "/")+"/")) {
+					t.Errorf("%s depends on %s: %s", rel, dep, ban.reason)
 				}
 			}
 		}
@@ -83,11 +83,11 @@ func TestNoFolderReachesWhatItMustNotKnow(t *testing.T) {
 
 func TestSiblingsMeetOnlyInTheAgent(t *testing.T) {
 	shared := map[string]bool{"object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "identity": true, "imagecopies": true}
-	for _, p := range list(t, "./agent/...") {
+	for _, p := range listPackages(t, "./agent/...") {
 		rel := strings.TrimPrefix(p.ImportPath, module+"agent/")
 		own, _, _ := strings.Cut(rel, "/")
 		if rel == p.ImportPath || own == "skeind" || own == "agenttest" {
-			continue // the composition root, and what runs it
+			continue // the root package and the programs that run it
 		}
 		for _, dep := range p.Deps {
 			sibling, ok := strings.CutPrefix(dep, module+"agent/")
@@ -99,7 +99,7 @@ func TestSiblingsMeetOnlyInTheAgent(t *testing.T) {
 				continue
 			}
 			if name, _, _ := strings.Cut(sibling, "/"); name != own && !shared[name] {
-				t.Errorf("agent/%s reaches agent/%s: siblings declare what they need, and meet in agent", rel, sibling)
+				t.Errorf("agent/%s depends on agent/%s: declare an interface and wire it up in package agent", rel, sibling)
 			}
 		}
 	}
@@ -113,7 +113,7 @@ var commandImports = map[string][]string{
 
 func TestCLICommandsAreIndependent(t *testing.T) {
 	const commands = module + "cli/cmd/"
-	for _, p := range list(t, "./cli/cmd/...", "./cli/internal/...") {
+	for _, p := range listPackages(t, "./cli/cmd/...", "./cli/internal/...") {
 		own := strings.TrimPrefix(p.ImportPath, commands)
 		for _, dep := range p.Deps {
 			if name, ok := strings.CutPrefix(dep, commands); ok && !slices.Contains(commandImports[own], name) {
@@ -123,7 +123,7 @@ func TestCLICommandsAreIndependent(t *testing.T) {
 	}
 }
 
-// leaderImports are the packages below agent/leader that each of them may reach.
+// leaderImports lists the allowed dependencies between the packages under agent/leader.
 var leaderImports = map[string][]string{
 	"cache":                nil,
 	"verdict":              nil,
@@ -155,25 +155,25 @@ var leaderImports = map[string][]string{
 
 func TestControllersMeetOnlyInTheLeader(t *testing.T) {
 	const leader = module + "agent/leader/"
-	for _, p := range list(t, "./agent/leader/...") {
+	for _, p := range listPackages(t, "./agent/leader/...") {
 		own, below := strings.CutPrefix(p.ImportPath, leader)
 		if !below || own == "leadertest" { // the fixture runs a whole leader
 			continue
 		}
-		may, known := leaderImports[own]
+		allowed, known := leaderImports[own]
 		if !known {
-			t.Errorf("leaderImports does not say what agent/leader/%s may import", own)
+			t.Errorf("leaderImports has no entry for agent/leader/%s", own)
 		}
 		for _, dep := range p.Deps {
-			if name, is := strings.CutPrefix(dep, leader); is && !slices.Contains(may, name) {
-				t.Errorf("agent/leader/%s reaches agent/leader/%s", own, name)
+			if name, ok := strings.CutPrefix(dep, leader); ok && !slices.Contains(allowed, name) {
+				t.Errorf("agent/leader/%s must not depend on agent/leader/%s", own, name)
 			}
 		}
 	}
 }
 
 func TestEveryPackageSaysWhatItOwns(t *testing.T) {
-	for _, p := range list(t, "./...") {
+	for _, p := range listPackages(t, "./...") {
 		if len(p.GoFiles) == 0 || strings.Contains(p.ImportPath, "/proto/") {
 			continue
 		}

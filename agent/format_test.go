@@ -26,21 +26,21 @@ func TestADataDirectoryOfANewerFormatIsRefused(t *testing.T) {
 		}
 		cfg := Config{Name: "n1", DataDir: dir, Init: true, Logger: slog.New(slog.DiscardHandler)}
 		cfg.Advertise = netip.MustParseAddrPort("192.0.2.1:7373") // the host may have no address
-		for how, do := range map[string]func() error{
+		for op, do := range map[string]func() error{
 			"checking": func() error { return Check(cfg) },
 			"starting": func() error { return Run(t.Context(), cfg) },
 		} {
 			err := do()
 			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
-				t.Errorf("%s with %q: %v, want one line with %q", how, text, err, want)
+				t.Errorf("%s with format %q: got %v, want one line containing %q", op, text, err, want)
 			}
 			if usage := (*UsageError)(nil); strings.HasPrefix(want, "has") && !errors.As(err, &usage) {
-				t.Errorf("%s with %q: %T, want a UsageError, after which no shim starts it again", how, text, err)
+				t.Errorf("%s with format %q: got %T, want a UsageError so that the shim does not restart the agent", op, text, err)
 			}
 		}
-		left, err := os.ReadDir(dir)
-		if err != nil || len(left) != 1 {
-			t.Errorf("with %q there is %v afterwards, %v", text, left, err)
+		entries, err := os.ReadDir(dir)
+		if err != nil || len(entries) != 1 {
+			t.Errorf("format %q: got directory entries %v, error %v; want only the format file", text, entries, err)
 		}
 	}
 }

@@ -15,13 +15,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// peers reaches other agents for the API.
+// peers gives the API access to other agents.
 type peers struct {
 	*cluster.Cluster
 	gossip *gossip.Gossip
 }
 
-// Probe tries to reach a node from here.
+// Probe probes a node from this node.
 func (p peers) Probe(ctx context.Context, node string, addr netip.AddrPort, _ uint64) skeinv1.ProbeResult {
 	switch p.gossip.Probe(ctx, node, addr).Outcome {
 	case gossip.Alive:
@@ -35,7 +35,7 @@ func (p peers) Probe(ctx context.Context, node string, addr netip.AddrPort, _ ui
 	return skeinv1.ProbeResult_PROBE_RESULT_UNSPECIFIED
 }
 
-// Health is what gossip says of each node.
+// Health returns each node's health according to gossip.
 func (p peers) Health() map[string]backend.Health {
 	voters := map[string]bool{}
 	if members, _, err := p.Consensus().Node.Members(); err == nil {
@@ -47,25 +47,25 @@ func (p peers) Health() map[string]backend.Health {
 	for _, m := range p.gossip.Members() {
 		h := backend.Health{
 			State: m.State.String(), Voter: voters[m.Name] || p.Votes(m.Name), Seen: m.Since,
-			CPU: share(m.Meta.Load.CPU), Memory: share(m.Meta.Load.Memory), Disk: share(m.Meta.Load.Disk),
+			CPU: fraction(m.Meta.Load.CPU), Memory: fraction(m.Meta.Load.Memory), Disk: fraction(m.Meta.Load.Disk),
 		}
 		out[m.Name] = h
 	}
 	return out
 }
 
-func share(p gossip.Permille) float64 { return float64(p) / 1000 }
+func fraction(p gossip.Permille) float64 { return float64(p) / 1000 }
 
-// loadOf tells how busy a node is, by its own word.
-func (a *Agent) loadOf(name string) (float64, bool) {
+// nodeLoad returns the CPU or memory usage that a node gossips, whichever is higher.
+func (a *Agent) nodeLoad(name string) (float64, bool) {
 	m, ok := a.gossip.Member(name)
 	if !ok || m.State != gossip.StateAlive {
 		return 0, false
 	}
-	return max(share(m.Meta.Load.CPU), share(m.Meta.Load.Memory)), true
+	return max(fraction(m.Meta.Load.CPU), fraction(m.Meta.Load.Memory)), true
 }
 
-// suspect tells the leader that this node misses another, or does so no more.
+// suspect reports to the leader that this node suspects another, or no longer does.
 func (a *Agent) suspect(r gossip.Report) {
 	a.cluster.Suspect(&skeinv1.SuspectRequest{
 		Node: r.Node, Epoch: r.Incarnation, Cleared: r.Cleared, View: r.View, SilentMs: r.Silent.Milliseconds(),
@@ -73,22 +73,22 @@ func (a *Agent) suspect(r gossip.Report) {
 	})
 }
 
-// throttles is what this node holds back as the leader.
+// throttles returns the throttles that this node applies as the leader.
 func (a *Agent) throttles() []backend.Throttle {
 	var out []backend.Throttle
-	for _, b := range a.duties.Throttles() {
+	for _, b := range a.leader.Throttles() {
 		out = append(out, backend.Throttle(b))
 	}
 	return out
 }
 
-// prober asks helpers, and this node, to reach another.
+// prober probes a node, either directly or through a helper node.
 type prober struct{ agent *Agent }
 
 func (p prober) Probe(ctx context.Context, helper, node string, epoch uint64) (skeinv1.ProbeResult, error) {
 	addr, ok := p.agent.cluster.Addr(node)
 	if !ok {
-		return 0, fmt.Errorf("probe node %s: its address is not known", node)
+		return 0, fmt.Errorf("probe node %s: address unknown", node)
 	}
 	res, err := p.agent.cluster.Client(helper).Probe(ctx, &skeinv1.ProbeRequest{Node: node, Addr: addr.String(), Epoch: epoch})
 	return res.GetResult(), err
@@ -102,19 +102,20 @@ func (p prober) ProbeSelf(ctx context.Context, node string, epoch uint64) skeinv
 	return p.agent.peers.Probe(ctx, node, addr, epoch)
 }
 
-// Answers tells whether the agent of a node answers a call from here.
+// Answers reports whether a node's agent responds to an RPC from this node.
 func (p prober) Answers(ctx context.Context, node string) bool {
 	_, err := p.agent.cluster.Client(node).Leader(ctx, &skeinv1.LeaderRequest{})
 	return err == nil
 }
 
-// watchKeys hands gossip the keys that the cluster has agreed on.
+// watchKeys keeps the gossip keys and the recorded stored format in sync with the cluster's
+// keyring.
 func (a *Agent) watchKeys(ctx context.Context) error {
 	watch := a.replica.Store().Changed(state.Selector{Kind: object.KindKeyring})
 	defer watch.Close()
 	for {
-		if err := a.useKeys(); err != nil {
-			a.log.Error("cannot use the gossip keys", "err", err)
+		if err := a.applyKeys(); err != nil {
+			a.log.Error("cannot apply gossip keys", "err", err)
 		}
 		if err := a.format.Keep(); err != nil {
 			return err
@@ -127,7 +128,7 @@ func (a *Agent) watchKeys(ctx context.Context) error {
 	}
 }
 
-func (a *Agent) useKeys() error {
+func (a *Agent) applyKeys() error {
 	keys, err := bootstrap.GossipKeys(a.replica.Store())
 	if err != nil || len(keys) == 0 {
 		return err
@@ -135,29 +136,29 @@ func (a *Agent) useKeys() error {
 	return errors.Join(a.id.SetGossipKeys(keys), a.gossip.SetKeys(keys))
 }
 
-// enter finds the others by gossip, and once the cluster is there tells the
-// operator and brings in the images that this program carries.
-func (a *Agent) enter(ctx context.Context) error {
-	addrs := a.seeds(ctx) // what was said last comes first: an address that has no node any more costs seconds
+// joinGossip contacts the other nodes and imports the demo images, if they are enabled. It then
+// blocks until ctx is done.
+func (a *Agent) joinGossip(ctx context.Context) error {
+	addrs := a.seeds(ctx) // configured addresses go first, because each stale address costs seconds
 	for _, p := range a.cluster.Peers() {
 		addrs = append(addrs, p.Addr.String())
 	}
 	if len(addrs) > 0 {
 		if n, err := a.gossip.Join(ctx, addrs); n == 0 && err != nil && ctx.Err() == nil {
-			a.log.Warn("no other node answers; trying on", "err", err)
+			a.log.Warn("cannot reach any other node; retrying", "err", err)
 		}
 	}
 	if a.cfg.DemoImages {
-		if err := a.bringDemo(ctx); err != nil && ctx.Err() == nil {
-			a.log.Warn("cannot keep the images that are carried along", "err", err)
+		if err := a.importDemoImages(ctx); err != nil && ctx.Err() == nil {
+			a.log.Warn("cannot import demo images", "err", err)
 		}
 	}
 	<-ctx.Done()
 	return nil
 }
 
-// formatOf is the newest format that another node reads, if it is there.
-func (a *Agent) formatOf(name string) (format uint32, alive bool) {
+// nodeFormat returns the newest stored format that a node supports, and whether the node is alive.
+func (a *Agent) nodeFormat(name string) (format uint32, alive bool) {
 	m, ok := a.gossip.Member(name)
 	return m.Meta.Format, ok && m.State == gossip.StateAlive
 }

@@ -27,127 +27,126 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// A Host is the machine around an agent. What is nil is made for the machine
-// that this program runs on; tests hand in another.
+// A Host is an agent's environment. Nil fields default to the real host; tests supply fakes.
 type Host struct {
 	Network Network
-	// Stores opens what raft keeps in a directory.
+	// Stores opens the Raft stores in dir.
 	Stores func(dir string, log *slog.Logger) (*consensus.Stores, error)
-	// Driver opens what runs containers here.
+	// Driver opens the container runtime.
 	Driver func(Config) (Driver, error)
-	// Images opens where their root file systems come from.
+	// Images opens the image store.
 	Images func(Config) (images.Store, error)
-	// Volumes opens what makes the folders that Pods mount.
+	// Volumes opens the store that provides the directories that Pods mount.
 	Volumes func(Config) (VolumeStore, error)
 	// BackupVolumes is required if Volumes returns anything but a *volume.Store. It gives backups
 	// access to those volumes. pods must not be called before the agent runs.
 	BackupVolumes func(pods func() freeze.Pods) backup.Volumes
 	// Buckets sends the S3 requests of volume backups.
 	Buckets http.RoundTripper
-	// Registry returns how to open an image at its registry.
+	// Registry returns a function that opens an image in its registry.
 	Registry func(Config) images.OpenRepository
-	// Machine reads what this machine is and has.
+	// Machine returns the host's properties and capacity.
 	Machine func(Config) (containerspec.Machine, error)
-	// Resolv reads a resolv.conf(5) by which names are looked up as this machine
-	// does: from its own network, or else from that of a Pod.
-	Resolv func(own bool) string
-	// DataPlane opens this machine's part of the cluster's network. upstreams lists whom it
-	// asks for names that are not the cluster's.
+	// Resolv returns a resolv.conf(5) that resolves names as the host does. It is for use in the
+	// host's network namespace if hostNetwork is true, and in a Pod's otherwise.
+	Resolv func(hostNetwork bool) string
+	// DataPlane opens the host's data plane. upstreams returns the DNS servers for names outside
+	// the cluster.
 	DataPlane func(cfg Config, upstreams func() []string, log *slog.Logger) (DataPlane, error)
-	// Disk is what holds the data directory.
+	// Disk opens the medium that holds the data directory.
 	Disk func(Config) (disk.Medium, error)
-	// Load returns how to measure how busy it is.
+	// Load returns a function that samples the host's load.
 	Load func(Config) func() (gossip.Load, error)
-	// Now reads the wall clock. It may jump: no duration is measured with it.
+	// Now returns the wall clock time. It may jump, so it must not be used to measure durations.
 	Now func() time.Time
 }
 
 // A Network connects an agent to other hosts.
 type Network = hostnet.Network
 
-// A Driver runs containers, and notices what becomes of them until ctx ends.
+// A Driver runs containers, and monitors them until its context is done.
 type Driver = bootstrap.Driver
 
-// VolumesDir is the folder in the data directory that holds the volumes which outlive Pods.
+// VolumesDir is the subdirectory of the data directory that holds persistent volumes.
 const VolumesDir = "persistent"
 
-// A VolumeStore makes the volumes of one machine; volume.Store is the real one.
+// A VolumeStore manages a node's volumes. The real implementation is volume.Store.
 type VolumeStore interface {
 	node.Volumes
 	usage.VolumeStore
 	Pods() ([]string, error)
-	// Close forgets all that is kept in memory. It is for a machine whose Pods are
-	// gone.
+	// Close discards all in-memory volumes. It must be called only after the node's Pods are
+	// deleted.
 	Close() error
 }
 
-// complete fills in the real world where no other was handed in.
-func (w *Host) complete(log *slog.Logger) {
-	if w.Now == nil {
-		w.Now = time.Now
+// setDefaults fills nil fields with the real implementations.
+func (h *Host) setDefaults(log *slog.Logger) {
+	if h.Now == nil {
+		h.Now = time.Now
 	}
-	if w.Network == nil {
-		w.Network = hostnet.Kernel{}
+	if h.Network == nil {
+		h.Network = hostnet.Kernel{}
 	}
-	if w.Stores == nil {
-		w.Stores = consensus.OpenStores
+	if h.Stores == nil {
+		h.Stores = consensus.OpenStores
 	}
-	if w.Driver == nil {
-		w.Driver = func(cfg Config) (Driver, error) { return openRunc(cfg, log) }
+	if h.Driver == nil {
+		h.Driver = func(cfg Config) (Driver, error) { return openRunc(cfg, log) }
 	}
-	if w.Images == nil {
-		w.Images = func(cfg Config) (images.Store, error) {
+	if h.Images == nil {
+		h.Images = func(cfg Config) (images.Store, error) {
 			return image.Open(image.Options{
 				Dir: filepath.Join(cfg.DataDir, "images"), UnpackCommand: cfg.UnpackArgs, Logger: log,
 			})
 		}
 	}
-	if w.Volumes == nil {
-		w.Volumes = func(cfg Config) (VolumeStore, error) {
+	if h.Volumes == nil {
+		h.Volumes = func(cfg Config) (VolumeStore, error) {
 			return volume.Open(volume.Config{
 				StateDir: volumeDirs(cfg)[0], RunDir: volumeDirs(cfg)[1], KeepDir: filepath.Join(cfg.DataDir, VolumesDir), MountsDir: cfg.RunDir,
 			})
 		}
 	}
-	if w.Registry == nil {
-		w.Registry = func(cfg Config) images.OpenRepository { return openRegistry(cfg, log) }
+	if h.Registry == nil {
+		h.Registry = func(cfg Config) images.OpenRepository { return openRegistry(cfg, log) }
 	}
-	if w.Machine == nil {
-		w.Machine = machine
+	if h.Machine == nil {
+		h.Machine = readHostInfo
 	}
-	if w.Resolv == nil {
-		w.Resolv = sysinfo.Resolv
+	if h.Resolv == nil {
+		h.Resolv = sysinfo.Resolv
 	}
-	if w.DataPlane == nil {
-		w.DataPlane = openDataPlane
+	if h.DataPlane == nil {
+		h.DataPlane = openDataPlane
 	}
-	if w.Disk == nil {
-		w.Disk = func(cfg Config) (disk.Medium, error) { return disk.Folder(cfg.DataDir) }
+	if h.Disk == nil {
+		h.Disk = func(cfg Config) (disk.Medium, error) { return disk.Folder(cfg.DataDir) }
 	}
-	if w.Load == nil {
-		w.Load = func(cfg Config) func() (gossip.Load, error) {
+	if h.Load == nil {
+		h.Load = func(cfg Config) func() (gossip.Load, error) {
 			return gossip.NewSampler(os.DirFS("/proc"), sysinfo.DiskUse(cfg.DataDir)).Sample
 		}
 	}
 }
 
-// openRunc opens the runtime of this machine: runc, as it is carried.
+// openRunc opens the container runtime, using the embedded runc binary.
 func openRunc(cfg Config, log *slog.Logger) (Driver, error) {
-	bytes, err := cfg.Runc()
+	binary, err := cfg.Runc()
 	if err != nil {
-		return nil, fmt.Errorf("carry out runc: %w", err)
+		return nil, fmt.Errorf("load embedded runc: %w", err)
 	}
-	program, err := runc.Seal("runc", bytes)
+	program, err := runc.Seal("runc", binary)
 	if err != nil {
-		return nil, fmt.Errorf("carry out runc: %w", err)
+		return nil, fmt.Errorf("load embedded runc: %w", err)
 	}
 	var resident *os.File
 	if cfg.Resident != nil {
-		if bytes, err = cfg.Resident(); err == nil {
-			resident, err = runc.Seal("resident", bytes)
+		if binary, err = cfg.Resident(); err == nil {
+			resident, err = runc.Seal("resident", binary)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("load the resident program: %w", err)
+			return nil, fmt.Errorf("load embedded resident program: %w", err)
 		}
 	}
 	return runc.New(runc.Config{
@@ -166,12 +165,12 @@ func openRunc(cfg Config, log *slog.Logger) (Driver, error) {
 	})
 }
 
-// volumeDirs are where the volumes of Pods are: those on disk, and those in memory.
+// volumeDirs returns the directories of disk-backed and memory-backed Pod volumes, in that order.
 func volumeDirs(cfg Config) []string {
 	return []string{filepath.Join(cfg.DataDir, "volumes"), filepath.Join(cfg.RunDir, "volumes")}
 }
 
-// openRegistry joins the registry's client with what the operator says of it.
+// openRegistry creates a registry client from cfg.
 func openRegistry(cfg Config, log *slog.Logger) images.OpenRepository {
 	opt := registry.Options{ConfigDir: cfg.RegistryConfig, Dial: cfg.RegistryDial, Logger: log}
 	if cfg.RegistryKeys != "" {

@@ -19,29 +19,29 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// nodeImages are this machine's images as its node asks for them.
+// nodeImages adapts the node's images for package node.
 type nodeImages struct {
 	*images.Images
 	load *gossip.LoadCache
 }
 
-// DiskUsed is the share of the disk of the data directory that is in use.
-func (i nodeImages) DiskUsed() (float64, error) { return share(i.load.Load().Disk), nil }
+// DiskUsed returns the used fraction of the disk that holds the data directory.
+func (i nodeImages) DiskUsed() (float64, error) { return fraction(i.load.Load().Disk), nil }
 
-// imagePeers are the other nodes as the images of this one see them.
+// imagePeers gives package images access to the other nodes.
 type imagePeers struct {
 	*cluster.Cluster
-	name   string // of this node
+	name   string // this node's name
 	gossip *gossip.Gossip
 }
 
-// IsAlive tells whether a node, this one or another, is there.
+// IsAlive reports whether a node is alive. This node always is.
 func (p imagePeers) IsAlive(node string) bool {
 	alive, _ := p.gossip.Alive(node)
 	return alive || node == p.name
 }
 
-// Alive lists the other nodes of the cluster that are there.
+// Alive returns the other cluster members that are alive.
 func (p imagePeers) Alive() []string {
 	var out []string
 	for _, m := range p.gossip.Members() {
@@ -52,15 +52,15 @@ func (p imagePeers) Alive() []string {
 	return out
 }
 
-// Pieces is what a node has hinted of the pieces that it has.
+// Pieces returns a node's gossiped filter of the image pieces that it has.
 func (p imagePeers) Pieces(node string) []byte { return p.gossip.Hint(gossip.Pieces, node) }
 
-// TellPieces hints the others at the pieces that are here.
+// TellPieces gossips a filter of the image pieces that this node has.
 func (p imagePeers) TellPieces(digests []string) error {
 	return p.gossip.Tell(gossip.Pieces, pull.Filter(digests, gossip.MaxHint))
 }
 
-// NameImage has the leader agree on what a reference means.
+// NameImage asks the leader to record which image a reference resolves to.
 func (p imagePeers) NameImage(ctx context.Context, leader string, spec object.ImageSpec, moved bool) (object.ImageSpec, error) {
 	res, err := p.Client(leader).NameImage(ctx, &skeinv1.NameImageRequest{Moved: moved, Image: imageapi.ImageMessage(spec)})
 	if err != nil {
@@ -69,21 +69,21 @@ func (p imagePeers) NameImage(ctx context.Context, leader string, spec object.Im
 	return imageapi.ImageOf(res.GetImage()), nil
 }
 
-// imageService are this machine's images for people.
+// imageService adapts the node's images for the client API.
 type imageService struct {
 	*images.Images
 	agent *Agent
 }
 
-// Familiar is how people call an image.
+// Familiar returns the short form of an image reference.
 func (imageService) Familiar(ref string) (string, error) { return image.Familiar(ref) }
 
-// PullHere brings an image here.
-func (h imageService) PullHere(ctx context.Context, ref string, tell func(*skeinv1.ImagePull) error) error {
-	return h.agent.node.Pull(ctx, ref, func(p node.ImagePull) error { return tell(pullOf(h.agent.cfg.Name, p)) })
+// PullHere pulls an image to this node.
+func (h imageService) PullHere(ctx context.Context, ref string, send func(*skeinv1.ImagePull) error) error {
+	return h.agent.node.Pull(ctx, ref, func(p node.ImagePull) error { return send(pullToProto(h.agent.cfg.Name, p)) })
 }
 
-// GiveUp takes images away.
+// GiveUp deletes images from this node.
 func (h imageService) GiveUp(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
 	keep := map[string]bool{}
 	for _, ref := range req.GetKeep() {
@@ -100,7 +100,7 @@ func (h imageService) GiveUp(ctx context.Context, req *skeinv1.GiveUpImagesReque
 	return out, err
 }
 
-// BeginPush begins to take an archive in.
+// BeginPush starts receiving an image archive.
 func (h imageService) BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (backend.Push, error) {
 	p, err := h.Images.BeginPush(ctx, entries)
 	if err != nil {
@@ -109,16 +109,16 @@ func (h imageService) BeginPush(ctx context.Context, entries []*skeinv1.PushEntr
 	return p, nil
 }
 
-// pulls tells how far the images are that are on their way here.
+// pulls returns the progress of this node's image pulls.
 func (a *Agent) pulls() (out []*skeinv1.ImagePull, changed <-chan struct{}) {
 	list, changed := a.node.Pulls()
 	for _, p := range list {
-		out = append(out, pullOf(a.cfg.Name, p))
+		out = append(out, pullToProto(a.cfg.Name, p))
 	}
 	return out, changed
 }
 
-func pullOf(name string, p node.ImagePull) *skeinv1.ImagePull {
+func pullToProto(name string, p node.ImagePull) *skeinv1.ImagePull {
 	out := &skeinv1.ImagePull{
 		Node: name, Image: p.Image, LayersDone: int32(min(p.Done, math.MaxInt32)), Layers: int32(min(p.All, math.MaxInt32)),
 		BytesDone: p.Bytes, Bytes: p.Size, Fetched: p.Fetched, ElapsedMs: p.Took.Milliseconds(),
@@ -130,8 +130,8 @@ func pullOf(name string, p node.ImagePull) *skeinv1.ImagePull {
 	return out
 }
 
-// bringDemo keeps the carried images and, on the leader, names them.
-func (a *Agent) bringDemo(ctx context.Context) error {
+// importDemoImages imports the embedded images. On the leader, it also registers their names.
+func (a *Agent) importDemoImages(ctx context.Context) error {
 	archive, err := a.cfg.Demo()
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func (a *Agent) bringDemo(ctx context.Context) error {
 			return nil
 		}
 		if a.cluster.Leader() != "" {
-			return nil // that one names them, being the same program
+			return nil // the leader runs the same binary and registers them
 		}
 		select {
 		case <-ctx.Done():

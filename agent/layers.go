@@ -7,20 +7,19 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// together runs the parts of one layer.
-func together(parts ...func(context.Context) error) func(context.Context) error {
+// together returns a layer that runs its components concurrently.
+func together(components ...func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		group, ctx := errgroup.WithContext(ctx)
-		for _, part := range parts {
-			group.Go(func() error { return part(ctx) })
+		for _, run := range components {
+			group.Go(func() error { return run(ctx) })
 		}
 		return group.Wait()
 	}
 }
 
-// runLayers starts layers bottom-up and stops them top-down: a layer's context
-// ends only after every layer above it has returned. The first failure,
-// wherever it happens, brings the whole stack down.
+// runLayers starts layers bottom-up and stops them top-down: a layer's context is canceled only
+// after all layers above it have returned. A failure in any layer stops all of them.
 func runLayers(ctx context.Context, layers ...func(context.Context) error) error {
 	if len(layers) == 0 {
 		<-ctx.Done()
@@ -30,7 +29,7 @@ func runLayers(ctx context.Context, layers ...func(context.Context) error) error
 	upper, drain := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() {
-		defer drain() // nothing above may outlive this layer
+		defer drain() // upper layers must not outlive this one
 		done <- layers[0](lower)
 	}()
 	err := runLayers(upper, layers[1:]...)

@@ -34,21 +34,21 @@ func TestLayersStopFromTheTop(t *testing.T) {
 }
 
 func TestOneFailureBringsAllLayersDown(t *testing.T) {
-	broken := errors.New("broken")
-	for at := range 3 {
+	errBroken := errors.New("broken")
+	for failing := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			var layers []func(context.Context) error
 			for i := range 3 {
 				layers = append(layers, func(ctx context.Context) error {
-					if i == at {
-						return broken
+					if i == failing {
+						return errBroken
 					}
 					<-ctx.Done()
 					return nil
 				})
 			}
-			if err := runLayers(t.Context(), layers...); !errors.Is(err, broken) {
-				t.Errorf("layer %d failed, and runLayers answers %v", at, err)
+			if err := runLayers(t.Context(), layers...); !errors.Is(err, errBroken) {
+				t.Errorf("layer %d failed: runLayers() = %v, want that layer's error", failing, err)
 			}
 		})
 	}

@@ -20,88 +20,88 @@ import (
 	"testing"
 )
 
-// messageSearches are the functions that may look for something in a message, each
-// with its reason. Programs decide by codes (Condition.Reason, annotations, typed
-// errors); messages are for people, and may be worded anew at any time.
+// messageSearches lists the functions that may search the text of a message, with the reason for
+// each. Code should branch on Condition.Reason, annotations and typed errors instead, because
+// messages are for users and may be reworded at any time.
 var messageSearches = map[string]string{
-	// Libraries and programs that tell something as text alone. Each has a test that
-	// compares this with what they really say.
-	"consensus.isStaleMembership":              "raft has no type for it",
-	"cli/internal/client.isReset":              "net/http has no type for a GOAWAY",
-	"cli/internal/cmdline.OnUsageError":        "package flag has no types",
-	"cli/internal/manifest.Refs":               "the YAML parser gives lines as text",
-	"(agent/manifest.chunk).syntax":            "the YAML parser gives lines as text",
-	"(agent/manifest.chunk).unreadableFrom":    "the YAML parser gives its reasons as text",
-	"(*cli/compose.sources).explain":           "compose-go gives lines as text",
-	"(*cli/compose.sources).unknownKeys":       "compose-go gives the path of an unknown key as text",
-	"cli/compose.unknownKeyHint":               "takes that path",
-	"cli/compose.checkEnvFile":                 "compose-go gives lines as text",
-	"(*runtime/runc.ComplaintError).ofInit":    "runc writes text",
-	"(*runtime/runc.ComplaintError).ofMachine": "runc writes text",
-	"(*runtime/runc.ComplaintError).program":   "runc writes text",
-	"(*agent/agenttest.trace).note":            "the simulation observes agents by their logs",
-	"(*agent/agenttest.Cluster).declareOff":    "the simulation compares the age that people are told with that of the copy",
+	// Libraries and programs that report something only as text. Each has a test against the real
+	// output.
+	"consensus.isStaleMembership":              "raft has no error type for this",
+	"cli/internal/client.isReset":              "net/http has no error type for a GOAWAY",
+	"cli/internal/cmdline.OnUsageError":        "package flag has no error types",
+	"cli/internal/manifest.Refs":               "the YAML parser reports line numbers only as text",
+	"(agent/manifest.chunk).syntax":            "the YAML parser reports line numbers only as text",
+	"(agent/manifest.chunk).unreadableFrom":    "the YAML parser reports causes only as text",
+	"(*cli/compose.sources).explain":           "compose-go reports line numbers only as text",
+	"(*cli/compose.sources).unknownKeys":       "compose-go reports the path of an unknown key only as text",
+	"cli/compose.unknownKeyHint":               "receives the path of an unknown key",
+	"cli/compose.checkEnvFile":                 "compose-go reports line numbers only as text",
+	"(*runtime/runc.ComplaintError).ofInit":    "runc reports errors only as text",
+	"(*runtime/runc.ComplaintError).ofMachine": "runc reports errors only as text",
+	"(*runtime/runc.ComplaintError).program":   "runc reports errors only as text",
+	"(*agent/agenttest.trace).note":            "the simulation observes agents through their logs",
+	"(*agent/agenttest.Cluster).declareOff":    "the simulation compares the age shown to the user with the replica's age",
 
 	// Test fixtures that check the wording of a message.
-	"(*agent/leader/leadertest.World).WantProgress": "the words are given by the test",
+	"(*agent/leader/leadertest.World).WantProgress": "the test supplies the expected text",
 
-	// Nothing depends on these but how a message is laid out.
-	"agent/object/schema.Terse":                   "leaves out examples",
-	"runtime/image/registry.shorten":              "leaves out what wraps a cause",
-	"cli/cmd/create.createTLS":                    "leaves out the name of a package",
-	"cli/internal/clierr.ForObject":               "leaves out what is said of the whole request, as older nodes write it",
-	"(*agent/api/connect.ClusterHandler).failure": "leaves out what is said of the whole request",
-	"(*agent/api/connect.ClusterHandler).toApply": "leaves out what is said of the whole request",
-	"(*agent/store.refusals).err":                 "leaves out what is said of the whole request",
-	"cli/internal/wait.verdict":                   "names the object unless the message does, as older nodes write it",
-	"cli/cmd/run.givenUp":                         "leaves out that the Job stays, as nodes write it of all that is awaited",
-	"(*cli/internal/output.Progress).print":       "names the object unless the line names another",
-	"(*agent/object/kind.Run).How":                "shortens it to one line",
+	// These affect only how a message is formatted.
+	"agent/object/schema.Terse":                   "strips examples",
+	"runtime/image/registry.shorten":              "strips the prefixes that wrap a cause",
+	"cli/cmd/create.createTLS":                    "strips a package name",
+	"cli/internal/clierr.ForObject":               "strips the note about the whole request, which older nodes include",
+	"(*agent/api/connect.ClusterHandler).failure": "strips the note about the whole request",
+	"(*agent/api/connect.ClusterHandler).toApply": "strips the note about the whole request",
+	"(*agent/store.refusals).err":                 "strips the note about the whole request",
+	"cli/internal/wait.verdict":                   "adds the object's name unless an older node has already included it",
+	"cli/cmd/run.givenUp":                         "strips the note that the Job is kept, which nodes add for every awaited object",
+	"(*cli/internal/output.Progress).print":       "adds the object's name unless the line names another object",
+	"(*agent/object/kind.Run).How":                "shortens the message to one line",
 
-	// Builds of format 4 store these as text.
-	"agent/object/core.blockInText": "what blocks an eviction",
+	// Builds with stored format 4 store these as text.
+	"agent/object/core.blockInText": "the reason that an eviction is blocked",
 }
 
-// Where messages come from: fields and methods that hold text for people.
+// Names of the fields and methods that provide messages.
 var (
 	messageFields  = []string{"Message", "message", "Msg", "msg", "Why", "Because"}
 	messageMethods = []string{"Error", "ErrorBody", "GetMessage", "GetError", "Message"}
 )
 
-// searches are the functions of strings that decide by what a text contains.
+// searches lists the functions in strings and bytes whose result depends on the text's content.
 var searches = []string{
 	"Contains", "HasPrefix", "HasSuffix", "Cut", "CutPrefix", "CutSuffix", "Split", "SplitN", "SplitSeq", "SplitAfter", "SplitAfterSeq",
 	"Index", "LastIndex", "EqualFold", "Count", "TrimPrefix", "TrimSuffix",
 }
 
-// TestNothingIsDecidedByTheTextOfAMessage follows messages through variables,
-// parameters and results, and demands a reason of each function that searches one.
+// TestNoBranchingOnMessageText tracks messages through variables, parameters and results. Every
+// function that searches a message must be listed in messageSearches.
 func TestNothingIsDecidedByTheTextOfAMessage(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+		t.Skip("single-threaded, so there is nothing for the race detector to find")
 	}
 	flow := &messageFlow{holds: map[string]origin{}, given: map[string]bool{}}
 	packages := typedPackages(t, "./...")
-	for flow.grown = true; flow.grown; {
-		flow.grown, flow.found = false, map[string][]string{}
+	for flow.changed = true; flow.changed; {
+		flow.changed, flow.found = false, map[string][]string{}
 		for _, p := range packages {
 			flow.follow(p)
 		}
 	}
 	for where, lines := range flow.found {
 		if messageSearches[where] == "" {
-			t.Errorf("%s searches a message: let a code decide, or give the reason in messageSearches\n\t%s", where, strings.Join(lines, "\n\t"))
+			t.Errorf("%s searches a message: branch on a code instead, or add it to messageSearches with a reason\n\t%s", where, strings.Join(lines, "\n\t"))
 		}
 	}
 	for where := range messageSearches {
 		if flow.found[where] == nil {
-			t.Errorf("%s searches no message any more: remove it from messageSearches", where)
+			t.Errorf("%s no longer searches a message: remove it from messageSearches", where)
 		}
 	}
 }
 
-// A typedPackage is one of ours, parsed and with its types.
+// A typedPackage is a parsed and type-checked package of this module.
 type typedPackage struct {
 	files []*ast.File
 	fset  *token.FileSet
@@ -126,14 +126,14 @@ func typedPackages(t *testing.T, pattern string) []typedPackage {
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
-	type one struct {
+	type packageInfo struct {
 		ImportPath, Dir, Export string
 		GoFiles                 []string
 	}
 	exports := map[string]string{}
-	var ours []one
+	var local []packageInfo
 	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
-		var p one
+		var p packageInfo
 		if err := dec.Decode(&p); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
@@ -141,13 +141,13 @@ func typedPackages(t *testing.T, pattern string) []typedPackage {
 		}
 		exports[p.ImportPath] = p.Export
 		if strings.HasPrefix(p.ImportPath, module) && !strings.HasPrefix(p.ImportPath, module+"proto/") {
-			ours = append(ours, p)
+			local = append(local, p)
 		}
 	}
 	fset := token.NewFileSet()
 	imports := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
 	var loaded []typedPackage
-	for _, p := range ours {
+	for _, p := range local {
 		l := typedPackage{fset: fset, info: &types.Info{
 			Types: map[ast.Expr]types.TypeAndValue{}, Defs: map[*ast.Ident]types.Object{},
 			Uses: map[*ast.Ident]types.Object{}, Selections: map[*ast.SelectorExpr]*types.Selection{},
@@ -167,22 +167,22 @@ func typedPackages(t *testing.T, pattern string) []typedPackage {
 	return loaded
 }
 
-// An origin says where a text may come from: its lowest bit stands for a message, each
-// other one for a parameter of the function that is read.
+// An origin is a bit set of a string's possible sources. Bit 0 stands for a message, and the other
+// bits for the parameters of the function being analyzed.
 type origin uint64
 
 const message origin = 1
 
-func ofParameter(i int) origin { return 2 << min(i, 62) }
+func paramOrigin(i int) origin { return 2 << min(i, 62) }
 
-// A messageFlow knows which variables and results hold messages.
+// A messageFlow tracks which variables and results hold messages.
 type messageFlow struct {
-	holds map[string]origin   // by variable, or result of a function
-	given map[string]bool     // the parameters that are given a message somewhere
-	found map[string][]string // searches by function
-	grown bool                // holds and given have
-	p     typedPackage
-	in    *types.Func // that is read
+	holds   map[string]origin   // by variable or function result
+	given   map[string]bool     // parameters that receive a message in some call
+	found   map[string][]string // search positions by function
+	changed bool                // holds or given changed in this pass
+	p       typedPackage
+	fn      *types.Func // the function being analyzed
 }
 
 func slot(fn *types.Func, i int) string { return fmt.Sprint(fn.FullName(), " ", i) }
@@ -190,19 +190,19 @@ func slot(fn *types.Func, i int) string { return fmt.Sprint(fn.FullName(), " ", 
 func (f *messageFlow) add(key string, from origin) {
 	if f.holds[key]|from != f.holds[key] {
 		f.holds[key] |= from
-		f.grown = true
+		f.changed = true
 	}
 }
 
 func (f *messageFlow) variable(v types.Object) string { return f.p.fset.Position(v.Pos()).String() }
 
-// isMessage tells whether a text of an origin is a message in any call of the function.
+// isMessage reports whether a string with this origin is a message in any call of the function.
 func (f *messageFlow) isMessage(from origin) bool {
 	if from&message != 0 {
 		return true
 	}
-	for i := range f.in.Signature().Params().Len() {
-		if from&ofParameter(i) != 0 && f.given[slot(f.in, i)] {
+	for i := range f.fn.Signature().Params().Len() {
+		if from&paramOrigin(i) != 0 && f.given[slot(f.fn, i)] {
 			return true
 		}
 	}
@@ -217,10 +217,10 @@ func (f *messageFlow) follow(p typedPackage) {
 			if !ok || fd.Body == nil {
 				continue
 			}
-			f.in, _ = p.info.Defs[fd.Name].(*types.Func)
-			for i := range f.in.Signature().Params().Len() {
-				if v := f.in.Signature().Params().At(i); isText(v.Type()) {
-					f.add(f.variable(v), ofParameter(i))
+			f.fn, _ = p.info.Defs[fd.Name].(*types.Func)
+			for i := range f.fn.Signature().Params().Len() {
+				if v := f.fn.Signature().Params().At(i); isText(v.Type()) {
+					f.add(f.variable(v), paramOrigin(i))
 				}
 			}
 			f.body(fd.Body, true)
@@ -228,8 +228,8 @@ func (f *messageFlow) follow(p typedPackage) {
 	}
 }
 
-// body reads a function, or one that is declared within it.
-func (f *messageFlow) body(body ast.Node, own bool) {
+// body analyzes a function body. outermost is false for function literals.
+func (f *messageFlow) body(body ast.Node, outermost bool) {
 	ast.Inspect(body, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.FuncLit:
@@ -251,8 +251,8 @@ func (f *messageFlow) body(body ast.Node, own bool) {
 			}
 		case *ast.ReturnStmt:
 			for i, r := range n.Results {
-				if own {
-					f.add(slot(f.in, i)+" result", f.origin(r, 0))
+				if outermost {
+					f.add(slot(f.fn, i)+" result", f.origin(r, 0))
 				}
 			}
 		case *ast.CallExpr:
@@ -291,7 +291,7 @@ func (f *messageFlow) set(e ast.Expr, from origin) {
 	}
 }
 
-// isText tells whether a type is a string, bytes, or several of them.
+// isText reports whether t is a string, a byte slice or a string slice.
 func isText(t types.Type) bool {
 	switch t := t.Underlying().(type) {
 	case *types.Basic:
@@ -303,14 +303,14 @@ func isText(t types.Type) bool {
 	return false
 }
 
-// isError tells whether a type, or a pointer to it, is an error.
+// isError reports whether t or *t implements error.
 func isError(t types.Type) bool {
-	known := types.Universe.Lookup("error").Type().Underlying().(*types.Interface)
-	return types.Implements(t, known) || types.Implements(types.NewPointer(t), known)
+	errorType := types.Universe.Lookup("error").Type().Underlying().(*types.Interface)
+	return types.Implements(t, errorType) || types.Implements(types.NewPointer(t), errorType)
 }
 
-// isWording tells whether an expression is a constant text that could be part of a
-// message: not empty, and more than white space.
+// isWording reports whether e is a string constant that contains more than white space, and so
+// could be part of a message.
 func (f *messageFlow) isWording(e ast.Expr) bool {
 	v := f.p.info.Types[e].Value
 	return v != nil && v.Kind() == constant.String && strings.TrimSpace(constant.StringVal(v)) != ""
@@ -328,7 +328,7 @@ func (f *messageFlow) callee(c *ast.CallExpr) *types.Func {
 	return nil
 }
 
-// call finds searches, and gives messages to parameters.
+// call records searches and propagates messages to the callee's parameters.
 func (f *messageFlow) call(c *ast.CallExpr) {
 	fn := f.callee(c)
 	if fn == nil || fn.Pkg() == nil {
@@ -349,20 +349,20 @@ func (f *messageFlow) call(c *ast.CallExpr) {
 		for i, a := range c.Args {
 			variadic := fn.Signature().Variadic() && i >= fn.Signature().Params().Len()-1
 			if !variadic && !f.given[slot(fn, i)] && isMessage(a) {
-				f.given[slot(fn, i)], f.grown = true, true
+				f.given[slot(fn, i)], f.changed = true, true
 			}
 		}
 	}
 }
 
 func (f *messageFlow) search(n ast.Node) {
-	in, at := strings.ReplaceAll(f.in.FullName(), module, ""), f.p.fset.Position(n.Pos()).String()
+	in, at := strings.ReplaceAll(f.fn.FullName(), module, ""), f.p.fset.Position(n.Pos()).String()
 	if !slices.Contains(f.found[in], at) {
 		f.found[in] = append(f.found[in], at)
 	}
 }
 
-// origin returns where an expression, or the i-th result of a call, comes from.
+// origin returns the origin of an expression, or of the i-th result if it is a call.
 func (f *messageFlow) origin(e ast.Expr, i int) origin {
 	switch e := ast.Unparen(e).(type) {
 	case *ast.Ident:
@@ -391,7 +391,7 @@ func (f *messageFlow) origin(e ast.Expr, i int) origin {
 	return 0
 }
 
-// result returns where the i-th result of a call comes from.
+// result returns the origin of the i-th result of a call.
 func (f *messageFlow) result(c *ast.CallExpr, i int) (from origin) {
 	if f.p.info.Types[c.Fun].IsType() { // a conversion
 		return f.origin(c.Args[0], 0)
@@ -408,7 +408,7 @@ func (f *messageFlow) result(c *ast.CallExpr, i int) (from origin) {
 		inside := f.holds[slot(fn, i)+" result"]
 		from = inside & message
 		for i, a := range c.Args {
-			if inside&ofParameter(i) != 0 {
+			if inside&paramOrigin(i) != 0 {
 				from |= f.origin(a, 0)
 			}
 		}

@@ -15,11 +15,10 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// pages are what programs read of this agent over plain HTTP: its metrics, and for
-// administrators its profiles.
+// pages returns the agent's plain HTTP endpoints: metrics, and profiles for administrators.
 func (a *Agent) pages() []api.Page {
 	s := metrics.New(metrics.Config{
-		Name: a.cfg.Name, Version: a.cfg.Version, Consensus: a.cluster.Consensus(), Peers: a.gossiped, Controllers: a.controllers,
+		Name: a.cfg.Name, Version: a.cfg.Version, Consensus: a.cluster.Consensus(), Peers: a.peerMetrics, Controllers: a.controllers,
 		Pods:    func() []*state.Row { return a.replica.Store().List(object.KindPod, "", object.NodeIndex(a.cfg.Name)) },
 		Samples: func(ctx context.Context) ([]*skeinv1.ContainerSample, error) { return a.node.Samples(ctx) },
 		Traffic: func(ctx context.Context) ([]*skeinv1.ServiceTraffic, error) {
@@ -45,8 +44,8 @@ func (a *Agent) pages() []api.Page {
 	return out
 }
 
-// gossiped are the other nodes as gossip knows them.
-func (a *Agent) gossiped() []metrics.Peer {
+// peerMetrics returns the gossip state of the other nodes.
+func (a *Agent) peerMetrics() []metrics.Peer {
 	var out []metrics.Peer
 	for _, m := range a.gossip.Members() {
 		if m.Name != a.cfg.Name {
@@ -58,7 +57,7 @@ func (a *Agent) gossiped() []metrics.Peer {
 
 func (a *Agent) controllers() []metrics.Controller {
 	var out []metrics.Controller
-	for name, s := range a.duties.Controllers() {
+	for name, s := range a.leader.Controllers() {
 		out = append(out, metrics.Controller{Name: name, Ready: s.Ready, Waiting: s.Waiting, Reconciled: s.Reconciled, Failed: s.Failed, Busy: s.Busy})
 	}
 	return out

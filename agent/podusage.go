@@ -6,39 +6,38 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// podUsage asks nodes what their Pods have used and what has come to Services through them,
-// for the leader's autoscalers.
+// podUsage collects Pod resource usage and Service traffic from nodes for the leader's autoscalers.
 type podUsage struct{ agent *Agent }
 
 func (u podUsage) Samples(ctx context.Context, node string, pods []string) ([]*skeinv1.ContainerSample, error) {
 	if node == u.agent.cfg.Name {
 		return u.agent.node.Samples(ctx, pods...)
 	}
-	answer, err := u.agent.cluster.Inside(node).PodSamples(ctx, &skeinv1.PodSamplesRequest{PodUids: pods})
+	res, err := u.agent.cluster.Inside(node).PodSamples(ctx, &skeinv1.PodSamplesRequest{PodUids: pods})
 	if err != nil {
 		return nil, err
 	}
-	return answer.GetContainers(), nil
+	return res.GetContainers(), nil
 }
 
 func (u podUsage) Traffic(ctx context.Context, node string, services []string) ([]*skeinv1.ServiceTraffic, error) {
 	if node == u.agent.cfg.Name {
 		return dataPlaneReport{DataPlane: u.agent.dataplane}.Traffic(ctx, services...)
 	}
-	answer, err := u.agent.cluster.Inside(node).ServiceTraffic(ctx, &skeinv1.ServiceTrafficRequest{Services: services})
+	res, err := u.agent.cluster.Inside(node).ServiceTraffic(ctx, &skeinv1.ServiceTrafficRequest{Services: services})
 	if err != nil {
 		return nil, err
 	}
-	return answer.GetServices(), nil
+	return res.GetServices(), nil
 }
 
 func (u podUsage) OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error) {
 	if node == u.agent.cfg.Name {
 		return u.agent.dataplane.OpenByEndpoint(ctx, addresses)
 	}
-	answer, err := u.agent.cluster.Inside(node).ServiceTraffic(ctx, &skeinv1.ServiceTrafficRequest{Endpoints: addresses})
+	res, err := u.agent.cluster.Inside(node).ServiceTraffic(ctx, &skeinv1.ServiceTrafficRequest{Endpoints: addresses})
 	if err != nil {
 		return nil, err
 	}
-	return answer.GetOpenByEndpoint(), nil
+	return res.GetOpenByEndpoint(), nil
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// A Prober sends the packets of the network self-test; netprobe.Prober is the real one.
+// A Prober sends the packets of the network self-test. The real implementation is netprobe.Prober.
 type Prober interface {
 	selftest.Prober
 	Remove() error

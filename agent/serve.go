@@ -8,13 +8,13 @@ import (
 	"github.com/skein-dev/skein/agent/watchdog"
 )
 
-// serveNodes answers other agents, and machines that want to join.
+// serveNodes serves other agents and joining nodes.
 func (a *Agent) serveNodes(ctx context.Context) error {
 	return a.api.ServeNodes(ctx, a.ports.Mux.Listener(identity.ProtoNode), a.ports.Mux.Listener(identity.ProtoJoin))
 }
 
-// servePeople answers people, by the port and by the local socket.
-func (a *Agent) servePeople(ctx context.Context) error {
+// serveClients serves the client API on the network port and the local socket.
+func (a *Agent) serveClients(ctx context.Context) error {
 	var socket func(context.Context) (net.Listener, error)
 	if a.cfg.Socket != "" {
 		socket = func(ctx context.Context) (net.Listener, error) {
@@ -24,7 +24,7 @@ func (a *Agent) servePeople(ctx context.Context) error {
 	return a.api.ServePeople(ctx, a.ports.Mux.Listener(identity.ProtoPeople), socket)
 }
 
-// watchdog tells the shim for as long as this agent gets on that it is well.
+// watchdog sends heartbeats to the shim for as long as the agent is responsive.
 func (a *Agent) watchdog(ctx context.Context) error {
 	return watchdog.Run(ctx, watchdog.Config{Notify: a.cfg.Heartbeat, Socket: a.cfg.Socket, Logger: a.log, Check: func() {
 		a.gossip.Members()

@@ -12,11 +12,11 @@ import (
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
-// pods reaches this machine's Pods for the API.
+// pods gives the API access to this node's Pods.
 type pods struct{ agent *Agent }
 
 func (p pods) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
-	return found(p.agent.node.PodLogs(ctx, req, send))
+	return convertNotFound(p.agent.node.PodLogs(ctx, req, send))
 }
 
 func (p pods) PodExec(ctx context.Context, req backend.ExecRequest) (int, error) {
@@ -24,10 +24,10 @@ func (p pods) PodExec(ctx context.Context, req backend.ExecRequest) (int, error)
 	defer cancel()
 	spec := container.ExecSpec{
 		Args: req.Command, User: req.User, Dir: req.Dir, Env: req.Env, TTY: req.TTY, Stdin: req.Stdin, Stdout: req.Stdout, Stderr: req.Stderr,
-		Size: sizeOf(req.Size), Resize: sizesOf(ctx, req.Resize),
+		Size: convertSize(req.Size), Resize: convertSizes(ctx, req.Resize),
 	}
 	code, err := p.agent.node.PodExec(ctx, req.UID, req.Container, spec)
-	return code, found(err)
+	return code, convertNotFound(err)
 }
 
 func (p pods) PodAttach(ctx context.Context, req backend.AttachRequest) (int, error) {
@@ -35,30 +35,30 @@ func (p pods) PodAttach(ctx context.Context, req backend.AttachRequest) (int, er
 	defer cancel()
 	code, err := p.agent.node.PodAttach(ctx, req.UID, req.Container, container.AttachSpec{
 		Stdin: req.Stdin, Stdout: req.Stdout, Stderr: req.Stderr,
-		Size: sizeOf(req.Size), Resize: sizesOf(ctx, req.Resize), Replay: req.Replay,
+		Size: convertSize(req.Size), Resize: convertSizes(ctx, req.Resize), Replay: req.Replay,
 	})
-	return code, found(err)
+	return code, convertNotFound(err)
 }
 
 func (p pods) PodCopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, w io.Writer) ([]string, error) {
 	notices, err := p.agent.node.PodCopyOut(ctx, req.GetPod().GetName(), req.GetContainer(), req.GetPath(), w)
-	return notices, copied(err)
+	return notices, convertCopyError(err)
 }
 
 func (p pods) PodCopyIn(ctx context.Context, req *skeinv1.CopyInStart, r io.Reader) ([]string, error) {
 	spec := container.CopySpec{Path: req.GetPath(), Archive: req.GetArchive()}
 	notices, err := p.agent.node.PodCopyIn(ctx, req.GetPod().GetName(), req.GetContainer(), spec, r)
-	return notices, copied(err)
+	return notices, convertCopyError(err)
 }
 
 func (p pods) PodDial(ctx context.Context, uid string, port uint16) (net.Conn, error) {
 	conn, err := p.agent.node.PodDial(ctx, uid, port)
-	return conn, found(err)
+	return conn, convertNotFound(err)
 }
 
 func (p pods) PodRecord(uid string) ([]byte, error) {
 	record, err := p.agent.node.PodRecord(uid)
-	return record, found(err)
+	return record, convertNotFound(err)
 }
 
 func (p pods) Usage(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
@@ -69,17 +69,17 @@ func (p pods) Samples(ctx context.Context, uids ...string) ([]*skeinv1.Container
 	return p.agent.node.Samples(ctx, uids...)
 }
 
-// copied says in the API's words why files were not copied.
-func copied(err error) error {
-	var why *runc.CopyError
-	if errors.As(err, &why) {
+// convertCopyError converts a file copy error to the API's error type.
+func convertCopyError(err error) error {
+	var copyErr *runc.CopyError
+	if errors.As(err, &copyErr) {
 		return backend.CopyError{Err: err}
 	}
-	return found(err)
+	return convertNotFound(err)
 }
 
-// sizesOf passes sizes on until ctx ends.
-func sizesOf(ctx context.Context, from <-chan *skeinv1.TerminalSize) <-chan container.Size {
+// convertSizes converts and forwards terminal sizes until ctx is done.
+func convertSizes(ctx context.Context, from <-chan *skeinv1.TerminalSize) <-chan container.Size {
 	if from == nil {
 		return nil
 	}
@@ -88,7 +88,7 @@ func sizesOf(ctx context.Context, from <-chan *skeinv1.TerminalSize) <-chan cont
 		defer close(sizes)
 		for s := range from {
 			select {
-			case sizes <- sizeOf(s):
+			case sizes <- convertSize(s):
 			case <-ctx.Done():
 				return
 			}
@@ -97,12 +97,12 @@ func sizesOf(ctx context.Context, from <-chan *skeinv1.TerminalSize) <-chan cont
 	return sizes
 }
 
-func sizeOf(s *skeinv1.TerminalSize) container.Size {
+func convertSize(s *skeinv1.TerminalSize) container.Size {
 	return container.Size{Columns: uint16(min(s.GetColumns(), 1<<16-1)), Rows: uint16(min(s.GetRows(), 1<<16-1))} //nolint:gosec // clamped
 }
 
-// found says "not found" in the API's words.
-func found(err error) error {
+// convertNotFound converts container.ErrNotFound to the API's error type.
+func convertNotFound(err error) error {
 	if errors.Is(err, container.ErrNotFound) {
 		return backend.NotFound{Err: err}
 	}

@@ -32,8 +32,8 @@ type Replicas = nodevolume.Replicas
 // newVolumeManager returns the component that replicates this node's volumes.
 func (a *Agent) newVolumeManager() *nodevolume.Manager {
 	cfg := nodevolume.Config{
-		Name: a.cfg.Name, Replica: a.replica, Pods: a.node, Peer: a.cluster.Volumes, ReportCopies: a.reportCopies, ReportDisk: a.tellPlaces,
-		Prepare: a.images.Prepare, DiskUsed: func() float64 { return share(a.load.Load().Disk) }, Now: a.cfg.Host.Now, Logger: a.log,
+		Name: a.cfg.Name, Replica: a.replica, Pods: a.node, Peer: a.cluster.Volumes, ReportCopies: a.reportReplicas, ReportDisk: a.reportDisk,
+		Prepare: a.images.Prepare, DiskUsed: func() float64 { return fraction(a.load.Load().Disk) }, Now: a.cfg.Host.Now, Logger: a.log,
 	}
 	switch volumes := a.volumes.(type) {
 	case *volume.Store:
@@ -44,32 +44,32 @@ func (a *Agent) newVolumeManager() *nodevolume.Manager {
 	return nodevolume.New(cfg)
 }
 
-// diskUsedOf tells which share of its disk a node uses, by its own word.
-func (a *Agent) diskUsedOf(name string) (float64, bool) {
+// nodeDiskUsage returns the used fraction of a node's disk, as gossiped by that node.
+func (a *Agent) nodeDiskUsage(name string) (float64, bool) {
 	m, ok := a.gossip.Member(name)
 	if !ok || m.State != gossip.StateAlive {
 		return 0, false
 	}
-	return share(m.Meta.Load.Disk), true
+	return fraction(m.Meta.Load.Disk), true
 }
 
-// reportCopies tells the leader of the copies of this node's volumes.
-func (a *Agent) reportCopies(ctx context.Context, copies []*skeinv1.CopyReport) error {
+// reportReplicas reports the state of this node's volume replicas to the leader.
+func (a *Agent) reportReplicas(ctx context.Context, copies []*skeinv1.CopyReport) error {
 	switch leader := a.cluster.Leader(); leader {
 	case "":
 		return errors.New("there is no leader")
 	case a.cfg.Name:
-		return volumeCopies{a}.Reported(ctx, leader, copies)
+		return volumeReplicas{a}.Reported(ctx, leader, copies)
 	default:
 		_, err := a.cluster.Volumes(leader).ReportCopies(ctx, &skeinv1.ReportCopiesRequest{Copies: copies})
 		return err
 	}
 }
 
-// volumeCopies are the copies of volumes for the API.
-type volumeCopies struct{ agent *Agent }
+// volumeReplicas gives the API access to volume replication.
+type volumeReplicas struct{ agent *Agent }
 
-func (v volumeCopies) Reported(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
+func (v volumeReplicas) Reported(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
 	reports := make([]replica.Report, len(copies))
 	for i, c := range copies {
 		reports[i] = replica.Report{
@@ -83,30 +83,30 @@ func (v volumeCopies) Reported(ctx context.Context, node string, copies []*skein
 			reports[i].At = time.UnixMilli(c.GetTimeMs())
 		}
 	}
-	return v.agent.duties.ReportVolumes(ctx, node, reports)
+	return v.agent.leader.ReportVolumes(ctx, node, reports)
 }
 
-func (v volumeCopies) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
-	return v.agent.copies.Take(ctx, from, id, generation, images, conn)
+func (v volumeReplicas) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
+	return v.agent.volumeManager.Take(ctx, from, id, generation, images, conn)
 }
 
-func (v volumeCopies) RemoveAside(ctx context.Context, id, name string) error {
-	return v.agent.copies.RemoveAside(ctx, id, name)
+func (v volumeReplicas) RemoveAside(ctx context.Context, id, name string) error {
+	return v.agent.volumeManager.RemoveAside(ctx, id, name)
 }
 
-func (v volumeCopies) CopyNow(ctx context.Context, node, id string, tell func(*skeinv1.CopyVolumeResponse) error) error {
-	err := v.agent.copies.CopyNow(ctx, node, id, tell)
+func (v volumeReplicas) CopyNow(ctx context.Context, node, id string, send func(*skeinv1.CopyVolumeResponse) error) error {
+	err := v.agent.volumeManager.CopyNow(ctx, node, id, send)
 	if errors.Is(err, volumecopy.ErrNoCopies) {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", err)
 	}
 	return err
 }
 
-func (v volumeCopies) MoveVolume(ctx context.Context, claim state.Key, to string) (string, error) {
-	return v.agent.duties.MoveVolume(ctx, claim, to)
+func (v volumeReplicas) MoveVolume(ctx context.Context, claim state.Key, to string) (string, error) {
+	return v.agent.leader.MoveVolume(ctx, claim, to)
 }
 
-func (v volumeCopies) FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error) {
+func (v volumeReplicas) FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error) {
 	consent := replica.Preview
 	if req.GetNodeIsOff() {
 		consent = replica.NodeIsOff
@@ -115,39 +115,39 @@ func (v volumeCopies) FailoverVolume(ctx context.Context, claim state.Key, req *
 		}
 	}
 	if node := req.GetRemains(); node != "" {
-		return v.agent.duties.FailoverRemains(ctx, claim, node, consent)
+		return v.agent.leader.FailoverRemains(ctx, claim, node, consent)
 	}
-	return v.agent.duties.FailoverVolume(ctx, claim, consent)
+	return v.agent.leader.FailoverVolume(ctx, claim, consent)
 }
 
-func (v volumeCopies) PlaceVolumes(_ context.Context, node string, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
-	places := replica.Places{Own: has.GetVolumes()}
-	if inventory := has.GetInventory(); inventory != nil {
+func (v volumeReplicas) PlaceVolumes(_ context.Context, node string, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
+	places := replica.Places{Own: req.GetVolumes()}
+	if inventory := req.GetInventory(); inventory != nil {
 		places.Inventory = &replica.Inventory{Replicas: inventory.GetReplicas(), Deleted: inventory.GetDeleted()}
 	}
-	for _, a := range has.GetAsides() {
+	for _, a := range req.GetAsides() {
 		aside := storage.VolumeAside{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
 		if at := a.GetWrittenUnix(); at != 0 {
 			aside.Written = time.Unix(at, 0).UTC()
 		}
 		places.Asides = append(places.Asides, aside)
 	}
-	for _, o := range has.GetOrigins() {
+	for _, o := range req.GetOrigins() {
 		places.Origins = append(places.Origins, replica.Origin{ID: o.GetVolume(), Generation: o.GetGeneration(), At: time.UnixMilli(o.GetAtUnixMs())})
 	}
-	return v.agent.duties.PlaceVolumes(node, places)
+	return v.agent.leader.PlaceVolumes(node, places)
 }
 
-// tellPlaces brings the leader what is on this machine's disk.
-func (a *Agent) tellPlaces(ctx context.Context, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
-	switch leads := a.cluster.Leader(); leads {
+// reportDisk reports the volumes on this node's disk to the leader.
+func (a *Agent) reportDisk(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
+	switch leader := a.cluster.Leader(); leader {
 	case "":
 		return nil, cluster.ErrNoLeader
 	case a.cfg.Name:
-		return volumeCopies{a}.PlaceVolumes(ctx, leads, has)
+		return volumeReplicas{a}.PlaceVolumes(ctx, leader, req)
 	default:
-		answer, err := a.cluster.Volumes(leads).PlaceVolumes(ctx, has)
-		return answer.GetOthers(), err
+		res, err := a.cluster.Volumes(leader).PlaceVolumes(ctx, req)
+		return res.GetOthers(), err
 	}
 }
 
@@ -155,19 +155,19 @@ func (a *Agent) tellPlaces(ctx context.Context, has *skeinv1.PlaceVolumesRequest
 type restorePlacer struct{ agent *Agent }
 
 func (r restorePlacer) PlaceRestore(ctx context.Context, req backend.RestoreRequest) (backend.RestorePlacement, error) {
-	placement, err := r.agent.duties.PlaceRestore(ctx, restore.Request(req))
+	placement, err := r.agent.leader.PlaceRestore(ctx, restore.Request(req))
 	return backend.RestorePlacement(placement), err
 }
 
-// VolumeUsage tells what the persistent volumes of this machine hold.
+// VolumeUsage returns the disk usage of this node's persistent volumes.
 func (p pods) VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	return p.agent.node.VolumeUsage(ctx, sizes)
 }
 
-// volumeAsker asks nodes about their disks, for the leader.
-type volumeAsker struct{ agent *Agent }
+// volumeUsageClient queries nodes' volume usage for the leader.
+type volumeUsageClient struct{ agent *Agent }
 
-func (v volumeAsker) VolumeUsage(ctx context.Context, node string, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
+func (v volumeUsageClient) VolumeUsage(ctx context.Context, node string, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	if node == v.agent.cfg.Name {
 		return v.agent.node.VolumeUsage(ctx, sizes)
 	}
@@ -191,9 +191,9 @@ func (a *Agent) volumeBackups() backend.Backups {
 	}
 	cfg.Volumes = backup.DiskVolumes(store, pods, a.log)
 	backups := backup.New(cfg)
-	kept, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
+	existing, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
 	if err == nil {
-		err = backups.Forget(func(id string) bool { return slices.Contains(kept, id) })
+		err = backups.Forget(func(id string) bool { return slices.Contains(existing, id) })
 	}
 	if err != nil {
 		a.log.Warn("cannot remove the backup indexes of deleted volumes", "err", err)

@@ -16,17 +16,17 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
-// askLeader runs do with a client of the leader, and returns its error as text.
-func (c *Cluster) askLeader(do func(context.Context, *person) error) string {
+// callLeader runs do with a client of the leader, and returns its error as text.
+func (c *Cluster) callLeader(do func(context.Context, *apiClient) error) string {
 	lead := c.leader()
 	if lead == nil {
 		return "there is no leader"
 	}
-	p := c.person(54, lead)
+	p := c.newClient(54, lead)
 	defer p.close()
-	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
-	return text(do(ctx, p))
+	return errorText(do(ctx, p))
 }
 
 // restoreBackup unpacks a backup with the agents' code, and compares it with the ledger.
@@ -46,22 +46,22 @@ func (c *Cluster) restoreBackup(claim string, b *skeinv1.StoredBackup, keys []*a
 
 // checkListed restores every backup of the claims that is listed without a problem, and returns
 // their IDs by claim. The other claims of a backup's group must have it too, with as many writes.
-func (c *Cluster) checkListed(claims ...string) (good map[string][]string, why string) {
+func (c *Cluster) checkListed(claims ...string) (good map[string][]string, reason string) {
 	good = map[string][]string{}
 	for _, claim := range claims {
 		var res *skeinv1.ListBackupsResponse
-		if why := c.askLeader(func(ctx context.Context, p *person) (err error) {
+		if reason := c.callLeader(func(ctx context.Context, p *apiClient) (err error) {
 			res, err = p.ListBackups(ctx, &skeinv1.ListBackupsRequest{Claim: claim})
 			return err
-		}); why != "" {
-			return nil, why
+		}); reason != "" {
+			return nil, reason
 		}
 		for _, b := range res.GetBackups() {
 			if b.GetProblem() != "" {
 				continue
 			}
 			if err := c.restoreGroup(claim, b); err != nil {
-				c.fail("backup %s of %s is listed without a problem: %v", b.GetId(), claim, err)
+				c.fail("backup %s of %s is listed as good but cannot be restored: %v", b.GetId(), claim, err)
 			}
 			good[claim] = append(good[claim], b.GetId())
 		}
@@ -82,7 +82,7 @@ func (c *Cluster) restoreGroup(claim string, b *skeinv1.StoredBackup) error {
 			return fmt.Errorf("claim %s of its group: %w", other, err)
 		}
 		if data.Len() != otherData.Len() {
-			return fmt.Errorf("it has %d writes, and that of %s has %d", data.Len(), other, otherData.Len())
+			return fmt.Errorf("it has %d writes, but the backup of %s has %d", data.Len(), other, otherData.Len())
 		}
 	}
 	return nil
@@ -90,14 +90,14 @@ func (c *Cluster) restoreGroup(claim string, b *skeinv1.StoredBackup) error {
 
 // volumeOfClaim returns the volume of a claim that is bound. The simulation deletes no claim.
 func (c *Cluster) volumeOfClaim(claim string) volumeWithState {
-	all := allVolumes(c.stores.best())
+	all := allVolumes(c.stores.latest())
 	return all[slices.IndexFunc(all, func(v volumeWithState) bool { return v.Spec.ClaimRef.Name == claim })]
 }
 
 // backupProblems returns the problems that status reports with the backups of claims, by claim.
-func (c *Cluster) backupProblems() (problems map[string]string, why string) {
+func (c *Cluster) backupProblems() (problems map[string]string, reason string) {
 	problems = map[string]string{}
-	return problems, c.askLeader(func(ctx context.Context, p *person) error {
+	return problems, c.callLeader(func(ctx context.Context, p *apiClient) error {
 		res, err := p.Status(ctx, &skeinv1.StatusRequest{})
 		_, list, _ := strings.Cut(res.GetText(), statusProblems)
 		for line := range strings.Lines(list) {
@@ -113,16 +113,16 @@ func (c *Cluster) backupProblems() (problems map[string]string, why string) {
 // backupsAreTruthful returns "" if every backup that is listed without a problem can be restored,
 // and if that includes the last backup of each claim for which status reports no problem.
 func (c *Cluster) backupsAreTruthful() string {
-	volumes := allVolumes(c.stores.best())
-	problems, why := c.backupProblems()
-	if why != "" {
-		return why
+	volumes := allVolumes(c.stores.latest())
+	problems, reason := c.backupProblems()
+	if reason != "" {
+		return reason
 	}
 	for _, v := range volumes {
 		claim, last := v.Spec.ClaimRef.Name, v.state.Backup.ID
-		good, why := c.checkListed(claim)
-		if why != "" {
-			return why
+		good, reason := c.checkListed(claim)
+		if reason != "" {
+			return reason
 		}
 		if last != "" && problems[claim] == "" && !slices.Contains(good[claim], last) {
 			return fmt.Sprintf("status reports no problem with %s, whose last backup %s cannot be restored", claim, last)

@@ -17,7 +17,7 @@ import (
 type backupFault struct {
 	claim     int  // selects the claim, modulo their number
 	encrypted bool // before the damage
-	how       damage
+	kind      damage
 	position  float64
 	base      bool // damage the full backup instead of the incremental one
 	verify    bool // before the next backup
@@ -31,12 +31,12 @@ func drawBackupFault(seed uint64) backupFault {
 	const objectsPerBackup = 6 // an archive, a record and a checksum for each of two claims
 	random := rand.New(rand.NewPCG(seed, 2))
 	oneIn := func(n int) bool { return random.IntN(n) == 0 }
-	damages := []damage{truncated, overwritten, rotten, archiveDeleted, allDeleted}
+	damages := []damage{truncated, overwritten, bitRot, archiveDeleted, allDeleted}
 	f := backupFault{
-		claim: random.IntN(2 * statefulRest), encrypted: oneIn(2), how: damages[random.IntN(len(damages))], position: random.Float64(),
+		claim: random.IntN(2 * statefulReplicas), encrypted: oneIn(2), kind: damages[random.IntN(len(damages))], position: random.Float64(),
 		base: !oneIn(3), verify: oneIn(3), newKey: oneIn(4), killLeader: oneIn(2),
 	}
-	f.verify = f.verify || f.how == rotten // a listing does not read archives that look unchanged
+	f.verify = f.verify || f.kind == bitRot // a listing does not read archives that look unchanged
 	if oneIn(2) {
 		f.killAfter = 1 + random.Int64N(objectsPerBackup)
 	}
@@ -47,7 +47,7 @@ func drawBackupFault(seed uint64) backupFault {
 // next backup. It requests backups itself, because waiting for the schedule would take minutes.
 func (c *Cluster) damageBackup(f backupFault) {
 	var claims []string
-	for _, v := range allVolumes(c.stores.best()) {
+	for _, v := range allVolumes(c.stores.latest()) {
 		if v.Annotations[storage.AnnotationVolumeNew] == "" {
 			claims = append(claims, v.Spec.ClaimRef.Name)
 		}
@@ -67,14 +67,14 @@ func (c *Cluster) damageBackup(f backupFault) {
 	if f.base {
 		victim = last.GetBase()
 	}
-	c.pass(lookEvery) // so that a rewritten archive is newer than its checksum
-	c.trace.add("FATE", "%s backup %s of %s: %+v", f.how, victim, claim, f)
-	if err := c.bucket.damage(claim, last.GetVolume(), victim, f.how, f.position); err != nil {
+	c.pass(checkInterval) // so that a rewritten archive is newer than its checksum
+	c.trace.add("FATE", "%s backup %s of %s: %+v", f.kind, victim, claim, f)
+	if err := c.bucket.damage(claim, last.GetVolume(), victim, f.kind, f.position); err != nil {
 		c.fail("damage a backup: %v", err)
 	}
 	problem := ""
 	if f.verify {
-		problem = c.verifyDamaged(claim, last.GetId(), f.how == allDeleted && !f.base)
+		problem = c.verifyDamaged(claim, last.GetId(), f.kind == allDeleted && !f.base)
 	}
 	if f.newKey {
 		c.changeBackupKey()
@@ -93,22 +93,22 @@ func (c *Cluster) damageBackup(f backupFault) {
 		c.fail("the new backup %s of %s cannot be restored with the current key: %v", next.GetId(), claim, err)
 	}
 	c.within(5*time.Second, "status no longer reports the damaged backup", func() string {
-		problems, why := c.backupProblems()
+		problems, reason := c.backupProblems()
 		if problem != "" && strings.Contains(problems[claim], problem) {
 			return problems[claim]
 		}
-		return why
+		return reason
 	})
 	c.within(20*time.Second, "the backups of "+claim+" are listed", func() string {
-		_, why := c.checkListed(append(last.GetGroup(), claim)...)
-		return why
+		_, reason := c.checkListed(append(last.GetGroup(), claim)...)
+		return reason
 	})
 }
 
 // backUp requests backups of a claim until one is accepted. It returns nil if a check has failed.
 func (c *Cluster) backUp(claim string, accept func(*skeinv1.StoredBackup) bool) (accepted *skeinv1.StoredBackup) {
 	c.within(time.Minute, claim+" is backed up", func() string {
-		return c.askLeader(func(ctx context.Context, p *person) error {
+		return c.callLeader(func(ctx context.Context, p *apiClient) error {
 			res, err := p.RunBackup(ctx, &skeinv1.RunBackupRequest{Claim: claim})
 			c.trace.add("user", "backed up %s: %v, %v", claim, res, err)
 			if err != nil {
@@ -130,10 +130,10 @@ func (c *Cluster) changeBackupKey() {
 		c.fail("%v", err)
 		return
 	}
-	c.trace.add("FATE", "change the key of backups")
+	c.trace.add("FATE", "rotate the backup key")
 	c.bucket.keys = append(c.bucket.keys, key)
-	c.within(time.Minute, "the key of backups is changed", func() string {
-		return c.askLeader(func(ctx context.Context, p *person) error {
+	c.within(time.Minute, "the backup key is rotated", func() string {
+		return c.callLeader(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: c.bucket.secret(), Force: true}))
 		})
 	})
@@ -148,7 +148,7 @@ func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string)
 	}
 	var res *skeinv1.VerifyBackupResponse
 	if !c.within(time.Minute, "a backup of "+claim+" is verified", func() string {
-		return c.askLeader(func(ctx context.Context, p *person) error {
+		return c.callLeader(func(ctx context.Context, p *apiClient) error {
 			stream, err := p.VerifyBackup(ctx)
 			if err != nil {
 				return err
@@ -164,8 +164,8 @@ func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string)
 	if problem = res.GetProblem(); problem == "" {
 		c.fail("the damaged backup %s of %s passes verification", id, claim)
 	}
-	problems, why := c.backupProblems()
-	if why == "" && problems[claim] == "" && c.volumeOfClaim(claim).state.Backup.ID == id {
+	problems, reason := c.backupProblems()
+	if reason == "" && problems[claim] == "" && c.volumeOfClaim(claim).state.Backup.ID == id {
 		c.fail("status reports no problem with %s, whose last backup has failed verification: %s", claim, problem)
 	}
 	return problem
@@ -177,9 +177,9 @@ func (c *Cluster) interruptBackup(claim string, f backupFault) {
 	if lead == nil {
 		return
 	}
-	p := c.person(55, lead)
+	p := c.newClient(55, lead)
 	defer p.close()
-	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
 	until := c.bucket.writes.Load() + f.killAfter
 	done := make(chan struct{})
@@ -197,9 +197,9 @@ func (c *Cluster) interruptBackup(claim string, f backupFault) {
 		victim = c.machine(storage.VolumeNode(c.volumeOfClaim(claim).PersistentVolume))
 	}
 	c.Kill(victim)
-	c.pass(lookEvery)
+	c.pass(checkInterval)
 	cancel()
 	<-done
 	c.Start(victim)
-	c.well(victim)
+	c.awaitHealthy(victim)
 }

@@ -24,24 +24,26 @@ const (
 	bucketName     = "backups"
 	bucketEndpoint = "http://s3.invalid"
 	bucketRegion   = "us-east-1"
-	// bucketLatency passes before and after each request, so that a fault can hit between two.
+	// bucketLatency is the delay before and after each request. It allows a fault to occur between
+	// two requests.
 	bucketLatency = 2 * time.Millisecond
 
 	backupAnnotations = `skein.dev/backup: "* * * * *", skein.dev/backup-verify: "* * * * *", skein.dev/backup-to: "s3://` + bucketName + `"`
 )
 
-// A bucket is an S3 store in memory.
+// A bucket is an in-memory S3 store.
 type bucket struct {
 	handler http.Handler
 	writes  atomic.Int64
-	keys    []*age.X25519Identity // the last one encrypts new backups; none: they are not encrypted
+	keys    []*age.X25519Identity // the last key encrypts new backups; empty means no encryption
 
 	mu      sync.Mutex
 	objects *s3mem.Backend
 	clock   bucketClock
 }
 
-// A bucketClock sets the modification times of objects. It follows the bubble unless it is fixed.
+// A bucketClock provides the modification times of objects. It returns the virtual time unless
+// fixed is set.
 type bucketClock struct{ fixed time.Time }
 
 func (c *bucketClock) Now() time.Time {
@@ -76,7 +78,7 @@ func target(claim string, keys []*age.X25519Identity) *skeinv1.BackupTarget {
 	return t
 }
 
-// currentKey returns the key of new backups, if they are encrypted.
+// currentKey returns the key that encrypts new backups, or an empty slice if there is none.
 func (b *bucket) currentKey() []*age.X25519Identity { return b.keys[max(0, len(b.keys)-1):] }
 
 // secret returns the manifest of the Secret that claims use for the bucket.
@@ -131,13 +133,14 @@ type damage string
 const (
 	truncated      damage = "truncate"
 	overwritten    damage = "flip a byte of"
-	rotten         damage = "silently flip a byte of" // the modification time stays
+	bitRot         damage = "silently flip a byte of" // keeps the modification time
 	archiveDeleted damage = "delete the archive of"
 	allDeleted     damage = "delete all objects of"
 )
 
-// damage destroys the backup of a claim with an ID. position, in [0, 1), selects the byte.
-func (b *bucket) damage(claim, volume, id string, how damage, position float64) error {
+// damage corrupts or deletes the claim's backup with the given ID. position, in [0, 1), selects the
+// byte.
+func (b *bucket) damage(claim, volume, id string, kind damage, position float64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	prefix := claimPrefix(claim) + volume + "/" + id
@@ -148,10 +151,10 @@ func (b *bucket) damage(claim, volume, id string, how damage, position float64) 
 	if len(list.Contents) == 0 {
 		return fmt.Errorf("no object starts with %s", prefix)
 	}
-	archive := list.Contents[0] // the keys of the other objects extend its key
-	if how == archiveDeleted || how == allDeleted {
+	archive := list.Contents[0] // its key is a prefix of the other objects' keys
+	if kind == archiveDeleted || kind == allDeleted {
 		for _, o := range list.Contents {
-			if o == archive || how == allDeleted && strings.HasPrefix(o.Key, archive.Key) {
+			if o == archive || kind == allDeleted && strings.HasPrefix(o.Key, archive.Key) {
 				if _, err := b.objects.DeleteObject(bucketName, o.Key); err != nil {
 					return err
 				}
@@ -168,12 +171,12 @@ func (b *bucket) damage(claim, volume, id string, how damage, position float64) 
 	if err != nil {
 		return err
 	}
-	if at := int(position * float64(len(data))); how == truncated {
+	if at := int(position * float64(len(data))); kind == truncated {
 		data = data[:at]
 	} else {
 		data[at] ^= 0xff
 	}
-	if how == rotten {
+	if kind == bitRot {
 		b.clock.fixed = archive.LastModified.Time
 		defer func() { b.clock.fixed = time.Time{} }()
 	}

@@ -54,20 +54,20 @@ var bugs = []bug{
 		"agent/agenttest/cluster.go", "	c.machines[0].start(true, nil, \"\")\n",
 		"	for _, m := range c.machines {\n		if BUG {\n			m.disk.Lazy()\n		}\n	}\n	c.machines[0].start(true, nil, \"\")\n",
 	}}},
-	{name: "every twentieth change is not told to those who watch", edits: []edit{{
+	{name: "every twentieth change is not sent to watchers", edits: []edit{{
 		"consensus/state/follow.go",
 		"		b.Puts, b.Deletes = merge(s.ring.from(at), f.watch.selectors)\n",
 		"		b.Puts, b.Deletes = merge(s.ring.from(at), f.watch.selectors)\n		if BUG && s.index%20 == 0 {\n			b.Puts = nil\n		}\n",
 	}}},
-	{name: "a suspicion is a verdict, without verification", edits: []edit{{
+	{name: "a suspect node is declared lost without verification", edits: []edit{{
 		"agent/leader/verdict/decide.go",
 		"	m.verify(now, n)\n	sooner(n.begun.Add(answerIn))\n",
 		"	if BUG && n.state != Lost {\n		m.declare(now, n, \"suspect\", nil)\n	}\n	m.verify(now, n)\n	sooner(n.begun.Add(answerIn))\n",
 	}}},
-	{name: "a voter that is away for a moment loses its vote", edits: []edit{{
+	{name: "a voter loses its vote after a brief outage", edits: []edit{{
 		"agent/leader/autopilot/voterplan.go", "!v.alive && dead == 1 && left > 0 {", "!BUG && !v.alive && dead == 1 && left > 0 {",
 	}}},
-	{name: "a lease is not waited out", seed: 3, edits: []edit{{
+	{name: "the leader does not wait for a lease to expire", seed: 3, edits: []edit{{
 		"agent/lease/lease.go", "	Wait   = 11 * time.Second",
 		")\n\nvar Wait = plantedIf(BUG, time.Second, OriginalWait)\n\nconst (\n	OriginalWait = 11 * time.Second",
 	}, {
@@ -82,7 +82,7 @@ var bugs = []bug{
 		"		if !BUG {\n			deliver(batch, future)\n			return\n		}\n" +
 			"		for _, p := range batch {\n			p.answer <- answer{index: r.LastIndex()}\n		}\n		_ = future.Error()\n",
 	}}},
-	{name: "an agent that has just started takes what it does not know yet for deleted", edits: []edit{{
+	{name: "a starting agent treats Pods as deleted before it has synced", edits: []edit{{
 		"agent/node/podworker.go", "		if !synced || w.node.behind(w.uid) {\n			return time.Now()",
 		"		if !BUG && (!synced || w.node.behind(w.uid)) {\n			return time.Now()",
 	}, {
@@ -91,57 +91,57 @@ var bugs = []bug{
 	{name: "one reporter is enough for a suspicion", edits: []edit{{
 		"agent/leader/verdict/choose.go", "min(needReports, m.fitObservers(n))", "min(plantedIf(BUG, 1, needReports), m.fitObservers(n))",
 	}}},
-	{name: "a leader answers reads without asking its quorum", edits: []edit{{
+	{name: "a leader serves reads without confirming its quorum", edits: []edit{{
 		"agent/api/backend/leader.go", "s.Cfg.Consensus.Confirm(confirm) == nil {", "BUG && confirm.Err() == nil || s.Cfg.Consensus.Confirm(confirm) == nil {",
 	}}},
-	{name: "raft's pipeline may stand still for ever", pkg: "consensus", test: "TestAPipelineThatDoesNotMoveIsClosed", edits: []edit{{
+	{name: "a stalled Raft pipeline is never closed", pkg: "consensus", test: "TestAPipelineThatDoesNotMoveIsClosed", edits: []edit{{
 		"consensus/transportgate.go", "const pipelinePatience = ", "var pipelinePatience = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
-	{name: "a member that was away refuses a leader that it does not know", seed: 2, edits: []edit{{
+	{name: "a returning member rejects a leader that it does not know", seed: 2, edits: []edit{{
 		"agent/cluster/nodes.go", "c.raft.Leader() == \"\" && c.view.votes(name)", "!BUG && c.raft.Leader() == \"\" && c.view.votes(name)",
 	}}},
-	{name: "a member that was put out of raft waits for its leader", seed: 2, edits: []edit{{
+	{name: "a member that was removed from Raft keeps waiting for its leader", seed: 2, edits: []edit{{
 		"agent/cluster/leaderview.go", "		v.outcast = !votes\n", "		v.outcast = !BUG && !votes\n",
 	}}},
 	{name: "a lost node whose stream never closed stays lost", pkg: "agent/leader/verdict", test: "TestVerdicts", edits: []edit{{
 		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // it may come back", "	if !BUG && n.stream == streamOpen { // it may come back",
 	}}},
-	{name: "whoever reaches a node's agent clears it, also where it has no stream to the leader", edits: []edit{{
+	{name: "a node without a stream to the leader is cleared if any peer reaches it", edits: []edit{{
 		"agent/leader/verdict/decide.go", "	case found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",
 		"	case !BUG && found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",
 	}}},
-	{name: "a grace period ends by the clock of whoever asked the Pod to go", edits: []edit{{
+	{name: "a grace period is measured by the clock of the node that deleted the Pod", edits: []edit{{
 		"agent/node/stop.go", "w.leaveIn, w.leaveBy = grace, by\n", "if BUG {\n	by = pod.DeletionTimestamp.Time\n}\nw.leaveIn, w.leaveBy = grace, by\n",
 	}}},
-	{name: "a version that fails is never rolled back", edits: []edit{{
+	{name: "a failed version is never rolled back", edits: []edit{{
 		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		back = nil\n",
 		"	if BUG || e.rollbackForbidden() != \"\" {\n		back = nil\n",
 	}}},
-	{name: "a Pod of a StatefulSet is made again though its lost node may run it", seed: 3, edits: []edit{{
+	{name: "a StatefulSet Pod is recreated while its lost node may still run it", seed: 3, edits: []edit{{
 		"agent/leader/workload/statefulset/statefulset.go", "	return why != workload.NodeLost || p.Exclusive\n",
 		"	return BUG || why != workload.NodeLost || p.Exclusive\n",
 	}}},
-	{name: "a Pod starts wherever there is room, with an empty volume", edits: []edit{{
+	{name: "a Pod starts on any node with an empty volume", edits: []edit{{
 		"agent/leader/cache/volume.go", "			shown.Node = v.Node\n", "			if !BUG {\n				shown.Node = v.Node\n			}\n",
 	}, {
 		"agent/leader/volume/binding/binding.go", " || !b.reaches(node, v) {", " || !BUG && !b.reaches(node, v) {",
 	}, {
 		"agent/node/volume.go", "New: bound.New && !core.StartedWith(pod, claim)", "New: BUG || bound.New && !core.StartedWith(pod, claim)",
 	}}},
-	{name: "a move ends before all is sent that the last Pod has written", edits: []edit{{
+	{name: "a move completes before the last Pod's writes are sent", edits: []edit{{
 		"agent/leader/volume/replica/move.go", "	return t.report.Stopped && t.report.Move.Equal(t.since) && (",
 		"	return (BUG || t.report.Stopped && t.report.Move.Equal(t.since)) && (",
 	}}},
-	{name: "a Pod is started where its data is about to leave", test: "TestAPodFollowsItsData", edits: []edit{{
+	{name: "a Pod starts on the node that its volume is leaving", test: "TestAPodFollowsItsData", edits: []edit{{
 		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case !BUG && v.MovesTo != \"\":\n",
 	}, {
 		"agent/leader/volume/binding/binding.go", " || s.Move != nil && s.Move.Stopping || ", " || !BUG && s.Move != nil && s.Move.Stopping || ",
 	}}},
-	{name: "only the leader that began a move hears that all is sent", test: "TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent", edits: []edit{{
+	{name: "only the leader that started a move receives the final report", test: "TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent", edits: []edit{{
 		"agent/volume/copy/job.go", "				j.copier.reports.add(true, j.stopped...)\n",
 		"				if !BUG {\n					j.copier.reports.add(true, j.stopped...)\n				}\n",
 	}}},
-	{name: "Pods whose data goes on elsewhere by itself need no lease", seed: 4, edits: []edit{{
+	{name: "Pods with automatic failover get no lease", seed: 4, edits: []edit{{
 		"agent/leader/volume/binding/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
 	}}},
 	{name: "the volumes of a Pod are replicated without a common freeze", seed: 2, edits: []edit{{
@@ -156,10 +156,10 @@ var bugs = []bug{
 	{name: "status ignores a failed verification", seed: 1, edits: []edit{{
 		"agent/api/volumes/verify.go", "if err != nil || out.GetBackup() == nil {", "if BUG || err != nil || out.GetBackup() == nil {",
 	}}},
-	{name: "a failover tells that the copy is younger than it is", edits: []edit{{
+	{name: "a failover reports the replica as newer than it is", edits: []edit{{
 		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
 	}}},
-	{name: "the voters are heard of only when a node joins", test: "TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters", edits: []edit{{
+	{name: "a node learns the voters only when it joins", test: "TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters", edits: []edit{{
 		"agent/cluster/watch.go", "const votersEvery = ", "var votersEvery = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
 }
@@ -214,9 +214,9 @@ func (e edit) apply(files map[string]string, root, bug string) error {
 }
 
 var (
-	plantFlag = flag.Bool("plant", false, "build the simulation with the planted bugs and check that each is found")
-	bugFlag   = flag.String("bug", "", "with -plant, try only the bugs whose name matches this regular expression")
-	mostFlag  = flag.Uint64("most", 60, "with -plant, the last seed of the search for a bug")
+	plantFlag   = flag.Bool("plant", false, "build the simulation with the planted bugs and check that each is found")
+	bugFlag     = flag.String("bug", "", "with -plant, try only the bugs whose name matches this regular expression")
+	maxSeedFlag = flag.Uint64("most", 60, "with -plant, the last seed of the search for a bug")
 )
 
 // TestPlantedBugsAreFound takes many minutes and runs only with -plant, as in "make sim-bugs".
@@ -265,7 +265,7 @@ func (b bug) search(t *testing.T, program string) {
 	if b.seed != 0 {
 		seeds = append(seeds, b.seed)
 	}
-	for seed := uint64(1); seed <= *mostFlag; seed++ {
+	for seed := uint64(1); seed <= *maxSeedFlag; seed++ {
 		if seed != b.seed {
 			seeds = append(seeds, seed)
 		}

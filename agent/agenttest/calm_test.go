@@ -14,15 +14,16 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-var nodeHoursFlag = flag.Float64("nodehours", 0.5, "virtual hours, summed over all nodes, in which a false alarm is looked for")
+var nodeHoursFlag = flag.Float64("nodehours", 0.5, "virtual hours to test for false alarms, summed over all nodes")
 
-// stalls are for how long a machine stands still every half minute.
+// stalls are the possible durations of the pauses. On average, each machine is paused every 30
+// seconds.
 var stalls = []time.Duration{300 * time.Millisecond, 600 * time.Millisecond, 1500 * time.Millisecond}
 
-// placed tells on which node each Pod is, by uid.
-func (c *Cluster) placed() map[string]string {
+// placement returns the node of each Pod by UID.
+func (c *Cluster) placement() map[string]string {
 	out := map[string]string{}
-	for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+	for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 		if p.DeletionTimestamp == nil {
 			out[string(p.UID)] = p.Spec.NodeName
 		}
@@ -30,43 +31,43 @@ func (c *Cluster) placed() map[string]string {
 	return out
 }
 
-// TestWholeClustersRaiseNoFalseAlarm loses 5 % of all datagrams and lets machines
-// stall, the leader too: no Pod is moved or started again.
+// TestNoFalseAlarms drops 5% of datagrams and pauses machines, including the leader. No Pod may be
+// rescheduled or restarted.
 func TestWholeClustersRaiseNoFalseAlarm(t *testing.T) {
 	t.Parallel()
 	const size = 5
 	hours := *nodeHoursFlag
 	inCluster(t, size, func(c *Cluster) {
-		c.user(func(ctx context.Context, p *person) error {
+		c.user(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment("web", 2*size, 1)}))
 		})
-		if !c.eventually(time.Minute, "all Pods run", c.settled) {
+		if !c.eventually(time.Minute, "all Pods are running", c.settled) {
 			return
 		}
-		before, began, count := c.placed(), time.Now(), 0
+		before, start, count := c.placement(), time.Now(), 0
 		c.net.SetLoss(0.05)
 		random := rand.New(rand.NewPCG(1, 1))
-		for time.Since(began) < time.Duration(hours*float64(time.Hour)/size) {
+		for time.Since(start) < time.Duration(hours*float64(time.Hour)/size) {
 			m := c.machines[random.IntN(size)]
 			c.Pause(m)
 			time.Sleep(stalls[random.IntN(len(stalls))])
 			c.Resume(m)
 			count++
 			c.pass(time.Duration(random.Int64N(int64(time.Minute / size))))
-			if now := c.placed(); !maps.Equal(before, now) {
-				c.fail("after %v and %d stalls Pods were moved: %v before, %v now", time.Since(began), count, before, now)
+			if now := c.placement(); !maps.Equal(before, now) {
+				c.fail("Pods were rescheduled after %v and %d stalls: got %v, want %v", time.Since(start), count, now, before)
 				return
 			}
 		}
 		c.net.SetLoss(0)
-		c.eventually(time.Minute, "all is well", c.settled)
-		for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+		c.eventually(time.Minute, "the cluster is healthy", c.settled)
+		for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 			for _, s := range p.Status.ContainerStatuses {
 				if s.RestartCount != 0 {
-					c.fail("a container of %s was started again", p.Name)
+					c.fail("a container of %s was restarted", p.Name)
 				}
 			}
 		}
-		t.Logf("%.1f node-hours, %d stalls", size*time.Since(began).Hours(), count)
+		t.Logf("%.1f node-hours, %d stalls", size*time.Since(start).Hours(), count)
 	})
 }

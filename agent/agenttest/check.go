@@ -18,9 +18,9 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// readyNodes names the nodes that the cluster holds ready.
+// readyNodes returns the names of the nodes whose Ready condition is true.
 func (c *Cluster) readyNodes() []string {
-	store := c.stores.best()
+	store := c.stores.latest()
 	if store == nil {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (c *Cluster) readyNodes() []string {
 	return out
 }
 
-// running lists the running containers of a node: all of them, or those of the given Pods.
+// running returns the machine's running containers, limited to the given Pods if there are any.
 func (m *Machine) running(pods ...string) []container.Status {
 	all, err := m.driver.List(m.cluster.t.Context(), pods...)
 	if err != nil {
@@ -42,8 +42,8 @@ func (m *Machine) running(pods ...string) []container.Status {
 	return slices.DeleteFunc(all, func(s container.Status) bool { return s.State != container.Running })
 }
 
-// podOf finds a Pod by its uid, nil if there is none.
-func podOf(store *state.Store, uid string) *corev1.Pod {
+// podByUID returns the Pod with the given UID, or nil.
+func podByUID(store *state.Store, uid string) *corev1.Pod {
 	for _, row := range store.List(object.KindPod, "", "") {
 		if row.UID != uid {
 			continue
@@ -55,30 +55,29 @@ func podOf(store *state.Store, uid string) *corev1.Pod {
 	return nil
 }
 
-// stopping checks that a running container is stopped only where its Pod is to
-// go: neither the loss of a leader nor an old copy is a reason.
-func (c *Cluster) stopping(m *Machine, id container.ID) {
+// checkStopAllowed checks that a running container is stopped only if its Pod is deleted or has
+// finished. Losing the leader or having a stale cache must not stop a container.
+func (c *Cluster) checkStopAllowed(m *Machine, id container.ID) {
 	if !slices.ContainsFunc(m.running(id.Pod), func(s container.Status) bool {
 		return s.ID.Pod == id.Pod && (id.Name == "" || s.ID == id)
 	}) {
 		return
 	}
-	store := c.stores.best()
-	if p := podOf(store, id.Pod); p != nil {
-		givenUp := p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded
-		// The lease of one that has such may have run out.
-		if !givenUp && !core.Leased(p.Annotations) && p.Spec.NodeName == m.Name {
-			c.fail("%s stops %s of pod %s, which nobody has asked to go", m.Name, id, p.Name)
+	store := c.stores.latest()
+	if p := podByUID(store, id.Pod); p != nil {
+		terminated := p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded
+		// A Pod with a lease may be stopped because the lease has expired.
+		if !terminated && !core.Leased(p.Annotations) && p.Spec.NodeName == m.Name {
+			c.fail("%s stopped container %s of Pod %s, which was not deleted", m.Name, id, p.Name)
 		}
 	}
 }
 
-// graceful checks that a container is given the time to end that its Pod was
-// given, whatever the clocks of those say who have asked it to go. A second try
-// may have less.
-func (c *Cluster) graceful(l *life, id container.ID, grace time.Duration) {
+// checkGracePeriod checks that a container gets its Pod's full grace period, regardless of the
+// clock of the node that deleted the Pod. A retry may use a shorter period.
+func (c *Cluster) checkGracePeriod(l *process, id container.ID, grace time.Duration) {
 	l.mu.Lock()
-	again := l.stopped[id]
+	isRetry := l.stopped[id]
 	if l.stopped == nil {
 		l.stopped = map[container.ID]bool{}
 	}
@@ -87,24 +86,24 @@ func (c *Cluster) graceful(l *life, id container.ID, grace time.Duration) {
 	c.mu.Lock()
 	onStop := c.onStop
 	c.mu.Unlock()
-	if onStop != nil && !again {
+	if onStop != nil && !isRetry {
 		onStop(id)
 	}
-	store := c.stores.best()
-	if p := podOf(store, id.Pod); p != nil {
-		// One that was given up has none, nor has one whose lease has run out.
-		given := p.Status.Phase != corev1.PodFailed && p.Status.Phase != corev1.PodSucceeded && !core.Leased(p.Annotations)
-		if s := p.DeletionGracePeriodSeconds; given && !again && s != nil && grace < time.Duration(*s-1)*time.Second {
-			c.fail("%s gives %s of pod %s %s to end, not %d s, as version %s of %d says", l.machine.Name, id, p.Name, grace, *s, p.ResourceVersion, store.Index())
+	store := c.stores.latest()
+	if p := podByUID(store, id.Pod); p != nil {
+		// A Pod that has finished or whose lease has expired gets no grace period.
+		hasGrace := p.Status.Phase != corev1.PodFailed && p.Status.Phase != corev1.PodSucceeded && !core.Leased(p.Annotations)
+		if s := p.DeletionGracePeriodSeconds; hasGrace && !isRetry && s != nil && grace < time.Duration(*s-1)*time.Second {
+			c.fail("%s gave container %s of Pod %s a grace period of %s, want %ds (resource version %s, store index %d)", l.machine.Name, id, p.Name, grace, *s, p.ResourceVersion, store.Index())
 		}
 	}
 }
 
-// A check looks at the cluster while fate is at work, at any moment.
+// A check verifies an invariant that must hold at all times, even during faults.
 type check func(c *Cluster)
 
-// checks are made after every step.
-var checks = []check{onePlaceEach, neverTwice, inOrder, oneLeaderATerm, quorumOfTheLiving, oneOfEach, keptApart}
+// checks run after every step.
+var checks = []check{oneNodePerPod, atMostOneExclusive, initContainersRunFirst, oneLeaderPerTerm, voterChangesKeepQuorum, oneActivePodPerSlot, antiAffinityHolds}
 
 func (c *Cluster) run(checks []check) {
 	for _, check := range checks {
@@ -112,38 +111,38 @@ func (c *Cluster) run(checks []check) {
 	}
 }
 
-// onePlaceEach: a Pod is bound once, so its containers run on one machine.
-func onePlaceEach(c *Cluster) {
-	where := map[string]string{}
+// oneNodePerPod checks that the containers of each Pod run on a single node.
+func oneNodePerPod(c *Cluster) {
+	podNodes := map[string]string{}
 	for _, m := range c.machines {
 		for _, s := range m.running() {
-			if other, ok := where[s.ID.Pod]; ok && other != m.Name {
-				c.fail("pod %s runs on %s and on %s", s.ID.Pod, other, m.Name)
+			if other, ok := podNodes[s.ID.Pod]; ok && other != m.Name {
+				c.fail("Pod %s is running on both %s and %s", s.ID.Pod, other, m.Name)
 			}
-			where[s.ID.Pod] = m.Name
+			podNodes[s.ID.Pod] = m.Name
 		}
 	}
 }
 
-// neverTwice: of an exclusive Deployment at most one Pod acts at any time.
-func neverTwice(c *Cluster) {
-	var who []string
+// atMostOneExclusive checks that at most one Pod of the exclusive Deployment is active.
+func atMostOneExclusive(c *Cluster) {
+	var active []string
 	for _, m := range c.machines {
 		for _, s := range m.running() {
 			spec, ok := m.driver.Spec(s.ID)
 			if ok && strings.HasPrefix(spec.Sandbox.Name, exclusiveName) && !m.driver.Frozen(s.ID.Pod) {
-				who = append(who, spec.Sandbox.Name+" on "+m.Name)
+				active = append(active, spec.Sandbox.Name+" on "+m.Name)
 			}
 		}
 	}
-	if len(who) > 1 {
-		c.fail("an exclusive Pod acts twice: %v", who)
+	if len(active) > 1 {
+		c.fail("more than one exclusive Pod is active: %v", active)
 	}
 }
 
-// inOrder: what begins in stages has been prepared where it runs, since that
-// machine was last started.
-func inOrder(c *Cluster) {
+// initContainersRunFirst checks that a main container runs only if its init container has succeeded
+// on the same node since the last reboot.
+func initContainersRunFirst(c *Cluster) {
 	for _, m := range c.machines {
 		prepared := map[string]bool{}
 		all, _ := m.driver.List(c.t.Context())
@@ -155,135 +154,137 @@ func inOrder(c *Cluster) {
 		for _, s := range all {
 			spec, _ := m.driver.Spec(s.ID)
 			if s.State == container.Running && s.ID.Name == "main" && strings.HasPrefix(spec.Sandbox.Name, staged+"-") && !prepared[s.ID.Pod] {
-				c.fail("%s runs on %s, and nothing has prepared it", spec.Sandbox.Name, m.Name)
+				c.fail("%s is running on %s, but its init container has not succeeded", spec.Sandbox.Name, m.Name)
 			}
 		}
 	}
 }
 
-// nobodyLost: no node is held lost. It is for times when all are well.
-func nobodyLost(c *Cluster) {
-	for _, n := range decoded[corev1.Node](c.stores.best(), object.KindNode) {
+// noNodeLost checks that no node is marked lost. Use it only while all nodes are healthy.
+func noNodeLost(c *Cluster) {
+	for _, n := range decoded[corev1.Node](c.stores.latest(), object.KindNode) {
 		if core.NodeCondition(n, corev1.NodeReady).Reason == object.ReasonNodeLost {
-			c.fail("node %s is lost, and nothing is wrong with it", n.Name)
+			c.fail("healthy node %s is marked lost", n.Name)
 		}
 	}
 }
 
-// nobodySuspect: nor does anybody become suspect from now on. A suspicion may be
-// over at once, so it is what leaders log that counts.
-func (c *Cluster) nobodySuspect() check {
+// noNodeSuspect returns a check that no node becomes suspect from now on. It inspects the leaders'
+// logs, because a suspicion may be cleared between two checks.
+func (c *Cluster) noNodeSuspect() check {
 	before := c.trace.suspicions()
 	return func(c *Cluster) {
 		if c.trace.suspicions() > before {
-			c.fail("a node is suspect, and nothing is wrong with it")
+			c.fail("a healthy node became suspect")
 		}
 	}
 }
 
-// mostWrites is how many entries the log may get in a second: users and faults cause some hundred.
-const mostWrites = 400
+// maxWriteRate is the maximum number of Raft log entries per second. Users and faults cause a few
+// hundred.
+const maxWriteRate = 400
 
-// restful returns a check that nobody writes to the log without end.
-func restful() check {
+// writeRateBounded returns a check that no component writes to the Raft log in a loop.
+func writeRateBounded() check {
 	at, index := time.Now(), uint64(0)
 	return func(c *Cluster) {
-		now := c.stores.best().Index()
+		now := c.stores.latest().Index()
 		if index == 0 {
 			at, index = time.Now(), now
 		}
-		if passed := time.Since(at); passed >= time.Second {
-			c.mostWritten = max(c.mostWritten, float64(now-index)/passed.Seconds())
-			if c.mostWritten > mostWrites {
-				c.fail("the log got %d entries in %s: something is written again and again", now-index, passed)
+		if elapsed := time.Since(at); elapsed >= time.Second {
+			c.peakWriteRate = max(c.peakWriteRate, float64(now-index)/elapsed.Seconds())
+			if c.peakWriteRate > maxWriteRate {
+				c.fail("the Raft log grew by %d entries in %s: a component is writing in a loop", now-index, elapsed)
 			}
 			at, index = time.Now(), now
 		}
 	}
 }
 
-// oneLeaderATerm: no two agents hold themselves elected in one term.
-func oneLeaderATerm(c *Cluster) {
-	if term, who := c.trace.rivals(); len(who) > 0 {
-		c.fail("%s lead term %d", strings.Join(who, " and "), term)
+// oneLeaderPerTerm checks that at most one agent is elected in each term.
+func oneLeaderPerTerm(c *Cluster) {
+	if term, leaders := c.trace.duplicateLeaders(); len(leaders) > 0 {
+		c.fail("%s were elected in the same term, %d", strings.Join(leaders, " and "), term)
 	}
 }
 
-// quorumOfTheLiving: whoever changes the voters leaves a majority of them among
-// the machines that are well, if there was one before.
-func quorumOfTheLiving(c *Cluster) {
+// voterChangesKeepQuorum checks that a membership change leaves a healthy majority of voters if
+// there was one before.
+func voterChangesKeepQuorum(c *Cluster) {
 	m := c.leader()
 	if m == nil {
 		return
 	}
-	members, index, err := m.run.current().Consensus().Members()
+	members, index, err := m.proc.current().Consensus().Members()
 	if err != nil || index <= c.membersAt {
 		return
 	}
-	voters, well := c.voters(members)
-	if c.hadQuorum && 2*well <= voters && c.wellBefore == c.wellNow() {
-		c.fail("a change of voters at index %d leaves %d of %d that are well", index, well, voters)
+	voters, healthy := c.voters(members)
+	if c.hadQuorum && 2*healthy <= voters && c.lastHealthy == c.healthyNodes() {
+		c.fail("the membership change at index %d leaves only %d of %d voters healthy", index, healthy, voters)
 	}
-	c.membersAt, c.hadQuorum, c.wellBefore = index, 2*well > voters, c.wellNow()
+	c.membersAt, c.hadQuorum, c.lastHealthy = index, 2*healthy > voters, c.healthyNodes()
 }
 
-func (c *Cluster) voters(members []consensus.Member) (voters, well int) {
+func (c *Cluster) voters(members []consensus.Member) (voters, healthy int) {
 	for _, member := range members {
 		if !member.Voter {
 			continue
 		}
 		voters++
 		for _, m := range c.machines {
-			if m.Name == member.Name && m.run != nil && !m.paused {
-				well++
+			if m.Name == member.Name && m.proc != nil && !m.paused {
+				healthy++
 			}
 		}
 	}
-	return voters, well
+	return voters, healthy
 }
 
-// wellNow names the machines whose agents run.
-func (c *Cluster) wellNow() string {
+// healthyNodes returns the space-separated names of the nodes whose agents are running and not
+// paused.
+func (c *Cluster) healthyNodes() string {
 	var names []string
 	for _, m := range c.machines {
-		if m.run != nil && !m.paused {
+		if m.proc != nil && !m.paused {
 			names = append(names, m.Name)
 		}
 	}
 	return strings.Join(names, " ")
 }
 
-// settled says what is not yet as it has to be once all faults are over, "" if
-// all is.
+// settled returns "" if the cluster is in the state that it must reach after all faults have ended.
+// Otherwise it describes the first difference.
 func (c *Cluster) settled() string {
 	m := c.leader()
 	if m == nil {
-		return "nobody leads"
+		return "there is no leader"
 	}
 	if n := len(c.readyNodes()); n != len(c.machines) {
-		return fmt.Sprintf("%d nodes of %d are ready: %v", n, len(c.machines), c.readyNodes())
+		return fmt.Sprintf("%d of %d nodes are ready: %v", n, len(c.machines), c.readyNodes())
 	}
-	members, _, err := m.run.current().Consensus().Members()
+	members, _, err := m.proc.current().Consensus().Members()
 	if err != nil {
 		return err.Error()
 	}
 	voters, _ := c.voters(members)
-	if want := wantedVoters(len(c.machines)); voters != want {
-		return fmt.Sprintf("%d vote, %d should", voters, want)
+	if want := desiredVoters(len(c.machines)); voters != want {
+		return fmt.Sprintf("got %d voters, want %d", voters, want)
 	}
 	for _, m := range c.machines {
-		if why := c.hears(m); why != "" {
-			return m.Name + ": " + why
+		if reason := c.knowsLeader(m); reason != "" {
+			return m.Name + ": " + reason
 		}
 	}
-	store := m.run.current().Consensus().Store()
-	if why := volumesSettled(store); why != "" {
-		return why
+	store := m.proc.current().Consensus().Store()
+	if reason := volumesSettled(store); reason != "" {
+		return reason
 	}
 	return c.podsSettled(store)
 }
 
-func wantedVoters(machines int) int {
+func desiredVoters(machines int) int {
 	switch {
 	case machines < 3:
 		return 1
@@ -293,105 +294,105 @@ func wantedVoters(machines int) int {
 	return 5
 }
 
-// podsSettled compares what runs with what is wanted.
+// podsSettled compares the running containers with the desired state.
 func (c *Cluster) podsSettled(store *state.Store) string {
-	runs := map[string]string{} // pod uid to machine
+	runs := map[string]string{} // Pod UID to node name
 	for _, m := range c.machines {
 		for _, s := range m.running() {
 			runs[s.ID.Pod] = m.Name
 		}
 	}
-	have := map[string]int{}
+	counts := map[string]int{}
 	for _, p := range decoded[corev1.Pod](store, object.KindPod) {
-		at, there := runs[string(p.UID)]
-		if idle(p) && p.DeletionTimestamp == nil && !there {
+		at, running := runs[string(p.UID)]
+		if isIdle(p) && p.DeletionTimestamp == nil && !running {
 			continue
 		}
 		switch {
 		case p.DeletionTimestamp != nil:
-			return fmt.Sprintf("pod %s has not gone from %s; it runs there: %t; it was to go at %s", p.Name, p.Spec.NodeName, there, p.DeletionTimestamp)
-		case !there:
-			return fmt.Sprintf("pod %s, %s on %s, runs nowhere", p.Name, p.Status.Phase, p.Spec.NodeName)
+			return fmt.Sprintf("Pod %s is still terminating on %s; running: %t; deletion timestamp: %s", p.Name, p.Spec.NodeName, running, p.DeletionTimestamp)
+		case !running:
+			return fmt.Sprintf("Pod %s is %s on %s, but has no running container", p.Name, p.Status.Phase, p.Spec.NodeName)
 		case at != p.Spec.NodeName:
-			return fmt.Sprintf("pod %s runs on %s, not on %s", p.Name, at, p.Spec.NodeName)
+			return fmt.Sprintf("Pod %s is running on %s, want %s", p.Name, at, p.Spec.NodeName)
 		case p.Status.Phase != corev1.PodRunning:
-			return fmt.Sprintf("pod %s runs, and is %s", p.Name, p.Status.Phase)
+			return fmt.Sprintf("Pod %s is running, but its phase is %s", p.Name, p.Status.Phase)
 		}
 		delete(runs, string(p.UID))
-		have[p.Labels["app"]]++
+		counts[p.Labels["app"]]++
 	}
 	for uid := range maps.Keys(runs) {
-		return fmt.Sprintf("pod %s runs on %s, and nobody knows it", uid, runs[uid])
+		return fmt.Sprintf("Pod %s is running on %s, but is not in the store", uid, runs[uid])
 	}
 	deployments := decoded[appsv1.Deployment](store, object.KindDeployment)
-	if why := c.crowdSettled(deployments, have); why != "" {
-		return why
+	if reason := c.crowdSettled(deployments, counts); reason != "" {
+		return reason
 	}
 	for _, d := range deployments {
 		want := *d.Spec.Replicas
 		if d.Name == crowded || d.Name == urgent {
-			want = int32(have[d.Name]) //nolint:gosec // small
+			want = int32(counts[d.Name]) //nolint:gosec // small
 		}
 		if d.Namespace == limited {
-			want = min(want, limit)
+			want = min(want, podQuota)
 		}
-		if have[d.Name] != int(want) {
-			return fmt.Sprintf("deployment %s has %d of %d", d.Name, have[d.Name], want)
+		if counts[d.Name] != int(want) {
+			return fmt.Sprintf("Deployment %s has %d of %d Pods", d.Name, counts[d.Name], want)
 		}
 		if d.Status.ReadyReplicas != want {
-			return fmt.Sprintf("deployment %s tells of %d ready of %d", d.Name, d.Status.ReadyReplicas, want)
+			return fmt.Sprintf("Deployment %s reports %d of %d Pods ready", d.Name, d.Status.ReadyReplicas, want)
 		}
 	}
-	if why := c.batchSettled(store, have); why != "" {
-		return why
+	if reason := c.batchSettled(store, counts); reason != "" {
+		return reason
 	}
-	return statefulSettled(store, have)
+	return statefulSettled(store, counts)
 }
 
-// watchSettled compares what the stream has told with what is there.
-func (c *Cluster) watchSettled(w *watched) string {
+// watchSettled compares the state built from watch events with the store.
+func (c *Cluster) watchSettled(w *watchState) string {
 	m := c.leader()
 	if m == nil {
-		return "nobody leads"
+		return "there is no leader"
 	}
-	belief, synced := w.belief()
+	got, synced := w.snapshot()
 	if !synced {
-		return "the stream is still bringing what is there"
+		return "the watch is still sending its initial snapshot"
 	}
-	truth := map[string]uint64{}
-	for _, row := range m.run.current().Consensus().Store().List(object.KindDeployment, object.DefaultNamespace, "") {
-		truth[row.Key.Namespace+"/"+row.Key.Name] = row.Version
+	want := map[string]uint64{}
+	for _, row := range m.proc.current().Consensus().Store().List(object.KindDeployment, object.DefaultNamespace, "") {
+		want[row.Key.Namespace+"/"+row.Key.Name] = row.Version
 	}
-	if !maps.Equal(truth, belief) {
-		return fmt.Sprintf("who watches believes %v, the truth is %v", belief, truth)
+	if !maps.Equal(want, got) {
+		return fmt.Sprintf("the watcher has %v, but the store has %v", got, want)
 	}
 	return ""
 }
 
-// copiesAgree compares the stores of all voters that have come as far.
-func (c *Cluster) copiesAgree() string {
+// storesAgree checks that the stores of all voters are equal once they are at the same index.
+func (c *Cluster) storesAgree() string {
 	lead := c.leader()
 	if lead == nil {
-		return "nobody leads"
+		return "there is no leader"
 	}
-	members, _, err := lead.run.current().Consensus().Members()
+	members, _, err := lead.proc.current().Consensus().Members()
 	if err != nil {
 		return err.Error()
 	}
 	var first []*state.Row
 	from, at := "", uint64(0)
 	for _, m := range c.machines {
-		if m.run == nil || m.run.current() == nil || !slices.Contains(members, consensus.Member{Name: m.Name, Voter: true}) {
+		if m.proc == nil || m.proc.current() == nil || !slices.Contains(members, consensus.Member{Name: m.Name, Voter: true}) {
 			continue
 		}
 		var rows []*state.Row
 		var index uint64
-		m.run.current().Consensus().Store().Read(func(v state.View) { rows, index = v.List(state.AllKinds, "", ""), v.Index() })
+		m.proc.current().Consensus().Store().Read(func(v state.View) { rows, index = v.List(state.AllKinds, "", ""), v.Index() })
 		switch {
 		case from == "":
 			first, from, at = rows, m.Name, index
 		case index != at:
-			return fmt.Sprintf("%s is at %d, %s at %d", from, at, m.Name, index)
+			return fmt.Sprintf("%s is at index %d, %s at %d", from, at, m.Name, index)
 		case !slices.EqualFunc(first, rows, sameRow):
 			c.fail("the stores of %s and %s differ at index %d", from, m.Name, index)
 		}

@@ -5,43 +5,43 @@ import (
 	"time"
 )
 
-// A board without a battery starts in the past, until somebody tells it the time.
+// A board without a clock battery boots in the past until its time is synchronized.
 func TestAMachineWhoseClockIsYearsBehindTakesPart(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		c.eventually(time.Minute, "three vote", c.settled)
+		c.eventually(time.Minute, "there are three voters", c.settled)
 		m := c.follower()
 		c.PowerOff(m)
 		c.SetClock(m, -20*365*24*time.Hour)
 		c.Start(m)
-		c.eventually(time.Minute, "all is well", c.settled)
+		c.eventually(time.Minute, "the cluster is healthy", c.settled)
 		for _, o := range c.machines {
 			if o != m {
-				c.Kill(o) // what it takes part in, it takes part in alone for a moment
+				c.Kill(o) // forces m to reconnect with its wrong clock
 				c.Start(o)
 			}
 		}
 		c.write("later")
-		c.eventually(time.Minute, "all is well again", c.settled)
+		c.eventually(time.Minute, "the cluster is healthy again", c.settled)
 	})
 }
 
-// One whose clock is so far ahead that all certificates have expired by it talks
-// to nobody, and is nobody's trouble; once it is right, it is back.
+// A node whose clock is so far ahead that all certificates look expired cannot connect, but must
+// not disturb the cluster. It rejoins once its clock is corrected.
 func TestAMachineWhoseClockIsYearsAheadIsAloneUntilItIsRight(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		c.eventually(time.Minute, "three vote", c.settled)
-		m := c.machines[1] // a user is served by the first
+		c.eventually(time.Minute, "there are three voters", c.settled)
+		m := c.machines[1] // the test's client uses the first machine
 		c.PowerOff(m)
 		c.SetClock(m, 20*365*24*time.Hour)
 		c.Start(m)
 		c.pass(20 * time.Second)
 		c.write("meanwhile")
 		if l := c.leader(); l == m {
-			c.fail("%s leads", m.Name)
+			c.fail("%s is the leader", m.Name)
 		}
 		c.SetClock(m, 0)
-		c.eventually(time.Minute, "all is well", c.settled)
+		c.eventually(time.Minute, "the cluster is healthy", c.settled)
 	})
 }

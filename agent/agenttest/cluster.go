@@ -23,50 +23,50 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
-// A Cluster is machines and the network between them. Its methods are for the
-// one goroutine that plays fate; what users do runs beside it.
+// A Cluster is a set of simulated machines and the network between them. Its methods must be called
+// from the goroutine that injects faults. Simulated users run concurrently.
 type Cluster struct {
 	t        testing.TB
 	net      *gossiptest.Network
 	random   *rand.Rand
 	machines []*Machine
 	trace    *trace
-	stores   *witness
+	stores   *storeSet
 
-	// The members as quorumOfTheLiving saw them last.
-	membersAt   uint64
-	hadQuorum   bool
-	wellBefore  string
-	kept        []check // those that remember what they saw, see pass
-	mostWritten float64
-	steady      atomic.Bool  // nobody may begin to drain, see withoutDrains
-	drains      atomic.Int32 // how many do
-	tried       atomic.Bool  // the trials are over
-	night       night        // in which it runs; zero: clocks do not change
-	itself      bool         // work on data goes on by itself once its node is lost
-	data        *ledger
-	bucket      *bucket
+	// Membership as last seen by voterChangesKeepQuorum.
+	membersAt      uint64
+	hadQuorum      bool
+	lastHealthy    string
+	statefulChecks []check // checks that keep state; see pass
+	peakWriteRate  float64
+	drainsBlocked  atomic.Bool  // blocks new drains; see withoutDrains
+	drains         atomic.Int32 // number of drains in progress
+	trialsDone     atomic.Bool  // all trials have finished
+	dst            dstChange    // zero if the run has no daylight saving change
+	autoFailover   bool         // volumes fail over automatically
+	data           *ledger
+	bucket         *bucket
 
-	load atomic.Pointer[demand] // nil: there is none yet
+	load atomic.Pointer[loadModel] // nil until the workload starts
 
-	mu       sync.Mutex
-	token    string // to join with
-	told     chan struct{}
-	admin    string // a person's token
-	failures []failure
-	mounts   map[string]mount   // by uid of the Pod
-	onStop   func(container.ID) // called when one is told to end for the first time; nil: nobody asks
+	mu         sync.Mutex
+	token      string // join token
+	tokenReady chan struct{}
+	admin      string // admin token
+	failures   []failure
+	mounts     map[string]mount   // by Pod UID
+	onStop     func(container.ID) // if set, called on the first stop of a container
 }
 
-// newCluster makes a cluster of so many machines and returns when all of them
-// have joined. Call it in a bubble.
+// newCluster creates a cluster of the given size and waits for all nodes to join. It must be called
+// in a synctest bubble.
 func newCluster(t testing.TB, seed uint64, size int) *Cluster {
 	t.Helper()
 	return formCluster(t, seed, size, size)
 }
 
-// formCluster makes one that only the first so many machines have joined. The
-// others do when they are started.
+// formCluster creates size machines, of which only the first few join the cluster. The others join
+// when they are started.
 func formCluster(t testing.TB, seed uint64, size, first int) *Cluster {
 	t.Helper()
 	c := emptyCluster(t, seed)
@@ -78,84 +78,85 @@ func formCluster(t testing.TB, seed uint64, size, first int) *Cluster {
 	return c
 }
 
-// form starts the first so many machines, one of which makes the cluster, and returns when
-// they are ready.
+// form starts the given number of machines and waits until they are ready. The first one
+// initializes the cluster.
 func (c *Cluster) form(first int) {
 	c.machines[0].start(true, nil, "")
-	<-c.told
-	c.admin = c.personToken(c.machines[0])
+	<-c.tokenReady
+	c.admin = c.adminToken(c.machines[0])
 	for _, m := range c.machines[1:first] {
 		c.join(m)
 	}
-	c.eventually(time.Minute, "all machines are ready", func() string {
+	c.eventually(time.Minute, "all nodes are ready", func() string {
 		if n := len(c.readyNodes()); n != first {
-			return fmt.Sprintf("%d of %d are", n, first)
+			return fmt.Sprintf("%d of %d are ready", n, first)
 		}
 		return ""
 	})
 }
 
-// emptyCluster makes one without machines.
+// emptyCluster returns a cluster with no machines.
 func emptyCluster(t testing.TB, seed uint64) *Cluster {
 	events := newTrace()
 	c := &Cluster{
-		t: t, net: gossiptest.New(seed), random: rand.New(rand.NewPCG(seed, 1)), trace: events, told: make(chan struct{}), data: newLedger(events),
+		t: t, net: gossiptest.New(seed), random: rand.New(rand.NewPCG(seed, 1)), trace: events, tokenReady: make(chan struct{}), data: newLedger(events),
 		bucket: newBucket(t),
 	}
-	c.stores = &witness{cluster: c}
+	c.stores = &storeSet{cluster: c}
 	return c
 }
 
-// add makes one more machine, on which no agent runs yet.
+// add adds a machine without starting an agent on it.
 func (c *Cluster) add(seed uint64, root string) *Machine {
 	return c.addAt(seed, root, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(len(c.machines) + 1)}), port))
 }
 
-// addAt makes it with this address.
+// addAt is like add, but uses the given address.
 func (c *Cluster) addAt(seed uint64, root string, addr netip.AddrPort) *Machine {
 	name := fmt.Sprintf("n%d", len(c.machines)+1)
 	m := &Machine{
 		table: new(dataplanetest.Table),
-		Name:  name, cluster: c, addr: addr, host: c.net.Host(addr.Addr()), power: true,
+		Name:  name, cluster: c, addr: addr, host: c.net.Host(addr.Addr()), poweredOn: true,
 		driver: containertest.New(program), disk: consensustest.NewDisk(seed), dir: filepath.Join(root, name),
 	}
 	m.driver.SetClock(m.now)
-	m.volumes = volumetest.NewFolders(m.now, c.data.sealed)
+	m.volumes = volumetest.NewFolders(m.now, c.data.recordReplica)
 	c.machines = append(c.machines, m)
 	return m
 }
 
-// program runs until it is stopped, which takes it a moment, save what prepares.
+// program models the process of a container. Init containers, crashing programs and Jobs exit by
+// themselves. All others run until they are stopped and take a moment to exit.
 func program(spec container.Spec) containertest.Process {
 	if spec.ID.Name == "prepare" {
 		return containertest.Process{Runs: 300 * time.Millisecond}
 	}
-	if slices.Contains(spec.Args, crashing) {
+	if slices.Contains(spec.Args, crashCommand) {
 		return containertest.Process{Runs: 200 * time.Millisecond, Code: 1}
 	}
-	if slices.Contains(spec.Args, finishing) {
+	if slices.Contains(spec.Args, finishCommand) {
 		return containertest.Process{Runs: 1500 * time.Millisecond, TermTime: 300 * time.Millisecond, Output: []container.LogLine{{Text: []byte("begun")}, {Text: []byte("wrote 3 rows")}}}
 	}
-	if strings.HasPrefix(spec.Sandbox.Name, stateful+"-") { // long enough to see two of one name
+	if strings.HasPrefix(spec.Sandbox.Name, stateful+"-") { // slow enough to expose two Pods with one name
 		return containertest.Process{Runs: containertest.Forever, TermTime: time.Second}
 	}
 	return containertest.Process{Runs: containertest.Forever, TermTime: 50 * time.Millisecond}
 }
 
-// announced hears how to join.
-func (c *Cluster) announced(text string) {
+// recordJoinToken extracts the join token from an agent's startup announcement.
+func (c *Cluster) recordJoinToken(text string) {
 	_, rest, _ := strings.Cut(text, "--token ")
 	token, _, _ := strings.Cut(rest, "\n")
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.token == "" {
 		c.token = strings.TrimSpace(token)
-		close(c.told)
+		close(c.tokenReady)
 	}
 }
 
-// join starts an agent that has to join, or goes on where it has joined. It is
-// told the same machine each time, unless that one has not let it in.
+// join starts an agent, which joins the cluster unless it is already a member. A new seed node is
+// picked on each start until the join succeeds.
 func (c *Cluster) join(m *Machine) {
 	c.mu.Lock()
 	token := c.token
@@ -170,9 +171,9 @@ func (c *Cluster) join(m *Machine) {
 	m.start(false, []string{m.seed}, token)
 }
 
-// seed picks a machine to join by: one that runs and has joined, if any does.
+// seed returns the address of a node to join through, preferring running members.
 func (c *Cluster) seed() string {
-	others := slices.DeleteFunc(c.present(), func(m *Machine) bool { return !m.joined() })
+	others := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !m.joined() })
 	if len(others) == 0 {
 		others = c.machines[:1]
 	}
@@ -184,29 +185,28 @@ func (m *Machine) joined() bool {
 	return err == nil
 }
 
-// Kill ends an agent as SIGKILL does. The machine goes on, and its containers.
+// Kill terminates an agent like SIGKILL. The machine and its containers keep running.
 func (c *Cluster) Kill(m *Machine) {
-	c.trace.add("FATE", "kill the agent of %s", m.Name)
-	c.end(m, false)
+	c.trace.add("FATE", "kill the agent on %s", m.Name)
+	c.terminate(m, false)
 }
 
-// PowerOff takes a machine's power: its containers end, and what its disk had
-// not synced is torn.
+// PowerOff cuts a machine's power. Its containers exit, and unsynced writes to its disk are torn.
 func (c *Cluster) PowerOff(m *Machine) {
 	c.trace.add("FATE", "power off %s", m.Name)
 	c.net.PowerOff(m.addr.Addr())
-	c.end(m, true)
+	c.terminate(m, true)
 	m.driver.Reboot()
 	m.volumes.Reboot()
-	m.power = false
+	m.poweredOn = false
 }
 
-func (c *Cluster) end(m *Machine, powerLost bool) {
-	if m.run == nil {
+func (c *Cluster) terminate(m *Machine, powerLost bool) {
+	if m.proc == nil {
 		return
 	}
-	l := m.run
-	m.run, m.paused = nil, false
+	l := m.proc
+	m.proc, m.paused = nil, false
 	c.net.Crash(m.addr.Addr())
 	c.net.Thaw(m.addr.Addr())
 	if powerLost {
@@ -221,39 +221,39 @@ func (c *Cluster) end(m *Machine, powerLost bool) {
 	if err != nil {
 		c.fail("%v", err)
 	}
-	l.bury()
+	l.markDead()
 	l.cancel()
 }
 
-// Start brings a machine's power and agent back, with the disk that it had.
+// Start powers a machine on and starts its agent with the existing disk.
 func (c *Cluster) Start(m *Machine) {
-	if m.run != nil {
+	if m.proc != nil {
 		return
 	}
 	c.trace.add("FATE", "start %s", m.Name)
-	if !m.power {
+	if !m.poweredOn {
 		c.net.PowerOn(m.addr.Addr())
-		m.power = true
+		m.poweredOn = true
 	}
 	c.join(m)
 }
 
-// Pause stops an agent as SIGSTOP does: it hears, says and does nothing. What of
-// its timers comes due meanwhile finds nothing to act on.
+// Pause suspends an agent like SIGSTOP. Its timers still fire, but its network, disk and runtime
+// calls block.
 func (c *Cluster) Pause(m *Machine) {
-	if m.run == nil || m.paused {
+	if m.proc == nil || m.paused {
 		return
 	}
 	c.trace.add("FATE", "pause %s", m.Name)
 	m.paused = true
-	m.run.mu.Lock()
-	m.run.still = make(chan struct{})
-	m.run.mu.Unlock()
+	m.proc.mu.Lock()
+	m.proc.resumed = make(chan struct{})
+	m.proc.mu.Unlock()
 	c.net.Freeze(m.addr.Addr())
 	m.disk.Hang()
 }
 
-// Resume ends a Pause.
+// Resume resumes a paused agent.
 func (c *Cluster) Resume(m *Machine) {
 	if !m.paused {
 		return
@@ -262,52 +262,51 @@ func (c *Cluster) Resume(m *Machine) {
 	m.paused = false
 	m.disk.Heal()
 	c.net.Thaw(m.addr.Addr())
-	m.run.mu.Lock()
-	close(m.run.still)
-	m.run.still = nil
-	m.run.mu.Unlock()
+	m.proc.mu.Lock()
+	close(m.proc.resumed)
+	m.proc.resumed = nil
+	m.proc.mu.Unlock()
 }
 
-// SetClock sets a machine's wall clock, which jumps.
-func (c *Cluster) SetClock(m *Machine, ahead time.Duration) {
-	c.trace.add("FATE", "the clock of %s is ahead by %s", m.Name, ahead)
-	m.clock.Store(int64(ahead))
+// SetClock steps a machine's wall clock to the given offset.
+func (c *Cluster) SetClock(m *Machine, offset time.Duration) {
+	c.trace.add("FATE", "set the clock offset of %s to %s", m.Name, offset)
+	m.clockOffset.Store(int64(offset))
 }
 
-// Stop ends all agents in order and waits until nothing of any of them is left.
+// Stop shuts down all agents gracefully and waits for their goroutines to exit.
 func (c *Cluster) Stop() {
 	c.heal()
 	for _, m := range c.machines {
 		c.net.PowerOn(m.addr.Addr())
-		if m.run != nil {
-			m.run.cancel()
+		if m.proc != nil {
+			m.proc.cancel()
 		}
 	}
 	for _, m := range c.machines {
 		for _, l := range m.past {
-			c.awaitEnd(m, l)
+			c.awaitExit(m, l)
 		}
 		c.net.Crash(m.addr.Addr())
 	}
-	time.Sleep(5 * time.Minute) // whatever idles times out
+	time.Sleep(5 * time.Minute) // let idle timeouts expire
 }
 
-// awaitEnd waits for an agent to end, which has to be within a minute: raft and
-// all calls in flight have their own patience. One that does not end would keep
-// the bubble for ever.
-func (c *Cluster) awaitEnd(m *Machine, l *life) {
-	patience := time.NewTimer(time.Minute)
-	defer patience.Stop()
+// awaitExit waits for an agent to exit. A minute is enough for Raft and all in-flight calls to time
+// out. It panics after that, because the agent would keep the bubble alive forever.
+func (c *Cluster) awaitExit(m *Machine, l *process) {
+	timeout := time.NewTimer(time.Minute)
+	defer timeout.Stop()
 	select {
-	case <-l.ended:
-	case <-patience.C:
+	case <-l.done:
+	case <-timeout.C:
 		c.trace.goroutines()
-		c.fail("an agent of %s does not end", m.Name)
-		panic("an agent does not end; its events:\n" + c.trace.String())
+		c.fail("the agent on %s did not exit", m.Name)
+		panic("an agent did not exit; trace:\n" + c.trace.String())
 	}
 }
 
-// heal mends network and disks, and ends every pause.
+// heal removes all network and disk faults and resumes all paused agents.
 func (c *Cluster) heal() {
 	c.net.Heal()
 	c.net.SetLoss(0)
@@ -318,15 +317,15 @@ func (c *Cluster) heal() {
 	}
 }
 
-// A witness sees every copy of the agreed objects that there is or was.
-type witness struct{ cluster *Cluster }
+// A storeSet gives access to the stores of all current and past agents.
+type storeSet struct{ cluster *Cluster }
 
-// best is the copy that has come furthest, nil before the first.
-func (w *witness) best() *state.Store {
+// latest returns the store with the highest index, or nil if there is none yet.
+func (w *storeSet) latest() *state.Store {
 	var best *state.Store
 	for _, m := range w.cluster.machines {
 		w.cluster.mu.Lock()
-		past := m.past // it only grows
+		past := m.past // append-only
 		w.cluster.mu.Unlock()
 		for _, l := range past {
 			if a := l.current(); a != nil {

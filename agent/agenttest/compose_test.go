@@ -20,22 +20,22 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// What "skein apply" copies makes the volume before the manifest names it, so only both together
-// show whether a file can be applied again.
+// "skein apply" creates a volume by copying files before it applies the manifest that names the
+// volume. Only a test of both steps shows whether a file can be applied twice.
 func TestAComposeFileWithFilesBesideItIsAppliedAgain(t *testing.T) {
 	t.Parallel()
-	socket := realVolumes(t)
+	socket := startWithRealVolumes(t)
 	if code, out := skein(t, "--socket", socket, "wait", "node/n1", "--for", "condition=Ready"); code != 0 {
 		t.Fatalf("the node is not ready: %s", out)
 	}
-	folder := t.TempDir()
+	dir := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()
-		path := filepath.Join(folder, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // as people make them
+		path := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // typical permissions
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil { //nolint:gosec // as people make them
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil { //nolint:gosec // typical permissions
 			t.Fatal(err)
 		}
 	}
@@ -49,34 +49,34 @@ services:
 	write("conf.txt", "a=1")
 	apply := func(when string, want ...string) {
 		t.Helper()
-		code, out := skein(t, "--socket", socket, "apply", "-f", filepath.Join(folder, "compose.yaml"), "--timeout", "30s")
+		code, out := skein(t, "--socket", socket, "apply", "-f", filepath.Join(dir, "compose.yaml"), "--timeout", "30s")
 		if code != 0 {
 			t.Fatalf("%s: exit code %d:\n%s", when, code, out)
 		}
 		for _, text := range want {
 			if !strings.Contains(out, text) {
-				t.Errorf("%s: it does not say %q:\n%s", when, text, out)
+				t.Errorf("%s: output does not contain %q:\n%s", when, text, out)
 			}
 		}
 	}
-	apply("first", "has the files of "+filepath.Join(folder, "data")+": 1 file, ", "deployment/web created")
+	apply("first", "has the files of "+filepath.Join(dir, "data")+": 1 file, ", "deployment/web created")
 	apply("again", "deployment/web unchanged")
 	write("data/two.txt", "two")
-	apply("with another file in the folder", "deployment/web unchanged", "changed")
+	apply("with another file in the directory", "deployment/web unchanged", "changed")
 }
 
-// A migration of a database must not run again because a later build applies the file, or somebody
-// to whom the mounted files belong. What "skein convert" made of this file in released builds is in
-// testdata/compose.
+// A database migration must not run again because a newer build applies the file, or because the
+// mounted files have a different owner. testdata/compose has the output of "skein convert" for this
+// file from released builds.
 func TestAServiceThatHasRunOnceDoesNotRunAgainAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
-	socket := realVolumes(t)
-	folder := t.TempDir()
-	file := filepath.Join(folder, "compose.yaml")
+	socket := startWithRealVolumes(t)
+	dir := t.TempDir()
+	file := filepath.Join(dir, "compose.yaml")
 	write := func(name, text string) {
 		t.Helper()
-		path := filepath.Join(folder, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o600), os.Chown(path, 1000, 1000)); err != nil { //nolint:gosec // as people make them
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o600), os.Chown(path, 1000, 1000)); err != nil { //nolint:gosec // typical permissions
 			t.Fatal(err)
 		}
 	}
@@ -98,38 +98,38 @@ services:
 		}
 		return out
 	}
-	made := regexp.MustCompile(`job/migrate-\w+ created`)
+	created := regexp.MustCompile(`job/migrate-\w+ created`)
 	for build, job := range map[string]string{"8f31def": "job/migrate-b6f162ee", "3398c65": "job/migrate-1b0290ad"} {
 		write("compose.yaml", project)
 		run("apply", "-f", filepath.Join("testdata", "compose", build+".yaml"), "--timeout", "30s")
 		run("wait", job, "-n", "shop", "--for", "condition=Complete", "--timeout", "30s")
 		if _, out := skein(t, "--socket", socket, "diff", "-f", file); strings.Contains(out, "job/") {
-			t.Errorf("made by %s, and different for this build:\n%s", build, out)
+			t.Errorf("created by %s, but this build shows a diff:\n%s", build, out)
 		}
 		for range 2 {
-			if out := run("apply", "-f", file, "--timeout", "30s"); !strings.Contains(out, job+" unchanged") || made.MatchString(out) {
-				t.Errorf("made by %s, then applied by this build:\n%s", build, out)
+			if out := run("apply", "-f", file, "--timeout", "30s"); !strings.Contains(out, job+" unchanged") || created.MatchString(out) {
+				t.Errorf("created by %s, then applied by this build:\n%s", build, out)
 			}
 		}
 		write("compose.yaml", project+"    environment: {STEP: two}\n")
-		if out := run("apply", "-f", file, "--timeout", "30s"); strings.Contains(out, job+" unchanged") || !made.MatchString(out) {
-			t.Errorf("made by %s, then changed:\n%s", build, out)
+		if out := run("apply", "-f", file, "--timeout", "30s"); strings.Contains(out, job+" unchanged") || !created.MatchString(out) {
+			t.Errorf("created by %s, then changed:\n%s", build, out)
 		}
 		run("delete", "namespace", "shop", "--timeout", "30s")
 	}
 }
 
-// realVolumes runs one agent in real time, whose volumes and socket are those of this machine. All
-// else is a model. It returns the path of the socket.
-func realVolumes(t *testing.T) string {
+// startWithRealVolumes runs one agent in real time, with real volumes and a real Unix socket.
+// Everything else is simulated. It returns the path of the socket.
+func startWithRealVolumes(t *testing.T) string {
 	t.Helper()
 	if os.Getuid() != 0 {
 		t.Fatal("volumes need root")
 	}
 	c := emptyCluster(t, 1)
 	m := c.add(1, t.TempDir())
-	l := &life{machine: m, ended: make(chan struct{})}
-	host := m.world(l)
+	l := &process{machine: m, done: make(chan struct{})}
+	host := m.agentHost(l)
 	host.Network = localNetwork{host.Network}
 	host.Driver = func(agent.Config) (agent.Driver, error) { return plainDriver{m.driver}, nil }
 	var store *volume.Store
@@ -142,7 +142,7 @@ func realVolumes(t *testing.T) string {
 	cfg := agent.Config{
 		DataDir: m.dir, RunDir: filepath.Join(m.dir, "run"), ShimDir: filepath.Join(m.dir, "keeper"),
 		Socket: filepath.Join(t.TempDir(), "s"), Listen: m.addr, Advertise: m.addr, Name: m.Name,
-		Init: true, Version: "test", Logger: slog.New(c.trace.handler(m.Name)), Announcement: c.announced, Host: host,
+		Init: true, Version: "test", Logger: slog.New(c.trace.handler(m.Name)), Announcement: c.recordJoinToken, Host: host,
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	a, err := agent.New(ctx, cfg)
@@ -173,11 +173,11 @@ func realVolumes(t *testing.T) string {
 			t.Log(c.trace.String())
 		}
 	})
-	<-c.told
+	<-c.tokenReady
 	return cfg.Socket
 }
 
-// plainDriver checks nothing of what it is asked for.
+// plainDriver is the fake runtime without the simulation's checks.
 type plainDriver struct{ *containertest.Driver }
 
 func (plainDriver) Run(ctx context.Context) error {
@@ -185,14 +185,14 @@ func (plainDriver) Run(ctx context.Context) error {
 	return nil
 }
 
-// localNetwork is a model, but for the socket of root.
+// localNetwork is the simulated network with a real Unix socket.
 type localNetwork struct{ agent.Network }
 
 func (localNetwork) ListenLocal(ctx context.Context, path string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, "unix", path)
 }
 
-// skein runs a command line, and returns its exit code and all that it prints.
+// skein runs the CLI and returns its exit code and combined output.
 func skein(t *testing.T, args ...string) (int, string) {
 	t.Helper()
 	out, err := os.Create(filepath.Join(t.TempDir(), "out"))

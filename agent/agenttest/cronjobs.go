@@ -14,27 +14,28 @@ import (
 	"github.com/skein-dev/skein/agent/object/batch"
 )
 
-// Two CronJobs.
+// Names of the CronJobs.
 const (
 	minutely = "minutely"
-	nightly  = "nightly" // at 02:00 and 02:59 in Berlin, in the hour that is skipped or comes twice
+	nightly  = "nightly" // 02:00 and 02:59 Berlin time, in the hour that is skipped or repeated
 )
 
-// A night is one in which the clocks of Berlin change.
-type night struct {
-	due     time.Time // when nightly has to run, at the change or a minute before it
-	earlier time.Time // the only other time of it that a clock can reach which is an hour off
+// A dstChange is a daylight saving time transition in Berlin.
+type dstChange struct {
+	due     time.Time // when nightly must run: at the transition or a minute before it
+	earlier time.Time // the only other run that a clock off by an hour can reach
 }
 
 var (
-	toSummer = night{due: time.Date(2027, 3, 28, 1, 0, 0, 0, time.UTC)} // once for both, as the skipped hour is over
-	toWinter = night{due: time.Date(2026, 10, 25, 0, 59, 0, 0, time.UTC), earlier: time.Date(2026, 10, 25, 0, 0, 0, 0, time.UTC)}
+	toSummer = dstChange{due: time.Date(2027, 3, 28, 1, 0, 0, 0, time.UTC)} // one run for both times, after the skipped hour
+	toWinter = dstChange{due: time.Date(2026, 10, 25, 0, 59, 0, 0, time.UTC), earlier: time.Date(2026, 10, 25, 0, 0, 0, 0, time.UTC)}
 )
 
-// awaitNight has two of three seeds begin so shortly before a change that it falls among their faults.
-// Call it first in a bubble. The night of the others is zero.
-func awaitNight(seed uint64) night {
-	n := []night{{}, toSummer, toWinter}[seed%3]
+// awaitDSTChange advances the virtual clock to shortly before a transition for two seeds in three,
+// so that the transition happens during the faults. For the other seeds it returns the zero value.
+// It must be the first call in the bubble.
+func awaitDSTChange(seed uint64) dstChange {
+	n := []dstChange{{}, toSummer, toWinter}[seed%3]
 	if !n.due.IsZero() {
 		before := time.Duration(20+rand.New(rand.NewPCG(seed, 2)).IntN(60)) * time.Second
 		time.Sleep(time.Until(n.due) - before)
@@ -44,20 +45,20 @@ func awaitNight(seed uint64) night {
 
 func cronManifest(name, schedule string) string {
 	return "apiVersion: batch/v1\nkind: CronJob\nmetadata: {name: " + name + "}\nspec:\n  " + schedule + "\n  successfulJobsHistoryLimit: 1\n  jobTemplate:\n    spec:" +
-		strings.ReplaceAll(podTemplate(name, finishing, 1), "\n", "\n    ")
+		strings.ReplaceAll(podTemplate(name, finishCommand, 1), "\n", "\n    ")
 }
 
 func cronManifests() string {
 	return cronManifest(minutely, "schedule: '* * * * *'") + "\n---\n" + cronManifest(nightly, "schedule: '0,59 2 * * *'\n  timeZone: Europe/Berlin")
 }
 
-// firesOnce returns a check that each time of a CronJob has one Job at most, however clocks jump, that
-// none is passed over without a word, and that summer time adds none.
+// firesOnce returns a check that, however the clocks jump, each scheduled time of a CronJob creates
+// at most one Job, no time is skipped without a record, and daylight saving time adds no runs.
 func firesOnce() check {
 	jobs := map[string]types.UID{} // by CronJob and time
-	told := told{}
+	recorded := recordedMinutes{}
 	return func(c *Cluster) {
-		store := c.stores.best()
+		store := c.stores.latest()
 		if store == nil {
 			return
 		}
@@ -73,40 +74,42 @@ func firesOnce() check {
 			jobs[key] = j.UID
 		}
 		for _, cron := range decoded[batchv1.CronJob](store, object.KindCronJob) {
-			why, runs := "", batch.CronRecordOf(cron).Runs
+			reason, runs := "", batch.CronRecordOf(cron).Runs
 			switch {
 			case cron.Name == minutely:
-				why = told.gap(runs)
-			case cron.Name == nightly && !c.night.due.IsZero():
-				why = c.night.stray(runs)
+				reason = recorded.gap(runs)
+			case cron.Name == nightly && !c.dst.due.IsZero():
+				reason = c.dst.unexpectedRun(runs)
 			}
-			if why != "" {
-				c.fail("%s: %s", cron.Name, why)
+			if reason != "" {
+				c.fail("%s: %s", cron.Name, reason)
 			}
 		}
 	}
 }
 
-// stray tells of a run of nightly at a time that its schedule does not have.
-func (n night) stray(runs []batch.CronRun) string {
+// unexpectedRun describes a run of nightly at a time that is not in its schedule, or returns "".
+func (n dstChange) unexpectedRun(runs []batch.CronRun) string {
 	for _, run := range runs {
 		if !run.At.Equal(n.due) && !run.At.Equal(n.earlier) {
-			return fmt.Sprintf("it was due at %s, want %s", run.At.UTC(), n.due)
+			return fmt.Sprintf("it ran for %s, want %s", run.At.UTC(), n.due)
 		}
 	}
 	return ""
 }
 
-// told has the minutes of which the record of a minutely CronJob has ever told what became of them.
-type told map[int64]bool
+// recordedMinutes is the set of minutes that have ever appeared in the run history of the minutely
+// CronJob.
+type recordedMinutes map[int64]bool
 
-// gap tells of minutes before one of the runs, the newest first, that had no turn. Those that had it
-// before a clock went back have none again once the clock is right.
-func (t told) gap(runs []batch.CronRun) string {
+// gap describes minutes that are missing from runs, which is ordered newest first, or returns "".
+// Minutes that were recorded before a clock was set back are not missing: they do not run again
+// once the clock is corrected.
+func (t recordedMinutes) gap(runs []batch.CronRun) string {
 	for i, run := range slices.Backward(runs) {
 		minute := run.At.Unix() / 60
 		if last := i == len(runs)-1; !last && !t[minute] && !t[minute-1] && run.At.After(lastTime(runs[i+1])) {
-			return fmt.Sprintf("nothing tells what became of the times between %s and %s", lastTime(runs[i+1]).Format(time.TimeOnly), run.At.Format(time.TimeOnly))
+			return fmt.Sprintf("the run history has a gap between %s and %s", lastTime(runs[i+1]).Format(time.TimeOnly), run.At.Format(time.TimeOnly))
 		}
 		for ; minute <= lastTime(run).Unix()/60; minute++ {
 			t[minute] = true
@@ -115,7 +118,7 @@ func (t told) gap(runs []batch.CronRun) string {
 	return ""
 }
 
-// lastTime is the last of the times that a row of a CronJob's record is about.
+// lastTime returns the last scheduled time that a run history entry covers.
 func lastTime(run batch.CronRun) time.Time {
 	if run.To.IsZero() {
 		return run.At
@@ -123,30 +126,30 @@ func lastTime(run batch.CronRun) time.Time {
 	return run.To
 }
 
-// cronSettled says "" once the CronJobs have run for the last time that has passed by the leader's
-// clock, which may still be wrong, and their Jobs have ended.
+// cronSettled returns "" once each CronJob has run for its most recent scheduled time and all Jobs
+// have finished. It uses the leader's clock, which may still be wrong.
 func (c *Cluster) cronSettled() string {
 	lead := c.leader()
 	if lead == nil {
-		return "nobody leads"
+		return "there is no leader"
 	}
-	store, now := lead.run.current().Consensus().Store(), lead.now()
+	store, now := lead.proc.current().Consensus().Store(), lead.now()
 	for _, cron := range decoded[batchv1.CronJob](store, object.KindCronJob) {
 		want, r := now.Truncate(time.Minute), batch.CronRecordOf(cron)
 		if cron.Name == nightly {
-			want = c.night.due
+			want = c.dst.due
 		}
-		waits := r.Done.After(now) && r.Done.Sub(now) <= 10*time.Minute // for a clock that went back a little
-		if waits || want.After(now) || !want.After(cron.CreationTimestamp.Time) && cron.Name == nightly {
+		waiting := r.Done.After(now) && r.Done.Sub(now) <= 10*time.Minute // the clock was set back slightly
+		if waiting || want.After(now) || !want.After(cron.CreationTimestamp.Time) && cron.Name == nightly {
 			continue
 		}
 		if !slices.ContainsFunc(r.Runs, func(run batch.CronRun) bool { return run.Job != "" && run.At.Equal(want) }) {
-			return fmt.Sprintf("%s has no run for %s, and it is %s: %+v", cron.Name, want.UTC(), now.UTC(), r)
+			return fmt.Sprintf("%s has no run for %s at %s: %+v", cron.Name, want.UTC(), now.UTC(), r)
 		}
 	}
 	for _, j := range decoded[batchv1.Job](store, object.KindJob) {
 		if batch.Ended(j).Type == "" {
-			return fmt.Sprintf("job %s has not ended: %+v", j.Name, j.Status)
+			return fmt.Sprintf("Job %s has not finished: %+v", j.Name, j.Status)
 		}
 	}
 	return ""

@@ -15,36 +15,37 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Two Deployments for which there is too little room, by a resource that nothing else asks for.
+// Two Deployments compete for a resource that no other workload requests. They do not both fit.
 const (
-	crowded      = "crowded" // fills the cluster, and is of no importance
-	crowdedLeast = 2         // that its budget keeps
-	urgent       = "urgent"  // takes its room, as many as people scale it to
-	urgentMost   = 5
-	perMachine   = 2 // Pods of both that fit on a machine
+	crowded             = "crowded" // low priority; fills the cluster
+	crowdedMinAvailable = 2         // minAvailable of its PodDisruptionBudget
+	urgent              = "urgent"  // high priority; preempts crowded when scaled up
+	urgentMaxReplicas   = 5
+	perMachine          = 2 // Pods of either Deployment that fit on a node
 
-	// nominatedFor is how long room may be kept for a Pod: others end, and a leader may change.
-	nominatedFor = time.Minute
+	// nominationTimeout is how long a Pod may stay nominated. It allows for the victims to exit and
+	// for a leader change.
+	nominationTimeout = time.Minute
 )
 
-// crowdManifests asks for as many of no importance as the machines take.
+// crowdManifests returns both Deployments, with enough low-priority replicas to fill all nodes.
 func crowdManifests(machines int) []byte {
-	half := func(manifest []byte, class string) string {
+	withStorage := func(manifest []byte, class string) string {
 		return strings.NewReplacer("memory: 8Mi", "memory: 8Mi, ephemeral-storage: 40Gi", "      containers:\n", class+"      containers:\n").Replace(string(manifest))
 	}
 	return []byte(strings.Join([]string{
 		"apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: " + urgent + "}\nvalue: 1000",
-		half(deployment(crowded, perMachine*machines, 1), ""),
-		half(deployment(urgent, 0, 1), "      priorityClassName: "+urgent+"\n"),
-		fmt.Sprintf("apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: %[1]s}\nspec: {minAvailable: %[2]d, selector: {matchLabels: {app: %[1]s}}}", crowded, crowdedLeast),
+		withStorage(deployment(crowded, perMachine*machines, 1), ""),
+		withStorage(deployment(urgent, 0, 1), "      priorityClassName: "+urgent+"\n"),
+		fmt.Sprintf("apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: %[1]s}\nspec: {minAvailable: %[2]d, selector: {matchLabels: {app: %[1]s}}}", crowded, crowdedMinAvailable),
 	}, "\n---\n"))
 }
 
-// push scales what is urgent, so that it takes the room of others and gives it back.
-func (u *users) push(ctx context.Context, random *rand.Rand, number int) {
+// scaleUrgent scales the high-priority Deployment up and down to cause preemption.
+func (u *users) scaleUrgent(ctx context.Context, random *rand.Rand, number int) {
 	for ctx.Err() == nil {
-		choice, replicas := random.IntN(12), random.IntN(urgentMost+1)
-		u.with(ctx, random, number, func(ctx context.Context, p *person) {
+		choice, replicas := random.IntN(12), random.IntN(urgentMaxReplicas+1)
+		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			if choice > 0 {
 				return
 			}
@@ -56,11 +57,11 @@ func (u *users) push(ctx context.Context, random *rand.Rand, number int) {
 	}
 }
 
-// roomIsTaken returns a check that no Pod waits for long for room that was made for it.
-func roomIsTaken() check {
-	since := map[string]time.Time{} // by uid
+// nominatedPodsAreBound returns a check that a nominated Pod is bound within nominationTimeout.
+func nominatedPodsAreBound() check {
+	since := map[string]time.Time{} // by UID
 	return func(c *Cluster) {
-		store, waits := c.stores.best(), map[string]time.Time{}
+		store, waiting := c.stores.latest(), map[string]time.Time{}
 		if store == nil {
 			return
 		}
@@ -73,29 +74,29 @@ func roomIsTaken() check {
 			if !known {
 				first = time.Now()
 			}
-			if time.Since(first) > nominatedFor {
-				c.miss("room is kept for %s on %s since %s, and it does not run", p.Name, p.Status.NominatedNodeName, time.Since(first))
+			if time.Since(first) > nominationTimeout {
+				c.miss("%s has been nominated for %s for %s and is still not bound", p.Name, p.Status.NominatedNodeName, time.Since(first))
 				continue
 			}
-			waits[row.UID+p.Status.NominatedNodeName] = first
+			waiting[row.UID+p.Status.NominatedNodeName] = first
 		}
-		since = waits
+		since = waiting
 	}
 }
 
-// crowdSettled says "" once the urgent have as much room as the budget of the others leaves them, and
-// those the rest. The urgent may have more: they are first to the room of Pods that went with a lost
-// node, which no budget keeps.
-func (c *Cluster) crowdSettled(deployments []*appsv1.Deployment, have map[string]int) string {
+// crowdSettled returns "" once the high-priority Pods have all the capacity that the disruption
+// budget allows and the low-priority Pods have the rest. The high-priority Pods may have more,
+// because the budget does not protect Pods that were lost with their node.
+func (c *Cluster) crowdSettled(deployments []*appsv1.Deployment, counts map[string]int) string {
 	i := slices.IndexFunc(deployments, func(d *appsv1.Deployment) bool { return d.Name == urgent })
 	if i < 0 {
 		return ""
 	}
-	room := perMachine * len(c.machines)
-	most := min(int(*deployments[i].Spec.Replicas), room)
-	least := min(most, room-crowdedLeast)
-	if have[urgent] < least || have[urgent] > most || have[crowded] != room-have[urgent] {
-		return fmt.Sprintf("%d urgent Pods run and %d others, want %d to %d, and %d in all", have[urgent], have[crowded], least, most, room)
+	capacity := perMachine * len(c.machines)
+	upper := min(int(*deployments[i].Spec.Replicas), capacity)
+	lower := min(upper, capacity-crowdedMinAvailable)
+	if counts[urgent] < lower || counts[urgent] > upper || counts[crowded] != capacity-counts[urgent] {
+		return fmt.Sprintf("got %d high-priority and %d low-priority Pods, want %d to %d high-priority and %d in total", counts[urgent], counts[crowded], lower, upper, capacity)
 	}
 	return ""
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/skein-dev/skein/consensus/consensustest"
 )
 
-// openStores opens a machine's disk for one agent.
-func openStores(disk *consensustest.Disk, l *life) (*consensus.Stores, error) {
+// openStores opens the Raft stores on a machine's disk for one agent process.
+func openStores(disk *consensustest.Disk, l *process) (*consensus.Stores, error) {
 	s, err := disk.Open()
 	if err != nil {
-		return nil, fmt.Errorf("open the disk: %w", err)
+		return nil, fmt.Errorf("open disk: %w", err)
 	}
 	l.mu.Lock()
 	l.stores = s
@@ -31,14 +31,15 @@ func openStores(disk *consensustest.Disk, l *life) (*consensus.Stores, error) {
 
 type closer func() error
 
-// Close closes the stores. Those of a dead agent are closed already.
+// Close closes the stores. It ignores errors, because the stores of a killed agent are already
+// closed.
 func (c closer) Close() error {
 	_ = c()
 	return nil
 }
 
-// stable spares the process the panic of raft's where its term cannot be kept
-// because the agent is dead already.
+// stable ignores write errors after the agent has been killed. Raft panics if it cannot persist its
+// term, which would crash the test.
 type stable struct{ raft.StableStore }
 
 func (s stable) SetUint64(key []byte, n uint64) error {
@@ -49,48 +50,48 @@ func (s stable) SetUint64(key []byte, n uint64) error {
 	return err
 }
 
-// shimPause is how long a shim lets an agent rest that has ended by itself.
-const shimPause = time.Second
+// restartDelay is how long the service manager waits before restarting an agent that has exited.
+const restartDelay = time.Second
 
 // joinTimeout is how long an operator lets an agent retry a join before naming another node.
 const joinTimeout = 15 * time.Second
 
-// revive restarts the agents that have exited, and those that do not succeed in joining.
+// revive restarts agents that have exited or have failed to join within joinTimeout.
 func (c *Cluster) revive() {
 	for _, m := range c.machines {
-		if m.run == nil {
+		if m.proc == nil {
 			continue
 		}
-		m.run.mu.Lock()
-		crashed := m.run.crashed && time.Since(m.run.endedAt) > shimPause
-		starting := m.run.agent == nil && time.Since(m.run.startedAt) > joinTimeout
-		m.run.mu.Unlock()
+		m.proc.mu.Lock()
+		crashed := m.proc.crashed && time.Since(m.proc.exitedAt) > restartDelay
+		starting := m.proc.agent == nil && time.Since(m.proc.startedAt) > joinTimeout
+		m.proc.mu.Unlock()
 		if crashed || starting && !m.joined() {
-			c.end(m, false)
+			c.terminate(m, false)
 			c.Start(m)
 		}
 	}
 }
 
-// medium is a disk as the agent watches it. There is room without end until it
-// is full, and then none, so it keeps no reserve.
+// medium implements watch.Medium for a simulated disk. The disk has either unlimited space or none,
+// so it keeps no reserve.
 type medium struct {
 	disk *consensustest.Disk
-	life *life
+	proc *process
 }
 
 func (m medium) Space() (uint64, bool, error) {
-	refused := m.disk.Refuses()
-	if errors.Is(refused, syscall.ENOSPC) {
+	writeErr := m.disk.Refuses()
+	if errors.Is(writeErr, syscall.ENOSPC) {
 		return 0, false, nil
 	}
-	return 1 << 40, errors.Is(refused, syscall.EROFS), nil
+	return 1 << 40, errors.Is(writeErr, syscall.EROFS), nil
 }
 
 func (m medium) Probe() error {
-	m.life.mu.Lock()
-	stores := m.life.stores
-	m.life.mu.Unlock()
+	m.proc.mu.Lock()
+	stores := m.proc.stores
+	m.proc.mu.Unlock()
 	if stores == nil {
 		return nil // the agent is still starting
 	}
@@ -103,15 +104,13 @@ func (medium) Reserve() (uint64, uint64) { return 0, 0 }
 func (medium) MakeReserve() error        { return nil }
 func (medium) FreeReserve() error        { return nil }
 
-// unsynced are folders of an agent's data directory whose files nobody waits for to be
-// safe.
+// unsynced lists the subdirectories of the data directory whose files are not fsynced.
 var unsynced = []string{"records"}
 
-// tearFiles leaves of such files what a loss of power does: some are empty, or end
-// early.
+// tearFiles simulates a power loss by truncating some of the unsynced files.
 func (c *Cluster) tearFiles(m *Machine) error {
-	for _, folder := range unsynced {
-		err := filepath.WalkDir(filepath.Join(m.dir, folder), func(path string, d os.DirEntry, err error) error {
+	for _, dir := range unsynced {
+		err := filepath.WalkDir(filepath.Join(m.dir, dir), func(path string, d os.DirEntry, err error) error {
 			if errors.Is(err, os.ErrNotExist) {
 				return nil
 			}

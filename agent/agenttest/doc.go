@@ -1,10 +1,9 @@
-// Package agenttest runs whole clusters in one test: complete agents (identity
-// and TLS, gossip and ring, raft, API, leader, node) on machines that are
-// models: a network that loses and delays, disks that tear what was not synced,
-// a runtime that runs nothing. All of it lives in one synctest bubble, so hours
-// pass in seconds and no socket is opened.
+// Package agenttest runs whole clusters inside a test. The agents are real (identity and TLS,
+// gossip and ring, Raft, API, leader, node), but the machines are simulated: the network drops and
+// delays packets, disks tear unsynced writes, and the runtime starts no processes. Everything runs
+// in one synctest bubble, so hours pass in seconds and no socket is opened.
 //
-// A Cluster owns the machines and what may befall them, a Simulation the seeded
-// faults, the users and the invariants. A seed fixes faults and workload, not
-// how goroutines interleave: README.md says how to repeat a failure.
+// A Cluster owns the machines and injects faults. A simulation adds a seeded fault schedule, users
+// and invariant checks. The seed determines the faults and the workload, but not goroutine
+// scheduling. See README.md for how to reproduce a failure.
 package agenttest

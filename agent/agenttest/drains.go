@@ -14,12 +14,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// guarded is a Deployment that nobody but the cluster takes Pods of. It stops Pods
-// before it makes others, so that its budget alone keeps guardedLeast of them.
+// guarded is a Deployment whose Pods are never deleted by users. Its strategy stops Pods before
+// creating replacements, so only its disruption budget keeps guardedMinAvailable of them running.
 const (
-	guarded      = "guarded"
-	guardedPods  = 8 // so that some machine has two
-	guardedLeast = 7
+	guarded             = "guarded"
+	guardedPods         = 8 // so that at least one node has two
+	guardedMinAvailable = 7
 )
 
 func guardedManifest() []byte {
@@ -32,46 +32,47 @@ metadata: {name: %[1]s}
 spec:
   minAvailable: %[2]d
   selector: {matchLabels: {app: %[1]s}}
-`, guarded, guardedLeast)
+`, guarded, guardedMinAvailable)
 }
 
-// maintain drains machines and takes them back into use, but not while the cluster is to be steady.
-func (u *users) maintain(ctx context.Context, random *rand.Rand, number int) {
+// drainNodes repeatedly drains and uncordons nodes, except during withoutDrains.
+func (u *users) drainNodes(ctx context.Context, random *rand.Rand, number int) {
 	for ctx.Err() == nil {
-		u.cluster.drains.Add(1) // first: who waits for the end of drains has asked for none already
-		if u.cluster.steady.Load() {
+		u.cluster.drains.Add(1) // Increment before checking drainsBlocked: withoutDrains does the reverse.
+		if u.cluster.drainsBlocked.Load() {
 			u.cluster.drains.Add(-1)
-			u.with(ctx, random, number, func(context.Context, *person) {}) // it rests
+			u.call(ctx, random, number, func(context.Context, *apiClient) {}) // idle
 			continue
 		}
-		u.maintainOne(ctx, random, number)
+		u.drainOne(ctx, random, number)
 		u.cluster.drains.Add(-1)
 	}
 }
 
-func (u *users) maintainOne(ctx context.Context, random *rand.Rand, number int) {
+func (u *users) drainOne(ctx context.Context, random *rand.Rand, number int) {
 	node := u.cluster.machines[random.IntN(len(u.cluster.machines))].Name
-	patience, volumes := time.Duration(1+random.IntN(8))*time.Second, random.IntN(2) == 0
-	u.with(ctx, random, number, func(ctx context.Context, p *person) {
-		last, err := drain(ctx, p, &skeinv1.DrainRequest{Node: node, TimeoutMs: patience.Milliseconds(), Volumes: volumes})
-		u.cluster.trace.add("user", "%d drained %s for %s, volumes: %t: %v, %v", number, node, patience, volumes, last, err)
+	timeout, volumes := time.Duration(1+random.IntN(8))*time.Second, random.IntN(2) == 0
+	u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
+		last, err := drain(ctx, p, &skeinv1.DrainRequest{Node: node, TimeoutMs: timeout.Milliseconds(), Volumes: volumes})
+		u.cluster.trace.add("user", "%d drained %s for %s, volumes: %t: %v, %v", number, node, timeout, volumes, last, err)
 	})
-	for back := false; !back && ctx.Err() == nil; { // a machine left out would keep Pods from their data
-		u.with(ctx, random, number, func(ctx context.Context, p *person) {
+	for uncordoned := false; !uncordoned && ctx.Err() == nil; { // a cordoned node would keep Pods from their volumes
+		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			err := uncordon(ctx, p, node)
 			u.cluster.trace.add("user", "%d uncordoned %s: %v", number, node, err)
-			back = err == nil || connect.CodeOf(err) == connect.CodeNotFound
+			uncordoned = err == nil || connect.CodeOf(err) == connect.CodeNotFound
 		})
 	}
 }
 
-// withoutDrains calls do while nobody drains: that may change the leader, who then counts anew.
+// withoutDrains calls do while no drain is in progress. A drain can change the leader, which
+// restarts the leader's timers.
 func (c *Cluster) withoutDrains(do func()) {
-	c.steady.Store(true)
-	defer c.steady.Store(false)
-	if c.within(time.Minute, "nobody drains any more", func() string {
+	c.drainsBlocked.Store(true)
+	defer c.drainsBlocked.Store(false)
+	if c.within(time.Minute, "all drains have finished", func() string {
 		if n := c.drains.Load(); n > 0 {
-			return fmt.Sprintf("%d do", n)
+			return fmt.Sprintf("%d in progress", n)
 		}
 		return ""
 	}) {
@@ -79,13 +80,13 @@ func (c *Cluster) withoutDrains(do func()) {
 	}
 }
 
-// drain follows a drain to its end, or until its stream breaks.
-func drain(ctx context.Context, p *person, req *skeinv1.DrainRequest) (*skeinv1.AwaitResponse, error) {
+// drain runs a drain until it finishes or its stream fails.
+func drain(ctx context.Context, p *apiClient, req *skeinv1.DrainRequest) (*skeinv1.AwaitResponse, error) {
 	stream, err := p.Drain(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive returns the relevant error
 	for {
 		message, err := stream.Receive()
 		if err != nil || message.GetDone() {
@@ -94,34 +95,34 @@ func drain(ctx context.Context, p *person, req *skeinv1.DrainRequest) (*skeinv1.
 	}
 }
 
-func uncordon(ctx context.Context, p *person, node string) error {
+func uncordon(ctx context.Context, p *apiClient, node string) error {
 	return errOf(p.Patch(ctx, &skeinv1.PatchRequest{
 		Object: &skeinv1.ObjectRef{Kind: "node", Name: node}, MergePatch: []byte(`{"spec":{"unschedulable":null}}`),
 	}))
 }
 
-// uncordonAll has every machine in use again, and without a taint.
+// uncordonAll uncordons all nodes and removes their taints.
 func (c *Cluster) uncordonAll() {
 	for _, m := range c.machines {
 		c.patchNode(m, `{"spec":{"unschedulable":null,"taints":null}}`)
 	}
 }
 
-// knownFor is how long after a Pod is no longer ready the leader may not know: what it
-// has planned goes into the log beside what a node reports.
-const knownFor = time.Second
+// readinessLag is how long the leader may act on a Pod's outdated readiness. Its writes race with
+// the nodes' status updates.
+const readinessLag = time.Second
 
-// budgetKept returns a check that Pods of a Deployment with a budget are asked to go only while
-// enough others are ready.
-func budgetKept(app string, least int) check {
-	ready := map[string]time.Time{} // by uid, when last seen
-	going := map[string]bool{}
+// budgetRespected returns a check that a Pod of the given app is evicted only while at least
+// minAvailable others are ready.
+func budgetRespected(app string, minAvailable int) check {
+	ready := map[string]time.Time{} // when last seen ready, by UID
+	terminating := map[string]bool{}
 	return func(c *Cluster) {
-		store, now := c.stores.best(), time.Now()
+		store, now := c.stores.latest(), time.Now()
 		if store == nil {
 			return
 		}
-		asked := ""
+		evicted := ""
 		for _, row := range store.List(object.KindPod, "", object.LabelIndex("app", app)) {
 			p, err := read[corev1.Pod](row)
 			if err != nil {
@@ -129,10 +130,10 @@ func budgetKept(app string, least int) check {
 			}
 			uid := string(p.UID)
 			if p.DeletionTimestamp != nil {
-				if last, was := ready[uid]; was && !going[uid] && now.Sub(last) <= lookEvery+time.Millisecond {
-					asked = p.Name
+				if last, wasReady := ready[uid]; wasReady && !terminating[uid] && now.Sub(last) <= checkInterval+time.Millisecond {
+					evicted = p.Name
 				}
-				going[uid] = true
+				terminating[uid] = true
 				delete(ready, uid)
 				continue
 			}
@@ -140,16 +141,16 @@ func budgetKept(app string, least int) check {
 				ready[uid] = now
 			}
 		}
-		left := 0
+		available := 0
 		for uid, last := range ready {
-			if now.Sub(last) > knownFor {
+			if now.Sub(last) > readinessLag {
 				delete(ready, uid)
 				continue
 			}
-			left++
+			available++
 		}
-		if asked != "" && left < least {
-			c.fail("%s was asked to go, and only %d others are ready, not %d", asked, left, least)
+		if evicted != "" && available < minAvailable {
+			c.fail("%s was evicted while only %d other Pods were ready, want at least %d", evicted, available, minAvailable)
 		}
 	}
 }

@@ -17,28 +17,28 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// carry takes data from machine to machine, while its Pods write.
-func (u *users) carry(ctx context.Context, random *rand.Rand, number int) {
+// moveVolumes moves volumes between nodes while their Pods write to them.
+func (u *users) moveVolumes(ctx context.Context, random *rand.Rand, number int) {
 	for ctx.Err() == nil {
 		if random.IntN(8) > 0 {
-			u.with(ctx, random, number, func(context.Context, *person) {}) // it rests
+			u.call(ctx, random, number, func(context.Context, *apiClient) {}) // idle
 			continue
 		}
-		claim := fmt.Sprintf("data-%s-%d", stateful, random.IntN(statefulRest))
-		u.with(ctx, random, number, func(ctx context.Context, p *person) {
+		claim := fmt.Sprintf("data-%s-%d", stateful, random.IntN(statefulReplicas))
+		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			last, err := moveVolume(ctx, p, claim)
 			u.cluster.trace.add("user", "%d moved %s: %v, %v", number, claim, last, err)
 		})
 	}
 }
 
-// moveVolume follows a move to its end, or until its stream breaks.
-func moveVolume(ctx context.Context, p *person, claim string) (last *skeinv1.AwaitResponse, err error) {
+// moveVolume runs a volume move until it finishes or its stream fails.
+func moveVolume(ctx context.Context, p *apiClient, claim string) (last *skeinv1.AwaitResponse, err error) {
 	stream, err := p.MoveVolume(ctx, &skeinv1.MoveVolumeRequest{Claim: claim, TimeoutMs: 5000})
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	defer func() { _ = stream.Close() }() // Receive returns the relevant error
 	for {
 		message, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
@@ -51,13 +51,12 @@ func moveVolume(ctx context.Context, p *person, claim string) (last *skeinv1.Awa
 	}
 }
 
-// volumesOf lists the volumes that a machine owns and of which another one that is there has a
-// copy.
-func (c *Cluster) volumesOf(m *Machine) (out []*corev1.PersistentVolume) {
+// replicatedVolumes returns the volumes that m owns and that have a replica on another ready node.
+func (c *Cluster) replicatedVolumes(m *Machine) (out []*corev1.PersistentVolume) {
 	ready := c.readyNodes()
-	for _, v := range allVolumes(c.stores.best()) {
-		if storage.VolumeNode(v.PersistentVolume) == m.Name && slices.ContainsFunc(v.state.Copies, func(has storage.VolumeCopy) bool {
-			return !has.At.IsZero() && has.Node != m.Name && slices.Contains(ready, has.Node)
+	for _, v := range allVolumes(c.stores.latest()) {
+		if storage.VolumeNode(v.PersistentVolume) == m.Name && slices.ContainsFunc(v.state.Copies, func(replica storage.VolumeCopy) bool {
+			return !replica.At.IsZero() && replica.Node != m.Name && slices.Contains(ready, replica.Node)
 		}) {
 			out = append(out, v.PersistentVolume)
 		}
@@ -66,84 +65,85 @@ func (c *Cluster) volumesOf(m *Machine) (out []*corev1.PersistentVolume) {
 }
 
 const (
-	// goneAfter is when the work on a lost node's data goes on by itself, if its claims say so.
-	goneAfter = time.Minute
-	// goesOnIn is how much longer that may take: the verdict, the leases, and another leader.
-	goesOnIn = 45 * time.Second
-	// aloneFor is how long a machine that comes back waits for the cluster before it starts Pods.
-	aloneFor = 3 * time.Second
+	// failoverAfter is the delay before automatic failover, for claims that enable it.
+	failoverAfter = time.Minute
+	// failoverSlack is the extra time allowed for failure detection, lease expiry and a leader
+	// election.
+	failoverSlack = 45 * time.Second
+	// startupSyncTimeout is how long a restarted node waits for the cluster before it starts Pods.
+	startupSyncTimeout = 3 * time.Second
 )
 
-// failOver takes the power of a machine that has data, and sees that its work goes on from the
-// copies: by itself where its claims say so, and else by the word of a person, who looks first
-// whether the machine is off.
+// failOver takes down a node that owns volumes and checks that they fail over to their replicas.
+// Failover is automatic if the claims enable it. Otherwise a user requests it and confirms that the
+// node is off.
 func (c *Cluster) failOver(random *rand.Rand) {
 	var victim *Machine
-	for _, m := range c.present() {
-		if len(c.volumesOf(m)) > 0 && (victim == nil || random.IntN(2) == 0) {
+	for _, m := range c.up() {
+		if len(c.replicatedVolumes(m)) > 0 && (victim == nil || random.IntN(2) == 0) {
 			victim = m
 		}
 	}
-	if victim == nil || len(c.present()) < len(c.machines) {
+	if victim == nil || len(c.up()) < len(c.machines) {
 		return
 	}
-	switch how := random.IntN(4); {
-	case c.itself && how == 0: // it may go on, and its Pods must not
+	switch mode := random.IntN(4); {
+	case c.autoFailover && mode == 0: // the node keeps running, so its Pods must be fenced
 		c.isolate(victim)
-	case c.itself && how == 1:
+	case c.autoFailover && mode == 1:
 		c.Pause(victim)
 	default:
 		c.PowerOff(victim)
 	}
-	if c.itself {
+	if c.autoFailover {
 		c.withoutDrains(func() {
-			c.within(goneAfter+goesOnIn, "the work on the data of "+victim.Name+" goes on by itself", func() string {
-				if left := c.volumesOf(victim); len(left) > 0 {
-					return left[0].Spec.ClaimRef.Name + " is still there; " + c.toldOf(left[0].Spec.ClaimRef.Name)
+			c.within(failoverAfter+failoverSlack, "the volumes of "+victim.Name+" fail over automatically", func() string {
+				if volumes := c.replicatedVolumes(victim); len(volumes) > 0 {
+					return volumes[0].Spec.ClaimRef.Name + " has not failed over; " + c.lastEvent(volumes[0].Spec.ClaimRef.Name)
 				}
 				return ""
 			})
 		})
 	} else {
-		for _, v := range c.volumesOf(victim) {
-			c.declareOff(victim, v)
+		for _, v := range c.replicatedVolumes(victim) {
+			c.forceFailover(victim, v)
 		}
 	}
 	if random.IntN(2) == 0 {
 		c.pass(5 * time.Second)
 	}
-	if random.IntN(2) == 0 { // it knows of nothing that was decided, and must not write to the data of before
+	if random.IntN(2) == 0 { // the node is unaware of the failover and must not write to its stale data
 		c.isolate(victim)
 		c.Start(victim)
-		c.pass(2 * aloneFor)
+		c.pass(2 * startupSyncTimeout)
 	}
 	c.heal()
 	c.Start(victim)
-	c.well(victim)
+	c.awaitHealthy(victim)
 }
 
-// interrupt has data move, and ends the agent of somebody who takes part in it, or takes their power,
-// at some moment of that. The move has to come to its end, or to be given up.
-func (c *Cluster) interrupt(random *rand.Rand) {
-	if len(c.present()) < len(c.machines) {
+// interruptMove starts a volume move and, at a random point, kills or powers off one of the nodes
+// involved. The move must either complete or be aborted.
+func (c *Cluster) interruptMove(random *rand.Rand) {
+	if len(c.up()) < len(c.machines) {
 		return
 	}
 	var moved *corev1.PersistentVolume
 	for _, m := range c.machines {
-		if left := c.volumesOf(m); len(left) > 0 {
-			moved = left[random.IntN(len(left))]
+		if volumes := c.replicatedVolumes(m); len(volumes) > 0 {
+			moved = volumes[random.IntN(len(volumes))]
 		}
 	}
 	if moved == nil {
 		return
 	}
 	from := storage.VolumeNode(moved)
-	ctx, stop := context.WithTimeout(c.t.Context(), callPatience)
+	ctx, stop := context.WithTimeout(c.t.Context(), callTimeout)
 	defer stop()
 	done, at := make(chan struct{}), c.machines[random.IntN(len(c.machines))]
 	go func() {
 		defer close(done)
-		p := c.person(51, at)
+		p := c.newClient(51, at)
 		defer p.close()
 		last, err := moveVolume(ctx, p, moved.Spec.ClaimRef.Name)
 		c.trace.add("user", "moved %s from %s: %v, %v", moved.Spec.ClaimRef.Name, from, last, err)
@@ -151,32 +151,32 @@ func (c *Cluster) interrupt(random *rand.Rand) {
 	c.pass(time.Duration(random.IntN(4000)) * time.Millisecond)
 	stop()
 	<-done
-	took := c.leader()
-	if move := c.moveOf(moved.Name); move != nil && random.IntN(3) > 0 {
-		took = c.machine([]string{from, move.To}[random.IntN(2)])
+	victim := c.leader()
+	if move := c.pendingMove(moved.Name); move != nil && random.IntN(3) > 0 {
+		victim = c.machine([]string{from, move.To}[random.IntN(2)])
 	}
-	if took == nil {
+	if victim == nil {
 		return
 	}
 	if random.IntN(2) == 0 {
-		c.Kill(took)
+		c.Kill(victim)
 	} else {
-		c.PowerOff(took)
+		c.PowerOff(victim)
 	}
 	c.pass(time.Duration(random.IntN(4000)) * time.Millisecond)
-	c.Start(took)
-	c.well(took)
-	c.within(time.Minute, "the data of "+moved.Spec.ClaimRef.Name+" is on its way no more", func() string {
-		if move := c.moveOf(moved.Name); move != nil && !move.Drain { // somebody may drain its node
+	c.Start(victim)
+	c.awaitHealthy(victim)
+	c.within(time.Minute, "the move of "+moved.Spec.ClaimRef.Name+" has ended", func() string {
+		if move := c.pendingMove(moved.Name); move != nil && !move.Drain { // ignore moves started by a drain
 			return fmt.Sprintf("%+v", *move)
 		}
 		return ""
 	})
 }
 
-// moveOf is the move of a volume, nil if it stays.
-func (c *Cluster) moveOf(name string) *storage.VolumeMove {
-	for _, v := range allVolumes(c.stores.best()) {
+// pendingMove returns the volume's move in progress, or nil.
+func (c *Cluster) pendingMove(name string) *storage.VolumeMove {
+	for _, v := range allVolumes(c.stores.latest()) {
 		if v.Name == name {
 			return v.state.Move
 		}
@@ -193,55 +193,55 @@ func (c *Cluster) machine(name string) *Machine {
 	return nil
 }
 
-// toldOf is what the last Event of a claim says.
-func (c *Cluster) toldOf(claim string) string {
+// lastEvent returns the reason and message of a claim's most recent Event.
+func (c *Cluster) lastEvent(claim string) string {
 	var last *corev1.Event
-	for _, e := range decoded[corev1.Event](c.stores.best(), object.KindEvent) {
+	for _, e := range decoded[corev1.Event](c.stores.latest(), object.KindEvent) {
 		if e.InvolvedObject.Name == claim && (last == nil || e.LastTimestamp.After(last.LastTimestamp.Time)) {
 			last = e
 		}
 	}
 	if last == nil {
-		return "nothing was told of it"
+		return "no events"
 	}
 	return last.Reason + ": " + last.Message
 }
 
-var toldMoment = regexp.MustCompile(`is of (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
+var replicaTimePattern = regexp.MustCompile(`is of (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
 
-// declareOff says that a machine is off, and compares what is answered of the copy with what is known
-// of it.
-func (c *Cluster) declareOff(m *Machine, v *corev1.PersistentVolume) {
-	c.within(time.Minute, v.Spec.ClaimRef.Name+" goes on from its copy", func() string {
-		if !slices.ContainsFunc(c.volumesOf(m), func(now *corev1.PersistentVolume) bool { return now.Name == v.Name }) {
-			return "" // an answer was lost, or it went along with another
+// forceFailover fails a volume over, confirming that its node is off, and checks the reported
+// replica time against the ledger.
+func (c *Cluster) forceFailover(m *Machine, v *corev1.PersistentVolume) {
+	c.within(time.Minute, v.Spec.ClaimRef.Name+" fails over to its replica", func() string {
+		if !slices.ContainsFunc(c.replicatedVolumes(m), func(now *corev1.PersistentVolume) bool { return now.Name == v.Name }) {
+			return "" // the response was lost, or it failed over with its group
 		}
-		others := c.present()
-		p := c.person(50, others[0])
+		others := c.up()
+		p := c.newClient(50, others[0])
 		defer p.close()
-		ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+		ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 		defer cancel()
 		res, err := p.FailoverVolume(ctx, &skeinv1.FailoverVolumeRequest{Claim: v.Spec.ClaimRef.Name, NodeIsOff: true})
-		c.trace.add("user", "%s is off, says a person of %s: %s, %v", m.Name, v.Spec.ClaimRef.Name, res.GetMessage(), err)
+		c.trace.add("user", "confirmed that %s is off and failed over %s: %s, %v", m.Name, v.Spec.ClaimRef.Name, res.GetMessage(), err)
 		if err != nil {
 			return err.Error()
 		}
-		said := toldMoment.FindStringSubmatch(res.GetMessage())
-		if said == nil {
-			c.fail("a failover does not tell how old the copy is: %s", res.GetMessage())
-		} else if !c.data.copiedAt(v.Name, said[1]) {
-			c.fail("no copy of %s was made when a failover says: %s", v.Name, res.GetMessage())
+		match := replicaTimePattern.FindStringSubmatch(res.GetMessage())
+		if match == nil {
+			c.fail("the failover response does not include the replica's time: %s", res.GetMessage())
+		} else if !c.data.copiedAt(v.Name, match[1]) {
+			c.fail("%s has no replica from the time in the failover response: %s", v.Name, res.GetMessage())
 		}
 		return ""
 	})
 }
 
-// copiedAt tells whether a copy was made at a moment, to the second.
-func (l *ledger) copiedAt(id, moment string) bool {
+// copiedAt reports whether a replica of the volume was taken at the given time, to the second.
+func (l *ledger) copiedAt(id, timestamp string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for at := range l.account(id).moments {
-		if time.UnixMilli(at).UTC().Format(time.DateTime) == moment {
+	for at := range l.record(id).replicaData {
+		if time.UnixMilli(at).UTC().Format(time.DateTime) == timestamp {
 			return true
 		}
 	}

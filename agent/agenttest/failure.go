@@ -63,31 +63,31 @@ func (c *Cluster) violated() bool { return hasViolation(c.failed()) }
 
 // eventually waits for a condition and records a missed deadline after the timeout. It polls even
 // if a check has failed, and before the cluster has formed.
-func (c *Cluster) eventually(timeout time.Duration, what string, why func() string) bool {
+func (c *Cluster) eventually(timeout time.Duration, desc string, cond func() string) bool {
 	reason := ""
 	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		c.revive()
 		if !c.violated() {
 			c.run(checks)
 		}
-		if reason = why(); reason == "" {
+		if reason = cond(); reason == "" {
 			return true
 		}
 	}
-	c.miss("not after %s: %s: %s", timeout, what, reason)
+	c.miss("timed out after %s waiting until %s: %s", timeout, desc, reason)
 	return false
 }
 
 // within is eventually for trials. It also runs the checks that keep state, and returns false as
 // soon as any check has failed, because the rest of a trial assumes that the earlier steps worked.
-func (c *Cluster) within(timeout time.Duration, what string, why func() string) bool {
+func (c *Cluster) within(timeout time.Duration, desc string, cond func() string) bool {
 	reason := ""
-	for end := time.Now().Add(timeout); len(c.failed()) == 0; c.pass(lookEvery) {
+	for end := time.Now().Add(timeout); len(c.failed()) == 0; c.pass(checkInterval) {
 		if !time.Now().Before(end) {
-			c.miss("not after %s: %s: %s", timeout, what, reason)
+			c.miss("timed out after %s waiting until %s: %s", timeout, desc, reason)
 			break
 		}
-		if reason = why(); reason == "" {
+		if reason = cond(); reason == "" {
 			return true
 		}
 	}
@@ -100,15 +100,15 @@ const convergeTimeout = 3 * time.Minute
 // converges checks the final state, after all faults have ended. A state that is still wrong after
 // convergeTimeout is not late: a lost update or an orphaned container looks like this. It is
 // therefore a violation.
-func (c *Cluster) converges(what string, why func() string) bool {
+func (c *Cluster) converges(desc string, cond func() string) bool {
 	reason := ""
-	for end := time.Now().Add(convergeTimeout); !c.violated(); c.pass(lookEvery) {
+	for end := time.Now().Add(convergeTimeout); !c.violated(); c.pass(checkInterval) {
 		if !time.Now().Before(end) {
-			c.fail("wrong final state: %s: %s", what, reason)
+			c.fail("wrong final state: %s: %s", desc, reason)
 			c.trace.goroutines()
 			break
 		}
-		if reason = why(); reason == "" {
+		if reason = cond(); reason == "" {
 			return true
 		}
 	}

@@ -27,11 +27,11 @@ func (r *recorder) Logf(format string, args ...any) {
 func TestOnlyAMissedDeadlineIsRetried(t *testing.T) {
 	t.Parallel()
 	// The texts are swapped on purpose: only the kind may decide.
-	broken, late := failure{violation, "not after 10s"}, failure{missedDeadline, "two writers"}
+	broken, late := failure{violation, "timed out after 10s"}, failure{missedDeadline, "two writers"}
 	retry := []string{"RETRY after " + late.String()}
 	for _, tt := range []struct {
 		name         string
-		runs         [][]failure // exactly these must take place
+		runs         [][]failure // the expected runs
 		errors, logs []string
 	}{
 		{"success", [][]failure{nil}, nil, nil},
@@ -70,7 +70,7 @@ func never() string { return "never" }
 
 func TestWaitsClassifyTheirFailures(t *testing.T) {
 	t.Parallel()
-	// twoLeaders breaks an invariant behind the back of the wait, which has to notice.
+	// twoLeaders breaks an invariant during the wait, which must detect it.
 	twoLeaders := func(c *Cluster) func() string {
 		return func() string {
 			c.trace.mu.Lock()
@@ -98,7 +98,7 @@ func TestWaitsClassifyTheirFailures(t *testing.T) {
 					t.Error("the wait succeeded")
 				}
 				if got := c.failed(); !cmp.Equal(kinds(got), tt.want) {
-					t.Errorf("failures are %v, want kinds %v", got, tt.want)
+					t.Errorf("got failures %v, want kinds %v", got, tt.want)
 				}
 				c.mu.Lock()
 				defer c.mu.Unlock()
@@ -118,37 +118,37 @@ func TestAFailureEndsTheTrials(t *testing.T) {
 	}{
 		{"a violation ends the run", func(c *Cluster, _ *rand.Rand, _ *users) {
 			c.fail("first")
-			c.kept = []check{func(c *Cluster) { c.fail("second") }}
+			c.statefulChecks = []check{func(c *Cluster) { c.fail("second") }}
 		}, []failureKind{violation}},
 		{"invariants are checked after a miss", func(c *Cluster, _ *rand.Rand, _ *users) {
 			c.miss("first")
-			c.kept = []check{func(c *Cluster) { c.fail("second") }}
+			c.statefulChecks = []check{func(c *Cluster) { c.fail("second") }}
 		}, []failureKind{missedDeadline, violation}},
 		{"the history is checked after a miss", func(c *Cluster, _ *rand.Rand, work *users) {
 			c.miss("first")
-			work.history.end(0, work.history.begin(), request{register: "reg-0"}, answer{value: "never written"})
-			c.kept = []check{func(c *Cluster) { c.fail("end the run early") }}
+			work.history.end(0, work.history.begin(), request{register: "reg-0"}, response{value: "never written"})
+			c.statefulChecks = []check{func(c *Cluster) { c.fail("end the run early") }}
 		}, []failureKind{missedDeadline, violation, violation}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			next := func(*Cluster, *rand.Rand, *users) { t.Error("the next trial ran") }
 			if got, _ := simulate(t, scenario{seed: 2, trials: []trial{tt.first, next}}); !cmp.Equal(kinds(got), tt.want) {
-				t.Errorf("failures are %v, want kinds %v", got, tt.want)
+				t.Errorf("got failures %v, want kinds %v", got, tt.want)
 			}
 		})
 	}
 }
 
-// Three checks recognise log messages or output by their text. If that text changed, they would
+// Three checks recognize log messages or output by their text. If that text changed, they would
 // never fail again.
 func TestChecksRecogniseTheAgentsMessages(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three nodes vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		c.user(func(ctx context.Context, p *person) error {
+		c.user(func(ctx context.Context, p *apiClient) error {
 			res, err := p.Status(ctx, &skeinv1.StatusRequest{})
 			if err == nil && !strings.Contains(res.GetText(), statusHealthy) {
 				err = fmt.Errorf("status does not print %q:\n%s", statusHealthy, res.GetText())
@@ -168,7 +168,7 @@ func TestChecksRecogniseTheAgentsMessages(t *testing.T) {
 				break
 			}
 			c.Start(m)
-			c.eventually(time.Minute, "three nodes vote", c.settled)
+			c.eventually(time.Minute, "there are three voters", c.settled)
 		}
 		if c.trace.suspicions() == 0 {
 			t.Error("the trace counted no suspicion of a node without power")

@@ -8,32 +8,37 @@ import (
 	"github.com/skein-dev/skein/agent/gossip/gossiptest"
 )
 
-// A fault is one thing that may befall a cluster, drawn as often as its weight.
+// A fault is a failure that can be injected into a cluster. Its probability is proportional to its
+// weight.
 type fault struct {
 	weight int
-	strike func(c *Cluster, random *rand.Rand)
+	inject func(c *Cluster, random *rand.Rand)
 }
 
 var faults = []fault{
-	{8, func(c *Cluster, r *rand.Rand) { c.one(r, c.Kill) }},
-	{8, func(c *Cluster, r *rand.Rand) { c.one(r, c.PowerOff) }},
-	{6, func(c *Cluster, _ *rand.Rand) { c.leading(c.Kill) }},
-	{6, func(c *Cluster, _ *rand.Rand) { c.leading(c.PowerOff) }},
-	{4, func(c *Cluster, _ *rand.Rand) { c.leading(c.Pause) }},
-	{4, func(c *Cluster, _ *rand.Rand) { c.leading(c.isolate) }},
-	{5, func(c *Cluster, r *rand.Rand) { c.one(r, c.Pause) }},
-	{5, func(c *Cluster, r *rand.Rand) { c.one(r, c.isolate) }},
-	{4, func(c *Cluster, r *rand.Rand) { c.one(r, func(m *Machine) { c.cutOff(m, r) }) }},
+	{8, func(c *Cluster, r *rand.Rand) { c.onRandom(r, c.Kill) }},
+	{8, func(c *Cluster, r *rand.Rand) { c.onRandom(r, c.PowerOff) }},
+	{6, func(c *Cluster, _ *rand.Rand) { c.onLeader(c.Kill) }},
+	{6, func(c *Cluster, _ *rand.Rand) { c.onLeader(c.PowerOff) }},
+	{4, func(c *Cluster, _ *rand.Rand) { c.onLeader(c.Pause) }},
+	{4, func(c *Cluster, _ *rand.Rand) { c.onLeader(c.isolate) }},
+	{5, func(c *Cluster, r *rand.Rand) { c.onRandom(r, c.Pause) }},
+	{5, func(c *Cluster, r *rand.Rand) { c.onRandom(r, c.isolate) }},
+	{4, func(c *Cluster, r *rand.Rand) { c.onRandom(r, func(m *Machine) { c.isolateBriefly(m, r) }) }},
 	{4, func(c *Cluster, r *rand.Rand) { c.split(r) }},
-	{4, func(c *Cluster, r *rand.Rand) { c.oneWay(r) }},
-	{4, func(c *Cluster, r *rand.Rand) { c.one(r, c.Quit) }},
-	{4, func(c *Cluster, r *rand.Rand) { c.one(r, func(m *Machine) { c.partLeader(m, r) }) }},
-	{3, func(c *Cluster, r *rand.Rand) { c.one(r, func(m *Machine) { c.lose(m, gossiptest.Datagrams) }) }},
-	{3, func(c *Cluster, r *rand.Rand) { c.one(r, func(m *Machine) { c.lose(m, gossiptest.Streams) }) }},
+	{4, func(c *Cluster, r *rand.Rand) { c.cutOneWay(r) }},
+	{4, func(c *Cluster, r *rand.Rand) { c.onRandom(r, c.Quit) }},
+	{4, func(c *Cluster, r *rand.Rand) { c.onRandom(r, func(m *Machine) { c.cutFromLeader(m, r) }) }},
 	{3, func(c *Cluster, r *rand.Rand) {
-		share := []float64{0.02, 0.1, 0.3}[r.IntN(3)]
-		c.trace.add("FATE", "lose %.0f%% of datagrams", 100*share)
-		c.net.SetLoss(share)
+		c.onRandom(r, func(m *Machine) { c.dropTraffic(m, gossiptest.Datagrams) })
+	}},
+	{3, func(c *Cluster, r *rand.Rand) {
+		c.onRandom(r, func(m *Machine) { c.dropTraffic(m, gossiptest.Streams) })
+	}},
+	{3, func(c *Cluster, r *rand.Rand) {
+		rate := []float64{0.02, 0.1, 0.3}[r.IntN(3)]
+		c.trace.add("FATE", "drop %.0f%% of datagrams", 100*rate)
+		c.net.SetLoss(rate)
 	}},
 	{3, func(c *Cluster, r *rand.Rand) {
 		delay := time.Duration(r.IntN(80)) * time.Millisecond
@@ -41,30 +46,33 @@ var faults = []fault{
 		c.net.SetDelay(delay)
 	}},
 	{3, func(c *Cluster, r *rand.Rand) {
-		c.one(r, func(m *Machine) { c.trace.add("FATE", "slow disk of %s", m.Name); m.disk.Slow(500 * time.Millisecond) })
+		c.onRandom(r, func(m *Machine) {
+			c.trace.add("FATE", "slow down the disk of %s", m.Name)
+			m.disk.Slow(500 * time.Millisecond)
+		})
 	}},
 	{2, func(c *Cluster, r *rand.Rand) {
-		c.one(r, func(m *Machine) { c.trace.add("FATE", "hung disk of %s", m.Name); m.disk.Hang() })
+		c.onRandom(r, func(m *Machine) { c.trace.add("FATE", "hang the disk of %s", m.Name); m.disk.Hang() })
 	}},
 	{2, func(c *Cluster, r *rand.Rand) {
-		c.one(r, func(m *Machine) { c.trace.add("FATE", "full disk of %s", m.Name); m.disk.Full() })
+		c.onRandom(r, func(m *Machine) { c.trace.add("FATE", "fill the disk of %s", m.Name); m.disk.Full() })
 	}},
 	{2, func(c *Cluster, r *rand.Rand) {
-		c.one(r, func(m *Machine) { c.trace.add("FATE", "read-only disk of %s", m.Name); m.disk.ReadOnly() })
+		c.onRandom(r, func(m *Machine) { c.trace.add("FATE", "make the disk of %s read-only", m.Name); m.disk.ReadOnly() })
 	}},
 	{5, func(c *Cluster, r *rand.Rand) {
-		far := []time.Duration{time.Second, time.Minute, time.Hour}[r.IntN(3)]
-		c.one(r, func(m *Machine) { c.SetClock(m, time.Duration(r.Int64N(2*int64(far)))-far) })
+		maxSkew := []time.Duration{time.Second, time.Minute, time.Hour}[r.IntN(3)]
+		c.onRandom(r, func(m *Machine) { c.SetClock(m, time.Duration(r.Int64N(2*int64(maxSkew)))-maxSkew) })
 	}},
-	{2, func(c *Cluster, r *rand.Rand) { // many at once
+	{2, func(c *Cluster, r *rand.Rand) { // power off several machines
 		for range 1 + r.IntN(len(c.machines)) {
-			c.one(r, c.PowerOff)
+			c.onRandom(r, c.PowerOff)
 		}
 	}},
-	{14, func(c *Cluster, r *rand.Rand) { // one comes back
+	{14, func(c *Cluster, r *rand.Rand) { // restart one machine
 		var down []*Machine
 		for _, m := range c.machines {
-			if m.run == nil {
+			if m.proc == nil {
 				down = append(down, m)
 			}
 		}
@@ -76,8 +84,8 @@ var faults = []fault{
 	{4, func(c *Cluster, _ *rand.Rand) { c.restore() }},
 }
 
-// strike lets one fault of the list happen.
-func (c *Cluster) strike(random *rand.Rand) {
+// injectFault injects one random fault.
+func (c *Cluster) injectFault(random *rand.Rand) {
 	sum := 0
 	for _, f := range faults {
 		sum += f.weight
@@ -85,17 +93,17 @@ func (c *Cluster) strike(random *rand.Rand) {
 	n := random.IntN(sum)
 	for _, f := range faults {
 		if n -= f.weight; n < 0 {
-			f.strike(c, random)
+			f.inject(c, random)
 			return
 		}
 	}
 }
 
-// one picks a machine on which an agent runs.
-func (c *Cluster) one(random *rand.Rand, do func(*Machine)) {
+// onRandom calls do with a random machine whose agent is running.
+func (c *Cluster) onRandom(random *rand.Rand, do func(*Machine)) {
 	var up []*Machine
 	for _, m := range c.machines {
-		if m.run != nil {
+		if m.proc != nil {
 			up = append(up, m)
 		}
 	}
@@ -104,8 +112,8 @@ func (c *Cluster) one(random *rand.Rand, do func(*Machine)) {
 	}
 }
 
-// leading picks the machine that leads, if one does.
-func (c *Cluster) leading(do func(*Machine)) {
+// onLeader calls do with the leader, if there is one.
+func (c *Cluster) onLeader(do func(*Machine)) {
 	if m := c.leader(); m != nil {
 		do(m)
 	}
@@ -132,14 +140,14 @@ func (c *Cluster) split(random *rand.Rand) {
 	}
 }
 
-func (c *Cluster) oneWay(random *rand.Rand) {
+func (c *Cluster) cutOneWay(random *rand.Rand) {
 	i := random.IntN(len(c.machines))
 	j := (i + 1 + random.IntN(len(c.machines)-1)) % len(c.machines)
-	c.trace.add("FATE", "lose what %s sends to %s", c.machines[i].Name, c.machines[j].Name)
+	c.trace.add("FATE", "drop traffic from %s to %s", c.machines[i].Name, c.machines[j].Name)
 	c.net.CutOneWay(c.machines[i].addr.Addr(), c.machines[j].addr.Addr())
 }
 
-// restore mends all that is broken and starts all that is down.
+// restore removes all faults and starts all stopped agents.
 func (c *Cluster) restore() {
 	c.trace.add("FATE", "restore everything")
 	c.heal()
@@ -148,15 +156,15 @@ func (c *Cluster) restore() {
 	}
 }
 
-// leader is the machine whose agent leads, as it believes itself; nil for none.
+// leader returns the machine whose agent considers itself the leader in the highest term, or nil.
 func (c *Cluster) leader() *Machine {
 	var found *Machine
 	term := uint64(0)
 	for _, m := range c.machines {
-		if m.run == nil {
+		if m.proc == nil {
 			continue
 		}
-		if a := m.run.current(); a != nil && a.Consensus().IsLeader() && a.Consensus().Term() >= term {
+		if a := m.proc.current(); a != nil && a.Consensus().IsLeader() && a.Consensus().Term() >= term {
 			found, term = m, a.Consensus().Term()
 		}
 	}

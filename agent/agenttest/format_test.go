@@ -14,40 +14,40 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Builds of two formats in one cluster: this one's, and the next.
+// Stored formats of the current build and of a future one.
 const (
-	old  = agent.DefaultFormat
-	next = old + 1
+	oldFormat  = agent.DefaultFormat
+	nextFormat = oldFormat + 1
 )
 
-// put has an agent of another build take the place of the one that runs.
-func (c *Cluster) put(m *Machine, format uint32) {
+// restartWithFormat replaces a machine's agent with a build that supports the given format.
+func (c *Cluster) restartWithFormat(m *Machine, format uint32) {
 	c.Kill(m)
 	m.format = format
 	c.Start(m)
-	c.eventually(time.Minute, fmt.Sprintf("%s is back with format %d", m.Name, format), func() string {
-		if m.run.crash() != "" {
-			return m.run.crash()
+	c.eventually(time.Minute, fmt.Sprintf("%s has restarted with format %d", m.Name, format), func() string {
+		if m.proc.crashError() != "" {
+			return m.proc.crashError()
 		}
 		return c.settled()
 	})
 }
 
-// crash is how an agent ended by itself.
-func (l *life) crash() string {
+// crashError returns the error with which the agent exited, or "" if it has not crashed.
+func (l *process) crashError() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.crashed {
 		return ""
 	}
-	return text(l.err)
+	return errorText(l.err)
 }
 
-// raised lists the machines beside whose data a higher format stands than this
-// build's own.
+// raised returns the name and format of each machine whose data directory does not have this
+// build's format.
 func (c *Cluster) raised() (names []string) {
 	for _, m := range c.machines {
-		if body, err := os.ReadFile(filepath.Join(m.dir, "format")); err == nil && strings.TrimSpace(string(body)) != strconv.Itoa(old) {
+		if body, err := os.ReadFile(filepath.Join(m.dir, "format")); err == nil && strings.TrimSpace(string(body)) != strconv.Itoa(oldFormat) {
 			names = append(names, m.Name+" "+strings.TrimSpace(string(body)))
 		}
 	}
@@ -55,7 +55,7 @@ func (c *Cluster) raised() (names []string) {
 }
 
 func (c *Cluster) write(name string) {
-	c.user(func(ctx context.Context, p *person) error {
+	c.user(func(ctx context.Context, p *apiClient) error {
 		return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment(name, 2, 1)}))
 	})
 }
@@ -63,30 +63,30 @@ func (c *Cluster) write(name string) {
 func TestBuildsOfTwoFormatsWorkTogetherUntilAllReadTheNewer(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		unraised := func(when string) {
+		checkNotRaised := func(when string) {
 			time.Sleep(time.Minute)
 			if got := c.raised(); got != nil {
-				c.fail("%s the format was raised: %v", when, got)
+				c.fail("the format was raised %s: %v", when, got)
 			}
 		}
-		c.eventually(time.Minute, "three vote", c.settled)
-		c.put(c.machines[0], next)
+		c.eventually(time.Minute, "there are three voters", c.settled)
+		c.restartWithFormat(c.machines[0], nextFormat)
 		c.write("one")
-		c.put(c.machines[1], next)
+		c.restartWithFormat(c.machines[1], nextFormat)
 		c.write("two")
-		unraised("with one old build")
-		c.put(c.machines[1], old) // it goes back
+		checkNotRaised("with one old build")
+		c.restartWithFormat(c.machines[1], oldFormat) // downgrade
 		c.write("three")
 		c.PowerOff(c.machines[1])
 		c.Kill(c.machines[2])
-		c.machines[2].format = next
+		c.machines[2].format = nextFormat
 		c.Start(c.machines[2])
 		c.write("meanwhile")
-		unraised("with an old build that is away")
-		c.machines[1].format = next
+		checkNotRaised("with an old build that is down")
+		c.machines[1].format = nextFormat
 		c.Start(c.machines[1])
 		c.eventually(time.Minute, "the format is raised", func() string {
-			if got := c.raised(); strings.Join(got, ",") != strings.ReplaceAll("n1 N,n2 N,n3 N", "N", strconv.Itoa(next)) {
+			if got := c.raised(); strings.Join(got, ",") != strings.ReplaceAll("n1 N,n2 N,n3 N", "N", strconv.Itoa(nextFormat)) {
 				return fmt.Sprint(got)
 			}
 			return ""
@@ -94,15 +94,15 @@ func TestBuildsOfTwoFormatsWorkTogetherUntilAllReadTheNewer(t *testing.T) {
 		c.write("four")
 		m := c.machines[2]
 		c.Kill(m)
-		m.format = old
+		m.format = oldFormat
 		c.Start(m)
-		c.eventually(time.Minute, "the old build is refused", func() string {
-			if end := m.run.crash(); !strings.HasSuffix(end, fmt.Sprintf("has format %d, and this build reads up to %d", next, old)) {
-				return "it ended with: " + end
+		c.eventually(time.Minute, "the old build refuses to start", func() string {
+			if exitErr := m.proc.crashError(); !strings.HasSuffix(exitErr, fmt.Sprintf("has format %d, and this build reads up to %d", nextFormat, oldFormat)) {
+				return "it exited with: " + exitErr
 			}
 			return ""
 		})
-		c.put(m, next)
-		c.eventually(time.Minute, "all is settled", c.settled)
+		c.restartWithFormat(m, nextFormat)
+		c.eventually(time.Minute, "the cluster is healthy", c.settled)
 	})
 }

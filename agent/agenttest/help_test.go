@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// inCluster tests something on as many machines, in virtual time.
+// inCluster runs test in virtual time on a cluster of the given size.
 func inCluster(t *testing.T, size int, test func(c *Cluster)) {
 	t.Helper()
 	skipIfShort(t)
@@ -31,13 +31,13 @@ func skipIfShort(t *testing.T) {
 	}
 }
 
-// user does one thing as a person.
-func (c *Cluster) user(do func(context.Context, *person) error) {
-	c.eventually(time.Minute, "a user is served", func() string {
-		p := c.person(0, c.machines[0])
+// user calls do with an API client until it succeeds.
+func (c *Cluster) user(do func(context.Context, *apiClient) error) {
+	c.eventually(time.Minute, "the request succeeds", func() string {
+		p := c.newClient(0, c.machines[0])
 		defer p.close()
-		ctx, cancel := context.WithTimeout(context.Background(), callPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
-		return text(do(ctx, p))
+		return errorText(do(ctx, p))
 	})
 }

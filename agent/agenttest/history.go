@@ -10,16 +10,15 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// A history is what users asked of registers, and what they were told. Calls are
-// ordered by a counter, as in virtual time much happens at one instant.
+// A history records register operations and their results. Operations are ordered by a counter,
+// because many happen at the same virtual time.
 type history struct {
 	mu  sync.Mutex
 	now int64
 	ops []porcupine.Operation
 }
 
-// A request reads a register, or writes it: where expect is not nil only if it
-// holds this value.
+// A request reads or writes a register. If expect is set, the write is a compare-and-swap.
 type request struct {
 	register string
 	write    bool
@@ -27,10 +26,10 @@ type request struct {
 	expect   *string
 }
 
-// An answer is a value that was read, or the outcome of a write.
-type answer struct {
+// A response is the value read or the outcome of a write.
+type response struct {
 	value   string
-	unknown bool // whether it was written
+	unknown bool // the write may or may not have happened
 }
 
 func (h *history) begin() int64 {
@@ -40,38 +39,38 @@ func (h *history) begin() int64 {
 	return h.now
 }
 
-// end notes an answer. A write of unknown outcome may happen at any time later.
-func (h *history) end(client int, begun int64, in request, out answer) {
+// end records a response. A write with an unknown outcome may take effect at any later time.
+func (h *history) end(client int, start int64, in request, out response) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.now++
-	op := porcupine.Operation{ClientId: client, Input: in, Call: begun, Output: out, Return: h.now}
+	op := porcupine.Operation{ClientId: client, Input: in, Call: start, Output: out, Return: h.now}
 	if out.unknown {
 		op.Return = math.MaxInt64
 	}
 	h.ops = append(h.ops, op)
 }
 
-// registers is the model: each register by itself holds what was written last.
+// registers models independent registers, each of which holds the last value written.
 var registers = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
-		by := map[string][]porcupine.Operation{}
+		byRegister := map[string][]porcupine.Operation{}
 		for _, op := range all {
-			name := op.Input.(request).register //nolint:forcetypeassert // of our own
-			by[name] = append(by[name], op)
+			name := op.Input.(request).register //nolint:forcetypeassert // recorded by end
+			byRegister[name] = append(byRegister[name], op)
 		}
-		return slices.Collect(maps.Values(by))
+		return slices.Collect(maps.Values(byRegister))
 	},
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
-		in, out := input.(request), output.(answer) //nolint:forcetypeassert // of our own
+		in, out := input.(request), output.(response) //nolint:forcetypeassert // recorded by end
 		switch {
 		case !in.write:
 			return out.value == state, state
 		case in.expect == nil || *in.expect == state:
 			return true, in.value
 		}
-		return out.unknown, state // it was refused, and nobody knows
+		return out.unknown, state // the comparison failed, but the client was not told
 	},
 }
 
@@ -86,32 +85,32 @@ func (h *history) check() error {
 	return nil
 }
 
-// bounded narrows down when the writes of unknown outcome may have happened, as
-// every value is written once: before the first answer that shows the value, or,
-// where none does, never as far as anybody can tell.
+// bounded limits the intervals of writes with an unknown outcome. Each value is written only once,
+// so such a write took effect before the first response that shows its value. If no response does,
+// the write is dropped.
 func bounded(ops []porcupine.Operation) []porcupine.Operation {
-	type place struct{ register, value string }
-	seen := map[place]int64{}
-	note := func(at place, when int64) {
+	type key struct{ register, value string }
+	seen := map[key]int64{}
+	observe := func(at key, when int64) {
 		if first, ok := seen[at]; !ok || when < first {
 			seen[at] = when
 		}
 	}
 	for _, op := range ops {
-		in, out := op.Input.(request), op.Output.(answer) //nolint:forcetypeassert // of our own
+		in, out := op.Input.(request), op.Output.(response) //nolint:forcetypeassert // recorded by end
 		switch {
 		case !in.write:
-			note(place{in.register, out.value}, op.Return)
+			observe(key{in.register, out.value}, op.Return)
 		case in.expect != nil && !out.unknown:
-			note(place{in.register, *in.expect}, op.Return)
+			observe(key{in.register, *in.expect}, op.Return)
 		}
 	}
 	var kept []porcupine.Operation
 	for _, op := range ops {
-		in, out := op.Input.(request), op.Output.(answer) //nolint:forcetypeassert // of our own
+		in, out := op.Input.(request), op.Output.(response) //nolint:forcetypeassert // recorded by end
 		if in.write && out.unknown {
-			first, shown := seen[place{in.register, in.value}]
-			if !shown {
+			first, observed := seen[key{in.register, in.value}]
+			if !observed {
 				continue
 			}
 			op.Return = max(first, op.Call+1)

@@ -17,65 +17,65 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
-// writeEvery is how often each Pod with data writes to it.
-const writeEvery = 100 * time.Millisecond
+// writeInterval is how often each stateful Pod writes to its volumes.
+const writeInterval = 100 * time.Millisecond
 
-// A ledger knows every write to a volume that was acknowledged, and what the cluster has said of the
-// volume's copies, so that it can tell whether a Pod finds what it has to.
+// A ledger records every acknowledged write to a volume and the cluster's reported state of its
+// replicas. It uses them to check that a Pod sees the data that it should.
 type ledger struct {
 	trace *trace
 
 	mu      sync.Mutex
-	volumes map[string]*account // by ID
-	turn    int
-	index   uint64 // of the log, up to which it has heard what the cluster says
+	volumes map[string]*volumeRecord // by ID
+	round   int
+	index   uint64 // highest store index observed
 }
 
-// An account is of one volume.
-type account struct {
-	last int64           // number of the last write
-	data volumetest.Data // that has to be there
-	// abandoned has what data was before each failover that lost writes.
+// A volumeRecord is the ledger's state for one volume.
+type volumeRecord struct {
+	last int64           // sequence number of the last write
+	data volumetest.Data // expected contents
+	// abandoned holds the contents before each failover that lost writes.
 	abandoned []volumetest.Data
 	snapshots []snapshot // taken for backups
-	// moments is what copies have, by the moment that is told of them. Of two that are told to be
-	// of one moment, as clocks jump, it is the one that has less.
-	moments map[int64]volumetest.Data
-	said    map[int64]saying // by generation
+	// replicaData holds the contents of replicas by their reported time. If a clock jump gives two
+	// replicas the same time, the shorter one is kept.
+	replicaData map[int64]volumetest.Data
+	reports     map[int64]volumeReport // by generation
 
-	turn       int // when it was last written to, by whom, and as which generation
-	by         string
+	round      int // round, Pod and generation of the last write
+	writer     string
 	generation int64
 }
 
-// A saying is what the cluster has last said of a volume while it had a generation.
-type saying struct {
-	owner  string
-	there  bool                 // the owner is ready and has the data
-	copies map[string]time.Time // by node
-	move   storage.VolumeMove
+// A volumeReport is the last state that the cluster reported for one generation of a volume.
+type volumeReport struct {
+	owner     string
+	available bool                 // the owner is ready and has the data
+	replicas  map[string]time.Time // by node
+	move      storage.VolumeMove
 }
 
 func newLedger(events *trace) *ledger {
-	return &ledger{trace: events, volumes: map[string]*account{}}
+	return &ledger{trace: events, volumes: map[string]*volumeRecord{}}
 }
 
-func (l *ledger) account(id string) *account {
+func (l *ledger) record(id string) *volumeRecord {
 	a := l.volumes[id]
 	if a == nil {
-		a = &account{moments: map[int64]volumetest.Data{}, said: map[int64]saying{}}
+		a = &volumeRecord{replicaData: map[int64]volumetest.Data{}, reports: map[int64]volumeReport{}}
 		l.volumes[id] = a
 	}
 	return a
 }
 
-// sealed hears what a copy has.
-func (l *ledger) sealed(id string, at time.Time, data volumetest.Data) {
+// recordReplica records the contents of a completed replica.
+func (l *ledger) recordReplica(id string, at time.Time, data volumetest.Data) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.account(id)
-	if old, known := a.moments[at.UnixMilli()]; !known || data.Begins(old) {
-		a.moments[at.UnixMilli()] = data
+	a := l.record(id)
+	if old, known := a.replicaData[at.UnixMilli()]; !known || data.Begins(old) {
+		a.replicaData[at.UnixMilli()] = data
 	}
 }
 
@@ -88,7 +88,7 @@ type snapshot struct {
 func (l *ledger) addSnapshot(id string, at time.Time, data volumetest.Data) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.account(id)
+	a := l.record(id)
 	a.snapshots = append(a.snapshots, snapshot{at.UnixMilli(), data})
 }
 
@@ -97,7 +97,7 @@ func (l *ledger) addSnapshot(id string, at time.Time, data volumetest.Data) {
 func (l *ledger) checkRestored(id string, unixMilli int64, data volumetest.Data) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.account(id)
+	a := l.record(id)
 	if !data.Begins(a.data) && !slices.ContainsFunc(a.abandoned, data.Begins) {
 		return fmt.Errorf("it has %s, which is not a prefix of %s or of %v", data, a.data, a.abandoned)
 	}
@@ -107,8 +107,8 @@ func (l *ledger) checkRestored(id string, unixMilli int64, data volumetest.Data)
 	return nil
 }
 
-// follow hears all that one copy of the log says of volumes and their nodes, until ctx ends: a node may be lost for
-// a moment only.
+// follow records every change to volumes and nodes in a store until ctx is canceled. Polling could
+// miss a node that is lost only briefly.
 func (l *ledger) follow(ctx context.Context, store *state.Store) {
 	changed := store.Changed(state.Selector{Kind: object.KindPersistentVolume}, state.Selector{Kind: object.KindVolumeState}, state.Selector{Kind: object.KindNode})
 	defer changed.Close()
@@ -117,13 +117,13 @@ func (l *ledger) follow(ctx context.Context, store *state.Store) {
 		case <-ctx.Done():
 			return
 		case <-changed.C():
-			l.hear(store)
+			l.observe(store)
 		}
 	}
 }
 
-// hear notes what the cluster says of its volumes.
-func (l *ledger) hear(store *state.Store) {
+// observe records the current state of all volumes.
+func (l *ledger) observe(store *state.Store) {
 	if store == nil {
 		return
 	}
@@ -144,80 +144,81 @@ func (l *ledger) hear(store *state.Store) {
 		}
 	}
 	for _, v := range volumes {
-		l.note(v, ready)
+		l.observeVolume(v, ready)
 	}
 }
 
-// note takes what is said of one volume. It is called with mu held.
-func (l *ledger) note(full volumeWithState, ready map[string]bool) {
+// observeVolume records the state of one volume. l.mu must be held.
+func (l *ledger) observeVolume(full volumeWithState, ready map[string]bool) {
 	v := full.PersistentVolume
-	said := saying{owner: storage.VolumeNode(v), there: ready[storage.VolumeNode(v)] && !full.state.Missing(), copies: map[string]time.Time{}}
+	report := volumeReport{owner: storage.VolumeNode(v), available: ready[storage.VolumeNode(v)] && !full.state.Missing(), replicas: map[string]time.Time{}}
 	for _, c := range full.state.Copies {
-		said.copies[c.Node] = c.At
+		report.replicas[c.Node] = c.At
 	}
 	if move := full.state.Move; move != nil {
-		said.move = storage.VolumeMove{To: move.To, Stopping: move.Stopping}
+		report.move = storage.VolumeMove{To: move.To, Stopping: move.Stopping}
 	}
-	a, generation := l.account(v.Name), storage.VolumeGeneration(v)
-	if before, known := a.said[generation-1]; known && a.said[generation].owner == "" {
-		before.there = before.there && ready[before.owner] // it may have been lost since
-		a.said[generation-1] = before
+	a, generation := l.record(v.Name), storage.VolumeGeneration(v)
+	if before, known := a.reports[generation-1]; known && a.reports[generation].owner == "" {
+		before.available = before.available && ready[before.owner] // the owner may have been lost since
+		a.reports[generation-1] = before
 	}
-	if old := a.said[generation]; old.owner != said.owner || old.there != said.there || old.move != said.move {
-		l.trace.add("DATA", "%s %s: generation %d on %s, which is there: %t; it goes to %q, its Pods stop: %t; copies: %v",
-			v.Spec.ClaimRef.Name, v.Name, generation, said.owner, said.there, said.move.To, said.move.Stopping, said.copies)
+	if old := a.reports[generation]; old.owner != report.owner || old.available != report.available || old.move != report.move {
+		l.trace.add("DATA", "%s %s: generation %d on %s, available: %t; moving to %q, stopping Pods: %t; replicas: %v",
+			v.Spec.ClaimRef.Name, v.Name, generation, report.owner, report.available, report.move.To, report.move.Stopping, report.replicas)
 	}
-	a.said[generation] = said
+	a.reports[generation] = report
 }
 
-// write takes the next write of a Pod on a machine, whose volume has had some data before. It says
-// what is wrong with that, and with who writes.
-func (l *ledger) write(machine, pod, id string, generation int64, had volumetest.Data) (number int64, wrong string) {
+// write records a Pod's next write to a volume whose current contents are given. It returns the
+// write's sequence number, and describes a violation if the contents are wrong or there is a second
+// writer.
+func (l *ledger) write(machine, pod, id string, generation int64, current volumetest.Data) (number int64, problem string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.account(id)
-	if a.turn == l.turn && a.by != pod {
-		wrong = fmt.Sprintf("volume %s has two writers: pod %s, and pod %s on %s", id, a.by, pod, machine)
-	} else if !slices.Equal(had, a.data) {
-		if why := a.lost(generation, had); why != "" {
-			wrong = fmt.Sprintf("pod %s on %s writes to volume %s of generation %d, which has %s and not %s: %s", pod, machine, id, generation, had, a.data, why)
+	a := l.record(id)
+	if a.round == l.round && a.writer != pod {
+		problem = fmt.Sprintf("volume %s has two writers: Pod %s, and Pod %s on %s", id, a.writer, pod, machine)
+	} else if !slices.Equal(current, a.data) {
+		if reason := a.checkLoss(generation, current); reason != "" {
+			problem = fmt.Sprintf("Pod %s on %s writes to volume %s of generation %d, which has %s, want %s: %s", pod, machine, id, generation, current, a.data, reason)
 		}
-		a.abandoned, a.data = append(a.abandoned, a.data), had
+		a.abandoned, a.data = append(a.abandoned, a.data), current
 	}
-	a.turn, a.by, a.generation = l.turn, pod, generation
+	a.round, a.writer, a.generation = l.round, pod, generation
 	a.last++
 	a.data = a.data.With(a.last)
-	return a.last, wrong
+	return a.last, problem
 }
 
-// lost says why a volume must not have what it has instead of all that was acknowledged; empty if it
-// may: since the last write its work went on from a copy, as its owner was lost, and the copy is no
-// older than was said.
-func (a *account) lost(generation int64, has volumetest.Data) string {
-	if !has.Begins(a.data) {
-		return "it was written over by an earlier owner"
+// checkLoss explains why a volume must not have the given contents instead of all acknowledged
+// writes. It returns "" if the loss is allowed: since the last write, the owner was lost and the
+// volume failed over to a replica that is at least as recent as reported.
+func (a *volumeRecord) checkLoss(generation int64, got volumetest.Data) string {
+	if !got.Begins(a.data) {
+		return "it was overwritten by an earlier owner"
 	}
-	why := "acknowledged writes are gone, and it has had no other owner"
+	reason := "acknowledged writes were lost without a change of owner"
 	for g := a.generation; g < generation; g++ {
-		before, after := a.said[g], a.said[g+1]
-		at := before.copies[after.owner]
-		switch told := a.moments[at.UnixMilli()]; {
-		case before.there:
-			why = "acknowledged writes are gone, and its owner " + before.owner + " was there"
+		before, after := a.reports[g], a.reports[g+1]
+		at := before.replicas[after.owner]
+		switch reported := a.replicaData[at.UnixMilli()]; {
+		case before.available:
+			reason = "acknowledged writes were lost although the owner " + before.owner + " was available"
 		case at.IsZero():
-			why = "acknowledged writes are gone, and nobody has told of a copy on " + after.owner
-		case !told.Begins(has):
-			return fmt.Sprintf("the copy was told to be of %s, when there was %s", at, told)
+			reason = "acknowledged writes were lost and no replica was reported on " + after.owner
+		case !reported.Begins(got):
+			return fmt.Sprintf("the replica was reported to be from %s, when the volume had %s", at, reported)
 		default:
 			return ""
 		}
 	}
-	return why
+	return reason
 }
 
-// writeData has every Pod with data write to it, until ctx ends.
+// writeData makes every stateful Pod write to its volumes until ctx is canceled.
 func (c *Cluster) writeData(ctx context.Context) {
-	ticker := time.NewTicker(writeEvery)
+	ticker := time.NewTicker(writeInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -225,9 +226,9 @@ func (c *Cluster) writeData(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		c.data.hear(c.stores.best())
+		c.data.observe(c.stores.latest())
 		c.data.mu.Lock()
-		c.data.turn++
+		c.data.round++
 		c.data.mu.Unlock()
 		for _, m := range c.machines {
 			m.writeData()
@@ -243,25 +244,25 @@ func (m *Machine) writeData() {
 		}
 		// Each write goes to all of the Pod's volumes at once, so they must be equally long.
 		length := int64(-1)
-		m.volumes.Write(s.ID.Pod, func(id string, generation int64, had volumetest.Data) int64 {
-			if length >= 0 && length != had.Len() {
-				m.cluster.fail("the volumes of pod %s are from different times: they have %d and %d writes", spec.Sandbox.Name, length, had.Len())
+		m.volumes.Write(s.ID.Pod, func(id string, generation int64, current volumetest.Data) int64 {
+			if length >= 0 && length != current.Len() {
+				m.cluster.fail("the volumes of Pod %s are from different times: they have %d and %d writes", spec.Sandbox.Name, length, current.Len())
 			}
-			length = had.Len()
-			number, wrong := m.cluster.data.write(m.Name, spec.Sandbox.Name+" "+s.ID.Pod, id, generation, had)
-			if wrong != "" {
-				m.cluster.fail("%s", wrong)
+			length = current.Len()
+			number, problem := m.cluster.data.write(m.Name, spec.Sandbox.Name+" "+s.ID.Pod, id, generation, current)
+			if problem != "" {
+				m.cluster.fail("%s", problem)
 			}
 			return number
 		})
 	}
 }
 
-// volumesSettled says "" once no volume is on its way any more.
+// volumesSettled returns "" once no volume is being moved.
 func volumesSettled(store *state.Store) string {
 	for _, v := range allVolumes(store) {
 		if move := v.state.Move; move != nil {
-			return fmt.Sprintf("the data of %s is on its way from %s, by %+v", v.Spec.ClaimRef.Name, storage.VolumeNode(v.PersistentVolume), move)
+			return fmt.Sprintf("%s is being moved from %s: %+v", v.Spec.ClaimRef.Name, storage.VolumeNode(v.PersistentVolume), move)
 		}
 	}
 	return ""

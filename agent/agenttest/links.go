@@ -7,34 +7,34 @@ import (
 	"github.com/skein-dev/skein/agent/gossip/gossiptest"
 )
 
-// quitPatience is how long a service manager waits for an agent that it has told to end.
-const quitPatience = 30 * time.Second
+// stopTimeout is how long a service manager waits for an agent to stop.
+const stopTimeout = 30 * time.Second
 
-// Quit ends an agent in order, as a service manager does, and waits for it: one that
-// waits for a disk that hangs is killed at last. The machine goes on, and its containers.
+// Quit stops an agent gracefully and waits for it, like a service manager. An agent that is blocked
+// on a hung disk is killed after stopTimeout. The machine and its containers keep running.
 func (c *Cluster) Quit(m *Machine) {
-	if m.run == nil || m.paused {
+	if m.proc == nil || m.paused {
 		return
 	}
-	c.trace.add("FATE", "stop the agent of %s in order", m.Name)
-	m.run.cancel()
+	c.trace.add("FATE", "stop the agent on %s gracefully", m.Name)
+	m.proc.cancel()
 	if m.disk.Hangs() {
-		patience := time.NewTimer(quitPatience)
-		defer patience.Stop()
+		timeout := time.NewTimer(stopTimeout)
+		defer timeout.Stop()
 		select {
-		case <-m.run.ended:
-		case <-patience.C:
+		case <-m.proc.done:
+		case <-timeout.C:
 		}
 	} else {
-		c.awaitEnd(m, m.run)
+		c.awaitExit(m, m.proc)
 	}
-	c.end(m, false)
+	c.terminate(m, false)
 }
 
-// lose drops what the links of a machine carry of one kind.
-func (c *Cluster) lose(m *Machine, kind gossiptest.Kind) {
-	what := map[gossiptest.Kind]string{gossiptest.Datagrams: "datagrams", gossiptest.Streams: "streams"}[kind]
-	c.trace.add("FATE", "drop all %s of %s", what, m.Name)
+// dropTraffic drops all traffic of one kind to and from a machine.
+func (c *Cluster) dropTraffic(m *Machine, kind gossiptest.Kind) {
+	name := map[gossiptest.Kind]string{gossiptest.Datagrams: "datagrams", gossiptest.Streams: "streams"}[kind]
+	c.trace.add("FATE", "drop all %s of %s", name, m.Name)
 	for _, o := range c.machines {
 		if o != m {
 			c.net.CutKind(m.addr.Addr(), o.addr.Addr(), kind)
@@ -42,21 +42,21 @@ func (c *Cluster) lose(m *Machine, kind gossiptest.Kind) {
 	}
 }
 
-// partLeader kills the link between the leader and a machine, one way or both.
-func (c *Cluster) partLeader(m *Machine, random *rand.Rand) {
+// cutFromLeader cuts the link between the leader and a machine in one or both directions.
+func (c *Cluster) cutFromLeader(m *Machine, random *rand.Rand) {
 	lead := c.leader()
 	if lead == nil || lead == m {
 		return
 	}
 	switch random.IntN(3) {
 	case 0:
-		c.trace.add("FATE", "lose what the leader, %s, sends to %s", lead.Name, m.Name)
+		c.trace.add("FATE", "drop traffic from leader %s to %s", lead.Name, m.Name)
 		c.net.CutOneWay(lead.addr.Addr(), m.addr.Addr())
 	case 1:
-		c.trace.add("FATE", "lose what %s sends to the leader, %s", m.Name, lead.Name)
+		c.trace.add("FATE", "drop traffic from %s to leader %s", m.Name, lead.Name)
 		c.net.CutOneWay(m.addr.Addr(), lead.addr.Addr())
 	default:
-		c.trace.add("FATE", "cut %s from the leader, %s", m.Name, lead.Name)
+		c.trace.add("FATE", "cut %s from leader %s", m.Name, lead.Name)
 		c.net.Cut(lead.addr.Addr(), m.addr.Addr())
 	}
 }

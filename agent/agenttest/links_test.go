@@ -13,13 +13,13 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// exclusive is a manifest of a Deployment whose one Pod never runs twice.
+// exclusive returns the manifest of a Deployment with one exclusive Pod.
 func exclusive() string {
 	return strings.Replace(string(deployment(exclusiveName, 1, 1)), "      labels: {", "      annotations: {skein.dev/exclusive: \"true\"}\n      labels: {", 1)
 }
 
-// home is the machine on which a Pod of an app acts, nil if none does.
-func (c *Cluster) home(app string) *Machine {
+// activeOn returns a machine on which a Pod of the app is active, or nil.
+func (c *Cluster) activeOn(app string) *Machine {
 	for _, m := range c.machines {
 		for _, s := range m.running() {
 			if spec, ok := m.driver.Spec(s.ID); ok && strings.HasPrefix(spec.Sandbox.Name, app+"-") && !m.driver.Frozen(s.ID.Pod) {
@@ -30,85 +30,84 @@ func (c *Cluster) home(app string) *Machine {
 	return nil
 }
 
-// withExclusive runs a test on three machines, on one of which that does not lead an
-// exclusive Pod runs.
+// withExclusive runs test on three machines, with an exclusive Pod on one that is not the leader.
 func withExclusive(t *testing.T, test func(c *Cluster, home *Machine)) {
 	t.Helper()
 	inCluster(t, 3, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
 		c.apply(exclusive(), string(deployment("web", 6, 1)))
-		c.eventually(time.Minute, "all run", c.settled)
-		c.eventually(time.Minute, "another leads than its machine", func() string {
-			if m := c.home(exclusiveName); m == nil || m == c.leader() {
+		c.eventually(time.Minute, "all Pods are running", c.settled)
+		c.eventually(time.Minute, "the exclusive Pod is not on the leader", func() string {
+			if m := c.activeOn(exclusiveName); m == nil || m == c.leader() {
 				c.transfer(c.t.Context(), c.follower())
-				return "it runs where the leader is"
+				return "it is on the leader or not running"
 			}
 			return ""
 		})
-		c.pass(12 * time.Second) // whoever leads knows its lease
+		c.pass(12 * time.Second) // let the leader learn about the lease
 		if len(c.failed()) == 0 {
-			test(c, c.home(exclusiveName))
+			test(c, c.activeOn(exclusiveName))
 		}
 	})
 }
 
-// elsewhere says "" once all that is wanted runs on other machines.
-func (c *Cluster) elsewhere(gone *Machine) string {
-	if m := c.home(exclusiveName); m == nil || m == gone {
-		return "the exclusive Pod does not run elsewhere"
+// rescheduled returns "" once all desired Pods are running on machines other than lost.
+func (c *Cluster) rescheduled(lost *Machine) string {
+	if m := c.activeOn(exclusiveName); m == nil || m == lost {
+		return "the exclusive Pod is not running on another node"
 	}
 	running := map[string]bool{}
 	for _, m := range c.machines {
 		for _, s := range m.running() {
-			running[s.ID.Pod] = m != gone
+			running[s.ID.Pod] = m != lost
 		}
 	}
-	have := map[string]int{}
-	for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+	counts := map[string]int{}
+	for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 		if isReady(p) && running[string(p.UID)] {
-			have[p.Labels["app"]]++
+			counts[p.Labels["app"]]++
 		}
 	}
-	for _, d := range decoded[appsv1.Deployment](c.stores.best(), object.KindDeployment) {
-		if have[d.Name] < int(*d.Spec.Replicas) {
-			return fmt.Sprintf("deployment %s has %d of %d elsewhere", d.Name, have[d.Name], *d.Spec.Replicas)
+	for _, d := range decoded[appsv1.Deployment](c.stores.latest(), object.KindDeployment) {
+		if counts[d.Name] < int(*d.Spec.Replicas) {
+			return fmt.Sprintf("Deployment %s has %d of %d Pods on other nodes", d.Name, counts[d.Name], *d.Spec.Replicas)
 		}
 	}
 	return ""
 }
 
-// A node whose agent was stopped in order said goodbye, was watched by nobody from
-// then on, and stayed ready for ever.
+// A node whose agent stops gracefully leaves gossip and is no longer monitored. It must not stay
+// ready forever.
 func TestWhatRanWhereAnAgentStoppedInOrderRunsElsewhere(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Quit(home)
-		c.within(5*time.Second, home.Name+" is not ready any more", func() string { return c.unready(home) })
-		c.within(35*time.Second, "what ran there runs elsewhere", func() string { return c.elsewhere(home) })
+		c.within(5*time.Second, home.Name+" is not ready", func() string { return c.unready(home) })
+		c.within(35*time.Second, "its Pods are rescheduled", func() string { return c.rescheduled(home) })
 	})
 }
 
-// unready says "" once a machine is not held ready.
+// unready returns "" once m is not ready.
 func (c *Cluster) unready(m *Machine) string {
 	for _, name := range c.readyNodes() {
 		if name == m.Name {
-			return "it is"
+			return "it is ready"
 		}
 	}
 	return ""
 }
 
-// One dead link, to the leader, was never noticed: others reached the node.
+// A dead link to the leader must be detected even though other nodes still reach the node.
 func TestWhatRanWhereTheLeaderDoesNotReachRunsElsewhere(t *testing.T) {
 	t.Parallel()
-	for way := range 3 {
-		t.Run(fmt.Sprint(way), func(t *testing.T) {
+	for direction := range 3 {
+		t.Run(fmt.Sprint(direction), func(t *testing.T) {
 			t.Parallel()
 			withExclusive(t, func(c *Cluster, home *Machine) {
 				lead := c.leader().addr.Addr()
-				switch way {
+				switch direction {
 				case 0:
 					c.net.CutOneWay(lead, home.addr.Addr())
 				case 1:
@@ -116,42 +115,42 @@ func TestWhatRanWhereTheLeaderDoesNotReachRunsElsewhere(t *testing.T) {
 				default:
 					c.net.Cut(home.addr.Addr(), lead)
 				}
-				c.within(15*time.Second, home.Name+" is not ready any more", func() string { return c.unready(home) })
-				c.within(35*time.Second, "what ran there runs elsewhere", func() string { return c.elsewhere(home) })
+				c.within(15*time.Second, home.Name+" is not ready", func() string { return c.unready(home) })
+				c.within(35*time.Second, "its Pods are rescheduled", func() string { return c.rescheduled(home) })
 				c.heal()
-				c.within(time.Minute, "all is well", c.settled)
+				c.within(time.Minute, "the cluster is healthy", c.settled)
 			})
 		})
 	}
 }
 
-// Datagrams still told that the node was there, and no call arrived.
+// The node still answers datagrams, but no RPC reaches it.
 func TestWhatRanWhereNoStreamArrivesRunsElsewhere(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
-		c.lose(home, gossiptest.Streams)
-		c.within(15*time.Second, home.Name+" is not ready any more", func() string { return c.unready(home) })
-		c.within(35*time.Second, "what ran there runs elsewhere", func() string { return c.elsewhere(home) })
+		c.dropTraffic(home, gossiptest.Streams)
+		c.within(15*time.Second, home.Name+" is not ready", func() string { return c.unready(home) })
+		c.within(35*time.Second, "its Pods are rescheduled", func() string { return c.rescheduled(home) })
 		c.heal()
-		c.within(time.Minute, "all is well", c.settled)
+		c.within(time.Minute, "the cluster is healthy", c.settled)
 	})
 }
 
-// A node that hears no datagram was told to be without an agent, and another was
-// blamed with it.
+// A node that receives no datagrams must not be reported as having no agent, and must not cause
+// another node to be suspected.
 func TestANodeWithoutDatagramsKeepsItsPodsAndBlamesNobody(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
-		c.lose(home, gossiptest.Datagrams)
-		c.pass(time.Minute, nobodyLost, func(c *Cluster) {
+		c.dropTraffic(home, gossiptest.Datagrams)
+		c.pass(time.Minute, noNodeLost, func(c *Cluster) {
 			if len(c.readyNodes()) != len(c.machines) {
 				c.fail("only %v are ready", c.readyNodes())
 			}
 		})
-		if m := c.home(exclusiveName); m != home {
-			c.fail("the exclusive Pod has left")
+		if m := c.activeOn(exclusiveName); m != home {
+			c.fail("the exclusive Pod was rescheduled")
 		}
-		for _, e := range decoded[corev1.Event](c.stores.best(), object.KindEvent) {
+		for _, e := range decoded[corev1.Event](c.stores.latest(), object.KindEvent) {
 			if e.Reason == "ComesAndGoes" {
 				c.fail("%s: %s", e.InvolvedObject.Name, e.Message)
 			}
@@ -159,33 +158,33 @@ func TestANodeWithoutDatagramsKeepsItsPodsAndBlamesNobody(t *testing.T) {
 	})
 }
 
-// An exclusive Pod was killed with its lease after 10 s where its agent stood still,
-// was called ready, and replaced after 30 s.
+// If the agent is paused, an exclusive Pod is killed when its lease expires after 10s. It must be
+// replaced then, not after the usual 30s.
 func TestAnExclusivePodWhoseAgentStandsStillIsReplacedWithItsLease(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Pause(home)
-		c.within(14*time.Second, "the exclusive Pod runs elsewhere", func() string {
-			if m := c.home(exclusiveName); m == nil || m == home {
-				return "it does not"
+		c.within(14*time.Second, "the exclusive Pod runs on another node", func() string {
+			if m := c.activeOn(exclusiveName); m == nil || m == home {
+				return "it is not running there"
 			}
 			return ""
 		})
 		c.Resume(home)
-		c.within(time.Minute, "all is well", c.settled)
+		c.within(time.Minute, "the cluster is healthy", c.settled)
 	})
 }
 
-// Without a quorum nobody judges machines, and a dead one dropped out of the suspects
-// after some seconds: Services led to it again.
+// Without a quorum no node is declared lost, and a suspicion expires after a few seconds. Services
+// must not route to a dead node again after that.
 func TestWithoutALeaderAServiceLeadsToNoDeadMachine(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
 		c.apply(string(deployment("web", 10, 1)), webService)
-		if !c.webEverywhere(time.Minute, "all ten are behind the Service", 10, c.machines) {
+		if !c.awaitWebEndpoints(time.Minute, "the Service has ten endpoints", 10, c.machines) {
 			return
 		}
 		for _, m := range []*Machine{c.leader(), c.follower()} {
@@ -193,9 +192,9 @@ func TestWithoutALeaderAServiceLeadsToNoDeadMachine(t *testing.T) {
 		}
 		c.pass(5 * time.Second)
 		c.pass(2*time.Minute, func(c *Cluster) {
-			for _, m := range c.present() {
-				if n := len(behindWeb(m)); n != 6 {
-					c.fail("%s sends to %d Pods, want the 6 on machines that are there", m.Name, n)
+			for _, m := range c.up() {
+				if n := len(webEndpoints(m)); n != 6 {
+					c.fail("%s routes to %d Pods, want the 6 on live nodes", m.Name, n)
 				}
 			}
 		})

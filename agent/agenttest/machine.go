@@ -36,95 +36,94 @@ import (
 
 const (
 	port       = agent.DefaultPort
-	socketPort = 1 // stands for the local socket
+	socketPort = 1 // simulates the Unix socket
 )
 
-// A Machine outlives the agents that run on it, one after the other.
+// A Machine is a simulated host. Its state survives agent restarts.
 type Machine struct {
 	Name string
 
-	cluster *Cluster
-	addr    netip.AddrPort
-	host    *gossiptest.Host
-	driver  *containertest.Driver
-	volumes *volumetest.Folders
-	table   *dataplanetest.Table // of Services; as in a kernel, it outlives agents
-	starts  int
-	format  uint32 // that its program reads; 0: that of this build
-	seed    string // where it was told to join
-	real    bool   // its log is kept by the real stores, below dir, as another build left it
+	cluster    *Cluster
+	addr       netip.AddrPort
+	host       *gossiptest.Host
+	driver     *containertest.Driver
+	volumes    *volumetest.Folders
+	table      *dataplanetest.Table // Service rules; survive agent restarts, as in the kernel
+	starts     int
+	format     uint32 // stored format that its agent supports; 0 means this build's
+	seed       string // address to join through
+	realStores bool   // use the real Raft stores in dir, written by another build
 
-	clock  atomic.Int64 // by how much its wall clock is ahead, in ns
-	disk   *consensustest.Disk
-	dir    string
-	power  bool
-	paused bool
-	run    *life   // of the present agent, nil: none runs
-	past   []*life // every one there ever was; changed with the cluster's mu held
+	clockOffset atomic.Int64 // wall clock offset in nanoseconds
+	disk        *consensustest.Disk
+	dir         string
+	poweredOn   bool
+	paused      bool
+	proc        *process   // current agent, or nil
+	past        []*process // all agents so far; writes hold the cluster's mu
 }
 
-// A life is one agent from its start to its end. Once it is dead nothing it does
-// has an effect any more.
-type life struct {
+// A process is one run of an agent. Once it is dead, its calls have no effect.
+type process struct {
 	startedAt time.Time
 	machine   *Machine
 	cancel    context.CancelFunc
-	ended     chan struct{}
+	done      chan struct{}
 
 	mu    sync.Mutex
 	agent *agent.Agent
 	err   error
 	dead  bool
-	// crashed: it has ended by itself, and waits to be started again.
-	crashed bool
-	stores  *consensustest.Stores
-	endedAt time.Time
-	still   chan struct{} // closed when a pause ends; nil: it is not paused
-	stopped map[container.ID]bool
+	// crashed is set if the agent exited with an error and needs a restart.
+	crashed  bool
+	stores   *consensustest.Stores
+	exitedAt time.Time
+	resumed  chan struct{} // closed on resume; nil unless paused
+	stopped  map[container.ID]bool
 }
 
-var errDead = errors.New("this agent is dead")
+var errDead = errors.New("agent is dead")
 
-// enter lets a call to the machine through: not of the dead, and not while
-// everything stands still.
-func (l *life) enter() error {
+// enter guards every call from the agent to the machine. It blocks while the agent is paused and
+// fails once the agent is dead.
+func (l *process) enter() error {
 	for {
 		l.mu.Lock()
-		dead, still := l.dead, l.still
+		dead, resumed := l.dead, l.resumed
 		l.mu.Unlock()
 		switch {
 		case dead:
 			return errDead
-		case still == nil:
+		case resumed == nil:
 			return nil
 		}
-		<-still
+		<-resumed
 	}
 }
 
-func (l *life) current() *agent.Agent {
+func (l *process) current() *agent.Agent {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.agent
 }
 
-func (l *life) bury() {
+func (l *process) markDead() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dead = true
-	if l.still != nil {
-		close(l.still)
-		l.still = nil
+	if l.resumed != nil {
+		close(l.resumed)
+		l.resumed = nil
 	}
 }
 
-// start starts an agent on the machine. With a token it joins, or, where it has
-// joined before, goes on.
+// start starts an agent on the machine. With a token, the agent joins the cluster unless it is
+// already a member.
 func (m *Machine) start(first bool, join []string, token string) {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &life{machine: m, cancel: cancel, ended: make(chan struct{}), startedAt: time.Now()}
+	l := &process{machine: m, cancel: cancel, done: make(chan struct{}), startedAt: time.Now()}
 	m.cluster.mu.Lock()
-	m.run, m.past = l, append(m.past, l)
+	m.proc, m.past = l, append(m.past, l)
 	m.cluster.mu.Unlock()
 	m.starts++
 	log := slog.New(m.cluster.trace.handler(m.Name))
@@ -132,46 +131,45 @@ func (m *Machine) start(first bool, join []string, token string) {
 		DataDir: m.dir, RunDir: filepath.Join(m.dir, "run"), ShimDir: filepath.Join(m.dir, "keeper"),
 		Socket: "socket", Listen: m.addr, Advertise: m.addr, Name: m.Name,
 		Init: first, Join: join, Token: token, Version: "sim", Format: m.format, Logger: log,
-		Announcement: m.cluster.announced, Host: m.world(l),
+		Announcement: m.cluster.recordJoinToken, Host: m.agentHost(l),
 	}
 	go func() {
-		defer close(l.ended)
+		defer close(l.done)
 		a, err := agent.New(ctx, cfg)
 		if err == nil {
 			l.mu.Lock()
 			l.agent = a
 			l.mu.Unlock()
-			hears, stop := context.WithCancel(ctx)
-			go m.cluster.data.follow(hears, a.Consensus().Store())
+			followCtx, stop := context.WithCancel(ctx)
+			go m.cluster.data.follow(followCtx, a.Consensus().Store())
 			err = a.Run(ctx)
 			stop()
 		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.err = err; err != nil && !l.dead {
-			m.cluster.trace.add(m.Name, "agent ended: %v", err)
-			l.crashed, l.endedAt = true, time.Now()
+			m.cluster.trace.add(m.Name, "agent exited: %v", err)
+			l.crashed, l.exitedAt = true, time.Now()
 		}
 	}()
 }
 
-// now is what the machine's wall clock says, by which no duration can be
-// measured.
+// now returns the machine's wall clock time, without a monotonic reading.
 func (m *Machine) now() time.Time {
-	return time.Now().Round(0).Add(time.Duration(m.clock.Load()))
+	return time.Now().Round(0).Add(time.Duration(m.clockOffset.Load()))
 }
 
-// world is the machine as an agent sees it.
-func (m *Machine) world(l *life) agent.Host {
+// agentHost returns the agent.Host through which an agent uses the machine.
+func (m *Machine) agentHost(l *process) agent.Host {
 	disk, scratch := m.disk, filepath.Dir(m.dir)
 	stores := func(string, *slog.Logger) (*consensus.Stores, error) { return openStores(disk, l) }
-	if m.real {
+	if m.realStores {
 		stores = consensus.OpenStores
 	}
 	return agent.Host{
-		Network: &network{life: l, host: m.host},
+		Network: &network{proc: l, host: m.host},
 		Stores:  stores,
-		Driver:  func(agent.Config) (agent.Driver, error) { return &driver{Driver: m.driver, life: l}, nil },
+		Driver:  func(agent.Config) (agent.Driver, error) { return &driver{Driver: m.driver, proc: l}, nil },
 		Volumes: func(agent.Config) (agent.VolumeStore, error) { return newVolumes(l), nil },
 		BackupVolumes: func(pods func() freeze.Pods) backup.Volumes {
 			return &backupVolumes{disk: &volumetest.Replicator{Folders: m.volumes, Alive: l.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
@@ -185,7 +183,7 @@ func (m *Machine) world(l *life) agent.Host {
 		DataPlane: func(agent.Config, func() []string, *slog.Logger) (agent.DataPlane, error) {
 			return agent.DataPlane{Table: m.table, Fabric: new(dataplanetest.Fabric), Names: new(dataplanetest.Names)}, nil
 		},
-		Disk: func(agent.Config) (watch.Medium, error) { return medium{disk: disk, life: l}, nil },
+		Disk: func(agent.Config) (watch.Medium, error) { return medium{disk: disk, proc: l}, nil },
 		Load: func(agent.Config) func() (gossip.Load, error) {
 			return func() (gossip.Load, error) { return gossip.Load{}, nil }
 		},
@@ -193,13 +191,13 @@ func (m *Machine) world(l *life) agent.Host {
 	}
 }
 
-// moveDir gives the next agent the files as they are now: the last one may go on
-// writing to its own.
+// moveDir copies the data directory for the next agent, because the killed agent may still write to
+// the old one.
 func (m *Machine) moveDir() error {
 	next := filepath.Join(filepath.Dir(m.dir), fmt.Sprintf("%s-%d", m.Name, len(m.past)))
 	err := filepath.WalkDir(m.dir, func(path string, d os.DirEntry, err error) error {
 		if errors.Is(err, os.ErrNotExist) {
-			return nil // it was only there for a moment
+			return nil // a temporary file
 		}
 		if err != nil {
 			return err
@@ -221,52 +219,51 @@ func (m *Machine) moveDir() error {
 	return err
 }
 
-// network is a host's, for one agent.
+// network is one agent's view of a machine's network.
 type network struct {
-	life *life
+	proc *process
 	host *gossiptest.Host
 }
 
 func (n *network) Listen(_ context.Context, addr netip.AddrPort) (net.Listener, error) {
-	if err := n.life.enter(); err != nil {
+	if err := n.proc.enter(); err != nil {
 		return nil, err
 	}
 	return n.host.Listen(addr.Port())
 }
 
 func (n *network) ListenLocal(context.Context, string) (net.Listener, error) {
-	if err := n.life.enter(); err != nil {
+	if err := n.proc.enter(); err != nil {
 		return nil, err
 	}
 	return n.host.Listen(socketPort)
 }
 
 func (n *network) ListenPacket(_ context.Context, addr netip.AddrPort) (net.PacketConn, error) {
-	if err := n.life.enter(); err != nil {
+	if err := n.proc.enter(); err != nil {
 		return nil, err
 	}
 	return n.host.ListenPacket(addr.Port())
 }
 
-// dialPatience is how long a stream that nobody answers is tried for, as of the
-// real network.
-const dialPatience = 3 * time.Second
+// dialTimeout matches the dial timeout of the real network.
+const dialTimeout = 3 * time.Second
 
 func (n *network) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
-	if err := n.life.enter(); err != nil {
+	if err := n.proc.enter(); err != nil {
 		return nil, err
 	}
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialPatience)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	return n.host.Dial(ctx, to)
 }
 
 func (n *network) DialPacket(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
-	if err := n.life.enter(); err != nil {
+	if err := n.proc.enter(); err != nil {
 		return nil, err
 	}
 	return n.host.DialPacket(ctx, addr)
@@ -275,26 +272,26 @@ func (n *network) DialPacket(ctx context.Context, addr netip.AddrPort) (net.Conn
 func (n *network) ProbeTCP(ctx context.Context, addr netip.AddrPort) bool {
 	conn, err := n.Dial(ctx, "tcp", addr.String())
 	if err == nil {
-		_ = conn.Close() // it was only a question
+		_ = conn.Close() // only a probe
 		return true
 	}
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// driver is a machine's containers, for one agent.
+// driver is one agent's view of a machine's container runtime.
 type driver struct {
 	*containertest.Driver
-	life *life
+	proc *process
 }
 
-// Run waits: the model needs no care.
+// Run blocks until ctx is canceled. The fake runtime has no background work.
 func (d *driver) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
 func (d *driver) Prepare(ctx context.Context, s container.Sandbox) error {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return err
 	}
 	return d.Driver.Prepare(ctx, s)
@@ -306,62 +303,62 @@ func (d *driver) Start(ctx context.Context, spec container.Spec) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return err
 	}
 	return d.Driver.Start(ctx, spec)
 }
 
-// startTime is what runc takes.
+// startTime is how long runc takes to start a container.
 const startTime = 25 * time.Millisecond
 
 func (d *driver) Stop(ctx context.Context, id container.ID, grace time.Duration) error {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return err
 	}
-	d.life.machine.cluster.stopping(d.life.machine, id)
-	d.life.machine.cluster.graceful(d.life, id, grace)
+	d.proc.machine.cluster.checkStopAllowed(d.proc.machine, id)
+	d.proc.machine.cluster.checkGracePeriod(d.proc, id, grace)
 	return d.Driver.Stop(ctx, id, grace)
 }
 
 func (d *driver) Remove(ctx context.Context, id container.ID) error {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return err
 	}
-	d.life.machine.cluster.stopping(d.life.machine, id)
+	d.proc.machine.cluster.checkStopAllowed(d.proc.machine, id)
 	return d.Driver.Remove(ctx, id)
 }
 
 func (d *driver) ReleaseSandbox(ctx context.Context, pod string) error {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return err
 	}
 	return d.Driver.ReleaseSandbox(ctx, pod)
 }
 
 func (d *driver) RemoveSandbox(ctx context.Context, pod string) error {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return err
 	}
-	d.life.machine.cluster.stopping(d.life.machine, container.ID{Pod: pod})
+	d.proc.machine.cluster.checkStopAllowed(d.proc.machine, container.ID{Pod: pod})
 	return d.Driver.RemoveSandbox(ctx, pod)
 }
 
 func (d *driver) Lease(ctx context.Context, pod string, freeze, kill time.Duration) error {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return err
 	}
 	return d.Driver.Lease(ctx, pod, freeze, kill)
 }
 
 func (d *driver) List(ctx context.Context, pods ...string) ([]container.Status, error) {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return nil, err
 	}
 	return d.Driver.List(ctx, pods...)
 }
 
-// images has every image there is.
+// images is a fake image store that contains every image.
 type images struct{}
 
 const digest = "sha256:0000000000000000000000000000000000000000000000000000000000000000"
@@ -397,11 +394,11 @@ func (images) Collect(context.Context) error               { return nil }
 func (images) List(context.Context) ([]image.Image, error) { return nil, nil }
 func (images) Blobs(context.Context) ([]string, error)     { return nil, nil }
 func (images) Import(context.Context, io.Reader) ([]image.Imported, error) {
-	return nil, errors.New("this store has all there is")
+	return nil, errors.New("not supported by the fake image store")
 }
 
 func (images) FollowBlob(context.Context, string, int64) (io.ReadCloser, int64, error) {
-	return nil, 0, errors.New("this store has no pieces")
+	return nil, 0, errors.New("the fake image store has no blobs")
 }
 func (images) Use(context.Context, string, time.Time) error { return nil }
 func (images) Remove(context.Context, string) error         { return nil }
@@ -411,7 +408,7 @@ func (images) Used(context.Context, string, int) (bytes int64, over bool, err er
 func (images) Verify(context.Context) error { return nil }
 
 func (images) BeginPush(context.Context, []image.Entry) (*image.Push, error) {
-	return nil, errors.New("this store has all there is")
+	return nil, errors.New("not supported by the fake image store")
 }
 
 func (images) Parts(context.Context, string) ([]image.Descriptor, error) {

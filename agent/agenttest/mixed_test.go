@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// autoscaler is of a kind that the first release does not know.
+// autoscaler has a kind that the first release does not support.
 const autoscaler = `
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -27,38 +27,39 @@ spec:
   maxReplicas: 5
 `
 
-// applyOnce applies a manifest at a machine and returns what is said against it.
+// applyOnce applies a manifest through m and returns the error as a string.
 func (c *Cluster) applyOnce(m *Machine, manifest string) string {
-	p := c.person(0, m)
+	p := c.newClient(0, m)
 	defer p.close()
-	ctx, cancel := context.WithTimeout(context.Background(), callPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	return text(errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(manifest)})))
+	return errorText(errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(manifest)})))
 }
 
-// heldBack is what status says at a machine of a format that waits.
-func (c *Cluster) heldBack(m *Machine) string {
-	p := c.person(0, m)
+// formatBlocker returns the reason that m's status gives for not raising the stored format, or "".
+func (c *Cluster) formatBlocker(m *Machine) string {
+	p := c.newClient(0, m)
 	defer p.close()
-	ctx, cancel := context.WithTimeout(context.Background(), callPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	res, err := p.Status(ctx, &skeinv1.StatusRequest{})
 	if err != nil {
 		return err.Error()
 	}
 	for line := range strings.Lines(res.GetText()) {
-		if _, why, ok := strings.Cut(line, "waits until every node reads it: "); ok {
-			return strings.TrimSpace(why)
+		if _, reason, ok := strings.Cut(line, "waits until every node reads it: "); ok {
+			return strings.TrimSpace(reason)
 		}
 	}
 	return ""
 }
 
-// A cluster of the first release is upgraded node by node. What is new waits for the last.
+// A cluster of the first release is upgraded node by node. A new kind is rejected until the last
+// node is upgraded.
 func TestANewKindWaitsForTheLastNodeOfTheRelease(t *testing.T) {
 	t.Parallel()
 	if agent.DefaultFormat == object.FormatReleased {
-		t.Fatal("this build writes nothing that the release does not")
+		t.Fatal("this build has the same stored format as the release")
 	}
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -69,48 +70,48 @@ func TestANewKindWaitsForTheLastNodeOfTheRelease(t *testing.T) {
 		}
 		c.form(3)
 		c.write("web")
-		c.put(c.machines[0], agent.DefaultFormat)
-		c.put(c.machines[1], agent.DefaultFormat)
-		waits := func(why string) {
+		c.restartWithFormat(c.machines[0], agent.DefaultFormat)
+		c.restartWithFormat(c.machines[1], agent.DefaultFormat)
+		checkBlocked := func(reason string) {
 			for _, m := range c.machines[:2] {
-				c.eventually(time.Minute, "status of "+m.Name+" names the node", func() string {
-					if c.leader() == c.machines[2] { // it answers, and knows of no newer format
+				c.eventually(time.Minute, "the status of "+m.Name+" names the node", func() string {
+					if c.leader() == c.machines[2] { // an old leader is unaware of the newer format
 						c.transfer(t.Context(), c.machines[0])
 					}
-					if got := c.heldBack(m); got != why {
-						return fmt.Sprintf("%q, want %q", got, why)
+					if got := c.formatBlocker(m); got != reason {
+						return fmt.Sprintf("got %q, want %q", got, reason)
 					}
 					return ""
 				})
 			}
 			for _, m := range c.machines {
-				if m.run == nil {
+				if m.proc == nil {
 					continue
 				}
 				if got := c.applyOnce(m, autoscaler); !strings.Contains(got, "HorizontalPodAutoscaler") {
-					c.fail("%s answers %q, want a refusal of the kind", m.Name, got)
+					c.fail("%s returned %q, want the kind to be rejected", m.Name, got)
 				}
 			}
-			if all := decoded[autoscalingv2.HorizontalPodAutoscaler](c.stores.best(), object.KindHorizontalPodAutoscaler); len(all) > 0 {
-				c.fail("while %s, the log holds the new kind", why)
+			if all := decoded[autoscalingv2.HorizontalPodAutoscaler](c.stores.latest(), object.KindHorizontalPodAutoscaler); len(all) > 0 {
+				c.fail("the new kind was stored while %s", reason)
 			}
 		}
-		waits(fmt.Sprintf("n3 reads format %d", object.FormatReleased))
+		checkBlocked(fmt.Sprintf("n3 reads format %d", object.FormatReleased))
 		c.PowerOff(c.machines[2])
-		waits("n3 is away")
+		checkBlocked("n3 is away")
 		c.machines[2].format = agent.DefaultFormat
 		c.Start(c.machines[2])
-		c.eventually(time.Minute, "it is applied once the last node is upgraded", func() string { return c.applyOnce(c.machines[2], autoscaler) })
+		c.eventually(time.Minute, "the autoscaler is accepted after the last upgrade", func() string { return c.applyOnce(c.machines[2], autoscaler) })
 		c.eventually(time.Minute, "the Deployment is scaled", func() string {
-			web := decoded[appsv1.Deployment](c.stores.best(), object.KindDeployment)[0]
+			web := decoded[appsv1.Deployment](c.stores.latest(), object.KindDeployment)[0]
 			if n := web.Status.ReadyReplicas; n != 3 {
-				return fmt.Sprintf("it has %d Pods that are ready", n)
+				return fmt.Sprintf("%d Pods are ready", n)
 			}
 			return c.settled()
 		})
 		for _, m := range c.machines {
-			if got := c.heldBack(m); got != "" {
-				c.fail("status of %s still says: %s", m.Name, got)
+			if got := c.formatBlocker(m); got != "" {
+				c.fail("the status of %s still reports: %s", m.Name, got)
 			}
 		}
 		c.Stop()

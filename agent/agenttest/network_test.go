@@ -18,19 +18,19 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// apply has a user apply manifests.
+// apply applies manifests through the API.
 func (c *Cluster) apply(manifests ...string) {
-	c.user(func(ctx context.Context, p *person) error {
+	c.user(func(ctx context.Context, p *apiClient) error {
 		return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(strings.Join(manifests, "\n---\n"))}))
 	})
 }
 
-// leadTo lists where a machine sends who asks for an address of a Service.
-func leadTo(m *Machine, vip string) (out []string) {
+// endpoints returns the endpoints to which m routes a Service address.
+func endpoints(m *Machine, vip string) (out []string) {
 	at := netip.MustParseAddrPort(vip)
 	f := loadbalancer.Frontend{Addr: at.Addr(), Protocol: loadbalancer.TCP, Port: at.Port()}
-	s, there := m.table.Config().Frontends[f]
-	if !there {
+	s, ok := m.table.Config().Frontends[f]
+	if !ok {
 		return []string{"nowhere"}
 	}
 	for _, e := range s.Endpoints {
@@ -39,18 +39,18 @@ func leadTo(m *Machine, vip string) (out []string) {
 	return out
 }
 
-// watchStops has f called when a container is told to end.
+// watchStops registers f to be called when a container is first stopped.
 func (c *Cluster) watchStops(f func(container.ID)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.onStop = f
 }
 
-// webEverywhere waits until all machines send to just the ready Pods behind it.
-func (c *Cluster) webEverywhere(patience time.Duration, what string, n int, machines []*Machine) bool {
-	return c.eventually(patience, what, func() string {
+// awaitWebEndpoints waits until n web Pods are ready and the given machines route to exactly those.
+func (c *Cluster) awaitWebEndpoints(timeout time.Duration, desc string, n int, machines []*Machine) bool {
+	return c.eventually(timeout, desc, func() string {
 		var want []netip.Addr
-		for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+		for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 			if p.Labels["app"] == "web" && p.DeletionTimestamp == nil && isReady(p) {
 				want = append(want, netip.MustParseAddr(p.Status.PodIP))
 			}
@@ -60,15 +60,15 @@ func (c *Cluster) webEverywhere(patience time.Duration, what string, n int, mach
 			return fmt.Sprintf("%d Pods are ready", len(want))
 		}
 		for _, m := range machines {
-			if got := behindWeb(m); !slices.Equal(got, want) {
-				return fmt.Sprintf("%s sends to %v, and %v are ready", m.Name, got, want)
+			if got := webEndpoints(m); !slices.Equal(got, want) {
+				return fmt.Sprintf("%s routes to %v, want %v", m.Name, got, want)
 			}
 		}
 		return ""
 	})
 }
 
-// stayer is a Pod behind the same Service as the others, with plenty of time to end.
+// stayer is an additional Pod of the web Service with a long grace period.
 const stayer = `apiVersion: v1
 kind: Pod
 metadata: {name: stayer, labels: {app: web}}
@@ -76,69 +76,69 @@ spec:
   terminationGracePeriodSeconds: 60
   containers: [{name: main, image: program:v1}]`
 
-// No Pod of five hundred that go at once is told to end while any machine sends to it, as
-// there is another. That one has nobody beside it, and is sent to until it ends.
+// When 500 Pods are deleted at once and another endpoint remains, none may be stopped while a node
+// still routes to it. The last endpoint receives traffic until it exits.
 func TestFiveHundredPodsGoAtOnce(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
 		c.apply(string(deployment("web", 500, 1)), stayer, webService)
-		if !c.webEverywhere(5*time.Minute, "all are behind the Service", 501, c.machines) {
+		if !c.awaitWebEndpoints(5*time.Minute, "all Pods are endpoints of the Service", 501, c.machines) {
 			return
 		}
 		addrs, last := map[string]netip.Addr{}, ""
-		for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+		for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 			addrs[string(p.UID)] = netip.MustParseAddr(p.Status.PodIP)
 			if p.Name == "stayer" {
 				last = string(p.UID)
 			}
 		}
 		var mu sync.Mutex
-		early, told := map[string]int{}, map[string]time.Time{}
+		early, stoppedAt := map[string]int{}, map[string]time.Time{}
 		c.watchStops(func(id container.ID) {
 			mu.Lock()
 			defer mu.Unlock()
-			told[id.Pod] = time.Now()
+			stoppedAt[id.Pod] = time.Now()
 			for _, m := range c.machines {
-				if slices.Contains(behindWeb(m), addrs[id.Pod]) {
+				if slices.Contains(webEndpoints(m), addrs[id.Pod]) {
 					early[id.Pod]++
 				}
 			}
 		})
-		remove := func(kind, name string, left int) (began time.Time) {
-			began = time.Now()
-			c.user(func(ctx context.Context, p *person) error {
+		remove := func(kind, name string, remaining int) (start time.Time) {
+			start = time.Now()
+			c.user(func(ctx context.Context, p *apiClient) error {
 				return errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: kind, Namespace: "default", Name: name}}, GraceSeconds: -1}))
 			})
-			c.eventually(2*time.Minute, "they are gone", func() string {
-				if n := len(decoded[corev1.Pod](c.stores.best(), object.KindPod)); n != left {
-					return fmt.Sprintf("%d are left", n)
+			c.eventually(2*time.Minute, "the Pods are deleted", func() string {
+				if n := len(decoded[corev1.Pod](c.stores.latest(), object.KindPod)); n != remaining {
+					return fmt.Sprintf("%d remain", n)
 				}
 				return ""
 			})
-			c.webEverywhere(time.Second, "no machine sends to who is gone", left, c.machines)
-			return began
+			c.awaitWebEndpoints(time.Second, "no node routes to a deleted Pod", remaining, c.machines)
+			return start
 		}
-		began := remove("deployment", "web", 1)
-		// One after the other, their two seconds of grace would be a thousand.
-		if took := time.Since(began); took > time.Minute {
-			c.fail("it took %v", took)
+		start := remove("deployment", "web", 1)
+		// Stopping them one at a time would take 500 grace periods of 2s.
+		if took := time.Since(start); took > time.Minute {
+			c.fail("deletion took %v", took)
 		}
 		mu.Lock()
-		if len(told) != 500 || len(early) > 0 {
-			c.fail("of %d Pods that were told to end, machines still sent to %d", len(told), len(early))
+		if len(stoppedAt) != 500 || len(early) > 0 {
+			c.fail("%d Pods were stopped, %d of them while still receiving traffic; want 500 and 0", len(stoppedAt), len(early))
 		}
 		mu.Unlock()
-		began = remove("pod", "stayer", 0)
+		start = remove("pod", "stayer", 0)
 		mu.Lock()
 		defer mu.Unlock()
 		if early[last] != len(c.machines) {
-			c.fail("%d machines sent to the last Pod when it was told to end, want all", early[last])
+			c.fail("%d nodes routed to the last Pod when it was stopped, want all", early[last])
 		}
-		if waited := told[last].Sub(began); waited < 0 || waited > 5*time.Second {
-			c.fail("the last Pod was told to end after %v", waited)
+		if waited := stoppedAt[last].Sub(start); waited < 0 || waited > 5*time.Second {
+			c.fail("the last Pod was stopped after %v", waited)
 		}
 	})
 }
@@ -153,60 +153,60 @@ func TestANodeThatWasOffHasNoStaleEndpoints(t *testing.T) {
 func testNoStaleEndpointsAfter(t *testing.T, downtime time.Duration) {
 	t.Helper()
 	inCluster(t, 5, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
 		c.apply(string(deployment("web", 6, 1)), webService,
 			"apiVersion: v1\nkind: Service\nmetadata: {name: old}\nspec: {clusterIP: 10.96.7.8, selector: {app: web}, ports: [{port: 80}]}")
-		if !c.webEverywhere(time.Minute, "all six are behind the Service", 6, c.machines) {
+		if !c.awaitWebEndpoints(time.Minute, "the Service has six endpoints", 6, c.machines) {
 			return
 		}
-		away := c.machines[4]
-		if away == c.leader() {
-			away = c.machines[3]
+		victim := c.machines[4]
+		if victim == c.leader() {
+			victim = c.machines[3]
 		}
-		c.PowerOff(away)
-		rest := slices.DeleteFunc(slices.Clone(c.machines), func(m *Machine) bool { return m == away })
-		c.webEverywhere(time.Minute, "its Pods run elsewhere", 6, rest)
+		c.PowerOff(victim)
+		others := slices.DeleteFunc(slices.Clone(c.machines), func(m *Machine) bool { return m == victim })
+		c.awaitWebEndpoints(time.Minute, "its Pods are rescheduled", 6, others)
 		c.apply(string(deployment("web", 4, 2)),
 			"apiVersion: v1\nkind: Service\nmetadata: {name: new}\nspec: {clusterIP: 10.96.7.9, selector: {app: web}, ports: [{port: 80}]}")
-		c.user(func(ctx context.Context, p *person) error {
+		c.user(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "service", Namespace: "default", Name: "old"}}, GraceSeconds: -1}))
 		})
 		c.pass(downtime)
-		c.Start(away)
-		c.webEverywhere(10*time.Second, "it sends to those that are there now", 4, c.machines)
-		c.eventually(time.Second, "it knows the Services that there are", func() string {
-			if got := leadTo(away, "10.96.7.8:80"); !slices.Equal(got, []string{"nowhere"}) {
-				return fmt.Sprintf("the old one leads to %v", got)
+		c.Start(victim)
+		c.awaitWebEndpoints(10*time.Second, "the node routes to the current Pods", 4, c.machines)
+		c.eventually(time.Second, "the node has the current Services", func() string {
+			if got := endpoints(victim, "10.96.7.8:80"); !slices.Equal(got, []string{"nowhere"}) {
+				return fmt.Sprintf("the deleted Service routes to %v", got)
 			}
-			if got, want := leadTo(away, "10.96.7.9:80"), leadTo(c.leader(), "10.96.7.9:80"); len(got) != 4 || !slices.Equal(got, want) {
-				return fmt.Sprintf("the new one leads to %v, and at the leader to %v", got, want)
+			if got, want := endpoints(victim, "10.96.7.9:80"), endpoints(c.leader(), "10.96.7.9:80"); len(got) != 4 || !slices.Equal(got, want) {
+				return fmt.Sprintf("the new Service routes to %v, but on the leader to %v", got, want)
 			}
 			return ""
 		})
 	})
 }
 
-// Selectors that choose nothing or everything, and a name of a port that means another
-// number in some Pods.
+// The selectors match no Pods or all Pods, and a named port has different numbers in different
+// Pods.
 func TestServicesOfNobodyOfAllAndOfTwoPortsOfOneName(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		with := func(name string, port int) string {
+		manifest := func(name string, port int) string {
 			body := strings.Replace(string(deployment(name, 2, 1)), "labels: {app: "+name+"}", "labels: {app: "+name+", tier: all}", 1)
 			return strings.Replace(body, "image: program:v1", fmt.Sprintf("image: program:v1\n        ports: [{name: http, containerPort: %d}]", port), 1)
 		}
 		service := func(name, vip, selector string) string {
 			return fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {clusterIP: %s, selector: {%s}, ports: [{name: http, port: 80, targetPort: http}]}", name, vip, selector)
 		}
-		c.apply(with("one", 8001), with("two", 8002), service("nobody", "10.96.7.1", "app: nobody"), service("all", "10.96.7.2", "tier: all"), service("first", "10.96.7.3", "app: one"))
+		c.apply(manifest("one", 8001), manifest("two", 8002), service("nobody", "10.96.7.1", "app: nobody"), service("all", "10.96.7.2", "tier: all"), service("first", "10.96.7.3", "app: one"))
 		ports := func(m *Machine, vip string) map[string]int {
 			out := map[string]int{}
-			for _, e := range leadTo(m, vip) {
+			for _, e := range endpoints(m, vip) {
 				if at, err := netip.ParseAddrPort(e); err == nil {
 					out[fmt.Sprint(at.Port())]++
 				} else {
@@ -215,11 +215,11 @@ func TestServicesOfNobodyOfAllAndOfTwoPortsOfOneName(t *testing.T) {
 			}
 			return out
 		}
-		c.eventually(time.Minute, "each Service leads where it should", func() string {
+		c.eventually(time.Minute, "each Service has the right endpoints", func() string {
 			for _, m := range c.machines {
 				got := fmt.Sprint(ports(m, "10.96.7.1:80"), ports(m, "10.96.7.2:80"), ports(m, "10.96.7.3:80"))
 				if want := "map[] map[8001:2 8002:2] map[8001:2]"; got != want {
-					return fmt.Sprintf("%s: %s, want %s", m.Name, got, want)
+					return fmt.Sprintf("%s: got %s, want %s", m.Name, got, want)
 				}
 			}
 			return ""

@@ -16,15 +16,15 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Pods that may not go everywhere.
+// Workloads with placement constraints.
 const (
-	apart  = "apart"  // a ReplicaSet of which no two Pods share a node
-	barred = "barred" // a label of nodes that the DaemonSet stays away from
+	apart  = "apart"  // a ReplicaSet with required anti-affinity
+	barred = "barred" // a node label that the DaemonSet avoids
 
-	notWhereBarred = "      affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: " +
+	avoidBarredNodes = "      affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: " +
 		barred + ", operator: DoesNotExist}]}]}}}\n"
 
-	// What people do to nodes.
+	// Merge patches for nodes.
 	bar     = `{"metadata":{"labels":{"` + barred + `":"true"}}}`
 	unbar   = `{"metadata":{"labels":{"` + barred + `":null}}}`
 	untaint = `{"spec":{"taints":null}}`
@@ -34,7 +34,7 @@ func taint(effect corev1.TaintEffect) string {
 	return fmt.Sprintf(`{"spec":{"taints":[{"key":"reserved","effect":%q}]}}`, effect)
 }
 
-// spreadOver is a line for a podTemplate, by which its Pods are spread evenly over the nodes.
+// spreadOver returns a line for podTemplate that spreads the Pods evenly across nodes.
 func spreadOver(app string) string {
 	return "      topologySpreadConstraints: [{maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: " + app + "}}}]\n"
 }
@@ -45,15 +45,15 @@ func apartManifest() string {
 		"      affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: " + selector + "}]}}\n"
 }
 
-func patch(ctx context.Context, p *person, kind, name, change string) error {
+func patch(ctx context.Context, p *apiClient, kind, name, change string) error {
 	return errOf(p.Patch(ctx, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: kind, Name: name}, MergePatch: []byte(change)}))
 }
 
-// arrange labels nodes, and scales the ReplicaSet and deletes its Pods. Once the trials are over, which
-// need every node for what has to move, it taints one at a time, too.
-func (u *users) arrange(ctx context.Context, random *rand.Rand, number int) {
+// changePlacement labels nodes, scales the ReplicaSet and deletes its Pods. After the trials, which
+// need every node to be schedulable, it also taints one node at a time.
+func (u *users) changePlacement(ctx context.Context, random *rand.Rand, number int) {
 	change := func(kind, name, change string) (done bool) {
-		u.with(ctx, random, number, func(ctx context.Context, p *person) {
+		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			err := patch(ctx, p, kind, name, change)
 			u.cluster.trace.add("user", "%d patched %s/%s with %s: %v", number, kind, name, change, err)
 			done = err == nil || connect.CodeOf(err) == connect.CodeNotFound
@@ -70,10 +70,10 @@ func (u *users) arrange(ctx context.Context, random *rand.Rand, number int) {
 		case choice == 4:
 			change("replicaset", apart, fmt.Sprintf(`{"spec":{"replicas":%d}}`, 1+random.IntN(4)))
 		case choice == 5:
-			u.with(ctx, random, number, func(ctx context.Context, p *person) {
-				u.cluster.trace.add("user", "%d deleted a pod of the replicaset: %v", number, u.deleteOne(ctx, p, random, apart))
+			u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
+				u.cluster.trace.add("user", "%d deleted a ReplicaSet Pod: %v", number, u.deleteRandomPod(ctx, p, random, apart))
 			})
-		case u.cluster.tried.Load():
+		case u.cluster.trialsDone.Load():
 			change("node", node, taint([]corev1.TaintEffect{corev1.TaintEffectNoSchedule, corev1.TaintEffectNoExecute}[choice%2]))
 			pause(ctx, 3*time.Second)
 			for done := false; !done && ctx.Err() == nil; {
@@ -93,61 +93,63 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// patchNode changes a node, if it has joined.
+// patchNode applies a merge patch to a node if it has joined.
 func (c *Cluster) patchNode(m *Machine, change string) {
 	c.eventually(time.Minute, m.Name+" is patched with "+change, func() string {
-		p := c.person(0, c.machines[0])
+		p := c.newClient(0, c.machines[0])
 		defer p.close()
-		ctx, cancel := context.WithTimeout(context.Background(), callPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		if err := patch(ctx, p, "node", m.Name, change); connect.CodeOf(err) != connect.CodeNotFound {
-			return text(err)
+			return errorText(err)
 		}
 		return ""
 	})
 }
 
-// reserveOne is a trial: the DaemonSet leaves a node for its label, stays away for its taint, and comes
-// back once it has neither.
-func (c *Cluster) reserveOne() {
+// excludeNode checks that the DaemonSet leaves a labeled node, stays off it while it is tainted,
+// and returns once the label and the taint are removed.
+func (c *Cluster) excludeNode() {
 	m := c.machines[len(c.machines)-1]
 	for _, change := range []string{bar, taint(corev1.TaintEffectNoSchedule), unbar, untaint} {
 		if c.violated() {
 			return
 		}
 		c.patchNode(m, change)
-		time.Sleep(500 * time.Millisecond) // for a Pod to come that should not
-		c.converges("the DaemonSet honours "+change, func() string { return daemonsSettled(c.stores.best()) })
+		time.Sleep(500 * time.Millisecond) // give an unwanted Pod time to appear
+		c.converges("the DaemonSet honors "+change, func() string { return daemonsSettled(c.stores.latest()) })
 	}
 }
 
-// keptApart: no two Pods of the ReplicaSet are on one node, but for those that are stopping.
-func keptApart(c *Cluster) {
-	store := c.stores.best()
+// antiAffinityHolds checks that no two Pods of the ReplicaSet share a node, ignoring terminating
+// Pods.
+func antiAffinityHolds(c *Cluster) {
+	store := c.stores.latest()
 	if store == nil {
 		return
 	}
-	on := map[string]string{}
+	podByNode := map[string]string{}
 	for _, p := range decoded[corev1.Pod](store, object.KindPod) {
 		if p.Labels["app"] != apart || p.Spec.NodeName == "" || p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed {
 			continue
 		}
-		if other := on[p.Spec.NodeName]; other != "" {
+		if other := podByNode[p.Spec.NodeName]; other != "" {
 			c.fail("%s and %s are both on %s", other, p.Name, p.Spec.NodeName)
 		}
-		on[p.Spec.NodeName] = p.Name
+		podByNode[p.Spec.NodeName] = p.Name
 	}
 }
 
-// daemonsSettled says "" once the DaemonSet has one Pod on each node that it may use, and no other.
+// daemonsSettled returns "" once the DaemonSet has exactly one Pod on each eligible node and none
+// elsewhere.
 func daemonsSettled(store *state.Store) string {
 	if len(store.List(object.KindDaemonSet, "", "")) == 0 {
 		return ""
 	}
-	var have, want []string
+	var got, want []string
 	for _, p := range decoded[corev1.Pod](store, object.KindPod) {
-		if p.Labels["app"] == everywhere {
-			have = append(have, p.Spec.NodeName)
+		if p.Labels["app"] == daemonSetName {
+			got = append(got, p.Spec.NodeName)
 		}
 	}
 	for _, n := range decoded[corev1.Node](store, object.KindNode) {
@@ -155,18 +157,19 @@ func daemonsSettled(store *state.Store) string {
 			want = append(want, n.Name)
 		}
 	}
-	slices.Sort(have)
-	if slices.Sort(want); !slices.Equal(have, want) {
-		return fmt.Sprintf("the daemonset has Pods on %q, want %q", have, want)
+	slices.Sort(got)
+	if slices.Sort(want); !slices.Equal(got, want) {
+		return fmt.Sprintf("the DaemonSet has Pods on %q, want %q", got, want)
 	}
 	return ""
 }
 
-// apartSettled says "" once the ReplicaSet runs as many Pods as it asks for, or as there are nodes.
-func (c *Cluster) apartSettled(store *state.Store, have map[string]int) string {
+// apartSettled returns "" once the ReplicaSet runs its desired number of Pods, limited by the
+// number of nodes.
+func (c *Cluster) apartSettled(store *state.Store, counts map[string]int) string {
 	for _, s := range decoded[appsv1.ReplicaSet](store, object.KindReplicaSet) {
-		if want := min(int(*s.Spec.Replicas), len(c.machines)); s.Name == apart && have[apart] != want {
-			return fmt.Sprintf("replicaset %s has %d of %d", apart, have[apart], want)
+		if want := min(int(*s.Spec.Replicas), len(c.machines)); s.Name == apart && counts[apart] != want {
+			return fmt.Sprintf("ReplicaSet %s has %d of %d Pods", apart, counts[apart], want)
 		}
 	}
 	return ""

@@ -16,42 +16,42 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// What chance hardly brings about. Each of these tests finds a planted bug, see bugs.
+// These tests cover situations that random seeds rarely reach. Each finds one of the planted bugs.
 
-// The leader is killed when it has written down that all data of a move is sent, and not yet that it
-// has a new owner: the next one has to hear it, too.
+// The leader is killed after it has recorded that all data of a move was sent, but before it
+// records the new owner. The next leader must receive the final report too.
 func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		c.askForStateful(1)
-		if !c.eventually(time.Minute, "all is well", c.settled) {
+		c.applyStatefulSet(1)
+		if !c.eventually(time.Minute, "the cluster is healthy", c.settled) {
 			return
 		}
 		lead := c.leader()
-		volumes := decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume)
+		volumes := decoded[corev1.PersistentVolume](c.stores.latest(), object.KindPersistentVolume)
 		v := volumes[slices.IndexFunc(volumes, func(v *corev1.PersistentVolume) bool { return storage.VolumeNode(v) != lead.Name })]
 		ctx, stop := context.WithCancel(c.t.Context())
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			p := c.person(7, c.machines[0])
+			p := c.newClient(7, c.machines[0])
 			defer p.close()
-			_, _ = moveVolume(ctx, p, v.Spec.ClaimRef.Name) // its stream breaks with the leader
+			_, _ = moveVolume(ctx, p, v.Spec.ClaimRef.Name) // the stream breaks when the leader dies
 		}()
-		lead.disk.Slow(50 * time.Millisecond) // what the next entry takes
+		lead.disk.Slow(50 * time.Millisecond) // delays the next entry
 		var before time.Time
-		heard := func() bool {
-			move, at := c.moveOf(v.Name), c.copyMoving(v.Name)
+		finalReported := func() bool {
+			move, at := c.pendingMove(v.Name), c.targetReplicaTime(v.Name)
 			if move == nil || !move.Stopping {
 				before = at
 			}
 			return move != nil && move.Stopping && at.After(before)
 		}
-		for end := time.Now().Add(time.Minute); !heard() && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Minute); !finalReported() && time.Now().Before(end); time.Sleep(time.Millisecond) {
 		}
-		time.Sleep(20 * time.Millisecond) // the answer is on its way
-		if move := c.moveOf(v.Name); move == nil || !move.Stopping {
-			c.fail("the leader has not heard that all is sent, or has gone on: %+v", move)
+		time.Sleep(20 * time.Millisecond) // the response is in flight
+		if move := c.pendingMove(v.Name); move == nil || !move.Stopping {
+			c.fail("the leader has not received the final report, or has already completed the move: %+v", move)
 		}
 		c.Kill(lead)
 		stop()
@@ -59,94 +59,94 @@ func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
 		lead.disk.Heal()
 		c.pass(time.Second)
 		c.Start(lead)
-		c.eventually(20*time.Second, "the data has a new owner", func() string {
-			if move := c.moveOf(v.Name); move != nil {
+		c.eventually(20*time.Second, "the volume has a new owner", func() string {
+			if move := c.pendingMove(v.Name); move != nil {
 				return fmt.Sprintf("%+v", *move)
 			}
 			return ""
 		})
-		c.eventually(time.Minute, "all is well", c.settled)
+		c.eventually(time.Minute, "the cluster is healthy", c.settled)
 	})
 }
 
-// copyMoving is the moment of the copy on the node that a volume moves to.
-func (c *Cluster) copyMoving(name string) time.Time {
-	for _, v := range allVolumes(c.stores.best()) {
+// targetReplicaTime returns the time of the replica on the target node of a volume's move.
+func (c *Cluster) targetReplicaTime(name string) time.Time {
+	for _, v := range allVolumes(c.stores.latest()) {
 		move, copies := v.state.Move, v.state.Copies
 		if v.Name != name || move == nil {
 			continue
 		}
-		if one := storage.CopyOn(copies, move.To); one != nil {
-			return one.At
+		if replica := storage.CopyOn(copies, move.To); replica != nil {
+			return replica.At
 		}
 	}
 	return time.Time{}
 }
 
-// A node without a vote is started again when none of the voters is left by which it joined. It has to
-// know those that have replaced them one by one.
+// A non-voter restarts after all voters that it knew when it joined are gone. It must have
+// persisted their replacements.
 func TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 6, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
 		c.pass(10 * time.Second)
-		old := slices.DeleteFunc(c.present(), func(m *Machine) bool { return !c.votes(m) })
+		old := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
 		for _, m := range old {
 			if m == c.leader() {
 				continue
 			}
 			c.PowerOff(m)
-			c.eventually(time.Minute, "another votes instead", func() string {
-				now := slices.DeleteFunc(c.present(), func(m *Machine) bool { return !c.votes(m) })
+			c.eventually(time.Minute, "the voter is replaced", func() string {
+				now := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
 				if len(now) != 3 {
-					return fmt.Sprintf("%d vote", len(now))
+					return fmt.Sprintf("%d voters", len(now))
 				}
 				return ""
 			})
 		}
 		c.pass(10 * time.Second)
-		i := slices.IndexFunc(c.present(), func(m *Machine) bool { return !c.votes(m) })
-		last := c.present()[i]
+		i := slices.IndexFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
+		last := c.up()[i]
 		c.Kill(last)
 		id, err := identity.Load(filepath.Join(last.dir, "identity"))
 		if err != nil {
 			c.fail("%v", err)
 			return
 		}
-		c.trace.add("CHECK", "%s remembers %v", last.Name, id.Peers())
+		c.trace.add("CHECK", "%s has persisted the peers %v", last.Name, id.Peers())
 		c.PowerOff(c.leader())
 		c.Start(last)
-		c.eventually(20*time.Second, last.Name+" is served", func() string { return c.serves(last) })
+		c.eventually(20*time.Second, last.Name+" serves requests", func() string { return c.serves(last) })
 	})
 }
 
-// Pods that stop for the sake of their data are made again at once, and have to wait for it.
+// Pods that are stopped for a volume move are recreated immediately and must wait for the move.
 func TestAPodFollowsItsData(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		c.askForStateful(1)
-		if !c.eventually(time.Minute, "all is well", c.settled) {
+		c.applyStatefulSet(1)
+		if !c.eventually(time.Minute, "the cluster is healthy", c.settled) {
 			return
 		}
-		for _, v := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
+		for _, v := range decoded[corev1.PersistentVolume](c.stores.latest(), object.KindPersistentVolume) {
 			if !strings.HasPrefix(v.Spec.ClaimRef.Name, "data-") {
 				continue // it moves with the data claim of its Pod
 			}
-			c.user(func(ctx context.Context, p *person) error {
+			c.user(func(ctx context.Context, p *apiClient) error {
 				_, err := moveVolume(ctx, p, v.Spec.ClaimRef.Name)
 				return err
 			})
-			c.eventually(10*time.Second, "the data has a new owner", func() string {
-				for _, now := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
+			c.eventually(10*time.Second, "the volume has a new owner", func() string {
+				for _, now := range decoded[corev1.PersistentVolume](c.stores.latest(), object.KindPersistentVolume) {
 					if now.Name == v.Name && storage.VolumeNode(now) == storage.VolumeNode(v) {
-						return "it is where it was"
+						return "the owner is unchanged"
 					}
 				}
 				return ""
 			})
 		}
-		c.eventually(time.Minute, "all is well", c.settled)
+		c.eventually(time.Minute, "the cluster is healthy", c.settled)
 	})
 }

@@ -21,63 +21,63 @@ metadata: {name: web}
 spec: {clusterIP: 10.96.7.7, selector: {app: web}, ports: [{port: 80}]}
 `
 
-// Without a majority nothing is agreed on, and those who are left must still know of a
-// Pod that fails: its own node tells them.
+// Without a quorum nothing can be committed. The remaining nodes must still learn that a Pod has
+// failed, directly from its node.
 func TestWithoutALeaderAPodThatFailsIsSentNothing(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		c.user(func(ctx context.Context, p *person) error {
+		c.user(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: slices.Concat(deployment("web", 10, 1), []byte("---\n"+webService))}))
 		})
-		c.eventually(time.Minute, "all ten are behind the Service", func() string {
+		c.eventually(time.Minute, "the Service has ten endpoints", func() string {
 			for _, m := range c.machines {
-				if n := len(behindWeb(m)); n != 10 {
-					return fmt.Sprintf("%s knows %d", m.Name, n)
+				if n := len(webEndpoints(m)); n != 10 {
+					return fmt.Sprintf("%s has %d", m.Name, n)
 				}
 			}
 			return ""
 		})
-		left := c.machines[:0:0]
+		survivors := c.machines[:0:0]
 		for _, m := range c.machines {
-			if c.votes(m) && c.leader() != m {
-				left = append(left, m) // of three voters one is left
+			if c.isVoter(m) && c.leader() != m {
+				survivors = append(survivors, m) // one of three voters survives
 				break
 			}
 		}
 		for _, m := range c.machines {
-			if !c.votes(m) {
-				left = append(left, m)
+			if !c.isVoter(m) {
+				survivors = append(survivors, m)
 			}
 		}
-		broken := left[len(left)-1]
+		broken := survivors[len(survivors)-1]
 		for _, m := range c.machines {
-			if !slices.Contains(left, m) {
+			if !slices.Contains(survivors, m) {
 				c.PowerOff(m)
 			}
 		}
 		c.pass(5 * time.Second)
 		var failing *corev1.Pod
-		for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+		for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 			if p.Spec.NodeName == broken.Name {
 				failing = p
 			}
 		}
 		addr := netip.MustParseAddr(failing.Status.PodIP)
-		knows := func(yes bool) func() string {
+		routed := func(want bool) func() string {
 			return func() string {
-				for _, m := range left {
-					if slices.Contains(behindWeb(m), addr) != yes {
-						return fmt.Sprintf("%s sends to %v", m.Name, behindWeb(m))
+				for _, m := range survivors {
+					if slices.Contains(webEndpoints(m), addr) != want {
+						return fmt.Sprintf("%s routes to %v", m.Name, webEndpoints(m))
 					}
 				}
 				return ""
 			}
 		}
-		c.eventually(time.Second, "it is behind the Service", knows(true))
-		for range 6 { // later and later it is started again
+		c.eventually(time.Second, "the Pod is an endpoint of the Service", routed(true))
+		for range 6 { // increase the restart backoff
 			for _, s := range broken.running() {
 				if s.ID.Pod == string(failing.UID) {
 					broken.driver.Exit(s.ID, 1)
@@ -85,19 +85,19 @@ func TestWithoutALeaderAPodThatFailsIsSentNothing(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		c.eventually(5*time.Second, "nobody sends to it", knows(false))
-		c.eventually(time.Minute, "it is back", knows(true))
+		c.eventually(5*time.Second, "no node routes to the Pod", routed(false))
+		c.eventually(time.Minute, "the Pod is an endpoint again", routed(true))
 		for _, m := range c.machines {
-			if !slices.Contains(left, m) {
+			if !slices.Contains(survivors, m) {
 				c.Start(m)
 			}
 		}
-		c.eventually(time.Minute, "all is well again", c.settled)
+		c.eventually(time.Minute, "the cluster is healthy again", c.settled)
 	})
 }
 
-// behindWeb lists where a machine sends who asks for the Service.
-func behindWeb(m *Machine) (out []netip.Addr) {
+// webEndpoints returns the addresses to which m routes the web Service.
+func webEndpoints(m *Machine) (out []netip.Addr) {
 	f := loadbalancer.Frontend{Addr: netip.MustParseAddr("10.96.7.7"), Protocol: loadbalancer.TCP, Port: 80}
 	for _, e := range m.table.Config().Frontends[f].Endpoints {
 		out = append(out, e.Addr())

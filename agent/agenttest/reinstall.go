@@ -22,8 +22,8 @@ import (
 // that it owned, and the failover that status suggests must work.
 func (c *Cluster) reinstall(random *rand.Rand) {
 	// The first machine is started with --init, so it would form a new cluster.
-	candidates := slices.DeleteFunc(c.present()[1:], func(m *Machine) bool { return m == c.leader() || len(c.volumesOf(m)) == 0 })
-	if len(candidates) == 0 || len(c.present()) < len(c.machines) {
+	candidates := slices.DeleteFunc(c.up()[1:], func(m *Machine) bool { return m == c.leader() || len(c.replicatedVolumes(m)) == 0 })
+	if len(candidates) == 0 || len(c.up()) < len(c.machines) {
 		return
 	}
 	m, fromScratch := candidates[random.IntN(len(candidates))], random.IntN(2) == 0
@@ -35,10 +35,10 @@ func (c *Cluster) reinstall(random *rand.Rand) {
 		}
 		return ""
 	})
-	owned := slices.DeleteFunc(allVolumes(c.stores.best()), func(v volumeWithState) bool { return storage.VolumeNode(v.PersistentVolume) != m.Name })
-	if len(owned) == len(c.volumesOf(m)) { // otherwise data would be lost for good
+	owned := slices.DeleteFunc(allVolumes(c.stores.latest()), func(v volumeWithState) bool { return storage.VolumeNode(v.PersistentVolume) != m.Name })
+	if len(owned) == len(c.replicatedVolumes(m)) { // otherwise data would be lost for good
 		c.trace.add("FATE", "erase the volumes of %s; from scratch: %t", m.Name, fromScratch)
-		m.volumes = volumetest.NewFolders(m.now, c.data.sealed)
+		m.volumes = volumetest.NewFolders(m.now, c.data.recordReplica)
 		if fromScratch {
 			c.removeNode(m)
 			m.table, m.driver, m.disk = new(dataplanetest.Table), containertest.New(program), consensustest.NewDisk(random.Uint64())
@@ -47,37 +47,37 @@ func (c *Cluster) reinstall(random *rand.Rand) {
 		}
 	}
 	c.Start(m)
-	c.well(m)
-	c.within(20*time.Second, "status reports what "+m.Name+" has lost", c.statusIsTruthful)
-	for _, v := range c.volumesOf(m) {
+	c.awaitHealthy(m)
+	c.within(20*time.Second, "status reports the lost volumes of "+m.Name, c.statusIsTruthful)
+	for _, v := range c.replicatedVolumes(m) {
 		if !m.volumes.Holds(v.Name) {
-			c.declareOff(m, v)
+			c.forceFailover(m, v)
 		}
 	}
 }
 
 func (c *Cluster) removeNode(m *Machine) {
 	c.within(time.Minute, m.Name+" is removed", func() string {
-		p := c.person(52, c.machines[0])
+		p := c.newClient(52, c.machines[0])
 		defer p.close()
-		ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+		ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 		defer cancel()
-		return text(errOf(p.RemoveNode(ctx, &skeinv1.RemoveNodeRequest{Node: m.Name, Volumes: true})))
+		return errorText(errOf(p.RemoveNode(ctx, &skeinv1.RemoveNodeRequest{Node: m.Name, Volumes: true})))
 	})
 }
 
 // statusIsTruthful returns "" if every replica that the cluster lists exists, and status names
 // every volume whose owner does not have it. All machines must be running.
 func (c *Cluster) statusIsTruthful() string {
-	p := c.person(53, c.machines[0])
+	p := c.newClient(53, c.machines[0])
 	defer p.close()
-	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
 	res, err := p.Status(ctx, &skeinv1.StatusRequest{})
 	if err != nil {
 		return err.Error()
 	}
-	for _, v := range allVolumes(c.stores.best()) {
+	for _, v := range allVolumes(c.stores.latest()) {
 		claim, owner := v.Spec.ClaimRef.Name, c.machine(storage.VolumeNode(v.PersistentVolume))
 		for _, replica := range v.state.Copies {
 			if !replica.At.IsZero() && !c.machine(replica.Node).volumes.Holds(v.Name) {
@@ -86,7 +86,7 @@ func (c *Cluster) statusIsTruthful() string {
 		}
 		lost := v.Annotations[storage.AnnotationVolumeNew] == "" && !owner.volumes.Holds(v.Name)
 		if lost && (strings.Contains(res.GetText(), statusHealthy) || !strings.Contains(res.GetText(), "persistentvolumeclaim/"+claim+" has no data")) {
-			return fmt.Sprintf("%s does not have %s, and status says:\n%s", owner.Name, claim, res.GetText())
+			return fmt.Sprintf("%s does not have %s, but status reports:\n%s", owner.Name, claim, res.GetText())
 		}
 	}
 	return ""

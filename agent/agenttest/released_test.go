@@ -42,7 +42,7 @@ const (
 
 func (r release) file(name string) string { return filepath.Join("testdata/released", string(r), name) }
 
-// unpack lays the data directories of the release's nodes below root.
+// unpack extracts the data directories of the release's nodes into root.
 func (r release) unpack(t testing.TB, root string) {
 	t.Helper()
 	file, err := os.Open(r.file("data.tar.zst"))
@@ -81,12 +81,12 @@ func (r release) unpack(t testing.TB, root string) {
 // A document is an object as "get -o json" prints it.
 type document = map[string]any
 
-func nameOf(d document) string {
+func documentKey(d document) string {
 	meta, _ := d["metadata"].(document)
 	return fmt.Sprintf("%v %v/%v", d["kind"], meta["namespace"], meta["name"])
 }
 
-// objects are what the release printed of all that its log holds.
+// objects returns all objects in the release's store, as the release printed them.
 func (r release) objects(t testing.TB) (all []document) {
 	t.Helper()
 	text, err := os.ReadFile(r.file("objects.json"))
@@ -99,7 +99,7 @@ func (r release) objects(t testing.TB) (all []document) {
 	return all
 }
 
-// readReleased reads the log of a node that the release left.
+// readReleased reads the Raft log from a data directory written by a release.
 func readReleased(t testing.TB, dataDir string) *consensus.Copy {
 	t.Helper()
 	stores, err := consensus.OpenStores(filepath.Join(dataDir, bootstrap.RaftDir), slog.New(slog.DiscardHandler))
@@ -107,14 +107,14 @@ func readReleased(t testing.TB, dataDir string) *consensus.Copy {
 		t.Fatal(err)
 	}
 	defer stores.Close()
-	held, err := consensus.ReadCopy(stores)
+	stored, err := consensus.ReadCopy(stores)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return held
+	return stored
 }
 
-// printed is a row as "get -o json" prints it.
+// printed returns a row as "get -o json" prints it.
 func printed(t testing.TB, row *state.Row) (d document) {
 	t.Helper()
 	text, err := printer.Document([]*state.Row{row}, skeinv1.Format_FORMAT_JSON, true)
@@ -130,74 +130,74 @@ func printed(t testing.TB, row *state.Row) (d document) {
 func TestEachObjectOfAReleasedLogIsReadWhole(t *testing.T) {
 	t.Parallel()
 	for release, kinds := range map[release]int{release4: 11, release11: 31} {
-		t.Run(string(release), func(t *testing.T) { release.isReadWhole(t, kinds) })
+		t.Run(string(release), func(t *testing.T) { release.testDecode(t, kinds) })
 	}
 }
 
-func (r release) isReadWhole(t *testing.T, want int) {
+func (r release) testDecode(t *testing.T, want int) {
 	root := t.TempDir()
 	r.unpack(t, root)
 	store := readReleased(t, filepath.Join(root, "n1")).Store
 	rows := map[string]*state.Row{}
 	for _, row := range store.List(state.AllKinds, "", "") {
-		rows[nameOf(printed(t, row))] = row
+		rows[documentKey(printed(t, row))] = row
 		if _, err := object.DecodeAny(row); err != nil {
 			t.Error(err)
 		}
 	}
 	kinds := map[any]bool{}
 	for _, want := range r.objects(t) {
-		row, ok := rows[nameOf(want)]
+		row, ok := rows[documentKey(want)]
 		if !ok {
-			t.Errorf("%s is missing", nameOf(want))
+			t.Errorf("%s is missing", documentKey(want))
 			continue
 		}
 		kinds[want["kind"]] = true
 		got := printed(t, row)
-		if want["kind"] == object.KindNode { // they are of the moment, and not in the log
-			labels := want["metadata"].(document)["labels"].(document) //nolint:forcetypeassert // as every node's
+		if want["kind"] == object.KindNode { // these labels are computed, not stored
+			labels := want["metadata"].(document)["labels"].(document) //nolint:forcetypeassert // every Node has labels
 			delete(labels, object.LabelLeader)
 			delete(labels, object.LabelVoter)
 		}
-		if want["kind"] == object.KindResourceQuota { // what is used is counted when somebody asks
+		if want["kind"] == object.KindResourceQuota { // usage is computed on request
 			delete(want, "status")
 			delete(got, "status")
 		}
-		if want["kind"] == object.KindSecret { // sealed in the log
+		if want["kind"] == object.KindSecret { // encrypted in the log
 			delete(want, "data")
 			delete(got, "data")
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("%s (-as the release printed it +now):\n%s", nameOf(want), diff)
+			t.Errorf("%s (-released +now):\n%s", documentKey(want), diff)
 		}
 	}
 	if len(kinds) != want {
-		t.Errorf("there are %d kinds, want %d: %v", len(kinds), want, kinds)
+		t.Errorf("got %d kinds, want %d: %v", len(kinds), want, kinds)
 	}
 }
 
-// inCluster starts this build on what the release's nodes left, soon after they
-// lost their power.
+// inCluster starts this build on the release's data directories, shortly after their nodes lost
+// power.
 func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		root := t.TempDir()
 		r.unpack(t, root)
-		held := readReleased(t, filepath.Join(root, "n1"))
-		time.Sleep(time.Until(held.Written) + time.Minute) // its certificates are of that day
+		stored := readReleased(t, filepath.Join(root, "n1"))
+		time.Sleep(time.Until(stored.Written) + time.Minute) // so that its certificates are valid
 		c := emptyCluster(t, 1)
-		for _, member := range held.Store.List(object.KindNode, "", "") {
+		for _, member := range stored.Store.List(object.KindNode, "", "") {
 			node, err := object.Decode[corev1.Node](member)
 			if err != nil {
 				t.Fatal(err)
 			}
 			m := c.addAt(1, root, netip.MustParseAddrPort(node.Annotations[object.AnnotationAdvertise]))
-			m.real = true
+			m.realStores = true
 		}
 		for _, m := range c.machines {
 			m.start(false, nil, "")
 		}
-		c.admin = c.personToken(c.machines[0])
+		c.admin = c.adminToken(c.machines[0])
 		if len(c.failed()) == 0 {
 			test(c)
 		}
@@ -208,11 +208,11 @@ func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 	})
 }
 
-// list returns all objects of these kinds as the API answers, by their names.
+// list returns all objects of the given kinds from the API, by name.
 func (c *Cluster) list(kinds ...string) map[string]document {
 	all := map[string]document{}
 	for _, kind := range kinds {
-		c.user(func(ctx context.Context, p *person) error {
+		c.user(func(ctx context.Context, p *apiClient) error {
 			res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: kind, AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
 			if err != nil {
 				return err
@@ -222,7 +222,7 @@ func (c *Cluster) list(kinds ...string) map[string]document {
 				return err
 			}
 			for _, item := range list.Items {
-				all[nameOf(item)] = item
+				all[documentKey(item)] = item
 			}
 			return nil
 		})
@@ -230,9 +230,9 @@ func (c *Cluster) list(kinds ...string) map[string]document {
 	return all
 }
 
-// meant is what of an object changes only if a person or a controller wants something
-// else: neither its status, nor who leads and how far the log is.
-func meant(d document) document {
+// desiredState returns the fields of an object that change only when a user or a controller
+// modifies it. It omits the status and metadata that depends on the leader or the log index.
+func desiredState(d document) document {
 	out := document{}
 	for field, value := range d {
 		if field != "status" && field != "metadata" {
@@ -246,13 +246,13 @@ func meant(d document) document {
 	return out
 }
 
-// actions applies the manifests of the released cluster and returns what became of each.
+// actions applies manifests and returns the action taken for each object.
 func (c *Cluster) actions(manifests []byte) map[string]string {
 	out := map[string]string{}
-	c.user(func(ctx context.Context, p *person) error {
+	c.user(func(ctx context.Context, p *apiClient) error {
 		res, err := p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: manifests})
-		for _, one := range res.GetApplied() {
-			out[one.GetObject().GetKind()+"/"+one.GetObject().GetName()] = one.GetAction()
+		for _, applied := range res.GetApplied() {
+			out[applied.GetObject().GetKind()+"/"+applied.GetObject().GetName()] = applied.GetAction()
 		}
 		return err
 	})
@@ -278,14 +278,14 @@ func TestThisBuildTakesOverAReleasedClusterAndReplacesNothing(t *testing.T) {
 	for release, more := range map[release][]string{release4: nil, release11: added} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()
-			release.isTakenOver(t, more)
+			release.testTakeover(t, more)
 		})
 	}
 }
 
-// isTakenOver checks that the current build changes nothing in the release's cluster. more names
+// testTakeover checks that the current build changes nothing in the release's cluster. more names
 // the objects in its manifests beyond those that every fixture has.
-func (r release) isTakenOver(t *testing.T, more []string) {
+func (r release) testTakeover(t *testing.T, more []string) {
 	manifests, err := os.ReadFile(r.file("manifests.yaml"))
 	if err != nil {
 		t.Fatal(err)
@@ -305,28 +305,28 @@ func (r release) isTakenOver(t *testing.T, more []string) {
 	want, kinds := map[string]document{}, []string{}
 	for _, d := range r.objects(t) {
 		if kind := fmt.Sprint(d["kind"]); kind != object.KindEndpointSlice && kind != object.KindEndpoints { // they follow the Pods
-			want[nameOf(d)] = meant(d)
+			want[documentKey(d)] = desiredState(d)
 			if !slices.Contains(kinds, kind) {
 				kinds = append(kinds, kind)
 			}
 		}
 	}
 	r.inCluster(t, func(c *Cluster) {
-		same := func(when string) {
+		checkUnchanged := func(when string) {
 			got := c.list(kinds...)
-			maps.DeleteFunc(got, func(name string, _ document) bool { return strings.Contains(name, "/system-") }) // classes that are no objects
+			maps.DeleteFunc(got, func(name string, _ document) bool { return strings.Contains(name, "/system-") }) // built-in classes are not stored
 			for name := range got {
-				got[name] = meant(got[name])
+				got[name] = desiredState(got[name])
 			}
 			if diff := cmp.Diff(want, got); diff != "" {
-				c.fail("%s (-as it was released +now):\n%s", when, diff)
+				c.fail("%s (-released +now):\n%s", when, diff)
 			}
 		}
 		c.eventually(time.Minute, "all Pods are ready on both nodes", func() string {
 			if ready := c.readyNodes(); len(ready) != 2 {
-				return fmt.Sprintf("the nodes %v are ready", ready)
+				return fmt.Sprintf("ready nodes: %v", ready)
 			}
-			for _, pod := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+			for _, pod := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 				if !isReady(pod) && !core.PodFinished(pod) {
 					return pod.Name + " is not ready"
 				}
@@ -334,19 +334,19 @@ func (r release) isTakenOver(t *testing.T, more []string) {
 			return ""
 		})
 		time.Sleep(5 * time.Minute)
-		same("after a while")
+		checkUnchanged("after five minutes")
 		if diff := cmp.Diff(unchanged, c.actions(manifests)); diff != "" {
-			c.fail("the same manifests again (-want +got):\n%s", diff)
+			c.fail("reapplying the manifests (-want +got):\n%s", diff)
 		}
-		same("after the same manifests")
+		checkUnchanged("after reapplying the manifests")
 
-		c.user(func(ctx context.Context, p *person) error {
+		c.user(func(ctx context.Context, p *apiClient) error {
 			return errors.Join(
 				errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "service", Name: "web"}, {Kind: "secret", Name: "password"}}})),
-				restoreFrom(ctx, p, snapshot))
+				restoreSnapshot(ctx, p, snapshot))
 		})
 		if diff := cmp.Diff(unchanged, c.actions(manifests)); diff != "" {
-			c.fail("the same manifests after the snapshot was restored (-want +got):\n%s", diff)
+			c.fail("reapplying the manifests after restoring the snapshot (-want +got):\n%s", diff)
 		}
 	})
 }

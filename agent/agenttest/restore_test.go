@@ -12,7 +12,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func snapshotOf(ctx context.Context, p *person) ([]byte, error) {
+func saveSnapshot(ctx context.Context, p *apiClient) ([]byte, error) {
 	stream, err := p.SaveSnapshot(ctx, &skeinv1.SaveSnapshotRequest{})
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func snapshotOf(ctx context.Context, p *person) ([]byte, error) {
 	}
 }
 
-func restoreFrom(ctx context.Context, p *person, file []byte) error {
+func restoreSnapshot(ctx context.Context, p *apiClient, file []byte) error {
 	stream, err := p.RestoreSnapshot(ctx)
 	if err != nil {
 		return err
@@ -42,33 +42,33 @@ func restoreFrom(ctx context.Context, p *person, file []byte) error {
 	return errOf(stream.CloseAndReceive())
 }
 
-// All machines are lost, and new ones begin with what somebody kept of the old.
+// All nodes are lost, and a new cluster is restored from a snapshot.
 func TestANewClusterRunsWhatASnapshotHolds(t *testing.T) {
 	t.Parallel()
 	var file []byte
 	inCluster(t, 3, func(c *Cluster) {
 		c.apply(string(deployment("web", 4, 1)), webService, exclusive())
-		c.webEverywhere(time.Minute, "all four are behind the Service", 4, c.machines)
-		c.user(func(ctx context.Context, p *person) (err error) {
-			file, err = snapshotOf(ctx, p)
+		c.awaitWebEndpoints(time.Minute, "the Service has four endpoints", 4, c.machines)
+		c.user(func(ctx context.Context, p *apiClient) (err error) {
+			file, err = saveSnapshot(ctx, p)
 			return err
 		})
 	})
 	if len(file) == 0 {
-		t.Fatal("there is no snapshot")
+		t.Fatal("the snapshot is empty")
 	}
-	inCluster(t, 3, func(c *Cluster) { // its leader has made no Service yet
-		c.user(func(ctx context.Context, p *person) error { return restoreFrom(ctx, p, file) })
-		c.webEverywhere(time.Minute, "all four are behind the Service", 4, c.machines)
-		c.eventually(time.Minute, "the exclusive Pod runs", func() string {
-			if c.home(exclusiveName) == nil {
-				return "it does not"
+	inCluster(t, 3, func(c *Cluster) { // its leader has not allocated any Service IP yet
+		c.user(func(ctx context.Context, p *apiClient) error { return restoreSnapshot(ctx, p, file) })
+		c.awaitWebEndpoints(time.Minute, "the Service has four endpoints", 4, c.machines)
+		c.eventually(time.Minute, "the exclusive Pod is running", func() string {
+			if c.activeOn(exclusiveName) == nil {
+				return "it is not running there"
 			}
 			return ""
 		})
-		c.eventually(time.Minute, "all is well", c.settled)
-		if got, want := fmt.Sprint(leadTo(c.machines[0], "10.96.7.7:80")), fmt.Sprint(leadTo(c.leader(), "10.96.7.7:80")); got != want {
-			c.fail("the Service leads to %s here, and to %s at the leader", got, want)
+		c.eventually(time.Minute, "the cluster is healthy", c.settled)
+		if got, want := fmt.Sprint(endpoints(c.machines[0], "10.96.7.7:80")), fmt.Sprint(endpoints(c.leader(), "10.96.7.7:80")); got != want {
+			c.fail("the Service routes to %s on the first node, but to %s on the leader", got, want)
 		}
 	})
 }

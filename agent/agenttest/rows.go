@@ -8,38 +8,38 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// maxRead bounds how many rows are kept decoded. What is dropped is decoded again.
-const maxRead = 8192
+// maxCachedRows limits the size of rowCache.
+const maxCachedRows = 8192
 
-// readRows keeps rows decoded. The invariants look at all objects several times a virtual second,
-// and few of them are other ones than before.
-var readRows = struct {
+// rowCache caches decoded rows. The checks read all objects several times per virtual second, and
+// few of them change in between.
+var rowCache = struct {
 	mu      sync.Mutex
 	objects map[*state.Row]any
 }{objects: map[*state.Row]any{}}
 
-// read decodes a row, which is never modified. Nor may the object be: others get the same.
+// read decodes a row. The result is shared and must not be modified.
 func read[T any](row *state.Row) (*T, error) {
-	readRows.mu.Lock()
-	known, is := readRows.objects[row].(*T)
-	readRows.mu.Unlock()
-	if is {
-		return known, nil
+	rowCache.mu.Lock()
+	cached, ok := rowCache.objects[row].(*T)
+	rowCache.mu.Unlock()
+	if ok {
+		return cached, nil
 	}
 	obj, err := object.Decode[T](row)
 	if err != nil {
 		return nil, err
 	}
-	readRows.mu.Lock()
-	defer readRows.mu.Unlock()
-	if len(readRows.objects) >= maxRead {
-		clear(readRows.objects)
+	rowCache.mu.Lock()
+	defer rowCache.mu.Unlock()
+	if len(rowCache.objects) >= maxCachedRows {
+		clear(rowCache.objects)
 	}
-	readRows.objects[row] = obj
+	rowCache.objects[row] = obj
 	return obj, nil
 }
 
-// decoded lists the objects of a kind in a copy.
+// decoded returns all objects of a kind in a store.
 func decoded[T any](store *state.Store, kind string) []*T {
 	var out []*T
 	for _, row := range store.List(kind, "", "") {

@@ -20,15 +20,14 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// scaled is a Deployment whose replicas follow a load, while people scale it by hand and
-// roll out versions of it.
+// scaled is an autoscaled Deployment that users also scale manually and update.
 const (
-	scaled      = "scaled"
-	scaledMost  = 12
-	scaledCores = 0.005 // that each Pod is to use: half of its request
-	// scaledRest is what the load asks for in the end. Both 9 and 10 replicas are so far within the
-	// tolerance of it that its noise does not leave that.
-	scaledRest = 9.3
+	scaled            = "scaled"
+	scaledMaxReplicas = 12
+	scaledCores       = 0.005 // target usage per Pod: half of its request
+	// scaledFinalLoad is the final load, in Pods. With either 9 or 10 replicas, the load stays
+	// within the autoscaler's tolerance despite noise.
+	scaledFinalLoad = 9.3
 )
 
 func scaledManifest(version int) []byte {
@@ -47,134 +46,137 @@ spec:
   - type: Resource
     resource: {name: cpu, target: {type: Utilization, averageUtilization: 50}}
   behavior: {scaleDown: {stabilizationWindowSeconds: 8}}
-`, scaled, scaledMost)
+`, scaled, scaledMaxReplicas)
 }
 
-// A demand is the load of that Deployment as a function of virtual time, and what its Pods
-// have used of the processor by it.
-type demand struct {
+// A loadModel computes the load on that Deployment as a function of virtual time, and the resulting
+// CPU usage of its Pods.
+type loadModel struct {
 	cluster *Cluster
 
-	mu     sync.Mutex
-	random *rand.Rand
-	began  time.Time
-	rested time.Time                // since when it stays as it is; zero: it does not yet
-	used   map[string]time.Duration // by uid
-	asked  map[string]time.Time
-	idle   time.Time // when a Pod was last asked for that no load reached
+	mu          sync.Mutex
+	random      *rand.Rand
+	start       time.Time
+	steadySince time.Time                // when the load became constant, or zero
+	used        map[string]time.Duration // by UID
+	sampledAt   map[string]time.Time
+	idle        time.Time // when a Pod that had no load was last sampled
 }
 
-func newDemand(c *Cluster, seed uint64) *demand {
-	return &demand{cluster: c, random: rand.New(rand.NewPCG(seed, 50)), began: time.Now(), used: map[string]time.Duration{}, asked: map[string]time.Time{}}
+func newLoadModel(c *Cluster, seed uint64) *loadModel {
+	return &loadModel{cluster: c, random: rand.New(rand.NewPCG(seed, 50)), start: time.Now(), used: map[string]time.Duration{}, sampledAt: map[string]time.Time{}}
 }
 
-// pods is for how many Pods the load is at a time, without noise: a wave of 40 s.
-func (d *demand) pods(at time.Time) float64 {
-	if !d.rested.IsZero() && !at.Before(d.rested) {
-		return scaledRest
+// pods returns the number of Pods that the load requires at a given time, without noise. It is a
+// sine wave with a period of 40s.
+func (d *loadModel) pods(at time.Time) float64 {
+	if !d.steadySince.IsZero() && !at.Before(d.steadySince) {
+		return scaledFinalLoad
 	}
-	return 5 + 4*math.Sin(2*math.Pi*at.Sub(d.began).Seconds()/40)
+	return 5 + 4*math.Sin(2*math.Pi*at.Sub(d.start).Seconds()/40)
 }
 
-// rest has the load stay as it is from now on.
-func (d *demand) rest() {
+// holdSteady makes the load constant from now on.
+func (d *loadModel) holdSteady() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.rested = time.Now()
+	d.steadySince = time.Now()
 }
 
-// resting is for how long the load has stayed as it is.
-func (d *demand) resting() time.Duration {
+// steadyFor returns how long the load has been constant.
+func (d *loadModel) steadyFor() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return time.Since(d.rested)
+	return time.Since(d.steadySince)
 }
 
-// cpu is what a Pod has used. The ready ones share the load, but for those that are to go.
-func (d *demand) cpu(uid string) time.Duration {
-	ready, is := 0, false
-	if store := d.cluster.stores.best(); store != nil {
+// cpu returns a Pod's cumulative CPU time. The load is shared by the ready Pods that are not
+// terminating.
+func (d *loadModel) cpu(uid string) time.Duration {
+	ready, serving := 0, false
+	if store := d.cluster.stores.latest(); store != nil {
 		for _, row := range store.List(object.KindPod, "", object.LabelIndex("app", scaled)) {
 			if p, err := read[corev1.Pod](row); err == nil && isReady(p) && p.DeletionTimestamp == nil {
 				ready++
-				is = is || string(p.UID) == uid
+				serving = serving || string(p.UID) == uid
 			}
 		}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	if last, known := d.asked[uid]; known && is {
+	if last, known := d.sampledAt[uid]; known && serving {
 		noise := 0.9 + 0.2*d.random.Float64()
 		d.used[uid] += time.Duration(d.pods(now) * noise * scaledCores / float64(ready) * float64(now.Sub(last)))
 	}
-	if !is {
+	if !serving {
 		d.idle = now
 	}
-	d.asked[uid] = now
+	d.sampledAt[uid] = now
 	return d.used[uid]
 }
 
-// Usage is what containers use by the load.
+// Usage returns container usage, with CPU time taken from the load model.
 func (d *driver) Usage(ctx context.Context, pods ...string) ([]container.Usage, error) {
-	if err := d.life.enter(); err != nil {
+	if err := d.proc.enter(); err != nil {
 		return nil, err
 	}
 	list, err := d.Driver.Usage(ctx, pods...)
-	load := d.life.machine.cluster.load.Load()
+	load := d.proc.machine.cluster.load.Load()
 	for i := range list {
-		if load != nil && len(pods) > 0 { // only autoscalers ask for some, and there is one
+		if load != nil && len(pods) > 0 { // only the autoscaler asks for specific Pods
 			list[i].CPU = load.cpu(list[i].ID.Pod)
 		}
 	}
 	return list, err
 }
 
-// scale changes the number by hand, and rolls out versions whose manifest names another one.
+// scale scales the Deployment manually and applies new versions whose manifests set a different
+// replica count.
 func (u *users) scale(ctx context.Context, random *rand.Rand, number int) {
 	for ctx.Err() == nil {
-		u.with(ctx, random, number, func(ctx context.Context, p *person) {
+		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			var err error
-			var what string
+			var action string
 			switch random.IntN(20) {
 			case 0:
-				n := 1 + random.IntN(scaledMost)
-				what = fmt.Sprintf("scaled to %d", n)
+				n := 1 + random.IntN(scaledMaxReplicas)
+				action = fmt.Sprintf("scaled to %d", n)
 				_, err = p.Patch(ctx, &skeinv1.PatchRequest{
 					Object: &skeinv1.ObjectRef{Kind: "deployment", Name: scaled}, MergePatch: fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, n),
 				})
 			case 1:
 				version := 1 + random.IntN(3)
-				what = fmt.Sprintf("applied v%d", version)
+				action = fmt.Sprintf("applied v%d", version)
 				_, err = p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: scaledManifest(version)})
 			default:
 				return
 			}
-			u.cluster.trace.add("user", "%d %s: %s: %v", number, scaled, what, err)
+			u.cluster.trace.add("user", "%d %s: %s: %v", number, scaled, action, err)
 		})
 	}
 }
 
-// heeded is how long a decision may be based on a load that has passed: it is looked at every
-// two seconds, has to last for three, and is written under faults.
-const heeded = 15 * time.Second
+// maxLoadAge is how old the load behind a scaling decision may be. The load is sampled every two
+// seconds and must persist for three, and faults delay the write.
+const maxLoadAge = 15 * time.Second
 
-// scalesByLoad returns a check that replicas are added only while the load asks for more, and
-// removed only while it asks for fewer.
+// scalesByLoad returns a check that the autoscaler scales up only when the load requires more
+// replicas, and down only when it requires fewer.
 func scalesByLoad() check {
 	var last time.Time
 	var index uint64
-	var grew, stood, again time.Time // when the log last grew, and when nothing could be written
+	var lastGrowth, stallStart, stallEnd time.Time // last log growth, and the start and end of the last stall
 	return func(c *Cluster) {
-		store, load := c.stores.best(), c.load.Load()
+		store, load := c.stores.latest(), c.load.Load()
 		if store == nil || load == nil {
 			return
 		}
-		if now := time.Now(); store.Index() != index { // users write all the time
-			if index > 0 && now.Sub(grew) > time.Second {
-				stood, again = grew, now
+		if now := time.Now(); store.Index() != index { // users write continuously
+			if index > 0 && now.Sub(lastGrowth) > time.Second {
+				stallStart, stallEnd = lastGrowth, now
 			}
-			index, grew = store.Index(), now
+			index, lastGrowth = store.Index(), now
 		}
 		row, ok := store.Get(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: object.DefaultNamespace, Name: scaled})
 		if !ok {
@@ -190,63 +192,63 @@ func scalesByLoad() check {
 		}
 		d := all[len(all)-1]
 		last = d.At
-		least, most := math.Inf(1), 0.0
-		since := heeded
-		if time.Since(again) < heeded { // what one leader wrote may be committed by the next
-			since += again.Sub(stood)
+		minLoad, maxLoad := math.Inf(1), 0.0
+		since := maxLoadAge
+		if time.Since(stallEnd) < maxLoadAge { // the next leader may commit an earlier leader's entry
+			since += stallEnd.Sub(stallStart)
 		}
 		load.mu.Lock()
 		if time.Since(load.idle) < since {
-			least = 0 // what reaches no Pod, none can show
+			minLoad = 0 // load that reaches no Pod cannot be measured
 		}
 		for at := time.Duration(0); at < since; at += time.Second {
 			n := load.pods(time.Now().Add(-at))
-			least, most = min(least, n), max(most, n)
+			minLoad, maxLoad = min(minLoad, n), max(maxLoad, n)
 		}
 		load.mu.Unlock()
-		c.trace.add("autoscaler", "from %d to %d: %s; the load was for %.1f to %.1f", d.From, d.To, d.Why, least, most)
-		if d.To > d.From && 1.1*most < float64(d.From) || d.To < d.From && 0.9*least > float64(d.From) {
-			c.fail("%s was scaled from %d to %d (%s) at a load for %.1f to %.1f", scaled, d.From, d.To, d.Why, least, most)
+		c.trace.add("autoscaler", "from %d to %d: %s; the load required %.1f to %.1f Pods", d.From, d.To, d.Why, minLoad, maxLoad)
+		if d.To > d.From && 1.1*maxLoad < float64(d.From) || d.To < d.From && 0.9*minLoad > float64(d.From) {
+			c.fail("%s was scaled from %d to %d (%s) while the load required %.1f to %.1f Pods", scaled, d.From, d.To, d.Why, minLoad, maxLoad)
 		}
 	}
 }
 
-// scaledSettled says "" once the number of replicas fits a load that rests.
+// scaledSettled returns "" once the replica count matches the final load.
 func (c *Cluster) scaledSettled() string {
 	m := c.leader()
 	if m == nil {
-		return "nobody leads"
+		return "there is no leader"
 	}
-	for _, d := range decoded[appsv1.Deployment](m.run.current().Consensus().Store(), object.KindDeployment) {
-		if n := *d.Spec.Replicas; d.Name == scaled && (float64(n) < scaledRest/1.1 || float64(n) > scaledRest/0.9) {
-			return fmt.Sprintf("%s has %d replicas at a load for %.1f", scaled, n, scaledRest)
+	for _, d := range decoded[appsv1.Deployment](m.proc.current().Consensus().Store(), object.KindDeployment) {
+		if n := *d.Spec.Replicas; d.Name == scaled && (float64(n) < scaledFinalLoad/1.1 || float64(n) > scaledFinalLoad/0.9) {
+			return fmt.Sprintf("%s has %d replicas, but the load requires %.1f", scaled, n, scaledFinalLoad)
 		}
 	}
 	return ""
 }
 
-// scaledCalm is for how long an autoscaler is watched that should rest: longer than its window,
-// by the looks that a decision takes.
-const scaledCalm = 12 * time.Second
+// stabilityWindow is how long the autoscaler must stay idle. It is the stabilization window plus
+// the samples needed for a decision.
+const stabilityWindow = 12 * time.Second
 
-// scalingRests fails if the autoscaler decides anything more once all is well, and the number of
-// replicas fits a load that rests.
-func (c *Cluster) scalingRests() {
-	c.pass(heeded - c.load.Load().resting())
-	if !c.converges("the replicas fit the load that has lasted", c.scaledSettled) {
+// checkScalingStable checks that the autoscaler makes no more decisions once the cluster is healthy
+// and the replica count matches the constant load.
+func (c *Cluster) checkScalingStable() {
+	c.pass(maxLoadAge - c.load.Load().steadyFor())
+	if !c.converges("the replica count matches the constant load", c.scaledSettled) {
 		return
 	}
 	before := c.lastDecision()
-	c.pass(scaledCalm, func(c *Cluster) {
+	c.pass(stabilityWindow, func(c *Cluster) {
 		if d := c.lastDecision(); !d.At.Equal(before.At) || d.To != before.To {
-			c.fail("%s does not come to rest: it was scaled from %d to %d (%s) at a steady load for %.1f", scaled, d.From, d.To, d.Why, scaledRest)
+			c.fail("%s is flapping: it was scaled from %d to %d (%s) at a constant load of %.1f Pods", scaled, d.From, d.To, d.Why, scaledFinalLoad)
 		}
 	})
 }
 
-// lastDecision is that of the autoscaler; zero: it has made none.
+// lastDecision returns the autoscaler's last decision, or the zero value.
 func (c *Cluster) lastDecision() (last autoscaling.Scaled) {
-	if store := c.stores.best(); store != nil {
+	if store := c.stores.latest(); store != nil {
 		for _, a := range decoded[autoscalingv2.HorizontalPodAutoscaler](store, object.KindHorizontalPodAutoscaler) {
 			if all := autoscaling.Decisions(a); a.Name == scaled && len(all) > 0 {
 				last = all[len(all)-1]

@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// A decision just after the load has become steady is judged by the load before that moment.
+// A decision made just after the load becomes constant must be checked against the earlier load.
 func TestSteadyLoadDoesNotRewriteThePast(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDemand(nil, 1)
+		d := newLoadModel(nil, 1)
 		time.Sleep(30 * time.Second)
 		trough := time.Now()
 		want := d.pods(trough)
 		time.Sleep(time.Second)
-		d.rest()
-		if got := d.pods(trough); got != want || got == scaledRest {
+		d.holdSteady()
+		if got := d.pods(trough); got != want || got == scaledFinalLoad {
 			t.Errorf("load at the trough = %v, want %v", got, want)
 		}
-		if got := d.pods(time.Now()); got != scaledRest {
-			t.Errorf("steady load = %v, want %v", got, scaledRest)
+		if got := d.pods(time.Now()); got != scaledFinalLoad {
+			t.Errorf("steady load = %v, want %v", got, scaledFinalLoad)
 		}
 	})
 }

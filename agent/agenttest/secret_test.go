@@ -24,10 +24,10 @@ import (
 
 const canary = "hunter2-canary-c0de"
 
-// canaries are the ways in which the secret could be written.
+// canaries are the encodings in which the secret could appear.
 var canaries = []string{canary, base64.StdEncoding.EncodeToString([]byte(canary))[:20]}
 
-const secretive = `apiVersion: v1
+const secretManifests = `apiVersion: v1
 kind: Secret
 metadata: {name: db}
 stringData: {password: ` + canary + `}
@@ -67,29 +67,29 @@ spec:
       volumes: [{name: db, secret: {secretName: db}}]
 `
 
-// A seeker looks for the secret in what it is given.
-type seeker struct{ c *Cluster }
+// A leakScanner searches data for the secret.
+type leakScanner struct{ c *Cluster }
 
-func (s seeker) in(what string, text []byte) {
+func (s leakScanner) scan(where string, text []byte) {
 	for _, w := range canaries {
 		if bytes.Contains(text, []byte(w)) {
-			s.c.fail("the secret is in %s", what)
+			s.c.fail("the secret leaked into %s", where)
 		}
 	}
 }
 
-// files looks into what every machine has on its disk.
-func (s seeker) files() {
+// files scans all files of all machines.
+func (s leakScanner) files() {
 	for _, m := range s.c.machines {
 		err := filepath.WalkDir(m.dir, func(path string, e fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil // it was only there for a moment
+				return nil // a temporary file
 			}
 			if err != nil || !e.Type().IsRegular() {
 				return err
 			}
 			if body, err := os.ReadFile(path); err == nil {
-				s.in(path, body)
+				s.scan(path, body)
 			}
 			return nil
 		})
@@ -99,30 +99,30 @@ func (s seeker) files() {
 	}
 }
 
-// rows looks into what voters hold, which is what the log carries.
-func (s seeker) rows() {
+// rows scans the nodes' stores, which hold the same data as the Raft log.
+func (s leakScanner) rows() {
 	for _, m := range s.c.machines {
-		for _, row := range m.run.current().Consensus().Store().List(state.AllKinds, "", "") {
-			s.in(m.Name+": "+row.Key.String(), row.Body)
+		for _, row := range m.proc.current().Consensus().Store().List(state.AllKinds, "", "") {
+			s.scan(m.Name+": "+row.Key.String(), row.Body)
 		}
 	}
 }
 
-// answers looks into what people are told who may not read secrets.
-func (s seeker) answers(ctx context.Context, p *person) error {
+// responses scans API responses for users who may not read Secrets.
+func (s leakScanner) responses(ctx context.Context, p *apiClient) error {
 	for _, kind := range []string{"secrets", "pods", "events"} {
 		res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: kind, Format: skeinv1.Format_FORMAT_WIDE})
 		if err != nil {
 			return err
 		}
-		s.in("the table of "+kind, []byte(res.String()))
+		s.scan("the table of "+kind, []byte(res.String()))
 	}
 	for _, ref := range []*skeinv1.ObjectRef{{Kind: "secret", Name: "db"}, {Kind: "pod", Name: "user"}, {Kind: "pod", Name: "waits"}} {
 		res, err := p.Describe(ctx, &skeinv1.DescribeRequest{Object: ref})
 		if err != nil {
 			return err
 		}
-		s.in("the description of "+ref.GetName(), []byte(res.GetText()))
+		s.scan("the description of "+ref.GetName(), []byte(res.GetText()))
 	}
 	stream, err := p.SaveSnapshot(ctx, &skeinv1.SaveSnapshotRequest{})
 	if err != nil {
@@ -140,59 +140,60 @@ func (s seeker) answers(ctx context.Context, p *person) error {
 		}
 		file.Write(part.GetChunk())
 	}
-	s.in("a snapshot", file.Bytes())
+	s.scan("a snapshot", file.Bytes())
 	found := false
 	_, err = snapshotfile.Read(&file, func(o *logv1.Object) error {
 		found = found || o.GetKey().GetKind() == "Secret"
-		s.in("a snapshot's "+o.GetKey().GetName(), o.GetBody())
+		s.scan("the snapshot's object "+o.GetKey().GetName(), o.GetBody())
 		return nil
 	})
 	if err == nil && !found {
-		err = errors.New("the snapshot holds no Secret")
+		err = errors.New("the snapshot contains no Secret")
 	}
 	return err
 }
 
-// changes looks into what is told of a Secret that somebody has set beside its
-// manifest: by then there are two revisions of who uses it.
-func (s seeker) changes(ctx context.Context, p *person) error {
+// changes patches the Secret outside its manifest and scans the resulting diff and conflict.
+// Afterwards the Deployment that uses it has two revisions.
+func (s leakScanner) changes(ctx context.Context, p *apiClient) error {
 	patch := `{"data":{"password":"` + base64.StdEncoding.EncodeToString([]byte(canary+"-2")) + `"}}`
 	if _, err := p.Patch(ctx, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}, MergePatch: []byte(patch)}); err != nil {
 		return err
 	}
-	diff, err := p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(secretive), Diff: true, DryRun: true})
+	diff, err := p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(secretManifests), Diff: true, DryRun: true})
 	if err != nil {
 		return err
 	}
-	s.in("a diff", []byte(diff.String()))
-	if one := diff.GetApplied()[0]; len(one.GetConflicts()) == 0 || !strings.Contains(one.GetDiff(), "(changed, ") {
-		return fmt.Errorf("the diff does not tell of the change: %v", one)
+	s.scan("a diff", []byte(diff.String()))
+	if applied := diff.GetApplied()[0]; len(applied.GetConflicts()) == 0 || !strings.Contains(applied.GetDiff(), "(changed, ") {
+		return fmt.Errorf("the diff does not show the change: %v", applied)
 	}
-	_, err = p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(secretive)})
+	_, err = p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(secretManifests)})
 	if connect.CodeOf(err) != connect.CodeFailedPrecondition {
-		return fmt.Errorf("a manifest that overwrites the change: %w", err)
+		return fmt.Errorf("overwriting the change: want a conflict, got: %w", err)
 	}
-	s.in("a conflict", []byte(err.Error()))
+	s.scan("a conflict", []byte(err.Error()))
 	return nil
 }
 
-// reasons looks into what is told of who uses the Secret, and why that is so.
-func (s seeker) reasons(ctx context.Context, p *person) error {
+// explanations scans the rollout history, explain output and JSON of the objects that use the
+// Secret.
+func (s leakScanner) explanations(ctx context.Context, p *apiClient) error {
 	keeps := &skeinv1.ObjectRef{Kind: "deployment", Name: "keeps"}
 	for _, revision := range []int64{0, 1, 2} {
 		res, err := p.RolloutHistory(ctx, &skeinv1.RolloutHistoryRequest{Object: keeps, Revision: revision})
 		if err != nil {
 			return err
 		}
-		s.in("the history of a rollout", []byte(res.String()))
+		s.scan("the rollout history", []byte(res.String()))
 	}
 	for _, ref := range []*skeinv1.ObjectRef{keeps, {Kind: "pod", Name: "user"}, {Kind: "pod", Name: "waits"}} {
-		for _, program := range []bool{false, true} {
-			res, err := p.Explain(ctx, &skeinv1.ExplainRequest{Object: ref, Json: program})
+		for _, asJSON := range []bool{false, true} {
+			res, err := p.Explain(ctx, &skeinv1.ExplainRequest{Object: ref, Json: asJSON})
 			if err != nil {
 				return err
 			}
-			s.in("why "+ref.GetName()+" is as it is", append(res.GetJson(), res.GetText()...))
+			s.scan("the explanation of "+ref.GetName(), append(res.GetJson(), res.GetText()...))
 		}
 	}
 	for _, kind := range []string{"revisions", "deployments", "pods", "events"} {
@@ -200,47 +201,47 @@ func (s seeker) reasons(ctx context.Context, p *person) error {
 		if err != nil {
 			return err
 		}
-		s.in("all of "+kind, res.GetDocument())
+		s.scan("the list of "+kind, res.GetDocument())
 	}
 	return nil
 }
 
-// TestASecretIsFoundInNothingThatIsKept looks for a secret that a Pod uses in all
-// that is written and told, but where it belongs.
+// TestSecretDoesNotLeak checks that a Secret used by a Pod appears in no file, row, log or
+// unrelated API response.
 func TestASecretIsFoundInNothingThatIsKept(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
-		c.eventually(time.Minute, "three vote", c.settled)
-		c.user(func(ctx context.Context, p *person) error {
-			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(secretive)}))
+		c.eventually(time.Minute, "there are three voters", c.settled)
+		c.user(func(ctx context.Context, p *apiClient) error {
+			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(secretManifests)}))
 		})
-		c.eventually(time.Minute, "two have the secret, the third waits", func() string {
-			runs := 0
+		c.eventually(time.Minute, "two Pods have the secret and the third is waiting", func() string {
+			mounted := 0
 			for _, m := range c.machines {
 				pods, _ := m.volumes.Pods()
 				for _, uid := range pods {
 					if string(m.volumes.FilesOf(uid, "db")["password"].Data) == canary {
-						runs++
+						mounted++
 					}
 				}
 			}
-			told := ""
-			c.user(func(ctx context.Context, p *person) error {
+			doc := ""
+			c.user(func(ctx context.Context, p *apiClient) error {
 				res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: "pod", Name: "waits", Format: skeinv1.Format_FORMAT_JSON})
-				told = string(res.GetDocument())
+				doc = string(res.GetDocument())
 				return err
 			})
-			if runs != 2 || !strings.Contains(told, `has no key \"none\"`) {
-				return fmt.Sprintf("%d have it: %s", runs, told)
+			if mounted != 2 || !strings.Contains(doc, `has no key \"none\"`) {
+				return fmt.Sprintf("%d Pods have it: %s", mounted, doc)
 			}
 			return ""
 		})
-		s := seeker{c}
+		s := leakScanner{c}
 		c.user(s.changes)
-		c.user(s.reasons)
+		c.user(s.explanations)
 		s.rows()
 		s.files()
-		c.user(s.answers)
-		s.in("what agents log", []byte(c.trace.String()))
+		c.user(s.responses)
+		s.scan("the agents' logs", []byte(c.trace.String()))
 	})
 }

@@ -15,10 +15,10 @@ import (
 )
 
 var (
-	seedFlag = flag.Uint64("seed", 0, "run this seed alone")
+	seedFlag = flag.Uint64("seed", 0, "run only this seed")
 	runsFlag = flag.Int("runs", 0, "how many seeds to run (default 2), or how often to run -seed (default 1)")
-	fromFlag = flag.Uint64("from", 1, "the first of many seeds")
-	keepFlag = flag.String("keep", "", "folder for the event traces of failures; empty: that of the test")
+	fromFlag = flag.Uint64("from", 1, "first seed to run")
+	keepFlag = flag.String("keep", "", "directory for the traces of failed runs (default: the test's artifact directory)")
 )
 
 func TestMain(m *testing.M) {
@@ -62,13 +62,13 @@ func TestSimulation(t *testing.T) {
 				}
 				failures, events := simulate(t, s)
 				if len(failures) > 0 {
-					keep(t, fmt.Sprintf("seed-%d-run-%d-attempt-%d.trace", seed, i+1, attempt), events)
+					saveTrace(t, fmt.Sprintf("seed-%d-run-%d-attempt-%d.trace", seed, i+1, attempt), events)
 				}
 				return failures
 			})
 			if t.Failed() {
 				failed.Add(1)
-				t.Logf("to repeat it: make sim SEED=%d", seed)
+				t.Logf("to reproduce: make sim SEED=%d", seed)
 			}
 		})
 	}
@@ -104,8 +104,8 @@ func runSeed(t reporter, run func(attempt int) []failure) {
 	}
 }
 
-// keep writes the trace of a failed run to a file.
-func keep(t *testing.T, name string, events *trace) {
+// saveTrace writes the trace of a failed run to a file.
+func saveTrace(t *testing.T, name string, events *trace) {
 	t.Helper()
 	dir := *keepFlag
 	if dir == "" {
@@ -122,16 +122,16 @@ func TestASimulationIsGivenUpOnlyWhenItStands(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Pointer[trace]
-		events, ended, stuck := newTrace(), make(chan struct{}), make(chan time.Time, 1)
+		events, done, stuck := newTrace(), make(chan struct{}), make(chan time.Time, 1)
 		running.Store(events)
-		go giveUpWhenStuck(&running, ended, func(*trace) { stuck <- time.Now() })
-		begun := time.Now()
-		for range 5 { // slowly, as on a busy machine
+		go giveUpWhenStuck(&running, done, func(*trace) { stuck <- time.Now() })
+		start := time.Now()
+		for range 5 { // slow progress, as on a busy host
 			events.add("n1", "something happens")
 			time.Sleep(stuckAfter - time.Second)
 		}
-		if took := (<-stuck).Sub(begun); took <= 5*(stuckAfter-time.Second) || took > 7*stuckAfter {
-			t.Errorf("it is given up after %s", took)
+		if took := (<-stuck).Sub(start); took <= 5*(stuckAfter-time.Second) || took > 7*stuckAfter {
+			t.Errorf("gave up after %s", took)
 		}
 	})
 }

@@ -24,22 +24,22 @@ spec:
           restartPolicy: Never
           containers: [{name: main, image: "program:v1"}]`
 
-// In virtual time only what is waited for takes any: a container that starts, and the
-// network. A pause on the way to a Pod that is ready would show.
+// In virtual time, only container starts and the network take time. Any other delay before a Pod is
+// ready would be visible.
 func TestNothingPausesOnTheWayToAReadyPod(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		if !c.eventually(time.Minute, "three vote", c.settled) {
+		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		ready := func(what string, mine func(*corev1.Pod) bool) {
+		ready := func(desc string, match func(*corev1.Pod) bool) {
 			t.Helper()
-			for began := time.Now(); time.Since(began) < 2*startTime; time.Sleep(time.Millisecond) {
-				if slices.ContainsFunc(decoded[corev1.Pod](c.stores.best(), object.KindPod), func(p *corev1.Pod) bool { return mine(p) && isReady(p) }) {
+			for start := time.Now(); time.Since(start) < 2*startTime; time.Sleep(time.Millisecond) {
+				if slices.ContainsFunc(decoded[corev1.Pod](c.stores.latest(), object.KindPod), func(p *corev1.Pod) bool { return match(p) && isReady(p) }) {
 					return
 				}
 			}
-			t.Errorf("%s is not ready after twice the time that a container takes to start", what)
+			t.Errorf("%s is not ready after twice the container start time", desc)
 		}
 		for i := range 5 {
 			time.Sleep(5 * time.Second)

@@ -16,93 +16,93 @@ import (
 )
 
 const (
-	// strandedFor is within what time all that ran on a machine whose agent nobody can
-	// tell anything has to run elsewhere: its stream breaks, and it has 30 s to come back.
-	strandedFor = 60 * time.Second
-	// noticedIn is how soon status has to say that something is wrong.
-	noticedIn = 15 * time.Second
+	// rescheduleTimeout is how long it may take to reschedule the Pods of a node that the leader
+	// cannot reach. Its stream has to break, and then the node has 30s to reconnect.
+	rescheduleTimeout = 60 * time.Second
+	// statusDelay is how soon status must report a problem.
+	statusDelay = 15 * time.Second
 	// statusHealthy is what status prints if it finds no problem.
 	statusHealthy = "Everything is as wanted"
 	// statusProblems precedes the problems that status has found.
 	statusProblems = "Not as wanted:"
 )
 
-// strand takes a machine out of its leader's reach by one of the ways in which others
-// may still hear it, and looks that what is wanted runs elsewhere in time, and that
-// status does not say that all is well meanwhile.
+// strand makes a node unreachable from the leader, in ways that may leave it reachable from other
+// nodes. It checks that the node's Pods are rescheduled in time and that status reports a problem
+// in the meantime.
 func (c *Cluster) strand(random *rand.Rand) {
 	lead := c.leader()
-	others := slices.DeleteFunc(c.present(), func(m *Machine) bool { return m == lead })
+	others := slices.DeleteFunc(c.up(), func(m *Machine) bool { return m == lead })
 	if lead == nil || len(others) < 2 {
 		return
 	}
 	m := others[random.IntN(len(others))]
-	parted := false // only the link to this leader is cut
+	leaderLinkOnly := false // only the link to this leader is cut
 	switch random.IntN(4) {
 	case 0:
 		c.Quit(m)
 	case 1:
-		c.partLeader(m, random)
-		parted = true
+		c.cutFromLeader(m, random)
+		leaderLinkOnly = true
 	case 2:
-		c.lose(m, gossiptest.Streams)
+		c.dropTraffic(m, gossiptest.Streams)
 	default:
 		c.Pause(m)
 	}
-	begun := time.Now()
-	asked := begun
-	c.within(strandedFor, "what ran on "+m.Name+" runs elsewhere", func() string {
-		if now := time.Now(); now.Sub(begun) > noticedIn && now.Sub(asked) > 5*time.Second && (!parted || c.leader() == lead) {
-			asked = now
-			c.honest(m)
+	start := time.Now()
+	lastStatus := start
+	c.within(rescheduleTimeout, "the Pods of "+m.Name+" are rescheduled", func() string {
+		if now := time.Now(); now.Sub(start) > statusDelay && now.Sub(lastStatus) > 5*time.Second && (!leaderLinkOnly || c.leader() == lead) {
+			lastStatus = now
+			c.checkStatusUnhealthy(m)
 		}
-		if now := c.leader(); now != nil && now != lead && time.Since(begun) > noticedIn && slices.Contains(c.readyNodes(), m.Name) {
-			return "" // who leads by now reaches it, and may leave all where it is
+		if now := c.leader(); now != nil && now != lead && time.Since(start) > statusDelay && slices.Contains(c.readyNodes(), m.Name) {
+			return "" // the new leader reaches the node, so its Pods may stay
 		}
-		return c.left(m)
+		return c.evacuated(m)
 	})
 	c.heal()
 	c.Start(m)
 	c.within(30*time.Second, m.Name+" is ready again", func() string {
 		if ready := c.readyNodes(); !slices.Contains(ready, m.Name) {
-			return fmt.Sprintf("only %v are", ready)
+			return fmt.Sprintf("only %v are ready", ready)
 		}
 		return ""
 	})
 }
 
-// left says "" once no Pod that somebody replaces is bound to a machine, and the
-// exclusive one acts on another. Pods with data stay longer: failOver looks at them.
-func (c *Cluster) left(m *Machine) string {
-	acts := false
-	for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
-		stays := p.Labels["app"] == everywhere || p.Labels["app"] == stateful || p.Labels["app"] == nightly && idle(p)
+// evacuated returns "" once no replaceable Pod is bound to m and the exclusive Pod is ready on
+// another node. Pods with volumes stay longer and are covered by failOver.
+func (c *Cluster) evacuated(m *Machine) string {
+	exclusiveReady := false
+	for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
+		stays := p.Labels["app"] == daemonSetName || p.Labels["app"] == stateful || p.Labels["app"] == nightly && isIdle(p)
 		if p.Spec.NodeName == m.Name && p.DeletionTimestamp == nil && !stays {
-			return "pod " + p.Name + " is there"
+			return "Pod " + p.Name + " is still on the node"
 		}
 		if p.Labels["app"] == exclusiveName && isReady(p) {
-			acts = true
+			exclusiveReady = true
 		}
 	}
-	if !acts {
-		return "the exclusive Pod runs nowhere"
+	if !exclusiveReady {
+		return "the exclusive Pod is not ready"
 	}
 	return ""
 }
 
-// honest checks that the leader does not call everything well while a machine is out of
-// its reach.
-func (c *Cluster) honest(m *Machine) {
+// checkStatusUnhealthy checks that the leader does not report a healthy cluster while it cannot
+// reach m.
+func (c *Cluster) checkStatusUnhealthy(m *Machine) {
 	lead := c.leader()
 	if lead == nil || lead == m {
 		return
 	}
-	p := c.person(40, lead)
+	p := c.newClient(40, lead)
 	defer p.close()
-	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
 	res, err := p.Status(ctx, &skeinv1.StatusRequest{})
 	if err == nil && c.leader() == lead && strings.Contains(res.GetText(), statusHealthy) {
-		c.fail("%s is out of its leader's reach, and status says:\n%s", m.Name, res.GetText())
+		c.fail("the leader cannot reach %s, but status reports:\n%s", m.Name, res.GetText())
 	}
 }

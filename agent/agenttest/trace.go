@@ -12,21 +12,21 @@ import (
 	"time"
 )
 
-// A trace is what happened, in order, with the virtual time since the start:
-// faults, what users did, and what the agents logged.
+// A trace is an ordered log of faults, user actions and agent log messages. Each line has the
+// virtual time since the start.
 type trace struct {
 	mu    sync.Mutex
-	begun time.Time
+	start time.Time
 	text  bytes.Buffer
 
-	suspected int                 // how often a leader has told that a node is suspect
-	leaders   map[uint64][]string // who has told that it leads, by term
+	suspected int                 // number of suspicions that leaders have logged
+	leaders   map[uint64][]string // nodes that have logged their election, by term
 }
 
-func newTrace() *trace { return &trace{begun: time.Now(), leaders: map[uint64][]string{}} }
+func newTrace() *trace { return &trace{start: time.Now(), leaders: map[uint64][]string{}} }
 
-// note counts what the checks ask for: what may be over before they look.
-func (t *trace) note(who string, r slog.Record) {
+// observe records transient events that the periodic checks could miss.
+func (t *trace) observe(source string, r slog.Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch r.Message {
@@ -34,74 +34,75 @@ func (t *trace) note(who string, r slog.Record) {
 		t.suspected++
 	case "leading":
 		r.Attrs(func(a slog.Attr) bool {
-			if a.Key == "term" && !slices.Contains(t.leaders[a.Value.Uint64()], who) {
-				t.leaders[a.Value.Uint64()] = append(t.leaders[a.Value.Uint64()], who)
+			if a.Key == "term" && !slices.Contains(t.leaders[a.Value.Uint64()], source) {
+				t.leaders[a.Value.Uint64()] = append(t.leaders[a.Value.Uint64()], source)
 			}
 			return true
 		})
 	}
 }
 
-// suspicions counts how often a node has become suspect.
+// suspicions returns how often a node has become suspect.
 func (t *trace) suspicions() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.suspected
 }
 
-// rivals names those who lead or led in one term, if there is such a term.
-func (t *trace) rivals() (term uint64, who []string) {
+// duplicateLeaders returns a term with more than one leader, and those leaders. It returns nil if
+// there is no such term.
+func (t *trace) duplicateLeaders() (term uint64, nodes []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for term, who := range t.leaders {
-		if len(who) > 1 {
-			return term, who
+	for term, nodes := range t.leaders {
+		if len(nodes) > 1 {
+			return term, nodes
 		}
 	}
 	return 0, nil
 }
 
-func (t *trace) add(who, format string, args ...any) {
+func (t *trace) add(source, format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	fmt.Fprintf(&t.text, "%10.3f %-8s ", time.Since(t.begun).Seconds(), who)
+	fmt.Fprintf(&t.text, "%10.3f %-8s ", time.Since(t.start).Seconds(), source)
 	fmt.Fprintf(&t.text, format+"\n", args...)
 }
 
-// goroutines adds what every goroutine of the process is at.
+// goroutines adds the stacks of all goroutines to the trace.
 func (t *trace) goroutines() {
 	stacks := make([]byte, 16<<20)
 	t.add("STACKS", "%s", stacks[:runtime.Stack(stacks, true)])
 }
 
-// String is all of it.
+// String returns the whole trace.
 func (t *trace) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.text.String()
 }
 
-// size is how much there is to tell so far.
+// size returns the length of the trace in bytes.
 func (t *trace) size() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.text.Len()
 }
 
-// save writes it to a file.
+// save writes the trace to a file.
 func (t *trace) save(path string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return os.WriteFile(path, t.text.Bytes(), 0o600)
 }
 
-// handler keeps what an agent logs, from info on.
-func (t *trace) handler(who string) slog.Handler { return logger{trace: t, who: who} }
+// handler returns a slog.Handler that adds an agent's records at level Info and above to the trace.
+func (t *trace) handler(source string) slog.Handler { return logger{trace: t, source: source} }
 
 type logger struct {
-	trace *trace
-	who   string
-	attrs []slog.Attr
+	trace  *trace
+	source string
+	attrs  []slog.Attr
 }
 
 func (l logger) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
@@ -116,8 +117,8 @@ func (l logger) Handle(_ context.Context, r slog.Record) error {
 		fmt.Fprintf(&text, " %s=%v", a.Key, a.Value)
 		return true
 	})
-	l.trace.note(l.who, r)
-	l.trace.add(l.who, "%s", text.String())
+	l.trace.observe(l.source, r)
+	l.trace.add(l.source, "%s", text.String())
 	return nil
 }
 

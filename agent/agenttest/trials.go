@@ -13,13 +13,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Trials are faults of which it is known what has to come of them: chance alone
-// would hardly make them, and what follows would hide their outcome. They are for
-// a cluster that is well, and leave it well.
+// Trials are scripted faults with a known outcome. Random faults would rarely produce them, and
+// later faults would hide their outcome. A trial starts with a healthy cluster and leaves it
+// healthy.
 
-// present lists the machines whose agents run.
-func (c *Cluster) present() []*Machine {
-	return slices.DeleteFunc(slices.Clone(c.machines), func(m *Machine) bool { return m.run == nil })
+// up returns the machines that have an agent process.
+func (c *Cluster) up() []*Machine {
+	return slices.DeleteFunc(slices.Clone(c.machines), func(m *Machine) bool { return m.proc == nil })
 }
 
 // contend sends several writes at once that all expect the same version of a register. At most one
@@ -31,20 +31,20 @@ func (c *Cluster) contend(work *users) {
 	if lead == nil {
 		return
 	}
-	c.trace.add("FATE", "delay what %s receives while %d users write one version", lead.Name, writers)
-	for _, m := range c.present() {
+	c.trace.add("FATE", "delay traffic to %s while %d users write the same version", lead.Name, writers)
+	for _, m := range c.up() {
 		if m != lead {
 			c.net.SetLag(m.addr.Addr(), lead.addr.Addr(), lag/5)
 		}
 	}
 	defer c.heal()
-	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
-	p := c.person(first, lead)
+	p := c.newClient(first, lead)
 	defer p.close()
 	for i := range registerCount {
 		register := fmt.Sprintf("reg-%d", i)
-		have, ok := work.read(ctx, p, first, register)
+		current, ok := work.read(ctx, p, first, register)
 		if !ok {
 			continue
 		}
@@ -52,93 +52,94 @@ func (c *Cluster) contend(work *users) {
 		var succeeded atomic.Int32
 		for number := first; number < first+writers; number++ {
 			group.Go(func() {
-				if work.write(ctx, p, number, register, fmt.Sprintf("%d-%d", number, i), have) {
+				if work.write(ctx, p, number, register, fmt.Sprintf("%d-%d", number, i), current) {
 					succeeded.Add(1)
 				}
 			})
 		}
 		group.Wait()
 		if n := succeeded.Load(); n > 1 {
-			c.fail("%d writes that expected version %s of %s succeeded", n, have.ResourceVersion, register)
+			c.fail("%d writes that expected version %s of %s succeeded", n, current.ResourceVersion, register)
 		}
 	}
 }
 
-// blink cuts a machine off that does not lead, for longer than a verdict takes and
-// too short for its streams to break.
-func (c *Cluster) blink(random *rand.Rand) {
-	others := slices.DeleteFunc(c.present(), func(m *Machine) bool { return m == c.leader() })
+// briefPartition isolates a node other than the leader for long enough to be declared lost, but not
+// long enough for its streams to break.
+func (c *Cluster) briefPartition(random *rand.Rand) {
+	others := slices.DeleteFunc(c.up(), func(m *Machine) bool { return m == c.leader() })
 	m := others[random.IntN(len(others))]
-	c.cutOff(m, random)
+	c.isolateBriefly(m, random)
 	c.within(10*time.Second, m.Name+" is ready again", func() string {
 		if ready := c.readyNodes(); !slices.Contains(ready, m.Name) {
-			return fmt.Sprintf("only %v are", ready)
+			return fmt.Sprintf("only %v are ready", ready)
 		}
 		return ""
 	})
 }
 
-// cutOff cuts a machine off for so long.
-func (c *Cluster) cutOff(m *Machine, random *rand.Rand) {
+// isolateBriefly isolates a node for 1.5s to 3.8s.
+func (c *Cluster) isolateBriefly(m *Machine, random *rand.Rand) {
 	c.isolate(m)
 	c.pass(1500*time.Millisecond + time.Duration(random.IntN(2300))*time.Millisecond)
-	c.trace.add("FATE", "mend the links of %s", m.Name)
+	c.trace.add("FATE", "restore the links of %s", m.Name)
 	c.net.Mend(m.addr.Addr())
 }
 
-// handOver moves leadership while the leader is told everything late: the next one
-// acknowledges writes before it knows. Nobody may be told there what is old.
+// handOver transfers leadership while traffic to the old leader is delayed, so that the new leader
+// acknowledges writes before the old one learns of the change. The old leader must not serve stale
+// reads.
 func (c *Cluster) handOver(work *users) {
 	old, next := c.leader(), c.follower()
 	if old == nil || next == nil {
 		return
 	}
-	c.trace.add("FATE", "hand leadership from %s to %s, and let %s be told late", old.Name, next.Name, old.Name)
-	for _, m := range c.present() {
+	c.trace.add("FATE", "transfer leadership from %s to %s while delaying traffic to %s", old.Name, next.Name, old.Name)
+	for _, m := range c.up() {
 		c.net.SetLag(m.addr.Addr(), old.addr.Addr(), lag)
 	}
 	ctx, stop := context.WithCancel(c.t.Context())
 	var group sync.WaitGroup
 	group.Go(func() {
-		work.keep(ctx, 30, old, func(call context.Context, p *person, _ int) { work.read(call, p, 30, "reg-0") })
+		work.repeat(ctx, 30, old, func(call context.Context, p *apiClient, _ int) { work.read(call, p, 30, "reg-0") })
 	})
 	group.Go(func() {
-		work.keep(ctx, 31, next, func(call context.Context, p *person, n int) {
+		work.repeat(ctx, 31, next, func(call context.Context, p *apiClient, n int) {
 			work.write(call, p, 31, "reg-0", fmt.Sprintf("31-%d", n), nil)
 		})
 	})
-	c.pass(lookEvery)
+	c.pass(checkInterval)
 	group.Go(func() { c.transfer(ctx, next) })
 	c.pass(3 * lag)
 	stop()
 	group.Wait()
 	c.heal()
-	c.within(10*time.Second, "somebody leads", func() string {
+	c.within(10*time.Second, "a leader is elected", func() string {
 		if c.leader() == nil {
-			return "nobody does"
+			return "there is no leader"
 		}
 		return ""
 	})
 }
 
-// transfer has the leader hand leadership to another, if it can.
+// transfer asks the leader, if there is one, to transfer leadership.
 func (c *Cluster) transfer(ctx context.Context, to *Machine) {
 	if lead := c.leader(); lead != nil && lead != to {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
-		c.trace.add("FATE", "%s hands leadership to %s: %v", lead.Name, to.Name, lead.run.current().Consensus().TransferLeadership(ctx, to.Name))
+		c.trace.add("FATE", "%s transferred leadership to %s: %v", lead.Name, to.Name, lead.proc.current().Consensus().TransferLeadership(ctx, to.Name))
 	}
 }
 
-// lag is how late the leader is told. With more it would not be sure to lead.
+// lag is the delay of traffic to the leader. A longer delay could make it step down.
 const lag = 100 * time.Millisecond
 
-// keep lets one more user do something at a machine, over and over.
-func (u *users) keep(ctx context.Context, number int, m *Machine, do func(context.Context, *person, int)) {
-	p := u.cluster.person(number, m)
+// repeat calls do in a loop as an additional user of m.
+func (u *users) repeat(ctx context.Context, number int, m *Machine, do func(context.Context, *apiClient, int)) {
+	p := u.cluster.newClient(number, m)
 	defer p.close()
 	for n := 0; ctx.Err() == nil; n++ {
-		call, cancel := context.WithTimeout(context.WithoutCancel(ctx), callPatience)
+		call, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		do(call, p, n)
 		cancel()
 		pause := time.NewTimer(10 * time.Millisecond)
@@ -150,36 +151,36 @@ func (u *users) keep(ctx context.Context, number int, m *Machine, do func(contex
 	}
 }
 
-// replaceOne takes the power of a voter until another votes instead of it, and
-// then, sometimes, of the leader too, or has leadership handed to that other one,
-// so that somebody leads when it comes back whom it does not know. If it is the
-// first that leads, who knows no other voter has nobody left to ask.
-func (c *Cluster) replaceOne(random *rand.Rand) {
-	gone, next := c.leader(), (*Machine)(nil)
+// replaceVoter powers off a voter until another node has replaced it. Sometimes it then also powers
+// off the leader or transfers leadership to the replacement, so that the old voter comes back to a
+// leader that it does not know. If the lost voter is the first node and the leader, nodes that know
+// no other voter have no peer left to contact.
+func (c *Cluster) replaceVoter(random *rand.Rand) {
+	victim, next := c.leader(), (*Machine)(nil)
 	if random.IntN(2) == 0 {
-		gone = c.follower()
+		victim = c.follower()
 	}
-	if gone == nil || len(c.present()) < 4 {
+	if victim == nil || len(c.up()) < 4 {
 		return
 	}
-	old := slices.DeleteFunc(c.present(), func(m *Machine) bool { return !c.votes(m) })
-	c.PowerOff(gone)
-	if !c.within(40*time.Second, "another votes instead of "+gone.Name, func() string {
-		now := slices.DeleteFunc(c.present(), func(m *Machine) bool { return !c.votes(m) })
-		if c.leader() == nil || c.votes(gone) || len(now) < len(old) { // its vote is taken before another gets one
-			return fmt.Sprintf("%d of %d vote, and it: %t", len(now), len(old), c.votes(gone))
+	old := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
+	c.PowerOff(victim)
+	if !c.within(40*time.Second, "another voter replaces "+victim.Name, func() string {
+		voters := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
+		if c.leader() == nil || c.isVoter(victim) || len(voters) < len(old) { // the old voter is demoted first
+			return fmt.Sprintf("%d of %d voters; the lost node is still a voter: %t", len(voters), len(old), c.isVoter(victim))
 		}
 		return ""
 	}) {
 		return
 	}
-	for _, m := range c.present() {
-		c.well(m)
+	for _, m := range c.up() {
+		c.awaitHealthy(m)
 	}
 	switch random.IntN(3) {
 	case 0:
-		for _, m := range c.present() {
-			if c.votes(m) && !slices.Contains(old, m) {
+		for _, m := range c.up() {
+			if c.isVoter(m) && !slices.Contains(old, m) {
 				c.transfer(c.t.Context(), m)
 			}
 		}
@@ -188,56 +189,55 @@ func (c *Cluster) replaceOne(random *rand.Rand) {
 			break
 		}
 		c.PowerOff(next)
-		c.within(20*time.Second, "another leads instead of "+next.Name, func() string {
+		c.within(20*time.Second, "another leader replaces "+next.Name, func() string {
 			if c.leader() == nil {
-				return "nobody does"
+				return "there is no leader"
 			}
 			return ""
 		})
 	}
-	for _, m := range []*Machine{gone, next} {
+	for _, m := range []*Machine{victim, next} {
 		if m != nil && len(c.failed()) == 0 {
 			c.Start(m)
-			c.well(m)
+			c.awaitHealthy(m)
 		}
 	}
 }
 
-// well waits until a machine knows who leads and what is true.
-func (c *Cluster) well(m *Machine) {
-	c.within(30*time.Second, m.Name+" is served", func() string { return c.serves(m) })
-	c.within(30*time.Second, m.Name+" hears the leader", func() string { return c.hears(m) })
+// awaitHealthy waits until a node serves current data and knows the leader.
+func (c *Cluster) awaitHealthy(m *Machine) {
+	c.within(30*time.Second, m.Name+" serves requests", func() string { return c.serves(m) })
+	c.within(30*time.Second, m.Name+" knows the leader", func() string { return c.knowsLeader(m) })
 }
 
-// serves says "" if a machine answers with what is true now.
+// serves returns "" if a node responds with current data.
 func (c *Cluster) serves(m *Machine) string {
-	p := c.person(0, m)
+	p := c.newClient(0, m)
 	defer p.close()
-	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
 	res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: "node"})
 	if err == nil && res.GetAgeMs() != 0 {
-		return fmt.Sprintf("what %s tells is %d ms old", m.Name, res.GetAgeMs())
+		return fmt.Sprintf("the response from %s is %d ms old", m.Name, res.GetAgeMs())
 	}
-	return text(err)
+	return errorText(err)
 }
 
-// hears says "" unless a machine takes part in raft and takes somebody else for
-// the leader, or nobody.
-func (c *Cluster) hears(m *Machine) string {
+// knowsLeader returns "" if a node knows the current leader or is not a Raft member.
+func (c *Cluster) knowsLeader(m *Machine) string {
 	lead := c.leader()
 	if lead == nil {
-		return "nobody leads"
+		return "there is no leader"
 	}
-	members, _, err := lead.run.current().Consensus().Members()
+	members, _, err := lead.proc.current().Consensus().Members()
 	if err != nil {
 		return err.Error()
 	}
-	if !slices.ContainsFunc(members, func(in consensus.Member) bool { return in.Name == m.Name }) {
+	if !slices.ContainsFunc(members, func(member consensus.Member) bool { return member.Name == m.Name }) {
 		return ""
 	}
-	if a := m.run.current(); a == nil || a.Consensus().Leader() != lead.Name {
-		return fmt.Sprintf("it does not take %s for the leader, whose log has it as a member", lead.Name)
+	if a := m.proc.current(); a == nil || a.Consensus().Leader() != lead.Name {
+		return fmt.Sprintf("it is a Raft member but does not know that %s is the leader", lead.Name)
 	}
 	return ""
 }

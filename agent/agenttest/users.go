@@ -16,105 +16,105 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Users work with the cluster while fate is at work: some read and write
-// registers, some change what runs, one watches.
+// users are simulated clients that run during the faults. Some read and write registers, some
+// change workloads, and one watches.
 type users struct {
-	cluster *Cluster
-	history *history
-	watched *watched
-	group   sync.WaitGroup
-	busy    sync.WaitGroup // those who change something
-	stop    context.CancelFunc
-	rest    context.CancelFunc // of those
-	public  chan struct{}      // closed once others may publish, see release
+	cluster     *Cluster
+	history     *history
+	watched     *watchState
+	group       sync.WaitGroup
+	writers     sync.WaitGroup // users that make changes
+	stop        context.CancelFunc
+	stopWriters context.CancelFunc // stops the users that make changes
+	canPublish  chan struct{}      // closed once publish may start; see release
 
 	mu      sync.Mutex
-	clients map[clientKey]*person
+	clients map[clientKey]*apiClient
 }
 
 const (
-	registerCount = 3
-	callPatience  = 8 * time.Second
-	exclusiveName = "only"
-	registerNote  = "sim.skein.dev/value"
+	registerCount      = 3
+	callTimeout        = 8 * time.Second
+	exclusiveName      = "only"
+	registerAnnotation = "sim.skein.dev/value"
 )
 
-// begin lets them work until end is called.
-func (c *Cluster) begin(seed uint64) *users {
+// startUsers starts the users. They run until end is called.
+func (c *Cluster) startUsers(seed uint64) *users {
 	ctx, stop := context.WithCancel(context.Background())
-	busy, rest := context.WithCancel(ctx)
-	u := &users{cluster: c, history: &history{}, watched: newWatched(), stop: stop, rest: rest, public: make(chan struct{}), clients: map[clientKey]*person{}}
+	writeCtx, stopWriters := context.WithCancel(ctx)
+	u := &users{cluster: c, history: &history{}, watched: newWatchState(), stop: stop, stopWriters: stopWriters, canPublish: make(chan struct{}), clients: map[clientKey]*apiClient{}}
 	for i := range registerCount {
 		name := fmt.Sprintf("reg-%d", i)
-		c.eventually(time.Minute, "register "+name+" is made", func() string {
-			p := c.person(0, c.machines[0])
+		c.eventually(time.Minute, "register "+name+" is created", func() string {
+			p := c.newClient(0, c.machines[0])
 			defer p.close()
-			call, cancel := context.WithTimeout(ctx, callPatience)
+			call, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			return text(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: deployment(name, 0, 1)})))
+			return errorText(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: deployment(name, 0, 1)})))
 		})
 	}
-	c.eventually(time.Minute, "an exclusive Pod is asked for", func() string {
-		p := c.person(0, c.machines[0])
+	c.eventually(time.Minute, "the exclusive Deployment is applied", func() string {
+		p := c.newClient(0, c.machines[0])
 		defer p.close()
-		call, cancel := context.WithTimeout(ctx, callPatience)
+		call, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		manifest := strings.Replace(string(deployment(exclusiveName, 1, 1)), "      labels: {", "      annotations: {skein.dev/exclusive: \"true\"}\n      labels: {", 1)
-		return text(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: []byte(manifest)})))
+		return errorText(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: []byte(manifest)})))
 	})
-	c.eventually(time.Minute, "a Deployment with a budget is asked for", func() string {
-		p := c.person(0, c.machines[0])
+	c.eventually(time.Minute, "the Deployment with a disruption budget is applied", func() string {
+		p := c.newClient(0, c.machines[0])
 		defer p.close()
-		call, cancel := context.WithTimeout(ctx, callPatience)
+		call, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		return text(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: guardedManifest()})))
+		return errorText(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: guardedManifest()})))
 	})
-	c.load.Store(newDemand(c, seed))
-	c.eventually(time.Minute, "a Deployment with an autoscaler is asked for", func() string {
-		p := c.person(0, c.machines[0])
+	c.load.Store(newLoadModel(c, seed))
+	c.eventually(time.Minute, "the autoscaled Deployment is applied", func() string {
+		p := c.newClient(0, c.machines[0])
 		defer p.close()
-		call, cancel := context.WithTimeout(ctx, callPatience)
+		call, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		return text(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: slices.Concat(scaledManifest(1), []byte("---\n"), autoscalerManifest())})))
+		return errorText(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: slices.Concat(scaledManifest(1), []byte("---\n"), autoscalerManifest())})))
 	})
-	c.askForStateful(1)
-	c.eventually(time.Minute, "Jobs and a DaemonSet are asked for", func() string {
-		p := c.person(0, c.machines[0])
+	c.applyStatefulSet(1)
+	c.eventually(time.Minute, "the Jobs and the DaemonSet are applied", func() string {
+		p := c.newClient(0, c.machines[0])
 		defer p.close()
-		call, cancel := context.WithTimeout(ctx, callPatience)
+		call, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		return text(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: batchManifests()})))
+		return errorText(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: batchManifests()})))
 	})
-	work := []func(context.Context, *rand.Rand, int){u.readAndWrite, u.readAndWrite, u.readAndWrite, u.deploy, u.deploy, u.publish, u.maintain, u.scale, u.tend, u.carry, u.runBatches}
-	if seed%2 == 1 { // with others, status has no reason to complain but faults
-		c.eventually(time.Minute, "more is asked for than there is room", func() string {
-			p := c.person(0, c.machines[0])
+	work := []func(context.Context, *rand.Rand, int){u.readAndWrite, u.readAndWrite, u.readAndWrite, u.deploy, u.deploy, u.publish, u.drainNodes, u.scale, u.changeStatefulSet, u.moveVolumes, u.runBatches}
+	if seed%2 == 1 { // on even seeds, only faults make status report problems
+		c.eventually(time.Minute, "the Deployments that overfill the cluster are applied", func() string {
+			p := c.newClient(0, c.machines[0])
 			defer p.close()
-			call, cancel := context.WithTimeout(ctx, callPatience)
+			call, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			return text(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: crowdManifests(len(c.machines))})))
+			return errorText(errOf(p.Apply(call, &skeinv1.ApplyRequest{Manifest: crowdManifests(len(c.machines))})))
 		})
-		work = append(work, u.push)
+		work = append(work, u.scaleUrgent)
 	}
-	for i, work := range append(work, u.arrange) {
+	for i, work := range append(work, u.changePlacement) {
 		random := rand.New(rand.NewPCG(seed, uint64(i)+100))
-		u.busy.Go(func() { work(busy, random, i+1) })
+		u.writers.Go(func() { work(writeCtx, random, i+1) })
 	}
 	u.group.Go(func() { c.writeData(ctx) })
 	u.group.Go(func() { u.watch(ctx, rand.New(rand.NewPCG(seed, 99)), 20) })
 	return u
 }
 
-// stopWork returns when nobody changes anything any more. The watching goes on.
+// stopWork stops the users that make changes and waits for them. The watcher keeps running.
 func (u *users) stopWork() {
-	u.rest()
-	u.busy.Wait()
+	u.stopWriters()
+	u.writers.Wait()
 	for _, p := range u.clients {
 		p.close()
 	}
 }
 
-// end returns when all have stopped.
+// end stops all users and waits for them.
 func (u *users) end() {
 	u.stopWork()
 	u.stop()
@@ -123,14 +123,14 @@ func (u *users) end() {
 
 func errOf[T any](_ T, err error) error { return err }
 
-func text(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
 	return err.Error()
 }
 
-// deployment is a manifest; version changes the template.
+// deployment returns a Deployment manifest. version selects the image tag.
 func deployment(name string, replicas, version int) []byte {
 	return fmt.Appendf(nil, `apiVersion: apps/v1
 kind: Deployment
@@ -153,11 +153,11 @@ spec:
 `, name, replicas, version)
 }
 
-// staged is the Deployment whose Pods begin with an init container and a sidecar.
+// staged is the Deployment whose Pods have an init container and a sidecar.
 const staged = "web-5"
 
-// inStages adds those to a manifest.
-func inStages(manifest []byte) []byte {
+// withInitContainers adds an init container and a sidecar to a manifest.
+func withInitContainers(manifest []byte) []byte {
 	const stages = `      initContainers:
       - {name: prepare, image: "program:v1"}
       - {name: beside, image: "program:v1", restartPolicy: Always}
@@ -165,8 +165,8 @@ func inStages(manifest []byte) []byte {
 	return []byte(strings.Replace(string(manifest), "      containers:\n", stages+"      containers:\n", 1))
 }
 
-// with calls a random machine, and rests a moment.
-func (u *users) with(ctx context.Context, random *rand.Rand, number int, do func(context.Context, *person)) {
+// call waits for a random time and then calls do with a client of a random node.
+func (u *users) call(ctx context.Context, random *rand.Rand, number int, do func(context.Context, *apiClient)) {
 	pause := time.NewTimer(time.Duration(50+random.IntN(700)) * time.Millisecond)
 	defer pause.Stop()
 	select {
@@ -178,7 +178,7 @@ func (u *users) with(ctx context.Context, random *rand.Rand, number int, do func
 	if random.IntN(callsPerConnection) == 0 {
 		defer p.close()
 	}
-	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), callPatience)
+	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	do(call, p)
 }
@@ -193,18 +193,18 @@ type clientKey struct {
 }
 
 // client returns a user's client for a node. It stays connected between calls.
-func (u *users) client(number int, m *Machine) *person {
+func (u *users) client(number int, m *Machine) *apiClient {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	key := clientKey{number, m}
 	if u.clients[key] == nil {
-		u.clients[key] = u.cluster.person(number, m)
+		u.clients[key] = u.cluster.newClient(number, m)
 	}
 	return u.clients[key]
 }
 
-// refused tells whether an error says for sure that nothing was changed.
-func refused(err error) bool {
+// isRejected reports whether err guarantees that nothing was changed.
+func isRejected(err error) bool {
 	switch connect.CodeOf(err) {
 	case connect.CodeInvalidArgument, connect.CodeNotFound, connect.CodeAborted, connect.CodePermissionDenied,
 		connect.CodeAlreadyExists, connect.CodeFailedPrecondition, connect.CodeUnauthenticated:
@@ -220,92 +220,92 @@ func (u *users) readAndWrite(ctx context.Context, random *rand.Rand, number int)
 		value := fmt.Sprintf("%d-%d", number, n)
 		switch kind := random.IntN(4); kind {
 		case 0, 1:
-			u.with(ctx, random, number, func(ctx context.Context, p *person) {
-				if have, ok := u.read(ctx, p, number, register); ok && kind == 1 {
-					u.write(ctx, p, number, register, value, have)
+			u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
+				if current, ok := u.read(ctx, p, number, register); ok && kind == 1 {
+					u.write(ctx, p, number, register, value, current)
 				}
 			})
 		default:
-			u.with(ctx, random, number, func(ctx context.Context, p *person) { u.write(ctx, p, number, register, value, nil) })
+			u.call(ctx, random, number, func(ctx context.Context, p *apiClient) { u.write(ctx, p, number, register, value, nil) })
 		}
 	}
 }
 
-func (u *users) read(ctx context.Context, p *person, number int, register string) (*appsv1.Deployment, bool) {
-	begun := u.history.begin()
+func (u *users) read(ctx context.Context, p *apiClient, number int, register string) (*appsv1.Deployment, bool) {
+	start := u.history.begin()
 	res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: "deployment", Name: register, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil || res.GetAgeMs() != 0 {
-		return nil, false // an old answer says so
+		return nil, false // a stale response reports its age
 	}
 	var d appsv1.Deployment
 	if err := json.Unmarshal(res.GetDocument(), &d); err != nil {
 		u.cluster.fail("read %s: %v", register, err)
 		return nil, false
 	}
-	u.history.end(number, begun, request{register: register}, answer{value: d.Annotations[registerNote]})
-	u.cluster.trace.add("user", "%d read %s = %q, version %s", number, register, d.Annotations[registerNote], d.ResourceVersion)
+	u.history.end(number, start, request{register: register}, response{value: d.Annotations[registerAnnotation]})
+	u.cluster.trace.add("user", "%d read %s = %q, version %s", number, register, d.Annotations[registerAnnotation], d.ResourceVersion)
 	return &d, true
 }
 
-// write sets a register, if it is still as have says where that is not nil. It reports whether
-// the write was acknowledged.
-func (u *users) write(ctx context.Context, p *person, number int, register, value string, have *appsv1.Deployment) bool {
+// write sets a register and reports whether the write was acknowledged. If current is not nil, the
+// write is conditional on its version.
+func (u *users) write(ctx context.Context, p *apiClient, number int, register, value string, current *appsv1.Deployment) bool {
 	req := &skeinv1.PatchRequest{
 		Object:     &skeinv1.ObjectRef{Kind: "deployment", Name: register},
-		MergePatch: fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, registerNote, value),
+		MergePatch: fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, registerAnnotation, value),
 	}
 	in := request{register: register, write: true, value: value}
-	if have != nil {
-		old := have.Annotations[registerNote]
+	if current != nil {
+		old := current.Annotations[registerAnnotation]
 		in.expect = &old
-		_, _ = fmt.Sscan(have.ResourceVersion, &req.ExpectVersion)
+		_, _ = fmt.Sscan(current.ResourceVersion, &req.ExpectVersion)
 	}
-	begun := u.history.begin()
+	start := u.history.begin()
 	_, err := p.Patch(ctx, req)
 	u.cluster.trace.add("user", "%d wrote %s = %q (expect %d): %v", number, register, value, req.GetExpectVersion(), err)
-	if err != nil && refused(err) {
+	if err != nil && isRejected(err) {
 		return false
 	}
-	u.history.end(number, begun, in, answer{unknown: err != nil})
+	u.history.end(number, start, in, response{unknown: err != nil})
 	return err == nil
 }
 
-// deploy changes what runs.
+// deploy applies, scales and deletes a Deployment, and deletes its Pods.
 func (u *users) deploy(ctx context.Context, random *rand.Rand, number int) {
 	name := fmt.Sprintf("web-%d", number)
 	for ctx.Err() == nil {
 		replicas, version := random.IntN(6), 1+random.IntN(3)
-		u.with(ctx, random, number, func(ctx context.Context, p *person) {
+		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			var err error
-			var what string
+			var action string
 			switch random.IntN(10) {
 			case 0:
-				what = "deleted"
+				action = "deleted"
 				_, err = p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "deployment", Name: name}}, GraceSeconds: -1})
 			case 1, 2, 3, 4:
-				what = fmt.Sprintf("applied %d of v%d", replicas, version)
+				action = fmt.Sprintf("applied %d replicas of v%d", replicas, version)
 				manifest := deployment(name, replicas, version)
 				if name == staged {
-					manifest = inStages(manifest)
+					manifest = withInitContainers(manifest)
 				}
 				_, err = p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: manifest, Force: true})
 			case 5, 6:
-				what = fmt.Sprintf("scaled to %d", replicas)
+				action = fmt.Sprintf("scaled to %d", replicas)
 				_, err = p.Patch(ctx, &skeinv1.PatchRequest{
 					Object: &skeinv1.ObjectRef{Kind: "deployment", Name: name}, MergePatch: fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, replicas),
 				})
 			case 7:
-				what = "deleted a pod"
-				err = u.deleteOne(ctx, p, random, name)
+				action = "deleted a Pod"
+				err = u.deleteRandomPod(ctx, p, random, name)
 			default:
 				return
 			}
-			u.cluster.trace.add("user", "%d %s: %s: %v", number, name, what, err)
+			u.cluster.trace.add("user", "%d %s: %s: %v", number, name, action, err)
 		})
 	}
 }
 
-func (u *users) deleteOne(ctx context.Context, p *person, random *rand.Rand, app string) error {
+func (u *users) deleteRandomPod(ctx context.Context, p *apiClient, random *rand.Rand, app string) error {
 	res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: "pod", LabelSelector: "app=" + app})
 	if err != nil {
 		return err

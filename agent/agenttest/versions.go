@@ -16,39 +16,39 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// published is a Deployment of which people roll out bad versions, too. It begins
-// with a good one, so there is always one to go back to.
+// published is a Deployment that also receives bad versions. Its first version is good, so there is
+// always a revision to roll back to.
 const published = "published"
 
-// crashing is what a container is told that ends soon after it has begun.
-const crashing = "crash"
+// crashCommand is a command that fails shortly after it starts.
+const crashCommand = "crash"
 
-// version is a manifest of published, good or bad.
-func version(replicas, number int, good bool) []byte {
+// publishedManifest returns a good or bad manifest for published.
+func publishedManifest(replicas, number int, good bool) []byte {
 	manifest := string(deployment(published, replicas, number))
-	// A program that ends soon is ready until then.
+	// A crashing container is ready until it exits.
 	manifest = strings.Replace(manifest, "spec:\n", "spec:\n  minReadySeconds: 1\n", 1)
 	if !good {
-		manifest = strings.Replace(manifest, "        image:", "        command: ["+crashing+"]\n        image:", 1)
+		manifest = strings.Replace(manifest, "        image:", "        command: ["+crashCommand+"]\n        image:", 1)
 	}
 	return []byte(manifest)
 }
 
 func isBad(spec *corev1.PodSpec) bool {
-	return len(spec.Containers[0].Command) > 0 && spec.Containers[0].Command[0] == crashing
+	return len(spec.Containers[0].Command) > 0 && spec.Containers[0].Command[0] == crashCommand
 }
 
-// publish rolls out versions, of which some are bad, and scales what runs.
+// publish rolls out good and bad versions with varying replica counts.
 func (u *users) publish(ctx context.Context, random *rand.Rand, number int) {
 	select {
 	case <-ctx.Done():
-	case <-u.public:
+	case <-u.canPublish:
 	}
 	for ctx.Err() == nil {
 		replicas, v, good := 1+random.IntN(4), 1+random.IntN(5), random.IntN(2) == 0
-		u.with(ctx, random, number, func(ctx context.Context, p *person) {
-			_, err := p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: version(replicas, v, good)})
-			u.cluster.trace.add("user", "%d published %d of v%d, good: %t: %v", number, replicas, v, good, err)
+		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
+			_, err := p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: publishedManifest(replicas, v, good)})
+			u.cluster.trace.add("user", "%d published %d replicas of v%d, good: %t: %v", number, replicas, v, good, err)
 		})
 		pause := time.NewTimer(time.Duration(random.IntN(12000)) * time.Millisecond)
 		select {
@@ -59,44 +59,44 @@ func (u *users) publish(ctx context.Context, random *rand.Rand, number int) {
 	}
 }
 
-// release publishes a good version and then a bad one, which has to go again by
-// itself whoever leads. None of the good Pods may go for it.
+// release rolls out a good version and then a bad one. The bad version must be rolled back
+// automatically, even across a leader change, without losing any good Pod.
 func (c *Cluster) release(random *rand.Rand, work *users) {
-	defer close(work.public)
+	defer close(work.canPublish)
 	const replicas = 3
 	apply := func(manifest []byte) func() string {
 		return func() string {
-			p := c.person(0, c.machines[0])
+			p := c.newClient(0, c.machines[0])
 			defer p.close()
-			ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+			ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 			defer cancel()
-			return text(errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: manifest})))
+			return errorText(errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: manifest})))
 		}
 	}
-	if !c.within(time.Minute, "a version is applied", apply(version(replicas, 1, true))) ||
-		!c.within(time.Minute, "it runs", func() string { return c.publishedIs(object.ReasonComplete) }) {
+	if !c.within(time.Minute, "a good version is applied", apply(publishedManifest(replicas, 1, true))) ||
+		!c.within(time.Minute, "the rollout completes", func() string { return c.rolloutReasonIs(object.ReasonComplete) }) {
 		return
 	}
-	least := func(c *Cluster) {
+	checkAvailable := func(c *Cluster) {
 		if good, all := c.publishedPods(); good < replicas || all > replicas+1 {
-			c.fail("%d of %d good Pods are ready while a bad version is rolled out, and there are %d", good, replicas, all)
+			c.fail("%d of %d good Pods are ready during a bad rollout, with %d Pods in total", good, replicas, all)
 		}
 	}
-	if !c.within(time.Minute, "a bad version is applied", apply(version(replicas, 2, false))) {
+	if !c.within(time.Minute, "a bad version is applied", apply(publishedManifest(replicas, 2, false))) {
 		return
 	}
-	c.pass(time.Duration(random.IntN(1500))*time.Millisecond, least)
+	c.pass(time.Duration(random.IntN(1500))*time.Millisecond, checkAvailable)
 	if next := c.follower(); next != nil && random.IntN(2) == 0 {
 		c.transfer(c.t.Context(), next)
 	}
 	c.within(20*time.Second, "the bad version is rolled back", func() string {
-		least(c)
-		return c.publishedIs(object.ReasonRolledBack)
+		checkAvailable(c)
+		return c.rolloutReasonIs(object.ReasonRolledBack)
 	})
 }
 
-func (c *Cluster) publishedNow() *appsv1.Deployment {
-	for _, d := range decoded[appsv1.Deployment](c.stores.best(), object.KindDeployment) {
+func (c *Cluster) publishedDeployment() *appsv1.Deployment {
+	for _, d := range decoded[appsv1.Deployment](c.stores.latest(), object.KindDeployment) {
 		if d.Name == published {
 			return d
 		}
@@ -110,10 +110,10 @@ func isReady(p *corev1.Pod) bool {
 	})
 }
 
-// publishedPods counts Pods that are not to go: those of a good version that are ready,
-// and all.
+// publishedPods returns the number of ready Pods of a good version and the total number of Pods. It
+// ignores terminating Pods.
 func (c *Cluster) publishedPods() (good, all int) {
-	for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+	for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 		if p.Labels["app"] != published || p.DeletionTimestamp != nil {
 			continue
 		}
@@ -125,32 +125,32 @@ func (c *Cluster) publishedPods() (good, all int) {
 	return good, all
 }
 
-// publishedIs says "" if the rollout has come to this end.
-func (c *Cluster) publishedIs(reason string) string {
-	switch cond := apps.Condition(c.publishedNow(), appsv1.DeploymentProgressing); cond.Reason {
+// rolloutReasonIs returns "" if the Deployment's Progressing condition has the given reason.
+func (c *Cluster) rolloutReasonIs(reason string) string {
+	switch cond := apps.Condition(c.publishedDeployment(), appsv1.DeploymentProgressing); cond.Reason {
 	case reason:
 		return ""
 	case "":
-		return "nobody tells of it"
+		return "there is no Progressing condition"
 	default:
-		return fmt.Sprintf("progress is %s: %s", cond.Reason, cond.Message)
+		return fmt.Sprintf("Progressing is %s: %s", cond.Reason, cond.Message)
 	}
 }
 
-// onlyGood says "" if no version runs that is bad, and the Deployment tells of one
-// that it was asked for.
+// onlyGood returns "" if no Pod runs a bad version and the Deployment reports the right outcome for
+// the last version applied.
 func (c *Cluster) onlyGood() string {
-	d := c.publishedNow()
+	d := c.publishedDeployment()
 	if d.Name == "" {
 		return ""
 	}
-	for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
+	for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 		if isBad(&p.Spec) {
-			return fmt.Sprintf("pod %s is of a bad version", p.Name)
+			return fmt.Sprintf("Pod %s has a bad version", p.Name)
 		}
 	}
 	if isBad(&d.Spec.Template.Spec) {
-		return c.publishedIs(object.ReasonRolledBack)
+		return c.rolloutReasonIs(object.ReasonRolledBack)
 	}
-	return c.publishedIs(object.ReasonComplete)
+	return c.rolloutReasonIs(object.ReasonComplete)
 }

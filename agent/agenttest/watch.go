@@ -13,24 +13,24 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A watched is what one user believes the Deployments to be, by streams alone.
-type watched struct {
+// A watchState is one user's view of the Deployments, built only from watch events.
+type watchState struct {
 	mu       sync.Mutex
 	versions map[string]uint64 // by namespace/name
-	synced   bool              // nothing of the present stream is outstanding
+	synced   bool              // the current stream has sent its initial snapshot
 }
 
-func newWatched() *watched { return &watched{versions: map[string]uint64{}} }
+func newWatchState() *watchState { return &watchState{versions: map[string]uint64{}} }
 
-// belief returns the versions, and whether a stream has brought all of them.
-func (w *watched) belief() (map[string]uint64, bool) {
+// snapshot returns the versions and whether they are complete.
+func (w *watchState) snapshot() (map[string]uint64, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return maps.Clone(w.versions), w.synced
 }
 
-// take applies one message. Within a stream a version never goes back.
-func (w *watched) take(msg *skeinv1.WatchResponse) error {
+// apply applies one watch message. Versions must not decrease within a stream.
+func (w *watchState) apply(msg *skeinv1.WatchResponse) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if msg.GetReset_() {
@@ -49,8 +49,8 @@ func (w *watched) take(msg *skeinv1.WatchResponse) error {
 			return err
 		}
 		key := d.Metadata.Namespace + "/" + d.Metadata.Name
-		if have := w.versions[key]; version < have {
-			return fmt.Errorf("%s came with version %d after %d", key, version, have)
+		if last := w.versions[key]; version < last {
+			return fmt.Errorf("%s has version %d after version %d", key, version, last)
 		}
 		w.versions[key] = version
 	}
@@ -61,14 +61,14 @@ func (w *watched) take(msg *skeinv1.WatchResponse) error {
 	return nil
 }
 
-func (w *watched) lost() {
+func (w *watchState) reset() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.synced = false
 	clear(w.versions)
 }
 
-// watch follows the Deployments, at one machine after the other.
+// watch watches the Deployments, reconnecting to a random node whenever the stream ends.
 func (u *users) watch(ctx context.Context, random *rand.Rand, number int) {
 	for ctx.Err() == nil {
 		m := u.cluster.machines[random.IntN(len(u.cluster.machines))]
@@ -85,9 +85,9 @@ func (u *users) watch(ctx context.Context, random *rand.Rand, number int) {
 }
 
 func (u *users) watchOnce(ctx context.Context, number int, m *Machine) error {
-	p := u.cluster.person(number, m)
+	p := u.cluster.newClient(number, m)
 	defer p.close()
-	defer u.watched.lost()
+	defer u.watched.reset()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := p.Watch(ctx, &skeinv1.GetRequest{Kind: "deployment", Format: skeinv1.Format_FORMAT_JSON})
@@ -100,7 +100,7 @@ func (u *users) watchOnce(ctx context.Context, number int, m *Machine) error {
 		if err != nil {
 			return err
 		}
-		if err := u.watched.take(msg); err != nil {
+		if err := u.watched.apply(msg); err != nil {
 			u.cluster.fail("watch at %s: %v", m.Name, err)
 		}
 	}

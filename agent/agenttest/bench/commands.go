@@ -8,46 +8,46 @@ import (
 	"time"
 )
 
-// commands times what a person types.
+// commands measures the latency of common CLI commands.
 func commands(ctx context.Context, b *bench) error {
-	up := figure{name: "three-node lab up to its first Pod ready", unit: "s", goal: "5 s"}
+	up := figure{name: "three-node lab: start to first Pod ready", unit: "s", goal: "5 s"}
 	for range b.runs {
-		began := time.Now()
-		err := b.with(ctx, 3, func(l *lab) error {
+		start := time.Now()
+		err := b.withLab(ctx, 3, func(l *lab) error {
 			_, err := l.skein("run", "first", "--image", "skein/demo:v1", "--port", "8080")
-			up.values = append(up.values, seconds(time.Since(began)))
+			up.values = append(up.values, seconds(time.Since(start)))
 			return err
 		})
 		if err != nil {
 			return err
 		}
 	}
-	b.tell(up)
-	return b.with(ctx, 3, func(l *lab) error {
-		run := figure{name: "skein run until it is available, the command included", unit: "ms", goal: "p50 1150 ms"}
+	b.report(up)
+	return b.withLab(ctx, 3, func(l *lab) error {
+		run := figure{name: "skein run until available, including the CLI", unit: "ms", goal: "p50 1150 ms"}
 		get := figure{name: "skein get pods", unit: "ms", goal: "50 ms"}
 		for i := range b.runs {
 			name := fmt.Sprint("r", i)
-			took, err := spent(func() error { _, err := l.skein("run", name, "--image", "skein/demo:v1", "--port", "8080"); return err })
+			took, err := timed(func() error { _, err := l.skein("run", name, "--image", "skein/demo:v1", "--port", "8080"); return err })
 			if err != nil {
 				return err
 			}
 			run.values = append(run.values, millis(took))
-			took, err = spent(func() error { _, err := l.skein("get", "pods"); return err })
+			took, err = timed(func() error { _, err := l.skein("get", "pods"); return err })
 			if err != nil {
 				return err
 			}
 			get.values = append(get.values, millis(took))
 		}
-		b.tell(run)
-		b.tell(get)
+		b.report(run)
+		b.report(get)
 		return b.restarts(l)
 	})
 }
 
-// restarts kills agents and looks for containers that were started again.
+// restarts restarts the agents and counts the containers that were restarted as a result.
 func (b *bench) restarts(l *lab) error {
-	f := figure{name: "containers started again when an agent is killed and back", unit: "", goal: "0"}
+	f := figure{name: "containers restarted by an agent restart", unit: "", goal: "0"}
 	before, err := l.skein("get", "pods", "-o", "json")
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (b *bench) restarts(l *lab) error {
 			if err := l.lab("start", node); err != nil {
 				return err
 			}
-			if err := l.whole(3); err != nil {
+			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
 		}
@@ -68,16 +68,16 @@ func (b *bench) restarts(l *lab) error {
 		if err != nil {
 			return err
 		}
-		f.values = append(f.values, float64(different(containerIDs(before), containerIDs(after))))
+		f.values = append(f.values, float64(countMissing(containerIDs(before), containerIDs(after))))
 	}
-	b.tell(f)
+	b.report(f)
 	info, err := os.Stat(filepath.Join(b.bin, "skeind"))
 	if err != nil {
 		return err
 	}
-	b.tell(figure{name: "skeind: one file", unit: "MB", values: []float64{float64(info.Size()) / 1e6}})
+	b.report(figure{name: "size of the skeind binary", unit: "MB", values: []float64{float64(info.Size()) / 1e6}})
 	return nil
 }
 
-// settle is how long a cluster is left alone before it counts as idle.
+// settle is how long a cluster must be left alone to count as idle.
 const settle = 2 * time.Minute

@@ -24,35 +24,35 @@ spec:
           - {name: c, image: "skein/demo:v1", args: [print, here]}
 `
 
-// cron tells how long after its time the program of a CronJob writes its first line, once
-// a minute.
+// cron measures the delay from a CronJob's scheduled time to its first line of output. It takes one
+// sample per minute.
 func cron(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		if _, err := l.command(cronManifest, "skein", "apply", "-f", "-"); err != nil {
 			return err
 		}
-		f := figure{name: "CronJob: from its time until its program writes", unit: "ms", goal: "p50 300 ms"}
-		var late []float64
-		err := l.until("wait for the runs of a CronJob", time.Duration(b.runs+2)*time.Minute, func() (bool, error) {
-			if !rest(ctx, 10*time.Second) {
+		f := figure{name: "CronJob: scheduled time to first output", unit: "ms", goal: "p50 300 ms"}
+		var delays []float64
+		err := l.until("wait for CronJob runs", time.Duration(b.runs+2)*time.Minute, func() (bool, error) {
+			if !sleep(ctx, 10*time.Second) {
 				return false, ctx.Err()
 			}
 			var err error
-			late, err = l.afterTheMinute("bench=cron")
-			return len(late) >= b.runs, err
+			delays, err = l.firstLineDelays("bench=cron")
+			return len(delays) >= b.runs, err
 		})
-		f.values = late
-		b.tell(f)
+		f.values = delays
+		b.report(f)
 		return err
 	})
 }
 
-// afterTheMinute tells how many milliseconds after a full minute each of some Pods wrote
-// its first line.
-func (l *lab) afterTheMinute(selector string) (late []float64, err error) {
+// firstLineDelays returns, for each selected Pod, how many milliseconds after the full minute it
+// wrote its first line.
+func (l *lab) firstLineDelays(selector string) (delays []float64, err error) {
 	out, err := l.skein("logs", "-l", selector, "--timestamps", "--prefix", "--tail", "-1")
 	if err != nil {
 		return nil, err
@@ -69,21 +69,21 @@ func (l *lab) afterTheMinute(selector string) (late []float64, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %q: %w", line, err)
 		}
-		late = append(late, millis(at.Sub(at.Truncate(time.Minute))))
+		delays = append(delays, millis(at.Sub(at.Truncate(time.Minute))))
 	}
-	return late, nil
+	return delays, nil
 }
 
-// schedules has many CronJobs come due on one minute, each of which runs a program that ends at
-// once. As many Jobs tell before what the machine can do.
+// schedules measures many CronJobs that are due in the same minute and exit immediately. It first
+// runs the same number of plain Jobs as a baseline.
 func schedules(ctx context.Context, b *bench) error {
 	n := jobsAtOnce
 	if b.runs < 4 {
 		n = atOnce
 	}
 	var capacity float64
-	err := b.with(ctx, 3, func(l *lab) (err error) {
-		if err = l.whole(3); err == nil {
+	err := b.withLab(ctx, 3, func(l *lab) (err error) {
+		if err = l.awaitNodes(3); err == nil {
 			capacity, err = l.jobs(n)
 		}
 		return err
@@ -91,8 +91,8 @@ func schedules(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		due := time.Now().UTC().Add(80 * time.Second).Truncate(time.Minute)
@@ -111,7 +111,7 @@ func schedules(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		if !rest(ctx, time.Until(due)) {
+		if !sleep(ctx, time.Until(due)) {
 			return ctx.Err()
 		}
 		before, err := cpuTime(pids[all.leader])
@@ -123,11 +123,11 @@ func schedules(ctx context.Context, b *bench) error {
 		}
 		took := time.Since(due)
 		after, err := cpuTime(pids[all.leader])
-		b.tell(figure{
-			name: fmt.Sprintf("%d CronJobs on one minute: until the last Job is complete", n), unit: "s", goal: "as so many Jobs", values: []float64{seconds(took)},
-			beside: fmt.Sprintf("as many Jobs: %s s", number(float64(n)/capacity)),
+		b.report(figure{
+			name: fmt.Sprintf("%d CronJobs due at once: until all Jobs complete", n), unit: "s", goal: "same as plain Jobs", values: []float64{seconds(took)},
+			baseline: fmt.Sprintf("plain Jobs: %s s", number(float64(n)/capacity)),
 		})
-		b.tell(figure{name: "the same: CPU of the leader, which starts a third of them", unit: "%", goal: "50 % of a core", values: []float64{100 * seconds(after-before) / seconds(took)}})
+		b.report(figure{name: "the same: leader CPU (it runs a third of the Pods)", unit: "%", goal: "50 % of a core", values: []float64{100 * seconds(after-before) / seconds(took)}})
 		return err
 	})
 }

@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// A database holds accounts, between which payments go. Whatever becomes of it, all of them together
-// have as much as at first: nothing. A sum that is wrong shows damage that databases do not find.
+// A database holds accounts and transfers money between them. The balances must always add up to
+// zero. A wrong total reveals corruption that the database itself does not detect.
 type database struct {
 	name     string
-	image    string // a file of "make images"
+	image    string // built by "make images"
 	manifest string
-	client   []string // it answers each line that it reads, with one unless the line asks for a list
+	client   []string // replies to each line with one line, except for lists
 
 	prepare  string
-	server   string                                    // tells a start of the server from all others
-	payment  func(n int64, from, to, cents int) string // is answered with n once it is on disk
-	payments string                                    // lists their numbers
-	sum      string                                    // of all accounts
-	rewrite  string                                    // has it write its files anew, as it does by itself now and then
+	server   string                                    // returns a unique ID for each server start
+	payment  func(n int64, from, to, cents int) string // returns n once the payment is durable
+	payments string                                    // lists the payment numbers
+	sum      string                                    // returns the total of all accounts
+	rewrite  string                                    // forces the periodic rewrite of the database's files
 }
 
-// accounts is how many a database has.
+// accounts is the number of accounts in a database.
 const accounts = 1000
 
 const databaseManifest = `
@@ -51,7 +51,8 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 `
 
-// postgreSQL has a table of so many megabytes beside its accounts, of which each payment changes a page.
+// postgreSQL returns a database with an additional table of the given size. Each payment modifies
+// one page of it.
 func postgreSQL(megabytes int) *database {
 	rows := megabytes << 10
 	return &database{
@@ -92,7 +93,7 @@ ALTER TABLE pages ADD PRIMARY KEY (id);
 	}
 }
 
-// redis writes a log of all that it does, and a new one when that is long.
+// redis returns a database with an append-only file that is rewritten when it grows.
 func redis() *database {
 	return &database{
 		name: "Redis", image: "redis", client: []string{"redis-cli", "-h", "10.96.77.3", "-p", "1000"},
@@ -117,27 +118,27 @@ func redis() *database {
 	}
 }
 
-// survives has a database go through all that happens to nodes, while payments go on.
-func survives(db *database) func(context.Context, *bench) error {
+// durability returns a benchmark that subjects a database to node failures during payments.
+func durability(db *database) func(context.Context, *bench) error {
 	return func(ctx context.Context, b *bench) error {
-		return b.with(ctx, 3, func(l *lab) error { return b.keptBooks(l, db) }, "--disk", "12G")
+		return b.withLab(ctx, 3, func(l *lab) error { return b.measureDurability(l, db) }, "--disk", "12G")
 	}
 }
 
-// large measures copies of a database of 2 GB.
+// large measures replication of a 2 GB database.
 func large(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		frozen := figure{name: "PostgreSQL of 2 GB stands still for a copy, under load", unit: "ms", goal: "p99 1000 ms"}
-		defer func() { b.tell(frozen) }()
-		k, err := l.openBooks(postgreSQL(2000))
+	return b.withLab(ctx, 3, func(l *lab) error {
+		frozen := figure{name: "PostgreSQL, 2 GB: freeze for replication under load", unit: "ms", goal: "p99 1000 ms"}
+		defer func() { b.report(frozen) }()
+		k, err := l.startDatabase(postgreSQL(2000))
 		if err != nil {
 			return err
 		}
-		if _, err := l.copyVolume(); err != nil { // the first takes all
+		if _, err := l.copyVolume(); err != nil { // the first sync is a full copy
 			return err
 		}
 		for range b.runs {
-			_, err := k.while(func(string) error {
+			_, err := k.during(func(string) error {
 				ms, err := k.copyWhileRewriting()
 				frozen.values = append(frozen.values, ms)
 				return err
@@ -150,18 +151,18 @@ func large(ctx context.Context, b *bench) error {
 	})
 }
 
-// openBooks has a database run, with its accounts.
-func (l *lab) openBooks(db *database) (*books, error) {
+// startDatabase starts a database and creates its accounts.
+func (l *lab) startDatabase(db *database) (*ledger, error) {
 	if _, err := l.skein("image", "import", filepath.Join(".cache", "images", db.image+".tar")); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(l.whole(3), l.apply(db.manifest, "--timeout", "3m")); err != nil {
+	if err := errors.Join(l.awaitNodes(3), l.apply(db.manifest, "--timeout", "3m")); err != nil {
 		return nil, err
 	}
-	k := &books{lab: l, db: db, kept: map[int64]time.Time{}}
+	k := &ledger{lab: l, db: db, acked: map[int64]time.Time{}}
 	err := l.until("wait for "+db.name, time.Minute, func() (bool, error) {
-		said, err := k.query(db.server)
-		return said != "", err
+		reply, err := k.query(db.server)
+		return reply != "", err
 	})
 	if err == nil {
 		_, err = k.query(db.prepare)
@@ -169,81 +170,81 @@ func (l *lab) openBooks(db *database) (*books, error) {
 	return k, err
 }
 
-// keptBooks does to a database all that happens to nodes, and counts what is lost.
-func (b *bench) keptBooks(l *lab, db *database) error {
-	frozen := figure{name: db.name + " stands still for a copy, under load", unit: "ms", goal: "p99 1000 ms"}
-	cut := figure{name: "its node loses power and is back: payments lost", unit: "lost", goal: "0"}
-	drained := figure{name: "its node is drained: payments lost", unit: "lost", goal: "0"}
-	away := figure{name: "the same: no payment for", unit: "s"}
-	restarted := figure{name: "it is restarted: no payment for", unit: "s"}
-	early := figure{name: "it goes on from its copy: lost from before the moment told", unit: "lost", goal: "0"}
-	late := figure{name: "the same: the first that is lost is later than that by", unit: "s", goal: "about 1 s: of a second"}
-	wrong := figure{name: "after each of these: wrong sums, payments to two servers", unit: "wrong", goal: "0"}
-	defer func() { // what was measured until something failed is told, too
-		for _, f := range []figure{frozen, cut, drained, away, restarted, early, late, wrong} {
-			b.tell(f)
+// measureDurability subjects a database to each kind of node failure and counts lost payments.
+func (b *bench) measureDurability(l *lab, db *database) error {
+	frozen := figure{name: db.name + ": freeze for replication under load", unit: "ms", goal: "p99 1000 ms"}
+	cut := figure{name: "power loss and restart: payments lost", unit: "lost", goal: "0"}
+	drained := figure{name: "drain: payments lost", unit: "lost", goal: "0"}
+	downtime := figure{name: "the same: downtime", unit: "s"}
+	restarted := figure{name: "restart: downtime", unit: "s"}
+	early := figure{name: "failover: payments lost before the reported time", unit: "lost", goal: "0"}
+	late := figure{name: "the same: reported time to first lost payment", unit: "s", goal: "about 1 s (rounding)"}
+	inconsistent := figure{name: "after each: wrong totals and split-brain payments", unit: "wrong", goal: "0"}
+	defer func() { // report partial results on failure
+		for _, f := range []figure{frozen, cut, drained, downtime, restarted, early, late, inconsistent} {
+			b.report(f)
 		}
 	}()
-	k, err := l.openBooks(db)
+	k, err := l.startDatabase(db)
 	if err != nil {
 		return err
 	}
-	happens := func(do func(node string) error) (*passage, error) {
-		p, err := k.while(do)
+	disrupt := func(do func(node string) error) (*outcome, error) {
+		p, err := k.during(do)
 		if err == nil {
-			wrong.values = append(wrong.values, float64(p.wrong))
+			inconsistent.values = append(inconsistent.values, float64(p.inconsistent))
 		}
 		return p, err
 	}
 	for range b.runs {
-		p, err := happens(l.cutPower)
+		p, err := disrupt(l.cutPower)
 		if err != nil {
 			return err
 		}
 		cut.values = append(cut.values, float64(len(p.lost)))
 
-		if p, err = happens(func(string) error { _, err := l.skein("restart", "deploy/db"); return err }); err != nil {
+		if p, err = disrupt(func(string) error { _, err := l.skein("restart", "deploy/db"); return err }); err != nil {
 			return err
 		}
 		restarted.values = append(restarted.values, seconds(p.pause))
 
-		if p, err = happens(l.drainData); err != nil {
+		if p, err = disrupt(l.drainData); err != nil {
 			return err
 		}
-		drained.values, away.values = append(drained.values, float64(len(p.lost))), append(away.values, seconds(p.pause))
+		drained.values, downtime.values = append(drained.values, float64(len(p.lost))), append(downtime.values, seconds(p.pause))
 
-		var moment time.Time
-		p, err = happens(func(node string) error {
+		var replicaTime time.Time
+		p, err = disrupt(func(node string) error {
 			ms, err := k.copyWhileRewriting()
 			if err != nil {
 				return err
 			}
 			frozen.values = append(frozen.values, ms)
-			time.Sleep(time.Second) // for payments that the copy does not have
+			time.Sleep(time.Second) // accept payments that the replica lacks
 			k.off = node
-			_, moment, err = l.failOver(node)
+			_, replicaTime, err = l.failOver(node)
 			return err
 		})
 		if err != nil {
 			return err
 		}
 		n := 0
-		for _, told := range p.lost {
-			if told.Before(moment) {
+		for _, ackedAt := range p.lost {
+			if ackedAt.Before(replicaTime) {
 				n++
 			}
 		}
 		early.values = append(early.values, float64(n))
 		if len(p.lost) > 0 {
-			late.values = append(late.values, seconds(p.lost[0].Sub(moment)))
+			late.values = append(late.values, seconds(p.lost[0].Sub(replicaTime)))
 		}
-		// The machine comes back with data that is older than what was written elsewhere.
-		if p, err = happens(func(string) error { return errors.Join(l.mend(k.off), l.whole(3)) }); err != nil {
+		// The old node returns with stale data.
+		if p, err = disrupt(func(string) error { return errors.Join(l.restore(k.off), l.awaitNodes(3)) }); err != nil {
 			return err
 		}
 		k.off = ""
 		if len(p.lost) > 0 {
-			return fmt.Errorf("%d payments are lost as the lost node comes back", len(p.lost))
+			return fmt.Errorf("%d payments were lost when the old node returned", len(p.lost))
 		}
 		if _, err := l.copyVolume(); err != nil {
 			return err

@@ -20,30 +20,30 @@ spec:
 `
 )
 
-// drainRate leaves the two cores that all machines of the lab share something for the
-// starts: at a thousand requests a second, which take a core, some Pods stand still for
-// seconds, whatever is done to them.
+// drainRate is low enough to leave CPU for starting Pods on the two cores that the lab's nodes
+// share. 1,000 requests per second take a whole core and stall some Pods for seconds, even without
+// a drain.
 const drainRate = 200
 
-// drains empties a node of all Pods of a Service under load, and then has the machine
-// that leads hand over as if it went down.
+// drains drains a node that runs all Pods of a Service under load. Then the leader hands over as it
+// would before a shutdown.
 func drains(ctx context.Context, b *bench) error {
 	drained := figure{name: "drain of a node with 50 Pods under load", unit: "s"}
-	handed := figure{name: "the machine that leads hands over under load", unit: "s"}
+	handover := figure{name: "leader handover under load", unit: "s"}
 	var lost []figure
 	for range min(b.runs, 5) {
-		err := b.with(ctx, 3, func(l *lab) error {
-			ld, err := l.crowded()
+		err := b.withLab(ctx, 3, func(l *lab) error {
+			ld, err := l.loadOneNode()
 			if err != nil {
 				return err
 			}
 			defer ld.end()
-			took, err := spent(func() error { _, err := l.skein("node", "drain", "n3"); return err })
+			took, err := timed(func() error { _, err := l.skein("node", "drain", "n3"); return err })
 			if err != nil {
 				return err
 			}
 			drained.values = append(drained.values, seconds(took))
-			lost = append(lost, ld.lost("requests that fail during the drain"))
+			lost = append(lost, ld.lost("failed requests during the drain"))
 			all, err := l.nodes()
 			if err != nil {
 				return err
@@ -51,7 +51,7 @@ func drains(ctx context.Context, b *bench) error {
 			if _, err := l.skein("node", "uncordon", "n3"); err != nil {
 				return err
 			}
-			took, err = spent(func() error {
+			took, err = timed(func() error {
 				_, err := l.skeind("handover", "--now", "--socket", "/run/skein/lab/"+labName+"/"+all.leader+"/skein.sock")
 				return err
 			})
@@ -59,26 +59,26 @@ func drains(ctx context.Context, b *bench) error {
 				return err
 			}
 			ld.end()
-			handed.values = append(handed.values, seconds(took))
-			lost = append(lost, ld.lost("requests that fail during the handover"))
+			handover.values = append(handover.values, seconds(took))
+			lost = append(lost, ld.lost("failed requests during the handover"))
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
-	b.tell(drained)
-	b.tell(handed)
+	b.report(drained)
+	b.report(handover)
 	for _, f := range lost {
-		b.tell(f)
+		b.report(f)
 	}
 	return nil
 }
 
-// crowded puts all Pods of a Service on n3, one of three machines, lets a budget forbid
-// that any is missing, and asks them without pause.
-func (l *lab) crowded() (*load, error) {
-	if err := l.whole(3); err != nil {
+// loadOneNode puts all Pods of a Service on n3, with a budget that allows no disruption, and starts
+// sending requests to them.
+func (l *lab) loadOneNode() (*load, error) {
+	if err := l.awaitNodes(3); err != nil {
 		return nil, err
 	}
 	if _, err := l.skein("node", "cordon", "n1", "n2"); err != nil {

@@ -13,27 +13,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// idle lets three nodes with ten Pods each do nothing, and weighs them.
+// idle measures the resource usage of three idle nodes with ten Pods each.
 func idle(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
+	return b.withLab(ctx, 3, func(l *lab) error {
 		if _, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", "30", "--port", "8080", "--timeout", "1m"); err != nil {
 			return err
 		}
-		if err := l.whole(3); err != nil {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
-		if !rest(ctx, settle) {
+		if !sleep(ctx, settle) {
 			return ctx.Err()
 		}
 		all, err := l.nodes()
 		if err != nil {
 			return err
 		}
-		return b.weigh(ctx, l, all.leader)
+		return b.sampleAgents(ctx, l, all.leader)
 	})
 }
 
-func rest(ctx context.Context, d time.Duration) bool {
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
@@ -42,18 +42,18 @@ func rest(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// weigh samples every agent, so many times.
-func (b *bench) weigh(ctx context.Context, l *lab, leader string) error {
+// sampleAgents samples the CPU and memory usage of every agent once per run.
+func (b *bench) sampleAgents(ctx context.Context, l *lab, leader string) error {
 	const window = 5 * time.Second
 	pids, err := l.agents()
 	if err != nil {
 		return err
 	}
-	lead := figure{name: "agent, idle, 10 Pods a node: CPU, the leader", unit: "%", goal: "1.5 % of a core"}
-	follow := figure{name: "agent, idle, 10 Pods a node: CPU, the others", unit: "%", goal: "0.5 % of a core"}
-	pss := figure{name: "agent, idle, 10 Pods a node: memory, PSS", unit: "MB", goal: "40 MB"}
-	anon := figure{name: "agent, idle, 10 Pods a node: memory, anonymous", unit: "MB", goal: "25 MB"}
-	rss := figure{name: "agent, idle, 10 Pods a node: memory, RSS", unit: "MB"} // the agents of a lab share their binary
+	lead := figure{name: "idle agent, 10 Pods per node: CPU, leader", unit: "%", goal: "1.5 % of a core"}
+	follow := figure{name: "idle agent, 10 Pods per node: CPU, followers", unit: "%", goal: "0.5 % of a core"}
+	pss := figure{name: "idle agent, 10 Pods per node: memory, PSS", unit: "MB", goal: "40 MB"}
+	anon := figure{name: "idle agent, 10 Pods per node: memory, anonymous", unit: "MB", goal: "25 MB"}
+	rss := figure{name: "idle agent, 10 Pods per node: memory, RSS", unit: "MB"} // the agents of a lab share their binary
 	for range b.runs {
 		before := map[string]time.Duration{}
 		for node, pid := range pids {
@@ -61,8 +61,8 @@ func (b *bench) weigh(ctx context.Context, l *lab, leader string) error {
 				return err
 			}
 		}
-		began := time.Now()
-		if !rest(ctx, window) {
+		start := time.Now()
+		if !sleep(ctx, window) {
 			return ctx.Err()
 		}
 		for node, pid := range pids {
@@ -70,11 +70,11 @@ func (b *bench) weigh(ctx context.Context, l *lab, leader string) error {
 			if err != nil {
 				return err
 			}
-			share := 100 * (now - before[node]).Seconds() / time.Since(began).Seconds()
+			percent := 100 * (now - before[node]).Seconds() / time.Since(start).Seconds()
 			if node == leader {
-				lead.values = append(lead.values, share)
+				lead.values = append(lead.values, percent)
 			} else {
-				follow.values = append(follow.values, share)
+				follow.values = append(follow.values, percent)
 			}
 			m, err := memory(pid)
 			if err != nil {
@@ -85,21 +85,21 @@ func (b *bench) weigh(ctx context.Context, l *lab, leader string) error {
 		}
 	}
 	for _, f := range []figure{lead, follow, pss, anon, rss} {
-		b.tell(f)
+		b.report(f)
 	}
 	return nil
 }
 
-// cpuTime is what a process has used, also by threads that have ended, to the nanosecond:
-// the ticks of /proc/PID/stat would be too coarse for one that does nothing.
+// cpuTime returns the CPU time of a process, including threads that have exited. It has nanosecond
+// precision, because the ticks in /proc/PID/stat are too coarse for an idle process.
 func cpuTime(pid int) (time.Duration, error) {
-	const scheduled = 2 // as clock_getcpuclockid(3) makes the clock of a process
+	const scheduled = 2 // CPUCLOCK_SCHED, as in clock_getcpuclockid(3)
 	var t unix.Timespec
-	err := unix.ClockGettime(int32(^pid<<3|scheduled), &t) //nolint:gosec // a pid
+	err := unix.ClockGettime(int32(^pid<<3|scheduled), &t) //nolint:gosec // a PID fits
 	return time.Duration(t.Nano()), os.NewSyscallError("clock_gettime", err)
 }
 
-// memory reads what a process weighs, in MB.
+// memory returns the memory statistics of a process, in MB.
 func memory(pid int) (map[string]float64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
 	if err != nil {
@@ -107,8 +107,8 @@ func memory(pid int) (map[string]float64, error) {
 	}
 	out := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
-		name, rest, ok := strings.Cut(line, ":")
-		fields := strings.Fields(rest)
+		name, value, ok := strings.Cut(line, ":")
+		fields := strings.Fields(value)
 		if !ok || len(fields) != 2 {
 			continue
 		}
@@ -120,7 +120,7 @@ func memory(pid int) (map[string]float64, error) {
 	return out, nil
 }
 
-// containerIDs lists the containers of a list of Pods.
+// containerIDs returns the container IDs in a JSON list of Pods.
 func containerIDs(list string) []string {
 	var pods struct {
 		Items []struct {
@@ -141,8 +141,8 @@ func containerIDs(list string) []string {
 	return ids
 }
 
-// different counts what is in the one and not in the other.
-func different(before, after []string) int {
+// countMissing returns the number of elements of before that are not in after.
+func countMissing(before, after []string) int {
 	n := 0
 	for _, id := range before {
 		if !slices.Contains(after, id) {

@@ -13,37 +13,36 @@ import (
 	"time"
 )
 
-// What the chapter logs follows.
+// Parameters of the logs benchmark.
 const (
 	writers  = 50
-	lineRate = 1000 // a second, of each
+	lineRate = 1000 // lines per second per writer
 	lineTime = 20 * time.Second
 )
 
-// logs follows many Pods that write all the time, and counts what is missing by
-// the numbers of their lines.
+// logs follows many Pods that write numbered lines continuously, and counts the missing lines.
 func logs(ctx context.Context, b *bench) error {
-	lost := figure{name: fmt.Sprintf("logs -f of %d Pods at %d lines/s each: lines lost or twice", writers, lineRate), goal: "0"}
-	late := figure{name: "the same: until the last line after it was written", unit: "s"}
+	lost := figure{name: fmt.Sprintf("logs -f, %d Pods at %d lines/s: lost or duplicate lines", writers, lineRate), goal: "0"}
+	late := figure{name: "the same: delay of the last line", unit: "s"}
 	for range min(b.runs, 3) {
-		err := b.with(ctx, 3, func(l *lab) error {
-			bad, behind, err := l.followAll()
+		err := b.withLab(ctx, 3, func(l *lab) error {
+			bad, delay, err := l.followAll()
 			lost.values = append(lost.values, float64(bad))
-			late.values = append(late.values, seconds(behind))
+			late.values = append(late.values, seconds(delay))
 			return err
 		})
 		if err != nil {
 			return err
 		}
 	}
-	b.tell(lost)
-	b.tell(late)
+	b.report(lost)
+	b.report(late)
 	return nil
 }
 
-// followAll tells how many lines were wrong, and how long after the writers
-// should have ended the last one came.
-func (l *lab) followAll() (bad int, behind time.Duration, err error) {
+// followAll returns the number of missing or out-of-order lines, and how long after the writers'
+// expected end the last line arrived.
+func (l *lab) followAll() (bad int, delay time.Duration, err error) {
 	lines := int(lineTime.Seconds()) * lineRate
 	var manifest strings.Builder
 	for i := range writers {
@@ -60,7 +59,7 @@ spec:
 	if _, err := l.command(manifest.String(), "skein", "apply", "-f", "-", "--timeout", "1m"); err != nil {
 		return 0, 0, err
 	}
-	began := time.Now()
+	start := time.Now()
 	ctx, cancel := context.WithTimeout(l.ctx, 4*lineTime)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "logs", "-f", "-l", "app=count", "--prefix")
@@ -72,29 +71,29 @@ spec:
 	if err := cmd.Start(); err != nil {
 		return 0, 0, err
 	}
-	next, odd := map[string]int{}, 0
+	next, unexpected := map[string]int{}, 0
 	for in := bufio.NewScanner(out); in.Scan(); {
 		pod, text, _ := strings.Cut(in.Text(), " | line ")
 		n, err := strconv.Atoi(text)
 		if err != nil || n != next[pod]+1 {
-			odd++
+			unexpected++
 		}
 		next[pod] = max(next[pod], n)
 	}
 	if err := cmd.Wait(); err != nil {
 		return 0, 0, errors.Join(fmt.Errorf("logs -f: %w", err), ctx.Err())
 	}
-	behind = time.Since(began) - lineTime
+	delay = time.Since(start) - lineTime
 	for i := range writers {
 		bad += lines - next[fmt.Sprintf("count-%d", i)]
 	}
-	return bad + odd, behind, nil
+	return bad + unexpected, delay, nil
 }
 
-// execs times a program that does nothing, by the command that a person types,
-// on the node that is asked and on another.
+// execs measures "skein exec" of a program that exits immediately, on the leader and on another
+// node.
 func execs(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
+	return b.withLab(ctx, 3, func(l *lab) error {
 		if _, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", "3", "--port", "8080", "--timeout", "1m"); err != nil {
 			return err
 		}
@@ -106,11 +105,11 @@ func execs(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		near := figure{name: "skein exec true, the command included: on the leader", unit: "ms"}
+		near := figure{name: "skein exec true, including the CLI: on the leader", unit: "ms"}
 		far := figure{name: "the same: on another node", unit: "ms"}
 		for range b.runs {
 			for _, p := range pods {
-				took, err := spent(func() error {
+				took, err := timed(func() error {
 					_, err := l.skein("exec", p.name, "--", "/bin/demo", "exit")
 					return err
 				})
@@ -124,21 +123,20 @@ func execs(ctx context.Context, b *bench) error {
 				}
 			}
 		}
-		b.tell(near)
-		b.tell(far)
+		b.report(near)
+		b.report(far)
 		return nil
 	})
 }
 
-// top asks once a second what many containers use, and weighs what that costs
-// the agent that looks.
+// top measures the agent's CPU cost of running "skein top" once per second with many containers.
 func top(ctx context.Context, b *bench) error {
 	const containers, window = 200, 10 * time.Second
-	return b.with(ctx, 1, func(l *lab) error {
+	return b.withLab(ctx, 1, func(l *lab) error {
 		if _, err := l.skein("run", "many", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(containers), "--timeout", "4m", "--", "sleep"); err != nil {
 			return err
 		}
-		if !rest(ctx, settle) {
+		if !sleep(ctx, settle) {
 			return ctx.Err()
 		}
 		pids, err := l.agents()
@@ -149,26 +147,26 @@ func top(ctx context.Context, b *bench) error {
 		for _, p := range pids {
 			pid = p
 		}
-		cost := func(ask bool) (float64, error) {
+		cost := func(poll bool) (float64, error) {
 			before, err := cpuTime(pid)
 			if err != nil {
 				return 0, err
 			}
-			began := time.Now()
-			for time.Since(began) < window {
-				if ask {
+			start := time.Now()
+			for time.Since(start) < window {
+				if poll {
 					if _, err := l.skein("top", "pods"); err != nil {
 						return 0, err
 					}
 				}
-				if !rest(ctx, time.Second) {
+				if !sleep(ctx, time.Second) {
 					return 0, ctx.Err()
 				}
 			}
 			after, err := cpuTime(pid)
-			return 100 * float64(after-before) / float64(time.Since(began)), err
+			return 100 * float64(after-before) / float64(time.Since(start)), err
 		}
-		f := figure{name: "200 containers sampled, and told to a person, every second", unit: "%", goal: "1 % of a core"}
+		f := figure{name: "skein top every second, 200 containers: agent CPU", unit: "%", goal: "1 % of a core"}
 		for range min(b.runs, 5) {
 			without, err := cost(false)
 			if err != nil {
@@ -180,7 +178,7 @@ func top(ctx context.Context, b *bench) error {
 			}
 			f.values = append(f.values, with-without)
 		}
-		b.tell(f)
+		b.report(f)
 		return nil
 	})
 }

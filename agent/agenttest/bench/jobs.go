@@ -8,30 +8,30 @@ import (
 	"time"
 )
 
-// jobsAtOnce is how many Jobs are submitted together, or fewer where few runs are asked for.
+// jobsAtOnce is the number of Jobs submitted together. Short runs use fewer.
 const jobsAtOnce = 1000
 
-// rawRuns is how many containers runc starts by itself before the Jobs, and after them.
+// rawRuns is the number of containers that plain runc starts before and after the Jobs.
 const rawRuns = 100
 
-// jobSpec is that of a Job whose program ends at once, and jobTemplate has it for a CronJob.
+// jobSpec is the spec of a Job that exits immediately. jobTemplate wraps it for a CronJob.
 const (
 	jobSpec     = "{template: {spec: {restartPolicy: Never, containers: [{name: c, image: 'skein/demo:v1', args: [exit, '0']}]}}}"
 	jobTemplate = "{metadata: {labels: {bench: jobs}}, spec: " + jobSpec + "}"
 )
 
-// ends submits Jobs that end at once to three nodes. Before and after, it starts containers
-// by nothing but runc in the same lab.
-func ends(ctx context.Context, b *bench) error {
+// jobThroughput measures how fast three nodes complete trivial Jobs. As a baseline, it starts
+// containers with plain runc in the same lab before and after.
+func jobThroughput(ctx context.Context, b *bench) error {
 	n := jobsAtOnce
 	if b.runs < 4 {
 		n = atOnce
 	}
-	f := figure{name: fmt.Sprintf("%d Jobs that end at once, over three nodes", n), unit: "/s", goal: "0.6 of raw runc"}
+	f := figure{name: fmt.Sprintf("%d trivial Jobs on three nodes", n), unit: "/s", goal: "0.6 of raw runc"}
 	var raw []float64
 	for range max(b.runs/4, 1) {
-		err := b.with(ctx, 3, func(l *lab) error {
-			if err := l.whole(3); err != nil {
+		err := b.withLab(ctx, 3, func(l *lab) error {
+			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
 			if _, err := l.skein("run", "spec", "--image", "skein/demo:v1", "--port", "8080"); err != nil {
@@ -58,57 +58,57 @@ func ends(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	f.beside = fmt.Sprintf("raw runc, same spec: %s /s, ratio %s", number(median(raw)), number(median(f.values)/median(raw)))
-	b.tell(f)
+	f.baseline = fmt.Sprintf("raw runc, same spec: %s /s, ratio %s", number(median(raw)), number(median(f.values)/median(raw)))
+	b.report(f)
 	return nil
 }
 
-// jobs submits Jobs whose program ends at once, and tells how many a second are complete.
+// jobs submits n trivial Jobs and returns how many complete per second.
 func (l *lab) jobs(n int) (rate float64, err error) {
 	var manifest strings.Builder
 	for i := range n {
 		fmt.Fprintf(&manifest, "{apiVersion: batch/v1, kind: Job, metadata: {name: j%d, labels: {bench: jobs}}, spec: %s}\n---\n", i, jobSpec)
 	}
-	began := time.Now()
+	start := time.Now()
 	for text := range chunks(manifest.String(), 250) {
 		if _, err := l.command(text, "skein", "apply", "-f", "-", "--no-wait"); err != nil {
 			return 0, err
 		}
 	}
 	err = l.untilComplete(n)
-	return float64(n) / time.Since(began).Seconds(), err
+	return float64(n) / time.Since(start).Seconds(), err
 }
 
-// untilComplete waits until so many Jobs are. It asks seldom while many are missing: a list of
-// all takes as much as several of them.
+// untilComplete waits until n Jobs are complete. It polls rarely while many remain, because listing
+// them costs as much as running several.
 func (l *lab) untilComplete(n int) error {
-	const fastest = 40 // Jobs a second
-	for began := time.Now(); ; {
+	const fastest = 40 // Jobs per second
+	for start := time.Now(); ; {
 		done, err := l.complete()
 		switch {
 		case err != nil || done >= n:
 			return err
-		case time.Since(began) > 10*time.Minute:
+		case time.Since(start) > 10*time.Minute:
 			return fmt.Errorf("%d of %d Jobs are complete after 10 minutes", done, n)
-		case !rest(l.ctx, max(250*time.Millisecond, time.Duration(n-done)*time.Second/fastest)):
+		case !sleep(l.ctx, max(250*time.Millisecond, time.Duration(n-done)*time.Second/fastest)):
 			return l.ctx.Err()
 		}
 	}
 }
 
-// chunks yields so many documents of a manifest at a time.
-func chunks(manifest string, each int) func(yield func(string) bool) {
+// chunks splits a manifest into chunks of the given number of documents.
+func chunks(manifest string, size int) func(yield func(string) bool) {
 	return func(yield func(string) bool) {
 		documents := strings.SplitAfter(strings.TrimSuffix(manifest, "---\n"), "---\n")
-		for first := 0; first < len(documents); first += each {
-			if !yield(strings.Join(documents[first:min(len(documents), first+each)], "")) {
+		for first := 0; first < len(documents); first += size {
+			if !yield(strings.Join(documents[first:min(len(documents), first+size)], "")) {
 				return
 			}
 		}
 	}
 }
 
-// complete counts the Jobs that are.
+// complete returns the number of completed Jobs.
 func (l *lab) complete() (n int, err error) {
 	out, err := l.skein("get", "jobs", "-l", "bench=jobs", "-o", "json")
 	if err != nil {

@@ -13,32 +13,32 @@ import (
 	"time"
 )
 
-// labName is that of every lab that is raised here, one after the other.
+// labName is the name of every lab that the benchmarks start. Only one runs at a time.
 const labName = "bench"
 
-// A lab is a cluster on this machine.
+// A lab is a cluster on this host.
 type lab struct {
 	b   *bench
-	ctx context.Context //nolint:containedctx // of the run: every command ends with it
+	ctx context.Context //nolint:containedctx // cancels every command of the run
 	env []string
 }
 
-// raise makes a lab of so many nodes, with more flags. The caller takes it down.
-func (b *bench) raise(ctx context.Context, nodes int, more ...string) (*lab, error) {
+// startLab starts a lab with the given number of nodes and extra flags. The caller must call down.
+func (b *bench) startLab(ctx context.Context, nodes int, flags ...string) (*lab, error) {
 	l := &lab{b: b, ctx: ctx, env: append(os.Environ(), "SKEIN_CONFIG="+filepath.Join(b.dir, "contexts", "config.json"))}
-	if _, err := l.skeind("lab", "down", "--name", labName); err != nil { // of a run that was broken off
+	if _, err := l.skeind("lab", "down", "--name", labName); err != nil { // left over from an interrupted run
 		return nil, err
 	}
-	if _, err := l.skeind(append([]string{"lab", "up", "--name", labName, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(b.port)}, more...)...); err != nil {
+	if _, err := l.skeind(append([]string{"lab", "up", "--name", labName, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(b.port)}, flags...)...); err != nil {
 		l.down()
 		return nil, err
 	}
 	return l, nil
 }
 
-// with measures on a lab that it takes down again.
-func (b *bench) with(ctx context.Context, nodes int, measure func(*lab) error, more ...string) error {
-	l, err := b.raise(ctx, nodes, more...)
+// withLab starts a lab, calls measure and takes the lab down.
+func (b *bench) withLab(ctx context.Context, nodes int, measure func(*lab) error, flags ...string) error {
+	l, err := b.startLab(ctx, nodes, flags...)
 	if err != nil {
 		return err
 	}
@@ -70,15 +70,15 @@ func (l *lab) command(stdin, program string, args ...string) (string, error) {
 
 func (l *lab) skein(args ...string) (string, error)  { return l.command("", "skein", args...) }
 func (l *lab) skeind(args ...string) (string, error) { return l.command("", "skeind", args...) }
-func (l *lab) lab(verb string, args ...string) error {
-	_, err := l.skeind(append([]string{"lab", verb, "--name", labName}, args...)...)
+func (l *lab) lab(subcommand string, args ...string) error {
+	_, err := l.skeind(append([]string{"lab", subcommand, "--name", labName}, args...)...)
 	return err
 }
 
-// A pod is what a table of Pods says of one.
+// A pod is a Pod's name and node.
 type pod struct{ name, node string }
 
-// ready lists the Pods that run and are ready, and where.
+// ready returns the Pods that are running and ready.
 func (l *lab) ready() ([]pod, error) {
 	out, err := l.skein("get", "pods", "-o", "json")
 	if err != nil {
@@ -108,7 +108,7 @@ func (l *lab) ready() ([]pod, error) {
 	return pods, nil
 }
 
-// nodes is who leads, and how many are ready and have a vote.
+// nodes summarizes the nodes of a cluster.
 type nodes struct {
 	leader        string
 	ready, voters int
@@ -149,14 +149,13 @@ func (l *lab) nodes() (all nodes, err error) {
 	return all, nil
 }
 
-var errLate = errors.New("it takes too long")
+var errTimeout = errors.New("timed out")
 
-// until asks again and again until the answer is yes. What cannot be asked for
-// now is asked for again.
-func (l *lab) until(what string, patience time.Duration, yes func() (bool, error)) error {
-	end := time.Now().Add(patience)
+// until polls cond until it returns true or the timeout expires. It retries on errors.
+func (l *lab) until(desc string, timeout time.Duration, cond func() (bool, error)) error {
+	end := time.Now().Add(timeout)
 	for {
-		ok, err := yes()
+		ok, err := cond()
 		if ok && err == nil {
 			return nil
 		}
@@ -164,13 +163,13 @@ func (l *lab) until(what string, patience time.Duration, yes func() (bool, error
 			return l.ctx.Err()
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("%s: %w", what, errors.Join(errLate, err))
+			return fmt.Errorf("%s: %w", desc, errors.Join(errTimeout, err))
 		}
 	}
 }
 
-// whole waits until so many nodes are ready, and as many vote as should.
-func (l *lab) whole(n int) error {
+// awaitNodes waits for a leader, n ready nodes and the expected number of voters.
+func (l *lab) awaitNodes(n int) error {
 	voters := map[bool]int{true: 1, false: 3}[n < 3]
 	return l.until("wait for all nodes", time.Minute, func() (bool, error) {
 		all, err := l.nodes()
@@ -178,7 +177,7 @@ func (l *lab) whole(n int) error {
 	})
 }
 
-// agents gives the process of every agent, by its node.
+// agents returns the PID of every agent by node name.
 func (l *lab) agents() (map[string]int, error) {
 	out := map[string]int{}
 	paths, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", "keeper", "agent.pid"))

@@ -8,32 +8,31 @@ import (
 	"time"
 )
 
-// replicas of the Deployment that loses machines.
+// replicas is the size of the Deployment in the node loss benchmarks.
 const replicas = 6
 
-// power cuts the power of the machine that carries most and does not lead, and
-// then that of the one that leads, and times until all Pods are ready elsewhere, as
-// a person sees it. Each time it is another lab: a machine that was lost before is
-// trusted with less for a while.
+// power measures the time from a power loss until a user sees all Pods ready on other nodes. It
+// does so for the follower with the most Pods and for the leader. Each run uses a new lab, because
+// a node that was recently lost gets fewer Pods for a while.
 func power(ctx context.Context, b *bench) error {
 	err := b.losses(ctx, figure{
-		name: "a machine loses power: its Pods are ready elsewhere", unit: "s", goal: "p50 1 s, 3 s",
+		name: "node power loss: Pods ready on other nodes", unit: "s", goal: "p50 1 s, 3 s",
 	}, func(l *lab, leader string) (string, error) { return l.fullest(leader) })
 	if err != nil {
 		return err
 	}
 	return b.losses(ctx, figure{
-		name: "the leader's machine loses power: its Pods are ready elsewhere", unit: "s", goal: "3 s",
+		name: "leader power loss: Pods ready on other nodes", unit: "s", goal: "3 s",
 	}, func(_ *lab, leader string) (string, error) { return leader, nil })
 }
 
 func (b *bench) losses(ctx context.Context, f figure, pick func(l *lab, leader string) (string, error)) error {
 	for range b.runs {
-		err := b.with(ctx, 3, func(l *lab) error {
+		err := b.withLab(ctx, 3, func(l *lab) error {
 			if _, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(replicas), "--port", "8080"); err != nil {
 				return err
 			}
-			if err := l.whole(3); err != nil {
+			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
 			all, err := l.nodes()
@@ -52,30 +51,30 @@ func (b *bench) losses(ctx context.Context, f figure, pick func(l *lab, leader s
 			return err
 		}
 	}
-	b.tell(f)
+	b.report(f)
 	return nil
 }
 
-// fullest names the node with most Pods, but for one.
-func (l *lab) fullest(but string) (string, error) {
+// fullest returns the node with the most Pods, other than except.
+func (l *lab) fullest(except string) (string, error) {
 	pods, err := l.ready()
 	if err != nil {
 		return "", err
 	}
 	count := map[string]int{}
-	most := ""
+	best := ""
 	for _, p := range pods {
-		if count[p.node]++; p.node != but && (most == "" || count[p.node] > count[most]) {
-			most = p.node
+		if count[p.node]++; p.node != except && (best == "" || count[p.node] > count[best]) {
+			best = p.node
 		}
 	}
-	if most == "" {
-		return "", fmt.Errorf("no node but %s carries anything", but)
+	if best == "" {
+		return "", fmt.Errorf("no node other than %s has any Pods", except)
 	}
-	return most, nil
+	return best, nil
 }
 
-// lose cuts a machine's power and waits until every Pod is ready on another.
+// lose powers off a node and returns how long it takes until all Pods are ready on other nodes.
 func (l *lab) lose(victim string) (time.Duration, error) {
 	survivor := "n1"
 	if victim == survivor {
@@ -89,36 +88,36 @@ func (l *lab) lose(victim string) (time.Duration, error) {
 	if err := w.replicas("web", replicas); err != nil {
 		return 0, err
 	}
-	began := time.Now()
+	start := time.Now()
 	killed := make(chan error, 1)
 	go func() { killed <- l.lab("kill", victim) }()
 	err = w.await(30*time.Second, func(p pod) bool { return p.node != victim }, func(n int) bool { return n == replicas })
-	took := time.Since(began)
+	took := time.Since(start)
 	if kill := <-killed; kill != nil {
 		return 0, kill
 	}
 	return took, err
 }
 
-// mend brings a machine back.
-func (l *lab) mend(victim string) error {
+// restore heals the network and starts a node.
+func (l *lab) restore(victim string) error {
 	if err := l.lab("heal"); err != nil {
 		return err
 	}
 	return l.lab("start", victim)
 }
 
-// leaderLoss cuts the power of the machine that leads, again and again, while
-// somebody writes without pause, and looks for every write that was acknowledged.
+// leaderLoss repeatedly powers off the leader during continuous writes, and checks that every
+// acknowledged write survives.
 func leaderLoss(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
+	return b.withLab(ctx, 3, func(l *lab) error {
 		if _, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(replicas), "--port", "8080"); err != nil {
 			return err
 		}
-		writes := figure{name: "the leader is lost: the next write is accepted", unit: "s", goal: "p99 1.5 s"}
+		writes := figure{name: "leader loss: time to the next accepted write", unit: "s", goal: "p99 1.5 s"}
 		var acked []string
 		for range b.runs {
-			if err := l.whole(3); err != nil {
+			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
 			all, err := l.nodes()
@@ -126,15 +125,15 @@ func leaderLoss(ctx context.Context, b *bench) error {
 				return err
 			}
 			w := l.write(len(acked))
-			began := time.Now()
+			start := time.Now()
 			_, err = l.lose(all.leader)
-			gap, names := w.end(began)
+			gap, names := w.end(start)
 			if err != nil {
 				return err
 			}
 			acked = append(acked, names...)
 			writes.values = append(writes.values, seconds(gap))
-			if err := l.mend(all.leader); err != nil {
+			if err := l.restore(all.leader); err != nil {
 				return err
 			}
 		}
@@ -142,19 +141,19 @@ func leaderLoss(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		writes.beside = fmt.Sprintf("%d of %d acknowledged writes lost", lost, len(acked))
-		b.tell(writes)
+		writes.baseline = fmt.Sprintf("%d of %d acknowledged writes lost", lost, len(acked))
+		b.report(writes)
 		return nil
 	})
 }
 
-// A writer makes Namespaces without pause.
+// A writer creates Namespaces continuously.
 type writer struct {
 	stop chan struct{}
 	done sync.WaitGroup
 
-	names []string    // that were acknowledged
-	times []time.Time // when
+	names []string    // acknowledged Namespaces
+	times []time.Time // when each was acknowledged
 }
 
 func (l *lab) write(first int) *writer {
@@ -176,10 +175,10 @@ func (l *lab) write(first int) *writer {
 	return w
 }
 
-// end stops the writer and returns the longest time for which it heard of no
-// success after a moment, and what succeeded.
+// end stops the writer. It returns the longest gap between successful writes after the given time,
+// and the acknowledged names.
 func (w *writer) end(after time.Time) (gap time.Duration, names []string) {
-	time.Sleep(500 * time.Millisecond) // the next write, whatever the Pods did
+	time.Sleep(500 * time.Millisecond) // allow one more write, however fast the Pods recovered
 	close(w.stop)
 	w.done.Wait()
 	last := after
@@ -191,33 +190,33 @@ func (w *writer) end(after time.Time) (gap time.Duration, names []string) {
 	return gap, w.names
 }
 
-// missing counts the Namespaces that are not there.
+// missing returns how many of the named Namespaces do not exist.
 func (l *lab) missing(names []string) (int, error) {
 	out, err := l.skein("get", "namespaces", "-o", "name")
 	if err != nil {
 		return 0, err
 	}
-	there := map[string]bool{}
+	exists := map[string]bool{}
 	for _, line := range strings.Fields(out) {
-		there[line[strings.LastIndex(line, "/")+1:]] = true
+		exists[line[strings.LastIndex(line, "/")+1:]] = true
 	}
 	n := 0
 	for _, name := range names {
-		if !there[name] {
+		if !exists[name] {
 			n++
 		}
 	}
 	return n, nil
 }
 
-// busy lets four programs spin on every core while ten nodes do nothing, and
-// counts what is moved. Nothing should be.
+// busy runs four spinning threads next to ten idle nodes and counts the rescheduled Pods. There
+// should be none.
 func busy(ctx context.Context, b *bench) error {
-	return b.with(ctx, 10, func(l *lab) error {
+	return b.withLab(ctx, 10, func(l *lab) error {
 		if _, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", "20", "--port", "8080", "--timeout", "2m"); err != nil {
 			return err
 		}
-		if err := l.whole(10); err != nil {
+		if err := l.awaitNodes(10); err != nil {
 			return err
 		}
 		before, err := l.ready()
@@ -236,7 +235,7 @@ func busy(ctx context.Context, b *bench) error {
 		for _, p := range after {
 			delete(same, p)
 		}
-		b.tell(figure{
+		b.report(figure{
 			name: "Pods moved: 10 nodes, 4 spinners on all cores for 60 s", unit: "Pods", goal: "0",
 			values: []float64{float64(len(same))},
 		})
@@ -244,7 +243,7 @@ func busy(ctx context.Context, b *bench) error {
 	})
 }
 
-// spin keeps so many threads busy for a time.
+// spin keeps n threads busy for d.
 func spin(ctx context.Context, n int, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()

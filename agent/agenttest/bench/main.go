@@ -1,10 +1,9 @@
-// Command bench measures skein on this machine: whole clusters of real agents in
-// the lab, by the programs that a person uses, and what the benchmarks of the
-// packages tell. Each figure is one line with the number of runs, the median, the
-// spread, its goal and, where there is one, a yardstick measured in the same run.
-// It owns how figures are obtained; what they should be is in docs/reference/performance.md.
+// Command bench measures skein on this host. It runs clusters of real agents in the lab through the
+// CLI, and collects the results of the packages' benchmarks. Each figure is printed on one line
+// with the number of runs, the median, the spread, the goal and, where available, a baseline
+// measured in the same run. The goals are documented in docs/reference/performance.md.
 //
-// It needs root, and what "make" builds. It leaves nothing behind.
+// It needs root and the binaries that "make" builds. It cleans up after itself.
 package main
 
 import (
@@ -22,8 +21,8 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
-	if len(os.Args) == 4 && os.Args[1] == "pull" { // a process of chapter "pull"
-		if err := pullAlone(os.Args[2], os.Args[3]); err != nil {
+	if len(os.Args) == 4 && os.Args[1] == "pull" { // a child process of chapter "pull"
+		if err := pullChild(os.Args[2], os.Args[3]); err != nil {
 			fmt.Fprintln(os.Stderr, "bench:", err)
 			os.Exit(1)
 		}
@@ -36,43 +35,43 @@ func main() {
 	}
 }
 
-// A chapter measures figures that come out of the same cluster.
+// A chapter is a group of figures that are measured on the same cluster.
 type chapter struct {
 	name    string
 	measure func(ctx context.Context, b *bench) error
 }
 
-// bench is what chapters share.
+// bench holds the state shared by all chapters.
 type bench struct {
 	runs     int
 	port     int
-	machines int    // that the swarm simulates
-	dir      string // of contexts and of programs built for this
+	machines int    // number of agents that the swarm simulates
+	dir      string // temporary directory for contexts and helper binaries
 	bin      string // directory of the skein and skeind to measure
 	out      *os.File
 }
 
 func run(ctx context.Context) error {
-	only := flag.String("run", "", "regular expression of the chapters to run; empty: all")
-	runs := flag.Int("n", 20, "runs of figures that are measured by whole clusters, at least 1")
-	port := flag.Int("port", 7395, "on which the lab's API is reached on this machine")
-	machines := flag.Int("machines", 1000, "simulated agents, 1 to 60000")
-	beside := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both")
+	only := flag.String("run", "", "regular expression that selects the chapters to run (default all)")
+	runs := flag.Int("n", 20, "number of runs for figures measured on a cluster, at least 1")
+	port := flag.Int("port", 7395, "host port for the lab's API")
+	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
+	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both")
 	flag.Parse()
 	want, err := regexp.Compile(*only)
 	if err != nil {
-		return fmt.Errorf("chapters to run: %w", err)
+		return fmt.Errorf("invalid -run: %w", err)
 	}
 	dir, err := os.MkdirTemp("", "skein-bench-")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // of this run alone
+	defer func() { _ = os.RemoveAll(dir) }() // temporary
 	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, dir: dir, out: os.Stdout}
-	b.head()
+	b.printHeader()
 	builds := []string{"bin"}
-	if *beside != "" {
-		builds = []string{*beside, "bin"}
+	if *otherBuild != "" {
+		builds = []string{*otherBuild, "bin"}
 	}
 	var failed error
 	for _, c := range chapters {
@@ -83,7 +82,7 @@ func run(ctx context.Context) error {
 			if len(builds) > 1 {
 				fmt.Fprintf(b.out, "-- %s, with %s\n", c.name, b.bin)
 			}
-			began := time.Now()
+			start := time.Now()
 			if err := c.measure(ctx, b); err != nil {
 				if ctx.Err() != nil {
 					return ctx.Err()
@@ -91,7 +90,7 @@ func run(ctx context.Context) error {
 				fmt.Fprintf(os.Stderr, "bench: %s: %v\n", c.name, err)
 				failed = errors.New("some chapters failed")
 			}
-			fmt.Fprintf(os.Stderr, "bench: %s took %d s\n", c.name, int(time.Since(began).Seconds()))
+			fmt.Fprintf(os.Stderr, "bench: %s took %d s\n", c.name, int(time.Since(start).Seconds()))
 		}
 	}
 	return failed
@@ -105,23 +104,23 @@ var chapters = []chapter{
 	{"paths", paths},
 	{"services", services},
 	{"arrival", arrival},
-	{"force", force},
+	{"force", propagation},
 	{"steady", steady},
 	{"drain", drains},
 	{"volumes", volumes},
-	{"postgres", survives(postgreSQL(50))},
-	{"redis", survives(redis())},
+	{"postgres", durability(postgreSQL(50))},
+	{"redis", durability(redis())},
 	{"large", large},
 	{"scaling", scaling},
 	{"cut", cut},
 	{"names", names},
 	{"updates", updates},
-	{"backs", backs},
+	{"backs", rollbacks},
 	{"crashes", crashes},
 	{"alone", alone},
 	{"many", many},
 	{"crowd", crowd},
-	{"jobs", ends},
+	{"jobs", jobThroughput},
 	{"cron", cron},
 	{"schedules", schedules},
 	{"logs", logs},

@@ -13,32 +13,34 @@ import (
 	"time"
 )
 
-// atOnce is how many containers are submitted together at most.
+// atOnce is the maximum number of containers submitted together.
 const atOnce = 300
 
-// A burst is what was measured of so many containers that were submitted together.
+// A burst holds the measurements for one batch size.
 type burst struct {
 	replicas           int
 	rate, ratio, agent figure
 }
 
-// many submits containers to three nodes at once and times until all run. Before each burst and after its
-// Pods are gone, it starts containers by nothing but runc on the same spec, with the parallelism that suits
-// it best. A burst is compared with the mean of these two: a shared machine's speed changes within minutes.
+// many submits many containers to three nodes at once and measures the time until all are running.
+// Before and after each burst, it starts containers from the same spec with plain runc at its best
+// parallelism. A burst is compared with the mean of those two, because the speed of a shared host
+// changes within minutes.
 func many(ctx context.Context, b *bench) error {
 	bursts := []*burst{{replicas: 100}, {replicas: atOnce}}
 	for _, m := range bursts {
 		m.rate = figure{name: fmt.Sprintf("%d containers over three nodes, submitted at once", m.replicas), unit: "/s"}
-		m.ratio = figure{name: "the same, relative to raw runc", least: true}
-		m.agent = figure{name: "the same: CPU time of all agents, for each", unit: "ms", goal: "25 ms"}
+		m.ratio = figure{name: "the same, relative to raw runc", higherIsBetter: true}
+		m.agent = figure{name: "the same: CPU time of all agents per container", unit: "ms", goal: "25 ms"}
 	}
 	var raws []float64
 	for range max(b.runs/4, 1) {
-		err := b.with(ctx, 3, func(l *lab) error {
-			if err := l.whole(3); err != nil {
+		err := b.withLab(ctx, 3, func(l *lab) error {
+			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
-			// One on each node, so that the image is unpacked there, as the root of raw runc is.
+			// Run one Pod per node to unpack the image, because plain runc also has its root
+			// unpacked.
 			if _, err := l.skein("run", "spec", "--image", "skein/demo:v1", "--replicas", "3", "--port", "8080"); err != nil {
 				return err
 			}
@@ -74,16 +76,17 @@ func many(ctx context.Context, b *bench) error {
 		}
 	}
 	for _, m := range bursts {
-		m.rate.beside = fmt.Sprintf("raw runc, same spec: %s /s", number(median(raws)))
-		b.tell(m.rate)
-		b.tell(m.ratio)
-		b.tell(m.agent)
+		m.rate.baseline = fmt.Sprintf("raw runc, same spec: %s /s", number(median(raws)))
+		b.report(m.rate)
+		b.report(m.ratio)
+		b.report(m.agent)
 	}
 	return nil
 }
 
-// burst submits containers, and measures until a watch has seen all ready: so far runc goes, too.
-// The agents' time counts until the Deployment is available, a second later.
+// burst submits containers and measures the time until a watch shows all of them ready, which is
+// comparable to runc. The agents' CPU time is counted until the Deployment is available, a second
+// later.
 func (l *lab) burst(m *burst) error {
 	w, err := l.followPods("n1")
 	if err != nil {
@@ -94,15 +97,15 @@ func (l *lab) burst(m *burst) error {
 	if err != nil {
 		return err
 	}
-	ran := make(chan error, 1)
-	began := time.Now()
+	runErr := make(chan error, 1)
+	start := time.Now()
 	go func() {
 		_, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(m.replicas), "--port", "8080", "--timeout", "2m")
-		ran <- err
+		runErr <- err
 	}()
 	err = w.replicas("web", m.replicas)
-	m.rate.values = append(m.rate.values, float64(m.replicas)/time.Since(began).Seconds())
-	if err := errors.Join(err, <-ran); err != nil {
+	m.rate.values = append(m.rate.values, float64(m.replicas)/time.Since(start).Seconds())
+	if err := errors.Join(err, <-runErr); err != nil {
 		return err
 	}
 	after, err := l.agentTime()
@@ -110,7 +113,7 @@ func (l *lab) burst(m *burst) error {
 	return err
 }
 
-// agentTime is the CPU time that all agents have used.
+// agentTime returns the total CPU time of all agents.
 func (l *lab) agentTime() (sum time.Duration, err error) {
 	pids, err := l.agents()
 	if err != nil {
@@ -126,11 +129,11 @@ func (l *lab) agentTime() (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// rawBest starts n containers by runc alone, and returns the best rate of several
-// parallelisms. Its spec is that of a container of the lab, with namespaces of
-// its own.
+// rawBest starts n containers with plain runc and returns the best rate over several levels of
+// parallelism. The spec is that of a lab container, but with new namespaces.
 func (b *bench) rawBest(ctx context.Context, bundle map[string]any, n int) (best float64, err error) {
-	// The first makes the mount points of the root that all share, which several at once fail at.
+	// Start one container first to create the mount points in the shared root. Concurrent starts
+	// would fail at that.
 	if _, err := b.raw(ctx, bundle, 1, 1); err != nil {
 		return 0, err
 	}
@@ -144,14 +147,14 @@ func (b *bench) rawBest(ctx context.Context, bundle map[string]any, n int) (best
 	return best, nil
 }
 
-// bundle writes the spec of some container of the lab for runc alone.
+// bundle returns the spec of a lab container, adapted for plain runc.
 func (b *bench) bundle() (map[string]any, error) {
 	paths, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", "run", "bundles", "*", "config.json"))
 	if err != nil {
 		return nil, err
 	}
 	if len(paths) == 0 {
-		return nil, errors.New("find the spec of a container of the lab: there is none")
+		return nil, errors.New("no container spec found in the lab")
 	}
 	text, err := os.ReadFile(paths[0])
 	if err != nil {
@@ -162,32 +165,32 @@ func (b *bench) bundle() (map[string]any, error) {
 		return nil, fmt.Errorf("%s: %w", paths[0], err)
 	}
 	linux, _ := spec["linux"].(map[string]any)
-	spaces, _ := linux["namespaces"].([]any)
-	for _, ns := range spaces {
+	namespaces, _ := linux["namespaces"].([]any)
+	for _, ns := range namespaces {
 		if ns, ok := ns.(map[string]any); ok {
-			delete(ns, "path") // that of the Pod
+			delete(ns, "path") // do not join the Pod's namespaces
 		}
 	}
-	at, err := b.root()
-	spec["root"] = map[string]any{"path": at}
+	rootDir, err := b.root()
+	spec["root"] = map[string]any{"path": rootDir}
 	return spec, err
 }
 
-// root makes a root with the program of the demo image: that of a container of the lab is
-// mounted for itself alone.
+// root creates a root file system with the demo binary. The root of a lab container is mounted only
+// in its own namespace.
 func (b *bench) root() (string, error) {
 	program, err := os.ReadFile("bin/payload/demo")
 	if err != nil {
 		return "", err
 	}
-	at := filepath.Join(b.dir, "root")
-	if err := os.MkdirAll(filepath.Join(at, "bin"), 0o755); err != nil { //nolint:gosec // for the users of a container
+	dir := filepath.Join(b.dir, "root")
+	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil { //nolint:gosec // must be accessible to container users
 		return "", err
 	}
-	return at, os.WriteFile(filepath.Join(at, "bin", "demo"), program, 0o755) //nolint:gosec // as above
+	return dir, os.WriteFile(filepath.Join(dir, "bin", "demo"), program, 0o755) //nolint:gosec // as above
 }
 
-// raw starts n containers, so many at a time, and takes them away again.
+// raw starts n containers with the given parallelism, deletes them, and returns the start rate.
 func (b *bench) raw(ctx context.Context, spec map[string]any, parallel, n int) (rate float64, err error) {
 	runc, err := filepath.Abs("bin/payload/runc")
 	if err != nil {
@@ -211,20 +214,20 @@ func (b *bench) raw(ctx context.Context, spec map[string]any, parallel, n int) (
 	}
 	defer func() {
 		inParallel(parallel, n, func(i int) {
-			_ = exec.CommandContext(context.WithoutCancel(ctx), runc, "--root", root, "delete", "-f", name(i)).Run() //nolint:gosec // our own
+			_ = exec.CommandContext(context.WithoutCancel(ctx), runc, "--root", root, "delete", "-f", name(i)).Run() //nolint:gosec // trusted arguments
 		})
 		removeGroups()
 	}()
 	var failed atomic.Pointer[error]
-	began := time.Now()
+	start := time.Now()
 	inParallel(parallel, n, func(i int) {
-		cmd := exec.CommandContext(ctx, runc, "--root", root, "run", "-d", "--bundle", filepath.Join(b.dir, "bundles", name(i)), name(i)) //nolint:gosec // our own
-		if err := cmd.Run(); err != nil {                                                                                                 // its output goes to the container, which would keep a pipe open
+		cmd := exec.CommandContext(ctx, runc, "--root", root, "run", "-d", "--bundle", filepath.Join(b.dir, "bundles", name(i)), name(i)) //nolint:gosec // trusted arguments
+		if err := cmd.Run(); err != nil {                                                                                                 // no output capture: the container would keep the pipe open
 			err = fmt.Errorf("%s: %w", cmd, err)
 			failed.Store(&err)
 		}
 	})
-	rate = float64(n) / time.Since(began).Seconds()
+	rate = float64(n) / time.Since(start).Seconds()
 	if err := failed.Load(); err != nil {
 		return 0, *err
 	}
@@ -248,10 +251,10 @@ func inParallel(workers, n int, do func(i int)) {
 	all.Wait()
 }
 
-// removeGroups removes the cgroups above those that runc has removed.
+// removeGroups removes the parent cgroups that runc leaves behind.
 func removeGroups() {
 	paths, _ := filepath.Glob("/sys/fs/cgroup/*/skein-bench")
 	for _, path := range append(paths, "/sys/fs/cgroup/skein-bench") {
-		_ = os.Remove(path) // where there is none there is nothing to do
+		_ = os.Remove(path) // may not exist
 	}
 }

@@ -10,23 +10,23 @@ import (
 	"strings"
 )
 
-// A quoted figure is what a package's own benchmark reports.
-type quoted struct {
+// A packageBench is a figure taken from a package's Go benchmark.
+type packageBench struct {
 	pkg, bench, time string
 	count            int
-	metric           string // as the benchmark names it
-	beside           string // the yardstick's
+	metric           string // unit in the benchmark's output
+	baseline         string // unit of the baseline
 	figure           figure
 }
 
-var quotes = []quoted{
+var packageBenches = []packageBench{
 	{
 		pkg: "./agent/scheduling", bench: "BenchmarkChoose$/nodes=5000/present=0/owners=100$", time: "3x", count: 20,
-		metric: "Pods/s", figure: figure{name: "placement alone, 5,000 nodes", unit: "Pods/s", goal: "20,000 Pods/s"},
+		metric: "Pods/s", figure: figure{name: "placement only, 5,000 nodes", unit: "Pods/s", goal: "20,000 Pods/s"},
 	},
 	{
 		pkg: "./agent/scheduling", bench: "BenchmarkChoose$/nodes=5000/present=100000/owners=100$", time: "3x", count: 20,
-		metric: "Pods/s", figure: figure{name: "placement alone, 5,000 nodes, 100,000 Pods there", unit: "Pods/s", goal: "0.9 of the line above"},
+		metric: "Pods/s", figure: figure{name: "placement only, 5,000 nodes, 100,000 existing Pods", unit: "Pods/s", goal: "0.9 of the line above"},
 	},
 	{
 		pkg: "./agent/scheduling", bench: "BenchmarkChooseWithRules/nodes=5000/present=100000/all$", time: "3x", count: 20,
@@ -46,34 +46,34 @@ var quotes = []quoted{
 	},
 	{
 		pkg: "./runtime/runc", bench: "BenchmarkStart", time: "50x", count: 4,
-		metric: "start-p50-ms", beside: "runc-p50-ms", figure: figure{name: "a container's start by the driver, p50 of 50", unit: "ms", goal: ""},
+		metric: "start-p50-ms", baseline: "runc-p50-ms", figure: figure{name: "container start through the driver, p50 of 50", unit: "ms", goal: ""},
 	},
 }
 
-// packages runs benchmarks of packages, each in a process of its own.
+// packages runs the packages' benchmarks, each in its own process.
 func packages(ctx context.Context, b *bench) error {
-	said := map[string]string{}
-	for _, q := range quotes {
+	outputs := map[string]string{}
+	for _, q := range packageBenches {
 		key := q.pkg + " " + q.bench
-		if _, done := said[key]; !done {
-			//nolint:gosec // the arguments are those above
+		if _, done := outputs[key]; !done {
+			//nolint:gosec // constant arguments
 			cmd := exec.CommandContext(ctx, "go", "test", "-tags", "kernel", "-run", "^$", "-bench", q.bench, "-benchtime", q.time, "-count", fmt.Sprint(q.count), q.pkg)
 			cmd.Stderr = os.Stderr
 			out, err := cmd.Output()
 			if err != nil {
 				return fmt.Errorf("%s: %w\n%s", key, err, out)
 			}
-			said[key] = string(out)
+			outputs[key] = string(out)
 		}
 		f := q.figure
-		f.values = metric(said[key], q.metric)
+		f.values = metric(outputs[key], q.metric)
 		if len(f.values) == 0 {
 			return fmt.Errorf("%s reports no %s", key, q.metric)
 		}
-		if besides := metric(said[key], q.beside); len(besides) > 0 {
-			f.beside = "runc run by turns: " + number(median(besides)) + " " + f.unit
+		if baselines := metric(outputs[key], q.baseline); len(baselines) > 0 {
+			f.baseline = "plain runc, interleaved: " + number(median(baselines)) + " " + f.unit
 		}
-		b.tell(f)
+		b.report(f)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func median(v []float64) float64 {
 	return v[len(v)/2]
 }
 
-// metric finds the values of a unit in the output of benchmarks.
+// metric returns all values with the given unit in benchmark output.
 func metric(out, unit string) []float64 {
 	var values []float64
 	for line := range strings.Lines(out) {

@@ -16,11 +16,11 @@ import (
 	"github.com/skein-dev/skein/agent/lab/place"
 )
 
-// round is how long each of two ways is measured before the other has its turn.
+// round is how long each of two alternatives is measured before switching to the other.
 const round = time.Second
 
-// shopManifest is a Deployment and a Service of its Pods, by name, replicas and the
-// Service's address.
+// shopManifest is a format string for a Deployment and its Service. The arguments are the name, the
+// replica count and the cluster IP.
 const shopManifest = `
 apiVersion: apps/v1
 kind: Deployment
@@ -48,13 +48,13 @@ func (l *lab) apply(manifest string, more ...string) error {
 	return err
 }
 
-// A runningPod is a Pod with its address and its network.
+// A runningPod is a Pod with its address and network namespace.
 type runningPod struct {
 	name, node, addr string
 	place.Place
 }
 
-func (l *lab) podsOf(app string) ([]runningPod, error) {
+func (l *lab) appPods(app string) ([]runningPod, error) {
 	out, err := l.skein("get", "pods", "-l", "app="+app, "-o", "json")
 	if err != nil {
 		return nil, err
@@ -78,18 +78,18 @@ func (l *lab) podsOf(app string) ([]runningPod, error) {
 	return pods, nil
 }
 
-// paths measures how fast Pods of two machines speak to each other, against the
-// machines themselves.
+// paths measures the throughput between Pods on two nodes, relative to the throughput between the
+// nodes.
 func paths(ctx context.Context, b *bench) error {
-	for _, way := range []struct {
+	for _, mode := range []struct {
 		name, goal string
 		flags      []string
 	}{
 		{"direct", "0.95", nil},
 		{"VXLAN", "0.8", []string{"--pod-network", "tunnel"}},
-		{"WireGuard by the agent", "", []string{"--encrypt-pods"}},
+		{"userspace WireGuard", "", []string{"--encrypt-pods"}},
 	} {
-		err := b.with(ctx, 2, func(l *lab) error { return l.path(way.name, way.goal) }, way.flags...)
+		err := b.withLab(ctx, 2, func(l *lab) error { return l.path(mode.name, mode.goal) }, mode.flags...)
 		if err != nil {
 			return err
 		}
@@ -101,7 +101,7 @@ func (l *lab) path(name, goal string) error {
 	if err := l.apply(fmt.Sprintf(shopManifest, "web", 4, "10.96.77.1")); err != nil {
 		return err
 	}
-	pods, err := l.podsOf("web")
+	pods, err := l.appPods("web")
 	if err != nil {
 		return err
 	}
@@ -113,8 +113,8 @@ func (l *lab) path(name, goal string) error {
 			to = p
 		}
 	}
-	hosts := figure{name: "stream between two machines", unit: "Gbit/s"}
-	ratio := figure{name: "stream between Pods of two machines, " + name, unit: "x", goal: goal, least: true}
+	hosts := figure{name: "TCP stream between two nodes", unit: "Gbit/s"}
+	ratio := figure{name: "TCP stream between Pods on two nodes, " + name, unit: "x", goal: goal, higherIsBetter: true}
 	sink := func(p place.Place) (net.Listener, error) {
 		ln, err := p.Listen(":9999")
 		if err == nil {
@@ -140,12 +140,12 @@ func (l *lab) path(name, goal string) error {
 		}
 		hosts.values, ratio.values = append(hosts.values, host), append(ratio.values, pod/host)
 	}
-	l.b.tell(hosts)
-	l.b.tell(ratio)
+	l.b.report(hosts)
+	l.b.report(ratio)
 	return nil
 }
 
-// drain reads what comes, whole.
+// drain accepts connections and discards their data.
 func drain(ln net.Listener) {
 	for {
 		conn, err := ln.Accept()
@@ -157,7 +157,7 @@ func drain(ln net.Listener) {
 			buffer := make([]byte, 1<<20)
 			for {
 				if _, err := conn.Read(buffer); err != nil {
-					_, _ = conn.Write([]byte{1}) // all of it is here
+					_, _ = conn.Write([]byte{1}) // acknowledge the end of the stream
 					return
 				}
 			}
@@ -165,7 +165,7 @@ func drain(ln net.Listener) {
 	}
 }
 
-// stream sends as much as goes for a round, in Gbit/s.
+// stream sends data for one round and returns the throughput in Gbit/s.
 func stream(ctx context.Context, from place.Place, addr string) (float64, error) {
 	conn, err := from.Dial(ctx, "tcp4", addr)
 	if err != nil {
@@ -173,8 +173,8 @@ func stream(ctx context.Context, from place.Place, addr string) (float64, error)
 	}
 	defer func() { _ = conn.Close() }()
 	block, sent := make([]byte, 256<<10), 0
-	began := time.Now()
-	for time.Since(began) < round {
+	start := time.Now()
+	for time.Since(start) < round {
 		n, err := conn.Write(block)
 		if sent += n; err != nil {
 			return 0, err
@@ -186,17 +186,16 @@ func stream(ctx context.Context, from place.Place, addr string) (float64, error)
 	if _, err := conn.Read(make([]byte, 1)); err != nil {
 		return 0, err
 	}
-	return float64(sent) * 8 / 1e9 / time.Since(began).Seconds(), nil
+	return float64(sent) * 8 / 1e9 / time.Since(start).Seconds(), nil
 }
 
-// services measures requests through a Service against a client that takes the same
-// Pods by turns itself.
+// services compares requests through a Service with direct round-robin requests to the same Pods.
 func services(ctx context.Context, b *bench) error {
-	return b.with(ctx, 2, func(l *lab) error {
+	return b.withLab(ctx, 2, func(l *lab) error {
 		if err := l.apply(fmt.Sprintf(shopManifest, "web", 4, "10.96.77.1")); err != nil {
 			return err
 		}
-		pods, err := l.podsOf("web")
+		pods, err := l.appPods("web")
 		if err != nil {
 			return err
 		}
@@ -205,41 +204,41 @@ func services(ctx context.Context, b *bench) error {
 			all = append(all, p.addr+":8080")
 		}
 		from := place.Machine(labName, "n1")
-		for _, kept := range []bool{true, false} {
-			f := figure{name: "requests by a Service, with a new connection each", unit: "x", goal: "0.85", least: true}
-			if kept {
-				f.name, f.goal = "requests by a Service, with kept connections", "0.95"
+		for _, keepAlive := range []bool{true, false} {
+			f := figure{name: "requests through a Service, new connections", unit: "x", goal: "0.85", higherIsBetter: true}
+			if keepAlive {
+				f.name, f.goal = "requests through a Service, keep-alive", "0.95"
 			}
 			var rate float64
 			for i := range b.runs + 1 {
-				turns, err := requests(ctx, from, all, kept)
+				direct, err := requests(ctx, from, all, keepAlive)
 				if err != nil {
 					return err
 				}
-				service, err := requests(ctx, from, slices.Repeat([]string{"10.96.77.1:80"}, len(all)), kept)
+				service, err := requests(ctx, from, slices.Repeat([]string{"10.96.77.1:80"}, len(all)), keepAlive)
 				if err != nil {
 					return err
 				}
-				if i > 0 { // the first warms up
-					f.values, rate = append(f.values, service/turns), turns
+				if i > 0 { // the first run is a warm-up
+					f.values, rate = append(f.values, service/direct), direct
 				}
 			}
-			f.beside = fmt.Sprintf("by turns %.0f requests/s", rate)
-			b.tell(f)
+			f.baseline = fmt.Sprintf("direct: %.0f requests/s", rate)
+			b.report(f)
 		}
 		return nil
 	})
 }
 
-// requests asks those addresses by turns for a round, from eight clients, and returns
-// how many were answered a second.
-func requests(ctx context.Context, from place.Place, addrs []string, kept bool) (float64, error) {
+// requests sends round-robin requests to addrs from eight clients for one round, and returns the
+// responses per second.
+func requests(ctx context.Context, from place.Place, addrs []string, keepAlive bool) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, round)
 	defer cancel()
 	var done atomic.Int64
 	var failed atomic.Value
 	var all sync.WaitGroup
-	began := time.Now()
+	start := time.Now()
 	for k := range 8 {
 		all.Go(func() {
 			conns := make([]net.Conn, len(addrs))
@@ -250,7 +249,7 @@ func requests(ctx context.Context, from place.Place, addrs []string, kept bool) 
 					}
 				}
 			}()
-			answer := make([]byte, 4096)
+			buf := make([]byte, 4096)
 			for i := k; ctx.Err() == nil; i++ {
 				at := i % len(addrs)
 				conn := conns[at]
@@ -261,12 +260,12 @@ func requests(ctx context.Context, from place.Place, addrs []string, kept bool) 
 						return
 					}
 				}
-				if err := ask(conn, answer, kept); err != nil {
+				if err := roundTrip(conn, buf, keepAlive); err != nil {
 					failed.Store(err)
 					return
 				}
 				done.Add(1)
-				if kept {
+				if keepAlive {
 					conns[at] = conn
 				} else {
 					_ = conn.Close()
@@ -278,48 +277,47 @@ func requests(ctx context.Context, from place.Place, addrs []string, kept bool) 
 	if err, _ := failed.Load().(error); err != nil {
 		return 0, err
 	}
-	return float64(done.Load()) / time.Since(began).Seconds(), nil
+	return float64(done.Load()) / time.Since(start).Seconds(), nil
 }
 
-// ask sends one request of HTTP and reads its answer, which comes at once. A connection
-// that is not kept is closed by the server, as is usual: a client that did would soon
-// have no port left for another.
-func ask(conn net.Conn, answer []byte, kept bool) error {
+// roundTrip sends one HTTP request and reads the response, which arrives in one piece. Without
+// keep-alive the server closes the connection, because the client would otherwise run out of ports.
+func roundTrip(conn net.Conn, buf []byte, keepAlive bool) error {
 	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
 	head := "GET /healthz HTTP/1.1\r\nHost: web\r\n"
-	if !kept {
+	if !keepAlive {
 		head += "Connection: close\r\n"
 	}
 	if _, err := io.WriteString(conn, head+"\r\n"); err != nil {
 		return err
 	}
-	n, err := conn.Read(answer)
-	if !kept && err == nil {
-		if _, end := conn.Read(answer[n:]); end != io.EOF { //nolint:errorlint // as it is
-			return fmt.Errorf("the server does not close: %w", end)
+	n, err := conn.Read(buf)
+	if !keepAlive && err == nil {
+		if _, end := conn.Read(buf[n:]); end != io.EOF { //nolint:errorlint // io.EOF is not wrapped
+			return fmt.Errorf("server did not close the connection: %w", end)
 		}
 	}
-	if err == nil && !strings.HasPrefix(string(answer[:n]), "HTTP/1.1 200") {
-		err = fmt.Errorf("answered %.40q", answer[:n])
+	if err == nil && !strings.HasPrefix(string(buf[:n]), "HTTP/1.1 200") {
+		err = fmt.Errorf("unexpected response %.40q", buf[:n])
 	}
 	return err
 }
 
-// arrival measures how long a new Service takes from "skein apply" to its first answer.
+// arrival measures the time from "skein apply" to the first response of a new Service.
 func arrival(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
-		f := figure{name: "skein apply to the first answer of a Service", unit: "ms", goal: "p50 250 ms"}
+		f := figure{name: "skein apply to the first response from a Service", unit: "ms", goal: "p50 250 ms"}
 		client := place.Machine(labName, "n1").Client(false)
 		client.Timeout = 200 * time.Millisecond
 		for i := range b.runs {
 			name, vip := fmt.Sprintf("s%d", i), fmt.Sprintf("10.96.77.%d", i+1)
-			began := time.Now()
+			start := time.Now()
 			applied := make(chan error, 1)
 			go func() { applied <- l.apply(fmt.Sprintf(shopManifest, name, 1, vip)) }()
-			err := l.until("wait for an answer", 20*time.Second, func() (bool, error) {
+			err := l.until("wait for a response", 20*time.Second, func() (bool, error) {
 				res, err := client.Get("http://" + vip + "/healthz")
 				if err != nil {
 					time.Sleep(time.Millisecond)
@@ -328,7 +326,7 @@ func arrival(ctx context.Context, b *bench) error {
 				_ = res.Body.Close()
 				return res.StatusCode == http.StatusOK, nil
 			})
-			took := time.Since(began)
+			took := time.Since(start)
 			if err := <-applied; err != nil {
 				return err
 			}
@@ -340,7 +338,7 @@ func arrival(ctx context.Context, b *bench) error {
 				return err
 			}
 		}
-		b.tell(f)
+		b.report(f)
 		return nil
 	})
 }

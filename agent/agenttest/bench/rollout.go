@@ -13,24 +13,24 @@ import (
 	"github.com/skein-dev/skein/agent/lab/place"
 )
 
-// turns is how many times in a row the Deployment below gets another version.
-const turns = 50
+// rolloutCount is the number of consecutive rollouts in updates.
+const rolloutCount = 50
 
-// updates rolls ten Pods from one version to the other and back under load, counts
-// the requests that fail, and times each rollout.
+// updates alternates ten Pods between two versions under load. It times each rollout and counts
+// failed requests.
 func updates(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		if err := l.apply(fmt.Sprintf(shopManifest, "web", 10, "10.96.77.1")); err != nil {
 			return err
 		}
-		f := figure{name: "a rollout of ten Pods, the command included", unit: "s", goal: "5 s"}
+		f := figure{name: "rollout of ten Pods, including the CLI", unit: "s", goal: "5 s"}
 		ld := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/healthz", rate)
 		defer ld.end()
-		for i := range turns {
-			took, err := spent(func() error {
+		for i := range rolloutCount {
+			took, err := timed(func() error {
 				_, err := l.skein("set", "image", "deploy/web", "web=skein/demo:v"+fmt.Sprint(2-i%2))
 				return err
 			})
@@ -40,56 +40,56 @@ func updates(ctx context.Context, b *bench) error {
 			f.values = append(f.values, seconds(took))
 		}
 		ld.end()
-		b.tell(f)
-		b.tell(ld.lost("requests that fail during them"))
+		b.report(f)
+		b.report(ld.lost("failed requests during the rollouts"))
 		return nil
 	})
 }
 
-// backs gives a Deployment versions that crash at once, and times from the second run
-// of the first Pod until the one before runs again, whole.
-func backs(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+// rollbacks applies versions that crash immediately. It measures the time from the first restart
+// until the previous version is fully available again.
+func rollbacks(ctx context.Context, b *bench) error {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		good := fmt.Sprintf(shopManifest, "web", 6, "10.96.77.1")
 		if err := l.apply(good); err != nil {
 			return err
 		}
-		f := figure{name: "a version that crashes: from its second run to the old one, whole", unit: "s", goal: "2 s"}
+		f := figure{name: "crashing version: first restart to completed rollback", unit: "s", goal: "2 s"}
 		ld := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/healthz", rate)
 		defer ld.end()
 		for i := range b.runs {
 			bad := strings.Replace(good, "- name: web", fmt.Sprintf("- name: web\n        args: [exit, \"%d\"]", i+3), 1)
 			seen := make(chan time.Time, 1)
 			watching, stop := context.WithCancel(ctx)
-			go func() { seen <- l.secondRun(watching) }()
+			go func() { seen <- l.firstRestart(watching) }()
 			err := l.apply(bad)
-			over := time.Now()
+			finished := time.Now()
 			stop()
-			second := <-seen
+			restarted := <-seen
 			var exit *exec.ExitError
 			if !errors.As(err, &exit) || exit.ExitCode() != 4 {
-				return fmt.Errorf("a bad version ends with %w, want exit code 4", err)
+				return fmt.Errorf("apply a bad version: got %w, want exit code 4", err)
 			}
-			if second.IsZero() {
-				return errors.New("no second run was seen")
+			if restarted.IsZero() {
+				return errors.New("no container restart was observed")
 			}
-			f.values = append(f.values, seconds(over.Sub(second)))
+			f.values = append(f.values, seconds(finished.Sub(restarted)))
 			if err := l.apply(good); err != nil {
 				return err
 			}
 		}
 		ld.end()
-		b.tell(f)
-		b.tell(ld.lost("requests that fail meanwhile"))
+		b.report(f)
+		b.report(ld.lost("failed requests during the rollbacks"))
 		return nil
 	})
 }
 
-// secondRun looks without pause until a container has been started again.
-func (l *lab) secondRun(ctx context.Context) time.Time {
+// firstRestart polls until a container has restarted and returns the time.
+func (l *lab) firstRestart(ctx context.Context) time.Time {
 	for ctx.Err() == nil {
 		out, err := l.skein("get", "pods", "-o", "json")
 		if err == nil && strings.Contains(out, `"restartCount": 1`) {
@@ -99,10 +99,10 @@ func (l *lab) secondRun(ctx context.Context) time.Time {
 	return time.Time{}
 }
 
-// crashes ends a container's program and times until it answers again.
+// crashes makes a container exit and measures the time until it responds again.
 func crashes(ctx context.Context, b *bench) error {
-	return b.with(ctx, 1, func(l *lab) error {
-		f := figure{name: "a container that crashed the first time answers again", unit: "ms", goal: "300 ms"}
+	return b.withLab(ctx, 1, func(l *lab) error {
+		f := figure{name: "container responds again after its first crash", unit: "ms", goal: "300 ms"}
 		client := place.Machine(labName, "n1").Client(false)
 		client.Timeout = 200 * time.Millisecond
 		for i := range b.runs {
@@ -110,16 +110,16 @@ func crashes(ctx context.Context, b *bench) error {
 			if err := l.apply(fmt.Sprintf(shopManifest, name, 1, fmt.Sprintf("10.96.77.%d", i+1))); err != nil {
 				return err
 			}
-			pods, err := l.podsOf(name)
+			pods, err := l.appPods(name)
 			if err != nil {
 				return err
 			}
 			if len(pods) != 1 {
 				return fmt.Errorf("%d Pods of %s, want one", len(pods), name)
 			}
-			at := "http://" + pods[0].addr + ":8080"
-			served := func() (int, error) { // asks; a new program begins to count anew
-				res, err := client.Get(at + "/healthz")
+			url := "http://" + pods[0].addr + ":8080"
+			probe := func() (int, error) { // sends one health check
+				res, err := client.Get(url + "/healthz")
 				if err != nil {
 					return 0, err
 				}
@@ -127,15 +127,15 @@ func crashes(ctx context.Context, b *bench) error {
 				_ = res.Body.Close()
 				return res.StatusCode, nil
 			}
-			began := time.Now()
-			if res, err := client.Get(at + "/exit?code=3"); err == nil {
+			start := time.Now()
+			if res, err := client.Get(url + "/exit?code=3"); err == nil {
 				_ = res.Body.Close()
 			}
-			if err := l.until("wait until it is gone", time.Second, func() (bool, error) { _, err := served(); return err != nil, nil }); err != nil {
+			if err := l.until("wait for the container to exit", time.Second, func() (bool, error) { _, err := probe(); return err != nil, nil }); err != nil {
 				return err
 			}
-			err = l.until("wait for an answer", 20*time.Second, func() (bool, error) {
-				code, err := served()
+			err = l.until("wait for a response", 20*time.Second, func() (bool, error) {
+				code, err := probe()
 				if err != nil {
 					time.Sleep(time.Millisecond)
 				}
@@ -144,12 +144,12 @@ func crashes(ctx context.Context, b *bench) error {
 			if err != nil {
 				return err
 			}
-			f.values = append(f.values, millis(time.Since(began)))
+			f.values = append(f.values, millis(time.Since(start)))
 			if _, err := l.skein("delete", "deploy/"+name, "svc/"+name); err != nil {
 				return err
 			}
 		}
-		b.tell(f)
+		b.report(f)
 		return nil
 	})
 }

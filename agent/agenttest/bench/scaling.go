@@ -8,12 +8,12 @@ import (
 	"github.com/skein-dev/skein/agent/lab/place"
 )
 
-// Each request takes 10 ms of a core, and each Pod may use a twentieth of one: so two Pods
-// carry the calm load at what the autoscaler aims at, and the fivefold one takes more than
-// five that work without pause.
+// Each request takes 10 ms of CPU time, and each Pod is limited to 5% of a core. Two Pods therefore
+// handle the base load at the autoscaler's target utilization, and five times that load saturates
+// more than five Pods.
 const (
-	calmRate      = 5 // requests a second
-	busyRate      = 5 * calmRate
+	baseRate      = 5 // requests per second
+	busyRate      = 5 * baseRate
 	busyPods      = 6
 	scaledTimeout = time.Minute
 
@@ -55,12 +55,12 @@ spec:
 `
 )
 
-// scaling raises the load of a web server to the fivefold, and lets it fall again.
+// scaling increases the load on a web server fivefold and then reduces it again.
 func scaling(ctx context.Context, b *bench) error {
-	up := figure{name: "load × 5 on a web server at its limit: enough Pods are ready", unit: "s", goal: "5 s, max 10 s"}
-	lost := figure{name: "requests that fail on the way down", unit: "requests", goal: "0"}
-	err := b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	up := figure{name: "load × 5 on a CPU-limited server: enough Pods ready", unit: "s", goal: "5 s, max 10 s"}
+	lost := figure{name: "failed requests while scaling down", unit: "requests", goal: "0"}
+	err := b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		if err := l.apply(scaledManifest); err != nil {
@@ -75,26 +75,26 @@ func scaling(ctx context.Context, b *bench) error {
 		const url = "http://10.96.77.1/burn?ms=10"
 		for range b.runs {
 			busy := l.load(place.Machine(labName, "n1"), url, busyRate)
-			took, err := spent(func() error { return w.await(scaledTimeout, every, func(n int) bool { return n >= busyPods }) })
+			took, err := timed(func() error { return w.await(scaledTimeout, every, func(n int) bool { return n >= busyPods }) })
 			busy.end()
 			if err != nil {
 				return err
 			}
 			up.values = append(up.values, seconds(took))
-			calm := l.load(place.Machine(labName, "n1"), url, calmRate)
+			base := l.load(place.Machine(labName, "n1"), url, baseRate)
 			err = w.await(scaledTimeout, every, func(n int) bool { return n == 2 })
-			calm.end()
+			base.end()
 			if err != nil {
 				return err
 			}
-			lost.values = append(lost.values, calm.lost("").values...)
+			lost.values = append(lost.values, base.lost("").values...)
 		}
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("scale a web server: %w", err)
 	}
-	b.tell(up)
-	b.tell(lost)
+	b.report(up)
+	b.report(lost)
 	return nil
 }

@@ -16,17 +16,18 @@ const (
 	scrapedService = "{apiVersion: v1, kind: Service, metadata: {name: many}, spec: {clusterIP: 10.96.77.1, selector: {app: many}, ports: [{port: 80, targetPort: 8080}]}}"
 )
 
-// scrapes reads the metrics of a node with many Pods, and weighs what that costs its agent: first while
-// no Service is in use, then while one is, whose open connections the kernel has to look for.
+// scrapes measures the agent's cost of serving the metrics of a node with many Pods. It measures
+// first without traffic and then with a Service in use, for which the kernel has to list open
+// connections.
 func scrapes(ctx context.Context, b *bench) error {
-	return b.with(ctx, 1, func(l *lab) error {
+	return b.withLab(ctx, 1, func(l *lab) error {
 		if _, err := l.skein("run", "many", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(scrapedPods), "--timeout", "4m"); err != nil {
 			return err
 		}
 		if err := l.apply(scrapedService); err != nil {
 			return err
 		}
-		if !rest(ctx, settle) {
+		if !sleep(ctx, settle) {
 			return ctx.Err()
 		}
 		if err := b.scrapeBoth(l, ""); err != nil {
@@ -37,26 +38,26 @@ func scrapes(ctx context.Context, b *bench) error {
 		}
 		traffic := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/", 5)
 		defer traffic.end()
-		return b.scrapeBoth(l, ", a Service in use")
+		return b.scrapeBoth(l, ", Service in use")
 	})
 }
 
-// scrapeBoth reads the node's page and the cluster's by turns.
-func (b *bench) scrapeBoth(l *lab, while string) error {
-	const each = 20
+// scrapeBoth alternates between the node's and the cluster's metrics.
+func (b *bench) scrapeBoth(l *lab, suffix string) error {
+	const scrapesPerRun = 20
 	pids, err := l.agents()
 	if err != nil {
 		return err
 	}
-	node := figure{name: fmt.Sprintf("/metrics of a node with %d Pods%s", scrapedPods, while), unit: "ms"}
+	node := figure{name: fmt.Sprintf("/metrics of a node with %d Pods%s", scrapedPods, suffix), unit: "ms"}
 	cluster := figure{name: "/metrics/cluster of the same cluster", unit: "ms"}
-	cost := figure{name: fmt.Sprintf("CPU time of the agent for both, mean of %d", each), unit: "ms"}
+	cost := figure{name: fmt.Sprintf("CPU time of the agent for both, mean of %d", scrapesPerRun), unit: "ms"}
 	for range b.runs {
 		before, err := cpuTime(pids["n1"])
 		if err != nil {
 			return err
 		}
-		for range each {
+		for range scrapesPerRun {
 			for path, f := range map[string]*figure{"/metrics": &node, "/metrics/cluster": &cluster} {
 				took, err := l.scrape(path)
 				if err != nil {
@@ -69,15 +70,15 @@ func (b *bench) scrapeBoth(l *lab, while string) error {
 		if err != nil {
 			return err
 		}
-		cost.values = append(cost.values, millis(after-before)/each)
+		cost.values = append(cost.values, millis(after-before)/scrapesPerRun)
 	}
-	b.tell(node)
-	b.tell(cluster)
-	b.tell(cost)
+	b.report(node)
+	b.report(cluster)
+	b.report(cost)
 	return nil
 }
 
-// scrape reads a page of n1 as its own root, and returns the time that it took in ms.
+// scrape fetches a path through n1's local socket and returns the duration in milliseconds.
 func (l *lab) scrape(path string) (float64, error) {
 	client := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -89,16 +90,16 @@ func (l *lab) scrape(path string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	took, err := spent(func() error {
-		answer, err := client.Do(req)
+	took, err := timed(func() error {
+		res, err := client.Do(req)
 		if err != nil {
 			return err
 		}
-		defer answer.Body.Close()
-		if answer.StatusCode != http.StatusOK {
-			return fmt.Errorf("%s: %s", path, answer.Status)
+		defer res.Body.Close()
+		if res.StatusCode != http.StatusOK {
+			return fmt.Errorf("%s: %s", path, res.Status)
 		}
-		_, err = io.Copy(io.Discard, answer.Body)
+		_, err = io.Copy(io.Discard, res.Body)
 		return err
 	})
 	return millis(took), err

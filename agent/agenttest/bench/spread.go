@@ -28,35 +28,35 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// The image that is spread: layers of noise and a program.
+// Parameters of the distributed image, which has random layers and one binary.
 const (
-	spreadNodes  = 5
-	spreadLayers = 6
-	spreadEach   = 50 << 20 // bytes of each layer
+	spreadNodes     = 5
+	spreadLayers    = 6
+	spreadLayerSize = 50 << 20 // bytes per layer
 )
 
-// spreadLine is the pace of a registry behind a line of 400 Mbit/s, in bytes a
-// second. Where the registry is as fast as this machine, five machines that share
-// its processors are measured, and not how the image is spread.
-const spreadLine = 50_000_000
+// spreadBandwidth is the bandwidth of a registry behind a 400 Mbit/s link, in bytes per second.
+// With an unlimited registry, the result depends on the CPUs that the five nodes share and not on
+// how the image is distributed.
+const spreadBandwidth = 50_000_000
 
-// spread times a large image to one machine, and another as large to five at once,
-// and counts what the registry gives for these.
+// spread measures pulling a large image to one node, and another of the same size to five nodes at
+// once. It also counts the bytes that the registry serves.
 func spread(ctx context.Context, b *bench) error {
-	if err := b.spread(ctx, "a 300 MB image at 50 MB/s", spreadLine); err != nil {
+	if err := b.spread(ctx, "300 MB image at 50 MB/s", spreadBandwidth); err != nil {
 		return err
 	}
-	return b.spread(ctx, "a 300 MB image, as fast as may be", 0)
+	return b.spread(ctx, "300 MB image, unlimited", 0)
 }
 
-func (b *bench) spread(ctx context.Context, what string, pace int64) error {
-	one := figure{name: what + ": one machine ready", unit: "s"}
-	last := figure{name: "5 machines at once: the last one ready", unit: "s", goal: "2 x one machine"}
-	times := figure{name: "that, of the time of one machine", unit: "times", goal: "2"}
-	given := figure{name: "what the registry gave for it, of the image", unit: "times", goal: "1.1"}
+func (b *bench) spread(ctx context.Context, desc string, bandwidth int64) error {
+	one := figure{name: desc + ": one node ready", unit: "s"}
+	last := figure{name: "5 nodes at once: last node ready", unit: "s", goal: "2 x one node"}
+	times := figure{name: "the same, relative to one node", unit: "times", goal: "2"}
+	served := figure{name: "bytes served by the registry, relative to the image", unit: "times", goal: "1.1"}
 	for range b.runs {
-		err := b.with(ctx, spreadNodes, func(l *lab) error {
-			r, err := newRegistry(b.dir, pace)
+		err := b.withLab(ctx, spreadNodes, func(l *lab) error {
+			r, err := newRegistry(b.dir, bandwidth)
 			if err != nil {
 				return err
 			}
@@ -72,46 +72,46 @@ func (b *bench) spread(ctx context.Context, what string, pace int64) error {
 			one.values = append(one.values, seconds(alone.took))
 			last.values = append(last.values, seconds(all.took))
 			times.values = append(times.values, seconds(all.took)/seconds(alone.took))
-			given.values = append(given.values, float64(all.sent)/float64(all.size))
+			served.values = append(served.values, float64(all.sent)/float64(all.size))
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
-	for _, f := range []figure{one, last, times, given} {
-		b.tell(f)
+	for _, f := range []figure{one, last, times, served} {
+		b.report(f)
 	}
 	return nil
 }
 
-// pulled is how an image came to some machines.
-type pulled struct {
+// pullStats describes a pull to one or more nodes.
+type pullStats struct {
 	took       time.Duration
-	sent, size int64 // bytes that the registry gave, and of the image
+	sent, size int64 // bytes served by the registry, and image size
 }
 
-// pull runs a new image on so many machines, one Pod on each.
-func (l *lab) pull(r *counted, name string, replicas int) (pulled, error) {
+// pull runs a new image on the given number of nodes, one Pod on each.
+func (l *lab) pull(r *meteredRegistry, name string, replicas int) (pullStats, error) {
 	ref, size, err := r.image(name)
 	if err != nil {
-		return pulled{}, err
+		return pullStats{}, err
 	}
-	if err := l.whole(spreadNodes); err != nil {
-		return pulled{}, err
+	if err := l.awaitNodes(spreadNodes); err != nil {
+		return pullStats{}, err
 	}
 	before := r.sent.Load()
-	took, err := spent(func() error {
+	took, err := timed(func() error {
 		_, err := l.skein("run", name, "--image", ref, "--replicas", fmt.Sprint(replicas), "--timeout", "3m")
 		return err
 	})
 	if err != nil {
-		return pulled{}, err
+		return pullStats{}, err
 	}
 	sent := r.sent.Load() - before
 	pods, err := l.ready()
 	if err != nil {
-		return pulled{}, err
+		return pullStats{}, err
 	}
 	nodes := map[string]bool{}
 	for _, p := range pods {
@@ -120,49 +120,49 @@ func (l *lab) pull(r *counted, name string, replicas int) (pulled, error) {
 		}
 	}
 	if len(nodes) != replicas {
-		return pulled{}, fmt.Errorf("%d Pods run on %d machines", replicas, len(nodes))
+		return pullStats{}, fmt.Errorf("%d Pods run on %d nodes", replicas, len(nodes))
 	}
 	_, err = l.skein("delete", "deploy/"+name)
-	return pulled{took: took, sent: sent, size: size}, err
+	return pullStats{took: took, sent: sent, size: size}, err
 }
 
-// counted is a registry on this machine's loopback, which the lab reaches by its
-// way out, that counts what it gives.
-type counted struct {
+// A meteredRegistry is a registry on the host's loopback interface that limits and counts the bytes
+// that it serves. The lab reaches it through its outbound route.
+type meteredRegistry struct {
 	*httptest.Server
-	at   string
-	dir  string
-	pace int64 // bytes a second; 0: as fast as may be
-	sent atomic.Int64
+	addr      string
+	dir       string
+	bandwidth int64 // bytes per second; 0 means unlimited
+	sent      atomic.Int64
 
 	mu   sync.Mutex
-	next time.Time // when the line is free
+	next time.Time // when the link is next free
 }
 
-func newRegistry(in string, pace int64) (*counted, error) {
-	dir, err := os.MkdirTemp(in, "registry-")
+func newRegistry(parent string, bandwidth int64) (*meteredRegistry, error) {
+	dir, err := os.MkdirTemp(parent, "registry-")
 	if err != nil {
 		return nil, err
 	}
-	c := &counted{dir: dir, pace: pace}
-	behind := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)), registry.WithBlobHandler(registry.NewDiskBlobHandler(dir)))
+	c := &meteredRegistry{dir: dir, bandwidth: bandwidth}
+	handler := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)), registry.WithBlobHandler(registry.NewDiskBlobHandler(dir)))
 	c.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		behind.ServeHTTP(&meter{w, c}, r)
+		handler.ServeHTTP(&meter{w, c}, r)
 	}))
 	_, port, err := net.SplitHostPort(c.Listener.Addr().String())
-	c.at = "localhost:" + port
+	c.addr = "localhost:" + port
 	return c, err
 }
 
-func (c *counted) end() {
+func (c *meteredRegistry) end() {
 	c.Close()
-	_ = os.RemoveAll(c.dir) // all of it goes at the end of the run
+	_ = os.RemoveAll(c.dir) // also removed at the end of the run
 }
 
-// wait holds up n bytes as the line does.
-func (c *counted) wait(n int) {
+// wait counts n bytes and blocks for as long as the link takes to send them.
+func (c *meteredRegistry) wait(n int) {
 	c.sent.Add(int64(n))
-	if c.pace == 0 {
+	if c.bandwidth == 0 {
 		return
 	}
 	c.mu.Lock()
@@ -170,7 +170,7 @@ func (c *counted) wait(n int) {
 	if c.next.Before(now) {
 		c.next = now
 	}
-	c.next = c.next.Add(time.Duration(n) * time.Second / time.Duration(c.pace))
+	c.next = c.next.Add(time.Duration(n) * time.Second / time.Duration(c.bandwidth))
 	until := c.next
 	c.mu.Unlock()
 	time.Sleep(time.Until(until))
@@ -178,17 +178,16 @@ func (c *counted) wait(n int) {
 
 type meter struct {
 	http.ResponseWriter
-	line *counted
+	registry *meteredRegistry
 }
 
-// Write counts, at the pace of the line.
+// Write writes p at the registry's bandwidth.
 func (m *meter) Write(p []byte) (int, error) {
-	m.line.wait(len(p))
+	m.registry.wait(len(p))
 	return m.ResponseWriter.Write(p)
 }
 
-// programLayer is a layer of a program, at /demo, that no image of another name
-// has.
+// programLayer returns a layer with a binary at /demo. The layer is unique to the image name.
 func programLayer(path, name string) (v1.Layer, error) {
 	code, err := os.ReadFile(path)
 	if err != nil {
@@ -211,15 +210,15 @@ func programLayer(path, name string) (v1.Layer, error) {
 	return static.NewLayer(b.Bytes(), types.DockerUncompressedLayer), nil
 }
 
-// image puts a new image into the registry, and tells its size in bytes.
-func (c *counted) image(name string) (ref string, size int64, err error) {
+// image pushes a new image to the registry and returns its reference and size in bytes.
+func (c *meteredRegistry) image(name string) (ref string, size int64, err error) {
 	program, err := programLayer(filepath.Join("bin", "payload", "demo"), name)
 	if err != nil {
 		return "", 0, err
 	}
 	all := []v1.Layer{program}
 	for range spreadLayers {
-		l, err := random.Layer(spreadEach, types.DockerLayer)
+		l, err := random.Layer(spreadLayerSize, types.DockerLayer)
 		if err != nil {
 			return "", 0, err
 		}
@@ -237,7 +236,7 @@ func (c *counted) image(name string) (ref string, size int64, err error) {
 	if img, err = mutate.ConfigFile(img, cfg); err != nil {
 		return "", 0, err
 	}
-	full, err := refs.ParseReference(c.at+"/"+name+":1", refs.Insecure)
+	full, err := refs.ParseReference(c.addr+"/"+name+":1", refs.Insecure)
 	if err != nil {
 		return "", 0, err
 	}

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// between is how long a cluster is left alone between two starts: a Deployment's status is
-// written for a second after its Pods are ready.
-const between = 1500 * time.Millisecond
+// startInterval is the idle time between two starts. A Deployment's status is still being written
+// for a second after its Pods are ready.
+const startInterval = 1500 * time.Millisecond
 
-// alone times "skein run" of one replica until a watch sees it ready, in a cluster that runs
-// nothing else and in a full one.
+// alone measures the time from "skein run" with one replica until a watch shows it ready, in an
+// empty cluster and in a full one.
 func alone(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		w, err := l.followPods("n1")
@@ -23,7 +23,7 @@ func alone(ctx context.Context, b *bench) error {
 		}
 		defer w.stop()
 		for _, others := range []int{0, atOnce} {
-			// Three that go again have each node unpack the image, and start its runc.
+			// Three temporary Pods make each node unpack the image and warm up runc.
 			if _, err := l.skein("run", fmt.Sprint("others", others), "--image", "skein/demo:v1", "--replicas", fmt.Sprint(max(others, 3)), "--timeout", "4m"); err != nil {
 				return err
 			}
@@ -32,34 +32,35 @@ func alone(ctx context.Context, b *bench) error {
 					return err
 				}
 			}
-			f := figure{name: fmt.Sprintf("skein run until a watch sees its Pod ready, %d other Pods", others), unit: "ms", goal: "p50 100 ms"}
+			f := figure{name: fmt.Sprintf("skein run until a watch shows it ready, %d other Pods", others), unit: "ms", goal: "p50 100 ms"}
 			for i := range b.runs {
-				took, err := l.one(w, fmt.Sprintf("one%dof%d", i, others))
+				took, err := l.runOne(w, fmt.Sprintf("one%dof%d", i, others))
 				if err != nil {
 					return err
 				}
 				f.values = append(f.values, millis(took))
 			}
-			b.tell(f)
+			b.report(f)
 		}
 		return nil
 	})
 }
 
-// one runs a Deployment of one replica and deletes it, and returns how long it took to be ready.
-func (l *lab) one(w *podWatch, name string) (time.Duration, error) {
-	if !rest(l.ctx, between) {
+// runOne creates and deletes a Deployment with one replica, and returns how long it took to become
+// ready.
+func (l *lab) runOne(w *podWatch, name string) (time.Duration, error) {
+	if !sleep(l.ctx, startInterval) {
 		return 0, l.ctx.Err()
 	}
-	ran := make(chan error, 1)
-	began := time.Now()
+	runErr := make(chan error, 1)
+	start := time.Now()
 	go func() {
 		_, err := l.skein("run", name, "--image", "skein/demo:v1", "--port", "8080")
-		ran <- err
+		runErr <- err
 	}()
 	err := w.replicas(name, 1)
-	took := time.Since(began)
-	if failed := <-ran; failed != nil {
+	took := time.Since(start)
+	if failed := <-runErr; failed != nil {
 		return 0, failed
 	}
 	if err == nil {
@@ -68,14 +69,14 @@ func (l *lab) one(w *podWatch, name string) (time.Duration, error) {
 	return took, err
 }
 
-// crowd compares the agent's CPU time for ten Pods that come to a node with ten, and for ten
-// that make them 500.
+// crowd compares the agent's CPU time for starting ten Pods on a node that has 10 Pods and on one
+// that has 490.
 func crowd(ctx context.Context, b *bench) error {
 	const step, full = 10, 500
-	return b.with(ctx, 1, func(l *lab) error {
+	return b.withLab(ctx, 1, func(l *lab) error {
 		scale := func(name string, n int) error {
 			_, err := l.skein("scale", "deploy/"+name, "--replicas", fmt.Sprint(n), "--timeout", "5m")
-			if err == nil && !rest(ctx, between) {
+			if err == nil && !sleep(ctx, startInterval) {
 				return ctx.Err()
 			}
 			return err
@@ -89,7 +90,7 @@ func crowd(ctx context.Context, b *bench) error {
 			if err := scale("others", from); err != nil {
 				return err
 			}
-			f := figure{name: fmt.Sprintf("CPU time of the agent for each of Pods %d to %d of its node", from+1, from+step), unit: "ms", goal: "25 ms, no more when full"}
+			f := figure{name: fmt.Sprintf("agent CPU time per Pod, Pods %d to %d on its node", from+1, from+step), unit: "ms", goal: "25 ms, even when full"}
 			for range max(b.runs/2, 1) {
 				if err := scale("web", 0); err != nil {
 					return err
@@ -100,14 +101,14 @@ func crowd(ctx context.Context, b *bench) error {
 				}
 				f.values = append(f.values, millis(took)/step)
 			}
-			b.tell(f)
+			b.report(f)
 		}
 		return nil
 	}, "--max-pods", fmt.Sprint(full))
 }
 
-// beyondIdle is the CPU time that the agent of n1 takes for something, less what it takes in as
-// long a time without.
+// beyondIdle returns the CPU time that n1's agent uses during do, minus what it uses while idle for
+// the same duration.
 func (l *lab) beyondIdle(do func() error) (time.Duration, error) {
 	pids, err := l.agents()
 	if err != nil {
@@ -124,12 +125,12 @@ func (l *lab) beyondIdle(do func() error) (time.Duration, error) {
 		after, err := cpuTime(pids["n1"])
 		return after - before, err
 	}
-	began := time.Now()
+	start := time.Now()
 	busy, err := cost(do)
 	if err != nil {
 		return 0, err
 	}
-	took := time.Since(began)
-	idle, err := cost(func() error { rest(l.ctx, took); return l.ctx.Err() })
+	took := time.Since(start)
+	idle, err := cost(func() error { sleep(l.ctx, took); return l.ctx.Err() })
 	return busy - idle, err
 }

@@ -21,23 +21,23 @@ import (
 	"github.com/skein-dev/skein/agent/lab/place"
 )
 
-// rate is how many requests a second clients make here, if nothing else is said.
+// rate is the default number of requests per second.
 const rate = 1000
 
-// A load asks a Service again and again, with a new connection each time.
+// A load sends requests to a Service at a fixed rate, each on a new connection.
 type load struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	mu     sync.Mutex
-	asked  int
-	failed []time.Time // when those began
-	why    map[string]int
+	mu      sync.Mutex
+	total   int
+	failed  []time.Time // start times of the failed requests
+	reasons map[string]int
 }
 
 func (l *lab) load(from place.Place, url string, rate int) *load {
 	ctx, cancel := context.WithCancel(l.ctx)
-	ld := &load{cancel: cancel, done: make(chan struct{}), why: map[string]int{}}
+	ld := &load{cancel: cancel, done: make(chan struct{}), reasons: map[string]int{}}
 	client := from.Client(false)
 	go func() {
 		defer close(ld.done)
@@ -52,13 +52,13 @@ func (l *lab) load(from place.Place, url string, rate int) *load {
 			case <-tick.C:
 			}
 			calls.Go(func() {
-				began := time.Now()
+				start := time.Now()
 				err := get(client, url)
 				ld.mu.Lock()
 				defer ld.mu.Unlock()
-				if ld.asked++; err != nil {
-					ld.failed = append(ld.failed, began)
-					ld.why[reason(err)]++
+				if ld.total++; err != nil {
+					ld.failed = append(ld.failed, start)
+					ld.reasons[reason(err)]++
 				}
 			})
 		}
@@ -66,7 +66,7 @@ func (l *lab) load(from place.Place, url string, rate int) *load {
 	return ld
 }
 
-// reason is what an error says without the addresses that it names.
+// reason returns the innermost error's text, which omits the addresses.
 func reason(err error) string {
 	for {
 		inner := errors.Unwrap(err)
@@ -95,18 +95,18 @@ func (ld *load) end() {
 	<-ld.done
 }
 
-// count is how many requests were made so far.
+// count returns the number of requests so far.
 func (ld *load) count() int {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	return ld.asked
+	return ld.total
 }
 
-// steady deletes, scales, drains and restarts under load until 100,000 requests were
-// made, and counts those that failed.
+// steady deletes, scales, drains and restarts Pods under load for 100,000 requests, and counts the
+// failures.
 func steady(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		if err := l.apply(fmt.Sprintf(shopManifest, "web", 6, "10.96.77.1")); err != nil {
@@ -114,14 +114,14 @@ func steady(ctx context.Context, b *bench) error {
 		}
 		ld := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/healthz", rate)
 		defer ld.end()
-		turns := 0
-		for ; ld.count() < 100_000; turns++ {
+		rounds := 0
+		for ; ld.count() < 100_000; rounds++ {
 			pods, err := l.ready()
 			if err != nil {
 				return err
 			}
 			for _, args := range [][]string{
-				{"delete", "pod/" + pods[turns%len(pods)].name},
+				{"delete", "pod/" + pods[rounds%len(pods)].name},
 				{"scale", "deploy/web", "--replicas", "3"},
 				{"scale", "deploy/web", "--replicas", "6"},
 				{"node", "drain", "n3"},
@@ -134,34 +134,33 @@ func steady(ctx context.Context, b *bench) error {
 			}
 		}
 		ld.end()
-		f := ld.lost("requests that failed while Pods are deleted, scaled, drained")
-		f.beside = strings.TrimSpace(fmt.Sprintf("%d rounds of six commands %s", turns, f.beside))
-		b.tell(f)
+		f := ld.lost("failed requests during deletes, scaling and drains")
+		f.baseline = strings.TrimSpace(fmt.Sprintf("%d rounds of six commands %s", rounds, f.baseline))
+		b.report(f)
 		return nil
 	})
 }
 
-// lost is the figure of the requests that failed since it was last asked for.
+// lost returns a figure with the failed requests since its last call.
 func (ld *load) lost(name string) figure {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	f := figure{name: name, unit: "of " + fmt.Sprint(ld.asked), goal: "0", values: []float64{float64(len(ld.failed))}}
+	f := figure{name: name, unit: "of " + fmt.Sprint(ld.total), goal: "0", values: []float64{float64(len(ld.failed))}}
 	if len(ld.failed) > 0 {
-		f.beside = fmt.Sprint(ld.why)
+		f.baseline = fmt.Sprint(ld.reasons)
 	}
-	ld.asked, ld.failed, ld.why = 0, nil, map[string]int{}
+	ld.total, ld.failed, ld.reasons = 0, nil, map[string]int{}
 	return f
 }
 
-// cut cuts the power of a machine under load, and times when the last request began
-// that failed.
+// cut powers off a node under load and measures when the last failed request started.
 func cut(ctx context.Context, b *bench) error {
-	f := figure{name: "power loss at 1,000 requests/s: the last that fails begins", unit: "s", goal: "0.7 s"}
-	n := figure{name: "the same: requests that fail", unit: "requests"}
-	asked := 0
+	f := figure{name: "power loss at 1,000 requests/s: last failure starts", unit: "s", goal: "0.7 s"}
+	n := figure{name: "the same: failed requests", unit: "requests"}
+	total := 0
 	for range min(b.runs, 10) {
-		err := b.with(ctx, 3, func(l *lab) error {
-			if err := l.whole(3); err != nil {
+		err := b.withLab(ctx, 3, func(l *lab) error {
+			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
 			if err := l.apply(fmt.Sprintf(shopManifest, "web", 6, "10.96.77.1")); err != nil {
@@ -180,7 +179,7 @@ func cut(ctx context.Context, b *bench) error {
 			if err := l.until("wait for load", 10*time.Second, func() (bool, error) { return ld.count() > rate, nil }); err != nil {
 				return err
 			}
-			began := time.Now()
+			start := time.Now()
 			if err := l.lab("kill", victim); err != nil {
 				return err
 			}
@@ -188,34 +187,35 @@ func cut(ctx context.Context, b *bench) error {
 			ld.end()
 			last := 0.0
 			for _, at := range ld.failed {
-				last = max(last, seconds(at.Sub(began)))
+				last = max(last, seconds(at.Sub(start)))
 			}
 			f.values, n.values = append(f.values, last), append(n.values, float64(len(ld.failed)))
-			asked += ld.asked
+			total += ld.total
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
-	n.beside = fmt.Sprintf("of %d in all", asked)
-	b.tell(f)
-	b.tell(n)
+	n.baseline = fmt.Sprintf("of %d in total", total)
+	b.report(f)
+	b.report(n)
 	return nil
 }
 
-// force measures how long after the status of a Pod every machine's table has it.
-func force(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+// propagation measures the time from a Pod's status update until it is in every node's Service
+// table.
+func propagation(ctx context.Context, b *bench) error {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		if err := l.apply(fmt.Sprintf(shopManifest, "web", 1, "10.96.77.1")); err != nil {
 			return err
 		}
-		f := figure{name: "a Pod's status is known: it is in every machine's table", unit: "ms", goal: "p99 50 ms"}
+		f := figure{name: "Pod status update to every node's Service table", unit: "ms", goal: "p99 50 ms"}
 		for range max(b.runs, 40) {
-			took, err := l.inForce()
+			took, err := l.propagationDelays()
 			if err != nil {
 				return err
 			}
@@ -224,14 +224,14 @@ func force(ctx context.Context, b *bench) error {
 				return err
 			}
 		}
-		b.tell(f)
+		b.report(f)
 		return nil
 	})
 }
 
-// inForce adds a Pod, and times from when a watch of Pods at the leader says that it
-// is ready until each machine's table leads to it.
-func (l *lab) inForce() ([]float64, error) {
+// propagationDelays adds a Pod. For each node, it returns the time from when a watch shows the Pod
+// ready until the node's table routes to it.
+func (l *lab) propagationDelays() ([]float64, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, 30*time.Second)
 	defer cancel()
 	var mu sync.Mutex
@@ -276,29 +276,29 @@ func (l *lab) inForce() ([]float64, error) {
 		return nil, err
 	}
 	defer stop()
-	old, _, _ := strings.Cut(<-lines, " ") // the one that is there
+	old, _, _ := strings.Cut(<-lines, " ") // the existing Pod
 	if _, err := l.skein("scale", "deploy/web", "--replicas", "2"); err != nil {
 		return nil, err
 	}
-	var known time.Time
+	var readyAt time.Time
 	for line := range lines {
 		if f := strings.Fields(line); len(f) > 2 && f[0] != old && f[1] == "1/1" {
-			known = time.Now()
+			readyAt = time.Now()
 			break
 		}
 	}
 	group.Wait()
-	if failed != nil || known.IsZero() || len(at) < 3 {
-		return nil, errors.Join(errLate, failed)
+	if failed != nil || readyAt.IsZero() || len(at) < 3 {
+		return nil, errors.Join(errTimeout, failed)
 	}
 	var out []float64
 	for _, t := range at {
-		out = append(out, max(0, millis(t.Sub(known))))
+		out = append(out, max(0, millis(t.Sub(readyAt))))
 	}
 	return out, nil
 }
 
-// watch follows the Pods, a line each time one is another.
+// watch streams one line for each change to a Pod.
 func (l *lab) watch(ctx context.Context) (lines <-chan string, stop func(), err error) {
 	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "get", "pods", "-w", "--no-headers")
 	cmd.Env = l.env
@@ -322,7 +322,7 @@ func (l *lab) watch(ctx context.Context) (lines <-chan string, stop func(), err 
 	}, nil
 }
 
-// endpoints is the map of a machine's table that has who is behind Services.
+// endpoints reads the nftables map of Service endpoints on a node.
 type endpoints struct {
 	ns   netns.NsHandle
 	conn *nftables.Conn
@@ -352,42 +352,42 @@ func (e *endpoints) close() {
 	_ = e.ns.Close()
 }
 
-// names partitions one of three machines from the others, changes who is behind a
-// headless Service meanwhile, heals it, and times until all machines name the same.
+// names partitions one of three nodes, changes the endpoints of a headless Service, and heals the
+// partition. It measures the time until DNS is correct on all nodes.
 func names(ctx context.Context, b *bench) error {
-	return b.with(ctx, 3, func(l *lab) error {
-		if err := l.whole(3); err != nil {
+	return b.withLab(ctx, 3, func(l *lab) error {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		manifest := strings.Replace(fmt.Sprintf(shopManifest, "web", 4, "None"), "port: 80,", "port: 8080,", 1)
 		if err := l.apply(manifest); err != nil {
 			return err
 		}
-		f := figure{name: "a partition heals: every machine has every name right", unit: "s", goal: "2 s"}
-		verdicts := 0
+		f := figure{name: "partition heals: DNS correct on every node", unit: "s", goal: "2 s"}
+		lostRuns := 0
 		for i := range b.runs {
-			if err := l.whole(3); err != nil {
+			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
 			all, err := l.nodes()
 			if err != nil {
 				return err
 			}
-			away := "n3"
-			if all.leader == away {
-				away = "n2"
+			isolated := "n3"
+			if all.leader == isolated {
+				isolated = "n2"
 			}
-			rest := strings.Join(slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == away }), ",")
-			if err := l.lab("partition", away, rest); err != nil {
+			others := strings.Join(slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == isolated }), ",")
+			if err := l.lab("partition", isolated, others); err != nil {
 				return err
 			}
-			err = l.until("wait for the verdict", 5*time.Second, func() (bool, error) {
+			err = l.until("wait for the node to be lost", 5*time.Second, func() (bool, error) {
 				now, err := l.nodes()
 				return now.ready == 2, err
 			})
 			if err == nil {
-				verdicts++
-			} else if !errors.Is(err, errLate) { // one that was away before is given more time
+				lostRuns++
+			} else if !errors.Is(err, errTimeout) { // a node that was lost before gets more time
 				return err
 			}
 			if _, err := l.skein("scale", "deploy/web", "--replicas", fmt.Sprint(4+i%3)); err != nil {
@@ -396,25 +396,25 @@ func names(ctx context.Context, b *bench) error {
 			if err := l.lab("heal"); err != nil {
 				return err
 			}
-			began := time.Now()
-			if err := l.until("wait for names", 30*time.Second, l.named); err != nil {
+			start := time.Now()
+			if err := l.until("wait for DNS", 30*time.Second, l.dnsCorrect); err != nil {
 				return err
 			}
-			f.values = append(f.values, seconds(time.Since(began)))
+			f.values = append(f.values, seconds(time.Since(start)))
 		}
-		f.beside = fmt.Sprintf("in %d of them the machine was held lost meanwhile", verdicts)
-		b.tell(f)
+		f.baseline = fmt.Sprintf("the node was declared lost in %d runs", lostRuns)
+		b.report(f)
 		return nil
 	})
 }
 
-// named tells whether all machines name just the ready Pods.
-func (l *lab) named() (bool, error) {
+// dnsCorrect reports whether all nodes resolve the Service to exactly the ready Pods.
+func (l *lab) dnsCorrect() (bool, error) {
 	pods, err := l.ready()
 	if err != nil {
 		return false, err
 	}
-	running, err := l.podsOf("web")
+	running, err := l.appPods("web")
 	if err != nil {
 		return false, err
 	}
@@ -429,13 +429,13 @@ func (l *lab) named() (bool, error) {
 		ctx, cancel := context.WithTimeout(l.ctx, time.Second)
 		got, err := place.Machine(labName, node).Resolver().LookupHost(ctx, "web.default.svc.cluster.local")
 		cancel()
-		var none *net.DNSError
-		if err != nil && !errors.As(err, &none) {
+		var dnsErr *net.DNSError
+		if err != nil && !errors.As(err, &dnsErr) {
 			return false, err
 		}
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
-			return false, fmt.Errorf("%s names %v, and %v are ready", node, got, want)
+			return false, fmt.Errorf("%s resolves to %v, want %v", node, got, want)
 		}
 	}
 	return true, nil

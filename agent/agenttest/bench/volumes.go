@@ -14,11 +14,11 @@ import (
 	"github.com/skein-dev/skein/agent/lab/place"
 )
 
-// A volume of the size that the goals are for.
+// The volume size that the goals assume.
 const (
 	volumeFiles = 10_000
-	fileKB      = 105 // 1 GB in all
-	changedPart = 50  // one in so many files is written anew while a copy is made: 20 MB
+	fileKB      = 105 // 1 GB in total
+	changeEvery = 50  // one file in 50 (20 MB) is rewritten during replication
 )
 
 const volumeManifest = `
@@ -51,42 +51,42 @@ metadata: {name: keep}
 spec: {clusterIP: 10.96.77.2, selector: {app: keep}, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// keepURL is the program with the data.
-const keepURL = "http://10.96.77.2"
+// appURL is the address of the stateful demo program.
+const appURL = "http://10.96.77.2"
 
-// volumes measures what copies, moves and the loss of a node cost a program with 1 GB in 10,000
-// files, and counts the lines that it had acknowledged and does not have afterwards.
+// volumes measures how replication, moves and node loss affect a program with 1 GB in 10,000 files.
+// It also counts acknowledged lines that are lost.
 func volumes(ctx context.Context, b *bench) error {
 	return errors.Join(
-		b.with(ctx, 3, func(l *lab) error { return b.carried(l) }),
-		b.takenOver(ctx),
+		b.withLab(ctx, 3, func(l *lab) error { return b.measureMoves(l) }),
+		b.measureFailover(ctx),
 	)
 }
 
-// begin has the program run with its data.
-func (l *lab) begin() error {
-	if err := errors.Join(l.whole(3), l.apply(volumeManifest, "--timeout", "3m")); err != nil {
+// startApp starts the program and writes its files.
+func (l *lab) startApp() error {
+	if err := errors.Join(l.awaitNodes(3), l.apply(volumeManifest, "--timeout", "3m")); err != nil {
 		return err
 	}
 	return l.writeFiles(1)
 }
 
-// carried copies and moves the data, drains its node and cuts its power.
-func (b *bench) carried(l *lab) error {
-	frozen := figure{name: "Pods stand still for a copy, 20 MB changing", unit: "ms", goal: "p99 250 ms"}
-	restarted := figure{name: "a program with data is restarted: it is away", unit: "s"}
-	moved := figure{name: "1 GB in 10,000 files moves: its program is away", unit: "s", goal: "1 s beside a restart"}
-	drained := figure{name: "its node is drained: acknowledged lines lost", unit: "lines", goal: "0"}
-	cut := figure{name: "its node loses power and is back: acknowledged lines lost", unit: "lines", goal: "0"}
-	defer func() { // what was measured until something failed is told, too
+// measureMoves replicates and moves the volume, drains its node and cuts the node's power.
+func (b *bench) measureMoves(l *lab) error {
+	frozen := figure{name: "freeze for replication, 20 MB changing", unit: "ms", goal: "p99 250 ms"}
+	restarted := figure{name: "restart of a program with a volume: downtime", unit: "s"}
+	moved := figure{name: "move of 1 GB in 10,000 files: downtime", unit: "s", goal: "restart + 1 s"}
+	drained := figure{name: "drain: acknowledged lines lost", unit: "lines", goal: "0"}
+	cut := figure{name: "power loss and restart: acknowledged lines lost", unit: "lines", goal: "0"}
+	defer func() { // report partial results on failure
 		for _, f := range []figure{frozen, restarted, moved, drained, cut} {
-			b.tell(f)
+			b.report(f)
 		}
 	}()
-	if err := l.begin(); err != nil {
+	if err := l.startApp(); err != nil {
 		return err
 	}
-	if _, err := l.copyVolume(); err != nil { // the first takes all
+	if _, err := l.copyVolume(); err != nil { // the first sync is a full copy
 		return err
 	}
 	for range b.runs {
@@ -97,48 +97,48 @@ func (b *bench) carried(l *lab) error {
 		frozen.values = append(frozen.values, ms)
 	}
 	for range min(b.runs, 20) {
-		for _, one := range []struct {
+		for _, step := range []struct {
 			f       *figure
 			command []string
 		}{{&restarted, []string{"restart", "deploy/keep"}}, {&moved, []string{"volume", "move", "data"}}} {
-			away, err := l.away(one.command...)
+			downtime, err := l.downtime(step.command...)
 			if err != nil {
 				return err
 			}
-			one.f.values = append(one.f.values, seconds(away))
+			step.f.values = append(step.f.values, seconds(downtime))
 		}
-		for _, one := range []struct {
+		for _, step := range []struct {
 			f  *figure
 			do func(node string) error
 		}{{&drained, l.drainData}, {&cut, l.cutPower}} {
-			lost, err := l.lostWhile(one.do)
+			lost, err := l.lostWhile(step.do)
 			if err != nil {
 				return err
 			}
-			one.f.values = append(one.f.values, float64(lost))
+			step.f.values = append(step.f.values, float64(lost))
 		}
 	}
 	return nil
 }
 
-// takenOver cuts the power of the data's node for good, in another lab each time.
-func (b *bench) takenOver(ctx context.Context) error {
-	taken := figure{name: "once decided, 1 GB serves from its copy", unit: "s", goal: "2 s"}
-	early := figure{name: "the same: lines lost from before the moment that was told", unit: "lines", goal: "0"}
+// measureFailover permanently powers off the volume's node, in a new lab for each run.
+func (b *bench) measureFailover(ctx context.Context) error {
+	failover := figure{name: "failover of 1 GB: request to first write", unit: "s", goal: "2 s"}
+	early := figure{name: "the same: lines lost before the reported time", unit: "lines", goal: "0"}
 	defer func() {
-		b.tell(taken)
-		b.tell(early)
+		b.report(failover)
+		b.report(early)
 	}()
 	for range min(b.runs, 5) {
-		err := b.with(ctx, 3, func(l *lab) error {
-			if err := l.begin(); err != nil {
+		err := b.withLab(ctx, 3, func(l *lab) error {
+			if err := l.startApp(); err != nil {
 				return err
 			}
 			took, lost, err := l.takeOver()
 			if err != nil {
 				return err
 			}
-			taken.values, early.values = append(taken.values, seconds(took)), append(early.values, float64(lost))
+			failover.values, early.values = append(failover.values, seconds(took)), append(early.values, float64(lost))
 			return nil
 		})
 		if err != nil {
@@ -148,17 +148,17 @@ func (b *bench) takenOver(ctx context.Context) error {
 	return nil
 }
 
-// owner is the node that runs the program with the data.
+// owner returns the node that runs the program.
 func (l *lab) owner() (string, error) {
 	pods, err := l.ready()
 	if err != nil || len(pods) != 1 {
-		return "", errors.Join(err, fmt.Errorf("%d Pods are ready, not 1", len(pods)))
+		return "", errors.Join(err, fmt.Errorf("%d Pods are ready, want 1", len(pods)))
 	}
 	return pods[0].node, nil
 }
 
-// beside is a node other than those, from which a program is asked.
-func beside(nodes ...string) string {
+// otherNode returns a node other than the given ones, for use as a client.
+func otherNode(nodes ...string) string {
 	for _, n := range []string{"n1", "n2"} {
 		if !slices.Contains(nodes, n) {
 			return n
@@ -167,19 +167,19 @@ func beside(nodes ...string) string {
 	return "n3"
 }
 
-// writeFiles has the program write one in so many of its files anew.
+// writeFiles makes the program rewrite one in every so many files.
 func (l *lab) writeFiles(every int) error {
 	node, err := l.owner()
 	if err != nil {
 		return err
 	}
-	client := place.Machine(labName, beside(node)).Client(false)
+	client := place.Machine(labName, otherNode(node)).Client(false)
 	client.Timeout = 5 * time.Minute
 	return postFiles(l.ctx, client, every)
 }
 
 func postFiles(ctx context.Context, client *http.Client, every int) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("%s/files?n=%d&kb=%d&every=%d", keepURL, volumeFiles, fileKB, every), http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("%s/files?n=%d&kb=%d&every=%d", appURL, volumeFiles, fileKB, every), http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -187,43 +187,43 @@ func postFiles(ctx context.Context, client *http.Client, every int) error {
 	if err != nil {
 		return err
 	}
-	said, err := io.ReadAll(res.Body)
+	body, err := io.ReadAll(res.Body)
 	_ = res.Body.Close()
 	if err == nil && res.StatusCode != http.StatusOK {
-		err = fmt.Errorf("write files: %s", said)
+		err = fmt.Errorf("write files: %s", body)
 	}
 	return err
 }
 
-var stoodStill = regexp.MustCompile(`stood still for ([0-9.]+[µm]?s)`)
+var freezeTimePattern = regexp.MustCompile(`stood still for ([0-9.]+[µm]?s)`)
 
-// copyVolume has a copy made now, and tells for how many milliseconds the Pod stood still.
+// copyVolume replicates the volume now and returns how long the Pod was frozen, in milliseconds.
 func (l *lab) copyVolume() (float64, error) {
 	out, err := l.skein("volume", "copy", "data")
 	if err != nil {
 		return 0, err
 	}
-	said := stoodStill.FindStringSubmatch(out)
-	if said == nil {
-		return 0, fmt.Errorf("volume copy does not tell for how long Pods stood still: %s", out)
+	match := freezeTimePattern.FindStringSubmatch(out)
+	if match == nil {
+		return 0, fmt.Errorf("the output of volume copy does not include the freeze time: %s", out)
 	}
-	took, err := time.ParseDuration(said[1])
+	took, err := time.ParseDuration(match[1])
 	return millis(took), err
 }
 
-// copyWhileChanging has a copy made while the program writes 20 MB again and again.
+// copyWhileChanging replicates the volume while the program repeatedly writes 20 MB.
 func (l *lab) copyWhileChanging() (float64, error) {
 	node, err := l.owner()
 	if err != nil {
 		return 0, err
 	}
-	client := place.Machine(labName, beside(node)).Client(false)
+	client := place.Machine(labName, otherNode(node)).Client(false)
 	client.Timeout = time.Minute
 	ctx, stop := context.WithCancel(l.ctx)
 	done := make(chan error, 1)
 	go func() {
 		for {
-			if err := postFiles(ctx, client, changedPart); err != nil {
+			if err := postFiles(ctx, client, changeEvery); err != nil {
 				if ctx.Err() != nil {
 					err = nil
 				}
@@ -237,18 +237,18 @@ func (l *lab) copyWhileChanging() (float64, error) {
 	return ms, errors.Join(err, <-done)
 }
 
-// away asks the program while a command goes on, and tells for how long it did not answer.
-func (l *lab) away(command ...string) (time.Duration, error) {
+// downtime writes lines while a command runs and returns the longest gap between them.
+func (l *lab) downtime(command ...string) (time.Duration, error) {
 	node, err := l.owner()
 	if err != nil {
 		return 0, err
 	}
-	s := l.scribe(beside(node))
+	s := l.writeLines(otherNode(node))
 	defer s.end()
 	if err := l.until("wait for lines", 30*time.Second, func() (bool, error) { return s.count() > 20, nil }); err != nil {
 		return 0, err
 	}
-	began := time.Now()
+	start := time.Now()
 	if _, err := l.skein(command...); err != nil {
 		return 0, err
 	}
@@ -257,17 +257,17 @@ func (l *lab) away(command ...string) (time.Duration, error) {
 		return 0, err
 	}
 	s.end()
-	return s.pause(began), s.broken()
+	return s.pause(start), s.checkNoLoss()
 }
 
-// lostWhile lets something happen to the data's node, and counts the acknowledged lines that are not
-// there afterwards.
+// lostWhile calls do with the volume's node and returns the number of acknowledged lines that were
+// lost.
 func (l *lab) lostWhile(do func(node string) error) (int, error) {
 	node, err := l.owner()
 	if err != nil {
 		return 0, err
 	}
-	s := l.scribe(beside(node))
+	s := l.writeLines(otherNode(node))
 	defer s.end()
 	if err := l.until("wait for lines", 30*time.Second, func() (bool, error) { return s.count() > 50, nil }); err != nil {
 		return 0, err
@@ -295,61 +295,61 @@ func (l *lab) cutPower(node string) error {
 	if err := l.lab("kill", node); err != nil {
 		return err
 	}
-	if err := l.mend(node); err != nil {
+	if err := l.restore(node); err != nil {
 		return err
 	}
-	return l.whole(3)
+	return l.awaitNodes(3)
 }
 
-var toldMoment = regexp.MustCompile(`is of (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
+var replicaTimePattern = regexp.MustCompile(`is of (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
 
-// takeOver cuts the power of the data's machine, and has the work go on from the copy. It tells how
-// long that took once it was decided, and how many lines are lost that were acknowledged before the
-// moment which is told of the copy.
+// takeOver powers off the volume's node and fails over to the replica. It returns the time from the
+// failover request to the first write, and the number of lost lines that were acknowledged before
+// the replica's reported time.
 func (l *lab) takeOver() (took time.Duration, lost int, err error) {
 	victim, err := l.owner()
 	if err != nil {
 		return 0, 0, err
 	}
-	s := l.scribe(beside(victim))
+	s := l.writeLines(otherNode(victim))
 	defer s.end()
 	if _, err := l.copyVolume(); err != nil {
 		return 0, 0, err
 	}
-	time.Sleep(time.Second) // for lines that the copy does not have
-	decided, moment, err := l.failOver(victim)
+	time.Sleep(time.Second) // accept lines that the replica lacks
+	requested, replicaTime, err := l.failOver(victim)
 	if err != nil {
 		return 0, 0, err
 	}
-	if err := l.until("wait for lines from the copy", time.Minute, func() (bool, error) { return s.last().After(decided), nil }); err != nil {
+	if err := l.until("wait for lines after the failover", time.Minute, func() (bool, error) { return s.last().After(requested), nil }); err != nil {
 		return 0, 0, err
 	}
 	s.end()
-	return s.first(decided).Sub(decided), s.lost(moment), nil
+	return s.first(requested).Sub(requested), s.lost(replicaTime), nil
 }
 
-// failOver cuts the power of a machine, and has the work go on from the copy of its data. It tells when
-// that was decided, and the moment which is told of the copy.
-func (l *lab) failOver(victim string) (decided, moment time.Time, err error) {
+// failOver powers off a node and fails its volume over. It returns the time of the failover request
+// and the replica's reported time.
+func (l *lab) failOver(victim string) (requested, replicaTime time.Time, err error) {
 	if err := l.lab("kill", victim); err != nil {
-		return decided, moment, err
+		return requested, replicaTime, err
 	}
-	err = l.until("wait for the verdict on "+victim, time.Minute, func() (bool, error) {
+	err = l.until("wait for the loss of "+victim, time.Minute, func() (bool, error) {
 		out, err := l.skein("get", "node", victim, "-o", `jsonpath={.status.conditions[?(@.type=="Ready")].reason}`)
 		return strings.TrimSpace(out) == "NodeLost", err
 	})
 	if err != nil {
-		return decided, moment, err
+		return requested, replicaTime, err
 	}
-	decided = time.Now()
+	requested = time.Now()
 	out, err := l.skein("volume", "failover", "data", "--node-is-off")
 	if err != nil {
-		return decided, moment, err
+		return requested, replicaTime, err
 	}
-	said := toldMoment.FindStringSubmatch(out)
-	if said == nil {
-		return decided, moment, fmt.Errorf("a failover does not tell how old the copy is: %s", out)
+	match := replicaTimePattern.FindStringSubmatch(out)
+	if match == nil {
+		return requested, replicaTime, fmt.Errorf("the failover response does not include the replica's time: %s", out)
 	}
-	moment, err = time.Parse(time.DateTime, said[1])
-	return decided, moment, err
+	replicaTime, err = time.Parse(time.DateTime, match[1])
+	return requested, replicaTime, err
 }

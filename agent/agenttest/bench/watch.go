@@ -15,22 +15,22 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// A podWatch follows "skein get pods -w". Asking again and again would take a core from what
-// is measured, and add the time of a command to it.
+// A podWatch follows "skein get pods -w". Polling would take a core away from the measurement and
+// add the latency of a command to it.
 type podWatch struct {
 	stop    func()
 	changed notify.Signal
-	ended   chan struct{}
+	done    chan struct{}
 
 	mu    sync.Mutex
-	ready map[string]string // nodes, by the names of ready Pods
+	ready map[string]string // node of each ready Pod, by Pod name
 }
 
-// followPods follows the Pods as a node tells of them. The caller stops it.
+// followPods watches Pods through the given node. The caller must call stop.
 func (l *lab) followPods(node string) (*podWatch, error) {
 	ctx, cancel := context.WithCancel(l.ctx)
 	socket := filepath.Join("/run/skein/lab", labName, node, "skein.sock")
-	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "--socket", socket, "get", "pods", "-w", "-o", "wide", "--no-headers") //nolint:gosec // our own
+	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "--socket", socket, "get", "pods", "-w", "-o", "wide", "--no-headers") //nolint:gosec // trusted arguments
 	cmd.Env, cmd.Stderr = l.env, os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {
@@ -40,40 +40,40 @@ func (l *lab) followPods(node string) (*podWatch, error) {
 		cancel()
 		return nil, err
 	}
-	w := &podWatch{changed: notify.New(), ended: make(chan struct{}), ready: map[string]string{}}
-	w.stop = func() { cancel(); <-w.ended }
+	w := &podWatch{changed: notify.New(), done: make(chan struct{}), ready: map[string]string{}}
+	w.stop = func() { cancel(); <-w.done }
 	go func() {
-		defer close(w.ended)
+		defer close(w.done)
 		for rows := bufio.NewScanner(out); rows.Scan(); {
-			w.note(strings.Fields(rows.Text()))
+			w.update(strings.Fields(rows.Text()))
 		}
-		_ = cmd.Wait() // it was stopped, or has said why it ended
+		_ = cmd.Wait() // it was stopped, or has printed its error
 	}()
 	return w, nil
 }
 
-// note reads a row: NAME READY STATUS … NODE REVISION.
-func (w *podWatch) note(row []string) {
+// update processes a row: NAME READY STATUS … NODE REVISION.
+func (w *podWatch) update(row []string) {
 	if len(row) < 5 {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.ready, row[0])
-	if some, all, _ := strings.Cut(row[1], "/"); some == all && row[2] == "Running" {
+	if ready, all, _ := strings.Cut(row[1], "/"); ready == all && row[2] == "Running" {
 		w.ready[row[0]] = row[len(row)-2]
 	}
 	w.changed.Notify()
 }
 
-// await waits until so many ready Pods count.
-func (w *podWatch) await(patience time.Duration, counts func(pod) bool, enough func(n int) bool) error {
-	late := time.After(patience)
+// await waits until enough accepts the number of ready Pods that match.
+func (w *podWatch) await(timeout time.Duration, match func(pod) bool, enough func(n int) bool) error {
+	deadline := time.After(timeout)
 	for {
 		n := 0
 		w.mu.Lock()
 		for name, node := range w.ready {
-			if counts(pod{name, node}) {
+			if match(pod{name, node}) {
 				n++
 			}
 		}
@@ -83,15 +83,15 @@ func (w *podWatch) await(patience time.Duration, counts func(pod) bool, enough f
 		}
 		select {
 		case <-w.changed:
-		case <-w.ended:
-			return errors.New("the watch of Pods has ended")
-		case <-late:
-			return fmt.Errorf("%d Pods are ready: %w", n, errLate)
+		case <-w.done:
+			return errors.New("the Pod watch exited")
+		case <-deadline:
+			return fmt.Errorf("%d Pods are ready: %w", n, errTimeout)
 		}
 	}
 }
 
-// replicas waits until so many Pods of a Deployment are ready.
+// replicas waits until want Pods of a Deployment are ready.
 func (w *podWatch) replicas(deployment string, want int) error {
 	return w.await(5*time.Minute, func(p pod) bool { return strings.HasPrefix(p.name, deployment+"-") }, func(n int) bool { return n == want })
 }

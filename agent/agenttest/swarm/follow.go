@@ -15,19 +15,19 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// pods are those that a machine was given.
+// pods tracks the Pods assigned to a machine.
 type pods struct {
 	all     map[state.Key]bool
-	waiting map[state.Key]*skeinv1.PodStatus // to be told to the leader
-	woken   chan struct{}
+	pending map[state.Key]*skeinv1.PodStatus // statuses not yet reported
+	wakeup  chan struct{}
 }
 
 func newPods() pods {
-	return pods{all: map[state.Key]bool{}, waiting: map[state.Key]*skeinv1.PodStatus{}, woken: make(chan struct{}, 1)}
+	return pods{all: map[state.Key]bool{}, pending: map[state.Key]*skeinv1.PodStatus{}, wakeup: make(chan struct{}, 1)}
 }
 
-// find asks whoever votes who leads.
-func (m *machine) find(ctx context.Context) string {
+// findLeader asks the voters for the leader's name.
+func (m *machine) findLeader(ctx context.Context) string {
 	m.mu.Lock()
 	var voters []string
 	for name, addr := range m.known {
@@ -39,15 +39,15 @@ func (m *machine) find(ctx context.Context) string {
 	}
 	m.mu.Unlock()
 	for _, name := range voters {
-		ask, cancel := context.WithTimeout(ctx, 2*time.Second)
-		res, err := m.client(name).Leader(ask, &skeinv1.LeaderRequest{})
+		callCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		res, err := m.client(name).Leader(callCtx, &skeinv1.LeaderRequest{})
 		cancel()
 		if err != nil || res.GetLeader() == "" {
 			continue
 		}
 		for _, p := range res.GetVoters() {
 			if addr, err := netip.ParseAddrPort(p.GetAddr()); err == nil {
-				m.meet(p.GetName(), addr)
+				m.addNode(p.GetName(), addr)
 			}
 		}
 		return res.GetLeader()
@@ -55,19 +55,19 @@ func (m *machine) find(ctx context.Context) string {
 	return ""
 }
 
-// follow follows the leader, with the selectors of an agent, and keeps nothing
-// but its own Pods and where everybody is.
+// follow follows the leader's store with an agent's selectors. It keeps only its own Pods and the
+// node addresses.
 func (m *machine) follow(ctx context.Context) error {
-	began := false
+	synced := false
 	for retry := 100 * time.Millisecond; ctx.Err() == nil; retry = min(2*retry, 5*time.Second) {
-		leader := m.find(ctx)
+		leader := m.findLeader(ctx)
 		if leader != "" {
 			m.mu.Lock()
 			m.leader = leader
 			m.mu.Unlock()
 			m.listen(ctx, leader, func() {
-				if !began {
-					began = true
+				if !synced {
+					synced = true
 					m.add(func(c *counts) { c.Following++ })
 				}
 				retry = 100 * time.Millisecond
@@ -80,10 +80,10 @@ func (m *machine) follow(ctx context.Context) error {
 	return nil
 }
 
-func (m *machine) listen(ctx context.Context, leader string, told func()) {
+func (m *machine) listen(ctx context.Context, leader string, onSync func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	req := &skeinv1.FollowRequest{Since: m.index, Epoch: m.lineage, Selectors: []*skeinv1.Selector{
+	req := &skeinv1.FollowRequest{Since: m.index, Epoch: m.epoch, Selectors: []*skeinv1.Selector{
 		{Kind: object.KindNode},
 		{Kind: object.KindImage},
 		{Kind: object.KindKeyring},
@@ -100,21 +100,21 @@ func (m *machine) listen(ctx context.Context, leader string, told func()) {
 			return
 		}
 		for _, o := range msg.GetPuts() {
-			m.learn(state.RowOf(o))
+			m.applyRow(state.RowOf(o))
 		}
 		for _, k := range msg.GetDeletes() {
-			m.gone(state.KeyOf(k))
+			m.removePod(state.KeyOf(k))
 		}
 		if !msg.GetMore() {
-			m.index, m.lineage = msg.GetIndex(), msg.GetEpoch()
-			told()
+			m.index, m.epoch = msg.GetIndex(), msg.GetEpoch()
+			onSync()
 		}
 	}
 }
 
-// learn takes what a row says. The cluster's nodes are the same for all: the
-// first to hear of one remembers it.
-func (m *machine) learn(row *state.Row) {
+// applyRow processes a changed row. Node addresses are shared by all machines, so only the first to
+// see one records it.
+func (m *machine) applyRow(row *state.Row) {
 	switch row.Key.Kind {
 	case object.KindNode:
 		if m.knows(row.Key.Name) {
@@ -125,44 +125,44 @@ func (m *machine) learn(row *state.Row) {
 			return
 		}
 		if addr, err := netip.ParseAddrPort(n.Annotations[object.AnnotationAdvertise]); err == nil {
-			m.meet(n.Name, addr)
+			m.addNode(n.Name, addr)
 		}
 	case object.KindPod:
 		p, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return
 		}
-		m.take(row.Key, p)
+		m.syncPod(row.Key, p)
 	}
 }
 
-// take claims to run a Pod, or to have ended it.
-func (m *machine) take(key state.Key, p *corev1.Pod) {
+// syncPod reports a Pod as running, or as gone if it is being deleted.
+func (m *machine) syncPod(key state.Key, p *corev1.Pod) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if p.DeletionTimestamp != nil {
-		m.mine.waiting[key] = &skeinv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: string(p.UID), Gone: true}
+		m.assigned.pending[key] = &skeinv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: string(p.UID), Gone: true}
 		m.wake()
 		return
 	}
-	if m.mine.all[key] {
+	if m.assigned.all[key] {
 		return
 	}
-	m.mine.all[key] = true
+	m.assigned.all[key] = true
 	m.count.Pods++
 	body, err := json.Marshal(running(p, m.addr.Addr(), time.Now()))
 	if err != nil {
 		return
 	}
-	m.mine.waiting[key] = &skeinv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: string(p.UID), Status: body}
+	m.assigned.pending[key] = &skeinv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: string(p.UID), Status: body}
 	m.wake()
 }
 
-func (m *machine) gone(key state.Key) {
+func (m *machine) removePod(key state.Key) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mine.all[key] {
-		delete(m.mine.all, key)
+	if m.assigned.all[key] {
+		delete(m.assigned.all, key)
 		m.count.Pods--
 		m.count.Running--
 	}
@@ -170,12 +170,12 @@ func (m *machine) gone(key state.Key) {
 
 func (m *machine) wake() {
 	select {
-	case m.mine.woken <- struct{}{}:
-	default: // one is waiting
+	case m.assigned.wakeup <- struct{}{}:
+	default: // a wakeup is already pending
 	}
 }
 
-// running is the status of a Pod that runs and is ready.
+// running returns the status of a running, ready Pod.
 func running(p *corev1.Pod, host netip.Addr, now time.Time) corev1.PodStatus {
 	at := metav1.Time{Time: now.Truncate(time.Second)}
 	s := corev1.PodStatus{Phase: corev1.PodRunning, HostIP: host.String(), StartTime: &at}
@@ -183,19 +183,19 @@ func running(p *corev1.Pod, host netip.Addr, now time.Time) corev1.PodStatus {
 		s.Conditions = append(s.Conditions, corev1.PodCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: at})
 	}
 	for _, c := range p.Spec.Containers {
-		yes := true
+		started := true
 		s.ContainerStatuses = append(s.ContainerStatuses, corev1.ContainerStatus{
-			Name: c.Name, Image: c.Image, Ready: true, Started: &yes, ContainerID: "skein://" + p.Name,
+			Name: c.Name, Image: c.Image, Ready: true, Started: &started, ContainerID: "skein://" + p.Name,
 			State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: at}},
 		})
 	}
 	return s
 }
 
-// reportEvery is the pace of an agent's reports.
-const reportEvery = 50 * time.Millisecond
+// reportInterval matches the minimum interval between a real agent's reports.
+const reportInterval = 50 * time.Millisecond
 
-// report says what this machine is, and then whatever changes.
+// report sends the node's status once, and then every change to its Pods.
 func (m *machine) report(ctx context.Context) error {
 	self, labels, err := m.self()
 	if err != nil {
@@ -204,23 +204,23 @@ func (m *machine) report(ctx context.Context) error {
 	first := true
 	for ctx.Err() == nil {
 		m.mu.Lock()
-		leader, waiting := m.leader, m.mine.waiting
-		m.mine.waiting = map[state.Key]*skeinv1.PodStatus{}
+		leader, pending := m.leader, m.assigned.pending
+		m.assigned.pending = map[state.Key]*skeinv1.PodStatus{}
 		m.mu.Unlock()
 		req := &skeinv1.ReportRequest{NodeStatus: self, NodeLabels: labels}
-		for _, p := range waiting {
+		for _, p := range pending {
 			req.Pods = append(req.Pods, p)
 		}
 		if leader != "" && (first || len(req.Pods) > 0) {
 			call, cancel := context.WithTimeout(ctx, 10*time.Second)
 			_, err := m.client(leader).Report(call, req)
 			cancel()
-			m.heard(waiting, err == nil, first)
+			m.finishReport(pending, err == nil, first)
 			if err == nil {
 				first, self, labels = false, nil, nil
 			}
 		}
-		if !sleep(ctx, reportEvery) {
+		if !sleep(ctx, reportInterval) {
 			break
 		}
 		if first {
@@ -228,39 +228,40 @@ func (m *machine) report(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-m.mine.woken:
+		case <-m.assigned.wakeup:
 		}
 	}
 	return nil
 }
 
-// heard counts what the leader took, or keeps it for the next try.
-func (m *machine) heard(told map[state.Key]*skeinv1.PodStatus, well, first bool) {
+// finishReport counts the statuses that the leader accepted, or queues them again if the report
+// failed.
+func (m *machine) finishReport(sent map[state.Key]*skeinv1.PodStatus, ok, first bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if well && first {
+	if ok && first {
 		m.count.Reported++
 	}
-	for key, status := range told {
+	for key, status := range sent {
 		switch {
-		case well && !status.GetGone():
+		case ok && !status.GetGone():
 			m.count.Running++
-		case !well && m.mine.waiting[key] == nil:
-			m.mine.waiting[key] = status
+		case !ok && m.assigned.pending[key] == nil:
+			m.assigned.pending[key] = status
 			m.wake()
 		}
 	}
 }
 
-// self is what this machine says of itself: a large one that is not to vote.
+// self returns the node's status and labels. It is a large node that never becomes a voter.
 func (m *machine) self() (status, labels []byte, err error) {
-	have := corev1.ResourceList{
+	capacity := corev1.ResourceList{
 		corev1.ResourceCPU:    resource.MustParse("32"),
 		corev1.ResourceMemory: resource.MustParse("128Gi"),
 		corev1.ResourcePods:   resource.MustParse("250"),
 	}
 	status, err = json.Marshal(&corev1.NodeStatus{
-		Capacity: have, Allocatable: have,
+		Capacity: capacity, Allocatable: capacity,
 		Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: m.addr.Addr().String()}},
 		NodeInfo:  corev1.NodeSystemInfo{OperatingSystem: "linux", Architecture: "amd64", OSImage: "simulated"},
 	})

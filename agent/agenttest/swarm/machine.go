@@ -29,18 +29,18 @@ const port = 7373
 // A machine is one simulated agent.
 type machine struct {
 	*swarm
-	name string
-	addr netip.AddrPort
-	turn int // among all
+	name    string
+	addr    netip.AddrPort
+	ordinal int // position in the swarm
 
-	id     *identity.Identity
-	dialer *identity.Dialer
-	http   *http.Client
-	leader string
-	mine   pods
+	id       *identity.Identity
+	dialer   *identity.Dialer
+	http     *http.Client
+	leader   string
+	assigned pods
 
-	index   uint64 // all up to here was told
-	lineage string // of that index
+	index uint64 // last store index received
+	epoch string // epoch of that index
 }
 
 // dialFrom connects from the machine's own address.
@@ -49,22 +49,22 @@ func (m *machine) dialFrom(ctx context.Context, network, addr string) (net.Conn,
 	return d.DialContext(ctx, network, addr)
 }
 
-// trust takes the CA's word on everybody.
+// trust accepts every peer whose certificate the CA has signed.
 func trust(string, crypto.PublicKey, string) error { return nil }
 
-// enter asks the nodes of the cluster in turn to be let in, until one does.
-func (m *machine) enter(ctx context.Context) error {
+// join tries the seed nodes in turn until one admits the machine.
+func (m *machine) join(ctx context.Context) error {
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return err
 	}
 	self := identity.Newcomer{Name: m.name, Advertise: m.addr.String(), Key: key, Dial: m.dialFrom}
-	for try := m.turn; ; try++ {
+	for try := m.ordinal; ; try++ {
 		seed := m.seeds[try%len(m.seeds)]
 		res, err := self.Join(ctx, seed, m.token)
 		if err != nil {
-			if try-m.turn > 200 { // 20 s: leadership may move meanwhile
-				return fmt.Errorf("join by %s: %w", seed, err)
+			if try-m.ordinal > 200 { // 20s, enough for a leader change
+				return fmt.Errorf("join through %s: %w", seed, err)
 			}
 			if !sleep(ctx, 100*time.Millisecond) {
 				return ctx.Err()
@@ -79,17 +79,17 @@ func (m *machine) enter(ctx context.Context) error {
 			return err
 		}
 		for _, p := range material.Peers {
-			m.meet(p.Name, p.Addr)
+			m.addNode(p.Name, p.Addr)
 		}
-		m.meet(m.name, m.addr)
+		m.addNode(m.name, m.addr)
 		m.add(func(c *counts) { c.Joined++ })
 		break
 	}
 	m.dialer = identity.NewDialer(m.id, trust, m.dialFrom)
 	m.http = identity.NodeClient(func(ctx context.Context, node string) (net.Conn, error) {
-		addr, ok := m.where(node)
+		addr, ok := m.lookup(node)
 		if !ok {
-			return nil, fmt.Errorf("dial node %s: its address is not known", node)
+			return nil, fmt.Errorf("dial node %s: unknown address", node)
 		}
 		return m.dialer.Dial(ctx, addr.String(), identity.ProtoNode, node)
 	})
@@ -109,7 +109,7 @@ func (m *machine) client(node string) skeinv1connect.PeerServiceClient {
 	return skeinv1connect.NewPeerServiceClient(connect.NewClient(connecthttp.NewTransport(m.http, "http://"+node)))
 }
 
-// run does what an agent does all day.
+// run runs the machine's listeners, gossip, store follower and status reports.
 func (m *machine) run(ctx context.Context) error {
 	stream, err := identity.ListenTCP(ctx, m.addr.String())
 	if err != nil {
@@ -129,10 +129,10 @@ func (m *machine) run(ctx context.Context) error {
 	group.Go(func() error { return mux.Run(ctx) })
 	group.Go(func() error { return g.Run(ctx) })
 	group.Go(func() error {
-		if _, err := g.Join(ctx, m.seeds[m.turn%len(m.seeds):][:1]); err != nil {
-			return nil //nolint:nilerr // it has ended
+		if _, err := g.Join(ctx, m.seeds[m.ordinal%len(m.seeds):][:1]); err != nil {
+			return nil //nolint:nilerr // shutting down
 		}
-		m.enters(m.name, g)
+		m.addToRing(m.name, g)
 		return nil
 	})
 	group.Go(func() error { return m.follow(ctx) })
@@ -147,7 +147,7 @@ func (m *machine) gossip(mux *identity.Mux, packets net.PacketConn, log *slog.Lo
 		Packets: packets, Streams: mux.Listener(identity.ProtoGossip),
 		Dial: func(ctx context.Context, name string, addr netip.AddrPort) (net.Conn, error) {
 			if name == "" {
-				name = m.at(addr)
+				name = m.nameAt(addr)
 			}
 			return m.dialer.Dial(ctx, addr.String(), identity.ProtoGossip, name)
 		},
@@ -159,47 +159,47 @@ func (m *machine) gossip(mux *identity.Mux, packets net.PacketConn, log *slog.Lo
 		Meta:      func() gossip.Meta { return gossip.Meta{Format: 1, Incarnation: 1, Load: load} },
 		Known:     m.knows,
 		Report:    func(gossip.Report) {},
-		Simulated: &gossip.Simulated{Ring: m.ring.Load, Addr: m.where, Real: m.isReal},
+		Simulated: &gossip.Simulated{Ring: m.ring.Load, Addr: m.lookup, Real: m.isReal},
 		Sign:      m.id.Claim,
 		Verify:    func(string, []byte, []byte) bool { return true },
 		Logger:    log,
 	})
 }
 
-// isReal tells whether a node is none of the swarm.
+// isReal reports whether a node is a real agent and not part of the swarm.
 func (s *swarm) isReal(name string) bool {
-	addr, ok := s.where(name)
+	addr, ok := s.lookup(name)
 	return ok && slices.Contains(s.seeds, addr.String())
 }
 
-// enters puts a machine on the ring, which real nodes have heard of now.
-func (s *swarm) enters(name string, g *gossip.Gossip) {
+// addToRing adds a machine to the ring once the real nodes know it.
+func (s *swarm) addToRing(name string, g *gossip.Gossip) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.on[name] = g
-	s.turned = true
+	s.ringMembers[name] = g
+	s.ringChanged = true
 }
 
-// ringEvery is how late the machines may learn that the ring has changed, which in
-// a real cluster travels by gossip.
-const ringEvery = 200 * time.Millisecond
+// ringInterval is the maximum delay before the machines see a ring change. It stands in for the
+// gossip delay of a real cluster.
+const ringInterval = 200 * time.Millisecond
 
-// runRing makes the ring for all machines, once.
+// runRing rebuilds the ring, which all machines share, whenever it changes.
 func (s *swarm) runRing(ctx context.Context) {
-	for sleep(ctx, ringEvery) {
+	for sleep(ctx, ringInterval) {
 		s.mu.Lock()
-		if !s.turned {
+		if !s.ringChanged {
 			s.mu.Unlock()
 			continue
 		}
-		s.turned = false
+		s.ringChanged = false
 		var names []string
 		for name, addr := range s.known {
-			if s.on[name] != nil || slices.Contains(s.seeds, addr.String()) {
+			if s.ringMembers[name] != nil || slices.Contains(s.seeds, addr.String()) {
 				names = append(names, name)
 			}
 		}
-		all := slices.Collect(maps.Values(s.on))
+		all := slices.Collect(maps.Values(s.ringMembers))
 		s.mu.Unlock()
 		s.ring.Store(gossip.NewRing(names, nil))
 		for _, g := range all {
@@ -208,8 +208,8 @@ func (s *swarm) runRing(ctx context.Context) {
 	}
 }
 
-// at names the node that is known to have an address.
-func (s *swarm) at(addr netip.AddrPort) string {
+// nameAt returns the name of the node with the given address.
+func (s *swarm) nameAt(addr netip.AddrPort) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, a := range s.known {

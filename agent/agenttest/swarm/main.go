@@ -1,13 +1,11 @@
-// Command swarm is a thousand machines that are not there: agents that join a
-// real cluster by its real exchange, gossip, beat, observe, follow the leader and
-// report, each from an address of its own, and only claim to run their Pods. It
-// owns the load that a large cluster puts on its leader, for benchmarks; a whole
-// agent, its runtime and its log are what the lab and package agenttest try.
+// Command swarm simulates a thousand nodes to put load on the leader of a real cluster in
+// benchmarks. Each simulated agent has its own address and uses the real protocols to join, gossip,
+// send heartbeats, monitor peers, follow the leader and report status. It only pretends to run its
+// Pods. The lab and package agenttest test complete agents, with a runtime and a Raft log.
 //
-// It wants a network namespace in which every address of -base is local
-// ("ip route add local 10.214.0.0/16 dev lo") and from which the cluster can be
-// reached. It prints a JSON line whenever it is further, until it is killed. After
-// SIGUSR1 no machine joins any more.
+// It needs a network namespace that can reach the cluster and in which every address of -base is
+// local ("ip route add local 10.214.0.0/16 dev lo"). It prints a JSON line whenever its progress
+// changes, until it is killed. SIGUSR1 stops further joins.
 package main
 
 import (
@@ -40,47 +38,47 @@ func main() {
 
 func run(ctx context.Context) error {
 	join := flag.String("join", "", "comma-separated addresses (ip:port) of the cluster's nodes")
-	token := flag.String("token", "", "to join with")
-	nodes := flag.Int("nodes", 1000, "how many machines, 1 to 60000")
-	base := flag.String("base", "10.214.0.0", "the first machine has the next address but one")
+	token := flag.String("token", "", "join token")
+	nodes := flag.Int("nodes", 1000, "number of simulated nodes, 1 to 60000")
+	base := flag.String("base", "10.214.0.0", "base address; the first node uses this address plus 2")
 	flag.Parse()
 	first, err := netip.ParseAddr(*base)
 	if err != nil {
 		return fmt.Errorf("base address: %w", err)
 	}
 	if *nodes < 1 || *nodes > 60_000 {
-		return fmt.Errorf("%d machines: it must be 1 to 60000", *nodes)
+		return fmt.Errorf("invalid number of nodes %d: must be 1 to 60000", *nodes)
 	}
 	s := &swarm{
-		seeds: strings.Split(*join, ","), token: *token, known: map[string]netip.AddrPort{}, on: map[string]*gossip.Gossip{},
+		seeds: strings.Split(*join, ","), token: *token, known: map[string]netip.AddrPort{}, ringMembers: map[string]*gossip.Gossip{},
 		log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}
 	return s.run(ctx, first.Next(), *nodes)
 }
 
-// A swarm is what its machines share: what they know of the cluster is the same
-// for all of them, and is kept once.
+// A swarm holds the state that its machines share. They all have the same view of the cluster, so
+// it is stored once.
 type swarm struct {
 	seeds []string
 	token string
 	log   *slog.Logger
 
-	mu    sync.Mutex
-	known map[string]netip.AddrPort // nodes of the cluster
-	on    map[string]*gossip.Gossip // machines on the ring
-	count counts
-	// turned: the ring is another.
-	turned bool
-	ring   atomic.Pointer[gossip.Ring]
+	mu          sync.Mutex
+	known       map[string]netip.AddrPort // addresses of the cluster's nodes
+	ringMembers map[string]*gossip.Gossip // machines on the ring
+	count       counts
+	// ringChanged is set when the ring must be rebuilt.
+	ringChanged bool
+	ring        atomic.Pointer[gossip.Ring]
 }
 
-// counts is how far the swarm is.
+// counts is the swarm's progress.
 type counts struct {
-	Joined    int `json:"joined"`    // let in by the cluster
-	Following int `json:"following"` // have the whole picture
-	Reported  int `json:"reported"`  // heard by the leader
-	Pods      int `json:"pods"`      // given to these machines
-	Running   int `json:"running"`   // of those, told the leader that they run
+	Joined    int `json:"joined"`    // admitted by the cluster
+	Following int `json:"following"` // received the initial snapshot
+	Reported  int `json:"reported"`  // reported their node status
+	Pods      int `json:"pods"`      // assigned to these machines
+	Running   int `json:"running"`   // Pods reported as running
 }
 
 func (s *swarm) add(change func(*counts)) {
@@ -89,22 +87,22 @@ func (s *swarm) add(change func(*counts)) {
 	change(&s.count)
 }
 
-// atOnce is how many machines join at the same time, as if they were switched on
-// by a script.
-const atOnce = 32
+// maxConcurrentJoins is the number of machines that join at the same time, as if a script started
+// them.
+const maxConcurrentJoins = 32
 
 func (s *swarm) run(ctx context.Context, addr netip.Addr, n int) error {
 	var machines sync.WaitGroup
 	defer machines.Wait()
 	s.ring.Store(gossip.NewRing(nil, nil))
-	machines.Go(func() { s.tell(ctx) })
+	machines.Go(func() { s.printProgress(ctx) })
 	machines.Go(func() { s.runRing(ctx) })
-	joining, enough := signal.NotifyContext(ctx, syscall.SIGUSR1)
-	defer enough()
-	slots := make(chan struct{}, atOnce)
+	joining, stopJoining := signal.NotifyContext(ctx, syscall.SIGUSR1)
+	defer stopJoining()
+	slots := make(chan struct{}, maxConcurrentJoins)
 	for i := range n {
 		addr = addr.Next()
-		m := &machine{swarm: s, name: fmt.Sprintf("sim-%04d", i), addr: netip.AddrPortFrom(addr, port), turn: i, mine: newPods()}
+		m := &machine{swarm: s, name: fmt.Sprintf("sim-%04d", i), addr: netip.AddrPortFrom(addr, port), ordinal: i, assigned: newPods()}
 		select {
 		case slots <- struct{}{}:
 		case <-joining.Done():
@@ -112,7 +110,7 @@ func (s *swarm) run(ctx context.Context, addr netip.Addr, n int) error {
 			return nil
 		}
 		machines.Go(func() {
-			err := m.enter(joining)
+			err := m.join(joining)
 			<-slots
 			if err != nil && joining.Err() != nil {
 				return
@@ -121,7 +119,7 @@ func (s *swarm) run(ctx context.Context, addr netip.Addr, n int) error {
 				err = m.run(ctx)
 			}
 			if err != nil && ctx.Err() == nil {
-				s.log.Error("a machine has failed", "node", m.name, "err", err)
+				s.log.Error("simulated node failed", "node", m.name, "err", err)
 			}
 		})
 	}
@@ -129,8 +127,8 @@ func (s *swarm) run(ctx context.Context, addr netip.Addr, n int) error {
 	return nil
 }
 
-// tell prints the counts when they have changed.
-func (s *swarm) tell(ctx context.Context) {
+// printProgress prints the counts whenever they change.
+func (s *swarm) printProgress(ctx context.Context) {
 	out := json.NewEncoder(os.Stdout)
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -146,7 +144,7 @@ func (s *swarm) tell(ctx context.Context) {
 		s.mu.Unlock()
 		if now != last {
 			last = now
-			_ = out.Encode(now) // nobody reads it any more: then it does not matter
+			_ = out.Encode(now) // fails only if the reader has exited
 		}
 	}
 }
@@ -158,14 +156,14 @@ func (s *swarm) knows(name string) bool {
 	return ok
 }
 
-func (s *swarm) where(name string) (netip.AddrPort, bool) {
+func (s *swarm) lookup(name string) (netip.AddrPort, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	addr, ok := s.known[name]
 	return addr, ok
 }
 
-func (s *swarm) meet(name string, addr netip.AddrPort) {
+func (s *swarm) addNode(name string, addr netip.AddrPort) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.known[name] = addr

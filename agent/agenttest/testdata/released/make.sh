@@ -26,12 +26,12 @@ sed -i -e 's|unix.ByteSliceToString(uts.Release\[:\])|"6.12.0"|' \
 make -C "$work" build VERSION="$release"
 
 lab up --nodes 2 --port "$port"
-sed '/args: /d' "$here/manifests.yaml" | skein apply -f - # all is good at first
-skein set image deploy/web web=skein/demo:v2 # a rollout,
-skein rollout undo deploy/web                # undone by a person,
-skein apply --force -f "$here/manifests.yaml" || true # and one that fails, and is rolled back
+sed '/args: /d' "$here/manifests.yaml" | skein apply -f - # start with working versions
+skein set image deploy/web web=skein/demo:v2 # roll out,
+skein rollout undo deploy/web                # undo the rollout,
+skein apply --force -f "$here/manifests.yaml" || true # and apply one that fails and is rolled back
 skein node cordon n2
-sleep 25 # counts of restarts and the like are reported, and volumes are copied
+sleep 25 # wait for status reports and volume replication
 
 kinds=(namespaces nodes configmaps secrets deployments revisions pods services endpointslices poddisruptionbudgets networkpolicies)
 [[ $release == cf32de1 ]] || kinds+=(
@@ -42,10 +42,10 @@ kinds=(namespaces nodes configmaps secrets deployments revisions pods services e
 for kind in "${kinds[@]}"; do
 	skein get "$kind" -A -o json
 done | jq -s '[.[].items[] | select(.metadata.name | startswith("system-") | not)
-	| select(.kind != "Endpoints" or .metadata.ownerReferences == null)]' >"$here/objects.json" # less what is printed and no object
+	| select(.kind != "Endpoints" or .metadata.ownerReferences == null)]' >"$here/objects.json" # without objects that are not stored
 skein snapshot save "$here/cluster.snap"
 
-# The node that votes first: the other one alone decides nothing.
+# Kill the voter first: the other node cannot commit anything alone.
 lab kill n1
 lab kill n2
 for node in n1 n2; do

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A person calls the API of one machine, from a host of their own.
-type person struct {
+// An apiClient calls the API of one node from a separate host.
+type apiClient struct {
 	skeinv1connect.ClusterServiceClient
 	skeinv1connect.RolloutServiceClient
 	skeinv1connect.ExplainServiceClient
@@ -25,10 +25,10 @@ type person struct {
 	transport *http.Transport
 }
 
-func (p *person) close() { p.transport.CloseIdleConnections() }
+func (p *apiClient) close() { p.transport.CloseIdleConnections() }
 
-// personToken has root of a machine make a token for an administrator.
-func (c *Cluster) personToken(m *Machine) string {
+// adminToken creates an admin token through a machine's local socket.
+func (c *Cluster) adminToken(m *Machine) string {
 	transport := &http.Transport{Protocols: new(http.Protocols)}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -51,15 +51,15 @@ func (c *Cluster) personToken(m *Machine) string {
 	return token
 }
 
-// person connects a user to a machine by the real port, with TLS and a token.
-func (c *Cluster) person(number int, m *Machine) *person {
+// newClient returns a client that connects to a machine's API port with TLS and the admin token.
+func (c *Cluster) newClient(number int, m *Machine) *apiClient {
 	host := c.net.Host(netip.AddrFrom4([4]byte{10, 0, 9, byte(number + 1)}))
 	transport := &http.Transport{Protocols: new(http.Protocols), TLSHandshakeTimeout: 3 * time.Second}
 	transport.Protocols.SetHTTP2(true)
 	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second}
-	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, ServerName: "skein", InsecureSkipVerify: true} //nolint:gosec // of the model, where nobody lies about this
+	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, ServerName: "skein", InsecureSkipVerify: true} //nolint:gosec // simulated network
 	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, dialPatience)
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		return host.Dial(ctx, m.addr)
 	}
@@ -72,7 +72,7 @@ func (c *Cluster) person(number int, m *Machine) *person {
 		}
 	}
 	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "https://"+m.addr.String()), bearer)
-	return &person{
+	return &apiClient{
 		skeinv1connect.NewClusterServiceClient(client), skeinv1connect.NewRolloutServiceClient(client), skeinv1connect.NewExplainServiceClient(client),
 		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), transport,
 	}

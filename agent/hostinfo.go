@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// machine reads what this machine is and has.
-func machine(cfg Config) (containerspec.Machine, error) {
+// readHostInfo returns the host's properties and capacity.
+func readHostInfo(cfg Config) (containerspec.Machine, error) {
 	m, err := sysinfo.Read(sysinfo.Config{
 		DataDir: cfg.DataDir, Pods: cfg.PodLimit, Labels: cfg.Labels, Version: cfg.Version, RuncVersion: cfg.RuncVersion,
 	})
@@ -18,23 +18,22 @@ func machine(cfg Config) (containerspec.Machine, error) {
 	return m, err
 }
 
-// pressures names what this machine is short of, or what is wrong with it, by the type
-// of the condition that says so.
+// pressures returns the host's resource shortages and disk problems, keyed by Node condition type.
 func (a *Agent) pressures() map[string]string {
 	load := a.load.Load()
 	return sysinfo.Pressures(uint16(load.Disk), uint16(load.Memory), a.disk.Troubles())
 }
 
-// How often the disks are touched to which nobody writes: while Pods run here, which may
-// write at any time, and while none does.
+// Intervals at which an otherwise idle disk is probed with a write. The interval is shorter while
+// the node has Pods, because they may write at any time.
 const (
-	touchWithPods = 5 * time.Second
-	touchWithout  = time.Minute
+	touchIntervalWithPods = 5 * time.Second
+	touchIntervalIdle     = time.Minute
 )
 
-func (a *Agent) touchPace() time.Duration {
+func (a *Agent) touchInterval() time.Duration {
 	if len(a.replica.Store().List(object.KindPod, "", object.NodeIndex(a.cfg.Name))) > 0 {
-		return touchWithPods
+		return touchIntervalWithPods
 	}
-	return touchWithout
+	return touchIntervalIdle
 }
