@@ -13,12 +13,12 @@ import (
 
 func TestADataDirectoryOfANewerFormatIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
-		fmt.Sprintln(DefaultFormat + 1): fmt.Sprintf("has format %d, and this build reads up to %d", DefaultFormat+1, DefaultFormat),
+		fmt.Sprintln(DefaultFormat + 1): fmt.Sprintf("has format %d, but this build supports only up to format %d", DefaultFormat+1, DefaultFormat),
 		"9999":                          "has format 9999",
-		"0":                             "no format",
-		"":                              "no format",
-		"newest":                        "no format",
-		"-1":                            "no format",
+		"0":                             "invalid format",
+		"":                              "invalid format",
+		"newest":                        "invalid format",
+		"-1":                            "invalid format",
 	} {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "format"), []byte(text), 0o600); err != nil {

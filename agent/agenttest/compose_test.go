@@ -59,7 +59,7 @@ services:
 			}
 		}
 	}
-	apply("first", "has the files of "+filepath.Join(dir, "data")+": 1 file, ", "deployment/web created")
+	apply("first", "populated from "+filepath.Join(dir, "data")+": 1 file, ", "deployment/web created")
 	apply("again", "deployment/web unchanged")
 	write("data/two.txt", "two")
 	apply("with another file in the directory", "deployment/web unchanged", "changed")

@@ -207,7 +207,7 @@ func (c *Cluster) lastEvent(claim string) string {
 	return last.Reason + ": " + last.Message
 }
 
-var replicaTimePattern = regexp.MustCompile(`is of (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
+var replicaTimePattern = regexp.MustCompile(`is from (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
 
 // forceFailover fails a volume over, confirming that its node is off, and checks the reported
 // replica time against the ledger.

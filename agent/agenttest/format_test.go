@@ -97,7 +97,7 @@ func TestBuildsOfTwoFormatsWorkTogetherUntilAllReadTheNewer(t *testing.T) {
 		m.format = oldFormat
 		c.Start(m)
 		c.eventually(time.Minute, "the old build refuses to start", func() string {
-			if exitErr := m.proc.crashError(); !strings.HasSuffix(exitErr, fmt.Sprintf("has format %d, and this build reads up to %d", nextFormat, oldFormat)) {
+			if exitErr := m.proc.crashError(); !strings.HasSuffix(exitErr, fmt.Sprintf("has format %d, but this build supports only up to format %d", nextFormat, oldFormat)) {
 				return "it exited with: " + exitErr
 			}
 			return ""

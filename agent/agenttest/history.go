@@ -70,7 +70,7 @@ var registers = porcupine.Model{
 		case in.expect == nil || *in.expect == state:
 			return true, in.value
 		}
-		return out.unknown, state // the comparison failed, but the client was not told
+		return out.unknown, state // rejected, which is valid only if the outcome is unknown
 	},
 }
 

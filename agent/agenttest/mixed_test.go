@@ -47,7 +47,7 @@ func (c *Cluster) formatBlocker(m *Machine) string {
 		return err.Error()
 	}
 	for line := range strings.Lines(res.GetText()) {
-		if _, reason, ok := strings.Cut(line, "waits until every node reads it: "); ok {
+		if _, reason, ok := strings.Cut(line, "are disabled until every node supports it: "); ok {
 			return strings.TrimSpace(reason)
 		}
 	}
@@ -96,9 +96,9 @@ func TestANewKindWaitsForTheLastNodeOfTheRelease(t *testing.T) {
 				c.fail("the new kind was stored while %s", reason)
 			}
 		}
-		checkBlocked(fmt.Sprintf("n3 reads format %d", object.FormatReleased))
+		checkBlocked(fmt.Sprintf("n3 supports format %d", object.FormatReleased))
 		c.PowerOff(c.machines[2])
-		checkBlocked("n3 is away")
+		checkBlocked("n3 is unreachable")
 		c.machines[2].format = agent.DefaultFormat
 		c.Start(c.machines[2])
 		c.eventually(time.Minute, "the autoscaler is accepted after the last upgrade", func() string { return c.applyOnce(c.machines[2], autoscaler) })

@@ -22,9 +22,9 @@ const (
 	// statusDelay is how soon status must report a problem.
 	statusDelay = 15 * time.Second
 	// statusHealthy is what status prints if it finds no problem.
-	statusHealthy = "Everything is as wanted"
+	statusHealthy = "No problems found"
 	// statusProblems precedes the problems that status has found.
-	statusProblems = "Not as wanted:"
+	statusProblems = "Problems:"
 )
 
 // strand makes a node unreachable from the leader, in ways that may leave it reachable from other

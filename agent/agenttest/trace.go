@@ -30,7 +30,7 @@ func (t *trace) observe(source string, r slog.Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch r.Message {
-	case "node suspect":
+	case "node is suspect":
 		t.suspected++
 	case "leading":
 		r.Attrs(func(a slog.Attr) bool {

@@ -195,7 +195,7 @@ func postFiles(ctx context.Context, client *http.Client, every int) error {
 	return err
 }
 
-var freezeTimePattern = regexp.MustCompile(`stood still for ([0-9.]+[µm]?s)`)
+var freezeTimePattern = regexp.MustCompile(`were frozen for ([0-9.]+[µm]?s)`)
 
 // copyVolume replicates the volume now and returns how long the Pod was frozen, in milliseconds.
 func (l *lab) copyVolume() (float64, error) {
@@ -301,7 +301,7 @@ func (l *lab) cutPower(node string) error {
 	return l.awaitNodes(3)
 }
 
-var replicaTimePattern = regexp.MustCompile(`is of (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
+var replicaTimePattern = regexp.MustCompile(`is from (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC`)
 
 // takeOver powers off the volume's node and fails over to the replica. It returns the time from the
 // failover request to the first write, and the number of lost lines that were acknowledged before
