@@ -7,27 +7,29 @@ import (
 )
 
 const (
-	// EndedStays is how long a Pod that has ended stays at first before its successor is made,
-	// counted from its creation: one that its node refuses at once is not made again at once.
+	// InitialBackoff is the minimum time between the creation of a Pod that has terminated and the
+	// creation of its replacement. It prevents a hot loop when a node rejects the Pod immediately.
 	EndedStays = 10 * time.Second
-	// LongestStay bounds how long it does.
+	// MaxBackoff is the upper limit of the backoff.
 	LongestStay = 5 * time.Minute
-	// calmAfter is how long a Pod must have lasted for its end to count as the first.
-	calmAfter = 10 * time.Minute
+	// backoffResetAfter is how long a Pod must have existed for its termination to reset the
+	// backoff.
+	backoffResetAfter = 10 * time.Minute
 )
 
-// A Backoff counts how often the Pod of one place has ended soon after it was made, as one does
-// that its node refuses each time. Meanwhile the last one stays, so that people can read of it. A
-// new leader counts anew.
+// Backoff counts how often the Pod in one slot (a node or an ordinal) has terminated soon after
+// creation, for example because its node keeps rejecting it. The last Pod is kept during the
+// backoff so that users can inspect it. The count is not persisted across leader changes.
 type Backoff struct {
-	pod   string // uid of the last one that ended
+	pod   string // UID of the last terminated Pod
 	Times int
 }
 
-// Next counts the end of a Pod, once, and tells how long it stays.
+// Next records the termination of p and returns how long to keep p, measured from its creation.
+// Each Pod is counted only once.
 func (b Backoff) Next(p *cache.Pod, now time.Time) (Backoff, time.Duration) {
 	if b.pod != p.Uid {
-		if now.Sub(p.CreatedAt) > calmAfter {
+		if now.Sub(p.CreatedAt) > backoffResetAfter {
 			b.Times = 0
 		}
 		b = Backoff{p.Uid, b.Times + 1}

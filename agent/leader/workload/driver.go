@@ -15,51 +15,53 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Budgets hear of workloads that want another number of Pods, and of those that they hold up. The
-// cache is locked.
+// Budgets is the part of the disruption controller that tracks changes to replica counts and the
+// workloads that are blocked by a budget. Its methods are called with the cache locked.
 type Budgets interface {
 	MarkStale(namespace string)
-	Hold(workload state.Key, text string, look func()) (news bool)
+	Hold(workload state.Key, text string, requeue func()) (changed bool)
 	Release(workload state.Key)
 }
 
-// A DriverConfig is what tells the workloads of one Driver from others.
+// DriverConfig holds the kind-specific parts of a Driver.
 type DriverConfig struct {
 	Kinds   []string
 	Budgets Budgets
-	Orphans *reconcile.Queue[state.Key] // what may have lost its owner
-	// Propose plans the next step of a workload, see [Planner]. The cache is locked. nil: it is not
-	// known yet.
-	Propose func(full object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*Proposal, error)
-	// Reclaims tells that Pods which were let go are taken back with the labels of the selector.
+	Orphans *reconcile.Queue[state.Key] // objects that may have lost their owner
+	// Propose plans the next step of a workload; see [Planner]. It is called with the cache locked
+	// and returns nil if the workload is not known yet.
+	Propose func(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*Proposal, error)
+	// Reclaims enables adopting released Pods whose labels match the selector again.
 	Reclaims bool
-	// Clear forgets all that is kept of workloads, Forget what is kept of one that is gone. nil: nothing is.
+	// Clear drops all per-workload state, and Forget drops the state of one deleted workload. Both
+	// are optional.
 	Clear  func()
 	Forget func(key state.Key, uid string)
-	// Heard takes note of a workload, and tells whether it may want another number of Pods; nil: it may.
+	// Observe is called when a workload changes and reports whether its replica count may have
+	// changed. If Observe is nil, every change is assumed to affect the count.
 	Heard func(key state.Key, row *state.Row) (resized bool, err error)
 }
 
-// A Driver runs the planner of workloads that control their Pods themselves. It knows which there are,
-// looks at one when it or a Pod of it changes, and writes what is planned for it.
+// Driver runs the planner for workloads that own their Pods directly. It tracks the workloads,
+// reconciles one when it or one of its Pods changes, and commits the resulting proposal.
 type Driver struct {
 	*controller.Term
-	Queue *reconcile.Queue[state.Key] // of workloads
+	Queue *reconcile.Queue[state.Key] // workloads to reconcile
 	cfg   DriverConfig
 
-	// With the cache's lock held.
+	// Guarded by the cache lock.
 	byUID map[string]state.Key
 	uids  map[state.Key]string
 }
 
-// NewDriver returns the driver of a term.
+// NewDriver returns a Driver for the leader term t.
 func NewDriver(t *controller.Term, cfg DriverConfig) *Driver {
 	d := &Driver{Term: t, Queue: controller.NewQueue(), cfg: cfg}
 	d.clear()
 	return d
 }
 
-// Controller tells how it is run. Callers may have it hear of more.
+// Controller returns the definition used to run the driver. Callers may add more watches.
 func (d *Driver) Controller(name string) *controller.Controller {
 	out := &controller.Controller{
 		Name: name, Queue: d.Queue, Reconcile: d.reconcile, Keys: d.keys, Resync: controller.ResyncEvery,
@@ -78,7 +80,7 @@ func (d *Driver) clear() {
 	}
 }
 
-// put hears of a workload; nil: it is gone.
+// put handles a change to a workload. A nil row means that it was deleted.
 func (d *Driver) put(key state.Key, row *state.Row) error {
 	if old := d.uids[key]; old != "" && (row == nil || old != row.UID) {
 		delete(d.uids, key)
@@ -109,29 +111,29 @@ func (d *Driver) put(key state.Key, row *state.Row) error {
 	return nil
 }
 
-// PodChanged has the workload of a Pod looked at, or those that may take it back.
-func (d *Driver) PodChanged(old, now *cache.Pod) {
+// PodChanged enqueues the workload that owns a Pod, or the workloads that could reclaim it.
+func (d *Driver) PodChanged(old, cur *cache.Pod) {
 	if d.cfg.Reclaims {
-		for key := range Reclaimable(now, appsv1.ControllerRevisionHashLabelKey, d.All) {
+		for key := range Reclaimable(cur, appsv1.ControllerRevisionHashLabelKey, d.All) {
 			d.Queue.Add(key)
 		}
 	}
-	for _, p := range []*cache.Pod{old, now} {
+	for _, p := range []*cache.Pod{old, cur} {
 		if p == nil || !slices.Contains(d.cfg.Kinds, p.OwnerKind) {
 			continue
 		}
 		if key, ok := d.byUID[p.Owner]; ok {
 			d.Queue.Add(key)
-		} else if now != nil {
+		} else if cur != nil {
 			d.cfg.Orphans.Add(p.Key)
 		}
 	}
 }
 
-// All yields the workloads that there are. The cache is locked.
+// All yields the keys of all workloads. The cache must be locked.
 func (d *Driver) All(yield func(state.Key) bool) { maps.Keys(d.uids)(yield) }
 
-// UIDOf returns the uid of a workload, empty if there is none. The cache is locked.
+// UIDOf returns the UID of a workload, or "" if it does not exist. The cache must be locked.
 func (d *Driver) UIDOf(key state.Key) string { return d.uids[key] }
 
 func (d *Driver) keys() []state.Key {
@@ -142,8 +144,8 @@ func (d *Driver) keys() []state.Key {
 
 func (d *Driver) reconcile(ctx context.Context, key state.Key) error { return d.Step(ctx, key, d.next) }
 
-// next writes the next step of a workload, and says when to look again if nothing changes meanwhile.
-func (d *Driver) next(ctx context.Context, key state.Key) (again time.Duration, err error) {
+// next commits the next step of a workload and returns the delay after which to requeue it.
+func (d *Driver) next(ctx context.Context, key state.Key) (requeueAfter time.Duration, err error) {
 	release, err := d.TakeTurn(ctx)
 	if err != nil {
 		return 0, err
@@ -160,54 +162,55 @@ func (d *Driver) next(ctx context.Context, key state.Key) (again time.Duration, 
 	return out.Again, nil
 }
 
-// Plan proposes the next step of a workload, see [Planner].
+// Plan proposes the next step of a workload; see [Planner].
 func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*Proposal, error) {
 	row, ok := d.Store.Get(key)
 	if !ok {
 		return nil, nil
 	}
-	full, err := object.DecodeAny(row)
-	if err != nil || full.GetDeletionTimestamp() != nil {
+	obj, err := object.DecodeAny(row)
+	if err != nil || obj.GetDeletionTimestamp() != nil {
 		return nil, err
 	}
 	d.Cache.Lock()
 	defer d.Cache.Unlock()
 	if d.Cache.Terminating[key.Namespace] {
-		return nil, nil // its Pods go with the namespace
+		return nil, nil // its Pods are deleted with the namespace
 	}
 	if gone == nil {
-		out := &Proposal{About: controller.AboutObject(full)}
-		if released, err := out.Release(d.Store, object.KindOf(full).Selector(full), d.Cache.ByOwner[row.UID]); err != nil || released {
-			return out, err // the next step sees what is left
+		out := &Proposal{About: controller.AboutObject(obj)}
+		if released, err := out.Release(d.Store, object.KindOf(obj).Selector(obj), d.Cache.ByOwner[row.UID]); err != nil || released {
+			return out, err // the next step handles the remaining Pods
 		}
 		if d.cfg.Reclaims {
-			if reclaimed, err := out.Reclaim(d.Store, full, object.KindOf(full).Selector(full), appsv1.ControllerRevisionHashLabelKey, d.Cache.Unowned); err != nil || reclaimed {
+			if reclaimed, err := out.Reclaim(d.Store, obj, object.KindOf(obj).Selector(obj), appsv1.ControllerRevisionHashLabelKey, d.Cache.Unowned); err != nil || reclaimed {
 				return out, err
 			}
 		}
 	}
-	out, err := d.cfg.Propose(full, row, gone, now)
+	out, err := d.cfg.Propose(obj, row, gone, now)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-// WorkloadOf returns the workload of a Pod.
+// WorkloadOf returns the workload that owns p.
 func (d *Driver) WorkloadOf(p *cache.Pod) (key state.Key, ok bool) {
 	key, ok = d.byUID[p.Owner]
 	return key, ok
 }
 
-// Read returns a workload as the log has it, nil if it is gone or cannot be read: then the log tells.
+// Read returns a workload from the store, or nil if it does not exist or cannot be decoded.
+// Decoding errors are logged elsewhere.
 func (d *Driver) Read(key state.Key) object.Object {
 	row, ok := d.Store.Get(key)
 	if !ok {
 		return nil
 	}
-	full, err := object.DecodeAny(row)
+	obj, err := object.DecodeAny(row)
 	if err != nil {
 		return nil
 	}
-	return full
+	return obj
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// maxLines is how much of what a Pod left is kept with the revision that failed by it.
+// maxLines limits the lines of Pod output that are stored with a failed revision.
 const maxLines = 10
 
-// FailureBy writes down what is left of the Pod by which a revision fails.
+// NewFailure builds the failure record of a revision from the Pod that caused it to fail.
 func FailureBy(store *state.Store, pod *cache.Pod, now time.Time) (*object.RevisionFailure, error) {
 	p, err := controller.ReadPod(store, pod)
 	if err != nil {
@@ -25,20 +25,20 @@ func FailureBy(store *state.Store, pod *cache.Pod, now time.Time) (*object.Revis
 	}
 	problem := core.ProblemOf(p)
 	if problem.Severity < core.NotReady {
-		problem = core.PodProblem{Reason: object.ReasonTooSlow, Message: "it is not ready"}
+		problem = core.PodProblem{Reason: object.ReasonTooSlow, Message: "not ready"}
 	}
 	out := &object.RevisionFailure{
 		Time: controller.Stamp(now), Reason: problem.Reason, Message: problem.Text(), Container: problem.Container, Pod: p.Name, Node: p.Spec.NodeName,
-		Output: lines(outputOf(p, problem.Container)),
+		Output: lastLines(terminationMessage(p, problem.Container)),
 	}
 	if problem.Severity <= core.NotReady {
-		out.Probe = lines(unreadyMessage(p))
+		out.Probe = lastLines(unreadyMessage(p))
 	}
 	return out, nil
 }
 
-// outputOf is what a container left when it last ended.
-func outputOf(p *corev1.Pod, container string) string {
+// terminationMessage returns the message of the container's most recent termination.
+func terminationMessage(p *corev1.Pod, container string) string {
 	for _, list := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses} {
 		for i := range list {
 			s := &list[i]
@@ -65,8 +65,8 @@ func unreadyMessage(p *corev1.Pod) string {
 	return text
 }
 
-// lines are the last ones of a text that say something.
-func lines(text string) []string {
+// lastLines returns the last maxLines non-blank lines of text.
+func lastLines(text string) []string {
 	var out []string
 	for line := range strings.Lines(text) {
 		if line = strings.TrimRight(line, " \t\r\n"); line != "" {

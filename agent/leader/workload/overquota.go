@@ -8,18 +8,19 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// WhyOverQuota is why Pods go that [OverQuota] returns.
-const WhyOverQuota = "the Pod that it was to replace stays after all, and the namespace has more than its quota allows"
+// WhyOverQuota is the reason given for deleting the Pods that [OverQuota] returns.
+const WhyOverQuota = "the Pod it was meant to replace is no longer being evicted, and the namespace is over its quota"
 
-// OverQuota returns those of some Pods that a full quota let in only to take the place of others which
-// stay after all, as a drain was given up. going are to go anyway. The cache is locked.
-func OverQuota(c *cache.Cache, pods, going []*cache.Pod) (out []*cache.Pod) {
+// OverQuota returns the pods that were admitted over a full quota only as replacements, and whose
+// predecessors are now staying because a drain was canceled. The Pods in deleting are already being
+// removed. The cache must be locked.
+func OverQuota(c *cache.Cache, pods, deleting []*cache.Pod) (out []*cache.Pod) {
 	var gone []string
-	for _, p := range going {
+	for _, p := range deleting {
 		gone = append(gone, p.Placed().Key)
 	}
 	for _, p := range pods {
-		if p.Replaces == "" || p.Node == "" || !p.Active() || slices.Contains(going, p) {
+		if p.Replaces == "" || p.Node == "" || !p.Active() || slices.Contains(deleting, p) {
 			continue
 		}
 		old := c.Pods[state.Key{Kind: object.KindPod, Namespace: p.Key.Namespace, Name: p.Replaces}]

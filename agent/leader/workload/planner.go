@@ -1,6 +1,6 @@
-// Package workload owns what is the same of all that makes Pods: a Planner says what the
-// owner of a Pod wants when that is gone, evicted or on a lost node. How the Pods of one
-// kind are made and replaced it leaves to the packages below it.
+// Package workload contains the logic shared by all controllers that create Pods. A Planner decides
+// what happens when a Pod is deleted, evicted or on a lost node. The subpackages implement how each
+// kind creates and replaces its Pods.
 package workload
 
 import (
@@ -10,41 +10,41 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Cause is why a Pod is to leave its node.
+// Cause is the reason why a Pod has to leave its node.
 type Cause int
 
 const (
-	NodeLost    Cause = iota // its node is lost
-	NodeRemoved              // its node was removed from the cluster
-	NodeDrained              // its node is drained, shuts down or fails, and still runs it
+	NodeLost    Cause = iota // the node is lost
+	NodeRemoved              // the node was removed from the cluster
+	NodeDrained              // the node is draining, shutting down or failing, but still runs the Pod
 )
 
-// A Planner makes the Pods of one kind of workload. It says what their owner wants when
-// one of them is gone, evicted or on a lost node. All but plan are called with the cache
-// locked, and read only what is in memory.
+// Planner manages the Pods of one workload kind. It decides what happens when one of them is
+// deleted, evicted or on a lost node. All methods except Plan are called with the cache locked and
+// only read from memory.
 type Planner interface {
-	// WorkloadOf returns the workload that a Pod is of; ok is false once that is gone.
+	// WorkloadOf returns the workload that owns p. ok is false if the workload was deleted.
 	WorkloadOf(p *cache.Pod) (workload state.Key, ok bool)
-	// Replicas is how many Pods a workload is to have, whatever there is.
+	// Replicas returns the desired number of Pods of a workload.
 	Replicas(workload state.Key) int
-	// Leaves tells whether a Pod is to leave its node for a cause. One that does is deleted
-	// (on a node that still runs it: marked as evicted, and then plan replaces it as the
-	// workload's strategy has it). One that does not stays in the log as it is: its data
-	// may be on that node alone, or it may belong to that very node.
+	// Leaves reports whether p must leave its node for the given cause. If so, the Pod is deleted.
+	// On a node that still runs it, it is instead marked as evicted, and Plan replaces it according
+	// to the workload's strategy. Otherwise the Pod stays in the store unchanged, because its data
+	// may exist only on that node or it may be tied to that node.
 	Leaves(p *cache.Pod, why Cause) bool
-	// Plan proposes the next step of a workload as if the Pods in gone were gone: the same
-	// transaction deletes them. A Pod that is made again under its old name is put with the
-	// version that the deleted one has. nil: the workload is gone.
+	// Plan proposes the next step of a workload, assuming that the same transaction deletes the
+	// Pods in gone. A Pod that is recreated under the same name is written with the version of the
+	// deleted one. Plan returns nil if the workload was deleted.
 	Plan(workload state.Key, gone map[state.Key]bool, now time.Time) (*Proposal, error)
-	// Images names those that templates ask for, though no Pod may.
+	// Images calls each with the images that templates refer to, even if no Pod uses them.
 	Images(each func(names []string))
 }
 
-// Planners are those of all workloads, by the kind of object that controls their Pods. A
-// Pod that none of them has made is not made again.
+// Planners maps the kind of a Pod's controller to its Planner. Pods without a Planner are not
+// recreated.
 type Planners map[string]Planner
 
-// Owns tells whether some planner makes a Pod again.
+// Owns reports whether p has a Planner that would recreate it.
 func (all Planners) Owns(p *cache.Pod) bool { return all[p.OwnerKind] != nil }
 
 func (all Planners) Leaves(p *cache.Pod, why Cause) bool {
@@ -59,7 +59,7 @@ func (all Planners) WorkloadOf(p *cache.Pod) (workload state.Key, ok bool) {
 	return workload, false
 }
 
-// PlacedKeys are Pods by the keys that placement has for them.
+// PlacedKeys converts Pod keys to the form that the scheduler uses.
 func PlacedKeys(pods map[state.Key]bool) []string {
 	out := make([]string, 0, len(pods))
 	for key := range pods {

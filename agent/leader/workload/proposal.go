@@ -16,28 +16,28 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A Proposal is one step of one workload, ready to be written.
+// Proposal is one step of one workload, ready to be committed.
 type Proposal struct {
 	Ops    []*logv1.Op
-	Again  time.Duration      // look again then, without anything having changed; 0: no need
-	Events []controller.Event // to be recorded once it is written
+	Again  time.Duration      // requeue after this delay, if nonzero
+	Events []controller.Event // recorded after the commit
 	About  controller.Subject // the workload
-	Made   []scheduling.Pod   // new Pods that have a node
+	Made   []scheduling.Pod   // new Pods that were assigned a node
 }
 
-// AddEvent has an Event recorded once the proposal is written.
-func (p *Proposal) AddEvent(about controller.Subject, kind, reason, text string, args ...any) {
-	p.Events = append(p.Events, controller.NewEvent(about, kind, reason, fmt.Sprintf(text, args...)))
+// AddEvent adds an Event to record after the proposal is committed.
+func (p *Proposal) AddEvent(about controller.Subject, eventType, reason, format string, args ...any) {
+	p.Events = append(p.Events, controller.NewEvent(about, eventType, reason, fmt.Sprintf(format, args...)))
 }
 
-// LookAgain has the workload looked at after a while, though nothing may have changed.
-func (p *Proposal) LookAgain(in time.Duration) {
-	if p.Again == 0 || in < p.Again {
-		p.Again = in
+// RequeueIn requeues the workload after at most the given delay, even if nothing changes.
+func (p *Proposal) LookAgain(delay time.Duration) {
+	if p.Again == 0 || delay < p.Again {
+		p.Again = delay
 	}
 }
 
-// Put writes an object that has this version in the log; 0: it is new.
+// Put adds a write of obj, conditional on its stored version being expect (0 for a new object).
 func (p *Proposal) Put(obj object.Object, expect uint64) error {
 	op, err := object.Put(obj, expect)
 	if err != nil {
@@ -47,8 +47,8 @@ func (p *Proposal) Put(obj object.Object, expect uint64) error {
 	return nil
 }
 
-// Finish writes the workload itself, of which row is what the proposal is based on. Where nothing of it
-// has changed it makes sure that this is still so.
+// Finish adds a write of the workload itself. row is the version that the proposal is based on. If
+// the workload is unchanged, Finish only adds a check that row is still current.
 func (p *Proposal) Finish(obj object.Object, row *state.Row) error {
 	op, err := object.Put(obj, row.Version)
 	if err != nil {
@@ -64,9 +64,10 @@ func (p *Proposal) Finish(obj object.Object, row *state.Row) error {
 	return nil
 }
 
-// Create writes a new Pod with what placement chose for it, if it was asked. of says what it is made
-// of, for the workload's Event; expect is the version of what goes under its name.
-func (p *Proposal) Create(pod *corev1.Pod, expect uint64, asked scheduling.Pod, c scheduling.Choice, now time.Time, of string) error {
+// Create adds a new Pod with the scheduler's choice c, if there is one. detail is appended to the
+// workload's Event and describes the Pod's revision. expect is the version of the Pod that it
+// replaces under the same name, or 0.
+func (p *Proposal) Create(pod *corev1.Pod, expect uint64, request scheduling.Pod, c scheduling.Choice, now time.Time, detail string) error {
 	if c.Node != "" || c.Refused != nil {
 		controller.SetScheduled(pod, c, now)
 		object.NotePlaced(pod, c)
@@ -74,52 +75,52 @@ func (p *Proposal) Create(pod *corev1.Pod, expect uint64, asked scheduling.Pod, 
 	if err := p.Put(pod, expect); err != nil {
 		return err
 	}
-	p.AddEvent(p.About, corev1.EventTypeNormal, "SuccessfulCreate", "made pod %s%s", pod.Name, of)
+	p.AddEvent(p.About, corev1.EventTypeNormal, "SuccessfulCreate", "created pod %s%s", pod.Name, detail)
 	switch {
 	case c.Refused != nil:
 		p.AddEvent(controller.AboutObject(pod), corev1.EventTypeWarning, "FailedScheduling", "%s", c.Refused)
 	case c.Node != "":
-		asked.Node = c.Node
-		p.Made = append(p.Made, asked)
-		p.AddEvent(controller.AboutObject(pod), corev1.EventTypeNormal, "Scheduled", "placed on %s", c.Node)
+		request.Node = c.Node
+		p.Made = append(p.Made, request)
+		p.AddEvent(controller.AboutObject(pod), corev1.EventTypeNormal, "Scheduled", "assigned to %s", c.Node)
 	}
 	return nil
 }
 
-// Stop asks a Pod to go, and tells whether that is news.
-func (p *Proposal) Stop(store *state.Store, pod *cache.Pod, why string, now time.Time) (news bool, err error) {
+// Stop requests graceful deletion of a Pod. It returns false if that was already requested.
+func (p *Proposal) Stop(store *state.Store, pod *cache.Pod, why string, now time.Time) (changed bool, err error) {
 	op, err := controller.StopPod(store, pod, now)
 	if err != nil || op == nil {
 		return false, err
 	}
 	p.Ops = append(p.Ops, op)
-	p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Killing", "stopped, as %s", why)
-	p.AddEvent(p.About, corev1.EventTypeNormal, "SuccessfulDelete", "removed pod %s, as %s", pod.Key.Name, why)
+	p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Killing", "stopping: %s", why)
+	p.AddEvent(p.About, corev1.EventTypeNormal, "SuccessfulDelete", "deleted pod %s: %s", pod.Key.Name, why)
 	return true, nil
 }
 
-// Hold notes what keeps an evicted Pod.
+// Hold records what is blocking the eviction of a Pod.
 func (p *Proposal) Hold(store *state.Store, pod *cache.Pod, block core.EvictionBlock) {
 	if pod.Evicted == "" || pod.Eviction.Held == block {
 		return
 	}
 	op, err := controller.HoldPod(store, pod, block)
 	if err != nil {
-		return // it has changed, and is looked at again
+		return // the Pod has changed, which requeues the workload
 	}
 	p.Ops = append(p.Ops, op)
-	p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "EvictionHeld", "it stays on %s for now: %s", pod.Node, block.Message)
+	p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "EvictionHeld", "eviction from %s is blocked: %s", pod.Node, block.Message)
 }
 
-// HeldBy notes that budgets hold a workload up, and tells so once; no names: none does. look has it
-// looked at once they allow more.
-func (p *Proposal) HeldBy(b Budgets, workload state.Key, names []string, look func()) (text string) {
+// HeldBy records that the named budgets are blocking a workload and emits an Event the first time.
+// Empty names clears the block. requeue is called when the budgets allow more disruptions.
+func (p *Proposal) HeldBy(b Budgets, workload state.Key, names []string, requeue func()) (text string) {
 	if len(names) == 0 {
 		b.Release(workload)
 		return ""
 	}
-	text = fmt.Sprintf("Pods are not replaced yet: the budget %s needs them", strings.Join(names, ", "))
-	if b.Hold(workload, text, look) {
+	text = fmt.Sprintf("Pod replacement is blocked by disruption budget %s", strings.Join(names, ", "))
+	if b.Hold(workload, text, requeue) {
 		p.AddEvent(p.About, corev1.EventTypeNormal, "HeldByBudget", "%s", text)
 	}
 	return text

@@ -17,9 +17,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Release lets go of those of a workload's Pods whose labels its selector no longer matches, so that
-// others take their place, and tells whether there are any. They run on without an owner. An exclusive
-// Pod stays: the next one may not begin while it runs. A selector that is empty lets none go.
+// Release orphans the Pods whose labels no longer match the workload's selector, so that they are
+// replaced, and reports whether there were any. Released Pods keep running. An exclusive Pod is not
+// released, because its replacement must not start while it runs. An empty selector releases
+// nothing.
 func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, pods cache.Pods) (released bool, err error) {
 	match, err := metav1.LabelSelectorAsSelector(selector)
 	if err != nil {
@@ -29,7 +30,7 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 		return false, nil
 	}
 	strays := cache.Pods{}
-	var matched *scheduling.Labels // Pods with equal labels share it
+	var matched *scheduling.Labels // shared by Pods with equal labels
 	for key, pod := range pods {
 		switch {
 		case matched != nil && pod.Neighbour == matched, !pod.Active(), pod.Exclusive:
@@ -41,7 +42,7 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 	}
 	for _, pod := range strays.Sorted() {
 		if controller.Full(p.Ops) {
-			break // the change of these has it looked at again
+			break // updating these Pods requeues the workload
 		}
 		full, err := controller.ReadPod(store, pod)
 		if err != nil {
@@ -51,18 +52,19 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 		if err := p.Put(full, pod.Version); err != nil {
 			return false, err
 		}
-		p.AddEvent(p.About, corev1.EventTypeNormal, "Released", "pod %s no longer has the labels of the selector: it runs on by itself, and another takes its place", pod.Key.Name)
+		p.AddEvent(p.About, corev1.EventTypeNormal, "Released", "pod %s no longer matches the selector; it keeps running without an owner and will be replaced", pod.Key.Name)
 		p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Released",
-			"it no longer has the labels that %s %s selects, and runs on by itself: delete it when it is not needed", p.About.Kind, p.About.Name)
+			"no longer matches the selector of %s %s and keeps running without an owner; delete it "+
+				"when you no longer need it", p.About.Kind, p.About.Name)
 		released = true
 	}
 	return released, nil
 }
 
-// Reclaim takes back those of the Pods without an owner that the selector matches and that were made
-// for the owner, as their names and the label mark tell: they had lost the labels and were let go. What
-// is too many then is removed like any replica. It tells whether there are any.
-func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *metav1.LabelSelector, mark string, free cache.Pods) (reclaimed bool, err error) {
+// Reclaim adopts previously released Pods that match the selector again, and reports whether there
+// were any. A Pod qualifies if its name and the label named mark show that it was created for
+// owner. Any resulting surplus is removed by the normal scale-down.
+func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *metav1.LabelSelector, mark string, unowned cache.Pods) (reclaimed bool, err error) {
 	match, err := metav1.LabelSelectorAsSelector(selector)
 	if err != nil {
 		return false, fmt.Errorf("selector of %s %s/%s: %w", p.About.Kind, p.About.Namespace, p.About.Name, err)
@@ -71,14 +73,14 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 		return false, nil
 	}
 	strays := cache.Pods{}
-	for key, pod := range free {
-		if wasMadeFor(pod, owner.GetNamespace(), owner.GetName(), mark) && pod.Active() && match.Matches(labels.Set(pod.Labels)) {
+	for key, pod := range unowned {
+		if wasCreatedFor(pod, owner.GetNamespace(), owner.GetName(), mark) && pod.Active() && match.Matches(labels.Set(pod.Labels)) {
 			strays[key] = pod
 		}
 	}
 	for _, pod := range strays.Sorted() {
 		if controller.Full(p.Ops) {
-			break // the change of these has it looked at again
+			break // updating these Pods requeues the workload
 		}
 		full, err := controller.ReadPod(store, pod)
 		if err != nil {
@@ -88,25 +90,25 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 		if err := p.Put(full, pod.Version); err != nil {
 			return false, err
 		}
-		p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Adopted", "it is %s/%s's again, as it has the labels of the selector",
+		p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Adopted", "adopted by %s/%s because it matches the selector again",
 			strings.ToLower(p.About.Kind), p.About.Name)
 		reclaimed = true
 	}
 	return reclaimed, nil
 }
 
-func wasMadeFor(pod *cache.Pod, namespace, name, mark string) bool {
+func wasCreatedFor(pod *cache.Pod, namespace, name, mark string) bool {
 	return pod.Owner == "" && pod.Key.Namespace == namespace && pod.Labels[mark] != "" && strings.HasPrefix(pod.Key.Name, name+"-")
 }
 
-// Reclaimable finds the workloads that may take back a Pod.
+// Reclaimable yields the workloads that could reclaim pod.
 func Reclaimable(pod *cache.Pod, mark string, workloads iter.Seq[state.Key]) iter.Seq[state.Key] {
 	return func(yield func(state.Key) bool) {
 		if pod == nil || pod.Owner != "" || pod.Labels[mark] == "" {
 			return
 		}
 		for key := range workloads {
-			if wasMadeFor(pod, key.Namespace, key.Name, mark) && !yield(key) {
+			if wasCreatedFor(pod, key.Namespace, key.Name, mark) && !yield(key) {
 				return
 			}
 		}

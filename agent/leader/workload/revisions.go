@@ -13,22 +13,24 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// A Revision is one of a workload that owns its Pods itself, as a proposal leaves it.
+// Revision is a revision of a workload that owns its Pods directly, including the changes made by
+// the current proposal.
 type Revision struct {
 	*object.Revision
-	Version uint64 // 0: it is new
+	Version uint64 // 0 if not stored yet
 	Changed bool
 }
 
-// Revisions are what the template of a workload was, the oldest first.
+// Revisions is the template history of a workload, oldest first.
 type Revisions struct {
 	All    []*Revision
-	Wanted *Revision // what the template is now
-	// GoneBackTo tells that the template is one of before again, which gave Wanted a new number.
+	Wanted *Revision // matches the current template
+	// Reverted is true if the template was changed back to an earlier one, which renumbered
+	// Desired.
 	GoneBackTo bool
 }
 
-// LoadRevisions reads the Revisions of a workload, and adds that of its template if there is none.
+// LoadRevisions reads the Revisions of a workload and adds one for its template if needed.
 func LoadRevisions(t *controller.Term, owner object.Object, template *corev1.PodTemplateSpec, now time.Time) (*Revisions, error) {
 	out := &Revisions{}
 	newest := int64(0)
@@ -70,15 +72,15 @@ func LoadRevisions(t *controller.Term, owner object.Object, template *corev1.Pod
 	return out, nil
 }
 
-// Named returns the Revision of this name, nil if there is none.
+// Named returns the Revision with the given name, or nil.
 func (r *Revisions) Named(name string) *Revision {
-	if i := slices.IndexFunc(r.All, func(one *Revision) bool { return one.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(r.All, func(rev *Revision) bool { return rev.Name == name }); i >= 0 {
 		return r.All[i]
 	}
 	return nil
 }
 
-// Stable returns the newest Revision beside the wanted one that was healthy, nil if none ever was.
+// Stable returns the newest Revision other than Desired that has been healthy, or nil.
 func (r *Revisions) Stable() *Revision {
 	for _, rev := range slices.Backward(r.All) {
 		if rev != r.Wanted && rev.Status.Healthy != nil {
@@ -88,8 +90,8 @@ func (r *Revisions) Stable() *Revision {
 	return nil
 }
 
-// Write proposes what has changed about Revisions, how many Pods each has, and the end of those
-// beyond what history keeps. Those that counts names are in use.
+// Write adds the changed Revisions and their Pod counts to out, and deletes Revisions beyond the
+// history limit. Revisions that have an entry in counts are in use and are never deleted.
 func (r *Revisions) Write(out *Proposal, counts map[string]object.RevisionStatus, limit *int32) error {
 	keep := 10
 	if limit != nil {

@@ -1,6 +1,6 @@
-// Package daemonset owns the Pods of DaemonSets: one on each node that they may use, those that
-// join later too. Which nodes these are it leaves to package place, what budgets allow to package
-// disruption.
+// Package daemonset implements the DaemonSet controller, which runs one Pod on every eligible node,
+// including nodes that join later. Package scheduling decides which nodes are eligible, and package
+// disruption enforces disruption budgets.
 package daemonset
 
 import (
@@ -19,23 +19,23 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Controller makes the Pods of DaemonSets what they should be.
+// Controller reconciles DaemonSets.
 type Controller struct {
 	*workload.Driver
 	budgets *disruption.Controller
 
-	// With the cache's lock held.
-	ends   map[place]workload.Backoff
-	health map[string]time.Time // when a Revision was first seen to be healthy, by uid
+	// Guarded by the cache lock.
+	backoffs     map[slot]workload.Backoff
+	healthySince map[string]time.Time // when each Revision was first seen healthy, by UID
 }
 
-// A place is a node, for one DaemonSet.
-type place struct {
+// slot identifies the Pod of one DaemonSet on one node.
+type slot struct {
 	set  state.Key
 	node string
 }
 
-// New returns the controller of a term.
+// New returns a Controller for the leader term t.
 func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
@@ -44,7 +44,7 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 	return c
 }
 
-// Controller tells how it is run.
+// Controller returns the definition used to run c.
 func (c *Controller) Controller() *controller.Controller {
 	out := c.Driver.Controller("daemonsets")
 	out.Watches.OnNode = c.nodeChanged
@@ -52,17 +52,17 @@ func (c *Controller) Controller() *controller.Controller {
 }
 
 func (c *Controller) clear() {
-	c.ends, c.health = map[place]workload.Backoff{}, map[string]time.Time{}
+	c.backoffs, c.healthySince = map[slot]workload.Backoff{}, map[string]time.Time{}
 }
 
 func (c *Controller) forget(key state.Key, _ string) {
-	maps.DeleteFunc(c.ends, func(at place, _ workload.Backoff) bool { return at.set == key })
+	maps.DeleteFunc(c.backoffs, func(s slot, _ workload.Backoff) bool { return s.set == key })
 }
 
-// nodeChanged has all DaemonSets looked at if a node is to be used otherwise than before.
-func (c *Controller) nodeChanged(old, now *cache.Node) {
-	if old != nil && now != nil && old.SameHealth(now) {
-		a, b := old.Place, now.Place
+// nodeChanged enqueues all DaemonSets if a node's health or scheduling properties changed.
+func (c *Controller) nodeChanged(old, cur *cache.Node) {
+	if old != nil && cur != nil && old.SameHealth(cur) {
+		a, b := old.Place, cur.Place
 		a.Images, b.Images = nil, nil
 		if reflect.DeepEqual(a, b) {
 			return
@@ -79,7 +79,7 @@ func (c *Controller) propose(full object.Object, row *state.Row, gone map[state.
 	return &u.out, u.write()
 }
 
-// Replicas is how many nodes a DaemonSet may use, those aside that are away.
+// Replicas returns the number of eligible nodes, excluding unavailable ones.
 func (c *Controller) Replicas(key state.Key) int {
 	if set, ok := c.Read(key).(*appsv1.DaemonSet); ok {
 		return int(set.Status.DesiredNumberScheduled)
@@ -87,11 +87,11 @@ func (c *Controller) Replicas(key state.Key) int {
 	return 0
 }
 
-// Leaves is true only where the node is none any more: a Pod belongs to its node, whatever becomes
-// of that.
+// Leaves returns true only if the node was removed. In all other cases a DaemonSet Pod stays on its
+// node.
 func (c *Controller) Leaves(_ *cache.Pod, why workload.Cause) bool {
 	return why == workload.NodeRemoved
 }
 
-// Images names none beyond those of Pods and Revisions, which others name.
+// Images reports nothing, because the images of Pods and Revisions are reported elsewhere.
 func (c *Controller) Images(func(names []string)) {}

@@ -27,7 +27,7 @@ func TestADaemonSetHasAPodOnEachNodeThoseThatJoinToo(t *testing.T) {
 		s := leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))).Status
 		got := []int32{s.DesiredNumberScheduled, s.CurrentNumberScheduled, s.UpdatedNumberScheduled, s.NumberReady, s.NumberAvailable, s.NumberUnavailable, s.NumberMisscheduled}
 		if want := []int32{4, 4, 4, 4, 4, 0, 0}; !slices.Equal(got, want) {
-			t.Errorf("the status counts %v, want %v", got, want)
+			t.Errorf("status counts = %v, want %v", got, want)
 		}
 	})
 }
@@ -46,7 +46,7 @@ func TestADaemonSetFollowsTheLabelsOfNodes(t *testing.T) {
 	})
 }
 
-// The dead node neither holds up the others nor is forgotten.
+// A dead node must not block the other nodes, and is updated when it returns.
 func TestADeadNodeHoldsUpNoUpdateOfADaemonSet(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
@@ -57,7 +57,7 @@ func TestADeadNodeHoldsUpNoUpdateOfADaemonSet(t *testing.T) {
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2 ready, n3 v1")
 		if p := object.KindsByName[object.KindDaemonSet].Progress(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), nil); !p.Done || !strings.Contains(p.Summary, "n3") {
-			t.Errorf("whoever waits for it reads %+v", p)
+			t.Errorf("unexpected progress %+v", p)
 		}
 		w.Restore("n3")
 		w.Advance(5 * time.Second)
@@ -77,17 +77,17 @@ func TestANodeThatIsLostByAnUpdateStopsIt(t *testing.T) {
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2, n3 v1 ready")
 		none := func() []*corev1.Pod { return nil }
 		if h := object.KindsByName[object.KindDaemonSet].Health(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), none); len(h.Problems) != 1 ||
-			!strings.Contains(h.Problems[0], "node n2 is lost after getting revision 2") {
-			t.Errorf("status says %q", h.Problems)
+			!strings.Contains(h.Problems[0], "node n2 is unreachable after being updated to revision 2") {
+			t.Errorf("unexpected problems %q", h.Problems)
 		}
 		w.Restore("n2")
-		sayReady(w, "n2")
+		reportReady(w, "n2")
 		w.Advance(time.Minute)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready")
 	})
 }
 
-// A bad version stops at its first node, and the last healthy one comes back there.
+// A bad version stops at the first node, which then gets the last healthy version back.
 func TestABadVersionOfADaemonSetIsRolledBack(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
@@ -95,10 +95,10 @@ func TestABadVersionOfADaemonSetIsRolledBack(t *testing.T) {
 		w.PutDaemonSet("logs", "bad")
 		w.Advance(time.Minute)
 		w.WantDaemonPods("logs", "n1 bad, n2 v1 ready, n3 v1 ready")
-		w.Advance(10 * time.Minute) // it is slow, and not known to fail
+		w.Advance(10 * time.Minute) // it never crashes, so it has to time out
 		w.WantDaemonPods("logs", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
 		if p := object.KindsByName[object.KindDaemonSet].Progress(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), nil); !p.RolledBack || !strings.Contains(p.Failure, "revision 2 was rolled back to revision 1") {
-			t.Errorf("whoever waits for it reads %+v", p)
+			t.Errorf("unexpected progress %+v", p)
 		}
 		w.Join("n4")
 		w.Settle()
@@ -118,33 +118,33 @@ func TestADrainAndAShutdownLeaveThePodsOfADaemonSet(t *testing.T) {
 		w.AnnounceShutdown("n2", 30*time.Second)
 		w.Advance(10 * time.Second)
 		if on := w.PodsByNode(); on["n2"] != 1 || uidsOn(w, "n2", "logs") != before {
-			t.Fatalf("Pods by node: %v, and the DaemonSet's is %q, was %q", on, uidsOn(w, "n2", "logs"), before)
+			t.Fatalf("Pods by node = %v; DaemonSet Pod = %q, want %q", on, uidsOn(w, "n2", "logs"), before)
 		}
-		// Its machine ends it, and nothing is made there until that is back.
+		// The host stops the Pod. No replacement is created until the node is back.
 		for _, p := range w.Pods() {
 			if p.Spec.NodeName == "n2" {
 				p.Status.Phase = corev1.PodSucceeded
 				w.Put(p)
 			}
 		}
-		made := w.Events("logs")["SuccessfulCreate"]
+		created := w.Events("logs")["SuccessfulCreate"]
 		w.Advance(15 * time.Second)
-		if got := w.Events("logs")["SuccessfulCreate"]; got != made {
-			t.Errorf("%d Pods were made for a node that goes down", got-made)
+		if got := w.Events("logs")["SuccessfulCreate"]; got != created {
+			t.Errorf("created %d Pods for a node that is shutting down, want 0", got-created)
 		}
 		w.PowerOff("n2")
 		w.Advance(20 * time.Second)
 		w.Restore("n2")
 		w.Advance(20 * time.Second)
 		w.WantDaemonPods("logs", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
-		if got := w.Events("logs")["SuccessfulCreate"]; got != made+1 {
-			t.Errorf("%d Pods were made once the node was back, want 1", got-made)
+		if got := w.Events("logs")["SuccessfulCreate"]; got != created+1 {
+			t.Errorf("created %d Pods after the node returned, want 1", got-created)
 		}
 	})
 }
 
-// sayReady has a node that is back say that its Pods run, as they did all the time.
-func sayReady(w *leadertest.World, node string) {
+// reportReady makes a returning node report that its Pods are still ready.
+func reportReady(w *leadertest.World, node string) {
 	for _, p := range w.Pods() {
 		for i := range p.Status.Conditions {
 			if c := &p.Status.Conditions[i]; p.Spec.NodeName == node && c.Type == corev1.PodReady {
@@ -165,7 +165,7 @@ func uidsOn(w *leadertest.World, node, app string) string {
 	return strings.Join(out, " ")
 }
 
-// A node without room has its Pod wait, which says why, and gets it once there is room.
+// A Pod that does not fit on its node stays pending until there is room.
 func TestAPodOfADaemonSetWaitsForRoomOnItsNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("big", 1, "big:v1", func(d *appsv1.Deployment) {
@@ -185,7 +185,7 @@ func TestAPodOfADaemonSetWaitsForRoomOnItsNode(t *testing.T) {
 	})
 }
 
-// A cordon keeps out what can run elsewhere.
+// A cordon only keeps out Pods that can run elsewhere.
 func TestADaemonSetGetsToACordonedNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.EditNode("n2", func(n *corev1.Node) { n.Spec.Unschedulable = true })
@@ -210,7 +210,7 @@ func daemonProgress(w *leadertest.World, name string) kind.Progress {
 	return object.KindsByName[object.KindDaemonSet].Progress(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey(name))), nil)
 }
 
-// With minReadySeconds no Pod of an old revision would be replaced yet.
+// minReadySeconds would delay the replacement of any old-revision Pod, so the test would see it.
 func TestADaemonSetBeginsNoPodOfARevisionThatRunsNowhere(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
@@ -221,7 +221,7 @@ func TestADaemonSetBeginsNoPodOfARevisionThatRunsNowhere(t *testing.T) {
 		w.PutDaemonSet("logs", "v2", func(d *appsv1.DaemonSet) { d.Spec.MinReadySeconds = 60 })
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready")
-		w.Join("n4") // while none is available
+		w.Join("n4") // while no Pod is available yet
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready, n4 v2 ready")
 	})
@@ -256,17 +256,18 @@ func TestThePodOfADaemonSetOnANodeThatIsTaintedLaterStaysAndIsToldOf(t *testing.
 		})
 		w.Settle()
 		if h := health(); h.Wanted != 3 || len(h.Problems) > 0 {
-			t.Errorf("before an update status reads %+v, want 3 Pods and no problem", h)
+			t.Errorf("health before update = %+v, want 3 Pods and no problems", h)
 		}
 		w.PutDaemonSet("logs", "v2")
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v1 ready, n3 v2 ready")
-		const want = "2 of 2 available; node n2 is tainted: the Pod there stays, and gets no updates until the template tolerates the taint"
+		const want = "2 of 2 available; node n2 is tainted: existing Pods there keep running but are not " +
+			"updated until the template tolerates the taint"
 		if p := daemonProgress(w, "logs"); !p.Done || p.Summary != want {
-			t.Errorf("whoever waits for it reads %+v, want %q", p, want)
+			t.Errorf("progress = %+v, want %q", p, want)
 		}
 		if h := health(); len(h.Problems) != 1 || !strings.Contains(h.Problems[0], "n2 is tainted") {
-			t.Errorf("after an update status reads %+v", h)
+			t.Errorf("unexpected health after update: %+v", h)
 		}
 		w.PutDaemonSet("logs", "v2", func(d *appsv1.DaemonSet) {
 			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "team", Operator: corev1.TolerationOpExists}}
@@ -274,7 +275,7 @@ func TestThePodOfADaemonSetOnANodeThatIsTaintedLaterStaysAndIsToldOf(t *testing.
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready")
 		if p := daemonProgress(w, "logs"); p.Summary != "3 of 3 available" {
-			t.Errorf("with a toleration it reads %+v", p)
+			t.Errorf("unexpected progress with a toleration: %+v", p)
 		}
 	})
 }
@@ -286,9 +287,9 @@ func TestADaemonSetTellsOfThePodsThatWaitToBeDeleted(t *testing.T) {
 		w.PutDaemonSet("logs", "v2", func(d *appsv1.DaemonSet) { d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType })
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
-		const want = "3 of 3 available, 3 of an old revision and replaced only when deleted (OnDelete)"
+		const want = "3 of 3 available, 3 outdated and replaced only when deleted (OnDelete)"
 		if p := daemonProgress(w, "logs"); !p.Done || p.Summary != want {
-			t.Errorf("whoever waits for it reads %+v, want %q", p, want)
+			t.Errorf("progress = %+v, want %q", p, want)
 		}
 	})
 }
@@ -302,7 +303,7 @@ func TestANodeIsUpdatedOnceItsOldDaemonIsGone(t *testing.T) {
 		wantProgress := func(summary string, done bool) {
 			t.Helper()
 			if p := daemonProgress(w, "logs"); p.Summary != summary || p.Done != done || p.Failure != "" {
-				t.Errorf("with %s the progress is %+v, want %q and done: %t", w.DaemonPods("logs"), p, summary, done)
+				t.Errorf("Pods %s: progress = %+v, want %q and done=%t", w.DaemonPods("logs"), p, summary, done)
 			}
 		}
 		w.PutDaemonSet("logs", "v1", surge)
@@ -317,19 +318,19 @@ func TestANodeIsUpdatedOnceItsOldDaemonIsGone(t *testing.T) {
 		w.WantDaemonPods("logs", "n1 app:away, n1 v1 ready")
 		wantProgress("1 of 1 available, 0 of 1 updated", false)
 		health := object.KindsByName[object.KindDaemonSet].Health(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), w.Pods)
-		if len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "its rollout does not get on") {
-			t.Errorf("its problems are %q, want the rollout", health.Problems)
+		if len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "rollout is stuck") {
+			t.Errorf("problems = %q, want a stalled rollout", health.Problems)
 		}
 
 		w.Advance(10 * time.Minute)
 		w.WantDaemonPods("logs", "n1 v1 ready")
 		if p := daemonProgress(w, "logs"); !p.RolledBack {
-			t.Errorf("the progress is %+v, want a rollback", p)
+			t.Errorf("progress = %+v, want a rollback", p)
 		}
 
 		w.PutDaemonSet("logs", "v3", surge)
 		w.Advance(10 * time.Second)
-		w.WantDaemonPods("logs", "n1 v3 ready") // the old one still stops
+		w.WantDaemonPods("logs", "n1 v3 ready") // the old Pod is still terminating
 		wantProgress("1 of 1 available, 0 of 1 updated", false)
 		w.Advance(30 * time.Second)
 		wantProgress("1 of 1 available", true)

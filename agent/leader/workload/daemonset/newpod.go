@@ -16,9 +16,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// tolerated are the taints that keep no Pod of a DaemonSet from its node: it is there to look after
-// it, however the node is.
-var tolerated = []corev1.Toleration{
+// defaultTolerations are added to every DaemonSet Pod, which must run whatever the condition of its
+// node.
+var defaultTolerations = []corev1.Toleration{
 	{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute},
 	{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute},
 	{Key: corev1.TaintNodeDiskPressure, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
@@ -27,11 +27,11 @@ var tolerated = []corev1.Toleration{
 	{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
 }
 
-// podSpec returns what a Pod of a Revision is on a node, or on any if that is not named.
+// podSpec returns the Pod spec of rev, pinned to node unless node is empty.
 func podSpec(rev *object.Revision, node string) *corev1.PodSpec {
 	spec := rev.Spec.Template.Spec.DeepCopy()
 	podspec.DefaultNewPod(spec)
-	spec.Tolerations = append(spec.Tolerations, tolerated...)
+	spec.Tolerations = append(spec.Tolerations, defaultTolerations...)
 	if spec.HostNetwork {
 		spec.Tolerations = append(spec.Tolerations, corev1.Toleration{
 			Key: corev1.TaintNodeNetworkUnavailable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule,
@@ -43,14 +43,14 @@ func podSpec(rev *object.Revision, node string) *corev1.PodSpec {
 	return spec
 }
 
-// newPod makes the Pod of a node. It is not placed yet.
+// newPod returns an unscheduled Pod for node.
 func newPod(set *appsv1.DaemonSet, rev *object.Revision, node string, random uint64, uid string, now time.Time) *corev1.Pod {
 	labels, annotations := maps.Clone(rev.Spec.Template.Labels), maps.Clone(rev.Spec.Template.Annotations)
 	if annotations == nil {
 		annotations = map[string]string{}
 	}
 	annotations[object.AnnotationRevision] = strconv.FormatInt(rev.Spec.Number, 10)
-	delete(annotations, object.AnnotationImages) // of a Pod that was made a template
+	delete(annotations, object.AnnotationImages) // present if the template was copied from a Pod
 	labels[appsv1.ControllerRevisionHashLabelKey] = rev.Name
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{

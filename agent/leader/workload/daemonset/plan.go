@@ -11,44 +11,45 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// trialSettlesIn takes the place of core.SettlesIn while a revision is to replace a healthy one:
-// a version that ends at once stops at its first node.
-const trialSettlesIn = 3 * time.Second
+// trialSettleTime replaces the default settle time while a revision is replacing a healthy one, so
+// that a version that crashes on startup does not get past the first node.
+const trialSettleTime = 3 * time.Second
 
-// A site is a node as a DaemonSet sees it.
-type site struct {
-	node   string
-	wanted bool          // it may use the node
-	keeps  bool          // it may not, and what it has there stays
-	gained bool          // only the new revision may use it
-	away   bool          // the node cannot be told what to run, or takes nothing new
-	lost   bool          // it went without a word
-	stays  time.Duration // how long a Pod of it that has ended stays; workload.EndedStays if not set
-	pods   []*cache.Pod  // of the DaemonSet, the oldest first
+// nodeState is the state of one node from the point of view of one DaemonSet.
+type nodeState struct {
+	node          string
+	eligible      bool          // the DaemonSet should run here
+	keepsPods     bool          // not eligible, but existing Pods may stay
+	newlyEligible bool          // eligible for the new revision only
+	offline       bool          // unreachable or not accepting new Pods
+	lost          bool          // went down without announcing it
+	backoff       time.Duration // how long a terminated Pod is kept; at least workload.InitialBackoff
+	pods          []*cache.Pod  // the DaemonSet's Pods, oldest first
 }
 
-// A strategy is what a DaemonSet asks for.
+// strategy holds the desired state and update parameters of a DaemonSet.
 type strategy struct {
-	unavailable int // on how many nodes Pods may be missing while they are replaced
-	surge       int // on how many nodes a new Pod may run beside the old one
+	unavailable int // max nodes without an available Pod during an update
+	surge       int // max nodes that run both an old and a new Pod
 	minReady    time.Duration
-	onDelete    bool // a Pod gets the new revision when a person deletes it
+	onDelete    bool // Pods are updated only when the user deletes them
 
-	update string // the Revision that is to run
-	number int64  // and its number
-	stable string // the last healthy one, to which Pods go back while the update is on trial; "": there is none
-	// fromEmpty says that all Pods were gone during the update, and none of the stable revision has run since.
+	update string // name of the Revision to run
+	number int64  // number of that Revision
+	stable string // last healthy Revision, the fallback while the update is on trial; may be empty
+	// fromEmpty is true if the DaemonSet had no Pods at some point during the update and no Pod of
+	// the stable revision has run since.
 	fromEmpty bool
-	// downBefore are the nodes on which the old Pod was broken when it was replaced. What the new
-	// one does there says nothing about the new revision.
+	// downBefore is the set of nodes whose old Pod was already broken when it was replaced.
+	// Failures on these nodes do not count against the new revision.
 	downBefore map[string]bool
 }
 
-// A step is what to do about the difference.
+// step is the set of changes to make in one sync.
 type step struct {
-	create []creation
-	remove []removal
-	again  time.Duration // look again then, without anything having changed; 0: no need
+	create       []creation
+	remove       []removal
+	requeueAfter time.Duration // requeue after this delay, if nonzero
 }
 
 type creation struct {
@@ -59,69 +60,69 @@ type creation struct {
 type removal struct {
 	pod    *cache.Pod
 	why    string
-	broken bool // it was not ready for a reason of its own, and goes for another revision
+	broken bool // was failing by itself and is being replaced by another revision
 }
 
-// revisionOf returns the Revision that a Pod is of.
+// revisionOf returns the name of p's Revision.
 func revisionOf(p *cache.Pod) string { return p.Labels[appsv1.ControllerRevisionHashLabelKey] }
 
-// Plan says how to get from the Pods that there are to what is wanted, one step at a time: it is
-// asked again after each change. What is on a node that is away is left alone.
-func (w strategy) Plan(sites []*site, now time.Time) step {
+// Plan returns the next step toward the desired state. It is called again after every change. Pods
+// on unavailable nodes are left alone.
+func (w strategy) Plan(nodes []*nodeState, now time.Time) step {
 	var d step
-	for _, s := range sites {
-		if !s.away {
-			w.clear(&d, s, now)
+	for _, s := range nodes {
+		if !s.offline {
+			w.cleanUp(&d, s, now)
 		}
 	}
-	w.fillUp(&d, sites, now)
+	w.createMissing(&d, nodes, now)
 	if len(d.create)+len(d.remove) > 0 {
 		return d
 	}
-	if w.makeRoom(&d, sites, now); len(d.remove) == 0 && !w.onDelete {
-		w.replaceOutdated(&d, sites, now)
+	if w.makeRoom(&d, nodes, now); len(d.remove) == 0 && !w.onDelete {
+		w.replaceOutdated(&d, nodes, now)
 	}
 	return d
 }
 
-// clear removes from a node what is not to be there, whatever the others have.
-func (w strategy) clear(d *step, s *site, now time.Time) {
+// cleanUp removes the Pods that do not belong on a node, regardless of the state of other nodes.
+func (w strategy) cleanUp(d *step, s *nodeState, now time.Time) {
 	next := w.current(s)
 	for _, p := range s.pods {
 		switch {
 		case p.Deleting:
 		case p.Finished():
 			old := revisionOf(p) != w.update
-			if left := max(workload.EndedStays, s.stays) - now.Sub(p.CreatedAt); left > 0 && s.wanted && !old {
-				d.lookAgain(left)
+			if left := max(workload.EndedStays, s.backoff) - now.Sub(p.CreatedAt); left > 0 && s.eligible && !old {
+				d.requeueIn(left)
 				continue
 			}
-			d.remove = append(d.remove, removal{pod: p, why: "it has ended", broken: old})
-		case !s.wanted && !s.keeps:
-			d.remove = append(d.remove, removal{pod: p, why: "node " + s.node + " is none that it may use"})
+			d.remove = append(d.remove, removal{pod: p, why: "the Pod has terminated", broken: old})
+		case !s.eligible && !s.keepsPods:
+			d.remove = append(d.remove, removal{pod: p, why: "node " + s.node + " is not eligible"})
 		case p.Evicted != "":
 			d.remove = append(d.remove, removal{pod: p, why: p.Evicted})
 		case p != next && w.available(d, next, now):
-			d.remove = append(d.remove, removal{pod: p, why: "pod " + next.Key.Name + " runs in its place"})
+			d.remove = append(d.remove, removal{pod: p, why: "pod " + next.Key.Name + " has replaced it"})
 		}
 	}
 }
 
-// current returns the Pod by which a node is judged: one of the revision that is to run, or else
-// the oldest, and one that has ended only if there is no other. nil: there is none.
-func (w strategy) current(s *site) *cache.Pod {
+// current returns the Pod that represents the node's state, or nil if there is none. It prefers
+// active Pods to terminated ones, then the update revision, then the oldest Pod.
+func (w strategy) current(s *nodeState) *cache.Pod {
 	var out *cache.Pod
-	worth := func(p *cache.Pod) int { return 2*rank(p.Active()) + rank(revisionOf(p) == w.update) }
+	score := func(p *cache.Pod) int { return 2*boolToInt(p.Active()) + boolToInt(revisionOf(p) == w.update) }
 	for _, p := range s.pods {
-		if !p.Deleting && (out == nil || worth(p) > worth(out)) {
+		if !p.Deleting && (out == nil || score(p) > score(out)) {
 			out = p
 		}
 	}
 	return out
 }
 
-// available tells whether a Pod has been ready for long enough, and has it looked at again if
-// not yet. Both times are of one clock: the leader's, from when it heard of it.
+// available reports whether p has been ready for long enough, and schedules a requeue if it only
+// needs more time. Both times are on the leader's clock: p.Since is when the leader saw the change.
 func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if p == nil || !p.Active() || !p.Ready {
 		return false
@@ -130,47 +131,47 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	switch {
 	case p.Probed:
 	case w.stable != "" && revisionOf(p) == w.update:
-		need = max(need, trialSettlesIn)
+		need = max(need, trialSettleTime)
 	default:
 		need = max(need, core.SettlesIn)
 	}
 	if left := need - now.Sub(p.Since); need > 0 && left > 0 {
-		d.lookAgain(left)
+		d.requeueIn(left)
 		return false
 	}
 	return true
 }
 
-// isUp tells whether some Pod of a node is available.
-func (w strategy) isUp(d *step, s *site, now time.Time) bool {
+// isUp reports whether the node has an available Pod.
+func (w strategy) isUp(d *step, s *nodeState, now time.Time) bool {
 	return slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return w.available(d, p, now) })
 }
 
-// isOutdated tells whether a node has but Pods of another revision than the one that is to run.
-func (w strategy) isOutdated(s *site) bool {
+// isOutdated reports whether the node only has Pods of other revisions than the update revision.
+func (w strategy) isOutdated(s *nodeState) bool {
 	p := w.current(s)
 	return p != nil && revisionOf(p) != w.update
 }
 
-// isBroken tells whether the Pod of a node is down for a reason of its own.
-func (w strategy) isBroken(s *site) bool {
+// isBroken reports whether the node's Pod is failing by itself, not because the node is lost.
+func (w strategy) isBroken(s *nodeState) bool {
 	p := w.current(s)
 	return p != nil && !p.Ready && (p.Finished() || p.Problem != nil && p.Problem.Reason != core.ReasonNodeLost)
 }
 
-// missing counts the nodes on which the update has left no available Pod, the one at hand aside.
-// A node that was lost before its turn is none of them, one that was lost with the new revision
-// is. Nodes whose old Pod is broken by itself count for those alone that have something to lose.
-func (w strategy) missing(d *step, sites []*site, but *site, now time.Time) int {
-	n, up := 0, w.isUp(d, but, now)
-	for _, s := range sites {
+// missing counts the nodes other than except that the update has left without an available Pod. A
+// lost node counts only if it had already received the new revision. A node whose old Pod is broken
+// counts only if except has an available Pod to lose.
+func (w strategy) missing(d *step, nodes []*nodeState, except *nodeState, now time.Time) int {
+	n, up := 0, w.isUp(d, except, now)
+	for _, s := range nodes {
 		switch broken := w.isBroken(s); {
-		case s == but || !s.wanted:
-		case s.away:
-			n += rank(s.lost && w.hasNew(s))
+		case s == except || !s.eligible:
+		case s.offline:
+			n += boolToInt(s.lost && w.hasNew(s))
 		case w.isUp(d, s, now):
 		case broken && w.isOutdated(s):
-			n += rank(up)
+			n += boolToInt(up)
 		case broken && w.downBefore[s.node]:
 		default:
 			n++
@@ -179,40 +180,41 @@ func (w strategy) missing(d *step, sites []*site, but *site, now time.Time) int 
 	return n
 }
 
-// hasNew tells whether a node has a Pod that was made by this update.
-func (w strategy) hasNew(s *site) bool {
+// hasNew reports whether the node has a Pod created by this update.
+func (w strategy) hasNew(s *nodeState) bool {
 	return slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return revisionOf(p) == w.update && p.Number == w.number })
 }
 
-// atOnce bounds how many nodes are changed at a time: one until a Pod of the new revision is
-// available, so that a bad version stops at its first node.
-func (w strategy) atOnce(d *step, sites []*site, most int, now time.Time) int {
-	if w.stable == "" || slices.ContainsFunc(sites, func(s *site) bool {
-		return !s.away && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return revisionOf(p) == w.update && w.available(d, p, now) })
+// maxConcurrent returns how many nodes may be updated at a time. This is one until a Pod of the new
+// revision is available, so that a bad version does not get past the first node.
+func (w strategy) maxConcurrent(d *step, nodes []*nodeState, limit int, now time.Time) int {
+	if w.stable == "" || slices.ContainsFunc(nodes, func(s *nodeState) bool {
+		return !s.offline && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return revisionOf(p) == w.update && w.available(d, p, now) })
 	}) {
-		return max(1, most)
+		return max(1, limit)
 	}
 	return 1
 }
 
-// fillUp makes the Pods that are missing. While a revision is on trial, and as many nodes are
-// without a Pod as may be, what was lost comes back as it was: if that still runs somewhere, or if
-// a Pod of the update is not available and the update did not start from no Pods.
-func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
-	var manned []*site
-	for _, s := range sites {
+// createMissing creates Pods on nodes that have none. If a revision is on trial and the limit of
+// unavailable nodes is reached, it uses the stable revision instead. That fallback requires that
+// the stable revision still runs somewhere, or that an updated Pod is unavailable and the update
+// did not start from zero Pods.
+func (w strategy) createMissing(d *step, nodes []*nodeState, now time.Time) {
+	var occupied []*nodeState
+	for _, s := range nodes {
 		if len(s.pods) > 0 {
-			manned = append(manned, s)
+			occupied = append(occupied, s)
 		}
 	}
-	updated, fallsBack := 0, !w.onDelete && (w.runsStable(sites) || !w.fromEmpty && w.awaitsUpdate(d, sites, now))
-	for _, s := range sites {
-		if !s.wanted || s.away || len(s.pods) > 0 {
+	updated, fallsBack := 0, !w.onDelete && (w.runsStable(nodes) || !w.fromEmpty && w.awaitsUpdate(d, nodes, now))
+	for _, s := range nodes {
+		if !s.eligible || s.offline || len(s.pods) > 0 {
 			continue
 		}
 		c := creation{s.node, w.update}
 		if fallsBack {
-			if !s.gained && w.missing(d, manned, s, now)+updated >= w.atOnce(d, sites, max(w.unavailable, w.surge), now) {
+			if !s.newlyEligible && w.missing(d, occupied, s, now)+updated >= w.maxConcurrent(d, nodes, max(w.unavailable, w.surge), now) {
 				c.revision = w.stable
 			} else {
 				updated++
@@ -222,33 +224,33 @@ func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
 	}
 }
 
-// runsStable tells whether a node that is to have a Pod has one of the last healthy revision.
-func (w strategy) runsStable(sites []*site) bool {
-	return w.stable != "" && hasPod(sites, func(p *cache.Pod) bool { return p.Active() && revisionOf(p) == w.stable })
+// runsStable reports whether any eligible node has an active Pod of the stable revision.
+func (w strategy) runsStable(nodes []*nodeState) bool {
+	return w.stable != "" && hasPod(nodes, func(p *cache.Pod) bool { return p.Active() && revisionOf(p) == w.stable })
 }
 
-// awaitsUpdate tells whether a revision is on trial and has a Pod that is not available.
-func (w strategy) awaitsUpdate(d *step, sites []*site, now time.Time) bool {
-	return w.stable != "" && hasPod(sites, func(p *cache.Pod) bool { return revisionOf(p) == w.update && !w.available(d, p, now) })
+// awaitsUpdate reports whether a revision is on trial and has an unavailable Pod.
+func (w strategy) awaitsUpdate(d *step, nodes []*nodeState, now time.Time) bool {
+	return w.stable != "" && hasPod(nodes, func(p *cache.Pod) bool { return revisionOf(p) == w.update && !w.available(d, p, now) })
 }
 
-// hasPod tells whether a node that is to have a Pod has such a one, which is not stopping.
-func hasPod(sites []*site, such func(*cache.Pod) bool) bool {
-	return slices.ContainsFunc(sites, func(s *site) bool {
-		return s.wanted && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return !p.Deleting && such(p) })
+// hasPod reports whether any eligible node has a Pod that matches and is not being deleted.
+func hasPod(nodes []*nodeState, match func(*cache.Pod) bool) bool {
+	return slices.ContainsFunc(nodes, func(s *nodeState) bool {
+		return s.eligible && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return !p.Deleting && match(p) })
 	})
 }
 
-// makeRoom removes an old Pod beside which the new one has no room, one at a time.
-func (w strategy) makeRoom(d *step, sites []*site, now time.Time) {
-	for _, s := range sites {
+// makeRoom removes an old Pod whose replacement does not fit next to it, on one node at a time.
+func (w strategy) makeRoom(d *step, nodes []*nodeState, now time.Time) {
+	for _, s := range nodes {
 		next := w.current(s)
-		if !s.wanted || s.away || next == nil || !next.Waiting() || next.Refused == "" || w.missing(d, sites, s, now) > 0 {
+		if !s.eligible || s.offline || next == nil || !next.Waiting() || next.Refused == "" || w.missing(d, nodes, s, now) > 0 {
 			continue
 		}
 		for _, p := range s.pods {
 			if p != next && p.Active() {
-				d.remove = append(d.remove, removal{pod: p, why: "pod " + next.Key.Name + " has no room beside it"})
+				d.remove = append(d.remove, removal{pod: p, why: "pod " + next.Key.Name + " does not fit on the node alongside it"})
 			}
 		}
 		if len(d.remove) > 0 {
@@ -257,51 +259,52 @@ func (w strategy) makeRoom(d *step, sites []*site, now time.Time) {
 	}
 }
 
-// replaceOutdated brings the new revision to more nodes: first to those whose Pod is broken.
-func (w strategy) replaceOutdated(d *step, sites []*site, now time.Time) {
-	var outdated []*site
+// replaceOutdated rolls the new revision out to more nodes, starting with those whose Pod is
+// broken.
+func (w strategy) replaceOutdated(d *step, nodes []*nodeState, now time.Time) {
+	var outdated []*nodeState
 	surging := 0
-	for _, s := range sites {
+	for _, s := range nodes {
 		switch {
-		case !s.wanted || s.away:
+		case !s.eligible || s.offline:
 		case w.isOutdated(s):
 			outdated = append(outdated, s)
 		case len(s.pods) > 1:
 			surging++
 		}
 	}
-	slices.SortStableFunc(outdated, func(a, b *site) int { return rank(w.isBroken(b)) - rank(w.isBroken(a)) })
+	slices.SortStableFunc(outdated, func(a, b *nodeState) int { return boolToInt(w.isBroken(b)) - boolToInt(w.isBroken(a)) })
 	leaving := 0
 	for _, s := range outdated {
-		missing := w.missing(d, sites, s, now) + leaving
+		missing := w.missing(d, nodes, s, now) + leaving
 		if w.surge > 0 && w.isUp(d, s, now) {
-			if missing > 0 || surging >= w.atOnce(d, sites, w.surge, now) {
+			if missing > 0 || surging >= w.maxConcurrent(d, nodes, w.surge, now) {
 				return
 			}
 			surging++
 			d.create = append(d.create, creation{s.node, w.update})
 			continue
 		}
-		if missing >= w.atOnce(d, sites, w.unavailable, now) {
+		if missing >= w.maxConcurrent(d, nodes, w.unavailable, now) {
 			return
 		}
 		leaving++
 		for _, p := range s.pods {
 			if p.Active() {
-				d.remove = append(d.remove, removal{pod: p, why: "its template is replaced", broken: w.isBroken(s)})
+				d.remove = append(d.remove, removal{pod: p, why: "the template has changed", broken: w.isBroken(s)})
 			}
 		}
 	}
 }
 
-func (d *step) lookAgain(in time.Duration) {
-	if in > 0 && (d.again == 0 || in < d.again) {
-		d.again = in
+func (d *step) requeueIn(delay time.Duration) {
+	if delay > 0 && (d.requeueAfter == 0 || delay < d.requeueAfter) {
+		d.requeueAfter = delay
 	}
 }
 
-func rank(yes bool) int {
-	if yes {
+func boolToInt(b bool) int {
+	if b {
 		return 1
 	}
 	return 0

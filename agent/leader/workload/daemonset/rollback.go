@@ -13,82 +13,83 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// The rules by which a revision fails are those of Deployments.
+// Revisions fail by the same rules as for Deployments.
 const (
-	// getsReadyWithin is how long a Pod of a new revision may take to be available.
-	getsReadyWithin = 10 * time.Minute
-	// trialPeriod is how long a revision is watched after it was available on all nodes.
+	// readyTimeout is how long a Pod of a new revision may take to become available.
+	readyTimeout = 10 * time.Minute
+	// trialPeriod is how long a revision is monitored after it became available on all nodes.
 	trialPeriod = 5 * time.Minute
-	// steadyPeriod is how long a Pod that has failed must be well before it is trusted after all.
+	// steadyPeriod is how long a Pod must stay ready before its earlier crashes are ignored.
 	steadyPeriod = 2 * time.Minute
-	// maxEnds is how often a container, or a Pod, may not end while its revision is new.
-	maxEnds = 2
+	// maxCrashes is the number of container restarts or Pod failures at which a new revision fails.
+	maxCrashes = 2
 )
 
-// chooseRevision finds the revision that is to run: the one that the template asks for, or the last
-// healthy one if that has failed.
+// chooseRevision selects the revision to run: the one that matches the template or, if that has
+// failed, the last healthy one.
 func (u *update) chooseRevision() error {
-	asked := u.revisions.Wanted
-	u.running = asked
-	if u.revisions.GoneBackTo { // it is tried anew
-		asked.Status.Failure = nil
-		delete(asked.Annotations, annotationDownBefore)
+	desired := u.revisions.Wanted
+	u.running = desired
+	if u.revisions.GoneBackTo { // give it a fresh trial
+		desired.Status.Failure = nil
+		delete(desired.Annotations, annotationDownBefore)
 		if stable := u.revisions.Stable(); stable != nil {
-			asked.Status.Healthy = nil
+			desired.Status.Healthy = nil
 		}
 	}
-	var instead object.RollbackTarget
+	var target object.RollbackTarget
 	if text := u.set.Annotations[object.AnnotationRollbackTarget]; text != "" {
-		_ = json.Unmarshal([]byte(text), &instead) // what cannot be read says nothing
+		_ = json.Unmarshal([]byte(text), &target) // a malformed annotation is ignored
 	}
-	if back := u.revisions.Named(instead.Revision); instead.Wanted == asked.Hash() && back != nil {
-		u.running = back
+	if fallback := u.revisions.Named(target.Revision); target.Wanted == desired.Hash() && fallback != nil {
+		u.running = fallback
 		return nil
 	}
 	delete(u.set.Annotations, object.AnnotationRollbackTarget)
-	p, late := u.failingPod()
+	p, timedOut := u.failingPod()
 	if p == nil {
 		return nil
 	}
-	back := u.revisions.Stable()
-	if asked.Status.Failure == nil {
+	fallback := u.revisions.Stable()
+	if desired.Status.Failure == nil {
 		failure, err := workload.FailureBy(u.Store, p, u.now)
 		if err != nil {
 			return err
 		}
-		if late {
-			failure.Message = "it is not available after " + getsReadyWithin.String() + ": " + failure.Message
+		if timedOut {
+			failure.Message = "not available after " + readyTimeout.String() + ": " + failure.Message
 		}
-		asked.Status.Failure, asked.Changed = failure, true
-		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d has failed: %s of pod %s", asked.Spec.Number, failure.Reason, failure.Pod)
+		desired.Status.Failure, desired.Changed = failure, true
+		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d failed: %s in pod %s", desired.Spec.Number, failure.Reason, failure.Pod)
 	}
-	if back == nil || u.set.Annotations[object.AnnotationRollback] == object.RollbackManual {
+	if fallback == nil || u.set.Annotations[object.AnnotationRollback] == object.RollbackManual {
 		return nil
 	}
-	asked.Status.Healthy, asked.Changed = nil, true
-	text, err := json.Marshal(object.RollbackTarget{Wanted: asked.Hash(), Revision: back.Name, By: object.ByRollback})
+	desired.Status.Healthy, desired.Changed = nil, true
+	text, err := json.Marshal(object.RollbackTarget{Wanted: desired.Hash(), Revision: fallback.Name, By: object.ByRollback})
 	if err != nil {
-		return fmt.Errorf("write what runs instead: %w", err)
+		return fmt.Errorf("encode rollback target: %w", err)
 	}
 	if u.set.Annotations == nil {
 		u.set.Annotations = map[string]string{}
 	}
 	u.set.Annotations[object.AnnotationRollbackTarget] = string(text)
-	u.running = back
+	u.running = fallback
 	u.out.AddEvent(u.out.About, corev1.EventTypeWarning, object.ReasonRolledBack, "%s", u.rolledBackText())
 	return nil
 }
 
-// failingPod finds the Pod by which the revision that is asked for fails, nil if it does not: any
-// that keeps ending before it was available on all nodes, and more than may be missing soon after.
-// Where the Pod before it was broken as well, the node may be at fault.
-func (u *update) failingPod() (found *cache.Pod, late bool) {
-	asked := u.revisions.Wanted
+// failingPod returns a Pod that makes the desired revision fail, or nil. Until the revision has
+// been available on all nodes, one failing Pod is enough. During the trial period after that, one
+// is tolerated. Nodes whose previous Pod was also broken are ignored, since the node may be at
+// fault.
+func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
+	desired := u.revisions.Wanted
 	if u.set.Spec.UpdateStrategy.Type == "OnDelete" {
 		return nil, false
 	}
 	allowed := 0
-	if asked.Status.Healthy != nil {
+	if desired.Status.Healthy != nil {
 		if u.healthyFor() >= trialPeriod {
 			return nil, false
 		}
@@ -97,46 +98,46 @@ func (u *update) failingPod() (found *cache.Pod, late bool) {
 	bad := 0
 	for _, p := range u.Cache.ByOwner[u.row.UID].Sorted() {
 		n := u.Cache.Nodes[p.Node]
-		if p.Deleting || u.gone[p.Key] || revisionOf(p) != asked.Name || p.Number != asked.Spec.Number || n != nil && n.Ready != corev1.ConditionTrue || isDownBefore(asked.Revision, p.Node) {
+		if p.Deleting || u.gone[p.Key] || revisionOf(p) != desired.Name || p.Number != desired.Spec.Number || n != nil && n.Ready != corev1.ConditionTrue || isDownBefore(desired.Revision, p.Node) {
 			continue
 		}
 		steady := p.Ready && time.Since(p.Since) >= steadyPeriod
-		ends := !steady && p.Restarts >= maxEnds || p.Phase == corev1.PodFailed && u.ends[place{u.row.Key, p.Node}].Times >= maxEnds
-		slow := asked.Status.Healthy == nil && !p.Ready && time.Since(p.CreatedAt) >= getsReadyWithin
-		if !ends && !slow && (p.Problem == nil || p.Problem.Severity != core.Fatal) {
-			if !p.Ready && asked.Status.Healthy == nil {
-				u.out.LookAgain(getsReadyWithin - time.Since(p.CreatedAt))
+		crashing := !steady && p.Restarts >= maxCrashes || p.Phase == corev1.PodFailed && u.backoffs[slot{u.row.Key, p.Node}].Times >= maxCrashes
+		slow := desired.Status.Healthy == nil && !p.Ready && time.Since(p.CreatedAt) >= readyTimeout
+		if !crashing && !slow && (p.Problem == nil || p.Problem.Severity != core.Fatal) {
+			if !p.Ready && desired.Status.Healthy == nil {
+				u.out.LookAgain(readyTimeout - time.Since(p.CreatedAt))
 			}
 			continue
 		}
 		if bad++; found == nil {
-			found, late = p, slow && !ends
+			found, timedOut = p, slow && !crashing
 		}
 	}
 	if bad <= allowed {
 		return nil, false
 	}
-	return found, late
+	return found, timedOut
 }
 
-// healthyFor tells how long the revision that is asked for has been healthy: at least as long as
-// this leader knows, and as its time stamp says.
+// healthyFor returns how long the desired revision has been healthy, according to this leader's
+// observation or the stored timestamp, whichever is longer.
 func (u *update) healthyFor() time.Duration {
-	asked := u.revisions.Wanted
-	since, known := u.health[string(asked.UID)]
+	desired := u.revisions.Wanted
+	since, known := u.healthySince[string(desired.UID)]
 	if !known {
 		since = time.Now()
-		u.health[string(asked.UID)] = since
+		u.healthySince[string(desired.UID)] = since
 	}
-	return max(time.Since(since), u.now.Sub(asked.Status.Healthy.Time))
+	return max(time.Since(since), u.now.Sub(desired.Status.Healthy.Time))
 }
 
-// rolledBackText says why another revision runs than the template asks for.
+// rolledBackText explains why the running revision differs from the template.
 func (u *update) rolledBackText() string {
-	asked := u.revisions.Wanted
-	text := fmt.Sprintf("revision %d was rolled back to revision %d", asked.Spec.Number, u.running.Spec.Number)
-	if f := asked.Status.Failure; f != nil {
-		text += ": pod " + f.Pod + " on " + f.Node + ", " + f.Message
+	desired := u.revisions.Wanted
+	text := fmt.Sprintf("revision %d was rolled back to revision %d", desired.Spec.Number, u.running.Spec.Number)
+	if f := desired.Status.Failure; f != nil {
+		text += ": pod " + f.Pod + " on " + f.Node + ": " + f.Message
 	}
 	return text
 }

@@ -19,51 +19,52 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// annotationDownBefore is on a Revision: the nodes on which the Pod was broken that it replaced.
+// annotationDownBefore on a Revision lists the nodes whose previous Pod was already broken.
 const annotationDownBefore = "skein.dev/down-before"
 
-// annotationFromEmpty is on a Revision for which [strategy.fromEmpty] holds. The Pods do not tell: one that
-// is not available beside a node without any may be the first of all, or have outlived the last healthy one.
+// annotationFromEmpty persists [strategy.fromEmpty] on a Revision. It cannot be derived from the
+// Pods: an unavailable Pod next to an empty node may be the very first Pod, or may have outlived
+// the last healthy one.
 const annotationFromEmpty = "skein.dev/from-empty"
 
-// An update is the work on one proposal. The cache is locked meanwhile.
+// update holds the state for building one proposal. The cache is locked throughout.
 type update struct {
 	*Controller
 	set  *appsv1.DaemonSet
 	row  *state.Row
-	now  time.Time // by the wall clock
+	now  time.Time // wall clock time
 	gone map[state.Key]bool
 
 	revisions *workload.Revisions
-	running   *workload.Revision // the one that is to run: the wanted one, or what runs in its place
+	running   *workload.Revision // the desired revision or its rollback target
 	strategy  strategy
-	sites     []*site // by name of the node
+	nodes     []*nodeState // sorted by name
 	step      step
 	out       workload.Proposal
 }
 
-// write plans, and proposes the changes.
+// write plans the next step and adds it to the proposal.
 func (u *update) write() error {
 	var err error
 	if u.revisions, err = workload.LoadRevisions(u.Term, u.set, &u.set.Spec.Template, u.now); err != nil {
 		return err
 	}
 	if u.revisions.Wanted.Version == 0 {
-		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "NewRevision", "revision %d is %s", u.revisions.Wanted.Spec.Number, u.revisions.Wanted.Name)
+		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", u.revisions.Wanted.Spec.Number, u.revisions.Wanted.Name)
 	}
 	if err := u.chooseRevision(); err != nil {
 		return err
 	}
-	if err := u.findSites(); err != nil {
+	if err := u.loadNodes(); err != nil {
 		return err
 	}
 	u.readStrategy()
-	u.noteFromEmpty()
-	u.step = u.strategy.Plan(u.sites, time.Now())
-	if most := u.PodsAtOnce(u.row); len(u.step.create) > most || len(u.step.remove) > most {
+	u.updateFromEmpty()
+	u.step = u.strategy.Plan(u.nodes, time.Now())
+	if limit := u.PodsAtOnce(u.row); len(u.step.create) > limit || len(u.step.remove) > limit {
 		u.out.Again = time.Nanosecond
-		u.step.create = u.step.create[:min(len(u.step.create), most)]
-		u.step.remove = u.step.remove[:min(len(u.step.remove), most)]
+		u.step.create = u.step.create[:min(len(u.step.create), limit)]
+		u.step.remove = u.step.remove[:min(len(u.step.remove), limit)]
 	}
 	if err := u.removePods(); err != nil {
 		return err
@@ -74,14 +75,14 @@ func (u *update) write() error {
 	if err := u.writeStatus(); err != nil {
 		return err
 	}
-	if u.step.again > 0 {
-		u.out.LookAgain(u.step.again)
+	if u.step.requeueAfter > 0 {
+		u.out.LookAgain(u.step.requeueAfter)
 	}
 	return nil
 }
 
-// findSites lists the nodes, with the Pods that are there or wait for them.
-func (u *update) findSites() error {
+// loadNodes lists the relevant nodes with the Pods that are on them or pending for them.
+func (u *update) loadNodes() error {
 	pods, err := u.podsByNode()
 	if err != nil {
 		return err
@@ -89,27 +90,27 @@ func (u *update) findSites() error {
 	shape := cache.ShapeIn(u.set.Namespace, podSpec(u.running.Revision, ""))
 	for _, name := range slices.Sorted(maps.Keys(u.Cache.Nodes)) {
 		n := u.Cache.Nodes[name]
-		s := &site{
-			node: name, wanted: n.Known && u.Cache.View.Belongs(name, shape), keeps: u.Cache.View.Keeps(name, shape), pods: pods[name],
-			away: n.Ready != corev1.ConditionTrue || n.GoingDown(), lost: n.Lost(),
+		s := &nodeState{
+			node: name, eligible: n.Known && u.Cache.View.Belongs(name, shape), keepsPods: u.Cache.View.Keeps(name, shape), pods: pods[name],
+			offline: n.Ready != corev1.ConditionTrue || n.GoingDown(), lost: n.Lost(),
 		}
 		if slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return p.Active() && p.Ready }) {
-			s.away = s.away || s.wanted && !u.Cache.View.Opens(name, shape) // a Pod that is well is not ended where no other can begin
+			s.offline = s.offline || s.eligible && !u.Cache.View.Opens(name, shape) // keep a healthy Pod if its replacement could not start
 		}
 		for _, p := range s.pods {
 			if p.Finished() {
-				at := place{u.row.Key, name}
-				u.ends[at], s.stays = u.ends[at].Next(p, time.Now())
+				key := slot{u.row.Key, name}
+				u.backoffs[key], s.backoff = u.backoffs[key].Next(p, time.Now())
 			}
 		}
-		if s.wanted || len(s.pods) > 0 {
-			u.sites = append(u.sites, s)
+		if s.eligible || len(s.pods) > 0 {
+			u.nodes = append(u.nodes, s)
 		}
 	}
 	return nil
 }
 
-// podsByNode lists the Pods of the DaemonSet by the node that they are on, or are for.
+// podsByNode groups the DaemonSet's Pods by the node that they are bound or pinned to.
 func (u *update) podsByNode() (map[string][]*cache.Pod, error) {
 	out := map[string][]*cache.Pod{}
 	for _, p := range u.Cache.ByOwner[u.row.UID].Sorted() {
@@ -117,7 +118,7 @@ func (u *update) podsByNode() (map[string][]*cache.Pod, error) {
 			continue
 		}
 		node := p.Node
-		if node == "" { // it waits for room
+		if node == "" { // not scheduled yet
 			full, err := controller.ReadPod(u.Store, p)
 			if err != nil {
 				return nil, err
@@ -139,40 +140,40 @@ func (u *update) readStrategy() {
 		update: u.running.Name, number: u.running.Spec.Number, downBefore: map[string]bool{},
 	}
 	nodes := 0
-	for _, s := range u.sites {
-		nodes += rank(s.wanted && !s.away)
+	for _, s := range u.nodes {
+		nodes += boolToInt(s.eligible && !s.offline)
 	}
 	if r := spec.UpdateStrategy.RollingUpdate; r != nil {
 		scaled := func(v *intstr.IntOrString) int {
 			if v == nil {
 				return 0
 			}
-			n, _ := intstr.GetScaledValueFromIntOrPercent(v, nodes, true) // it is validated
+			n, _ := intstr.GetScaledValueFromIntOrPercent(v, nodes, true) // already validated
 			return n
 		}
 		w.unavailable, w.surge = scaled(r.MaxUnavailable), scaled(r.MaxSurge)
 	}
 	if len(cache.ShapeOf(&u.running.Spec.Template.Spec).Ports) > 0 {
-		w.surge, w.unavailable = 0, max(w.unavailable, w.surge) // two cannot have one port of their node
+		w.surge, w.unavailable = 0, max(w.unavailable, w.surge) // two Pods cannot share a host port
 	}
 	if stable := u.revisions.Stable(); stable != nil && u.running == u.revisions.Wanted && u.running.Status.Healthy == nil {
 		w.stable = stable.Name
 		before := cache.ShapeIn(u.set.Namespace, podSpec(stable.Revision, ""))
-		for _, s := range u.sites {
-			s.gained = len(s.pods) == 0 && !u.Cache.View.Belongs(s.node, before)
+		for _, s := range u.nodes {
+			s.newlyEligible = len(s.pods) == 0 && !u.Cache.View.Belongs(s.node, before)
 		}
 	}
-	for _, s := range u.sites {
+	for _, s := range u.nodes {
 		w.downBefore[s.node] = isDownBefore(u.running.Revision, s.node)
 	}
 	u.strategy = w
 }
 
-// noteFromEmpty finds out whether the update started from no Pods, and keeps that for the next steps.
-func (u *update) noteFromEmpty() {
+// updateFromEmpty determines whether the update started from zero Pods and persists the result.
+func (u *update) updateFromEmpty() {
 	w, was := &u.strategy, u.running.Annotations[annotationFromEmpty] != ""
-	empty := !hasPod(u.sites, func(p *cache.Pod) bool { return p.Active() || revisionOf(p) == w.update })
-	w.fromEmpty = w.stable != "" && !w.runsStable(u.sites) && (was || empty)
+	empty := !hasPod(u.nodes, func(p *cache.Pod) bool { return p.Active() || revisionOf(p) == w.update })
+	w.fromEmpty = w.stable != "" && !w.runsStable(u.nodes) && (was || empty)
 	if w.fromEmpty == was {
 		return
 	}
@@ -185,22 +186,22 @@ func (u *update) noteFromEmpty() {
 }
 
 func (u *update) removePods() error {
-	left := u.budgets.DisruptionsAllowed(u.set.Namespace)
+	allowed := u.budgets.DisruptionsAllowed(u.set.Namespace)
 	var held []string
 	for _, r := range u.step.remove {
-		if left != nil && r.pod.Active() && r.pod.Ready {
-			if against := left.Against(r.pod); len(against) > 0 {
-				held = against
+		if allowed != nil && r.pod.Active() && r.pod.Ready {
+			if blocking := allowed.Against(r.pod); len(blocking) > 0 {
+				held = blocking
 				continue
 			}
-			left.Spend(r.pod)
+			allowed.Spend(r.pod)
 		}
 		stopped, err := u.out.Stop(u.Store, r.pod, r.why, u.now)
 		if err != nil {
 			return err
 		}
 		if stopped && r.broken && u.nodeAtFault(r.pod) {
-			u.noteDownBefore(r.pod.Node)
+			u.markDownBefore(r.pod.Node)
 		}
 	}
 	u.out.HeldBy(u.budgets, u.row.Key, held, func() { u.Queue.Add(u.row.Key) })
@@ -220,16 +221,16 @@ func (u *update) nodeAtFault(p *cache.Pod) bool {
 	case slices.ContainsFunc(u.revisions.All, func(r *workload.Revision) bool { return r.Status.Healthy != nil }):
 		return false // another revision has run on every node
 	}
-	return hasPod(u.sites, func(other *cache.Pod) bool { return other.Ready && revisionOf(other) == rev.Name })
+	return hasPod(u.nodes, func(other *cache.Pod) bool { return other.Ready && revisionOf(other) == rev.Name })
 }
 
-// isDownBefore tells whether the Pod of a node was broken when it was replaced by one of a revision.
+// isDownBefore reports whether the Pod on node was already broken when rev replaced it.
 func isDownBefore(rev *object.Revision, node string) bool {
 	return node != "" && slices.Contains(strings.Split(rev.Annotations[annotationDownBefore], ","), node)
 }
 
-// noteDownBefore notes that the Pod of a node was broken before the revision that runs got there.
-func (u *update) noteDownBefore(node string) {
+// markDownBefore records that the Pod on node was broken before the running revision replaced it.
+func (u *update) markDownBefore(node string) {
 	if node == "" || u.strategy.downBefore[node] {
 		return
 	}
@@ -237,26 +238,27 @@ func (u *update) noteDownBefore(node string) {
 	if u.running.Annotations == nil {
 		u.running.Annotations = map[string]string{}
 	}
-	have := u.running.Annotations[annotationDownBefore]
-	u.running.Annotations[annotationDownBefore] = strings.TrimPrefix(have+","+node, ",")
+	existing := u.running.Annotations[annotationDownBefore]
+	u.running.Annotations[annotationDownBefore] = strings.TrimPrefix(existing+","+node, ",")
 	u.running.Changed = true
 }
 
-// createPods proposes new Pods. One for which its node has no room waits for it, and says so.
+// createPods adds the new Pods to the proposal. A Pod that does not fit on its node is created as
+// pending, with the reason in its status.
 func (u *update) createPods() error {
 	u.UpdateLoads()
 	for _, c := range u.step.create {
 		rev := u.revisions.Named(c.revision).Revision
 		p := newPod(u.set, rev, c.node, u.Random(), u.UID(), u.now)
 		u.Cache.SetLimits(p)
-		asked := placement.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &placement.Labels{Namespace: u.set.Namespace, Set: p.Labels}}
-		asked.Shape.Pin = c.node
-		if len(asked.Shape.Claims) == 0 { // else the scheduler places it, as it binds its claims with it
-			choice := placement.Choose(u.Cache.View, []placement.Pod{asked})[0]
+		request := placement.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &placement.Labels{Namespace: u.set.Namespace, Set: p.Labels}}
+		request.Shape.Pin = c.node
+		if len(request.Shape.Claims) == 0 { // otherwise the scheduler binds it together with its claims
+			choice := placement.Choose(u.Cache.View, []placement.Pod{request})[0]
 			controller.SetScheduled(p, choice, u.now)
-			if asked.Node = choice.Node; asked.Node != "" {
-				u.out.Made = append(u.out.Made, asked)
-				u.out.AddEvent(controller.AboutObject(p), corev1.EventTypeNormal, "Scheduled", "placed on %s, as each node has one", asked.Node)
+			if request.Node = choice.Node; request.Node != "" {
+				u.out.Made = append(u.out.Made, request)
+				u.out.AddEvent(controller.AboutObject(p), corev1.EventTypeNormal, "Scheduled", "assigned to %s by its DaemonSet", request.Node)
 			} else {
 				u.out.AddEvent(controller.AboutObject(p), corev1.EventTypeWarning, "FailedScheduling", "%s", choice.Refused)
 			}
@@ -264,7 +266,7 @@ func (u *update) createPods() error {
 		if err := u.out.Put(p, 0); err != nil {
 			return err
 		}
-		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "SuccessfulCreate", "made pod %s of revision %d for node %s", p.Name, rev.Spec.Number, c.node)
+		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "SuccessfulCreate", "created pod %s with revision %d on node %s", p.Name, rev.Spec.Number, c.node)
 	}
 	return nil
 }

@@ -17,13 +17,13 @@ func TestTheStrategyIsReadFromTheSpec(t *testing.T) {
 		hostPort                 int32
 		surge, unavailable       int
 	}{
-		"a number":                          {"2", "0", 0, 2, 0},
-		"a share of the nodes that it uses": {"50%", "0", 0, 2, 0},
-		"a small share is rounded up":       {"1%", "0%", 0, 1, 0},
-		"all of them":                       {"100%", "0", 0, 4, 0},
-		"no surge":                          {"0", "30%", 0, 0, 2},
-		"a host port stops Pods first":      {"75%", "0", 9100, 0, 3},
-		"a host port without surge":         {"0", "2", 9100, 0, 2},
+		"absolute number":              {"2", "0", 0, 2, 0},
+		"percentage of eligible nodes": {"50%", "0", 0, 2, 0},
+		"small percentage rounds up":   {"1%", "0%", 0, 1, 0},
+		"100 percent":                  {"100%", "0", 0, 4, 0},
+		"no surge":                     {"0", "30%", 0, 0, 2},
+		"host port disables surge":     {"75%", "0", 9100, 0, 3},
+		"host port without surge":      {"0", "2", 9100, 0, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rev := &workload.Revision{Revision: &object.Revision{}}
@@ -33,12 +33,12 @@ func TestTheStrategyIsReadFromTheSpec(t *testing.T) {
 				MaxSurge: new(intstr.Parse(tt.maxSurge)), MaxUnavailable: new(intstr.Parse(tt.maxUnavailable)),
 			}
 			for _, node := range []string{"n1", "n2", "n3", "n4"} {
-				u.sites = append(u.sites, &site{node: node, wanted: true})
+				u.nodes = append(u.nodes, &nodeState{node: node, eligible: true})
 			}
-			u.sites = append(u.sites, &site{node: "away", wanted: true, away: true}, &site{node: "unwanted"})
+			u.nodes = append(u.nodes, &nodeState{node: "away", eligible: true, offline: true}, &nodeState{node: "unwanted"})
 			u.readStrategy()
 			if got := u.strategy; got.surge != tt.surge || got.unavailable != tt.unavailable {
-				t.Errorf("surge %d and %d unavailable, want %d and %d", got.surge, got.unavailable, tt.surge, tt.unavailable)
+				t.Errorf("surge, unavailable = %d, %d; want %d, %d", got.surge, got.unavailable, tt.surge, tt.unavailable)
 			}
 		})
 	}

@@ -8,13 +8,12 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// firstSettlesIn takes the place of object.SettlesIn for the first Pods of a revision that
-// is to replace a healthy one: none of that one's Pods goes before they have shown that
-// they run.
-const firstSettlesIn = 3 * time.Second
+// firstSettleTime replaces the default settle time for the first Pods of a revision that replaces a
+// healthy one. No old Pod is removed until the new ones have stayed up this long.
+const firstSettleTime = 3 * time.Second
 
-// available tells whether a Pod has been ready for long enough, and if not yet how
-// long that takes still. 0 means that it is not ready at all.
+// available reports whether p has been ready for long enough. If not, it also returns the remaining
+// time, which is 0 if p is not ready at all.
 func (w *strategy) available(p *cache.Pod, now time.Time) (bool, time.Duration) {
 	need := w.minReady
 	if !p.Probed {
@@ -29,11 +28,11 @@ func (w *strategy) available(p *cache.Pod, now time.Time) (bool, time.Duration) 
 	return true, 0
 }
 
-// settleTime is how long a Pod of which no probe tells must have run to count as available.
+// settleTime returns how long a Pod without probes must run to count as available.
 func (e *rollout) settleTime(now time.Time) time.Duration {
-	lasted := func(p *cache.Pod) bool { return p.Active() && p.Ready && now.Sub(p.Since) >= firstSettlesIn }
-	if e.isProgressing() && e.lastHealthy() != nil && !slices.ContainsFunc(e.pods.current, lasted) {
-		return firstSettlesIn
+	settled := func(p *cache.Pod) bool { return p.Active() && p.Ready && now.Sub(p.Since) >= firstSettleTime }
+	if e.isProgressing() && e.lastHealthy() != nil && !slices.ContainsFunc(e.pods.current, settled) {
+		return firstSettleTime
 	}
 	return object.SettlesIn
 }

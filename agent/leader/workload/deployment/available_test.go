@@ -23,9 +23,9 @@ func TestAVersionThatEndsSoonReplacesNoPod(t *testing.T) {
 					before := w.PodUIDs()
 					w.Deploy("web", replicas, image, leadertest.NoProbe, leadertest.Rolling(1, 0))
 					w.Sleep(10 * time.Second)
-					w.WantProgress("in the end", object.ReasonRolledBack)
+					w.WantProgress("at the end", object.ReasonRolledBack)
 					if got := w.PodUIDs(); !maps.Equal(got, before) {
-						t.Errorf("Pods %v are there, want those of before, %v", got, before)
+						t.Errorf("Pods = %v, want the original Pods %v", got, before)
 					}
 				})
 			})
@@ -39,7 +39,7 @@ func TestWhatEndsAtOnceWasNeverAvailable(t *testing.T) {
 		for range 100 {
 			w.Sleep(50 * time.Millisecond)
 			if s := w.Deployment("web").Status; s.AvailableReplicas > 0 {
-				t.Fatalf("its status says %+v", s)
+				t.Fatalf("status = %+v, want no available replicas", s)
 			}
 		}
 	})
@@ -50,24 +50,24 @@ func TestHowLongUntilAvailable(t *testing.T) {
 	probed := func(*appsv1.Deployment) {}
 	for name, tt := range map[string]struct {
 		change      func(*appsv1.Deployment)
-		first, next time.Duration // at least, and less than half a second more
+		first, next time.Duration // expected duration, with up to 500ms of slack
 	}{
-		"with a probe":    {probed, 0, 0},
-		"without one":     {leadertest.NoProbe, object.SettlesIn, 3 * time.Second},
+		"with probe":      {probed, 0, 0},
+		"without probe":   {leadertest.NoProbe, object.SettlesIn, 3 * time.Second},
 		"minReadySeconds": {func(d *appsv1.Deployment) { leadertest.NoProbe(d); d.Spec.MinReadySeconds = 5 }, 5 * time.Second, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				for i, want := range []time.Duration{tt.first, tt.next} {
-					began := time.Now()
+					start := time.Now()
 					w.Deploy("web", 1, []string{"web:v1", "web:v2"}[i], tt.change)
-					for whole := false; !whole; {
+					for complete := false; !complete; {
 						w.Sleep(10 * time.Millisecond)
 						d := w.Deployment("web")
-						whole = d.Status.ObservedGeneration == d.Generation && apps.Progress(d).Reason == object.ReasonComplete
+						complete = d.Status.ObservedGeneration == d.Generation && apps.Progress(d).Reason == object.ReasonComplete
 					}
-					if took := time.Since(began); took < want || took > want+500*time.Millisecond {
-						t.Errorf("version %d is whole after %s, want %s", i+1, took, want)
+					if took := time.Since(start); took < want || took > want+500*time.Millisecond {
+						t.Errorf("version %d completed after %s, want %s", i+1, took, want)
 					}
 					w.Settle()
 				}

@@ -19,11 +19,10 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// BenchmarkDeployment measures the CPU time that a thousand replicas on a hundred
-// nodes cost from the first to the last: scaled from none, rolled out to another
-// version, and deleted, through a log with three voters, on disk and synced. All of
-// the process counts: the leader, both other voters, and what makes and merges the
-// reports of the nodes.
+// BenchmarkDeployment measures the CPU time needed to scale a Deployment from 0 to 1000 replicas on
+// 100 nodes, roll out a new version and delete it. It uses a three-voter Raft log that is synced to
+// disk. The whole process is measured: the leader, the other two voters, and the code that
+// generates and merges node reports.
 func BenchmarkDeployment(b *testing.B) {
 	const replicas = 1000
 	v := leadertest.NewRaftCluster(b, 100)
@@ -31,7 +30,7 @@ func BenchmarkDeployment(b *testing.B) {
 	v.Commit(&logv1.Txn{Ops: []*logv1.Op{v.CreateOp(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns"}})}})
 	putObject(v, benchDeployment("web:v1", 0))
 	awaitDeployment(v, "web:v1", 0)
-	began, busy := time.Now(), cpuTime()
+	start, startCPU := time.Now(), cpuTime()
 	var parts []time.Duration
 	lap := func() { parts = append(parts, cpuTime()) }
 	for b.Loop() {
@@ -45,20 +44,20 @@ func BenchmarkDeployment(b *testing.B) {
 		awaitDeployment(v, "", 0)
 		lap()
 	}
-	each := func(d time.Duration, pods float64) float64 {
+	msPer := func(d time.Duration, pods float64) float64 {
 		return float64(d.Microseconds()) / 1000 / pods / float64(b.N)
 	}
-	b.ReportMetric(each(cpuTime()-busy, 2*replicas), "cpu-ms/Pod") // each replica is made twice
-	b.ReportMetric(each(cpuTime()-busy, replicas), "cpu-ms/replica")
+	b.ReportMetric(msPer(cpuTime()-startCPU, 2*replicas), "cpu-ms/Pod") // each replica is created twice
+	b.ReportMetric(msPer(cpuTime()-startCPU, replicas), "cpu-ms/replica")
 	if b.N == 1 {
-		b.ReportMetric(each(parts[0]-busy, replicas), "scale-ms/replica")
-		b.ReportMetric(each(parts[1]-parts[0], replicas), "rollout-ms/replica")
-		b.ReportMetric(each(parts[2]-parts[1], replicas), "delete-ms/replica")
+		b.ReportMetric(msPer(parts[0]-startCPU, replicas), "scale-ms/replica")
+		b.ReportMetric(msPer(parts[1]-parts[0], replicas), "rollout-ms/replica")
+		b.ReportMetric(msPer(parts[2]-parts[1], replicas), "delete-ms/replica")
 	}
-	b.ReportMetric(time.Since(began).Seconds()/float64(b.N), "s/round")
+	b.ReportMetric(time.Since(start).Seconds()/float64(b.N), "s/round")
 }
 
-// cpuTime is what this process has used of all cores.
+// cpuTime returns the CPU time used by this process on all cores.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -89,11 +88,11 @@ func putObject(v *leadertest.RaftCluster, obj object.Object) {
 	v.Commit(&logv1.Txn{Ops: []*logv1.Op{op}})
 }
 
-// awaitDeployment returns once all Pods are of an image, and as many as wanted are ready.
+// awaitDeployment waits until all Pods run image and want of them are ready.
 func awaitDeployment(v *leadertest.RaftCluster, image string, want int32) {
 	watch := v.Leader.Store().Changed(state.Selector{Kind: object.KindDeployment}, state.Selector{Kind: object.KindRevision})
 	defer watch.Close()
-	late := time.After(2 * time.Minute)
+	timeout := time.After(2 * time.Minute)
 	for {
 		row, ok := v.Leader.Store().Get(leadertest.DeploymentKey("web"))
 		if !ok && image == "" && len(v.Leader.Store().List(object.KindPod, "", "")) == 0 {
@@ -113,14 +112,14 @@ func awaitDeployment(v *leadertest.RaftCluster, image string, want int32) {
 		select {
 		case <-watch.C():
 		case <-time.After(20 * time.Millisecond):
-		case <-late:
-			v.B.Fatalf("no %d Pods of %q after two minutes: %v", want, image, podSummary(v))
+		case <-timeout:
+			v.B.Fatalf("timed out waiting for %d Pods of %q: %v", want, image, podSummary(v))
 		}
 	}
 }
 
-// runPods does what nodes do, and what merges their reports: each tells of its Pods
-// every 50 ms at most, first that they are being made, then that they are ready.
+// runPods simulates the nodes and the merging of their reports. Each node reports at most every
+// 50ms, first that its Pods are being created and then that they are ready.
 func runPods(v *leadertest.RaftCluster) {
 	store := v.Leader.Store()
 	ctx := v.B.Context()
@@ -129,25 +128,25 @@ func runPods(v *leadertest.RaftCluster) {
 			if err != nil || ctx.Err() != nil {
 				return
 			}
-			by := map[string][]*state.Row{}
+			byNode := map[string][]*state.Row{}
 			for _, row := range batch.Puts {
 				for _, index := range row.Index {
-					if node, is := strings.CutPrefix(index, object.NodeIndex("")); is && node != "" {
-						by[node] = append(by[node], row)
+					if node, ok := strings.CutPrefix(index, object.NodeIndex("")); ok && node != "" {
+						byNode[node] = append(byNode[node], row)
 					}
 				}
 			}
-			var telling sync.WaitGroup
-			for _, rows := range by {
-				telling.Go(func() { reportPods(v, rows) })
+			var wg sync.WaitGroup
+			for _, rows := range byNode {
+				wg.Go(func() { reportPods(v, rows) })
 			}
-			telling.Wait()
+			wg.Wait()
 			time.Sleep(50 * time.Millisecond)
 		}
 	}()
 }
 
-// reportPods tells of Pods as they are now. What comes in between is told of again.
+// reportPods commits the next status of the Pods, retrying on conflict.
 func reportPods(v *leadertest.RaftCluster, rows []*state.Row) {
 	for v.B.Context().Err() == nil {
 		txn := statusTxn(v, rows)
@@ -202,7 +201,7 @@ func podSummary(v *leadertest.RaftCluster) map[string]int {
 		if err != nil {
 			v.B.Fatal(err)
 		}
-		out[fmt.Sprintf("%s, placed: %t, going: %t", p.Status.Phase, p.Spec.NodeName != "", p.DeletionTimestamp != nil)]++
+		out[fmt.Sprintf("%s, scheduled: %t, terminating: %t", p.Status.Phase, p.Spec.NodeName != "", p.DeletionTimestamp != nil)]++
 	}
 	return out
 }

@@ -7,52 +7,52 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 )
 
-// paused is what there is to a Deployment that is paused: every Pod stays that no
-// node has to be rid of, whatever it is made of.
+// paused regroups the Pods for a paused Deployment, which keeps all Pods of any revision except the
+// evicted ones.
 func (c podSets) paused() podSets {
 	leaving := func(p *cache.Pod) bool { return p.Evicted != "" }
-	stays := slices.DeleteFunc(slices.Clone(c.old), leaving)
+	kept := slices.DeleteFunc(slices.Clone(c.old), leaving)
 	c.old = slices.DeleteFunc(slices.Clone(c.old), func(p *cache.Pod) bool { return !leaving(p) })
 	if c.hasBase {
-		c.base = slices.Concat(c.base, stays)
+		c.base = slices.Concat(c.base, kept)
 	} else {
-		c.current = slices.Concat(c.current, stays)
+		c.current = slices.Concat(c.current, kept)
 	}
 	return c
 }
 
-// planCanary keeps some Pods of the current revision beside those of its base: as many
-// as its canary has, or, where the rollout is paused, as there are. What goes does so
-// once there is something in its place, if the strategy allows more at a time.
+// planCanary keeps some Pods of the current revision next to those of the base revision: the canary
+// size or, if the rollout is paused, as many as exist. If the strategy allows surge, a Pod is only
+// removed once its replacement is available.
 func (w strategy) planCanary(d *step, current, base, old podCounts) {
 	share := min(w.canary, w.replicas)
 	if w.paused {
-		share = min(len(current.active)+current.spent, w.replicas)
+		share = min(len(current.active)+current.failed, w.replicas)
 	}
 	rest := w.replicas - share
-	total := len(current.active) + len(base.active) + len(old.active) + current.spent + base.spent
+	total := len(current.active) + len(base.active) + len(old.active) + current.failed + base.failed
 	room := max(0, w.replicas+w.surge-total)
-	d.restore = min(room, max(0, rest-len(base.active)-base.spent))
-	d.create = min(room-d.restore, max(0, share-len(current.active)-current.spent))
-	least := w.replicas
+	d.restore = min(room, max(0, rest-len(base.active)-base.failed))
+	d.create = min(room-d.restore, max(0, share-len(current.active)-current.failed))
+	minAvailable := w.replicas
 	if w.surge == 0 {
-		least -= w.unavailable
+		minAvailable -= w.unavailable
 	}
-	spare := max(0, current.available+base.available+old.available-max(0, least))
+	spare := max(0, current.available+base.available+old.available-max(0, minAvailable))
 	shed := func(p podCounts, excess int, why string) {
-		n := max(0, min(excess, p.idle+spare))
-		spare -= max(0, n-p.idle)
+		n := max(0, min(excess, p.unavailable+spare))
+		spare -= max(0, n-p.unavailable)
 		d.removeAll(workload.Surplus(p.active, n), why)
 	}
-	shed(old, len(old.active), w.replaced())
-	shed(base, len(base.active)-rest, "its place is taken")
-	shed(current, len(current.active)-share, "fewer replicas are wanted")
+	shed(old, len(old.active), w.removalReason())
+	shed(base, len(base.active)-rest, "it has been replaced")
+	shed(current, len(current.active)-share, "the workload was scaled down")
 	if len(d.remove) > 0 {
 		return
 	}
-	goes := old.active
-	if len(goes) == 0 && len(base.active) > rest {
-		goes = base.active
+	outgoing := old.active
+	if len(outgoing) == 0 && len(base.active) > rest {
+		outgoing = base.active
 	}
-	w.freeHostPort(d, current, goes, current.available+base.available+old.available)
+	w.freeHostPort(d, current, outgoing, current.available+base.available+old.available)
 }

@@ -9,12 +9,15 @@ import (
 
 func TestAChangeCauseGoesToTheRevisionThatIsAskedFor(t *testing.T) {
 	cause := func(text string) func(*leadertest.World) {
-		return func(w *leadertest.World) { w.EditDeployment("web", noted(object.AnnotationCause, text)); w.Settle() }
+		return func(w *leadertest.World) {
+			w.EditDeployment("web", annotated(object.AnnotationCause, text))
+			w.Settle()
+		}
 	}
 	want := func(w *leadertest.World, when, image, text string) {
 		w.T.Helper()
 		if got := revisionOf(w, image).Annotations[object.AnnotationCause]; got != text {
-			w.T.Errorf("%s, the revision of %s has the cause %q, want %q", when, image, got, text)
+			w.T.Errorf("%s: change cause of %s = %q, want %q", when, image, got, text)
 		}
 	}
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -27,9 +30,9 @@ func TestAChangeCauseGoesToTheRevisionThatIsAskedFor(t *testing.T) {
 		cause("second")(w)
 		want(w, "after the change", "web:v1", "first")
 		want(w, "after the change", "web:v2", "second")
-		w.Deploy("web", 2, "web:v1", noted(object.AnnotationCause, "first"))
+		w.Deploy("web", 2, "web:v1", annotated(object.AnnotationCause, "first"))
 		w.Settle()
-		want(w, "gone back", "web:v1", "first")
-		want(w, "gone back", "web:v2", "second")
+		want(w, "after reverting", "web:v1", "first")
+		want(w, "after reverting", "web:v2", "second")
 	})
 }

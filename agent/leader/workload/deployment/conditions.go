@@ -15,81 +15,81 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// conditions says how the Deployment is, and with what comes first of all that is
-// wrong. It answers whether the rollout has got on, and when that changes by time alone, 0
-// for never.
-func (e *rollout) conditions(s *appsv1.DeploymentStatus) (moved bool, again time.Duration) {
+// conditions sets the Deployment's conditions, each with the most important problem. It returns
+// whether the rollout made progress, and the delay after which the conditions change through time
+// alone (0 for never).
+func (e *rollout) conditions(s *appsv1.DeploymentStatus) (progressed bool, requeueAfter time.Duration) {
 	available := appsv1.DeploymentCondition{
 		Type: appsv1.DeploymentAvailable, Status: corev1.ConditionTrue, Reason: reasonAvailable,
-		Message: "enough replicas are available",
+		Message: "minimum number of replicas is available",
 	}
-	least := max(0, e.strategy.replicas-e.strategy.unavailable)
-	if e.strategy.recreate { // which may stop all of them, and calls for all of them
-		least = e.strategy.replicas
+	minAvailable := max(0, e.strategy.replicas-e.strategy.unavailable)
+	if e.strategy.recreate { // Recreate may stop all replicas, but is only available with all of them
+		minAvailable = e.strategy.replicas
 	}
-	if int(s.AvailableReplicas) < least {
+	if int(s.AvailableReplicas) < minAvailable {
 		available.Status, available.Reason = corev1.ConditionFalse, reasonUnavailable
-		available.Message = fmt.Sprintf("at least %d must be: %s", least, e.progressText(s))
+		available.Message = fmt.Sprintf("at least %d required: %s", minAvailable, e.progressText(s))
 	}
-	e.condition(s, available, false)
-	c, moved, again := e.progress(s)
+	e.setCondition(s, available, false)
+	c, progressed, requeueAfter := e.progress(s)
 	c.Type = appsv1.DeploymentProgressing
-	e.condition(s, c, moved)
-	return moved, again
+	e.setCondition(s, c, progressed)
+	return progressed, requeueAfter
 }
 
-// progress is the condition that tells of the rollout.
-func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondition, moved bool, again time.Duration) {
-	say := func(status corev1.ConditionStatus, reason, message string, args ...any) appsv1.DeploymentCondition {
+// progress returns the Progressing condition.
+func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondition, progressed bool, requeueAfter time.Duration) {
+	newCondition := func(status corev1.ConditionStatus, reason, message string, args ...any) appsv1.DeploymentCondition {
 		return appsv1.DeploymentCondition{Status: status, Reason: reason, Message: fmt.Sprintf(message, args...)}
 	}
-	have := ConditionOf(s.Conditions, appsv1.DeploymentProgressing)
+	existing := ConditionOf(s.Conditions, appsv1.DeploymentProgressing)
 	switch {
-	case e.rollback.By == object.ByRollback && (e.isComplete(s) || have != nil && have.Reason == object.ReasonRolledBack && e.failure == nil):
-		did := fmt.Sprintf("%s was rolled back to revision %d", e.failedText(), e.current.number)
-		if have == nil || have.Reason != object.ReasonRolledBack {
-			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, object.ReasonRolledBack, "%s", did)
+	case e.rollback.By == object.ByRollback && (e.isComplete(s) || existing != nil && existing.Reason == object.ReasonRolledBack && e.failure == nil):
+		summary := fmt.Sprintf("%s was rolled back to revision %d", e.failedText(), e.current.number)
+		if existing == nil || existing.Reason != object.ReasonRolledBack {
+			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, object.ReasonRolledBack, "%s", summary)
 		}
-		return say(corev1.ConditionFalse, object.ReasonRolledBack, "%s: %s", did, e.failureText()), false, 0
+		return newCondition(corev1.ConditionFalse, object.ReasonRolledBack, "%s: %s", summary, e.failureText()), false, 0
 	case e.strategy.paused:
-		return say(corev1.ConditionUnknown, object.ReasonPaused, "the rollout is paused"), false, 0
+		return newCondition(corev1.ConditionUnknown, object.ReasonPaused, "the rollout is paused"), false, 0
 	case e.rollback.By == object.ByRollback:
-		return say(corev1.ConditionFalse, object.ReasonRollingBack, "%s is rolled back to revision %d: %s", e.failedText(), e.current.number, e.failureText()), false, 0
+		return newCondition(corev1.ConditionFalse, object.ReasonRollingBack, "%s is being rolled back to revision %d: %s", e.failedText(), e.current.number, e.failureText()), false, 0
 	case e.strategy.canary > 0 && e.canaryReady(s):
-		return say(corev1.ConditionTrue, object.ReasonCanary, "%d of %d are of revision %d and available, and wait to be promoted", s.UpdatedReplicas, e.strategy.replicas, e.number), false, 0
+		return newCondition(corev1.ConditionTrue, object.ReasonCanary, "%d of %d replicas are available at revision %d, waiting for promotion", s.UpdatedReplicas, e.strategy.replicas, e.number), false, 0
 	case e.isComplete(s):
-		return say(corev1.ConditionTrue, object.ReasonComplete, "all replicas are of the newest revision and available"), false, 0
-	case e.failure != nil && !e.failure.late:
-		return say(corev1.ConditionFalse, object.ReasonRevFailed, "%d of %d available; %s; %s",
-			s.AvailableReplicas, e.strategy.replicas, tellFailure(e.healthOf(e.current).failure), e.noRollbackText()), false, 0
+		return newCondition(corev1.ConditionTrue, object.ReasonComplete, "all replicas are up to date and available"), false, 0
+	case e.failure != nil && !e.failure.timedOut:
+		return newCondition(corev1.ConditionFalse, object.ReasonRevFailed, "%d of %d available; %s; %s",
+			s.AvailableReplicas, e.strategy.replicas, describeFailure(e.healthOf(e.current).failure), e.noRollbackText()), false, 0
 	}
-	moved = e.hasProgressed(s)
-	if !e.isProgressing() { // it got well once: what is missing now is no rollout's
-		return say(corev1.ConditionTrue, ReasonProgress, "%s", e.progressText(s)), moved, 0
+	progressed = e.hasProgressed(s)
+	if !e.isProgressing() { // it has been healthy, so missing Pods are not a rollout failure
+		return newCondition(corev1.ConditionTrue, ReasonProgress, "%s", e.progressText(s)), progressed, 0
 	}
 	left := e.progressDeadline()
 	idle, _ := e.sinceProgress()
-	if excuse := e.blockedBy(); excuse != "" {
-		half := max(left/2, time.Second) // the deadline is put off long before it is exceeded
-		moved = moved || idle >= half
-		return say(corev1.ConditionTrue, ReasonProgress, "%s; %s", e.progressText(s), excuse), moved, half
+	if blocker := e.blockedBy(); blocker != "" {
+		half := max(left/2, time.Second) // extend the deadline well before it expires
+		progressed = progressed || idle >= half
+		return newCondition(corev1.ConditionTrue, ReasonProgress, "%s; %s", e.progressText(s), blocker), progressed, half
 	}
 	switch {
-	case moved:
-	case have.Reason == object.ReasonTooSlow:
-		left = 0 // until it moves
+	case progressed:
+	case existing.Reason == object.ReasonTooSlow:
+		left = 0 // stays exceeded until there is progress
 	default:
 		left -= idle
 	}
 	if left <= 0 {
-		return say(corev1.ConditionFalse, object.ReasonTooSlow, "no progress for %s: %s", e.progressDeadline(), e.progressText(s)), false, 0
+		return newCondition(corev1.ConditionFalse, object.ReasonTooSlow, "no progress for %s: %s", e.progressDeadline(), e.progressText(s)), false, 0
 	}
-	return say(corev1.ConditionTrue, ReasonProgress, "%s", e.progressText(s)), moved, left + time.Second
+	return newCondition(corev1.ConditionTrue, ReasonProgress, "%s", e.progressText(s)), progressed, left + time.Second
 }
 
-// blockedBy says why a rollout does not get on by no fault of its revision: the old Pods
-// may not go yet, or no node would take another of these either. It is empty where a
-// Pod that has a node is not well.
+// blockedBy returns the reason why a rollout is stalled through no fault of its revision: the old
+// Pods cannot be removed yet, or another old Pod would not fit anywhere either. It returns "" if a
+// scheduled Pod is not ready.
 func (e *rollout) blockedBy() string {
 	var waiting *cache.Pod
 	for _, p := range e.pods.current {
@@ -108,13 +108,13 @@ func (e *rollout) blockedBy() string {
 		return cmp.Or(e.held, why)
 	}
 	if before := e.lastHealthy(); before != nil && e.Cache.View.Refuse(scheduling.Pod{Shape: e.shapeOf(before), Labels: before.labels}) != nil {
-		return cmp.Or(e.held, "there is no room for its predecessor either")
+		return cmp.Or(e.held, "the previous revision would not fit either")
 	}
 	return ""
 }
 
-// isComplete tells whether all replicas are of the current revision and available, and
-// nothing else is there.
+// isComplete reports whether all replicas are available at the current revision and no other Pods
+// remain.
 func (e *rollout) isComplete(s *appsv1.DeploymentStatus) bool {
 	want := int32(e.strategy.replicas)
 	current := s.UpdatedReplicas
@@ -124,78 +124,77 @@ func (e *rollout) isComplete(s *appsv1.DeploymentStatus) bool {
 	return s.Replicas == want && current == want && s.AvailableReplicas == want
 }
 
-// canaryReady tells whether the canary is all there, and well.
+// canaryReady reports whether all canary Pods exist and are available.
 func (e *rollout) canaryReady(s *appsv1.DeploymentStatus) bool {
 	return e.current != nil && int(s.UpdatedReplicas) == min(e.strategy.canary, e.strategy.replicas) &&
 		e.countsOf(e.current.uid).AvailableReplicas == s.UpdatedReplicas
 }
 
-// A stage is how far a rollout has ever come. Pods that come and go do not move it.
+// stage is the high-water mark of a rollout's progress. Pods that flap do not advance it.
 type stage struct {
-	of                     string    // uid of the Revision
-	made, ready, available int32     // Pods of it
-	left                   int32     // Pods of others
-	at                     time.Time // when it last got on
-	written                time.Time // when the Deployment was last written
+	revision                  string    // UID of the Revision
+	created, ready, available int32     // Pods of that Revision
+	remaining                 int32     // Pods of other Revisions
+	at                        time.Time // time of the last progress
+	written                   time.Time // when the Deployment was last written
 }
 
-// beyond tells whether a stage is further on than another.
+// beyond reports whether a has progressed past b.
 func (a stage) beyond(b stage) bool {
-	return a.of != b.of || a.made > b.made || a.ready > b.ready || a.available > b.available || a.left < b.left
+	return a.revision != b.revision || a.created > b.created || a.ready > b.ready || a.available > b.available || a.remaining < b.remaining
 }
 
-// reached is the furthest of both.
+// reached returns the high-water mark of a and b.
 func (a stage) reached(b stage) stage {
-	if a.of == b.of {
-		a.made, a.ready, a.available, a.left = max(a.made, b.made), max(a.ready, b.ready), max(a.available, b.available), min(a.left, b.left)
+	if a.revision == b.revision {
+		a.created, a.ready, a.available, a.remaining = max(a.created, b.created), max(a.ready, b.ready), max(a.available, b.available), min(a.remaining, b.remaining)
 	}
 	return a
 }
 
-// stage is how far the rollout is, and before how far it has come as far as this
-// leader knows.
-func (e *rollout) stage(s *appsv1.DeploymentStatus) (now, before stage) {
+// stage returns the rollout's current stage and the furthest stage known to this leader.
+func (e *rollout) stage(s *appsv1.DeploymentStatus) (cur, before stage) {
 	if e.current == nil {
 		return stage{at: time.Now()}, stage{}
 	}
-	of, was := e.countsOf(e.current.uid), e.current.status
-	made := of.Replicas + int32(e.step.create)
-	now = stage{of: e.current.uid, made: made, ready: of.ReadyReplicas, available: of.AvailableReplicas, left: s.Replicas - made, at: time.Now()}
+	revision, was := e.countsOf(e.current.uid), e.current.status
+	created := revision.Replicas + int32(e.step.create)
+	cur = stage{revision: e.current.uid, created: created, ready: revision.ReadyReplicas, available: revision.AvailableReplicas, remaining: s.Replicas - created, at: time.Now()}
 	before = e.stages[e.row.UID]
-	if before.of == "" {
+	if before.revision == "" {
 		old := e.d.Status
-		before = stage{of: e.current.uid, made: was.Replicas, ready: was.ReadyReplicas, available: was.AvailableReplicas, left: old.Replicas - was.Replicas}
+		before = stage{revision: e.current.uid, created: was.Replicas, ready: was.ReadyReplicas, available: was.AvailableReplicas, remaining: old.Replicas - was.Replicas}
 	}
-	return now, before
+	return cur, before
 }
 
-// hasProgressed tells whether the rollout has got on since the status was last written.
+// hasProgressed reports whether the rollout has made progress since the status was last written.
 func (e *rollout) hasProgressed(s *appsv1.DeploymentStatus) bool {
-	have := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
-	if have == nil || have.Reason != ReasonProgress && have.Reason != object.ReasonTooSlow || e.isReapplied() {
-		return true // it did not have to until now
+	existing := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
+	if existing == nil || existing.Reason != ReasonProgress && existing.Reason != object.ReasonTooSlow || e.isReapplied() {
+		return true // no progress was expected until now
 	}
-	if _, known := e.sinceProgress(); !known && have.Reason == ReasonProgress {
+	if _, known := e.sinceProgress(); !known && existing.Reason == ReasonProgress {
 		return true
 	}
 	now, before := e.stage(s)
 	return now.beyond(before)
 }
 
-// sinceProgress is how long the rollout has not got on. Of the time before this leader a stamp
-// tells, by the clock of another; unless it is from the future, or so old that none can
-// have led since.
+// sinceProgress returns the time since the rollout last made progress. For the time before this
+// term it uses the condition's timestamp, which is from another leader's clock. known is false if
+// that is in the future, or so old that the cluster must have been without a leader.
 func (e *rollout) sinceProgress() (d time.Duration, known bool) {
 	if s, seen := e.stages[e.row.UID]; seen {
 		return time.Since(s.at), true
 	}
-	if have := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing); have != nil {
-		d = e.now.Sub(have.LastUpdateTime.Time)
+	if existing := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing); existing != nil {
+		d = e.now.Sub(existing.LastUpdateTime.Time)
 	}
 	return d, d >= 0 && d < e.progressDeadline()
 }
 
-// progressDeadline is how long a rollout may take without getting on.
+// progressDeadline returns how long a rollout may go without progress.
 func (e *rollout) progressDeadline() time.Duration {
 	if e.d.Spec.ProgressDeadlineSeconds != nil {
 		return time.Duration(*e.d.Spec.ProgressDeadlineSeconds) * time.Second
@@ -203,18 +202,19 @@ func (e *rollout) progressDeadline() time.Duration {
 	return 10 * time.Minute
 }
 
-// deadlineExceeded tells whether the rollout has not got on for too long.
+// deadlineExceeded reports whether the rollout has exceeded its progress deadline.
 func (e *rollout) deadlineExceeded() bool {
-	have := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
+	existing := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
 	idle, _ := e.sinceProgress()
-	if have == nil || have.Reason != object.ReasonTooSlow && (have.Reason != ReasonProgress || idle < e.progressDeadline()) {
+	if existing == nil || existing.Reason != object.ReasonTooSlow && (existing.Reason != ReasonProgress || idle < e.progressDeadline()) {
 		return false
 	}
 	s, _ := e.count()
 	return !e.hasProgressed(&s) && !e.isComplete(&s) && (e.strategy.canary == 0 || !e.canaryReady(&s))
 }
 
-// markHealthy takes note that the current revision is whole: it can be gone back to.
+// markHealthy marks the current revision as healthy once it is fully rolled out, which makes it a
+// valid rollback target.
 func (e *rollout) markHealthy(s *appsv1.DeploymentStatus) {
 	if e.current == nil || e.strategy.replicas == 0 || e.strategy.canary > 0 || e.failure != nil || e.rollback.By == object.ByRollback || !e.isComplete(s) {
 		return
@@ -225,10 +225,10 @@ func (e *rollout) markHealthy(s *appsv1.DeploymentStatus) {
 	}
 }
 
-// failed is the revision that another runs in place of.
+// failed returns the revision that was rolled back.
 func (e *rollout) failed() *revision {
-	if e.asked != nil {
-		return e.asked
+	if e.requested != nil {
+		return e.requested
 	}
 	for i := len(e.revisions) - 1; i >= 0; i-- {
 		if rev := e.revisions[i]; rev != e.current && e.healthOf(rev).failure != nil {
@@ -242,26 +242,25 @@ func (e *rollout) failedText() string {
 	if rev := e.failed(); rev != nil {
 		return fmt.Sprintf("revision %d", rev.number)
 	}
-	return "what is asked for"
+	return "the requested revision"
 }
 
 func (e *rollout) failureText() string {
 	if rev := e.failed(); rev != nil {
-		return tellFailure(e.healthOf(rev).failure)
+		return describeFailure(e.healthOf(rev).failure)
 	}
-	return tellFailure(nil)
+	return describeFailure(nil)
 }
 
-// noRollbackText says why a revision that has failed is not rolled back.
+// noRollbackText explains why a failed revision is not rolled back.
 func (e *rollout) noRollbackText() string {
-	return "it is not rolled back, as " + cmp.Or(e.rollbackForbidden(), "no revision before it was ever healthy")
+	return "not rolled back because " + cmp.Or(e.rollbackForbidden(), "no earlier revision was healthy")
 }
 
-// progressText counts what is there, and says what holds up the rest: the one reason that
-// matters first.
+// progressText returns the number of available Pods and the main reason why the rest are not.
 func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 	text := fmt.Sprintf("%d of %d available", s.AvailableReplicas, e.strategy.replicas)
-	if why := e.goesFirst(); why != "" {
+	if why := e.quotaReason(); why != "" {
 		text += "; " + why
 	}
 	for _, pods := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {
@@ -272,10 +271,10 @@ func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 	return text
 }
 
-// worst picks the Pod that holds up the rollout. One that only waits for an old Pod to go does so
-// last.
+// worst returns the Pod that is blocking the rollout. Pods that are only waiting for an old Pod to
+// exit come last.
 func (e *rollout) worst(pods []*cache.Pod) *cache.Pod {
-	if e.pods.inTheWay != nil || e.pods.holdsQuota != nil {
+	if e.pods.conflictingPod != nil || e.pods.holdsQuota != nil {
 		placed := slices.DeleteFunc(slices.Clone(pods), func(p *cache.Pod) bool { return p.Node == "" })
 		if p := worst(placed); p != nil {
 			return p
@@ -284,8 +283,8 @@ func (e *rollout) worst(pods []*cache.Pod) *cache.Pod {
 	return worst(pods)
 }
 
-// worst picks the Pod that a person has to hear of first, nil if none has a problem. Of
-// those with equally severe problems it is always the same one, so that what is told rests.
+// worst returns the Pod with the most severe problem, or nil if none has one. Ties are broken by
+// key so that the message is stable.
 func worst(pods []*cache.Pod) *cache.Pod {
 	var found *cache.Pod
 	for _, p := range pods {

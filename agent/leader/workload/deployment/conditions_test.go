@@ -16,18 +16,18 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// onDisk has Pods run where there is a fast disk.
+// onDisk restricts Pods to nodes with a fast disk.
 func onDisk(d *appsv1.Deployment) {
 	d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "fast"}
 }
 
-func asking(cpu string) func(*appsv1.Deployment) {
+func withCPU(cpu string) func(*appsv1.Deployment) {
 	return func(d *appsv1.Deployment) {
 		d.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}
 	}
 }
 
-// What happens to machines after a rollout is no fault of what was rolled out.
+// Node problems after a rollout must not count against the revision.
 func TestARevisionThatIsWholeIsNotJudgedByItsMachines(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -39,11 +39,11 @@ func TestARevisionThatIsWholeIsNotJudgedByItsMachines(t *testing.T) {
 		before func(*leadertest.World)
 		after  func(*leadertest.World)
 	}{
-		"a drain that a budget holds":             {[]func(*appsv1.Deployment){leadertest.Rolling(0, 1)}, nil, func(w *leadertest.World) { w.PutBudget("web", 3); w.Drain("n2", time.Hour, false) }},
-		"a drain of Recreate that a budget holds": {[]func(*appsv1.Deployment){leadertest.Recreate}, nil, func(w *leadertest.World) { w.PutBudget("web", 3); w.Drain("n2", time.Hour, false) }},
-		"a drain that nothing else fits":          {[]func(*appsv1.Deployment){leadertest.Rolling(1, 0), onDisk}, fast, func(w *leadertest.World) { w.Drain("n2", time.Hour, false) }},
-		"a machine lost, and no room":             {[]func(*appsv1.Deployment){leadertest.Rolling(0, 1), asking("3")}, nil, func(w *leadertest.World) { w.PowerOff("n3") }},
-		"all cordoned, and scaled": {[]func(*appsv1.Deployment){leadertest.Rolling(1, 0)}, nil, func(w *leadertest.World) {
+		"drain blocked by a budget":             {[]func(*appsv1.Deployment){leadertest.Rolling(0, 1)}, nil, func(w *leadertest.World) { w.PutBudget("web", 3); w.Drain("n2", time.Hour, false) }},
+		"drain of Recreate blocked by a budget": {[]func(*appsv1.Deployment){leadertest.Recreate}, nil, func(w *leadertest.World) { w.PutBudget("web", 3); w.Drain("n2", time.Hour, false) }},
+		"drain with no other eligible node":     {[]func(*appsv1.Deployment){leadertest.Rolling(1, 0), onDisk}, fast, func(w *leadertest.World) { w.Drain("n2", time.Hour, false) }},
+		"node lost with no spare capacity":      {[]func(*appsv1.Deployment){leadertest.Rolling(0, 1), withCPU("3")}, nil, func(w *leadertest.World) { w.PowerOff("n3") }},
+		"scale up with all nodes cordoned": {[]func(*appsv1.Deployment){leadertest.Rolling(1, 0)}, nil, func(w *leadertest.World) {
 			for _, name := range leadertest.ThreeNodes {
 				w.EditNode(name, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 			}
@@ -63,24 +63,24 @@ func TestARevisionThatIsWholeIsNotJudgedByItsMachines(t *testing.T) {
 				for range 10 {
 					w.Settle()
 				}
-				wantImages(w, "at first", map[string]int{"web:v2": 3})
+				wantImages(w, "initially", map[string]int{"web:v2": 3})
 				tt.after(w)
 				w.Sleep(10 * time.Minute)
 				if got := podsByImage(w)["web:v1"]; got > 0 {
-					t.Errorf("%d Pods of the old version are back", got)
+					t.Errorf("got %d Pods of the old version, want 0", got)
 				}
 				if s := revisionOf(w, "web:v2").Status; s.Healthy == nil || s.Failure != nil {
-					t.Errorf("its revision is %+v", s)
+					t.Errorf("unexpected revision status %+v", s)
 				}
 				if c := w.Progressing("web"); c.Status != corev1.ConditionTrue {
-					t.Errorf("progress is %s: %s", c.Reason, c.Message)
+					t.Errorf("unexpected progress %s: %s", c.Reason, c.Message)
 				}
 			})
 		})
 	}
 }
 
-// Its Pods are all there, and not yet available for as long as they have to be.
+// The drain starts when all Pods exist but minReadySeconds has not passed yet.
 func TestARolloutIsNotJudgedByADrain(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -104,10 +104,10 @@ func TestARolloutIsNotJudgedByADrain(t *testing.T) {
 				w.Drain("n2", time.Hour, false)
 				w.Sleep(10 * time.Minute)
 				if got := podsByImage(w); got["web:v1"] > 0 || got["web:v2"] < 2 {
-					t.Errorf("Pods %v", got)
+					t.Errorf("unexpected Pods %v", got)
 				}
 				if s := revisionOf(w, "web:v2").Status; s.Healthy == nil || s.Failure != nil {
-					t.Errorf("its revision is %+v", s)
+					t.Errorf("unexpected revision status %+v", s)
 				}
 			})
 		})
@@ -116,7 +116,7 @@ func TestARolloutIsNotJudgedByADrain(t *testing.T) {
 
 func TestARolloutThatWaitedGoesOn(t *testing.T) {
 	t.Parallel()
-	t.Run("once its budget lets it", func(t *testing.T) {
+	t.Run("when the budget allows", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.PutBudget("web", 3)
 			w.Deploy("web", 3, "web:v1", leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
@@ -124,36 +124,36 @@ func TestARolloutThatWaitedGoesOn(t *testing.T) {
 			w.Deploy("web", 3, "web:v2", leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
 			w.Sleep(10 * time.Minute)
 			wantImages(w, "held", map[string]int{"web:v1": 3})
-			w.WantProgress("held", "RevisionUpdated", "the budget web needs them")
+			w.WantProgress("held", "RevisionUpdated", "blocked by disruption budget web")
 			before := len(w.Transactions())
 			w.Sleep(10 * time.Minute)
 			if n := len(w.Transactions()) - before; n > 30 {
-				t.Errorf("%d transactions in ten minutes without anything to do", n)
+				t.Errorf("got %d transactions in ten idle minutes, want at most 30", n)
 			}
 			w.Delete(state.Key{Kind: object.KindPodDisruptionBudget, Namespace: "default", Name: "web"})
 			w.Sleep(10 * time.Second)
-			wantImages(w, "in the end", map[string]int{"web:v2": 3})
-			w.WantProgress("in the end", object.ReasonComplete)
+			wantImages(w, "at the end", map[string]int{"web:v2": 3})
+			w.WantProgress("at the end", object.ReasonComplete)
 		})
 	})
-	t.Run("once there is room", func(t *testing.T) {
+	t.Run("when capacity is added", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), asking("3"), leadertest.ProgressDeadline(60))
+			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), withCPU("3"), leadertest.ProgressDeadline(60))
 			w.Settle()
-			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), asking("3"), leadertest.ProgressDeadline(60))
+			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), withCPU("3"), leadertest.ProgressDeadline(60))
 			w.Sleep(10 * time.Minute)
-			w.WantProgress("full", "RevisionUpdated", "too little cpu")
+			w.WantProgress("full", "RevisionUpdated", "insufficient cpu")
 			w.Join("n4")
 			w.Sleep(10 * time.Second)
-			wantImages(w, "in the end", map[string]int{"web:v2": 3})
+			wantImages(w, "at the end", map[string]int{"web:v2": 3})
 		})
 	})
-	t.Run("once somebody leads again", func(t *testing.T) {
+	t.Run("when a leader is elected again", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
 			w.Settle()
 			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
-			w.Sleep(50 * time.Millisecond) // its first Pod begins
+			w.Sleep(50 * time.Millisecond) // the first new Pod is starting
 			w.StopLeader()
 			for _, name := range leadertest.ThreeNodes {
 				w.CrashAgent(name)
@@ -164,27 +164,27 @@ func TestARolloutThatWaitedGoesOn(t *testing.T) {
 				w.Restore(name)
 			}
 			w.Sleep(time.Minute)
-			wantImages(w, "in the end", map[string]int{"web:v2": 3})
+			wantImages(w, "at the end", map[string]int{"web:v2": 3})
 		})
 	})
-	t.Run("not if it asks for more than there is", func(t *testing.T) {
+	t.Run("not if the requests exceed any node", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
 			w.Settle()
-			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), asking("30"), leadertest.ProgressDeadline(60))
+			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), withCPU("30"), leadertest.ProgressDeadline(60))
 			w.Sleep(2 * time.Minute)
-			wantImages(w, "in the end", map[string]int{"web:v1": 3})
-			w.WantProgress("in the end", object.ReasonRolledBack, "too little cpu")
+			wantImages(w, "at the end", map[string]int{"web:v1": 3})
+			w.WantProgress("at the end", object.ReasonRolledBack, "insufficient cpu")
 		})
 	})
 }
 
-// The wall clock of whoever leads may jump in the middle of a rollout, or be another's.
+// The leader's wall clock may jump during a rollout, and a new leader's clock may differ.
 func TestTheDeadlineOfARolloutGoesByNoWallClock(t *testing.T) {
 	t.Parallel()
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
-		for _, anew := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, another leader: %t", jump, anew), func(t *testing.T) {
+		for _, newLeader := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, new leader: %t", jump, newLeader), func(t *testing.T) {
 				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 					var ahead atomic.Int64
 					w.StopLeader()
@@ -193,29 +193,29 @@ func TestTheDeadlineOfARolloutGoesByNoWallClock(t *testing.T) {
 					})
 					w.StartLeader()
 					slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 }
-					turn := func() {
+					jumpClock := func() {
 						w.Sleep(10 * time.Second)
 						ahead.Add(int64(jump))
-						if anew {
+						if newLeader {
 							w.StopLeader()
 							w.StartLeader()
 						}
 						p := w.Pods()[0]
-						p.Status.Message = "something is told of it"
+						p.Status.Message = "status changed"
 						w.Put(p)
 					}
 					w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), slow, leadertest.ProgressDeadline(60))
 					w.Sleep(time.Minute)
 					w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), slow, leadertest.ProgressDeadline(60))
-					turn()
+					jumpClock()
 					w.Sleep(2 * time.Minute)
-					wantImages(w, "a good one", map[string]int{"web:v2": 3})
-					w.WantProgress("a good one", object.ReasonComplete)
+					wantImages(w, "good version", map[string]int{"web:v2": 3})
+					w.WantProgress("good version", object.ReasonComplete)
 					w.Deploy("web", 3, "web:bad", leadertest.Rolling(1, 0), slow, leadertest.ProgressDeadline(60))
-					turn()
+					jumpClock()
 					w.Sleep(2*time.Minute + 10*time.Second)
-					wantImages(w, "a bad one", map[string]int{"web:v2": 3})
-					w.WantProgress("a bad one", object.ReasonRolledBack)
+					wantImages(w, "bad version", map[string]int{"web:v2": 3})
+					w.WantProgress("bad version", object.ReasonRolledBack)
 				})
 			})
 		}

@@ -15,25 +15,25 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Revision keeps copies of the ConfigMaps and Secrets that its template names, and
-// its Pods read those. So a change of one is a new revision, which is rolled out and
-// rolled back like any other.
+// A Revision keeps copies of the ConfigMaps and Secrets that its template refers to, and its Pods
+// read those copies. Changing one therefore creates a new revision, which is rolled out and rolled
+// back like any other.
 
-// maxCopies bounds the copies of one Revision, in bytes: they are written together
-// with it, in one transaction.
+// maxCopies limits the total size in bytes of a Revision's copies, which are written in the same
+// transaction as the Revision.
 const maxCopies = 5 << 19
 
-// configIndex is what the cache keeps of ConfigMaps and Secrets: who reads them, and to
-// which Revisions copies belong. Their contents stay in the store.
+// configIndex tracks which Deployments refer to each ConfigMap and Secret, and which Revision owns
+// each copy. The contents stay in the store.
 type configIndex struct {
-	readers map[state.Key]map[state.Key]struct{} // Deployments, by what they name
-	reads   map[state.Key][]state.Key            // what a Deployment named when it was last looked at
+	readers map[state.Key]map[state.Key]struct{} // Deployments, by referenced object
+	reads   map[state.Key][]state.Key            // each Deployment's references as of its last sync
 	known   map[state.Key]content
-	copies  map[string]map[state.Key]struct{} // by uid of the Revision
-	owners  map[state.Key]string              // uid of the Revision, by copy
+	copies  map[string]map[state.Key]struct{} // by Revision UID
+	owners  map[state.Key]string              // Revision UID, by copy
 }
 
-// content is what one version of a ConfigMap or Secret holds.
+// content is the hash of one version of a ConfigMap or Secret.
 type content struct {
 	version uint64
 	hash    string
@@ -46,7 +46,7 @@ func newConfigs() configIndex {
 	}
 }
 
-// putConfig hears of a ConfigMap or Secret; nil: it is gone.
+// putConfig handles a change to a ConfigMap or Secret. A nil row means that it was deleted.
 func (d *Controller) putConfig(key state.Key, row *state.Row) error {
 	if row == nil {
 		d.removeConfig(key)
@@ -58,12 +58,12 @@ func (d *Controller) putConfig(key state.Key, row *state.Row) error {
 		return nil
 	}
 	d.config.owners[key] = uid
-	under := d.config.copies[uid]
-	if under == nil {
-		under = map[state.Key]struct{}{}
-		d.config.copies[uid] = under
+	copies := d.config.copies[uid]
+	if copies == nil {
+		copies = map[state.Key]struct{}{}
+		d.config.copies[uid] = copies
 	}
-	if under[key] = struct{}{}; d.revisions[uid] == nil {
+	if copies[key] = struct{}{}; d.revisions[uid] == nil {
 		d.orphans.Add(key)
 	}
 	return nil
@@ -74,8 +74,8 @@ func (d *Controller) removeConfig(key state.Key) {
 	delete(d.config.known, key)
 	uid := d.config.owners[key]
 	delete(d.config.owners, key)
-	if under := d.config.copies[uid]; under != nil {
-		if delete(under, key); len(under) == 0 {
+	if copies := d.config.copies[uid]; copies != nil {
+		if delete(copies, key); len(copies) == 0 {
 			delete(d.config.copies, uid)
 		}
 	}
@@ -87,16 +87,16 @@ func (d *Controller) enqueueReaders(key state.Key) {
 	}
 }
 
-// orphanCopies hands the copies of a Revision that is gone to the garbage collector.
+// orphanCopies passes the copies of a deleted Revision to the garbage collector.
 func (d *Controller) orphanCopies(uid string) {
 	for key := range d.config.copies[uid] {
 		d.orphans.Add(key)
 	}
 }
 
-// reading notes what a Deployment names, so that it is looked at when that changes. It
-// is looked at after each change of its own, so this is never behind.
-func (c *configIndex) reading(d state.Key, keys []state.Key) {
+// setReferences records the objects that Deployment d refers to, so that it is requeued when they
+// change. Every change to d triggers a sync, so the index is never stale.
+func (c *configIndex) setReferences(d state.Key, keys []state.Key) {
 	if slices.Equal(c.reads[d], keys) {
 		return
 	}
@@ -119,34 +119,34 @@ func (c *configIndex) reading(d state.Key, keys []state.Key) {
 	}
 }
 
-// contentHash names what a row holds, worked out once for each version.
+// contentHash returns the hash of a row's contents, cached by version.
 func (d *Controller) contentHash(row *state.Row) (string, error) {
-	if have, ok := d.config.known[row.Key]; ok && have.version == row.Version {
-		return have.hash, nil
+	if existing, ok := d.config.known[row.Key]; ok && existing.version == row.Version {
+		return existing.hash, nil
 	}
 	hash, err := object.ContentHash(d.Sealer)(row)
 	if err != nil {
-		d.Log.Error("no revision can be made of what cannot be read", "kind", row.Key.Kind, "name", row.Key.Namespace+"/"+row.Key.Name, "err", err)
+		d.Log.Error("cannot read config for a new revision", "kind", row.Key.Kind, "name", row.Key.Namespace+"/"+row.Key.Name, "err", err)
 		return "", err
 	}
 	d.config.known[row.Key] = content{row.Version, hash}
 	return hash, nil
 }
 
-// hashWanted works out the hash of the revision that the Deployment asks for.
-func (e *rollout) hashWanted() {
+// computeHash computes the hash of the desired revision.
+func (e *rollout) computeHash() {
 	e.hash = object.TemplateHash(&e.d.Spec.Template)
 	keys := object.ConfigKeys(e.d)
-	e.Controller.config.reading(e.row.Key, keys)
+	e.Controller.config.setReferences(e.row.Key, keys)
 	if len(keys) == 0 {
 		return
 	}
-	wanted := object.WantRevision(e.d, e.Store.Get, e.contentHash)
-	e.config, e.missing, e.exact = wanted.Config, wanted.Missing, wanted.Hash
-	var same *revision // the newest with this template
+	desired := object.WantRevision(e.d, e.Store.Get, e.contentHash)
+	e.config, e.missing, e.exact = desired.Config, desired.Missing, desired.Hash
+	var same *revision // newest revision with the same template
 	for _, rev := range e.revisions {
-		if rev.hash == wanted.Hash {
-			e.hash = wanted.Hash
+		if rev.hash == desired.Hash {
+			e.hash = desired.Hash
 			return
 		}
 		if rev.template == e.hash {
@@ -154,17 +154,17 @@ func (e *rollout) hashWanted() {
 		}
 	}
 	switch {
-	case same != nil && len(e.missing) > 0 && rollbackOf(e.d).Wanted != wanted.Hash:
-		e.hash = same.hash // it goes on with what it has
+	case same != nil && len(e.missing) > 0 && rollbackOf(e.d).Wanted != desired.Hash:
+		e.hash = same.hash // keep running with the existing copies
 	case same != nil && same.hash == same.template:
-		// It was made when revisions had no ConfigMaps and Secrets: it gets those of now.
+		// The revision predates config copies, so it adopts the current ConfigMaps and Secrets.
 		e.hash, e.adopts = same.hash, same
 	default:
-		e.hash = wanted.Hash
+		e.hash = desired.Hash
 	}
 }
 
-// lacksConfig tells whether no Revision can be made for what is wanted.
+// lacksConfig reports whether a missing ConfigMap or Secret prevents creating the desired Revision.
 func (e *rollout) lacksConfig() bool { return len(e.missing) > 0 }
 
 // largestObject returns the size in bytes of the Deployment or its largest Pod.
@@ -192,7 +192,7 @@ func (e *rollout) copyBytes() (size int) {
 	return min(size, e.copyLimit())
 }
 
-// copyConfig proposes the copies of what a new Revision reads.
+// copyConfig adds copies of the ConfigMaps and Secrets of a new Revision to the proposal.
 func (e *rollout) copyConfig(rev *object.Revision) error {
 	rev.Spec.Config = slices.Clone(e.config)
 	size, limit := 0, e.copyLimit()
@@ -201,18 +201,18 @@ func (e *rollout) copyConfig(rev *object.Revision) error {
 		key := state.Key{Kind: c.Kind, Namespace: rev.Namespace, Name: c.Name}
 		c.Copy = e.copyName(key, rev.Name)
 		row, ok := e.Store.Get(key)
-		if !ok { // it may be missing, and for this revision stays so
+		if !ok { // optional, and stays missing for this revision
 			e.out.Ops = append(e.out.Ops, object.Check(key, 0))
 			continue
 		}
 		if size += len(row.Body); size > limit {
 			size -= len(row.Body)
 			c.Copy = c.Name
-			e.out.AddEvent(e.out.About, corev1.EventTypeWarning, "ConfigNotKept", "%s %s is too large to be kept with revision %d: its Pods follow it",
+			e.out.AddEvent(e.out.About, corev1.EventTypeWarning, "ConfigNotKept", "%s %s is too large to copy into revision %d; its Pods use the live object",
 				c.Kind, c.Name, rev.Spec.Number)
 			continue
 		}
-		made, err := object.CopyConfig(row, metav1.ObjectMeta{
+		copied, err := object.CopyConfig(row, metav1.ObjectMeta{
 			Name: c.Copy, Namespace: rev.Namespace, UID: types.UID(e.UID()), Generation: 1, CreationTimestamp: controller.Stamp(e.now),
 			Labels: map[string]string{object.LabelCopy: "true"}, OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
 		}, e.Sealer)
@@ -220,14 +220,14 @@ func (e *rollout) copyConfig(rev *object.Revision) error {
 			return err
 		}
 		e.out.Ops = append(e.out.Ops, object.Check(key, row.Version))
-		if err := e.out.Put(made, 0); err != nil {
+		if err := e.out.Put(copied, 0); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// adoptConfig gives a Revision of before the ConfigMaps and Secrets of now.
+// adoptConfig gives a Revision that predates config copies the current ConfigMaps and Secrets.
 func (e *rollout) adoptConfig(rev *object.Revision) error {
 	e.changed = true
 	err := e.copyConfig(rev)
@@ -235,7 +235,7 @@ func (e *rollout) adoptConfig(rev *object.Revision) error {
 	return err
 }
 
-// copyName finds a name that is free.
+// copyName returns an unused name for a copy.
 func (e *rollout) copyName(key state.Key, revision string) string {
 	for ; ; revision += "+" {
 		copied := key
@@ -246,11 +246,11 @@ func (e *rollout) copyName(key state.Key, revision string) string {
 	}
 }
 
-// missingConfig says in the status what a new revision lacks.
+// missingConfig sets or clears the condition that lists missing ConfigMaps and Secrets.
 func (e *rollout) missingConfig(s *appsv1.DeploymentStatus) {
-	have := ConditionOf(s.Conditions, object.ConfigMissing)
+	existing := ConditionOf(s.Conditions, object.ConfigMissing)
 	if !e.lacksConfig() {
-		if have != nil {
+		if existing != nil {
 			s.Conditions = slices.DeleteFunc(slices.Clone(s.Conditions), func(c appsv1.DeploymentCondition) bool { return c.Type == object.ConfigMissing })
 		}
 		return
@@ -259,16 +259,16 @@ func (e *rollout) missingConfig(s *appsv1.DeploymentStatus) {
 	for _, key := range e.missing {
 		names = append(names, fmt.Sprintf("%s %q", key.Kind, key.Name))
 	}
-	is := "is"
+	verb := "is"
 	if len(names) > 1 {
-		is = "are"
+		verb = "are"
 	}
 	c := appsv1.DeploymentCondition{
 		Type: object.ConfigMissing, Status: corev1.ConditionTrue, Reason: "NotFound",
-		Message: fmt.Sprintf("%s %s not there, so no new revision can be made", strings.Join(names, ", "), is),
+		Message: fmt.Sprintf("cannot create a new revision: %s %s missing", strings.Join(names, ", "), verb),
 	}
-	if have == nil || have.Message != c.Message {
+	if existing == nil || existing.Message != c.Message {
 		e.out.AddEvent(e.out.About, corev1.EventTypeWarning, string(object.ConfigMissing), "%s", c.Message)
 	}
-	e.condition(s, c, false)
+	e.setCondition(s, c, false)
 }

@@ -1,6 +1,6 @@
-// Package deployment owns rollouts: it makes the Revisions and Pods of Deployments,
-// replaces them as their strategy allows, and goes back from a revision that fails. Where
-// Pods fit it leaves to package place, what budgets allow to package disruption.
+// Package deployment implements the Deployment controller. It creates Revisions and Pods, replaces
+// Pods according to the strategy, and rolls back failed revisions. Package scheduling decides where
+// Pods fit, and package disruption enforces disruption budgets.
 package deployment
 
 import (
@@ -19,21 +19,21 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Controller makes the Pods of Deployments what they should be. It plans for
-// all Pods that a Revision controls.
+// Controller reconciles Deployments. It is the planner for all Pods that are controlled by a
+// Revision.
 type Controller struct {
 	*controller.Term
 	budgets *disruption.Controller
 	queue   *reconcile.Queue[state.Key] // Deployments
-	orphans *reconcile.Queue[state.Key] // what may have lost its owner
+	orphans *reconcile.Queue[state.Key] // objects that may have lost their owner
 
-	// With the cache's lock held.
-	deployments map[string]state.Key            // by uid
-	revisions   map[string]*revision            // by uid
-	uids        map[state.Key]string            // of Deployments and Revisions
-	byParent    map[string]map[string]*revision // by uid of the Deployment
-	stages      map[string]stage                // of rollouts, by uid of the Deployment
-	sizes       map[string]size                 // by uid of the Deployment
+	// Guarded by the cache lock.
+	deployments map[string]state.Key            // by UID
+	revisions   map[string]*revision            // by UID
+	uids        map[state.Key]string            // UIDs of Deployments and Revisions
+	byParent    map[string]map[string]*revision // by Deployment UID
+	stages      map[string]stage                // rollout progress, by Deployment UID
+	sizes       map[string]size                 // by Deployment UID
 	config      configIndex
 }
 
@@ -66,14 +66,13 @@ func (d *Controller) keys() []state.Key {
 	return keys
 }
 
-// reconcile brings one Deployment a step further.
+// reconcile advances a Deployment by one step.
 func (d *Controller) reconcile(ctx context.Context, key state.Key) error {
 	return d.Step(ctx, key, d.next)
 }
 
-// next writes the next step of a Deployment, and says when to look again if nothing
-// changes meanwhile.
-func (d *Controller) next(ctx context.Context, key state.Key) (again time.Duration, err error) {
+// next commits the next step of a Deployment and returns the delay after which to requeue it.
+func (d *Controller) next(ctx context.Context, key state.Key) (requeueAfter time.Duration, err error) {
 	release, err := d.TakeTurn(ctx)
 	if err != nil {
 		return 0, err
@@ -90,7 +89,7 @@ func (d *Controller) next(ctx context.Context, key state.Key) (again time.Durati
 	if err != nil || e == nil {
 		return 0, err
 	}
-	if wait := e.waits(); wait > 0 {
+	if wait := e.commitDelay(); wait > 0 {
 		return wait, nil
 	}
 	index, err := d.Commit(ctx, e.out.Ops)
@@ -109,8 +108,8 @@ func (d *Controller) next(ctx context.Context, key state.Key) (again time.Durati
 	return e.out.Again, nil
 }
 
-// rollout plans the next step of a Deployment, as if the Pods in gone were gone already.
-// It is nil when the Deployment is gone.
+// rollout plans the next step of a Deployment, treating the Pods in gone as deleted. It returns nil
+// if the Deployment was deleted.
 func (d *Controller) rollout(key state.Key, gone map[state.Key]bool, now time.Time) (*rollout, error) {
 	row, ok := d.Store.Get(key)
 	if !ok {
@@ -147,7 +146,7 @@ func (d *Controller) Plan(key state.Key, gone map[state.Key]bool, now time.Time)
 	return &e.out, nil
 }
 
-// Leaves is true of every Pod of a Deployment: any node is as good.
+// Leaves always returns true, because a Deployment's Pods can run on any node.
 func (d *Controller) Leaves(*cache.Pod, workload.Cause) bool { return true }
 
 func (d *Controller) WorkloadOf(p *cache.Pod) (key state.Key, ok bool) {
@@ -167,15 +166,15 @@ func (d *Controller) Replicas(key state.Key) int {
 	}
 	full, err := object.Decode[appsv1.Deployment](row)
 	if err != nil || full.Spec.Replicas == nil {
-		return 0 // the log tells that it cannot be read
+		return 0 // decoding errors are logged elsewhere
 	}
-	if d.uids[key] == row.UID { // else it is not known yet, or not any more
+	if d.uids[key] == row.UID { // otherwise it is not cached yet, or was deleted
 		d.sizes[row.UID] = size{row, int(*full.Spec.Replicas)}
 	}
 	return int(*full.Spec.Replicas)
 }
 
-// A size is how many Pods a Deployment wants, and the row that says so.
+// size caches the desired replica count of a Deployment with the row it was read from.
 type size struct {
 	row      *state.Row
 	replicas int

@@ -22,8 +22,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Whatever the store holds, however it came to hold it, a leader makes of it
-// what the Deployments want.
+// The leader must converge to the desired state from arbitrary store contents.
 func TestDeploymentsConvergeFromAnyState(t *testing.T) {
 	t.Parallel()
 	for seed := range leadertest.Seeds(60) {
@@ -38,7 +37,7 @@ func TestDeploymentsConvergeFromAnyState(t *testing.T) {
 				strategy := leadertest.Rolling(r.IntN(3), 1+r.IntN(2))
 				replicas := int32(r.IntN(7))
 				w.Deploy("web", replicas, "web:v2", strategy)
-				litter(w, r)
+				putRandomObjects(w, r)
 				w.StartLeader()
 				if r.IntN(2) == 0 {
 					time.Sleep(time.Duration(r.IntN(1000)) * time.Millisecond)
@@ -54,24 +53,24 @@ func TestDeploymentsConvergeFromAnyState(t *testing.T) {
 	}
 }
 
-// litter leaves Revisions and Pods of all sorts, with owners and without.
-func litter(w *leadertest.World, r *rand.Rand) {
+// putRandomObjects stores random Revisions and Pods, with and without owners.
+func putRandomObjects(w *leadertest.World, r *rand.Rand) {
 	d := w.Deployment("web")
 	var owners []*object.Revision
 	for i, image := range []string{"web:v1", "web:v2", "web:v0", "gone:v1"} {
 		if r.IntN(3) == 0 {
 			continue
 		}
-		of := d.DeepCopy()
-		of.Spec.Template.Spec.Containers[0].Image = image
+		owner := d.DeepCopy()
+		owner.Spec.Template.Spec.Containers[0].Image = image
 		if strings.HasPrefix(image, "gone") {
-			of.UID = "deploy-gone" // its Deployment is no more
+			owner.UID = "deploy-gone" // its Deployment no longer exists
 		}
-		rev := deployment.NewRevision(of, object.TemplateHash(&of.Spec.Template), int64(i+1), fmt.Sprintf("rev-%d", i), time.Now())
+		rev := deployment.NewRevision(owner, object.TemplateHash(&owner.Spec.Template), int64(i+1), fmt.Sprintf("rev-%d", i), time.Now())
 		owners = append(owners, rev)
 		if r.IntN(6) > 0 {
 			w.Put(rev)
-		} // else its Pods are orphans
+		} // otherwise its Pods are orphans
 	}
 	if len(owners) == 0 {
 		return
@@ -92,8 +91,8 @@ func litter(w *leadertest.World, r *rand.Rand) {
 	}
 }
 
-// BenchmarkStep is what one change costs a Deployment of a thousand Pods: the
-// store's, the cache's and the plan's share.
+// BenchmarkStep measures the cost of one Pod change in the store, the cache and the planner, for
+// Deployments of up to 1000 Pods.
 func BenchmarkStep(b *testing.B) {
 	for _, n := range []int32{10, 100, 1000} {
 		b.Run(fmt.Sprintf("replicas=%d", n), func(b *testing.B) {
@@ -111,15 +110,15 @@ func BenchmarkStep(b *testing.B) {
 			r.Cache.Subscribe(deployments.Watches)
 			go func() { _ = r.Cache.Follow(b.Context(), w.Store) }()
 			<-r.Cache.Synced
-			look := deployments.Reconcile
+			sync := deployments.Reconcile
 			for range 10 {
-				if err := look(b.Context(), leadertest.DeploymentKey("web")); err != nil && !strings.Contains(err.Error(), "look again") {
+				if err := sync(b.Context(), leadertest.DeploymentKey("web")); err != nil && !strings.Contains(err.Error(), "requeue after") {
 					b.Fatal(err)
 				}
 			}
 			pods := w.Store.List(object.KindPod, "", "")
 			if len(pods) != int(n) {
-				b.Fatalf("%d Pods, want %d", len(pods), n)
+				b.Fatalf("got %d Pods, want %d", len(pods), n)
 			}
 			i := 0
 			for b.Loop() {
@@ -136,15 +135,15 @@ func BenchmarkStep(b *testing.B) {
 				if err := r.Cache.Await(b.Context(), index); err != nil {
 					b.Fatal(err)
 				}
-				_ = look(b.Context(), leadertest.DeploymentKey("web"))
+				_ = sync(b.Context(), leadertest.DeploymentKey("web"))
 				i++
 			}
 		})
 	}
 }
 
-// While many Pods start one after the other, their number is written now and then: not for each of
-// them, but at once when all are there.
+// While many Pods start, the ready count is written periodically instead of once per Pod. It is
+// written immediately when the last Pod is ready.
 func TestTheCountOfReadyPodsIsWrittenNowAndThen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -167,15 +166,15 @@ func TestTheCountOfReadyPodsIsWrittenNowAndThen(t *testing.T) {
 				}
 			}
 		})
-		w.Deploy("web", 90, "v1") // each node makes one ready every 100 ms
+		w.Deploy("web", 90, "v1") // on each node, one Pod becomes ready every 100ms
 		time.Sleep(4 * time.Second)
 		synctest.Wait()
 		w.WantComplete("web", 90)
 		if written > 3*5+3 {
-			t.Errorf("the Deployment was written %d times in 3 s, want 5 times a second", written)
+			t.Errorf("Deployment was written %d times in 3s, want at most 5 per second", written)
 		}
 		if !last.Equal(ready) {
-			t.Errorf("it was complete in the log %s after its last Pod was ready, want at once", last.Sub(ready))
+			t.Errorf("completion was written %s after the last Pod became ready, want immediately", last.Sub(ready))
 		}
 	})
 }

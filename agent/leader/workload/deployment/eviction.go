@@ -11,16 +11,15 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// clockSkew is how long before a Pod is marked its siblings may have been made that
-// count as its replacement: clocks of leaders differ.
+// clockSkew allows for clock differences between leaders. A Pod created up to this long before an
+// eviction still counts as the replacement.
 const clockSkew = time.Minute
 
-// startsFirst tells whether a Pod is replaced by making the new one first.
+// startsFirst reports whether a replacement is started before the old Pod is stopped.
 func (w strategy) startsFirst() bool { return !w.recreate && !w.exclusive && w.surge > 0 }
 
-// applyEvictions keeps what the plan would take away too soon: an evicted Pod stays until
-// another stands in for it, or where nothing would run it, and none goes that a budget
-// needs.
+// applyEvictions cancels premature removals. An evicted Pod is kept until its replacement is
+// available, or if no node could run a replacement. Pods that a budget needs are also kept.
 func (e *rollout) applyEvictions() {
 	replaced := map[*cache.Pod]bool{}
 	var leaving []*cache.Pod
@@ -42,7 +41,7 @@ func (e *rollout) applyEvictions() {
 	}
 }
 
-// replaceEvicted takes away as many evicted Pods as others stand in for.
+// replaceEvicted removes as many evicted Pods as have available replacements.
 func (e *rollout) replaceEvicted(leaving []*cache.Pod) {
 	gone := map[*cache.Pod]bool{}
 	kept := e.step.remove[:0]
@@ -60,7 +59,7 @@ func (e *rollout) replaceEvicted(leaving []*cache.Pod) {
 		}
 	}
 	now := time.Now()
-	stand, available := 0, 0 // Pods, without those that are still to become replacements
+	serving, available := 0, 0 // excluding replacements that are not available yet
 	for _, list := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {
 		for _, p := range list {
 			if !p.Active() || gone[p] {
@@ -70,27 +69,27 @@ func (e *rollout) replaceEvicted(leaving []*cache.Pod) {
 			if ok {
 				available++
 			}
-			e.step.lookAgain(left)
+			e.step.requeueIn(left)
 			if ok || p.Evicted != "" || p.CreatedAt.Before(first.Add(-clockSkew)) {
-				stand++
+				serving++
 			}
 		}
 	}
-	spare := min(stand-e.strategy.replicas, available-max(0, e.strategy.replicas-e.strategy.unavailable))
+	spare := min(serving-e.strategy.replicas, available-max(0, e.strategy.replicas-e.strategy.unavailable))
 	e.step.removeAll(workload.Surplus(leaving, spare), "")
 }
 
-// stopsAllAtOnce tells whether a Pod goes with all others, as another version is wanted and the
-// strategy has it so: then none may be kept alone, as nothing new begins beside it.
+// stopsAllAtOnce reports whether p is outdated and the strategy stops all old Pods together. In
+// that case keeping a single Pod would prevent all new Pods from starting.
 func (e *rollout) stopsAllAtOnce(p *cache.Pod) bool {
 	return (e.strategy.recreate || e.strategy.exclusive) && e.pods.isOutdated(p)
 }
 
-// keepUnplaceable keeps Pods that are to be stopped before they are made again, where no node
-// would take them then. Of those that go at once it keeps all or none.
+// keepUnplaceable keeps evicted Pods that must stop before they are recreated, if no node could run
+// their replacements. Of Pods that must stop together, it keeps either all or none.
 func (e *rollout) keepUnplaceable() {
-	var asked []scheduling.Pod
-	var gone []string // who ends before the next one begins
+	var requests []scheduling.Pod
+	var gone []string // Pods that exit before their replacements start
 	var leaving, kept []removal
 	for _, r := range e.step.remove {
 		if r.pod.Evicted == "" || !r.pod.Active() || !r.pod.Ready {
@@ -103,14 +102,14 @@ func (e *rollout) keepUnplaceable() {
 		if e.pods.isOutdated(r.pod) {
 			next.Shape = e.shape()
 		}
-		asked = append(asked, next)
+		requests = append(requests, next)
 	}
 	if len(leaving) == 0 || e.stopsAllAtOnce(leaving[0].pod) && len(leaving) < e.strategy.replicas {
 		return
 	}
 	e.UpdateLoads()
 	var choices []scheduling.Choice
-	e.Cache.View.Without(gone, func() { choices = scheduling.Choose(e.Cache.View, asked) })
+	e.Cache.View.Without(gone, func() { choices = scheduling.Choose(e.Cache.View, requests) })
 	var first *scheduling.Refusal
 	for _, c := range choices {
 		first = cmp.Or(first, c.Refused)
@@ -125,13 +124,13 @@ func (e *rollout) keepUnplaceable() {
 			continue
 		}
 		e.out.Hold(e.Store, r.pod, core.BlockByRoom(refused.String()))
-		e.held = "no other node would run pod " + r.pod.Key.Name
-		e.step.lookAgain(lookForRoom)
+		e.held = "no other node can run pod " + r.pod.Key.Name
+		e.step.requeueIn(capacityPollInterval)
 	}
 	e.step.remove = kept
 }
 
-// shape is what new Pods ask of their node.
+// shape returns the scheduling requirements of new Pods.
 func (e *rollout) shape() *scheduling.Shape {
 	if e.current != nil {
 		return e.shapeOf(e.current)
@@ -139,22 +138,23 @@ func (e *rollout) shape() *scheduling.Shape {
 	return e.Cache.ShapeNew(e.d.Namespace, &e.d.Spec.Template.Spec)
 }
 
-// shapeOf is what a new Pod of a revision would ask of its node.
+// shapeOf returns the scheduling requirements of a new Pod of rev.
 func (e *rollout) shapeOf(rev *revision) *scheduling.Shape {
 	if _, limited := e.Cache.Limits(rev.key.Namespace); limited {
-		if full, err := e.read(rev); err == nil { // else it has changed, and is looked at again
-			return e.Cache.ShapeNew(rev.key.Namespace, &full.Spec.Template.Spec)
+		if obj, err := e.read(rev); err == nil { // otherwise it has changed and will be requeued
+			return e.Cache.ShapeNew(rev.key.Namespace, &obj.Spec.Template.Spec)
 		}
 	}
 	return rev.shape
 }
 
-// lookForRoom is how often a Pod that fits nowhere else is looked at again.
-const lookForRoom = 2 * time.Second
+// capacityPollInterval is how often a Pod that fits on no other node is checked again.
+const capacityPollInterval = 2 * time.Second
 
-// applyBudgets keeps what budgets need. What a Deployment has beyond its replicas is no
-// budget's, and a strategy that stops all Pods at once is what a person has asked for.
-func (e *rollout) applyBudgets(left *disruption.Allowance, replaced map[*cache.Pod]bool) {
+// applyBudgets cancels removals that would violate a disruption budget. Budgets do not protect Pods
+// in excess of the replica count. They also do not block a strategy that stops all Pods at once,
+// because the user chose it explicitly.
+func (e *rollout) applyBudgets(allowance *disruption.Allowance, replaced map[*cache.Pod]bool) {
 	ready := 0
 	for _, list := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {
 		for _, p := range list {
@@ -163,32 +163,32 @@ func (e *rollout) applyBudgets(left *disruption.Allowance, replaced map[*cache.P
 			}
 		}
 	}
-	free := func(p *cache.Pod) bool {
+	exempt := func(p *cache.Pod) bool {
 		return !p.Active() || !replaced[p] || e.stopsAllAtOnce(p) || p.Evicted == "" && !p.Ready
 	}
 	for _, r := range e.step.remove {
-		if free(r.pod) && r.pod.Active() && r.pod.Ready {
-			left.Spend(r.pod)
+		if exempt(r.pod) && r.pod.Active() && r.pod.Ready {
+			allowance.Spend(r.pod)
 			ready--
 		}
 	}
 	kept := e.step.remove[:0]
 	var held []string
 	for _, r := range e.step.remove {
-		if !free(r.pod) && (!r.pod.Ready || ready <= e.strategy.replicas) {
-			against := left.Against(r.pod)
-			if e.batched && len(against) == 0 && r.pod.Ready {
-				e.step.lookAgain(time.Millisecond) // others spend of the same budgets in this transaction
+		if !exempt(r.pod) && (!r.pod.Ready || ready <= e.strategy.replicas) {
+			blocking := allowance.Against(r.pod)
+			if e.batched && len(blocking) == 0 && r.pod.Ready {
+				e.step.requeueIn(time.Millisecond) // other workloads in this transaction may use the same budgets
 				continue
 			}
-			if len(against) > 0 {
-				held = against
-				e.out.Hold(e.Store, r.pod, core.BlockByBudgets(against, !e.strategy.startsFirst() && left.Never(r.pod)))
+			if len(blocking) > 0 {
+				held = blocking
+				e.out.Hold(e.Store, r.pod, core.BlockByBudgets(blocking, !e.strategy.startsFirst() && allowance.Never(r.pod)))
 				continue
 			}
 		}
-		if !free(r.pod) && r.pod.Ready {
-			left.Spend(r.pod)
+		if !exempt(r.pod) && r.pod.Ready {
+			allowance.Spend(r.pod)
 			ready--
 		}
 		kept = append(kept, r)

@@ -10,14 +10,14 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 )
 
-// A drain that waits, for a budget or for room, holds up nothing else.
+// A drain that is waiting for a budget or for capacity must not block other changes.
 func TestADrainThatIsHeldHoldsUpNothingElse(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		change func(*appsv1.Deployment)
 		n      int32
 	}{"recreate": {leadertest.Recreate, 3}, "exclusive": {leadertest.Exclusive, 1}, "stop first": {leadertest.Rolling(0, 1), 3}, "start first": {leadertest.Rolling(1, 0), 3}} {
-		t.Run(name+", another version, and a budget", func(t *testing.T) {
+		t.Run(name+", new version with a budget", func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				w.PutBudget("web", int(tt.n))
 				w.Deploy("web", tt.n, "web:v1", tt.change)
@@ -28,13 +28,13 @@ func TestADrainThatIsHeldHoldsUpNothingElse(t *testing.T) {
 				w.Deploy("web", tt.n, "web:v2", tt.change)
 				w.Sleep(20 * time.Second)
 				want := map[string]int{"web:v2": int(tt.n)}
-				if name == "stop first" { // of which the budget lets none go
+				if name == "stop first" { // the budget allows no Pod to stop
 					want = map[string]int{"web:v1": 3}
 				}
-				wantImages(w, "in the end", want)
+				wantImages(w, "at the end", want)
 			})
 		})
-		t.Run(name+", another version, and no room", func(t *testing.T) {
+		t.Run(name+", new version without capacity", func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				w.EditNode("n2", func(n *corev1.Node) { n.Labels = map[string]string{"disk": "fast"} })
 				w.Deploy("web", tt.n, "web:v1", tt.change, onDisk)
@@ -44,17 +44,17 @@ func TestADrainThatIsHeldHoldsUpNothingElse(t *testing.T) {
 				w.Deploy("web", tt.n, "web:v2", tt.change, onDisk)
 				w.Sleep(20 * time.Second)
 				if got := podsByImage(w)["web:v1"]; got != int(tt.n) {
-					t.Errorf("%d old Pods are left, and the new ones fit nowhere", got)
+					t.Errorf("only %d old Pods remain although the new ones fit nowhere", got)
 				}
 				w.Deploy("web", tt.n, "web:v3", tt.change)
 				w.Sleep(20 * time.Second)
-				wantImages(w, "with one that fits elsewhere", map[string]int{"web:v3": int(tt.n)})
+				wantImages(w, "with a version that fits elsewhere", map[string]int{"web:v3": int(tt.n)})
 			})
 		})
 		if tt.n == 1 {
 			continue
 		}
-		t.Run(name+", a machine lost, and more wanted", func(t *testing.T) {
+		t.Run(name+", node loss and scale up", func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				w.PutBudget("web", 3)
 				w.Deploy("web", 3, "web:v1", tt.change)

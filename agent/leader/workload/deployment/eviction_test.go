@@ -14,21 +14,21 @@ func TestAnEvictedPodIsReplacedBeforeItGoes(t *testing.T) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()
 		w.EnforceBounds(4, 3)
-		out := w.Pods()[0]
-		out.Status.Conditions = append(out.Status.Conditions, corev1.PodCondition{
-			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: "EvictionByEvictionAPI", Message: "somebody wants it elsewhere",
+		evicted := w.Pods()[0]
+		evicted.Status.Conditions = append(evicted.Status.Conditions, corev1.PodCondition{
+			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: "EvictionByEvictionAPI", Message: "eviction requested",
 		})
-		w.Put(out)
+		w.Put(evicted)
 		w.Settle()
 		w.Settle()
 		w.WantComplete("web", 3)
 		for _, p := range w.Pods() {
-			if p.UID == out.UID {
-				t.Errorf("pod %s is still there", object.KeyOf(p))
+			if p.UID == evicted.UID {
+				t.Errorf("pod %s still exists", object.KeyOf(p))
 			}
 		}
-		if got := w.Events(out.Name); got["Killing"] != 1 {
-			t.Errorf("events of the Pod: %v, want one of Killing", got)
+		if got := w.Events(evicted.Name); got["Killing"] != 1 {
+			t.Errorf("Pod events = %v, want one Killing", got)
 		}
 	})
 }

@@ -8,23 +8,23 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// failureBy writes down why the current revision fails.
-func (e *rollout) failureBy(f *rolloutFailure) (*object.RevisionFailure, error) {
-	late := fmt.Sprintf("no progress for %s", e.progressDeadline())
+// newFailure returns a record of why the current revision failed.
+func (e *rollout) newFailure(f *rolloutFailure) (*object.RevisionFailure, error) {
+	timeoutMsg := fmt.Sprintf("no progress for %s", e.progressDeadline())
 	if f.pod == nil {
-		return &object.RevisionFailure{Time: controller.Stamp(e.now), Reason: object.ReasonTooSlow, Message: late}, nil
+		return &object.RevisionFailure{Time: controller.Stamp(e.now), Reason: object.ReasonTooSlow, Message: timeoutMsg}, nil
 	}
 	out, err := workload.FailureBy(e.Store, f.pod, e.now)
-	if err == nil && f.late {
-		out.Message = late + ": " + out.Message
+	if err == nil && f.timedOut {
+		out.Message = timeoutMsg + ": " + out.Message
 	}
 	return out, err
 }
 
-// tellFailure says in one line why a revision failed.
-func tellFailure(f *object.RevisionFailure) string {
+// describeFailure returns a one-line description of a revision's failure.
+func describeFailure(f *object.RevisionFailure) string {
 	if f == nil {
-		return "nobody knows why any more"
+		return "the reason is no longer known"
 	}
 	if f.Pod == "" {
 		return f.Message

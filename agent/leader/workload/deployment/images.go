@@ -12,14 +12,16 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A Revision keeps what its images were when its first Pod ran, as it keeps its
-// ConfigMaps: a tag that moves makes no second version of it, and going back to it brings
-// back what ran. Its name says nothing of that, and no Pod is replaced for it.
+// A Revision records the image digests that its first Pod ran, just as it keeps copies of its
+// ConfigMaps. If a tag moves, all Pods of the Revision still run the same image, and a rollback
+// restores the image that ran before. Pinning does not change the Revision's name or replace any
+// Pod.
 
-// maxPinReads is how many Pods of a Revision are read in one look for what they run.
+// maxPinReads is the maximum number of a Revision's Pods that one sync reads to find its digests.
 const maxPinReads = 3
 
-// pinImages proposes what the Revisions of a Deployment are still to note of their images.
+// pinImages returns operations that record image digests on those Revisions of a Deployment that
+// have none yet.
 func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 	type unpinned struct {
 		row  *state.Row
@@ -32,10 +34,10 @@ func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 		if !ok || row.Version != rev.version || rev.pinned {
 			continue
 		}
-		ran := slices.DeleteFunc(d.Cache.ByOwner[rev.uid].Sorted(), func(p *cache.Pod) bool { return p.Phase == corev1.PodPending || p.Phase == "" })
-		slices.SortStableFunc(ran, func(a, b *cache.Pod) int { return a.Created.Compare(b.Created) })
-		if len(ran) > 0 {
-			list = append(list, unpinned{row, ran[:min(len(ran), maxPinReads)]})
+		started := slices.DeleteFunc(d.Cache.ByOwner[rev.uid].Sorted(), func(p *cache.Pod) bool { return p.Phase == corev1.PodPending || p.Phase == "" })
+		slices.SortStableFunc(started, func(a, b *cache.Pod) int { return a.Created.Compare(b.Created) })
+		if len(started) > 0 {
+			list = append(list, unpinned{row, started[:min(len(started), maxPinReads)]})
 		}
 	}
 	d.Cache.Unlock()
@@ -46,9 +48,9 @@ func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 			return nil, err
 		}
 		for _, p := range u.pods {
-			full, err := controller.ReadPod(d.Store, p)
-			if err != nil || !object.Pin(rev, full) {
-				continue // it has changed meanwhile, and is looked at again, or has not run whole
+			pod, err := controller.ReadPod(d.Store, p)
+			if err != nil || !object.Pin(rev, pod) {
+				continue // it has changed and will be requeued, or not all containers have started
 			}
 			op, err := object.Put(rev, u.row.Version)
 			if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// reportDigest has the Pods that have not told yet what they run say that it is digest.
+// reportDigest sets digest as the image ID of every Pod that has not reported one yet.
 func reportDigest(w *leadertest.World, digest string) {
 	w.T.Helper()
 	for _, p := range w.Pods() {
@@ -23,11 +23,10 @@ func reportDigest(w *leadertest.World, digest string) {
 	w.Settle()
 }
 
-// A tag that moves makes no second version of a revision, and going back to one brings
-// back what it ran.
+// If a tag moves, all Pods of a revision still run the same image, and a rollback restores it.
 func TestPodsRunWhatTheirRevisionRanFirst(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		one, two := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
+		digest1, digest2 := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
 		w.Deploy("web", 2, "web:v1")
 		w.Settle()
 		name := w.Store.List(object.KindRevision, "default", "")[0].Key.Name
@@ -35,7 +34,7 @@ func TestPodsRunWhatTheirRevisionRanFirst(t *testing.T) {
 		for _, p := range w.Pods() {
 			before[p.UID] = true
 		}
-		reportDigest(w, one)
+		reportDigest(w, digest1)
 		w.Deploy("web", 5, "web:v1")
 		w.Settle()
 		w.WantComplete("web", 5)
@@ -44,28 +43,28 @@ func TestPodsRunWhatTheirRevisionRanFirst(t *testing.T) {
 			switch {
 			case before[p.UID]:
 				kept++
-			case object.PinnedImage(p, "main") != one:
-				t.Errorf("a Pod that was added is to run %q, want %q", object.PinnedImage(p, "main"), one)
+			case object.PinnedImage(p, "main") != digest1:
+				t.Errorf("added Pod is pinned to %q, want %q", object.PinnedImage(p, "main"), digest1)
 			}
 		}
 		if list := w.Store.List(object.KindRevision, "default", ""); kept != 2 || len(list) != 1 || list[0].Key.Name != name {
-			t.Errorf("%d Pods of before are left, and the revisions are %v: want 2, and %s alone", kept, list, name)
+			t.Errorf("got %d original Pods and revisions %v; want 2 and only %s", kept, list, name)
 		}
-		reportDigest(w, one)
+		reportDigest(w, digest1)
 		w.Deploy("web", 2, "web:v2")
 		w.Settle()
 		for _, p := range w.Pods() {
 			if got := object.PinnedImage(p, "main"); got != "" {
-				t.Errorf("a new revision is to run %q, want whatever its tag means", got)
+				t.Errorf("new revision is pinned to %q, want no pin", got)
 			}
 		}
-		reportDigest(w, two)
+		reportDigest(w, digest2)
 		w.Deploy("web", 2, "web:v1")
 		w.Settle()
 		w.WantComplete("web", 2)
 		for _, p := range w.Pods() {
-			if got := object.PinnedImage(p, "main"); got != one {
-				t.Errorf("after going back a Pod is to run %q, want %q", got, one)
+			if got := object.PinnedImage(p, "main"); got != digest1 {
+				t.Errorf("after reverting, Pod is pinned to %q, want %q", got, digest1)
 			}
 		}
 	})

@@ -16,17 +16,17 @@ func (d *Controller) clear() {
 	d.sizes = map[string]size{}
 }
 
-// putDeployment hears of a Deployment; nil: it is gone.
+// putDeployment indexes a Deployment. row is nil if it was deleted.
 func (d *Controller) putDeployment(key state.Key, row *state.Row) error {
 	if old := d.uids[key]; old != "" && (row == nil || old != row.UID) {
-		d.removeDeployment(old) // deleted, and perhaps made again between two looks
+		d.removeDeployment(old) // deleted, and possibly recreated between two syncs
 	}
 	if row == nil {
 		return nil
 	}
 	d.uids[key], d.deployments[row.UID] = row.UID, key
 	d.queue.Add(key)
-	d.budgets.MarkStale(key.Namespace) // it may want another number of Pods
+	d.budgets.MarkStale(key.Namespace) // the replica count may have changed
 	return nil
 }
 
@@ -37,13 +37,13 @@ func (d *Controller) removeDeployment(uid string) {
 	delete(d.stages, uid)
 	delete(d.sizes, uid)
 	d.budgets.Release(key)
-	d.config.reading(key, nil)
+	d.config.setReferences(key, nil)
 	for _, r := range d.byParent[uid] {
 		d.orphans.Add(r.key)
 	}
 }
 
-// putRevision hears of a Revision; nil: it is gone.
+// putRevision indexes a Revision. row is nil if it was deleted.
 func (d *Controller) putRevision(key state.Key, row *state.Row) error {
 	if old := d.uids[key]; old != "" && (row == nil || old != row.UID) {
 		d.removeRevision(old)
@@ -57,13 +57,13 @@ func (d *Controller) putRevision(key state.Key, row *state.Row) error {
 	}
 	d.ageRevision(r)
 	d.uids[r.key], d.revisions[r.uid] = r.uid, r
-	under := d.byParent[r.deployment]
-	if under == nil {
-		under = map[string]*revision{}
-		d.byParent[r.deployment] = under
+	siblings := d.byParent[r.deployment]
+	if siblings == nil {
+		siblings = map[string]*revision{}
+		d.byParent[r.deployment] = siblings
 	}
-	under[r.uid] = r
-	if parent, there := d.deployments[r.deployment]; there {
+	siblings[r.uid] = r
+	if parent, ok := d.deployments[r.deployment]; ok {
 		d.queue.Add(parent)
 	} else {
 		d.orphans.Add(r.key)
@@ -87,31 +87,31 @@ func (d *Controller) removeRevision(uid string) {
 	delete(d.revisions, uid)
 	delete(d.uids, r.key)
 	d.orphanCopies(uid)
-	if under := d.byParent[r.deployment]; under != nil {
-		if delete(under, r.uid); len(under) == 0 {
+	if siblings := d.byParent[r.deployment]; siblings != nil {
+		if delete(siblings, r.uid); len(siblings) == 0 {
 			delete(d.byParent, r.deployment)
 		}
 	}
 	for key := range d.Cache.ByOwner[r.uid] {
 		d.orphans.Add(key)
 	}
-	if parent, there := d.deployments[r.deployment]; there {
+	if parent, ok := d.deployments[r.deployment]; ok {
 		d.queue.Add(parent)
 	}
 }
 
-// podChanged has the Deployment of a Pod looked at.
-func (d *Controller) podChanged(old, now *cache.Pod) {
-	if now == nil && old.Exclusive {
-		if ns, name, ok := strings.Cut(old.ExclusiveIn, "/"); ok { // whose Deployment may be another by now
+// podChanged enqueues the Deployment of a Pod.
+func (d *Controller) podChanged(old, cur *cache.Pod) {
+	if cur == nil && old.Exclusive {
+		if ns, name, ok := strings.Cut(old.ExclusiveIn, "/"); ok { // the Deployment may have been recreated
 			d.queue.Add(state.Key{Kind: object.KindDeployment, Namespace: ns, Name: name})
 		}
 	}
-	for key := range workload.Reclaimable(now, object.LabelTemplateHash, maps.Values(d.deployments)) {
+	for key := range workload.Reclaimable(cur, object.LabelTemplateHash, maps.Values(d.deployments)) {
 		d.queue.Add(key)
 	}
-	p := now
-	if p == nil || p.Owner == "" && old != nil { // it is gone, or was released
+	p := cur
+	if p == nil || p.Owner == "" && old != nil { // deleted or released
 		p = old
 	}
 	if p.OwnerKind != object.KindRevision {
@@ -119,7 +119,7 @@ func (d *Controller) podChanged(old, now *cache.Pod) {
 	}
 	if key, ok := d.WorkloadOf(p); ok {
 		d.queue.Add(key)
-	} else if d.revisions[p.Owner] == nil && now != nil {
+	} else if d.revisions[p.Owner] == nil && cur != nil {
 		d.orphans.Add(p.Key)
 	}
 }

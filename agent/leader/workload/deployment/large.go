@@ -12,8 +12,8 @@ import (
 
 func (e *rollout) isLarge() bool { return controller.SpareBytes(e.largestObject()) == 0 }
 
-// splitLargeStep leaves a step with either changes to Revisions or one kind of change to Pods.
-// Removals come first, because new Pods may be waiting for their place.
+// splitLargeStep limits a step to either changes to Revisions or one kind of change to Pods.
+// Removals come first, because new Pods may be waiting for the capacity they free.
 func (e *rollout) splitLargeStep() {
 	if !e.isLarge() {
 		return
@@ -43,8 +43,8 @@ func (e *rollout) deferCounts() bool {
 	if !e.isLarge() || controller.Bytes(e.out.Ops) == 0 && len(e.health) == 0 && !e.changed {
 		return false
 	}
-	if soon := countsEvery(0); e.out.Again == 0 || soon < e.out.Again {
-		e.out.Again = soon
+	if delay := countsInterval(0); e.out.Again == 0 || delay < e.out.Again {
+		e.out.Again = delay
 	}
 	return true
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// NewRevision makes a Revision of a Deployment's template.
+// NewRevision returns a new Revision for a Deployment's template.
 func NewRevision(d *appsv1.Deployment, hash string, number int64, uid string, now time.Time) *object.Revision {
 	r := &object.Revision{
 		ObjectMeta: metav1.ObjectMeta{
@@ -41,14 +41,14 @@ func withHash(labels map[string]string, hash string) map[string]string {
 	return out
 }
 
-// NewPod makes a Pod of a Revision. It is not placed yet.
+// NewPod returns a new, unscheduled Pod of a Revision.
 func NewPod(r *object.Revision, random uint64, uid string, now time.Time) *corev1.Pod {
 	template := r.Spec.Template.DeepCopy()
 	if template.Annotations == nil {
 		template.Annotations = map[string]string{}
 	}
 	template.Annotations[object.AnnotationRevision] = strconv.FormatInt(r.Spec.Number, 10)
-	delete(template.Annotations, object.AnnotationImages) // of a Pod that was made a template
+	delete(template.Annotations, object.AnnotationImages) // present if the template was copied from a Pod
 	if pins := r.Annotations[object.AnnotationImages]; pins != "" {
 		template.Annotations[object.AnnotationImages] = pins
 	}

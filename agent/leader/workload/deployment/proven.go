@@ -7,38 +7,38 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 )
 
-// A trial is the part of a rollout in which no Pod of the current revision is available yet:
-// the revision that was healthy last serves alone, and keeps as many Pods as the strategy
-// wants available. What goes missing there, or is added by scaling, is made of it.
+// A trial is the phase of a rollout in which no Pod of the current revision is available yet. The
+// last healthy ("proven") revision serves all traffic and keeps the minimum number of available
+// Pods. Pods that are lost or added by scaling in this phase are created from the proven revision.
 type trial struct {
-	least int          // Pods that have to serve
-	keep  []*cache.Pod // of the proven revision, those that start too
-	make  int          // more of them that are needed
+	minAvailable int          // minimum number of serving Pods
+	keep         []*cache.Pod // Pods of the proven revision, including starting ones
+	missing      int          // additional Pods needed from the proven revision
 }
 
-// trialOf returns what the proven revision has to keep; nothing once the current one has shown that it
-// runs, or where the proven one has no Pod that is ready.
+// trialOf returns the Pods that the proven revision must keep. It keeps none once a Pod of the
+// current revision is available, or if the proven revision has no ready Pod.
 func (w strategy) trialOf(proven string, current, old podCounts) trial {
-	t := trial{least: max(0, w.replicas-w.unavailable)}
+	t := trial{minAvailable: max(0, w.replicas-w.unavailable)}
 	serves := func(p *cache.Pod) bool { return p.Owner == proven && p.Ready }
 	if proven == "" || current.available > 0 || !slices.ContainsFunc(old.active, serves) {
 		return t
 	}
-	others := old.spent
+	others := old.failed
 	if slices.ContainsFunc(current.active, func(p *cache.Pod) bool { return p.Shape != nil && (len(p.Shape.Ports) > 0 || p.Shape.Rules.Excludes()) }) {
-		others++ // one may have gone for its port of the machine, or as both may not run together
+		others++ // one may have been removed to free a host port or to satisfy anti-affinity
 	}
 	for _, p := range old.active {
 		switch {
 		case p.Owner == proven && p.Evicted == "":
 			t.keep = append(t.keep, p)
-		case p.Ready: // an evicted one stays until another stands in for it
+		case p.Ready: // an evicted Pod is kept until it has a replacement
 			others++
 		}
 	}
-	need := max(0, t.least-others)
-	t.make = max(0, need-len(t.keep))
-	goes := workload.Surplus(t.keep, len(t.keep)-need)
-	t.keep = slices.DeleteFunc(t.keep, func(p *cache.Pod) bool { return slices.Contains(goes, p) })
+	need := max(0, t.minAvailable-others)
+	t.missing = max(0, need-len(t.keep))
+	surplus := workload.Surplus(t.keep, len(t.keep)-need)
+	t.keep = slices.DeleteFunc(t.keep, func(p *cache.Pod) bool { return slices.Contains(surplus, p) })
 	return t
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Pod that is asked to stop counts in no quota from then on. New Pods of its Deployment take what it
-// leaves in the same transaction: others that wait for the quota would be faster, and the Deployment
-// had fewer Pods after a rollout than before.
+// A Pod stops counting against quota as soon as it is told to stop. New Pods of its Deployment take
+// the freed quota in the same transaction. Otherwise other Pods waiting for quota would take it
+// first, and the Deployment would have fewer Pods after the rollout than before.
 
-// freesQuota lists the Pods that leave something of a quota in this step.
+// freesQuota returns the keys of the Pods that free quota in this step.
 func (e *rollout) freesQuota() (keys []string) {
 	for _, r := range e.step.remove {
 		if p := r.pod; p.Node != "" && p.Active() && p.Evicted == "" {
@@ -28,22 +28,22 @@ func (e *rollout) freesQuota() (keys []string) {
 	return keys
 }
 
-// keepQuota makes the Pods in this step that the next one would make, where those that go leave
-// something of a full quota.
+// keepQuota brings the next step's Pod creations forward into this step if the removed Pods free
+// part of a full quota.
 func (e *rollout) keepQuota() {
 	if !slices.ContainsFunc(e.step.remove, func(r removal) bool { return e.fillsQuota(r.pod) }) ||
-		slices.ContainsFunc(e.pods.old, func(p *cache.Pod) bool { return p.Evicted != "" }) { // their replacements need no quota
+		slices.ContainsFunc(e.pods.old, func(p *cache.Pod) bool { return p.Evicted != "" }) { // replacements of evicted Pods need no quota
 		return
 	}
-	goes := map[*cache.Pod]bool{}
+	removed := map[*cache.Pod]bool{}
 	for _, r := range e.step.remove {
-		goes[r.pod] = true
+		removed[r.pod] = true
 	}
 	after := e.pods
 	for _, pods := range []*[]*cache.Pod{&after.current, &after.base, &after.old} {
 		*pods = slices.Clone(*pods)
 		for i, p := range *pods {
-			if goes[p] {
+			if removed[p] {
 				stopping := *p
 				stopping.Deleting = true
 				(*pods)[i] = &stopping
@@ -55,42 +55,42 @@ func (e *rollout) keepQuota() {
 	}
 }
 
-// fillsQuota tells whether a Pod counts in a quota that takes no other like it.
+// fillsQuota reports whether p counts against a quota that has no room for another such Pod.
 func (e *rollout) fillsQuota(p *cache.Pod) bool {
 	return p.Node != "" && p.Active() && e.lacksQuota(p)
 }
 
-// lacksQuota tells whether a quota refuses one more Pod like this.
+// lacksQuota reports whether a quota would reject one more Pod like p.
 func (e *rollout) lacksQuota(p *cache.Pod) bool {
-	like := p.Placed()
-	like.Node = ""
-	return overQuota(scheduling.Choice{Refused: e.Cache.View.Forbids(&like)})
+	probe := p.Placed()
+	probe.Node = ""
+	return overQuota(scheduling.Choice{Refused: e.Cache.View.Forbids(&probe)})
 }
 
-// yieldsToQuota tells whether a full quota lets one Pod go first beyond maxUnavailable. It does not where
-// that is written as 0, nor for the only replica.
+// yieldsToQuota reports whether a full quota allows stopping one Pod in excess of maxUnavailable.
+// It does not if maxUnavailable is explicitly 0, or if there is only one replica.
 func (w strategy) yieldsToQuota() bool { return w.roundedDown && w.replicas > 1 }
 
-// holdsQuota returns an old Pod that may go first, as a new one waits for its part of a quota and can
-// take that in the same step.
+// holdsQuota returns an old Pod that may be stopped first because a new Pod is waiting for its
+// quota and can take it in the same step.
 func (e *rollout) holdsQuota() (found *cache.Pod) {
 	if !e.strategy.yieldsToQuota() || len(e.pods.old) == 0 {
 		return nil
 	}
-	fresh := slices.Concat(e.pods.current, e.pods.base)
-	i := slices.IndexFunc(fresh, (*cache.Pod).Waiting) // the others are alike
-	if i < 0 || len(fresh[i].Shape.Claims) > 0 || !e.lacksQuota(fresh[i]) {
+	newPods := slices.Concat(e.pods.current, e.pods.base)
+	i := slices.IndexFunc(newPods, (*cache.Pod).Waiting) // the others are identical
+	if i < 0 || len(newPods[i].Shape.Claims) > 0 || !e.lacksQuota(newPods[i]) {
 		return nil
 	}
-	view, asked := e.Cache.View, fresh[i].Placed()
-	beside := asked
-	if beside.Instead = true; view.Refuse(beside) != nil {
-		return nil // what stops has its room on the node until it has stopped, and others would take the quota meanwhile
+	view, request := e.Cache.View, newPods[i].Placed()
+	alongside := request
+	if alongside.Instead = true; view.Refuse(alongside) != nil {
+		return nil // a terminating Pod holds its node capacity, and others would take the quota in the meantime
 	}
 	running := slices.DeleteFunc(slices.Clone(e.pods.old), func(p *cache.Pod) bool { return p.Node == "" || p.Evicted != "" || !p.Active() })
 	for _, old := range workload.Surplus(running, len(running)) {
 		view.Without([]string{old.Placed().Key}, func() {
-			if view.Refuse(asked) == nil {
+			if view.Refuse(request) == nil {
 				found = old
 			}
 		})
@@ -101,16 +101,16 @@ func (e *rollout) holdsQuota() (found *cache.Pod) {
 	return found
 }
 
-// goesFirst says why a Pod is missing during a rollout whose maxUnavailable is rounded down to 0; empty
-// if no quota is the reason.
-func (e *rollout) goesFirst() string {
-	const why = "one old Pod at a time goes first, as the quota has no room for a surplus Pod"
+// quotaReason explains why a Pod is missing during a rollout whose maxUnavailable rounds down to 0.
+// It returns "" if quota is not the cause.
+func (e *rollout) quotaReason() string {
+	const why = "old Pods are stopped first, one at a time, because the quota does not allow a surge Pod"
 	if e.pods.holdsQuota != nil {
 		return why
 	}
-	// During the trial of the first new Pod, the one that waits is of the proven revision.
-	waits := func(p *cache.Pod) bool { return p.Waiting() && e.lacksQuota(p) }
-	if e.strategy.yieldsToQuota() && slices.ContainsFunc(e.pods.old, waits) && slices.ContainsFunc(e.pods.current, (*cache.Pod).Holds) {
+	// While the first new Pod is on trial, the waiting Pod belongs to the proven revision.
+	waitsForQuota := func(p *cache.Pod) bool { return p.Waiting() && e.lacksQuota(p) }
+	if e.strategy.yieldsToQuota() && slices.ContainsFunc(e.pods.old, waitsForQuota) && slices.ContainsFunc(e.pods.current, (*cache.Pod).Holds) {
 		return why
 	}
 	return ""
@@ -120,47 +120,47 @@ func overQuota(c scheduling.Choice) bool {
 	return c.Refused != nil && c.Refused.Has(scheduling.OverQuota)
 }
 
-// choose places new Pods.
-func (e *rollout) choose(asked []scheduling.Pod) (choices []scheduling.Choice) {
+// choose picks nodes for new Pods.
+func (e *rollout) choose(requests []scheduling.Pod) (choices []scheduling.Choice) {
 	view, lost := e.Cache.View, workload.PlacedKeys(e.without)
-	view.Without(lost, func() { choices = scheduling.Choose(view, asked) })
+	view.Without(lost, func() { choices = scheduling.Choose(view, requests) })
 	if len(e.freed) == 0 || !slices.ContainsFunc(choices, overQuota) {
 		return choices
 	}
-	var later []scheduling.Choice
-	view.Without(slices.Concat(lost, e.freed), func() { later = scheduling.Choose(view, asked) })
-	for i := range asked {
-		if overQuota(choices[i]) && later[i].Refused == nil && len(e.freed) > 0 {
-			asked[i].Instead, e.freed = true, e.freed[1:]
+	var afterFree []scheduling.Choice
+	view.Without(slices.Concat(lost, e.freed), func() { afterFree = scheduling.Choose(view, requests) })
+	for i := range requests {
+		if overQuota(choices[i]) && afterFree[i].Refused == nil && len(e.freed) > 0 {
+			requests[i].Instead, e.freed = true, e.freed[1:]
 		}
 	}
-	// What stops has its room on the node until it has stopped.
-	view.Without(lost, func() { choices = scheduling.Choose(view, asked) })
+	// A terminating Pod holds its node capacity until it exits.
+	view.Without(lost, func() { choices = scheduling.Choose(view, requests) })
 	return choices
 }
 
-// takeQuota places new Pods that wait for what old ones leave of a quota in this step.
+// takeQuota schedules new Pods that are waiting for the quota that old Pods free in this step.
 func (e *rollout) takeQuota() error {
 	if e.freed = e.freesQuota(); len(e.freed) == 0 {
 		return nil
 	}
 	var waiting []*cache.Pod
-	var asked []scheduling.Pod
+	var requests []scheduling.Pod
 	for _, p := range slices.Concat(e.pods.current, e.pods.base) {
-		leaves := slices.ContainsFunc(e.step.remove, func(r removal) bool { return r.pod == p })
-		if p.Waiting() && !leaves && len(p.Shape.Claims) == 0 && e.Cache.View.Forbids(new(p.Placed())) != nil {
-			waiting, asked = append(waiting, p), append(asked, p.Placed())
+		removing := slices.ContainsFunc(e.step.remove, func(r removal) bool { return r.pod == p })
+		if p.Waiting() && !removing && len(p.Shape.Claims) == 0 && e.Cache.View.Forbids(new(p.Placed())) != nil {
+			waiting, requests = append(waiting, p), append(requests, p.Placed())
 		}
 	}
 	if len(waiting) == 0 {
 		return nil
 	}
-	for i, c := range e.choose(asked) {
+	for i, c := range e.choose(requests) {
 		if c.Refused != nil {
 			continue
 		}
-		row, there := e.Store.Get(waiting[i].Key)
-		if !there || row.Version != waiting[i].Version { // the old Pod must not go without it
+		row, ok := e.Store.Get(waiting[i].Key)
+		if !ok || row.Version != waiting[i].Version { // the old Pod must not be removed unless this one is scheduled
 			return &state.ConflictError{Key: waiting[i].Key, Want: waiting[i].Version}
 		}
 		pod, err := object.Decode[corev1.Pod](row)
@@ -172,15 +172,15 @@ func (e *rollout) takeQuota() error {
 		if err := e.out.Put(pod, row.Version); err != nil {
 			return err
 		}
-		asked[i].Node = c.Node
-		e.out.Made = append(e.out.Made, asked[i])
-		e.out.AddEvent(controller.AboutPod(waiting[i]), corev1.EventTypeNormal, "Scheduled", "placed on %s", c.Node)
+		requests[i].Node = c.Node
+		e.out.Made = append(e.out.Made, requests[i])
+		e.out.AddEvent(controller.AboutPod(waiting[i]), corev1.EventTypeNormal, "Scheduled", "assigned to %s", c.Node)
 	}
 	return nil
 }
 
-// needsUnavailable says what to do where a new Pod waits for the room, or for the part of a quota, that
-// an old one has, which may not go first.
+// needsUnavailable returns a hint if a new Pod is waiting for node capacity or quota held by an old
+// Pod that may not be stopped first.
 func (e *rollout) needsUnavailable(waiting *cache.Pod) string {
 	if e.strategy.unavailable > 0 || e.strategy.recreate {
 		return ""
@@ -192,7 +192,7 @@ func (e *rollout) needsUnavailable(waiting *cache.Pod) string {
 		var refused *scheduling.Refusal
 		e.Cache.View.Without([]string{old.Placed().Key}, func() { refused = e.Cache.View.Refuse(waiting.Placed()) })
 		if refused == nil {
-			return "the old Pods stay until there is room beside them; maxUnavailable: 1 lets one go first"
+			return "old Pods are kept until there is room for a new one; set maxUnavailable: 1 to stop an old Pod first"
 		}
 	}
 	return ""

@@ -18,7 +18,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// putQuota bounds the Pods of the namespace default.
+// putQuota limits the number of Pods in the default namespace.
 func putQuota(w *leadertest.World, pods string) {
 	w.T.Helper()
 	q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourcePods: resource.MustParse(pods)}}}
@@ -26,45 +26,45 @@ func putQuota(w *leadertest.World, pods string) {
 	w.Put(q)
 }
 
-// withinQuota fails the test when more Pods have a node than the quota allows; those that leave it do
+// withinQuota fails the test if more than limit Pods are scheduled. Terminating and evicted Pods do
 // not count.
-func withinQuota(w *leadertest.World, most int) {
+func withinQuota(w *leadertest.World, limit int) {
 	w.Watch(func(*logv1.Txn) {
 		placed := 0
 		for _, row := range w.Store.List(object.KindPod, "default", "") {
 			p := leadertest.Decode[corev1.Pod](w, row)
-			leaves := false
+			evicted := false
 			for _, c := range p.Status.Conditions {
-				leaves = leaves || c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue
+				evicted = evicted || c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue
 			}
-			if p.Spec.NodeName != "" && p.DeletionTimestamp == nil && !leaves {
+			if p.Spec.NodeName != "" && p.DeletionTimestamp == nil && !evicted {
 				placed++
 			}
 		}
-		if placed > most {
-			w.T.Errorf("%d Pods have a node, and the quota allows %d", placed, most)
+		if placed > limit {
+			w.T.Errorf("%d Pods are scheduled, but the quota allows %d", placed, limit)
 		}
 	})
 }
 
-func unavailable(most string) func(*appsv1.Deployment) {
+func unavailable(limit string) func(*appsv1.Deployment) {
 	return func(d *appsv1.Deployment) {
 		leadertest.Rolling(1, 0)(d)
-		d.Spec.Strategy.RollingUpdate.MaxUnavailable = new(intstr.Parse(most))
+		d.Spec.Strategy.RollingUpdate.MaxUnavailable = new(intstr.Parse(limit))
 	}
 }
 
-// stoppingFirst are strategies by which one of two or three Pods goes first under a full quota.
+// stoppingFirst lists strategies that stop one of two or three Pods first when the quota is full.
 var stoppingFirst = map[string]func(*appsv1.Deployment){
-	"the default": func(*appsv1.Deployment) {}, "10%": unavailable("10%"), "one unavailable": leadertest.Rolling(1, 1), "no surge": leadertest.Rolling(0, 1),
+	"default": func(*appsv1.Deployment) {}, "10%": unavailable("10%"), "one unavailable": leadertest.Rolling(1, 1), "no surge": leadertest.Rolling(0, 1),
 }
 
 func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
 	t.Parallel()
 	for name, strategy := range stoppingFirst {
 		for _, n := range []int{1, 2, 3} {
-			if n == 1 && (name == "the default" || name == "10%") {
-				continue // the only Pod stays
+			if n == 1 && (name == "default" || name == "10%") {
+				continue // the only Pod is never stopped first
 			}
 			t.Run(fmt.Sprint(name, " of ", n), func(t *testing.T) {
 				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -86,7 +86,7 @@ func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
 
 func TestAFullQuotaDoesNotStopTheOnlyPod(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"the default", "10%"} {
+	for _, name := range []string{"default", "10%"} {
 		t.Run(name, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				putQuota(w, "1")
@@ -113,19 +113,19 @@ func TestARolloutSaysThatOldPodsGoFirstForTheQuota(t *testing.T) {
 		w.Deploy("web", 3, "web:v1", slow)
 		w.Advance(time.Minute)
 		w.Deploy("web", 3, "web:v2", slow)
-		for _, when := range []string{"with one new Pod", "with two"} {
+		for _, when := range []string{"with one new Pod", "with two new Pods"} {
 			w.Advance(5 * time.Second)
-			w.WantProgress(when, deployment.ReasonProgress, "one old Pod at a time goes first", `quota "team"`)
+			w.WantProgress(when, deployment.ReasonProgress, "old Pods are stopped first, one at a time", `quota "team"`)
 			if text := w.Progressing("web").Message; strings.Contains(text, "maxUnavailable") {
-				t.Errorf("%s, a rollout that goes on asks for another strategy: %s", when, text)
+				t.Errorf("%s: progressing rollout suggests changing the strategy: %s", when, text)
 			}
 			time.Sleep(3 * time.Second)
 		}
 	})
 }
 
-// An old Pod that goes first leaves its part of the quota to a new one of its Deployment, and a bad one
-// to the Pod that it is rolled back to.
+// An old Pod that stops first passes its quota to a new Pod of the same Deployment. On rollback,
+// the bad Pod passes it to its replacement.
 func TestNoOtherPodTakesTheQuotaOfARollout(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -136,14 +136,14 @@ func TestNoOtherPodTakesTheQuotaOfARollout(t *testing.T) {
 					putQuota(w, "4")
 					w.Deploy("web", 3, "web:v1", strategy, leadertest.ProgressDeadline(60))
 					w.Settle()
-					w.Deploy("other", 4, "other:v1") // three of them wait
+					w.Deploy("other", 4, "other:v1") // three of them are pending
 					w.Settle()
 					withinQuota(w, 4)
 					w.Deploy("web", 3, image, strategy, leadertest.ProgressDeadline(60))
 					w.Advance(2 * time.Minute)
-					wantImages(w, "in the end", map[string]int{want: 3, "other:v1": 4})
+					wantImages(w, "at the end", map[string]int{want: 3, "other:v1": 4})
 					if web, other := w.Deployment("web").Status.AvailableReplicas, w.Deployment("other").Status.AvailableReplicas; web != 3 || other != 1 {
-						t.Errorf("%d Pods are available and %d of the other Deployment, want 3 and 1 as before", web, other)
+						t.Errorf("available Pods: web %d, other %d; want 3 and 1", web, other)
 					}
 				})
 			})
@@ -153,14 +153,14 @@ func TestNoOtherPodTakesTheQuotaOfARollout(t *testing.T) {
 
 func TestAFullQuotaStopsNoPodThatMayNotBeMissing(t *testing.T) {
 	t.Parallel()
-	for _, none := range []string{"0", "0%"} {
-		t.Run(none, func(t *testing.T) {
+	for _, zero := range []string{"0", "0%"} {
+		t.Run(zero, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				putQuota(w, "2")
-				w.Deploy("web", 2, "web:v1", unavailable(none))
+				w.Deploy("web", 2, "web:v1", unavailable(zero))
 				w.Settle()
 				w.EnforceBounds(3, 2)
-				w.Deploy("web", 2, "web:v2", unavailable(none))
+				w.Deploy("web", 2, "web:v2", unavailable(zero))
 				w.Advance(10 * time.Second)
 				wantImages(w, "under a full quota", map[string]int{"web:v1": 2, "web:v2": 1})
 				w.WantProgress("under a full quota", deployment.ReasonProgress, `quota "team"`, "maxUnavailable: 1")
@@ -180,8 +180,8 @@ func TestNoPodGoesFirstForAQuotaThatItsSuccessorWouldNotGet(t *testing.T) {
 		quota  string
 		change func(*appsv1.Deployment)
 	}{
-		"the quota is exceeded": {"2", func(*appsv1.Deployment) {}},
-		"no node takes the new Pod": {"3", func(d *appsv1.Deployment) {
+		"quota is exceeded": {"2", func(*appsv1.Deployment) {}},
+		"new Pod fits on no node": {"3", func(d *appsv1.Deployment) {
 			d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "none"}
 		}},
 	} {
@@ -213,7 +213,7 @@ func TestNoPodGoesFirstThatLeavesTooLittleOfAQuota(t *testing.T) {
 		w.WantProgress("with larger Pods", deployment.ReasonProgress, "3 of 3 available", `quota "team"`)
 		w.Deploy("web", 3, "web:v3", leadertest.Requests("100m", "1Mi"))
 		w.Advance(20 * time.Second)
-		wantImages(w, "with Pods as large as before", map[string]int{"web:v3": 3})
+		wantImages(w, "with Pods of the original size", map[string]int{"web:v3": 3})
 		w.WantComplete("web", 3)
 	})
 }
@@ -226,11 +226,11 @@ func TestPodsBeyondAQuotaWaitForIt(t *testing.T) {
 			withinQuota(w, 2)
 			w.Deploy("web", 4, "web:v1")
 			w.Settle()
-			if got, want := w.UnschedulableMessage(), `its namespace default has used up quota "team": 2 of 2 Pods`; got != want {
-				t.Errorf("Pods wait as %q, want %q", got, want)
+			if got, want := w.UnschedulableMessage(), `quota "team" in namespace default is used up: 2 of 2 Pods`; got != want {
+				t.Errorf("unschedulable message = %q, want %q", got, want)
 			}
 			if text := w.Progressing("web").Message; !strings.Contains(text, `quota "team"`) {
-				t.Errorf("who waits for the rollout reads %q, and nothing of the quota", text)
+				t.Errorf("progress message %q does not mention the quota", text)
 			}
 		})
 	})
@@ -249,28 +249,29 @@ func TestPodsBeyondAQuotaWaitForIt(t *testing.T) {
 func TestADrainedNodeMakesNoRoomInAFullQuota(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putQuota(w, "3")
-		w.Deploy("web", 4, "web:v1") // one waits
+		w.Deploy("web", 4, "web:v1") // one is pending
 		w.Settle()
 		time.Sleep(time.Minute)
 		w.Drain("n2", time.Minute, false)
 		for range 5 {
 			w.Settle()
 		}
-		on := w.PodsByNode()
-		if on["n2"] != 0 || on["n1"]+on["n3"] != 3 {
-			t.Errorf("after a drain of n2 under a quota of 3 Pods the nodes have %v", on)
+		byNode := w.PodsByNode()
+		if byNode["n2"] != 0 || byNode["n1"]+byNode["n3"] != 3 {
+			t.Errorf("Pods by node after draining n2 = %v, want 3 on the other nodes", byNode)
 		}
 	})
 }
 
-// The replacement of a Pod on a drained node passes the quota. It goes if that Pod stays after all.
+// The replacement for a Pod on a draining node may exceed the quota. It is removed if the drain is
+// canceled.
 func TestADrainThatIsGivenUpLeavesNoPodBeyondTheQuota(t *testing.T) {
 	t.Parallel()
 	for name, create := range map[string]func(w *leadertest.World, replicas int32){
-		"of a Deployment": func(w *leadertest.World, replicas int32) {
+		"Deployment": func(w *leadertest.World, replicas int32) {
 			w.Deploy("web", replicas, "web:v1", func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 })
 		},
-		"of a ReplicaSet": func(w *leadertest.World, replicas int32) {
+		"ReplicaSet": func(w *leadertest.World, replicas int32) {
 			w.PutReplicaSet("web", replicas, "web:v1")
 			row, _ := w.Store.Get(state.Key{Kind: object.KindReplicaSet, Namespace: "default", Name: "web"})
 			s := leadertest.Decode[appsv1.ReplicaSet](w, row)
@@ -278,7 +279,7 @@ func TestADrainThatIsGivenUpLeavesNoPodBeyondTheQuota(t *testing.T) {
 			w.Put(s)
 		},
 	} {
-		for _, later := range []int32{3, 4, 6} { // replicas, changed while the node is drained
+		for _, later := range []int32{3, 4, 6} { // replica count set during the drain
 			t.Run(fmt.Sprintf("%s with %d replicas", name, later), func(t *testing.T) {
 				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 					putQuota(w, "3")
@@ -289,15 +290,15 @@ func TestADrainThatIsGivenUpLeavesNoPodBeyondTheQuota(t *testing.T) {
 					w.Drain("n2", 8*time.Second, false)
 					w.Settle()
 					if got := w.PodsByNode(); got["n1"]+got["n2"]+got["n3"] != 4 {
-						t.Fatalf("nothing stands in for the Pod on n2 yet: %v", got)
+						t.Fatalf("the Pod on n2 has no replacement yet: %v", got)
 					}
 					create(w, later)
 					w.Advance(time.Minute)
 					w.Uncordon("n2")
 					w.Advance(time.Minute)
-					on := w.PodsByNode()
-					if on["n1"]+on["n2"]+on["n3"] != 3 || on[""] != int(later)-3 || on["n2"] != before["n2"] {
-						t.Errorf("under a quota of 3 Pods the nodes have %v after a drain that was given up, %v before", on, before)
+					byNode := w.PodsByNode()
+					if byNode["n1"]+byNode["n2"]+byNode["n3"] != 3 || byNode[""] != int(later)-3 || byNode["n2"] != before["n2"] {
+						t.Errorf("Pods by node = %v after a canceled drain with a quota of 3, was %v", byNode, before)
 					}
 				})
 			})
@@ -315,7 +316,7 @@ func TestAFullQuotaHoldsUpNeitherADrainNorAFailover(t *testing.T) {
 			w.Settle()
 		}
 		if left := w.PodsByNode()["n2"]; left != 0 {
-			t.Errorf("%d Pods stay on a drained node", left)
+			t.Errorf("%d Pods remain on the drained node", left)
 		}
 		w.CrashAgent("n3")
 		for range 5 {

@@ -9,7 +9,7 @@ import (
 
 func TestARevisionThatIsAskedForAgainSaysWhen(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
-		began := time.Now().Truncate(time.Second)
+		start := time.Now().Truncate(time.Second)
 		w.Deploy("web", 1, "web:v1")
 		w.Settle()
 		w.Deploy("web", 1, "web:v2")
@@ -18,11 +18,11 @@ func TestARevisionThatIsAskedForAgainSaysWhen(t *testing.T) {
 		undoTo(w, "web:v1")
 		w.Settle()
 		first, second := revisionOf(w, "web:v1"), revisionOf(w, "web:v2")
-		if first.Spec.Number != 3 || first.Applied().Sub(began) < time.Hour || !first.CreationTimestamp.Time.Before(second.CreationTimestamp.Add(time.Second)) {
-			t.Errorf("revision %d was made at %v and asked for at %v, an hour after %v", first.Spec.Number, first.CreationTimestamp, first.Applied(), began)
+		if first.Spec.Number != 3 || first.Applied().Sub(start) < time.Hour || !first.CreationTimestamp.Time.Before(second.CreationTimestamp.Add(time.Second)) {
+			t.Errorf("revision %d: created %v, applied %v; want revision 3, applied an hour after %v", first.Spec.Number, first.CreationTimestamp, first.Applied(), start)
 		}
 		if !second.Applied().Equal(second.CreationTimestamp.Time) {
-			t.Errorf("the other was asked for at %v, want when it was made: %v", second.Applied(), second.CreationTimestamp)
+			t.Errorf("second revision applied at %v, want its creation time %v", second.Applied(), second.CreationTimestamp)
 		}
 	})
 }

@@ -19,14 +19,14 @@ func TestADeploymentThatRecreatesIsAvailableOnceAllPodsAre(t *testing.T) {
 			d.Spec.Strategy.Type, d.Spec.MinReadySeconds = appsv1.RecreateDeploymentStrategyType, 20
 		})
 		for _, step := range []struct {
-			pass time.Duration
-			want corev1.ConditionStatus
+			advance time.Duration
+			want    corev1.ConditionStatus
 		}{{5 * time.Second, corev1.ConditionFalse}, {time.Minute, corev1.ConditionTrue}} {
-			w.Advance(step.pass)
+			w.Advance(step.advance)
 			row, _ := w.Store.Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
 			s := leadertest.Decode[appsv1.Deployment](w, row).Status
 			if c := deployment.ConditionOf(s.Conditions, appsv1.DeploymentAvailable); c == nil || c.Status != step.want {
-				t.Errorf("%d of 2 are available, and the condition is %+v, want %s", s.AvailableReplicas, c, step.want)
+				t.Errorf("%d of 2 available: condition = %+v, want %s", s.AvailableReplicas, c, step.want)
 			}
 		}
 	})

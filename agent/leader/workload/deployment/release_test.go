@@ -25,14 +25,14 @@ func TestAPodThatLosesTheLabelsOfItsSelectorIsReplaced(t *testing.T) {
 			w.Advance(10 * time.Second)
 			w.WantReleased(p)
 			if got := strings.Count(w.DaemonPods(c.app), "ready"); got != c.want {
-				t.Errorf("%s has the Pods %s, want %d", c.app, w.DaemonPods(c.app), c.want)
+				t.Errorf("%s has Pods %s, want %d ready", c.app, w.DaemonPods(c.app), c.want)
 			}
 		}
 		w.WantComplete("web", 2)
 	})
 }
 
-// A Pod that has its labels again is a replica as before, and what is too many then is removed.
+// A released Pod that matches the selector again counts as a replica, and the surplus is removed.
 func TestAReleasedPodThatHasItsLabelsAgainIsOneOfTheReplicas(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "v1")
@@ -48,11 +48,11 @@ func TestAReleasedPodThatHasItsLabelsAgainIsOneOfTheReplicas(t *testing.T) {
 			w.Relabel("debug", c.app)
 			w.Advance(time.Minute)
 			if got := strings.Count(w.DaemonPods(c.app), "ready"); got != c.want || w.Events(p.Name)["Adopted"] != 1 {
-				t.Errorf("%s has the Pods %s, want %d; events of the released one: %v", c.app, w.DaemonPods(c.app), c.want, w.Events(p.Name))
+				t.Errorf("%s has Pods %s, want %d ready; events of the released Pod: %v", c.app, w.DaemonPods(c.app), c.want, w.Events(p.Name))
 			}
 			for _, pod := range w.Pods() {
 				if pod.Labels["app"] == c.app && len(pod.OwnerReferences) != 1 {
-					t.Errorf("pod %s has the owners %v", pod.Name, pod.OwnerReferences)
+					t.Errorf("pod %s has owners %v, want exactly one", pod.Name, pod.OwnerReferences)
 				}
 			}
 		}
@@ -60,7 +60,7 @@ func TestAReleasedPodThatHasItsLabelsAgainIsOneOfTheReplicas(t *testing.T) {
 	})
 }
 
-// An exclusive Pod may run only once, whatever its labels say.
+// An exclusive Pod must never run twice, regardless of its labels.
 func TestAnExclusivePodIsNotReleased(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("ledger", 1, "v1", func(d *appsv1.Deployment) {
@@ -70,7 +70,7 @@ func TestAnExclusivePodIsNotReleased(t *testing.T) {
 		p := w.Relabel("ledger", "debug")
 		w.Advance(10 * time.Second)
 		if all := w.Pods(); len(all) != 1 || all[0].UID != p.UID || len(all[0].OwnerReferences) != 1 {
-			t.Errorf("there are %d Pods, the first is %+v", len(all), all[0].ObjectMeta)
+			t.Errorf("got %d Pods, want only the original; first is %+v", len(all), all[0].ObjectMeta)
 		}
 	})
 }

@@ -13,66 +13,66 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// noteReplaced notes on new Pods whom they replace, and why: the old Pod may be gone
-// when somebody asks.
-func (e *rollout) noteReplaced(made []*corev1.Pod) {
+// recordReplaced annotates each new Pod with the Pod it replaces and the reason, because the old
+// Pod may be deleted before the user asks.
+func (e *rollout) recordReplaced(created []*corev1.Pod) {
 	if e.toReplace == nil {
 		e.toReplace = append([]object.ReplacedPod{}, e.replaced()...)
 	}
-	n := min(len(made), len(e.toReplace))
-	for i, p := range made[:n] {
+	n := min(len(created), len(e.toReplace))
+	for i, p := range created[:n] {
 		object.NoteReplacedPod(p, e.toReplace[i])
 	}
 	e.toReplace = e.toReplace[n:]
 }
 
-// replaced lists the Pods that others are made for now: those that went with their
-// node, those that are evicted, and those that ended.
+// replaced returns the Pods being replaced in this step: those lost with their node, evicted or
+// terminated.
 func (e *rollout) replaced() (out []object.ReplacedPod) {
-	leave := cache.Pods{}
-	named := map[string]bool{} // by a Pod that replaces it
+	leaving := cache.Pods{}
+	hasReplacement := map[string]bool{} // Pods that already have a replacement
 	for _, rev := range e.revisions {
 		for key, p := range e.Cache.ByOwner[rev.uid] {
 			if p.Replaces != "" {
-				named[p.Replaces] = true
+				hasReplacement[p.Replaces] = true
 			}
 			if e.without[key] && (p.Active() || p.Exclusive) || p.Evicted != "" && p.Active() {
-				leave[key] = p
+				leaving[key] = p
 			}
 		}
 	}
-	for _, p := range leave.Sorted() {
+	for _, p := range leaving.Sorted() {
 		switch {
 		case e.without[p.Key]:
-			out = append(out, e.lostWith(p))
-		case !named[p.Key.Name]:
+			out = append(out, e.lostWithNode(p))
+		case !hasReplacement[p.Key.Name]:
 			out = append(out, object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: string(corev1.DisruptionTarget), Why: p.Evicted})
 		}
 	}
 	for _, gone := range e.step.remove {
 		if p := gone.pod; p.Finished() {
-			out = append(out, object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: string(p.Phase), Why: e.endOf(p)})
+			out = append(out, object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: string(p.Phase), Why: e.terminationReason(p)})
 		}
 	}
 	return out
 }
 
-// endOf says how a Pod ended, in the words of its status.
-func (e *rollout) endOf(p *cache.Pod) string {
-	const otherwise = "it has ended"
+// terminationReason returns the message or reason from the status of a terminated Pod.
+func (e *rollout) terminationReason(p *cache.Pod) string {
+	const fallback = "the Pod has terminated"
 	row, ok := e.Store.Get(p.Key)
 	if !ok {
-		return otherwise
+		return fallback
 	}
-	full, err := object.Decode[corev1.Pod](row)
+	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {
-		return otherwise
+		return fallback
 	}
-	return cmp.Or(full.Status.Message, full.Status.Reason, otherwise)
+	return cmp.Or(pod.Status.Message, pod.Status.Reason, fallback)
 }
 
-// lostWith tells of a Pod that went with its node.
-func (e *rollout) lostWith(p *cache.Pod) object.ReplacedPod {
+// lostWithNode returns the record for a Pod that was lost with its node.
+func (e *rollout) lostWithNode(p *cache.Pod) object.ReplacedPod {
 	out := object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: object.ReasonNodeLost}
 	if r, fresh := e.Cache.Losses[p.Node]; fresh {
 		out.Why, out.At = r.Evidence, r.At
@@ -90,19 +90,19 @@ func (e *rollout) lostWith(p *cache.Pod) object.ReplacedPod {
 	return out
 }
 
-// leaveQuota takes away what a quota has let in for a drain that was given up, rather than Pods that
-// wait and are too many.
-func (e *rollout) leaveQuota() {
-	going := make([]*cache.Pod, len(e.step.remove))
+// removeOverQuota removes Pods that were admitted over quota for a drain that has since been
+// canceled. They are removed in preference to surplus pending Pods.
+func (e *rollout) removeOverQuota() {
+	removing := make([]*cache.Pod, len(e.step.remove))
 	for i, r := range e.step.remove {
-		going[i] = r.pod
+		removing[i] = r.pod
 	}
-	for _, p := range workload.OverQuota(e.Cache, slices.Concat(e.pods.current, e.pods.base), going) {
-		goes := removal{p, workload.WhyOverQuota}
+	for _, p := range workload.OverQuota(e.Cache, slices.Concat(e.pods.current, e.pods.base), removing) {
+		rm := removal{p, workload.WhyOverQuota}
 		if i := slices.IndexFunc(e.step.remove, func(r removal) bool { return r.pod.Waiting() && r.pod.Owner == p.Owner }); i >= 0 {
-			e.step.remove[i] = goes
+			e.step.remove[i] = rm
 		} else {
-			e.step.remove = append(e.step.remove, goes)
+			e.step.remove = append(e.step.remove, rm)
 		}
 	}
 }

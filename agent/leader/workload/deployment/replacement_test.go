@@ -20,7 +20,7 @@ func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
 				gone[p.Name] = true
 			}
 			if object.Replaces(p) != nil {
-				t.Errorf("pod %s replaces somebody from the start", p.Name)
+				t.Errorf("initial pod %s is marked as a replacement", p.Name)
 			}
 		}
 		w.PowerOff("n3")
@@ -31,20 +31,20 @@ func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
 			if i == nil {
 				continue
 			}
-			if !gone[i.Pod] || i.Node != "n3" || i.Reason != object.ReasonNodeLost || !strings.Contains(i.Why, "missed its beats") || i.At.IsZero() {
-				t.Errorf("pod %s says that it replaces %+v, want one of %v and what spoke for the verdict", p.Name, i, gone)
+			if !gone[i.Pod] || i.Node != "n3" || i.Reason != object.ReasonNodeLost || !strings.Contains(i.Why, "missed its heartbeats") || i.At.IsZero() {
+				t.Errorf("pod %s replaces %+v, want one of %v with the evidence for the node loss", p.Name, i, gone)
 			}
 			delete(gone, i.Pod)
 		}
 		if len(gone) > 0 {
-			t.Errorf("nobody says that it replaces %v", gone)
+			t.Errorf("no Pod replaces %v", gone)
 		}
 
 		w.Restore("n3")
 		w.Settle()
 		row := w.ReadyCondition("n3")
 		if row.Status != corev1.ConditionTrue {
-			t.Fatalf("n3 is not back: %+v", row)
+			t.Fatalf("n3 is not ready: %+v", row)
 		}
 	})
 }
@@ -53,23 +53,23 @@ func TestThePodThatReplacesAnEvictedOneSaysSo(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()
-		out := w.Pods()[:2]
-		for _, p := range out {
+		evicted := w.Pods()[:2]
+		for _, p := range evicted {
 			p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{
-				Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Message: "its node is drained",
+				Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Message: "its node is being drained",
 			})
 			w.Put(p)
 		}
 		w.Settle()
 		w.Settle()
-		named := map[string]int{}
+		replaced := map[string]int{}
 		for _, p := range w.Pods() {
-			if i := object.Replaces(p); i != nil && i.Why == "its node is drained" {
-				named[i.Pod]++
+			if i := object.Replaces(p); i != nil && i.Why == "its node is being drained" {
+				replaced[i.Pod]++
 			}
 		}
-		if named[out[0].Name] != 1 || named[out[1].Name] != 1 {
-			t.Errorf("replaced are said to be %v, want %s and %s once each", named, out[0].Name, out[1].Name)
+		if replaced[evicted[0].Name] != 1 || replaced[evicted[1].Name] != 1 {
+			t.Errorf("replaced Pods = %v, want %s and %s once each", replaced, evicted[0].Name, evicted[1].Name)
 		}
 	})
 }

@@ -14,21 +14,21 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// revision is what the leader keeps of a Revision. It is never modified.
+// revision is the leader's cached view of a Revision. It is immutable.
 type revision struct {
 	key        state.Key
 	uid        string
 	version    uint64
-	deployment string // uid
+	deployment string // UID
 	number     int64
-	hash       string // of the template and what it reads, as this build writes it, whatever the name says
-	template   string // of the template alone
+	hash       string // hash of template and config as computed by this build; may differ from the name
+	template   string // hash of the template only
 	shape      *scheduling.Shape
-	labels     *scheduling.Labels // of its Pods
+	labels     *scheduling.Labels // Pod labels
 	status     object.RevisionStatus
-	cause      string    // why it was asked for, as people have written
+	cause      string    // change cause given by the user
 	pinned     bool      // its image digests are recorded
-	healthyAt  time.Time // when it was healthy, by this agent's clock
+	healthyAt  time.Time // when it became healthy, by this agent's clock
 }
 
 func newRevisionInfo(row *state.Row) (*revision, error) {
@@ -49,7 +49,7 @@ func newRevisionInfo(row *state.Row) (*revision, error) {
 	return out, nil
 }
 
-// strategyOf reads what a Deployment asks for.
+// strategyOf returns the rollout strategy from a Deployment's spec.
 func strategyOf(d *appsv1.Deployment) strategy {
 	w := strategy{replicas: 1, minReady: time.Duration(d.Spec.MinReadySeconds) * time.Second, paused: d.Spec.Paused}
 	if d.Spec.Replicas != nil {
@@ -61,27 +61,27 @@ func strategyOf(d *appsv1.Deployment) strategy {
 		w.noOverlap = d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
 		return w
 	}
-	w.surge, w.unavailable = share(w.replicas, "25%", true), share(w.replicas, "25%", false)
+	w.surge, w.unavailable = scaledValue(w.replicas, "25%", true), scaledValue(w.replicas, "25%", false)
 	w.roundedDown = w.unavailable == 0
 	if r := d.Spec.Strategy.RollingUpdate; r != nil {
 		if r.MaxSurge != nil {
-			w.surge = share(w.replicas, r.MaxSurge.String(), true)
+			w.surge = scaledValue(w.replicas, r.MaxSurge.String(), true)
 		}
 		if r.MaxUnavailable != nil {
-			w.unavailable = share(w.replicas, r.MaxUnavailable.String(), false)
-			w.roundedDown = w.unavailable == 0 && share(w.replicas, r.MaxUnavailable.String(), true) > 0
+			w.unavailable = scaledValue(w.replicas, r.MaxUnavailable.String(), false)
+			w.roundedDown = w.unavailable == 0 && scaledValue(w.replicas, r.MaxUnavailable.String(), true) > 0
 		}
 	}
 	if w.surge == 0 && w.unavailable == 0 {
-		w.unavailable = 1 // else nothing could ever move
+		w.unavailable = 1 // otherwise the rollout could never progress
 	}
 	w.stopFirst(writableHostPath(&d.Spec.Template.Spec))
 	w.noOverlap = w.surge == 0 && d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
 	return w
 }
 
-// share reads "3" or "25%" of n.
-func share(n int, s string, up bool) int {
+// scaledValue resolves an absolute number ("3") or a percentage of n ("25%").
+func scaledValue(n int, s string, roundUp bool) int {
 	var value int
 	if _, err := fmt.Sscanf(s, "%d", &value); err != nil || value < 0 {
 		return 0
@@ -89,14 +89,14 @@ func share(n int, s string, up bool) int {
 	if s[len(s)-1] != '%' {
 		return value
 	}
-	if up {
+	if roundUp {
 		return (n*value + 99) / 100
 	}
 	return n * value / 100
 }
 
-// releasePods lets go of Pods that no longer have the labels by which the Deployment finds those of
-// their Revision, and takes back those that have them again. It tells whether there are any.
+// releasePods releases Pods whose labels no longer match the selector of their Revision, and adopts
+// Pods that match it again. It reports whether it did either.
 func (e *rollout) releasePods() (released bool, err error) {
 	if e.Cache.Terminating[e.d.Namespace] || e.d.Spec.Selector == nil {
 		return false, nil
@@ -106,15 +106,15 @@ func (e *rollout) releasePods() (released bool, err error) {
 		if hash := rev.labels.Set[object.LabelTemplateHash]; hash != "" {
 			metav1.AddLabelToSelector(selector, object.LabelTemplateHash, hash)
 		}
-		some, err := e.out.Release(e.Store, selector, e.Cache.ByOwner[rev.uid])
+		changed, err := e.out.Release(e.Store, selector, e.Cache.ByOwner[rev.uid])
 		if err != nil {
 			return false, err
 		}
-		released = released || some
-		if some, err = e.reclaimPods(rev, selector); err != nil {
+		released = released || changed
+		if changed, err = e.reclaimPods(rev, selector); err != nil {
 			return false, err
 		}
-		released = released || some
+		released = released || changed
 	}
 	e.reached = e.stages[e.row.UID]
 	return released, nil
@@ -123,11 +123,11 @@ func (e *rollout) releasePods() (released bool, err error) {
 func (e *rollout) reclaimPods(rev *revision, selector *metav1.LabelSelector) (bool, error) {
 	row, ok := e.Store.Get(rev.key)
 	if !ok || len(e.Cache.Unowned) == 0 {
-		return false, nil // it has gone since
+		return false, nil // deleted in the meantime
 	}
-	full, err := object.Decode[object.Revision](row)
-	if err != nil || full.DeletionTimestamp != nil {
+	obj, err := object.Decode[object.Revision](row)
+	if err != nil || obj.DeletionTimestamp != nil {
 		return false, err
 	}
-	return e.out.Reclaim(e.Store, full, selector, object.LabelTemplateHash, e.Cache.Unowned)
+	return e.out.Reclaim(e.Store, obj, selector, object.LabelTemplateHash, e.Cache.Unowned)
 }

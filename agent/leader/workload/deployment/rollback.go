@@ -18,80 +18,81 @@ import (
 )
 
 const (
-	// trialPeriod is how long a revision is watched after all of its Pods were there.
+	// trialPeriod is how long a revision is watched for failures after all its Pods became
+	// available.
 	trialPeriod = 5 * time.Minute
-	// steadyPeriod is how long the Pods of a revision that has failed must be well before
-	// it is trusted after all.
+	// steadyPeriod is how long the Pods of a failed revision must stay ready before it is trusted
+	// again.
 	steadyPeriod = 2 * time.Minute
-	// maxRestarts is how often a container may not end while its revision is new.
+	// maxRestarts is the number of container restarts at which a new revision fails.
 	maxRestarts = 2
 )
 
-// A revisionHealth is what the status of a Revision says about its worth.
+// A revisionHealth holds the health fields of a Revision's status.
 type revisionHealth struct {
 	healthy *metav1.Time
 	failure *object.RevisionFailure
 	failed  int32
 }
 
-// A rolloutFailure is why a revision fails.
+// A rolloutFailure is the cause of a revision's failure.
 type rolloutFailure struct {
-	pod  *cache.Pod // by which it is judged, nil if no Pod is at fault
-	late bool       // it is over its deadline
+	pod      *cache.Pod // the failing Pod, or nil if no Pod is at fault
+	timedOut bool       // the progress deadline was exceeded
 }
 
-// chooseRevision finds the revision that is to run: the one that the template asks for, or
-// the one that runs in its place.
+// chooseRevision selects the revision to run: the one that matches the template, or the rollback
+// target.
 func (e *rollout) chooseRevision() {
 	for _, rev := range e.revisions {
 		if rev.hash == e.hash {
-			e.asked = rev
+			e.requested = rev
 		}
 	}
-	e.current = e.asked
-	instead := rollbackOf(e.d)
+	e.current = e.requested
+	target := rollbackOf(e.d)
 	var named *revision
 	for _, rev := range e.revisions {
-		if rev.key.Name == instead.Revision {
+		if rev.key.Name == target.Revision {
 			named = rev
 		}
 	}
-	held := e.strategy.paused || e.asked == nil && e.lacksConfig()
+	held := e.strategy.paused || e.requested == nil && e.lacksConfig()
 	switch {
-	case named != nil && (held || e.isAsked(instead.Wanted)):
-		e.current, e.rollback = named, instead
+	case named != nil && (held || e.isRequested(target.Wanted)):
+		e.current, e.rollback = named, target
 	case held && len(e.revisions) > 0:
-		e.current = e.revisions[len(e.revisions)-1] // the new template waits
+		e.current = e.revisions[len(e.revisions)-1] // the new template is on hold
 	}
 	if e.rollback == (object.RollbackTarget{}) {
 		delete(e.d.Annotations, object.AnnotationRollbackTarget)
 	}
 	if e.isReapplied() {
-		e.watchAgain(e.current)
+		e.resetHealth(e.current)
 	}
 	e.chooseBase()
 }
 
-// isReapplied tells whether a revision is wanted again that was replaced or rolled back, which
-// makes it the newest.
+// isReapplied reports whether a revision that was replaced or rolled back has been requested again,
+// which makes it the newest.
 func (e *rollout) isReapplied() bool {
 	if e.current == nil || e.strategy.paused || e.rollback.By == object.ByRollback {
 		return false
 	}
-	have := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
+	existing := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
 	return e.current.number < e.number ||
-		e.current.status.Failure != nil && have != nil && (have.Reason == object.ReasonRolledBack || have.Reason == object.ReasonRollingBack)
+		e.current.status.Failure != nil && existing != nil && (existing.Reason == object.ReasonRolledBack || existing.Reason == object.ReasonRollingBack)
 }
 
-// isAsked tells whether a hash is that of what is asked for. Another build may have
-// written it in another way, as it did the name of the Revision.
-func (e *rollout) isAsked(hash string) bool {
-	return hash == e.hash || e.asked != nil && e.asked.key.Name == object.RevisionName(e.d.Name, hash)
+// isRequested reports whether hash identifies the requested revision. Another build may have
+// computed the hash differently, in which case it matches the Revision's name.
+func (e *rollout) isRequested(hash string) bool {
+	return hash == e.hash || e.requested != nil && e.requested.key.Name == object.RevisionName(e.d.Name, hash)
 }
 
-// chooseBase finds the base: a canary runs beside it, and a rollout that is paused
-// keeps what it has of both. The first revision that gets well has none. In any other
-// rollout that revision is the proven one.
+// chooseBase selects the base revision, which runs alongside a canary or a paused rollout. There is
+// no base until some revision has been healthy. In all other rollouts the last healthy revision
+// becomes the proven revision instead.
 func (e *rollout) chooseBase() {
 	e.base, e.proven, e.strategy.canary = nil, nil, 0
 	if !e.isProgressing() || e.strategy.recreate || core.Exclusive(e.d.Spec.Template.Annotations) {
@@ -100,7 +101,7 @@ func (e *rollout) chooseBase() {
 	if !e.strategy.paused {
 		n, err := strconv.Atoi(e.d.Annotations[object.AnnotationCanary])
 		promoted := e.d.Annotations[object.AnnotationPromoted]
-		if err != nil || n <= 0 || e.isAsked(promoted) || promoted != "" && promoted == e.exact {
+		if err != nil || n <= 0 || e.isRequested(promoted) || promoted != "" && promoted == e.exact {
 			e.proven = e.lastHealthy()
 			return
 		}
@@ -111,14 +112,14 @@ func (e *rollout) chooseBase() {
 	}
 }
 
-// isProgressing tells whether the current revision has yet to get well.
+// isProgressing reports whether the current revision has yet to become healthy.
 func (e *rollout) isProgressing() bool {
 	return e.rollback.By != object.ByRollback && (e.current == nil || e.healthOf(e.current).healthy == nil)
 }
 
 func rollbackOf(d *appsv1.Deployment) (out object.RollbackTarget) {
 	if text := d.Annotations[object.AnnotationRollbackTarget]; text != "" {
-		_ = json.Unmarshal([]byte(text), &out) // what cannot be read says nothing
+		_ = json.Unmarshal([]byte(text), &out) // a malformed annotation is ignored
 	}
 	return out
 }
@@ -137,8 +138,8 @@ func (e *rollout) setHealth(rev *revision, m revisionHealth) {
 	e.health[rev.uid] = m
 }
 
-// lastHealthy is the newest revision that was ever whole, other than the current one:
-// the one to go back to. nil: there is none.
+// lastHealthy returns the rollback candidate: the newest revision, other than the current one, that
+// has ever been healthy. It returns nil if there is none.
 func (e *rollout) lastHealthy() *revision {
 	for i := len(e.revisions) - 1; i >= 0; i-- {
 		if rev := e.revisions[i]; rev != e.current && e.healthOf(rev).healthy != nil {
@@ -148,9 +149,9 @@ func (e *rollout) lastHealthy() *revision {
 	return nil
 }
 
-// watchAgain judges a revision anew that is wanted again. The one that was well last
-// need not show that it can be.
-func (e *rollout) watchAgain(rev *revision) {
+// resetHealth clears the health of a reapplied revision so that it is evaluated again. The most
+// recently healthy revision stays healthy.
+func (e *rollout) resetHealth(rev *revision) {
 	m := e.healthOf(rev)
 	if last := e.lastHealthy(); last != nil && last.number > rev.number {
 		m.healthy = nil
@@ -159,13 +160,14 @@ func (e *rollout) watchAgain(rev *revision) {
 	e.setHealth(rev, m)
 }
 
-// failingPod finds the Pod by which a revision fails that was made with this number: any
-// that keeps ending while it is new, or the second that failed for good; and more than
-// may be missing once it was whole. One that has been well for a while is forgiven.
+// failingPod returns the Pod that causes the revision with the given number to fail, or nil. Before
+// the revision has been healthy, one crash-looping Pod or a second failed Pod is enough. After
+// that, more Pods must be failing than may be unavailable. Restarts of a Pod that has been ready
+// for steadyPeriod are ignored.
 func (w strategy) failingPod(pods []*cache.Pod, number int64, m revisionHealth, now time.Time) *cache.Pod {
 	allowed := 0
-	whole, failed := m.healthy != nil, int(m.failed)
-	if whole {
+	wasHealthy, failed := m.healthy != nil, int(m.failed)
+	if wasHealthy {
 		allowed = max(0, min(w.unavailable, w.replicas-1))
 	}
 	var found *cache.Pod
@@ -174,12 +176,12 @@ func (w strategy) failingPod(pods []*cache.Pod, number int64, m revisionHealth, 
 		if p.Deleting || p.Number != number {
 			continue
 		}
-		ends := p.Restarts >= maxRestarts && !(p.Ready && now.Sub(p.Since) >= steadyPeriod)
-		if p.Phase == corev1.PodFailed && !whole {
+		crashing := p.Restarts >= maxRestarts && !(p.Ready && now.Sub(p.Since) >= steadyPeriod)
+		if p.Phase == corev1.PodFailed && !wasHealthy {
 			failed++
-			ends = ends || failed >= maxRestarts
+			crashing = crashing || failed >= maxRestarts
 		}
-		if !ends && (p.Problem == nil || p.Problem.Severity != core.Fatal) {
+		if !crashing && (p.Problem == nil || p.Problem.Severity != core.Fatal) {
 			continue
 		}
 		bad++
@@ -193,7 +195,7 @@ func (w strategy) failingPod(pods []*cache.Pod, number int64, m revisionHealth, 
 	return found
 }
 
-// countFailedPod counts a Pod of the current revision that failed, and goes.
+// countFailedPod counts a failed Pod of the current revision that is being removed.
 func (e *rollout) countFailedPod(p *cache.Pod) {
 	if p.Phase != corev1.PodFailed || e.current == nil || p.Owner != e.current.uid || p.Number != e.current.number || !e.isProgressing() {
 		return
@@ -203,9 +205,9 @@ func (e *rollout) countFailedPod(p *cache.Pod) {
 	e.setHealth(e.current, m)
 }
 
-// detectFailure sees whether the current revision fails, and goes back to the last one that
-// was well, if there is one and that is allowed. That one may fail too, if it was
-// as new.
+// detectFailure checks whether the current revision is failing. If so, it rolls back to the last
+// healthy revision, provided that there is one and rollback is enabled. The rollback target can
+// fail in turn if it was still in its trial period.
 func (e *rollout) detectFailure() error {
 	if e.current == nil || e.strategy.paused || e.isReapplied() || e.current == e.adopts {
 		return nil
@@ -217,42 +219,42 @@ func (e *rollout) detectFailure() error {
 	if p := e.strategy.failingPod(e.pods.current, e.current.number, m, time.Now()); p != nil {
 		e.failure = &rolloutFailure{pod: p}
 	} else if m.healthy == nil && e.deadlineExceeded() {
-		e.failure = &rolloutFailure{pod: e.worst(e.pods.current), late: true}
+		e.failure = &rolloutFailure{pod: e.worst(e.pods.current), timedOut: true}
 	}
 	if e.failure == nil {
 		return nil
 	}
-	back := e.lastHealthy()
+	fallback := e.lastHealthy()
 	if e.rollbackForbidden() != "" {
-		back = nil
+		fallback = nil
 	}
-	if back == nil && e.rollback.By == object.ByRollback {
-		e.failure = nil // it is the best that there is
+	if fallback == nil && e.rollback.By == object.ByRollback {
+		e.failure = nil // there is no better revision
 		return nil
 	}
 	failed := e.current
-	if m.failure == nil || back != nil {
-		failure, err := e.failureBy(e.failure)
+	if m.failure == nil || fallback != nil {
+		failure, err := e.newFailure(e.failure)
 		if err != nil {
 			return err
 		}
 		m.failure = failure
-		by := "" // the condition tells all of it
+		inPod := "" // the condition has the details
 		if failure.Pod != "" {
-			by = " of pod " + failure.Pod
+			inPod = " in pod " + failure.Pod
 		}
-		e.out.AddEvent(e.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d has failed: %s%s", failed.number, failure.Reason, by)
+		e.out.AddEvent(e.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d failed: %s%s", failed.number, failure.Reason, inPod)
 	}
 	m.healthy = nil
 	e.setHealth(failed, m)
-	if back == nil {
-		e.strategy.failing = !e.failure.late
+	if fallback == nil {
+		e.strategy.failing = !e.failure.timedOut
 		return nil
 	}
-	return e.rollBack(failed, back)
+	return e.rollBack(failed, fallback)
 }
 
-// rollbackForbidden says why no revision is rolled back, "" if that is allowed.
+// rollbackForbidden returns the reason why automatic rollback is disabled, or "" if it is enabled.
 func (e *rollout) rollbackForbidden() string {
 	if e.d.Annotations[object.AnnotationRollback] == object.RollbackManual {
 		return object.AnnotationRollback + " is " + object.RollbackManual
@@ -260,24 +262,24 @@ func (e *rollout) rollbackForbidden() string {
 	return ""
 }
 
-// rollBack has another revision run in place of the one that is asked for. One that was
-// still watched when it was replaced is watched anew.
-func (e *rollout) rollBack(failed, back *revision) error {
-	if time.Since(back.healthyAt) < trialPeriod {
+// rollBack runs another revision in place of the requested one. If that revision is still in its
+// trial period, the period restarts.
+func (e *rollout) rollBack(failed, fallback *revision) error {
+	if time.Since(fallback.healthyAt) < trialPeriod {
 		now := controller.Stamp(e.now)
-		e.setHealth(back, revisionHealth{healthy: &now})
+		e.setHealth(fallback, revisionHealth{healthy: &now})
 	}
-	e.rollback = object.RollbackTarget{Wanted: e.hash, Revision: back.key.Name, By: object.ByRollback}
+	e.rollback = object.RollbackTarget{Wanted: e.hash, Revision: fallback.key.Name, By: object.ByRollback}
 	text, err := json.Marshal(e.rollback)
 	if err != nil {
-		return fmt.Errorf("write what runs instead: %w", err)
+		return fmt.Errorf("encode rollback target: %w", err)
 	}
 	if e.d.Annotations == nil {
 		e.d.Annotations = map[string]string{}
 	}
 	e.d.Annotations[object.AnnotationRollbackTarget] = string(text)
-	e.out.AddEvent(e.out.About, corev1.EventTypeWarning, object.ReasonRollingBack, "going back from revision %d to revision %d", failed.number, back.number)
-	e.current, e.strategy.because = back, fmt.Sprintf("revision %d has failed", failed.number)
+	e.out.AddEvent(e.out.About, corev1.EventTypeWarning, object.ReasonRollingBack, "rolling back from revision %d to revision %d", failed.number, fallback.number)
+	e.current, e.strategy.replaceReason = fallback, fmt.Sprintf("revision %d failed", failed.number)
 	e.chooseBase()
 	e.sortPods(e.without)
 	return nil

@@ -19,21 +19,21 @@ func TestAVersionThatWasRolledBackIsTriedAgain(t *testing.T) {
 				w.Settle()
 				w.Deploy("web", 3, "web:mends", leadertest.Rolling(1, 0))
 				w.Sleep(after)
-				wantImages(w, "at first", map[string]int{"web:v1": 3})
+				wantImages(w, "initially", map[string]int{"web:v1": 3})
 				undoTo(w, "web:mends")
 				w.Sleep(50 * time.Millisecond)
-				w.WantProgress("at once", deployment.ReasonProgress)
+				w.WantProgress("immediately", deployment.ReasonProgress)
 				if f := revisionOf(w, "web:mends").Status.Failure; f != nil {
-					t.Errorf("while it is tried again it has failed: %+v", f)
+					t.Errorf("failure during the retry = %+v, want nil", f)
 				}
 				w.Sleep(20 * time.Second)
 				if after < time.Minute {
-					wantImages(w, "in the end", map[string]int{"web:v1": 3})
-					w.WantProgress("in the end", object.ReasonRolledBack)
+					wantImages(w, "at the end", map[string]int{"web:v1": 3})
+					w.WantProgress("at the end", object.ReasonRolledBack)
 					return
 				}
-				wantImages(w, "in the end", map[string]int{"web:mends": 3})
-				w.WantProgress("in the end", object.ReasonComplete)
+				wantImages(w, "at the end", map[string]int{"web:mends": 3})
+				w.WantProgress("at the end", object.ReasonComplete)
 			})
 		})
 	}

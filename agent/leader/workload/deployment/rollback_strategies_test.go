@@ -21,7 +21,7 @@ func TestABadVersionIsRolledBackWhateverTheStrategy(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, tt := range map[string]func(*appsv1.Deployment){
-		"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "many": leadertest.Rolling(0, 3), "recreate": leadertest.Recreate, "exclusive": leadertest.Exclusive, "folder": writesTo(false),
+		"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "many": leadertest.Rolling(0, 3), "recreate": leadertest.Recreate, "exclusive": leadertest.Exclusive, "host path": withHostPath(false),
 		"port": onPort(8080),
 	} {
 		for _, n := range []int32{0, 1, 3} {
@@ -47,13 +47,13 @@ func TestABadVersionIsRolledBackWhateverTheStrategy(t *testing.T) {
 							return
 						}
 						if got := podsByImage(w); got["web:v1"] != int(n) {
-							t.Errorf("Pods by image: %v, want %d of the old version", got, n)
+							t.Errorf("Pods by image = %v, want %d of the old version", got, n)
 						}
 						w.Delete(state.Key{Kind: object.KindPodDisruptionBudget, Namespace: "default", Name: "web"})
 						w.Deploy("web", n, "web:v3", tt, leadertest.ProgressDeadline(60))
 						w.Sleep(time.Minute)
-						wantImages(w, "with a good one", map[string]int{"web:v3": int(n)})
-						w.WantProgress("with a good one", object.ReasonComplete)
+						wantImages(w, "with a good version", map[string]int{"web:v3": int(n)})
+						w.WantProgress("with a good version", object.ReasonComplete)
 					})
 				})
 			}
@@ -64,30 +64,30 @@ func TestABadVersionIsRolledBackWhateverTheStrategy(t *testing.T) {
 func TestWhatMeetsACanary(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
-	canary := noted(object.AnnotationCanary, "1")
-	begin := func(w *leadertest.World) {
+	canary := annotated(object.AnnotationCanary, "1")
+	setup := func(w *leadertest.World) {
 		setMode(w, "slow")
 		setPassword(w, "one")
-		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0), canary, reads, leadertest.ProgressDeadline(60))
+		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0), canary, withConfig, leadertest.ProgressDeadline(60))
 		w.Settle()
-		w.Deploy("web", 4, "web:v2", leadertest.Rolling(1, 0), canary, reads, leadertest.ProgressDeadline(60))
+		w.Deploy("web", 4, "web:v2", leadertest.Rolling(1, 0), canary, withConfig, leadertest.ProgressDeadline(60))
 		w.Sleep(5 * time.Second)
-		wantImages(w, "at first", map[string]int{"web:v1": 3, "web:v2": 1})
-		w.WantProgress("at first", object.ReasonCanary)
+		wantImages(w, "initially", map[string]int{"web:v1": 3, "web:v2": 1})
+		w.WantProgress("initially", object.ReasonCanary)
 	}
-	t.Run("a bad version", func(t *testing.T) {
+	t.Run("bad version", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-			begin(w)
-			w.Deploy("web", 4, "web:crash", leadertest.Rolling(1, 0), canary, reads, leadertest.ProgressDeadline(60))
+			setup(w)
+			w.Deploy("web", 4, "web:crash", leadertest.Rolling(1, 0), canary, withConfig, leadertest.ProgressDeadline(60))
 			w.Sleep(10 * time.Second)
 			wantImages(w, "then", map[string]int{"web:v1": 4})
 			w.WantProgress("then", object.ReasonRolledBack, "revision 3 was rolled back to revision 1")
 		})
 	})
-	t.Run("a drain", func(t *testing.T) {
+	t.Run("drain", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.PutBudget("web", 4)
-			begin(w)
+			setup(w)
 			for _, p := range w.Pods() {
 				if p.Spec.Containers[0].Image == "web:v2" {
 					w.Drain(p.Spec.NodeName, time.Hour, false)
@@ -97,13 +97,13 @@ func TestWhatMeetsACanary(t *testing.T) {
 			wantImages(w, "then", map[string]int{"web:v1": 3, "web:v2": 1})
 			w.WantProgress("then", object.ReasonCanary)
 			if m := w.Evictions(); len(m) > 0 {
-				t.Errorf("marked %v", m)
+				t.Errorf("evictions = %v, want none", m)
 			}
 		})
 	})
-	t.Run("a ConfigMap deleted, promoted before", func(t *testing.T) {
+	t.Run("promoted, then ConfigMap deleted", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-			begin(w)
+			setup(w)
 			promoteAll(w, "web")
 			w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
 			w.Sleep(20 * time.Second)
@@ -111,9 +111,9 @@ func TestWhatMeetsACanary(t *testing.T) {
 			wantSeen(w, "then", "slow/one 4")
 		})
 	})
-	t.Run("a ConfigMap deleted, promoted after", func(t *testing.T) {
+	t.Run("ConfigMap deleted, then promoted", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-			begin(w)
+			setup(w)
 			w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
 			w.Settle()
 			promoteAll(w, "web")
@@ -122,9 +122,9 @@ func TestWhatMeetsACanary(t *testing.T) {
 			wantSeen(w, "then", "slow/one 4")
 		})
 	})
-	t.Run("a ConfigMap changed", func(t *testing.T) {
+	t.Run("ConfigMap changed", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-			begin(w)
+			setup(w)
 			setMode(w, "fast")
 			w.Sleep(20 * time.Second)
 			wantImages(w, "then", map[string]int{"web:v1": 3, "web:v2": 1})
@@ -137,13 +137,13 @@ func TestWhatMeetsACanary(t *testing.T) {
 	})
 }
 
-// promoteAll promotes as the API does: by the hash with all that is read.
+// promoteAll promotes the way the API does, with the hash that includes the config.
 func promoteAll(w *leadertest.World, name string) {
 	hash := object.WantRevision(w.Deployment(name), w.Store.Get, object.ContentHash(leadertest.Sealer{})).Hash
-	w.EditDeployment(name, noted(object.AnnotationPromoted, hash))
+	w.EditDeployment(name, annotated(object.AnnotationPromoted, hash))
 }
 
-// A rolled back Deployment in all that may happen to it.
+// A rolled back Deployment must stay rolled back through drains, pauses and config changes.
 func TestARolledBackDeploymentIsLikeAnyOther(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -152,7 +152,7 @@ func TestARolledBackDeploymentIsLikeAnyOther(t *testing.T) {
 		"loss":            func(w *leadertest.World) { w.PowerOff("n3") },
 		"pause":           func(w *leadertest.World) { w.EditDeployment("web", paused(true)) },
 		"pause and drain": func(w *leadertest.World) { w.EditDeployment("web", paused(true)); w.Drain("n2", time.Hour, false) },
-		"pause and go on": func(w *leadertest.World) {
+		"pause and resume": func(w *leadertest.World) {
 			w.EditDeployment("web", paused(true))
 			w.Settle()
 			w.EditDeployment("web", paused(false))
@@ -160,7 +160,7 @@ func TestARolledBackDeploymentIsLikeAnyOther(t *testing.T) {
 		"no config": func(w *leadertest.World) {
 			w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
 		},
-		"no config, then the same": func(w *leadertest.World) {
+		"config deleted and recreated": func(w *leadertest.World) {
 			w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
 			w.Settle()
 			setMode(w, "slow")
@@ -172,16 +172,16 @@ func TestARolledBackDeploymentIsLikeAnyOther(t *testing.T) {
 					setMode(w, "slow")
 					setPassword(w, "one")
 					w.PutBudget("web", 3)
-					w.Deploy("web", 4, "web:v1", reads, leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
+					w.Deploy("web", 4, "web:v1", withConfig, leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
 					w.Settle()
-					w.Deploy("web", 4, "web:crash", reads, leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
+					w.Deploy("web", 4, "web:crash", withConfig, leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
 					w.Sleep(after)
 					do(w)
 					w.Sleep(15 * time.Minute)
-					w.EditDeployment("web", paused(false)) // what has not failed by then does so now
+					w.EditDeployment("web", paused(false)) // a paused rollout only fails after it is resumed
 					w.Sleep(time.Minute)
-					wantImages(w, "in the end", map[string]int{"web:v1": 4})
-					w.WantProgress("in the end", object.ReasonRolledBack)
+					wantImages(w, "at the end", map[string]int{"web:v1": 4})
+					w.WantProgress("at the end", object.ReasonRolledBack)
 				})
 			})
 		}
@@ -196,7 +196,7 @@ func TestARestartTriesAgain(t *testing.T) {
 		w.Sleep(5 * time.Second)
 		w.EditDeployment("web", func(d *appsv1.Deployment) { d.Spec.Template.Annotations = map[string]string{"restartedAt": "now"} })
 		w.Sleep(300 * time.Millisecond)
-		w.WantProgress("at first", deployment.ReasonProgress)
+		w.WantProgress("initially", deployment.ReasonProgress)
 		w.Sleep(10 * time.Second)
 		w.WantProgress("then", object.ReasonRolledBack, "revision 3 was rolled back to revision 1")
 		wantImages(w, "then", map[string]int{"web:v1": 3})
@@ -206,28 +206,30 @@ func TestARestartTriesAgain(t *testing.T) {
 func TestWhereverItsLeaderDiesARolloutEndsAsItWouldHave(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
-	canary := noted(object.AnnotationCanary, "1")
+	canary := annotated(object.AnnotationCanary, "1")
 	for name, tt := range map[string]struct {
 		do     func(*leadertest.World)
 		images map[string]int
 		seen   string
 		reason string
 	}{
-		"rollback":             {func(w *leadertest.World) { w.Deploy("web", 3, "web:crash", reads, leadertest.Rolling(1, 0)) }, map[string]int{"web:v1": 3}, "slow/one 3", object.ReasonRolledBack},
-		"rollback of Recreate": {func(w *leadertest.World) { w.Deploy("web", 3, "web:crash", reads, leadertest.Recreate) }, map[string]int{"web:v1": 3}, "slow/one 3", object.ReasonRolledBack},
-		"canary":               {func(w *leadertest.World) { w.Deploy("web", 3, "web:v2", reads, leadertest.Rolling(1, 0), canary) }, map[string]int{"web:v1": 2, "web:v2": 1}, "slow/one 3", object.ReasonCanary},
+		"rollback":             {func(w *leadertest.World) { w.Deploy("web", 3, "web:crash", withConfig, leadertest.Rolling(1, 0)) }, map[string]int{"web:v1": 3}, "slow/one 3", object.ReasonRolledBack},
+		"rollback of Recreate": {func(w *leadertest.World) { w.Deploy("web", 3, "web:crash", withConfig, leadertest.Recreate) }, map[string]int{"web:v1": 3}, "slow/one 3", object.ReasonRolledBack},
+		"canary":               {func(w *leadertest.World) { w.Deploy("web", 3, "web:v2", withConfig, leadertest.Rolling(1, 0), canary) }, map[string]int{"web:v1": 2, "web:v2": 1}, "slow/one 3", object.ReasonCanary},
 		"config":               {func(w *leadertest.World) { setMode(w, "fast") }, map[string]int{"web:v1": 3}, "fast/one 3", object.ReasonComplete},
 		"stop first and drain": {func(w *leadertest.World) {
-			w.Deploy("web", 3, "web:v2", reads, leadertest.Rolling(0, 1))
+			w.Deploy("web", 3, "web:v2", withConfig, leadertest.Rolling(0, 1))
 			w.Drain("n2", time.Hour, false)
 		}, map[string]int{"web:v2": 3}, "slow/one 3", object.ReasonComplete},
 		"recreate and drain": {func(w *leadertest.World) {
-			w.Deploy("web", 3, "web:v2", reads, leadertest.Recreate)
+			w.Deploy("web", 3, "web:v2", withConfig, leadertest.Recreate)
 			w.Drain("n2", time.Hour, false)
 		}, map[string]int{"web:v2": 3}, "slow/one 3", object.ReasonComplete},
-		"port": {func(w *leadertest.World) { w.Deploy("web", 3, "web:v2", reads, leadertest.Rolling(1, 0), onPort(80)) }, map[string]int{"web:v2": 3}, "slow/one 3", object.ReasonComplete},
+		"port": {func(w *leadertest.World) {
+			w.Deploy("web", 3, "web:v2", withConfig, leadertest.Rolling(1, 0), onPort(80))
+		}, map[string]int{"web:v2": 3}, "slow/one 3", object.ReasonComplete},
 		"rollback and loss": {func(w *leadertest.World) {
-			w.Deploy("web", 3, "web:crash", reads, leadertest.Rolling(1, 0))
+			w.Deploy("web", 3, "web:crash", withConfig, leadertest.Rolling(1, 0))
 			w.PowerOff("n3")
 		}, map[string]int{"web:v1": 3}, "slow/one 3", object.ReasonRolledBack},
 		"drain and config": {func(w *leadertest.World) { setMode(w, "fast"); w.Drain("n2", time.Hour, false) }, map[string]int{"web:v1": 3}, "fast/one 3", object.ReasonComplete},
@@ -238,7 +240,7 @@ func TestWhereverItsLeaderDiesARolloutEndsAsItWouldHave(t *testing.T) {
 					setMode(w, "slow")
 					setPassword(w, "one")
 					w.PutBudget("web", 2)
-					w.Deploy("web", 3, "web:v1", reads, leadertest.Rolling(1, 0))
+					w.Deploy("web", 3, "web:v1", withConfig, leadertest.Rolling(1, 0))
 					w.Settle()
 					died := w.StopLeaderAfter(n)
 					tt.do(w)
@@ -249,9 +251,9 @@ func TestWhereverItsLeaderDiesARolloutEndsAsItWouldHave(t *testing.T) {
 					w.StopLeader()
 					w.StartLeader()
 					w.Sleep(20 * time.Second)
-					wantImages(w, "in the end", tt.images)
-					wantSeen(w, "in the end", tt.seen)
-					w.WantProgress("in the end", tt.reason)
+					wantImages(w, "at the end", tt.images)
+					wantSeen(w, "at the end", tt.seen)
+					w.WantProgress("at the end", tt.reason)
 				})
 			})
 		}
@@ -268,16 +270,16 @@ func TestEventsOfARolloutCountWhatMaxSurgeCounts(t *testing.T) {
 		var counts []int
 		for _, row := range w.Store.List(object.KindEvent, "", "") {
 			text := leadertest.Decode[corev1.Event](w, row).Message
-			if _, rest, made := strings.Cut(text, " of revision 2, so that there are "); made {
+			if _, rest, ok := strings.Cut(text, " of revision 2, for a total of "); ok {
 				var n int
-				if _, err := fmt.Sscanf(rest, "%d of all revisions, not counting terminating Pods", &n); err != nil {
-					t.Errorf("%q does not say what it counts: %v", text, err)
+				if _, err := fmt.Sscanf(rest, "%d across all revisions, not counting terminating Pods", &n); err != nil {
+					t.Errorf("%q does not state what it counts: %v", text, err)
 				}
 				counts = append(counts, n)
 			}
 		}
 		if len(counts) < 2 || slices.Min(counts) < 6 || slices.Max(counts) > 8 {
-			t.Errorf("the events count %v Pods, want several counts from 6 to 8", counts)
+			t.Errorf("Pod counts in events = %v, want several between 6 and 8", counts)
 		}
 	})
 }
@@ -292,20 +294,20 @@ func TestEventsTellOfOnePodAsOfOne(t *testing.T) {
 		w.Settle()
 		w.PowerOff(w.Pods()[0].Spec.NodeName)
 		w.Settle()
-		told := map[string]bool{}
+		messages := map[string]bool{}
 		for _, row := range w.Store.List(object.KindEvent, "", "") {
-			told[leadertest.Decode[corev1.Event](w, row).Message] = true
+			messages[leadertest.Decode[corev1.Event](w, row).Message] = true
 		}
 		for _, want := range []string{
-			"made one Pod of revision 1, so that there is one", "made 2 Pods of revision 1, so that there are 3",
-			"removed one Pod, as fewer replicas are wanted",
+			"created 1 Pod of revision 1, for a total of 1", "created 2 Pods of revision 1, for a total of 3",
+			"removed 1 Pod: the workload was scaled down",
 		} {
-			if !told[want] {
-				t.Errorf("nobody tells %q, only %q", want, slices.Sorted(maps.Keys(told)))
+			if !messages[want] {
+				t.Errorf("no event %q in %q", want, slices.Sorted(maps.Keys(messages)))
 			}
 		}
-		if !slices.ContainsFunc(slices.Sorted(maps.Keys(told)), func(text string) bool { return strings.HasPrefix(text, "replaced one Pod, as ") }) {
-			t.Errorf("nobody tells of the Pod that was replaced, only %q", slices.Sorted(maps.Keys(told)))
+		if !slices.ContainsFunc(slices.Sorted(maps.Keys(messages)), func(text string) bool { return strings.HasPrefix(text, "Replaced 1 Pod because ") }) {
+			t.Errorf("no event for the replaced Pod in %q", slices.Sorted(maps.Keys(messages)))
 		}
 	})
 }

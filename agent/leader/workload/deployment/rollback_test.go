@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// noted sets an annotation of a Deployment.
-func noted(key, value string) func(*appsv1.Deployment) {
+// annotated returns an option that sets an annotation on a Deployment.
+func annotated(key, value string) func(*appsv1.Deployment) {
 	return func(d *appsv1.Deployment) {
 		if d.Annotations == nil {
 			d.Annotations = map[string]string{}
@@ -27,7 +27,7 @@ func noted(key, value string) func(*appsv1.Deployment) {
 	}
 }
 
-// podsByImage counts the Pods that are not going, by what they run.
+// podsByImage counts non-terminating Pods by image.
 func podsByImage(w *leadertest.World) map[string]int {
 	got := map[string]int{}
 	for _, p := range w.Pods() {
@@ -41,14 +41,14 @@ func podsByImage(w *leadertest.World) map[string]int {
 func wantImages(w *leadertest.World, when string, want map[string]int) {
 	w.T.Helper()
 	if diff := cmp.Diff(want, podsByImage(w)); diff != "" {
-		w.T.Errorf("%s, Pods by image (-want +got):\n%s", when, diff)
+		w.T.Errorf("%s: Pods by image (-want +got):\n%s", when, diff)
 	}
 }
 
-// revisionOf finds that which runs an image.
+// revisionOf returns the oldest Revision that runs image.
 func revisionOf(w *leadertest.World, image string) *object.Revision {
 	w.T.Helper()
-	var first *object.Revision // there may be another, with other contents of a ConfigMap
+	var first *object.Revision // there may be several, with different ConfigMap contents
 	for _, row := range w.Store.List(object.KindRevision, "", "") {
 		rev := leadertest.Decode[object.Revision](w, row)
 		if rev.Spec.Template.Spec.Containers[0].Image == image && (first == nil || rev.Spec.Number < first.Spec.Number) {
@@ -72,47 +72,47 @@ func TestAVersionThatKeepsEndingIsRolledBack(t *testing.T) {
 				w.Deploy("web", 4, "web:v1", leadertest.Rolling(tt.surge, tt.unavailable))
 				w.Settle()
 				if revisionOf(w, "web:v1").Status.Healthy == nil {
-					t.Fatal("a revision whose Pods are all available is not healthy")
+					t.Fatal("revision is not healthy although all its Pods are available")
 				}
 				before := w.PodUIDs()
 				w.EnforceBounds(4+tt.surge, 4-tt.unavailable)
 				w.Deploy("web", 4, "web:crash", leadertest.Rolling(tt.surge, tt.unavailable))
-				w.Sleep(4 * time.Second) // the second end comes after about 1 s
-				wantImages(w, "after 4 s", map[string]int{"web:v1": 4})
-				stayed := 0
+				w.Sleep(4 * time.Second) // the second crash happens after about 1s
+				wantImages(w, "after 4s", map[string]int{"web:v1": 4})
+				kept := 0
 				for uid := range w.PodUIDs() {
 					if before[uid] {
-						stayed++
+						kept++
 					}
 				}
-				if stayed < 4-tt.unavailable {
-					t.Errorf("%d of the 4 old Pods have stayed, want at least %d", stayed, 4-tt.unavailable)
+				if kept < 4-tt.unavailable {
+					t.Errorf("%d of 4 old Pods were kept, want at least %d", kept, 4-tt.unavailable)
 				}
-				const why = "container main has ended twice, last with exit code 1 (Error)"
-				w.WantProgress("after 4 s", object.ReasonRolledBack, "revision 2 was rolled back to revision 1: pod web-", why)
+				const why = "container main has exited twice, most recently with exit code 1 (Error)"
+				w.WantProgress("after 4s", object.ReasonRolledBack, "revision 2 was rolled back to revision 1: pod web-", why)
 				f := revisionOf(w, "web:crash").Status.Failure
 				if f == nil || f.Message != why || f.Reason != "CrashLoopBackOff" || f.Container != "main" || f.Node == "" ||
 					!slices.Equal(f.Output, []string{"cannot open the database", "giving up"}) {
-					t.Errorf("failure of the revision: %+v", f)
+					t.Errorf("unexpected revision failure %+v", f)
 				}
-				w.Sleep(50 * time.Minute) // events stay for an hour
-				told := 0
+				w.Sleep(50 * time.Minute) // events are kept for an hour
+				repeats := 0
 				for _, row := range w.Store.List(object.KindEvent, "", "") {
 					if e := leadertest.Decode[corev1.Event](w, row); e.InvolvedObject.Name == "web" && strings.Contains(e.Message, why) {
-						told++
+						repeats++
 					}
 				}
-				if told > 0 {
-					t.Errorf("%d events repeat what the condition says", told)
+				if repeats > 0 {
+					t.Errorf("%d events repeat the condition's message, want 0", repeats)
 				}
 				got := w.Events("web")
 				for _, reason := range []string{"RevisionFailed", object.ReasonRollingBack, object.ReasonRolledBack} {
 					if got[reason] != 1 {
-						t.Errorf("%d events %s, want one", got[reason], reason)
+						t.Errorf("got %d %s events, want 1", got[reason], reason)
 					}
 				}
 				if d := w.Deployment("web"); d.Spec.Template.Spec.Containers[0].Image != "web:crash" || d.Status.UpdatedReplicas != 0 {
-					t.Errorf("the template has %s, and %d Pods are of it; want what was asked for, and none", d.Spec.Template.Spec.Containers[0].Image, d.Status.UpdatedReplicas)
+					t.Errorf("template image = %s with %d updated Pods; want web:crash and 0", d.Spec.Template.Spec.Containers[0].Image, d.Status.UpdatedReplicas)
 				}
 			})
 		})
@@ -122,16 +122,16 @@ func TestAVersionThatKeepsEndingIsRolledBack(t *testing.T) {
 func TestWhatElseMakesAVersionFail(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		tag           string
-		after, before time.Duration // when it is found out
-		reason, words string
+		tag            string
+		after, before  time.Duration // window in which the failure is detected
+		reason, substr string
 	}{
 		{"missing", 2 * time.Second, 5 * time.Second, "ImagePullBackOff", "404 has no such image or tag"},
 		{"misspelt", time.Second, 6 * time.Second, object.ReasonStartError, "slep: executable file not found"},
 		{"failed", 10 * time.Second, 14 * time.Second, "Failed", "it has failed"},
 		{"away", time.Minute, 64 * time.Second, "RegistryUnavailable", "no progress for 1m0s: pull image web:away"},
 		{"bad", time.Minute, 64 * time.Second, "", "no progress for 1m0s"},
-		{"minute", 2 * time.Minute, 2*time.Minute + 5*time.Second, "CrashLoopBackOff", "has ended twice"},
+		{"minute", 2 * time.Minute, 2*time.Minute + 5*time.Second, "CrashLoopBackOff", "has exited twice"},
 	} {
 		t.Run(tt.tag, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -140,39 +140,38 @@ func TestWhatElseMakesAVersionFail(t *testing.T) {
 				w.Deploy("web", 4, "web:"+tt.tag, leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
 				w.Sleep(tt.after)
 				if f := revisionOf(w, "web:"+tt.tag).Status.Failure; f != nil {
-					t.Errorf("after %s it has failed already: %+v", tt.after, f)
+					t.Errorf("failed too early, after %s: %+v", tt.after, f)
 				}
 				w.Sleep(tt.before - tt.after)
 				f := revisionOf(w, "web:"+tt.tag).Status.Failure
-				if f == nil || tt.reason != "" && f.Reason != tt.reason || !strings.Contains(f.Message, tt.words) {
-					t.Fatalf("after %s its failure is %+v, want %s with %q", tt.before, f, tt.reason, tt.words)
+				if f == nil || tt.reason != "" && f.Reason != tt.reason || !strings.Contains(f.Message, tt.substr) {
+					t.Fatalf("failure after %s = %+v, want %s with %q", tt.before, f, tt.reason, tt.substr)
 				}
 				w.Settle()
-				w.WantProgress("at once", object.ReasonRolledBack)
+				w.WantProgress("immediately", object.ReasonRolledBack)
 				w.Sleep(10 * time.Second)
-				wantImages(w, "in the end", map[string]int{"web:v1": 4})
+				wantImages(w, "at the end", map[string]int{"web:v1": 4})
 			})
 		})
 	}
 }
 
-// Readiness that comes and goes is judged by the deadline alone, and only if the
-// rollout does not get on.
+// A failing init container only fails the revision once the progress deadline is exceeded.
 func TestAnInitContainerIsRetriedUntilTheDeadline(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:waits", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
 		w.Sleep(30 * time.Second)
-		w.WantProgress("at a first start that waits", deployment.ReasonProgress, "container wait-for-db has ended ")
+		w.WantProgress("while the first start is waiting", deployment.ReasonProgress, "container wait-for-db has exited ")
 		w.Sleep(20 * time.Second)
 		w.WantComplete("web", 2)
 
 		w.Deploy("web", 2, "web:waiting", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
 		w.Sleep(55 * time.Second)
 		if f := revisionOf(w, "web:waiting").Status.Failure; f != nil {
-			t.Errorf("it has failed before its deadline: %+v", f)
+			t.Errorf("failed before the deadline: %+v", f)
 		}
 		w.Sleep(10 * time.Second)
-		w.WantProgress("after the deadline", object.ReasonRolledBack, "no progress for 1m0s: container wait-for-db has ended ")
+		w.WantProgress("after the deadline", object.ReasonRolledBack, "no progress for 1m0s: container wait-for-db has exited ")
 	})
 }
 
@@ -203,17 +202,17 @@ func TestWhatPeopleDoToAVersionThatWasRolledBack(t *testing.T) {
 		images map[string]int
 		reason string
 	}{
-		"the same again stays rolled back": {func(w *leadertest.World) { w.Deploy("web", 3, "web:crash") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
-		"a scale is of what runs":          {func(w *leadertest.World) { scale(w, 5) }, map[string]int{"web:v1": 5}, object.ReasonRolledBack},
-		"another version wins":             {func(w *leadertest.World) { w.Deploy("web", 3, "web:v3") }, map[string]int{"web:v3": 3}, object.ReasonComplete},
-		"the old version is as good":       {func(w *leadertest.World) { w.Deploy("web", 3, "web:v1") }, map[string]int{"web:v1": 3}, object.ReasonComplete},
-		"another bad one goes back too":    {func(w *leadertest.World) { w.Deploy("web", 3, "web:missing") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
-		"asked for anew it is tried again": {func(w *leadertest.World) {
+		"reapplying the same version stays rolled back": {func(w *leadertest.World) { w.Deploy("web", 3, "web:crash") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
+		"scaling applies to the running version":        {func(w *leadertest.World) { scale(w, 5) }, map[string]int{"web:v1": 5}, object.ReasonRolledBack},
+		"new version is rolled out":                     {func(w *leadertest.World) { w.Deploy("web", 3, "web:v3") }, map[string]int{"web:v3": 3}, object.ReasonComplete},
+		"applying the old version completes":            {func(w *leadertest.World) { w.Deploy("web", 3, "web:v1") }, map[string]int{"web:v1": 3}, object.ReasonComplete},
+		"another bad version is rolled back":            {func(w *leadertest.World) { w.Deploy("web", 3, "web:missing") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
+		"reapplying after another version retries": {func(w *leadertest.World) {
 			w.Deploy("web", 3, "web:v1")
 			w.Settle()
 			w.Deploy("web", 3, "web:crash")
 			w.Sleep(500 * time.Millisecond)
-			w.WantProgress("for a while", deployment.ReasonProgress)
+			w.WantProgress("during the retry", deployment.ReasonProgress)
 		}, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
 	} {
 		for _, when := range []time.Duration{300 * time.Millisecond, 1100 * time.Millisecond, 10 * time.Second} {
@@ -225,8 +224,8 @@ func TestWhatPeopleDoToAVersionThatWasRolledBack(t *testing.T) {
 					w.Sleep(when)
 					tt.do(w)
 					w.Sleep(20 * time.Second)
-					wantImages(w, "in the end", tt.images)
-					w.WantProgress("in the end", tt.reason)
+					wantImages(w, "at the end", tt.images)
+					w.WantProgress("at the end", tt.reason)
 				})
 			})
 		}
@@ -235,40 +234,40 @@ func TestWhatPeopleDoToAVersionThatWasRolledBack(t *testing.T) {
 
 func TestAVersionThatFailsStaysIfNobodyMayGoBack(t *testing.T) {
 	t.Parallel()
-	t.Run("by hand", func(t *testing.T) {
+	t.Run("manual rollback", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-			manual := noted(object.AnnotationRollback, object.RollbackManual)
+			manual := annotated(object.AnnotationRollback, object.RollbackManual)
 			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), manual)
 			w.Settle()
 			w.Deploy("web", 3, "web:minute", leadertest.Rolling(1, 0), manual, func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 50 })
 			w.Sleep(10 * time.Minute)
 			w.WantProgress("after ten minutes", object.ReasonRevFailed, "skein.dev/rollback is manual")
 			if got := podsByImage(w)["web:v1"]; got == 0 {
-				t.Error("no old Pod is left")
+				t.Error("no old Pods remain")
 			}
 			if got := w.Events("web")["RevisionFailed"]; got != 1 {
-				t.Errorf("told %d times that it failed, want once", got)
+				t.Errorf("got %d RevisionFailed events, want 1", got)
 			}
-			w.Deploy("web", 3, "web:minute", leadertest.Rolling(1, 0), noted(object.AnnotationRollback, ""), func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 50 })
+			w.Deploy("web", 3, "web:minute", leadertest.Rolling(1, 0), annotated(object.AnnotationRollback, ""), func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 50 })
 			w.Settle()
 			w.Settle()
-			wantImages(w, "once it is allowed", map[string]int{"web:v1": 3})
+			wantImages(w, "after enabling rollback", map[string]int{"web:v1": 3})
 		})
 	})
-	t.Run("the first, which gets well in the end", func(t *testing.T) {
+	t.Run("first revision recovers", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.Deploy("web", 3, "web:late")
 			w.Sleep(1200 * time.Millisecond)
-			w.WantProgress("at first", object.ReasonRevFailed, "0 of 3 available; pod web-", "no revision before it was ever healthy")
+			w.WantProgress("initially", object.ReasonRevFailed, "0 of 3 available; pod web-", "no earlier revision was healthy")
 			w.Sleep(20 * time.Second)
-			w.WantProgress("in the end", object.ReasonComplete)
+			w.WantProgress("at the end", object.ReasonComplete)
 			w.WantComplete("web", 3)
 			w.Sleep(2*time.Minute + 5*time.Second)
 			if s := revisionOf(w, "web:late").Status; s.Healthy == nil || s.Failure != nil {
-				t.Errorf("well for two minutes, its revision is %+v, want it healthy", s)
+				t.Errorf("revision status after two stable minutes = %+v, want healthy", s)
 			}
 			w.Sleep(5 * time.Minute)
-			wantImages(w, "and for good", map[string]int{"web:late": 3})
+			wantImages(w, "five minutes later", map[string]int{"web:late": 3})
 		})
 	})
 }
@@ -288,9 +287,9 @@ func TestARollbackGoesOnWhoeverLeads(t *testing.T) {
 				w.Sleep(time.Second)
 				w.StartLeader()
 				w.Sleep(5 * time.Second)
-				w.WantProgress("in the end", object.ReasonRolledBack)
+				w.WantProgress("at the end", object.ReasonRolledBack)
 				if got := w.PodUIDs(); !maps.Equal(got, before) {
-					t.Errorf("Pods %v are there, want those of before, %v", got, before)
+					t.Errorf("Pods = %v, want the original Pods %v", got, before)
 				}
 			})
 		})
@@ -299,25 +298,25 @@ func TestARollbackGoesOnWhoeverLeads(t *testing.T) {
 
 func TestTheRevisionToGoBackToIsNeverTrimmed(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		none := func(d *appsv1.Deployment) { d.Spec.RevisionHistoryLimit = new(int32) }
-		w.Deploy("web", 2, "web:v1", none)
+		noHistory := func(d *appsv1.Deployment) { d.Spec.RevisionHistoryLimit = new(int32) }
+		w.Deploy("web", 2, "web:v1", noHistory)
 		w.Settle()
-		w.Deploy("web", 2, "web:minute", none)
+		w.Deploy("web", 2, "web:minute", noHistory)
 		w.Settle()
-		wantImages(w, "at first", map[string]int{"web:minute": 2})
+		wantImages(w, "initially", map[string]int{"web:minute": 2})
 		w.Sleep(3 * time.Minute)
 		wantImages(w, "after three minutes", map[string]int{"web:v1": 2})
-		w.Deploy("web", 2, "web:v3", none)
+		w.Deploy("web", 2, "web:v3", noHistory)
 		w.Settle()
-		w.Deploy("web", 2, "web:v4", none)
+		w.Deploy("web", 2, "web:v4", noHistory)
 		w.Settle()
 		if got := len(w.Store.List(object.KindRevision, "", "")); got != 2 {
-			t.Errorf("%d revisions are kept, want the one that runs and the one before", got)
+			t.Errorf("got %d revisions, want 2 (current and previous)", got)
 		}
 	})
 }
 
-// What was healthy for a moment only may be as bad as what came after it.
+// A revision that was only briefly healthy may be as bad as its successor.
 func TestARollbackGoesFurtherBackFromWhatWasNewItself(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -328,18 +327,18 @@ func TestARollbackGoesFurtherBackFromWhatWasNewItself(t *testing.T) {
 				w.Sleep(time.Hour)
 				w.Deploy("web", 3, "web:minute", change)
 				w.Sleep(10 * time.Second)
-				w.WantProgress("at first", object.ReasonComplete)
+				w.WantProgress("initially", object.ReasonComplete)
 				w.Deploy("web", 3, "web:crash", change)
 				w.Sleep(10 * time.Second)
 				wantImages(w, "then", map[string]int{"web:minute": 3})
 				w.WantProgress("then", object.ReasonRolledBack, "revision 3 was rolled back to revision 2")
 				w.Sleep(5 * time.Minute)
-				wantImages(w, "in the end", map[string]int{"web:v1": 3})
-				w.WantProgress("in the end", object.ReasonRolledBack, "revision 3 was rolled back to revision 1: pod web-", "has ended twice")
+				wantImages(w, "at the end", map[string]int{"web:v1": 3})
+				w.WantProgress("at the end", object.ReasonRolledBack, "revision 3 was rolled back to revision 1: pod web-", "has exited twice")
 			})
 		})
 	}
-	t.Run("never from what had lasted", func(t *testing.T) {
+	t.Run("not from a revision past its trial period", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.Deploy("web", 2, "web:v1", leadertest.Recreate)
 			w.Settle()
@@ -347,7 +346,7 @@ func TestARollbackGoesFurtherBackFromWhatWasNewItself(t *testing.T) {
 			w.Sleep(time.Hour)
 			w.Deploy("web", 2, "web:crash", leadertest.Recreate)
 			w.Sleep(10 * time.Minute)
-			wantImages(w, "in the end", map[string]int{"web:spoils": 2})
+			wantImages(w, "at the end", map[string]int{"web:spoils": 2})
 		})
 	})
 }

@@ -2,9 +2,9 @@ package deployment
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -20,49 +20,49 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A rollout is the work on one proposal. The cache is locked meanwhile.
+// A rollout holds the state for building one proposal. It is used with the cache lock held.
 type rollout struct {
 	*Controller
 	d        *appsv1.Deployment
 	row      *state.Row
-	now      time.Time // by the wall clock
+	now      time.Time // wall clock time
 	strategy strategy
 
-	hash      string // of the revision that is wanted
-	exact     string // the same, with the ConfigMaps and Secrets of now, though no revision may have these yet
+	hash      string // hash of the desired revision
+	exact     string // like hash, but with the live ConfigMaps and Secrets, which no revision may have yet
 	config    []object.RevisionConfig
-	missing   []state.Key           // what a new revision lacks
-	adopts    *revision             // that has no config yet, and gets it
-	asked     *revision             // of that hash, nil before it is written
-	current   *revision             // that runs or is to: asked, unless instead says otherwise
-	base      *revision             // that keeps what the current one may not have yet, nil if none does
-	proven    *revision             // that serves while the current one is on trial without a base, nil if none does
-	rollback  object.RollbackTarget // what runs in place of asked; zero: nothing does
+	missing   []state.Key           // config that a new revision needs but that does not exist
+	adopts    *revision             // revision without config copies that gets them in this step
+	requested *revision             // revision matching hash; nil until it is created
+	current   *revision             // revision to run: requested, unless rollback overrides it
+	base      *revision             // runs the replicas outside a canary or paused rollout, or nil
+	proven    *revision             // serves while current is on trial and there is no base, or nil
+	rollback  object.RollbackTarget // what runs in place of requested; zero if nothing does
 	revisions []*revision
 	pods      podSets
-	without   map[state.Key]bool   // Pods that count as gone
-	toReplace []object.ReplacedPod // whom new Pods are yet to replace, nil before that is known
+	without   map[state.Key]bool   // Pods to treat as deleted
+	toReplace []object.ReplacedPod // Pods that still need a replacement; nil until computed
 	indexes   map[int]bool         // replica indexes in use, nil until assignReplicaClaims needs them
-	number    int64                // of the newest Revision, with those that are proposed
-	batched   bool                 // other Deployments are proposed in the same transaction
+	number    int64                // highest Revision number, including proposed Revisions
+	batched   bool                 // the transaction includes proposals for other Deployments
 
-	made    *object.Revision                  // that new Pods belong to, nil if there is no need to touch it
-	changed bool                              // made must be written
-	trimmed map[string]bool                   // Revisions that go, by uid
-	counts  map[string]*object.RevisionStatus // by uid of the Revision
-	health  map[string]revisionHealth         // by uid of the Revision, where they change
-	failure *rolloutFailure                   // by which the current revision fails, nil if it does not
-	held    string                            // why old Pods may not go yet
+	target  *object.Revision                  // Revision of the new Pods; nil if it is not needed
+	changed bool                              // target must be written
+	trimmed map[string]bool                   // Revisions being deleted, by UID
+	counts  map[string]*object.RevisionStatus // by Revision UID
+	health  map[string]revisionHealth         // health changes, by Revision UID
+	failure *rolloutFailure                   // why the current revision is failing, or nil
+	held    string                            // why old Pods cannot be removed yet
 
 	step    step
-	freed   []string // Pods that leave something of a quota in this step, which no new one has taken yet
+	freed   []string // Pods removed in this step whose quota no new Pod has taken yet
 	out     workload.Proposal
-	reached stage // how far the rollout is once that is written
+	reached stage // progress once out is committed
 
-	onlyCounts bool // out says nothing but how many Pods are ready, on the way
+	onlyCounts bool // out only updates ready counts in mid-rollout
 }
 
-// load sorts what there is into current and old.
+// load reads the Deployment's Revisions and Pods from the cache.
 func (e *rollout) load(without map[state.Key]bool) {
 	for _, rev := range e.byParent[e.row.UID] {
 		e.revisions = append(e.revisions, rev)
@@ -71,12 +71,12 @@ func (e *rollout) load(without map[state.Key]bool) {
 	slices.SortFunc(e.revisions, func(a, b *revision) int {
 		return cmp.Or(cmp.Compare(a.number, b.number), a.key.Compare(b.key))
 	})
-	e.hashWanted()
+	e.computeHash()
 	e.chooseRevision()
 	e.sortPods(without)
 }
 
-// sortPods deals out the Pods by what they are made of.
+// sortPods groups the Pods by revision.
 func (e *rollout) sortPods(without map[state.Key]bool) {
 	e.without, e.pods = without, podSets{}
 	e.strategy.exclusive = core.Exclusive(e.d.Spec.Template.Annotations)
@@ -100,8 +100,8 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 	if e.proven != nil {
 		e.pods.proven = e.proven.uid
 	}
-	e.pods.wantPorts = e.portsWanted(slices.Concat(e.pods.current, e.pods.base))
-	e.pods.inTheWay = e.inTheWay(slices.Concat(e.pods.current, e.pods.base), e.pods.old)
+	e.pods.neededPorts = e.neededPorts(slices.Concat(e.pods.current, e.pods.base))
+	e.pods.conflictingPod = e.conflictingPod(slices.Concat(e.pods.current, e.pods.base), e.pods.old)
 	e.pods.holdsQuota = e.holdsQuota()
 	if e.current != nil {
 		e.pods.currentUID = e.current.uid
@@ -112,23 +112,23 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 	}
 }
 
-// write plans, and proposes the changes.
+// write plans the next step and adds it to the proposal.
 func (e *rollout) write() error {
 	if e.Cache.Terminating[e.d.Namespace] {
-		return nil // its Pods go with the namespace
+		return nil // its Pods are deleted with the namespace
 	}
 	if err := e.detectFailure(); err != nil {
 		return err
 	}
 	e.step = e.strategy.Plan(e.pods, time.Now())
-	e.leaveQuota()
+	e.removeOverQuota()
 	e.applyEvictions()
 	e.keepQuota()
-	e.out.Again = e.step.again
-	if most := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > most {
+	e.out.Again = e.step.requeueAfter
+	if limit := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > limit {
 		e.out.Again = time.Nanosecond
-		e.step.create, e.step.restore = min(e.step.create, most), min(e.step.restore, most)
-		e.step.remove = e.step.remove[:min(len(e.step.remove), most)]
+		e.step.create, e.step.restore = min(e.step.create, limit), min(e.step.restore, limit)
+		e.step.remove = e.step.remove[:min(len(e.step.remove), limit)]
 	}
 	e.splitLargeStep()
 	if err := e.revision(); err != nil {
@@ -137,7 +137,7 @@ func (e *rollout) write() error {
 	if err := e.takeQuota(); err != nil {
 		return err
 	}
-	if err := e.create(e.made, e.step.create); err != nil {
+	if err := e.create(e.target, e.step.create); err != nil {
 		return err
 	}
 	if err := e.restore(); err != nil {
@@ -150,8 +150,7 @@ func (e *rollout) write() error {
 	return e.finish()
 }
 
-// revision finds the Revision that new Pods belong to, proposed if need be.
-// finish writes it.
+// revision selects the Revision for new Pods, creating it if necessary. finish writes it.
 func (e *rollout) revision() error {
 	if e.current == nil && e.lacksConfig() {
 		e.step.create = 0
@@ -159,16 +158,16 @@ func (e *rollout) revision() error {
 	}
 	if e.current == nil {
 		e.number++
-		e.made = NewRevision(e.d, e.hash, e.number, e.UID(), e.now)
+		e.target = NewRevision(e.d, e.hash, e.number, e.UID(), e.now)
 		e.changed = true
-		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "NewRevision", "revision %d is %s", e.number, e.made.Name)
+		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", e.number, e.target.Name)
 		if e.strategy.hostPath != "" && len(e.revisions) > 0 {
-			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "StopFirst", "each old Pod ends before a new one begins, as they write to %s of their machine", e.strategy.hostPath)
+			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "StopFirst", "each old Pod is stopped before a new one starts because they write to host path %s", e.strategy.hostPath)
 		}
-		return e.copyConfig(e.made)
+		return e.copyConfig(e.target)
 	}
-	learns := e.adopts != nil && e.adopts == e.current
-	if e.step.create == 0 && !e.isReapplied() && !learns {
+	adopting := e.adopts != nil && e.adopts == e.current
+	if e.step.create == 0 && !e.isReapplied() && !adopting {
 		return nil
 	}
 	rev, err := e.read(e.current)
@@ -185,14 +184,15 @@ func (e *rollout) revision() error {
 		rev.Annotations[apps.AnnotationReapplied] = e.now.UTC().Format(time.RFC3339)
 		e.changed = true
 	}
-	e.made = rev
-	if learns {
+	e.target = rev
+	if adopting {
 		return e.adoptConfig(rev)
 	}
 	return nil
 }
 
-// read decodes a Revision, which must be as the cache has it.
+// read decodes a Revision. It returns a conflict error if the stored version differs from the
+// cached one.
 func (e *rollout) read(rev *revision) (*object.Revision, error) {
 	row, ok := e.Store.Get(rev.key)
 	if !ok || row.Version != rev.version {
@@ -201,75 +201,74 @@ func (e *rollout) read(rev *revision) (*object.Revision, error) {
 	return object.Decode[object.Revision](row)
 }
 
-// create proposes new Pods, placed already where they fit: that saves the way
-// through the log that binding them later would take.
+// create proposes new Pods. Pods that fit are scheduled immediately, which saves a second Raft
+// round trip for binding.
 func (e *rollout) create(rev *object.Revision, n int) error {
 	if n == 0 {
 		return nil
 	}
-	made := make([]*corev1.Pod, n)
-	asked := make([]scheduling.Pod, len(made))
+	pods := make([]*corev1.Pod, n)
+	requests := make([]scheduling.Pod, len(pods))
 	var shape *scheduling.Shape
 	var labels *scheduling.Labels
-	for i := range made {
-		made[i] = NewPod(rev, e.Random(), e.UID(), e.now)
-		e.Cache.SetLimits(made[i])
+	for i := range pods {
+		pods[i] = NewPod(rev, e.Random(), e.UID(), e.now)
+		e.Cache.SetLimits(pods[i])
 		if i == 0 {
-			shape, labels = cache.ShapeFor(made[i]), &scheduling.Labels{Namespace: rev.Namespace, Set: made[i].Labels}
+			shape, labels = cache.ShapeFor(pods[i]), &scheduling.Labels{Namespace: rev.Namespace, Set: pods[i].Labels}
 		}
-		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: string(rev.UID), Shape: shape, Labels: labels}
+		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: string(rev.UID), Shape: shape, Labels: labels}
 	}
-	e.assignReplicaClaims(made)
-	e.noteReplaced(made)
-	for i, p := range made {
+	e.assignReplicaClaims(pods)
+	e.recordReplaced(pods)
+	for i, p := range pods {
 		old := object.Replaces(p)
-		asked[i].Instead = old != nil && old.Reason == string(corev1.DisruptionTarget)
+		requests[i].Instead = old != nil && old.Reason == string(corev1.DisruptionTarget)
 	}
 	if len(shape.Claims) > 0 {
-		return e.createUnplaced(rev, made)
+		return e.createUnplaced(rev, pods)
 	}
 	e.UpdateLoads()
 	refused := 0
-	for i, c := range e.choose(asked) {
-		controller.SetScheduled(made[i], c, e.now)
-		object.NotePlaced(made[i], c)
-		if err := e.out.Put(made[i], 0); err != nil {
+	for i, c := range e.choose(requests) {
+		controller.SetScheduled(pods[i], c, e.now)
+		object.NotePlaced(pods[i], c)
+		if err := e.out.Put(pods[i], 0); err != nil {
 			return err
 		}
 		if c.Refused != nil {
 			refused++
-			e.out.AddEvent(controller.AboutObject(made[i]), corev1.EventTypeWarning, "FailedScheduling", "%s", c.Refused)
+			e.out.AddEvent(controller.AboutObject(pods[i]), corev1.EventTypeWarning, "FailedScheduling", "%s", c.Refused)
 			continue
 		}
-		asked[i].Node = c.Node
-		e.out.Made = append(e.out.Made, asked[i])
-		e.out.AddEvent(controller.AboutObject(made[i]), corev1.EventTypeNormal, "Scheduled", "placed on %s", c.Node)
+		requests[i].Node = c.Node
+		e.out.Made = append(e.out.Made, requests[i])
+		e.out.AddEvent(controller.AboutObject(pods[i]), corev1.EventTypeNormal, "Scheduled", "assigned to %s", c.Node)
 	}
-	e.tellCreated(rev, n)
+	e.recordCreated(rev, n)
 	return nil
 }
 
-// createUnplaced proposes new Pods that the scheduler places, as it binds their claims with
-// them.
-func (e *rollout) createUnplaced(rev *object.Revision, made []*corev1.Pod) error {
-	for _, p := range made {
+// createUnplaced proposes unscheduled Pods. The scheduler binds them together with their claims.
+func (e *rollout) createUnplaced(rev *object.Revision, pods []*corev1.Pod) error {
+	for _, p := range pods {
 		if err := e.out.Put(p, 0); err != nil {
 			return err
 		}
 	}
-	e.tellCreated(rev, len(made))
+	e.recordCreated(rev, len(pods))
 	return nil
 }
 
-func (e *rollout) tellCreated(rev *object.Revision, n int) {
-	total := areText(e.podsAfterStep())
+func (e *rollout) recordCreated(rev *object.Revision, n int) {
+	total := strconv.Itoa(e.podsAfterStep())
 	switch {
 	case len(e.pods.base)+len(e.pods.old)+e.step.restore > 0:
-		total += " of all revisions, not counting terminating Pods"
+		total += " across all revisions, not counting terminating Pods"
 	case slices.ContainsFunc(e.pods.current, func(p *cache.Pod) bool { return p.Deleting }):
 		total += ", not counting terminating Pods"
 	}
-	e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "ScaledUp", "made %s of revision %d, so that there %s", controller.PodsText(n), rev.Spec.Number, total)
+	e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "ScaledUp", "created %s of revision %d, for a total of %s", controller.PodsText(n), rev.Spec.Number, total)
 }
 
 // podsAfterStep counts the Pods that count against maxSurge once the step is taken: none that
@@ -293,10 +292,10 @@ func (e *rollout) podsAfterStep() int {
 	return n
 }
 
-// restored is the revision that keeps its Pods beside the current one.
+// restored returns the revision that keeps Pods running alongside the current one.
 func (e *rollout) restored() *revision { return cmp.Or(e.base, e.proven) }
 
-// restore proposes Pods of the revision that keeps its own beside the current one.
+// restore proposes Pods of the restored revision.
 func (e *rollout) restore() error {
 	if e.step.restore == 0 {
 		return nil
@@ -309,7 +308,7 @@ func (e *rollout) restore() error {
 }
 
 func (e *rollout) removePods() error {
-	why := map[string]int{}
+	byReason := map[string]int{}
 	for _, gone := range e.step.remove {
 		op, err := controller.StopPod(e.Store, gone.pod, e.now)
 		if err != nil {
@@ -317,19 +316,19 @@ func (e *rollout) removePods() error {
 		}
 		if op != nil {
 			e.out.Ops = append(e.out.Ops, op)
-			why[gone.why]++
+			byReason[gone.why]++
 			e.countFailedPod(gone.pod)
-			e.out.AddEvent(controller.AboutPod(gone.pod), corev1.EventTypeNormal, "Killing", "stopped, as %s", gone.why)
+			e.out.AddEvent(controller.AboutPod(gone.pod), corev1.EventTypeNormal, "Killing", "stopping: %s", gone.why)
 		}
 	}
-	for _, reason := range slices.Sorted(maps.Keys(why)) {
-		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "ScaledDown", "removed %s, as %s", controller.PodsText(why[reason]), reason)
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "ScaledDown", "removed %s: %s", controller.PodsText(byReason[reason]), reason)
 	}
 	return nil
 }
 
-// trimHistory proposes the end of old Revisions without Pods beyond what history keeps. The
-// one to go back to stays, and the one that was asked for, which says why it failed.
+// trimHistory proposes deleting old Revisions that have no Pods and exceed the history limit. It
+// keeps the rollback candidate, and the requested Revision, which records why it failed.
 func (e *rollout) trimHistory() {
 	keep := 10
 	if e.d.Spec.RevisionHistoryLimit != nil {
@@ -344,7 +343,7 @@ func (e *rollout) trimHistory() {
 	}
 	last := e.lastHealthy()
 	for _, rev := range empty[:max(0, len(empty)-keep)] {
-		if rev == last || rev == e.asked || rev == e.restored() {
+		if rev == last || rev == e.requested || rev == e.restored() {
 			continue
 		}
 		e.out.Ops = append(e.out.Ops, object.Delete(rev.key, rev.version))
@@ -352,13 +351,13 @@ func (e *rollout) trimHistory() {
 	}
 }
 
-// finish proposes the status as it will be, or makes sure that the Deployment is
-// still what the proposal is based on.
+// finish proposes the new status. If the status is unchanged, it adds a check that the Deployment
+// has not been modified.
 func (e *rollout) finish() error {
-	before, others := e.d.Status, len(e.out.Ops) > 0
-	again := e.status()
-	if again > 0 && (e.out.Again == 0 || again < e.out.Again) {
-		e.out.Again = again
+	before, hasOtherOps := e.d.Status, len(e.out.Ops) > 0
+	requeueAfter := e.status()
+	if requeueAfter > 0 && (e.out.Again == 0 || requeueAfter < e.out.Again) {
+		e.out.Again = requeueAfter
 	}
 	if err := e.revisionStatus(); err != nil {
 		return err
@@ -366,14 +365,6 @@ func (e *rollout) finish() error {
 	if err := e.out.Finish(e.d, e.row); err != nil {
 		return err
 	}
-	e.onlyCounts = !others && len(e.out.Ops) > 0 && e.changesOnlyCounts(&before)
+	e.onlyCounts = !hasOtherOps && len(e.out.Ops) > 0 && e.changesOnlyCounts(&before)
 	return nil
-}
-
-// areText says how many there are.
-func areText(n int) string {
-	if n == 1 {
-		return "is one"
-	}
-	return fmt.Sprint("are ", n)
 }

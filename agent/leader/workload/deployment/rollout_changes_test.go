@@ -14,37 +14,37 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// In the middle of a rollout that goes well.
+// Each case changes the Deployment during a healthy rollout.
 func TestWhatPeopleDoInTheMiddleOfARollout(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		do     func(*leadertest.World)
 		images map[string]int
 	}{
-		"another version": {func(w *leadertest.World) { w.Deploy("web", 4, "web:v3", reads, leadertest.Rolling(1, 0)) }, map[string]int{"web:v3": 4}},
-		"a bad version":   {func(w *leadertest.World) { w.Deploy("web", 4, "web:crash", reads, leadertest.Rolling(1, 0)) }, map[string]int{"web:v1": 4}},
-		"the old version": {func(w *leadertest.World) { w.Deploy("web", 4, "web:v1", reads, leadertest.Rolling(1, 0)) }, map[string]int{"web:v1": 4}},
-		"the same":        {func(w *leadertest.World) { w.Deploy("web", 4, "web:v2", reads, leadertest.Rolling(1, 0)) }, map[string]int{"web:v2": 4}},
-		"more":            {func(w *leadertest.World) { w.EditDeployment("web", leadertest.Replicas(7)) }, map[string]int{"web:v2": 7}},
-		"fewer":           {func(w *leadertest.World) { w.EditDeployment("web", leadertest.Replicas(1)) }, map[string]int{"web:v2": 1}},
-		"undo":            {func(w *leadertest.World) { undoTo(w, "web:v1") }, map[string]int{"web:v1": 4}},
-		"undo, more":      {func(w *leadertest.World) { undoTo(w, "web:v1"); w.EditDeployment("web", leadertest.Replicas(6)) }, map[string]int{"web:v1": 6}},
+		"new version":       {func(w *leadertest.World) { w.Deploy("web", 4, "web:v3", withConfig, leadertest.Rolling(1, 0)) }, map[string]int{"web:v3": 4}},
+		"bad version":       {func(w *leadertest.World) { w.Deploy("web", 4, "web:crash", withConfig, leadertest.Rolling(1, 0)) }, map[string]int{"web:v1": 4}},
+		"old version":       {func(w *leadertest.World) { w.Deploy("web", 4, "web:v1", withConfig, leadertest.Rolling(1, 0)) }, map[string]int{"web:v1": 4}},
+		"same version":      {func(w *leadertest.World) { w.Deploy("web", 4, "web:v2", withConfig, leadertest.Rolling(1, 0)) }, map[string]int{"web:v2": 4}},
+		"more":              {func(w *leadertest.World) { w.EditDeployment("web", leadertest.Replicas(7)) }, map[string]int{"web:v2": 7}},
+		"fewer":             {func(w *leadertest.World) { w.EditDeployment("web", leadertest.Replicas(1)) }, map[string]int{"web:v2": 1}},
+		"undo":              {func(w *leadertest.World) { undoTo(w, "web:v1") }, map[string]int{"web:v1": 4}},
+		"undo and scale up": {func(w *leadertest.World) { undoTo(w, "web:v1"); w.EditDeployment("web", leadertest.Replicas(6)) }, map[string]int{"web:v1": 6}},
 	} {
 		for at := 50 * time.Millisecond; at < 500*time.Millisecond; at += leadertest.Stride(150 * time.Millisecond) {
 			t.Run(fmt.Sprint(name, " after ", at), func(t *testing.T) {
 				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 					setMode(w, "slow")
 					setPassword(w, "one")
-					w.Deploy("web", 4, "web:v1", reads, leadertest.Rolling(1, 0))
+					w.Deploy("web", 4, "web:v1", withConfig, leadertest.Rolling(1, 0))
 					w.Settle()
-					least := w.TrackMinReady("web")
-					w.Deploy("web", 4, "web:v2", reads, leadertest.Rolling(1, 0))
+					minReady := w.TrackMinReady("web")
+					w.Deploy("web", 4, "web:v2", withConfig, leadertest.Rolling(1, 0))
 					w.Sleep(at)
 					tt.do(w)
 					w.Sleep(20 * time.Second)
-					wantImages(w, "in the end", tt.images)
-					if want := min(4, tt.images["web:v2"]+tt.images["web:v1"]+tt.images["web:v3"]); least() < want {
-						t.Errorf("at one time %d were ready, want %d", least(), want)
+					wantImages(w, "at the end", tt.images)
+					if want := min(4, tt.images["web:v2"]+tt.images["web:v1"]+tt.images["web:v3"]); minReady() < want {
+						t.Errorf("minimum ready Pods = %d, want at least %d", minReady(), want)
 					}
 				})
 			})
@@ -55,18 +55,18 @@ func TestWhatPeopleDoInTheMiddleOfARollout(t *testing.T) {
 func TestACanaryThatIsDrainedIsPromotedOrAborted(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
-	canary := noted(object.AnnotationCanary, "1")
+	canary := annotated(object.AnnotationCanary, "1")
 	for name, change := range map[string]func(*appsv1.Deployment){"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "port": onPort(80)} {
 		for at := 50 * time.Millisecond; at < time.Second; at += 150 * time.Millisecond {
-			for _, word := range []string{"promoted", "aborted", "left"} {
-				t.Run(fmt.Sprint(name, " ", word, " after ", at), func(t *testing.T) {
+			for _, action := range []string{"promoted", "aborted", "left"} {
+				t.Run(fmt.Sprint(name, " ", action, " after ", at), func(t *testing.T) {
 					leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
 						w.Deploy("web", 3, "web:v1", change, canary, leadertest.ProgressDeadline(60))
 						w.Settle()
 						w.Deploy("web", 3, "web:v2", change, canary, leadertest.ProgressDeadline(60))
 						w.Sleep(5 * time.Second)
-						wantImages(w, "at first", map[string]int{"web:v1": 2, "web:v2": 1})
-						least, node := w.TrackMinReady("web"), ""
+						wantImages(w, "initially", map[string]int{"web:v1": 2, "web:v2": 1})
+						minReady, node := w.TrackMinReady("web"), ""
 						for _, p := range w.Pods() {
 							if p.Spec.Containers[0].Image == "web:v2" {
 								node = p.Spec.NodeName
@@ -75,7 +75,7 @@ func TestACanaryThatIsDrainedIsPromotedOrAborted(t *testing.T) {
 						w.Drain(node, time.Hour, false)
 						w.Sleep(at)
 						want := map[string]int{"web:v1": 2, "web:v2": 1}
-						switch word {
+						switch action {
 						case "promoted":
 							promote(w, "web")
 							want = map[string]int{"web:v2": 3}
@@ -84,9 +84,9 @@ func TestACanaryThatIsDrainedIsPromotedOrAborted(t *testing.T) {
 							want = map[string]int{"web:v1": 3}
 						}
 						w.Sleep(5 * time.Minute)
-						wantImages(w, "in the end", want)
-						if on := w.PodsByNode(); on[node] > 0 || least() < 2 {
-							t.Errorf("Pods by node: %v; at one time %d were ready", on, least())
+						wantImages(w, "at the end", want)
+						if byNode := w.PodsByNode(); byNode[node] > 0 || minReady() < 2 {
+							t.Errorf("Pods by node = %v, minimum ready = %d; want an empty drained node and at least 2", byNode, minReady())
 						}
 					})
 				})
@@ -95,7 +95,7 @@ func TestACanaryThatIsDrainedIsPromotedOrAborted(t *testing.T) {
 	}
 }
 
-// The budget of each holds, and those that are bad hold up no other.
+// Every budget must be honored, and bad versions must not block other Deployments.
 func TestFiftyDeploymentsAreRolledOutAtOnce(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
@@ -110,7 +110,7 @@ func TestFiftyDeploymentsAreRolledOutAtOnce(t *testing.T) {
 			for _, op := range txn.GetOps() {
 				if row, ok := w.Store.Get(state.KeyOf(op.GetKey())); ok && row.Key.Kind == object.KindPod {
 					if p := leadertest.Decode[corev1.Pod](w, row); p.DeletionTimestamp != nil && w.ReadyPods(p.Labels["app"]) < 2 {
-						t.Errorf("%s goes, and fewer than 2 others are ready", p.Name)
+						t.Errorf("%s is terminating while fewer than 2 other Pods are ready", p.Name)
 					}
 				}
 			}
@@ -127,9 +127,9 @@ func TestFiftyDeploymentsAreRolledOutAtOnce(t *testing.T) {
 			if i%10 > 0 {
 				w.WantComplete(name, 3)
 			} else if c := w.Progressing(name); c.Reason != object.ReasonRolledBack {
-				t.Errorf("%s, which is bad: %s, %s", name, c.Reason, c.Message)
+				t.Errorf("%s: progress = %s (%s), want a rollback", name, c.Reason, c.Message)
 			}
 		}
-		wantImages(w, "in the end", map[string]int{"web:v2": 135, "web:v1": 15})
+		wantImages(w, "at the end", map[string]int{"web:v2": 135, "web:v1": 15})
 	})
 }

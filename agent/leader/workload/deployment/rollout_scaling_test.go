@@ -8,27 +8,27 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// What scales a Deployment up in the middle of a rollout asks for Pods that serve.
+// Scaling up during a broken rollout must add Pods that can serve.
 func TestReplicasThatAreAddedDuringABrokenRolloutServe(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:v1")
 		w.Settle()
 		w.Deploy("web", 2, "web:bad")
 		w.Settle()
-		wantImages(w, "at first", map[string]int{"web:v1": 2, "web:bad": 1})
+		wantImages(w, "initially", map[string]int{"web:v1": 2, "web:bad": 1})
 		w.EditDeployment("web", leadertest.Replicas(8))
 		w.Sleep(time.Minute)
 		wantImages(w, "scaled up", map[string]int{"web:v1": 6, "web:bad": 4})
 		if n := w.ReadyPods("web"); n != 6 {
-			t.Errorf("%d are ready, want 6", n)
+			t.Errorf("ready Pods = %d, want 6", n)
 		}
 		w.Deploy("web", 8, "web:v3")
 		w.Sleep(30 * time.Second)
-		wantImages(w, "mended", map[string]int{"web:v3": 8})
+		wantImages(w, "fixed", map[string]int{"web:v3": 8})
 	})
 }
 
-// An autoscaler may change the number every minute: that is no progress of a rollout.
+// An autoscaler may change the replica count every minute, which does not count as progress.
 func TestScalingDoesNotPutOffTheEndOfARolloutThatIsStuck(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1")
@@ -39,7 +39,7 @@ func TestScalingDoesNotPutOffTheEndOfARolloutThatIsStuck(t *testing.T) {
 			w.Sleep(time.Minute)
 		}
 		if c := w.Progressing("web"); c.Reason != object.ReasonRolledBack {
-			t.Errorf("after 13 minutes it is %s: %s", c.Reason, c.Message)
+			t.Errorf("progress after 13 minutes = %s (%s), want a rollback", c.Reason, c.Message)
 		}
 	})
 }

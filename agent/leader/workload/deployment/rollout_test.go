@@ -42,21 +42,21 @@ func TestDeploymentBecomesPodsSpreadOverNodes(t *testing.T) {
 			}
 		}
 		if d.Annotations[object.AnnotationRevision] != "1" {
-			t.Errorf("revision %q, want 1", d.Annotations[object.AnnotationRevision])
+			t.Errorf("revision = %q, want 1", d.Annotations[object.AnnotationRevision])
 		}
 		if got := w.Events("web"); got["ScaledUp"] == 0 || got["NewRevision"] != 1 {
-			t.Errorf("events about web: %v, want ScaledUp and one NewRevision", got)
+			t.Errorf("events = %v, want ScaledUp and one NewRevision", got)
 		}
 	})
 }
 
 func TestNewPodsArePlacedInTheTransactionThatMakesThem(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		var made, waiting int
+		var created, waiting int
 		w.Watch(func(txn *logv1.Txn) {
 			for _, op := range txn.GetOps() {
 				if op.GetKey().GetKind() == object.KindPod && op.GetPut() != nil && op.GetExpect() == 0 {
-					made++
+					created++
 					if strings.Contains(strings.Join(op.GetPut().GetIndex(), " ")+" ", object.NodeIndex("")+" ") {
 						waiting++
 					}
@@ -65,8 +65,8 @@ func TestNewPodsArePlacedInTheTransactionThatMakesThem(t *testing.T) {
 		})
 		w.Deploy("web", 3, "web:v1")
 		w.Settle()
-		if made != 3 || waiting != 0 {
-			t.Errorf("%d Pods made, %d of them without a node; want 3 and 0", made, waiting)
+		if created != 3 || waiting != 0 {
+			t.Errorf("created %d Pods, %d of them unscheduled; want 3 and 0", created, waiting)
 		}
 	})
 }
@@ -78,11 +78,11 @@ func TestDeploymentScales(t *testing.T) {
 			w.Settle()
 			w.WantComplete("web", replicas)
 			if got := len(w.Pods()); got != int(replicas) {
-				t.Errorf("%d Pods after scaling to %d", got, replicas)
+				t.Errorf("got %d Pods after scaling to %d", got, replicas)
 			}
 		}
 		if got := len(w.Store.List(object.KindRevision, "", "")); got != 1 {
-			t.Errorf("%d revisions after scaling alone, want 1", got)
+			t.Errorf("got %d revisions after scaling, want 1", got)
 		}
 	})
 }
@@ -114,7 +114,7 @@ func TestABadVersionThatNobodyRollsBackLeavesTheOldOneAvailable(t *testing.T) {
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()
 		w.EnforceBounds(5, 4)
-		w.Deploy("web", 4, "web:bad", leadertest.Rolling(1, 0), noted(object.AnnotationRollback, object.RollbackManual))
+		w.Deploy("web", 4, "web:bad", leadertest.Rolling(1, 0), annotated(object.AnnotationRollback, object.RollbackManual))
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		s := w.Deployment("web").Status
@@ -124,16 +124,16 @@ func TestABadVersionThatNobodyRollsBackLeavesTheOldOneAvailable(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
 		if c := deployment.ConditionOf(w.Deployment("web").Status.Conditions, appsv1.DeploymentProgressing); c.Reason != object.ReasonTooSlow {
-			t.Errorf("after eleven minutes progress is %s since %s (now %s), want %s", c.Reason, c.LastUpdateTime, time.Now(), object.ReasonTooSlow)
+			t.Errorf("progress after 11 minutes = %s since %s (now %s), want %s", c.Reason, c.LastUpdateTime, time.Now(), object.ReasonTooSlow)
 		}
-		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0)) // back again
+		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0)) // revert
 		w.Settle()
 		w.WantComplete("web", 4)
 		if got := w.Deployment("web").Annotations[object.AnnotationRevision]; got != "3" {
-			t.Errorf("going back is revision %s, want 3", got)
+			t.Errorf("revision after reverting = %s, want 3", got)
 		}
 		if got := len(w.Store.List(object.KindRevision, "", "")); got != 2 {
-			t.Errorf("%d revisions, want 2", got)
+			t.Errorf("got %d revisions, want 2", got)
 		}
 	})
 }
@@ -149,7 +149,7 @@ func TestRecreateHasNoTwoVersionsAtOnce(t *testing.T) {
 				images[leadertest.Decode[corev1.Pod](w, row).Spec.Containers[0].Image] = true
 			}
 			if len(images) > 1 {
-				t.Errorf("images %v at once", images)
+				t.Errorf("images %v exist at the same time", images)
 			}
 		})
 		w.Deploy("web", 3, "web:v2", recreate)
@@ -165,7 +165,7 @@ func TestMinReadySecondsDelaysAvailability(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		if s := w.Deployment("web").Status; s.ReadyReplicas != 2 || s.AvailableReplicas != 0 {
-			t.Errorf("after 10 s %d ready and %d available, want 2 and 0", s.ReadyReplicas, s.AvailableReplicas)
+			t.Errorf("after 10s: %d ready and %d available, want 2 and 0", s.ReadyReplicas, s.AvailableReplicas)
 		}
 		time.Sleep(15 * time.Second)
 		synctest.Wait()
@@ -190,7 +190,7 @@ func TestPodsThatEndOrGoAreReplaced(t *testing.T) {
 		for _, p := range w.Pods() {
 			for _, old := range pods {
 				if p.Name == old.Name {
-					t.Errorf("pod %s is still there", p.Name)
+					t.Errorf("pod %s still exists", p.Name)
 				}
 			}
 		}
@@ -199,15 +199,15 @@ func TestPodsThatEndOrGoAreReplaced(t *testing.T) {
 
 func TestAPodThatFailsAtOnceIsNotMadeAgainAtOnce(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		made := 0
+		created := 0
 		w.Watch(func(txn *logv1.Txn) {
 			for _, op := range txn.GetOps() {
 				if op.GetKey().GetKind() == object.KindPod && op.GetPut() != nil && op.Expect != nil && op.GetExpect() == 0 {
-					made++
+					created++
 				}
 			}
 		})
-		for _, name := range leadertest.ThreeNodes { // nobody runs Pods but the test
+		for _, name := range leadertest.ThreeNodes { // only the test updates Pod status
 			w.Freeze(name)
 		}
 		w.Deploy("web", 1, "web:v1")
@@ -221,8 +221,8 @@ func TestAPodThatFailsAtOnceIsNotMadeAgainAtOnce(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if made < 2 || made > 4 {
-			t.Errorf("made %d Pods in 30 s of failing at once, want about 3", made)
+		if created < 2 || created > 4 {
+			t.Errorf("created %d Pods in 30s of immediate failures, want about 3", created)
 		}
 	})
 }
@@ -234,14 +234,14 @@ func TestAThousandReplicasTakeFewTransactions(t *testing.T) {
 		nodes = append(nodes, fmt.Sprintf("n%02d", i))
 	}
 	leadertest.Run(t, nodes, func(w *leadertest.World) {
-		for _, name := range nodes { // the machines would add theirs
+		for _, name := range nodes { // node reports would add transactions
 			w.Freeze(name)
 		}
 		before := len(w.Transactions())
 		w.Deploy("web", 1000, "web:v1")
 		w.Settle()
 		if got := len(w.Pods()); got != 1000 {
-			t.Fatalf("%d Pods, want 1000", got)
+			t.Fatalf("got %d Pods, want 1000", got)
 		}
 		for name, n := range w.PodsByNode() {
 			if n != 50 {
@@ -249,7 +249,7 @@ func TestAThousandReplicasTakeFewTransactions(t *testing.T) {
 			}
 		}
 		if n := len(w.Transactions()) - before; n > 30 {
-			t.Errorf("a thousand Pods took %d transactions", n)
+			t.Errorf("1000 Pods took %d transactions, want at most 30", n)
 		}
 	})
 }

@@ -12,26 +12,26 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// Reasons of a Deployment's conditions.
+// Reasons for Deployment conditions.
 const (
 	reasonAvailable   = "MinimumReplicasAvailable"
 	reasonUnavailable = "MinimumReplicasUnavailable"
 	ReasonProgress    = "RevisionUpdated"
 )
 
-// status writes into the Deployment how far it is once the proposal is written. It
-// answers when that changes by time alone, 0 for never.
+// status sets the status that the Deployment will have once the proposal is committed. It returns
+// the delay after which the status changes through time alone, or 0 for never.
 func (e *rollout) status() time.Duration {
-	s, ripe := e.count()
-	moved, again := e.conditions(&s)
-	if ripe > 0 && (again == 0 || ripe < again) {
-		again = ripe
+	s, nextAvailable := e.count()
+	progressed, requeueAfter := e.conditions(&s)
+	if nextAvailable > 0 && (requeueAfter == 0 || nextAvailable < requeueAfter) {
+		requeueAfter = nextAvailable
 	}
 	e.missingConfig(&s)
 	e.markHealthy(&s)
-	now, before := e.stage(&s)
-	e.reached = now.reached(before)
-	if idle, _ := e.sinceProgress(); !moved {
+	cur, before := e.stage(&s)
+	e.reached = cur.reached(before)
+	if idle, _ := e.sinceProgress(); !progressed {
 		e.reached.at = e.reached.at.Add(-idle)
 	}
 	e.d.Status = s
@@ -41,46 +41,46 @@ func (e *rollout) status() time.Duration {
 		}
 		e.d.Annotations[object.AnnotationRevision] = strconv.FormatInt(e.number, 10)
 	}
-	return again
+	return requeueAfter
 }
 
-// countsEvery is how often a Deployment is written of which nothing changes but how many of its
-// Pods are ready. Where hundreds start at once each would be two more entries of the log.
-// A large Deployment is written less often: each write has all of its Pods looked at again.
-func countsEvery(replicas int) time.Duration {
+// countsInterval returns the minimum interval between writes that only update a Deployment's ready
+// counts. Without it, each of hundreds of starting Pods would add two Raft log entries. Large
+// Deployments are written less often, because each write triggers a sync of all their Pods.
+func countsInterval(replicas int) time.Duration {
 	return min(max(200*time.Millisecond, time.Duration(replicas)*4*time.Millisecond), time.Second)
 }
 
-// waits is how long the proposal can wait, 0: it is to be written now.
-func (e *rollout) waits() time.Duration {
+// commitDelay returns how long the proposal can be deferred, or 0 if it must be committed now.
+func (e *rollout) commitDelay() time.Duration {
 	if !e.onlyCounts {
 		return 0
 	}
 	e.Cache.Lock()
 	defer e.Cache.Unlock()
-	wait := countsEvery(e.strategy.replicas) - time.Since(e.stages[e.row.UID].written)
+	wait := countsInterval(e.strategy.replicas) - time.Since(e.stages[e.row.UID].written)
 	if e.out.Again > 0 {
 		wait = min(wait, e.out.Again)
 	}
 	return wait
 }
 
-// changesOnlyCounts tells whether all that is new since a status is how many Pods are ready, and
-// neither the Deployment nor the rollout is where it was to get.
+// changesOnlyCounts reports whether only the ready counts changed since before, no condition
+// changed and the rollout is still incomplete.
 func (e *rollout) changesOnlyCounts(before *appsv1.DeploymentStatus) bool {
-	now := &e.d.Status
-	if e.made != nil || len(e.out.Events) > 0 || len(e.health) > 0 || len(e.trimmed) > 0 || e.isComplete(now) || slices.ContainsFunc(e.revisions, e.hasNewCause) {
+	cur := &e.d.Status
+	if e.target != nil || len(e.out.Events) > 0 || len(e.health) > 0 || len(e.trimmed) > 0 || e.isComplete(cur) || slices.ContainsFunc(e.revisions, e.hasNewCause) {
 		return false
 	}
-	return now.ObservedGeneration == before.ObservedGeneration && now.Replicas == before.Replicas &&
-		slices.EqualFunc(now.Conditions, before.Conditions, func(a, b appsv1.DeploymentCondition) bool {
+	return cur.ObservedGeneration == before.ObservedGeneration && cur.Replicas == before.Replicas &&
+		slices.EqualFunc(cur.Conditions, before.Conditions, func(a, b appsv1.DeploymentCondition) bool {
 			return a.Type == b.Type && a.Status == b.Status && a.Reason == b.Reason
 		})
 }
 
-// count counts the Pods that there will be. It answers when the next becomes available
-// by time alone, 0 for never.
-func (e *rollout) count() (s appsv1.DeploymentStatus, ripe time.Duration) {
+// count returns the Pod counts after the step, and the delay until the next Pod becomes available
+// through time alone (0 for never).
+func (e *rollout) count() (s appsv1.DeploymentStatus, nextAvailable time.Duration) {
 	var due step
 	s = appsv1.DeploymentStatus{
 		ObservedGeneration: e.d.Generation,
@@ -98,47 +98,46 @@ func (e *rollout) count() (s appsv1.DeploymentStatus, ripe time.Duration) {
 			if gone[p] || !p.Active() {
 				continue
 			}
-			of := e.countsOf(p.Owner)
+			counts := e.countsOf(p.Owner)
 			s.Replicas++
-			of.Replicas++
-			if e.current != nil && p.Owner == e.current.uid { // evicted ones too
+			counts.Replicas++
+			if e.current != nil && p.Owner == e.current.uid { // including evicted Pods
 				s.UpdatedReplicas++
 			}
 			if p.Ready {
 				s.ReadyReplicas++
-				of.ReadyReplicas++
+				counts.ReadyReplicas++
 			}
 			ok, left := e.strategy.available(p, now)
 			if ok {
 				s.AvailableReplicas++
-				of.AvailableReplicas++
+				counts.AvailableReplicas++
 			}
-			due.lookAgain(left)
+			due.requeueIn(left)
 		}
 	}
 	s.Replicas += int32(e.step.create + e.step.restore)
 	s.UpdatedReplicas += int32(e.step.create)
-	if e.current != nil && e.current != e.asked && e.rollback.By != object.ByUndo {
-		s.UpdatedReplicas = 0 // another runs than is asked for
+	if e.current != nil && e.current != e.requested && e.rollback.By != object.ByUndo {
+		s.UpdatedReplicas = 0 // the running revision is not the requested one
 	}
 	s.UnavailableReplicas = max(0, max(int32(e.strategy.replicas), s.Replicas)-s.AvailableReplicas)
-	return s, due.again
+	return s, due.requeueAfter
 }
 
 func (e *rollout) countsOf(uid string) *object.RevisionStatus {
-	of := e.counts[uid]
-	if of == nil {
-		of = &object.RevisionStatus{}
-		e.counts[uid] = of
+	counts := e.counts[uid]
+	if counts == nil {
+		counts = &object.RevisionStatus{}
+		e.counts[uid] = counts
 	}
-	return of
+	return counts
 }
 
-// revisionStatus proposes the status of the Revisions whose Pods have changed, or what
-// is thought of them.
+// revisionStatus proposes a status update for each Revision whose Pod counts or health changed.
 func (e *rollout) revisionStatus() error {
-	if e.made != nil {
-		e.countsOf(string(e.made.UID)).Replicas += int32(e.step.create)
+	if e.target != nil {
+		e.countsOf(string(e.target.UID)).Replicas += int32(e.step.create)
 	}
 	if e.step.restore > 0 {
 		e.countsOf(e.restored().uid).Replicas += int32(e.step.restore)
@@ -146,71 +145,72 @@ func (e *rollout) revisionStatus() error {
 	for _, rev := range e.revisions {
 		want := e.countsOf(rev.uid)
 		m := e.healthOf(rev)
-		want.Healthy, want.Failure, want.Failed = m.healthy, m.failure, m.failed // the same pointers, where nothing has changed
-		if e.trimmed[rev.uid] || e.made != nil && e.made.Name == rev.key.Name || *want == rev.status && !e.hasNewCause(rev) {
+		want.Healthy, want.Failure, want.Failed = m.healthy, m.failure, m.failed // unchanged values keep the same pointers
+		if e.trimmed[rev.uid] || e.target != nil && e.target.Name == rev.key.Name || *want == rev.status && !e.hasNewCause(rev) {
 			continue
 		}
-		if _, judged := e.health[rev.uid]; !judged && !e.hasNewCause(rev) && e.deferCounts() {
+		if _, healthChanged := e.health[rev.uid]; !healthChanged && !e.hasNewCause(rev) && e.deferCounts() {
 			continue
 		}
-		full, err := e.read(rev)
+		obj, err := e.read(rev)
 		if err != nil {
 			return err
 		}
-		full.Status = *want
-		e.noteCause(rev, full)
-		if err := e.out.Put(full, rev.version); err != nil {
+		obj.Status = *want
+		e.updateCause(rev, obj)
+		if err := e.out.Put(obj, rev.version); err != nil {
 			return err
 		}
 	}
-	if e.made == nil {
+	if e.target == nil {
 		return nil
 	}
-	want := *e.countsOf(string(e.made.UID))
-	expect := object.Version(e.made)
+	want := *e.countsOf(string(e.target.UID))
+	expect := object.Version(e.target)
 	if e.current != nil && e.hasNewCause(e.current) {
-		e.noteCause(e.current, e.made)
+		e.updateCause(e.current, e.target)
 		e.changed = true
 	}
 	if e.current != nil && !e.changed && (want == e.current.status || len(e.health) == 0 && e.deferCounts()) {
-		e.out.Ops = append(e.out.Ops, object.Check(object.KeyOf(e.made), expect))
+		e.out.Ops = append(e.out.Ops, object.Check(object.KeyOf(e.target), expect))
 		return nil
 	}
-	e.made.Status = want
-	return e.out.Put(e.made, expect)
+	e.target.Status = want
+	return e.out.Put(e.target, expect)
 }
 
-// hasNewCause tells whether a Revision lacks the change cause that its Deployment has now.
-// People write it before a change or after it, so it goes to what is asked for at the time.
+// hasNewCause reports whether rev lacks the Deployment's current change cause. Users set the cause
+// before or after a change, so it applies to whichever Revision is requested at that time.
 func (e *rollout) hasNewCause(rev *revision) bool {
-	of := e.asked
+	owner := e.requested
 	if e.rollback.By == object.ByUndo {
-		of = e.current
+		owner = e.current
 	}
 	cause := e.d.Annotations[object.AnnotationCause]
-	return rev == of && cause != "" && cause != rev.cause
+	return rev == owner && cause != "" && cause != rev.cause
 }
 
-// noteCause has a Revision say the change cause that its Deployment has now, if that is its own.
-func (e *rollout) noteCause(rev *revision, full *object.Revision) {
+// updateCause copies the Deployment's change cause to the Revision it applies to.
+func (e *rollout) updateCause(rev *revision, obj *object.Revision) {
 	if e.hasNewCause(rev) {
-		object.SetCause(full, e.d.Annotations[object.AnnotationCause])
+		object.SetCause(obj, e.d.Annotations[object.AnnotationCause])
 	}
 }
 
-// condition sets one. Its times change only with it, or when it is touched.
-func (e *rollout) condition(s *appsv1.DeploymentStatus, c appsv1.DeploymentCondition, touched bool) {
+// setCondition sets a condition. Its timestamps change only if the condition changes or touched is
+// true.
+func (e *rollout) setCondition(s *appsv1.DeploymentStatus, c appsv1.DeploymentCondition, touched bool) {
 	c.LastUpdateTime, c.LastTransitionTime = controller.Stamp(e.now), controller.Stamp(e.now)
 	out := make([]appsv1.DeploymentCondition, 0, 2)
-	for _, have := range s.Conditions {
-		if have.Type != c.Type {
-			out = append(out, have)
+	for _, existing := range s.Conditions {
+		if existing.Type != c.Type {
+			out = append(out, existing)
 			continue
 		}
-		if have.Status == c.Status {
-			c.LastTransitionTime = have.LastTransitionTime
-			if have.Reason == c.Reason && !touched {
-				c.LastUpdateTime = have.LastUpdateTime
+		if existing.Status == c.Status {
+			c.LastTransitionTime = existing.LastTransitionTime
+			if existing.Reason == c.Reason && !touched {
+				c.LastUpdateTime = existing.LastUpdateTime
 			}
 		}
 	}

@@ -10,11 +10,12 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// A new Pod begins before an old one ends, as far as the strategy allows. Two things
-// turn that around: what only one may hold, and what only one should write.
+// Normally a new Pod starts before an old one stops, as far as the strategy allows. The order is
+// reversed if the Pods need a resource that only one can hold, or write to a path that only one
+// should write to.
 
-// writableHostPath returns a folder of the machine that a Pod writes to, "" if there is none.
-// Two Pods would write there at a time, who know nothing of each other.
+// writableHostPath returns a host path that the Pod mounts writable, or "" if there is none. An old
+// and a new Pod would otherwise write to it concurrently without coordination.
 func writableHostPath(spec *corev1.PodSpec) string {
 	for i := range spec.Volumes {
 		v := &spec.Volumes[i]
@@ -22,7 +23,7 @@ func writableHostPath(spec *corev1.PodSpec) string {
 			continue
 		}
 		if t := v.HostPath.Type; t != nil && (*t == corev1.HostPathSocket || *t == corev1.HostPathCharDev) {
-			continue // made for several
+			continue // safe to share
 		}
 		for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
 			for j := range list {
@@ -35,15 +36,15 @@ func writableHostPath(spec *corev1.PodSpec) string {
 	return ""
 }
 
-// stopFirst has each Pod wait until the one before it is gone.
-func (w *strategy) stopFirst(folder string) {
-	if w.hostPath = folder; folder != "" {
+// stopFirst makes each new Pod wait until its predecessor has exited, if dir is not empty.
+func (w *strategy) stopFirst(dir string) {
+	if w.hostPath = dir; dir != "" {
 		w.surge, w.unavailable = 0, max(1, w.unavailable)
 	}
 }
 
-// portsWanted returns the ports of nodes for which Pods wait that others have.
-func (e *rollout) portsWanted(pods []*cache.Pod) (out []scheduling.Port) {
+// neededPorts returns the host ports that unscheduled Pods are waiting for.
+func (e *rollout) neededPorts(pods []*cache.Pod) (out []scheduling.Port) {
 	for _, p := range pods {
 		if p.Node != "" || len(p.Shape.Ports) == 0 || !p.Active() {
 			continue
@@ -55,16 +56,16 @@ func (e *rollout) portsWanted(pods []*cache.Pod) (out []scheduling.Port) {
 	return out
 }
 
-// inTheWay returns an old Pod that keeps a new one from every node by rules about where Pods may run
-// together: a rollout would never end where each node may have one Pod of the Deployment.
-func (e *rollout) inTheWay(fresh, old []*cache.Pod) *cache.Pod {
-	for _, p := range fresh {
+// conflictingPod returns an old Pod that keeps a new Pod off every node because of affinity or
+// spread rules. Without removing it, a rollout with one Pod per node would never finish.
+func (e *rollout) conflictingPod(newPods, old []*cache.Pod) *cache.Pod {
+	for _, p := range newPods {
 		if p.Node != "" || !p.Active() {
 			continue
 		}
 		refused := e.Cache.View.Refuse(p.Placed())
 		if refused == nil || !refused.Has(scheduling.Apart) && !refused.Has(scheduling.Repelled) && !refused.Has(scheduling.Skewed) {
-			return nil // nor are the others, which are alike
+			return nil // the other new Pods are identical
 		}
 		for _, o := range old {
 			if o.Node == "" || o.Evicted != "" || !o.Active() {
@@ -80,13 +81,14 @@ func (e *rollout) inTheWay(fresh, old []*cache.Pod) *cache.Pod {
 	return nil
 }
 
-// limitToRoom makes no more Pods than there is room for beside those that stop still.
-func (w strategy) limitToRoom(d *step, have podSets) {
+// limitToRoom limits creations so that the total, including terminating Pods, does not exceed the
+// replica count.
+func (w strategy) limitToRoom(d *step, pods podSets) {
 	if w.hostPath == "" && !w.noOverlap {
 		return
 	}
 	present := 0
-	for _, p := range slices.Concat(have.current, have.base, have.old) {
+	for _, p := range slices.Concat(pods.current, pods.base, pods.old) {
 		if !p.Finished() {
 			present++
 		}
@@ -96,31 +98,31 @@ func (w strategy) limitToRoom(d *step, have podSets) {
 	d.create = min(d.create, room-d.restore)
 }
 
-// freeHostPort lets an old Pod go for a new one that fits nowhere, as its predecessors
-// have the port of the machine or the part of a quota that it needs, or must not run beside it. One may be
-// missing for that, even where the strategy allows none: else the rollout would never end.
+// freeHostPort removes one old Pod if a new Pod cannot be scheduled because old Pods hold the host
+// port or quota it needs, or must not run alongside it. This may make one Pod unavailable even if
+// the strategy allows none, because the rollout could not finish otherwise.
 func (w strategy) freeHostPort(d *step, current podCounts, old []*cache.Pod, available int) {
-	wants := current.wantPorts
+	ports := current.neededPorts
 	if available < w.replicas {
 		return
 	}
-	if p := current.inTheWay; p != nil && slices.Contains(old, p) {
-		d.removeAll([]*cache.Pod{p}, "no new one may be there beside it")
+	if p := current.conflictingPod; p != nil && slices.Contains(old, p) {
+		d.removeAll([]*cache.Pod{p}, "a new Pod cannot run alongside it")
 		return
 	}
 	if p := current.holdsQuota; p != nil && slices.Contains(old, p) {
-		d.removeAll([]*cache.Pod{p}, "a new one needs its part of the quota")
+		d.removeAll([]*cache.Pod{p}, "a new Pod needs its share of the quota")
 		return
 	}
-	if len(wants) == 0 {
+	if len(ports) == 0 {
 		return
 	}
 	var holders []*cache.Pod
 	for _, p := range old {
-		// The node of an evicted one takes no Pod.
-		if p.Evicted == "" && p.Node != "" && slices.ContainsFunc(p.Shape.Ports, func(port scheduling.Port) bool { return slices.Contains(wants, port) }) {
+		// The node of an evicted Pod accepts no new Pods.
+		if p.Evicted == "" && p.Node != "" && slices.ContainsFunc(p.Shape.Ports, func(port scheduling.Port) bool { return slices.Contains(ports, port) }) {
 			holders = append(holders, p)
 		}
 	}
-	d.removeAll(workload.Surplus(holders, 1), "a new one needs its port of the machine")
+	d.removeAll(workload.Surplus(holders, 1), "a new Pod needs its host port")
 }

@@ -12,8 +12,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// writesTo has the Pods of a Deployment mount a folder of their machine.
-func writesTo(readOnly bool) func(*appsv1.Deployment) {
+// withHostPath returns an option that mounts a host directory in a Deployment's Pods.
+func withHostPath(readOnly bool) func(*appsv1.Deployment) {
 	return func(d *appsv1.Deployment) {
 		spec := &d.Spec.Template.Spec
 		spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/data"}}}}
@@ -29,31 +29,31 @@ func onPort(number int32) func(*appsv1.Deployment) {
 
 func TestPodsThatWriteToTheirMachineFollowOneAnother(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Deploy("db", 2, "db:v1", leadertest.Rolling(1, 0), writesTo(false))
+		w.Deploy("db", 2, "db:v1", leadertest.Rolling(1, 0), withHostPath(false))
 		w.Settle()
 		w.Watch(func(*logv1.Txn) {
 			if got := len(w.Store.List(object.KindPod, "default", "")); got > 2 {
-				t.Errorf("%d Pods at a time, those that stop counted; want 2 at most", got)
+				t.Errorf("got %d Pods including terminating ones, want at most 2", got)
 			}
 		})
-		w.Deploy("db", 2, "db:v2", leadertest.Rolling(1, 0), writesTo(false))
+		w.Deploy("db", 2, "db:v2", leadertest.Rolling(1, 0), withHostPath(false))
 		for range 5 {
 			w.Settle()
 		}
 		w.WantComplete("db", 2)
 		w.WantOnlyImage("db:v2")
 		if got := w.Events("db"); got["StopFirst"] != 1 {
-			t.Errorf("events %v, want one of StopFirst", got)
+			t.Errorf("events = %v, want one StopFirst", got)
 		}
 	})
 }
 
 func TestPodsThatOnlyReadTheirMachineBeginFirst(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), writesTo(true))
+		w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), withHostPath(true))
 		w.Settle()
 		w.EnforceBounds(3, 2)
-		w.Deploy("web", 2, "web:v2", leadertest.Rolling(1, 0), writesTo(true))
+		w.Deploy("web", 2, "web:v2", leadertest.Rolling(1, 0), withHostPath(true))
 		w.Settle()
 		w.Settle()
 		w.WantComplete("web", 2)
@@ -77,20 +77,20 @@ func TestARolloutWithAPortOfEveryMachineEnds(t *testing.T) {
 
 func TestACanaryGetsAPortOfAMachine(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		canary := noted(object.AnnotationCanary, "1")
+		canary := annotated(object.AnnotationCanary, "1")
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), onPort(8080), canary)
 		w.Settle()
 		w.EnforceBounds(4, 2)
 		w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), onPort(8080), canary)
 		w.Sleep(10 * time.Second)
-		wantImages(w, "at first", map[string]int{"web:v1": 2, "web:v2": 1})
-		w.WantProgress("at first", object.ReasonCanary)
+		wantImages(w, "initially", map[string]int{"web:v1": 2, "web:v2": 1})
+		w.WantProgress("initially", object.ReasonCanary)
 		w.Deploy("web", 3, "web:v3", leadertest.Rolling(1, 0), onPort(8080), canary)
 		w.Sleep(10 * time.Second)
 		wantImages(w, "then", map[string]int{"web:v1": 2, "web:v3": 1})
 		promote(w, "web")
 		w.Sleep(10 * time.Second)
-		wantImages(w, "in the end", map[string]int{"web:v3": 3})
+		wantImages(w, "at the end", map[string]int{"web:v3": 3})
 	})
 }
 
@@ -105,7 +105,7 @@ func TestNoPodGoesForAPortThatAnotherDeploymentHas(t *testing.T) {
 			w.Settle()
 		}
 		if s := w.Deployment("web").Status; s.AvailableReplicas != 3 {
-			t.Errorf("%d Pods are available, want the 3 old ones", s.AvailableReplicas)
+			t.Errorf("available Pods = %d, want the 3 old ones", s.AvailableReplicas)
 		}
 	})
 }

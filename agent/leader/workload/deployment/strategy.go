@@ -10,49 +10,49 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// A strategy is what a Deployment asks for.
+// A strategy holds the rollout parameters of a Deployment.
 type strategy struct {
-	replicas    int
-	surge       int  // how many more there may be while they are replaced
-	unavailable int  // how many of them may be missing then
-	roundedDown bool // that is 0 only because its percentage is of too few replicas
-	minReady    time.Duration
-	settleTime  time.Duration // the least of it for a Pod of which no probe tells that it is well
-	recreate    bool          // none of the new before all of the old are gone
-	paused      bool
-	exclusive   bool   // never two, not even one that stops beside one that starts
-	canary      int    // how many Pods of the current revision do until it is promoted; 0: all
-	failing     bool   // the current revision has failed, and is not rolled back
-	because     string // why old Pods go; empty: their template is replaced
-	hostPath    string // of the machine, that Pods write to: none begins before another is gone
-	noOverlap   bool   // a Compose service without surge: a terminating Pod still takes its place
+	replicas      int
+	surge         int  // extra Pods allowed during a rollout
+	unavailable   int  // Pods that may be unavailable during a rollout
+	roundedDown   bool // unavailable is 0 only because a percentage was rounded down
+	minReady      time.Duration
+	settleTime    time.Duration // lower bound on minReady for Pods without a probe
+	recreate      bool          // create no new Pod until all old Pods have exited
+	paused        bool
+	exclusive     bool   // at most one Pod, including terminating ones
+	canary        int    // Pods of the current revision until promotion; 0 means all
+	failing       bool   // the current revision failed and is not being rolled back
+	replaceReason string // why old Pods are removed; empty means the template changed
+	hostPath      string // host path that Pods write to; old and new Pods must not overlap
+	noOverlap     bool   // a Compose service without surge: terminating Pods count as replicas
 }
 
-// A podSets is what there is: the Pods of the current revision that may stay, and those
-// to replace, which are of older ones or evicted.
+// podSets groups the existing Pods of a Deployment. Old Pods are those to be replaced, because they
+// belong to an older revision or were evicted.
 type podSets struct {
-	current    []*cache.Pod
-	base       []*cache.Pod // of the revision that keeps what the current one may not have yet
-	old        []*cache.Pod
-	currentUID string            // uid of the current revision
-	present    int               // of exclusive ones: all in their slot, those that stop and those that ended too
-	hasBase    bool              // there is such a revision
-	proven     string            // uid of the revision among the old ones that was healthy last, while the current one is on trial
-	wantPorts  []scheduling.Port // of nodes, for which new Pods wait, as others have them
-	inTheWay   *cache.Pod        // an old one that a new one may not run beside, see [rollout.inTheWay]
-	holdsQuota *cache.Pod        // an old one whose part of a quota a new one needs, see [rollout.holdsQuota]
+	current        []*cache.Pod
+	base           []*cache.Pod // Pods of the base revision
+	old            []*cache.Pod
+	currentUID     string            // UID of the current revision
+	present        int               // all exclusive Pods, including terminating and terminated ones
+	hasBase        bool              // there is a base revision
+	proven         string            // UID of the last healthy revision while the current one is on trial
+	neededPorts    []scheduling.Port // host ports that new Pods are waiting for
+	conflictingPod *cache.Pod        // old Pod that blocks a new one; see [rollout.conflictingPod]
+	holdsQuota     *cache.Pod        // old Pod whose quota a new one needs; see [rollout.holdsQuota]
 }
 
-// isOutdated tells whether an old Pod is of another revision, and has not merely to leave its
-// node.
+// isOutdated reports whether an old Pod belongs to another revision, as opposed to only being
+// evicted.
 func (c podSets) isOutdated(p *cache.Pod) bool { return p.Evicted == "" || p.Owner != c.currentUID }
 
-// A step is what to do about the difference.
+// step is the set of changes to make in one sync.
 type step struct {
-	create  int // of the current revision
-	restore int // of the base, or of the proven revision
-	remove  []removal
-	again   time.Duration // look again then, without anything having changed; 0: no need
+	create       int // Pods to create from the current revision
+	restore      int // Pods to create from the base or proven revision
+	remove       []removal
+	requeueAfter time.Duration // requeue after this delay, if nonzero
 }
 
 type removal struct {
@@ -60,114 +60,114 @@ type removal struct {
 	why string
 }
 
-// failedStay is how long a Pod that failed stays before it is replaced, counted
-// from its creation: one that fails at once is not made again at once.
-const failedStay = 10 * time.Second
+// failedPodDelay is the minimum time from a failed Pod's creation to its replacement. It keeps Pods
+// that fail immediately from being recreated in a tight loop.
+const failedPodDelay = 10 * time.Second
 
-// Plan says how to get from what there is to what is wanted, one step at a time:
-// it is asked again after each change.
-func (w strategy) Plan(have podSets, now time.Time) step {
+// Plan returns the next step from the existing Pods toward the desired state. It is called again
+// after every change.
+func (w strategy) Plan(pods podSets, now time.Time) step {
 	var d step
 	if w.paused {
-		have = have.paused()
+		pods = pods.paused()
 	}
 	trusted := w
 	if w.failing {
 		trusted.minReady = max(w.minReady, steadyPeriod)
 	}
-	current := trusted.countPods(&d, have.current, now)
-	current.wantPorts, current.inTheWay, current.holdsQuota = have.wantPorts, have.inTheWay, have.holdsQuota
+	current := trusted.countPods(&d, pods.current, now)
+	current.neededPorts, current.conflictingPod, current.holdsQuota = pods.neededPorts, pods.conflictingPod, pods.holdsQuota
 	serving := w
-	serving.minReady, serving.settleTime = 0, 0 // what is ready serves, however new it is: it must not go before there is another
-	base := serving.countPods(&d, have.base, now)
-	old := serving.countPods(&d, have.old, now)
+	serving.minReady, serving.settleTime = 0, 0 // any ready Pod is serving, so it must not be removed before it has a replacement
+	base := serving.countPods(&d, pods.base, now)
+	old := serving.countPods(&d, pods.old, now)
 	for _, p := range old.active {
 		if _, left := trusted.available(p, now); left > 0 && p.Evicted != "" {
-			old.available-- // it may be of the current revision: no old one goes for it yet
-			d.lookAgain(left)
+			old.available-- // it may be of the current revision, so it does not justify removing an old Pod yet
+			d.requeueIn(left)
 		}
 	}
 	switch {
 	case w.exclusive:
-		w.planExclusive(&d, current, old, have.present)
-	case w.recreate && slices.ContainsFunc(have.old, have.isOutdated):
-		// Those that are still stopping count too.
-		d.removeAll(old.active, w.replaced())
-		d.removeAll(workload.Surplus(current.active, len(current.active)-w.replicas), "fewer replicas are wanted")
-	case have.hasBase:
+		w.planExclusive(&d, current, old, pods.present)
+	case w.recreate && slices.ContainsFunc(pods.old, pods.isOutdated):
+		// Terminating Pods count too.
+		d.removeAll(old.active, w.removalReason())
+		d.removeAll(workload.Surplus(current.active, len(current.active)-w.replicas), "the workload was scaled down")
+	case pods.hasBase:
 		w.planCanary(&d, current, base, old)
 	default:
-		w.planRolling(&d, current, old, have.proven)
-		if w.recreate { // who leaves its node has its place until it is gone
-			d.create = max(0, min(d.create, w.replicas-len(current.active)-current.spent-len(have.old)))
+		w.planRolling(&d, current, old, pods.proven)
+		if w.recreate { // an evicted Pod counts as a replica until it has exited
+			d.create = max(0, min(d.create, w.replicas-len(current.active)-current.failed-len(pods.old)))
 		}
 	}
-	w.limitToRoom(&d, have)
+	w.limitToRoom(&d, pods)
 	return d
 }
 
-func (w strategy) replaced() string { return cmp.Or(w.because, "its template is replaced") }
+func (w strategy) removalReason() string { return cmp.Or(w.replaceReason, "the template has changed") }
 
-// A podCounts is the Pods of one side that count.
+// podCounts summarizes one group of Pods.
 type podCounts struct {
-	active     []*cache.Pod
-	available  int
-	idle       int // active ones that are not available
-	spent      int // failed ones that wait for their replacement
-	wantPorts  []scheduling.Port
-	inTheWay   *cache.Pod
-	holdsQuota *cache.Pod
+	active         []*cache.Pod
+	available      int
+	unavailable    int // active but not available
+	failed         int // failed and waiting to be replaced
+	neededPorts    []scheduling.Port
+	conflictingPod *cache.Pod
+	holdsQuota     *cache.Pod
 }
 
-// countPods counts the Pods that count, and lets go of those that have ended.
+// countPods summarizes pods and adds removals for the terminated ones to d.
 func (w strategy) countPods(d *step, pods []*cache.Pod, now time.Time) podCounts {
 	var p podCounts
 	for _, pod := range pods {
 		switch {
 		case pod.Deleting:
 		case pod.Finished():
-			if left := failedStay - now.Sub(pod.CreatedAt); left > 0 {
-				d.lookAgain(left)
-				p.spent++
+			if left := failedPodDelay - now.Sub(pod.CreatedAt); left > 0 {
+				d.requeueIn(left)
+				p.failed++
 				continue
 			}
-			d.remove = append(d.remove, removal{pod, "it has ended"})
+			d.remove = append(d.remove, removal{pod, "the Pod has terminated"})
 		default:
 			p.active = append(p.active, pod)
 			ok, left := w.available(pod, now)
 			if ok {
 				p.available++
 			} else {
-				p.idle++
+				p.unavailable++
 			}
-			d.lookAgain(left)
+			d.requeueIn(left)
 		}
 	}
 	return p
 }
 
-// planRolling makes new Pods as far as the surge allows, and removes old ones as far
-// as enough Pods are available without them.
+// planRolling creates as many new Pods as the surge allows, and removes as many old Pods as it can
+// while enough remain available.
 func (w strategy) planRolling(d *step, current, old podCounts, proven string) {
-	total := len(current.active) + len(old.active) + current.spent
+	total := len(current.active) + len(old.active) + current.failed
 	trial := w.trialOf(proven, current, old)
 	room := max(0, w.replicas+w.surge-total)
-	d.restore = min(room, trial.make)
-	d.create = max(0, min(w.replicas-len(current.active)-current.spent, room-d.restore))
-	d.removeAll(workload.Surplus(current.active, len(current.active)-w.replicas), "fewer replicas are wanted")
+	d.restore = min(room, trial.missing)
+	d.create = max(0, min(w.replicas-len(current.active)-current.failed, room-d.restore))
+	d.removeAll(workload.Surplus(current.active, len(current.active)-w.replicas), "the workload was scaled down")
 	if len(old.active) == 0 {
 		return
 	}
 	rest := slices.DeleteFunc(slices.Clone(old.active), func(p *cache.Pod) bool { return slices.Contains(trial.keep, p) })
-	idle := old.idle
+	unavailable := old.unavailable
 	for _, p := range trial.keep {
 		if !p.Ready {
-			idle--
+			unavailable--
 		}
 	}
-	// Old Pods that are not ready serve no requests; they may all go, but for those that start.
-	spare := idle + max(0, min(old.available, min(current.available, w.replicas)+old.available-trial.least))
-	if d.removeAll(workload.Surplus(rest, spare), w.replaced()); spare == 0 {
+	// Old Pods that are not ready serve no requests, so all but the starting ones can be removed.
+	spare := unavailable + max(0, min(old.available, min(current.available, w.replicas)+old.available-trial.minAvailable))
+	if d.removeAll(workload.Surplus(rest, spare), w.removalReason()); spare == 0 {
 		w.freeHostPort(d, current, old.active, current.available+old.available)
 	}
 }
@@ -178,8 +178,8 @@ func (d *step) removeAll(pods []*cache.Pod, why string) {
 	}
 }
 
-func (d *step) lookAgain(in time.Duration) {
-	if in > 0 && (d.again == 0 || in < d.again) {
-		d.again = in
+func (d *step) requeueIn(delay time.Duration) {
+	if delay > 0 && (d.requeueAfter == 0 || delay < d.requeueAfter) {
+		d.requeueAfter = delay
 	}
 }

@@ -24,10 +24,10 @@ import (
 
 var noon = time.Date(2000, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// troupe reads Pods: "a@n1" is ready on n1, "b?n1" is there and not ready, "c"
-// waits for a node, "d-n1" is going, "e!n1" has failed, "f~n1" has just become ready
-// and is to leave. Each is a second newer than the one before it.
-func troupe(text string) []*cache.Pod {
+// parsePods builds Pods from a short notation: "a@n1" is ready on n1, "b?n1" is scheduled but not
+// ready, "c" is unscheduled, "d-n1" is terminating, "e!n1" has failed, and "f~n1" has just become
+// ready and is evicted. Each Pod is one second newer than the previous one.
+func parsePods(text string) []*cache.Pod {
 	var out []*cache.Pod
 	for i, word := range strings.Fields(text) {
 		p := &cache.Pod{Phase: corev1.PodRunning, Created: noon.Add(-time.Hour + time.Duration(i)*time.Second), Since: noon.Add(-time.Minute)}
@@ -41,7 +41,7 @@ func troupe(text string) []*cache.Pod {
 			case '!':
 				p.Phase = corev1.PodFailed
 			case '~':
-				p.Ready, p.Since, p.Evicted = true, noon, "its node is drained"
+				p.Ready, p.Since, p.Evicted = true, noon, "its node is being drained"
 			}
 		}
 		p.Key = state.Key{Kind: "Pod", Namespace: "default", Name: word[:at]}
@@ -53,45 +53,45 @@ func troupe(text string) []*cache.Pod {
 func TestRolloutPlan(t *testing.T) {
 	three := strategy{replicas: 3, surge: 1}
 	tests := map[string]struct {
-		wish         strategy
+		strategy     strategy
 		current, old string
 		create       int
 		remove       string
 	}{
-		"nothing there":                   {wish: three, create: 3},
-		"all there":                       {wish: three, current: "a@1 b@2 c@3"},
-		"one is going":                    {wish: three, current: "a@1 b@2 c-3", create: 1},
-		"one has failed":                  {wish: three, current: "a@1 b@2 c!3", create: 1, remove: "c"},
-		"one waits":                       {wish: three, current: "a@1 b@2 c"},
-		"too many: the unbound first":     {wish: three, current: "a@1 b@2 c@3 d", remove: "d"},
-		"then what is not ready":          {wish: three, current: "a@1 b?2 c@3 d@4", remove: "b"},
-		"then from the fullest node":      {wish: three, current: "a@1 b@2 c@2 d@3", remove: "c"},
-		"then the newest":                 {wish: three, current: "a@1 b@2 c@3 d@4", remove: "d"},
-		"from the fullest nodes, evenly":  {wish: strategy{replicas: 2}, current: "a@1 b@1 c@1 d@2 e@2", remove: "c e b"},
-		"to nothing":                      {wish: strategy{}, current: "a@1 b@2", remove: "b a"},
-		"a rollout begins with the surge": {wish: three, old: "a@1 b@2 c@3", create: 1},
-		"and waits for what is new":       {wish: three, current: "x?1", old: "a@1 b@2 c@3"},
-		"then an old one goes":            {wish: three, current: "x@1", old: "a@1 b@2 c@3", remove: "c"},
-		"what goes makes room":            {wish: three, current: "x@1", old: "a@1 b@2 c-3", create: 1},
-		"the last step":                   {wish: three, current: "x@1 y@2 z@3", old: "a@1", remove: "a"},
-		"no surge: old ones go first":     {wish: strategy{replicas: 3, unavailable: 1}, old: "a@1 b@2 c@3", remove: "c"},
-		"no surge: their room is taken":   {wish: strategy{replicas: 3, unavailable: 1}, old: "a@1 b@2 c-3", create: 1},
-		"old ones that serve nobody go":   {wish: three, old: "a@1 b?2 c", create: 1, remove: "c b"},
-		"a new one that leaves proves nothing": {
-			wish: strategy{replicas: 3, surge: 1, minReady: 10 * time.Second}, old: "a@1 b@2 c@3 x~1",
+		"no Pods":                                      {strategy: three, create: 3},
+		"all Pods exist":                               {strategy: three, current: "a@1 b@2 c@3"},
+		"one terminating":                              {strategy: three, current: "a@1 b@2 c-3", create: 1},
+		"one failed":                                   {strategy: three, current: "a@1 b@2 c!3", create: 1, remove: "c"},
+		"one pending":                                  {strategy: three, current: "a@1 b@2 c"},
+		"surplus: unscheduled first":                   {strategy: three, current: "a@1 b@2 c@3 d", remove: "d"},
+		"surplus: then not ready":                      {strategy: three, current: "a@1 b?2 c@3 d@4", remove: "b"},
+		"surplus: then from the fullest node":          {strategy: three, current: "a@1 b@2 c@2 d@3", remove: "c"},
+		"surplus: then the newest":                     {strategy: three, current: "a@1 b@2 c@3 d@4", remove: "d"},
+		"surplus: evenly from the fullest nodes":       {strategy: strategy{replicas: 2}, current: "a@1 b@1 c@1 d@2 e@2", remove: "c e b"},
+		"scale to zero":                                {strategy: strategy{}, current: "a@1 b@2", remove: "b a"},
+		"rollout starts with the surge":                {strategy: three, old: "a@1 b@2 c@3", create: 1},
+		"rollout waits for the new Pod":                {strategy: three, current: "x?1", old: "a@1 b@2 c@3"},
+		"old Pod is removed once the new one is ready": {strategy: three, current: "x@1", old: "a@1 b@2 c@3", remove: "c"},
+		"terminating Pod frees the surge":              {strategy: three, current: "x@1", old: "a@1 b@2 c-3", create: 1},
+		"last step":                                    {strategy: three, current: "x@1 y@2 z@3", old: "a@1", remove: "a"},
+		"no surge: old Pod stops first":                {strategy: strategy{replicas: 3, unavailable: 1}, old: "a@1 b@2 c@3", remove: "c"},
+		"no surge: stopped Pod is replaced":            {strategy: strategy{replicas: 3, unavailable: 1}, old: "a@1 b@2 c-3", create: 1},
+		"unready old Pods are removed":                 {strategy: three, old: "a@1 b?2 c", create: 1, remove: "c b"},
+		"evicted new Pod does not count as available": {
+			strategy: strategy{replicas: 3, surge: 1, minReady: 10 * time.Second}, old: "a@1 b@2 c@3 x~1",
 		},
-		"more surge than replicas":           {wish: strategy{replicas: 1, surge: 5}, old: "a@1", create: 1},
-		"fewer and another template at once": {wish: strategy{replicas: 1, surge: 1}, old: "a@1 b@2 c@3", remove: "c b"},
-		"recreate: all of the old go":        {wish: strategy{replicas: 2, recreate: true}, old: "a@1 b@2", remove: "a b"},
-		"recreate: until they are gone":      {wish: strategy{replicas: 2, recreate: true}, old: "a-1"},
-		"recreate: then the new come":        {wish: strategy{replicas: 2, recreate: true}, create: 2},
-		"paused: no new template":            {wish: strategy{replicas: 2, paused: true}, current: "a@1 b@2", old: ""},
-		"paused: what is missing comes":      {wish: strategy{replicas: 3, paused: true}, current: "a@1", old: "b@2", create: 1},
-		"paused: what is too many goes":      {wish: strategy{replicas: 1, paused: true}, current: "a@1", old: "b@2 c@3", remove: "c a"},
+		"more surge than replicas":         {strategy: strategy{replicas: 1, surge: 5}, old: "a@1", create: 1},
+		"scale down with a new template":   {strategy: strategy{replicas: 1, surge: 1}, old: "a@1 b@2 c@3", remove: "c b"},
+		"recreate: removes all old Pods":   {strategy: strategy{replicas: 2, recreate: true}, old: "a@1 b@2", remove: "a b"},
+		"recreate: waits for them to exit": {strategy: strategy{replicas: 2, recreate: true}, old: "a-1"},
+		"recreate: then creates new Pods":  {strategy: strategy{replicas: 2, recreate: true}, create: 2},
+		"paused: no new template":          {strategy: strategy{replicas: 2, paused: true}, current: "a@1 b@2", old: ""},
+		"paused: creates missing Pods":     {strategy: strategy{replicas: 3, paused: true}, current: "a@1", old: "b@2", create: 1},
+		"paused: removes surplus Pods":     {strategy: strategy{replicas: 1, paused: true}, current: "a@1", old: "b@2 c@3", remove: "c a"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			d := tt.wish.Plan(podSets{current: troupe(tt.current), old: troupe(tt.old)}, noon)
+			d := tt.strategy.Plan(podSets{current: parsePods(tt.current), old: parsePods(tt.old)}, noon)
 			var names []string
 			for _, r := range d.remove {
 				names = append(names, r.pod.Key.Name)
@@ -103,31 +103,30 @@ func TestRolloutPlan(t *testing.T) {
 	}
 }
 
-// While nothing of a new revision is available, the one before it serves, and grows with what
-// is wanted.
+// While no Pod of the new revision is available, the previous revision serves and is scaled up.
 func TestTheProvenRevisionGrowsUntilTheNewOneIsAvailable(t *testing.T) {
 	eight := strategy{replicas: 8, surge: 2, unavailable: 2}
 	tests := map[string]struct {
-		wish            strategy
+		strategy        strategy
 		current, old    string
 		create, restore int
 		remove          string
 	}{
-		"scaled up while the new one is broken": {wish: eight, current: "x?1", old: "a@1 b@2", create: 3, restore: 4},
-		"what is made of it may start":          {wish: eight, current: "w?1 x?1 y?1 z?1", old: "a@1 b@2 c?1 d?2 e f"},
-		"and no more than that":                 {wish: eight, current: "w?1 x?1", old: "a@1 b@2 c?1 d?2 e f g", remove: "g", create: 1},
-		"the new one is available":              {wish: eight, current: "x@1", old: "a@1 b@2", create: 7},
-		"an old one was lost":                   {wish: strategy{replicas: 3, surge: 1}, current: "x?1", old: "a@1 b@2", restore: 1},
-		"an old one leaves its node":            {wish: strategy{replicas: 2, surge: 2}, current: "x?1", old: "a@1 b~2", create: 1},
-		"it serves no more either":              {wish: strategy{replicas: 3, surge: 1}, current: "x?1", old: "a?1 b?2", create: 1, remove: "b a"},
+		"scale up while the new revision is broken": {strategy: eight, current: "x?1", old: "a@1 b@2", create: 3, restore: 4},
+		"starting proven Pods are kept":             {strategy: eight, current: "w?1 x?1 y?1 z?1", old: "a@1 b@2 c?1 d?2 e f"},
+		"surplus proven Pods are removed":           {strategy: eight, current: "w?1 x?1", old: "a@1 b@2 c?1 d?2 e f g", remove: "g", create: 1},
+		"new revision is available":                 {strategy: eight, current: "x@1", old: "a@1 b@2", create: 7},
+		"old Pod was lost":                          {strategy: strategy{replicas: 3, surge: 1}, current: "x?1", old: "a@1 b@2", restore: 1},
+		"old Pod is evicted":                        {strategy: strategy{replicas: 2, surge: 2}, current: "x?1", old: "a@1 b~2", create: 1},
+		"proven revision is not serving either":     {strategy: strategy{replicas: 3, surge: 1}, current: "x?1", old: "a?1 b?2", create: 1, remove: "b a"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			old := troupe(tt.old)
+			old := parsePods(tt.old)
 			for _, p := range old {
 				p.Owner = "before"
 			}
-			d := tt.wish.Plan(podSets{current: troupe(tt.current), old: old, proven: "before"}, noon)
+			d := tt.strategy.Plan(podSets{current: parsePods(tt.current), old: old, proven: "before"}, noon)
 			var names []string
 			for _, r := range d.remove {
 				names = append(names, r.pod.Key.Name)
@@ -141,18 +140,18 @@ func TestTheProvenRevisionGrowsUntilTheNewOneIsAvailable(t *testing.T) {
 
 func TestPlanSaysWhenTimeAloneChangesSomething(t *testing.T) {
 	w := strategy{replicas: 1, minReady: 90 * time.Second}
-	if d := w.Plan(podSets{current: troupe("a@1")}, noon); d.again != 30*time.Second {
-		t.Errorf("ready for 60 s of 90: look again in %s, want 30s", d.again)
+	if d := w.Plan(podSets{current: parsePods("a@1")}, noon); d.requeueAfter != 30*time.Second {
+		t.Errorf("ready for 60s of 90s: requeue after %s, want 30s", d.requeueAfter)
 	}
-	failed := troupe("a!1")
+	failed := parsePods("a!1")
 	failed[0].CreatedAt = noon.Add(-4 * time.Second)
-	if d := w.Plan(podSets{current: failed}, noon); d.again != 6*time.Second || d.create != 0 || len(d.remove) != 0 {
-		t.Errorf("failed after 4 s: %+v, want to look again in 6s and nothing else", d)
+	if d := w.Plan(podSets{current: failed}, noon); d.requeueAfter != 6*time.Second || d.create != 0 || len(d.remove) != 0 {
+		t.Errorf("failed after 4s: got %+v, want only a requeue after 6s", d)
 	}
 }
 
-// Whatever there is, one step keeps within the bounds, and steps end where
-// nothing is left to do, as long as what is new gets ready.
+// From any state, every step stays within the bounds, and the steps converge as long as new Pods
+// become ready.
 func TestRolloutPlanKeepsItsBoundsAndEnds(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		w := strategy{
@@ -168,41 +167,41 @@ func TestRolloutPlanKeepsItsBoundsAndEnds(t *testing.T) {
 			for i := range rapid.IntRange(0, 8).Draw(t, side) {
 				words = append(words, fmt.Sprintf("%s%d%s", side, i, word.Draw(t, "pod")))
 			}
-			return troupe(strings.Join(words, " "))
+			return parsePods(strings.Join(words, " "))
 		}
-		have := podSets{current: draw("new"), old: draw("old")}
+		pods := podSets{current: draw("new"), old: draw("old")}
 		if rapid.Bool().Draw(t, "proven") {
-			have.proven = "before"
-			for _, p := range have.old {
+			pods.proven = "before"
+			for _, p := range pods.old {
 				p.Owner = rapid.SampledFrom([]string{"before", "other"}).Draw(t, "owner")
 			}
 		}
-		made := 0
+		created := 0
 		for range 60 {
-			d := w.Plan(have, noon)
-			before, after := count(have), count(apply(have, d, &made))
+			d := w.Plan(pods, noon)
+			before, after := count(pods), count(apply(pods, d, &created))
 			if d.create+d.restore > 0 && after.active > max(w.replicas+w.surge, before.active) {
-				t.Fatalf("%d Pods, more than %d and %d", after.active, w.replicas, w.surge)
+				t.Fatalf("got %d Pods, want at most %d + %d", after.active, w.replicas, w.surge)
 			}
-			if least := min(w.replicas-w.unavailable, before.available); !w.recreate && after.available < least {
-				t.Fatalf("%d available after removing %d, %d before, least %d", after.available, len(d.remove), before.available, least)
+			if minAvailable := min(w.replicas-w.unavailable, before.available); !w.recreate && after.available < minAvailable {
+				t.Fatalf("%d available after removing %d, %d before, want at least %d", after.available, len(d.remove), before.available, minAvailable)
 			}
-			next := mature(apply(have, d, &made))
-			if d.create+d.restore == 0 && len(d.remove) == 0 && count(next) == before && len(next.old) == len(have.old) {
-				if before.active != w.replicas || len(have.old) > 0 {
-					t.Fatalf("at rest with %d of %d Pods, %d of them old", before.active, w.replicas, len(have.old))
+			next := advance(apply(pods, d, &created))
+			if d.create+d.restore == 0 && len(d.remove) == 0 && count(next) == before && len(next.old) == len(pods.old) {
+				if before.active != w.replicas || len(pods.old) > 0 {
+					t.Fatalf("converged with %d of %d Pods, %d of them old", before.active, w.replicas, len(pods.old))
 				}
 				return
 			}
-			have = next
+			pods = next
 		}
-		t.Fatalf("no rest after 60 steps: %d new, %d old", len(have.current), len(have.old))
+		t.Fatalf("not converged after 60 steps: %d new, %d old", len(pods.current), len(pods.old))
 	})
 }
 
-type counted struct{ active, available int }
+type totals struct{ active, available int }
 
-func count(c podSets) (n counted) {
+func count(c podSets) (n totals) {
 	for _, side := range [][]*cache.Pod{c.current, c.old} {
 		for _, p := range side {
 			if p.Active() {
@@ -216,15 +215,15 @@ func count(c podSets) (n counted) {
 	return n
 }
 
-// apply makes and removes; what is removed where it runs is going first.
-func apply(c podSets, d step, made *int) podSets {
-	gone := map[*cache.Pod]bool{}
+// apply carries out a step. Removed Pods that are running become terminating.
+func apply(c podSets, d step, created *int) podSets {
+	removed := map[*cache.Pod]bool{}
 	for _, r := range d.remove {
-		gone[r.pod] = true
+		removed[r.pod] = true
 	}
 	side := func(pods []*cache.Pod) (out []*cache.Pod) {
 		for _, p := range pods {
-			if !gone[p] {
+			if !removed[p] {
 				out = append(out, p)
 			} else if p.Node != "" && !p.Finished() {
 				leaving := *p
@@ -236,29 +235,29 @@ func apply(c podSets, d step, made *int) podSets {
 	}
 	out := podSets{current: side(c.current), old: side(c.old), proven: c.proven}
 	for i := 0; i < d.restore && c.proven != ""; i++ {
-		*made++
-		again := troupe(fmt.Sprintf("made%d?%d", *made, *made%3))
-		again[0].Owner = c.proven
-		out.old = append(out.old, again...)
+		*created++
+		restored := parsePods(fmt.Sprintf("made%d?%d", *created, *created%3))
+		restored[0].Owner = c.proven
+		out.old = append(out.old, restored...)
 	}
 	for range d.create {
-		*made++
-		out.current = append(out.current, troupe(fmt.Sprintf("made%d?%d", *made, *made%3))...)
+		*created++
+		out.current = append(out.current, parsePods(fmt.Sprintf("made%d?%d", *created, *created%3))...)
 	}
 	return out
 }
 
-// mature lets new Pods get ready and those that are going be gone.
-func mature(c podSets) podSets {
+// advance makes new Pods ready and deletes terminating Pods.
+func advance(c podSets) podSets {
 	side := func(pods []*cache.Pod, ready bool) (out []*cache.Pod) {
 		for _, p := range pods {
 			if p.Deleting {
 				continue
 			}
 			if ready && p.Active() {
-				grown := *p
-				grown.Ready, grown.Node = true, max(p.Node, "1")
-				p = &grown
+				advanced := *p
+				advanced.Ready, advanced.Node = true, max(p.Node, "1")
+				p = &advanced
 			}
 			out = append(out, p)
 		}
@@ -269,7 +268,7 @@ func mature(c podSets) podSets {
 
 func TestWishReadsADeployment(t *testing.T) {
 	five := int32(5)
-	of := func(surge, unavailable string) *appsv1.Deployment {
+	deployment := func(surge, unavailable string) *appsv1.Deployment {
 		d := &appsv1.Deployment{}
 		d.Spec.Replicas = &five
 		s, u := intstr.Parse(surge), intstr.Parse(unavailable)
@@ -280,10 +279,10 @@ func TestWishReadsADeployment(t *testing.T) {
 		d                  *appsv1.Deployment
 		surge, unavailable int
 	}{
-		"defaults":           {&appsv1.Deployment{Spec: appsv1.DeploymentSpec{Replicas: &five}}, 2, 1},
-		"numbers":            {of("3", "2"), 3, 2},
-		"shares":             {of("50%", "50%"), 3, 2},
-		"never both nothing": {of("0", "10%"), 0, 1},
+		"defaults":        {&appsv1.Deployment{Spec: appsv1.DeploymentSpec{Replicas: &five}}, 2, 1},
+		"numbers":         {deployment("3", "2"), 3, 2},
+		"percentages":     {deployment("50%", "50%"), 3, 2},
+		"never both zero": {deployment("0", "10%"), 0, 1},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -295,7 +294,7 @@ func TestWishReadsADeployment(t *testing.T) {
 }
 
 func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
-	ask := func(cpu, memory string) corev1.ResourceRequirements {
+	requests := func(cpu, memory string) corev1.ResourceRequirements {
 		return corev1.ResourceRequirements{Requests: corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
 		}}
@@ -304,12 +303,12 @@ func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
 	spec := &corev1.PodSpec{
 		NodeSelector: map[string]string{"disk": "ssd"},
 		InitContainers: []corev1.Container{
-			{Image: "side", Resources: ask("100m", "64Mi"), RestartPolicy: &always, Ports: []corev1.ContainerPort{{ContainerPort: 90, HostPort: 9090}}},
-			{Image: "init", Resources: ask("1", "32Mi"), Ports: []corev1.ContainerPort{{ContainerPort: 91, HostPort: 9191}}},
+			{Image: "side", Resources: requests("100m", "64Mi"), RestartPolicy: &always, Ports: []corev1.ContainerPort{{ContainerPort: 90, HostPort: 9090}}},
+			{Image: "init", Resources: requests("1", "32Mi"), Ports: []corev1.ContainerPort{{ContainerPort: 91, HostPort: 9191}}},
 		},
 		Containers: []corev1.Container{
-			{Image: "a", Resources: ask("250m", "128Mi"), Ports: []corev1.ContainerPort{{ContainerPort: 80}, {ContainerPort: 53, HostPort: 5353, Protocol: corev1.ProtocolUDP}}},
-			{Image: "a", Resources: ask("250m", "128Mi")},
+			{Image: "a", Resources: requests("250m", "128Mi"), Ports: []corev1.ContainerPort{{ContainerPort: 80}, {ContainerPort: 53, HostPort: 5353, Protocol: corev1.ProtocolUDP}}},
+			{Image: "a", Resources: requests("250m", "128Mi")},
 		},
 	}
 	want := &scheduling.Shape{
@@ -322,12 +321,12 @@ func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
 	}
 	spec.HostNetwork = true
 	if got := cache.ShapeOf(spec).Ports; len(got) != 3 || got[1] != (scheduling.Port{Protocol: "TCP", Number: 80}) {
-		t.Errorf("ports on the host's network: %v", got)
+		t.Errorf("unexpected ports with hostNetwork: %v", got)
 	}
 }
 
-// Whatever there is, a canary and a pause keep within the bounds, and come to rest
-// with the Pods of two revisions, as many of each as there are to be.
+// From any state, a canary or a paused rollout stays within the bounds and converges to the right
+// number of Pods of both revisions.
 func TestCanaryPlanKeepsItsBoundsAndEnds(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		w := strategy{
@@ -344,81 +343,80 @@ func TestCanaryPlanKeepsItsBoundsAndEnds(t *testing.T) {
 			for i := range rapid.IntRange(0, 6).Draw(t, side) {
 				words = append(words, fmt.Sprintf("%s%d%s", side, i, word.Draw(t, "pod")))
 			}
-			return troupe(strings.Join(words, " "))
+			return parsePods(strings.Join(words, " "))
 		}
-		have := podSets{current: draw("new"), base: draw("base"), old: draw("old"), hasBase: true}
-		for _, p := range have.old {
-			p.Evicted = "its node is drained"
+		pods := podSets{current: draw("new"), base: draw("base"), old: draw("old"), hasBase: true}
+		for _, p := range pods.old {
+			p.Evicted = "its node is being drained"
 		}
-		all := func(c podSets) counted { return count(podSets{current: c.current, old: slices.Concat(c.base, c.old)}) }
-		made := 0
+		all := func(c podSets) totals { return count(podSets{current: c.current, old: slices.Concat(c.base, c.old)}) }
+		created := 0
 		for range 60 {
-			d := w.Plan(have, noon)
-			fresh := apply(podSets{current: have.current, old: have.old}, d, &made)
-			rest := apply(podSets{current: have.base}, step{create: d.restore, remove: d.remove}, &made)
+			d := w.Plan(pods, noon)
+			fresh := apply(podSets{current: pods.current, old: pods.old}, d, &created)
+			rest := apply(podSets{current: pods.base}, step{create: d.restore, remove: d.remove}, &created)
 			next := podSets{current: fresh.current, base: rest.current, old: fresh.old, hasBase: true}
-			before, after := all(have), all(next)
+			before, after := all(pods), all(next)
 			if d.create+d.restore > 0 && after.active > max(w.replicas+w.surge, before.active) {
-				t.Fatalf("%d Pods, more than %d and %d", after.active, w.replicas, w.surge)
+				t.Fatalf("got %d Pods, want at most %d + %d", after.active, w.replicas, w.surge)
 			}
-			if least := min(w.replicas-w.unavailable, before.available); after.available < least {
-				t.Fatalf("%d available, %d before, least %d", after.available, before.available, least)
+			if minAvailable := min(w.replicas-w.unavailable, before.available); after.available < minAvailable {
+				t.Fatalf("%d available, %d before, want at least %d", after.available, before.available, minAvailable)
 			}
-			grown := mature(podSets{current: next.current, old: next.old})
-			next.current, next.old, next.base = grown.current, grown.old, mature(podSets{current: next.base}).current
-			if d.create+d.restore+len(d.remove) == 0 && all(next) == before && len(next.old) == len(have.old) && len(next.current) == len(have.current) {
-				if before.active != w.replicas || len(have.old) > 0 || !w.paused && len(have.current) != min(w.canary, w.replicas) {
-					t.Fatalf("at rest with %d new, %d of the base and %d old Pods", len(have.current), len(have.base), len(have.old))
+			advanced := advance(podSets{current: next.current, old: next.old})
+			next.current, next.old, next.base = advanced.current, advanced.old, advance(podSets{current: next.base}).current
+			if d.create+d.restore+len(d.remove) == 0 && all(next) == before && len(next.old) == len(pods.old) && len(next.current) == len(pods.current) {
+				if before.active != w.replicas || len(pods.old) > 0 || !w.paused && len(pods.current) != min(w.canary, w.replicas) {
+					t.Fatalf("converged with %d new, %d base and %d old Pods", len(pods.current), len(pods.base), len(pods.old))
 				}
 				return
 			}
-			have = next
+			pods = next
 		}
-		t.Fatalf("no rest after 60 steps: %d new, %d of the base, %d old", len(have.current), len(have.base), len(have.old))
+		t.Fatalf("not converged after 60 steps: %d new, %d base, %d old", len(pods.current), len(pods.base), len(pods.old))
 	})
 }
 
-// Whatever there is: Pods that write to their machine are never more than wanted, and
-// where each machine has one port, all are replaced in the end, one missing at most.
+// Pods that write to a host path never exceed the replica count. With one host port per node, all
+// Pods are eventually replaced, with at most one unavailable at a time.
 func TestOnlyOneHoldsWhatOnlyOneMayHold(t *testing.T) {
 	shape := &scheduling.Shape{Ports: []scheduling.Port{{Protocol: "TCP", Number: 80}}}
 	testtier.Check(t, func(t *rapid.T) {
 		replicas := rapid.IntRange(1, 5).Draw(t, "replicas")
 		w := strategy{replicas: replicas, surge: rapid.IntRange(1, 3).Draw(t, "surge")}
-		most := replicas + w.surge
+		limit := replicas + w.surge
 		if rapid.Bool().Draw(t, "writes") {
 			w.stopFirst("/data")
-			most = replicas
+			limit = replicas
 		}
 		var words []string
 		for i := range replicas {
 			words = append(words, fmt.Sprintf("old%d@%d", i, i))
 		}
-		have, made := podSets{old: troupe(strings.Join(words, " "))}, 0
+		pods, created := podSets{old: parsePods(strings.Join(words, " "))}, 0
 		for range 100 {
-			have = onOwnNodes(have, replicas, shape)
-			n := count(have).active
-			if w.hostPath != "" { // one that stops writes still
-				n = len(have.current) + len(have.old)
+			pods = onOwnNodes(pods, replicas, shape)
+			n := count(pods).active
+			if w.hostPath != "" { // a terminating Pod may still write
+				n = len(pods.current) + len(pods.old)
 			}
-			if n > most {
-				t.Fatalf("%d Pods, want %d at most", n, most)
+			if n > limit {
+				t.Fatalf("got %d Pods, want at most %d", n, limit)
 			}
-			if n := count(have).available; n < replicas-1 {
-				t.Fatalf("%d of %d Pods are available", n, replicas)
+			if n := count(pods).available; n < replicas-1 {
+				t.Fatalf("only %d of %d Pods are available", n, replicas)
 			}
-			d := w.Plan(have, noon)
-			if len(have.old) == 0 && d.create == 0 && len(d.remove) == 0 && count(have).available == replicas {
+			d := w.Plan(pods, noon)
+			if len(pods.old) == 0 && d.create == 0 && len(d.remove) == 0 && count(pods).available == replicas {
 				return
 			}
-			have = gone(apply(have, d, &made), rapid.Bool().Draw(t, "gone"))
+			pods = dropTerminating(apply(pods, d, &created), rapid.Bool().Draw(t, "gone"))
 		}
-		t.Fatalf("no end: %d new, %d old", len(have.current), len(have.old))
+		t.Fatalf("not converged: %d new, %d old", len(pods.current), len(pods.old))
 	})
 }
 
-// onOwnNodes finds a node for each Pod, as long as there is one without any, where it
-// gets ready.
+// onOwnNodes schedules each pending Pod on an empty node, if there is one, and makes it ready.
 func onOwnNodes(c podSets, nodes int, shape *scheduling.Shape) podSets {
 	taken := map[string]bool{}
 	for _, side := range [][]*cache.Pod{c.current, c.old} {
@@ -444,16 +442,16 @@ func onOwnNodes(c podSets, nodes int, shape *scheduling.Shape) podSets {
 			}
 		}
 		if next.Node == "" {
-			out.wantPorts = shape.Ports
+			out.neededPorts = shape.Ports
 		}
 		out.current = append(out.current, &next)
 	}
 	return out
 }
 
-// gone lets those that stop be gone, or not yet.
-func gone(c podSets, now bool) podSets {
-	left := func(pods []*cache.Pod) (out []*cache.Pod) {
+// dropTerminating deletes the terminating Pods if now is true.
+func dropTerminating(c podSets, now bool) podSets {
+	filter := func(pods []*cache.Pod) (out []*cache.Pod) {
 		for _, p := range pods {
 			if !now || !p.Deleting {
 				out = append(out, p)
@@ -461,18 +459,18 @@ func gone(c podSets, now bool) podSets {
 		}
 		return out
 	}
-	return podSets{current: left(c.current), old: left(c.old)}
+	return podSets{current: filter(c.current), old: filter(c.old)}
 }
 
 func TestTheWorstPodIsTheSameEachTime(t *testing.T) {
-	of := func(name string, g core.Severity) *cache.Pod {
+	pod := func(name string, g core.Severity) *cache.Pod {
 		return &cache.Pod{Key: state.Key{Name: name}, Problem: &core.PodProblem{Severity: g}}
 	}
-	all := []*cache.Pod{of("e", core.NotReady), of("d", core.Crashing), of("c", core.Unschedulable), {Key: state.Key{Name: "a"}}, of("b", core.Crashing)}
+	all := []*cache.Pod{pod("e", core.NotReady), pod("d", core.Crashing), pod("c", core.Unschedulable), {Key: state.Key{Name: "a"}}, pod("b", core.Crashing)}
 	if got := worst(all); got.Key.Name != "b" {
-		t.Errorf("the worst is %s, want b: of those that crash the first by name", got.Key.Name)
+		t.Errorf("worst = %s, want b (the first crashing Pod by name)", got.Key.Name)
 	}
 	if got := worst(all[3:4]); got != nil {
-		t.Errorf("%s is ill, and nothing is known to be wrong with it", got.Key.Name)
+		t.Errorf("worst = %s, want nil for a Pod without problems", got.Key.Name)
 	}
 }

@@ -16,14 +16,13 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Whatever people and machines do in the middle of each other, once they let it be a
-// Deployment has all its Pods, of what was asked for last or else of what was well, and
-// nothing more is written.
+// After any interleaving of user actions and node failures, a Deployment must end up with all its
+// Pods, running the last requested version or else a healthy one, and must stop writing.
 func TestADeploymentComesToRestWhateverHappensToIt(t *testing.T) {
 	t.Parallel()
 	strategies := map[string]func(*appsv1.Deployment){
-		"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "many": leadertest.Rolling(2, 2), "recreate": leadertest.Recreate, "folder": writesTo(false), "port": onPort(8080),
-		"exclusive": leadertest.Exclusive, "full": func(d *appsv1.Deployment) { leadertest.Rolling(0, 1)(d); asking("3")(d) },
+		"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "many": leadertest.Rolling(2, 2), "recreate": leadertest.Recreate, "folder": withHostPath(false), "port": onPort(8080),
+		"exclusive": leadertest.Exclusive, "full": func(d *appsv1.Deployment) { leadertest.Rolling(0, 1)(d); withCPU("3")(d) },
 	}
 	bounds := map[string][2]int{"start first": {4, 3}, "stop first": {3, 2}, "many": {5, 1}, "folder": {3, 2}, "full": {3, 2}, "exclusive": {1, 0}, "port": {4, 2}}
 	names := slices.Sorted(maps.Keys(strategies))
@@ -32,7 +31,7 @@ func TestADeploymentComesToRestWhateverHappensToIt(t *testing.T) {
 		t.Run(fmt.Sprint(seed, " ", name), func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				r := rand.New(rand.NewPCG(seed, 3))
-				walk := &walk{World: w, r: r, strategy: strategies[name], n: 3, canary: r.IntN(2) == 0, reads: r.IntN(2) == 0 && name != "folder", calm: r.IntN(2) == 0}
+				walk := &walk{World: w, r: r, strategy: strategies[name], n: 3, canary: r.IntN(2) == 0, useConfig: r.IntN(2) == 0 && name != "folder", calm: r.IntN(2) == 0}
 				if name == "exclusive" {
 					walk.n = 1
 				}
@@ -47,9 +46,9 @@ func TestADeploymentComesToRestWhateverHappensToIt(t *testing.T) {
 					walk.step()
 					w.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
 				}
-				walk.rest()
+				walk.finish()
 				if t.Failed() {
-					t.Log(strings.Join(walk.did, "\n"))
+					t.Log(strings.Join(walk.history, "\n"))
 				}
 			})
 		})
@@ -58,33 +57,33 @@ func TestADeploymentComesToRestWhateverHappensToIt(t *testing.T) {
 
 var badTags = []string{"crash", "missing", "bad"}
 
-// A walk does one thing after another to a Deployment.
+// A walk applies random actions to a Deployment.
 type walk struct {
 	*leadertest.World
-	r        *rand.Rand
-	strategy func(*appsv1.Deployment)
-	canary   bool
-	reads    bool
-	calm     bool  // nothing but the cluster itself takes Pods away
-	n        int32 // replicas, unless it is scaled
-	asked    string
-	did      []string
-	off      string // a machine without power
+	r         *rand.Rand
+	strategy  func(*appsv1.Deployment)
+	canary    bool
+	useConfig bool
+	calm      bool  // no scaling or power loss, so only the controller removes Pods
+	n         int32 // replica count, unless scaled
+	requested string
+	history   []string
+	off       string // the powered-off node, if any
 }
 
 func (w *walk) deploy(tag string) {
 	change := []func(*appsv1.Deployment){w.strategy, leadertest.ProgressDeadline(60)}
 	if w.canary {
-		change = append(change, noted(object.AnnotationCanary, "1"))
+		change = append(change, annotated(object.AnnotationCanary, "1"))
 	}
-	if w.reads {
-		change = append(change, reads)
+	if w.useConfig {
+		change = append(change, withConfig)
 	}
 	n := w.n
 	if row, ok := w.Store.Get(leadertest.DeploymentKey("web")); ok {
 		n = *leadertest.Decode[appsv1.Deployment](w.World, row).Spec.Replicas
 	}
-	w.asked = tag
+	w.requested = tag
 	w.World.Deploy("web", n, "web:"+tag, change...)
 }
 
@@ -92,7 +91,7 @@ func (w *walk) step() {
 	node := leadertest.ThreeNodes[1+w.r.IntN(2)]
 	steps := map[string]func(){
 		"a version":     func() { w.deploy(fmt.Sprint("v", 1+w.r.IntN(4))) },
-		"a bad version": func() { w.deploy(badTags[w.r.IntN(len(badTags))]) },
+		"bad version":   func() { w.deploy(badTags[w.r.IntN(len(badTags))]) },
 		"scale":         func() { w.EditDeployment("web", leadertest.Replicas(w.r.Int32N(w.n+1))) },
 		"drain":         func() { w.Drain(node, time.Hour, false) },
 		"drain briefly": func() { w.Drain(node, time.Duration(w.r.IntN(3000))*time.Millisecond, false) },
@@ -101,16 +100,16 @@ func (w *walk) step() {
 		"resume":        func() { w.EditDeployment("web", paused(false)) },
 		"promote":       func() { promoteAll(w.World, "web") },
 		"guard":         func() { w.PutBudget("web", 2) },
-		"unguard":       w.unguard,
+		"unguard":       w.deleteBudget,
 		"config":        func() { setMode(w.World, []string{"a", "b", "c"}[w.r.IntN(3)]) },
 		"no config":     func() { w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"}) },
 		"undo": func() {
 			if w.Count(object.KindRevision) > 1 {
-				w.asked = "v1"
+				w.requested = "v1"
 				undoTo(w.World, "web:v1")
 			}
 		},
-		"lead anew": w.leadAnew,
+		"restart leader": w.restartLeader,
 		"power": func() {
 			if w.off == "" {
 				w.off = node
@@ -126,27 +125,28 @@ func (w *walk) step() {
 		delete(steps, "power")
 	}
 	name := slices.Sorted(maps.Keys(steps))[w.r.IntN(len(steps))]
-	w.did = append(w.did, fmt.Sprintf("%s %s", time.Now().Format("05.000"), name))
+	w.history = append(w.history, fmt.Sprintf("%s %s", time.Now().Format("05.000"), name))
 	steps[name]()
 	if strings.Contains(name, "version") || name == "undo" {
-		w.did[len(w.did)-1] += " " + w.asked
+		w.history[len(w.history)-1] += " " + w.requested
 	}
 }
 
-// leadAnew ends the leader after one of its next transactions, or before.
-func (w *walk) leadAnew() {
+// restartLeader stops the leader after one of its next transactions, or earlier, and starts a new
+// one.
+func (w *walk) restartLeader() {
 	w.StopLeaderAfter(1 + w.r.IntN(8))
 	w.Sleep(time.Duration(w.r.IntN(500)) * time.Millisecond)
 	w.StopLeader()
 	w.StartLeader()
 }
 
-func (w *walk) unguard() {
+func (w *walk) deleteBudget() {
 	w.Delete(state.Key{Kind: object.KindPodDisruptionBudget, Namespace: "default", Name: "web"})
 }
 
-// rest lets everything be, and looks how it ends.
-func (w *walk) rest() {
+// finish undoes all disruptions and checks the final state.
+func (w *walk) finish() {
 	if !w.calm {
 		w.Watch(nil)
 	}
@@ -155,28 +155,28 @@ func (w *walk) rest() {
 	}
 	w.Uncordon("n2")
 	w.Uncordon("n3")
-	w.unguard()
+	w.deleteBudget()
 	setMode(w.World, "a")
 	w.EditDeployment("web", paused(false))
 	w.EditDeployment("web", leadertest.Replicas(w.n))
-	if slices.Contains(badTags, w.asked) {
+	if slices.Contains(badTags, w.requested) {
 		w.Sleep(5 * time.Minute)
-		w.WantProgress("in the end", object.ReasonRolledBack)
+		w.WantProgress("at the end", object.ReasonRolledBack)
 	} else {
 		w.Sleep(10 * time.Second)
 		promoteAll(w.World, "web")
 		w.Sleep(5 * time.Minute)
-		wantImages(w.World, "in the end", map[string]int{"web:" + w.asked: int(w.n)})
-		w.WantProgress("in the end", object.ReasonComplete)
+		wantImages(w.World, "at the end", map[string]int{"web:" + w.requested: int(w.n)})
+		w.WantProgress("at the end", object.ReasonComplete)
 	}
 	for _, tag := range badTags {
 		if got := podsByImage(w.World); got["web:"+tag] > 0 || w.Deployment("web").Status.AvailableReplicas != w.n {
-			w.T.Errorf("in the end %v, %d available", got, w.Deployment("web").Status.AvailableReplicas)
+			w.T.Errorf("final Pods = %v, %d available", got, w.Deployment("web").Status.AvailableReplicas)
 		}
 	}
 	before := len(w.Transactions())
 	w.Sleep(10 * time.Minute)
 	if n := len(w.Transactions()) - before; n > 0 {
-		w.T.Errorf("%d transactions in ten minutes at rest", n)
+		w.T.Errorf("got %d transactions in ten idle minutes, want 0", n)
 	}
 }

@@ -14,13 +14,14 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// endOf says how a Pod that has ended did so, nil if the cluster or a person ended it: that is
-// nothing that its program has done. before tells that it had ended when it was deleted.
-func endOf(p *corev1.Pod, before bool) *end { //nolint:revive // one of two facts
-	if p.DeletionTimestamp != nil && !before {
+// outcomeOf returns how a finished Pod ended. It returns nil if the cluster or a user terminated
+// the Pod, because its program is not responsible for that. finishedFirst is true if the Pod had
+// finished before it was deleted.
+func outcomeOf(p *corev1.Pod, finishedFirst bool) *outcome { //nolint:revive // an input, not a mode switch
+	if p.DeletionTimestamp != nil && !finishedFirst {
 		return nil
 	}
-	out := &end{full: p}
+	out := &outcome{pod: p}
 	for i := range p.Status.ContainerStatuses {
 		if t := p.Status.ContainerStatuses[i].State.Terminated; t != nil && out.exit == 0 {
 			out.exit = t.ExitCode
@@ -29,13 +30,13 @@ func endOf(p *corev1.Pod, before bool) *end { //nolint:revive // one of two fact
 	evicted := core.PodCondition(p, corev1.DisruptionTarget)
 	if p.Status.Phase == corev1.PodSucceeded {
 		if evicted.Status == corev1.ConditionTrue && evicted.Reason == object.ReasonShutdown {
-			return nil // many programs exit with 0 when their machine tells them to end
+			return nil // many programs exit with 0 when signaled during a node shutdown
 		}
 		return out
 	}
 	out.failed = true
 	problem := core.ProblemOf(p)
-	out.why = cmp.Or(problem.Text(), "it has failed")
+	out.why = cmp.Or(problem.Text(), "the Pod failed")
 	if p.Status.Reason == object.ReasonNodeLost {
 		return nil
 	}
@@ -46,66 +47,67 @@ func endOf(p *corev1.Pod, before bool) *end { //nolint:revive // one of two fact
 			}
 		}
 	}
-	if p.Status.Reason != "" { // it took more than it may, or its own deadline is over
+	if p.Status.Reason != "" { // it exceeded a resource limit or its own deadline
 		return out
 	}
 	return nil
 }
 
-// count takes note of the Pods that have ended.
+// count records the Pods that have finished.
 func (p *plan) count() {
 	for _, w := range p.workers {
 		switch {
 		case w.Preempted != "":
 			p.preempted(w)
 		case w.gone && !w.Finished():
-			const why = "its node was lost, removed or without an agent"
-			if (w.stopped || !p.failsByRule(w, why)) && w.Evicted == "" { // else it was counted when it was stopped
+			const why = "its node was lost, removed or had no running agent"
+			if (w.stopped || !p.failsByRule(w, why)) && w.Evicted == "" { // otherwise it was counted when it was stopped
 				p.moved(w, why)
 			}
 		case !w.Finished():
-		case w.end == nil && w.Deleting: // its node is about to say that it is gone
-		case w.end == nil:
+		case w.outcome == nil && w.Deleting: // its node is about to confirm the deletion
+		case w.outcome == nil:
 			p.counted = append(p.counted, w)
 			if why := cmp.Or(w.Evicted, "its node went down"); !p.failsByRule(w, why) {
 				p.moved(w, why)
 			}
-		case w.end.failed:
+		case w.outcome.failed:
 			p.counted = append(p.counted, w)
-			p.countFailure(w, w.end)
+			p.countFailure(w, w.outcome)
 		default:
 			p.countSuccess(w)
 		}
 	}
 }
 
-// failsByRule counts a Pod that the cluster ended as failed, if a rule on the condition
-// DisruptionTarget asks for that. No other rule speaks of it: its exit code is not its own.
+// failsByRule counts a Pod that the cluster terminated as failed if a rule on the DisruptionTarget
+// condition requires it, and reports whether it did. Other rules do not apply, because the exit
+// code was not caused by the program.
 func (p *plan) failsByRule(w *worker, why string) bool {
 	pod := &corev1.Pod{}
 	pod.Namespace, pod.Name = w.Key.Namespace, w.Key.Name
 	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue}}
-	if action, _, matched := actionOn(p.job.Spec.PodFailurePolicy, pod); matched == "" || action == batchv1.PodFailurePolicyActionIgnore {
+	if action, _, matched := matchPolicy(p.job.Spec.PodFailurePolicy, pod); matched == "" || action == batchv1.PodFailurePolicyActionIgnore {
 		return false
 	}
-	p.countFailure(w, &end{full: pod, failed: true, why: why})
+	p.countFailure(w, &outcome{pod: pod, failed: true, why: why})
 	return true
 }
 
-// evicted takes note of a Pod that is told to leave its node. That is known only once the step is
-// planned, so the next one draws the conclusions.
+// evicted records a Pod that is being evicted. This is only known after the step has been planned,
+// so the next step handles the consequences.
 func (p *plan) evicted(w *worker, why string) {
 	if !p.failsByRule(w, why) {
 		p.moved(w, why)
 		return
 	}
-	if p.ending != nil {
+	if p.result != nil {
 		p.conclude()
 	}
 	p.writeIndexes()
 }
 
-// preempted takes note, once, of a Pod that is being stopped for a more important one.
+// preempted records a Pod that is being preempted, unless it was already recorded.
 func (p *plan) preempted(w *worker) {
 	if w.Labels[labelPreempted] != "" {
 		return
@@ -116,10 +118,10 @@ func (p *plan) preempted(w *worker) {
 	p.counted = append(p.counted, w)
 }
 
-// moved notes that the cluster ended a Pod, and that another takes its place.
+// moved records that the cluster terminated a Pod and that it will be replaced.
 func (p *plan) moved(w *worker, why string) {
 	p.record.Moved++
-	p.record.LastMoved = fmt.Sprintf("pod %s left %s, as %s", w.Key.Name, cmp.Or(w.Node, "the queue"), why)
+	p.record.LastMoved = fmt.Sprintf("pod %s left %s because %s", w.Key.Name, cmp.Or(w.Node, "the queue"), why)
 }
 
 func (p *plan) countSuccess(w *worker) {
@@ -130,20 +132,20 @@ func (p *plan) countSuccess(w *worker) {
 		p.counted = append(p.counted, w)
 		return
 	}
-	if n := p.job.Spec.Completions; n != nil && w.index < int(*n) && !p.failed.Has(w.index) { // else it was made before there were fewer
-		p.done = p.done.With(w.index)                // which says that it is counted
+	if n := p.job.Spec.Completions; n != nil && w.index < int(*n) && !p.failed.Has(w.index) { // otherwise it was created before completions was lowered
+		p.done = p.done.With(w.index)                // this marks the Pod as counted
 		p.job.Status.Succeeded = int32(p.done.Len()) //nolint:gosec // bounded by completions
 	}
 	delete(p.record.Indexes, w.index)
 }
 
-func (p *plan) countFailure(w *worker, e *end) {
+func (p *plan) countFailure(w *worker, e *outcome) {
 	r, now := &p.record, controller.Stamp(p.now)
 	r.LastPod, r.LastExit, r.LastFailed, r.LastWhy = w.Key.Name, e.exit, w.Key.Name, e.why
-	action, rule, matched := actionOn(p.job.Spec.PodFailurePolicy, e.full)
+	action, rule, matched := matchPolicy(p.job.Spec.PodFailurePolicy, e.pod)
 	w.ignored = action == batchv1.PodFailurePolicyActionIgnore
-	if w.ignored && core.PodCondition(e.full, corev1.DisruptionTarget).Status == corev1.ConditionTrue {
-		return // it had to leave its node anyway: the next one starts elsewhere at once
+	if w.ignored && core.PodCondition(e.pod, corev1.DisruptionTarget).Status == corev1.ConditionTrue {
+		return // it was being evicted anyway, so its replacement starts without backoff
 	}
 	add := func(f batch.Failures) batch.Failures {
 		if f.Last = now; w.ignored {
@@ -157,15 +159,15 @@ func (p *plan) countFailure(w *worker, e *end) {
 		p.job.Status.Failed++
 	}
 	if action == batchv1.PodFailurePolicyActionFailJob {
-		p.end(batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy, fmt.Sprintf("%s matching FailJob rule at index %d", matched, rule))
+		p.setResult(batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy, fmt.Sprintf("%s matching FailJob rule at index %d", matched, rule))
 		return
 	}
 	limit := p.job.Spec.BackoffLimitPerIndex
 	if limit == nil || w.index == noIndex || p.done.Has(w.index) {
 		return
 	}
-	of := add(p.record.Indexes[w.index])
-	if of.N > int(*limit) || action == batchv1.PodFailurePolicyActionFailIndex {
+	failures := add(p.record.Indexes[w.index])
+	if failures.N > int(*limit) || action == batchv1.PodFailurePolicyActionFailIndex {
 		p.failed = p.failed.With(w.index)
 		delete(p.record.Indexes, w.index)
 		return
@@ -173,12 +175,12 @@ func (p *plan) countFailure(w *worker, e *end) {
 	if r.Indexes == nil {
 		r.Indexes = map[int]batch.Failures{}
 	}
-	r.Indexes[w.index] = of
+	r.Indexes[w.index] = failures
 }
 
-// actionOn finds the rule of a policy that speaks of how a Pod failed, and what matched. Without one
-// the failure counts.
-func actionOn(policy *batchv1.PodFailurePolicy, pod *corev1.Pod) (action batchv1.PodFailurePolicyAction, rule int, matched string) {
+// matchPolicy returns the action and index of the first rule that matches a failed Pod, and a
+// description of the match. If no rule matches, the action is Count.
+func matchPolicy(policy *batchv1.PodFailurePolicy, pod *corev1.Pod) (action batchv1.PodFailurePolicyAction, rule int, matched string) {
 	if policy == nil {
 		return batchv1.PodFailurePolicyActionCount, 0, ""
 	}

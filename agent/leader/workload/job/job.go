@@ -1,6 +1,6 @@
-// Package job owns the Pods of Jobs: it makes them, counts how they end, and decides when a Job
-// is complete or has failed. Where Pods fit it leaves to package place, what budgets allow to
-// package disruption.
+// Package job implements the Job controller. It creates a Job's Pods, counts their outcomes and
+// decides when the Job has completed or failed. Scheduling and disruption budgets are left to
+// packages scheduling and disruption.
 package job
 
 import (
@@ -21,47 +21,48 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// labelCounted is on a Pod whose end its Job has counted. It is written together with the count.
+// labelCounted marks a Pod whose outcome has been counted. It is written in the same transaction as
+// the count.
 const labelCounted = "skein.dev/job-counted"
 
-// labelPreempted is in its place on a Pod that was counted when it was preempted. That one may still
-// run, and keeps its place until it is gone.
+// labelPreempted replaces labelCounted on a Pod that was counted when it was preempted. Such a Pod
+// may still be running, and keeps its slot until it is deleted.
 const labelPreempted = "skein.dev/job-preempted"
 
-// labelIgnored is beside labelCounted on a Pod whose failure podFailurePolicy ignores.
+// labelIgnored is set in addition to labelCounted on a Pod whose failure podFailurePolicy ignores.
 const labelIgnored = "skein.dev/job-ignored"
 
-// Controller makes the Pods of Jobs what they should be.
+// Controller reconciles the Pods of Jobs.
 type Controller struct {
 	*workload.Driver
 	budgets *disruption.Controller
 
-	// With the cache's lock held.
-	jobs map[string]*known     // by uid
-	live map[string]cache.Pods // by the Job's uid: those whose end is not counted
-	late map[state.Key]bool    // those of them that had ended when they were deleted
+	// Guarded by the cache lock.
+	jobs          map[string]*jobInfo   // by UID
+	live          map[string]cache.Pods // uncounted Pods, by Job UID
+	finishedFirst map[state.Key]bool    // uncounted Pods that finished before they were deleted
 }
 
-// known is what is kept of a Job.
-type known struct {
-	wants  int // Pods at once
-	images []string
-	stamps map[string]stamp // what durations start from
+// jobInfo is the cached state of a Job.
+type jobInfo struct {
+	desired int // desired number of concurrent Pods
+	images  []string
+	stamps  map[string]stamp // start times of durations, by name
 }
 
-// A stamp is a time in a Job, and when that was by the clock that durations are measured with.
+// A stamp pairs a timestamp stored in a Job with the same instant on the local monotonic clock.
 type stamp struct{ written, at time.Time }
 
-// New returns the controller of a term.
+// New returns a Controller for the leader term t.
 func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindJob}, Budgets: budgets, Orphans: orphans, Propose: c.propose, Clear: c.clear, Forget: c.forget, Heard: c.heard,
+		Kinds: []string{object.KindJob}, Budgets: budgets, Orphans: orphans, Propose: c.propose, Clear: c.clear, Forget: c.forget, Heard: c.observe,
 	})
 	return c
 }
 
-// Controller tells how it is run.
+// Controller returns the definition used to run c.
 func (c *Controller) Controller() *controller.Controller {
 	out := c.Driver.Controller("jobs")
 	out.Reconcile, out.Watches.OnPod = c.reconcile, c.podChanged
@@ -69,7 +70,7 @@ func (c *Controller) Controller() *controller.Controller {
 }
 
 func (c *Controller) clear() {
-	c.jobs, c.live, c.late = map[string]*known{}, map[string]cache.Pods{}, map[state.Key]bool{}
+	c.jobs, c.live, c.finishedFirst = map[string]*jobInfo{}, map[string]cache.Pods{}, map[state.Key]bool{}
 }
 
 func (c *Controller) forget(_ state.Key, uid string) {
@@ -77,33 +78,33 @@ func (c *Controller) forget(_ state.Key, uid string) {
 	delete(c.live, uid)
 }
 
-// heard takes note of a Job, and tells whether it wants another number of Pods.
-func (c *Controller) heard(_ state.Key, row *state.Row) (resized bool, err error) {
+// observe caches a Job and reports whether its desired number of Pods changed.
+func (c *Controller) observe(_ state.Key, row *state.Row) (resized bool, err error) {
 	j, err := object.Decode[batchv1.Job](row)
 	if err != nil {
 		return false, err
 	}
 	k := c.jobs[row.UID]
 	if k == nil {
-		k = &known{stamps: map[string]stamp{}}
+		k = &jobInfo{stamps: map[string]stamp{}}
 		c.jobs[row.UID] = k
 	}
-	wants := wanted(j)
-	if k.images = nil; wants > 0 {
+	desired := desiredPods(j)
+	if k.images = nil; desired > 0 {
 		k.images = imagesOf(j)
 	}
-	resized, k.wants = k.wants != wants, wants
+	resized, k.desired = k.desired != desired, desired
 	return resized, nil
 }
 
-// wanted is how many Pods a Job is to have at once.
-func wanted(j *batchv1.Job) int {
+// desiredPods returns how many Pods a Job should run at once.
+func desiredPods(j *batchv1.Job) int {
 	if batch.Ended(j).Type != "" || j.Spec.Suspend != nil && *j.Spec.Suspend || j.Spec.Parallelism == nil {
 		return 0
 	}
 	n := int(*j.Spec.Parallelism)
-	if all := j.Spec.Completions; all != nil {
-		n = min(n, int(*all)-int(j.Status.Succeeded))
+	if completions := j.Spec.Completions; completions != nil {
+		n = min(n, int(*completions)-int(j.Status.Succeeded))
 	}
 	return max(0, n)
 }
@@ -119,70 +120,70 @@ func imagesOf(j *batchv1.Job) (out []string) {
 	return out
 }
 
-// podChanged has the Job of a Pod looked at, and keeps those at hand whose end is to be counted.
-func (c *Controller) podChanged(old, now *cache.Pod) {
-	p := now
-	released := now != nil && now.Owner == "" && old != nil
+// podChanged enqueues a Pod's Job and tracks the Pods that have not been counted yet.
+func (c *Controller) podChanged(old, cur *cache.Pod) {
+	p := cur
+	released := cur != nil && cur.Owner == "" && old != nil
 	if p == nil || released {
 		p = old
 	}
 	if p == nil || p.OwnerKind != object.KindJob {
 		return
 	}
-	switch in := c.live[p.Owner]; {
-	case now != nil && !released && now.Labels[labelCounted] == "":
-		if in == nil {
-			in = cache.Pods{}
-			c.live[p.Owner] = in
+	switch pods := c.live[p.Owner]; {
+	case cur != nil && !released && cur.Labels[labelCounted] == "":
+		if pods == nil {
+			pods = cache.Pods{}
+			c.live[p.Owner] = pods
 		}
-		if in[p.Key] = now; now.Deleting && old != nil && old.Finished() && !old.Deleting {
-			c.late[p.Key] = true
+		if pods[p.Key] = cur; cur.Deleting && old != nil && old.Finished() && !old.Deleting {
+			c.finishedFirst[p.Key] = true
 		}
-	case in != nil:
-		delete(c.late, p.Key)
-		if delete(in, p.Key); len(in) == 0 {
+	case pods != nil:
+		delete(c.finishedFirst, p.Key)
+		if delete(pods, p.Key); len(pods) == 0 {
 			delete(c.live, p.Owner)
 		}
 	}
-	c.PodChanged(old, now)
+	c.PodChanged(old, cur)
 }
 
-// maxJobs is how many Jobs one transaction brings a step further.
+// maxJobs is the maximum number of Jobs advanced in one transaction.
 const maxJobs = 64
 
-// reconcile brings Jobs a step further: the one named, and others that wait, in one transaction.
+// reconcile advances the given Job and other queued Jobs by one step, in a single transaction.
 func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	others := c.Queue.Take(maxJobs - 1)
-	again, err := c.next(ctx, append([]state.Key{key}, others...))
+	requeueAfter, err := c.next(ctx, append([]state.Key{key}, others...))
 	for _, other := range others {
-		in, problem := again[other], error(nil)
-		if err != nil { // each by itself: one may be at fault
-			in, problem = c.alone(ctx, other)
+		delay, jobErr := requeueAfter[other], error(nil)
+		if err != nil { // retry individually, since one Job may have caused the error
+			delay, jobErr = c.reconcileOne(ctx, other)
 		}
 		switch {
-		case problem != nil && ctx.Err() == nil:
+		case jobErr != nil && ctx.Err() == nil:
 			c.Queue.Retry(other)
-			c.Log.Warn("cannot bring a job further", "key", other.String(), "err", problem)
+			c.Log.Warn("cannot reconcile job", "key", other.String(), "err", jobErr)
 			continue
-		case in > 0:
-			c.Queue.AddAfter(other, in)
+		case delay > 0:
+			c.Queue.AddAfter(other, delay)
 		}
 		c.Queue.Forget(other)
 	}
-	in := again[key]
+	delay := requeueAfter[key]
 	if err != nil {
-		if in, err = c.alone(ctx, key); err != nil {
+		if delay, err = c.reconcileOne(ctx, key); err != nil {
 			return err
 		}
 	}
-	if in > 0 {
-		return reconcile.After(in)
+	if delay > 0 {
+		return reconcile.After(delay)
 	}
 	return nil
 }
 
-// alone brings one Job a step further, and plans it anew where another write came before it.
-func (c *Controller) alone(ctx context.Context, key state.Key) (again time.Duration, err error) {
+// reconcileOne advances a single Job by one step, replanning on conflict.
+func (c *Controller) reconcileOne(ctx context.Context, key state.Key) (requeueAfter time.Duration, err error) {
 	for try := 0; ; try++ {
 		all, err := c.next(ctx, []state.Key{key})
 		if !controller.IsConflict(err) || try == 10 {
@@ -192,31 +193,30 @@ func (c *Controller) alone(ctx context.Context, key state.Key) (again time.Durat
 	}
 }
 
-// next writes the next step of some Jobs, and says when to look at each again if nothing changes
-// meanwhile.
-func (c *Controller) next(ctx context.Context, keys []state.Key) (again map[state.Key]time.Duration, err error) {
+// next commits the next step of several Jobs and returns the requeue delay for each.
+func (c *Controller) next(ctx context.Context, keys []state.Key) (requeueAfter map[state.Key]time.Duration, err error) {
 	release, err := c.TakeTurn(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	again = map[state.Key]time.Duration{}
+	requeueAfter = map[state.Key]time.Duration{}
 	all := workload.Proposal{}
 	for _, key := range keys {
 		if controller.Full(all.Ops) {
-			again[key] = time.Nanosecond
+			requeueAfter[key] = time.Nanosecond
 			continue
 		}
-		out, problem := c.Plan(key, nil, c.Now())
-		if problem != nil {
-			err = errors.Join(err, problem)
+		out, jobErr := c.Plan(key, nil, c.Now())
+		if jobErr != nil {
+			err = errors.Join(err, jobErr)
 			continue
 		}
 		if out == nil {
 			continue
 		}
 		c.reserve(out)
-		again[key] = out.Again
+		requeueAfter[key] = out.Again
 		all.Ops, all.Events, all.Made = append(all.Ops, out.Ops...), append(all.Events, out.Events...), append(all.Made, out.Made...)
 	}
 	c.release(&all)
@@ -227,10 +227,11 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) (again map[stat
 		return nil, err
 	}
 	c.Events.Add(all.Events...)
-	return again, nil
+	return requeueAfter, nil
 }
 
-// reserve has the Pods that a proposal makes take their room, for the next one to be planned.
+// reserve adds a proposal's new Pods to the scheduling view, so that the next proposal accounts for
+// them.
 func (c *Controller) reserve(out *workload.Proposal) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
@@ -239,7 +240,7 @@ func (c *Controller) reserve(out *workload.Proposal) {
 	}
 }
 
-// release takes that back: until the log says so nothing has happened.
+// release undoes reserve. The Pods do not exist until the transaction is committed.
 func (c *Controller) release(out *workload.Proposal) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()

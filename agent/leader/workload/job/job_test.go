@@ -20,18 +20,18 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// wantEnd fails the test unless a Job has ended so.
-func wantEnd(w *leadertest.World, name string, as batchv1.JobConditionType, reason string, succeeded, failed int32) {
+// wantEnd fails the test unless the Job finished with the given condition and counts.
+func wantEnd(w *leadertest.World, name string, condType batchv1.JobConditionType, reason string, succeeded, failed int32) {
 	w.T.Helper()
 	j := w.Job(name)
 	c, s := batch.Ended(j), j.Status
-	if c.Type != as || c.Reason != reason || s.Succeeded != succeeded || s.Failed != failed || s.Active != 0 {
-		w.T.Errorf("%s ended as %q (%s: %s), with %d succeeded, %d failed, %d active; want %s (%s), %d, %d, 0",
-			name, c.Type, c.Reason, c.Message, s.Succeeded, s.Failed, s.Active, as, reason, succeeded, failed)
+	if c.Type != condType || c.Reason != reason || s.Succeeded != succeeded || s.Failed != failed || s.Active != 0 {
+		w.T.Errorf("%s finished as %q (%s: %s) with %d succeeded, %d failed, %d active; want %s (%s), %d, %d, 0",
+			name, c.Type, c.Reason, c.Message, s.Succeeded, s.Failed, s.Active, condType, reason, succeeded, failed)
 	}
 }
 
-// indexed makes a Job Indexed, with so many indexes and Pods at once.
+// indexed makes a Job Indexed with the given completions and parallelism.
 func indexed(completions, parallelism int32) func(*batchv1.JobSpec) {
 	return func(s *batchv1.JobSpec) {
 		mode := batchv1.IndexedCompletion
@@ -39,9 +39,9 @@ func indexed(completions, parallelism int32) func(*batchv1.JobSpec) {
 	}
 }
 
-// watchWorkers fails the test if there are ever two Pods of one index of which the log does not
-// say that one has ended, or more than so many.
-func watchWorkers(w *leadertest.World, most int) {
+// watchWorkers fails the test if the store ever has two unfinished Pods with the same index, or
+// more than limit unfinished Pods.
+func watchWorkers(w *leadertest.World, limit int) {
 	running := map[state.Key]string{}
 	w.Watch(func(txn *logv1.Txn) {
 		for _, op := range txn.GetOps() {
@@ -50,8 +50,8 @@ func watchWorkers(w *leadertest.World, most int) {
 			}
 			key := state.Key{Kind: object.KindPod, Namespace: op.GetKey().GetNamespace(), Name: op.GetKey().GetName()}
 			delete(running, key)
-			row, there := w.Store.Get(key)
-			if !there {
+			row, ok := w.Store.Get(key)
+			if !ok {
 				continue
 			}
 			p, err := object.Decode[corev1.Pod](row)
@@ -66,12 +66,12 @@ func watchWorkers(w *leadertest.World, most int) {
 		seen := map[string]bool{}
 		for key, index := range running {
 			if index != "" && seen[index] {
-				w.T.Errorf("%v: two Pods of index %s, one of them %s", running, index, key.Name)
+				w.T.Errorf("%v: two Pods with index %s, including %s", running, index, key.Name)
 			}
 			seen[index] = true
 		}
-		if len(running) > most {
-			w.T.Errorf("%d Pods at once, want %d at most", len(running), most)
+		if len(running) > limit {
+			w.T.Errorf("got %d concurrent Pods, want at most %d", len(running), limit)
 		}
 	})
 }
@@ -85,47 +85,47 @@ func TestAJobRunsUntilAllHaveSucceeded(t *testing.T) {
 			index := p.Labels[batchv1.JobCompletionIndexAnnotation]
 			env := p.Spec.Containers[0].Env
 			if p.Spec.Hostname != "resize-"+index || !strings.HasPrefix(p.Name, "resize-"+index+"-") || len(env) != 1 || env[0].Value != index || p.Annotations[batchv1.JobCompletionIndexAnnotation] != index {
-				t.Errorf("pod %s has index %q, host name %s, variables %v", p.Name, index, p.Spec.Hostname, env)
+				t.Errorf("pod %s has index %q, hostname %s, env %v", p.Name, index, p.Spec.Hostname, env)
 			}
 		}
 		w.Advance(20 * time.Second)
 		wantEnd(w, "resize", batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 5, 0)
 		if s := w.Job("resize").Status; s.CompletedIndexes != "0-4" || s.CompletionTime == nil || *s.Ready != 0 {
-			t.Errorf("status %+v", s)
+			t.Errorf("unexpected status %+v", s)
 		}
 		if n := len(w.Pods()); n != 5 {
-			t.Errorf("%d Pods are kept, want 5, for their logs", n)
+			t.Errorf("got %d Pods, want 5 kept for their logs", n)
 		}
 		w.Delete(leadertest.JobKey("resize"))
 		w.Settle()
 		if n := len(w.Pods()); n != 0 {
-			t.Errorf("%d Pods are left without their Job", n)
+			t.Errorf("%d Pods remain after deleting the Job", n)
 		}
 	})
 }
 
-// The waits between the Pods double, as in Kubernetes.
+// The delay between Pods doubles, as in Kubernetes.
 func TestAJobTriesAgainWithPausesUntilItsLimit(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
-		began := time.Now()
+		start := time.Now()
 		w.PutJob("migrate", "app:breaks", func(s *batchv1.JobSpec) { s.BackoffLimit = new(int32(2)) })
 		w.Advance(time.Minute)
 		wantEnd(w, "migrate", batchv1.JobFailed, batchv1.JobReasonBackoffLimitExceeded, 0, 3)
 		var after []string
 		for _, p := range w.Pods() {
-			after = append(after, p.CreationTimestamp.Sub(began.Truncate(time.Second)).String())
+			after = append(after, p.CreationTimestamp.Sub(start.Truncate(time.Second)).String())
 		}
 		slices.Sort(after)
 		if got := strings.Join(after, " "); got != "0s 11s 32s" {
-			t.Errorf("its Pods were made after %s, want 0s 11s 32s", got)
+			t.Errorf("Pods were created after %s, want 0s 11s 32s", got)
 		}
 		if c := batch.Ended(w.Job("migrate")); !strings.Contains(c.Message, "exit code 3") {
-			t.Errorf("the condition says %q, want the exit code", c.Message)
+			t.Errorf("condition message = %q, want the exit code", c.Message)
 		}
 	})
 }
 
-// What the cluster does is no failure: a Job that may not fail goes on elsewhere.
+// A drain is not a failure, so a Job with a backoff limit of 0 continues on another node.
 func TestADrainedJobGoesOnElsewhere(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		watchWorkers(w, 1)
@@ -136,7 +136,7 @@ func TestADrainedJobGoesOnElsewhere(t *testing.T) {
 		w.Advance(20 * time.Second)
 		wantEnd(w, "migrate", batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 0)
 		if r := batch.RecordOf(w.Job("migrate")); r.Moved != 1 || batch.JobText(w.Job("migrate")) != "1 of 1 complete, moved once" {
-			t.Errorf("it was moved %d times, want 1: %s", r.Moved, r.LastMoved)
+			t.Errorf("moved %d times, want 1: %s", r.Moved, r.LastMoved)
 		}
 	})
 }
@@ -151,19 +151,18 @@ func TestAJobOfALostNodeGoesOnOnceItsLeaseIsOver(t *testing.T) {
 		w.Advance(30 * time.Second)
 		wantEnd(w, "migrate", batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 0)
 		if r := batch.RecordOf(w.Job("migrate")); r.Moved != 1 {
-			t.Errorf("it was moved %d times, want 1", r.Moved)
+			t.Errorf("moved %d times, want 1", r.Moved)
 		}
 	})
 }
 
-// An image that does not exist is told within seconds, and ends the Job while somebody may still
-// remember it.
+// A missing image is reported within seconds, and fails the Job after a grace period.
 func TestAJobWithoutItsImageSaysSoAndFails(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutJob("migrate", "app:missing")
 		w.Advance(3 * time.Second)
 		if c := batch.JobCondition(w.Job("migrate"), batch.JobStuck); c.Reason != "ImagePullBackOff" || !strings.Contains(c.Message, "no such image") {
-			t.Errorf("after 5 s it says %q, %q", c.Reason, c.Message)
+			t.Errorf("unexpected Stuck condition: reason %q, message %q", c.Reason, c.Message)
 		}
 		w.Advance(11 * time.Minute)
 		wantEnd(w, "migrate", batchv1.JobFailed, "ImagePullBackOff", 0, 1)
@@ -173,7 +172,7 @@ func TestAJobWithoutItsImageSaysSoAndFails(t *testing.T) {
 	})
 }
 
-// Whenever the leader goes, its successor counts each Pod once.
+// No matter when the leader changes, each Pod is counted exactly once.
 func TestEachEndIsCountedOnceWhoeverLeads(t *testing.T) {
 	t.Parallel()
 	for at := 0; at < 8; at += leadertest.Stride(1) {
@@ -188,7 +187,7 @@ func TestEachEndIsCountedOnceWhoeverLeads(t *testing.T) {
 				w.Advance(20 * time.Second)
 				wantEnd(w, "batch", batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 6, 0)
 				if n := len(w.Pods()); n != 6 {
-					t.Errorf("%d Pods were made for 6 completions", n)
+					t.Errorf("created %d Pods for 6 completions", n)
 				}
 			})
 		})
@@ -201,11 +200,11 @@ func TestAnEndedJobIsRemovedByItsTimeToLive(t *testing.T) {
 		w.Advance(90 * time.Second)
 		wantEnd(w, "once", batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 0)
 		w.Advance(30 * time.Second)
-		if _, there := w.Store.Get(leadertest.JobKey("once")); there || len(w.Pods()) > 0 {
-			t.Errorf("it is there: %t, with %d Pods", there, len(w.Pods()))
+		if _, ok := w.Store.Get(leadertest.JobKey("once")); ok || len(w.Pods()) > 0 {
+			t.Errorf("Job exists: %t, with %d Pods; want both deleted", ok, len(w.Pods()))
 		}
 		if w.Events("once")[batch.ReasonExpired] != 1 {
-			t.Errorf("nothing tells of it: %v", w.Events("once"))
+			t.Errorf("events = %v, want one for the expiry", w.Events("once"))
 		}
 	})
 }
@@ -219,7 +218,7 @@ func TestASuspendedJobHasNoPods(t *testing.T) {
 		w.Put(j)
 		w.Advance(10 * time.Second)
 		if j = w.Job("later"); len(w.Pods()) > 0 || batch.JobState(j) != "Suspended" || j.Status.Failed > 0 {
-			t.Errorf("%d Pods, %s, %d failed", len(w.Pods()), batch.JobState(j), j.Status.Failed)
+			t.Errorf("got %d Pods, state %s, %d failed; want 0, Suspended, 0", len(w.Pods()), batch.JobState(j), j.Status.Failed)
 		}
 		j.Spec.Suspend = new(false)
 		w.Put(j)
@@ -228,16 +227,16 @@ func TestASuspendedJobHasNoPods(t *testing.T) {
 	})
 }
 
-// awayFromLeader has Pods run on nodes that can be cut off.
+// awayFromLeader cordons the leader, so that Pods run on nodes that the test can power off.
 func awayFromLeader(w *leadertest.World) {
-	time.Sleep(lease.Wait) // the leader's own first wait
+	time.Sleep(lease.Wait) // the new leader's initial lease wait
 	w.EditNode(w.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 }
 
-func onCondition(action batchv1.PodFailurePolicyAction, is corev1.PodConditionType, status corev1.ConditionStatus) func(*batchv1.JobSpec) {
+func onCondition(action batchv1.PodFailurePolicyAction, condType corev1.PodConditionType, status corev1.ConditionStatus) func(*batchv1.JobSpec) {
 	return func(s *batchv1.JobSpec) {
 		s.PodFailurePolicy = &batchv1.PodFailurePolicy{Rules: []batchv1.PodFailurePolicyRule{
-			{Action: action, OnPodConditions: []batchv1.PodFailurePolicyOnPodConditionsPattern{{Type: is, Status: status}}},
+			{Action: action, OnPodConditions: []batchv1.PodFailurePolicyOnPodConditionsPattern{{Type: condType, Status: status}}},
 		}}
 	}
 }
@@ -246,10 +245,10 @@ func TestARuleOnDisruptionsIsHeeded(t *testing.T) {
 	t.Parallel()
 	limit := func(n int32) func(*batchv1.JobSpec) { return func(s *batchv1.JobSpec) { s.BackoffLimit = &n } }
 	perIndex := func(s *batchv1.JobSpec) { indexed(1, 1)(s); s.BackoffLimitPerIndex = new(int32(3)) }
-	for how, disrupt := range map[string]func(w *leadertest.World, node string){
+	for disruption, disrupt := range map[string]func(w *leadertest.World, node string){
 		"drained": func(w *leadertest.World, node string) { w.Drain(node, time.Minute, false) },
 		"lost":    (*leadertest.World).PowerOff,
-		"lost as it is drained": func(w *leadertest.World, node string) {
+		"lost while draining": func(w *leadertest.World, node string) {
 			w.Drain(node, time.Minute, false)
 			w.PowerOff(node)
 		},
@@ -257,7 +256,7 @@ func TestARuleOnDisruptionsIsHeeded(t *testing.T) {
 		for name, tt := range map[string]struct {
 			action            batchv1.PodFailurePolicyAction
 			spec              func(*batchv1.JobSpec)
-			as                batchv1.JobConditionType
+			condType          batchv1.JobConditionType
 			reason            string
 			succeeded, failed int32
 		}{
@@ -267,7 +266,7 @@ func TestARuleOnDisruptionsIsHeeded(t *testing.T) {
 			"Count within the limit": {batchv1.PodFailurePolicyActionCount, limit(1), batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 1},
 			"Ignore":                 {batchv1.PodFailurePolicyActionIgnore, limit(0), batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 0},
 		} {
-			t.Run(how+"/"+name, func(t *testing.T) {
+			t.Run(disruption+"/"+name, func(t *testing.T) {
 				leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 					awayFromLeader(w)
 					watchWorkers(w, 1)
@@ -275,7 +274,7 @@ func TestARuleOnDisruptionsIsHeeded(t *testing.T) {
 					w.Settle()
 					disrupt(w, w.OnlyPod().Spec.NodeName)
 					w.Advance(45 * time.Second)
-					wantEnd(w, "migrate", tt.as, tt.reason, tt.succeeded, tt.failed)
+					wantEnd(w, "migrate", tt.condType, tt.reason, tt.succeeded, tt.failed)
 				})
 			})
 		}
@@ -305,8 +304,8 @@ func TestAPreemptedJobSaysThatItMoved(t *testing.T) {
 		w.Deploy("urgent", 1, "web:v1", leadertest.CPUAndPriority("3", "high"))
 		w.Advance(time.Minute)
 		j := w.Job("migrate")
-		if r := batch.RecordOf(j); r.Moved != 1 || !strings.Contains(r.LastMoved, "which is more important") || j.Status.Failed != 0 {
-			t.Errorf("%d Pods failed, and it remembers %+v; want one move for a more important Pod", j.Status.Failed, r)
+		if r := batch.RecordOf(j); r.Moved != 1 || !strings.Contains(r.LastMoved, "higher-priority Pod") || j.Status.Failed != 0 {
+			t.Errorf("failed = %d, record = %+v; want one move due to preemption", j.Status.Failed, r)
 		}
 	})
 }
@@ -327,12 +326,12 @@ func TestASuspendedJobDoesNotFailWithTheNodeOfAPodThatStops(t *testing.T) {
 		w.PowerOff(w.OnlyPod().Spec.NodeName)
 		w.Advance(45 * time.Second)
 		if j = w.Job("migrate"); len(w.Pods()) > 0 || batch.JobState(j) != "Suspended" || j.Status.Failed > 0 {
-			t.Errorf("%d Pods, %s, %d failed", len(w.Pods()), batch.JobState(j), j.Status.Failed)
+			t.Errorf("got %d Pods, state %s, %d failed; want 0, Suspended, 0", len(w.Pods()), batch.JobState(j), j.Status.Failed)
 		}
 	})
 }
 
-// The leader of an older build writes the record without what it does not know.
+// A leader running an older build drops unknown fields when it writes the record.
 func TestAJobCountsAPreemptedPodOnceWhateverItsRecordSays(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1000)
@@ -344,7 +343,7 @@ func TestAJobCountsAPreemptedPodOnceWhateverItsRecordSays(t *testing.T) {
 		w.Advance(2 * time.Second)
 		j := w.Job("migrate")
 		if j.Status.Failed != 1 || *j.Status.Terminating != 1 {
-			t.Fatalf("%d Pods failed and %d stop, want 1 and 1", j.Status.Failed, *j.Status.Terminating)
+			t.Fatalf("got %d failed and %d terminating Pods, want 1 and 1", j.Status.Failed, *j.Status.Terminating)
 		}
 		delete(j.Annotations, batch.AnnotationRecord)
 		w.Put(j)
@@ -366,11 +365,11 @@ func TestIgnoredFailuresBackOffAndDoNotPileUp(t *testing.T) {
 		w.Advance(time.Minute)
 		early := w.Pods()
 		if len(early) != 3 {
-			t.Fatalf("%d Pods after a minute, want 3", len(early))
+			t.Fatalf("got %d Pods after a minute, want 3", len(early))
 		}
 		health := object.KindsByName[object.KindJob].Health(w.Job("poll"), w.Pods)
-		if len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "backs off after 3 failures that podFailurePolicy ignores") {
-			t.Errorf("its problems are %q, want the back-off", health.Problems)
+		if len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "backing off after 3 failures ignored by podFailurePolicy") {
+			t.Errorf("problems = %q, want the backoff", health.Problems)
 		}
 		w.Advance(75 * time.Minute)
 		j := w.Job("poll")
@@ -379,7 +378,7 @@ func TestIgnoredFailuresBackOffAndDoNotPileUp(t *testing.T) {
 		}
 		for _, p := range w.Pods() {
 			if slices.ContainsFunc(early, func(old *corev1.Pod) bool { return old.Name == p.Name }) {
-				t.Errorf("pod %s is kept, though it is among the three oldest", p.Name)
+				t.Errorf("pod %s was kept although it is among the three oldest", p.Name)
 			}
 		}
 	})
@@ -392,8 +391,8 @@ func TestAnIgnoredDisruptionHasNoBackOff(t *testing.T) {
 		from := w.OnlyPod().Spec.NodeName
 		w.Drain(from, time.Minute, false)
 		w.Advance(4 * time.Second)
-		if on := w.OnlyPod().Spec.NodeName; on == from {
-			t.Errorf("its Pod is still on %s", on)
+		if node := w.OnlyPod().Spec.NodeName; node == from {
+			t.Errorf("Pod is still on %s", node)
 		}
 	})
 }

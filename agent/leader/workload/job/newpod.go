@@ -17,37 +17,38 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// envIndex tells a container the index of its Pod.
+// envIndex is the environment variable that holds a Pod's completion index.
 const envIndex = "JOB_COMPLETION_INDEX"
 
-// The labels that Pods of Jobs have beside those of Kubernetes' group.
+// Legacy labels that Job Pods carry in addition to the batch.kubernetes.io ones.
 const (
 	oldLabelJob = "job-name"
 	oldLabelUID = "controller-uid"
 )
 
-// newPod makes a Pod of a Job, for an index of which so many have failed. It is not placed yet.
+// newPod returns a new, unscheduled Pod of a Job. failures is the number of earlier failures of its
+// index.
 func newPod(j *batchv1.Job, index, failures int, random uint64, uid string, now time.Time) *corev1.Pod {
 	template := j.Spec.Template.DeepCopy()
-	labels, notes := maps.Clone(template.Labels), maps.Clone(template.Annotations)
+	labels, annotations := maps.Clone(template.Labels), maps.Clone(template.Annotations)
 	if labels == nil {
 		labels = map[string]string{}
 	}
-	if notes == nil {
-		notes = map[string]string{}
+	if annotations == nil {
+		annotations = map[string]string{}
 	}
-	delete(notes, object.AnnotationImages) // of a Pod that was made a template
+	delete(annotations, object.AnnotationImages) // present if the template was copied from a Pod
 	labels[batchv1.JobNameLabel], labels[oldLabelJob] = j.Name, j.Name
 	labels[batchv1.ControllerUidLabel], labels[oldLabelUID] = string(j.UID), string(j.UID)
 	if !batch.Overlaps(&j.Spec) {
-		notes[object.AnnotationExclusive] = "true" // no other takes its place while it may run somewhere
+		annotations[object.AnnotationExclusive] = "true" // not replaced while it may still be running
 	}
 	podspec.DefaultNewPod(&template.Spec)
 	if index != noIndex {
 		text := strconv.Itoa(index)
-		labels[batchv1.JobCompletionIndexAnnotation], notes[batchv1.JobCompletionIndexAnnotation] = text, text
+		labels[batchv1.JobCompletionIndexAnnotation], annotations[batchv1.JobCompletionIndexAnnotation] = text, text
 		if j.Spec.BackoffLimitPerIndex != nil {
-			notes[batchv1.JobIndexFailureCountAnnotation] = strconv.Itoa(failures)
+			annotations[batchv1.JobIndexFailureCountAnnotation] = strconv.Itoa(failures)
 		}
 		template.Spec.Hostname = j.Name + "-" + text
 		for _, list := range [][]corev1.Container{template.Spec.InitContainers, template.Spec.Containers} {
@@ -61,7 +62,7 @@ func newPod(j *batchv1.Job, index, failures int, random uint64, uid string, now 
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: podName(j.Name, index, random), Namespace: j.Namespace, UID: types.UID(uid), CreationTimestamp: controller.Stamp(now), Generation: 1,
-			Labels: labels, Annotations: notes, OwnerReferences: []metav1.OwnerReference{object.Controls(j)},
+			Labels: labels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(j)},
 		},
 		Spec:   template.Spec,
 		Status: corev1.PodStatus{Phase: corev1.PodPending},

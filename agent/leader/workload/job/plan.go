@@ -12,100 +12,100 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// noIndex is that of a Pod whose Job is not Indexed.
+// noIndex is the index of a Pod whose Job is not Indexed.
 const noIndex = -1
 
-// A worker is a Pod of a Job whose end has not been counted.
+// A worker is a Job's Pod whose outcome has not been counted yet.
 type worker struct {
 	*cache.Pod
-	index int
-	gone  bool // it goes in the transaction that is planned
-	end   *end // how it ended by itself; nil if it has not
+	index   int
+	gone    bool     // deleted in the transaction being planned
+	outcome *outcome // nil unless it exited on its own
 
-	stopped bool // one that goes was asked to before its node was lost
-	ignored bool // it has failed by itself, and podFailurePolicy ignores that
+	stopped bool // it was told to stop before its node was lost
+	ignored bool // it failed on its own, and podFailurePolicy ignores the failure
 }
 
-// holds tells whether another Pod must not take its place yet.
-func (w *worker) holds() bool { return !w.Finished() && !w.gone }
+// occupiesSlot reports whether the Pod may not be replaced yet.
+func (w *worker) occupiesSlot() bool { return !w.Finished() && !w.gone }
 
-// An end is how a Pod has ended by itself.
-type end struct {
-	full   *corev1.Pod
+// An outcome describes how a Pod exited on its own.
+type outcome struct {
+	pod    *corev1.Pod
 	failed bool
 	exit   int32
-	why    string // why it failed
+	why    string // failure reason
 }
 
-// A plan is the next step of a Job, made from what is there: it is planned anew after each change.
-// What it reads of the world is in its first fields.
+// A plan computes the next step of a Job from its current state. A new plan is built after every
+// change. The first group of fields holds its inputs.
 type plan struct {
-	job     *batchv1.Job // as it will be
-	workers []*worker    // the oldest first
-	now     time.Time    // by the wall clock
-	since   func(what string, stamp time.Time) time.Duration
+	job     *batchv1.Job // updated in place
+	workers []*worker    // oldest first
+	now     time.Time    // wall clock time
+	since   func(name string, stamp time.Time) time.Duration
 
 	record       batch.Record
 	done, failed batch.Indexes
-	ending       *batchv1.JobCondition // why it is to end, nil if it goes on
+	result       *batchv1.JobCondition // the Job's final condition, or nil if it continues
 
-	create  []int     // an index for each new Pod
-	stop    []removal // Pods that are to go
-	counted []*worker // whose end is counted by this step
-	again   time.Duration
-	expired bool // its time to live is over
-	events  []event
+	create       []int     // the index of each new Pod
+	stop         []removal // Pods to stop
+	counted      []*worker // Pods whose outcome is counted in this step
+	requeueAfter time.Duration
+	expired      bool // the Job's TTL has expired
+	events       []event
 }
 
 type removal struct {
 	*worker
 	why   string
-	moves bool // another takes its place
-	fails bool // it counts as failed, since its Job fails
+	moves bool // it will be replaced
+	fails bool // it counts as failed because the Job is failing
 }
 
 type event struct{ kind, reason, text string }
 
-func (p *plan) lookAgain(in time.Duration) {
-	if in = max(in, time.Millisecond); p.again == 0 || in < p.again {
-		p.again = in
+func (p *plan) requeueIn(delay time.Duration) {
+	if delay = max(delay, time.Millisecond); p.requeueAfter == 0 || delay < p.requeueAfter {
+		p.requeueAfter = delay
 	}
 }
 
-func (p *plan) tell(kind, reason, text string) {
+func (p *plan) addEvent(kind, reason, text string) {
 	p.events = append(p.events, event{kind, reason, text})
 }
 
-// make plans the step.
-func (p *plan) make() {
+// build computes the step.
+func (p *plan) build() {
 	if c := batch.Ended(p.job); c.Type != "" {
-		p.stopAll("the Job has ended")
+		p.stopAll("the Job has finished")
 		p.expire(c.LastTransitionTime.Time)
 		return
 	}
-	p.begin()
+	p.updateStartTime()
 	p.count()
-	p.judge()
+	p.evaluate()
 	switch {
-	case p.ending != nil:
-		p.stopAll("the Job ends")
+	case p.result != nil:
+		p.stopAll("the Job is finishing")
 		p.conclude()
 	case p.suspended():
 		p.stopAll("the Job is suspended")
 	default:
-		p.staff()
+		p.scale()
 	}
 	p.writeStatus()
 }
 
-// expire has a Job that ended removed once its time to live is over.
+// expire marks a finished Job for deletion once its TTL has expired.
 func (p *plan) expire(ended time.Time) {
 	ttl := p.job.Spec.TTLSecondsAfterFinished
 	if ttl == nil {
 		return
 	}
 	if left := time.Duration(*ttl)*time.Second - p.since("ended", ended); left > 0 {
-		p.lookAgain(left)
+		p.requeueIn(left)
 		return
 	}
 	p.expired = true
@@ -113,17 +113,17 @@ func (p *plan) expire(ended time.Time) {
 
 func (p *plan) suspended() bool { return p.job.Spec.Suspend != nil && *p.job.Spec.Suspend }
 
-// begin notes when the Job begins, and whether it is suspended.
-func (p *plan) begin() {
+// updateStartTime records the Job's start time and whether it is suspended.
+func (p *plan) updateStartTime() {
 	now := controller.Stamp(p.now)
-	was := batch.JobCondition(p.job, batchv1.JobSuspended).Status == corev1.ConditionTrue
+	wasSuspended := batch.JobCondition(p.job, batchv1.JobSuspended).Status == corev1.ConditionTrue
 	switch {
-	case p.suspended() && !was:
+	case p.suspended() && !wasSuspended:
 		p.setCondition(batchv1.JobCondition{Type: batchv1.JobSuspended, Status: corev1.ConditionTrue, Reason: "JobSuspended", Message: "Job suspended"})
-		p.tell(corev1.EventTypeNormal, "Suspended", "Job suspended")
-	case !p.suspended() && was:
+		p.addEvent(corev1.EventTypeNormal, "Suspended", "Job suspended")
+	case !p.suspended() && wasSuspended:
 		p.setCondition(batchv1.JobCondition{Type: batchv1.JobSuspended, Status: corev1.ConditionFalse, Reason: "JobResumed", Message: "Job resumed"})
-		p.tell(corev1.EventTypeNormal, "Resumed", "Job resumed")
+		p.addEvent(corev1.EventTypeNormal, "Resumed", "Job resumed")
 		p.job.Status.StartTime = &now
 	case !p.suspended() && p.job.Status.StartTime == nil:
 		p.job.Status.StartTime = &now
@@ -158,20 +158,20 @@ func (p *plan) removeCondition(t batchv1.JobConditionType) {
 	p.job.Status.Conditions = kept
 }
 
-// stopAll has every Pod that runs stopped. Those of a Job that fails count as failed, as in Kubernetes.
+// stopAll stops all running Pods. If the Job is failing, they count as failed, as in Kubernetes.
 func (p *plan) stopAll(why string) {
-	fails := p.ending != nil && p.ending.Type == batchv1.JobFailed || batch.Ended(p.job).Type == batchv1.JobFailed
+	fails := p.result != nil && p.result.Type == batchv1.JobFailed || batch.Ended(p.job).Type == batchv1.JobFailed
 	for _, w := range p.workers {
-		if w.holds() && !w.Deleting {
+		if w.occupiesSlot() && !w.Deleting {
 			p.stop = append(p.stop, removal{worker: w, why: why, fails: fails})
 		}
 	}
 }
 
-// conclude writes that the Job is to end, and that it has once no Pod is left that may run.
+// conclude sets the interim condition, and the final one once no Pod can still be running.
 func (p *plan) conclude() {
-	target, final := *p.ending, *p.ending
-	if p.ending.Type == batchv1.JobFailed {
+	target, final := *p.result, *p.result
+	if p.result.Type == batchv1.JobFailed {
 		target.Type = batchv1.JobFailureTarget
 	} else {
 		target.Type = batchv1.JobSuccessCriteriaMet
@@ -179,33 +179,33 @@ func (p *plan) conclude() {
 	p.removeCondition(batch.JobStuck)
 	p.setCondition(target)
 	for _, w := range p.workers {
-		if w.holds() && w.Node != "" {
+		if w.occupiesSlot() && w.Node != "" {
 			return
 		}
 	}
 	p.setCondition(final)
 	if final.Type == batchv1.JobFailed {
-		p.tell(corev1.EventTypeWarning, final.Reason, final.Message)
+		p.addEvent(corev1.EventTypeWarning, final.Reason, final.Message)
 		return
 	}
 	now := controller.Stamp(p.now)
 	p.job.Status.CompletionTime = &now
-	p.tell(corev1.EventTypeNormal, "Completed", "Job completed")
+	p.addEvent(corev1.EventTypeNormal, "Completed", "Job completed")
 }
 
-// writeStatus counts the Pods as they will be.
+// writeStatus sets the Pod counts as they will be after the step.
 func (p *plan) writeStatus() {
 	s := &p.job.Status
 	var active, ready, terminating int32
 	for _, w := range p.workers {
 		switch {
-		case !w.holds():
+		case !w.occupiesSlot():
 		case w.Deleting:
 			terminating++
 		default:
 			active++
 			if left := core.SettlesIn - time.Since(w.Since); w.Ready && left > 0 && !w.Probed {
-				p.lookAgain(left)
+				p.requeueIn(left)
 			} else if w.Ready {
 				ready++
 			}

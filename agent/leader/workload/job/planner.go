@@ -12,29 +12,29 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func (c *Controller) propose(full object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*workload.Proposal, error) {
-	u := &update{Controller: c, row: row, gone: gone, known: c.jobs[row.UID]}
-	if u.known == nil {
-		return nil, nil // it is about to be heard of
+func (c *Controller) propose(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*workload.Proposal, error) {
+	u := &update{Controller: c, row: row, gone: gone, info: c.jobs[row.UID]}
+	if u.info == nil {
+		return nil, nil // not cached yet; it will be enqueued when it is
 	}
-	u.job, u.now = full.(*batchv1.Job), now
-	u.out.About = controller.AboutObject(full)
+	u.job, u.now = obj.(*batchv1.Job), now
+	u.out.About = controller.AboutObject(obj)
 	return &u.out, u.write()
 }
 
-// Replicas is how many Pods are wanted at once.
+// Replicas returns the desired number of concurrent Pods.
 func (c *Controller) Replicas(key state.Key) int {
 	if k := c.jobs[c.UIDOf(key)]; k != nil {
-		return k.wants
+		return k.desired
 	}
 	return 0
 }
 
-// Leaves is false of a Pod that has ended: what it came to is still worth reading. The lease of one
-// that may still run on a lost node has to run out first.
+// Leaves returns false for a finished Pod, whose status and logs are still useful. A Pod that may
+// still be running on a lost node is only removed after its lease expires.
 func (c *Controller) Leaves(p *cache.Pod, _ workload.Cause) bool { return !p.Finished() || p.Deleting }
 
-// Images names those of Jobs that wait to try again.
+// Images lists the images of Jobs that still need Pods, including Jobs in backoff.
 func (c *Controller) Images(each func(names []string)) {
 	for _, k := range c.jobs {
 		each(k.images)

@@ -23,36 +23,36 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// lookForRoom is how often a Pod that fits nowhere else is looked at again.
-const lookForRoom = 2 * time.Second
+// capacityPollInterval is how often a Pod that fits on no other node is checked again.
+const capacityPollInterval = 2 * time.Second
 
 // keepIgnored is how many Pods with an ignored failure are kept for their logs. No backoff limit
 // bounds their number.
 const keepIgnored = 10
 
-// An update is the work on one proposal. The cache is locked meanwhile.
+// update holds the state for building one proposal. The cache is locked throughout.
 type update struct {
 	*Controller
 	plan
-	row   *state.Row
-	gone  map[state.Key]bool
-	known *known
-	out   workload.Proposal
+	row  *state.Row
+	gone map[state.Key]bool
+	info *jobInfo
+	out  workload.Proposal
 }
 
-// write plans, and proposes the changes.
+// write plans the next step and adds it to the proposal.
 func (u *update) write() error {
 	u.since = u.elapsed
 	if err := u.load(); err != nil {
 		return err
 	}
-	u.make()
+	u.build()
 	if u.expired {
 		return u.remove()
 	}
-	if most := u.PodsAtOnce(u.row); len(u.create) > most || len(u.stop) > most {
-		u.lookAgain(0)
-		u.create, u.stop = u.create[:min(len(u.create), most)], u.stop[:min(len(u.stop), most)]
+	if limit := u.PodsAtOnce(u.row); len(u.create) > limit || len(u.stop) > limit {
+		u.requeueIn(0)
+		u.create, u.stop = u.create[:min(len(u.create), limit)], u.stop[:min(len(u.stop), limit)]
 	}
 	if err := u.stopPods(); err != nil {
 		return err
@@ -69,22 +69,22 @@ func (u *update) write() error {
 	for _, e := range u.events {
 		u.out.AddEvent(u.out.About, e.kind, e.reason, "%s", e.text)
 	}
-	u.out.Again = u.again
+	u.out.Again = u.requeueAfter
 	return u.writeJob()
 }
 
-// elapsed is how long ago something was that the Job has a stamp of. Clocks of machines differ and
-// jump: from the first look on this leader's own passage of time counts.
-func (u *update) elapsed(what string, written time.Time) time.Duration {
-	s, seen := u.known.stamps[what]
+// elapsed returns the time since a timestamp stored in the Job. Wall clocks differ between nodes
+// and can jump, so after first seeing a timestamp the leader measures with its own monotonic clock.
+func (u *update) elapsed(name string, written time.Time) time.Duration {
+	s, seen := u.info.stamps[name]
 	if !seen || !s.written.Equal(written) {
 		s = stamp{written, time.Now().Add(-max(0, u.now.Sub(written)))}
-		u.known.stamps[what] = s
+		u.info.stamps[name] = s
 	}
 	return time.Since(s.at)
 }
 
-// load reads what the Job remembers, and its Pods.
+// load reads the Job's stored record and its Pods.
 func (u *update) load() error {
 	u.record = batch.RecordOf(u.job)
 	var err error
@@ -105,22 +105,22 @@ func (u *update) load() error {
 		w := &worker{Pod: p, index: noIndex, gone: u.gone[key]}
 		if batch.IsIndexed(&u.job.Spec) {
 			if w.index, err = strconv.Atoi(p.Labels[batchv1.JobCompletionIndexAnnotation]); err != nil {
-				continue // nothing that we have made
+				continue // not created by this controller
 			}
 			if p.Finished() && u.done.Has(w.index) {
-				delete(live, key) // it is counted
+				delete(live, key) // already counted
 				continue
 			}
 		}
 		if p.Finished() || w.gone && p.Deleting {
-			full, err := controller.ReadPod(u.Store, p)
+			pod, err := controller.ReadPod(u.Store, p)
 			if err != nil {
 				return err
 			}
 			if p.Finished() {
-				w.end = endOf(full, u.late[key])
+				w.outcome = outcomeOf(pod, u.finishedFirst[key])
 			} else {
-				w.stopped = full.Status.Reason != object.ReasonLeaseHeld
+				w.stopped = pod.Status.Reason != object.ReasonLeaseHeld
 			}
 		}
 		u.workers = append(u.workers, w)
@@ -129,33 +129,33 @@ func (u *update) load() error {
 	return nil
 }
 
-// remove proposes that a Job goes whose time to live is over. Its Pods follow it.
+// remove proposes deleting a Job whose TTL has expired. Its Pods are garbage collected.
 func (u *update) remove() error {
 	c := batch.Ended(u.job)
 	u.out.Ops = []*logv1.Op{object.Delete(u.row.Key, u.row.Version)}
-	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, batch.ReasonExpired, "it ended at %s (%s), and was removed by its ttlSecondsAfterFinished, %d",
+	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, batch.ReasonExpired, "finished at %s (%s) and was deleted because ttlSecondsAfterFinished is %d",
 		c.LastTransitionTime.UTC().Format("15:04:05"), c.Type, *u.job.Spec.TTLSecondsAfterFinished)
 	return nil
 }
 
-// stopPods proposes the end of Pods, as far as budgets and the room elsewhere allow those that are
-// to move.
+// stopPods proposes stopping Pods. Evicted Pods are only stopped if budgets allow it and their
+// replacements fit elsewhere.
 func (u *update) stopPods() error {
-	left := u.budgets.DisruptionsAllowed(u.job.Namespace)
+	allowance := u.budgets.DisruptionsAllowed(u.job.Namespace)
 	for _, r := range u.stop {
 		if r.moves && r.Node != "" {
 			if refused := u.RefuseReplacement(r.Pod); refused != nil {
 				u.out.Hold(u.Store, r.Pod, core.BlockByRoom(refused.String()))
-				u.lookAgain(lookForRoom)
+				u.requeueIn(capacityPollInterval)
 				continue
 			}
-			if left != nil {
-				if against := left.Against(r.Pod); len(against) > 0 {
-					u.out.Hold(u.Store, r.Pod, core.BlockByBudgets(against, left.Never(r.Pod)))
-					u.lookAgain(lookForRoom)
+			if allowance != nil {
+				if blocking := allowance.Against(r.Pod); len(blocking) > 0 {
+					u.out.Hold(u.Store, r.Pod, core.BlockByBudgets(blocking, allowance.Never(r.Pod)))
+					u.requeueIn(capacityPollInterval)
 					continue
 				}
-				left.Spend(r.Pod)
+				allowance.Spend(r.Pod)
 			}
 		}
 		stopped, err := u.out.Stop(u.Store, r.Pod, r.why, u.now)
@@ -165,39 +165,39 @@ func (u *update) stopPods() error {
 		if stopped && r.moves {
 			u.evicted(r.worker, r.why)
 		}
-		if stopped && r.fails { // in the transaction that deletes it, after which its end is not counted
+		if stopped && r.fails { // counted now, because its outcome is not counted after deletion
 			u.job.Status.Failed++
 		}
 	}
 	return nil
 }
 
-// createPods proposes new Pods, placed already where they fit.
+// createPods proposes new Pods, scheduling those that fit.
 func (u *update) createPods() error {
 	if len(u.create) == 0 {
 		return nil
 	}
-	made := make([]*corev1.Pod, len(u.create))
-	asked := make([]scheduling.Pod, len(made))
+	pods := make([]*corev1.Pod, len(u.create))
+	requests := make([]scheduling.Pod, len(pods))
 	for i, index := range u.create {
-		made[i] = newPod(u.job, index, u.record.Indexes[index].N, u.Random(), u.UID(), u.now)
-		u.Cache.SetLimits(made[i])
-		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(made[i]), Labels: &scheduling.Labels{Namespace: u.job.Namespace, Set: made[i].Labels}}
+		pods[i] = newPod(u.job, index, u.record.Indexes[index].N, u.Random(), u.UID(), u.now)
+		u.Cache.SetLimits(pods[i])
+		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(pods[i]), Labels: &scheduling.Labels{Namespace: u.job.Namespace, Set: pods[i].Labels}}
 	}
 	u.UpdateLoads()
-	choices := make([]scheduling.Choice, len(made))
-	if len(asked[0].Shape.Claims) == 0 { // else the scheduler places them, as it binds their claims with them
-		choices = scheduling.Choose(u.Cache.View, asked)
+	choices := make([]scheduling.Choice, len(pods))
+	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds them together with their claims
+		choices = scheduling.Choose(u.Cache.View, requests)
 	}
 	for i, c := range choices {
-		if err := u.out.Create(made[i], 0, asked[i], c, u.now, ""); err != nil {
+		if err := u.out.Create(pods[i], 0, requests[i], c, u.now, ""); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// markCounted notes on Pods that their end is counted. Those of a Job that has ended need no mark.
+// markCounted labels the Pods whose outcome was counted. Pods of a finished Job need no label.
 func (u *update) markCounted() error {
 	if batch.Ended(u.job).Type != "" {
 		return nil
@@ -206,22 +206,22 @@ func (u *update) markCounted() error {
 		if w.gone {
 			continue
 		}
-		full, err := controller.ReadPod(u.Store, w.Pod)
+		pod, err := controller.ReadPod(u.Store, w.Pod)
 		if err != nil {
 			return err
 		}
-		if full.Labels = maps.Clone(full.Labels); full.Labels == nil {
-			full.Labels = map[string]string{}
+		if pod.Labels = maps.Clone(pod.Labels); pod.Labels == nil {
+			pod.Labels = map[string]string{}
 		}
 		label := labelCounted
 		if w.Preempted != "" {
 			label = labelPreempted
 		}
-		full.Labels[label] = "true"
+		pod.Labels[label] = "true"
 		if w.ignored {
-			full.Labels[labelIgnored] = "true"
+			pod.Labels[labelIgnored] = "true"
 		}
-		if err := u.out.Put(full, w.Version); err != nil {
+		if err := u.out.Put(pod, w.Version); err != nil {
 			return err
 		}
 	}
@@ -256,8 +256,8 @@ func (u *update) pruneIgnored() error {
 	return nil
 }
 
-// writeJob proposes the status as it will be, or makes sure that the Job is still what the proposal
-// is based on.
+// writeJob proposes the new status. If the status is unchanged, it adds a check that the Job has
+// not been modified.
 func (u *update) writeJob() error {
 	if batch.Ended(u.job).Type != "" {
 		u.record.Indexes = nil
@@ -268,7 +268,8 @@ func (u *update) writeJob() error {
 	return u.out.Finish(u.job, u.row)
 }
 
-// podName returns the name of a new Pod, in which the Job's is cut where both would not fit.
+// podName returns the name of a new Pod. The Job's name is truncated if the result would be too
+// long.
 func podName(job string, index int, random uint64) string {
 	if index != noIndex {
 		job = fmt.Sprintf("%s-%d", job, index)

@@ -11,23 +11,22 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// maxEnded is how many Pods that have ended are kept for people to read of them, beside as many as
-// are wanted.
+// maxEnded is the number of terminated Pods per replica that are kept for inspection.
 const maxEnded = 3
 
-// A strategy is what a ReplicaSet asks for.
+// A strategy holds the parameters from a ReplicaSet's spec.
 type strategy struct {
 	replicas int
 	minReady time.Duration
 }
 
-// A step is what to do about the difference.
+// step is the set of changes to make in one sync.
 type step struct {
-	adopt   []*cache.Pod // that nobody owns, in place of new ones
-	create  int
-	remove  []removal
-	release []*cache.Pod // that a person has made, and are too many
-	again   time.Duration
+	adopt        []*cache.Pod // unowned Pods to adopt instead of creating new ones
+	create       int
+	remove       []removal
+	release      []*cache.Pod // surplus Pods that a user created
+	requeueAfter time.Duration
 }
 
 type removal struct {
@@ -35,14 +34,14 @@ type removal struct {
 	why string
 }
 
-// isOwn tells whether a Pod was made of the template of its owner, and not taken over.
-func isOwn(p *cache.Pod) bool { return p.Labels[appsv1.ControllerRevisionHashLabelKey] != "" }
+// fromTemplate reports whether p was created from its owner's template, as opposed to adopted.
+func fromTemplate(p *cache.Pod) bool { return p.Labels[appsv1.ControllerRevisionHashLabelKey] != "" }
 
-// Plan says how to get from the Pods that there are to as many as are wanted. free are those that
-// match the selector and that nobody owns.
-func (w strategy) Plan(pods, free []*cache.Pod, now time.Time) step {
+// Plan returns the next step toward the desired number of Pods. unowned lists the Pods without an
+// owner that match the selector.
+func (w strategy) Plan(pods, unowned []*cache.Pod, now time.Time) step {
 	var d step
-	var staying, leaving, ended []*cache.Pod
+	var active, evicted, ended []*cache.Pod
 	available := 0
 	for _, p := range pods {
 		switch {
@@ -50,40 +49,40 @@ func (w strategy) Plan(pods, free []*cache.Pod, now time.Time) step {
 		case p.Finished():
 			ended = append(ended, p)
 		case p.Evicted != "":
-			leaving = append(leaving, p)
+			evicted = append(evicted, p)
 		default:
-			staying = append(staying, p)
+			active = append(active, p)
 			if w.available(&d, p, now) {
 				available++
 			}
 		}
 	}
-	if missing := w.replicas - len(staying); missing > 0 {
-		free = slices.DeleteFunc(slices.Clone(free), func(p *cache.Pod) bool { return !p.Active() || p.Evicted != "" })
-		d.adopt = free[:min(len(free), missing)]
-		if left := w.pause(ended) - now.Sub(newest(ended)); len(ended) > 0 && left > 0 {
-			d.lookAgain(left)
+	if missing := w.replicas - len(active); missing > 0 {
+		unowned = slices.DeleteFunc(slices.Clone(unowned), func(p *cache.Pod) bool { return !p.Active() || p.Evicted != "" })
+		d.adopt = unowned[:min(len(unowned), missing)]
+		if left := w.backoff(ended) - now.Sub(newest(ended)); len(ended) > 0 && left > 0 {
+			d.requeueIn(left)
 		} else {
 			d.create = missing - len(d.adopt)
 		}
 	}
-	for _, p := range workload.Surplus(staying, len(staying)-w.replicas) {
-		if isOwn(p) {
-			d.remove = append(d.remove, removal{p, "fewer replicas are wanted"})
+	for _, p := range workload.Surplus(active, len(active)-w.replicas) {
+		if fromTemplate(p) {
+			d.remove = append(d.remove, removal{p, "the workload was scaled down"})
 		} else {
 			d.release = append(d.release, p)
 		}
 	}
-	// Who has to leave its node stays until another stands in for it.
-	for _, p := range workload.Surplus(leaving, len(leaving)+available-w.replicas) {
+	// An evicted Pod is kept until its replacement is available.
+	for _, p := range workload.Surplus(evicted, len(evicted)+available-w.replicas) {
 		d.remove = append(d.remove, removal{p, p.Evicted})
 	}
-	w.forget(&d, ended, available)
+	w.pruneTerminated(&d, ended, available)
 	return d
 }
 
-// available tells whether a Pod has been ready for long enough, and has it looked at again if not
-// yet.
+// available reports whether p has been ready for long enough. If only time is missing, it schedules
+// a requeue.
 func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if !p.Active() || !p.Ready {
 		return false
@@ -93,15 +92,15 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 		need = max(need, core.SettlesIn)
 	}
 	if left := need - now.Sub(p.Since); need > 0 && left > 0 {
-		d.lookAgain(left)
+		d.requeueIn(left)
 		return false
 	}
 	return true
 }
 
-// pause is how long after the newest Pod that has ended was made the next is made: longer each time
-// that all have ended.
-func (w strategy) pause(ended []*cache.Pod) time.Duration {
+// backoff returns the delay between the creation of the newest terminated Pod and the next
+// creation. It doubles each time all replicas have terminated.
+func (w strategy) backoff(ended []*cache.Pod) time.Duration {
 	return min(workload.LongestStay, workload.EndedStays<<min(10, max(0, len(ended)-1)/max(1, w.replicas)))
 }
 
@@ -115,20 +114,20 @@ func newest(pods []*cache.Pod) time.Time {
 	return out
 }
 
-// forget removes Pods that have ended: all once as many are available as are wanted, and the oldest
-// if there are many.
-func (w strategy) forget(d *step, ended []*cache.Pod, available int) {
+// pruneTerminated removes terminated Pods: all of them once enough replicas are available, and
+// otherwise the oldest ones over the limit.
+func (w strategy) pruneTerminated(d *step, ended []*cache.Pod, available int) {
 	slices.SortFunc(ended, func(a, b *cache.Pod) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	if available < w.replicas {
 		ended = ended[:max(0, len(ended)-maxEnded*max(1, w.replicas))]
 	}
 	for _, p := range ended {
-		d.remove = append(d.remove, removal{p, "it has ended"})
+		d.remove = append(d.remove, removal{p, "the Pod has terminated"})
 	}
 }
 
-func (d *step) lookAgain(in time.Duration) {
-	if in > 0 && (d.again == 0 || in < d.again) {
-		d.again = in
+func (d *step) requeueIn(delay time.Duration) {
+	if delay > 0 && (d.requeueAfter == 0 || delay < d.requeueAfter) {
+		d.requeueAfter = delay
 	}
 }

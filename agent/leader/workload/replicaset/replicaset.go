@@ -1,6 +1,6 @@
-// Package replicaset owns the Pods of ReplicaSets and ReplicationControllers: as many as are wanted
-// of one template, of which none is replaced because the template has changed. Where they fit it
-// leaves to package place, what budgets allow to package disruption.
+// Package replicaset implements the ReplicaSet and ReplicationController controller. It maintains
+// the desired number of Pods and does not replace them when the template changes. Scheduling and
+// disruption budgets are left to packages scheduling and disruption.
 package replicaset
 
 import (
@@ -16,16 +16,16 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Controller makes the Pods of both kinds what they should be.
+// Controller reconciles the Pods of both kinds.
 type Controller struct {
 	*workload.Driver
 	budgets *disruption.Controller
 
-	// With the cache's lock held.
-	clashes map[state.Key]map[string]bool // whose Pods were told to have the same labels
+	// Guarded by the cache lock.
+	clashes map[state.Key]map[string]bool // UIDs of owners or Pods already warned about clashing labels
 }
 
-// New returns the controller of a term.
+// New returns a Controller for the leader term t.
 func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
@@ -34,7 +34,7 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 	return c
 }
 
-// Controller tells how it is run.
+// Controller returns the definition used to run c.
 func (c *Controller) Controller() *controller.Controller {
 	out := c.Driver.Controller("replicasets")
 	out.Watches.OnPod = c.podChanged
@@ -45,9 +45,10 @@ func (c *Controller) clear() { c.clashes = map[state.Key]map[string]bool{} }
 
 func (c *Controller) forget(key state.Key, _ string) { delete(c.clashes, key) }
 
-// podChanged has the owner of a Pod looked at or, of one that nobody owns, whoever may select it.
-func (c *Controller) podChanged(old, now *cache.Pod) {
-	for _, p := range []*cache.Pod{old, now} {
+// podChanged enqueues the owner of a Pod or, for an unowned Pod, every workload that might select
+// it.
+func (c *Controller) podChanged(old, cur *cache.Pod) {
+	for _, p := range []*cache.Pod{old, cur} {
 		if p == nil || p.Owner != "" {
 			continue
 		}
@@ -57,31 +58,31 @@ func (c *Controller) podChanged(old, now *cache.Pod) {
 			}
 		}
 	}
-	c.PodChanged(old, now)
+	c.PodChanged(old, cur)
 }
 
-func (c *Controller) propose(full object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*workload.Proposal, error) {
-	u := &update{Controller: c, set: apps.ReplicasOf(full), row: row, now: now, gone: gone}
-	u.out.About = controller.AboutObject(full)
+func (c *Controller) propose(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*workload.Proposal, error) {
+	u := &update{Controller: c, set: apps.ReplicasOf(obj), row: row, now: now, gone: gone}
+	u.out.About = controller.AboutObject(obj)
 	return &u.out, u.write()
 }
 
-// Replicas is how many Pods are wanted.
+// Replicas returns the desired number of Pods.
 func (c *Controller) Replicas(key state.Key) int {
-	if full := c.Read(key); full != nil {
-		return int(apps.ReplicasOf(full).Wanted)
+	if obj := c.Read(key); obj != nil {
+		return int(apps.ReplicasOf(obj).Wanted)
 	}
 	return 0
 }
 
-// Leaves is true whatever happens to the node: any other does as well.
+// Leaves always returns true, because the Pods can run on any node.
 func (c *Controller) Leaves(*cache.Pod, workload.Cause) bool { return true }
 
-// Images names what templates ask for, though no Pod may.
+// Images lists the images of all templates, even those without Pods.
 func (c *Controller) Images(each func(names []string)) {
 	for key := range c.All {
-		if full := c.Read(key); full != nil {
-			each(cache.ShapeOf(&apps.ReplicasOf(full).Template.Spec).Images)
+		if obj := c.Read(key); obj != nil {
+			each(cache.ShapeOf(&apps.ReplicasOf(obj).Template.Spec).Images)
 		}
 	}
 }

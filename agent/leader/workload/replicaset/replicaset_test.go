@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// debugPod makes a Pod by hand that has the labels of another.
+// debugPod creates an unowned Pod with the labels of app.
 func debugPod(w *leadertest.World, name, app string) {
 	w.T.Helper()
 	w.Put(&corev1.Pod{
@@ -31,18 +31,18 @@ func TestAReplicaSetKeepsAsManyPodsAsItAsksFor(t *testing.T) {
 		w.WantDaemonPods("web", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
 		w.PowerOff("n3")
 		w.Advance(5 * time.Second)
-		if on := w.PodsByNode(); on["n1"]+on["n2"] != 3 || on["n3"] != 0 {
-			t.Errorf("Pods by node after n3 was lost: %v", on)
+		if byNode := w.PodsByNode(); byNode["n1"]+byNode["n2"] != 3 || byNode["n3"] != 0 {
+			t.Errorf("unexpected Pods by node after losing n3: %v", byNode)
 		}
 		w.PutReplicaSet("web", 1, "v2")
 		w.Settle()
 		if got := w.DaemonPods("web"); !strings.Contains(got, "v1 ready") || strings.Contains(got, "v2") {
-			t.Errorf("a changed template replaces Pods: %s", got)
+			t.Errorf("a template change replaced Pods: %s", got)
 		}
 		w.PutReplicaSet("web", 2, "v2")
 		w.Settle()
 		if got := w.DaemonPods("web"); !strings.Contains(got, "v1 ready") || !strings.Contains(got, "v2 ready") {
-			t.Errorf("the Pods are %s, want one of each template", got)
+			t.Errorf("Pods = %s, want one of each template", got)
 		}
 	})
 }
@@ -61,17 +61,17 @@ func TestAReplicationControllerIsAReplicaSet(t *testing.T) {
 		w.Settle()
 		row := leadertest.MustGet(w, object.KeyOf(c))
 		if s := leadertest.Decode[corev1.ReplicationController](w, row).Status; s.Replicas != 2 || s.ReadyReplicas != 2 || s.AvailableReplicas != 2 {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("unexpected status %+v", s)
 		}
 		w.Delete(row.Key)
 		w.Settle()
 		if left := w.DaemonPods("old"); left != "" {
-			t.Errorf("%s is left of it", left)
+			t.Errorf("Pods remain after deletion: %s", left)
 		}
 	})
 }
 
-// A drain has the new Pod start before the old one goes.
+// During a drain, the new Pod starts before the old one stops.
 func TestADrainReplacesThePodsOfAReplicaSet(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutReplicaSet("web", 3, "v1")
@@ -79,16 +79,17 @@ func TestADrainReplacesThePodsOfAReplicaSet(t *testing.T) {
 		w.AnnounceShutdown("n2", time.Minute)
 		for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 			if got := strings.Count(w.DaemonPods("web"), "ready"); got < 3 {
-				t.Fatalf("%d Pods are ready: %s", got, w.DaemonPods("web"))
+				t.Fatalf("only %d Pods are ready: %s", got, w.DaemonPods("web"))
 			}
 		}
-		if on := w.PodsByNode(); on["n2"] != 0 {
-			t.Errorf("Pods by node: %v", on)
+		if byNode := w.PodsByNode(); byNode["n2"] != 0 {
+			t.Errorf("Pods by node = %v, want none on n2", byNode)
 		}
 	})
 }
 
-// What a person has made is never ended as one too many, and both hear that their labels clash.
+// A Pod that a user created is never deleted as surplus, and both objects get a warning about the
+// label clash.
 func TestAReplicaSetEndsNoPodThatAPersonMade(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutReplicaSet("web", 2, "v1")
@@ -97,25 +98,25 @@ func TestAReplicaSetEndsNoPodThatAPersonMade(t *testing.T) {
 		w.Advance(time.Minute)
 		row := leadertest.MustGet(w, state.Key{Kind: object.KindPod, Namespace: "default", Name: "debug"})
 		if p := leadertest.Decode[corev1.Pod](w, row); p.DeletionTimestamp != nil || len(p.OwnerReferences) > 0 {
-			t.Errorf("the Pod is %+v", p.ObjectMeta)
+			t.Errorf("unexpected Pod metadata %+v", p.ObjectMeta)
 		}
 		if a, b := w.Events("web")["LabelsClash"], w.Events("debug")["LabelsClash"]; a != 1 || b != 1 {
-			t.Errorf("the ReplicaSet was told %d times that labels clash, the Pod %d times", a, b)
+			t.Errorf("LabelsClash events: %d on the ReplicaSet, %d on the Pod; want 1 each", a, b)
 		}
-		w.PutReplicaSet("web", 4, "v1") // it takes the Pod over, and lets it go again
+		w.PutReplicaSet("web", 4, "v1") // adopts the Pod, and releases it below
 		w.Settle()
 		if got := strings.Count(w.DaemonPods("web"), "ready"); got != 4 || w.Events("debug")["Adopted"] != 1 {
-			t.Errorf("Pods: %s, events of the Pod: %v", w.DaemonPods("web"), w.Events("debug"))
+			t.Errorf("unexpected Pods %s or Pod events %v", w.DaemonPods("web"), w.Events("debug"))
 		}
 		w.PutReplicaSet("web", 0, "v1")
 		w.Settle()
 		if got := w.DaemonPods("web"); !strings.HasSuffix(got, "debug ready") || strings.Contains(got, ",") {
-			t.Errorf("there is %q, want the Pod that a person made", got)
+			t.Errorf("Pods = %q, want only the user's Pod", got)
 		}
 	})
 }
 
-// A selector that finds the Pods of another workload takes none of them.
+// Pods of another workload are not adopted, even if they match the selector.
 func TestAReplicaSetTakesNoPodOfOthers(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "v1")
@@ -123,7 +124,7 @@ func TestAReplicaSetTakesNoPodOfOthers(t *testing.T) {
 		w.PutReplicaSet("web", 2, "v2")
 		w.Advance(time.Minute)
 		if got := w.DaemonPods("web"); strings.Count(got, "v1 ready") != 3 || strings.Count(got, "v2 ready") != 2 {
-			t.Errorf("the Pods are %s", got)
+			t.Errorf("Pods = %s, want three of v1 and two of v2", got)
 		}
 		w.WantComplete("web", 3)
 	})

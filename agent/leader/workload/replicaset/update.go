@@ -25,25 +25,25 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// lookForRoom is how often an evicted Pod that fits nowhere else is looked at again.
-const lookForRoom = 2 * time.Second
+// capacityPollInterval is how often an evicted Pod that fits on no other node is checked again.
+const capacityPollInterval = 2 * time.Second
 
-// An update is the work on one proposal. The cache is locked meanwhile.
+// update holds the state for building one proposal. The cache is locked throughout.
 type update struct {
 	*Controller
 	set  apps.Replicas
 	row  *state.Row
-	now  time.Time // by the wall clock
+	now  time.Time // wall clock time
 	gone map[state.Key]bool
 
-	hash     string // of the template
+	hash     string // template hash
 	strategy strategy
 	pods     []*cache.Pod
 	step     step
 	out      workload.Proposal
 }
 
-// write plans, and proposes the changes.
+// write plans the next step and adds it to the proposal.
 func (u *update) write() error {
 	u.hash = object.TemplateHash(u.set.Template)
 	u.strategy = strategy{int(u.set.Wanted), time.Duration(u.set.MinReady) * time.Second}
@@ -52,18 +52,18 @@ func (u *update) write() error {
 			u.pods = append(u.pods, p)
 		}
 	}
-	free, clash, err := u.strangers()
+	unowned, clash, err := u.foreignPods()
 	if err != nil {
 		return err
 	}
-	u.step = u.strategy.Plan(u.pods, free, time.Now())
-	u.leaveQuota()
-	if most := u.PodsAtOnce(u.row); u.step.create > most || len(u.step.remove) > most {
+	u.step = u.strategy.Plan(u.pods, unowned, time.Now())
+	u.removeOverQuota()
+	if limit := u.PodsAtOnce(u.row); u.step.create > limit || len(u.step.remove) > limit {
 		u.out.Again = time.Nanosecond
-		u.step.create, u.step.remove = min(u.step.create, most), u.step.remove[:min(len(u.step.remove), most)]
+		u.step.create, u.step.remove = min(u.step.create, limit), u.step.remove[:min(len(u.step.remove), limit)]
 	}
-	if u.step.again > 0 {
-		u.out.LookAgain(u.step.again)
+	if u.step.requeueAfter > 0 {
+		u.out.LookAgain(u.step.requeueAfter)
 	}
 	clash = slices.DeleteFunc(clash, func(p *cache.Pod) bool { return slices.Contains(u.step.adopt, p) })
 	for _, do := range []func() error{u.adoptPods, u.removePods, u.createPods} {
@@ -74,26 +74,26 @@ func (u *update) write() error {
 	return u.writeStatus(clash)
 }
 
-// leaveQuota takes away what a quota has let in for a drain that was given up, rather than Pods that
-// wait and are too many.
-func (u *update) leaveQuota() {
-	going := make([]*cache.Pod, len(u.step.remove))
+// removeOverQuota removes Pods that were admitted over quota for a drain that has since been
+// canceled. They are removed in preference to surplus pending Pods.
+func (u *update) removeOverQuota() {
+	removing := make([]*cache.Pod, len(u.step.remove))
 	for i, r := range u.step.remove {
-		going[i] = r.pod
+		removing[i] = r.pod
 	}
-	for _, p := range workload.OverQuota(u.Cache, u.pods, going) {
-		goes := removal{p, workload.WhyOverQuota}
+	for _, p := range workload.OverQuota(u.Cache, u.pods, removing) {
+		rm := removal{p, workload.WhyOverQuota}
 		if i := slices.IndexFunc(u.step.remove, func(r removal) bool { return r.pod.Waiting() }); i >= 0 {
-			u.step.remove[i] = goes
+			u.step.remove[i] = rm
 		} else {
-			u.step.remove = append(u.step.remove, goes)
+			u.step.remove = append(u.step.remove, rm)
 		}
 	}
 }
 
-// strangers lists the Pods that the selector finds and that are others': clash has all of them,
-// free those that nobody owns.
-func (u *update) strangers() (free, clash []*cache.Pod, err error) {
+// foreignPods returns the Pods that match the selector but do not belong to the ReplicaSet. clash
+// has all of them, and unowned those without an owner.
+func (u *update) foreignPods() (unowned, clash []*cache.Pod, err error) {
 	match, err := metav1.LabelSelectorAsSelector(u.set.Selector)
 	if err != nil {
 		return nil, nil, fmt.Errorf("selector of %s: %w", u.row.Key, err)
@@ -104,38 +104,38 @@ func (u *update) strangers() (free, clash []*cache.Pod, err error) {
 		}
 		clash = append(clash, p)
 		if p.Owner == "" {
-			free = append(free, p)
+			unowned = append(unowned, p)
 		}
 	}
-	return free, clash, nil
+	return unowned, clash, nil
 }
 
-// adoptPods takes over Pods that nobody owns, as Kubernetes has it, and lets go of those that are
-// too many: what a person has made is not ended.
+// adoptPods adopts unowned Pods, as Kubernetes does, and releases surplus adopted Pods. Pods that a
+// user created are never deleted.
 func (u *update) adoptPods() error {
 	change := func(p *cache.Pod, refs []metav1.OwnerReference, reason, text string) error {
 		if controller.Bytes(u.out.Ops) >= controller.MaxPodBytes {
-			return nil // the change of the others has it looked at again
+			return nil // the other changes trigger another sync
 		}
-		full, err := controller.ReadPod(u.Store, p)
+		pod, err := controller.ReadPod(u.Store, p)
 		if err != nil {
 			return err
 		}
-		full.OwnerReferences = refs
-		if err := u.out.Put(full, p.Version); err != nil {
+		pod.OwnerReferences = refs
+		if err := u.out.Put(pod, p.Version); err != nil {
 			return err
 		}
 		u.out.AddEvent(controller.AboutPod(p), corev1.EventTypeNormal, reason, "%s/%s %s", u.set.Kind, u.row.Key.Name, text)
-		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, reason, "pod %s: it %s", p.Key.Name, text)
+		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, reason, "pod %s: %s", p.Key.Name, text)
 		return nil
 	}
 	for _, p := range u.step.adopt {
-		if err := change(p, []metav1.OwnerReference{object.Controls(u.set.Object)}, "Adopted", "has taken it over in place of a new Pod, as it has the labels of the selector"); err != nil {
+		if err := change(p, []metav1.OwnerReference{object.Controls(u.set.Object)}, "Adopted", "adopted the Pod instead of creating a new one because it matches the selector"); err != nil {
 			return err
 		}
 	}
 	for _, p := range u.step.release {
-		if err := change(p, nil, "Released", "lets it go, as fewer replicas are wanted: who has made it ends it"); err != nil {
+		if err := change(p, nil, "Released", "released the Pod after scaling down; it keeps running until you delete it"); err != nil {
 			return err
 		}
 	}
@@ -143,15 +143,15 @@ func (u *update) adoptPods() error {
 }
 
 func (u *update) removePods() error {
-	left := u.budgets.DisruptionsAllowed(u.row.Key.Namespace)
+	allowance := u.budgets.DisruptionsAllowed(u.row.Key.Namespace)
 	for _, r := range u.step.remove {
-		if left != nil && r.pod.Evicted != "" && r.pod.Active() {
-			if against := left.Against(r.pod); len(against) > 0 {
-				u.out.Hold(u.Store, r.pod, core.BlockByBudgets(against, false))
-				u.out.LookAgain(lookForRoom)
+		if allowance != nil && r.pod.Evicted != "" && r.pod.Active() {
+			if blocking := allowance.Against(r.pod); len(blocking) > 0 {
+				u.out.Hold(u.Store, r.pod, core.BlockByBudgets(blocking, false))
+				u.out.LookAgain(capacityPollInterval)
 				continue
 			}
-			left.Spend(r.pod)
+			allowance.Spend(r.pod)
 		}
 		if _, err := u.out.Stop(u.Store, r.pod, r.why, u.now); err != nil {
 			return err
@@ -160,58 +160,58 @@ func (u *update) removePods() error {
 	return nil
 }
 
-// createPods proposes new Pods, placed already where they fit. One that is to take the place of an
-// evicted Pod is made only where it fits.
+// createPods proposes new Pods, scheduling those that fit. A replacement for an evicted Pod is only
+// created if it fits.
 func (u *update) createPods() error {
 	if u.step.create == 0 {
 		return nil
 	}
-	var leaving []*cache.Pod
+	var evicted []*cache.Pod
 	for _, p := range u.pods {
 		if p.Evicted != "" && p.Active() {
-			leaving = append(leaving, p)
+			evicted = append(evicted, p)
 		}
 	}
-	made, asked := make([]*corev1.Pod, u.step.create), make([]scheduling.Pod, u.step.create)
+	pods, requests := make([]*corev1.Pod, u.step.create), make([]scheduling.Pod, u.step.create)
 	var shape *scheduling.Shape
-	for i := range made {
-		made[i] = u.newPod()
-		u.Cache.SetLimits(made[i])
+	for i := range pods {
+		pods[i] = u.newPod()
+		u.Cache.SetLimits(pods[i])
 		if i == 0 {
-			shape = cache.ShapeFor(made[i])
+			shape = cache.ShapeFor(pods[i])
 		}
-		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: shape, Labels: &scheduling.Labels{Namespace: made[i].Namespace, Set: made[i].Labels}}
-		if i < len(leaving) {
-			old := leaving[i]
-			object.NoteReplacedPod(made[i], object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
-			asked[i].Instead = true
+		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: shape, Labels: &scheduling.Labels{Namespace: pods[i].Namespace, Set: pods[i].Labels}}
+		if i < len(evicted) {
+			old := evicted[i]
+			object.NoteReplacedPod(pods[i], object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
+			requests[i].Instead = true
 		}
 	}
 	u.UpdateLoads()
-	choices := make([]scheduling.Choice, len(made))
-	if len(shape.Claims) == 0 { // else the scheduler places them, as it binds their claims with them
-		choices = scheduling.Choose(u.Cache.View, asked)
+	choices := make([]scheduling.Choice, len(pods))
+	if len(shape.Claims) == 0 { // otherwise the scheduler binds them together with their claims
+		choices = scheduling.Choose(u.Cache.View, requests)
 	}
 	for i, c := range choices {
-		p := made[i]
-		if c.Refused != nil && len(leaving) > 0 {
-			u.out.Hold(u.Store, leaving[0], core.BlockByRoom(c.Refused.String()))
-			leaving = leaving[1:]
-			u.out.LookAgain(lookForRoom)
+		p := pods[i]
+		if c.Refused != nil && len(evicted) > 0 {
+			u.out.Hold(u.Store, evicted[0], core.BlockByRoom(c.Refused.String()))
+			evicted = evicted[1:]
+			u.out.LookAgain(capacityPollInterval)
 			continue
 		}
-		if err := u.out.Create(p, 0, asked[i], c, u.now, ""); err != nil {
+		if err := u.out.Create(p, 0, requests[i], c, u.now, ""); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// newPod makes a Pod of the template. It is not placed yet.
+// newPod returns a new, unscheduled Pod from the template.
 func (u *update) newPod() *corev1.Pod {
 	template := u.set.Template.DeepCopy()
 	podLabels, annotations := maps.Clone(template.Labels), maps.Clone(template.Annotations)
-	delete(annotations, object.AnnotationImages) // of a Pod that was made a template
+	delete(annotations, object.AnnotationImages) // present if the template was copied from a Pod
 	podLabels[appsv1.ControllerRevisionHashLabelKey] = u.hash
 	podspec.DefaultNewPod(&template.Spec)
 	return &corev1.Pod{
@@ -224,8 +224,8 @@ func (u *update) newPod() *corev1.Pod {
 	}
 }
 
-// writeStatus proposes the status as it will be, or makes sure that the ReplicaSet is still what
-// the proposal is based on.
+// writeStatus proposes the new status. If the status is unchanged, it adds a check that the
+// ReplicaSet has not been modified.
 func (u *update) writeStatus(clash []*cache.Pod) error {
 	s := appsv1.ReplicaSetStatus{ObservedGeneration: u.set.Object.GetGeneration()}
 	template := labels.SelectorFromSet(u.set.Template.Labels)
@@ -244,24 +244,24 @@ func (u *update) writeStatus(clash []*cache.Pod) error {
 		if u.strategy.available(&u.step, p, time.Now()) {
 			s.AvailableReplicas++
 		}
-		if isOwn(p) && p.Labels[appsv1.ControllerRevisionHashLabelKey] != u.hash {
+		if fromTemplate(p) && p.Labels[appsv1.ControllerRevisionHashLabelKey] != u.hash {
 			outdated++
 		}
 	}
-	add := func(of appsv1.ReplicaSetConditionType, text string) {
-		c := appsv1.ReplicaSetCondition{Type: of, Status: corev1.ConditionTrue, Reason: string(of), Message: text, LastTransitionTime: controller.Stamp(u.now)}
-		for _, had := range u.set.Status.Conditions {
-			if had.Type == of {
-				c.LastTransitionTime = had.LastTransitionTime
+	add := func(condType appsv1.ReplicaSetConditionType, text string) {
+		c := appsv1.ReplicaSetCondition{Type: condType, Status: corev1.ConditionTrue, Reason: string(condType), Message: text, LastTransitionTime: controller.Stamp(u.now)}
+		for _, prev := range u.set.Status.Conditions {
+			if prev.Type == condType {
+				c.LastTransitionTime = prev.LastTransitionTime
 			}
 		}
 		s.Conditions = append(s.Conditions, c)
 	}
 	if outdated > 0 {
-		add(apps.ReplicasOutdated, fmt.Sprintf("%s of an earlier template", controller.PodsText(outdated)))
+		add(apps.ReplicasOutdated, fmt.Sprintf("%s created from an earlier template", controller.PodsText(outdated)))
 	}
 	if len(clash) > 0 {
-		add(apps.ReplicasClash, u.tellClash(clash))
+		add(apps.ReplicasClash, u.reportClash(clash))
 	} else {
 		delete(u.clashes, u.row.Key)
 	}
@@ -269,33 +269,33 @@ func (u *update) writeStatus(clash []*cache.Pod) error {
 	return u.out.Finish(u.set.Object, u.row)
 }
 
-// tellClash names the Pods that have the labels of the selector and are others', and tells both
-// sides once.
-func (u *update) tellClash(clash []*cache.Pod) string {
-	const most = 5
+// reportClash returns a message that names the foreign Pods matching the selector, and emits one
+// warning event for each side.
+func (u *update) reportClash(clash []*cache.Pod) string {
+	const limit = 5
 	var names []string
-	for _, p := range clash[:min(most, len(clash))] {
+	for _, p := range clash[:min(limit, len(clash))] {
 		names = append(names, "pod "+p.Key.Name)
 	}
 	text := strings.Join(names, ", ")
-	if more := len(clash) - most; more > 0 {
+	if more := len(clash) - limit; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
-	text += " have its labels, and are not its own"
+	text += " match the selector but are not owned by this workload"
 	if len(clash) == 1 {
-		text = names[0] + " has its labels, and is not its own"
+		text = names[0] + " matches the selector but is not owned by this workload"
 	}
-	told := u.clashes[u.row.Key]
-	if told == nil {
-		told = map[string]bool{}
-		u.clashes[u.row.Key] = told
+	warned := u.clashes[u.row.Key]
+	if warned == nil {
+		warned = map[string]bool{}
+		u.clashes[u.row.Key] = warned
 	}
 	for _, p := range clash {
-		if who := cmp.Or(p.Owner, p.Uid); !told[who] { // once for all Pods of an owner
-			told[who] = true
-			u.out.AddEvent(u.out.About, corev1.EventTypeWarning, string(apps.ReplicasClash), "pod %s has its labels, and is not its own", p.Key.Name)
+		if uid := cmp.Or(p.Owner, p.Uid); !warned[uid] { // once per owner
+			warned[uid] = true
+			u.out.AddEvent(u.out.About, corev1.EventTypeWarning, string(apps.ReplicasClash), "pod %s matches the selector but is not owned by this workload", p.Key.Name)
 			u.out.AddEvent(controller.AboutPod(p), corev1.EventTypeWarning, string(apps.ReplicasClash),
-				"it has the labels that %s/%s selects, and is not its own: Services and budgets may take them for one", u.set.Kind, u.row.Key.Name)
+				"matches the selector of %s/%s but is not owned by it; Services and budgets may treat it as one of its Pods", u.set.Kind, u.row.Key.Name)
 		}
 	}
 	return text

@@ -19,11 +19,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// claims proposes the claims of an ordinal that are not there, and the growth of those that are. It
-// tells whether all are there then, as far as their namespace allows them. They belong to nobody, and so
-// outlive their Pod and the StatefulSet.
-func (u *update) claims(ordinal int) (there bool, err error) {
-	there = true
+// syncClaims proposes creating the missing claims of an ordinal and expanding the existing ones. It
+// reports whether all claims will exist, which the namespace's limits may prevent. The claims have
+// no owner, so they outlive their Pod and the StatefulSet.
+func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
+	allExist = true
 	for i := range u.set.Spec.VolumeClaimTemplates {
 		template := &u.set.Spec.VolumeClaimTemplates[i]
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: u.set.Namespace, Name: apps.ClaimName(template.Name, podName(u.set, ordinal))}
@@ -46,7 +46,7 @@ func (u *update) claims(ordinal int) (there bool, err error) {
 			if err != nil {
 				return false, err
 			}
-			there = there && allowed
+			allExist = allExist && allowed
 			continue
 		}
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -56,13 +56,13 @@ func (u *update) claims(ordinal int) (there bool, err error) {
 		if claim.DeletionTimestamp != nil {
 			continue
 		}
-		want, have := template.Spec.Resources.Requests[corev1.ResourceStorage], claim.Spec.Resources.Requests[corev1.ResourceStorage]
-		grows, leaves := want.Cmp(have) > 0, goesWith(claim) != ""
+		want, cur := template.Spec.Resources.Requests[corev1.ResourceStorage], claim.Spec.Resources.Requests[corev1.ResourceStorage]
+		grows, hasPodOwner := want.Cmp(cur) > 0, podOwner(claim) != ""
 		if grows {
 			claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: want}
 			claim.Generation++
 		}
-		if setGoesWith(claim, nil); !grows && !leaves {
+		if setPodOwner(claim, nil); !grows && !hasPodOwner {
 			continue
 		}
 		allowed, err := u.putClaim(claim, row.Version)
@@ -70,16 +70,16 @@ func (u *update) claims(ordinal int) (there bool, err error) {
 			return false, err
 		}
 		if grows && allowed {
-			u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "ClaimGrows", "persistentvolumeclaim %s grows from %s to %s", key.Name, have.String(), want.String())
+			u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "ClaimGrows", "expanding persistentvolumeclaim %s from %s to %s", key.Name, cur.String(), want.String())
 		}
 	}
-	return there, nil
+	return allExist, nil
 }
 
-// lookForQuota is how often a claim that its namespace does not allow is tried again.
-const lookForQuota = 5 * time.Second
+// quotaRetryInterval is how often a claim that its namespace rejects is retried.
+const quotaRetryInterval = 5 * time.Second
 
-// putClaim proposes a claim, unless a quota or a LimitRange of its namespace is against it.
+// putClaim proposes a claim unless a quota or LimitRange in its namespace rejects it.
 func (u *update) putClaim(claim *corev1.PersistentVolumeClaim, expect uint64) (allowed bool, err error) {
 	op, err := object.Put(claim, expect)
 	if err != nil {
@@ -100,19 +100,19 @@ func (u *update) putClaim(claim *corev1.PersistentVolumeClaim, expect uint64) (a
 		}
 		why = refused.Why
 	}
-	u.out.LookAgain(lookForQuota)
+	u.out.LookAgain(quotaRetryInterval)
 	if u.forbidden == "" {
-		u.forbidden = "persistentvolumeclaim " + claim.Name + " has to wait: " + why
+		u.forbidden = "persistentvolumeclaim " + claim.Name + " is blocked: " + why
 		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "FailedCreate", "%s", u.forbidden)
 	}
 	return false, nil
 }
 
-// oldAfter is how long data must have rested for somebody to hear that it is taken up again.
-const oldAfter = 10 * time.Minute
+// staleDataAge is how long data must have been unused before reusing it emits an event.
+const staleDataAge = 10 * time.Minute
 
-// tellAge tells how old the data is that the new Pod of an ordinal takes up.
-func (u *update) tellAge(ordinal int) error {
+// reportStaleData emits an event if the new Pod of an ordinal reuses old data.
+func (u *update) reportStaleData(ordinal int) error {
 	for i := range u.set.Spec.VolumeClaimTemplates {
 		name := apps.ClaimName(u.set.Spec.VolumeClaimTemplates[i].Name, podName(u.set, ordinal))
 		v, err := u.volumeOf(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: u.set.Namespace, Name: name})
@@ -122,24 +122,24 @@ func (u *update) tellAge(ordinal int) error {
 		if v == nil {
 			continue
 		}
-		if at, unused := storage.VolumeLastUsed(v); unused && u.now.Sub(at) > oldAfter {
-			u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "OldData", "pod %s takes up the data of persistentvolumeclaim %s, %s", podName(u.set, ordinal), name, storage.LastUsedText(v, u.now))
+		if at, unused := storage.VolumeLastUsed(v); unused && u.now.Sub(at) > staleDataAge {
+			u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "OldData", "pod %s reuses the data of persistentvolumeclaim %s, %s", podName(u.set, ordinal), name, storage.LastUsedText(v, u.now))
 		}
 	}
 	return nil
 }
 
-// volumeOf returns the volume of a claim, nil if it has none.
+// volumeOf returns the volume bound to a claim, or nil.
 func (u *update) volumeOf(claim state.Key) (*corev1.PersistentVolume, error) {
-	row, there := u.Store.Get(claim)
-	if !there {
+	row, ok := u.Store.Get(claim)
+	if !ok {
 		return nil, nil
 	}
 	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	if err != nil {
 		return nil, err
 	}
-	if row, there = u.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); !there {
+	if row, ok = u.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); !ok {
 		return nil, nil
 	}
 	return object.Decode[corev1.PersistentVolume](row)

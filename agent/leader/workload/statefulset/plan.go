@@ -14,33 +14,33 @@ import (
 )
 
 const (
-	// trialSettlesIn takes the place of object.SettlesIn while a revision is to replace a healthy
-	// one: a version that ends at once stops at its first Pod.
-	trialSettlesIn = 3 * time.Second
+	// trialSettleTime replaces the usual settle time while a revision is replacing a healthy one,
+	// so that a version that exits immediately stops at its first Pod.
+	trialSettleTime = 3 * time.Second
 )
 
-// A strategy is what a StatefulSet asks for.
+// A strategy holds the parameters from a StatefulSet's spec.
 type strategy struct {
 	start     int // the first ordinal
 	replicas  int
-	partition int // how many of the first Pods keep the revision that they have
+	partition int // number of leading Pods that keep their revision
 	minReady  time.Duration
-	parallel  bool // Pods are made and removed without waiting for each other
-	onDelete  bool // a Pod gets the new revision when a person deletes it
+	parallel  bool // create and remove Pods without waiting for each other
+	onDelete  bool // Pods are updated only when the user deletes them
 
-	unavailable int                   // how many may be missing while they are replaced, 1 if less
-	stays       map[int]time.Duration // how long a Pod that has ended stays, by ordinal; workload.EndedStays if not named
+	unavailable int                   // Pods that may be unavailable during an update; at least 1
+	backoff     map[int]time.Duration // how long a terminated Pod is kept, by ordinal; default workload.InitialBackoff
 
-	update string          // the Revision that the template asks for
-	stable string          // the last healthy one before it, which Pods go back to while it is on trial; "": there is none
-	proven map[string]bool // Revisions that were healthy once
+	update string          // the Revision that matches the template
+	stable string          // last healthy Revision, used as a fallback while update is on trial; "" if none
+	proven map[string]bool // Revisions that have been healthy
 }
 
-// A step is what to do about the difference.
+// step is the set of changes to make in one sync.
 type step struct {
-	create []creation
-	remove []removal
-	again  time.Duration // look again then, without anything having changed; 0: no need
+	create       []creation
+	remove       []removal
+	requeueAfter time.Duration // requeue after this delay, if nonzero
 }
 
 type creation struct {
@@ -53,34 +53,36 @@ type removal struct {
 	why string
 }
 
-// outdated is why a Pod goes that is to be replaced by one of the new revision.
-const outdated = "its template is replaced"
+// outdated is the reason for removing a Pod that will be replaced with the new revision.
+const outdated = "the template has changed"
 
-// revisionOf returns the Revision that a Pod is of.
+// revisionOf returns the name of p's Revision.
 func revisionOf(p *cache.Pod) string { return p.Labels[appsv1.ControllerRevisionHashLabelKey] }
 
-// Plan says how to get from the Pods that there are, by ordinal, to what is wanted, one step
-// at a time: it is asked again after each change. A Pod is there until its node has said that it
-// is gone, and none is made for an ordinal that has one.
-func (w strategy) Plan(have map[int]*cache.Pod, now time.Time) step {
+// Plan returns the next step from the existing Pods, keyed by ordinal, toward the desired state. It
+// is called again after every change. A Pod exists until its node confirms the deletion, and no Pod
+// is created for an ordinal that has one.
+func (w strategy) Plan(pods map[int]*cache.Pod, now time.Time) step {
 	var d step
-	w.removeEnded(&d, have, now)
-	w.removeBroken(&d, have)
-	w.removeSurplus(&d, have, now)
-	w.fillUp(&d, have, now)
+	w.removeTerminated(&d, pods, now)
+	w.removeBroken(&d, pods)
+	w.removeSurplus(&d, pods, now)
+	w.createMissing(&d, pods, now)
 	if len(d.create)+len(d.remove) > 0 {
 		return d
 	}
-	if w.evict(&d, have, now); len(d.remove) == 0 {
-		w.replaceOutdated(&d, have, now)
+	if w.evict(&d, pods, now); len(d.remove) == 0 {
+		w.replaceOutdated(&d, pods, now)
 	}
 	return d
 }
 
-func (w strategy) wants(ordinal int) bool { return ordinal >= w.start && ordinal < w.start+w.replicas }
+func (w strategy) inRange(ordinal int) bool {
+	return ordinal >= w.start && ordinal < w.start+w.replicas
+}
 
-// available tells whether a Pod has been ready for long enough, and has it looked at again if
-// not yet.
+// available reports whether p has been ready for long enough. If only time is missing, it schedules
+// a requeue.
 func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if p == nil || !p.Active() || !p.Ready {
 		return false
@@ -89,53 +91,53 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	switch {
 	case p.Probed:
 	case w.stable != "" && revisionOf(p) == w.update:
-		need = max(need, trialSettlesIn)
+		need = max(need, trialSettleTime)
 	default:
 		need = max(need, core.SettlesIn)
 	}
 	left := need - now.Sub(p.Since)
 	if need > 0 && left > 0 {
-		d.lookAgain(left)
+		d.requeueIn(left)
 		return false
 	}
 	return true
 }
 
-// removeEnded lets go of Pods that have ended, whatever they ended with.
-func (w strategy) removeEnded(d *step, have map[int]*cache.Pod, now time.Time) {
-	for _, ordinal := range slices.Sorted(maps.Keys(have)) {
-		p := have[ordinal]
+// removeTerminated removes terminated Pods, whether they succeeded or failed.
+func (w strategy) removeTerminated(d *step, pods map[int]*cache.Pod, now time.Time) {
+	for _, ordinal := range slices.Sorted(maps.Keys(pods)) {
+		p := pods[ordinal]
 		if !p.Finished() || p.Deleting {
 			continue
 		}
-		if left := max(workload.EndedStays, w.stays[ordinal]) - now.Sub(p.CreatedAt); left > 0 && w.wants(ordinal) {
-			d.lookAgain(left)
+		if left := max(workload.EndedStays, w.backoff[ordinal]) - now.Sub(p.CreatedAt); left > 0 && w.inRange(ordinal) {
+			d.requeueIn(left)
 			continue
 		}
-		d.remove = append(d.remove, removal{p, "it has ended"})
+		d.remove = append(d.remove, removal{p, "the Pod has terminated"})
 	}
 }
 
-// removeBroken removes the Pods that are not ready and of a Revision that never was healthy and
-// is not wanted any more. Nothing waits for them to get ready, and they for nothing.
-func (w strategy) removeBroken(d *step, have map[int]*cache.Pod) {
-	for _, ordinal := range slices.Backward(slices.Sorted(maps.Keys(have))) {
-		if p := have[ordinal]; p.Active() && !p.Ready && w.wants(ordinal) && w.isOutdated(ordinal, p) && !w.proven[revisionOf(p)] {
+// removeBroken removes unready Pods of an outdated Revision that was never healthy. It ignores
+// ordering, because waiting for such Pods would block the update forever.
+func (w strategy) removeBroken(d *step, pods map[int]*cache.Pod) {
+	for _, ordinal := range slices.Backward(slices.Sorted(maps.Keys(pods))) {
+		if p := pods[ordinal]; p.Active() && !p.Ready && w.inRange(ordinal) && w.isOutdated(ordinal, p) && !w.proven[revisionOf(p)] {
 			d.remove = append(d.remove, removal{p, outdated})
 		}
 	}
 }
 
-// removeSurplus removes the Pods beyond the replicas, the last first: the next one when that is
-// gone, and all that stay are available.
-func (w strategy) removeSurplus(d *step, have map[int]*cache.Pod, now time.Time) {
-	const why = "fewer replicas are wanted"
-	for _, ordinal := range slices.Backward(slices.Sorted(maps.Keys(have))) {
-		p := have[ordinal]
-		if w.wants(ordinal) {
+// removeSurplus removes Pods outside the ordinal range, highest first. Each removal waits until the
+// previous Pod is gone and all remaining Pods are available.
+func (w strategy) removeSurplus(d *step, pods map[int]*cache.Pod, now time.Time) {
+	const why = "the workload was scaled down"
+	for _, ordinal := range slices.Backward(slices.Sorted(maps.Keys(pods))) {
+		p := pods[ordinal]
+		if w.inRange(ordinal) {
 			continue
 		}
-		if p.Active() && (w.parallel || !p.Ready || w.allAvailable(d, have, now)) {
+		if p.Active() && (w.parallel || !p.Ready || w.allAvailable(d, pods, now)) {
 			d.remove = append(d.remove, removal{p, why})
 		}
 		if !w.parallel {
@@ -144,13 +146,13 @@ func (w strategy) removeSurplus(d *step, have map[int]*cache.Pod, now time.Time)
 	}
 }
 
-// fillUp makes the Pods that are missing, the first first: the next one when all before it are
-// available.
-func (w strategy) fillUp(d *step, have map[int]*cache.Pod, now time.Time) {
+// createMissing creates missing Pods, lowest ordinal first. Each creation waits until all earlier
+// Pods are available.
+func (w strategy) createMissing(d *step, pods map[int]*cache.Pod, now time.Time) {
 	for ordinal := w.start; ordinal < w.start+w.replicas; ordinal++ {
-		p := have[ordinal]
+		p := pods[ordinal]
 		if p == nil {
-			d.create = append(d.create, creation{ordinal, w.revisionFor(d, ordinal, have, now)})
+			d.create = append(d.create, creation{ordinal, w.revisionFor(d, ordinal, pods, now)})
 		}
 		if !w.parallel && !w.available(d, p, now) {
 			return
@@ -158,40 +160,41 @@ func (w strategy) fillUp(d *step, have map[int]*cache.Pod, now time.Time) {
 	}
 }
 
-// isOutdated tells whether a Pod is to be replaced by one of the new revision.
+// isOutdated reports whether p should be replaced with the new revision.
 func (w strategy) isOutdated(ordinal int, p *cache.Pod) bool {
 	return !w.onDelete && ordinal >= w.start+w.partition && revisionOf(p) != w.update
 }
 
-// revisionFor returns what to make a Pod of: the new revision if no more are down than may be
-// replaced at a time, as it would be next. What is lost while another is down comes back as it was.
-func (w strategy) revisionFor(d *step, ordinal int, have map[int]*cache.Pod, now time.Time) string {
+// revisionFor returns the revision for a new Pod. It is the new revision if the Pod could be
+// updated now without exceeding the concurrency limit. A Pod that is lost while another one is down
+// is recreated with the stable revision.
+func (w strategy) revisionFor(d *step, ordinal int, pods map[int]*cache.Pod, now time.Time) string {
 	if w.stable == "" || w.onDelete {
 		return w.update
 	}
 	if ordinal < w.start+w.partition {
 		return w.stable
 	}
-	if w.onlyUpdated(d, have, now) {
+	if w.onlyUpdated(d, pods, now) {
 		return w.update
 	}
 	down := 0
 	for other := w.start; other < w.start+w.replicas; other++ {
-		if other != ordinal && w.isDown(d, other, have, now) {
+		if other != ordinal && w.isDown(d, other, pods, now) {
 			down++
 		}
 	}
-	if down >= w.atOnce(d, have, now) {
+	if down >= w.maxConcurrent(d, pods, now) {
 		return w.stable
 	}
 	return w.update
 }
 
-// onlyUpdated tells whether no Pod runs but available ones of the new revision: there is none to stay
-// in step with, and nothing speaks against that revision.
-func (w strategy) onlyUpdated(d *step, have map[int]*cache.Pod, now time.Time) bool {
+// onlyUpdated reports whether all running Pods are available Pods of the new revision. In that case
+// there is no old Pod to stay compatible with, and no sign that the revision is bad.
+func (w strategy) onlyUpdated(d *step, pods map[int]*cache.Pod, now time.Time) bool {
 	only := true
-	for _, p := range have {
+	for _, p := range pods {
 		if !p.Deleting && (revisionOf(p) != w.update || !w.available(d, p, now)) {
 			only = false
 		}
@@ -199,57 +202,58 @@ func (w strategy) onlyUpdated(d *step, have map[int]*cache.Pod, now time.Time) b
 	return only
 }
 
-// atOnce is how many Pods may be replaced at a time: one until a Pod of the new revision is
-// available, so that a bad version stops at its first.
-func (w strategy) atOnce(d *step, have map[int]*cache.Pod, now time.Time) int {
-	for ordinal, p := range have {
-		if w.wants(ordinal) && revisionOf(p) == w.update && w.available(d, p, now) {
+// maxConcurrent returns how many Pods may be replaced at a time. It is 1 until a Pod of the new
+// revision is available, so that a bad version stops at its first Pod.
+func (w strategy) maxConcurrent(d *step, pods map[int]*cache.Pod, now time.Time) int {
+	for ordinal, p := range pods {
+		if w.inRange(ordinal) && revisionOf(p) == w.update && w.available(d, p, now) {
 			return max(1, w.unavailable)
 		}
 	}
 	return 1
 }
 
-// allAvailable tells whether all Pods that are wanted are available.
-func (w strategy) allAvailable(d *step, have map[int]*cache.Pod, now time.Time) bool {
+// allAvailable reports whether all desired Pods are available.
+func (w strategy) allAvailable(d *step, pods map[int]*cache.Pod, now time.Time) bool {
 	for ordinal := w.start; ordinal < w.start+w.replicas; ordinal++ {
-		if !w.available(d, have[ordinal], now) {
+		if !w.available(d, pods[ordinal], now) {
 			return false
 		}
 	}
 	return true
 }
 
-// evict removes one Pod that is to leave its node, unless another is on its way: stopping, or
-// made and not yet ready. One that is not ready for a reason of its own holds up no drain.
-func (w strategy) evict(d *step, have map[int]*cache.Pod, now time.Time) {
-	var leaves *cache.Pod
-	for _, ordinal := range slices.Sorted(maps.Keys(have)) {
-		switch p := have[ordinal]; {
+// evict removes one evicted Pod, unless another Pod is terminating or still starting. A Pod that is
+// unready because of its own problem does not block a drain.
+func (w strategy) evict(d *step, pods map[int]*cache.Pod, now time.Time) {
+	var victim *cache.Pod
+	for _, ordinal := range slices.Sorted(maps.Keys(pods)) {
+		switch p := pods[ordinal]; {
 		case p.Deleting:
 			return
 		case p.Evicted != "" && p.Active():
-			if leaves == nil || leaves.Ready && !p.Ready {
-				leaves = p
+			if victim == nil || victim.Ready && !p.Ready {
+				victim = p
 			}
 		case p.Problem == nil && !w.available(d, p, now):
 			return
 		}
 	}
-	if leaves != nil {
-		d.remove = append(d.remove, removal{leaves, leaves.Evicted})
+	if victim != nil {
+		d.remove = append(d.remove, removal{victim, victim.Evicted})
 	}
 }
 
-// isDown tells whether an ordinal is without an available Pod for a reason that passes. One whose old
-// Pod is broken by itself waits for the new revision, and one beyond all that are there for its turn.
-func (w strategy) isDown(d *step, ordinal int, have map[int]*cache.Pod, now time.Time) bool {
-	p := have[ordinal]
+// isDown reports whether an ordinal temporarily lacks an available Pod. It does not count a broken
+// old Pod, which is waiting for the new revision, or an ordinal above all existing Pods, which is
+// waiting for its turn.
+func (w strategy) isDown(d *step, ordinal int, pods map[int]*cache.Pod, now time.Time) bool {
+	p := pods[ordinal]
 	switch {
 	case w.available(d, p, now):
 		return false
 	case p == nil:
-		return slices.Max(append(slices.Collect(maps.Keys(have)), -1)) > ordinal
+		return slices.Max(append(slices.Collect(maps.Keys(pods)), -1)) > ordinal
 	case p.Active() && w.isOutdated(ordinal, p):
 		return p.Problem == nil || p.Problem.Reason == core.ReasonNodeLost
 	default:
@@ -257,43 +261,43 @@ func (w strategy) isDown(d *step, ordinal int, have map[int]*cache.Pod, now time
 	}
 }
 
-// replaceOutdated removes Pods that are not of the new revision: first those that are not ready,
-// then the last.
-func (w strategy) replaceOutdated(d *step, have map[int]*cache.Pod, now time.Time) {
+// replaceOutdated removes Pods that are not of the new revision: unready ones first, then from the
+// highest ordinal down.
+func (w strategy) replaceOutdated(d *step, pods map[int]*cache.Pod, now time.Time) {
 	var old []int
-	for ordinal, p := range have {
+	for ordinal, p := range pods {
 		switch {
-		case !w.wants(ordinal) && p.Deleting:
+		case !w.inRange(ordinal) && p.Deleting:
 			return
-		case w.wants(ordinal) && p.Active() && w.isOutdated(ordinal, p):
+		case w.inRange(ordinal) && p.Active() && w.isOutdated(ordinal, p):
 			old = append(old, ordinal)
 		}
 	}
 	slices.SortFunc(old, func(a, b int) int {
-		if !have[a].Ready && !have[b].Ready {
-			return cmp.Compare(a, b) // the later ones may wait for it
+		if !pods[a].Ready && !pods[b].Ready {
+			return cmp.Compare(a, b) // higher ordinals may be waiting for it
 		}
-		return cmp.Or(compareBool(have[a].Ready, have[b].Ready), cmp.Compare(b, a))
+		return cmp.Or(compareBool(pods[a].Ready, pods[b].Ready), cmp.Compare(b, a))
 	})
-	leaving, most := map[int]bool{}, w.atOnce(d, have, now)
+	removing, limit := map[int]bool{}, w.maxConcurrent(d, pods, now)
 	for _, ordinal := range old {
-		p, missing := have[ordinal], 0
+		p, missing := pods[ordinal], 0
 		for other := w.start; other < w.start+w.replicas; other++ {
-			if other != ordinal && (leaving[other] || w.isDown(d, other, have, now) || p.Ready && !w.available(d, have[other], now)) {
+			if other != ordinal && (removing[other] || w.isDown(d, other, pods, now) || p.Ready && !w.available(d, pods[other], now)) {
 				missing++
 			}
 		}
-		if missing >= most {
+		if missing >= limit {
 			return
 		}
-		leaving[ordinal] = true
+		removing[ordinal] = true
 		d.remove = append(d.remove, removal{p, outdated})
 	}
 }
 
-func (d *step) lookAgain(in time.Duration) {
-	if in > 0 && (d.again == 0 || in < d.again) {
-		d.again = in
+func (d *step) requeueIn(delay time.Duration) {
+	if delay > 0 && (d.requeueAfter == 0 || delay < d.requeueAfter) {
+		d.requeueAfter = delay
 	}
 }
 

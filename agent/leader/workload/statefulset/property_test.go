@@ -14,8 +14,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Machines go and come back while a StatefulSet is changed and scaled: no Pod gives its ordinal
-// away while its machine may still run it.
+// Nodes fail and return while a StatefulSet is updated and scaled. No Pod may give up its ordinal
+// while its node might still be running it.
 func TestNoTwoPodsOfAnOrdinalWhileMachinesGoAndComeBack(t *testing.T) {
 	t.Parallel()
 	names := []string{"n1", "n2", "n3", "n4"}
@@ -23,7 +23,7 @@ func TestNoTwoPodsOfAnOrdinalWhileMachinesGoAndComeBack(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			leadertest.Run(t, names, func(w *leadertest.World) {
 				r := rand.New(rand.NewPCG(seed, 3))
-				placed := map[string]string{} // node, by name of the Pod
+				placed := map[string]string{} // node by Pod name
 				w.Watch(func(txn *logv1.Txn) {
 					for _, op := range txn.GetOps() {
 						key := state.KeyOf(op.GetKey())
@@ -32,7 +32,7 @@ func TestNoTwoPodsOfAnOrdinalWhileMachinesGoAndComeBack(t *testing.T) {
 						}
 						node := placed[key.Name]
 						if power, _ := w.NodeState(node); node != "" && !power && op.GetDelete() {
-							t.Errorf("pod %s is taken from %s, which may run it", key.Name, node)
+							t.Errorf("pod %s was deleted from %s, which may still be running it", key.Name, node)
 						}
 						delete(placed, key.Name)
 						if row, ok := w.Store.Get(key); ok {
@@ -50,7 +50,7 @@ func TestNoTwoPodsOfAnOrdinalWhileMachinesGoAndComeBack(t *testing.T) {
 					w.Advance(time.Duration(r.IntN(20)) * time.Second)
 					w.Restore(name)
 					w.Settle()
-					for _, p := range w.Pods() { // the machine has come up, and starts what it has again
+					for _, p := range w.Pods() { // the node has rebooted and restarts its Pods
 						if p.Spec.NodeName == name && p.Status.Reason == object.ReasonNodeLost {
 							p.Status = corev1.PodStatus{Phase: corev1.PodPending}
 							w.Put(p)

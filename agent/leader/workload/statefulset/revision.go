@@ -18,14 +18,15 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// A revision is a Revision of the StatefulSet, as this proposal leaves it.
+// A revision is a Revision of the StatefulSet, including the changes of this proposal.
 type revision struct {
 	obj     *object.Revision
-	version uint64 // 0: it is new
+	version uint64 // 0 if not stored yet
 	changed bool
 }
 
-// loadRevisions reads what the template was before, and finds what it is now.
+// loadRevisions reads the StatefulSet's Revisions and finds or creates the one that matches the
+// template.
 func (u *update) loadRevisions() error {
 	newest := int64(0)
 	for _, row := range u.Store.List(object.KindRevision, u.set.Namespace, object.OwnerIndex(u.row.UID)) {
@@ -42,21 +43,21 @@ func (u *update) loadRevisions() error {
 	hash := object.RevisionHash(object.TemplateHash(&u.set.Spec.Template), []object.RevisionConfig{{Kind: object.KindStatefulSet}})
 	name := object.RevisionName(u.set.Name, hash)
 	if i := slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == name }); i >= 0 {
-		u.wanted = u.revisions[i]
-		if u.wanted.obj.Spec.Number < newest { // it was gone back to
-			u.wanted.obj.Spec.Number, u.wanted.changed = newest+1, true
-			if u.wanted.obj.Status.Failure != nil { // none of its containers has run, and it is tried again
-				u.wanted.obj.Status.Failure = nil
-				delete(u.wanted.obj.Annotations, annotationFirstPod)
+		u.desired = u.revisions[i]
+		if u.desired.obj.Spec.Number < newest { // the user reverted to it
+			u.desired.obj.Spec.Number, u.desired.changed = newest+1, true
+			if u.desired.obj.Status.Failure != nil { // none of its containers ever ran, so retry it
+				u.desired.obj.Status.Failure = nil
+				delete(u.desired.obj.Annotations, annotationFirstPod)
 			}
-			u.revisions = append(slices.Delete(u.revisions, i, i+1), u.wanted)
+			u.revisions = append(slices.Delete(u.revisions, i, i+1), u.desired)
 		}
-		if cause := u.set.Annotations[object.AnnotationCause]; cause != "" && object.SetCause(u.wanted.obj, cause) {
-			u.wanted.changed = true
+		if cause := u.set.Annotations[object.AnnotationCause]; cause != "" && object.SetCause(u.desired.obj, cause) {
+			u.desired.changed = true
 		}
 		return nil
 	}
-	u.wanted = &revision{changed: true, obj: &object.Revision{
+	u.desired = &revision{changed: true, obj: &object.Revision{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: u.set.Namespace, UID: types.UID(u.UID()), CreationTimestamp: controller.Stamp(u.now), Generation: 1,
 			OwnerReferences: []metav1.OwnerReference{object.Controls(u.set)}, Labels: map[string]string{object.LabelTemplateHash: hash},
@@ -64,15 +65,14 @@ func (u *update) loadRevisions() error {
 		Spec: object.RevisionSpec{Number: newest + 1, Template: *u.set.Spec.Template.DeepCopy()},
 	}}
 	if cause := u.set.Annotations[object.AnnotationCause]; cause != "" {
-		u.wanted.obj.Annotations = map[string]string{object.AnnotationCause: cause}
+		u.desired.obj.Annotations = map[string]string{object.AnnotationCause: cause}
 	}
-	u.revisions = append(u.revisions, u.wanted)
-	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "NewRevision", "revision %d is %s", newest+1, name)
+	u.revisions = append(u.revisions, u.desired)
+	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", newest+1, name)
 	return nil
 }
 
-// writeRevisions proposes what has changed about Revisions, and the end of those beyond what
-// history keeps.
+// writeRevisions proposes changed Revisions and deletes those beyond the history limit.
 func (u *update) writeRevisions() error {
 	counts := map[string]object.RevisionStatus{}
 	var due step
@@ -90,10 +90,10 @@ func (u *update) writeRevisions() error {
 		}
 		counts[revisionOf(p)] = c
 	}
-	all := int32(u.strategy.replicas)
-	if c := counts[u.wanted.obj.Name]; all > 0 && c.AvailableReplicas == all && len(u.pods) == int(all) && u.wanted.obj.Status.Healthy == nil {
+	replicas := int32(u.strategy.replicas)
+	if c := counts[u.desired.obj.Name]; replicas > 0 && c.AvailableReplicas == replicas && len(u.pods) == int(replicas) && u.desired.obj.Status.Healthy == nil {
 		now := controller.Stamp(u.now)
-		u.wanted.obj.Status.Healthy, u.wanted.changed = &now, true
+		u.desired.obj.Status.Healthy, u.desired.changed = &now, true
 		u.out.LookAgain(time.Nanosecond)
 	}
 	for _, c := range u.step.create {
@@ -106,7 +106,7 @@ func (u *update) writeRevisions() error {
 		keep = int(*u.set.Spec.RevisionHistoryLimit)
 	}
 	unused := slices.DeleteFunc(slices.Clone(u.revisions), func(r *revision) bool {
-		return r == u.wanted || r.obj.Name == u.strategy.stable || r.obj.Name == u.strategy.update || counts[r.obj.Name].Replicas > 0 || u.isNamed(r.obj.Name)
+		return r == u.desired || r.obj.Name == u.strategy.stable || r.obj.Name == u.strategy.update || counts[r.obj.Name].Replicas > 0 || u.inUse(r.obj.Name)
 	})
 	trimmed := unused[:max(0, len(unused)-keep)]
 	for _, r := range u.revisions {
@@ -129,8 +129,8 @@ func (u *update) writeRevisions() error {
 	return nil
 }
 
-// isNamed tells whether a Pod that is still there is of a Revision.
-func (u *update) isNamed(name string) bool {
+// inUse reports whether any existing Pod belongs to the named Revision.
+func (u *update) inUse(name string) bool {
 	for _, p := range u.pods {
 		if revisionOf(p) == name {
 			return true
@@ -143,7 +143,7 @@ func podName(set *appsv1.StatefulSet, ordinal int) string {
 	return set.Name + "-" + strconv.Itoa(ordinal)
 }
 
-// newPod makes the Pod of an ordinal. It is not placed yet.
+// newPod returns a new, unscheduled Pod for an ordinal.
 func newPod(set *appsv1.StatefulSet, rev *object.Revision, ordinal int, uid string, now time.Time) *corev1.Pod {
 	template := rev.Spec.Template.DeepCopy()
 	name := podName(set, ordinal)
@@ -152,7 +152,7 @@ func newPod(set *appsv1.StatefulSet, rev *object.Revision, ordinal int, uid stri
 		annotations = map[string]string{}
 	}
 	annotations[object.AnnotationRevision] = strconv.FormatInt(rev.Spec.Number, 10)
-	delete(annotations, object.AnnotationImages) // of a Pod that was made a template
+	delete(annotations, object.AnnotationImages) // present if the template was copied from a Pod
 	labels[appsv1.StatefulSetPodNameLabel] = name
 	labels[appsv1.PodIndexLabel] = strconv.Itoa(ordinal)
 	labels[appsv1.ControllerRevisionHashLabelKey] = rev.Name

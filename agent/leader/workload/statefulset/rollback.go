@@ -18,48 +18,48 @@ import (
 )
 
 const (
-	// annotationFirstPod is on a Revision: the uid of the only Pod that was ever made of it, or
+	// annotationFirstPod on a Revision holds the UID of the only Pod ever created from it, or
 	// severalPods.
 	annotationFirstPod = "skein.dev/first-pod"
 	severalPods        = "several"
-	// startsWithin is how long the first Pod of a new revision may take to start a container, unless
-	// it is known sooner that it never will.
-	startsWithin = 10 * time.Minute
+	// startTimeout is how long the first Pod of a new revision may take to start a container. Fatal
+	// problems trigger a rollback sooner.
+	startTimeout = 10 * time.Minute
 )
 
-// rollBack has the last healthy revision run in place of the one that the template asks for, if the
-// only Pod that was ever made of that can start no container. Once one has run, its data may be
-// what the older version does not read: then a person decides.
+// rollBack runs the last healthy revision in place of the requested one if the only Pod ever
+// created from that revision cannot start any container. Once a container has run, it may have
+// written data that the older version cannot read, so the decision is left to the user.
 func (u *update) rollBack() error {
-	asked, first := u.wanted.obj, u.firstPod()
+	desired, first := u.desired.obj, u.firstPod()
 	started := false
 	if first != nil {
-		full, err := controller.ReadPod(u.Store, first)
+		pod, err := controller.ReadPod(u.Store, first)
 		if err != nil {
 			return err
 		}
-		started = core.Started(full)
+		started = core.Started(pod)
 	}
-	var instead object.RollbackTarget
+	var target object.RollbackTarget
 	if text := u.set.Annotations[object.AnnotationRollbackTarget]; text != "" {
-		_ = json.Unmarshal([]byte(text), &instead) // what cannot be read says nothing
+		_ = json.Unmarshal([]byte(text), &target) // a malformed annotation is ignored
 	}
-	if instead.Wanted == asked.Hash() && !started && u.hasRevision(instead.Revision) {
-		u.runInstead(instead.Revision)
+	if target.Wanted == desired.Hash() && !started && u.hasRevision(target.Revision) {
+		u.runInstead(target.Revision)
 		return nil
 	}
-	if instead.Wanted != "" {
+	if target.Wanted != "" {
 		delete(u.set.Annotations, object.AnnotationRollbackTarget)
-		if instead.Wanted == asked.Hash() { // it came up after all, while it was stopped
-			asked.Status.Failure, u.wanted.changed = nil, true
+		if target.Wanted == desired.Hash() { // it started after all, while it was being stopped
+			desired.Status.Failure, u.desired.changed = nil, true
 		}
 	}
-	back := u.strategy.stable
-	if back == "" || asked.Status.Healthy != nil || first == nil || !first.Active() || started || u.strategy.onDelete ||
+	fallback := u.strategy.stable
+	if fallback == "" || desired.Status.Healthy != nil || first == nil || !first.Active() || started || u.strategy.onDelete ||
 		u.set.Annotations[object.AnnotationRollback] == object.RollbackManual {
 		return nil
 	}
-	if left := startsWithin - time.Since(first.CreatedAt); left > 0 && (first.Problem == nil || first.Problem.Severity < core.Fatal) {
+	if left := startTimeout - time.Since(first.CreatedAt); left > 0 && (first.Problem == nil || first.Problem.Severity < core.Fatal) {
 		u.out.LookAgain(left)
 		return nil
 	}
@@ -67,41 +67,41 @@ func (u *update) rollBack() error {
 	if err != nil {
 		return err
 	}
-	asked.Status.Failure, u.wanted.changed = failure, true
-	text, err := json.Marshal(object.RollbackTarget{Wanted: asked.Hash(), Revision: back, By: object.ByRollback})
+	desired.Status.Failure, u.desired.changed = failure, true
+	text, err := json.Marshal(object.RollbackTarget{Wanted: desired.Hash(), Revision: fallback, By: object.ByRollback})
 	if err != nil {
-		return fmt.Errorf("write what runs instead: %w", err)
+		return fmt.Errorf("encode rollback target: %w", err)
 	}
 	if u.set.Annotations == nil {
 		u.set.Annotations = map[string]string{}
 	}
 	u.set.Annotations[object.AnnotationRollbackTarget] = string(text)
-	u.runInstead(back)
+	u.runInstead(fallback)
 	u.out.AddEvent(u.out.About, corev1.EventTypeWarning, object.ReasonRolledBack, "%s", u.rolledBackText())
 	return nil
 }
 
-// firstPod returns the only Pod that was ever made of the revision that the template asks for, nil
-// if there were more, or it is gone.
+// firstPod returns the only Pod ever created from the requested revision. It returns nil if there
+// were several or the Pod no longer exists.
 func (u *update) firstPod() *cache.Pod {
 	for _, p := range u.pods {
-		if p.Uid == u.wanted.obj.Annotations[annotationFirstPod] {
+		if p.Uid == u.desired.obj.Annotations[annotationFirstPod] {
 			return p
 		}
 	}
 	return nil
 }
 
-// noteMade notes on a revision that a Pod is made of it.
-func (u *update) noteMade(rev *revision, uid string) {
-	have := rev.obj.Annotations[annotationFirstPod]
-	if have == severalPods || have == "" && rev.version != 0 && rev.obj.Status.Healthy != nil {
+// recordPod records on rev that a Pod was created from it.
+func (u *update) recordPod(rev *revision, uid string) {
+	existing := rev.obj.Annotations[annotationFirstPod]
+	if existing == severalPods || existing == "" && rev.version != 0 && rev.obj.Status.Healthy != nil {
 		return
 	}
 	if rev.obj.Annotations == nil {
 		rev.obj.Annotations = map[string]string{}
 	}
-	if have != "" {
+	if existing != "" {
 		uid = severalPods
 	}
 	rev.obj.Annotations[annotationFirstPod], rev.changed = uid, true
@@ -113,18 +113,18 @@ func (u *update) hasRevision(name string) bool {
 
 func (u *update) runInstead(name string) { u.strategy.update, u.strategy.stable = name, "" }
 
-// rolledBackText says why another revision runs than the template asks for.
+// rolledBackText explains why the running revision differs from the template.
 func (u *update) rolledBackText() string {
 	i := slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == u.strategy.update })
-	text := fmt.Sprintf("revision %d was rolled back to revision %d, as no container of it could start", u.wanted.obj.Spec.Number, u.revisions[i].obj.Spec.Number)
-	if f := u.wanted.obj.Status.Failure; f != nil {
+	text := fmt.Sprintf("revision %d was rolled back to revision %d because none of its containers could start", u.desired.obj.Spec.Number, u.revisions[i].obj.Spec.Number)
+	if f := u.desired.obj.Status.Failure; f != nil {
 		text += ": pod " + f.Pod + ", " + f.Message
 	}
 	return text
 }
 
-// conditions say that another revision runs than the template asks for, that no node would take a Pod of
-// it, and that a claim is not allowed.
+// conditions returns the StatefulSet's conditions. They report a rollback, an update that fits on
+// no node, and a rejected claim.
 func (u *update) conditions() []appsv1.StatefulSetCondition {
 	old := u.set.Status.Conditions
 	out := slices.DeleteFunc(slices.Clone(old), func(c appsv1.StatefulSetCondition) bool {
@@ -132,12 +132,12 @@ func (u *update) conditions() []appsv1.StatefulSetCondition {
 	})
 	add := func(c appsv1.StatefulSetCondition) {
 		c.LastTransitionTime = controller.Stamp(u.now)
-		if i := slices.IndexFunc(old, func(had appsv1.StatefulSetCondition) bool { return had.Type == c.Type && had.Status == c.Status }); i >= 0 {
+		if i := slices.IndexFunc(old, func(prev appsv1.StatefulSetCondition) bool { return prev.Type == c.Type && prev.Status == c.Status }); i >= 0 {
 			c.LastTransitionTime = old[i].LastTransitionTime
 		}
 		out = append(out, c)
 	}
-	if u.strategy.update != u.wanted.obj.Name {
+	if u.strategy.update != u.desired.obj.Name {
 		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: object.ReasonRolledBack, Message: u.rolledBackText()})
 	} else if u.held != "" {
 		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: apps.ReasonNoRoom, Message: u.held})

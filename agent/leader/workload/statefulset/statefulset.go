@@ -1,6 +1,6 @@
-// Package statefulset owns the Pods of StatefulSets: one for each ordinal, by a stable name,
-// made, replaced and removed in order. Where Pods fit it leaves to package place, what budgets
-// allow to package disruption.
+// Package statefulset implements the StatefulSet controller. It maintains one Pod with a stable
+// name per ordinal, and creates, replaces and removes them in order. Scheduling and disruption
+// budgets are left to packages scheduling and disruption.
 package statefulset
 
 import (
@@ -18,16 +18,16 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Controller makes the Pods of StatefulSets what they should be.
+// Controller reconciles the Pods of StatefulSets.
 type Controller struct {
 	*workload.Driver
 	budgets *disruption.Controller
 
-	// With the cache's lock held.
-	ends map[state.Key]workload.Backoff // by Pod
+	// Guarded by the cache lock.
+	backoffs map[state.Key]workload.Backoff // by Pod
 }
 
-// New returns the controller of a term.
+// New returns a Controller for the leader term t.
 func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
 	s := &Controller{budgets: budgets}
 	s.Driver = workload.NewDriver(t, workload.DriverConfig{
@@ -36,25 +36,25 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 	return s
 }
 
-// Controller tells how it is run.
+// Controller returns the definition used to run c.
 func (s *Controller) Controller() *controller.Controller { return s.Driver.Controller("statefulsets") }
 
-func (s *Controller) clear() { s.ends = map[state.Key]workload.Backoff{} }
+func (s *Controller) clear() { s.backoffs = map[state.Key]workload.Backoff{} }
 
 func (s *Controller) forget(key state.Key, _ string) {
-	maps.DeleteFunc(s.ends, func(pod state.Key, _ workload.Backoff) bool {
+	maps.DeleteFunc(s.backoffs, func(pod state.Key, _ workload.Backoff) bool {
 		_, ours := ordinalOf(key.Name, pod.Name)
 		return ours && pod.Namespace == key.Namespace
 	})
 }
 
-func (s *Controller) propose(full object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*workload.Proposal, error) {
-	u := &update{Controller: s, set: full.(*appsv1.StatefulSet), row: row, now: now, gone: gone}
-	u.out.About = controller.AboutObject(full)
+func (s *Controller) propose(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*workload.Proposal, error) {
+	u := &update{Controller: s, set: obj.(*appsv1.StatefulSet), row: row, now: now, gone: gone}
+	u.out.About = controller.AboutObject(obj)
 	return &u.out, u.write()
 }
 
-// Replicas is how many Pods are wanted.
+// Replicas returns the desired number of Pods.
 func (s *Controller) Replicas(key state.Key) int {
 	if set, ok := s.Read(key).(*appsv1.StatefulSet); ok && set.Spec.Replicas != nil {
 		return int(*set.Spec.Replicas)
@@ -62,22 +62,22 @@ func (s *Controller) Replicas(key state.Key) int {
 	return 0
 }
 
-// Leaves is false of a Pod whose node is lost and may still run it: another would be the second
-// of its ordinal. An exclusive one has a lease that runs out, and who removes a node from the
-// cluster says that it is off.
+// Leaves returns false for a Pod on a lost node, because it may still be running and a replacement
+// would duplicate its ordinal. Exclusive Pods can move because their lease expires. Removing a node
+// from the cluster asserts that it is off, so its Pods can move too.
 func (s *Controller) Leaves(p *cache.Pod, why workload.Cause) bool {
 	return why != workload.NodeLost || p.Exclusive
 }
 
-// Images names none beyond those of Pods and Revisions, which others name.
+// Images reports nothing, because the images of Pods and Revisions are reported elsewhere.
 func (s *Controller) Images(func(names []string)) {}
 
-// stays tells how long the Pods that have ended stay, by ordinal.
-func (u *update) stays() map[int]time.Duration {
+// backoff returns how long each terminated Pod is kept, by ordinal.
+func (u *update) backoff() map[int]time.Duration {
 	out := map[int]time.Duration{}
 	for ordinal, p := range u.pods {
 		if p.Finished() {
-			u.ends[p.Key], out[ordinal] = u.ends[p.Key].Next(p, time.Now())
+			u.backoffs[p.Key], out[ordinal] = u.backoffs[p.Key].Next(p, time.Now())
 		}
 	}
 	return out

@@ -29,17 +29,17 @@ func TestAStatefulSetMakesItsPodsInOrder(t *testing.T) {
 			name := fmt.Sprint("db-", i)
 			got := []string{p.Spec.Hostname, p.Spec.Subdomain, p.Labels["statefulset.kubernetes.io/pod-name"], p.Labels["apps.kubernetes.io/pod-index"]}
 			if want := []string{name, "db", name, fmt.Sprint(i)}; !slices.Equal(got, want) {
-				t.Errorf("pod %s has host name, subdomain and labels %q, want %q", p.Name, got, want)
+				t.Errorf("pod %s has hostname, subdomain and labels %q, want %q", p.Name, got, want)
 			}
 		}
 		s := leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db"))).Status
 		if got := []int32{s.Replicas, s.ReadyReplicas, s.AvailableReplicas, s.UpdatedReplicas, s.CurrentReplicas}; !slices.Equal(got, []int32{3, 3, 3, 3, 3}) {
-			t.Errorf("the status counts %v", got)
+			t.Errorf("status counts = %v, want all 3", got)
 		}
 	})
 }
 
-// A misspelt image stops at the first Pod, and the right one goes on from there.
+// A misspelled image stops at the first Pod, and the corrected one continues from there.
 func TestABadUpdateOfAStatefulSetStopsAtItsFirstPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1")
@@ -64,12 +64,12 @@ func TestAStatefulSetThatBeganWithABadImageIsMendedByTheRightOne(t *testing.T) {
 	})
 }
 
-// A node that is lost may still run its Pods: none of an ordinal is made twice.
+// A lost node may still be running its Pods, so their ordinals must not be recreated.
 func TestAPodOfAStatefulSetStaysWithItsLostNode(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1")
 		w.Advance(3 * time.Second)
-		const way = "\"skein node rm n3\""
+		const hint = "\"skein node rm n3\""
 		var lost *corev1.Pod
 		for _, p := range w.Pods() {
 			if p.Spec.NodeName == "n3" {
@@ -78,11 +78,11 @@ func TestAPodOfAStatefulSetStaysWithItsLostNode(t *testing.T) {
 		}
 		w.PowerOff("n3")
 		w.Advance(time.Minute)
-		now := leadertest.Decode[corev1.Pod](w, leadertest.MustGet(w, object.KeyOf(lost)))
-		if now.UID != lost.UID || now.Spec.NodeName != "n3" || now.Status.Reason != object.ReasonNodeLost || !strings.Contains(now.Status.Message, way) {
-			t.Errorf("pod %s is %s on %s for the reason %q: %s", lost.Name, now.UID, now.Spec.NodeName, now.Status.Reason, now.Status.Message)
+		cur := leadertest.Decode[corev1.Pod](w, leadertest.MustGet(w, object.KeyOf(lost)))
+		if cur.UID != lost.UID || cur.Spec.NodeName != "n3" || cur.Status.Reason != object.ReasonNodeLost || !strings.Contains(cur.Status.Message, hint) {
+			t.Errorf("unexpected pod %s: UID %s, node %s, reason %q, message %s", lost.Name, cur.UID, cur.Spec.NodeName, cur.Status.Reason, cur.Status.Message)
 		}
-		w.Delete(state.Key{Kind: object.KindNode, Name: "n3"}) // a person says that it is off
+		w.Delete(state.Key{Kind: object.KindNode, Name: "n3"}) // the user asserts that it is off
 		w.Advance(5 * time.Second)
 		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
 	})
@@ -97,22 +97,22 @@ func TestAnExclusivePodOfAStatefulSetMovesWithItsLease(t *testing.T) {
 		w.PowerOff("n3")
 		w.Advance(time.Minute)
 		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
-		if on := w.PodsByNode(); on["n3"] > 0 {
-			t.Errorf("%d Pods are on the lost node", on["n3"])
+		if byNode := w.PodsByNode(); byNode["n3"] > 0 {
+			t.Errorf("%d Pods are on the lost node", byNode["n3"])
 		}
 	})
 }
 
-// Each ordinal has a claim of its own, which its Pods find again.
+// Each ordinal has its own claim, which its later Pods reuse.
 func TestThePodsOfAStatefulSetKeepTheirClaims(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(5 * time.Second)
 		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
-		home := map[string]string{}
+		dataNode := map[string]string{}
 		for _, p := range w.Pods() {
-			if home[p.Name] = w.VolumeNode("data-" + p.Name); home[p.Name] != p.Spec.NodeName {
-				t.Errorf("pod %s runs on %s, and its data is on %s", p.Name, p.Spec.NodeName, home[p.Name])
+			if dataNode[p.Name] = w.VolumeNode("data-" + p.Name); dataNode[p.Name] != p.Spec.NodeName {
+				t.Errorf("pod %s runs on %s, but its data is on %s", p.Name, p.Spec.NodeName, dataNode[p.Name])
 			}
 		}
 		w.PutStatefulSet("db", 1, "v2", leadertest.ClaimTemplate("2Gi"))
@@ -122,20 +122,20 @@ func TestThePodsOfAStatefulSetKeepTheirClaims(t *testing.T) {
 		w.Advance(10 * time.Second)
 		w.WantStatefulPods("db", "db-0 v2 ready, db-1 v2 ready, db-2 v2 ready")
 		for _, p := range w.Pods() {
-			if p.Spec.NodeName != home[p.Name] {
-				t.Errorf("pod %s came back on %s, and its data is on %s", p.Name, p.Spec.NodeName, home[p.Name])
+			if p.Spec.NodeName != dataNode[p.Name] {
+				t.Errorf("pod %s was recreated on %s, but its data is on %s", p.Name, p.Spec.NodeName, dataNode[p.Name])
 			}
 			c := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.MustGet(w, leadertest.ClaimKey("data-"+p.Name)))
 			if size := c.Spec.Resources.Requests.Storage().String(); size != "2Gi" {
-				t.Errorf("claim %s asks for %s, want 2Gi", c.Name, size)
+				t.Errorf("claim %s requests %s, want 2Gi", c.Name, size)
 			}
 		}
 	})
 }
 
-// A Pod that runs is worth more than a replacement that waits.
+// A running Pod is better than a pending replacement.
 func TestAHealthyPodStaysWhileNoNodeTakesItsReplacement(t *testing.T) {
-	asks := func(cpu string) func(*appsv1.StatefulSet) {
+	withCPU := func(cpu string) func(*appsv1.StatefulSet) {
 		return func(s *appsv1.StatefulSet) {
 			s.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}
 		}
@@ -153,15 +153,15 @@ func TestAHealthyPodStaysWhileNoNodeTakesItsReplacement(t *testing.T) {
 			t.Helper()
 			s := leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))
 			if why := apps.HeldUpdate(s); want == "" && why != "" || !strings.Contains(why, want) {
-				t.Errorf("the update is held as %q, want %q", why, want)
+				t.Errorf("reason for holding the update = %q, want %q", why, want)
 			}
 		}
 		w.PutStatefulSet("db", 1, "v1")
 		w.Advance(3 * time.Second)
-		w.PutStatefulSet("db", 1, "v2", asks("200"))
+		w.PutStatefulSet("db", 1, "v2", withCPU("200"))
 		w.Advance(time.Minute)
 		w.WantStatefulPods("db", "db-0 v1 ready")
-		held("too little cpu")
+		held("insufficient cpu")
 
 		disk(w, corev1.ConditionTrue)
 		w.PutStatefulSet("db", 1, "v2")
@@ -185,19 +185,19 @@ func TestAStatefulSetWaitsForTheNameOfAReleasedPod(t *testing.T) {
 		w.Advance(20 * time.Second)
 		w.WantReleased(p)
 		if w.Events("db")["FailedCreate"] == 0 {
-			t.Error("nothing says that the name is taken")
+			t.Error("no FailedCreate event for the name conflict")
 		}
 		w.Relabel("debug", "db")
 		w.Advance(20 * time.Second)
-		if back := w.Pods()[0]; back.UID != p.UID || len(back.OwnerReferences) != 1 {
-			t.Errorf("with its labels again the Pod is %+v", back.ObjectMeta)
+		if adopted := w.Pods()[0]; adopted.UID != p.UID || len(adopted.OwnerReferences) != 1 {
+			t.Errorf("Pod was not adopted after restoring its labels: %+v", adopted.ObjectMeta)
 		}
 		p = w.Relabel("db", "debug")
 		w.Advance(20 * time.Second)
 		w.Delete(object.KeyOf(p))
 		w.Advance(20 * time.Second)
 		if next := w.Pods()[0]; next.UID == p.UID || next.Labels["app"] != "db" || !core.PodReady(next) {
-			t.Errorf("the Pod is %+v", next.ObjectMeta)
+			t.Errorf("unexpected Pod metadata %+v", next.ObjectMeta)
 		}
 	})
 }

@@ -25,31 +25,31 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// lookForRoom is how often a Pod that fits nowhere else is looked at again.
-const lookForRoom = 2 * time.Second
+// capacityPollInterval is how often a Pod that fits on no other node is checked again.
+const capacityPollInterval = 2 * time.Second
 
-// An update is the work on one proposal. The cache is locked meanwhile.
+// update holds the state for building one proposal. The cache is locked throughout.
 type update struct {
 	*Controller
 	set  *appsv1.StatefulSet
 	row  *state.Row
-	now  time.Time // by the wall clock
+	now  time.Time // wall clock time
 	gone map[state.Key]bool
 
-	revisions []*revision // the oldest first
-	wanted    *revision
+	revisions []*revision // oldest first
+	desired   *revision
 	strategy  strategy
 	pods      map[int]*cache.Pod // by ordinal
 	step      step
 	out       workload.Proposal
 
-	claimed   []*logv1.Op // claims that are proposed,
-	guards    []*logv1.Op // and what has quotas count them
-	forbidden string      // why another claim is not; empty: all are there
-	held      string      // why a Pod is not replaced by one of the new revision; empty: nothing is in the way
+	claimed   []*logv1.Op // proposed claims
+	guards    []*logv1.Op // quota checks for the proposed claims
+	forbidden string      // why a claim was rejected, or ""
+	held      string      // why a Pod cannot be updated to the new revision, or ""
 }
 
-// write plans, and proposes the changes.
+// write plans the next step and adds it to the proposal.
 func (u *update) write() error {
 	if err := u.loadRevisions(); err != nil {
 		return err
@@ -60,13 +60,13 @@ func (u *update) write() error {
 		return err
 	}
 	u.step = u.strategy.Plan(u.pods, time.Now())
-	if u.step.again > 0 {
-		u.out.LookAgain(u.step.again)
+	if u.step.requeueAfter > 0 {
+		u.out.LookAgain(u.step.requeueAfter)
 	}
-	if most := u.PodsAtOnce(u.row); len(u.step.create) > most || len(u.step.remove) > most {
+	if limit := u.PodsAtOnce(u.row); len(u.step.create) > limit || len(u.step.remove) > limit {
 		u.out.Again = time.Nanosecond
-		u.step.create = u.step.create[:min(len(u.step.create), most)]
-		u.step.remove = u.step.remove[:min(len(u.step.remove), most)]
+		u.step.create = u.step.create[:min(len(u.step.create), limit)]
+		u.step.remove = u.step.remove[:min(len(u.step.remove), limit)]
 	}
 	if err := u.removePods(); err != nil {
 		return err
@@ -75,8 +75,8 @@ func (u *update) write() error {
 		return err
 	}
 	for _, ordinal := range slices.Sorted(maps.Keys(u.pods)) {
-		if u.strategy.wants(ordinal) {
-			if _, err := u.claims(ordinal); err != nil {
+		if u.strategy.inRange(ordinal) {
+			if _, err := u.syncClaims(ordinal); err != nil {
 				return err
 			}
 		}
@@ -103,7 +103,7 @@ func (u *update) loadPods() {
 	}
 }
 
-// ordinalOf reads the ordinal out of the name of a Pod.
+// ordinalOf parses the ordinal from a Pod name.
 func ordinalOf(set, pod string) (int, bool) {
 	text, ok := strings.CutPrefix(pod, set+"-")
 	n, err := strconv.Atoi(text)
@@ -114,7 +114,7 @@ func (u *update) readStrategy() {
 	spec := &u.set.Spec
 	w := strategy{
 		replicas: 1, minReady: time.Duration(spec.MinReadySeconds) * time.Second, parallel: spec.PodManagementPolicy == appsv1.ParallelPodManagement,
-		onDelete: spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType, update: u.wanted.obj.Name, proven: map[string]bool{}, stays: u.stays(),
+		onDelete: spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType, update: u.desired.obj.Name, proven: map[string]bool{}, backoff: u.backoff(),
 	}
 	if spec.Replicas != nil {
 		w.replicas = int(*spec.Replicas)
@@ -127,7 +127,7 @@ func (u *update) readStrategy() {
 			w.partition = int(*r.Partition)
 		}
 		if r.MaxUnavailable != nil {
-			w.unavailable, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, w.replicas, true) // it is validated
+			w.unavailable, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, w.replicas, true) // already validated
 		}
 	}
 	for _, rev := range u.revisions {
@@ -135,7 +135,7 @@ func (u *update) readStrategy() {
 			continue
 		}
 		w.proven[rev.obj.Name] = true
-		if rev != u.wanted {
+		if rev != u.desired {
 			w.stable = rev.obj.Name
 		}
 	}
@@ -146,26 +146,26 @@ func (u *update) readStrategy() {
 }
 
 func (u *update) removePods() error {
-	left := u.budgets.DisruptionsAllowed(u.set.Namespace)
+	allowance := u.budgets.DisruptionsAllowed(u.set.Namespace)
 	var held []string
 	for _, r := range u.step.remove {
-		if r.why == outdated && r.pod.Active() && r.pod.Ready && u.keeps(r.pod) {
+		if r.why == outdated && r.pod.Active() && r.pod.Ready && u.holdUpdate(r.pod) {
 			continue
 		}
 		if r.pod.Evicted != "" && r.pod.Active() && r.pod.Ready {
 			if refused := u.RefuseReplacement(r.pod); refused != nil {
 				u.out.Hold(u.Store, r.pod, core.BlockByRoom(refused.String()))
-				u.out.LookAgain(lookForRoom)
+				u.out.LookAgain(capacityPollInterval)
 				continue
 			}
 		}
-		if left != nil && r.pod.Active() && r.pod.Ready && u.strategy.wants(ordinalIn(u.set, r.pod)) {
-			if against := left.Against(r.pod); len(against) > 0 {
-				held = against
-				u.out.Hold(u.Store, r.pod, core.BlockByBudgets(against, left.Never(r.pod)))
+		if allowance != nil && r.pod.Active() && r.pod.Ready && u.strategy.inRange(ordinalIn(u.set, r.pod)) {
+			if blocking := allowance.Against(r.pod); len(blocking) > 0 {
+				held = blocking
+				u.out.Hold(u.Store, r.pod, core.BlockByBudgets(blocking, allowance.Never(r.pod)))
 				continue
 			}
-			left.Spend(r.pod)
+			allowance.Spend(r.pod)
 		}
 		if _, err := u.out.Stop(u.Store, r.pod, r.why, u.now); err != nil {
 			return err
@@ -180,20 +180,20 @@ func ordinalIn(set *appsv1.StatefulSet, p *cache.Pod) int {
 	return n
 }
 
-// createPods proposes new Pods, placed already where they fit.
+// createPods proposes new Pods, scheduling those that fit.
 func (u *update) createPods() error {
-	var ready []creation // those whose claims are there
+	var ready []creation // those whose claims exist
 	for _, c := range u.step.create {
-		if taken, err := u.taken(c); err != nil {
+		if taken, err := u.nameTaken(c); err != nil {
 			return err
 		} else if taken {
 			continue
 		}
-		there, err := u.claims(c.ordinal)
+		claimsExist, err := u.syncClaims(c.ordinal)
 		if err != nil {
 			return err
 		}
-		if there {
+		if claimsExist {
 			ready = append(ready, c)
 		}
 	}
@@ -201,36 +201,36 @@ func (u *update) createPods() error {
 	if len(u.step.create) == 0 {
 		return nil
 	}
-	made := make([]*corev1.Pod, len(u.step.create))
-	asked := make([]scheduling.Pod, len(made))
+	pods := make([]*corev1.Pod, len(u.step.create))
+	requests := make([]scheduling.Pod, len(pods))
 	for i, c := range u.step.create {
-		if err := u.tellAge(c.ordinal); err != nil {
+		if err := u.reportStaleData(c.ordinal); err != nil {
 			return err
 		}
 		rev := u.revisions[slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == c.revision })]
-		made[i] = newPod(u.set, rev.obj, c.ordinal, u.UID(), u.now)
-		u.Cache.SetLimits(made[i])
-		u.noteMade(rev, string(made[i].UID))
-		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(made[i]), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: made[i].Labels}}
+		pods[i] = newPod(u.set, rev.obj, c.ordinal, u.UID(), u.now)
+		u.Cache.SetLimits(pods[i])
+		u.recordPod(rev, string(pods[i].UID))
+		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(pods[i]), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: pods[i].Labels}}
 	}
 	u.UpdateLoads()
-	choices := make([]scheduling.Choice, len(made))
-	if len(asked[0].Shape.Claims) == 0 { // else the scheduler places them, as it binds their claims with them
-		u.Cache.View.Without(workload.PlacedKeys(u.gone), func() { choices = scheduling.Choose(u.Cache.View, asked) })
+	choices := make([]scheduling.Choice, len(pods))
+	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds them together with their claims
+		u.Cache.View.Without(workload.PlacedKeys(u.gone), func() { choices = scheduling.Choose(u.Cache.View, requests) })
 	}
 	for i, c := range choices {
-		p := made[i]
-		if err := u.out.Create(p, u.versionOf(object.KeyOf(p)), asked[i], c, u.now, " of revision "+p.Annotations[object.AnnotationRevision]); err != nil {
+		p := pods[i]
+		if err := u.out.Create(p, u.versionOf(object.KeyOf(p)), requests[i], c, u.now, " with revision "+p.Annotations[object.AnnotationRevision]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// taken tells whether a Pod that is not the StatefulSet's has the name of an ordinal, or one
-// whose node has yet to say that it is gone. One that was released, and has the labels of the selector
-// again, is taken back.
-func (u *update) taken(c creation) (bool, error) {
+// nameTaken reports whether an ordinal's Pod name is in use, either by a Pod that the StatefulSet
+// does not own or by one whose deletion is not confirmed yet. A released Pod that matches the
+// selector again is adopted.
+func (u *update) nameTaken(c creation) (bool, error) {
 	key := state.Key{Kind: object.KindPod, Namespace: u.set.Namespace, Name: podName(u.set, c.ordinal)}
 	if u.gone[key] {
 		return false, nil
@@ -244,22 +244,22 @@ func (u *update) taken(c creation) (bool, error) {
 	if err != nil {
 		return true, fmt.Errorf("selector of %s: %w", u.row.Key, err)
 	}
-	made := slices.ContainsFunc(u.revisions, func(r *revision) bool { return r.obj.Name == revisionOf(other) })
-	if other.Owner != "" || !made || !other.Active() || !match.Matches(labels.Set(other.Labels)) {
-		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "FailedCreate", "there is another pod %s, which is not this StatefulSet's", key.Name)
+	ownRevision := slices.ContainsFunc(u.revisions, func(r *revision) bool { return r.obj.Name == revisionOf(other) })
+	if other.Owner != "" || !ownRevision || !other.Active() || !match.Matches(labels.Set(other.Labels)) {
+		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "FailedCreate", "pod %s already exists and is not owned by this StatefulSet", key.Name)
 		return true, nil
 	}
-	full, err := controller.ReadPod(u.Store, other)
+	pod, err := controller.ReadPod(u.Store, other)
 	if err != nil {
 		return true, err
 	}
-	full.OwnerReferences = append(slices.Clone(full.OwnerReferences), object.Controls(u.set))
-	u.out.AddEvent(controller.AboutPod(other), corev1.EventTypeNormal, "Adopted", "it is statefulset/%s's again, as it has the labels of the selector", u.set.Name)
-	return true, u.out.Put(full, other.Version)
+	pod.OwnerReferences = append(slices.Clone(pod.OwnerReferences), object.Controls(u.set))
+	u.out.AddEvent(controller.AboutPod(other), corev1.EventTypeNormal, "Adopted", "adopted by statefulset/%s because it matches the selector again", u.set.Name)
+	return true, u.out.Put(pod, other.Version)
 }
 
-// versionOf is what the log has under the name of a new Pod: one that goes in the same
-// transaction, or nothing.
+// versionOf returns the expected version for a new Pod's key: that of a Pod deleted in the same
+// transaction, or 0.
 func (u *update) versionOf(key state.Key) uint64 {
 	if p := u.Cache.Pods[key]; p != nil && u.gone[key] {
 		return p.Version
@@ -267,13 +267,13 @@ func (u *update) versionOf(key state.Key) uint64 {
 	return 0
 }
 
-// writeStatus proposes the status as it will be, or makes sure that the StatefulSet is still
-// what the proposal is based on.
+// writeStatus proposes the new status. If the status is unchanged, it adds a check that the
+// StatefulSet has not been modified.
 func (u *update) writeStatus() error {
 	old := u.set.Status
 	s := appsv1.StatefulSetStatus{
 		ObservedGeneration: u.set.Generation, CollisionCount: old.CollisionCount, Conditions: u.conditions(),
-		UpdateRevision: u.wanted.obj.Name, CurrentRevision: cmp.Or(u.strategy.stable, u.strategy.update),
+		UpdateRevision: u.desired.obj.Name, CurrentRevision: cmp.Or(u.strategy.stable, u.strategy.update),
 	}
 	var due step
 	for _, p := range u.pods {
@@ -293,8 +293,8 @@ func (u *update) writeStatus() error {
 		s.Replicas++
 		u.countRevision(&s, c.revision)
 	}
-	if due.again > 0 {
-		u.out.LookAgain(due.again)
+	if due.requeueAfter > 0 {
+		u.out.LookAgain(due.requeueAfter)
 	}
 	u.set.Status = s
 	return u.out.Finish(u.set, u.row)
