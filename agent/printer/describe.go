@@ -20,37 +20,37 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Related is what a description tells beside the object itself: the Events
-// about it, and the Pods and Revisions that are its own (of a Node: that run on
-// it; of a Namespace: that are in it), and of a Service its EndpointSlices.
+// Related holds the information that a description shows in addition to the object: its Events, its
+// Pods and Revisions, and for a Service its EndpointSlices. For a Node or Namespace, Pods are those
+// on or in it.
 type Related struct {
 	Events, Pods, Revisions, Slices []*state.Row
-	// Warnings are what is wrong with the object by those that it depends on, in sentences.
+	// Warnings describe problems with the objects that this one depends on.
 	Warnings []string
-	// Copies are those of a volume's data, a line for each.
+	// Copies describes the replicas of a volume, one per line.
 	Copies []string
 	// Users are the Pods that use a claim.
 	Users []string
-	// Quotas, with what is used of them, and LimitRanges are those of a namespace.
+	// Quotas and LimitRanges belong to a namespace. Quotas include their usage.
 	Quotas, LimitRanges []*state.Row
 	// Ready counts the ready Pods of the workload that an autoscaler scales.
 	Ready int32
 }
 
-// Describe tells an object's story to a person. Its layout is no contract.
-func Describe(row *state.Row, with Related, now time.Time) (string, error) {
+// Describe returns a human-readable description of an object. The layout is not a stable interface.
+func Describe(row *state.Row, related Related, now time.Time) (string, error) {
 	obj, err := object.DecodeAny(row)
 	if err != nil {
 		return "", err
 	}
 	kind := object.KindsByName[row.Key.Kind]
 	if kind.Internal {
-		return "", fmt.Errorf("a %s is not described", kind.Singular)
+		return "", fmt.Errorf("cannot describe a %s", kind.Singular)
 	}
-	d := &description{page: page{}, now: now, with: with}
+	d := &description{page: page{}, now: now, related: related}
 	d.head(obj, kind)
-	if len(with.Warnings) > 0 {
-		d.many("Warnings", with.Warnings)
+	if len(related.Warnings) > 0 {
+		d.putList("Warnings", related.Warnings)
 	}
 	switch o := obj.(type) {
 	case *corev1.Pod:
@@ -65,8 +65,8 @@ func Describe(row *state.Row, with Related, now time.Time) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if len(with.Copies) > 0 {
-		d.many("Copies", with.Copies)
+	if len(related.Copies) > 0 {
+		d.putList("Copies", related.Copies)
 	}
 	if err := d.events(); err != nil {
 		return "", err
@@ -77,8 +77,8 @@ func Describe(row *state.Row, with Related, now time.Time) (string, error) {
 type description struct {
 	page
 	now     time.Time
-	with    Related
-	limited *corev1.Pod // whose containers are told; nil: those of a template
+	related Related
+	limited *corev1.Pod // the Pod being described; nil for a template
 }
 
 func (d *description) head(obj object.Object, kind *object.Kind) {
@@ -90,20 +90,20 @@ func (d *description) head(obj object.Object, kind *object.Kind) {
 	if t := obj.GetDeletionTimestamp(); t != nil {
 		d.put("Deleted", d.since(*t))
 	}
-	if who, at := object.LastChanged(obj); who != "" {
-		d.put("Last changed", d.since(metav1.Time{Time: at})+" by "+who)
+	if user, at := object.LastChanged(obj); user != "" {
+		d.put("Last changed", d.since(metav1.Time{Time: at})+" by "+user)
 	}
-	d.many("Labels", pairs(obj.GetLabels(), "="))
-	notes := maps.Clone(obj.GetAnnotations())
-	delete(notes, object.AnnotationApplied)
-	delete(notes, object.AnnotationRollbackTarget) // the rollout tells
-	delete(notes, batch.AnnotationRecord)          // its description tells
-	delete(notes, quota.AnnotationLimits)          // as does that of its containers
-	maps.DeleteFunc(notes, func(key, _ string) bool { return object.IsHistoryAnnotation(key) })
-	d.many("Annotations", pairs(notes, ": "))
+	d.putList("Labels", pairs(obj.GetLabels(), "="))
+	annotations := maps.Clone(obj.GetAnnotations())
+	delete(annotations, object.AnnotationApplied)
+	delete(annotations, object.AnnotationRollbackTarget) // shown with the rollout
+	delete(annotations, batch.AnnotationRecord)          // shown in the Job's own fields
+	delete(annotations, quota.AnnotationLimits)          // shown with the containers
+	maps.DeleteFunc(annotations, func(key, _ string) bool { return object.IsHistoryAnnotation(key) })
+	d.putList("Annotations", pairs(annotations, ": "))
 }
 
-// since tells a time and how long ago it was.
+// since formats a time and its distance from now.
 func (d *description) since(t metav1.Time) string {
 	if t.IsZero() {
 		return "unknown"
@@ -121,19 +121,19 @@ func (d *description) ago(t time.Time) string {
 	return duration.HumanDuration(max(0, d.now.Sub(t)))
 }
 
-func pairs(m map[string]string, between string) []string {
+func pairs(m map[string]string, sep string) []string {
 	out := make([]string, 0, len(m))
 	for _, k := range slices.Sorted(maps.Keys(m)) {
-		out = append(out, k+between+kind.ClipTo(m[k], 200))
+		out = append(out, k+sep+kind.ClipTo(m[k], 200))
 	}
 	return out
 }
 
-// maxEvents bounds the events that are told; the latest are the ones.
+// maxEvents is the maximum number of events shown. The most recent ones are kept.
 const maxEvents = 30
 
 func (d *description) events() error {
-	rows, err := byTime(d.with.Events)
+	rows, err := byTime(d.related.Events)
 	if err != nil {
 		return err
 	}
@@ -141,10 +141,10 @@ func (d *description) events() error {
 		d.put("Events", kind.None)
 		return nil
 	}
-	left := max(0, len(rows)-maxEvents)
+	omitted := max(0, len(rows)-maxEvents)
 	d.title("Events")
 	table := [][]string{{"AGE", "TYPE", "REASON", "FROM", "MESSAGE"}}
-	for _, row := range rows[left:] {
+	for _, row := range rows[omitted:] {
 		e, err := object.Decode[corev1.Event](row)
 		if err != nil {
 			return err
@@ -155,31 +155,31 @@ func (d *description) events() error {
 		}
 		table = append(table, []string{age, e.Type, e.Reason, core.EventSource(e), kind.OneLine(e.Message)})
 	}
-	if left > 0 {
-		d.line("%s left out", map[bool]string{true: "1 older one is", false: fmt.Sprint(left, " older ones are")}[left == 1])
+	if omitted > 0 {
+		d.line("%s omitted", map[bool]string{true: "1 older event", false: fmt.Sprint(omitted, " older events")}[omitted == 1])
 	}
 	d.table(table)
 	d.end()
 	return nil
 }
 
-// A condition is one of any kind's conditions.
+// A condition is a kind-independent status condition.
 type condition struct {
 	name, status, reason, message string
 	since                         metav1.Time
 }
 
-// inOrder is how the conditions of a Pod follow each other within a second.
-var inOrder = []string{string(corev1.PodScheduled), string(corev1.PodInitialized), string(corev1.ContainersReady), string(corev1.PodReady)}
+// podConditionOrder orders Pod conditions that changed within the same second.
+var podConditionOrder = []string{string(corev1.PodScheduled), string(corev1.PodInitialized), string(corev1.ContainersReady), string(corev1.PodReady)}
 
 func (d *description) conditions(list []condition) {
 	if len(list) == 0 {
 		return
 	}
 	slices.SortStableFunc(list, func(a, b condition) int {
-		return cmp.Or(cmp.Compare(a.since.Unix(), b.since.Unix()), cmp.Compare(slices.Index(inOrder, a.name), slices.Index(inOrder, b.name)))
+		return cmp.Or(cmp.Compare(a.since.Unix(), b.since.Unix()), cmp.Compare(slices.Index(podConditionOrder, a.name), slices.Index(podConditionOrder, b.name)))
 	})
-	d.title("Conditions, as they came about")
+	d.title("Conditions, oldest first")
 	table := [][]string{{"SINCE", "TYPE", "STATUS", "REASON", "MESSAGE"}}
 	for _, c := range list {
 		table = append(table, []string{d.ago(c.since.Time), c.name, c.status, c.reason, kind.OneLine(c.message)})

@@ -13,19 +13,19 @@ import (
 
 func (d *description) horizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	d.put("Scales", a.Spec.ScaleTargetRef.Kind+"/"+a.Spec.ScaleTargetRef.Name)
-	replicas := fmt.Sprintf("%d, from %d to %d", a.Status.CurrentReplicas, kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas)
-	if d.with.Ready < a.Status.CurrentReplicas {
+	replicas := fmt.Sprintf("%d (min %d, max %d)", a.Status.CurrentReplicas, kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas)
+	if d.related.Ready < a.Status.CurrentReplicas {
 		command := "skein explain hpa/" + a.Name
 		if a.Namespace != object.DefaultNamespace {
 			command += " -n " + a.Namespace
 		}
-		replicas += fmt.Sprintf("; %d ready (%q says why)", d.with.Ready, command)
+		replicas += fmt.Sprintf("; %d ready (run %q for details)", d.related.Ready, command)
 	}
 	d.put("Replicas", replicas)
-	// After a decision the figures are still those of the former number of Pods.
-	fresh := a.Status.LastScaleTime != nil && d.now.Sub(a.Status.LastScaleTime.Time) < 20*time.Second
+	// Right after scaling, the metrics still reflect the previous number of Pods.
+	justScaled := a.Status.LastScaleTime != nil && d.now.Sub(a.Status.LastScaleTime.Time) < 20*time.Second
 	for i, target := range autoscaling.TargetsInWords(a) {
-		if why := autoscaling.Fewer(a, i, d.with.Ready); why != "" && !fresh {
+		if why := autoscaling.Fewer(a, i, d.related.Ready); why != "" && !justScaled {
 			target += "; " + why
 		}
 		d.put("Metric", target)

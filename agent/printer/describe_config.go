@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// maxShown is how much of one value of a ConfigMap its description shows.
+// maxShown limits how much of each ConfigMap value is shown.
 const maxShown = 2000
 
 func (d *description) configMap(c *corev1.ConfigMap) {
@@ -22,7 +22,7 @@ func (d *description) configMap(c *corev1.ConfigMap) {
 	for _, k := range slices.Sorted(maps.Keys(c.Data)) {
 		d.title(k)
 		for line := range strings.Lines(kind.ClipTo(c.Data[k], maxShown)) {
-			d.line("%s", harmlessText(strings.TrimRight(line, "\r\n")))
+			d.line("%s", sanitize(strings.TrimRight(line, "\r\n")))
 		}
 		d.end()
 	}
@@ -32,8 +32,8 @@ func (d *description) configMap(c *corev1.ConfigMap) {
 	d.end()
 }
 
-// harmlessText leaves no control character in a line, which a terminal could obey.
-func harmlessText(s string) string {
+// sanitize replaces control characters, which a terminal might interpret.
+func sanitize(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r != '\t' && (r < ' ' || r >= 0x7f && r < 0xa0) {
 			return '\uFFFD'
@@ -42,8 +42,8 @@ func harmlessText(s string) string {
 	}, s)
 }
 
-// secret tells the keys and how long their values are, never a value: what is
-// described is sealed.
+// secret prints the keys and the sizes of their values. It never prints a value, and the Secret it
+// receives is sealed.
 func (d *description) secret(s *corev1.Secret) {
 	d.put("Type", string(s.Type))
 	if s.Immutable != nil && *s.Immutable {

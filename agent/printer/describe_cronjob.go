@@ -18,7 +18,7 @@ func (d *description) cronJob(c *batchv1.CronJob) error {
 	case err != nil:
 		d.put("Next", err.Error())
 	case batch.Suspended(c):
-		d.put("Next", "none, as it is suspended")
+		d.put("Next", "none (suspended)")
 	default:
 		d.put("Next", batch.NextText(s.Upcoming(d.now, 3)))
 	}
@@ -33,8 +33,8 @@ func (d *description) cronJob(c *batchv1.CronJob) error {
 	if t := c.Status.LastSuccessfulTime; t != nil {
 		d.put("Last success", d.since(*t))
 	}
-	pods := make([]*corev1.Pod, len(d.with.Pods))
-	for i, row := range d.with.Pods {
+	pods := make([]*corev1.Pod, len(d.related.Pods))
+	for i, row := range d.related.Pods {
 		var err error
 		if pods[i], err = object.Decode[corev1.Pod](row); err != nil {
 			return err

@@ -15,12 +15,12 @@ import (
 func (d *description) job(j *batchv1.Job) error {
 	s, spec, r := &j.Status, &j.Spec, batch.RecordOf(j)
 	d.put("Status", batch.JobState(j))
-	if took, began := batch.Duration(j, d.now); began {
+	if took, started := batch.Duration(j, d.now); started {
 		d.put("Duration", duration.HumanDuration(took))
 	}
 	d.put("Selector", metav1.FormatLabelSelector(batch.SelectorOf(j)))
 	d.put("Pods", fmt.Sprintf("%d active, %d ready, %d succeeded, %d failed, %d moved", s.Active, deref(s.Ready), s.Succeeded, s.Failed, r.Moved))
-	d.put("Completions", jobWants(spec))
+	d.put("Completions", jobCompletions(spec))
 	if batch.IsIndexed(spec) {
 		d.put("Completed indexes", kind.OrNone(s.CompletedIndexes))
 		if s.FailedIndexes != nil {
@@ -28,8 +28,8 @@ func (d *description) job(j *batchv1.Job) error {
 		}
 	}
 	d.put("Limits", jobLimits(spec))
-	if r.LastPod != "" && (r.LastExit != 0 || r.LastPod != r.LastFailed) { // a Pod may fail without one
-		d.put("Last exit code", fmt.Sprintf("%d, of pod %s", r.LastExit, r.LastPod))
+	if r.LastPod != "" && (r.LastExit != 0 || r.LastPod != r.LastFailed) { // a Pod can fail without an exit code
+		d.put("Last exit code", fmt.Sprintf("%d (pod %s)", r.LastExit, r.LastPod))
 	}
 	if r.LastFailed != "" {
 		d.put("Last failure", "pod "+r.LastFailed+": "+kind.OneLine(r.LastWhy))
@@ -53,8 +53,8 @@ func deref(n *int32) int32 {
 	return *n
 }
 
-func jobWants(s *batchv1.JobSpec) string {
-	text := "one, once no other Pod runs"
+func jobCompletions(s *batchv1.JobSpec) string {
+	text := "any one, after all Pods have finished"
 	if s.Completions != nil {
 		text = fmt.Sprint(*s.Completions)
 	}
@@ -64,11 +64,11 @@ func jobWants(s *batchv1.JobSpec) string {
 	return text + fmt.Sprintf(", up to %d at once", kind.Deref(s.Parallelism))
 }
 
-// jobLimits says what ends a Job, or removes it.
+// jobLimits describes the limits that fail or delete a Job.
 func jobLimits(s *batchv1.JobSpec) string {
 	var out []string
 	if n := s.BackoffLimitPerIndex; n != nil {
-		out = append(out, fmt.Sprintf("%d failures of each index", *n))
+		out = append(out, fmt.Sprintf("%d failures per index", *n))
 	} else if s.BackoffLimit != nil {
 		out = append(out, fmt.Sprintf("%d failures", *s.BackoffLimit))
 	}
@@ -76,10 +76,10 @@ func jobLimits(s *batchv1.JobSpec) string {
 		out = append(out, fmt.Sprintf("%d failed indexes", *n))
 	}
 	if n := s.ActiveDeadlineSeconds; n != nil {
-		out = append(out, fmt.Sprintf("%ds of running", *n))
+		out = append(out, fmt.Sprintf("%ds of run time", *n))
 	}
 	if n := s.TTLSecondsAfterFinished; n != nil {
-		out = append(out, fmt.Sprintf("removed %ds after its end", *n))
+		out = append(out, fmt.Sprintf("deleted %ds after finishing", *n))
 	}
 	return strings.Join(out, ", ")
 }

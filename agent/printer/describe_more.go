@@ -41,10 +41,10 @@ func (d *description) others(obj object.Object) error {
 		return d.pods(true)
 	case *corev1.Namespace:
 		d.put("Status", kind.OrNone(string(o.Status.Phase)))
-		if len(d.with.Pods) > 0 {
-			d.put("Pods", fmt.Sprint(len(d.with.Pods)))
+		if len(d.related.Pods) > 0 {
+			d.put("Pods", fmt.Sprint(len(d.related.Pods)))
 		}
-		return d.bounds()
+		return d.namespaceLimits()
 	case *corev1.Service:
 		return d.service(o)
 	case *discoveryv1.EndpointSlice:
@@ -85,20 +85,20 @@ func (d *description) others(obj object.Object) error {
 	return nil
 }
 
-// byColumns describes an object by what its kind's table shows, and the Pods that it makes.
+// byColumns describes an object using the columns of its kind's table, followed by its Pods.
 func (d *description) byColumns(obj object.Object) error {
 	opt := object.TableOptions{Wide: true, Now: d.now}
 	for _, c := range object.KindOf(obj).Columns {
 		switch r, isRange := obj.(*corev1.LimitRange); {
-		case c.Name == "NAME", c.Name == "AGE", c.Name == "CONTAINERS", c.Name == "NODE SELECTOR": // told before, or with the template
+		case c.Name == "NAME", c.Name == "AGE", c.Name == "CONTAINERS", c.Name == "NODE SELECTOR": // shown above or with the template
 		case isRange && c.Name == "DEFAULTS":
 			d.defaults(r)
 		default:
 			d.put(c.Name[:1]+strings.ToLower(c.Name[1:]), c.Cell(obj, &opt))
 		}
 	}
-	template, makes := object.PodTemplateOf(obj)
-	if !makes {
+	template, hasTemplate := object.PodTemplateOf(obj)
+	if !hasTemplate {
 		return nil
 	}
 	d.podSpec(template.Spec, nil)
@@ -108,19 +108,19 @@ func (d *description) byColumns(obj object.Object) error {
 func (d *description) deployment(o *appsv1.Deployment) error {
 	s := &o.Status
 	d.put("Selector", metav1.FormatLabelSelector(o.Spec.Selector))
-	d.put("Replicas", fmt.Sprintf("%d wanted, %d there, %d up to date, %d ready, %d available",
+	d.put("Replicas", fmt.Sprintf("%d desired, %d total, %d up to date, %d ready, %d available",
 		kind.Deref(o.Spec.Replicas), s.Replicas, s.UpdatedReplicas, s.ReadyReplicas, s.AvailableReplicas))
 	if s.ObservedGeneration < o.Generation {
-		d.put("Note", fmt.Sprintf("generation %d has not been acted on yet, this is of %d", o.Generation, s.ObservedGeneration))
+		d.put("Note", fmt.Sprintf("generation %d has not been processed yet; this status is from generation %d", o.Generation, s.ObservedGeneration))
 	}
-	d.put("Rollout", apps.RolloutState(o)) // its condition says more
+	d.put("Rollout", apps.RolloutState(o)) // the condition has the details
 	d.put("Strategy", strategyText(&o.Spec))
 	if o.Spec.Paused {
 		d.put("Paused", "yes")
 	}
 	d.title("Template")
-	d.many("Labels", pairs(o.Spec.Template.Labels, "="))
-	d.many("Annotations", pairs(o.Spec.Template.Annotations, ": "))
+	d.putList("Labels", pairs(o.Spec.Template.Labels, "="))
+	d.putList("Annotations", pairs(o.Spec.Template.Annotations, ": "))
 	d.podSpec(&o.Spec.Template.Spec, nil)
 	d.end()
 	var list []condition
@@ -137,16 +137,16 @@ func (d *description) deployment(o *appsv1.Deployment) error {
 func strategyText(s *appsv1.DeploymentSpec) string {
 	text := string(s.Strategy.Type)
 	if r := s.Strategy.RollingUpdate; r != nil && r.MaxSurge != nil && r.MaxUnavailable != nil {
-		text += fmt.Sprintf(", %s more and %s fewer than wanted", r.MaxSurge, r.MaxUnavailable)
+		text += fmt.Sprintf(", max surge %s, max unavailable %s", r.MaxSurge, r.MaxUnavailable)
 	}
 	if s.MinReadySeconds > 0 {
-		text += fmt.Sprintf(", available after %ds ready", s.MinReadySeconds)
+		text += fmt.Sprintf(", available after being ready for %ds", s.MinReadySeconds)
 	}
 	return text
 }
 
 func (d *description) revisions(o *appsv1.Deployment) error {
-	rollout, err := object.NewRollout(o, d.with.Revisions)
+	rollout, err := object.NewRollout(o, d.related.Revisions)
 	if err != nil || len(rollout.Revisions) == 0 {
 		return err
 	}
@@ -160,18 +160,18 @@ func (d *description) revisions(o *appsv1.Deployment) error {
 	}
 	d.table(table)
 	d.end()
-	if asked := rollout.Asked(); asked != nil && asked.Status.Failure != nil {
-		f := *asked.Status.Failure
+	if requested := rollout.Asked(); requested != nil && requested.Status.Failure != nil {
+		f := *requested.Status.Failure
 		switch apps.Progress(o).Reason {
 		case object.ReasonRolledBack, object.ReasonRollingBack, object.ReasonRevFailed:
-			f.Message = "" // the condition has said it
+			f.Message = "" // already shown in the condition
 		}
-		d.failure(fmt.Sprintf("Why revision %d failed", asked.Spec.Number), &f)
+		d.failure(fmt.Sprintf("Why revision %d failed", requested.Spec.Number), &f)
 	}
 	return nil
 }
 
-// failure tells what is left of the Pod by which a revision was judged.
+// failure prints the recorded details of the Pod that caused a revision to fail.
 func (d *description) failure(title string, f *object.RevisionFailure) {
 	if f == nil {
 		return
@@ -187,25 +187,24 @@ func (d *description) failure(title string, f *object.RevisionFailure) {
 		d.put("Pod", f.Pod+" on "+kind.OrNone(f.Node))
 	}
 	if len(f.Probe) > 0 {
-		d.many("Probe", f.Probe)
+		d.putList("Probe", f.Probe)
 	}
 	if len(f.Output) > 0 {
-		d.many("Last output", f.Output)
+		d.putList("Last output", f.Output)
 	}
 	d.end()
 }
 
-// maxPods bounds the Pods that are told one by one.
+// maxPods is the maximum number of Pods listed.
 const maxPods = 50
 
-// pods tells the related Pods, with their node or with their namespace and
-// requests.
+// pods prints the related Pods, either with their node or with their namespace and requests.
 func (d *description) pods(withNode bool) error {
 	table := [][]string{{"NAMESPACE", "NAME", "STATUS", "RESTARTS", "CPU", "MEMORY", "AGE"}}
 	if withNode {
 		table = [][]string{{"NAME", "READY", "STATUS", "RESTARTS", "NODE", "AGE"}}
 	}
-	for i, row := range d.with.Pods {
+	for i, row := range d.related.Pods {
 		if i == maxPods {
 			break
 		}
@@ -231,9 +230,9 @@ func (d *description) pods(withNode bool) error {
 		d.put("Pods", kind.None)
 		return nil
 	}
-	d.title(fmt.Sprintf("Pods (%d)", len(d.with.Pods)))
+	d.title(fmt.Sprintf("Pods (%d)", len(d.related.Pods)))
 	d.table(table)
-	if more := len(d.with.Pods) - maxPods; more > 0 {
+	if more := len(d.related.Pods) - maxPods; more > 0 {
 		d.line("and %d more", more)
 	}
 	d.end()
@@ -242,27 +241,27 @@ func (d *description) pods(withNode bool) error {
 
 func add(sum, list corev1.ResourceList) {
 	for name, q := range list {
-		have := sum[name]
-		have.Add(q)
-		sum[name] = have
+		total := sum[name]
+		total.Add(q)
+		sum[name] = total
 	}
 }
 
 func (d *description) node(n *corev1.Node) error {
 	d.put("Status", core.NodeStatus(n))
 	if n.Spec.Unschedulable {
-		d.put("Cordoned", "yes: it takes no new Pods")
+		d.put("Cordoned", "yes (accepts no new Pods)")
 	}
 	if len(n.Spec.Taints) > 0 {
 		taints := make([]string, len(n.Spec.Taints))
 		for i := range n.Spec.Taints {
 			taints[i] = core.TaintText(&n.Spec.Taints[i])
 		}
-		d.many("Taints", taints)
+		d.putList("Taints", taints)
 	}
 	d.put("Leader", yesNo(n.Labels[object.LabelLeader] == "true"))
 	d.put("Voter", core.LabelText(n.Labels[object.LabelVoter]))
-	d.put("Reached at", kind.OrNone(n.Annotations[object.AnnotationAdvertise]))
+	d.put("Address", kind.OrNone(n.Annotations[object.AnnotationAdvertise]))
 	var listening []string
 	for _, a := range n.Status.Addresses {
 		switch a.Type {
@@ -276,12 +275,12 @@ func (d *description) node(n *corev1.Node) error {
 		}
 	}
 	if len(listening) > 0 {
-		d.many("Listening", listening)
+		d.putList("Listening", listening)
 	}
 	d.put("Capacity", nodeAmounts(n.Status.Capacity))
-	d.put("For Pods", nodeAmounts(n.Status.Allocatable))
+	d.put("Allocatable", nodeAmounts(n.Status.Allocatable))
 	sum := corev1.ResourceList{}
-	for _, row := range d.with.Pods {
+	for _, row := range d.related.Pods {
 		p, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return err
@@ -295,7 +294,7 @@ func (d *description) node(n *corev1.Node) error {
 	d.put("System", kind.OrNone(strings.Join(slices.DeleteFunc([]string{i.OSImage, i.KernelVersion, i.OperatingSystem + "/" + i.Architecture, i.ContainerRuntimeVersion},
 		func(s string) bool { return strings.Trim(s, "/") == "" }), ", ")))
 	if podspec.OffersUsers(&n.Status) {
-		d.put("Can", "give Pods users of their own")
+		d.put("Supports", "user namespaces")
 	}
 	d.put("Agent", kind.OrNone(i.KubeletVersion))
 	var list []condition
@@ -321,9 +320,9 @@ func (d *description) node(n *corev1.Node) error {
 
 func (d *description) podDisruptionBudget(b *policyv1.PodDisruptionBudget) {
 	if b.Spec.Selector == nil {
-		d.put("Of the Pods", "none: it has no selector")
+		d.put("Selector", "none (selects no Pods)")
 	} else {
-		d.put("Of the Pods", selectorText(b.Spec.Selector, "all of the namespace"))
+		d.put("Selector", selectorText(b.Spec.Selector, "all Pods in the namespace"))
 	}
 	if b.Spec.MinAvailable != nil {
 		d.put("Min available", b.Spec.MinAvailable.String())
@@ -335,8 +334,8 @@ func (d *description) podDisruptionBudget(b *policyv1.PodDisruptionBudget) {
 		d.put("Unhealthy Pods", string(*u))
 	}
 	s := &b.Status
-	d.put("Healthy", fmt.Sprintf("%d of %d expected, at least %d wanted", s.CurrentHealthy, s.ExpectedPods, s.DesiredHealthy))
-	d.put("May leave now", fmt.Sprint(s.DisruptionsAllowed))
+	d.put("Healthy", fmt.Sprintf("%d of %d expected, at least %d required", s.CurrentHealthy, s.ExpectedPods, s.DesiredHealthy))
+	d.put("Allowed disruptions", fmt.Sprint(s.DisruptionsAllowed))
 	var list []condition
 	for _, c := range s.Conditions {
 		list = append(list, condition{c.Type, string(c.Status), c.Reason, c.Message, c.LastTransitionTime})
@@ -344,7 +343,7 @@ func (d *description) podDisruptionBudget(b *policyv1.PodDisruptionBudget) {
 	d.conditions(list)
 }
 
-// nodeAmounts is what a machine has, bytes as people read them.
+// nodeAmounts formats a node's resources, with human-readable byte sizes.
 func nodeAmounts(list corev1.ResourceList) string {
 	text := amounts(list)
 	for _, name := range []corev1.ResourceName{corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
@@ -355,9 +354,10 @@ func nodeAmounts(list corev1.ResourceList) string {
 	return text
 }
 
-// bounds tells the ResourceQuotas and LimitRanges of a namespace by the columns of their tables.
-func (d *description) bounds() error {
-	for _, row := range slices.Concat(d.with.Quotas, d.with.LimitRanges) {
+// namespaceLimits prints a namespace's ResourceQuotas and LimitRanges using the columns of their
+// tables.
+func (d *description) namespaceLimits() error {
+	for _, row := range slices.Concat(d.related.Quotas, d.related.LimitRanges) {
 		obj, err := object.DecodeAny(row)
 		if err != nil {
 			return err
@@ -367,7 +367,7 @@ func (d *description) bounds() error {
 			if r, isRange := obj.(*corev1.LimitRange); isRange && c.Name == "DEFAULTS" {
 				d.defaults(r)
 			} else if text := c.Cell(obj, &kind.TableOptions{Now: d.now}); c.Name != kind.ColumnAge && text != "" && text != kind.None {
-				d.many(c.Name[:1]+strings.ToLower(c.Name[1:]), strings.Split(text, ", "))
+				d.putList(c.Name[:1]+strings.ToLower(c.Name[1:]), strings.Split(text, ", "))
 			}
 		}
 		d.end()
@@ -375,8 +375,8 @@ func (d *description) bounds() error {
 	return nil
 }
 
-// defaults tells what a LimitRange gives to containers that set no amounts. Its table writes them as
-// request/limit.
+// defaults prints the defaults that a LimitRange applies to containers. Its table shows them as
+// request/limit instead.
 func (d *description) defaults(r *corev1.LimitRange) {
 	put := func(key string, list corev1.ResourceList) {
 		var out []string

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// persistentVolume tells where the data of a volume is that a person has made.
+// persistentVolume describes a volume, including the data source of a manually created one.
 func (d *description) persistentVolume(v *corev1.PersistentVolume) error {
 	switch s := &v.Spec; {
 	case s.HostPath != nil:
@@ -22,6 +22,6 @@ func (d *description) persistentVolume(v *corev1.PersistentVolume) error {
 }
 
 func (d *description) persistentVolumeClaim(c *corev1.PersistentVolumeClaim) error {
-	d.put("Used by", kind.OrNone(strings.Join(d.with.Users, ", ")))
+	d.put("Used by", kind.OrNone(strings.Join(d.related.Users, ", ")))
 	return d.byColumns(c)
 }

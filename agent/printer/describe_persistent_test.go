@@ -18,7 +18,7 @@ func TestAVolumeIsDescribedWithThePlaceOfItsData(t *testing.T) {
 			t.Fatal(err)
 		}
 		if text := d.page.String(); !strings.Contains(text, want) {
-			t.Errorf("nothing says %q:\n%s", want, text)
+			t.Errorf("output does not contain %q:\n%s", want, text)
 		}
 	}
 }

@@ -20,20 +20,20 @@ import (
 func (d *description) pod(p *corev1.Pod) error {
 	d.put("Status", core.PodStatus(p))
 	if problem := core.ProblemOf(p); !core.PodReady(p) && problem.Severity != core.NoProblem && problem.Reason != core.ReasonStarting && problem.Reason != core.ReasonStopping {
-		d.put("Because", core.WhyNotReady(p))
+		d.put("Reason", core.WhyNotReady(p))
 	}
 	d.put("Node", kind.OrNone(strings.TrimSuffix(p.Spec.NodeName+"/"+p.Status.HostIP, "/")))
-	d.chosen(p)
+	d.placement(p)
 	d.put("IP", kind.OrNone(p.Status.PodIP))
 	if p.Status.StartTime != nil {
 		d.put("Started", d.since(*p.Status.StartTime))
 	}
 	if owner := metav1.GetControllerOfNoCopy(p); owner != nil {
-		what := owner.Kind
-		if what == object.KindRevision {
-			what = "revision"
+		ownerKind := owner.Kind
+		if ownerKind == object.KindRevision {
+			ownerKind = "revision"
 		}
-		d.put("Controlled by", what+"/"+owner.Name)
+		d.put("Controlled by", ownerKind+"/"+owner.Name)
 	}
 	d.limited = p
 	d.podSpec(&p.Spec, slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses))
@@ -45,23 +45,22 @@ func (d *description) pod(p *corev1.Pod) error {
 	return nil
 }
 
-// podSpec tells what a Pod or template asks for; statuses are empty for a
-// template.
+// podSpec prints the spec of a Pod or template. statuses is empty for a template.
 func (d *description) podSpec(s *corev1.PodSpec, statuses []corev1.ContainerStatus) {
 	d.put("Restart policy", string(s.RestartPolicy))
 	if s.TerminationGracePeriodSeconds != nil {
-		d.put("Grace", fmt.Sprintf("%ds", *s.TerminationGracePeriodSeconds))
+		d.put("Grace period", fmt.Sprintf("%ds", *s.TerminationGracePeriodSeconds))
 	}
 	if s.HostNetwork {
-		d.put("Network", "its node's")
+		d.put("Network", "host")
 	}
 	if podspec.OwnUsers(s) {
-		d.put("Users", "its own")
+		d.put("Users", "own user namespace")
 	}
 	if len(s.NodeSelector) > 0 {
-		d.many("Node selector", pairs(s.NodeSelector, "="))
+		d.putList("Node selector", pairs(s.NodeSelector, "="))
 	}
-	d.many("Tolerations", tolerations(s.Tolerations))
+	d.putList("Tolerations", tolerations(s.Tolerations))
 	if len(s.InitContainers) > 0 {
 		d.containers(initTitle, s.InitContainers, statuses)
 	}
@@ -69,7 +68,8 @@ func (d *description) podSpec(s *corev1.PodSpec, statuses []corev1.ContainerStat
 	d.volumes(s.Volumes)
 }
 
-// tolerations are written as kubectl does: "team=data:NoExecute for 300s", "gpu:NoSchedule op=Exists".
+// tolerations formats tolerations like kubectl: "team=data:NoExecute for 300s", "gpu:NoSchedule
+// op=Exists".
 func tolerations(list []corev1.Toleration) []string {
 	out := make([]string, len(list))
 	for i := range list {
@@ -117,17 +117,17 @@ func (d *description) container(c *corev1.Container, status *corev1.ContainerSta
 		d.put("Container ID", kind.OrNone(status.ContainerID))
 		d.state("State", &status.State)
 		if last := &status.LastTerminationState; last.Terminated != nil {
-			d.state("Before", last)
+			d.state("Last state", last)
 		}
 		d.put("Ready", yesNo(status.Ready))
 		d.put("Restarts", kind.Itoa(status.RestartCount))
 	}
-	d.ending(c, sidecar)
+	d.exitBehavior(c, sidecar)
 	if l := c.Lifecycle; l != nil {
 		for _, h := range []struct {
 			name string
 			h    *corev1.LifecycleHandler
-		}{{"After its start", l.PostStart}, {"Before its stop", l.PreStop}} {
+		}{{"Post-start hook", l.PostStart}, {"Pre-stop hook", l.PreStop}} {
 			if h.h != nil {
 				d.put(h.name, hookText(h.h))
 			}
@@ -149,7 +149,7 @@ func (d *description) container(c *corev1.Container, status *corev1.ContainerSta
 			text += " (" + p.Name + ")"
 		}
 		if p.HostPort > 0 {
-			text += " at its node's " + strings.TrimPrefix(p.HostIP+":", ":") + kind.Itoa(p.HostPort)
+			text += " on host port " + strings.TrimPrefix(p.HostIP+":", ":") + kind.Itoa(p.HostPort)
 		}
 		ports = append(ports, text)
 	}
@@ -183,16 +183,16 @@ func (d *description) container(c *corev1.Container, status *corev1.ContainerSta
 		env = append(env, e.Name+"="+value)
 	}
 	if len(env) > 0 {
-		d.many("Environment", env)
+		d.putList("Environment", env)
 	}
-	d.mounted(c)
+	d.mounts(c)
 }
 
-// ending tells what happens when a container ends, where that is not as usual.
-func (d *description) ending(c *corev1.Container, sidecar bool) {
+// exitBehavior prints how a container's exit is handled, if it differs from the default.
+func (d *description) exitBehavior(c *corev1.Container, sidecar bool) {
 	switch {
 	case sidecar:
-		d.put("Runs", "beside the others, as long as the Pod does")
+		d.put("Runs", "as a sidecar, for the lifetime of the Pod")
 	case c.RestartPolicy != nil:
 		text := string(*c.RestartPolicy)
 		for _, r := range c.RestartPolicyRules {
@@ -202,15 +202,15 @@ func (d *description) ending(c *corev1.Container, sidecar bool) {
 		}
 		d.put("Restart policy", text)
 	}
-	var words []string
+	var parts []string
 	if at := c.TerminationMessagePath; at != "" && at != corev1.TerminationMessagePathDefault {
-		words = append(words, "read from "+at)
+		parts = append(parts, "read from "+at)
 	}
 	if c.TerminationMessagePolicy == corev1.TerminationMessageFallbackToLogsOnError {
-		words = append(words, "else the end of its output, after an error")
+		parts = append(parts, "falls back to the end of the log on error")
 	}
-	if len(words) > 0 {
-		d.put("Last words", strings.Join(words, ", "))
+	if len(parts) > 0 {
+		d.put("Termination message", strings.Join(parts, ", "))
 	}
 }
 
@@ -219,9 +219,9 @@ func hookText(h *corev1.LifecycleHandler) string {
 	case h.Exec != nil:
 		return "exec " + quoted(h.Exec.Command)
 	case h.HTTPGet != nil:
-		text := "GET " + h.HTTPGet.Path + " at port " + h.HTTPGet.Port.String()
+		text := "GET " + h.HTTPGet.Path + " on port " + h.HTTPGet.Port.String()
 		if h.HTTPGet.Host != "" {
-			text += " of " + h.HTTPGet.Host
+			text += " of host " + h.HTTPGet.Host
 		}
 		return text
 	case h.Sleep != nil:
@@ -230,7 +230,7 @@ func hookText(h *corev1.LifecycleHandler) string {
 	return kind.None
 }
 
-// state tells what a container is or was doing, since when, and how it ended.
+// state prints a container's current or previous state, with its start time and exit status.
 func (d *description) state(name string, s *corev1.ContainerState) {
 	switch {
 	case s.Running != nil:
@@ -243,7 +243,7 @@ func (d *description) state(name string, s *corev1.ContainerState) {
 		d.put(name, text)
 	case s.Terminated != nil:
 		t := s.Terminated
-		text := fmt.Sprintf("ended %s: %s, exit code %d", d.since(t.FinishedAt), kind.OrNone(t.Reason), t.ExitCode)
+		text := fmt.Sprintf("exited %s: %s, exit code %d", d.since(t.FinishedAt), kind.OrNone(t.Reason), t.ExitCode)
 		if t.Signal != 0 {
 			text += fmt.Sprintf(", signal %d", t.Signal)
 		}
@@ -254,10 +254,10 @@ func (d *description) state(name string, s *corev1.ContainerState) {
 			d.put(name, text)
 			return
 		}
-		if words := strings.Split(strings.TrimSpace(t.Message), "\n"); len(words) == 1 {
+		if parts := strings.Split(strings.TrimSpace(t.Message), "\n"); len(parts) == 1 {
 			d.put(name, text+": "+kind.OneLine(t.Message))
 		} else {
-			d.many(name, append([]string{text + ", and left:"}, indented(words)...))
+			d.putList(name, append([]string{text + ", with message:"}, indented(parts)...))
 		}
 	default:
 		d.put(name, "waiting")
@@ -293,7 +293,8 @@ func amounts(list corev1.ResourceList) string {
 	return amountsBy(list, func(corev1.ResourceName) string { return "" })
 }
 
-// amountsBy tells what a list has. by names the LimitRange that has set one of them; empty: none has.
+// amountsBy formats a resource list. by returns the name of the LimitRange that set a resource, or
+// "".
 func amountsBy(list corev1.ResourceList, by func(corev1.ResourceName) string) string {
 	var out []string
 	first := []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage, corev1.ResourcePods}
@@ -302,7 +303,7 @@ func amountsBy(list corev1.ResourceList, by func(corev1.ResourceName) string) st
 		if q, ok := list[name]; ok {
 			text := string(name) + " " + q.String()
 			if by(name) != "" {
-				text += " (by limitrange/" + by(name) + ")"
+				text += " (from limitrange/" + by(name) + ")"
 			}
 			out = append(out, text)
 		}
@@ -313,42 +314,42 @@ func amountsBy(list corev1.ResourceList, by func(corev1.ResourceName) string) st
 	return strings.Join(out, ", ")
 }
 
-// probeText says in a sentence what is tried, and what follows.
+// probeText describes a probe's action, timing and thresholds.
 func probeText(p *corev1.Probe) string {
-	what := "nothing"
+	action := "nothing"
 	switch {
 	case p.Exec != nil:
-		what = "exec " + quoted(p.Exec.Command)
+		action = "exec " + quoted(p.Exec.Command)
 	case p.HTTPGet != nil:
-		what = fmt.Sprintf("GET %s://%s:%s%s", strings.ToLower(string(p.HTTPGet.Scheme)), p.HTTPGet.Host, p.HTTPGet.Port.String(), p.HTTPGet.Path)
+		action = fmt.Sprintf("GET %s://%s:%s%s", strings.ToLower(string(p.HTTPGet.Scheme)), p.HTTPGet.Host, p.HTTPGet.Port.String(), p.HTTPGet.Path)
 	case p.TCPSocket != nil:
-		what = "connect to tcp port " + p.TCPSocket.Port.String()
+		action = "connect to tcp port " + p.TCPSocket.Port.String()
 		if p.TCPSocket.Host != "" {
-			what += " of " + p.TCPSocket.Host
+			action += " of host " + p.TCPSocket.Host
 		}
 	case p.GRPC != nil:
-		what = fmt.Sprintf("grpc health check on port %d", p.GRPC.Port)
+		action = fmt.Sprintf("grpc health check on port %d", p.GRPC.Port)
 		if p.GRPC.Service != nil && *p.GRPC.Service != "" {
-			what += " of " + *p.GRPC.Service
+			action += " for service " + *p.GRPC.Service
 		}
 	}
-	text := fmt.Sprintf("%s every %ds, timeout %ds", what, p.PeriodSeconds, p.TimeoutSeconds)
+	text := fmt.Sprintf("%s every %ds, timeout %ds", action, p.PeriodSeconds, p.TimeoutSeconds)
 	if p.InitialDelaySeconds > 0 {
 		text += fmt.Sprintf(", first after %ds", p.InitialDelaySeconds)
 	}
-	return text + fmt.Sprintf("; bad after %d in a row, good after %d", p.FailureThreshold, p.SuccessThreshold)
+	return text + fmt.Sprintf("; failure threshold %d, success threshold %d", p.FailureThreshold, p.SuccessThreshold)
 }
 
-// chosen tells in short what an explanation tells at length.
-func (d *description) chosen(p *corev1.Pod) {
+// placement prints a short form of the explanation of why the Pod was created and scheduled.
+func (d *description) placement(p *corev1.Pod) {
 	if i := object.Replaces(p); i != nil {
 		why := kind.OneLine(i.Why)
 		if i.Reason == object.ReasonNodeLost {
 			why = "that node was lost"
 		}
-		d.put("Instead of", fmt.Sprintf("%s on %s: %s", i.Pod, kind.OrNone(i.Node), why))
+		d.put("Replaces", fmt.Sprintf("%s on %s: %s", i.Pod, kind.OrNone(i.Node), why))
 	}
 	if c := object.Noted[object.Placed](p, object.AnnotationPlaced); c != nil && len(c.Best) > 0 {
-		d.put("Why there", c.Short())
+		d.put("Placement", c.Short())
 	}
 }

@@ -23,11 +23,11 @@ func TestDescribeTellsOfAContainersLife(t *testing.T) {
 	}
 	text := d.page.String()
 	for _, want := range []string{
-		"Init containers", "side", "beside the others", "sleep 1s", "Never; Restart if its exit code is in [42 43]",
-		"read from /var/why", "the end of its output", "GET / at port 80", "exec bye", "SIGQUIT", "container app has ended once, last with exit code 3 (Error)",
+		"Init containers", "side", "as a sidecar", "sleep 1s", "Never; Restart if its exit code is in [42 43]",
+		"read from /var/why", "the end of the log", "GET / on port 80", "exec bye", "SIGQUIT", "container app has exited once, most recently with exit code 3 (Error)",
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("nothing says %q:\n%s", want, text)
+			t.Errorf("output does not contain %q:\n%s", want, text)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func TestDescribeNamesThePodsOwner(t *testing.T) {
 		d := &description{}
 		err := d.pod(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db-0", OwnerReferences: []metav1.OwnerReference{{Kind: owner, Name: "db", Controller: &yes}}}})
 		if text := d.page.String(); err != nil || !strings.Contains(text, owner+"/db\n") {
-			t.Errorf("error %v; nothing says %s/db:\n%s", err, owner, text)
+			t.Errorf("error %v; output does not contain %s/db:\n%s", err, owner, text)
 		}
 	}
 }
@@ -53,9 +53,9 @@ func TestDescribeTellsWhichLimitRangeAFigureIsFrom(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := d.page.String()
-	for _, want := range []string{"cpu 100m (by limitrange/team), memory 1Gi\n", "cpu 500m (by limitrange/team), memory 1Gi (by limitrange/team)\n"} {
+	for _, want := range []string{"cpu 100m (from limitrange/team), memory 1Gi\n", "cpu 500m (from limitrange/team), memory 1Gi (from limitrange/team)\n"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("nothing says %q:\n%s", want, text)
+			t.Errorf("output does not contain %q:\n%s", want, text)
 		}
 	}
 }
@@ -77,7 +77,7 @@ func TestDescribeTellsWhatAPodTolerates(t *testing.T) {
 		d := &description{}
 		d.podSpec(&corev1.PodSpec{Tolerations: test.list}, nil)
 		if text := strings.Join(strings.Fields(d.page.String()), " "); !strings.Contains(text, test.want+" Containers") {
-			t.Errorf("nothing says %q:\n%s", test.want, text)
+			t.Errorf("output does not contain %q:\n%s", test.want, text)
 		}
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// maxEndpoints bounds the addresses that are told of one port, of each sort.
+// maxEndpoints is the maximum number of addresses shown per port and state.
 const maxEndpoints = 50
 
-// An endpointState is what an endpoint is good for.
+// An endpointState indicates whether an endpoint receives traffic.
 type endpointState uint8
 
 const (
 	endpointReady endpointState = iota
 	endpointUnready
-	endpointDraining // it is about to end, and gets no new requests
+	endpointDraining // terminating; receives no new requests
 )
 
 func stateOf(e *discoveryv1.Endpoint) endpointState {
@@ -38,7 +38,7 @@ func stateOf(e *discoveryv1.Endpoint) endpointState {
 	case c.Ready != nil && !*c.Ready:
 		return endpointUnready
 	}
-	return endpointReady // also where nobody says, as in Kubernetes
+	return endpointReady // unset conditions mean ready, as in Kubernetes
 }
 
 func decodeSlices(rows []*state.Row) ([]*discoveryv1.EndpointSlice, error) {
@@ -57,25 +57,25 @@ func (d *description) service(s *corev1.Service) error {
 	spec := &s.Spec
 	d.put("Type", string(spec.Type))
 	if spec.Type == corev1.ServiceTypeExternalName {
-		d.put("Leads to", spec.ExternalName)
+		d.put("External name", spec.ExternalName)
 		return nil
 	}
 	d.put("IP", kind.OrNone(spec.ClusterIP))
 	d.put("Selector", kind.OrNone(labels.Set(spec.Selector).String()))
-	d.outside(s)
+	d.externalAccess(s)
 	if spec.SessionAffinity == corev1.ServiceAffinityClientIP {
-		d.put("Affinity", "a client stays with its Pod")
+		d.put("Affinity", "client IP")
 	}
 	if p := spec.InternalTrafficPolicy; p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal {
-		d.put("From inside", "to Pods of the same node alone")
+		d.put("Internal traffic", "only to Pods on the same node")
 	}
 	if spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-		d.put("From outside", "to Pods of the same node alone")
+		d.put("External traffic", "only to Pods on the same node")
 	}
 	if spec.PublishNotReadyAddresses {
-		d.put("Unready Pods", "are reached as well")
+		d.put("Unready Pods", "also receive traffic")
 	}
-	slices, err := decodeSlices(d.with.Slices)
+	slices, err := decodeSlices(d.related.Slices)
 	if err != nil {
 		return err
 	}
@@ -98,34 +98,34 @@ func (d *description) service(s *corev1.Service) error {
 	return nil
 }
 
-// outside tells how clients outside of the cluster reach a Service, and who may.
-func (d *description) outside(s *corev1.Service) {
+// externalAccess prints how clients outside the cluster reach a Service, and which clients are
+// allowed.
+func (d *description) externalAccess(s *corev1.Service) {
 	if at := networking.IngressAddresses(s); len(at) > 0 {
 		var out []string
 		for _, a := range at {
 			out = append(out, a.String())
 		}
-		d.put("Reached at", strings.Join(out, ", "))
+		d.put("Address", strings.Join(out, ", "))
 	}
 	if why := networking.Unreached(s); why != "" {
-		d.put("Not reached", why)
+		d.put("Unreachable", why)
 	}
 	if !networking.Balanced(s) {
 		return
 	}
-	clients := "everybody; not the nodes' firewalls but spec.loadBalancerSourceRanges limits them"
+	clients := "any; restrict with spec.loadBalancerSourceRanges, because node firewalls do not apply"
 	if list := s.Spec.LoadBalancerSourceRanges; len(list) > 0 {
 		clients = strings.Join(list, ", ")
 	}
 	d.put("Clients", clients)
 }
 
-// endpoints tells the addresses that take requests, and apart from them those
-// that do not yet or no longer.
+// endpoints prints the ready addresses, then the unready and draining ones.
 func (d *description) endpoints(found [endpointDraining + 1][]string) {
 	for state, title := range []string{"Endpoints", "Not ready", "Draining"} {
 		list := found[state]
-		if len(list) == 0 && endpointState(state) != endpointReady { //nolint:gosec // three of them
+		if len(list) == 0 && endpointState(state) != endpointReady { //nolint:gosec // only three states
 			continue
 		}
 		text := kind.OrNone(strings.Join(list[:min(len(list), maxEndpoints)], ", "))
@@ -136,8 +136,8 @@ func (d *description) endpoints(found [endpointDraining + 1][]string) {
 	}
 }
 
-// endpointsOf lists the addresses behind a port of a Service, by what they are good
-// for; without a port they are those of the Pods.
+// endpointsOf returns the addresses behind a Service port, grouped by state. If port is nil, it
+// returns the Pod addresses without a port.
 func endpointsOf(slices []*discoveryv1.EndpointSlice, port *corev1.ServicePort) [endpointDraining + 1][]string {
 	var out [endpointDraining + 1][]string
 	for _, s := range slices {
@@ -160,8 +160,8 @@ func endpointsOf(slices []*discoveryv1.EndpointSlice, port *corev1.ServicePort) 
 	return out
 }
 
-// slicePort is the number that a port of the Service has at the endpoints of a
-// slice, 0 if it has none there.
+// slicePort returns the endpoint port number for a Service port in a slice, or 0 if the slice lacks
+// it.
 func slicePort(s *discoveryv1.EndpointSlice, port *corev1.ServicePort) int32 {
 	for i := range s.Ports {
 		p := &s.Ports[i]
@@ -218,28 +218,28 @@ func (d *description) endpointSlice(s *discoveryv1.EndpointSlice) {
 }
 
 func (d *description) networkPolicy(n *networkingv1.NetworkPolicy) {
-	d.put("Of the Pods", selectorText(&n.Spec.PodSelector, "all of the namespace"))
+	d.put("Selector", selectorText(&n.Spec.PodSelector, "all Pods in the namespace"))
 	var types []string
 	affects := map[networkingv1.PolicyType]bool{}
 	for _, t := range n.Spec.PolicyTypes {
 		types, affects[t] = append(types, string(t)), true
 	}
 	d.put("Policy types", kind.OrNone(strings.Join(types, ", ")))
-	in := policySide{"ingress", "From", "to Pods that it selects", affects[networkingv1.PolicyTypeIngress], len(n.Spec.Ingress)}
+	in := policySide{"ingress", "From", "to the selected Pods", affects[networkingv1.PolicyTypeIngress], len(n.Spec.Ingress)}
 	d.policySide(in, func(i int) ([]networkingv1.NetworkPolicyPort, []networkingv1.NetworkPolicyPeer) {
 		return n.Spec.Ingress[i].Ports, n.Spec.Ingress[i].From
 	})
-	out := policySide{"egress", "To", "from Pods that it selects", affects[networkingv1.PolicyTypeEgress], len(n.Spec.Egress)}
+	out := policySide{"egress", "To", "from the selected Pods", affects[networkingv1.PolicyTypeEgress], len(n.Spec.Egress)}
 	d.policySide(out, func(i int) ([]networkingv1.NetworkPolicyPort, []networkingv1.NetworkPolicyPeer) {
 		return n.Spec.Egress[i].Ports, n.Spec.Egress[i].To
 	})
 }
 
-// A policySide is what a NetworkPolicy says of one direction.
+// A policySide describes one direction of a NetworkPolicy.
 type policySide struct {
-	name, peers, nothing string
-	affects              bool
-	rules                int
+	name, peers, direction string
+	affects                bool
+	rules                  int
 }
 
 func (d *description) policySide(s policySide, rule func(int) ([]networkingv1.NetworkPolicyPort, []networkingv1.NetworkPolicyPeer)) {
@@ -248,7 +248,7 @@ func (d *description) policySide(s policySide, rule func(int) ([]networkingv1.Ne
 		d.line("Not affecting %s traffic", s.name)
 		return
 	case s.rules == 0:
-		d.line("Allowing %s traffic: none %s", s.name, s.nothing)
+		d.line("Allowing %s traffic: none %s", s.name, s.direction)
 		return
 	}
 	d.title("Allowing " + s.name + " traffic")
@@ -264,7 +264,7 @@ func (d *description) policySide(s policySide, rule func(int) ([]networkingv1.Ne
 		if len(texts) == 0 {
 			texts = []string{"any port"}
 		}
-		d.many("To port", texts)
+		d.putList("To port", texts)
 		texts = nil
 		for j := range peers {
 			texts = append(texts, peerText(&peers[j]))
@@ -272,7 +272,7 @@ func (d *description) policySide(s policySide, rule func(int) ([]networkingv1.Ne
 		if len(texts) == 0 {
 			texts = []string{"anywhere"}
 		}
-		d.many(s.peers, texts)
+		d.putList(s.peers, texts)
 		d.flush()
 	}
 	d.end()
@@ -304,9 +304,9 @@ func peerText(p *networkingv1.NetworkPolicyPeer) string {
 		text = "Pods " + metav1.FormatLabelSelector(p.PodSelector)
 	}
 	if p.NamespaceSelector == nil {
-		return text + " of the same namespace"
+		return text + " in the same namespace"
 	}
-	return text + " of " + selectorText(p.NamespaceSelector, "all") + " namespaces"
+	return text + " in " + selectorText(p.NamespaceSelector, "all") + " namespaces"
 }
 
 func selectorText(s *metav1.LabelSelector, all string) string {

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// valueText tells where the value of a variable comes from, and never a value
-// that an object holds.
+// valueText describes the source of an environment variable. It never includes the referenced
+// value.
 func valueText(from *corev1.EnvVarSource) string {
 	switch {
 	case from.FieldRef != nil:
@@ -20,16 +20,16 @@ func valueText(from *corev1.EnvVarSource) string {
 	case from.ResourceFieldRef != nil:
 		return "(" + from.ResourceFieldRef.Resource + ")"
 	case from.ConfigMapKeyRef != nil:
-		return fmt.Sprintf("(key %s of ConfigMap %s%s)", from.ConfigMapKeyRef.Key, from.ConfigMapKeyRef.Name, maybe(from.ConfigMapKeyRef.Optional))
+		return fmt.Sprintf("(key %s of ConfigMap %s%s)", from.ConfigMapKeyRef.Key, from.ConfigMapKeyRef.Name, optionalText(from.ConfigMapKeyRef.Optional))
 	case from.SecretKeyRef != nil:
-		return fmt.Sprintf("(key %s of Secret %s%s)", from.SecretKeyRef.Key, from.SecretKeyRef.Name, maybe(from.SecretKeyRef.Optional))
+		return fmt.Sprintf("(key %s of Secret %s%s)", from.SecretKeyRef.Key, from.SecretKeyRef.Name, optionalText(from.SecretKeyRef.Optional))
 	}
 	return ""
 }
 
-func maybe(optional *bool) string {
+func optionalText(optional *bool) string {
 	if optional != nil && *optional {
-		return ", if there is one"
+		return ", optional"
 	}
 	return ""
 }
@@ -38,9 +38,9 @@ func envFromText(from *corev1.EnvFromSource) string {
 	text := ""
 	switch {
 	case from.ConfigMapRef != nil:
-		text = "ConfigMap " + from.ConfigMapRef.Name + maybe(from.ConfigMapRef.Optional)
+		text = "ConfigMap " + from.ConfigMapRef.Name + optionalText(from.ConfigMapRef.Optional)
 	case from.SecretRef != nil:
-		text = "Secret " + from.SecretRef.Name + maybe(from.SecretRef.Optional)
+		text = "Secret " + from.SecretRef.Name + optionalText(from.SecretRef.Optional)
 	}
 	if from.Prefix != "" {
 		text += ", with the prefix " + from.Prefix
@@ -48,8 +48,8 @@ func envFromText(from *corev1.EnvFromSource) string {
 	return text
 }
 
-// mounted tells what a container takes from elsewhere.
-func (d *description) mounted(c *corev1.Container) {
+// mounts prints a container's envFrom sources and volume mounts.
+func (d *description) mounts(c *corev1.Container) {
 	var from, mounts []string
 	for i := range c.EnvFrom {
 		from = append(from, envFromText(&c.EnvFrom[i]))
@@ -69,14 +69,14 @@ func (d *description) mounted(c *corev1.Container) {
 		mounts = append(mounts, text)
 	}
 	if len(from) > 0 {
-		d.many("Environment from", from)
+		d.putList("Environment from", from)
 	}
 	if len(mounts) > 0 {
-		d.many("Mounts", mounts)
+		d.putList("Mounts", mounts)
 	}
 }
 
-// volumes tells what a Pod's volumes are.
+// volumes prints a Pod's volumes.
 func (d *description) volumes(list []corev1.Volume) {
 	if len(list) == 0 {
 		return
@@ -100,24 +100,24 @@ func volumeText(v *corev1.Volume) string {
 		}
 		return text
 	case v.HostPath != nil:
-		return v.HostPath.Path + " of its machine"
+		return v.HostPath.Path + " on the host"
 	case v.NFS != nil:
 		return "nfs " + v.NFS.Server + ":" + v.NFS.Path
 	case v.Ephemeral != nil:
-		return "a persistentvolumeclaim that goes with the Pod"
+		return "an ephemeral persistentvolumeclaim, deleted with the Pod"
 	case v.PersistentVolumeClaim != nil:
 		return "persistentvolumeclaim/" + v.PersistentVolumeClaim.ClaimName
 	case v.ConfigMap != nil:
-		return "ConfigMap " + v.ConfigMap.Name + maybe(v.ConfigMap.Optional)
+		return "ConfigMap " + v.ConfigMap.Name + optionalText(v.ConfigMap.Optional)
 	case v.Secret != nil:
-		return "Secret " + v.Secret.SecretName + maybe(v.Secret.Optional)
+		return "Secret " + v.Secret.SecretName + optionalText(v.Secret.Optional)
 	case v.DownwardAPI != nil:
 		return fmt.Sprintf("downwardAPI, %d files", len(v.DownwardAPI.Items))
 	case v.Projected != nil:
-		text := fmt.Sprintf("projected, of %d sources", len(v.Projected.Sources))
+		text := fmt.Sprintf("projected, %d sources", len(v.Projected.Sources))
 		for i := range v.Projected.Sources {
 			if t := v.Projected.Sources[i].ServiceAccountToken; t != nil {
-				text += fmt.Sprintf("; %s is a token for %s", t.Path, cmp.Or(t.Audience, "Kubernetes' API"))
+				text += fmt.Sprintf("; %s is a token for %s", t.Path, cmp.Or(t.Audience, "the Kubernetes API"))
 			}
 		}
 		return text

@@ -11,19 +11,19 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// Diff returns as a unified diff of YAML what becomes of an object: was is nil for
-// one that is made, is for one that goes. What the cluster writes is left out, and
-// of a Secret's values the size alone is told.
-func Diff(was, is object.Object) (string, error) {
-	before, err := wanted(was)
+// Diff returns a unified YAML diff between two versions of an object. oldObj is nil for a creation,
+// and newObj for a deletion. Fields written by the cluster are omitted, and Secret values are
+// replaced by their sizes.
+func Diff(oldObj, newObj object.Object) (string, error) {
+	before, err := userFields(oldObj)
 	if err != nil {
 		return "", err
 	}
-	after, err := wanted(is)
+	after, err := userFields(newObj)
 	if err != nil {
 		return "", err
 	}
-	hide(before, after, was, is)
+	redactSecret(before, after, oldObj, newObj)
 	a, err := diffText(before)
 	if err != nil {
 		return "", err
@@ -33,14 +33,14 @@ func Diff(was, is object.Object) (string, error) {
 		return "", err
 	}
 	// Drop the leading "diff OLD NEW" line.
-	_, unified, _ := bytes.Cut(diff.Diff(heading(was, is), a, heading(is, was), b), []byte("\n"))
+	_, unified, _ := bytes.Cut(diff.Diff(heading(oldObj, newObj), a, heading(newObj, oldObj), b), []byte("\n"))
 	return string(unified), nil
 }
 
-// heading names one side of a diff.
+// heading returns the label for one side of a diff.
 func heading(obj, other object.Object) string {
 	if obj == nil {
-		return heading(other, nil) + " (not there)"
+		return heading(other, nil) + " (does not exist)"
 	}
 	out := object.KindOf(obj).Singular + "/" + obj.GetName()
 	if ns := obj.GetNamespace(); ns != "" && ns != object.DefaultNamespace {
@@ -49,8 +49,8 @@ func heading(obj, other object.Object) string {
 	return out
 }
 
-// wanted is what of an object people write.
-func wanted(obj object.Object) (map[string]any, error) {
+// userFields returns the fields of an object that users write.
+func userFields(obj object.Object) (map[string]any, error) {
 	if obj == nil {
 		return nil, nil
 	}
@@ -69,31 +69,31 @@ func wanted(obj object.Object) (map[string]any, error) {
 	} {
 		delete(meta, name)
 	}
-	notes, _ := meta["annotations"].(map[string]any)
-	maps.DeleteFunc(notes, func(key string, _ any) bool { return object.IsClusterAnnotation(key) })
-	if len(notes) == 0 {
+	annotations, _ := meta["annotations"].(map[string]any)
+	maps.DeleteFunc(annotations, func(key string, _ any) bool { return object.IsClusterAnnotation(key) })
+	if len(annotations) == 0 {
 		delete(meta, "annotations")
 	}
 	return body, nil
 }
 
-// hide puts sizes in the place of a Secret's values.
-func hide(before, after map[string]any, was, is object.Object) {
-	old, _ := was.(*corev1.Secret)
-	next, _ := is.(*corev1.Secret)
+// redactSecret replaces a Secret's values with their sizes.
+func redactSecret(before, after map[string]any, oldObj, newObj object.Object) {
+	old, _ := oldObj.(*corev1.Secret)
+	next, _ := newObj.(*corev1.Secret)
 	size := func(s *corev1.Secret, body map[string]any, other *corev1.Secret) {
 		if s == nil {
 			return
 		}
 		data, _ := body["data"].(map[string]any)
 		for key, value := range s.Data {
-			said := fmt.Sprintf("(%d bytes)", object.ClearSize(value))
+			placeholder := fmt.Sprintf("(%d bytes)", object.ClearSize(value))
 			if other != nil {
-				if had, there := other.Data[key]; there && !bytes.Equal(had, value) {
-					said = fmt.Sprintf("(changed, %d bytes)", object.ClearSize(value))
+				if prev, ok := other.Data[key]; ok && !bytes.Equal(prev, value) {
+					placeholder = fmt.Sprintf("(changed, %d bytes)", object.ClearSize(value))
 				}
 			}
-			data[key] = said
+			data[key] = placeholder
 		}
 	}
 	size(old, before, nil)

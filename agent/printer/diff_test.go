@@ -34,10 +34,10 @@ func TestADiffTellsWhatChanges(t *testing.T) {
 		t.Errorf("%v, got:\n%swant:\n%s", err, got, want)
 	}
 	if got, err := Diff(old, old); err != nil || got != "" {
-		t.Errorf("of nothing: %v\n%s", err, got)
+		t.Errorf("diff of identical objects: %v\n%s", err, got)
 	}
 	got, err := Diff(nil, objecttest.Decode(t, stored(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")))
-	want = `--- namespace/shop (not there)
+	want = `--- namespace/shop (does not exist)
 +++ namespace/shop
 @@ -0,0 +1,5 @@
 +apiVersion: v1

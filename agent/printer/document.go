@@ -14,14 +14,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Document writes rows as JSON or YAML, one object if single is set and there is
-// just one, else a List; or as kind/name, one a line. Who changed which field is
-// left out.
+// Document formats rows as JSON, YAML or kind/name lines. JSON and YAML output is a List, unless
+// single is set and there is exactly one row. Managed fields are omitted.
 func Document(rows []*state.Row, format skeinv1.Format, single bool) ([]byte, error) {
 	return document(rows, format, single, func(meta map[string]any) { delete(meta, "managedFields") })
 }
 
-// WholeDocument is a Document that tells who changed which field.
+// DocumentWithManagedFields is like Document but includes managed fields.
 func WholeDocument(rows []*state.Row, format skeinv1.Format, single bool) ([]byte, error) {
 	return document(rows, format, single, func(map[string]any) {})
 }
@@ -32,7 +31,7 @@ func document(rows []*state.Row, format skeinv1.Format, single bool, edit func(m
 	}
 	items := make([]any, len(rows))
 	for i, row := range rows {
-		body, err := shown(row, edit)
+		body, err := displayBody(row, edit)
 		if err != nil {
 			return nil, err
 		}
@@ -54,7 +53,7 @@ func document(rows []*state.Row, format skeinv1.Format, single bool, edit func(m
 	case skeinv1.Format_FORMAT_YAML:
 		return asYAML(doc)
 	default:
-		return nil, fmt.Errorf("format %s is no document", format)
+		return nil, fmt.Errorf("%s is not a document format", format)
 	}
 	return out.Bytes(), nil
 }
@@ -64,7 +63,7 @@ func asYAML(doc any) ([]byte, error) {
 	e := yaml.NewEncoder(&out)
 	e.SetIndent(2)
 	e.CompactSeqIndent()
-	if err := e.Encode(plain(doc)); err != nil {
+	if err := e.Encode(convertNumbers(doc)); err != nil {
 		return nil, fmt.Errorf("write YAML: %w", err)
 	}
 	if err := e.Close(); err != nil {
@@ -76,26 +75,25 @@ func asYAML(doc any) ([]byte, error) {
 func names(rows []*state.Row) []byte {
 	var out bytes.Buffer
 	for _, row := range rows {
-		word := strings.ToLower(row.Key.Kind)
+		kindName := strings.ToLower(row.Key.Kind)
 		if k, ok := object.KindsByName[row.Key.Kind]; ok {
-			word = k.Singular
+			kindName = k.Singular
 		}
-		out.WriteString(word + "/" + row.Key.Name + "\n")
+		out.WriteString(kindName + "/" + row.Key.Name + "\n")
 	}
 	return out.Bytes()
 }
 
-// shown returns the object in a row as people see it: every field that is
-// stored, known to this agent or not, and its version, which one that is not
-// stored yet has not.
-func shown(row *state.Row, edit func(meta map[string]any)) (map[string]any, error) {
+// displayBody returns the object in a row for display. It keeps every stored field, even those
+// unknown to this agent, and adds the resource version if the object has been stored.
+func displayBody(row *state.Row, edit func(meta map[string]any)) (map[string]any, error) {
 	var body map[string]any
 	if err := object.DecodeMap(row.Body, &body); err != nil {
 		return nil, fmt.Errorf("decode %s: %w", row.Key, err)
 	}
 	meta, ok := body["metadata"].(map[string]any)
 	if !ok {
-		return nil, fmt.Errorf("decode %s: it has no metadata", row.Key)
+		return nil, fmt.Errorf("decode %s: missing metadata", row.Key)
 	}
 	if row.Version > 0 {
 		meta["resourceVersion"] = strconv.FormatUint(row.Version, 10)
@@ -104,16 +102,16 @@ func shown(row *state.Row, edit func(meta map[string]any)) (map[string]any, erro
 	return body, nil
 }
 
-// plain turns JSON's numbers into Go's, which YAML writes without quotes.
-func plain(v any) any {
+// convertNumbers converts JSON numbers to Go numbers, so that YAML does not quote them.
+func convertNumbers(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		for name, field := range v {
-			v[name] = plain(field)
+			v[name] = convertNumbers(field)
 		}
 	case []any:
 		for i, item := range v {
-			v[i] = plain(item)
+			v[i] = convertNumbers(item)
 		}
 	case json.Number:
 		if n, err := v.Int64(); err == nil {

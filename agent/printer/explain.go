@@ -7,10 +7,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// An Explanation is why an object is as it is.
+// An Explanation describes why an object is in its current state.
 type Explanation = kind.Explanation
 
-// Explain tells why an object is as it is, as its kind has it, nil if that says nothing.
+// Explain returns the explanation for an object, or nil if its kind provides none.
 func Explain(obj object.Object, from kind.Facts, now time.Time) *Explanation {
 	k := object.KindOf(obj)
 	if k.Explain == nil {

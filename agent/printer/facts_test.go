@@ -12,7 +12,7 @@ import (
 	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
-// PodFacts are what a test knows beside a Pod.
+// PodFacts is a fake kind.Facts for explaining a Pod.
 type PodFacts struct {
 	kind.Facts
 	Refusal  *placement.Refusal
@@ -38,15 +38,15 @@ func (f PodFacts) Owner(object.Object) object.Object {
 	return f.Revision
 }
 
-// ExplainPod explains a Pod by what a test knows.
+// ExplainPod explains a Pod using fake facts.
 func ExplainPod(p *corev1.Pod, f PodFacts, now time.Time) *Explanation { return Explain(p, f, now) }
 
-// DeploymentFacts are what a test knows beside a Deployment.
+// DeploymentFacts is a fake kind.Facts for explaining a Deployment.
 type DeploymentFacts struct {
 	kind.Facts
 	Revisions  []*object.Revision
 	Autoscaler *autoscalingv2.HorizontalPodAutoscaler
-	Made       []*corev1.Pod
+	PodList    []*corev1.Pod
 }
 
 func (f DeploymentFacts) Scaler(object.Object) object.Object {
@@ -58,7 +58,7 @@ func (f DeploymentFacts) Scaler(object.Object) object.Object {
 
 func (DeploymentFacts) All(string) []object.Object { return nil }
 
-func (f DeploymentFacts) Pods(object.Object) []*corev1.Pod { return f.Made }
+func (f DeploymentFacts) Pods(object.Object) []*corev1.Pod { return f.PodList }
 
 func (f DeploymentFacts) Explain(other object.Object) *kind.Explanation {
 	return Explain(other, PodFacts{}, noon)
@@ -71,21 +71,21 @@ func (f DeploymentFacts) Owned(object.Object, string) (out []object.Object) {
 	return out
 }
 
-// ExplainDeployment explains a Deployment by what a test knows.
+// ExplainDeployment explains a Deployment using fake facts.
 func ExplainDeployment(d *appsv1.Deployment, f DeploymentFacts, now time.Time) *Explanation {
 	return Explain(d, f, now)
 }
 
 type nodeFacts struct {
 	kind.Facts
-	held  []kind.Held
-	alone *kind.Leaderless
+	held       []kind.Held
+	leaderless *kind.Leaderless
 }
 
 func (f nodeFacts) Held(string) []kind.Held            { return f.held }
-func (f nodeFacts) Leaderless(string) *kind.Leaderless { return f.alone }
+func (f nodeFacts) Leaderless(string) *kind.Leaderless { return f.leaderless }
 
-// ExplainNode explains a Node by what a test knows.
-func ExplainNode(n *corev1.Node, held []kind.Held, alone *kind.Leaderless, now time.Time) *Explanation {
-	return Explain(n, nodeFacts{held: held, alone: alone}, now)
+// ExplainNode explains a Node using fake facts.
+func ExplainNode(n *corev1.Node, held []kind.Held, leaderless *kind.Leaderless, now time.Time) *Explanation {
+	return Explain(n, nodeFacts{held: held, leaderless: leaderless}, now)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// parseOne reads a manifest of one object.
+// parseOne parses a manifest that contains one object.
 func parseOne(t testing.TB, text string) *manifest.Manifest {
 	t.Helper()
 	list, err := manifest.Parse("test.yaml", []byte(text), "")
@@ -23,7 +23,7 @@ func parseOne(t testing.TB, text string) *manifest.Manifest {
 	return &list[0]
 }
 
-// stored creates what a manifest says, at version 5.
+// stored returns the row that creating a manifest's object would store, at version 5.
 func stored(t testing.TB, text string) *state.Row {
 	t.Helper()
 	obj, err := parseOne(t, text).Create("uid-1", objecttest.Now)

@@ -8,12 +8,12 @@ import (
 	"github.com/skein-dev/skein/internal/printable"
 )
 
-// A page is text in blocks of "key: value", indented below titles, with the
-// values of one block under each other.
+// A page builds text from blocks of "key: value" lines. Blocks are indented under titles, and the
+// values of a block are aligned.
 type page struct {
 	out    strings.Builder
 	indent int
-	block  [][2]string // waits for its widest key
+	block  [][2]string // buffered until the widest key is known
 }
 
 // String returns the page so far.
@@ -27,8 +27,8 @@ func (p *page) put(key, value string) {
 	p.block = append(p.block, [2]string{key + ":", value})
 }
 
-// many adds a key with several values, one a line.
-func (p *page) many(key string, values []string) {
+// putList adds a key with several values, one per line.
+func (p *page) putList(key string, values []string) {
 	if len(values) == 0 {
 		p.put(key, kind.None)
 		return
@@ -39,7 +39,7 @@ func (p *page) many(key string, values []string) {
 	}
 }
 
-// title begins a block inside, which end closes.
+// title starts a nested block, which end closes.
 func (p *page) title(text string) {
 	p.flush()
 	p.raw(text + ":")
@@ -75,7 +75,7 @@ func (p *page) flush() {
 	p.table(rows)
 }
 
-// table writes cells under each other, two spaces between them.
+// table writes aligned columns separated by two spaces.
 func (p *page) table(rows [][]string) {
 	if len(p.block) > 0 {
 		p.flush()

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// rolledBack is a Deployment whose second revision has failed, with both.
+// rolledBack returns a Deployment whose second revision failed, and the rows of both revisions.
 func rolledBack(t *testing.T) (*appsv1.Deployment, []*state.Row) {
 	t.Helper()
 	d, err := object.Decode[appsv1.Deployment](deploymentRow(t))
@@ -72,9 +72,9 @@ func TestARollbackHoldsUntilSomethingNewerIsAskedFor(t *testing.T) {
 		rows            []*state.Row
 		current, former string
 	}{
-		"as it was rolled back":    {rows, "web-hash0", ""},
-		"after another template":   {append(rows, objecttest.Row(t, newer, 8)), "web-hash2", "web-hash0"},
-		"when the old one is gone": {rows[1:], "web-hash1", ""},
+		"after the rollback":   {rows, "web-hash0", ""},
+		"after a new template": {append(rows, objecttest.Row(t, newer, 8)), "web-hash2", "web-hash0"},
+		"old revision deleted": {rows[1:], "web-hash1", ""},
 	} {
 		r, err := object.NewRollout(d, tt.rows)
 		if err != nil {
@@ -85,7 +85,7 @@ func TestARollbackHoldsUntilSomethingNewerIsAskedFor(t *testing.T) {
 			former = good.Name
 		}
 		if r.Current().Name != tt.current || former != tt.former {
-			t.Errorf("%s: %s runs and %q is the good one before, want %s and %q", name, r.Current().Name, former, tt.current, tt.former)
+			t.Errorf("%s: current = %s, previous good = %q; want %s and %q", name, r.Current().Name, former, tt.current, tt.former)
 		}
 	}
 }
@@ -98,37 +98,37 @@ func TestTheStateOfARolloutIsOneWord(t *testing.T) {
 	} {
 		d.Status.Conditions[0].Reason = reason
 		if got := apps.RolloutState(d); got != want {
-			t.Errorf("%s is %s, want %s", reason, got, want)
+			t.Errorf("state for %s = %s, want %s", reason, got, want)
 		}
 	}
 	d.Generation++
 	if got := apps.RolloutState(d); got != "Updating" {
-		t.Errorf("before the leader has looked it is %s", got)
+		t.Errorf("state before the leader observes the change = %s, want Updating", got)
 	}
 }
 
 func TestWhatNoRevisionCanBeMadeOfWinsOverAnOlderRollback(t *testing.T) {
 	d, rows := rolledBack(t)
-	const why = `ConfigMap "c1" is not there, so no new revision can be made`
+	const why = `cannot create a new revision: ConfigMap "c1" is missing`
 	d.Status.UpdatedReplicas = 0
 	d.Status.Conditions = append(d.Status.Conditions, appsv1.DeploymentCondition{Type: object.ConfigMissing, Status: "True", Reason: "NotFound", Message: why})
 	if got := apps.RolloutText(d); got != "stuck: "+why || apps.RolloutState(d) != "Stuck" {
-		t.Errorf("%s: %q, want that it is stuck, and why", apps.RolloutState(d), got)
+		t.Errorf("state %s, text %q; want Stuck with the reason", apps.RolloutState(d), got)
 	}
 	rollout, err := object.NewRollout(d, rows)
 	if err != nil {
 		t.Fatal(err)
 	}
-	story := ExplainDeployment(d, DeploymentFacts{Revisions: rollout.Revisions}, objecttest.Now)
-	if first := story.Matters[0].Title; first != "Why it does not get on: "+why {
-		t.Errorf("explained first: %q", first)
+	explanation := ExplainDeployment(d, DeploymentFacts{Revisions: rollout.Revisions}, objecttest.Now)
+	if first := explanation.Matters[0].Title; first != "Why the rollout is stuck: "+why {
+		t.Errorf("unexpected first title %q", first)
 	}
-	if text := story.String(); strings.Contains(text, "rolled back") || !strings.Contains(text, "Why revision 2 failed: ") {
-		t.Errorf("want revision 2 to be told of as one that failed before:\n%s", text)
+	if text := explanation.String(); strings.Contains(text, "rolled back") || !strings.Contains(text, "Why revision 2 failed: ") {
+		t.Errorf("want revision 2 reported as an earlier failure:\n%s", text)
 	}
 	d.Status.UpdatedReplicas = kind.Deref(d.Spec.Replicas)
 	if got := apps.Lacks(d); got != "" {
-		t.Errorf("though all Pods are of what is asked for it lacks %q", got)
+		t.Errorf("missing config = %q, want none when all Pods are up to date", got)
 	}
 }
 
@@ -139,7 +139,7 @@ func TestARolloutThatGoesOnNamesWhatHoldsItUp(t *testing.T) {
 	for _, message := range []string{"1 of 3 available", "1 of 3 available; pod web-x: container web cannot start: no such file"} {
 		d.Status.Conditions[0].Message = message
 		if got := apps.RolloutText(d); !strings.HasPrefix(got, "rolling out: ") || !strings.HasSuffix(got, "; "+message) {
-			t.Errorf("%q is told as %q", message, got)
+			t.Errorf("text for %q = %q", message, got)
 		}
 	}
 }

@@ -1,5 +1,5 @@
-// Package printer shows objects to people: as tables, documents, descriptions,
-// explanations and diffs. It changes none.
+// Package printer formats objects for display as tables, documents, descriptions, explanations and
+// diffs. It never modifies them.
 package printer
 
 import (
@@ -15,12 +15,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Table draws the rows of one kind. It keeps their order, except that Events
-// come oldest first.
+// Table returns a table of rows of one kind. It keeps their order, except that Events are sorted
+// oldest first.
 func Table(kind string, rows []*state.Row, opt object.TableOptions) (*skeinv1.Table, error) {
 	k, known := object.KindNamed(kind)
 	if !known || len(k.Columns) == 0 {
-		return nil, fmt.Errorf("no table of kind %q", kind)
+		return nil, fmt.Errorf("no table for kind %q", kind)
 	}
 	if kind == object.KindEvent {
 		var err error
@@ -57,11 +57,10 @@ func Table(kind string, rows []*state.Row, opt object.TableOptions) (*skeinv1.Ta
 	return out, nil
 }
 
-// RowKey is what tells an object's row in a table from others of its kind:
-// namespace/name, or /name.
+// RowKey returns the key that identifies an object's row in a table: namespace/name, or /name.
 func RowKey(key state.Key) string { return key.Namespace + "/" + key.Name }
 
-// byTime sorts the rows of Events, the latest last.
+// byTime sorts Event rows, oldest first.
 func byTime(rows []*state.Row) ([]*state.Row, error) {
 	type dated struct {
 		row   *state.Row

@@ -55,7 +55,7 @@ func autoscalerRow(t *testing.T) *state.Row {
 			Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound", LastTransitionTime: objecttest.Before(time.Hour),
 		}},
 	}
-	autoscaling.NoteScaled(a, autoscaling.Scaled{At: scaled.Time, From: 2, To: 4, Why: "cpu: 96%/50%, a load for 3.8"})
+	autoscaling.NoteScaled(a, autoscaling.Scaled{At: scaled.Time, From: 2, To: 4, Why: "cpu: 96%/50%"})
 	return objecttest.Row(t, a, 1)
 }
 
@@ -88,7 +88,7 @@ func sliceRow(t *testing.T) *state.Row {
 	return objecttest.Row(t, s, 3)
 }
 
-// pod is a running Pod with something changed.
+// pod returns a running Pod with change applied.
 func pod(name string, change func(*corev1.Pod, *corev1.ContainerStatus)) *corev1.Pod {
 	p := objecttest.RunningPod(name, "n1")
 	if change != nil {
@@ -116,21 +116,22 @@ func crashed(p *corev1.Pod, c *corev1.ContainerStatus) {
 	p.Status.Conditions[0].Message = "containers with unready status: [web]"
 }
 
-// leased is an exclusive Pod whose node is lost: another waits for its lease.
+// leased makes p an exclusive Pod on a lost node, whose replacement is waiting for the lease to
+// expire.
 func leased(p *corev1.Pod, _ *corev1.ContainerStatus) {
-	now, none := metav1.NewTime(objecttest.Now), int64(0)
+	now, zero := metav1.NewTime(objecttest.Now), int64(0)
 	p.Annotations = map[string]string{object.AnnotationExclusive: "true"}
-	p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &now, &none
+	p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &now, &zero
 	p.Status.Reason = object.ReasonLeaseHeld
 	p.Status.Message = "node n1 is lost; its replacement waits until 12:00:11.0 for the lease of node n1"
 }
 
 func unplaced(p *corev1.Pod, _ *corev1.ContainerStatus) {
-	machines := false
-	p.Spec.NodeName, p.Spec.HostUsers = "", &machines
+	hostUsers := false
+	p.Spec.NodeName, p.Spec.HostUsers = "", &hostUsers
 	p.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{{
 		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: "Unschedulable", LastTransitionTime: objecttest.Before(time.Minute),
-		Message: "0 of 3 nodes fit: 2 have too little memory, 1 is cordoned",
+		Message: "0/3 nodes fit: 2 with insufficient memory, 1 cordoned",
 	}}}
 }
 
@@ -143,7 +144,7 @@ func podRows(t *testing.T) []*state.Row {
 			p.Status = corev1.PodStatus{Phase: corev1.PodPending}
 		}),
 		pod("no-image", func(p *corev1.Pod, c *corev1.ContainerStatus) {
-			p.Status.Phase, c.Ready, c.State = corev1.PodPending, false, waiting("ErrImagePull", "no node has it")
+			p.Status.Phase, c.Ready, c.State = corev1.PodPending, false, waiting("ErrImagePull", "image not found on any node")
 		}),
 		pod("crashing", crashed),
 		pod("not-ready", func(_ *corev1.Pod, c *corev1.ContainerStatus) { c.Ready = false }),
@@ -263,8 +264,8 @@ func jobRows(t *testing.T) []*state.Row {
 	} {
 		j := parseOne(t, objecttest.Job).Object.(*batchv1.Job)
 		j.ObjectMeta = objecttest.Meta(fmt.Sprint("resize-", i), time.Hour)
-		began := objecttest.Before(time.Hour)
-		j.Status.StartTime, j.Status.Succeeded = &began, 1
+		start := objecttest.Before(time.Hour)
+		j.Status.StartTime, j.Status.Succeeded = &start, 1
 		change(j)
 		rows = append(rows, objecttest.Row(t, j, uint64(i+1)))
 	}
@@ -369,7 +370,7 @@ func namespaceRows(t *testing.T) []*state.Row {
 	return []*state.Row{objecttest.Row(t, a, 1), objecttest.Row(t, b, 2)}
 }
 
-// writtenRow is an object as a person has just written it.
+// writtenRow returns the row of an object as a user wrote it.
 func writtenRow(t *testing.T, text string) *state.Row {
 	t.Helper()
 	obj := parseOne(t, text).Object
@@ -408,23 +409,23 @@ func TestTables(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			objecttest.Golden(t, "tables/"+k.Plural+".txt", drawn(narrow)+"\n"+drawn(wide))
+			objecttest.Golden(t, "tables/"+k.Plural+".txt", renderTable(narrow)+"\n"+renderTable(wide))
 			for i, row := range narrow.GetRows() {
 				if k.Name != object.KindEvent && row.GetKey() != RowKey(all[k.Name][i].Key) {
-					t.Errorf("row %d has the key %q", i, row.GetKey())
+					t.Errorf("row %d has unexpected key %q", i, row.GetKey())
 				}
 			}
 		})
 	}
 	if _, err := Table(object.KindToken, nil, opt); err == nil {
-		t.Error("tokens have a table")
+		t.Error("Table of tokens succeeded, want an error")
 	}
 	if _, err := Table(object.KindPod, []*state.Row{{Key: state.Key{Kind: object.KindPod}, Body: []byte("{")}}, opt); err == nil {
-		t.Error("a broken row was drawn")
+		t.Error("Table of a corrupt row succeeded, want an error")
 	}
 }
 
-func drawn(table *skeinv1.Table) string {
+func renderTable(table *skeinv1.Table) string {
 	var p page
 	rows := [][]string{table.GetColumns()}
 	for _, row := range table.GetRows() {
@@ -437,8 +438,8 @@ func drawn(table *skeinv1.Table) string {
 func TestDescribe(t *testing.T) {
 	web := deploymentRow(t)
 	tests := map[string]struct {
-		row  *state.Row
-		with Related
+		row     *state.Row
+		related Related
 	}{
 		"pod-running":  {objecttest.Row(t, pod("web-1", nil), 1), Related{Events: eventRows(t)}},
 		"pod-crashing": {objecttest.Row(t, pod("web-1", crashed), 1), Related{}},
@@ -480,7 +481,7 @@ func TestDescribe(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			text, err := Describe(tt.row, tt.with, objecttest.Now)
+			text, err := Describe(tt.row, tt.related, objecttest.Now)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -488,7 +489,7 @@ func TestDescribe(t *testing.T) {
 		})
 	}
 	if _, err := Describe(objecttest.Row(t, &object.Token{ObjectMeta: metav1.ObjectMeta{Name: "x", UID: "u"}}, 1), Related{}, objecttest.Now); err == nil {
-		t.Error("a token was described")
+		t.Error("Describe of a token succeeded, want an error")
 	}
 }
 
@@ -516,6 +517,6 @@ func TestDocument(t *testing.T) {
 	}
 	objecttest.Golden(t, "documents.txt", b.String())
 	if _, err := Document(rows, skeinv1.Format_FORMAT_WIDE, false); err == nil {
-		t.Error("a table was written as a document")
+		t.Error("Document with a table format succeeded, want an error")
 	}
 }
