@@ -142,7 +142,7 @@ sim: ## Simulate whole clusters: RUNS seeds starting at FROM, or one SEED RUNS t
 
 .PHONY: sim-raft
 sim-raft: ## Simulate Raft alone with RUNS seeds
-	$(TEST) -count=1 -timeout 0 ./consensus -run '^TestAgreementUnderFaults$$' -sim.seeds=$(RUNS)
+	$(TEST) -count=1 -timeout 0 ./consensus -run '^TestConsensusUnderFaults$$' -sim.seeds=$(RUNS)
 
 .PHONY: lab-smoke
 lab-smoke: root build ## Run the lab tests in agent/lab/labtest/smoke.txt against bin/
@@ -209,7 +209,7 @@ FOR ?= 15m
 .PHONY: soak-lab
 soak-lab: root build ## Change a lab repeatedly for FOR and check that no node leaks resources
 	$(TEST) -count=1 -timeout 0 -v -tags lab,soak ./agent/lab/labtest \
-		-run '^TestNothingGrowsWithTheNumberOfRounds$$' -soak.for $(FOR)
+		-run '^TestSoakNoResourceGrowth$$' -soak.for $(FOR)
 
 FUZZTIME ?= 30s
 

@@ -142,9 +142,9 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	a.disk = disk.New(cfg.DataDir, medium, a.log)
 	volumes := filepath.Join(cfg.DataDir, VolumesDir)
 	a.volumesDisk = disk.New(volumes, disk.Mounted(volumes), a.log)
-	a.disk.Beside(a.volumesDisk)
+	a.disk.Include(a.volumesDisk)
 	if !cfg.Advertise.IsValid() {
-		addr, err := bootstrap.OwnAddress(ctx, cfg.Join)
+		addr, err := bootstrap.LocalAddress(ctx, cfg.Join)
 		if err != nil {
 			return a, err
 		}
@@ -153,7 +153,7 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	if err := a.identify(ctx); err != nil {
 		return a, err
 	}
-	if _, err := bootstrap.SettleGeneration(a.cfg.DataDir, a.id); err != nil {
+	if _, err := bootstrap.ResolveGeneration(a.cfg.DataDir, a.id); err != nil {
 		return a, err
 	}
 	a.generations = bootstrap.NewGenerationWatch(a.cfg.DataDir, a.id, a.cfg.Host.Network.Dial, a.log)
@@ -282,19 +282,19 @@ func (a *Agent) assemble() error {
 	}
 	hostInfo.Addresses = a.dataplane.NodeAddresses
 	a.format = &bootstrap.Format{
-		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, ReadBy: a.nodeFormat, Logger: a.log,
+		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, SupportedBy: a.nodeFormat, Logger: a.log,
 	}
 	voter := a.cluster.VoterKeys()
 	uid := func() string { return uuid.NewString() }
 	a.leader = leader.New(leader.Config{
-		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeAsker: volumeUsageClient{a}, Backups: dueBackups{a},
+		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeUsage: volumeUsageClient{a}, Backups: dueBackups{a},
 		ClusterBackups: scheduledBackups{a},
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
-		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writes, Logger: a.log,
+		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
-		Images: a.images, Holdings: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writes, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
+		Images: a.images, ImageManager: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writable, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
 		Versions: versions(a.cfg), Simulate: a.leader.Simulate,
 		Cluster: backend.Cluster{
 			ID: a.id.ClusterID(), CA: a.id.CA(), GossipKeys: a.id.GossipKeys,
@@ -306,7 +306,7 @@ func (a *Agent) assemble() error {
 	a.node = node.New(node.Config{
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
 		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
-		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hangs, Now: a.cfg.Host.Now,
+		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
 		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(),
@@ -327,7 +327,7 @@ type leaderDuties struct {
 
 // followPodConfig delivers referenced ConfigMaps and Secrets to this node's Pods.
 func (a *Agent) followPodConfig(ctx context.Context) error {
-	return a.cluster.FollowPodConfig(ctx, a.node.TakePodConfig)
+	return a.cluster.FollowPodConfig(ctx, a.node.UpdatePodConfig)
 }
 
 func randomNumber() uint64 {

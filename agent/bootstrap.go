@@ -52,7 +52,7 @@ func (a *Agent) identify(ctx context.Context) error {
 // seed writes the initial objects of a new cluster.
 func (a *Agent) seed(ctx context.Context, term uint64) error {
 	seed := bootstrap.Seed{
-		DataDir: a.cfg.DataDir, Identity: a.id, Format: a.cfg.Format, Raft: a.raft, Pool: a.cfg.Addresses, Made: a.announce, Now: a.cfg.Host.Now,
+		DataDir: a.cfg.DataDir, Identity: a.id, Format: a.cfg.Format, Raft: a.raft, Pool: a.cfg.Addresses, OnCreated: a.announce, Now: a.cfg.Host.Now,
 		Node: func(uid string, now time.Time) *corev1.Node {
 			return peer.NewNode(a.cfg.Name, identity.Fingerprint(a.id.Public()), a.cfg.Advertise, uid, now)
 		},

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTheMostPodsOfANodeAreWithinBounds(t *testing.T) {
+func TestPodLimitBounds(t *testing.T) {
 	const invalid = -1
 	for given, want := range map[int64]int64{0: DefaultPodLimit, 1: 1, maxPodLimit: maxPodLimit, maxPodLimit + 1: invalid, -5: invalid} {
 		c := Config{Name: "n1", PodLimit: given, Logger: slog.New(slog.DiscardHandler)}

@@ -33,9 +33,9 @@ import (
 
 // DataPlane holds the host's implementations of the cluster network.
 type DataPlane struct {
-	Table  dataplane.Table
-	Fabric dataplane.Overlay
-	Names  dataplane.Names
+	Table   dataplane.Table
+	Overlay dataplane.Overlay
+	Names   dataplane.Names
 	// Listener identifies the process that listens on a port that a Pod needs; see
 	// dataplane.Config. If it is nil, there is no lookup.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
@@ -71,7 +71,7 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 		return DataPlane{}, errors.Join(err, table.Close(), fabric.Close())
 	}
 	return DataPlane{
-		Table: table, Floating: floatingAddrs, Fabric: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
+		Table: table, Floating: floatingAddrs, Overlay: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
 		Prober: netprobe.New(filepath.Join(cfg.RunDir, "probes")),
 	}, nil
 }
@@ -112,18 +112,18 @@ func (a *Agent) connect() error {
 		return err
 	}
 	a.readiness = readiness.New(readiness.Config{
-		Node: a.cfg.Name, Most: gossip.MaxHint, Now: a.cfg.Host.Now, Logger: a.log, Sign: a.id.Claim, Signed: a.cluster.VerifyClaim,
-		Own: func() (readiness.Report, <-chan struct{}) {
-			ready, unready, changed := a.node.Unheard()
+		Node: a.cfg.Name, MaxBytes: gossip.MaxHint, Now: a.cfg.Host.Now, Logger: a.log, Sign: a.id.Claim, Verify: a.cluster.VerifyClaim,
+		Local: func() (readiness.Report, <-chan struct{}) {
+			ready, unready, changed := a.node.Unacknowledged()
 			return readiness.NewReport(ready, unready), changed
 		},
-		Tell:  func(data []byte) error { return a.gossip.Tell(gossip.Readiness, data) },
-		Heard: func() (map[string][]byte, <-chan struct{}) { return a.gossip.Hints(gossip.Readiness) },
+		Broadcast: func(data []byte) error { return a.gossip.SetHint(gossip.Readiness, data) },
+		Received:  func() (map[string][]byte, <-chan struct{}) { return a.gossip.Hints(gossip.Readiness) },
 	})
 	a.dataplane = dataplane.New(dataplane.Config{
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
-		Replica: a.replica, Table: plane.Table, Overlay: plane.Fabric, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, Torn: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
-		Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, Words: a.readinessReports,
+		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
+		Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
 		Ack: a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
 	})
 	if plane.Prober != nil {
@@ -229,7 +229,7 @@ func (w dataPlaneReport) Traffic(ctx context.Context, services ...string) ([]*sk
 	var out []*skeinv1.ServiceTraffic
 	for key, counts := range all {
 		if len(services) == 0 || slices.Contains(services, key.Namespace+"/"+key.Name) {
-			out = append(out, &skeinv1.ServiceTraffic{Namespace: key.Namespace, Name: key.Name, Begun: int64(counts.Begun), Open: int64(counts.Open)}) //nolint:gosec // connection counts fit
+			out = append(out, &skeinv1.ServiceTraffic{Namespace: key.Namespace, Name: key.Name, Begun: int64(counts.Total), Open: int64(counts.Open)}) //nolint:gosec // connection counts fit
 		}
 	}
 	return out, nil

@@ -22,7 +22,7 @@ func (idleDriver) Run(ctx context.Context) error {
 	return nil
 }
 
-func TestANodeThatWasRemovedEndsWhatItRanAndStartsNothing(t *testing.T) {
+func TestRemovedNodeStopsPodsAndExits(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "removed"), nil, 0o600); err != nil {
 		t.Fatal(err)

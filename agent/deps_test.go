@@ -64,7 +64,7 @@ var bans = []struct{ from, dep, reason string }{
 	{"agent/gossip", module + "consensus", "gossip is advisory and must be independent of the cluster state"},
 }
 
-func TestNoFolderReachesWhatItMustNotKnow(t *testing.T) {
+func TestForbiddenDependencies(t *testing.T) {
 	for _, p := range listPackages(t, "./...") {
 		rel := strings.TrimPrefix(p.ImportPath, module)
 		for _, ban := range bans {
@@ -81,7 +81,7 @@ func TestNoFolderReachesWhatItMustNotKnow(t *testing.T) {
 	}
 }
 
-func TestSiblingsMeetOnlyInTheAgent(t *testing.T) {
+func TestAgentComponentsAreIndependent(t *testing.T) {
 	shared := map[string]bool{"object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "identity": true, "imagecopies": true}
 	for _, p := range listPackages(t, "./agent/...") {
 		rel := strings.TrimPrefix(p.ImportPath, module+"agent/")
@@ -153,7 +153,7 @@ var leaderImports = map[string][]string{
 	"workload/replicaset":  {"cache", "controller", "workload", "disruption"},
 }
 
-func TestControllersMeetOnlyInTheLeader(t *testing.T) {
+func TestControllersAreIndependent(t *testing.T) {
 	const leader = module + "agent/leader/"
 	for _, p := range listPackages(t, "./agent/leader/...") {
 		own, below := strings.CutPrefix(p.ImportPath, leader)
@@ -172,7 +172,7 @@ func TestControllersMeetOnlyInTheLeader(t *testing.T) {
 	}
 }
 
-func TestEveryPackageSaysWhatItOwns(t *testing.T) {
+func TestPackagesHaveDocComments(t *testing.T) {
 	for _, p := range listPackages(t, "./...") {
 		if len(p.GoFiles) == 0 || strings.Contains(p.ImportPath, "/proto/") {
 			continue

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-func TestADataDirectoryOfANewerFormatIsRefused(t *testing.T) {
+func TestUnsupportedDataDirFormatIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		fmt.Sprintln(DefaultFormat + 1): fmt.Sprintf("has format %d, but this build supports only up to format %d", DefaultFormat+1, DefaultFormat),
 		"9999":                          "has format 9999",

@@ -69,7 +69,7 @@ func (a *Agent) nodeLoad(name string) (float64, bool) {
 func (a *Agent) suspect(r gossip.Report) {
 	a.cluster.Suspect(&skeinv1.SuspectRequest{
 		Node: r.Node, Epoch: r.Incarnation, Cleared: r.Cleared, View: r.View, SilentMs: r.Silent.Milliseconds(),
-		MachineSilent: r.MachineSilent,
+		MachineSilent: r.HostSilent,
 	})
 }
 
@@ -117,7 +117,7 @@ func (a *Agent) watchKeys(ctx context.Context) error {
 		if err := a.applyKeys(); err != nil {
 			a.log.Error("cannot apply gossip keys", "err", err)
 		}
-		if err := a.format.Keep(); err != nil {
+		if err := a.format.Persist(); err != nil {
 			return err
 		}
 		select {

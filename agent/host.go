@@ -121,7 +121,7 @@ func (h *Host) setDefaults(log *slog.Logger) {
 		h.DataPlane = openDataPlane
 	}
 	if h.Disk == nil {
-		h.Disk = func(cfg Config) (disk.Medium, error) { return disk.Folder(cfg.DataDir) }
+		h.Disk = func(cfg Config) (disk.Medium, error) { return disk.ForDir(cfg.DataDir) }
 	}
 	if h.Load == nil {
 		h.Load = func(cfg Config) func() (gossip.Load, error) {

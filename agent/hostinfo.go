@@ -21,7 +21,7 @@ func readHostInfo(cfg Config) (containerspec.Machine, error) {
 // pressures returns the host's resource shortages and disk problems, keyed by Node condition type.
 func (a *Agent) pressures() map[string]string {
 	load := a.load.Load()
-	return sysinfo.Pressures(uint16(load.Disk), uint16(load.Memory), a.disk.Troubles())
+	return sysinfo.Pressures(uint16(load.Disk), uint16(load.Memory), a.disk.Problems())
 }
 
 // Intervals at which an otherwise idle disk is probed with a write. The interval is shorter while

@@ -52,12 +52,12 @@ func (p imagePeers) Alive() []string {
 	return out
 }
 
-// Pieces returns a node's gossiped filter of the image pieces that it has.
-func (p imagePeers) Pieces(node string) []byte { return p.gossip.Hint(gossip.Pieces, node) }
+// BlobFilter returns a node's gossiped filter of the image pieces that it has.
+func (p imagePeers) BlobFilter(node string) []byte { return p.gossip.Hint(gossip.Pieces, node) }
 
-// TellPieces gossips a filter of the image pieces that this node has.
-func (p imagePeers) TellPieces(digests []string) error {
-	return p.gossip.Tell(gossip.Pieces, pull.Filter(digests, gossip.MaxHint))
+// AdvertiseBlobs gossips a filter of the image pieces that this node has.
+func (p imagePeers) AdvertiseBlobs(digests []string) error {
+	return p.gossip.SetHint(gossip.Pieces, pull.Filter(digests, gossip.MaxHint))
 }
 
 // NameImage asks the leader to record which image a reference resolves to.
@@ -78,18 +78,18 @@ type imageService struct {
 // Familiar returns the short form of an image reference.
 func (imageService) Familiar(ref string) (string, error) { return image.Familiar(ref) }
 
-// PullHere pulls an image to this node.
-func (h imageService) PullHere(ctx context.Context, ref string, send func(*skeinv1.ImagePull) error) error {
+// PullLocal pulls an image to this node.
+func (h imageService) PullLocal(ctx context.Context, ref string, send func(*skeinv1.ImagePull) error) error {
 	return h.agent.node.Pull(ctx, ref, func(p node.ImagePull) error { return send(pullToProto(h.agent.cfg.Name, p)) })
 }
 
-// GiveUp deletes images from this node.
-func (h imageService) GiveUp(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
+// Remove deletes images from this node.
+func (h imageService) Remove(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
 	keep := map[string]bool{}
 	for _, ref := range req.GetKeep() {
 		keep[ref] = true
 	}
-	list, err := h.agent.node.GiveUpImages(ctx, imagegc.Request{
+	list, err := h.agent.node.RemoveImages(ctx, imagegc.Request{
 		References: req.GetReferences(), Keep: keep, All: req.GetAll(), DryRun: req.GetDryRun(),
 		OlderThan: time.Duration(req.GetOlderThanMs()) * time.Millisecond,
 	})
@@ -120,9 +120,9 @@ func (a *Agent) pulls() (out []*skeinv1.ImagePull, changed <-chan struct{}) {
 
 func pullToProto(name string, p node.ImagePull) *skeinv1.ImagePull {
 	out := &skeinv1.ImagePull{
-		Node: name, Image: p.Image, LayersDone: int32(min(p.Done, math.MaxInt32)), Layers: int32(min(p.All, math.MaxInt32)),
+		Node: name, Image: p.Image, LayersDone: int32(min(p.Done, math.MaxInt32)), Layers: int32(min(p.Total, math.MaxInt32)),
 		BytesDone: p.Bytes, Bytes: p.Size, Fetched: p.Fetched, ElapsedMs: p.Took.Milliseconds(),
-		From: p.From, Done: p.Over, Error: p.Complaint,
+		From: p.From, Done: p.Finished, Error: p.Error,
 	}
 	for _, uid := range p.Pods {
 		out.Pods = append(out.Pods, string(uid))

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestLayersStopFromTheTop(t *testing.T) {
+func TestLayersStopTopDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var order []string
 		layer := func(name string) func(context.Context) error {
@@ -33,7 +33,7 @@ func TestLayersStopFromTheTop(t *testing.T) {
 	})
 }
 
-func TestOneFailureBringsAllLayersDown(t *testing.T) {
+func TestLayerFailureStopsAllLayers(t *testing.T) {
 	errBroken := errors.New("broken")
 	for failing := range 3 {
 		synctest.Test(t, func(t *testing.T) {

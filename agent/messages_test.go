@@ -76,7 +76,7 @@ var searches = []string{
 
 // TestNoBranchingOnMessageText tracks messages through variables, parameters and results. Every
 // function that searches a message must be listed in messageSearches.
-func TestNothingIsDecidedByTheTextOfAMessage(t *testing.T) {
+func TestNoBranchingOnMessageText(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("single-threaded, so there is nothing for the race detector to find")

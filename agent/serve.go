@@ -21,7 +21,7 @@ func (a *Agent) serveClients(ctx context.Context) error {
 			return a.cfg.Host.Network.ListenLocal(ctx, a.cfg.Socket)
 		}
 	}
-	return a.api.ServePeople(ctx, a.ports.Mux.Listener(identity.ProtoPeople), socket)
+	return a.api.ServeClients(ctx, a.ports.Mux.Listener(identity.ProtoClient), socket)
 }
 
 // watchdog sends heartbeats to the shim for as long as the agent is responsive.

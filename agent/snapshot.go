@@ -14,7 +14,7 @@ func (a *Agent) writeSnapshots(ctx context.Context) error {
 		return nil
 	}
 	return snapshot.New(snapshot.Config{
-		Dir: a.cfg.SnapshotDir, Every: a.cfg.SnapshotEvery, Keep: a.cfg.SnapshotKeep, Logger: a.log,
+		Dir: a.cfg.SnapshotDir, Interval: a.cfg.SnapshotEvery, Keep: a.cfg.SnapshotKeep, Logger: a.log,
 		Index: func() (uint64, bool) {
 			_, isVoter := a.cluster.Member()
 			return a.raft.Store().Index(), isVoter && a.raft.CaughtUp()

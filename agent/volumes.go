@@ -59,7 +59,7 @@ func (a *Agent) reportReplicas(ctx context.Context, copies []*skeinv1.CopyReport
 	case "":
 		return errors.New("there is no leader")
 	case a.cfg.Name:
-		return volumeReplicas{a}.Reported(ctx, leader, copies)
+		return volumeReplicas{a}.RecordReports(ctx, leader, copies)
 	default:
 		_, err := a.cluster.Volumes(leader).ReportCopies(ctx, &skeinv1.ReportCopiesRequest{Copies: copies})
 		return err
@@ -69,7 +69,7 @@ func (a *Agent) reportReplicas(ctx context.Context, copies []*skeinv1.CopyReport
 // volumeReplicas gives the API access to volume replication.
 type volumeReplicas struct{ agent *Agent }
 
-func (v volumeReplicas) Reported(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
+func (v volumeReplicas) RecordReports(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
 	reports := make([]replica.Report, len(copies))
 	for i, c := range copies {
 		reports[i] = replica.Report{
@@ -86,12 +86,12 @@ func (v volumeReplicas) Reported(ctx context.Context, node string, copies []*ske
 	return v.agent.leader.ReportVolumes(ctx, node, reports)
 }
 
-func (v volumeReplicas) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
-	return v.agent.volumeManager.Take(ctx, from, id, generation, images, conn)
+func (v volumeReplicas) Receive(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
+	return v.agent.volumeManager.Receive(ctx, from, id, generation, images, conn)
 }
 
-func (v volumeReplicas) RemoveAside(ctx context.Context, id, name string) error {
-	return v.agent.volumeManager.RemoveAside(ctx, id, name)
+func (v volumeReplicas) RemoveQuarantined(ctx context.Context, id, name string) error {
+	return v.agent.volumeManager.RemoveQuarantined(ctx, id, name)
 }
 
 func (v volumeReplicas) CopyNow(ctx context.Context, node, id string, send func(*skeinv1.CopyVolumeResponse) error) error {
@@ -126,11 +126,11 @@ func (v volumeReplicas) PlaceVolumes(_ context.Context, node string, req *skeinv
 		places.Inventory = &replica.Inventory{Replicas: inventory.GetReplicas(), Deleted: inventory.GetDeleted()}
 	}
 	for _, a := range req.GetAsides() {
-		aside := storage.VolumeAside{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
+		aside := storage.QuarantinedData{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
 		if at := a.GetWrittenUnix(); at != 0 {
 			aside.Written = time.Unix(at, 0).UTC()
 		}
-		places.Asides = append(places.Asides, aside)
+		places.Quarantined = append(places.Quarantined, aside)
 	}
 	for _, o := range req.GetOrigins() {
 		places.Origins = append(places.Origins, replica.Origin{ID: o.GetVolume(), Generation: o.GetGeneration(), At: time.UnixMilli(o.GetAtUnixMs())})
@@ -178,7 +178,7 @@ func (v volumeUsageClient) VolumeUsage(ctx context.Context, node string, sizes m
 func (a *Agent) volumeBackups() backend.Backups {
 	cfg := backup.Config{
 		Dir: filepath.Join(a.cfg.DataDir, "backups"), Transport: a.cfg.Host.Buckets, Now: a.cfg.Host.Now, Logger: a.log,
-		Compatible: func() bool { return a.format.Writes() < storage.FormatVolumeState },
+		Compatible: func() bool { return a.format.Writable() < storage.FormatVolumeState },
 	}
 	pods := func() freeze.Pods { return a.node }
 	store, onDisk := a.volumes.(*volume.Store)

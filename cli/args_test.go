@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestParsePutsFlagsWhereTheyAreRead(t *testing.T) {
+func TestParseReordersFlags(t *testing.T) {
 	tests := map[string]struct {
 		line     string
 		argv     string
@@ -65,7 +65,7 @@ func TestParsePutsFlagsWhereTheyAreRead(t *testing.T) {
 
 func testApp() *cli.App { return newApp(&cmdutil.Session{}) }
 
-func TestParseRefusesWhatItDoesNotKnow(t *testing.T) {
+func TestParseUsageErrors(t *testing.T) {
 	for line, want := range map[string]string{
 		"get pods --wacth":   `"skein get" has no flag --wacth`,
 		"get pods -x":        `"skein get" has no flag -x`,
@@ -86,7 +86,7 @@ func TestParseRefusesWhatItDoesNotKnow(t *testing.T) {
 
 // The position of flags does not affect the meaning of a command line, and urfave/cli receives
 // every argument and value unchanged.
-func TestParseIsBlindToWhereFlagsStand(t *testing.T) {
+func TestParseIgnoresFlagPosition(t *testing.T) {
 	flags := [][]string{{"-n", "x"}, {"-o", "json"}, {"--selector=a=b"}, {"-w"}, {"--no-headers"}, {"--context", "-odd"}, {"-A"}}
 	testtier.Check(t, func(t *rapid.T) {
 		chosen := rapid.Permutation(flags).Draw(t, "flags")[:rapid.IntRange(0, len(flags)).Draw(t, "flag count")]

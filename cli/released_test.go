@@ -46,7 +46,7 @@ func releasedLines(t *testing.T, name string, current func() []string) map[strin
 	return lines
 }
 
-func TestReleasedVerbsAndFlagsAreTaken(t *testing.T) {
+func TestReleasedCommandsAndFlags(t *testing.T) {
 	current := commandtree.Facts(testApp())
 	for release, facts := range releasedLines(t, "flags.txt", func() []string { return current }) {
 		for _, fact := range facts {
@@ -58,7 +58,7 @@ func TestReleasedVerbsAndFlagsAreTaken(t *testing.T) {
 }
 
 // Each line has a command line and, after "=>", how the release parsed it.
-func TestReleasedCommandLinesMeanTheSame(t *testing.T) {
+func TestReleasedCommandLines(t *testing.T) {
 	for release, lines := range releasedLines(t, "lines.txt", func() []string { return scriptLines(t) }) {
 		for _, line := range lines {
 			typed, want, _ := strings.Cut(line, " => ")

@@ -32,7 +32,7 @@ func (f *fake) RestoreSnapshot(_ context.Context, stream skeinv1connect.ClusterS
 	return out, nil
 }
 
-func TestARestorationNamesTheJobsThatRunAgain(t *testing.T) {
+func TestSnapshotRestoreWarnsAboutJobs(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "c.snap")
 	_, _, err := snapshot.Save(file, func(w io.Writer) error {
 		out, err := snapshotfile.NewWriter(w, &skeinv1.SnapshotHeader{Counts: map[string]uint64{"Job": 4}})

@@ -165,7 +165,7 @@ func (c *console) waitForCall(name string) {
 	}
 }
 
-func TestExecHandsTheTerminalOver(t *testing.T) {
+func TestExecTerminal(t *testing.T) {
 	c := onTerminal(t, newFake(), "exec -it web-1 -- size")
 	c.waitForText("size 100x30 tty=true env=[TERM=xterm]")
 	c.press("\x03") // sent to the program as input, not handled as a signal
@@ -175,7 +175,7 @@ func TestExecHandsTheTerminalOver(t *testing.T) {
 	c.waitForExit(3)
 }
 
-func TestExecLeavesTheTerminalAsItWas(t *testing.T) {
+func TestExecRestoresTerminal(t *testing.T) {
 	c := onTerminal(t, newFake(), "exec -it web-1 -- fail")
 	c.waitForExit(42)
 	if after := c.modes(); after != c.before {
@@ -183,7 +183,7 @@ func TestExecLeavesTheTerminalAsItWas(t *testing.T) {
 	}
 }
 
-func TestWaitingIsDrawnOverAndOver(t *testing.T) {
+func TestProgressRedraws(t *testing.T) {
 	shown := onTerminal(t, newFake(), "scale deploy/web --replicas 1").waitForExit(0)
 	if !strings.Contains(shown, "\x1b[2K") {
 		t.Errorf("nothing was redrawn: %q", shown)
@@ -194,7 +194,7 @@ func TestWaitingIsDrawnOverAndOver(t *testing.T) {
 	}
 }
 
-func TestCtrlCWhileWaitingSaysThatTheChangeGoesOn(t *testing.T) {
+func TestInterruptWait(t *testing.T) {
 	c := onTerminal(t, newFake(), "scale deploy/late --replicas 1")
 	c.waitForCall("Await")
 	c.press("\x03")
@@ -203,7 +203,7 @@ func TestCtrlCWhileWaitingSaysThatTheChangeGoesOn(t *testing.T) {
 	}
 }
 
-func TestCtrlCWhileDeletingNamesNothingThatIsGone(t *testing.T) {
+func TestInterruptDeleteOmitsDescribeHint(t *testing.T) {
 	c := onTerminal(t, newFake(), "delete deploy/late")
 	c.waitForCall("Await")
 	c.press("\x03")
@@ -212,7 +212,7 @@ func TestCtrlCWhileDeletingNamesNothingThatIsGone(t *testing.T) {
 	}
 }
 
-func TestCtrlCWhileDrainingNamesTheWayBack(t *testing.T) {
+func TestInterruptDrainSuggestsUncordon(t *testing.T) {
 	c := onTerminal(t, newFake(), "drain slow")
 	c.waitForText("is cordoned")
 	c.press("\x03")
@@ -221,7 +221,7 @@ func TestCtrlCWhileDrainingNamesTheWayBack(t *testing.T) {
 	}
 }
 
-func TestCtrlCBeforeAnyLeaderTookADrainSaysSo(t *testing.T) {
+func TestInterruptDrainWithoutLeader(t *testing.T) {
 	f := newFake()
 	f.mode = "noleader"
 	c := onTerminal(t, f, "drain n1")
@@ -232,7 +232,7 @@ func TestCtrlCBeforeAnyLeaderTookADrainSaysSo(t *testing.T) {
 	}
 }
 
-func TestCtrlCEndsAWatchQuietly(t *testing.T) {
+func TestInterruptWatchIsSilent(t *testing.T) {
 	f := newFake()
 	f.mode = "endless"
 	c := onTerminal(t, f, "get pods -w")
@@ -244,7 +244,7 @@ func TestCtrlCEndsAWatchQuietly(t *testing.T) {
 	}
 }
 
-func TestLogsHaveAColourPerPodOnATerminalAlone(t *testing.T) {
+func TestLogsColorPerPod(t *testing.T) {
 	colored := onTerminal(t, newFake(), "logs deploy/web").waitForExit(0)
 	for _, want := range []string{"\x1b[36mweb-1/web | \x1b[0mfrom one", "\x1b[33mweb-22/web | \x1b[0mfrom the other"} {
 		if !strings.Contains(colored, want) {
@@ -256,7 +256,7 @@ func TestLogsHaveAColourPerPodOnATerminalAlone(t *testing.T) {
 	}
 }
 
-func TestAttachIsLeftByTwoKeys(t *testing.T) {
+func TestAttachDetachKeys(t *testing.T) {
 	c := onTerminal(t, newFake(), "attach -it shell")
 	c.waitForText("size 100x30")
 	c.press("a\x10b") // Ctrl-P is buffered until the next key
@@ -271,7 +271,7 @@ func TestAttachIsLeftByTwoKeys(t *testing.T) {
 	}
 }
 
-func TestForwardedConnectionsEndOnBothSidesAndWithCtrlC(t *testing.T) {
+func TestPortForwardClosesConnections(t *testing.T) {
 	c := onTerminal(t, newFake(), "port-forward web-1 :80 :9")
 	c.waitForText("-> 9\r\n")
 	var addrs []string
@@ -318,7 +318,7 @@ func TestForwardedConnectionsEndOnBothSidesAndWithCtrlC(t *testing.T) {
 
 // The server picks a Pod for each connection, so every request must name the Service. A named port
 // refers to a port of the Service.
-func TestConnectionsToAServiceNameIt(t *testing.T) {
+func TestPortForwardToService(t *testing.T) {
 	f := newFake()
 	c := onTerminal(t, f, "port-forward svc/web :http")
 	c.waitForText("-> 80\r\n")

@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clitest"
 )
 
-func TestTheBackupOfAnotherClaimReplacesDataOnlyWhereThatIsWanted(t *testing.T) {
+func TestVolumeRestoreConfirmsOtherClaim(t *testing.T) {
 	own, other := clitest.BackupFile(t, "default/"+heldClaim), clitest.BackupFile(t, "default/shop")
 	for name, tt := range map[string]struct {
 		line, answer, want string
@@ -32,7 +32,7 @@ func TestTheBackupOfAnotherClaimReplacesDataOnlyWhereThatIsWanted(t *testing.T) 
 	}
 }
 
-func TestCtrlCWhileRestoringSaysWhatTheClaimHas(t *testing.T) {
+func TestInterruptVolumeRestore(t *testing.T) {
 	for mode, want := range map[string]string{
 		"restores": "the restore was interrupted: persistentvolumeclaim/diary keeps its previous data",
 		"restored": "stopped waiting: persistentvolumeclaim/diary was restored, and its Pods are still being restarted",

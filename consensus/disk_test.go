@@ -134,7 +134,7 @@ func mustCommit(t testing.TB, m *realNode, txn *logv1.Txn) uint64 {
 	return index
 }
 
-func TestWhatWasCommittedIsThereAfterARestart(t *testing.T) {
+func TestCommitsSurviveRestart(t *testing.T) {
 	t.Parallel()
 	dir, nw := t.TempDir(), newNetwork()
 	m := nw.boot(t, "n1", dir, withBootstrap)
@@ -165,7 +165,7 @@ func row(m *realNode, name string) (*state.Row, error) {
 	return r, nil
 }
 
-func TestWhatWasAcknowledgedOutlivesAKill(t *testing.T) {
+func TestCommitsSurviveKill(t *testing.T) {
 	t.Parallel()
 	dir, nw := t.TempDir(), newNetwork()
 	m := nw.boot(t, "n1", dir, withBootstrap, func(cfg *Config, _ *[]Duty) {
@@ -238,7 +238,7 @@ func readTree(dir string) (map[string]string, error) {
 	return files, nil
 }
 
-func TestAnIdleNodeTakesLittleDisk(t *testing.T) {
+func TestEmptyStoresDiskUsage(t *testing.T) {
 	dir := t.TempDir()
 	stores, err := OpenStores(dir, nil)
 	if err != nil {
@@ -261,7 +261,7 @@ func TestAnIdleNodeTakesLittleDisk(t *testing.T) {
 	}
 }
 
-func TestStoresOpenAgainInOneProcess(t *testing.T) {
+func TestReopenStores(t *testing.T) {
 	dir := t.TempDir()
 	for i := range uint64(3) {
 		stores, err := OpenStores(dir, nil)
@@ -297,7 +297,7 @@ func onLeader(t *testing.T, nodes []*realNode, do func(*realNode) error) *realNo
 	}
 }
 
-func TestThreeMachinesOverTCP(t *testing.T) {
+func TestThreeNodesOverTCP(t *testing.T) {
 	t.Parallel()
 	nw := newNetwork()
 	all := []*realNode{nw.boot(t, "n1", t.TempDir(), withBootstrap), nw.boot(t, "n2", t.TempDir()), nw.boot(t, "n3", t.TempDir())}
@@ -322,7 +322,7 @@ func TestThreeMachinesOverTCP(t *testing.T) {
 	commit(slices.DeleteFunc(all, func(m *realNode) bool { return m == leader }), "2")
 }
 
-func TestATransportTurnsStrangersAway(t *testing.T) {
+func TestTransportRejectsUnauthorizedPeer(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -345,7 +345,7 @@ func TestATransportTurnsStrangersAway(t *testing.T) {
 	}
 }
 
-func TestAClosedTransportLeavesNothingOpen(t *testing.T) {
+func TestTransportCloseClosesConnections(t *testing.T) {
 	nw := newNetwork()
 	m1 := nw.boot(t, "n1", t.TempDir(), withBootstrap)
 	m2 := nw.boot(t, "n2", t.TempDir())

@@ -74,7 +74,7 @@ func (c *cluster) startThreeFaulty() (disks map[string]*faultyDisk) {
 	return disks
 }
 
-func TestALeaderWhoseDiskRefusesMakesWay(t *testing.T) {
+func TestLeaderStepsDownOnDiskError(t *testing.T) {
 	for name, errno := range map[string]syscall.Errno{"full": syscall.ENOSPC, "read-only": syscall.EROFS, "failing": syscall.EIO} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *cluster) {
@@ -95,8 +95,8 @@ func TestALeaderWhoseDiskRefusesMakesWay(t *testing.T) {
 				if !n1.Stalled() || n1.IsLeader() {
 					t.Errorf("old leader: Stalled = %v, IsLeader = %v; want true, false", n1.Stalled(), n1.IsLeader())
 				}
-				if !n1.Away() || n1.CaughtUp() || n1.Leader() != "" {
-					t.Errorf("old leader: Isolated = %v, CaughtUp = %v, Leader = %q; want true, false, none", n1.Away(), n1.CaughtUp(), n1.Leader())
+				if !n1.Isolated() || n1.CaughtUp() || n1.Leader() != "" {
+					t.Errorf("old leader: Isolated = %v, CaughtUp = %v, Leader = %q; want true, false, none", n1.Isolated(), n1.CaughtUp(), n1.Leader())
 				}
 				if err := <-uncertain; !errors.Is(err, ErrUncertain) { // the disk is still failing
 					t.Errorf("Commit on a failing disk = %v, want ErrUncertain", err)
@@ -111,7 +111,7 @@ func TestALeaderWhoseDiskRefusesMakesWay(t *testing.T) {
 	}
 }
 
-func TestAFollowerWhoseDiskRefusesOutlivesNewTerms(t *testing.T) {
+func TestFollowerWithDiskErrorSurvivesNewTerms(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		disks := c.startThreeFaulty()
 		n1, n2, n3 := c.nodes["n1"], c.nodes["n2"], c.nodes["n3"]
@@ -138,7 +138,7 @@ func TestAFollowerWhoseDiskRefusesOutlivesNewTerms(t *testing.T) {
 	})
 }
 
-func TestASingleVoterWaitsForAFullDisk(t *testing.T) {
+func TestSingleVoterWaitsForFullDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		d := &faultyDisk{disk: newDisk()}
 		n := c.start("n1", d.disk, withFaultyDisk(d), withBootstrap)
@@ -159,7 +159,7 @@ func TestASingleVoterWaitsForAFullDisk(t *testing.T) {
 	})
 }
 
-func TestANodeStopsOnADiskThatRefuses(t *testing.T) {
+func TestStopWithDiskError(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		disks := c.startThreeFaulty()
 		n1, n2 := c.nodes["n1"], c.nodes["n2"]
@@ -178,7 +178,7 @@ func TestANodeStopsOnADiskThatRefuses(t *testing.T) {
 	})
 }
 
-func TestWhoMakesRoomIsGivenASecondAttempt(t *testing.T) {
+func TestWriteRetriedImmediatelyAfterFreeingSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		d := &faultyDisk{disk: newDisk()}
 		n := c.start("n1", d.disk, withFaultyDisk(d), withBootstrap, func(cfg *Config, _ *[]Duty) {

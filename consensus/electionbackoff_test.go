@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestElectionsInARowMakeAVoterPatient(t *testing.T) {
+func TestElectionBackoff(t *testing.T) {
 	now := time.Unix(0, 0)
 	p := newElectionBackoff(1)
 	term := uint64(1)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestElectionsFollowTheSpeedOfTheMachine(t *testing.T) {
+func TestScaledTimeout(t *testing.T) {
 	for verify, want := range map[time.Duration]time.Duration{
 		0:                      300 * time.Millisecond,
 		40 * time.Microsecond:  300 * time.Millisecond,

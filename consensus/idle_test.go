@@ -6,7 +6,7 @@ import (
 )
 
 // An idle leader sends only heartbeats, and sends them less often than raft does by default.
-func TestFollowersOfAQuietLeaderKeepIt(t *testing.T) {
+func TestIdleLeaderKeepsLeadership(t *testing.T) {
 	quiet := func(c *Config, _ *[]Duty) { c.CommitTimeout = time.Minute } // only heartbeats
 	nw := newNetwork()
 	leader := nw.boot(t, "n1", t.TempDir(), withBootstrap, quiet)
@@ -32,7 +32,7 @@ func TestFollowersOfAQuietLeaderKeepIt(t *testing.T) {
 
 // A follower's state is only as fresh as the last commit index that it received, and heartbeats do
 // not carry one.
-func TestAFollowerDoesNotTakeAHeartbeatForNews(t *testing.T) {
+func TestContactAccountsForCommitLag(t *testing.T) {
 	const maxLag = 2 * 10 * time.Second
 	quiet := func(c *Config, _ *[]Duty) { c.CommitTimeout = maxLag / 2 }
 	nw := newNetwork()

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestTermsOfANodeNeverOverlap(t *testing.T) {
+func TestDutyTermsDoNotOverlap(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
 		// Duties take longer to stop than an election takes.
@@ -28,7 +28,7 @@ func TestTermsOfANodeNeverOverlap(t *testing.T) {
 	})
 }
 
-func TestLeadershipLostAndWonAgainIsTwoTerms(t *testing.T) {
+func TestRegainedLeadershipIsNewTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
 		n1, n2, n3 := c.startThree(terms.duty(0))
@@ -65,7 +65,7 @@ func handOver(t *testing.T, from *testNode, to string) {
 	t.Fatalf("transfer leadership to %s: %v", to, err)
 }
 
-func TestADutySeesWhatEarlierTermsCommitted(t *testing.T) {
+func TestDutySeesEarlierCommits(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		var n [4]*testNode
 		saw := make(chan string, 8)
@@ -91,7 +91,7 @@ func TestADutySeesWhatEarlierTermsCommitted(t *testing.T) {
 	})
 }
 
-func TestAPlannedStopHandsLeadershipOver(t *testing.T) {
+func TestStopTransfersLeadership(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
 		n1, n2, n3 := c.startThree(terms.duty(0))
@@ -114,7 +114,7 @@ func TestAPlannedStopHandsLeadershipOver(t *testing.T) {
 	})
 }
 
-func TestAHandOverPassesByWhoIsAway(t *testing.T) {
+func TestStopSkipsUnreachableVoter(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, n2, n3 := c.startThree()
 		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
@@ -132,7 +132,7 @@ func TestAHandOverPassesByWhoIsAway(t *testing.T) {
 	})
 }
 
-func TestNoTransferToAVoterThatLacksWhatAnEarlierOneWaitedFor(t *testing.T) {
+func TestTransferRejectedWhileEarlierOnePending(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, n2, n3 := c.startThree()
 		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
@@ -155,7 +155,7 @@ func TestNoTransferToAVoterThatLacksWhatAnEarlierOneWaitedFor(t *testing.T) {
 	})
 }
 
-func TestADutyThatFailsEndsRun(t *testing.T) {
+func TestDutyErrorStopsRun(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		broken := errors.New("broken")
 		n := c.start("n1", newDisk(), withBootstrap, withDuty(func(context.Context, uint64) error { return broken }))
@@ -167,7 +167,7 @@ func TestADutyThatFailsEndsRun(t *testing.T) {
 	})
 }
 
-func TestADutyMayEndBeforeItsTerm(t *testing.T) {
+func TestDutyMayReturnEarly(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n := c.start("n1", newDisk(), withBootstrap, withDuty(func(context.Context, uint64) error { return nil }))
 		c.leader()
@@ -176,7 +176,7 @@ func TestADutyMayEndBeforeItsTerm(t *testing.T) {
 	})
 }
 
-func TestALogWriteThatHangsCostsLeadership(t *testing.T) {
+func TestLeaderStepsDownOnStalledWrite(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
 		n1, n2, n3 := c.startThree(terms.duty(0))
@@ -209,7 +209,7 @@ func TestALogWriteThatHangsCostsLeadership(t *testing.T) {
 	})
 }
 
-func TestASingleVoterSitsOutAHangingDisk(t *testing.T) {
+func TestSingleVoterWaitsForStalledDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
@@ -228,7 +228,7 @@ func TestASingleVoterSitsOutAHangingDisk(t *testing.T) {
 // A leader that is stopped before its stalled write is detected has already started a leadership
 // transfer. When the disk recovers, raft steps down, and followLeadership must still be running to
 // receive the notification.
-func TestRaftEndsOnceTheDiskAnswersAfterRunGaveUp(t *testing.T) {
+func TestRaftShutsDownWhenDiskRecoversAfterRun(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, _, _ := c.startThree()
 		n1.disk.hang()
@@ -248,7 +248,7 @@ func TestRaftEndsOnceTheDiskAnswersAfterRunGaveUp(t *testing.T) {
 	})
 }
 
-func TestAStopDoesNotWaitForADiskThatNeverAnswers(t *testing.T) {
+func TestStopDoesNotWaitForStalledDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, _, _ := c.startThree()
 		n1.disk.hang()
@@ -263,7 +263,7 @@ func TestAStopDoesNotWaitForADiskThatNeverAnswers(t *testing.T) {
 	})
 }
 
-func TestOpenRefusesWhatCannotWork(t *testing.T) {
+func TestOpenRejectsInvalidConfig(t *testing.T) {
 	_, transport := raft.NewInmemTransport("n1")
 	d := newDisk()
 	for name, cfg := range map[string]Config{

@@ -41,7 +41,7 @@ func noise(n int) []byte {
 }
 
 // Rewriting a 0.9 MB object grows the log quickly, while the state stays at 0.9 MB.
-func TestTheLogIsCutByItsBytes(t *testing.T) {
+func TestLogCompactedBySize(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")
@@ -63,7 +63,7 @@ func TestTheLogIsCutByItsBytes(t *testing.T) {
 }
 
 // The size tracked incrementally and the size measured from scratch must both match the log.
-func TestTheSizeOfALogIsKnownAfterAnyChange(t *testing.T) {
+func TestLogSizeTracksChanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	store := raft.NewInmemStore()
 	size := newLogSize()

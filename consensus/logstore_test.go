@@ -11,7 +11,7 @@ import (
 
 // When it installs a snapshot, the library deletes the whole of a monotonic log, even acknowledged
 // entries that follow the snapshot.
-func TestAnInstalledSnapshotKeepsTheEntriesThatFollowIt(t *testing.T) {
+func TestInstallSnapshotKeepsLaterEntries(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		index      uint64 // last entry of the snapshot

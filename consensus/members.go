@@ -109,7 +109,7 @@ func (n *Node) Stalled() bool { return n.writes.isStalled() }
 
 // Isolated reports whether this node has disconnected from the other members because it cannot
 // write its log. An isolated node does not know the leader.
-func (n *Node) Away() bool { return n.gate.closed() }
+func (n *Node) Isolated() bool { return n.gate.closed() }
 
 // Term returns this node's current term, or 0 if Run is not running.
 func (n *Node) Term() uint64 {
@@ -366,7 +366,7 @@ func (n *Node) drainCalls() {
 // CaughtUp also returns false while the node is isolated, because the cluster continues without it.
 func (n *Node) CaughtUp() bool {
 	r, firstTerm := n.raft.Load(), n.firstLeaderTerm.Load()
-	if r == nil || firstTerm == 0 || n.Away() {
+	if r == nil || firstTerm == 0 || n.Isolated() {
 		return false
 	}
 	if n.IsLeader() {

@@ -19,7 +19,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func TestThreeNodesAgree(t *testing.T) {
+func TestThreeNodesReplicate(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, n2, n3 := c.startThree()
 		index := c.commit(n1, put("a", "1", 0))
@@ -44,7 +44,7 @@ func TestThreeNodesAgree(t *testing.T) {
 	})
 }
 
-func TestASuccessorHoldsEveryAcknowledgedWrite(t *testing.T) {
+func TestNewLeaderHasAcknowledgedWrites(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, _, _ := c.startThree()
 		c.commit(n1, put("a", "1", 0))
@@ -71,7 +71,7 @@ func TestASuccessorHoldsEveryAcknowledgedWrite(t *testing.T) {
 	})
 }
 
-func TestAWriteThatNobodyConfirmsIsUncertain(t *testing.T) {
+func TestCommitWithoutQuorumIsUncertain(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, _, _ := c.startThree()
 		c.cut(n1)
@@ -84,7 +84,7 @@ func TestAWriteThatNobodyConfirmsIsUncertain(t *testing.T) {
 	})
 }
 
-func TestConfirmAsksAQuorum(t *testing.T) {
+func TestConfirmRequiresQuorum(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, n2, _ := c.startThree()
 		index := c.commit(n1, put("a", "1", 0))
@@ -105,7 +105,7 @@ func TestConfirmAsksAQuorum(t *testing.T) {
 	})
 }
 
-func TestWritersThatWaitTogetherShareEntries(t *testing.T) {
+func TestConcurrentCommitsAreBatched(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
@@ -147,7 +147,7 @@ func TestWritersThatWaitTogetherShareEntries(t *testing.T) {
 	})
 }
 
-func TestNoEntryWritesARowTwice(t *testing.T) {
+func TestEntryWritesRowAtMostOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
@@ -168,7 +168,7 @@ func TestNoEntryWritesARowTwice(t *testing.T) {
 	})
 }
 
-func TestCommitRefusesWhatReplicasCouldNotApply(t *testing.T) {
+func TestCommitRejectsInvalidTxn(t *testing.T) {
 	key := pod("a").Proto()
 	tests := map[string]*logv1.Op{
 		"no change":           {Key: key},
@@ -189,7 +189,7 @@ func TestCommitRefusesWhatReplicasCouldNotApply(t *testing.T) {
 	})
 }
 
-func TestCommitStopsWaitingWithItsContext(t *testing.T) {
+func TestCommitHonorsContext(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
@@ -204,7 +204,7 @@ func TestCommitStopsWaitingWithItsContext(t *testing.T) {
 	})
 }
 
-func TestMembersChangeOnlyAsPlanned(t *testing.T) {
+func TestMembershipChanges(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1 := c.start("n1", newDisk(), withBootstrap)
 		n2 := c.start("n2", newDisk())
@@ -252,7 +252,7 @@ func TestMembersChangeOnlyAsPlanned(t *testing.T) {
 	})
 }
 
-func TestMembersAreKnownAfterARestartFromASnapshot(t *testing.T) {
+func TestMembersRestoredFromSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, n2, n3 := c.startThree(func(cfg *Config, _ *[]Duty) {
 			cfg.SnapshotThreshold, cfg.TrailingLogs, cfg.SnapshotInterval = 5, 1, time.Second
@@ -319,7 +319,7 @@ func (l logRecorder) lines() []string {
 	return append([]string(nil), *l.records...)
 }
 
-func TestANodeNobodyAddedIsSilent(t *testing.T) {
+func TestUnconfiguredNodeLogsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		log := newLogRecorder()
 		n := c.start("n1", newDisk(), func(cfg *Config, _ *[]Duty) { cfg.Logger = slog.New(log) })
@@ -333,7 +333,7 @@ func TestANodeNobodyAddedIsSilent(t *testing.T) {
 	})
 }
 
-func TestALostPeerDoesNotFillTheLog(t *testing.T) {
+func TestUnreachablePeerLoggingIsRateLimited(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, c *cluster) {
 		log := newLogRecorder()
@@ -380,7 +380,7 @@ func (w *countingDisk) SetUint64(key []byte, v uint64) error {
 	return w.disk.SetUint64(key, v)
 }
 
-func TestAnIdleClusterWritesNothing(t *testing.T) {
+func TestIdleClusterDoesNotWrite(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, c *cluster) {
 		var disks []*countingDisk
@@ -409,7 +409,7 @@ func TestAnIdleClusterWritesNothing(t *testing.T) {
 }
 
 // A restarted node has an empty store, and a heartbeat does not carry the commit index.
-func TestAHeartbeatDoesNotMakeAnEmptyStoreCaughtUp(t *testing.T) {
+func TestCaughtUpRequiresMoreThanHeartbeat(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, n2, n3 := c.startThree()
 		index := c.commit(n1, put("a", "1", -1))
@@ -460,7 +460,7 @@ func TestAHeartbeatDoesNotMakeAnEmptyStoreCaughtUp(t *testing.T) {
 // Raft passes entries to the store asynchronously, so an entry that it reports as applied may not
 // be in the store yet. Relying on that would make a node treat Pods that it has not seen yet as
 // deleted.
-func TestAStoreHoldsAnEntryOnceItHasAllCommandsBefore(t *testing.T) {
+func TestHasApplied(t *testing.T) {
 	logs := raft.NewInmemStore()
 	for index, kind := range map[uint64]raft.LogType{
 		4: raft.LogCommand, 5: raft.LogCommand, 6: raft.LogNoop, 7: raft.LogConfiguration, 8: raft.LogBarrier, 9: raft.LogCommand,

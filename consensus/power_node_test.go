@@ -124,7 +124,7 @@ func newestPod(s *state.Store) int {
 	return newest
 }
 
-func TestANodeOutlivesAPowerCutAtEverySync(t *testing.T) {
+func TestNodeSurvivesPowerLoss(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")
@@ -133,7 +133,7 @@ func TestANodeOutlivesAPowerCutAtEverySync(t *testing.T) {
 }
 
 // A power loss during bootstrap can leave the term without the first entry.
-func TestABootstrapThatWasCutShortIsDoneAgain(t *testing.T) {
+func TestInterruptedBootstrapIsRetried(t *testing.T) {
 	dir := t.TempDir()
 	stores, err := OpenStores(dir, nil)
 	if err != nil {
@@ -147,7 +147,7 @@ func TestABootstrapThatWasCutShortIsDoneAgain(t *testing.T) {
 	mustCommit(t, m, put("p", "1", 0))
 }
 
-func TestWhoHasVotedDoesNotBootstrapAgain(t *testing.T) {
+func TestNoBootstrapAfterVote(t *testing.T) {
 	stores, err := OpenStores(t.TempDir(), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -171,7 +171,7 @@ func TestWhoHasVotedDoesNotBootstrapAgain(t *testing.T) {
 	}
 }
 
-func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
+func TestIncompleteSnapshotsAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	for _, path := range []string{"1-9-9.tmp", "1-8-8"} {
 		if err := os.MkdirAll(filepath.Join(dir, "snapshots", path), 0o700); err != nil {

@@ -140,7 +140,7 @@ func storesWork(dir string, acks io.Writer) {
 	}
 }
 
-func TestStoresOutliveAPowerCutAtEverySync(t *testing.T) {
+func TestStoresSurvivePowerLoss(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")
@@ -149,7 +149,7 @@ func TestStoresOutliveAPowerCutAtEverySync(t *testing.T) {
 }
 
 // This test verifies that the previous one detects a missing sync.
-func TestAForgottenSyncIsNoticed(t *testing.T) {
+func TestMissingSyncIsDetected(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")
@@ -163,7 +163,7 @@ func TestAForgottenSyncIsNoticed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(recording.Wrong(0, lines(checkStores))) == 0 {
+		if len(recording.Verify(0, lines(checkStores))) == 0 {
 			t.Errorf("missing sync of %s was not detected", skipped)
 		}
 	}

@@ -25,14 +25,14 @@ var powerWorkloads = map[string]func(dir string){
 func ackWriter() io.Writer { return os.NewFile(3, "promises") }
 
 // powerWorkload returns a command that runs the named workload.
-func powerWorkload(t *testing.T, work string) power.Life {
+func powerWorkload(t *testing.T, work string) power.Workload {
 	t.Helper()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	root := t.TempDir()
-	return power.Life{Args: []string{program}, Env: append(os.Environ(), powerWork+"="+work, powerDir+"="+root), Root: root}
+	return power.Workload{Args: []string{program}, Env: append(os.Environ(), powerWork+"="+work, powerDir+"="+root), Root: root}
 }
 
 // powerCuts runs a workload and simulates a power loss at every sync. For each, it checks the disk

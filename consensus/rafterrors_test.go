@@ -7,7 +7,7 @@ import (
 )
 
 // isStaleMembership matches the library's error text. This test fails if that text changes.
-func TestAChangeThatWasBasedOnAnOldListOfMembersIsToldApart(t *testing.T) {
+func TestIsStaleMembership(t *testing.T) {
 	_, transport := raft.NewInmemTransport("n1")
 	cfg := raft.DefaultConfig()
 	cfg.LocalID, cfg.LogLevel = "n1", "ERROR"

@@ -31,7 +31,7 @@ type Copy struct {
 
 // NewerThan reports whether c has a later (term, index) than other. Among copies with the same
 // store ID, the newest contains every acknowledged write that any of them contains.
-func (c *Copy) Further(other *Copy) bool {
+func (c *Copy) NewerThan(other *Copy) bool {
 	return c.LastTerm > other.LastTerm || c.LastTerm == other.LastTerm && c.LastIndex > other.LastIndex
 }
 

@@ -52,7 +52,7 @@ func oldLog(t *testing.T, s *Stores) {
 	}
 }
 
-func TestACopyTellsAllThatItsLogHolds(t *testing.T) {
+func TestReadCopy(t *testing.T) {
 	s := openAt(t, t.TempDir())
 	defer s.Close()
 	if _, err := ReadCopy(s); !errors.Is(err, ErrNoCluster) {
@@ -70,13 +70,13 @@ func TestACopyTellsAllThatItsLogHolds(t *testing.T) {
 		term, index uint64
 		newer       bool
 	}{{2, 9, true}, {3, 3, true}, {3, 4, false}, {4, 1, false}} {
-		if got := c.Further(&Copy{LastTerm: tt.term, LastIndex: tt.index}); got != tt.newer {
+		if got := c.NewerThan(&Copy{LastTerm: tt.term, LastIndex: tt.index}); got != tt.newer {
 			t.Errorf("NewerThan(%d, %d) = %v, want %v", tt.term, tt.index, got, tt.newer)
 		}
 	}
 }
 
-func TestAReformedLogHoldsEverythingAndOneVoter(t *testing.T) {
+func TestReform(t *testing.T) {
 	old, fresh := openAt(t, t.TempDir()), openAt(t, t.TempDir())
 	defer old.Close()
 	defer fresh.Close()

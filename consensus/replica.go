@@ -22,7 +22,7 @@ type Source interface {
 var _ Source = (*state.Store)(nil)
 
 // LeaderSource marks a Source as the leader's store, which contains every committed write.
-type Led struct{ Source }
+type LeaderSource struct{ Source }
 
 // ReplicaConfig configures a Replica. Selectors and Source are required.
 type ReplicaConfig struct {
@@ -110,7 +110,7 @@ func (r *Replica) Synced() bool {
 
 // SyncedWithLeader reports whether the replica has caught up with a leader at least once since
 // NewReplica. While there is no leader, it may follow a voter that has missed committed writes.
-func (r *Replica) Led() bool {
+func (r *Replica) SyncedWithLeader() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.leaderSynced
@@ -192,7 +192,7 @@ func (r *Replica) follow(ctx context.Context, switched <-chan struct{}) (receive
 	if err != nil {
 		return false, fmt.Errorf("find a source: %w", err)
 	}
-	_, fromLeader := source.(Led)
+	_, fromLeader := source.(LeaderSource)
 	since := r.store.Index()
 	if !r.resume {
 		since = 0

@@ -106,7 +106,7 @@ func write(t *testing.T, s *state.Store, name, body, node string) {
 	}
 }
 
-func TestAReplicaHoldsWhatItSelects(t *testing.T) {
+func TestReplicaSelectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSource(t)
 		write(t, s, "a", "1", "n1")
@@ -132,7 +132,7 @@ func TestAReplicaHoldsWhatItSelects(t *testing.T) {
 	})
 }
 
-func TestAReplicaResumesAndFollowsTheNextLeader(t *testing.T) {
+func TestReplicaResumesWithNewLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := newSource(t), newSource(t)
 		for _, s := range []*state.Store{first, second} {
@@ -163,7 +163,7 @@ func TestAReplicaResumesAndFollowsTheNextLeader(t *testing.T) {
 	})
 }
 
-func TestAReplicaStartsAgainInAnotherEpoch(t *testing.T) {
+func TestReplicaResetsOnNewStoreID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newSource(t)
 		for i := range 10 {
@@ -187,7 +187,7 @@ func TestAReplicaStartsAgainInAnotherEpoch(t *testing.T) {
 	})
 }
 
-func TestAReplicaBacksOffWhileNobodyAnswers(t *testing.T) {
+func TestReplicaBacksOffWithoutSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeSource{}
 		r, _ := replicate(t, "", w)
@@ -221,7 +221,7 @@ func TestAReplicaBacksOffWhileNobodyAnswers(t *testing.T) {
 	})
 }
 
-func TestAReplicaRemembers(t *testing.T) {
+func TestReplicaPersists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "replica")
 		s := newSource(t)
@@ -255,7 +255,7 @@ func TestAReplicaRemembers(t *testing.T) {
 	})
 }
 
-func TestAReplicaWritesSeldomAndOnlyWhenChanged(t *testing.T) {
+func TestReplicaWriteRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "replica")
 		s := newSource(t)
@@ -295,7 +295,7 @@ func TestAReplicaWritesSeldomAndOnlyWhenChanged(t *testing.T) {
 	})
 }
 
-func TestADamagedReplicaFileIsAsGoodAsNone(t *testing.T) {
+func TestReplicaIgnoresCorruptFile(t *testing.T) {
 	s := newSource(t)
 	write(t, s, "a", "1", "n1")
 	f := newReplicaFile(filepath.Join(t.TempDir(), "replica"), nil)
@@ -324,7 +324,7 @@ func TestADamagedReplicaFileIsAsGoodAsNone(t *testing.T) {
 	}
 }
 
-func TestAReplicaOfANodeFollowsThroughAFailover(t *testing.T) {
+func TestReplicaFollowsFailover(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, _, _ := c.startThree()
 		r := NewReplica(ReplicaConfig{
@@ -353,14 +353,14 @@ func TestAReplicaOfANodeFollowsThroughAFailover(t *testing.T) {
 	})
 }
 
-func TestAReplicaKnowsWhetherItHasHeardALeader(t *testing.T) {
+func TestReplicaSyncedWithLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeSource{store: state.New()}
 		useLeader := false
 		r := NewReplica(ReplicaConfig{Selectors: []state.Selector{{Kind: state.AllKinds}}, Source: func(ctx context.Context) (Source, error) {
 			source, err := w.source(ctx)
 			if useLeader {
-				source = Led{source}
+				source = LeaderSource{source}
 			}
 			return source, err
 		}})
@@ -368,13 +368,13 @@ func TestAReplicaKnowsWhetherItHasHeardALeader(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- r.Run(ctx) }()
 		synctest.Wait()
-		if !r.Synced() || r.Led() {
-			t.Errorf("following a voter: Synced = %t, SyncedWithLeader = %t; want true, false", r.Synced(), r.Led())
+		if !r.Synced() || r.SyncedWithLeader() {
+			t.Errorf("following a voter: Synced = %t, SyncedWithLeader = %t; want true, false", r.Synced(), r.SyncedWithLeader())
 		}
 		useLeader = true
 		r.Reconnect()
 		time.Sleep(time.Second)
-		if !r.Led() {
+		if !r.SyncedWithLeader() {
 			t.Error("following the leader: SyncedWithLeader = false, want true")
 		}
 		stop()
@@ -384,7 +384,7 @@ func TestAReplicaKnowsWhetherItHasHeardALeader(t *testing.T) {
 	})
 }
 
-func TestALargeReplicaIsWrittenLessOften(t *testing.T) {
+func TestLargeReplicaIsWrittenLessOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "replica")
 		s := newSource(t)

@@ -80,7 +80,7 @@ func (u *simClients) work(client int) {
 			in := history.Request{Key: key, Kind: history.Write, Value: value}
 			expect := int64(-1)
 			if ok && op < 7 {
-				in.Based, in.Expect, expect = true, k.value, int64(k.version)
+				in.Conditional, in.Expect, expect = true, k.value, int64(k.version)
 			}
 			if index := u.write(client, target, in, put(key, value, expect)); index > 0 {
 				known[key] = simKnown{value, index}
@@ -115,7 +115,7 @@ func (u *simClients) read(client int, target *simProcess, key string) (simKnown,
 		got = simKnown{string(row.Body), row.Version}
 	}
 	u.sim.counts.reads.Add(1)
-	h.End(client, start, history.Request{Key: key, Kind: history.Read}, history.Answer{Value: got.value})
+	h.End(client, start, history.Request{Key: key, Kind: history.Read}, history.Response{Value: got.value})
 	return got, true
 }
 
@@ -130,15 +130,15 @@ func (u *simClients) write(client int, target *simProcess, in history.Request, t
 	switch {
 	case target.dead.Load() || errors.Is(err, ErrUncertain): // a dead process cannot respond
 		n.unknown.Add(1)
-		h.End(client, start, in, history.Answer{Outcome: history.Unknown})
+		h.End(client, start, in, history.Response{Outcome: history.Unknown})
 		return 0
 	case err == nil:
 		n.done.Add(1)
-		h.End(client, start, in, history.Answer{})
+		h.End(client, start, in, history.Response{})
 		return index
 	case errors.As(err, &conflict):
 		n.rejected.Add(1)
-		h.End(client, start, in, history.Answer{Outcome: history.Refused})
+		h.End(client, start, in, history.Response{Outcome: history.Rejected})
 	}
 	return 0 // other errors mean that nothing was proposed
 }
@@ -201,7 +201,7 @@ func (j checkedSource) Follow(ctx context.Context, since uint64, epoch string, s
 				if b.Reset {
 					s.counts.resets.Add(1)
 				}
-				if err := stream.Told(b); err != nil {
+				if err := stream.Observe(b); err != nil {
 					s.fail("%v", err)
 				}
 			}

@@ -16,9 +16,9 @@ func (s *simulation) form(size int) {
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
 		m := &simHost{sim: s, name: name, disk: consensustest.NewDisk(s.seed*100 + uint64(i))}
-		m.disk.Pace(3 * time.Millisecond)
+		m.disk.SetLatency(3 * time.Millisecond)
 		if s.skipSync && i == 1 {
-			m.disk.Lazy()
+			m.disk.SkipSyncs()
 		}
 		s.nodes = append(s.nodes, m)
 		m.start(i == 0)
@@ -94,7 +94,7 @@ func (s *simulation) recover(users *simClients) {
 		s.within(60*time.Second, m.name+" to catch up", func() bool { return m.alive() != nil && m.alive().Store().Index() >= index })
 		stream := history.NewStream(m.name, nil)
 		err := errors.Join(
-			stream.Told(state.Batch{Reset: true, Index: index + 1<<20, Puts: m.alive().Store().List(state.AllKinds, "", "")}),
+			stream.Observe(state.Batch{Reset: true, Index: index + 1<<20, Puts: m.alive().Store().List(state.AllKinds, "", "")}),
 			stream.Equal(want))
 		if err != nil {
 			s.fail("stores differ: %v", err)

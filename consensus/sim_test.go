@@ -96,7 +96,7 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 // TestConsensusUnderFaults runs the cluster under load with kills, power losses with torn writes,
 // membership changes, disks that are slow, stalled, full or read-only, and links that are cut, slow
 // or one-way. Use -sim.seed to rerun one seed.
-func TestAgreementUnderFaults(t *testing.T) {
+func TestConsensusUnderFaults(t *testing.T) {
 	t.Parallel()
 	first, last := uint64(1), cmp.Or(*simSeeds, testtier.Size[uint64](4, 30, 300))
 	if *simSeed != 0 {
@@ -148,7 +148,7 @@ func (s *simulation) problems() string {
 }
 
 // A disk that does not sync loses acknowledged writes. The simulation must detect that.
-func TestTheSimulationFindsADiskThatDoesNotSync(t *testing.T) {
+func TestSimulationDetectsMissingSync(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")

@@ -11,17 +11,17 @@ import (
 // TestRealStores runs the conformance suite on the real stores. It simulates a kill by copying the
 // files, because the kernel keeps everything that the process wrote.
 func TestRealStores(t *testing.T) {
-	consensustest.Suite(t, func(t testing.TB) consensustest.Place {
+	consensustest.Suite(t, func(t testing.TB) consensustest.Fixture {
 		base, kills := t.TempDir(), 0
 		dir := filepath.Join(base, "0")
-		return consensustest.Place{
-			Open: func(t testing.TB) consensustest.Opened {
+		return consensustest.Fixture{
+			Open: func(t testing.TB) consensustest.OpenStores {
 				s, err := OpenStores(dir, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
 				t.Cleanup(func() { _ = s.Close() })
-				return consensustest.Opened{Log: s.Log, Stable: s.Stable, Snapshots: s.Snapshots, Close: s.Close}
+				return consensustest.OpenStores{Log: s.Log, Stable: s.Stable, Snapshots: s.Snapshots, Close: s.Close}
 			},
 			Kill: func(t testing.TB) {
 				kills++

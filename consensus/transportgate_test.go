@@ -27,7 +27,7 @@ func (p fullPipeline) Close() error {
 
 // If a follower with a full disk rejects an entry, the leader's sender would otherwise wait forever
 // for room in the pipeline.
-func TestAPipelineThatDoesNotMoveIsClosed(t *testing.T) {
+func TestStuckPipelineIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, inner := raft.NewInmemTransport("n1")
 		g, err := newTransportGate(inner)

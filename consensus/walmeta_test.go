@@ -53,13 +53,13 @@ func checkRecovery(t *testing.T, dir string, last uint64) {
 
 // The test simulates a crash between sealing a segment and recording that in the metadata, by
 // restoring the old metadata file.
-func TestALogGoesOnAfterARotationThatWasCutShort(t *testing.T) {
+func TestWALRecoversFromInterruptedRotation(t *testing.T) {
 	dir := t.TempDir()
 	last := halfRotated(t, dir)
 	checkRecovery(t, dir, last)
 }
 
-func TestALogGoesOnAfterATornSealingWrite(t *testing.T) {
+func TestWALRecoversFromTornSeal(t *testing.T) {
 	for name, damage := range map[string]func([]byte, int){
 		"payload of the last batch": func(file []byte, at int) { file[at] ^= 0xff },
 		"commit mark":               func(file []byte, _ int) { zeroLastFrame(file) },

@@ -16,7 +16,7 @@ import (
 
 // If the library cannot create the next segment, as on a full disk, it rejects all further appends
 // until the log is reopened.
-func TestALogWhoseNextSegmentWasNotMadeIsOpenedAnew(t *testing.T) {
+func TestWALReopensAfterFailedRotation(t *testing.T) {
 	dir := t.TempDir()
 	var output bytes.Buffer
 	stores, err := OpenStores(dir, slog.New(slog.NewTextHandler(&output, nil)))

@@ -32,7 +32,7 @@ func (c *Cluster) callLeader(do func(context.Context, *apiClient) error) string 
 // restoreBackup unpacks a backup with the agents' code, and compares it with the ledger.
 func (c *Cluster) restoreBackup(claim string, b *skeinv1.StoredBackup, keys []*age.X25519Identity) (volumetest.Data, error) {
 	const id = "restored"
-	disk := &volumetest.Replicator{Folders: volumetest.NewFolders(time.Now, nil)}
+	disk := &volumetest.Replicator{Store: volumetest.NewStore(time.Now, nil)}
 	reader := backup.New(backup.Config{
 		Volumes:   &backupVolumes{disk: disk, scratch: filepath.Dir(c.machines[0].dir)},
 		Transport: bucketClient{c.bucket, func() error { return nil }}, Logger: slog.New(slog.DiscardHandler),

@@ -38,7 +38,7 @@ type backupVolumes struct {
 	scratch string // the parent of temporary directories
 }
 
-func (v *backupVolumes) Moment(ctx context.Context, members []replication.Member, use func(context.Context, []backup.Moment) error) error {
+func (v *backupVolumes) Snapshot(ctx context.Context, members []replication.Member, use func(context.Context, []backup.Snapshot) error) error {
 	var ids []string
 	for _, m := range members {
 		ids = append(ids, m.ID)
@@ -52,21 +52,21 @@ func (v *backupVolumes) Moment(ctx context.Context, members []replication.Member
 		return err
 	}
 	return v.inTempDir(func(root string) error {
-		var moments []backup.Moment
+		var moments []backup.Snapshot
 		for i, id := range ids {
 			v.ledger.addSnapshot(id, at, data[i])
 			dir := filepath.Join(root, id)
 			if err := writeVolume(dir, data[i], at); err != nil {
 				return err
 			}
-			moments = append(moments, backup.Moment{Dir: dir, At: at})
+			moments = append(moments, backup.Snapshot{Dir: dir, At: at})
 		}
 		return use(ctx, moments)
 	})
 }
 
-// Aside fails, because the model keeps no data of earlier owners.
-func (*backupVolumes) Aside(context.Context, string, string, func(context.Context, backup.Moment) error) error {
+// Quarantined fails, because the model keeps no data of earlier owners.
+func (*backupVolumes) Quarantined(context.Context, string, string, func(context.Context, backup.Snapshot) error) error {
 	return errors.ErrUnsupported
 }
 

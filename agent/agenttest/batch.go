@@ -156,7 +156,7 @@ func (c *Cluster) batchSettled(store *state.Store, counts map[string]int) string
 		return why
 	}
 	for _, j := range decoded[batchv1.Job](store, object.KindJob) {
-		if strings.HasPrefix(j.Name, shards) && batch.Ended(j).Type == "" {
+		if strings.HasPrefix(j.Name, shards) && batch.FinishedCondition(j).Type == "" {
 			return fmt.Sprintf("Job %s has not finished: %+v", j.Name, j.Status)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestGapsInTheRecordOfACronJob(t *testing.T) {
+func TestCronRunGaps(t *testing.T) {
 	t.Parallel()
 	at := func(minute int) batch.CronRun {
 		return batch.CronRun{At: time.Unix(int64(minute)*60, 0), Job: "job"}
@@ -50,7 +50,7 @@ func TestGapsInTheRecordOfACronJob(t *testing.T) {
 
 // A container's last output line must reach the table of "skein runs" through its node and the
 // leader.
-func TestRunsShowsTheLastLineOfARunThatSucceeded(t *testing.T) {
+func TestRunsShowsLastOutputLine(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.apply(cronManifest(minutely, "schedule: '* * * * *'"))
@@ -78,7 +78,7 @@ func TestRunsShowsTheLastLineOfARunThatSucceeded(t *testing.T) {
 
 // The node loses power around the time that the container exits, either briefly or for longer than
 // the lease. Meanwhile oneActivePodPerSlot checks that no two Pods of the Job are active at once.
-func TestAJobWhoseNodeDiesAsItEndsSucceedsOnce(t *testing.T) {
+func TestJobSucceedsOnceAcrossPowerLoss(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)
@@ -105,7 +105,7 @@ func TestAJobWhoseNodeDiesAsItEndsSucceedsOnce(t *testing.T) {
 					return
 				}
 				moved := batch.RecordOf(j).Moved
-				if moves[moved] = true; batch.Ended(j).Type != batchv1.JobComplete || j.Status.Succeeded != 1 || j.Status.Failed != 0 || moved > 1 || offset == time.Second && moved > 0 {
+				if moves[moved] = true; batch.FinishedCondition(j).Type != batchv1.JobComplete || j.Status.Succeeded != 1 || j.Status.Failed != 0 || moved > 1 || offset == time.Second && moved > 0 {
 					t.Errorf("powered off for %s, starting %s after the exit: moved %d times, status %+v", downtime, offset, moved, j.Status)
 				}
 			}

@@ -94,7 +94,7 @@ var bugs = []bug{
 	{name: "a leader serves reads without confirming its quorum", edits: []edit{{
 		"agent/api/backend/leader.go", "s.Cfg.Consensus.Confirm(confirm) == nil {", "BUG && confirm.Err() == nil || s.Cfg.Consensus.Confirm(confirm) == nil {",
 	}}},
-	{name: "a stalled Raft pipeline is never closed", pkg: "consensus", test: "TestAPipelineThatDoesNotMoveIsClosed", edits: []edit{{
+	{name: "a stalled Raft pipeline is never closed", pkg: "consensus", test: "TestStuckPipelineIsClosed", edits: []edit{{
 		"consensus/transportgate.go", "const pipelinePatience = ", "var pipelinePatience = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
 	{name: "a returning member rejects a leader that it does not know", seed: 2, edits: []edit{{
@@ -132,12 +132,12 @@ var bugs = []bug{
 		"agent/leader/volume/replica/move.go", "	return t.report.Stopped && t.report.Move.Equal(t.since) && (",
 		"	return (BUG || t.report.Stopped && t.report.Move.Equal(t.since)) && (",
 	}}},
-	{name: "a Pod starts on the node that its volume is leaving", test: "TestAPodFollowsItsData", edits: []edit{{
+	{name: "a Pod starts on the node that its volume is leaving", test: "TestPodFollowsMovedVolume", edits: []edit{{
 		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case !BUG && v.MovesTo != \"\":\n",
 	}, {
 		"agent/leader/volume/binding/binding.go", " || s.Move != nil && s.Move.Stopping || ", " || !BUG && s.Move != nil && s.Move.Stopping || ",
 	}}},
-	{name: "only the leader that started a move receives the final report", test: "TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent", edits: []edit{{
+	{name: "only the leader that started a move receives the final report", test: "TestMoveSurvivesLeaderFailureAfterFinalSync", edits: []edit{{
 		"agent/volume/copy/job.go", "				j.copier.reports.add(true, j.stopped...)\n",
 		"				if !BUG {\n					j.copier.reports.add(true, j.stopped...)\n				}\n",
 	}}},
@@ -159,7 +159,7 @@ var bugs = []bug{
 	{name: "a failover reports the replica as newer than it is", edits: []edit{{
 		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
 	}}},
-	{name: "a node learns the voters only when it joins", test: "TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters", edits: []edit{{
+	{name: "a node learns the voters only when it joins", test: "TestNonVoterPersistsReplacementVoters", edits: []edit{{
 		"agent/cluster/watch.go", "const votersEvery = ", "var votersEvery = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
 }

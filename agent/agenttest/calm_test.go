@@ -33,7 +33,7 @@ func (c *Cluster) placement() map[string]string {
 
 // TestNoFalseAlarms drops 5% of datagrams and pauses machines, including the leader. No Pod may be
 // rescheduled or restarted.
-func TestWholeClustersRaiseNoFalseAlarm(t *testing.T) {
+func TestNoFalseAlarms(t *testing.T) {
 	t.Parallel()
 	const size = 5
 	hours := *nodeHoursFlag

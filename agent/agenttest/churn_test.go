@@ -27,7 +27,7 @@ func goroutines() map[string]int {
 
 // TestNoGoroutineLeakAfterChurn creates and deletes Pods, abandons calls and streams, and kills an
 // agent. It counts the goroutines of the whole process, so it must not be parallel.
-func TestGoroutinesReturnToTheirCountAfterChurn(t *testing.T) {
+func TestNoGoroutineLeakAfterChurn(t *testing.T) {
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return

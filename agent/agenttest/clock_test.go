@@ -6,7 +6,7 @@ import (
 )
 
 // A board without a clock battery boots in the past until its time is synchronized.
-func TestAMachineWhoseClockIsYearsBehindTakesPart(t *testing.T) {
+func TestClockYearsBehind(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)
@@ -28,7 +28,7 @@ func TestAMachineWhoseClockIsYearsBehindTakesPart(t *testing.T) {
 
 // A node whose clock is so far ahead that all certificates look expired cannot connect, but must
 // not disturb the cluster. It rejoins once its clock is corrected.
-func TestAMachineWhoseClockIsYearsAheadIsAloneUntilItIsRight(t *testing.T) {
+func TestClockYearsAhead(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)

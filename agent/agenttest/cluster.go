@@ -120,7 +120,7 @@ func (c *Cluster) addAt(seed uint64, root string, addr netip.AddrPort) *Machine 
 		driver: containertest.New(program), disk: consensustest.NewDisk(seed), dir: filepath.Join(root, name),
 	}
 	m.driver.SetClock(m.now)
-	m.volumes = volumetest.NewFolders(m.now, c.data.recordReplica)
+	m.volumes = volumetest.NewStore(m.now, c.data.recordReplica)
 	c.machines = append(c.machines, m)
 	return m
 }

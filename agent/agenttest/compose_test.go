@@ -22,7 +22,7 @@ import (
 
 // "skein apply" creates a volume by copying files before it applies the manifest that names the
 // volume. Only a test of both steps shows whether a file can be applied twice.
-func TestAComposeFileWithFilesBesideItIsAppliedAgain(t *testing.T) {
+func TestReapplyComposeWithBindMounts(t *testing.T) {
 	t.Parallel()
 	socket := startWithRealVolumes(t)
 	if code, out := skein(t, "--socket", socket, "wait", "node/n1", "--for", "condition=Ready"); code != 0 {
@@ -68,7 +68,7 @@ services:
 // A database migration must not run again because a newer build applies the file, or because the
 // mounted files have a different owner. testdata/compose has the output of "skein convert" for this
 // file from released builds.
-func TestAServiceThatHasRunOnceDoesNotRunAgainAfterAnUpgrade(t *testing.T) {
+func TestComposeJobIsNotRerunAfterUpgrade(t *testing.T) {
 	t.Parallel()
 	socket := startWithRealVolumes(t)
 	dir := t.TempDir()

@@ -148,7 +148,7 @@ func (c *Cluster) cronSettled() string {
 		}
 	}
 	for _, j := range decoded[batchv1.Job](store, object.KindJob) {
-		if batch.Ended(j).Type == "" {
+		if batch.FinishedCondition(j).Type == "" {
 			return fmt.Sprintf("Job %s has not finished: %+v", j.Name, j.Status)
 		}
 	}

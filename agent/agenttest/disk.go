@@ -81,7 +81,7 @@ type medium struct {
 }
 
 func (m medium) Space() (uint64, bool, error) {
-	writeErr := m.disk.Refuses()
+	writeErr := m.disk.WriteError()
 	if errors.Is(writeErr, syscall.ENOSPC) {
 		return 0, false, nil
 	}
@@ -101,7 +101,7 @@ func (m medium) Probe() error {
 func (m medium) Touch() error { return m.Probe() }
 
 func (medium) Reserve() (uint64, uint64) { return 0, 0 }
-func (medium) MakeReserve() error        { return nil }
+func (medium) CreateReserve() error      { return nil }
 func (medium) FreeReserve() error        { return nil }
 
 // unsynced lists the subdirectories of the data directory whose files are not fsynced.

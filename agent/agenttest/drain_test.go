@@ -23,7 +23,7 @@ func (c *Cluster) awaitEmpty(node string) {
 }
 
 // TestDrainSurvivesLeaderFailure kills the leader at various points during a drain.
-func TestADrainGoesOnWhenItsLeaderDies(t *testing.T) {
+func TestDrainSurvivesLeaderFailure(t *testing.T) {
 	t.Parallel()
 	for _, after := range []int{0, 30, 100, 300, 700, 1500} {
 		t.Run(fmt.Sprint(after, "ms"), func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestADrainGoesOnWhenItsLeaderDies(t *testing.T) {
 }
 
 // TestDrainLeader checks that draining the leader transfers leadership.
-func TestTheLeaderIsDrainedOnceAnotherLeads(t *testing.T) {
+func TestDrainLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.user(func(ctx context.Context, p *apiClient) error {

@@ -55,7 +55,7 @@ func moveVolume(ctx context.Context, p *apiClient, claim string) (last *skeinv1.
 func (c *Cluster) replicatedVolumes(m *Machine) (out []*corev1.PersistentVolume) {
 	ready := c.readyNodes()
 	for _, v := range allVolumes(c.stores.latest()) {
-		if storage.VolumeNode(v.PersistentVolume) == m.Name && slices.ContainsFunc(v.state.Copies, func(replica storage.VolumeCopy) bool {
+		if storage.VolumeNode(v.PersistentVolume) == m.Name && slices.ContainsFunc(v.state.Replicas, func(replica storage.VolumeReplica) bool {
 			return !replica.At.IsZero() && replica.Node != m.Name && slices.Contains(ready, replica.Node)
 		}) {
 			out = append(out, v.PersistentVolume)

@@ -24,7 +24,7 @@ func (r *recorder) Logf(format string, args ...any) {
 	r.logs = append(r.logs, fmt.Sprintf(format, args...))
 }
 
-func TestOnlyAMissedDeadlineIsRetried(t *testing.T) {
+func TestOnlyMissedDeadlinesAreRetried(t *testing.T) {
 	t.Parallel()
 	// The texts are swapped on purpose: only the kind may decide.
 	broken, late := failure{violation, "timed out after 10s"}, failure{missedDeadline, "two writers"}
@@ -108,7 +108,7 @@ func TestWaitsClassifyTheirFailures(t *testing.T) {
 	}
 }
 
-func TestAFailureEndsTheTrials(t *testing.T) {
+func TestFailureEndsTrials(t *testing.T) {
 	t.Parallel()
 	skipIfShort(t)
 	for _, tt := range []struct {
@@ -142,7 +142,7 @@ func TestAFailureEndsTheTrials(t *testing.T) {
 
 // Three checks recognize log messages or output by their text. If that text changed, they would
 // never fail again.
-func TestChecksRecogniseTheAgentsMessages(t *testing.T) {
+func TestChecksRecognizeAgentMessages(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {

@@ -60,7 +60,7 @@ func (c *Cluster) write(name string) {
 	})
 }
 
-func TestBuildsOfTwoFormatsWorkTogetherUntilAllReadTheNewer(t *testing.T) {
+func TestFormatIsRaisedAfterAllNodesUpgrade(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		checkNotRaised := func(when string) {

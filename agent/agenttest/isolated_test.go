@@ -21,7 +21,7 @@ func (m *Machine) activePods(app string) (n int) {
 	return n
 }
 
-func TestAnIsolatedNodeStopsWhatIsToStopThereAndKeepsTheRest(t *testing.T) {
+func TestIsolatedNodeStopsOnlyAnnotatedPods(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		stop := strings.Replace(string(deployment("stop", 3, 1)), "      labels: {", "      annotations: {skein.dev/when-isolated: stop}\n      labels: {", 1)

@@ -20,7 +20,7 @@ func (c *Cluster) exitError(m *Machine) error {
 
 // A node that is configured to initialize a cluster may have done so long ago and since got a new
 // disk.
-func TestAMachineWithANewDiskBeginsNoSecondCluster(t *testing.T) {
+func TestInitWithNewDiskJoinsExistingCluster(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		others := []string{"10.0.0.77:7373", c.machines[1].addr.String(), c.machines[2].addr.String()} // nothing listens on the first address
@@ -52,7 +52,7 @@ func TestAMachineWithANewDiskBeginsNoSecondCluster(t *testing.T) {
 	})
 }
 
-func TestAMachineThatNobodyWillLetInStopsAsking(t *testing.T) {
+func TestJoinStopsOnPermanentRejection(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 1, func(c *Cluster) {
 		first := []string{c.machines[0].addr.String()}

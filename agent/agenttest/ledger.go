@@ -74,7 +74,7 @@ func (l *ledger) recordReplica(id string, at time.Time, data volumetest.Data) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.record(id)
-	if old, known := a.replicaData[at.UnixMilli()]; !known || data.Begins(old) {
+	if old, known := a.replicaData[at.UnixMilli()]; !known || data.IsPrefixOf(old) {
 		a.replicaData[at.UnixMilli()] = data
 	}
 }
@@ -98,7 +98,7 @@ func (l *ledger) checkRestored(id string, unixMilli int64, data volumetest.Data)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.record(id)
-	if !data.Begins(a.data) && !slices.ContainsFunc(a.abandoned, data.Begins) {
+	if !data.IsPrefixOf(a.data) && !slices.ContainsFunc(a.abandoned, data.IsPrefixOf) {
 		return fmt.Errorf("it has %s, which is not a prefix of %s or of %v", data, a.data, a.abandoned)
 	}
 	if !slices.ContainsFunc(a.snapshots, func(s snapshot) bool { return s.unixMilli == unixMilli && slices.Equal(s.data, data) }) {
@@ -152,7 +152,7 @@ func (l *ledger) observe(store *state.Store) {
 func (l *ledger) observeVolume(full volumeWithState, ready map[string]bool) {
 	v := full.PersistentVolume
 	report := volumeReport{owner: storage.VolumeNode(v), available: ready[storage.VolumeNode(v)] && !full.state.Missing(), replicas: map[string]time.Time{}}
-	for _, c := range full.state.Copies {
+	for _, c := range full.state.Replicas {
 		report.replicas[c.Node] = c.At
 	}
 	if move := full.state.Move; move != nil {
@@ -195,7 +195,7 @@ func (l *ledger) write(machine, pod, id string, generation int64, current volume
 // writes. It returns "" if the loss is allowed: since the last write, the owner was lost and the
 // volume failed over to a replica that is at least as recent as reported.
 func (a *volumeRecord) checkLoss(generation int64, got volumetest.Data) string {
-	if !got.Begins(a.data) {
+	if !got.IsPrefixOf(a.data) {
 		return "it was overwritten by an earlier owner"
 	}
 	reason := "acknowledged writes were lost without a change of owner"
@@ -207,7 +207,7 @@ func (a *volumeRecord) checkLoss(generation int64, got volumetest.Data) string {
 			reason = "acknowledged writes were lost although the owner " + before.owner + " was available"
 		case at.IsZero():
 			reason = "acknowledged writes were lost and no replica was reported on " + after.owner
-		case !reported.Begins(got):
+		case !reported.IsPrefixOf(got):
 			return fmt.Sprintf("the replica was reported to be from %s, when the volume had %s", at, reported)
 		default:
 			return ""

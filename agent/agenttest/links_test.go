@@ -80,7 +80,7 @@ func (c *Cluster) rescheduled(lost *Machine) string {
 
 // A node whose agent stops gracefully leaves gossip and is no longer monitored. It must not stay
 // ready forever.
-func TestWhatRanWhereAnAgentStoppedInOrderRunsElsewhere(t *testing.T) {
+func TestRescheduleAfterGracefulAgentStop(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Quit(home)
@@ -100,7 +100,7 @@ func (c *Cluster) unready(m *Machine) string {
 }
 
 // A dead link to the leader must be detected even though other nodes still reach the node.
-func TestWhatRanWhereTheLeaderDoesNotReachRunsElsewhere(t *testing.T) {
+func TestRescheduleAfterLeaderLinkFailure(t *testing.T) {
 	t.Parallel()
 	for direction := range 3 {
 		t.Run(fmt.Sprint(direction), func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestWhatRanWhereTheLeaderDoesNotReachRunsElsewhere(t *testing.T) {
 }
 
 // The node still answers datagrams, but no RPC reaches it.
-func TestWhatRanWhereNoStreamArrivesRunsElsewhere(t *testing.T) {
+func TestRescheduleWhenStreamsAreDropped(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.dropTraffic(home, gossiptest.Streams)
@@ -138,7 +138,7 @@ func TestWhatRanWhereNoStreamArrivesRunsElsewhere(t *testing.T) {
 
 // A node that receives no datagrams must not be reported as having no agent, and must not cause
 // another node to be suspected.
-func TestANodeWithoutDatagramsKeepsItsPodsAndBlamesNobody(t *testing.T) {
+func TestNodeWithoutDatagramsStaysReady(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.dropTraffic(home, gossiptest.Datagrams)
@@ -160,7 +160,7 @@ func TestANodeWithoutDatagramsKeepsItsPodsAndBlamesNobody(t *testing.T) {
 
 // If the agent is paused, an exclusive Pod is killed when its lease expires after 10s. It must be
 // replaced then, not after the usual 30s.
-func TestAnExclusivePodWhoseAgentStandsStillIsReplacedWithItsLease(t *testing.T) {
+func TestExclusivePodIsReplacedOnLeaseExpiry(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Pause(home)
@@ -177,7 +177,7 @@ func TestAnExclusivePodWhoseAgentStandsStillIsReplacedWithItsLease(t *testing.T)
 
 // Without a quorum no node is declared lost, and a suspicion expires after a few seconds. Services
 // must not route to a dead node again after that.
-func TestWithoutALeaderAServiceLeadsToNoDeadMachine(t *testing.T) {
+func TestServiceAvoidsDeadNodesWithoutLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {

@@ -47,7 +47,7 @@ type Machine struct {
 	addr       netip.AddrPort
 	host       *gossiptest.Host
 	driver     *containertest.Driver
-	volumes    *volumetest.Folders
+	volumes    *volumetest.Store
 	table      *dataplanetest.Table // Service rules; survive agent restarts, as in the kernel
 	starts     int
 	format     uint32 // stored format that its agent supports; 0 means this build's
@@ -172,7 +172,7 @@ func (m *Machine) agentHost(l *process) agent.Host {
 		Driver:  func(agent.Config) (agent.Driver, error) { return &driver{Driver: m.driver, proc: l}, nil },
 		Volumes: func(agent.Config) (agent.VolumeStore, error) { return newVolumes(l), nil },
 		BackupVolumes: func(pods func() freeze.Pods) backup.Volumes {
-			return &backupVolumes{disk: &volumetest.Replicator{Folders: m.volumes, Alive: l.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
+			return &backupVolumes{disk: &volumetest.Replicator{Store: m.volumes, Alive: l.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
 		},
 		Buckets: bucketClient{m.cluster.bucket, l.enter},
 		Images:  func(agent.Config) (imagestore.Store, error) { return images{}, nil },
@@ -181,7 +181,7 @@ func (m *Machine) agentHost(l *process) agent.Host {
 		},
 		Resolv: func(bool) string { return "" },
 		DataPlane: func(agent.Config, func() []string, *slog.Logger) (agent.DataPlane, error) {
-			return agent.DataPlane{Table: m.table, Fabric: new(dataplanetest.Fabric), Names: new(dataplanetest.Names)}, nil
+			return agent.DataPlane{Table: m.table, Overlay: new(dataplanetest.Fabric), Names: new(dataplanetest.Names)}, nil
 		},
 		Disk: func(agent.Config) (watch.Medium, error) { return medium{disk: disk, proc: l}, nil },
 		Load: func(agent.Config) func() (gossip.Load, error) {

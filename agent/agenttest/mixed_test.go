@@ -56,7 +56,7 @@ func (c *Cluster) formatBlocker(m *Machine) string {
 
 // A cluster of the first release is upgraded node by node. A new kind is rejected until the last
 // node is upgraded.
-func TestANewKindWaitsForTheLastNodeOfTheRelease(t *testing.T) {
+func TestNewKindRequiresAllNodesUpgraded(t *testing.T) {
 	t.Parallel()
 	if agent.DefaultFormat == object.FormatReleased {
 		t.Fatal("this build has the same stored format as the release")

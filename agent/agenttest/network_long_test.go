@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestAMachineThatWasOffForAnHourSendsNobodyAstray(t *testing.T) {
+func TestNoStaleEndpointsAfterLongDowntime(t *testing.T) {
 	t.Parallel()
 	testNoStaleEndpointsAfter(t, time.Hour)
 }

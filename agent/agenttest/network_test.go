@@ -78,7 +78,7 @@ spec:
 
 // When 500 Pods are deleted at once and another endpoint remains, none may be stopped while a node
 // still routes to it. The last endpoint receives traffic until it exits.
-func TestFiveHundredPodsGoAtOnce(t *testing.T) {
+func TestMassDeletionRemovesEndpointsFirst(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
@@ -143,7 +143,7 @@ func TestFiveHundredPodsGoAtOnce(t *testing.T) {
 	})
 }
 
-func TestANodeThatWasOffHasNoStaleEndpoints(t *testing.T) {
+func TestNoStaleEndpointsAfterDowntime(t *testing.T) {
 	t.Parallel()
 	testNoStaleEndpointsAfter(t, time.Minute)
 }
@@ -190,7 +190,7 @@ func testNoStaleEndpointsAfter(t *testing.T, downtime time.Duration) {
 
 // The selectors match no Pods or all Pods, and a named port has different numbers in different
 // Pods.
-func TestServicesOfNobodyOfAllAndOfTwoPortsOfOneName(t *testing.T) {
+func TestServiceSelectorsAndNamedPorts(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {

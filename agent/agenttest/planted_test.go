@@ -20,7 +20,7 @@ import (
 
 // The leader is killed after it has recorded that all data of a move was sent, but before it
 // records the new owner. The next leader must receive the final report too.
-func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
+func TestMoveSurvivesLeaderFailureAfterFinalSync(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.applyStatefulSet(1)
@@ -72,11 +72,11 @@ func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
 // targetReplicaTime returns the time of the replica on the target node of a volume's move.
 func (c *Cluster) targetReplicaTime(name string) time.Time {
 	for _, v := range allVolumes(c.stores.latest()) {
-		move, copies := v.state.Move, v.state.Copies
+		move, copies := v.state.Move, v.state.Replicas
 		if v.Name != name || move == nil {
 			continue
 		}
-		if replica := storage.CopyOn(copies, move.To); replica != nil {
+		if replica := storage.ReplicaOn(copies, move.To); replica != nil {
 			return replica.At
 		}
 	}
@@ -85,7 +85,7 @@ func (c *Cluster) targetReplicaTime(name string) time.Time {
 
 // A non-voter restarts after all voters that it knew when it joined are gone. It must have
 // persisted their replacements.
-func TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters(t *testing.T) {
+func TestNonVoterPersistsReplacementVoters(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 6, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
@@ -123,7 +123,7 @@ func TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters(t *testing.T) {
 }
 
 // Pods that are stopped for a volume move are recreated immediately and must wait for the move.
-func TestAPodFollowsItsData(t *testing.T) {
+func TestPodFollowsMovedVolume(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.applyStatefulSet(1)

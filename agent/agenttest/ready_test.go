@@ -23,7 +23,7 @@ spec: {clusterIP: 10.96.7.7, selector: {app: web}, ports: [{port: 80}]}
 
 // Without a quorum nothing can be committed. The remaining nodes must still learn that a Pod has
 // failed, directly from its node.
-func TestWithoutALeaderAPodThatFailsIsSentNothing(t *testing.T) {
+func TestFailedPodGetsNoTrafficWithoutLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {

@@ -14,7 +14,7 @@ import (
 
 // Deterministic regression tests for bugs that the simulation found.
 
-func TestAVoterThatLostItsVoteWhileItWasOffIsWellAgain(t *testing.T) {
+func TestVoterDemotedWhileOffRecovers(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		c.user(func(ctx context.Context, p *apiClient) error {
@@ -45,7 +45,7 @@ func TestAVoterThatLostItsVoteWhileItWasOffIsWellAgain(t *testing.T) {
 
 // The first node must persist the other voters, although they were not voters when they joined.
 // Otherwise it has no peer to contact if it is removed from Raft while it is down.
-func TestTheFirstMachineRemembersTheVoters(t *testing.T) {
+func TestFirstNodePersistsVoters(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)
@@ -64,7 +64,7 @@ func TestTheFirstMachineRemembersTheVoters(t *testing.T) {
 // A voter is paused while it is demoted and leadership moves to a node that was not a member
 // before. It must not keep trusting its stale state, in which it is still a voter and the new
 // leader is unknown.
-func TestAVoterThatStoodStillWhileAllChangedIsWellAgain(t *testing.T) {
+func TestPausedVoterRecoversAfterMembershipChange(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)
@@ -104,7 +104,7 @@ func (c *Cluster) demoted(paused *Machine) string {
 
 // The first node is killed after it logs a second voter but before it replicates the entry. After
 // the restart it needs that node's vote, so it must find its address and accept its connections.
-func TestTheFirstMachineFindsAVoterThatOnlyItsLogKnows(t *testing.T) {
+func TestFirstNodeFindsUncommittedVoter(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		first := c.machines[0]
@@ -131,7 +131,7 @@ func TestTheFirstMachineFindsAVoterThatOnlyItsLogKnows(t *testing.T) {
 
 // A returning member must accept a leader that joined Raft while it was down. Its own log does not
 // list that leader, and no other node will update it.
-func TestAMemberThatWasAwayTakesALeaderThatItDoesNotKnow(t *testing.T) {
+func TestReturningMemberAcceptsUnknownLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
@@ -182,7 +182,7 @@ func TestAMemberThatWasAwayTakesALeaderThatItDoesNotKnow(t *testing.T) {
 // Nodes outside Raft must learn about voters that are added after they join. In a new cluster they
 // initially know only the first node. If it is lost, they must still find the leader and accept
 // promotion.
-func TestWhoDoesNotVoteOutlivesTheVoterByWhichItJoined(t *testing.T) {
+func TestNonVoterSurvivesLossOfSeed(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
@@ -204,7 +204,7 @@ func TestWhoDoesNotVoteOutlivesTheVoterByWhichItJoined(t *testing.T) {
 
 // The first node of a new cluster is lost right after other nodes become voters. Non-voters must
 // have learned about them by then.
-func TestWhoDoesNotVoteOutlivesTheFirstMachineOfAYoungCluster(t *testing.T) {
+func TestNonVoterSurvivesEarlyLossOfFirstNode(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
@@ -219,7 +219,7 @@ func TestWhoDoesNotVoteOutlivesTheFirstMachineOfAYoungCluster(t *testing.T) {
 }
 
 // A node outside Raft stores no tokens, but must not reject a joining node's token as unknown.
-func TestAMachineJoinsByOneThatDoesNotVote(t *testing.T) {
+func TestJoinThroughNonVoter(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {

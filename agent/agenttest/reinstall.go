@@ -38,7 +38,7 @@ func (c *Cluster) reinstall(random *rand.Rand) {
 	owned := slices.DeleteFunc(allVolumes(c.stores.latest()), func(v volumeWithState) bool { return storage.VolumeNode(v.PersistentVolume) != m.Name })
 	if len(owned) == len(c.replicatedVolumes(m)) { // otherwise data would be lost for good
 		c.trace.add("FATE", "erase the volumes of %s; from scratch: %t", m.Name, fromScratch)
-		m.volumes = volumetest.NewFolders(m.now, c.data.recordReplica)
+		m.volumes = volumetest.NewStore(m.now, c.data.recordReplica)
 		if fromScratch {
 			c.removeNode(m)
 			m.table, m.driver, m.disk = new(dataplanetest.Table), containertest.New(program), consensustest.NewDisk(random.Uint64())
@@ -79,7 +79,7 @@ func (c *Cluster) statusIsTruthful() string {
 	}
 	for _, v := range allVolumes(c.stores.latest()) {
 		claim, owner := v.Spec.ClaimRef.Name, c.machine(storage.VolumeNode(v.PersistentVolume))
-		for _, replica := range v.state.Copies {
+		for _, replica := range v.state.Replicas {
 			if !replica.At.IsZero() && !c.machine(replica.Node).volumes.Holds(v.Name) {
 				return fmt.Sprintf("%s is listed with a replica on %s, which has none", claim, replica.Node)
 			}

@@ -127,7 +127,7 @@ func printed(t testing.TB, row *state.Row) (d document) {
 	return d
 }
 
-func TestEachObjectOfAReleasedLogIsReadWhole(t *testing.T) {
+func TestReleasedLogDecodesLosslessly(t *testing.T) {
 	t.Parallel()
 	for release, kinds := range map[release]int{release4: 11, release11: 31} {
 		t.Run(string(release), func(t *testing.T) { release.testDecode(t, kinds) })
@@ -259,7 +259,7 @@ func (c *Cluster) actions(manifests []byte) map[string]string {
 	return out
 }
 
-func TestThisBuildTakesOverAReleasedClusterAndReplacesNothing(t *testing.T) {
+func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates five minutes of two clusters")
 	}

@@ -43,7 +43,7 @@ func restoreSnapshot(ctx context.Context, p *apiClient, file []byte) error {
 }
 
 // All nodes are lost, and a new cluster is restored from a snapshot.
-func TestANewClusterRunsWhatASnapshotHolds(t *testing.T) {
+func TestRestoreSnapshotIntoNewCluster(t *testing.T) {
 	t.Parallel()
 	var file []byte
 	inCluster(t, 3, func(c *Cluster) {

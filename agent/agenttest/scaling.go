@@ -247,7 +247,7 @@ func (c *Cluster) checkScalingStable() {
 }
 
 // lastDecision returns the autoscaler's last decision, or the zero value.
-func (c *Cluster) lastDecision() (last autoscaling.Scaled) {
+func (c *Cluster) lastDecision() (last autoscaling.Decision) {
 	if store := c.stores.latest(); store != nil {
 		for _, a := range decoded[autoscalingv2.HorizontalPodAutoscaler](store, object.KindHorizontalPodAutoscaler) {
 			if all := autoscaling.Decisions(a); a.Name == scaled && len(all) > 0 {

@@ -7,7 +7,7 @@ import (
 )
 
 // A decision made just after the load becomes constant must be checked against the earlier load.
-func TestSteadyLoadDoesNotRewriteThePast(t *testing.T) {
+func TestHoldSteadyKeepsPastLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newLoadModel(nil, 1)

@@ -208,7 +208,7 @@ func (s leakScanner) explanations(ctx context.Context, p *apiClient) error {
 
 // TestSecretDoesNotLeak checks that a Secret used by a Pod appears in no file, row, log or
 // unrelated API response.
-func TestASecretIsFoundInNothingThatIsKept(t *testing.T) {
+func TestSecretDoesNotLeak(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func TestThreeMachinesFormACluster(t *testing.T) {
+func TestThreeNodesFormCluster(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) { c.pass(time.Minute) })
 }
@@ -118,7 +118,7 @@ func saveTrace(t *testing.T, name string, events *trace) {
 	t.Logf("trace: %s", path)
 }
 
-func TestASimulationIsGivenUpOnlyWhenItStands(t *testing.T) {
+func TestGiveUpOnlyWhenStuck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Pointer[trace]

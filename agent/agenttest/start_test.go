@@ -26,7 +26,7 @@ spec:
 
 // In virtual time, only container starts and the network take time. Any other delay before a Pod is
 // ready would be visible.
-func TestNothingPausesOnTheWayToAReadyPod(t *testing.T) {
+func TestPodStartHasNoExtraDelay(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {

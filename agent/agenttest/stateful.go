@@ -94,14 +94,14 @@ type mount struct {
 
 // volumes is one agent's view of a machine's volumes. It records mounts.
 type volumes struct {
-	*volumetest.Folders
+	*volumetest.Store
 	replicator *volumetest.Replicator
 	proc       *process
 }
 
 func newVolumes(l *process) *volumes {
 	dirs := l.machine.volumes
-	return &volumes{dirs, &volumetest.Replicator{Folders: dirs, Alive: l.enter}, l}
+	return &volumes{dirs, &volumetest.Replicator{Store: dirs, Alive: l.enter}, l}
 }
 
 func (v *volumes) Replicas() agent.Replicas {
@@ -118,7 +118,7 @@ type checkedReplicas struct {
 func (r checkedReplicas) Send(ctx context.Context, conns []io.ReadWriteCloser, g replication.Group) ([]replication.Report, error) {
 	reports, err := r.Replicator.Send(ctx, conns, g)
 	for _, report := range reports {
-		if a, b := reports[0].Copy, report.Copy; err == nil && a.Bytes != b.Bytes {
+		if a, b := reports[0].Replica, report.Replica; err == nil && a.Bytes != b.Bytes {
 			r.cluster.fail("the replicas of %s and %s are from different times: they have %d and %d bytes", a.ID, b.ID, a.Bytes, b.Bytes)
 		}
 	}
@@ -129,21 +129,21 @@ func (v *volumes) Moved(id string, generation int64, at time.Time) error {
 	if err := v.proc.enter(); err != nil {
 		return err
 	}
-	return v.Folders.Moved(id, generation, at)
+	return v.Store.Moved(id, generation, at)
 }
 
 func (v *volumes) Adopt(ctx context.Context, id string, generation int64, aside string) error {
 	if err := v.proc.enter(); err != nil {
 		return err
 	}
-	return v.Folders.Adopt(ctx, id, generation, aside)
+	return v.Store.Adopt(ctx, id, generation, aside)
 }
 
 func (v *volumes) Yield(ctx context.Context, id string, generation int64) error {
 	if err := v.proc.enter(); err != nil {
 		return err
 	}
-	return v.Folders.Yield(ctx, id, generation)
+	return v.Store.Yield(ctx, id, generation)
 }
 
 func (v *volumes) Persistent(ctx context.Context, pod, container string, number int, p volume.Persistent, sub string) (string, error) {
@@ -152,7 +152,7 @@ func (v *volumes) Persistent(ctx context.Context, pod, container string, number 
 	}
 	machine := v.proc.machine
 	p.New = p.New || machine.realStores // pretend that the volumes written by another build exist
-	dir, err := v.Folders.Persistent(ctx, pod, container, number, p, sub)
+	dir, err := v.Store.Persistent(ctx, pod, container, number, p, sub)
 	if err == nil {
 		c := machine.cluster
 		c.mu.Lock()

@@ -83,7 +83,7 @@ func (c *Cluster) isolateBriefly(m *Machine, random *rand.Rand) {
 	c.isolate(m)
 	c.pass(1500*time.Millisecond + time.Duration(random.IntN(2300))*time.Millisecond)
 	c.trace.add("FATE", "restore the links of %s", m.Name)
-	c.net.Mend(m.addr.Addr())
+	c.net.HealHost(m.addr.Addr())
 }
 
 // handOver transfers leadership while traffic to the old leader is delayed, so that the new leader

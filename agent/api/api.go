@@ -64,12 +64,12 @@ func New(cfg backend.Config, pages ...Page) *Server {
 const maxMessage = 8 << 20
 
 // ClientHandler returns the handler for the client port. Callers authenticate with a bearer token.
-func (s *Server) People() http.Handler {
+func (s *Server) ClientHandler() http.Handler {
 	return s.handler(s.bearer)
 }
 
 // SocketHandler returns the handler for the local socket, which only root can open.
-func (s *Server) Socket() http.Handler {
+func (s *Server) SocketHandler() http.Handler {
 	return s.handler(func(*http.Request) (backend.Caller, error) {
 		return backend.Caller{Name: "root@" + s.Cfg.Name, Role: backend.RoleAdmin, Local: true}, nil
 	})
@@ -79,7 +79,7 @@ func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated)
 	s.registerClientServices(server)
-	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Packer()), connecthttp.WithCompressMinBytes(objects.PackedFrom))
+	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 	mux.HandleFunc("/", s.root)
 	for _, p := range s.pages {
 		s.registerPage(mux, p)
@@ -108,20 +108,20 @@ func (s *Server) root(w http.ResponseWriter, r *http.Request) {
 
 // NodeHandler returns the handler for the peer port. Agents authenticate with their certificates.
 // It also serves client calls that other agents forward.
-func (s *Server) Node() http.Handler {
+func (s *Server) NodeHandler() http.Handler {
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated)
 	s.RegisterNodes(server)
-	s.RegisterContainersToNodes(server)
-	s.RegisterImagesToNodes(server)
-	s.RegisterVolumesToNodes(server)
+	s.RegisterPeerContainers(server)
+	s.RegisterPeerImages(server)
+	s.RegisterPeerVolumes(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing per node would dominate the cost with 1,000 nodes
 
 	forwarded := http.NewServeMux()
 	clientServer := connect.NewServer(s.translated)
 	s.registerClientServices(clientServer)
-	connecthttp.Mount(forwarded, clientServer, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Packer()), connecthttp.WithCompressMinBytes(objects.PackedFrom))
+	connecthttp.Mount(forwarded, clientServer, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 	mux.Handle("/"+skeinv1connect.ClusterServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.InsideServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ImageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
@@ -142,7 +142,7 @@ func (s *Server) Node() http.Handler {
 }
 
 // JoinHandler returns the handler that issues certificates to joining nodes.
-func (s *Server) Join() http.Handler {
+func (s *Server) JoinHandler() http.Handler {
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated)
 	s.RegisterJoin(server)

@@ -64,8 +64,8 @@ func (s *Server) tokenCaller(text string) (backend.Caller, error) {
 	if err != nil {
 		return backend.Caller{}, err
 	}
-	unverified := backend.Caller{Name: "token " + token.ID, Role: backend.RoleNone, Unjudged: true}
-	if !s.Voter() {
+	unverified := backend.Caller{Name: "token " + token.ID, Role: backend.RoleNone, Unverified: true}
+	if !s.IsVoter() {
 		return unverified, nil
 	}
 	stored, _, err := s.Token(token.ID)
@@ -78,11 +78,11 @@ func (s *Server) tokenCaller(text string) (backend.Caller, error) {
 	if err := backend.CheckToken(stored, token, s.Cfg.Now()); err != nil {
 		return backend.Caller{}, err
 	}
-	role := backend.RoleNamed(stored.Spec.Role)
+	role := backend.ParseRole(stored.Spec.Role)
 	if role == backend.RoleNone {
 		return backend.Caller{}, errors.New("this is a join token for nodes; it cannot be used by a client")
 	}
-	return backend.Caller{Name: "token " + token.ID, Person: stored.Spec.Description, Role: role, Token: &token}, nil
+	return backend.Caller{Name: "token " + token.ID, Description: stored.Spec.Description, Role: role, Token: &token}, nil
 }
 
 // forwardedCaller authenticates a call forwarded by another agent. A client token is verified
@@ -97,7 +97,7 @@ func (s *Server) forwardedCaller(r *http.Request) (backend.Caller, error) {
 		return s.bearer(r)
 	}
 	c := backend.Caller{Name: "root@" + node, Role: backend.RoleView, Local: true}
-	if s.Votes(node) {
+	if s.NodeIsVoter(node) {
 		c.Role = backend.RoleAdmin
 	}
 	return c, nil

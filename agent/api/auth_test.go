@@ -13,7 +13,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestATokenThatIsWrongOldOrRevokedOpensNothing(t *testing.T) {
+func TestInvalidTokensAreRejected(t *testing.T) {
 	w := apitest.New(t)
 	advance := w.StopClock()
 	issue := func(req *skeinv1.CreateTokenRequest) *skeinv1.CreateTokenResponse {
@@ -38,18 +38,18 @@ func TestATokenThatIsWrongOldOrRevokedOpensNothing(t *testing.T) {
 		"none": "", "malformed": "skein1-x", "join token": join.GetToken(), "expired": short.GetToken(),
 		"revoked": revoked.GetToken(), "never issued": other.String(),
 	} {
-		_, err := w.Client(w.Server.People(), token).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
+		_, err := w.Client(w.Server.ClientHandler(), token).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 		t.Run(name, func(t *testing.T) { apitest.WantError(t, err, connect.CodeUnauthenticated, backend.ExitDenied) })
 	}
 }
 
-func TestWithoutALeaderAnUnknownTokenIsNotCalledWrong(t *testing.T) {
+func TestUnknownTokenWithoutLeaderIsUnavailable(t *testing.T) {
 	w := apitest.New(t)
 	other, err := identity.NewToken(true, time.Now().Add(time.Hour), w.CA.Certificate(), strings.NewReader(strings.Repeat("x", 4096)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	w.Consensus.SetLeader("")
-	_, err = w.Client(w.Server.People(), other.String()).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
+	_, err = w.Client(w.Server.ClientHandler(), other.String()).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 	apitest.WantError(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
 }

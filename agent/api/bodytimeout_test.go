@@ -48,7 +48,7 @@ func dialHandler(t *testing.T, h http.Handler) net.Conn {
 	return clientConn
 }
 
-func TestABodyThatComesTooSlowlyIsGivenUp(t *testing.T) {
+func TestSlowBodyTimesOut(t *testing.T) {
 	t.Parallel()
 	for name, pause := range map[string]time.Duration{"slow body": time.Second, "stalled body": time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -85,7 +85,7 @@ func TestABodyThatComesTooSlowlyIsGivenUp(t *testing.T) {
 	}
 }
 
-func TestACallGoesOnAfterItsBodyHasCome(t *testing.T) {
+func TestCallOutlivesBodyTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		conn := dialHandler(t, withBodyTimeout(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -116,7 +116,7 @@ func TestACallGoesOnAfterItsBodyHasCome(t *testing.T) {
 	})
 }
 
-func TestAStreamOfAPersonMayPause(t *testing.T) {
+func TestUploadHasNoBodyTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		read := make(chan error, 1)

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-func TestOneIdentityHasSoManyCallsOpenAndNoMore(t *testing.T) {
+func TestCallLimitPerIdentity(t *testing.T) {
 	w := apitest.New(t)
 	tokens := make([]string, 2)
 	for i := range tokens {
@@ -23,7 +23,7 @@ func TestOneIdentityHasSoManyCallsOpenAndNoMore(t *testing.T) {
 		}
 		tokens[i] = out.GetToken()
 	}
-	greedy := w.Client(w.Server.People(), tokens[0])
+	greedy := w.Client(w.Server.ClientHandler(), tokens[0])
 	if _, err := greedy.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestOneIdentityHasSoManyCallsOpenAndNoMore(t *testing.T) {
 	}
 	_, err = greedy.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 	apitest.WantError(t, err, connect.CodeResourceExhausted, backend.ExitFailed)
-	if _, err := w.Client(w.Server.People(), tokens[1]).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
+	if _, err := w.Client(w.Server.ClientHandler(), tokens[1]).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
 		t.Errorf("another client was rejected: %v", err)
 	}
 	for range api.MaxCalls {
@@ -52,7 +52,7 @@ func TestOneIdentityHasSoManyCallsOpenAndNoMore(t *testing.T) {
 	}
 }
 
-func TestAMessageOfTooMuchIsRefused(t *testing.T) {
+func TestOversizedMessageIsRejected(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow; skipped with -short")
 	}
@@ -68,14 +68,14 @@ func TestAMessageOfTooMuchIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhoHasManyStreamsOpenCanStillLook(t *testing.T) {
+func TestCallLimitsAreIndependent(t *testing.T) {
 	w := apitest.New(t)
 	for path, want := range map[string]*api.CallLimit{
 		skeinv1connect.InsideServicePortForwardProcedure: w.Server.TunnelLimit(),
 		skeinv1connect.ClusterServiceLogsProcedure:       w.Server.StreamLimit(),
 		skeinv1connect.ClusterServiceGetProcedure:        w.Server.CallLimit(),
 	} {
-		if got := w.Server.LimitOf(path); got != want {
+		if got := w.Server.LimitFor(path); got != want {
 			t.Errorf("%s counts against the wrong limit", path)
 		}
 	}

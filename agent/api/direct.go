@@ -17,7 +17,7 @@ const catchUpTimeout = time.Second
 // Before returning true it catches up with the leader, so that clients see their own writes. If the
 // leader does not respond, the call is served from local state.
 func (s *Server) servesDirect(r *http.Request) bool {
-	if requestCall(r).verb != enter || backend.CallerFrom(r.Context()).Unjudged || !s.Voter() || !s.Cfg.Consensus.CaughtUp() {
+	if requestCall(r).verb != enter || backend.CallerFrom(r.Context()).Unverified || !s.IsVoter() || !s.Cfg.Consensus.CaughtUp() {
 		return false
 	}
 	if leader := s.Cfg.Consensus.Leader(); leader != "" && leader != s.Cfg.Name {

@@ -27,7 +27,7 @@ type faulty struct {
 
 func (f faulty) Commit(context.Context, *logv1.Txn) (uint64, error) { return 0, f.commit() }
 
-func TestWhatBecameOfAWriteIsToldAsFarAsItIsKnown(t *testing.T) {
+func TestCommitErrorsReportOutcome(t *testing.T) {
 	w := apitest.New(t)
 	for name, tt := range map[string]struct {
 		err  error
@@ -41,7 +41,7 @@ func TestWhatBecameOfAWriteIsToldAsFarAsItIsKnown(t *testing.T) {
 	} {
 		w.Server.Cfg.Consensus = faulty{w.Consensus, func() error { return tt.err }}
 		w.Server.Store = w.Server.NewStore()
-		_, err := w.Client(w.Server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
+		_, err := w.Client(w.Server.SocketHandler(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
 		info := apitest.WantError(t, err, tt.code, tt.exit)
 		if !strings.Contains(err.Error(), tt.want) || info.GetHint() == "" {
 			t.Errorf("%s: got %v (hint %q), want it to contain %q", name, err, info.GetHint(), tt.want)
@@ -49,13 +49,13 @@ func TestWhatBecameOfAWriteIsToldAsFarAsItIsKnown(t *testing.T) {
 	}
 }
 
-func TestAPanicIsTheAgentsFaultAndLoggedAsSuch(t *testing.T) {
+func TestPanicIsReportedAndLogged(t *testing.T) {
 	w := apitest.New(t)
 	var log bytes.Buffer
 	w.Server.Log = slog.New(slog.NewTextHandler(&log, nil))
 	w.Server.Cfg.Consensus = faulty{w.Consensus, func() error { panic("a bug") }}
 	w.Server.Store = w.Server.NewStore()
-	_, err := w.Client(w.Server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
+	_, err := w.Client(w.Server.SocketHandler(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
 	apitest.WantError(t, err, connect.CodeInternal, backend.ExitFailed)
 	if !strings.Contains(err.Error(), "internal error in the agent on node n1") {
 		t.Errorf("got %v, want an internal error that names the node", err)

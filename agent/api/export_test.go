@@ -7,12 +7,12 @@ import (
 )
 
 const (
-	JudgementFresh = roleCacheTTL
-	JudgementStale = roleCacheMaxStale
-	MaxCalls       = maxCalls
-	MaxMessage     = maxMessage
-	MaxTunnels     = maxTunnels
-	PathCaller     = pathCaller
+	RoleCacheTTL      = roleCacheTTL
+	RoleCacheMaxStale = roleCacheMaxStale
+	MaxCalls          = maxCalls
+	MaxMessage        = maxMessage
+	MaxTunnels        = maxTunnels
+	PathCaller        = pathCaller
 )
 
 type CallLimit = callLimit
@@ -32,7 +32,7 @@ func (s *Server) StreamLimit() *CallLimit { return s.streams }
 func (s *Server) TunnelLimit() *CallLimit { return s.tunnels }
 
 // LimitFor returns the limit against which calls of a procedure count.
-func (s *Server) LimitOf(procedure string) *CallLimit {
+func (s *Server) LimitFor(procedure string) *CallLimit {
 	limit, _ := s.limitFor(connectCalls[procedure])
 	return limit
 }

@@ -32,13 +32,13 @@ func (s *Server) routed(next http.Handler) http.Handler {
 			return
 		}
 		leader := s.Cfg.Consensus.Leader()
-		if leader == "" && s.Voter() { // only voters learn the result of an election directly
+		if leader == "" && s.IsVoter() { // only voters learn the result of an election directly
 			leader = s.AwaitLeader(r.Context())
 		}
 		switch {
-		case leader == s.Cfg.Name || (leader == "" && s.Voter()):
+		case leader == s.Cfg.Name || (leader == "" && s.IsVoter()):
 			next.ServeHTTP(w, r)
-		case leader != "" && requestCall(r).verb == enter && !s.Voter():
+		case leader != "" && requestCall(r).verb == enter && !s.IsVoter():
 			s.forward(w, r, cmp.Or(s.otherVoter(leader), leader), routed, fallback)
 		case leader != "":
 			s.forward(w, r, leader, routed, fallback)
@@ -63,7 +63,7 @@ func (s *Server) forwarded(next http.Handler) http.Handler {
 	next = s.whileTokenValid(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
-		if s.Cfg.Consensus.IsLeader() || !s.Voter() || s.servesDirect(r) {
+		if s.Cfg.Consensus.IsLeader() || !s.IsVoter() || s.servesDirect(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -95,7 +95,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	if node == s.Cfg.Consensus.Leader() {
-		ctx, cancel = s.WhileLed(ctx)
+		ctx, cancel = s.UntilLeaderChange(ctx)
 	}
 	defer cancel()
 	proxy := httputil.ReverseProxy{
@@ -126,7 +126,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 				retry.ServeHTTP(w, next)
 				return
 			}
-			if body != nil && fallback != nil && !s.Voter() {
+			if body != nil && fallback != nil && !s.IsVoter() {
 				next := r.Clone(r.Context()) //nolint:contextcheck // ctx is done, but the client is still waiting
 				next.Body = io.NopCloser(bytes.NewReader(body))
 				fallback.ServeHTTP(w, next)

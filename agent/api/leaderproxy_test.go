@@ -36,7 +36,7 @@ func newFollower(w *apitest.World) *apitest.World {
 	w.T.Helper()
 	follower := apitest.Start(w.T)
 	follower.Consensus.SetLeader("n2")
-	srv := httptest.NewUnstartedServer(w.Server.Socket())
+	srv := httptest.NewUnstartedServer(w.Server.SocketHandler())
 	srv.Config.Protocols = new(http.Protocols)
 	srv.Config.Protocols.SetUnencryptedHTTP2(true)
 	srv.Start()
@@ -44,12 +44,12 @@ func newFollower(w *apitest.World) *apitest.World {
 	base := &http.Transport{Protocols: srv.Config.Protocols}
 	w.T.Cleanup(base.CloseIdleConnections)
 	follower.Server.Cfg.Peers = &fakePeers{handlers: map[string]*httptest.Server{"n2": srv}, base: base}
-	follower.Root = follower.Client(follower.Server.Socket(), "")
+	follower.Root = follower.Client(follower.Server.SocketHandler(), "")
 	return follower
 }
 
 // The error must arrive while the client's request stream is still open.
-func TestARefusalOfAStreamComesThroughAnotherAgent(t *testing.T) {
+func TestForwardedStreamReturnsError(t *testing.T) {
 	follower := newFollower(apitest.New(t))
 	follower.Consensus.Behind = true // otherwise it serves the call directly
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -59,7 +59,7 @@ func TestARefusalOfAStreamComesThroughAnotherAgent(t *testing.T) {
 }
 
 // The leader is only asked for its commit index, and the call succeeds even if that fails.
-func TestACallIntoAPodNeedsNoLeader(t *testing.T) {
+func TestExecWithoutLeader(t *testing.T) {
 	leader := apitest.New(t)
 	follower := newFollower(leader)
 	follower.RunPod("web")
@@ -69,7 +69,7 @@ func TestACallIntoAPodNeedsNoLeader(t *testing.T) {
 			follower.Server.Cfg.Peers.(*fakePeers).handlers["n2"].Close()
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		stream := follower.Exec(ctx, follower.Client(follower.Server.Socket(), ""), "web")
+		stream := follower.Exec(ctx, follower.Client(follower.Server.SocketHandler(), ""), "web")
 		msg, err := stream.Receive()
 		if err != nil || string(msg.GetStdout()) != "hello" {
 			t.Errorf("leader down = %t: got %v, %v", leaderDown, msg, err)
@@ -87,7 +87,7 @@ func TestACallIntoAPodNeedsNoLeader(t *testing.T) {
 	}
 }
 
-func TestATerminalEndsWithItsToken(t *testing.T) {
+func TestStreamsEndWhenTokenInvalid(t *testing.T) {
 	w := apitest.New(t)
 	advance := w.StopClock() // the token must not expire before the calls are open
 	w.RunPod("web")
@@ -100,7 +100,7 @@ func TestATerminalEndsWithItsToken(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client := w.Client(w.Server.People(), token.GetToken())
+		client := w.Client(w.Server.ClientHandler(), token.GetToken())
 		terminal := w.Exec(t.Context(), client, "web")
 		watch, err := client.Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 		if err != nil {
@@ -147,7 +147,7 @@ func (f floodingPods) PodExec(ctx context.Context, req backend.ExecRequest) (int
 	return 0, ctx.Err()
 }
 
-func TestACallEndsWithItsTokenWhoeverStandsStill(t *testing.T) {
+func TestRevokedTokenEndsStalledCall(t *testing.T) {
 	w := apitest.New(t)
 	w.RunPod("web")
 	program := floodingPods{ended: make(chan struct{})}
@@ -158,7 +158,7 @@ func TestACallEndsWithItsTokenWhoeverStandsStill(t *testing.T) {
 	}
 	returned := make(chan struct{})
 	handler := http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		w.Server.People().ServeHTTP(rw, r)
+		w.Server.ClientHandler().ServeHTTP(rw, r)
 		close(returned)
 	})
 	if _, err := w.Exec(t.Context(), w.Client(handler, token.GetToken()), "web").Receive(); err != nil { // then stop reading

@@ -40,7 +40,7 @@ func (s *Server) registerPage(mux *http.ServeMux, p Page) {
 	mux.HandleFunc(p.Path, func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := s.verifyCaller(r)
 		if err == nil {
-			err = backend.Need(ctx, p.Role)
+			err = backend.RequireRole(ctx, p.Role)
 		}
 		if err != nil {
 			_ = connecthttp.NewErrorWriter().Write(w, r, s.Translate(ctx, p.Path, err)) // the client may have disconnected
@@ -56,7 +56,7 @@ const pathCaller = "/caller"
 // serveCallerRole responds with the role of the token that another agent has passed on.
 func (s *Server) serveCallerRole(w http.ResponseWriter, r *http.Request) {
 	c := backend.CallerFrom(r.Context())
-	if c.Unjudged {
+	if c.Unverified {
 		s.unavailable(w, r, "cannot verify the token without a leader")
 		return
 	}
@@ -86,7 +86,7 @@ type cachedRole struct {
 func (s *Server) verifyCaller(r *http.Request) (context.Context, error) {
 	ctx := r.Context()
 	c := backend.CallerFrom(ctx)
-	if !c.Unjudged {
+	if !c.Unverified {
 		return ctx, nil
 	}
 	header := r.Header.Get("Authorization")
@@ -104,7 +104,7 @@ func (s *Server) verifyCaller(r *http.Request) (context.Context, error) {
 			return ctx, err
 		}
 	}
-	c.Role, c.Unjudged = last.role, false
+	c.Role, c.Unverified = last.role, false
 	return backend.WithCaller(ctx, c), nil
 }
 
@@ -151,5 +151,5 @@ func (s *Server) askRole(ctx context.Context, header string) (backend.Role, erro
 	case resp.StatusCode != http.StatusOK, err != nil:
 		return backend.RoleNone, errors.Join(errNoVoter, err)
 	}
-	return backend.RoleNamed(string(role)), nil
+	return backend.ParseRole(string(role)), nil
 }

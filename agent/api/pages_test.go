@@ -46,10 +46,10 @@ func createToken(w *apitest.World, role string) *skeinv1.CreateTokenResponse {
 	return token
 }
 
-func TestPagesTakeTheirRole(t *testing.T) {
+func TestPagesRequireRole(t *testing.T) {
 	w := apitest.New(t)
 	withPages(w)
-	handler := w.Server.People()
+	handler := w.Server.ClientHandler()
 	for role, want := range map[string]map[string]int{
 		"metrics": {"/metrics": 200, "/cluster": 200, "/admin": 403},
 		"edit":    {"/metrics": 200, "/cluster": 200, "/admin": 403},
@@ -72,7 +72,7 @@ func TestPagesTakeTheirRole(t *testing.T) {
 
 // A non-voter has no tokens. It asks the leader for a token's role and keeps using the cached role
 // for a while if the leader stops responding.
-func TestANodeWithoutAVoteAsksWhoseATokenIs(t *testing.T) {
+func TestNonVoterLooksUpTokenRole(t *testing.T) {
 	leader, follower := apitest.New(t), apitest.Start(t)
 	withPages(leader)
 	follower.Server.Cfg.Name = "n9"
@@ -81,14 +81,14 @@ func TestANodeWithoutAVoteAsksWhoseATokenIs(t *testing.T) {
 	leaderServer := leader.Server
 	mux := http.NewServeMux()
 	mux.Handle(api.PathCaller, leaderServer.CallerHandler())
-	mux.Handle("/", leaderServer.People())
+	mux.Handle("/", leaderServer.ClientHandler())
 	srv := httptest.NewServer(mux)
 	t.Cleanup(srv.Close)
 	follower.Server.Cfg.Peers = &fakePeers{handlers: map[string]*httptest.Server{"n1": srv}, base: http.DefaultTransport}
 	now := time.Now()
 	follower.Server.Cfg.Now = func() time.Time { return now }
 	scraper, joinToken := createToken(leader, "metrics"), createToken(leader, "")
-	handler := follower.Server.People()
+	handler := follower.Server.ClientHandler()
 	check := func(when, path, token string, code int, text string) {
 		t.Helper()
 		if got, body := readPage(t, handler, path, token); got != code || !strings.Contains(body, text) {
@@ -102,13 +102,13 @@ func TestANodeWithoutAVoteAsksWhoseATokenIs(t *testing.T) {
 	if _, err := leader.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: scraper.GetId()}); err != nil {
 		t.Fatal(err)
 	}
-	now = now.Add(api.JudgementFresh + time.Second)
+	now = now.Add(api.RoleCacheTTL + time.Second)
 	check("revoked", "/metrics", scraper.GetToken(), 401, "")
 
 	other := createToken(leader, "metrics").GetToken()
 	check("leader up", "/metrics", other, 200, "n9 metrics")
 	srv.Close()
-	now = now.Add(api.JudgementStale - time.Second)
+	now = now.Add(api.RoleCacheMaxStale - time.Second)
 	check("leader down", "/metrics", other, 200, "n9 metrics")
 	now = now.Add(2 * time.Second)
 	check("cache expired", "/metrics", other, 503, "no voter")

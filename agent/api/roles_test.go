@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-func TestRolesAllowWhatTheySay(t *testing.T) {
+func TestRolePermissions(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.WebManifest); err != nil {
 		t.Fatal(err)
@@ -171,7 +171,7 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 			}
 			token = created.GetToken()
 		}
-		conn := w.Dial(w.Server.People(), token)
+		conn := w.Dial(w.Server.ClientHandler(), token)
 		client := clients{
 			skeinv1connect.NewClusterServiceClient(conn), skeinv1connect.NewInsideServiceClient(conn), skeinv1connect.NewImageServiceClient(conn),
 			skeinv1connect.NewRolloutServiceClient(conn), skeinv1connect.NewExplainServiceClient(conn), skeinv1connect.NewStorageServiceClient(conn),

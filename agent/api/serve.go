@@ -60,17 +60,17 @@ func serve(ctx context.Context, server *http.Server, l net.Listener) error {
 // ServeNodes serves other agents and joining nodes until ctx is done.
 func (s *Server) ServeNodes(ctx context.Context, nodes, join net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return serve(ctx, identity.NodeServer(s.Node(), s.Cfg.Logger), nodes) })
-	group.Go(func() error { return serve(ctx, identity.JoinServer(s.Join(), s.Cfg.Logger), join) })
+	group.Go(func() error { return serve(ctx, identity.NodeServer(s.NodeHandler(), s.Cfg.Logger), nodes) })
+	group.Go(func() error { return serve(ctx, identity.JoinServer(s.JoinHandler(), s.Cfg.Logger), join) })
 	return group.Wait()
 }
 
 // ServeClients serves clients until ctx is done, on port and on the local socket that socket opens.
 // If socket is nil, there is no local socket.
-func (s *Server) ServePeople(ctx context.Context, port net.Listener, socket func(context.Context) (net.Listener, error)) error {
+func (s *Server) ServeClients(ctx context.Context, port net.Listener, socket func(context.Context) (net.Listener, error)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		server := s.httpServer(s.People())
+		server := s.httpServer(s.ClientHandler())
 		server.Protocols = new(http.Protocols)
 		server.Protocols.SetHTTP1(true)
 		server.Protocols.SetHTTP2(true)
@@ -82,7 +82,7 @@ func (s *Server) ServePeople(ctx context.Context, port net.Listener, socket func
 			if err != nil {
 				return err
 			}
-			server := s.httpServer(s.Socket())
+			server := s.httpServer(s.SocketHandler())
 			server.Protocols = new(http.Protocols)
 			server.Protocols.SetHTTP1(true)
 			server.Protocols.SetUnencryptedHTTP2(true)

@@ -11,7 +11,7 @@ import (
 // LocalAddress returns the address at which other nodes can reach this host: the source address of
 // the route to the first routable join address, or else the host's first global unicast IPv4
 // address.
-func OwnAddress(ctx context.Context, join []string) (netip.Addr, error) {
+func LocalAddress(ctx context.Context, join []string) (netip.Addr, error) {
 	for _, peer := range join {
 		conn, err := new(net.Dialer).DialContext(ctx, "udp", peer) // sends no packets
 		if err != nil {

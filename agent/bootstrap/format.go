@@ -78,12 +78,12 @@ type Format struct {
 	Write   func(func() error) error // wraps writes to the data directory
 	// SupportedBy returns the newest format that another node supports, and whether that node is
 	// alive.
-	ReadBy func(node string) (format uint32, alive bool)
-	Logger *slog.Logger
+	SupportedBy func(node string) (format uint32, alive bool)
+	Logger      *slog.Logger
 }
 
 // Writable returns the newest format that may be written.
-func (f *Format) Writes() uint32 {
+func (f *Format) Writable() uint32 {
 	format, _, err := clusterFormat(f.Raft.Store())
 	if err != nil {
 		return firstFormat
@@ -110,7 +110,7 @@ func clusterFormat(s *state.Store) (format uint32, ring *object.Keyring, err err
 
 // Persist records the cluster's format in the data directory. It returns a fatal error if this
 // build is too old for that format, which can happen on a node that just joined or was offline.
-func (f *Format) Keep() error {
+func (f *Format) Persist() error {
 	format, _, err := clusterFormat(f.Replica.Store())
 	if err != nil {
 		f.Logger.Error("cannot read the cluster's format", "err", err)
@@ -165,7 +165,7 @@ func (f *Format) supportedByAll() uint32 {
 		if row.Key.Name == f.Name {
 			continue
 		}
-		supported, alive := f.ReadBy(row.Key.Name)
+		supported, alive := f.SupportedBy(row.Key.Name)
 		if !alive {
 			return 0
 		}
@@ -201,7 +201,7 @@ func (f *Format) HeldBack() string {
 		if row.Key.Name == f.Name {
 			continue
 		}
-		if format, alive := f.ReadBy(row.Key.Name); alive {
+		if format, alive := f.SupportedBy(row.Key.Name); alive {
 			supported[row.Key.Name], newest = format, max(newest, format)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestEachNodeNamesThoseThatHoldTheFormatBack(t *testing.T) {
+func TestFormatHeldBack(t *testing.T) {
 	replica := consensus.NewReplica(consensus.ReplicaConfig{})
 	batch := state.Batch{Index: 1, Reset: true}
 	for _, name := range []string{"n1", "n2", "n3"} {
@@ -27,7 +27,7 @@ func TestEachNodeNamesThoseThatHoldTheFormatBack(t *testing.T) {
 		{firstFormat, map[string]uint32{"n2": next, "n3": next}, "features of format 5 are disabled until every node supports it: n1 supports format 4"},
 		{firstFormat, map[string]uint32{"n2": next}, "features of format 5 are disabled until every node supports it: n1 supports format 4, n3 is unreachable"},
 	} {
-		f := Format{Name: "n1", Newest: tt.own, Replica: replica, ReadBy: func(node string) (uint32, bool) {
+		f := Format{Name: "n1", Newest: tt.own, Replica: replica, SupportedBy: func(node string) (uint32, bool) {
 			format, alive := tt.others[node]
 			return format, alive
 		}}

@@ -27,7 +27,7 @@ func archiveDir(e identity.Generation) string {
 
 // ResolveGeneration sets id to the newest generation that this node has seen. A Raft log from an
 // older generation is no longer valid, so it is archived and the node starts with an empty one.
-func SettleGeneration(dataDir string, id *identity.Identity) (identity.Generation, error) {
+func ResolveGeneration(dataDir string, id *identity.Identity) (identity.Generation, error) {
 	fence := filepath.Join(dataDir, GenerationFile)
 	if err := FinishReform(dataDir, id); err != nil {
 		return identity.Generation{}, err

@@ -31,7 +31,7 @@ const (
 // checkToken rejects a token that can never be used to join.
 func checkToken(text string, now time.Time) error {
 	token, err := identity.ParseToken(text)
-	if err == nil && token.Person {
+	if err == nil && token.User {
 		err = identity.ErrTokenKind
 	}
 	if err == nil {
@@ -43,18 +43,18 @@ func checkToken(text string, now time.Time) error {
 	return nil
 }
 
-func (e *Enrollment) joiner() (identity.Newcomer, error) {
+func (e *Enrollment) joiner() (identity.Joiner, error) {
 	key, err := identity.EnsureKey(IdentityDir(e.DataDir), rand.Reader)
 	if err != nil {
-		return identity.Newcomer{}, fmt.Errorf("create node key: %w", err)
+		return identity.Joiner{}, fmt.Errorf("create node key: %w", err)
 	}
-	return identity.Newcomer{Name: e.Name, Advertise: e.Advertise.String(), Key: key, Dial: e.Dial, Now: e.Now}, nil
+	return identity.Joiner{Name: e.Name, Advertise: e.Advertise.String(), Key: key, Dial: e.Dial, Now: e.Now}, nil
 }
 
 // initialize creates a cluster, unless a known host already belongs to one. This host may have a
 // new disk while its cluster still exists.
 func (e *Enrollment) initialize(ctx context.Context) (*identity.Identity, error) {
-	others, err := identity.Remembered(e.DataDir)
+	others, err := identity.SavedPeers(e.DataDir)
 	if err != nil {
 		return nil, fmt.Errorf("read saved cluster addresses: %w", err)
 	}
@@ -83,13 +83,13 @@ func (e *Enrollment) initialize(ctx context.Context) (*identity.Identity, error)
 }
 
 // discover returns the addresses in addrs at which a cluster node responds.
-func (e *Enrollment) discover(ctx context.Context, self identity.Newcomer, addrs []string) []string {
+func (e *Enrollment) discover(ctx context.Context, self identity.Joiner, addrs []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	errs := make([]error, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() { errs[i] = self.Seek(ctx, addr) })
+		wg.Go(func() { errs[i] = self.Probe(ctx, addr) })
 	}
 	wg.Wait()
 	var found []string

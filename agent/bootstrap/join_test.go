@@ -17,7 +17,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestATokenThatWillNeverDoIsRefusedBeforeAnybodyIsAsked(t *testing.T) {
+func TestCheckRejectsUnusableToken(t *testing.T) {
 	token := func(user bool, until time.Duration) string {
 		t.Helper()
 		tok, err := identity.NewToken(user, time.Now().Add(until), []byte("a certificate"), rand.Reader)

@@ -105,27 +105,27 @@ func powerCheck(dir, acked string) error {
 	return nil
 }
 
-func powerLife(t *testing.T, skip func(string) bool, env ...string) power.Life {
+func powerLife(t *testing.T, skip func(string) bool, env ...string) power.Workload {
 	t.Helper()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	return power.Life{Args: []string{program}, Env: append(append(os.Environ(), env...), powerDir+"="+dir), Root: dir, Skip: skip}
+	return power.Workload{Args: []string{program}, Env: append(append(os.Environ(), env...), powerDir+"="+dir), Root: dir, Skip: skip}
 }
 
 // powerLossDetected reports whether check detects the loss of unsynced data.
-func powerLossDetected(t *testing.T, life power.Life, check power.Check) bool {
+func powerLossDetected(t *testing.T, life power.Workload, check power.Check) bool {
 	t.Helper()
 	crash, err := power.Run(life)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return len(crash.Wrong(2, check)) > 0
+	return len(crash.Verify(2, check)) > 0
 }
 
-func TestTheFilesOfAnAgentOutliveAPowerCutAtEverySync(t *testing.T) {
+func TestAgentFilesSurvivePowerCut(t *testing.T) {
 	cuts, failures, err := power.Survives(powerLife(t, nil), 2, powerCheck)
 	if err != nil {
 		t.Fatal(err)

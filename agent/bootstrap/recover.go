@@ -136,7 +136,7 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 		return &UsageError{Text: "this node is not a voter, so its Raft log may be missing the latest entries", Hint: "run this command on a voter"}
 	}
 	for _, other := range copies[1:] {
-		if other.gen.Newer(own.gen) || other.gen.Number == own.gen.Number && other.copy.Further(own.copy) {
+		if other.gen.Newer(own.gen) || other.gen.Number == own.gen.Number && other.copy.NewerThan(own.copy) {
 			if !r.Force {
 				return &UsageError{Text: fmt.Sprintf("the Raft log of %s is more recent than this one; recover on that node", other.name), Hint: "use --force to continue here and lose the entries that only that node has"}
 			}
@@ -166,7 +166,7 @@ func (r Recovery) countReachable(ctx context.Context, id *identity.Identity, own
 			continue
 		}
 		queryCtx, cancel := context.WithTimeout(ctx, voterQueryTimeout)
-		reply, err := id.AskGeneration(queryCtx, p.Addr.String(), identity.TCPDialer())
+		reply, err := id.QueryGeneration(queryCtx, p.Addr.String(), identity.TCPDialer())
 		cancel()
 		switch {
 		case err != nil:

@@ -192,7 +192,7 @@ func voterDir(t *testing.T) string {
 	return e.DataDir
 }
 
-func TestARecoveryOutlivesAPowerCutAtEverySync(t *testing.T) {
+func TestRecoverSurvivesPowerCut(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")

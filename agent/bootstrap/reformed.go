@@ -77,7 +77,7 @@ func (w *GenerationWatch) Run(ctx context.Context, enrolled func(name string, ke
 // or an error if the agent must exit.
 func (w *GenerationWatch) query(ctx context.Context, addr string, enrolled func(string, crypto.PublicKey) error) (leader string, err error) {
 	queryCtx, cancel := context.WithTimeout(ctx, generationQueryTimeout)
-	reply, err := w.id.AskGeneration(queryCtx, addr, w.dial)
+	reply, err := w.id.QueryGeneration(queryCtx, addr, w.dial)
 	cancel()
 	if err != nil {
 		w.log.Debug("cannot query the generation of a node that rejected the connection", "addr", addr, "err", err)

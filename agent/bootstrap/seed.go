@@ -40,8 +40,8 @@ type Seed struct {
 	// Pool lists the addresses of the default AddressPool. If it is empty, no pool is created.
 	Pool []string
 	// OnCreated is called once, after the initial objects are committed.
-	Made func(context.Context)
-	Now  func() time.Time
+	OnCreated func(context.Context)
+	Now       func() time.Time
 }
 
 // Write commits the initial objects of a new cluster. It runs at the start of every leader term,
@@ -58,7 +58,7 @@ func (s *Seed) Write(ctx context.Context, _ uint64) error {
 		return err
 	}
 	if created {
-		s.Made(ctx)
+		s.OnCreated(ctx)
 	}
 	return os.Remove(seedFile(s.DataDir))
 }

@@ -49,8 +49,8 @@ type Gossip interface {
 
 // Duties are the services that this node provides to nodes while it is the leader.
 type Duties interface {
-	Reported(ctx context.Context, node string, req *skeinv1.ReportRequest) error
-	Released(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error)
+	ApplyReport(ctx context.Context, node string, req *skeinv1.ReportRequest) error
+	ReleasePod(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error)
 	Sign(ctx context.Context, node string, publicKey []byte) (certificate []byte, err error)
 	SourcesOf(ctx context.Context, node string, send func(*skeinv1.SourcesResponse) error) error
 	Suspect(node string, req *skeinv1.SuspectRequest)

@@ -27,9 +27,9 @@ func (c *Cluster) Source(ctx context.Context) (consensus.Source, error) {
 	member, voter := c.Member()
 	switch {
 	case leader == c.name:
-		return consensus.Led{Source: c.raft.Store()}, nil
+		return consensus.LeaderSource{Source: c.raft.Store()}, nil
 	case leader != "":
-		return consensus.Led{Source: remote{client: c.Client(leader), node: leader}}, nil
+		return consensus.LeaderSource{Source: remote{client: c.Client(leader), node: leader}}, nil
 	case member && voter && c.raft.CaughtUp():
 		return c.raft.Store(), nil
 	}
@@ -38,7 +38,7 @@ func (c *Cluster) Source(ctx context.Context) (consensus.Source, error) {
 		return nil, err
 	}
 	if leader != "" {
-		return consensus.Led{Source: remote{client: c.Client(leader), node: leader}}, nil
+		return consensus.LeaderSource{Source: remote{client: c.Client(leader), node: leader}}, nil
 	}
 	if last == "" {
 		return nil, ErrNoLeader

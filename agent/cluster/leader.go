@@ -18,7 +18,7 @@ func (c *Cluster) Member() (member, voter bool) {
 	}
 	for _, m := range members {
 		if m.Name == c.name {
-			if c.raft.Leader() == "" && (c.view.isRemoved() || c.raft.Away()) {
+			if c.raft.Leader() == "" && (c.view.isRemoved() || c.raft.Isolated()) {
 				return false, false
 			}
 			return true, m.Voter
@@ -71,7 +71,7 @@ func (n Consensus) Members() ([]consensus.Member, uint64, error) {
 
 // Leader returns the name of the leader, or "" if none is known.
 func (n Consensus) Leader() string {
-	if n.Away() || n.removed() {
+	if n.Isolated() || n.removed() {
 		return n.cluster.Leader()
 	}
 	return n.Node.Leader()

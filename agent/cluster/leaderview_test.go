@@ -19,7 +19,7 @@ import (
 
 // A voter that is removed from Raft while offline never receives the entry that removed it. It must
 // trust the other voters, or it would wait for a leader forever and never report its Pods.
-func TestAVoterPutOutOfRaftWhileItWasAwayBelievesTheVoters(t *testing.T) {
+func TestLeaderViewDetectsRemoval(t *testing.T) {
 	c := newLeaderView()
 	addr := netip.MustParseAddrPort("10.0.0.1:7373")
 	for _, tt := range []struct {
@@ -50,7 +50,7 @@ func TestAVoterPutOutOfRaftWhileItWasAwayBelievesTheVoters(t *testing.T) {
 
 // A leader that leaves Raft because of a disk failure may query a voter that still names it as the
 // leader. If it accepted that reply, it would follow itself forever.
-func TestANodeThatAsksWhoLeadsDoesNotBelieveThatItIsTheOne(t *testing.T) {
+func TestLeaderViewIgnoresSelfAsLeader(t *testing.T) {
 	c := newLeaderView()
 	voters := map[string]netip.AddrPort{"n1": netip.MustParseAddrPort("10.0.0.1:7373")}
 	if got := c.recordReply("n1", "n1", voters); got != "" || c.currentLeader() != "" {
@@ -84,7 +84,7 @@ func (e oldVoter) Follow(_ context.Context, req *skeinv1.FollowRequest, stream s
 	return stream.Send(&skeinv1.FollowResponse{Index: uint64(5 + len(req.GetSelectors()))})
 }
 
-func TestANodeFollowsAVoterThatKnowsLessKinds(t *testing.T) {
+func TestFollowOlderVoter(t *testing.T) {
 	for _, tt := range []struct {
 		voter oldVoter
 		index uint64

@@ -24,7 +24,7 @@ func (c *Cluster) Report(ctx context.Context, req *skeinv1.ReportRequest) error 
 	case "":
 		return ErrNoLeader
 	case c.name:
-		return c.duties.Reported(ctx, leader, req)
+		return c.duties.ApplyReport(ctx, leader, req)
 	}
 	ctx, cancel := c.leaderContext(ctx, leader)
 	defer cancel()
@@ -73,7 +73,7 @@ func (c *Cluster) Release(ctx context.Context, pod *corev1.Pod) error {
 	case "":
 		return ErrNoLeader
 	case c.name:
-		late, err = c.duties.Released(ctx, leader, req)
+		late, err = c.duties.ReleasePod(ctx, leader, req)
 	default:
 		ctx, cancel := c.leaderContext(ctx, leader)
 		defer cancel()

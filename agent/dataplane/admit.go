@@ -105,7 +105,7 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 		return nil
 	}
 	here, aliases := t.pods(), t.aliases()
-	change := loadbalancer.Change{Here: &here, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
+	change := loadbalancer.Change{LocalPods: &here, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
 	if len(t.model.policies) > 0 {
 		policy := t.policy()
 		change.Policy = &policy

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-func TestManyPodsTakeOneChangeOfTheTable(t *testing.T) {
+func TestAdmitBatchesTableUpdates(t *testing.T) {
 	w := newWorld(t)
 	<-w.dp.ready
 	const n = 50
@@ -42,11 +42,11 @@ func TestManyPodsTakeOneChangeOfTheTable(t *testing.T) {
 	changes := runBatch(func(i int) error {
 		return w.dp.Admit(t.Context(), pod(fmt.Sprint(i), nil), netip.AddrFrom4([4]byte{10, 64, 0, byte(i + 1)}))
 	})
-	if localPods := len(w.table.Config().Here); localPods != n || changes != 1 {
+	if localPods := len(w.table.Config().LocalPods); localPods != n || changes != 1 {
 		t.Errorf("got %d table updates and %d local Pods, want 1 update and %d Pods", changes, localPods, n)
 	}
 	changes = runBatch(func(i int) error { return w.dp.Dismiss(t.Context(), fmt.Sprint(i)) })
-	if localPods := len(w.table.Config().Here); localPods != 0 || changes != 1 {
+	if localPods := len(w.table.Config().LocalPods); localPods != 0 || changes != 1 {
 		t.Errorf("got %d table updates and %d local Pods, want 1 update and no Pods", changes, localPods)
 	}
 }
@@ -64,7 +64,7 @@ func (b *brokenTable) Apply(ctx context.Context, change loadbalancer.Change) err
 	return b.Table.Apply(ctx, change)
 }
 
-func TestAPodIsOnTheNetworkOnlyOnceTheTableSaysSo(t *testing.T) {
+func TestAdmitRollsBackOnTableError(t *testing.T) {
 	table := &brokenTable{}
 	dp := New(Config{Node: "n1", Names: &dataplanetest.Names{}, Table: table, Logger: slog.New(slog.DiscardHandler)})
 	dp.initialized = true
@@ -80,8 +80,8 @@ func TestAPodIsOnTheNetworkOnlyOnceTheTableSaysSo(t *testing.T) {
 			t.Errorf("got error %v, want ENOBUFS", err)
 		}
 		table.broken = false
-		if err := step.do(); err != nil || len(table.Config().Here) != step.localPods {
-			t.Errorf("retry: got Pods %v and error %v, want %d Pods", table.Config().Here, err, step.localPods)
+		if err := step.do(); err != nil || len(table.Config().LocalPods) != step.localPods {
+			t.Errorf("retry: got Pods %v and error %v, want %d Pods", table.Config().LocalPods, err, step.localPods)
 		}
 	}
 }

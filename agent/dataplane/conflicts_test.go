@@ -46,7 +46,7 @@ func (l *sharedLink) requestLeases(_ context.Context, claims, _ []lease.Claim) (
 	return []netip.Addr{claims[0].Addr}, nil
 }
 
-func TestANewAddressIsProbedBeforeItIsUsed(t *testing.T) {
+func TestNewAddressIsProbedBeforeUse(t *testing.T) {
 	t.Parallel()
 	addr, other := netip.MustParseAddr("192.0.2.50"), net.HardwareAddr{2, 0, 0, 0, 0, 7}
 	for name, tt := range map[string]struct {

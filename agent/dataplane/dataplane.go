@@ -53,9 +53,9 @@ type Table interface {
 	Forget(stale loadbalancer.Stale) (uint, error)
 	Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error)
 	OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error)
-	// Returns reports whether this node sends replies back through the node that accepted the
+	// ReturnsReplies reports whether this node sends replies back through the node that accepted the
 	// client's connection.
-	Returns() bool
+	ReturnsReplies() bool
 	Remove() error
 }
 
@@ -128,8 +128,8 @@ type Config struct {
 	// Links reports broken links and routes to local Pods, like network.WatchLinks. If it is nil,
 	// links are not watched. RepairPod requests a repair of the network of the Pod with the given
 	// UID.
-	Links func(ctx context.Context, broken func(link string, addr netip.Addr)) error
-	Torn  func(uid string)
+	Links     func(ctx context.Context, broken func(link string, addr netip.Addr)) error
+	RepairPod func(uid string)
 	// Floating is nil if this node does not hold pool addresses.
 	Floating Floating
 	// LeaseAddresses requests leases on pool addresses from the leader and reports the released
@@ -141,7 +141,7 @@ type Config struct {
 	SuspectsChanged func() <-chan struct{}
 	// ReadinessReports returns each node's current report on its own Pods, which is gossiped while
 	// the leader cannot be reached. A changed report compares unequal to the previous one.
-	Words func() (words map[string]Readiness, changed <-chan struct{})
+	ReadinessReports func() (words map[string]Readiness, changed <-chan struct{})
 	// Ack sends the leader the log index up to which this node has applied endpoints. LeaderChanged
 	// returns a channel that is closed when the leader changes.
 	Ack           func(ctx context.Context, index uint64) error
@@ -308,7 +308,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 	}
 	if diff.ownBlocks && t.cfg.SelfTest {
 		pods := t.pods()
-		change.Here, change.Put = &pods, map[loadbalancer.Frontend]loadbalancer.Service{}
+		change.LocalPods, change.Put = &pods, map[loadbalancer.Frontend]loadbalancer.Service{}
 		t.addProbeService(change.Put)
 	}
 	if diff.pools {
@@ -343,7 +343,7 @@ func (t *DataPlane) initialize(ctx context.Context) {
 	t.peers, t.tunnels = t.returnPeers(), t.tunneled()
 	cfg := loadbalancer.Config{
 		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
-		Sealed: t.encryptedLink(), Nodes: t.model.addresses(), Here: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
+		EncryptedLink: t.encryptedLink(), Nodes: t.model.addresses(), LocalPods: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
 		Aliases: t.aliases(),
 	}
 	names := map[string]dns.Entry{}
@@ -417,7 +417,7 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	if len(put)+len(deleted) > 0 {
 		t.cfg.Names.Apply(put, deleted)
 	}
-	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.Here == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil {
+	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.LocalPods == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil {
 		return
 	}
 	if err := t.apply(ctx, change); err != nil && ctx.Err() == nil {
@@ -446,7 +446,7 @@ func remove(list []loadbalancer.Frontend, f loadbalancer.Frontend) []loadbalance
 func (t *DataPlane) watchGossip(ctx context.Context) error {
 	for {
 		changed := t.cfg.SuspectsChanged()
-		reports, reportsChanged := t.cfg.Words()
+		reports, reportsChanged := t.cfg.ReadinessReports()
 		suspects := map[string]bool{}
 		for _, name := range t.cfg.Suspects() {
 			suspects[name] = true

@@ -70,7 +70,7 @@ func newWorldWithStore(t *testing.T, store *state.Store, index uint64, sandboxes
 			defer w.mu.Unlock()
 			return w.changed
 		},
-		Words: func() (map[string]Readiness, <-chan struct{}) {
+		ReadinessReports: func() (map[string]Readiness, <-chan struct{}) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return w.reports, w.changed
@@ -92,7 +92,7 @@ func newWorldWithStore(t *testing.T, store *state.Store, index uint64, sandboxes
 				}
 			}
 		},
-		Torn: func(uid string) { w.repaired = append(w.repaired, uid) },
+		RepairPod: func(uid string) { w.repaired = append(w.repaired, uid) },
 		Listener: func(protocol uint8, at netip.AddrPort, _ ...netip.Addr) (string, error) {
 			if at.String() == "0.0.0.0:22" && protocol == uint8(loadbalancer.TCP) || at.Port() == 30022 {
 				return `"sshd" (process 7)`, nil
@@ -188,8 +188,8 @@ func (w *world) eventually(desc string, want any, got func() any) {
 }
 
 func (w *world) flushed() any {
-	entries := w.table.Buried()
-	slices.SortFunc(entries, func(a, b dataplanetest.Burial) int {
+	entries := w.table.Flushes()
+	slices.SortFunc(entries, func(a, b dataplanetest.Flush) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), strings.Compare(a.Only, b.Only))
 	})
 	return entries
@@ -235,7 +235,7 @@ func slice(endpoints ...testEndpoint) *discoveryv1.EndpointSlice {
 	name, port, tcp := "", int32(8080), corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: "web-1", Namespace: "default", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.Controls(web())},
+			Name: "web-1", Namespace: "default", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(web())},
 		},
 		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Name: &name, Port: &port, Protocol: &tcp}},
 	}
@@ -261,7 +261,7 @@ var (
 	port = loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 30080}
 )
 
-func TestAServiceLeadsToItsReadyEndpoints(t *testing.T) {
+func TestServiceRoutesToReadyEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}))
@@ -282,7 +282,7 @@ func TestAServiceLeadsToItsReadyEndpoints(t *testing.T) {
 		local.Spec.InternalTrafficPolicy, local.Spec.ExternalTrafficPolicy = &policy, corev1.ServiceExternalTrafficPolicyLocal
 		w.put(local, slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}))
 		w.eventually("Local traffic policy", at("10.64.0.1"), w.endpointsOf(vip))
-		if s := w.table.Config().Frontends[port]; !s.Keep || !s.Silent {
+		if s := w.table.Config().Frontends[port]; !s.PreserveSource || !s.Silent {
 			t.Errorf("client address is not preserved: %+v", s)
 		}
 		w.remove(local)
@@ -292,7 +292,7 @@ func TestAServiceLeadsToItsReadyEndpoints(t *testing.T) {
 	})
 }
 
-func TestASuspectNodesEndpointsLeaveAndComeBack(t *testing.T) {
+func TestSuspectNodeEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.2.1", node: "n3"}))
@@ -310,7 +310,7 @@ func TestASuspectNodesEndpointsLeaveAndComeBack(t *testing.T) {
 	})
 }
 
-func TestANodesWordOfItsPodsCountsUntilTheClusterAgrees(t *testing.T) {
+func TestReadinessReportOverridesStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		headless := web()
@@ -336,7 +336,7 @@ func TestANodesWordOfItsPodsCountsUntilTheClusterAgrees(t *testing.T) {
 	})
 }
 
-func TestAnEndpointThatGoesIsAcknowledged(t *testing.T) {
+func TestEndpointRemovalIsAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}))
@@ -360,7 +360,7 @@ func TestAnEndpointThatGoesIsAcknowledged(t *testing.T) {
 	})
 }
 
-func TestNodesAreJoinedAsTheyCome(t *testing.T) {
+func TestPeersFollowNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(testNode("n2", "192.0.2.2", "10.64.1.0/24"))
@@ -390,10 +390,10 @@ func pod(name string, labels map[string]string) *corev1.Pod {
 	}
 }
 
-func TestAPodIsLetOntoTheNetworkUnderItsPolicies(t *testing.T) {
+func TestAdmitAppliesPolicies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, container.Sandbox{Pod: "old", Address: netip.MustParseAddr("10.64.0.9")})
-		w.eventually("Pods from the previous agent", "[10.64.0.9]", func() any { return podAddrs(w.table.Config().Here) })
+		w.eventually("Pods from the previous agent", "[10.64.0.9]", func() any { return podAddrs(w.table.Config().LocalPods) })
 		w.put(&object.ResolvedNetworkPolicy{
 			ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"},
 			Spec: object.ResolvedNetworkPolicySpec{
@@ -414,7 +414,7 @@ func TestAPodIsLetOntoTheNetworkUnderItsPolicies(t *testing.T) {
 			}
 		}
 		cfg := w.table.Config()
-		if got := fmt.Sprint(podAddrs(cfg.Here)); got != "[10.64.0.1 10.64.0.2 10.64.0.9]" {
+		if got := fmt.Sprint(podAddrs(cfg.LocalPods)); got != "[10.64.0.1 10.64.0.2 10.64.0.9]" {
 			t.Errorf("unexpected local Pods %s", got)
 		}
 		want := []loadbalancer.Rule{{Peers: []netip.Addr{netip.MustParseAddr("10.64.1.1")}, Ports: []loadbalancer.PortRange{{Protocol: loadbalancer.TCP, First: 8080, Last: 8080}}}}
@@ -430,13 +430,13 @@ func TestAPodIsLetOntoTheNetworkUnderItsPolicies(t *testing.T) {
 			}
 		}
 		cfg = w.table.Config()
-		if len(cfg.Policy.Ingress)+len(cfg.Frontends) != 0 || len(cfg.Here) != 1 {
+		if len(cfg.Policy.Ingress)+len(cfg.Frontends) != 0 || len(cfg.LocalPods) != 1 {
 			t.Errorf("config still refers to dismissed Pods: %v", cfg)
 		}
 	})
 }
 
-func TestPodsOfAnEarlierAgentStayUnderTheirPolicies(t *testing.T) {
+func TestPoliciesSurviveAgentRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := pod("web", map[string]string{"app": "web"})
 		old.Spec.NodeName = "n1"
@@ -451,8 +451,8 @@ func TestPodsOfAnEarlierAgentStayUnderTheirPolicies(t *testing.T) {
 		restarted := newWorldWithStore(t, store, w.index, container.Sandbox{Pod: "default/web", Address: addr, Namespace: "default"})
 		synctest.Wait()
 		cfg := restarted.table.Config()
-		if _, isolated := cfg.Policy.Ingress[addr]; !isolated || len(cfg.Here) != 1 {
-			t.Errorf("before the first Pod sync: got policy %v and local Pods %v, want one isolated Pod", cfg.Policy, cfg.Here)
+		if _, isolated := cfg.Policy.Ingress[addr]; !isolated || len(cfg.LocalPods) != 1 {
+			t.Errorf("before the first Pod sync: got policy %v and local Pods %v, want one isolated Pod", cfg.Policy, cfg.LocalPods)
 		}
 		if _, ok := cfg.Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8000}]; !ok {
 			t.Error("host port has no frontend")

@@ -24,7 +24,7 @@ func (t *DataPlane) addExternalFrontends(out map[loadbalancer.Frontend]loadbalan
 	svc.Sources = networking.SourceRanges(s.Service)
 	f := hostFrontend(p)
 	entry := svc
-	entry.Outside = true
+	entry.External = true
 	if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		entry.Endpoints, entry.Silent = local, true
 	}
@@ -51,7 +51,7 @@ func (t *DataPlane) addExternalFrontends(out map[loadbalancer.Frontend]loadbalan
 
 // exposes reports whether a Service's ports are open on this node.
 func (t *DataPlane) exposes(s *corev1.Service) bool {
-	return t.model.selfNode == nil || networking.LetsIn(t.model.selfNode) && len(networking.PortsTakenOn(s, t.model.selfNode)) == 0
+	return t.model.selfNode == nil || networking.AcceptsIngress(t.model.selfNode) && len(networking.PortsTakenOn(s, t.model.selfNode)) == 0
 }
 
 // serviceAt returns the name of the LoadBalancer Service that uses a host port, or "".
@@ -113,7 +113,7 @@ func samePeers(a, b []loadbalancer.Peer) bool {
 func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	out := t.floating.networks.list()
 	t.mu.Lock()
-	returns, blocks := t.initialized && t.cfg.Key == nil && t.cfg.Table.Returns(), t.model.nodes[t.cfg.Node].blocks
+	returns, blocks := t.initialized && t.cfg.Key == nil && t.cfg.Table.ReturnsReplies(), t.model.nodes[t.cfg.Node].blocks
 	t.mu.Unlock()
 	if returns && len(blocks) > 0 {
 		out = append(out, corev1.NodeAddress{Type: networking.AddressReturn, Address: blocks[0].Addr().String()})

@@ -22,7 +22,7 @@ import (
 func (w *world) externalFrontends() any {
 	var out []string
 	for f, s := range w.table.Config().Frontends {
-		if s.Outside || f.Addr.IsValid() && !object.ServiceRange.Contains(f.Addr) {
+		if s.External || f.Addr.IsValid() && !object.ServiceRange.Contains(f.Addr) {
 			out = append(out, fmt.Sprintf("%s %d %v%v %v", f.Addr, f.Port, s.Endpoints, s.Sources, s.Silent))
 		}
 	}
@@ -40,7 +40,7 @@ func loadBalancerService(addrs ...string) *corev1.Service {
 	return s
 }
 
-func TestAServiceIsOpenToClientsOutside(t *testing.T) {
+func TestExternalFrontends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(loadBalancerService(), slice(testEndpoint{addr: "10.64.0.5", node: "n1"}, testEndpoint{addr: "10.64.1.5", node: "n2"}))
@@ -63,7 +63,7 @@ func TestAServiceIsOpenToClientsOutside(t *testing.T) {
 	})
 }
 
-func TestAProgramKeepsItsPort(t *testing.T) {
+func TestHostProcessKeepsPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		node := testNode("n1", "192.0.2.1", "10.64.0.0/24")
@@ -84,19 +84,19 @@ func TestAProgramKeepsItsPort(t *testing.T) {
 	})
 }
 
-func TestAHostPortOfAServiceIsRefused(t *testing.T) {
+func TestHostPortConflictsWithService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.put(loadBalancerService())
 		synctest.Wait()
 		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}}}}}
 		pod.UID = "p"
-		if err := w.dp.Vacant(pod); err == nil || !strings.Contains(err.Error(), "Service default/web") {
+		if err := w.dp.CheckHostPorts(pod); err == nil || !strings.Contains(err.Error(), "Service default/web") {
 			t.Errorf("got %v, want a conflict with the Service", err)
 		}
 		w.remove(web())
 		synctest.Wait()
-		if err := w.dp.Vacant(pod); err != nil {
+		if err := w.dp.CheckHostPorts(pod); err != nil {
 			t.Errorf("after deleting the Service: %v", err)
 		}
 		if err := w.dp.Admit(t.Context(), pod, netip.MustParseAddr("10.64.0.9")); err != nil {
@@ -114,7 +114,7 @@ func TestAHostPortOfAServiceIsRefused(t *testing.T) {
 	})
 }
 
-func TestAnswersAreHandedBackToNodesThatTakeThem(t *testing.T) {
+func TestReturnPathPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		other, third := testNode("n2", "192.0.2.2", "10.64.1.0/24"), testNode("n3", "192.0.2.3", "10.64.2.0/24")
@@ -128,7 +128,7 @@ func TestAnswersAreHandedBackToNodesThatTakeThem(t *testing.T) {
 	})
 }
 
-func TestAProgramThatListensIsNamedByItsPod(t *testing.T) {
+func TestListenerIsAttributedToPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		pod, err := object.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "proxy", Namespace: "shop", UID: "u-1"}, Spec: corev1.PodSpec{NodeName: "n1", HostNetwork: true}}, 0)

@@ -132,11 +132,11 @@ func (f *floating) step(ctx context.Context, assigned addressAssignment) time.Du
 			delete(f.held, c.Addr)
 			delete(f.announced, c.Addr)
 		}
-		claims[i].Held = f.leases.Had(c.Addr)
+		claims[i].Held = f.leases.LastHeld(c.Addr)
 		claims[i].Conflict, _ = f.prober.result(c)
 	}
 	sent := f.since()
-	callCtx, cancel := context.WithTimeout(ctx, lease.AddressAnswer)
+	callCtx, cancel := context.WithTimeout(ctx, lease.AddressMaxDelay)
 	granted, err := f.requestLeases(callCtx, claims, released)
 	cancel()
 	if err != nil && ctx.Err() == nil {
@@ -219,7 +219,7 @@ func (f *floating) hold(c lease.Claim, sent time.Duration) {
 		}
 		return
 	}
-	if f.since() > sent+lease.AddressAnswer { // the process stalled, so the lease may have expired
+	if f.since() > sent+lease.AddressMaxDelay { // the process stalled, so the lease may have expired
 		f.drop(c.Addr)
 		return
 	}

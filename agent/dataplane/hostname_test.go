@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestTheNameOfAPodAnswersBeforeItIsReady(t *testing.T) {
+func TestPodHostnameResolvesBeforeReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		db := web()

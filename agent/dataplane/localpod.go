@@ -72,7 +72,7 @@ func (t *DataPlane) hostPorts() map[loadbalancer.Frontend]loadbalancer.Service {
 			if t.isAgentPort(f) {
 				continue
 			}
-			out[f] = loadbalancer.Service{Endpoints: []netip.AddrPort{netip.AddrPortFrom(l.Addr, port)}, Keep: true}
+			out[f] = loadbalancer.Service{Endpoints: []netip.AddrPort{netip.AddrPortFrom(l.Addr, port)}, PreserveSource: true}
 		}
 	}
 	return out

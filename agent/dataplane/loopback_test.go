@@ -45,7 +45,7 @@ func greet(addr string) string {
 	return string(b)
 }
 
-func TestPortsOfPodsAnswerAtTheLoopback(t *testing.T) {
+func TestLoopbackProxy(t *testing.T) {
 	self := netip.MustParseAddr("127.0.0.77") // stands in for the node's address
 	// The ports are chosen on 127.0.0.1 and stay bound there until the code under test opens them,
 	// so that no other process gets them.

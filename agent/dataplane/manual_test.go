@@ -22,7 +22,7 @@ func manualSlice(addrs ...string) *discoveryv1.EndpointSlice {
 	return s
 }
 
-func TestAServiceWithoutASelectorLeadsToStatedEndpoints(t *testing.T) {
+func TestSelectorlessServiceUsesManualEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		svc := web()

@@ -215,7 +215,7 @@ func newNode(obj *corev1.Node) node {
 	out.key = object.TunnelKey(obj)
 	out.returns = slices.ContainsFunc(obj.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == networking.AddressReturn })
 	if c := core.NodeCondition(obj, corev1.NodeReady); c.Status == corev1.ConditionUnknown {
-		out.lost, out.disconnected = c.Reason == object.ReasonNodeLost, c.Reason == object.ReasonApart
+		out.lost, out.disconnected = c.Reason == object.ReasonNodeLost, c.Reason == object.ReasonDisconnected
 	}
 	out.mode = core.PodNetworkOf(obj)
 	up := core.NodeCondition(obj, corev1.NodeReady).Status == corev1.ConditionTrue || core.NodeCondition(obj, corev1.NodeReady).Reason == core.ReasonSuspect
@@ -360,7 +360,7 @@ func (m *model) balanced() []state.Key {
 
 // sameIngress reports whether two versions of a Node accept the same external traffic.
 func sameIngress(a, b *corev1.Node) bool {
-	return networking.LetsIn(a) == networking.LetsIn(b) && slices.Equal(networking.Listeners(a), networking.Listeners(b))
+	return networking.AcceptsIngress(a) == networking.AcceptsIngress(b) && slices.Equal(networking.Listeners(a), networking.Listeners(b))
 }
 
 // addresses returns the sorted addresses of all nodes.

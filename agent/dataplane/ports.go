@@ -27,7 +27,7 @@ func (t *DataPlane) isAgentPort(f loadbalancer.Frontend) bool {
 // CheckHostPorts returns an error that names the current user of a host port that the Pod requests.
 // It must be called before Admit, after which packets go to the Pod and no longer reach host
 // programs.
-func (t *DataPlane) Vacant(pod *corev1.Pod) error {
+func (t *DataPlane) CheckHostPorts(pod *corev1.Pod) error {
 	if pod.Spec.HostNetwork {
 		return nil // its own bind fails
 	}

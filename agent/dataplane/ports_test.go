@@ -21,7 +21,7 @@ func podWithHostPorts(name string, list ...corev1.ContainerPort) *corev1.Pod {
 	return p
 }
 
-func TestAPodIsRefusedPortsThatItsNodeNeeds(t *testing.T) {
+func TestCheckHostPorts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		for name, tt := range map[string]struct {
@@ -35,7 +35,7 @@ func TestAPodIsRefusedPortsThatItsNodeNeeds(t *testing.T) {
 			"used by a process":           {corev1.ContainerPort{HostPort: 22}, `port 22/tcp on this node is in use by "sshd" (process 7): stop it, or choose another hostPort or node`},
 			"different host IP":           {corev1.ContainerPort{HostPort: 22, HostIP: "192.0.2.77"}, ""},
 		} {
-			err, got := w.dp.Vacant(podWithHostPorts("a", tt.port)), ""
+			err, got := w.dp.CheckHostPorts(podWithHostPorts("a", tt.port)), ""
 			if err != nil {
 				got = err.Error()
 			}
@@ -46,7 +46,7 @@ func TestAPodIsRefusedPortsThatItsNodeNeeds(t *testing.T) {
 	})
 }
 
-func TestNothingIsSentOnThatComesToTheAgent(t *testing.T) {
+func TestAgentPortIsNeverForwarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		s := web()

@@ -48,7 +48,7 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 				external.Sources = networking.SourceRanges(s.Service)
 			}
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-				external.Endpoints, external.Keep, external.Silent = local, true, true
+				external.Endpoints, external.PreserveSource, external.Silent = local, true, true
 			}
 			out[nodeFrontend] = external
 		}

@@ -76,6 +76,6 @@ func (t *DataPlane) repairPods(link string, addr netip.Addr) {
 	}
 	t.mu.Unlock()
 	for _, uid := range uids {
-		t.cfg.Torn(uid)
+		t.cfg.RepairPod(uid)
 	}
 }

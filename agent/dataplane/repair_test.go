@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-func TestAPodWhoseLinkIsTornIsMadeWhole(t *testing.T) {
+func TestBrokenLinkTriggersPodRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		synctest.Wait()

@@ -80,12 +80,12 @@ func (t *DataPlane) flushConntrack(ctx context.Context) error {
 		last = time.Now()
 		t.mu.Lock()
 		removed = t.model.dropInUse(removed)
-		stale := loadbalancer.Stale{Led: maps.Clone(t.retargeted)}
+		stale := loadbalancer.Stale{Current: maps.Clone(t.retargeted)}
 		clear(t.retargeted)
 		t.mu.Unlock()
 		for _, e := range removed {
 			if e.dead {
-				stale.Gone = append(stale.Gone, e.addr)
+				stale.Deleted = append(stale.Deleted, e.addr)
 			} else {
 				stale.UDP = append(stale.UDP, e.addr)
 			}

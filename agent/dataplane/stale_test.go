@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-func TestDatagramsGoWhereAPortLeadsNow(t *testing.T) {
+func TestUDPFlowsAreRetargeted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		udp := corev1.ProtocolUDP
@@ -21,7 +21,7 @@ func TestDatagramsGoWhereAPortLeadsNow(t *testing.T) {
 		targets := func(f loadbalancer.Frontend) func() any {
 			return func() any {
 				time.Sleep(2 * flushDelay)
-				to, ok := w.table.Led()[f]
+				to, ok := w.table.Targets()[f]
 				return fmt.Sprint(ok, to)
 			}
 		}
@@ -62,7 +62,7 @@ func TestDatagramsGoWhereAPortLeadsNow(t *testing.T) {
 	})
 }
 
-func TestPodsThatEndOneAfterTheOtherShareAFlush(t *testing.T) {
+func TestConsecutivePodExitsShareFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		for i, step := range []struct {
@@ -83,7 +83,7 @@ func TestPodsThatEndOneAfterTheOtherShareAFlush(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(step.wait)
-			if got := w.table.Buried(); len(got) != step.flushed {
+			if got := w.table.Flushes(); len(got) != step.flushed {
 				t.Errorf("after %s: got flushed addresses %v, want %d", step.name, got, step.flushed)
 			}
 		}

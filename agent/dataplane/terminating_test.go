@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-func TestTheLastPodOfAServiceAnswersUntilItEnds(t *testing.T) {
+func TestFallbackToTerminatingEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		first, second := testEndpoint{addr: "10.64.0.1", node: "n1", terminating: true, serving: true}, testEndpoint{addr: "10.64.1.1", node: "n2"}

@@ -28,7 +28,7 @@ func (t *DataPlane) Traffic(ctx context.Context) (map[state.Key]loadbalancer.Tra
 		for f := range s.frontends {
 			if traffic, counted := byPort[f]; counted {
 				sum := out[key]
-				out[key] = loadbalancer.Traffic{Begun: sum.Begun + traffic.Begun, Open: sum.Open + traffic.Open}
+				out[key] = loadbalancer.Traffic{Total: sum.Total + traffic.Total, Open: sum.Open + traffic.Open}
 			}
 		}
 	}

@@ -67,7 +67,7 @@ func (dg *Diagnoser) Await(ctx context.Context, req *skeinv1.AwaitRequest, send 
 		if progress.Done {
 			return nil
 		}
-		backend.Rest(ctx, took)
+		backend.Pace(ctx, took)
 		if err := pulls.Until(ctx, watch.C(), timer.C, progress.unready, progress.recheck, send); err != nil {
 			if errors.Is(err, backend.ErrTimedOut) {
 				outcome := dg.timedOut(ctx, progress, ref, timeout, reporter.outputPod)
@@ -108,7 +108,7 @@ type Progress struct {
 	notDeleted bool          // deletion is awaited but was never requested
 	recheck    time.Duration // if positive, re-evaluate after this long
 
-	Lacks       string // describes a missing ConfigMap or Secret, if any
+	Missing     string // describes a missing ConfigMap or Secret, if any
 	missingHint string
 	stopping    int  // terminating Pods, if they are all that is left to wait for
 	sufficient  bool // there is no need to wait for those Pods
@@ -214,7 +214,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 	}
 	if pod, ok := obj.(*corev1.Pod); ok {
 		s := podProgress(pod)
-		s.Lacks = dg.missingFor(pod)
+		s.Missing = dg.missingFor(pod)
 		return s, nil
 	}
 	pods, err := dg.PodsOwnedBy(row.Key.Namespace, row.UID)
@@ -235,7 +235,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 	}
 	slices.SortStableFunc(s.unready, core.WorstFirst)
 	if len(s.unready) > 0 {
-		s.Lacks = dg.missingFor(s.unready[0])
+		s.Missing = dg.missingFor(s.unready[0])
 	}
 	switch {
 	case status.Failure != "" && scaled:
@@ -246,7 +246,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 		if status.RolledBack {
 			s.ExitCode = exitRolledBack
 		}
-		s.Hint = `for details, run "skein describe ` + name + backend.InOther(row.Key.Namespace) + "\""
+		s.Hint = `for details, run "skein describe ` + name + backend.NamespaceFlag(row.Key.Namespace) + "\""
 	}
 	return s, nil
 }
@@ -342,12 +342,12 @@ func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.Obje
 	out := &skeinv1.AwaitResponse{
 		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary,
 		Error: fmt.Sprintf("%s/%s is not ready after %s (%s); it stays accepted and may still complete", ref.GetKind(), ref.GetName(), FormatDuration(timeout), cmp.Or(s.Summary, "not started")),
-		Hint:  `for details, run "skein describe ` + ref.GetKind() + "/" + ref.GetName() + backend.InOther(ref.GetNamespace()) + "\"",
+		Hint:  `for details, run "skein describe ` + ref.GetKind() + "/" + ref.GetName() + backend.NamespaceFlag(ref.GetNamespace()) + "\"",
 	}
 	if s.notDeleted {
 		name := ref.GetKind() + "/" + ref.GetName()
 		out.Error = fmt.Sprintf("%s still exists after %s and is not being deleted", name, FormatDuration(timeout))
-		out.Hint = "delete it with \"skein delete " + name + backend.InOther(ref.GetNamespace()) + "\""
+		out.Hint = "delete it with \"skein delete " + name + backend.NamespaceFlag(ref.GetNamespace()) + "\""
 	}
 	if len(s.unready) == 0 {
 		return out
@@ -363,7 +363,7 @@ func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.Obje
 			out.Line = "last output of pod " + worst.Name + ":\n  " + strings.Join(lines, "\n  ")
 		}
 	}
-	out.Hint = `for details, run "skein describe pod/` + worst.Name + backend.InOther(ref.GetNamespace()) + "\""
+	out.Hint = `for details, run "skein describe pod/` + worst.Name + backend.NamespaceFlag(ref.GetNamespace()) + "\""
 	return out
 }
 

@@ -57,7 +57,7 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	if reason := missingConfig(d); reason != "" {
 		s.Summary += ", because " + reason
 	}
-	missing := apps.Lacks(d)
+	missing := apps.MissingConfig(d)
 	if d.Spec.Paused {
 		missing = "" // the pause blocks the rollout anyway
 	}
@@ -68,9 +68,9 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	}
 	switch {
 	case missing != "" && (!req.GetScaled() || rollout.Current() == nil):
-		s.Lacks, s.missingHint = missing, missingConfigHint(rollout)
+		s.Missing, s.missingHint = missing, missingConfigHint(rollout)
 	case len(s.unready) > 0:
-		s.Lacks = dg.missingFor(s.unready[0])
+		s.Missing = dg.missingFor(s.unready[0])
 	}
 	if onlyCounts {
 		if s.Done {
@@ -88,7 +88,7 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 
 // missingConfigHint returns the hint for a change that is blocked by a missing ConfigMap or Secret.
 func missingConfigHint(rollout *object.Rollout) string {
-	name := "deploy/" + rollout.Deployment.Name + backend.InOther(rollout.Deployment.Namespace)
+	name := "deploy/" + rollout.Deployment.Name + backend.NamespaceFlag(rollout.Deployment.Namespace)
 	if rollout.Current() == nil {
 		return `for details, run "skein explain ` + name + "\""
 	}
@@ -107,10 +107,10 @@ func (dg *Diagnoser) observed(r *object.Rollout) bool {
 		return true
 	}
 	if r.RollbackTarget != nil {
-		return r.RollbackTarget.Wanted == dg.rollouts.WantedHash(r.Deployment)
+		return r.RollbackTarget.Wanted == dg.rollouts.DesiredHash(r.Deployment)
 	}
 	newest := r.Current()
-	return newest != nil && newest.Hash() == dg.rollouts.WantedHash(r.Deployment)
+	return newest != nil && newest.Hash() == dg.rollouts.DesiredHash(r.Deployment)
 }
 
 // readyCount summarizes the ready Pods of rev, and the old Pods that are still serving.
@@ -149,16 +149,16 @@ var heldReasons = map[string]bool{object.ReasonRolledBack: true, object.ReasonCa
 // rolloutOutcome ends the wait if the rollout has finished or is waiting for the user.
 func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 	d := rollout.Deployment
-	name := "deploy/" + d.Name + backend.InOther(d.Namespace)
+	name := "deploy/" + d.Name + backend.NamespaceFlag(d.Namespace)
 	progress := apps.Progress(d)
 	message := strings.Join(strings.Fields(progress.Message), " ")
 	reason := progress.Reason
-	if d.Spec.Paused && rollout.RollbackTarget != nil && rollout.RollbackTarget.Wanted != dg.rollouts.WantedHash(d) {
+	if d.Spec.Paused && rollout.RollbackTarget != nil && rollout.RollbackTarget.Wanted != dg.rollouts.DesiredHash(d) {
 		reason = object.ReasonPaused // a newer change is waiting for the resume
 	}
 	switch reason {
-	case object.ReasonRollingBack, object.ReasonRolledBack, object.ReasonRevFailed, object.ReasonTooSlow:
-		failed := rollout.Asked()
+	case object.ReasonRollingBack, object.ReasonRolledBack, object.ReasonRevFailed, object.ReasonProgressDeadline:
+		failed := rollout.Desired()
 		if failed != nil && failed.Status.Failure != nil {
 			s.Lines = append(s.Lines, failed.Status.Failure.Lines()...)
 		}
@@ -171,7 +171,7 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 			s.ExitCode, s.Summary = exitRolledBack, "" // the summary counts Pods of the old revision
 		}
 	case object.ReasonCanary:
-		if d.Annotations[object.AnnotationPromoted] != dg.rollouts.WantedHash(d) { // otherwise the promotion is still pending
+		if d.Annotations[object.AnnotationPromoted] != dg.rollouts.DesiredHash(d) { // otherwise the promotion is still pending
 			s.Done, s.Summary = true, ""
 			s.Lines = append(s.Lines, fmt.Sprintf(`%s; continue with "skein rollout promote %s" or cancel with "skein rollout abort %s"`, message, name, name))
 		}
@@ -248,14 +248,14 @@ func missingConfig(d *appsv1.Deployment) string {
 // failureHint returns the hint for a failed revision.
 func failureHint(rollout *object.Rollout) string {
 	d := rollout.Deployment
-	name := "deploy/" + d.Name + backend.InOther(d.Namespace)
+	name := "deploy/" + d.Name + backend.NamespaceFlag(d.Namespace)
 	hint := `for details, run "skein explain ` + name + "\""
-	switch failed := rollout.Asked(); {
+	switch failed := rollout.Desired(); {
 	case apps.Progress(d).Reason == object.ReasonRolledBack && failed != nil:
 		return fmt.Sprintf(`%s; retry with "skein rollout undo %s --to-revision %d"`, hint, name, failed.Spec.Number)
 	case apps.Progress(d).Reason == object.ReasonRolledBack:
 		return hint + `; retry with "skein restart ` + name + "\""
-	case rollout.Good() != nil:
+	case rollout.LastGood() != nil:
 		return hint + `; roll back with "skein rollout undo ` + name + "\""
 	}
 	return hint

@@ -20,7 +20,7 @@ func podProgress(p *corev1.Pod) Progress {
 	case status.Failure != "":
 		s.Done, s.ExitCode = true, backend.ExitFailed
 		s.Error = fmt.Sprintf("pod/%s failed: %s", p.Name, status.Failure)
-		s.Hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
+		s.Hint = "see its output with \"skein logs " + p.Name + backend.NamespaceFlag(p.Namespace) + "\""
 	case status.Done:
 		s.initial = s.Lines
 		if core.PodReady(p) && !podspec.Probed(&p.Spec) {
@@ -54,11 +54,11 @@ func (l *settling) delay(s *Progress) {
 	}
 	if run != l.run {
 		l.run, l.since = run, time.Now()
-		if time.Since(started) > 2*object.SettlesIn { // StartedAt uses the node's clock, in whole seconds
+		if time.Since(started) > 2*object.SettleTime { // StartedAt uses the node's clock, in whole seconds
 			l.since = started
 		}
 	}
-	if remaining := object.SettlesIn - time.Since(l.since); remaining > 0 {
+	if remaining := object.SettleTime - time.Since(l.since); remaining > 0 {
 		s.Done, s.recheck, s.unready = false, remaining, []*corev1.Pod{s.unprobed}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestWhenAPodIsAsWanted(t *testing.T) {
+func TestPodProgress(t *testing.T) {
 	running := corev1.ContainerStatus{Name: "b", Ready: true, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}
 	terminated := func(code int32) corev1.ContainerStatus {
 		return corev1.ContainerStatus{Name: "a", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: code, Reason: "Error"}}}
@@ -42,7 +42,7 @@ func TestWhenAPodIsAsWanted(t *testing.T) {
 	}
 }
 
-func TestAPodThatNoProbeAsksMustLast(t *testing.T) {
+func TestUnprobedPodMustKeepRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "a"}}}}
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
@@ -60,11 +60,11 @@ func TestAPodThatNoProbeAsksMustLast(t *testing.T) {
 			}
 		}
 		start(0)
-		check("just started", false, object.SettlesIn)
-		time.Sleep(object.SettlesIn / 2)
+		check("just started", false, object.SettleTime)
+		time.Sleep(object.SettleTime / 2)
 		start(1)
-		check("restarted", false, object.SettlesIn)
-		time.Sleep(object.SettlesIn)
+		check("restarted", false, object.SettleTime)
+		time.Sleep(object.SettleTime)
 		check("settled", true, 0)
 		time.Sleep(time.Minute)
 		l = &settling{}
@@ -75,7 +75,7 @@ func TestAPodThatNoProbeAsksMustLast(t *testing.T) {
 	})
 }
 
-func TestOnlyAPodThatAProbeAsksIsToldToBeReady(t *testing.T) {
+func TestOnlyProbedPodIsReportedReady(t *testing.T) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p"}, Spec: corev1.PodSpec{NodeName: "n3", Containers: []corev1.Container{{Name: "a"}}}}
 	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	if got := podNotes(p); len(got) != 1 || got[0] != "pod/p is running on n3" {
@@ -87,13 +87,13 @@ func TestOnlyAPodThatAProbeAsksIsToldToBeReady(t *testing.T) {
 	}
 }
 
-func TestAWaitDoesNotLastWhereNothingComesByItself(t *testing.T) {
+func TestStalledWaitEnds(t *testing.T) {
 	for name, tt := range map[string]struct {
 		progress Progress
 		after    time.Duration // 0 if the wait continues
 		exit     int32
 	}{
-		"missing ConfigMap":        {Progress{Lacks: "no ConfigMap"}, missingConfigTimeout, backend.ExitPending},
+		"missing ConfigMap":        {Progress{Missing: "no ConfigMap"}, missingConfigTimeout, backend.ExitPending},
 		"old Pods after scaling":   {Progress{stopping: 2, sufficient: true}, stoppingTimeout, 0},
 		"old Pods after a rollout": {Progress{stopping: 2}, 0, 0},
 		"new Pods":                 {Progress{}, 0, 0},
@@ -119,11 +119,11 @@ func TestAWaitDoesNotLastWhereNothingComesByItself(t *testing.T) {
 	}
 }
 
-func TestWhatIsMadeInTimeIsWaitedFor(t *testing.T) {
+func TestStallTimerResets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stall := &stallDetector{}
 		for i, missing := range []string{"no ConfigMap a", "", "no ConfigMap a", "no Secret b"} {
-			s := Progress{Lacks: missing}
+			s := Progress{Missing: missing}
 			if stall.check(&s); s.Done {
 				t.Errorf("the wait ended at step %d", i)
 			}

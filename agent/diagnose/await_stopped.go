@@ -24,7 +24,7 @@ func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
 		if c := core.PodCondition(p, corev1.PodReady); c.Reason == reasonStopped {
 			s.Done, s.ExitCode = true, backend.ExitPending
 			s.Error = fmt.Sprintf("pod/%s: %s", p.Name, c.Message)
-			s.Hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
+			s.Hint = "see its output with \"skein logs " + p.Name + backend.NamespaceFlag(p.Namespace) + "\""
 			return
 		}
 	}

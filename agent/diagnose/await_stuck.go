@@ -29,7 +29,7 @@ type stallDetector struct {
 
 // check ends a wait that needs the user to act, and reports a wait for terminating Pods.
 func (l *stallDetector) check(s *Progress) {
-	reason, timeout := s.Lacks, missingConfigTimeout
+	reason, timeout := s.Missing, missingConfigTimeout
 	if reason == "" && s.stopping > 0 {
 		reason, timeout = "Pods stopping", stoppingTimeout
 	}
@@ -46,9 +46,9 @@ func (l *stallDetector) check(s *Progress) {
 		if s.recheck == 0 || remaining < s.recheck {
 			s.recheck = remaining
 		}
-	case s.Lacks != "":
+	case s.Missing != "":
 		s.Done, s.ExitCode = true, backend.ExitPending // the CLI searches for "; the change stays accepted"
-		s.Error, s.Hint = s.Lacks+"; the change stays accepted and will proceed once it exists", s.missingHint
+		s.Error, s.Hint = s.Missing+"; the change stays accepted and will proceed once it exists", s.missingHint
 	default:
 		s.Lines = append(s.Lines, "waiting for old Pods to terminate; a Pod that ignores its stop signal is killed after "+
 			"terminationGracePeriodSeconds")

@@ -13,7 +13,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestDurationsAreSpelledShort(t *testing.T) {
+func TestFormatDuration(t *testing.T) {
 	t.Parallel()
 	for d, want := range map[time.Duration]string{2 * time.Minute: "2m", 4999 * time.Millisecond: "5s", time.Hour: "1h", 90 * time.Second: "1m30s"} {
 		if got := FormatDuration(d); got != want {
@@ -22,7 +22,7 @@ func TestDurationsAreSpelledShort(t *testing.T) {
 	}
 }
 
-func TestAwaitShowsWhatAFailingPodWroteOnce(t *testing.T) {
+func TestReporterShowsFailureOutputOnce(t *testing.T) {
 	t.Parallel()
 	var lines []string
 	reporter := &Reporter{Seen: map[string]bool{}, Send: func(msg *skeinv1.AwaitResponse) error {

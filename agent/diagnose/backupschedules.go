@@ -19,7 +19,7 @@ func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview)
 		}
 		var problem string
 		switch {
-		case b.Status.Error != "" && backend.Need(ctx, backend.RoleAdmin) == nil:
+		case b.Status.Error != "" && backend.RequireRole(ctx, backend.RoleAdmin) == nil:
 			problem = "the last backup failed: " + b.Status.Error
 		case b.Status.Error != "":
 			problem = "the last backup failed"
@@ -28,7 +28,7 @@ func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview)
 		default:
 			continue
 		}
-		o.Troubles = append(o.Troubles, fmt.Sprintf("backup schedule %s: %s (see \"skein backup schedules\")", b.Name, problem))
+		o.Problems = append(o.Problems, fmt.Sprintf("backup schedule %s: %s (see \"skein backup schedules\")", b.Name, problem))
 	}
 	return nil
 }

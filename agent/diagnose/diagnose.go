@@ -36,7 +36,7 @@ type Rollouts interface {
 	// RolloutOf returns a Deployment with its revisions.
 	RolloutOf(d *appsv1.Deployment) (*object.Rollout, error)
 	// DesiredHash returns the hash of a Deployment's desired revision.
-	WantedHash(d *appsv1.Deployment) string
+	DesiredHash(d *appsv1.Deployment) string
 }
 
 // PullWatcher reports the progress of image pulls during one call of [Diagnoser.Await].

@@ -7,7 +7,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestTheDoctorSaysWhatDiffers(t *testing.T) {
+func TestCompareAnswers(t *testing.T) {
 	t.Parallel()
 	healthy := func() *skeinv1.InspectResponse { return &skeinv1.InspectResponse{Index: 9, Names: "a", Services: 2} }
 	tests := map[string]struct {

@@ -52,7 +52,7 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 
 // replacementOf returns the Pod that replaced a deleted one, or nil.
 func (dg *Diagnoser) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
-	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPod, backend.NamespaceOr(ref.GetNamespace()), "") {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPod, backend.NamespaceOrDefault(ref.GetNamespace()), "") {
 		if !object.MayHave(row, object.ReplacesHint(ref.GetName())) {
 			continue
 		}

@@ -13,7 +13,7 @@ import (
 
 // failureExpiry is how long a controller's failure counts as current. Each retry renews its Event,
 // so an older one is left over from an earlier leader.
-const failureExpiry = 4 * reconcile.LastPause
+const failureExpiry = 4 * reconcile.MaxBackoff
 
 // controllerFailure returns the error that currently blocks a controller from acting on the object
 // with this UID, or "".
@@ -36,13 +36,13 @@ func (dg *Diagnoser) controllerFailure(uid string) string {
 
 func (dg *Diagnoser) explainControllerFailure(e *kind.Explanation, obj object.Object) {
 	if reason := dg.controllerFailure(string(obj.GetUID())); reason != "" {
-		addProblems(e, kind.Matter{About: "controller", At: e.Now, Title: "Why the leader cannot act on it", Lines: []string{reason}})
+		addProblems(e, kind.Finding{About: "controller", At: e.Now, Title: "Why the leader cannot act on it", Lines: []string{reason}})
 	}
 }
 
 // addProblems puts problems first in an explanation, and removes its statement that there are none.
-func addProblems(e *kind.Explanation, problems ...kind.Matter) {
+func addProblems(e *kind.Explanation, problems ...kind.Finding) {
 	if len(problems) > 0 {
-		e.Matters = slices.Concat(problems, slices.DeleteFunc(e.Matters, func(m kind.Matter) bool { return m.About == "fine" }))
+		e.Findings = slices.Concat(problems, slices.DeleteFunc(e.Findings, func(m kind.Finding) bool { return m.About == "fine" }))
 	}
 }

@@ -60,7 +60,7 @@ func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
 	if len(throttled) > 1 {
 		lines = append(lines, fmt.Sprintf("%d containers are throttled; \"skein top pods -o wide\" lists them.", len(throttled)))
 	}
-	addProblems(e, kind.Matter{About: "throttled", At: e.Now, Lines: lines, Title: fmt.Sprintf(
+	addProblems(e, kind.Finding{About: "throttled", At: e.Now, Lines: lines, Title: fmt.Sprintf(
 		"Why it may be slow: container %s of pod/%s is throttled by its CPU limit of %dm",
 		worst.GetContainer(), pod.Name, cpuLimits(pod)[worst.GetContainer()])})
 }

@@ -116,7 +116,7 @@ func (p podSources) selectorProblems(svc *corev1.Service) (problems []string, ce
 			specs = append(specs, src.spec)
 		}
 	}
-	if len(specs) > 0 && len(networking.LackingPorts(svc, specs)) == 0 {
+	if len(specs) > 0 && len(networking.MissingTargetPorts(svc, specs)) == 0 {
 		return nil, true, nil
 	}
 	pods, err := p.PodsOfService(svc)
@@ -129,7 +129,7 @@ func (p podSources) selectorProblems(svc *corev1.Service) (problems []string, ce
 		}
 	}
 	if len(specs) > 0 || len(pods) > 0 {
-		return networking.LackingPorts(svc, specs), true, nil
+		return networking.MissingTargetPorts(svc, specs), true, nil
 	}
 	text := "no Pod or workload matches its selector " + labels.FormatLabels(svc.Spec.Selector)
 	near := nearest(svc, all)
@@ -210,7 +210,7 @@ func (dg *Diagnoser) endpointProblem(svc *corev1.Service) (string, error) {
 		}
 		all = append(all, slice)
 	}
-	return networking.Unled(svc, all), nil
+	return networking.NoEndpointsReason(svc, all), nil
 }
 
 // PortWarnings returns warnings for Services, or their ports, that can have no endpoints. It checks

@@ -25,7 +25,7 @@ type Overview struct {
 	Nodes     []NodeOverview     `json:"nodes"`
 	Pods      PodOverview        `json:"pods"`
 	Throttles []backend.Throttle `json:"brakes"` // actions that the leader is delaying
-	Troubles  []string           `json:"troubles"`
+	Problems  []string           `json:"troubles"`
 	Notes     []string           `json:"notes,omitempty"`   // information that needs no action
 	AgeMillis int64              `json:"ageMs,omitempty"`   // -1 if unknown
 	Partial   string             `json:"partial,omitempty"` // why this overview is incomplete
@@ -48,14 +48,14 @@ type NodeOverview struct {
 
 // PodOverview counts the Pods in the cluster.
 type PodOverview struct {
-	Wanted int `json:"wanted"`
-	Ready  int `json:"ready"` // out of Desired, or of Total in a partial overview
-	Total  int `json:"total"`
+	Desired int `json:"wanted"`
+	Ready   int `json:"ready"` // out of Desired, or of Total in a partial overview
+	Total   int `json:"total"`
 }
 
 // Overview summarizes the cluster. It leaves AgeMillis to the caller.
 func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
-	o := &Overview{Leader: dg.Cfg.Consensus.Leader(), Troubles: []string{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: dg.PartialNote()}
+	o := &Overview{Leader: dg.Cfg.Consensus.Leader(), Problems: []string{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: dg.PartialNote()}
 	voters := map[string]bool{}
 	if members, _, err := dg.Cfg.Consensus.Members(); err == nil {
 		for _, m := range members {
@@ -91,7 +91,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		if err != nil {
 			return nil, err
 		}
-		o.Troubles = append(o.Troubles, staying...)
+		o.Problems = append(o.Problems, staying...)
 		h := health[node.Name]
 		n := NodeOverview{
 			Name: node.Name, Status: core.NodeStatus(node), Address: node.Annotations[object.AnnotationAdvertise],
@@ -103,9 +103,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 			n.Status = "Unknown"
 		case h.State == "suspect":
 			n.Status = "Suspect"
-			o.Troubles = append(o.Troubles, "node "+node.Name+" is suspect: it is missing heartbeats")
+			o.Problems = append(o.Problems, "node "+node.Name+" is suspect: it is missing heartbeats")
 		case h.State == "dead", h.State == "agent-gone":
-			o.Troubles = append(o.Troubles, "node "+node.Name+" is connected to the leader but does not respond over UDP; check for a firewall between the nodes")
+			o.Problems = append(o.Problems, "node "+node.Name+" is connected to the leader but does not respond over UDP; check for a firewall between the nodes")
 		}
 		switch {
 		case node.Name == o.Leader:
@@ -121,24 +121,24 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	o.Survives = max(0, (len(voters)-1)/2-down)
 	if dg.Cfg.FormatHeldBack != nil {
 		if reason := dg.Cfg.FormatHeldBack(); reason != "" {
-			o.Troubles = append(o.Troubles, reason)
+			o.Problems = append(o.Problems, reason)
 		}
 	}
 	lost, err := dg.lostVolumes()
 	if err != nil {
 		return nil, err
 	}
-	o.Troubles = append(o.Troubles, lost...)
+	o.Problems = append(o.Problems, lost...)
 	if reason, err := dg.replicaProblems(len(o.Nodes) - 1); err != nil {
 		return nil, err
 	} else if reason != "" {
-		o.Troubles = append(o.Troubles, reason)
+		o.Problems = append(o.Problems, reason)
 	}
 	problems, notes, err := dg.images.ImageStatus()
 	if err != nil {
 		return nil, err
 	}
-	o.Troubles, o.Notes = append(o.Troubles, problems...), append(o.Notes, notes...)
+	o.Problems, o.Notes = append(o.Problems, problems...), append(o.Notes, notes...)
 	if err := dg.addBackupScheduleProblems(ctx, o); err != nil {
 		return nil, err
 	}
@@ -153,9 +153,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	o.Notes = append(append(o.Notes, remains...), failovers...)
 	if o.Leader == "" {
 		if reason := silentNodesWarning(silent); reason != "" {
-			o.Troubles = append([]string{reason}, o.Troubles...)
+			o.Problems = append([]string{reason}, o.Problems...)
 		}
-		o.Troubles = append(noQuorum(o.impaired), o.Troubles...)
+		o.Problems = append(noQuorum(o.impaired), o.Problems...)
 	}
 	return o, nil
 }
@@ -172,7 +172,7 @@ func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { 
 		fault = "its disk is hung" // a voter that still responds has its log on another disk
 	case unresponsive:
 		fault = "it is not responding to the leader"
-		o.Troubles = append(o.Troubles, "node "+node.Name+" is a voter but is not responding to the leader's Raft messages; check its agent's log")
+		o.Problems = append(o.Problems, "node "+node.Name+" is a voter but is not responding to the leader's Raft messages; check its agent's log")
 	default:
 		return true
 	}
@@ -240,7 +240,7 @@ func noQuorum(impaired []string) []string {
 func writeFault(node *corev1.Node) string {
 	for _, c := range node.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && (c.Type == core.NodeDiskReadOnly || c.Type == core.NodeDiskFailing) {
-			return core.FaultText(c.Type)
+			return core.ConditionText(c.Type)
 		}
 	}
 	return ""
@@ -287,13 +287,13 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]
 					perNode[typed.Spec.NodeName]++
 				}
 				if reason := dg.heldByLostNode(typed); reason != "" {
-					o.Troubles = append(o.Troubles, fmt.Sprintf("pod %s/%s is terminating: %s", typed.Namespace, typed.Name, reason))
+					o.Problems = append(o.Problems, fmt.Sprintf("pod %s/%s is terminating: %s", typed.Namespace, typed.Name, reason))
 				}
 			case *corev1.Service:
 				if reason, err := sources.problem(typed); err != nil {
 					return nil, err
 				} else if reason != "" {
-					o.Troubles = append(o.Troubles, fmt.Sprintf("service %s/%s: %s", typed.Namespace, typed.Name, reason))
+					o.Problems = append(o.Problems, fmt.Sprintf("service %s/%s: %s", typed.Namespace, typed.Name, reason))
 				}
 			}
 			pods := sync.OnceValue(func() (pods []*corev1.Pod) {
@@ -304,14 +304,14 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]
 				return pods
 			})
 			health := k.Health(obj, pods)
-			if health.Wanted > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall
-				o.Pods.Ready += min(health.Wanted, countReady(silent, pods()...))
+			if health.Desired > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall
+				o.Pods.Ready += min(health.Desired, countReady(silent, pods()...))
 			}
 			if err != nil {
 				return nil, err
 			}
-			o.Pods.Wanted += health.Wanted
-			o.Troubles = append(o.Troubles, health.Problems...)
+			o.Pods.Desired += health.Desired
+			o.Problems = append(o.Problems, health.Problems...)
 			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
@@ -329,7 +329,7 @@ func countReady(silent map[string]bool, pods ...*corev1.Pod) (n int) {
 
 // taintProblems describes the Pods that remain on a node despite its taints.
 func (dg *Diagnoser) taintProblems(ctx context.Context, node *corev1.Node) (out []string, err error) {
-	if !core.Evicts(node) {
+	if !core.HasNoExecuteTaint(node) {
 		return nil, nil
 	}
 	f := &facts{Diagnoser: dg, ctx: ctx}
@@ -351,7 +351,7 @@ func (o *Overview) Text() string {
 	fmt.Fprintf(&b, "Leader:    %s\n", leader)
 	fmt.Fprintf(&b, "Voters:    %s (%s)\n", strings.Join(o.Voters, ", "), o.faultTolerance())
 	if o.Partial == "" {
-		fmt.Fprintf(&b, "Pods:      %d of %d ready\n\n", o.Pods.Ready, o.Pods.Wanted)
+		fmt.Fprintf(&b, "Pods:      %d of %d ready\n\n", o.Pods.Ready, o.Pods.Desired)
 	} else {
 		fmt.Fprintf(&b, "Pods:      %d of %d ready on this node; other nodes unknown\n\n", o.Pods.Ready, o.Pods.Total)
 	}
@@ -372,10 +372,10 @@ func (o *Overview) Text() string {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", n.Name, n.Status, role, n.Pods, load[0], load[1], load[2], n.Address)
 	}
 	_ = w.Flush() // writing to a Builder cannot fail
-	if len(o.Troubles) == 0 {
+	if len(o.Problems) == 0 {
 		b.WriteString("\nNo problems found.\n")
 	} else {
-		b.WriteString("\nProblems:\n  " + strings.Join(o.Troubles, "\n  ") + "\n")
+		b.WriteString("\nProblems:\n  " + strings.Join(o.Problems, "\n  ") + "\n")
 	}
 	if len(o.Notes) > 0 {
 		b.WriteString("\nNotes:\n  " + strings.Join(o.Notes, "\n  ") + "\n")

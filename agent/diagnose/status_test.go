@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestAVoterIsPresentIfItIsReadyAndHeard(t *testing.T) {
+func TestVoterPresent(t *testing.T) {
 	for _, tt := range []struct {
 		ready       corev1.ConditionStatus
 		alive, want bool

@@ -12,7 +12,7 @@ import (
 // replicaProblems describes the claims that have no recent replica. others is the number of nodes
 // minus one. Claims on lost nodes are reported by lostVolumes instead.
 func (dg *Diagnoser) replicaProblems(others int) (string, error) {
-	var all []*storage.CopyState
+	var all []*storage.ReplicaStatus
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
@@ -29,14 +29,14 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if copyState := storage.CopyStateOf(claim, volume, recorded); copyState != nil && !recorded.Missing() {
+		if copyState := storage.ReplicaStatusOf(claim, volume, recorded); copyState != nil && !recorded.Missing() {
 			all = append(all, copyState)
 		}
 	}
 	if dg.Cfg.Format != nil && dg.Cfg.Format() < storage.FormatVolumeCopies {
 		return "", nil // status already reports the older build
 	}
-	return storage.CopyTroubles(all, others, dg.Cfg.Now()), nil
+	return storage.ReplicaProblems(all, others, dg.Cfg.Now()), nil
 }
 
 // replicaLines describes the replicas of a PersistentVolume, or of a claim's volume.
@@ -58,5 +58,5 @@ func (dg *Diagnoser) replicaLines(row *state.Row) []string {
 	if err != nil {
 		return []string{err.Error()}
 	}
-	return storage.CopyLines(recorded.Copies, dg.Cfg.Now())
+	return storage.ReplicaLines(recorded.Replicas, dg.Cfg.Now())
 }

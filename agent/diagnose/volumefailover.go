@@ -52,7 +52,7 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 			return nil, err
 		}
 		_, released := storage.KeptUntil(v)
-		if released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || slices.Contains(noted, v.Name) || dg.lostData(v) != "" {
+		if released || !storage.IsManaged(v) || v.Spec.ClaimRef == nil || slices.Contains(noted, v.Name) || dg.lostData(v) != "" {
 			continue
 		}
 		claim, recorded := backend.ClaimOf(v), dg.VolumeState(v)

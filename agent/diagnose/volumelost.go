@@ -21,7 +21,7 @@ import (
 // over. It returns "" if the node is available or the claim is deleted.
 func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	name := storage.VolumeNode(v)
-	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
+	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsManaged(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 		return ""
 	}
 	node, exists := dg.Node(name)
@@ -37,18 +37,18 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 		text = fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which has its data and is lost: ", v.Spec.ClaimRef.Name, name)
 		startable = []string{name}
 	}
-	newest, down := backend.NewestCopy(recorded.Copies, nil), dg.downReplicaNodes(recorded.Copies)
+	newest, down := backend.NewestCopy(recorded.Replicas, nil), dg.downReplicaNodes(recorded.Replicas)
 	if newest.At.IsZero() {
 		if recorded.Missing() {
-			return text + "there is no complete replica; " + storage.BringBack(v, nil) + remains(v, recorded)
+			return text + "there is no complete replica; " + storage.RecoveryAdvice(v, nil) + remains(v, recorded)
 		}
 		return text + "there is no complete replica" + remains(v, recorded)
 	}
-	reachable := backend.NewestCopy(recorded.Copies, down)
+	reachable := backend.NewestCopy(recorded.Replicas, down)
 	if reachable.At.IsZero() {
-		return text + DescribeCopy(newest, node) + ", but all nodes with a replica are down too: " + storage.BringBack(v, append(startable, down...)) + remains(v, recorded)
+		return text + DescribeReplica(newest, node) + ", but all nodes with a replica are down too: " + storage.RecoveryAdvice(v, append(startable, down...)) + remains(v, recorded)
 	}
-	text += DescribeCopy(reachable, node)
+	text += DescribeReplica(reachable, node)
 	if recorded.FailoverProblem != "" {
 		return fmt.Sprintf("%s, but %s; \"skein volume failover %s -n %s\" shows the options", text, recorded.FailoverProblem, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	}
@@ -99,11 +99,11 @@ func (dg *Diagnoser) missingData(claim state.Key) string {
 
 // remains describes the data left on a previous owner of a volume, and the commands to use it.
 func remains(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
-	last := storage.AsideOn(recorded.Asides, "")
+	last := storage.QuarantinedOn(recorded.Quarantined, "")
 	if last == nil {
 		return ""
 	}
-	return "; " + last.Text() + ": " + storage.RemainsCommands(v, last)
+	return "; " + last.Text() + ": " + storage.QuarantineAdvice(v, last)
 }
 
 // remainsNotes describes the data left on previous owners of volumes that failed over. It may
@@ -115,14 +115,14 @@ func (dg *Diagnoser) remainsNotes() (out []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		quarantined := dg.VolumeState(v).Asides
+		quarantined := dg.VolumeState(v).Quarantined
 		if _, released := storage.KeptUntil(v); len(quarantined) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || dg.lostData(v) != "" {
 			continue
 		}
 		claim := backend.ClaimOf(v)
 		for i := range quarantined {
 			entry := &quarantined[i]
-			if storage.AsideOn(quarantined, entry.Node) != entry {
+			if storage.QuarantinedOn(quarantined, entry.Node) != entry {
 				continue // only the newest on each node is accessible
 			}
 			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s failed over to a replica, and %s: save that data with \"skein "+
@@ -134,7 +134,7 @@ func (dg *Diagnoser) remainsNotes() (out []string, err error) {
 }
 
 // downReplicaNodes returns the nodes that have a complete replica and are down.
-func (dg *Diagnoser) downReplicaNodes(copies []storage.VolumeCopy) (out []string) {
+func (dg *Diagnoser) downReplicaNodes(copies []storage.VolumeReplica) (out []string) {
 	for _, c := range copies {
 		n, exists := dg.Node(c.Node)
 		if !exists || c.At.IsZero() {
@@ -149,7 +149,7 @@ func (dg *Diagnoser) downReplicaNodes(copies []storage.VolumeCopy) (out []string
 
 // DescribeReplica describes when a replica was taken and how long that was before its owner, node,
 // was lost. node may be nil.
-func DescribeCopy(c storage.VolumeCopy, node *corev1.Node) string {
+func DescribeReplica(c storage.VolumeReplica, node *corev1.Node) string {
 	text := "the replica on " + c.Node + " is from " + c.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	if c.Empty() {
 		text += ", when the volume was empty"
@@ -174,7 +174,7 @@ func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration,
 	if err != nil {
 		return 0, false
 	}
-	return storage.CopyAfter(claim)
+	return storage.FailoverAfter(claim)
 }
 
 // lostVolumes describes all volumes whose nodes are lost and all claims whose volumes are missing.
@@ -273,17 +273,17 @@ func (dg *Diagnoser) awaitedData(pods ...*corev1.Pod) (lines []string) {
 // move it. It returns "" otherwise.
 func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
 	node, exists := dg.Node(storage.VolumeNode(v))
-	if pod.Spec.NodeName != "" || !exists || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
+	if pod.Spec.NodeName != "" || !exists || !storage.IsManaged(v) || v.Spec.ClaimRef == nil {
 		return ""
 	}
 	if disk := core.StuckDisk(node); disk != "" {
-		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.PastStuckDisk(v, dg.VolumeState(v), disk))
+		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.StuckDiskAdvice(v, dg.VolumeState(v), disk))
 	}
 	for _, c := range node.Status.Conditions {
-		if c.Status == corev1.ConditionTrue && core.Short(c.Type) {
+		if c.Status == corev1.ConditionTrue && core.BlocksNewPods(c.Type) {
 			return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, which is not accepting Pods: %s; move it to "+
 				"another node with \"skein volume move %s -n %s\"",
-				v.Spec.ClaimRef.Name, node.Name, core.FaultText(c.Type), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+				v.Spec.ClaimRef.Name, node.Name, core.ConditionText(c.Type), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 		}
 	}
 	return ""

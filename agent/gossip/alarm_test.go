@@ -83,7 +83,7 @@ func TestNoFalseAlarm(t *testing.T) {
 	}
 }
 
-func TestTheSearchForFalseAlarmsRepeatsExactly(t *testing.T) {
+func TestAlarmSimulationIsDeterministic(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")
@@ -100,7 +100,7 @@ func TestTheSearchForFalseAlarmsRepeatsExactly(t *testing.T) {
 
 // If kernels did not respond for paused processes, a 1.5 s pause would look like a node failure.
 // The simulation must detect that.
-func TestTheSearchFindsFalseAlarms(t *testing.T) {
+func TestAlarmSimulationDetectsFalseAlarms(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")

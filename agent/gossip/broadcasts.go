@@ -20,7 +20,7 @@ type sentClaim struct {
 func (g *Gossip) announce(a action) {
 	g.cfg.Report(Report{
 		Node: a.name, Incarnation: a.incarnation, Cleared: a.claim == claimCleared, AgentGone: a.claim == claimGone,
-		MachineSilent: a.unanswered, View: g.Ring().Hash(), Silent: a.silent,
+		HostSilent: a.unanswered, View: g.Ring().Hash(), Silent: a.silent,
 	})
 	now := time.Now()
 	g.mu.Lock()

@@ -182,7 +182,7 @@ func (n *node) reported() []timedReport {
 	return slices.Clone(n.reports)
 }
 
-func TestTwentyNodesFindADeathWithinSixHundredMilliseconds(t *testing.T) {
+func TestFailureDetectedWithin600ms(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 20)
@@ -225,7 +225,7 @@ func (c *cluster) on(n *node) bool { return !slices.Contains([]string{"n4", "n12
 
 // Without a quorum there are no verdicts, and Services must avoid a dead host for as long as that
 // lasts. A host that responds is not suspect, whatever the state of its agent.
-func TestADeadMachineIsSuspectForAsLongAsItIsDead(t *testing.T) {
+func TestDeadHostStaysSuspect(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)

@@ -34,7 +34,7 @@ func anyMeta(t *rapid.T) Meta {
 	}
 }
 
-func TestMetaIsReadAsItWasWritten(t *testing.T) {
+func TestMetaRoundTrip(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		want := anyMeta(t)
 		data := appendMeta(nil, want)
@@ -57,7 +57,7 @@ func TestMetaIsReadAsItWasWritten(t *testing.T) {
 	})
 }
 
-func TestOnlyWhatIsNoticeableIsSaid(t *testing.T) {
+func TestSignificantChange(t *testing.T) {
 	base := Meta{Format: 1, Incarnation: 7, Load: Load{CPU: 500, Memory: 300, Cores: 4, Load1: 100, MemoryMB: 8000, DiskMB: 9000}}
 	tests := map[string]struct {
 		change func(*Meta)
@@ -85,7 +85,7 @@ func TestOnlyWhatIsNoticeableIsSaid(t *testing.T) {
 	}
 }
 
-func TestLoadIsReadFromProc(t *testing.T) {
+func TestSampler(t *testing.T) {
 	proc := fstest.MapFS{
 		"stat":            {Data: []byte("cpu  100 0 100 700 100 0 0 0 0 0\ncpu0 1 1 1 1 1 1\ncpu1 1 1 1 1 1 1\nintr 1 2 3\n")},
 		"meminfo":         {Data: []byte("MemTotal:        8192000 kB\nMemFree:  1 kB\nMemAvailable:    6144000 kB\n")},
@@ -138,7 +138,7 @@ func allKnown(string) bool { return true }
 
 var otherKey = []byte("another key of thirty-two bytes!")
 
-func TestASealedDatagramOpensOnlyAsItWas(t *testing.T) {
+func TestDecryptRejectsModifiedDatagram(t *testing.T) {
 	a, b, outsider := mustSealer(t, "a", testKey), mustSealer(t, "b", testKey), mustSealer(t, "b", otherKey)
 	sealed := a.encrypt(nil, []byte("\x01hello"))
 	h, plain, err := b.decrypt(sealed, nil, allKnown)
@@ -170,7 +170,7 @@ func TestASealedDatagramOpensOnlyAsItWas(t *testing.T) {
 	}
 }
 
-func TestKeysRotateWithoutAGap(t *testing.T) {
+func TestSealerKeyRotation(t *testing.T) {
 	a, b := mustSealer(t, "a", testKey), mustSealer(t, "b", testKey)
 	checkBothWays := func(when string) {
 		t.Helper()
@@ -195,7 +195,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	checkBothWays("after a rejected key")
 }
 
-func TestBeatsCostNoMemory(t *testing.T) {
+func TestHeartbeatDoesNotAllocate(t *testing.T) {
 	a, b := mustSealer(t, "a", testKey), mustSealer(t, "b", testKey)
 	var out, plain, scratch []byte
 	heartbeatOnce := func() {
@@ -213,7 +213,7 @@ func TestBeatsCostNoMemory(t *testing.T) {
 	}
 }
 
-func BenchmarkBeat(b *testing.B) {
+func BenchmarkHeartbeat(b *testing.B) {
 	from, to := mustSealer(b, "a", testKey), mustSealer(b, "b", testKey)
 	var out, scratch []byte
 	plain := appendHeartbeat(nil, heartbeat{view: 1})
@@ -269,7 +269,7 @@ func FuzzDatagrams(f *testing.F) {
 	})
 }
 
-func TestClaimsNeedTwoObserversOfMyView(t *testing.T) {
+func TestClaimsRequireTwoObservers(t *testing.T) {
 	ring := NewRing(names(12), nil)
 	observers := ring.Observers("n1")
 	var outsider string
@@ -335,7 +335,7 @@ func message(version byte, plain string) []byte {
 	return append(append(bytes.Clone(head), append([]byte{version}, nonce...)...), aead.Seal(nil, nonce, []byte(plain), head)...)
 }
 
-func TestStreamsOfOtherShapesNeverReachMemberlist(t *testing.T) {
+func TestReadMessageRejectsMalformedStreams(t *testing.T) {
 	header := func(nodes string) string { return "\x06\x83\xa4Join\xc3\xa5Nodes" + nodes + "\xacUserStateLen\x00" }
 	member := strings.Repeat("x", 60)
 	huge := message(1, header("\x01")+member)
@@ -369,7 +369,7 @@ func TestStreamsOfOtherShapesNeverReachMemberlist(t *testing.T) {
 	}
 }
 
-func TestMemberlistsLinesBecomeOurs(t *testing.T) {
+func TestMemberlistLogger(t *testing.T) {
 	var out strings.Builder
 	logger := newMemberlistLogger(testLogger(&out))
 	logger.Printf("[ERR] memberlist: Failed to send %s", "x")

@@ -243,7 +243,7 @@ func sortedRuns(log []string) []string {
 	return log
 }
 
-func TestWatchingWakesNobodyWhileAllIsWell(t *testing.T) {
+func TestDetectorHasNoExtraWakeups(t *testing.T) {
 	r := newHarness(t).receive(time.Second, "n2", "n3")
 	steps := 0
 	for begin := r.now; r.now.Sub(begin) < 10*time.Second; {
@@ -258,7 +258,7 @@ func TestWatchingWakesNobodyWhileAllIsWell(t *testing.T) {
 	}
 }
 
-func TestAnObserverThatTheViewDropsIsToldGoodbyeForAWhile(t *testing.T) {
+func TestFormerObserverReceivesFarewells(t *testing.T) {
 	r := newHarness(t)
 	big := names(40)
 	r.do(event{kind: evView, ring: NewRing(big, nil)})
@@ -279,7 +279,7 @@ func TestAnObserverThatTheViewDropsIsToldGoodbyeForAWhile(t *testing.T) {
 	}
 }
 
-func TestAFarewellIsNotMissed(t *testing.T) {
+func TestNoSuspicionAfterFarewell(t *testing.T) {
 	r := newHarness(t).heartbeat("n2")
 	r.do(event{kind: evHeartbeat, name: "n2", incarnation: 1, seq: 50, farewell: true})
 	if r.wait(10 * time.Second); len(r.log) > 0 {
@@ -289,7 +289,7 @@ func TestAFarewellIsNotMissed(t *testing.T) {
 
 // TestDetectorSimulation runs the detectors of a 40-node cluster without a network, for six minutes
 // with 5% loss and one failure per minute.
-func TestDetectorsInABigSimulation(t *testing.T) {
+func TestDetectorSimulation(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")

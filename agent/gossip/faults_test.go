@@ -24,7 +24,7 @@ func (n *node) state(name string) State {
 	return m.State
 }
 
-func TestNobodyIsSuspectAtFivePercentLoss(t *testing.T) {
+func TestNoSuspectsAtFivePercentLoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 20)
@@ -46,7 +46,7 @@ func TestNobodyIsSuspectAtFivePercentLoss(t *testing.T) {
 	})
 }
 
-func TestACrashedAgentIsGoneAndNotSuspect(t *testing.T) {
+func TestCrashedAgentIsGoneNotSuspect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.stopAll()
@@ -76,7 +76,7 @@ func TestACrashedAgentIsGoneAndNotSuspect(t *testing.T) {
 	})
 }
 
-func TestASuspectThatIsHeardAgainIsAlive(t *testing.T) {
+func TestSuspectRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.stopAll()
@@ -104,7 +104,7 @@ func TestASuspectThatIsHeardAgainIsAlive(t *testing.T) {
 	})
 }
 
-func TestReportsAreRepeatedAndSaidToANewLeaderAtOnce(t *testing.T) {
+func TestReportsRepeatAndReachNewLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
@@ -124,7 +124,7 @@ func TestReportsAreRepeatedAndSaidToANewLeaderAtOnce(t *testing.T) {
 	})
 }
 
-func TestKeysOfAClusterRotateWhileItRuns(t *testing.T) {
+func TestClusterKeyRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.stopAll()
@@ -169,7 +169,7 @@ func signatures() func(name string) (func([]byte) []byte, func(string, []byte, [
 	}
 }
 
-func TestALiarWithTheGossipKeyKillsNobody(t *testing.T) {
+func TestForgedClaimsAreIgnored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWith(t, 6, signatures())
@@ -230,7 +230,7 @@ func noise(n int) []byte {
 	return b
 }
 
-func TestWhoIsThrownOutCountsNoMore(t *testing.T) {
+func TestRemovedNodeIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.stopAll()
@@ -264,7 +264,7 @@ func TestWhoIsThrownOutCountsNoMore(t *testing.T) {
 	})
 }
 
-func TestAPartitionHealsAndAllFindBack(t *testing.T) {
+func TestPartitionHeals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 6)
@@ -286,7 +286,7 @@ func TestAPartitionHealsAndAllFindBack(t *testing.T) {
 	})
 }
 
-func TestANodeThatLostEverybodyFindsBackByItself(t *testing.T) {
+func TestIsolatedNodeReconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
@@ -301,7 +301,7 @@ func TestANodeThatLostEverybodyFindsBackByItself(t *testing.T) {
 	})
 }
 
-func TestAnAgentMayComeBackAtAnotherAddress(t *testing.T) {
+func TestRejoinAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		defer c.stopAll()
@@ -325,7 +325,7 @@ func TestAnAgentMayComeBackAtAnotherAddress(t *testing.T) {
 	})
 }
 
-func TestANewcomerThatIsNotYetKnownIsWelcomedLater(t *testing.T) {
+func TestUnknownNodeIsAdmittedOnceKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()
@@ -346,7 +346,7 @@ func TestANewcomerThatIsNotYetKnownIsWelcomedLater(t *testing.T) {
 	})
 }
 
-func TestWhoStopsOnPurposeHasLeft(t *testing.T) {
+func TestGracefulLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		defer c.stopAll()
@@ -365,7 +365,7 @@ func TestWhoStopsOnPurposeHasLeft(t *testing.T) {
 	})
 }
 
-func TestEverybodyKnowsEverybodysLoad(t *testing.T) {
+func TestLoadPropagates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.stopAll()
@@ -387,7 +387,7 @@ func TestEverybodyKnowsEverybodysLoad(t *testing.T) {
 	})
 }
 
-func TestAProbeTellsWhoAnswers(t *testing.T) {
+func TestProbeOutcomes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		defer c.stopAll()
@@ -418,7 +418,7 @@ func TestAProbeTellsWhoAnswers(t *testing.T) {
 	})
 }
 
-func TestAKeyringIsSetInAnyOrder(t *testing.T) {
+func TestSetKeyring(t *testing.T) {
 	keys := [][]byte{testKey, otherKey, []byte("0123456789abcdef"), []byte("fedcba9876543210")}
 	ring, err := memberlist.NewKeyring(keys[:1], keys[0])
 	if err != nil {

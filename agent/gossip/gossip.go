@@ -98,9 +98,9 @@ type Report struct {
 	// AgentGone is set if the node's kernel still responds.
 	AgentGone bool
 	// HostSilent is set if neither the node's agent nor its kernel responded to a probe.
-	MachineSilent bool
-	View          uint64        // hash of this node's ring
-	Silent        time.Duration // time since the last heartbeat
+	HostSilent bool
+	View       uint64        // hash of this node's ring
+	Silent     time.Duration // time since the last heartbeat
 }
 
 // Gossip runs the gossip protocol on one node.

@@ -79,7 +79,7 @@ func parseHint(b []byte) (hint, error) {
 // SetHint publishes this node's hint for topic, replacing the previous one. In a small cluster it
 // arrives immediately; in a large one it spreads through gossip. Members that join later receive it
 // too. Hints are not signed. data must not be longer than MaxHint.
-func (g *Gossip) Tell(topic Topic, data []byte) error {
+func (g *Gossip) SetHint(topic Topic, data []byte) error {
 	if len(data) > MaxHint {
 		return fmt.Errorf("hint is %d bytes, the maximum is %d", len(data), MaxHint)
 	}

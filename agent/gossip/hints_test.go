@@ -24,11 +24,11 @@ func TestHintsReachAll(t *testing.T) {
 				return true
 			}
 		}
-		if err := c.nodes[2].Tell(Pieces, []byte("one layer")); err != nil {
+		if err := c.nodes[2].SetHint(Pieces, []byte("one layer")); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually(5*time.Second, allHave("one layer"), "all nodes have the hint")
-		if err := c.nodes[2].Tell(Pieces, []byte("two layers")); err != nil {
+		if err := c.nodes[2].SetHint(Pieces, []byte("two layers")); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually(5*time.Second, allHave("two layers"), "all nodes have the newer hint")
@@ -38,7 +38,7 @@ func TestHintsReachAll(t *testing.T) {
 		c.nodes[6].stop()
 		c.nodes[6] = c.start("n7", nodeIP(6), 2)
 		c.eventually(4*time.Second, allHave("two layers"), "a restarted node has the hint")
-		if err := c.nodes[2].Tell(Pieces, bytes.Repeat([]byte{1}, MaxHint+1)); err == nil {
+		if err := c.nodes[2].SetHint(Pieces, bytes.Repeat([]byte{1}, MaxHint+1)); err == nil {
 			t.Error("an oversized hint was accepted")
 		}
 	})
@@ -46,7 +46,7 @@ func TestHintsReachAll(t *testing.T) {
 
 // A restarted node's hints are accepted although its sequence restarts, and delayed hints from its
 // previous incarnation are ignored.
-func TestAHintOfAnEarlierBootIsOld(t *testing.T) {
+func TestHintFromEarlierIncarnationIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		defer c.stopAll()
@@ -77,7 +77,7 @@ func TestAHintOfAnEarlierBootIsOld(t *testing.T) {
 }
 
 // The largest hint with the longest name fits in one datagram.
-func TestTheLongestHintFits(t *testing.T) {
+func TestLargestHintFitsInDatagram(t *testing.T) {
 	name := strings.Repeat("n", maxName)
 	s := mustSealer(t, name, testKey)
 	h := hint{topic: Pieces, name: name, data: make([]byte, MaxHint)}

@@ -17,7 +17,7 @@ import (
 
 // TestProbeOnKernel verifies what the in-memory network assumes: which sockets report a refusal,
 // and when. It needs root to create a network namespace.
-func TestProbesAgainstARealKernel(t *testing.T) {
+func TestProbeOnKernel(t *testing.T) {
 	done := make(chan struct{})
 	go func() { // the locked thread, and its namespace, exit with the goroutine
 		defer close(done)

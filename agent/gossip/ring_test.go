@@ -27,7 +27,7 @@ func names(n int) []string {
 	return list
 }
 
-func TestRingLaws(t *testing.T) {
+func TestRingProperties(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		all := names(rapid.IntRange(1, 40).Draw(t, "nodes"))
 		zone := zoneOf(rapid.IntRange(0, 4).Draw(t, "zones"))
@@ -70,7 +70,7 @@ func TestRingLaws(t *testing.T) {
 	})
 }
 
-func TestANodeMoreChangesOnlyItsNeighboursObservers(t *testing.T) {
+func TestAddingNodeAffectsOnlyNeighbors(t *testing.T) {
 	before := NewRing(names(200), nil)
 	after := NewRing(append(names(200), "newcomer"), nil)
 	changed := 0
@@ -93,7 +93,7 @@ func TestObserversAreSpreadEvenly(t *testing.T) {
 	}
 }
 
-func TestDomainsChangeTheView(t *testing.T) {
+func TestDomainsChangeRingHash(t *testing.T) {
 	plain, zoned := NewRing(names(9), nil), NewRing(names(9), zoneOf(3))
 	if plain.Hash() == zoned.Hash() {
 		t.Error("rings with different observers have the same hash")

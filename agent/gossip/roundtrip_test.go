@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestProbesTellTheRoundTrip(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		defer c.stopAll()

@@ -23,7 +23,7 @@ func newIssuer(t *testing.T, key byte) *AccountIssuer {
 }
 
 // A token signed by one voter verifies with the keys published by another.
-func TestATokenOfOneVoterIsCheckedByTheKeysOfAnother(t *testing.T) {
+func TestAccountTokenVerifiesAcrossVoters(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	text, err := newIssuer(t, 1).Sign(Account{Namespace: "shop", Account: AccountRef{Name: "web"}, Pod: &AccountRef{Name: "web-1", UID: "u"}}, "vault", now, time.Hour)
 	if err != nil {

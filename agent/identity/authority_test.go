@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestSignedCertificateServesAndCallsForAWeek(t *testing.T) {
+func TestSignedCertificateValidity(t *testing.T) {
 	c := newCluster(t, "c1")
 	now := time.Now()
 	der, err := c.ca.Sign(newKey(t).Public(), "n7", now)
@@ -81,7 +81,7 @@ func TestSignRefuses(t *testing.T) {
 	}
 }
 
-func TestAuthorityGoesThroughStorage(t *testing.T) {
+func TestAuthorityRoundTrip(t *testing.T) {
 	c := newCluster(t, "c1")
 	key, err := c.ca.MarshalKey()
 	if err != nil {
@@ -109,7 +109,7 @@ func TestAuthorityGoesThroughStorage(t *testing.T) {
 	}
 }
 
-func TestSealOpensOnlyWithKeyAndPurpose(t *testing.T) {
+func TestUnsealRequiresKeyAndPurpose(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		key := rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "key")
 		secret := rapid.SliceOf(rapid.Byte()).Draw(t, "secret")

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAClaimHoldsForItsSignerAndItsWordsAlone(t *testing.T) {
+func TestClaimedBy(t *testing.T) {
 	public, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)

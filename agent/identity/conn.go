@@ -17,7 +17,7 @@ const (
 	ProtoGossip = "skein-gossip"
 	ProtoNode   = "skein-node" // HTTP/2 with prior knowledge, inside TLS
 	ProtoJoin   = "skein-join" // HTTP/1.1 inside TLS
-	ProtoPeople = "people"     // not an ALPN name; stands for h2, http/1.1 or no ALPN
+	ProtoClient = "people"     // not an ALPN name; stands for h2, http/1.1 or no ALPN
 )
 
 const (

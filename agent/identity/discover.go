@@ -16,7 +16,7 @@ import (
 
 // Probe checks whether a node of any cluster is listening at addr. It needs no token and returns no
 // other information.
-func (n Newcomer) Seek(ctx context.Context, addr string) error {
+func (n Joiner) Probe(ctx context.Context, addr string) error {
 	if n.Now == nil {
 		n.Now = time.Now
 	}
@@ -62,7 +62,7 @@ func savePeersFile(dataDir string, peers []Peer) error {
 }
 
 // SavedPeers returns the peer addresses stored next to a data directory.
-func Remembered(dataDir string) ([]string, error) {
+func SavedPeers(dataDir string) ([]string, error) {
 	text, err := os.ReadFile(peersFile(dataDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

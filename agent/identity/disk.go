@@ -53,12 +53,12 @@ func (e *PermissionError) Error() string {
 
 // FormatError reports a directory that was written by a newer build.
 type FormatError struct {
-	Path string
-	Have int
+	Path    string
+	Version int
 }
 
 func (e *FormatError) Error() string {
-	return fmt.Sprintf("%s has format %d, but this build supports only up to format %d: upgrade skein", e.Path, e.Have, formatVersion)
+	return fmt.Sprintf("%s has format %d, but this build supports only up to format %d: upgrade skein", e.Path, e.Version, formatVersion)
 }
 
 // EnsureKey returns the node key in dir, generating it if necessary. A node saves its key before it
@@ -169,7 +169,7 @@ func load(dir string) (*Identity, error) {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, stateFile), err)
 	}
 	if doc.Version > formatVersion {
-		return nil, &FormatError{Path: filepath.Join(dir, stateFile), Have: doc.Version}
+		return nil, &FormatError{Path: filepath.Join(dir, stateFile), Version: doc.Version}
 	}
 	m := Material{Name: doc.Name, ClusterID: doc.ClusterID, GossipKeys: doc.GossipKeys, Peers: doc.Peers}
 	if m.Key, err = loadKey(dir); err != nil {

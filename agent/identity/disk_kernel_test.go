@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestLoadRefusesAKeyOfAnotherOwner(t *testing.T) {
+func TestLoadRejectsWrongOwner(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "identity")
 	if _, err := Create(dir, newCluster(t, "c1").material("n1")); err != nil {
 		t.Fatal(err)

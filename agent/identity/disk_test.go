@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-func TestLoadUndoesCreate(t *testing.T) {
+func TestCreateLoadRoundTrip(t *testing.T) {
 	c := newCluster(t, "c1")
 	dir := filepath.Join(t.TempDir(), "deep", "identity")
 	m := c.material("n1")
@@ -92,7 +92,7 @@ func TestLoadRefuses(t *testing.T) {
 		"empty key":            {func(d string) error { return os.Truncate(filepath.Join(d, keyFile), 0) }, isCorrupt},
 		"newer format": {func(d string) error {
 			return os.WriteFile(filepath.Join(d, stateFile), []byte(`{"version": 2}`), 0o600)
-		}, func(err error) bool { var e *FormatError; return errors.As(err, &e) && e.Have == 2 }},
+		}, func(err error) bool { var e *FormatError; return errors.As(err, &e) && e.Version == 2 }},
 		"missing directory": {os.RemoveAll, func(err error) bool { return errors.Is(err, fs.ErrNotExist) }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestLoadRemovesHalfWrittenFiles(t *testing.T) {
 	}
 }
 
-func TestNewRefusesWhatDoesNotFit(t *testing.T) {
+func TestNewRejectsInvalidMaterial(t *testing.T) {
 	c, other := newCluster(t, "c1"), newCluster(t, "c2")
 	for name, corrupt := range map[string]func(*Material){
 		"wrong CA":                          func(m *Material) { m.CA = other.ca.Certificate() },

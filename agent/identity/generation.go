@@ -153,7 +153,7 @@ func (id *Identity) Generation() Generation {
 }
 
 // GenerationReply is a peer's response to QueryGeneration.
-type Word struct {
+type GenerationReply struct {
 	Epoch   Generation // the peer's generation; signature verified
 	Removed bool       // the peer leads and has no node with our name and key
 	Leader  string     // the leader's address, if known and not the peer itself
@@ -166,11 +166,11 @@ type Word struct {
 // cluster. Any node of the cluster can be queried, regardless of generation. The peer has presented
 // a certificate signed by the CA, but the caller must check that it is still a member before
 // trusting anything except the generation.
-func (id *Identity) AskGeneration(ctx context.Context, addr string, base DialFunc) (Word, error) {
+func (id *Identity) QueryGeneration(ctx context.Context, addr string, base DialFunc) (GenerationReply, error) {
 	j := joinAttempt{addr: addr, key: id.key, name: id.name, cert: id.cert.Load(), ca: caSum(id.ca.Raw), now: id.now}
 	conn, err := dialTLS(ctx, base, addr, j.config())
 	if err != nil {
-		return Word{}, fmt.Errorf("query generation of %s: %w", addr, err)
+		return GenerationReply{}, fmt.Errorf("query generation of %s: %w", addr, err)
 	}
 	wrapped := newConn(conn, ProtoJoin, nil)
 	defer wrapped.abort() // the response is fully read or no longer needed
@@ -180,9 +180,9 @@ func (id *Identity) AskGeneration(ctx context.Context, addr string, base DialFun
 		newHTTPClient(transport), "http://"+ServerName, connecthttp.WithReadMaxBytes(16<<10))))
 	res, err := client.Epoch(ctx, &skeinv1.EpochRequest{Node: id.name})
 	if err != nil {
-		return Word{}, fmt.Errorf("query generation of %s: %w", addr, err)
+		return GenerationReply{}, fmt.Errorf("query generation of %s: %w", addr, err)
 	}
-	reply := Word{Removed: res.GetRemoved(), Leader: res.GetLeader(), Key: wrapped.PeerKey()}
+	reply := GenerationReply{Removed: res.GetRemoved(), Leader: res.GetLeader(), Key: wrapped.PeerKey()}
 	reply.By = conn.ConnectionState().PeerCertificates[0].Subject.CommonName
 	reply.Epoch, err = id.CheckGeneration(res.GetEpoch())
 	return reply, err

@@ -32,7 +32,7 @@ func newMember(t *testing.T) (*Identity, *Authority) {
 	return id, ca
 }
 
-func TestAnEpochIsBelievedOnTheWordOfTheCAAlone(t *testing.T) {
+func TestCheckGeneration(t *testing.T) {
 	id, ca := newMember(t)
 	_, otherCA := newMember(t)
 	first, err := BeginGeneration(ca, Generation{}, "n1", time.Now())
@@ -64,7 +64,7 @@ func TestAnEpochIsBelievedOnTheWordOfTheCAAlone(t *testing.T) {
 	}
 }
 
-func TestAnEpochIsKept(t *testing.T) {
+func TestSaveLoadGeneration(t *testing.T) {
 	id, ca := newMember(t)
 	path := filepath.Join(t.TempDir(), "cluster-epoch")
 	if got, err := id.LoadGeneration(path); err != nil || got.Number != 0 {
@@ -82,7 +82,7 @@ func TestAnEpochIsKept(t *testing.T) {
 	}
 }
 
-func TestNodesOfDifferentEpochsDoNotAgreeOnAProtocol(t *testing.T) {
+func TestNegotiateRequiresSameGeneration(t *testing.T) {
 	const current, other = "@1.AAAA", "@1.BBBB"
 	for _, proto := range []string{ProtoRaft, ProtoGossip, ProtoNode} {
 		for _, tt := range []struct {

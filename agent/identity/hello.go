@@ -45,11 +45,11 @@ func negotiate(offered []string, suffix string) (proto, alpn string, err error) 
 	}
 	for _, p := range []string{alpnH2, alpnHTTP1} {
 		if slices.Contains(offered, p) {
-			return ProtoPeople, p, nil
+			return ProtoClient, p, nil
 		}
 	}
 	if len(offered) == 0 {
-		return ProtoPeople, "", nil // clients without ALPN use HTTP/1.1
+		return ProtoClient, "", nil // clients without ALPN use HTTP/1.1
 	}
 	return "", "", errUnknownProtocol
 }

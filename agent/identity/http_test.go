@@ -36,7 +36,7 @@ func get(t *testing.T, c *http.Client, url string) string {
 	return string(b)
 }
 
-func TestNodesSpeakHTTP2OverOneConnection(t *testing.T) {
+func TestNodeClientReusesConnection(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		s := NodeServer(http.HandlerFunc(whoami), slog.New(slog.DiscardHandler))
 		l := p.mux.Listener(ProtoNode)
@@ -67,7 +67,7 @@ func TestNodesSpeakHTTP2OverOneConnection(t *testing.T) {
 }
 
 // A host that vanishes sends nothing, not even a reset.
-func TestNodeClientNoticesASilentPeer(t *testing.T) {
+func TestNodeClientDetectsSilentPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		local, remote := net.Pipe()
 		go func() { _, _ = io.Copy(io.Discard, remote) }()
@@ -83,7 +83,7 @@ func TestNodeClientNoticesASilentPeer(t *testing.T) {
 	})
 }
 
-func TestNodeServerTakesNoHTTP1(t *testing.T) {
+func TestNodeServerRejectsHTTP1(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		s := NodeServer(http.HandlerFunc(whoami), slog.New(slog.DiscardHandler))
 		l := p.mux.Listener(ProtoNode)
@@ -120,7 +120,7 @@ func TestPortOnLoopback(t *testing.T) {
 		}
 	}()
 	server := &http.Server{Handler: http.HandlerFunc(whoami), ReadHeaderTimeout: time.Second}
-	port := m.Listener(ProtoPeople) // must exist before the first dial
+	port := m.Listener(ProtoClient) // must exist before the first dial
 	go func() { _ = server.Serve(port) }()
 	defer func() { _ = server.Close() }()
 	for _, http2 := range []bool{true, false} {

@@ -34,7 +34,7 @@ func (e *AuthorityError) Error() string {
 }
 
 // A Joiner is a node that is about to join a cluster.
-type Newcomer struct {
+type Joiner struct {
 	Name      string
 	Advertise string // ip:port at which peers reach the node
 	Key       ed25519.PrivateKey
@@ -45,12 +45,12 @@ type Newcomer struct {
 // Join uses a token to ask the node at addr to admit this node. Both the server's certificate and
 // its response must match the CA named in the token. Join returns ErrTokenMalformed, ErrTokenKind,
 // *ExpiredError or *AuthorityError, or a *connect.Error if the cluster rejects the request.
-func (n Newcomer) Join(ctx context.Context, addr, token string) (*skeinv1.JoinResponse, error) {
+func (n Joiner) Join(ctx context.Context, addr, token string) (*skeinv1.JoinResponse, error) {
 	t, err := ParseToken(token)
 	if err != nil {
 		return nil, err
 	}
-	if t.Person {
+	if t.User {
 		return nil, ErrTokenKind
 	}
 	if n.Now == nil {

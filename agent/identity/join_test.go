@@ -75,10 +75,10 @@ func (p *port) serveJoins() *fakeJoinService {
 }
 
 func (p *port) join(key ed25519.PrivateKey, name, token string) (*skeinv1.JoinResponse, error) {
-	return Newcomer{Name: name, Advertise: "10.0.0.2:7373", Key: key, Dial: p.from("10.0.0.2")}.Join(p.t.Context(), "10.0.0.1:7373", token)
+	return Joiner{Name: name, Advertise: "10.0.0.2:7373", Key: key, Dial: p.from("10.0.0.2")}.Join(p.t.Context(), "10.0.0.1:7373", token)
 }
 
-func TestJoinGivesANodeItsIdentity(t *testing.T) {
+func TestJoinIssuesIdentity(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		a := p.serveJoins()
 		key := newKey(t)
@@ -188,7 +188,7 @@ func TestJoinRefuses(t *testing.T) {
 }
 
 // An impostor can copy the real CA's certificate, which is public, but has no node key.
-func TestJoinIsNotFooledByACopiedCA(t *testing.T) {
+func TestJoinRejectsCopiedCA(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		impostor := newCluster(t, "c1").node("n1").cert.Load()
 		chain := &tls.Certificate{Certificate: [][]byte{impostor.Certificate[0], p.ca.Certificate()}, PrivateKey: impostor.PrivateKey}
@@ -204,7 +204,7 @@ func TestJoinIsNotFooledByACopiedCA(t *testing.T) {
 	})
 }
 
-func TestReattestBringsANodeBack(t *testing.T) {
+func TestReattestAfterExpiry(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		a := p.serveJoins()
 		id := p.node("n2")

@@ -57,7 +57,7 @@ func NewMux(l net.Listener, id *Identity, verify Verify, logger *slog.Logger) *M
 	}
 	m.configs[ProtoJoin] = id.serverConfig(ProtoJoin, ProtoJoin, verify)
 	for _, p := range []string{alpnH2, alpnHTTP1, ""} {
-		m.configs[p] = id.serverConfig(ProtoPeople, p, verify)
+		m.configs[p] = id.serverConfig(ProtoClient, p, verify)
 	}
 	return m
 }
@@ -212,7 +212,7 @@ func (m *Mux) deliver(ctx context.Context, proto string, t *tls.Conn) error {
 	var c net.Conn = t
 	m.mu.Lock()
 	l, ok := m.listeners[proto]
-	if ok && proto != ProtoPeople {
+	if ok && proto != ProtoClient {
 		nodeConn := newConn(t, proto, nil)
 		nodeConn.closed = func() { m.untrack(nodeConn) }
 		if nodeProto(proto) {

@@ -13,7 +13,7 @@ import (
 
 func TestMuxDoesNotWaitForSlowHandshakes(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
-		p.echo(ProtoPeople)
+		p.echo(ProtoClient)
 		var slow []net.Conn
 		for range 5 {
 			c, err := p.from("10.0.0.8")(t.Context(), "", "")
@@ -37,9 +37,9 @@ func TestMuxDoesNotWaitForSlowHandshakes(t *testing.T) {
 	})
 }
 
-func TestMuxBoundsHandshakesOfOneHost(t *testing.T) {
+func TestMuxLimitsHandshakesPerHost(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
-		p.echo(ProtoPeople)
+		p.echo(ProtoClient)
 		var flood []net.Conn
 		defer func() {
 			for _, c := range flood {
@@ -71,7 +71,7 @@ func TestMuxBoundsHandshakesOfOneHost(t *testing.T) {
 	})
 }
 
-func TestMuxLimitsJoinsOfOneHost(t *testing.T) {
+func TestMuxLimitsJoinsPerHost(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		p.echo(ProtoJoin)
 		join := func() bool {
@@ -94,7 +94,7 @@ func TestMuxLimitsJoinsOfOneHost(t *testing.T) {
 	})
 }
 
-func TestBrakeForgetsHosts(t *testing.T) {
+func TestJoinLimiterEvictsHosts(t *testing.T) {
 	b := joinLimiter{hosts: map[string]*rate.Limiter{}}
 	now := time.Now()
 	for i := range 3 * maxJoinHosts {
@@ -105,7 +105,7 @@ func TestBrakeForgetsHosts(t *testing.T) {
 	}
 }
 
-func TestMuxCutsConnectionsThatNobodyAccepts(t *testing.T) {
+func TestMuxClosesUnacceptedConnections(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		p.mux.Listener(ProtoRaft)
 		c, err := NewDialer(p.node("n2"), p.verify, p.from("10.0.0.2")).Dial(t.Context(), "n1", ProtoRaft, "n1")
@@ -120,10 +120,10 @@ func TestMuxCutsConnectionsThatNobodyAccepts(t *testing.T) {
 	})
 }
 
-func TestMuxBoundsTheConnectionsOfStrangers(t *testing.T) {
+func TestMuxLimitsAnonymousConnections(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		p.mux.anonymous = newConnLimiter(5, 3)
-		l := p.mux.Listener(ProtoPeople)
+		l := p.mux.Listener(ProtoClient)
 		accepted := make(chan net.Conn, 1)
 		go func() {
 			for {

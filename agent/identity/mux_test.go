@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-func TestMuxBringsEachProtocolToItsListener(t *testing.T) {
+func TestMuxRoutesProtocols(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
-		for _, proto := range []string{ProtoRaft, ProtoGossip, ProtoNode, ProtoJoin, ProtoPeople} {
+		for _, proto := range []string{ProtoRaft, ProtoGossip, ProtoNode, ProtoJoin, ProtoClient} {
 			p.echo(proto)
 		}
 		d := NewDialer(p.node("n2"), p.verify, p.from("10.0.0.2"))
@@ -97,11 +97,11 @@ func TestMuxRefuses(t *testing.T) {
 		"unknown skein protocol":           func(*port) *tls.Config { return &tls.Config{NextProtos: []string{"skein-later"}} },
 		"unsupported protocol":             func(*port) *tls.Config { return &tls.Config{NextProtos: []string{"h3"}} },
 		"TLS 1.2":                          func(*port) *tls.Config { return &tls.Config{NextProtos: []string{"h2"}, MaxVersion: tls.VersionTLS12} },
-		"client listener name as protocol": func(*port) *tls.Config { return &tls.Config{NextProtos: []string{ProtoPeople}} },
+		"client listener name as protocol": func(*port) *tls.Config { return &tls.Config{NextProtos: []string{ProtoClient}} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMux(t, func(t *testing.T, p *port) {
-				for _, proto := range []string{ProtoRaft, ProtoGossip, ProtoNode, ProtoJoin, ProtoPeople} {
+				for _, proto := range []string{ProtoRaft, ProtoGossip, ProtoNode, ProtoJoin, ProtoClient} {
 					p.echo(proto)
 				}
 				c := config(p)
@@ -116,9 +116,9 @@ func TestMuxRefuses(t *testing.T) {
 	}
 }
 
-func TestMuxAnswersPlainHTTPWithOneLine(t *testing.T) {
+func TestMuxRepliesToPlainHTTP(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
-		p.echo(ProtoPeople)
+		p.echo(ProtoClient)
 		for first, want := range map[string]string{
 			"GET / HTTP/1.1\r\nHost: skein\r\n\r\n":    "this port requires TLS",
 			"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n":         "this port requires TLS",
@@ -139,7 +139,7 @@ func TestMuxAnswersPlainHTTPWithOneLine(t *testing.T) {
 	})
 }
 
-func TestMuxRefusesAProtocolWhoseListenerIsClosed(t *testing.T) {
+func TestMuxRejectsClosedProtocol(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		d := NewDialer(p.node("n2"), p.verify, p.from("10.0.0.2"))
 		try := func() error {
@@ -170,7 +170,7 @@ func TestMuxRefusesAProtocolWhoseListenerIsClosed(t *testing.T) {
 	})
 }
 
-func TestRecheckCutsRemovedNodes(t *testing.T) {
+func TestRecheckDisconnectsRemovedNodes(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		l := p.mux.Listener(ProtoNode)
 		reads := map[string]chan error{}
@@ -202,7 +202,7 @@ func TestRecheckCutsRemovedNodes(t *testing.T) {
 	})
 }
 
-func TestMuxEndsWithItsContext(t *testing.T) {
+func TestMuxStopsOnCancel(t *testing.T) {
 	withMux(t, func(t *testing.T, p *port) {
 		l := p.mux.Listener(ProtoNode)
 		c, err := NewDialer(p.node("n2"), p.verify, p.from("10.0.0.2")).Dial(t.Context(), "n1", ProtoNode, "n1")
@@ -253,7 +253,7 @@ func (n *flakyNet) Accept() (net.Conn, error) {
 	return n.memNet.Accept()
 }
 
-func TestMuxOutlivesFailuresToAccept(t *testing.T) {
+func TestMuxRetriesAccept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "c1")
 		n := &flakyNet{memNet: newMemNet(), failures: 12}
@@ -305,7 +305,7 @@ func TestDialRefuses(t *testing.T) {
 	})
 }
 
-func TestDialGivesUpOnSilence(t *testing.T) {
+func TestDialHandshakeTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "c1")
 		_, remote := net.Pipe()
@@ -323,7 +323,7 @@ func TestDialGivesUpOnSilence(t *testing.T) {
 
 // Nodes open empty connections as liveness probes, many per second if the host is slow. These must
 // not be logged.
-func TestMuxLogsWhoSaysSomethingWrongAndNotWhoSaysNothing(t *testing.T) {
+func TestMuxDoesNotLogProbes(t *testing.T) {
 	for first, logged := range map[string]bool{"": false, "SSH-2.0-OpenSSH_9.2\r\n": true} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder

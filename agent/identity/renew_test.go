@@ -51,7 +51,7 @@ func TestCertificateRenewsWithoutRestart(t *testing.T) {
 	})
 }
 
-func TestRenewerTriesAgain(t *testing.T) {
+func TestRenewerRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "c1")
 		id := c.node("n1")

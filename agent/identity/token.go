@@ -52,7 +52,7 @@ func (e *ExpiredError) Error() string {
 // can detect an impostor. The Raft log stores its ID and Hash, never its secret.
 type Token struct {
 	ID      string // 8 characters; also the object's name
-	Person  bool   // false for a join token
+	User    bool   // false for a join token
 	Expires time.Time
 
 	secret [tokenSecretLen]byte
@@ -62,7 +62,7 @@ type Token struct {
 // NewToken creates a token for the cluster with the given DER-encoded CA. The expiry is truncated
 // to seconds.
 func NewToken(user bool, expires time.Time, ca []byte, rand io.Reader) (Token, error) {
-	t := Token{Person: user, Expires: expires.UTC().Truncate(time.Second), ca: sha256.Sum256(ca)}
+	t := Token{User: user, Expires: expires.UTC().Truncate(time.Second), ca: sha256.Sum256(ca)}
 	if s := t.Expires.Unix(); s < 0 || s >= 1<<(8*tokenExpiryLen) {
 		return Token{}, fmt.Errorf("token expiry %s is out of range", t.Expires)
 	}
@@ -82,7 +82,7 @@ func ParseToken(text string) (Token, error) {
 	text = strings.ToLower(strings.TrimSpace(text))
 	body, ok := strings.CutPrefix(text, joinPrefix)
 	if !ok {
-		if body, t.Person = strings.CutPrefix(text, userPrefix); !t.Person {
+		if body, t.User = strings.CutPrefix(text, userPrefix); !t.User {
 			return Token{}, ErrTokenMalformed
 		}
 	}
@@ -121,7 +121,7 @@ func (t Token) String() string {
 }
 
 func (t Token) prefix() string {
-	if t.Person {
+	if t.User {
 		return userPrefix
 	}
 	return joinPrefix

@@ -24,7 +24,7 @@ func newToken(t *testing.T, user bool, expires time.Time, ca []byte) Token {
 	return token
 }
 
-func TestParseTokenUndoesString(t *testing.T) {
+func TestTokenRoundTrip(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		want, err := NewToken(rapid.Bool().Draw(t, "user"), time.Unix(rapid.Int64Range(0, 1<<40-1).Draw(t, "expires"), 0),
 			rapid.SliceOf(rapid.Byte()).Draw(t, "ca"), rand.Reader)
@@ -44,7 +44,7 @@ func TestParseTokenUndoesString(t *testing.T) {
 	})
 }
 
-func TestTokenHasItsPrefix(t *testing.T) {
+func TestTokenPrefix(t *testing.T) {
 	if got := newToken(t, false, time.Now(), nil).String(); !strings.HasPrefix(got, "skein1-") {
 		t.Errorf("join token %q has the wrong prefix", got)
 	}
@@ -93,7 +93,7 @@ func TestTokenExpires(t *testing.T) {
 	}
 }
 
-func TestSecretMatchesOnlyItsOwn(t *testing.T) {
+func TestSecretMatches(t *testing.T) {
 	a, b := newToken(t, false, time.Now(), nil), newToken(t, false, time.Now(), nil)
 	if a.ID == b.ID || a.Hash() == b.Hash() {
 		t.Error("two tokens have the same ID or hash")
@@ -105,7 +105,7 @@ func TestSecretMatchesOnlyItsOwn(t *testing.T) {
 	}
 }
 
-func TestTokenStaysOutOfLogsAndDocuments(t *testing.T) {
+func TestTokenIsRedacted(t *testing.T) {
 	token := newToken(t, true, time.Now(), nil)
 	var out bytes.Buffer
 	slog.New(slog.NewTextHandler(&out, nil)).Info("created", "token", token)

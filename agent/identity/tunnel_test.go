@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAMachinesTunnelKeyStays(t *testing.T) {
+func TestTunnelKeyIsPersistent(t *testing.T) {
 	dir := t.TempDir()
 	first, err := TunnelKey(dir)
 	if err != nil {

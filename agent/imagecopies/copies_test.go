@@ -133,7 +133,7 @@ func (c *cluster) want(holders, problem string) {
 	}
 }
 
-func TestAnImageIsCopiedAgainWhenACopyIsLost(t *testing.T) {
+func TestReplicatorReplacesLostCopy(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.node("n1", holding)
 		c.want("n1", "")
@@ -155,7 +155,7 @@ func TestAnImageIsCopiedAgainWhenACopyIsLost(t *testing.T) {
 	})
 }
 
-func TestTheSecondCopyGoesToAnotherZone(t *testing.T) {
+func TestReplicatorPrefersOtherZone(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.node("n0", zone("a"), holding)
 		for i := 1; i < 9; i++ {
@@ -182,7 +182,7 @@ func TestFailedCopiesAreReportedAndRetried(t *testing.T) {
 	})
 }
 
-func TestACopyIsAbandonedWhenItsTargetGoesDown(t *testing.T) {
+func TestCopyAbortsWhenTargetGoesDown(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.setFault("n2", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		c.node("n1", holding)
@@ -195,7 +195,7 @@ func TestACopyIsAbandonedWhenItsTargetGoesDown(t *testing.T) {
 	})
 }
 
-func TestStatusReportsAnImageWithoutAReachableCopy(t *testing.T) {
+func TestStatusReportsUnreachableImage(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.node("n1")
 		c.node("n3", holding, down)
@@ -205,7 +205,7 @@ func TestStatusReportsAnImageWithoutAReachableCopy(t *testing.T) {
 	})
 }
 
-func TestReplicateWaitsForTheCopy(t *testing.T) {
+func TestReplicateWaitsForCopy(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.node("n1") // its status does not list the image yet
 		if err := c.Replicate(c.t.Context(), app.Digest, "n1"); !errors.Is(err, ErrNoCandidate) {

@@ -91,7 +91,7 @@ func (i *Images) pullNeverError(ref string, spec object.ImageSpec) error {
 }
 
 func pullError(ref string, err error) error {
-	return &imagepull.Error{Reason: "ErrImagePull", Passing: !isPermanent(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
+	return &imagepull.Error{Reason: "ErrImagePull", Temporary: !isPermanent(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
 }
 
 // isPermanent reports whether retrying a pull is pointless: the image does not exist, access is
@@ -229,7 +229,7 @@ func parseKeys(docs [][]byte) ([]registry.Keys, error) {
 		if err != nil {
 			return nil, fmt.Errorf("imagePullSecrets: %w", err)
 		}
-		out = append(out, keys.Plain())
+		out = append(out, keys.WithoutHelpers())
 	}
 	return out, nil
 }
@@ -269,14 +269,14 @@ func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, r
 	if err := i.store.Fetch(ctx, ref, desc, i.newFetcher(spec, origin), progress); err != nil {
 		return i.explainMissing(spec, err)
 	}
-	i.Touched()
+	i.NotifyChanged()
 	return nil
 }
 
 // explainMissing turns the error for a blob that no reachable node has into one that says where the
 // image is stored.
 func (i *Images) explainMissing(spec object.ImageSpec, err error) error {
-	var missing *pull.NobodyError
+	var missing *pull.UnavailableError
 	if !errors.As(err, &missing) {
 		return err
 	}

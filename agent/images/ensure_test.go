@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 
-func TestWhichImagesAreRefusedForGood(t *testing.T) {
+func TestIsPermanent(t *testing.T) {
 	for name, tt := range map[string]struct {
 		err  error
 		want bool

@@ -51,9 +51,9 @@ type Peers interface {
 	// Alive returns the other nodes that are up.
 	Alive() []string
 	// BlobFilter returns the filter that a node last advertised, in the format of pull.Filter.
-	Pieces(node string) []byte
+	BlobFilter(node string) []byte
 	// AdvertiseBlobs announces the blobs that this node has.
-	TellPieces(digests []string) error
+	AdvertiseBlobs(digests []string) error
 	// NameImage asks the leader to record the digest of a reference and returns the record that is
 	// in effect. If replace is set, an existing record may be replaced.
 	NameImage(ctx context.Context, leader string, spec object.ImageSpec, replace bool) (object.ImageSpec, error)
@@ -143,7 +143,7 @@ func (i *Images) Changed() <-chan struct{} {
 }
 
 // NotifyChanged signals that the local images have changed.
-func (i *Images) Touched() {
+func (i *Images) NotifyChanged() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	close(i.changed)
@@ -173,7 +173,7 @@ func (i *Images) Snapshots(ctx context.Context) ([]string, error) { return i.sto
 
 // Collect deletes unreferenced content.
 func (i *Images) Collect(ctx context.Context) error {
-	defer i.Touched()
+	defer i.NotifyChanged()
 	return i.store.Collect(ctx)
 }
 
@@ -215,7 +215,7 @@ func (i *Images) Import(ctx context.Context, r io.Reader) ([]object.ImageSpec, e
 	if err != nil {
 		return nil, err
 	}
-	i.Touched()
+	i.NotifyChanged()
 	debug.FreeOSMemory() // decompression causes a one-time memory spike
 	return toSpecs(list), nil
 }

@@ -96,7 +96,7 @@ func (w *recordingWatcher) Gone(oldDigest, newDigest string) {
 	w.events = append(w.events, oldDigest[7:8]+" is gone, "+newDigest[7:8])
 }
 
-func TestARevisionKeepsItsImage(t *testing.T) {
+func TestEnsurePinnedDigest(t *testing.T) {
 	digest := func(s string) string {
 		if s == "" {
 			return ""

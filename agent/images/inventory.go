@@ -28,7 +28,7 @@ func (i *Images) Forget(ctx context.Context, img image.Image) error {
 			errs = append(errs, err)
 		}
 	}
-	i.Touched()
+	i.NotifyChanged()
 	return errors.Join(errs...)
 }
 
@@ -54,7 +54,7 @@ func (i *Images) Copy(ctx context.Context, spec object.ImageSpec, sources []stri
 	if err := i.store.Copy(ctx, spec.Reference, desc, spec.Manifests, sourceFetcher{pull.NewSource(peerBlobs{i}, nil, sources)}); err != nil {
 		return err
 	}
-	i.Touched()
+	i.NotifyChanged()
 	return nil
 }
 
@@ -115,8 +115,8 @@ func (i *Images) peerHasImage(ctx context.Context, name, digest string) bool {
 	return true
 }
 
-// Holds lists the complete images of this node, with their layers.
-func (i *Images) Holds(ctx context.Context) ([]*skeinv1.HeldImage, error) {
+// List lists the complete images of this node, with their layers.
+func (i *Images) List(ctx context.Context) ([]*skeinv1.HeldImage, error) {
 	list, err := i.store.List(ctx)
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func (i *Images) Holds(ctx context.Context) ([]*skeinv1.HeldImage, error) {
 }
 
 // NodesWithBlob returns the nodes whose advertised filter matches a blob.
-func (i *Images) Having(digest string) []string { return peerBlobs{i}.Hinted(digest) }
+func (i *Images) NodesWithBlob(digest string) []string { return peerBlobs{i}.Hinted(digest) }
 
 // ReadFrom reads a blob from another node.
 func (i *Images) ReadFrom(ctx context.Context, node, digest string) (io.ReadCloser, error) {

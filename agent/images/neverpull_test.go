@@ -30,7 +30,7 @@ func (s *fakeStore) List(context.Context) (out []image.Image, err error) {
 	return out, nil
 }
 
-func TestAnImageThatIsNeverPulled(t *testing.T) {
+func TestPullPolicyNever(t *testing.T) {
 	a, b, c := "sha256:"+strings.Repeat("a", 64), "sha256:"+strings.Repeat("b", 64), "sha256:"+strings.Repeat("c", 64)
 	rows := state.New()
 	pod := func(name string, policy corev1.PullPolicy) object.Object {

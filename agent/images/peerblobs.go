@@ -31,7 +31,7 @@ func (m peerBlobs) Near(node string) bool {
 func (m peerBlobs) Hinted(digest string) []string {
 	var out []string
 	for _, node := range m.Alive() {
-		if pull.InFilter(m.images.cfg.Peers.Pieces(node), digest) {
+		if pull.InFilter(m.images.cfg.Peers.BlobFilter(node), digest) {
 			out = append(out, node)
 		}
 	}
@@ -47,7 +47,7 @@ func (i *Images) advertiseBlobs(ctx context.Context) error {
 		changed := i.Changed()
 		list, err := i.store.Blobs(ctx)
 		if err == nil {
-			err = i.cfg.Peers.TellPieces(list)
+			err = i.cfg.Peers.AdvertiseBlobs(list)
 		}
 		if err != nil && ctx.Err() == nil {
 			i.log.Warn("cannot advertise image blobs", "err", err)
@@ -70,7 +70,7 @@ func (i *Images) verify(ctx context.Context) error {
 	if err := i.store.Verify(ctx); err != nil && ctx.Err() == nil {
 		i.log.Warn("cannot verify local images", "err", err)
 	}
-	i.Touched()
+	i.NotifyChanged()
 	return nil
 }
 
@@ -86,7 +86,7 @@ func (m peerBlobs) Read(ctx context.Context, node, digest string, offset int64) 
 	if err != nil {
 		_ = r.Close()
 		if connect.CodeOf(err) == connect.CodeNotFound {
-			err = errors.Join(pull.ErrNotThere, err)
+			err = errors.Join(pull.ErrBlobNotFound, err)
 		}
 		return nil, err
 	}
@@ -94,30 +94,30 @@ func (m peerBlobs) Read(ctx context.Context, node, digest string, offset int64) 
 }
 
 // Ask queries the tracker on node.
-func (m peerBlobs) Ask(ctx context.Context, node string, q pull.Question) (pull.Answer, error) {
+func (m peerBlobs) Ask(ctx context.Context, node string, q pull.FindRequest) (pull.FindResult, error) {
 	req := &skeinv1.FindBlobRequest{Digest: q.Digest, State: blobStates[q.State], Failed: q.Failed}
 	if node == m.Self() {
 		return toFindResult(m.images.Find(node, req)), nil
 	}
 	res, err := m.images.cfg.Peers.Client(node).FindBlob(ctx, req)
 	if err != nil {
-		return pull.Answer{}, err
+		return pull.FindResult{}, err
 	}
 	return toFindResult(res), nil
 }
 
 var blobStates = map[pull.State]skeinv1.BlobState{
-	pull.Wanted: skeinv1.BlobState_BLOB_STATE_WANTED, pull.Fetching: skeinv1.BlobState_BLOB_STATE_FETCHING,
-	pull.Held: skeinv1.BlobState_BLOB_STATE_HELD, pull.GivenUp: skeinv1.BlobState_BLOB_STATE_GIVEN_UP,
+	pull.Needed: skeinv1.BlobState_BLOB_STATE_WANTED, pull.Fetching: skeinv1.BlobState_BLOB_STATE_FETCHING,
+	pull.Held: skeinv1.BlobState_BLOB_STATE_HELD, pull.Abandoned: skeinv1.BlobState_BLOB_STATE_GIVEN_UP,
 }
 
-func toFindResult(res *skeinv1.FindBlobResponse) pull.Answer {
-	return pull.Answer{Fetch: res.GetFetch(), Holders: res.GetHolders(), Fetching: res.GetFetching()}
+func toFindResult(res *skeinv1.FindBlobResponse) pull.FindResult {
+	return pull.FindResult{Fetch: res.GetFetch(), Holders: res.GetHolders(), Fetching: res.GetFetching()}
 }
 
 // Find handles a query from node to the local tracker.
 func (i *Images) Find(node string, req *skeinv1.FindBlobRequest) *skeinv1.FindBlobResponse {
-	q := pull.Question{Digest: req.GetDigest(), Failed: req.GetFailed(), State: pull.Wanted}
+	q := pull.FindRequest{Digest: req.GetDigest(), Failed: req.GetFailed(), State: pull.Needed}
 	for state, wireState := range blobStates {
 		if wireState == req.GetState() {
 			q.State = state
@@ -164,15 +164,15 @@ func (b *blobReader) Close() error {
 type sourceFetcher struct{ source *pull.Source }
 
 func (p sourceFetcher) Blob(ctx context.Context, d image.Descriptor, offset int64) (io.ReadCloser, error) {
-	return p.source.Read(ctx, pull.Piece(d), offset)
+	return p.source.Read(ctx, pull.Blob(d), offset)
 }
 
-func (p sourceFetcher) Reject(d image.Descriptor) { p.source.Reject(pull.Piece(d)) }
+func (p sourceFetcher) Reject(d image.Descriptor) { p.source.Reject(pull.Blob(d)) }
 
 // registryOrigin adapts a Repository to pull.Origin.
 type registryOrigin struct{ Repository }
 
-func (o registryOrigin) Read(ctx context.Context, p pull.Piece, offset int64) (io.ReadCloser, error) {
+func (o registryOrigin) Read(ctx context.Context, p pull.Blob, offset int64) (io.ReadCloser, error) {
 	return o.Blob(ctx, image.Descriptor(p), offset)
 }
 

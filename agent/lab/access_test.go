@@ -12,7 +12,7 @@ import (
 )
 
 // After taking a lab down, the user must learn which cluster the next command will reach.
-func TestForgetTellsWhichContextIsSelected(t *testing.T) {
+func TestRemoveContextReportsCurrentContext(t *testing.T) {
 	for name, tt := range map[string]struct {
 		current, previous string
 		selected, output  string
@@ -44,7 +44,7 @@ func TestForgetTellsWhichContextIsSelected(t *testing.T) {
 	}
 }
 
-func TestForgetRemovesOnlyTheDefaultDirectory(t *testing.T) {
+func TestRemoveContextDeletesOnlyDefaultDirectory(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	for dir, wantKept := range map[string]bool{filepath.Join(home, ".config", "skein"): false, filepath.Join(home, "work"): true} {

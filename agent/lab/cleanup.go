@@ -26,7 +26,7 @@ import (
 )
 
 // Installation identifies the resources of one agent on this host.
-type Place struct {
+type Installation struct {
 	DataDir  string
 	Cgroup   string // relative to each controller's mount point
 	Socket   string
@@ -36,7 +36,7 @@ type Place struct {
 // Clean removes everything that skein created on this host. It deletes the data last, so that an
 // interrupted run can be repeated. It finds containers by their cgroup, the shim and the agent by
 // their pid files, and mounts by the data directory.
-func Clean(ctx context.Context, inst Place, out io.Writer) error {
+func Clean(ctx context.Context, inst Installation, out io.Writer) error {
 	printf := func(format string, args ...any) { fmt.Fprintf(out, format+"\n", args...) }
 	configured, err := filepath.Abs(inst.DataDir)
 	if err != nil {

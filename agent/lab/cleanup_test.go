@@ -31,7 +31,7 @@ func runIdleShim(dir string) int {
 	return 1
 }
 
-func TestCleanupEndsTheShimWhateverItsNameIs(t *testing.T) {
+func TestCleanupKillsShimRegardlessOfName(t *testing.T) {
 	dir := t.TempDir()
 	other := exec.Command("/proc/self/exe", "container") // stands for a process that reused an agent's PID
 	if err := other.Start(); err != nil {
@@ -69,11 +69,11 @@ func TestCleanupEndsTheShimWhateverItsNameIs(t *testing.T) {
 	}
 }
 
-func TestCleanupRemovesADataDirectory(t *testing.T) {
+func TestCleanupRemovesDataDirectory(t *testing.T) {
 	checkRemoveData(t, t.TempDir(), false)
 }
 
-func TestCleanupEmptiesADataDirectoryThatIsALink(t *testing.T) {
+func TestCleanupEmptiesSymlinkedDataDirectory(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
 	if err := os.Symlink(t.TempDir(), data); err != nil {
 		t.Fatal(err)

@@ -105,7 +105,7 @@ func upCommand() *cli.Command {
 			if _, err := operands(c, 0, 0, "[--nodes 3] [--name default] [--port 7380] [--disk 2G] [--pod-network tunnel] [--encrypt-pods]"); err != nil {
 				return err
 			}
-			o := Order{Name: c.String("name"), Nodes: c.Int("nodes"), Port: c.Int("port"), NodePrefix: c.String("node-prefix"), NAT: c.Bool("nat"), Out: os.Stderr}
+			o := Options{Name: c.String("name"), Nodes: c.Int("nodes"), Port: c.Int("port"), NodePrefix: c.String("node-prefix"), NAT: c.Bool("nat"), Out: os.Stderr}
 			if c.IsSet("nodes") && o.Nodes < 1 || c.IsSet("port") && o.Port < 1 {
 				return usageError("", "--nodes and --port must be at least 1")
 			}
@@ -128,7 +128,7 @@ func upCommand() *cli.Command {
 			if err := Up(c.Context, o); err != nil {
 				return err
 			}
-			l, err := Look(o.Name)
+			l, err := Load(o.Name)
 			if err != nil {
 				return err
 			}
@@ -163,7 +163,7 @@ func statusCommand() *cli.Command {
 			if _, err := operands(c, 0, 0, "[--name default]"); err != nil {
 				return err
 			}
-			l, err := Look(c.String("name"))
+			l, err := Load(c.String("name"))
 			if err != nil {
 				return err
 			}
@@ -324,7 +324,7 @@ func execCommand() *cli.Command {
 			if args[1] != "--" {
 				return usageError("skeind lab exec "+usage, `lab exec: missing "--" before the command`)
 			}
-			l, err := Look(c.String("name"))
+			l, err := Load(c.String("name"))
 			if err != nil {
 				return err
 			}

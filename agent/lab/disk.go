@@ -239,7 +239,7 @@ const (
 	DiskSlow     DiskState = "slow"
 	DiskHangs    DiskState = "hang"
 	DiskReadOnly DiskState = "ro"
-	DiskWell     DiskState = "heal"
+	DiskHealthy  DiskState = "heal"
 )
 
 // SetDisk injects or clears a fault on a node's disk. delay is the duration of a flush on a slow
@@ -264,10 +264,10 @@ func (l *Lab) SetDisk(ctx context.Context, name string, state DiskState, delay t
 			return err
 		}
 		return l.awaitReadOnly(n)
-	case DiskWell:
+	case DiskHealthy:
 		return l.healDisk(ctx, n)
 	}
-	return usageError("", "disk state must be %s, %s, %s, %s or %s", DiskFull, DiskSlow, DiskHangs, DiskReadOnly, DiskWell)
+	return usageError("", "disk state must be %s, %s, %s, %s or %s", DiskFull, DiskSlow, DiskHangs, DiskReadOnly, DiskHealthy)
 }
 
 // healDisk clears a disk's fault, and reboots the node if its file system has become read-only.

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestANodeGetsItsDiskBackThoughAnotherProgramHasACopyOfTheMount(t *testing.T) {
-	name := startLabWith(t, Order{Nodes: 1, Disk: minDiskSize})
+func TestDiskReattachesDespiteLeakedMount(t *testing.T) {
+	name := startLabWith(t, Options{Nodes: 1, Disk: minDiskSize})
 	other := exec.CommandContext(t.Context(), "sleep", "infinity")
 	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS} // gets private copies of all mounts
 	if err := other.Start(); err != nil {
@@ -39,8 +39,8 @@ func TestANodeGetsItsDiskBackThoughAnotherProgramHasACopyOfTheMount(t *testing.T
 	}
 }
 
-func TestOnlyWhatWasSyncedSurvivesALossOfPower(t *testing.T) {
-	name := startLabWith(t, Order{Nodes: 1, Disk: minDiskSize})
+func TestPowerLossDropsUnsyncedWrites(t *testing.T) {
+	name := startLabWith(t, Options{Nodes: 1, Disk: minDiskSize})
 	l, err := Open(t.Context(), name, t.Output())
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestOnlyWhatWasSyncedSurvivesALossOfPower(t *testing.T) {
 	}
 }
 
-func TestCleanupEmptiesADataDirectoryThatIsADiskOfItsOwn(t *testing.T) {
+func TestCleanupEmptiesMountedDataDirectory(t *testing.T) {
 	data := t.TempDir()
 	if err := unix.Mount("test", data, "tmpfs", 0, ""); err != nil {
 		t.Fatal(err)

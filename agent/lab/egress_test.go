@@ -56,7 +56,7 @@ func sendRequest(t *testing.T, path, request string) (*http.Response, *bufio.Rea
 	return res, r, c
 }
 
-func TestEgressConnectsToWhatIsWrittenDown(t *testing.T) {
+func TestEgressConnects(t *testing.T) {
 	path := startEgress(t)
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("got socket %v, error %v, want mode 0600", info, err)

@@ -219,7 +219,7 @@ func TestBlackHoleExemptsAgentsByDefault(t *testing.T) {
 }
 
 func TestNAT(t *testing.T) {
-	name := startLabWith(t, Order{Nodes: 3, NAT: true})
+	name := startLabWith(t, Options{Nodes: 3, NAT: true})
 	l := loadLab(t, name)
 	expect(t, "advertised address", l.Status()[1].Address, "203.0.113.2")
 	public := between(l, 1, 2, 9000)
@@ -251,7 +251,7 @@ func TestNAT(t *testing.T) {
 	public.expect(t, "healed", true)
 }
 
-func TestRulesOfTheLargestLabLoad(t *testing.T) {
+func TestRulesLoadForLargestLab(t *testing.T) {
 	l := loadLab(t, startLab(t, 1))
 	l.NAT, l.Nodes = true, nil
 	for i := range maxNodes {

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestRefusals(t *testing.T) {
+func TestInvalidRequests(t *testing.T) {
 	name := startLab(t, 2)
 	taken, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -41,13 +41,13 @@ func TestRefusals(t *testing.T) {
 		code       int
 	}{
 		"unknown node":              {open(func(l *Lab) error { return l.Kill(t.Context(), "n9") }), `has no node "n9"; its nodes are n1, n2`, "lab status --name " + name, 2},
-		"load unknown lab":          {func() error { _, err := Look("nowhere"); return err }(), `lab "nowhere" not found`, "skeind lab up --name nowhere", 1},
+		"load unknown lab":          {func() error { _, err := Load("nowhere"); return err }(), `lab "nowhere" not found`, "skeind lab up --name nowhere", 1},
 		"open unknown lab":          {func() error { _, err := Open(t.Context(), "nowhere", nil); return err }(), `lab "nowhere" not found`, "skeind lab up --name nowhere", 1},
-		"path as name":              {Up(t.Context(), Order{Name: "../x"}), `lab name "../x"`, "--name demo", 2},
-		"empty name":                {Up(t.Context(), Order{}), `lab name ""`, "--name demo", 2},
-		"too many nodes":            {Up(t.Context(), Order{Name: name, Nodes: 300}), "--nodes 300", "", 2},
-		"port in use":               {Up(t.Context(), Order{Name: "t-other", Port: port, Out: t.Output()}), "is not available", "--port", 1},
-		"move to port in use":       {Up(t.Context(), Order{Name: name, Port: port, Out: t.Output()}), "is not available", "--port", 1},
+		"path as name":              {Up(t.Context(), Options{Name: "../x"}), `lab name "../x"`, "--name demo", 2},
+		"empty name":                {Up(t.Context(), Options{}), `lab name ""`, "--name demo", 2},
+		"too many nodes":            {Up(t.Context(), Options{Name: name, Nodes: 300}), "--nodes 300", "", 2},
+		"port in use":               {Up(t.Context(), Options{Name: "t-other", Port: port, Out: t.Output()}), "is not available", "--port", 1},
+		"move to port in use":       {Up(t.Context(), Options{Name: name, Port: port, Out: t.Output()}), "is not available", "--port", 1},
 		"stop killed node":          {open(func(l *Lab) error { return l.Stop(t.Context(), "n2") }), "n2 was killed", "lab heal --name " + name, 1},
 		"partition with one group":  {open(func(l *Lab) error { return l.Partition([][]string{{"n1"}}) }), "two groups", "n1,n2 n3", 2},
 		"node in two groups":        {open(func(l *Lab) error { return l.Partition([][]string{{"n1", "n2"}, {"n2"}}) }), "n2 cannot be on two sides", "", 2},
@@ -65,13 +65,13 @@ func TestRefusals(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(rootDir, "t-other")); err == nil {
 		t.Error("a rejected lab left a directory")
 	}
-	if err := Up(t.Context(), Order{Name: name, Port: free, Out: t.Output()}); err != nil || !isListening(free) {
+	if err := Up(t.Context(), Options{Name: name, Port: free, Out: t.Output()}); err != nil || !isListening(free) {
 		t.Errorf("move lab to another port: %v", err)
 	}
 }
 
 // If an agent exits during startup, the error includes its output.
-func TestUpTellsWhyANodeDoesNotStart(t *testing.T) {
+func TestUpReportsAgentStartError(t *testing.T) {
 	name := startLab(t, 1)
 	onLab(t, name, func(l *Lab) error {
 		if err := l.Kill(t.Context(), "n1"); err != nil {
@@ -79,14 +79,14 @@ func TestUpTellsWhyANodeDoesNotStart(t *testing.T) {
 		}
 		return os.Remove(filepath.Join(l.dataDir(l.Nodes[0]), "joined")) // as if the disk had been replaced
 	})
-	err := Up(t.Context(), Order{Name: name, Out: t.Output()})
+	err := Up(t.Context(), Options{Name: name, Out: t.Output()})
 	var e *Error
 	if !errors.As(err, &e) || !strings.Contains(e.Error(), "node n1 exited during startup: skeind: no cluster") || !strings.Contains(e.Hint(), "n1/agent.log") {
 		t.Errorf("got %v", err)
 	}
 }
 
-func TestUpEndsWithItsContext(t *testing.T) {
+func TestUpHonorsContext(t *testing.T) {
 	name := startLab(t, 1)
 	onLab(t, name, func(l *Lab) error { // freeze the agent
 		agent, _ := l.agent(l.Nodes[0])
@@ -94,7 +94,7 @@ func TestUpEndsWithItsContext(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if err := Up(ctx, Order{Name: name, Out: t.Output()}); !errors.Is(err, context.DeadlineExceeded) {
+	if err := Up(ctx, Options{Name: name, Out: t.Output()}); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want context.DeadlineExceeded", err)
 	}
 }
@@ -134,7 +134,7 @@ func corruptState(t *testing.T, l *Lab) error {
 	return os.WriteFile(filepath.Join(l.dir, stateFile), []byte("{"), 0o600)
 }
 
-func TestCommandsOnOneLabTakeTurns(t *testing.T) {
+func TestLockSerializesCommands(t *testing.T) {
 	name := startLab(t, 1)
 	l, err := Open(t.Context(), name, t.Output())
 	if err != nil {
@@ -160,7 +160,7 @@ func TestCommandsOnOneLabTakeTurns(t *testing.T) {
 	}
 }
 
-func TestRulesReadAsMeant(t *testing.T) {
+func TestSwitchRuleset(t *testing.T) {
 	name := startLab(t, 3)
 	list := func() string {
 		var out []byte

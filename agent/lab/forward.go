@@ -138,7 +138,7 @@ func (l *Lab) stopForward(ctx context.Context) error {
 // an agent. It does not terminate TLS. It also runs the lab's egress proxy and publishes Service
 // ports.
 func Forward(ctx context.Context, name string, port int, logger *slog.Logger) error {
-	l, err := Look(name)
+	l, err := Load(name)
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ type proxy struct {
 
 func (p *proxy) handle(ctx context.Context, client net.Conn) {
 	defer func() { _ = client.Close() }()
-	l, err := Look(p.name)
+	l, err := Load(p.name)
 	if err != nil {
 		p.log.Warn("cannot load lab", "err", err)
 		return

@@ -10,7 +10,7 @@ import (
 func TestUpJoinsNodesInBatches(t *testing.T) {
 	name := startLab(t, 1)
 	var out strings.Builder
-	must(t, Up(t.Context(), Order{Name: name, Nodes: 8, Out: &out}))
+	must(t, Up(t.Context(), Options{Name: name, Nodes: 8, Out: &out}))
 	expect(t, "progress", out.String(), `n1 is already running
 joining n2
 joining n3

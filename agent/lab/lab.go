@@ -98,7 +98,7 @@ func newLab(name string, out io.Writer) (*Lab, error) {
 }
 
 // Load returns a read-only handle to a lab, without waiting for its lock.
-func Look(name string) (*Lab, error) {
+func Load(name string) (*Lab, error) {
 	l, err := newLab(name, io.Discard)
 	if err != nil {
 		return nil, err

@@ -31,12 +31,12 @@ const (
 
 func startLab(t *testing.T, nodes int) string {
 	t.Helper()
-	return startLabWith(t, Order{Nodes: nodes})
+	return startLabWith(t, Options{Nodes: nodes})
 }
 
 // startLabWith starts a lab with an unused name and port. After the test it deletes the lab and
 // checks for leaks.
-func startLabWith(t *testing.T, o Order) string {
+func startLabWith(t *testing.T, o Options) string {
 	t.Helper()
 	name := fmt.Sprintf("t%d-%d", os.Getpid(), time.Now().UnixNano()%1e9)
 	if os.Getenv("SKEIN_CONFIG") == "" {
@@ -133,7 +133,7 @@ func onLab(t *testing.T, name string, do func(*Lab) error) {
 
 func loadLab(t *testing.T, name string) *Lab {
 	t.Helper()
-	l, err := Look(name)
+	l, err := Load(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,7 +224,7 @@ func container(t *testing.T, l *Lab, node int) process {
 	return p
 }
 
-func TestLabThroughItsWholeLife(t *testing.T) {
+func TestLabLifecycle(t *testing.T) {
 	name := startLab(t, 3)
 	l := loadLab(t, name)
 	all := map[string]string{} // no exceptions
@@ -287,7 +287,7 @@ func TestUpAdoptsAndResumes(t *testing.T) {
 	before := pids()
 	oldForwarder, _ := l.forwarder()
 	up := func(nodes int) error {
-		return Up(t.Context(), Order{Name: name, Nodes: nodes, Out: t.Output()})
+		return Up(t.Context(), Options{Name: name, Nodes: nodes, Out: t.Output()})
 	}
 	if err := up(0); err != nil {
 		t.Fatal(err)
@@ -326,7 +326,7 @@ func TestUpAdoptsAndResumes(t *testing.T) {
 	}
 }
 
-func TestANodeThatWasRemovedFromTheClusterJoinsAgain(t *testing.T) {
+func TestStartRejoinsRemovedNode(t *testing.T) {
 	name := startLab(t, 2)
 	l := loadLab(t, name)
 	mark := filepath.Join(l.dataDir(l.Nodes[1]), "removed") // the marker that a removed agent writes
@@ -343,7 +343,7 @@ func TestANodeThatWasRemovedFromTheClusterJoinsAgain(t *testing.T) {
 	expectLinks(t, "after start", l, map[string]string{})
 }
 
-func TestSlowLosesAShareOfThePackets(t *testing.T) {
+func TestSlowDropsPackets(t *testing.T) {
 	name := startLab(t, 2)
 	onLab(t, name, func(l *Lab) error { return l.Slow("n2", 0.3, 0) })
 	l := loadLab(t, name)
@@ -398,7 +398,7 @@ func TestSlowLosesAShareOfThePackets(t *testing.T) {
 	expectLinks(t, "healed", loadLab(t, name), map[string]string{})
 }
 
-func TestForwarderFindsALivingAgent(t *testing.T) {
+func TestForwarderFindsLiveAgent(t *testing.T) {
 	name := startLab(t, 3)
 	l := loadLab(t, name)
 	connectedNode := func() string {
@@ -435,7 +435,7 @@ func TestForwarderFindsALivingAgent(t *testing.T) {
 	}
 }
 
-func TestLabsDoNotMeet(t *testing.T) {
+func TestLabsAreIsolated(t *testing.T) {
 	labA, labB := startLab(t, 2), startLab(t, 1)
 	onLab(t, labA, func(l *Lab) error { return l.Kill(t.Context(), "n1") })
 	expect(t, "the other lab", states(loadLab(t, labB)), "running up")
@@ -457,7 +457,7 @@ func TestLabsDoNotMeet(t *testing.T) {
 	expect(t, "the other lab's nodes", states(loadLab(t, labA)), "killed down; running up")
 }
 
-func TestExecRunsInsideANode(t *testing.T) {
+func TestExecRunsInNodeNamespace(t *testing.T) {
 	name := startLab(t, 1)
 	exe, err := os.Executable()
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestANamespaceGoesThoughIPNetnsHasCoveredIt(t *testing.T) {
+func TestUnpinNamespaceAfterIPNetnsAdd(t *testing.T) {
 	const childVar = "SKEIN_TEST_OWN_MOUNTS"
 	if os.Getenv(childVar) == "" {
 		child := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestProcessIsNotItsSuccessor(t *testing.T) {
+func TestProcessDetectsPIDReuse(t *testing.T) {
 	self, ok := findProcess(os.Getpid())
 	if !ok || !self.alive() {
 		t.Fatalf("findProcess(self) = %+v, %v", self, ok)
@@ -20,7 +20,7 @@ func TestProcessIsNotItsSuccessor(t *testing.T) {
 	}
 }
 
-func TestLastLinePrefersTheErrorWithItsHint(t *testing.T) {
+func TestLastLinePrefersErrorWithHint(t *testing.T) {
 	for log, want := range map[string]string{
 		"one\ntwo\n": "two",
 		"skeind: no port\nhint: free it\nskeeper: ended\nskeeper: not restarted\nskeeper: stopped\n": "skeind: no port (hint: free it)",

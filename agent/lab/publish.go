@@ -35,7 +35,7 @@ const (
 type portForward struct {
 	Port    int32  `json:"port"`
 	Service string `json:"service"`           // namespace/name
-	Trouble string `json:"trouble,omitempty"` // why the port is not forwarded; empty if it is
+	Error   string `json:"trouble,omitempty"` // why the port is not forwarded; empty if it is
 
 	addr     string // the Service's address as seen from a node; if empty, nodePort is used
 	nodePort int32  // port to dial on the node's own address
@@ -93,7 +93,7 @@ func (p *publisher) run(ctx context.Context) error {
 // follow watches Services until ctx is done, moving to the next node whenever a watch fails.
 func (p *publisher) follow(ctx context.Context, updates chan<- []portForward) {
 	for ; ctx.Err() == nil; sleep(ctx, publishInterval) {
-		l, err := Look(p.name)
+		l, err := Load(p.name)
 		if err != nil {
 			continue // the lab is being deleted
 		}
@@ -166,17 +166,17 @@ func (p *publisher) set(ctx context.Context, dir string, want []portForward) err
 	list := make([]portForward, 0, len(want))
 	for _, o := range want {
 		key := o
-		if o.Trouble == "" && p.open[o.Port] == nil {
+		if o.Error == "" && p.open[o.Port] == nil {
 			ln, err := net.Listen("tcp4", loopback(int(o.Port)))
 			if err != nil {
-				o.Trouble = err.Error()
+				o.Error = err.Error()
 			} else {
 				p.serve(ctx, ln, o)
 			}
 		}
-		if o.Trouble != "" {
-			if errs[key] = o.Trouble; p.loggedErrors[key] != o.Trouble { // retry every time, but log once
-				p.log.Warn("cannot publish port", "port", o.Port, "service", o.Service, "err", o.Trouble)
+		if o.Error != "" {
+			if errs[key] = o.Error; p.loggedErrors[key] != o.Error { // retry every time, but log once
+				p.log.Warn("cannot publish port", "port", o.Port, "service", o.Service, "err", o.Error)
 			}
 		}
 		list = append(list, o)
@@ -259,7 +259,7 @@ func portForwards(services []corev1.Service) []portForward {
 	owners := map[int32]string{}
 	for i := range out {
 		if owner, taken := owners[out[i].Port]; taken {
-			out[i].Trouble = "port is used by service " + owner
+			out[i].Error = "port is used by service " + owner
 		} else {
 			owners[out[i].Port] = out[i].Service
 		}
@@ -287,11 +287,11 @@ func (l *Lab) showPublished(w io.Writer) error {
 	_, _ = fmt.Fprintln(w) // the last write reports any error
 	for _, o := range list {
 		if !alive { // the recorded state is stale
-			o.Trouble = "the lab's forwarder is not running"
+			o.Error = "the lab's forwarder is not running"
 		}
 		line := loopback(int(o.Port)) + " forwards to service " + o.Service
-		if o.Trouble != "" {
-			line = loopback(int(o.Port)) + " does not forward to service " + o.Service + ": " + o.Trouble
+		if o.Error != "" {
+			line = loopback(int(o.Port)) + " does not forward to service " + o.Service + ": " + o.Error
 		}
 		if _, err = fmt.Fprintln(w, line); err != nil {
 			return err

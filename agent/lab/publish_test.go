@@ -25,7 +25,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-func TestWhatIsPublishedOfServices(t *testing.T) {
+func TestPortForwards(t *testing.T) {
 	var list corev1.ServiceList
 	err := json.Unmarshal([]byte(`{"items":[
 		{"metadata":{"name":"late","namespace":"shop","creationTimestamp":"2026-01-02T00:00:00Z","annotations":{"skein.dev/publish":"8080,9000:api,30080:api"}},
@@ -44,12 +44,12 @@ func TestWhatIsPublishedOfServices(t *testing.T) {
 	want := []portForward{
 		{Port: 443, Service: "blog/open", addr: "10.96.0.6:443"},
 		{Port: 8080, Service: "default/web", addr: "10.96.0.7:80"},
-		{Port: 8080, Service: "shop/late", addr: "10.96.0.8:1", Trouble: "port is used by service default/web"},
-		{Port: 8080, Service: "blog/open", addr: "10.96.0.6:8080", Trouble: "port is used by service default/web"},
+		{Port: 8080, Service: "shop/late", addr: "10.96.0.8:1", Error: "port is used by service default/web"},
+		{Port: 8080, Service: "blog/open", addr: "10.96.0.6:8080", Error: "port is used by service default/web"},
 		{Port: 8088, Service: "blog/open", addr: "10.96.0.6:8088"},
 		{Port: 9000, Service: "shop/late", addr: "10.96.0.8:90"},
 		{Port: 30080, Service: "default/web", nodePort: 30080},
-		{Port: 30080, Service: "shop/late", addr: "10.96.0.8:90", Trouble: "port is used by service default/web"},
+		{Port: 30080, Service: "shop/late", addr: "10.96.0.8:90", Error: "port is used by service default/web"},
 	}
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(portForward{})); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -103,7 +103,7 @@ func (c *watchAgent) serve(t *testing.T, l *Lab, n *node) {
 	t.Cleanup(func() { _ = srv.Close() })
 }
 
-func TestOneWatchFollowsAllServices(t *testing.T) {
+func TestFollowServicesUsesOneWatch(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}}}}
 	agent := &watchAgent{changes: make(chan *skeinv1.WatchResponse)}
 	agent.serve(t, l, l.Nodes[0])
@@ -142,7 +142,7 @@ func TestOneWatchFollowsAllServices(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatStandsStillIsNotAsked(t *testing.T) {
+func TestHealthCheckerDetectsHungAgent(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}, {Name: "n2"}}}}
 	hung, responsive := &watchAgent{}, &watchAgent{}
 	hung.hung.Store(true)
@@ -163,7 +163,7 @@ func TestAnAgentThatStandsStillIsNotAsked(t *testing.T) {
 	<-failed // monitor must report the failure
 }
 
-func TestAPortThatIsTakenIsPublishedOnceItIsFree(t *testing.T) {
+func TestPublisherRetriesBusyPort(t *testing.T) {
 	taken, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

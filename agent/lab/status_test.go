@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestStatusAnswersWhileADiskHangs(t *testing.T) {
+func TestStatusWithHangingDisk(t *testing.T) {
 	n := newNode(1)
 	l := &Lab{state: state{Name: "never-raised", Disk: minDiskSize, Nodes: []*node{n}}, dir: t.TempDir()}
 	if err := os.MkdirAll(l.shimDir(n), 0o700); err != nil {
@@ -37,7 +37,7 @@ func TestStatusAnswersWhileADiskHangs(t *testing.T) {
 }
 
 // Probing a disk that still hangs would block.
-func TestAHangEndsBeforeTheDiskIsLookedAt(t *testing.T) {
+func TestHealDiskClearsHangBeforeProbing(t *testing.T) {
 	n := newNode(1)
 	l := &Lab{state: state{Name: "never-raised", Disk: minDiskSize, Nodes: []*node{n}}, dir: t.TempDir()}
 	probe := filepath.Join(l.dataDir(n), diskFill)

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/manifest"
 )
 
-func TestTheStorysManifestsAreAccepted(t *testing.T) {
+func TestStoryManifestsAreValid(t *testing.T) {
 	files, err := filepath.Glob("story/*.yaml")
 	if err != nil || len(files) < 3 {
 		t.Fatalf("found %q, %v", files, err)

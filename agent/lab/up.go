@@ -22,7 +22,7 @@ const (
 
 // Options configures Up. A zero field keeps the lab's current value, or selects the default for a
 // new lab.
-type Order struct {
+type Options struct {
 	Name  string
 	Nodes int
 	Port  int
@@ -37,7 +37,7 @@ type Order struct {
 
 // Up creates a lab or repairs an existing one. It leaves running agents alone, starts the others
 // with their existing data, and heals the network. It returns when every node is ready.
-func Up(ctx context.Context, o Order) error {
+func Up(ctx context.Context, o Options) error {
 	if o.Nodes < 0 || o.Nodes > maxNodes {
 		return usageError("", "invalid --nodes %d: must be 1 to %d", o.Nodes, maxNodes)
 	}
@@ -74,7 +74,7 @@ func Up(ctx context.Context, o Order) error {
 }
 
 // configure validates o and applies it to the lab's state.
-func (l *Lab) configure(o Order) error {
+func (l *Lab) configure(o Options) error {
 	nodes, port := o.Nodes, o.Port
 	if nodes == 0 {
 		nodes = max(len(l.Nodes), defaultNodes)

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestWhatToTryCanBeRunAsItStands(t *testing.T) {
+func TestFirstStepsAreValidShell(t *testing.T) {
 	for name, flag := range map[string]string{defaultName: "", "demo": " --name demo"} {
 		steps := (&Lab{state: state{Name: name}}).FirstSteps()
 		_, lines, _ := strings.Cut(steps, "Try:\n")
@@ -34,7 +34,7 @@ skeind lab down` + flag + `
 	}
 }
 
-func TestANodeThatWasRemovedIsNotCountedAsUp(t *testing.T) {
+func TestSummaryExcludesRemovedNodes(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Name: "demo", Nodes: []*node{newNode(1), newNode(2), newNode(3)}}}
 	if got := l.Summary(); !strings.Contains(got, "is up: 3 nodes, ") {
 		t.Errorf("with all nodes: %s", got)

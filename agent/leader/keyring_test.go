@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestGossipKeysTurnInRounds(t *testing.T) {
+func TestNextKeys(t *testing.T) {
 	t.Parallel()
 	created := byte(0)
 	newKey := func(now time.Time) object.SealKey {
@@ -63,7 +63,7 @@ func sealKeys(w *leadertest.World) []object.SealKey {
 	return leadertest.Decode[object.Keyring](w, row).Spec.Keys
 }
 
-func TestTheKeyringIsMadeAndTurned(t *testing.T) {
+func TestKeyringCreatedAndRotated(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		first := sealKeys(w)
@@ -89,7 +89,7 @@ func TestTheKeyringIsMadeAndTurned(t *testing.T) {
 	})
 }
 
-func TestALeaderWaitsForTheFirstKeyOfANewCluster(t *testing.T) {
+func TestKeyringWaitsForBootstrap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := leadertest.New(t, "n1")

@@ -75,7 +75,7 @@ type Config struct {
 	Sampler autoscale.Sampler
 	// VolumeUsage fetches volume usage from nodes. If nil, there are no warnings about full
 	// volumes.
-	VolumeAsker size.Asker
+	VolumeUsage size.UsageFetcher
 	// Backups runs volume backups on nodes. If nil, automatic volume backups are disabled.
 	Backups backup.Runner
 	// ClusterBackups writes the backups of BackupSchedules. If nil, the schedules do not run.
@@ -167,8 +167,8 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	if l.cfg.Sampler != nil {
 		r.controllers = append(r.controllers, autoscale.New(t, l.cfg.Sampler, owners).Controller())
 	}
-	if l.cfg.VolumeAsker != nil {
-		r.controllers = append(r.controllers, size.New(t, l.cfg.VolumeAsker).Controller())
+	if l.cfg.VolumeUsage != nil {
+		r.controllers = append(r.controllers, size.New(t, l.cfg.VolumeUsage).Controller())
 	}
 	t.Cache.Subscribe(t.Cache.Quotas())
 	subscribe(t.Cache, r.controllers)

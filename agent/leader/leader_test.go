@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-func TestEveryWorkloadHasAPlanner(t *testing.T) {
+func TestEveryWorkloadHasPlanner(t *testing.T) {
 	t.Parallel()
 	w := leadertest.New(t, "n1")
 	owners := w.Leader().Planners()
@@ -23,7 +23,7 @@ func TestEveryWorkloadHasAPlanner(t *testing.T) {
 	}
 }
 
-func TestADeploymentThatIsGoneIsHeldByNoBudget(t *testing.T) {
+func TestDeletedDeploymentReleasesBudgetHold(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutBudget("web", 3)
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(0, 1))
@@ -42,7 +42,7 @@ func TestADeploymentThatIsGoneIsHeldByNoBudget(t *testing.T) {
 	})
 }
 
-func TestAnIdleLeaderWritesNothing(t *testing.T) {
+func TestIdleLeaderWritesNothing(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
 		time.Sleep(20 * time.Second)
@@ -56,7 +56,7 @@ func TestAnIdleLeaderWritesNothing(t *testing.T) {
 	})
 }
 
-func TestNothingNewGoesToASuspect(t *testing.T) {
+func TestSuspectNodeGetsNoNewPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		r := w.Leader().Term()
 		r.Cache.MarkSuspect("n3", true)

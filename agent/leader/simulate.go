@@ -31,7 +31,7 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([
 			shape.CPU, shape.Memory = shape.CPU+s.CPU, shape.Memory+s.Memory
 			open, reach := map[string]bool{}, volume.Reach
 			for name, node := range r.Cache.Nodes {
-				open[name] = view.Opens(name, s) && (reach == nil || reach.From(name, node.Place.Labels))
+				open[name] = view.Accepts(name, s) && (reach == nil || reach.From(name, node.Place.Labels))
 			}
 			volume.Reach = &scheduling.Reach{
 				Text: "the labels and taints that " + other.Name + " needs",

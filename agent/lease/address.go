@@ -12,15 +12,15 @@ const (
 	AddressRenew = 150 * time.Millisecond // interval between requests
 	// AddressMaxDelay is the longest that a response may take. It is limited because the kernel's
 	// timer starts only when the response is applied.
-	AddressAnswer = 230 * time.Millisecond
+	AddressMaxDelay = 230 * time.Millisecond
 	// AddressExpiry is the time from a request until the kernel has stopped answering at the
 	// address.
-	AddressEnd = 800 * time.Millisecond
+	AddressExpiry = 800 * time.Millisecond
 	// AddressWait is the time from a grant until another node may take the address.
 	AddressWait = 850 * time.Millisecond
 	// AddressWaitLegacy replaces AddressWait while a node may run a build older than format 10. On
 	// those builds the kernel answers for as long as the address is assigned to the host.
-	AddressWaitBefore = 1750 * time.Millisecond
+	AddressWaitLegacy = 1750 * time.Millisecond
 )
 
 // A Claim is a node's request for an address that the Raft log assigns to it.
@@ -55,7 +55,7 @@ func NewAddressTable(now time.Time) *AddressTable {
 // Grant grants or renews a lease if possible, and reports whether it did. The caller must have
 // checked that the Raft log assigns the address to the node at that generation, and a quorum must
 // have confirmed this leader after the request arrived.
-func (t *AddressTable) Ask(now time.Time, c Claim) bool {
+func (t *AddressTable) Grant(now time.Time, c Claim) bool {
 	last, known := t.granted[c.Addr]
 	if !known {
 		last = addressLease{freeAt: t.start.Add(t.Wait)}
@@ -106,10 +106,10 @@ func NewAddressHolder() *AddressHolder {
 // Granted records the response to a request made at time sent, and reports whether the lease was
 // extended. It ignores late responses and those for a superseded generation.
 func (h *AddressHolder) Granted(now, sent time.Duration, c Claim) bool {
-	if now > sent+AddressAnswer || c.Generation < h.minGeneration[c.Addr] {
+	if now > sent+AddressMaxDelay || c.Generation < h.minGeneration[c.Addr] {
 		return false
 	}
-	h.held[c.Addr] = heldAddress{generation: c.Generation, expiry: sent + AddressEnd}
+	h.held[c.Addr] = heldAddress{generation: c.Generation, expiry: sent + AddressExpiry}
 	return true
 }
 
@@ -122,7 +122,7 @@ func (h *AddressHolder) Held(now time.Duration, addr netip.Addr) uint64 {
 }
 
 // LastHeld returns the generation of the node's last lease on addr, even if it has expired.
-func (h *AddressHolder) Had(addr netip.Addr) uint64 { return h.held[addr].generation }
+func (h *AddressHolder) LastHeld(addr netip.Addr) uint64 { return h.held[addr].generation }
 
 // Drop forgets the lease on an address that was reassigned to another node at the given generation.
 func (h *AddressHolder) Drop(addr netip.Addr, generation uint64) {

@@ -71,7 +71,7 @@ func (w *addressWorld) request(i int) {
 	claim := Claim{Addr: floating, Generation: w.gen, Held: n.holder.Held(sent, floating)}
 	assigned := w.node == i
 	if assigned {
-		claim.Held = n.holder.Had(floating)
+		claim.Held = n.holder.LastHeld(floating)
 	} else { // the node sees the reassignment and releases the address
 		n.until = min(n.until, w.now)
 		n.holder.Drop(floating, w.gen)
@@ -93,7 +93,7 @@ func (w *addressWorld) request(i int) {
 			to.table.Release(now, claim)
 			return
 		}
-		if w.node != i || w.gen != claim.Generation || !to.table.Ask(now, claim) {
+		if w.node != i || w.gen != claim.Generation || !to.table.Grant(now, claim) {
 			return
 		}
 		w.grants++
@@ -144,7 +144,7 @@ func simulateAddress(seed uint64, drift float64, late time.Duration) *addressWor
 	return w
 }
 
-func TestAnAddressIsNeverAtTwoNodes(t *testing.T) {
+func TestAddressMutualExclusion(t *testing.T) {
 	t.Parallel()
 	worlds := testtier.Size(20, 500, 2000)
 	grants, releases, moves := 0, 0, uint64(0)
@@ -160,7 +160,7 @@ func TestAnAddressIsNeverAtTwoNodes(t *testing.T) {
 	}
 }
 
-func TestAnAddressAtTwoNodesIsFound(t *testing.T) {
+func TestAddressSimulationDetectsViolation(t *testing.T) {
 	for seed := range uint64(2000) {
 		if w := simulateAddress(seed, drift, 500*time.Millisecond); w.violation != "" {
 			return
@@ -169,26 +169,26 @@ func TestAnAddressAtTwoNodesIsFound(t *testing.T) {
 	t.Error("a kernel delay of 500ms was not detected")
 }
 
-func TestANodeOfAnEarlierBuildIsGivenItsTime(t *testing.T) {
+func TestAddressLegacyWait(t *testing.T) {
 	table := NewAddressTable(epoch)
-	table.Wait = AddressWaitBefore
-	if table.Ask(epoch.Add(AddressWait), Claim{Addr: floating, Generation: 2, Held: 0}) || !table.Ask(epoch.Add(AddressWaitBefore), Claim{Addr: floating, Generation: 2, Held: 0}) {
+	table.Wait = AddressWaitLegacy
+	if table.Grant(epoch.Add(AddressWait), Claim{Addr: floating, Generation: 2, Held: 0}) || !table.Grant(epoch.Add(AddressWaitLegacy), Claim{Addr: floating, Generation: 2, Held: 0}) {
 		t.Error("address was not granted exactly after the legacy wait")
 	}
 }
 
-func TestANewLeaderLetsAnAddressWhereItIs(t *testing.T) {
+func TestAddressSurvivesLeaderChange(t *testing.T) {
 	table := NewAddressTable(epoch)
 	held, other := Claim{Addr: floating, Generation: 3, Held: 3}, Claim{Addr: netip.MustParseAddr("192.0.2.51"), Generation: 3, Held: 2}
-	if !table.Ask(epoch, held) {
+	if !table.Grant(epoch, held) {
 		t.Error("holder lost its address when the leader changed")
 	}
-	if table.Ask(epoch, other) || !table.Ask(epoch.Add(AddressWait), other) {
+	if table.Grant(epoch, other) || !table.Grant(epoch.Add(AddressWait), other) {
 		t.Error("address that another node may hold was not granted exactly after the wait")
 	}
 	next := Claim{Addr: other.Addr, Generation: 4, Held: 3}
 	table.Release(epoch.Add(AddressWait), next)
-	if !table.Ask(epoch.Add(AddressWait), next) {
+	if !table.Grant(epoch.Add(AddressWait), next) {
 		t.Error("released address was not granted immediately")
 	}
 }

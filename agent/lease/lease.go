@@ -41,52 +41,52 @@ type Event interface{ event() }
 
 // Request is a lease request from the node that the Raft log binds the Pod to. A quorum must have
 // confirmed the leader after it arrived.
-type Asked struct{ Pod string }
+type Request struct{ Pod string }
 
 // Take asks whether a replacement for the Pod may start. Once that is allowed, the Pod's lease is
 // never granted again.
 type Take struct{ Pod string }
 
 // Deleted reports that the Pod was deleted from the store.
-type Gone struct{ Pod string }
+type Deleted struct{ Pod string }
 
-func (Asked) event() {}
-func (Take) event()  {}
-func (Gone) event()  {}
+func (Request) event() {}
+func (Take) event()    {}
+func (Deleted) event() {}
 
 // A Result is the outcome of an Event.
-type Answer struct {
+type Result struct {
 	OK bool      // granted, or free to take
 	At time.Time // earliest time to retry a Take that was denied
 }
 
 // Step applies an event. now must never decrease.
-func (t *Table) Step(now time.Time, ev Event) Answer {
+func (t *Table) Step(now time.Time, ev Event) Result {
 	switch ev := ev.(type) {
-	case Asked:
+	case Request:
 		if t.revoked[ev.Pod] {
-			return Answer{}
+			return Result{}
 		}
 		t.granted[ev.Pod] = now
-		return Answer{OK: true}
+		return Result{OK: true}
 	case Take:
 		if t.revoked[ev.Pod] {
-			return Answer{OK: true}
+			return Result{OK: true}
 		}
 		since := t.start
 		if at, ok := t.granted[ev.Pod]; ok {
 			since = at
 		}
 		if at := since.Add(Wait); now.Before(at) {
-			return Answer{At: at}
+			return Result{At: at}
 		}
 		t.revoked[ev.Pod] = true
-		return Answer{OK: true}
-	case Gone:
+		return Result{OK: true}
+	case Deleted:
 		delete(t.granted, ev.Pod)
 		delete(t.revoked, ev.Pod)
 	}
-	return Answer{}
+	return Result{}
 }
 
 // Pods returns the Pods in the table.

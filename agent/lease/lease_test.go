@@ -142,7 +142,7 @@ func (w *world) confirm(l *leader, n int, pod string, sent time.Duration) {
 		if bound != n || known != pod {
 			return
 		}
-		if !l.table.Step(epoch.Add(local(w.now, l.rate)), Asked{pod}).OK {
+		if !l.table.Step(epoch.Add(local(w.now, l.rate)), Request{pod}).OK {
 			return
 		}
 		w.after(w.delay(), func() { w.granted(n, pod, sent) })
@@ -187,7 +187,7 @@ func (w *world) move() {
 	if l.table == nil || !w.lost || !l.table.Step(epoch.Add(local(w.now, l.rate)+w.waitDeficit), Take{w.pod}).OK {
 		return
 	}
-	l.table.Step(epoch.Add(local(w.now, l.rate)), Gone{w.pod})
+	l.table.Step(epoch.Add(local(w.now, l.rate)), Deleted{w.pod})
 	w.moves++
 	w.pod = string(rune('a' + w.moves))
 	w.bound = (w.bound + 1 + w.rng.IntN(2)) % 3
@@ -235,7 +235,7 @@ func (w *world) run(length time.Duration) {
 	}
 }
 
-func TestThereAreNeverTwoHolders(t *testing.T) {
+func TestLeaseMutualExclusion(t *testing.T) {
 	t.Parallel()
 	worlds := testtier.Size(20, 1000, 4000)
 	moves, events := 0, 0
@@ -253,7 +253,7 @@ func TestThereAreNeverTwoHolders(t *testing.T) {
 }
 
 // The simulation must detect injected bugs.
-func TestTwoHoldersAreFound(t *testing.T) {
+func TestLeaseSimulationDetectsViolation(t *testing.T) {
 	for name, bug := range map[string]struct {
 		drift       float64
 		waitDeficit time.Duration
@@ -277,7 +277,7 @@ func TestTwoHoldersAreFound(t *testing.T) {
 	}
 }
 
-func TestWhatWasGivenAwayIsNotGranted(t *testing.T) {
+func TestNoGrantAfterTake(t *testing.T) {
 	table := NewTable(epoch)
 	if a := table.Step(epoch, Take{"a"}); a.OK || !a.At.Equal(epoch.Add(Wait)) {
 		t.Errorf("new leader did not wait: %+v", a)
@@ -285,12 +285,12 @@ func TestWhatWasGivenAwayIsNotGranted(t *testing.T) {
 	if a := table.Step(epoch.Add(Wait), Take{"a"}); !a.OK {
 		t.Errorf("not free after the wait: %+v", a)
 	}
-	if a := table.Step(epoch.Add(Wait), Asked{"a"}); a.OK {
+	if a := table.Step(epoch.Add(Wait), Request{"a"}); a.OK {
 		t.Error("lease was granted after Take")
 	}
 }
 
-func TestAnOldAnswerDoesNotShortenALease(t *testing.T) {
+func TestHolderIgnoresStaleGrants(t *testing.T) {
 	h := NewHolder()
 	h.Granted(5*time.Second, 4*time.Second, []string{"a"})
 	if l := h.Granted(6*time.Second, 3*time.Second, []string{"a"}); l != nil {

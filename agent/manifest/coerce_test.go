@@ -9,7 +9,7 @@ import (
 )
 
 // The equivalents were checked with "kubectl label --local -o json" of kubectl 1.34.
-func TestSpellingsMeanWhatTheyDoInKubectl(t *testing.T) {
+func TestCoercionMatchesKubectl(t *testing.T) {
 	t.Parallel()
 	pod := func(fields string) string {
 		return "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: c, image: i, " + fields + "}]}"
@@ -58,7 +58,7 @@ func TestSpellingsMeanWhatTheyDoInKubectl(t *testing.T) {
 	}
 }
 
-func TestUnquotedYesStaysAStringInStringFields(t *testing.T) {
+func TestUnquotedYesInStringField(t *testing.T) {
 	t.Parallel()
 	got, err := Parse("t.yaml", []byte("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {on: yes, n: off}}"), "")
 	if err != nil {
@@ -77,7 +77,7 @@ func TestRepeatedKeysAreReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{`t.yaml:6: secret "a": stringData.k: is specified twice; the value on line 5 is ignored`}
-	if diff := cmp.Diff(want, Doubts(got)); diff != "" {
+	if diff := cmp.Diff(want, Warnings(got)); diff != "" {
 		t.Errorf("warnings (-want +got):\n%s", diff)
 	}
 	for name, text := range map[string]string{

@@ -41,14 +41,14 @@ func sourceNames(keys []state.Key) string {
 	return strings.Join(out, " ")
 }
 
-func TestWhatATemplateReadsIsPartOfItsRevision(t *testing.T) {
+func TestRevisionIncludesConfig(t *testing.T) {
 	d := configDeployment(t)
 	if got, want := sourceNames(object.ConfigKeys(d)), "C/all C/files C/more S/cert S/db S/keys S/token"; got != want {
 		t.Errorf("ConfigKeys = %s, want %s", got, want)
 	}
 	hashes := map[string]string{"all": "1", "files": "1", "more": "1", "cert": "1", "db": "1"}
-	desired := func() object.Wanted {
-		return object.WantRevision(d, func(key state.Key) (*state.Row, bool) {
+	desired := func() object.DesiredRevision {
+		return object.DesiredRevisionOf(d, func(key state.Key) (*state.Row, bool) {
 			_, ok := hashes[key.Name]
 			return &state.Row{Key: key}, ok
 		}, func(row *state.Row) (string, error) { return hashes[row.Key.Name], nil })
@@ -77,21 +77,21 @@ func TestWhatATemplateReadsIsPartOfItsRevision(t *testing.T) {
 	}
 }
 
-func TestPodsReadTheCopiesOfTheirRevision(t *testing.T) {
+func TestPodsUseRevisionConfigCopies(t *testing.T) {
 	spec := &configDeployment(t).Spec.Template.Spec
 	var config []object.RevisionConfig
 	for _, c := range []string{"C/all", "C/files", "C/more", "S/cert", "S/db", "S/keys", "S/token"} {
 		kind := map[byte]string{'C': object.KindConfigMap, 'S': object.KindSecret}[c[0]]
 		config = append(config, object.RevisionConfig{Kind: kind, Name: c[2:], Copy: c[2:] + "-1"})
 	}
-	object.ReadCopies(spec, config)
+	object.UseConfigCopies(spec, config)
 	got := sourceNames(object.SourcesOf(&corev1.Pod{Spec: *spec}))
 	if want := "C/files-1 S/keys-1 C/more-1 S/cert-1 C/all-1 S/token-1 S/db-1 S/login"; got != want {
 		t.Errorf("reads %s, want %s", got, want)
 	}
 }
 
-func TestCopyNamesAreValidHoweverLongTheirSource(t *testing.T) {
+func TestCopyNameLongSource(t *testing.T) {
 	for _, name := range []string{"app", strings.Repeat("a", 253), strings.Repeat("a", 241) + ".b" + strings.Repeat("c", 10)} {
 		if got := object.CopyName(name, "web-1"); len(got) > 253 || strings.Contains(got, ".-") || got == object.CopyName(name, "web-2") {
 			t.Errorf("CopyName(%.20s…) = %s (%d characters)", name, got, len(got))
@@ -99,7 +99,7 @@ func TestCopyNamesAreValidHoweverLongTheirSource(t *testing.T) {
 	}
 }
 
-func TestContentHashIsOfTheContentAlone(t *testing.T) {
+func TestContentHashIgnoresMetadata(t *testing.T) {
 	hash := func(obj object.Object) string {
 		t.Helper()
 		if s, ok := obj.(*corev1.Secret); ok {

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
-func TestASecretGoesIntoTheLogSealedOrNotAtAll(t *testing.T) {
+func TestSecretMustBeSealed(t *testing.T) {
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u"}, Data: map[string][]byte{"a": []byte(objecttest.SecretValue)}}
 	for name, change := range map[string]func(*corev1.Secret){
 		"data": func(*corev1.Secret) {}, "stringData": func(s *corev1.Secret) { s.Data, s.StringData = nil, map[string]string{"a": objecttest.SecretValue} },
@@ -50,7 +50,7 @@ func TestASecretGoesIntoTheLogSealedOrNotAtAll(t *testing.T) {
 	}
 }
 
-func TestAManifestOfASecretIsTakenAsKubernetesDoes(t *testing.T) {
+func TestParseSecret(t *testing.T) {
 	m := parseOne(t, "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\nstringData: {a: plain, b: over}\ndata: {b: dW5kZXI=, c: YWJj}\n")
 	s := m.Object.(*corev1.Secret)
 	if s.Type != corev1.SecretTypeOpaque || len(s.StringData) > 0 || fmt.Sprintf("%s", s.Data) != "map[a:plain b:over c:abc]" {
@@ -59,7 +59,7 @@ func TestAManifestOfASecretIsTakenAsKubernetesDoes(t *testing.T) {
 }
 
 // TestErrorsRedactValues checks that no validation error includes a Secret or ConfigMap value.
-func TestNoErrorTellsAValue(t *testing.T) {
+func TestErrorsRedactValues(t *testing.T) {
 	const head = "apiVersion: v1\nmetadata: {name: db}\n"
 	for name, text := range map[string]string{
 		"invalid base64":     head + "kind: Secret\ndata: {a: '" + objecttest.SecretValue + "!'}\n",
@@ -94,7 +94,7 @@ func TestNoErrorTellsAValue(t *testing.T) {
 	}
 }
 
-func TestImmutableDataStays(t *testing.T) {
+func TestImmutableConfigMap(t *testing.T) {
 	old := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "u"}, Data: map[string]string{"a": "1"}, Immutable: new(bool)}
 	*old.Immutable = true
 	row := objecttest.Row(t, old, 3)

@@ -100,7 +100,7 @@ func conflictValue(obj object.Object, g leaf) string {
 	if _, secret := obj.(*corev1.Secret); secret && strings.HasPrefix(g.at, "data") {
 		var value []byte
 		_ = json.Unmarshal([]byte(g.text), &value) // encoded from []byte, so it cannot fail
-		return fmt.Sprintf("a value of %d bytes", object.ClearSize(value))
+		return fmt.Sprintf("a value of %d bytes", object.PlaintextSize(value))
 	}
 	return schema.Clip(g.text)
 }

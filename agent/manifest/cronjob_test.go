@@ -30,7 +30,7 @@ func TestCronJobErrors(t *testing.T) {
 }
 
 // A snapshot may predate the last run, so the schedule must restart from the time of the restore.
-func TestARestoredCronJobStartsNothingThatHasRun(t *testing.T) {
+func TestRestoredCronJobDoesNotRerun(t *testing.T) {
 	c := parseOne(t, objecttest.CronJob).Object.(*batchv1.CronJob)
 	c.SetUID("u")
 	last := objecttest.Before(100 * time.Hour)
@@ -50,7 +50,7 @@ func TestARestoredCronJobStartsNothingThatHasRun(t *testing.T) {
 	}
 }
 
-func TestTheNameInTheTemplateOfAJobIsReadPast(t *testing.T) {
+func TestJobTemplateNameIgnored(t *testing.T) {
 	for _, given := range []string{"creationTimestamp: null, name: bk", "generateName: bk-, namespace: other"} {
 		text := strings.Replace(objecttest.CronJob, "labels: {app: db}, annotations", given+", annotations", 1)
 		if meta := parseOne(t, text).Object.(*batchv1.CronJob).Spec.JobTemplate.ObjectMeta; text == objecttest.CronJob || meta.Name+meta.GenerateName+meta.Namespace != "" {

@@ -180,7 +180,7 @@ func (d *decoder) admits(f *schema.Field, p pair, path string) bool {
 	if p.val.shape == null {
 		return false // null is the same as absent
 	}
-	if p.val.shape != list && p.val.shape != mapping && slices.Contains(f.Moot, p.val.text) {
+	if p.val.shape != list && p.val.shape != mapping && slices.Contains(f.Ignorable, p.val.text) {
 		d.warnIgnored(f, path)
 		return false
 	}
@@ -211,14 +211,14 @@ func (d *decoder) admits(f *schema.Field, p pair, path string) bool {
 		return false
 	}
 	if !p.val.empty() && !d.dropUnsupported(f, path) {
-		d.Hint(path, f.Hint, "%s", map[schema.Verdict]string{schema.NotYet: object.TellNotYet, schema.Never: "not supported"}[f.Verdict])
+		d.Hint(path, f.Hint, "%s", map[schema.Verdict]string{schema.NotYet: object.NotSupportedYet, schema.Never: "not supported"}[f.Verdict])
 	}
 	return false
 }
 
 // dropUnsupported reports whether an unsupported field can be dropped, and records a warning if so.
 func (d *decoder) dropUnsupported(f *schema.Field, path string) bool {
-	if slices.Contains(f.Moot, "*") {
+	if slices.Contains(f.Ignorable, "*") {
 		d.warnIgnored(f, path)
 		return true
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestHowAPodLooksNamesUp(t *testing.T) {
+func TestPodDNSValidation(t *testing.T) {
 	tests := map[string]string{ // spec fields -> expected error
 		"dnsPolicy: Default": "",
 		"dnsPolicy: None, dnsConfig: {nameservers: [192.0.2.1, '2001:db8::1'], searches: [., a_b.example., lan], options: [{name: ndots, value: '2'}, {name: edns0}]}": "",

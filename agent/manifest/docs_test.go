@@ -273,10 +273,10 @@ func docRestricted(t reflect.Type, f *schema.Field) []docRestriction {
 	switch f.Verdict {
 	case schema.Harmless:
 		only := "only `" + strings.Join(f.Values, "`, `") + "`"
-		if slices.Contains(f.Moot, "*") {
+		if slices.Contains(f.Ignorable, "*") {
 			only += "; others are dropped"
-		} else if len(f.Moot) > 0 {
-			only += "; `" + strings.Join(f.Moot, "`, `") + "` is dropped"
+		} else if len(f.Ignorable) > 0 {
+			only += "; `" + strings.Join(f.Ignorable, "`, `") + "` is dropped"
 		}
 		return []docRestriction{{"", only + " | " + f.Hint}}
 	case schema.ClusterSet:
@@ -286,7 +286,7 @@ func docRestricted(t reflect.Type, f *schema.Field) []docRestriction {
 	case schema.Unserved:
 		return []docRestriction{{"", "unavailable | " + f.Hint}}
 	case schema.Never:
-		if len(f.Moot) > 0 {
+		if len(f.Ignorable) > 0 {
 			return []docRestriction{{"", "dropped | " + f.Hint}}
 		}
 		return []docRestriction{{"", "no | " + f.Hint}}

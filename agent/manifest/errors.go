@@ -14,14 +14,14 @@ const maxWarnings = 10
 
 // An Error describes the problems in a manifest. Its text has one line per problem.
 type Error struct {
-	File   string // empty for a patch
-	Line   int    // 0 if unknown
-	Object string // such as `deployment "web"`; empty if unknown
-	Path   string // such as "spec.template.spec.containers[0].image"; empty for the whole object
-	Msg    string
-	Hint   string
-	More   []*Error // further errors, up to maxErrors in total
-	Unsaid int      // number of errors beyond that limit
+	File    string // empty for a patch
+	Line    int    // 0 if unknown
+	Object  string // such as `deployment "web"`; empty if unknown
+	Path    string // such as "spec.template.spec.containers[0].image"; empty for the whole object
+	Msg     string
+	Hint    string
+	More    []*Error // further errors, up to maxErrors in total
+	Omitted int      // number of errors beyond that limit
 }
 
 // Error lists all problems in line order.
@@ -34,8 +34,8 @@ func (e *Error) Error() string {
 			b.WriteString(" (" + m.Hint + ")")
 		}
 	}
-	if e.Unsaid > 0 {
-		fmt.Fprintf(&b, "\nand %d more", e.Unsaid)
+	if e.Omitted > 0 {
+		fmt.Fprintf(&b, "\nand %d more", e.Omitted)
 	}
 	return b.String()
 }
@@ -70,7 +70,7 @@ func join(all []*Error) error {
 	first := *all[0]
 	rest := all[1:]
 	if len(rest) > maxErrors-1 {
-		first.Unsaid = len(rest) - (maxErrors - 1)
+		first.Omitted = len(rest) - (maxErrors - 1)
 		rest = rest[:maxErrors-1]
 	}
 	first.More = rest

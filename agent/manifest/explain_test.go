@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestExplainFieldsDescribesThemAndMarksWhatIsNotSupported(t *testing.T) {
+func TestExplainFields(t *testing.T) {
 	for _, tt := range []struct {
 		kind, path string
 		all        bool
@@ -43,7 +43,7 @@ func TestExplainFieldsDescribesThemAndMarksWhatIsNotSupported(t *testing.T) {
 	}
 }
 
-func TestExplainFieldsKnowsEveryKind(t *testing.T) {
+func TestExplainFieldsAllKinds(t *testing.T) {
 	for _, kind := range object.Kinds() {
 		if text, err := ExplainFields(kind, nil, true); err != nil || !strings.Contains(text, "metadata") {
 			t.Errorf("%s: %v\n%s", kind.Name, err, text)

@@ -23,7 +23,7 @@ const pathSeparator = "\x00"
 // leafValues returns the user-settable values of obj, keyed by path. Path elements use Kubernetes'
 // fieldsV1 syntax: "f:spec", `k:{"name":"web"}`.
 func leafValues(obj object.Object) (map[string]leaf, error) {
-	enc, err := object.EncodeClear(obj)
+	enc, err := object.EncodePlaintext(obj)
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ spec:
   targetCPUUtilizationPercentage: 70
 `
 
-func TestAnAutoscalerOfTheOldVersionIsRead(t *testing.T) {
+func TestParseAutoscalerV1(t *testing.T) {
 	a := parseOne(t, autoscalerV1Manifest).Object.(*autoscalingv2.HorizontalPodAutoscaler)
 	if m := a.Spec.Metrics; len(m) != 1 || m[0].Resource == nil || *m[0].Resource.Target.AverageUtilization != 70 {
 		t.Errorf("metrics %+v, want 70 %% of the CPU", m)
@@ -65,7 +65,7 @@ func TestAnAutoscalerOfTheOldVersionIsRead(t *testing.T) {
 }
 
 // autoscaling/v1 uses annotations for settings that it has no field for.
-func TestTheAnnotationsOfAnOldAutoscalerBecomeItsSpec(t *testing.T) {
+func TestAutoscalerV1Annotations(t *testing.T) {
 	old := strings.Replace(autoscalerV1Manifest, "metadata: {name: web}", `metadata:
   name: web
   annotations:
@@ -99,7 +99,7 @@ spec:
 	}
 }
 
-func TestTheFieldOfATargetCountsAndNotItsType(t *testing.T) {
+func TestMetricTargetTypeFollowsField(t *testing.T) {
 	text := strings.Replace(objecttest.HorizontalPodAutoscaler, "averageUtilization: 50", "averageValue: 50m", 1)
 	if got := parseOne(t, text).Object.(*autoscalingv2.HorizontalPodAutoscaler).Spec.Metrics[0].Resource.Target; got.Type != autoscalingv2.AverageValueMetricType {
 		t.Errorf("the target is %+v, want an average value", got)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAPodWithUsersOfItsOwn(t *testing.T) {
+func TestHostUsersValidation(t *testing.T) {
 	tests := map[string]string{ // spec fields -> expected error
 		"hostUsers: false": "",
 		"hostUsers: true, hostNetwork: true, securityContext: {runAsUser: 70000}":                      "",

@@ -42,7 +42,7 @@ func TestJobErrors(t *testing.T) {
 
 // A change to an immutable Job field is reported in one line, with both values and a hint on
 // rerunning the Job.
-func TestWhatAJobCannotChangeIsTold(t *testing.T) {
+func TestJobImmutableFields(t *testing.T) {
 	old := parseOne(t, objecttest.Job).Object.(*batchv1.Job)
 	old.SetUID("u")
 	start := objecttest.Before(time.Hour)
@@ -69,7 +69,7 @@ func TestWhatAJobCannotChangeIsTold(t *testing.T) {
 }
 
 // A finished Job must not run again after a snapshot is restored.
-func TestARestoredJobThatHasEndedStaysSo(t *testing.T) {
+func TestRestoredJobStaysFinished(t *testing.T) {
 	j := parseOne(t, objecttest.Job).Object.(*batchv1.Job)
 	j.SetUID("u")
 	start, end := objecttest.Before(time.Hour), objecttest.Before(time.Minute)

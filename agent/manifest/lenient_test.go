@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestTextsAreReadAsPeopleSaveThem(t *testing.T) {
+func TestParseRepairsPastedText(t *testing.T) {
 	want := parseOne(t, twoContainers)
 	for name, text := range map[string]string{
 		"code fence":                   "```yaml\n" + twoContainers + "```\n",
@@ -35,7 +35,7 @@ func TestTextsAreReadAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-func TestFilesThatWereJoinedAreReadOneByOne(t *testing.T) {
+func TestParseConcatenatedFiles(t *testing.T) {
 	const file = "\ufeffapiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n"
 	other := strings.Replace(file, "name: a", "name: b", 1)
 	for name, text := range map[string]string{
@@ -53,7 +53,7 @@ func TestFilesThatWereJoinedAreReadOneByOne(t *testing.T) {
 	}
 }
 
-func TestCurlyQuotesThatAreKeptAreTold(t *testing.T) {
+func TestCurlyQuotesWarning(t *testing.T) {
 	for name, tt := range map[string]struct{ value, want string }{
 		"curly":                  {"“blue”", `x.yaml:6: configmap "c": data.a: keeps its curly quotes; YAML only removes straight quotes (" or ')`},
 		"single curly":           {"‘blue’", `x.yaml:6: configmap "c": data.a: keeps its curly quotes`},
@@ -69,7 +69,7 @@ func TestCurlyQuotesThatAreKeptAreTold(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if warnings := strings.Join(Doubts(got), "\n"); !strings.HasPrefix(warnings, tt.want) || tt.want == "" && warnings != "" {
+			if warnings := strings.Join(Warnings(got), "\n"); !strings.HasPrefix(warnings, tt.want) || tt.want == "" && warnings != "" {
 				t.Errorf("got %s\nwant %s", warnings, tt.want)
 			}
 		})
@@ -82,19 +82,19 @@ func TestCurlyQuotesThatAreKeptAreTold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if warnings := Doubts(got); len(warnings) != maxWarnings+1 || warnings[maxWarnings] != "and 2 more warnings" {
+	if warnings := Warnings(got); len(warnings) != maxWarnings+1 || warnings[maxWarnings] != "and 2 more warnings" {
 		t.Errorf("twelve values: got warnings %q", warnings)
 	}
 	secret := "apiVersion: v1\nkind: Secret\nmetadata: {name: c}\nstringData: {a: “hidden”}\n"
 	if got, err = Parse("x.yaml", []byte(secret), ""); err != nil {
 		t.Fatal(err)
 	}
-	if warnings := Doubts(got); len(warnings) != 1 || strings.Contains(warnings[0], "hidden") {
+	if warnings := Warnings(got); len(warnings) != 1 || strings.Contains(warnings[0], "hidden") {
 		t.Errorf("Secret: got warnings %q, want one without the value", warnings)
 	}
 }
 
-func TestFilesOfOtherProgramsAreCalledByTheirName(t *testing.T) {
+func TestParseIdentifiesOtherFormats(t *testing.T) {
 	for name, tt := range map[string]struct{ text, want, hint string }{
 		"Compose":                    {"version: '3'\nservices:\n  web: {image: nginx}\n", "x.yaml:1: is a Compose file, not a manifest", "skein apply -f FILE"},
 		"kustomize":                  {"apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\nresources: [a.yaml]\n", "x.yaml:1: is a kustomization file", "kubectl kustomize DIR"},
@@ -124,7 +124,7 @@ func TestFilesOfOtherProgramsAreCalledByTheirName(t *testing.T) {
 	}
 }
 
-func TestWordsOfKindsThatKubernetesHas(t *testing.T) {
+func TestUnsupportedKindNames(t *testing.T) {
 	for _, word := range []string{"ingressclass", "httproutes", "volumesnapshots.snapshot.storage.k8s.io"} {
 		if msg, _, ok := object.Unsupported(word); !ok {
 			t.Errorf("%s is not recognized: %s", word, msg)
@@ -132,7 +132,7 @@ func TestWordsOfKindsThatKubernetesHas(t *testing.T) {
 	}
 }
 
-func TestEachFileIsJudgedAlone(t *testing.T) {
+func TestFilesAreRepairedSeparately(t *testing.T) {
 	const (
 		good   = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %}\n"
 		broken = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c\n"

@@ -22,7 +22,7 @@ func parseFullPod(t *testing.T) *corev1.Pod {
 	return list[0].Object.(*corev1.Pod)
 }
 
-func TestTheLifeOfAContainerIsTaken(t *testing.T) {
+func TestParseContainerLifecycle(t *testing.T) {
 	p := parseFullPod(t)
 	app := p.Spec.Containers[0]
 	if r := app.RestartPolicyRules; len(r) != 1 || r[0].Action != corev1.ContainerRestartRuleActionRestart || fmt.Sprint(r[0].ExitCodes.Values) != "[42 43]" {

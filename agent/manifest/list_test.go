@@ -31,7 +31,7 @@ items:
       spec: {containers: [{name: b, image: "b:1"}]}
 `
 
-func TestListsAreTheirItems(t *testing.T) {
+func TestParseList(t *testing.T) {
 	got, err := Parse("x.yaml", []byte(deploymentList), "")
 	if err != nil || len(got) != 2 || got[0].Key().Name != "a" || got[1].Key().Name != "b" || got[1].Line != 11 {
 		t.Fatalf("got %v, %v", got, err)
@@ -46,7 +46,7 @@ func TestListsAreTheirItems(t *testing.T) {
 	}
 }
 
-func TestFaultsInAListAreToldWithLineAndPath(t *testing.T) {
+func TestListErrorLocation(t *testing.T) {
 	tests := map[string]struct{ old, new, want string }{
 		"a field":         {"{name: b}\n  spec:\n", "{name: b}\n  spec:\n    replcas: 3\n", `x.yaml:15: deployment "b": items[1].spec.replcas: unknown field; did you mean replicas?`},
 		"another kind":    {"apiVersion: apps/v1\n  kind: Deployment", "apiVersion: v1\n  kind: Pod", "x.yaml:12: items[1].kind: a DeploymentList cannot contain other kinds"},
@@ -65,7 +65,7 @@ func TestFaultsInAListAreToldWithLineAndPath(t *testing.T) {
 	}
 }
 
-func TestJSONAmongYAMLMayBeIndentedByTabs(t *testing.T) {
+func TestTabIndentedJSONInYAML(t *testing.T) {
 	text := "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\n{\n\t\"apiVersion\": \"v1\",\n\t\"kind\": \"Namespace\",\n\t\"metadata\": {\"name\": \"b\"}\n}\n"
 	got, err := Parse("x", []byte(text), "")
 	if err != nil || len(got) != 2 || got[1].Line != 6 {

@@ -100,7 +100,7 @@ func (h *manager) fields() (*metav1.FieldsV1, error) {
 // old, which is nil for a new object. If requested is not nil, only its values are attributed to w,
 // and values that the cluster filled in stay unmanaged. Kinds that cannot be applied from a
 // manifest are not tracked.
-func Sign(next, old, requested object.Object, w Writer) error {
+func RecordManager(next, old, requested object.Object, w Writer) error {
 	if kind := object.KindOf(next); kind == nil || !kind.Manifest {
 		return nil
 	}

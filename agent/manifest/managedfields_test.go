@@ -19,7 +19,7 @@ import (
 func appliedRow(t testing.TB, text string) *state.Row {
 	t.Helper()
 	obj := objecttest.Decode(t, stored(t, text))
-	if err := Sign(obj, nil, nil, Writer{Name: "anna (skein apply)", Whole: true, Time: objecttest.Now}); err != nil {
+	if err := RecordManager(obj, nil, nil, Writer{Name: "anna (skein apply)", Whole: true, Time: objecttest.Now}); err != nil {
 		t.Fatal(err)
 	}
 	return objecttest.Row(t, obj, 5)
@@ -32,7 +32,7 @@ func patchedRow(t testing.TB, row *state.Row, manager, patch string, later time.
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := Sign(out.Object, objecttest.Decode(t, row), out.Asked, Writer{Name: manager, Time: objecttest.Now.Add(later)}); err != nil {
+	if err := RecordManager(out.Object, objecttest.Decode(t, row), out.Requested, Writer{Name: manager, Time: objecttest.Now.Add(later)}); err != nil {
 		t.Fatal(err)
 	}
 	return objecttest.Row(t, out.Object, row.Version+1)
@@ -47,7 +47,7 @@ func managers(obj object.Object) string {
 	return b.String()
 }
 
-func TestObjectsSayWhoChangedWhichField(t *testing.T) {
+func TestManagedFields(t *testing.T) {
 	row := appliedRow(t, objecttest.SmallService)
 	row = patchedRow(t, row, "ben (skein label)", `{"metadata":{"labels":{"app":"shop","tier":"front"}}}`, time.Minute)
 	want := `Apply anna (skein apply) 12:00 {"f:spec":{"f:internalTrafficPolicy":{},"f:ipFamilies":{},"f:ipFamilyPolicy":{},"f:ports":{"k:{\"port\":80,\"protocol\":\"TCP\"}":{"f:port":{},"f:protocol":{},"f:targetPort":{}}},"f:selector":{"f:app":{}},"f:sessionAffinity":{},"f:type":{}}}
@@ -65,7 +65,7 @@ Update ben (skein label) 12:01 {"f:metadata":{"f:labels":{"f:app":{},"f:tier":{}
 	}
 }
 
-func TestAManifestOverwritesNothingThatSomebodySetBesideIt(t *testing.T) {
+func TestConflicts(t *testing.T) {
 	const scaled = `{"spec":{"replicas":5}}`
 	tests := map[string]struct {
 		patch     string
@@ -129,7 +129,7 @@ func reapply(t *testing.T, row *state.Row, text string) (object.Object, []*Error
 
 // Defaults that are filled in after a patch have no manager, so a manifest that reverts the patch
 // conflicts only with the patched fields.
-func TestWhatIsFilledInBesideAPatchIsNotThePersons(t *testing.T) {
+func TestPatchDefaultsAreUnmanaged(t *testing.T) {
 	row := patchedRow(t, appliedRow(t, objecttest.SmallService), "ben (skein patch)", `{"spec":{"type":"NodePort","ports":[{"name":"web","port":80},{"name":"admin","port":81}]}}`, time.Minute)
 	want := `Update ben (skein patch) 12:01 {"f:spec":{"f:ports":{"k:{\"port\":80,\"protocol\":\"TCP\"}":{"f:name":{}},"k:{\"port\":81,\"protocol\":\"TCP\"}":{"f:name":{},"f:port":{}}},"f:type":{}}}` + "\n"
 	if got := managers(objecttest.Decode(t, row)); !strings.HasSuffix(got, want) {
@@ -145,7 +145,7 @@ func TestWhatIsFilledInBesideAPatchIsNotThePersons(t *testing.T) {
 	}
 }
 
-func TestAManifestThatSaysTheSameMayChangeItLater(t *testing.T) {
+func TestConfirmTransfersOwnership(t *testing.T) {
 	row := patchedRow(t, appliedRow(t, objecttest.Deployment), "anna (skein scale)", `{"spec":{"replicas":5}}`, time.Minute)
 	next, conflicts := reapply(t, row, objecttest.Edit(t, objecttest.Deployment, "replicas: 3", "replicas: 5"))
 	if len(conflicts) > 0 || strings.Contains(managers(next), "skein scale") {
@@ -156,7 +156,7 @@ func TestAManifestThatSaysTheSameMayChangeItLater(t *testing.T) {
 	}
 }
 
-func TestWhatAnOldBuildWroteIsAnybodys(t *testing.T) {
+func TestNoConflictWithoutManagedFields(t *testing.T) {
 	next, _, err := MergePatch(stored(t, objecttest.Deployment), []byte(`{"spec":{"replicas":5}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +190,7 @@ func TestManagedFieldsAreBounded(t *testing.T) {
 	}
 }
 
-func TestNoPatchAndNoManifestTouchesManagedFields(t *testing.T) {
+func TestManagedFieldsAreReadOnly(t *testing.T) {
 	row := appliedRow(t, objecttest.SmallService)
 	_, _, err := MergePatch(row, []byte(`{"metadata":{"managedFields":[{"manager":"me"}]}}`))
 	if err == nil || !strings.Contains(err.Error(), "metadata.managedFields: cannot be changed: it is set by the cluster") {
@@ -217,7 +217,7 @@ func BenchmarkDecodeDeployment(b *testing.B) {
 
 // Generated names share a prefix and lists are long, so a truncated value would hide the
 // difference.
-func TestAConflictShowsWhatDiffers(t *testing.T) {
+func TestNarrowDiff(t *testing.T) {
 	value := func(text string) leaf { return leaf{at: "spec.envFrom", text: text} }
 	source := func(name string) string { return `{"configMapRef":{"name":"` + name + `"}}` }
 	for name, tt := range map[string]struct{ have, want, at, wantLive, wantManifest string }{

@@ -62,7 +62,7 @@ func (m *Manifest) Key() state.Key {
 
 // IsOwnedPod reports whether m is a Pod with an owner that was exported in a List. If the Pod no
 // longer exists, its Deployment creates a replacement.
-func (m *Manifest) Remade() bool {
+func (m *Manifest) IsOwnedPod() bool {
 	return m.listPath != "" && m.Kind.Name == object.KindPod && m.specifies("metadata.ownerReferences")
 }
 
@@ -73,7 +73,7 @@ func (m *Manifest) specifies(path string) bool {
 }
 
 // Reject returns an error located at path in m. It is for problems that depend on other objects.
-func (m *Manifest) Refuse(path, hint, msg string) error {
+func (m *Manifest) Reject(path, hint, msg string) error {
 	return m.fail([]schema.Problem{{Path: path, Hint: hint, Msg: msg}})
 }
 
@@ -84,7 +84,7 @@ func (m *Manifest) fail(list []schema.Problem) error {
 
 // Warnings returns the warnings for the manifests, with file and line. An apiVersion warning that
 // applies to several objects is reported once. Warnings beyond maxWarnings are only counted.
-func Doubts(all []Manifest) []string {
+func Warnings(all []Manifest) []string {
 	var out []string
 	more := 0
 	reported := make(map[string]bool)
@@ -141,7 +141,7 @@ func ParseFiles(filename string, data []byte, starts []int32, namespace string) 
 }
 
 // CheckNamespace returns an error if any namespaced object is in a different namespace.
-func Within(all []Manifest, namespace string) error {
+func CheckNamespace(all []Manifest, namespace string) error {
 	var errs []*Error
 	for i := range all {
 		if m := &all[i]; m.Kind.Namespaced && m.Object.GetNamespace() != namespace {
@@ -267,7 +267,7 @@ func (p *parser) document(doc *value) {
 		if !ok && !object.KnownKind(kindField.text) && object.IsExtension(version.text) {
 			msg, hint = fmt.Sprintf("kind %s in %s is a custom resource, which is not supported", schema.Clip(kindField.text), schema.Clip(version.text)), object.NeverKinds["CustomResourceDefinition"]
 		}
-		if reason := cmp.Or(object.Moot(kindField.text, version.text), unusedWebhookReason(kindField.text, version.text, doc)); reason != "" && !ok {
+		if reason := cmp.Or(object.SkipReason(kindField.text, version.text), unusedWebhookReason(kindField.text, version.text, doc)); reason != "" && !ok {
 			p.skippedNoop = true
 			p.skipped = append(p.skipped, p.locate(kindField.line, "kind", "", schema.Clip(kindField.text)+" "+displayName(doc)+" is ignored: "+reason)...)
 			return
@@ -319,7 +319,7 @@ func (p *parser) object(kind *object.Kind, doc *value, versionWarning string) {
 			obj.SetNamespace("")
 		}
 		if q, ok := obj.(*corev1.ResourceQuota); ok {
-			m.warnings = append(m.warnings, quota.LeaveOutDevices(q)...)
+			m.warnings = append(m.warnings, quota.DropDeviceLimits(q)...)
 		}
 		object.Default(obj)
 		var more schema.Problems

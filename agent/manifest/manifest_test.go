@@ -50,7 +50,7 @@ func TestParseFillsInDefaults(t *testing.T) {
 	}
 }
 
-func TestDefaultTwiceChangesNothing(t *testing.T) {
+func TestDefaultIsIdempotent(t *testing.T) {
 	m := parseOne(t, objecttest.Deployment)
 	before, err := object.SpecOf(m.Object)
 	if err != nil {
@@ -66,7 +66,7 @@ func TestDefaultTwiceChangesNothing(t *testing.T) {
 	}
 }
 
-func TestParseReadsWhatPeopleWrite(t *testing.T) {
+func TestParseFormats(t *testing.T) {
 	pod := func(name string) string {
 		return "apiVersion: v1\nkind: Pod\nmetadata: {name: " + name + "}\nspec: {containers: [{name: c, image: a/b:v1}]}\n"
 	}
@@ -116,7 +116,7 @@ func TestParseReadsWhatPeopleWrite(t *testing.T) {
 	}
 }
 
-func TestQuantitiesAndNumbersAreReadAsKubernetesDoes(t *testing.T) {
+func TestParseNumbers(t *testing.T) {
 	m := parseOne(t, `{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: c, image: "a:1",
   resources: {limits: {cpu: 0.5, memory: 1e9}}, readinessProbe: {tcpSocket: {port: 0x50}, periodSeconds: 1_0}}]}}`)
 	c := m.Object.(*corev1.Pod).Spec.Containers[0]
@@ -250,7 +250,7 @@ func checkErrors(t *testing.T, file, good string, mutations []mutation) {
 }
 
 // A CPU limit of zero means no limit, whatever the request is.
-func TestALimitOfNoProcessorIsNone(t *testing.T) {
+func TestZeroCPULimit(t *testing.T) {
 	text := strings.Replace(objecttest.Deployment, "limits: {cpu: 1,", "limits: {cpu: \"0\",", 1)
 	if text == objecttest.Deployment {
 		t.Fatal("the manifest has no limit")
@@ -260,7 +260,7 @@ func TestALimitOfNoProcessorIsNone(t *testing.T) {
 	}
 }
 
-func TestParseTellsFiftyFaults(t *testing.T) {
+func TestParseErrorLimit(t *testing.T) {
 	var b strings.Builder
 	b.WriteString("apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n")
 	for i := range 53 {
@@ -271,8 +271,8 @@ func TestParseTellsFiftyFaults(t *testing.T) {
 	if !errors.As(err, &m) {
 		t.Fatal(err)
 	}
-	if len(m.More) != 49 || m.Unsaid != 3 || m.Line != 5 || m.Path != "spec.wrong0" {
-		t.Errorf("got %d more, %d omitted, line %d, path %s", len(m.More), m.Unsaid, m.Line, m.Path)
+	if len(m.More) != 49 || m.Omitted != 3 || m.Line != 5 || m.Path != "spec.wrong0" {
+		t.Errorf("got %d more, %d omitted, line %d, path %s", len(m.More), m.Omitted, m.Line, m.Path)
 	}
 	if lines := strings.Split(m.Error(), "\n"); len(lines) != 51 || lines[50] != "and 3 more" {
 		t.Errorf("got:\n%s", m.Error())
@@ -281,7 +281,7 @@ func TestParseTellsFiftyFaults(t *testing.T) {
 
 // Decoding and validation errors are reported together. Errors that only result from another error
 // are omitted.
-func TestParseTellsWhatEveryStepFinds(t *testing.T) {
+func TestParseReportsAllStages(t *testing.T) {
 	_, err := Parse("x.yaml", []byte(`apiVersion: apps/v1
 kind: Deployment
 metadata: {name: a}
@@ -311,17 +311,17 @@ x.yaml:17: deployment "a": spec.template.spec.containers[0].workingDir: "tmp": m
 	}
 }
 
-func TestANamespaceOfWhatHasNoneIsLeftOut(t *testing.T) {
+func TestClusterScopedNamespaceIgnored(t *testing.T) {
 	all, err := Parse("x.yaml", []byte("{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: a, namespace: b}, value: 1}"), "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if warnings := Doubts(all); all[0].Object.GetNamespace() != "" || len(warnings) != 1 || !strings.HasSuffix(warnings[0], "metadata.namespace: is ignored: a priorityclass is not namespaced") {
+	if warnings := Warnings(all); all[0].Object.GetNamespace() != "" || len(warnings) != 1 || !strings.HasSuffix(warnings[0], "metadata.namespace: is ignored: a priorityclass is not namespaced") {
 		t.Errorf("got namespace %q, warnings %q", all[0].Object.GetNamespace(), warnings)
 	}
 }
 
-func TestParseFindsFaultsInEveryDocument(t *testing.T) {
+func TestParseReportsAllDocuments(t *testing.T) {
 	_, err := Parse("x.yaml", []byte("kind: Pod\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\njust text\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: C}\n"), "")
 	want := `x.yaml:1: apiVersion: is missing
 x.yaml:7: namespace "a" is specified twice, first on line 3
@@ -332,7 +332,7 @@ x.yaml:15: namespace "C": metadata.name: "C": a lowercase RFC 1123 label must co
 	}
 }
 
-func TestLimitsHoldBeforeDecoding(t *testing.T) {
+func TestParseInputLimits(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")

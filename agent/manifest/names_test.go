@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestADeletionNeedsKindAndNameAlone(t *testing.T) {
+func TestParseNamesInvalidManifest(t *testing.T) {
 	const bad = `apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web, namespace: shop}

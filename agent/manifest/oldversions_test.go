@@ -14,7 +14,7 @@ const oldTemplate = "template: {metadata: {labels: {app: web}}, spec: {container
 
 // TestOldVersionDefaults compares each old manifest with its explicit equivalent in the current
 // version.
-func TestOldVersionsAreReadWithTheirOldDefaults(t *testing.T) {
+func TestOldVersionDefaults(t *testing.T) {
 	const selector = "selector: {matchLabels: {app: web}}, "
 	tests := map[string]struct{ old, current, warning string }{
 		"extensions Deployment": {
@@ -65,7 +65,7 @@ func TestOldVersionsAreReadWithTheirOldDefaults(t *testing.T) {
 					t.Fatal(err)
 				}
 				encoded[i] = string(body)
-				if warning := strings.Join(Doubts(all), "\n"); i == 0 && warning != tt.warning || i == 1 && warning != "" {
+				if warning := strings.Join(Warnings(all), "\n"); i == 0 && warning != tt.warning || i == 1 && warning != "" {
 					t.Errorf("got warning %q, want %q", warning, tt.warning)
 				}
 			}
@@ -76,7 +76,7 @@ func TestOldVersionsAreReadWithTheirOldDefaults(t *testing.T) {
 	}
 }
 
-func TestEveryOldVersionIsOfAKindAndNotItsOwn(t *testing.T) {
+func TestOldVersionsTable(t *testing.T) {
 	for name, versions := range oldVersions {
 		kind, ok := object.KindNamed(name)
 		if !ok || !kind.Manifest {
@@ -88,7 +88,7 @@ func TestEveryOldVersionIsOfAKindAndNotItsOwn(t *testing.T) {
 	}
 }
 
-func TestAnOldVersionIsToldOnceOfManyObjects(t *testing.T) {
+func TestOldVersionWarnsOnce(t *testing.T) {
 	var b strings.Builder
 	for _, name := range []string{"a", "b", "c"} {
 		b.WriteString("---\n{apiVersion: apps/v1beta2, kind: Deployment, metadata: {name: " + name + "}, spec: {selector: {matchLabels: {app: web}}, " + oldTemplate + "}}\n")
@@ -97,7 +97,7 @@ func TestAnOldVersionIsToldOnceOfManyObjects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if warning := Doubts(all); len(warning) != 1 || !strings.Contains(warning[0], `deployment "a"`) {
+	if warning := Warnings(all); len(warning) != 1 || !strings.Contains(warning[0], `deployment "a"`) {
 		t.Errorf("got warnings %q", warning)
 	}
 }

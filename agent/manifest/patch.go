@@ -31,9 +31,9 @@ func MergePatch(row *state.Row, patch []byte) (object.Object, string, error) {
 
 // Patched is the result of patching an object.
 type Patched struct {
-	Object object.Object
-	Asked  object.Object // Object before defaulting; nil means the same as Object
-	Action string        // Configured or Unchanged
+	Object    object.Object
+	Requested object.Object // Object before defaulting; nil means the same as Object
+	Action    string        // Configured or Unchanged
 }
 
 // Patch applies the patch in req to the object in row. The result is validated as strictly as a
@@ -62,7 +62,7 @@ func Patch(row *state.Row, req *skeinv1.PatchRequest) (*Patched, error) {
 			networking.DropService(service, old.(*corev1.Service))
 		}
 		if _, secret := next.(*corev1.Secret); !secret { // defaulting moves stringData to data
-			out.Asked = clone(next)
+			out.Requested = clone(next)
 		}
 		object.Default(next)
 		if p.checkContainerNames(next, old); len(p.List) == 0 {

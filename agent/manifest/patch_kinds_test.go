@@ -40,7 +40,7 @@ func summarize(obj object.Object) string {
 	return out
 }
 
-func TestPatchesOfAllSorts(t *testing.T) {
+func TestPatchTypes(t *testing.T) {
 	row := stored(t, twoContainers)
 	for name, tt := range map[string]struct {
 		req        *skeinv1.PatchRequest
@@ -110,7 +110,7 @@ func TestPatchesOfAllSorts(t *testing.T) {
 	}
 }
 
-func TestACopyBombIsDefused(t *testing.T) {
+func TestJSONPatchCopyLimit(t *testing.T) {
 	var ops []string
 	for range 60 {
 		ops = append(ops, `{"op":"copy","from":"/metadata/annotations","path":"/metadata/annotations/x"}`)
@@ -122,7 +122,7 @@ func TestACopyBombIsDefused(t *testing.T) {
 }
 
 // An edit is based on the text that the user saw, and must preserve concurrent changes.
-func TestAnEditChangesOnlyWhatThePersonChanged(t *testing.T) {
+func TestEditKeepsConcurrentChanges(t *testing.T) {
 	row := stored(t, twoContainers)
 	before, err := printer.Document([]*state.Row{row}, skeinv1.Format_FORMAT_YAML, true)
 	if err != nil {
@@ -147,7 +147,7 @@ func TestAnEditChangesOnlyWhatThePersonChanged(t *testing.T) {
 	}
 }
 
-func TestWhatWasPrintedCanBeEditedAndApplied(t *testing.T) {
+func TestApplyExportedManifest(t *testing.T) {
 	row := appliedRow(t, twoContainers)
 	row = patchedRow(t, row, "ben (skein scale)", `{"spec":{"replicas":7}}`, 0)
 	printed, err := printer.Document([]*state.Row{row}, skeinv1.Format_FORMAT_YAML, true)
@@ -172,7 +172,7 @@ func TestWhatWasPrintedCanBeEditedAndApplied(t *testing.T) {
 	}
 }
 
-func TestCapabilitiesAreTakenInAnyCase(t *testing.T) {
+func TestCapabilitiesIgnoreCase(t *testing.T) {
 	m := parseOne(t, strings.Replace(twoContainers, `image: "log:1"`, `image: "log:1", securityContext: {capabilities: {drop: [all], add: [net_bind_service]}}`, 1))
 	c := m.Object.(*appsv1.Deployment).Spec.Template.Spec.Containers[1].SecurityContext.Capabilities
 	if c.Drop[0] != corev1.Capability("ALL") || c.Add[0] != corev1.Capability("NET_BIND_SERVICE") {

@@ -56,7 +56,7 @@ func TestClassErrors(t *testing.T) {
 
 // A restored claim keeps its volume name, so it binds to that volume or waits. It never gets an
 // empty volume.
-func TestARestoredClaimNamesItsVolume(t *testing.T) {
+func TestRestoredClaimKeepsVolumeName(t *testing.T) {
 	c := &corev1.PersistentVolumeClaim{ObjectMeta: objecttest.Meta("data", time.Hour)}
 	c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
@@ -76,7 +76,7 @@ func TestARestoredClaimNamesItsVolume(t *testing.T) {
 
 // A claim that was recreated after the snapshot holds new data and must not be bound to another
 // volume.
-func TestARestoredClaimKeepsTheVolumeThatItHasNow(t *testing.T) {
+func TestRestoreKeepsRecreatedClaimVolume(t *testing.T) {
 	claim := func(volume, size string) *corev1.PersistentVolumeClaim {
 		c := &corev1.PersistentVolumeClaim{ObjectMeta: objecttest.Meta("data", time.Hour)}
 		c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
@@ -103,7 +103,7 @@ func TestARestoredClaimKeepsTheVolumeThatItHasNow(t *testing.T) {
 	}
 }
 
-func TestAReleasedVolumeIsGivenToAnyClaim(t *testing.T) {
+func TestPatchClaimRef(t *testing.T) {
 	v := parseOne(t, objecttest.PersistentVolume).Object.(*corev1.PersistentVolume)
 	v.UID, v.Spec.ClaimRef.UID, v.Status.Phase = "u", "gone", corev1.VolumeReleased
 	next, _, err := MergePatch(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": null}}`))
@@ -116,7 +116,7 @@ func TestAReleasedVolumeIsGivenToAnyClaim(t *testing.T) {
 }
 
 // The class may have been set from the default class or by an undelete.
-func TestAClaimKeepsTheClassThatItsManifestDoesNotName(t *testing.T) {
+func TestClaimKeepsOmittedClass(t *testing.T) {
 	m := parseOne(t, strings.Replace(objecttest.PersistentVolumeClaim, "  storageClassName: fast\n", "", 1))
 	first, err := m.Create("u", objecttest.Now)
 	if err != nil {

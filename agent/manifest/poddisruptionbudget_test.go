@@ -24,7 +24,7 @@ func TestBudgetErrors(t *testing.T) {
 	})
 }
 
-func TestABudgetSaysHowManyMustStay(t *testing.T) {
+func TestBudgetDesiredHealthy(t *testing.T) {
 	for _, tt := range []struct {
 		spec     string
 		expected int
@@ -45,7 +45,7 @@ func TestABudgetSaysHowManyMustStay(t *testing.T) {
 	}
 }
 
-func TestAChangedBudgetIsANewGeneration(t *testing.T) {
+func TestBudgetUpdateIncrementsGeneration(t *testing.T) {
 	row := stored(t, objecttest.PodDisruptionBudget)
 	next, action, err := parseOne(t, objecttest.Edit(t, objecttest.PodDisruptionBudget, "minAvailable: 2", "minAvailable: 3")).Update(row)
 	if err != nil || action != Configured || next.GetGeneration() != 2 {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestVolumesThatAPodBringsWithIt(t *testing.T) {
+func TestInlineVolumeValidation(t *testing.T) {
 	const claim = "ephemeral: {volumeClaimTemplate: {metadata: {labels: {a: b}}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}"
 	for volume, want := range map[string]string{
 		claim: "",
@@ -26,7 +26,7 @@ func TestVolumesThatAPodBringsWithIt(t *testing.T) {
 	}
 }
 
-func TestEndpointsThatLeadNowhere(t *testing.T) {
+func TestEndpointValidation(t *testing.T) {
 	const slice = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db-1, labels: {kubernetes.io/service-name: db}}, addressType: IPv4, endpoints: [{addresses: [ADDR]}], ports: [{port: 5432}]}"
 	const endpoints = "{apiVersion: v1, kind: Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: ADDR}], ports: [{port: 5432}]}]}"
 	for addr, want := range map[string]string{

@@ -86,7 +86,7 @@ func TestHostNetworkMeansHostPorts(t *testing.T) {
 }
 
 // A template that an older agent stored without implied host ports must not be rolled out again.
-func TestImpliedHostPortsAreNoNewRevision(t *testing.T) {
+func TestImpliedHostPortsKeepHash(t *testing.T) {
 	template := parseOne(t, objecttest.Edit(t, objecttest.Deployment, "nodeSelector:", "hostNetwork: true\n      nodeSelector:")).Object.(*appsv1.Deployment).Spec.Template
 	port := &template.Spec.Containers[0].Ports[0]
 	if port.HostPort != 8080 {
@@ -118,7 +118,7 @@ func TestFQDN(t *testing.T) {
 	}
 }
 
-func TestWholeNamesOfADeploymentsPodsFit(t *testing.T) {
+func TestDeploymentFQDNLength(t *testing.T) {
 	spec := "subdomain: d\n      setHostnameAsFQDN: true\n      nodeSelector:"
 	parseOne(t, objecttest.Edit(t, objecttest.Deployment, "nodeSelector:", spec))
 	text := strings.Replace(objecttest.Edit(t, objecttest.Deployment, "nodeSelector:", spec), "name: web\n  labels", "name: "+strings.Repeat("w", 30)+"\n  labels", 1)

@@ -20,8 +20,8 @@ import (
 // restoring it discards later changes.
 type Saved struct {
 	Manifest
-	Size  int        // approximate size in a transaction
-	Begin *Beginning // for a recreated Deployment; nil to use its own template
+	Size  int            // approximate size in a transaction
+	Start *StartRevision // for a recreated Deployment; nil to use its own template
 
 	lastApplied string        // saved AnnotationApplied: the keys that the next manifest may remove
 	original    object.Object // includes status
@@ -29,18 +29,18 @@ type Saved struct {
 
 // A StartRevision is the revision that a restored Deployment starts with, in place of one whose
 // rollout never completed.
-type Beginning struct {
-	Revision *object.Revision
-	Asked    int64 // number of the incomplete revision
+type StartRevision struct {
+	Revision  *object.Revision
+	Requested int64 // number of the incomplete revision
 }
 
 // Text returns the text that follows "created" in the result line.
-func (b *Beginning) Text() string {
-	return fmt.Sprintf(" with revision %d, the last complete one; revision %d was incomplete when the snapshot was saved", b.Revision.Spec.Number, b.Asked)
+func (b *StartRevision) Text() string {
+	return fmt.Sprintf(" with revision %d, the last complete one; revision %d was incomplete when the snapshot was saved", b.Revision.Spec.Number, b.Requested)
 }
 
 // Original returns the object as stored in the snapshot, including its status.
-func (s *Saved) Was() object.Object { return s.original }
+func (s *Saved) Original() object.Object { return s.original }
 
 // FromSnapshot parses a snapshot row. Secret values must already be decrypted. It returns nil for
 // objects that the cluster generates and will recreate.
@@ -53,7 +53,7 @@ func FromSnapshot(row *state.Row) (*Saved, error) {
 	if err != nil {
 		return nil, err
 	}
-	if MadeAnew(obj) {
+	if SkipRestore(obj) {
 		return nil, nil
 	}
 	text, err := toManifest(kind, obj, row)
@@ -69,9 +69,9 @@ func FromSnapshot(row *state.Row) (*Saved, error) {
 
 // SkipRestore reports whether obj is never restored from a snapshot, because the cluster generated
 // it or is deleting it.
-func MadeAnew(obj object.Object) bool {
+func SkipRestore(obj object.Object) bool {
 	v, ok := obj.(*corev1.PersistentVolume)
-	return len(obj.GetOwnerReferences()) > 0 || obj.GetDeletionTimestamp() != nil || ok && !storage.ByHand(v)
+	return len(obj.GetOwnerReferences()) > 0 || obj.GetDeletionTimestamp() != nil || ok && !storage.IsManual(v)
 }
 
 // toManifest returns obj as a manifest, without the fields that the cluster sets.
@@ -107,11 +107,11 @@ func (s *Saved) Create(uid string, now time.Time) (object.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d, ok := next.(*appsv1.Deployment); ok && s.Begin != nil {
-		template := s.Begin.Revision.Spec.Template.DeepCopy()
+	if d, ok := next.(*appsv1.Deployment); ok && s.Start != nil {
+		template := s.Start.Revision.Spec.Template.DeepCopy()
 		delete(template.Labels, object.LabelTemplateHash)
 		d.Spec.Template = *template
-		object.SetCause(d, s.Begin.Revision.Annotations[object.AnnotationCause])
+		object.SetCause(d, s.Start.Revision.Annotations[object.AnnotationCause])
 	}
 	if s.Kind.RestoreStatus != nil {
 		s.Kind.RestoreStatus(next, s.original)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestSeccompProfilesAreCheckedAtTheirPath(t *testing.T) {
+func TestSeccompProfileValidation(t *testing.T) {
 	for profile, want := range map[string]string{
 		"{type: RuntimeDefault}": "", "{type: Unconfined}": "", "{type: Localhost, localhostProfile: team/web.json}": "",
 		"{type: Localhost}":                                "localhostProfile: is required",
@@ -29,7 +29,7 @@ func TestSeccompProfilesAreCheckedAtTheirPath(t *testing.T) {
 }
 
 // AppArmor is not supported, and a Pod that requires it must not run unconfined.
-func TestAppArmorIsRefusedUnlessItIsUnconfined(t *testing.T) {
+func TestAppArmorOnlyUnconfined(t *testing.T) {
 	for profile, want := range map[string]string{
 		"{type: Unconfined}":                        "",
 		"{type: RuntimeDefault}":                    "appArmorProfile.type: the string \"RuntimeDefault\" is not supported",

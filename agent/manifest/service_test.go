@@ -188,7 +188,7 @@ func TestSelects(t *testing.T) {
 	}
 }
 
-func TestPublishIsOfServices(t *testing.T) {
+func TestPublishOnlyOnServices(t *testing.T) {
 	_, err := Parse("x.yaml", []byte(objecttest.Edit(t, objecttest.Deployment, `team: "blue"`, `skein.dev/publish: "80"`)), "")
 	if want := `x.yaml:7: deployment "web": metadata.annotations["skein.dev/publish"]: is only valid on Services`; errText(err) != want {
 		t.Errorf("got %v, want %s", err, want)
@@ -277,7 +277,7 @@ func TestServicePatch(t *testing.T) {
 	}
 }
 
-func TestServiceToAnotherNameAndBack(t *testing.T) {
+func TestServiceToExternalNameAndBack(t *testing.T) {
 	s := allocatedService(t)
 	s.Annotations = nil
 	next, _, err := MergePatch(objecttest.Row(t, s, 6), []byte(`{"spec":{"type":"ExternalName","externalName":"x.example.com"}}`))
@@ -296,7 +296,7 @@ func TestServiceToAnotherNameAndBack(t *testing.T) {
 	}
 }
 
-func TestTunnelKeyIsTheClusters(t *testing.T) {
+func TestTunnelKeyIsReadOnly(t *testing.T) {
 	row := objecttest.Row(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u", Annotations: map[string]string{object.AnnotationTunnelKey: "abc"}}}, 5)
 	_, _, err := MergePatch(row, []byte(`{"metadata":{"annotations":{"skein.dev/wireguard-key":"x"}}}`))
 	if want := `node "n1": metadata.annotations["skein.dev/wireguard-key"]: cannot be changed: it is set by the cluster`; errText(err) != want {

@@ -33,7 +33,7 @@ func ParseSupported(filename string, data []byte, starts []int32, namespace stri
 
 // ParsePartial returns whatever objects can be decoded from an invalid manifest. Use them only to
 // find further errors.
-func Readable(filename string, data []byte, namespace string) []Manifest {
+func ParsePartial(filename string, data []byte, namespace string) []Manifest {
 	p := parser{file: filename, namespace: namespace}
 	_ = p.text(data) // the caller already has the error
 	return append(p.out, p.partial...)

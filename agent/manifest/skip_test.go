@@ -23,7 +23,7 @@ kind: Widget
 metadata: {name: m}
 `
 
-func TestWhatIsNotSupportedIsLeftOutWhenAPersonAsks(t *testing.T) {
+func TestParseSupported(t *testing.T) {
 	if _, err := Parse("x.yaml", []byte(unsupportedText), ""); err == nil {
 		t.Error("Parse accepted unsupported input")
 	}
@@ -31,7 +31,7 @@ func TestWhatIsNotSupportedIsLeftOutWhenAPersonAsks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	warnings := strings.Join(append(skipped, Doubts(all)...), "\n")
+	warnings := strings.Join(append(skipped, Warnings(all)...), "\n")
 	want := `x.yaml:10: kind: kind Widget in example.com/v1 is a custom resource, which is not supported: m was skipped
 x.yaml:5: pod "a": spec.schedulerName: is not supported and was skipped
 x.yaml:7: pod "a": spec.containers[0].resources.limits["nvidia.com/gpu"]: is not supported and was skipped`
@@ -45,7 +45,7 @@ x.yaml:7: pod "a": spec.containers[0].resources.limits["nvidia.com/gpu"]: is not
 }
 
 // Settings and kinds that restrict access must never be skipped.
-func TestWhatKeepsSomethingClosedIsNeverLeftOut(t *testing.T) {
+func TestParseSupportedKeepsRestrictions(t *testing.T) {
 	pod := "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: c, image: 'i:1'}], "
 	for _, text := range []string{
 		pod + "runtimeClassName: gvisor}",
@@ -61,7 +61,7 @@ func TestWhatKeepsSomethingClosedIsNeverLeftOut(t *testing.T) {
 	}
 }
 
-func TestWhatChangesNothingThatRunsIsLeftOutWithAWarning(t *testing.T) {
+func TestNoopFieldsIgnoredWithWarning(t *testing.T) {
 	for _, tt := range []struct{ manifest, from, to, warnings string }{
 		{objecttest.PersistentVolumeClaim, "{requests: {storage: 10Gi}}", "{requests: {storage: 10Gi}, limits: {storage: 20Gi}}", "spec.resources.limits: is ignored: a claim's size is set by"},
 		{objecttest.PersistentVolume, "Retain", "Recycle", "spec.persistentVolumeReclaimPolicy: is ignored: with Retain"},
@@ -82,7 +82,7 @@ func TestWhatChangesNothingThatRunsIsLeftOutWithAWarning(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if warnings := Doubts(with); len(warnings) != 1 || !strings.Contains(warnings[0], tt.warnings) {
+		if warnings := Warnings(with); len(warnings) != 1 || !strings.Contains(warnings[0], tt.warnings) {
 			t.Errorf("%s: got warnings %q", tt.to, warnings)
 		}
 		if diff := cmp.Diff(without[0].Object, with[0].Object); diff != "" {
@@ -91,7 +91,7 @@ func TestWhatChangesNothingThatRunsIsLeftOutWithAWarning(t *testing.T) {
 	}
 }
 
-func TestKindsWithoutWhichTheSameRunsAreLeftOut(t *testing.T) {
+func TestNoopKindsSkipped(t *testing.T) {
 	const watch = "apiVersion: monitoring.coreos.com/v1\nkind: ServiceMonitor\nmetadata: {name: m}\n"
 	all, _, skipped, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), nil, "")
 	if err != nil || len(all) != 1 {
@@ -111,7 +111,7 @@ func TestKindsWithoutWhichTheSameRunsAreLeftOut(t *testing.T) {
 	}
 }
 
-func TestADeletionReadsPastKindsThatThereAreNot(t *testing.T) {
+func TestParseNamesSkipsUnknownKinds(t *testing.T) {
 	all, _, err := ParseNames("x.yaml", []byte(unsupportedText), nil, "")
 	if err != nil || len(all) != 1 || all[0].Object.GetName() != "a" {
 		t.Errorf("got %d objects, %v; want only Pod a", len(all), err)

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
-func TestAManifestThatDoesNotSaySoResumesNothing(t *testing.T) {
+func TestApplyKeepsSuspend(t *testing.T) {
 	const job = `{apiVersion: batch/v1, kind: Job, metadata: {name: once}, spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}`
 	with := func(value string) string {
 		return strings.Replace(job, "spec: {template", "spec: {suspend: "+value+", template", 1)

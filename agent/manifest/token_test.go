@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTokensOfServiceAccountsAreAskedForAsInKubernetes(t *testing.T) {
+func TestServiceAccountTokenValidation(t *testing.T) {
 	for source, want := range map[string]string{
 		"{path: token}": "", "{path: a/token, audience: vault, expirationSeconds: 600}": "",
 		"{audience: vault}":                      "serviceAccountToken.path: is required",
@@ -20,7 +20,7 @@ func TestTokensOfServiceAccountsAreAskedForAsInKubernetes(t *testing.T) {
 	}
 }
 
-func TestSecretsOfAllTypes(t *testing.T) {
+func TestSecretTypes(t *testing.T) {
 	for text, want := range map[string]string{
 		"type: kubernetes.io/service-account-token":                  "annotations[\"kubernetes.io/service-account.name\"]: is required",
 		"type: bootstrap.kubernetes.io/token":                        "",
@@ -37,7 +37,7 @@ func TestSecretsOfAllTypes(t *testing.T) {
 	}
 }
 
-func TestASubPathMayNameAllOfItsVolume(t *testing.T) {
+func TestSubPathVolumeRoot(t *testing.T) {
 	for sub, valid := range map[string]bool{".": true, "./": true, "a/..": false, "..": false} {
 		_, err := Parse("pod.yaml", []byte(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {volumes: [{name: e, emptyDir: {}}],
   containers: [{name: c, image: i, volumeMounts: [{name: e, mountPath: /f, subPath: "`+sub+`"}]}]}}`), "")

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-func TestUlimitsAreReadAsDockerHasThem(t *testing.T) {
+func TestParseUlimits(t *testing.T) {
 	got, err := podspec.Ulimits(map[string]string{
 		podspec.AnnotationUlimit + "nofile": "1024:4096", podspec.AnnotationUlimit + "core": "0", podspec.AnnotationUlimit + "memlock": "-1:unlimited",
 		podspec.AnnotationUlimit + "stack": "8388608:-1", "other": "x",
@@ -23,7 +23,7 @@ func TestUlimitsAreReadAsDockerHasThem(t *testing.T) {
 	}
 }
 
-func TestUlimitsAreRefusedAtTheirPath(t *testing.T) {
+func TestUlimitErrors(t *testing.T) {
 	for value, want := range map[string]string{
 		"nofile=":                     `invalid limit ""`,
 		"nofile=1:":                   `invalid limit ""`,

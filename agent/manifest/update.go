@@ -246,11 +246,11 @@ func finishUpdate(next, old object.Object) (string, error) {
 		next.SetGeneration(old.GetGeneration() + 1)
 		return Configured, nil
 	}
-	a, err := object.EncodeClear(old)
+	a, err := object.EncodePlaintext(old)
 	if err != nil {
 		return "", err
 	}
-	b, err := object.EncodeClear(next)
+	b, err := object.EncodePlaintext(next)
 	if err != nil {
 		return "", err
 	}
@@ -274,7 +274,7 @@ func Prunable(obj object.Object, matches func(labels map[string]string) bool) bo
 // Preview returns obj as an unsaved row, with Secret values unencrypted. The row is for display and
 // must never be written to the Raft log.
 func Preview(obj object.Object) (*state.Row, error) {
-	enc, err := object.EncodeClear(obj)
+	enc, err := object.EncodePlaintext(obj)
 	if err != nil {
 		return nil, err
 	}

@@ -26,7 +26,7 @@ func stored(t testing.TB, text string) *state.Row {
 	return objecttest.Row(t, obj, 5)
 }
 
-func TestCreateGivesIdentity(t *testing.T) {
+func TestCreateSetsIdentity(t *testing.T) {
 	row := stored(t, objecttest.Deployment)
 	d, err := object.Decode[appsv1.Deployment](row)
 	if err != nil {
@@ -124,14 +124,14 @@ func TestUpdate(t *testing.T) {
 	}
 }
 
-func TestUpdateKeepsWhatTheClusterWrites(t *testing.T) {
+func TestUpdateKeepsClusterFields(t *testing.T) {
 	pod, err := object.Decode[corev1.Pod](stored(t, "{apiVersion: v1, kind: Pod, metadata: {name: a, labels: {x: y}}, spec: {containers: [{name: c, image: 'a:1'}]}}"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	pod.Spec.NodeName = "n1"
 	pod.Status = corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.64.0.2"}
-	pod.OwnerReferences = []metav1.OwnerReference{object.Controls(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "r", UID: "u"}})}
+	pod.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "r", UID: "u"}})}
 	row := objecttest.Row(t, pod, 9)
 	doc, err := printer.Document([]*state.Row{row}, skeinv1.Format_FORMAT_YAML, true)
 	if err != nil {
@@ -162,7 +162,7 @@ func TestUpdateKeepsWhatTheClusterWrites(t *testing.T) {
 	}
 }
 
-func TestUpdateRefuses(t *testing.T) {
+func TestUpdateErrors(t *testing.T) {
 	pod := "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: c, image: 'a:1'}]}}"
 	deleted, err := object.Decode[corev1.Pod](stored(t, pod))
 	if err != nil {
@@ -284,7 +284,7 @@ func errText(err error) string {
 	return err.Error()
 }
 
-func TestMergePatchOfWhatIsNotPeoples(t *testing.T) {
+func TestMergePatchInternalKind(t *testing.T) {
 	row := objecttest.Row(t, &object.Image{ObjectMeta: metav1.ObjectMeta{Name: "i", UID: "u"}}, 1)
 	if _, _, err := MergePatch(row, []byte(`{"spec":{"digest":"x"}}`)); errText(err) != "Image i: cannot be changed" {
 		t.Errorf("got %v", err)
@@ -324,7 +324,7 @@ func patchTwice(t *testing.T, row *state.Row, patch []byte) {
 
 // Revision names contain these hashes, so a change would replace every Pod when the cluster is
 // upgraded. New defaults belong in podspec.DefaultNewPod.
-func TestTemplatesHaveTheHashOfTheFirstRelease(t *testing.T) {
+func TestTemplateHashIsStable(t *testing.T) {
 	for text, want := range map[string]string{
 		objecttest.Deployment: "f4srkgl2h5",
 		`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {

@@ -6,7 +6,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
-func TestAnnotationsThatSteerRolloutsAreChecked(t *testing.T) {
+func TestRolloutAnnotationErrors(t *testing.T) {
 	checkErrors(t, "rollout_errors.txt", objecttest.Deployment, []mutation{
 		{`team: "blue"`, `skein.dev/rollback: never`},
 		{`team: "blue"`, `skein.dev/canary: "0"`},

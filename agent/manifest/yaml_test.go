@@ -6,7 +6,7 @@ import (
 )
 
 // The YAML parser reports the line before the error, or the start of the enclosing structure.
-func TestYAMLThatCannotBeReadIsToldWithTheLineOfTheFault(t *testing.T) {
+func TestYAMLErrorLine(t *testing.T) {
 	const head = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\nspec:\n  containers:\n"
 	for text, want := range map[string]string{
 		head + "  - name: a\n   image: b\n":                                        "m.yaml:8: invalid YAML: did not find expected",
@@ -22,7 +22,7 @@ func TestYAMLThatCannotBeReadIsToldWithTheLineOfTheFault(t *testing.T) {
 	}
 }
 
-func TestAMarkThatIsNotClosedIsToldWhereItOpens(t *testing.T) {
+func TestUnclosedQuoteOrBracket(t *testing.T) {
 	const head = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n"
 	const tail = "spec:\n  containers:\n  - name: a\n    image: \"b\"\n    args: ['c', \"d\"]\n"
 	for text, want := range map[string]string{
@@ -42,7 +42,7 @@ func TestAMarkThatIsNotClosedIsToldWhereItOpens(t *testing.T) {
 	}
 }
 
-func TestAFieldThatIsIndentedTooLittleIsToldWhereItBelongs(t *testing.T) {
+func TestUnderindentedFieldHint(t *testing.T) {
 	const pods = "spec:\n  containers:\n  - name: a\n    image: b\n"
 	for text, want := range map[string]string{
 		"apiVersion: v1\nkind: Pod\nmetadata:\nname: a\n" + pods: "m.yaml:4: pod: name: unknown field; indent it under metadata",

@@ -8,7 +8,7 @@ import (
 )
 
 // The cases are in testdata/alerts.yaml.
-func TestAlertsFireWhenTheyShould(t *testing.T) {
+func TestAlertRules(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Fatalf("promtool, which comes with Prometheus, is required: %v", err)

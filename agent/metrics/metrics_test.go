@@ -212,7 +212,7 @@ func allObjects() []object.Object {
 	)
 }
 
-func TestClusterTellsWhatKubeStateMetricsTells(t *testing.T) {
+func TestClusterMetrics(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...)
 	out := scrape(t, s.Cluster())
@@ -264,7 +264,7 @@ func TestClusterTellsWhatKubeStateMetricsTells(t *testing.T) {
 	}
 }
 
-func TestANodeCountsTheRequestsOfPodsThatHaveNotEndedWithTheirSidecars(t *testing.T) {
+func TestNodeRequested(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...) // includes one Pod on n1 that requests 100m and 64Mi
 	done, failed, waiting, withSidecar := webPod(2), webPod(3), webPod(4), webPod(5)
@@ -285,7 +285,7 @@ func TestANodeCountsTheRequestsOfPodsThatHaveNotEndedWithTheirSidecars(t *testin
 	}
 }
 
-func TestNothingTellsOfSecrets(t *testing.T) {
+func TestSecretsAreNotExposed(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...)
 	for name, h := range map[string]http.Handler{"node": s.Node(), "cluster": s.Cluster(), "targets": s.Targets()} {
@@ -298,7 +298,7 @@ func TestNothingTellsOfSecrets(t *testing.T) {
 	}
 }
 
-func TestMetricsAreAsPrometheusWantsThem(t *testing.T) {
+func TestMetricsPassLint(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
@@ -320,7 +320,7 @@ func TestMetricsAreAsPrometheusWantsThem(t *testing.T) {
 	}
 }
 
-func TestAllThatIsDescribedIsTold(t *testing.T) {
+func TestEveryFamilyHasSamples(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
@@ -342,7 +342,7 @@ func TestAllThatIsDescribedIsTold(t *testing.T) {
 	}
 }
 
-func TestTargetsAreTheNodesAndOneForTheCluster(t *testing.T) {
+func TestTargets(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...)
 	want := `[{"targets":["192.0.2.1:7373"],"labels":{"instance":"n1"}},` +
@@ -353,7 +353,7 @@ func TestTargetsAreTheNodesAndOneForTheCluster(t *testing.T) {
 	}
 }
 
-func TestNodeTellsWhatCAdvisorTells(t *testing.T) {
+func TestNodeMetrics(t *testing.T) {
 	s, a := newServer(t)
 	pod := webPod(1)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}

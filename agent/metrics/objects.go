@@ -193,7 +193,7 @@ func (s *sink) volumeReplicas(store *state.Store, v *corev1.PersistentVolume) {
 	if _, released := storage.KeptUntil(v); released || v.Spec.ClaimRef == nil {
 		return
 	}
-	for _, c := range recorded.Copies {
+	for _, c := range recorded.Replicas {
 		at := 0.0
 		if !c.At.IsZero() {
 			at = unixTime(c.At)

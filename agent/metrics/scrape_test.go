@@ -68,7 +68,7 @@ func TestUnreadablePodDoesNotFailScrape(t *testing.T) {
 	}
 }
 
-func TestANodeThatCannotCountConnectionsTellsAllElse(t *testing.T) {
+func TestTrafficErrorDoesNotFailScrape(t *testing.T) {
 	s, _ := newServer(t)
 	s.cfg.Traffic = func(context.Context) ([]*skeinv1.ServiceTraffic, error) { return nil, errors.New("no table") }
 	if out := scrape(t, s.Node()); !strings.Contains(out, "\nskein_raft_is_leader 1\n") || strings.Contains(out, "skein_service_") {

@@ -76,7 +76,7 @@ func (s *sink) backups(store *state.Store, claims []object.Object) {
 		if m == nil || m.Status.Info() == nil {
 			continue
 		}
-		s.emit(backupTime, seconds(m.Status.Moment()), namespace, name)
+		s.emit(backupTime, seconds(m.Status.DataTime()), namespace, name)
 		s.emit(backupSize, float64(m.Status.Bytes), namespace, name)
 		s.emit(backupFailed, boolToFloat(m.Status.Problem != ""), namespace, name)
 		s.emit(backupOverdue, boolToFloat(!m.Status.Overdue.IsZero()), namespace, name)

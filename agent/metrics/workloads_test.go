@@ -59,7 +59,7 @@ func workloads() []object.Object {
 	}
 }
 
-func TestClusterTellsOfEveryKindOfWorkload(t *testing.T) {
+func TestWorkloadMetrics(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...)
 	out := scrape(t, s.Cluster())
@@ -110,7 +110,7 @@ kube_persistentvolume_status_phase{persistentvolume="pvc-c",phase="Released"} 0
 
 // Alerts treat a next schedule time in the past as a late run, so it may only be in the past while
 // a run is outstanding.
-func TestTheNextTimeOfACronJobStaysBehindOnlyWhileItOwesARun(t *testing.T) {
+func TestCronJobNextScheduleTime(t *testing.T) {
 	yes := true
 	record := func(runs ...batch.CronRun) func(*batchv1.CronJob) {
 		return func(c *batchv1.CronJob) {

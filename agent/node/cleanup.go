@@ -94,7 +94,7 @@ func (n *Node) imagesInUse(ctx context.Context) (map[string]bool, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, m := range containerspec.MembersOf(pod) {
+		for _, m := range containerspec.Members(pod) {
 			if ref, err := image.Familiar(m.Image); err == nil {
 				used[ref] = true
 			}

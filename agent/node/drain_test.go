@@ -26,7 +26,7 @@ func (fakeNetwork) Admit(context.Context, *corev1.Pod, netip.Addr) error { retur
 func (fakeNetwork) Dismiss(context.Context, string) error                { return nil }
 func (n fakeNetwork) Release(context.Context, *corev1.Pod) error         { return n.release() }
 
-func (n fakeNetwork) Vacant(*corev1.Pod) error {
+func (n fakeNetwork) CheckHostPorts(*corev1.Pod) error {
 	if n.vacant == nil {
 		return nil
 	}
@@ -47,7 +47,7 @@ func (w *world) runAndDelete(network Network, grace int64, start *time.Time) {
 	advance(10 * time.Second)
 }
 
-func TestAPodIsToldToEndOnceItHasAnsweredWhoCame(t *testing.T) {
+func TestPodStopsAfterConnectionsDrain(t *testing.T) {
 	tests := map[string]struct {
 		drainTime time.Duration // time to answer pending connections
 		grace     int64
@@ -71,7 +71,7 @@ func TestAPodIsToldToEndOnceItHasAnsweredWhoCame(t *testing.T) {
 							record("stopped")
 							return 0, nil
 						},
-						Quiet: func(ctx context.Context) error {
+						WaitIdle: func(ctx context.Context) error {
 							select {
 							case <-ctx.Done():
 								return ctx.Err()
@@ -96,7 +96,7 @@ func TestAPodIsToldToEndOnceItHasAnsweredWhoCame(t *testing.T) {
 }
 
 // A leader election during the release must not cause connections to be dropped.
-func TestAPodIsReleasedByTheNextLeader(t *testing.T) {
+func TestReleaseSurvivesElection(t *testing.T) {
 	for name, tt := range map[string]struct {
 		election time.Duration
 		want     string

@@ -29,7 +29,7 @@ func (n *Node) runningContainer(uid, name string) (container.ID, error) {
 	if name == "" {
 		name = pod.Spec.Containers[0].Name
 	}
-	for _, s := range containerspec.AttemptsOf(name, n.statuses(pod.UID)) {
+	for _, s := range containerspec.Attempts(name, n.statuses(pod.UID)) {
 		if s.State == container.Running {
 			return s.ID, nil
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-func TestAnImageThatDoesNotFitMakesRoom(t *testing.T) {
+func TestPullWithoutSpaceTriggersImageGC(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.pullErrs["big"] = &imagepull.Error{Reason: "ErrImagePull", Err: &image.SpaceError{Need: 1 << 30}}
@@ -85,7 +85,7 @@ func (s *fakeImageDisk) DiskUsed() (float64, error) {
 	return float64(n) / 10, nil
 }
 
-func TestAFullDiskGivesUpImages(t *testing.T) {
+func TestImageGCOnFullDisk(t *testing.T) {
 	for _, lag := range []int{0, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, containertest.RunForever)
@@ -110,7 +110,7 @@ func TestAFullDiskGivesUpImages(t *testing.T) {
 	}
 }
 
-func TestImagesThatNobodyUsesGoInTime(t *testing.T) {
+func TestUnusedImagesExpire(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")

@@ -146,14 +146,14 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 		waitingReasons: map[string]*waitingReason{}, health: map[string]health{},
 		hostIP: w.node.cfg.Address.String(), podIP: w.place().PodIP,
 	}
-	for _, m := range containerspec.MembersOf(pod) {
+	for _, m := range containerspec.Members(pod) {
 		name := m.Name
 		v.waitingReasons[name] = cmp.Or(w.pullReason(name), w.waitingReasons[name])
 		v.health[name] = health{started: true, ready: true}
 		if p := w.probes[name]; p != nil {
 			v.health[name] = p.state()
 		}
-		if attempts := containerspec.AttemptsOf(name, statuses); len(attempts) > 0 {
+		if attempts := containerspec.Attempts(name, statuses); len(attempts) > 0 {
 			if pending, err := w.postStartState(attempts[0].ID); pending || err != nil {
 				v.health[name] = health{}
 			}
@@ -164,7 +164,7 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 	}
 	_, v.expired = w.expiry(pod)
 	v.evicted = w.evicted
-	v.blockers = containerspec.WaitsFor(containerspec.MembersOf(pod), statuses, w.isUp(statuses))
+	v.blockers = containerspec.WaitsFor(containerspec.Members(pod), statuses, w.isUp(statuses))
 	status := podStatus(v)
 	w.updateRecord(ctx, pod, statuses, &status)
 	w.node.reports.Pod(pod, status)

@@ -35,7 +35,7 @@ func (n *Node) mayStart(pod *corev1.Pod, now time.Time) (at time.Time, why strin
 	if at := n.started.Add(syncTimeout); !n.cfg.Replica.Synced() && now.Before(at) {
 		return at, ""
 	}
-	if n.cfg.Replica.Led() {
+	if n.cfg.Replica.SyncedWithLeader() {
 		return time.Time{}, ""
 	}
 	if claim := n.replicatedClaim(pod); claim != "" {
@@ -81,7 +81,7 @@ func (n *Node) replicatedClaim(pod *corev1.Pod) string {
 		if err != nil || bound.Manual != nil {
 			continue // this data never moves
 		}
-		if v, ok := assigned.Volumes[bound.ID]; ok && (v.Owner != "" || len(v.Copies) > 0 || v.Move != nil) {
+		if v, ok := assigned.Volumes[bound.ID]; ok && (v.Owner != "" || len(v.Replicas) > 0 || v.Move != nil) {
 			return claim.ClaimName
 		}
 	}

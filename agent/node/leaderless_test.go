@@ -24,14 +24,14 @@ func (w *world) assignVolumes(volumes map[string]storage.NodeVolume) {
 	w.putObject(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "node-1", Annotations: map[string]string{storage.AnnotationNodeVolumes: string(body)}}})
 }
 
-func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *testing.T) {
+func TestLeaderlessNodeDoesNotStartReplicatedVolumes(t *testing.T) {
 	t.Parallel()
 	outage := testtier.Size(3*time.Minute, time.Hour, time.Hour)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.synced = make(chan struct{})
 		w.assignVolumes(map[string]storage.NodeVolume{
-			"copied": {Generation: 1, Copies: []string{"n2"}},
+			"copied": {Generation: 1, Replicas: []string{"n2"}},
 			"moves":  {Generation: 1, Move: &storage.VolumeMove{To: "n2"}},
 			"given":  {Generation: 2, Owner: "n2"},
 			"single": {Generation: 1},
@@ -63,10 +63,10 @@ func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *test
 	})
 }
 
-func TestARestartedAgentThatHearsNobodyLeavesPodsWithDataRunning(t *testing.T) {
+func TestLeaderlessRestartKeepsPodsWithVolumesRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.assignVolumes(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
+		w.assignVolumes(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}}})
 		w.putObject(newPod("a", withClaim("v1", nil)))
 		stop := w.run()
 		advance(time.Second)
@@ -80,7 +80,7 @@ func TestARestartedAgentThatHearsNobodyLeavesPodsWithDataRunning(t *testing.T) {
 	})
 }
 
-func TestARestartedAgentThatHearsNobodyStartsNoPodThatWasReplaced(t *testing.T) {
+func TestLeaderlessRestartDoesNotStartReplacedPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		for range 100 { // advance the store index

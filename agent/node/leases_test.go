@@ -40,7 +40,7 @@ func (a *recordingLessor) sinceLast() time.Duration {
 func exclusive(p *corev1.Pod) { p.Annotations = map[string]string{object.AnnotationExclusive: "true"} }
 
 // A renewed lease blocks the Pod's replacement, so a Pod without a process must let it expire.
-func TestNobodyAsksForALeaseWithoutAProcess(t *testing.T) {
+func TestLeaseNotRenewedWithoutProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(spec container.Spec) containertest.Process {
 			if slices.Contains(spec.Args, "bad") {
@@ -78,7 +78,7 @@ func (leaseFailingDriver) Lease(context.Context, string, time.Duration, time.Dur
 	return syscall.EROFS
 }
 
-func TestALeaseThatCannotBeKeptIsLeftToOthers(t *testing.T) {
+func TestUnenforceableLeaseIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()
@@ -108,7 +108,7 @@ func (q slowStartDriver) Start(ctx context.Context, spec container.Spec) error {
 	return q.Driver.Start(ctx, spec)
 }
 
-func TestALeaseIsKeptWhileAStartWaits(t *testing.T) {
+func TestLeaseRenewedDuringSlowStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()
@@ -131,7 +131,7 @@ func TestALeaseIsKeptWhileAStartWaits(t *testing.T) {
 
 // A restarted agent renews the lease of a running Pod, even if it lists the container late and the
 // store does not change.
-func TestALeaseIsRenewedForAContainerThatIsFoundLate(t *testing.T) {
+func TestLeaseRenewedForLateListedContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		stop := w.runNode(w.newNode())

@@ -75,7 +75,7 @@ func runsFor(n int, code int) containertest.Process {
 	return containertest.Process{Runs: time.Duration(n) * time.Second, Code: code}
 }
 
-func TestInitContainersRunOneAfterAnother(t *testing.T) {
+func TestInitContainersRunInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, d := scriptedWorld(t, map[string]containertest.Process{"one": runsFor(3, 0), "two": runsFor(2, 0)})
 		stop := w.run()
@@ -103,7 +103,7 @@ func TestInitContainersRunOneAfterAnother(t *testing.T) {
 	})
 }
 
-func TestAnInitContainerThatFails(t *testing.T) {
+func TestInitContainerFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for policy, want := range map[corev1.RestartPolicy]corev1.PodPhase{
 			corev1.RestartPolicyAlways: corev1.PodPending, corev1.RestartPolicyOnFailure: corev1.PodPending, corev1.RestartPolicyNever: corev1.PodFailed,
@@ -124,7 +124,7 @@ func TestAnInitContainerThatFails(t *testing.T) {
 	})
 }
 
-func TestASidecarIsUpBeforeTheAppAndRestartsBesideIt(t *testing.T) {
+func TestSidecarStartOrderAndRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		up := time.Now().Add(4 * time.Second)
 		w, d := scriptedWorld(t, map[string]containertest.Process{
@@ -157,7 +157,7 @@ func TestASidecarIsUpBeforeTheAppAndRestartsBesideIt(t *testing.T) {
 	})
 }
 
-func TestSidecarsEndAfterTheOthers(t *testing.T) {
+func TestSidecarsStopLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := scriptedWorld(t, map[string]containertest.Process{
 			"side1": {Runs: containertest.Forever, TermTime: time.Second}, "side2": {Runs: containertest.Forever, TermTime: time.Second},
@@ -187,7 +187,7 @@ func TestSidecarsEndAfterTheOthers(t *testing.T) {
 	})
 }
 
-func TestASidecarKeepsNoPodFromEnding(t *testing.T) {
+func TestSidecarDoesNotBlockCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := scriptedWorld(t, map[string]containertest.Process{"c": runsFor(5, 0), "side": {Runs: containertest.Forever, TermTime: time.Second}})
 		defer w.run()()
@@ -237,7 +237,7 @@ func TestHooksRun(t *testing.T) {
 	})
 }
 
-func TestAPostStartThatFailsStopsItsContainer(t *testing.T) {
+func TestFailedPostStartStopsContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, d := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
 			return 1, nil
@@ -255,9 +255,9 @@ func TestAPostStartThatFailsStopsItsContainer(t *testing.T) {
 	})
 }
 
-func TestAPreStopThatHangsIsCut(t *testing.T) {
+func TestPreStopTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Stubborn: true, Exec: func(ctx context.Context, _ container.ExecSpec) (int, error) {
+		w, _ := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, IgnoresSIGTERM: true, Exec: func(ctx context.Context, _ container.ExecSpec) (int, error) {
 			<-ctx.Done()
 			return 0, ctx.Err()
 		}}})
@@ -276,7 +276,7 @@ func TestAPreStopThatHangsIsCut(t *testing.T) {
 	})
 }
 
-func TestAPodIsActiveForSoLongOnly(t *testing.T) {
+func TestActiveDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := scriptedWorld(t, nil)
 		stop := w.run()
@@ -342,10 +342,10 @@ func TestDue(t *testing.T) {
 	}
 	for name, tt := range tests {
 		started := func(string) bool { return tt.up }
-		if got := containerspec.Due(containerspec.MembersOf(pod), tt.statuses, started); got != tt.want {
+		if got := containerspec.Due(containerspec.Members(pod), tt.statuses, started); got != tt.want {
 			t.Errorf("%s: Due = %d, want %d", name, got, tt.want)
 		}
-		if got := strings.Join(containerspec.WaitsFor(containerspec.MembersOf(pod), tt.statuses, started), " "); got != tt.waits {
+		if got := strings.Join(containerspec.WaitsFor(containerspec.Members(pod), tt.statuses, started), " "); got != tt.waits {
 			t.Errorf("%s: blockers = %q, want %q", name, got, tt.waits)
 		}
 	}

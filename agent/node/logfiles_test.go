@@ -40,7 +40,7 @@ func (w *fakeLogFiles) logged() []string {
 	return slices.Clone(w.pods)
 }
 
-func TestOutputIsInFilesWhileACollectorIsHere(t *testing.T) {
+func TestLogFilesWrittenOnlyForCollector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()

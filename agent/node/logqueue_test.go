@@ -11,7 +11,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestLinesComeInOrderAndMoreAtOnce(t *testing.T) {
+func TestLogQueueBatchesInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newLogQueue()
 		q.Begin()
@@ -46,7 +46,7 @@ func TestLinesComeInOrderAndMoreAtOnce(t *testing.T) {
 
 // A slow client blocks the readers instead of growing the queue. A client that disconnects unblocks
 // them.
-func TestASlowClientHoldsLittle(t *testing.T) {
+func TestLogQueueBackpressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newLogQueue()
 		ctx, cancel := context.WithCancel(t.Context())

@@ -63,10 +63,10 @@ func (m measurement) exceededLimit(statuses []container.Status) string {
 		total += used
 	}
 	hasLimit := false
-	for _, c := range containerspec.MembersOf(m.pod) {
+	for _, c := range containerspec.Members(m.pod) {
 		limit, has := c.Resources.Limits[corev1.ResourceEphemeralStorage]
 		hasLimit, totalLimit = hasLimit || has, totalLimit+limit.Value()
-		attempts := containerspec.AttemptsOf(c.Name, statuses)
+		attempts := containerspec.Attempts(c.Name, statuses)
 		if len(attempts) == 0 {
 			continue
 		}
@@ -122,7 +122,7 @@ func hasStorageLimit(pod *corev1.Pod) bool {
 			return true
 		}
 	}
-	for _, c := range containerspec.MembersOf(pod) {
+	for _, c := range containerspec.Members(pod) {
 		if _, has := c.Resources.Limits[corev1.ResourceEphemeralStorage]; has {
 			return true
 		}

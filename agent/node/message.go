@@ -29,11 +29,11 @@ const (
 // FallbackToLogsOnError selects a longer tail. Containers of a CronJob get their last line even if
 // they succeeded.
 func (w *podWorker) lastOutput(ctx context.Context, pod *corev1.Pod, statuses []container.Status) map[container.ID]string {
-	members := containerspec.MembersOf(pod)
+	members := containerspec.Members(pod)
 	limit := min(container.MaxMessage, maxPodMessageBytes/len(members))
 	out := map[container.ID]string{}
 	for _, m := range members {
-		attempts := containerspec.AttemptsOf(m.Name, statuses)
+		attempts := containerspec.Attempts(m.Name, statuses)
 		for _, s := range attempts[:min(2, len(attempts))] {
 			if s.State != container.Exited {
 				continue
@@ -58,7 +58,7 @@ func (w *podWorker) lastOutput(ctx context.Context, pod *corev1.Pod, statuses []
 // container that exits because its Pod is being deleted has not failed.
 func fallbackLogLines(pod *corev1.Pod, c *corev1.Container, exitCode int) int64 {
 	switch {
-	case exitCode == 0 && batch.OfCronJob(pod):
+	case exitCode == 0 && batch.IsCronJobPod(pod):
 		return 1
 	case exitCode == 0:
 		return 0

@@ -24,7 +24,7 @@ func tmpfsMount(pod *corev1.Pod, m *corev1.VolumeMount, empty *corev1.EmptyDirVo
 	if m.ReadOnly {
 		options = append(options, "ro")
 	}
-	if size := containerspec.EmptyOf(pod, empty).Size; size > 0 {
+	if size := containerspec.EmptyDir(pod, empty).Size; size > 0 {
 		options = append(options, fmt.Sprintf("size=%d", size))
 	}
 	if root := (mountopts.Options{Mode: o.Mode, UID: o.UID, GID: o.GID}).String(); root != "" {

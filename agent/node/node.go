@@ -36,9 +36,9 @@ type Replica interface {
 	// Synced reports whether the local state has caught up since the agent started. Until then, a
 	// missing Pod does not imply a deletion.
 	Synced() bool
-	// Led reports whether the local state has caught up with a leader. Without a leader, it
+	// SyncedWithLeader reports whether the local state has caught up with a leader. Without a leader, it
 	// may have synced from a voter that missed the latest changes.
-	Led() bool
+	SyncedWithLeader() bool
 	// SyncedC returns a channel that is closed when Synced becomes true.
 	SyncedC() <-chan struct{}
 }
@@ -71,9 +71,9 @@ type Network interface {
 	// disconnects it after they are gone. Both are idempotent.
 	Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr) error
 	Dismiss(ctx context.Context, uid string) error
-	// Vacant returns an error if a host port that the Pod requests is in use. It is called before
+	// CheckHostPorts returns an error if a host port that the Pod requests is in use. It is called before
 	// the Pod has any containers.
-	Vacant(pod *corev1.Pod) error
+	CheckHostPorts(pod *corev1.Pod) error
 	// Release waits until no node sends new connections to a terminating Pod.
 	Release(ctx context.Context, pod *corev1.Pod) error
 }
@@ -92,7 +92,7 @@ type Config struct {
 	Replica  Replica
 	Driver   container.Driver
 	Images   Images
-	Holdings imagegc.Holdings // if nil, images are never deleted
+	Holdings imagegc.ImageStore // if nil, images are never deleted
 	ImageGC  imagegc.Policy
 	Reporter report.Reporter
 	Lessor   Lessor
@@ -173,7 +173,7 @@ func New(cfg Config) *Node {
 	}
 	n.meter, n.volumeMeter = usage.NewMeter(cfg.Driver.Usage), usage.NewVolumeMeter(cfg.VolumeSizes, n.log)
 	n.imageGC = imagegc.New(imagegc.Config{
-		Policy: cfg.ImageGC, Holdings: cfg.Holdings, Collect: cfg.Images.Collect, InUse: n.imagesInUse,
+		Policy: cfg.ImageGC, ImageStore: cfg.Holdings, Collect: cfg.Images.Collect, InUse: n.imagesInUse,
 		Synced: cfg.Replica.SyncedC, Now: cfg.Now, Logger: n.log,
 		Event: func(kind, reason, message string) { n.reports.NodeEvent(cfg.Name, kind, reason, message) },
 	})
@@ -205,14 +205,14 @@ func (n *Node) Run(ctx context.Context) error {
 
 // Unacknowledged returns the Pods whose change to ready or unready was reported but has not reached
 // a leader. changed is closed when the result changes.
-func (n *Node) Unheard() (ready, unready []types.UID, changed <-chan struct{}) {
-	return n.reports.Unheard()
+func (n *Node) Unacknowledged() (ready, unready []types.UID, changed <-chan struct{}) {
+	return n.reports.Unacknowledged()
 }
 
 // RemoveImages deletes the images that a user requested and returns them. In a dry run, it only
 // returns them.
-func (n *Node) GiveUpImages(ctx context.Context, r imagegc.Request) ([]image.Image, error) {
-	return n.imageGC.GiveUp(ctx, r)
+func (n *Node) RemoveImages(ctx context.Context, r imagegc.Request) ([]image.Image, error) {
+	return n.imageGC.Remove(ctx, r)
 }
 
 // monotonic converts a timestamp of this host's wall clock to the monotonic clock. The wall clock

@@ -25,7 +25,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-func TestAnAssignedPodRunsAndIsReported(t *testing.T) {
+func TestAssignedPodRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
@@ -42,7 +42,7 @@ func TestAnAssignedPodRunsAndIsReported(t *testing.T) {
 	})
 }
 
-func TestANewAgentAdoptsWhatRuns(t *testing.T) {
+func TestRestartAdoptsContainers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
@@ -58,7 +58,7 @@ func TestANewAgentAdoptsWhatRuns(t *testing.T) {
 	})
 }
 
-func TestAnEndWhileNoAgentRanIsReportedWithItsCode(t *testing.T) {
+func TestExitWhileAgentDownIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
@@ -75,7 +75,7 @@ func TestAnEndWhileNoAgentRanIsReportedWithItsCode(t *testing.T) {
 	})
 }
 
-func TestAnEmptyCopyStopsNothingBeforeItHasCaughtUp(t *testing.T) {
+func TestUnsyncedStateStopsNoPods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
@@ -104,7 +104,7 @@ func TestAnEmptyCopyStopsNothingBeforeItHasCaughtUp(t *testing.T) {
 	})
 }
 
-func TestAReturningMachineAsksBeforeItStartsWhatItRan(t *testing.T) {
+func TestRestartWaitsForSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.synced = make(chan struct{})
@@ -124,7 +124,7 @@ func TestAReturningMachineAsksBeforeItStartsWhatItRan(t *testing.T) {
 	})
 }
 
-func TestAReturningMachineThatHearsNobodyStartsWhatItRan(t *testing.T) {
+func TestPodsStartAfterSyncTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.synced = make(chan struct{})
@@ -137,7 +137,7 @@ func TestAReturningMachineThatHearsNobodyStartsWhatItRan(t *testing.T) {
 	})
 }
 
-func TestADeletedPodIsStoppedAndThenGone(t *testing.T) {
+func TestDeletePod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, TermTime: 3 * time.Second}
@@ -157,11 +157,11 @@ func TestADeletedPodIsStoppedAndThenGone(t *testing.T) {
 	})
 }
 
-func TestAPodHasItsGraceWhateverTheClockOfWhoDeletesIt(t *testing.T) {
+func TestGracePeriodIgnoresClockSkew(t *testing.T) {
 	for _, skew := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, func(container.Spec) containertest.Process {
-				return containertest.Process{Runs: containertest.Forever, Stubborn: true}
+				return containertest.Process{Runs: containertest.Forever, IgnoresSIGTERM: true}
 			})
 			w.clientSkew = skew
 			defer w.run()()
@@ -180,7 +180,7 @@ func TestAPodHasItsGraceWhateverTheClockOfWhoDeletesIt(t *testing.T) {
 	}
 }
 
-func TestAClockThatIsSetBackHoldsUpNothing(t *testing.T) {
+func TestClockSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: 100 * time.Millisecond, Code: 1}
@@ -213,10 +213,10 @@ func TestAClockThatIsSetBackHoldsUpNothing(t *testing.T) {
 	})
 }
 
-func TestAShorterGraceCutsTheLongerOneShort(t *testing.T) {
+func TestShortenGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
-			return containertest.Process{Runs: containertest.Forever, Stubborn: true}
+			return containertest.Process{Runs: containertest.Forever, IgnoresSIGTERM: true}
 		})
 		defer w.run()()
 		w.putObject(newPod("a"))
@@ -248,10 +248,10 @@ func (d *slowDriver) Stop(ctx context.Context, id container.ID, grace time.Durat
 	return d.Driver.Stop(ctx, id, grace)
 }
 
-func TestAPodsGraceCountsFromWhenItIsToldToEnd(t *testing.T) {
+func TestGracePeriodStartsAtSignal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
-			return containertest.Process{Runs: containertest.Forever, Stubborn: true}
+			return containertest.Process{Runs: containertest.Forever, IgnoresSIGTERM: true}
 		})
 		n, driver := w.newNode(), &slowDriver{Driver: w.driver}
 		n.cfg.Driver = driver
@@ -276,7 +276,7 @@ func TestAPodsGraceCountsFromWhenItIsToldToEnd(t *testing.T) {
 	})
 }
 
-func TestACrashingContainerIsRestartedLaterAndLater(t *testing.T) {
+func TestCrashLoopBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: 100 * time.Millisecond, Code: 1}
@@ -305,7 +305,7 @@ func TestACrashingContainerIsRestartedLaterAndLater(t *testing.T) {
 	})
 }
 
-func TestAnImageThatCannotBeHadIsSaidAndTriedAgain(t *testing.T) {
+func TestImagePullFailureIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.pullErrs["web"] = &imagepull.Error{Reason: "ErrImagePull", Err: errors.New("image is not on any node")}
@@ -349,7 +349,7 @@ func (w *world) warnings(t *testing.T) (reasons []string) {
 	return reasons
 }
 
-func TestWithoutALeaderPodsRunOnAndTheNextOneHearsIt(t *testing.T) {
+func TestRestartsWithoutLeaderAreReportedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
@@ -369,7 +369,7 @@ func TestWithoutALeaderPodsRunOnAndTheNextOneHearsIt(t *testing.T) {
 	})
 }
 
-func TestWhatNoLeaderHasHeardOfReadinessIsTold(t *testing.T) {
+func TestUnacknowledgedReadiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		healthy := atomic.Bool{}
 		healthy.Store(true)
@@ -386,7 +386,7 @@ func TestWhatNoLeaderHasHeardOfReadinessIsTold(t *testing.T) {
 		defer w.runNode(n)()
 		check := func(when, want string) {
 			t.Helper()
-			ready, unready, _ := n.Unheard()
+			ready, unready, _ := n.Unacknowledged()
 			if got := fmt.Sprint(ready, unready); got != want {
 				t.Errorf("%s: unacknowledged ready and unready Pods = %s, want %s", when, got, want)
 			}
@@ -399,7 +399,7 @@ func TestWhatNoLeaderHasHeardOfReadinessIsTold(t *testing.T) {
 		advance(5 * time.Second)
 		check("with a leader", "[] []")
 		w.setLeaderDown(true)
-		_, _, changed := n.Unheard()
+		_, _, changed := n.Unacknowledged()
 		healthy.Store(false)
 		advance(5 * time.Second)
 		check("after a probe failed", "[] [uid-a]")
@@ -423,7 +423,7 @@ func TestWhatNoLeaderHasHeardOfReadinessIsTold(t *testing.T) {
 	})
 }
 
-func TestContainersOfAPodThatWasGivenUpAreStopped(t *testing.T) {
+func TestFailedPodIsStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
@@ -439,7 +439,7 @@ func TestContainersOfAPodThatWasGivenUpAreStopped(t *testing.T) {
 	})
 }
 
-func TestEachStartIsToldOnce(t *testing.T) {
+func TestOneEventPerStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, StartTime: 50 * time.Millisecond}
@@ -476,7 +476,7 @@ func TestEachStartIsToldOnce(t *testing.T) {
 	})
 }
 
-func TestSamplesTellWhatTheContainersOfSomePodsHaveUsed(t *testing.T) {
+func TestSamples(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(spec container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, Usage: container.Usage{

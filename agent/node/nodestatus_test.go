@@ -19,7 +19,7 @@ func (unmountedDisk) Disk() (size, free int64, err error) { return 0, 0, volume.
 
 func (unmountedDisk) Volumes() (map[string]bool, error) { return nil, volume.ErrNoDisk }
 
-func TestANodeWithoutTheDiskOfItsVolumesSaysSo(t *testing.T) {
+func TestMissingVolumeDiskIsReported(t *testing.T) {
 	n := newWorld(t, containertest.RunForever).newNode(func(cfg *Config) { cfg.VolumeSizes = unmountedDisk{&volumetest.Volumes{}} })
 	if usage, err := n.VolumeUsage(t.Context(), map[string]int64{"v": 1 << 30}); !errors.Is(err, volume.ErrNoDisk) {
 		t.Errorf("VolumeUsage = %v, %v, want ErrNoDisk", usage, err)

@@ -58,7 +58,7 @@ func TestPlanContainer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			pod := &corev1.Pod{Spec: corev1.PodSpec{RestartPolicy: tt.policy, Containers: []corev1.Container{{Name: "c"}}}}
 			shouldRestart := func(last container.Status) bool {
-				return containerspec.Restarts(pod, containerspec.MembersOf(pod)[0], last)
+				return containerspec.Restarts(pod, containerspec.Members(pod)[0], last)
 			}
 			got := planContainer(shouldRestart, tt.attempts, tt.unhealthy, t0, t0.Add(tt.after))
 			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(step{})); diff != "" {

@@ -134,7 +134,7 @@ func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err er
 	w.needsSlot = false
 	defer func() {
 		if !w.needsSlot {
-			w.node.startQueue.Give(w.uid)
+			w.node.startQueue.Release(w.uid)
 		}
 	}()
 	synced := w.node.cfg.Replica.Synced() // read first: the state may sync concurrently
@@ -199,10 +199,10 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 
 		outcomes []outcome
 	)
-	members := containerspec.MembersOf(pod)
+	members := containerspec.Members(pod)
 	expires, expired := w.expiry(pod)
 	next = earlier(expires, w.measure(ctx, pod, statuses, time.Now()))
-	if containerspec.Over(pod, statuses) || containerspec.Stuck(pod, statuses) || expired || w.evicted != "" {
+	if containerspec.AppsTerminated(pod, statuses) || containerspec.InitFailed(pod, statuses) || expired || w.evicted != "" {
 		return time.Time{}, false, w.finish(ctx, pod, statuses)
 	}
 	w.retryConfig()
@@ -223,7 +223,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		}
 	}
 	if len(acts) > 0 && !w.hasSandbox {
-		defer time.AfterFunc(startSlotTimeout, func() { w.node.startQueue.Give(w.uid) }).Stop()
+		defer time.AfterFunc(startSlotTimeout, func() { w.node.startQueue.Release(w.uid) }).Stop()
 		if err := w.ensureSandbox(ctx, pod, addr); err != nil {
 			w.needsSlot = false // let other Pods try
 			return time.Time{}, false, err
@@ -282,7 +282,7 @@ func (w *podWorker) reportNotBefore(pod *corev1.Pod, statuses []container.Status
 // ensureSandbox creates the Pod's sandbox and connects it to the network, if necessary.
 func (w *podWorker) ensureSandbox(ctx context.Context, pod *corev1.Pod, addr netip.Addr) error {
 	start := time.Now()
-	if sandbox := containerspec.SandboxOf(pod, w.place()); w.sandboxStale.Swap(false) || sandbox != w.sandbox || start.Sub(w.preparedAt) >= resync {
+	if sandbox := containerspec.Sandbox(pod, w.place()); w.sandboxStale.Swap(false) || sandbox != w.sandbox || start.Sub(w.preparedAt) >= resync {
 		w.sandbox = container.Sandbox{} // invalid until Prepare succeeds
 		if err := w.node.cfg.Driver.Prepare(ctx, sandbox); err != nil {
 			return fmt.Errorf("create sandbox: %w", err)
@@ -306,7 +306,7 @@ func (w *podWorker) takeStartSlot(pod *corev1.Pod) bool {
 		return true
 	}
 	w.needsSlot = true
-	return w.node.startQueue.Take(pod)
+	return w.node.startQueue.Acquire(pod)
 }
 
 // address returns the Pod's IP address, allocating one if necessary. It returns the zero address if
@@ -315,7 +315,7 @@ func (n *Node) address(pod *corev1.Pod) (netip.Addr, error) {
 	if n.cfg.Network == nil || pod.Spec.HostNetwork {
 		return netip.Addr{}, nil
 	}
-	if addr := n.addresses.Of(string(pod.UID)); addr.IsValid() {
+	if addr := n.addresses.Lookup(string(pod.UID)); addr.IsValid() {
 		return addr, nil
 	}
 	row, ok := n.cfg.Replica.Store().Get(state.Key{Kind: object.KindNode, Name: n.cfg.Name})
@@ -326,15 +326,15 @@ func (n *Node) address(pod *corev1.Pod) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	n.addresses.Use(object.PodCIDRs(self))
-	return n.addresses.Take(string(pod.UID))
+	n.addresses.SetBlocks(object.PodCIDRs(self))
+	return n.addresses.Allocate(string(pod.UID))
 }
 
 // checkHostPorts returns an error if a host port that the Pod requests is in use. It stops checking
 // once the Pod has a container, which may itself be the listener.
 func (w *podWorker) checkHostPorts(pod *corev1.Pod) error {
 	if !w.portsFree && w.node.cfg.Network != nil && len(w.node.statuses(w.uid)) == 0 {
-		if err := w.node.cfg.Network.Vacant(pod); err != nil {
+		if err := w.node.cfg.Network.CheckHostPorts(pod); err != nil {
 			return err
 		}
 	}
@@ -348,7 +348,7 @@ func (w *podWorker) waitForNetwork(ctx context.Context, pod *corev1.Pod, reason 
 		w.event(pod, corev1.EventTypeWarning, reason, why.Error())
 		w.waitingReasons[""] = &waitingReason{reason, why.Error()}
 	}
-	for _, m := range containerspec.MembersOf(pod) {
+	for _, m := range containerspec.Members(pod) {
 		w.waitingReasons[m.Name] = &waitingReason{reason, why.Error()}
 	}
 	w.report(ctx, pod, w.node.statuses(w.uid))
@@ -378,7 +378,7 @@ func (w *podWorker) expiry(pod *corev1.Pod) (at time.Time, expired bool) {
 // succeeded.
 func (w *podWorker) isUp(statuses []container.Status) func(name string) bool {
 	return func(name string) bool {
-		attempts := containerspec.AttemptsOf(name, statuses)
+		attempts := containerspec.Attempts(name, statuses)
 		if len(attempts) == 0 || attempts[0].State != container.Running {
 			return false
 		}

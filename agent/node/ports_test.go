@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-func TestAPodWhosePortAProgramHasWaitsAndSaysSo(t *testing.T) {
+func TestPodWaitsForHostPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		var taken atomic.Bool

@@ -44,9 +44,9 @@ func (p *prober) state() health {
 // syncProbes starts a prober for each running container that has probes, and stops the probers of
 // containers that are no longer running.
 func (w *podWorker) syncProbes(ctx context.Context, pod *corev1.Pod, statuses []container.Status) {
-	for _, m := range containerspec.MembersOf(pod) {
+	for _, m := range containerspec.Members(pod) {
 		c := m.Container
-		attempts := containerspec.AttemptsOf(c.Name, statuses)
+		attempts := containerspec.Attempts(c.Name, statuses)
 		if len(attempts) == 0 || attempts[0].State != container.Running {
 			w.stopProbe(c.Name)
 			continue
@@ -185,7 +185,7 @@ func (p *prober) explain() bool {
 		case h.ready:
 		case h.why == "":
 			h.why = p.lastFailure
-		case healthcheck.KindOfFailure(h.why) != healthcheck.KindOfFailure(p.lastFailure) && p.reasonUpdates < maxReasonUpdates:
+		case healthcheck.FailureKind(h.why) != healthcheck.FailureKind(p.lastFailure) && p.reasonUpdates < maxReasonUpdates:
 			h.why = p.lastFailure
 			p.reasonUpdates++
 		}
@@ -243,27 +243,27 @@ func (w *podWorker) probeLoop(ctx context.Context, p *prober, t healthcheck.Targ
 			return true
 		}
 		if err != nil && w.frozenSince(start) {
-			plan.Asked(false, start, time.Now())
+			plan.Record(false, start, time.Now())
 			timer.Reset(time.Until(plan.Next()))
 			continue
 		}
 		if err != nil {
 			p.mu.Lock()
-			p.lastFailure = healthcheck.Clip(err.Error(), healthcheck.MaxExplained)
+			p.lastFailure = healthcheck.Clip(err.Error(), healthcheck.MaxMessage)
 			p.mu.Unlock()
 		}
-		plan.Asked(err == nil, start, time.Now())
+		plan.Record(err == nil, start, time.Now())
 		if err == nil || counts {
 			count.Add(err == nil)
 		}
-		if count.Good >= max(1, probe.SuccessThreshold) && onResult(true) {
+		if count.Successes >= max(1, probe.SuccessThreshold) && onResult(true) {
 			return true
 		}
-		reportable := count.Bad > 0 || err != nil && start.Sub(since) >= failureReportDelay
+		reportable := count.Failures > 0 || err != nil && start.Sub(since) >= failureReportDelay
 		if reportable && p.explain() {
 			w.wake()
 		}
-		if count.Bad >= max(1, probe.FailureThreshold) && (onResult(false) || fatal) {
+		if count.Failures >= max(1, probe.FailureThreshold) && (onResult(false) || fatal) {
 			return false
 		}
 		timer.Reset(time.Until(plan.Next()))

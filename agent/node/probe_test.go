@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-func TestAnotherKindOfFailureIsToldAndTheSameKindIsNot(t *testing.T) {
+func TestProberReportsOnlyNewFailureKinds(t *testing.T) {
 	p := &prober{}
 	for _, step := range []struct {
 		last    string
@@ -141,7 +141,7 @@ func TestReadinessFollowsTheProbe(t *testing.T) {
 	})
 }
 
-func TestAFailingLivenessProbeRestartsTheContainer(t *testing.T) {
+func TestLivenessFailureRestartsContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(spec container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
@@ -170,7 +170,7 @@ func TestAFailingLivenessProbeRestartsTheContainer(t *testing.T) {
 	})
 }
 
-func TestAStartupProbeWithOneTryWaitsOutItsPeriod(t *testing.T) {
+func TestStartupProbeThresholdOneWaitsFullPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
 		w := newWorld(t, func(container.Spec) containertest.Process {

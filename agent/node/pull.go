@@ -57,7 +57,7 @@ func (w *podWorker) pollImage(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 // delay. It returns when to retry.
 func (w *podWorker) prefetch(ctx context.Context, pod *corev1.Pod, later []containerspec.Member, statuses []container.Status) (again time.Time) {
 	for _, m := range later {
-		if len(containerspec.AttemptsOf(m.Name, statuses)) > 0 {
+		if len(containerspec.Attempts(m.Name, statuses)) > 0 {
 			continue
 		}
 		_, at := w.pollImage(ctx, pod, m.Container)
@@ -106,7 +106,7 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		}
 		var spaceErr *image.SpaceError
 		if errors.As(err, &spaceErr) || errors.Is(err, unix.ENOSPC) {
-			w.node.imageGC.Soon()
+			w.node.imageGC.Trigger()
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -129,9 +129,9 @@ const maxPullBackoff = 5 * time.Minute
 // the registry requests, up to maxPullBackoff.
 func pullBackoff(tries int, err error) time.Duration {
 	delay := time.Second << min(tries, 10)
-	var refusal image.Refusal
+	var refusal image.RetryError
 	if errors.As(err, &refusal) {
-		after, _ := refusal.Again()
+		after, _ := refusal.ShouldRetry()
 		delay = max(delay, after)
 	}
 	return min(maxPullBackoff, delay)
@@ -159,7 +159,7 @@ func (p *pull) reason() *waitingReason {
 	}
 	reason := "ErrImagePull"
 	var pe *imagepull.Error
-	transient := errors.As(p.err, &pe) && pe.Passing
+	transient := errors.As(p.err, &pe) && pe.Temporary
 	if pe != nil {
 		reason = pe.Reason
 	}

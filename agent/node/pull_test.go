@@ -12,10 +12,10 @@ import (
 // rateLimited is a registry error that requests a retry delay.
 type rateLimited time.Duration
 
-func (rateLimited) Error() string                  { return "too many requests" }
-func (b rateLimited) Again() (time.Duration, bool) { return time.Duration(b), true }
+func (rateLimited) Error() string                        { return "too many requests" }
+func (b rateLimited) ShouldRetry() (time.Duration, bool) { return time.Duration(b), true }
 
-func TestARegistryThatAsksForTimeGetsIt(t *testing.T) {
+func TestPullBackoff(t *testing.T) {
 	tests := []struct {
 		tries int
 		err   error
@@ -36,7 +36,7 @@ func TestARegistryThatAsksForTimeGetsIt(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatWasRefusedIsToldAsSuch(t *testing.T) {
+func TestPullReason(t *testing.T) {
 	errRefused := errors.New("connection refused")
 	for name, tt := range map[string]struct {
 		tries int
@@ -45,7 +45,7 @@ func TestOnlyWhatWasRefusedIsToldAsSuch(t *testing.T) {
 	}{
 		"rejected once":       {1, &imagepull.Error{Reason: "ErrImagePull", Err: errRefused}, "ErrImagePull"},
 		"rejected twice":      {2, &imagepull.Error{Reason: "ErrImagePull", Err: errRefused}, "ImagePullBackOff"},
-		"transient, repeated": {7, &imagepull.Error{Reason: "ErrImagePull", Passing: true, Err: errRefused}, "ErrImagePull"},
+		"transient, repeated": {7, &imagepull.Error{Reason: "ErrImagePull", Temporary: true, Err: errRefused}, "ErrImagePull"},
 		"invalid name":        {7, &imagepull.Error{Reason: "InvalidImageName", Err: errRefused}, "InvalidImageName"},
 		"never pulled, once":  {1, &imagepull.Error{Reason: "ErrImageNeverPull", Err: errRefused}, "ErrImagePull"},
 		"never pulled, twice": {2, &imagepull.Error{Reason: "ErrImageNeverPull", Err: errRefused}, "ErrImageNeverPull"},

@@ -14,18 +14,18 @@ import (
 
 // ImagePull describes the progress of one image pull on this node.
 type ImagePull struct {
-	Image      string // the reference in the Pod spec
-	Pods       []types.UID
-	Done, All  int   // layers present and in total; zero until known
-	Bytes      int64 // compressed bytes present
-	Size       int64
-	Fetched    int64 // bytes downloaded by this pull
-	Took       time.Duration
-	From       []string // source registry hosts and nodes, sorted
-	Over       bool
-	Complaint  string
-	progress   *image.Progress
-	start, end time.Time
+	Image       string // the reference in the Pod spec
+	Pods        []types.UID
+	Done, Total int   // layers present and in total; zero until known
+	Bytes       int64 // compressed bytes present
+	Size        int64
+	Fetched     int64 // bytes downloaded by this pull
+	Took        time.Duration
+	From        []string // source registry hosts and nodes, sorted
+	Finished    bool
+	Error       string
+	progress    *image.Progress
+	start, end  time.Time
 }
 
 const (
@@ -67,17 +67,17 @@ func (c *pullList) Begin(name string, pod types.UID, progress *image.Progress) *
 func (c *pullList) Finish(p *ImagePull, err error) ImagePull {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p.Over, p.end = true, time.Now()
+	p.Finished, p.end = true, time.Now()
 	c.wake()
 	if err != nil {
-		p.Complaint = err.Error()
+		p.Error = err.Error()
 	}
 	return p.snapshot()
 }
 
 // prune drops pulls that finished more than finishedPullTTL ago. The caller must hold mu.
 func (c *pullList) prune() {
-	c.pulls = slices.DeleteFunc(c.pulls, func(p *ImagePull) bool { return p.Over && time.Since(p.end) > finishedPullTTL })
+	c.pulls = slices.DeleteFunc(c.pulls, func(p *ImagePull) bool { return p.Finished && time.Since(p.end) > finishedPullTTL })
 }
 
 // All returns the running and recently finished pulls, oldest first. An image that several Pods
@@ -94,7 +94,7 @@ func (c *pullList) All() (out []ImagePull, changed <-chan struct{}) {
 			continue
 		}
 		// Pulls of the same image share their layer downloads, so report the most active one.
-		if out[i].Over && !current.Over || out[i].Over == current.Over && current.Fetched > out[i].Fetched {
+		if out[i].Finished && !current.Finished || out[i].Finished == current.Finished && current.Fetched > out[i].Fetched {
 			current.Pods = append(slices.Clone(out[i].Pods), current.Pods...)
 			out[i] = current
 		} else {
@@ -105,7 +105,7 @@ func (c *pullList) All() (out []ImagePull, changed <-chan struct{}) {
 }
 
 // Snapshot returns the current progress of p.
-func (c *pullList) Look(p *ImagePull) ImagePull {
+func (c *pullList) Snapshot(p *ImagePull) ImagePull {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return p.snapshot()
@@ -115,17 +115,17 @@ func (c *pullList) Look(p *ImagePull) ImagePull {
 func (p *ImagePull) snapshot() ImagePull {
 	out := *p
 	end := p.end
-	if !p.Over {
+	if !p.Finished {
 		end = time.Now()
 	}
 	out.Took = end.Sub(p.start)
 	for _, part := range p.progress.Parts() {
-		out.All++
+		out.Total++
 		out.Size += part.Size
 		out.Bytes += part.Done
 		out.Fetched += part.Fetched
 		switch part.State {
-		case image.StateHere, image.StateUnpacking, image.StateReady:
+		case image.StateDownloaded, image.StateUnpacking, image.StateReady:
 			out.Done++
 		case image.StateWaiting, image.StatePulling:
 		}
@@ -138,7 +138,7 @@ func (p *ImagePull) snapshot() ImagePull {
 }
 
 // Summary returns a one-line description of a finished pull, as used in the Pulled Event.
-func (p *ImagePull) Sentence() string {
+func (p *ImagePull) Summary() string {
 	text := fmt.Sprintf("pulled image %q in %s: ", p.Image, p.Took.Round(time.Millisecond))
 	if p.Fetched == 0 {
 		return text + "all layers were already present"

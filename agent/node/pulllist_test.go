@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestAPullSaysHowItWent(t *testing.T) {
+func TestImagePullSummary(t *testing.T) {
 	tests := map[string]struct {
 		pull ImagePull
 		want string
@@ -18,7 +18,7 @@ func TestAPullSaysHowItWent(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			if got := tt.pull.Sentence(); got != tt.want {
+			if got := tt.pull.Summary(); got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
 		})

@@ -34,7 +34,7 @@ func withPullSecrets(names ...string) func(*corev1.Pod) {
 
 // A pull waits for the Pod's Secrets. If one stays missing, an Event reports it and the pull
 // proceeds without it.
-func TestAnImageIsAskedForWithItsPodsCredentials(t *testing.T) {
+func TestPullUsesPodCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		var requests []string
@@ -48,13 +48,13 @@ func TestAnImageIsAskedForWithItsPodsCredentials(t *testing.T) {
 		if len(requests) > 0 {
 			t.Fatalf("pulled with %s before the Secret arrived", requests)
 		}
-		w.node.TakePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "new style"))
-		w.node.TakePodConfig(secretUpdate("old", corev1.SecretTypeDockercfg, corev1.DockerConfigKey, "old style"))
+		w.node.UpdatePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "new style"))
+		w.node.UpdatePodConfig(secretUpdate("old", corev1.SecretTypeDockercfg, corev1.DockerConfigKey, "old style"))
 		advance(pullSecretsTimeout / 4)
 		if want := []string{"[new style old style]"}; !slices.Equal(requests, want) {
 			t.Errorf("pulled with %s, want %s", requests, want)
 		}
-		w.node.TakePodConfig(secretUpdate("other", corev1.SecretTypeOpaque, "password", "not for registries"))
+		w.node.UpdatePodConfig(secretUpdate("other", corev1.SecretTypeOpaque, "password", "not for registries"))
 		w.putObject(newPod("b", withPullSecrets("none", "other", "login")))
 		advance(pullSecretsTimeout + time.Second)
 		if len(requests) != 2 || requests[1] != "[new style]" {
@@ -67,7 +67,7 @@ func TestAnImageIsAskedForWithItsPodsCredentials(t *testing.T) {
 }
 
 // Changed credentials bypass the pull backoff.
-func TestANewPasswordIsTriedAtOnce(t *testing.T) {
+func TestNewCredentialsBypassBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		tries := 0
@@ -79,16 +79,16 @@ func TestANewPasswordIsTriedAtOnce(t *testing.T) {
 			return &imagepull.Error{Reason: "ErrImagePull", Err: errors.New("unauthorized")}
 		}
 		defer w.run()()
-		w.node.TakePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "wrong"))
+		w.node.UpdatePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "wrong"))
 		w.putObject(newPod("a", withPullSecrets("login")))
 		advance(5 * time.Minute)
 		before := tries
-		w.node.TakePodConfig(secretUpdate("another", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
+		w.node.UpdatePodConfig(secretUpdate("another", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
 		advance(100 * time.Millisecond)
 		if tries != before {
 			t.Errorf("an update of an unrelated Secret triggered a retry")
 		}
-		w.node.TakePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
+		w.node.UpdatePodConfig(secretUpdate("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "right"))
 		advance(time.Second)
 		if tries != before+1 || len(w.running("a")) != 1 {
 			t.Errorf("%d more attempts, %d running containers; want 1 and 1", tries-before, len(w.running("a")))

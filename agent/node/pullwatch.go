@@ -53,7 +53,7 @@ func (a *podPullWatcher) end(err error) {
 	got := a.worker.node.pulls.Finish(a.pull, err)
 	a.result = &got
 	if err == nil {
-		a.worker.event(a.pod, corev1.EventTypeNormal, "Pulled", got.Sentence())
+		a.worker.event(a.pod, corev1.EventTypeNormal, "Pulled", got.Summary())
 	}
 }
 
@@ -106,7 +106,7 @@ func (n *Node) Pull(ctx context.Context, ref string, progress func(ImagePull) er
 			if current == nil {
 				continue
 			}
-			if err := progress(n.pulls.Look(current)); err != nil {
+			if err := progress(n.pulls.Snapshot(current)); err != nil {
 				return err
 			}
 		case err := <-done:
@@ -115,11 +115,11 @@ func (n *Node) Pull(ctx context.Context, ref string, progress func(ImagePull) er
 				err = errors.Join(err, stale)
 			default:
 			}
-			end := ImagePull{Image: ref, Over: true, Took: time.Since(start)}
+			end := ImagePull{Image: ref, Finished: true, Took: time.Since(start)}
 			if current != nil {
 				end = n.pulls.Finish(current, err)
 			} else if err != nil {
-				end.Complaint = err.Error()
+				end.Error = err.Error()
 			}
 			return progress(end)
 		}

@@ -17,7 +17,7 @@ import (
 
 // A pull is listed while it runs and shortly afterwards, once for all Pods that wait for it. Each
 // Pod gets Events.
-func TestAPullIsToldOf(t *testing.T) {
+func TestPullProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		unblock := make(chan struct{})
@@ -31,14 +31,14 @@ func TestAPullIsToldOf(t *testing.T) {
 		w.putObject(newPod("b"))
 		advance(0)
 		list, changed := w.node.Pulls()
-		if len(list) != 1 || list[0].Image != "web" || len(list[0].Pods) != 2 || list[0].Over {
+		if len(list) != 1 || list[0].Image != "web" || len(list[0].Pods) != 2 || list[0].Finished {
 			t.Fatalf("pulls %+v, want one of web for two Pods", list)
 		}
 		advance(2 * time.Second)
 		close(unblock)
 		<-changed
 		synctest.Wait()
-		if list, _ = w.node.Pulls(); len(list) != 1 || !list[0].Over || list[0].Took != 2*time.Second {
+		if list, _ = w.node.Pulls(); len(list) != 1 || !list[0].Finished || list[0].Took != 2*time.Second {
 			t.Fatalf("pulls %+v, want one that finished after 2s", list)
 		}
 		advance(10 * time.Second)
@@ -54,7 +54,7 @@ func TestAPullIsToldOf(t *testing.T) {
 }
 
 // An Event reports that a cached image is used because its registry is unreachable.
-func TestAStaleImageIsToldOf(t *testing.T) {
+func TestUnreachableRegistryEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.ensure = func(req imagepull.Request) error {

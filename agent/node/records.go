@@ -52,8 +52,8 @@ type record struct {
 
 	mu          sync.Mutex
 	data        object.Record
-	fetched     map[string]object.Fetched // pulls for upcoming attempts, by container name
-	stopReasons map[container.ID]string   // why each attempt is being stopped
+	fetched     map[string]object.ImagePull // pulls for upcoming attempts, by container name
+	stopReasons map[container.ID]string     // why each attempt is being stopped
 	durations   map[container.ID][2]time.Duration
 	changed     bool
 	deleted     bool // deleted; do not write it again
@@ -73,7 +73,7 @@ func (r *records) get(uid types.UID) *record {
 		return rec
 	}
 	rec := &record{
-		parent: r, uid: uid, fetched: map[string]object.Fetched{}, stopReasons: map[container.ID]string{}, durations: map[container.ID][2]time.Duration{},
+		parent: r, uid: uid, fetched: map[string]object.ImagePull{}, stopReasons: map[container.ID]string{}, durations: map[container.ID][2]time.Duration{},
 	}
 	if r.dir != "" {
 		body, err := os.ReadFile(r.path(uid))
@@ -109,7 +109,7 @@ func (r *records) forget(uid types.UID) {
 	if r.dir == "" {
 		return
 	}
-	for _, path := range []string{r.path(uid), r.path(uid) + legacyTempSuffix, atomicfile.Aside(r.path(uid)), r.marker(uid)} {
+	for _, path := range []string{r.path(uid), r.path(uid) + legacyTempSuffix, atomicfile.TempPath(r.path(uid)), r.marker(uid)} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			r.log.Warn("cannot remove record of deleted pod", "uid", string(uid), "err", err)
 		}
@@ -163,7 +163,7 @@ func (r *record) setSandboxDuration(took time.Duration) {
 
 // setPull records the duration, size and source of an image pull.
 func (r *record) setPull(name string, took time.Duration, p *ImagePull) {
-	f := object.Fetched{Took: took.Milliseconds()}
+	f := object.ImagePull{Took: took.Milliseconds()}
 	if p != nil {
 		f.Bytes, f.From = p.Fetched, p.From
 	}
@@ -192,7 +192,7 @@ func (w *podWorker) updateRecord(ctx context.Context, pod *corev1.Pod, statuses 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
-		attempts := containerspec.AttemptsOf(s.Name, statuses)
+		attempts := containerspec.Attempts(s.Name, statuses)
 		if wait := s.State.Waiting; wait != nil && wait.Reason == "CrashLoopBackOff" && len(attempts) > 0 {
 			r.setNextRestart(attempts)
 		}

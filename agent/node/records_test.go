@@ -38,7 +38,7 @@ func crashingWorld(t *testing.T) *world {
 	})
 }
 
-func TestHowContainersEndedOutlivesTheAgent(t *testing.T) {
+func TestRecordSurvivesAgentRestart(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		w := crashingWorld(t)
@@ -66,7 +66,7 @@ func TestHowContainersEndedOutlivesTheAgent(t *testing.T) {
 	})
 }
 
-func TestNoMoreThanTenEndsAreRememberedAndNoneOfAPodThatIsGone(t *testing.T) {
+func TestRecordIsBoundedAndDeletedWithPod(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		w := crashingWorld(t)
@@ -86,7 +86,7 @@ func TestNoMoreThanTenEndsAreRememberedAndNoneOfAPodThatIsGone(t *testing.T) {
 	})
 }
 
-func TestWhichProbeStoppedAContainerIsRemembered(t *testing.T) {
+func TestRecordNamesFailedProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) { return 1, nil }}
@@ -104,7 +104,7 @@ func TestWhichProbeStoppedAContainerIsRemembered(t *testing.T) {
 	})
 }
 
-func TestAContainerThatAPowerCutEndedSaysSo(t *testing.T) {
+func TestRecordReportsReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		w.putObject(newPod("web"))
@@ -126,7 +126,7 @@ func TestAContainerThatAPowerCutEndedSaysSo(t *testing.T) {
 	})
 }
 
-func TestTheRecordOfAPodThatWentUnseenGoesAfterAnHour(t *testing.T) {
+func TestSweepRemovesOrphanedRecords(t *testing.T) {
 	dir := t.TempDir()
 	r := newRecords(dir, nil)
 	for name, age := range map[string]time.Duration{"old.json": 2 * time.Hour, "torn.json.new": 2 * time.Hour, ".cut.json.new": 2 * time.Hour, "young.json": time.Minute, "here.json": 2 * time.Hour} {

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestARuntimeFailsOnceSeveralImagesDoNotStart(t *testing.T) {
+func TestRuntimeFailsAfterSeveralImages(t *testing.T) {
 	broken := errors.New("runc: no space left on device")
 	misspelled := fmt.Errorf("start p/c/0: %w", &container.SpecError{Err: errors.New("executable file not found in $PATH")})
 	type start struct {
@@ -47,7 +47,7 @@ func TestARuntimeFailsOnceSeveralImagesDoNotStart(t *testing.T) {
 	}
 }
 
-func TestARuntimeThatFailedIsTriedAgainLessAndLessOften(t *testing.T) {
+func TestFailingRuntimeBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newRuntimeHealth()
 		for _, delay := range []time.Duration{minRuntimeRetry, 2 * minRuntimeRetry, 4 * minRuntimeRetry} {

@@ -53,7 +53,7 @@ type outcome struct {
 // prepare returns the next action for a container. It runs in the worker's goroutine.
 func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspec.Member, statuses []container.Status) action {
 	now, c := time.Now(), m.Container
-	attempts := containerspec.AttemptsOf(c.Name, statuses)
+	attempts := containerspec.Attempts(c.Name, statuses)
 	unhealthy := false
 	if p := w.probes[c.Name]; p != nil && len(attempts) > 0 && p.id == attempts[0].ID {
 		unhealthy = p.unhealthy()
@@ -113,7 +113,7 @@ const earlySlotTimeout = 200 * time.Millisecond
 // being resolved, because most images are already present. Without a slot, the lease would only
 // expire unused.
 func (w *podWorker) reserveEarly(pod *corev1.Pod) bool {
-	if w.hasSandbox || !w.node.startQueue.Idle() || !w.node.startQueue.Take(pod) {
+	if w.hasSandbox || !w.node.startQueue.Idle() || !w.node.startQueue.Acquire(pod) {
 		return false
 	}
 	w.needsSlot = true
@@ -258,7 +258,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	if env.Services, err = w.services(pod); err != nil {
 		return reasonConfig, err
 	}
-	env.Left = func(text string) { w.event(pod, corev1.EventTypeWarning, "InvalidEnvironmentVariableNames", text) }
+	env.OnSkippedKey = func(text string) { w.event(pod, corev1.EventTypeWarning, "InvalidEnvironmentVariableNames", text) }
 	spec, err := containerspec.ContainerSpec(pod, c, img, env)
 	if err != nil {
 		return reasonConfig, err
@@ -304,7 +304,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 // isPermanent reports whether a start would fail with err every time.
 func isPermanent(err error) bool {
 	var specErr *container.SpecError
-	return errors.As(err, &specErr) && !specErr.Passing
+	return errors.As(err, &specErr) && !specErr.Temporary
 }
 
 // labelImage is the container label that records the digest of its image.

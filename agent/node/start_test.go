@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-func TestAStartThatWouldFailAlikeEachTimeSaysSo(t *testing.T) {
+func TestPermanentStartError(t *testing.T) {
 	const runError = "RunContainerError"
 	for name, tt := range map[string]struct {
 		err  error
@@ -28,7 +28,7 @@ func TestAStartThatWouldFailAlikeEachTimeSaysSo(t *testing.T) {
 			&container.SpecError{Err: errors.New("slep: not found")},
 			[]string{object.ReasonStartError, object.ReasonStartError},
 		},
-		"transient missing directory": {&container.SpecError{Err: errors.New("no such directory"), Passing: true}, []string{runError, runError, runError}},
+		"transient missing directory": {&container.SpecError{Err: errors.New("no such directory"), Temporary: true}, []string{runError, runError, runError}},
 		"host error":                  {errors.New("no control group"), []string{runError, runError, runError}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -93,7 +93,7 @@ func (i hangingImages) Release(context.Context, string) error {
 	return nil
 }
 
-func TestAPodThatEndsWhileItsStartBlocksIsNotStarted(t *testing.T) {
+func TestDeletionAbortsBlockedStart(t *testing.T) {
 	edit := func(change func(*corev1.Pod)) func(*world) {
 		return func(w *world) {
 			pod := w.get("a")

@@ -36,7 +36,7 @@ func newStartQueue(slots int, wake func(types.UID)) *startQueue {
 }
 
 // Acquire reports whether the Pod has a slot. If not, the Pod is queued and woken when it gets one.
-func (q *startQueue) Take(pod *corev1.Pod) bool {
+func (q *startQueue) Acquire(pod *corev1.Pod) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
@@ -76,7 +76,7 @@ func (q *startQueue) Backlog() bool {
 }
 
 // Release frees the Pod's slot or removes the Pod from the queue.
-func (q *startQueue) Give(uid types.UID) {
+func (q *startQueue) Release(uid types.UID) {
 	if next, ok := q.handOver(uid); ok {
 		q.wake(next)
 	}

@@ -46,7 +46,7 @@ func (w *world) sandboxes() (names []string) {
 	return names
 }
 
-func TestNothingIsMadeOfAPodBeforeItsTurn(t *testing.T) {
+func TestQueuedPodHasNoSandbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, stop := startPods(t, 10, oneSecond)
 		defer stop()
@@ -65,7 +65,7 @@ func TestNothingIsMadeOfAPodBeforeItsTurn(t *testing.T) {
 	})
 }
 
-func TestAPodThatWaitsForItsTurnCanBeDeleted(t *testing.T) {
+func TestDeleteQueuedPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, stop := startPods(t, 4, oneSecond)
 		defer stop()
@@ -90,7 +90,7 @@ func TestAPodThatWaitsForItsTurnCanBeDeleted(t *testing.T) {
 	})
 }
 
-func TestAPodWithAHigherPriorityHasItsTurnFirst(t *testing.T) {
+func TestStartQueuePriority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, stop := startPods(t, 10, oneSecond)
 		defer stop()
@@ -104,7 +104,7 @@ func TestAPodWithAHigherPriorityHasItsTurnFirst(t *testing.T) {
 	})
 }
 
-func TestAStartThatHangsKeepsNobodyFromStarting(t *testing.T) {
+func TestHangingStartReleasesSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, stop := startPods(t, 2, func(spec container.Spec) time.Duration {
 			if spec.ID.Pod == "uid-last" {
@@ -133,7 +133,7 @@ func (p *prepareCounter) Prepare(ctx context.Context, s container.Sandbox) error
 	return p.Driver.Prepare(ctx, s)
 }
 
-func TestASandboxIsPreparedAgainWhenSomethingOfItWasTakenAway(t *testing.T) {
+func TestWakePreparesSandboxAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		driver := &prepareCounter{Driver: w.driver}
@@ -158,7 +158,7 @@ func TestASandboxIsPreparedAgainWhenSomethingOfItWasTakenAway(t *testing.T) {
 	})
 }
 
-func TestAPodThatStartsAtOnceSaysSoAlone(t *testing.T) {
+func TestFastStartReportsOneStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.ensure = func(req imagepull.Request) error {

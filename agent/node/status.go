@@ -63,7 +63,7 @@ func podStatus(v view) corev1.PodStatus {
 	if v.hostIP != "" {
 		out.HostIPs = []corev1.HostIP{{IP: v.hostIP}}
 	}
-	for _, m := range containerspec.MembersOf(v.pod) {
+	for _, m := range containerspec.Members(v.pod) {
 		s := containerStatus(v, m)
 		if m.Role == containerspec.RoleApp {
 			out.ContainerStatuses = append(out.ContainerStatuses, s)
@@ -72,7 +72,7 @@ func podStatus(v view) corev1.PodStatus {
 		}
 	}
 	out.Phase = phase(v, out)
-	if v.expired && !(out.Phase == corev1.PodSucceeded && containerspec.Over(v.pod, v.statuses)) && !slices.ContainsFunc(v.statuses, func(s container.Status) bool { return s.State == container.Running }) {
+	if v.expired && !(out.Phase == corev1.PodSucceeded && containerspec.AppsTerminated(v.pod, v.statuses)) && !slices.ContainsFunc(v.statuses, func(s container.Status) bool { return s.State == container.Running }) {
 		out.Phase, out.Reason = corev1.PodFailed, "DeadlineExceeded"
 		out.Message = fmt.Sprintf("the Pod was active for longer than its activeDeadlineSeconds (%d)", *v.pod.Spec.ActiveDeadlineSeconds)
 	}
@@ -86,7 +86,7 @@ func podStatus(v view) corev1.PodStatus {
 func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	c := m.Container
 	s := corev1.ContainerStatus{Name: c.Name, Image: c.Image}
-	attempts := containerspec.AttemptsOf(c.Name, v.statuses)
+	attempts := containerspec.Attempts(c.Name, v.statuses)
 	waiting := func(n *waitingReason) {
 		if n == nil && len(v.blockers) > 0 && !slices.Contains(v.blockers[:1], c.Name) {
 			n = &waitingReason{reason: "PodInitializing"}
@@ -117,7 +117,7 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	}
 	no := false
 	s.Started = &no
-	if !containerspec.Restarts(v.pod, m, last) || containerspec.StaysStopped(v.pod, m, last) || containerspec.Over(v.pod, v.statuses) || v.expired || v.evicted != "" {
+	if !containerspec.Restarts(v.pod, m, last) || containerspec.StaysStopped(v.pod, m, last) || containerspec.AppsTerminated(v.pod, v.statuses) || v.expired || v.evicted != "" {
 		s.State.Terminated = v.terminated(last)
 		s.Ready = m.Role == containerspec.RoleInit && last.ExitCode == 0
 		return s
@@ -133,14 +133,14 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 
 func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 	switch {
-	case containerspec.Stuck(v.pod, v.statuses):
+	case containerspec.InitFailed(v.pod, v.statuses):
 		return corev1.PodFailed
 	case len(v.blockers) > 0:
 		return corev1.PodPending
 	}
 	var running, succeeded, failed, waiting int
-	for i, m := range containerspec.MembersOf(v.pod)[:len(status.InitContainerStatuses)] {
-		if m.Role == containerspec.RoleSidecar && containerspec.Over(v.pod, v.statuses) && status.InitContainerStatuses[i].State.Running != nil {
+	for i, m := range containerspec.Members(v.pod)[:len(status.InitContainerStatuses)] {
+		if m.Role == containerspec.RoleSidecar && containerspec.AppsTerminated(v.pod, v.statuses) && status.InitContainerStatuses[i].State.Running != nil {
 			running++ // about to be stopped
 		}
 	}
@@ -174,8 +174,8 @@ func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 func setConditions(out *corev1.PodStatus, v view) {
 	old, now := v.pod.Status, v.now
 	var unready []string
-	for i, m := range containerspec.MembersOf(v.pod)[:len(out.InitContainerStatuses)] {
-		if s := &out.InitContainerStatuses[i]; m.Role == containerspec.RoleSidecar && !s.Ready && !containerspec.Over(v.pod, v.statuses) {
+	for i, m := range containerspec.Members(v.pod)[:len(out.InitContainerStatuses)] {
+		if s := &out.InitContainerStatuses[i]; m.Role == containerspec.RoleSidecar && !s.Ready && !containerspec.AppsTerminated(v.pod, v.statuses) {
 			unready = append(unready, s.Name)
 		}
 	}
@@ -251,7 +251,7 @@ func notReady(v view, out *corev1.PodStatus, unready []string) (message string, 
 			return "container " + s.Name + ": " + w.Reason + ": " + w.Message, false
 		}
 	}
-	for i, m := range containerspec.MembersOf(v.pod)[:len(out.InitContainerStatuses)] {
+	for i, m := range containerspec.Members(v.pod)[:len(out.InitContainerStatuses)] {
 		if s := out.InitContainerStatuses[i]; m.Role == containerspec.RoleInit && s.State.Running != nil {
 			return "init container " + s.Name + " is running", false
 		}

@@ -15,8 +15,8 @@ const reasonStopped = "ContainerStopped"
 
 // stopped returns the exit code of a container that its Docker restart policy leaves stopped.
 func (v view) stopped(name string) (exitCode int, ok bool) {
-	attempts := containerspec.AttemptsOf(name, v.statuses)
-	for _, m := range containerspec.MembersOf(v.pod) {
+	attempts := containerspec.Attempts(name, v.statuses)
+	for _, m := range containerspec.Members(v.pod) {
 		if m.Name == name && len(attempts) > 0 && containerspec.StaysStopped(v.pod, m, attempts[0]) {
 			return attempts[0].ExitCode, true
 		}

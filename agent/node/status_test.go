@@ -9,7 +9,7 @@ import (
 )
 
 // Clients that wait for a Pod detect a failing probe by the reason, not by the message.
-func TestAReasonSaysThatAProbeFails(t *testing.T) {
+func TestProbeFailingReason(t *testing.T) {
 	for why, want := range map[string]string{"": "ContainersNotReady", "503 Service Unavailable": object.ReasonProbeFailing} {
 		started := true
 		out := &corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{

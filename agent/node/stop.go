@@ -129,7 +129,7 @@ const drainTimeout = 2 * time.Second
 func (w *podWorker) drainConnections(ctx context.Context, pod *corev1.Pod) {
 	ctx, cancel := context.WithTimeout(ctx, min(drainTimeout, w.remainingGrace(pod)/4))
 	defer cancel()
-	if err := w.node.cfg.Driver.Quiet(ctx, string(w.uid)); err != nil {
+	if err := w.node.cfg.Driver.WaitIdle(ctx, string(w.uid)); err != nil {
 		w.log.Debug("stopping pod with pending connections", "err", err)
 	}
 }
@@ -218,7 +218,7 @@ func (w *podWorker) clean(ctx context.Context, deadline func() time.Time) error 
 			return err
 		}
 	}
-	w.node.addresses.Give(string(w.uid))
+	w.node.addresses.Release(string(w.uid))
 	return nil
 }
 

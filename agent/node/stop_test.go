@@ -39,7 +39,7 @@ func (c *warningCounter) WithAttrs([]slog.Attr) slog.Handler { return c }
 
 func (c *warningCounter) WithGroup(string) slog.Handler { return c }
 
-func TestAPodThatCannotBeRemovedIsSaidToStopOnce(t *testing.T) {
+func TestStuckRemovalIsReportedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		n := w.newNode()
@@ -75,7 +75,7 @@ func TestAPodThatCannotBeRemovedIsSaidToStopOnce(t *testing.T) {
 	})
 }
 
-func TestAPodThatHasEndedForGoodHoldsNothing(t *testing.T) {
+func TestFinishedPodReleasesResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(spec container.Spec) containertest.Process {
 			if spec.ID.Pod == "uid-stays" {

@@ -31,7 +31,7 @@ func lastTermination(t *testing.T, pod *corev1.Pod, name string) *corev1.Contain
 	return nil
 }
 
-func TestLastWords(t *testing.T) {
+func TestTerminationMessage(t *testing.T) {
 	lines := func(n int, text string) (out []container.LogLine) {
 		for i := range n {
 			out = append(out, container.LogLine{Text: fmt.Appendf(nil, "%s %d", text, i)})
@@ -80,7 +80,7 @@ func TestLastWords(t *testing.T) {
 	})
 }
 
-func TestLastWordsAreBoundedTogether(t *testing.T) {
+func TestTerminationMessageTotalLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Code: 1, Message: strings.Repeat("x", 9000)}
@@ -151,7 +151,7 @@ func TestRestarts(t *testing.T) {
 		}
 		var got []string
 		for _, code := range []int{0, 1, 42, -1} {
-			if containerspec.Restarts(pod, containerspec.MembersOf(pod)[0], container.Status{State: container.Exited, ExitCode: code, Stale: tt.stale}) {
+			if containerspec.Restarts(pod, containerspec.Members(pod)[0], container.Status{State: container.Exited, ExitCode: code, Stale: tt.stale}) {
 				got = append(got, fmt.Sprint(code))
 			}
 		}
@@ -161,7 +161,7 @@ func TestRestarts(t *testing.T) {
 	}
 }
 
-func TestAPodWhoseContainersDoNotRestartEnds(t *testing.T) {
+func TestPodFinishesWithContainerPolicyNever(t *testing.T) {
 	never := corev1.ContainerRestartPolicyNever
 	synctest.Test(t, func(t *testing.T) {
 		for code, want := range map[int]corev1.PodPhase{0: corev1.PodSucceeded, 1: corev1.PodFailed} {
@@ -177,7 +177,7 @@ func TestAPodWhoseContainersDoNotRestartEnds(t *testing.T) {
 	})
 }
 
-func TestInitContainersRunAgainInANewSandbox(t *testing.T) {
+func TestInitContainersRerunInNewSandbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, policy := range []corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyNever} {
 			w, d := scriptedWorld(t, map[string]containertest.Process{"one": runsFor(3, 0)})
@@ -207,7 +207,7 @@ func TestInitContainersRunAgainInANewSandbox(t *testing.T) {
 	})
 }
 
-func TestAnInitContainerThatFailsForGoodEndsItsPod(t *testing.T) {
+func TestFailedInitContainerFailsPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, d := scriptedWorld(t, map[string]containertest.Process{
 			"one": runsFor(2, 3), "side": {Runs: containertest.Forever, TermTime: 4 * time.Second},
@@ -225,7 +225,7 @@ func TestAnInitContainerThatFailsForGoodEndsItsPod(t *testing.T) {
 	})
 }
 
-func TestImagesComeWhileInitContainersRun(t *testing.T) {
+func TestImagesPrefetchedDuringInit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, d := scriptedWorld(t, map[string]containertest.Process{"one": runsFor(5, 0)})
 		requests := map[string]int{}
@@ -266,7 +266,7 @@ func slowHook(takes time.Duration, starts, finishes *int) func(context.Context, 
 	}
 }
 
-func TestAnAgentThatGoesDuringPreStop(t *testing.T) {
+func TestAgentRestartDuringPreStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var starts, finishes int
 		w, _ := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Exec: slowHook(10*time.Second, &starts, &finishes)}})
@@ -292,11 +292,11 @@ func TestAnAgentThatGoesDuringPreStop(t *testing.T) {
 	})
 }
 
-func TestAPreStopThatIsOverIsNotRunAgain(t *testing.T) {
+func TestFinishedPreStopIsNotRerun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var starts, finishes int
 		w, _ := scriptedWorld(t, map[string]containertest.Process{
-			"c": {Runs: containertest.Forever, Stubborn: true, Exec: slowHook(2*time.Second, &starts, &finishes)},
+			"c": {Runs: containertest.Forever, IgnoresSIGTERM: true, Exec: slowHook(2*time.Second, &starts, &finishes)},
 		})
 		defer w.run()()
 		w.putObject(newPod("a", withHooks(nil, execHook("pre"))))
@@ -311,7 +311,7 @@ func TestAPreStopThatIsOverIsNotRunAgain(t *testing.T) {
 	})
 }
 
-func TestNoGraceMeansNone(t *testing.T) {
+func TestZeroGracePeriodKillsImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var starts, finishes int
 		w, _ := scriptedWorld(t, map[string]containertest.Process{
@@ -328,9 +328,9 @@ func TestNoGraceMeansNone(t *testing.T) {
 	})
 }
 
-func TestALivenessProbeHasAGraceOfItsOwn(t *testing.T) {
+func TestLivenessProbeGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, d := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, Stubborn: true, Exec: func(_ context.Context, e container.ExecSpec) (int, error) {
+		w, d := scriptedWorld(t, map[string]containertest.Process{"c": {Runs: containertest.Forever, IgnoresSIGTERM: true, Exec: func(_ context.Context, e container.ExecSpec) (int, error) {
 			return len(e.Args) - 1, nil // "pre" succeeds, "alive? no" fails
 		}}})
 		defer w.run()()
@@ -353,7 +353,7 @@ func TestALivenessProbeHasAGraceOfItsOwn(t *testing.T) {
 }
 
 // A container that always exits immediately must not accumulate resources.
-func TestWhatExitsAtOnceForever(t *testing.T) {
+func TestCrashLoopResourcesAreBounded(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")

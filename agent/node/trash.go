@@ -56,7 +56,7 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 	}
 	now := n.cfg.Now()
 	maps.DeleteFunc(deleted, func(id string, until time.Time) bool { // still being replicated; trash it afterwards
-		return now.Before(until) && volumes[id].Owner == "" && len(volumes[id].Copies) > 0
+		return now.Before(until) && volumes[id].Owner == "" && len(volumes[id].Replicas) > 0
 	})
 	return errors.Join(n.adoptDeleted(ctx, deleted, volumes), n.cfg.Volumes.Deleted(deleted, now))
 }
@@ -74,7 +74,7 @@ func (n *Node) adoptDeleted(ctx context.Context, deleted map[string]time.Time, v
 			continue
 		}
 		if v, ok := volumes[id]; ok && v.Owner == "" && !v.Remove {
-			errs = append(errs, n.cfg.Volumes.Adopt(ctx, id, v.Generation, v.Aside))
+			errs = append(errs, n.cfg.Volumes.Adopt(ctx, id, v.Generation, v.Quarantined))
 		}
 	}
 	return errors.Join(errs...)

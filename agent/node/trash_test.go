@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-func TestDeletedDataStaysWhileAPodRunsWithIt(t *testing.T) {
+func TestDeletedVolumeIsKeptWhileInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		for _, id := range []string{"running", "finished"} {
@@ -44,7 +44,7 @@ func TestDeletedDataStaysWhileAPodRunsWithIt(t *testing.T) {
 
 // Replication reads from the volume's directory, so the volume stays out of the trash until it has
 // been replicated.
-func TestDeletedDataGoesIntoTheBinOnceItIsCopied(t *testing.T) {
+func TestDeletedVolumeIsTrashedAfterReplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		for _, id := range []string{"copied", "kept"} {

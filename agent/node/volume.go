@@ -49,7 +49,7 @@ type Volumes interface {
 }
 
 // UpdatePodConfig applies a voter's update of the ConfigMaps and Secrets of this node's Pods.
-func (n *Node) TakePodConfig(msg *skeinv1.SourcesResponse) { n.podConfig.Take(msg) }
+func (n *Node) UpdatePodConfig(msg *skeinv1.SourcesResponse) { n.podConfig.Update(msg) }
 
 // PodConfig returns the ConfigMaps and Secrets of this node's Pods.
 func (n *Node) PodConfig() *containerspec.PodConfig { return n.podConfig }
@@ -60,7 +60,7 @@ func (n *Node) watchPodConfig(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-n.podConfig.News:
+		case <-n.podConfig.Changed:
 		}
 		n.configVersion.Add(1)
 		n.wakeAll()
@@ -85,10 +85,10 @@ func (w *podWorker) retryConfig() {
 	}
 }
 
-func (w *podWorker) place() containerspec.Place {
+func (w *podWorker) place() containerspec.NodeContext {
 	host, _ := os.Hostname() // on error, Pods keep their own hostname
-	p := containerspec.Place{Hostname: host, Names: w.node.cfg.Network != nil, HostIP: w.node.cfg.Address.String(), Sources: w.node.podConfig, Machine: w.node.cfg.Machine, Resolv: w.node.cfg.Resolv}
-	if addr := w.node.addresses.Of(string(w.uid)); addr.IsValid() {
+	p := containerspec.NodeContext{Hostname: host, ClusterDNS: w.node.cfg.Network != nil, HostIP: w.node.cfg.Address.String(), Sources: w.node.podConfig, Machine: w.node.cfg.Machine, Resolv: w.node.cfg.Resolv}
+	if addr := w.node.addresses.Lookup(string(w.uid)); addr.IsValid() {
 		p.PodIP, p.MTU = addr.String(), w.node.cfg.Network.MTU()
 	}
 	return p
@@ -180,15 +180,15 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		case err != nil:
 		case bound.Manual != nil:
 			readOnly = readOnly || bound.Manual.ReadOnly
-			out.Source, err = w.mountManual(ctx, attempt, number, containerspec.ManualOf(pod, &bound), sub)
+			out.Source, err = w.mountManual(ctx, attempt, number, containerspec.ManualVolume(pod, &bound), sub)
 		default:
 			// Once a container has started with the volume, a missing volume is lost, not new.
-			persistent := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Aside: bound.Aside, Owner: containerspec.OwnerOf(pod)}
+			persistent := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Quarantined: bound.Quarantined, Owner: containerspec.VolumeOwner(pod)}
 			persistent.Root, persistent.Populate = volumeRoot(options), options.Populate && spec.ID.Attempt == 0
-			if sub == "" && storage.BeginsWithImage(pod, v) {
-				persistent.Begin = func(ctx context.Context) (volume.ImageFolder, error) {
+			if sub == "" && storage.PopulatedFromImage(pod, v) {
+				persistent.Seed = func(ctx context.Context) (volume.ImageDir, error) {
 					root, err := w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, spec.Labels[labelImage]), spec.Labels[labelImage])
-					return volume.ImageFolder{Root: root, Path: m.MountPath}, err
+					return volume.ImageDir{Root: root, Path: m.MountPath}, err
 				}
 			}
 			out.Source, err = volumes.Persistent(ctx, uid, attempt, number, persistent, sub)
@@ -197,7 +197,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 	case v.EmptyDir != nil && v.EmptyDir.Medium == corev1.StorageMediumMemory && options.Tmpfs:
 		return tmpfsMount(pod, m, v.EmptyDir, options), nil
 	case v.EmptyDir != nil:
-		out.Source, err = volumes.Empty(uid, v.Name, containerspec.EmptyOf(pod, v.EmptyDir))
+		out.Source, err = volumes.Empty(uid, v.Name, containerspec.EmptyDir(pod, v.EmptyDir))
 	default:
 		readOnly = true
 		if options.Plain && sub == "" {
@@ -220,11 +220,11 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 // fileVolume writes a volume of small files and returns its directory. The caller must hold
 // volumeMu.
 func (w *podWorker) fileVolume(pod *corev1.Pod, v *corev1.Volume) (string, error) {
-	files, err := containerspec.FilesOf(pod, v, w.place())
+	files, err := containerspec.VolumeFiles(pod, v, w.place())
 	if err != nil {
 		return "", err
 	}
-	return w.node.cfg.Volumes.Files(string(w.uid), v.Name, files, containerspec.OwnerOf(pod))
+	return w.node.cfg.Volumes.Files(string(w.uid), v.Name, files, containerspec.VolumeOwner(pod))
 }
 
 // refreshVolumes updates the file volumes of a running Pod. If a source was deleted, the files stay
@@ -247,7 +247,7 @@ func (w *podWorker) refreshVolumes(pod *corev1.Pod) {
 			delete(w.refreshErrs, v.Name)
 		case w.refreshErrs[v.Name] != err.Error():
 			w.refreshErrs[v.Name] = err.Error()
-			if !errors.Is(err, containerspec.ErrUnheard) {
+			if !errors.Is(err, containerspec.ErrNotSynced) {
 				w.event(pod, corev1.EventTypeWarning, "FailedMount", "cannot update volume "+v.Name+": "+err.Error())
 			}
 		}
@@ -256,7 +256,7 @@ func (w *podWorker) refreshVolumes(pod *corev1.Pod) {
 
 // mounts reports whether any container of the Pod mounts the named volume.
 func (w *podWorker) mounts(pod *corev1.Pod, name string) bool {
-	for _, m := range containerspec.MembersOf(pod) {
+	for _, m := range containerspec.Members(pod) {
 		if slices.ContainsFunc(m.VolumeMounts, func(v corev1.VolumeMount) bool { return v.Name == name }) {
 			return true
 		}

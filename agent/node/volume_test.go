@@ -30,11 +30,11 @@ func sourceUpdate(kind, name string, data map[string]string) *skeinv1.SourcesRes
 
 // sendSources sends a complete snapshot of sources, as a voter would.
 func (w *world) sendSources(updates ...*skeinv1.SourcesResponse) {
-	w.node.TakePodConfig(&skeinv1.SourcesResponse{Reset_: true})
+	w.node.UpdatePodConfig(&skeinv1.SourcesResponse{Reset_: true})
 	for _, msg := range updates {
-		w.node.TakePodConfig(msg)
+		w.node.UpdatePodConfig(msg)
 	}
-	w.node.TakePodConfig(&skeinv1.SourcesResponse{Synced: true})
+	w.node.UpdatePodConfig(&skeinv1.SourcesResponse{Synced: true})
 }
 
 func withVolumes(volumes ...corev1.Volume) func(*corev1.Pod) {
@@ -62,7 +62,7 @@ func (w *world) files(pod, volume string) map[string]string {
 	return out
 }
 
-func TestAPodWaitsForItsConfigMapAndHearsOfChanges(t *testing.T) {
+func TestConfigMapVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
@@ -99,7 +99,7 @@ func TestAPodWaitsForItsConfigMapAndHearsOfChanges(t *testing.T) {
 	})
 }
 
-func TestNobodyIsTroubledByAConfigMapThatComesAMomentLater(t *testing.T) {
+func TestLateConfigMapCausesNoWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
@@ -119,7 +119,7 @@ func TestNobodyIsTroubledByAConfigMapThatComesAMomentLater(t *testing.T) {
 	})
 }
 
-func TestWhatWasToldOutlivesTheAgent(t *testing.T) {
+func TestSourceCacheSurvivesAgentRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		stop := w.run()
@@ -132,7 +132,7 @@ func TestWhatWasToldOutlivesTheAgent(t *testing.T) {
 		if len(w.running("a")) != 1 {
 			t.Error("a Pod whose sources are cached did not start without a voter")
 		}
-		if s := w.get("b").Status.ContainerStatuses[0].State.Waiting; s == nil || !strings.Contains(s.Message, containerspec.ErrUnheard.Error()) {
+		if s := w.get("b").Status.ContainerStatuses[0].State.Waiting; s == nil || !strings.Contains(s.Message, containerspec.ErrNotSynced.Error()) {
 			t.Errorf("waiting state of the uncached Pod = %+v, want the error for a missing sync", s)
 		}
 		w.sendSources(sourceUpdate(object.KindConfigMap, "app", map[string]string{"mode": "one"}))
@@ -171,7 +171,7 @@ func TestDownwardFilesFollowThePod(t *testing.T) {
 	})
 }
 
-func TestAFolderOverItsLimitEndsThePod(t *testing.T) {
+func TestEmptyDirOverLimitEvictsPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
@@ -238,7 +238,7 @@ func TestEphemeralStorageHasLimits(t *testing.T) {
 	}
 }
 
-func TestWhatIsMountedOfTheMachineTakesAPolicyOnTheNodeToo(t *testing.T) {
+func TestNodeEnforcesMountPolicy(t *testing.T) {
 	for policy, source := range map[string]corev1.VolumeSource{
 		object.AnnotationHostPath: {HostPath: &corev1.HostPathVolumeSource{Path: "/etc"}},
 		core.AnnotationNFS:        {NFS: &corev1.NFSVolumeSource{Server: "files.example.com", Path: "/srv"}},
@@ -272,7 +272,7 @@ func TestWhatIsMountedOfTheMachineTakesAPolicyOnTheNodeToo(t *testing.T) {
 	}
 }
 
-func TestAPodMountsTheClaimThatIsItsOwn(t *testing.T) {
+func TestEphemeralVolumeClaim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		defer w.run()()
@@ -290,7 +290,7 @@ func TestAPodMountsTheClaimThatIsItsOwn(t *testing.T) {
 }
 
 // The node also checks that the namespace allows privileged containers.
-func TestPrivilegesAreAskedForOnTheNode(t *testing.T) {
+func TestNodeEnforcesPrivilegedPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var seen container.Spec
@@ -321,7 +321,7 @@ func TestPrivilegesAreAskedForOnTheNode(t *testing.T) {
 }
 
 // The node also checks that the namespace allows non-default capabilities.
-func TestCapabilitiesAreAskedForOnTheNode(t *testing.T) {
+func TestNodeEnforcesCapabilityPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		defer w.run()()
@@ -350,7 +350,7 @@ func TestCapabilitiesAreAskedForOnTheNode(t *testing.T) {
 }
 
 // A hostPath of a device type grants the container access to the device.
-func TestADeviceIsMountedForUse(t *testing.T) {
+func TestHostPathDevice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		seen := map[string]container.Mount{}
@@ -378,7 +378,7 @@ func TestADeviceIsMountedForUse(t *testing.T) {
 }
 
 // A container waits for its seccomp profile and reports why.
-func TestAContainerWaitsForItsSeccompProfile(t *testing.T) {
+func TestContainerWaitsForSeccompProfile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		defer w.run()()
@@ -402,7 +402,7 @@ func TestAContainerWaitsForItsSeccompProfile(t *testing.T) {
 }
 
 // As in a MySQL StatefulSet, the first init container does not mount the volume.
-func TestAVolumeIsMadeForTheFirstContainerThatMountsIt(t *testing.T) {
+func TestVolumeCreatedOnFirstMount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, d := scriptedWorld(t, map[string]containertest.Process{"one": runsFor(3, 0), "two": runsFor(2, 0)})
 		defer w.run()()

@@ -25,7 +25,7 @@ func (hungNFS) Manual(ctx context.Context, _, _ string, _ int, _ volume.Manual, 
 	return "", context.Cause(ctx)
 }
 
-func TestPodWithAHungMountCanBeDeleted(t *testing.T) {
+func TestDeletePodWithHungMount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.runNode(w.newNode(func(c *Config) { c.Volumes = hungNFS{c.Volumes} }))()

@@ -241,7 +241,7 @@ func mountingContainer(pod *corev1.Pod, ids []string) string {
 			names[pod.Spec.Volumes[i].Name] = err == nil && slices.Contains(ids, v.ID)
 		}
 	}
-	for _, m := range containerspec.MembersOf(pod) {
+	for _, m := range containerspec.Members(pod) {
 		if m.Role != containerspec.RoleInit && slices.ContainsFunc(m.VolumeMounts, func(v corev1.VolumeMount) bool { return names[v.Name] }) {
 			return m.Name
 		}

@@ -33,7 +33,7 @@ func withClaim(id string, annotations map[string]string) func(*corev1.Pod) {
 	}
 }
 
-func TestOnlyThePodsOfAVolumeAreFrozen(t *testing.T) {
+func TestFreezeVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
@@ -62,7 +62,7 @@ func TestOnlyThePodsOfAVolumeAreFrozen(t *testing.T) {
 	})
 }
 
-func TestTheCommandBeforeACopyRunsInThePod(t *testing.T) {
+func TestBeforeCopyHook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ran []string
 		w := newWorld(t, func(container.Spec) containertest.Process {
@@ -87,7 +87,7 @@ func TestTheCommandBeforeACopyRunsInThePod(t *testing.T) {
 	})
 }
 
-func TestProbesForgiveAFreeze(t *testing.T) {
+func TestProbesIgnoreFreeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hang atomic.Bool
 		w := newWorld(t, func(container.Spec) containertest.Process {
@@ -123,7 +123,7 @@ func TestProbesForgiveAFreeze(t *testing.T) {
 	})
 }
 
-func TestAPodThatIsDeletedWhileItStartsHasItsVolume(t *testing.T) {
+func TestVolumeUsedByPodDeletedDuringStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{StartTime: 5 * time.Second, Runs: containertest.Forever}
@@ -145,7 +145,7 @@ func TestAPodThatIsDeletedWhileItStartsHasItsVolume(t *testing.T) {
 }
 
 // A volume move waits for this signal.
-func TestAVolumeIsFreeOnceItsContainersAreGone(t *testing.T) {
+func TestVolumesFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		defer w.run()()
@@ -167,7 +167,7 @@ func TestAVolumeIsFreeOnceItsContainersAreGone(t *testing.T) {
 }
 
 // A failing command writes to stderr while a copy from stdout is already blocked.
-func TestWhatACommandSaysOnEitherStreamIsTold(t *testing.T) {
+func TestTailConcurrentStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out tail
 		stdout, writer := io.Pipe()

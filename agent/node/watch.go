@@ -61,7 +61,7 @@ func (n *Node) syncAll(ctx context.Context, rows *state.Mirror) error {
 	if err != nil {
 		return err
 	}
-	n.addresses.Learn(sandboxes)
+	n.addresses.Restore(sandboxes)
 	synced := n.cfg.Replica.Synced() // read first: the state may sync concurrently
 	n.mu.Lock()
 	defer n.mu.Unlock()

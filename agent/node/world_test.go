@@ -91,7 +91,7 @@ func (w *world) runNode(n *Node) (stop func()) {
 
 func (w *world) Store() *state.Store      { return w.store }
 func (w *world) SyncedC() <-chan struct{} { return w.synced }
-func (w *world) Led() bool                { return w.Synced() && !w.leaderless.Load() }
+func (w *world) SyncedWithLeader() bool   { return w.Synced() && !w.leaderless.Load() }
 func (w *world) Synced() bool {
 	select {
 	case <-w.synced:

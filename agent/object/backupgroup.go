@@ -38,7 +38,7 @@ func BackupMemberOf(store Getter, namespace, name string) (*BackupMember, error)
 		return nil, err
 	}
 	volume, err := getOptional[corev1.PersistentVolume](store, state.Key{Kind: KindPersistentVolume, Name: claim.Spec.VolumeName})
-	if err != nil || volume == nil || !storage.IsOwnVolume(volume) {
+	if err != nil || volume == nil || !storage.IsManaged(volume) {
 		return nil, err
 	}
 	recorded, err := VolumeStateOf(store, volume)

@@ -77,7 +77,7 @@ func savedClaim(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeCla
 
 // AnnotateVolumeWithClaim records the claim's labels and annotations on its volume. It reports
 // whether the volume changed.
-func NoteClaim(volume *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) (changed bool, err error) {
+func AnnotateVolumeWithClaim(volume *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) (changed bool, err error) {
 	saved, text := savedClaim(claim), ""
 	delete(saved.Annotations, AnnotationApplied)
 	if len(saved.Labels)+len(saved.Annotations) > 0 {

@@ -22,7 +22,7 @@ import (
 )
 
 // DesiredRevision identifies the revision that a Deployment's spec calls for.
-type Wanted struct {
+type DesiredRevision struct {
 	// Hash identifies the revision. If the template references no ConfigMap or Secret, it equals
 	// the template hash.
 	Hash   string
@@ -36,8 +36,8 @@ type Wanted struct {
 // and Secrets that the template references. get looks up rows, and hash hashes their content; see
 // [ContentHash]. While the cluster's stored format is below FormatRollouts, only the template
 // counts.
-func WantRevision(d *appsv1.Deployment, get func(state.Key) (*state.Row, bool), hash func(*state.Row) (string, error)) Wanted {
-	var w Wanted
+func DesiredRevisionOf(d *appsv1.Deployment, get func(state.Key) (*state.Row, bool), hash func(*state.Row) (string, error)) DesiredRevision {
+	var w DesiredRevision
 	for _, key := range ConfigKeys(d) {
 		c := RevisionConfig{Kind: key.Kind, Name: key.Name}
 		row, exists := get(key)
@@ -200,7 +200,7 @@ func CopyOf(row *state.Row) string {
 
 // UseConfigCopies rewrites the ConfigMap and Secret references in spec to point to a Revision's
 // copies.
-func ReadCopies(spec *corev1.PodSpec, config []RevisionConfig) {
+func UseConfigCopies(spec *corev1.PodSpec, config []RevisionConfig) {
 	podspec.EachConfig(spec, func(kind string, name *string, _ *bool) {
 		for _, c := range config {
 			if c.Kind == kind && c.Name == *name {

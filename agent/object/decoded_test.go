@@ -29,7 +29,7 @@ func decodedPod(t *testing.T, row *state.Row) *corev1.Pod {
 	return pod
 }
 
-func TestReadersOfARowParseItOnceAndGetTheirOwnObjects(t *testing.T) {
+func TestDecodeParsesOnceAndReturnsCopies(t *testing.T) {
 	row := rowOnNode("n1")
 	defer runtime.KeepAlive(recent.entry(row))
 	first := decodedPod(t, row)
@@ -43,7 +43,7 @@ func TestReadersOfARowParseItOnceAndGetTheirOwnObjects(t *testing.T) {
 	}
 }
 
-func TestRowsWithOneKeyAndVersionAreNotConfused(t *testing.T) {
+func TestDecodeDistinguishesRowsWithSameKeyAndVersion(t *testing.T) {
 	var held []*decoded
 	for i := range 2 * len(recent.slots) { // so that some share a slot
 		want := fmt.Sprint("n", i)
@@ -56,7 +56,7 @@ func TestRowsWithOneKeyAndVersionAreNotConfused(t *testing.T) {
 	runtime.KeepAlive(held)
 }
 
-func TestEachReaderOfADamagedRowIsTold(t *testing.T) {
+func TestDecodeRepeatsErrorForCorruptRow(t *testing.T) {
 	row := rowOnNode("n1")
 	row.Body = row.Body[:20]
 	defer runtime.KeepAlive(recent.entry(row))
@@ -67,7 +67,7 @@ func TestEachReaderOfADamagedRowIsTold(t *testing.T) {
 	}
 }
 
-func TestDecodingKeepsNoRowAlive(t *testing.T) {
+func TestDecodeDoesNotRetainRows(t *testing.T) {
 	row := rowOnNode("n1")
 	decodedPod(t, row)
 	weakRow := weak.Make(row)

@@ -26,7 +26,7 @@ func DiscardClaim(get func(state.Key) (*state.Row, bool), claim *state.Row, now 
 	if err != nil {
 		return nil, err
 	}
-	if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != c.Namespace || ref.Name != c.Name || !storage.IsOwnVolume(v) {
+	if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != c.Namespace || ref.Name != c.Name || !storage.IsManaged(v) {
 		return ops, nil // bound to another claim, or not managed by skein
 	}
 	storage.DiscardVolume(v, now.Add(storage.KeepDeleted))

@@ -43,7 +43,7 @@ func sealed(value []byte) bool {
 
 // PlaintextSize returns the length in bytes of a value's plaintext, whether or not the value is
 // sealed.
-func ClearSize(value []byte) int {
+func PlaintextSize(value []byte) int {
 	if sealed(value) {
 		return len(value) - len(sealPrefix) - sealOverhead
 	}

@@ -85,8 +85,8 @@ func Format(obj Object) (format uint32, cause string, err error) {
 	if !hasTemplate || len(newPodFields) == 0 {
 		return format, cause, nil
 	}
-	if absent := podspec.Absent(template.Spec); len(absent) > 0 && podspec.FormatAbsent > format {
-		format, cause = podspec.FormatAbsent, "the request for unavailable features ("+strings.Join(absent, ", ")+")"
+	if absent := podspec.Unavailable(template.Spec); len(absent) > 0 && podspec.FormatUnavailable > format {
+		format, cause = podspec.FormatUnavailable, "the request for unavailable features ("+strings.Join(absent, ", ")+")"
 	}
 	fields, err := schema.Paths(template.Spec)
 	if err != nil {

@@ -10,14 +10,14 @@ import (
 
 // History that the cluster records for objects, and that nodes record for Pods. See package kind.
 type (
-	Placed      = kind.Placed
-	Scored      = kind.Scored
+	Placement   = kind.Placement
+	NodeScore   = kind.NodeScore
 	ReplacedPod = kind.ReplacedPod
-	WasLost     = kind.WasLost
+	NodeLoss    = kind.NodeLoss
 	Record      = kind.Record
 	Run         = kind.Run
 	Next        = kind.Next
-	Fetched     = kind.Fetched
+	ImagePull   = kind.ImagePull
 )
 
 // Annotations that store the history.
@@ -39,11 +39,11 @@ const (
 )
 
 // RecordPlacement annotates a Pod with the reasons that its node was chosen.
-func NotePlaced(obj Object, c placement.Choice) {
+func RecordPlacement(obj Object, c placement.Choice) {
 	if c.Survey == nil {
 		return
 	}
-	p := Placed{Nodes: c.Survey.Nodes, By: c.Decided()}
+	p := Placement{Nodes: c.Survey.Nodes, By: c.Decided()}
 	for _, r := range c.Survey.Refused {
 		if p.Refused == nil {
 			p.Refused = map[string]int{}
@@ -52,34 +52,34 @@ func NotePlaced(obj Object, c placement.Choice) {
 	}
 	for i := range c.Best {
 		if s := &c.Best[i]; s.Node != "" {
-			p.Best = append(p.Best, Scored{
-				Node: s.Node, Against: s.Against, Zone: int(s.Zone), Same: int(s.Same), Full: int(s.Full) * 100 / 4095, Load: int(s.Load), Miss: s.MiB(),
+			p.Best = append(p.Best, NodeScore{
+				Node: s.Node, Against: s.Penalty, Zone: int(s.Zone), Same: int(s.Same), Full: int(s.Full) * 100 / 4095, Load: int(s.Load), Miss: s.MiB(),
 			})
 		}
 	}
-	for len(p.Best) > 1 && len(kind.NoteText(p)) > maxPlacementBytes {
+	for len(p.Best) > 1 && len(kind.EncodeAnnotation(p)) > maxPlacementBytes {
 		p.Best = p.Best[:len(p.Best)-1]
 	}
-	if len(kind.NoteText(p)) > maxPlacementBytes {
+	if len(kind.EncodeAnnotation(p)) > maxPlacementBytes {
 		p.Refused = nil
 	}
-	kind.Note(obj, AnnotationPlaced, p)
+	kind.SetJSONAnnotation(obj, AnnotationPlaced, p)
 }
 
 // RecordReplacedPod annotates a Pod with the Pod that it replaces.
-func NoteReplacedPod(obj Object, i ReplacedPod) {
+func RecordReplacedPod(obj Object, i ReplacedPod) {
 	i.Why = kind.ClipTo(kind.OneLine(i.Why), maxReasonBytes)
-	kind.Note(obj, AnnotationReplacedPod, i)
+	kind.SetJSONAnnotation(obj, AnnotationReplacedPod, i)
 }
 
 // RecordNodeLoss annotates a Node with when and why it was lost.
-func NoteWasLost(obj Object, l WasLost) {
+func RecordNodeLoss(obj Object, l NodeLoss) {
 	l.Why = kind.ClipTo(kind.OneLine(l.Why), maxReasonBytes)
-	kind.Note(obj, AnnotationWasLost, l)
+	kind.SetJSONAnnotation(obj, AnnotationWasLost, l)
 }
 
 // Replaces returns the Pod that pod replaces, or nil if unknown.
 func Replaces(pod Object) *ReplacedPod { return kind.Replaces(pod) }
 
 // JSONAnnotation decodes the JSON annotation key of obj. It returns nil if there is none.
-func Noted[T any](obj Object, key string) *T { return kind.Noted[T](obj, key) }
+func JSONAnnotation[T any](obj Object, key string) *T { return kind.JSONAnnotation[T](obj, key) }

@@ -54,7 +54,7 @@ func Pin(obj Object, pod *corev1.Pod) bool {
 			}
 		}
 	}
-	kind.Note(obj, AnnotationImages, digests)
+	kind.SetJSONAnnotation(obj, AnnotationImages, digests)
 	return true
 }
 

@@ -20,7 +20,7 @@ func TestMayHave(t *testing.T) {
 		Volumes:        []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "db"}}}},
 	}
 	replacement := &corev1.Pod{ObjectMeta: meta}
-	kind.Note(replacement, AnnotationReplacedPod, ReplacedPod{Pod: "old"})
+	kind.SetJSONAnnotation(replacement, AnnotationReplacedPod, ReplacedPod{Pod: "old"})
 	all := []Hint{
 		HintPodFinished, HintPullNever, HintNodeVolumes, ReplacesHint("old"), ReplacesHint("other"),
 		ConfigHint(KindSecret, "db"), ConfigHint(KindConfigMap, "db"),

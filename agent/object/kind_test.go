@@ -72,7 +72,7 @@ func incomplete(k *Kind) []string {
 	return out
 }
 
-func TestEveryKindHasEachPartOrSaysThatItHasNone(t *testing.T) {
+func TestKindDescriptorsAreComplete(t *testing.T) {
 	for _, k := range kinds {
 		if missing := incomplete(k); len(missing) > 0 {
 			t.Errorf("%s: set %s, or list them in Without", k.Name, strings.Join(missing, ", "))
@@ -109,7 +109,7 @@ func TestEveryKindHasEachPartOrSaysThatItHasNone(t *testing.T) {
 var releasedKinds = strings.Fields(`Pod Deployment Revision Service EndpointSlice NetworkPolicy PodDisruptionBudget ConfigMap Secret
 	Node Namespace Event Image Selection Token Keyring Authority`)
 
-func TestEveryNewKindNamesItsFormat(t *testing.T) {
+func TestNewKindsDeclareFormat(t *testing.T) {
 	for _, k := range kinds {
 		if released := slices.Contains(releasedKinds, k.Name); released != (k.Since == FormatReleased) {
 			t.Errorf("%s has Since = %d; kinds that builds of format %d do not support need a newer format", k.Name, k.Since, FormatReleased)
@@ -131,7 +131,7 @@ func accepted(f *schema.Field, path string) []string {
 
 // testdata/format4.txt lists the Pod fields that builds of format 4 support. Every field accepted
 // since then must declare the format that introduced it.
-func TestEveryFieldOfAPodNamesItsFormat(t *testing.T) {
+func TestNewPodFieldsDeclareFormat(t *testing.T) {
 	text, err := os.ReadFile("testdata/format4.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +146,7 @@ func TestEveryFieldOfAPodNamesItsFormat(t *testing.T) {
 	}
 }
 
-func TestAStatefulSetWaitsForNodesThatKnowWhatItAsksFor(t *testing.T) {
+func TestFormatOfStatefulSet(t *testing.T) {
 	maxUnavailable := intstr.FromInt32(2)
 	s := &appsv1.StatefulSet{}
 	if format, cause, err := Format(s); err != nil || format != FormatReleased+1 {
@@ -159,7 +159,7 @@ func TestAStatefulSetWaitsForNodesThatKnowWhatItAsksFor(t *testing.T) {
 }
 
 // Builds of earlier formats would schedule such Pods and run them without the feature.
-func TestAPodThatAsksForWhatNoNodeHasNamesItsFormat(t *testing.T) {
+func TestFormatOfUnavailableFeatures(t *testing.T) {
 	gpu := corev1.Container{Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("1")}}}
 	none := corev1.Container{Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("0"), "cpu": resource.MustParse("1")}}}
 	disk := corev1.Volume{VolumeSource: corev1.VolumeSource{AWSElasticBlockStore: &corev1.AWSElasticBlockStoreVolumeSource{VolumeID: "vol-1"}}}
@@ -167,9 +167,9 @@ func TestAPodThatAsksForWhatNoNodeHasNamesItsFormat(t *testing.T) {
 		spec corev1.PodSpec
 		want uint32
 	}{
-		"device":                   {corev1.PodSpec{Containers: []corev1.Container{gpu}}, podspec.FormatAbsent},
-		"device in init container": {corev1.PodSpec{InitContainers: []corev1.Container{gpu}}, podspec.FormatAbsent},
-		"cloud disk":               {corev1.PodSpec{Volumes: []corev1.Volume{disk}}, podspec.FormatAbsent},
+		"device":                   {corev1.PodSpec{Containers: []corev1.Container{gpu}}, podspec.FormatUnavailable},
+		"device in init container": {corev1.PodSpec{InitContainers: []corev1.Container{gpu}}, podspec.FormatUnavailable},
+		"cloud disk":               {corev1.PodSpec{Volumes: []corev1.Volume{disk}}, podspec.FormatUnavailable},
 		"zero devices":             {corev1.PodSpec{Containers: []corev1.Container{none}}, FormatReleased},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestAPodThatAsksForWhatNoNodeHasNamesItsFormat(t *testing.T) {
 	}
 }
 
-func TestAnnotationsOfPodsNameTheirFormat(t *testing.T) {
+func TestFormatOfPodAnnotations(t *testing.T) {
 	for _, key := range []string{podspec.AnnotationUser + "main", podspec.AnnotationFileOwners} {
 		d := &appsv1.Deployment{}
 		d.Spec.Template.Annotations = map[string]string{key: "x"}

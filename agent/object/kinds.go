@@ -234,7 +234,7 @@ var Schemas = sync.OnceValue(func() map[string]*schema.Field {
 })
 
 // NotSupportedYet is the message for a kind or field that is planned for a later version.
-const TellNotYet = "not supported yet"
+const NotSupportedYet = "not supported yet"
 
 // LaterKinds maps the Kubernetes kinds that are planned but not supported yet to a suggested
 // alternative.
@@ -314,7 +314,7 @@ func RefusedKind(name string) (msg, hint string) {
 		return "images cannot be created from manifests", `import one with "skein image import FILE.tar"`
 	}
 	if hint, ok := LaterKinds[name]; ok {
-		return "the kind " + name + " is " + TellNotYet, hint
+		return "the kind " + name + " is " + NotSupportedYet, hint
 	}
 	if hint, ok := NeverKinds[name]; ok {
 		return "the kind " + name + " is not supported", hint

@@ -57,7 +57,7 @@ func namedKind(n ast.Node) string {
 	return name
 }
 
-func TestOnlyDescriptorsAndPlannersNameTheirKinds(t *testing.T) {
+func TestConfinedKindsAreNotReferenced(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")

@@ -65,20 +65,20 @@ const (
 
 // Condition types and reasons. See packages core and apps.
 const (
-	ReasonComplete    = apps.ReasonComplete
-	ReasonTooSlow     = apps.ReasonTooSlow
-	ReasonRevFailed   = apps.ReasonRevFailed
-	ReasonRollingBack = apps.ReasonRollingBack
-	ReasonRolledBack  = apps.ReasonRolledBack
-	ReasonCanary      = apps.ReasonCanary
-	ReasonPaused      = apps.ReasonPaused
+	ReasonComplete         = apps.ReasonComplete
+	ReasonProgressDeadline = apps.ReasonProgressDeadline
+	ReasonRevFailed        = apps.ReasonRevFailed
+	ReasonRollingBack      = apps.ReasonRollingBack
+	ReasonRolledBack       = apps.ReasonRolledBack
+	ReasonCanary           = apps.ReasonCanary
+	ReasonPaused           = apps.ReasonPaused
 
-	ReasonAgentGone = core.ReasonAgentGone
-	ReasonApart     = core.ReasonApart
-	ReasonNodeLost  = core.ReasonNodeLost
-	ReasonLeaseHeld = core.ReasonLeaseHeld
-	ReasonLeaseLost = core.ReasonLeaseLost
-	ReasonSuspect   = core.ReasonSuspect
+	ReasonAgentGone    = core.ReasonAgentGone
+	ReasonDisconnected = core.ReasonDisconnected
+	ReasonNodeLost     = core.ReasonNodeLost
+	ReasonLeaseHeld    = core.ReasonLeaseHeld
+	ReasonLeaseLost    = core.ReasonLeaseLost
+	ReasonSuspect      = core.ReasonSuspect
 
 	ReasonStartError   = core.ReasonStartError
 	ReasonProbeFailing = core.ReasonProbeFailing
@@ -169,7 +169,7 @@ func ImageName(reference string) string {
 }
 
 // ControllerRef returns the owner reference for objects that owner controls.
-func Controls(owner Object) metav1.OwnerReference {
+func ControllerRef(owner Object) metav1.OwnerReference {
 	k := KindOf(owner)
 	isTrue := true
 	return metav1.OwnerReference{

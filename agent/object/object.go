@@ -89,12 +89,12 @@ func Encode(obj Object) (*logv1.Object, error) {
 	if err := checkSealed(obj); err != nil {
 		return nil, err
 	}
-	return EncodeClear(obj)
+	return EncodePlaintext(obj)
 }
 
 // EncodePlaintext is like Encode but accepts Secrets with plaintext values. Use it to compare or
 // display objects, never to write to the Raft log.
-func EncodeClear(obj Object) (*logv1.Object, error) {
+func EncodePlaintext(obj Object) (*logv1.Object, error) {
 	kind := KindOf(obj)
 	if kind == nil {
 		return nil, fmt.Errorf("%T is not a stored kind", obj)

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestEncodeThenDecodeGivesTheSame(t *testing.T) {
+func TestEncodeDecodeRoundTrip(t *testing.T) {
 	for _, k := range kinds {
 		t.Run(k.Name, func(t *testing.T) {
 			obj := k.New()
@@ -57,7 +57,7 @@ func TestEncodeThenDecodeGivesTheSame(t *testing.T) {
 	}
 }
 
-func TestEncodeRefusesWhatCannotBeStored(t *testing.T) {
+func TestEncodeRejectsInvalidObjects(t *testing.T) {
 	tests := map[string]Object{
 		"no name":              &corev1.Node{ObjectMeta: metav1.ObjectMeta{UID: "u"}},
 		"no uid":               &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}},
@@ -72,7 +72,7 @@ func TestEncodeRefusesWhatCannotBeStored(t *testing.T) {
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeErrors(t *testing.T) {
 	pod := &state.Row{Key: state.Key{Kind: KindPod, Namespace: "a", Name: "b"}, Body: []byte(`{}`)}
 	if _, err := Decode[corev1.Node](pod); err == nil {
 		t.Error("decoded a Pod as a Node")
@@ -88,7 +88,7 @@ func TestDecodeRefuses(t *testing.T) {
 	}
 }
 
-func TestOperationsSayWhatTheyAreBasedOn(t *testing.T) {
+func TestOpsCarryExpectedVersion(t *testing.T) {
 	key := state.Key{Kind: KindPod, Namespace: "a", Name: "b"}
 	if op := Delete(key, 5); op.GetExpect() != 5 || !op.GetDelete() || op.GetKey().GetName() != "b" {
 		t.Errorf("got %v", op)
@@ -109,7 +109,7 @@ func TestIndexStrings(t *testing.T) {
 	owner := &Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-x", UID: "rev-uid"}}
 	meta := metav1.ObjectMeta{
 		Name: "x", UID: "u", Namespace: "ns", Labels: map[string]string{"b": "2", "a": ""},
-		OwnerReferences: []metav1.OwnerReference{Controls(owner), {Kind: "Other", UID: "not-a-controller"}},
+		OwnerReferences: []metav1.OwnerReference{ControllerRef(owner), {Kind: "Other", UID: "not-a-controller"}},
 	}
 	bare := metav1.ObjectMeta{Name: "x", UID: "u", Labels: map[string]string{"a": "b"}}
 	tests := map[string]struct {
@@ -254,7 +254,7 @@ func FuzzSelectors(f *testing.F) {
 	})
 }
 
-func TestKindsArePlain(t *testing.T) {
+func TestKindsOmitsInternal(t *testing.T) {
 	var names []string
 	for _, k := range Kinds() {
 		names = append(names, k.Plural)
@@ -270,7 +270,7 @@ func TestKindsArePlain(t *testing.T) {
 	}
 }
 
-func TestUnsupportedKindsAreToldByAnyWord(t *testing.T) {
+func TestUnsupportedAcceptsAliases(t *testing.T) {
 	for word, want := range map[string]string{
 		"gtw": "Gateway", "crd": "CustomResourceDefinition",
 		"gateways.gateway": "Gateway", "ing": "Ingress",

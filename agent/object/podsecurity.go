@@ -65,7 +65,7 @@ func (p Privilege) AllowedBy(ns *corev1.Namespace) bool {
 }
 
 // Description describes the privilege for use in messages.
-func (p Privilege) Words() string {
+func (p Privilege) Description() string {
 	switch p.Policy {
 	case AnnotationHostPath:
 		return "hostPath volumes"

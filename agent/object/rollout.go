@@ -103,7 +103,7 @@ func (r *Rollout) Current() *Revision {
 }
 
 // Desired returns the revision that matches the template, or nil if it has not been created yet.
-func (r *Rollout) Asked() *Revision {
+func (r *Rollout) Desired() *Revision {
 	if r.RollbackTarget == nil {
 		return r.Current()
 	}
@@ -121,12 +121,12 @@ func (r *Rollout) lastRequested() *Revision {
 	if r.RollbackTarget != nil && r.RollbackTarget.By == ByUndo {
 		return r.Current()
 	}
-	return r.Asked()
+	return r.Desired()
 }
 
 // LastGood returns the revision to roll back to, excluding the current one: the newest that was
 // healthy, or else the newest that is not known to have failed. It returns nil if there is none.
-func (r *Rollout) Good() *Revision {
+func (r *Rollout) LastGood() *Revision {
 	current := r.Current()
 	var good *Revision
 	for _, rev := range r.Revisions {

@@ -6,7 +6,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 )
 
-func TestATemplateThatIsUsedAgainHasTheCauseOfNow(t *testing.T) {
+func TestReusedRevisionShowsCurrentCause(t *testing.T) {
 	d := &appsv1.Deployment{}
 	d.Name, d.Namespace, d.Annotations = "web", "default", map[string]string{AnnotationCause: "back to the old one"}
 	old, current := &Revision{}, &Revision{}

@@ -6,7 +6,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestJobsAreSelectedByHowManyPodsHaveSucceeded(t *testing.T) {
+func TestSelectJobsBySuccessCount(t *testing.T) {
 	for _, tt := range []struct {
 		selector, body string
 		want           bool

@@ -70,7 +70,7 @@ const (
 	MaxLayers     = cluster.MaxLayers
 	NodePortFirst = networking.NodePortFirst
 	NodePortLast  = networking.NodePortLast
-	SettlesIn     = core.SettlesIn
+	SettleTime    = core.SettleTime
 
 	DrainRequestGrace = core.DrainRequestGrace
 )

@@ -34,7 +34,7 @@ var monitoringKinds = map[string][]string{
 
 // SkipReason returns why it is safe to skip objects of an unsupported kind, or "" if skipping them
 // may change what runs.
-func Moot(kind, version string) string {
+func SkipReason(kind, version string) string {
 	group, _, _ := strings.Cut(version, "/")
 	if slices.Contains(monitoringKinds[group], kind) {
 		return "it configures a Prometheus operator"

@@ -24,8 +24,8 @@ func (d *description) horizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAuto
 	d.put("Replicas", replicas)
 	// Right after scaling, the metrics still reflect the previous number of Pods.
 	justScaled := a.Status.LastScaleTime != nil && d.now.Sub(a.Status.LastScaleTime.Time) < 20*time.Second
-	for i, target := range autoscaling.TargetsInWords(a) {
-		if why := autoscaling.Fewer(a, i, d.related.Ready); why != "" && !justScaled {
+	for i, target := range autoscaling.DescribeTargets(a) {
+		if why := autoscaling.ScaleDownProjection(a, i, d.related.Ready); why != "" && !justScaled {
 			target += "; " + why
 		}
 		d.put("Metric", target)

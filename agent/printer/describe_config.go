@@ -51,7 +51,7 @@ func (d *description) secret(s *corev1.Secret) {
 	}
 	d.title("Data")
 	for _, k := range slices.Sorted(maps.Keys(s.Data)) {
-		d.line("%s: %d bytes", k, object.ClearSize(s.Data[k]))
+		d.line("%s: %d bytes", k, object.PlaintextSize(s.Data[k]))
 	}
 	d.end()
 }

@@ -160,7 +160,7 @@ func (d *description) revisions(o *appsv1.Deployment) error {
 	}
 	d.table(table)
 	d.end()
-	if requested := rollout.Asked(); requested != nil && requested.Status.Failure != nil {
+	if requested := rollout.Desired(); requested != nil && requested.Status.Failure != nil {
 		f := *requested.Status.Failure
 		switch apps.Progress(o).Reason {
 		case object.ReasonRolledBack, object.ReasonRollingBack, object.ReasonRevFailed:
@@ -293,7 +293,7 @@ func (d *description) node(n *corev1.Node) error {
 	i := &n.Status.NodeInfo
 	d.put("System", kind.OrNone(strings.Join(slices.DeleteFunc([]string{i.OSImage, i.KernelVersion, i.OperatingSystem + "/" + i.Architecture, i.ContainerRuntimeVersion},
 		func(s string) bool { return strings.Trim(s, "/") == "" }), ", ")))
-	if podspec.OffersUsers(&n.Status) {
+	if podspec.SupportsUserNamespaces(&n.Status) {
 		d.put("Supports", "user namespaces")
 	}
 	d.put("Agent", kind.OrNone(i.KubeletVersion))

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestAVolumeIsDescribedWithThePlaceOfItsData(t *testing.T) {
+func TestDescribeVolumeSource(t *testing.T) {
 	for want, source := range map[string]corev1.PersistentVolumeSource{
 		"hostPath /srv/a":  {HostPath: &corev1.HostPathVolumeSource{Path: "/srv/a"}},
 		"local /srv/b":     {Local: &corev1.LocalVolumeSource{Path: "/srv/b"}},

@@ -54,7 +54,7 @@ func (d *description) podSpec(s *corev1.PodSpec, statuses []corev1.ContainerStat
 	if s.HostNetwork {
 		d.put("Network", "host")
 	}
-	if podspec.OwnUsers(s) {
+	if podspec.UsesUserNamespace(s) {
 		d.put("Users", "own user namespace")
 	}
 	if len(s.NodeSelector) > 0 {
@@ -349,7 +349,7 @@ func (d *description) placement(p *corev1.Pod) {
 		}
 		d.put("Replaces", fmt.Sprintf("%s on %s: %s", i.Pod, kind.OrNone(i.Node), why))
 	}
-	if c := object.Noted[object.Placed](p, object.AnnotationPlaced); c != nil && len(c.Best) > 0 {
+	if c := object.JSONAnnotation[object.Placement](p, object.AnnotationPlaced); c != nil && len(c.Best) > 0 {
 		d.put("Placement", c.Short())
 	}
 }

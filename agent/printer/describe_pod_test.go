@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/quota"
 )
 
-func TestDescribeTellsOfAContainersLife(t *testing.T) {
+func TestDescribeContainerLifecycle(t *testing.T) {
 	p := parseWhole(t)
 	p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "app", State: corev1.ContainerState{
 		Terminated: &corev1.ContainerStateTerminated{ExitCode: 3, Reason: "Error", Message: "no disk\n\x1b[2Jleft"},
@@ -32,7 +32,7 @@ func TestDescribeTellsOfAContainersLife(t *testing.T) {
 	}
 }
 
-func TestDescribeNamesThePodsOwner(t *testing.T) {
+func TestDescribePodOwner(t *testing.T) {
 	yes := true
 	for _, owner := range []string{"StatefulSet", "DaemonSet", "Job", "ReplicaSet"} {
 		d := &description{}
@@ -43,7 +43,7 @@ func TestDescribeNamesThePodsOwner(t *testing.T) {
 	}
 }
 
-func TestDescribeTellsWhichLimitRangeAFigureIsFrom(t *testing.T) {
+func TestDescribeNamesLimitRange(t *testing.T) {
 	p := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "app", Resources: corev1.ResourceRequirements{
 		Requests: corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("1Gi")},
 	}}}}}
@@ -60,7 +60,7 @@ func TestDescribeTellsWhichLimitRangeAFigureIsFrom(t *testing.T) {
 	}
 }
 
-func TestDescribeTellsWhatAPodTolerates(t *testing.T) {
+func TestDescribeTolerations(t *testing.T) {
 	seconds := int64(300)
 	for _, test := range []struct {
 		list []corev1.Toleration

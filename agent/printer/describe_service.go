@@ -108,7 +108,7 @@ func (d *description) externalAccess(s *corev1.Service) {
 		}
 		d.put("Address", strings.Join(out, ", "))
 	}
-	if why := networking.Unreached(s); why != "" {
+	if why := networking.UnreachableReason(s); why != "" {
 		d.put("Unreachable", why)
 	}
 	if !networking.Balanced(s) {

@@ -54,7 +54,7 @@ func userFields(obj object.Object) (map[string]any, error) {
 	if obj == nil {
 		return nil, nil
 	}
-	enc, err := object.EncodeClear(obj)
+	enc, err := object.EncodePlaintext(obj)
 	if err != nil {
 		return nil, err
 	}
@@ -87,10 +87,10 @@ func redactSecret(before, after map[string]any, oldObj, newObj object.Object) {
 		}
 		data, _ := body["data"].(map[string]any)
 		for key, value := range s.Data {
-			placeholder := fmt.Sprintf("(%d bytes)", object.ClearSize(value))
+			placeholder := fmt.Sprintf("(%d bytes)", object.PlaintextSize(value))
 			if other != nil {
 				if prev, ok := other.Data[key]; ok && !bytes.Equal(prev, value) {
-					placeholder = fmt.Sprintf("(changed, %d bytes)", object.ClearSize(value))
+					placeholder = fmt.Sprintf("(changed, %d bytes)", object.PlaintextSize(value))
 				}
 			}
 			data[key] = placeholder

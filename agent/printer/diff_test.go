@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
-func TestADiffTellsWhatChanges(t *testing.T) {
+func TestDiff(t *testing.T) {
 	old := objecttest.Decode(t, stored(t, objecttest.SmallService))
 	next := objecttest.Decode(t, stored(t, objecttest.Edit(t, objecttest.SmallService, "port: 80", "port: 81")))
 	next.SetUID("another")
@@ -51,7 +51,7 @@ func TestADiffTellsWhatChanges(t *testing.T) {
 	}
 }
 
-func TestADiffShowsNoValueOfASecret(t *testing.T) {
+func TestDiffRedactsSecrets(t *testing.T) {
 	secret := func(data map[string][]byte) *corev1.Secret {
 		s := &corev1.Secret{Data: data}
 		s.Name, s.Namespace, s.UID = "db", "shop", "u"

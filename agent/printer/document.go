@@ -21,7 +21,7 @@ func Document(rows []*state.Row, format skeinv1.Format, single bool) ([]byte, er
 }
 
 // DocumentWithManagedFields is like Document but includes managed fields.
-func WholeDocument(rows []*state.Row, format skeinv1.Format, single bool) ([]byte, error) {
+func DocumentWithManagedFields(rows []*state.Row, format skeinv1.Format, single bool) ([]byte, error) {
 	return document(rows, format, single, func(map[string]any) {})
 }
 

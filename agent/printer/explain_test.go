@@ -56,13 +56,13 @@ func unready(p *corev1.Pod, why string) {
 
 func TestExplainPod(t *testing.T) {
 	scores := func(p *corev1.Pod) {
-		object.NotePlaced(p, placement.Choice{
+		object.RecordPlacement(p, placement.Choice{
 			Node: "n1", Survey: &placement.Survey{Nodes: 4, Refused: []placement.Reason{{Filter: placement.Cordoned, Nodes: 1}}},
-			Best: [3]placement.Score{{Node: "n1", Full: 512}, {Node: "n2", Same: 1, Full: 256, Load: 28, Lacks: 14}, {Node: "n3", Same: 2}},
+			Best: [3]placement.Score{{Node: "n1", Full: 512}, {Node: "n2", Same: 1, Full: 256, Load: 28, Missing: 14}, {Node: "n3", Same: 2}},
 		})
 	}
 	lost := func(p *corev1.Pod) {
-		object.NoteReplacedPod(p, object.ReplacedPod{
+		object.RecordReplacedPod(p, object.ReplacedPod{
 			Pod: "web-0", Node: "n4", Reason: object.ReasonNodeLost, At: beforeNoon(time.Hour),
 			Why: "the host did not answer probes from n2 or n1; n1, n3 missed its heartbeats; suspect since 10:59:59.300 UTC, for 700ms; verified 2 times",
 		})
@@ -93,7 +93,7 @@ Why n1: it had the fewest Pods of the same workload
 		"replacement and startup time": {
 			pod: explainedPod(lost),
 			facts: PodFacts{Written: &object.Record{Sandbox: 60, Runs: map[string][]object.Run{"web": {{
-				Image: &object.Fetched{Took: 1400, Bytes: 12_300_000, From: []string{"n2", "registry.example"}}, Unpack: 200, Create: 80,
+				Image: &object.ImagePull{Took: 1400, Bytes: 12_300_000, From: []string{"n2", "registry.example"}}, Unpack: 200, Create: 80,
 				Started: beforeNoon(time.Hour - 1740*time.Millisecond), Ready: beforeNoon(time.Hour - 2000*time.Millisecond),
 			}}}}},
 			want: `
@@ -318,7 +318,7 @@ Why it will be replaced: node n1 is being drained by ann
 		},
 		"replaces an evicted Pod": {
 			pod: explainedPod(func(p *corev1.Pod) {
-				object.NoteReplacedPod(p, object.ReplacedPod{Pod: "web-0", Node: "n2", Reason: "DisruptionTarget", Why: "node n2 is being drained by ann"})
+				object.RecordReplacedPod(p, object.ReplacedPod{Pod: "web-0", Node: "n2", Reason: "DisruptionTarget", Why: "node n2 is being drained by ann"})
 			}),
 			want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
@@ -330,7 +330,7 @@ Why it moved here from n2: node n2 is being drained by ann
 		"created for a revision": {
 			pod: explainedPod(nil),
 			facts: PodFacts{Revision: &object.Revision{
-				ObjectMeta: metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{object.Controls(&appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web"}})}}, Spec: object.RevisionSpec{Number: 3},
+				ObjectMeta: metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{object.ControllerRef(&appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web"}})}}, Spec: object.RevisionSpec{Number: 3},
 			}},
 			want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
@@ -354,7 +354,7 @@ Why it was created: revision 3 of deploy/web was rolled out
 	}
 }
 
-func TestExplainDeploymentTellsOfARollback(t *testing.T) {
+func TestExplainDeploymentRollback(t *testing.T) {
 	rev := func(name string, number int64) *object.Revision {
 		return &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: object.RevisionSpec{Number: number}}
 	}
@@ -386,7 +386,7 @@ Why revision 3 was rolled back: container web has exited twice, most recently
 	}
 }
 
-func TestExplainDeploymentTellsWhatItWaitsFor(t *testing.T) {
+func TestExplainWaitingDeployment(t *testing.T) {
 	for reason, want := range map[string]string{
 		object.ReasonCanary: `
 Why the rollout is waiting: 1 of 3 replicas are waiting for promotion
@@ -397,7 +397,7 @@ Why the rollout is waiting: 1 of 3 replicas are waiting for promotion
 Why the rollout is waiting: a user paused it
   Run "skein rollout resume deploy/web -n shop" to continue.
 `,
-		object.ReasonTooSlow: `
+		object.ReasonProgressDeadline: `
 Why the rollout is stuck: 1 of 3 replicas are waiting for promotion
 `,
 	} {
@@ -412,7 +412,7 @@ Why the rollout is stuck: 1 of 3 replicas are waiting for promotion
 	}
 }
 
-func TestExplainDeploymentTellsThatItsOldPodsAreInTheWay(t *testing.T) {
+func TestExplainDeploymentBlockedByOldPods(t *testing.T) {
 	three, zero, yes := int32(3), intstr.FromInt32(0), true
 	d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web"}, Spec: appsv1.DeploymentSpec{Replicas: &three}}
 	d.Spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{MaxUnavailable: &zero}
@@ -450,7 +450,7 @@ func TestExplainDeploymentTellsThatItsOldPodsAreInTheWay(t *testing.T) {
 	}
 }
 
-func TestExplainANodeThatHandedItsPodsOver(t *testing.T) {
+func TestExplainNodeAfterShutdownDrain(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{
 		Type: corev1.NodeReady, Status: corev1.ConditionTrue, LastTransitionTime: metaBefore(time.Minute),
 	}}}}
@@ -478,7 +478,7 @@ func TestExplainNode(t *testing.T) {
 			Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonNodeLost, Message: "the host did not answer probes from n3 or n1; verified 2 times", LastTransitionTime: metaBefore(time.Minute),
 		}}},
 	}
-	object.NoteWasLost(n, object.WasLost{Reason: object.ReasonAgentGone, Why: "the host is up but the agent is not running", From: beforeNoon(30 * time.Hour), To: beforeNoon(30*time.Hour - 12*time.Second)})
+	object.RecordNodeLoss(n, object.NodeLoss{Reason: object.ReasonAgentGone, Why: "the host is up but the agent is not running", From: beforeNoon(30 * time.Hour), To: beforeNoon(30*time.Hour - 12*time.Second)})
 	held := []kind.Held{{Why: "node n2 is flapping", Since: beforeNoon(30 * time.Second), Until: noon.Add(time.Minute)}}
 	want := `node/n2 is not ready: Lost since 11:59:00 UTC (60s ago)
 
@@ -500,7 +500,7 @@ Why it was unavailable for 12s: its agent was down
 	}
 }
 
-func TestExplainANodeWithoutALeader(t *testing.T) {
+func TestExplainNodeWithoutLeader(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{
 		Type: corev1.NodeReady, Status: corev1.ConditionTrue, LastTransitionTime: metaBefore(time.Minute),
 	}}}}
@@ -519,10 +519,10 @@ Why its Pods restarted: the host rebooted
 	}
 }
 
-func TestExplainDeploymentTellsWhoSetsItsReplicas(t *testing.T) {
+func TestExplainAutoscaledDeployment(t *testing.T) {
 	d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "shop"}}
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "busy"}}
-	autoscaling.NoteScaled(a, autoscaling.Scaled{At: noon.Add(-time.Minute), From: 2, To: 1, Why: "cpu: 3%/50%"})
+	autoscaling.RecordDecision(a, autoscaling.Decision{At: noon.Add(-time.Minute), From: 2, To: 1, Why: "cpu: 3%/50%"})
 	got := ExplainDeployment(d, DeploymentFacts{Autoscaler: a}, noon).String()
 	for _, want := range []string{"Why the replica count is 1: hpa/busy sets it", "from 2 to 1: cpu: 3%/50%"} {
 		if !strings.Contains(got, want) {
@@ -531,7 +531,7 @@ func TestExplainDeploymentTellsWhoSetsItsReplicas(t *testing.T) {
 	}
 }
 
-func TestAPodIsNotReadyForLongerThanItsContainersRun(t *testing.T) {
+func TestExplainReadySinceIsNotBeforeContainerStart(t *testing.T) {
 	p := explainedPod(func(p *corev1.Pod) {
 		p.Status.ContainerStatuses[0].State.Running.StartedAt = metaBefore(5 * time.Minute)
 	})

@@ -52,7 +52,7 @@ func rolledBack(t *testing.T) (*appsv1.Deployment, []*state.Row) {
 	return d, rows
 }
 
-func TestARollbackIsDescribedWithWhatTheFailedPodLeft(t *testing.T) {
+func TestDescribeRollback(t *testing.T) {
 	d, rows := rolledBack(t)
 	text, err := Describe(objecttest.Row(t, d, 9), Related{Revisions: rows}, objecttest.Now)
 	if err != nil {
@@ -65,7 +65,7 @@ func TestARollbackIsDescribedWithWhatTheFailedPodLeft(t *testing.T) {
 	objecttest.Golden(t, "describe/revision-failed.txt", text)
 }
 
-func TestARollbackHoldsUntilSomethingNewerIsAskedFor(t *testing.T) {
+func TestRollbackHoldsUntilNewerRevision(t *testing.T) {
 	d, rows := rolledBack(t)
 	newer := &object.Revision{ObjectMeta: objecttest.Meta("web-hash2", time.Second), Spec: object.RevisionSpec{Number: 3}}
 	for name, tt := range map[string]struct {
@@ -81,7 +81,7 @@ func TestARollbackHoldsUntilSomethingNewerIsAskedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		former := ""
-		if good := r.Good(); good != nil {
+		if good := r.LastGood(); good != nil {
 			former = good.Name
 		}
 		if r.Current().Name != tt.current || former != tt.former {
@@ -90,10 +90,10 @@ func TestARollbackHoldsUntilSomethingNewerIsAskedFor(t *testing.T) {
 	}
 }
 
-func TestTheStateOfARolloutIsOneWord(t *testing.T) {
+func TestRolloutState(t *testing.T) {
 	d, _ := rolledBack(t)
 	for reason, want := range map[string]string{
-		object.ReasonComplete: "Complete", object.ReasonTooSlow: "Stuck", object.ReasonRevFailed: "Failed", object.ReasonRollingBack: "RollingBack",
+		object.ReasonComplete: "Complete", object.ReasonProgressDeadline: "Stuck", object.ReasonRevFailed: "Failed", object.ReasonRollingBack: "RollingBack",
 		object.ReasonRolledBack: "RolledBack", object.ReasonCanary: "Canary", object.ReasonPaused: "Paused", "RevisionUpdated": "Updating",
 	} {
 		d.Status.Conditions[0].Reason = reason
@@ -107,7 +107,7 @@ func TestTheStateOfARolloutIsOneWord(t *testing.T) {
 	}
 }
 
-func TestWhatNoRevisionCanBeMadeOfWinsOverAnOlderRollback(t *testing.T) {
+func TestMissingConfigOverridesOlderRollback(t *testing.T) {
 	d, rows := rolledBack(t)
 	const why = `cannot create a new revision: ConfigMap "c1" is missing`
 	d.Status.UpdatedReplicas = 0
@@ -120,19 +120,19 @@ func TestWhatNoRevisionCanBeMadeOfWinsOverAnOlderRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	explanation := ExplainDeployment(d, DeploymentFacts{Revisions: rollout.Revisions}, objecttest.Now)
-	if first := explanation.Matters[0].Title; first != "Why the rollout is stuck: "+why {
+	if first := explanation.Findings[0].Title; first != "Why the rollout is stuck: "+why {
 		t.Errorf("unexpected first title %q", first)
 	}
 	if text := explanation.String(); strings.Contains(text, "rolled back") || !strings.Contains(text, "Why revision 2 failed: ") {
 		t.Errorf("want revision 2 reported as an earlier failure:\n%s", text)
 	}
 	d.Status.UpdatedReplicas = kind.Deref(d.Spec.Replicas)
-	if got := apps.Lacks(d); got != "" {
+	if got := apps.MissingConfig(d); got != "" {
 		t.Errorf("missing config = %q, want none when all Pods are up to date", got)
 	}
 }
 
-func TestARolloutThatGoesOnNamesWhatHoldsItUp(t *testing.T) {
+func TestRolloutTextIncludesBlocker(t *testing.T) {
 	d, _ := rolledBack(t)
 	delete(d.Annotations, object.AnnotationRollbackTarget)
 	d.Status.Conditions[0].Reason, d.Status.Conditions[0].Status = "RevisionUpdated", "True"

@@ -55,7 +55,7 @@ func autoscalerRow(t *testing.T) *state.Row {
 			Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound", LastTransitionTime: objecttest.Before(time.Hour),
 		}},
 	}
-	autoscaling.NoteScaled(a, autoscaling.Scaled{At: scaled.Time, From: 2, To: 4, Why: "cpu: 96%/50%"})
+	autoscaling.RecordDecision(a, autoscaling.Decision{At: scaled.Time, From: 2, To: 4, Why: "cpu: 96%/50%"})
 	return objecttest.Row(t, a, 1)
 }
 
@@ -326,7 +326,7 @@ func revisionRows(t *testing.T) []*state.Row {
 	var rows []*state.Row
 	for i, image := range []string{"skein/demo:v1", "skein/demo:v2"} {
 		r := &object.Revision{ObjectMeta: objecttest.Meta(fmt.Sprintf("web-hash%d", i), time.Duration(2-i)*time.Hour)}
-		r.OwnerReferences = []metav1.OwnerReference{object.Controls(&appsv1.Deployment{ObjectMeta: objecttest.Meta("web", time.Hour)})}
+		r.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(&appsv1.Deployment{ObjectMeta: objecttest.Meta("web", time.Hour)})}
 		r.Spec.Number = int64(i + 1)
 		r.Spec.Template.Spec.Containers = []corev1.Container{{Name: "web", Image: image}}
 		r.Status = object.RevisionStatus{Replicas: 2, ReadyReplicas: int32(2 - i)}

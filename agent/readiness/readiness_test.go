@@ -35,14 +35,14 @@ func sign(node string, message []byte) []byte {
 
 func (m *fakeGossip) startStore(node string, local func() (Report, <-chan struct{})) *Store {
 	b := New(Config{
-		Node: node, Own: local, Most: 640, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
+		Node: node, Local: local, MaxBytes: 640, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
 		Sign:   func(message []byte) []byte { return sign(node, message) },
-		Signed: func(node string, message, claim []byte) bool { return bytes.Equal(sign(node, message), claim) },
-		Tell: func(data []byte) error {
+		Verify: func(node string, message, claim []byte) bool { return bytes.Equal(sign(node, message), claim) },
+		Broadcast: func(data []byte) error {
 			m.put(node, data)
 			return nil
 		},
-		Heard: func() (map[string][]byte, <-chan struct{}) {
+		Received: func() (map[string][]byte, <-chan struct{}) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			return maps.Clone(m.reports), m.received
@@ -109,7 +109,7 @@ func (m *fakeGossip) expect(b *Store, when string, want Report) {
 	}
 }
 
-func TestAWordHoldsAsLongAsItIsRepeated(t *testing.T) {
+func TestReportLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, n1, n2 := newFakeGossip(t)
 		report := NewReport([]types.UID{"a"}, []types.UID{"b", "c"})
@@ -140,7 +140,7 @@ func TestAWordHoldsAsLongAsItIsRepeated(t *testing.T) {
 	})
 }
 
-func TestOnlyANodeItselfSpeaksOfItsPods(t *testing.T) {
+func TestInvalidReportsAreIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, _, n2 := newFakeGossip(t)
 		report := NewReport(nil, []types.UID{"a"})
@@ -164,7 +164,7 @@ func TestOnlyANodeItselfSpeaksOfItsPods(t *testing.T) {
 	})
 }
 
-func TestOfTooManyPodsTheUnreadyAreTold(t *testing.T) {
+func TestEncodePrefersUnreadyPods(t *testing.T) {
 	var many []types.UID
 	for i := range 400 {
 		many = append(many, types.UID(fmt.Sprint("pod-", i)))

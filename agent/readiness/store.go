@@ -24,14 +24,14 @@ const (
 type Config struct {
 	Node string
 	// Local returns this node's report, and a channel that is closed when it changes.
-	Own func() (report Report, changed <-chan struct{})
+	Local func() (report Report, changed <-chan struct{})
 	// Broadcast gossips data to the other nodes. Received returns the latest data from each.
-	Tell  func(data []byte) error
-	Heard func() (reports map[string][]byte, changed <-chan struct{})
-	Most  int // size limit for Broadcast
+	Broadcast func(data []byte) error
+	Received  func() (reports map[string][]byte, changed <-chan struct{})
+	MaxBytes  int // size limit for Broadcast
 	// Sign signs a message as this node. Verify checks another node's signature.
 	Sign   func(message []byte) []byte
-	Signed func(node string, message, claim []byte) bool
+	Verify func(node string, message, claim []byte) bool
 	Now    func() time.Time
 	Logger *slog.Logger
 }
@@ -97,7 +97,7 @@ func (s *Store) sendLoop(ctx context.Context) {
 	var sent Report
 	var last time.Time // keeps timestamps increasing if the clock steps back
 	for ctx.Err() == nil {
-		report, changed := s.cfg.Own()
+		report, changed := s.cfg.Local()
 		if report.Empty() && !sent.Empty() { // the leader has received the change
 			select {
 			case <-ctx.Done():
@@ -116,7 +116,7 @@ func (s *Store) sendLoop(ctx context.Context) {
 			} else {
 				last = last.Add(1)
 			}
-			if err := s.cfg.Tell(report.encode(last, s.cfg.Sign, s.cfg.Most)); err != nil {
+			if err := s.cfg.Broadcast(report.encode(last, s.cfg.Sign, s.cfg.MaxBytes)); err != nil {
 				s.cfg.Logger.Warn("cannot broadcast Pod readiness", "err", err)
 			}
 		}
@@ -140,7 +140,7 @@ func (s *Store) sendLoop(ctx context.Context) {
 // receiveLoop processes the reports of other nodes.
 func (s *Store) receiveLoop(ctx context.Context) {
 	for {
-		received, changed := s.cfg.Heard()
+		received, changed := s.cfg.Received()
 		now := time.Now()
 		next := s.update(now, received)
 		select {
@@ -162,7 +162,7 @@ func (s *Store) update(now time.Time, received map[string][]byte) time.Duration 
 		if node == s.cfg.Node || known[node].raw == string(data) {
 			continue
 		}
-		report, at, err := parse(data, func(message, claim []byte) bool { return s.cfg.Signed(node, message, claim) })
+		report, at, err := parse(data, func(message, claim []byte) bool { return s.cfg.Verify(node, message, claim) })
 		if err == nil && at > known[node].at {
 			updates[node] = entry{report: &report, raw: string(data), at: at, expires: now.Add(reportTTL)}
 		}

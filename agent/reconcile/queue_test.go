@@ -54,7 +54,7 @@ func runQueue(t *testing.T, do func(key string, times int) error) (*Queue[string
 	return q, s
 }
 
-func TestAQueueHoldsEachKeyOnce(t *testing.T) {
+func TestQueueDeduplicates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, s := runQueue(t, func(string, int) error { time.Sleep(time.Second); return nil })
 		q.Add("a")
@@ -68,7 +68,7 @@ func TestAQueueHoldsEachKeyOnce(t *testing.T) {
 	})
 }
 
-func TestAQueueLooksAgainWhenThatIsDue(t *testing.T) {
+func TestQueueRequeuesAfterDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, s := runQueue(t, func(key string, times int) error {
 			if key == "a" && times == 1 {
@@ -87,7 +87,7 @@ func TestAQueueLooksAgainWhenThatIsDue(t *testing.T) {
 	})
 }
 
-func TestAKeyThatFailsWaitsHoweverOftenItIsAdded(t *testing.T) {
+func TestQueueAddDoesNotResetBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, s := runQueue(t, func(key string, times int) error {
 			if key == "bad" && times <= 8 {
@@ -109,7 +109,7 @@ func TestAKeyThatFailsWaitsHoweverOftenItIsAdded(t *testing.T) {
 		}
 		s.mu.Unlock()
 		if n < 4 || n > 8 {
-			t.Errorf("%d reconciles in one second, want a backoff that doubles from %s", n-1, FirstPause)
+			t.Errorf("%d reconciles in one second, want a backoff that doubles from %s", n-1, MinBackoff)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()

@@ -14,8 +14,8 @@ import (
 // Bounds of the backoff after a failure. The backoff doubles from the minimum to the maximum. Half
 // of it is random, so that loops that failed together do not retry together.
 const (
-	FirstPause = 50 * time.Millisecond
-	LastPause  = 30 * time.Second
+	MinBackoff = 50 * time.Millisecond
+	MaxBackoff = 30 * time.Second
 )
 
 // Loop drives one reconciler. A wake-up carries no data, so wake-ups may be coalesced, repeated or
@@ -100,9 +100,9 @@ func sleep(ctx context.Context, timer *time.Timer, wait time.Duration, wake <-ch
 
 // backoff returns the delay after the given number of consecutive failures, starting at 1.
 func backoff(failures int) time.Duration {
-	p := LastPause
+	p := MaxBackoff
 	if failures < 16 {
-		p = min(FirstPause<<(failures-1), LastPause)
+		p = min(MinBackoff<<(failures-1), MaxBackoff)
 	}
 	return p/2 + rand.N(p/2+1)
 }

@@ -27,7 +27,7 @@ func start(t *testing.T, l *Loop) {
 	})
 }
 
-func TestLoopLooksOnceAtOnceAndThenWhenWoken(t *testing.T) {
+func TestLoopRunsAtStartAndWhenWoken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
 		signal := notify.New()
@@ -48,7 +48,7 @@ func TestLoopLooksOnceAtOnceAndThenWhenWoken(t *testing.T) {
 	})
 }
 
-func TestLoopMissesNoChangeThatFallsIntoDo(t *testing.T) {
+func TestLoopSeesChangesDuringDo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signal := notify.New()
 		var runs atomic.Int32
@@ -79,7 +79,7 @@ func TestLoopResyncsWithoutBeingWoken(t *testing.T) {
 	})
 }
 
-func TestLoopBacksOffHoweverOftenItIsWoken(t *testing.T) {
+func TestLoopBacksOffDespiteWakeups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
 		signal := notify.New()
@@ -99,7 +99,7 @@ func TestLoopBacksOffHoweverOftenItIsWoken(t *testing.T) {
 	})
 }
 
-func TestLoopForgetsFailuresOnceItSucceeds(t *testing.T) {
+func TestLoopResetsBackoffAfterSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
 		var healthy atomic.Bool
@@ -113,19 +113,19 @@ func TestLoopForgetsFailuresOnceItSucceeds(t *testing.T) {
 		}})
 		time.Sleep(5 * time.Minute)
 		healthy.Store(true)
-		time.Sleep(LastPause)
+		time.Sleep(MaxBackoff)
 		healthy.Store(false)
 		signal.Notify()
 		synctest.Wait()
 		before := runs.Load()
-		time.Sleep(FirstPause)
+		time.Sleep(MinBackoff)
 		if got := runs.Load(); got <= before {
 			t.Errorf("no retry within the minimum backoff after an intervening success")
 		}
 	})
 }
 
-func TestLoopLooksAgainWhenSomethingFallsDue(t *testing.T) {
+func TestLoopRequeuesAfterDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
 		signal := notify.New()
@@ -145,7 +145,7 @@ func TestLoopLooksAgainWhenSomethingFallsDue(t *testing.T) {
 	})
 }
 
-func TestLoopSaysWhatFailsOnceItIsNoPassingThing(t *testing.T) {
+func TestLoopLogsRepeatedFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

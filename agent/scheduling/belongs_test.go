@@ -2,7 +2,7 @@ package scheduling
 
 import "testing"
 
-func TestANodeIsForAPodByWhatBothSayOfThemselves(t *testing.T) {
+func TestBelongs(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", Labels: map[string]string{"disk": "ssd"}, Ready: true, Pods: 1})
 	v.PutNode(Node{Name: "n2", Ready: true, Pods: 1})

@@ -45,7 +45,7 @@ func (s *Shape) constraints() *constraints {
 	}
 	c.shape.CPU, c.shape.Memory, c.shape.Disk, c.shape.newVolumeBytes = 0, 0, 0, 0
 	c.shape.Ports, c.shape.Images, c.shape.Takes, c.shape.Rules = nil, nil, nil, nil
-	c.rules.Near, c.rules.Apart, c.rules.Liked, c.rules.Spreads, c.rules.key = nil, nil, nil, nil, ""
+	c.rules.Near, c.rules.Apart, c.rules.Weighted, c.rules.Spreads, c.rules.key = nil, nil, nil, nil, ""
 	return c
 }
 

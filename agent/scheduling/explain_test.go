@@ -6,9 +6,9 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-func TestExplainNamesThePodsThatAntiAffinityIsAbout(t *testing.T) {
+func TestExplainNamesConflictingPods(t *testing.T) {
 	apart := func(from string) *Shape {
-		return &Shape{Rules: NewRules(Rules{Apart: []Neighbourhood{withApp(host, from)}})}
+		return &Shape{Rules: NewRules(Rules{Apart: []AffinityTerm{withApp(host, from)}})}
 	}
 	for want, shapes := range map[string]struct{ db, web *Shape }{
 		"the podAntiAffinity of pod/db-n1 on n1 forbids being on the same node as Pods with app=web": {apart("web"), &Shape{}},
@@ -26,7 +26,7 @@ func TestExplainNamesThePodsThatAntiAffinityIsAbout(t *testing.T) {
 	}
 }
 
-func TestTheSmallestChangeOfAMisspeltLabelIsToSpellItRight(t *testing.T) {
+func TestChangeSuggestsSimilarLabel(t *testing.T) {
 	const want = "no node has kubernetes.io/hostnme=n1: did you mean kubernetes.io/hostname=n1?"
 	for _, s := range []*Shape{
 		{Selector: map[string]string{"kubernetes.io/hostnme": "n1"}},
@@ -38,7 +38,7 @@ func TestTheSmallestChangeOfAMisspeltLabelIsToSpellItRight(t *testing.T) {
 	}
 }
 
-func TestTheSmallestChangeUnderFullQuotasRaisesEachOfThem(t *testing.T) {
+func TestChangeRaisesEveryFullQuota(t *testing.T) {
 	v := view(newNode("n1"))
 	v.PutQuota("shop", newQuota("count", usage.Pods, 1))
 	v.PutQuota("shop", newQuota("memory", usage.LimitsMemory, 3*gi))

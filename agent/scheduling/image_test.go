@@ -9,7 +9,7 @@ func chooseFor(v *View, images ...string) string {
 
 func withImages(images ...string) func(*Node) { return func(n *Node) { n.Images = images } }
 
-func TestLayersDrawPods(t *testing.T) {
+func TestChoosePrefersCachedLayers(t *testing.T) {
 	const mib = 1 << 20
 	base, big, small := Layer{"base", 200 * mib}, Layer{"big", 300 * mib}, Layer{"small", mib}
 	v1 := Image{Name: "web:v1", Digest: "d1", Layers: []Layer{base, small}}

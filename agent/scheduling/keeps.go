@@ -9,11 +9,11 @@ func (v *View) Keeps(node string, s *Shape) bool {
 	if !ok || !v.nodes[i].known || !v.staticFilters(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, MemoryLimit, Tainted) {
 		return false
 	}
-	return !slices.ContainsFunc(v.nodes[i].Taints, func(t Taint) bool { return s.Endures(t) == 0 })
+	return !slices.ContainsFunc(v.nodes[i].Taints, func(t Taint) bool { return s.TolerationSeconds(t) == 0 })
 }
 
 // Accepts reports whether a node accepts Pods of a shape now, provided that it has room.
-func (v *View) Opens(node string, s *Shape) bool {
+func (v *View) Accepts(node string, s *Shape) bool {
 	i, ok := v.byName[node]
 	return ok && v.nodes[i].known && v.staticFilters(&v.nodes[i], s).only()
 }

@@ -52,7 +52,7 @@ func drawCluster(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 	for i := range rapid.IntRange(0, 10).Draw(t, "running") {
 		p := pod("running", i)
 		p.Node = fmt.Sprintf("n%d", rapid.IntRange(0, 8).Draw(t, "on"))
-		p.Leaving = rapid.Bool().Draw(t, "leaving")
+		p.Terminating = rapid.Bool().Draw(t, "leaving")
 		running = append(running, p)
 	}
 	for i := range rapid.IntRange(0, 30).Draw(t, "waiting") {
@@ -70,7 +70,7 @@ func build(nodes []Node, running []Pod) *View {
 }
 
 // A node is never overcommitted, and never gets a Pod that its filters reject.
-func TestNoNodeIsGivenMoreThanItHas(t *testing.T) {
+func TestNoOvercommit(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawCluster(t)
 		v := build(nodes, running)
@@ -121,7 +121,7 @@ func TestNoNodeIsGivenMoreThanItHas(t *testing.T) {
 }
 
 // A rejected Pod fits on no node after all other Pods are placed.
-func TestOnlyWhatFitsNowhereIsRefused(t *testing.T) {
+func TestRefusedPodsFitNowhere(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawCluster(t)
 		v := build(nodes, running)
@@ -225,7 +225,7 @@ func TestSpreadDiffersByOneAtMostAmongEquals(t *testing.T) {
 }
 
 // Choose leaves the view unchanged, and a view behaves the same regardless of its history.
-func TestViewIsWhatItWasTold(t *testing.T) {
+func TestViewIsIndependentOfHistory(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawCluster(t)
 		others, moved, _ := drawCluster(t)

@@ -11,7 +11,7 @@ import (
 type limit struct {
 	filter Filter // the filter under which it rejects nodes
 	soft   bool   // it only penalizes nodes
-	rule   *Neighbourhood
+	rule   *AffinityTerm
 	axis   *axis
 	counts []int32 // by domain
 	self   int32   // count increment for each placed Pod of the class
@@ -232,7 +232,7 @@ func (c *chooser) addPeerLimit(h *holders, own *boundRules) {
 		}
 	}
 	if h.total > 0 || out.self > 0 {
-		out.rule, out.axis = &Neighbourhood{Topology: h.topology}, c.view.axis(h.topology)
+		out.rule, out.axis = &AffinityTerm{Topology: h.topology}, c.view.axis(h.topology)
 		out.counts = c.limits.sum(out.axis, h.counts)
 		c.limits.all = append(c.limits.all, out)
 	}
@@ -241,7 +241,7 @@ func (c *chooser) addPeerLimit(h *holders, own *boundRules) {
 // addOwnLimits adds the class's own rules. memberOf lists the groups that its Pods belong to.
 func (c *chooser) addOwnLimits(s *Shape, b *boundRules, memberOf []*group) {
 	l, r := &c.limits, s.Rules
-	newLimit := func(filter Filter, rule *Neighbourhood, g *group) limit {
+	newLimit := func(filter Filter, rule *AffinityTerm, g *group) limit {
 		out := limit{filter: filter, rule: rule, axis: c.view.axis(rule.Topology)}
 		if slices.Contains(memberOf, g) {
 			out.self = 1
@@ -260,13 +260,13 @@ func (c *chooser) addOwnLimits(s *Shape, b *boundRules, memberOf []*group) {
 	for i := range r.Apart {
 		add(newLimit(Apart, &r.Apart[i], b.apart[i]), b.apart[i])
 	}
-	for i := range r.Liked {
-		preferred := newLimit(Near, &r.Liked[i].Neighbourhood, b.preferred[i])
-		preferred.soft, preferred.weight = true, r.Liked[i].Weight
+	for i := range r.Weighted {
+		preferred := newLimit(Near, &r.Weighted[i].AffinityTerm, b.preferred[i])
+		preferred.soft, preferred.weight = true, r.Weighted[i].Weight
 		add(preferred, b.preferred[i])
 	}
 	for i := range r.Spreads {
-		spread := newLimit(Skewed, &r.Spreads[i].Neighbourhood, b.spread[i])
+		spread := newLimit(Skewed, &r.Spreads[i].AffinityTerm, b.spread[i])
 		spread.soft, spread.spread = r.Spreads[i].Soft, &r.Spreads[i]
 		c.countSpread(s, &spread, b.spread[i])
 		l.all = append(l.all, spread)

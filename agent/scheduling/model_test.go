@@ -61,7 +61,7 @@ func (m *model) selects(p Peers, owner, other *Pod) bool {
 	if len(p.Namespaces) == 0 && !p.ByLabels {
 		in = other.Labels.Namespace == owner.Labels.Namespace
 	}
-	if !in || p.Nobody || !m.allMet(p.Labels, other.Labels.Set) {
+	if !in || p.MatchNone || !m.allMet(p.Labels, other.Labels.Set) {
 		return false
 	}
 	for _, key := range p.Same {
@@ -152,7 +152,7 @@ func (m *model) accepts(n *Node, p *Pod) bool {
 func (m *model) near(n *Node, p *Pod) bool {
 	near := p.Shape.Rules.Near
 	meetsAll := func(other *Pod) bool {
-		return !slices.ContainsFunc(near, func(a Neighbourhood) bool { return !m.selects(a.Peers, p, other) })
+		return !slices.ContainsFunc(near, func(a AffinityTerm) bool { return !m.selects(a.Peers, p, other) })
 	}
 	others, found := false, 0
 	for _, a := range near {
@@ -193,7 +193,7 @@ func (m *model) spread(n *Node, p *Pod) bool {
 			}
 			counts[value] += 0
 			for j := range m.pods {
-				if q := &m.pods[j]; q.Node == o.Name && !q.Leaving && m.selects(s.Peers, p, q) {
+				if q := &m.pods[j]; q.Node == o.Name && !q.Terminating && m.selects(s.Peers, p, q) {
 					counts[value]++
 				}
 			}
@@ -249,14 +249,14 @@ func drawWithRules(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 		case 1:
 			p.ByLabels, p.In = true, []Match{{Key: "env", Values: []string{"prod"}}}
 		case 2:
-			p.Nobody = true
+			p.MatchNone = true
 		case 3:
 			p.Same = []string{"version"}
 		}
 		return p
 	})
-	near := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Neighbourhood {
-		return Neighbourhood{Topology: topology.Draw(t, "topology"), Peers: peers.Draw(t, "peers")}
+	near := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) AffinityTerm {
+		return AffinityTerm{Topology: topology.Draw(t, "topology"), Peers: peers.Draw(t, "peers")}
 	}), 0, 2)
 	rules := rapid.Custom(func(t *rapid.T) *Rules {
 		var r Rules
@@ -270,13 +270,13 @@ func drawWithRules(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 		case 4, 5:
 			for _, n := range near.Draw(t, "spread") {
 				r.Spreads = append(r.Spreads, Spread{
-					Neighbourhood: n, MaxSkew: rapid.Int32Range(1, 2).Draw(t, "skew"), MinDomains: rapid.Int32Range(1, 3).Draw(t, "domains"),
+					AffinityTerm: n, MaxSkew: rapid.Int32Range(1, 2).Draw(t, "skew"), MinDomains: rapid.Int32Range(1, 3).Draw(t, "domains"),
 					Soft: rapid.IntRange(0, 3).Draw(t, "soft") == 0, AllNodes: rapid.Bool().Draw(t, "all nodes"), Tolerated: rapid.Bool().Draw(t, "tolerated"),
 				})
 			}
 		case 6:
 			for _, n := range near.Draw(t, "liked") {
-				r.Liked = append(r.Liked, PreferredNeighbourhood{Weight: rapid.Int32Range(-100, 100).Draw(t, "weight"), Neighbourhood: n})
+				r.Weighted = append(r.Weighted, WeightedAffinityTerm{Weight: rapid.Int32Range(-100, 100).Draw(t, "weight"), AffinityTerm: n})
 			}
 		}
 		if rapid.Bool().Draw(t, "tolerates") {
@@ -299,7 +299,7 @@ func drawWithRules(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 	}
 	for i := range rapid.IntRange(0, 6).Draw(t, "running") {
 		p := pod("running", i)
-		p.Node, p.Leaving = fmt.Sprintf("n%d", rapid.IntRange(0, 7).Draw(t, "on")), rapid.IntRange(0, 4).Draw(t, "leaving") == 0
+		p.Node, p.Terminating = fmt.Sprintf("n%d", rapid.IntRange(0, 7).Draw(t, "on")), rapid.IntRange(0, 4).Draw(t, "leaving") == 0
 		running = append(running, p)
 	}
 	for i := range rapid.IntRange(1, 12).Draw(t, "waiting") {
@@ -336,7 +336,7 @@ func (m *model) check(t *rapid.T, p Pod, c Choice) {
 
 // A Pod is placed only where Kubernetes' rules allow it, and is refused only if they allow no node.
 // This holds whether Pods are scheduled one by one or together.
-func TestPlacementFollowsTheRulesOfKubernetes(t *testing.T) {
+func TestChooseMatchesModel(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawWithRules(t)
 		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, buildWithNamespaces(nodes, running)
@@ -351,7 +351,7 @@ func TestPlacementFollowsTheRulesOfKubernetes(t *testing.T) {
 	})
 }
 
-func TestPlacementOfManyFollowsTheRulesOfKubernetes(t *testing.T) {
+func TestChooseBatchMatchesModel(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawWithRules(t)
 		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, buildWithNamespaces(nodes, running)
@@ -365,7 +365,7 @@ func TestPlacementOfManyFollowsTheRulesOfKubernetes(t *testing.T) {
 }
 
 // Incrementally updated counts must equal a full recount.
-func TestCountsOfNeighboursDoNotDrift(t *testing.T) {
+func TestGroupCountsDoNotDrift(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawWithRules(t)
 		v := buildWithNamespaces(nodes, running)

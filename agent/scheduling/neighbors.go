@@ -32,28 +32,28 @@ type Peers struct {
 	Namespaces []string // in addition to ByLabels; if neither is set, the Pod's own namespace
 	ByLabels   bool     // also select the namespaces that match In
 	In         []Match
-	Nobody     bool     // the selector is nil and matches nothing
+	MatchNone  bool     // the selector is nil and matches nothing
 	Labels     []Match  // Pod label selector
 	Same       []string // keys whose values must equal those of the rule's Pod
 	Differ     []string // keys whose values must differ from those of the rule's Pod
 }
 
 // AffinityTerm selects the Pods in the same topology domain, such as a node or a zone.
-type Neighbourhood struct {
+type AffinityTerm struct {
 	Topology string // the node label that defines the domains
 	Peers    Peers
 }
 
-// PreferredNeighbourhood is a term with a weight. A negative weight means anti-affinity.
-type PreferredNeighbourhood struct {
+// WeightedAffinityTerm is a term with a weight. A negative weight means anti-affinity.
+type WeightedAffinityTerm struct {
 	Weight int32
-	Neighbourhood
+	AffinityTerm
 }
 
 // Spread is a topology spread constraint. It bounds how many more Pods a domain may have than the
 // domain with the fewest.
 type Spread struct {
-	Neighbourhood
+	AffinityTerm
 	MaxSkew    int32
 	MinDomains int32 // with fewer domains, the minimum counts as 0
 	Soft       bool  // a preference that never blocks a Pod
@@ -86,7 +86,7 @@ func (p *Peers) resolve(own *Labels) (selection, bool) {
 			s.labels = append(s.labels, Match{Key: key, Op: NotIn, Values: []string{value}})
 		}
 	}
-	return s, !p.Nobody
+	return s, !p.MatchNone
 }
 
 func (s *selection) matches(v *View, l *Labels) bool {
@@ -173,11 +173,11 @@ type boundRules struct {
 }
 
 func (r *Rules) hasPeerRules() bool {
-	return r != nil && len(r.Near)+len(r.Apart)+len(r.Liked)+len(r.Spreads) > 0
+	return r != nil && len(r.Near)+len(r.Apart)+len(r.Weighted)+len(r.Spreads) > 0
 }
 
 // affectsOthers reports whether the rules of a placed Pod affect the placement of other Pods.
-func (r *Rules) affectsOthers() bool { return r != nil && len(r.Near)+len(r.Apart)+len(r.Liked) > 0 }
+func (r *Rules) affectsOthers() bool { return r != nil && len(r.Near)+len(r.Apart)+len(r.Weighted) > 0 }
 
 // hardAffinityWeight is the weight of a placed Pod's required affinity for the Pods that it
 // selects. It equals the default of Kubernetes' hardPodAffinityWeight.
@@ -241,11 +241,11 @@ func (v *View) bind(r *Rules, l *Labels) *boundRules {
 		b.apart = append(b.apart, g)
 		b.hold(g, r.Apart[i].Topology, 0)
 	}
-	for i := range r.Liked {
-		g := v.group(l, false, &r.Liked[i].Peers)
+	for i := range r.Weighted {
+		g := v.group(l, false, &r.Weighted[i].Peers)
 		b.preferred = append(b.preferred, g)
-		if weight := r.Liked[i].Weight; weight != 0 {
-			b.hold(g, r.Liked[i].Topology, weight)
+		if weight := r.Weighted[i].Weight; weight != 0 {
+			b.hold(g, r.Weighted[i].Topology, weight)
 		}
 	}
 	for i := range r.Spreads {

@@ -27,7 +27,7 @@ func (v *View) Nominate(p Pod) {
 }
 
 // RemoveNomination cancels the reservation of a Pod.
-func (v *View) Renounce(key string) {
+func (v *View) RemoveNomination(key string) {
 	if _, ok := v.nominees[key]; ok {
 		delete(v.nominees, key)
 		v.generation++

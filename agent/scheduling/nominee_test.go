@@ -4,12 +4,12 @@ import "testing"
 
 // Two nominees of equal priority each wait for their own victims. Neither takes the other's room,
 // even if its own is not free yet.
-func TestNomineesLeaveEachOtherTheirRoom(t *testing.T) {
+func TestNomineesKeepTheirReservations(t *testing.T) {
 	for name, keys := range map[string][2]string{"sorts first": {"a", "b"}, "sorts last": {"b", "a"}} {
 		t.Run(name, func(t *testing.T) {
 			v := view(newNode("n1"), newNode("n2"))
-			v.PutPod(Pod{Key: "ending", Node: "n1", Leaving: true, Shape: &Shape{CPU: 4000}})
-			v.PutPod(Pod{Key: "also ending", Node: "n2", Leaving: true, Shape: &Shape{CPU: 2000}})
+			v.PutPod(Pod{Key: "ending", Node: "n1", Terminating: true, Shape: &Shape{CPU: 4000}})
+			v.PutPod(Pod{Key: "also ending", Node: "n2", Terminating: true, Shape: &Shape{CPU: 2000}})
 			small, large := Pod{Key: keys[0], Shape: withPriority(5, Shape{CPU: 1000})}, Pod{Key: keys[1], Shape: withPriority(5, Shape{CPU: 4000})}
 			for node, p := range map[string]Pod{"n1": small, "n2": large} {
 				p.Node = node

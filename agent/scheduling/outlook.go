@@ -38,7 +38,7 @@ func (v *View) Victims(keys []string) []Victim {
 }
 
 // ExplainNoPreemption fills in out with the reasons why preemption cannot make room for p.
-func (v *View) Futile(p Pod, out *Outlook) {
+func (v *View) ExplainNoPreemption(p Pod, out *Outlook) {
 	var lower []string
 	hasLower := make([]bool, len(v.slots)) // by slot: has a lower-priority Pod
 	for key, at := range v.pods {

@@ -29,7 +29,7 @@ func (c cost) compare(o cost) int {
 // another, and must count each approval.
 func (v *View) Preempt(p Pod, guard func() func(key string) bool) *Preemption {
 	priority, known := v.Priority(p.Shape)
-	if !known || priority.Patient || v.Forbids(&p) != nil {
+	if !known || priority.NonPreempting || v.Forbids(&p) != nil {
 		return nil
 	}
 	lower := map[int32][]string{} // by slot
@@ -113,8 +113,8 @@ func (v *View) Suppose(do func(put func(Pod))) {
 
 // Priority describes a PriorityClass. Higher values are scheduled first.
 type Priority struct {
-	Value   int32
-	Patient bool // its Pods never preempt others
+	Value         int32
+	NonPreempting bool // its Pods never preempt others
 }
 
 // PutClass adds or replaces a PriorityClass. The class with the empty name is the default.
@@ -145,7 +145,7 @@ func (v *View) Priority(s *Shape) (Priority, bool) {
 }
 
 // HasLowerPriority reports whether any placed Pod has a priority below value.
-func (v *View) Less(value int32) bool {
+func (v *View) HasLowerPriority(value int32) bool {
 	for p := range v.priorities {
 		if p < value {
 			return true

@@ -18,7 +18,7 @@ func withPriority(value int32, s Shape) *Shape {
 
 func allowAll() func(string) bool { return func(string) bool { return true } }
 
-func TestPreemptionTakesTheFewestAndLeastImportant(t *testing.T) {
+func TestPreemptVictims(t *testing.T) {
 	running := func(name, node string, priority int32, cpu int64) Pod {
 		return Pod{Key: name, Node: node, Shape: withPriority(priority, Shape{CPU: cpu})}
 	}
@@ -35,7 +35,7 @@ func TestPreemptionTakesTheFewestAndLeastImportant(t *testing.T) {
 		"no victims of equal priority":                 {[]Pod{running("a", "n1", 9, 4000), running("b", "n2", 10, 4000)}, Shape{CPU: 3000}, allowAll, ""},
 		"no victims if that is not enough":             {[]Pod{running("a", "n1", 1, 2000), running("b", "n1", 9, 2000), running("c", "n2", 9, 4000)}, Shape{CPU: 3000}, allowAll, ""},
 		"no protected victims":                         {[]Pod{running("a", "n1", 1, 4000), running("b", "n2", 2, 4000)}, Shape{CPU: 3000}, func() func(string) bool { return func(key string) bool { return key != "a" } }, "n2 b"},
-		"victim by anti-affinity, not capacity":        {[]Pod{{Key: "a", Node: "n1", Labels: app("db"), Shape: withPriority(1, Shape{})}, running("b", "n1", 0, 100), running("c", "n2", 9, 4000)}, Shape{CPU: 1000, Rules: NewRules(Rules{Apart: []Neighbourhood{withApp(host, "db")}})}, allowAll, "n1 a"},
+		"victim by anti-affinity, not capacity":        {[]Pod{{Key: "a", Node: "n1", Labels: app("db"), Shape: withPriority(1, Shape{})}, running("b", "n1", 0, 100), running("c", "n2", 9, 4000)}, Shape{CPU: 1000, Rules: NewRules(Rules{Apart: []AffinityTerm{withApp(host, "db")}})}, allowAll, "n1 a"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestPreemptionTakesTheFewestAndLeastImportant(t *testing.T) {
 
 // Preempted Pods become pending and may preempt others. This must converge, after which no Pod is
 // blocked by one of lower priority.
-func TestPreemptionComesToRest(t *testing.T) {
+func TestPreemptionConverges(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawWithRules(t)
 		for i := range nodes {
@@ -66,7 +66,7 @@ func TestPreemptionComesToRest(t *testing.T) {
 		pods := map[string]Pod{}
 		for _, p := range slices.Concat(running, waiting) {
 			p.Shape = withPriority(rapid.Int32Range(0, 3).Draw(t, "priority"), *p.Shape)
-			p.Node, p.Leaving = "", false
+			p.Node, p.Terminating = "", false
 			pods[p.Key] = p
 		}
 		v := buildWithNamespaces(nodes, nil)
@@ -113,7 +113,7 @@ func TestPreemptionComesToRest(t *testing.T) {
 	})
 }
 
-func TestTheImportantAreFirst(t *testing.T) {
+func TestHigherPriorityIsScheduledFirst(t *testing.T) {
 	v := view(newNode("a", func(n *Node) { n.Pods = 2 }))
 	v.PutClass("high", Priority{Value: 10})
 	pods := replicas("web", 3, Shape{CPU: 1000})

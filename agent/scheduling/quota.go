@@ -21,7 +21,7 @@ type quotaUsage struct {
 // quotaUsage returns the usage of a pending or running Pod. A terminating Pod has none, so that a
 // quota does not block its replacement.
 func (p *Pod) quotaUsage() quotaUsage {
-	if p.Shape.Takes == nil || p.Node != "" && p.Leaving {
+	if p.Shape.Takes == nil || p.Node != "" && p.Terminating {
 		return quotaUsage{}
 	}
 	if p.Labels != nil {
@@ -92,7 +92,7 @@ func (v *View) Forbids(p *Pod) *Refusal {
 	if why := v.ranges.Refuse(b.namespace, b.takes); why != "" {
 		return &Refusal{Reasons: []Reason{{Filter: OutOfRange, Detail: why}}, Change: "set requests and limits that the LimitRange allows"}
 	}
-	if why := v.quotas.Refuse(b.namespace, b.takes); why != "" && !p.Instead {
+	if why := v.quotas.Refuse(b.namespace, b.takes); why != "" && !p.Replacement {
 		return &Refusal{Reasons: []Reason{{Filter: OverQuota, Detail: why}}, Change: v.quotas.Remedy(b.namespace, b.takes)}
 	}
 	return nil

@@ -15,11 +15,11 @@ func newQuota(name string, r usage.Resource, hard int64) usage.Quota {
 }
 
 func quotaPod(namespace, name string, memory int64) Pod {
-	takes := &usage.Pod{Takes: usage.Amounts{usage.Pods: 1, usage.LimitsMemory: memory}}
+	takes := &usage.Pod{Amounts: usage.Amounts{usage.Pods: 1, usage.LimitsMemory: memory}}
 	return Pod{Key: namespace + "/" + name, Shape: &Shape{Takes: takes}, Labels: &Labels{Namespace: namespace}}
 }
 
-func TestQuotaKeepsPodsWaitingWithItsReason(t *testing.T) {
+func TestQuotaBlocksPods(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", Pods: 100, Ready: true})
 	v.PutQuota("shop", newQuota("team", usage.Pods, 3))
@@ -48,14 +48,14 @@ func TestQuotaKeepsPodsWaitingWithItsReason(t *testing.T) {
 	if v.Refuse(next) == nil {
 		t.Error("a fourth Pod fits")
 	}
-	generation := v.Gained()
+	generation := v.Generation()
 	v.RemoveQuota("shop", "team")
-	if v.Refuse(next) != nil || v.Gained() == generation {
+	if v.Refuse(next) != nil || v.Generation() == generation {
 		t.Error("a Pod is still blocked by a removed quota")
 	}
 }
 
-func TestPodsThatLeaveTheirNodeAreReplacedUnderAFullQuota(t *testing.T) {
+func TestFullQuotaAllowsReplacements(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", Pods: 100, Ready: true})
 	v.PutQuota("shop", newQuota("team", usage.Pods, 1))
@@ -66,11 +66,11 @@ func TestPodsThatLeaveTheirNodeAreReplacedUnderAFullQuota(t *testing.T) {
 	if v.Refuse(next) == nil {
 		t.Fatal("the quota allows a second Pod")
 	}
-	next.Instead = true
+	next.Replacement = true
 	if r := v.Refuse(next); r != nil {
 		t.Errorf("the replacement of a Pod that must leave its node was refused: %s", r)
 	}
-	old.Leaving, next.Instead = true, false
+	old.Terminating, next.Replacement = true, false
 	v.PutPod(old)
 	if r := v.Refuse(next); r != nil {
 		t.Errorf("the replacement of a terminating Pod was refused: %s", r)
@@ -88,7 +88,7 @@ func TestQuotasAreNeitherExceededNorDrift(t *testing.T) {
 		sum := func(namespace string) (n int64) {
 			for _, p := range running {
 				if p.Labels.Namespace == namespace {
-					n += p.Shape.Takes.Takes[usage.LimitsMemory]
+					n += p.Shape.Takes.Amounts[usage.LimitsMemory]
 				}
 			}
 			return n
@@ -118,7 +118,7 @@ func TestQuotasAreNeitherExceededNorDrift(t *testing.T) {
 				for i, c := range choices {
 					ns := pods[i].Labels.Namespace
 					limit, bounded := hard[ns]
-					takes := pods[i].Shape.Takes.Takes[usage.LimitsMemory]
+					takes := pods[i].Shape.Takes.Amounts[usage.LimitsMemory]
 					if c.Refused != nil && (!bounded || sum(ns)+takes <= limit) {
 						t.Fatalf("%s was refused although only %d of %d are used", pods[i].Key, sum(ns), limit)
 					}

@@ -363,8 +363,8 @@ const maxUnfitNamed = 3
 func (v *View) unfitDetail(s *Shape) string {
 	var out []string
 	for i := range v.nodes {
-		if n := &v.nodes[i]; n.known && n.Fault != "" && v.staticFilters(n, s).firstIs(Unfit) {
-			out = append(out, n.Name+": "+n.Fault)
+		if n := &v.nodes[i]; n.known && n.Problem != "" && v.staticFilters(n, s).firstIs(Unfit) {
+			out = append(out, n.Name+": "+n.Problem)
 		}
 	}
 	slices.Sort(out)

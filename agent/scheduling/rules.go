@@ -13,10 +13,10 @@ type Rules struct {
 	Preferred   []PreferredTerm
 	Tolerations []Toleration
 
-	Near    []Neighbourhood // required Pod affinity; the first Pod may satisfy it itself
-	Apart   []Neighbourhood // required Pod anti-affinity, also against Pods placed later
-	Liked   []PreferredNeighbourhood
-	Spreads []Spread
+	Near     []AffinityTerm // required Pod affinity; the first Pod may satisfy it itself
+	Apart    []AffinityTerm // required Pod anti-affinity, also against Pods placed later
+	Weighted []WeightedAffinityTerm
+	Spreads  []Spread
 
 	key string // uniquely identifies the rules
 }

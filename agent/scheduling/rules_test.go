@@ -27,8 +27,8 @@ func app(name string) *Labels {
 }
 
 // withApp returns a term that selects the Pods of the named application.
-func withApp(topology, name string) Neighbourhood {
-	return Neighbourhood{Topology: topology, Peers: Peers{Labels: []Match{labelIn("app", name)}}}
+func withApp(topology, name string) AffinityTerm {
+	return AffinityTerm{Topology: topology, Peers: Peers{Labels: []Match{labelIn("app", name)}}}
 }
 
 const (
@@ -36,10 +36,10 @@ const (
 	zone = "topology.kubernetes.io/zone"
 )
 
-func TestRulesSayWhyTheyKeepAPodWaiting(t *testing.T) {
+func TestRuleRefusals(t *testing.T) {
 	db := Pod{Key: "default/db-0", Shape: &Shape{}, Labels: app("db"), Node: "n1"}
 	antiAffine := db
-	antiAffine.Shape = &Shape{Rules: NewRules(Rules{Apart: []Neighbourhood{withApp(host, "web")}})}
+	antiAffine.Shape = &Shape{Rules: NewRules(Rules{Apart: []AffinityTerm{withApp(host, "web")}})}
 	tests := map[string]struct {
 		nodes   []Node
 		running []Pod
@@ -70,13 +70,13 @@ func TestRulesSayWhyTheyKeepAPodWaiting(t *testing.T) {
 		},
 		"pod affinity": {
 			nodes: []Node{newNode("n1"), newNode("n2")},
-			rules: Rules{Near: []Neighbourhood{withApp(host, "db")}},
+			rules: Rules{Near: []AffinityTerm{withApp(host, "db")}},
 			want: "0/2 nodes fit: 2 not matching Pod affinity (it must be on the same node as Pods with " +
 				"app=db); to make it fit on n1, make its podAffinity preferred instead of required",
 		},
 		"pod anti-affinity": {
 			nodes: []Node{newNode("n1", labeled(zone, "a")), newNode("n2", labeled(zone, "a"))}, running: []Pod{db},
-			rules: Rules{Apart: []Neighbourhood{withApp(zone, "db")}},
+			rules: Rules{Apart: []AffinityTerm{withApp(zone, "db")}},
 			want: "0/2 nodes fit: 2 not matching Pod anti-affinity (it must not be in the same zone as Pods " +
 				"with app=db); add a node without those Pods; or, to make it fit on n1, make its " +
 				"podAntiAffinity preferred instead of required",
@@ -89,7 +89,7 @@ func TestRulesSayWhyTheyKeepAPodWaiting(t *testing.T) {
 		},
 		"a spread over a label that no node has": {
 			nodes: []Node{newNode("n1"), newNode("n2")},
-			rules: Rules{Spreads: []Spread{{Neighbourhood: withApp("rack", "web"), MaxSkew: 1, MinDomains: 1}}},
+			rules: Rules{Spreads: []Spread{{AffinityTerm: withApp("rack", "web"), MaxSkew: 1, MinDomains: 1}}},
 			want: "0/2 nodes fit: 2 without the topology spread label (no node has the label rack); add that " +
 				"label to the nodes; or, to make it fit on n1, set whenUnsatisfiable: ScheduleAnyway in " +
 				"its topology spread constraint",
@@ -97,7 +97,7 @@ func TestRulesSayWhyTheyKeepAPodWaiting(t *testing.T) {
 		"a spread that would be uneven": {
 			nodes:   []Node{newNode("n1"), newNode("n2", func(n *Node) { n.Pods = 0 })},
 			running: []Pod{{Key: "default/web-0", Shape: &Shape{}, Labels: app("web"), Node: "n1"}},
-			rules:   Rules{Spreads: []Spread{{Neighbourhood: withApp(host, "web"), MaxSkew: 1, MinDomains: 1}}},
+			rules:   Rules{Spreads: []Spread{{AffinityTerm: withApp(host, "web"), MaxSkew: 1, MinDomains: 1}}},
 			want: "0/2 nodes fit: 1 exceeding the topology spread's maxSkew (nodes may differ by at most 1 " +
 				"in the number of Pods with app=web), 1 at the Pod limit; to make it fit on n1, set " +
 				"whenUnsatisfiable: ScheduleAnyway in its topology spread constraint",
@@ -120,7 +120,7 @@ func TestRulesSayWhyTheyKeepAPodWaiting(t *testing.T) {
 	}
 }
 
-func TestPreferencesDecideAmongNodesThatWouldDo(t *testing.T) {
+func TestPreferences(t *testing.T) {
 	tests := map[string]struct {
 		nodes   []Node
 		running []Pod
@@ -139,17 +139,17 @@ func TestPreferencesDecideAmongNodesThatWouldDo(t *testing.T) {
 		},
 		"preferred pod affinity": {
 			nodes: []Node{newNode("a"), newNode("b")}, running: []Pod{{Key: "default/db", Shape: &Shape{CPU: 2000}, Labels: app("db"), Node: "b"}},
-			rules: Rules{Liked: []PreferredNeighbourhood{{50, withApp(host, "db")}}},
+			rules: Rules{Weighted: []WeightedAffinityTerm{{50, withApp(host, "db")}}},
 			want:  map[string]int{"b": 2},
 		},
 		"preferred anti-affinity to itself": {
 			nodes: []Node{newNode("a", labeled("disk", "ssd")), newNode("b"), newNode("c")},
-			rules: Rules{Liked: []PreferredNeighbourhood{{-100, withApp(host, "web")}}, Preferred: []PreferredTerm{{10, Term{Labels: []Match{labelIn("disk", "ssd")}}}}},
+			rules: Rules{Weighted: []WeightedAffinityTerm{{-100, withApp(host, "web")}}, Preferred: []PreferredTerm{{10, Term{Labels: []Match{labelIn("disk", "ssd")}}}}},
 			count: 4, want: map[string]int{"a": 2, "b": 1, "c": 1},
 		},
 		"soft spread": {
 			nodes: []Node{newNode("a", labeled(zone, "x")), newNode("b", labeled(zone, "x")), newNode("c", labeled(zone, "y"))},
-			rules: Rules{Spreads: []Spread{{Neighbourhood: withApp(zone, "web"), MaxSkew: 1, MinDomains: 1, Soft: true}}},
+			rules: Rules{Spreads: []Spread{{AffinityTerm: withApp(zone, "web"), MaxSkew: 1, MinDomains: 1, Soft: true}}},
 			count: 4, want: map[string]int{"a": 1, "b": 1, "c": 2},
 		},
 	}
@@ -170,10 +170,10 @@ func TestPreferencesDecideAmongNodesThatWouldDo(t *testing.T) {
 	}
 }
 
-func TestPodsThatRunHaveASayInWhereOthersGo(t *testing.T) {
+func TestPreferencesOfPlacedPods(t *testing.T) {
 	const theirs, own = "it best matched the preferences of running Pods", "it best matched the Pod's preferences"
 	prefers := func(weight int32, topology, name string) Rules {
-		return Rules{Liked: []PreferredNeighbourhood{{weight, withApp(topology, name)}}}
+		return Rules{Weighted: []WeightedAffinityTerm{{weight, withApp(topology, name)}}}
 	}
 	onSSD := func(weight int32) Rules {
 		return Rules{Preferred: []PreferredTerm{{weight, Term{Labels: []Match{labelIn("disk", "ssd")}}}}}
@@ -187,8 +187,8 @@ func TestPodsThatRunHaveASayInWhereOthersGo(t *testing.T) {
 	}{
 		"preferred affinity":              {running: prefers(30, host, "web"), on: "c", want: "c", penalty: 30, why: theirs},
 		"preferred anti-affinity":         {running: prefers(-30, zone, "web"), on: "a", want: "b", why: "it had the most free capacity"},
-		"required affinity":               {running: Rules{Near: []Neighbourhood{withApp(host, "web")}}, on: "c", want: "c", penalty: 1, why: theirs},
-		"required terms count separately": {running: Rules{Near: []Neighbourhood{withApp(zone, "cache"), withApp(host, "web")}}, on: "c", want: "c", penalty: 1, why: theirs},
+		"required affinity":               {running: Rules{Near: []AffinityTerm{withApp(host, "web")}}, on: "c", want: "c", penalty: 1, why: theirs},
+		"required terms count separately": {running: Rules{Near: []AffinityTerm{withApp(zone, "cache"), withApp(host, "web")}}, on: "c", want: "c", penalty: 1, why: theirs},
 		"preference for other Pods":       {running: prefers(30, host, "cache"), on: "c", want: "a", why: "it had the most free capacity"},
 		"outweighs the Pod's own":         {running: prefers(30, host, "web"), rules: onSSD(20), on: "c", want: "c", penalty: 30, why: theirs},
 		"outweighed by the Pod's own":     {running: prefers(30, host, "web"), rules: onSSD(40), on: "c", want: "a", penalty: 40, why: own},
@@ -204,11 +204,11 @@ func TestPodsThatRunHaveASayInWhereOthersGo(t *testing.T) {
 					pods[i].Labels = app("web")
 				}
 				got := Choose(v, pods)[0]
-				if got.Node != tt.want || got.Best[1].Against != tt.penalty || got.Decided() != tt.why {
+				if got.Node != tt.want || got.Best[1].Penalty != tt.penalty || got.Decided() != tt.why {
 					t.Errorf("chose %s because %s: %+v\nwant %s because %s, with a runner-up penalty of %d", got.Node, got.Decided(), got.Best, tt.want, tt.why, tt.penalty)
 				}
 				v.RemovePod("default/db")
-				if got := Choose(v, pods)[0]; got.Node != "a" || got.Best[0].Against != 0 {
+				if got := Choose(v, pods)[0]; got.Node != "a" || got.Best[0].Penalty != 0 {
 					t.Errorf("without the placed Pod: chose %s: %+v, want a", got.Node, got.Best)
 				}
 			})
@@ -217,10 +217,10 @@ func TestPodsThatRunHaveASayInWhereOthersGo(t *testing.T) {
 }
 
 // Pods in one pass affect each other as if they were scheduled one by one.
-func TestPodsOfOnePassHaveASayAboutEachOther(t *testing.T) {
+func TestPreferencesWithinOnePass(t *testing.T) {
 	v := view(newNode("a", labeled("disk", "ssd")), newNode("b"))
 	pods := replicas("", 2, Shape{CPU: 1, Rules: NewRules(Rules{
-		Liked:     []PreferredNeighbourhood{{-30, withApp(host, "web")}},
+		Weighted:  []WeightedAffinityTerm{{-30, withApp(host, "web")}},
 		Preferred: []PreferredTerm{{50, Term{Labels: []Match{labelIn("disk", "ssd")}}}},
 	})})
 	pods[0].Labels, pods[1].Labels = app("web"), app("web")
@@ -228,7 +228,7 @@ func TestPodsOfOnePassHaveASayAboutEachOther(t *testing.T) {
 	pods[0].Node = "a"
 	v.PutPod(pods[0])
 	for how, got := range map[string]Choice{"together": together, "one by one": Choose(v, pods[1:])[0]} {
-		if got.Node != "b" || got.Best[1].Against != 60 {
+		if got.Node != "b" || got.Best[1].Penalty != 60 {
 			t.Errorf("%s: the second Pod went to %s: %+v, want b, with a penalty of 60 for a", how, got.Node, got.Best)
 		}
 	}
@@ -236,7 +236,7 @@ func TestPodsOfOnePassHaveASayAboutEachOther(t *testing.T) {
 
 // Each Pod is its own class. A class may reuse the previous class's filter results only where they
 // apply to both.
-func TestPodsOfOnePassAreEachFilteredByTheirOwnConstraints(t *testing.T) {
+func TestFilterReuseBetweenClasses(t *testing.T) {
 	v := view(
 		newNode("a", labeled("disk", "ssd", zone, "z1"), func(n *Node) { n.Images = []string{"web"} }),
 		newNode("b", labeled(zone, "z1"), tainted("team", "data", NoSchedule)),
@@ -251,7 +251,7 @@ func TestPodsOfOnePassAreEachFilteredByTheirOwnConstraints(t *testing.T) {
 	spread := func(by Spread, topologies ...string) Shape {
 		var r Rules
 		for _, topology := range topologies {
-			by.Neighbourhood, by.MaxSkew = withApp(topology, "db"), 1
+			by.AffinityTerm, by.MaxSkew = withApp(topology, "db"), 1
 			r.Spreads = append(r.Spreads, by)
 		}
 		return Shape{Rules: NewRules(r)}
@@ -292,7 +292,7 @@ func TestEachClassIsSpreadByItsOwnTopology(t *testing.T) {
 	v := view(nodes...)
 	var pods []Pod
 	for _, topology := range []string{"rack", zone} {
-		batch := replicas(topology, 8, Shape{Rules: NewRules(Rules{Apart: []Neighbourhood{withApp(topology, topology)}})})
+		batch := replicas(topology, 8, Shape{Rules: NewRules(Rules{Apart: []AffinityTerm{withApp(topology, topology)}})})
 		for i := range batch {
 			batch[i].Labels = app(topology)
 		}
@@ -306,7 +306,7 @@ func TestEachClassIsSpreadByItsOwnTopology(t *testing.T) {
 }
 
 // Classes of the same size share the cached capacity of each node.
-func TestAClassSeesTheRoomThatIsLeftToIt(t *testing.T) {
+func TestCapacityCacheBetweenClasses(t *testing.T) {
 	port, claim := []Port{{"TCP", 80}}, []string{"default/data"}
 	for name, tt := range map[string]struct {
 		first, second Shape
@@ -324,7 +324,7 @@ func TestAClassSeesTheRoomThatIsLeftToIt(t *testing.T) {
 		}},
 		"claim used by the first class": {first: Shape{Claims: claim}, second: Shape{Claims: claim}, refused: 3, prepare: func(v *View) {
 			v.PutNode(newNode("c"))
-			v.PutClaim(claim[0], Claim{Alone: true})
+			v.PutClaim(claim[0], Claim{Exclusive: true})
 		}},
 		"reservation for a nominee in between": {first: Shape{CPU: 1500, Priority: new(int32(9))}, second: Shape{CPU: 1500}, refused: 1, prepare: func(v *View) {
 			v.PutNode(newNode("c"))
@@ -346,10 +346,10 @@ func TestAClassSeesTheRoomThatIsLeftToIt(t *testing.T) {
 }
 
 // The three classes need two heaps, one heap and two heaps, in this order.
-func TestAPodIsNotGivenTheCandidatesOfAnEarlierClass(t *testing.T) {
+func TestHeapReuseBetweenClasses(t *testing.T) {
 	ssd := labeled("disk", "ssd")
 	v := view(newNode("a", inZone("z1"), ssd), newNode("b", inZone("z2"), ssd), newNode("c", inZone("z2")), newNode("d", inZone("z2")))
-	apart := NewRules(Rules{Apart: []Neighbourhood{withApp(host, "other")}})
+	apart := NewRules(Rules{Apart: []AffinityTerm{withApp(host, "other")}})
 	pods := append(replicas("first", 2, Shape{CPU: 300, Rules: apart}), replicas("second", 2, Shape{CPU: 200, Rules: apart, Pin: "a"})...)
 	for i := range pods {
 		pods[i].Labels = app(pods[i].Owner)
@@ -360,10 +360,10 @@ func TestAPodIsNotGivenTheCandidatesOfAnEarlierClass(t *testing.T) {
 	}
 }
 
-func TestARuleAboutNoPodHidesNoOtherRule(t *testing.T) {
+func TestEmptySelectorDoesNotHideRules(t *testing.T) {
 	v := view(newNode("a"))
-	apart := func(n Neighbourhood) *Shape { return &Shape{Rules: NewRules(Rules{Apart: []Neighbourhood{n}})} }
-	v.PutPod(Pod{Key: "default/odd", Shape: apart(Neighbourhood{Topology: host, Peers: Peers{Nobody: true}}), Labels: app("odd"), Node: "a"})
+	apart := func(n AffinityTerm) *Shape { return &Shape{Rules: NewRules(Rules{Apart: []AffinityTerm{n}})} }
+	v.PutPod(Pod{Key: "default/odd", Shape: apart(AffinityTerm{Topology: host, Peers: Peers{MatchNone: true}}), Labels: app("odd"), Node: "a"})
 	v.PutPod(Pod{Key: "default/db", Shape: apart(withApp(host, "web")), Labels: app("db"), Node: "a"})
 	v.RemovePod("default/odd")
 	if v.Refuse(Pod{Key: "default/web", Shape: &Shape{}, Labels: app("web")}) == nil {
@@ -371,9 +371,9 @@ func TestARuleAboutNoPodHidesNoOtherRule(t *testing.T) {
 	}
 }
 
-func TestANodeThatIsDownHoldsNoSpreadUp(t *testing.T) {
+func TestSpreadIgnoresDownNodes(t *testing.T) {
 	v := view(newNode("a"), newNode("b"), newNode("c", down))
-	rules := NewRules(Rules{Spreads: []Spread{{Neighbourhood: withApp(host, "web"), MaxSkew: 1, MinDomains: 1}}})
+	rules := NewRules(Rules{Spreads: []Spread{{AffinityTerm: withApp(host, "web"), MaxSkew: 1, MinDomains: 1}}})
 	for _, node := range []string{"a", "b"} {
 		v.PutPod(Pod{Key: "default/" + node, Shape: &Shape{Rules: rules}, Labels: app("web"), Node: node})
 	}
@@ -382,16 +382,16 @@ func TestANodeThatIsDownHoldsNoSpreadUp(t *testing.T) {
 	}
 }
 
-func TestAPodThatWaitsForAnotherIsTriedAgainOnceThatIsThere(t *testing.T) {
+func TestAffinityTargetTriggersRetry(t *testing.T) {
 	v := view(newNode("a"))
-	near := Pod{Key: "default/web", Shape: &Shape{Rules: NewRules(Rules{Near: []Neighbourhood{withApp(host, "db")}})}, Labels: app("web")}
+	near := Pod{Key: "default/web", Shape: &Shape{Rules: NewRules(Rules{Near: []AffinityTerm{withApp(host, "db")}})}, Labels: app("web")}
 	if v.Refuse(near) == nil {
 		t.Fatal("the Pod was placed although no Pod matches its affinity")
 	}
-	before := v.Gained()
+	before := v.Generation()
 	v.PutPod(Pod{Key: "default/db", Shape: &Shape{}, Labels: app("db"), Node: "a"})
-	if v.Gained() == before || v.Refuse(near) != nil {
-		t.Errorf("generation changed %v, refusal %v; want true, nil", v.Gained() != before, v.Refuse(near))
+	if v.Generation() == before || v.Refuse(near) != nil {
+		t.Errorf("generation changed %v, refusal %v; want true, nil", v.Generation() != before, v.Refuse(near))
 	}
 }
 
@@ -418,7 +418,7 @@ func TestTolerations(t *testing.T) {
 			if taint := s.untoleratedTaint(&n); (taint == nil) != tt.admitted {
 				t.Errorf("untolerated taint: %v, want admitted = %v", taint, tt.admitted)
 			}
-			if got := s.Endures(n.Taints[0]); got != tt.seconds {
+			if got := s.TolerationSeconds(n.Taints[0]); got != tt.seconds {
 				t.Errorf("toleration seconds = %d, want %d", got, tt.seconds)
 			}
 		})
@@ -436,15 +436,15 @@ func BenchmarkChooseWithRules(b *testing.B) {
 				Preferred: []PreferredTerm{{50, Term{Labels: []Match{labelIn("disk", "ssd")}}}},
 			}
 		},
-		"apart by node": func(app string) Rules { return Rules{Apart: []Neighbourhood{withApp(host, app)}} },
+		"apart by node": func(app string) Rules { return Rules{Apart: []AffinityTerm{withApp(host, app)}} },
 		"spread by zone and node": func(app string) Rules {
-			return Rules{Spreads: []Spread{{Neighbourhood: withApp(zone, app), MaxSkew: 1, MinDomains: 1}, {Neighbourhood: withApp(host, app), MaxSkew: 1, MinDomains: 1}}}
+			return Rules{Spreads: []Spread{{AffinityTerm: withApp(zone, app), MaxSkew: 1, MinDomains: 1}, {AffinityTerm: withApp(host, app), MaxSkew: 1, MinDomains: 1}}}
 		},
 		"all": func(app string) Rules {
 			return Rules{
 				Tolerations: []Toleration{{Key: "team", Op: Exists, Seconds: -1}}, Affinity: []Term{{Labels: []Match{labelIn("disk", "ssd", "hdd")}}},
-				Liked:   []PreferredNeighbourhood{{-100, withApp(host, app)}},
-				Spreads: []Spread{{Neighbourhood: withApp(zone, app), MaxSkew: 1, MinDomains: 1}},
+				Weighted: []WeightedAffinityTerm{{-100, withApp(host, app)}},
+				Spreads:  []Spread{{AffinityTerm: withApp(zone, app), MaxSkew: 1, MinDomains: 1}},
 			}
 		},
 	} {
@@ -479,12 +479,12 @@ func BenchmarkChooseWithRules(b *testing.B) {
 }
 
 // A new leader's cache creates a new view but may reuse the Labels values.
-func TestLabelsServeSeveralViews(t *testing.T) {
+func TestLabelsSharedBetweenViews(t *testing.T) {
 	db := Pod{Key: "default/db-0", Shape: &Shape{}, Labels: app("db"), Node: "n1"}
 	for _, avoided := range []string{"other", "db"} {
 		v := view(newNode("n1"))
 		v.PutPod(db)
-		rules := NewRules(Rules{Apart: []Neighbourhood{withApp(host, avoided)}})
+		rules := NewRules(Rules{Apart: []AffinityTerm{withApp(host, avoided)}})
 		got := v.Refuse(Pod{Key: "default/web-0", Shape: &Shape{Rules: rules}, Labels: app("web")})
 		if (got != nil) != (avoided == "db") {
 			t.Errorf("anti-affinity to app=%s next to app=db: refusal = %v", avoided, got)

@@ -100,7 +100,7 @@ func TestChoosePrefers(t *testing.T) {
 		"terminating siblings do not count": {
 			nodes: []Node{newNode("a"), newNode("b", func(n *Node) { n.CPU = 1000 })},
 			running: []Pod{
-				{Key: "default/web-0", Owner: "web", Shape: &Shape{CPU: 100}, Node: "a", Leaving: true},
+				{Key: "default/web-0", Owner: "web", Shape: &Shape{CPU: 100}, Node: "a", Terminating: true},
 			},
 			pods: []Pod{{Key: "default/web-1", Owner: "web", Shape: &Shape{CPU: 100}}},
 			want: map[string]int{"a": 1},
@@ -172,7 +172,7 @@ func TestChooseRefuses(t *testing.T) {
 			want:  "0/2 nodes fit: 1 under resource pressure or failing, 1 shutting down",
 		},
 		"full disk": {
-			nodes: []Node{newNode("n1", func(n *Node) { n.Unfit, n.Fault = true, "its disk is full" }), newNode("n2", cordoned)},
+			nodes: []Node{newNode("n1", func(n *Node) { n.Unfit, n.Problem = true, "its disk is full" }), newNode("n2", cordoned)},
 			shape: Shape{CPU: 100, Pin: "n1"},
 			want:  "0/2 nodes fit: 1 cordoned, 1 under resource pressure or failing (n1: its disk is full)",
 		},
@@ -283,7 +283,7 @@ func TestChooseRefuses(t *testing.T) {
 	}
 }
 
-func TestChooseTakesAPortOnceANode(t *testing.T) {
+func TestHostPortUsedOncePerNode(t *testing.T) {
 	v := view(newNode("a"), newNode("b"))
 	got := Choose(v, replicas("web", 3, Shape{Ports: []Port{{"TCP", 80}}}))
 	want := map[string]int{"a": 1, "b": 1, "": 1}
@@ -293,7 +293,7 @@ func TestChooseTakesAPortOnceANode(t *testing.T) {
 }
 
 // These Pods have neither requests nor siblings, and their load shows up only later.
-func TestABurstOfJobsIsSharedWithBusierNodes(t *testing.T) {
+func TestJobBurstIsSpread(t *testing.T) {
 	busier := func(n *Node) { n.Load, n.Pods = 0.2, 250 }
 	v := view(newNode("a", func(n *Node) { n.Pods = 250 }), newNode("b", busier), newNode("c", busier))
 	var jobs []Pod
@@ -305,7 +305,7 @@ func TestABurstOfJobsIsSharedWithBusierNodes(t *testing.T) {
 	}
 }
 
-func TestEqualPodsShareARefusal(t *testing.T) {
+func TestEqualPodsShareRefusal(t *testing.T) {
 	got := Choose(view(newNode("a")), replicas("web", 3, Shape{CPU: 9000}))
 	if got[0].Refused == nil || got[0].Refused != got[1].Refused || got[1].Refused != got[2].Refused {
 		t.Errorf("refusals of equal Pods are %p, %p and %p, want the same pointer", got[0].Refused, got[1].Refused, got[2].Refused)
@@ -348,21 +348,21 @@ func TestViewFollowsChanges(t *testing.T) {
 	}
 }
 
-func TestGainedTellsWhetherToTryAgain(t *testing.T) {
+func TestGeneration(t *testing.T) {
 	v := view(newNode("a"))
-	before := v.Gained()
+	before := v.Generation()
 	v.PutPod(Pod{Key: "a/1", Shape: &Shape{CPU: 1}, Node: "a"})
 	v.SetLoad("a", 0.5)
-	if v.Gained() != before {
+	if v.Generation() != before {
 		t.Error("placing a Pod or setting a load changed the generation")
 	}
 	v.RemovePod("a/1")
-	if v.Gained() == before {
+	if v.Generation() == before {
 		t.Error("removing a Pod did not change the generation")
 	}
-	before = v.Gained()
+	before = v.Generation()
 	v.PutNode(newNode("b"))
-	if v.Gained() == before {
+	if v.Generation() == before {
 		t.Error("adding a node did not change the generation")
 	}
 }

@@ -11,14 +11,14 @@ type Score struct {
 	Node string
 	// Penalty is the sum of the weights of the Pod's unmet preferences, the weights of placed Pods'
 	// unmet preferences about it, and 1000 for each untolerated PreferNoSchedule taint.
-	Against int
-	Theirs  int    // the part of Penalty that comes from placed Pods
-	Zone    int32  // Pods of the same owner in the node's zone
-	Same    int32  // Pods of the same owner on the node
-	Full    uint16 // utilization after placement, of 4095; compared in sixteenths, and exactly as a last resort
-	Load    uint8  // load in percent, quantized
-	Busy    uint8  // the compared value: load steps plus steps for the Pod count
-	Lacks   uint8  // missing image data; see [Score.MiB]
+	Penalty     int
+	PeerPenalty int    // the part of Penalty that comes from placed Pods
+	Zone        int32  // Pods of the same owner in the node's zone
+	Same        int32  // Pods of the same owner on the node
+	Full        uint16 // utilization after placement, of 4095; compared in sixteenths, and exactly as a last resort
+	Load        uint8  // load in percent, quantized
+	Busy        uint8  // the compared value: load steps plus steps for the Pod count
+	Missing     uint8  // missing image data; see [Score.MiB]
 }
 
 // Survey is the state of the nodes when Choose first considered a shape. Pods of that shape share
@@ -30,11 +30,11 @@ type Survey struct {
 
 // MiB returns a lower bound on the image data that the node had to download, in MiB.
 func (s *Score) MiB() int {
-	if s.Lacks < 2 {
+	if s.Missing < 2 {
 		return 0
 	}
-	low := 1 << (s.Lacks/2 - 1)
-	return low + int(s.Lacks%2)*low/2
+	low := 1 << (s.Missing/2 - 1)
+	return low + int(s.Missing%2)*low/2
 }
 
 // Decided describes why the chosen node beat the runner-up. It returns "" if there was no other
@@ -44,9 +44,9 @@ func (c *Choice) Decided() string {
 	switch {
 	case b.Node == "":
 		return ""
-	case a.Against != b.Against && a.Against-a.Theirs >= b.Against-b.Theirs:
+	case a.Penalty != b.Penalty && a.Penalty-a.PeerPenalty >= b.Penalty-b.PeerPenalty:
 		return "it best matched the preferences of running Pods"
-	case a.Against != b.Against:
+	case a.Penalty != b.Penalty:
 		return "it best matched the Pod's preferences"
 	case a.Zone != b.Zone:
 		return "its zone had the fewest Pods of the same workload"
@@ -58,7 +58,7 @@ func (c *Choice) Decided() string {
 		return "it was the least busy"
 	case a.Busy != b.Busy:
 		return "it had fewer Pods"
-	case a.Lacks != b.Lacks:
+	case a.Missing != b.Missing:
 		return "it had the least image data to download"
 	case a.Full != b.Full:
 		return "it had slightly more free capacity"
@@ -137,10 +137,10 @@ func (c *chooser) scores() (out [numBest]Score) {
 	for i := range c.topNodes.n {
 		e := &c.topNodes.entry[i]
 		out[i] = Score{
-			Node: c.view.nodes[e.slot].Name, Zone: c.topNodes.tier[i].zone(), Against: c.topNodes.tier[i].penalty(), Same: int32(e.rank >> 48), //nolint:gosec // 16 bits
+			Node: c.view.nodes[e.slot].Name, Zone: c.topNodes.tier[i].zone(), Penalty: c.topNodes.tier[i].penalty(), Same: int32(e.rank >> 48), //nolint:gosec // 16 bits
 			Full: uint16(e.rank >> 22 & 4095),                                                     //nolint:gosec // 12 bits
 			Busy: uint8(e.rank >> 39 & 31), Load: uint8(int(c.view.slots[e.slot].load) * 100 / 7), //nolint:gosec // 5 bits, a percentage
-			Lacks: e.missing, Theirs: int(c.limits.peerPenalty(e.slot)),
+			Missing: e.missing, PeerPenalty: int(c.limits.peerPenalty(e.slot)),
 		}
 	}
 	return out

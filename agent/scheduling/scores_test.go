@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestAChoiceTellsWhatDecidedIt(t *testing.T) {
+func TestDecided(t *testing.T) {
 	small := Shape{CPU: 400}
 	busy := func(n *Node) { n.Load = 1 }
 	tests := map[string]struct {
@@ -64,7 +64,7 @@ func TestAChoiceTellsWhatDecidedIt(t *testing.T) {
 	}
 }
 
-func TestASurveyCountsEveryNodeThatCouldNotTakeThePodOnce(t *testing.T) {
+func TestSurveyCountsEachNodeOnce(t *testing.T) {
 	big := Shape{CPU: 3000, Memory: 6 * gi}
 	v := view(newNode("a"), newNode("b", cordoned, down), newNode("c"), newNode("d", cordoned), newNode("e"))
 	v.PutPod(Pod{Key: "default/x", Shape: &Shape{Memory: 7 * gi}, Node: "c"})
@@ -79,7 +79,7 @@ func TestASurveyCountsEveryNodeThatCouldNotTakeThePodOnce(t *testing.T) {
 }
 
 // Each runner-up is the node that would be chosen without the better ones.
-func TestTheRunnersUpAreThoseThatWouldHaveWonElse(t *testing.T) {
+func TestRunnersUp(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawCluster(t)
 		if len(waiting) == 0 {
@@ -98,9 +98,9 @@ func TestTheRunnersUpAreThoseThatWouldHaveWonElse(t *testing.T) {
 	})
 }
 
-func TestTheMiBThatANodeLacksAreNotOverstated(t *testing.T) {
+func TestScoreMiBIsLowerBound(t *testing.T) {
 	for _, mib := range []int64{0, 1, 2, 3, 5, 64, 100, 1000} {
-		s := Score{Lacks: sizeStep(mib << 20)}
+		s := Score{Missing: sizeStep(mib << 20)}
 		if got := int64(s.MiB()); got > mib || got < mib*2/3 || cmp.Compare(got, 0) != cmp.Compare(mib, 0) {
 			t.Errorf("%d MiB are reported as %d", mib, got)
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestANewVolumeGoesWhereTheDiskHasRoomForIt(t *testing.T) {
+func TestNewVolumeNeedsDiskSpace(t *testing.T) {
 	v := NewView()
 	for name, disk := range map[string]int64{"n1": 100 * gi, "n2": 50 * gi, "n3": 50 * gi} {
 		v.PutNode(Node{Name: name, CPU: 1000, Memory: gi, Disk: disk, Pods: 10, Ready: true})
@@ -41,9 +41,9 @@ func TestANewVolumeGoesWhereTheDiskHasRoomForIt(t *testing.T) {
 	v.SetSpace("n1", 10*gi) // other files fill the disk
 	v.SetSpace("n2", 20*gi)
 	place("n3", claim("a/small", 39))
-	generation := v.Gained()
+	generation := v.Generation()
 	v.SetSpace("n2", 45*gi)
-	if v.Gained() == generation {
+	if v.Generation() == generation {
 		t.Error("more free space did not change the generation while a claim is pending")
 	}
 	v.PutClaim("a/new", Claim{Node: "n3", Size: 30 * gi})
@@ -53,7 +53,7 @@ func TestANewVolumeGoesWhereTheDiskHasRoomForIt(t *testing.T) {
 	place("n3", claim("a/small", 39))
 }
 
-func TestADiskOfUnknownSizeTakesVolumes(t *testing.T) {
+func TestUnknownDiskSizeAcceptsVolumes(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: gi, Pods: 10, Ready: true})
 	v.PutClaim("a/b", Claim{Size: 60 * gi})

@@ -86,7 +86,7 @@ func (s *Shape) tolerates(keys ...string) bool {
 
 // TolerationSeconds returns how long Pods of the shape may keep running after their node gets taint
 // t. Negative means forever.
-func (s *Shape) Endures(t Taint) int64 {
+func (s *Shape) TolerationSeconds(t Taint) int64 {
 	if t.Effect != NoExecute {
 		return -1
 	}

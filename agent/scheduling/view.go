@@ -22,7 +22,7 @@ type Node struct {
 	Cordoned bool     // by a user
 	Drained  bool     // cordoned, and its Pods are being evicted
 	Unfit    bool     // under resource pressure, or failing
-	Fault    string   // why it is Unfit, such as "its disk is full"
+	Problem  string   // why it is Unfit, such as "its disk is full"
 	Slow     bool     // slow disk; gets Pods only while slow nodes outnumber healthy ones
 	Leaving  bool     // about to shut down
 	Users    bool     // supports user namespaces
@@ -74,10 +74,10 @@ type Pod struct {
 	Node   string // empty while the Pod is pending
 	// Terminating is set while the Pod is being stopped. It uses its resources until it is gone,
 	// but does not count for spreading its siblings.
-	Leaving bool
+	Terminating bool
 	// Replacement is set for a pending Pod that replaces one that must leave its node. Quotas do
 	// not block it.
-	Instead bool
+	Replacement bool
 }
 
 // View holds the nodes, their Pods and their free capacity. It is updated incrementally and never
@@ -165,7 +165,7 @@ func NewView() *View {
 
 // Generation counts the changes that may make an unschedulable Pod fit or change the reason why it
 // does not.
-func (v *View) Gained() uint64 { return v.generation }
+func (v *View) Generation() uint64 { return v.generation }
 
 // Len returns the number of nodes and placed Pods.
 func (v *View) Len() (nodes, pods int) {
@@ -225,7 +225,7 @@ func (v *View) PutPod(p Pod) {
 	}
 	i := v.slotFor(p.Node)
 	at := p.Shape.placement(i)
-	at.owner, at.terminating, at.labels = p.Owner, p.Leaving, p.Labels
+	at.owner, at.terminating, at.labels = p.Owner, p.Terminating, p.Labels
 	at.quotaUsage = p.quotaUsage()
 	if at.rules.affectsOthers() && at.labels != nil {
 		v.bind(at.rules, at.labels)
@@ -238,7 +238,7 @@ func (v *View) PutPod(p Pod) {
 	if v.updateGroups(&at, 1) {
 		v.generation++
 	}
-	if !p.Leaving {
+	if !p.Terminating {
 		v.countOwned(p.Owner, i, 1)
 	}
 }
@@ -322,7 +322,7 @@ func (v *View) tally(n *Node, delta int) {
 }
 
 // Healthy returns the number of nodes that are ready, healthy and open to new Pods.
-func (v *View) Sound() int { return v.healthy }
+func (v *View) Healthy() int { return v.healthy }
 
 func (v *View) slotFor(name string) int32 {
 	if i, ok := v.byName[name]; ok {

@@ -9,11 +9,11 @@ import (
 
 // Claim is the scheduler's description of a PersistentVolumeClaim.
 type Claim struct {
-	Node  string // the node with its data; if empty, there is no data yet and any node is allowed
-	Waits string // why the claim cannot be used now; empty if it can
-	Alone bool   // only one Pod may use it at a time
-	Size  int64  // bytes that its volume uses or will use on a node's disk
-	Reach *Reach // the nodes that can access its data or its candidate volumes; nil means all
+	Node      string // the node with its data; if empty, there is no data yet and any node is allowed
+	Waits     string // why the claim cannot be used now; empty if it can
+	Exclusive bool   // only one Pod may use it at a time
+	Size      int64  // bytes that its volume uses or will use on a node's disk
+	Reach     *Reach // the nodes that can access its data or its candidate volumes; nil means all
 }
 
 // OwnClaim is the key suffix of a claim that is created for a single Pod. The Pod cannot use
@@ -58,7 +58,7 @@ func (v *View) anchored(n *node, s *Shape) bool {
 
 // inUse reports whether another Pod uses one of the claims that allow only one Pod.
 func (v *View) inUse(claims []string) bool {
-	return slices.ContainsFunc(claims, func(key string) bool { return v.users[key] > 0 && v.claims[key].Alone })
+	return slices.ContainsFunc(claims, func(key string) bool { return v.users[key] > 0 && v.claims[key].Exclusive })
 }
 
 // use adds delta to the user count of each claim.

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAPodGoesWhereTheDataOfItsClaimsIs(t *testing.T) {
+func TestPodFollowsClaimData(t *testing.T) {
 	v := NewView()
 	for _, name := range []string{"n1", "n2", "n3"} {
 		v.PutNode(Node{Name: name, CPU: 1000, Memory: 1 << 30, Disk: 1 << 30, Pods: 10, Ready: true})
@@ -23,17 +23,17 @@ func TestAPodGoesWhereTheDataOfItsClaimsIs(t *testing.T) {
 		}
 	}
 	place("0/3 nodes fit: 3 blocked by an unavailable claim (persistentvolumeclaim default/data not found)")
-	generation := v.Gained()
+	generation := v.Generation()
 	v.PutClaim("default/data", Claim{})
-	if v.Gained() == generation {
+	if v.Generation() == generation {
 		t.Error("adding the claim did not change the generation")
 	}
 	place("n*")
 	v.PutClaim("default/data", Claim{Waits: "waits for a volume"})
 	place("0/3 nodes fit: 3 blocked by an unavailable claim (persistentvolumeclaim default/data waits for a volume)")
-	v.PutClaim("default/data", Claim{Node: "n2", Alone: true})
+	v.PutClaim("default/data", Claim{Node: "n2", Exclusive: true})
 	place("n2")
-	v.PutPod(Pod{Key: "default/old", Shape: shape, Node: "n2", Leaving: true})
+	v.PutPod(Pod{Key: "default/old", Shape: shape, Node: "n2", Terminating: true})
 	place("0/3 nodes fit: 2 without the volume's data (persistentvolumeclaim default/data is on n2), " +
 		"1 blocked by a claim in use (persistentvolumeclaim default/data is ReadWriteOncePod, " +
 		`and pod default/old uses it; to share it: skein patch pvc data -n default -p '{"spec":{"accessModes":["ReadWriteOnce"]}}')`)
@@ -46,10 +46,10 @@ func TestAPodGoesWhereTheDataOfItsClaimsIs(t *testing.T) {
 	place("0/2 nodes fit: 2 blocked by an unavailable claim*")
 }
 
-func TestAPodOfTheSameDeploymentIsToldToBeOnlyOne(t *testing.T) {
+func TestClaimInUseHint(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Pods: 10, Ready: true})
-	v.PutClaim("default/data", Claim{Node: "n1", Alone: true})
+	v.PutClaim("default/data", Claim{Node: "n1", Exclusive: true})
 	podLabels := func(app, hash string) *Labels {
 		return &Labels{Namespace: "default", Set: map[string]string{"app": app, "pod-template-hash": hash}}
 	}
@@ -63,7 +63,7 @@ func TestAPodOfTheSameDeploymentIsToldToBeOnlyOne(t *testing.T) {
 	}
 }
 
-func TestANodeThatComesAndGoesIsHeldBackOnlyWhereOthersWillDo(t *testing.T) {
+func TestFlappingNodeKeepsPodsWithItsData(t *testing.T) {
 	v := NewView()
 	for _, name := range []string{"n1", "n2"} {
 		v.PutNode(Node{Name: name, CPU: 1000, Memory: 1 << 30, Pods: 10, Ready: true, Flapping: name == "n1"})
@@ -77,7 +77,7 @@ func TestANodeThatComesAndGoesIsHeldBackOnlyWhereOthersWillDo(t *testing.T) {
 	}
 }
 
-func TestAPodHearsWhatBecameOfTheNodeWithItsData(t *testing.T) {
+func TestRefusalNamesStateOfDataNode(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Pods: 10, Ready: true})
 	v.PutNode(Node{Name: "n2"})
@@ -90,16 +90,16 @@ func TestAPodHearsWhatBecameOfTheNodeWithItsData(t *testing.T) {
 	}
 	refused("0/2 nodes fit: 1 not ready, 1 without the volume's data (persistentvolumeclaim " +
 		"default/data is on n2, which is not ready)")
-	generation := v.Gained()
+	generation := v.Generation()
 	v.RemoveNode("n2")
-	if v.Gained() == generation {
+	if v.Generation() == generation {
 		t.Error("removing the node did not change the generation")
 	}
 	refused("0/1 nodes fit: 1 without the volume's data (persistentvolumeclaim default/data is on n2, " +
 		"which is not in the cluster)")
 }
 
-func TestAPodWaitsForTheClaimThatIsMadeForItAlone(t *testing.T) {
+func TestPodWaitsForOwnClaim(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Disk: 1 << 30, Pods: 10, Ready: true})
 	pod := Pod{Key: "default/web", Shape: &Shape{Claims: []string{"default/web-tmp" + OwnClaim}}}

@@ -48,7 +48,7 @@ skeind cleanup --keep-data --yes`,
 					return err
 				}
 			}
-			place := lab.Place{DataDir: c.String("data-dir"), Cgroup: c.String("cgroup-parent"), Socket: c.String("socket"), KeepData: c.Bool("keep-data")}
+			place := lab.Installation{DataDir: c.String("data-dir"), Cgroup: c.String("cgroup-parent"), Socket: c.String("socket"), KeepData: c.Bool("keep-data")}
 			return lab.Clean(c.Context, place, os.Stdout)
 		},
 	}

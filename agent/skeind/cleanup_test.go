@@ -24,7 +24,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestCleanupLeavesPersistentVolumes(t *testing.T) {
+func TestCleanupProtectsVolumes(t *testing.T) {
 	dir := t.TempDir()
 	if err := checkVolumes(t.Context(), dir, filepath.Join(dir, "none")); err != nil {
 		t.Errorf("without volumes: %v", err)
@@ -43,7 +43,7 @@ func TestCleanupLeavesPersistentVolumes(t *testing.T) {
 	}
 }
 
-func TestCleanupKnowsWhatOtherNodesHave(t *testing.T) {
+func TestUnreplicatedData(t *testing.T) {
 	copies := func(c ...*skeinv1.VolumeCopyInfo) []*skeinv1.VolumeCopyInfo { return c }
 	for name, tt := range map[string]struct {
 		v      *skeinv1.VolumeInfo
@@ -80,7 +80,7 @@ func writeStoredState(t *testing.T, dir string, at time.Time, change func(*corev
 	v := storage.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "1"}}, Node: "n1", UID: "2"}.Object()
 	v.Name = "pvc-1"
 	v.Annotations = map[string]string{storage.AnnotationVolumeUnused: at.Add(-time.Hour).UTC().Format(time.RFC3339)}
-	err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: at}})
+	err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: at}})
 	change(v)
 	txn := &logv1.Txn{}
 	ready := corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}
@@ -100,7 +100,7 @@ func writeStoredState(t *testing.T, dir string, at time.Time, change func(*corev
 	}
 }
 
-func TestCleanupKnowsWhatItsStoppedAgentKnew(t *testing.T) {
+func TestCheckStoredState(t *testing.T) {
 	now := time.Now()
 	same := func(*corev1.PersistentVolume) {}
 	for name, tt := range map[string]struct {

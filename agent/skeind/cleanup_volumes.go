@@ -35,7 +35,7 @@ func checkVolumes(ctx context.Context, dataDir, socket string) error {
 	if err != nil {
 		return err
 	}
-	copies, err := replication.Open(dir).Copies()
+	copies, err := replication.Open(dir).Replicas()
 	if err != nil {
 		return err
 	}
@@ -69,9 +69,9 @@ func checkStoredState(self, dataDir string, own []string, replicas map[string]bo
 	const hint = "start the agent and retry, or check the replicas with \"skein volume ls\" on another node; " +
 		"--volumes deletes the data, and --keep-data keeps it"
 	var volumes []*skeinv1.VolumeInfo
-	store, at, err := bootstrap.Remembered(dataDir)
+	store, at, err := bootstrap.LastKnownState(dataDir)
 	if err == nil {
-		volumes, err = known.Known(store)
+		volumes, err = known.List(store)
 	}
 	if err != nil || self == "" || at.IsZero() {
 		if len(own) == 0 {

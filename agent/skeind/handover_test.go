@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestOnlyAMachineThatGoesDownHandsOver(t *testing.T) {
+func TestHostShuttingDown(t *testing.T) {
 	for name, tt := range map[string]struct {
 		state, jobs string
 		want        bool
@@ -32,7 +32,7 @@ func TestOnlyAMachineThatGoesDownHandsOver(t *testing.T) {
 	}
 }
 
-func TestAHandoverWithoutAnAgentEnds(t *testing.T) {
+func TestHandoverWithoutAgent(t *testing.T) {
 	err := app().RunContext(t.Context(), []string{"skeind", "handover", "--now", "--socket", t.TempDir() + "/none"})
 	if err == nil || !strings.Contains(err.Error(), "cannot connect to the local agent") {
 		t.Errorf("got %v", err)

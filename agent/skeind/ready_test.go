@@ -26,7 +26,7 @@ func (v *fakeCluster) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.
 	return &skeinv1.GetResponse{Document: fmt.Appendf(nil, `{"metadata":{"name":%q},"status":{"conditions":[{"type":"Ready","status":%q}]}}`, req.GetName(), status)}, err
 }
 
-func TestAReloadEndsOnceTheClusterSeesTheNode(t *testing.T) {
+func TestWaitNodeReady(t *testing.T) {
 	for name, tt := range map[string]struct {
 		ready            func(time.Duration) (bool, error)
 		minTime, maxTime time.Duration
@@ -52,7 +52,7 @@ func TestAReloadEndsOnceTheClusterSeesTheNode(t *testing.T) {
 	}
 }
 
-func TestTheSocketOfAnAgentIsInItsCommandLine(t *testing.T) {
+func TestSocketFromArgs(t *testing.T) {
 	for line, want := range map[string]string{
 		"skeind run --name n1":            "",
 		"skeind run --socket /a --init":   "/a",

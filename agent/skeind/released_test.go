@@ -17,7 +17,7 @@ import (
 //	go test ./agent/skeind -run Released -write-release COMMIT
 var writeRelease = flag.String("write-release", "", "record this build's command line as that of the given release")
 
-func TestReleasedCommandsAndFlagsAreTaken(t *testing.T) {
+func TestReleasedCommandsAndFlags(t *testing.T) {
 	t.Setenv("HOME", "/root") // The default of one flag is derived from it.
 	now := commandtree.Facts(app())
 	if *writeRelease != "" {

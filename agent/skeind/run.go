@@ -131,7 +131,7 @@ func run(c *cli.Context) error {
 	}
 	// The shim inherits this process's PID.
 	commandLine := strings.Join(append([]string{self}, os.Args[1:]...), "\x00")
-	if err := atomicfile.WriteUnsynced(shim.Dir(cfg.ShimDir).ReloadOf(os.Getpid()), []byte(commandLine)); err != nil {
+	if err := atomicfile.WriteUnsynced(shim.Dir(cfg.ShimDir).PendingReload(os.Getpid()), []byte(commandLine)); err != nil {
 		return fmt.Errorf("save the command line for reload: %w", err)
 	}
 	raisePriority(cfg.Logger)
@@ -196,7 +196,7 @@ func agentCommand() *cli.Command {
 // findPrograms locates the programs that the agent needs. A missing program is a usage error,
 // because a restart would not fix it.
 func findPrograms(c *cli.Context) (payload.Programs, error) {
-	programs, err := payload.Find(c.Context, payload.Want{Runc: c.String("runc"), Demo: c.Bool("demo-images")})
+	programs, err := payload.Find(c.Context, payload.Options{Runc: c.String("runc"), Demo: c.Bool("demo-images")})
 	var missing *payload.MissingError
 	if errors.As(err, &missing) {
 		err = &agent.UsageError{Text: missing.Error(), Hint: missing.Hint()}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestUnitNamesThisProgram(t *testing.T) {
+func TestUnitUsesBinaryPath(t *testing.T) {
 	text := unitFor("/opt/skein/skeind")
 	for _, want := range []string{
 		"Type=notify", "KillMode=process", "Delegate=yes", "WatchdogSec=", "Restart=always",
@@ -20,7 +20,7 @@ func TestUnitNamesThisProgram(t *testing.T) {
 	}
 }
 
-func TestReloadWhereNothingRuns(t *testing.T) {
+func TestReloadWithoutAgent(t *testing.T) {
 	err := app().RunContext(t.Context(), []string{"skeind", "reload", "--data-dir", t.TempDir()})
 	if err == nil || exit(err) != 2 {
 		t.Errorf("reload = %v, want a usage error", err)

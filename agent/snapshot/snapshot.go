@@ -19,9 +19,9 @@ import (
 
 // Config configures a Scheduler. All fields are required.
 type Config struct {
-	Dir   string
-	Every time.Duration
-	Keep  int
+	Dir      string
+	Interval time.Duration
+	Keep     int
 	// Index returns the store's index, and whether the local state is currently fit for a snapshot.
 	// No snapshot is written while the index is unchanged.
 	Index  func() (index uint64, ok bool)
@@ -30,15 +30,15 @@ type Config struct {
 }
 
 // A Scheduler writes and prunes snapshots.
-type Keeper struct {
+type Scheduler struct {
 	cfg  Config
 	log  *slog.Logger
 	last uint64 // index of the last snapshot
 }
 
 // New returns a Scheduler. Call Run to start it.
-func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, log: cfg.Logger.With("component", "backup")}
+func New(cfg Config) *Scheduler {
+	return &Scheduler{cfg: cfg, log: cfg.Logger.With("component", "backup")}
 }
 
 const (
@@ -49,8 +49,8 @@ const (
 
 // Run writes snapshots until ctx is done. If one fails, for example on a full disk, Run tries again
 // at the next interval. Old snapshots are pruned only after a successful write.
-func (s *Keeper) Run(ctx context.Context) error {
-	ticker := time.NewTicker(s.cfg.Every)
+func (s *Scheduler) Run(ctx context.Context) error {
+	ticker := time.NewTicker(s.cfg.Interval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -64,7 +64,7 @@ func (s *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-func (s *Keeper) snapshot(ctx context.Context, now time.Time) error {
+func (s *Scheduler) snapshot(ctx context.Context, now time.Time) error {
 	index, ok := s.cfg.Index()
 	if !ok || index == s.last {
 		return nil
@@ -82,7 +82,7 @@ func (s *Keeper) snapshot(ctx context.Context, now time.Time) error {
 }
 
 // write creates the file atomically, and leaves no partial file if the disk is full.
-func (s *Keeper) write(ctx context.Context, path string) error {
+func (s *Scheduler) write(ctx context.Context, path string) error {
 	err := atomicfile.Replace(path, atomicfile.Synced, func(w io.Writer) error { return s.cfg.Write(ctx, w) })
 	if err != nil {
 		return fmt.Errorf("write snapshot: %w", err)
@@ -92,7 +92,7 @@ func (s *Keeper) write(ctx context.Context, path string) error {
 
 // prune deletes all but the newest snapshots, by the time in their names, and temporary files left
 // by a killed agent. It ignores other files.
-func (s *Keeper) prune() error {
+func (s *Scheduler) prune() error {
 	entries, err := os.ReadDir(s.cfg.Dir)
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)

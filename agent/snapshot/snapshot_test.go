@@ -26,7 +26,7 @@ func files(t *testing.T, dir string) []string {
 	return out
 }
 
-func TestTheNewestSnapshotsAreKept(t *testing.T) {
+func TestRetention(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"notes.txt", "skein-20000101T000000Z.snap", "skein-20000101T010000Z.snap.new", ".skein-20000101T020000Z.snap.new"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
@@ -38,7 +38,7 @@ func TestTheNewestSnapshotsAreKept(t *testing.T) {
 		var full atomic.Bool
 		index.Store(1)
 		k := New(Config{
-			Dir: dir, Every: time.Hour, Keep: 2, Logger: slog.New(slog.DiscardHandler),
+			Dir: dir, Interval: time.Hour, Keep: 2, Logger: slog.New(slog.DiscardHandler),
 			Index: func() (uint64, bool) { return index.Load(), true },
 			Write: func(_ context.Context, w io.Writer) error {
 				_, err := io.WriteString(w, "state")

@@ -34,7 +34,7 @@ metadata: {name: state}
 spec: {serviceAccountName: state, containers: [{name: c, image: "i:1"}]}
 `
 
-func TestABindingIsKeptAndSaysOnceThatItHasNoEffect(t *testing.T) {
+func TestRoleBindingsWarnOnce(t *testing.T) {
 	s := withDefault(t)
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, accessText), ApplyOptions{})
 	if err != nil {
@@ -50,7 +50,7 @@ func TestABindingIsKeptAndSaysOnceThatItHasNoEffect(t *testing.T) {
 }
 
 // As in Kubernetes, a ServiceAccount subject defaults to the namespace of the RoleBinding.
-func TestAServiceAccountOfARoleBindingNeedsNoNamespace(t *testing.T) {
+func TestRoleBindingSubjectNamespaceDefault(t *testing.T) {
 	cluster, namespaced, found := strings.Cut(accessText, "kind: RoleBinding")
 	if !found {
 		t.Fatal("the manifest has no RoleBinding")
@@ -69,7 +69,7 @@ func TestAServiceAccountOfARoleBindingNeedsNoNamespace(t *testing.T) {
 	}
 }
 
-func TestOnlyAnAdministratorWritesRolesAndBindings(t *testing.T) {
+func TestRBACRequiresAdmin(t *testing.T) {
 	s := withDefault(t)
 	denied := errors.New("permission denied for anna")
 	_, err := s.Apply(t.Context(), Writer{Name: "anna", Denied: denied}, manifests(t, accessText), ApplyOptions{})

@@ -47,7 +47,7 @@ func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row
 			return nil, err
 		}
 	}
-	if err := s.CheckNotKept(before); err != nil {
+	if err := s.CheckNotRevisionCopy(before); err != nil {
 		return nil, err
 	}
 	if err := keepVolumeAnnotations(obj, before); err != nil {
@@ -158,7 +158,7 @@ func (s *Store) checkPodSecurity(obj object.Object, set []manifest.Manifest) err
 
 // CheckNotRevisionCopy rejects changing or deleting a Revision's copy of a ConfigMap or Secret,
 // without which its Pods could not restart. row may be nil.
-func (s *Store) CheckNotKept(row *state.Row) error {
+func (s *Store) CheckNotRevisionCopy(row *state.Row) error {
 	if row == nil || row.Key.Kind != object.KindConfigMap && row.Key.Kind != object.KindSecret {
 		return nil
 	}
@@ -207,7 +207,7 @@ func (s *Store) trackFields(by Writer, obj, requested object.Object, before *sta
 		}
 		object.Default(old)
 	}
-	return manifest.Sign(obj, old, requested, s.manager(by, whole))
+	return manifest.RecordManager(obj, old, requested, s.manager(by, whole))
 }
 
 func (s *Store) manager(by Writer, whole bool) manifest.Writer { //nolint:revive // see trackFields

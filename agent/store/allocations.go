@@ -112,7 +112,7 @@ func allocatedBy(row *state.Row) ([]string, error) {
 		for _, p := range object.AgentPorts(node) {
 			keys = append(keys, portKey(p.Number, p.Protocol))
 		}
-		if networking.LetsIn(node) {
+		if networking.AcceptsIngress(node) {
 			for _, l := range networking.Listeners(node) {
 				keys = append(keys, programKey(l.Port, l.Protocol))
 			}
@@ -136,7 +136,7 @@ func allocatedBy(row *state.Row) ([]string, error) {
 			keys = append(keys, portKey(p.Port, p.Protocol))
 		}
 	}
-	for _, addr := range networking.PoolWants(svc) {
+	for _, addr := range networking.RequestedPoolAddresses(svc) {
 		keys = append(keys, addr.String())
 	}
 	return keys, nil

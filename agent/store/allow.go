@@ -109,7 +109,7 @@ func (s *Store) writeAllowed(set *applySet) error {
 func privilegeNames(violations []violation) []string {
 	var out []string
 	for _, l := range violations {
-		out = append(out, l.Words())
+		out = append(out, l.Description())
 	}
 	slices.Sort(out)
 	return slices.Compact(out)

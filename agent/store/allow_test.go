@@ -13,7 +13,7 @@ import (
 
 // TestApplyAllow covers both an existing namespace and one in the manifest. Applying the manifest
 // again must not revoke the privileges.
-func TestANamespaceAllowsWhatAnAdministratorAppliesSo(t *testing.T) {
+func TestApplyAllow(t *testing.T) {
 	for name, text := range map[string]string{"existing": privilegedWorkloads, "new": strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: ops}}\n---"+privilegedWorkloads, "metadata: {name: ", "metadata: {namespace: ops, name: ")} {
 		s := withDefault(t)
 		namespace := map[string]string{"existing": "default", "new": "ops"}[name]
@@ -54,7 +54,7 @@ func TestANamespaceAllowsWhatAnAdministratorAppliesSo(t *testing.T) {
 	}
 }
 
-func TestPermissionsOutliveAManifestThatNamesTheNamespace(t *testing.T) {
+func TestApplyKeepsGrantedPrivileges(t *testing.T) {
 	t.Parallel()
 	s := withDefault(t)
 	apply := func(annotations, pod, capabilities string, allow bool) error {
@@ -81,7 +81,7 @@ func TestPermissionsOutliveAManifestThatNamesTheNamespace(t *testing.T) {
 	}
 }
 
-func TestWhatWasAskedForInADryRunIsNotAllowed(t *testing.T) {
+func TestApplyAllowDryRun(t *testing.T) {
 	s := withDefault(t)
 	before := s.state().Index()
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, privilegedWorkloads), ApplyOptions{Allow: true, DryRun: true}); err != nil || s.state().Index() != before {

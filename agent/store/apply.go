@@ -111,7 +111,7 @@ func (s *Store) planApply(set *applySet) error {
 	rejected := rejections{by: set.by}
 	for i := range set.manifests {
 		m := &set.manifests[i]
-		if _, exists := s.state().Get(m.Key()); !exists && m.Remade() {
+		if _, exists := s.state().Get(m.Key()); !exists && m.IsOwnedPod() {
 			set.out.Skipped++
 			continue
 		}

@@ -146,7 +146,7 @@ func (s *Store) unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, workload ob
 	if err != nil {
 		return nil, err
 	}
-	return autoscaling.Unmeasured(a, &podFromTemplate(workload.GetNamespace(), template.Spec, ranges).Spec), nil
+	return autoscaling.MetricWarnings(a, &podFromTemplate(workload.GetNamespace(), template.Spec, ranges).Spec), nil
 }
 
 func prefixAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler, texts []string) []string {

@@ -77,7 +77,7 @@ func (s fixture) wantWarning(got []string, want string) {
 	}
 }
 
-func TestAManifestLeavesReplicasToTheAutoscaler(t *testing.T) {
+func TestApplyKeepsAutoscaledReplicas(t *testing.T) {
 	s := newFixture(t)
 	s.apply(ApplyOptions{}, scaledWeb, 2, main)
 	warnings, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
@@ -116,7 +116,7 @@ func TestAManifestLeavesReplicasToTheAutoscaler(t *testing.T) {
 	}
 }
 
-func TestAManifestOfAnyKindLeavesReplicasToTheAutoscaler(t *testing.T) {
+func TestApplyKeepsAutoscaledReplicasAllKinds(t *testing.T) {
 	const workload = "{%s, metadata: {name: web}, spec: {replicas: %d, %s, template: {metadata: {labels: {app: web}}, spec: {containers: [" + main + "]}}}}"
 	for kind, parts := range map[string][2]string{
 		"StatefulSet":           {"apiVersion: apps/v1", "serviceName: web, selector: {matchLabels: {app: web}}"},
@@ -141,7 +141,7 @@ func TestAManifestOfAnyKindLeavesReplicasToTheAutoscaler(t *testing.T) {
 	}
 }
 
-func TestWhatAnAutoscalerCannotDoIsToldWhenItIsApplied(t *testing.T) {
+func TestAutoscalerWarnings(t *testing.T) {
 	s := newFixture(t)
 	warnings, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
 	s.wantWarning(warnings, `deployment "web" does not exist yet`)
@@ -160,7 +160,7 @@ func TestWhatAnAutoscalerCannotDoIsToldWhenItIsApplied(t *testing.T) {
 	s.wantWarning(warnings, "deployment/web has 0 replicas, which disables autoscaling")
 }
 
-func TestScalingBeyondTheRangeOfAnAutoscalerSaysWhatFollows(t *testing.T) {
+func TestScaleOutsideAutoscalerRange(t *testing.T) {
 	s := newFixture(t)
 	s.apply(ApplyOptions{}, scaledWeb, 4, main)
 	s.apply(ApplyOptions{}, strings.Replace(autoscaler, "maxReplicas: 9", "minReplicas: 3, maxReplicas: 6", 1), "web", "Deployment", "web")
@@ -171,7 +171,7 @@ func TestScalingBeyondTheRangeOfAnAutoscalerSaysWhatFollows(t *testing.T) {
 	s.wantWarning(s.scale(0), "deployment/web is scaled to zero")
 }
 
-func TestAMetricOfAMissingServiceIsToldWhenItIsApplied(t *testing.T) {
+func TestAutoscalerMissingServiceWarning(t *testing.T) {
 	const (
 		metric  = "metrics: [{type: Object, object: {describedObject: {apiVersion: v1, kind: Service, name: front}, metric: {name: open_connections}, target: {type: Value, value: 5}}}]"
 		service = "{apiVersion: v1, kind: Service, metadata: {name: front}, spec: {selector: {app: web}, ports: [{port: 80}]}}"

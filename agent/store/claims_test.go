@@ -28,14 +28,14 @@ func withData(t *testing.T, s *Store, name string) *corev1.PersistentVolume {
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	v.Name = "pvc-" + name
 	delete(v.Annotations, storage.AnnotationVolumeNew)
-	storage.NoteVolumeUse(v, false, s.cfg.Now().Add(-73*time.Hour))
+	storage.RecordVolumeUse(v, false, s.cfg.Now().Add(-73*time.Hour))
 	storage.BindClaim(claim, v)
 	put(t, s, v, 0)
 	put(t, s, claim, 0)
 	return v
 }
 
-func TestAWorkloadThatTakesUpOldDataSaysSo(t *testing.T) {
+func TestStatefulSetReusedDataWarning(t *testing.T) {
 	s := newStore()
 	withData(t, s, "data-db-0")
 	withData(t, s, "data-db-2")
@@ -55,7 +55,7 @@ func TestAWorkloadThatTakesUpOldDataSaysSo(t *testing.T) {
 	}
 }
 
-func TestAClaimThatIsMadeAgainSaysThatItHasData(t *testing.T) {
+func TestRecreatedClaimWarning(t *testing.T) {
 	s := newStore()
 	v := withData(t, s, "data")
 	claims, _ := object.Lookup("pvc")
@@ -76,7 +76,7 @@ func TestAClaimThatIsMadeAgainSaysThatItHasData(t *testing.T) {
 	}
 }
 
-func TestClaimsGoWithAStatefulSetThatAsksForIt(t *testing.T) {
+func TestClaimRetentionWhenDeleted(t *testing.T) {
 	for when, wantDeleted := range map[string]bool{"Retain": false, "Delete": true} {
 		s := newStore()
 		v := withData(t, s, "data-db-0")
@@ -101,7 +101,7 @@ func TestClaimsGoWithAStatefulSetThatAsksForIt(t *testing.T) {
 	}
 }
 
-func TestAClaimTemplateGrowsAndNothingElse(t *testing.T) {
+func TestClaimTemplateCanOnlyGrow(t *testing.T) {
 	s := newStore()
 	text := strings.Replace(database, "WHEN", "Retain", 1)
 	for _, change := range []struct{ old, next, wantErr string }{
@@ -121,7 +121,7 @@ func TestAClaimTemplateGrowsAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestAMisspeltClaimThatBeginsWithTheImageIsTold(t *testing.T) {
+func TestImageFilesUnknownClaimWarning(t *testing.T) {
 	const workload = `{apiVersion: apps/v1, kind: %s, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}},%s template: {metadata: {labels: {app: web},
   annotations: {skein.dev/image-files: %q}}, spec: {containers: [{name: c, image: c}], volumes: [{name: site, persistentVolumeClaim: {claimName: web-data}}]}}}}`
 	const template = ` serviceName: web, volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}],`

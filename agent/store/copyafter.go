@@ -28,7 +28,7 @@ func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 	if !ok {
 		return nil, nil
 	}
-	if _, automatic := storage.CopyAfter(claim); !automatic {
+	if _, automatic := storage.FailoverAfter(claim); !automatic {
 		return nil, nil
 	}
 	for _, row := range s.state().List(object.KindPod, claim.Namespace, "") {

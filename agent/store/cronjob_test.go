@@ -16,7 +16,7 @@ import (
 
 const nightly = "{apiVersion: batch/v1, kind: CronJob, metadata: {name: nightly}, spec: {schedule: '*/5 * * * *', suspend: true, jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}}}"
 
-func TestACronJobThatGoesOnIsToldToStartAtOnce(t *testing.T) {
+func TestResumeCronJobWarning(t *testing.T) {
 	s, by := newStore(), Writer{Name: "anna"}
 	if _, err := s.Apply(t.Context(), by, manifests(t, nightly), ApplyOptions{}); err != nil {
 		t.Fatal(err)

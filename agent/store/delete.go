@@ -41,7 +41,7 @@ func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name st
 // deleteTxn returns the transaction that deletes one object. For a Deployment it includes the
 // Revisions and Pods.
 func (s *Store) deleteTxn(row *state.Row, grace int64) (*logv1.Txn, error) {
-	if err := errors.Join(s.CheckNotKept(row), s.checkNotGenerated(row)); err != nil {
+	if err := errors.Join(s.CheckNotRevisionCopy(row), s.checkNotGenerated(row)); err != nil {
 		return nil, err
 	}
 	txn := &logv1.Txn{}

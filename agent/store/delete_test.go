@@ -14,7 +14,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func TestAPodOfAStatefulSetIsNotForgottenWhileItsLostNodeMayRunIt(t *testing.T) {
+func TestForceDeletePodOnLostNode(t *testing.T) {
 	yes := true
 	for name, tt := range map[string]struct {
 		owner    string

@@ -25,7 +25,7 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 			return err
 		}
 	}
-	service, addrs := networking.StatedAddresses(obj)
+	service, addrs := networking.UserDefinedAddresses(obj)
 	if service == "" {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 // warnUnusedEndpoints warns about user-written endpoints whose Service does not exist.
 func (s *Store) warnUnusedEndpoints(set *applySet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
-	service, _ := networking.StatedAddresses(obj)
+	service, _ := networking.UserDefinedAddresses(obj)
 	key := state.Key{Kind: object.KindService, Namespace: obj.GetNamespace(), Name: service}
 	if _, exists := s.state().Get(key); service == "" || exists || set.contains(key) || set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
@@ -145,7 +145,7 @@ func (s *Store) podAddresses(namespace string, candidates []string) ([]string, e
 // notePodAddresses records on user-written endpoints which of their addresses belong to Pods in the
 // same namespace. The leader removes entries that become stale.
 func (s *Store) notePodAddresses(obj object.Object) error {
-	service, addrs := networking.StatedAddresses(obj)
+	service, addrs := networking.UserDefinedAddresses(obj)
 	if service == "" {
 		return nil
 	}

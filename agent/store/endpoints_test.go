@@ -38,7 +38,7 @@ func withNetwork(t *testing.T) *Store {
 	return s
 }
 
-func TestStatedEndpointsLeadToNothingOfTheCluster(t *testing.T) {
+func TestManualEndpointsRejectClusterAddresses(t *testing.T) {
 	s := withNetwork(t)
 	denied := errors.New("not an administrator")
 	for _, tt := range []struct {
@@ -72,7 +72,7 @@ func TestStatedEndpointsLeadToNothingOfTheCluster(t *testing.T) {
 	}
 }
 
-func TestNobodyChangesTheSlicesOfTheCluster(t *testing.T) {
+func TestGeneratedEndpointSlicesAreReadOnly(t *testing.T) {
 	s := withNetwork(t)
 	web, _ := s.state().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
 	svc, err := object.Decode[corev1.Service](web)
@@ -80,7 +80,7 @@ func TestNobodyChangesTheSlicesOfTheCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	generated := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{
-		Name: "web-1", Namespace: "default", UID: "e", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.Controls(svc)},
+		Name: "web-1", Namespace: "default", UID: "e", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(svc)},
 	}, AddressType: discoveryv1.AddressTypeIPv4}
 	put(t, s, generated, 0)
 	kind, _ := object.Lookup("endpointslice")
@@ -93,7 +93,7 @@ func TestNobodyChangesTheSlicesOfTheCluster(t *testing.T) {
 	}
 }
 
-func TestStatedEndpointsWaitForNodesThatKnowThem(t *testing.T) {
+func TestManualEndpointsRequireFormat(t *testing.T) {
 	s := withNetwork(t)
 	s.cfg.Format = func() uint32 { return networking.FormatEndpoints - 1 }
 	for _, text := range []string{
@@ -106,7 +106,7 @@ func TestStatedEndpointsWaitForNodesThatKnowThem(t *testing.T) {
 	}
 }
 
-func TestEndpointsOfNoServiceAreTakenWithAWarning(t *testing.T) {
+func TestEndpointsWithoutServiceWarning(t *testing.T) {
 	const text = "{apiVersion: v1, kind: Endpoints, metadata: {name: lost}, subsets: [{addresses: [{ip: 198.51.100.7}], ports: [{port: 5432}]}]}\n"
 	for more, want := range map[string]int{"": 1, "---\n{apiVersion: v1, kind: Service, metadata: {name: lost}, spec: {ports: [{port: 5432}]}}\n": 0} {
 		done, err := withNetwork(t).Apply(t.Context(), Writer{}, manifests(t, text+more), ApplyOptions{})

@@ -26,7 +26,7 @@ var (
 // All examples must apply together in one namespace. The only expected warnings are about exposed
 // ports, the Secret that the header tells the user to create, and two writers where the header
 // mentions them. That Secret must have all keys that the example reads.
-func TestExamplesAreAppliedAsTheySay(t *testing.T) {
+func TestExamplesApply(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(examples, "*.yaml"))
 	if err != nil || len(files) < 9 {
 		t.Fatalf("found %q, %v", files, err)

@@ -49,7 +49,7 @@ func (s *Store) followers(changed map[state.Key]bool, inRequest func(state.Key) 
 
 func (s *Store) follower(d *appsv1.Deployment, version uint64) Result {
 	out := Result{Key: object.KeyOf(d), Action: Follows, Generation: d.Generation, Version: version, Settles: true}
-	if missing := object.WantRevision(d, s.state().Get, object.ContentHash(s.cfg.Sealer)).Missing; len(missing) > 0 {
+	if missing := object.DesiredRevisionOf(d, s.state().Get, object.ContentHash(s.cfg.Sealer)).Missing; len(missing) > 0 {
 		out.Action, out.Settles = "still lacks "+missing[0].Kind+" "+strconv.Quote(missing[0].Name), false
 	}
 	return out
@@ -153,7 +153,7 @@ func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []s
 
 // InUseWarning describes how deleting a ConfigMap or Secret affects the workloads that use it. It
 // returns "" if there are none. Workloads for which deleting returns true are ignored.
-func (s *Store) Readers(key state.Key, deleting func(state.Key) bool) (string, error) {
+func (s *Store) InUseWarning(key state.Key, deleting func(state.Key) bool) (string, error) {
 	if key.Kind != object.KindSecret && key.Kind != object.KindConfigMap {
 		return "", nil
 	}

@@ -16,7 +16,7 @@ const shopWorkloads = `
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: i, envFrom: [{secretRef: {name: shop}}]}]}}}}
 `
 
-func TestAChangeThatPodsReadOnlyAtTheirStartNamesTheCommand(t *testing.T) {
+func TestRestartNeededWarning(t *testing.T) {
 	s := newFixture(t)
 	const secret = "\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}, data: {a: %s}}"
 	workloads := strings.ReplaceAll(strings.ReplaceAll(shopWorkloads, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name")
@@ -34,7 +34,7 @@ func TestAChangeThatPodsReadOnlyAtTheirStartNamesTheCommand(t *testing.T) {
 	}
 }
 
-func TestWhoNeedsADeletedConfigMapIsNamed(t *testing.T) {
+func TestInUseWarning(t *testing.T) {
 	s := newFixture(t)
 	s.apply(ApplyOptions{}, "%s", strings.ReplaceAll(strings.ReplaceAll(shopWorkloads, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name"))
 	for _, tt := range []struct{ name, deleting, want string }{
@@ -43,7 +43,7 @@ func TestWhoNeedsADeletedConfigMapIsNamed(t *testing.T) {
 		{"shop", "db files", `configmap "shop" is still in use: deployment/web will keep running with a copy but cannot roll out changes until it is recreated`},
 		{"shop", "db files web", ""},
 	} {
-		got, err := s.Readers(state.Key{Kind: object.KindConfigMap, Namespace: DefaultNamespace, Name: tt.name}, func(key state.Key) bool {
+		got, err := s.InUseWarning(state.Key{Kind: object.KindConfigMap, Namespace: DefaultNamespace, Name: tt.name}, func(key state.Key) bool {
 			return strings.Contains(tt.deleting, key.Name)
 		})
 		if err != nil || got != tt.want {

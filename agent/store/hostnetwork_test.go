@@ -11,7 +11,7 @@ import (
 )
 
 // A host network Pod listens like any other program, but the only way to stop it is to delete it.
-func TestAPodThatListensOnItsNodeIsNamed(t *testing.T) {
+func TestPortConflictNamesHostNetworkPod(t *testing.T) {
 	for program, want := range map[string][2]string{
 		"sshd":           {"sshd is listening on it on node n1", "stop that program"},
 		"pod shop/proxy": {"pod shop/proxy is listening on it on node n1", "delete that Pod"},

@@ -13,7 +13,7 @@ import (
 
 const unlabeledJob = `{apiVersion: batch/v1, kind: Job, metadata: {name: x}, spec: {template: {metadata: {labels: {app: mig}}, spec: {restartPolicy: Never, containers: [{name: a, image: i}]}}}}`
 
-func TestAnObjectWithoutLabelsGetsThoseOfItsTemplate(t *testing.T) {
+func TestLabelsDefaultToTemplate(t *testing.T) {
 	for name, tt := range map[string]struct {
 		text string
 		want map[string]string
@@ -41,7 +41,7 @@ func TestAnObjectWithoutLabelsGetsThoseOfItsTemplate(t *testing.T) {
 	}
 }
 
-func TestAJobThatWasStoredWithoutLabelsIsUnchangedByItsManifest(t *testing.T) {
+func TestStoredJobWithoutLabelsIsUnchanged(t *testing.T) {
 	m := &manifests(t, unlabeledJob)[0]
 	old, err := m.Create("u", objecttest.Now)
 	if err != nil {

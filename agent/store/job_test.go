@@ -16,7 +16,7 @@ import (
 const migrate = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {ttlSecondsAfterFinished: 100, template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}"
 
 // If the file is applied every two minutes, the migration runs each time, so apply must warn.
-func TestAJobThatItsTimeToLiveRemovedIsToldToRunAgain(t *testing.T) {
+func TestExpiredJobRerunWarning(t *testing.T) {
 	s, by := newStore(), Writer{Name: "anna"}
 	first, err := s.Apply(t.Context(), by, manifests(t, migrate), ApplyOptions{})
 	if err != nil || len(first.Results[0].Warnings) > 0 {

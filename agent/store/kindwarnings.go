@@ -19,7 +19,7 @@ import (
 func (s *Store) warnCreated(set *applySet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	kind := object.KindOf(obj)
-	if kind.TellCreated == nil || set.out.Results[i].Action != manifest.Created {
+	if kind.WarnOnCreate == nil || set.out.Results[i].Action != manifest.Created {
 		return nil, nil
 	}
 	var earlier []*corev1.Event
@@ -35,7 +35,7 @@ func (s *Store) warnCreated(set *applySet, i int) ([]string, error) {
 			earlier = append(earlier, e)
 		}
 	}
-	return kind.TellCreated(obj, earlier), nil
+	return kind.WarnOnCreate(obj, earlier), nil
 }
 
 func (s *Store) warnReplaced(set *applySet, i int) ([]string, error) {
@@ -44,7 +44,7 @@ func (s *Store) warnReplaced(set *applySet, i int) ([]string, error) {
 
 // changeWarnings returns the kind-specific warnings for replacing the stored object with next.
 func (s *Store) changeWarnings(next object.Object) ([]string, error) {
-	warn := object.KindOf(next).TellChanged
+	warn := object.KindOf(next).WarnOnUpdate
 	if warn == nil {
 		return nil, nil
 	}
@@ -85,7 +85,7 @@ func (s *Store) nodeLabels() podspec.NodeLabels {
 
 func ineffective(obj object.Object, nodes podspec.NodeLabels) (out []string) {
 	if template, hasTemplate := object.PodTemplateOf(obj); hasTemplate {
-		out = slices.Concat(podspec.Misspelt(template.Spec, nodes), podspec.MissingTopology(template.Spec, nodes), warnMillibytes(template.Spec))
+		out = slices.Concat(podspec.MisspelledLabels(template.Spec, nodes), podspec.MissingTopology(template.Spec, nodes), warnMillibytes(template.Spec))
 	} else if q, ok := obj.(*corev1.ResourceQuota); ok {
 		out = warnUnknownCounts(q)
 	}
@@ -100,7 +100,7 @@ func warnMillibytes(spec *corev1.PodSpec) (out []string) {
 	all := slices.Concat(spec.InitContainers, spec.Containers)
 	for i := range all {
 		for _, name := range []corev1.ResourceName{corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
-			if q := all[i].Resources.Requests[name]; q.Cmp(podspec.LeastMemory) < 0 && strings.HasSuffix(q.String(), "m") {
+			if q := all[i].Resources.Requests[name]; q.Cmp(podspec.MinMemory) < 0 && strings.HasSuffix(q.String(), "m") {
 				out = append(out, fmt.Sprintf("container %s requests %s of %s: %s", all[i].Name, q.String(), name, podspec.BytesHint(q)))
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestApplySaysWhoseLabelsClash(t *testing.T) {
+func TestLabelClashWarnings(t *testing.T) {
 	const pods = "{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {app: web}}, spec: {containers: [{name: c, image: i}]}}"
 	const set = "{apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: %s}, spec: {selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: i}]}}}}"
 	s := newStore()

@@ -33,7 +33,7 @@ func apply(t *testing.T, s *Store, texts ...string) []string {
 	return done.Results[len(texts)-1].Warnings
 }
 
-func TestALimitRangeSaysWhatContainersGetAndWhoIsForbiddenThen(t *testing.T) {
+func TestLimitRangeWarnings(t *testing.T) {
 	const by = `limitrange "team" in namespace default `
 	for name, tt := range map[string]struct {
 		limits string
@@ -63,7 +63,7 @@ func TestALimitRangeSaysWhatContainersGetAndWhoIsForbiddenThen(t *testing.T) {
 	}
 }
 
-func TestALimitRangeSatisfiesAQuota(t *testing.T) {
+func TestLimitRangeSatisfiesQuota(t *testing.T) {
 	s := newStore()
 	bounded := strings.Replace(teamQuota, "configmaps: 3, ", "", 1)
 	const want = `deployment/web: its Pods will not start: quota "team" in namespace default constrains limits.memory, but container front sets none: add resources.limits.memory`
@@ -75,7 +75,7 @@ func TestALimitRangeSatisfiesAQuota(t *testing.T) {
 	}
 }
 
-func TestSinglePodsAndClaimsOutOfRangeAreRefused(t *testing.T) {
+func TestLimitRangeRejectsPodsAndClaims(t *testing.T) {
 	s := newStore()
 	apply(t, s, limitRange("{type: Container, max: {memory: 2Gi}, default: {memory: 512Mi}}, {type: PersistentVolumeClaim, max: {storage: 5Gi}}"))
 	pod := func(resources string) string {
@@ -108,7 +108,7 @@ func TestSinglePodsAndClaimsOutOfRangeAreRefused(t *testing.T) {
 	}
 }
 
-func TestAMissingPriorityClassIsTold(t *testing.T) {
+func TestMissingPriorityClassWarning(t *testing.T) {
 	s := newStore()
 	web := func(class string) string {
 		return strings.Replace(deployment("web", ""), "spec: {containers", "spec: {priorityClassName: "+class+", containers", 1)

@@ -150,7 +150,7 @@ func poolsIn(manifests []manifest.Manifest) []*object.AddressPool {
 // uses.
 func (a *serviceIPs) checkPooled(svc *corev1.Service, self string, pools map[netip.Addr]string) error {
 	held := a.allocated.held[object.KeyOf(svc)].keys
-	for _, addr := range networking.PoolWants(svc) {
+	for _, addr := range networking.RequestedPoolAddresses(svc) {
 		text := addr.String()
 		path := "spec.externalIPs"
 		if text == svc.Spec.LoadBalancerIP {

@@ -14,7 +14,7 @@ import (
 
 const balancedWeb = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, selector: {a: b}, ports: [{port: 80}]}}"
 
-func TestAPortOfEveryNodeHasOneOwner(t *testing.T) {
+func TestLoadBalancerPortConflicts(t *testing.T) {
 	s := newStore()
 	node := &corev1.Node{}
 	node.Name, node.UID, node.Annotations = "n1", "u", map[string]string{object.AnnotationAdvertise: "192.0.2.1:7373"}
@@ -61,7 +61,7 @@ func TestAPortOfEveryNodeHasOneOwner(t *testing.T) {
 }
 
 // Published applications commonly each include a Service on port 80.
-func TestAServiceWaitsForThePortOfAnother(t *testing.T) {
+func TestLoadBalancerWaitsForPort(t *testing.T) {
 	s := newStore()
 	named := func(name, port string) string {
 		return strings.NewReplacer("name: web", "name: "+name, "port: 80", "port: "+port).Replace(balancedWeb)
@@ -96,14 +96,14 @@ func TestAServiceWaitsForThePortOfAnother(t *testing.T) {
 		t.Errorf("reachable Service: got %v (%s), want a port conflict", err, errorHint(err))
 	}
 
-	s.cfg.Format = func() uint32 { return networking.FormatPortTurn - 1 }
+	s.cfg.Format = func() uint32 { return networking.FormatPortWait - 1 }
 	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, named("fifth", "80")), ApplyOptions{}); err == nil {
 		t.Error("the Service waits, although an older node would open the port for it")
 	}
 }
 
 // Compose users expect Docker's behavior, and cannot set the fields of a Service.
-func TestAPublishedPortOfAComposeFileIsRefusedWhereItIsTaken(t *testing.T) {
+func TestComposePortConflict(t *testing.T) {
 	s := newStore()
 	compose := strings.NewReplacer("name: web", "name: shop, annotations: {compose.skein.dev/ports: 'true'}", "{port: 80}", "{port: 80, targetPort: 8080}").Replace(balancedWeb)
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.ReplaceAll(compose, "port: 80,", "port: 81,")), ApplyOptions{})
@@ -130,7 +130,7 @@ func errorHint(err error) string {
 	return storeErr.Hint
 }
 
-func TestNodePortsOfALoadBalancerAreItsOwnToRefuse(t *testing.T) {
+func TestAllocateLoadBalancerNodePorts(t *testing.T) {
 	s := newStore()
 	for text, want := range map[string]bool{balancedWeb: true, strings.NewReplacer("name: web", "name: bare", "port: 80", "port: 81", "type: LoadBalancer", "type: LoadBalancer, allocateLoadBalancerNodePorts: false").Replace(balancedWeb): false} {
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
@@ -144,7 +144,7 @@ func TestNodePortsOfALoadBalancerAreItsOwnToRefuse(t *testing.T) {
 }
 
 // A Compose file moves a published port to another of its services.
-func TestAPrunedServiceLeavesItsPortToTheOthersOfTheSet(t *testing.T) {
+func TestPruneReleasesPort(t *testing.T) {
 	s := newStore()
 	published := func(name string) string {
 		return strings.NewReplacer("name: web", "name: "+name+", labels: {set: shop}, annotations: {"+networking.AnnotationComposePorts+": \"true\"}").Replace(balancedWeb)
@@ -170,7 +170,7 @@ func TestAPrunedServiceLeavesItsPortToTheOthersOfTheSet(t *testing.T) {
 	}
 }
 
-func TestApplySaysWhereAPortIsOpened(t *testing.T) {
+func TestExposedPortWarning(t *testing.T) {
 	const pool = "{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: lan}, spec: {addresses: [192.0.2.50-59]}}\n---\n"
 	for before, want := range map[string]string{"": "80/TCP on every node to all clients", pool: "80/TCP on its AddressPool address to all clients"} {
 		s := newStore()

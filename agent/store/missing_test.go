@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestWhatWorkloadsWaitForIsToldOnceWithTheCommandThatMakesIt(t *testing.T) {
+func TestMissingConfigWarnings(t *testing.T) {
 	const (
 		db = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}}, template: {metadata: {labels: {app: db}}, spec: {containers: [{name: c, image: c,
   env: [{name: A, valueFrom: {secretKeyRef: {name: shop, key: root-password}}}, {name: B, valueFrom: {secretKeyRef: {name: shop, key: user}}}, {name: C, valueFrom: {secretKeyRef: {name: more, key: a, optional: true}}}]}]}}}}`

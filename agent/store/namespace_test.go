@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestPublishedManifestsFindTheNamespacesOfKubernetes(t *testing.T) {
+func TestSystemNamespacesCreatedOnUse(t *testing.T) {
 	s := newStore()
 	actions := func(text string, opt ApplyOptions) map[string]string {
 		t.Helper()

@@ -68,7 +68,7 @@ func (s *Store) saveNamespaceSettings(row *state.Row) (ops []*logv1.Op, err erro
 		if err != nil {
 			return nil, err
 		}
-		if v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != ns.Name || !storage.IsOwnVolume(v) || v.DeletionTimestamp != nil {
+		if v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != ns.Name || !storage.IsManaged(v) || v.DeletionTimestamp != nil {
 			continue
 		}
 		saved := v.Annotations[annotationNamespaceSettings]

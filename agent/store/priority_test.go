@@ -14,7 +14,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestTheSystemsPriorityClassesAreListed(t *testing.T) {
+func TestListSystemPriorityClasses(t *testing.T) {
 	s := newStore()
 	apply(t, s, "{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 10}")
 	k, _ := object.Lookup("pc")
@@ -36,7 +36,7 @@ func TestTheSystemsPriorityClassesAreListed(t *testing.T) {
 	}
 }
 
-func TestTheSystemsPriorityClassesAreAppliedAsTheyAreListed(t *testing.T) {
+func TestApplySystemPriorityClasses(t *testing.T) {
 	s := newStore()
 	listed, err := printer.Document(systemClasses(""), skeinv1.Format_FORMAT_YAML, true)
 	if err != nil {
@@ -52,7 +52,7 @@ func TestTheSystemsPriorityClassesAreAppliedAsTheyAreListed(t *testing.T) {
 	}
 }
 
-func TestASecondDefaultPriorityClassIsToldWhichHolds(t *testing.T) {
+func TestMultipleDefaultPriorityClasses(t *testing.T) {
 	s := newStore()
 	for _, tt := range []struct {
 		name  string

@@ -14,7 +14,7 @@ import (
 )
 
 // The files resemble the volumes, claims and classes that applications and cloud providers publish.
-func TestPublishedVolumesAreTakenOrRefusedInWords(t *testing.T) {
+func TestPublishedStorageManifests(t *testing.T) {
 	files, err := filepath.Glob("testdata/published/*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("found %d files, %v", len(files), err)

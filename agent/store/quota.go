@@ -193,14 +193,14 @@ func (s *Store) blockedPodWarnings(obj object.Object, set []manifest.Manifest) (
 	if err != nil {
 		return nil, err
 	}
-	usage := quota.Takes(spec)
+	usage := quota.PodUsage(spec)
 	for _, q := range quotas {
 		bounds := quota.ForPods(q)
 		if reason := bounds.Missing(namespace, usage); reason != "" {
 			out = append(out, prefix+reason)
 		}
 	}
-	if absent := podspec.Absent(spec); len(absent) > 0 {
+	if absent := podspec.Unavailable(spec); len(absent) > 0 {
 		out = append(out, prefix+"no node has "+strings.Join(absent, " or ")+"; remove it from the spec to run without it")
 	}
 	if missing := s.missingClass(spec, set); missing != "" {

@@ -22,7 +22,7 @@ func configMap(name string) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {a: b}}", name)
 }
 
-func TestAQuotaRefusesOneObjectTooMany(t *testing.T) {
+func TestCountQuota(t *testing.T) {
 	s := newStore()
 	for _, text := range []string{teamQuota, configMap("a"), configMap("b")} {
 		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err != nil {
@@ -54,7 +54,7 @@ func TestAQuotaRefusesOneObjectTooMany(t *testing.T) {
 	}
 }
 
-func TestOfManyThatAreMadeAtATimeNoMorePassThanAQuotaAllows(t *testing.T) {
+func TestCountQuotaConcurrent(t *testing.T) {
 	s := newStore()
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, teamQuota), ApplyOptions{}); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestOfManyThatAreMadeAtATimeNoMorePassThanAQuotaAllows(t *testing.T) {
 	}
 }
 
-func TestAWorkloadThatLacksWhatAQuotaBoundsIsToldSo(t *testing.T) {
+func TestQuotaMissingLimitWarning(t *testing.T) {
 	s := newStore()
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, teamQuota), ApplyOptions{}); err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func TestAWorkloadThatLacksWhatAQuotaBoundsIsToldSo(t *testing.T) {
 	}
 }
 
-func TestAQuotaBoundsReplicationControllers(t *testing.T) {
+func TestQuotaCountsReplicationControllers(t *testing.T) {
 	s := newStore()
 	apply(t, s, `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {replicationcontrollers: 0, resourcequotas: 1}}}`)
 	rc := `{apiVersion: v1, kind: ReplicationController, metadata: {name: x}, spec: {template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: i}]}}}}`
@@ -105,7 +105,7 @@ func quotaManifest(hard string) string {
 	return "{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {" + hard + "}}}"
 }
 
-func TestWhatAnOlderLeaderRefusesIsNotStored(t *testing.T) {
+func TestStoredObjectsValidOnOlderLeader(t *testing.T) {
 	const daemons = `{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: logs}, spec: {selector: {matchLabels: {app: logs}},
   updateStrategy: {type: OnDelete, rollingUpdate: {maxUnavailable: 2}}, template: {metadata: {labels: {app: logs}}, spec: {containers: [{name: a, image: "i:1"}]}}}}`
 	for name, tt := range map[string]struct{ text, want string }{
@@ -131,9 +131,9 @@ func TestWhatAnOlderLeaderRefusesIsNotStored(t *testing.T) {
 	}
 }
 
-func TestABoundThatIsNotStoredIsToldOf(t *testing.T) {
+func TestIgnoredQuotaEntryWarning(t *testing.T) {
 	const want = `spec.hard["requests.nvidia.com/gpu"]: is ignored: no node has devices or huge pages`
-	if got := fmt.Sprint(manifest.Doubts(manifests(t, quotaManifest("pods: 1, requests.nvidia.com/gpu: 2")))); !strings.Contains(got, want) {
+	if got := fmt.Sprint(manifest.Warnings(manifests(t, quotaManifest("pods: 1, requests.nvidia.com/gpu: 2")))); !strings.Contains(got, want) {
 		t.Errorf("warnings %q, want %q", got, want)
 	}
 	for hard, want := range map[string]string{

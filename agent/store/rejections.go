@@ -108,7 +108,7 @@ func (r *rejections) err() error {
 
 // Precheck returns the reasons, other than manifest errors, for which the objects would be
 // rejected, or nil. The manifests may be only partly parsed, so it reports no field errors.
-func (s *Store) Refusals(by Writer, manifests []manifest.Manifest, opt ApplyOptions) error {
+func (s *Store) Precheck(by Writer, manifests []manifest.Manifest, opt ApplyOptions) error {
 	manifests, err := s.withSystemNamespaces(manifests)
 	if err != nil {
 		return err
@@ -145,7 +145,7 @@ func violationErrors(violations []violation) []*violationError {
 	for _, ns := range slices.Sorted(maps.Keys(byNamespace)) {
 		fields := make(map[string][]string) // requesting fields, by privilege
 		for _, l := range byNamespace[ns] {
-			fields[l.Words()] = append(fields[l.Words()], singular(l.key)+"/"+l.key.Name+": "+l.Path)
+			fields[l.Description()] = append(fields[l.Description()], singular(l.key)+"/"+l.key.Name+": "+l.Path)
 		}
 		var parts []string
 		for _, privilege := range slices.Sorted(maps.Keys(fields)) {

@@ -37,9 +37,9 @@ func withDefault(t *testing.T) *Store {
 	return s
 }
 
-func TestAllThatANamespaceDoesNotAllowIsToldAtOnce(t *testing.T) {
+func TestPrecheckReportsAllViolations(t *testing.T) {
 	s := withDefault(t)
-	err := s.Refusals(Writer{}, manifests(t, privilegedWorkloads+`
+	err := s.Precheck(Writer{}, manifests(t, privilegedWorkloads+`
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: nowhere}}
 `), ApplyOptions{})

@@ -80,8 +80,8 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []man
 		if next, err = saved.Create(s.cfg.UID(), s.cfg.Now()); err != nil {
 			return nil, out, err
 		}
-		if saved.Begin != nil {
-			out.Action += saved.Begin.Text()
+		if saved.Start != nil {
+			out.Action += saved.Start.Text()
 		}
 		if claim, ok := next.(*corev1.PersistentVolumeClaim); ok && storage.Provisioned(claim.Spec.VolumeName) && !s.hasVolume(claim) {
 			out.Action += " without its data: " + storage.RestoreCommand(claim.Namespace, claim.Name)

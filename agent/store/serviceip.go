@@ -46,7 +46,7 @@ func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, err
 		}
 		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
 		a.applied, a.released = nil, nil
-		a.canAwaitPorts = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortTurn
+		a.canAwaitPorts = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortWait
 		return plan()
 	})
 }

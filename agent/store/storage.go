@@ -62,8 +62,8 @@ func (s *Store) podUsingClaim(claim state.Key) (string, error) {
 }
 
 // stock returns the volumes and classes that are available to claims once set is applied.
-func (s *Store) stock(set []object.Object) (*storage.Stock, error) {
-	out := &storage.Stock{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
+func (s *Store) stock(set []object.Object) (*storage.Inventory, error) {
+	out := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
 	all := slices.Clone(set)
 	for _, name := range []string{object.KindPersistentVolume, object.KindStorageClass} {
 		for _, row := range s.state().List(name, "", "") {
@@ -130,13 +130,13 @@ func (s *Store) warnStorage(applied *applySet, i int) ([]string, error) {
 
 // claimWarnings explains what a new claim gets if no existing volume matches. subject names the
 // claim in the warnings.
-func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.Stock, subject string) ([]string, error) {
+func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.Inventory, subject string) ([]string, error) {
 	offer := stock.Offer(c)
 	switch {
 	case len(offer.Volumes) > 0:
 		return nil, nil
-	case offer.Waits != "":
-		return []string{subject + " " + offer.Waits + "; " + offer.Remedy}, nil
+	case offer.WaitReason != "":
+		return []string{subject + " " + offer.WaitReason + "; " + offer.Remedy}, nil
 	}
 	var out []string
 	if storage.Shared(c) {
@@ -149,14 +149,14 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.St
 		out = append(out, subject+": "+storage.LocalSharedWarning(c))
 		for _, name := range slices.Sorted(maps.Keys(stock.Volumes)) {
 			if v := stock.Volumes[name]; v.Spec.NFS != nil && v.Spec.ClaimRef == nil {
-				return append(out, fmt.Sprintf("%s does not match persistentvolume %s, which %s", subject, name, storage.Misfit(v, c, offer.Class))), nil
+				return append(out, fmt.Sprintf("%s does not match persistentvolume %s, which %s", subject, name, storage.Mismatch(v, c, offer.Class))), nil
 			}
 		}
 	}
 	if offer.Class != "" && offer.Found == nil {
 		out = append(out, fmt.Sprintf("%s: StorageClass %q does not exist; the claim gets a local volume on the node of its first Pod", subject, offer.Class))
 	}
-	if v := matchIgnoringClass(c, stock); v != nil && storage.Alike(v, c) {
+	if v := matchIgnoringClass(c, stock); v != nil && storage.Similar(v, c) {
 		out = append(out, fmt.Sprintf("%s gets a new volume instead of persistentvolume %s; to use that volume, set storageClassName: %q", subject, v.Name, v.Spec.StorageClassName))
 	}
 	return out, nil
@@ -164,9 +164,9 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.St
 
 // matchIgnoringClass returns a user-created volume that would match the claim if their classes were
 // equal.
-func matchIgnoringClass(c *corev1.PersistentVolumeClaim, stock *storage.Stock) (first *corev1.PersistentVolume) {
+func matchIgnoringClass(c *corev1.PersistentVolumeClaim, stock *storage.Inventory) (first *corev1.PersistentVolume) {
 	for _, v := range stock.Volumes {
-		if storage.ByHand(v) && storage.Misfit(v, c, v.Spec.StorageClassName) == "" && (first == nil || v.Name < first.Name) {
+		if storage.IsManual(v) && storage.Mismatch(v, c, v.Spec.StorageClassName) == "" && (first == nil || v.Name < first.Name) {
 			first = v
 		}
 	}
@@ -189,7 +189,7 @@ func (s *Store) warnVolume(v *corev1.PersistentVolume) ([]string, error) {
 		return []string{fmt.Sprintf("%s: no node has a driver for %s, so Pods that use this volume will not start; to start "+
 			"with an empty volume, remove this object and the claim's volumeName", subject, source)}, nil
 	}
-	if where := storage.Where(v); where != "" && !matched && nodes > 0 {
+	if where := storage.AffinityText(v); where != "" && !matched && nodes > 0 {
 		out = append(out, fmt.Sprintf(`%s requires a node with %s, but no node matches; see "skein get nodes"`, subject, where))
 	}
 	if v.Spec.HostPath != nil && v.Spec.NodeAffinity == nil && nodes > 1 {
@@ -230,13 +230,13 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 		return err
 	}
 	const field = "spec.resources.requests.storage"
-	if class := stock.Classes[stock.ClassOf(c)]; !storage.Grows(class) {
+	if class := stock.Classes[stock.ClassOf(c)]; !storage.AllowsExpansion(class) {
 		return withField(field, errorf(Refused, "an administrator can set allowVolumeExpansion: true on the StorageClass",
 			"persistentvolumeclaim %q cannot grow from %s to %s: StorageClass %s does not allow "+
 				"expansion; nothing was changed", c.Name, oldSize.String(), size.String(), class.Name))
 	}
 	v := stock.Volumes[old.Spec.VolumeName]
-	if v != nil && !storage.ByHand(v) {
+	if v != nil && !storage.IsManual(v) {
 		return withField(field, s.checkDisk(c, storage.VolumeNode(v)))
 	}
 	if v == nil || v.Spec.Capacity.Storage().Cmp(size) >= 0 {

@@ -16,7 +16,7 @@ const (
 	nfsVolume = "---\n{apiVersion: v1, kind: PersistentVolume, metadata: {name: nas}, spec: {capacity: {storage: 5Gi}, accessModes: [ReadWriteMany], nfs: {server: nas, path: /data}}}\n"
 )
 
-func TestClaimsAreToldWhatTheyGet(t *testing.T) {
+func TestStorageWarnings(t *testing.T) {
 	for name, tt := range map[string]struct{ text, warnings string }{
 		"no warning":                     {text: dataClaim},
 		"no such class":                  {text: strings.Replace(dataClaim, "spec: {", "spec: {storageClassName: gp2, ", 1), warnings: `StorageClass "gp2" does not exist`},
@@ -50,7 +50,7 @@ func TestClaimsAreToldWhatTheyGet(t *testing.T) {
 	}
 }
 
-func TestOlderLeadersAreSparedNewSchedulesAndLocalSharedClaims(t *testing.T) {
+func TestSchedulesAndSharedClaimsRequireFormat(t *testing.T) {
 	t.Parallel()
 	many := strings.Replace(dataClaim, "Once", "Many", 1)
 	cron := func(schedule string) string {
@@ -67,7 +67,7 @@ func TestOlderLeadersAreSparedNewSchedulesAndLocalSharedClaims(t *testing.T) {
 	}
 }
 
-func TestOnlyAdministratorsWriteVolumes(t *testing.T) {
+func TestVolumesRequireAdmin(t *testing.T) {
 	s := newStore()
 	denied := errors.New("denied")
 	if _, err := s.Apply(t.Context(), Writer{Denied: denied}, manifests(t, nfsVolume), ApplyOptions{}); !errors.Is(err, denied) {
@@ -78,7 +78,7 @@ func TestOnlyAdministratorsWriteVolumes(t *testing.T) {
 	}
 }
 
-func TestAClaimIsDeletedWithTheLastPodThatUsesIt(t *testing.T) {
+func TestDeleteClaimInUse(t *testing.T) {
 	s := newStore()
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, dataClaim), ApplyOptions{}); err != nil {
 		t.Fatal(err)
@@ -117,7 +117,7 @@ func TestAClaimIsDeletedWithTheLastPodThatUsesIt(t *testing.T) {
 	}
 }
 
-func TestAClaimGrowsAsFarAsItCan(t *testing.T) {
+func TestClaimExpansion(t *testing.T) {
 	s := newStore()
 	grow := func(size string) error {
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(dataClaim, "1Gi", size, 1)), ApplyOptions{})

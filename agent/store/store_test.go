@@ -39,7 +39,7 @@ func manifests(t *testing.T, text string) []manifest.Manifest {
 
 const settings = "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, labels: {app: web}}, data: {a: b}}"
 
-func TestErrorsNameTheirReason(t *testing.T) {
+func TestErrorReasons(t *testing.T) {
 	s := newStore()
 	ctx, by := t.Context(), Writer{Name: "anna", Denied: errors.New("not an administrator")}
 	cm, _ := object.Lookup("cm")
@@ -57,7 +57,7 @@ func TestErrorsNameTheirReason(t *testing.T) {
 	}
 }
 
-func TestAWatchCarriesWhatWasDeleted(t *testing.T) {
+func TestWatchSendsDeletedObject(t *testing.T) {
 	s := newStore()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -92,7 +92,7 @@ func TestAWatchCarriesWhatWasDeleted(t *testing.T) {
 	}
 }
 
-func TestAWatchTakesBackWhatIsNotMeantAnyMore(t *testing.T) {
+func TestWatchDeletesFilteredObject(t *testing.T) {
 	s := newStore()
 	cm, _ := object.Lookup("cm")
 	if _, err := s.Create(t.Context(), Writer{}, manifests(t, settings)); err != nil {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRollingUpdateWithAWrittenClaimWarns(t *testing.T) {
+func TestTwoWritersWarning(t *testing.T) {
 	t.Parallel()
 	const deployment = "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {name: db}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, " +
 		"spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}], containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /v}]}]}}}}\n"

@@ -100,7 +100,7 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err := s.checkManualEndpoints(next, row); err != nil {
 			return nil, err
 		}
-		op, err := s.admit(by, next, changed.Asked, row, nil)
+		op, err := s.admit(by, next, changed.Requested, row, nil)
 		if err != nil {
 			return nil, err
 		}

@@ -26,7 +26,7 @@ func put(t *testing.T, s *Store, obj object.Object, version uint64) {
 	}
 }
 
-func TestOnlyAVolumeWithoutAClaimIsDeleted(t *testing.T) {
+func TestDeleteVolume(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{}
 	claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, "c"
@@ -66,7 +66,7 @@ func TestOnlyAVolumeWithoutAClaimIsDeleted(t *testing.T) {
 	}
 }
 
-func TestARetainedVolumeThatIsDeletedIsKeptForAWhile(t *testing.T) {
+func TestDeleteRetainedVolume(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{}
 	claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, "c"
@@ -89,7 +89,7 @@ func TestARetainedVolumeThatIsDeletedIsKeptForAWhile(t *testing.T) {
 	}
 }
 
-func TestNobodyGivesAPodVolumes(t *testing.T) {
+func TestVolumeAnnotationsAreReadOnly(t *testing.T) {
 	s := newStore()
 	const pod = `{apiVersion: v1, kind: Pod, metadata: {name: db, annotations: {skein.dev/volumes: '{"data":{"id":"forged"}}'}}, spec: {containers: [{name: db, image: db}]}}`
 	if _, err := s.Create(t.Context(), Writer{}, manifests(t, pod)); err != nil {

@@ -42,7 +42,7 @@ func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bo
 				return nil, err
 			}
 			_, released := storage.KeptUntil(v)
-			if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != namespace || ref.Name != name || !storage.IsOwnVolume(v) || v.DeletionTimestamp != nil || storage.Discarded(v) && !now {
+			if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != namespace || ref.Name != name || !storage.IsManaged(v) || v.DeletionTimestamp != nil || storage.Discarded(v) && !now {
 				continue
 			}
 			if until, _ := storage.KeptUntil(v); out.Volume == "" || !released || out.Until.Before(until) && !exists {
@@ -50,7 +50,7 @@ func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bo
 			}
 			switch {
 			case now:
-				storage.EndVolume(v, s.cfg.Now())
+				storage.ExpireVolume(v, s.cfg.Now())
 			case released: // from an earlier claim or from before a restore; keep its expiry
 				v.Annotations[storage.AnnotationVolumeDiscarded] = "true"
 			default:
@@ -97,7 +97,7 @@ func (s *Store) deleteVolume(row *state.Row, grace int64) (*logv1.Op, error) {
 	if err != nil || v.DeletionTimestamp != nil {
 		return nil, err
 	}
-	if storage.ByHand(v) {
+	if storage.IsManual(v) {
 		return s.deleteManual(v, row)
 	}
 	if _, released := storage.KeptUntil(v); !released {
@@ -110,7 +110,7 @@ func (s *Store) deleteVolume(row *state.Row, grace int64) (*logv1.Op, error) {
 	retained := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 	switch {
 	case grace == 0:
-		storage.EndVolume(v, s.cfg.Now())
+		storage.ExpireVolume(v, s.cfg.Now())
 	case storage.Discarded(v) && !retained:
 		return nil, nil // already discarded; keep its expiry
 	default:
@@ -128,7 +128,7 @@ func keepVolumeAnnotations(obj object.Object, before *state.Row) error {
 	case object.KindPod, object.KindNode:
 		keys = storage.VolumeAnnotations
 	case object.KindPersistentVolume:
-		keys = storage.VolumeFacts
+		keys = storage.ClusterAnnotations
 	default:
 		return nil
 	}

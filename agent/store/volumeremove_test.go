@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestAVolumeIsRemovedWithItsClaim(t *testing.T) {
+func TestRemoveVolume(t *testing.T) {
 	s := newStore()
 	volume := func(uid string) state.Key {
 		claim := &corev1.PersistentVolumeClaim{}

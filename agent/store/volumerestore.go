@@ -64,7 +64,7 @@ type RestoreResult struct {
 
 // A RestoredClaim reports the effect of a Restore on one claim.
 type RestoredClaim struct {
-	Made    bool   // the claim was created
+	Created bool   // the claim was created
 	Guessed bool   // the backup did not record its access mode
 	Old     string // its previous volume, which is kept like that of a deleted claim
 }
@@ -111,7 +111,7 @@ func (s *Store) checkReplaceable(namespace, name string) error {
 		return nil
 	}
 	volume, err := object.Decode[corev1.PersistentVolume](row)
-	if err == nil && (!storage.IsOwnVolume(volume)) {
+	if err == nil && (!storage.IsManaged(volume)) {
 		err = errorf(Refused, "restore into a claim with a different name, and copy the files you need from there", "persistentvolumeclaim %q is bound to persistentvolume %q, which was created manually and "+
 			"cannot be replaced; nothing was changed", name, volume.Name)
 	}
@@ -141,8 +141,8 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			if err != nil {
 				return nil, err
 			}
-			result := RestoredClaim{Made: version == 0}
-			result.Guessed = result.Made && object.ClaimFromBackup(v.Manifest, r.Namespace, v.Claim) == nil
+			result := RestoredClaim{Created: version == 0}
+			result.Guessed = result.Created && object.ClaimFromBackup(v.Manifest, r.Namespace, v.Claim) == nil
 			if s.hasVolume(claim) {
 				result.Old = claim.Spec.VolumeName
 			}
@@ -182,7 +182,7 @@ func (s *Store) DiscardRestored(ctx context.Context, r Restore) error {
 			}
 			pv := s.restoredVolume(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: r.Namespace, Name: v.Claim}}, v.ID, r.Node)
 			storage.DiscardVolume(pv, s.cfg.Now())
-			storage.EndVolume(pv, s.cfg.Now())
+			storage.ExpireVolume(pv, s.cfg.Now())
 			op, err := object.Put(pv, 0)
 			if err != nil {
 				return nil, err

@@ -18,7 +18,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
+func TestBindRestored(t *testing.T) {
 	s := newStore()
 	getClaim := func() *corev1.PersistentVolumeClaim {
 		t.Helper()
@@ -31,7 +31,7 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	}
 	restore := Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
 	out, err := s.BindRestored(t.Context(), restore)
-	if err != nil || !out.Claims[0].Made || out.Claims[0].Old != "" || getClaim().Spec.VolumeName != "pvc-1" || getClaim().Status.Phase != corev1.ClaimBound {
+	if err != nil || !out.Claims[0].Created || out.Claims[0].Old != "" || getClaim().Spec.VolumeName != "pvc-1" || getClaim().Status.Phase != corev1.ClaimBound {
 		t.Fatalf("%+v, %v: the claim is %+v", out, err, getClaim())
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: "pvc-1"})
@@ -63,7 +63,7 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	row, _ = s.state().Get(object.KeyOf(pod))
 	put(t, s, pod, row.Version)
 	out, err = s.BindRestored(t.Context(), restore)
-	if err != nil || out.Claims[0].Made || out.Claims[0].Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || getClaim().Spec.VolumeName != "pvc-2" {
+	if err != nil || out.Claims[0].Created || out.Claims[0].Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || getClaim().Spec.VolumeName != "pvc-2" {
 		t.Errorf("replace: got %+v, %v", out, err)
 	}
 	row, _ = s.state().Get(object.KeyOf(pod))
@@ -88,7 +88,7 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	}
 }
 
-func TestARestoredClaimIsAsItWas(t *testing.T) {
+func TestBindRestoredRecreatesClaim(t *testing.T) {
 	class := "kept"
 	original := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
 		Namespace: "prod", Name: "pgdata", UID: "old", Labels: map[string]string{"app": "pg"},
@@ -119,7 +119,7 @@ func TestARestoredClaimIsAsItWas(t *testing.T) {
 			s := newStore()
 			put(t, s, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: class, UID: "c"}, ReclaimPolicy: &retain}, 0)
 			out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "new", ID: "pvc-1", Size: "3Gi", Class: class, Manifest: tt.manifest}}})
-			if err != nil || !out.Claims[0].Made || out.Claims[0].Guessed != tt.guessed {
+			if err != nil || !out.Claims[0].Created || out.Claims[0].Guessed != tt.guessed {
 				t.Fatalf("%+v, %v", out, err)
 			}
 			row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "new"})
@@ -142,13 +142,13 @@ func TestARestoredClaimIsAsItWas(t *testing.T) {
 
 // A claim from another cluster's snapshot names a volume that never existed here, so there is no
 // old volume to retain.
-func TestARestoreKeepsNothingOfAVolumeThatNeverWas(t *testing.T) {
+func TestBindRestoredMissingOldVolume(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "data", UID: "c"}}
 	claim.Spec.VolumeName, claim.Status.Phase = "pvc-elsewhere", corev1.ClaimPending
 	put(t, s, claim, 0)
 	out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}})
-	if err != nil || out.Claims[0].Made || out.Claims[0].Old != "" {
+	if err != nil || out.Claims[0].Created || out.Claims[0].Old != "" {
 		t.Errorf("got %+v, %v; want no old volume", out, err)
 	}
 	if v := s.volume(t, "pvc-1"); v.Spec.ClaimRef.Name != "data" {
@@ -173,7 +173,7 @@ func (s *Store) remove(t *testing.T, key state.Key) {
 	}
 }
 
-func TestAVolumeMadeByHandIsNotReplaced(t *testing.T) {
+func TestBindRestoredRejectsManualVolume(t *testing.T) {
 	s := newStore()
 	volume := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "hp", UID: "v"}}
 	volume.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/srv"}

@@ -12,7 +12,7 @@ import (
 )
 
 // The Endpoints of a Service with a selector are not stored.
-func TestAWatchOfEndpointsFollowsThoseOfSelectedPods(t *testing.T) {
+func TestWatchDerivedEndpoints(t *testing.T) {
 	s := withNetwork(t)
 	kind, _ := object.Lookup("endpoints")
 	svc, err := object.Decode[corev1.Service](mustGet(t, s, state.Key{Kind: object.KindService, Namespace: "default", Name: "web"}))

@@ -68,7 +68,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 	reconciler := reconcile.New(reconcile.Config{
 		Name: m.cfg.Name, Volumes: placedVolumes{m.cfg.Store}, Store: m.cfg.Replica.Store(), Synced: m.cfg.Replica.SyncedC(),
-		Tell: m.reportDisk, Keep: storage.KeepDeleted, Now: m.cfg.Now, Logger: m.cfg.Logger,
+		Report: m.reportDisk, Retention: storage.KeepDeleted, Now: m.cfg.Now, Logger: m.cfg.Logger,
 	})
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.copier.Run(ctx) })
@@ -77,11 +77,11 @@ func (m *Manager) Run(ctx context.Context) error {
 }
 
 // Receive receives a replica of a volume from its owner over conn.
-func (m *Manager) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
+func (m *Manager) Receive(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
 	if m.copier == nil {
 		return errNoCopies
 	}
-	return m.copier.Take(ctx, from, id, generation, images, conn)
+	return m.copier.Receive(ctx, from, id, generation, images, conn)
 }
 
 // CopyNow makes the node that owns a volume update its replicas, and calls progress with updates.
@@ -113,12 +113,12 @@ func (m *Manager) CopyNow(ctx context.Context, node, id string, progress func(*s
 
 // RemoveQuarantined deletes quarantined data that this node kept from when it owned a volume, and
 // notifies the leader.
-func (m *Manager) RemoveAside(ctx context.Context, id, name string) error {
+func (m *Manager) RemoveQuarantined(ctx context.Context, id, name string) error {
 	volumes := m.cfg.Store
 	if volumes == nil {
 		return errNoCopies
 	}
-	if err := volumes.Replicas().RemoveAside(id, name); err != nil {
+	if err := volumes.Replicas().RemoveQuarantined(id, name); err != nil {
 		return err
 	}
 	owned, err := volumes.Owned()

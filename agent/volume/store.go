@@ -27,15 +27,15 @@ type Store interface {
 // node used to own. replication.Store implements it.
 type Replicas interface {
 	volumecopy.Copies
-	Asides() ([]replication.Aside, error)
-	Origin(id string) (replication.Copy, error)
-	RemoveAside(id, name string) error
+	ListQuarantined() ([]replication.Quarantined, error)
+	Origin(id string) (replication.Replica, error)
+	RemoveQuarantined(id, name string) error
 }
 
 // diskVolumes implements Store on a real disk.
 type diskVolumes struct{ *runtimevolume.Store }
 
-func (v diskVolumes) Replicas() Replicas { return v.Copies }
+func (v diskVolumes) Replicas() Replicas { return v.ReplicaStore }
 
 // DiskStore returns a Store that is backed by s.
 func DiskStore(s *runtimevolume.Store) Store { return diskVolumes{s} }
@@ -45,7 +45,7 @@ type placedVolumes struct{ Store }
 
 // inventory lists the complete replicas and the volumes of deleted claims.
 func (v placedVolumes) inventory() (*skeinv1.VolumeInventory, error) {
-	replicas, err := v.Replicas().Copies()
+	replicas, err := v.Replicas().Replicas()
 	if err != nil {
 		return nil, err
 	}
@@ -84,13 +84,13 @@ func (v placedVolumes) origins(owned map[string]int64) (out []*skeinv1.VolumeOri
 
 // Asides lists the quarantined data, after removing what was quarantined before the given time.
 func (v placedVolumes) Asides(before time.Time) (out []*skeinv1.VolumeAside, err error) {
-	asides, err := v.Replicas().Asides()
+	asides, err := v.Replicas().ListQuarantined()
 	if err != nil {
 		return nil, err
 	}
 	for _, a := range asides {
 		if a.Since.Before(before) {
-			if err := v.Replicas().RemoveAside(a.ID, a.Name); err != nil {
+			if err := v.Replicas().RemoveQuarantined(a.ID, a.Name); err != nil {
 				return nil, err
 			}
 			continue

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestAnAgentThatIsStuckFallsSilent(t *testing.T) {
+func TestDeadlockStopsNotifications(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -38,7 +38,7 @@ func TestAnAgentThatIsStuckFallsSilent(t *testing.T) {
 	})
 }
 
-func TestAnAgentIsNotWellBeforeItServes(t *testing.T) {
+func TestNoNotificationBeforeListening(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRestartPoliciesThatDoNotExistAreRefused(t *testing.T) {
+func TestUnknownRestartPolicyRefused(t *testing.T) {
 	const (
 		hint          = "  hint: use \"no\", always, unless-stopped, on-failure or on-failure:NUMBER\n"
 		conditionHint = "  hint: use none, on-failure or any\n"
@@ -28,7 +28,7 @@ func TestRestartPoliciesThatDoNotExistAreRefused(t *testing.T) {
 	}
 }
 
-func TestReplicasAreWrittenWhereTheFileNamesThem(t *testing.T) {
+func TestReplicasSetOnlyIfSpecified(t *testing.T) {
 	for line, want := range map[string]any{
 		"": nil, "scale: 1": 1, "scale: 0": 0, "deploy: {replicas: 3}": 3, "deploy: {mode: replicated}": nil,
 	} {

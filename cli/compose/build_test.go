@@ -55,7 +55,7 @@ func TestSettings(t *testing.T) {
 	})
 }
 
-func TestSettingsFallBackOnAnOldCluster(t *testing.T) {
+func TestSettingsIgnoredOnOldCluster(t *testing.T) {
 	t.Parallel()
 	got := convertToText(t, Options{
 		Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte("services:\n  web:\n    image: web\n    pids_limit: 50\n")}, Name: "shop",

@@ -76,7 +76,7 @@ func claimWithSource(name, source string) StoredClaim {
 	return StoredClaim{Name: name, Annotations: map[string]string{SourceAnnotation: source}}
 }
 
-func TestMountsFindTheirClaims(t *testing.T) {
+func TestClaimAssignment(t *testing.T) {
 	const volumeAndDirectory = `
 services: {app: {image: x, volumes: [./data:/up]}, db: {image: x, volumes: [data:/db]}}
 volumes: {data: {}}`
@@ -163,7 +163,7 @@ volumes: {all: {}}`,
 	}
 }
 
-func TestSourcesNeverShareAClaim(t *testing.T) {
+func TestSourcesGetDistinctClaims(t *testing.T) {
 	long := strings.Repeat("x", 60)
 	m, err := convertStored(t, `
 services: {a: {image: x, volumes: [./a/b:/1, ./a-b:/2, ./A-b:/3, ./.a-b:/4, ../a-b:/5, dir-a-b:/6, `+long+`1:/7, `+long+`2:/8, /a/b, /a-b]}}

@@ -20,7 +20,7 @@ import (
 
 // Options specify which project to load and how.
 type Options struct {
-	Folder   string            // directory searched by [Options.Find]; "" if the files were given explicitly
+	Dir      string            // directory searched by [Options.Find]; "" if the files were given explicitly
 	Files    []string          // later files override earlier ones
 	Texts    map[string][]byte // contents of the Files that are [Stdin] or URLs
 	Name     string            // project name; defaults to the name in the files, then the directory name
@@ -65,9 +65,9 @@ type Manifest struct {
 	Project       string // the namespace
 	Objects       []Object
 	Warnings      []Note
-	Folders       []Folder // copied into volumes before any service starts
-	NodePaths     []Note   // lines that mount a host path without selecting a node
-	Builds        []Note   // images that can be built but may already exist, with a hint for building them
+	LocalCopies   []LocalCopy // copied into volumes before any service starts
+	NodePaths     []Note      // lines that mount a host path without selecting a node
+	Builds        []Note      // images that can be built but may already exist, with a hint for building them
 	Claims        []Claim
 	Files         []string                // names of the Secrets that hold mounted files
 	Source        string                  // absolute path of the first file
@@ -104,7 +104,7 @@ var defaultFiles = map[string][]string{
 }
 
 // IsComposeFileName reports whether path has a conventional Compose file name.
-func Named(path string) bool {
+func IsComposeFileName(path string) bool {
 	base := filepath.Base(path)
 	return strings.Contains(base, "compose") && defaultFiles[base] != nil || strings.HasPrefix(base, "docker-compose")
 }

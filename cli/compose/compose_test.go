@@ -15,7 +15,7 @@ var update = flag.Bool("update", false, "update the golden files")
 
 // Each directory in testdata is a realistic project. Its golden.txt holds the warnings or refusals
 // and the resulting manifest.
-func TestProjectsBecomeManifests(t *testing.T) {
+func TestConvertGolden(t *testing.T) {
 	files, err := filepath.Glob("testdata/*/*compose.y*ml")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no sample projects found: %v", err)
@@ -63,7 +63,7 @@ func convertToText(t *testing.T, options Options) string {
 	}
 	var out strings.Builder
 	out.WriteString(formatNotes("warning", manifest.Warnings))
-	for _, local := range manifest.Folders {
+	for _, local := range manifest.LocalCopies {
 		out.WriteString("copied: " + local.At + ": " + local.Claim + "\n")
 	}
 	for _, note := range manifest.NodePaths {

@@ -23,14 +23,14 @@ const (
 
 // A Dependency is an entry of depends_on, or one that links, volumes_from or network_mode implies.
 type Dependency struct {
-	Service   string // as named in the file
-	Container string // the container of Service
-	Workload  string // the service whose Pod has that container, as in Document.Service
-	Condition Condition
-	Optional  bool          // required: false
-	Restart   bool          // restart: true
-	Timeout   time.Duration // maximum time for the health check to report a result
-	OfMember  bool          // declared by a service of the Pod other than the first
+	Service     string // as named in the file
+	Container   string // the container of Service
+	Workload    string // the service whose Pod has that container, as in Document.Service
+	Condition   Condition
+	Optional    bool          // required: false
+	Restart     bool          // restart: true
+	Timeout     time.Duration // maximum time for the health check to report a result
+	FromSidecar bool          // declared by a service of the Pod other than the first
 }
 
 // Dependencies returns the dependencies of a service's Pod on other Pods.
@@ -75,7 +75,7 @@ func (c *converter) linkDependencies() {
 			d := s.DependsOn[other]
 			dependency := Dependency{
 				Service: other, Container: objectName(other), Workload: owners[other], Condition: Condition(d.Condition),
-				Optional: !d.Required, Restart: d.Restart, OfMember: name != owner,
+				Optional: !d.Required, Restart: d.Restart, FromSidecar: name != owner,
 			}
 			if h := c.healthcheck(c.project.Services[other]); h != nil && dependency.Condition == Healthy {
 				dependency.Timeout = h.maxDuration()

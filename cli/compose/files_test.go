@@ -65,7 +65,7 @@ configs: {app.conf: {content: x}}
 }
 
 // skein's resolver has the same address as Docker's, so the address must not be rewritten.
-func TestTextsStayAsTheyAre(t *testing.T) {
+func TestResolverAddressNotRewritten(t *testing.T) {
 	const text = "resolver 127.0.0.11 valid=2s; allow 127.0.0.110;"
 	objects := convertObjects(t, map[string]string{
 		"compose.yaml": "services:\n  web:\n    image: web\n    command: [ask, 127.0.0.11]\n    volumes: [./nginx.conf:/n:ro]\n",
@@ -80,7 +80,7 @@ func TestTextsStayAsTheyAre(t *testing.T) {
 	}
 }
 
-func TestMountedFilesKeepWhoMayReadThem(t *testing.T) {
+func TestMountedFilesKeepModeAndOwner(t *testing.T) {
 	dir := writeProject(t, map[string]string{"compose.yaml": `
 services:
   db:
@@ -132,7 +132,7 @@ secrets: {password: {file: ./server.key}, other: {file: ./server.key}}
 }
 
 // As with any other volume, two Pods must not write to a host path at the same time.
-func TestWhoWritesFoldersOfANodeIsStoppedFirst(t *testing.T) {
+func TestWritableHostPathUsesRecreate(t *testing.T) {
 	for mount, want := range map[string]any{"/srv/db:/data": "Recreate", "/srv/db:/data:ro": "RollingUpdate", "/proc:/host": "RollingUpdate"} {
 		objects := convertObjects(t, map[string]string{"compose.yaml": "services: {db: {image: db, volumes: [\"" + mount + "\"]}}\n"})
 		spec, _ := objects["Deployment/db"]["spec"].(object)
@@ -143,7 +143,7 @@ func TestWhoWritesFoldersOfANodeIsStoppedFirst(t *testing.T) {
 	}
 }
 
-func TestAContainerIsMeantByItsName(t *testing.T) {
+func TestNetworkModeResolvesContainerName(t *testing.T) {
 	objects := convertObjects(t, map[string]string{"compose.yaml": `
 services:
   vpn: {image: vpn, container_name: gluetun}
@@ -154,7 +154,7 @@ services:
 	}
 }
 
-func TestWhoGoesOutByAVPNWaitsForIt(t *testing.T) {
+func TestSharedNetworkWaitsForHealthySidecar(t *testing.T) {
 	const file = `services:
   vpn: {image: vpn%s}
   app: {image: app, network_mode: "service:vpn", depends_on: {vpn: {condition: service_healthy}}}
@@ -183,7 +183,7 @@ func podContainers(deployment object) []any {
 	return containers
 }
 
-func TestAMissingFolderIsTold(t *testing.T) {
+func TestMissingDirectoryWarning(t *testing.T) {
 	dir := writeProject(t, map[string]string{
 		"compose.yaml": "services:\n  web:\n    image: web\n    volumes: [./cert:/certs:ro, ./data:/data]\n",
 		"certs":        "x",

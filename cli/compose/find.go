@@ -17,7 +17,7 @@ func (o Options) Find() []string {
 		return files
 	}
 	for _, name := range project.DefaultFileNames {
-		path := filepath.Join(o.Folder, name)
+		path := filepath.Join(o.Dir, name)
 		if info, err := os.Stat(path); err == nil && !info.IsDir() {
 			return []string{path}
 		}
@@ -28,7 +28,7 @@ func (o Options) Find() []string {
 // filesFromEnv returns the files listed in COMPOSE_FILE. The process environment applies only to
 // the current directory; otherwise the value comes from the directory's env files.
 func (o Options) filesFromEnv() []string {
-	if o.Folder == "" {
+	if o.Dir == "" {
 		return nil
 	}
 	environ := map[string]string{}
@@ -37,13 +37,13 @@ func (o Options) filesFromEnv() []string {
 		environ[name] = value
 	}
 	fromFiles := map[string]string{}
-	if files := o.envFiles(o.Folder); len(files) > 0 {
+	if files := o.envFiles(o.Dir); len(files) > 0 {
 		if read, err := dotenv.GetEnvFromFile(environ, files); err == nil { // errors are reported when the project is loaded
 			fromFiles = read
 		}
 	}
 	value := func(name string) string {
-		if text, ok := environ[name]; ok && isWorkingDir(o.Folder) {
+		if text, ok := environ[name]; ok && isWorkingDir(o.Dir) {
 			return text
 		}
 		return fromFiles[name]
@@ -58,7 +58,7 @@ func (o Options) filesFromEnv() []string {
 	files := strings.Split(text, separator)
 	for i, name := range files {
 		if !filepath.IsAbs(name) {
-			files[i] = filepath.Join(o.Folder, name)
+			files[i] = filepath.Join(o.Dir, name)
 		}
 	}
 	return files
@@ -99,10 +99,10 @@ func (o Options) envFiles(dir string) []string {
 // COMPOSE_FILE pointed there from another directory, that directory's variables take precedence.
 func (o Options) projectEnvFiles(dir string) []string {
 	files := o.envFiles(dir)
-	if len(o.filesFromEnv()) == 0 || filepath.Clean(dir) == filepath.Clean(o.Folder) {
+	if len(o.filesFromEnv()) == 0 || filepath.Clean(dir) == filepath.Clean(o.Dir) {
 		return files
 	}
-	for _, file := range o.envFiles(o.Folder) {
+	for _, file := range o.envFiles(o.Dir) {
 		if len(files) == 0 || files[0] != file {
 			files = append(files, file)
 		}

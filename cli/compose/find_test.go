@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestFilesAreFoundAsDockerComposeFindsThem(t *testing.T) {
+func TestFindMatchesDockerCompose(t *testing.T) {
 	dir := writeProject(t, map[string]string{
 		"compose.yaml": "services: {web: {image: web}}\n", "compose.override.yaml": "services: {more: {image: more}}\n",
 		"base.yml": "services: {base: {image: \"base:${TAG}\"}}\n", "deploy/prod.yml": "services: {prod: {image: \"prod:${TAG}\"}}\n",
@@ -20,23 +20,23 @@ func TestFilesAreFoundAsDockerComposeFindsThem(t *testing.T) {
 		images  []string
 		project string
 	}{
-		"default name with override":         {Options{Folder: "."}, []string{"compose.yaml"}, []string{"more", "web"}, "shop"},
-		"COMPOSE_FILE disables the override": {Options{Folder: ".", Environ: []string{"COMPOSE_FILE=compose.yaml"}}, []string{"compose.yaml"}, []string{"web"}, "shop"},
+		"default name with override":         {Options{Dir: "."}, []string{"compose.yaml"}, []string{"more", "web"}, "shop"},
+		"COMPOSE_FILE disables the override": {Options{Dir: ".", Environ: []string{"COMPOSE_FILE=compose.yaml"}}, []string{"compose.yaml"}, []string{"web"}, "shop"},
 		"two files in COMPOSE_FILE": {
-			Options{Folder: ".", Environ: []string{"COMPOSE_FILE=base.yml:deploy/prod.yml", "TAG=v3"}},
+			Options{Dir: ".", Environ: []string{"COMPOSE_FILE=base.yml:deploy/prod.yml", "TAG=v3"}},
 			[]string{"base.yml", "deploy/prod.yml"},
 			[]string{"base:v3", "prod:v3"},
 			"shop",
 		},
 		"COMPOSE_FILE and variables from .env": {
-			Options{Folder: "one"}, []string{"base.yml", "deploy/prod.yml"}, []string{"base:v1", "prod:v1"}, "shop",
+			Options{Dir: "one"}, []string{"base.yml", "deploy/prod.yml"}, []string{"base:v1", "prod:v1"}, "shop",
 		},
-		"custom separator": {Options{Folder: "comma"}, []string{"base.yml", "compose.yaml"}, []string{"base:", "web"}, "shop"},
+		"custom separator": {Options{Dir: "comma"}, []string{"base.yml", "compose.yaml"}, []string{"base:", "web"}, "shop"},
 		"explicit env file": {
-			Options{Folder: ".", EnvFiles: []string{"other.env"}}, []string{"base.yml"}, []string{"base:v2"}, "named",
+			Options{Dir: ".", EnvFiles: []string{"other.env"}}, []string{"base.yml"}, []string{"base:v2"}, "named",
 		},
 		"COMPOSE_ENV_FILES": {
-			Options{Folder: ".", Environ: []string{"COMPOSE_ENV_FILES=other.env"}}, []string{"base.yml"}, []string{"base:v2"}, "named",
+			Options{Dir: ".", Environ: []string{"COMPOSE_ENV_FILES=other.env"}}, []string{"base.yml"}, []string{"base:v2"}, "named",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -65,10 +65,10 @@ func TestFilesAreFoundAsDockerComposeFindsThem(t *testing.T) {
 			}
 		})
 	}
-	if found := (Options{Folder: "deploy", Environ: []string{"COMPOSE_FILE=base.yml"}}).Find(); found != nil {
+	if found := (Options{Dir: "deploy", Environ: []string{"COMPOSE_FILE=base.yml"}}).Find(); found != nil {
 		t.Errorf("Find() = %q, want nil: COMPOSE_FILE applies only to the working directory", found)
 	}
-	if _, err := Convert(t.Context(), Options{Folder: ".", Files: []string{"compose.yaml"}, EnvFiles: []string{"none.env"}}); err == nil {
+	if _, err := Convert(t.Context(), Options{Dir: ".", Files: []string{"compose.yaml"}, EnvFiles: []string{"none.env"}}); err == nil {
 		t.Errorf("got no error for a missing env file in %s", filepath.Base(dir))
 	}
 }

@@ -72,7 +72,7 @@ func (o Object) program() string {
 
 // WithSpecOf returns the object with the name and spec of an existing Job, whose template is
 // immutable. Applying the result leaves that Job unchanged.
-func (o Object) Keeping(existing Object) Object {
+func (o Object) WithSpecOf(existing Object) Object {
 	// The cluster adds these labels, and the selector, when it creates a Job.
 	generated := []string{"job-name", "controller-uid", "batch.kubernetes.io/job-name", "batch.kubernetes.io/controller-uid"}
 	template := maps.Clone(nestedObject(existing.Fields, "spec", "template"))
@@ -81,7 +81,7 @@ func (o Object) Keeping(existing Object) Object {
 	meta["labels"], template["metadata"] = labels, meta
 
 	metadata := maps.Clone(nestedObject(o.Fields, "metadata"))
-	metadata["name"] = existing.Named()
+	metadata["name"] = existing.Name()
 	if nestedObject(existing.Fields, "metadata", "annotations")[DependsOnAnnotation] == nil {
 		annotations := maps.Clone(nestedObject(metadata, "annotations"))
 		delete(annotations, DependsOnAnnotation)
@@ -98,7 +98,7 @@ func (o Object) Keeping(existing Object) Object {
 // two names, because the template of a failed Job is immutable and may be outdated.
 func (o Object) Retry() Object {
 	metadata := maps.Clone(nestedObject(o.Fields, "metadata"))
-	metadata["name"] = o.App() + "-" + hash(o.Named())
+	metadata["name"] = o.App() + "-" + hash(o.Name())
 	o.Fields = maps.Clone(o.Fields)
 	o.Fields["metadata"] = metadata
 	return o

@@ -132,7 +132,7 @@ func projectWith(t *testing.T, key, value string) (text string, line int) {
 	return before + value + after, strings.Count(before, "\n") + 1
 }
 
-func TestWarnedAndRefusedKeysAreReportedWithTheirLine(t *testing.T) {
+func TestUnsupportedKeysReportedWithLine(t *testing.T) {
 	t.Parallel()
 	check := func(t *testing.T, key, value, kind, text string) {
 		t.Helper()

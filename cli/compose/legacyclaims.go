@@ -64,7 +64,7 @@ func (c *converter) mayStore(claim StoredClaim, m candidate) bool {
 	}
 	uses := c.claims.usesOf(claim.Name)
 	if !m.directory {
-		return claim.Annotations[FolderAnnotation] == ""
+		return claim.Annotations[ChecksumAnnotation] == ""
 	}
 	if _, small := smallFiles(m.Source, nil); small && m.ReadOnly && !slices.ContainsFunc(uses, m.matches) {
 		return false // it was mounted from a Secret

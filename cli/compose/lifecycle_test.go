@@ -61,7 +61,7 @@ services:
 	}
 }
 
-func TestDependenciesUseTheMergedHealthcheck(t *testing.T) {
+func TestDependenciesUseMergedHealthcheck(t *testing.T) {
 	t.Parallel()
 	image := Image{Healthcheck: &Healthcheck{Test: []string{"CMD", "true"}, Interval: time.Second, Timeout: time.Second, Retries: 50}}
 	m := mustConvertWithImage(t, image, `
@@ -72,7 +72,7 @@ services:
   app: {image: a, network_mode: "service:vpn", depends_on: {db: {condition: service_healthy, required: false}}}
 `)
 	want := []Dependency{
-		{Service: "db", Container: "db", Workload: "db", Condition: Healthy, Optional: true, Timeout: 64 * time.Second, OfMember: true},
+		{Service: "db", Container: "db", Workload: "db", Condition: Healthy, Optional: true, Timeout: 64 * time.Second, FromSidecar: true},
 		{Service: "cache", Container: "cache", Workload: "cache", Condition: Started, Restart: true},
 	}
 	if diff := cmp.Diff(want, m.Dependencies("vpn")); diff != "" {
@@ -89,7 +89,7 @@ services:
 	}
 }
 
-func TestTheVersionOfAJob(t *testing.T) {
+func TestJobVersion(t *testing.T) {
 	t.Parallel()
 	name := func(digest, sql, extra string) string {
 		m, err := convertWithImage(t, Image{Digest: digest}, map[string]string{
@@ -98,7 +98,7 @@ func TestTheVersionOfAJob(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return m.Workload("migrate").Named()
+		return m.Workload("migrate").Name()
 	}
 	first := name("1", "one", "")
 	if first != name("1", "one", ", mem_limit: 1g") {

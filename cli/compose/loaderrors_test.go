@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestAllFaultsAreToldAtOnceWithTheirLines(t *testing.T) {
+func TestAllLoadErrorsReportedWithLines(t *testing.T) {
 	t.Chdir(writeProject(t, map[string]string{"compose.yaml": `services:
   web:
     image: web
@@ -31,7 +31,7 @@ refused: compose.yaml:11: service "db" refers to undefined volume data
 	}
 }
 
-func TestAServiceWithoutImageHasALine(t *testing.T) {
+func TestMissingImageReportedWithLine(t *testing.T) {
 	t.Chdir(writeProject(t, map[string]string{"compose.yaml": "services:\n  db: {image: db}\n  web:\n    command: run\n"}))
 	want := "refused: compose.yaml:3: service \"web\" has neither an image nor a build context specified\n"
 	if got := refusalText(t, "compose.yaml"); got != want {

@@ -21,7 +21,7 @@ import (
 // root is below a mounted directory, because it got its claim first, it is mounted on top.
 
 // ChecksumAnnotation holds, on a claim, the checksum of its local directory at the last apply.
-const FolderAnnotation = "compose.skein.dev/folder"
+const ChecksumAnnotation = "compose.skein.dev/folder"
 
 // rootAnnotation holds, on a claim, the owner and mode with which its volume was created. Without
 // it, later changes to the local directory would change the Pod templates.
@@ -32,7 +32,7 @@ const rootAnnotation = "compose.skein.dev/root"
 const filesAnnotation = "compose.skein.dev/files"
 
 // LocalCopy is a local directory or file that is copied into a claim.
-type Folder struct {
+type LocalCopy struct {
 	Claim, Path, At string
 	IsFile          bool     // the claim holds only this file, under its base name
 	Nested          []Nested // paths below Path that other claims store
@@ -351,7 +351,7 @@ func (c *converter) initialRoot(root localRoot) string {
 // addLocalCopy asks the caller to copy a root into its claim. A root without files is copied only
 // to create the mount points of nested roots, which cannot be created in a read-only mount.
 func (p *pod) addLocalCopy(root localRoot, claim string, m volumeMount) {
-	local := Folder{Claim: claim, Path: root.path, At: m.at, IsFile: root.file, Nested: p.c.nestedIn(root.path), App: p.app, Image: m.owner.Image}
+	local := LocalCopy{Claim: claim, Path: root.path, At: m.at, IsFile: root.file, Nested: p.c.nestedIn(root.path), App: p.app, Image: m.owner.Image}
 	if !isFile(root.path) && !hasFiles(root.path) && len(local.Nested) == 0 || p.c.refuseIfFetched(root.path, m.at) {
 		return
 	}
@@ -363,5 +363,5 @@ func (p *pod) addLocalCopy(root localRoot, claim string, m volumeMount) {
 			local.Mounted = append(local.Mounted, rel)
 		}
 	}
-	p.c.out.Folders = append(p.c.out.Folders, local)
+	p.c.out.LocalCopies = append(p.c.out.LocalCopies, local)
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestAFileFromTheWebGetsNoFilesOfThisMachine(t *testing.T) {
+func TestRemoteFileCannotReadLocalFiles(t *testing.T) {
 	outside := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(outside, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestAFileFromTheWebGetsNoFilesOfThisMachine(t *testing.T) {
 	}
 }
 
-func TestAFileFromStandardInputIsOfThisFolder(t *testing.T) {
+func TestStdinUsesWorkingDirectory(t *testing.T) {
 	t.Chdir(writeProject(t, map[string]string{".env": "TAG=v2\n"}))
 	manifest, err := Convert(t.Context(), Options{Files: []string{Stdin}, Texts: map[string][]byte{Stdin: []byte("services: {web: {image: \"web:${TAG}\"}}\n")}})
 	if err != nil {

@@ -24,7 +24,7 @@ func writeProject(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-func TestNameOfAProjectNeedsNothingElseOfItsFiles(t *testing.T) {
+func TestProjectNameIgnoresInvalidServices(t *testing.T) {
 	const web = "services: {web: {image: web, ports: ['${P}:8080', '${Q:?}:1'], mem_limit: 64q}}\n"
 	for name, test := range map[string]struct {
 		files   map[string]string

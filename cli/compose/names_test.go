@@ -29,7 +29,7 @@ func TestOldClusterGetsHeadlessServices(t *testing.T) {
 	}
 }
 
-func TestServiceNamesMapBackToTheirWorkload(t *testing.T) {
+func TestWorkloadOfService(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]string{
 		"web": "web", "web-ports": "web-ports", "web-published": "web", "web-published-ports": "web", "web-ephemeral": "web",

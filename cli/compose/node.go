@@ -2,7 +2,7 @@ package compose
 
 // PinToNode schedules the services that mount host paths on the given node, and records the node on
 // the Namespace.
-func (m *Manifest) OnNode(node string) {
+func (m *Manifest) PinToNode(node string) {
 	for _, spec := range m.hostPathSpecs {
 		selector, _ := spec["nodeSelector"].(object)
 		if selector == nil {

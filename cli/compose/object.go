@@ -12,7 +12,7 @@ func (o Object) App() string {
 }
 
 // Name returns the name of the object.
-func (o Object) Named() string {
+func (o Object) Name() string {
 	name, _ := nestedObject(o.Fields, "metadata")["name"].(string)
 	return name
 }
@@ -20,7 +20,7 @@ func (o Object) Named() string {
 // ref returns the object's kind and name, such as deployment/web.
 func (o Object) ref() string {
 	kind, _ := o.Fields["kind"].(string)
-	return strings.ToLower(kind) + "/" + o.Named()
+	return strings.ToLower(kind) + "/" + o.Name()
 }
 
 // Mounts returns the Secrets, ConfigMaps and claims that a workload mounts, as in Document.Object.

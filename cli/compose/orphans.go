@@ -7,7 +7,7 @@ import (
 
 // OrphanSelector returns a label selector for the objects that may be pruned once they are removed
 // from the files. It never matches claims or the services of inactive profiles.
-func (m *Manifest) Orphans() string {
+func (m *Manifest) OrphanSelector() string {
 	selector := PartOf + "=" + m.Project + "," + Component + "!=" + Data
 	if len(m.disabled) > 0 { // their ConfigMaps and Secrets have no distinguishing label
 		selector += ",app,app notin (" + strings.Join(m.disabled, ",") + ")"
@@ -18,7 +18,7 @@ func (m *Manifest) Orphans() string {
 // LeftoverSelector returns a label selector for possible leftovers of the active services. It
 // matches all of the project's objects except claims, those of the given orphans, and those of
 // services in inactive profiles.
-func (m *Manifest) Former(orphans []string) string {
+func (m *Manifest) LeftoverSelector(orphans []string) string {
 	selector := PartOf + "=" + m.Project + "," + Component + "!=" + Data
 	if others := append(slices.Clone(orphans), m.disabled...); len(others) > 0 {
 		selector += ",app notin (" + strings.Join(others, ",") + ")"
@@ -27,24 +27,24 @@ func (m *Manifest) Former(orphans []string) string {
 }
 
 // HasActive reports whether the files define the service in an active profile.
-func (m *Manifest) Has(service string) bool { return slices.Contains(m.services, service) }
+func (m *Manifest) HasActive(service string) bool { return slices.Contains(m.services, service) }
 
 // Defines reports whether the files define the service in any profile.
-func (m *Manifest) Knows(service string) bool {
-	return m.Has(service) || slices.Contains(m.disabled, service)
+func (m *Manifest) Defines(service string) bool {
+	return m.HasActive(service) || slices.Contains(m.disabled, service)
 }
 
 // BelongsToService reports whether an object's name is one generated for an active service: its
 // workload, its Services or its NetworkPolicies.
-func (m *Manifest) Made(kind, name string) bool {
+func (m *Manifest) BelongsToService(kind, name string) bool {
 	switch kind {
 	case "deployment", "daemonset":
-		return m.Has(name)
+		return m.HasActive(name)
 	case "service":
-		return m.Has(name) || m.Has(workloadOfService(name))
+		return m.HasActive(name) || m.HasActive(workloadOfService(name))
 	case "networkpolicy":
 		for _, rule := range []string{"-published", "-closed", "-internal"} {
-			if service, ok := strings.CutSuffix(name, rule); ok && m.Has(service) {
+			if service, ok := strings.CutSuffix(name, rule); ok && m.HasActive(service) {
 				return true
 			}
 		}

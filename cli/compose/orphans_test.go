@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestServicesOfOtherProfilesAreNoOrphans(t *testing.T) {
+func TestOrphanSelectorSkipsInactiveProfiles(t *testing.T) {
 	dir := writeProject(t, map[string]string{"compose.yaml": "services:\n  web: {image: web}\n  debug_ui: {image: debug, profiles: [debug]}\n"})
 	for _, test := range []struct {
 		profiles []string
@@ -19,19 +19,19 @@ func TestServicesOfOtherProfilesAreNoOrphans(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := manifest.Orphans(); got != test.want {
+		if got := manifest.OrphanSelector(); got != test.want {
 			t.Errorf("profiles %v: selector = %q, want %q", test.profiles, got, test.want)
 		}
 	}
 }
 
-func TestWhatWasMadeOfAServiceIsKnownByItsName(t *testing.T) {
+func TestLeftoverObjects(t *testing.T) {
 	dir := writeProject(t, map[string]string{"compose.yaml": "services:\n  web: {image: web}\n  debug_ui: {image: debug, profiles: [debug]}\n"})
 	manifest, err := Convert(t.Context(), Options{Files: []string{filepath.Join(dir, "compose.yaml")}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := manifest.Former([]string{"old"}), "app.kubernetes.io/part-of=shop,app.kubernetes.io/component!=data,app notin (old,debug-ui)"; got != want {
+	if got, want := manifest.LeftoverSelector([]string{"old"}), "app.kubernetes.io/part-of=shop,app.kubernetes.io/component!=data,app notin (old,debug-ui)"; got != want {
 		t.Errorf("selector = %q, want %q", got, want)
 	}
 	for object, want := range map[string]bool{
@@ -40,7 +40,7 @@ func TestWhatWasMadeOfAServiceIsKnownByItsName(t *testing.T) {
 		"deployment/old": false, "networkpolicy/web": false,
 	} {
 		kind, name, _ := strings.Cut(object, "/")
-		if got := manifest.Made(kind, name); got != want {
+		if got := manifest.BelongsToService(kind, name); got != want {
 			t.Errorf("%s: got %t, want %t", object, got, want)
 		}
 	}

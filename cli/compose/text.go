@@ -59,10 +59,10 @@ func Classify(name string, text []byte) (isCompose, isManifest bool) {
 	var top map[string]yaml.Node
 	if err := yaml.Unmarshal(text, &top); err != nil || len(top) == 0 {
 		isManifest = kindKey().Match(text)
-		return !isManifest && (servicesKey().Match(text) || Named(name)), isManifest
+		return !isManifest && (servicesKey().Match(text) || IsComposeFileName(name)), isManifest
 	}
 	_, isManifest = top["kind"]
-	return !isManifest && (top["services"].Kind != 0 || top["include"].Kind != 0 || Named(name)), isManifest
+	return !isManifest && (top["services"].Kind != 0 || top["include"].Kind != 0 || IsComposeFileName(name)), isManifest
 }
 
 const saveAsUTF8 = "save the file as UTF-8"

@@ -18,7 +18,7 @@ func toUTF16(text string) string {
 	return string(out)
 }
 
-func TestFilesAsTheyAreSaved(t *testing.T) {
+func TestFileEncodingsAndSyntaxErrors(t *testing.T) {
 	t.Parallel()
 	const (
 		web       = "services:\n  web:\n    image: web\n"

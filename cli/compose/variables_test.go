@@ -2,7 +2,7 @@ package compose
 
 import "testing"
 
-func TestABackslashHidesNoDollarInAComposeFile(t *testing.T) {
+func TestBackslashEscapesOnlyInEnvFiles(t *testing.T) {
 	none := func(string) bool { return false }
 	if found := findUnset("a: \\$$uri \\$host\n", false, none); len(found) != 1 || found[0].name != "host" {
 		t.Errorf("got %+v, want only host", found)
@@ -12,7 +12,7 @@ func TestABackslashHidesNoDollarInAComposeFile(t *testing.T) {
 	}
 }
 
-func TestADollarInAWordIsProbablyNoVariable(t *testing.T) {
+func TestFindUnsetMidWord(t *testing.T) {
 	none := func(string) bool { return false }
 	for text, want := range map[string]bool{`P: "pa$word"`: true, "P=${A}9$b": true, "image: web:$TAG": false, "P: $word": false, "P: a${TAG}": false} {
 		found := findUnset(text, false, none)

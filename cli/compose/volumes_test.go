@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestClaimSizeAndItsAnnotation(t *testing.T) {
+func TestClaimSize(t *testing.T) {
 	for size, want := range map[string]struct{ storage, annotation string }{
 		"":     {"10Gi", "10Gi"},
 		"10G":  {"10Gi", "none"},

@@ -58,7 +58,7 @@ func NewDisk(seed uint64) *Disk {
 }
 
 // SetLatency sets the sync latency of the healthy disk. The default is zero.
-func (d *Disk) Pace(latency time.Duration) {
+func (d *Disk) SetLatency(latency time.Duration) {
 	d.fault(func() { d.baseDelay, d.delay = latency, latency })
 }
 
@@ -88,7 +88,7 @@ func (d *Disk) Full() { d.fault(func() { d.writeErr = syscall.ENOSPC }) }
 func (d *Disk) ReadOnly() { d.fault(func() { d.writeErr = syscall.EROFS }) }
 
 // SkipSyncs turns syncs into no-ops. It plants a bug that tests should detect.
-func (d *Disk) Lazy() { d.fault(func() { d.skipSync = true }) }
+func (d *Disk) SkipSyncs() { d.fault(func() { d.skipSync = true }) }
 
 // Heal undoes Slow, Hang, Full and ReadOnly.
 func (d *Disk) Heal() {
@@ -108,7 +108,7 @@ func (d *Disk) fault(apply func()) {
 }
 
 // WriteError returns the error with which writes currently fail, or nil.
-func (d *Disk) Refuses() error {
+func (d *Disk) WriteError() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.writeErr

@@ -11,24 +11,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func newFixture(d *Disk) Place {
-	return Place{
-		Open: func(t testing.TB) Opened {
+func newFixture(d *Disk) Fixture {
+	return Fixture{
+		Open: func(t testing.TB) OpenStores {
 			s, err := d.Open()
 			if err != nil {
 				t.Fatal(err)
 			}
-			return Opened{s.Log, s.Stable, s.Snapshots, s.Close}
+			return OpenStores{s.Log, s.Stable, s.Snapshots, s.Close}
 		},
 		Kill: func(testing.TB) { d.Kill() },
 	}
 }
 
-func TestModelledStores(t *testing.T) {
-	Suite(t, func(testing.TB) Place { return newFixture(NewDisk(1)) })
+func TestSimulatedStores(t *testing.T) {
+	Suite(t, func(testing.TB) Fixture { return newFixture(NewDisk(1)) })
 }
 
-func TestWhatWasAnsweredOutlivesEveryLossOfPower(t *testing.T) {
+func TestAcknowledgedWritesSurvivePowerLoss(t *testing.T) {
 	t.Parallel()
 	lost, snaps := 0, 0
 	for seed := range uint64(500) {
@@ -102,11 +102,11 @@ func loseInFlight(t *testing.T, d *Disk, to, snapshot uint64) uint64 {
 	return last
 }
 
-func TestADiskThatLiesAboutSyncsLosesWhatItAnswered(t *testing.T) {
+func TestSkipSyncsLosesData(t *testing.T) {
 	shorter, torn := 0, 0
 	for seed := range uint64(100) {
 		d := NewDisk(seed)
-		d.Lazy()
+		d.SkipSyncs()
 		p := newFixture(d)
 		s := p.Open(t)
 		store(t, s, 1, 30)
@@ -134,7 +134,7 @@ func TestADiskThatLiesAboutSyncsLosesWhatItAnswered(t *testing.T) {
 	}
 }
 
-func TestFaultsOfDisks(t *testing.T) {
+func TestDiskFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := NewDisk(1)
 		p := newFixture(d)
@@ -198,7 +198,7 @@ func TestFaultsOfDisks(t *testing.T) {
 
 // The goroutines of a killed process keep running for a while, and raft would spin or panic if its
 // snapshots disappeared.
-func TestTheDeadReadWhatWasThere(t *testing.T) {
+func TestDeadProcessKeepsItsView(t *testing.T) {
 	d := NewDisk(1)
 	stores, err := d.Open()
 	if err != nil {

@@ -105,7 +105,7 @@ func TestNetwork(t *testing.T) {
 	})
 }
 
-func TestAMachineWithoutPowerIsSilentUntilItIsBack(t *testing.T) {
+func TestPoweredOffHostIsSilentUntilReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := NewNetwork(1)
 		a, b := n.Boot("a"), n.Boot("b")

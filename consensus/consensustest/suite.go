@@ -12,15 +12,15 @@ import (
 )
 
 // Fixture gives the suite access to the stores of one host.
-type Place struct {
+type Fixture struct {
 	// Open opens the stores as a new process.
-	Open func(testing.TB) Opened
+	Open func(testing.TB) OpenStores
 	// Kill ends the process that has the stores open, keeping its writes.
 	Kill func(testing.TB)
 }
 
 // OpenStores holds the stores that a process has open.
-type Opened struct {
+type OpenStores struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
@@ -29,8 +29,8 @@ type Opened struct {
 
 // Suite runs the conformance tests for simulated and real stores. newFixture must return empty
 // stores.
-func Suite(t *testing.T, newFixture func(testing.TB) Place) {
-	for name, test := range map[string]func(*testing.T, Place){
+func Suite(t *testing.T, newFixture func(testing.TB) Fixture) {
+	for name, test := range map[string]func(*testing.T, Fixture){
 		"empty log":                              emptyLog,
 		"store and read entries":                 storeAndRead,
 		"indexes must be consecutive":            noGaps,
@@ -61,7 +61,7 @@ func entries(from, to uint64) []*raft.Log {
 	return logs
 }
 
-func store(t *testing.T, s Opened, from, to uint64) {
+func store(t *testing.T, s OpenStores, from, to uint64) {
 	t.Helper()
 	if err := s.Log.StoreLogs(entries(from, to)); err != nil {
 		t.Fatalf("store %d-%d: %v", from, to, err)
@@ -70,7 +70,7 @@ func store(t *testing.T, s Opened, from, to uint64) {
 
 // checkLog verifies that the log contains exactly the entries from..to. Both are 0 for an empty
 // log.
-func checkLog(t *testing.T, s Opened, from, to uint64) {
+func checkLog(t *testing.T, s OpenStores, from, to uint64) {
 	t.Helper()
 	first, err := s.Log.FirstIndex()
 	last, err2 := s.Log.LastIndex()
@@ -99,7 +99,7 @@ func checkLog(t *testing.T, s Opened, from, to uint64) {
 	}
 }
 
-func emptyLog(t *testing.T, p Place) {
+func emptyLog(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	checkLog(t, s, 0, 0)
 	if m, ok := s.Log.(raft.MonotonicLogStore); !ok || !m.IsMonotonic() {
@@ -110,7 +110,7 @@ func emptyLog(t *testing.T, p Place) {
 	}
 }
 
-func storeAndRead(t *testing.T, p Place) {
+func storeAndRead(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	store(t, s, 1, 20)
 	if err := s.Log.StoreLog(entries(21, 21)[0]); err != nil {
@@ -125,7 +125,7 @@ func storeAndRead(t *testing.T, p Place) {
 	checkLog(t, s, 1, 21)
 }
 
-func noGaps(t *testing.T, p Place) {
+func noGaps(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	store(t, s, 1, 5)
 	gap := append(entries(6, 7), entries(9, 9)...)
@@ -141,13 +141,13 @@ func noGaps(t *testing.T, p Place) {
 	checkLog(t, s, 1, 7)
 }
 
-func startsAtAnyIndex(t *testing.T, p Place) {
+func startsAtAnyIndex(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	store(t, s, 1000, 1010)
 	checkLog(t, s, 1000, 1010)
 }
 
-func deleteRange(t *testing.T, p Place) {
+func deleteRange(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	store(t, s, 1, 30)
 	if err := s.Log.DeleteRange(10, 20); err == nil {
@@ -167,7 +167,7 @@ func deleteRange(t *testing.T, p Place) {
 	checkLog(t, p.Open(t), 8, 22)
 }
 
-func deleteAll(t *testing.T, p Place) {
+func deleteAll(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	store(t, s, 1, 9)
 	if err := s.Log.DeleteRange(1, 9); err != nil {
@@ -180,7 +180,7 @@ func deleteAll(t *testing.T, p Place) {
 	checkLog(t, p.Open(t), 500, 502)
 }
 
-func survivesKill(t *testing.T, p Place) {
+func survivesKill(t *testing.T, p Fixture) {
 	to := uint64(0)
 	for round := range uint64(4) {
 		s := p.Open(t)
@@ -202,7 +202,7 @@ func survivesKill(t *testing.T, p Place) {
 	checkLog(t, p.Open(t), 1, to)
 }
 
-func values(t *testing.T, p Place) {
+func values(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	if v, err := s.Stable.Get([]byte("none")); len(v) > 0 || err != nil {
 		t.Errorf("Get of an unset key = %q, %v; want empty", v, err)
@@ -225,7 +225,7 @@ func values(t *testing.T, p Place) {
 	}
 }
 
-func closed(t *testing.T, p Place) {
+func closed(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	store(t, s, 1, 3)
 	for range 2 {
@@ -247,7 +247,7 @@ func closed(t *testing.T, p Place) {
 
 var members = raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}, {Suffrage: raft.Nonvoter, ID: "n2", Address: "n2"}}}
 
-func startSnapshot(t *testing.T, s Opened, term, index uint64, text string) raft.SnapshotSink {
+func startSnapshot(t *testing.T, s OpenStores, term, index uint64, text string) raft.SnapshotSink {
 	t.Helper()
 	_, transport := raft.NewInmemTransport("n1")
 	sink, err := s.Snapshots.Create(1, index, term, members, index-1, transport)
@@ -263,7 +263,7 @@ func startSnapshot(t *testing.T, s Opened, term, index uint64, text string) raft
 }
 
 // checkSnapshots verifies the indexes of the snapshots, newest first, and that each can be read.
-func checkSnapshots(t *testing.T, s Opened, want ...uint64) {
+func checkSnapshots(t *testing.T, s OpenStores, want ...uint64) {
 	t.Helper()
 	metas, err := s.Snapshots.List()
 	if err != nil {
@@ -290,7 +290,7 @@ func checkSnapshots(t *testing.T, s Opened, want ...uint64) {
 	}
 }
 
-func snapshotAfterClose(t *testing.T, p Place) {
+func snapshotAfterClose(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	checkSnapshots(t, s)
 	if _, _, err := s.Snapshots.Open("1-1-1"); err == nil {
@@ -311,7 +311,7 @@ func snapshotAfterClose(t *testing.T, p Place) {
 	checkSnapshots(t, p.Open(t), 40)
 }
 
-func snapshotCanceled(t *testing.T, p Place) {
+func snapshotCanceled(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	sink := startSnapshot(t, s, 2, 40, "snapshot of 40")
 	if err := sink.Cancel(); err != nil {
@@ -323,7 +323,7 @@ func snapshotCanceled(t *testing.T, p Place) {
 	checkSnapshots(t, s)
 }
 
-func snapshotUnfinished(t *testing.T, p Place) {
+func snapshotUnfinished(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	if err := startSnapshot(t, s, 2, 30, "snapshot of 30").Close(); err != nil {
 		t.Fatal(err)
@@ -333,7 +333,7 @@ func snapshotUnfinished(t *testing.T, p Place) {
 	checkSnapshots(t, p.Open(t), 30)
 }
 
-func snapshotOrder(t *testing.T, p Place) {
+func snapshotOrder(t *testing.T, p Fixture) {
 	s := p.Open(t)
 	for _, at := range []struct{ term, index uint64 }{{1, 10}, {3, 20}, {2, 30}, {3, 25}} {
 		if err := startSnapshot(t, s, at.term, at.index, fmt.Sprint("snapshot of ", at.index)).Close(); err != nil {

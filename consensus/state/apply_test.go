@@ -10,7 +10,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func TestApplyKeepsToWhatATransactionExpects(t *testing.T) {
+func TestApplyPreconditions(t *testing.T) {
 	tests := map[string]struct {
 		txn  *logv1.Txn
 		want *ConflictError
@@ -55,7 +55,7 @@ func TestApplyKeepsToWhatATransactionExpects(t *testing.T) {
 	}
 }
 
-func TestConflictErrorsReadWell(t *testing.T) {
+func TestConflictErrorMessages(t *testing.T) {
 	for want, err := range map[string]error{
 		"Pod default/a already exists at version 4":                 &ConflictError{pod("a"), 4, 0},
 		"Node n1 no longer exists, expected version 4":              &ConflictError{Key{Kind: "Node", Name: "n1"}, 0, 4},
@@ -67,7 +67,7 @@ func TestConflictErrorsReadWell(t *testing.T) {
 	}
 }
 
-func TestTransactionsOfAnEntryAnswerForThemselves(t *testing.T) {
+func TestTxnsInEntryFailIndependently(t *testing.T) {
 	s := checked(t)
 	errs := s.ApplyEntry(5, &logv1.Entry{Epoch: "e", Txns: []*logv1.Txn{
 		txn(at(0, put(pod("a"), "1"))),
@@ -85,7 +85,7 @@ func TestTransactionsOfAnEntryAnswerForThemselves(t *testing.T) {
 	}
 }
 
-func TestApplyPanicsRatherThanGuess(t *testing.T) {
+func TestApplyPanics(t *testing.T) {
 	tests := map[string]struct {
 		index uint64
 		txn   *logv1.Txn
@@ -108,7 +108,7 @@ func TestApplyPanicsRatherThanGuess(t *testing.T) {
 	}
 }
 
-func TestRowsAreFoundByWhatTheyAreNow(t *testing.T) {
+func TestListUsesCurrentIndexes(t *testing.T) {
 	s := checked(t)
 	_ = s.Apply(1, txn(put(pod("b"), "", "node=n1", "app=x"), put(pod("a"), "", "node=n1"), put(Key{"Pod", "other", "c"}, "", "node=n1")))
 	_ = s.Apply(2, txn(put(pod("a"), "", "node=n2", "app=x"), put(Key{Kind: "Node", Name: "n1"}, "")))
@@ -152,7 +152,7 @@ func keysInOrder(rows []*Row) []string {
 	return names
 }
 
-func TestAModifiedRowIsFound(t *testing.T) {
+func TestCheckedDetectsModifiedRow(t *testing.T) {
 	reads := map[string]func(*Store){
 		"by Get":     func(s *Store) { s.Get(pod("a")) },
 		"by List":    func(s *Store) { s.List("Pod", "", "") },

@@ -64,7 +64,7 @@ func expect(t *testing.T, what string, got []batchSummary, want ...batchSummary)
 	}
 }
 
-func TestFollowTellsWhatEntersAndLeavesASelector(t *testing.T) {
+func TestFollowSelectorTransitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)
 		_ = s.Apply(1, txn(put(pod("a"), "", "node=n1"), put(pod("b"), "", "node=n2")))
@@ -113,7 +113,7 @@ func TestFollowResumesOrResets(t *testing.T) {
 	}
 }
 
-func TestFollowWaitsForAStoreThatIsBehind(t *testing.T) {
+func TestFollowWaitsForLaggingStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)
 		_ = s.Apply(1, txn(put(pod("a"), "1")))
@@ -128,7 +128,7 @@ func TestFollowWaitsForAStoreThatIsBehind(t *testing.T) {
 	})
 }
 
-func TestFollowResetsWhenTheRingHasMovedOn(t *testing.T) {
+func TestFollowResetsAfterRingOverflow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t, RingBytes(4<<10))
 		for i := range uint64(100) {
@@ -141,7 +141,7 @@ func TestFollowResetsWhenTheRingHasMovedOn(t *testing.T) {
 	})
 }
 
-func TestFollowersKeepUpWithARingFullOfOthers(t *testing.T) {
+func TestFollowAdvancesPastUnrelatedChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t, RingBytes(4<<10))
 		received := listen(t, s, 0, "", Selector{Kind: "Node"})
@@ -162,7 +162,7 @@ func TestFollowersKeepUpWithARingFullOfOthers(t *testing.T) {
 	})
 }
 
-func TestRestoreAndNewEpochsResetStreams(t *testing.T) {
+func TestRestoreAndNewStoreIDResetStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)
 		_ = s.Apply(1, txn(put(pod("a"), "1")))
@@ -186,7 +186,7 @@ func TestRestoreAndNewEpochsResetStreams(t *testing.T) {
 	})
 }
 
-func TestSnapshotsComeInParts(t *testing.T) {
+func TestFollowSplitsSnapshots(t *testing.T) {
 	s := checked(t)
 	body := strings.Repeat("x", 100<<10)
 	for i := range uint64(10) {
@@ -223,7 +223,7 @@ func TestSnapshotsComeInParts(t *testing.T) {
 	}
 }
 
-func TestFollowEndsWithTheCause(t *testing.T) {
+func TestFollowReturnsContextCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cause := errors.New("test cause")
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -250,7 +250,7 @@ func TestFollowEndsWithTheCause(t *testing.T) {
 	})
 }
 
-func TestWatchesWakeForWhatTheySelect(t *testing.T) {
+func TestWatchSelectors(t *testing.T) {
 	tests := map[string]struct {
 		sels []Selector
 		txn  *logv1.Txn
@@ -287,7 +287,7 @@ func TestWatchesWakeForWhatTheySelect(t *testing.T) {
 	}
 }
 
-func TestWaitReturnsWhenTheIndexIsReached(t *testing.T) {
+func TestWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New()
 		reached := make(chan error, 3)
@@ -318,7 +318,7 @@ func TestWaitReturnsWhenTheIndexIsReached(t *testing.T) {
 
 // A follower that lost its position may be reset by a store that is behind it. The follower's own
 // followers must be reset too.
-func TestACopyGoesBackInTimeWithItsSource(t *testing.T) {
+func TestApplyBatchWithLowerIndexResetsFollowers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)
 		s.ApplyBatch(Batch{Index: 10, StoreID: "e", Reset: true, Puts: []*Row{{Key: pod("a"), Version: 10}}})
@@ -329,7 +329,7 @@ func TestACopyGoesBackInTimeWithItsSource(t *testing.T) {
 	})
 }
 
-func TestLateChangesAreToldWithTheNextOrInTheirTime(t *testing.T) {
+func TestFollowLate(t *testing.T) {
 	s := checked(t)
 	apply := func(index uint64, key Key) {
 		t.Helper()

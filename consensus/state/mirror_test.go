@@ -16,7 +16,7 @@ import (
 // Applying a Mirror's updates must reproduce the selected rows by UID, even with small rings,
 // across restores, and on a follower's store. The mirror must signal every change and never repeat
 // a row.
-func TestAMirrorTellsEveryDifference(t *testing.T) {
+func TestMirrorReportsEveryChange(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		ring := RingBytes(rapid.SampledFrom([]int{0, 400, 16 << 20}).Draw(t, "ring"))
 		source, selectors := checked(t, ring), someSelectors.Draw(t, "selectors")

@@ -100,7 +100,7 @@ func compare(what string, s *Store, want map[string]modelRow) string {
 	return ""
 }
 
-func TestTheStoreEqualsItsModelAfterEverySequence(t *testing.T) {
+func TestStoreMatchesModel(t *testing.T) {
 	names := slices.Sorted(maps.Keys(modelEvents))
 	for _, ringBytes := range []int{0, 16 << 20} { // always reset, never reset
 		sequence := make([]string, 0, modelDepth)

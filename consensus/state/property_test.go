@@ -87,7 +87,7 @@ func fill(t *rapid.T, s *Store, n int) (entries []*logv1.Entry, results []string
 	return entries, results
 }
 
-func TestReplayGivesEqualRowsAndAnswers(t *testing.T) {
+func TestReplayIsDeterministic(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		first, replayed := checked(t), checked(t)
 		entries, results := fill(t, first, 30)
@@ -104,7 +104,7 @@ func TestReplayGivesEqualRowsAndAnswers(t *testing.T) {
 	})
 }
 
-func TestRestoreUndoesSnapshot(t *testing.T) {
+func TestSnapshotRoundTrip(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t)
 		fill(t, s, 30)
@@ -144,7 +144,7 @@ func checkIndexes(t *rapid.T, s *Store) {
 	}
 }
 
-func TestADamagedSnapshotChangesNothing(t *testing.T) {
+func TestCorruptSnapshotIsRejected(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t)
 		fill(t, s, 20)
@@ -170,7 +170,7 @@ func TestADamagedSnapshotChangesNothing(t *testing.T) {
 
 // A follower must equal the selected part of the store, even if it reconnects or loses its state,
 // or the store is restored. The same holds for a follower of that follower.
-func TestAFollowerEqualsTheStoreThroughItsSelectors(t *testing.T) {
+func TestFollowerMatchesStore(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t, RingBytes(rapid.SampledFrom([]int{0, 400, 2000, 16 << 20}).Draw(t, "ring")))
 		selectors := someSelectors.Draw(t, "selectors")

@@ -12,12 +12,12 @@ import (
 )
 
 // Durability specifies which failures the new content survives once a write has returned.
-type Promise int
+type Durability int
 
 const (
 	// Unsynced content survives a crash of this process. A power failure may leave the old content,
 	// the new content or an empty file.
-	Unsynced Promise = iota
+	Unsynced Durability = iota
 	// Synced content also survives a power failure. A power failure during the write leaves either
 	// the old or the new content.
 	Synced
@@ -25,15 +25,15 @@ const (
 
 // TempPath returns the path of the temporary file, next to path, that receives the new content. An
 // interrupted write leaves it behind, and the next write to path replaces it.
-func Aside(path string) string {
+func TempPath(path string) string {
 	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
 }
 
 // Replace atomically replaces a file with the content that fill writes. The file has mode 0600. On
 // failure the file is unchanged and the temporary file is removed. Concurrent writes to the same
 // file are not allowed.
-func Replace(path string, durability Promise, fill func(io.Writer) error) error {
-	tmp := Aside(path)
+func Replace(path string, durability Durability, fill func(io.Writer) error) error {
+	tmp := TempPath(path)
 	const flags = os.O_WRONLY | os.O_CREATE | os.O_EXCL
 	f, err := os.OpenFile(tmp, flags, 0o600)
 	if errors.Is(err, fs.ErrExist) {
@@ -56,7 +56,7 @@ func Replace(path string, durability Promise, fill func(io.Writer) error) error 
 // A power failure leaves either the old or the new content; the new content is durable if the file
 // system supports it.
 func ReplaceShared(path string, fill func(*os.File) error) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(Aside(path))+"-*") // mode 0600
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(TempPath(path))+"-*") // mode 0600
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func ReplaceShared(path string, fill func(*os.File) error) error {
 }
 
 // replace fills f and renames it to path. It removes f on failure.
-func replace(f *os.File, path string, durability Promise, fill func(*os.File) error) (err error) {
+func replace(f *os.File, path string, durability Durability, fill func(*os.File) error) (err error) {
 	defer func() {
 		if err != nil {
 			_ = os.Remove(f.Name()) // report the original error
@@ -90,7 +90,7 @@ func Write(path string, data []byte) error { return write(path, Synced, data) }
 // WriteUnsynced replaces a file with [Unsynced] durability.
 func WriteUnsynced(path string, data []byte) error { return write(path, Unsynced, data) }
 
-func write(path string, durability Promise, data []byte) error {
+func write(path string, durability Durability, data []byte) error {
 	return Replace(path, durability, func(w io.Writer) error {
 		_, err := w.Write(data)
 		return err

@@ -34,14 +34,14 @@ func TestMain(m *testing.M) {
 func version(i int) []byte { return []byte(strings.Repeat(fmt.Sprint(i), 5000)) }
 
 // writerProcess describes a run of the test binary in writer mode.
-func writerProcess(t *testing.T, skip func(string) bool) power.Life {
+func writerProcess(t *testing.T, skip func(string) bool) power.Workload {
 	t.Helper()
 	dir := t.TempDir()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return power.Life{Args: []string{program}, Env: append(os.Environ(), workDirEnv+"="+dir), Root: dir, Skip: skip}
+	return power.Workload{Args: []string{program}, Env: append(os.Environ(), workDirEnv+"="+dir), Root: dir, Skip: skip}
 }
 
 // checkAfterCut verifies that the file holds the last acknowledged version, or the next one, after
@@ -60,7 +60,7 @@ func checkAfterCut(dir, acks string) error {
 	return fmt.Errorf("version %d was acknowledged, but the file has %d bytes (%w)", acked, len(got), err)
 }
 
-func TestAWrittenFileOutlivesAPowerCutAtEverySync(t *testing.T) {
+func TestWriteSurvivesPowerFailure(t *testing.T) {
 	cuts, violations, err := power.Survives(writerProcess(t, nil), 1, checkAfterCut)
 	if err != nil {
 		t.Fatal(err)
@@ -76,18 +76,18 @@ func TestAWrittenFileOutlivesAPowerCutAtEverySync(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(result.Wrong(1, checkAfterCut)) == 0 {
+		if len(result.Verify(1, checkAfterCut)) == 0 {
 			t.Errorf("skipping the sync of %s was not detected", skipped)
 		}
 	}
 }
 
-func TestAFailedWriteLeavesTheFileAsItWas(t *testing.T) {
+func TestFailedWriteKeepsOldContent(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	if err := WriteUnsynced(path, []byte("old")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(Aside(path), []byte("half"), 0o644); err != nil { //nolint:gosec // the test needs a world-readable file
+	if err := os.WriteFile(TempPath(path), []byte("half"), 0o644); err != nil { //nolint:gosec // the test needs a world-readable file
 		t.Fatal(err)
 	}
 	full := errors.New("full")
@@ -109,7 +109,7 @@ func TestAFailedWriteLeavesTheFileAsItWas(t *testing.T) {
 	}
 }
 
-func TestManyMayReplaceASharedFileAtOnce(t *testing.T) {
+func TestReplaceSharedConcurrent(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	var wg sync.WaitGroup
 	for i := range 8 {

@@ -33,8 +33,8 @@ type Error struct {
 	Reason string // as in Kubernetes: ErrImagePull, ErrImageNeverPull or InvalidImageName
 	// Temporary is true for a failure such as an unreachable registry or a full disk. A rollout
 	// waits for a temporary failure to end, and fails on any other.
-	Passing bool
-	Err     error
+	Temporary bool
+	Err       error
 }
 
 func (e *Error) Error() string { return e.Err.Error() }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestOnlyATypingErrorHasALabelThatWasMeant(t *testing.T) {
+func TestLabelSuggestsOnlyForTypos(t *testing.T) {
 	nodes := slices.Values([]map[string]string{
 		{"kubernetes.io/hostname": "node1", "kubernetes.io/os": "linux", "topology.kubernetes.io/zone": "a", "example.com/ssd": "true", "disk": "hdd"},
 		{"kubernetes.io/hostname": "node2", "kubernetes.io/os": "linux"},

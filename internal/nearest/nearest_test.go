@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestEditsAreSymmetricAndBounded(t *testing.T) {
+func TestEditDistance(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		a, b := rapid.StringMatching(`[a-z]{0,8}`).Draw(t, "a"), rapid.StringMatching(`[a-z]{0,8}`).Draw(t, "b")
 		d := editDistance(a, b)

@@ -2,7 +2,7 @@ package notify
 
 import "testing"
 
-func TestNotificationsThatWaitAreOne(t *testing.T) {
+func TestNotifyCoalesces(t *testing.T) {
 	s := New()
 	s.Notify()
 	s.Notify()

@@ -17,7 +17,7 @@ func chanConn(in <-chan []byte, out chan<- []byte, end error) *Conn {
 	}, func(p []byte) error { out <- p; return nil }, func() error { close(out); return nil })
 }
 
-func TestAConnectionCarriesAllBytes(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	aToB, bToA := make(chan []byte, 1), make(chan []byte, 1)
 	a, b := chanConn(bToA, aToB, io.EOF), chanConn(aToB, bToA, io.EOF)
 	want := bytes.Repeat([]byte("0123456789"), MaxMessage/4)
@@ -32,7 +32,7 @@ func TestAConnectionCarriesAllBytes(t *testing.T) {
 	}
 }
 
-func TestAWriterLearnsWhyTheCallHasEnded(t *testing.T) {
+func TestWriteReturnsCloseReason(t *testing.T) {
 	refused := errors.New("refused")
 	responses := [][]byte{[]byte("so far")}
 	c := New(func() ([]byte, error) {

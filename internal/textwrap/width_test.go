@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestCutFitsTheTerminal(t *testing.T) {
+func TestTruncate(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		text := rapid.StringMatching(`[a-z日🦢é ]{0,30}`).Draw(t, "text")
 		columns := rapid.IntRange(2, 20).Draw(t, "columns")

@@ -53,8 +53,8 @@ const (
 // read.
 var (
 	ErrNoSnapshot = errors.New("not a skein snapshot")
-	ErrCut        = errors.New("snapshot is truncated")
-	ErrAltered    = errors.New("snapshot is corrupt or was modified: checksum mismatch")
+	ErrTruncated  = errors.New("snapshot is truncated")
+	ErrCorrupt    = errors.New("snapshot is corrupt or was modified: checksum mismatch")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -146,7 +146,7 @@ func Read(r io.Reader, each func(*logv1.Object) error) (*skeinv1.SnapshotHeader,
 	}
 	header := &skeinv1.SnapshotHeader{}
 	if kind != frameHeader || proto.Unmarshal(payload, header) != nil {
-		return nil, ErrAltered
+		return nil, ErrCorrupt
 	}
 	if header.GetFormat() > FormatSealed {
 		return header, fmt.Errorf("snapshot has format %d, but this build supports up to %d: upgrade skein", header.GetFormat(), FormatSealed)
@@ -160,7 +160,7 @@ func Read(r io.Reader, each func(*logv1.Object) error) (*skeinv1.SnapshotHeader,
 		case kind == frameEnd:
 			return header, in.end(header, payload, want, found)
 		case kind != frameData:
-			return header, ErrAltered
+			return header, ErrCorrupt
 		}
 		n, err := readObjects(payload, each)
 		if err != nil {
@@ -188,21 +188,21 @@ func (r *reader) frame() (kind byte, payload []byte, err error) {
 	}
 	length := binary.BigEndian.Uint32(head[1:])
 	if length > maxFrame {
-		return 0, nil, ErrAltered
+		return 0, nil, ErrCorrupt
 	}
 	var buf bytes.Buffer // grows with the actual data, not the declared length
 	if _, err := io.CopyN(&buf, r, int64(length)); err != nil {
 		return 0, nil, readError(err)
 	}
 	if crc32.Checksum(buf.Bytes(), castagnoli) != binary.BigEndian.Uint32(head[5:]) {
-		return 0, nil, ErrAltered
+		return 0, nil, ErrCorrupt
 	}
 	return head[0], buf.Bytes(), nil
 }
 
 func readError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return ErrCut
+		return ErrTruncated
 	}
 	return fmt.Errorf("read the snapshot: %w", err)
 }
@@ -214,7 +214,7 @@ func (r *reader) end(header *skeinv1.SnapshotHeader, sum, want []byte, found uin
 		declared += n
 	}
 	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) || !bytes.Equal(sum, want) || declared != found {
-		return ErrAltered
+		return ErrCorrupt
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func (r *reader) end(header *skeinv1.SnapshotHeader, sum, want []byte, found uin
 func readObjects(compressed []byte, each func(*logv1.Object) error) (uint64, error) {
 	z, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
-		return 0, ErrAltered
+		return 0, ErrCorrupt
 	}
 	in := bufio.NewReader(io.LimitReader(z, maxChunk))
 	limits := protodelim.UnmarshalOptions{MaxSize: maxChunk}
@@ -233,7 +233,7 @@ func readObjects(compressed []byte, each func(*logv1.Object) error) (uint64, err
 		case errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
 			return n, nil
 		case err != nil:
-			return n, ErrAltered
+			return n, ErrCorrupt
 		}
 		if each == nil {
 			continue

@@ -30,7 +30,7 @@ func sample(t testing.TB, count int) []byte {
 	return out.Bytes()
 }
 
-func TestWhatIsWrittenIsRead(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	for _, count := range []int{0, 1, 120} { // zero, one and several data frames
 		var names []string
 		header, err := Read(bytes.NewReader(sample(t, count)), func(o *logv1.Object) error {
@@ -43,14 +43,14 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
-func TestAFileThatIsCutOrAlteredIsRefused(t *testing.T) {
+func TestReadRejectsTruncatedOrCorruptFile(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")
 	}
 	data := sample(t, 60)
 	for i := range data {
-		if _, err := Read(bytes.NewReader(data[:i]), nil); !errors.Is(err, ErrCut) && !errors.Is(err, ErrNoSnapshot) {
+		if _, err := Read(bytes.NewReader(data[:i]), nil); !errors.Is(err, ErrTruncated) && !errors.Is(err, ErrNoSnapshot) {
 			t.Fatalf("truncated to %d of %d bytes: got %v, want a truncation error", i, len(data), err)
 		}
 		altered := bytes.Clone(data)
@@ -59,7 +59,7 @@ func TestAFileThatIsCutOrAlteredIsRefused(t *testing.T) {
 			t.Fatalf("Read succeeded with byte %d of %d modified", i, len(data))
 		}
 	}
-	if _, err := Read(bytes.NewReader(append(data, 0)), nil); !errors.Is(err, ErrAltered) {
+	if _, err := Read(bytes.NewReader(append(data, 0)), nil); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("trailing data: got %v, want ErrCorrupt", err)
 	}
 }

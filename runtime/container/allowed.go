@@ -28,7 +28,7 @@ func DefaultCapabilities() []string {
 
 // HasCapability reports whether a capability is allowed. name is "ALL" or a capability name, with
 // or without the CAP_ prefix.
-func (a Allowed) Capability(name string) bool {
+func (a Allowed) HasCapability(name string) bool {
 	name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")
 	return a.Privileged || slices.Contains(DefaultCapabilities(), name) ||
 		slices.Contains(a.Capabilities, "ALL") || slices.Contains(a.Capabilities, name)
@@ -53,11 +53,11 @@ func (s Security) check() error {
 	if s.Privileged && !s.Allowed.Privileged {
 		return fmt.Errorf("privileged container: %w", ErrNotAllowed)
 	}
-	if s.RaisesLimits && !s.Allowed.Capability("SYS_RESOURCE") {
+	if s.RaisesLimits && !s.Allowed.HasCapability("SYS_RESOURCE") {
 		return fmt.Errorf("raising the process limit or setting a negative OOM score requires the SYS_RESOURCE capability: %w", ErrNotAllowed)
 	}
 	for _, name := range s.AddCapabilities {
-		if !s.Allowed.Capability(name) {
+		if !s.Allowed.HasCapability(name) {
 			return fmt.Errorf("capability %s: %w", name, ErrNotAllowed)
 		}
 	}

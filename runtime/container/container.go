@@ -309,7 +309,7 @@ type Driver interface {
 	Dial(ctx context.Context, pod, network, address string) (net.Conn, error)
 	// WaitIdle waits until the Pod has accepted and answered all pending connections to its TCP
 	// ports. It returns immediately for a Pod on the host network.
-	Quiet(ctx context.Context, pod string) error
+	WaitIdle(ctx context.Context, pod string) error
 	// SinceBoot reads the clock used for leases. It advances during suspend and is not affected by
 	// changes to the wall clock.
 	SinceBoot() time.Duration

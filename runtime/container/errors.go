@@ -4,14 +4,14 @@ package container
 type ProgramError struct {
 	Program string // as requested
 	Missing bool   // the program does not exist in the container
-	Why     string // otherwise, the user-facing reason it cannot run
+	Message string // otherwise, the user-facing reason it cannot run
 }
 
 func (e *ProgramError) Error() string {
 	if e.Missing {
 		return "no such command: " + e.Program
 	}
-	return "cannot run " + e.Program + ": " + e.Why
+	return "cannot run " + e.Program + ": " + e.Message
 }
 
 // NoSuchProgram returns Missing, for callers that do not import this package.
@@ -24,7 +24,7 @@ type SpecError struct {
 	Err error
 	// Temporary is true if a retry may succeed because the missing piece is outside the container,
 	// such as a host directory or a newer shim.
-	Passing bool
+	Temporary bool
 }
 
 func (e *SpecError) Error() string { return e.Err.Error() }

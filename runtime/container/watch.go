@@ -34,7 +34,7 @@ func (ws *Watches) Watch() *Watch {
 }
 
 // Notify records a change to a Pod in every watch. Call it after the change is visible to List.
-func (ws *Watches) Tell(pod string) {
+func (ws *Watches) Notify(pod string) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	for w, pods := range ws.pods {

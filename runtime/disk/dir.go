@@ -30,7 +30,7 @@ type dirMedium struct {
 
 // ForDir returns the Medium that holds dir, which must exist. An in-memory file system gets no
 // reserve, because it would consume RAM.
-func Folder(dir string) (Medium, error) {
+func ForDir(dir string) (Medium, error) {
 	f := &dirMedium{dir: dir}
 	var stat unix.Statfs_t
 	if err := unix.Statfs(dir, &stat); err != nil {
@@ -91,7 +91,7 @@ func (f *dirMedium) Reserve() (size, want uint64) { return f.size.Load(), f.want
 
 // CreateReserve allocates blocks without writing to them. If the file system does not support that,
 // the reserve is disabled.
-func (f *dirMedium) MakeReserve() error {
+func (f *dirMedium) CreateReserve() error {
 	want := f.want.Load()
 	file, err := os.OpenFile(f.path(reserveFile), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -25,7 +25,7 @@ type Medium interface {
 	Touch() error
 	// Reserve returns the current and desired size of the reserve, in bytes.
 	Reserve() (size, want uint64)
-	MakeReserve() error
+	CreateReserve() error
 	FreeReserve() error
 }
 
@@ -75,7 +75,7 @@ func (d *Disk) ProbeWhile(needed func() bool) { d.needed = needed }
 func (d *Disk) TouchEvery(interval func() time.Duration) { d.touchInterval = interval }
 
 // Include makes d also report the problems of another disk. Call it before Run.
-func (d *Disk) Beside(other *Disk) { d.included, other.parent = other, d }
+func (d *Disk) Include(other *Disk) { d.included, other.parent = other, d }
 
 // Write records the start of a write and returns a function to call with its result. If the write
 // ran out of space, that function frees the reserve before it returns, so a retry may succeed.
@@ -137,14 +137,14 @@ func (d *Disk) freeReserve() {
 
 // Problems returns a message for each kind of problem that this disk or the included one has. It
 // never blocks.
-func (d *Disk) Troubles() map[string]string {
+func (d *Disk) Problems() map[string]string {
 	d.mu.Lock()
 	out := maps.Clone(d.problems)
 	d.mu.Unlock()
 	if d.included == nil {
 		return out
 	}
-	for kind, msg := range d.included.Troubles() {
+	for kind, msg := range d.included.Problems() {
 		if out == nil {
 			out = map[string]string{}
 		}
@@ -157,11 +157,11 @@ func (d *Disk) Troubles() map[string]string {
 }
 
 // Hung reports whether this disk or the included one has stopped responding.
-func (d *Disk) Hangs() bool {
+func (d *Disk) Hung() bool {
 	d.mu.Lock()
 	hung := d.state.hung
 	d.mu.Unlock()
-	return hung || d.included != nil && d.included.Hangs()
+	return hung || d.included != nil && d.included.Hung()
 }
 
 // Changed returns a channel that is closed when the result of Problems changes. Call it before
@@ -195,10 +195,10 @@ func (d *Disk) Run(ctx context.Context) error {
 		}
 		actions, next := d.sample(ctx)
 		timer.Reset(next)
-		if actions.Free {
+		if actions.FreeReserve {
 			d.freeReserve()
 		}
-		if busy == nil && (actions.Make || actions.Probe || actions.Touch) {
+		if busy == nil && (actions.CreateReserve || actions.Probe || actions.Touch) {
 			busy = make(chan struct{})
 			go d.work(ctx, actions, busy)
 		}
@@ -220,12 +220,12 @@ func (d *Disk) awaitWork(busy <-chan struct{}) {
 
 // work performs the disk operations that may hang. It takes at least probeInterval, which limits
 // their rate.
-func (d *Disk) work(ctx context.Context, actions Orders, done chan<- struct{}) {
+func (d *Disk) work(ctx context.Context, actions Actions, done chan<- struct{}) {
 	defer close(done)
 	rateLimit := time.NewTimer(probeInterval)
 	defer rateLimit.Stop()
-	if actions.Make {
-		if err := d.medium.MakeReserve(); err != nil {
+	if actions.CreateReserve {
+		if err := d.medium.CreateReserve(); err != nil {
 			d.log.Debug("failed to create the disk reserve", "err", err)
 		}
 	}
@@ -244,12 +244,12 @@ func (d *Disk) work(ctx context.Context, actions Orders, done chan<- struct{}) {
 
 // sample updates the disk's state. It returns the actions to take and the delay until the next
 // sample.
-func (d *Disk) sample(ctx context.Context) (Orders, time.Duration) {
+func (d *Disk) sample(ctx context.Context) (Actions, time.Duration) {
 	free, readOnly, err := d.medium.Space()
 	if err != nil {
 		d.log.DebugContext(ctx, "failed to measure the disk", "err", err)
 	}
-	sample := Look{ReadOnly: readOnly, Free: free}
+	sample := Sample{ReadOnly: readOnly, Free: free}
 	sample.Reserve, sample.Want = d.medium.Reserve()
 
 	d.mu.Lock()
@@ -258,10 +258,10 @@ func (d *Disk) sample(ctx context.Context) (Orders, time.Duration) {
 		sample.Waiting = max(sample.Waiting, time.Since(*start))
 	}
 	sample.Done, d.completed = d.completed, nil
-	var actions Orders
+	var actions Actions
 	d.state, actions = Step(d.state, sample)
 	next := sampleInterval
-	if sample.Waiting == 0 && !actions.Make && !actions.Probe {
+	if sample.Waiting == 0 && !actions.CreateReserve && !actions.Probe {
 		actions.Probe = time.Since(d.lastWrite) >= sampleInterval && d.needed != nil && d.needed()
 		if !actions.Probe && d.touchInterval != nil {
 			actions.Touch, next = d.touchDue()

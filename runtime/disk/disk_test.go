@@ -82,7 +82,7 @@ func (f *fake) Reserve() (uint64, uint64) {
 	return f.reserve, 64 * mb
 }
 
-func (f *fake) MakeReserve() error {
+func (f *fake) CreateReserve() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.free < 64*mb {
@@ -120,7 +120,7 @@ func awaitProblems(t *testing.T, d *Disk, limit time.Duration, want ...string) {
 	deadline := time.After(limit)
 	for {
 		changed := d.Changed()
-		got := slices.Sorted(maps.Keys(d.Troubles()))
+		got := slices.Sorted(maps.Keys(d.Problems()))
 		if slices.Equal(got, want) {
 			return
 		}
@@ -132,7 +132,7 @@ func awaitProblems(t *testing.T, d *Disk, limit time.Duration, want ...string) {
 	}
 }
 
-func TestAFullDiskGivesItsReserveAndTakesItBack(t *testing.T) {
+func TestFullDiskFreesAndRecreatesReserve(t *testing.T) {
 	f := &fake{free: 1000 * mb}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		time.Sleep(time.Minute)
@@ -162,7 +162,7 @@ func TestAFullDiskGivesItsReserveAndTakesItBack(t *testing.T) {
 	})
 }
 
-func TestADiskThatHangsIsToldAndHoldsNobodyUp(t *testing.T) {
+func TestHungDiskIsReported(t *testing.T) {
 	f := &fake{free: 1000 * mb}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		hold := make(chan struct{})
@@ -180,7 +180,7 @@ func TestADiskThatHangsIsToldAndHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-func TestAnEndDoesNotWaitForADiskThatHangs(t *testing.T) {
+func TestShutdownDoesNotWaitForHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fake{free: 1000 * mb, reserve: 64 * mb, readOnly: true, hold: make(chan struct{})}
 		d := New("/data", f, slog.New(slog.DiscardHandler))
@@ -197,7 +197,7 @@ func TestAnEndDoesNotWaitForADiskThatHangs(t *testing.T) {
 	})
 }
 
-func TestADiskThatIsWellIsNotWrittenTo(t *testing.T) {
+func TestHealthyDiskIsNotProbed(t *testing.T) {
 	f := &fake{free: 1000 * mb, reserve: 64 * mb}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		time.Sleep(time.Hour)
@@ -216,7 +216,7 @@ func TestADiskThatIsWellIsNotWrittenTo(t *testing.T) {
 	})
 }
 
-func TestADiskThatIsNeededIsProbed(t *testing.T) {
+func TestProbeWhile(t *testing.T) {
 	f := &fake{free: 1000 * mb, reserve: 64 * mb}
 	synctest.Test(t, func(t *testing.T) {
 		d := New("/data", f, slog.New(slog.DiscardHandler))
@@ -243,7 +243,7 @@ func TestADiskThatIsNeededIsProbed(t *testing.T) {
 	})
 }
 
-func TestADiskThatOnlyProgramsWriteToIsTouched(t *testing.T) {
+func TestTouchEvery(t *testing.T) {
 	const interval = 5 * time.Second
 	for name, tt := range map[string]struct {
 		inject func(*fake)
@@ -257,7 +257,7 @@ func TestADiskThatOnlyProgramsWriteToIsTouched(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := &fake{free: 1000 * mb, reserve: 64 * mb}
 				main, d := New("/data", &fake{free: 1000 * mb, reserve: 64 * mb}, slog.New(slog.DiscardHandler)), New("/data/volumes", f, slog.New(slog.DiscardHandler))
-				main.Beside(d)
+				main.Include(d)
 				d.TouchEvery(func() time.Duration { return interval })
 				ctx, cancel := context.WithCancel(t.Context())
 				var running sync.WaitGroup
@@ -293,9 +293,9 @@ func TestADiskThatOnlyProgramsWriteToIsTouched(t *testing.T) {
 	}
 }
 
-func TestATouchTakesNoBlockMoreThanTheFirst(t *testing.T) {
+func TestTouchReusesFile(t *testing.T) {
 	dir := t.TempDir()
-	m, err := Folder(dir)
+	m, err := ForDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -312,7 +312,7 @@ func TestATouchTakesNoBlockMoreThanTheFirst(t *testing.T) {
 	}
 }
 
-func TestAFolderOnTheDiskOfItsParentIsNotTouched(t *testing.T) {
+func TestMountedSkipsPlainDirectory(t *testing.T) {
 	dir := t.TempDir()
 	for _, target := range []string{dir, filepath.Join(dir, "absent")} {
 		if err := Mounted(target).Touch(); err != nil {
@@ -324,7 +324,7 @@ func TestAFolderOnTheDiskOfItsParentIsNotTouched(t *testing.T) {
 	}
 }
 
-func TestADiskFailsUntilSomethingCanBeWritten(t *testing.T) {
+func TestFailingDiskRecovers(t *testing.T) {
 	f := &fake{free: 1000 * mb, reserve: 64 * mb, err: syscall.EIO}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		if err := d.Do(f.Probe); !errors.Is(err, syscall.EIO) {
@@ -338,7 +338,7 @@ func TestADiskFailsUntilSomethingCanBeWritten(t *testing.T) {
 	})
 }
 
-func TestASlowDiskIsSlowUntilItIsNot(t *testing.T) {
+func TestSlowDiskRecovers(t *testing.T) {
 	f := &fake{free: 1000 * mb, reserve: 64 * mb, delay: 500 * time.Millisecond}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		for range 3 {
@@ -354,9 +354,9 @@ func TestASlowDiskIsSlowUntilItIsNot(t *testing.T) {
 	})
 }
 
-func TestAFolderKeepsItsReserve(t *testing.T) {
+func TestReserveSurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
-	m, err := Folder(dir)
+	m, err := ForDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -372,10 +372,10 @@ func TestAFolderKeepsItsReserve(t *testing.T) {
 		t.Logf("%s is in memory, so it has no reserve", dir)
 		return
 	}
-	if err := m.MakeReserve(); err != nil {
+	if err := m.CreateReserve(); err != nil {
 		t.Fatal(err)
 	}
-	reopened, err := Folder(dir)
+	reopened, err := ForDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,5 +46,5 @@ func (m mounted) isMountPoint() (bool, error) {
 // Space returns zeros, because statfs can hang on a network file system.
 func (mounted) Space() (uint64, bool, error) { return 0, false, nil }
 func (mounted) Reserve() (uint64, uint64)    { return 0, 0 }
-func (mounted) MakeReserve() error           { return nil }
+func (mounted) CreateReserve() error         { return nil }
 func (mounted) FreeReserve() error           { return nil }

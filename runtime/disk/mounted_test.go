@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAFolderOnItsOwnDiskIsTouched(t *testing.T) {
+func TestMountedTouchesMountPoint(t *testing.T) {
 	dir := t.TempDir()
 	if err := unix.Mount("skein", dir, "tmpfs", 0, "size=64k"); err != nil {
 		t.Fatal(err)

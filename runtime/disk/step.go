@@ -32,7 +32,7 @@ type Write struct {
 }
 
 // A Sample is an observation of a disk.
-type Look struct {
+type Sample struct {
 	Done     []Write       // writes completed since the previous sample
 	Waiting  time.Duration // age of the oldest write in progress; 0 if there is none
 	ReadOnly bool          // mounted read-only
@@ -49,17 +49,17 @@ type State struct {
 }
 
 // Actions are the operations that a disk needs now.
-type Orders struct {
-	Free  bool
-	Make  bool
-	Probe bool // write to the disk to check its health
-	Touch bool // a minimal write to a healthy disk; never set by Step
+type Actions struct {
+	FreeReserve   bool
+	CreateReserve bool
+	Probe         bool // write to the disk to check its health
+	Touch         bool // a minimal write to a healthy disk; never set by Step
 }
 
 // Step computes a disk's new state from a sample. An unhealthy disk is probed until it recovers,
 // because there may be no other writes to observe. A healthy disk is not probed; see ProbeWhile and
 // TouchEvery.
-func Step(s State, sample Look) (State, Orders) {
+func Step(s State, sample Sample) (State, Actions) {
 	outOfSpace := false
 	for _, w := range sample.Done {
 		s = s.record(w)
@@ -68,15 +68,15 @@ func Step(s State, sample Look) (State, Orders) {
 	blocked := sample.Waiting >= hungThreshold
 	s.hung = s.hung || blocked
 	s.readOnly = s.readOnly || sample.ReadOnly
-	actions := Orders{Free: s.full && sample.Reserve > 0 && outOfSpace}
+	actions := Actions{FreeReserve: s.full && sample.Reserve > 0 && outOfSpace}
 	switch {
-	case actions.Free:
+	case actions.FreeReserve:
 	case sample.Want > sample.Reserve && !outOfSpace && !s.readOnly && !blocked && sample.Free >= 2*(sample.Want-sample.Reserve):
-		actions.Make = true
+		actions.CreateReserve = true
 	case sample.Reserve >= sample.Want && !outOfSpace && len(sample.Done) > 0:
 		s.full = false // the reserve is complete and a write succeeded
 	}
-	actions.Probe = s.unhealthy() && !blocked && !actions.Make
+	actions.Probe = s.unhealthy() && !blocked && !actions.CreateReserve
 	return s, actions
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-func TestAnAddressHasANameAsLongAsSomebodyHasIt(t *testing.T) {
+func TestReverseLookupWithSeveralOwners(t *testing.T) {
 	s, addr := start(t, Config{})
 	addr1, vip := netip.MustParseAddr("10.64.0.9"), netip.MustParseAddr("10.96.0.9")
 	host := []Host{{Name: "db-0", Addr: addr1}}
@@ -42,7 +42,7 @@ func TestAnAddressHasANameAsLongAsSomebodyHasIt(t *testing.T) {
 	name("no owner", vip, "NXDOMAIN")
 }
 
-func TestAnAliasIsAsGoodAsWhatItLeadsTo(t *testing.T) {
+func TestAliasReturnsTargetRcode(t *testing.T) {
 	s, addr := start(t, Config{Upstreams: func() []string { return nil }})
 	s.Apply(map[string]Entry{
 		"lost": {Name: "lost.default.svc", Alias: "nope.default.svc.cluster.local"},
@@ -58,7 +58,7 @@ func TestAnAliasIsAsGoodAsWhatItLeadsTo(t *testing.T) {
 	}
 }
 
-func TestAFurtherNameLeadsWhereItsOwnerDoesUnlessAnotherHasIt(t *testing.T) {
+func TestExtraNames(t *testing.T) {
 	s, addr := start(t, Config{})
 	addr1, addr2 := netip.MustParseAddr("10.64.0.9"), netip.MustParseAddr("10.64.0.10")
 	name := func(when, target string, want ...string) {
@@ -81,7 +81,7 @@ func TestAFurtherNameLeadsWhereItsOwnerDoesUnlessAnotherHasIt(t *testing.T) {
 	name("no owner", "cache", "NXDOMAIN")
 }
 
-func TestWhatIsNotThereSaysForHowLong(t *testing.T) {
+func TestNegativeResponseHasSOA(t *testing.T) {
 	_, addr := start(t, Config{})
 	for _, tt := range []struct {
 		name string
@@ -105,7 +105,7 @@ func TestWhatIsNotThereSaysForHowLong(t *testing.T) {
 	}
 }
 
-func TestAnUpstreamsOddCodeReachesWhoCannotReadIt(t *testing.T) {
+func TestExtendedRcodeWithoutEDNS(t *testing.T) {
 	up := upstream(t, func(m *dns.Msg) *dns.Msg {
 		out := new(dns.Msg)
 		out.SetRcode(m, dns.RcodeBadCookie)
@@ -118,7 +118,7 @@ func TestAnUpstreamsOddCodeReachesWhoCannotReadIt(t *testing.T) {
 	}
 }
 
-func TestADeadUpstreamIsWaitedForOnce(t *testing.T) {
+func TestDeadUpstreamIsTriedOnce(t *testing.T) {
 	up := upstream(t, replyWithA)
 	var queried []string
 	s := New(Config{
@@ -143,7 +143,7 @@ func TestADeadUpstreamIsWaitedForOnce(t *testing.T) {
 	}
 }
 
-func TestWhatIsRememberedIsBounded(t *testing.T) {
+func TestCacheIsBounded(t *testing.T) {
 	f := newForwarder(Config{})
 	big := new(dns.Msg)
 	for range 500 {
@@ -166,7 +166,7 @@ func TestWhatIsRememberedIsBounded(t *testing.T) {
 	}
 }
 
-func TestAFurtherAskerIsLimitedToo(t *testing.T) {
+func TestRateLimitWithFullClientTable(t *testing.T) {
 	a, now := newRateLimiter(), time.Now()
 	addr := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 64, byte(i >> 8), byte(i)}) }
 	for i := range 2 * maxClients {
@@ -186,7 +186,7 @@ func TestAFurtherAskerIsLimitedToo(t *testing.T) {
 	}
 }
 
-func TestOneLabelIsAServiceOfTheAskersNamespace(t *testing.T) {
+func TestSingleLabelUsesClientNamespace(t *testing.T) {
 	s, _ := start(t, Config{})
 	for src, want := range map[string][]string{
 		"10.64.0.1": {"NOERROR", "5 IN A 10.64.0.1", "5 IN A 10.64.0.2"}, // an endpoint of db

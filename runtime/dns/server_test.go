@@ -88,7 +88,7 @@ func summarize(m *dns.Msg) []string {
 	return append([]string{dns.RcodeToString[m.Rcode]}, out...)
 }
 
-func TestNamesOfTheCluster(t *testing.T) {
+func TestClusterNames(t *testing.T) {
 	_, addr := start(t, Config{Host: netip.MustParseAddr("192.0.2.7")})
 	tests := map[string]struct {
 		name string
@@ -131,7 +131,7 @@ func TestNamesOfTheCluster(t *testing.T) {
 	}
 }
 
-func TestWhatHasChangedIsAnsweredAtOnce(t *testing.T) {
+func TestApplyTakesEffectImmediately(t *testing.T) {
 	s, addr := start(t, Config{})
 	s.Apply(map[string]Entry{"web": {Name: "web.default.svc", Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.9")}}}, []string{"db"})
 	for name, want := range map[string][]string{
@@ -149,7 +149,7 @@ func TestWhatHasChangedIsAnsweredAtOnce(t *testing.T) {
 	}
 }
 
-func TestALongAnswerIsCutByUDPAndWholeByTCP(t *testing.T) {
+func TestLargeResponseTruncation(t *testing.T) {
 	s, addr := start(t, Config{})
 	e := Entry{Name: "many.default.svc"}
 	for i := range 200 {
@@ -194,7 +194,7 @@ func replyWithA(req *dns.Msg) *dns.Msg {
 	return out
 }
 
-func TestOtherNamesAreAskedOnceAndRemembered(t *testing.T) {
+func TestForwardedQueriesAreMergedAndCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		var queries atomic.Int64
@@ -234,7 +234,7 @@ func TestOtherNamesAreAskedOnceAndRemembered(t *testing.T) {
 	})
 }
 
-func TestAnUpstreamThatIsSilentIsPassedOver(t *testing.T) {
+func TestUnresponsiveUpstreamIsSkipped(t *testing.T) {
 	up := upstream(t, replyWithA)
 	dead, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	if err != nil {
@@ -249,7 +249,7 @@ func TestAnUpstreamThatIsSilentIsPassedOver(t *testing.T) {
 	}
 }
 
-func TestAShortNameIsAskedOfNobodyElse(t *testing.T) {
+func TestShortNameIsNotForwarded(t *testing.T) {
 	up := upstream(t, replyWithA)
 	s := New(Config{Domain: "cluster.local", Upstreams: func() []string { return []string{up} }})
 	s.Set(entries())
@@ -268,7 +268,7 @@ func TestAShortNameIsAskedOfNobodyElse(t *testing.T) {
 	}
 }
 
-func TestAFloodTakesNothingFromOthers(t *testing.T) {
+func TestRateLimitIsPerClient(t *testing.T) {
 	a, now := newRateLimiter(), time.Now()
 	flooder, quiet := netip.MustParseAddr("10.64.0.1"), netip.MustParseAddr("10.64.0.2")
 	passed := 0

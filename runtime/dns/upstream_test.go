@@ -58,7 +58,7 @@ func queryA(s *Server, name string) *dns.Msg {
 	return s.answer(netip.MustParseAddr("10.64.0.1"), req)
 }
 
-func TestALostDatagramFailsNothing(t *testing.T) {
+func TestForwardRetriesLostPackets(t *testing.T) {
 	for lost := range 4 {
 		t.Run(fmt.Sprint(lost, " lost"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestALostDatagramFailsNothing(t *testing.T) {
 	}
 }
 
-func TestThatNobodyWasHeardIsNotRemembered(t *testing.T) {
+func TestTimeoutIsNotCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var silent, healthy atomic.Bool
 		silent.Store(true)
@@ -109,7 +109,7 @@ func TestThatNobodyWasHeardIsNotRemembered(t *testing.T) {
 	})
 }
 
-func TestOldUpstreamsWork(t *testing.T) {
+func TestUpstreamWithoutEDNS(t *testing.T) {
 	for name, refuse := range map[string]func(req *dns.Msg) *dns.Msg{
 		"FORMERR": func(req *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(req, dns.RcodeFormatError) },
 		"FORMERR without question": func(req *dns.Msg) *dns.Msg {
@@ -137,7 +137,7 @@ func TestOldUpstreamsWork(t *testing.T) {
 	}
 }
 
-func TestWhatWasCutIsPassedOnWhereThereIsNoTCP(t *testing.T) {
+func TestTruncatedResponseWithoutTCP(t *testing.T) {
 	up := upstream(t, func(req *dns.Msg) *dns.Msg {
 		out := replyWithA(req)
 		out.Truncated = true
@@ -151,7 +151,7 @@ func TestWhatWasCutIsPassedOnWhereThereIsNoTCP(t *testing.T) {
 	}
 }
 
-func TestADomainIsNotHiddenByAServiceOfItsName(t *testing.T) {
+func TestServiceDoesNotShadowDomain(t *testing.T) {
 	var outside atomic.Bool
 	outside.Store(true)
 	up := upstream(t, func(req *dns.Msg) *dns.Msg {

@@ -24,7 +24,7 @@ const Lifetime = 550 * time.Millisecond
 const kernelLifetime = time.Second
 
 // Host manages the floating addresses of this host. It is safe for concurrent use.
-type Machine struct {
+type Host struct {
 	h    *netlink.Handle
 	arp  *arpFilter
 	mu   sync.Mutex // guards arp
@@ -33,7 +33,7 @@ type Machine struct {
 }
 
 // Open returns a Host for the calling thread's network namespace.
-func Open(self netip.Addr) (*Machine, error) {
+func Open(self netip.Addr) (*Host, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
@@ -48,24 +48,24 @@ func Open(self netip.Addr) (*Machine, error) {
 		h.Close()
 		return nil, errors.Join(err, unix.Close(raw))
 	}
-	return &Machine{h: h, arp: arp, raw: raw, self: self}, nil
+	return &Host{h: h, arp: arp, raw: raw, self: self}, nil
 }
 
 // Close closes the kernel sockets. Addresses remain until they expire.
-func (m *Machine) Close() error {
+func (m *Host) Close() error {
 	m.h.Close()
 	return errors.Join(m.arp.conn.CloseLasting(), unix.Close(m.raw))
 }
 
 // Remove deletes the ARP filter.
-func (m *Machine) Remove() error {
+func (m *Host) Remove() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.arp.remove()
 }
 
 // Hold assigns an address, or renews it, for another Lifetime.
-func (m *Machine) Hold(addr netip.Addr) error {
+func (m *Host) Hold(addr netip.Addr) error {
 	link, err := m.linkFor(addr)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (m *Machine) Hold(addr netip.Addr) error {
 
 // Drop deletes an address from every link, even if another program added it. Only /32 addresses are
 // deleted; one with a shorter prefix is the host's own.
-func (m *Machine) Drop(addr netip.Addr) error {
+func (m *Host) Drop(addr netip.Addr) error {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
@@ -114,7 +114,7 @@ func asSlash32(a *netlink.Addr) (netip.Addr, bool) {
 }
 
 // Addresses returns all /32 addresses of the host, including those that other programs added.
-func (m *Machine) Addresses() ([]netip.Addr, error) {
+func (m *Host) Addresses() ([]netip.Addr, error) {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
@@ -130,7 +130,7 @@ func (m *Machine) Addresses() ([]netip.Addr, error) {
 
 // Announce sends gratuitous ARP for an address. It sends both a request and a reply, because some
 // neighbors honor only one of them (RFC 5227, section 3).
-func (m *Machine) Announce(addr netip.Addr) error {
+func (m *Host) Announce(addr netip.Addr) error {
 	link, err := m.linkFor(addr)
 	if err != nil {
 		return err
@@ -178,7 +178,7 @@ func toSlash32(addr netip.Addr) *netlink.Addr {
 
 // linkFor returns the link whose subnet contains addr or, if there is none, the link with the
 // node's address.
-func (m *Machine) linkFor(addr netip.Addr) (netlink.Link, error) {
+func (m *Host) linkFor(addr netip.Addr) (netlink.Link, error) {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)

@@ -19,7 +19,7 @@ import (
 
 // withHost runs test on a thread in a new network namespace, with 192.0.2.1/24 on the veth eth0,
 // whose peer is up.
-func withHost(t *testing.T, test func(m *Machine)) {
+func withHost(t *testing.T, test func(m *Host)) {
 	t.Helper()
 	t.Parallel()
 	done := make(chan struct{})
@@ -49,7 +49,7 @@ func sh(t *testing.T, line string) {
 	}
 }
 
-func has(t *testing.T, m *Machine, addr netip.Addr) bool {
+func has(t *testing.T, m *Host, addr netip.Addr) bool {
 	t.Helper()
 	all, err := m.Addresses()
 	if err != nil {
@@ -61,8 +61,8 @@ func has(t *testing.T, m *Machine, addr netip.Addr) bool {
 // eventTimeout bounds the wait for an expected event. Only a failing test reaches it.
 const eventTimeout = 30 * time.Second
 
-func TestTheKernelTakesAnAddressAway(t *testing.T) {
-	withHost(t, func(m *Machine) {
+func TestAddressExpires(t *testing.T) {
+	withHost(t, func(m *Host) {
 		addr := netip.MustParseAddr("192.0.2.50")
 		for range 8 { // longer than a single hold lasts
 			held := time.Now()
@@ -95,8 +95,8 @@ func TestTheKernelTakesAnAddressAway(t *testing.T) {
 	})
 }
 
-func TestAnAddressIsDroppedWhoeverMadeIt(t *testing.T) {
-	withHost(t, func(m *Machine) {
+func TestDropForeignAddress(t *testing.T) {
+	withHost(t, func(m *Host) {
 		sh(t, "ip addr add 192.0.2.51/32 dev lo; ip addr add 192.0.2.51/32 dev eth0; ip addr add 192.0.2.52/24 dev eth0")
 		addr := netip.MustParseAddr("192.0.2.51")
 		for range 2 { // the second call finds nothing to delete
@@ -164,8 +164,8 @@ func (n *neighbor) resolves(addr netip.Addr) bool {
 	}
 }
 
-func TestTheKernelAnswersNobodyForAnAddressWhoseTimeIsUp(t *testing.T) {
-	withHost(t, func(m *Machine) {
+func TestARPStopsAfterLifetime(t *testing.T) {
+	withHost(t, func(m *Host) {
 		addr, far := netip.MustParseAddr("192.0.2.50"), newNeighbor(t)
 		hold := func() time.Time {
 			if err := m.Hold(addr); err != nil {
@@ -217,8 +217,8 @@ func TestTheKernelAnswersNobodyForAnAddressWhoseTimeIsUp(t *testing.T) {
 	})
 }
 
-func TestNeighboursAreTold(t *testing.T) {
-	withHost(t, func(m *Machine) {
+func TestAnnounce(t *testing.T) {
+	withHost(t, func(m *Host) {
 		sock, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(arpProtocol))
 		if err != nil {
 			t.Error(err)
@@ -254,7 +254,7 @@ func TestNeighboursAreTold(t *testing.T) {
 const arpProtocol = 0x0608
 
 func TestProbeFindsAnotherHost(t *testing.T) {
-	withHost(t, func(m *Machine) {
+	withHost(t, func(m *Host) {
 		// The other end of the link moves to a second namespace, which lasts until its input ends.
 		host := exec.Command("cat")
 		host.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
@@ -290,7 +290,7 @@ func TestProbeFindsAnotherHost(t *testing.T) {
 }
 
 func TestSubnetsAndGateways(t *testing.T) {
-	withHost(t, func(m *Machine) {
+	withHost(t, func(m *Host) {
 		sh(t, "ip addr add 192.0.2.50/32 dev eth0; ip route add default via 192.0.2.254; ip route add 10.64.1.0/24 via 192.0.2.2")
 		subnets, err1 := m.Subnets()
 		gateways, err2 := m.Gateways(netip.MustParsePrefix("10.64.0.0/12"))

@@ -10,7 +10,7 @@ import (
 
 // Subnets returns this host's IPv4 addresses with their prefix lengths. It omits loopback addresses
 // and /32 addresses, which include the floating ones.
-func (m *Machine) Subnets() ([]netip.Prefix, error) {
+func (m *Host) Subnets() ([]netip.Prefix, error) {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
@@ -27,7 +27,7 @@ func (m *Machine) Subnets() ([]netip.Prefix, error) {
 
 // Gateways returns the next hops of the main IPv4 routing table, except those of routes to
 // destinations inside ignore. The result may contain duplicates.
-func (m *Machine) Gateways(ignore netip.Prefix) ([]netip.Addr, error) {
+func (m *Host) Gateways(ignore netip.Prefix) ([]netip.Addr, error) {
 	routes, err := m.h.RouteList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)

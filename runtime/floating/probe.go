@@ -25,7 +25,7 @@ const (
 //
 // An address outside this host's subnets is not probed: it is routed here, and a router with proxy
 // ARP would answer for it.
-func (m *Machine) Probe(addr netip.Addr) (net.HardwareAddr, error) {
+func (m *Host) Probe(addr netip.Addr) (net.HardwareAddr, error) {
 	subnets, err := m.Subnets()
 	if err != nil || !slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(addr) }) {
 		return nil, err
@@ -41,7 +41,7 @@ func (m *Machine) Probe(addr netip.Addr) (net.HardwareAddr, error) {
 	return mac, nil
 }
 
-func (m *Machine) probeOn(link netlink.Link, addr netip.Addr) (net.HardwareAddr, error) {
+func (m *Host) probeOn(link netlink.Link, addr netip.Addr) (net.HardwareAddr, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func claimant(frame []byte, addr netip.Addr) net.HardwareAddr {
 
 // isOwn reports whether a MAC address belongs to this host. A second interface on the same link
 // answers for all of the host's addresses.
-func (m *Machine) isOwn(mac net.HardwareAddr) bool {
+func (m *Host) isOwn(mac net.HardwareAddr) bool {
 	links, _ := m.h.LinkList() // if that fails, assume a conflict; the address is probed again later
 	return slices.ContainsFunc(links, func(l netlink.Link) bool { return bytes.Equal(l.Attrs().HardwareAddr, mac) })
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestAnUnchangedImageIsReadOnce(t *testing.T) {
+func TestTreeIsCached(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
@@ -23,7 +23,7 @@ func TestAnUnchangedImageIsReadOnce(t *testing.T) {
 	}
 }
 
-func TestACachedImageIsNotWholeOnceAPartIsLost(t *testing.T) {
+func TestCachedTreeDetectsLostBlob(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(w *crashFixture, s *Store, cached *tree) error{
 		"manifest file deleted": func(w *crashFixture, _ *Store, _ *tree) error { return os.Remove(w.blobFile(w.desc.Digest)) },
@@ -53,7 +53,7 @@ func TestACachedImageIsNotWholeOnceAPartIsLost(t *testing.T) {
 	}
 }
 
-func TestACallerMayChangeItsConfig(t *testing.T) {
+func TestConfigReturnsCopy(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))

@@ -35,7 +35,7 @@ type unpackResult struct {
 	Sum     string      `json:"sum"`  // see checksumDir
 	Error   string      `json:"error,omitempty"`
 	Invalid bool        `json:"invalid,omitempty"` // the error is caused by the layer
-	Room    *SpaceError `json:"room,omitempty"`    // the free space check failed
+	Space   *SpaceError `json:"room,omitempty"`    // the free space check failed
 	NoSpace bool        `json:"noSpace,omitempty"` // a write failed with ENOSPC
 }
 
@@ -45,8 +45,8 @@ func (r unpackResult) err() error {
 		return nil
 	case r.Invalid:
 		return invalid("%s", r.Error)
-	case r.Room != nil:
-		return r.Room
+	case r.Space != nil:
+		return r.Space
 	case r.NoSpace:
 		return fullDiskError(r.Error)
 	}
@@ -67,7 +67,7 @@ func errorResult(err error) unpackResult {
 	}
 	var invalidErr *InvalidError
 	res := unpackResult{Error: err.Error(), Invalid: errors.As(err, &invalidErr), NoSpace: errors.Is(err, unix.ENOSPC)}
-	errors.As(err, &res.Room)
+	errors.As(err, &res.Space)
 	return res
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestNamesHaveOneForm(t *testing.T) {
+func TestFamiliar(t *testing.T) {
 	for ref, want := range map[string]string{
 		"nginx":                                 "nginx:latest",
 		"docker.io/library/nginx:1":             "nginx:1",
@@ -43,7 +43,7 @@ func manyVolumes() string {
 	return b.String()
 }
 
-func TestConfigsThatAreRefused(t *testing.T) {
+func TestParseConfigurationErrors(t *testing.T) {
 	tests := map[string]string{
 		`{"config":{"User":"4294967296"}}`:                            "invalid user",
 		`{"config":{"User":"2147483648"}}`:                            "invalid user",

@@ -72,7 +72,7 @@ func startDownload(t *testing.T, first int) (s *Store, g *gatedPeer, data []byte
 	return s, g, data, group.Wait
 }
 
-func TestALayerIsGivenOnWhileItComes(t *testing.T) {
+func TestFollowBlobDuringDownload(t *testing.T) {
 	t.Parallel()
 	const first = 300_000
 	s, g, data, done := startDownload(t, first)
@@ -103,7 +103,7 @@ func TestALayerIsGivenOnWhileItComes(t *testing.T) {
 	}
 }
 
-func TestWhoFollowsLearnsThatItBrokeOff(t *testing.T) {
+func TestFollowBlobReportsFailedDownload(t *testing.T) {
 	t.Parallel()
 	s, g, _, done := startDownload(t, 300_000)
 	r, _, err := s.FollowBlob(t.Context(), g.layer, 0)
@@ -117,7 +117,7 @@ func TestWhoFollowsLearnsThatItBrokeOff(t *testing.T) {
 	must(t, done())
 }
 
-func TestWhoFollowsMayLeave(t *testing.T) {
+func TestFollowBlobCanceled(t *testing.T) {
 	t.Parallel()
 	s, g, _, done := startDownload(t, 300_000)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -23,13 +23,13 @@ type Fetcher interface {
 }
 
 // RetryError is an error from a Fetcher that says whether to retry, and after what delay.
-type Refusal interface {
+type RetryError interface {
 	error
-	Again() (after time.Duration, ok bool)
+	ShouldRetry() (after time.Duration, ok bool)
 }
 
 // NamedReader is a reader that reports its source for display.
-type Label interface{ From() string }
+type NamedReader interface{ From() string }
 
 // Rejecter is a Fetcher that is notified when it has served a corrupt blob, so that it can use
 // another source for the retry.
@@ -164,7 +164,7 @@ func (s *Store) fetchLayer(ctx, leased context.Context, layer ocispec.Descriptor
 	}
 	defer unlock()
 	if exists, err := s.holdBlob(leased, layer.Digest); exists || err != nil {
-		progress.set(layer.Digest, StateHere, layer.Size, "")
+		progress.set(layer.Digest, StateDownloaded, layer.Size, "")
 		return err
 	}
 	return s.retry(ctx, from, layer, func() (bool, error) { return s.fetchOnce(ctx, leased, layer, from, progress) })
@@ -206,7 +206,7 @@ func (s *Store) fetchOnce(ctx, leased context.Context, layer ocispec.Descriptor,
 	}
 	_, err = s.commit(leased, w, ref, layer.Size, layer.Digest)
 	if err == nil {
-		progress.set(layer.Digest, StateHere, layer.Size, "")
+		progress.set(layer.Digest, StateDownloaded, layer.Size, "")
 	}
 	return false, err
 }
@@ -244,7 +244,7 @@ func (s *Store) retry(ctx context.Context, from Fetcher, d ocispec.Descriptor, t
 			n, backoff = 0, s.backoff
 		}
 		delay := backoff
-		var retryErr Refusal
+		var retryErr RetryError
 		var invalidErr *InvalidError
 		var spaceErr *SpaceError
 		switch rejecter, ok := from.(Rejecter); {
@@ -255,7 +255,7 @@ func (s *Store) retry(ctx context.Context, from Fetcher, d ocispec.Descriptor, t
 		case errors.As(err, &invalidErr):
 			rejecter.Reject(toDescriptor(d))
 		case errors.As(err, &retryErr):
-			after, retryable := retryErr.Again()
+			after, retryable := retryErr.ShouldRetry()
 			if !retryable || after > maxRetryAfter {
 				return err
 			}
@@ -286,7 +286,7 @@ func (s *Store) pull(ctx context.Context, from Fetcher, d ocispec.Descriptor, of
 	defer timer.Stop()
 	r, err := from.Blob(ctx, toDescriptor(d), offset)
 	if err == nil {
-		if named, ok := r.(Label); ok {
+		if named, ok := r.(NamedReader); ok {
 			meter.setSource(named.From())
 		}
 		err = errors.Join(read(&stallReader{ctx: ctx, r: r, timer: timer, stall: s.opt.Stall}), r.Close())

@@ -67,7 +67,7 @@ func source(t *testing.T, layers ...[]byte) (*peer, Descriptor) {
 	return &peer{store: s}, load(t, s, archive)[0].Descriptor
 }
 
-func TestAnImageIsFetchedFromAPeer(t *testing.T) {
+func TestFetchFromPeer(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "data", 1<<20))
 	s := open(t, t.TempDir())
@@ -98,7 +98,7 @@ func TestAnImageIsFetchedFromAPeer(t *testing.T) {
 	}
 }
 
-func TestOnlyThisPlatformIsFetchedOfAnIndex(t *testing.T) {
+func TestFetchSkipsOtherPlatforms(t *testing.T) {
 	t.Parallel()
 	b := newBuilder(t)
 	ours, theirs := b.image(runtime.GOARCH, gz, nil, hello(t)), b.image("s390x", gz, nil, hello(t))
@@ -122,7 +122,7 @@ func TestOnlyThisPlatformIsFetchedOfAnIndex(t *testing.T) {
 	}
 }
 
-func TestAFetchGoesOnWhereAPeerDied(t *testing.T) {
+func TestFetchResumesInterruptedLayer(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	tree, err := from.store.loadTree(t.Context(), desc.Digest)
@@ -150,7 +150,7 @@ func TestAFetchGoesOnWhereAPeerDied(t *testing.T) {
 	}
 }
 
-func TestAFetchGivesUpAndTheNextOneGoesOn(t *testing.T) {
+func TestFetchResumesAcrossCalls(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	tree, err := from.store.loadTree(t.Context(), desc.Digest)
@@ -204,10 +204,10 @@ func (r *failingFetcher) Blob(context.Context, Descriptor, int64) (io.ReadCloser
 
 type fakeRetryError struct{ retryable bool }
 
-func (fakeRetryError) Error() string                  { return "no" }
-func (r fakeRetryError) Again() (time.Duration, bool) { return 0, r.retryable }
+func (fakeRetryError) Error() string                        { return "no" }
+func (r fakeRetryError) ShouldRetry() (time.Duration, bool) { return 0, r.retryable }
 
-func TestWhoSaysNoForGoodIsAskedOnce(t *testing.T) {
+func TestFetchDoesNotRetryPermanentError(t *testing.T) {
 	t.Parallel()
 	for retryable, want := range map[bool]int{false: 1, true: maxAttempts} {
 		from, desc := source(t, hello(t))
@@ -238,7 +238,7 @@ func (s *failoverFetcher) Blob(ctx context.Context, d Descriptor, offset int64) 
 
 func (s *failoverFetcher) Reject(d Descriptor) { s.rejected = append(s.rejected, d.Digest) }
 
-func TestALiarCostsARetry(t *testing.T) {
+func TestFetchRetriesAfterReject(t *testing.T) {
 	t.Parallel()
 	second, desc := source(t, random(t, "data", 100_000))
 	tree, err := second.store.loadTree(t.Context(), desc.Digest)
@@ -262,7 +262,7 @@ func TestALiarCostsARetry(t *testing.T) {
 	}
 }
 
-func TestAPeerThatLiesIsFoundOut(t *testing.T) {
+func TestFetchDetectsCorruption(t *testing.T) {
 	t.Parallel()
 	noise := func(_ string, _ int64, r io.Reader) io.Reader { return io.LimitReader(zeros{}, 10<<20) }
 	tests := map[string]struct {
@@ -320,7 +320,7 @@ func (f *bitFlipper) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func TestOnePeersRubbishDoesNotSpoilTheNextOnesTruth(t *testing.T) {
+func TestFetchDiscardsCorruptPartialDownload(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	tree, err := from.store.loadTree(t.Context(), desc.Digest)
@@ -347,7 +347,7 @@ func TestOnePeersRubbishDoesNotSpoilTheNextOnesTruth(t *testing.T) {
 	}
 }
 
-func TestManyFetchesOfOneImageAskForEachLayerOnce(t *testing.T) {
+func TestConcurrentFetchesShareLayers(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "a", 200_000), random(t, "b", 200_000))
 	s := open(t, t.TempDir())
@@ -375,7 +375,7 @@ func TestManyFetchesOfOneImageAskForEachLayerOnce(t *testing.T) {
 	}
 }
 
-func TestACancelledFetchEnds(t *testing.T) {
+func TestFetchCanceled(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -389,7 +389,7 @@ func TestACancelledFetchEnds(t *testing.T) {
 	}
 }
 
-func TestABlobIsServedAsItIs(t *testing.T) {
+func TestOpenBlob(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, hello(t))
 	blob, size, err := from.store.OpenBlob(t.Context(), desc.Digest)
@@ -417,7 +417,7 @@ func TestABlobIsServedAsItIs(t *testing.T) {
 
 // Another program fills the disk during a download. Fetch must report that, must not accept the
 // partial image, and must resume once space is available.
-func TestADiskThatFillsInTheMiddleOfALayer(t *testing.T) {
+func TestFetchWithFullDisk(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "data", 4<<20))
 	mountpoint := t.TempDir()

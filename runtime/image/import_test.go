@@ -22,7 +22,7 @@ import (
 
 func hello(t testing.TB) []byte { return layer(t, dir("bin/"), file("bin/demo", "a program")) }
 
-func TestAnArchiveIsImportedHoweverItIsCompressed(t *testing.T) {
+func TestImportCompressedArchive(t *testing.T) {
 	t.Parallel()
 	for name, pack := range map[string]func(testing.TB, []byte) []byte{"plain": asIs, "gzip": gz, "zstd": zst} {
 		t.Run(name, func(t *testing.T) {
@@ -74,7 +74,7 @@ func dockerSave(t testing.TB, tags []string, layers ...[]byte) []byte {
 	return layer(t, append(list, file("manifest.json", string(data)), file("repositories", "{}"))...)
 }
 
-func TestAnOldDockerSaveIsImportedUnderAllItsTags(t *testing.T) {
+func TestImportLegacyDockerSave(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	top := layer(t, file("etc/motd", "hi"))
@@ -115,7 +115,7 @@ func TestImportWithCompressedLayers(t *testing.T) {
 	}
 }
 
-func TestWhenAnImageWasUsedIsKeptToTheHour(t *testing.T) {
+func TestUseHasHourResolution(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, _ := simple(t, "web:1", hello(t))
@@ -144,7 +144,7 @@ func TestWhenAnImageWasUsedIsKeptToTheHour(t *testing.T) {
 	}
 }
 
-func TestImportingTwiceChangesNothing(t *testing.T) {
+func TestImportIsIdempotent(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive := dockerSave(t, []string{"web:1"}, hello(t))
@@ -154,7 +154,7 @@ func TestImportingTwiceChangesNothing(t *testing.T) {
 	}
 }
 
-func TestANameGoesOverToTheImageImportedLast(t *testing.T) {
+func TestImportMovesTag(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	one, first := simple(t, "web:1", hello(t))
@@ -182,7 +182,7 @@ func TestANameGoesOverToTheImageImportedLast(t *testing.T) {
 	}
 }
 
-func TestAnIndexMeansTheImageForThisPlatform(t *testing.T) {
+func TestImportIndex(t *testing.T) {
 	t.Parallel()
 	other := "arm64"
 	if runtime.GOARCH == other {
@@ -213,7 +213,7 @@ func TestAnIndexMeansTheImageForThisPlatform(t *testing.T) {
 
 // The platform in a configuration is unreliable, so the index takes precedence, and a sole image is
 // always accepted.
-func TestWhichPlatformAnImageIsFor(t *testing.T) {
+func TestPlatformSelection(t *testing.T) {
 	t.Parallel()
 	other := "arm64"
 	if runtime.GOARCH == other {
@@ -265,7 +265,7 @@ func TestWhichPlatformAnImageIsFor(t *testing.T) {
 	}
 }
 
-func TestLayersThatMayNotBeDistributedAreTaken(t *testing.T) {
+func TestImportNonDistributableLayers(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{
 		"application/vnd.oci.image.layer.nondistributable.v1.tar+gzip", "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip",
@@ -283,7 +283,7 @@ func TestLayersThatMayNotBeDistributedAreTaken(t *testing.T) {
 	}
 }
 
-func TestArchivesThatAreRefused(t *testing.T) {
+func TestImportRejectsInvalidArchives(t *testing.T) {
 	t.Parallel()
 	good, _ := simple(t, "web:1", hello(t))
 	modified := func(change func(*builder, *ocispec.Descriptor)) []byte {
@@ -366,7 +366,7 @@ func archiveWithName(t testing.TB, name string) []byte {
 	return b.layout(map[string]ocispec.Descriptor{name: b.image(runtime.GOARCH, gz, nil, hello(t))})
 }
 
-func TestAnArchiveOfTooMuchIsRefusedWhileItComes(t *testing.T) {
+func TestImportEnforcesLimitsWhileStreaming(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir(), func(o *Options) { o.Limits.ImageBytes = 1 << 20 })
 	_, err := s.Import(t.Context(), io.LimitReader(zeros{}, 1<<40))
@@ -395,7 +395,7 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-func TestAFullDiskRefusesBeforeItWrites(t *testing.T) {
+func TestImportChecksFreeSpace(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir(), func(o *Options) { o.Limits.KeepFree = 1 << 60 })
 	archive, _ := simple(t, "web:1", hello(t))

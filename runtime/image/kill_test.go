@@ -140,7 +140,7 @@ func killedAfter(t *testing.T, from *Store, dir, digest string, bytes int64, aft
 
 // Simulates a process that was killed after creating a snapshot's directory but before writing its
 // record.
-func TestAFolderWithoutARecordIsInNobodysWay(t *testing.T) {
+func TestOpenRemovesOrphanSnapshotDir(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	must(t, open(t, dir).Close())

@@ -13,7 +13,7 @@ import (
 // The process is killed at various points: within a layer, between layers, during unpacking, and
 // while creating a root filesystem. The next process must find a consistent store and complete the
 // pull.
-func TestAProcessThatIsKilledWhileItPulls(t *testing.T) {
+func TestKillDuringPull(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "one", 400_000), random(t, "two", 600_000))
 	var size int64

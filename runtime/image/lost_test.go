@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestWhatAMachineLostIsUnpackedAgain(t *testing.T) {
+func TestCorruptLayerIsRepairedAfterCrash(t *testing.T) {
 	t.Parallel()
 	losses := map[string]func(w *crashFixture) error{
 		"file truncated":   func(w *crashFixture) error { return os.Truncate(w.find("bin/demo"), 3) },

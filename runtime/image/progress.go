@@ -12,11 +12,11 @@ type PartState string
 
 // The states of a layer, in order.
 const (
-	StateWaiting   PartState = "waiting"
-	StatePulling   PartState = "pulling"
-	StateHere      PartState = "here"
-	StateUnpacking PartState = "unpacking"
-	StateReady     PartState = "ready"
+	StateWaiting    PartState = "waiting"
+	StatePulling    PartState = "pulling"
+	StateDownloaded PartState = "here"
+	StateUnpacking  PartState = "unpacking"
+	StateReady      PartState = "ready"
 )
 
 // Part is the progress of one layer.

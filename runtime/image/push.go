@@ -108,7 +108,7 @@ func (p *Push) entry(i int, e Entry) error {
 }
 
 // Missing returns the indexes of the files that must be uploaded, one per digest.
-func (p *Push) Lacks() []int {
+func (p *Push) Missing() []int {
 	seen := map[digest.Digest]bool{}
 	var out []int
 	for i := range p.entries {
@@ -121,7 +121,7 @@ func (p *Push) Lacks() []int {
 }
 
 // Receive stores file i and verifies its digest.
-func (p *Push) Take(i int, r io.Reader) error {
+func (p *Push) Receive(i int, r io.Reader) error {
 	d, ok := p.missing[i]
 	if !ok {
 		return invalid("file %d was not requested", i)

@@ -40,7 +40,7 @@ func listArchive(t *testing.T, archive []byte) (entries []Entry, data [][]byte) 
 	}
 }
 
-func TestAPushBringsWhatIsLacking(t *testing.T) {
+func TestPushRequestsOnlyMissingBlobs(t *testing.T) {
 	t.Parallel()
 	base, app := hello(t), random(t, "app", 100_000)
 	s := open(t, t.TempDir())
@@ -58,11 +58,11 @@ func TestAPushBringsWhatIsLacking(t *testing.T) {
 	must(t, err)
 	defer p.Close()
 	sent := 0
-	for _, i := range p.Lacks() {
+	for _, i := range p.Missing() {
 		if stored[entries[i].Digest] {
 			t.Errorf("%s was requested but is already stored", entries[i].Name)
 		}
-		must(t, p.Take(i, bytes.NewReader(data[i])))
+		must(t, p.Receive(i, bytes.NewReader(data[i])))
 		sent += len(data[i])
 	}
 	if sent < 100_000 {
@@ -80,7 +80,7 @@ func TestAPushBringsWhatIsLacking(t *testing.T) {
 	must(t, s.Release(t.Context(), "root"))
 }
 
-func TestAPushThatIsNotWhatItSays(t *testing.T) {
+func TestPushRejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	archive, _ := simple(t, "app:1", hello(t), random(t, "app", 1000))
 	entries, data := listArchive(t, archive)
@@ -105,16 +105,16 @@ func TestAPushThatIsNotWhatItSays(t *testing.T) {
 	p, err := begin(func([]Entry) {})
 	must(t, err)
 	defer p.Close()
-	i := p.Lacks()[0]
+	i := p.Missing()[0]
 	corrupt := slices.Clone(data[i])
 	corrupt[0] ^= 1
-	if err := p.Take(i, bytes.NewReader(corrupt)); !errors.As(err, &invalidErr) {
+	if err := p.Receive(i, bytes.NewReader(corrupt)); !errors.As(err, &invalidErr) {
 		t.Errorf("corrupt data: got %v, want an InvalidError", err)
 	}
-	if err := p.Take(i, bytes.NewReader(data[i][:1])); err == nil {
+	if err := p.Receive(i, bytes.NewReader(data[i][:1])); err == nil {
 		t.Error("truncated data was accepted")
 	}
-	if err := p.Take(999, bytes.NewReader(nil)); !errors.As(err, &invalidErr) {
+	if err := p.Receive(999, bytes.NewReader(nil)); !errors.As(err, &invalidErr) {
 		t.Errorf("unrequested file: got %v, want an InvalidError", err)
 	}
 	if _, err := p.Finish(""); !errors.As(err, &invalidErr) {

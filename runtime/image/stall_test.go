@@ -12,7 +12,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-func TestAStalledPeerIsGivenUp(t *testing.T) {
+func TestStalledDownloadTimesOut(t *testing.T) {
 	s := &Store{opt: Options{Stall: time.Minute}}
 	ref := digest.FromString("anything")
 	synctest.Test(t, func(t *testing.T) {

@@ -54,7 +54,7 @@ type Options struct {
 	// Stall is how long a download may receive no data before it is canceled. The default is 30s.
 	Stall time.Duration
 	// BootID identifies the current boot of the host. It defaults to the kernel's boot ID.
-	Run    string
+	BootID string
 	Logger *slog.Logger
 }
 

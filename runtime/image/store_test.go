@@ -19,7 +19,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-func TestEverythingIsThereAfterReopening(t *testing.T) {
+func TestStorePersistsAcrossReopen(t *testing.T) {
 	t.Parallel()
 	storeDir := t.TempDir()
 	s := open(t, storeDir)
@@ -58,7 +58,7 @@ func upper(t *testing.T, s *Store, key string) string {
 	return up
 }
 
-func TestWhatAKilledProcessLeftHalfDoneGoesAtTheNextStart(t *testing.T) {
+func TestOpenCleansUpUnfinishedWork(t *testing.T) {
 	t.Parallel()
 	storeDir := t.TempDir()
 	s := open(t, storeDir)
@@ -84,7 +84,7 @@ func TestWhatAKilledProcessLeftHalfDoneGoesAtTheNextStart(t *testing.T) {
 	}
 }
 
-func TestAStoreIsOpenedOnce(t *testing.T) {
+func TestOpenChecksDirectory(t *testing.T) {
 	t.Parallel()
 	storeDir := t.TempDir()
 	open(t, storeDir)
@@ -99,7 +99,7 @@ func TestAStoreIsOpenedOnce(t *testing.T) {
 	}
 }
 
-func TestOneImageAskedForManyTimesAtOnceIsUnpackedOnce(t *testing.T) {
+func TestConcurrentMountsUnpackOnce(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	base := hello(t)
@@ -129,7 +129,7 @@ func TestOneImageAskedForManyTimesAtOnceIsUnpackedOnce(t *testing.T) {
 	}
 }
 
-func TestRootsOfOneImageDoNotSeeEachOther(t *testing.T) {
+func TestRootFilesystemsAreIsolated(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
@@ -141,7 +141,7 @@ func TestRootsOfOneImageDoNotSeeEachOther(t *testing.T) {
 	}
 }
 
-func TestAKeyBelongsToOneImage(t *testing.T) {
+func TestMountsKeyValidation(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	one, first := simple(t, "web:1", hello(t))
@@ -168,7 +168,7 @@ func TestAKeyBelongsToOneImage(t *testing.T) {
 	}
 }
 
-func TestTheLastOneOutFreesTheDisk(t *testing.T) {
+func TestLastReleaseFreesImage(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t), layer(t, file("v", "1")))
@@ -201,7 +201,7 @@ func TestTheLastOneOutFreesTheDisk(t *testing.T) {
 	}
 }
 
-func TestManyReleasesAtOnceFreeEverything(t *testing.T) {
+func TestConcurrentReleases(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
@@ -224,7 +224,7 @@ func TestManyReleasesAtOnceFreeEverything(t *testing.T) {
 	}
 }
 
-func TestAnUnusedImageKeepsItsUnpackedLayers(t *testing.T) {
+func TestUnusedImageStaysUnpacked(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t), layer(t, file("v", "1")))
@@ -244,7 +244,7 @@ func TestAnUnusedImageKeepsItsUnpackedLayers(t *testing.T) {
 	}
 }
 
-func TestCollectingAllTheWhileLosesNothing(t *testing.T) {
+func TestConcurrentCollect(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	var archives [][]byte
@@ -287,7 +287,7 @@ func TestCollectingAllTheWhileLosesNothing(t *testing.T) {
 	}
 }
 
-func TestAnImageCanBeUnpackedBeforeItsFirstRoot(t *testing.T) {
+func TestUnpackInAdvance(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, _ := simple(t, "a:1", layer(t, file("f", "text")))
@@ -305,7 +305,7 @@ func TestAnImageCanBeUnpackedBeforeItsFirstRoot(t *testing.T) {
 	}
 }
 
-func TestANameWithADigestMeansThatDigest(t *testing.T) {
+func TestResolveByDigest(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
@@ -318,7 +318,7 @@ func TestANameWithADigestMeansThatDigest(t *testing.T) {
 	}
 }
 
-func TestConfigTellsWhatTheImageSays(t *testing.T) {
+func TestConfig(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	b := newBuilder(t)

@@ -7,7 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-func TestTheCacheOfTreesIsBounded(t *testing.T) {
+func TestTreeCacheIsBounded(t *testing.T) {
 	var c treeCache
 	for i := range 2 * maxCached {
 		root := digest.FromString(fmt.Sprint(i))

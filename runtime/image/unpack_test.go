@@ -19,7 +19,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-func TestLayersBecomeOneRoot(t *testing.T) {
+func TestUnpackLayers(t *testing.T) {
 	t.Parallel()
 	setuid := file("usr/bin/su", "su")
 	setuid.Mode, setuid.Uid = 0o4755, 7
@@ -123,7 +123,7 @@ func TestLayersBecomeOneRoot(t *testing.T) {
 
 // Each malicious layer is either rejected or unpacked harmlessly. In both cases a canary file
 // outside the store must stay unchanged.
-func TestHostileLayersTouchNothingOutside(t *testing.T) {
+func TestMaliciousLayersAreContained(t *testing.T) {
 	t.Parallel()
 	overlay := file("d", "")
 	overlay.PAXRecords = map[string]string{"SCHILY.xattr.trusted.overlay.redirect": "/../../etc"}
@@ -204,7 +204,7 @@ func TestHostileLayersTouchNothingOutside(t *testing.T) {
 	}
 }
 
-func TestALayerThatUnpacksToTooMuchIsStopped(t *testing.T) {
+func TestUnpackLimits(t *testing.T) {
 	t.Parallel()
 	zero := func(n int) []byte {
 		return layer(t, entry{Name: "zeros", Typeflag: tar.TypeReg, Size: int64(n), Mode: 0o644, PAXRecords: map[string]string{"SKEIN.text": string(make([]byte, n))}})
@@ -286,7 +286,7 @@ func sparse(t testing.TB, n int64) []byte {
 	return data
 }
 
-func TestALayerThatIsNotWhatItsImageSaysIsRefused(t *testing.T) {
+func TestUnpackVerifiesDiffID(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
 	b := newBuilder(t)
@@ -299,7 +299,7 @@ func TestALayerThatIsNotWhatItsImageSaysIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnUnpackingProcessThatDiesLeavesNothing(t *testing.T) {
+func TestUnpackProcessCrash(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir(), func(o *Options) { o.UnpackCommand = []string{"/bin/sh", "-c", "echo gone wrong >&2; kill -9 $$"} })
 	archive, d := simple(t, "web:1", hello(t))

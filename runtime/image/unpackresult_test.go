@@ -12,7 +12,7 @@ import (
 
 // The kind of error must survive the unpack process's standard output: the caller frees space if
 // the disk is full, and tries another source if the layer is invalid.
-func TestTheReasonOfAFailedUnpackingCrossesProcesses(t *testing.T) {
+func TestUnpackResultPreservesErrorKind(t *testing.T) {
 	var (
 		spaceErr   *SpaceError
 		invalidErr *InvalidError

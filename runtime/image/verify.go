@@ -65,17 +65,17 @@ func (d *verification) markVerified(name string) {
 // of its contents become unverified. Manifests and configurations are verified immediately, because
 // every operation on an image depends on them.
 func (s *Store) markOpen(ctx context.Context) error {
-	if s.opt.Run == "" {
+	if s.opt.BootID == "" {
 		text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 		if err != nil {
 			return err
 		}
-		s.opt.Run = strings.TrimSpace(string(text))
+		s.opt.BootID = strings.TrimSpace(string(text))
 	}
 	last, err := os.ReadFile(s.bootIDPath())
 	switch {
-	case errors.Is(err, fs.ErrNotExist), err == nil && string(last) == s.opt.Run:
-		return atomicfile.Write(s.bootIDPath(), []byte(s.opt.Run))
+	case errors.Is(err, fs.ErrNotExist), err == nil && string(last) == s.opt.BootID:
+		return atomicfile.Write(s.bootIDPath(), []byte(s.opt.BootID))
 	case err != nil:
 		return err
 	}
@@ -89,7 +89,7 @@ func (s *Store) markOpen(ctx context.Context) error {
 
 // markClosed records a clean shutdown, unless verification is still incomplete.
 func (s *Store) markClosed() error {
-	if s.opt.Run == "" || s.verification != nil && !s.verification.isFinished() {
+	if s.opt.BootID == "" || s.verification != nil && !s.verification.isFinished() {
 		return nil
 	}
 	return ignoreMissing(os.Remove(s.bootIDPath()))
@@ -137,7 +137,7 @@ func (s *Store) Verify(ctx context.Context) error {
 	s.verification.mu.Lock()
 	s.verification.finished = true
 	s.verification.mu.Unlock()
-	return atomicfile.Write(s.bootIDPath(), []byte(s.opt.Run))
+	return atomicfile.Write(s.bootIDPath(), []byte(s.opt.BootID))
 }
 
 // verifyBlobs verifies the blobs whose size matches, and deletes the corrupt ones.

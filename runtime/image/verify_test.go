@@ -90,7 +90,7 @@ func damage(t *testing.T, path string) {
 }
 
 // Verify repairs a layer before the image is requested.
-func TestVerifyHealsInTheBackground(t *testing.T) {
+func TestVerifyRepairsLayer(t *testing.T) {
 	t.Parallel()
 	w := newCrashFixture(t)
 	must(t, os.Truncate(w.find("bin/demo"), 0))
@@ -102,7 +102,7 @@ func TestVerifyHealsInTheBackground(t *testing.T) {
 	w.check(s, "new")
 }
 
-func TestADamagedBlobIsGivenUpAndComesAgain(t *testing.T) {
+func TestCorruptBlobIsRefetched(t *testing.T) {
 	t.Parallel()
 	for name, path := range map[string]func(w *crashFixture, s *Store) string{
 		"layer":    func(w *crashFixture, s *Store) string { return w.blob(s, 2) },
@@ -128,7 +128,7 @@ func TestADamagedBlobIsGivenUpAndComesAgain(t *testing.T) {
 }
 
 // Both the unpacked layer and its blob are corrupt.
-func TestALayerAndItsBlobAreDamaged(t *testing.T) {
+func TestCorruptLayerAndBlob(t *testing.T) {
 	t.Parallel()
 	w := newCrashFixture(t)
 	s := open(t, w.dir)
@@ -150,7 +150,7 @@ func TestALayerAndItsBlobAreDamaged(t *testing.T) {
 
 // No verification is needed after a clean close, or after only the process died, because the kernel
 // still flushes its writes.
-func TestOnlyAMachineThatWentDownIsInDoubt(t *testing.T) {
+func TestVerificationOnlyAfterHostCrash(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	s := open(t, dir)
@@ -159,27 +159,27 @@ func TestOnlyAMachineThatWentDownIsInDoubt(t *testing.T) {
 		t.Error("verification pending after a process kill")
 	}
 	must(t, s.Close())
-	if s = open(t, dir, func(o *Options) { o.Run = "another" }); s.verification != nil {
+	if s = open(t, dir, func(o *Options) { o.BootID = "another" }); s.verification != nil {
 		t.Error("verification pending after a clean close and a reboot")
 	}
 	must(t, errors.Join(s.backend.Close(), s.bolt.Close()))
-	s = open(t, dir, func(o *Options) { o.Run = "a third" })
+	s = open(t, dir, func(o *Options) { o.BootID = "a third" })
 	if s.verification == nil {
 		t.Fatal("no verification pending after a host crash")
 	}
 	must(t, s.Close()) // before verification completes
-	if s = open(t, dir, func(o *Options) { o.Run = "a third" }); s.verification == nil {
+	if s = open(t, dir, func(o *Options) { o.BootID = "a third" }); s.verification == nil {
 		t.Error("verification no longer pending, although Verify has not run")
 	}
 	must(t, s.Verify(t.Context()))
 	must(t, s.Close())
-	if s = open(t, dir, func(o *Options) { o.Run = "a fourth" }); s.verification != nil {
+	if s = open(t, dir, func(o *Options) { o.BootID = "a fourth" }); s.verification != nil {
 		t.Error("verification pending again after it completed")
 	}
 }
 
 // The checksum depends on relative names and contents, not on the directory's location.
-func TestASumIsTheSameElsewhere(t *testing.T) {
+func TestChecksumIgnoresLocation(t *testing.T) {
 	t.Parallel()
 	a, b := t.TempDir(), t.TempDir()
 	for _, target := range []string{a, b} {

@@ -40,7 +40,7 @@ func TestAllPortsFrontend(t *testing.T) {
 	if len(seen) != 2 {
 		t.Errorf("responses = %v, want both endpoints", seen)
 	}
-	if traffic, err := table.Traffic(t.Context()); err != nil || traffic[front].Begun < 40 {
+	if traffic, err := table.Traffic(t.Context()); err != nil || traffic[front].Total < 40 {
 		t.Errorf("Traffic = %v, %v; want at least 40 connections", traffic, err)
 	}
 
@@ -75,7 +75,7 @@ func TestAliasTranslatesBothDirections(t *testing.T) {
 	}
 	wantReply(t, proxy, "udp", "10.64.0.1:80", "172.20.0.5 to app")
 	// One connection went to the proxy and one came from it.
-	if n, err := table.Forget(Stale{Gone: []netip.Addr{addr("10.64.0.2")}}); n != 2 || err != nil {
+	if n, err := table.Forget(Stale{Deleted: []netip.Addr{addr("10.64.0.2")}}); n != 2 || err != nil {
 		t.Errorf("Forget = %d, %v; want 2", n, err)
 	}
 }

@@ -16,19 +16,19 @@ import (
 // Stale selects the conntrack entries to delete. The kernel would otherwise keep them for minutes,
 // or for as long as their clients keep sending.
 type Stale struct {
-	Gone []netip.Addr // deleted endpoints; selects all their connections
-	UDP  []netip.Addr // endpoints that get no new traffic; selects their UDP flows
+	Deleted []netip.Addr // deleted endpoints; selects all their connections
+	UDP     []netip.Addr // endpoints that get no new traffic; selects their UDP flows
 	// Current holds the current endpoints of UDP frontends. A flow to any other destination is
 	// stale. That includes an untranslated flow, which started before the frontend had endpoints
 	// and goes to the host itself. If a frontend has no endpoints, its untranslated flows are kept.
-	Led map[Frontend][]netip.Addr
+	Current map[Frontend][]netip.Addr
 }
 
 // Forget deletes the stale conntrack entries and returns their number. The next packet from each
 // client gets a new endpoint or is rejected. Each call scans the whole conntrack table, so callers
 // should batch.
 func (t *Table) Forget(s Stale) (uint, error) {
-	if len(s.Gone)+len(s.UDP)+len(s.Led) == 0 {
+	if len(s.Deleted)+len(s.UDP)+len(s.Current) == 0 {
 		return 0, nil
 	}
 	own, err := t.addresses()
@@ -53,11 +53,11 @@ func (t *Table) Forget(s Stale) (uint, error) {
 
 // matches reports whether a flow is stale. own holds the host's addresses.
 func (s *Stale) matches(f flow, own map[netip.Addr]bool) bool {
-	if slices.Contains(s.Gone, f.replySrc.Addr()) {
+	if slices.Contains(s.Deleted, f.replySrc.Addr()) {
 		return true
 	}
 	// An Alias translated the client's address. The alias's next owner must get the packets for it.
-	if f.seenAs != f.client && !own[f.seenAs] && slices.Contains(s.Gone, f.client) {
+	if f.seenAs != f.client && !own[f.seenAs] && slices.Contains(s.Deleted, f.client) {
 		return true
 	}
 	if f.protocol != UDP {
@@ -66,12 +66,12 @@ func (s *Stale) matches(f flow, own map[netip.Addr]bool) bool {
 	if slices.Contains(s.UDP, f.replySrc.Addr()) {
 		return true
 	}
-	endpoints, isFrontend := s.Led[Frontend{Addr: f.origDst.Addr(), Protocol: UDP, Port: f.origDst.Port()}]
+	endpoints, isFrontend := s.Current[Frontend{Addr: f.origDst.Addr(), Protocol: UDP, Port: f.origDst.Port()}]
 	if !isFrontend {
-		endpoints, isFrontend = s.Led[Frontend{Addr: f.origDst.Addr()}]
+		endpoints, isFrontend = s.Current[Frontend{Addr: f.origDst.Addr()}]
 	}
 	if !isFrontend && own[f.origDst.Addr()] {
-		endpoints, isFrontend = s.Led[Frontend{Protocol: UDP, Port: f.origDst.Port()}]
+		endpoints, isFrontend = s.Current[Frontend{Protocol: UDP, Port: f.origDst.Port()}]
 	}
 	if f.replySrc == f.origDst { // not translated
 		return isFrontend && len(endpoints) > 0

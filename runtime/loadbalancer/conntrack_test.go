@@ -40,7 +40,7 @@ func readString(t *testing.T, conn io.Reader) string {
 
 // To the kernel, the new connection looks like the old one; it usually even has the same address in
 // memory.
-func TestAPortUsedAnewIsNotTakenForItsOldConnection(t *testing.T) {
+func TestDeleteFlowsSparesReusedPort(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
 	serve(t, m.pod("10.64.0.3"), ":8080", "two")
@@ -74,7 +74,7 @@ func TestAPortUsedAnewIsNotTakenForItsOldConnection(t *testing.T) {
 	}
 }
 
-func TestConnectionsToWhoIsGoneAreForgotten(t *testing.T) {
+func TestForgetDeletedEndpoint(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "10.64.0.2")
 	table := m.table()
@@ -86,7 +86,7 @@ func TestConnectionsToWhoIsGoneAreForgotten(t *testing.T) {
 		deleted, udp []netip.Addr
 		want         uint
 	}{{"to another endpoint", other, nil, 0}, {"over UDP", other, deleted, 0}, {"over any protocol", deleted, deleted, 1}, {"already deleted", deleted, nil, 0}} {
-		if n, err := table.Forget(Stale{Gone: tt.deleted, UDP: tt.udp}); n != tt.want || err != nil {
+		if n, err := table.Forget(Stale{Deleted: tt.deleted, UDP: tt.udp}); n != tt.want || err != nil {
 			t.Errorf("connections %s: Forget() = %d, %v; want %d", tt.desc, n, err, tt.want)
 		}
 	}
@@ -123,7 +123,7 @@ func (c udpClient) ping(timeout time.Duration) string {
 	return ""
 }
 
-func TestWhoKeepsOnSendingIsHeardByWhoIsThereNow(t *testing.T) {
+func TestUDPFlowFollowsCurrentEndpoint(t *testing.T) {
 	m := newTestNode(t)
 	external := m.outside()
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
@@ -142,7 +142,7 @@ func TestWhoKeepsOnSendingIsHeardByWhoIsThereNow(t *testing.T) {
 		if err := table.Apply(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := table.Forget(Stale{Led: map[Frontend][]netip.Addr{node: endpoints}}); err != nil {
+		if _, err := table.Forget(Stale{Current: map[Frontend][]netip.Addr{node: endpoints}}); err != nil {
 			t.Fatal(err)
 		}
 	}

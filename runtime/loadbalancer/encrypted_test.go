@@ -11,7 +11,7 @@ import (
 
 // Another node is on the link eth0. Its Pods' packets arrive on eth0 before encryption is enabled,
 // and on "sk-wg" afterwards.
-func TestPacketsOfOthersPodsComeByTheSealedLinkAlone(t *testing.T) {
+func TestEncryptedLinkIsRequired(t *testing.T) {
 	t.Parallel()
 	m, other := newTestNode(t), newNS(t)
 	m.pod("10.64.0.1")
@@ -38,7 +38,7 @@ func TestPacketsOfOthersPodsComeByTheSealedLinkAlone(t *testing.T) {
 	m.set(table, cfg)
 	wantReply(t, other, "tcp", "10.64.0.1:80", "10.64.1.5 to a") // unencrypted
 	wantReply(t, m.pods["10.64.0.1"], "tcp", "192.0.2.1:81", "10.64.0.1 to same node")
-	cfg.Sealed = "sk-wg"
+	cfg.EncryptedLink = "sk-wg"
 	m.set(table, cfg)
 	if got, err := requestDropped(t, other, "tcp", "10.64.0.1:80"); err == nil {
 		t.Errorf("an unencrypted packet from another node's Pod was accepted: %q", got)
@@ -50,7 +50,7 @@ func TestPacketsOfOthersPodsComeByTheSealedLinkAlone(t *testing.T) {
 	run(t, m.ns, "ip route add 10.64.1.5 dev sk-wg src 192.0.2.1")
 	serve(t, other, "10.64.1.5:82", "remote Pod")
 	wantReply(t, m.ns, "tcp", "10.64.1.5:82", "10.64.0.0 to remote Pod")
-	cfg.Sealed = ""
+	cfg.EncryptedLink = ""
 	m.set(table, cfg)
 	run(t, other, "ip route replace 10.64.0.0/24 via 192.0.2.1 src 10.64.1.5")
 	wantReply(t, other, "tcp", "10.64.0.1:80", "10.64.1.5 to a")

@@ -11,7 +11,7 @@ import (
 )
 
 // All connections share one conntrack table, including those to the host itself.
-func TestOnePodCannotFillTheKernelsTableOfConnections(t *testing.T) {
+func TestConntrackLimitPerPod(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	pod := m.pod("10.64.0.1")
@@ -45,14 +45,14 @@ func TestOnePodCannotFillTheKernelsTableOfConnections(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotIPv4IsRefusedAndNotWritten(t *testing.T) {
+func TestSetRejectsIPv6(t *testing.T) {
 	t.Parallel()
 	ipv6 := netip.MustParseAddr("fd00::1")
 	web := vip("10.96.0.7:80", TCP)
 	tests := map[string]func(*Config){
 		"missing Pod range": func(c *Config) { c.Pods = netip.Prefix{} },
 		"node":              func(c *Config) { c.Nodes = []netip.Addr{ipv6} },
-		"Pod":               func(c *Config) { c.Here = []Pod{{Addr: ipv6, Link: "sk-p1"}} },
+		"Pod":               func(c *Config) { c.LocalPods = []Pod{{Addr: ipv6, Link: "sk-p1"}} },
 		"frontend":          func(c *Config) { c.Frontends = map[Frontend]Service{{Addr: ipv6, Protocol: TCP, Port: 80}: {}} },
 		"endpoint":          func(c *Config) { c.Frontends = map[Frontend]Service{web: {Endpoints: ports("[fd00::1]:80")}} },
 		"policy peer":       func(c *Config) { c.Policy = egressPolicy(Rule{Peers: []netip.Addr{ipv6}}) },
@@ -80,7 +80,7 @@ func egressPolicy(r Rule) Policy {
 }
 
 // The table must notice when the caller modifies a slice in place and passes it again.
-func TestAListThatItsOwnerChangesIsPutAnew(t *testing.T) {
+func TestApplyCopiesEndpoints(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	table := m.table()

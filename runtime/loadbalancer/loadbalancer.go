@@ -55,10 +55,10 @@ type Service struct {
 	// PreserveSource lets the endpoints see the address of an external client. All endpoints must
 	// be on this node. Connections to a Service's own address, or from local Pods, always keep
 	// their source.
-	Keep bool
+	PreserveSource bool
 	// External marks a frontend for clients outside the cluster. Their addresses are preserved even
 	// for an endpoint on another node, if that node is a Peer that returns replies.
-	Outside bool
+	External bool
 	// Sources, if not empty, lists the clients that may connect. Other connections are dropped.
 	Sources []netip.Prefix
 	// Silent drops connections instead of rejecting them when there are no Endpoints.
@@ -108,13 +108,13 @@ type Config struct {
 	// Packets sent over it must have a Pod address or the link's own address as their source.
 	// Packets from local Pods to other nodes' addresses are masqueraded. If it is empty, any link
 	// may be used.
-	Sealed string
-	Peers  []Peer
+	EncryptedLink string
+	Peers         []Peer
 	// Floating lists the addresses that move between nodes. They serve only Services; the host's
 	// own listeners are not reachable on them.
 	Floating  []netip.Addr
 	Frontends map[Frontend]Service
-	Here      []Pod
+	LocalPods []Pod
 	Policy    Policy
 	Aliases   []Alias
 
@@ -152,12 +152,12 @@ type Change struct {
 	Put    map[Frontend]Service
 	Delete []Frontend
 	// Each of these fields, if not nil, replaces the corresponding field of the Config.
-	Nodes    *[]netip.Addr
-	Tunneled *[]netip.Addr
-	Here     *[]Pod
-	Policy   *Policy
-	Peers    *[]Peer
-	Floating *[]netip.Addr
+	Nodes     *[]netip.Addr
+	Tunneled  *[]netip.Addr
+	LocalPods *[]Pod
+	Policy    *Policy
+	Peers     *[]Peer
+	Floating  *[]netip.Addr
 	// Aliases must be set whenever a frontend that an Alias names is added or deleted.
 	Aliases *[]Alias
 }

@@ -230,7 +230,7 @@ func (m *testNode) config(fronts map[Frontend]Service) Config {
 		Resolver: netip.MustParseAddr("169.254.53.53"), Tunnel: 4789, Frontends: fronts,
 	}
 	for addr := range m.pods {
-		cfg.Here = append(cfg.Here, Pod{netip.MustParseAddr(addr), linkName(addr)})
+		cfg.LocalPods = append(cfg.LocalPods, Pod{netip.MustParseAddr(addr), linkName(addr)})
 	}
 	return cfg
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // Other programs, such as a VPN on the same host, route by packet marks.
-func TestMarksOfOthersStayOnPackets(t *testing.T) {
+func TestPacketMarksArePreserved(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
@@ -53,7 +53,7 @@ X`)
 
 // A late reply that belongs to no connection is not translated, so it would reach the client from
 // an address that the client never dialed.
-func TestWhatBelongsToNoConnectionStaysHere(t *testing.T) {
+func TestInvalidPacketsAreDropped(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	from, external := m.pod("10.64.0.1"), m.outside()

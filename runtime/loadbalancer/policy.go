@@ -31,8 +31,8 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 			want[l.tunneled][string(addrKey(n))] = nil
 		}
 	}
-	if change.Here != nil {
-		t.syncLocalPodSets(b, cfg.Here)
+	if change.LocalPods != nil {
+		t.syncLocalPodSets(b, cfg.LocalPods)
 	}
 	if change.Peers != nil {
 		reset(l.macs, l.peerRoutes, l.returning)
@@ -71,7 +71,7 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 // syncLocalPodSets updates the sets of local Pods. It builds keys only for the addresses of Pods
 // that differ from the previous list, which are few if both lists are in the same order.
 func (t *Table) syncLocalPodSets(b *batch, pods []Pod) {
-	sets, old := []*nftables.Set{t.layout.localLinks, t.layout.localPods, t.layout.hairpin}, t.cfg.Here
+	sets, old := []*nftables.Set{t.layout.localLinks, t.layout.localPods, t.layout.hairpin}, t.cfg.LocalPods
 	if t.elems[sets[0]] == nil { // the table is new
 		old = nil
 		for _, s := range sets {

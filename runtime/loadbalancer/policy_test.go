@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-func TestPoliciesLetThroughWhatTheySay(t *testing.T) {
+func TestNetworkPolicy(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	allowedPod, otherPod := m.pod("10.64.0.1"), m.pod("10.64.0.3")

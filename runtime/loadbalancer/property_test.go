@@ -150,7 +150,7 @@ func genService() *rapid.Generator[Service] {
 		}
 		return Service{
 			Endpoints: list, Affinity: rapid.Bool().Draw(t, "affinity"),
-			Keep: rapid.Bool().Draw(t, "keep"), Silent: rapid.Bool().Draw(t, "silent"),
+			PreserveSource: rapid.Bool().Draw(t, "keep"), Silent: rapid.Bool().Draw(t, "silent"),
 		}
 	})
 }
@@ -199,7 +199,7 @@ func genChange() *rapid.Generator[Change] {
 			for _, a := range rapid.SliceOfNDistinct(genAddr(64), 0, 4, rapid.ID).Draw(t, "here") {
 				here = append(here, Pod{a, linkName(a.String())})
 			}
-			c.Here = &here
+			c.LocalPods = &here
 		}
 		if rapid.Bool().Draw(t, "policy") {
 			p := genPolicy().Draw(t, "policy")
@@ -312,8 +312,8 @@ func applyChange(cfg Config, c Change) Config {
 	if c.Nodes != nil {
 		cfg.Nodes = *c.Nodes
 	}
-	if c.Here != nil {
-		cfg.Here = *c.Here
+	if c.LocalPods != nil {
+		cfg.LocalPods = *c.LocalPods
 	}
 	if c.Policy != nil {
 		cfg.Policy = *c.Policy

@@ -75,7 +75,7 @@ func (t *Table) supportsDup() (bool, error) {
 
 // ReturnsReplies reports whether this node can send replies back through Peers. It is valid after
 // the first call to Set.
-func (t *Table) Returns() bool {
+func (t *Table) ReturnsReplies() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.cfg.canReturnReplies

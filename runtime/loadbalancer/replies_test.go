@@ -45,7 +45,7 @@ func (m *testNode) asPeer(block string) Peer {
 	return Peer{Via: p.Addr(), MACs: [][6]byte{[6]byte(link.HardwareAddr)}, Blocks: []netip.Prefix{p}}
 }
 
-func TestAPodOfAnotherMachineSeesTheClient(t *testing.T) {
+func TestClientAddressPreservedAcrossNodes(t *testing.T) {
 	t.Parallel()
 	a, b, client := twoNodes(t)
 	localPod, remotePod := a.pod("10.64.0.2"), b.pod("10.64.1.2")
@@ -56,8 +56,8 @@ func TestAPodOfAnotherMachineSeesTheClient(t *testing.T) {
 	nodes := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
 	table, other := a.table(), b.table()
 	cfg, otherCfg := a.config(map[Frontend]Service{
-		front: {Endpoints: ports("10.64.1.2:8080"), Outside: true}, datagrams: {Endpoints: ports("10.64.1.2:8080"), Outside: true},
-		{Protocol: TCP, Port: 81}: {Endpoints: ports("10.64.0.2:8080"), Outside: true},
+		front: {Endpoints: ports("10.64.1.2:8080"), External: true}, datagrams: {Endpoints: ports("10.64.1.2:8080"), External: true},
+		{Protocol: TCP, Port: 81}: {Endpoints: ports("10.64.0.2:8080"), External: true},
 	}), b.config(nil)
 	cfg.Nodes, otherCfg.Nodes = nodes, nodes
 	a.set(table, cfg)
@@ -68,7 +68,7 @@ func TestAPodOfAnotherMachineSeesTheClient(t *testing.T) {
 	cfg.Peers, otherCfg.Peers = []Peer{b.asPeer("10.64.1.0/24")}, []Peer{a.asPeer("10.64.0.0/24")}
 	b.set(other, otherCfg)
 	a.set(table, cfg)
-	if !table.Returns() {
+	if !table.ReturnsReplies() {
 		t.Fatal("the kernel does not support returning replies")
 	}
 	for range 3 {
@@ -96,7 +96,7 @@ func TestAPodOfAnotherMachineSeesTheClient(t *testing.T) {
 	}
 }
 
-func TestOnlySomeMayConnect(t *testing.T) {
+func TestSourceRanges(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	external := m.outside()
@@ -107,7 +107,7 @@ func TestOnlySomeMayConnect(t *testing.T) {
 		sources string
 		allowed bool
 	}{{"", true}, {"192.0.2.9/32", true}, {"198.51.100.0/24 192.0.2.64/26", false}, {"192.0.2.9/32 192.0.2.0/28 192.0.2.0/24", true}, {"203.0.113.0/24", false}, {"", true}} {
-		s := Service{Endpoints: ports("10.64.0.2:8080"), Outside: true}
+		s := Service{Endpoints: ports("10.64.0.2:8080"), External: true}
 		for _, text := range strings.Fields(tt.sources) {
 			s.Sources = append(s.Sources, netip.MustParsePrefix(text))
 		}
@@ -123,14 +123,14 @@ func TestOnlySomeMayConnect(t *testing.T) {
 	}
 }
 
-func TestAFloatingAddressIsOfServicesAlone(t *testing.T) {
+func TestFloatingAddressServesOnlyServices(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	external := m.outside()
 	run(t, m.ns, "ip addr add 192.0.2.50/32 dev eth0")
 	serve(t, m.ns, ":22", "machine")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
-	table, cfg := m.table(), m.config(map[Frontend]Service{vip("192.0.2.50:80", TCP): {Endpoints: ports("10.64.0.2:8080"), Outside: true}})
+	table, cfg := m.table(), m.config(map[Frontend]Service{vip("192.0.2.50:80", TCP): {Endpoints: ports("10.64.0.2:8080"), External: true}})
 	cfg.Floating = []netip.Addr{netip.MustParseAddr("192.0.2.50")}
 	m.set(table, cfg)
 	wantReply(t, external, "tcp", "192.0.2.50:80", "192.0.2.9 to web")

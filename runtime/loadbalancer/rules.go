@@ -65,8 +65,8 @@ func (l *layout) snatRules(c *nftables.Conn, cfg Config) {
 	}
 	out := append([]expr.Any{saddr(reg0)}, within(cfg.Pods, expr.CmpOpEq)...)
 	out = append(append(out, daddr(reg0)), within(cfg.Pods, expr.CmpOpNeq)...)
-	if cfg.Sealed != "" { // otherwise replies to a node address would be unencrypted
-		encrypted := []expr.Any{&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: reg0}, equal(linkKey(cfg.Sealed)...), saddr(reg0)}
+	if cfg.EncryptedLink != "" { // otherwise replies to a node address would be unencrypted
+		encrypted := []expr.Any{&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: reg0}, equal(linkKey(cfg.EncryptedLink)...), saddr(reg0)}
 		l.rule(c, l.post, append(append(encrypted, within(cfg.Pods, expr.CmpOpNeq)...), &expr.Masq{})...)
 	} else { // with encryption, nodes drop unencrypted packets from Pod addresses
 		out = append(out, daddr(reg0), notIn(l.nodes))
@@ -95,8 +95,8 @@ const podLinkPrefix = "sk-p"
 func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 	link := func(reg uint32) expr.Any { return &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg} }
 	l.rule(c, l.guard, link(reg0), equal([]byte(podLinkPrefix)...), link(reg0), saddr(regB), notIn(l.localLinks), drop())
-	if cfg.Sealed != "" {
-		unencrypted := []expr.Any{link(reg0), notEqual([]byte(podLinkPrefix)...), link(reg0), notEqual(linkKey("lo")...), link(reg0), notEqual(linkKey(cfg.Sealed)...), saddr(reg0)}
+	if cfg.EncryptedLink != "" {
+		unencrypted := []expr.Any{link(reg0), notEqual([]byte(podLinkPrefix)...), link(reg0), notEqual(linkKey("lo")...), link(reg0), notEqual(linkKey(cfg.EncryptedLink)...), saddr(reg0)}
 		l.rule(c, l.guard, append(append(unencrypted, within(cfg.Pods, expr.CmpOpEq)...), drop())...)
 	}
 	if cfg.Resolver.IsValid() {

@@ -121,7 +121,7 @@ func (t *Table) Set(ctx context.Context, cfg Config) error {
 
 // sameChains reports whether cfg results in the current chains.
 func (t *Table) sameChains(cfg Config) bool {
-	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.Sealed == cfg.Sealed &&
+	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.EncryptedLink == cfg.EncryptedLink &&
 		t.cfg.TunnelLink == cfg.TunnelLink
 }
 
@@ -149,7 +149,7 @@ func (t *Table) Apply(ctx context.Context, change Change) error {
 
 // fullChange returns the change that builds cfg from an empty table.
 func fullChange(cfg Config) Change {
-	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, Here: &cfg.Here, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases}
+	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, LocalPods: &cfg.LocalPods, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases}
 }
 
 // configAfter returns the configuration after a change, without Frontends.
@@ -161,8 +161,8 @@ func (t *Table) configAfter(change Change) Config {
 	if change.Tunneled != nil {
 		cfg.Tunneled = *change.Tunneled
 	}
-	if change.Here != nil {
-		cfg.Here = *change.Here
+	if change.LocalPods != nil {
+		cfg.LocalPods = *change.LocalPods
 	}
 	if change.Policy != nil {
 		cfg.Policy = *change.Policy
@@ -235,8 +235,8 @@ func (t *Table) write(cfg Config, change Change) error {
 	}
 	t.cfg, t.inSync = cfg, true
 	t.cfg.Frontends = nil // kept in t.frontends
-	if change.Here != nil {
-		t.cfg.Here = slices.Clone(cfg.Here) // the next change is compared with this, and the caller may modify its slice
+	if change.LocalPods != nil {
+		t.cfg.LocalPods = slices.Clone(cfg.LocalPods) // the next change is compared with this, and the caller may modify its slice
 	}
 	return nil
 }
@@ -245,9 +245,9 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 	fe := t.frontends[f]
 	kind := uint32(markMasquerade)
 	switch {
-	case s.Outside:
+	case s.External:
 		kind = markExternal
-	case f.Addr.IsValid() || s.Keep:
+	case f.Addr.IsValid() || s.PreserveSource:
 		kind = markPreserve
 	}
 	if fe != nil && fe.id&markKind != kind {
@@ -299,7 +299,7 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 }
 
 func sameService(a, b Service) bool {
-	return a.Affinity == b.Affinity && a.Keep == b.Keep && a.Outside == b.Outside && a.Silent == b.Silent && slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Sources, b.Sources)
+	return a.Affinity == b.Affinity && a.PreserveSource == b.PreserveSource && a.External == b.External && a.Silent == b.Silent && slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Sources, b.Sources)
 }
 
 // setSources updates the clients that may connect to a frontend.

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAServiceLeadsToItsEndpoints(t *testing.T) {
+func TestServiceBalancesEndpoints(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
@@ -58,7 +58,7 @@ func TestAServiceLeadsToItsEndpoints(t *testing.T) {
 	}
 }
 
-func TestNobodyBehindAServiceIsToldAtOnce(t *testing.T) {
+func TestServiceWithoutEndpointsRejects(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
@@ -90,7 +90,7 @@ func (m *testNode) outside() netns.NsHandle {
 	return ns
 }
 
-func TestANodePortIsReachedFromOutside(t *testing.T) {
+func TestNodePort(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client, external := m.pod("10.64.0.1"), m.outside()
@@ -98,8 +98,8 @@ func TestANodePortIsReachedFromOutside(t *testing.T) {
 	table := m.table()
 	fronts := map[Frontend]Service{
 		{Protocol: TCP, Port: 30080}: {Endpoints: ports("10.64.0.2:8080")},
-		{Protocol: TCP, Port: 30081}: {Endpoints: ports("10.64.0.2:8080"), Keep: true},
-		{Protocol: TCP, Port: 30082}: {Keep: true, Silent: true},
+		{Protocol: TCP, Port: 30081}: {Endpoints: ports("10.64.0.2:8080"), PreserveSource: true},
+		{Protocol: TCP, Port: 30082}: {PreserveSource: true, Silent: true},
 		{Protocol: UDP, Port: 30080}: {Endpoints: ports("10.64.0.2:8080")},
 	}
 	m.set(table, m.config(fronts))
@@ -120,7 +120,7 @@ func TestANodePortIsReachedFromOutside(t *testing.T) {
 	}
 }
 
-func TestPodsLeaveTheClusterWithTheirMachinesAddress(t *testing.T) {
+func TestEgressIsMasqueraded(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client, external := m.pod("10.64.0.1"), m.outside()
@@ -135,7 +135,7 @@ func TestPodsLeaveTheClusterWithTheirMachinesAddress(t *testing.T) {
 	wantReply(t, client, "tcp", "192.0.2.9:80", "10.64.0.1 to far")
 }
 
-func TestAClientStaysWithItsEndpoint(t *testing.T) {
+func TestSessionAffinity(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
@@ -167,7 +167,7 @@ func TestAClientStaysWithItsEndpoint(t *testing.T) {
 	}
 }
 
-func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
+func TestWatchAndRepair(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
@@ -233,7 +233,7 @@ func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
 	}
 }
 
-func TestASpoofedSourceIsDropped(t *testing.T) {
+func TestSpoofedSourceIsDropped(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	spoofer := m.pod("10.64.0.1")
@@ -250,7 +250,7 @@ func TestASpoofedSourceIsDropped(t *testing.T) {
 
 var update = os.Getenv("SKEIN_UPDATE") != ""
 
-func TestTheTableAsNftPrintsIt(t *testing.T) {
+func TestGoldenTables(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	m.pod("10.64.0.1")
@@ -300,7 +300,7 @@ func TestTheTableAsNftPrintsIt(t *testing.T) {
 	check("policy")
 }
 
-func TestTheResolverIsForThisMachineAndItsPodsAlone(t *testing.T) {
+func TestResolverIsLocalOnly(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	client, external := m.pod("10.64.0.1"), m.outside()

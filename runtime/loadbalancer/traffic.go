@@ -15,7 +15,7 @@ import (
 type Traffic struct {
 	// Total counts all connections, including rejected ones, since the frontend was written. It is
 	// reset when the whole table is rewritten.
-	Begun uint64
+	Total uint64
 	// Open counts the current connections to endpoints. A UDP flow is open for as long as the
 	// kernel tracks it.
 	Open uint64
@@ -52,7 +52,7 @@ func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 			f.Addr = netip.Addr{} // a node port
 		}
 		if counts, ok := out[f]; ok {
-			out[f] = Traffic{Begun: counts.Begun, Open: counts.Open + 1}
+			out[f] = Traffic{Total: counts.Total, Open: counts.Open + 1}
 		}
 	})
 	if err != nil {
@@ -91,7 +91,7 @@ func (t *Table) readCounters(ctx context.Context) (out map[Frontend]Traffic, sum
 	for f, fe := range t.frontends {
 		set, key := t.frontendKey(f)
 		if n, counted := counters[set][string(key)]; counted && !fe.service.Uncounted {
-			out[f] = Traffic{Begun: n}
+			out[f] = Traffic{Total: n}
 			sum.total += n
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // These tests are not parallel. A process that another test starts shares all sockets until it
 // calls exec, which would delay the resets that Close is expected to send at once.
 
-func TestEachFrontendCountsItsConnections(t *testing.T) {
+func TestTrafficCounters(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
 	serve(t, m.pod("10.64.0.3"), ":8080", "two")
@@ -50,7 +50,7 @@ func TestEachFrontendCountsItsConnections(t *testing.T) {
 
 // Traffic skips listing connections while all frontends are idle. It must still notice the next
 // connection, even if the counter was reset and has returned to its old value.
-func TestAConnectionAfterAQuietTimeIsCounted(t *testing.T) {
+func TestTrafficAfterIdle(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
 	table, web := m.table(), vip("10.96.0.7:80", TCP)
@@ -70,7 +70,7 @@ func TestAConnectionAfterAQuietTimeIsCounted(t *testing.T) {
 	wantStable(Traffic{}, true)
 	readString(t, m.fromPort(4000, "10.96.0.7:80"))
 	wantStable(Traffic{1, 1}, false)
-	if _, err := table.Forget(Stale{Gone: []netip.Addr{netip.MustParseAddr("10.64.0.2")}}); err != nil {
+	if _, err := table.Forget(Stale{Deleted: []netip.Addr{netip.MustParseAddr("10.64.0.2")}}); err != nil {
 		t.Fatal(err)
 	}
 	wantStable(Traffic{1, 0}, true)
@@ -81,7 +81,7 @@ func TestAConnectionAfterAQuietTimeIsCounted(t *testing.T) {
 }
 
 // A restarted agent may number the frontends differently.
-func TestOpenConnectionsStayWithTheirFrontendWhenTheTableIsReplaced(t *testing.T) {
+func TestTrafficSurvivesTableReplacement(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
 	m.outside()
@@ -102,7 +102,7 @@ func TestOpenConnectionsStayWithTheirFrontendWhenTheTableIsReplaced(t *testing.T
 	}
 }
 
-func TestOpenConnectionsAreCountedByTheirEndpoint(t *testing.T) {
+func TestOpenByEndpoint(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
 	serve(t, m.pod("10.64.0.3"), ":8080", "two")

@@ -45,8 +45,8 @@ func validate(c Change) error {
 			}
 		}
 	}
-	if c.Here != nil {
-		for _, p := range *c.Here {
+	if c.LocalPods != nil {
+		for _, p := range *c.LocalPods {
 			if !p.Addr.Is4() {
 				return notIPv4("Pod", p.Addr)
 			}

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAChangeIsKnownAsOursWithoutItsThread(t *testing.T) {
+func TestOwnTransactionWithoutThreadID(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
 	table := m.table()

@@ -69,7 +69,7 @@ func (s *fixture) read(name string) string {
 	return string(text)
 }
 
-func TestOutputIsWhereCollectorsLookForIt(t *testing.T) {
+func TestFileLayout(t *testing.T) {
 	s := newFixture(t)
 	s.lines[web.ID] = []container.LogLine{
 		{Time: baseTime, Text: []byte("one")},
@@ -90,7 +90,7 @@ func TestOutputIsWhereCollectorsLookForIt(t *testing.T) {
 	}
 }
 
-func TestTheNextAgentGoesOnWhereTheFileEnds(t *testing.T) {
+func TestResumeAfterRestart(t *testing.T) {
 	s := newFixture(t)
 	s.addLine(web.ID, 0, "one")
 	s.addLine(web.ID, time.Second, "two")
@@ -119,7 +119,7 @@ func TestTheNextAgentGoesOnWhereTheFileEnds(t *testing.T) {
 	}
 }
 
-func TestAFileIsBounded(t *testing.T) {
+func TestRotation(t *testing.T) {
 	s := newFixture(t)
 	const n = 250
 	long := strings.Repeat("x", 100<<10)
@@ -146,7 +146,7 @@ func TestAFileIsBounded(t *testing.T) {
 	}
 }
 
-func TestWhatIsGoneLeavesNothingAndOthersStay(t *testing.T) {
+func TestSweepRemovesOnlyOwnFiles(t *testing.T) {
 	s := newFixture(t)
 	old, other := web, Source{ID: container.ID{Pod: "u2", Name: "db"}, Namespace: "shop", Pod: "db-0"}
 	old.ID.Attempt = 1
@@ -172,7 +172,7 @@ func TestWhatIsGoneLeavesNothingAndOthersStay(t *testing.T) {
 	}
 }
 
-func TestAPipeOfACollectorHoldsUpNothing(t *testing.T) {
+func TestFIFODoesNotBlock(t *testing.T) {
 	s := newFixture(t)
 	s.addLine(web.ID, 0, "x")
 	rotated := filepath.Join(s.cfg.Root, web.file()+".1")
@@ -194,7 +194,7 @@ func TestAPipeOfACollectorHoldsUpNothing(t *testing.T) {
 	}
 }
 
-func TestNothingIsWrittenElsewhere(t *testing.T) {
+func TestSymlinkCannotEscapeRoot(t *testing.T) {
 	s := newFixture(t)
 	s.addLine(web.ID, 0, "x")
 	outside := t.TempDir()

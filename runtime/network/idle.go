@@ -32,7 +32,7 @@ const (
 // is told to stop drops such clients, deliberately or not. Go's http.Server, for example, drops
 // requests that it has read but not started to handle. Since a response can take arbitrarily long,
 // a request that was read more than responseTimeout ago counts as being handled.
-func (p *Namespaces) Quiet(ctx context.Context, name string) error {
+func (p *Namespaces) WaitIdle(ctx context.Context, name string) error {
 	ns, err := netns.GetFromPath(p.Path(name, Net))
 	if err != nil {
 		return fmt.Errorf("open network namespace of %s: %w", name, err)

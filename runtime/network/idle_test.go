@@ -34,7 +34,7 @@ func isIdle(t *testing.T, p *Namespaces, name string) bool {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	err := p.Quiet(ctx, name)
+	err := p.WaitIdle(ctx, name)
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("WaitIdle() = %v", err)
 	}
@@ -97,7 +97,7 @@ func respond(t *testing.T, conn net.Conn) {
 	}
 }
 
-func TestANetworkIsQuietOnceAllAreAnswered(t *testing.T) {
+func TestWaitIdle(t *testing.T) {
 	t.Parallel()
 	for name, listen := range map[string][2]string{"IPv4": {"tcp4", "127.0.0.1:7"}, "dual stack": {"tcp", ":7"}} {
 		t.Run(name, func(t *testing.T) {
@@ -130,7 +130,7 @@ func TestANetworkIsQuietOnceAllAreAnswered(t *testing.T) {
 	}
 }
 
-func TestAnAnswerMayTakeLongerThanAnybodyWaits(t *testing.T) {
+func TestWaitIdleWithSlowResponse(t *testing.T) {
 	t.Parallel()
 	p, ln := listenInPod(t, "tcp", ":7")
 	start := time.Now()
@@ -138,7 +138,7 @@ func TestAnAnswerMayTakeLongerThanAnybodyWaits(t *testing.T) {
 	conn := accept(t, ln)
 	ctx, cancel := context.WithTimeout(t.Context(), responseTimeout+responseTimeout/4)
 	defer cancel()
-	if err := p.Quiet(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
+	if err := p.WaitIdle(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("with an unread request: got %v, want a timeout", err)
 	}
 	readN(t, conn, 5)
@@ -147,7 +147,7 @@ func TestAnAnswerMayTakeLongerThanAnybodyWaits(t *testing.T) {
 	}
 }
 
-func TestWhatAPodItselfAsksForDoesNotCount(t *testing.T) {
+func TestWaitIdleIgnoresOutgoingConnections(t *testing.T) {
 	t.Parallel()
 	p, ln := listenInPod(t, "tcp", ":7")
 	dialAndSend(t, p, "") // the client never reads the response
@@ -158,7 +158,7 @@ func TestWhatAPodItselfAsksForDoesNotCount(t *testing.T) {
 }
 
 // Some programs keep connections open long after the client has closed them.
-func TestAnEndThatNobodyLooksForDoesNotCount(t *testing.T) {
+func TestWaitIdleIgnoresUnreadFIN(t *testing.T) {
 	t.Parallel()
 	p, ln := listenInPod(t, "tcp", ":7")
 	client := dialAndSend(t, p, "hello")
@@ -172,7 +172,7 @@ func TestAnEndThatNobodyLooksForDoesNotCount(t *testing.T) {
 	}
 }
 
-func BenchmarkQuiet(b *testing.B) {
+func BenchmarkWaitIdle(b *testing.B) {
 	p, err := Open(b.TempDir() + "/ns")
 	if err != nil {
 		b.Fatal(err)
@@ -181,7 +181,7 @@ func BenchmarkQuiet(b *testing.B) {
 		b.Fatal(err)
 	}
 	for b.Loop() {
-		if err := p.Quiet(b.Context(), "a"); err != nil {
+		if err := p.WaitIdle(b.Context(), "a"); err != nil {
 			b.Fatal(err)
 		}
 	}

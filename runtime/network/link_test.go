@@ -74,7 +74,7 @@ func send(t *testing.T, p *Namespaces, from, to, addr string) string {
 	return "nothing"
 }
 
-func TestPodsOfOneMachineReachEachOtherByTheirOwnAddresses(t *testing.T) {
+func TestPodToPodKeepsSourceAddress(t *testing.T) {
 	t.Parallel()
 	p := open(t)
 	inHostNS(t, func() {
@@ -95,7 +95,7 @@ func link(t *testing.T, pod string) netlink.Link {
 	return l
 }
 
-func TestWiringAgainLeavesTheLinkAsItIs(t *testing.T) {
+func TestSetKeepsExistingLink(t *testing.T) {
 	t.Parallel()
 	p := open(t)
 	inHostNS(t, func() {
@@ -108,7 +108,7 @@ func TestWiringAgainLeavesTheLinkAsItIs(t *testing.T) {
 	})
 }
 
-func TestAnotherMTUKeepsTheLink(t *testing.T) {
+func TestMTUChangeKeepsLink(t *testing.T) {
 	t.Parallel()
 	p := open(t)
 	inHostNS(t, func() {
@@ -130,7 +130,7 @@ func TestAnotherMTUKeepsTheLink(t *testing.T) {
 	})
 }
 
-func TestWhatSomebodyRemovedIsMadeAgain(t *testing.T) {
+func TestSetRepairsLink(t *testing.T) {
 	t.Parallel()
 	var current *Namespaces
 	faults := map[string]func(t *testing.T){
@@ -181,7 +181,7 @@ func TestWhatSomebodyRemovedIsMadeAgain(t *testing.T) {
 	}
 }
 
-func TestAPodThatTakesAnotherAddressIsNotHeard(t *testing.T) {
+func TestSpoofedPodAddressIsDropped(t *testing.T) {
 	t.Parallel()
 	p := open(t)
 	inHostNS(t, func() {
@@ -236,7 +236,7 @@ func TestRemoveLinksIncludesDeletedPods(t *testing.T) {
 	})
 }
 
-func BenchmarkWiringAPod(b *testing.B) {
+func BenchmarkSetupPod(b *testing.B) {
 	dir := b.TempDir() + "/ns"
 	p, err := Open(dir)
 	if err != nil {

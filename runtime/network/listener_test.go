@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestListenerNamesTheProgramThatHears(t *testing.T) {
+func TestListener(t *testing.T) {
 	inHostNS(t, func() {
 		if out, err := exec.Command("sh", "-c", "ip link set lo up; ip addr add 192.0.2.1/32 dev lo; ip addr add 192.0.2.9/32 dev lo").CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, out)

@@ -107,7 +107,7 @@ func TestSetPinsNamespaces(t *testing.T) {
 	}
 }
 
-func TestSetMakesAnewWhatIsNotWhole(t *testing.T) {
+func TestSetRecreatesIncompleteSet(t *testing.T) {
 	p := open(t)
 	spec := Spec{Name: "pod", Hostname: "a"}
 	if err := p.Set(spec); err != nil {
@@ -182,7 +182,7 @@ func mounts(t *testing.T, path string) int {
 	return n
 }
 
-func TestNamesStayBelowTheFolder(t *testing.T) {
+func TestSetRejectsInvalidNames(t *testing.T) {
 	p := open(t)
 	for _, name := range []string{"", ".", "..", "../x", "a/b", ".x"} {
 		if err := p.Set(Spec{Name: name}); err == nil {
@@ -191,7 +191,7 @@ func TestNamesStayBelowTheFolder(t *testing.T) {
 	}
 }
 
-func TestDialReachesThePodAlone(t *testing.T) {
+func TestDialUsesPodNamespace(t *testing.T) {
 	p := open(t)
 	if err := p.Set(Spec{Name: "pod"}); err != nil {
 		t.Fatal(err)
@@ -258,7 +258,7 @@ func foreignThreads(t *testing.T, own uint64) map[string]bool {
 	return out
 }
 
-func TestDialRefuses(t *testing.T) {
+func TestDialErrors(t *testing.T) {
 	p := open(t)
 	if err := p.Set(Spec{Name: "pod"}); err != nil {
 		t.Fatal(err)
@@ -283,7 +283,7 @@ func TestDialRefuses(t *testing.T) {
 }
 
 // Root in the user namespace is unprivileged on the host, and the user namespace owns the others.
-func TestNamespacesOfUsers(t *testing.T) {
+func TestUserNamespace(t *testing.T) {
 	const base = 0x70010000
 	p := open(t)
 	spec := Spec{Name: "pod", Hostname: "web-1", Users: base}

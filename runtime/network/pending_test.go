@@ -6,7 +6,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-func TestAConnectionThatIsKeptIsWaitedForOnce(t *testing.T) {
+func TestKeepAliveConnectionIsAwaitedOnce(t *testing.T) {
 	port := tcpSocket{state: netlink.TCP_LISTEN, port: 7, id: 3}
 	idle := tcpSocket{state: netlink.TCP_ESTABLISHED, port: 7, id: 1, settled: true}
 	busy := tcpSocket{state: netlink.TCP_ESTABLISHED, port: 7, id: 1, queued: 9}

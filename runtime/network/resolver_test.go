@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestQuestionsToTheLoopbackReachTheMachinesNameserver(t *testing.T) {
+func TestLoopbackDNSRedirect(t *testing.T) {
 	p := open(t)
 	redirect := container.Redirect{From: netip.MustParseAddr("127.0.0.11"), To: netip.MustParseAddr("169.254.53.53")}
 	inHostNS(t, func() {

@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-func TestWhatIsTornIsTold(t *testing.T) {
+func TestWatchLinks(t *testing.T) {
 	t.Parallel()
 	p := open(t)
 	addr := netip.MustParseAddr("10.64.0.1")

@@ -11,7 +11,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp/cmpopts"
 )
 
-func TestAPeerIsKnownByItsLink(t *testing.T) {
+func TestOrigins(t *testing.T) {
 	t.Parallel()
 	a, b, c, r := host(t), host(t), host(t), router(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})

@@ -15,7 +15,7 @@ func path(m *testNS, peer string) pathInfo {
 	return pathInfo{kind, via}
 }
 
-func TestPodsOnOneLinkMeetDirectly(t *testing.T) {
+func TestDirectRoutesOnSameLink(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
@@ -35,7 +35,7 @@ func TestPodsOnOneLinkMeetDirectly(t *testing.T) {
 	}
 }
 
-func TestPodsBehindARouterMeetInATunnel(t *testing.T) {
+func TestTunnelAcrossRouter(t *testing.T) {
 	t.Parallel()
 	a, b, r := host(t), host(t), router(t)
 	r.attach(a, "west", "192.168.1.254/24", "192.168.1.1/24")
@@ -55,7 +55,7 @@ func TestPodsBehindARouterMeetInATunnel(t *testing.T) {
 	}
 }
 
-func TestEachPairTakesItsOwnWay(t *testing.T) {
+func TestPathIsChosenPerPeer(t *testing.T) {
 	t.Parallel()
 	a, b, c, r := host(t), host(t), host(t), router(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
@@ -84,7 +84,7 @@ func TestEachPairTakesItsOwnWay(t *testing.T) {
 	checkBothWays(t, pb, "10.64.2.5", pc, "10.64.3.5", 1450)
 }
 
-func TestAPeerThatMovesBehindARouterIsFollowed(t *testing.T) {
+func TestPeerMovesBehindRouter(t *testing.T) {
 	t.Parallel()
 	a, b, r := host(t), host(t), router(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
@@ -106,7 +106,7 @@ func TestAPeerThatMovesBehindARouterIsFollowed(t *testing.T) {
 	checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
 }
 
-func TestClustersOnOneLinkDoNotHearEachOther(t *testing.T) {
+func TestClustersOnSameLinkAreIsolated(t *testing.T) {
 	t.Parallel()
 	a, b, c := host(t), host(t), host(t)
 	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24", c: "192.168.0.3/24"})

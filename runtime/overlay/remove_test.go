@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-func TestRemoveLeavesNothingOfOurs(t *testing.T) {
+func TestRemoveRestoresState(t *testing.T) {
 	t.Parallel()
 	m := host(t)
 	state := func() string {

@@ -55,7 +55,7 @@ func noticed(t *testing.T, changed <-chan struct{}, change func()) bool {
 	}
 }
 
-func TestWhatOthersChangeIsToldAndMended(t *testing.T) {
+func TestWatchReportsAndSetRepairs(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	cable(a, "eth0", "192.168.0.1/24", b, "eth0", "192.168.0.2/24")

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestAServedTunnelIsReadAsItWasWritten(t *testing.T) {
+func TestParseWGConfig(t *testing.T) {
 	const text = `private_key=0000000000000000000000000000000000000000000000000000000000000040
 listen_port=51820
 public_key=00000000000000000000000000000000000000000000000000000000000000aa

@@ -104,7 +104,7 @@ func encryptedConfigs(tb testing.TB, nodes []*testNS, peers []Peer, without ...i
 	return configs
 }
 
-func TestEncryptedPacketsOfPodsAreReadByNobodyElse(t *testing.T) {
+func TestPodTrafficIsEncrypted(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
@@ -149,7 +149,7 @@ func names(links []netlink.Link) (out []string) {
 	return out
 }
 
-func TestWhoDoesNotEncryptIsSentNothing(t *testing.T) {
+func TestNoTrafficToUnencryptedPeer(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
@@ -171,7 +171,7 @@ func TestWhoDoesNotEncryptIsSentNothing(t *testing.T) {
 	}
 }
 
-func TestTheEncryptedTunnelIsMended(t *testing.T) {
+func TestEncryptedTunnelIsRepaired(t *testing.T) {
 	t.Parallel()
 	a, b, c := host(t), host(t), host(t)
 	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24", c: "192.168.0.3/24"})
@@ -249,7 +249,7 @@ func (m *testNS) wgState() *wgDevice {
 	return w
 }
 
-func TestAnotherAgentTakesTheTunnelOver(t *testing.T) {
+func TestTunnelSurvivesAgentRestart(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})

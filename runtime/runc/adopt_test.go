@@ -134,7 +134,7 @@ func (v *victim) kill() {
 	_ = v.out.Close()
 }
 
-func TestANewDriverAdoptsAll(t *testing.T) {
+func TestAdoptContainers(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -208,7 +208,7 @@ func (s *fixture) await(path string, ready func() bool) {
 	}
 }
 
-func TestProgramsOfADeadAgentAreEnded(t *testing.T) {
+func TestAdoptKillsStaleExecs(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -231,7 +231,7 @@ func TestProgramsOfADeadAgentAreEnded(t *testing.T) {
 
 // If the shim dies, containers are reparented to a process that writes no exit files. Since Linux
 // 6.15 the kernel still reports their exit status.
-func TestContainersWithoutAShim(t *testing.T) {
+func TestExitStatusWithoutShim(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -271,7 +271,7 @@ func kernelReportsExits(t *testing.T) bool {
 }
 
 // No process of a previous boot is running, even if its PID is in use.
-func TestContainersOfAnotherBootHaveEnded(t *testing.T) {
+func TestAdoptAfterReboot(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -292,7 +292,7 @@ func TestContainersOfAnotherBootHaveEnded(t *testing.T) {
 }
 
 // An exit status that cannot be written to disk is still reported, also by the next driver.
-func TestAFullDiskHidesNoExit(t *testing.T) {
+func TestExitReportedWhenDiskIsFull(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -313,7 +313,7 @@ func TestAFullDiskHidesNoExit(t *testing.T) {
 	}
 }
 
-func TestRemoveIsGoneOnWith(t *testing.T) {
+func TestInterruptedRemoveResumes(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -333,7 +333,7 @@ func TestRemoveIsGoneOnWith(t *testing.T) {
 
 // A power failure or a failing disk can leave files empty. Each affects only its own container or
 // Pod: the others keep running, and all can be started again.
-func TestWhatTheDiskHasLostCostsItsContainerAlone(t *testing.T) {
+func TestAdoptWithTruncatedFiles(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -385,7 +385,7 @@ func TestWhatTheDiskHasLostCostsItsContainerAlone(t *testing.T) {
 
 // runc's state from a previous boot describes processes that no longer exist, although their PIDs
 // may be in use.
-func TestNothingThatRuncNotedInAnotherBootIsAdopted(t *testing.T) {
+func TestAdoptIgnoresRuncStateOfPreviousBoot(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -406,7 +406,7 @@ func TestNothingThatRuncNotedInAnotherBootIsAdopted(t *testing.T) {
 }
 
 // After a reboot, a container's old PID may belong to a thread.
-func TestAThreadHasThePidOfAContainerOfAnotherBoot(t *testing.T) {
+func TestAdoptWithPIDReusedByThread(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -433,7 +433,7 @@ func TestAThreadHasThePidOfAContainerOfAnotherBoot(t *testing.T) {
 }
 
 // A write to a FIFO blocks if the disk that holds the FIFO hangs.
-func TestOutputDoesNotWaitForTheDisk(t *testing.T) {
+func TestOutputPipesAreInMemory(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -454,7 +454,7 @@ func TestOutputDoesNotWaitForTheDisk(t *testing.T) {
 }
 
 // Older builds kept runc's state on disk. A newer build must still find their containers.
-func TestRuncsStateOnTheDiskIsNotHidden(t *testing.T) {
+func TestAdoptKeepsOnDiskRuncState(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -56,7 +56,7 @@ func (d *Driver) attachOutput(ctx context.Context, id container.ID, spec contain
 		if stream != shim.Stdout {
 			w = spec.Stderr
 		}
-		if notice := shim.Remark(stream, data); notice != "" {
+		if notice := shim.Notice(stream, data); notice != "" {
 			data = []byte(notice + "\n")
 		}
 		if w == nil {

@@ -91,7 +91,7 @@ func (a *attachClient) send(text string) {
 }
 
 // A container's terminal survives an agent restart and a shim reload.
-func TestATerminalOutlivesAgentAndShim(t *testing.T) {
+func TestTerminalSurvivesRestarts(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -146,7 +146,7 @@ func TestATerminalOutlivesAgentAndShim(t *testing.T) {
 }
 
 // Detaching leaks no goroutines or descriptors.
-func TestAttachLeavesNothing(t *testing.T) {
+func TestAttachDoesNotLeak(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -184,7 +184,7 @@ func TestAttachLeavesNothing(t *testing.T) {
 }
 
 // Stdin and terminals are refused unless the shim advertises support for them.
-func TestAnOldShimIsToldOf(t *testing.T) {
+func TestStdinRequiresNewShim(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

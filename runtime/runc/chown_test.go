@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestWhoHasFilesThatNotEverybodyMayRead(t *testing.T) {
+func TestChownMounts(t *testing.T) {
 	t.Parallel()
 	for user, want := range map[uint32][]string{
 		0:    {"key 999:998", "open 0:0", "taken 7:7", "grouped 5:6"}, // root may drop privileges, so Owner applies

@@ -25,14 +25,14 @@ import (
 // whatever is being started.
 func (d *Driver) runc(ctx context.Context, abort func(), logFile string, stdio [3]*os.File, args ...string) error {
 	c, err := d.server.Call(stdio, args)
-	if errors.Is(err, server.ErrNone) {
+	if errors.Is(err, server.ErrUnavailable) {
 		return d.runcOnce(ctx, logFile, stdio, args...)
 	}
 	if err != nil {
 		return err
 	}
-	if err = fromServerError(c.Done(ctx, abort)); err == nil && slices.Contains(args, "--detach") {
-		go c.SeeOff() // exits with the process or the server
+	if err = fromServerError(c.Wait(ctx, abort)); err == nil && slices.Contains(args, "--detach") {
+		go c.RecordExit() // exits with the process or the server
 		return nil
 	}
 	return errors.Join(err, c.Close())
@@ -62,7 +62,7 @@ func (d *Driver) command(ctx context.Context, logFile string, args ...string) *e
 	args = append([]string{"--root", d.runcRoot(), "--log", logFile, "--log-format", "json"}, args...)
 	cmd := exec.CommandContext(ctx, d.program, args...)
 	cmd.WaitDelay = time.Second
-	server.Inherit(cmd)
+	server.ConfigureCommand(cmd)
 	return cmd
 }
 
@@ -70,7 +70,7 @@ func (d *Driver) command(ctx context.Context, logFile string, args ...string) *e
 func fromServerError(err error) error {
 	var refused *server.RefusedError
 	if errors.As(err, &refused) {
-		return &ComplaintError{Text: refused.Text}
+		return &CommandError{Text: refused.Text}
 	}
 	return err
 }
@@ -82,7 +82,7 @@ func fromExitError(err error, logFile string) error {
 		return err
 	}
 	if text := lastError(logFile); text != "" {
-		return &ComplaintError{Text: text}
+		return &CommandError{Text: text}
 	}
 	return fmt.Errorf("runc: %w", err)
 }

@@ -13,7 +13,7 @@ import (
 
 // A runtime selected with --runc is driven only through runc's command line, and gets a delete
 // command for each container.
-func TestAnotherRuncIsGivenEachCommand(t *testing.T) {
+func TestCustomRunc(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -37,7 +37,7 @@ func TestAnotherRuncIsGivenEachCommand(t *testing.T) {
 	}
 }
 
-func TestContainersStartBySealedRunc(t *testing.T) {
+func TestSealedRunc(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -19,7 +19,7 @@ func (s *fixture) newSpec(args ...string) container.Spec {
 	return s.spec(container.ID{Pod: "pod", Name: fmt.Sprintf("c%d", nextID.Add(1))}, args...)
 }
 
-func TestDefaultsConfine(t *testing.T) {
+func TestDefaultConfinement(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -44,7 +44,7 @@ func limitFile(s *fixture) string {
 	return "/sys/fs/cgroup/memory/memory.limit_in_bytes"
 }
 
-func TestWhatIsAskedForIsGiven(t *testing.T) {
+func TestSpecIsApplied(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -154,7 +154,7 @@ func TestWhatIsAskedForIsGiven(t *testing.T) {
 	}
 }
 
-func TestWhatIsWrongIsTold(t *testing.T) {
+func TestStartErrors(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

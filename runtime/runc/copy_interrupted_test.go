@@ -32,7 +32,7 @@ func (h *stallingReader) Read(b []byte) (int, error) {
 }
 
 // The user may press Ctrl-C or lose the connection during a copy.
-func TestACopyThatIsBrokenOffLeavesNothingInTheContainer(t *testing.T) {
+func TestInterruptedCopyCleansUp(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/runtime/runc/transfer"
 )
 
-func TestWhoseAProcessIs(t *testing.T) {
+func TestParseStatus(t *testing.T) {
 	t.Parallel()
 	const rest = "Gid:\t998\t998\t998\t998\nGroups:\t44 \n"
 	const caps = "CapEff:\t00000000a80425fb\n"

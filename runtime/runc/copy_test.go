@@ -60,7 +60,7 @@ func buildTar(entries ...tar.Header) io.Reader {
 
 // Symlinks in any element of a path resolve inside the container. Host files are never read or
 // written.
-func TestCopyFollowsNoLinkOutOfTheContainer(t *testing.T) {
+func TestCopyDoesNotEscapeThroughSymlinks(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -110,7 +110,7 @@ func TestCopyFollowsNoLinkOutOfTheContainer(t *testing.T) {
 }
 
 // A directory that is swapped for a symlink during a copy is never followed.
-func TestCopyWhileLinksAreSwapped(t *testing.T) {
+func TestCopySymlinkRace(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -152,7 +152,7 @@ func TestCopyWhileLinksAreSwapped(t *testing.T) {
 	}
 }
 
-func TestCopyLeavesOutWhatIsNoFile(t *testing.T) {
+func TestCopySkipsSpecialFiles(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -190,7 +190,7 @@ func (g *growing) Write(b []byte) (int, error) {
 }
 
 // A file that keeps growing is copied up to the size it had when it was opened.
-func TestCopyOfAnEndlessFileEnds(t *testing.T) {
+func TestCopyGrowingFile(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -215,7 +215,7 @@ func TestCopyOfAnEndlessFileEnds(t *testing.T) {
 }
 
 // Files are read and written with the permissions of the container's user.
-func TestCopyHasTheRightsOfTheContainer(t *testing.T) {
+func TestCopyUsesContainerCredentials(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -249,7 +249,7 @@ func TestCopyHasTheRightsOfTheContainer(t *testing.T) {
 }
 
 // Canceling the context stops the copy and its process.
-func TestCopyEndsWithItsContext(t *testing.T) {
+func TestCopyCanceled(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -47,7 +47,7 @@ func (s *fixture) volumes() *volume.Store {
 
 // A container can use the device that it mounts, under any name, but no other device with the same
 // major number.
-func TestADeviceThatIsMountedIsTheOnlyOne(t *testing.T) {
+func TestOnlyMountedDeviceIsUsable(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -95,7 +95,7 @@ func (s *fixture) mountAgain(store *volume.Store, id container.ID, m container.M
 	return m
 }
 
-func TestDevicesThatAreRefused(t *testing.T) {
+func TestInvalidDeviceMounts(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

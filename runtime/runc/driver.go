@@ -126,7 +126,7 @@ func New(cfg Config) (*Driver, error) {
 			return nil, err
 		}
 	}
-	if err := d.shim.Make(); err != nil {
+	if err := d.shim.Create(); err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(d.shim.Memory(), 0o700); err != nil {
@@ -238,7 +238,7 @@ func (d *Driver) Changed() <-chan struct{} {
 func (d *Driver) Watch() *container.Watch { return d.watches.Watch() }
 
 func (d *Driver) notify(pod string) {
-	d.watches.Tell(pod)
+	d.watches.Notify(pod)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	close(d.changed)

@@ -28,23 +28,23 @@ var badProgram = regexp.MustCompile(`unable to start container process: (?:error
 
 // A CommandError is an error reported by runc. It wraps a [container.ProgramError] if a program
 // could not be started.
-type ComplaintError struct{ Text string }
+type CommandError struct{ Text string }
 
-func (e *ComplaintError) Error() string {
+func (e *CommandError) Error() string {
 	if p := e.program(); p != nil {
 		return p.Error()
 	}
 	return "runc: " + e.Text
 }
 
-func (e *ComplaintError) Unwrap() error {
+func (e *CommandError) Unwrap() error {
 	if p := e.program(); p != nil {
 		return p
 	}
 	return nil
 }
 
-func (e *ComplaintError) program() *container.ProgramError {
+func (e *CommandError) program() *container.ProgramError {
 	m := badProgram.FindStringSubmatch(e.Text)
 	if m == nil {
 		return nil
@@ -55,17 +55,17 @@ func (e *ComplaintError) program() *container.ProgramError {
 	}
 	reason := m[2]
 	missing := strings.HasSuffix(reason, "executable file not found in $PATH") || strings.HasSuffix(reason, syscall.ENOENT.Error())
-	return &container.ProgramError{Program: name, Missing: missing, Why: reason}
+	return &container.ProgramError{Program: name, Missing: missing, Message: reason}
 }
 
 // isInitFailure reports whether the container's init process failed.
-func (e *ComplaintError) isInitFailure() bool {
+func (e *CommandError) isInitFailure() bool {
 	return strings.Contains(e.Text, initFailed) || strings.Contains(e.Text, initKilled)
 }
 
 // isHostFailure reports whether runc's message names an error that would prevent any container from
 // starting on this host.
-func (e *ComplaintError) isHostFailure() bool {
+func (e *CommandError) isHostFailure() bool {
 	return slices.ContainsFunc(hostErrnos, func(errno syscall.Errno) bool { return strings.Contains(e.Text, errno.Error()) })
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // The parsing of runc's error text is checked against the real runc.
-func TestRuncNamesAProgramThatItCannotStart(t *testing.T) {
+func TestProgramErrorFromRunc(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -22,7 +22,7 @@ func TestRuncNamesAProgramThatItCannotStart(t *testing.T) {
 		check := func(t *testing.T, err error) {
 			t.Helper()
 			var progErr *container.ProgramError
-			if !errors.As(err, &progErr) || progErr.Program != program || progErr.Missing != missing || !missing && progErr.Why == "" {
+			if !errors.As(err, &progErr) || progErr.Program != program || progErr.Missing != missing || !missing && progErr.Message == "" {
 				t.Errorf("%v: %+v", err, progErr)
 			}
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestWhatRuncSaysIsHeldBackAndNothingElse(t *testing.T) {
+func TestHeldOutput(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		writes        []string

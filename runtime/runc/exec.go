@@ -120,11 +120,11 @@ func (s session) run(ctx context.Context, spec container.ExecSpec) (int, error) 
 	}
 	p.copy(spec)
 	code, err := s.runResident(ctx, p)
-	if errors.Is(err, server.ErrNone) {
+	if errors.Is(err, server.ErrUnavailable) {
 		code, err = s.runDetached(ctx, p)
 	}
 	p.closeChild()
-	if ctx.Err() == nil && !errors.Is(err, server.ErrEnded) && p.await(ctx) {
+	if ctx.Err() == nil && !errors.Is(err, server.ErrExited) && p.await(ctx) {
 		p.close()
 		return code, err
 	}
@@ -151,9 +151,9 @@ func (s session) runResident(ctx context.Context, p *pipes) (int, error) {
 	}
 	defer func() { _ = c.Close() }()
 	p.closeChild()
-	if err := fromServerError(c.Done(ctx, s.abort(ctx))); err != nil {
+	if err := fromServerError(c.Wait(ctx, s.abort(ctx))); err != nil {
 		pid, pidErr := s.pid()
-		if pidErr != nil || !errors.Is(err, server.ErrEnded) {
+		if pidErr != nil || !errors.Is(err, server.ErrExited) {
 			return 0, err
 		}
 		return s.awaitOrphan(ctx, pid, since) // it started, but the resident process died before reporting that
@@ -167,10 +167,10 @@ func (s session) runResident(ctx context.Context, p *pipes) (int, error) {
 			s.kill()
 		}
 	}
-	wg.Go(func() { server.AbortAtEnd(ctx, done, abort, func() { _ = c.Close() }) })
-	e, err := c.End(func(shim.Exit) error { return nil })
+	wg.Go(func() { server.AbortOnCancel(ctx, done, abort, func() { _ = c.Close() }) })
+	e, err := c.AwaitExit(func(shim.Exit) error { return nil })
 	code := e.Code()
-	if errors.Is(err, server.ErrEnded) { // the command has been reparented to the shim
+	if errors.Is(err, server.ErrExited) { // the command has been reparented to the shim
 		var pid int
 		if pid, err = s.pid(); err == nil {
 			code, err = s.awaitOrphan(ctx, pid, since)
@@ -194,7 +194,7 @@ func (s session) runDetached(ctx context.Context, p *pipes) (int, error) {
 	defer cancelStart()
 	started := make(chan struct{})
 	var wg sync.WaitGroup
-	wg.Go(func() { server.AbortAtEnd(ctx, started, s.abort(ctx), cancelStart) })
+	wg.Go(func() { server.AbortOnCancel(ctx, started, s.abort(ctx), cancelStart) })
 	err = s.driver.runcOnce(startCtx, s.file("runc.log"), p.child, s.args("--detach")...)
 	close(started)
 	wg.Wait()

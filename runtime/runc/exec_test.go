@@ -71,7 +71,7 @@ func TestTerminal(t *testing.T) {
 	t.Run("missing program", func(t *testing.T) {
 		for _, tty := range []bool{true, false} {
 			_, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/missing"}, TTY: tty})
-			var runcErr *ComplaintError
+			var runcErr *CommandError
 			if !errors.As(err, &runcErr) || !strings.Contains(runcErr.Text, "/missing") {
 				t.Errorf("terminal %v: %v", tty, err)
 			}
@@ -103,7 +103,7 @@ func (w *signalWriter) Write(b []byte) (int, error) {
 }
 
 // The children of a canceled command are killed later, unless they have exited by then.
-func TestExecEndsWithItsChildren(t *testing.T) {
+func TestCanceledExecKillsChildren(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -127,7 +127,7 @@ func TestExecEndsWithItsChildren(t *testing.T) {
 }
 
 // An exec command is confined like the container's own process.
-func TestExecIsWhatItsContainerIs(t *testing.T) {
+func TestExecInheritsConfinement(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

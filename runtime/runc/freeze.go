@@ -21,7 +21,7 @@ func (d *Driver) Freeze(ctx context.Context, pods []string, timeout time.Duratio
 			return err
 		}
 	}
-	if !d.shim.Can(shim.FeatureFreeze) {
+	if !d.shim.Supports(shim.FeatureFreeze) {
 		return fmt.Errorf("freeze Pods: %w", container.ErrOldShim)
 	}
 	if !d.groups.unified && d.groups.mountPoints["freezer"] == "" {

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestAFrozenPodStandsStillInTheKernelAndGoesOnAfter(t *testing.T) {
+func TestFreezeAndThaw(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -39,7 +39,7 @@ func TestAFrozenPodStandsStillInTheKernelAndGoesOnAfter(t *testing.T) {
 
 // On cgroup v2 a child that is cloned into a frozen Pod blocks the thread that cloned it, and the
 // resident process would stop at its next garbage collection.
-func TestAnExecInAFrozenPodHoldsUpNoOther(t *testing.T) {
+func TestExecInFrozenPodDoesNotBlockOthers(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

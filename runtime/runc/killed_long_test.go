@@ -4,14 +4,14 @@ package runc
 
 import "testing"
 
-func TestAnAgentKilledAtEveryStepOfStartWithUsers(t *testing.T) {
+func TestKilledAtEveryStartStepWithUserNamespace(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	killedAt(t, roleUsers, "users", "spec", "output", "mapped", "root", "message", "volumes", "bundle", "run", "process")
 }
 
-func TestAnAgentKilledManyTimesWhileRuncWorks(t *testing.T) {
+func TestKilledAtRandomTimesLong(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

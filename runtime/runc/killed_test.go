@@ -13,7 +13,7 @@ import (
 
 // At whichever step of Start an agent is killed, the next agent finds either a running container or
 // none, and can start it.
-func TestAnAgentKilledInTheMiddleOfStart(t *testing.T) {
+func TestKilledDuringStart(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -21,7 +21,7 @@ func TestAnAgentKilledInTheMiddleOfStart(t *testing.T) {
 }
 
 // These are the steps that differ for a Pod with a user namespace.
-func TestAnAgentKilledInTheMiddleOfStartWithUsers(t *testing.T) {
+func TestKilledDuringStartWithUserNamespace(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
@@ -59,7 +59,7 @@ func killedAt(t *testing.T, role string, steps ...string) {
 }
 
 // Kill the agent at random times, so that runc itself is interrupted.
-func TestAnAgentKilledWhileRuncWorks(t *testing.T) {
+func TestKilledAtRandomTimes(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -10,7 +10,7 @@ import (
 
 // An agent that was paused while the shim killed a Pod may renew the lease before it has recorded
 // the containers' exits.
-func TestARenewalDoesNotHideThatALeaseHadRunOut(t *testing.T) {
+func TestLeaseLostAfterLateRenewal(t *testing.T) {
 	t.Parallel()
 	d := &Driver{shim: shim.Dir(t.TempDir()), groups: &cgroups{unified: true}, lapsed: map[string]time.Time{}}
 	if err := os.MkdirAll(d.shim.Leases(), 0o700); err != nil {

@@ -363,13 +363,13 @@ func (s *fixture) spec(id container.ID, args ...string) container.Spec {
 	}
 }
 
-func TestDriverPassesTheSuite(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	containertest.Suite(t, func(t *testing.T) containertest.Stage {
+	containertest.Suite(t, func(t *testing.T) containertest.Fixture {
 		s := newFixture(t)
 		s.serve()
-		return containertest.Stage{Driver: s.Driver, RootFS: s.root, Program: "/prog"}
+		return containertest.Fixture{Driver: s.Driver, RootFS: s.root, Program: "/prog"}
 	})
 }

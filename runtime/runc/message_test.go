@@ -18,7 +18,7 @@ func (s *fixture) messageSpec(name, path string, args ...string) container.Spec 
 	return spec
 }
 
-func TestALastMessageIsKept(t *testing.T) {
+func TestTerminationMessage(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -54,7 +54,7 @@ func TestALastMessageIsKept(t *testing.T) {
 }
 
 // The message file survives an agent restart.
-func TestALastMessageOfAContainerThatEndsWithoutAnAgent(t *testing.T) {
+func TestTerminationMessageAcrossAgentRestart(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -72,7 +72,7 @@ func TestALastMessageOfAContainerThatEndsWithoutAnAgent(t *testing.T) {
 	}
 }
 
-func TestNoLinkIsFollowedToAMessage(t *testing.T) {
+func TestMessageFileMustBeRegular(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -95,7 +95,7 @@ func TestNoLinkIsFollowedToAMessage(t *testing.T) {
 }
 
 // Simulate a reboot by removing the sandbox ID.
-func TestContainersOfALostSandboxAreStale(t *testing.T) {
+func TestLostSandboxMakesContainersStale(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestTheAgentMovesItselfOnlyToWhereItIs(t *testing.T) {
+func TestPrimingKeepsAgentInItsCgroup(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestARootOfManyLayers(t *testing.T) {
+func TestRootWithManyLayers(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -78,7 +78,7 @@ func TestManyLayersByDescriptor(t *testing.T) {
 
 // Symlinks in an image cannot redirect a mount outside the root, with either runc or the resident
 // process.
-func TestMountsFollowLinksWithinTheRoot(t *testing.T) {
+func TestMountTargetsStayInRoot(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

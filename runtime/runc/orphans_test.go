@@ -46,7 +46,7 @@ func (s *fixture) terminate(id container.ID, p shim.Process) string {
 const cleanExit = "reaped: exit code 0 signal -1"
 
 // Programs such as postgres treat a child killed by a signal as a crash.
-func TestTheFirstProcessHearsOfNoSignal(t *testing.T) {
+func TestCanceledExecDoesNotSignalOrphans(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -87,7 +87,7 @@ func (o overdue) Err() error {
 
 // A shell that waits for a subcommand keeps running after its deadline, so that the init process
 // never sees the subcommand's exit code, which it might treat as a crash.
-func TestAProgramReapsItsChildAfterItsTimeLimit(t *testing.T) {
+func TestTimedOutExecReapsItsChild(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -127,7 +127,7 @@ func TestAProgramReapsItsChildAfterItsTimeLimit(t *testing.T) {
 }
 
 // Exec can be canceled when the command has exited but its child still holds the output.
-func TestAChildThatHoldsTheOutputIsNotWaitedFor(t *testing.T) {
+func TestExecCancelWithChildHoldingOutput(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -152,7 +152,7 @@ func TestAChildThatHoldsTheOutputIsNotWaitedFor(t *testing.T) {
 }
 
 // A background process keeps running after its terminal is closed.
-func TestTheBackgroundOfATerminalGoesOn(t *testing.T) {
+func TestTerminalBackgroundProcessSurvives(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -178,7 +178,7 @@ func TestTheBackgroundOfATerminalGoesOn(t *testing.T) {
 
 // The orphans of a dead agent's exec command also get time to exit. Each later agent resumes the
 // wait and eventually kills them, but no other process.
-func TestOrphansOfADeadAgentAreEndedLater(t *testing.T) {
+func TestOrphansAreKilledAfterAgentRestart(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

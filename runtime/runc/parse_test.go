@@ -84,7 +84,7 @@ func TestLookupUser(t *testing.T) {
 	}
 }
 
-func TestLookupUserStaysInTheImage(t *testing.T) {
+func TestLookupUserStaysInImage(t *testing.T) {
 	t.Parallel()
 	for name, fill := range map[string]func(etc string) error{
 		"no files":         func(string) error { return nil },
@@ -170,7 +170,7 @@ func TestParseUsage(t *testing.T) {
 	}
 }
 
-func TestSealedProgramsRunAndDoNotChange(t *testing.T) {
+func TestSeal(t *testing.T) {
 	t.Parallel()
 	data, err := os.ReadFile("/bin/sh")
 	if err != nil {
@@ -196,7 +196,7 @@ func TestSealedProgramsRunAndDoNotChange(t *testing.T) {
 	}
 }
 
-func TestKeyedLocksAreForgotten(t *testing.T) {
+func TestKeyedMutexFreesLocks(t *testing.T) {
 	t.Parallel()
 	var k keyedMutex[string]
 	first := k.lock("a")
@@ -210,7 +210,7 @@ func TestKeyedLocksAreForgotten(t *testing.T) {
 	}
 }
 
-func TestNamesThatCouldLeadAstrayAreRefused(t *testing.T) {
+func TestCheckID(t *testing.T) {
 	t.Parallel()
 	for _, id := range []container.ID{
 		{Pod: "", Name: "c"},

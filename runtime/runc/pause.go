@@ -24,7 +24,7 @@ import (
 const (
 	pauseUser = 65535
 	pausePIDs = 64 // for threads; it starts no processes
-	pausePath = "/" + shim.PauseVerb
+	pausePath = "/" + shim.PauseCommand
 )
 
 func pauseID(pod string) string { return pod + ".holder" }
@@ -147,7 +147,7 @@ func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {
 		Version: specs.Version,
 		Root:    &specs.Root{Path: d.pauseRoot(), Readonly: true},
 		Process: &specs.Process{
-			User: specs.User{UID: pauseUser, GID: pauseUser}, Args: []string{pausePath, shim.PauseVerb}, Cwd: "/",
+			User: specs.User{UID: pauseUser, GID: pauseUser}, Args: []string{pausePath, shim.PauseCommand}, Cwd: "/",
 			Env:          []string{"GOMAXPROCS=1"},
 			Capabilities: &specs.LinuxCapabilities{}, NoNewPrivileges: true, OOMScoreAdj: &oom,
 			Scheduler: &specs.Scheduler{Policy: specs.SchedOther},

@@ -53,7 +53,7 @@ func (s *fixture) eventually(msg string, ready func() bool) {
 	}
 }
 
-func TestContainersShareProcesses(t *testing.T) {
+func TestSharedPIDNamespace(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -125,7 +125,7 @@ func isZombie(pid int) bool {
 
 // No signal from a container terminates the pause process, and containers cannot reach the host
 // through it.
-func TestThePauseProcessHoldsOut(t *testing.T) {
+func TestPauseProcessIsProtected(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -167,7 +167,7 @@ func TestThePauseProcessHoldsOut(t *testing.T) {
 }
 
 // Killing the pause process kills all containers. The next start creates a new one.
-func TestANewPauseProcessComesAfterOneThatWasKilled(t *testing.T) {
+func TestKilledPauseProcessIsReplaced(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -193,7 +193,7 @@ func TestANewPauseProcessComesAfterOneThatWasKilled(t *testing.T) {
 
 // An expired lease kills the pause process with the containers. A start under a new lease creates a
 // new one.
-func TestALeaseEndsSharedProcesses(t *testing.T) {
+func TestLeaseKillsPauseProcess(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -219,7 +219,7 @@ func TestALeaseEndsSharedProcesses(t *testing.T) {
 
 // A restarted agent adopts a Pod that shares PIDs, and kills only the exec commands of its
 // predecessor.
-func TestSharedProcessesAreAdopted(t *testing.T) {
+func TestAdoptSharedPIDNamespace(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -261,7 +261,7 @@ func TestSharedProcessesAreAdopted(t *testing.T) {
 }
 
 // A start that is interrupted at any step leaves nothing behind, and the next start succeeds.
-func TestAPauseProcessIsMadeAfterABrokenStart(t *testing.T) {
+func TestInterruptedPauseStart(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -288,7 +288,7 @@ func TestAPauseProcessIsMadeAfterABrokenStart(t *testing.T) {
 	}
 }
 
-func TestTheMachinesProcessesTakeItsNamespacesWord(t *testing.T) {
+func TestHostNamespacesRequirePermission(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

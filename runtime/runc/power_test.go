@@ -16,7 +16,7 @@ import (
 
 // A started container's records survive a power failure, simulated by shutting down ext4 without
 // flushing its journal.
-func TestALossOfPowerKeepsWhatContainersAre(t *testing.T) {
+func TestRecordsSurvivePowerFailure(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

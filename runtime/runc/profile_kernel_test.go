@@ -14,7 +14,7 @@ import (
 
 // A custom seccomp profile applies to the container and to its exec commands. The container does
 // not start if the node lacks the profile.
-func TestAProfileOfTheMachineConfines(t *testing.T) {
+func TestCustomSeccompProfile(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -19,7 +19,7 @@ import (
 // noMknod is a profile that allows everything except mknod.
 const noMknod = `{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["mknod", "mknodat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 95}]}`
 
-func TestProfilesThatAreRefused(t *testing.T) {
+func TestLocalProfileErrors(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{
@@ -65,7 +65,7 @@ func TestProfilesThatAreRefused(t *testing.T) {
 }
 
 // Docker's default profile can be loaded from a file, including its capability conditions.
-func TestDockersProfileIsRead(t *testing.T) {
+func TestParseDockerProfile(t *testing.T) {
 	t.Parallel()
 	text, err := json.Marshal(seccomp.DefaultProfile())
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestOutOfMemoryIsToldAsSuch(t *testing.T) {
+func TestOOMKillIsReported(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -33,7 +33,7 @@ func TestOutOfMemoryIsToldAsSuch(t *testing.T) {
 	}
 }
 
-func TestLimitsHold(t *testing.T) {
+func TestResourceLimits(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -69,7 +69,7 @@ func TestLimitsHold(t *testing.T) {
 	}
 }
 
-func TestUsageIsRead(t *testing.T) {
+func TestUsage(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -92,7 +92,7 @@ func TestUsageIsRead(t *testing.T) {
 
 // The container tries to fork 10,000 children. It gets only as many as its limit allows, other
 // containers are unaffected, and all children are removed with the container.
-func TestWhoForksWithoutEnd(t *testing.T) {
+func TestForkBomb(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -253,12 +253,12 @@ func (d *Driver) Dial(ctx context.Context, pod, nw, address string) (net.Conn, e
 }
 
 // WaitIdle waits until the Pod has answered all pending connections to its TCP ports.
-func (d *Driver) Quiet(ctx context.Context, pod string) error {
+func (d *Driver) WaitIdle(ctx context.Context, pod string) error {
 	if err := checkPod(pod); err != nil {
 		return err
 	}
 	if s, err := d.sandbox(pod); err != nil || s.HostNetwork {
 		return err
 	}
-	return d.namespaces.Quiet(ctx, pod)
+	return d.namespaces.WaitIdle(ctx, pod)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestHowNamesAreLookedUp(t *testing.T) {
+func TestResolvConf(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -64,7 +64,7 @@ func TestHostNetwork(t *testing.T) {
 	}
 }
 
-func TestContainersOfAPodShare(t *testing.T) {
+func TestPodSharesNetworkAndShm(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -83,7 +83,7 @@ func TestContainersOfAPodShare(t *testing.T) {
 }
 
 // Callers list all Pods whenever one changes, so listing must be cheap.
-func TestALookAtAllPodsReadsNoFileForEach(t *testing.T) {
+func TestSandboxesAreCached(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -118,7 +118,7 @@ func (s *fixture) mounts(pod string) (out []string) {
 }
 
 // Leftover mounts are expensive: they are copied for every container that starts.
-func TestAPodThatHasEndedHoldsNoMounts(t *testing.T) {
+func TestReleaseSandboxFreesResources(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -161,7 +161,7 @@ func TestAPodThatHasEndedHoldsNoMounts(t *testing.T) {
 	}
 }
 
-func TestTheRootThatAnOlderAgentHasLeftMountedIsTakenAway(t *testing.T) {
+func TestAdoptDetachesRoot(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -179,7 +179,7 @@ func TestTheRootThatAnOlderAgentHasLeftMountedIsTakenAway(t *testing.T) {
 	}
 }
 
-func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
+func TestEtcFilesAreWritable(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -206,7 +206,7 @@ func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
 	}
 }
 
-func TestAContainerThatFillsItsHostsFileHindersNoOther(t *testing.T) {
+func TestEtcFilesAreLimitedPerContainer(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -52,7 +52,7 @@ func (s *fixture) parent(id container.ID) int {
 	return stat.Parent
 }
 
-func TestOneRuncStartsManyContainers(t *testing.T) {
+func TestResidentStartsManyContainers(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -83,7 +83,7 @@ func TestOneRuncStartsManyContainers(t *testing.T) {
 }
 
 // When the server dies, its children are reparented to the shim.
-func TestNoExitIsLostWithTheServer(t *testing.T) {
+func TestExitStatusSurvivesServerDeath(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -159,7 +159,7 @@ func TestNoExitIsLostWithTheServer(t *testing.T) {
 
 // A start succeeds even if the server is killed during it, as happens when an idle server is
 // dismissed.
-func TestAContainerStartsThoughTheServerEnds(t *testing.T) {
+func TestStartSurvivesServerDeath(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -187,7 +187,7 @@ func TestAContainerStartsThoughTheServerEnds(t *testing.T) {
 }
 
 // A hung start is canceled by its context, which kills the server if necessary.
-func TestAStartThatHangsCanBeGivenUp(t *testing.T) {
+func TestCancelHungStart(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -230,7 +230,7 @@ func TestAStartThatHangsCanBeGivenUp(t *testing.T) {
 }
 
 // The agent raises its own timer slack, and older builds raised the shim's. Containers have the default.
-func TestTimersOfContainersAreExact(t *testing.T) {
+func TestContainersHaveDefaultTimerSlack(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -15,23 +15,23 @@ import (
 // specInputs holds everything besides the container.Spec that an OCI spec depends on: properties of
 // the host, and paths that the driver has created. It makes makeSpec a pure function.
 type specInputs struct {
-	Root       string            // host path of the root file system
-	Cgroup     string            // absolute path within each hierarchy
-	Namespaces map[string]string // paths by type; a missing type is the host's, except pid, which is new
-	Shm        string            // host path of the Pod's /dev/shm
-	Files      map[string]string // host paths of hosts, hostname and resolv.conf, by container path
-	Message    string            // host path of the termination message file, if any
-	User       specs.User        // resolved in the image
-	Users      uint32            // first host ID of the Pod's user namespace; 0 if it has none
-	Caps       []string          // after applying policy
-	Seccomp    *specs.LinuxSeccomp
-	Devices    []specs.LinuxDevice       // host devices, for privileged containers
-	Grants     []specs.LinuxDeviceCgroup // rules for mounted devices, for unprivileged containers
-	Unified    bool                      // cgroup v2
-	SwapLimit  bool                      // the kernel can limit swap
-	Weights    bool                      // the host supports CPU weights
-	NoFile     uint64                    // highest open file limit that can be set
-	OOMFloor   int                       // lowest oom_score_adj that can be set
+	Root        string            // host path of the root file system
+	Cgroup      string            // absolute path within each hierarchy
+	Namespaces  map[string]string // paths by type; a missing type is the host's, except pid, which is new
+	Shm         string            // host path of the Pod's /dev/shm
+	Files       map[string]string // host paths of hosts, hostname and resolv.conf, by container path
+	Message     string            // host path of the termination message file, if any
+	User        specs.User        // resolved in the image
+	Users       uint32            // first host ID of the Pod's user namespace; 0 if it has none
+	Caps        []string          // after applying policy
+	Seccomp     *specs.LinuxSeccomp
+	Devices     []specs.LinuxDevice       // host devices, for privileged containers
+	DeviceRules []specs.LinuxDeviceCgroup // rules for mounted devices, for unprivileged containers
+	Unified     bool                      // cgroup v2
+	SwapLimit   bool                      // the kernel can limit swap
+	Weights     bool                      // the host supports CPU weights
+	NoFile      uint64                    // highest open file limit that can be set
+	OOMFloor    int                       // lowest oom_score_adj that can be set
 }
 
 const (
@@ -157,7 +157,7 @@ func makeMounts(c container.Spec, f specInputs) []specs.Mount {
 func makeResources(c container.Spec, f specInputs) *specs.LinuxResources {
 	r := &specs.LinuxResources{
 		// runc adds the default devices.
-		Devices: append([]specs.LinuxDeviceCgroup{{Allow: c.Security.Privileged, Access: "rwm"}}, f.Grants...),
+		Devices: append([]specs.LinuxDeviceCgroup{{Allow: c.Security.Privileged, Access: "rwm"}}, f.DeviceRules...),
 	}
 	if n := c.Resources.MemoryBytes; n > 0 {
 		r.Memory = &specs.LinuxMemory{Limit: &n}
@@ -345,7 +345,7 @@ func checkConfined(s *specs.Spec, sec container.Security, available []string) er
 			if !slices.Contains(allowed, c) {
 				return fmt.Errorf("capability %s was not requested", c)
 			}
-			if !sec.Allowed.Capability(c) {
+			if !sec.Allowed.HasCapability(c) {
 				return fmt.Errorf("capability %s: %w", c, container.ErrNotAllowed)
 			}
 		}

@@ -110,7 +110,7 @@ func allowDevice(s *specs.Spec, kind string, major, minor int64, access string) 
 	s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, specs.LinuxDeviceCgroup{Allow: true, Type: kind, Major: &major, Minor: &minor, Access: access})
 }
 
-func TestCheckSpecRefuses(t *testing.T) {
+func TestCheckSpecRejects(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
 		change func(*specs.Spec)
@@ -193,7 +193,7 @@ func TestSpecsPassPolicy(t *testing.T) {
 
 // No spec that passes checkSpec has a capability or privilege that its namespace does not allow,
 // even if the translation adds some.
-func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
+func TestCheckSpecEnforcesAllowedCapabilities(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainInputs()
@@ -243,7 +243,7 @@ func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
 
 // No spec that passes checkSpec has host PIDs, host IPC or host devices unless they are both
 // requested and allowed.
-func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
+func TestCheckSpecEnforcesHostAccess(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainInputs()
@@ -267,7 +267,7 @@ func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
 		mounted := rapid.IntRange(0, 2).Draw(t, "devices")
 		for i := range mounted {
 			c.Mounts = append(c.Mounts, container.Mount{Type: "bind", Source: "/host/dev", Target: "/dev/x" + string(rune('0'+i)), Device: true})
-			f.Grants = append(f.Grants, rule(int64(i)))
+			f.DeviceRules = append(f.DeviceRules, rule(int64(i)))
 		}
 		s := makeSpec(c, f)
 		if rarely("remove a namespace") {
@@ -305,7 +305,7 @@ func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
 	})
 }
 
-func TestSeccompIsOfTheNativeArchitectureAlone(t *testing.T) {
+func TestDefaultSeccompProfile(t *testing.T) {
 	t.Parallel()
 	var p profiles
 	s, err := p.get(defaultCapabilities)

@@ -24,7 +24,7 @@ func specError(err error) error {
 func temporarySpecError(err error) error {
 	var specErr *container.SpecError
 	if err = specError(err); errors.As(err, &specErr) {
-		specErr.Passing = true
+		specErr.Temporary = true
 	}
 	return err
 }
@@ -33,7 +33,7 @@ func temporarySpecError(err error) error {
 // runc has created the cgroups and namespaces, so the cause is a mount, the user, the program or a
 // memory limit that is too low.
 func launchError(err error) error {
-	var runcErr *ComplaintError
+	var runcErr *CommandError
 	if !errors.As(err, &runcErr) || !runcErr.isInitFailure() || runcErr.isHostFailure() {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestWhatAContainerAsksForIsNotHeldAgainstTheMachine(t *testing.T) {
+func TestStartReturnsSpecError(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -32,7 +32,7 @@ func TestWhatAContainerAsksForIsNotHeldAgainstTheMachine(t *testing.T) {
 			s.prepare(spec.ID.Pod)
 			err := s.Start(t.Context(), spec)
 			var specErr *container.SpecError
-			if err == nil || errors.As(err, &specErr) != tt.wantSpecError || tt.wantSpecError && specErr.Passing {
+			if err == nil || errors.As(err, &specErr) != tt.wantSpecError || tt.wantSpecError && specErr.Temporary {
 				t.Errorf("permanent SpecError = %v, want %v: %v", !tt.wantSpecError, tt.wantSpecError, err)
 			}
 		})

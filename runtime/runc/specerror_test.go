@@ -8,12 +8,12 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestADiskThatIsFullIsTheMachinesFault(t *testing.T) {
+func TestHostErrorsAreNotSpecErrors(t *testing.T) {
 	t.Parallel()
 	for _, err := range []error{
 		specError(syscall.ENOSPC),
-		launchError(&ComplaintError{Text: "unable to start container process: error during container init: mkdir /x: no space left on device"}),
-		launchError(&ComplaintError{Text: "unable to start container process: unable to apply cgroup configuration: mkdir: cannot allocate memory"}),
+		launchError(&CommandError{Text: "unable to start container process: error during container init: mkdir /x: no space left on device"}),
+		launchError(&CommandError{Text: "unable to start container process: unable to apply cgroup configuration: mkdir: cannot allocate memory"}),
 	} {
 		var specErr *container.SpecError
 		if errors.As(err, &specErr) {

@@ -10,10 +10,10 @@ import (
 
 // The kernel can report an exit status for a process that died with its host, if the process had
 // not been reaped yet. That status must be ignored.
-func TestWhatWentWithItsMachineHasNoExitCodeOfItsOwn(t *testing.T) {
+func TestStaleContainerHasUnknownExitCode(t *testing.T) {
 	t.Parallel()
 	dir := shim.Dir(t.TempDir())
-	if err := dir.Make(); err != nil {
+	if err := dir.Create(); err != nil {
 		t.Fatal(err)
 	}
 	d := &Driver{shim: dir, log: slog.New(slog.DiscardHandler)}

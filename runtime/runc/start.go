@@ -82,7 +82,7 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 	}
 	d.cfg.step("spec")
 	// The shim opens the log concurrently with the steps below.
-	if (spec.TTY || spec.Stdin) && !d.shim.Can(shim.FeatureInput) {
+	if (spec.TTY || spec.Stdin) && !d.shim.Supports(shim.FeatureInput) {
 		return temporarySpecError(fmt.Errorf("stdin and terminals: %w", container.ErrOldShim))
 	}
 	streams, err := d.shim.OpenLog(id.String(), shim.LogOptions{Limit: spec.LogLimit, Input: spec.Stdin, Terminal: spec.TTY})
@@ -216,7 +216,7 @@ func (d *Driver) launch(ctx context.Context, id container.ID, streams shim.Strea
 	log := filepath.Join(d.bundle(id), "runc.log")
 	abort := func() { d.groups.kill(d.cgroup(id)) }
 	err := d.runc(ctx, abort, log, streams, args...)
-	if !errors.Is(err, server.ErrEnded) || ctx.Err() != nil || tty { // no retry with a terminal: the shim accepts only one
+	if !errors.Is(err, server.ErrExited) || ctx.Err() != nil || tty { // no retry with a terminal: the shim accepts only one
 		return err
 	}
 	abort()
@@ -282,7 +282,7 @@ func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 		}
 	}
 	if !spec.Security.Privileged {
-		if f.Grants, err = deviceRules(spec.Mounts); err != nil {
+		if f.DeviceRules, err = deviceRules(spec.Mounts); err != nil {
 			return nil, err
 		}
 	}

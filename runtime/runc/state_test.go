@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTheProcessIsReadFromRuncsState(t *testing.T) {
+func TestReadState(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]process{
 		`{"id":"a","init_process_pid":7,"init_process_start":9,"config":{"cut`:                        {PID: 7, Start: 9},

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestStopSignalIsResentOnlyIfItMayHaveBeenDiscarded(t *testing.T) {
+func TestResendWhenHandled(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		states  []disposition // states[0] applies when the first signal is sent
@@ -42,7 +42,7 @@ func TestStopSignalIsResentOnlyIfItMayHaveBeenDiscarded(t *testing.T) {
 	}
 }
 
-func TestStopSignalReachesALateHandler(t *testing.T) {
+func TestStopSignalReachesLateHandler(t *testing.T) {
 	t.Parallel()
 	// An ignored signal is discarded, like one that the first process of a namespace does not handle.
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `trap "" TERM; echo started; read line; trap "exit 7" TERM; for i in $(seq 300); do sleep 0.1; done`)

@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-func TestNobodyNeedsRootForALowPortWithUsersOfItsOwn(t *testing.T) {
+func TestLowPortInUserNamespace(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
@@ -82,7 +82,7 @@ func (s *fixture) volume(name string) container.Mount {
 
 // Files created in the container keep their container IDs on disk, while its processes run under
 // unprivileged host IDs.
-func TestRootInsideIsNobodyOutside(t *testing.T) {
+func TestUserNamespaceIDMapping(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
@@ -124,7 +124,7 @@ func TestRootInsideIsNobodyOutside(t *testing.T) {
 }
 
 // Capabilities in the user namespace grant nothing on the host.
-func TestPowersEndAtTheNamespaceOfUsers(t *testing.T) {
+func TestUserNamespaceConfinesCapabilities(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
@@ -153,7 +153,7 @@ func TestPowersEndAtTheNamespaceOfUsers(t *testing.T) {
 }
 
 // Pods get distinct ID ranges, which survive a driver restart and are released with the Pod.
-func TestUsersOutliveTheDriver(t *testing.T) {
+func TestUserRangesSurviveRestart(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
@@ -189,7 +189,7 @@ func TestUsersOutliveTheDriver(t *testing.T) {
 	}
 }
 
-func TestAMachineWithoutUsersSaysSo(t *testing.T) {
+func TestUserNamespacesDisabled(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -232,7 +232,7 @@ func BenchmarkStartWithUsers(b *testing.B) {
 
 // Leftovers from an agent that was killed during the probe, or from a power failure, do not break
 // user namespaces.
-func TestWhatIsLeftOfUsersIsInNobodysWay(t *testing.T) {
+func TestUserNamespaceLeftovers(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}

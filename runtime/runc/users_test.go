@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-func TestUserRangesAreEachPodsOwn(t *testing.T) {
+func TestUserRangesAreExclusive(t *testing.T) {
 	t.Parallel()
 	r := newUserRanges()
 	owners := map[uint32]string{}
@@ -50,7 +50,7 @@ func TestUserRangesAreEachPodsOwn(t *testing.T) {
 	}
 }
 
-func TestUsersRest(t *testing.T) {
+func TestUserRangeReuseIsDelayed(t *testing.T) {
 	t.Parallel()
 	r := newUserRanges()
 	first, _ := r.allocate("a")

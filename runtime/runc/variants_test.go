@@ -8,25 +8,25 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-func TestDriverPassesTheSuiteWithUsersOfItsOwn(t *testing.T) {
+func TestDriverConformanceWithUserNamespace(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
-	containertest.Suite(t, func(t *testing.T) containertest.Stage {
+	containertest.Suite(t, func(t *testing.T) containertest.Fixture {
 		s := newFixture(t)
 		s.serve()
-		return containertest.Stage{Driver: s.Driver, RootFS: s.root, Program: "/prog", Users: true}
+		return containertest.Fixture{Driver: s.Driver, RootFS: s.root, Program: "/prog", Users: true}
 	})
 }
 
-func TestDriverPassesTheSuiteWithARuncForEachContainer(t *testing.T) {
+func TestDriverConformanceWithoutResident(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	containertest.Suite(t, func(t *testing.T) containertest.Stage {
+	containertest.Suite(t, func(t *testing.T) containertest.Fixture {
 		s := newFixture(t)
 		s.server.SetProgram("")
 		s.serve()
-		return containertest.Stage{Driver: s.Driver, RootFS: s.root, Program: "/prog"}
+		return containertest.Fixture{Driver: s.Driver, RootFS: s.root, Program: "/prog"}
 	})
 }

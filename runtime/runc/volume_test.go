@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestWhatIsBoundIsThePodsOwn(t *testing.T) {
+func TestCheckSources(t *testing.T) {
 	t.Parallel()
 	d := &Driver{cfg: Config{RunDir: "/run/skein", Volumes: []string{"/var/lib/skein/volumes", "/run/skein/volumes"}}}
 	bind := func(source string) specs.Mount { return specs.Mount{Type: "bind", Source: source, Destination: "/x"} }

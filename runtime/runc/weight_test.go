@@ -17,7 +17,7 @@ import (
 
 // Under contention, Pods and the containers within a Pod share the CPU in proportion to their
 // requests. Those without a request get the minimum weight.
-func TestTheProcessorIsSharedByWhatIsAskedFor(t *testing.T) {
+func TestCPUWeights(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestAnImagesVolumesCanBeWritten(t *testing.T) {
+func TestImageVolumesAreWritable(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
@@ -49,7 +49,7 @@ func TestAnImagesVolumesCanBeWritten(t *testing.T) {
 }
 
 // An image volume must not escape the root through "..", symlinks, symlink loops or /proc.
-func TestHostileVolumesStayInTheRoot(t *testing.T) {
+func TestImageVolumesStayInRoot(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}

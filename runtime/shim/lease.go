@@ -49,7 +49,7 @@ func (d Dir) WriteLease(pod string, l Lease) error {
 	text := l.Boot + " " + strconv.FormatInt(int64(l.Freeze), 10) + " " + strconv.FormatInt(int64(l.Kill), 10) + "\n" +
 		strings.Join(l.Groups, "\n") + "\n"
 	onDisk := filepath.Join(d.Leases(), pod)
-	if !d.Can(FeatureMemory) || !exists(d.Memory()) {
+	if !d.Supports(FeatureMemory) || !exists(d.Memory()) {
 		return atomicfile.WriteUnsynced(onDisk, []byte(text))
 	}
 	if err := os.MkdirAll(d.MemoryLeases(), 0o700); err != nil {

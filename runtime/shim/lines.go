@@ -21,7 +21,7 @@ type pending struct {
 func newAssembler(each func(Line) error) *assembler { return &assembler{each: each} }
 
 func (a *assembler) add(stream byte, t time.Time, data []byte) error {
-	if notice := Remark(stream, data); notice != "" {
+	if notice := Notice(stream, data); notice != "" {
 		if err := a.cut(stream); err != nil {
 			return err
 		}

@@ -14,18 +14,18 @@ import (
 
 // File names in a container's log directory.
 const (
-	PipeOut  = "stdout" // FIFOs, removed when the shim closes them; see [Dir.Pipe]
-	PipeErr  = "stderr"
-	LimitAt  = "limit"    // bytes to keep, in decimal
-	OpenedAt = "open"     // exists once the shim is reading the FIFOs
-	ClosedAt = "closed"   // exists once the log is complete
-	Input    = "stdin"    // FIFO for the container's stdin, if it has one
-	Terminal = "terminal" // exists if the container has a terminal
-	Console  = "console"  // socket on which the shim receives and hands out the terminal
-	LogNow   = "log"      // current frames
-	LogOld   = "log.1"    // frames before the last rotation
-	EndMark  = ".end"     // logs/ID.end requests a drain and close
-	InputEnd = ".eof"     // logs/ID.eof requests that stdin be closed
+	PipeOut    = "stdout" // FIFOs, removed when the shim closes them; see [Dir.Pipe]
+	PipeErr    = "stderr"
+	LimitFile  = "limit"    // bytes to keep, in decimal
+	OpenedFile = "open"     // exists once the shim is reading the FIFOs
+	ClosedFile = "closed"   // exists once the log is complete
+	Input      = "stdin"    // FIFO for the container's stdin, if it has one
+	Terminal   = "terminal" // exists if the container has a terminal
+	Console    = "console"  // socket on which the shim receives and hands out the terminal
+	CurrentLog = "log"      // current frames
+	RotatedLog = "log.1"    // frames before the last rotation
+	EndMark    = ".end"     // logs/ID.end requests a drain and close
+	InputEnd   = ".eof"     // logs/ID.eof requests that stdin be closed
 )
 
 // LogDir returns a container's log directory.
@@ -54,7 +54,7 @@ func (d Dir) RemovePipe(id, name string) error {
 // createPipeDir creates the directory for a container's FIFOs. For a shim that does not support
 // in-memory FIFOs it returns tmp, the log directory under construction.
 func (d Dir) createPipeDir(id, tmp string) (string, error) {
-	if !d.Can(FeatureMemory) || !exists(d.Memory()) {
+	if !d.Supports(FeatureMemory) || !exists(d.Memory()) {
 		return tmp, nil
 	}
 	return d.pipes(id), os.MkdirAll(d.pipes(id), 0o700)
@@ -102,7 +102,7 @@ func (d Dir) OpenLog(id string, opt LogOptions) (s Streams, err error) {
 			_ = errors.Join(os.RemoveAll(tmp), os.RemoveAll(d.pipes(id)))
 		}
 	}()
-	if err := os.WriteFile(filepath.Join(tmp, LimitAt), strconv.AppendInt(nil, opt.Limit, 10), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(tmp, LimitFile), strconv.AppendInt(nil, opt.Limit, 10), 0o600); err != nil {
 		return s, err
 	}
 	if opt.Terminal {
@@ -156,14 +156,14 @@ func createPipe(path string, flags int) (*os.File, error) {
 
 // AwaitLog waits until the shim is reading a container's output.
 func (d Dir) AwaitLog(ctx context.Context, id string) error {
-	return await(ctx, d.LogDir(id), func() bool { return exists(filepath.Join(d.LogDir(id), OpenedAt)) })
+	return await(ctx, d.LogDir(id), func() bool { return exists(filepath.Join(d.LogDir(id), OpenedFile)) })
 }
 
 // EndLog asks the shim to drain and close a container's log, and waits for it to do so. If ctx is
 // done first, as happens without a shim, the log is marked as closed without draining.
 func (d Dir) EndLog(ctx context.Context, id string) error {
 	dir := d.LogDir(id)
-	closed := filepath.Join(dir, ClosedAt)
+	closed := filepath.Join(dir, ClosedFile)
 	if !exists(dir) || exists(closed) {
 		return nil
 	}

@@ -10,14 +10,14 @@ import (
 
 // A Position is a point in a container's output. It counts all earlier output, including output
 // that has been deleted, so a reader that falls behind a rotation can tell how much it missed.
-type Mark struct {
+type Position struct {
 	File  int64   // number of earlier files
 	Lines int64   // number of complete lines, over both streams
 	Open  [2]bool // indexed by stream-1: the last line is incomplete
 }
 
 // Advance moves the position past a frame.
-func (m *Mark) Pass(stream byte, data []byte) {
+func (m *Position) Advance(stream byte, data []byte) {
 	switch stream {
 	case Stdout, Stderr:
 		if len(data) > 0 {
@@ -32,7 +32,7 @@ func (m *Mark) Pass(stream byte, data []byte) {
 }
 
 // Frame encodes the position as the first frame of a file.
-func (m Mark) Frame() []byte {
+func (m Position) Frame() []byte {
 	out := make([]byte, HeaderLen, HeaderLen+48)
 	out = strconv.AppendInt(out, m.File, 10)
 	out = strconv.AppendInt(append(out, ' '), m.Lines, 10)
@@ -46,19 +46,19 @@ func (m Mark) Frame() []byte {
 	return out
 }
 
-func parsePosition(data []byte) (Mark, bool) {
+func parsePosition(data []byte) (Position, bool) {
 	f := strings.Fields(string(data))
 	if len(f) < 4 { // a newer shim may add fields
-		return Mark{}, false
+		return Position{}, false
 	}
 	file, err1 := strconv.ParseInt(f[0], 10, 64)
 	lines, err2 := strconv.ParseInt(f[1], 10, 64)
-	return Mark{File: file, Lines: lines, Open: [2]bool{f[2] == "1", f[3] == "1"}}, err1 == nil && err2 == nil
+	return Position{File: file, Lines: lines, Open: [2]bool{f[2] == "1", f[3] == "1"}}, err1 == nil && err2 == nil
 }
 
 // EndPosition returns the position at the end of a log file.
-func EndOf(path string) Mark {
-	var m Mark
+func EndPosition(path string) Position {
+	var m Position
 	f, err := os.Open(path)
 	if err != nil {
 		return m
@@ -69,12 +69,12 @@ func EndOf(path string) Mark {
 		if err != nil {
 			return m
 		}
-		m.Pass(h.Stream, data)
+		m.Advance(h.Stream, data)
 	}
 }
 
 // Notice returns the message for a lost or rotated frame, or "" for container output.
-func Remark(stream byte, data []byte) string {
+func Notice(stream byte, data []byte) string {
 	switch stream {
 	case Lost:
 		return "[skein: lost " + string(data) + " bytes of output that could not be written]"

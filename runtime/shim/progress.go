@@ -7,7 +7,7 @@ import (
 
 // progress tracks how far a reader has advanced through the output.
 type progress struct {
-	pos     Mark
+	pos     Position
 	started bool   // at least one frame has been read
 	drop    [2]int // indexed by stream-1: maximum bytes to skip of a line whose start was not read
 }
@@ -19,7 +19,7 @@ func (p *progress) advance(h Header, data []byte, first bool) []byte {
 	if first { // files from older shims do not start with a position
 		p.pos.File, p.pos.Lines = 0, 0
 	}
-	p.pos.Pass(h.Stream, data)
+	p.pos.Advance(h.Stream, data)
 	p.started = true
 	if h.Stream != Rotated {
 		return p.trimPartial(h.Stream, data)

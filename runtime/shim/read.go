@@ -38,7 +38,7 @@ func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(
 	if r.watch, err = NewWatch(r.dir, watchMask); err != nil {
 		return err
 	}
-	closed := exists(filepath.Join(r.dir, ClosedAt))
+	closed := exists(filepath.Join(r.dir, ClosedFile))
 	files, err := r.open()
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(
 	if r.watch, err = NewWatch(r.dir, watchMask); err != nil {
 		return err
 	}
-	closed := exists(filepath.Join(r.dir, ClosedAt))
+	closed := exists(filepath.Join(r.dir, ClosedFile))
 	files, err := r.open()
 	if err != nil {
 		return err
@@ -156,11 +156,11 @@ func (r *reader) close() {
 // between.
 func (r *reader) open() ([]*os.File, error) {
 	for {
-		current, err := os.Open(filepath.Join(r.dir, LogNow))
+		current, err := os.Open(filepath.Join(r.dir, CurrentLog))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		old, err := os.Open(filepath.Join(r.dir, LogOld))
+		old, err := os.Open(filepath.Join(r.dir, RotatedLog))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			_ = current.Close()
 			return nil, err
@@ -170,9 +170,9 @@ func (r *reader) open() ([]*os.File, error) {
 			return nil, nil
 		case current == nil:
 			return []*os.File{old}, nil
-		case old == nil && isFileAt(current, filepath.Join(r.dir, LogNow)):
+		case old == nil && isFileAt(current, filepath.Join(r.dir, CurrentLog)):
 			return []*os.File{current}, nil
-		case old != nil && isFileAt(current, filepath.Join(r.dir, LogNow)):
+		case old != nil && isFileAt(current, filepath.Join(r.dir, CurrentLog)):
 			return []*os.File{old, current}, nil
 		}
 		_ = current.Close()
@@ -272,7 +272,7 @@ func (r *reader) follow(closed bool, emit frameFunc) error {
 			}
 		}
 		last = time.Now()
-		closed = exists(filepath.Join(r.dir, ClosedAt))
+		closed = exists(filepath.Join(r.dir, ClosedFile))
 	}
 }
 
@@ -290,7 +290,7 @@ func (r *reader) sleep(d time.Duration) error {
 // advance reads to the end of the newest file, following any rotation.
 func (r *reader) advance(emit frameFunc) error {
 	for {
-		rotated := r.current.file == nil || !isFileAt(r.current.file, filepath.Join(r.dir, LogNow))
+		rotated := r.current.file == nil || !isFileAt(r.current.file, filepath.Join(r.dir, CurrentLog))
 		if r.current.file != nil {
 			if err := r.read(&r.current, -1, emit); err != nil {
 				return err

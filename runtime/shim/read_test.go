@@ -36,7 +36,7 @@ func frame(stream byte, seconds int64, text string) []byte {
 
 func (p fakeLog) add(data ...[]byte) {
 	p.t.Helper()
-	f, err := os.OpenFile(filepath.Join(p.dir, LogNow), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(filepath.Join(p.dir, CurrentLog), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -50,14 +50,14 @@ func (p fakeLog) add(data ...[]byte) {
 
 func (p fakeLog) rotate() {
 	p.t.Helper()
-	if err := os.Rename(filepath.Join(p.dir, LogNow), filepath.Join(p.dir, LogOld)); err != nil {
+	if err := os.Rename(filepath.Join(p.dir, CurrentLog), filepath.Join(p.dir, RotatedLog)); err != nil {
 		p.t.Fatal(err)
 	}
 }
 
 func (p fakeLog) end() {
 	p.t.Helper()
-	if err := os.WriteFile(filepath.Join(p.dir, ClosedAt), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(p.dir, ClosedFile), nil, 0o600); err != nil {
 		p.t.Fatal(err)
 	}
 }
@@ -134,13 +134,13 @@ func TestReadLog(t *testing.T) {
 		},
 		"partial first line is dropped": {
 			write: func(p fakeLog) {
-				p.add(Mark{File: 7, Lines: 90, Open: [2]bool{true, false}}.Frame(), frame(1, 1, "rest of "), frame(2, 1, "oops\n"), frame(1, 2, "one\nwhole\n"))
+				p.add(Position{File: 7, Lines: 90, Open: [2]bool{true, false}}.Frame(), frame(1, 1, "rest of "), frame(2, 1, "oops\n"), frame(1, 2, "one\nwhole\n"))
 			},
 			opt: ReadOptions{Tail: -1}, want: []string{"1 2 oops", "2 1 whole"},
 		},
 		"partial first line is dropped only up to MaxLine": {
 			write: func(p fakeLog) {
-				p.add(Mark{File: 7, Open: [2]bool{true, false}}.Frame(), frame(1, 1, strings.Repeat(".", MaxLine)+"100%"))
+				p.add(Position{File: 7, Open: [2]bool{true, false}}.Frame(), frame(1, 1, strings.Repeat(".", MaxLine)+"100%"))
 			},
 			opt: ReadOptions{Tail: -1}, want: []string{"1 1 100%…"},
 		},

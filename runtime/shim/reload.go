@@ -10,12 +10,12 @@ import (
 // PendingReload returns the file in which a process that is about to become the shim writes the
 // content for [Dir.Reload]. It takes effect only once that process serves the directory, so
 // starting a second shim by mistake changes nothing.
-func (d Dir) ReloadOf(pid int) string { return d.Reload() + "." + strconv.Itoa(pid) }
+func (d Dir) PendingReload(pid int) string { return d.Reload() + "." + strconv.Itoa(pid) }
 
 // CommitReload activates this process's pending reload file. If there is none, the existing file
 // stays in effect.
-func (d Dir) TakeReload() error {
-	err := os.Rename(d.ReloadOf(os.Getpid()), d.Reload())
+func (d Dir) CommitReload() error {
+	err := os.Rename(d.PendingReload(os.Getpid()), d.Reload())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -24,4 +24,4 @@ func (d Dir) TakeReload() error {
 
 // DiscardReload removes the pending reload file of this process, which failed to take over the
 // directory.
-func (d Dir) DropReload() { _ = os.Remove(d.ReloadOf(os.Getpid())) }
+func (d Dir) DiscardReload() { _ = os.Remove(d.PendingReload(os.Getpid())) }

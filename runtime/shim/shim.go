@@ -53,7 +53,7 @@ func (d Dir) Memory() string     { return d.join("memory") }
 func (d Dir) join(name string) string { return filepath.Join(string(d), name) }
 
 // Create creates the directory and its subdirectories with mode 0700.
-func (d Dir) Make() error {
+func (d Dir) Create() error {
 	for _, path := range []string{string(d), d.Exits(), d.Logs(), d.Leases()} {
 		if err := os.MkdirAll(path, 0o700); err != nil {
 			return err
@@ -64,7 +64,7 @@ func (d Dir) Make() error {
 
 // PauseCommand is the argument that makes the shim binary act as the pause process of a Pod that
 // shares PIDs.
-const PauseVerb = "hold"
+const PauseCommand = "hold"
 
 // Exit codes of an agent that must not be restarted, because its command line is invalid or its
 // node was removed from the cluster. The shim exits with the agent.
@@ -181,7 +181,7 @@ func (d Dir) WriteFeatures(pid int) error {
 }
 
 // Supports reports whether the shim that serves this directory has a feature.
-func (d Dir) Can(feature string) bool {
+func (d Dir) Supports(feature string) bool {
 	text, err := os.ReadFile(d.Features())
 	if err != nil {
 		return false

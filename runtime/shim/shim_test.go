@@ -19,13 +19,13 @@ import (
 func newDir(t *testing.T) Dir {
 	t.Helper()
 	d := Dir(t.TempDir())
-	if err := d.Make(); err != nil {
+	if err := d.Create(); err != nil {
 		t.Fatal(err)
 	}
 	return d
 }
 
-func TestExitSurvivesDisk(t *testing.T) {
+func TestExitRoundTrip(t *testing.T) {
 	t.Parallel()
 	d := newDir(t)
 	want := Exit{PID: 42, Start: 1234567, Status: 3 << 8, Time: time.Unix(1700000000, 5)}
@@ -76,7 +76,7 @@ func FuzzParseExit(f *testing.F) {
 	})
 }
 
-func TestStatReadsAnyName(t *testing.T) {
+func TestStatWithUnusualName(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	odd := dir + "/a) S 1 (b"
@@ -116,7 +116,7 @@ func TestStatReadsAnyName(t *testing.T) {
 	}
 }
 
-func TestHeaderIsReadAsWritten(t *testing.T) {
+func TestHeaderRoundTrip(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
 		want := Header{
@@ -137,7 +137,7 @@ func TestHeaderIsReadAsWritten(t *testing.T) {
 }
 
 // However the output is split into frames, the assembled lines equal what was written.
-func TestLinesHoldAllThatWasWritten(t *testing.T) {
+func TestAssemblerPreservesOutput(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
 		var want, got [2]strings.Builder
@@ -176,7 +176,7 @@ func TestLinesHoldAllThatWasWritten(t *testing.T) {
 }
 
 // A power failure may leave the file empty. The shim then re-executes itself.
-func TestAnEmptyReloadFileSaysNothing(t *testing.T) {
+func TestEmptyReloadFile(t *testing.T) {
 	t.Parallel()
 	d := newDir(t)
 	if err := os.WriteFile(d.Reload(), nil, 0o600); err != nil {

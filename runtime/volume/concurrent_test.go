@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestPodsCreateASharedVolumeOnce(t *testing.T) {
+func TestConcurrentPodsCreateVolumeOnce(t *testing.T) {
 	s, _ := open(t)
 	for round := range 10 {
 		var wg sync.WaitGroup

@@ -20,7 +20,7 @@ type projectIDs struct{ projects }
 
 func (projectIDs) Enforced(string) bool { return true }
 
-func TestSpecialFilesCanBeRenamedUnderAQuota(t *testing.T) {
+func TestRenameSpecialFilesUnderQuota(t *testing.T) {
 	for name, assigned := range map[string]bool{"restored volume": false, "assigned by an older build": true} {
 		t.Run(name, func(t *testing.T) {
 			keep := disktest.Mount(t, "xfs")

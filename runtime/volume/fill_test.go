@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestAVolumeIsFilledWholeOrNotAtAll(t *testing.T) {
+func TestFillIsAtomic(t *testing.T) {
 	s, dir := open(t)
 	broken := errors.New("interrupted")
 	err := s.Fill("v1", func(dir string, room int64) error {

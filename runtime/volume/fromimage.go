@@ -20,14 +20,14 @@ import (
 
 // ImageDir is the initial content of a new volume: a path in the root file system of a container
 // that has not started yet.
-type ImageFolder struct {
+type ImageDir struct {
 	Root []container.Mount
 	Path string
 }
 
 // copyImage copies a directory of an image into an empty directory, preserving owners and modes. It
 // does nothing if the image has no such directory.
-func (s *Store) copyImage(ctx context.Context, from ImageFolder, id, to string) error {
+func (s *Store) copyImage(ctx context.Context, from ImageDir, id, to string) error {
 	root, err := s.openImage(from.Root, id)
 	if err != nil {
 		return err

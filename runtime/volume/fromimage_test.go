@@ -38,7 +38,7 @@ func layer(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-func TestANewVolumeBeginsWithTheFilesOfTheImage(t *testing.T) {
+func TestNewVolumeIsSeededFromImage(t *testing.T) {
 	s, _ := open(t)
 	lower := layer(t, map[string]string{"srv/app/a": "old", "srv/app/b": "b", "srv/app/sub/c": "c", "secret": "host data"})
 	upper := layer(t, map[string]string{"srv/app/a": "new", "srv/app/b": "gone", "var": "-> /srv", "out": "-> ../../../../../" + lower})
@@ -46,12 +46,12 @@ func TestANewVolumeBeginsWithTheFilesOfTheImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	image := []container.Mount{{Type: "overlay", Options: []string{"upperdir=/nowhere", "workdir=/nowhere", "lowerdir=" + upper + ":" + lower}}}
-	seed := func(path string) func(context.Context) (ImageFolder, error) {
-		return func(context.Context) (ImageFolder, error) { return ImageFolder{Root: image, Path: path}, nil }
+	seed := func(path string) func(context.Context) (ImageDir, error) {
+		return func(context.Context) (ImageDir, error) { return ImageDir{Root: image, Path: path}, nil }
 	}
 	mount := func(id, path string) string {
 		t.Helper()
-		at, err := s.Persistent(t.Context(), "pod", "c", 0, Persistent{ID: id, New: true, Begin: seed(path)}, "")
+		at, err := s.Persistent(t.Context(), "pod", "c", 0, Persistent{ID: id, New: true, Seed: seed(path)}, "")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,10 +95,10 @@ func TestANewVolumeBeginsWithTheFilesOfTheImage(t *testing.T) {
 	}
 }
 
-func TestAVolumeThatCannotBeBegunIsNotMade(t *testing.T) {
+func TestVolumeNotCreatedIfSeedFails(t *testing.T) {
 	s, _ := open(t)
 	broken := errors.New("no such image")
-	_, err := s.Persistent(t.Context(), "pod", "c", 0, Persistent{ID: "v1", New: true, Begin: func(context.Context) (ImageFolder, error) { return ImageFolder{}, broken }}, "")
+	_, err := s.Persistent(t.Context(), "pod", "c", 0, Persistent{ID: "v1", New: true, Seed: func(context.Context) (ImageDir, error) { return ImageDir{}, broken }}, "")
 	if !errors.Is(err, broken) {
 		t.Errorf("got %v, want the seed error", err)
 	}

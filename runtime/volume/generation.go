@@ -37,33 +37,33 @@ func (s *Store) find(ctx context.Context, v Persistent) (identity, error) {
 		return ident, err // a generation ahead of the cluster's is the newest data
 	}
 	localGen := ident.Generation
-	if v.Aside != "" {
+	if v.Quarantined != "" {
 		err := s.Yield(ctx, v.ID, v.Generation)
 		if err == nil {
-			err = s.Copies.TakeAside(ctx, v.ID, v.Aside, v.Generation)
+			err = s.ReplicaStore.PromoteQuarantined(ctx, v.ID, v.Quarantined, v.Generation)
 		}
 		if errors.Is(err, replication.ErrNoVolume) {
-			return ident, fmt.Errorf("volume %s: %w: quarantined data %s no longer exists", v.ID, ErrNoData, v.Aside)
+			return ident, fmt.Errorf("volume %s: %w: quarantined data %s no longer exists", v.ID, ErrNoData, v.Quarantined)
 		}
 		if err != nil {
 			return ident, err
 		}
 		return s.identify(v.ID)
 	}
-	replica, replicaErr := s.Copies.Copy(v.ID)
+	replica, replicaErr := s.ReplicaStore.Replica(v.ID)
 	if replicaErr == nil && replica.Generation < v.Generation {
 		if localGen > 0 {
 			if err := s.Yield(ctx, v.ID, v.Generation); err != nil {
 				return ident, err
 			}
 		}
-		if _, err := s.Copies.Promote(ctx, v.ID, v.Generation); err != nil {
+		if _, err := s.ReplicaStore.Promote(ctx, v.ID, v.Generation); err != nil {
 			return ident, err
 		}
 		return s.identify(v.ID)
 	}
 	switch {
-	case replicaErr != nil && !errors.Is(replicaErr, replication.ErrNoCopy):
+	case replicaErr != nil && !errors.Is(replicaErr, replication.ErrNoReplica):
 		return ident, replicaErr
 	case localGen > 0:
 		return ident, fmt.Errorf("volume %s: %w: found only stale data of generation %d, need generation %d", v.ID, ErrNoData, localGen, v.Generation)
@@ -127,9 +127,9 @@ func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
 	}
 	var record moveRecord
 	if err == nil && json.Unmarshal(body, &record) == nil && record.Generation == ident.Generation {
-		return s.Copies.Demote(ctx, id, record.At)
+		return s.ReplicaStore.Demote(ctx, id, record.At)
 	}
-	return s.Copies.SetAside(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))
+	return s.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))
 }
 
 // Owned returns the generation of each local volume by ID, excluding those in the trash. If a

@@ -56,11 +56,11 @@ func (m *testNode) copyTo(to *testNode) error {
 	if err != nil {
 		return err
 	}
-	_, err = to.Copies.CopyFrom(m.t.Context(), m.Copies, replication.Group{Members: []replication.Member{{ID: "v1", Generation: owned["v1"]}}})
+	_, err = to.ReplicaStore.ReplicateFrom(m.t.Context(), m.ReplicaStore, replication.Group{Members: []replication.Member{{ID: "v1", Generation: owned["v1"]}}})
 	return err
 }
 
-func TestAVolumeGoesToAnotherMachineAndBack(t *testing.T) {
+func TestVolumeMovesToAnotherNodeAndBack(t *testing.T) {
 	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(a.write(1, "one"), a.copyTo(b), a.Moved("v1", 1, time.Now())); err != nil {
 		t.Fatal(err)
@@ -85,12 +85,12 @@ func TestAVolumeGoesToAnotherMachineAndBack(t *testing.T) {
 	if got, want := fileNames(t, a.persistent("v1", dataDir)), "one three two "; got != want {
 		t.Errorf("files after moving there and back = %q, want %q", got, want)
 	}
-	if quarantined, err := a.Copies.Asides(); err != nil || len(quarantined) != 0 {
+	if quarantined, err := a.ReplicaStore.ListQuarantined(); err != nil || len(quarantined) != 0 {
 		t.Errorf("quarantined after a move: %v, %v; want none", quarantined, err)
 	}
 }
 
-func TestWhatALostOwnerHasIsSetAside(t *testing.T) {
+func TestLostOwnerDataIsQuarantined(t *testing.T) {
 	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(a.write(1, "one"), a.copyTo(b), a.Moved("v1", 1, time.Now()), a.write(1, "later")); err != nil {
 		t.Fatal(err) // the move was canceled, and a Pod wrote again
@@ -98,7 +98,7 @@ func TestWhatALostOwnerHasIsSetAside(t *testing.T) {
 	if err := errors.Join(b.write(2, "two"), a.Yield(t.Context(), "v1", 2)); err != nil {
 		t.Fatal(err)
 	}
-	quarantined, err := a.Copies.Asides()
+	quarantined, err := a.ReplicaStore.ListQuarantined()
 	if err != nil || len(quarantined) != 1 || quarantined[0].Name != "owner-1" {
 		t.Fatalf("quarantined = %v, %v; want owner-1", quarantined, err)
 	}
@@ -110,7 +110,7 @@ func TestWhatALostOwnerHasIsSetAside(t *testing.T) {
 	}
 }
 
-func TestALaterOwnerThanTheClusterKnowsWins(t *testing.T) {
+func TestNewerLocalGenerationWins(t *testing.T) {
 	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(a.write(1, "one"), a.copyTo(b), b.write(4, "four")); err != nil {
 		t.Fatal(err)
@@ -127,7 +127,7 @@ func TestALaterOwnerThanTheClusterKnowsWins(t *testing.T) {
 	}
 }
 
-func TestAPodDoesNotGetWhatAnEarlierOwnerLeft(t *testing.T) {
+func TestStaleGenerationIsNotMounted(t *testing.T) {
 	a, b := newTestNode(t), newTestNode(t)
 	if err := a.write(1, "one"); err != nil {
 		t.Fatal(err)
@@ -135,7 +135,7 @@ func TestAPodDoesNotGetWhatAnEarlierOwnerLeft(t *testing.T) {
 	if err := a.write(3, "three"); !errors.Is(err, ErrNoData) {
 		t.Errorf("mount of stale data without a replica = %v, want ErrNoData", err)
 	}
-	if err := errors.Join(b.write(1, "other"), b.Copies.SetAside(t.Context(), "v1", "test"), a.copyTo(b)); err != nil {
+	if err := errors.Join(b.write(1, "other"), b.ReplicaStore.Quarantine(t.Context(), "v1", "test"), a.copyTo(b)); err != nil {
 		t.Fatal(err)
 	}
 	if err := b.write(2, "two"); err != nil {
@@ -146,7 +146,7 @@ func TestAPodDoesNotGetWhatAnEarlierOwnerLeft(t *testing.T) {
 	}
 }
 
-func TestWhoHasAVolumeIsKnownByItsMounts(t *testing.T) {
+func TestMounted(t *testing.T) {
 	m := newTestNode(t)
 	for i, sub := range []string{"", "a/part"} {
 		if _, err := m.Persistent(t.Context(), "p1", "c.0", i, Persistent{ID: "v1", New: true}, sub); err != nil {
@@ -167,17 +167,17 @@ func TestWhoHasAVolumeIsKnownByItsMounts(t *testing.T) {
 	}
 }
 
-func TestWhatWasSetAsideGoesOnAsTheVolume(t *testing.T) {
+func TestPromoteQuarantinedData(t *testing.T) {
 	m := newTestNode(t)
 	start := time.Now().Add(-time.Second)
 	if err := errors.Join(m.write(1, "one"), m.Yield(t.Context(), "v1", 2)); err != nil {
 		t.Fatal(err)
 	}
-	quarantined, err := m.Copies.Asides()
+	quarantined, err := m.ReplicaStore.ListQuarantined()
 	if err != nil || len(quarantined) != 1 || quarantined[0].Written.Before(start) || quarantined[0].Written.After(time.Now()) {
 		t.Fatalf("unexpected quarantined data %+v, %v", quarantined, err)
 	}
-	v := Persistent{ID: "v1", Generation: 3, Aside: quarantined[0].Name}
+	v := Persistent{ID: "v1", Generation: 3, Quarantined: quarantined[0].Name}
 	for _, pod := range []string{"p1", "p2"} { // the second Pod finds it already promoted
 		at, err := m.Persistent(t.Context(), pod, "c.0", 0, v, "")
 		if err != nil || fileNames(t, at) != "one " {
@@ -187,16 +187,16 @@ func TestWhatWasSetAsideGoesOnAsTheVolume(t *testing.T) {
 	if owned, err := m.Owned(); err != nil || owned["v1"] != 3 {
 		t.Errorf("Owned = %v, %v; want generation 3", owned, err)
 	}
-	if quarantined, err := m.Copies.Asides(); err != nil || len(quarantined) != 0 {
+	if quarantined, err := m.ReplicaStore.ListQuarantined(); err != nil || len(quarantined) != 0 {
 		t.Errorf("still quarantined: %+v, %v", quarantined, err)
 	}
-	v = Persistent{ID: "v2", Generation: 3, Aside: "owner-1"}
+	v = Persistent{ID: "v2", Generation: 3, Quarantined: "owner-1"}
 	if _, err := m.Persistent(t.Context(), "p3", "c.0", 0, v, ""); !errors.Is(err, ErrNoData) {
 		t.Errorf("mount of missing quarantined data = %v, want ErrNoData", err)
 	}
 }
 
-func TestAnOwnerAdoptsItsCopyThoughNoPodMountsIt(t *testing.T) {
+func TestAdoptWithoutPod(t *testing.T) {
 	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(b.Adopt(t.Context(), "v1", 1, ""), a.write(1, "one"), a.copyTo(b), b.Adopt(t.Context(), "v1", 1, "")); err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAFolderThatPeopleMadeIsMountedWithItsFiles(t *testing.T) {
+func TestManualVolume(t *testing.T) {
 	s, outside := open(t)
 	dir := filepath.Join(outside, "mnt")
 	v := Manual{Name: "disk", Path: dir, Kind: HostDirectory, Owner: Owner{Group: 999}}

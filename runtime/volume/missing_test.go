@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestADiskThatIsNotMountedIsNoEmptyOne(t *testing.T) {
+func TestUnmountedDiskIsDetected(t *testing.T) {
 	s, dir := open(t)
 	if _, err := s.Owned(); err != nil { // an empty directory may later be replaced by a disk
 		t.Fatal(err)
@@ -47,9 +47,9 @@ func TestADiskThatIsNotMountedIsNoEmptyOne(t *testing.T) {
 		"Deleted": func() error { return s.Deleted(map[string]time.Time{"v1": {}}, time.Now()) },
 		"Fill":    func() error { return s.Fill("v3", func(string, int64) error { return nil }) },
 		"Kept":    func() error { _, err := Kept(keep); return err },
-		"Copies":  func() error { _, err := s.Copies.Copies(); return err },
-		"Asides":  func() error { _, err := s.Copies.Asides(); return err },
-		"Demote":  func() error { return s.Copies.Demote(context.Background(), "v1", time.Now()) },
+		"Copies":  func() error { _, err := s.ReplicaStore.Replicas(); return err },
+		"Asides":  func() error { _, err := s.ReplicaStore.ListQuarantined(); return err },
+		"Demote":  func() error { return s.ReplicaStore.Demote(context.Background(), "v1", time.Now()) },
 	} {
 		if err := try(); !errors.Is(err, ErrNoDisk) {
 			t.Errorf("%s without the disk = %v, want ErrNoDisk", name, err)

@@ -10,7 +10,7 @@ import (
 
 // Removing a mount point would detach the mount from the container, and a subPath's directory would
 // disappear before the container starts.
-func TestWhatIsMountedStaysWhenFilesChange(t *testing.T) {
+func TestMountPointsSurviveFileUpdates(t *testing.T) {
 	s, outside := open(t)
 	set := func(names ...string) string {
 		var files []File

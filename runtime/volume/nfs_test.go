@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestOptionsOfNFSGoToWhomTheyAreFor(t *testing.T) {
+func TestNFSSplitOptions(t *testing.T) {
 	for _, tt := range []struct {
 		options string
 		want    string
@@ -27,7 +27,7 @@ func TestOptionsOfNFSGoToWhomTheyAreFor(t *testing.T) {
 	}
 }
 
-func TestASilentServerIsToldAtOnce(t *testing.T) {
+func TestNFSErrors(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -87,7 +87,7 @@ func TestFSGroupIsNotAppliedAgainAfterUndeleteOrFailover(t *testing.T) {
 	v.New = false
 	wantMode(t, must(a.Persistent(t.Context(), "p2", "c", 0, v, ""))(t), 0o700, 999)
 
-	must(b.Copies.CopyFrom(t.Context(), a.Copies, replication.Group{Members: []replication.Member{{ID: "v1", Generation: 1}}}))(t)
+	must(b.ReplicaStore.ReplicateFrom(t.Context(), a.ReplicaStore, replication.Group{Members: []replication.Member{{ID: "v1", Generation: 1}}}))(t)
 	v.Generation = 2
 	wantMode(t, must(b.Persistent(t.Context(), "p3", "c", 0, v, ""))(t), 0o700, 999)
 }

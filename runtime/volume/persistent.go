@@ -32,7 +32,7 @@ type Persistent struct {
 	New   bool
 	Owner Owner
 	// Seed, if not nil, returns the initial content for a newly created volume.
-	Begin func(context.Context) (ImageFolder, error)
+	Seed func(context.Context) (ImageDir, error)
 	// Populate also applies Seed to an existing volume that is empty.
 	Populate bool
 	// Root is the owner and mode of a new volume before Seed is applied. If nil, any user may
@@ -43,7 +43,7 @@ type Persistent struct {
 	Generation int64
 	// Quarantined names a previous owner's quarantined data to promote to this generation. If it is
 	// empty, the replica is promoted.
-	Aside string
+	Quarantined string
 }
 
 // ErrNoData is returned for a previously used volume whose data is not on this node.
@@ -77,7 +77,7 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	if err := s.clearMoved(v.ID); err != nil {
 		return "", err
 	}
-	if v.Populate && v.Begin != nil {
+	if v.Populate && v.Seed != nil {
 		if err := s.populate(ctx, v); err != nil {
 			return "", err
 		}
@@ -131,7 +131,7 @@ func (s *Store) identify(id string) (identity, error) {
 
 // create creates a volume atomically, either empty or with the files of v.Seed.
 func (s *Store) create(ctx context.Context, v Persistent) (identity, error) {
-	id, seed := v.ID, v.Begin
+	id, seed := v.ID, v.Seed
 	ident := identity{ID: id, Generation: max(1, v.Generation)}
 	part := filepath.Join(s.cfg.KeepDir, creatingPrefix+id)
 	if err := os.RemoveAll(part); err != nil { // left by a killed agent; it was never mounted

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAPersistentVolumeOutlivesItsPods(t *testing.T) {
+func TestPersistentVolumeOutlivesPods(t *testing.T) {
 	s, dir := open(t)
 	if _, err := s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1"}, ""); !errors.Is(err, ErrNoData) {
 		t.Fatalf("mount of a missing volume = %v, want ErrNoData", err)
@@ -49,7 +49,7 @@ func TestAPersistentVolumeOutlivesItsPods(t *testing.T) {
 	}
 }
 
-func TestAVolumeIsGivenToAGroupOnce(t *testing.T) {
+func TestFSGroupIsAppliedOnce(t *testing.T) {
 	s, _ := open(t)
 	v := Persistent{ID: "v1", New: true, Owner: Owner{Group: 4321}}
 	at := must(s.Persistent(t.Context(), "p1", "c.0", 0, v, ""))(t)
@@ -79,7 +79,7 @@ func TestAVolumeIsGivenToAGroupOnce(t *testing.T) {
 	}
 }
 
-func TestADeletedVolumeComesBackOutOfTheBin(t *testing.T) {
+func TestDeletedVolumeIsRestoredFromTrash(t *testing.T) {
 	s, dir := open(t)
 	v := Persistent{ID: "v1", New: true}
 	at := must(s.Persistent(t.Context(), "p1", "c.0", 0, v, ""))(t)

@@ -49,7 +49,7 @@ func (s *Store) populate(ctx context.Context, v Persistent) error {
 	if err := unix.Lstat(dir, &st); err != nil {
 		return &fs.PathError{Op: "lstat", Path: dir, Err: err}
 	}
-	from, err := v.Begin(ctx)
+	from, err := v.Seed(ctx)
 	if err == nil {
 		err = s.copyImage(ctx, from, v.ID, dir)
 	}

@@ -15,7 +15,7 @@ import (
 
 // Not every kernel supports project quotas, so this test runs only if SKEIN_TEST_QUOTA_DIR names a
 // directory that has them (ext4: mkfs -O quota,project, mount -o prjquota).
-func TestTheKernelCountsByProject(t *testing.T) {
+func TestKernelProjectQuota(t *testing.T) {
 	parent := os.Getenv("SKEIN_TEST_QUOTA_DIR")
 	if parent == "" {
 		t.Skip("SKEIN_TEST_QUOTA_DIR is not set")
@@ -60,7 +60,7 @@ func asNobody(f func() error) error {
 	return <-done
 }
 
-func TestAVolumeIsHeldToItsSize(t *testing.T) {
+func TestVolumeLimit(t *testing.T) {
 	s, _ := open(t)
 	q := newFakeQuota()
 	s.quota = q
@@ -93,7 +93,7 @@ func TestAVolumeIsHeldToItsSize(t *testing.T) {
 	project := q.dirs[s.persistent("v2")]
 	q.dirs[filepath.Join(s.cfg.KeepDir, ".copies/v2")] = project
 	delete(q.dirs, s.persistent("v2"))
-	if err := s.FreeCopies(); err != nil || q.limits[project] != 0 {
+	if err := s.ClearReplicaLimits(); err != nil || q.limits[project] != 0 {
 		t.Errorf("replica still has a limit of %d bytes, %v", q.limits[project], err)
 	}
 	q.off = true

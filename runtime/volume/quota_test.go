@@ -61,7 +61,7 @@ func (q *fakeQuota) Used(_ string, project uint32) (bytes, files, limit int64, e
 	return bytes, files, q.limits[project], nil
 }
 
-func TestTheFakeQuotaCountsAsTheKernelDoes(t *testing.T) { testQuota(t, newFakeQuota(), t.TempDir()) }
+func TestFakeQuota(t *testing.T) { testQuota(t, newFakeQuota(), t.TempDir()) }
 
 func testQuota(t *testing.T, q quota, dir string) {
 	t.Helper()

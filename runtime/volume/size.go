@@ -100,7 +100,7 @@ func (s *Store) Limit(id string, bytes int64) (enforced bool, err error) {
 
 // ClearReplicaLimits removes the quota from volumes that have become replicas. Their new owner enforces the
 // size.
-func (s *Store) FreeCopies() error {
+func (s *Store) ClearReplicaLimits() error {
 	replicas, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, ".copies", "*"))
 	if err != nil || len(replicas) == 0 || !s.quota.Enforced(s.cfg.KeepDir) {
 		return err

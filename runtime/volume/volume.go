@@ -36,8 +36,8 @@ type Config struct {
 // Store manages the volumes on this node. All of its state is on disk or in the kernel, so a new
 // Store resumes where a killed one stopped.
 type Store struct {
-	// Replicas holds the local replicas of other nodes' volumes.
-	Copies *replication.Store
+	// ReplicaStore holds the local replicas of other nodes' volumes.
+	ReplicaStore *replication.Store
 
 	cfg     Config
 	quota   quota
@@ -84,8 +84,8 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: cfg, quota: projects{}, Copies: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
-	s.Copies.Present = s.Present
+	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
+	s.ReplicaStore.Present = s.Present
 	return s, errors.Join(s.mark(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
 

@@ -74,7 +74,7 @@ func must[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-func TestAnEmptyFolderLastsAsLongAsItsPod(t *testing.T) {
+func TestEmptyDirLifetime(t *testing.T) {
 	s, _ := open(t)
 	for _, memory := range []bool{false, true} {
 		name := fmt.Sprintf("memory-%v", memory)
@@ -111,7 +111,7 @@ func TestAnEmptyFolderLastsAsLongAsItsPod(t *testing.T) {
 	}
 }
 
-func TestFilesChangeAllAtOnce(t *testing.T) {
+func TestFilesUpdateAtomically(t *testing.T) {
 	s, _ := open(t)
 	set := func(version string) []File {
 		return []File{{Path: "a", Data: []byte(version), Mode: 0o644}, {Path: "deep/er/b", Data: []byte(version), Mode: 0o400}}
@@ -168,7 +168,7 @@ func TestFilesChangeAllAtOnce(t *testing.T) {
 	}
 }
 
-func TestAGroupOwnsItsVolumeAndWhatIsMadeInIt(t *testing.T) {
+func TestFSGroupOnEmptyDir(t *testing.T) {
 	s, outside := open(t)
 	secret := filepath.Join(outside, "outside")
 	if err := os.WriteFile(secret, nil, 0o600); err != nil {
@@ -203,7 +203,7 @@ func TestAGroupOwnsItsVolumeAndWhatIsMadeInIt(t *testing.T) {
 	}
 }
 
-func TestASubPathStaysInItsVolume(t *testing.T) {
+func TestSubPathCannotEscape(t *testing.T) {
 	s, outside := open(t)
 	if err := os.WriteFile(filepath.Join(outside, "secret"), []byte("host"), 0o600); err != nil {
 		t.Fatal(err)
@@ -251,7 +251,7 @@ func TestASubPathStaysInItsVolume(t *testing.T) {
 
 // TestSubPathSymlinkRace simulates a container that keeps swapping a directory with a symlink out
 // of its volume while that directory is being mounted.
-func TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere(t *testing.T) {
+func TestSubPathSymlinkRace(t *testing.T) {
 	s, outside := open(t)
 	hostSecrets := filepath.Join(outside, "prey")
 	if err := errors.Join(os.Mkdir(hostSecrets, 0o755), os.WriteFile(filepath.Join(hostSecrets, "secret"), []byte("host"), 0o600)); err != nil {
@@ -305,7 +305,7 @@ func TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere(t *testing.T) {
 	}
 }
 
-func TestAFolderOfTheMachineIsMountedAndNeverRemoved(t *testing.T) {
+func TestHostPathIsMountedAndNeverRemoved(t *testing.T) {
 	s, outside := open(t)
 	shared := filepath.Join(outside, "host")
 	below := filepath.Join(shared, "below")
@@ -353,7 +353,7 @@ func TestAFolderOfTheMachineIsMountedAndNeverRemoved(t *testing.T) {
 }
 
 // A node exporter mounts the whole host like this.
-func TestAPodThatSeesTheWholeMachineKeepsNoMountOfOthers(t *testing.T) {
+func TestHostPathDoesNotPinOtherMounts(t *testing.T) {
 	s, dir := open(t)
 	memory := must(s.Empty("p1", "cache", Empty{Memory: true}))(t)
 	at := must(s.Host("p2", "c.0", 0, filepath.Dir(dir), HostDirectory, ""))(t)
@@ -365,7 +365,7 @@ func TestAPodThatSeesTheWholeMachineKeepsNoMountOfOthers(t *testing.T) {
 	}
 }
 
-func TestWhatIsKeptIsForRootAlone(t *testing.T) {
+func TestKeepIsRootOnly(t *testing.T) {
 	s, _ := open(t)
 	long := strings.Repeat("x", 300)
 	for _, name := range []string{"a/b", long} {
@@ -395,7 +395,7 @@ func TestWhatIsKeptIsForRootAlone(t *testing.T) {
 }
 
 // A file that was chowned to a container's user keeps that owner when its contents change.
-func TestAChangedFileKeepsItsOwner(t *testing.T) {
+func TestUpdatedFileKeepsOwner(t *testing.T) {
 	s, _ := open(t)
 	for _, text := range []string{"old", "new"} {
 		dir := must(s.Files("p1", "v", []File{{Path: "key", Data: []byte(text), Mode: 0o600}}, Owner{}))(t)

@@ -90,7 +90,7 @@ func (l *lab) loadOneNode() (*load, error) {
 	if _, err := l.skein("node", "uncordon", "n1", "n2"); err != nil {
 		return nil, err
 	}
-	ld := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/healthz", drainRate)
+	ld := l.load(place.Node(labName, "n1"), "http://10.96.77.1/healthz", drainRate)
 	err := l.until("wait for load", 10*time.Second, func() (bool, error) { return ld.count() > drainRate, nil })
 	if err != nil {
 		ld.end()

@@ -132,7 +132,7 @@ func (k *ledger) query(text string) (string, error) {
 	cmd := k.command(k.lab.ctx)
 	var out, errs strings.Builder
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(text+"\n"), &out, &errs
-	if err = place.Machine(labName, otherNode(node, k.off)).Do(cmd.Start); err == nil {
+	if err = place.Node(labName, otherNode(node, k.off)).Do(cmd.Start); err == nil {
 		err = cmd.Wait()
 	}
 	if err == nil && errs.Len() > 0 {
@@ -271,7 +271,7 @@ func (k *ledger) connect(ctx context.Context, from string) (*session, error) {
 	}
 	out, err := d.cmd.StdoutPipe()
 	if err == nil {
-		err = place.Machine(labName, from).Do(d.cmd.Start)
+		err = place.Node(labName, from).Do(d.cmd.Start)
 	}
 	if err != nil {
 		cancel()

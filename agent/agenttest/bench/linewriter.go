@@ -38,7 +38,7 @@ const (
 func (l *lab) writeLines(from string) *lineWriter {
 	ctx, cancel := context.WithCancel(l.ctx)
 	s := &lineWriter{cancel: cancel, done: make(chan struct{})}
-	client := place.Machine(labName, from).Client(false)
+	client := place.Node(labName, from).Client(false)
 	client.Timeout = lineTimeout
 	go func() {
 		defer close(s.done)

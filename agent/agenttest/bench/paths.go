@@ -122,7 +122,7 @@ func (l *lab) path(name, goal string) error {
 		}
 		return ln, err
 	}
-	for _, p := range []place.Place{to.Place, place.Machine(labName, "n2")} {
+	for _, p := range []place.Place{to.Place, place.Node(labName, "n2")} {
 		ln, err := sink(p)
 		if err != nil {
 			return err
@@ -130,7 +130,7 @@ func (l *lab) path(name, goal string) error {
 		defer func() { _ = ln.Close() }()
 	}
 	for range l.b.runs {
-		host, err := stream(l.ctx, place.Machine(labName, "n1"), "10.213.0.2:9999")
+		host, err := stream(l.ctx, place.Node(labName, "n1"), "10.213.0.2:9999")
 		if err != nil {
 			return err
 		}
@@ -203,7 +203,7 @@ func services(ctx context.Context, b *bench) error {
 		for _, p := range pods {
 			all = append(all, p.addr+":8080")
 		}
-		from := place.Machine(labName, "n1")
+		from := place.Node(labName, "n1")
 		for _, keepAlive := range []bool{true, false} {
 			f := figure{name: "requests through a Service, new connections", unit: "x", goal: "0.85", higherIsBetter: true}
 			if keepAlive {
@@ -310,7 +310,7 @@ func arrival(ctx context.Context, b *bench) error {
 			return err
 		}
 		f := figure{name: "skein apply to the first response from a Service", unit: "ms", goal: "p50 250 ms"}
-		client := place.Machine(labName, "n1").Client(false)
+		client := place.Node(labName, "n1").Client(false)
 		client.Timeout = 200 * time.Millisecond
 		for i := range b.runs {
 			name, vip := fmt.Sprintf("s%d", i), fmt.Sprintf("10.96.77.%d", i+1)

@@ -27,7 +27,7 @@ func updates(ctx context.Context, b *bench) error {
 			return err
 		}
 		f := figure{name: "rollout of ten Pods, including the CLI", unit: "s", goal: "5 s"}
-		ld := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/healthz", rate)
+		ld := l.load(place.Node(labName, "n1"), "http://10.96.77.1/healthz", rate)
 		defer ld.end()
 		for i := range rolloutCount {
 			took, err := timed(func() error {
@@ -58,7 +58,7 @@ func rollbacks(ctx context.Context, b *bench) error {
 			return err
 		}
 		f := figure{name: "crashing version: first restart to completed rollback", unit: "s", goal: "2 s"}
-		ld := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/healthz", rate)
+		ld := l.load(place.Node(labName, "n1"), "http://10.96.77.1/healthz", rate)
 		defer ld.end()
 		for i := range b.runs {
 			bad := strings.Replace(good, "- name: web", fmt.Sprintf("- name: web\n        args: [exit, \"%d\"]", i+3), 1)
@@ -103,7 +103,7 @@ func (l *lab) firstRestart(ctx context.Context) time.Time {
 func crashes(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 1, func(l *lab) error {
 		f := figure{name: "container responds again after its first crash", unit: "ms", goal: "300 ms"}
-		client := place.Machine(labName, "n1").Client(false)
+		client := place.Node(labName, "n1").Client(false)
 		client.Timeout = 200 * time.Millisecond
 		for i := range b.runs {
 			name := fmt.Sprintf("s%d", i)

@@ -74,14 +74,14 @@ func scaling(ctx context.Context, b *bench) error {
 		every := func(pod) bool { return true }
 		const url = "http://10.96.77.1/burn?ms=10"
 		for range b.runs {
-			busy := l.load(place.Machine(labName, "n1"), url, busyRate)
+			busy := l.load(place.Node(labName, "n1"), url, busyRate)
 			took, err := timed(func() error { return w.await(scaledTimeout, every, func(n int) bool { return n >= busyPods }) })
 			busy.end()
 			if err != nil {
 				return err
 			}
 			up.values = append(up.values, seconds(took))
-			base := l.load(place.Machine(labName, "n1"), url, baseRate)
+			base := l.load(place.Node(labName, "n1"), url, baseRate)
 			err = w.await(scaledTimeout, every, func(n int) bool { return n == 2 })
 			base.end()
 			if err != nil {

@@ -33,10 +33,10 @@ func scrapes(ctx context.Context, b *bench) error {
 		if err := b.scrapeBoth(l, ""); err != nil {
 			return err
 		}
-		if err := get(place.Machine(labName, "n1").Client(false), "http://10.96.77.1/"); err != nil {
+		if err := get(place.Node(labName, "n1").Client(false), "http://10.96.77.1/"); err != nil {
 			return err
 		}
-		traffic := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/", 5)
+		traffic := l.load(place.Node(labName, "n1"), "http://10.96.77.1/", 5)
 		defer traffic.end()
 		return b.scrapeBoth(l, ", Service in use")
 	})

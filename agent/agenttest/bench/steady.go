@@ -112,7 +112,7 @@ func steady(ctx context.Context, b *bench) error {
 		if err := l.apply(fmt.Sprintf(shopManifest, "web", 6, "10.96.77.1")); err != nil {
 			return err
 		}
-		ld := l.load(place.Machine(labName, "n1"), "http://10.96.77.1/healthz", rate)
+		ld := l.load(place.Node(labName, "n1"), "http://10.96.77.1/healthz", rate)
 		defer ld.end()
 		rounds := 0
 		for ; ld.count() < 100_000; rounds++ {
@@ -174,7 +174,7 @@ func cut(ctx context.Context, b *bench) error {
 			if all.leader == victim {
 				victim = "n2"
 			}
-			ld := l.load(place.Machine(labName, from), "http://10.96.77.1/healthz", rate)
+			ld := l.load(place.Node(labName, from), "http://10.96.77.1/healthz", rate)
 			defer ld.end()
 			if err := l.until("wait for load", 10*time.Second, func() (bool, error) { return ld.count() > rate, nil }); err != nil {
 				return err
@@ -245,7 +245,7 @@ func (l *lab) propagationDelays() ([]float64, error) {
 		cancel()
 	}
 	for _, node := range []string{"n1", "n2", "n3"} {
-		table, err := openEndpoints(place.Machine(labName, node))
+		table, err := openEndpoints(place.Node(labName, node))
 		if err != nil {
 			return nil, err
 		}
@@ -427,7 +427,7 @@ func (l *lab) dnsCorrect() (bool, error) {
 	slices.Sort(want)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		ctx, cancel := context.WithTimeout(l.ctx, time.Second)
-		got, err := place.Machine(labName, node).Resolver().LookupHost(ctx, "web.default.svc.cluster.local")
+		got, err := place.Node(labName, node).Resolver().LookupHost(ctx, "web.default.svc.cluster.local")
 		cancel()
 		var dnsErr *net.DNSError
 		if err != nil && !errors.As(err, &dnsErr) {

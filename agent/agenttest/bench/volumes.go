@@ -173,7 +173,7 @@ func (l *lab) writeFiles(every int) error {
 	if err != nil {
 		return err
 	}
-	client := place.Machine(labName, otherNode(node)).Client(false)
+	client := place.Node(labName, otherNode(node)).Client(false)
 	client.Timeout = 5 * time.Minute
 	return postFiles(l.ctx, client, every)
 }
@@ -217,7 +217,7 @@ func (l *lab) copyWhileChanging() (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	client := place.Machine(labName, otherNode(node)).Client(false)
+	client := place.Node(labName, otherNode(node)).Client(false)
 	client.Timeout = time.Minute
 	ctx, stop := context.WithCancel(l.ctx)
 	done := make(chan error, 1)

@@ -58,7 +58,7 @@ func (m *machine) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	self := identity.Newcomer{Name: m.name, Advertise: m.addr.String(), Key: key, Dial: m.dialFrom}
+	self := identity.Joiner{Name: m.name, Advertise: m.addr.String(), Key: key, Dial: m.dialFrom}
 	for try := m.ordinal; ; try++ {
 		seed := m.seeds[try%len(m.seeds)]
 		res, err := self.Join(ctx, seed, m.token)

@@ -38,7 +38,7 @@ func (w *World) Await(req *skeinv1.AwaitRequest) (last *skeinv1.AwaitResponse, l
 // Explain returns the text of "skein explain" for an object.
 func (w *World) Explain(kind, name string) (string, error) {
 	w.T.Helper()
-	client := skeinv1connect.NewExplainServiceClient(w.Dial(w.Server.Socket(), ""))
+	client := skeinv1connect.NewExplainServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	out, err := client.Explain(w.T.Context(), &skeinv1.ExplainRequest{Object: &skeinv1.ObjectRef{Kind: kind, Name: name}})
 	return out.GetText(), err
 }

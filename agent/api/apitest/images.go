@@ -26,7 +26,7 @@ type Images struct {
 	CopyErr   error                // returned by Copy
 }
 
-func (s *Images) Holds(context.Context) ([]*skeinv1.HeldImage, error) { return s.Held, nil }
+func (s *Images) List(context.Context) ([]*skeinv1.HeldImage, error) { return s.Held, nil }
 
 func (s *Images) BeginPush(_ context.Context, entries []*skeinv1.PushEntry) (backend.Push, error) {
 	if len(entries) == 0 {
@@ -35,7 +35,7 @@ func (s *Images) BeginPush(_ context.Context, entries []*skeinv1.PushEntry) (bac
 	return &push{images: s, entries: entries, received: map[int]string{}}, nil
 }
 
-func (s *Images) Having(digest string) []string {
+func (s *Images) NodesWithBlob(digest string) []string {
 	if digest == "sha256:elsewhere" {
 		return []string{"n2"}
 	}
@@ -56,7 +56,7 @@ func (s *Images) Inspect(_ context.Context, ref string, policy skeinv1.PullPolic
 	return &skeinv1.InspectImageResponse{Digest: digest, Resolved: policy == skeinv1.PullPolicy_PULL_POLICY_ALWAYS}, nil
 }
 
-func (s *Images) Touched() {}
+func (s *Images) NotifyChanged() {}
 
 func (s *Images) Copy(_ context.Context, img object.ImageSpec, _ []string) error {
 	s.Copied = append(s.Copied, img.Reference)
@@ -70,7 +70,7 @@ type push struct {
 	received map[int]string
 }
 
-func (p *push) Lacks() []int {
+func (p *push) Missing() []int {
 	var out []int
 	for i, e := range p.entries {
 		if e.GetDigest() != "sha256:here" {
@@ -80,7 +80,7 @@ func (p *push) Lacks() []int {
 	return out
 }
 
-func (p *push) Take(i int, r io.Reader) error {
+func (p *push) Receive(i int, r io.Reader) error {
 	data, err := io.ReadAll(io.LimitReader(r, p.entries[i].GetSize()))
 	if err == nil && int64(len(data)) < p.entries[i].GetSize() {
 		err = io.ErrUnexpectedEOF
@@ -102,14 +102,14 @@ func (s *Images) Familiar(ref string) (string, error) {
 	return strings.TrimPrefix(ref, "docker.io/library/"), nil
 }
 
-func (s *Images) PullHere(_ context.Context, ref string, emit func(*skeinv1.ImagePull) error) error {
+func (s *Images) PullLocal(_ context.Context, ref string, emit func(*skeinv1.ImagePull) error) error {
 	if s.FailPulls {
 		return errors.New("no such image")
 	}
 	return errors.Join(emit(&skeinv1.ImagePull{Node: "n1", Image: ref}), emit(&skeinv1.ImagePull{Node: "n1", Image: ref, Done: true}))
 }
 
-func (s *Images) GiveUp(_ context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
+func (s *Images) Remove(_ context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
 	s.Removals = append(s.Removals, req)
 	var out []*skeinv1.ImageEntry
 	s.Held = slices.DeleteFunc(slices.Clone(s.Held), func(h *skeinv1.HeldImage) bool {

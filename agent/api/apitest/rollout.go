@@ -30,7 +30,7 @@ type Rollout struct {
 func NewRollout(t *testing.T) *Rollout {
 	w := New(t)
 	w.MustApply(strings.Replace(WebManifest, "replicas: 2", "replicas: 3", 1))
-	p := &Rollout{World: w, Rollouts: skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.Socket(), "")), Ref: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}}
+	p := &Rollout{World: w, Rollouts: skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.SocketHandler(), "")), Ref: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}}
 	p.Reload()
 	return p
 }
@@ -60,7 +60,7 @@ func (p *Rollout) AddRevision(number int64, image string, change func(*object.Re
 		ObjectMeta: metav1.ObjectMeta{
 			Name: object.RevisionName("web", hash), Namespace: "default", UID: types.UID("r-" + image),
 			CreationTimestamp: metav1.Time{Time: time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)},
-			OwnerReferences:   []metav1.OwnerReference{object.Controls(p.Web)}, Labels: map[string]string{object.LabelTemplateHash: hash},
+			OwnerReferences:   []metav1.OwnerReference{object.ControllerRef(p.Web)}, Labels: map[string]string{object.LabelTemplateHash: hash},
 		},
 		Spec: object.RevisionSpec{Number: number, Template: *p.Web.Spec.Template.DeepCopy()},
 	}

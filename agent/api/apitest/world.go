@@ -60,7 +60,7 @@ func Start(t testing.TB) *World {
 	w := &World{T: t, CA: ca, Duties: &Duties{}, Images: &Images{}, Consensus: NewConsensus()}
 	w.Server = api.New(backend.Config{
 		Name: "n1", Version: "test", Versions: &skeinv1.VersionResponse{Version: "test"},
-		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, Holdings: w.Images, Voting: Vault{ca: ca}, Sealer: Vault{},
+		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, ImageManager: w.Images, Voting: Vault{ca: ca}, Sealer: Vault{},
 		UID: uuid.NewString, Random: rand.Reader, Logger: slog.New(slog.DiscardHandler),
 		Cluster: backend.Cluster{
 			ID: "c1", CA: ca.Certificate(), GossipKeys: func() [][]byte { return [][]byte{make([]byte, 32)} },
@@ -68,7 +68,7 @@ func Start(t testing.TB) *World {
 		},
 	})
 	w.Backend = w.Server.Server
-	w.Root = w.Client(w.Server.Socket(), "")
+	w.Root = w.Client(w.Server.SocketHandler(), "")
 	w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns"}})
 	w.Put(peer.NewNode("n1", "f1", netip.MustParseAddrPort("192.0.2.1:7373"), "node1", time.Now()))
 	return w

@@ -27,7 +27,7 @@ const (
 	RoleAdmin
 )
 
-func RoleNamed(name string) Role {
+func ParseRole(name string) Role {
 	return map[string]Role{"metrics": RoleMetrics, "view": RoleView, "edit": RoleEdit, "admin": RoleAdmin}[name]
 }
 
@@ -37,11 +37,11 @@ func (r Role) String() string {
 
 // Caller identifies the client that made a call.
 type Caller struct {
-	Name     string
-	Person   string // the token's description; may be empty
-	Role     Role
-	Local    bool // connected through the local socket of the receiving node
-	Unjudged bool // this agent cannot verify the token, but another may
+	Name        string
+	Description string // the token's description; may be empty
+	Role        Role
+	Local       bool // connected through the local socket of the receiving node
+	Unverified  bool // this agent cannot verify the token, but another may
 
 	Token *identity.Token // the token verified by this agent, if any
 }
@@ -55,12 +55,12 @@ func CallerFrom(ctx context.Context) Caller {
 }
 
 // RequireRole returns an error unless the caller has at least the given role.
-func Need(ctx context.Context, role Role) error {
+func RequireRole(ctx context.Context, role Role) error {
 	c := CallerFrom(ctx)
 	if c.Role >= role {
 		return nil
 	}
-	if c.Unjudged {
+	if c.Unverified {
 		return Errorf(connect.CodeUnavailable, ExitNoLeader, hintNoLeader, "cannot verify your token because the cluster has no leader; nothing was changed")
 	}
 	hint := "use a token with the " + role.String() + ` role; an administrator can create one with "skein token create --role ` + role.String() + `"`
@@ -91,9 +91,9 @@ const (
 	HeaderHops  = "Skein-Hops"
 )
 
-func (s *Server) Voter() bool { return s.Votes(s.Cfg.Name) }
+func (s *Server) IsVoter() bool { return s.NodeIsVoter(s.Cfg.Name) }
 
-func (s *Server) Votes(name string) bool {
+func (s *Server) NodeIsVoter(name string) bool {
 	members, _, err := s.Cfg.Consensus.Members()
 	if err != nil {
 		return false
@@ -135,9 +135,9 @@ func CheckToken(stored *object.Token, presented identity.Token, now time.Time) e
 }
 
 // RequireVoter returns an error unless the calling node is a voter.
-func (s *Server) FromVoter(ctx context.Context) error {
+func (s *Server) RequireVoter(ctx context.Context) error {
 	name := identity.PeerName(ctx)
-	if s.Votes(name) || s.Cfg.Peers.Votes(name) {
+	if s.NodeIsVoter(name) || s.Cfg.Peers.Votes(name) {
 		return nil
 	}
 	return Errorf(connect.CodePermissionDenied, ExitDenied, "", "node %s is not a voter", name)

@@ -7,13 +7,13 @@ import (
 
 // Chunks is an io.Reader over the bytes carried by a stream of messages.
 type Chunks[M interface{ GetChunk() []byte }] struct {
-	Stream interface{ Receive() (M, error) }
-	Rest   []byte
-	Taken  int64
+	Stream    interface{ Receive() (M, error) }
+	Pending   []byte
+	BytesRead int64
 }
 
 func (c *Chunks[M]) Read(b []byte) (int, error) {
-	for len(c.Rest) == 0 {
+	for len(c.Pending) == 0 {
 		msg, err := c.Stream.Receive()
 		if errors.Is(err, io.EOF) {
 			return 0, io.EOF // callers compare with ==
@@ -21,9 +21,9 @@ func (c *Chunks[M]) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		c.Rest = msg.GetChunk()
+		c.Pending = msg.GetChunk()
 	}
-	n := copy(b, c.Rest)
-	c.Rest, c.Taken = c.Rest[n:], c.Taken+int64(n)
+	n := copy(b, c.Pending)
+	c.Pending, c.BytesRead = c.Pending[n:], c.BytesRead+int64(n)
 	return n, nil
 }

@@ -126,21 +126,21 @@ type Voting interface {
 
 // Config holds the dependencies of a Server.
 type Config struct {
-	Name       string
-	Version    string
-	Versions   *skeinv1.VersionResponse
-	Consensus  Consensus
-	Duties     Duties
-	Peers      Peers
-	Pods       Pods
-	Containers Containers
-	Volumes    Volumes
-	Backups    Backups
-	Restores   RestorePlacer
-	Copies     VolumeCopies // nil if this agent does not replicate volumes
-	DataPlane  DataPlane
-	Images     Images
-	Holdings   Holdings
+	Name         string
+	Version      string
+	Versions     *skeinv1.VersionResponse
+	Consensus    Consensus
+	Duties       Duties
+	Peers        Peers
+	Pods         Pods
+	Containers   Containers
+	Volumes      Volumes
+	Backups      Backups
+	Restores     RestorePlacer
+	Copies       VolumeCopies // nil if this agent does not replicate volumes
+	DataPlane    DataPlane
+	Images       Images
+	ImageManager ImageManager
 	// Pulls returns the image pulls in progress on this node, and a channel that signals when one
 	// starts or ends. It may be nil.
 	Pulls  func() (pulls []*skeinv1.ImagePull, changed <-chan struct{})
@@ -248,26 +248,26 @@ type DataPlane interface {
 }
 
 // ImageManager implements the image commands for this node.
-type Holdings interface {
+type ImageManager interface {
 	// List returns the images on this node.
-	Holds(ctx context.Context) ([]*skeinv1.HeldImage, error)
+	List(ctx context.Context) ([]*skeinv1.HeldImage, error)
 	// PullLocal pulls an image to this node. It calls progress during the pull, and always at the
 	// end.
-	PullHere(ctx context.Context, ref string, progress func(*skeinv1.ImagePull) error) error
+	PullLocal(ctx context.Context, ref string, progress func(*skeinv1.ImagePull) error) error
 	// Inspect resolves a reference and returns the image's configuration.
 	Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error)
 	// Copy stores a complete copy of a pushed image that the nodes in sources have.
 	Copy(ctx context.Context, img object.ImageSpec, sources []string) error
 	// Remove deletes images and returns them. A dry run only returns them.
-	GiveUp(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error)
+	Remove(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error)
 	// BeginPush starts receiving an archive, parts of which this node may already have.
 	BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (Push, error)
 	// NodesWithBlob lists other nodes that may have a blob. ReadFrom reads the blob from one of
 	// them.
-	Having(digest string) []string
+	NodesWithBlob(digest string) []string
 	ReadFrom(ctx context.Context, node, digest string) (io.ReadCloser, error)
 	// NotifyChanged signals that this node's images have changed.
-	Touched()
+	NotifyChanged()
 	// Familiar returns the short form of a reference, under which images are listed.
 	Familiar(ref string) (string, error)
 }
@@ -275,8 +275,8 @@ type Holdings interface {
 // Push is an archive upload that transfers only the entries this node is missing.
 type Push interface {
 	// Missing returns the indexes of the entries that must be uploaded.
-	Lacks() []int
-	Take(entry int, r io.Reader) error
+	Missing() []int
+	Receive(entry int, r io.Reader) error
 	// Finish registers the uploaded images. If ref is not empty, it registers only that image.
 	Finish(ref string) ([]object.ImageSpec, error)
 	Close()

@@ -81,7 +81,7 @@ var reasonCodes = map[store.Reason]struct {
 }
 
 // NamespaceFlag returns " -n NAMESPACE" for use in hints, or "" for the default namespace.
-func InOther(ns string) string {
+func NamespaceFlag(ns string) string {
 	if ns == "" || ns == DefaultNamespace {
 		return ""
 	}
@@ -193,7 +193,7 @@ func (s *Server) bugText() string {
 // Unreachable returns an error stating that node is not responding. If err came from the node
 // itself, it is returned unchanged.
 func (s *Server) Unreachable(node string, err error) error {
-	if !Silent(err) {
+	if !IsUnreachable(err) {
 		return err
 	}
 	s.Log.Debug("node is not responding", "node", node, "err", err)
@@ -201,7 +201,7 @@ func (s *Server) Unreachable(node string, err error) error {
 }
 
 // IsUnreachable reports whether a call to a node failed without a response from that node.
-func Silent(err error) bool {
+func IsUnreachable(err error) bool {
 	var remote *connect.Error
 	return !errors.As(err, &remote) || !remote.IsRemote() || remote.Code() == connect.CodeUnavailable
 }

@@ -32,11 +32,11 @@ func Printable(text string) string {
 // Writer returns the caller as it is recorded in the objects that it writes.
 func (s *Server) Writer(ctx context.Context) store.Writer {
 	c := CallerFrom(ctx)
-	name := cmp.Or(Printable(c.Person), c.Name)
+	name := cmp.Or(Printable(c.Description), c.Name)
 	if info, ok := connect.CallInfoForServerContext(ctx); ok {
 		if verb := Printable(info.RequestHeader().Get(HeaderVerb)); verb != "" {
 			name += " (" + verb + ")"
 		}
 	}
-	return store.Writer{Name: name, Denied: Need(ctx, RoleAdmin)}
+	return store.Writer{Name: name, Denied: RequireRole(ctx, RoleAdmin)}
 }

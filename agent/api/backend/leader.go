@@ -62,7 +62,7 @@ func (t asRoot) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // UntilLeaderChange returns a context that is canceled when the leader changes, so that streaming
 // callers reconnect to the new leader.
-func (s *Server) WhileLed(ctx context.Context) (context.Context, context.CancelFunc) {
+func (s *Server) UntilLeaderChange(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	before := s.Cfg.Consensus.Leader()
 	go func() {

@@ -19,7 +19,7 @@ import (
 
 const DefaultNamespace = "default"
 
-func NamespaceOr(ns string) string {
+func NamespaceOrDefault(ns string) string {
 	if ns == "" {
 		return DefaultNamespace
 	}
@@ -27,7 +27,7 @@ func NamespaceOr(ns string) string {
 }
 
 // LookupKind returns the kind for a name that a user typed.
-func KindNamed(name string) (object.Kind, error) {
+func LookupKind(name string) (object.Kind, error) {
 	if kind, ok := object.Lookup(name); ok {
 		return kind, nil
 	}
@@ -49,20 +49,20 @@ func KindNamed(name string) (object.Kind, error) {
 
 // Resolve fills in the defaults of a reference and converts its kind to the printed form.
 func (s *Server) Resolve(ref *skeinv1.ObjectRef) (*skeinv1.ObjectRef, object.Kind, error) {
-	kind, err := KindNamed(ref.GetKind())
+	kind, err := LookupKind(ref.GetKind())
 	if err != nil {
 		return nil, kind, err
 	}
-	out := &skeinv1.ObjectRef{Kind: kind.Singular, Name: NameOf(kind, ref.GetName())}
+	out := &skeinv1.ObjectRef{Kind: kind.Singular, Name: ObjectName(kind, ref.GetName())}
 	if kind.Namespaced {
-		out.Namespace = NamespaceOr(ref.GetNamespace())
+		out.Namespace = NamespaceOrDefault(ref.GetNamespace())
 	}
 	return out, kind, nil
 }
 
 // ObjectName returns the stored name for a name that a user typed. An Image can also be named by
 // its reference.
-func NameOf(kind object.Kind, name string) string {
+func ObjectName(kind object.Kind, name string) string {
 	if kind.Name == object.KindImage && strings.ContainsAny(name, "/:") {
 		return object.ImageName(name)
 	}
@@ -73,7 +73,7 @@ func NameOf(kind object.Kind, name string) string {
 func (s *Server) Row(ref *skeinv1.ObjectRef) (*state.Row, object.Kind, error) {
 	full, kind, err := s.Resolve(ref)
 	if err == nil {
-		err = s.ReplicaHas(kind)
+		err = s.CheckReplicaKind(kind)
 	}
 	if err != nil {
 		return nil, kind, err
@@ -105,7 +105,7 @@ func (s *Server) Node(name string) (*corev1.Node, bool) {
 
 // SelectPod returns the referenced Pod. For a workload or Service it prefers the first Pod that is
 // ready and not terminating.
-func (s *Server) PodNamed(ref *skeinv1.ObjectRef) (*corev1.Pod, error) {
+func (s *Server) SelectPod(ref *skeinv1.ObjectRef) (*corev1.Pod, error) {
 	pods, err := s.PodsOf(ref)
 	if err != nil {
 		return nil, err
@@ -191,7 +191,7 @@ func (s *Server) Pods(ns, index string, match func(map[string]string) bool) ([]*
 	return out, nil
 }
 
-func KnownContainer(pod *corev1.Pod, name string) error {
+func CheckContainer(pod *corev1.Pod, name string) error {
 	if name == "" {
 		return nil
 	}
@@ -237,4 +237,4 @@ func (s *Server) PodsOfService(svc *corev1.Service) ([]*corev1.Pod, error) {
 }
 
 // ConflictRetries is how often a read-modify-write is retried after a conflict.
-const ConflictTries = 10
+const ConflictRetries = 10

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestAPodThatIsEndingIsTheLastToBeReached(t *testing.T) {
+func TestFitnessRanksTerminatingPodsLast(t *testing.T) {
 	ready := []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	terminating := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "terminating", DeletionTimestamp: &metav1.Time{}}, Status: corev1.PodStatus{Conditions: ready}}
 	starting := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "starting"}}

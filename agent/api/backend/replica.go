@@ -12,7 +12,7 @@ import (
 var replicaKinds = []string{object.KindNode, object.KindImage, object.KindPod}
 
 // CheckReplicaKind returns an error if s reads from a Replica that does not hold kind.
-func (s *Server) ReplicaHas(kind object.Kind) error {
+func (s *Server) CheckReplicaKind(kind object.Kind) error {
 	if !s.FromReplica || slices.Contains(replicaKinds, kind.Name) {
 		return nil
 	}

@@ -11,12 +11,12 @@ import (
 type VolumeCopies interface {
 	VolumeMoves
 	// Receive receives a replica over conn from the node that owns the volume.
-	Take(ctx context.Context, from, volume string, generation int64, images map[string]string, conn io.ReadWriteCloser) error
+	Receive(ctx context.Context, from, volume string, generation int64, images map[string]string, conn io.ReadWriteCloser) error
 	// RecordReports stores a node's report on the replicas of its volumes. This agent must be the
 	// leader.
-	Reported(ctx context.Context, node string, copies []*skeinv1.CopyReport) error
+	RecordReports(ctx context.Context, node string, copies []*skeinv1.CopyReport) error
 	// RemoveQuarantined deletes data that this node kept from when it owned the volume.
-	RemoveAside(ctx context.Context, volume, name string) error
+	RemoveQuarantined(ctx context.Context, volume, name string) error
 	// CopyNow updates the replicas of a volume owned by node immediately, and reports the progress
 	// of each.
 	CopyNow(ctx context.Context, node, volume string, progress func(*skeinv1.CopyVolumeResponse) error) error

@@ -45,7 +45,7 @@ func ClaimOf(v *corev1.PersistentVolume) state.Key {
 
 // NewestCopy returns the newest replica that is not on one of the excluded nodes. Its time is zero
 // if none is complete.
-func NewestCopy(copies []storage.VolumeCopy, excluded []string) (newest storage.VolumeCopy) {
+func NewestCopy(copies []storage.VolumeReplica, excluded []string) (newest storage.VolumeReplica) {
 	for _, c := range copies {
 		if c.At.After(newest.At) && !slices.Contains(excluded, c.Node) {
 			newest = c

@@ -112,7 +112,7 @@ func simulate(groups [][]*corev1.Pod, _ []scheduling.Claim) ([]scheduling.Choice
 func start(t *testing.T) *world {
 	w := &world{World: apitest.Start(t), blobs: blobs{data: map[string]string{}}}
 	w.Backend.Cfg.Images, w.Backend.Cfg.Backups, w.Backend.Cfg.Simulate = w.blobs, archiver{}, simulate
-	w.client = skeinv1connect.NewClusterBackupServiceClient(w.Dial(w.Server.Socket(), ""))
+	w.client = skeinv1connect.NewClusterBackupServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	return w
 }
 
@@ -232,7 +232,7 @@ func (w *world) mustRestore(b *backup, req *request) *skeinv1.RestoreClusterResp
 	return out
 }
 
-func TestNamespaceBackupHasWhatItNeeds(t *testing.T) {
+func TestNamespaceBackupIncludesDependencies(t *testing.T) {
 	b := startShop(t).mustExport("shop")
 	var list struct {
 		Items []metav1.PartialObjectMetadata
@@ -403,7 +403,7 @@ func TestRestoreOverwritesNothingWithoutReplace(t *testing.T) {
 	}
 }
 
-func TestRestoreReportsWorkloadsTiedToAMissingNode(t *testing.T) {
+func TestRestoreReportsMissingNodes(t *testing.T) {
 	old := startShop(t)
 	old.MustApply(strings.Replace(shop, "priorityClassName: high", "nodeSelector: {kubernetes.io/hostname: old7}", 1))
 	out := start(t).mustRestore(old.mustExport(""), &request{Phase: plan, Namespace: "shop"})
@@ -443,7 +443,7 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn := w.Dial(w.Server.People(), token.GetToken())
+	conn := w.Dial(w.Server.ClientHandler(), token.GetToken())
 	w.client = skeinv1connect.NewClusterBackupServiceClient(conn)
 	errs := []error{
 		apitest.ErrorOf(w.export("shop")),
@@ -468,7 +468,7 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 	}
 }
 
-func TestReplaceStopsANewerVersionBeforeRestoringData(t *testing.T) {
+func TestReplaceStopsChangedWorkloadsFirst(t *testing.T) {
 	w := startShop(t)
 	b := w.mustExport("")
 	w.MustApply(strings.Replace(shop, "db:1", "db:2", 1))

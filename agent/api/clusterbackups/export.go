@@ -24,7 +24,7 @@ type exportMessage = skeinv1.ExportClusterResponse
 
 // ExportCluster implements ClusterBackupService.
 func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return err
 	}
 	return h.export(ctx, req.GetNamespace(), stream.Send)
@@ -32,7 +32,7 @@ func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterR
 
 // export sends the parts of a backup. send must not retain a message's chunk.
 func (s *Server) export(ctx context.Context, namespace string, send func(*exportMessage) error) error {
-	if !s.Voter() {
+	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter and does not have all objects", s.Cfg.Name)
 	}
 	inv, err := s.takeInventory(ctx, namespace)

@@ -113,7 +113,7 @@ func (s *Server) findBlob(ctx context.Context, d digest.Digest, preferred string
 	if err := d.Validate(); err != nil {
 		return nil, "", fmt.Errorf("blob %.80q: %w", d, err)
 	}
-	nodes := append([]string{preferred, s.Cfg.Name}, s.Cfg.Holdings.Having(d.String())...)
+	nodes := append([]string{preferred, s.Cfg.Name}, s.Cfg.ImageManager.NodesWithBlob(d.String())...)
 	for name, health := range s.Cfg.Peers.Health() { // hints lag behind a push
 		if health.State == "alive" {
 			nodes = append(nodes, name)
@@ -138,7 +138,7 @@ func (s *Server) openBlob(ctx context.Context, node string, d digest.Digest) (io
 	if node == s.Cfg.Name {
 		r.blob, _, err = s.Cfg.Images.Blob(ctx, d.String(), 0)
 	} else {
-		r.blob, err = s.Cfg.Holdings.ReadFrom(ctx, node, d.String())
+		r.blob, err = s.Cfg.ImageManager.ReadFrom(ctx, node, d.String())
 	}
 	if err != nil {
 		cancel()

@@ -112,7 +112,7 @@ func isRestorable(obj object.Object) bool {
 	case *object.Revision, *object.Image:
 		return true
 	}
-	return !manifest.MadeAnew(obj)
+	return !manifest.SkipRestore(obj)
 }
 
 func (inv *inventory) warnHostVolumes(obj object.Object) {
@@ -143,17 +143,17 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 		}
 	}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](scope) {
-		volume, flag := byName[claim.Spec.VolumeName], backend.InOther(claim.Namespace)
+		volume, flag := byName[claim.Spec.VolumeName], backend.NamespaceFlag(claim.Namespace)
 		switch {
 		case claim.Spec.VolumeName == "":
 		case claim.DeletionTimestamp != nil:
 			inv.warn("%s is being deleted and is not in the backup", describe(claim))
-		case manifest.MadeAnew(claim):
+		case manifest.SkipRestore(claim):
 			inv.warn("%s is deleted together with its Pod and is not in the backup", describe(claim))
 		case volume == nil && storage.Provisioned(claim.Spec.VolumeName):
 			inv.fail(fmt.Sprintf("restore its data, or delete it with \"skein delete pvc %s%s\"", claim.Name, flag), "the volume of %s is missing", describe(claim))
 		case volume == nil:
-		case storage.ByHand(volume):
+		case storage.IsManual(volume):
 			inv.warn("the data of %s is not in the backup: skein does not manage its %s volume %s", describe(claim), sourceOf(volume), volume.Name)
 		case volume.Annotations[storage.AnnotationVolumeNew] != "" && !mounted[claim.Namespace+"/"+claim.Name]:
 			// No container has used it, so it is restored without data.
@@ -186,7 +186,7 @@ func (inv *inventory) warnDeletedClaims(volumes []*corev1.PersistentVolume, name
 	var names []string
 	for _, v := range volumes {
 		ref := v.Spec.ClaimRef
-		if _, released := storage.KeptUntil(v); released && storage.IsOwnVolume(v) && v.DeletionTimestamp == nil &&
+		if _, released := storage.KeptUntil(v); released && storage.IsManaged(v) && v.DeletionTimestamp == nil &&
 			ref != nil && (namespace == "" || ref.Namespace == namespace) {
 			names = append(names, ref.Namespace+"/"+ref.Name)
 		}

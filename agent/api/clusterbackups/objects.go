@@ -41,7 +41,7 @@ func (list objects) write(w io.Writer) error {
 	}
 	separator := "\n"
 	for _, obj := range list {
-		encoded, err := object.EncodeClear(obj)
+		encoded, err := object.EncodePlaintext(obj)
 		if err != nil {
 			return err
 		}

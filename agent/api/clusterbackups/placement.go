@@ -81,8 +81,8 @@ func (r *restore) futurePods(saved []*manifest.Saved) []futurePod {
 		if !ok || hasEnded(s) {
 			continue
 		}
-		if s.Begin != nil {
-			template.Spec = &s.Begin.Revision.Spec.Template.Spec
+		if s.Start != nil {
+			template.Spec = &s.Start.Revision.Spec.Template.Spec
 		}
 		specs := map[string]*corev1.PodSpec{}
 		if set, ok := s.Object.(*appsv1.StatefulSet); ok {
@@ -99,7 +99,7 @@ func (r *restore) futurePods(saved []*manifest.Saved) []futurePod {
 		for _, name := range slices.Sorted(maps.Keys(specs)) {
 			pod := futurePod{workload: s, Pod: &corev1.Pod{Spec: *specs[name].DeepCopy(), ObjectMeta: metav1.ObjectMeta{
 				Namespace: s.Object.GetNamespace(), Name: name, Labels: template.Meta.Labels,
-				OwnerReferences: []metav1.OwnerReference{{UID: s.Was().GetUID()}},
+				OwnerReferences: []metav1.OwnerReference{{UID: s.Original().GetUID()}},
 			}}}
 			if pod.Spec.NodeName != "" {
 				pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: pod.Spec.NodeName}
@@ -172,7 +172,7 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 		}
 		reported[p.workload] = true
 		ref := backend.RefOf(p.workload.Key())
-		edit := fmt.Sprintf("\"skein edit %s/%s%s\"", ref.GetKind(), ref.GetName(), backend.InOther(ref.GetNamespace()))
+		edit := fmt.Sprintf("\"skein edit %s/%s%s\"", ref.GetKind(), ref.GetName(), backend.NamespaceFlag(ref.GetNamespace()))
 		reason := describe(p.workload.Object) + " matches no node: " + choices[0].Refused.String()
 		hint := "label a node with \"skein label node\", or change the workload with " + edit
 		if missing := r.missingNodes(p); len(missing) > 0 {

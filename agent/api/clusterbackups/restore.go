@@ -41,7 +41,7 @@ type restore struct {
 
 // RestoreCluster implements ClusterBackupService.
 func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	if !h.Cfg.Consensus.IsLeader() {
@@ -55,7 +55,7 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{},
 		awaitingData: map[state.Key]bool{}, keptData: map[state.Key]bool{},
 	}
-	if r.objects, err = readObjects(&backend.Chunks[*skeinv1.RestoreClusterRequest]{Stream: stream, Rest: first.GetChunk()}); err != nil {
+	if r.objects, err = readObjects(&backend.Chunks[*skeinv1.RestoreClusterRequest]{Stream: stream, Pending: first.GetChunk()}); err != nil {
 		return nil, err
 	}
 	if err := r.run(ctx); err != nil {
@@ -386,15 +386,15 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 	return nil
 }
 
-func hasEnded(s *manifest.Saved) bool { return s.Kind.Ended != nil && s.Kind.Ended(s.Was()) }
+func hasEnded(s *manifest.Saved) bool { return s.Kind.Ended != nil && s.Kind.Ended(s.Original()) }
 
 // becomesReady reports whether an object is a workload that runs until it is stopped.
 func becomesReady(s *manifest.Saved) bool { return s.Kind.Pods.Serve == object.Yes && !hasEnded(s) }
 
 func (r *restore) warnCreated(s *manifest.Saved) {
 	switch {
-	case s.Begin != nil:
-		r.warn("%s starts with revision %d, because revision %d was not complete at the time of the backup", describe(s.Object), s.Begin.Revision.Spec.Number, s.Begin.Asked)
+	case s.Start != nil:
+		r.warn("%s starts with revision %d, because revision %d was not complete at the time of the backup", describe(s.Object), s.Start.Revision.Spec.Number, s.Start.Requested)
 	case s.Kind.Ended != nil && s.Kind.Pods.Serve != object.Yes && !hasEnded(s):
 		r.warn("%s had not finished at the time of the backup and will run again", describe(s.Object))
 	}

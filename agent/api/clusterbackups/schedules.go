@@ -58,7 +58,7 @@ func (s *Server) openBucket(spec *cluster.BackupScheduleSpec, keys *scheduleKeys
 
 // PutBackupSchedule implements ClusterBackupService.
 func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*skeinv1.PutBackupScheduleResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	next, err := h.newSchedule(ctx, req)
@@ -168,7 +168,7 @@ func scheduleInfo(b *cluster.BackupSchedule, now time.Time) *skeinv1.BackupSched
 
 // ListBackupSchedules implements ClusterBackupService.
 func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackupSchedulesRequest) (*skeinv1.ListBackupSchedulesResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	out := &skeinv1.ListBackupSchedulesResponse{}
@@ -184,7 +184,7 @@ func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackup
 
 // DeleteBackupSchedule implements ClusterBackupService.
 func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteBackupScheduleRequest) (*skeinv1.DeleteBackupScheduleResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	_, err := h.Store.Commit(ctx, func() (*logv1.Txn, error) {

@@ -21,7 +21,7 @@ var (
 // ReviewAccess returns the caller's identity and whether its role allows an action. Roles apply to
 // all namespaces.
 func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAccessRequest) (*skeinv1.ReviewAccessResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	caller := backend.CallerFrom(ctx)
@@ -31,7 +31,7 @@ func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAc
 			return nil, err
 		}
 	}
-	out := &skeinv1.ReviewAccessResponse{Name: caller.Name, Person: caller.Person, Role: caller.Role.String()}
+	out := &skeinv1.ReviewAccessResponse{Name: caller.Name, Person: caller.Description, Role: caller.Role.String()}
 	if req.GetVerb() == "" {
 		return out, nil
 	}
@@ -46,17 +46,17 @@ func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAc
 // callerAs returns a caller with the given role or token ID. Only administrators may look up a
 // token.
 func (s *Server) callerAs(ctx context.Context, as string) (backend.Caller, error) {
-	if role := backend.RoleNamed(as); role != backend.RoleNone {
+	if role := backend.ParseRole(as); role != backend.RoleNone {
 		return backend.Caller{Name: "role " + as, Role: role}, nil
 	}
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return backend.Caller{}, err
 	}
 	token, _, err := s.Token(as)
 	if err != nil {
 		return backend.Caller{}, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list tokens with "skein token ls"`, "%q is not a role (view, edit or admin) or a token ID", as)
 	}
-	return backend.Caller{Name: "token " + as, Person: token.Spec.Description, Role: backend.RoleNamed(token.Spec.Role)}, nil
+	return backend.Caller{Name: "token " + as, Description: token.Spec.Description, Role: backend.ParseRole(token.Spec.Role)}, nil
 }
 
 // requiredRole returns the lowest role that may use a verb on a kind.
@@ -71,7 +71,7 @@ func requiredRole(verb, kindName, subresource string) (backend.Role, error) {
 		}
 		return backend.RoleEdit, nil // includes Secrets
 	}
-	kind, err := backend.KindNamed(kindName)
+	kind, err := backend.LookupKind(kindName)
 	switch {
 	case err != nil:
 		return 0, err

@@ -8,7 +8,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestReviewAccessTellsWhatARoleAllows(t *testing.T) {
+func TestReviewAccess(t *testing.T) {
 	w := apitest.New(t)
 	for _, tt := range []struct{ verb, kind, subresource, needs string }{
 		{"get", "pods", "", "view"},
@@ -26,7 +26,7 @@ func TestReviewAccessTellsWhatARoleAllows(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if allowed := role >= backend.RoleNamed(tt.needs); got.GetNeeds() != tt.needs || got.GetAllowed() != allowed {
+			if allowed := role >= backend.ParseRole(tt.needs); got.GetNeeds() != tt.needs || got.GetAllowed() != allowed {
 				t.Errorf("%s %s/%s as %s: allowed %v, needs %s; want %v, %s", tt.verb, tt.kind, tt.subresource, role, got.GetAllowed(), got.GetNeeds(), allowed, tt.needs)
 			}
 		}

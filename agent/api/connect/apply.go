@@ -22,7 +22,7 @@ import (
 
 // Apply creates or updates the objects in a manifest.
 func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (*skeinv1.ApplyResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	list, skipped, warnings, err := c.toApply(ctx, req)
@@ -45,12 +45,12 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 	}
 	result, err := c.Store.Apply(ctx, c.Writer(ctx), list, opt)
 	if errors.As(err, new(*store.Error)) { // report all errors, not only the first
-		return nil, cmp.Or(c.Store.Refusals(c.Writer(ctx), list, opt), err)
+		return nil, cmp.Or(c.Store.Precheck(c.Writer(ctx), list, opt), err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	out := &skeinv1.ApplyResponse{Heeded: true, Applied: backend.Applied(result.Results), Warnings: slices.Concat(skippedWarning(skipped+result.Skipped), warnings, manifest.Doubts(list))}
+	out := &skeinv1.ApplyResponse{Heeded: true, Applied: backend.Applied(result.Results), Warnings: slices.Concat(skippedWarning(skipped+result.Skipped), warnings, manifest.Warnings(list))}
 	for _, r := range result.Results {
 		out.Warnings = append(out.Warnings, r.Warnings...)
 	}
@@ -85,21 +85,21 @@ func previews(objects []object.Object, now time.Time) (out []string) {
 // toApply parses the manifests of a request and reports what it skipped. If they are invalid, it
 // also runs the store's checks, so that the user sees all errors at once.
 func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest) (list []manifest.Manifest, skipped int, warnings []string, err error) {
-	namespace := backend.NamespaceOr(req.GetNamespace())
+	namespace := backend.NamespaceOrDefault(req.GetNamespace())
 	parse := manifest.ParseApplied
 	if req.GetAllowUnsupported() {
 		parse = manifest.ParseSupported
 	}
 	list, skipped, warnings, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace)
 	if err == nil && req.GetEnforceNamespace() {
-		err = manifest.Within(list, namespace)
+		err = manifest.CheckNamespace(list, namespace)
 	}
 	var invalid *manifest.Error
 	if !errors.As(err, &invalid) {
 		return list, skipped, warnings, err
 	}
 	var storeErr *store.Error
-	more := c.Store.Refusals(c.Writer(ctx), manifest.Readable(req.GetFilename(), req.GetManifest(), namespace), store.ApplyOptions{Allow: req.GetAllow()})
+	more := c.Store.Precheck(c.Writer(ctx), manifest.ParsePartial(req.GetFilename(), req.GetManifest(), namespace), store.ApplyOptions{Allow: req.GetAllow()})
 	if errors.As(more, &storeErr) {
 		invalid.More = append(invalid.More, &manifest.Error{Msg: strings.TrimSuffix(storeErr.Message, "; nothing was changed"), Hint: storeErr.Hint})
 	}

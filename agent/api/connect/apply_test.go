@@ -47,7 +47,7 @@ func scaleTo(w *apitest.World, name string, replicas int) {
 	}
 }
 
-func TestADryRunOfAPatchChangesNothing(t *testing.T) {
+func TestPatchDryRun(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest)
 	before := w.Consensus.Store().Index()
@@ -68,7 +68,7 @@ func TestADryRunOfAPatchChangesNothing(t *testing.T) {
 	}
 }
 
-func TestWhatPodsReadIsDeletedAfterThem(t *testing.T) {
+func TestDeleteOrder(t *testing.T) {
 	w := apitest.New(t)
 	text := []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n---\n" + apitest.WebManifest)
 	w.MustApply(string(text))
@@ -85,7 +85,7 @@ func TestWhatPodsReadIsDeletedAfterThem(t *testing.T) {
 	}
 }
 
-func TestWhatSomebodyScaledIsNotSilentlyOverwritten(t *testing.T) {
+func TestApplyConflictsWithScale(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest)
 	scaleTo(w, "web", 5)
@@ -113,7 +113,7 @@ func TestWhatSomebodyScaledIsNotSilentlyOverwritten(t *testing.T) {
 	}
 }
 
-func TestApplyWarnsOfCurlyQuotesThatAreKept(t *testing.T) {
+func TestApplyWarnsAboutCurlyQuotes(t *testing.T) {
 	w := apitest.New(t)
 	_, out, err := applyAll(w, &skeinv1.ApplyRequest{Filename: "x.yaml"}, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata: {a: “b”}\n")
 	if err != nil {
@@ -124,7 +124,7 @@ func TestApplyWarnsOfCurlyQuotesThatAreKept(t *testing.T) {
 	}
 }
 
-func TestAManifestThatCatchesUpMayGoOn(t *testing.T) {
+func TestApplyMatchingValueResolvesConflict(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest)
 	scaleTo(w, "web", 5)
@@ -142,7 +142,7 @@ func TestAManifestThatCatchesUpMayGoOn(t *testing.T) {
 	}
 }
 
-func TestManagedFieldsAreShownWhereAskedFor(t *testing.T) {
+func TestManagedFieldsShownOnRequest(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest)
 	for _, show := range []bool{false, true} {
@@ -153,7 +153,7 @@ func TestManagedFieldsAreShownWhereAskedFor(t *testing.T) {
 	}
 }
 
-func TestDiffChangesNothingAndTellsAll(t *testing.T) {
+func TestDiff(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest + "---\n" + apitest.SecretManifest)
 	scaleTo(w, "web", 5)
@@ -180,7 +180,7 @@ func TestDiffChangesNothingAndTellsAll(t *testing.T) {
 	}
 }
 
-func TestDiffOfAWorkloadShowsOnlyWhatChanges(t *testing.T) {
+func TestWorkloadDiffShowsOnlyChanges(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ kind, from, to, want string }{
 		{object.KindJob, "spec: {template", "spec: {completions: 1, parallelism: 2, template", "- parallelism: 1 + parallelism: 2"},
@@ -215,7 +215,7 @@ func TestDiffOfAWorkloadShowsOnlyWhatChanges(t *testing.T) {
 	}
 }
 
-func TestAConflictTellsNoValueOfASecret(t *testing.T) {
+func TestConflictHidesSecretValues(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.SecretManifest)
 	_, err := w.Root.Patch(commandContext(t, "curl"), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}, MergePatch: []byte(`{"stringData":{"password":"another-canary-77"}}`)})
@@ -229,7 +229,7 @@ func TestAConflictTellsNoValueOfASecret(t *testing.T) {
 	}
 }
 
-func TestADryRunShowsObjectsAsTheyWouldBe(t *testing.T) {
+func TestApplyDryRun(t *testing.T) {
 	w := apitest.New(t)
 	index := w.Consensus.Store().Index()
 	got, out, err := applyAll(w, &skeinv1.ApplyRequest{DryRun: true, Format: skeinv1.Format_FORMAT_YAML}, apitest.WebManifest+"---\n"+apitest.SecretManifest)
@@ -259,7 +259,7 @@ kind: ConfigMap
 metadata: {name: %s, labels: {app: %s}}
 `
 
-func TestPruneDeletesWhatTheSetNoLongerNames(t *testing.T) {
+func TestPruneDeletesRemovedObjects(t *testing.T) {
 	w := apitest.New(t)
 	configMap := func(name, app string) string { return fmt.Sprintf(shop, name, app) }
 	w.MustApply(configMap("stays", "shop") + "---\n" + configMap("goes", "shop") + "---\n" + configMap("other", "blog") +
@@ -303,7 +303,7 @@ func TestPruneDeletesWhatTheSetNoLongerNames(t *testing.T) {
 	}
 }
 
-func TestPruneDeletesNothingIfTheSetIsRefused(t *testing.T) {
+func TestPruneDeletesNothingIfApplyFails(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest + "---\n" + fmt.Sprintf(shop, "goes", "shop"))
 	scaleTo(w, "web", 5)
@@ -314,7 +314,7 @@ func TestPruneDeletesNothingIfTheSetIsRefused(t *testing.T) {
 	}
 }
 
-func TestASetTakesItsObjectsInAnyOrder(t *testing.T) {
+func TestApplyAcceptsAnyOrder(t *testing.T) {
 	w := apitest.New(t)
 	got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(fmt.Sprintf(shop, "a", "shop"), "name:", "namespace: late, name:", 1)+
 		"---\napiVersion: v1\nkind: Namespace\nmetadata: {name: late}\n")
@@ -323,7 +323,7 @@ func TestASetTakesItsObjectsInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestANamespaceIsDeletedAfterWhatIsInIt(t *testing.T) {
+func TestNamespaceIsDeletedLast(t *testing.T) {
 	w := apitest.New(t)
 	text := strings.Replace(fmt.Sprintf(shop, "a", "shop"), "name:", "namespace: late, name:", 1) + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: late}\n"
 	w.MustApply(text)
@@ -333,7 +333,7 @@ func TestANamespaceIsDeletedAfterWhatIsInIt(t *testing.T) {
 	}
 }
 
-func TestWhoAppliesAConfigMapHearsOfTheDeploymentsThatReadIt(t *testing.T) {
+func TestApplyConfigMapReportsDependentDeployments(t *testing.T) {
 	w := apitest.New(t)
 	config := func(value, label string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c, labels: {l: " + label + "}}\ndata: {k: " + value + "}\n"
@@ -360,7 +360,7 @@ func TestWhoAppliesAConfigMapHearsOfTheDeploymentsThatReadIt(t *testing.T) {
 	}
 }
 
-func TestWhatPeopleSignWithIsBounded(t *testing.T) {
+func TestPrintable(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"skein scale":                 "skein scale",
@@ -375,14 +375,14 @@ func TestWhatPeopleSignWithIsBounded(t *testing.T) {
 	}
 }
 
-func TestAPersonIsKnownByTheDescriptionOfTheToken(t *testing.T) {
+func TestWriterNameIsTokenDescription(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest)
 	token, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit", Description: "anna\x1b"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = w.Client(w.Server.People(), token.GetToken()).Patch(commandContext(t, "skein scale"), &skeinv1.PatchRequest{
+	_, err = w.Client(w.Server.ClientHandler(), token.GetToken()).Patch(commandContext(t, "skein scale"), &skeinv1.PatchRequest{
 		Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}, MergePatch: []byte(`{"spec":{"replicas":5}}`),
 	})
 	if err != nil {
@@ -400,7 +400,7 @@ func justNow(err error) string {
 	return regexp.MustCompile(`set it \d+s ago`).ReplaceAllString(err.Error(), "set it 0s ago")
 }
 
-func TestADryRunOfACronJobNamesItsTimesAndWarnsOfAStepThatMisleads(t *testing.T) {
+func TestCronJobDryRunShowsScheduleAndWarnings(t *testing.T) {
 	text := strings.Replace(fmt.Sprintf(apitest.MinimalManifests[object.KindCronJob], "one"), "0 3 * * *", "0 */36 * * *", 1)
 	_, out, err := applyAll(apitest.New(t), &skeinv1.ApplyRequest{DryRun: true}, text)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAwaitTellsHowARolloutEnded(t *testing.T) {
+func TestAwaitReportsRolloutOutcome(t *testing.T) {
 	t.Parallel()
 	output := "pod/web-x: last output of container web:\n  starting\n  no database"
 	probe := "pod/web-x: last answers to the probe of container web:\n  GET http://10.64.0.2:8080/: connection refused"
@@ -60,7 +60,7 @@ func TestAwaitTellsHowARolloutEnded(t *testing.T) {
 		"too slow": {
 			setup: func(p *apitest.Rollout) {
 				p.AddRevision(1, "web:1", nil)
-				p.SetProgress(object.ReasonTooSlow, "no progress for 10m0s")
+				p.SetProgress(object.ReasonProgressDeadline, "no progress for 10m0s")
 			},
 			want: &skeinv1.AwaitResponse{ExitCode: 3, Summary: "3 of 3 ready", Error: "no progress for 10m0s", Hint: hint},
 		},
@@ -111,10 +111,10 @@ func owner(p *apitest.Rollout) []metav1.OwnerReference {
 	if err != nil {
 		p.T.Fatal(err)
 	}
-	return []metav1.OwnerReference{object.Controls(rollout.Current())}
+	return []metav1.OwnerReference{object.ControllerRef(rollout.Current())}
 }
 
-func TestAwaitSaysThatOldPodsServeUntilNewOnesDo(t *testing.T) {
+func TestAwaitCountsOldPods(t *testing.T) {
 	t.Parallel()
 	for old, want := range map[int]string{3: "1 of 3 replaced, 3 old Pods still serving", 1: "1 of 3 replaced, 1 old Pod still serving"} {
 		t.Run(want, func(t *testing.T) { awaitWithOldPods(t, old, want) })
@@ -139,7 +139,7 @@ func awaitWithOldPods(t *testing.T, old int, want string) {
 	}
 }
 
-func TestAnOldRollbackFailsNoLaterChange(t *testing.T) {
+func TestOldRollbackDoesNotFailLaterChange(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	observed := p.Web.Status
@@ -152,14 +152,14 @@ func TestAnOldRollbackFailsNoLaterChange(t *testing.T) {
 	}
 }
 
-func TestAwaitWaitsUntilTheLeaderHasSeenAChangedConfigMap(t *testing.T) {
+func TestAwaitWaitsForConfigMapChange(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.Web.Spec.Template.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "c"}}}}
 	config := func(value string) {
 		p.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": value}})
 	}
 	config("old")
-	p.AddRevision(1, "web:1", func(r *object.Revision) { r.Labels[object.LabelTemplateHash] = p.Server.WantedHash(p.Web) })
+	p.AddRevision(1, "web:1", func(r *object.Revision) { r.Labels[object.LabelTemplateHash] = p.Server.DesiredHash(p.Web) })
 	for i := range 3 {
 		putPod(p.World, "web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
 	}
@@ -171,7 +171,7 @@ func TestAwaitWaitsUntilTheLeaderHasSeenAChangedConfigMap(t *testing.T) {
 	}
 }
 
-func TestARollbackIsOfWhatWasAskedForThen(t *testing.T) {
+func TestRollbackAppliesOnlyToItsTemplate(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	p.Web.Spec.Template.Spec.Containers[0].Image = "web:1" // as if a ConfigMap had been reverted to that of revision 1
@@ -181,7 +181,7 @@ func TestARollbackIsOfWhatWasAskedForThen(t *testing.T) {
 	}
 }
 
-func TestAwaitTellsThatTheOldRevisionComesBack(t *testing.T) {
+func TestAwaitReportsRollbackInProgress(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRollingBack)
 	last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50})
@@ -198,7 +198,7 @@ func (fixedLogs) PodLogs(_ context.Context, _ *skeinv1.PodLogsRequest, send func
 	return send(&skeinv1.LogsResponse{Container: "c", Line: []byte("waiting for the database")})
 }
 
-func TestAwaitShowsWhatAPodWritesThatIsNotWell(t *testing.T) {
+func TestAwaitShowsOutputOfUnhealthyPod(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Pods = fixedLogs{}
 	message := "container c is not ready: GET http://10.64.0.2:8080/: 503 Service Unavailable"
@@ -223,7 +223,7 @@ func TestAwaitShowsWhatAPodWritesThatIsNotWell(t *testing.T) {
 	}
 }
 
-func TestAnOldRollbackIsNotTheResultOfWhatLacksAConfigMap(t *testing.T) {
+func TestMissingConfigMapOverridesOldRollback(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	setConfigMissing(p, 3)
@@ -234,7 +234,7 @@ func TestAnOldRollbackIsNotTheResultOfWhatLacksAConfigMap(t *testing.T) {
 }
 
 // A Deployment whose ConfigMap was deleted gets no new revision, but can still be scaled.
-func TestWhoScalesDoesNotWaitForAConfigMapThatIsMissing(t *testing.T) {
+func TestScaleIgnoresMissingConfigMap(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	setConfigMissing(p, 3)
@@ -248,13 +248,13 @@ func TestWhoScalesDoesNotWaitForAConfigMapThatIsMissing(t *testing.T) {
 	dg := p.World.Server.Diagnoser
 	for scaled, want := range map[bool]string{true: "", false: missingMap} {
 		s, err := dg.ProgressOf(*object.KindsByName[object.KindDeployment], &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.AwaitRequest{Scaled: scaled})
-		if err != nil || s.Lacks != want {
-			t.Errorf("scaled = %t: got Missing %q (%v), want %q", scaled, s.Lacks, err, want)
+		if err != nil || s.Missing != want {
+			t.Errorf("scaled = %t: got Missing %q (%v), want %q", scaled, s.Missing, err, want)
 		}
 	}
 }
 
-func TestAwaitKnowsWhatAPodCannotBeginWithout(t *testing.T) {
+func TestAwaitReportsPodsMissingConfig(t *testing.T) {
 	w := apitest.New(t)
 	putPod(w, "p", 80, false, func(p *corev1.Pod) {
 		isOptional := true
@@ -268,8 +268,8 @@ func TestAwaitKnowsWhatAPodCannotBeginWithout(t *testing.T) {
 	dg := w.Server.Diagnoser
 	for _, want := range []string{`pod p is waiting for ConfigMap "must", which does not exist`, ""} {
 		s, err := dg.ProgressOf(*object.KindsByName[object.KindPod], &skeinv1.ObjectRef{Kind: "pod", Namespace: "default", Name: "p"}, &skeinv1.AwaitRequest{})
-		if err != nil || s.Lacks != want {
-			t.Errorf("got Missing %q (%v), want %q", s.Lacks, err, want)
+		if err != nil || s.Missing != want {
+			t.Errorf("got Missing %q (%v), want %q", s.Missing, err, want)
 		}
 		w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "must", Namespace: "default", UID: "must"}})
 	}

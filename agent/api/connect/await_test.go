@@ -17,12 +17,12 @@ import (
 )
 
 // A Revision stands in for any kind that owns Pods.
-func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
+func TestAwaitUsesKindProgress(t *testing.T) {
 	w := apitest.New(t)
 	owner := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u1"}}
 	w.Put(owner)
 	for i := range 2 {
-		putPod(w, fmt.Sprint("db-", i), 80, i == 0, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
+		putPod(w, fmt.Sprint("db-", i), 80, i == 0, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(owner)} })
 	}
 	k := *object.KindsByName[object.KindRevision]
 	k.Progress = func(_ object.Object, pods []*corev1.Pod) kind.Progress {
@@ -46,7 +46,7 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 	if s := progress(); s.Summary != "1 of 2 ready" || s.Done || len(s.Lines) == 0 {
 		t.Errorf("one Pod not ready: got %+v", s)
 	}
-	putPod(w, "db-1", 80, true, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
+	putPod(w, "db-1", 80, true, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(owner)} })
 	if s := progress(); s.Summary != "2 of 2 ready" || !s.Done {
 		t.Errorf("both Pods ready: got %+v", s)
 	}

@@ -26,7 +26,7 @@ func deleteByPrefix(w *apitest.World, kind, prefix string) {
 
 // Allocations show how many objects were read, regardless of the host's load. They are counted for
 // the whole process, so this test must not be parallel.
-func TestToWriteAnObjectCostsTheSameHoweverManyThereAre(t *testing.T) {
+func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 	apitest.ForWritableKinds(func(kind string) {
 		if testing.Short() && kind != object.KindService {
 			return
@@ -50,7 +50,7 @@ func TestToWriteAnObjectCostsTheSameHoweverManyThereAre(t *testing.T) {
 }
 
 // Each iteration applies 100 objects one by one to a store that already holds many of that kind.
-func BenchmarkApplyBeside(b *testing.B) {
+func BenchmarkApplyWithExisting(b *testing.B) {
 	apitest.ForWritableKinds(func(kind string) {
 		for _, existing := range []int{0, 5000} {
 			b.Run(fmt.Sprint(kind, "/", existing), func(b *testing.B) {

@@ -11,7 +11,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAClaimIsDescribedWithThePodsThatUseIt(t *testing.T) {
+func TestDescribeClaimListsPods(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}, Spec: corev1.PodSpec{NodeName: "n1"}}

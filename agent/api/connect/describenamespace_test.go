@@ -8,7 +8,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestANamespaceIsDescribedWithItsQuotasAndLimitRanges(t *testing.T) {
+func TestDescribeNamespaceListsQuotasAndLimitRanges(t *testing.T) {
 	w := apitest.New(t)
 	const text = `{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---

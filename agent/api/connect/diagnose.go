@@ -12,7 +12,7 @@ import (
 // Status summarizes the cluster: its nodes, its leader, how many failures it tolerates, and its
 // problems.
 func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	age, err := c.Freshness(ctx)
@@ -35,7 +35,7 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 
 // Doctor compares the nodes' views of the network.
 func (c *ClusterHandler) Doctor(ctx context.Context, _ *skeinv1.DoctorRequest) (*skeinv1.DoctorResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	return c.Diagnoser.Doctor(ctx)
@@ -43,7 +43,7 @@ func (c *ClusterHandler) Doctor(ctx context.Context, _ *skeinv1.DoctorRequest) (
 
 // Await streams an object's progress until it reaches the desired state.
 func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skeinv1connect.ClusterServiceAwaitServerStream) error {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return err
 	}
 	return c.Diagnoser.Await(ctx, req, stream.Send)
@@ -56,7 +56,7 @@ type explainHandler struct {
 
 // Explain explains why an object is in its current state.
 func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	age, err := x.Freshness(ctx)

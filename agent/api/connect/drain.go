@@ -31,7 +31,7 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 	name := req.GetNode()
 	if self, ok := strings.CutPrefix(backend.CallerFrom(ctx).Name, "root@"); req.GetShutdown() && backend.CallerFrom(ctx).Local && ok && (name == "" || name == self) {
 		name = self // root may drain its own node for a shutdown
-	} else if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	} else if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return err
 	}
 	ref := &skeinv1.ObjectRef{Kind: "node", Name: name}
@@ -185,7 +185,7 @@ func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
 		if err := d.reporter.Report(s); err != nil || s.Done {
 			return err
 		}
-		backend.Rest(ctx, took)
+		backend.Pace(ctx, took)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -316,7 +316,7 @@ const voteTransferTimeout = 15 * time.Second
 // awaitsVoteTransfer reports whether the node is shutting down and is still a voter that another
 // node could replace.
 func (d *drain) awaitsVoteTransfer() bool {
-	if d.request.Reason != object.ReasonShutdown || time.Since(d.start) > voteTransferTimeout || !d.Votes(d.node) {
+	if d.request.Reason != object.ReasonShutdown || time.Since(d.start) > voteTransferTimeout || !d.NodeIsVoter(d.node) {
 		return false
 	}
 	members, _, err := d.Cfg.Consensus.Members()
@@ -359,7 +359,7 @@ func (d *drain) blockers() (lines []string, permanent, stuck int) {
 			continue
 		}
 		if v := d.localVolume(p); v != nil {
-			if !d.request.Volumes || storage.ByHand(v) {
+			if !d.request.Volumes || storage.IsManual(v) {
 				d.pinned.add(p, v)
 				permanent++
 				stuck++
@@ -383,7 +383,7 @@ func (d *drain) blockers() (lines []string, permanent, stuck int) {
 		_, block, _ := core.EvictionOf(p)
 		reason := block.Message
 		switch block.Reason {
-		case core.BlockedForGood:
+		case core.BlockedPermanently:
 			permanent++
 			stuck++
 		case core.BlockedByRoom:

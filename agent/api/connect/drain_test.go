@@ -85,7 +85,7 @@ func runDrain(w *apitest.World, req *skeinv1.DrainRequest, onProgress func()) (*
 	}
 }
 
-func TestADrainWritesWhatIsWantedAndFollowsIt(t *testing.T) {
+func TestDrain(t *testing.T) {
 	w := apitest.New(t)
 	pod := putWebPod(w, "web-1", nil)
 	last, output, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
@@ -104,7 +104,7 @@ func TestADrainWritesWhatIsWantedAndFollowsIt(t *testing.T) {
 	}
 }
 
-func TestADrainTellsThatPodsOfDaemonSetsStay(t *testing.T) {
+func TestDrainIgnoresDaemonSetPods(t *testing.T) {
 	w := apitest.New(t)
 	putWebPod(w, "logs-1", func(p *corev1.Pod) {
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindDaemonSet, Name: "logs", UID: "ds"}}
@@ -115,7 +115,7 @@ func TestADrainTellsThatPodsOfDaemonSetsStay(t *testing.T) {
 	}
 }
 
-func TestADrainTellsWhatKeepsAPod(t *testing.T) {
+func TestDrainReportsBlockers(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		timeout int64
@@ -141,7 +141,7 @@ func TestADrainTellsWhatKeepsAPod(t *testing.T) {
 	}
 }
 
-func TestADrainTellsThatNoOtherNodeTakesTheReplacement(t *testing.T) {
+func TestDrainReportsUnschedulableReplacement(t *testing.T) {
 	w := apitest.New(t)
 	putWebPod(w, "web-1", evictedFor(core.EvictionBlock{}))
 	putWebPod(w, "web-2", func(p *corev1.Pod) {
@@ -154,7 +154,7 @@ func TestADrainTellsThatNoOtherNodeTakesTheReplacement(t *testing.T) {
 	}
 }
 
-func TestADrainThatIsTakenBackEnds(t *testing.T) {
+func TestUncordonEndsDrain(t *testing.T) {
 	w := apitest.New(t)
 	putWebPod(w, "web-1", evictedFor(core.EvictionBlock{}))
 	last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
@@ -167,7 +167,7 @@ func TestADrainThatIsTakenBackEnds(t *testing.T) {
 	}
 }
 
-func TestPodsOfNobodyAreDrainedOnlyByForce(t *testing.T) {
+func TestDrainUnmanagedPodsRequiresForce(t *testing.T) {
 	w := apitest.New(t)
 	pod := putWebPod(w, "lonely", func(p *corev1.Pod) { p.OwnerReferences = nil })
 	_, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)

@@ -14,7 +14,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestEndpointsOfASelectorAreMadeWhenTheyAreRead(t *testing.T) {
+func TestEndpointsAreComputedOnRead(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}")
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
@@ -24,7 +24,7 @@ func TestEndpointsOfASelectorAreMadeWhenTheyAreRead(t *testing.T) {
 	}
 	port, name, node, ready, notReady := int32(8080), "", "n1", true, false
 	w.Put(&discoveryv1.EndpointSlice{
-		ObjectMeta:  metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.Controls(svc)}},
+		ObjectMeta:  metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(svc)}},
 		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Port: &port, Name: &name}},
 		Endpoints: []discoveryv1.Endpoint{
 			{Addresses: []string{"10.64.0.4"}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}, NodeName: &node, TargetRef: &corev1.ObjectReference{Kind: "Pod", Name: "web-a"}},

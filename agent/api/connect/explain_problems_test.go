@@ -46,7 +46,7 @@ func TestExplainReportsThrottling(t *testing.T) {
 	}
 }
 
-func TestExplainReportsACurrentControllerFailure(t *testing.T) {
+func TestExplainReportsCurrentControllerFailure(t *testing.T) {
 	p := apitest.NewRollout(t)
 	for _, step := range []struct {
 		reason string
@@ -70,7 +70,7 @@ func TestExplainReportsACurrentControllerFailure(t *testing.T) {
 	}
 }
 
-func TestWideTableShowsTheImageThatRunsAfterARollback(t *testing.T) {
+func TestWideTableShowsRunningImageAfterRollback(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	got, err := p.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "deploy", Format: skeinv1.Format_FORMAT_WIDE})

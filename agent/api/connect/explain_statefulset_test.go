@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestExplainTellsTheWayOutOfAFailedUpdateOfAStatefulSet(t *testing.T) {
+func TestExplainFailedStatefulSetUpdate(t *testing.T) {
 	w := apitest.New(t)
 	w.ApplyMany(t, object.KindStatefulSet, "db", 1, 1)
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindStatefulSet, Namespace: "default", Name: "db0"})
@@ -24,7 +24,7 @@ func TestExplainTellsTheWayOutOfAFailedUpdateOfAStatefulSet(t *testing.T) {
 	set.Status = appsv1.StatefulSetStatus{ObservedGeneration: set.Generation, CurrentRevision: "db0-one", UpdateRevision: "db0-two"}
 	w.Put(set)
 	putPod(w, "db0-0", 80, false, func(p *corev1.Pod) {
-		p.OwnerReferences, p.Labels = []metav1.OwnerReference{object.Controls(set)}, map[string]string{appsv1.ControllerRevisionHashLabelKey: "db0-two"}
+		p.OwnerReferences, p.Labels = []metav1.OwnerReference{object.ControllerRef(set)}, map[string]string{appsv1.ControllerRevisionHashLabelKey: "db0-two"}
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{
 			Name: "c", RestartCount: 2, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
 			LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error"}},

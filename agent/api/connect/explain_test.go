@@ -45,7 +45,7 @@ func wantExplanation(w *apitest.World, kind, name string, words ...string) {
 	}
 }
 
-func TestExplainTakesTheNodesWordOfAPod(t *testing.T) {
+func TestExplainUsesPodRecord(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Records = fakeRecords{"u-web": `{"runs":{"c":[{"attempt":0,"create":5,"started":"2026-01-01T00:00:00Z","ended":"2026-01-01T00:00:03Z","exitCode":3,"reason":"Error","output":["out of ideas"]}]}}`}
 	putPod(w, "web", 80, false, func(p *corev1.Pod) {
@@ -57,14 +57,14 @@ func TestExplainTakesTheNodesWordOfAPod(t *testing.T) {
 }
 
 // The size of a record from a node is limited.
-func TestARecordWithoutEndIsLeftOut(t *testing.T) {
+func TestOversizedRecordIsOmitted(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Records = fakeRecords{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", diagnose.MaxRecord) + `"]}]}}`}
 	putPod(w, "web", 80, true, nil)
 	wantExplanation(w, "pod", "web", "pod/web runs on n1", "Could not get its history from n1", "larger than 1 MB")
 }
 
-func TestExplainAsksTheLeaderWhyAPodWaits(t *testing.T) {
+func TestExplainUnschedulablePod(t *testing.T) {
 	w := apitest.New(t)
 	putPod(w, "web", 80, false, func(p *corev1.Pod) { p.Spec.NodeName = "" })
 	w.Server.Cfg.Refusal = func(key state.Key) (*scheduling.Refusal, bool) {
@@ -80,17 +80,17 @@ func TestExplainAsksTheLeaderWhyAPodWaits(t *testing.T) {
 	wantExplanation(w, "pod", "web", "Why it waits: its quota is used up", "The smallest change: raise it")
 }
 
-func TestAPodThatIsGoneIsExplainedByTheOneThatRunsInstead(t *testing.T) {
+func TestExplainDeletedPodShowsReplacement(t *testing.T) {
 	w := apitest.New(t)
 	putPod(w, "new", 80, true, func(p *corev1.Pod) {
-		object.NoteReplacedPod(p, object.ReplacedPod{Pod: "old", Node: "n2", Reason: object.ReasonNodeLost, Why: "n1 missed its beats", At: time.Now()})
+		object.RecordReplacedPod(p, object.ReplacedPod{Pod: "old", Node: "n2", Reason: object.ReasonNodeLost, Why: "n1 missed its beats", At: time.Now()})
 	})
 	wantExplanation(w, "pod", "old", "pod/new runs on n1", "It runs instead of pod/old", "n1 missed its beats")
 	_, err := w.Explain("pod", "never")
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
 
-func TestExplainPicksThePodOfADeploymentThatNeedsAPerson(t *testing.T) {
+func TestExplainDeploymentPicksFailingPod(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest)
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
@@ -98,9 +98,9 @@ func TestExplainPicksThePodOfADeploymentThatNeedsAPerson(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "r1", OwnerReferences: []metav1.OwnerReference{object.Controls(d)}}}
+	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "r1", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(d)}}}
 	w.Put(rev)
-	owned := func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(rev)} }
+	owned := func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(rev)} }
 	putPod(w, "fine", 80, true, owned)
 	putPod(w, "ill", 80, false, func(p *corev1.Pod) {
 		owned(p)
@@ -109,7 +109,7 @@ func TestExplainPicksThePodOfADeploymentThatNeedsAPerson(t *testing.T) {
 	wantExplanation(w, "deploy", "web", "pod/ill is on n1", "container c does not run: ErrImagePull", "no such image")
 }
 
-func TestExplainTellsWhatTheLeaderHoldsBackOfANode(t *testing.T) {
+func TestExplainNodeShowsThrottles(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Throttles = func() []backend.Throttle {
 		return []backend.Throttle{{Name: "node", Node: "n1", Until: time.Now().Add(time.Minute), Why: "n1 came and went"}, {Name: "node", Node: "n2", Why: "n2 came and went"}}
@@ -120,7 +120,7 @@ func TestExplainTellsWhatTheLeaderHoldsBackOfANode(t *testing.T) {
 	}
 }
 
-func TestExplainCallsNoNodeReadyWithoutALeader(t *testing.T) {
+func TestExplainNodeWithoutLeader(t *testing.T) {
 	w := apitest.New(t)
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: "n1"})
 	n, err := object.Decode[corev1.Node](row)
@@ -135,9 +135,9 @@ func TestExplainCallsNoNodeReadyWithoutALeader(t *testing.T) {
 	wantExplanation(w, "node", "n2", "node/n2 was last known ready, since", "no leader", "it does not answer n1")
 }
 
-func TestExplainAnswersProgramsTooAndRefusesWhatItDoesNotKnow(t *testing.T) {
+func TestExplainJSONAndUnsupportedKind(t *testing.T) {
 	w := apitest.New(t)
-	client := skeinv1connect.NewExplainServiceClient(w.Dial(w.Server.Socket(), ""))
+	client := skeinv1connect.NewExplainServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	out, err := client.Explain(t.Context(), &skeinv1.ExplainRequest{Object: &skeinv1.ObjectRef{Kind: "node", Name: "n1"}, Json: true})
 	if err != nil {
 		t.Fatal(err)

@@ -14,11 +14,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-func TestAClaimIsExplainedWithItsCopies(t *testing.T) {
+func TestExplainClaimShowsReplicas(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -27,7 +27,7 @@ func TestAClaimIsExplainedWithItsCopies(t *testing.T) {
 	wantExplanation(w, "pvc", "data", "What other nodes have of it", "n2: 120m old, 500B in 3 files")
 }
 
-func TestTheDataOfADeletedClaimIsToldWhereItLacks(t *testing.T) {
+func TestExplainSuggestsUndelete(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()

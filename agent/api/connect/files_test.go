@@ -13,7 +13,7 @@ func shopMap(name string) string {
 	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: " + name + ", labels: {app: shop}}\n"
 }
 
-func TestAMailBesideManifestsPrunesNothing(t *testing.T) {
+func TestManifestInsideProseFilePrunesNothing(t *testing.T) {
 	w := apitest.New(t)
 	files := []string{shopMap("a"), shopMap("b"), "Hi Anna,\n\n```yaml\n" + shopMap("mail") + "```\nbye\n"}
 	text, starts := strings.Join(files[:2], "---\n"), []int32{1, 5}
@@ -33,7 +33,7 @@ func TestAMailBesideManifestsPrunesNothing(t *testing.T) {
 	}
 }
 
-func TestANamespaceThatIsAskedForMustBeTheManifests(t *testing.T) {
+func TestEnforceNamespace(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("apiVersion: v1\nkind: Namespace\nmetadata: {name: staging}\n")
 	named := strings.Replace(shopMap("prod"), "{", "{namespace: default, ", 1)
@@ -57,7 +57,7 @@ func TestANamespaceThatIsAskedForMustBeTheManifests(t *testing.T) {
 	}
 }
 
-func TestDeleteGoesOnPastWhatCannotBeDeleted(t *testing.T) {
+func TestDeleteKeepGoing(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(shopMap("a") + "---\n" + shopMap("b"))
 	refs := func(names ...string) (out []*skeinv1.ObjectRef) {

@@ -8,7 +8,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestADeploymentThatLacksSomethingElseIsNotWaitedFor(t *testing.T) {
+func TestFollowerWithMissingConfigIsNotAwaitable(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: mini}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}},
   spec: {containers: [{name: c, image: i, envFrom: [{configMapRef: {name: m1}}, {secretRef: {name: s1}}]}]}}}}`)
@@ -29,7 +29,7 @@ func TestADeploymentThatLacksSomethingElseIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-func TestAPatchOfAConfigMapNamesTheDeploymentsThatFollow(t *testing.T) {
+func TestPatchConfigMapReportsFollowers(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: m1}, data: {a: b}}")
 	w.MustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: mini}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}},

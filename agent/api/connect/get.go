@@ -34,16 +34,16 @@ type selection struct {
 }
 
 func (s *Server) selection(req *skeinv1.GetRequest) (*selection, error) {
-	kind, err := backend.KindNamed(req.GetKind())
+	kind, err := backend.LookupKind(req.GetKind())
 	if err != nil {
 		return nil, err
 	}
-	if err := s.ReplicaHas(kind); err != nil {
+	if err := s.CheckReplicaKind(kind); err != nil {
 		return nil, err
 	}
-	sel := &selection{kind: kind, name: backend.NameOf(kind, req.GetName()), req: req}
+	sel := &selection{kind: kind, name: backend.ObjectName(kind, req.GetName()), req: req}
 	if kind.Namespaced && !req.GetAllNamespaces() {
-		sel.ns = backend.NamespaceOr(req.GetNamespace())
+		sel.ns = backend.NamespaceOrDefault(req.GetNamespace())
 	}
 	if sel.name != "" && req.GetAllNamespaces() && kind.Namespaced {
 		return nil, backend.BadRequest("an object cannot be retrieved by name across all namespaces; omit -A or the name")
@@ -80,14 +80,14 @@ func (sel *selection) withoutCopies(rows []*state.Row) []*state.Row {
 // document renders rows in the requested format.
 func (sel *selection) document(rows []*state.Row, single bool) ([]byte, error) {
 	if sel.req.GetManagedFields() {
-		return printer.WholeDocument(rows, sel.req.GetFormat(), single)
+		return printer.DocumentWithManagedFields(rows, sel.req.GetFormat(), single)
 	}
 	return printer.Document(rows, sel.req.GetFormat(), single)
 }
 
 // Get returns one object or a list.
 func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	sel, err := c.selection(req)
@@ -118,7 +118,7 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 	if rows, err = c.unsealSecrets(ctx, sel, rows); err != nil {
 		return nil, err
 	}
-	err = c.renderer.Draw(ctx, func() error {
+	err = c.renderer.Do(ctx, func() error {
 		out.Document, err = sel.document(rows, sel.name != "")
 		return err
 	})
@@ -216,7 +216,7 @@ func isTable(f skeinv1.Format) bool {
 
 // Watch sends the same result as Get, then every change.
 func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv1connect.ClusterServiceWatchServerStream) error {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return err
 	}
 	sel, err := c.selection(req)
@@ -226,7 +226,7 @@ func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, str
 	if _, err := c.unsealSecrets(ctx, sel, nil); err != nil {
 		return err
 	}
-	ctx, cancel := c.WhileLed(ctx)
+	ctx, cancel := c.UntilLeaderChange(ctx)
 	defer cancel()
 	for events, err := range c.Store.Watch(ctx, sel.kind, sel.ns, c.view(sel)) {
 		if err != nil {
@@ -296,7 +296,7 @@ func (s *Server) displayRow(row *state.Row) *state.Row {
 	if node.Name == s.Cfg.Consensus.Leader() {
 		node.Labels[object.LabelLeader] = "true"
 	}
-	if s.Votes(node.Name) {
+	if s.NodeIsVoter(node.Name) {
 		node.Labels[object.LabelVoter] = "true"
 	}
 	enc, err := object.Encode(node)
@@ -310,7 +310,7 @@ func (s *Server) displayRow(row *state.Row) *state.Row {
 
 // Describe returns a description of an object.
 func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	age, err := c.Freshness(ctx)

@@ -18,7 +18,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAVoterThatCannotWriteIsMissing(t *testing.T) {
+func TestReadOnlyVoterDoesNotCount(t *testing.T) {
 	w := apitest.New(t)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		putNode(w, name, corev1.ConditionTrue, "")
@@ -63,7 +63,7 @@ func slowDisk(w *apitest.World, node, reason string) {
 	w.Put(n)
 }
 
-func TestAVoterCountsOnlyWhileItAnswersTheLeader(t *testing.T) {
+func TestUnresponsiveVoterDoesNotCount(t *testing.T) {
 	t.Parallel()
 	const (
 		healthy      = "(tolerates the loss of 1 node)"
@@ -97,7 +97,7 @@ func TestAVoterCountsOnlyWhileItAnswersTheLeader(t *testing.T) {
 	}
 }
 
-func TestWithoutALeaderAVoterWithAHangingDiskIsNamed(t *testing.T) {
+func TestStatusWithoutLeaderNamesHungDisk(t *testing.T) {
 	t.Parallel()
 	w := threeVoters(t, time.Time{}, core.ReasonDiskHangs)
 	w.Consensus.SetLeader("")
@@ -106,7 +106,7 @@ func TestWithoutALeaderAVoterWithAHangingDiskIsNamed(t *testing.T) {
 	}
 }
 
-func TestTheOnlyVoterIsNotRemoved(t *testing.T) {
+func TestRemoveOnlyVoterFails(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n1", corev1.ConditionTrue, "")
 	remove := func(want, hint string) {
@@ -121,7 +121,7 @@ func TestTheOnlyVoterIsNotRemoved(t *testing.T) {
 	remove("the only voter", "skein label node n1 skein.dev/voter=never")
 }
 
-func TestAPodThatIsDeletedOnALostNodeTellsWhatEndsThat(t *testing.T) {
+func TestTerminatingPodOnLostNode(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	now := metav1.Now()
@@ -135,13 +135,13 @@ func TestAPodThatIsDeletedOnALostNodeTellsWhatEndsThat(t *testing.T) {
 	}
 }
 
-func TestStatusTellsOfWhatAnEarlierOwnerHasLeft(t *testing.T) {
+func TestStatusReportsVolumeRemains(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := objecttest.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
+	if err := objecttest.SetVolumeQuarantined(v, []storage.QuarantinedData{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -152,7 +152,7 @@ func TestStatusTellsOfWhatAnEarlierOwnerHasLeft(t *testing.T) {
 	}
 }
 
-func TestAPodNamesTheNodeThatKeepsItFromItsData(t *testing.T) {
+func TestExplainPodWithDataOnUnschedulableNode(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	n := nodeNamed(w, "n3")

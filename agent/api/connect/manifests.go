@@ -11,10 +11,10 @@ import (
 
 // manifests parses the manifests of a delete request and counts the objects it skipped.
 func manifests(req *skeinv1.DeleteRequest) (list []manifest.Manifest, skipped int, err error) {
-	namespace := backend.NamespaceOr(req.GetNamespace())
+	namespace := backend.NamespaceOrDefault(req.GetNamespace())
 	list, skipped, err = manifest.ParseNames(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace)
 	if err == nil && req.GetEnforceNamespace() {
-		err = manifest.Within(list, namespace)
+		err = manifest.CheckNamespace(list, namespace)
 	}
 	return list, skipped, err
 }

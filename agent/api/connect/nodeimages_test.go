@@ -41,7 +41,7 @@ func TestRemoveNodeCopiesItsImagesFirst(t *testing.T) {
 	}
 }
 
-func TestRemoveNodeDoesNotLoseAnImageSilently(t *testing.T) {
+func TestRemoveNodeDoesNotLoseImageSilently(t *testing.T) {
 	w := imageOnlyOnN2(t, corev1.ConditionFalse)
 	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil || !strings.Contains(status.GetText(), "The image is only on n2, which is down.") {
@@ -55,7 +55,7 @@ func TestRemoveNodeDoesNotLoseAnImageSilently(t *testing.T) {
 	}
 }
 
-func TestDrainWarnsOfAnImageThatItCannotCopy(t *testing.T) {
+func TestDrainWarnsAboutUncopiedImage(t *testing.T) {
 	w := imageOnlyOnN2(t, corev1.ConditionTrue)
 	w.Images.CopyErr = errors.New("disk full")
 	stream, err := w.Root.Drain(t.Context(), &skeinv1.DrainRequest{Node: "n2"})

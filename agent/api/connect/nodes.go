@@ -20,7 +20,7 @@ import (
 // RemoveNode removes a node from the cluster, which revokes its certificate. It fails if the node
 // still runs Pods or is needed for quorum.
 func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNodeRequest) (*skeinv1.RemoveNodeResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	name := req.GetNode()
@@ -136,7 +136,7 @@ func (c *ClusterHandler) checkRemovable(node *corev1.Node, force bool) error {
 			alive++
 		}
 	}
-	if c.Votes(name) && alive <= voters/2 {
+	if c.NodeIsVoter(name) && alive <= voters/2 {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, `bring the other voters back first; see "skein status"`,
 			"without node %s only %d of %d voters would be reachable, which is not a quorum; nothing was changed", name, alive, voters)
 	}
@@ -154,7 +154,7 @@ func (c *ClusterHandler) checkRemovable(node *corev1.Node, force bool) error {
 
 // update applies f to an object and writes the result, retrying on conflict.
 func (s *Server) update(ctx context.Context, ref *skeinv1.ObjectRef, f func(object.Object) error) error {
-	for range backend.ConflictTries {
+	for range backend.ConflictRetries {
 		row, _, err := s.Row(ref)
 		if err != nil {
 			return err

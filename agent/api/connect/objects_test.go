@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestNodesAreFoundByWhoLeads(t *testing.T) {
+func TestSelectNodesByLeaderLabel(t *testing.T) {
 	w := apitest.New(t)
 	for selector, want := range map[string]string{"skein.dev/leader=true": "node/n1\n", "!skein.dev/leader": ""} {
 		got, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "nodes", LabelSelector: selector, Format: skeinv1.Format_FORMAT_NAME})
@@ -26,7 +26,7 @@ func TestNodesAreFoundByWhoLeads(t *testing.T) {
 	}
 }
 
-func TestApplyCreatesThenChangesThenDoesNothing(t *testing.T) {
+func TestApplyActions(t *testing.T) {
 	w := apitest.New(t)
 	for _, step := range []struct{ manifest, action string }{
 		{apitest.WebManifest, "created"},
@@ -43,7 +43,7 @@ func TestApplyCreatesThenChangesThenDoesNothing(t *testing.T) {
 	}
 }
 
-func TestAManifestIsAppliedWholeOrNotAtAll(t *testing.T) {
+func TestApplyIsAtomic(t *testing.T) {
 	w := apitest.New(t)
 	bad := apitest.WebManifest + "---\napiVersion: v1\nkind: Pod\nmetadata: {name: p, namespace: nowhere}\nspec: {containers: [{name: c, image: i}]}\n"
 	_, err := w.Apply(bad)
@@ -53,7 +53,7 @@ func TestAManifestIsAppliedWholeOrNotAtAll(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotUnderstoodIsRefusedWithItsLine(t *testing.T) {
+func TestUnknownFieldErrorHasLine(t *testing.T) {
 	w := apitest.New(t)
 	_, err := w.Apply(strings.Replace(apitest.WebManifest, "replicas:", "replcas:", 1))
 	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
@@ -62,7 +62,7 @@ func TestWhatIsNotUnderstoodIsRefusedWithItsLine(t *testing.T) {
 	}
 }
 
-func TestWithoutALeaderWritesAreRefusedAndReadsTellTheirAge(t *testing.T) {
+func TestReadsAndWritesWithoutLeader(t *testing.T) {
 	w := apitest.New(t)
 	w.Consensus.SetLeader("")
 	_, err := w.Apply(apitest.WebManifest)
@@ -76,7 +76,7 @@ func TestWithoutALeaderWritesAreRefusedAndReadsTellTheirAge(t *testing.T) {
 	}
 }
 
-func TestALeaderThatNobodyConfirmsTellsTheAgeOfWhatItReads(t *testing.T) {
+func TestUnconfirmedLeaderReportsAge(t *testing.T) {
 	w := apitest.New(t)
 	for _, noQuorum := range []bool{false, true} {
 		w.Consensus.NoQuorum = noQuorum
@@ -90,7 +90,7 @@ func TestALeaderThatNobodyConfirmsTellsTheAgeOfWhatItReads(t *testing.T) {
 	}
 }
 
-func TestDeletingADeploymentTakesItsPodsAlong(t *testing.T) {
+func TestDeleteDeploymentCascades(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.WebManifest); err != nil {
 		t.Fatal(err)
@@ -100,11 +100,11 @@ func TestDeletingADeploymentTakesItsPodsAlong(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "r1", OwnerReferences: []metav1.OwnerReference{object.Controls(d)}}}
+	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "r1", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(d)}}}
 	w.Put(rev)
 	for name, node := range map[string]string{"bound": "n1", "waiting": ""} {
 		w.Put(&corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("u-" + name), OwnerReferences: []metav1.OwnerReference{object.Controls(rev)}},
+			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("u-" + name), OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)}},
 			Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 		})
 	}
@@ -129,7 +129,7 @@ func TestDeletingADeploymentTakesItsPodsAlong(t *testing.T) {
 	}
 }
 
-func TestAwaitTellsWhyItIsStillPendingAtItsDeadline(t *testing.T) {
+func TestAwaitTimeoutReportsReason(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
@@ -147,7 +147,7 @@ func TestAwaitTellsWhyItIsStillPendingAtItsDeadline(t *testing.T) {
 	}
 }
 
-func TestAwaitEndsWhenThePodIsReady(t *testing.T) {
+func TestAwaitEndsWhenPodIsReady(t *testing.T) {
 	w := apitest.New(t)
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
@@ -167,7 +167,7 @@ func TestAwaitEndsWhenThePodIsReady(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotThereIsToldWithTheNearest(t *testing.T) {
+func TestNotFoundHints(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.WebManifest); err != nil {
 		t.Fatal(err)
@@ -191,7 +191,7 @@ func TestWhatIsNotThereIsToldWithTheNearest(t *testing.T) {
 	}
 }
 
-func TestAnImageGoesByItsReference(t *testing.T) {
+func TestGetImageByReference(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&object.Image{ObjectMeta: metav1.ObjectMeta{Name: object.ImageName("skein/demo:v1"), UID: "i"}, Spec: object.ImageSpec{Reference: "skein/demo:v1"}})
 	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "img", Name: "skein/demo:v1"})
@@ -203,7 +203,7 @@ func TestAnImageGoesByItsReference(t *testing.T) {
 	}
 }
 
-func TestAwaitTellsNoNewsOfWhatWasReadyBefore(t *testing.T) {
+func TestAwaitReadyPodPrintsOnlySummary(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
@@ -218,7 +218,7 @@ func TestAwaitTellsNoNewsOfWhatWasReadyBefore(t *testing.T) {
 
 // A StatefulSet may recreate a Pod under the same name before the client starts to wait for its
 // deletion.
-func TestWhatIsMadeAgainUnderItsNameIsNotAwaited(t *testing.T) {
+func TestAwaitDeletionIgnoresRecreatedObject(t *testing.T) {
 	w := apitest.New(t)
 	manifest := []byte("{apiVersion: v1, kind: Pod, metadata: {name: db-0}, spec: {containers: [{name: c, image: i}]}}")
 	apply := func() {

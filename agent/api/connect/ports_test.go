@@ -26,7 +26,7 @@ spec:
     spec: {containers: [{name: web, image: "skein/demo:v1", ports: [{name: http, containerPort: 8080}]}]}
 `
 
-func TestAPortThatLeadsToNoPodIsToldOfAtApply(t *testing.T) {
+func TestApplyWarnsAboutUnknownTargetPort(t *testing.T) {
 	t.Parallel()
 	for target, problem := range map[string]string{
 		"8080": "", "http": "", "8000": "port 80 leads to the target port 8000, which no Pod has that it selects: they have 8080",
@@ -47,7 +47,7 @@ func TestAPortThatLeadsToNoPodIsToldOfAtApply(t *testing.T) {
 	}
 }
 
-func TestADeploymentThatTakesAPortAwayIsWarnedOf(t *testing.T) {
+func TestApplyWarnsWhenDeploymentRemovesPort(t *testing.T) {
 	w := apitest.New(t)
 	good := strings.Replace(portsManifest, "TARGET", "http", 1)
 	w.MustApply(good)
@@ -58,13 +58,13 @@ func TestADeploymentThatTakesAPortAwayIsWarnedOf(t *testing.T) {
 	}
 }
 
-func TestExplainTellsWhereAServiceLeads(t *testing.T) {
+func TestExplainServiceWithoutPods(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(strings.Replace(portsManifest, "TARGET", "8000", 1))
 	wantExplanation(w, "service", "web", "selects 0 Pods", "no Pod has the labels that it selects")
 }
 
-func TestExplainTellsWhoMayReachTheBackendsOfAService(t *testing.T) {
+func TestExplainServiceShowsNetworkPolicies(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(strings.Replace(portsManifest, "TARGET", "8080", 1) + `---
 apiVersion: v1

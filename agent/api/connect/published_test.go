@@ -30,7 +30,7 @@ spec:
 `
 
 // The manifest has both errors that the parser finds and errors that depend on the cluster's state.
-func TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound(t *testing.T) {
+func TestApplyReportsAllErrorsAtOnce(t *testing.T) {
 	w := apitest.New(t)
 	before := w.Consensus.Store().Index()
 	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, monitorManifest)
@@ -45,7 +45,7 @@ func TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound(t *testing.T) {
 	}
 }
 
-func TestAPersonMayLeaveOutWhatIsNotSupported(t *testing.T) {
+func TestApplyAllowUnsupported(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: default, annotations: {skein.dev/host-path: allow}}}")
 	text := monitorManifest[:strings.LastIndex(monitorManifest, "---")]
@@ -61,7 +61,7 @@ func TestAPersonMayLeaveOutWhatIsNotSupported(t *testing.T) {
 	}
 }
 
-func TestOneBadFieldAmongAThousandObjectsChangesNothing(t *testing.T) {
+func TestOneBadFieldRejectsWholeManifest(t *testing.T) {
 	w := apitest.New(t)
 	var text strings.Builder
 	for i := range 1000 {

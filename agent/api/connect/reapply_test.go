@@ -13,12 +13,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestWhatGetPrintsCanBeAppliedAgain(t *testing.T) {
+func TestGetOutputCanBeReapplied(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(shopMap("a"))
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
 	w.Put(rev)
-	owners := []metav1.OwnerReference{object.Controls(rev)}
+	owners := []metav1.OwnerReference{object.ControllerRef(rev)}
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "a"})
 	revisionCopy, err := object.CopyConfig(row, metav1.ObjectMeta{
 		Name: "a-1", Namespace: "default", UID: "copy", Labels: map[string]string{object.LabelCopy: "true", "app": "shop"}, OwnerReferences: owners,

@@ -24,7 +24,7 @@ type renderer struct {
 	Slots chan struct{}
 
 	mu    sync.Mutex
-	cache map[Rendering]*rendered
+	cache map[RenderKey]*rendered
 }
 
 // renderCacheTTL is how long a rendered change is cached for other watchers.
@@ -34,7 +34,7 @@ const renderCacheTTL = 2 * time.Second
 const maxCachedRows = 32
 
 // RenderKey identifies one version of an object in one output format.
-type Rendering struct {
+type RenderKey struct {
 	Key                        state.Key
 	uid                        string
 	Version                    uint64
@@ -49,11 +49,11 @@ type rendered struct {
 }
 
 func NewRenderer() *renderer {
-	return &renderer{Slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), cache: map[Rendering]*rendered{}}
+	return &renderer{Slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), cache: map[RenderKey]*rendered{}}
 }
 
 // Do calls do once a slot is free.
-func (r *renderer) Draw(ctx context.Context, do func() error) error {
+func (r *renderer) Do(ctx context.Context, do func() error) error {
 	select {
 	case r.Slots <- struct{}{}:
 	case <-ctx.Done():
@@ -65,7 +65,7 @@ func (r *renderer) Draw(ctx context.Context, do func() error) error {
 
 // Once returns the cached result for key, calling do if there is none. The result is shared and
 // must not be modified.
-func Once[T any](ctx context.Context, r *renderer, key Rendering, do func() (T, error)) (T, error) {
+func Once[T any](ctx context.Context, r *renderer, key RenderKey, do func() (T, error)) (T, error) {
 	r.mu.Lock()
 	entry, ok := r.cache[key]
 	if !ok {
@@ -79,7 +79,7 @@ func Once[T any](ctx context.Context, r *renderer, key Rendering, do func() (T, 
 	}
 	r.mu.Unlock()
 	entry.once.Do(func() {
-		entry.err = r.Draw(context.WithoutCancel(ctx), func() (err error) { // other watchers share the result
+		entry.err = r.Do(context.WithoutCancel(ctx), func() (err error) { // other watchers share the result
 			entry.value, err = do()
 			return err
 		})
@@ -88,8 +88,8 @@ func Once[T any](ctx context.Context, r *renderer, key Rendering, do func() (T, 
 	return value, entry.err
 }
 
-func (sel *selection) renderKey(row *state.Row) Rendering {
-	return Rendering{
+func (sel *selection) renderKey(row *state.Row) RenderKey {
+	return RenderKey{
 		Key: row.Key, uid: row.UID, Version: row.Version, format: sel.req.GetFormat(),
 		managedFields: sel.req.GetManagedFields(), inNamespace: sel.ns != "",
 	}
@@ -108,7 +108,7 @@ func (sel *selection) cacheable() bool {
 // changedTable renders changed rows as a table.
 func (s *Server) changedTable(ctx context.Context, sel *selection, rows []*state.Row) (table *skeinv1.Table, err error) {
 	if !sel.cacheable() || len(rows) == 0 || len(rows) > maxCachedRows {
-		err = s.renderer.Draw(ctx, func() error {
+		err = s.renderer.Do(ctx, func() error {
 			table, err = printer.Table(sel.kind.Name, rows, s.tableOptions(sel))
 			return err
 		})
@@ -135,7 +135,7 @@ func (s *Server) changedDocument(ctx context.Context, sel *selection, row *state
 	if sel.cacheable() {
 		return Once(ctx, s.renderer, sel.renderKey(row), func() ([]byte, error) { return sel.document([]*state.Row{row}, true) })
 	}
-	err = s.renderer.Draw(ctx, func() error {
+	err = s.renderer.Do(ctx, func() error {
 		doc, err = sel.document([]*state.Row{row}, true)
 		return err
 	})
@@ -143,7 +143,7 @@ func (s *Server) changedDocument(ctx context.Context, sel *selection, row *state
 }
 
 // CompressMinBytes is the size from which responses to clients are compressed.
-const PackedFrom = 4 << 10
+const CompressMinBytes = 4 << 10
 
 // compressor compresses responses to clients. That costs more than rendering them, so it uses the
 // fastest level and the renderer's slots.
@@ -152,7 +152,7 @@ type compressor struct {
 	renderer *renderer
 }
 
-func (s *Server) Packer() connect.Compressor {
+func (s *Server) Compressor() connect.Compressor {
 	return compressor{connectgzip.New(connectgzip.WithLevel(gzip.BestSpeed)), s.renderer}
 }
 

@@ -14,7 +14,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAChangeIsDrawnOnceForAllWhoWatchIt(t *testing.T) {
+func TestChangeIsRenderedOnce(t *testing.T) {
 	t.Parallel()
 	r := objects.NewRenderer()
 	var renders, active, peak atomic.Int32
@@ -22,7 +22,7 @@ func TestAChangeIsDrawnOnceForAllWhoWatchIt(t *testing.T) {
 	for version := range uint64(3) {
 		for range 20 {
 			watchers.Go(func() {
-				got, err := objects.Once(t.Context(), r, objects.Rendering{Key: state.Key{Name: "big"}, Version: version}, func() (string, error) {
+				got, err := objects.Once(t.Context(), r, objects.RenderKey{Key: state.Key{Name: "big"}, Version: version}, func() (string, error) {
 					renders.Add(1)
 					if now := active.Add(1); now > peak.Load() {
 						peak.Store(now)
@@ -45,13 +45,13 @@ func TestAChangeIsDrawnOnceForAllWhoWatchIt(t *testing.T) {
 		r.Slots <- struct{}{}
 	}
 	cancel()
-	if err := r.Draw(ctx, func() error { return nil }); err == nil {
+	if err := r.Do(ctx, func() error { return nil }); err == nil {
 		t.Error("rendered for a canceled caller")
 	}
 }
 
 // Extra columns requested by one watcher must not appear in another's table.
-func TestEachWatcherSeesWhatItAskedFor(t *testing.T) {
+func TestWatchersGetTheirOwnFormat(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: big, labels: {app: web}}, data: {a: " + strings.Repeat("x", 100_000) + "}}")
 	var watchers sync.WaitGroup

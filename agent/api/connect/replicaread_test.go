@@ -58,11 +58,11 @@ func isolatedNonVoter(t *testing.T, at time.Time) *apitest.World {
 	w.Server.Cfg.Consensus = nonVoter{w.Consensus}
 	w.Server.Store = w.Server.NewStore()
 	w.Server.Cfg.Replica = fakeReplica{store, at}
-	w.Root = w.Client(w.Server.Socket(), "")
+	w.Root = w.Client(w.Server.SocketHandler(), "")
 	return w
 }
 
-func TestANodeWithoutAVoteAnswersFromItsCopyWhenNoVoterIsReached(t *testing.T) {
+func TestIsolatedNonVoterServesLocalState(t *testing.T) {
 	t.Parallel()
 	w := isolatedNonVoter(t, time.Now().Add(-90*time.Second))
 	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
@@ -93,7 +93,7 @@ func TestANodeWithoutAVoteAnswersFromItsCopyWhenNoVoterIsReached(t *testing.T) {
 	}
 }
 
-func TestAnAnswerOfUnknownAgeSaysSo(t *testing.T) {
+func TestUnknownAge(t *testing.T) {
 	t.Parallel()
 	w := isolatedNonVoter(t, time.Time{})
 	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "nodes"})
@@ -105,7 +105,7 @@ func TestAnAnswerOfUnknownAgeSaysSo(t *testing.T) {
 	}
 }
 
-func TestStatusTellsWhatIsHeldBackSinceWhenAndWhy(t *testing.T) {
+func TestStatusShowsThrottles(t *testing.T) {
 	w := apitest.New(t)
 	since := time.Date(2026, 1, 2, 10, 0, 0, 0, time.UTC)
 	w.Server.Cfg.Throttles = func() []backend.Throttle {
@@ -123,7 +123,7 @@ func TestStatusTellsWhatIsHeldBackSinceWhenAndWhy(t *testing.T) {
 	}
 }
 
-func TestStatusTellsOfADiskThatCouldNotWriteItDown(t *testing.T) {
+func TestStatusShowsUnstoredDiskPressure(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Pressure = func() map[string]string {
 		return map[string]string{string(object.NodeDiskReadOnly): "the disk of /data is read-only"}
@@ -137,7 +137,7 @@ func TestStatusTellsOfADiskThatCouldNotWriteItDown(t *testing.T) {
 	}
 }
 
-func TestWithoutALeaderSilentNodesAreNamed(t *testing.T) {
+func TestSilentNodesAreNamedWithoutLeader(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n9", UID: "n9"}})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "far", Namespace: "default", UID: "far"}, Spec: corev1.PodSpec{NodeName: "n9"}}

@@ -14,13 +14,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestWhatARevisionKeepsIsNotChangedOrDeleted(t *testing.T) {
+func TestRevisionCopiesAreProtected(t *testing.T) {
 	w := apitest.New(t)
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
 	w.Put(rev)
 	immutable := true
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
-		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
+		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)},
 	}, Immutable: &immutable, Data: map[string]string{"mode": "fast"}})
 	ref := &skeinv1.ObjectRef{Kind: "configmap", Name: "app-1"}
 	remove := func() error {
@@ -38,14 +38,14 @@ func TestWhatARevisionKeepsIsNotChangedOrDeleted(t *testing.T) {
 	}
 }
 
-func TestTablesLeaveOutWhatRevisionsKeepWhereThatIsAskedFor(t *testing.T) {
+func TestGetWithoutCopies(t *testing.T) {
 	w := apitest.New(t)
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
 	immutable := true
 	w.Put(rev)
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "own"}})
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
-		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
+		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)},
 	}, Immutable: &immutable})
 	for _, tt := range []struct {
 		req          *skeinv1.GetRequest

@@ -15,7 +15,7 @@ func (s *Server) unsealSecrets(ctx context.Context, sel *selection, rows []*stat
 	if sel.kind.Name != object.KindSecret || isTable(sel.req.GetFormat()) || sel.req.GetFormat() == skeinv1.Format_FORMAT_NAME {
 		return rows, nil
 	}
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	out := make([]*state.Row, len(rows))

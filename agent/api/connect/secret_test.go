@@ -26,10 +26,10 @@ func clientAs(w *apitest.World, role backend.Role) skeinv1connect.ClusterService
 	if err != nil {
 		w.T.Fatal(err)
 	}
-	return w.Client(w.Server.People(), token.GetToken())
+	return w.Client(w.Server.ClientHandler(), token.GetToken())
 }
 
-func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
+func TestSecretValuesRequireEditRole(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.SecretManifest); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
 	}
 }
 
-func TestAPatchOfASecretIsSealed(t *testing.T) {
+func TestPatchedSecretIsEncrypted(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.SecretManifest); err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func TestAPatchOfASecretIsSealed(t *testing.T) {
 	}
 }
 
-func TestPoliciesAreAdministrators(t *testing.T) {
+func TestNamespacePoliciesRequireAdmin(t *testing.T) {
 	w := apitest.New(t)
 	edit := clientAs(w, backend.RoleEdit)
 	const ns = "apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/host-path: allow}}\n"
@@ -121,7 +121,7 @@ func TestPoliciesAreAdministrators(t *testing.T) {
 	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 }
 
-func TestNamespacesAllowWhatCouldHarmTheirMachines(t *testing.T) {
+func TestNamespacePoliciesGateHostAccess(t *testing.T) {
 	w := apitest.New(t)
 	pod := func(ns, spec string) string {
 		return "apiVersion: v1\nkind: Pod\nmetadata: {name: p, namespace: " + ns + "}\nspec:\n  containers:\n  - name: c\n    image: web:1\n" + spec
@@ -166,7 +166,7 @@ func TestNamespacesAllowWhatCouldHarmTheirMachines(t *testing.T) {
 	}
 }
 
-func TestNewKindsWaitForTheLastOldBuild(t *testing.T) {
+func TestNewKindsRequireFormatUpgrade(t *testing.T) {
 	w := apitest.New(t)
 	format := uint32(object.FormatReleased - 1)
 	w.Server.Cfg.Format = func() uint32 { return format }

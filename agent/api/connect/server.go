@@ -42,7 +42,7 @@ func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
 		Server: b, streamServer: c, imageServer: i, rolloutServer: r, snapshotServer: snapshots.New(b, i), renderer: NewRenderer(),
 		Diagnoser: diagnose.New(diagnose.Config{
 			Backend: b, Containers: c, Images: i, Rollouts: r,
-			WatchPulls: func(ctx context.Context) diagnose.PullWatcher { return i.NewPullsOf(ctx) },
+			WatchPulls: func(ctx context.Context) diagnose.PullWatcher { return i.NewPullWatcher(ctx) },
 		}),
 	}
 }

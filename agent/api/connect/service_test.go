@@ -46,7 +46,7 @@ func putPod(w *apitest.World, name string, number int32, ready bool, change func
 	w.Put(p)
 }
 
-func TestAConnectionToAServiceFindsAReadyPod(t *testing.T) {
+func TestForwardToServicePicksReadyPod(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(webService)
 	target := func(kind, name string, port uint32) (string, error) {
@@ -97,7 +97,7 @@ func TestAConnectionToAServiceFindsAReadyPod(t *testing.T) {
 }
 
 // Await waits for a Service's address, and for an endpoint if it has Pods.
-func TestAwaitOfAService(t *testing.T) {
+func TestAwaitService(t *testing.T) {
 	t.Parallel()
 	endpoints := func(states ...bool) *discoveryv1.EndpointSlice {
 		s := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Name: "web-x", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}}}
@@ -146,7 +146,7 @@ func TestAwaitOfAService(t *testing.T) {
 	}
 }
 
-func TestAwaitOfAServiceSeesItsEndpoints(t *testing.T) {
+func TestAwaitServiceWatchesEndpoints(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(webService)
 	putPod(w, "p", 80, false, nil)
@@ -165,7 +165,7 @@ func TestAwaitOfAServiceSeesItsEndpoints(t *testing.T) {
 	}
 }
 
-func TestDescribeOfAServiceHasItsEndpoints(t *testing.T) {
+func TestDescribeServiceListsEndpoints(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(webService)
 	name, port, tcp := "admin", int32(9000), corev1.ProtocolTCP
@@ -182,7 +182,7 @@ func TestDescribeOfAServiceHasItsEndpoints(t *testing.T) {
 	}
 }
 
-func TestAwaitTheEndOfWhatNobodyHasDeleted(t *testing.T) {
+func TestAwaitDeletionOfUndeletedObject(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(strings.Replace(portsManifest, "TARGET", "http", 1))
 	ref := &skeinv1.ObjectRef{Kind: "deployment", Name: "web"}

@@ -20,7 +20,7 @@ func statusLater(w *apitest.World) string {
 	return out.GetText()
 }
 
-func TestAServiceWithoutPodsIsToldOf(t *testing.T) {
+func TestServiceWithoutEndpointsIsReported(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name, from, to, want string
@@ -49,7 +49,7 @@ func TestAServiceWithoutPodsIsToldOf(t *testing.T) {
 }
 
 // A Compose file starts its services one at a time, after their Services have been created.
-func TestAServiceWhosePodsAreStillToComeIsNotWarnedOf(t *testing.T) {
+func TestNoServiceWarningIfMoreFollows(t *testing.T) {
 	t.Parallel()
 	service, deployment, _ := strings.Cut(strings.Replace(portsManifest, "TARGET", "web", 1), "\n---\n")
 	for more, want := range map[bool]string{true: "", false: "no Pod or workload matches"} {
@@ -71,7 +71,7 @@ func TestAServiceWhosePodsAreStillToComeIsNotWarnedOf(t *testing.T) {
 }
 
 // All workloads in the namespace have their own Services, so the selector is unlikely to be a typo.
-func TestStatusLeavesOutAServiceThatNothingIsMeantFor(t *testing.T) {
+func TestStatusOmitsUnusedService(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(strings.Replace(portsManifest, "TARGET", "http", 1))
 	w.MustApply("{apiVersion: v1, kind: Service, metadata: {name: removed}, spec: {selector: {app: something-else}, ports: [{port: 80}]}}")

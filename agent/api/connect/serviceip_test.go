@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
+func TestServiceAddressesAndPortsAreUnique(t *testing.T) {
 	w := apitest.New(t)
 	both := apitest.NodePortService("one", "") + "---\n" + apitest.NodePortService("two", "")
 	w.MustApply(both)
@@ -71,7 +71,7 @@ func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
 	}
 }
 
-func TestNoServiceHasThePortOfAnAgent(t *testing.T) {
+func TestNodePortCannotBeAgentPort(t *testing.T) {
 	w := apitest.New(t)
 	for _, name := range []string{"n2", "n3"} {
 		w.Put(peer.NewNode(name, name, netip.MustParseAddrPort("192.0.2.9:30021"), name, time.Now()))

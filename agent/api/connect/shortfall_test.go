@@ -27,7 +27,7 @@ func putQuotaBlockedSet(w *apitest.World) {
 	readyPods(w, rs, 2)
 	for i, message := range []string{"the quota is full", "the quota is full", "the quota is full", "0/1 nodes fit"} {
 		p := &corev1.Pod{ObjectMeta: inDefault(fmt.Sprint("waits-", i))}
-		p.OwnerReferences = []metav1.OwnerReference{object.Controls(rs)}
+		p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(rs)}
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: message}}
 		w.Put(p)
 	}
@@ -36,7 +36,7 @@ func putQuotaBlockedSet(w *apitest.World) {
 	}
 }
 
-func TestAWorkloadTellsHowManyPodsWaitAlike(t *testing.T) {
+func TestExplainGroupsPendingPods(t *testing.T) {
 	w := apitest.New(t)
 	putQuotaBlockedSet(w)
 	text, _ := w.Explain("rs", "w")
@@ -44,7 +44,7 @@ func TestAWorkloadTellsHowManyPodsWaitAlike(t *testing.T) {
 	wantExplanation(w, "pod", "waits-0", "The smallest change: raise it to 3")
 }
 
-func TestAnAutoscalerTellsOfReplicasThatDoNotRun(t *testing.T) {
+func TestExplainAutoscalerShortfall(t *testing.T) {
 	w := apitest.New(t)
 	putQuotaBlockedSet(w)
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: inDefault("w")}
@@ -69,14 +69,14 @@ func TestAnAutoscalerTellsOfReplicasThatDoNotRun(t *testing.T) {
 	wantText(w, out.GetText(), `Replicas: 6, from 1 to 10; 2 ready ("skein explain hpa/w" says why) Metric: cpu: 48% per Pod (target 50%) Events:`)
 }
 
-func TestAnAutoscalerNamesTheDiskThatHoldsUpAReplica(t *testing.T) {
+func TestExplainAutoscalerNamesHungDisk(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n1", corev1.ConditionTrue, "")
 	slowDisk(w, "n1", core.ReasonDiskHangs)
 	rs := &appsv1.ReplicaSet{ObjectMeta: inDefault("w"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(2))}}
 	readyPods(w, rs, 1)
 	p := &corev1.Pod{ObjectMeta: inDefault("starts"), Spec: corev1.PodSpec{NodeName: "n1"}}
-	p.OwnerReferences = []metav1.OwnerReference{object.Controls(rs)}
+	p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(rs)}
 	w.Put(p)
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: inDefault("w")}
 	a.UID, a.Status.CurrentReplicas = "hpa", 2
@@ -85,7 +85,7 @@ func TestAnAutoscalerNamesTheDiskThatHoldsUpAReplica(t *testing.T) {
 	wantExplanation(w, "hpa", "w", "node n1, where pod/starts is: its disk hangs")
 }
 
-func TestPodsThatHaveEndedDoNotCountOnTheirNode(t *testing.T) {
+func TestNodePodCountExcludesFinishedPods(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	for _, phase := range []corev1.PodPhase{corev1.PodPending, corev1.PodRunning, corev1.PodSucceeded, corev1.PodFailed} {

@@ -26,7 +26,7 @@ func readyPods(w *apitest.World, owner object.Object, n int) (out []*corev1.Pod)
 	w.Put(owner)
 	for i := range n {
 		p := &corev1.Pod{ObjectMeta: inDefault(fmt.Sprint(owner.GetName(), "-", i)), Spec: corev1.PodSpec{NodeName: "n1"}}
-		p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)}
+		p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(owner)}
 		p.Status = corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}}
 		w.Put(p)
 		out = append(out, p)
@@ -42,7 +42,7 @@ func wantText(w *apitest.World, text, want string) {
 	}
 }
 
-func TestNeitherJobsNorSurplusPodsHideAShortfallInStatus(t *testing.T) {
+func TestStatusReadyCountIgnoresJobsAndSurplus(t *testing.T) {
 	w := apitest.New(t)
 	readyPods(w, &appsv1.ReplicaSet{ObjectMeta: inDefault("short"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(3))}}, 2)
 	readyPods(w, &appsv1.ReplicaSet{ObjectMeta: inDefault("surplus"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(1))}}, 3)
@@ -50,7 +50,7 @@ func TestNeitherJobsNorSurplusPodsHideAShortfallInStatus(t *testing.T) {
 	wantText(w, statusText(w), "Pods: 3 of 4 ready")
 }
 
-func TestAPodThatStaysAgainstATaintIsNamedWithTheReason(t *testing.T) {
+func TestPodRemainingOnTaintedNodeIsReported(t *testing.T) {
 	t.Parallel()
 	evict := func(p *corev1.Pod) { core.SetEviction(p, corev1.PodCondition{Reason: core.ReasonTainted}) }
 	for reason, block := range map[string]func(w *apitest.World, p *corev1.Pod){
@@ -94,7 +94,7 @@ func TestAPodThatStaysAgainstATaintIsNamedWithTheReason(t *testing.T) {
 	}
 }
 
-func TestADaemonSetWithAMisspeltLabelIsToldOf(t *testing.T) {
+func TestDaemonSetWithMisspelledLabelIsReported(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1", Labels: map[string]string{corev1.LabelOSStable: "linux"}}})
 	d := &appsv1.DaemonSet{ObjectMeta: inDefault("logs")}
@@ -105,7 +105,7 @@ func TestADaemonSetWithAMisspeltLabelIsToldOf(t *testing.T) {
 	wantText(w, text, "no node has the label kubernetes.io/os=Linux; did you mean kubernetes.io/os=linux?")
 }
 
-func TestApplyWarnsOfWhatCannotHaveItsEffect(t *testing.T) {
+func TestApplyWarnsAboutIneffectiveFields(t *testing.T) {
 	t.Parallel()
 	pod := func(spec string) string {
 		return "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i}], " + spec + "}}"
@@ -146,7 +146,7 @@ func TestApplyWarnsOfWhatCannotHaveItsEffect(t *testing.T) {
 	}
 }
 
-func TestALimitOfMemoryInThousandthsIsRefusedWithWhatWasMeant(t *testing.T) {
+func TestMilliByteMemoryLimitIsRejected(t *testing.T) {
 	_, err := apitest.New(t).Apply("{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i, resources: {limits: {memory: 256m}}}]}}")
 	if got := apitest.Hint(err); !strings.Contains(got, "m means thousandths, here of a byte; write 256Mi") {
 		t.Errorf("got %v, with the hint %q", err, got)

@@ -29,7 +29,7 @@ func statusText(w *apitest.World) string {
 func putRevisionPod(w *apitest.World, rev *object.Revision, name, waitReason string) {
 	w.T.Helper()
 	p := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: rev.Namespace, UID: types.UID(name), OwnerReferences: []metav1.OwnerReference{object.Controls(rev)}},
+		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: rev.Namespace, UID: types.UID(name), OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)}},
 		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "web", Image: "web"}}},
 		Status: corev1.PodStatus{
 			Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
@@ -48,7 +48,7 @@ func putRevisionPod(w *apitest.World, rev *object.Revision, name, waitReason str
 }
 
 // The old Pods keep serving, so the ready count alone shows no problem.
-func TestStatusTellsOfARolloutThatIsStuck(t *testing.T) {
+func TestStatusReportsStuckRollout(t *testing.T) {
 	t.Parallel()
 	for reason, stuck := range map[string]bool{
 		"ErrImagePull": true, "RunContainerError": true, "CrashLoopBackOff": true,
@@ -90,7 +90,7 @@ func setConfigMissing(p *apitest.Rollout, ready int32) {
 
 const missingMap = `ConfigMap "c1" is not there, so no new revision can be made`
 
-func TestStatusNamesTheConfigMapThatIsMissing(t *testing.T) {
+func TestStatusNamesMissingConfigMap(t *testing.T) {
 	t.Parallel()
 	for ready, want := range map[int32]string{
 		0: "deployment default/web: 0 of 3 Pods ready; " + missingMap,

@@ -30,10 +30,10 @@ const (
 // CreateToken creates a token and returns it. It cannot be retrieved later, because only its hash
 // is stored.
 func (c *ClusterHandler) CreateToken(ctx context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
-	if req.GetRole() != "" && backend.RoleNamed(req.GetRole()) == backend.RoleNone {
+	if req.GetRole() != "" && backend.ParseRole(req.GetRole()) == backend.RoleNone {
 		return nil, backend.BadRequest("invalid role %q: must be metrics, view, edit or admin, or omitted for a join token", req.GetRole())
 	}
 	if req.GetTtlMs() < 0 || req.GetUses() < 0 {
@@ -84,7 +84,7 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 
 // ListTokens lists the tokens, without their secrets.
 func (c *ClusterHandler) ListTokens(ctx context.Context, req *skeinv1.ListTokensRequest) (*skeinv1.GetResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	table := &skeinv1.Table{Columns: []string{"ID", "FOR", "USED", "EXPIRES", "DESCRIPTION", "AGE"}}
@@ -152,7 +152,7 @@ func withoutHashes(rows []*state.Row) ([]*state.Row, error) {
 
 // RevokeToken deletes a token, with immediate effect.
 func (c *ClusterHandler) RevokeToken(ctx context.Context, req *skeinv1.RevokeTokenRequest) (*skeinv1.RevokeTokenResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	key := state.Key{Kind: object.KindToken, Name: req.GetId()}

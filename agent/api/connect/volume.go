@@ -40,9 +40,9 @@ func (c *ClusterHandler) claimDataWarning(ctx context.Context, key state.Key) st
 	}
 	period := "until " + storage.KeepUntil(v, c.Cfg.Now()).UTC().Format("2006-01-02 15:04 MST")
 	switch {
-	case storage.ByHand(v) && v.DeletionTimestamp != nil:
+	case storage.IsManual(v) && v.DeletionTimestamp != nil:
 		return fmt.Sprintf("persistentvolume/%s was already deleted and is removed with the claim; its files are kept", v.Name)
-	case storage.ByHand(v):
+	case storage.IsManual(v):
 		return fmt.Sprintf("persistentvolume/%s keeps its files for a new persistentvolumeclaim %s in namespace %s", v.Name, key.Name, key.Namespace)
 	case v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain:
 		period = "until seven days after you delete persistentvolume/" + v.Name
@@ -70,7 +70,7 @@ func (c *ClusterHandler) volumesOn(node string) ([]*corev1.PersistentVolume, err
 		if err != nil {
 			return nil, err
 		}
-		if storage.VolumeNode(v) == node && v.Spec.ClaimRef != nil && !storage.ByHand(v) && v.DeletionTimestamp == nil {
+		if storage.VolumeNode(v) == node && v.Spec.ClaimRef != nil && !storage.IsManual(v) && v.DeletionTimestamp == nil {
 			out = append(out, v)
 		}
 	}
@@ -140,9 +140,9 @@ func (c *ClusterHandler) authorizeDelete(ctx context.Context, kind object.Kind, 
 		return nil
 	}
 	if row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Name: name}); ok && kind.Name == object.KindPersistentVolume {
-		if v, err := object.Decode[corev1.PersistentVolume](row); err != nil || !storage.ByHand(v) {
+		if v, err := object.Decode[corev1.PersistentVolume](row); err != nil || !storage.IsManual(v) {
 			return err
 		}
 	}
-	return backend.Need(ctx, backend.RoleAdmin)
+	return backend.RequireRole(ctx, backend.RoleAdmin)
 }

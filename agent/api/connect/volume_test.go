@@ -17,7 +17,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestANodeWithTheOnlyCopyOfAVolumeStays(t *testing.T) {
+func TestRemoveNodeWithOnlyCopyOfVolume(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
@@ -45,7 +45,7 @@ func TestANodeWithTheOnlyCopyOfAVolumeStays(t *testing.T) {
 	}
 }
 
-func TestLostDataOfClaimsThatAreThereIsNamedFirst(t *testing.T) {
+func TestRemoveNodeListsExistingClaimsFirst(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
 	for i, claim := range []string{"diary", "diary", "diary", "diary", "diary", "old", "shop"} {
@@ -64,7 +64,7 @@ func TestLostDataOfClaimsThatAreThereIsNamedFirst(t *testing.T) {
 	}
 }
 
-func TestADeletedPersistentVolumeTellsHowItsDataComesBack(t *testing.T) {
+func TestDeleteVolumeSuggestsUndelete(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()

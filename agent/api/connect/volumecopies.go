@@ -18,14 +18,14 @@ import (
 
 // nodeData classifies the volumes whose data is on a node.
 type nodeData struct {
-	onlyCopy   []*corev1.PersistentVolume    // no other node has the data
-	replicated []*corev1.PersistentVolume    // owned by the node, with a replica elsewhere
-	newest     map[string]storage.VolumeCopy // newest replica of each replicated volume, by name
+	onlyCopy   []*corev1.PersistentVolume       // no other node has the data
+	replicated []*corev1.PersistentVolume       // owned by the node, with a replica elsewhere
+	newest     map[string]storage.VolumeReplica // newest replica of each replicated volume, by name
 }
 
 // dataOnNode classifies the volumes that a node owns or has a replica of.
 func (s *Server) dataOnNode(name string) (h nodeData, err error) {
-	h.newest = map[string]storage.VolumeCopy{}
+	h.newest = map[string]storage.VolumeReplica{}
 	available := func(node string) bool {
 		n, ok := s.Node(node)
 		return ok && node != name && core.NodeStatus(n) != "Lost"
@@ -39,12 +39,12 @@ func (s *Server) dataOnNode(name string) (h nodeData, err error) {
 		if err != nil {
 			return h, err
 		}
-		copies := recorded.Copies
+		copies := recorded.Replicas
 		if v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 			continue
 		}
-		owner, local := storage.VolumeNode(v), storage.CopyOn(copies, name)
-		replicatedElsewhere := slices.ContainsFunc(copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() && available(c.Node) })
+		owner, local := storage.VolumeNode(v), storage.ReplicaOn(copies, name)
+		replicatedElsewhere := slices.ContainsFunc(copies, func(c storage.VolumeReplica) bool { return !c.At.IsZero() && available(c.Node) })
 		switch {
 		case owner == name && replicatedElsewhere:
 			h.replicated, h.newest[v.Name] = append(h.replicated, v), backend.NewestCopy(copies, nil)
@@ -133,7 +133,7 @@ func (s *Server) nextSteps(h nodeData, node *corev1.Node) (string, error) {
 			continue
 		}
 		fmt.Fprintf(&out, "\nfail over %s with \"skein volume failover %s -n %s --node-is-off\": %s",
-			names, claim.Name, claim.Namespace, diagnose.DescribeCopy(h.newest[v.Name], node))
+			names, claim.Name, claim.Namespace, diagnose.DescribeReplica(h.newest[v.Name], node))
 	}
 	return out.String(), nil
 }

@@ -26,14 +26,14 @@ func putNode(w *apitest.World, name string, ready corev1.ConditionStatus, reason
 	})
 }
 
-func TestCopiesCountWhenANodeIsRemoved(t *testing.T) {
+func TestRemoveNodeConsidersReplicas(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	delete(v.Annotations, storage.AnnotationVolumeNew)
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -72,7 +72,7 @@ func TestCopiesCountWhenANodeIsRemoved(t *testing.T) {
 	}
 }
 
-func TestDeletedDataHoldsUpNoRemovalOfALostNode(t *testing.T) {
+func TestDeletedDataDoesNotBlockRemovingLostNode(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "old", Namespace: "default", UID: "c"}}
@@ -93,7 +93,7 @@ func TestDeletedDataHoldsUpNoRemovalOfALostNode(t *testing.T) {
 	}
 }
 
-func TestDataThatAPodUsesTogetherGoesOnByOneCommand(t *testing.T) {
+func TestGroupFailoverSuggestsOneCommand(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	putNode(w, "n3", corev1.ConditionTrue, "")
@@ -101,7 +101,7 @@ func TestDataThatAPodUsesTogetherGoesOnByOneCommand(t *testing.T) {
 	for _, name := range []string{"data", "log", "other"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
-		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now()}}); err != nil {
+		if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n3", At: time.Now()}}); err != nil {
 			t.Fatal(err)
 		}
 		storage.BindClaim(claim, v)

@@ -22,7 +22,7 @@ func (s *Server) localVolume(p *corev1.Pod) (local *corev1.PersistentVolume) {
 		if v == nil || storage.VolumeNode(v) != p.Spec.NodeName {
 			continue
 		}
-		if storage.ByHand(v) {
+		if storage.IsManual(v) {
 			return v
 		}
 		local = cmp.Or(local, v)
@@ -33,7 +33,7 @@ func (s *Server) localVolume(p *corev1.Pod) (local *corev1.PersistentVolume) {
 // movesWithData reports whether a Pod can leave its node together with its data.
 func (s *Server) movesWithData(p *corev1.Pod) bool {
 	v := s.localVolume(p)
-	return v != nil && !storage.ByHand(v)
+	return v != nil && !storage.IsManual(v)
 }
 
 // pinnedPods lists the Pods that stay on a drained node because their data is there.
@@ -48,7 +48,7 @@ func (a *pinnedPods) count() int { return len(a.movable) + len(a.static) }
 // add records that v pins p.
 func (a *pinnedPods) add(p *corev1.Pod, v *corev1.PersistentVolume) {
 	name, claim := "pod/"+p.Name, "persistentvolumeclaim/"+v.Spec.ClaimRef.Name
-	if storage.ByHand(v) {
+	if storage.IsManual(v) {
 		a.static = append(a.static, name)
 		a.lines = append(a.lines, fmt.Sprintf("%s cannot move: the data of %s is in persistentvolume/%s, which was created manually on %s", name, claim, v.Name, p.Spec.NodeName))
 		return
@@ -111,7 +111,7 @@ func (d *drain) remainingVolumes() (string, error) {
 		if _, released := storage.KeptUntil(v); released && !d.movesDeleted(v) {
 			continue
 		}
-		if storage.IsOwnVolume(v) && v.Annotations[storage.AnnotationVolumeNew] == "" && !d.tied(v) {
+		if storage.IsManaged(v) && v.Annotations[storage.AnnotationVolumeNew] == "" && !d.tied(v) {
 			remaining = append(remaining, v)
 		}
 	}

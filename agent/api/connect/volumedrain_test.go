@@ -34,7 +34,7 @@ func using(claim string) func(*corev1.Pod) {
 	}
 }
 
-func TestADrainTellsWhichPodsStayForTheirData(t *testing.T) {
+func TestDrainReportsPodsPinnedByData(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		volumes        bool

@@ -31,7 +31,7 @@ func putGroup(t *testing.T, w *apitest.World, recorded storage.VolumeState) {
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
 		delete(v.Annotations, storage.AnnotationVolumeNew)
 		storage.SetVolumeLeased(v, name == "data")
-		storage.NoteVolumeUse(v, false, time.Now())
+		storage.RecordVolumeUse(v, false, time.Now())
 		storage.BindClaim(claim, v)
 		w.Put(v)
 		w.Put(claim)
@@ -42,13 +42,13 @@ func putGroup(t *testing.T, w *apitest.World, recorded storage.VolumeState) {
 	for _, v := range members {
 		s := recorded
 		s.Name, s.UID, s.VolumeUID = v.Name, "s-"+v.UID, v.UID
-		s.Copies = []storage.VolumeCopy{{Node: "n3", At: time.Now()}}
+		s.Replicas = []storage.VolumeReplica{{Node: "n3", At: time.Now()}}
 		w.Put(&s)
 	}
 	w.Put(pod)
 }
 
-func TestStatusPromisesNoAutomaticFailoverForPartOfAGroup(t *testing.T) {
+func TestNoAutomaticFailoverForPartialGroup(t *testing.T) {
 	t.Parallel()
 	w := apitest.Start(t)
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
@@ -62,7 +62,7 @@ func TestStatusPromisesNoAutomaticFailoverForPartOfAGroup(t *testing.T) {
 	}
 }
 
-func TestRemoveNodePromisesNoFailoverThatWouldBeRefused(t *testing.T) {
+func TestRemoveNodeReportsFailoverProblem(t *testing.T) {
 	t.Parallel()
 	w := apitest.Start(t)
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
@@ -81,7 +81,7 @@ func TestVolumeListShowsMissingData(t *testing.T) {
 	w := apitest.Start(t)
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	putGroup(t, w, storage.VolumeState{MissingSince: time.Now()})
-	got, err := volumes.Known(w.Server.Cfg.Consensus.Store())
+	got, err := volumes.List(w.Server.Cfg.Consensus.Store())
 	if err != nil {
 		t.Fatal(err)
 	}

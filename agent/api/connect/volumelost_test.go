@@ -18,13 +18,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
+func TestDataOnLostNodeReportsReplica(t *testing.T) {
 	w := apitest.New(t)
 	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
-	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}}
+	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(deploy)}}}
 	w.Put(rev)
 	putWebPod(w, "web-1", func(p *corev1.Pod) {
-		p.OwnerReferences = []metav1.OwnerReference{object.Controls(rev)}
+		p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(rev)}
 		p.Spec.NodeName, p.Status.Phase = "", corev1.PodPending
 		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	})
@@ -32,7 +32,7 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 	delete(v.Annotations, storage.AnnotationVolumeNew)
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -57,7 +57,7 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 	}
 }
 
-func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
+func TestEmptyReplicaIsReported(t *testing.T) {
 	t.Parallel()
 	for files, want := range map[int64]bool{0: false, 1: true, 2: false} { // 0 means not counted
 		w := apitest.Start(t)
@@ -65,7 +65,7 @@ func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 		delete(v.Annotations, storage.AnnotationVolumeNew)
-		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
+		if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
 			t.Fatal(err)
 		}
 		storage.BindClaim(claim, v)
@@ -81,12 +81,12 @@ func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 	}
 }
 
-func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
+func TestStatusListsRemainsOnEachNode(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := objecttest.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
+	if err := objecttest.SetVolumeQuarantined(v, []storage.QuarantinedData{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -105,21 +105,21 @@ func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
 	}
 }
 
-func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
+func TestStatusExplainsRecoveryAfterNodeRemoval(t *testing.T) {
 	t.Parallel()
 	copiedAt := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for name, tt := range map[string]struct {
-		copies      []storage.VolumeCopy
-		quarantined []storage.VolumeAside
+		copies      []storage.VolumeReplica
+		quarantined []storage.QuarantinedData
 		want        []string
 	}{
 		"with a replica": {
-			copies: []storage.VolumeCopy{{Node: "n2", At: copiedAt}},
+			copies: []storage.VolumeReplica{{Node: "n2", At: copiedAt}},
 			want:   []string{"n9, which was removed from the cluster", "the replica on n2 is from 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`},
 		},
 		"with data on a previous owner": {
-			copies:      []storage.VolumeCopy{{Node: "n2"}},
-			quarantined: []storage.VolumeAside{{Node: "n1", Name: "owner-1", Generation: 1, Since: copiedAt.Add(time.Hour), Written: copiedAt}, {Node: "n2", Name: "owner-0"}},
+			copies:      []storage.VolumeReplica{{Node: "n2"}},
+			quarantined: []storage.QuarantinedData{{Node: "n1", Name: "owner-1", Generation: 1, Since: copiedAt.Add(time.Hour), Written: copiedAt}, {Node: "n2", Name: "owner-0"}},
 			want: []string{
 				"there is no complete replica", "node n1 has what it held when it was lost, last written to at 2026-03-01 12:00:00 UTC",
 				`"skein volume failover data -n default --remains n1 --node-is-off"`, `"skein volume backup data FILE -n default --remains n1"`,
@@ -131,7 +131,7 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 			w := apitest.New(t)
 			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 			v := storage.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
-			if err := errors.Join(objecttest.SetVolumeCopies(v, tt.copies), objecttest.SetVolumeAsides(v, tt.quarantined)); err != nil {
+			if err := errors.Join(objecttest.SetVolumeCopies(v, tt.copies), objecttest.SetVolumeQuarantined(v, tt.quarantined)); err != nil {
 				t.Fatal(err)
 			}
 			storage.BindClaim(claim, v)
@@ -157,12 +157,12 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 	}
 }
 
-func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
+func TestNoFailoverHintWithoutReachableReplica(t *testing.T) {
 	w := apitest.New(t)
 	copiedAt := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: copiedAt}, {Node: "n4", At: copiedAt.Add(-time.Hour)}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n3", At: copiedAt}, {Node: "n4", At: copiedAt.Add(-time.Hour)}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -188,13 +188,13 @@ func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
 	}
 }
 
-func TestAWorkloadTellsWhatTheNodesOfItsPodsHave(t *testing.T) {
+func TestExplainWorkloadShowsNodeProblems(t *testing.T) {
 	w := apitest.New(t)
 	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
-	w.Put(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}})
+	w.Put(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(deploy)}}})
 	putWebPod(w, "web-1", func(p *corev1.Pod) {
 		p.Spec.NodeName = "n3"
-		p.OwnerReferences = []metav1.OwnerReference{object.Controls(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", UID: "r"}})}
+		p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", UID: "r"}})}
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	})
 	for want, conditions := range map[string][]corev1.NodeCondition{

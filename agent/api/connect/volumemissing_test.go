@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
+func TestClaimRestoredWithoutDataSuggestsRestore(t *testing.T) {
 	old := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
@@ -54,14 +54,14 @@ func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
 		}
 	}
 
-	client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
+	client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	list, err := client.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{Claims: []string{"data"}})
 	if err != nil || len(list.GetVolumes()) != 1 || list.GetVolumes()[0].GetPhase() != "Lost" || !list.GetVolumes()[0].GetMine() {
 		t.Errorf("got listing %v, %v", list.GetVolumes(), err)
 	}
 }
 
-func TestStatusTellsOnceOfManyClaimsWithoutData(t *testing.T) {
+func TestStatusGroupsClaimsWithoutData(t *testing.T) {
 	w := apitest.New(t)
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}

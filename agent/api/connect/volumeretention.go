@@ -52,7 +52,7 @@ func (c *ClusterHandler) volumeDataWarning(ctx context.Context, key state.Key, g
 		return ""
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
-	if err != nil || storage.ByHand(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil {
+	if err != nil || storage.IsManual(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil {
 		return ""
 	}
 	until := c.Cfg.Now().Add(storage.KeepDeleted)
@@ -72,5 +72,5 @@ func (c *ClusterHandler) isStaticVolume(volume string) bool {
 		return false
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
-	return err == nil && storage.ByHand(v)
+	return err == nil && storage.IsManual(v)
 }

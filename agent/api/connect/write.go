@@ -51,7 +51,7 @@ func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, d
 	if kind.Writer == object.RoleAdmin {
 		role = backend.RoleAdmin
 	}
-	if err := backend.Need(ctx, role); err != nil {
+	if err := backend.RequireRole(ctx, role); err != nil {
 		return store.Result{}, nil, err
 	}
 	return c.Store.Update(ctx, c.Writer(ctx), kind, ref.GetNamespace(), ref.GetName(), store.UpdateOptions{Expect: req.GetExpectVersion(), DryRun: dry},
@@ -60,7 +60,7 @@ func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, d
 
 // Delete deletes objects and the objects they own.
 func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest) (*skeinv1.DeleteResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	refs, skipped, err := c.objectsToDelete(req)
@@ -79,7 +79,7 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 			return nil, err
 		}
 		key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
-		inUse, err := c.Store.Readers(key, func(key state.Key) bool { return deleting[key] })
+		inUse, err := c.Store.InUseWarning(key, func(key state.Key) bool { return deleting[key] })
 		if err != nil {
 			c.Log.Warn("failed to find users of deleted object", "key", key.String(), "err", err)
 		}
@@ -147,7 +147,7 @@ func (c *ClusterHandler) objectsToDelete(req *skeinv1.DeleteRequest) (refs []*sk
 			return nil, 0, backend.BadRequest("%v", err)
 		}
 		for _, row := range c.Cfg.Consensus.Store().List(kind.Name, full.GetNamespace(), "") {
-			if match(object.Labels(row)) && c.Store.CheckNotKept(row) == nil { // a revision's copies are deleted with the revision
+			if match(object.Labels(row)) && c.Store.CheckNotRevisionCopy(row) == nil { // a revision's copies are deleted with the revision
 				refs = append(refs, backend.RefOf(row.Key))
 			}
 		}

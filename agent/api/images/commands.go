@@ -68,12 +68,12 @@ func queryNodes[T any](ctx context.Context, s *Server, query func(ctx context.Co
 
 // ListImages merges the image lists of all nodes.
 func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRequest) (*skeinv1.ListImagesResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	held, unreachable := queryNodes(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
 		if node == c.Cfg.Name {
-			return c.Cfg.Holdings.Holds(ctx)
+			return c.Cfg.ImageManager.List(ctx)
 		}
 		res, err := c.Cfg.Peers.Images(node).HeldImages(ctx, &skeinv1.HeldImagesRequest{})
 		return res.GetImages(), err
@@ -83,7 +83,7 @@ func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRe
 		return nil, err
 	}
 	out := &skeinv1.ListImagesResponse{Images: list, Silent: unreachable}
-	out.Text = DrawImages(out.GetImages(), req, c.Cfg.Now())
+	out.Text = FormatImages(out.GetImages(), req, c.Cfg.Now())
 	return out, nil
 }
 
@@ -138,7 +138,7 @@ func sortImages(list []*skeinv1.ImageEntry) {
 	})
 }
 
-func DrawImages(list []*skeinv1.ImageEntry, req *skeinv1.ListImagesRequest, now time.Time) []byte {
+func FormatImages(list []*skeinv1.ImageEntry, req *skeinv1.ListImagesRequest, now time.Time) []byte {
 	var out bytes.Buffer
 	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	if !req.GetNoHeaders() {
@@ -167,7 +167,7 @@ func DrawImages(list []*skeinv1.ImageEntry, req *skeinv1.ListImagesRequest, now 
 
 // PullImage pulls an image on the requested nodes.
 func (c *imageHandler) PullImage(ctx context.Context, req *skeinv1.PullImageRequest, stream skeinv1connect.ImageServicePullImageServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
 	if err := podspec.ValidImage(req.GetReference()); err != nil {
@@ -197,7 +197,7 @@ func (c *imageHandler) PullImage(ctx context.Context, req *skeinv1.PullImageRequ
 
 func (c *imageHandler) pullOn(ctx context.Context, node, ref string, progress func(*skeinv1.ImagePull) error) error {
 	if node == c.Cfg.Name {
-		return c.Cfg.Holdings.PullHere(ctx, ref, progress)
+		return c.Cfg.ImageManager.PullLocal(ctx, ref, progress)
 	}
 	stream, err := c.Cfg.Peers.Images(node).PullHere(ctx, &skeinv1.PullHereRequest{Reference: ref})
 	if err != nil {
@@ -255,7 +255,7 @@ func (s *Server) imageUsers() (map[string][]string, error) {
 	out := map[string][]string{}
 	note := func(spec *corev1.PodSpec, user string) {
 		for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-			if ref, err := s.Cfg.Holdings.Familiar(c.Image); err == nil && !slices.Contains(out[ref], user) {
+			if ref, err := s.Cfg.ImageManager.Familiar(c.Image); err == nil && !slices.Contains(out[ref], user) {
 				out[ref] = append(out[ref], user)
 			}
 		}
@@ -286,13 +286,13 @@ func (s *Server) imageUsers() (map[string][]string, error) {
 
 // RemoveImage removes a reference from the store and from every node.
 func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImageRequest) (*skeinv1.RemoveImageResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
-	ref, err := c.Cfg.Holdings.Familiar(req.GetReference())
+	ref, err := c.Cfg.ImageManager.Familiar(req.GetReference())
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
@@ -341,7 +341,7 @@ func (s *Server) deleteReference(ctx context.Context, ref string) (bool, error) 
 
 // PruneImages removes unused images.
 func (c *imageHandler) PruneImages(ctx context.Context, req *skeinv1.PruneImagesRequest) (*skeinv1.PruneImagesResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if !c.Cfg.Consensus.IsLeader() {
@@ -374,7 +374,7 @@ func (c *imageHandler) deletePrunedReferences(ctx context.Context, pruned *skein
 	keep := map[string]bool{}
 	held, unreachable := queryNodes(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
 		if node == c.Cfg.Name {
-			return c.Cfg.Holdings.Holds(ctx)
+			return c.Cfg.ImageManager.List(ctx)
 		}
 		res, err := c.Cfg.Peers.Images(node).HeldImages(ctx, &skeinv1.HeldImagesRequest{})
 		return res.GetImages(), err
@@ -407,7 +407,7 @@ func (c *imageHandler) deletePrunedReferences(ctx context.Context, pruned *skein
 func (s *Server) removeOnAllNodes(ctx context.Context, req *skeinv1.GiveUpImagesRequest) (out []*skeinv1.GivenUp, unreachable []string) {
 	removed, unreachable := queryNodes(ctx, s, func(ctx context.Context, node string) ([]*skeinv1.ImageEntry, error) {
 		if node == s.Cfg.Name {
-			return s.Cfg.Holdings.GiveUp(ctx, req)
+			return s.Cfg.ImageManager.Remove(ctx, req)
 		}
 		res, err := s.Cfg.Peers.Images(node).GiveUpImages(ctx, req)
 		return res.GetImages(), err
@@ -423,28 +423,28 @@ func (s *Server) removeOnAllNodes(ctx context.Context, req *skeinv1.GiveUpImages
 
 // HeldImages lists this node's images for a voter.
 func (p *imagePeerHandler) HeldImages(ctx context.Context, _ *skeinv1.HeldImagesRequest) (*skeinv1.HeldImagesResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
-	list, err := p.Cfg.Holdings.Holds(ctx)
+	list, err := p.Cfg.ImageManager.List(ctx)
 	return &skeinv1.HeldImagesResponse{Images: list}, err
 }
 
 // PullHere pulls an image on this node for a client that a voter has authorized.
 func (p *imagePeerHandler) PullHere(ctx context.Context, req *skeinv1.PullHereRequest, stream skeinv1connect.ImagePeerServicePullHereServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return err
 	}
-	return p.Cfg.Holdings.PullHere(ctx, req.GetReference(), func(pull *skeinv1.ImagePull) error {
+	return p.Cfg.ImageManager.PullLocal(ctx, req.GetReference(), func(pull *skeinv1.ImagePull) error {
 		return stream.Send(&skeinv1.PullHereResponse{Pull: pull})
 	})
 }
 
 // GiveUpImages removes images at a voter's request.
 func (p *imagePeerHandler) GiveUpImages(ctx context.Context, req *skeinv1.GiveUpImagesRequest) (*skeinv1.GiveUpImagesResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
-	list, err := p.Cfg.Holdings.GiveUp(ctx, req)
+	list, err := p.Cfg.ImageManager.Remove(ctx, req)
 	return &skeinv1.GiveUpImagesResponse{Images: list}, err
 }

@@ -24,7 +24,7 @@ import (
 )
 
 func imageClient(w *apitest.World) skeinv1connect.ImageServiceClient {
-	return skeinv1connect.NewImageServiceClient(w.Dial(w.Server.Socket(), ""))
+	return skeinv1connect.NewImageServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 }
 
 func held(ref, digest string, blobs ...string) *skeinv1.HeldImage {
@@ -49,19 +49,19 @@ func TestJoinImages(t *testing.T) {
 	if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	table := string(images.DrawImages(got, &skeinv1.ListImagesRequest{Wide: true}, time.Unix(1000+7200, 0)))
+	table := string(images.FormatImages(got, &skeinv1.ListImagesRequest{Wide: true}, time.Unix(1000+7200, 0)))
 	if want := "web:1      1       0.0MB  0.0MB   n1,n2  120m"; !strings.Contains(table, want) {
 		t.Errorf("got\n%swant it to contain %q", table, want)
 	}
 }
 
 // An earlier push of a tag is listed by digest, which is shortened to fit the table.
-func TestEarlierImagesAreListedBriefly(t *testing.T) {
+func TestEarlierImageDigestIsShortened(t *testing.T) {
 	t.Parallel()
 	ref := "web:1@sha256:" + strings.Repeat("1", 64)
 	list := []*skeinv1.ImageEntry{{References: []string{ref}, Digest: strings.TrimPrefix(ref, "web:1@")}}
 	for wide, want := range map[bool]string{false: "web:1@sha256:111111111111 ", true: ref + " "} {
-		if got := string(images.DrawImages(list, &skeinv1.ListImagesRequest{Wide: wide, NoHeaders: true}, time.Unix(0, 0))); !strings.HasPrefix(got, want) {
+		if got := string(images.FormatImages(list, &skeinv1.ListImagesRequest{Wide: wide, NoHeaders: true}, time.Unix(0, 0))); !strings.HasPrefix(got, want) {
 			t.Errorf("wide = %v: got %q, want prefix %q", wide, got, want)
 		}
 	}
@@ -99,7 +99,7 @@ func TestImagesInUseAreNotRemoved(t *testing.T) {
 
 // A pushed image is in no registry, so it must stay recorded after its tag moves, for as long as a
 // Revision runs it.
-func TestAPushedImageThatIsReplacedStaysKnownWhileItIsRun(t *testing.T) {
+func TestReplacedPushedImageIsKeptWhileInUse(t *testing.T) {
 	w := apitest.New(t)
 	digest := func(s string) string { return "sha256:" + strings.Repeat(s, 64) }
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{
@@ -135,7 +135,7 @@ func TestAPushedImageThatIsReplacedStaysKnownWhileItIsRun(t *testing.T) {
 	push("4", "app:v3 4")
 }
 
-func TestPullImageTellsHowItEnds(t *testing.T) {
+func TestPullImageReportsResult(t *testing.T) {
 	w := apitest.New(t)
 	for _, fails := range []bool{false, true} {
 		w.Images.FailPulls = fails
@@ -164,7 +164,7 @@ func TestPullImageTellsHowItEnds(t *testing.T) {
 }
 
 // Only the entries that no node has are uploaded.
-func TestPushImageTakesWhatIsLacking(t *testing.T) {
+func TestPushImageUploadsOnlyMissingEntries(t *testing.T) {
 	t.Parallel()
 	entry := func(name, digest string, size int) *skeinv1.PushEntry {
 		return &skeinv1.PushEntry{Name: name, Digest: "sha256:" + digest, Size: int64(size)}

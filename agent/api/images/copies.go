@@ -23,10 +23,10 @@ func (s *Server) ReplicateImages(ctx context.Context, _ uint64) error { return s
 
 // CopyImage stores a copy of a pushed image on this node, at the leader's request.
 func (p *imagePeerHandler) CopyImage(ctx context.Context, req *skeinv1.CopyImageRequest) (*skeinv1.CopyImageResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
-	if err := p.Cfg.Holdings.Copy(ctx, ImageOf(req.GetImage()), req.GetSources()); err != nil {
+	if err := p.Cfg.ImageManager.Copy(ctx, ImageOf(req.GetImage()), req.GetSources()); err != nil {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", err)
 	}
 	return &skeinv1.CopyImageResponse{}, nil
@@ -36,7 +36,7 @@ func (p *imagePeerHandler) CopyImage(ctx context.Context, req *skeinv1.CopyImage
 func (s *Server) copyTo(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
 	var err error
 	if node == s.Cfg.Name {
-		err = s.Cfg.Holdings.Copy(ctx, img, sources)
+		err = s.Cfg.ImageManager.Copy(ctx, img, sources)
 	} else {
 		err = s.copyToPeer(ctx, node, img, sources)
 	}

@@ -29,7 +29,7 @@ type importStream interface {
 // ImportImage stores the images of an archive on one node, records their references, and copies them
 // to a second node.
 func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterServiceImportImageServerStream) (*skeinv1.ImportImageResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if !s.Cfg.Consensus.IsLeader() {
@@ -80,7 +80,7 @@ func (s *Server) importLocal(ctx context.Context, first *skeinv1.ImportImageRequ
 
 // PeerImport stores an archive on this node for the leader, which then records its references.
 func (s *Server) PeerImport(ctx context.Context, stream skeinv1connect.PeerServicePeerImportServerStream) (*skeinv1.ImportImageResponse, error) {
-	if err := s.FromVoter(ctx); err != nil {
+	if err := s.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	first, err := stream.Receive()
@@ -92,12 +92,12 @@ func (s *Server) PeerImport(ctx context.Context, stream skeinv1connect.PeerServi
 
 // storeArchive imports an archive into this node's image store.
 func (s *Server) storeArchive(ctx context.Context, first *skeinv1.ImportImageRequest, stream importStream) (*skeinv1.ImportImageResponse, error) {
-	r := &backend.Chunks[*skeinv1.ImportImageRequest]{Stream: stream, Rest: first.GetChunk()}
+	r := &backend.Chunks[*skeinv1.ImportImageRequest]{Stream: stream, Pending: first.GetChunk()}
 	list, err := s.Cfg.Images.Import(ctx, r)
 	if err != nil {
 		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, `create an archive with "docker save IMAGE -o FILE.tar", or use a tar of an OCI image layout`, "import: %v", err)
 	}
-	return imported(s.Cfg.Name, r.Taken, list), nil
+	return imported(s.Cfg.Name, r.BytesRead, list), nil
 }
 
 // NameImage records what a node resolved a reference to at its registry, and returns the image that
@@ -168,7 +168,7 @@ func (s *Server) Name(ctx context.Context, img object.ImageSpec) error {
 // putImage stores img under its reference, unless an Image exists and replace rejects it. It
 // returns the image that is stored afterwards.
 func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace func(existing object.ImageSpec) bool) (object.ImageSpec, error) {
-	for range backend.ConflictTries {
+	for range backend.ConflictRetries {
 		obj := &object.Image{
 			TypeMeta: metav1.TypeMeta{APIVersion: object.Group, Kind: object.KindImage},
 			ObjectMeta: metav1.ObjectMeta{

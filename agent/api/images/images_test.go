@@ -24,7 +24,7 @@ func (e *fakeStream) Receive() (*skeinv1.ImportImageRequest, error) {
 	return msg, nil
 }
 
-func TestAnArchiveEndsWhereItsStreamDoes(t *testing.T) {
+func TestChunksEndsWithStream(t *testing.T) {
 	t.Parallel()
 	var buf bytes.Buffer
 	if err := tar.NewWriter(&buf).Close(); err != nil {
@@ -38,7 +38,7 @@ func TestAnArchiveEndsWhereItsStreamDoes(t *testing.T) {
 	if n, err := io.Copy(io.Discard, r); n != 0 || err != nil {
 		t.Errorf("after the end: %d bytes, %v, want none", n, err)
 	}
-	if r.Taken != int64(buf.Len()) {
-		t.Errorf("counted %d bytes, want %d", r.Taken, buf.Len())
+	if r.BytesRead != int64(buf.Len()) {
+		t.Errorf("counted %d bytes, want %d", r.BytesRead, buf.Len())
 	}
 }

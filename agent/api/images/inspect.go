@@ -30,7 +30,7 @@ const (
 // InspectImage returns the digest and the configuration of an image. Unless the request is a dry
 // run, it records a digest that the registry returned, as a pull does.
 func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if !c.Cfg.Consensus.IsLeader() {
@@ -41,7 +41,7 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	if c.Cfg.Format != nil && c.Cfg.Format() < object.FormatCompose {
 		return nil, backend.Errorf(connect.CodeUnimplemented, backend.ExitFailed, "upgrade all nodes", "some nodes run an older version that cannot inspect images")
 	}
-	ref, err := c.Cfg.Holdings.Familiar(req.GetReference())
+	ref, err := c.Cfg.ImageManager.Familiar(req.GetReference())
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
@@ -93,7 +93,7 @@ func (s *Server) inspectOn(ctx context.Context, node string, req *skeinv1.Inspec
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	if node == s.Cfg.Name {
-		return s.Cfg.Holdings.Inspect(ctx, req.GetReference(), req.GetPullPolicy())
+		return s.Cfg.ImageManager.Inspect(ctx, req.GetReference(), req.GetPullPolicy())
 	}
 	return s.Cfg.Peers.Images(node).InspectHere(ctx, req)
 }
@@ -132,10 +132,10 @@ func (s *Server) inspectors(arch string) []string {
 
 // InspectHere inspects an image on this node, at the leader's request.
 func (p *imagePeerHandler) InspectHere(ctx context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
-	return p.Cfg.Holdings.Inspect(ctx, req.GetReference(), req.GetPullPolicy())
+	return p.Cfg.ImageManager.Inspect(ctx, req.GetReference(), req.GetPullPolicy())
 }
 
 // recorded returns the Image of a reference and its row's version, or nil.
@@ -152,7 +152,7 @@ func (s *Server) recorded(ref string) (*object.Image, uint64) {
 }
 
 func resolvedAt(img *object.Image) time.Time {
-	if at := kind.Noted[time.Time](img, annotationResolved); at != nil {
+	if at := kind.JSONAnnotation[time.Time](img, annotationResolved); at != nil {
 		return *at
 	}
 	return img.CreationTimestamp.Time
@@ -170,7 +170,7 @@ func (s *Server) recordResolved(ctx context.Context, spec object.ImageSpec, stam
 		if img == nil {
 			return &logv1.Txn{}, nil
 		}
-		kind.Note(img, annotationResolved, s.Cfg.Now().UTC().Truncate(time.Second))
+		kind.SetJSONAnnotation(img, annotationResolved, s.Cfg.Now().UTC().Truncate(time.Second))
 		op, err := object.Put(img, version)
 		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
 	})

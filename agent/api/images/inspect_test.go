@@ -10,7 +10,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAPeriodicPullSkipsARecentlyResolvedTag(t *testing.T) {
+func TestPeriodicPullSkipsRecentlyResolvedTag(t *testing.T) {
 	w := apitest.New(t)
 	w.Images.Registry = map[string]string{"web:1": "sha256:" + strings.Repeat("1", 64)}
 	const missing, always = skeinv1.PullPolicy_PULL_POLICY_MISSING, skeinv1.PullPolicy_PULL_POLICY_ALWAYS

@@ -35,7 +35,7 @@ type LayerHandler struct {
 
 // FollowPulls streams this node's pulls until the caller disconnects.
 func (l *LayerHandler) FollowPulls(ctx context.Context, _ *skeinv1.FollowPullsRequest, stream skeinv1connect.LayerServiceFollowPullsServerStream) error {
-	if err := l.FromVoter(ctx); err != nil {
+	if err := l.RequireVoter(ctx); err != nil {
 		return err
 	}
 	return l.followPulls(ctx, stream.Send)
@@ -99,7 +99,7 @@ type pullWatcher struct {
 	reported []*skeinv1.ImagePull
 }
 
-func (s *Server) NewPullsOf(ctx context.Context) *pullWatcher {
+func (s *Server) NewPullWatcher(ctx context.Context) *pullWatcher {
 	p := &pullWatcher{
 		server: s, updated: notify.New(), startTimer: time.NewTimer(pullWatchDelay),
 		pods: map[string]bool{}, nodes: map[string]*skeinv1.FollowPullsResponse{}, cancels: map[string]context.CancelFunc{},

@@ -40,7 +40,7 @@ func (a *fakePulls) set(list ...*skeinv1.ImagePull) {
 }
 
 // An Await reports the pulls of its own Pod and no others.
-func TestAwaitTellsHowImagesGetOn(t *testing.T) {
+func TestAwaitReportsPullProgress(t *testing.T) {
 	w := apitest.New(t)
 	node := &fakePulls{changed: make(chan struct{})}
 	w.Server.Cfg.Pulls = node.pulls
@@ -83,7 +83,7 @@ func TestAwaitTellsHowImagesGetOn(t *testing.T) {
 }
 
 // Nodes are not asked for pulls if no Pod is waiting for one.
-func TestAwaitOfWhatIsReadyAsksNoNode(t *testing.T) {
+func TestAwaitReadyPodQueriesNoNode(t *testing.T) {
 	w := apitest.New(t)
 	node := &fakePulls{changed: make(chan struct{})}
 	w.Server.Cfg.Pulls = node.pulls
@@ -100,7 +100,7 @@ func TestAwaitOfWhatIsReadyAsksNoNode(t *testing.T) {
 	}
 }
 
-func TestOnlyAVoterHearsOfPulls(t *testing.T) {
+func TestFollowPullsRequiresVoter(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Pulls = (&fakePulls{changed: make(chan struct{})}).pulls
 	err := (&images.LayerHandler{Server: images.New(w.Backend)}).FollowPulls(t.Context(), &skeinv1.FollowPullsRequest{}, skeinv1connect.LayerServiceFollowPullsServerStream{})

@@ -24,7 +24,7 @@ const hintArchive = `create an archive with "docker save IMAGE -o FILE.tar", or 
 
 // PushImage is like ImportImage, but receives only the parts of the archive that no node has.
 func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.ImageServicePushImageServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
 	if !c.Cfg.Consensus.IsLeader() {
@@ -89,7 +89,7 @@ func (c *imageHandler) pushOn(ctx context.Context, node string, first *skeinv1.P
 
 // PushHere stores an archive on this node for the leader, which then records its references.
 func (p *imagePeerHandler) PushHere(ctx context.Context, stream skeinv1connect.ImagePeerServicePushHereServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return err
 	}
 	first, err := stream.Receive()
@@ -106,13 +106,13 @@ func (p *imagePeerHandler) PushHere(ctx context.Context, stream skeinv1connect.I
 // pushLocal fetches the entries that this node is missing, from other nodes if possible and
 // otherwise from the client.
 func (s *Server) pushLocal(ctx context.Context, start *skeinv1.PushStart, stream pushStream) (*skeinv1.ImportImageResponse, error) {
-	push, err := s.Cfg.Holdings.BeginPush(ctx, start.GetEntries())
+	push, err := s.Cfg.ImageManager.BeginPush(ctx, start.GetEntries())
 	if err != nil {
 		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, hintArchive, "push: %v", err)
 	}
 	defer push.Close()
 	needs := &skeinv1.PushNeeds{Node: s.Cfg.Name}
-	for _, i := range push.Lacks() {
+	for _, i := range push.Missing() {
 		if s.fetchFromPeers(ctx, push, i, start.GetEntries()[i].GetDigest()) {
 			continue
 		}
@@ -129,7 +129,7 @@ func (s *Server) pushLocal(ctx context.Context, start *skeinv1.PushStart, stream
 	if err != nil {
 		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, hintArchive, "push: %v", err)
 	}
-	s.Cfg.Holdings.Touched()
+	s.Cfg.ImageManager.NotifyChanged()
 	return imported(s.Cfg.Name, sent, list), nil
 }
 
@@ -139,7 +139,7 @@ func receiveParts(push backend.Push, needed []int32, stream pushStream) (int64, 
 	parts := &partReader{stream: stream}
 	for _, i := range needed {
 		parts.begin(i)
-		if err := push.Take(int(i), parts); err != nil {
+		if err := push.Receive(int(i), parts); err != nil {
 			if parts.err != nil && !errors.Is(parts.err, io.EOF) {
 				return sent, parts.err
 			}
@@ -204,12 +204,12 @@ func (p *partReader) Read(b []byte) (int, error) {
 
 // fetchFromPeers fetches an entry from another node and reports whether it succeeded.
 func (s *Server) fetchFromPeers(ctx context.Context, push backend.Push, entry int, digest string) bool {
-	for _, node := range s.Cfg.Holdings.Having(digest) {
-		r, err := s.Cfg.Holdings.ReadFrom(ctx, node, digest)
+	for _, node := range s.Cfg.ImageManager.NodesWithBlob(digest) {
+		r, err := s.Cfg.ImageManager.ReadFrom(ctx, node, digest)
 		if err != nil {
 			continue
 		}
-		err = push.Take(entry, r)
+		err = push.Receive(entry, r)
 		if cerr := r.Close(); err == nil && cerr == nil {
 			return true
 		}

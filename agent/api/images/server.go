@@ -32,7 +32,7 @@ func (s *Server) RegisterImages(server *connect.Server) {
 }
 
 // RegisterPeerImages registers the image services for other agents.
-func (s *Server) RegisterImagesToNodes(server *connect.Server) {
+func (s *Server) RegisterPeerImages(server *connect.Server) {
 	skeinv1connect.RegisterImagePeerServiceHandler(server, &imagePeerHandler{Server: s})
 	skeinv1connect.RegisterLayerServiceHandler(server, &LayerHandler{Server: s})
 }

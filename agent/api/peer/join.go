@@ -37,7 +37,7 @@ func (j *JoinHandler) Join(ctx context.Context, req *skeinv1.JoinRequest) (*skei
 		if leader != "" && leader != j.Cfg.Name {
 			return j.Cfg.Peers.Client(leader).Enroll(ctx, req)
 		}
-		if !j.Voter() { // a non-voter has no tokens to check against
+		if !j.IsVoter() { // a non-voter has no tokens to check against
 			return nil, consensus.ErrNotLeader
 		}
 	}
@@ -47,7 +47,7 @@ func (j *JoinHandler) Join(ctx context.Context, req *skeinv1.JoinRequest) (*skei
 // findLeader returns the leader, or "" if none is known. An agent that does not take part in Raft
 // asks a voter.
 func (s *Server) findLeader(ctx context.Context) string {
-	if s.Voter() || s.Cfg.Consensus.Leader() != "" {
+	if s.IsVoter() || s.Cfg.Consensus.Leader() != "" {
 		return s.AwaitLeader(ctx)
 	}
 	voter := s.AnyVoter()

@@ -11,7 +11,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestOnlyALeaderWithAQuorumCallsANodeRemoved(t *testing.T) {
+func TestRemovedRequiresQuorum(t *testing.T) {
 	w := apitest.New(t)
 	j := &peer.JoinHandler{Server: peerServer(w)}
 	for name, tt := range map[string]struct {

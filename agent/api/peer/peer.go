@@ -29,7 +29,7 @@ import (
 // Follow streams the objects that a node needs. On the leader it also reports the stream's opening
 // and closing, as a sign of whether the node's agent is up.
 func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, stream skeinv1connect.PeerServiceFollowServerStream) error {
-	if !p.Voter() || !p.Cfg.Consensus.CaughtUp() {
+	if !p.IsVoter() || !p.Cfg.Consensus.CaughtUp() {
 		return backend.ErrNotLeader // missing rows would look like deletions
 	}
 	name := identity.PeerName(ctx)
@@ -45,7 +45,7 @@ func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, st
 	}
 	p.followers.Add(1)
 	defer p.followers.Add(-1)
-	ctx, cancel := p.WhileLed(ctx)
+	ctx, cancel := p.UntilLeaderChange(ctx)
 	defer cancel()
 	if p.Cfg.Consensus.IsLeader() {
 		p.Cfg.Duties.StreamOpened(name)
@@ -110,15 +110,15 @@ func (p *peerHandler) Report(ctx context.Context, req *skeinv1.ReportRequest) (*
 		return nil, backend.BadRequest("a report of %d Pods is too large", len(req.GetPods()))
 	}
 	name := identity.PeerName(ctx)
-	if err := p.Reported(ctx, name, req); err != nil {
+	if err := p.ApplyReport(ctx, name, req); err != nil {
 		return nil, err
 	}
 	return &skeinv1.ReportResponse{}, nil
 }
 
 // ApplyReport commits a node's report. The leader calls it directly for its own node.
-func (s *Server) Reported(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
-	for range backend.ConflictTries {
+func (s *Server) ApplyReport(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
+	for range backend.ConflictRetries {
 		err := s.commitReport(ctx, name, req)
 		var conflict *state.ConflictError
 		if errors.As(err, &conflict) {
@@ -284,7 +284,7 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 		if c.Type == corev1.NodeNetworkUnavailable && core.PodNetworkOf(&corev1.Node{Status: status}) == "" {
 			continue // the node was downgraded and would never clear it
 		}
-		if !found && !core.Short(c.Type) && c.Reason != core.ReasonPrerequisiteMissing { // the node clears these by omitting them
+		if !found && !core.BlocksNewPods(c.Type) && c.Reason != core.ReasonPrerequisiteMissing { // the node clears these by omitting them
 			status.Conditions = append(status.Conditions, c)
 		}
 	}
@@ -370,7 +370,7 @@ func (p *peerHandler) Suspect(ctx context.Context, req *skeinv1.SuspectRequest) 
 
 // Probe checks whether a node is reachable, at the leader's request.
 func (p *peerHandler) Probe(ctx context.Context, req *skeinv1.ProbeRequest) (*skeinv1.ProbeResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	addr, err := netip.ParseAddrPort(req.GetAddr())
@@ -417,7 +417,7 @@ func (s *Server) Sign(ctx context.Context, name string, publicKey []byte) ([]byt
 
 // Prepare stores the secrets that this node needs to become a voter.
 func (p *peerHandler) Prepare(ctx context.Context, req *skeinv1.PrepareRequest) (*skeinv1.PrepareResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	if err := p.Cfg.Voting.Accept(req.GetSealingKey()); err != nil {

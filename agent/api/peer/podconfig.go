@@ -24,10 +24,10 @@ type sourceHandler struct {
 
 // Sources streams the ConfigMaps and Secrets of the calling node's Pods.
 func (s *sourceHandler) Sources(ctx context.Context, _ *skeinv1.SourcesRequest, stream skeinv1connect.SourceServiceSourcesServerStream) error {
-	if !s.Voter() || !s.Cfg.Consensus.CaughtUp() {
+	if !s.IsVoter() || !s.Cfg.Consensus.CaughtUp() {
 		return backend.ErrNotLeader // missing rows would look like deletions
 	}
-	ctx, cancel := s.WhileLed(ctx)
+	ctx, cancel := s.UntilLeaderChange(ctx)
 	defer cancel()
 	return s.SourcesOf(ctx, identity.PeerName(ctx), stream.Send)
 }

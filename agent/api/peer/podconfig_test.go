@@ -88,7 +88,7 @@ func names(sources map[string]string) string {
 	return strings.Join(out, " ")
 }
 
-func TestANodeIsToldWhatItsOwnPodsNameAndNothingElse(t *testing.T) {
+func TestNodeReceivesOnlyItsOwnSources(t *testing.T) {
 	w := apitest.New(t)
 	for _, name := range []string{"pull", "mounted", "projected", "all", "one", "other"} {
 		if _, err := w.Apply(fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {k: %s}\n", name, apitest.SecretValue+name)); err != nil {
@@ -129,7 +129,7 @@ func TestANodeIsToldWhatItsOwnPodsNameAndNothingElse(t *testing.T) {
 // movePod moves the Pod to n2.
 func movePod(w *apitest.World) { w.Put(podWithSources("web", "n2")) }
 
-func TestANodeForgetsWhatANamespaceAllowedOnceItHasNoPodThere(t *testing.T) {
+func TestNamespacePolicyIsClearedWithLastPod(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns", Annotations: map[string]string{object.AnnotationHostPath: object.PolicyAllow}}})
 	w.Put(podWithSources("web", "n1"))
@@ -152,7 +152,7 @@ func TestANodeForgetsWhatANamespaceAllowedOnceItHasNoPodThere(t *testing.T) {
 	}
 }
 
-func TestASourceThatCannotBeOpenedHoldsUpNoOther(t *testing.T) {
+func TestUnreadableSourceDoesNotBlockOthers(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all}\nstringData: {k: v}\n---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {k: v}\n"); err != nil {
 		t.Fatal(err)
@@ -177,9 +177,9 @@ func TestNoNodeFollowsSecrets(t *testing.T) {
 }
 
 // SourceService must not be reachable through the client API.
-func TestPeopleReachNoSources(t *testing.T) {
+func TestClientsCannotReachSources(t *testing.T) {
 	w := apitest.New(t)
-	srv := httptest.NewServer(w.Server.Socket())
+	srv := httptest.NewServer(w.Server.SocketHandler())
 	defer srv.Close()
 	stream, err := skeinv1connect.NewSourceServiceClient(connect.NewClient(connecthttp.NewTransport(srv.Client(), srv.URL))).Sources(t.Context(), &skeinv1.SourcesRequest{})
 	if err := apitest.FirstError(stream, err); err == nil || connect.CodeOf(err) != connect.CodeUnimplemented {

@@ -12,7 +12,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestStatusShowsAMissingPrerequisiteUntilItIsFixed(t *testing.T) {
+func TestStatusShowsMissingPrerequisiteUntilFixed(t *testing.T) {
 	t.Parallel()
 	w := apitest.Start(t)
 	missing := core.MissingPrerequisite(string(core.NodeMemoryCgroup), "add cgroup_enable=memory")
@@ -21,7 +21,7 @@ func TestStatusShowsAMissingPrerequisiteUntilItIsFixed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := peerServer(w).Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
+		if err := peerServer(w).ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
 			t.Fatal(err)
 		}
 		res, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})

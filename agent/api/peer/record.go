@@ -56,7 +56,7 @@ func (s *Server) mayReportOn(node string, o *corev1.ObjectReference) bool {
 
 // PodRecord returns the record of a Pod on this node.
 func (p *ExplainPeerHandler) PodRecord(ctx context.Context, req *skeinv1.PodRecordRequest) (*skeinv1.PodRecordResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	if p.Cfg.Records == nil {

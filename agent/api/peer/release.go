@@ -28,13 +28,13 @@ func (p *peerHandler) Release(ctx context.Context, req *skeinv1.ReleaseRequest) 
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
 	}
-	late, err := p.Released(ctx, identity.PeerName(ctx), req)
+	late, err := p.ReleasePod(ctx, identity.PeerName(ctx), req)
 	return &skeinv1.ReleaseResponse{Late: late}, err
 }
 
 // ReleasePod implements Release for an authenticated node. The leader calls it directly for its own
 // node.
-func (s *Server) Released(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error) {
+func (s *Server) ReleasePod(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error) {
 	key := state.Key{Kind: object.KindPod, Namespace: req.GetNamespace(), Name: req.GetName()}
 	row, ok := s.Cfg.Consensus.Store().Get(key)
 	if !ok || row.UID != req.GetUid() {

@@ -17,7 +17,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
+func TestReportValidatesPodAddress(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
 		addr string
@@ -63,7 +63,7 @@ func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				err = w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: body}}})
+				err = w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: body}}})
 				if tt.ok != (err == nil) || err != nil && !strings.Contains(err.Error(), fmt.Sprintf("%q of pod default/p does not belong to node n1", tt.addr)) {
 					t.Errorf("%s: %v", body, err)
 				}

@@ -16,7 +16,7 @@ import (
 
 // The status holds only the last exit, so the leader must remember earlier exits caused by the
 // node.
-func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
+func TestExitsCausedByNodeStayExcused(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
@@ -41,7 +41,7 @@ func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: status}}}); err != nil {
+		if err := w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: status}}}); err != nil {
 			t.Fatal(err)
 		}
 		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "p"})

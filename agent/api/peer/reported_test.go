@@ -20,7 +20,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
+func TestNodeReportsOnlyOwnPods(t *testing.T) {
 	w := apitest.New(t)
 	pod := func(name, node string) *corev1.Pod {
 		return &corev1.Pod{
@@ -36,7 +36,7 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	report := func(name string) error {
-		return w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{
+		return w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{
 			Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: name, Uid: "u-uid", Status: status}},
 		})
 	}
@@ -61,7 +61,7 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 	}
 }
 
-func TestAReportOnLargePodsIsWrittenInSeveralTransactions(t *testing.T) {
+func TestLargeReportIsSplit(t *testing.T) {
 	w := apitest.New(t)
 	report := &skeinv1.ReportRequest{}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
@@ -71,7 +71,7 @@ func TestAReportOnLargePodsIsWrittenInSeveralTransactions(t *testing.T) {
 		})
 		report.Pods = append(report.Pods, &skeinv1.PodStatus{Namespace: "default", Name: name, Uid: "u-uid", Status: []byte(`{"phase":"Running"}`)})
 	}
-	if err := w.Server.Reported(t.Context(), "n1", report); err != nil {
+	if err := w.Server.ApplyReport(t.Context(), "n1", report); err != nil {
 		t.Fatal(err)
 	}
 	bytes := map[uint64]int{} // by transaction
@@ -82,7 +82,7 @@ func TestAReportOnLargePodsIsWrittenInSeveralTransactions(t *testing.T) {
 	}
 }
 
-func TestAReportKeepsTheSchedulersConditionAndTellsEvents(t *testing.T) {
+func TestReportKeepsPodScheduledAndRecordsEvents(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
@@ -92,7 +92,7 @@ func TestAReportKeepsTheSchedulersConditionAndTellsEvents(t *testing.T) {
 	status, _ := json.Marshal(corev1.PodStatus{Phase: corev1.PodRunning})                                                                                             //nolint:errchkjson // a plain struct
 	event, _ := json.Marshal(corev1.Event{InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "p", UID: "u"}, Reason: "Started"})         //nolint:errchkjson // a plain struct
 	foreign, _ := json.Marshal(corev1.Event{InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "p", UID: "another"}, Reason: "Started"}) //nolint:errchkjson // a plain struct
-	err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{
+	err := w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{
 		Pods:   []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: status}},
 		Events: [][]byte{event, foreign, []byte("{")},
 	})
@@ -112,7 +112,7 @@ func TestAReportKeepsTheSchedulersConditionAndTellsEvents(t *testing.T) {
 	}
 }
 
-func TestANodeDoesNotJudgeWhetherItIsThere(t *testing.T) {
+func TestNodeCannotSetReadyCondition(t *testing.T) {
 	w := apitest.New(t)
 	status, err := json.Marshal(corev1.NodeStatus{Conditions: []corev1.NodeCondition{
 		{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue},
@@ -120,7 +120,7 @@ func TestANodeDoesNotJudgeWhetherItIsThere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
+	if err := w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
 		t.Fatal(err)
 	}
 	node, _ := w.Backend.Node("n1")
@@ -134,14 +134,14 @@ func TestANodeDoesNotJudgeWhetherItIsThere(t *testing.T) {
 }
 
 // A changed boot ID is the only trace of a power cut that also hit the leader.
-func TestAMachineThatWasStartedAgainIsTold(t *testing.T) {
+func TestRebootIsRecorded(t *testing.T) {
 	w := apitest.New(t)
 	for i, boot := range []string{"a", "a", "b"} {
 		status, err := json.Marshal(corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{BootID: boot}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
+		if err := w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
 			t.Fatal(err)
 		}
 		text, err := w.Explain("node", "n1")
@@ -154,7 +154,7 @@ func TestAMachineThatWasStartedAgainIsTold(t *testing.T) {
 	}
 }
 
-func TestATroubleThatIsOverIsForgotten(t *testing.T) {
+func TestResolvedConditionIsCleared(t *testing.T) {
 	w := apitest.New(t)
 	for _, conditions := range [][]corev1.NodeCondition{
 		{{Type: object.NodeDiskSlow, Status: corev1.ConditionTrue}, {Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse}},
@@ -164,7 +164,7 @@ func TestATroubleThatIsOverIsForgotten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
+		if err := w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
 			t.Fatal(err)
 		}
 		node, _ := w.Backend.Node("n1")
@@ -180,7 +180,7 @@ func TestATroubleThatIsOverIsForgotten(t *testing.T) {
 	}
 }
 
-func TestANodesTunnelKeyIsItsOwn(t *testing.T) {
+func TestTunnelKeyIsUnique(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(peer.NewNode("n2", "f2", netip.MustParseAddrPort("192.0.2.2:7373"), "node2", time.Now()))
 	status := []byte(`{"conditions":[]}`)
@@ -198,7 +198,7 @@ func TestANodesTunnelKeyIsItsOwn(t *testing.T) {
 		{"n1", nil, false, ""}, // encryption disabled
 		{"n2", key, false, base64.StdEncoding.EncodeToString(key)},
 	} {
-		err := w.Server.Reported(t.Context(), tt.node, &skeinv1.ReportRequest{NodeStatus: status, TunnelKey: tt.key})
+		err := w.Server.ApplyReport(t.Context(), tt.node, &skeinv1.ReportRequest{NodeStatus: status, TunnelKey: tt.key})
 		if (err != nil) != tt.rejected {
 			t.Errorf("%s reported key %x: got %v, want rejected = %t", tt.node, tt.key, err, tt.rejected)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // The handler's wrappers must call the Server's methods instead of recursing.
-func TestWhatAnotherAgentAsksIsAnswered(t *testing.T) {
+func TestPeerHandlerDelegates(t *testing.T) {
 	p := &peerHandler{Server: New(&backend.Server{}, nil, nil)}
 	if _, err := p.Enroll(t.Context(), &skeinv1.JoinRequest{PublicKey: []byte("none")}); err == nil {
 		t.Error("a node without a key joined")

@@ -22,14 +22,14 @@ import (
 func publishedKeys(w *apitest.World) (keys jose.JSONWebKeySet) {
 	w.T.Helper()
 	rec := httptest.NewRecorder()
-	w.Server.Socket().ServeHTTP(rec, httptest.NewRequest(http.MethodGet, peer.PathAccountKeys, nil))
+	w.Server.SocketHandler().ServeHTTP(rec, httptest.NewRequest(http.MethodGet, peer.PathAccountKeys, nil))
 	if err := json.Unmarshal(rec.Body.Bytes(), &keys); err != nil || len(keys.Keys) != 1 || !keys.Keys[0].IsPublic() {
 		w.T.Fatalf("%d %s: %v", rec.Code, rec.Body, err)
 	}
 	return keys
 }
 
-func TestAPodHasAnotherTokenBeforeItsLastOneExpires(t *testing.T) {
+func TestPodTokenRotatesBeforeExpiry(t *testing.T) {
 	w, elapsed := apitest.New(t), time.Duration(0)
 	w.Server.Cfg.Now = func() time.Time { return time.Now().Add(elapsed) }
 	pod := podWithSources("web", "n1")
@@ -71,7 +71,7 @@ func TestAPodHasAnotherTokenBeforeItsLastOneExpires(t *testing.T) {
 	}
 }
 
-func TestASecretForATokenHasOneForItsPodsAlone(t *testing.T) {
+func TestServiceAccountSecretGetsToken(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all, annotations: {kubernetes.io/service-account.name: robot}}\ntype: kubernetes.io/service-account-token\n"); err != nil {
 		t.Fatal(err)

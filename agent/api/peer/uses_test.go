@@ -108,7 +108,7 @@ func TestJoinsThatWaitTooLongFailTemporarily(t *testing.T) {
 	}
 }
 
-func TestRepeatedJoinSucceedsWithASingleUseToken(t *testing.T) {
+func TestRepeatedJoinWithSingleUseToken(t *testing.T) {
 	t.Parallel()
 	w := apitest.Start(t)
 	server, token := peerServer(w), createToken(t, w, &skeinv1.CreateTokenRequest{Uses: 1}).GetToken()
@@ -137,7 +137,7 @@ func TestRepeatedJoinUsesTheTokenOnce(t *testing.T) {
 	}
 }
 
-func TestOnlyALeaderWithAQuorumRefusesAToken(t *testing.T) {
+func TestTokenRejectionRequiresQuorum(t *testing.T) {
 	t.Parallel()
 	w, other := apitest.Start(t), apitest.Start(t)
 	req := joinRequest(t, "m1", createToken(t, other, &skeinv1.CreateTokenRequest{}).GetToken())

@@ -21,7 +21,7 @@ func requestImage(p *apitest.Rollout, image, reason string) {
 	p.SetProgress(reason, "")
 }
 
-func TestAbortKeepsTheRevisionThatRunsWhileTheChangeHasNotBegun(t *testing.T) {
+func TestAbortPendingChange(t *testing.T) {
 	t.Parallel()
 	const stays = "stays at revision 2; later changes were discarded"
 	for name, tt := range map[string]struct {
@@ -43,7 +43,7 @@ func TestAbortKeepsTheRevisionThatRunsWhileTheChangeHasNotBegun(t *testing.T) {
 			requestImage(p, "web:4", object.ReasonPaused)
 		}, stays},
 		"undo with an earlier ConfigMap in progress": {func(p *apitest.Rollout) {
-			p.Web.Annotations = map[string]string{object.AnnotationRollbackTarget: `{"wanted":"` + p.Server.WantedHash(p.Web) + `","revision":"` + p.FirstRevision + `","by":"undo"}`}
+			p.Web.Annotations = map[string]string{object.AnnotationRollbackTarget: `{"wanted":"` + p.Server.DesiredHash(p.Web) + `","revision":"` + p.FirstRevision + `","by":"undo"}`}
 			p.SetProgress("RevisionUpdated", "")
 		}, stays},
 		"change already started": {func(p *apitest.Rollout) {
@@ -63,7 +63,7 @@ func TestAbortKeepsTheRevisionThatRunsWhileTheChangeHasNotBegun(t *testing.T) {
 	}
 }
 
-func TestAbortRefusesWhereNothingIsToBeGivenUp(t *testing.T) {
+func TestAbortWithoutRolloutFails(t *testing.T) {
 	t.Parallel()
 	for name, setup := range map[string]func(p *apitest.Rollout){
 		"paused without changes": func(p *apitest.Rollout) {
@@ -93,7 +93,7 @@ func TestAbortRefusesWhereNothingIsToBeGivenUp(t *testing.T) {
 }
 
 // A deleted ConfigMap keeps a change from becoming a revision.
-func TestGoingBackFromWhatLacksAConfigMapKeepsTheRevisionThatRuns(t *testing.T) {
+func TestRevertWithMissingConfigMap(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]skeinv1.RolloutChange{"abort": abort, "undo": undo} {
 		t.Run(name, func(t *testing.T) {
@@ -102,8 +102,8 @@ func TestGoingBackFromWhatLacksAConfigMapKeepsTheRevisionThatRuns(t *testing.T) 
 			p.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": "v"}})
 			withConfig := func(r *object.Revision) {
 				apitest.Healthy(r)
-				r.Spec.Config = object.WantRevision(p.Web, p.Consensus.Store().Get, object.ContentHash(apitest.Vault{})).Config
-				r.Labels[object.LabelTemplateHash] = p.Server.WantedHash(p.Web)
+				r.Spec.Config = object.DesiredRevisionOf(p.Web, p.Consensus.Store().Get, object.ContentHash(apitest.Vault{})).Config
+				r.Labels[object.LabelTemplateHash] = p.Server.DesiredHash(p.Web)
 			}
 			p.AddRevision(1, "web:1", withConfig)
 			active := p.AddRevision(2, "web:2", withConfig)

@@ -48,7 +48,7 @@ func rollingDaemonSet(t *testing.T) (*apitest.World, skeinv1connect.RolloutServi
 		set.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c", Image: image}}
 		rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{
 			Name: set.Name + "-" + image, Namespace: "default", UID: types.UID(image), CreationTimestamp: metav1.Now(),
-			OwnerReferences: []metav1.OwnerReference{object.Controls(set)},
+			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)},
 		}}
 		rev.Spec.Number, rev.Spec.Template = int64(i+1), *set.Spec.Template.DeepCopy()
 		if i == 0 {
@@ -61,10 +61,10 @@ func rollingDaemonSet(t *testing.T) (*apitest.World, skeinv1connect.RolloutServi
 	if _, err := w.Consensus.Commit(t.Context(), txn); err != nil {
 		t.Fatal(err)
 	}
-	return w, skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.Socket(), ""))
+	return w, skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 }
 
-func TestADaemonSetTellsItsRolloutAndItsRevisions(t *testing.T) {
+func TestDaemonSetStatusAndHistory(t *testing.T) {
 	t.Parallel()
 	_, client := rollingDaemonSet(t)
 	status, err := client.RolloutStatus(t.Context(), &skeinv1.RolloutStatusRequest{Object: logsRef})
@@ -92,7 +92,7 @@ func TestADaemonSetTellsItsRolloutAndItsRevisions(t *testing.T) {
 	}
 }
 
-func TestADaemonSetGoesBackToAnEarlierRevision(t *testing.T) {
+func TestDaemonSetUndo(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		change          skeinv1.RolloutChange

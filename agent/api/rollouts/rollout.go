@@ -28,7 +28,7 @@ type handler struct {
 
 // RolloutStatus returns a one-line summary of a rollout.
 func (r *handler) RolloutStatus(ctx context.Context, req *skeinv1.RolloutStatusRequest) (*skeinv1.RolloutStatusResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	age, err := r.Freshness(ctx)
@@ -50,7 +50,7 @@ func (r *handler) RolloutStatus(ctx context.Context, req *skeinv1.RolloutStatusR
 // RolloutHistory lists the revisions of a workload or describes one. For a CronJob it lists the
 // runs.
 func (r *handler) RolloutHistory(ctx context.Context, req *skeinv1.RolloutHistoryRequest) (*skeinv1.RolloutHistoryResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	age, err := r.Freshness(ctx)
@@ -134,7 +134,7 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	if dry {
 		req = req.GetDryRun()
 	}
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	ref, kind, err := r.Resolve(req.GetObject())
@@ -209,7 +209,7 @@ func setPaused(d *appsv1.Deployment, want bool, message string) string {
 func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
 	current := rollout.Current()
 	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
-	target := rollout.Good()
+	target := rollout.LastGood()
 	if active := running(rollout); !rolledBack && isComplete(rollout.Deployment, active) && !r.isDesired(rollout, active) {
 		target = active // the requested change has not started yet
 	}
@@ -227,7 +227,7 @@ func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, HistoryHint(rollout),
 			"deployment %q has no earlier successful revision; nothing was changed", name)
 	}
-	if target == current && !rolledBack && r.WantedHash(rollout.Deployment) == target.Hash() {
+	if target == current && !rolledBack && r.DesiredHash(rollout.Deployment) == target.Hash() {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, HistoryHint(rollout),
 			"revision %d of deployment %q is already running; nothing was changed", target.Spec.Number, name)
 	}
@@ -245,16 +245,16 @@ func (r *handler) abort(rollout *object.Rollout) (string, error) {
 	complete := isComplete(d, active)
 	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
 	if apps.Progress(d).Reason == object.ReasonComplete || active == nil || complete && !rolledBack && r.isDesired(rollout, active) {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `to revert a finished rollout, run "skein rollout undo deploy/`+d.Name+backend.InOther(d.Namespace)+"\"",
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `to revert a finished rollout, run "skein rollout undo deploy/`+d.Name+backend.NamespaceFlag(d.Namespace)+"\"",
 			"deployment %q has no rollout in progress; nothing was changed", d.Name)
 	}
 	if complete || rolledBack {
 		_, err := r.revertTo(d, active)
 		return fmt.Sprintf("stays at revision %d; later changes were discarded", active.Spec.Number), err
 	}
-	target := rollout.Good()
+	target := rollout.LastGood()
 	if target == nil {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `pause it with "skein rollout pause deploy/`+d.Name+backend.InOther(d.Namespace)+"\", or apply another template",
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `pause it with "skein rollout pause deploy/`+d.Name+backend.NamespaceFlag(d.Namespace)+"\", or apply another template",
 			"deployment %q has no healthy revision to roll back to; nothing was changed", d.Name)
 	}
 	return r.revertTo(d, target)
@@ -294,7 +294,7 @@ func (r *handler) revertTo(d *appsv1.Deployment, target *object.Revision) (strin
 	d.Generation++
 	delete(d.Annotations, object.AnnotationRollbackTarget)
 	object.SetCause(d, target.Annotations[object.AnnotationCause])
-	if desired := r.WantedHash(d); len(target.Spec.Config) > 0 && desired != target.Hash() {
+	if desired := r.DesiredHash(d); len(target.Spec.Config) > 0 && desired != target.Hash() {
 		text, err := json.Marshal(object.RollbackTarget{Wanted: desired, Revision: target.Name, By: object.ByUndo})
 		if err != nil {
 			return "", fmt.Errorf("encode rollback target: %w", err)
@@ -322,20 +322,20 @@ func (r *handler) promote(rollout *object.Rollout) (string, error) {
 	case progress.Reason == object.ReasonComplete:
 		return reject(HistoryHint(rollout), "all its Pods already run the newest revision")
 	}
-	d.Annotations[object.AnnotationPromoted] = r.WantedHash(d)
+	d.Annotations[object.AnnotationPromoted] = r.DesiredHash(d)
 	return "promoted", nil
 }
 
 // DesiredHash returns the hash of a Deployment's desired revision as the leader computes it: from
 // its template and the current contents of the ConfigMaps and Secrets it references.
-func (s *Server) WantedHash(d *appsv1.Deployment) string { return s.desired(d).Hash }
+func (s *Server) DesiredHash(d *appsv1.Deployment) string { return s.desired(d).Hash }
 
-func (s *Server) desired(d *appsv1.Deployment) object.Wanted {
-	return object.WantRevision(d, s.Cfg.Consensus.Store().Get, object.ContentHash(s.Cfg.Sealer))
+func (s *Server) desired(d *appsv1.Deployment) object.DesiredRevision {
+	return object.DesiredRevisionOf(d, s.Cfg.Consensus.Store().Get, object.ContentHash(s.Cfg.Sealer))
 }
 
 // HistoryHint returns a hint with the command that lists a Deployment's revisions.
 func HistoryHint(rollout *object.Rollout) string {
 	d := rollout.Deployment
-	return `list its revisions with "skein rollout history deploy/` + d.Name + backend.InOther(d.Namespace) + "\""
+	return `list its revisions with "skein rollout history deploy/` + d.Name + backend.NamespaceFlag(d.Namespace) + "\""
 }

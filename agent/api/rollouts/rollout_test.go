@@ -30,7 +30,7 @@ const (
 	promote = skeinv1.RolloutChange_ROLLOUT_CHANGE_PROMOTE
 )
 
-func TestHistoryTellsWhatBecameOfEachRevision(t *testing.T) {
+func TestHistoryShowsRevisionStates(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	out, err := p.Rollouts.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: p.Ref})
@@ -59,7 +59,7 @@ func TestHistoryTellsWhatBecameOfEachRevision(t *testing.T) {
 	}
 }
 
-func TestStatusTellsThatSomethingElseRunsThanWasAskedFor(t *testing.T) {
+func TestStatusReportsRollback(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	p.Web.Status.UpdatedReplicas = 0
@@ -70,7 +70,7 @@ func TestStatusTellsThatSomethingElseRunsThanWasAskedFor(t *testing.T) {
 	}
 }
 
-func TestUndoAsksForTheLastGoodTemplateAgain(t *testing.T) {
+func TestUndoRestoresLastGoodTemplate(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	_, err := changeRollout(p, undo, 0)
@@ -86,7 +86,7 @@ func TestUndoAsksForTheLastGoodTemplateAgain(t *testing.T) {
 	}
 }
 
-func TestUndoRefusesWhatRunsAlready(t *testing.T) {
+func TestUndoToCurrentRevisionFails(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	p.AddRevision(2, "web:2", apitest.Failed)
@@ -106,7 +106,7 @@ func TestUndoRefusesWhatRunsAlready(t *testing.T) {
 	}
 }
 
-func TestARevisionThatWasRolledBackIsTriedAgainByItsNumber(t *testing.T) {
+func TestUndoRetriesRolledBackRevision(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	before := p.Web.Generation
@@ -116,7 +116,7 @@ func TestARevisionThatWasRolledBackIsTriedAgainByItsNumber(t *testing.T) {
 	}
 }
 
-func TestUndoAfterARollbackAsksForWhatRuns(t *testing.T) {
+func TestUndoAfterRollback(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	message, err := changeRollout(p, undo, 0)
@@ -125,18 +125,18 @@ func TestUndoAfterARollbackAsksForWhatRuns(t *testing.T) {
 	}
 }
 
-func TestUndoBringsBackTheConfigurationOfTheRevision(t *testing.T) {
+func TestUndoRestoresConfig(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.Web.Spec.Template.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "c"}}}}
 	config := func(value string) []object.RevisionConfig {
 		p.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": value}})
-		return object.WantRevision(p.Web, p.Consensus.Store().Get, object.ContentHash(apitest.Vault{})).Config
+		return object.DesiredRevisionOf(p.Web, p.Consensus.Store().Get, object.ContentHash(apitest.Vault{})).Config
 	}
 	withConfig := func(value string) func(r *object.Revision) {
 		return func(r *object.Revision) {
 			apitest.Healthy(r)
 			r.Spec.Config = config(value)
-			r.Labels[object.LabelTemplateHash] = p.Server.WantedHash(p.Web)
+			r.Labels[object.LabelTemplateHash] = p.Server.DesiredHash(p.Web)
 		}
 	}
 	old := p.AddRevision(1, "web:1", withConfig("old"))
@@ -152,12 +152,12 @@ func TestUndoBringsBackTheConfigurationOfTheRevision(t *testing.T) {
 	if err := json.Unmarshal([]byte(p.Web.Annotations[object.AnnotationRollbackTarget]), &got); err != nil {
 		t.Fatalf("%v in %v", err, p.Web.Annotations)
 	}
-	if want := (object.RollbackTarget{Wanted: p.Server.WantedHash(p.Web), Revision: old.Name, By: "undo"}); got != want || got.Wanted == old.Hash() {
+	if want := (object.RollbackTarget{Wanted: p.Server.DesiredHash(p.Web), Revision: old.Name, By: "undo"}); got != want || got.Wanted == old.Hash() {
 		t.Errorf("got rollback target %+v, want %+v", got, want)
 	}
 }
 
-func TestACanaryIsPromotedOrAborted(t *testing.T) {
+func TestCanaryPromoteAndAbort(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	_, err := changeRollout(p, promote, 0)
@@ -175,7 +175,7 @@ func TestACanaryIsPromotedOrAborted(t *testing.T) {
 	}
 }
 
-func TestAPauseHoldsAndIsLifted(t *testing.T) {
+func TestPauseAndResume(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	for _, step := range []struct {
@@ -194,7 +194,7 @@ func TestAPauseHoldsAndIsLifted(t *testing.T) {
 	}
 }
 
-func TestUndoBringsBackTheChangeCauseOfTheRevision(t *testing.T) {
+func TestUndoRestoresChangeCause(t *testing.T) {
 	p := apitest.NewRollout(t)
 	withCause := func(text string) func(*object.Revision) {
 		return func(r *object.Revision) {

@@ -120,6 +120,6 @@ func (s *Server) undoSet(row *state.Row, set object.Object, req *skeinv1.ChangeR
 			return fmt.Sprintf("back to revision %d", rev.Spec.Number), nil
 		}
 	}
-	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `list the revisions with "skein rollout history `+kind.Short+"/"+set.GetName()+backend.InOther(set.GetNamespace())+"\"",
+	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `list the revisions with "skein rollout history `+kind.Short+"/"+set.GetName()+backend.NamespaceFlag(set.GetNamespace())+"\"",
 		"%s %q has no such earlier revision; nothing was changed", kind.Singular, set.GetName())
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-func TestAStatefulSetGoesBackToItsLastHealthyRevision(t *testing.T) {
+func TestStatefulSetUndo(t *testing.T) {
 	w := apitest.New(t)
 	w.ApplyMany(t, object.KindStatefulSet, "db", 1, 1)
 	key := state.Key{Kind: object.KindStatefulSet, Namespace: "default", Name: "db0"}
@@ -30,7 +30,7 @@ func TestAStatefulSetGoesBackToItsLastHealthyRevision(t *testing.T) {
 	}
 	set, txn := read(), &logv1.Txn{}
 	for i, image := range []string{"one", "two", "three"} {
-		rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db0-" + image, CreationTimestamp: metav1.Now(), Namespace: "default", UID: "uid-" + set.UID, OwnerReferences: []metav1.OwnerReference{object.Controls(set)}}}
+		rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db0-" + image, CreationTimestamp: metav1.Now(), Namespace: "default", UID: "uid-" + set.UID, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)}}}
 		rev.Spec.Number, rev.Spec.Template = int64(i+1), *set.Spec.Template.DeepCopy()
 		rev.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c", Image: image}}
 		if i == 0 {
@@ -45,7 +45,7 @@ func TestAStatefulSetGoesBackToItsLastHealthyRevision(t *testing.T) {
 	if _, err := w.Consensus.Commit(t.Context(), txn); err != nil {
 		t.Fatal(err)
 	}
-	client, ref := skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.Socket(), "")), &skeinv1.ObjectRef{Kind: "sts", Name: "db0"}
+	client, ref := skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.SocketHandler(), "")), &skeinv1.ObjectRef{Kind: "sts", Name: "db0"}
 	history, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: ref})
 	if err != nil || len(history.GetTable().GetRows()) != 3 {
 		t.Errorf("history: %v, %v", history, err)

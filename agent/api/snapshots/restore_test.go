@@ -81,7 +81,7 @@ func actions(out *skeinv1.RestoreSnapshotResponse) map[string]int {
 }
 
 // The new cluster's leader has not written any Service since it started.
-func TestASnapshotOfEveryKindIsRestoredWholeOnANewCluster(t *testing.T) {
+func TestRestoreEveryKindOnNewCluster(t *testing.T) {
 	w := apitest.New(t)
 	applyEveryKind(w)
 	want := userObjects(w)
@@ -94,7 +94,7 @@ func TestASnapshotOfEveryKindIsRestoredWholeOnANewCluster(t *testing.T) {
 	}
 }
 
-func TestARestorationSpeaksOfWhatItChangesAlone(t *testing.T) {
+func TestRestoreReportsOnlyChanges(t *testing.T) {
 	w := apitest.New(t)
 	applyEveryKind(w)
 	want, file := userObjects(w), w.SaveSnapshot()
@@ -133,7 +133,7 @@ func getPod(w *apitest.World, name string) *corev1.Pod {
 	return p
 }
 
-func TestWhatHasRunToItsEndDoesNotRunAgainAfterARestoration(t *testing.T) {
+func TestRestoreDoesNotRerunCompletedPods(t *testing.T) {
 	w := apitest.New(t)
 	for name, policy := range map[string]string{"migration": "OnFailure", "server": "Always"} {
 		w.MustApply(fmt.Sprintf("{apiVersion: v1, kind: Pod, metadata: {name: %s}, spec: {restartPolicy: %s, containers: [{name: c, image: i}]}}", name, policy))
@@ -150,7 +150,7 @@ func TestWhatHasRunToItsEndDoesNotRunAgainAfterARestoration(t *testing.T) {
 	}
 }
 
-func TestAServiceGivesWayToOneThatHasItsAddressByNow(t *testing.T) {
+func TestRestoreReallocatesTakenServiceAddress(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.NodePortService("web", ""))
 	file, old := w.SaveSnapshot(), w.Services()[0]
@@ -170,7 +170,7 @@ func TestAServiceGivesWayToOneThatHasItsAddressByNow(t *testing.T) {
 	}
 }
 
-func TestOneTransactionRestoresNoMoreThanFits(t *testing.T) {
+func TestRestoreBatchLimits(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow; skipped with -short")
 	}
@@ -202,7 +202,7 @@ func TestOneTransactionRestoresNoMoreThanFits(t *testing.T) {
 	}
 }
 
-func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
+func TestPassphraseDecryptsSecretsOnAnyCluster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow; skipped with -short")
 	}
@@ -261,7 +261,7 @@ func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
 }
 
 // During a stuck rollout the previous revision's Pods keep serving. A new cluster has none of them.
-func TestADeploymentBeginsWithTheRevisionThatServed(t *testing.T) {
+func TestRestoredDeploymentStartsWithLastServedRevision(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		healthy map[int64]bool

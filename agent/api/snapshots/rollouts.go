@@ -30,7 +30,7 @@ func (r *snapshotContent) keepRevision(row *state.Row) error {
 // served.
 func (r *snapshotContent) chooseInitialRevisions() error {
 	for _, saved := range r.objects {
-		d, ok := saved.Was().(*appsv1.Deployment)
+		d, ok := saved.Original().(*appsv1.Deployment)
 		if !ok {
 			continue
 		}
@@ -39,7 +39,7 @@ func (r *snapshotContent) chooseInitialRevisions() error {
 			return err
 		}
 		if last := lastServed(rollout); last != nil {
-			saved.Begin = &manifest.Beginning{Revision: last, Asked: cmp.Or(rollout.Asked(), rollout.Current()).Spec.Number}
+			saved.Start = &manifest.StartRevision{Revision: last, Requested: cmp.Or(rollout.Desired(), rollout.Current()).Spec.Number}
 		}
 	}
 	return nil
@@ -60,7 +60,7 @@ func lastServed(r *object.Rollout) *object.Revision {
 	case current.Status.Healthy != nil:
 		return current
 	}
-	if good := r.Good(); good != nil && good.Status.Healthy != nil {
+	if good := r.LastGood(); good != nil && good.Status.Healthy != nil {
 		return good
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 func Restorable(objects []object.Object) ([]*manifest.Saved, error) {
 	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
 	for _, obj := range objects {
-		encoded, err := object.EncodeClear(obj)
+		encoded, err := object.EncodePlaintext(obj)
 		if err != nil {
 			return nil, err
 		}

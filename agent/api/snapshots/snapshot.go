@@ -26,7 +26,7 @@ import (
 // internal objects that hold keys or credentials: the CA, the gossip keys and tokens. With a
 // passphrase the Secrets can be decrypted on any cluster; without one, only on this cluster.
 func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase string) (*skeinv1.SnapshotHeader, error) {
-	if !s.Voter() {
+	if !s.IsVoter() {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "connect to a voter", "node %s is not a voter and does not have all objects", s.Cfg.Name)
 	}
 	age, err := s.Freshness(ctx)
@@ -84,7 +84,7 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 // SaveSnapshot streams a snapshot. Without a leader it uses this node's store, which may be stale;
 // the header records its age.
 func (s *Server) SaveSnapshot(ctx context.Context, req *skeinv1.SaveSnapshotRequest, stream skeinv1connect.ClusterServiceSaveSnapshotServerStream) error {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return err
 	}
 	_, err := s.WriteSnapshot(ctx, snapshotStream(func(b []byte) error {
@@ -123,7 +123,7 @@ type snapshotContent struct {
 // nodes and keys unchanged. Objects that are not in the snapshot are kept unless the request asks
 // to prune them.
 func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.ClusterServiceRestoreSnapshotServerStream) (*skeinv1.RestoreSnapshotResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	if !s.Cfg.Consensus.IsLeader() {
@@ -134,7 +134,7 @@ func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.Clus
 		return nil, backend.BadRequest("the snapshot is empty")
 	}
 	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
-	body := &backend.Chunks[*skeinv1.RestoreSnapshotRequest]{Stream: stream, Rest: first.GetChunk()}
+	body := &backend.Chunks[*skeinv1.RestoreSnapshotRequest]{Stream: stream, Pending: first.GetChunk()}
 	header, err := snapshotfile.Read(body, content.add)
 	if err != nil {
 		return nil, backend.BadRequest("%v; nothing was changed", err)
@@ -286,7 +286,7 @@ func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prun
 			if err != nil {
 				return err
 			}
-			if content.named[row.Key] || manifest.MadeAnew(obj) ||
+			if content.named[row.Key] || manifest.SkipRestore(obj) ||
 				kind.Name == object.KindNamespace && row.Key.Name == backend.DefaultNamespace {
 				continue
 			}

@@ -23,7 +23,7 @@ import (
 )
 
 // A new cluster has no images and needs to know where each comes from.
-func TestASnapshotSaysWhatImagesMean(t *testing.T) {
+func TestSnapshotIncludesImages(t *testing.T) {
 	w := apitest.New(t)
 	digest := "sha256:" + strings.Repeat("a", 64)
 	for ref, registry := range map[string]bool{"web:1": true, "pushed:1": false} {
@@ -51,7 +51,7 @@ func TestASnapshotSaysWhatImagesMean(t *testing.T) {
 	}
 }
 
-func TestASnapshotBringsBackWhatPeopleAskedFor(t *testing.T) {
+func TestRestoreSnapshot(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.WebManifest); err != nil {
 		t.Fatal(err)
@@ -86,7 +86,7 @@ func TestASnapshotBringsBackWhatPeopleAskedFor(t *testing.T) {
 	}
 }
 
-func TestADamagedSnapshotChangesNothing(t *testing.T) {
+func TestCorruptSnapshotChangesNothing(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.WebManifest); err != nil {
 		t.Fatal(err)
@@ -107,7 +107,7 @@ func TestADamagedSnapshotChangesNothing(t *testing.T) {
 }
 
 // The test searches both the compressed and the decoded file for key material.
-func TestASnapshotHoldsNoKeyMaterial(t *testing.T) {
+func TestSnapshotHasNoKeyMaterial(t *testing.T) {
 	w := apitest.New(t)
 	canaries := map[string][]byte{}
 	canary := func(name string) []byte {
@@ -150,13 +150,13 @@ func TestASnapshotHoldsNoKeyMaterial(t *testing.T) {
 	}
 }
 
-func TestASnapshotTakesAnAdministrator(t *testing.T) {
+func TestSnapshotRequiresAdmin(t *testing.T) {
 	w := apitest.New(t)
 	issued, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	editor := w.Client(w.Server.People(), issued.GetToken())
+	editor := w.Client(w.Server.ClientHandler(), issued.GetToken())
 	stream, err := editor.SaveSnapshot(t.Context(), &skeinv1.SaveSnapshotRequest{})
 	if err == nil {
 		_, err = stream.Receive()
@@ -172,7 +172,7 @@ func encodings(b []byte) map[string][]byte {
 }
 
 // A Deployment restored before its ConfigMap would first roll out with the old one.
-func TestWhatDeploymentsNeedIsRestoredBeforeThem(t *testing.T) {
+func TestRestoreOrder(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest + "---\n" + apitest.SecretManifest + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")
 	out, err := w.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{})
@@ -188,7 +188,7 @@ func TestWhatDeploymentsNeedIsRestoredBeforeThem(t *testing.T) {
 	}
 }
 
-func TestASnapshotKeepsSecretsSealedAndGivesThemBack(t *testing.T) {
+func TestSnapshotRestoresEncryptedSecrets(t *testing.T) {
 	w := apitest.New(t)
 	if _, err := w.Apply(apitest.SecretManifest); err != nil {
 		t.Fatal(err)
@@ -196,7 +196,7 @@ func TestASnapshotKeepsSecretsSealedAndGivesThemBack(t *testing.T) {
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
 	revisionCopy, err := object.CopyConfig(row, metav1.ObjectMeta{
-		Name: "db-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
+		Name: "db-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)},
 	}, apitest.Vault{})
 	if err != nil {
 		t.Fatal(err)

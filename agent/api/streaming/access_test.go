@@ -14,7 +14,7 @@ import (
 )
 
 // A non-voter must not be able to access another node's containers.
-func TestOnlyVotersReachInside(t *testing.T) {
+func TestContainerPeerCallsRequireVoter(t *testing.T) {
 	w := apitest.New(t)
 	p := &streaming.InsidePeerHandler{Server: streaming.New(w.Backend)}
 	calls := map[string]func() error{

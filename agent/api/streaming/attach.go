@@ -29,20 +29,20 @@ type (
 
 // targetPod authorizes the caller and returns the referenced Pod, which must be scheduled.
 func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef, container string) (*corev1.Pod, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if ref == nil || ref.GetName() == "" {
 		return nil, backend.BadRequest("the first message must name a Pod")
 	}
-	pod, err := s.PodNamed(ref)
+	pod, err := s.SelectPod(ref)
 	if err != nil {
 		return nil, err
 	}
 	if pod.Spec.NodeName == "" {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe pod/`+pod.Name+"\"", "pod %q is not scheduled on a node yet", pod.Name)
 	}
-	return pod, backend.KnownContainer(pod, container)
+	return pod, backend.CheckContainer(pod, container)
 }
 
 func byUID(pod *corev1.Pod) *skeinv1.ObjectRef {
@@ -51,7 +51,7 @@ func byUID(pod *corev1.Pod) *skeinv1.ObjectRef {
 
 // Attach connects the client to a container on the Pod's node.
 func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.InsideServiceAttachServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
 	first, err := stream.Receive()
@@ -104,7 +104,7 @@ func (c *insideHandler) removeAttached(ctx context.Context, pod *corev1.Pod) {
 
 // PodAttach implements Attach for a Pod on this node.
 func (p *InsidePeerHandler) PodAttach(ctx context.Context, stream skeinv1connect.InsidePeerServicePodAttachServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return err
 	}
 	first, err := stream.Receive()

@@ -25,14 +25,14 @@ func (blockingAttach) PodAttach(ctx context.Context, req backend.AttachRequest) 
 }
 
 // The terminal of "run --rm" may be closed, so the client cannot be relied on to delete the Pod.
-func TestAPodThatWasMadeForACallGoesWithIt(t *testing.T) {
+func TestTemporaryPodIsDeletedAfterAttach(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Containers = blockingAttach{}
 	for _, remove := range []bool{false, true} {
 		w.RunPod("shell")
 		watch := w.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
 		ctx, cancel := context.WithCancel(t.Context())
-		stream, err := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), "")).Attach(ctx)
+		stream, err := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.SocketHandler(), "")).Attach(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}

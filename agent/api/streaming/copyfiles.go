@@ -55,7 +55,7 @@ func (c *insideHandler) CopyOut(ctx context.Context, req *skeinv1.CopyOutRequest
 
 // PodCopyOut implements CopyOut for a Pod on this node.
 func (p *InsidePeerHandler) PodCopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, stream skeinv1connect.InsidePeerServicePodCopyOutServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return err
 	}
 	return p.copyOutLocal(ctx, req, stream.Send)
@@ -89,7 +89,7 @@ func (s *Server) copyOutLocal(ctx context.Context, req *skeinv1.CopyOutRequest, 
 
 // CopyIn streams files into a container on the Pod's node.
 func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.InsideServiceCopyInServerStream) (*skeinv1.CopyInResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	first, err := stream.Receive()
@@ -136,7 +136,7 @@ func missingFirst(err error) error {
 
 // PodCopyIn implements CopyIn for a Pod on this node.
 func (p *InsidePeerHandler) PodCopyIn(ctx context.Context, stream skeinv1connect.InsidePeerServicePodCopyInServerStream) (*skeinv1.CopyInResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	first, err := stream.Receive()

@@ -25,7 +25,7 @@ type execServer interface {
 
 // Exec runs a command in a container on the Pod's node.
 func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceExecServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
 	first, err := stream.Receive()
@@ -43,7 +43,7 @@ func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceE
 	if pod.Spec.NodeName == "" {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe pod/`+pod.Name+"\"", "pod %q is not scheduled on a node yet", pod.Name)
 	}
-	if err := backend.KnownContainer(pod, start.GetContainer()); err != nil {
+	if err := backend.CheckContainer(pod, start.GetContainer()); err != nil {
 		return err
 	}
 	start.Pod = byUID(pod)
@@ -95,7 +95,7 @@ func Splice[Q, A any](s *Server, node string, client serverStream[Q, A], remote 
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err != nil && sendErr == nil && backend.Silent(err) {
+		if err != nil && sendErr == nil && backend.IsUnreachable(err) {
 			s.Log.Debug("lost connection to node", "node", node, "err", err)
 			return lostConnection(node)
 		}
@@ -116,7 +116,7 @@ func lostConnection(node string) error {
 
 // PodExec runs a command in a Pod on this node, for a voter that has authorized the client.
 func (s *Server) PodExec(ctx context.Context, stream skeinv1connect.PeerServicePodExecServerStream) error {
-	if err := s.FromVoter(ctx); err != nil {
+	if err := s.RequireVoter(ctx); err != nil {
 		return err
 	}
 	first, err := stream.Receive()
@@ -133,7 +133,7 @@ func (s *Server) PodExec(ctx context.Context, stream skeinv1connect.PeerServiceP
 // execPod returns the Pod to run a command in.
 func (s *Server) execPod(start *skeinv1.ExecStart) (*corev1.Pod, error) {
 	if start.GetIndex() == 0 {
-		return s.PodNamed(start.GetPod())
+		return s.SelectPod(start.GetPod())
 	}
 	pods, err := s.PodsOf(start.GetPod())
 	if err != nil {

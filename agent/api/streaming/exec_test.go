@@ -15,7 +15,7 @@ type fakeProgramError struct {
 
 func (f fakeProgramError) NoSuchProgram() bool { return f.missing }
 
-func TestAProgramThatCannotStartIsToldAsShellsDo(t *testing.T) {
+func TestExecErrorUsesShellExitCodes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		err  error
 		want backend.Error

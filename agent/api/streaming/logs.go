@@ -27,7 +27,7 @@ const maxLogPods = 100
 // Logs streams the merged output of the selected Pods. When following, it also picks up Pods that
 // start later.
 func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skeinv1connect.ClusterServiceLogsServerStream) error {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return err
 	}
 	listPods, err := s.logPods(req)
@@ -44,7 +44,7 @@ func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skei
 	case len(pods) > maxLogPods:
 		return backend.BadRequest("%d Pods match, but at most %d can be read at once; narrow the selection with -l", len(pods), maxLogPods)
 	}
-	if err := backend.KnownContainer(pods[0], req.GetContainer()); err != nil {
+	if err := backend.CheckContainer(pods[0], req.GetContainer()); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -97,7 +97,7 @@ func (s *Server) logPods(req *skeinv1.LogsRequest) (func() ([]*corev1.Pod, error
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
-	ns := backend.NamespaceOr(req.GetNamespace())
+	ns := backend.NamespaceOrDefault(req.GetNamespace())
 	if len(req.GetObjects()) == 0 {
 		return func() ([]*corev1.Pod, error) { return s.Pods(ns, "", match) }, nil
 	}
@@ -306,7 +306,7 @@ func (s *Server) Tail(ctx context.Context, pod *corev1.Pod, lines int64) []strin
 
 // PodLogs streams the output of a Pod on this node to a voter that has authorized the client.
 func (s *Server) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, stream skeinv1connect.PeerServicePodLogsServerStream) error {
-	if err := s.FromVoter(ctx); err != nil {
+	if err := s.RequireVoter(ctx); err != nil {
 		return err
 	}
 	return s.Cfg.Pods.PodLogs(ctx, req, stream.Send)

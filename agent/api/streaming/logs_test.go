@@ -29,7 +29,7 @@ func (n partialLogs) PodLogs(_ context.Context, req *skeinv1.PodLogsRequest, sen
 	return send(&skeinv1.LogsResponse{Pod: req.GetPod(), Line: []byte("hello")})
 }
 
-func TestLogsFailWhereNoneCanBeRead(t *testing.T) {
+func TestLogsFailIfNoneAreReadable(t *testing.T) {
 	w := apitest.New(t)
 	for _, name := range []string{"a", "b"} {
 		w.Put(&corev1.Pod{

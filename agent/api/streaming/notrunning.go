@@ -21,12 +21,12 @@ func notRunning(pod *corev1.Pod, name string, err error) error {
 		return err
 	}
 	name = cmp.Or(name, pod.Spec.Containers[0].Name)
-	state, hint := "it has not started", `for details, run "skein describe pod/`+pod.Name+backend.InOther(pod.Namespace)+"\""
+	state, hint := "it has not started", `for details, run "skein describe pod/`+pod.Name+backend.NamespaceFlag(pod.Namespace)+"\""
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		if s.Name != name {
 			continue
 		}
-		logs := "skein logs " + pod.Name + backend.InOther(pod.Namespace) + " -c " + name
+		logs := "skein logs " + pod.Name + backend.NamespaceFlag(pod.Namespace) + " -c " + name
 		last := s.LastTerminationState.Terminated
 		switch {
 		case s.State.Terminated != nil:

@@ -26,7 +26,7 @@ func (stoppedPods) PodExec(context.Context, backend.ExecRequest) (int, error) {
 	return 0, backend.NotFound{Err: errors.New("container does not run: not found")}
 }
 
-func TestExecTellsTheStateOfAContainerThatDoesNotRun(t *testing.T) {
+func TestExecReportsStateOfStoppedContainer(t *testing.T) {
 	t.Parallel()
 	exited := &corev1.ContainerStateTerminated{ExitCode: 3, Reason: "Error"}
 	for name, c := range map[string]struct {
@@ -78,7 +78,7 @@ func (a execRecorder) PodExec(_ context.Context, req backend.ExecRequest) (int, 
 	return 0, nil
 }
 
-func TestExecChoosesAPodByNumberAndAUser(t *testing.T) {
+func TestExecIndexAndUser(t *testing.T) {
 	w := apitest.New(t)
 	pods := execRecorder{got: make(chan backend.ExecRequest, 1)}
 	w.Server.Cfg.Pods = pods
@@ -135,7 +135,7 @@ func (quietClient) Receive() (*skeinv1.ExecRequest, error) { return nil, errors.
 
 func (quietClient) Send(*skeinv1.ExecResponse) error { return nil }
 
-func TestAConnectionThatBreaksIsNotOneThatWasNeverMade(t *testing.T) {
+func TestSpliceDistinguishesLostConnection(t *testing.T) {
 	w := apitest.New(t)
 	for name, c := range map[string]struct {
 		sendErr error

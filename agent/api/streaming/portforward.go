@@ -28,7 +28,7 @@ const dialTimeout = 10 * time.Second
 
 // PortForward connects the client to a port of a Pod, through the Pod's node.
 func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.InsideServicePortForwardServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
 	first, err := stream.Receive()
@@ -52,7 +52,7 @@ func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.I
 
 // PodForward implements PortForward for a Pod on this node.
 func (p *InsidePeerHandler) PodForward(ctx context.Context, stream skeinv1connect.InsidePeerServicePodForwardServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return err
 	}
 	first, err := stream.Receive()
@@ -177,7 +177,7 @@ func (s *Server) ForwardTarget(ctx context.Context, ref *skeinv1.ObjectRef, port
 	}
 	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !core.PodReady(p) || p.Spec.NodeName == "" || targetPort(p) == 0 })
 	if len(pods) == 0 {
-		return nil, 0, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe `+kind.Singular+"/"+row.Key.Name+backend.InOther(row.Key.Namespace)+"\"",
+		return nil, 0, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe `+kind.Singular+"/"+row.Key.Name+backend.NamespaceFlag(row.Key.Namespace)+"\"",
 			"%s %q has no ready Pods", kind.Singular, row.Key.Name)
 	}
 	pod := pods[rand.IntN(len(pods))] //nolint:gosec // not security-sensitive

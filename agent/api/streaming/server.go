@@ -21,6 +21,6 @@ func (s *Server) RegisterContainers(server *connect.Server) {
 }
 
 // RegisterPeerContainers registers the container service for other agents.
-func (s *Server) RegisterContainersToNodes(server *connect.Server) {
+func (s *Server) RegisterPeerContainers(server *connect.Server) {
 	skeinv1connect.RegisterInsidePeerServiceHandler(server, &InsidePeerHandler{Server: s})
 }

@@ -35,7 +35,7 @@ func startMerge(t *timeline, batches bool) (sent func() string, done chan struct
 	return func() string { return strings.Join(out, " ") }, done
 }
 
-func TestLogsOfSeveralAreMergedByTime(t *testing.T) {
+func TestTimelineMergesByTimestamp(t *testing.T) {
 	for _, batches := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			order := newTimeline(false)
@@ -66,7 +66,7 @@ func TestLogsOfSeveralAreMergedByTime(t *testing.T) {
 	}
 }
 
-func TestWhatIsFollowedWaitsForNobodyForLong(t *testing.T) {
+func TestTimelineSkipsIdleSourceWhenFollowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		order := newTimeline(true)
 		a, idle := order.source(), order.source()

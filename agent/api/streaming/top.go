@@ -35,10 +35,10 @@ type usageRow struct {
 
 // Top returns the current resource usage of nodes or Pods.
 func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skeinv1.TopResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
-	kind, err := backend.KindNamed(req.GetKind())
+	kind, err := backend.LookupKind(req.GetKind())
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +196,7 @@ func (c *insideHandler) topPods(ctx context.Context, req *skeinv1.TopRequest, ma
 // selectPods returns the selected Pods by node. It decodes a Pod only if its labels are needed,
 // because clients may poll every second.
 func (c *insideHandler) selectPods(req *skeinv1.TopRequest, match func(map[string]string) bool) (map[string][]*state.Row, error) {
-	store, ns := c.Cfg.Consensus.Store(), backend.NamespaceOr(req.GetNamespace())
+	store, ns := c.Cfg.Consensus.Store(), backend.NamespaceOrDefault(req.GetNamespace())
 	if req.GetName() != "" {
 		if _, _, err := c.Row(&skeinv1.ObjectRef{Kind: "pod", Namespace: ns, Name: req.GetName()}); err != nil {
 			return nil, err
@@ -279,7 +279,7 @@ func podUsageRows(node string, pods []*state.Row, usage []*skeinv1.ContainerUsag
 
 // NodeUsage returns the resource usage of this node's containers.
 func (p *InsidePeerHandler) NodeUsage(ctx context.Context, _ *skeinv1.NodeUsageRequest) (*skeinv1.NodeUsageResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	list, err := p.Cfg.Containers.Usage(ctx)
@@ -291,7 +291,7 @@ func (p *InsidePeerHandler) NodeUsage(ctx context.Context, _ *skeinv1.NodeUsageR
 
 // PodSamples returns the cumulative usage of the containers of the given Pods on this node.
 func (p *InsidePeerHandler) PodSamples(ctx context.Context, req *skeinv1.PodSamplesRequest) (*skeinv1.PodSamplesResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	list, err := p.Cfg.Containers.Samples(ctx, req.GetPodUids()...)
@@ -303,7 +303,7 @@ func (p *InsidePeerHandler) PodSamples(ctx context.Context, req *skeinv1.PodSamp
 
 // ServiceTraffic counts the connections to Services through this node.
 func (p *InsidePeerHandler) ServiceTraffic(ctx context.Context, req *skeinv1.ServiceTrafficRequest) (*skeinv1.ServiceTrafficResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	var (

@@ -46,7 +46,7 @@ func tableCells(t *testing.T, resp *skeinv1.TopResponse, err error) [][]string {
 	return out
 }
 
-func TestTopTellsWhatIsUsed(t *testing.T) {
+func TestTopPods(t *testing.T) {
 	w := apitest.New(t)
 	for name, node := range map[string]string{"web-1": "n1", "web-2": "n1", "late": ""} {
 		w.Put(&corev1.Pod{
@@ -60,7 +60,7 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 		{PodUid: "uid-web-2", Container: "c", CpuMilli: 20, MemoryBytes: 2 << 20},
 		{PodUid: "of-another-namespace", Container: "c", CpuMilli: 20, MemoryBytes: 2 << 20},
 	}}
-	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), ""))
+	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	top := func(req *skeinv1.TopRequest) [][]string {
 		t.Helper()
 		resp, err := client.Top(t.Context(), req)
@@ -111,7 +111,7 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 	}
 }
 
-func TestTopTellsOfNodesWhatTheySay(t *testing.T) {
+func TestTopNodes(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Peers = gossipPeers{}
 	for _, name := range []string{"n1", "n2"} {
@@ -122,7 +122,7 @@ func TestTopTellsOfNodesWhatTheySay(t *testing.T) {
 			}},
 		})
 	}
-	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), ""))
+	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	resp, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"})
 	want := [][]string{
 		{"NAME", "CPU(cores)", "CPU%", "MEMORY(bytes)", "MEMORY%"},

@@ -93,7 +93,7 @@ func (s *Server) sourceVolume(namespace, name string) (*skeinv1.BackupSource, *c
 		return nil, nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
 	case h.volume == nil: // for a volume that is still new, its node decides
 		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "persistentvolumeclaim %q has no data yet: no Pod has used it", name)
-	case !storage.IsOwnVolume(h.volume) || storage.VolumeNode(h.volume) == "":
+	case !storage.IsManaged(h.volume) || storage.VolumeNode(h.volume) == "":
 		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "back it up with the tools of the storage it is on", "volume %s of persistentvolumeclaim %q was created manually, and skein does not manage its data", h.volume.Name, name)
 	}
 	src, err := object.BackupSource(h.claim, h.volume)
@@ -120,7 +120,7 @@ func (s *Server) target(namespace, name string) (*skeinv1.BackupTarget, *backup.
 		return nil, nil, refuse("", "%v", err)
 	}
 	if plan == nil {
-		return nil, nil, refuse(`set one with "skein annotate pvc `+name+backend.InOther(namespace)+" "+backup.AnnotationTo+`=s3://BUCKET/PREFIX"; for a deleted claim, annotate its namespace`,
+		return nil, nil, refuse(`set one with "skein annotate pvc `+name+backend.NamespaceFlag(namespace)+" "+backup.AnnotationTo+`=s3://BUCKET/PREFIX"; for a deleted claim, annotate its namespace`,
 			"persistentvolumeclaim %q has no backup destination", name)
 	}
 	t, err := object.BackupTarget(s.Cfg.Consensus.Store(), s.Cfg.Sealer, plan, namespace, name)

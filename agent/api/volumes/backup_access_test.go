@@ -53,7 +53,7 @@ func (s *storeRecorder) Store(_ context.Context, req *skeinv1.StoreVolumeRequest
 	return &skeinv1.StoreVolumeResponse{}, nil
 }
 
-func TestWhoMakesABackupGetsNoKeyThatOpensOthers(t *testing.T) {
+func TestBackupNodeGetsNoDecryptionKey(t *testing.T) {
 	w := apitest.New(t)
 	s := &storeRecorder{}
 	w.Server.Cfg.Backups = s

@@ -21,7 +21,7 @@ type staticConsensus struct {
 
 func (a staticConsensus) Store() *state.Store { return a.store }
 
-func TestAVolumeIsSavedAsSoonAsAPodHasIt(t *testing.T) {
+func TestNewVolumeCanBeBackedUp(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "c"}}
 	volume := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object() // not yet marked as used by the leader
 	storage.BindClaim(claim, volume)

@@ -18,7 +18,7 @@ func (olderNode) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*ske
 	return &skeinv1.StoreVolumeResponse{Backup: &skeinv1.StoredBackup{Id: req.GetId(), Volume: req.GetSource().GetVolume()}}, nil
 }
 
-func TestOlderNodeBacksUpAGroupOneByOne(t *testing.T) {
+func TestOlderNodeBacksUpGroupSequentially(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Backups = olderNode{}
 	other := &skeinv1.StoreVolumeRequest{Source: &skeinv1.BackupSource{Volume: "v2"}, Target: &skeinv1.BackupTarget{Identity: "AGE-SECRET-KEY-1X"}}
@@ -48,7 +48,7 @@ func (groupBucket) List(_ context.Context, target *skeinv1.BackupTarget) ([]*ske
 	return []*skeinv1.StoredBackup{{Id: "3", Group: wal}, {Id: "2", Group: wal}, {Id: "1", Group: wal}}, nil
 }
 
-func TestBackupIsGoodOnlyIfItsWholeGroupIs(t *testing.T) {
+func TestListBackupsChecksWholeGroup(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Backups = groupBucket{}
 	w.MustApply(`{apiVersion: v1, kind: Secret, metadata: {name: volume-backup}, stringData: {AWS_ACCESS_KEY_ID: a, AWS_SECRET_ACCESS_KEY: b}}
@@ -59,7 +59,7 @@ func TestBackupIsGoodOnlyIfItsWholeGroupIs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := skeinv1connect.NewVolumeBackupServiceClient(w.Dial(w.Server.People(), token.GetToken()))
+	client := skeinv1connect.NewVolumeBackupServiceClient(w.Dial(w.Server.ClientHandler(), token.GetToken()))
 	out, err := client.ListBackups(t.Context(), &skeinv1.ListBackupsRequest{Claim: "data"})
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ type volumeHandler struct {
 
 // CopyVolume updates the replicas of a claim immediately.
 func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest, stream skeinv1connect.VolumeServiceCopyVolumeServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
 	row, _, err := c.Row(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: req.GetNamespace(), Name: req.GetClaim()})
@@ -45,12 +45,12 @@ func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeR
 		return err
 	}
 	recorded, err := object.VolumeStateOf(c.Cfg.Consensus.Store(), volume)
-	switch copies := recorded.Copies; {
+	switch copies := recorded.Replicas; {
 	case err != nil:
 		return err
-	case !storage.IsOwnVolume(volume):
+	case !storage.IsManaged(volume):
 		return noReplica("", "its volume was created manually, and skein replicates only the volumes it provisions")
-	case storage.CopiesWanted(claim) == 0:
+	case storage.DesiredReplicas(claim) == 0:
 		return noReplica("remove the annotation to keep a replica on another node", "its annotation "+storage.AnnotationCopies+" is 0")
 	case len(copies) == 0 && len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")) < 2:
 		return noReplica(`replicas are stored on other nodes; add one with "skeind run --join"`, "there is no other node")

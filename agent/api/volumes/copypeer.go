@@ -31,7 +31,7 @@ func (p *volumePeerHandler) TakeCopy(ctx context.Context, stream skeinv1connect.
 	}
 	send := func(data []byte) error { return stream.Send(&skeinv1.TakeCopyResponse{Data: data}) }
 	conn := streamconn.New(receive, send, nil)
-	if err := p.Cfg.Copies.Take(ctx, identity.PeerName(ctx), first.GetVolume(), first.GetGeneration(), first.GetImages(), conn); err != nil {
+	if err := p.Cfg.Copies.Receive(ctx, identity.PeerName(ctx), first.GetVolume(), first.GetGeneration(), first.GetImages(), conn); err != nil {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", err)
 	}
 	return nil
@@ -48,12 +48,12 @@ func (p *volumePeerHandler) ReportCopies(ctx context.Context, req *skeinv1.Repor
 	if len(req.GetCopies()) > maxReportCopies {
 		return nil, backend.BadRequest("a report of %d replicas is too large", len(req.GetCopies()))
 	}
-	return &skeinv1.ReportCopiesResponse{}, p.Cfg.Copies.Reported(ctx, identity.PeerName(ctx), req.GetCopies())
+	return &skeinv1.ReportCopiesResponse{}, p.Cfg.Copies.RecordReports(ctx, identity.PeerName(ctx), req.GetCopies())
 }
 
 // CopyNow updates the replicas of a volume on this node.
 func (p *volumePeerHandler) CopyNow(ctx context.Context, req *skeinv1.CopyNowRequest, stream skeinv1connect.VolumePeerServiceCopyNowServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return err
 	}
 	return p.Cfg.Copies.CopyNow(ctx, p.Cfg.Name, req.GetVolume(), stream.Send)

@@ -29,7 +29,7 @@ func (f fakeUsage) VolumeUsage(context.Context, map[string]int64) (*skeinv1.Volu
 	return out, nil
 }
 
-func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
+func TestListVolumes(t *testing.T) {
 	w := apitest.New(t)
 	claim := func(name string) *corev1.PersistentVolumeClaim {
 		c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "c"}}
@@ -39,7 +39,7 @@ func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
 	}
 	data, copiedAt := claim("data"), time.Unix(1_800_000_000, 0)
 	v := storage.ProvisionedVolume{Claim: data, Node: "n1", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: copiedAt, Bytes: 500}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: copiedAt, Bytes: 500}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(data, v)
@@ -50,7 +50,7 @@ func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
 	w.Put(claim("later"))
 	w.Put(pod)
 	w.Server.Cfg.Volumes = fakeUsage{v.Name: 700}
-	client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
+	client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	got, err := client.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
 	if err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func (c *volumeHandler) claimKey(namespace, name string) (state.Key, error) {
 
 // MoveVolume moves a claim's data to another node and reports progress until its Pods run there.
 func (c *volumeHandler) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeRequest, stream skeinv1connect.VolumeServiceMoveVolumeServerStream) error {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return err
 	}
 	timeout := time.Duration(req.GetTimeoutMs()) * time.Millisecond
@@ -114,7 +114,7 @@ func (c *volumeHandler) moveProgress(claim state.Key, to string) (*skeinv1.Await
 	switch move := recorded.Move; {
 	case move != nil && disk != "":
 		return &skeinv1.AwaitResponse{
-			Done: true, ExitCode: backend.ExitFailed, Hint: storage.PastStuckDisk(v, recorded, disk),
+			Done: true, ExitCode: backend.ExitFailed, Hint: storage.StuckDiskAdvice(v, recorded, disk),
 			Error: fmt.Sprintf("the disk of node %s %s, so the data cannot be moved; the move resumes if the disk recovers", owner, disk),
 		}, nil
 	case move != nil && move.Problem != "":
@@ -149,7 +149,7 @@ func (c *volumeHandler) unreadyPod(claim state.Key) (string, error) {
 
 // FailoverVolume fails a claim over to its replica.
 func (c *volumeHandler) FailoverVolume(ctx context.Context, req *skeinv1.FailoverVolumeRequest) (*skeinv1.FailoverVolumeResponse, error) {
-	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	key, err := c.claimKey(req.GetNamespace(), req.GetClaim())

@@ -15,13 +15,13 @@ import (
 
 // RemoveRemains deletes the data that a previous owner of a claim's volume has kept.
 func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveRemainsRequest) (*skeinv1.RemoveRemainsResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if req.GetNode() == "" {
 		return nil, backend.BadRequest("no node specified")
 	}
-	src, _, err := p.source(backend.NamespaceOr(req.GetNamespace()), req.GetClaim())
+	src, _, err := p.source(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim())
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveR
 		return nil, err
 	}
 	if node == p.Cfg.Name {
-		return &skeinv1.RemoveRemainsResponse{}, backupError(p.Cfg.Copies.RemoveAside(ctx, src.GetVolume(), src.GetAside()))
+		return &skeinv1.RemoveRemainsResponse{}, backupError(p.Cfg.Copies.RemoveQuarantined(ctx, src.GetVolume(), src.GetAside()))
 	}
 	if _, err := p.Cfg.Peers.Storage(node).RemoveAside(ctx, &skeinv1.RemoveAsideRequest{Volume: src.GetVolume(), Name: src.GetAside()}); err != nil {
 		return nil, p.Unreachable(node, err)
@@ -40,10 +40,10 @@ func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveR
 
 // RemoveAside deletes data that this node kept from when it owned a volume.
 func (p *PeerHandler) RemoveAside(ctx context.Context, req *skeinv1.RemoveAsideRequest) (*skeinv1.RemoveAsideResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
-	return &skeinv1.RemoveAsideResponse{}, backupError(p.Cfg.Copies.RemoveAside(ctx, req.GetVolume(), req.GetName()))
+	return &skeinv1.RemoveAsideResponse{}, backupError(p.Cfg.Copies.RemoveQuarantined(ctx, req.GetVolume(), req.GetName()))
 }
 
 // remains points src at the data that node kept from when it owned the volume.
@@ -60,7 +60,7 @@ func (s *Server) remains(src *skeinv1.BackupSource, node string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	entry := storage.AsideOn(recorded.Asides, node)
+	entry := storage.QuarantinedOn(recorded.Quarantined, node)
 	if entry == nil {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `"skein volume describe `+v.Spec.ClaimRef.Name+`" lists the nodes that have data`,
 			"no leftover data of %s found on node %s", src.GetClaim(), node)

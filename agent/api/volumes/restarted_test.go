@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestARestorationWaitsForThePodsThatItRestarts(t *testing.T) {
+func TestRestoreWaitsForRestartedPods(t *testing.T) {
 	deletedAt := time.Unix(1000, 0)
 	pod := func(name string, change func(*corev1.Pod)) *corev1.Pod {
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Time{Time: deletedAt}}}

@@ -31,7 +31,7 @@ const discardTimeout = 10 * time.Second
 
 // RestoreVolume restores a claim, or its consistency group, from a stream or a bucket.
 func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBackupServiceRestoreVolumeServerStream) (*skeinv1.RestoreVolumeResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	first, err := stream.Receive()
@@ -60,7 +60,7 @@ func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect
 // claim on one node, then binds all claims in one transaction; until then nothing changes. It must
 // run on the leader, and the caller must have authorized the request.
 func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives ...io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
-	restore := store.Restore{Namespace: backend.NamespaceOr(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
+	restore := store.Restore{Namespace: backend.NamespaceOrDefault(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
 	plan, err := s.planRestore(ctx, restore.Namespace, start, archives)
 	if err != nil {
 		return nil, err
@@ -168,9 +168,9 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 				"for a database, create the claim as ReadWriteOncePod first and restore into it")
 		}
 		if v.Claim == named {
-			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Made
+			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Created
 		} else {
-			out.Others = append(out.Others, &skeinv1.RestoredClaim{Claim: v.Claim, Filled: filled[i], Volume: v.ID, Replaced: c.Old, Made: c.Made})
+			out.Others = append(out.Others, &skeinv1.RestoredClaim{Claim: v.Claim, Filled: filled[i], Volume: v.ID, Replaced: c.Old, Made: c.Created})
 		}
 	}
 	return out
@@ -241,7 +241,7 @@ func (s *Server) room(ctx context.Context) (map[string]int64, error) {
 		}
 		nodes = append(nodes, node)
 	}
-	volumes, err := Known(s.Cfg.Consensus.Store())
+	volumes, err := List(s.Cfg.Consensus.Store())
 	if err != nil {
 		return nil, err
 	}
@@ -354,7 +354,7 @@ type BackupPeerHandler struct {
 
 // FillVolume creates a volume from a backup.
 func (p *BackupPeerHandler) FillVolume(ctx context.Context, stream skeinv1connect.VolumeBackupPeerServiceFillVolumeServerStream) (*skeinv1.FillVolumeResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	first, err := stream.Receive()
@@ -373,7 +373,7 @@ func (p *BackupPeerHandler) FillVolume(ctx context.Context, stream skeinv1connec
 
 // StoreVolume creates a backup in a bucket.
 func (p *BackupPeerHandler) StoreVolume(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	out, err := p.Cfg.Backups.Store(ctx, req)

@@ -125,7 +125,7 @@ const (
 	log    = "the log of the database"
 )
 
-func TestRestoreFromAGroupFile(t *testing.T) {
+func TestRestoreFromGroupFile(t *testing.T) {
 	for name, tt := range map[string]struct {
 		claim string
 		group bool
@@ -173,7 +173,7 @@ func TestFailedGroupRestoreChangesNoClaim(t *testing.T) {
 	}
 }
 
-func TestRestoreAGroupFromABucket(t *testing.T) {
+func TestRestoreGroupFromBucket(t *testing.T) {
 	const id, data, wal = "2026-12-20T030000Z", "default/data/", "default/wal/"
 	for name, tt := range map[string]struct {
 		bucket map[string]*skeinv1.StoredBackup
@@ -207,7 +207,7 @@ func TestRestoreAGroupFromABucket(t *testing.T) {
 	}
 }
 
-func TestRestoreWhileThePodsNodeIsLost(t *testing.T) {
+func TestRestoreWithPodOnLostNode(t *testing.T) {
 	w := newRestoreWorld(t)
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}}
 	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: core.ReasonNodeLost}}
@@ -237,7 +237,7 @@ func TestRestoreWhileThePodsNodeIsLost(t *testing.T) {
 	}
 }
 
-func TestSaveAGroup(t *testing.T) {
+func TestSaveGroup(t *testing.T) {
 	for name, tt := range map[string]struct {
 		group, oldBuild bool
 		others          int
@@ -261,7 +261,7 @@ func TestSaveAGroup(t *testing.T) {
 	}
 }
 
-func TestNoRetentionIsPromisedOnAFullDisk(t *testing.T) {
+func TestFullDiskPutsRetentionAtRisk(t *testing.T) {
 	for name, percent := range map[string]int64{"half full": 50, "nearly full": 88, "full": 97} {
 		t.Run(name, func(t *testing.T) {
 			w := newRestoreWorld(t)
@@ -281,7 +281,7 @@ func TestNoRetentionIsPromisedOnAFullDisk(t *testing.T) {
 			if err != nil || hasNotice(deleted.GetWarnings(), "is kept until") == atRisk || hasNotice(deleted.GetWarnings(), "% full") != atRisk {
 				t.Errorf("delete: %q, %v", deleted.GetWarnings(), err)
 			}
-			client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
+			client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 			removed, err := client.RemoveVolumes(t.Context(), &skeinv1.RemoveVolumesRequest{Claims: []string{"wal"}})
 			if err != nil || removed.GetRemoved()[0].GetAtRisk() != atRisk {
 				t.Errorf("volume rm: %v, %v", removed, err)
@@ -294,7 +294,7 @@ func TestNoRetentionIsPromisedOnAFullDisk(t *testing.T) {
 	}
 }
 
-func TestRestoringEachClaimOfAGroupInTurn(t *testing.T) {
+func TestRestoreEachClaimOfGroupInTurn(t *testing.T) {
 	w := newRestoreWorld(t)
 	if _, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "data", Group: true}, tables); err != nil {
 		t.Fatal(err)

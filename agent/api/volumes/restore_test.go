@@ -13,7 +13,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestRestoredDataGoesWhereMoreVolumesFit(t *testing.T) {
+func TestRoomByNode(t *testing.T) {
 	const gib = 1 << 30
 	node := func(name, disk string) *corev1.Node {
 		return &corev1.Node{

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-func TestKeptDataTellsWhetherItsClaimWasDeletedOrRestored(t *testing.T) {
+func TestReplacedVolumes(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	volume := func(name string, claim types.UID, second int, retain func(*corev1.PersistentVolume, time.Time)) *corev1.PersistentVolume {
 		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Unix(now.Unix()+int64(second), 0)}}

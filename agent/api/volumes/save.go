@@ -24,7 +24,7 @@ const archiveChunk = 256 << 10
 
 // SaveVolume streams the archive of a claim or of its consistency group.
 func (b *backupHandler) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest, stream skeinv1connect.VolumeBackupServiceSaveVolumeServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
 	saved, err := b.WriteArchive(ctx, req, chunkWriter(stream.Send))
@@ -37,7 +37,7 @@ func (b *backupHandler) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeR
 // WriteArchive writes the archive of a claim, or of its consistency group, to w. It does not write
 // to w after it has returned. The caller must have authorized the request.
 func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
-	src, volume, err := s.sourceVolume(backend.NamespaceOr(req.GetNamespace()), req.GetClaim())
+	src, volume, err := s.sourceVolume(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim())
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (s *Server) otherSources(volume *corev1.PersistentVolume) (sources []*skein
 			return nil, nil, err
 		}
 		v := h.volume
-		if v == nil || v.Name == volume.Name || !storage.IsOwnVolume(v) || storage.VolumeNode(v) != storage.VolumeNode(volume) {
+		if v == nil || v.Name == volume.Name || !storage.IsManaged(v) || storage.VolumeNode(v) != storage.VolumeNode(volume) {
 			continue
 		}
 		if v.Annotations[storage.AnnotationVolumeNew] != "" && !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return core.StartedWith(p, name) }) {
@@ -185,7 +185,7 @@ func (s *Server) archiveOn(ctx context.Context, node string, req *skeinv1.Archiv
 
 // ArchiveVolume streams the archive of local volumes.
 func (p *BackupPeerHandler) ArchiveVolume(ctx context.Context, req *skeinv1.ArchiveVolumeRequest, stream skeinv1connect.VolumeBackupPeerServiceArchiveVolumeServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return err
 	}
 	saved, err := p.archiveOn(ctx, p.Cfg.Name, req, chunkWriter(stream.Send))

@@ -27,7 +27,7 @@ func (s *Server) RegisterVolumes(server *connect.Server) {
 }
 
 // RegisterPeerVolumes registers the volume services for other agents.
-func (s *Server) RegisterVolumesToNodes(server *connect.Server) {
+func (s *Server) RegisterPeerVolumes(server *connect.Server) {
 	skeinv1connect.RegisterStoragePeerServiceHandler(server, &PeerHandler{Server: s})
 	skeinv1connect.RegisterVolumeBackupPeerServiceHandler(server, &BackupPeerHandler{Server: s})
 	skeinv1connect.RegisterVolumePeerServiceHandler(server, &volumePeerHandler{Server: s})
@@ -41,7 +41,7 @@ type PeerHandler struct {
 
 // VolumeUsage returns the usage of the volumes on this node.
 func (p *PeerHandler) VolumeUsage(ctx context.Context, req *skeinv1.VolumeUsageRequest) (*skeinv1.VolumeUsageResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	out, err := p.Cfg.Volumes.VolumeUsage(ctx, req.GetSizes())

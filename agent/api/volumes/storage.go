@@ -38,11 +38,11 @@ type storageHandler struct {
 // ListVolumes lists volumes, and claims whose volume does not exist yet or is missing from this
 // cluster.
 func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
 	kind, _ := object.KindNamed(object.KindPersistentVolume)
-	if err := p.ReplicaHas(kind); err != nil {
+	if err := p.CheckReplicaKind(kind); err != nil {
 		return nil, err
 	}
 	selected := func(namespace, name string) bool {
@@ -50,7 +50,7 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 	}
 	out := &skeinv1.ListVolumesResponse{}
 	store := p.Cfg.Consensus.Store()
-	known, err := Known(store)
+	known, err := List(store)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 
 // List returns the volumes in a store, with the nodes that have their data and replicas and the
 // status of those that are not ready.
-func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
+func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 	var out []*skeinv1.VolumeInfo
 	var volumes []*corev1.PersistentVolume
 	for _, row := range store.List(object.KindPersistentVolume, "", "") {
@@ -124,7 +124,7 @@ const statusNoData = "no data"
 func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 	info := &skeinv1.VolumeInfo{
 		Volume: v.Name, Node: storage.VolumeNode(v), Phase: string(v.Status.Phase), StorageClass: v.Spec.StorageClassName, SizeBytes: v.Spec.Capacity.Storage().Value(),
-		Mine: storage.IsOwnVolume(v), Removing: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v),
+		Mine: storage.IsManaged(v), Removing: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v),
 	}
 	if ref := v.Spec.ClaimRef; ref != nil {
 		info.Namespace, info.Claim = ref.Namespace, ref.Name
@@ -143,14 +143,14 @@ func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.Volume
 		return nil, err
 	}
 	info.Backup = recorded.Backup.Info()
-	for _, c := range recorded.Copies {
+	for _, c := range recorded.Replicas {
 		entry := &skeinv1.VolumeCopyInfo{Node: c.Node, Bytes: c.Bytes, Problem: c.Problem}
 		if !c.At.IsZero() {
 			entry.At = c.At.Unix()
 		}
 		info.Copies = append(info.Copies, entry)
 	}
-	for _, a := range recorded.Asides {
+	for _, a := range recorded.Quarantined {
 		remains := &skeinv1.VolumeRemains{Node: a.Node, Name: a.Name, Since: a.Since.Unix()}
 		if !a.Written.IsZero() {
 			remains.Written = a.Written.Unix()
@@ -281,7 +281,7 @@ func (p *storageHandler) usageOf(ctx context.Context, node string) (*skeinv1.Vol
 
 // RemoveVolumes deletes claims and their data.
 func (p *storageHandler) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveVolumesRequest) (*skeinv1.RemoveVolumesResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if len(req.GetClaims()) == 0 {
@@ -289,7 +289,7 @@ func (p *storageHandler) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveV
 	}
 	out := &skeinv1.RemoveVolumesResponse{}
 	for _, name := range req.GetClaims() {
-		done, err := p.Store.RemoveVolume(ctx, backend.NamespaceOr(req.GetNamespace()), name, req.GetNow())
+		done, err := p.Store.RemoveVolume(ctx, backend.NamespaceOrDefault(req.GetNamespace()), name, req.GetNow())
 		if err != nil {
 			return nil, err
 		}

@@ -25,7 +25,7 @@ func (unmeasured) VolumeUsage(context.Context, map[string]int64) (*skeinv1.Volum
 	return &skeinv1.VolumeUsageResponse{}, nil
 }
 
-func TestAClaimThatGoesWithItsPodsIsMarked(t *testing.T) {
+func TestDeletedClaimIsListedAsTerminating(t *testing.T) {
 	txn := &logv1.Txn{}
 	for _, name := range []string{"data", "going"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name)}}

@@ -24,7 +24,7 @@ func (s *Server) checkDisk(v *corev1.PersistentVolume, tolerates func(disk strin
 	if disk == "" || tolerates(disk) {
 		return nil
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, storage.PastStuckDisk(v, s.VolumeState(v), disk),
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, storage.StuckDiskAdvice(v, s.VolumeState(v), disk),
 		"the disk of node %s %s, and it holds the data of persistentvolumeclaim %q", node.Name, disk, v.Spec.ClaimRef.Name)
 }
 

@@ -47,7 +47,7 @@ func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.N
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1"}}
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	if err := errors.Join(objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Unix(1, 0)}}), objecttest.SetVolumeMove(v, &storage.VolumeMove{To: "n2"})); err != nil {
+	if err := errors.Join(objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: time.Unix(1, 0)}}), objecttest.SetVolumeMove(v, &storage.VolumeMove{To: "n2"})); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -60,7 +60,7 @@ func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.N
 	}
 }
 
-func TestWhatReadsAVolumeEndsOnceItsDiskIsKnownToHang(t *testing.T) {
+func TestVolumeReadAbortsOnStuckDisk(t *testing.T) {
 	for name, tt := range map[string]struct {
 		tolerates func(string) bool
 		kind      corev1.NodeConditionType
@@ -103,7 +103,7 @@ func TestWhatReadsAVolumeEndsOnceItsDiskIsKnownToHang(t *testing.T) {
 	}
 }
 
-func TestAMoveFromADiskThatHangsNamesIt(t *testing.T) {
+func TestMoveReportsHungDisk(t *testing.T) {
 	s, _, setCondition := onStuckDisk(t)
 	c, claim := &volumeHandler{Server: s}, state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
 	if progress, err := c.moveProgress(claim, "n2"); err != nil || progress.GetDone() {

@@ -20,7 +20,7 @@ import (
 // VerifyBackup verifies a backup in a claim's bucket and records the result, or verifies the archives
 // in the stream on this node.
 func (b *backupHandler) VerifyBackup(ctx context.Context, stream skeinv1connect.VolumeBackupServiceVerifyBackupServerStream) (*skeinv1.VerifyBackupResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	first, err := stream.Receive()
@@ -35,7 +35,7 @@ func (b *backupHandler) VerifyBackup(ctx context.Context, stream skeinv1connect.
 	if err != nil || out.GetBackup() == nil {
 		return out, err
 	}
-	member, err := object.BackupMemberOf(b.Cfg.Consensus.Store(), backend.NamespaceOr(start.GetNamespace()), start.GetClaim())
+	member, err := object.BackupMemberOf(b.Cfg.Consensus.Store(), backend.NamespaceOrDefault(start.GetNamespace()), start.GetClaim())
 	if member != nil {
 		err = b.record(ctx, []*object.BackupMember{member}, func(_ int, s *backup.Status) []backup.Event { return s.Checked(out, b.Cfg.Now()) })
 	}
@@ -68,7 +68,7 @@ func (s *Server) verifyArchives(ctx context.Context, count int, receive func() (
 // VerifyClaim verifies the newest or the named backup of a claim, which may be deleted. The response
 // has no backup if the claim has never had one. The caller records the result.
 func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupStart) (*skeinv1.VerifyBackupResponse, error) {
-	ns, claim := backend.NamespaceOr(start.GetNamespace()), start.GetClaim()
+	ns, claim := backend.NamespaceOrDefault(start.GetNamespace()), start.GetClaim()
 	if plan, err := object.BackupPlanOf(s.Cfg.Consensus.Store(), ns, claim); err == nil && plan == nil {
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "set "+backup.AnnotationTo+"=s3://BUCKET/PREFIX on the claim, or on its namespace if the claim is deleted",
 			"persistentvolumeclaim %q has no bucket for backups", claim)
@@ -100,7 +100,7 @@ func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupSta
 	case id == "":
 		return &skeinv1.VerifyBackupResponse{}, nil
 	case at < 0 && start.GetFrom() != "":
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume backups "+claim+backend.InOther(ns)+"\" lists its backups",
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume backups "+claim+backend.NamespaceFlag(ns)+"\" lists its backups",
 			"persistentvolumeclaim %q has no backup %q", claim, id)
 	case at < 0:
 		return &skeinv1.VerifyBackupResponse{Backup: &skeinv1.StoredBackup{Id: id}, Problem: "backup " + id + " is missing from s3://" + plan.Bucket + "/" + plan.Prefix}, nil
@@ -149,7 +149,7 @@ func (s *Server) verifyOn(ctx context.Context, node string, req *skeinv1.VerifyS
 
 // VerifyStored verifies a backup on this node.
 func (p *BackupPeerHandler) VerifyStored(ctx context.Context, req *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error) {
-	if err := p.FromVoter(ctx); err != nil {
+	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
 	}
 	return p.verifyOn(ctx, p.Cfg.Name, req)

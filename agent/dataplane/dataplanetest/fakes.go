@@ -19,7 +19,7 @@ import (
 type Table struct {
 	mu      sync.Mutex
 	cfg     loadbalancer.Config
-	flushes []Burial
+	flushes []Flush
 	traffic map[loadbalancer.Frontend]loadbalancer.Traffic
 	open    map[netip.Addr]uint64
 	targets map[loadbalancer.Frontend][]netip.Addr
@@ -53,8 +53,8 @@ func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	if change.Tunneled != nil {
 		t.cfg.Tunneled = *change.Tunneled
 	}
-	if change.Here != nil {
-		t.cfg.Here = *change.Here
+	if change.LocalPods != nil {
+		t.cfg.LocalPods = *change.LocalPods
 	}
 	if change.Policy != nil {
 		t.cfg.Policy = *change.Policy
@@ -100,7 +100,7 @@ func (*Table) Watch(ctx context.Context, _ func()) error {
 func (*Table) Check(ctx context.Context) ([]string, error) { return nil, ctx.Err() }
 
 // A Flush records that an endpoint's conntrack entries were deleted, either all or only UDP.
-type Burial struct {
+type Flush struct {
 	Addr netip.Addr
 	Only string // protocol, or empty for all
 }
@@ -109,27 +109,27 @@ type Burial struct {
 func (t *Table) Forget(s loadbalancer.Stale) (uint, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, addr := range s.Gone {
-		t.flushes = append(t.flushes, Burial{Addr: addr})
+	for _, addr := range s.Deleted {
+		t.flushes = append(t.flushes, Flush{Addr: addr})
 	}
 	for _, addr := range s.UDP {
-		t.flushes = append(t.flushes, Burial{addr, loadbalancer.UDP.String()})
+		t.flushes = append(t.flushes, Flush{addr, loadbalancer.UDP.String()})
 	}
 	if t.targets == nil {
 		t.targets = map[loadbalancer.Frontend][]netip.Addr{}
 	}
-	maps.Copy(t.targets, s.Led)
+	maps.Copy(t.targets, s.Current)
 	return 0, nil
 }
 
 // AddTraffic adds to a frontend's count of started connections and sets its open connections.
-func (t *Table) Come(f loadbalancer.Frontend, started, open uint64) {
+func (t *Table) AddTraffic(f loadbalancer.Frontend, started, open uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.traffic == nil {
 		t.traffic = map[loadbalancer.Frontend]loadbalancer.Traffic{}
 	}
-	t.traffic[f] = loadbalancer.Traffic{Begun: t.traffic[f].Begun + started, Open: open}
+	t.traffic[f] = loadbalancer.Traffic{Total: t.traffic[f].Total + started, Open: open}
 }
 
 // Traffic returns the connection counts of each frontend.
@@ -144,7 +144,7 @@ func (t *Table) Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbala
 }
 
 // SetOpen sets the number of open connections per endpoint.
-func (t *Table) Hold(open map[netip.Addr]uint64) {
+func (t *Table) SetOpen(open map[netip.Addr]uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open = maps.Clone(open)
@@ -158,21 +158,21 @@ func (t *Table) OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, erro
 }
 
 // Flushes returns the endpoints passed to Forget.
-func (t *Table) Buried() []Burial {
+func (t *Table) Flushes() []Flush {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return append([]Burial(nil), t.flushes...)
+	return append([]Flush(nil), t.flushes...)
 }
 
 // Targets returns each frontend's endpoints as of its last flush.
-func (t *Table) Led() map[loadbalancer.Frontend][]netip.Addr {
+func (t *Table) Targets() map[loadbalancer.Frontend][]netip.Addr {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.targets)
 }
 
-// Returns reports that return-path routing is supported.
-func (*Table) Returns() bool { return true }
+// ReturnsReplies reports that return-path routing is supported.
+func (*Table) ReturnsReplies() bool { return true }
 
 // Remove clears the configuration.
 func (t *Table) Remove() error {

@@ -220,7 +220,7 @@ func TestNoFalseAlarm(t *testing.T) {
 	}
 }
 
-func TestFallsBackBeforeItReportsAFailure(t *testing.T) {
+func TestFallbackPrecedesFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, core.PodNetworkAuto, PathDirect, faults{})
@@ -231,7 +231,7 @@ func TestFallsBackBeforeItReportsAFailure(t *testing.T) {
 	})
 }
 
-func TestCheckShowsThePresent(t *testing.T) {
+func TestCheckReportsCurrentState(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, core.PodNetworkAuto, PathDirect, faults{})

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-func TestFallbackSurvivesRestartsUntilAModeIsConfigured(t *testing.T) {
+func TestFallbackPersistsUntilModeIsSet(t *testing.T) {
 	t.Parallel()
 	marker, events := filepath.Join(t.TempDir(), "marker"), 0
 	restart := func(configured, want core.PodNetworkMode) *Status {

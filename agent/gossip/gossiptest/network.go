@@ -163,7 +163,7 @@ func (n *Network) Heal() {
 }
 
 // HealHost restores the cut links of one host.
-func (n *Network) Mend(addr netip.Addr) {
+func (n *Network) HealHost(addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for link := range n.cut {

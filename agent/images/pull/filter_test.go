@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestAHintSaysYesToAllThatIsThereAndSeldomElse(t *testing.T) {
+func TestFilterAccuracy(t *testing.T) {
 	const maxSize = 640
 	for _, n := range []int{1, 5, 40, 200, 500} {
 		var digests []string
@@ -37,7 +37,7 @@ func TestAHintSaysYesToAllThatIsThereAndSeldomElse(t *testing.T) {
 	}
 }
 
-func TestHintsOfAnyBytes(t *testing.T) {
+func TestMalformedFilter(t *testing.T) {
 	for _, h := range [][]byte{nil, {}, {filterVersion}, {9, 255, 255}} {
 		if InFilter(h, "sha256:0") {
 			t.Errorf("InFilter(%v) = true, want false", h)
@@ -64,7 +64,7 @@ func FuzzHinted(f *testing.F) {
 
 // Filters locate a blob that no tracker or node status lists, even without a registry and when
 // other nodes advertise it falsely.
-func TestAHintIsFollowed(t *testing.T) {
+func TestSourceUsesFilters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 12)
 		w.nodes["n7"].data = w.blob

@@ -95,9 +95,9 @@ func (m *fakeNode) Hinted(string) (out []string) {
 	return out
 }
 
-func (m *fakeNode) Ask(_ context.Context, node string, q Question) (Answer, error) {
+func (m *fakeNode) Ask(_ context.Context, node string, q FindRequest) (FindResult, error) {
 	if !m.alive(node) {
-		return Answer{}, errors.New("no route")
+		return FindResult{}, errors.New("no route")
 	}
 	return m.nodes[node].tracker.Ask(m.name, q), nil
 }
@@ -110,7 +110,7 @@ func (m *fakeNode) Read(_ context.Context, node, _ string, offset int64) (io.Rea
 	case peer.dead:
 		return nil, errors.New("no route")
 	case int64(len(peer.data)) < offset || len(peer.data) == 0:
-		return nil, ErrNotThere
+		return nil, ErrBlobNotFound
 	}
 	return &stream{from: peer, pos: offset}, nil
 }
@@ -160,7 +160,7 @@ func (*registry) Host() string { return "registry.example" }
 
 func (r *registry) Avoid() { r.avoided++ }
 
-func (r *registry) Read(_ context.Context, _ Piece, offset int64) (io.ReadCloser, error) {
+func (r *registry) Read(_ context.Context, _ Blob, offset int64) (io.ReadCloser, error) {
 	if r.down {
 		return nil, errors.New("registry: no route")
 	}
@@ -191,7 +191,7 @@ func (*registryReader) From() string { return "registry.example" }
 // fetch downloads the blob as the image store does: it resumes interrupted transfers and restarts
 // corrupt ones.
 func (m *fakeNode) fetch(s *Source) (from []string, err error) {
-	p := Piece{Digest: testDigest, Size: size}
+	p := Blob{Digest: testDigest, Size: size}
 	for range 6 {
 		m.mu.Lock()
 		received := int64(len(m.data))
@@ -243,7 +243,7 @@ func (m *fakeNode) receive(r io.Reader) error {
 	}
 }
 
-func TestABlobLeavesTheRegistryOnce(t *testing.T) {
+func TestBlobIsPulledOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 5)
 		origin := &registry{w: w}
@@ -267,7 +267,7 @@ func TestABlobLeavesTheRegistryOnce(t *testing.T) {
 	})
 }
 
-func TestWhoFetchesDies(t *testing.T) {
+func TestFetchingNodeDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 3)
 		origin := &registry{w: w}
@@ -293,7 +293,7 @@ func TestWhoFetchesDies(t *testing.T) {
 	})
 }
 
-func TestALiarIsAskedOnce(t *testing.T) {
+func TestCorruptPeerIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 3)
 		corrupt, good := w.nodes["n1"], w.nodes["n2"]
@@ -306,12 +306,12 @@ func TestALiarIsAskedOnce(t *testing.T) {
 	})
 }
 
-func TestTheRegistryIsDownAndAMachineHasIt(t *testing.T) {
+func TestPeerServesWhileRegistryIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 3)
 		w.nodes["n1"].data = w.blob
-		pos := At([]string{"n1", "n2", "n3"}, testDigest)
-		w.nodes[pos].tracker.Ask("n1", Question{Digest: testDigest, State: Held})
+		pos := TrackerNode([]string{"n1", "n2", "n3"}, testDigest)
+		w.nodes[pos].tracker.Ask("n1", FindRequest{Digest: testDigest, State: Held})
 		m := w.nodes["n2"]
 		from, err := m.fetch(NewSource(m, &registry{w: w, down: true}, nil))
 		if err != nil || !slices.Equal(from, []string{"n1"}) {
@@ -324,12 +324,12 @@ func TestTheRegistryIsDownAndAMachineHasIt(t *testing.T) {
 	})
 }
 
-func TestNobodyHasIt(t *testing.T) {
+func TestBlobUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 3)
 		m := w.nodes["n1"]
-		_, err := NewSource(m, nil, []string{"n2"}).Read(t.Context(), Piece{Digest: testDigest}, 0)
-		var unavailable *NobodyError
+		_, err := NewSource(m, nil, []string{"n2"}).Read(t.Context(), Blob{Digest: testDigest}, 0)
+		var unavailable *UnavailableError
 		if !errors.As(err, &unavailable) {
 			t.Errorf("got error %v, want an UnavailableError", err)
 		}
@@ -341,7 +341,7 @@ func TestNobodyHasIt(t *testing.T) {
 	})
 }
 
-func TestADeskThatIsGoneCostsOneDownload(t *testing.T) {
+func TestDeadPeerFallsBackToRegistry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 2)
 		m := w.nodes["n1"]
@@ -353,47 +353,47 @@ func TestADeskThatIsGoneCostsOneDownload(t *testing.T) {
 	})
 }
 
-func TestDesk(t *testing.T) {
+func TestTracker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dead := map[string]bool{}
 		d := NewTracker(func(n string) bool { return !dead[n] })
-		ask := func(node string, state State, failed ...string) Answer {
-			return d.Ask(node, Question{Digest: "x", State: state, Failed: failed})
+		ask := func(node string, state State, failed ...string) FindResult {
+			return d.Ask(node, FindRequest{Digest: "x", State: state, Failed: failed})
 		}
-		check := func(step string, got, want Answer) {
+		check := func(step string, got, want FindResult) {
 			t.Helper()
 			if got.Fetch != want.Fetch || got.Fetching != want.Fetching || !slices.Equal(got.Holders, want.Holders) {
 				t.Errorf("%s: got %+v, want %+v", step, got, want)
 			}
 		}
-		check("first request", ask("n1", Wanted), Answer{Fetch: true})
-		check("second request", ask("n2", Wanted), Answer{Fetching: "n1"})
+		check("first request", ask("n1", Needed), FindResult{Fetch: true})
+		check("second request", ask("n2", Needed), FindResult{Fetching: "n1"})
 		time.Sleep(grantTTL - time.Second)
-		check("n1 renews", ask("n1", Fetching), Answer{Fetch: true})
+		check("n1 renews", ask("n1", Fetching), FindResult{Fetch: true})
 		time.Sleep(grantTTL - time.Second)
-		check("n1's grant is still valid", ask("n2", Wanted), Answer{Fetching: "n1"})
+		check("n1's grant is still valid", ask("n2", Needed), FindResult{Fetching: "n1"})
 		time.Sleep(2 * time.Second)
-		check("n1's grant expires", ask("n2", Wanted), Answer{Fetch: true})
-		check("n1 returns", ask("n1", Wanted), Answer{Fetching: "n2"})
-		check("n2 gives up", ask("n2", GivenUp), Answer{})
-		check("n1 takes over", ask("n1", Wanted), Answer{Fetch: true})
+		check("n1's grant expires", ask("n2", Needed), FindResult{Fetch: true})
+		check("n1 returns", ask("n1", Needed), FindResult{Fetching: "n2"})
+		check("n2 gives up", ask("n2", Abandoned), FindResult{})
+		check("n1 takes over", ask("n1", Needed), FindResult{Fetch: true})
 		dead["n1"] = true
-		check("n1 dies", ask("n3", Wanted), Answer{Fetch: true})
-		check("n3 finishes", ask("n3", Held), Answer{})
-		check("holder exists", ask("n2", Wanted), Answer{Holders: []string{"n3"}})
-		check("holder failed", ask("n2", Wanted, "n3"), Answer{Fetch: true})
+		check("n1 dies", ask("n3", Needed), FindResult{Fetch: true})
+		check("n3 finishes", ask("n3", Held), FindResult{})
+		check("holder exists", ask("n2", Needed), FindResult{Holders: []string{"n3"}})
+		check("holder failed", ask("n2", Needed, "n3"), FindResult{Fetch: true})
 	})
 }
 
-func TestDesksAreSpread(t *testing.T) {
+func TestTrackerNodeDistribution(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3", "n4", "n5"}
 	count, moved := map[string]int{}, 0
 	const n = 5000
 	for i := range n {
 		d := fmt.Sprint("sha256:", i)
-		pos := At(nodes, d)
+		pos := TrackerNode(nodes, d)
 		count[pos]++
-		if pos != "n5" && At(nodes[:4], d) != pos {
+		if pos != "n5" && TrackerNode(nodes[:4], d) != pos {
 			moved++
 		}
 	}
@@ -407,31 +407,31 @@ func TestDesksAreSpread(t *testing.T) {
 	}
 }
 
-func TestADeskForgets(t *testing.T) {
+func TestTrackerIsBounded(t *testing.T) {
 	d := NewTracker(func(string) bool { return true })
 	for i := range maxBlobs + 100 {
-		d.Ask("n1", Question{Digest: fmt.Sprint(i), State: Wanted})
+		d.Ask("n1", FindRequest{Digest: fmt.Sprint(i), State: Needed})
 	}
 	if n := len(d.blobs); n > maxBlobs {
 		t.Errorf("tracker has %d blobs, want at most %d", n, maxBlobs)
 	}
 	for i := range 100 {
-		d.Ask(fmt.Sprint("n", i), Question{Digest: "x", State: Held})
+		d.Ask(fmt.Sprint("n", i), FindRequest{Digest: "x", State: Held})
 	}
 	if n := len(d.blobs["x"].holders); n > maxHolders {
 		t.Errorf("tracker has %d holders, want at most %d", n, maxHolders)
 	}
 }
 
-func TestTheRegistryHearsThatItsMirrorGaveSomethingElse(t *testing.T) {
+func TestRejectAvoidsMirror(t *testing.T) {
 	origin := &registry{}
 	s := NewSource(nil, origin, nil)
 	s.setLastSource("sha256:x", "n2")
-	if s.Reject(Piece{Digest: "sha256:x"}); origin.avoided > 0 || !s.hasFailed("sha256:x", "n2") {
+	if s.Reject(Blob{Digest: "sha256:x"}); origin.avoided > 0 || !s.hasFailed("sha256:x", "n2") {
 		t.Error("the registry was blamed for a node's corrupt data")
 	}
 	s.setLastSource("sha256:x", "")
-	if s.Reject(Piece{Digest: "sha256:x"}); origin.avoided != 1 {
+	if s.Reject(Blob{Digest: "sha256:x"}); origin.avoided != 1 {
 		t.Errorf("Avoid called %d times, want 1", origin.avoided)
 	}
 }

@@ -12,10 +12,10 @@ import (
 )
 
 // ErrBlobNotFound is returned when a node has no part of a blob.
-var ErrNotThere = errors.New("blob not found")
+var ErrBlobNotFound = errors.New("blob not found")
 
 // Blob describes one blob of an image.
-type Piece struct {
+type Blob struct {
 	Digest    string
 	MediaType string
 	Size      int64 // in bytes; 0 if unknown
@@ -34,26 +34,26 @@ type Cluster interface {
 	// follows the download. It returns ErrBlobNotFound if node has no part of the blob.
 	Read(ctx context.Context, node, digest string, offset int64) (io.ReadCloser, error)
 	// Ask queries the tracker on node, which may be this node.
-	Ask(ctx context.Context, node string, q Question) (Answer, error)
+	Ask(ctx context.Context, node string, q FindRequest) (FindResult, error)
 }
 
 // Origin is the registry that an image comes from.
 type Origin interface {
 	Host() string
-	Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser, error)
+	Read(ctx context.Context, p Blob, offset int64) (io.ReadCloser, error)
 	// Avoid reports that the last blob was corrupt, so that the mirror that served it is skipped.
 	Avoid()
 }
 
 // UnavailableError reports that no reachable node has a blob of an image that has no registry.
-type NobodyError struct{ Digest string }
+type UnavailableError struct{ Digest string }
 
-func (e *NobodyError) Error() string {
+func (e *UnavailableError) Error() string {
 	return fmt.Sprintf("no reachable node has blob %s", e.Digest)
 }
 
 // ShouldRetry reports that an immediate retry is pointless.
-func (e *NobodyError) Again() (time.Duration, bool) { return 0, false }
+func (e *UnavailableError) ShouldRetry() (time.Duration, bool) { return 0, false }
 
 // Source provides the blobs of one image during one pull attempt.
 type Source struct {
@@ -90,7 +90,7 @@ const (
 // Read opens a blob. It tries, in order, the nodes that have the whole image, the nodes that
 // advertise the blob, the nodes known to the blob's tracker, and the registry. If another node is
 // already fetching the blob from the registry, Read streams it from that node as it arrives.
-func (s *Source) Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser, error) {
+func (s *Source) Read(ctx context.Context, p Blob, offset int64) (io.ReadCloser, error) {
 	if r := s.fromAny(ctx, p, offset, s.holders, maxFailures); r != nil {
 		return r, nil
 	}
@@ -98,18 +98,18 @@ func (s *Source) Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser
 		return r, nil
 	}
 	for wait := minPollInterval; ; wait = min(2*wait, maxPollInterval) {
-		tracker := At(append(s.cluster.Alive(), s.cluster.Self()), p.Digest)
-		result, err := s.ask(ctx, tracker, p.Digest, Wanted)
+		tracker := TrackerNode(append(s.cluster.Alive(), s.cluster.Self()), p.Digest)
+		result, err := s.ask(ctx, tracker, p.Digest, Needed)
 		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case err != nil && s.origin == nil:
-			return nil, &NobodyError{p.Digest}
+			return nil, &UnavailableError{p.Digest}
 		case err != nil:
 			return s.fromOrigin(ctx, p, offset, "")
 		case result.Fetch && s.origin == nil:
-			_, _ = s.ask(ctx, tracker, p.Digest, GivenUp) // best effort: the grant expires
-			return nil, &NobodyError{p.Digest}
+			_, _ = s.ask(ctx, tracker, p.Digest, Abandoned) // best effort: the grant expires
+			return nil, &UnavailableError{p.Digest}
 		case result.Fetch:
 			return s.fromOrigin(ctx, p, offset, tracker)
 		}
@@ -129,16 +129,16 @@ func (s *Source) Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser
 	}
 }
 
-func (s *Source) ask(ctx context.Context, tracker, digest string, state State) (Answer, error) {
+func (s *Source) ask(ctx context.Context, tracker, digest string, state State) (FindResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, trackerTimeout)
 	defer cancel()
-	return s.cluster.Ask(ctx, tracker, Question{Digest: digest, State: state, Failed: s.failed(digest)})
+	return s.cluster.Ask(ctx, tracker, FindRequest{Digest: digest, State: state, Failed: s.failed(digest)})
 }
 
 // fromAny opens a blob on one of nodes, or returns nil. It tries nodes in the same zone first,
 // otherwise in random order. missingPenalty is added to the failure count of a node that lacks the
 // blob.
-func (s *Source) fromAny(ctx context.Context, p Piece, offset int64, nodes []string, missingPenalty int) io.ReadCloser {
+func (s *Source) fromAny(ctx context.Context, p Blob, offset int64, nodes []string, missingPenalty int) io.ReadCloser {
 	nodes = slices.Clone(nodes)
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	slices.SortStableFunc(nodes, func(a, b string) int { return boolToInt(s.cluster.Near(b)) - boolToInt(s.cluster.Near(a)) })
@@ -156,7 +156,7 @@ func (s *Source) fromAny(ctx context.Context, p Piece, offset int64, nodes []str
 		if ctx.Err() != nil {
 			return nil
 		}
-		if errors.Is(err, ErrNotThere) {
+		if errors.Is(err, ErrBlobNotFound) {
 			s.fail(p.Digest, node, missingPenalty)
 		} else {
 			s.fail(p.Digest, node, maxFailures)
@@ -173,12 +173,12 @@ func boolToInt(near bool) int {
 }
 
 // fromOrigin opens a blob in the registry, and renews the tracker's grant while it is read.
-func (s *Source) fromOrigin(ctx context.Context, p Piece, offset int64, tracker string) (io.ReadCloser, error) {
+func (s *Source) fromOrigin(ctx context.Context, p Blob, offset int64, tracker string) (io.ReadCloser, error) {
 	s.setLastSource(p.Digest, "")
 	r, err := s.origin.Read(ctx, p, offset)
 	switch {
 	case err != nil && tracker != "":
-		_, _ = s.ask(ctx, tracker, p.Digest, GivenUp) // best effort: the grant expires
+		_, _ = s.ask(ctx, tracker, p.Digest, Abandoned) // best effort: the grant expires
 		return nil, err
 	case err != nil:
 		return nil, err
@@ -237,7 +237,7 @@ func (s *Source) failed(digest string) []string {
 
 // Reject records that the data last read for a blob was corrupt. The node that served it is not
 // asked for the blob again.
-func (s *Source) Reject(p Piece) {
+func (s *Source) Reject(p Blob) {
 	s.mu.Lock()
 	node := s.last[p.Digest]
 	s.mu.Unlock()
@@ -274,7 +274,7 @@ func (w *peerReader) From() string { return w.node }
 // Close registers this node as a holder with the tracker if the whole blob was read.
 func (w *peerReader) Close() error {
 	if w.sizeKnown && w.remaining <= 0 {
-		tracker := At(append(w.source.cluster.Alive(), w.source.cluster.Self()), w.digest)
+		tracker := TrackerNode(append(w.source.cluster.Alive(), w.source.cluster.Self()), w.digest)
 		_, _ = w.source.ask(context.WithoutCancel(w.ctx), tracker, w.digest, Held) // best effort: other nodes find another source
 	}
 	return w.ReadCloser.Close()
@@ -322,7 +322,7 @@ func (g *originReader) renew() {
 func (g *originReader) Close() error {
 	g.stop()
 	<-g.done
-	state := GivenUp
+	state := Abandoned
 	if g.complete {
 		state = Held
 	}

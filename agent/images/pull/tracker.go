@@ -20,14 +20,14 @@ type State int
 
 // The states that a node reports to a tracker.
 const (
-	Wanted   State = iota + 1
+	Needed   State = iota + 1
 	Fetching       // from the registry, under a grant from the tracker
 	Held
-	GivenUp // the node abandoned its fetch
+	Abandoned // the node abandoned its fetch
 )
 
 // FindRequest reports a node's state to a tracker and asks where to get a blob.
-type Question struct {
+type FindRequest struct {
 	Digest string
 	State  State
 	Failed []string // nodes that failed to serve the blob
@@ -35,7 +35,7 @@ type Question struct {
 
 // FindResult says where to get a blob. At most one field is set; none means that nothing is known
 // yet.
-type Answer struct {
+type FindResult struct {
 	Fetch    bool     // the caller should fetch it from the registry
 	Holders  []string // nodes that have it
 	Fetching string   // node that is fetching it
@@ -73,7 +73,7 @@ func NewTracker(alive func(node string) bool) *Tracker {
 }
 
 // Ask records the state that node reports and returns where it should get the blob.
-func (d *Tracker) Ask(node string, q Question) Answer {
+func (d *Tracker) Ask(node string, q FindRequest) FindResult {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -89,22 +89,22 @@ func (d *Tracker) Ask(node string, q Question) Answer {
 		if a.fetching == node {
 			a.fetching = ""
 		}
-		return Answer{}
-	case GivenUp:
+		return FindResult{}
+	case Abandoned:
 		a.drop(node)
 		if a.fetching == node {
 			a.fetching = ""
 		}
-		return Answer{}
-	case Fetching, Wanted:
+		return FindResult{}
+	case Fetching, Needed:
 	}
 	return a.find(node, q, now, d.alive)
 }
 
-func (a *blobEntry) find(node string, q Question, now time.Time, alive func(string) bool) Answer {
+func (a *blobEntry) find(node string, q FindRequest, now time.Time, alive func(string) bool) FindResult {
 	if a.fetching == node {
 		a.grantExpiry = now.Add(grantTTL)
-		return Answer{Fetch: true}
+		return FindResult{Fetch: true}
 	}
 	var holders []string
 	for _, h := range a.holders {
@@ -112,14 +112,14 @@ func (a *blobEntry) find(node string, q Question, now time.Time, alive func(stri
 			holders = append(holders, h)
 		}
 	}
-	if len(holders) > 0 && q.State == Wanted {
-		return Answer{Holders: holders}
+	if len(holders) > 0 && q.State == Needed {
+		return FindResult{Holders: holders}
 	}
 	if a.fetching != "" && !slices.Contains(q.Failed, a.fetching) {
-		return Answer{Fetching: a.fetching}
+		return FindResult{Fetching: a.fetching}
 	}
 	a.fetching, a.grantExpiry = node, now.Add(grantTTL)
-	return Answer{Fetch: true}
+	return FindResult{Fetch: true}
 }
 
 func (a *blobEntry) drop(node string) {
@@ -158,7 +158,7 @@ func (d *Tracker) evict(now time.Time) {
 // TrackerNode returns the node that runs the tracker for a blob. It uses rendezvous hashing
 // (highest random weight; Thaler and Ravishankar, 1998), so that few trackers move when a node
 // joins or leaves.
-func At(nodes []string, digest string) string {
+func TrackerNode(nodes []string, digest string) string {
 	best, bestWeight := "", uint64(0)
 	for _, n := range nodes {
 		h := fnv.New64a()

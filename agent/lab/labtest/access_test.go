@@ -45,7 +45,7 @@ func (l *lab) join(token string) result {
 		"--listen", "0.0.0.0:7999", "--advertise", "10.213.0.1:7999", "--join", "10.213.0.1:7373", "--token", token))
 }
 
-func TestAMachineWithoutAGoodTokenIsTurnedAwayInOneLine(t *testing.T) {
+func TestJoinRejectsInvalidTokens(t *testing.T) {
 	l := startLab(t, 1)
 	other := l.token("--role", "view").Token
 	revoked, short := l.token(), l.token("--ttl", "1ms")
@@ -81,7 +81,7 @@ func TestAMachineWithoutAGoodTokenIsTurnedAwayInOneLine(t *testing.T) {
 	}
 }
 
-func TestAPersonMayDoWhatTheirTokenSays(t *testing.T) {
+func TestTokenRolesAreEnforced(t *testing.T) {
 	l := startLab(t, 1)
 	view := l.token("--role", "view")
 	l.skein("ctx", "add", "viewer", "--server", fmt.Sprintf("https://127.0.0.1:%d", l.port), "--token", view.Token)
@@ -96,7 +96,7 @@ func TestAPersonMayDoWhatTheirTokenSays(t *testing.T) {
 	l.skein("ctx", "use", "lab-"+name)
 }
 
-func TestAWrongManifestChangesNothing(t *testing.T) {
+func TestInvalidManifestChangesNothing(t *testing.T) {
 	l := startLab(t, 1)
 	got := l.tryApply(onePod("good", "Always", "sleep") + strings.Replace(onePod("bad", "Always", "sleep"), "restartPolicy:", "restartPolice:", 1))
 	if got.code != 2 || !strings.Contains(got.err, "restartPolice") || !strings.Contains(got.err, "restartPolicy") || !strings.Contains(got.err, "stdin:16:") {
@@ -107,7 +107,7 @@ func TestAWrongManifestChangesNothing(t *testing.T) {
 	}
 }
 
-func TestWhatFitsNowhereIsTold(t *testing.T) {
+func TestUnschedulablePodIsReported(t *testing.T) {
 	l := startLab(t, 3)
 	got := l.try("run", "huge", "--image", "skein/demo:v1", "--cpu", "1000", "--timeout", "3s")
 	if got.code != 3 || !strings.Contains(got.err, "cpu") || !strings.Contains(got.err, "3") {
@@ -119,7 +119,7 @@ func TestWhatFitsNowhereIsTold(t *testing.T) {
 	l.skein("scale", "deploy/huge", "--replicas", "0")
 }
 
-func TestDeletingWaitsUntilAllIsGone(t *testing.T) {
+func TestDeleteWaitsForCleanup(t *testing.T) {
 	l := startLab(t, 2)
 	runWeb(l, "4")
 	start := time.Now()

@@ -56,7 +56,7 @@ func (l *lab) restarts() map[string]int32 {
 	return out
 }
 
-func TestAKilledAgentAdoptsWhatItRan(t *testing.T) {
+func TestRestartedAgentAdoptsContainers(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	leader, follower := l.leader()
@@ -118,7 +118,7 @@ func fetchInside(t *testing.T, pid int, url string) {
 	}
 }
 
-func TestAnEndWhileTheAgentWasAwayIsToldWithItsCode(t *testing.T) {
+func TestExitDuringAgentDowntimeIsReported(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	_, node := l.leader()
@@ -156,7 +156,7 @@ func TestAnEndWhileTheAgentWasAwayIsToldWithItsCode(t *testing.T) {
 	l.awaitSpread(recoveryTimeout, "app=web", map[string]int{"n1": 2, "n2": 2, "n3": 2})
 }
 
-func TestAnAgentAwayForLongerThanItsGraceLosesItsPods(t *testing.T) {
+func TestPodsAreReplacedAfterAgentGracePeriod(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	_, node := l.leader()

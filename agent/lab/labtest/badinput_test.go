@@ -24,7 +24,7 @@ func oneLine(program, text string) bool {
 	return strings.HasPrefix(lines[0], program+": ") && (len(lines) == 1 || len(lines) == 2 && strings.HasPrefix(lines[1], "hint: "))
 }
 
-func TestManifestsThatMeanNoGoodAreRefusedInOneLine(t *testing.T) {
+func TestMalformedManifestsAreRejected(t *testing.T) {
 	l := startLab(t, 1)
 	good := onePod("good", "Always", "sleep")
 	bomb := "a: &a [x,x,x,x,x,x,x,x,x,x]\n"
@@ -53,7 +53,7 @@ func TestManifestsThatMeanNoGoodAreRefusedInOneLine(t *testing.T) {
 	l.apply(good)
 }
 
-func TestArchivesThatMeanNoGoodAreRefusedInOneLine(t *testing.T) {
+func TestMalformedImageArchivesAreRejected(t *testing.T) {
 	l := startLab(t, 1)
 	before := l.skein("image", "ls")
 	archive := func(list ...*tar.Header) []byte {
@@ -115,7 +115,7 @@ type zeroes struct{}
 
 func (zeroes) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-func TestACommandThatIsNotInTheImageIsToldOnThePod(t *testing.T) {
+func TestMissingCommandIsReportedInPodStatus(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(strings.Replace(onePod("lost", "Always"), "args: []", "command: [/no/such]", 1), "--no-wait")
 	l.await(15*time.Second, "the reason on the Pod", func() string {
@@ -157,7 +157,7 @@ func (l *lab) handshake(protocols ...string) (received string, err error) {
 	return string(b[:n]), err
 }
 
-func TestAStrangerOnThePortGetsNothing(t *testing.T) {
+func TestUnauthenticatedClientGetsNoData(t *testing.T) {
 	l := startLab(t, 1)
 	for _, protocols := range [][]string{
 		{"skein-raft"}, {"skein-gossip"}, {"skein-node"}, {"skein-node", "h2"}, {"h2", "skein-raft"}, {"skein-join", "skein-node"}, {"skein-none"}, {"spdy/3"},
@@ -191,7 +191,7 @@ func TestAStrangerOnThePortGetsNothing(t *testing.T) {
 }
 
 // TestSecretsDoNotLeak searches output and files for the tokens and keys that the cluster created.
-func TestSecretsAreFoundNowhere(t *testing.T) {
+func TestSecretsDoNotLeak(t *testing.T) {
 	l := startLab(t, 1)
 	canaries := map[string]string{}
 	for _, flags := range [][]string{nil, {"--role", "view"}, {"--role", "admin"}} {
@@ -245,7 +245,7 @@ func TestSecretsAreFoundNowhere(t *testing.T) {
 	}
 }
 
-func TestWhatAnAgentKeepsIsRootsAlone(t *testing.T) {
+func TestAgentFilesAreRootOnly(t *testing.T) {
 	l := startLab(t, 1)
 	for _, path := range []string{"", "data", "data/identity", "data/raft", "data/keeper", "data/containers", "data/images", "data/identity/node.key", "data/identity/sealing.key", "skein.sock", "agent.log"} {
 		info, err := os.Stat(filepath.Join(l.dir, "n1", path))

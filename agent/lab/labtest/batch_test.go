@@ -44,7 +44,7 @@ spec:
       containers: [{name: c, image: "skein/demo:v1"}]
 `
 
-func TestAJobACronJobAndADaemonSetRunRealContainers(t *testing.T) {
+func TestJobCronJobAndDaemonSet(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(batchManifest)
 	l.awaitSpread(recoveryTimeout, "app=agent", map[string]int{"n1": 1, "n2": 1, "n3": 1})

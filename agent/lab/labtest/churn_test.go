@@ -110,7 +110,7 @@ func (l *lab) crash(node string) {
 	l.awaitNode(recoveryTimeout, node, "True AgentReady")
 }
 
-func TestWhatIsHeldReturnsToItsCountAfterChurn(t *testing.T) {
+func TestNoResourceLeaksAfterChurn(t *testing.T) {
 	l := startLab(t, 1)
 	churn := func(replicas, calls int) {
 		l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(replicas), "--timeout", "60s")

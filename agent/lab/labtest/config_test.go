@@ -52,7 +52,7 @@ func (l *lab) checkConfig(want string) string {
 	return ""
 }
 
-func TestAChangedConfigMapOrSecretIsRolledOut(t *testing.T) {
+func TestConfigMapAndSecretChangesRollOut(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(conf("one") + secret(canary) + configReader)
 	l.await(20*time.Second, "both Pods to read the first ConfigMap", func() string { return l.checkConfig("one") })

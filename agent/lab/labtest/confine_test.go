@@ -29,7 +29,7 @@ spec:
 `
 
 // A Pod's shared PID namespace and its ulimits survive restarts of its containers and of the agent.
-func TestAPodSharesProcessesAndKeepsItsLimits(t *testing.T) {
+func TestSharedPIDNamespaceAndUlimits(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(confined)
 	ready := func() {
@@ -121,7 +121,7 @@ func (l *lab) holderPID(node string) int {
 
 // Security settings that a Namespace or node does not allow are reported with a message that says
 // what to do.
-func TestWhatConfinesIsRefusedInWords(t *testing.T) {
+func TestDisallowedSecurityContextIsExplained(t *testing.T) {
 	l := startLab(t, 1)
 	pod := func(name, spec string) string {
 		return "apiVersion: v1\nkind: Pod\nmetadata: {name: " + name + "}\nspec:\n  containers: [{name: c, image: \"skein/demo:v1\", args: [sleep], " + spec + "}]\n"

@@ -190,7 +190,7 @@ func (l *lab) healDisk(victim, state string) {
 	l.Logf("%s %s: recovered after %.1f s", victim, state, took.Seconds())
 }
 
-func TestABadDiskCostsNoWriteAndNoNode(t *testing.T) {
+func TestDiskFaultLosesNoWritesOrNodes(t *testing.T) {
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {
 			l := startLab(t, 3, "--disk", "2G")
@@ -231,7 +231,7 @@ func TestABadDiskCostsNoWriteAndNoNode(t *testing.T) {
 	}
 }
 
-func TestASingleNodeOutlivesABadDisk(t *testing.T) {
+func TestSingleNodeSurvivesDiskFaults(t *testing.T) {
 	l := startLab(t, 1, "--disk", "2G")
 	runWeb(l, "2")
 	for _, f := range diskFaults {

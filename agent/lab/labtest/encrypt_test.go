@@ -64,7 +64,7 @@ func podsOnDifferentNodes(t *testing.T, pods []corev1.Pod) (from, to *corev1.Pod
 
 // With WireGuard, Pod traffic between nodes cannot be read on the wire, and the network otherwise
 // works as usual.
-func TestPodsOfALabSpeakEncrypted(t *testing.T) {
+func TestPodTrafficIsEncrypted(t *testing.T) {
 	l := startLab(t, 3, "--encrypt-pods")
 	l.apply(shop)
 	vip, port := l.service("shop")
@@ -76,7 +76,7 @@ func TestPodsOfALabSpeakEncrypted(t *testing.T) {
 	}
 	l.await(10*time.Second, "doctor net to pass", doctor)
 	from, to := podsOnDifferentNodes(t, l.pods("app=shop"))
-	capture := newSniffer(t, place.Machine(name, "switch"))
+	capture := newSniffer(t, place.Node(name, "switch"))
 	const word = "the-plans-of-the-castle"
 	get := func(p place.Place, addr string) {
 		t.Helper()

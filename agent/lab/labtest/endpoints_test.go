@@ -33,7 +33,7 @@ func (l *lab) serveExternal(ns place.Place, addr string) {
 	go func() { _ = server.Serve(listener) }()
 }
 
-func TestAServiceWithoutASelectorLeadsToMachinesBesideTheCluster(t *testing.T) {
+func TestServiceWithoutSelectorReachesExternalHosts(t *testing.T) {
 	l := startLab(t, 3)
 	out := l.client("10.213.0.240")
 	if text, err := exec.Command("ip", "-n", "skein-"+name+"-client", "addr", "add", "10.213.0.241/24", "dev", "eth0").CombinedOutput(); err != nil {

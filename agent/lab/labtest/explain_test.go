@@ -43,7 +43,7 @@ func (l *lab) awaitExplain(target string, words ...string) string {
 	return text
 }
 
-func TestExplainTellsWhyAPodMovedAlsoOfAnotherLeader(t *testing.T) {
+func TestExplainMovedPodAcrossLeaderChange(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "3")
 	leader, victim := l.leader()
@@ -84,7 +84,7 @@ func TestExplainTellsWhyAPodMovedAlsoOfAnotherLeader(t *testing.T) {
 	l.awaitExplain("pod/"+old, moved[:5]...)
 }
 
-func TestExplainTellsWhyContainersEndAndPodsWait(t *testing.T) {
+func TestExplainCrashingAndPendingPods(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(unhealthyManifest, "--no-wait")
 	text := l.awaitExplain("pod/ill", "terminated 2 times", "it failed its liveness probe", "500 Internal Server Error", "| ", "Next restart at")

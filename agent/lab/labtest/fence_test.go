@@ -137,7 +137,7 @@ func (l *lab) move(to string) {
 	}
 }
 
-func TestAnExclusivePodNeverRunsTwice(t *testing.T) {
+func TestExclusivePodNeverRunsTwice(t *testing.T) {
 	signal := func(sig syscall.Signal) func(*lab, string) {
 		return func(l *lab, node string) {
 			l.Helper()
@@ -211,7 +211,7 @@ func changeLeader(l *lab, isolated string) {
 	}
 }
 
-func TestAFencedPodThatIsNotReplacedSaysWhyItEnded(t *testing.T) {
+func TestFencedPodReportsLeaseLost(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(exclusiveWriter, "--timeout", "30s")
 	pods := l.pods("app=writer")

@@ -50,7 +50,7 @@ func (l *lab) externalIPs(service string) []string {
 
 const front = `{apiVersion: v1, kind: Service, metadata: {name: front}, spec: {type: LoadBalancer, selector: {app: shop}, ports: [{port: 80, targetPort: 8080}]}}`
 
-func TestClientsOutsideReachAServiceAtEachNode(t *testing.T) {
+func TestLoadBalancerIsReachableOnEveryNode(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
 	l.apply(front)
@@ -88,7 +88,7 @@ func TestClientsOutsideReachAServiceAtEachNode(t *testing.T) {
 const pool = `{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: public}, spec: {addresses: [10.213.0.230-231]}}`
 
 // The test measures the gap between the holder's power loss and the next successful connection.
-func TestAnAddressLeavesANodeWithoutPower(t *testing.T) {
+func TestFloatingAddressFailsOver(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
 	l.apply(pool)

@@ -80,7 +80,7 @@ func marshal(t *testing.T, v any) []byte {
 	return text
 }
 
-func TestAnImageImportedToOneNodeRunsOnAllAndDiesOfTooMuchMemory(t *testing.T) {
+func TestImportedImageRunsEverywhereAndOOMKills(t *testing.T) {
 	l := startLab(t, 3)
 	l.skein("image", "import", visitor(t))
 	contains(l, "image ls", l.skein("image", "ls"), "visitor")

@@ -28,7 +28,7 @@ spec:
   - {name: side, image: "skein/demo:v1", args: [sleep]}
 `
 
-func TestContainersOfAPodShareLoopbackAndHostname(t *testing.T) {
+func TestContainersShareLoopbackAndHostname(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(pair + "---" + strings.ReplaceAll(pair, "name: pair", "name: other"))
 	out := l.skein("exec", "pair", "-c", "side", "--", "/bin/demo", "get", "http://127.0.0.1:8080/")
@@ -39,7 +39,7 @@ func TestContainersOfAPodShareLoopbackAndHostname(t *testing.T) {
 	l.expectError(5, "", "exec", "pair", "-c", "side", "--", "/bin/demo", "exit", "5")
 }
 
-func TestExecPassesCodesInputAndTerminalsOn(t *testing.T) {
+func TestExecForwardsExitCodeInputAndTTY(t *testing.T) {
 	l := startLab(t, 2)
 	l.skein("image", "import", visitor(t))
 	l.skein("run", "calm", "--image", "visitor:1", "--replicas", "2", "--timeout", "20s", "--", "eat", "1")
@@ -51,7 +51,7 @@ func TestExecPassesCodesInputAndTerminalsOn(t *testing.T) {
 	}
 }
 
-func TestCtrlCEndsWhatRunsOnATerminal(t *testing.T) {
+func TestExecCtrlCInterrupts(t *testing.T) {
 	l := startLab(t, 1)
 	runWeb(l, "1")
 	pod := l.onlyPod("web")
@@ -158,7 +158,7 @@ func openPTY() (master, slave *os.File, err error) {
 	return master, slave, err
 }
 
-func TestLogsOfAllReplicasComeTogether(t *testing.T) {
+func TestLogsMergesReplicas(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "3")
 	cmd := l.command("skein", "logs", "-f", "-l", "app=web")

@@ -14,7 +14,7 @@ func isolation(policy string) string {
 	return strings.NewReplacer("writer", policy, "replicas: 1", "replicas: 3", "skein.dev/exclusive: \"true\"", "skein.dev/when-isolated: "+policy).Replace(exclusiveWriter)
 }
 
-func TestOnlyWhatIsToStopStopsOnANodeThatIsCutOff(t *testing.T) {
+func TestIsolatedNodeHonorsWhenIsolatedPolicy(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(isolation("stop"), "--timeout", "30s")
 	l.apply(isolation("keep"), "--timeout", "30s")

@@ -46,7 +46,7 @@ func (l *lab) dialAsNode(node, proto string) error {
 	return err
 }
 
-func TestANodeWithoutAVoteDoesNotOpenRaft(t *testing.T) {
+func TestNonVoterCannotOpenRaft(t *testing.T) {
 	l := startLab(t, 4)
 	voters := map[string]bool{}
 	l.await(recoveryTimeout, "three voters", func() string {

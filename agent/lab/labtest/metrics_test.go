@@ -59,7 +59,7 @@ var workingSet = regexp.MustCompile(`(?m)^container_memory_working_set_bytes\{.*
 
 // A metrics token can discover and scrape four nodes, including a non-voter, but grants nothing
 // else. "skein top" shows the same values.
-func TestPrometheusReadsEveryNode(t *testing.T) {
+func TestPrometheusScrapesEveryNode(t *testing.T) {
 	l := startLab(t, 4)
 	l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", "8", "--port", "8080")
 	s := l.scraper("metrics")

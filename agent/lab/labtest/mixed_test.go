@@ -111,7 +111,7 @@ func (l *lab) raisedFormats() string {
 	return strings.Join(out, ",")
 }
 
-func TestNodesAreUpgradedOneByOneAndGoBackUntilAllAreNew(t *testing.T) {
+func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	l := startLab(t, 3)
 	old, next := filepath.Join(bin, "skeind"), buildNext(t)
 	version := l.nodes()["n1"].Status.NodeInfo.KubeletVersion

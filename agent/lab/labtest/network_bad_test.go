@@ -14,7 +14,7 @@ import (
 )
 
 // The agent is killed at random points while it sets up and tears down Pod networks.
-func TestAnAgentKilledWhileItWiresPodsLeavesTheNetworkWhole(t *testing.T) {
+func TestPodNetworkSurvivesAgentCrashes(t *testing.T) {
 	l := startLab(t, 2)
 	l.apply(shop)
 	vip, _ := l.service("shop")
@@ -82,7 +82,7 @@ func TestAnAgentKilledWhileItWiresPodsLeavesTheNetworkWhole(t *testing.T) {
 }
 
 // A link first drops 30% of packets, and then works in only one direction.
-func TestHalfDeadLinksStopNobodyForLong(t *testing.T) {
+func TestServiceSurvivesDegradedLinks(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
 	vip, _ := l.service("shop")

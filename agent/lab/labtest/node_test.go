@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestANodeIsCordonedDrainedAndUncordoned(t *testing.T) {
+func TestCordonDrainUncordon(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	_, node := l.leader()
@@ -41,7 +41,7 @@ func TestANodeIsCordonedDrainedAndUncordoned(t *testing.T) {
 	l.expectError(5, "has no controller", "node", "drain", podNode)
 }
 
-func TestOnlyALostNodeIsRemovedAndThenItOpensNothing(t *testing.T) {
+func TestRemoveLostNode(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "3")
 	leader, node := l.leader()
@@ -115,7 +115,7 @@ func (l *lab) awaitRemoved(node string) {
 	}
 }
 
-func TestANodeThatIsRemovedWhileItRunsEnds(t *testing.T) {
+func TestRemoveRunningNode(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "3")
 	_, node := l.leader()
@@ -128,7 +128,7 @@ func TestANodeThatIsRemovedWhileItRunsEnds(t *testing.T) {
 	l.awaitNode(recoveryTimeout, node, "True AgentReady")
 }
 
-func TestANodeThatIsCutOffIsNotTakenForRemoved(t *testing.T) {
+func TestPartitionIsNotMistakenForRemoval(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "3")
 	_, node := l.leader()

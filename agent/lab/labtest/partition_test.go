@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestACutOffNodeLosesItsPodsAndShedsThemWhenItReturns(t *testing.T) {
+func TestPartitionedNodePodsAreReplaced(t *testing.T) {
 	for name, pick := range map[string]func(leader, follower string) string{
 		"a follower": func(_, follower string) string { return follower },
 		"the leader": func(leader, _ string) string { return leader },

@@ -12,7 +12,7 @@ import (
 // Pushing a new image under the same tag does not change a running revision, and a rollback
 // restores the first image although no registry has it. Once the image is unused, one node keeps
 // it.
-func TestARevisionKeepsAPushedImage(t *testing.T) {
+func TestRevisionPinsPushedImage(t *testing.T) {
 	l := startLab(t, 3)
 	l.skein("image", "import", visitor(t))
 	l.skein("run", "calm", "--image", "visitor:1", "--replicas", "1", "--timeout", "30s", "--", "eat", "5")

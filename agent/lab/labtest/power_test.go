@@ -23,7 +23,7 @@ func runWeb(l *lab, replicas string) {
 	l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", replicas, "--port", "8080", "--timeout", "30s")
 }
 
-func TestADeploymentRunsEvenlyOnEveryNode(t *testing.T) {
+func TestDeploymentSpreadsEvenly(t *testing.T) {
 	l := startLab(t, 3)
 	start := time.Now()
 	runWeb(l, "6")
@@ -45,7 +45,7 @@ func TestADeploymentRunsEvenlyOnEveryNode(t *testing.T) {
 	l.awaitSpread(10*time.Second, "app=web", map[string]int{"n1": 1, "n2": 1, "n3": 1})
 }
 
-func TestThePodsOfAFollowerWithoutPowerRunElsewhere(t *testing.T) {
+func TestFollowerPowerLossMovesPods(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	leader, victim := l.leader()
@@ -81,7 +81,7 @@ func TestThePodsOfAFollowerWithoutPowerRunElsewhere(t *testing.T) {
 	}
 }
 
-func TestWritesGoOnAfterTheLeaderLostPower(t *testing.T) {
+func TestWritesContinueAfterLeaderPowerLoss(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	leader, _ := l.leader()
@@ -116,7 +116,7 @@ func TestWritesGoOnAfterTheLeaderLostPower(t *testing.T) {
 	})
 }
 
-func TestAClusterThatLostAllPowerComesBackWithAllItHad(t *testing.T) {
+func TestClusterSurvivesTotalPowerLoss(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	l.skein("label", "deploy/web", "kept=yes")
@@ -163,7 +163,7 @@ func TestAClusterThatLostAllPowerComesBackWithAllItHad(t *testing.T) {
 	}
 }
 
-func TestOfTwoNodesOnlyTheVoterJudges(t *testing.T) {
+func TestTwoNodeClusterFailures(t *testing.T) {
 	l := startLab(t, 2)
 	runWeb(l, "4")
 	voter, other := l.leader()

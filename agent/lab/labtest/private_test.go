@@ -38,7 +38,7 @@ func (c *testRegistry) login(t *testing.T, name, user, password string) string {
 
 // A Pod can pull from a private registry once its image pull Secret is correct, and the password
 // appears in no output.
-func TestAPrivateRegistryTakesThePodsLogin(t *testing.T) {
+func TestPrivateRegistryUsesPullSecret(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "private:1", 1, 2)
 	const password = "correct-horse-canary"
@@ -73,7 +73,7 @@ func TestAPrivateRegistryTakesThePodsLogin(t *testing.T) {
 }
 
 // A command that waits for Pods shows the progress of image pulls.
-func TestWhoWaitsSeesTheImageCome(t *testing.T) {
+func TestRunShowsPullProgress(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "large:1", 2, 80)
 	l := startLab(t, 2)

@@ -60,7 +60,7 @@ func (l *lab) fetch(pod, path string) result {
 	return l.try("exec", pod, "--", "/bin/demo", "get", "http://127.0.0.1:8080"+path)
 }
 
-func TestReadinessFollowsItsProbe(t *testing.T) {
+func TestReadinessProbe(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(probed("http", `readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1, failureThreshold: 1}`) +
 		probed("tcp", `readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}`) +
@@ -76,7 +76,7 @@ func TestReadinessFollowsItsProbe(t *testing.T) {
 	}
 }
 
-func TestAFailedLivenessProbeRestartsAndASlowStartIsWaitedFor(t *testing.T) {
+func TestLivenessAndStartupProbes(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(probed("live", `livenessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1, failureThreshold: 2}`))
 	l.apply(probed("slow", `startupProbe: {httpGet: {path: /never, port: 8080}, periodSeconds: 1, failureThreshold: 3}`), "--no-wait")
@@ -101,7 +101,7 @@ func TestAFailedLivenessProbeRestartsAndASlowStartIsWaitedFor(t *testing.T) {
 	l.awaitEvents("startup probe", "liveness probe")
 }
 
-func TestGRPCHealthDecidesReadiness(t *testing.T) {
+func TestGRPCReadinessProbe(t *testing.T) {
 	l := startLab(t, 1)
 	l.skein("image", "import", visitor(t))
 	manifest := func(name, status string) string {
@@ -117,7 +117,7 @@ func TestGRPCHealthDecidesReadiness(t *testing.T) {
 	}
 }
 
-func TestRunGivesUpOnWhatNeverGetsReadyAndSaysWhy(t *testing.T) {
+func TestWaitTimeoutReportsReason(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(strings.ReplaceAll(probed("web", `readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1}`), "demo:v1", "demo:bad"), "--no-wait")
 	pod := l.onlyPod("web")

@@ -18,7 +18,7 @@ func (l *lab) tryOn(node string, args ...string) result {
 }
 
 // Without a quorum, Pods keep running, reads report their age and writes exit with code 7.
-func TestWithoutAQuorumPodsGoOnReadsTellTheirAgeAndWritesExit7(t *testing.T) {
+func TestQuorumLoss(t *testing.T) {
 	l := startLab(t, 4)
 	runWeb(l, "8")
 	voters := l.awaitVoters(3)

@@ -23,7 +23,7 @@ func (l *lab) inNode(node string, args ...string) result {
 	return l.do(l.command("skeind", append([]string{"lab", "exec", "--name", name, node, "--", filepath.Join(bin, "skeind")}, args...)...))
 }
 
-func TestAClusterThatLostTwoOfThreeForGoodIsReformedOnTheThird(t *testing.T) {
+func TestRecoverFromSingleSurvivor(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	l.skein("label", "deploy/web", "kept=yes")

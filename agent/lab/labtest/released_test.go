@@ -75,7 +75,7 @@ spec:
 {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}
 `
 
-func TestAReleasedClusterIsUpgradedAndReplacesNothing(t *testing.T) {
+func TestUpgradeFromReleaseKeepsContainers(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) { upgradeFrom(t, release) })
 	}

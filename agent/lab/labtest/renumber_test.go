@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestAClusterWhoseMachinesAllGotOtherAddressesFindsItself(t *testing.T) {
+func TestClusterSurvivesRenumbering(t *testing.T) {
 	l := startLab(t, 4) // one is a non-voter
 	runWeb(l, "4")
 	l.skein("label", "deploy/web", "kept=yes")

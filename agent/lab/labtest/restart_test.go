@@ -42,7 +42,7 @@ func firstStatus(p *corev1.Pod) corev1.ContainerStatus {
 	return p.Status.ContainerStatuses[0]
 }
 
-func TestACrashingContainerStartsAgainAtOnceAndThenBacksOff(t *testing.T) {
+func TestCrashLoopBackOff(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(onePod("crash", "Always", "exit", "3"), "--no-wait")
 	took := l.await(8*time.Second, "CrashLoopBackOff", func() string {
@@ -65,7 +65,7 @@ func TestACrashingContainerStartsAgainAtOnceAndThenBacksOff(t *testing.T) {
 	contains(l, "describe", l.skein("describe", "pod", "crash"), "CrashLoopBackOff", "next restart at ", "3")
 }
 
-func TestARestartPolicyDecidesWhatAnEndMeans(t *testing.T) {
+func TestRestartPolicy(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(onePod("never", "Never", "exit", "3")+onePod("done", "OnFailure", "exit", "0")+onePod("again", "OnFailure", "exit", "4"), "--no-wait")
 	want := map[string]struct {
@@ -90,7 +90,7 @@ func TestARestartPolicyDecidesWhatAnEndMeans(t *testing.T) {
 	})
 }
 
-func TestTheLogsOfThePreviousRunAreKept(t *testing.T) {
+func TestLogsPrevious(t *testing.T) {
 	l := startLab(t, 1)
 	l.skein("run", "web", "--image", "skein/demo:v1", "--timeout", "20s")
 	pod := l.pods("app=web")[0].Name

@@ -40,7 +40,7 @@ metadata: {name: shop}
 spec: {type: NodePort, selector: {app: shop}, ports: [{name: http, port: 80, targetPort: http}]}
 `
 
-func (l *lab) onHost(node string) place.Place { return place.Machine(name, node) }
+func (l *lab) onHost(node string) place.Place { return place.Node(name, node) }
 
 // inPod returns a Pod's network namespace.
 func (l *lab) inPod(p *corev1.Pod) place.Place {
@@ -66,7 +66,7 @@ func (l *lab) service(serviceName string) (vip string, nodePort int32) {
 	return s.Spec.ClusterIP, s.Spec.Ports[0].NodePort
 }
 
-func TestAServiceIsReachedFromEverywhere(t *testing.T) {
+func TestServiceIsReachableFromNodesAndPods(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
 	vip, port := l.service("shop")
@@ -110,7 +110,7 @@ func TestAServiceIsReachedFromEverywhere(t *testing.T) {
 	}
 }
 
-func TestAServiceIsPublishedOnTheLaptop(t *testing.T) {
+func TestServiceIsPublishedOnHost(t *testing.T) {
 	l := startLab(t, 2)
 	l.apply(shop)
 	_, nodePort := l.service("shop")
@@ -189,7 +189,7 @@ func (tr *traffic) stop() {
 	<-tr.done
 }
 
-func TestNoRequestIsLostWhilePodsComeAndGo(t *testing.T) {
+func TestNoRequestsFailDuringPodChurn(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
 	vip, _ := l.service("shop")
@@ -209,7 +209,7 @@ func TestNoRequestIsLostWhilePodsComeAndGo(t *testing.T) {
 	}
 }
 
-func TestAPowerLossLeavesAServiceStanding(t *testing.T) {
+func TestServiceSurvivesPowerLoss(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
 	vip, _ := l.service("shop")
@@ -245,7 +245,7 @@ func TestAPowerLossLeavesAServiceStanding(t *testing.T) {
 	}
 }
 
-func TestWhatOthersBreakInTheNetworkIsMended(t *testing.T) {
+func TestNetworkDriftIsRepaired(t *testing.T) {
 	l := startLab(t, 2)
 	l.apply(shop)
 	vip, _ := l.service("shop")
@@ -275,7 +275,7 @@ func TestWhatOthersBreakInTheNetworkIsMended(t *testing.T) {
 	}
 }
 
-func TestTheDoctorFindsWhatIsWrong(t *testing.T) {
+func TestDoctorFindsDroppedPackets(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
 	l.await(10*time.Second, "doctor net to pass", func() string {
@@ -319,7 +319,7 @@ metadata: {name: stranger}
 spec: {containers: [{name: c, image: skein/demo:v1}]}
 `
 
-func TestANetworkPolicyIsKeptOnEveryNode(t *testing.T) {
+func TestNetworkPolicyIsEnforcedOnEveryNode(t *testing.T) {
 	l := startLab(t, 2)
 	l.apply(shop)
 	l.apply(ingressPolicy)

@@ -93,7 +93,7 @@ func (s *ttySession) wait() int {
 	return s.cmd.ProcessState.ExitCode()
 }
 
-func TestATerminalIsThereAfterItsAgentWas(t *testing.T) {
+func TestAttachSurvivesAgentRestart(t *testing.T) {
 	l := startLab(t, 2)
 	l.apply(shell, "--timeout", "20s")
 	before := l.pod("shell")
@@ -133,7 +133,7 @@ func TestATerminalIsThereAfterItsAgentWas(t *testing.T) {
 	contains(l, "logs", l.skein("logs", "shell"), "got one", "got two", "got three")
 }
 
-func TestFilesGoInAndOutOfAContainer(t *testing.T) {
+func TestCopyFilesToAndFromContainer(t *testing.T) {
 	l := startLab(t, 2)
 	runWeb(l, "2")
 	dir := t.TempDir()
@@ -164,7 +164,7 @@ func TestFilesGoInAndOutOfAContainer(t *testing.T) {
 	}
 }
 
-func TestAHundredMegabytesGoThroughAForwardedPort(t *testing.T) {
+func TestPortForwardLargeTransfer(t *testing.T) {
 	l := startLab(t, 2)
 	l.skein("image", "import", visitor(t))
 	l.skein("run", "back", "--image", "visitor:1", "--replicas", "2", "--timeout", "30s", "--", "back", ":7000")
@@ -235,7 +235,7 @@ func checkEcho(t *testing.T, addr string, size int) {
 
 // An exec session that is cut off by a partition leaves no process in the container and no session
 // directory.
-func TestTenSessionsThatAreCutOffEnd(t *testing.T) {
+func TestPartitionEndsExecSessions(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "3")
 	leader, _ := l.leader()
@@ -290,7 +290,7 @@ func TestTenSessionsThatAreCutOffEnd(t *testing.T) {
 	wg.Wait()
 }
 
-func TestALineOfAHundredMegabytesIsFollowedWhole(t *testing.T) {
+func TestLogsFollowsHugeLine(t *testing.T) {
 	l := startLab(t, 1)
 	l.skein("image", "import", visitor(t))
 	l.apply(`
@@ -316,7 +316,7 @@ spec:
 	}
 }
 
-func TestOnePodIsRunAndJoined(t *testing.T) {
+func TestRunAttachesAndRemovesPod(t *testing.T) {
 	l := startLab(t, 2)
 	cmd := l.command("skein", "run", "once", "-i", "--rm", "--image", "skein/demo:v1", "--", "echo")
 	cmd.Stdin = strings.NewReader("one\ntwo\n")

@@ -41,7 +41,7 @@ var allowance = map[string]struct {
 
 // TestSoakNoResourceGrowth repeats a day's typical operations, and measures each node's resource
 // usage after every round.
-func TestNothingGrowsWithTheNumberOfRounds(t *testing.T) {
+func TestSoakNoResourceGrowth(t *testing.T) {
 	l := startLab(t, 3)
 	l.awaitVoters(3)
 	var measured []map[string]int

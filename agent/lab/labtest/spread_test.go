@@ -112,7 +112,7 @@ func (c *testRegistry) sleeper(t *testing.T, image string, layers, megabytes int
 }
 
 // When five nodes start the same image at once, the registry serves it only once.
-func TestAnImageLeavesTheRegistryOnce(t *testing.T) {
+func TestImageIsPulledFromRegistryOnce(t *testing.T) {
 	r := countingRegistry(t)
 	ref, size := r.sleeper(t, "big:1", 3, 20)
 	l := startLab(t, 5)
@@ -127,7 +127,7 @@ func TestAnImageLeavesTheRegistryOnce(t *testing.T) {
 
 // After the registry goes down, nodes fetch the image from each other, even if one node's copy is
 // corrupt.
-func TestARegistryThatIsDownStopsNobody(t *testing.T) {
+func TestPeersServeImageWhenRegistryIsDown(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "web:1", 2, 5)
 	l := startLab(t, 4)
@@ -185,7 +185,7 @@ func (l *lab) corruptBlobs(node string) {
 }
 
 // If the node that is pulling an image loses power, another node takes over.
-func TestWhoFetchesLosesPower(t *testing.T) {
+func TestPullSurvivesPowerLoss(t *testing.T) {
 	r := countingRegistry(t)
 	ref, size := r.sleeper(t, "big:2", 1, 150)
 	l := startLab(t, 4)
@@ -260,7 +260,7 @@ func (c *testRegistry) derived(t *testing.T, from, image string) (ref string) {
 
 // A layer that a node has as part of another image is fetched from that node, even after all agents
 // have restarted and lost their in-memory state.
-func TestALayerOfAnotherImageComesFromAMachine(t *testing.T) {
+func TestSharedLayerIsFetchedFromPeer(t *testing.T) {
 	r := countingRegistry(t)
 	ref, size := r.sleeper(t, "base:1", 2, 10)
 	l := startLab(t, 3)

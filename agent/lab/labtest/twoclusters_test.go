@@ -109,7 +109,7 @@ func (n *otherCluster) checkSeparate(when string) {
 	}
 }
 
-func TestTwoClustersOnOneLinkStayTwo(t *testing.T) {
+func TestClustersOnOneNetworkStaySeparate(t *testing.T) {
 	l := startLab(t, 1)
 	n := &otherCluster{lab: l, dir: t.TempDir()}
 	n.run("--init")

@@ -205,7 +205,7 @@ func (l *lab) killAgent(node string) {
 	l.awaitNode(recoveryTimeout, node, "True AgentReady")
 }
 
-func TestPodsHaveTheirVolumesAndHearOfChanges(t *testing.T) {
+func TestVolumesTrackConfigChanges(t *testing.T) {
 	l := startLab(t, 3)
 	leader, node := l.leader()
 	other := l.other(leader, node)
@@ -264,7 +264,7 @@ func TestPodsHaveTheirVolumesAndHearOfChanges(t *testing.T) {
 	l.awaitNode(recoveryTimeout, leader, "True AgentReady")
 }
 
-func TestAPodWaitsForWhatItNames(t *testing.T) {
+func TestPodWaitsForMissingConfigMap(t *testing.T) {
 	l := startLab(t, 1)
 	const manifest = `
 apiVersion: v1
@@ -297,7 +297,7 @@ spec:
 	t.Logf("the Pod was ready %.2f s after its ConfigMap was created", took.Seconds())
 }
 
-func TestFoldersOfTheMachineTakeTheirNamespacesPolicy(t *testing.T) {
+func TestHostPathRequiresNamespacePolicy(t *testing.T) {
 	l := startLab(t, 1)
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "f"), []byte("from the host"), 0o644); err != nil {
@@ -331,7 +331,7 @@ spec:
 	}
 }
 
-func TestWhoWritesMoreThanItsLimitIsEvicted(t *testing.T) {
+func TestEphemeralStorageEviction(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(`
 apiVersion: v1

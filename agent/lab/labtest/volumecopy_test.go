@@ -62,7 +62,7 @@ func (l *lab) tree(node string, parts ...string) map[string]string {
 	return out
 }
 
-func TestTheDataOfAClaimHasACopyOnAnotherNode(t *testing.T) {
+func TestVolumeIsReplicated(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(withClaim)
 	volume, owner, replicaNode := l.volumePlacement()

@@ -119,7 +119,7 @@ func (l *lab) missingLines(pod string, synced []string) []string {
 	return slices.DeleteFunc(slices.Clone(synced), func(line string) bool { return slices.Contains(stored, line) })
 }
 
-func TestAVolumeLosesNothingInADrainAndLittleWithItsNode(t *testing.T) {
+func TestVolumeDrainAndFailover(t *testing.T) {
 	l := startLab(t, 3)
 	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), "python.tar"))
 	l.apply(writer, "--timeout", "2m")

@@ -20,7 +20,7 @@ type Place struct{ Path string }
 
 // Node returns the network namespace of a lab node. The name "switch" selects the namespace that
 // connects the nodes.
-func Machine(lab, node string) Place { return Place{"/run/netns/skein-" + lab + "-" + node} }
+func Node(lab, node string) Place { return Place{"/run/netns/skein-" + lab + "-" + node} }
 
 // Pod returns the network namespace of a Pod.
 func Pod(lab, node, uid string) Place {

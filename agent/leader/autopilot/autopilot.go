@@ -79,7 +79,7 @@ func (a *autopilot) reconcile(ctx context.Context, _ state.Key) error {
 			return fmt.Errorf("%s %s (%s): %w", m.kind, m.name, m.reason, err)
 		}
 		a.Log.Info("changed Raft membership", "change", m.kind.String(), "node", m.name, "why", m.reason)
-		a.Events.Eventf(controller.AboutNode(m.name, a.Cache.UidOf(m.name)), corev1.EventTypeNormal, "Voters", "%s: %s", m.kind, m.reason)
+		a.Events.Eventf(controller.AboutNode(m.name, a.Cache.NodeUID(m.name)), corev1.EventTypeNormal, "Voters", "%s: %s", m.kind, m.reason)
 		if m.kind == transferLeadership {
 			return nil
 		}

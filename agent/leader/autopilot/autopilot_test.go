@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/consensus"
 )
 
-func TestVotersFollowTheNodes(t *testing.T) {
+func TestVotersFollowNodes(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()

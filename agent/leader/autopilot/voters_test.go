@@ -110,7 +110,7 @@ func TestVoterPlan(t *testing.T) {
 	}
 }
 
-func TestWantedVotersAreOddAndNoMoreThanMay(t *testing.T) {
+func TestDesiredVoters(t *testing.T) {
 	for n := 1; n <= 20; n++ {
 		for eligible := 0; eligible <= n; eligible++ {
 			got := desiredVoters(n, eligible)
@@ -128,7 +128,7 @@ func TestWantedVotersAreOddAndNoMoreThanMay(t *testing.T) {
 
 // However nodes join, leave, die and return, the plan must converge to an odd number of voters if
 // enough nodes are alive, and no change may lose the quorum.
-func TestVoterChangesKeepTheQuorumAndComeToRest(t *testing.T) {
+func TestVoterChangesKeepQuorumAndConverge(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		a := parse("n0", "n0+", "n0")
 		next := 1
@@ -266,7 +266,7 @@ func (a membership) checkConverged(t *rapid.T) {
 	}
 }
 
-func TestAVoteLeavesBeforeItsMachineWhereAnotherCanHaveIt(t *testing.T) {
+func TestVoterReplacedBeforeShutdown(t *testing.T) {
 	nodes := func(n int) membership {
 		a := membership{self: "n1", candidates: map[string]candidate{}}
 		for i := range n {

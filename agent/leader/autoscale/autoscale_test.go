@@ -181,7 +181,7 @@ func (l *load) wantReplicas(name string, d time.Duration, want ...int32) {
 	}
 }
 
-func TestReplicasFollowTheLoad(t *testing.T) {
+func TestReplicasFollowLoad(t *testing.T) {
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
@@ -207,7 +207,7 @@ func TestReplicasFollowTheLoad(t *testing.T) {
 }
 
 // A container may use a whole core while it starts, which must not count as load.
-func TestTheStartOfAPodIsNoLoad(t *testing.T) {
+func TestStartupCPUIgnored(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*appsv1.Deployment){"probed": func(*appsv1.Deployment) {}, "unprobed": leadertest.NoProbe} {
 		t.Run(name, func(t *testing.T) {
@@ -233,7 +233,7 @@ func TestTheStartOfAPodIsNoLoad(t *testing.T) {
 }
 
 // A Deployment's selector may also match the Pods of another Deployment.
-func TestOnlyTheTargetsOwnPodsCount(t *testing.T) {
+func TestOnlyOwnedPodsCount(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("100m", "1Gi"))
 		l.Deploy("worker", 3, "worker:1", leadertest.Requests("100m", "1Gi"), func(d *appsv1.Deployment) {
@@ -253,7 +253,7 @@ func TestOnlyTheTargetsOwnPodsCount(t *testing.T) {
 }
 
 // Surge Pods use memory too, which must not cause a scale-up.
-func TestTheSurplusOfARolloutIsNotScaledTo(t *testing.T) {
+func TestSurgePodsIgnored(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
 		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 }
@@ -273,7 +273,7 @@ func TestTheSurplusOfARolloutIsNotScaledTo(t *testing.T) {
 }
 
 // Page cache from repeatedly read files does not count as memory usage.
-func TestFilesAreNoMemory(t *testing.T) {
+func TestPageCacheIgnored(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.memory["web"], l.files = 50<<20, 2<<30
 		l.Deploy("web", 1, "web:1", leadertest.Requests("100m", "256Mi"))
@@ -309,7 +309,7 @@ func TestUnknownIsNotZero(t *testing.T) {
 	})
 }
 
-func TestAPodThatReportsNothingHoldsTheNumber(t *testing.T) {
+func TestMissingPodMetricsBlockScaleDown(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.Settle()
@@ -322,7 +322,7 @@ func TestAPodThatReportsNothingHoldsTheNumber(t *testing.T) {
 	})
 }
 
-func TestATargetThatIsNotThereIsToldAndAwaited(t *testing.T) {
+func TestMissingTarget(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.autoscale("web", "web", 2, 10)
 		l.Settle()
@@ -334,7 +334,7 @@ func TestATargetThatIsNotThereIsToldAndAwaited(t *testing.T) {
 	})
 }
 
-func TestTheSecondAutoscalerOfAWorkloadRests(t *testing.T) {
+func TestSecondAutoscalerDisabled(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1")
 		l.autoscale("b", "web", 3, 3)
@@ -349,7 +349,7 @@ func TestTheSecondAutoscalerOfAWorkloadRests(t *testing.T) {
 	})
 }
 
-func TestTheNextLeaderGoesOnScaling(t *testing.T) {
+func TestScalingContinuesAfterLeaderChange(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
@@ -368,7 +368,7 @@ func TestTheNextLeaderGoesOnScaling(t *testing.T) {
 	})
 }
 
-func TestAWorkloadThatIsOffStaysOff(t *testing.T) {
+func TestZeroReplicasDisablesScaling(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 0, "web:1")
 		l.autoscale("web", "web", 2, 10)
@@ -382,7 +382,7 @@ func TestAWorkloadThatIsOffStaysOff(t *testing.T) {
 }
 
 // Unschedulable Pods carry no load and must not cause further scale-ups.
-func TestWithoutRoomTheNumberComesToRest(t *testing.T) {
+func TestReplicasConvergeWithoutCapacity(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) { // 4 cores
 		l.Deploy("web", 2, "web:1", leadertest.Requests("1", "1Gi"))
 		l.autoscale("web", "web", 1, 20)
@@ -396,7 +396,7 @@ func TestWithoutRoomTheNumberComesToRest(t *testing.T) {
 	})
 }
 
-func TestAnAutoscalerWritesLittle(t *testing.T) {
+func TestAutoscalerLimitsWrites(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 2, 10)
@@ -415,7 +415,7 @@ func TestAnAutoscalerWritesLittle(t *testing.T) {
 }
 
 // A busy Pod can protect itself with the deletion cost annotation.
-func TestThePodThatCostsLeastGoesFirst(t *testing.T) {
+func TestScaleDownHonorsDeletionCost(t *testing.T) {
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
 		l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.set("web", 0.3)

@@ -110,7 +110,7 @@ var limitMessages = map[Reason]string{
 func (o *outcome) ableText() string {
 	switch o.decision.Able {
 	case ScaleDownStabilized:
-		text := "waiting to scale down until the load has stayed low for " + kind.SpellTime(o.window)
+		text := "waiting to scale down until the load has stayed low for " + kind.FormatDuration(o.window)
 		if o.extended {
 			text += " (longer than usual, because recently removed replicas were soon needed again)"
 		}
@@ -140,8 +140,8 @@ func (o *outcome) missingText() string {
 		switch {
 		case r.Err != nil:
 			parts = append(parts, fmt.Sprintf("%s: %v", r.Metric, r.Err))
-		case r.Without != "":
-			parts = append(parts, fmt.Sprintf("%s: no metrics from %s", r.Metric, r.Without))
+		case r.MissingSources != "":
+			parts = append(parts, fmt.Sprintf("%s: no metrics from %s", r.Metric, r.MissingSources))
 		case r.Missing > 0:
 			parts = append(parts, fmt.Sprintf("%s: no metrics from %s", r.Metric, controller.PodsText(r.Missing)))
 		}

@@ -51,7 +51,7 @@ func (l *load) nodesWithPods() (out []string) {
 	return out
 }
 
-func TestThePodWithTheFewestConnectionsGoesFirst(t *testing.T) {
+func TestScaleDownRemovesLeastConnectedPod(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	type held = map[string]map[string]int64
@@ -90,7 +90,7 @@ func TestThePodWithTheFewestConnectionsGoesFirst(t *testing.T) {
 }
 
 // Old connection counts must not affect a later manual scale-down.
-func TestACountOfConnectionsIsSoonForgotten(t *testing.T) {
+func TestConnectionCountsExpire(t *testing.T) {
 	t.Parallel()
 	for i, open := range []map[string]int64{{"10.64.1.2": 9, "10.64.2.2": 1}, {"10.64.1.2": 1, "10.64.2.2": 9}} {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {

@@ -36,7 +36,7 @@ func containersOf(spec *corev1.PodSpec) []container {
 	for _, c := range podspec.Running(spec) {
 		entry := container{c.Name, map[corev1.ResourceName]float64{}, c.Resources.Limits}
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-			entry.granted[name] = autoscaling.Granted(c, name)
+			entry.granted[name] = autoscaling.UtilizationBase(c, name)
 		}
 		out = append(out, entry)
 	}
@@ -198,11 +198,11 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 		r.Load += min(starting[0].load(), average)
 		used, granted, counted = used+starting[0].used, granted+starting[0].granted, counted+1
 	}
-	r.Most, r.Over = r.Load, counted
+	r.MaxLoad, r.PodCount = r.Load, counted
 	if surplus := float64(len(pods)) / float64(max(replicas, 1)); surplus > 1 {
 		r.Load /= surplus
 	}
-	r.Shows = t.text(used/float64(counted), granted/float64(counted), throttled)
+	r.Summary = t.text(used/float64(counted), granted/float64(counted), throttled)
 	value.AverageValue = quantity(t.resource, used/float64(counted))
 	if t.target.Type == autoscalingv2.UtilizationMetricType {
 		percent := int32(min(math.Round(100*used/granted), math.MaxInt32))

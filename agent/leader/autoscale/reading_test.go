@@ -47,7 +47,7 @@ func averageValue(amount string) autoscalingv2.MetricTarget {
 	return autoscalingv2.MetricTarget{Type: autoscalingv2.AverageValueMetricType, AverageValue: &q}
 }
 
-func TestWhatTwoPodsUseIsReadAsALoad(t *testing.T) {
+func TestResourceTargetRead(t *testing.T) {
 	const cpu, memory, mi = corev1.ResourceCPU, corev1.ResourceMemory, 1 << 20
 	for name, tt := range map[string]struct {
 		target       resourceTarget
@@ -114,14 +114,14 @@ func TestWhatTwoPodsUseIsReadAsALoad(t *testing.T) {
 			if (got.Err != nil) != (tt.err != "") || got.Err != nil && !strings.Contains(got.Err.Error(), tt.err) {
 				t.Fatalf("error %v, want %q", got.Err, tt.err)
 			}
-			if math.Abs(got.Load-tt.load) > 1e-6 || got.Shows != tt.summary || got.Missing != 0 {
+			if math.Abs(got.Load-tt.load) > 1e-6 || got.Summary != tt.summary || got.Missing != 0 {
 				t.Errorf("got %+v, want load %g and summary %q", got, tt.load, tt.summary)
 			}
 		})
 	}
 }
 
-func TestUsageIsWhatLiesBetweenTwoSamples(t *testing.T) {
+func TestUsedBetween(t *testing.T) {
 	a := sample{&skeinv1.ContainerSample{CpuNs: 5e9, Periods: 100, Throttled: 90, UnreclaimedBytes: 1}, start}
 	b := sample{&skeinv1.ContainerSample{CpuNs: 6e9, Periods: 120, Throttled: 95, UnreclaimedBytes: 7}, start.Add(2 * time.Second)}
 	if got, want := usedBetween(a, b), (usage{from: a.at, to: b.at, cpu: 0.5, throttled: 0.25, memory: 7}); got != want {

@@ -26,7 +26,7 @@ func (a oneNodeSampler) Samples(_ context.Context, node string, _ []string) ([]*
 	return nil, nil
 }
 
-func TestNothingIsKeptOfPodsThatAreGone(t *testing.T) {
+func TestCollectForgetsDeletedPods(t *testing.T) {
 	s := newSamples()
 	for _, p := range []*cache.Pod{{Uid: "a", Node: "n1"}, {Uid: "b", Node: "silent"}, {Uid: "c", Node: "n1"}} {
 		s.containers[p.Uid] = []container{{name: "main"}}
@@ -40,7 +40,7 @@ func TestNothingIsKeptOfPodsThatAreGone(t *testing.T) {
 
 // Two reconciles can run back to back. The two samples of a new container then show no CPU time,
 // which must not be read as an idle container.
-func TestTheFirstUsageNeedsAFullWindow(t *testing.T) {
+func TestFirstUsageNeedsFullWindow(t *testing.T) {
 	t.Parallel()
 	s, start := newSamples(), time.Now()
 	take := func(after, cpu time.Duration) (usage, bool) {

@@ -20,7 +20,7 @@ func (l *load) wantTarget(name, when, want string) {
 	}
 }
 
-func TestFiguresOfAnAutoscalerAreThoseOfNow(t *testing.T) {
+func TestStatusMetricsAreCurrent(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 2, 2)
@@ -42,7 +42,7 @@ func TestFiguresOfAnAutoscalerAreThoseOfNow(t *testing.T) {
 	})
 }
 
-func TestAMetricThatNeverShowsAnythingIsToldAtOnce(t *testing.T) {
+func TestPermanentMetricErrorReportedImmediately(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.Settle()
@@ -63,7 +63,7 @@ func TestAMetricThatNeverShowsAnythingIsToldAtOnce(t *testing.T) {
 const awaitsUnprobed = "Unknown AwaitingMetrics: cpu: a Pod without a readiness probe is not counted until it has been ready for 30s"
 
 // The first status is written before any Pod has two samples, and stays for some seconds.
-func TestTheFirstStatusNamesTheMissingProbe(t *testing.T) {
+func TestFirstStatusMentionsMissingProbe(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"), leadertest.NoProbe)
 		l.Sleep(5 * time.Second)
@@ -76,7 +76,7 @@ func TestTheFirstStatusNamesTheMissingProbe(t *testing.T) {
 }
 
 // A count outside the range is corrected without a metric, so ScalingActive is set last.
-func TestConditionsOfAnAutoscalerAreInKubernetesOrder(t *testing.T) {
+func TestConditionsInKubernetesOrder(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 2, 3)
@@ -92,7 +92,7 @@ func TestConditionsOfAnAutoscalerAreInKubernetesOrder(t *testing.T) {
 }
 
 // Pods without a probe warm up for 30 seconds, which is not an error.
-func TestPodsThatHaveJustBegunAreNoFault(t *testing.T) {
+func TestWarmupIsNotAnError(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"), leadertest.NoProbe)
 		l.autoscale("web", "web", 1, 3)
@@ -122,7 +122,7 @@ func (l *load) wantSince(t autoscalingv2.HorizontalPodAutoscalerConditionType, r
 	return time.Time{}
 }
 
-func TestAnAutoscalerSaysSinceWhenFiguresAreMissing(t *testing.T) {
+func TestMissingMetricsTransitionTime(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.Deploy("web", 4, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
@@ -139,7 +139,7 @@ func TestAnAutoscalerSaysSinceWhenFiguresAreMissing(t *testing.T) {
 	})
 }
 
-func TestOldFiguresAreNotShownWhenAllAreMissing(t *testing.T) {
+func TestStaleMetricsNotShown(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 2, 10)
@@ -157,7 +157,7 @@ func TestOldFiguresAreNotShownWhenAllAreMissing(t *testing.T) {
 	})
 }
 
-func TestConnectionsThatNobodyCountsAreNotShownAsNone(t *testing.T) {
+func TestUncountedConnectionsShownAsUnknown(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.serveWeb()
 		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
@@ -172,7 +172,7 @@ func TestConnectionsThatNobodyCountsAreNotShownAsNone(t *testing.T) {
 	})
 }
 
-func TestAnAutoscalerSaysSinceWhenItIsOffAndWhatTurnsItOn(t *testing.T) {
+func TestScalingDisabledMessage(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 2, 10)
@@ -189,7 +189,7 @@ func TestAnAutoscalerSaysSinceWhenItIsOffAndWhatTurnsItOn(t *testing.T) {
 	})
 }
 
-func TestAnAutoscalerSaysHowLongItWaitsToRemoveReplicas(t *testing.T) {
+func TestScaleDownWindowMessage(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 4, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
@@ -206,7 +206,7 @@ func TestAnAutoscalerSaysHowLongItWaitsToRemoveReplicas(t *testing.T) {
 	})
 }
 
-func TestTheNumberOfReplicasIsToldBeforeThereAreFigures(t *testing.T) {
+func TestReplicasReportedBeforeMetrics(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		want := func(when string, replicas int32) {
 			t.Helper()

@@ -12,24 +12,24 @@ import (
 // minute of low load, and ignore deviations of up to 10%.
 const (
 	DefaultTolerance       = 0.1
-	DefaultScaleUpLooks    = 2
+	DefaultScaleUpSyncs    = 2
 	DefaultScaleDownWindow = time.Minute
 )
 
 // A Reading is the value of one metric, expressed in Pods: a load of 1 is the target load of one
 // Pod. Two Pods at 80% with a target of 50% are a load of 3.2.
 type Reading struct {
-	Metric string // display name
-	Shows  string // current and target values, formatted
-	Over   int    // number of Pods averaged in Summary; 0 if not measured per Pod
+	Metric   string // display name
+	Summary  string // current and target values, formatted
+	PodCount int    // number of Pods averaged in Summary; 0 if not measured per Pod
 	// Load is the known load and MaxLoad is its upper bound. They differ while a rollout has surge
 	// Pods.
-	Load, Most float64
+	Load, MaxLoad float64
 	// Missing counts the Pods or nodes whose load is unknown. Unknown is not zero: an incomplete
 	// Reading may add replicas but never removes any.
-	Missing int
-	Without string // names the missing sources, unless they are Pods
-	Err     error  // set if the metric has no value at all
+	Missing        int
+	MissingSources string // names the missing sources, unless they are Pods
+	Err            error  // set if the metric has no value at all
 }
 
 // A Decision is the result of Step. Its reasons are those of the HorizontalPodAutoscaler's
@@ -37,7 +37,7 @@ type Reading struct {
 type Decision struct {
 	Replicas int32
 	Metric   string  // the deciding metric
-	Shows    string  // from the deciding metric
+	Summary  string  // from the deciding metric
 	Load     float64 // from the deciding metric
 	Active   Reason  // ScalingActive; empty if the count was out of bounds and metrics were ignored
 	Able     Reason  // AbleToScale
@@ -155,14 +155,14 @@ func (d *Decision) recommend(replicas int32, readings []Reading, toleranceUp, to
 		incomplete = incomplete || r.Missing > 0
 		d.Active = ValidMetricFound
 		n := replicas
-		switch maxLoad := max(r.Load, r.Most); {
+		switch maxLoad := max(r.Load, r.MaxLoad); {
 		case r.Load > float64(replicas)*(1+toleranceUp):
 			n = max(podsForLoad(r.Load), replicas)
 		case maxLoad < float64(replicas)*(1-toleranceDown):
 			n = min(podsForLoad(maxLoad), replicas)
 		}
 		if n > desired || d.Metric == "" {
-			desired, d.Metric, d.Shows, d.Load = n, r.Metric, r.Shows, r.Load
+			desired, d.Metric, d.Summary, d.Load = n, r.Metric, r.Summary, r.Load
 		}
 	}
 	if d.Active == ValidMetricFound && incomplete && desired < replicas {
@@ -187,7 +187,7 @@ func (s *Scaler) stabilize(now time.Time, replicas, desired int32, up rules, dow
 		s.recommended = append(s.recommended, record{now, replicas})
 	}
 	s.recommended = append(s.recommended, record{now, desired})
-	s.sustained = append(s.sustained, record{now, s.minRecommended(now, 0, DefaultScaleUpLooks)})
+	s.sustained = append(s.sustained, record{now, s.minRecommended(now, 0, DefaultScaleUpSyncs)})
 	s.prune(now, max(up.window, time.Minute), down)
 	if desired >= replicas {
 		return max(s.minRecommended(now, up.window, up.syncs), replicas)
@@ -299,7 +299,7 @@ type rules struct {
 }
 
 func behaviorRules(b *autoscalingv2.HorizontalPodAutoscalerBehavior) (up, down rules) {
-	up = rules{tolerance: DefaultTolerance, syncs: DefaultScaleUpLooks}
+	up = rules{tolerance: DefaultTolerance, syncs: DefaultScaleUpSyncs}
 	down = rules{tolerance: DefaultTolerance, window: DefaultScaleDownWindow}
 	if b != nil {
 		up.apply(b.ScaleUp)

@@ -57,7 +57,7 @@ func TestStep(t *testing.T) {
 }
 
 // A fluctuating load outside the bounds must report only the bound, not stabilization.
-func TestAtItsBoundsNothingElseHoldsTheNumber(t *testing.T) {
+func TestLoadOutsideBounds(t *testing.T) {
 	t.Parallel()
 	for limited, at := range map[Reason]struct {
 		replicas int32
@@ -73,7 +73,7 @@ func TestAtItsBoundsNothingElseHoldsTheNumber(t *testing.T) {
 	}
 }
 
-func TestDownAfterAMinuteOfCalm(t *testing.T) {
+func TestScaleDownAfterWindow(t *testing.T) {
 	t.Parallel()
 	var s Scaler
 	replicas := int32(8)
@@ -144,7 +144,7 @@ func TestTolerance(t *testing.T) {
 
 // For any window, the count never rises while the current load needs fewer replicas, and never
 // falls while it needs more.
-func TestNeverAgainstTheFigures(t *testing.T) {
+func TestNeverScalesAgainstLoad(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(200) {
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -169,7 +169,7 @@ func TestNeverAgainstTheFigures(t *testing.T) {
 
 // The load rises and falls every ten minutes for an hour, with 20% noise. The count must follow
 // each wave up and down only once.
-func TestNoFlappingUnderANoisySine(t *testing.T) {
+func TestNoFlappingUnderNoisySine(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(20) {
 		random := rand.New(rand.NewPCG(seed, 2))
@@ -197,7 +197,7 @@ func TestNoFlappingUnderANoisySine(t *testing.T) {
 
 // Short periodic spikes, such as garbage collection, neither add replicas nor prevent their
 // removal.
-func TestAShortPeakAddsNothingAndKeepsNothing(t *testing.T) {
+func TestShortSpikesIgnored(t *testing.T) {
 	t.Parallel()
 	var s Scaler
 	replicas := int32(4)
@@ -218,20 +218,20 @@ func TestAShortPeakAddsNothingAndKeepsNothing(t *testing.T) {
 }
 
 // During a rollout, the load lies between that of the desired replicas and that of all Pods.
-func TestASurplusOfARolloutIsNoLoad(t *testing.T) {
+func TestSurgeLoadIgnored(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		load, maxLoad float64
 		want          int32
 	}{{9, 12.5, 10}, {7, 9.5, 10}, {11.5, 14, 12}, {5, 6.5, 10}} {
-		if got := settled(between(1, 50), 10, []Reading{{Load: test.load, Most: test.maxLoad}}); got.Replicas != test.want {
+		if got := settled(between(1, 50), 10, []Reading{{Load: test.load, MaxLoad: test.maxLoad}}); got.Replicas != test.want {
 			t.Errorf("load from %.1f to %.1f: %d replicas, want %d", test.load, test.maxLoad, got.Replicas, test.want)
 		}
 	}
 }
 
 // The load returns after each scale-down.
-func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
+func TestPrematureScaleDownDoublesWindow(t *testing.T) {
 	t.Parallel()
 	minute := int32(60)
 	fixed := between(1, 10)

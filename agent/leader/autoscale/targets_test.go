@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestEveryKindWithReplicasFollowsItsLoad(t *testing.T) {
+func TestScalesEveryWorkloadKind(t *testing.T) {
 	t.Parallel()
 	for kind, create := range map[string]func(*load){
 		object.KindStatefulSet: func(l *load) { l.PutStatefulSet("web", 1, "v1") },
@@ -47,7 +47,7 @@ func TestEveryKindWithReplicasFollowsItsLoad(t *testing.T) {
 	}
 }
 
-func TestEveryKindOfTargetAddsReplicas(t *testing.T) {
+func TestScalesOnEveryTargetType(t *testing.T) {
 	t.Parallel()
 	type metric = autoscalingv2.MetricSpec
 	for name, tt := range map[string]struct {

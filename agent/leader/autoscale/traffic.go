@@ -135,10 +135,10 @@ func (c *Controller) readTraffic(namespace string, m *autoscalingv2.ObjectMetric
 	r, status := readValue(&m.Target, value, ready, replicas)
 	r.Metric, r.Missing = name, len(unknown)
 	if len(unknown) > 0 {
-		r.Without = strings.Join(unknown, ", ")
+		r.MissingSources = strings.Join(unknown, ", ")
 	}
 	if r.Err == nil && len(unknown) == len(c.nodes) {
-		r.Err, status = fmt.Errorf("no metrics from %s", r.Without), autoscalingv2.MetricValueStatus{}
+		r.Err, status = fmt.Errorf("no metrics from %s", r.MissingSources), autoscalingv2.MetricValueStatus{}
 	}
 	return r, status
 }
@@ -166,15 +166,15 @@ func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, rep
 	}
 	if target.Type == autoscalingv2.AverageValueMetricType {
 		r.Load = value / target.AverageValue.AsApproximateFloat64()
-		r.Most = r.Load
+		r.MaxLoad = r.Load
 		status.AverageValue = rounded(value / float64(max(replicas, 1)))
-		r.Shows = autoscaling.CountInWords(&status, target)
+		r.Summary = autoscaling.DescribeCount(&status, target)
 		return r, status
 	}
 	share := value / target.Value.AsApproximateFloat64()
-	r.Load, r.Most = share*float64(min(int32(ready), replicas)), share*float64(replicas) //nolint:gosec // Pod counts are small
+	r.Load, r.MaxLoad = share*float64(min(int32(ready), replicas)), share*float64(replicas) //nolint:gosec // Pod counts are small
 	status.Value = rounded(value)
-	r.Shows = autoscaling.CountInWords(&status, target)
+	r.Summary = autoscaling.DescribeCount(&status, target)
 	return r, status
 }
 

@@ -57,7 +57,7 @@ func (l *load) serveWeb() {
 	})
 }
 
-func TestReplicasFollowTheConnectionsOfAllNodes(t *testing.T) {
+func TestScalesOnConnectionsOfAllNodes(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals = map[string]float64{"n1": 30, "n2": 10}
 		l.serveWeb()
@@ -71,7 +71,7 @@ func TestReplicasFollowTheConnectionsOfAllNodes(t *testing.T) {
 }
 
 // A node that does not respond, or whose build does not count connections, may have any load.
-func TestTheConnectionsOfASilentNodeAreNotZero(t *testing.T) {
+func TestMissingConnectionsAreNotZero(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals, l.open = map[string]float64{"n1": 0}, 10
 		l.serveWeb()
@@ -91,7 +91,7 @@ func TestTheConnectionsOfASilentNodeAreNotZero(t *testing.T) {
 }
 
 // A Value target applies to all Pods together, excluding surge Pods.
-func TestTheSurplusOfARolloutIsNotScaledToByConnections(t *testing.T) {
+func TestValueTargetIgnoresSurgePods(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals, l.open = map[string]float64{"n1": 0, "n2": 0}, 50
 		l.serveWeb()

@@ -55,7 +55,7 @@ func (c *Controller) write(ctx context.Context, e *evaluation, o outcome) error 
 	now := controller.Stamp(c.Now())
 	if scaled {
 		s.CurrentReplicas, s.DesiredReplicas, s.LastScaleTime = o.decision.Replicas, o.decision.Replicas, &now
-		autoscaling.NoteScaled(next, autoscaling.Scaled{At: now.Time, From: e.target.replicas, To: o.decision.Replicas, Why: o.explain(e.target.replicas)})
+		autoscaling.RecordDecision(next, autoscaling.Decision{At: now.Time, From: e.target.replicas, To: o.decision.Replicas, Why: o.explain(e.target.replicas)})
 	}
 	s.CurrentMetrics = nil // never show stale metrics as current
 	if o.hasMetrics() {
@@ -126,10 +126,10 @@ func (o *outcome) explain(replicas int32) string {
 	case d.Metric == "":
 		return "above maxReplicas"
 	}
-	text := d.Metric + ": " + d.Shows
-	decided := slices.IndexFunc(o.readings, func(r Reading) bool { return r.Metric == d.Metric && r.Shows == d.Shows })
+	text := d.Metric + ": " + d.Summary
+	decided := slices.IndexFunc(o.readings, func(r Reading) bool { return r.Metric == d.Metric && r.Summary == d.Summary })
 	if decided >= 0 {
-		if podCount := o.readings[decided].Over; podCount > 0 && podCount != int(replicas) {
+		if podCount := o.readings[decided].PodCount; podCount > 0 && podCount != int(replicas) {
 			text += ", averaged over " + controller.PodsText(podCount)
 		}
 	}
@@ -141,7 +141,7 @@ func (o *outcome) explain(replicas int32) string {
 	case d.Able == ScaleUpStabilized:
 		text += "; the rest was not needed throughout the scale-up stabilization window"
 	case d.Able == ScaleDownStabilized:
-		text += "; more were needed within the scale-down stabilization window of " + kind.SpellTime(o.window)
+		text += "; more were needed within the scale-down stabilization window of " + kind.FormatDuration(o.window)
 	}
 	return text
 }

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestADecisionNamesItsFigures(t *testing.T) {
+func TestExplainDecision(t *testing.T) {
 	for name, tt := range map[string]struct {
 		ready, replicas int32
 		cores           float64

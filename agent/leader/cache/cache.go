@@ -53,7 +53,7 @@ type Cache struct {
 	VolumeGeneration uint64                          // incremented when Claims or Volumes change
 	stock            stock
 	limits           map[string][]*corev1.LimitRange // by namespace
-	LimitNews        uint64                          // incremented when limits changes
+	LimitGeneration  uint64                          // incremented when limits changes
 	Terminating      map[string]bool                 // namespaces that are being deleted
 	projects         map[string]bool                 // namespaces that are Compose projects
 	classes          map[string]*schedulingv1.PriorityClass
@@ -186,7 +186,7 @@ func (c *Cache) IsReady(node string) bool {
 	return n != nil && n.Place.Ready
 }
 
-func (c *Cache) UidOf(node string) string {
+func (c *Cache) NodeUID(node string) string {
 	c.Lock()
 	defer c.Unlock()
 	if n := c.Nodes[node]; n != nil {

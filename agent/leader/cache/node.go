@@ -39,7 +39,7 @@ func (n *Node) Lost() bool {
 func (n *Node) sameResources(o *Node) bool {
 	a, b := &n.Place, &o.Place
 	return a.Zone == b.Zone && a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && a.Pods == b.Pods &&
-		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Fault == b.Fault && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports)
+		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Problem == b.Problem && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports)
 }
 
 // SameHealth reports whether n and o are equivalent for health checks and voter selection.
@@ -55,7 +55,7 @@ func (n *Node) agentGone() bool {
 
 // Away reports whether the node's host is up but its agent cannot receive instructions.
 func (n *Node) Away() bool {
-	return n.agentGone() || n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonApart
+	return n.agentGone() || n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonDisconnected
 }
 
 func newNodeInfo(row *state.Row) (*Node, error) {
@@ -71,7 +71,7 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 		uid: row.UID, version: row.Version, Known: len(resources) > 0, NeverVotes: n.Labels[object.LabelVoter] == "never",
 		Place: scheduling.Node{
 			Name: n.Name, Zone: n.Labels[object.LabelZone], Labels: n.Labels, Taints: taintsOf(n), Cordoned: n.Spec.Unschedulable,
-			CPU: resources.Cpu().MilliValue(), Memory: resources.Memory().Value(), Disk: resources.StorageEphemeral().Value(), Users: podspec.OffersUsers(&n.Status), Pods: resources.Pods().Value(),
+			CPU: resources.Cpu().MilliValue(), Memory: resources.Memory().Value(), Disk: resources.StorageEphemeral().Value(), Users: podspec.SupportsUserNamespaces(&n.Status), Pods: resources.Pods().Value(),
 			Ports: agentPorts(n),
 		},
 	}
@@ -91,14 +91,14 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 			out.Ready, out.Reason, out.Since = c.Status, c.Reason, c.LastTransitionTime.Time
 		case c.Type == object.NodeDiskSlow:
 			if out.Place.Slow = c.Status == corev1.ConditionTrue; out.Place.Slow {
-				out.Place.Fault = cmp.Or(out.Place.Fault, core.FaultText(c.Type))
+				out.Place.Problem = cmp.Or(out.Place.Problem, core.ConditionText(c.Type))
 			}
 		case c.Type == core.NodeMemoryCgroup:
 			out.Place.NoMemoryCgroup = c.Status == corev1.ConditionFalse
-		case core.Short(c.Type):
+		case core.BlocksNewPods(c.Type):
 			// A node under resource pressure gets no new Pods.
 			if c.Status == corev1.ConditionTrue {
-				out.Place.Unfit, out.Place.Fault = true, core.FaultText(c.Type)
+				out.Place.Unfit, out.Place.Problem = true, core.ConditionText(c.Type)
 			}
 		}
 	}
@@ -135,7 +135,7 @@ func DrainRequestOf(n *corev1.Node) (DrainRequest, error) {
 		d.Leaving, d.Void = nil, true // the user has uncordoned the node
 	}
 	for _, c := range n.Status.Conditions {
-		if core.Faulty(c.Type) && c.Status == corev1.ConditionTrue {
+		if core.EvictsPods(c.Type) && c.Status == corev1.ConditionTrue {
 			d.Fault = c.Message
 			if d.Fault == "" {
 				d.Fault = string(c.Type)

@@ -61,7 +61,7 @@ type Pod struct {
 
 	// Neighbor holds the labels that affect the scheduling of other Pods. Pods with equal labels
 	// share it.
-	Neighbour *scheduling.Labels
+	Neighbor *scheduling.Labels
 
 	PodNetwork
 }
@@ -78,7 +78,7 @@ func (p *Pod) Waiting() bool { return p.Node == "" && p.Active() }
 func (p *Pod) Holds() bool { return p.Node != "" && !p.Finished() }
 
 func (p *Pod) Placed() scheduling.Pod {
-	return scheduling.Pod{Key: p.Key.Namespace + "/" + p.Key.Name, Owner: p.Owner, Shape: p.Shape, Labels: p.Neighbour, Node: p.Node, Leaving: p.Deleting}
+	return scheduling.Pod{Key: p.Key.Namespace + "/" + p.Key.Name, Owner: p.Owner, Shape: p.Shape, Labels: p.Neighbor, Node: p.Node, Terminating: p.Deleting}
 }
 
 // newPodInfo decodes a Pod. shape returns the shape of a sibling with the same resource usage, or
@@ -111,7 +111,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Owner, out.OwnerKind = string(owner.UID), owner.Kind
 	}
 	if out.OwnerKind == object.KindRevision { // its template is immutable, but LimitRanges can change
-		out.Shape = shape(out.Owner, quota.Takes(&p.Spec))
+		out.Shape = shape(out.Owner, quota.PodUsage(&p.Spec))
 	}
 	if out.Shape == nil {
 		out.Shape = ShapeOf(&p.Spec)
@@ -175,12 +175,12 @@ func restartCounts(p *corev1.Pod) (restarts, initRetries int) {
 
 // ShapeOf returns what a Pod spec requires of a node.
 func ShapeOf(spec *corev1.PodSpec) *scheduling.Shape {
-	s := &scheduling.Shape{Selector: selectorOf(spec), Users: podspec.OwnUsers(spec), Rules: rulesOf(spec), Pin: PinnedTo(spec), Class: spec.PriorityClassName, Priority: spec.Priority}
-	if absent := podspec.Absent(spec); len(absent) > 0 {
+	s := &scheduling.Shape{Selector: selectorOf(spec), Users: podspec.UsesUserNamespace(spec), Rules: rulesOf(spec), Pin: PinnedTo(spec), Class: spec.PriorityClassName, Priority: spec.Priority}
+	if absent := podspec.Unavailable(spec); len(absent) > 0 {
 		s.Absent = "Insufficient " + strings.Join(absent, ", Insufficient ") // Kubernetes' wording, which users search for
 	}
 	s.MemoryLimit = slices.ContainsFunc(spec.Containers, hasMemoryLimit) || slices.ContainsFunc(spec.InitContainers, hasMemoryLimit)
-	s.Takes = quota.Takes(spec)
+	s.Takes = quota.PodUsage(spec)
 	needs := podspec.Requests(spec)
 	s.CPU, s.Memory, s.Disk = needs.CPU, needs.Memory, needs.Disk
 	for i := range spec.InitContainers {

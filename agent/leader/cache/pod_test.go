@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestANodeInTroubleTakesNoNewPods(t *testing.T) {
+func TestUnhealthyNodeAvoided(t *testing.T) {
 	for kind, want := range map[corev1.NodeConditionType]bool{
 		corev1.NodeDiskPressure: true, corev1.NodeMemoryPressure: true, corev1.NodePIDPressure: true,
 		object.NodeDiskReadOnly: true, object.NodeDiskFailing: true, object.NodeDiskSlow: true,
@@ -43,7 +43,7 @@ func TestANodeInTroubleTakesNoNewPods(t *testing.T) {
 
 // Node clocks differ and jump, so timeouts start when the leader sees a change, whatever its
 // timestamp.
-func TestStampsOfOtherClocksMeasureNothing(t *testing.T) {
+func TestRemoteTimestampsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, ahead := range []time.Duration{0, time.Hour, -time.Hour} {
 			m := New(slog.New(slog.DiscardHandler), func() time.Time { return time.Now().Round(0) })
@@ -76,7 +76,7 @@ func TestStampsOfOtherClocksMeasureNothing(t *testing.T) {
 
 // A new leader dates existing state by its timestamps. A future timestamp counts as now, node
 // downtime starts from zero, and truncation to seconds never makes anything appear older.
-func TestANewLeaderTrustsNoStampFromTheFuture(t *testing.T) {
+func TestInitialSyncClampsTimestamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, tt := range []struct {
 			ahead, want time.Duration

@@ -38,7 +38,7 @@ func (c *Cache) removePriorityClass(name string) {
 }
 
 func priorityOf(class *schedulingv1.PriorityClass) scheduling.Priority {
-	return scheduling.Priority{Value: class.Value, Patient: class.PreemptionPolicy != nil && *class.PreemptionPolicy == corev1.PreemptNever}
+	return scheduling.Priority{Value: class.Value, NonPreempting: class.PreemptionPolicy != nil && *class.PreemptionPolicy == corev1.PreemptNever}
 }
 
 // syncDefaultClass sets the view's priority for Pods without a class. If there are several default

@@ -44,7 +44,7 @@ func (c *Cache) putLimits(key state.Key, row *state.Row) error {
 		slices.SortFunc(all, func(a, b *corev1.LimitRange) int { return strings.Compare(a.Name, b.Name) })
 	}
 	c.limits[key.Namespace] = all
-	c.LimitNews++
+	c.LimitGeneration++
 	return nil
 }
 

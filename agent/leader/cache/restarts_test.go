@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestAMachineThatWentDownIsNotTheVersionsFault(t *testing.T) {
+func TestRestartCounts(t *testing.T) {
 	exited := func(reason string, restarts int32, running bool) *corev1.Pod {
 		s := corev1.ContainerStatus{Name: "main", RestartCount: restarts}
 		s.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{Reason: reason, ExitCode: 255}

@@ -50,11 +50,11 @@ func rulesOf(spec *corev1.PodSpec) *scheduling.Rules {
 	}
 	if a := spec.Affinity; a != nil && a.PodAffinity != nil {
 		r.Near = affinityTerms(a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution)
-		r.Liked = weightedAffinityTerms(a.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution, 1)
+		r.Weighted = weightedAffinityTerms(a.PodAffinity.PreferredDuringSchedulingIgnoredDuringExecution, 1)
 	}
 	if a := spec.Affinity; a != nil && a.PodAntiAffinity != nil {
 		r.Apart = affinityTerms(a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution)
-		r.Liked = append(r.Liked, weightedAffinityTerms(a.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, -1)...)
+		r.Weighted = append(r.Weighted, weightedAffinityTerms(a.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, -1)...)
 	}
 	for i := range spec.TopologySpreadConstraints {
 		r.Spreads = append(r.Spreads, spreadOf(&spec.TopologySpreadConstraints[i]))
@@ -69,17 +69,17 @@ func rulesOf(spec *corev1.PodSpec) *scheduling.Rules {
 	return scheduling.NewRules(r)
 }
 
-func affinityTerms(terms []corev1.PodAffinityTerm) []scheduling.Neighbourhood {
-	var out []scheduling.Neighbourhood
+func affinityTerms(terms []corev1.PodAffinityTerm) []scheduling.AffinityTerm {
+	var out []scheduling.AffinityTerm
 	for i := range terms {
 		out = append(out, affinityTerm(&terms[i]))
 	}
 	return out
 }
 
-func affinityTerm(t *corev1.PodAffinityTerm) scheduling.Neighbourhood {
-	out := scheduling.Neighbourhood{Topology: t.TopologyKey, Peers: scheduling.Peers{Namespaces: t.Namespaces, Same: t.MatchLabelKeys, Differ: t.MismatchLabelKeys}}
-	out.Peers.Labels, out.Peers.Nobody = selectorMatches(t.LabelSelector)
+func affinityTerm(t *corev1.PodAffinityTerm) scheduling.AffinityTerm {
+	out := scheduling.AffinityTerm{Topology: t.TopologyKey, Peers: scheduling.Peers{Namespaces: t.Namespaces, Same: t.MatchLabelKeys, Differ: t.MismatchLabelKeys}}
+	out.Peers.Labels, out.Peers.MatchNone = selectorMatches(t.LabelSelector)
 	if t.NamespaceSelector != nil {
 		out.Peers.ByLabels = true
 		out.Peers.In, _ = selectorMatches(t.NamespaceSelector)
@@ -87,25 +87,25 @@ func affinityTerm(t *corev1.PodAffinityTerm) scheduling.Neighbourhood {
 	return out
 }
 
-func weightedAffinityTerms(terms []corev1.WeightedPodAffinityTerm, sign int32) []scheduling.PreferredNeighbourhood {
-	var out []scheduling.PreferredNeighbourhood
+func weightedAffinityTerms(terms []corev1.WeightedPodAffinityTerm, sign int32) []scheduling.WeightedAffinityTerm {
+	var out []scheduling.WeightedAffinityTerm
 	for i := range terms {
-		out = append(out, scheduling.PreferredNeighbourhood{Weight: sign * terms[i].Weight, Neighbourhood: affinityTerm(&terms[i].PodAffinityTerm)})
+		out = append(out, scheduling.WeightedAffinityTerm{Weight: sign * terms[i].Weight, AffinityTerm: affinityTerm(&terms[i].PodAffinityTerm)})
 	}
 	return out
 }
 
 func spreadOf(c *corev1.TopologySpreadConstraint) scheduling.Spread {
 	out := scheduling.Spread{
-		Neighbourhood: scheduling.Neighbourhood{Topology: c.TopologyKey, Peers: scheduling.Peers{Same: c.MatchLabelKeys}},
-		MaxSkew:       c.MaxSkew, MinDomains: 1, Soft: c.WhenUnsatisfiable == corev1.ScheduleAnyway,
+		AffinityTerm: scheduling.AffinityTerm{Topology: c.TopologyKey, Peers: scheduling.Peers{Same: c.MatchLabelKeys}},
+		MaxSkew:      c.MaxSkew, MinDomains: 1, Soft: c.WhenUnsatisfiable == corev1.ScheduleAnyway,
 		AllNodes:  c.NodeAffinityPolicy != nil && *c.NodeAffinityPolicy == corev1.NodeInclusionPolicyIgnore,
 		Tolerated: c.NodeTaintsPolicy != nil && *c.NodeTaintsPolicy == corev1.NodeInclusionPolicyHonor,
 	}
 	if c.MinDomains != nil {
 		out.MinDomains = *c.MinDomains
 	}
-	out.Peers.Labels, out.Peers.Nobody = selectorMatches(c.LabelSelector)
+	out.Peers.Labels, out.Peers.MatchNone = selectorMatches(c.LabelSelector)
 	return out
 }
 

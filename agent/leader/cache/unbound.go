@@ -14,14 +14,14 @@ import (
 
 // A stock holds the unbound claims and the classes and volumes available to them.
 type stock struct {
-	storage.Stock
+	storage.Inventory
 	unbound map[state.Key]*corev1.PersistentVolumeClaim
 }
 
 func newStock() stock {
 	return stock{
-		Stock:   storage.Stock{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}},
-		unbound: map[state.Key]*corev1.PersistentVolumeClaim{},
+		Inventory: storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}},
+		unbound:   map[state.Key]*corev1.PersistentVolumeClaim{},
 	}
 }
 
@@ -62,11 +62,11 @@ func (c *Cache) syncUnbound() {
 func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
 	offer := c.stock.Offer(claim)
 	switch {
-	case offer.Waits != "":
-		return scheduling.Claim{Waits: offer.Waits}
-	case len(offer.Volumes) > 0 && (offer.Early || claim.Spec.VolumeName != ""):
+	case offer.WaitReason != "":
+		return scheduling.Claim{Waits: offer.WaitReason}
+	case len(offer.Volumes) > 0 && (offer.Immediate || claim.Spec.VolumeName != ""):
 		return scheduling.Claim{Waits: "is about to be bound to persistentvolume " + offer.Volumes[0].Name}
-	case len(offer.Volumes) == 0 && offer.Early && offer.Found != nil:
+	case len(offer.Volumes) == 0 && offer.Immediate && offer.Found != nil:
 		return scheduling.Claim{Waits: "is about to be bound to a new volume"}
 	case len(offer.Volumes) == 0:
 		return scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
@@ -78,7 +78,7 @@ func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
 func reachOf(volumes ...*corev1.PersistentVolume) *scheduling.Reach {
 	var texts []string
 	for _, v := range volumes {
-		where := storage.Where(v)
+		where := storage.AffinityText(v)
 		if where == "" {
 			return nil
 		}

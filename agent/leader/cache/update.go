@@ -96,7 +96,7 @@ func (c *Cache) put(row *state.Row) error {
 			return err
 		}
 		c.agePod(p)
-		p.Neighbour = c.sharedLabels(p)
+		p.Neighbor = c.sharedLabels(p)
 		c.PutPod(p)
 	default:
 		return c.rows[row.Key.Kind](row.Key, row)
@@ -230,14 +230,14 @@ func (c *Cache) siblingShape(owner string, takes *usage.Pod) *scheduling.Shape {
 // sibling if they are equal.
 func (c *Cache) sharedLabels(p *Pod) *scheduling.Labels {
 	same := func(o *Pod) bool {
-		return o != nil && o.Neighbour != nil && o.Neighbour.Namespace == p.Key.Namespace && maps.Equal(o.Neighbour.Set, p.Labels)
+		return o != nil && o.Neighbor != nil && o.Neighbor.Namespace == p.Key.Namespace && maps.Equal(o.Neighbor.Set, p.Labels)
 	}
 	if old := c.Pods[p.Key]; same(old) {
-		return old.Neighbour
+		return old.Neighbor
 	}
 	for _, sibling := range c.ByOwner[p.Owner] {
 		if same(sibling) {
-			return sibling.Neighbour
+			return sibling.Neighbor
 		}
 		break
 	}
@@ -322,7 +322,7 @@ func (c *Cache) PutPod(p *Pod) {
 		next.Node = p.Nominated
 		c.View.Nominate(next)
 	case old != nil && old.Nominated != "":
-		c.View.Renounce(p.Placed().Key)
+		c.View.RemoveNomination(p.Placed().Key)
 	}
 	c.podChanged(old, p)
 }
@@ -335,7 +335,7 @@ func (c *Cache) RemovePod(key state.Key) {
 	c.unindexPod(p)
 	delete(c.Pods, key)
 	c.View.RemovePod(p.Placed().Key)
-	c.View.Renounce(p.Placed().Key)
+	c.View.RemoveNomination(p.Placed().Key)
 	c.podChanged(p, nil)
 }
 

@@ -107,7 +107,7 @@ func (c *Cache) putClaim(row *state.Row) error {
 		c.stock.unbound[row.Key] = claim
 	}
 	out := &Claim{
-		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.GoesWithPod(claim),
+		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.IsEphemeralClaim(claim),
 		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
 		sizeInProject: reservedBytes(claim, true), sizeElsewhere: reservedBytes(claim, false),
 	}
@@ -188,7 +188,7 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 	if ref := v.Spec.ClaimRef; ref != nil {
 		out.Claim = state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: ref.Namespace, Name: ref.Name}
 	}
-	out.Manual = storage.ByHand(v)
+	out.Manual = storage.IsManual(v)
 	c.Volumes[v.Name], c.stock.Volumes[v.Name] = out, v
 	c.syncClaim(out.Claim)
 	c.syncUnbound()
@@ -248,7 +248,7 @@ func (c *Cache) syncClaim(key state.Key) {
 	if claim.Own {
 		name += scheduling.OwnClaim
 	}
-	entry := scheduling.Claim{Alone: claim.Alone}
+	entry := scheduling.Claim{Exclusive: claim.Alone}
 	if unbound := c.stock.unbound[key]; claim.Ending {
 		entry.Waits = "is being deleted"
 	} else if unbound != nil {
@@ -256,7 +256,7 @@ func (c *Cache) syncClaim(key state.Key) {
 			entry.Waits = "is about to be rebound to retained volume " + v.Name
 		} else {
 			entry = c.offered(unbound)
-			entry.Alone = claim.Alone
+			entry.Exclusive = claim.Alone
 		}
 	} else {
 		switch v := c.Volumes[claim.Volume]; {

@@ -62,7 +62,7 @@ func ReadPod(store *state.Store, p *cache.Pod) (*corev1.Pod, error) {
 // LimitRanges. The caller holds the cache's lock.
 func (t *Term) Replacement(p *cache.Pod) scheduling.Pod {
 	next := p.Placed()
-	next.Key, next.Node, next.Leaving, next.Instead = next.Key+"/again", "", false, true
+	next.Key, next.Node, next.Terminating, next.Replacement = next.Key+"/again", "", false, true
 	if p.Ephemeral { // it gets new ephemeral claims
 		shape := *next.Shape
 		shape.Claims, next.Shape = p.Lasting(), &shape

@@ -97,7 +97,7 @@ func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 	if c.jobs[cron] == nil {
 		c.jobs[cron] = map[state.Key]bool{}
 	}
-	finished := batch.Ended(j).Type != ""
+	finished := batch.FinishedCondition(j).Type != ""
 	if wasFinished, known := c.jobs[cron][key]; !known || wasFinished != finished || len(j.OwnerReferences) == 0 { // an unowned Job may have reused a name
 		c.queue.Add(cron)
 	}
@@ -271,7 +271,7 @@ func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
 			return nil, err
 		}
 		if ref := metav1.GetControllerOfNoCopy(j); ref == nil || ref.UID == cron.UID {
-			p.jobs = append(p.jobs, &run{job: j, version: row.Version, finished: batch.Ended(j).Type != "", manual: j.Annotations[batch.AnnotationInstantiate] != ""})
+			p.jobs = append(p.jobs, &run{job: j, version: row.Version, finished: batch.FinishedCondition(j).Type != "", manual: j.Annotations[batch.AnnotationInstantiate] != ""})
 		}
 	}
 	return p, p.decide()

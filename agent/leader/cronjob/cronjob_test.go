@@ -57,7 +57,7 @@ func untilNextMinute(less time.Duration) time.Duration {
 	return now.Truncate(time.Minute).Add(time.Minute - less).Sub(now)
 }
 
-func TestACronJobRunsOnTheMinute(t *testing.T) {
+func TestCronJobRunsOnTheMinute(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		starts := recordStarts(w)
 		runEvery(w, "good", "* * * * *", "app:works")
@@ -87,7 +87,7 @@ func TestACronJobRunsOnTheMinute(t *testing.T) {
 }
 
 // The leader changes before, at and after the full minute, and the leaders' clocks differ.
-func TestNoTimeRunsTwiceUnderTwoLeaders(t *testing.T) {
+func TestNoDuplicateRunsAcrossLeaders(t *testing.T) {
 	t.Parallel()
 	for _, behind := range []time.Duration{0, 90 * time.Second, -3 * time.Second} {
 		t.Run(fmt.Sprint("behind by ", behind), func(t *testing.T) {
@@ -131,7 +131,7 @@ func TestNoTimeRunsTwiceUnderTwoLeaders(t *testing.T) {
 	}
 }
 
-func TestManyCronJobsOnOneMinuteAreStartedTogether(t *testing.T) {
+func TestCronJobsAreBatched(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		const many = 200
@@ -156,7 +156,7 @@ func TestManyCronJobsOnOneMinuteAreStartedTogether(t *testing.T) {
 	})
 }
 
-func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
+func TestLeaderDetectsClockSetBack(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		var back atomic.Int64
 		w.StopLeader()
@@ -180,7 +180,7 @@ func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
 }
 
 // All CronJobs are due in the same minute, so their Jobs share a transaction.
-func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
+func TestCronJobsHonorQuota(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"count/jobs.batch": resource.MustParse("2")}}}
 		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
@@ -208,7 +208,7 @@ func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
 	})
 }
 
-func TestARunWithoutItsImageGivesWayOnceTheCronJobIsMended(t *testing.T) {
+func TestStuckJobReplacedAfterTemplateFix(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		runEvery(w, "b", "* * * * *", "app:missing")
 		change := func(image string) {
@@ -229,7 +229,7 @@ func TestARunWithoutItsImageGivesWayOnceTheCronJobIsMended(t *testing.T) {
 	})
 }
 
-func TestAJobThatHasRunDoesNotGiveWay(t *testing.T) {
+func TestStartedJobNotReplaced(t *testing.T) {
 	t.Parallel()
 	for name, interrupt := range map[string]func(w *leadertest.World, job string){
 		"Pod deleted": func(w *leadertest.World, _ string) { w.Delete(object.KeyOf(w.OnlyPod())) },

@@ -70,7 +70,7 @@ func (p *plan) eventf(kind, reason, text string, args ...any) {
 func (p *plan) decide() (err error) {
 	p.about = controller.AboutObject(p.cron)
 	p.record = batch.CronRecordOf(p.cron)
-	before, oldStatus := kind.NoteText(p.record), p.cron.Status.DeepCopy()
+	before, oldStatus := kind.EncodeAnnotation(p.record), p.cron.Status.DeepCopy()
 	if err := p.adopt(); err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (p *plan) decide() (err error) {
 		return err
 	}
 	p.updateActive()
-	if kind.NoteText(p.record) == before && sameStatus(oldStatus, &p.cron.Status) {
+	if kind.EncodeAnnotation(p.record) == before && sameStatus(oldStatus, &p.cron.Status) {
 		return nil
 	}
 	batch.SetCronRecord(p.cron, p.record)
@@ -91,7 +91,9 @@ func (p *plan) decide() (err error) {
 	return err
 }
 
-func sameStatus(a, b *batchv1.CronJobStatus) bool { return kind.NoteText(a) == kind.NoteText(b) }
+func sameStatus(a, b *batchv1.CronJobStatus) bool {
+	return kind.EncodeAnnotation(a) == kind.EncodeAnnotation(b)
+}
 
 // adopt makes the CronJob the owner of the Jobs that users created from it.
 func (p *plan) adopt() error {
@@ -99,7 +101,7 @@ func (p *plan) adopt() error {
 		if len(r.job.OwnerReferences) > 0 {
 			continue
 		}
-		r.job.OwnerReferences, r.adopted = append(r.job.OwnerReferences, object.Controls(p.cron)), true
+		r.job.OwnerReferences, r.adopted = append(r.job.OwnerReferences, object.ControllerRef(p.cron)), true
 		if r.finished && p.exceedsHistory(r) {
 			continue // it is deleted instead
 		}
@@ -116,7 +118,7 @@ func (p *plan) adopt() error {
 func (p *plan) recordResults() {
 	p.record.Runs = slices.Clone(p.record.Runs)
 	for _, r := range p.jobs {
-		i := slices.IndexFunc(p.record.Runs, func(entry batch.CronRun) bool { return entry.IsOf(r.job) })
+		i := slices.IndexFunc(p.record.Runs, func(entry batch.CronRun) bool { return entry.Matches(r.job) })
 		if i < 0 && r.manual && (!r.finished || r.adopted) {
 			p.record.Add(batch.CronRun{At: r.job.CreationTimestamp.Time, Job: r.job.Name, ByHand: true, UID: r.job.UID})
 			i = 0
@@ -127,7 +129,7 @@ func (p *plan) recordResults() {
 		if i >= 0 {
 			p.record.Runs[i].End(r.job, p.env.lastLine(r.job))
 		}
-		if at := batch.EndedAt(r.job); batch.Ended(r.job).Type == batchv1.JobComplete && !r.manual && !at.IsZero() {
+		if at := batch.FinishedAt(r.job); batch.FinishedCondition(r.job).Type == batchv1.JobComplete && !r.manual && !at.IsZero() {
 			if last := p.cron.Status.LastSuccessfulTime; last == nil || last.Time.Before(at) {
 				stamp := controller.Stamp(at)
 				p.cron.Status.LastSuccessfulTime = &stamp
@@ -136,7 +138,7 @@ func (p *plan) recordResults() {
 	}
 	for i := range p.record.Runs {
 		entry := &p.record.Runs[i]
-		if entry.Job != "" && entry.State == "" && !slices.ContainsFunc(p.jobs, func(r *run) bool { return entry.IsOf(r.job) }) {
+		if entry.Job != "" && entry.State == "" && !slices.ContainsFunc(p.jobs, func(r *run) bool { return entry.Matches(r.job) }) {
 			entry.Deleted("")
 		}
 	}
@@ -174,7 +176,7 @@ func (p *plan) trim() {
 // exceedsHistory reports whether enough newer Jobs with the same result exist to fill the history.
 func (p *plan) exceedsHistory(r *run) bool {
 	limit := p.cron.Spec.SuccessfulJobsHistoryLimit
-	result := batch.Ended(r.job).Type
+	result := batch.FinishedCondition(r.job).Type
 	if result == batchv1.JobFailed {
 		limit = p.cron.Spec.FailedJobsHistoryLimit
 	}
@@ -183,7 +185,7 @@ func (p *plan) exceedsHistory(r *run) bool {
 	}
 	kept := 0
 	for _, other := range p.jobs {
-		if other.finished && batch.Ended(other.job).Type == result && newer(other.job, r.job) {
+		if other.finished && batch.FinishedCondition(other.job).Type == result && newer(other.job, r.job) {
 			kept++
 		}
 	}

@@ -101,7 +101,7 @@ func (s *fixture) jobs() (out []*run) {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		out = append(out, &run{job: j, version: row.Version, finished: batch.Ended(j).Type != "", manual: j.Annotations[batch.AnnotationInstantiate] != ""})
+		out = append(out, &run{job: j, version: row.Version, finished: batch.FinishedCondition(j).Type != "", manual: j.Annotations[batch.AnnotationInstantiate] != ""})
 	}
 	return out
 }
@@ -254,7 +254,7 @@ func suspend(yes bool) func(*batchv1.CronJob) {
 	return func(c *batchv1.CronJob) { c.Spec.Suspend = &yes }
 }
 
-func TestAfterAWeekendOffItGoesOn(t *testing.T) {
+func TestResumeAfterSuspendAndOutage(t *testing.T) {
 	s := newFixture(t, "2026-12-18 17:58:00", every("*/5 * * * *"))
 	s.advance("2026-12-18 18:01:00")
 	s.edit(suspend(true))
@@ -275,7 +275,7 @@ func TestAfterAWeekendOffItGoesOn(t *testing.T) {
 		"2026-12-18 18:00 UTC b-29960280 Complete 20s 0 wrote 3 rows")
 }
 
-func TestAStartingDeadlineKeepsOldTimesFromStarting(t *testing.T) {
+func TestStartingDeadline(t *testing.T) {
 	limit := int64(60)
 	s := newFixture(t, "2026-12-18 17:58:00", func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.StartingDeadlineSeconds = "0 * * * *", &limit })
 	s.advance("2026-12-18 18:30:00")
@@ -288,7 +288,7 @@ func TestAStartingDeadlineKeepsOldTimesFromStarting(t *testing.T) {
 		"because no leader was there to start it")
 }
 
-func TestAChangedScheduleCountsFromTheChange(t *testing.T) {
+func TestScheduleChange(t *testing.T) {
 	s := newFixture(t, "2026-12-21 05:00:00", every("0 6 * * *"))
 	s.advance("2026-12-21 14:00:00")
 	s.edit(every("0 13 * * *"))
@@ -302,7 +302,7 @@ func TestAChangedScheduleCountsFromTheChange(t *testing.T) {
 	s.want("21 06:00, 22 13:00, 23 13:00")
 }
 
-func TestOnceADayWhenClocksChange(t *testing.T) {
+func TestDaylightSavingTime(t *testing.T) {
 	zone := "Europe/Berlin"
 	s := newFixture(t, "2026-03-28 00:00:00", func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.TimeZone = "30 2 * * *", &zone })
 	s.advance("2026-03-30 12:00:00")
@@ -316,7 +316,7 @@ func TestOnceADayWhenClocksChange(t *testing.T) {
 	s.want("01 00:15, 01 01:15, 01 01:15, 01 02:15")
 }
 
-func TestAClockThatGoesBack(t *testing.T) {
+func TestClockSetBack(t *testing.T) {
 	for name, tt := range map[string]struct {
 		schedule, before, back, until, ran, event string
 	}{
@@ -353,7 +353,7 @@ func TestAClockThatGoesBack(t *testing.T) {
 }
 
 // The clock is set back from 14:10 to 12:10 and then runs past 14:10 again.
-func TestNoTimeHasASecondJobAfterAClockWentBack(t *testing.T) {
+func TestNoDuplicateRunsAfterClockSetBack(t *testing.T) {
 	for name, tt := range map[string]struct{ schedule, created, ran, event string }{
 		"few repeated times are skipped": {"0 * * * *", "2026-12-20 00:10:00", "21 15:00", "RunLeftOut"},
 		"many repeated times get extra runs": {
@@ -378,7 +378,7 @@ func TestNoTimeHasASecondJobAfterAClockWentBack(t *testing.T) {
 }
 
 // More runs happen under the wrong clock than the record can hold.
-func TestTimesThatAClockJumpedOverRunOnceItIsRight(t *testing.T) {
+func TestSkippedTimesRunAfterClockCorrection(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", every("* * * * *"))
 	s.advance("2026-12-21 12:00:30")
 	s.now = at(t, "2026-12-21 14:00:30")
@@ -396,7 +396,7 @@ func TestTimesThatAClockJumpedOverRunOnceItIsRight(t *testing.T) {
 	s.want("extra 14:20, 21 14:21")
 }
 
-func TestAClockThatIsWrongForAMoment(t *testing.T) {
+func TestBrieflyWrongClock(t *testing.T) {
 	for schedule, ran := range map[string]string{
 		"* * * * *":    "21 14:04, 21 14:05, 21 14:06",
 		"*/30 * * * *": "21 13:30, 21 14:00",
@@ -421,7 +421,7 @@ func TestAClockThatIsWrongForAMoment(t *testing.T) {
 	}
 }
 
-func TestWhilePodsCannotStartNoMoreAreMade(t *testing.T) {
+func TestRunsSkippedWhileJobIsStuck(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", every("* * * * *"))
 	s.stuck = true
 	s.advance("2026-12-21 12:30:30")
@@ -457,7 +457,7 @@ func TestConcurrencyPolicies(t *testing.T) {
 
 // Two leaders that plan the same time from the same state write the same Job. One transaction
 // fails, and the other records the time together with the Job.
-func TestALeaderThatChangesOnTheFullMinuteStartsNothingTwice(t *testing.T) {
+func TestConcurrentLeadersStartOneJob(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", func(c *batchv1.CronJob) {
 		c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", batchv1.ReplaceConcurrent
 	})
@@ -477,7 +477,7 @@ func TestALeaderThatChangesOnTheFullMinuteStartsNothingTwice(t *testing.T) {
 	}
 }
 
-func TestLimitsHoldForJobsMadeByHand(t *testing.T) {
+func TestHistoryLimitsApplyToManualJobs(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", every("0 12 * * *"))
 	s.advance("2026-12-21 12:30:00")
 	for i := range 5 {

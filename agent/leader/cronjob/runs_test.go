@@ -17,7 +17,7 @@ func minutely(policy batchv1.ConcurrencyPolicy) func(*batchv1.CronJob) {
 	return func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", policy }
 }
 
-func TestRunsOfOneNameHaveARowEach(t *testing.T) {
+func TestRunsWithSameNameRecordedSeparately(t *testing.T) {
 	s := newFixture(t, "2026-12-21 12:00:00", every("@daily"))
 	create := func(uid types.UID) {
 		for _, r := range s.jobs() {
@@ -42,7 +42,7 @@ func TestRunsOfOneNameHaveARowEach(t *testing.T) {
 	s.wantRuns(row+"Failed 0s - wrote 3 rows", row+"Deleted - - -", row+"Complete 0s 0 wrote 3 rows")
 }
 
-func TestATimeThatWaitsIsNotMissedUntilItsDeadline(t *testing.T) {
+func TestPostponedRunWaitsUntilDeadline(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", minutely(batchv1.ForbidConcurrent))
 	s.runTime = time.Hour
 	s.advance("2026-12-21 12:02:20")
@@ -52,7 +52,7 @@ func TestATimeThatWaitsIsNotMissedUntilItsDeadline(t *testing.T) {
 	s.wantRuns("2026-12-21 12:01 UTC - Missed - - 2 times until 2026-12-21 12:02 UTC: b-29964240 was still running", "2026-12-21 12:00 UTC b-29964240 Running 2m20s - -")
 }
 
-func TestOnlyARunThatCannotBeginGivesWayToAMendedTemplate(t *testing.T) {
+func TestTemplateFixReplacesOnlyStuckJobs(t *testing.T) {
 	const replaced = "2026-12-21 12:00 UTC b-29964240 Deleted - - replaced because it could not start and the template has changed"
 	for name, tt := range map[string]struct {
 		policy batchv1.ConcurrencyPolicy
@@ -81,7 +81,7 @@ func TestOnlyARunThatCannotBeginGivesWayToAMendedTemplate(t *testing.T) {
 	}
 }
 
-func TestALeaderThatWasThereDoesNotSayThatNoneWas(t *testing.T) {
+func TestLateRunNotBlamedOnMissingLeader(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", func(c *batchv1.CronJob) {
 		c.Spec.Schedule, c.Spec.StartingDeadlineSeconds = "0 * * * *", new(int64(10))
 	})
@@ -90,7 +90,7 @@ func TestALeaderThatWasThereDoesNotSayThatNoneWas(t *testing.T) {
 	s.wantRuns("2026-12-21 12:00 UTC - Missed - - startingDeadlineSeconds (10) was exceeded")
 }
 
-func TestTheOldestJobMakesRoomInAQuota(t *testing.T) {
+func TestOldestJobDeletedForQuota(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", minutely(batchv1.AllowConcurrent))
 	s.quota = 2
 	s.advance("2026-12-21 12:02:30")
@@ -101,7 +101,7 @@ func TestTheOldestJobMakesRoomInAQuota(t *testing.T) {
 	}
 }
 
-func TestATimeThatWaitsGetsTheRoomOfAJobThatIsNotKept(t *testing.T) {
+func TestPostponedRunUsesFreedQuota(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", minutely(batchv1.ForbidConcurrent))
 	s.quota, s.runTime = 1, 90*time.Second
 	s.edit(func(c *batchv1.CronJob) { c.Spec.SuccessfulJobsHistoryLimit = new(int32(0)) })
@@ -109,7 +109,7 @@ func TestATimeThatWaitsGetsTheRoomOfAJobThatIsNotKept(t *testing.T) {
 	s.want("21 12:00, 21 12:01")
 }
 
-func TestARunStaysUnlessTheCronJobIsKnownToHaveChanged(t *testing.T) {
+func TestStuckJobKeptWithoutKnownTemplateChange(t *testing.T) {
 	for name, change := range map[string]func(*fixture){
 		"the Job is edited": func(s *fixture) {
 			r := s.jobs()[0]

@@ -103,7 +103,7 @@ func (p *plan) takeDue() time.Time {
 	r.Suspended = false
 	p.skipHandled()
 	first := p.schedule.Next(r.Done)
-	last, count := p.schedule.Passed(r.Done, p.now, batch.MostMissed)
+	last, count := p.schedule.Passed(r.Done, p.now, batch.MaxMissed)
 	if count == 0 {
 		return p.takePostponed()
 	}
@@ -112,8 +112,8 @@ func (p *plan) takeDue() time.Time {
 		r.Miss(first, p.schedule.Before(last), count-1, why)
 		p.eventf(corev1.EventTypeWarning, "MissedRuns", "missed the schedule %s because %s; only the latest run (%s) is still due", formatTimes(count-1), why, formatTime(last))
 	}
-	if span, handled := r.TurnOf(last); !handled {
-		r.NoteTurn(last, p.schedule.Before(last))
+	if span, handled := r.ProcessedSpan(last); !handled {
+		r.MarkProcessed(last, p.schedule.Before(last))
 	} else if p.extra = p.handleRepeat(span); !p.extra {
 		return time.Time{}
 	}
@@ -132,7 +132,7 @@ func (p *plan) takeDue() time.Time {
 // a scheduled time.
 func (p *plan) handleRepeat(span batch.Span) (extra bool) {
 	limit := maxSkippedFixed
-	if p.schedule.ByElapsed() {
+	if p.schedule.FollowsElapsedTime() {
 		limit = maxSkippedElapsed
 	}
 	until := formatTime(p.schedule.In(span.To))
@@ -148,8 +148,8 @@ func (p *plan) handleRepeat(span batch.Span) (extra bool) {
 func formatTime(t time.Time) string { return t.Format("2006-01-02 15:04") }
 
 func formatTimes(n int) string {
-	if n >= batch.MostMissed {
-		return fmt.Sprintf("more than %d times", batch.MostMissed-1)
+	if n >= batch.MaxMissed {
+		return fmt.Sprintf("more than %d times", batch.MaxMissed-1)
 	}
 	return kind.Count(n, "time")
 }
@@ -221,7 +221,7 @@ func (p *plan) run(at time.Time) error {
 // be fixed in place, so it would block the runs of the corrected template.
 func (p *plan) replaceStuck() {
 	for _, r := range p.running() {
-		i := slices.IndexFunc(p.record.Runs, func(entry batch.CronRun) bool { return entry.IsOf(r.job) })
+		i := slices.IndexFunc(p.record.Runs, func(entry batch.CronRun) bool { return entry.Matches(r.job) })
 		if i < 0 {
 			continue
 		}
@@ -233,7 +233,7 @@ func (p *plan) replaceStuck() {
 
 // specHash returns a hash of the CronJob's current Pod spec.
 func (p *plan) specHash() string {
-	sum := sha256.Sum256([]byte(kind.NoteText(p.cron.Spec.JobTemplate.Spec.Template.Spec)))
+	sum := sha256.Sum256([]byte(kind.EncodeAnnotation(p.cron.Spec.JobTemplate.Spec.Template.Spec)))
 	return hex.EncodeToString(sum[:8])
 }
 
@@ -243,7 +243,7 @@ func (p *plan) replace(r *run, why string) {
 	p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
 	p.eventf(corev1.EventTypeNormal, "SuccessfulDelete", "replaced job %s because %s", r.job.Name, why)
 	for i := range p.record.Runs {
-		if entry := &p.record.Runs[i]; entry.State == "" && entry.IsOf(r.job) {
+		if entry := &p.record.Runs[i]; entry.State == "" && entry.Matches(r.job) {
 			entry.Deleted("replaced because " + why)
 		}
 	}
@@ -330,7 +330,7 @@ func (p *plan) newJob(at time.Time) *batchv1.Job {
 	return &batchv1.Job{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: p.cron.Namespace, UID: types.UID(p.uid()), Generation: 1, CreationTimestamp: controller.Stamp(p.now),
-			Labels: template.Labels, Annotations: mark(template.Annotations), OwnerReferences: []metav1.OwnerReference{object.Controls(p.cron)},
+			Labels: template.Labels, Annotations: mark(template.Annotations), OwnerReferences: []metav1.OwnerReference{object.ControllerRef(p.cron)},
 		},
 		Spec: template.Spec,
 	}

@@ -205,7 +205,7 @@ func (a *Allowance) status(b *budget) budgetStatus {
 }
 
 // BlockedBy returns the sorted names of the budgets that block the eviction of p.
-func (a *Allowance) Against(p *cache.Pod) []string {
+func (a *Allowance) BlockedBy(p *cache.Pod) []string {
 	var out []string
 	for key, b := range a.budgets {
 		if !b.matches(p) {
@@ -221,7 +221,7 @@ func (a *Allowance) Against(p *cache.Pod) []string {
 }
 
 // NeverAllows reports whether a budget would block the eviction of p even if all Pods were healthy.
-func (a *Allowance) Never(p *cache.Pod) bool {
+func (a *Allowance) NeverAllows(p *cache.Pod) bool {
 	for _, b := range a.budgets {
 		if s := a.status(b); b.matches(p) && s.desired >= s.expected {
 			return true

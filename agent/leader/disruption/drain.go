@@ -166,7 +166,7 @@ func (d *Controller) drainedNodes() (out map[string]evictionReason, requeueAfter
 		}
 		return strings.Compare(a, b)
 	})
-	if len(failing) > d.Cache.View.Sound() {
+	if len(failing) > d.Cache.View.Healthy() {
 		return out, requeueAfter
 	}
 	for _, name := range failing {
@@ -284,8 +284,8 @@ func (d *Controller) evictUnowned(unowned []*cache.Pod) (ops []*logv1.Op, events
 		}
 		var op *logv1.Op
 		if allowance != nil {
-			if blockers := allowance.Against(p); len(blockers) > 0 {
-				held := core.BlockByBudgets(blockers, allowance.Never(p))
+			if blockers := allowance.BlockedBy(p); len(blockers) > 0 {
+				held := core.BlockByBudgets(blockers, allowance.NeverAllows(p))
 				if p.Eviction.Held == held {
 					continue
 				}

@@ -30,7 +30,7 @@ func budgetStatus(w *leadertest.World, name string) policyv1.PodDisruptionBudget
 	return leadertest.Decode[policyv1.PodDisruptionBudget](w, row).Status
 }
 
-func TestADrainedNodeIsLeftWithoutAMomentWithFewerPods(t *testing.T) {
+func TestDrainKeepsAllReplicasReady(t *testing.T) {
 	t.Parallel()
 	for name, spec := range map[string]func(*appsv1.Deployment){
 		"maxSurge 1, maxUnavailable 0": leadertest.Rolling(1, 0), "maxSurge 1, maxUnavailable 1": leadertest.Rolling(1, 1), "maxSurge 4, maxUnavailable 2": leadertest.Rolling(4, 2),
@@ -59,7 +59,7 @@ func TestADrainedNodeIsLeftWithoutAMomentWithFewerPods(t *testing.T) {
 	}
 }
 
-func TestWhatHasNotLeftByTheDeadlineStays(t *testing.T) {
+func TestPodsStayAfterDrainDeadline(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) {
 			d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "fast"}
@@ -88,7 +88,7 @@ func TestWhatHasNotLeftByTheDeadlineStays(t *testing.T) {
 	})
 }
 
-func TestUncordonTakesADrainBack(t *testing.T) {
+func TestUncordonCancelsDrain(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 1, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) {
 			d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "fast"}
@@ -112,7 +112,7 @@ func TestUncordonTakesADrainBack(t *testing.T) {
 	})
 }
 
-func TestABudgetHoldsPodsThatAreStoppedFirst(t *testing.T) {
+func TestBudgetBlocksDrainWithoutSurge(t *testing.T) {
 	t.Parallel()
 	recreate := func(d *appsv1.Deployment) {
 		d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
@@ -144,7 +144,7 @@ func TestABudgetHoldsPodsThatAreStoppedFirst(t *testing.T) {
 					t.Errorf("ready Pods dropped to %d, want %d", minReady(), tt.minAvailable)
 				}
 				for _, block := range w.Evictions() {
-					if block.Reason != core.BlockedForGood {
+					if block.Reason != core.BlockedPermanently {
 						t.Errorf("unexpected eviction block %+v", block)
 					}
 				}
@@ -153,7 +153,7 @@ func TestABudgetHoldsPodsThatAreStoppedFirst(t *testing.T) {
 	}
 }
 
-func TestABudgetHoldsARolloutAndLetsGoOfWhatAPersonTakesAway(t *testing.T) {
+func TestBudgetLimitsRolloutButNotScaleDown(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutBudget("web", 4)
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 4))
@@ -180,7 +180,7 @@ func TestABudgetHoldsARolloutAndLetsGoOfWhatAPersonTakesAway(t *testing.T) {
 	})
 }
 
-func TestPodsThatFitNowhereElseAreNotStopped(t *testing.T) {
+func TestDrainKeepsUnschedulablePods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.EditNode("n2", func(n *corev1.Node) { n.Labels = map[string]string{"disk": "fast"} })
 		w.Deploy("db", 1, "db:v1", func(d *appsv1.Deployment) {
@@ -206,7 +206,7 @@ func TestPodsThatFitNowhereElseAreNotStopped(t *testing.T) {
 	})
 }
 
-func TestTwoDrainsAtOnceRespectABudgetTogether(t *testing.T) {
+func TestConcurrentDrainsShareBudget(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
 		w.PutBudget("web", 3)
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(0, 4))
@@ -227,7 +227,7 @@ func TestTwoDrainsAtOnceRespectABudgetTogether(t *testing.T) {
 	})
 }
 
-func TestPodsOfNobodyAreEvictedOnlyByForceAndWithinTheirBudget(t *testing.T) {
+func TestUnownedPodEvictionNeedsForceAndBudget(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutBudget("lonely", 1)
 		for _, name := range []string{"one", "two"} {
@@ -253,7 +253,7 @@ func TestPodsOfNobodyAreEvictedOnlyByForceAndWithinTheirBudget(t *testing.T) {
 	})
 }
 
-func TestADrainGoesOnWhereverItsLeaderDies(t *testing.T) {
+func TestDrainSurvivesLeaderChange(t *testing.T) {
 	t.Parallel()
 	for after := 0; after < 12; after += leadertest.Stride(1) {
 		t.Run(fmt.Sprint(after), func(t *testing.T) {
@@ -286,7 +286,7 @@ func TestADrainGoesOnWhereverItsLeaderDies(t *testing.T) {
 	}
 }
 
-func TestAPausedDeploymentIsEvictedToo(t *testing.T) {
+func TestDrainEvictsPausedDeployment(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()
@@ -304,7 +304,7 @@ func TestAPausedDeploymentIsEvictedToo(t *testing.T) {
 	})
 }
 
-func TestADrainLastsAsLongWhateverTheWallClock(t *testing.T) {
+func TestDrainDeadlineIgnoresClockJumps(t *testing.T) {
 	t.Parallel()
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(jump.String(), func(t *testing.T) {
@@ -335,7 +335,7 @@ func TestADrainLastsAsLongWhateverTheWallClock(t *testing.T) {
 	}
 }
 
-func TestADrainTakesNoPodTooSoonWhateverTheWallClock(t *testing.T) {
+func TestDrainKeepsPodsReadyAcrossClockJumps(t *testing.T) {
 	t.Parallel()
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(jump.String(), func(t *testing.T) {

@@ -17,7 +17,7 @@ func drainAnnotation(w *leadertest.World, name string) string {
 	return request
 }
 
-func TestAMachineThatRebootsIsLeftFirstAndTakesPodsAgainOnceItIsBack(t *testing.T) {
+func TestRebootDrainsNodeUntilItReturns(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1", leadertest.Rolling(2, 0))
 		w.Settle()
@@ -46,7 +46,7 @@ func TestAMachineThatRebootsIsLeftFirstAndTakesPodsAgainOnceItIsBack(t *testing.
 	})
 }
 
-func TestANodeThatFailsIsLeftAfterAMinuteAndOneAfterTheOther(t *testing.T) {
+func TestFailingNodesDrainOneAtATime(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *leadertest.World) {
 		w.PutBudget("web", 10)
 		w.Deploy("web", 10, "web:v1", leadertest.Rolling(1, 0))
@@ -91,7 +91,7 @@ func TestANodeThatFailsIsLeftAfterAMinuteAndOneAfterTheOther(t *testing.T) {
 	})
 }
 
-func TestNobodyIsMovedWhileMostNodesFail(t *testing.T) {
+func TestNoEvictionsWhileMostNodesFail(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()

@@ -49,7 +49,7 @@ func (d *Controller) intolerantPods() (out map[state.Key]evictionReason, requeue
 				continue
 			}
 			for t, since := range taints {
-				seconds := p.Shape.Endures(t)
+				seconds := p.Shape.TolerationSeconds(t)
 				if seconds < 0 {
 					continue
 				}

@@ -14,7 +14,7 @@ func setTaint(w *leadertest.World, node string, taints ...corev1.Taint) {
 	w.EditNode(node, func(n *corev1.Node) { n.Spec.Taints = taints })
 }
 
-func TestPodsLeaveANodeForATaintTheyDoNotTolerate(t *testing.T) {
+func TestNoExecuteTaintEvictsPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		tolerationSeconds := int64(60)
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
@@ -43,7 +43,7 @@ func TestPodsLeaveANodeForATaintTheyDoNotTolerate(t *testing.T) {
 	})
 }
 
-func TestAPodStaysWhereEveryNodeHasATaint(t *testing.T) {
+func TestPodsStayWhenAllNodesAreTainted(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-func TestEventsThatRepeatAreCounted(t *testing.T) {
+func TestRepeatedEventsAreCounted(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		record := func(by string) {
 			w.Leader().RecordEvent(&corev1.Event{
@@ -53,7 +53,7 @@ func TestEventsThatRepeatAreCounted(t *testing.T) {
 
 // Timestamps have one-second resolution and Events that are written together share a version, so
 // neither gives the order.
-func TestEventsOfOneSecondAreSeenInOrder(t *testing.T) {
+func TestEventOrderWithinOneSecond(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		want := []string{"Scheduled", "Pulled", "Created", "Started", "Unhealthy", "Killing", "Pulling"}
 		for _, reason := range append([]string{"Pulling"}, want...) { // the first Event repeats at the end

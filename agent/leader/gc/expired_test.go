@@ -22,7 +22,7 @@ func listNames(w *leadertest.World, kind string) []string {
 	return out
 }
 
-func TestTokensThatHaveExpiredGo(t *testing.T) {
+func TestExpiredTokensAreDeleted(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for name, ttl := range map[string]time.Duration{"old": -48 * time.Hour, "just": -time.Hour, "valid": time.Hour * 72} {
@@ -40,7 +40,7 @@ func TestTokensThatHaveExpiredGo(t *testing.T) {
 	})
 }
 
-func TestNamesOfImagesThatAreNowhereGo(t *testing.T) {
+func TestUnusedImagesAreDeleted(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 0, "docker.io/library/web:v1") // has no Pods, but may be scaled up
 		for _, ref := range []string{"web:v1", "held:v1", "renamed:v1", "gone:v1"} {

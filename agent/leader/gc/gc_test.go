@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestDeletingADeploymentRemovesAllOfIt(t *testing.T) {
+func TestDeploymentDeletionCascades(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 5, "web:v1")
 		w.Deploy("api", 2, "api:v1")
@@ -29,7 +29,7 @@ func TestDeletingADeploymentRemovesAllOfIt(t *testing.T) {
 	})
 }
 
-func TestPodsToGoThatRunNowhereGo(t *testing.T) {
+func TestUnboundTerminatingPodsAreDeleted(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		now := metav1.Now()
 		w.Put(&corev1.Pod{
@@ -43,7 +43,7 @@ func TestPodsToGoThatRunNowhereGo(t *testing.T) {
 	})
 }
 
-func TestANamespaceGoesWithAllThatIsInIt(t *testing.T) {
+func TestNamespaceDeletionCascades(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "shop"}}
 		w.Put(ns)

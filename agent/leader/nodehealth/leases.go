@@ -41,7 +41,7 @@ func (c *Monitor) Lease(ctx context.Context, node string, pods []string) ([]stri
 	now := time.Now()
 	var granted []string
 	for _, pod := range pods {
-		if bound[pod] && c.leases.table.Step(now, lease.Asked{Pod: pod}).OK {
+		if bound[pod] && c.leases.table.Step(now, lease.Request{Pod: pod}).OK {
 			granted = append(granted, pod)
 		}
 	}
@@ -77,7 +77,7 @@ func (c *Monitor) pruneLeases() {
 	c.leases.mu.Lock()
 	defer c.leases.mu.Unlock()
 	for _, uid := range deleted {
-		c.leases.table.Step(time.Now(), lease.Gone{Pod: uid})
+		c.leases.table.Step(time.Now(), lease.Deleted{Pod: uid})
 	}
 }
 

@@ -51,7 +51,7 @@ func awaitReplacement(w *leadertest.World, old *corev1.Pod, timeout time.Duratio
 	return 0
 }
 
-func TestAnExclusivePodIsReplacedWhenItsLeaseHasRunOut(t *testing.T) {
+func TestExclusivePodReplacedAfterLeaseExpiry(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		time.Sleep(lease.Wait) // a new leader first waits out earlier leases
@@ -71,7 +71,7 @@ func TestAnExclusivePodIsReplacedWhenItsLeaseHasRunOut(t *testing.T) {
 	})
 }
 
-func TestANewLeaderWaitsForLeasesThatItDoesNotKnow(t *testing.T) {
+func TestNewLeaderWaitsForEarlierLeases(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
@@ -86,7 +86,7 @@ func TestANewLeaderWaitsForLeasesThatItDoesNotKnow(t *testing.T) {
 	})
 }
 
-func TestNoLeaseWithoutAQuorum(t *testing.T) {
+func TestLeaseRequiresQuorum(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		w.SetQuorum(false)
@@ -100,7 +100,7 @@ func TestNoLeaseWithoutAQuorum(t *testing.T) {
 	})
 }
 
-func TestAnExclusivePodIsRolledOutOnlyWhenTheOldOneIsGone(t *testing.T) {
+func TestExclusiveRolloutWaitsForOldPod(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		w.Deploy("writer", 1, "writer:new", leadertest.Exclusive)
@@ -118,7 +118,7 @@ func TestAnExclusivePodIsRolledOutOnlyWhenTheOldOneIsGone(t *testing.T) {
 
 // An agent that is hung or has exited cannot report that the shim killed the Pod. The Pod is
 // replaced when its lease expires, without waiting for the node's 30 s grace period.
-func TestAnExclusivePodOfAnAgentThatIsGoneIsReplacedWithItsLease(t *testing.T) {
+func TestExclusivePodReplacedAfterAgentCrash(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
@@ -130,7 +130,7 @@ func TestAnExclusivePodOfAnAgentThatIsGoneIsReplacedWithItsLease(t *testing.T) {
 	})
 }
 
-func TestAnExclusivePodOfAnAgentThatStartsAgainStays(t *testing.T) {
+func TestExclusivePodSurvivesAgentRestart(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
@@ -146,7 +146,7 @@ func TestAnExclusivePodOfAnAgentThatStartsAgainStays(t *testing.T) {
 }
 
 // A node that cannot enforce a lease requests none, and its Pod is killed.
-func TestAnExclusivePodThatGetsNoLeaseOnAWellNodeIsReplaced(t *testing.T) {
+func TestUnrenewedPodOnHealthyNodeIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
@@ -160,7 +160,7 @@ func TestAnExclusivePodThatGetsNoLeaseOnAWellNodeIsReplaced(t *testing.T) {
 
 // The node reports the lost lease but cannot restart the Pod, for example because its disk rejects
 // writes.
-func TestAnExclusivePodThatEndedWithItsLeaseIsReplaced(t *testing.T) {
+func TestPodKilledByLeaseLossIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)

@@ -275,7 +275,7 @@ func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 		c.writer.write(a.Node, agentReady)
 	case verdict.Slow:
 		c.Log.Warn("many nodes became suspect at once; delaying failure detection", "count", a.Suspects, "batch", a.Batch, "until", a.Until)
-		c.Events.Eventf(controller.AboutNode(c.Name, c.Cache.UidOf(c.Name)), corev1.EventTypeWarning, "VerdictsSlowed",
+		c.Events.Eventf(controller.AboutNode(c.Name, c.Cache.NodeUID(c.Name)), corev1.EventTypeWarning, "VerdictsSlowed",
 			"%d nodes became suspect at once, so this node's own network may be at fault; nodes will "+
 				"be declared lost after a delay, %d at a time", a.Suspects, a.Batch)
 		c.Throttles.hold(Throttle{
@@ -285,7 +285,7 @@ func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 		})
 	case verdict.Unheard:
 		c.Log.Warn("node is reachable over TCP but not UDP", "node", a.Node)
-		c.Events.Eventf(controller.AboutNode(a.Node, c.Cache.UidOf(a.Node)), corev1.EventTypeWarning, "DatagramsLost",
+		c.Events.Eventf(controller.AboutNode(a.Node, c.Cache.NodeUID(a.Node)), corev1.EventTypeWarning, "DatagramsLost",
 			"The agent responds over TCP, but no node receives its UDP packets. Check whether a "+
 				"firewall drops UDP between the nodes")
 	case verdict.Yield:
@@ -299,7 +299,7 @@ func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 func (c *Monitor) markAgentGone(a verdict.GoneUntil) {
 	reason, why := object.ReasonAgentGone, "the host is up but the agent is not running"
 	if a.Apart {
-		reason, why = object.ReasonApart, "the agent is running but is not connected to the leader, "+c.Name
+		reason, why = object.ReasonDisconnected, "the agent is running but is not connected to the leader, "+c.Name
 	}
 	c.Log.Warn("node not ready", "node", a.Node, "why", why, "until", a.Until)
 	c.writer.write(a.Node, readyCondition{
@@ -338,7 +338,7 @@ func (c *Monitor) actOnFlapping(a verdict.Action) {
 		why := "node " + a.Node + " is flapping: it gets no new Pods, and takes longer to be declared lost"
 		c.Log.Warn("node is flapping; not scheduling new Pods on it", "node", a.Node, "until", a.Until)
 		if c.Throttles.hold(Throttle{Name: ThrottleNode, Node: a.Node, Until: a.Until, Why: why}) {
-			c.Events.Eventf(controller.AboutNode(a.Node, c.Cache.UidOf(a.Node)), corev1.EventTypeWarning, "ComesAndGoes", "%s", why)
+			c.Events.Eventf(controller.AboutNode(a.Node, c.Cache.NodeUID(a.Node)), corev1.EventTypeWarning, "ComesAndGoes", "%s", why)
 		}
 		c.Cache.MarkFlapping(a.Node, true)
 	case verdict.Trust:

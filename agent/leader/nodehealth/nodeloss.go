@@ -289,7 +289,7 @@ func (l *nodeLoss) planOwners() error {
 		l.events = append(l.events, controller.NewEvent(next.About, corev1.EventTypeWarning, "Replaced", fmt.Sprintf("Replaced %s because %s", controller.PodsText(lostCount[key]), reason[key])))
 		l.events = append(l.events, next.Events...)
 		m.Lock()
-		for _, p := range next.Made {
+		for _, p := range next.Scheduled {
 			m.View.PutPod(p)
 			created = append(created, p.Key)
 		}

@@ -27,7 +27,7 @@ func putBarePod(w *leadertest.World, name, node string) {
 	})
 }
 
-func TestPodsOfALostMachineRunElsewhereWithinASecondAndAHalf(t *testing.T) {
+func TestLostNodePodsAreReplacedQuickly(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
 		w.Deploy("api", 3, "api:v1")
@@ -93,7 +93,7 @@ func normalize(byNode map[string]int) map[string]int {
 	return byNode
 }
 
-func TestAMachineThatIsBackGetsNewPods(t *testing.T) {
+func TestRecoveredNodeGetsNewPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1")
 		w.Settle()
@@ -113,7 +113,7 @@ func TestAMachineThatIsBackGetsNewPods(t *testing.T) {
 	})
 }
 
-func TestAnAgentThatIsBackInTimeFindsItsPods(t *testing.T) {
+func TestPodsSurviveShortAgentOutage(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
 		w.Settle()
@@ -142,7 +142,7 @@ func TestAnAgentThatIsBackInTimeFindsItsPods(t *testing.T) {
 	})
 }
 
-func TestAnAgentThatStaysAwayLosesItsPods(t *testing.T) {
+func TestPodsReplacedAfterAgentGrace(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
 		w.Settle()
@@ -164,7 +164,7 @@ func podNames(w *leadertest.World) []string {
 	return names
 }
 
-func TestALeaderWithoutQuorumJudgesNobody(t *testing.T) {
+func TestNoVerdictWithoutQuorum(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1")
 		w.Settle()
@@ -180,7 +180,7 @@ func TestALeaderWithoutQuorumJudgesNobody(t *testing.T) {
 	})
 }
 
-func TestALeaderThatReachesNobodyMovesNothing(t *testing.T) {
+func TestIsolatedLeaderMovesNoPods(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *leadertest.World) {
 		w.Deploy("web", 5, "web:v1")
 		w.Settle()
@@ -196,7 +196,7 @@ func TestALeaderThatReachesNobodyMovesNothing(t *testing.T) {
 	})
 }
 
-func TestPodsOfARemovedNodeAreReplaced(t *testing.T) {
+func TestRemovedNodePodsAreReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1")
 		w.Settle()
@@ -211,7 +211,7 @@ func TestPodsOfARemovedNodeAreReplaced(t *testing.T) {
 }
 
 // A new leader must resume correctly whenever its predecessor stops.
-func TestANewLeaderGoesOn(t *testing.T) {
+func TestNodeLossSurvivesLeaderChange(t *testing.T) {
 	t.Parallel()
 	for after := time.Duration(0); after < 900*time.Millisecond; after += leadertest.Stride(45 * time.Millisecond) {
 		t.Run(after.String(), func(t *testing.T) {
@@ -238,7 +238,7 @@ func TestANewLeaderGoesOn(t *testing.T) {
 }
 
 // When the leader's own node dies, the next leader declares it lost and replaces its Pods.
-func TestTheNextLeaderJudgesTheLast(t *testing.T) {
+func TestNewLeaderDeclaresOldLeaderLost(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
 		w.Settle()
@@ -260,7 +260,7 @@ func TestTheNextLeaderJudgesTheLast(t *testing.T) {
 	})
 }
 
-func TestManyPodsOfALostNodeAreReplacedInPieces(t *testing.T) {
+func TestLostPodsAreReplacedInBatches(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for _, row := range w.Store.List(object.KindNode, "", "") {
@@ -284,7 +284,7 @@ func TestManyPodsOfALostNodeAreReplacedInPieces(t *testing.T) {
 	})
 }
 
-func TestALeaderThatWasSaidToBeLostIsReadyAgain(t *testing.T) {
+func TestLeaderClearsOwnLostCondition(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.StopLeader()
 		w.EditNode("n1", func(n *corev1.Node) {
@@ -298,7 +298,7 @@ func TestALeaderThatWasSaidToBeLostIsReadyAgain(t *testing.T) {
 	})
 }
 
-func TestNewNodesBecomeReadyOnceTheyAreHeard(t *testing.T) {
+func TestNewNodesBecomeReady(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for _, name := range leadertest.ThreeNodes {
 			if c := w.ReadyCondition(name); c.Status != corev1.ConditionTrue {

@@ -34,7 +34,7 @@ func setReadyCondition(row *state.Row, status corev1.ConditionStatus, reason, me
 			return nil, false, nil
 		}
 		if wasAway(cur.Reason) && !wasAway(reason) { // the node may be back but not ready yet
-			object.NoteWasLost(n, object.WasLost{Reason: cur.Reason, Why: cur.Message, From: cur.LastTransitionTime.Time, To: cond.LastTransitionTime.Time})
+			object.RecordNodeLoss(n, object.NodeLoss{Reason: cur.Reason, Why: cur.Message, From: cur.LastTransitionTime.Time, To: cond.LastTransitionTime.Time})
 		}
 		*cur, found = cond, true
 	}

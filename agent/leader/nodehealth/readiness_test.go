@@ -12,10 +12,10 @@ import (
 )
 
 // A node that comes back is often not ready immediately.
-func TestHowANodeWasLostIsNotedWhicheverWayItComesBack(t *testing.T) {
+func TestOutageIsRecordedOnRecovery(t *testing.T) {
 	lost := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	for name, reasons := range map[string][]string{
-		"immediately ready": {object.ReasonNodeLost, "Ready"}, "disconnected first": {object.ReasonNodeLost, object.ReasonApart, "Ready"},
+		"immediately ready": {object.ReasonNodeLost, "Ready"}, "disconnected first": {object.ReasonNodeLost, object.ReasonDisconnected, "Ready"},
 		"agent returns last": {object.ReasonAgentGone, object.ReasonSuspect, "Ready"},
 	} {
 		row := newRow(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u1"}})
@@ -34,7 +34,7 @@ func TestHowANodeWasLostIsNotedWhicheverWayItComesBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		outage := object.Noted[object.WasLost](n, object.AnnotationWasLost)
+		outage := object.JSONAnnotation[object.NodeLoss](n, object.AnnotationWasLost)
 		if outage == nil || outage.Reason != reasons[0] || !outage.From.Equal(lost) || !outage.To.Equal(lost.Add(time.Minute)) {
 			t.Errorf("%s: recorded %+v, want %s for one minute", name, outage, reasons[0])
 		}

@@ -115,7 +115,7 @@ func (l *nodeLoss) throttleMoves(more bool) {
 		"minute (the Pod count of the two fullest nodes, but at least 64)", controller.PodsText(l.waiting), verb, l.budget.Allowance())
 	if l.Throttles.hold(Throttle{Name: ThrottleMoves, Until: until, Open: true, Why: why}) {
 		l.Log.Warn("too many Pods to replace at once; delaying the rest", "count", l.waiting, "allowance", l.budget.Allowance())
-		l.Term.Events.Eventf(controller.AboutNode(l.Name, l.Cache.UidOf(l.Name)), corev1.EventTypeWarning, "MovesSlowed", "%s", why)
+		l.Term.Events.Eventf(controller.AboutNode(l.Name, l.Cache.NodeUID(l.Name)), corev1.EventTypeWarning, "MovesSlowed", "%s", why)
 		l.lost.Add(controller.Everything) // replaceLost continues from here
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // TestMoveBudgetThrottlesMassLoss powers off three of seven full nodes. Two nodes' worth of Pods
 // are replaced at once and the rest as the budget allows, with a throttle that explains the delay.
-func TestMoreThanTwoNodesWorthOfPodsMoveInOrder(t *testing.T) {
+func TestMoveBudgetThrottlesMassLoss(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	names := []string{"n1", "n2", "n3", "n4", "n5", "n6", "n7"}
 	leadertest.Run(t, names, func(w *leadertest.World) {
@@ -49,7 +49,7 @@ func TestMoreThanTwoNodesWorthOfPodsMoveInOrder(t *testing.T) {
 }
 
 // TestTwoNodeLossIsNotThrottled checks that the budget never delays an ordinary loss.
-func TestTheLossOfTwoFullNodesIsNotHeldUp(t *testing.T) {
+func TestTwoNodeLossIsNotThrottled(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *leadertest.World) {
 		w.Deploy("web", 300, "web:v1")
@@ -67,7 +67,7 @@ func TestTheLossOfTwoFullNodesIsNotHeldUp(t *testing.T) {
 }
 
 // TestFlappingNodeGetsNoNewPods powers one node off and on repeatedly.
-func TestANodeThatComesAndGoesGetsNothingNew(t *testing.T) {
+func TestFlappingNodeGetsNoNewPods(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *leadertest.World) {
 		w.Settle()
 		for range 3 {

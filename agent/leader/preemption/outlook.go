@@ -22,7 +22,7 @@ func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 		if candidate != pod {
 			return false
 		}
-		out = &scheduling.Outlook{Priority: priority.Value, Never: priority.Patient}
+		out = &scheduling.Outlook{Priority: priority.Value, Never: priority.NonPreempting}
 		if c.Refused == nil {
 			out.Node, out.Ending = c.Node, true
 			return true
@@ -37,7 +37,7 @@ func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 			out.Node, out.Victims = plan.Node, view.Victims(plan.Pods)
 			return true
 		}
-		view.Futile(request, out)
+		view.ExplainNoPreemption(request, out)
 		return true
 	})
 	if out != nil && out.Ending {
@@ -70,7 +70,7 @@ func (p *Controller) blockingBudgets(keys []string) (out []string) {
 		if budgets == nil {
 			continue
 		}
-		for _, name := range budgets.Against(candidate) {
+		for _, name := range budgets.BlockedBy(candidate) {
 			out = append(out, candidate.Key.Namespace+"/"+name)
 		}
 		budgets.Spend(candidate)

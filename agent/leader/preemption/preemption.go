@@ -69,7 +69,7 @@ func (p *Controller) hasWork() bool {
 		if candidate.Nominated != "" {
 			return true
 		}
-		if priority, ok := p.Cache.View.Priority(candidate.Shape); ok && !priority.Patient && p.Cache.View.Less(priority.Value) {
+		if priority, ok := p.Cache.View.Priority(candidate.Shape); ok && !priority.NonPreempting && p.Cache.View.HasLowerPriority(priority.Value) {
 			return true
 		}
 	}
@@ -234,7 +234,7 @@ func (p *Controller) guard() func(key string) bool {
 		if budgets == nil {
 			return true
 		}
-		if len(budgets.Against(candidate)) > 0 {
+		if len(budgets.BlockedBy(candidate)) > 0 {
 			return false
 		}
 		budgets.Spend(candidate)

@@ -37,7 +37,7 @@ func nominated(w *leadertest.World) (n int) {
 }
 
 // The explanation of an unschedulable Pod includes what preemption can do for it.
-func TestARefusalTellsWhatPreemptionDoes(t *testing.T) {
+func TestRefusalIncludesOutlook(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
 		budget int // minAvailable of the Pods that fill the nodes
@@ -94,7 +94,7 @@ func outlookText(o *scheduling.Outlook) string {
 
 // Two Pods are preempted. The one that exits first is recreated immediately, and must not take the
 // freed room.
-func TestRoomIsKeptUntilTheLastPodThatMakesItHasEnded(t *testing.T) {
+func TestNominationLastsUntilVictimsExit(t *testing.T) {
 	t.Parallel()
 	for name, interrupt := range map[string]func(*leadertest.World){
 		"one leader":   func(*leadertest.World) {},
@@ -123,7 +123,7 @@ func TestRoomIsKeptUntilTheLastPodThatMakesItHasEnded(t *testing.T) {
 	}
 }
 
-func TestRoomIsKeptNoLongerThanItIsNeeded(t *testing.T) {
+func TestNominationEndsWithPod(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1_000_000)
 		w.Deploy("quick", 3, "web:v1", leadertest.CPUAndPriority("1400m", ""))
@@ -139,7 +139,7 @@ func TestRoomIsKeptNoLongerThanItIsNeeded(t *testing.T) {
 }
 
 // Preemption must reach a stable placement for any requests and termination times.
-func TestMakingRoomComesToRest(t *testing.T) {
+func TestPreemptionConverges(t *testing.T) {
 	t.Parallel()
 	for seed := range leadertest.Seeds(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -178,7 +178,7 @@ func TestMakingRoomComesToRest(t *testing.T) {
 	}
 }
 
-func TestAPodThatMakesRoomHasTheEventPreempted(t *testing.T) {
+func TestVictimGetsPreemptedEvent(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1_000_000)
 		w.Deploy("low", 3, "web:v1", leadertest.CPUAndPriority("3", ""))
@@ -196,7 +196,7 @@ func TestAPodThatMakesRoomHasTheEventPreempted(t *testing.T) {
 	})
 }
 
-func TestTheImportantGetRoomWithinBudgets(t *testing.T) {
+func TestPreemptionRespectsBudgets(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1000)
 		w.PutBudget("kept", 2)

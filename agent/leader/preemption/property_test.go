@@ -103,7 +103,7 @@ var priorityClasses = []string{"", "some", "more", "most"}
 // changes. A Pod may be preempted only within its budget, and only for a Pod that then runs, unless
 // a user or a higher-priority Pod intervenes. The cluster must converge to a state in which
 // preemption would help no pending Pod.
-func TestNoPodIsStoppedInVain(t *testing.T) {
+func TestNoUnnecessaryPreemption(t *testing.T) {
 	t.Parallel()
 	var seeds, stops atomic.Int64
 	t.Cleanup(func() { // runs after the parallel subtests

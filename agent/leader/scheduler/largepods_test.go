@@ -19,7 +19,7 @@ func enlarge(s *corev1.PodSpec) {
 
 func enlargeDeployment(d *appsv1.Deployment) { enlarge(&d.Spec.Template.Spec) }
 
-func TestLargePodsAreMadeBoundAndRemovedInSeveralTransactions(t *testing.T) {
+func TestLargePodsAreBatched(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for _, name := range leadertest.ThreeNodes {
@@ -43,7 +43,7 @@ func TestLargePodsAreMadeBoundAndRemovedInSeveralTransactions(t *testing.T) {
 	})
 }
 
-func TestLargePodsOfAJobAndAStatefulSetAreMade(t *testing.T) {
+func TestLargeJobAndStatefulSetPods(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutJob("work", "web:v1", func(s *batchv1.JobSpec) {
@@ -61,7 +61,7 @@ func TestLargePodsOfAJobAndAStatefulSetAreMade(t *testing.T) {
 	})
 }
 
-func TestANodeWithLargePodsOfManyWorkloadsIsDeclaredLost(t *testing.T) {
+func TestNodeLossWithLargePods(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for _, name := range leadertest.ThreeNodes[:2] {
@@ -81,7 +81,7 @@ func TestANodeWithLargePodsOfManyWorkloadsIsDeclaredLost(t *testing.T) {
 	})
 }
 
-func TestNoWaitingPodIsBoundBeforeItHasItsLimits(t *testing.T) {
+func TestLimitsAreAppliedBeforeBinding(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for _, name := range leadertest.ThreeNodes {

@@ -33,8 +33,8 @@ func (p *Scheduler) renewLimits(ctx context.Context) error {
 func (p *Scheduler) outdatedLimits() (ops []*logv1.Op, err error) {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
-	if p.renewed == nil || p.limitsGeneration != p.Cache.LimitNews {
-		p.renewed, p.limitsGeneration = map[*cache.Pod]bool{}, p.Cache.LimitNews
+	if p.renewed == nil || p.limitsGeneration != p.Cache.LimitGeneration {
+		p.renewed, p.limitsGeneration = map[*cache.Pod]bool{}, p.Cache.LimitGeneration
 	}
 	for _, cached := range p.waiting.Sorted() {
 		if _, ok := p.Cache.Limits(cached.Key.Namespace); !ok || p.renewed[cached] {

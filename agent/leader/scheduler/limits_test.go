@@ -40,7 +40,7 @@ func memoryLimits(w *leadertest.World) string {
 	return strings.Join(out, " ")
 }
 
-func TestPodsOfEveryWorkloadGetWhatALimitRangeSays(t *testing.T) {
+func TestLimitRangeAppliesToAllWorkloads(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putLimitRange(w, corev1.LimitRangeItem{Default: memory("256Mi"), DefaultRequest: memory("64Mi")})
 		w.Deploy("web", 1, "v1")
@@ -63,7 +63,7 @@ func TestPodsOfEveryWorkloadGetWhatALimitRangeSays(t *testing.T) {
 	})
 }
 
-func TestALimitRangeReplacesNoPodThatRuns(t *testing.T) {
+func TestLimitRangeLeavesRunningPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "v1")
 		w.Settle()
@@ -87,7 +87,7 @@ func TestALimitRangeReplacesNoPodThatRuns(t *testing.T) {
 	})
 }
 
-func TestPodsThatWaitForLimitsGetThoseOfALaterLimitRange(t *testing.T) {
+func TestPendingPodsGetNewLimitRange(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceLimitsMemory: resource.MustParse("1Gi")}}}
 		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
@@ -112,7 +112,7 @@ func TestPodsThatWaitForLimitsGetThoseOfALaterLimitRange(t *testing.T) {
 	})
 }
 
-func TestALimitRangeThatForbidsNewPodsCostsNoOldOne(t *testing.T) {
+func TestLimitRangeViolationKeepsOldPods(t *testing.T) {
 	const want = `limitrange "team" in namespace default allows a container at most 256Mi of memory, but container main specifies 512Mi`
 	limited := func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Resources.Limits = memory("512Mi") }
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -140,7 +140,7 @@ func TestALimitRangeThatForbidsNewPodsCostsNoOldOne(t *testing.T) {
 	})
 }
 
-func TestAStatefulSetWaitsForClaimsThatItsNamespaceDoesNotAllow(t *testing.T) {
+func TestStatefulSetWaitsForRejectedClaims(t *testing.T) {
 	t.Parallel()
 	setQuota := func(w *leadertest.World, limit string) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsStorage: resource.MustParse(limit)}}}

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestPodWithAMemoryLimitWaitsForTheMemoryCgroup(t *testing.T) {
+func TestMemoryLimitRequiresMemoryCgroup(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		node := leadertest.Decode[corev1.Node](w, leadertest.MustGet(w, state.Key{Kind: object.KindNode, Name: "n1"}))
 		fixed := node.DeepCopy()

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestTwoDatabasesAreKeptApartWhicheverComesFirst(t *testing.T) {
+func TestAntiAffinityIsSymmetric(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("orders", 1, "db:v1", leadertest.AntiAffinity("stock"))
 		w.Settle()
@@ -31,7 +31,7 @@ func TestTwoDatabasesAreKeptApartWhicheverComesFirst(t *testing.T) {
 	})
 }
 
-func TestARolloutOfOnePodForEachNodeEnds(t *testing.T) {
+func TestRolloutWithOnePodPerNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), leadertest.AntiAffinity("web"))
 		w.Settle()
@@ -45,7 +45,7 @@ func TestARolloutOfOnePodForEachNodeEnds(t *testing.T) {
 	})
 }
 
-func TestARolloutIsHeldUpByThePodThatIsNotWell(t *testing.T) {
+func TestStalledRolloutReportsUnreadyPod(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), leadertest.AntiAffinity("web"), leadertest.ProgressDeadline(60))
 		w.Settle()
@@ -60,7 +60,7 @@ func TestARolloutIsHeldUpByThePodThatIsNotWell(t *testing.T) {
 	})
 }
 
-func TestAPodOfAClassThatIsNotThereSaysSo(t *testing.T) {
+func TestMissingPriorityClass(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 1, "web:v1", leadertest.MemoryAndPriority("1Gi", "high"))
 		w.Settle()
@@ -73,7 +73,7 @@ func TestAPodOfAClassThatIsNotThereSaysSo(t *testing.T) {
 	})
 }
 
-func TestPodsThatFitNowhereSaySoAndAreBoundOnceTheyDo(t *testing.T) {
+func TestUnschedulablePodIsBoundLater(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		big := func(d *appsv1.Deployment) {
 			d.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("6Gi")}

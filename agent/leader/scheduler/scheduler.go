@@ -63,7 +63,7 @@ func (p *Scheduler) Controller() *controller.Controller {
 				}
 			},
 			OnUpdate: func() {
-				if gained := p.Cache.View.Gained(); len(p.waiting) > 0 || gained != p.lastGained || p.Cache.VolumeGeneration != p.lastVolumeGeneration {
+				if gained := p.Cache.View.Generation(); len(p.waiting) > 0 || gained != p.lastGained || p.Cache.VolumeGeneration != p.lastVolumeGeneration {
 					p.lastGained, p.lastVolumeGeneration = gained, p.Cache.VolumeGeneration
 					p.queue.Add(controller.Everything)
 				}
@@ -118,8 +118,8 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice,
 	m := p.Cache
 	m.Lock()
 	defer m.Unlock()
-	if p.tried == nil || m.View.Gained() != p.gained || !p.retryAt.IsZero() && !p.Now().Before(p.retryAt) {
-		p.tried, p.gained, p.retryAt = map[*cache.Pod]bool{}, m.View.Gained(), time.Time{}
+	if p.tried == nil || m.View.Generation() != p.gained || !p.retryAt.IsZero() && !p.Now().Before(p.retryAt) {
+		p.tried, p.gained, p.retryAt = map[*cache.Pod]bool{}, m.View.Generation(), time.Time{}
 	}
 	for _, cached := range p.waiting {
 		if !p.tried[cached] && !m.Terminating[cached.Key.Namespace] {
@@ -139,7 +139,7 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice,
 	for i, cached := range waiting {
 		requests[i] = cached.Placed()
 		old := m.Pods[state.Key{Kind: object.KindPod, Namespace: cached.Key.Namespace, Name: cached.Replaces}]
-		requests[i].Instead = old != nil && old.Node != "" && old.Evicted != ""
+		requests[i].Replacement = old != nil && old.Node != "" && old.Evicted != ""
 	}
 	choices = scheduling.Choose(m.View, requests)
 	for i, c := range choices {
@@ -182,7 +182,7 @@ func (p *Scheduler) bind(pods []*cache.Pod, choices []scheduling.Choice, now tim
 				continue
 			}
 		}
-		object.NotePlaced(pod, c)
+		object.RecordPlacement(pod, c)
 		op, err := object.Put(pod, row.Version)
 		if err != nil {
 			return nil, nil, err

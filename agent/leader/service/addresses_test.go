@@ -75,7 +75,7 @@ func (h *history) change(t *rapid.T) {
 	}
 }
 
-func TestWhoHasAnAddressKeepsIt(t *testing.T) {
+func TestAssignIsStable(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		h := drawHistory(t)
 		highest := map[netip.Addr]uint64{}
@@ -129,7 +129,7 @@ func TestWhoHasAnAddressKeepsIt(t *testing.T) {
 	})
 }
 
-func TestTheOneThatWaitedLongestIsNext(t *testing.T) {
+func TestAssignPrefersOldestRequest(t *testing.T) {
 	h := &history{demands: map[string]demand{}, pools: []pool{{"public", []netip.Addr{poolAddr(0), poolAddr(1)}}}, nodes: []holder{{"n1", true}}}
 	for i, name := range []string{"z", "y", "x", "a"} {
 		h.demands[name] = demand{service: name, any: true, since: time.Unix(int64(i), 0)}
@@ -151,7 +151,7 @@ func TestTheOneThatWaitedLongestIsNext(t *testing.T) {
 	}
 }
 
-func TestAnAddressGoesWhereThePodsAre(t *testing.T) {
+func TestAddressFollowsLocalPods(t *testing.T) {
 	h := &history{pools: []pool{{"public", []netip.Addr{poolAddr(0)}}}, nodes: []holder{{"n1", true}, {"n2", true}}}
 	for _, at := range []string{"n2", "n1", ""} {
 		h.demands = map[string]demand{"web": {service: "web", any: true, localNodes: map[string]bool{at: true}}}

@@ -64,7 +64,7 @@ func poolProblems(w *leadertest.World) []string {
 	return object.KindsByName[object.KindAddressPool].Health(pool, nil).Problems
 }
 
-func TestAPoolSkipsReservedAddresses(t *testing.T) {
+func TestPoolSkipsReservedAddresses(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putPoolAndService(w, "192.0.2.7", "192.0.2.0-6")
 		renewFor(w, 2*time.Second, "")
@@ -72,7 +72,7 @@ func TestAPoolSkipsReservedAddresses(t *testing.T) {
 	})
 }
 
-func TestAnAddressOfAnotherHostIsReplaced(t *testing.T) {
+func TestConflictingAddressIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putPoolAndService(w, "192.0.2.50-51")
 		time.Sleep(100 * time.Millisecond)
@@ -85,7 +85,7 @@ func TestAnAddressOfAnotherHostIsReplaced(t *testing.T) {
 	})
 }
 
-func TestAnAddressConflictIsReportedUntilItEnds(t *testing.T) {
+func TestAddressConflictIsReportedUntilResolved(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putPoolAndService(w, "192.0.2.50")
 		renewFor(w, 40*time.Second, "192.0.2.50")

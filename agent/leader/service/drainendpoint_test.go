@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestAPodBehindNoServiceIsToldToEndAtOnce(t *testing.T) {
+func TestDrainEndpointWithoutService(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.CrashAgent("n2") // so that the Pod is not deleted during the test
 		deletedAt := controller.Stamp(time.Now())

@@ -117,7 +117,7 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 			if err != nil {
 				return err
 			}
-			if networking.Stated(old) {
+			if networking.UserDefined(old) {
 				continue
 			}
 			for i := range old.Endpoints {
@@ -273,7 +273,7 @@ func newSlice(s *corev1.Service, name string, numbers []int32) *discoveryv1.Endp
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: s.Namespace, Labels: map[string]string{object.LabelServiceName: s.Name},
-			OwnerReferences: []metav1.OwnerReference{object.Controls(s)},
+			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(s)},
 		},
 		AddressType: discoveryv1.AddressTypeIPv4,
 	}

@@ -79,7 +79,7 @@ func formatEndpoints(in map[string]*discoveryv1.EndpointSlice) []string {
 	return out
 }
 
-func TestWhoIsBehindAService(t *testing.T) {
+func TestServiceEndpoints(t *testing.T) {
 	other := func(p *cache.Pod) { p.Labels = map[string]string{"app": "other"} }
 	tests := map[string]struct {
 		target intstr.IntOrString
@@ -109,7 +109,7 @@ func TestWhoIsBehindAService(t *testing.T) {
 	}
 }
 
-func TestManyEndpointsAreInSeveralSlicesAndFewMove(t *testing.T) {
+func TestEndpointSlicesAreStable(t *testing.T) {
 	var list []*cache.Pod
 	for i := range 350 {
 		list = append(list, webPod(netip.AddrFrom4([4]byte{10, 64, byte(i >> 8), byte(i)}).String()))
@@ -134,7 +134,7 @@ func TestManyEndpointsAreInSeveralSlicesAndFewMove(t *testing.T) {
 	}
 }
 
-func TestOnlyServicesThatAChangeConcernsAreLookedAt(t *testing.T) {
+func TestOnlyAffectedServicesAreQueued(t *testing.T) {
 	m := withPods(webPod("10.64.0.1"))
 	s := service(intstr.FromInt32(8080))
 	key := object.KeyOf(s)
@@ -201,7 +201,7 @@ func withTerminatingPod(t *testing.T) (m *Controller, key state.Key, writeSlices
 	}
 }
 
-func TestAPodIsReleasedOnceAllHaveLetGo(t *testing.T) {
+func TestDrainEndpointWaitsForAcks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, key, writeSlices := withTerminatingPod(t)
 		done := make(chan error, 1)
@@ -238,7 +238,7 @@ func TestAPodIsReleasedOnceAllHaveLetGo(t *testing.T) {
 	})
 }
 
-func TestAPodThatIsForcedOutWaitsForNobody(t *testing.T) {
+func TestDrainEndpointEndsOnForcedDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, key, writeSlices := withTerminatingPod(t)
 		writeSlices()
@@ -259,7 +259,7 @@ func TestAPodThatIsForcedOutWaitsForNobody(t *testing.T) {
 	})
 }
 
-func TestNodesThatDoNotAnswerDelayAPodForSoLong(t *testing.T) {
+func TestDrainEndpointTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, key, writeSlices := withTerminatingPod(t)
 		l.acks.Set("n1", writeSlices())
@@ -285,7 +285,7 @@ func (l localLog) Commit(_ context.Context, txn *logv1.Txn) (uint64, error) {
 }
 
 // When the Service is deleted too, no slice lists the Pod, but nodes may still route to it.
-func TestAPodWhoseServiceIsGoneWaitsUntilAllKnow(t *testing.T) {
+func TestDrainEndpointAfterServiceDeletion(t *testing.T) {
 	for _, terminating := range []bool{false, true} { // whether the Pod was terminating before the Service was deleted
 		synctest.Test(t, func(t *testing.T) {
 			l, key, writeSlices := withTerminatingPod(t)
@@ -317,14 +317,14 @@ func TestAPodWhoseServiceIsGoneWaitsUntilAllKnow(t *testing.T) {
 	}
 }
 
-func TestAPodOfNoServiceIsReleasedAtOnce(t *testing.T) {
+func TestDrainEndpointSkipsUnselectedPod(t *testing.T) {
 	m := withPods(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = true }))
 	if late, err := m.DrainEndpoint(t.Context(), state.Key{Kind: object.KindPod, Namespace: "default", Name: "p-10-64-0-1"}, "uid-10.64.0.1"); err != nil || late != nil {
 		t.Errorf("got %v, %v; want nil, nil", late, err)
 	}
 }
 
-func TestWhomAPolicyLetsThrough(t *testing.T) {
+func TestResolvePolicy(t *testing.T) {
 	m := withPods(webPod("10.64.0.1"), webPod("10.64.0.2", func(p *cache.Pod) { p.Labels = map[string]string{"role": "friend"} }), webPod("10.64.0.3", func(p *cache.Pod) {
 		p.Key.Namespace, p.Labels = "shop", map[string]string{"role": "friend"}
 	}))
@@ -375,7 +375,7 @@ func TestWhomAPolicyLetsThrough(t *testing.T) {
 	}
 }
 
-func TestWhatIsLeftOfAServiceIsLookedAt(t *testing.T) {
+func TestEnqueueLeftovers(t *testing.T) {
 	deleted := service(intstr.FromInt32(8080))
 	deleted.Name = "gone"
 	m := withPods()

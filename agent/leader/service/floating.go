@@ -112,7 +112,7 @@ func (w *Controller) demands() []demand {
 	defer w.Cache.Unlock()
 	var out []demand
 	for key, s := range w.services {
-		d := demand{service: key.Namespace + "/" + key.Name, exact: networking.PoolWants(s), since: s.CreationTimestamp.Time}
+		d := demand{service: key.Namespace + "/" + key.Name, exact: networking.RequestedPoolAddresses(s), since: s.CreationTimestamp.Time}
 		d.any = networking.Balanced(s) && s.Spec.LoadBalancerIP == "" && !networking.OnNodes(s, true)
 		if d.any || len(d.exact) > 0 {
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
@@ -133,7 +133,7 @@ func (w *Controller) holders() ([]holder, map[netip.Addr]string, error) {
 	var holders []holder
 	var objects []*corev1.Node
 	for _, n := range nodes {
-		holders = append(holders, holder{n.node.Name, n.ready && n.undrained && networking.LetsIn(n.node)})
+		holders = append(holders, holder{n.node.Name, n.ready && n.undrained && networking.AcceptsIngress(n.node)})
 		objects = append(objects, n.node)
 	}
 	reserved := networking.ReservedAddresses(objects)
@@ -239,7 +239,7 @@ func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool,
 func (w *Controller) addressTable() *lease.AddressTable {
 	t := w.leases.table
 	if t.Wait = lease.AddressWait; w.Format() < formatShortAddressWait {
-		t.Wait = lease.AddressWaitBefore
+		t.Wait = lease.AddressWaitLegacy
 	}
 	return t
 }
@@ -297,7 +297,7 @@ func (w *Controller) LeaseAddresses(ctx context.Context, node string, claims []l
 			w.addressQueue.Add(controller.Everything)
 		}
 		w.leases.requests[c.Addr] = next
-		if w.addressTable().Ask(now, c) {
+		if w.addressTable().Grant(now, c) {
 			granted = append(granted, c.Addr)
 		}
 	}

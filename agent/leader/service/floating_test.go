@@ -36,7 +36,7 @@ func leaseAddress(w *leadertest.World, u object.AddressUse, held uint64) bool {
 	return len(got) == 1
 }
 
-func TestAnAddressStaysWithItsNodeAndItsService(t *testing.T) {
+func TestAddressLeaseAndFailover(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		for i, name := range []string{"n1", "n2", "n3"} {
 			setAddress(w, name, fmt.Sprint("192.0.2.", i+1))

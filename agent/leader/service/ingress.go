@@ -95,14 +95,14 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 	if equality.Semantic.DeepEqual(*status, s.Status) && s.Spec.LoadBalancerIP == requestedIP {
 		return 0, nil
 	}
-	oldReason := networking.Unreached(s)
+	oldReason := networking.UnreachableReason(s)
 	s.Status = *status
 	op, err := object.Put(s, row.Version)
 	if err != nil {
 		return 0, err
 	}
 	index, err := w.Commit(ctx, []*logv1.Op{op})
-	if reason := networking.Unreached(s); err == nil && reason != "" && reason != oldReason && !meta.IsStatusConditionPresentAndEqual(s.Status.Conditions, networking.ServiceReachable, metav1.ConditionUnknown) {
+	if reason := networking.UnreachableReason(s); err == nil && reason != "" && reason != oldReason && !meta.IsStatusConditionPresentAndEqual(s.Status.Conditions, networking.ServiceReachable, metav1.ConditionUnknown) {
 		w.Events.Add(controller.NewEvent(controller.AboutObject(s), corev1.EventTypeWarning, "NotReachable", reason))
 	}
 	return index, err
@@ -164,7 +164,7 @@ func poolIngress(s *corev1.Service, alloc poolAllocation) ([]corev1.LoadBalancer
 		}
 	}
 	if s.Spec.LoadBalancerIP == "" {
-		named := networking.PoolWants(s)
+		named := networking.RequestedPoolAddresses(s)
 		if i := slices.IndexFunc(alloc.addrs, func(a netip.Addr) bool { return !slices.Contains(named, a) }); i >= 0 {
 			s.Spec.LoadBalancerIP = alloc.addrs[i].String()
 		} else {
@@ -235,7 +235,7 @@ func nodeIngress(s *corev1.Service, nodes []ingressNode) ([]corev1.LoadBalancerI
 		if !n.ready {
 			continue
 		}
-		if ready++; !networking.LetsIn(n.node) {
+		if ready++; !networking.AcceptsIngress(n.node) {
 			continue
 		}
 		allowed++

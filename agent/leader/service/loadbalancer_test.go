@@ -22,7 +22,7 @@ func ingressStatus(w *leadertest.World) string {
 	if err != nil {
 		w.T.Fatal(err)
 	}
-	return fmt.Sprint(networking.IngressAddresses(s), " ", networking.Unreached(s))
+	return fmt.Sprint(networking.IngressAddresses(s), " ", networking.UnreachableReason(s))
 }
 
 // setAddress sets a node's advertised address.
@@ -40,7 +40,7 @@ func setAddress(w *leadertest.World, name, addr string, change ...func(*corev1.N
 	w.Put(n)
 }
 
-func TestAServiceNamesTheNodesThatLeadToIt(t *testing.T) {
+func TestIngressListsEligibleNodes(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		for i, name := range []string{"n1", "n2", "n3"} {
 			setAddress(w, name, fmt.Sprint("192.0.2.", i+1))
@@ -72,7 +72,7 @@ func TestAServiceNamesTheNodesThatLeadToIt(t *testing.T) {
 	})
 }
 
-func TestAServiceGetsThePortOfAnotherThatGoes(t *testing.T) {
+func TestServiceGetsReleasedPort(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		setAddress(w, "n1", "192.0.2.1")
 		newLoadBalancer := func(name string) *corev1.Service {

@@ -42,7 +42,7 @@ func (w *Controller) mirrored(s *corev1.Service) map[string]*discoveryv1.Endpoin
 	out := map[string]*discoveryv1.EndpointSlice{}
 	for i, slice := range networking.SlicesOf(e) {
 		slice.Name = sliceName(e.Name, "endpoints", 0, i)
-		slice.OwnerReferences = append(slice.OwnerReferences, object.Controls(e))
+		slice.OwnerReferences = append(slice.OwnerReferences, object.ControllerRef(e))
 		out[slice.Name] = slice
 	}
 	return out

@@ -14,7 +14,7 @@ import (
 )
 
 // A deleted Pod's address is later reused by another Pod, possibly in another namespace.
-func TestAStatedAddressIsNoOtherPodsLater(t *testing.T) {
+func TestManualEndpointsDropDeletedPodAddresses(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:v1")
 		w.Settle()

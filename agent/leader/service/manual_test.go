@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-func TestEndpointsOfAPersonBecomeSlices(t *testing.T) {
+func TestManualEndpointsAreMirrored(t *testing.T) {
 	m := withPods(webPod("10.64.0.1"))
 	s := service(intstr.FromInt32(8080))
 	s.Spec.Selector = nil
@@ -32,7 +32,7 @@ func TestEndpointsOfAPersonBecomeSlices(t *testing.T) {
 	var got []string
 	for name, slice := range m.slices(key) {
 		if slice.Name != name || slice.Labels[object.LabelServiceName] != s.Name || slice.Labels[discoveryv1.LabelManagedBy] == "" ||
-			slice.Annotations[networking.AnnotationPodAddresses] != "10.64.0.1" || networking.Stated(slice) || networking.Selected(slice) {
+			slice.Annotations[networking.AnnotationPodAddresses] != "10.64.0.1" || networking.UserDefined(slice) || networking.Selected(slice) {
 			t.Errorf("%s: %+v", name, slice.ObjectMeta)
 		}
 		for i := range slice.Endpoints {

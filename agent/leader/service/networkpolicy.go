@@ -147,7 +147,7 @@ func (w *Controller) resolvePolicy(key state.Key) *object.ResolvedNetworkPolicy 
 		return nil
 	}
 	out := &object.ResolvedNetworkPolicy{ObjectMeta: metav1.ObjectMeta{
-		Name: key.Name, Namespace: key.Namespace, OwnerReferences: []metav1.OwnerReference{object.Controls(p.object)},
+		Name: key.Name, Namespace: key.Namespace, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(p.object)},
 	}}
 	out.Spec.PodSelector = p.object.Spec.PodSelector
 	for _, t := range p.object.Spec.PolicyTypes {

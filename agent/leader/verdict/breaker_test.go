@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestOneNodeThatComesAndGoesIsNotMany(t *testing.T) {
+func TestBreakerCountsDistinctNodes(t *testing.T) {
 	m := New("n1", Defaults())
 	now := time.Unix(1000, 0)
 	for range 20 {

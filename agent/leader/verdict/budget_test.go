@@ -29,7 +29,7 @@ func TestAllowance(t *testing.T) {
 }
 
 // TestBudgetLimitsMoves spends the budget at random times and checks every one-minute window.
-func TestTheBudgetIsKept(t *testing.T) {
+func TestBudgetLimitsMoves(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		type spending struct {
 			at time.Time

@@ -32,7 +32,7 @@ func (s *script) flap() time.Duration {
 	return took
 }
 
-func TestANodeThatComesAndGoesIsTrustedLaterEachTime(t *testing.T) {
+func TestFlappingDelaysGrow(t *testing.T) {
 	s := newScript(t, five()...).wait(2 * time.Second)
 	var took, trusted []time.Duration
 	for range 6 {
@@ -54,7 +54,7 @@ func TestANodeThatComesAndGoesIsTrustedLaterEachTime(t *testing.T) {
 	}
 }
 
-func TestSomebodyIsTrustedWhateverHappens(t *testing.T) {
+func TestAtMostHalfAreDistrusted(t *testing.T) {
 	s := newScript(t, five()...).wait(2 * time.Second)
 	for _, name := range five()[1:] {
 		for range 6 {

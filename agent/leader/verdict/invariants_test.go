@@ -13,7 +13,7 @@ import (
 
 // TestInvariants feeds the Machine valid and invalid events in random order, and checks its
 // invariants.
-func TestLaws(t *testing.T) {
+func TestInvariants(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		size := rapid.IntRange(1, 9).Draw(t, "size")
 		var names []string
@@ -132,7 +132,7 @@ func (l *invariants) step(now time.Time, ev Event) {
 	}
 }
 
-func TestNobodyElseIsLookedAtWhileNothingHappens(t *testing.T) {
+func TestHealthyClusterIsIdle(t *testing.T) {
 	var names []string
 	for i := range 1000 {
 		names = append(names, fmt.Sprintf("n%d", i+1))

@@ -354,7 +354,7 @@ func (w *world) powerOff(name string) {
 	n.hostUp, n.agentUp, n.died = false, false, w.now
 }
 
-func TestNobodyIsLostToLossAndStalls(t *testing.T) {
+func TestNoFalseLossUnderPacketLossAndStalls(t *testing.T) {
 	t.Parallel()
 	steps, gone := 0, 0
 	for seed := range seeds(20) {
@@ -380,7 +380,7 @@ func TestNobodyIsLostToLossAndStalls(t *testing.T) {
 	t.Logf("%d steps, %d agents temporarily considered gone", steps, gone)
 }
 
-func TestEveryDeathIsFoundInTime(t *testing.T) {
+func TestFailureIsDetectedInTime(t *testing.T) {
 	t.Parallel()
 	worst := map[int]time.Duration{}
 	for seed := range seeds(60) {
@@ -403,7 +403,7 @@ func TestEveryDeathIsFoundInTime(t *testing.T) {
 	t.Logf("worst by size: %v", worst)
 }
 
-func TestTheDeathOfTheLeaderWithAnotherIsFound(t *testing.T) {
+func TestLeaderAndPeerFailTogether(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(30) {
 		w := newWorld(seed, 7, 0.02)
@@ -435,7 +435,7 @@ func TestTheDeathOfTheLeaderWithAnotherIsFound(t *testing.T) {
 	}
 }
 
-func TestACrashedAgentIsNotALostMachine(t *testing.T) {
+func TestAgentCrashGetsGracePeriod(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(30) {
 		w := newWorld(seed, 5, 0.05)

@@ -492,7 +492,7 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-func TestEvidenceNamesWhoSaidAndWhoVerified(t *testing.T) {
+func TestEvidenceListsReportersAndHelpers(t *testing.T) {
 	s := newScript(t, five()...).wait(2*time.Second).report("n2", "n4", "n3")
 	start := s.now
 	s.wait(250*time.Millisecond).answer("n2", Silent, 3, Silent).wait(250 * time.Millisecond)
@@ -515,7 +515,7 @@ func TestEvidenceNamesWhoSaidAndWhoVerified(t *testing.T) {
 	}
 }
 
-func TestManySuspectsAtOnceSlowTheVerdictsAndComeInBatches(t *testing.T) {
+func TestBreakerBatchesVerdicts(t *testing.T) {
 	var nodes []string
 	for i := range 20 {
 		nodes = append(nodes, fmt.Sprintf("n%d", i+1))

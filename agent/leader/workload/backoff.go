@@ -9,9 +9,9 @@ import (
 const (
 	// InitialBackoff is the minimum time between the creation of a Pod that has terminated and the
 	// creation of its replacement. It prevents a hot loop when a node rejects the Pod immediately.
-	EndedStays = 10 * time.Second
+	InitialBackoff = 10 * time.Second
 	// MaxBackoff is the upper limit of the backoff.
-	LongestStay = 5 * time.Minute
+	MaxBackoff = 5 * time.Minute
 	// backoffResetAfter is how long a Pod must have existed for its termination to reset the
 	// backoff.
 	backoffResetAfter = 10 * time.Minute
@@ -34,5 +34,5 @@ func (b Backoff) Next(p *cache.Pod, now time.Time) (Backoff, time.Duration) {
 		}
 		b = Backoff{p.Uid, b.Times + 1}
 	}
-	return b, min(LongestStay, EndedStays<<min(b.Times-1, 10))
+	return b, min(MaxBackoff, InitialBackoff<<min(b.Times-1, 10))
 }

@@ -39,7 +39,7 @@ type DriverConfig struct {
 	Forget func(key state.Key, uid string)
 	// Observe is called when a workload changes and reports whether its replica count may have
 	// changed. If Observe is nil, every change is assumed to affect the count.
-	Heard func(key state.Key, row *state.Row) (resized bool, err error)
+	Observe func(key state.Key, row *state.Row) (resized bool, err error)
 }
 
 // Driver runs the planner for workloads that own their Pods directly. It tracks the workloads,
@@ -97,9 +97,9 @@ func (d *Driver) put(key state.Key, row *state.Row) error {
 		return nil
 	}
 	resized := true
-	if d.cfg.Heard != nil {
+	if d.cfg.Observe != nil {
 		var err error
-		if resized, err = d.cfg.Heard(key, row); err != nil {
+		if resized, err = d.cfg.Observe(key, row); err != nil {
 			return err
 		}
 	}
@@ -159,7 +159,7 @@ func (d *Driver) next(ctx context.Context, key state.Key) (requeueAfter time.Dur
 		return 0, err
 	}
 	d.Events.Add(out.Events...)
-	return out.Again, nil
+	return out.RequeueAfter, nil
 }
 
 // Plan proposes the next step of a workload; see [Planner].

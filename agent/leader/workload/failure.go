@@ -18,14 +18,14 @@ import (
 const maxLines = 10
 
 // NewFailure builds the failure record of a revision from the Pod that caused it to fail.
-func FailureBy(store *state.Store, pod *cache.Pod, now time.Time) (*object.RevisionFailure, error) {
+func NewFailure(store *state.Store, pod *cache.Pod, now time.Time) (*object.RevisionFailure, error) {
 	p, err := controller.ReadPod(store, pod)
 	if err != nil {
 		return nil, err
 	}
 	problem := core.ProblemOf(p)
 	if problem.Severity < core.NotReady {
-		problem = core.PodProblem{Reason: object.ReasonTooSlow, Message: "not ready"}
+		problem = core.PodProblem{Reason: object.ReasonProgressDeadline, Message: "not ready"}
 	}
 	out := &object.RevisionFailure{
 		Time: controller.Stamp(now), Reason: problem.Reason, Message: problem.Text(), Container: problem.Container, Pod: p.Name, Node: p.Spec.NodeName,

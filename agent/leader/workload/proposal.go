@@ -18,11 +18,11 @@ import (
 
 // Proposal is one step of one workload, ready to be committed.
 type Proposal struct {
-	Ops    []*logv1.Op
-	Again  time.Duration      // requeue after this delay, if nonzero
-	Events []controller.Event // recorded after the commit
-	About  controller.Subject // the workload
-	Made   []scheduling.Pod   // new Pods that were assigned a node
+	Ops          []*logv1.Op
+	RequeueAfter time.Duration      // requeue after this delay, if nonzero
+	Events       []controller.Event // recorded after the commit
+	About        controller.Subject // the workload
+	Scheduled    []scheduling.Pod   // new Pods that were assigned a node
 }
 
 // AddEvent adds an Event to record after the proposal is committed.
@@ -31,9 +31,9 @@ func (p *Proposal) AddEvent(about controller.Subject, eventType, reason, format 
 }
 
 // RequeueIn requeues the workload after at most the given delay, even if nothing changes.
-func (p *Proposal) LookAgain(delay time.Duration) {
-	if p.Again == 0 || delay < p.Again {
-		p.Again = delay
+func (p *Proposal) RequeueIn(delay time.Duration) {
+	if p.RequeueAfter == 0 || delay < p.RequeueAfter {
+		p.RequeueAfter = delay
 	}
 }
 
@@ -70,7 +70,7 @@ func (p *Proposal) Finish(obj object.Object, row *state.Row) error {
 func (p *Proposal) Create(pod *corev1.Pod, expect uint64, request scheduling.Pod, c scheduling.Choice, now time.Time, detail string) error {
 	if c.Node != "" || c.Refused != nil {
 		controller.SetScheduled(pod, c, now)
-		object.NotePlaced(pod, c)
+		object.RecordPlacement(pod, c)
 	}
 	if err := p.Put(pod, expect); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (p *Proposal) Create(pod *corev1.Pod, expect uint64, request scheduling.Pod
 		p.AddEvent(controller.AboutObject(pod), corev1.EventTypeWarning, "FailedScheduling", "%s", c.Refused)
 	case c.Node != "":
 		request.Node = c.Node
-		p.Made = append(p.Made, request)
+		p.Scheduled = append(p.Scheduled, request)
 		p.AddEvent(controller.AboutObject(pod), corev1.EventTypeNormal, "Scheduled", "assigned to %s", c.Node)
 	}
 	return nil

@@ -33,9 +33,9 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 	var matched *scheduling.Labels // shared by Pods with equal labels
 	for key, pod := range pods {
 		switch {
-		case matched != nil && pod.Neighbour == matched, !pod.Active(), pod.Exclusive:
+		case matched != nil && pod.Neighbor == matched, !pod.Active(), pod.Exclusive:
 		case match.Matches(labels.Set(pod.Labels)):
-			matched = pod.Neighbour
+			matched = pod.Neighbor
 		default:
 			strays[key] = pod
 		}
@@ -86,7 +86,7 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 		if err != nil {
 			return false, err
 		}
-		full.OwnerReferences = append(slices.Clone(full.OwnerReferences), object.Controls(owner))
+		full.OwnerReferences = append(slices.Clone(full.OwnerReferences), object.ControllerRef(owner))
 		if err := p.Put(full, pod.Version); err != nil {
 			return false, err
 		}

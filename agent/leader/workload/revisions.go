@@ -23,11 +23,11 @@ type Revision struct {
 
 // Revisions is the template history of a workload, oldest first.
 type Revisions struct {
-	All    []*Revision
-	Wanted *Revision // matches the current template
+	All     []*Revision
+	Desired *Revision // matches the current template
 	// Reverted is true if the template was changed back to an earlier one, which renumbered
 	// Desired.
-	GoneBackTo bool
+	Reverted bool
 }
 
 // LoadRevisions reads the Revisions of a workload and adds one for its template if needed.
@@ -48,27 +48,27 @@ func LoadRevisions(t *controller.Term, owner object.Object, template *corev1.Pod
 	hash := object.RevisionHash(object.TemplateHash(template), []object.RevisionConfig{{Kind: object.KeyOf(owner).Kind}})
 	name := object.RevisionName(owner.GetName(), hash)
 	if i := slices.IndexFunc(out.All, func(r *Revision) bool { return r.Name == name }); i >= 0 {
-		out.Wanted = out.All[i]
-		if out.Wanted.Spec.Number < newest {
-			out.Wanted.Spec.Number, out.Wanted.Changed, out.GoneBackTo = newest+1, true, true
-			out.All = append(slices.Delete(out.All, i, i+1), out.Wanted)
+		out.Desired = out.All[i]
+		if out.Desired.Spec.Number < newest {
+			out.Desired.Spec.Number, out.Desired.Changed, out.Reverted = newest+1, true, true
+			out.All = append(slices.Delete(out.All, i, i+1), out.Desired)
 		}
-		if cause := owner.GetAnnotations()[object.AnnotationCause]; cause != "" && object.SetCause(out.Wanted.Revision, cause) {
-			out.Wanted.Changed = true
+		if cause := owner.GetAnnotations()[object.AnnotationCause]; cause != "" && object.SetCause(out.Desired.Revision, cause) {
+			out.Desired.Changed = true
 		}
 		return out, nil
 	}
-	out.Wanted = &Revision{Changed: true, Revision: &object.Revision{
+	out.Desired = &Revision{Changed: true, Revision: &object.Revision{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: owner.GetNamespace(), UID: types.UID(t.UID()), CreationTimestamp: controller.Stamp(now), Generation: 1,
-			OwnerReferences: []metav1.OwnerReference{object.Controls(owner)}, Labels: map[string]string{object.LabelTemplateHash: hash},
+			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(owner)}, Labels: map[string]string{object.LabelTemplateHash: hash},
 		},
 		Spec: object.RevisionSpec{Number: newest + 1, Template: *template.DeepCopy()},
 	}}
 	if cause := owner.GetAnnotations()[object.AnnotationCause]; cause != "" {
-		out.Wanted.Annotations = map[string]string{object.AnnotationCause: cause}
+		out.Desired.Annotations = map[string]string{object.AnnotationCause: cause}
 	}
-	out.All = append(out.All, out.Wanted)
+	out.All = append(out.All, out.Desired)
 	return out, nil
 }
 
@@ -83,7 +83,7 @@ func (r *Revisions) Named(name string) *Revision {
 // Stable returns the newest Revision other than Desired that has been healthy, or nil.
 func (r *Revisions) Stable() *Revision {
 	for _, rev := range slices.Backward(r.All) {
-		if rev != r.Wanted && rev.Status.Healthy != nil {
+		if rev != r.Desired && rev.Status.Healthy != nil {
 			return rev
 		}
 	}
@@ -99,7 +99,7 @@ func (r *Revisions) Write(out *Proposal, counts map[string]object.RevisionStatus
 	}
 	unused := slices.DeleteFunc(slices.Clone(r.All), func(rev *Revision) bool {
 		_, used := counts[rev.Name]
-		return used || rev == r.Wanted
+		return used || rev == r.Desired
 	})
 	trimmed := unused[:max(0, len(unused)-keep)]
 	for _, rev := range r.All {

@@ -19,20 +19,20 @@ import (
 )
 
 // NodeContext holds the inputs to a container spec that do not come from the Pod.
-type Place struct {
-	HostIP   string
-	Hostname string                // the host's name
-	Left     func(string)          // reports a key omitted from the environment; may be nil
-	PodIP    string                // empty if the Pod has no address of its own
-	MTU      int                   // MTU of the Pod's interface
-	Names    bool                  // the node serves cluster DNS
-	Sources  *PodConfig            // may be nil
-	Machine  Machine               // provides the defaults for unset limits
-	Resolv   func(own bool) string // returns the host's resolv.conf; nil if it has none
-	Services []*corev1.Service     // Services in the Pod's namespace, sorted by name
+type NodeContext struct {
+	HostIP       string
+	Hostname     string                // the host's name
+	OnSkippedKey func(string)          // reports a key omitted from the environment; may be nil
+	PodIP        string                // empty if the Pod has no address of its own
+	MTU          int                   // MTU of the Pod's interface
+	ClusterDNS   bool                  // the node serves cluster DNS
+	Sources      *PodConfig            // may be nil
+	Machine      Machine               // provides the defaults for unset limits
+	Resolv       func(own bool) string // returns the host's resolv.conf; nil if it has none
+	Services     []*corev1.Service     // Services in the Pod's namespace, sorted by name
 }
 
-func (p Place) sources() *PodConfig {
+func (p NodeContext) sources() *PodConfig {
 	if p.Sources == nil {
 		return NewPodConfig(nil, nil)
 	}
@@ -43,7 +43,7 @@ func (p Place) sources() *PodConfig {
 // inherit from its image, separated by spaces. Kubernetes can only override them.
 const annotationUnsetEnv = "compose.skein.dev/unset-env."
 
-func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, node Place) (Variables, error) {
+func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, node NodeContext) (Variables, error) {
 	v := Variables{values: map[string]string{}, inherited: map[string]bool{}}
 	v.setInherited("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
 	v.setInherited("HOSTNAME", node.hostname(pod))
@@ -81,7 +81,7 @@ func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, node Pl
 
 // setAll sets a variable for each key of a ConfigMap or Secret. As in Kubernetes, keys that cannot
 // be variables are skipped and reported.
-func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvFromSource, node Place) error {
+func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvFromSource, node NodeContext) error {
 	kind, name, optional := object.KindConfigMap, "", (*bool)(nil)
 	switch {
 	case from.ConfigMapRef != nil:
@@ -108,14 +108,14 @@ func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.En
 			v.set(from.Prefix+key, value)
 			continue
 		}
-		if node.Left != nil {
-			node.Left(fmt.Sprintf("key %q of %s %q was omitted from the environment of container %s: %s", key, kind, manifestName(pod, name), c.Name, why))
+		if node.OnSkippedKey != nil {
+			node.OnSkippedKey(fmt.Sprintf("key %q of %s %q was omitted from the environment of container %s: %s", key, kind, manifestName(pod, name), c.Name, why))
 		}
 	}
 	return nil
 }
 
-func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, node Place) (value string, found bool, err error) {
+func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, node NodeContext) (value string, found bool, err error) {
 	switch {
 	case from.FieldRef != nil:
 		return field(pod, from.FieldRef.FieldPath, node), true, nil

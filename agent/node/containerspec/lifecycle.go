@@ -27,7 +27,7 @@ type Member struct {
 }
 
 // Members returns a Pod's containers in start order.
-func MembersOf(pod *corev1.Pod) []Member {
+func Members(pod *corev1.Pod) []Member {
 	out := make([]Member, 0, len(pod.Spec.InitContainers)+len(pod.Spec.Containers))
 	for i := range pod.Spec.InitContainers {
 		c := &pod.Spec.InitContainers[i]
@@ -92,7 +92,7 @@ func matchesExitCodes(codes *corev1.ContainerRestartRuleOnExitCodes, last contai
 // that has not succeeded or sidecar that is not up. started reports whether a sidecar is up.
 func Due(members []Member, statuses []container.Status, started func(name string) bool) int {
 	for _, m := range members {
-		if attempts := AttemptsOf(m.Name, statuses); m.Role == RoleApp && len(attempts) > 0 && !attempts[0].Stale {
+		if attempts := Attempts(m.Name, statuses); m.Role == RoleApp && len(attempts) > 0 && !attempts[0].Stale {
 			return len(members) // initialization is complete and does not repeat if a sidecar fails
 		}
 	}
@@ -128,7 +128,7 @@ func WaitsFor(members []Member, statuses []container.Status, started func(name s
 
 // AppsTerminated reports whether all of a Pod's app containers have exited and will not be
 // restarted.
-func Over(pod *corev1.Pod, statuses []container.Status) bool {
+func AppsTerminated(pod *corev1.Pod, statuses []container.Status) bool {
 	for i := range pod.Spec.Containers {
 		if !(Member{Container: &pod.Spec.Containers[i]}).terminated(pod, statuses) {
 			return false
@@ -139,13 +139,13 @@ func Over(pod *corev1.Pod, statuses []container.Status) bool {
 
 // terminated reports whether the container has exited and will not be restarted.
 func (m Member) terminated(pod *corev1.Pod, statuses []container.Status) bool {
-	attempts := AttemptsOf(m.Name, statuses)
+	attempts := Attempts(m.Name, statuses)
 	return len(attempts) > 0 && attempts[0].State == container.Exited && !Restarts(pod, m, attempts[0])
 }
 
 // InitFailed reports whether an init container has failed and will not be restarted.
-func Stuck(pod *corev1.Pod, statuses []container.Status) bool {
-	return slices.ContainsFunc(MembersOf(pod), func(m Member) bool {
+func InitFailed(pod *corev1.Pod, statuses []container.Status) bool {
+	return slices.ContainsFunc(Members(pod), func(m Member) bool {
 		return m.Role == RoleInit && m.terminated(pod, statuses) && !m.Succeeded(statuses)
 	})
 }
@@ -157,7 +157,7 @@ func StopOrder(pod *corev1.Pod, list []container.Status) [][]container.Status {
 	sidecars := map[string][]container.Status{}
 	var names []string
 	if pod != nil {
-		for _, m := range MembersOf(pod) {
+		for _, m := range Members(pod) {
 			if m.Role == RoleSidecar {
 				names = append(names, m.Name)
 			}
@@ -178,7 +178,7 @@ func StopOrder(pod *corev1.Pod, list []container.Status) [][]container.Status {
 }
 
 // Attempts returns the attempts of the named container, newest first.
-func AttemptsOf(name string, statuses []container.Status) []container.Status {
+func Attempts(name string, statuses []container.Status) []container.Status {
 	var out []container.Status
 	for _, s := range statuses {
 		if s.ID.Name == name {
@@ -194,7 +194,7 @@ func ContainerNamed(pod *corev1.Pod, name string) *corev1.Container {
 	if pod == nil {
 		return nil
 	}
-	for _, m := range MembersOf(pod) {
+	for _, m := range Members(pod) {
 		if m.Name == name {
 			return m.Container
 		}
@@ -206,7 +206,7 @@ func QOSClass(pod *corev1.Pod) corev1.PodQOSClass {
 	if guaranteed(pod) {
 		return corev1.PodQOSGuaranteed
 	}
-	for _, c := range MembersOf(pod) {
+	for _, c := range Members(pod) {
 		for _, list := range []corev1.ResourceList{c.Resources.Requests, c.Resources.Limits} {
 			if !list.Cpu().IsZero() || !list.Memory().IsZero() {
 				return corev1.PodQOSBurstable
@@ -217,7 +217,7 @@ func QOSClass(pod *corev1.Pod) corev1.PodQOSClass {
 }
 
 func guaranteed(pod *corev1.Pod) bool {
-	for _, c := range MembersOf(pod) {
+	for _, c := range Members(pod) {
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
 			limit, request := c.Resources.Limits[name], c.Resources.Requests[name]
 			if limit.IsZero() || limit.Cmp(request) != 0 {

@@ -15,7 +15,7 @@ import (
 )
 
 // Mount points have mode 0555, so only root can create one inside another.
-func TestVolumesInAVolumeOfFilesGetMountPoints(t *testing.T) {
+func TestNestMounts(t *testing.T) {
 	dir := t.TempDir()
 	pod, c := &corev1.Pod{}, &corev1.Container{}
 	var mounts []container.Mount

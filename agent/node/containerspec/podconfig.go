@@ -39,11 +39,11 @@ type PodConfig struct {
 	policies map[string]*skeinv1.NamespacePolicy // by namespace
 	fresh    map[string]bool                     // names received since the last reset; nil once the snapshot is complete
 	synced   bool                                // has synced since the agent started
-	News     notify.Signal
+	Changed  notify.Signal
 }
 
 func NewPodConfig(files MemoryFiles, log *slog.Logger) *PodConfig {
-	s := &PodConfig{log: log, files: files, sources: map[state.Key]*skeinv1.Source{}, policies: map[string]*skeinv1.NamespacePolicy{}, News: notify.New()}
+	s := &PodConfig{log: log, files: files, sources: map[state.Key]*skeinv1.Source{}, policies: map[string]*skeinv1.NamespacePolicy{}, Changed: notify.New()}
 	if files == nil {
 		return s
 	}
@@ -86,7 +86,7 @@ func (s *PodConfig) put(msg *skeinv1.SourcesResponse) {
 }
 
 // Update applies one message of a voter's stream.
-func (s *PodConfig) Take(msg *skeinv1.SourcesResponse) {
+func (s *PodConfig) Update(msg *skeinv1.SourcesResponse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if msg.GetReset_() {
@@ -106,7 +106,7 @@ func (s *PodConfig) Take(msg *skeinv1.SourcesResponse) {
 	if msg.GetSynced() {
 		s.prune()
 		s.synced = true
-		s.News.Notify()
+		s.Changed.Notify()
 	}
 }
 
@@ -180,7 +180,7 @@ func Permit(namespace string, c container.Spec) error {
 		return nil
 	case (c.Sandbox.HostPIDs || c.Sandbox.HostIPC) && !c.Security.Allowed.Privileged:
 		return fmt.Errorf("namespace %q does not allow hostPID or hostIPC (annotation %s)", namespace, object.AnnotationPrivileged)
-	case c.Security.RaisesLimits && !c.Security.Allowed.Capability("SYS_RESOURCE"):
+	case c.Security.RaisesLimits && !c.Security.Allowed.HasCapability("SYS_RESOURCE"):
 		return fmt.Errorf("%w %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
 	case c.Security.Privileged:
 		return fmt.Errorf("namespace %q does not allow securityContext.privileged (annotation %s)", namespace, object.AnnotationPrivileged)
@@ -191,7 +191,7 @@ func Permit(namespace string, c container.Spec) error {
 var (
 	errNoSource = errors.New("not found")
 	// ErrNotSynced means that no voter has sent the sources yet.
-	ErrUnheard = errors.New("no voter has been reachable since the agent started")
+	ErrNotSynced = errors.New("no voter has been reachable since the agent started")
 )
 
 // source returns a ConfigMap or Secret. The error wraps errNoSource if it does not exist, and
@@ -212,7 +212,7 @@ func (s *PodConfig) lookup(key state.Key) (*skeinv1.Source, error) {
 		return src, nil
 	}
 	if !s.synced {
-		return nil, ErrUnheard
+		return nil, ErrNotSynced
 	}
 	return nil, errNoSource
 }

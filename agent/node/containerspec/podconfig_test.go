@@ -13,11 +13,11 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
-func TestAPolicyThatAllowsNothingIsForgotten(t *testing.T) {
+func TestDefaultPolicyIsNotCached(t *testing.T) {
 	files := &volumetest.Volumes{}
 	s := NewPodConfig(files, slog.New(slog.DiscardHandler))
 	policy := func(allows ...string) {
-		s.Take(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "shop", Allows: allows}})
+		s.Update(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "shop", Allows: allows}})
 	}
 	policy(object.AnnotationHostPath)
 	if cached, _ := files.Kept(); len(cached) != 1 || !s.Allowed("shop").HostPaths {
@@ -30,7 +30,7 @@ func TestAPolicyThatAllowsNothingIsForgotten(t *testing.T) {
 }
 
 // A Deployment's Pod references copies with generated names. Errors must use the original name.
-func TestWhatLacksAKeyIsCalledAsInTheManifest(t *testing.T) {
+func TestMissingKeyErrorUsesManifestName(t *testing.T) {
 	s := NewPodConfig(nil, slog.New(slog.DiscardHandler))
 	yes := true
 	for _, revision := range []string{"", "red-1", "red-1++"} {
@@ -40,7 +40,7 @@ func TestWhatLacksAKeyIsCalledAsInTheManifest(t *testing.T) {
 			pod.OwnerReferences = []metav1.OwnerReference{{Name: "red-1", Controller: &yes}}
 			name = object.CopyName(name, revision)
 		}
-		s.Take(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: &skeinv1.SourceKey{Kind: "Secret", Namespace: "shop", Name: name}}})
+		s.Update(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: &skeinv1.SourceKey{Kind: "Secret", Namespace: "shop", Name: name}}})
 		_, _, err := s.keyValue(pod, "Secret", name, "password", nil)
 		if err == nil || !strings.HasPrefix(err.Error(), `Secret "redis-main" in namespace "shop" has no key`) {
 			t.Errorf("%s: %v", name, err)

@@ -41,7 +41,7 @@ func (s fileSet) list() []volume.File {
 }
 
 // VolumeFiles returns the desired files of a ConfigMap, Secret, downward API or projected volume.
-func FilesOf(pod *corev1.Pod, v *corev1.Volume, node Place) ([]volume.File, error) {
+func VolumeFiles(pod *corev1.Pod, v *corev1.Volume, node NodeContext) ([]volume.File, error) {
 	set := fileSet{}
 	var err error
 	switch {
@@ -61,7 +61,7 @@ func FilesOf(pod *corev1.Pod, v *corev1.Volume, node Place) ([]volume.File, erro
 	return set.list(), err
 }
 
-func (s fileSet) projected(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node Place) error {
+func (s fileSet) projected(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node NodeContext) error {
 	for i := range p.Sources {
 		src := &p.Sources[i]
 		var err error
@@ -83,7 +83,7 @@ func (s fileSet) projected(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, nod
 }
 
 // keys adds the keys of a ConfigMap or Secret that items selects, or all keys if items is empty.
-func (s fileSet) keys(pod *corev1.Pod, kind, name string, items []corev1.KeyToPath, optional *bool, mode *int32, node Place) error {
+func (s fileSet) keys(pod *corev1.Pod, kind, name string, items []corev1.KeyToPath, optional *bool, mode *int32, node NodeContext) error {
 	src, err := node.sources().source(kind, pod, name)
 	if errors.Is(err, errNoSource) && isTrue(optional) {
 		return nil
@@ -109,7 +109,7 @@ func (s fileSet) keys(pod *corev1.Pod, kind, name string, items []corev1.KeyToPa
 	return nil
 }
 
-func (s fileSet) downward(pod *corev1.Pod, items []corev1.DownwardAPIVolumeFile, mode *int32, node Place) error {
+func (s fileSet) downward(pod *corev1.Pod, items []corev1.DownwardAPIVolumeFile, mode *int32, node NodeContext) error {
 	for i := range items {
 		item := &items[i]
 		var text string
@@ -198,8 +198,8 @@ func MountOptions(m *corev1.VolumeMount, readOnly, host bool) []string {
 	return out
 }
 
-func EmptyOf(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource) volume.Empty {
-	out := volume.Empty{Memory: e.Medium == corev1.StorageMediumMemory, Owner: OwnerOf(pod)}
+func EmptyDir(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource) volume.Empty {
+	out := volume.Empty{Memory: e.Medium == corev1.StorageMediumMemory, Owner: VolumeOwner(pod)}
 	if out.Memory {
 		out.Size = podMemoryLimit(pod) // it cannot hold more than the Pod's limit
 		if e.SizeLimit != nil && (out.Size == 0 || e.SizeLimit.Value() < out.Size) {
@@ -225,7 +225,7 @@ func podMemoryLimit(pod *corev1.Pod) int64 {
 }
 
 // VolumeOwner returns the ownership that fsGroup gives to the Pod's volumes.
-func OwnerOf(pod *corev1.Pod) volume.Owner {
+func VolumeOwner(pod *corev1.Pod) volume.Owner {
 	s := pod.Spec.SecurityContext
 	if s == nil || s.FSGroup == nil {
 		return volume.Owner{}
@@ -246,11 +246,11 @@ func FileOwner(pod *corev1.Pod, volume string) (*container.Owner, error) {
 }
 
 // ManualVolume returns the mount parameters of a manually provisioned volume.
-func ManualOf(pod *corev1.Pod, v *core.PodVolume) volume.Manual {
+func ManualVolume(pod *corev1.Pod, v *core.PodVolume) volume.Manual {
 	m := v.Manual
 	out := volume.Manual{Name: v.ID, Path: m.Path, Kind: volume.HostType(m.Type)}
 	if m.Grouped {
-		out.Owner = OwnerOf(pod)
+		out.Owner = VolumeOwner(pod)
 	}
 	if m.Server != "" {
 		out.NFS = &volume.NFS{Server: m.Server, Options: m.Options, ReadOnly: m.ReadOnly}

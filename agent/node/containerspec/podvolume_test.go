@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
+func TestEnvironmentFromSources(t *testing.T) {
 	yes := true
 	src := NewPodConfig(nil, nil)
 	for _, msg := range []*skeinv1.SourcesResponse{
@@ -24,7 +24,7 @@ func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
 		source(object.KindSecret, "binary", map[string]string{"key": "a\xffb"}),
 		{Synced: true},
 	} {
-		src.Take(msg)
+		src.Update(msg)
 	}
 	key := func(kind, name, key string, optional *bool) *corev1.EnvVarSource {
 		ref := corev1.LocalObjectReference{Name: name}
@@ -56,7 +56,7 @@ func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
 		pod := podWith(c)
 		pod.Namespace = "default"
 		var skipped []string
-		got, err := environment(pod, &c, image.Config{}, Place{Sources: src, Left: func(text string) { skipped = append(skipped, text) }})
+		got, err := environment(pod, &c, image.Config{}, NodeContext{Sources: src, OnSkippedKey: func(text string) { skipped = append(skipped, text) }})
 		if reported := strings.Contains(strings.Join(skipped, "\n"), `key "zero" of ConfigMap "app" was omitted from the environment of container c: its value contains a NUL`); reported != (name == "envFrom") {
 			t.Errorf("%s: skipped keys = %q", name, skipped)
 		}
@@ -78,7 +78,7 @@ func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
 
 // A memory-backed emptyDir is sized for all of the Pod's containers, not only the first that mounts
 // it.
-func TestAFolderInMemoryIsAsLargeAsItsPod(t *testing.T) {
+func TestMemoryEmptyDirSize(t *testing.T) {
 	limit := func(text string) corev1.Container {
 		c := corev1.Container{}
 		if text != "" {
@@ -105,7 +105,7 @@ func TestAFolderInMemoryIsAsLargeAsItsPod(t *testing.T) {
 		if tt.size != "" {
 			e.SizeLimit = ptr(resource.MustParse(tt.size))
 		}
-		if got := EmptyOf(pod, e).Size; got != tt.want {
+		if got := EmptyDir(pod, e).Size; got != tt.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, tt.want)
 		}
 	}

@@ -27,7 +27,9 @@ const clusterResolver = "169.254.53.53"
 
 // Resolv returns the resolv.conf of a Pod's containers, or "" to keep the image's. A Pod on the
 // host network uses the host's resolver unless it requests cluster DNS.
-func Resolv(pod *corev1.Pod, node Place) string { return buildResolv(pod, node.Resolv, node.Names) }
+func Resolv(pod *corev1.Pod, node NodeContext) string {
+	return buildResolv(pod, node.Resolv, node.ClusterDNS)
+}
 
 // buildResolv implements [Resolv]. hostResolv reads the host's resolv.conf, and clusterDNS is true
 // if the node serves cluster DNS.

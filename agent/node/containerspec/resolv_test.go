@@ -14,7 +14,7 @@ import (
 
 const hostConf = "# ours\nnameserver 192.0.2.1\nsearch old.example\nsearch lan.example corp.example\noptions timeout:1 rotate\nsortlist 10.0.0.0\n"
 
-func TestHowNamesAreLookedUp(t *testing.T) {
+func TestResolv(t *testing.T) {
 	two := "2"
 	all := &corev1.PodDNSConfig{
 		Nameservers: []string{"192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"}, Searches: []string{"my.example", "lan.example"},
@@ -46,7 +46,7 @@ func TestHowNamesAreLookedUp(t *testing.T) {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}}
 		pod := podWith(c)
 		pod.Spec.DNSPolicy, pod.Spec.HostNetwork, pod.Spec.DNSConfig = tt.policy, tt.hostNetwork, tt.config
-		spec, err := ContainerSpec(pod, &c, image.Config{}, Place{Resolv: hostResolv})
+		spec, err := ContainerSpec(pod, &c, image.Config{}, NodeContext{Resolv: hostResolv})
 		if err != nil || spec.Sandbox.Resolv != tt.want {
 			t.Errorf("%s: %v, %q, want %q", name, err, spec.Sandbox.Resolv, tt.want)
 		}
@@ -68,7 +68,7 @@ func TestOnlyLoopback(t *testing.T) {
 	}
 }
 
-func TestPodsOfAComposeFileFindTheResolverWhereDockersIs(t *testing.T) {
+func TestDockerResolverRedirect(t *testing.T) {
 	for name, tt := range map[string]struct {
 		label       string
 		hostNetwork bool
@@ -84,8 +84,8 @@ func TestPodsOfAComposeFileFindTheResolverWhereDockersIs(t *testing.T) {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Labels: map[string]string{labelPartOf: tt.label}}}
 		pod.Spec.HostNetwork = tt.hostNetwork
 		config := NewPodConfig(nil, slog.New(slog.DiscardHandler))
-		config.Take(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "shop", NoProject: tt.plain}})
-		got := SandboxOf(pod, Place{Names: true, Sources: config, PodIP: "10.64.0.1"}).Resolver
+		config.Update(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "shop", NoProject: tt.plain}})
+		got := Sandbox(pod, NodeContext{ClusterDNS: true, Sources: config, PodIP: "10.64.0.1"}).Resolver
 		if got.From.String() != tt.want || got.From.IsValid() && got.To.String() != clusterResolver {
 			t.Errorf("%s: from %s to %s, want from %s", name, got.From, got.To, tt.want)
 		}

@@ -38,8 +38,8 @@ func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
 
 // AllStopped reports whether StaysStopped holds for all containers of a Pod.
 func AllStopped(pod *corev1.Pod, statuses []container.Status) bool {
-	return !slices.ContainsFunc(MembersOf(pod), func(m Member) bool {
-		attempts := AttemptsOf(m.Name, statuses)
+	return !slices.ContainsFunc(Members(pod), func(m Member) bool {
+		attempts := Attempts(m.Name, statuses)
 		return m.Role != RoleInit && (len(attempts) == 0 || !StaysStopped(pod, m, attempts[0]))
 	})
 }

@@ -16,7 +16,7 @@ func specWithSettings(t *testing.T, settings string) (*corev1.Pod, container.Spe
 	t.Helper()
 	pod := podWith(corev1.Container{Name: "web", Command: []string{"run"}})
 	pod.Annotations = map[string]string{podspec.AnnotationSettings + "web": settings, podspec.AnnotationSettings + "other": "pids=1"}
-	spec, err := ContainerSpec(pod, &pod.Spec.Containers[0], image.Config{}, Place{})
+	spec, err := ContainerSpec(pod, &pod.Spec.Containers[0], image.Config{}, NodeContext{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,9 +29,9 @@ const (
 
 // ContainerSpec combines a container of a Pod with its image's configuration. The result is final:
 // lower layers add nothing to it.
-func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, node Place) (container.Spec, error) {
+func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, node NodeContext) (container.Spec, error) {
 	spec := container.Spec{
-		Sandbox: SandboxOf(pod, node),
+		Sandbox: Sandbox(pod, node),
 		Cwd:     cmp.Or(c.WorkingDir, img.WorkingDir, "/"),
 		User:    img.User,
 		Labels:  map[string]string{},
@@ -60,7 +60,7 @@ func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, node 
 	for _, u := range limits {
 		spec.Ulimits = append(spec.Ulimits, container.Ulimit(u))
 	}
-	if o := OwnerOf(pod); o.Group > 0 {
+	if o := VolumeOwner(pod); o.Group > 0 {
 		spec.Groups = append(spec.Groups, uint32(o.Group)) //nolint:gosec // validated to fit when the Pod was accepted
 	}
 	if err := applySecurity(&spec, pod, c); err != nil {
@@ -69,23 +69,23 @@ func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, node 
 	return spec, nil
 }
 
-func SandboxOf(pod *corev1.Pod, node Place) container.Sandbox {
+func Sandbox(pod *corev1.Pod, node NodeContext) container.Sandbox {
 	host := node.hostname(pod)
 	s := container.Sandbox{
 		Pod: string(pod.UID), Namespace: pod.Namespace, Name: pod.Name,
-		Hostname: host, Names: hostsNames(pod), HostNetwork: pod.Spec.HostNetwork, Hosts: extraHosts(pod), Users: podspec.OwnUsers(&pod.Spec), Resolv: Resolv(pod, node),
+		Hostname: host, Names: hostsNames(pod), HostNetwork: pod.Spec.HostNetwork, Hosts: extraHosts(pod), Users: podspec.UsesUserNamespace(&pod.Spec), Resolv: Resolv(pod, node),
 		SharePIDs: isTrue(pod.Spec.ShareProcessNamespace), HostPIDs: pod.Spec.HostPID, HostIPC: pod.Spec.HostIPC,
 		CPUShares: podspec.Requests(&pod.Spec).CPU, Domainname: pod.Annotations[podspec.AnnotationDomainname],
 	}
 	if addr, err := netip.ParseAddr(node.PodIP); err == nil && !pod.Spec.HostNetwork {
 		s.Address, s.MTU = addr, node.MTU
-		s.Resolver = resolverRedirect(pod, node.Names && node.sources().IsProject(pod.Namespace))
+		s.Resolver = resolverRedirect(pod, node.ClusterDNS && node.sources().IsProject(pod.Namespace))
 	}
 	return s
 }
 
 // hostname returns the hostname that a Pod's processes see. On the host network, it is the host's.
-func (p Place) hostname(pod *corev1.Pod) string {
+func (p NodeContext) hostname(pod *corev1.Pod) string {
 	if pod.Spec.HostNetwork && p.Hostname != "" && pod.Annotations[podspec.AnnotationHostname] == "" {
 		return p.Hostname
 	}
@@ -175,7 +175,7 @@ func (v *Variables) list() []string {
 
 // field returns the value of a downward API field. Unknown paths are rejected when the Pod is
 // accepted.
-func field(pod *corev1.Pod, path string, node Place) string {
+func field(pod *corev1.Pod, path string, node NodeContext) string {
 	switch path {
 	case "metadata.name":
 		return pod.Name

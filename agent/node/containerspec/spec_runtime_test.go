@@ -51,7 +51,7 @@ func TestSysctlsAndHosts(t *testing.T) {
 	pod := podWith(c)
 	pod.Spec.SecurityContext = &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: "net/ipv4/tcp_syncookies", Value: "0"}}}
 	pod.Spec.HostAliases = []corev1.HostAlias{{IP: "192.0.2.7", Hostnames: []string{"db", "db.example"}}, {IP: "2001:db8::1", Hostnames: []string{"six"}}}
-	spec, err := ContainerSpec(pod, &c, image.Config{}, Place{})
+	spec, err := ContainerSpec(pod, &c, image.Config{}, NodeContext{})
 	if err != nil || spec.Sysctls["net.ipv4.tcp_syncookies"] != "0" {
 		t.Errorf("sysctls %v, %v", spec.Sysctls, err)
 	}
@@ -73,7 +73,7 @@ func TestUlimitListsAgree(t *testing.T) {
 func TestUlimitsReachTheContainer(t *testing.T) {
 	pod := podWith(corev1.Container{Name: "c"})
 	pod.Annotations = map[string]string{podspec.AnnotationUlimit + "nofile": "1024:4096", podspec.AnnotationUlimit + "core": "-1"}
-	spec, err := ContainerSpec(pod, &pod.Spec.Containers[0], image.Config{Cmd: []string{"x"}}, Place{})
+	spec, err := ContainerSpec(pod, &pod.Spec.Containers[0], image.Config{Cmd: []string{"x"}}, NodeContext{})
 	want := []container.Ulimit{{Name: "core", Soft: container.Unlimited, Hard: container.Unlimited}, {Name: "nofile", Soft: 1024, Hard: 4096}}
 	if err != nil || !slices.Equal(spec.Ulimits, want) {
 		t.Errorf("%v, %v", spec.Ulimits, err)
@@ -98,15 +98,15 @@ func TestSysctlListsAgree(t *testing.T) {
 	}
 }
 
-func TestWhatAPodSharesReachesItsSandbox(t *testing.T) {
+func TestSandboxSharedNamespaces(t *testing.T) {
 	yes := true
 	pod := podWith(corev1.Container{Name: "c"})
 	pod.Spec.ShareProcessNamespace, pod.Spec.HostIPC, pod.Spec.HostPID = &yes, true, true
-	got := SandboxOf(pod, Place{})
+	got := Sandbox(pod, NodeContext{})
 	if !got.SharePIDs || !got.HostPIDs || !got.HostIPC {
 		t.Errorf("sandbox %+v", got)
 	}
-	if got = SandboxOf(podWith(corev1.Container{Name: "c"}), Place{}); got.SharePIDs || got.HostPIDs || got.HostIPC {
+	if got = Sandbox(podWith(corev1.Container{Name: "c"}), NodeContext{}); got.SharePIDs || got.HostPIDs || got.HostIPC {
 		t.Errorf("sandbox of a Pod that shares nothing: %+v", got)
 	}
 	if err := Permit("team", container.Spec{Sandbox: container.Sandbox{HostPIDs: true}}); err == nil || !strings.Contains(err.Error(), object.AnnotationPrivileged) {

@@ -46,7 +46,7 @@ func TestCommandAndArgumentsCombineAsInKubernetes(t *testing.T) {
 				{Name: "GREETING", Value: "hello"},
 				{Name: "NAME", ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.name"}}},
 			}}
-			spec, err := ContainerSpec(podWith(c), &c, img, Place{HostIP: "10.0.0.2"})
+			spec, err := ContainerSpec(podWith(c), &c, img, NodeContext{HostIP: "10.0.0.2"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -57,7 +57,7 @@ func TestCommandAndArgumentsCombineAsInKubernetes(t *testing.T) {
 	}
 }
 
-func TestEnvironmentOfThePodWinsOverTheImage(t *testing.T) {
+func TestPodEnvOverridesImage(t *testing.T) {
 	img := image.Config{Env: []string{"PATH=/opt/bin", "MODE=slow", "KEEP=1"}}
 	field := func(path string) *corev1.EnvVarSource {
 		return &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: path}}
@@ -69,7 +69,7 @@ func TestEnvironmentOfThePodWinsOverTheImage(t *testing.T) {
 		{Name: "HOST", ValueFrom: field("status.hostIP")},
 		{Name: "APP", ValueFrom: field("metadata.labels['app']")},
 	}}
-	spec, err := ContainerSpec(podWith(c), &c, img, Place{HostIP: "10.0.0.2"})
+	spec, err := ContainerSpec(podWith(c), &c, img, NodeContext{HostIP: "10.0.0.2"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,9 +79,9 @@ func TestEnvironmentOfThePodWinsOverTheImage(t *testing.T) {
 	}
 }
 
-func TestNothingToRunIsSaid(t *testing.T) {
+func TestMissingCommand(t *testing.T) {
 	c := corev1.Container{Name: "c"}
-	if _, err := ContainerSpec(podWith(c), &c, image.Config{}, Place{}); err == nil || !strings.Contains(err.Error(), "no command specified") {
+	if _, err := ContainerSpec(podWith(c), &c, image.Config{}, NodeContext{}); err == nil || !strings.Contains(err.Error(), "no command specified") {
 		t.Errorf("got %v, want an error about the missing command", err)
 	}
 }
@@ -109,7 +109,7 @@ func TestSecurityContext(t *testing.T) {
 			c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: tt.c}
 			pod := podWith(c)
 			pod.Spec.SecurityContext = tt.pod
-			got, err := ContainerSpec(pod, &c, image.Config{User: tt.user}, Place{})
+			got, err := ContainerSpec(pod, &c, image.Config{User: tt.user}, NodeContext{})
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) {
 					t.Fatalf("got %v, want %q", err, tt.err)
@@ -130,7 +130,7 @@ func TestSecurityContext(t *testing.T) {
 
 // As in Kubernetes, sudo and other setuid programs work unless the Pod disables privilege
 // escalation.
-func TestNewPrivilegesAreRuledOutOnRequest(t *testing.T) {
+func TestAllowPrivilegeEscalation(t *testing.T) {
 	for name, tt := range map[string]struct {
 		c    *corev1.SecurityContext
 		want bool
@@ -140,7 +140,7 @@ func TestNewPrivilegesAreRuledOutOnRequest(t *testing.T) {
 		"denied":  {c: &corev1.SecurityContext{AllowPrivilegeEscalation: ptr(false)}},
 	} {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: tt.c}
-		if got, err := ContainerSpec(podWith(c), &c, image.Config{}, Place{}); err != nil || got.Security.AllowPrivilegeEscalation != tt.want {
+		if got, err := ContainerSpec(podWith(c), &c, image.Config{}, NodeContext{}); err != nil || got.Security.AllowPrivilegeEscalation != tt.want {
 			t.Errorf("%s: %v, %v; want %v", name, got.Security.AllowPrivilegeEscalation, err, tt.want)
 		}
 	}
@@ -148,7 +148,7 @@ func TestNewPrivilegesAreRuledOutOnRequest(t *testing.T) {
 
 // With runAsGroup, the user keeps its supplementary groups from the image. As in Docker, it has
 // none if the image itself specifies a group.
-func TestAGroupOfThePodKeepsThoseOfTheImage(t *testing.T) {
+func TestRunAsGroupKeepsImageGroups(t *testing.T) {
 	for name, tt := range map[string]struct {
 		c    *corev1.SecurityContext
 		want bool
@@ -158,7 +158,7 @@ func TestAGroupOfThePodKeepsThoseOfTheImage(t *testing.T) {
 		"runAsUser and runAsGroup": {c: &corev1.SecurityContext{RunAsUser: ptr(int64(7)), RunAsGroup: ptr(int64(8))}, want: true},
 	} {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: tt.c}
-		if got, err := ContainerSpec(podWith(c), &c, image.Config{User: "redis:redis"}, Place{}); err != nil || got.UserGroups != tt.want {
+		if got, err := ContainerSpec(podWith(c), &c, image.Config{User: "redis:redis"}, NodeContext{}); err != nil || got.UserGroups != tt.want {
 			t.Errorf("%s: %v, %v; want %v", name, got.UserGroups, err, tt.want)
 		}
 	}
@@ -201,16 +201,16 @@ func TestResourcesBecomeLimitsAndOOMOrder(t *testing.T) {
 
 // A Pod's CPU weight is the sum of its containers' weights. A Pod on the host network has the
 // host's name.
-func TestWhatASandboxTakesFromItsPod(t *testing.T) {
+func TestSandboxSharesAndHostname(t *testing.T) {
 	half := corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m")}}
 	pod := podWith(corev1.Container{Name: "a", Resources: half})
 	pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: "b", Resources: half}, corev1.Container{Name: "c"})
-	node := Place{Hostname: "metal"}
-	if got := SandboxOf(pod, node); got.CPUShares != 1000 || got.Hostname != "web-1" {
+	node := NodeContext{Hostname: "metal"}
+	if got := Sandbox(pod, node); got.CPUShares != 1000 || got.Hostname != "web-1" {
 		t.Errorf("%+v, want 1000 shares and the name web-1", got)
 	}
 	pod.Spec.HostNetwork, pod.Spec.Hostname = true, "mine"
-	if got := SandboxOf(pod, node); got.Hostname != "metal" {
+	if got := Sandbox(pod, node); got.Hostname != "metal" {
 		t.Errorf("hostname on the host network = %s, want metal", got.Hostname)
 	}
 }
@@ -228,7 +228,7 @@ func TestHostNames(t *testing.T) {
 }
 
 // `hostname -f` prints the first name on the /etc/hosts line that contains the hostname.
-func TestTheWholeNameComesFirstInHosts(t *testing.T) {
+func TestFQDNComesFirstInHosts(t *testing.T) {
 	yes := true
 	for want, spec := range map[string]corev1.PodSpec{
 		"":                                   {Hostname: "h"},
@@ -236,13 +236,13 @@ func TestTheWholeNameComesFirstInHosts(t *testing.T) {
 		"web-1.s.ns.svc.cluster.local web-1": {Subdomain: "s", SetHostnameAsFQDN: &yes},
 	} {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "ns"}, Spec: spec}
-		if got := SandboxOf(pod, Place{}).Names; got != want {
+		if got := Sandbox(pod, NodeContext{}).Names; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-func TestASubPathOfADotIsAllOfTheVolume(t *testing.T) {
+func TestSubPathDot(t *testing.T) {
 	for sub, want := range map[string]string{".": "", "./": "", "./x/": "x"} {
 		if got, err := SubPath(&corev1.VolumeMount{SubPath: sub}, nil); got != want || err != nil {
 			t.Errorf("SubPath(%q) = %q, %v; want %q", sub, got, err, want)

@@ -49,7 +49,7 @@ func WithAccount(pod *corev1.Pod) *corev1.Pod {
 
 // account adds the files of the service account volume, including the cluster's CA certificate. A
 // voter with an older build sends no certificate and signs no tokens, so both files are omitted.
-func (s fileSet) account(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node Place) error {
+func (s fileSet) account(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node NodeContext) error {
 	issuer, err := node.sources().lookup(object.TokenIssuer)
 	if errors.Is(err, errNoSource) {
 		return s.projected(pod, &corev1.ProjectedVolumeSource{Sources: p.Sources[1:]}, node)
@@ -61,7 +61,7 @@ func (s fileSet) account(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node 
 	return s.projected(pod, p, node)
 }
 
-func (s fileSet) token(pod *corev1.Pod, from *corev1.ServiceAccountTokenProjection, mode *int32, node Place) error {
+func (s fileSet) token(pod *corev1.Pod, from *corev1.ServiceAccountTokenProjection, mode *int32, node NodeContext) error {
 	token, err := node.sources().lookup(object.TokenKey(pod, podspec.TokenOf(from)))
 	if errors.Is(err, errNoSource) {
 		err = errors.New("not yet signed by the leader")

@@ -13,7 +13,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAPodThatAsksForItsAccountFindsItWhereKubernetesPutsIt(t *testing.T) {
+func TestServiceAccountVolume(t *testing.T) {
 	yes := true
 	pod := &corev1.Pod{}
 	pod.Namespace, pod.UID = "shop", "u"
@@ -28,21 +28,21 @@ func TestAPodThatAsksForItsAccountFindsItWhereKubernetesPutsIt(t *testing.T) {
 	}
 	config := NewPodConfig(nil, slog.New(slog.DiscardHandler))
 	files := func() (names []string, err error) {
-		list, err := FilesOf(expanded, &expanded.Spec.Volumes[0], Place{Sources: config})
+		list, err := VolumeFiles(expanded, &expanded.Spec.Volumes[0], NodeContext{Sources: config})
 		for _, f := range list {
 			names = append(names, f.Path+"="+string(f.Data))
 		}
 		return names, err
 	}
 	put := func(key state.Key, name, value string) {
-		config.Take(&skeinv1.SourcesResponse{Synced: true, Put: &skeinv1.Source{
+		config.Update(&skeinv1.SourcesResponse{Synced: true, Put: &skeinv1.Source{
 			Key: &skeinv1.SourceKey{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}, Data: map[string][]byte{name: []byte(value)},
 		}})
 	}
 	if got, err := files(); err == nil {
 		t.Errorf("before the first sync: got files %v, want an error", got)
 	}
-	config.Take(&skeinv1.SourcesResponse{Synced: true})
+	config.Update(&skeinv1.SourcesResponse{Synced: true})
 	if got, err := files(); err != nil || !slices.Equal(got, []string{"namespace=shop"}) {
 		t.Errorf("with voters that sign no tokens: got %v, %v, want only the namespace", got, err)
 	}

@@ -59,7 +59,7 @@ func (t Target) Check(ctx context.Context, probe *corev1.Probe) error {
 const maxTranscript = 512
 
 // MaxMessage bounds a whole failure message, in bytes. The request in it may be long, too.
-const MaxExplained = 900
+const MaxMessage = 900
 
 func Clip(text string, limit int) string {
 	if len(text) <= limit {

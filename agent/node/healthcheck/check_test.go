@@ -49,7 +49,7 @@ func (l *oneConn) Close() error { return nil }
 func (l *oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
 // User headers override the defaults, and redirects are followed only within the Pod.
-func TestAProbeByHTTPIsAsKubernetesHasIt(t *testing.T) {
+func TestHTTPProbe(t *testing.T) {
 	var headers []string
 	handler := http.NewServeMux()
 	for path, to := range map[string]string{"/login": "/in", "/broken": "/down", "/away": "http://example.com/", "/port": "http://127.0.0.1:81/in", "/round": "/round"} {
@@ -92,7 +92,7 @@ func (d dialDriver) Dial(_ context.Context, _, network, address string) (net.Con
 
 // The kubelet probes from the node, which exposes the node's loopback and neighbors to a Pod's
 // author. skein must probe from inside the Pod.
-func TestAProbeReachesTheHostThatItNamesFromInsideItsPod(t *testing.T) {
+func TestProbeResolvesHostInsidePod(t *testing.T) {
 	c := corev1.Container{Name: "c"}
 	pod := &corev1.Pod{Spec: corev1.PodSpec{HostAliases: []corev1.HostAlias{{IP: "192.0.2.9", Hostnames: []string{"billing"}}}}}
 	pod.UID = "uid"
@@ -148,7 +148,7 @@ func nameserver(t *testing.T, name, addr string) net.Conn {
 }
 
 // A failing command writes to stderr while a copy from stdout is already blocked.
-func TestWhatAProgramSaysOnEitherStreamIsKept(t *testing.T) {
+func TestLimitedBufferConcurrentStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out limitedBuffer
 		stdout, writer := io.Pipe()

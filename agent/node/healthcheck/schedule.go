@@ -50,7 +50,7 @@ func (s *schedule) Next() time.Time {
 func (s *schedule) Counts(start time.Time) bool { return !start.Before(s.Due) }
 
 // Record updates the schedule with the result of a probe.
-func (s *schedule) Asked(ok bool, start, now time.Time) {
+func (s *schedule) Record(ok bool, start, now time.Time) {
 	if ok || s.Counts(start) {
 		s.Due = start.Add(s.period)
 		s.Early = s.Due
@@ -71,19 +71,19 @@ func seconds(n int32, fallback int32) time.Duration {
 }
 
 // Counter counts consecutive successes and failures.
-type Counter struct{ Good, Bad int32 }
+type Counter struct{ Successes, Failures int32 }
 
 func (c *Counter) Add(ok bool) {
 	if ok {
-		c.Good, c.Bad = c.Good+1, 0
+		c.Successes, c.Failures = c.Successes+1, 0
 	} else {
-		c.Good, c.Bad = 0, c.Bad+1
+		c.Successes, c.Failures = 0, c.Failures+1
 	}
 }
 
 // FailureKind returns a failure message without the response details, for example "GET URL: 503
 // Service Unavailable" or "exec PROGRAM: exit code 1".
-func KindOfFailure(transcript string) string {
+func FailureKind(transcript string) string {
 	parts := strings.SplitN(transcript, ": ", 3)
 	return strings.Join(parts[:min(2, len(parts))], ": ")
 }

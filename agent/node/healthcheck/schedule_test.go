@@ -33,7 +33,7 @@ func TestEarlyProbesDoNotCount(t *testing.T) {
 				} else {
 					early++
 				}
-				s.Asked(false, now, now.Add(time.Millisecond))
+				s.Record(false, now, now.Add(time.Millisecond))
 			}
 			if !slices.Equal(counted, tt.counts) {
 				t.Errorf("failures count at %s, want %s", counted, tt.counts)

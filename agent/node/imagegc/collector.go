@@ -38,7 +38,7 @@ func (r Policy) withDefaults() Policy {
 }
 
 // ImageStore is the node's image store, as needed for garbage collection.
-type Holdings interface {
+type ImageStore interface {
 	// Held lists the named images on this node.
 	Held(ctx context.Context) ([]image.Image, error)
 	// Forget removes an image's names. The next Collect frees the content that no other image uses.
@@ -52,8 +52,8 @@ type Holdings interface {
 
 // Config configures a Collector.
 type Config struct {
-	Policy   Policy
-	Holdings Holdings // if nil, images are never deleted
+	Policy     Policy
+	ImageStore ImageStore // if nil, images are never deleted
 	// Collect frees content that no image name or root file system references.
 	Collect func(ctx context.Context) error
 	// InUse returns the names and digests of the images that this node's Pods need.
@@ -88,7 +88,7 @@ const (
 
 // Run collects images until ctx is done.
 func (c *Collector) Run(ctx context.Context) error {
-	if c.cfg.Holdings == nil {
+	if c.cfg.ImageStore == nil {
 		return nil
 	}
 	select {
@@ -115,7 +115,7 @@ func (c *Collector) Run(ctx context.Context) error {
 }
 
 // Trigger requests an immediate collection, after a pull ran out of space.
-func (c *Collector) Soon() {
+func (c *Collector) Trigger() {
 	c.trigger.Notify()
 }
 
@@ -126,18 +126,18 @@ func (c *Collector) collect(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	keeps := func(digest string) bool { return c.cfg.Holdings.Keeps(ctx, digest) }
+	keeps := func(digest string) bool { return c.cfg.ImageStore.Keeps(ctx, digest) }
 	full := false
 	round := round{forced: force}
 	defer func() { c.report(&round) }()
 	for {
-		usage, err := c.cfg.Holdings.DiskUsed()
+		usage, err := c.cfg.ImageStore.DiskUsed()
 		if err != nil {
 			return err
 		}
 		round.observe(usage)
 		full = usage >= c.cfg.Policy.High || full && usage > c.cfg.Policy.Low
-		images, err := c.cfg.Holdings.Held(ctx)
+		images, err := c.cfg.ImageStore.Held(ctx)
 		if err != nil {
 			return err
 		}
@@ -152,7 +152,7 @@ func (c *Collector) collect(ctx context.Context, force bool) error {
 			return nil
 		}
 		force = false
-		if err := c.cfg.Holdings.Forget(ctx, victim); err != nil {
+		if err := c.cfg.ImageStore.Forget(ctx, victim); err != nil {
 			return err
 		}
 		if err := c.cfg.Collect(ctx); err != nil {
@@ -172,7 +172,7 @@ func (c *Collector) awaitFreed(ctx context.Context, before float64) {
 			return
 		case <-time.After(wait):
 		}
-		if now, err := c.cfg.Holdings.DiskUsed(); err != nil || now < before {
+		if now, err := c.cfg.ImageStore.DiskUsed(); err != nil || now < before {
 			return
 		}
 	}

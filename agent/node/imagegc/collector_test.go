@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-func TestNextToGo(t *testing.T) {
+func TestNextVictim(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	img := func(name string, ago time.Duration) image.Image {
 		return image.Image{References: []string{name}, Digest: "sha256:" + name, Used: now.Add(-ago)}

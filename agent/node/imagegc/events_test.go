@@ -30,7 +30,7 @@ func (s *fakeStore) Forget(_ context.Context, img image.Image) error {
 	return nil
 }
 
-func TestARoundIsToldInOneEvent(t *testing.T) {
+func TestCollectorEvents(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	s := &fakeStore{}
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"} {
@@ -38,7 +38,7 @@ func TestARoundIsToldInOneEvent(t *testing.T) {
 	}
 	var got []string
 	c := New(Config{
-		Holdings: s, Logger: slog.New(slog.DiscardHandler), Now: func() time.Time { return now },
+		ImageStore: s, Logger: slog.New(slog.DiscardHandler), Now: func() time.Time { return now },
 		Collect: func(context.Context) error { return nil },
 		InUse:   func(context.Context) (map[string]bool, error) { return map[string]bool{"i": true}, nil },
 		Event:   func(kind, reason, message string) { got = append(got, kind+" "+reason+": "+message) },

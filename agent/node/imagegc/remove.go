@@ -19,11 +19,11 @@ type Request struct {
 }
 
 // Remove deletes the requested images and returns them. In a dry run, it only returns them.
-func (c *Collector) GiveUp(ctx context.Context, req Request) ([]image.Image, error) {
-	if c.cfg.Holdings == nil {
+func (c *Collector) Remove(ctx context.Context, req Request) ([]image.Image, error) {
+	if c.cfg.ImageStore == nil {
 		return nil, nil
 	}
-	images, err := c.cfg.Holdings.Held(ctx)
+	images, err := c.cfg.ImageStore.Held(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -36,12 +36,12 @@ func (c *Collector) GiveUp(ctx context.Context, req Request) ([]image.Image, err
 		if img.References = req.names(img, used, c.cfg.Now()); len(img.References) == 0 {
 			continue
 		}
-		if len(req.References) == 0 && !req.All && c.cfg.Holdings.Keeps(ctx, img.Digest) {
+		if len(req.References) == 0 && !req.All && c.cfg.ImageStore.Keeps(ctx, img.Digest) {
 			continue
 		}
 		removed = append(removed, img)
 		if !req.DryRun {
-			err = errors.Join(err, c.cfg.Holdings.Forget(ctx, img))
+			err = errors.Join(err, c.cfg.ImageStore.Forget(ctx, img))
 		}
 	}
 	if !req.DryRun && len(removed) > 0 {

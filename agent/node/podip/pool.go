@@ -40,7 +40,7 @@ var ErrNoBlock = errors.New("the leader has not assigned a Pod address range to 
 
 // Restore records the addresses of the sandboxes that an earlier agent created. Only the first call
 // has an effect.
-func (p *Pool) Learn(list []container.Sandbox) {
+func (p *Pool) Restore(list []container.Sandbox) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.restored {
@@ -58,7 +58,7 @@ func (p *Pool) Learn(list []container.Sandbox) {
 }
 
 // SetBlocks sets the node's address blocks. Pods keep addresses from blocks that were removed.
-func (p *Pool) Use(blocks []netip.Prefix) {
+func (p *Pool) SetBlocks(blocks []netip.Prefix) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.blocks = blocks
@@ -66,7 +66,7 @@ func (p *Pool) Use(blocks []netip.Prefix) {
 
 // Allocate returns a Pod's address, allocating one if necessary. The address does not change until
 // it is released.
-func (p *Pool) Take(pod string) (netip.Addr, error) {
+func (p *Pool) Allocate(pod string) (netip.Addr, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if addr, ok := p.byPod[pod]; ok {
@@ -116,14 +116,14 @@ func (p *Pool) nextFree() (netip.Addr, bool) {
 }
 
 // Lookup returns a Pod's address, or the zero address if it has none.
-func (p *Pool) Of(pod string) netip.Addr {
+func (p *Pool) Lookup(pod string) netip.Addr {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.byPod[pod]
 }
 
 // Release frees a Pod's address. It is called after the Pod has been cleaned up.
-func (p *Pool) Give(pod string) {
+func (p *Pool) Release(pod string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if addr, ok := p.byPod[pod]; ok {

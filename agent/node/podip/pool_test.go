@@ -16,25 +16,25 @@ func newTestPool(t *testing.T, blocks ...string) (*Pool, *time.Time) {
 	now := time.Now()
 	a := New()
 	a.now = func() time.Time { return now }
-	a.Learn(nil)
+	a.Restore(nil)
 	var list []netip.Prefix
 	for _, b := range blocks {
 		list = append(list, netip.MustParsePrefix(b))
 	}
-	a.Use(list)
+	a.SetBlocks(list)
 	return a, &now
 }
 
 func mustAllocate(t *testing.T, a *Pool, pod string) netip.Addr {
 	t.Helper()
-	addr, err := a.Take(pod)
+	addr, err := a.Allocate(pod)
 	if err != nil {
 		t.Fatalf("allocate for %s: %v", pod, err)
 	}
 	return addr
 }
 
-func TestAPodKeepsItsAddressAndNobodyElseHasIt(t *testing.T) {
+func TestAddressesAreStableAndUnique(t *testing.T) {
 	a, _ := newTestPool(t, "10.64.3.0/24")
 	owners := map[netip.Addr]string{}
 	for i := range 200 {
@@ -50,7 +50,7 @@ func TestAPodKeepsItsAddressAndNobodyElseHasIt(t *testing.T) {
 	}
 }
 
-func TestABlockThatIsUsedUpSaysSo(t *testing.T) {
+func TestPoolExhaustion(t *testing.T) {
 	a, now := newTestPool(t, "10.64.3.0/29", "10.64.9.0/30")
 	for i := range 8 {
 		addr := mustAllocate(t, a, fmt.Sprint("p", i))
@@ -58,13 +58,13 @@ func TestABlockThatIsUsedUpSaysSo(t *testing.T) {
 			t.Errorf("allocated reserved address %s", addr)
 		}
 	}
-	_, err := a.Take("one more")
+	_, err := a.Allocate("one more")
 	if err == nil || !strings.Contains(err.Error(), "no free address in 10.64.3.0/29, 10.64.9.0/30: 8 are in use") {
 		t.Fatalf("ninth allocation: got %v, want an exhaustion error", err)
 	}
-	released := a.Of("p3")
-	a.Give("p3")
-	if _, err := a.Take("one more"); err == nil {
+	released := a.Lookup("p3")
+	a.Release("p3")
+	if _, err := a.Allocate("one more"); err == nil {
 		t.Error("a released address was reused before the delay")
 	}
 	*now = now.Add(reuseDelay)
@@ -73,13 +73,13 @@ func TestABlockThatIsUsedUpSaysSo(t *testing.T) {
 	}
 }
 
-func TestWhatAnEarlierAgentGaveOutIsNotGivenOutAgain(t *testing.T) {
+func TestRestoredAddressesAreNotReallocated(t *testing.T) {
 	a := New()
-	a.Use([]netip.Prefix{netip.MustParsePrefix("10.64.3.0/24")})
-	if _, err := a.Take("new"); !errors.Is(err, ErrNoBlock) {
+	a.SetBlocks([]netip.Prefix{netip.MustParsePrefix("10.64.3.0/24")})
+	if _, err := a.Allocate("new"); !errors.Is(err, ErrNoBlock) {
 		t.Fatalf("allocation before restore: got %v, want ErrNoBlock", err)
 	}
-	a.Learn([]container.Sandbox{{Pod: "old", Address: netip.MustParseAddr("10.64.3.1")}, {Pod: "host"}})
+	a.Restore([]container.Sandbox{{Pod: "old", Address: netip.MustParseAddr("10.64.3.1")}, {Pod: "host"}})
 	if got := mustAllocate(t, a, "old"); got != netip.MustParseAddr("10.64.3.1") {
 		t.Errorf("restored Pod got %s, want its old address", got)
 	}

@@ -186,7 +186,7 @@ func (q *Queue) setReachable(ok bool) {
 
 // Unacknowledged returns the Pods whose change to ready or unready was reported but has not reached
 // a leader. changed is closed when the result changes.
-func (q *Queue) Unheard() (ready, unready []types.UID, changed <-chan struct{}) {
+func (q *Queue) Unacknowledged() (ready, unready []types.UID, changed <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.failing {

@@ -22,7 +22,7 @@ func (c reportTimes) Report(context.Context, *skeinv1.ReportRequest) error {
 	return nil
 }
 
-func TestOnlyGoodNewsWaitsAndOnlyWhilePodsWaitToStart(t *testing.T) {
+func TestRoutineUpdatesAreDelayedDuringBacklog(t *testing.T) {
 	isReady := corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}}
 	fresh := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "fresh"}}
 	serving := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "serving"}, Status: isReady}

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-func TestPressuresNameTheConditionsOfAMachineThatIsShortOfSomething(t *testing.T) {
+func TestPressures(t *testing.T) {
 	for name, tt := range map[string]struct {
 		disk, memory uint16
 		problems     map[string]string

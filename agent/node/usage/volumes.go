@@ -22,8 +22,8 @@ type VolumeStore interface {
 	Use(id string, deleted bool) (volume.Usage, error)
 	// Limit makes the file system enforce a size limit, if it supports that.
 	Limit(id string, bytes int64) (enforced bool, err error)
-	// FreeCopies removes the limits of volumes that have become replicas of another node's volume.
-	FreeCopies() error
+	// ClearReplicaLimits removes the limits of volumes that have become replicas of another node's volume.
+	ClearReplicaLimits() error
 	// Disk returns the size and free space of the volumes' file system.
 	Disk() (size, free int64, err error)
 }
@@ -109,7 +109,7 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 	maps.DeleteFunc(samples, func(id string, _ volumeSample) bool { _, ok := volumes[id]; return !ok })
 	var errs []error
 	if sizes != nil {
-		errs = append(errs, store.FreeCopies())
+		errs = append(errs, store.ClearReplicaLimits())
 	}
 	for _, id := range slices.Sorted(maps.Keys(volumes)) {
 		if ctx.Err() != nil {

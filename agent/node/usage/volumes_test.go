@@ -28,7 +28,7 @@ func (c *walkCounter) Use(id string, deleted bool) (volume.Usage, error) {
 
 const gi = 1 << 30
 
-func TestVolumesAreMeasuredWhenItMattersAndSeldomElse(t *testing.T) {
+func TestVolumeMeterRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &walkCounter{fakeVolumes: &fakeVolumes{}, walkTime: 50 * time.Millisecond} // 10,000 files
 		if _, err := s.Persistent(t.Context(), "p", "c", 0, volume.Persistent{ID: "v", New: true}, ""); err != nil {
@@ -82,7 +82,7 @@ func (halfRemoved) Use(string, bool) (volume.Usage, error) {
 	return volume.Usage{}, errors.New("no such file or directory")
 }
 
-func TestAVolumeIsListedUntilAllOfItIsRemoved(t *testing.T) {
+func TestPartlyRemovedVolumeIsListed(t *testing.T) {
 	m := NewVolumeMeter(halfRemoved{&fakeVolumes{}}, slog.New(slog.DiscardHandler))
 	got, err := m.Read(t.Context(), nil)
 	if err != nil || len(got.GetVolumes()) != 1 || !got.GetVolumes()[0].GetDeleted() {

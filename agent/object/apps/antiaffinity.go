@@ -71,6 +71,6 @@ func explainSelfBlocking(e *kind.Explanation, d *appsv1.Deployment, pods []*core
 			line = "The strategy allows no unavailable Pods. Set maxUnavailable: 1 so that an old Pod is deleted first."
 		}
 	}
-	e.Matters = append([]kind.Matter{{About: "progress", At: e.Now, Title: title, Lines: []string{line}}}, e.Matters...)
+	e.Findings = append([]kind.Finding{{About: "progress", At: e.Now, Title: title, Lines: []string{line}}}, e.Findings...)
 	return others
 }

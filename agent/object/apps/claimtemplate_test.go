@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
-func TestABadScheduleOfAClaimTemplateIsRefused(t *testing.T) {
+func TestClaimTemplateRejectsInvalidSchedule(t *testing.T) {
 	for schedule, bad := range map[string]bool{"0 3 * * *": false, "at three": true} {
 		claim := corev1.PersistentVolumeClaim{}
 		claim.Name, claim.Annotations = "data", map[string]string{backup.AnnotationSchedule: schedule}

@@ -47,7 +47,7 @@ func daemonCondition(d *appsv1.DaemonSet, condType appsv1.DaemonSetConditionType
 
 func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health {
 	s := &d.Status
-	out := kind.Health{Wanted: int(s.DesiredNumberScheduled)}
+	out := kind.Health{Desired: int(s.DesiredNumberScheduled)}
 	var text []string
 	if s.NumberReady < s.DesiredNumberScheduled {
 		text = append(text, fmt.Sprintf("%d of %d Pods ready", s.NumberReady, s.DesiredNumberScheduled))
@@ -58,7 +58,7 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 		}
 	}
 	if kept := daemonCondition(d, DaemonSetPodsKept); kept != "" {
-		out.Wanted += int(s.NumberMisscheduled)
+		out.Desired += int(s.NumberMisscheduled)
 		if slices.ContainsFunc(s.Conditions, func(c appsv1.DaemonSetCondition) bool { return c.Reason == ReasonKeptOutdated }) {
 			text = append(text, "some Pods are outdated; "+kept)
 		}
@@ -108,7 +108,7 @@ func explainNoNodes(e *kind.Explanation, spec *corev1.PodSpec, facts kind.Facts)
 	for _, n := range facts.All("Node") {
 		labels = append(labels, n.GetLabels())
 	}
-	if hints := podspec.Misspelt(spec, slices.Values(labels)); len(hints) > 0 {
+	if hints := podspec.MisspelledLabels(spec, slices.Values(labels)); len(hints) > 0 {
 		e.Add("nodes", e.Now, "Why it has no Pods: "+hints[0], hints[1:]...)
 	} else if len(spec.NodeSelector) > 0 {
 		e.Add("nodes", e.Now, "Why it has no Pods: no node has the labels "+metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: spec.NodeSelector}),
@@ -146,7 +146,7 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, facts kind.Facts
 		}
 	}
 	core.ExplainWorstPod(e, pods, facts)
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }

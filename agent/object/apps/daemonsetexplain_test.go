@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-func TestADaemonSetNamesTheTaintThatKeepsItOffANode(t *testing.T) {
+func TestExplainDaemonSetReportsTaint(t *testing.T) {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}}
 	node.Spec.Taints = []corev1.Taint{{Key: "dedicated", Value: "x", Effect: corev1.TaintEffectNoSchedule}}
 	for name, tt := range map[string]struct {
@@ -35,7 +35,7 @@ func TestADaemonSetNamesTheTaintThatKeepsItOffANode(t *testing.T) {
 	}
 }
 
-func TestADaemonSetSaysThatItsPodOnATaintedNodeStays(t *testing.T) {
+func TestExplainDaemonSetPodOnTaintedNode(t *testing.T) {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}
 	node.Spec.Taints = []corev1.Taint{{Key: "team", Value: "x", Effect: corev1.TaintEffectNoSchedule}}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent-b"}, Spec: corev1.PodSpec{NodeName: "n2"}}
@@ -47,7 +47,7 @@ func TestADaemonSetSaysThatItsPodOnATaintedNodeStays(t *testing.T) {
 }
 
 // Patching only the type leaves the previous type's defaults behind.
-func TestADaemonSetOnDeleteDropsItsRollingUpdate(t *testing.T) {
+func TestDaemonSetOnDeleteDropsRollingUpdate(t *testing.T) {
 	d, labels := &appsv1.DaemonSet{}, map[string]string{"app": "agent"}
 	d.Spec.Selector, d.Spec.Template.Labels = &metav1.LabelSelector{MatchLabels: labels}, labels
 	defaultDaemonSet(d)
@@ -61,7 +61,7 @@ func TestADaemonSetOnDeleteDropsItsRollingUpdate(t *testing.T) {
 	}
 }
 
-func TestAStatefulSetTellsOfThePodsThatItsStrategyLeaves(t *testing.T) {
+func TestStatefulSetTextCountsOutdatedPods(t *testing.T) {
 	two, three := int32(2), int32(3)
 	for want, strategy := range map[string]appsv1.StatefulSetUpdateStrategy{
 		"3 of 3 available, 2 outdated and replaced only when deleted (OnDelete)": {Type: appsv1.OnDeleteStatefulSetStrategyType},

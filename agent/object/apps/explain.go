@@ -30,8 +30,8 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 	pods := facts.Pods(d)
 	e.State = fmt.Sprintf("%s has %d of %d replicas ready", e.Object, d.Status.ReadyReplicas, kind.Deref(d.Spec.Replicas))
 	slices.SortFunc(revisions, func(a, b *Revision) int { return cmp.Compare(b.Spec.Number, a.Spec.Number) })
-	target := kind.Noted[RollbackTarget](d, AnnotationRollbackTarget)
-	missing := Lacks(d)
+	target := kind.JSONAnnotation[RollbackTarget](d, AnnotationRollbackTarget)
+	missing := MissingConfig(d)
 	if missing != "" {
 		target = nil // the rollback applied to an older template
 	}
@@ -54,12 +54,12 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 	explainMovedPods(e, pods)
 	e.Sort()
 	if missing != "" {
-		e.Matters = append([]kind.Matter{{
+		e.Findings = append([]kind.Finding{{
 			About: "config", At: e.Now, Title: "Why the rollout is stuck: " + missing, Lines: []string{"It continues automatically once the missing objects exist."},
-		}}, e.Matters...)
+		}}, e.Findings...)
 	}
 	core.ExplainWorstPod(e, explainSelfBlocking(e, d, pods), facts)
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, `No problems found. Run "skein explain pod/NAME" to see why a Pod was placed on its node.`)
 	}
 }
@@ -79,7 +79,7 @@ func explainProgress(e *kind.Explanation, d *appsv1.Deployment) {
 	case ReasonPaused:
 		e.Add("progress", at, "Why the rollout is waiting: a user paused it", fmt.Sprintf(`Run "skein rollout resume %s" to continue.`, name))
 	default:
-		if c.Status == corev1.ConditionFalse && Lacks(d) == "" {
+		if c.Status == corev1.ConditionFalse && MissingConfig(d) == "" {
 			e.Add("progress", at, "Why the rollout is stuck: "+msg)
 		}
 	}
@@ -150,7 +150,7 @@ func explainMovedPods(e *kind.Explanation, pods []*corev1.Pod) {
 
 // CreationReason returns why a Pod was created at the given time if that was part of the revision's
 // rollout, or "" if the Pod was created later.
-func (r *Revision) WhyMade(at time.Time) string {
+func (r *Revision) CreationReason(at time.Time) string {
 	if r.Spec.Number <= 1 || r.Status.Healthy != nil && at.After(r.Status.Healthy.Time) {
 		return ""
 	}

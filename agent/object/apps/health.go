@@ -12,7 +12,7 @@ import (
 
 func deploymentHealth(d *appsv1.Deployment, pods func() []*corev1.Pod) kind.Health {
 	want := kind.Deref(d.Spec.Replicas)
-	out := kind.Health{Wanted: int(want)}
+	out := kind.Health{Desired: int(want)}
 	if problem := deploymentProblem(d, want, pods); problem != "" {
 		out.Problems = []string{"deployment " + d.Namespace + "/" + d.Name + ": " + problem}
 	}
@@ -24,7 +24,7 @@ func deploymentProblem(d *appsv1.Deployment, want int32, pods func() []*corev1.P
 		return rolloutProblem(d, want, pods)
 	}
 	text := fmt.Sprintf("%d of %d Pods ready", d.Status.ReadyReplicas, want)
-	if missing := Lacks(d); missing != "" {
+	if missing := MissingConfig(d); missing != "" {
 		return text + "; " + missing
 	}
 	if worst := core.WorstPod(pods()); worst != nil {

@@ -25,7 +25,7 @@ type Replicas struct {
 	Object   kind.Object
 	Kind     string // "replicaset"
 	Short    string // "rs"
-	Wanted   int32
+	Desired  int32
 	MinReady int32
 	Selector *metav1.LabelSelector
 	Template *corev1.PodTemplateSpec
@@ -86,8 +86,8 @@ func (r *Replicas) conditionMessage(condType appsv1.ReplicaSetConditionType) str
 
 // summary returns a one-line progress summary.
 func (r *Replicas) summary() string {
-	text := fmt.Sprintf("%d of %d available", min(r.Wanted, r.Status.AvailableReplicas), r.Wanted)
-	if excess := r.Status.Replicas - r.Wanted; excess > 0 {
+	text := fmt.Sprintf("%d of %d available", min(r.Desired, r.Status.AvailableReplicas), r.Desired)
+	if excess := r.Status.Replicas - r.Desired; excess > 0 {
 		text += fmt.Sprintf(", %d to be removed", excess)
 	}
 	if old := r.conditionMessage(ReplicasOutdated); old != "" {
@@ -100,15 +100,15 @@ func replicasProgress(r Replicas) kind.Progress {
 	if r.Status.ObservedGeneration < r.Object.GetGeneration() {
 		return kind.Progress{}
 	}
-	return kind.Progress{Summary: r.summary(), Done: r.Status.Replicas == r.Wanted && r.Status.AvailableReplicas >= r.Wanted}
+	return kind.Progress{Summary: r.summary(), Done: r.Status.Replicas == r.Desired && r.Status.AvailableReplicas >= r.Desired}
 }
 
 func replicasHealth(r Replicas, pods func() []*corev1.Pod) kind.Health {
-	out := kind.Health{Wanted: int(r.Wanted)}
-	if r.Status.ReadyReplicas >= r.Wanted {
+	out := kind.Health{Desired: int(r.Desired)}
+	if r.Status.ReadyReplicas >= r.Desired {
 		return out
 	}
-	text := fmt.Sprintf("%s %s/%s: %d of %d Pods ready", r.Kind, r.Object.GetNamespace(), r.Object.GetName(), r.Status.ReadyReplicas, r.Wanted)
+	text := fmt.Sprintf("%s %s/%s: %d of %d Pods ready", r.Kind, r.Object.GetNamespace(), r.Object.GetName(), r.Status.ReadyReplicas, r.Desired)
 	if worst := core.WorstPod(pods()); worst != nil {
 		text += "; " + worst.Name + ": " + core.WhyNotReady(worst)
 	}
@@ -127,7 +127,7 @@ func explainReplicas(e *kind.Explanation, r Replicas, facts kind.Facts) {
 			"These Pods are not managed or counted, but a Service with the same selector also sends traffic to them.")
 	}
 	core.ExplainWorstPod(e, facts.Pods(r.Object), facts)
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }

@@ -35,9 +35,9 @@ func unplacedPods() []*corev1.Pod {
 	return []*corev1.Pod{p}
 }
 
-func TestAReplicaSetThatLacksPodsNamesTheWorst(t *testing.T) {
+func TestReplicaSetHealthNamesWorstPod(t *testing.T) {
 	for k, obj := range replicaSets(appsv1.ReplicaSetStatus{ReadyReplicas: 2}) {
-		if got := k.Health(obj, unplacedPods); got.Wanted != 2 || len(got.Problems) > 0 {
+		if got := k.Health(obj, unplacedPods); got.Desired != 2 || len(got.Problems) > 0 {
 			t.Errorf("healthy %s: got %+v", k.Name, got)
 		}
 	}
@@ -56,7 +56,7 @@ func (podStates) Explain(obj kind.Object) *kind.Explanation {
 	return &kind.Explanation{State: "pod/" + obj.GetName() + " waits"}
 }
 
-func TestAReplicaSetExplainsWhatIsNotAsItAsks(t *testing.T) {
+func TestExplainReplicaSet(t *testing.T) {
 	conditions := []appsv1.ReplicaSetCondition{
 		{Type: ReplicasOutdated, Status: corev1.ConditionTrue, Message: "1 Pod is of an older template"},
 		{Type: ReplicasClash, Status: corev1.ConditionTrue, Message: "pod/debug"},
@@ -82,7 +82,7 @@ func TestAReplicaSetExplainsWhatIsNotAsItAsks(t *testing.T) {
 			e := &kind.Explanation{Object: "rs/web", Now: time.Unix(100, 0)}
 			k.Explain(e, obj, podStates{fakeFacts{pods: tt.pods}})
 			var about []string
-			for _, m := range e.Matters {
+			for _, m := range e.Findings {
 				about = append(about, m.About)
 			}
 			if text := flatten(e); !slices.Equal(about, tt.about) || slices.ContainsFunc(tt.words, func(w string) bool { return !strings.Contains(text, w) }) {

@@ -141,7 +141,7 @@ func replicaColumns[T any](convert func(*T) Replicas) []kind.ColumnOf[T] {
 	}
 	return []kind.ColumnOf[T]{
 		{Name: "NAME", Cell: cell(func(r *Replicas) string { return r.Object.GetName() })},
-		{Name: "DESIRED", Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Wanted) })},
+		{Name: "DESIRED", Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Desired) })},
 		{Name: "CURRENT", Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Status.Replicas) })},
 		{Name: "READY", Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Status.ReadyReplicas) })},
 		{Name: kind.ColumnAge, Cell: cell(func(r *Replicas) string { return kind.Stamp(r.Object.GetCreationTimestamp().Time) })},

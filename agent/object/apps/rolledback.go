@@ -48,7 +48,7 @@ func ForbiddenClaim(s *appsv1.StatefulSet) string {
 // runningSpec returns the Pod spec that a workload runs: that of the Revision it was rolled back
 // to, or else its template's.
 func runningSpec(workload kind.Object, template *corev1.PodTemplateSpec, opt *kind.TableOptions) *corev1.PodSpec {
-	if target := kind.Noted[RollbackTarget](workload, AnnotationRollbackTarget); target != nil && opt.RevisionSpec != nil {
+	if target := kind.JSONAnnotation[RollbackTarget](workload, AnnotationRollbackTarget); target != nil && opt.RevisionSpec != nil {
 		if spec := opt.RevisionSpec(workload.GetNamespace(), target.Revision); spec != nil {
 			return spec
 		}

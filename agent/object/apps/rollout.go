@@ -41,13 +41,13 @@ const ConfigMissing appsv1.DeploymentConditionType = "ConfigMissing"
 // Reasons for a Deployment's Progressing condition that end or pause a rollout. The details of a
 // failure are in the condition's message and the Revision's status.
 const (
-	ReasonComplete    = "NewRevisionAvailable"     // all replicas are updated and available
-	ReasonTooSlow     = "ProgressDeadlineExceeded" // stuck, and not rolled back
-	ReasonRevFailed   = "RevisionFailed"           // failed, and rollback is manual or has no target
-	ReasonRollingBack = "RollingBack"              // failed; the previous revision is being restored
-	ReasonRolledBack  = "RolledBack"               // failed; the previous revision is fully restored
-	ReasonCanary      = "CanaryReady"              // the canary Pods are available and await promotion
-	ReasonPaused      = "DeploymentPaused"
+	ReasonComplete         = "NewRevisionAvailable"     // all replicas are updated and available
+	ReasonProgressDeadline = "ProgressDeadlineExceeded" // stuck, and not rolled back
+	ReasonRevFailed        = "RevisionFailed"           // failed, and rollback is manual or has no target
+	ReasonRollingBack      = "RollingBack"              // failed; the previous revision is being restored
+	ReasonRolledBack       = "RolledBack"               // failed; the previous revision is fully restored
+	ReasonCanary           = "CanaryReady"              // the canary Pods are available and await promotion
+	ReasonPaused           = "DeploymentPaused"
 )
 
 // Condition returns the Deployment's condition of type t, or the zero value.
@@ -74,14 +74,14 @@ func Progress(d *appsv1.Deployment) appsv1.DeploymentCondition {
 // rolloutStates maps condition reasons to the state shown for a rollout that is not simply
 // updating.
 var rolloutStates = map[string]string{
-	ReasonComplete: "Complete", ReasonTooSlow: "Stuck", ReasonRevFailed: "Failed", ReasonRollingBack: "RollingBack",
+	ReasonComplete: "Complete", ReasonProgressDeadline: "Stuck", ReasonRevFailed: "Failed", ReasonRollingBack: "RollingBack",
 	ReasonRolledBack: "RolledBack", ReasonCanary: "Canary", ReasonPaused: "Paused",
 }
 
 // RolloutState returns the state of a Deployment's rollout in one word.
 func RolloutState(d *appsv1.Deployment) string {
-	if Lacks(d) != "" {
-		return rolloutStates[ReasonTooSlow]
+	if MissingConfig(d) != "" {
+		return rolloutStates[ReasonProgressDeadline]
 	}
 	if pausedMidRollout(d) {
 		return "Paused"
@@ -91,7 +91,7 @@ func RolloutState(d *appsv1.Deployment) string {
 
 // MissingConfig returns a message about the missing ConfigMaps or Secrets that block a Deployment's
 // desired revision, or "". If it is not empty, the rest of the status refers to an older revision.
-func Lacks(d *appsv1.Deployment) string {
+func MissingConfig(d *appsv1.Deployment) string {
 	if Progress(d).Reason == "" || d.Status.UpdatedReplicas >= kind.Deref(d.Spec.Replicas) {
 		return "" // not observed yet, or the desired revision already exists
 	}
@@ -110,7 +110,7 @@ func pausedMidRollout(d *appsv1.Deployment) bool {
 // RolloutText returns a one-line summary of a Deployment's rollout.
 func RolloutText(d *appsv1.Deployment) string {
 	c, s, want := Progress(d), &d.Status, kind.Deref(d.Spec.Replicas)
-	if why := Lacks(d); why != "" {
+	if why := MissingConfig(d); why != "" {
 		return "stuck: " + why
 	}
 	if pausedMidRollout(d) {
@@ -129,7 +129,7 @@ func RolloutText(d *appsv1.Deployment) string {
 		return kind.OneLine(c.Message)
 	case ReasonRevFailed:
 		return "failed: " + kind.OneLine(c.Message)
-	case ReasonTooSlow:
+	case ReasonProgressDeadline:
 		return "stuck: " + kind.OneLine(c.Message)
 	case ReasonCanary:
 		return "canary: " + kind.OneLine(c.Message)

@@ -193,7 +193,7 @@ var statefulSetColumns = []kind.ColumnOf[appsv1.StatefulSet]{
 
 func statefulSetHealth(s *appsv1.StatefulSet, pods func() []*corev1.Pod) kind.Health {
 	want := kind.Deref(s.Spec.Replicas)
-	out := kind.Health{Wanted: int(want)}
+	out := kind.Health{Desired: int(want)}
 	if rollback := RolledBack(s); rollback != "" && s.Status.ReadyReplicas >= want {
 		out.Problems = []string{fmt.Sprintf("statefulset %s/%s: %s", s.Namespace, s.Name, rollback)}
 	}
@@ -250,7 +250,7 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.F
 		}
 	}
 	core.ExplainWorstPod(e, pods, facts)
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }

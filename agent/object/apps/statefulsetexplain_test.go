@@ -36,7 +36,7 @@ func (k fakeFacts) All(name string) (out []kind.Object) {
 // flatten returns an explanation as a single line.
 func flatten(e *kind.Explanation) string { return strings.Join(strings.Fields(e.String()), " ") }
 
-func TestAStatefulSetNamesTheLostNodeOfAPodThatIsDeleted(t *testing.T) {
+func TestExplainStatefulSetNamesLostNode(t *testing.T) {
 	controller, now := true, metav1.Time{Time: time.Unix(100, 0)}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db-0", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n3"}}
 	pod.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", Controller: &controller}}
@@ -53,7 +53,7 @@ func TestAStatefulSetNamesTheLostNodeOfAPodThatIsDeleted(t *testing.T) {
 }
 
 // A Pod's volume stays in use until the Pod is deleted.
-func TestAStatefulSetIsNotScaledBeforeItsSurplusIsGone(t *testing.T) {
+func TestStatefulSetScaleDownWaitsForStoppingPods(t *testing.T) {
 	none := int32(0)
 	s := &appsv1.StatefulSet{Spec: appsv1.StatefulSetSpec{Replicas: &none}}
 	progress := StatefulSetKind().Progress

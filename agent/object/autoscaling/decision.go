@@ -15,7 +15,7 @@ const (
 )
 
 // A Decision is one scaling action of an autoscaler.
-type Scaled struct {
+type Decision struct {
 	At   time.Time `json:"at"`
 	From int32     `json:"from"` // replicas
 	To   int32     `json:"to"`
@@ -23,15 +23,15 @@ type Scaled struct {
 }
 
 // RecordDecision appends a decision to an autoscaler's history and drops the oldest ones.
-func NoteScaled(obj kind.Object, s Scaled) {
+func RecordDecision(obj kind.Object, s Decision) {
 	s.Why = kind.ClipTo(kind.OneLine(s.Why), maxReasonBytes)
 	all := append(Decisions(obj), s)
-	kind.Note(obj, AnnotationScaled, all[max(0, len(all)-maxDecisions):])
+	kind.SetJSONAnnotation(obj, AnnotationScaled, all[max(0, len(all)-maxDecisions):])
 }
 
 // Decisions returns an autoscaler's recent decisions, oldest first.
-func Decisions(obj kind.Object) []Scaled {
-	if all := kind.Noted[[]Scaled](obj, AnnotationScaled); all != nil {
+func Decisions(obj kind.Object) []Decision {
+	if all := kind.JSONAnnotation[[]Decision](obj, AnnotationScaled); all != nil {
 		return *all
 	}
 	return nil

@@ -82,7 +82,7 @@ func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.Horizo
 	}
 	e.Sort()
 	explainShortfall(e, a, facts)
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }

@@ -17,11 +17,11 @@ type noTarget struct{ kind.Facts }
 
 func (noTarget) All(string) []kind.Object { return nil }
 
-func TestAnAutoscalerTellsWhyItScalesAndWhyNot(t *testing.T) {
+func TestAutoscalerHealthAndExplain(t *testing.T) {
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default"}}
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "Deployment", Name: "web"}
 	a.Spec.MaxReplicas, a.Status.CurrentReplicas = 10, 4
-	NoteScaled(a, Scaled{At: time.Now(), From: 2, To: 4, Why: "cpu: 96%/50%"})
+	RecordDecision(a, Decision{At: time.Now(), From: 2, To: 4, Why: "cpu: 96%/50%"})
 	k := HorizontalPodAutoscalerKind()
 	if health := k.Health(a, nil); len(health.Problems) > 0 {
 		t.Errorf("got problems %q, want none", health.Problems)
@@ -34,14 +34,14 @@ func TestAnAutoscalerTellsWhyItScalesAndWhyNot(t *testing.T) {
 	}
 	var e kind.Explanation
 	k.Explain(&e, a, noTarget{})
-	state, matters := e.State, e.Matters
+	state, matters := e.State, e.Findings
 	if state != "hpa/web keeps deployment/web at 4 replicas (range 1 to 10)" || len(matters) != 2 ||
 		matters[1].Title != "Why it is not scaling: no Pod reports metrics" || matters[0].Title != "Why it scaled from 2 to 4 replicas: cpu: 96%/50%" {
 		t.Errorf("%s: %+v", state, matters)
 	}
 }
 
-func TestAnAutoscalerWithoutATargetKeepsNothing(t *testing.T) {
+func TestExplainAutoscalerWithoutTarget(t *testing.T) {
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default"}}
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "Deployment", Name: "web"}
 	a.Status.Conditions = []autoscalingv2.HorizontalPodAutoscalerCondition{
@@ -56,7 +56,7 @@ func TestAnAutoscalerWithoutATargetKeepsNothing(t *testing.T) {
 	}
 }
 
-func TestAnAutoscalerTellsWhatHoldsItsNumber(t *testing.T) {
+func TestExplainBlockedScaleDown(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for reason, want := range map[string]string{
 		"MetricsIncomplete":   "Why it is not scaling down: the cause\n  Metrics have been missing since 02:59:05 UTC (5m ago).\n",
@@ -75,7 +75,7 @@ func TestAnAutoscalerTellsWhatHoldsItsNumber(t *testing.T) {
 	}
 }
 
-func TestAnAutoscalerTellsWhyFiguresAreUnknown(t *testing.T) {
+func TestExplainUnknownMetrics(t *testing.T) {
 	for want, conditions := range map[string][]autoscalingv2.HorizontalPodAutoscalerCondition{
 		"the leader has not processed it yet":     nil,
 		"Why it has no metrics yet: the cause":    {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: "AwaitingMetrics", Message: "the cause"}},
@@ -86,7 +86,7 @@ func TestAnAutoscalerTellsWhyFiguresAreUnknown(t *testing.T) {
 		a.Status.Conditions = conditions
 		var e kind.Explanation
 		HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
-		if len(e.Matters) != 1 || !strings.Contains(e.Matters[0].Title, want) {
+		if len(e.Findings) != 1 || !strings.Contains(e.Findings[0].Title, want) {
 			t.Errorf("got %q, want only %q", e.String(), want)
 		}
 	}

@@ -15,12 +15,12 @@ func Targets(a *autoscalingv2.HorizontalPodAutoscaler) []string {
 }
 
 // DescribeTargets is like [Targets] but formats for prose: "cpu: 34% per Pod (target 50%)".
-func TargetsInWords(a *autoscalingv2.HorizontalPodAutoscaler) []string {
+func DescribeTargets(a *autoscalingv2.HorizontalPodAutoscaler) []string {
 	return metricTexts(a, metricValues.describe)
 }
 
 // DescribeCount formats the current and target value of a count metric.
-func CountInWords(current *autoscalingv2.MetricValueStatus, target *autoscalingv2.MetricTarget) string {
+func DescribeCount(current *autoscalingv2.MetricValueStatus, target *autoscalingv2.MetricTarget) string {
 	return metricValues{current: current, target: target, isCount: true}.describe()
 }
 

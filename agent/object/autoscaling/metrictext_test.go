@@ -7,7 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-func TestSentencesHaveDecimalsWhereTheTableHasQuantities(t *testing.T) {
+func TestMetricFormatsInProseAndTables(t *testing.T) {
 	current, want := new(resource.MustParse("9900m")), new(resource.MustParse("5"))
 	for text, target := range map[string]autoscalingv2.MetricTarget{
 		"9.9 per Pod (target 5)":  {Type: autoscalingv2.AverageValueMetricType, AverageValue: want},
@@ -19,7 +19,7 @@ func TestSentencesHaveDecimalsWhereTheTableHasQuantities(t *testing.T) {
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Object: source}}
 		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Object: &autoscalingv2.ObjectMetricStatus{Current: autoscalingv2.MetricValueStatus{Value: current, AverageValue: current}}}}
 		const name = "open_connections of service/web: "
-		if got := TargetsInWords(a)[0]; got != name+text {
+		if got := DescribeTargets(a)[0]; got != name+text {
 			t.Errorf("got %q, want %q", got, name+text)
 		}
 		if got := Targets(a)[0]; got != name+"9900m/5" {

@@ -14,7 +14,7 @@ import (
 // is below its target: it returns the load that each remaining Pod would have. It returns "" if the
 // metric does not prevent one. ready is the number of ready Pods, over which container usage is
 // averaged.
-func Fewer(a *autoscalingv2.HorizontalPodAutoscaler, index int, ready int32) string {
+func ScaleDownProjection(a *autoscalingv2.HorizontalPodAutoscaler, index int, ready int32) string {
 	remaining := a.Status.CurrentReplicas - 1
 	if index >= len(a.Status.CurrentMetrics) || remaining < max(1, kind.Deref(a.Spec.MinReplicas)) {
 		return ""

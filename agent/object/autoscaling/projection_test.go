@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-func TestTheFigureThatHoldsTheNumberIsTold(t *testing.T) {
+func TestScaleDownProjection(t *testing.T) {
 	utilization := func(percent int32) (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus) {
 		want := int32(100)
 		return autoscalingv2.MetricTarget{AverageUtilization: &want}, autoscalingv2.MetricValueStatus{AverageUtilization: &percent}
@@ -31,17 +31,17 @@ func TestTheFigureThatHoldsTheNumberIsTold(t *testing.T) {
 		{"3 Pods would be at 10.7", 4, 1, func() (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus) { return average("10", "8") }},
 	} {
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
-		if got := Fewer(a, 0, 0); got != "" {
+		if got := ScaleDownProjection(a, 0, 0); got != "" {
 			t.Errorf("without metrics: got %q, want empty", got)
 		}
 		target, current := test.values()
 		a.Spec.MinReplicas, a.Status.CurrentReplicas = &test.min, test.replicas
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Resource: &autoscalingv2.ResourceMetricSource{Name: corev1.ResourceMemory, Target: target}}}
 		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Resource: &autoscalingv2.ResourceMetricStatus{Name: corev1.ResourceMemory, Current: current}}}
-		if got := Fewer(a, 0, test.replicas); got != test.want {
+		if got := ScaleDownProjection(a, 0, test.replicas); got != test.want {
 			t.Errorf("%d replicas: got %q, want %q", test.replicas, got, test.want)
 		}
-		if got := Fewer(a, 0, test.replicas-1); got != "" {
+		if got := ScaleDownProjection(a, 0, test.replicas-1); got != "" {
 			t.Errorf("%d replicas, one not ready: got %q, want empty", test.replicas, got)
 		}
 	}

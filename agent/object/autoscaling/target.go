@@ -22,7 +22,7 @@ func Compare(a, b *autoscalingv2.HorizontalPodAutoscaler) int {
 // MetricWarnings returns warnings, with suggested fixes, about metrics that cannot measure the Pods
 // as intended. For example, utilization excludes a container without a request if other containers
 // in the Pod have one, and a metric may match nothing in the Pods at all.
-func Unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) []string {
+func MetricWarnings(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) []string {
 	var out []string
 	containers := podspec.Running(spec)
 	for i := range a.Spec.Metrics {
@@ -48,7 +48,7 @@ func Unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) 
 		}
 		var with, without []string
 		for _, c := range containers {
-			if Granted(c, m.Resource.Name) > 0 {
+			if UtilizationBase(c, m.Resource.Name) > 0 {
 				with = append(with, c.Name)
 			} else {
 				without = append(without, c.Name)
@@ -87,7 +87,7 @@ func warnWrongUnit(name corev1.ResourceName, target *resource.Quantity) []string
 
 // UtilizationBase returns the amount that a container's utilization is relative to: its request, or
 // else its limit. It returns 0 if the container has neither.
-func Granted(c *corev1.Container, name corev1.ResourceName) float64 {
+func UtilizationBase(c *corev1.Container, name corev1.ResourceName) float64 {
 	if q, ok := c.Resources.Requests[name]; ok && !q.IsZero() {
 		return q.AsApproximateFloat64()
 	}

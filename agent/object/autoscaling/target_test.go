@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-func TestATargetInTheUnitOfAnotherResourceIsWarnedOf(t *testing.T) {
+func TestWarnsAboutTargetInWrongUnit(t *testing.T) {
 	for target, want := range map[[2]string]string{
 		{"memory", "200m"}: "is 0.2 bytes", {"memory", "200"}: "is 200 bytes", {"cpu", "50Mi"}: "is 52428800 cores",
 		{"memory", "1Mi"}: "", {"cpu", "16"}: "", {"cpu", "200m"}: "",
@@ -19,7 +19,7 @@ func TestATargetInTheUnitOfAnotherResourceIsWarnedOf(t *testing.T) {
 				Name: corev1.ResourceName(target[0]), Target: autoscalingv2.MetricTarget{AverageValue: new(resource.MustParse(target[1]))},
 			},
 		}}}}
-		if got := strings.Join(Unmeasured(a, &corev1.PodSpec{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(MetricWarnings(a, &corev1.PodSpec{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%v: got %q, want %q", target, got, want)
 		}
 	}

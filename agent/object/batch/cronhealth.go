@@ -66,7 +66,7 @@ func blockedRunAdvice(c *batchv1.CronJob, pods []*corev1.Pod) string {
 		return ""
 	}
 	for _, ref := range c.Status.Active {
-		if _, stuck := NotBegun(ref.Name, pods); stuck != "" {
+		if _, stuck := NotStarted(ref.Name, pods); stuck != "" {
 			return fmt.Sprintf("later runs are waiting for %s: fix the cause or the CronJob's template, or cancel the run "+
 				"with \"skein delete %s\"", ref.Name, jobArgs(c.Namespace, ref.Name))
 		}
@@ -169,7 +169,7 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, facts kind.Facts) {
 			explainFailedRun(e, &run, facts.Owned(c, "Job"))
 		}
 	}
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }
@@ -181,7 +181,7 @@ func explainFailedRun(e *kind.Explanation, run *CronRun, jobs []kind.Object) {
 		title += fmt.Sprintf(" with exit code %d", run.Exit)
 	}
 	var lines []string
-	if slices.ContainsFunc(jobs, func(j kind.Object) bool { return run.IsOf(j.(*batchv1.Job)) }) {
+	if slices.ContainsFunc(jobs, func(j kind.Object) bool { return run.Matches(j.(*batchv1.Job)) }) {
 		lines = append(lines, fmt.Sprintf(`Run "skein explain job/%s" for details.`, run.Job))
 	}
 	e.Add("failed", run.At, title+": "+run.Output, lines...)

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-func TestACronJobTellsOfRunsThatDoNotEndOrBegin(t *testing.T) {
+func TestCronJobReportsStalledRuns(t *testing.T) {
 	runs := corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
 	ended := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
 	missing := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff", Message: "no such image"}}

@@ -42,10 +42,10 @@ func CronJobKind() *kind.Kind {
 		Runs: func(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) ([]string, [][]string) {
 			return CronRunColumns, CronRunRows(c, pods, now)
 		},
-		TellCreated: func(c *batchv1.CronJob, _ []*corev1.Event) []string {
+		WarnOnCreate: func(c *batchv1.CronJob, _ []*corev1.Event) []string {
 			return append(warnMisleadingSteps(c), warnNeverDue(c)...)
 		},
-		TellChanged: warnCronJobChanged, Preview: previewCronJob, NewIn: cronJobFormat,
+		WarnOnUpdate: warnCronJobChanged, Preview: previewCronJob, NewIn: cronJobFormat,
 	})
 }
 
@@ -55,7 +55,7 @@ var cronJobRules = []schema.Rule{
 		"spec.successfulJobsHistoryLimit", "spec.failedJobsHistoryLimit", "spec.jobTemplate.metadata.labels", "spec.jobTemplate.metadata.annotations",
 	),
 	schema.ClusterSets("spec.jobTemplate.metadata.name"), // kubectl sets it, but Job names ignore it
-	schema.Moot(schema.Refuse("Jobs are created in the CronJob's namespace and named after it, with a timestamp suffix",
+	schema.Ignorable(schema.Refuse("Jobs are created in the CronJob's namespace and named after it, with a timestamp suffix",
 		"spec.jobTemplate.metadata.generateName", "spec.jobTemplate.metadata.namespace"), "*"),
 	schema.Refuse("deleting a Job only waits for its Pods", "spec.jobTemplate.metadata.finalizers"),
 	schema.ClusterSets("status",

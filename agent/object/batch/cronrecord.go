@@ -90,7 +90,7 @@ const (
 
 // CronRecordOf returns a CronJob's record, or an empty record if it has none.
 func CronRecordOf(c *batchv1.CronJob) CronRecord {
-	if r := kind.Noted[CronRecord](c, AnnotationCronRecord); r != nil {
+	if r := kind.JSONAnnotation[CronRecord](c, AnnotationCronRecord); r != nil {
 		return *r
 	}
 	return CronRecord{}
@@ -100,7 +100,7 @@ func CronRecordOf(c *batchv1.CronJob) CronRecord {
 // it.
 func SetCronRecord(c *batchv1.CronJob, r CronRecord) {
 	r.Runs = r.Runs[:min(len(r.Runs), maxCronRuns)]
-	kind.Note(c, AnnotationCronRecord, r)
+	kind.SetJSONAnnotation(c, AnnotationCronRecord, r)
 }
 
 // ScheduleText returns a CronJob's schedule and time zone as one string, for detecting changes.
@@ -163,7 +163,7 @@ func (r *CronRecord) Has(at time.Time) bool {
 
 // ProcessedSpan reports whether a scheduled time has been processed, and returns the span that
 // contains it.
-func (r *CronRecord) TurnOf(at time.Time) (span Span, ok bool) {
+func (r *CronRecord) ProcessedSpan(at time.Time) (span Span, ok bool) {
 	for _, s := range r.Turns {
 		if !at.Before(s.From) && !at.After(s.To) {
 			return s, true
@@ -174,7 +174,7 @@ func (r *CronRecord) TurnOf(at time.Time) (span Span, ok bool) {
 
 // MarkProcessed records that a scheduled time has been processed. before is the preceding scheduled
 // time.
-func (r *CronRecord) NoteTurn(at, before time.Time) {
+func (r *CronRecord) MarkProcessed(at, before time.Time) {
 	span, others := Span{at.UTC(), at.UTC()}, slices.Clone(r.Turns)
 	if i := slices.IndexFunc(others, func(s Span) bool { return s.To.Equal(before) }); i >= 0 {
 		span.From = others[i].From
@@ -184,7 +184,7 @@ func (r *CronRecord) NoteTurn(at, before time.Time) {
 }
 
 // Matches reports whether the run belongs to j, as opposed to another Job with the same name.
-func (run *CronRun) IsOf(j *batchv1.Job) bool {
+func (run *CronRun) Matches(j *batchv1.Job) bool {
 	switch {
 	case run.Job != j.Name || run.ByHand != (j.Annotations[AnnotationInstantiate] != ""):
 		return false
@@ -196,17 +196,17 @@ func (run *CronRun) IsOf(j *batchv1.Job) bool {
 
 // End records the outcome of the run's Job.
 func (run *CronRun) End(j *batchv1.Job, output string) {
-	took, _ := Duration(j, EndedAt(j))
+	took, _ := Duration(j, FinishedAt(j))
 	r := RecordOf(j)
-	if Ended(j).Type == batchv1.JobFailed {
-		output = cmp.Or(output, r.LastWhy, Ended(j).Message)
+	if FinishedCondition(j).Type == batchv1.JobFailed {
+		output = cmp.Or(output, r.LastWhy, FinishedCondition(j).Message)
 	}
 	run.Began, run.SpecHash = time.Time{}, ""
 	run.State, run.Took, run.Exit, run.Output = JobState(j), took, r.LastExit, kind.ClipTo(kind.OneLine(output), maxCronOutput)
 }
 
 // IsCronJobPod reports whether a Pod belongs to a CronJob.
-func OfCronJob(p *corev1.Pod) bool {
+func IsCronJobPod(p *corev1.Pod) bool {
 	return p.Annotations[AnnotationScheduledAt] != "" || p.Annotations[AnnotationInstantiate] != "" || p.Annotations[AnnotationExtraRun] != ""
 }
 
@@ -219,7 +219,7 @@ func (run *CronRun) missedText() string {
 }
 
 // MaxMissed is the maximum number of missed times that are counted.
-const MostMissed = 10_000
+const MaxMissed = 10_000
 
 // Reasons for missed runs. They are stored, and compared when misses are merged.
 const (

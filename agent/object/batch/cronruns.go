@@ -26,7 +26,7 @@ func CronRuns(c *batchv1.CronJob, now time.Time) []CronRun {
 		return r.Runs
 	}
 	if r.Suspended {
-		if last, n := s.Passed(r.Done, now, MostMissed); n > 0 {
+		if last, n := s.Passed(r.Done, now, MaxMissed); n > 0 {
 			r.Miss(s.Next(r.Done), last, n, WhySuspended)
 		}
 		return r.Runs
@@ -51,7 +51,7 @@ func TooLate(c *batchv1.CronJob, at, now time.Time) bool {
 
 // NotStarted reports whether a Job has Pods and none of them has started. stuck is why one of them
 // cannot start, or "" if they are progressing. pods may include other Jobs' Pods.
-func NotBegun(job string, pods []*corev1.Pod) (pending bool, stuck string) {
+func NotStarted(job string, pods []*corev1.Pod) (pending bool, stuck string) {
 	for _, p := range pods {
 		switch {
 		case p.Labels[batchv1.JobNameLabel] != job:
@@ -88,7 +88,7 @@ func CronRunRows(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) (rows []
 		case run.Missed > 1:
 			state, output = "Missed", fmt.Sprintf("%d times until %s: %s", run.Missed, formatTime(c, run.To), run.Why)
 		case run.State == "":
-			switch pending, stuck := NotBegun(run.Job, pods); {
+			switch pending, stuck := NotStarted(run.Job, pods); {
 			case stuck != "":
 				state, output = "Pending", "its Pod cannot start: "+stuck
 			case pending:

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-func TestRunsStatusAndExplainAgreeOnWhatBecameOfARun(t *testing.T) {
+func TestRunsStatusAndExplainAgree(t *testing.T) {
 	noon := time.Date(2026, 12, 21, 12, 0, 0, 0, time.UTC)
 	next := noon.Add(time.Minute)
 	pending := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "b-1-x", Labels: map[string]string{batchv1.JobNameLabel: "b-1"}}}
@@ -71,11 +71,11 @@ func TestRunsStatusAndExplainAgreeOnWhatBecameOfARun(t *testing.T) {
 	}
 }
 
-func TestARunThatAnOlderBuildNotedIsToldByItsCreation(t *testing.T) {
+func TestRunWithoutUIDMatchesByCreationTime(t *testing.T) {
 	run := CronRun{At: time.Unix(100, 0), Job: "now", ByHand: true}
 	for created, want := range map[int64]bool{100: true, 101: false} {
 		j := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "u", CreationTimestamp: metav1.Unix(created, 0), Annotations: map[string]string{AnnotationInstantiate: "manual"}}}
-		if got := run.IsOf(j); got != want {
+		if got := run.Matches(j); got != want {
 			t.Errorf("run at 100 matches Job created at %d: got %v, want %v", created, got, want)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestIndexesAreWrittenAsKubernetesDoes(t *testing.T) {
+func TestIndexesFormat(t *testing.T) {
 	var s Indexes
 	for _, n := range []int{7, 3, 5, 4, 1, 10, 11} {
 		s = s.With(n)
@@ -29,7 +29,7 @@ func TestIndexesAreWrittenAsKubernetesDoes(t *testing.T) {
 }
 
 // TestIndexesMatchMap checks Indexes against a map-based model.
-func TestIndexesAreASet(t *testing.T) {
+func TestIndexesMatchMap(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		const limit = 20
 		numbers := rapid.SliceOf(rapid.IntRange(0, limit-1))

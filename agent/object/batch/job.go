@@ -26,7 +26,7 @@ func JobKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Job", APIVersion: "batch/v1", Namespaced: true, Manifest: true, Since: Format,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Index Scale Runs TellChanged", Selectable: []string{"status.successful"},
+		Without: "Index Scale Runs WarnOnUpdate", Selectable: []string{"status.successful"},
 		Fields: slices.Concat(JobSpecFields("spec"), []schema.Rule{schema.ClusterSets("status")}),
 		Pods:   kind.PodTraits{Serve: kind.No, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.Yes},
 	}, kind.Parts[batchv1.Job]{
@@ -37,8 +37,8 @@ func JobKind() *kind.Kind {
 			return kind.PodTemplate{Path: "spec.template", Meta: &j.Spec.Template.ObjectMeta, Spec: &j.Spec.Template.Spec}
 		},
 		Health: jobHealth, Progress: jobProgress, Explain: explainJob, RestoreStatus: restoreJobStatus,
-		Selector: SelectorOf, Inherit: InheritLabels, TellCreated: warnExpired,
-		Ended:   func(j *batchv1.Job) bool { return Ended(j).Type != "" },
+		Selector: SelectorOf, Inherit: InheritLabels, WarnOnCreate: warnExpired,
+		Ended:   func(j *batchv1.Job) bool { return FinishedCondition(j).Type != "" },
 		Suspend: func(j *batchv1.Job) **bool { return &j.Spec.Suspend },
 	})
 }
@@ -142,7 +142,7 @@ func Duration(j *batchv1.Job, now time.Time) (d time.Duration, started bool) {
 	if j.Status.StartTime == nil {
 		return 0, false
 	}
-	if at := EndedAt(j); !at.IsZero() {
+	if at := FinishedAt(j); !at.IsZero() {
 		now = at
 	}
 	return max(0, now.Sub(j.Status.StartTime.Time)), true

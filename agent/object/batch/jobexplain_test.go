@@ -23,7 +23,7 @@ func (p fakeFacts) Pods(kind.Object) []*corev1.Pod          { return p.all }
 func (p fakeFacts) Owned(kind.Object, string) []kind.Object { return p.jobs }
 func (fakeFacts) All(string) []kind.Object                  { return nil }
 
-func TestAJobNamesTheLostNodeThatHoldsItUp(t *testing.T) {
+func TestExplainJobNamesLostNode(t *testing.T) {
 	now := metav1.Time{Time: time.Unix(100, 0)}
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "long-x", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n2"}}
 	p.Status.Reason, p.Status.Message = core.ReasonLeaseHeld, "its replacement waits until 12:00:12"
@@ -37,7 +37,7 @@ func TestAJobNamesTheLostNodeThatHoldsItUp(t *testing.T) {
 	}
 }
 
-func TestAJobSaysThatItsNextPodWaitsForTheOneThatIsStopped(t *testing.T) {
+func TestExplainJobWaitsForStoppingPod(t *testing.T) {
 	now := metav1.Unix(100, 0)
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "long-x", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n2"}}
 	for policy, waits := range map[batchv1.PodReplacementPolicy]bool{batchv1.Failed: true, batchv1.TerminatingOrFailed: false} {

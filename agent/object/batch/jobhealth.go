@@ -20,7 +20,7 @@ func jobHealth(j *batchv1.Job, pods func() []*corev1.Pod) kind.Health {
 		return kind.Health{}
 	}
 	name := "job " + j.Namespace + "/" + j.Name + ": "
-	switch Ended(j).Type {
+	switch FinishedCondition(j).Type {
 	case batchv1.JobFailed:
 		return kind.Health{Problems: []string{name + JobText(j)}}
 	case batchv1.JobComplete:
@@ -84,7 +84,7 @@ func lingeringContainer(p *corev1.Pod, now time.Time) string {
 // take days. It also reports the outcome, for callers that explicitly wait for it.
 func jobProgress(j *batchv1.Job, _ []*corev1.Pod) kind.Progress {
 	out := kind.Progress{Summary: progressText(j)}
-	switch c := Ended(j); {
+	switch c := FinishedCondition(j); {
 	case c.Type == batchv1.JobComplete:
 		out.Done = true
 	case c.Type == batchv1.JobFailed:
@@ -107,14 +107,14 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, facts kind.Facts) {
 	if c := JobCondition(j, batchv1.JobFailed); c.Status == corev1.ConditionTrue {
 		e.Add("failed", c.LastTransitionTime.Time, "Why it failed: "+c.Reason, kind.OneLine(c.Message))
 	}
-	if Ended(j).Type == "" {
+	if FinishedCondition(j).Type == "" {
 		for _, p := range pods {
 			if held := lingeringContainer(p, e.Now); held != "" {
 				e.Add("held", e.Now, "Why it does not finish: "+held, sidecarAdvice)
 			}
 		}
 		explainLost(e, pods)
-		if problem := jobProblem(j, pods, e.Now); problem != "" && len(e.Matters) == 0 {
+		if problem := jobProblem(j, pods, e.Now); problem != "" && len(e.Findings) == 0 {
 			e.Add("waiting", e.Now, "Why it is stuck: "+problem)
 		}
 		explainStopping(e, j, pods)
@@ -126,7 +126,7 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, facts kind.Facts) {
 	if r.Moved > 0 {
 		e.Add("moved", e.Now, fmt.Sprintf("Its Pods were %s: %s", movedText(r), kind.OneLine(r.LastMoved)), "Moves do not count as failures.")
 	}
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }

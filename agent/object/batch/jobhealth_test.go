@@ -12,7 +12,7 @@ import (
 
 // A proxy sidecar never exits. Status names both containers once the worker has finished, and
 // reports nothing before that.
-func TestAJobNamesTheContainerThatKeepsItFromEnding(t *testing.T) {
+func TestJobHealthNamesLingeringContainer(t *testing.T) {
 	j := &batchv1.Job{}
 	j.Name, j.Namespace = "migrate", "shop"
 	runs, ended := corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
@@ -41,7 +41,7 @@ func TestAJobNamesTheContainerThatKeepsItFromEnding(t *testing.T) {
 	}
 }
 
-func TestNobodyWaitsForAJobThatMayRunNoPod(t *testing.T) {
+func TestJobWithZeroParallelismIsDone(t *testing.T) {
 	j := &batchv1.Job{Spec: batchv1.JobSpec{Parallelism: new(int32)}}
 	if p := jobProgress(j, nil); !p.Done || !strings.Contains(p.Summary, "parallelism: 0") {
 		t.Errorf("got progress %+v, want done", p)

@@ -35,7 +35,7 @@ func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 		more = ", and " + otherFieldsText(n)
 	}
 	p.Hint(c.Path, "\"skein delete "+jobArgs(next.Namespace, next.Name)+`", then apply it again; the Job runs from the start`, "is %s and cannot be changed to %s in a Job%s",
-		schema.Clip(cmp.Or(c.Was, "not set")), schema.Clip(cmp.Or(c.Is, "nothing")), more)
+		schema.Clip(cmp.Or(c.Old, "not set")), schema.Clip(cmp.Or(c.New, "nothing")), more)
 }
 
 // jobArgs returns the command-line arguments that identify a Job.

@@ -29,7 +29,7 @@ func hasCondition(j *batchv1.Job, t batchv1.JobConditionType) bool {
 
 // FinishedCondition returns a Job's Complete or Failed condition, or the zero value if the Job has
 // not finished.
-func Ended(j *batchv1.Job) batchv1.JobCondition {
+func FinishedCondition(j *batchv1.Job) batchv1.JobCondition {
 	for _, t := range []batchv1.JobConditionType{batchv1.JobComplete, batchv1.JobFailed} {
 		if c := JobCondition(j, t); c.Status == corev1.ConditionTrue {
 			return c
@@ -39,11 +39,11 @@ func Ended(j *batchv1.Job) batchv1.JobCondition {
 }
 
 // FinishedAt returns when a Job finished, or the zero time.
-func EndedAt(j *batchv1.Job) time.Time {
+func FinishedAt(j *batchv1.Job) time.Time {
 	if j.Status.CompletionTime != nil {
 		return j.Status.CompletionTime.Time
 	}
-	return Ended(j).LastTransitionTime.Time
+	return FinishedCondition(j).LastTransitionTime.Time
 }
 
 // JobState returns the state of a Job in one word, as kubectl does.
@@ -145,7 +145,7 @@ func movedText(r Record) string {
 // run again. An unfinished Job keeps its success and failure counts, and its Pods are recreated.
 func restoreJobStatus(next, saved *batchv1.Job) {
 	next.Status = saved.Status
-	if Ended(saved).Type == "" {
+	if FinishedCondition(saved).Type == "" {
 		next.Status.Active, next.Status.Ready, next.Status.Terminating = 0, nil, nil
 	}
 	if r := saved.Annotations[AnnotationRecord]; r != "" {

@@ -79,7 +79,7 @@ func warnResumed(c, old *batchv1.CronJob, now time.Time) ([]string, error) {
 	if r.Schedule != ScheduleText(c) { // a new schedule takes effect from now
 		return nil, nil
 	}
-	last, missed := schedule.Passed(r.Done, now, MostMissed)
+	last, missed := schedule.Passed(r.Done, now, MaxMissed)
 	if missed == 0 || TooLate(c, last, now) {
 		return nil, nil
 	}

@@ -17,9 +17,9 @@ const EvictionBlocked corev1.PodConditionType = "skein.dev/EvictionBlocked"
 
 // Reasons for the EvictionBlocked condition.
 const (
-	BlockedByBudget = "DisruptionBudget"        // blocked until more Pods are ready
-	BlockedForGood  = "DisruptionBudgetForGood" // no replacement can satisfy the budget
-	BlockedByRoom   = "NoOtherNode"             // the Pod fits on no other node
+	BlockedByBudget    = "DisruptionBudget"        // blocked until more Pods are ready
+	BlockedPermanently = "DisruptionBudgetForGood" // no replacement can satisfy the budget
+	BlockedByRoom      = "NoOtherNode"             // the Pod fits on no other node
 )
 
 // An EvictionBlock describes what blocks a Pod's eviction. The zero value means that nothing does.
@@ -33,7 +33,7 @@ type EvictionBlock struct {
 func BlockByBudgets(names []string, permanent bool) EvictionBlock {
 	text := "the disruption budget " + strings.Join(names, ", ") + " requires it"
 	if permanent {
-		return EvictionBlock{BlockedForGood, permanentPrefix + text + ", and it must stop before its replacement is created"}
+		return EvictionBlock{BlockedPermanently, permanentPrefix + text + ", and it must stop before its replacement is created"}
 	}
 	return EvictionBlock{BlockedByBudget, text}
 }
@@ -101,7 +101,7 @@ func blockInText(message string) (why string, block EvictionBlock, found bool) {
 	}
 	block = EvictionBlock{BlockedByBudget, text}
 	if strings.HasPrefix(text, permanentPrefix) {
-		block.Reason = BlockedForGood
+		block.Reason = BlockedPermanently
 	} else if strings.HasPrefix(text, noRoomPrefix) {
 		block.Reason = BlockedByRoom
 	}
@@ -109,7 +109,7 @@ func blockInText(message string) (why string, block EvictionBlock, found bool) {
 }
 
 // HasNoExecuteTaint reports whether a node has a taint that evicts running Pods.
-func Evicts(n *corev1.Node) bool {
+func HasNoExecuteTaint(n *corev1.Node) bool {
 	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute })
 }
 

@@ -13,7 +13,7 @@ func evicted(message string, at int64) *corev1.Pod {
 	return p
 }
 
-func TestWhatBlocksAnEvictionIsACode(t *testing.T) {
+func TestEvictionBlockRoundTrip(t *testing.T) {
 	const why = "node n2 is drained"
 	for _, want := range []EvictionBlock{BlockByBudgets([]string{"web"}, false), BlockByBudgets([]string{"web"}, true), BlockByRoom("3 nodes are full")} {
 		current := evicted(why, 1)
@@ -32,7 +32,7 @@ func TestWhatBlocksAnEvictionIsACode(t *testing.T) {
 	}
 }
 
-func TestABlockEndsWithItsEviction(t *testing.T) {
+func TestEvictionBlockEndsWithEviction(t *testing.T) {
 	p := evicted("node n2 is drained", 1)
 	SetEvictionBlock(p, BlockByRoom("3 nodes are full"))
 	// An older leader, which ignores the block condition, replaces the eviction mark.

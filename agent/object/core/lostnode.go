@@ -85,7 +85,7 @@ func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) {
 		if !ok || podByNode[n.Name] == nil {
 			continue
 		}
-		if Evicts(n) {
+		if HasNoExecuteTaint(n) {
 			explainStays(e, pods, n, facts)
 		}
 		add := func(since time.Time, problem, why string) {
@@ -106,8 +106,8 @@ func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) {
 				add(c.LastTransitionTime.Time, "its disk is not responding", c.Message)
 			case c.Type == corev1.NodeNetworkUnavailable && c.Status == corev1.ConditionTrue:
 				add(c.LastTransitionTime.Time, "it fails the network self-test", c.Message)
-			case c.Type != corev1.NodeReady && Short(c.Type) && c.Status == corev1.ConditionTrue:
-				add(c.LastTransitionTime.Time, FaultText(c.Type), cmp.Or(c.Message, c.Reason))
+			case c.Type != corev1.NodeReady && BlocksNewPods(c.Type) && c.Status == corev1.ConditionTrue:
+				add(c.LastTransitionTime.Time, ConditionText(c.Type), cmp.Or(c.Message, c.Reason))
 			}
 		}
 	}

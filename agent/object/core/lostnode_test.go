@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestAPodWithDataIsReplacedByAFailover(t *testing.T) {
+func TestHowToReplaceSuggestsFailover(t *testing.T) {
 	p := &corev1.Pod{}
 	p.Name, p.Namespace, p.Spec.NodeName = "db-0", "shop", "n2"
 	for _, claim := range []string{"nfs-db-0", "data-db-0", "log-db-0"} {
@@ -30,7 +30,7 @@ func TestAPodWithDataIsReplacedByAFailover(t *testing.T) {
 	}
 }
 
-func TestThePodOfADaemonSetGoesWithItsNode(t *testing.T) {
+func TestHowToReplaceDaemonSetPod(t *testing.T) {
 	p, controls := &corev1.Pod{}, true
 	p.Spec.NodeName, p.OwnerReferences = "n2", []metav1.OwnerReference{{Kind: "DaemonSet", Controller: &controls}}
 	if got := HowToReplace(p); !strings.Contains(got, `"skein node rm n2"`) || strings.Contains(got, "another") {

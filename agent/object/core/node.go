@@ -73,7 +73,7 @@ var nodeColumns = []kind.ColumnOf[corev1.Node]{
 			status += ",SchedulingDisabled"
 		}
 		for i := range n.Status.Conditions {
-			if c := &n.Status.Conditions[i]; Short(c.Type) && c.Status == corev1.ConditionTrue {
+			if c := &n.Status.Conditions[i]; BlocksNewPods(c.Type) && c.Status == corev1.ConditionTrue {
 				status += "," + string(c.Type)
 			}
 		}

@@ -33,7 +33,7 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 			e.Add("prerequisite", since, "Missing host prerequisite: "+string(c.Type), c.Message)
 		case c.Status == corev1.ConditionTrue:
 			title := "Why it accepts no new Pods: " + string(c.Type)
-			if !Short(c.Type) {
+			if !BlocksNewPods(c.Type) {
 				title = "Problem: " + string(c.Type)
 			}
 			e.Add("pressure", since, title, kind.OneLine(cmp.Or(c.Message, c.Reason)))
@@ -60,7 +60,7 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 				fmt.Sprintf(`Run "skein taint nodes %s %s:%s-" to remove it.`, n.Name, t.Key, t.Effect))
 		}
 	}
-	if Evicts(n) {
+	if HasNoExecuteTaint(n) {
 		explainStays(e, facts.Pods(n), n, facts)
 	}
 	if why := ShutdownDrainReason(n); why != "" && NodeStatus(n) == "Ready" {
@@ -73,15 +73,15 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 		}
 		e.Add("held", h.Since, "Delayed by the leader "+until, h.Why)
 	}
-	if l := kind.Noted[kind.WasLost](n, kind.AnnotationWasLost); l != nil {
-		title := "Why it was unavailable for " + kind.SpellTime(l.To.Sub(l.From)) + ": it was lost"
+	if l := kind.JSONAnnotation[kind.NodeLoss](n, kind.AnnotationWasLost); l != nil {
+		title := "Why it was unavailable for " + kind.FormatDuration(l.To.Sub(l.From)) + ": it was lost"
 		if l.Reason == ReasonAgentGone {
-			title = "Why it was unavailable for " + kind.SpellTime(l.To.Sub(l.From)) + ": its agent was down"
+			title = "Why it was unavailable for " + kind.FormatDuration(l.To.Sub(l.From)) + ": its agent was down"
 		}
 		lines := []string{"From " + e.When(l.From) + " until " + e.When(l.To)}
 		e.Add("was-lost", l.From, title, append(lines, l.Why)...)
 	}
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 	e.Sort()

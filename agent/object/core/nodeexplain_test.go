@@ -18,7 +18,7 @@ func (emptyFacts) Pods(kind.Object) []*corev1.Pod     { return nil }
 func (emptyFacts) Held(string) []kind.Held            { return nil }
 func (emptyFacts) Leaderless(string) *kind.Leaderless { return nil }
 
-func TestANodeNamesTheTaintThatEmptiesIt(t *testing.T) {
+func TestExplainNodeReportsNoExecuteTaint(t *testing.T) {
 	for effect, reported := range map[corev1.TaintEffect]bool{corev1.TaintEffectNoExecute: true, corev1.TaintEffectNoSchedule: false} {
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}
 		n.Spec.Taints = []corev1.Taint{{Key: "dedicated", Value: "x", Effect: effect}}

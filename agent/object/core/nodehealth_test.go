@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestStatusSaysWhenASlowNodeTakesPods(t *testing.T) {
+func TestNodeHealthSlowDisk(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{
 		{Type: NodeDiskSlow, Status: corev1.ConditionTrue, Message: "writes take long"},
 	}}}
@@ -19,7 +19,7 @@ func TestStatusSaysWhenASlowNodeTakesPods(t *testing.T) {
 	}
 }
 
-func TestStatusSaysThatANodeHasHandedItsPodsOver(t *testing.T) {
+func TestNodeHealthShutdownDrain(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}}
 	if got := nodeHealth(n, nil).Problems; len(got) > 0 {
 		t.Errorf("healthy node: got problems %q", got)

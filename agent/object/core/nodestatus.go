@@ -6,12 +6,12 @@ import (
 
 // Reasons for a Node's Ready condition, and related Pod and container reasons.
 const (
-	ReasonAgentGone = "AgentGone"    // the agent is down but the host is up
-	ReasonApart     = "Disconnected" // the agent is running but has no stream to the leader
-	ReasonNodeLost  = "NodeLost"     // the host is unreachable; its Pods are replaced
-	ReasonLeaseHeld = "LeaseHeld"    // Pod: on a lost node, waiting for its lease to expire
-	ReasonLeaseLost = "LeaseLost"    // container: killed by its shim when the Pod's lease expired
-	ReasonSuspect   = "Suspect"      // missing heartbeats; removed from Services, not yet lost
+	ReasonAgentGone    = "AgentGone"    // the agent is down but the host is up
+	ReasonDisconnected = "Disconnected" // the agent is running but has no stream to the leader
+	ReasonNodeLost     = "NodeLost"     // the host is unreachable; its Pods are replaced
+	ReasonLeaseHeld    = "LeaseHeld"    // Pod: on a lost node, waiting for its lease to expire
+	ReasonLeaseLost    = "LeaseLost"    // container: killed by its shim when the Pod's lease expired
+	ReasonSuspect      = "Suspect"      // missing heartbeats; removed from Services, not yet lost
 )
 
 // ReasonDiskHangs is the reason for NodeDiskSlow when the disk does not respond at all.
@@ -47,7 +47,7 @@ const NodeRuntimeFailing corev1.NodeConditionType = "RuntimeFailing"
 const NodeVolumesMissing corev1.NodeConditionType = "VolumesMissing"
 
 // ConditionText describes the problem that a true node condition indicates.
-func FaultText(t corev1.NodeConditionType) string {
+func ConditionText(t corev1.NodeConditionType) string {
 	switch t {
 	case corev1.NodeDiskPressure:
 		return "its disk is full"
@@ -95,15 +95,15 @@ func StuckDisk(n *corev1.Node) (why string) {
 const DiskHangs = "is hung"
 
 // EvictsPods reports whether a node's Pods are evicted if the condition persists.
-func Faulty(t corev1.NodeConditionType) bool {
+func EvictsPods(t corev1.NodeConditionType) bool {
 	return DiskCondition(t) || t == NodeRuntimeFailing
 }
 
 // BlocksNewPods reports whether a node accepts no new Pods while the condition is true.
-func Short(t corev1.NodeConditionType) bool {
+func BlocksNewPods(t corev1.NodeConditionType) bool {
 	switch t {
 	case corev1.NodeDiskPressure, corev1.NodeMemoryPressure, corev1.NodePIDPressure, NodeVolumesMissing:
 		return true
 	}
-	return Faulty(t)
+	return EvictsPods(t)
 }

@@ -21,7 +21,7 @@ import (
 func PodKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Pod", APIVersion: "v1", Short: "po", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
-		Restore: kind.RestoreLast, Deletion: kind.DeleteInOrder, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainForces, Without: "Validate Scale Selector Suspend Runs TellCreated TellChanged",
+		Restore: kind.RestoreLast, Deletion: kind.DeleteInOrder, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainForces, Without: "Validate Scale Selector Suspend Runs WarnOnCreate WarnOnUpdate",
 		Fields:     append(schema.Within("spec", podspec.Fields), schema.ClusterSets("status")),
 		Selectable: []string{"spec.nodeName", "status.phase", "status.podIP", "spec.restartPolicy"},
 		Pods:       kind.PodTraits{Serve: kind.Yes, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.No},

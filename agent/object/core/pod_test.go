@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestEachPodOfAWorkloadShowsItsRevision(t *testing.T) {
+func TestPodRevisionColumn(t *testing.T) {
 	for label, value := range map[string]string{LabelTemplateHash: "7wb2hlbkjh", appsv1.ControllerRevisionHashLabelKey: "my-db-7wb2hlbkjh"} {
 		p := &corev1.Pod{}
 		p.Labels = map[string]string{label: value}

@@ -11,7 +11,7 @@ import (
 
 // SettleTime is how long a container without a probe must run before its Pod counts as available.
 // Such a container is ready as soon as it starts, and many broken ones exit right after that.
-const SettlesIn = time.Second
+const SettleTime = time.Second
 
 // AnnotationExcusedExits maps each container of a Pod, as JSON, to its exit count at the last exit
 // caused by its node or a lease. It is needed because a container status only has the latest exit.
@@ -32,12 +32,12 @@ func ExcuseExits(p *corev1.Pod) {
 		}
 	}
 	if !maps.Equal(before, updated) {
-		kind.Note(p, AnnotationExcusedExits, updated)
+		kind.SetJSONAnnotation(p, AnnotationExcusedExits, updated)
 	}
 }
 
 func excusedExits(p *corev1.Pod) map[string]int {
-	if m := kind.Noted[map[string]int](p, AnnotationExcusedExits); m != nil {
+	if m := kind.JSONAnnotation[map[string]int](p, AnnotationExcusedExits); m != nil {
 		return *m
 	}
 	return nil

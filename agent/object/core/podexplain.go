@@ -16,11 +16,11 @@ import (
 
 // A creationExplainer is a Pod's controller that can explain why it created a Pod at a given time.
 // It returns "" if there was no particular reason.
-type creationExplainer interface{ WhyMade(at time.Time) string }
+type creationExplainer interface{ CreationReason(at time.Time) string }
 
 // explainPod explains a Pod's state and placement.
 func explainPod(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
-	e.Placed, e.InsteadOf = kind.Noted[kind.Placed](p, kind.AnnotationPlaced), kind.Replaces(p)
+	e.Placed, e.InsteadOf = kind.JSONAnnotation[kind.Placement](p, kind.AnnotationPlaced), kind.Replaces(p)
 	if p.Spec.NodeName != "" {
 		e.Record, e.Missing = facts.Record(p)
 	}
@@ -230,7 +230,7 @@ func explainCreation(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 		e.Add("moved", at, fmt.Sprintf("Why it was created: pod/%s on %s had finished", i.Pod, i.Node), i.Why)
 	default:
 		if owner, ok := facts.Owner(p).(creationExplainer); ok {
-			if why := owner.WhyMade(at); why != "" {
+			if why := owner.CreationReason(at); why != "" {
 				e.Add("moved", at, "Why it was created: "+why)
 			}
 		}
@@ -270,7 +270,7 @@ func explainPlacement(e *kind.Explanation, p *corev1.Pod) {
 	var lines []string
 	if len(best) > 1 {
 		rows := [][]string{{"NODE", "SIBLINGS", "IN ITS ZONE", "FULL", "BUSY", "TO FETCH"}}
-		prefers := slices.ContainsFunc(best, func(s kind.Scored) bool { return s.Against > 0 })
+		prefers := slices.ContainsFunc(best, func(s kind.NodeScore) bool { return s.Against > 0 })
 		if prefers {
 			rows[0] = append(rows[0], "AGAINST IT")
 		}

@@ -13,7 +13,7 @@ func podHealth(p *corev1.Pod, _ func() []*corev1.Pod) kind.Health {
 	if len(p.OwnerReferences) > 0 || p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded {
 		return kind.Health{}
 	}
-	out := kind.Health{Wanted: 1}
+	out := kind.Health{Desired: 1}
 	if !PodReady(p) {
 		out.Problems = []string{"pod " + p.Namespace + "/" + p.Name + ": " + WhyNotReady(p)}
 	}

@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestOneAnswerToWhatIsWrongWithAPod(t *testing.T) {
+func TestProblemOf(t *testing.T) {
 	ready := func(status corev1.ConditionStatus, message string) corev1.PodCondition {
 		return corev1.PodCondition{Type: corev1.PodReady, Status: status, Message: message}
 	}

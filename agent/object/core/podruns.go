@@ -76,7 +76,7 @@ func explainExits(e *kind.Explanation, s *corev1.ContainerStatus, exits []kind.R
 	switch w := s.State.Waiting; {
 	case next != nil:
 		lines = append(lines, fmt.Sprintf("Next restart at %s UTC, in %s. Backing off after %s in a row; the delay grows up to 5m.",
-			next.At.UTC().Format("15:04:05"), kind.SpellTime(next.At.Sub(e.Now).Round(time.Second)), kind.Count(next.Ends, "early exit")))
+			next.At.UTC().Format("15:04:05"), kind.FormatDuration(next.At.Sub(e.Now).Round(time.Second)), kind.Count(next.Ends, "early exit")))
 	case w != nil && w.Reason == "CrashLoopBackOff" && w.Message != "":
 		lines = append(lines, kind.OneLine(w.Message))
 	}
@@ -85,7 +85,7 @@ func explainExits(e *kind.Explanation, s *corev1.ContainerStatus, exits []kind.R
 		if run.Because != "" {
 			how = "was stopped because " + kind.OneLine(run.Because)
 		}
-		lines = append(lines, fmt.Sprintf("%s: after %s it %s", e.When(run.Ended), kind.SpellTime(run.Ended.Sub(run.Started)), how))
+		lines = append(lines, fmt.Sprintf("%s: after %s it %s", e.When(run.Ended), kind.FormatDuration(run.Ended.Sub(run.Started)), how))
 		if i == 0 { // earlier runs usually have the same output
 			lines = append(lines, kind.Quote("  ", run.Output)...)
 		}
@@ -114,7 +114,7 @@ func explainStartup(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
 			steps = append(steps, startupStep{time.Duration(r.Sandbox) * time.Millisecond, "setting up namespaces and network"})
 		}
 		if f := run.Image; f != nil {
-			steps = append(steps, startupStep{time.Duration(f.Took) * time.Millisecond, f.Words()})
+			steps = append(steps, startupStep{time.Duration(f.Took) * time.Millisecond, f.Description()})
 		}
 		steps = append(steps, startupStep{time.Duration(run.Unpack) * time.Millisecond, "unpacking the image"}, startupStep{time.Duration(run.Create) * time.Millisecond, "starting the process"})
 		label := "to start"
@@ -129,10 +129,10 @@ func explainStartup(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
 		for _, s := range steps {
 			total += max(0, s.took)
 			if s.took >= 50*time.Millisecond {
-				rows = append(rows, []string{kind.SpellTime(s.took), s.label})
+				rows = append(rows, []string{kind.FormatDuration(s.took), s.label})
 			}
 		}
-		title := fmt.Sprintf("Startup time: container %s took %s %s", c.Name, kind.SpellTime(total), label)
+		title := fmt.Sprintf("Startup time: container %s took %s %s", c.Name, kind.FormatDuration(total), label)
 		if len(rows) == 0 {
 			e.Add("start", run.Started, title)
 			continue

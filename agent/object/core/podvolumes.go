@@ -39,7 +39,7 @@ func Claims(p *corev1.Pod) []string {
 }
 
 // IsEphemeralClaim reports whether a claim is owned by a Pod and is deleted with it.
-func GoesWithPod(c *corev1.PersistentVolumeClaim) bool {
+func IsEphemeralClaim(c *corev1.PersistentVolumeClaim) bool {
 	owner := metav1.GetControllerOfNoCopy(c)
 	return owner != nil && owner.Kind == "Pod"
 }
@@ -56,7 +56,7 @@ type PodVolume struct {
 	Generation int64 `json:"generation,omitempty"`
 	// Quarantined names data that an earlier owner left on the Pod's node and from which the volume
 	// resumes.
-	Aside string `json:"aside,omitempty"`
+	Quarantined string `json:"aside,omitempty"`
 	// Leased makes the Pod run under a lease, because the volume may fail over to its replica if
 	// the node is lost.
 	Leased bool `json:"leased,omitempty"`

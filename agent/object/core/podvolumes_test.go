@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestAClaimIsUsedOnceAContainerThatMountsItHasStarted(t *testing.T) {
+func TestStartedWith(t *testing.T) {
 	mounts := []corev1.VolumeMount{{Name: "files", MountPath: "/data"}}
 	exited := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
 	pod := &corev1.Pod{Spec: corev1.PodSpec{

@@ -15,15 +15,15 @@ import (
 func ExplainWorstPod(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) {
 	nodes := kind.Explanation{Now: e.Now}
 	ExplainNodes(&nodes, pods, facts)
-	e.Matters = append(nodes.Matters, e.Matters...)
+	e.Findings = append(nodes.Findings, e.Findings...)
 	worst := WorstPod(pods)
 	if worst == nil {
 		return
 	}
 	w := facts.Explain(worst)
 	e.Missing = w.Missing
-	urgent := []kind.Matter{{About: "pod", At: e.Now, Title: w.State}}
-	for _, m := range w.Matters {
+	urgent := []kind.Finding{{About: "pod", At: e.Now, Title: w.State}}
+	for _, m := range w.Findings {
 		switch m.About {
 		case "node", "stays", "placed", "start", "moved":
 			continue
@@ -32,7 +32,7 @@ func ExplainWorstPod(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) 
 		}
 		urgent = append(urgent, m)
 	}
-	e.Matters = append(urgent, e.Matters...)
+	e.Findings = append(urgent, e.Findings...)
 }
 
 // pendingForSameReason returns the names of the other Pods that are unscheduled for the same reason

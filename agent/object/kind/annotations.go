@@ -6,17 +6,17 @@ import (
 )
 
 // SetJSONAnnotation stores value as JSON in an annotation of obj.
-func Note(obj Object, key string, value any) {
+func SetJSONAnnotation(obj Object, key string, value any) {
 	annotations := maps.Clone(obj.GetAnnotations())
 	if annotations == nil {
 		annotations = map[string]string{}
 	}
-	annotations[key] = NoteText(value)
+	annotations[key] = EncodeAnnotation(value)
 	obj.SetAnnotations(annotations)
 }
 
 // EncodeAnnotation returns the text that [SetJSONAnnotation] stores.
-func NoteText(value any) string {
+func EncodeAnnotation(value any) string {
 	body, err := json.Marshal(value)
 	if err != nil {
 		panic("marshal annotation: " + err.Error()) // unreachable: values only contain numbers and strings
@@ -25,7 +25,7 @@ func NoteText(value any) string {
 }
 
 // JSONAnnotation decodes the JSON annotation key of obj. It returns nil if there is none.
-func Noted[T any](obj Object, key string) *T {
+func JSONAnnotation[T any](obj Object, key string) *T {
 	text, ok := obj.GetAnnotations()[key]
 	if !ok {
 		return nil

@@ -60,14 +60,14 @@ type Leaderless struct {
 
 // An Explanation describes an object's state and the reasons for it.
 type Explanation struct {
-	Object  string   `json:"object"` // "pod/web-1"
-	State   string   `json:"state"`  // one-sentence summary
-	Matters []Matter `json:"matters"`
+	Object   string    `json:"object"` // "pod/web-1"
+	State    string    `json:"state"`  // one-sentence summary
+	Findings []Finding `json:"matters"`
 	// Missing describes the sources that could not be queried, if any.
 	Missing string `json:"missing,omitempty"`
 
 	// The data behind the findings, for use by programs.
-	Placed    *Placed      `json:"placed,omitempty"`
+	Placed    *Placement   `json:"placed,omitempty"`
 	InsteadOf *ReplacedPod `json:"insteadOf,omitempty"`
 	Record    *Record      `json:"record,omitempty"`
 
@@ -76,12 +76,12 @@ type Explanation struct {
 
 // Add appends a finding. Its lines are word-wrapped when printed.
 func (e *Explanation) Add(about string, col time.Time, title string, lines ...string) {
-	e.Matters = append(e.Matters, Matter{About: about, At: col, Title: title, Lines: lines})
+	e.Findings = append(e.Findings, Finding{About: about, At: col, Title: title, Lines: lines})
 }
 
 // Sort orders the findings newest first, keeping the order of those with equal times.
 func (e *Explanation) Sort() {
-	slices.SortStableFunc(e.Matters, func(a, b Matter) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(e.Findings, func(a, b Finding) int { return b.At.Compare(a.At) })
 }
 
 // width is the column at which text is wrapped.
@@ -94,7 +94,7 @@ const verbatim = "| "
 func (e *Explanation) String() string {
 	var b strings.Builder
 	wrap(&b, e.State, 0)
-	for _, m := range e.Matters {
+	for _, m := range e.Findings {
 		b.WriteByte('\n')
 		wrap(&b, m.Title, 0)
 		for _, line := range m.Lines {
@@ -167,7 +167,7 @@ func (e *Explanation) When(t time.Time) string {
 }
 
 // FormatDuration formats a duration for display: 300ms, 1.5s, 12s, 3m20s.
-func SpellTime(d time.Duration) string {
+func FormatDuration(d time.Duration) string {
 	switch d = max(0, d); {
 	case d < time.Second:
 		return fmt.Sprintf("%dms", d.Milliseconds())
@@ -226,7 +226,7 @@ func (e *Explanation) Verdict(node, evidence string, col, ready time.Time) []str
 	}
 	lines = append(lines, "  "+evidence)
 	if !ready.IsZero() && !col.IsZero() && ready.After(col) {
-		lines = append(lines, "This Pod became ready "+SpellTime(ready.Sub(col))+" later.")
+		lines = append(lines, "This Pod became ready "+FormatDuration(ready.Sub(col))+" later.")
 	}
 	return lines
 }

@@ -16,16 +16,16 @@ const (
 )
 
 // Placement records how the leader evaluated the nodes when it scheduled a Pod.
-type Placed struct {
+type Placement struct {
 	Nodes   int            `json:"nodes"`             // number of nodes considered
 	Refused map[string]int `json:"refused,omitempty"` // number of rejected nodes, by reason
-	Best    []Scored       `json:"best"`              // best candidates, chosen node first
+	Best    []NodeScore    `json:"best"`              // best candidates, chosen node first
 	By      string         `json:"by,omitempty"`      // why the chosen node beat the runner-up
 }
 
 // NodeScore is a node's score for a Pod. Lower is better in every field, and the first field that
 // differs decides.
-type Scored struct {
+type NodeScore struct {
 	Node string `json:"node"`
 	// Against is the penalty for the Pod's unmet preferences. See the scheduler's Score.
 	Against int `json:"against,omitempty"`
@@ -46,7 +46,7 @@ type ReplacedPod struct {
 }
 
 // NodeLoss describes the outage of a node that has returned.
-type WasLost struct {
+type NodeLoss struct {
 	Reason string    `json:"reason"` // NodeLost or AgentGone
 	Why    string    `json:"why"`
 	From   time.Time `json:"from"`
@@ -54,7 +54,9 @@ type WasLost struct {
 }
 
 // Replaces returns the Pod that pod replaces, or nil if unknown.
-func Replaces(pod Object) *ReplacedPod { return Noted[ReplacedPod](pod, AnnotationReplacedPod) }
+func Replaces(pod Object) *ReplacedPod {
+	return JSONAnnotation[ReplacedPod](pod, AnnotationReplacedPod)
+}
 
 // A Record is a node's history of one Pod's container runs.
 type Record struct {
@@ -72,10 +74,10 @@ type Next struct {
 
 // A Run is one run of a container.
 type Run struct {
-	Attempt int      `json:"attempt"`
-	Image   *Fetched `json:"image,omitempty"`  // nil if unknown
-	Unpack  int64    `json:"unpack,omitempty"` // milliseconds to unpack the root file system
-	Create  int64    `json:"create,omitempty"` // milliseconds until the process started
+	Attempt int        `json:"attempt"`
+	Image   *ImagePull `json:"image,omitempty"`  // nil if unknown
+	Unpack  int64      `json:"unpack,omitempty"` // milliseconds to unpack the root file system
+	Create  int64      `json:"create,omitempty"` // milliseconds until the process started
 
 	Started time.Time `json:"started"`
 	Ready   time.Time `json:"ready,omitzero"`
@@ -89,14 +91,14 @@ type Run struct {
 }
 
 // ImagePull describes how an image was fetched.
-type Fetched struct {
+type ImagePull struct {
 	Took  int64    `json:"took"`            // milliseconds
 	Bytes int64    `json:"bytes,omitempty"` // bytes transferred; 0 if the image was present
 	From  []string `json:"from,omitempty"`
 }
 
 // Short returns a one-line reason why the node was chosen.
-func (p *Placed) Short() string {
+func (p *Placement) Short() string {
 	if len(p.Best) == 1 {
 		return "it was the only node that could run it"
 	}
@@ -120,7 +122,7 @@ func (r *Run) How() string {
 }
 
 // Description describes the pull as a startup step.
-func (f *Fetched) Words() string {
+func (f *ImagePull) Description() string {
 	if f.Bytes == 0 {
 		return "finding the image, which was already present"
 	}

@@ -114,9 +114,9 @@ type Kind struct {
 	Runs func(obj Object, pods []*corev1.Pod, now time.Time) (columns []string, rows [][]string)
 	// WarnOnCreate returns warnings for the user who creates an object. earlier holds the events
 	// about previous objects with the same kind and name.
-	TellCreated func(obj Object, earlier []*corev1.Event) []string
+	WarnOnCreate func(obj Object, earlier []*corev1.Event) []string
 	// WarnOnUpdate returns warnings for the user who updates an object.
-	TellChanged func(next, old Object, now time.Time) ([]string, error)
+	WarnOnUpdate func(next, old Object, now time.Time) ([]string, error)
 
 	// Inherit copies the template's labels to an object that is created without labels. Unlike
 	// defaults, these labels do not count as part of the manifest, so apply neither removes them
@@ -199,7 +199,7 @@ const (
 
 // Health is an object's contribution to the cluster status.
 type Health struct {
-	Wanted   int      // number of Pods that should be ready
+	Desired  int      // number of Pods that should be ready
 	Problems []string // problems, as sentences that name the object
 	Notes    []string // facts that may be intended but are worth noting
 }
@@ -214,7 +214,7 @@ type Progress struct {
 }
 
 // A Finding is one item in an Explanation.
-type Matter struct {
+type Finding struct {
 	About string    `json:"about"` // waiting, restarts, moved, placed, start, rollback …
 	At    time.Time `json:"at"`    // when it happened; the current time if it is ongoing
 	Title string    `json:"title"` // the question and a short answer
@@ -242,7 +242,7 @@ type PodTemplate struct {
 const WithoutParts = "Fields Selectable Columns Default Validate Immutable Spec Status PodTemplate Scale Index Health Explain RestoreStatus"
 
 // WithoutRuns lists the fields omitted by workload kinds that do not run to completion.
-const WithoutRuns = "Ended Suspend Runs TellCreated TellChanged"
+const WithoutRuns = "Ended Suspend Runs WarnOnCreate WarnOnUpdate"
 
 // Parts holds the descriptor functions that take the kind's concrete type.
 type Parts[T any] struct {
@@ -263,13 +263,13 @@ type Parts[T any] struct {
 	NewIn         func(*T) (format uint32, cause string)
 	Preview       func(obj *T, now time.Time) string
 
-	Selector    func(*T) *metav1.LabelSelector
-	Ended       func(*T) bool
-	Suspend     func(*T) **bool
-	Inherit     func(*T)
-	Runs        func(obj *T, pods []*corev1.Pod, now time.Time) (columns []string, rows [][]string)
-	TellCreated func(obj *T, earlier []*corev1.Event) []string
-	TellChanged func(next, old *T, now time.Time) ([]string, error)
+	Selector     func(*T) *metav1.LabelSelector
+	Ended        func(*T) bool
+	Suspend      func(*T) **bool
+	Inherit      func(*T)
+	Runs         func(obj *T, pods []*corev1.Pod, now time.Time) (columns []string, rows [][]string)
+	WarnOnCreate func(obj *T, earlier []*corev1.Event) []string
+	WarnOnUpdate func(next, old *T, now time.Time) ([]string, error)
 }
 
 // New returns the descriptor of the kind whose objects have type T.
@@ -360,12 +360,12 @@ func (p *Parts[T]) addWorkloadParts(k *Kind, cast func(Object) *T) {
 	if p.Inherit != nil {
 		k.Inherit = func(obj Object) { p.Inherit(cast(obj)) }
 	}
-	if p.TellCreated != nil {
-		k.TellCreated = func(obj Object, earlier []*corev1.Event) []string { return p.TellCreated(cast(obj), earlier) }
+	if p.WarnOnCreate != nil {
+		k.WarnOnCreate = func(obj Object, earlier []*corev1.Event) []string { return p.WarnOnCreate(cast(obj), earlier) }
 	}
-	if p.TellChanged != nil {
-		k.TellChanged = func(next, old Object, now time.Time) ([]string, error) {
-			return p.TellChanged(cast(next), cast(old), now)
+	if p.WarnOnUpdate != nil {
+		k.WarnOnUpdate = func(next, old Object, now time.Time) ([]string, error) {
+			return p.WarnOnUpdate(cast(next), cast(old), now)
 		}
 	}
 }

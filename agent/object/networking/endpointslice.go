@@ -27,13 +27,13 @@ func EndpointSliceKind() *kind.Kind {
 			explainEndpoints(e, s, facts)
 		},
 		Index: func(s *discoveryv1.EndpointSlice) []string {
-			if !Stated(s) {
+			if !UserDefined(s) {
 				return nil
 			}
 			return podAddressIndex(s.Annotations)
 		},
 		NewIn: func(s *discoveryv1.EndpointSlice) (format uint32, cause string) {
-			if !Stated(s) {
+			if !UserDefined(s) {
 				return 0, ""
 			}
 			return FormatEndpoints, "endpoints"

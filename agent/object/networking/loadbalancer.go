@@ -25,7 +25,7 @@ func serviceFormat(s *corev1.Service) (format uint32, cause string) {
 		return podspec.FormatComposeNetworks, "the annotation " + AnnotationAllPorts
 	}
 	if AwaitsPorts(s) {
-		return FormatPortTurn, "waiting for another Service's port"
+		return FormatPortWait, "waiting for another Service's port"
 	}
 	if s.Spec.Type == corev1.ServiceTypeLoadBalancer {
 		return FormatLoadBalancer, "spec.type LoadBalancer"
@@ -112,7 +112,7 @@ func dropLoadBalancer(next, old *corev1.Service) {
 }
 
 // RequestedPoolAddresses returns the AddressPool addresses that a Service requests.
-func PoolWants(s *corev1.Service) []netip.Addr {
+func RequestedPoolAddresses(s *corev1.Service) []netip.Addr {
 	var out []netip.Addr
 	if a, err := netip.ParseAddr(s.Spec.LoadBalancerIP); err == nil && Balanced(s) {
 		out = append(out, a)
@@ -171,7 +171,7 @@ const (
 
 // UnreachableReason returns why a Service is not reachable externally, or not through every node.
 // It returns "" if there is no problem.
-func Unreached(s *corev1.Service) string {
+func UnreachableReason(s *corev1.Service) string {
 	for _, c := range s.Status.Conditions {
 		if c.Type == ServiceReachable && (c.Status == metav1.ConditionFalse || c.Reason != ReasonReached) {
 			return c.Message
@@ -181,7 +181,7 @@ func Unreached(s *corev1.Service) string {
 }
 
 func serviceHealth(s *corev1.Service, _ func() []*corev1.Pod) kind.Health {
-	if why := Unreached(s); why != "" {
+	if why := UnreachableReason(s); why != "" {
 		return kind.Health{Problems: []string{fmt.Sprintf("service %s/%s: %s", s.Namespace, s.Name, why)}}
 	}
 	return kind.Health{}
@@ -263,7 +263,7 @@ func NodeIP(n *corev1.Node) netip.Addr {
 }
 
 // AcceptsIngress reports whether a node accepts external connections for LoadBalancer Services.
-func LetsIn(n *corev1.Node) bool {
+func AcceptsIngress(n *corev1.Node) bool {
 	_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
 	return !excluded
 }

@@ -17,7 +17,7 @@ import (
 
 // FormatPortWait is the first stored format whose nodes do not serve the ports of a waiting
 // Service.
-const FormatPortTurn = kind.FormatReleased + 6
+const FormatPortWait = kind.FormatReleased + 6
 
 // ServiceAwaitsPorts is the condition of a waiting Service, which holds none of its ports on the
 // nodes.

@@ -52,11 +52,11 @@ var serviceRules = []schema.Rule{
 		"spec.internalTrafficPolicy", "spec.externalTrafficPolicy", "spec.publishNotReadyAddresses",
 		"spec.ports.name", "spec.ports.protocol", "spec.ports.port", "spec.ports.targetPort", "spec.ports.nodePort", "spec.ports.appProtocol",
 	),
-	schema.Moot(schema.AcceptOnly("spec.ipFamilyPolicy", []string{"SingleStack"}, "only IPv4 is supported"), "PreferDualStack"),
-	schema.Moot(schema.AcceptOnly("spec.sessionAffinityConfig.clientIP.timeoutSeconds", []string{"10800"}, "a client stays with its Pod for as long as the Pod is ready"), "*"),
+	schema.Ignorable(schema.AcceptOnly("spec.ipFamilyPolicy", []string{"SingleStack"}, "only IPv4 is supported"), "PreferDualStack"),
+	schema.Ignorable(schema.AcceptOnly("spec.sessionAffinityConfig.clientIP.timeoutSeconds", []string{"10800"}, "a client stays with its Pod for as long as the Pod is ready"), "*"),
 	schema.Accept("spec.externalIPs", "spec.loadBalancerIP", "spec.loadBalancerSourceRanges", "spec.loadBalancerClass", "spec.allocateLoadBalancerNodePorts"),
 	schema.AcceptOnly("spec.healthCheckNodePort", []string{"0"}, "status.loadBalancer lists the nodes that run one of the Service's Pods"),
-	schema.Moot(schema.Refuse("requests are spread across all Pods; use internalTrafficPolicy: Local to keep them on their node", "spec.trafficDistribution"), "*"),
+	schema.Ignorable(schema.Refuse("requests are spread across all Pods; use internalTrafficPolicy: Local to keep them on their node", "spec.trafficDistribution"), "*"),
 	schema.ClusterSets("status"),
 }
 

@@ -17,7 +17,7 @@ import (
 // MissingTargetPorts returns a message for each Service port whose target port none of the selected
 // Pods declares. Containers can listen on undeclared ports, so a numeric target port is only
 // reported if the Pods declare other ports.
-func LackingPorts(s *corev1.Service, selected []*corev1.PodSpec) []string {
+func MissingTargetPorts(s *corev1.Service, selected []*corev1.PodSpec) []string {
 	var out []string
 	for _, port := range s.Spec.Ports {
 		var named []string
@@ -54,7 +54,7 @@ func LackingPorts(s *corev1.Service, selected []*corev1.PodSpec) []string {
 
 // NoEndpointsReason returns why a Service without a selector, or one of its ports, has no
 // endpoints. It returns "" if there is no such problem. slices are the Service's EndpointSlices.
-func Unled(s *corev1.Service, slices []*discoveryv1.EndpointSlice) string {
+func NoEndpointsReason(s *corev1.Service, slices []*discoveryv1.EndpointSlice) string {
 	if len(s.Spec.Selector) > 0 || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return ""
 	}
@@ -98,7 +98,7 @@ func noEndpointsReason(s *corev1.Service, facts kind.Facts) string {
 			own = append(own, slice)
 		}
 	}
-	return Unled(s, own)
+	return NoEndpointsReason(s, own)
 }
 
 // explainService explains where a Service's traffic goes.
@@ -129,10 +129,10 @@ func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 	if addrs := IngressAddresses(s); len(addrs) > 0 {
 		e.State += "; it is reachable externally at " + externalText(s)
 	}
-	if why := Unreached(s); why != "" {
+	if why := UnreachableReason(s); why != "" {
 		e.Add("outside", e.Now, "Why it is not reachable externally: "+why)
 	}
-	for _, why := range LackingPorts(s, specs) {
+	for _, why := range MissingTargetPorts(s, specs) {
 		e.Add("port", e.Now, "Why connections fail: "+why)
 	}
 	switch worst := core.WorstPod(pods); {
@@ -152,7 +152,7 @@ func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 		}
 		e.Add("policy", e.Now, "Clients allowed to reach its Pods: "+fmt.Sprintf(format, policy.Name))
 	}
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestServiceVariablesAreThoseOfKubernetes(t *testing.T) {
+func TestServiceVariablesMatchKubernetes(t *testing.T) {
 	s := &corev1.Service{}
 	s.Name, s.Spec.Type, s.Spec.ClusterIP = "redis-primary", corev1.ServiceTypeClusterIP, "10.96.0.11"
 	s.Spec.Ports = []corev1.ServicePort{{Name: "db", Port: 6379, Protocol: corev1.ProtocolTCP}, {Name: "dns-udp", Port: 53, Protocol: corev1.ProtocolUDP}}

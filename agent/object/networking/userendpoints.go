@@ -29,7 +29,7 @@ const AnnotationPodAddresses = "skein.dev/pod-addresses"
 const maxEndpoints = 1000
 
 // UserDefined reports whether a user created an EndpointSlice.
-func Stated(s *discoveryv1.EndpointSlice) bool { return metav1.GetControllerOfNoCopy(s) == nil }
+func UserDefined(s *discoveryv1.EndpointSlice) bool { return metav1.GetControllerOfNoCopy(s) == nil }
 
 // Selected reports whether an EndpointSlice was generated from its Service's selector.
 func Selected(s *discoveryv1.EndpointSlice) bool {
@@ -39,7 +39,7 @@ func Selected(s *discoveryv1.EndpointSlice) bool {
 
 // UserDefinedAddresses returns the Service name and addresses of user-defined Endpoints or an
 // EndpointSlice. It returns none for other kinds and for slices that the cluster created.
-func StatedAddresses(obj kind.Object) (service string, out []string) {
+func UserDefinedAddresses(obj kind.Object) (service string, out []string) {
 	switch o := obj.(type) {
 	case *Endpoints:
 		for i := range o.Subsets {
@@ -51,7 +51,7 @@ func StatedAddresses(obj kind.Object) (service string, out []string) {
 		}
 		return o.Name, out
 	case *discoveryv1.EndpointSlice:
-		if !Stated(o) {
+		if !UserDefined(o) {
 			return "", nil
 		}
 		for i := range o.Endpoints {
@@ -65,7 +65,7 @@ func StatedAddresses(obj kind.Object) (service string, out []string) {
 // explainEndpoints explains whether an object's endpoints receive traffic, and which of them do
 // not.
 func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
-	name, addresses := StatedAddresses(obj)
+	name, addresses := UserDefinedAddresses(obj)
 	owner := metav1.GetControllerOfNoCopy(obj)
 	if name == "" || owner != nil && owner.Kind == "Service" {
 		if name == "" {
@@ -89,7 +89,7 @@ func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
 			e.Add("address", e.Now, "Why "+text+" receives no traffic: it is in the Pod range, but no Pod in the namespace has it")
 		}
 	}
-	if len(e.Matters) == 0 {
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 }

@@ -121,7 +121,7 @@ func Meta(name string, age time.Duration) metav1.ObjectMeta {
 func RunningPod(name, node string) *corev1.Pod {
 	p := &corev1.Pod{ObjectMeta: Meta(name, 3*time.Minute)}
 	p.Labels = map[string]string{"app": "web", object.LabelTemplateHash: "7wb2hlbkjh"}
-	p.OwnerReferences = []metav1.OwnerReference{object.Controls(&object.Revision{ObjectMeta: Meta("web-7wb2hlbkjh", time.Hour)})}
+	p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(&object.Revision{ObjectMeta: Meta("web-7wb2hlbkjh", time.Hour)})}
 	p.Spec = corev1.PodSpec{
 		NodeName: node, RestartPolicy: corev1.RestartPolicyAlways,
 		Containers: []corev1.Container{{Name: "web", Image: "skein/demo:v1", ImagePullPolicy: corev1.PullIfNotPresent}},

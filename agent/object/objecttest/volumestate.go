@@ -10,13 +10,13 @@ import (
 // so that a test needs only one object.
 
 // SetVolumeCopies sets the replicas of a volume.
-func SetVolumeCopies(v *corev1.PersistentVolume, copies []storage.VolumeCopy) error {
-	return editVolumeState(v, func(s *storage.VolumeState) { s.Copies = copies })
+func SetVolumeCopies(v *corev1.PersistentVolume, copies []storage.VolumeReplica) error {
+	return editVolumeState(v, func(s *storage.VolumeState) { s.Replicas = copies })
 }
 
 // SetVolumeQuarantined sets the quarantined data of a volume's earlier owners.
-func SetVolumeAsides(v *corev1.PersistentVolume, quarantined []storage.VolumeAside) error {
-	return editVolumeState(v, func(s *storage.VolumeState) { s.Asides = quarantined })
+func SetVolumeQuarantined(v *corev1.PersistentVolume, quarantined []storage.QuarantinedData) error {
+	return editVolumeState(v, func(s *storage.VolumeState) { s.Quarantined = quarantined })
 }
 
 // SetVolumeMove sets the move of a volume.

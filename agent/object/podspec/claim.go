@@ -17,7 +17,7 @@ var ClaimFields = append(schema.LabelSelectorRules("selector"), []schema.Rule{
 	schema.Accept("accessModes", "storageClassName", "volumeName", "resources.requests.storage"),
 	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are directories; to use a node's block device, mount a hostPath volume of type BlockDevice"),
 	schema.Refuse("a claim can only request storage", "resources.requests.*"),
-	schema.Moot(schema.Refuse("a claim's size is set by resources.requests.storage", "resources.limits"), "*"),
+	schema.Ignorable(schema.Refuse("a claim's size is set by resources.requests.storage", "resources.limits"), "*"),
 	schema.NotYetSupported("for now, copy the data with a Pod that mounts both claims", "dataSource", "dataSourceRef"),
 	schema.Refuse("remove it", "volumeAttributesClassName"),
 }...)
@@ -74,11 +74,11 @@ func ValidateNFS(p *schema.Problems, s *corev1.NFSVolumeSource, at string) {
 	if s.Server == "" || strings.ContainsAny(s.Server, "/, \x00") {
 		p.Add(at+".server", "%q: must be a server name or address", schema.Clip(s.Server))
 	}
-	ValidateFolder(p, s.Path, at+".path")
+	ValidateHostDir(p, s.Path, at+".path")
 }
 
 // ValidateHostDir validates the path of a directory outside the container.
-func ValidateFolder(p *schema.Problems, name, at string) {
+func ValidateHostDir(p *schema.Problems, name, at string) {
 	switch {
 	case name == "":
 		p.Add(at, "is required")

@@ -82,7 +82,7 @@ var containerRules = append([]schema.Rule{
 	schema.Accept("resources.limits.ephemeral-storage", "resources.requests.ephemeral-storage"),
 	schema.Dispensable(schema.Unservable("nodes provide cpu, memory and ephemeral-storage; to use a device, mount a hostPath volume of type CharDevice", "resources.limits.*", "resources.requests.*")),
 	schema.Refuse("mount a hostPath volume of type CharDevice or BlockDevice", "resources.claims"),
-	schema.Moot(schema.Refuse("Pods are replaced when their resources change", "resizePolicy"), "*"),
+	schema.Ignorable(schema.Refuse("Pods are replaced when their resources change", "resizePolicy"), "*"),
 	schema.Accept(
 		"restartPolicy", "restartPolicyRules.exitCodes.operator", "restartPolicyRules.exitCodes.values",
 		"terminationMessagePath", "terminationMessagePolicy", "lifecycle.stopSignal",

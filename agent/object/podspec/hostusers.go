@@ -9,11 +9,11 @@ import (
 )
 
 // UsesUserNamespace reports whether a Pod runs in its own user namespace.
-func OwnUsers(s *corev1.PodSpec) bool { return s.HostUsers != nil && !*s.HostUsers }
+func UsesUserNamespace(s *corev1.PodSpec) bool { return s.HostUsers != nil && !*s.HostUsers }
 
 // SupportsUserNamespaces reports whether a node can run such Pods. As in Kubernetes, the node's
 // status lists this as a feature of its runtime handler.
-func OffersUsers(s *corev1.NodeStatus) bool {
+func SupportsUserNamespaces(s *corev1.NodeStatus) bool {
 	return slices.ContainsFunc(s.RuntimeHandlers, func(h corev1.NodeRuntimeHandler) bool {
 		return h.Features != nil && h.Features.UserNamespaces != nil && *h.Features.UserNamespaces
 	})
@@ -24,7 +24,7 @@ const maxMappedID = 65535
 
 // userNamespace rejects host namespaces and unmapped IDs in a Pod with its own user namespace.
 func (p *specValidator) userNamespace(s *corev1.PodSpec, path string) {
-	if !OwnUsers(s) {
+	if !UsesUserNamespace(s) {
 		return
 	}
 	for field, set := range map[string]bool{

@@ -23,7 +23,7 @@ func Tolerates(s *corev1.PodSpec, t *corev1.Taint) bool {
 
 // MisspelledLabels suggests a correction for each required node label that no node has but that
 // resembles an existing label.
-func Misspelt(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
+func MisspelledLabels(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
 	check := func(key, value string) {
 		if key == "beta."+corev1.LabelOSStable || key == "beta."+corev1.LabelArchStable {
 			key = strings.TrimPrefix(key, "beta.")

@@ -9,8 +9,8 @@ import (
 var templateMetadata = []schema.Rule{
 	schema.Accept("labels", "annotations"),
 	schema.ClusterSets("creationTimestamp", "name"), // ignored: Pods are named after their Revision
-	schema.Moot(schema.Refuse("Pods are created in their workload's namespace", "namespace"), "*"),
-	schema.Moot(schema.Refuse(
+	schema.Ignorable(schema.Refuse("Pods are created in their workload's namespace", "namespace"), "*"),
+	schema.Ignorable(schema.Refuse(
 		"it is set on each Pod individually",
 		"generateName", "uid", "resourceVersion", "generation", "deletionTimestamp", "deletionGracePeriodSeconds",
 		"ownerReferences", "managedFields", "selfLink",

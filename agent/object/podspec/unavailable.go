@@ -18,13 +18,13 @@ import (
 
 // FormatUnavailable is the first stored format whose builds keep such Pods pending. Older builds
 // would run them without the feature.
-const FormatAbsent = kind.FormatReleased + 6
+const FormatUnavailable = kind.FormatReleased + 6
 
 // nodeResources are the resources that nodes provide.
 var nodeResources = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
 
 // Unavailable returns the devices and volume types that a Pod spec requests but no node provides.
-func Absent(s *corev1.PodSpec) (out []string) {
+func Unavailable(s *corev1.PodSpec) (out []string) {
 	devices := map[string]bool{}
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
 		for i := range list {

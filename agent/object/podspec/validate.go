@@ -57,7 +57,7 @@ func (p *specValidator) pod(s *corev1.PodSpec, path string) {
 	p.placement(s, path)
 	if s.NodeName != "" {
 		p.Each(path+".nodeName", s.NodeName, validation.IsDNS1123Subdomain(s.NodeName))
-		if missing := Absent(s); len(missing) > 0 {
+		if missing := Unavailable(s); len(missing) > 0 {
 			p.Hint(path+".nodeName", "remove it, or remove the Pod's request for the feature", "the node has no %s", strings.Join(missing, ", "))
 		}
 	}
@@ -236,9 +236,9 @@ func (p *specValidator) fieldRef(ref *corev1.ObjectFieldSelector, path string) {
 // The minimum memory in which a container can start, and the upper bounds above which a value must
 // be a typo.
 var (
-	LeastMemory = resource.MustParse("6Mi")
-	maxCPU      = resource.MustParse("100k")
-	maxMemory   = resource.MustParse("1Pi")
+	MinMemory = resource.MustParse("6Mi")
+	maxCPU    = resource.MustParse("100k")
+	maxMemory = resource.MustParse("1Pi")
 )
 
 // BytesHint returns a hint on byte units for a quantity that is implausibly small.
@@ -266,8 +266,8 @@ func (p *specValidator) resources(r *corev1.ResourceRequirements, path string) {
 			switch {
 			case limit.IsZero():
 				p.Add(at, "is 0, so nothing could run; remove it for no limit")
-			case name == corev1.ResourceMemory && limit.Cmp(LeastMemory) < 0:
-				p.Hint(at, BytesHint(limit), "%s is less than %s, the minimum needed to start a container", limit.String(), LeastMemory.String())
+			case name == corev1.ResourceMemory && limit.Cmp(MinMemory) < 0:
+				p.Hint(at, BytesHint(limit), "%s is less than %s, the minimum needed to start a container", limit.String(), MinMemory.String())
 			}
 		}
 		if requested && request.Cmp(limit) > 0 {

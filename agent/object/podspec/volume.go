@@ -151,7 +151,7 @@ var hostPathTypes = []corev1.HostPathType{
 }
 
 func (p *specValidator) hostPath(h *corev1.HostPathVolumeSource, at string) {
-	ValidateFolder(p.Problems, h.Path, at+".path")
+	ValidateHostDir(p.Problems, h.Path, at+".path")
 	if h.Type != nil && !slices.Contains(hostPathTypes, *h.Type) {
 		p.Add(at+".type", "%q: must be Directory, DirectoryOrCreate, File, FileOrCreate, Socket, CharDevice or BlockDevice", schema.Clip(string(*h.Type)))
 	}

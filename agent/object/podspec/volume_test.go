@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-func TestPullSecretsAreNamed(t *testing.T) {
+func TestValidatePullSecrets(t *testing.T) {
 	many := make([]corev1.LocalObjectReference, maxPullSecrets+1)
 	tests := map[string]struct {
 		list []corev1.LocalObjectReference
@@ -35,7 +35,7 @@ func TestPullSecretsAreNamed(t *testing.T) {
 	}
 }
 
-func TestARelativeMountPathBeginsAtTheRoot(t *testing.T) {
+func TestDefaultMakesMountPathAbsolute(t *testing.T) {
 	s := &corev1.PodSpec{InitContainers: []corev1.Container{{VolumeMounts: []corev1.VolumeMount{{MountPath: "data"}, {MountPath: "/etc"}, {}}}}}
 	Default(s)
 	for i, want := range []string{"/data", "/etc", ""} {

@@ -111,8 +111,8 @@ func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names
 			case q.Sign() < 0 || q.IsZero() && (list.name == "max" || list.name == "default"):
 				p.Hint(path, "omit it for no limit", "%s: must be greater than 0", q.String())
 				continue
-			case name == corev1.ResourceMemory && (list.name == "max" || list.name == "default") && q.Cmp(podspec.LeastMemory) < 0:
-				p.Hint(path, podspec.BytesHint(q), "%s is less than %s, the minimum needed to start a container", q.String(), podspec.LeastMemory.String())
+			case name == corev1.ResourceMemory && (list.name == "max" || list.name == "default") && q.Cmp(podspec.MinMemory) < 0:
+				p.Hint(path, podspec.BytesHint(q), "%s is less than %s, the minimum needed to start a container", q.String(), podspec.MinMemory.String())
 				continue
 			}
 			for _, lower := range lists[:i] {

@@ -143,7 +143,7 @@ func ForbidPod(namespace string, s *corev1.PodSpec, ranges []*corev1.LimitRange)
 	for _, r := range ranges {
 		all.Put(namespace, r.Name, RangesOf(r))
 	}
-	return all.Refuse(namespace, Takes(s))
+	return all.Refuse(namespace, PodUsage(s))
 }
 
 // ForbidClaim returns why the namespace's LimitRanges forbid a claim, or "" if they allow it.

@@ -33,7 +33,7 @@ func formatResources(r *corev1.ResourceRequirements) string {
 	return show(r.Requests) + ", at most " + show(r.Limits)
 }
 
-func TestContainersGetWhatTheyDoNotSay(t *testing.T) {
+func TestSetLimits(t *testing.T) {
 	half := limitRange("half", corev1.LimitRangeItem{Default: list(t, "", "512Mi"), DefaultRequest: list(t, "100m", "256Mi")})
 	most := limitRange("most", corev1.LimitRangeItem{Max: list(t, "", "2Gi")})
 	least := limitRange("least", corev1.LimitRangeItem{Min: list(t, "50m", "")})
@@ -69,7 +69,7 @@ func TestContainersGetWhatTheyDoNotSay(t *testing.T) {
 	}
 }
 
-func TestAPodTellsWhichLimitRangeAFigureIsFrom(t *testing.T) {
+func TestLimitedBy(t *testing.T) {
 	p := &corev1.Pod{Spec: corev1.PodSpec{InitContainers: []corev1.Container{{Name: "first"}}, Containers: []corev1.Container{{Name: "web", Resources: corev1.ResourceRequirements{Requests: list(t, "", "1Gi")}}}}}
 	SetLimits(p, []*corev1.LimitRange{limitRange("most", corev1.LimitRangeItem{Max: list(t, "", "2Gi")})})
 	for key, want := range map[[2]string]string{{"first", "requests.memory"}: "most", {"web", "limits.memory"}: "most", {"web", "requests.memory"}: "", {"web", "limits.cpu"}: ""} {

@@ -11,17 +11,17 @@ import (
 
 // PodUsage returns what a Pod counts against its namespace's quotas, and the values that
 // LimitRanges check.
-func Takes(s *corev1.PodSpec) *usage.Pod {
+func PodUsage(s *corev1.PodSpec) *usage.Pod {
 	requests, limits := podspec.Requests(s), podspec.Limits(s)
-	out := &usage.Pod{Ends: s.ActiveDeadlineSeconds != nil, Class: s.PriorityClassName, BestEffort: true}
-	out.Takes = usage.Amounts{
+	out := &usage.Pod{HasDeadline: s.ActiveDeadlineSeconds != nil, Class: s.PriorityClassName, BestEffort: true}
+	out.Amounts = usage.Amounts{
 		usage.Pods: 1, usage.RequestsCPU: requests.CPU, usage.RequestsMemory: requests.Memory, usage.RequestsDisk: requests.Disk,
 		usage.LimitsCPU: limits.CPU, usage.LimitsMemory: limits.Memory, usage.LimitsDisk: limits.Disk,
 	}
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
 		for i := range list {
 			c := &list[i]
-			out.Containers = append(out.Containers, usage.Container{Name: c.Name, Says: declaredAmounts(&c.Resources)})
+			out.Containers = append(out.Containers, usage.Container{Name: c.Name, Amounts: declaredAmounts(&c.Resources)})
 			for _, r := range mustBeSet {
 				resources := c.Resources.Requests
 				if r.limit {

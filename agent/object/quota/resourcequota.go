@@ -58,9 +58,9 @@ func matchesScope(s *scope, p *usage.Pod) bool {
 	case corev1.ResourceQuotaScopeNotBestEffort:
 		return !p.BestEffort
 	case corev1.ResourceQuotaScopeTerminating:
-		return p.Ends
+		return p.HasDeadline
 	case corev1.ResourceQuotaScopeNotTerminating:
-		return !p.Ends
+		return !p.HasDeadline
 	}
 	switch s.Operator {
 	case corev1.ScopeSelectorOpIn:
@@ -127,7 +127,7 @@ func defaultQuota(q *corev1.ResourceQuota) {
 // DropDeviceLimits removes the limits on devices and huge pages from a manifest's quota and returns
 // a warning for each. They are not stored because older leaders reject updates to a quota that has
 // them. A quota with no other limits keeps them, so that validation reports them.
-func LeaveOutDevices(q *corev1.ResourceQuota) (warnings []schema.Problem) {
+func DropDeviceLimits(q *corev1.ResourceQuota) (warnings []schema.Problem) {
 	devices := slices.DeleteFunc(slices.Sorted(maps.Keys(q.Spec.Hard)), func(name corev1.ResourceName) bool { return !isDevice(name) })
 	if len(devices) == len(q.Spec.Hard) {
 		return nil

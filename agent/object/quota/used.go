@@ -25,7 +25,7 @@ func SetUsed(q *corev1.ResourceQuota, pods iter.Seq[*corev1.Pod], counted func(C
 	var ledger usage.Ledger
 	ledger.Put(q.Namespace, ForPods(q), func(yield func(*usage.Pod) bool) {
 		for p := range pods {
-			if Charged(p) && !yield(Takes(&p.Spec)) {
+			if Charged(p) && !yield(PodUsage(&p.Spec)) {
 				return
 			}
 		}

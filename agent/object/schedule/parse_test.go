@@ -9,7 +9,7 @@ import (
 	"github.com/robfig/cron/v3"
 )
 
-func TestWhatIsRefusedSaysWhatWasMeant(t *testing.T) {
+func TestParseErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                   "found 0",
 		"0 3 * *":                            "found 4",
@@ -60,7 +60,7 @@ func TestParseEdgeCases(t *testing.T) {
 	}
 }
 
-func TestScheduleThatIsNeverDue(t *testing.T) {
+func TestNeverDueSchedule(t *testing.T) {
 	t.Parallel()
 	for text, never := range map[string]bool{"0 0 31 2 *": true, "0 0 31 4,6,9,11 *": true, "0 0 29 2 *": false, "0 0 31 2 mon": false, "@every 1h": false} {
 		s, err := Parse(text, time.UTC)

@@ -188,4 +188,4 @@ func (s *Schedule) In(t time.Time) time.Time { return t.In(s.zone) }
 
 // FollowsElapsedTime reports whether the schedule follows elapsed time, because its minute or hour
 // starts with "*".
-func (s *Schedule) ByElapsed() bool { return s.elapsed }
+func (s *Schedule) FollowsElapsedTime() bool { return s.elapsed }

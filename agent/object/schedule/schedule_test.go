@@ -132,7 +132,7 @@ func changes(zone *time.Location, year int) (out []time.Time) {
 	}
 }
 
-func TestEveryZoneRunsOnceADayWhenItsClocksChange(t *testing.T) {
+func TestDailyScheduleAcrossClockChanges(t *testing.T) {
 	count := 0
 	for _, name := range ZoneNames() {
 		zone, ok := Zone(name)
@@ -157,7 +157,7 @@ func TestEveryZoneRunsOnceADayWhenItsClocksChange(t *testing.T) {
 	}
 }
 
-func TestNextIsWhatTheClocksShow(t *testing.T) {
+func TestNextMatchesBruteForce(t *testing.T) {
 	names := ZoneNames()
 	part := func(t *rapid.T, name string, first, last int) string {
 		switch n := rapid.IntRange(first, last); rapid.IntRange(0, 4).Draw(t, name+" kind") {
@@ -185,7 +185,7 @@ func TestNextIsWhatTheClocksShow(t *testing.T) {
 	})
 }
 
-func TestTheLastOfManyIsFoundWithoutCountingThem(t *testing.T) {
+func TestPassedFindsLastBeyondLimit(t *testing.T) {
 	from := time.Date(1970, 1, 1, 0, 0, 0, 0, time.UTC) // a clock that was never set
 	until := time.Date(2026, 12, 21, 10, 7, 30, 0, time.UTC)
 	for text, want := range map[string]string{

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestStepsThatMisleadAreTold(t *testing.T) {
+func TestMisleadingSteps(t *testing.T) {
 	for text, want := range map[string]string{
 		"*/90 * * * *":    `"*/90" is not every 90 minutes: a step restarts each hour, so it means minute 0 only`,
 		"0-59/45 * * * *": "minute 0 and 45",

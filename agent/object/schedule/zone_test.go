@@ -21,7 +21,7 @@ import (
 //	go test ./agent/object/schedule -run TestEmbeddedZones -update-zones /usr/share/zoneinfo/tzdata.zi
 var updateZones = flag.String("update-zones", "", "compile this tzdata.zi with zic and write zones.gz")
 
-func TestZonesAreThoseOfTheWorld(t *testing.T) {
+func TestEmbeddedZones(t *testing.T) {
 	if *updateZones != "" {
 		packed := packZones(t, *updateZones)
 		if err := os.WriteFile("zones.gz", packed, 0o644); err != nil {

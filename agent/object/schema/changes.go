@@ -7,7 +7,7 @@ import (
 )
 
 // A Change is a field that differs between two values. Old or New is empty if the field is missing.
-type Change struct{ Path, Was, Is string }
+type Change struct{ Path, Old, New string }
 
 // Changes returns the fields that differ between the JSON forms of two values, sorted by path. Each
 // path starts with path.
@@ -49,7 +49,7 @@ func changes(out []Change, path string, old, next any) []Change {
 		return out
 	}
 	if x, y := jsonText(old), jsonText(next); x != y {
-		out = append(out, Change{Path: path, Was: x, Is: y})
+		out = append(out, Change{Path: path, Old: x, New: y})
 	}
 	return out
 }

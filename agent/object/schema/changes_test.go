@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestChangesNameTheFieldsThatDiffer(t *testing.T) {
+func TestChanges(t *testing.T) {
 	type object = map[string]any
 	old := object{"image": "app:1", "args": []string{"a", "b"}, "env": []object{{"name": "A", "value": "1"}}, "same": 1}
 	next := object{"image": "app:2", "args": []string{"a"}, "env": []object{{"name": "A", "value": "2"}}, "same": 1, "new": true}

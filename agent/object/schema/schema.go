@@ -39,7 +39,7 @@ func Dispensable(r Rule) Rule {
 
 // Ignorable marks values that are dropped with a warning rather than rejected, because the workload
 // runs the same without them. "*" matches every value that the rule does not accept.
-func Moot(r Rule, values ...string) Rule {
+func Ignorable(r Rule, values ...string) Rule {
 	r.ignorable = values
 	return r
 }
@@ -78,7 +78,7 @@ type Field struct {
 	Values      []string
 	Hint        string
 	Dispensable bool     // see the function Dispensable
-	Moot        []string // see the function Ignorable
+	Ignorable   []string // see the function Ignorable
 
 	Children map[string]*Field // "*" matches any map key that is not listed
 }
@@ -128,7 +128,7 @@ func NewField(rules ...[]Rule) *Field {
 	for _, r := range slices.Concat(rules...) {
 		for _, path := range r.paths {
 			f := root.grow(path)
-			f.Verdict, f.Values, f.Hint, f.Dispensable, f.Moot = r.verdict, r.values, r.hint, r.dispensable, r.ignorable
+			f.Verdict, f.Values, f.Hint, f.Dispensable, f.Ignorable = r.verdict, r.values, r.hint, r.dispensable, r.ignorable
 		}
 	}
 	return root

@@ -9,7 +9,7 @@ import (
 )
 
 // The inputs are real messages from Kubernetes' validation.
-func TestTerseLeavesOutWhatFillsAScreen(t *testing.T) {
+func TestTerse(t *testing.T) {
 	_, err := labels.Parse("a in b")
 	if err == nil {
 		t.Fatal("invalid selector was parsed")

@@ -51,7 +51,7 @@ func matchesAll(all []corev1.NodeSelectorRequirement, node map[string]string) bo
 }
 
 // AffinityText describes the nodes that can access a volume's data, or returns "" if all can.
-func Where(v *corev1.PersistentVolume) string {
+func AffinityText(v *corev1.PersistentVolume) string {
 	if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
 		return ""
 	}

@@ -18,7 +18,7 @@ import (
 
 // An Inventory holds what claims can be bound to: the existing volumes, and the classes that
 // provision new ones. The zero value is empty.
-type Stock struct {
+type Inventory struct {
 	Classes map[string]*storagev1.StorageClass
 	Volumes map[string]*corev1.PersistentVolume
 }
@@ -29,11 +29,11 @@ type Offer struct {
 	Volumes []*corev1.PersistentVolume
 	// WaitReason is why the claim cannot get a volume now. It is empty if a volume will be
 	// provisioned.
-	Waits string
+	WaitReason string
 	// Remedy tells the user how to resolve WaitReason.
 	Remedy string
 	// Immediate means that the claim is bound without waiting for a Pod.
-	Early bool
+	Immediate bool
 	// Class is the name of the claim's class, or "". Found is the StorageClass with that name, or
 	// nil.
 	Class string
@@ -42,7 +42,7 @@ type Offer struct {
 
 // ClassOf returns the name of a claim's class. A claim without one gets the default class, if there
 // is one.
-func (s *Stock) ClassOf(c *corev1.PersistentVolumeClaim) string {
+func (s *Inventory) ClassOf(c *corev1.PersistentVolumeClaim) string {
 	if c.Spec.StorageClassName != nil {
 		return *c.Spec.StorageClassName
 	}
@@ -62,21 +62,21 @@ func (s *Stock) ClassOf(c *corev1.PersistentVolumeClaim) string {
 }
 
 // Offer returns what an unbound claim can get.
-func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
+func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	out := Offer{Class: s.ClassOf(c)}
 	out.Found = s.Classes[out.Class]
-	out.Early = out.Found == nil || *out.Found.VolumeBindingMode == storagev1.VolumeBindingImmediate
+	out.Immediate = out.Found == nil || *out.Found.VolumeBindingMode == storagev1.VolumeBindingImmediate
 	var mismatches []string
 	hasManual := false // the class has manually created volumes
 	for _, name := range slices.Sorted(maps.Keys(s.Volumes)) {
 		v := s.Volumes[name]
-		if v.Spec.StorageClassName == out.Class && ByHand(v) {
+		if v.Spec.StorageClassName == out.Class && IsManual(v) {
 			hasManual = true
 		}
-		why := Misfit(v, c, out.Class)
+		why := Mismatch(v, c, out.Class)
 		if why == "" {
 			out.Volumes = append(out.Volumes, v)
-		} else if v.Spec.StorageClassName == out.Class && ByHand(v) || name == c.Spec.VolumeName {
+		} else if v.Spec.StorageClassName == out.Class && IsManual(v) || name == c.Spec.VolumeName {
 			mismatches = append(mismatches, "persistentvolume "+name+" "+why)
 		}
 	}
@@ -84,7 +84,7 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 		slices.SortStableFunc(out.Volumes, func(a, b *corev1.PersistentVolume) int { return compare(a, b, c) })
 		remote := func(v *corev1.PersistentVolume) bool { return Remote(&v.Spec) != "" }
 		if remote(out.Volumes[0]) {
-			out.Early = true // its Pods wait for the driver, so no Pod will trigger the binding
+			out.Immediate = true // its Pods wait for the driver, so no Pod will trigger the binding
 		} else {
 			out.Volumes = slices.DeleteFunc(out.Volumes, remote)
 		}
@@ -92,22 +92,22 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	}
 	switch {
 	case c.Spec.VolumeName != "":
-		out.Waits = "refers to persistentvolume " + c.Spec.VolumeName + ", which does not exist"
+		out.WaitReason = "refers to persistentvolume " + c.Spec.VolumeName + ", which does not exist"
 		out.Remedy = "apply that volume, or delete the claim and apply it without volumeName to get a new one"
 		if Provisioned(c.Spec.VolumeName) {
 			out.Remedy = RestoreCommand(c.Namespace, c.Name) + "; or delete the claim and apply it without volumeName to get a new volume"
 		}
 		if s.Volumes[c.Spec.VolumeName] != nil {
-			out.Waits, out.Remedy = "refers to an unsuitable volume: "+mismatches[0], "change the volume, or delete the claim and apply it with a different volumeName or none"
+			out.WaitReason, out.Remedy = "refers to an unsuitable volume: "+mismatches[0], "change the volume, or delete the claim and apply it with a different volumeName or none"
 		}
 		return out
 	case c.Spec.Selector != nil:
-		out.Waits, out.Remedy = "needs a persistentvolume that matches its selector", "apply or label one, or delete the claim and apply it without a selector to get a new volume"
+		out.WaitReason, out.Remedy = "needs a persistentvolume that matches its selector", "apply or label one, or delete the claim and apply it without a selector to get a new volume"
 	case c.Spec.StorageClassName != nil && *c.Spec.StorageClassName == "":
-		out.Waits = "has an empty storageClassName and needs a persistentvolume without a class"
+		out.WaitReason = "has an empty storageClassName and needs a persistentvolume without a class"
 		out.Remedy = "apply one, or delete the claim and apply it without storageClassName to get a new volume"
 	case out.Found != nil && out.Found.Provisioner == NoProvisioner, out.Found == nil && out.Class != "" && hasManual:
-		out.Waits = "needs a persistentvolume with storageClassName " + out.Class
+		out.WaitReason = "needs a persistentvolume with storageClassName " + out.Class
 		out.Remedy = "apply a suitable one, or delete the claim and apply it without storageClassName to get a new volume"
 	default:
 		return out
@@ -117,7 +117,7 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 		mismatches = append(mismatches[:maxListed], fmt.Sprintf("and %d more are unsuitable", n-maxListed))
 	}
 	if len(mismatches) > 0 {
-		out.Waits += ": " + strings.Join(mismatches, ", ")
+		out.WaitReason += ": " + strings.Join(mismatches, ", ")
 	}
 	return out
 }
@@ -125,17 +125,17 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 // SkipsRetained reports whether a claim ignores the retained data of a deleted claim with the same
 // name. A shared claim does if it gets or waits for another volume, which lets it move to an NFS
 // server.
-func (s *Stock) SkipsRetained(c *corev1.PersistentVolumeClaim) bool {
+func (s *Inventory) SkipsRetained(c *corev1.PersistentVolumeClaim) bool {
 	if !Shared(c) {
 		return false
 	}
 	offer := s.Offer(c)
-	return len(offer.Volumes) > 0 || offer.Waits != ""
+	return len(offer.Volumes) > 0 || offer.WaitReason != ""
 }
 
 // Mismatch returns why a volume is unsuitable for a claim, or "" if it is suitable. class is the
 // claim's class.
-func Misfit(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class string) string {
+func Mismatch(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class string) string {
 	size, capacity := c.Spec.Resources.Requests[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
 	ref := v.Spec.ClaimRef
 	named := ref != nil && ref.Namespace == c.Namespace && ref.Name == c.Name
@@ -143,7 +143,7 @@ func Misfit(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class s
 	switch {
 	case v.DeletionTimestamp != nil:
 		return "is being deleted"
-	case named && !ByHand(v) && c.Spec.VolumeName != v.Name:
+	case named && !IsManual(v) && c.Spec.VolumeName != v.Name:
 		return "holds the data of an earlier claim with the same name" // package scheduler returns it to the claim, unless it was discarded
 	case ref != nil && !named && ref.UID != "" && v.Status.Phase == corev1.VolumeReleased:
 		return fmt.Sprintf("holds the data of the deleted claim %s/%s", ref.Namespace, ref.Name)
@@ -189,7 +189,7 @@ func compare(a, b *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) int
 }
 
 // Similar reports whether a volume's labels or name suggest that it is intended for a claim.
-func Alike(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+func Similar(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 	return sharedLabels(v.Labels, c.Labels) > 0 || commonPrefixLen(v.Name, c.Name) >= 4 || v.Name == c.Name
 }
 
@@ -218,10 +218,10 @@ type Match struct {
 // Match assigns volumes to unbound claims in one pass. Claims with fewer suitable volumes go first,
 // so that a small claim does not take the only volume that fits a large one. It skips claims that
 // wait for a Pod or get a new volume.
-func (s *Stock) Match(claims []*corev1.PersistentVolumeClaim) []Match {
+func (s *Inventory) Match(claims []*corev1.PersistentVolumeClaim) []Match {
 	choices := map[*corev1.PersistentVolumeClaim]int{}
 	for _, c := range claims {
-		if offer := s.Offer(c); offer.Early || c.Spec.VolumeName != "" {
+		if offer := s.Offer(c); offer.Immediate || c.Spec.VolumeName != "" {
 			choices[c] = len(offer.Volumes)
 		}
 	}
@@ -233,7 +233,7 @@ func (s *Stock) Match(claims []*corev1.PersistentVolumeClaim) []Match {
 			a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name),
 		)
 	})
-	remaining := Stock{Classes: s.Classes, Volumes: maps.Clone(s.Volumes)}
+	remaining := Inventory{Classes: s.Classes, Volumes: maps.Clone(s.Volumes)}
 	var out []Match
 	for _, c := range order {
 		if offer := remaining.Offer(c); len(offer.Volumes) > 0 {
@@ -251,7 +251,7 @@ func Unbound(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) bool {
 }
 
 // HoldsEarlierData reports whether a volume holds the data of an earlier claim with the same name.
-func Returns(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+func HoldsEarlierData(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 	return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "" && v.Spec.ClaimRef.UID != c.UID
 }
 

@@ -56,7 +56,7 @@ func withModes(spec string) string {
 	return "accessModes: [ReadWriteOnce], " + spec
 }
 
-func TestClaimsGetTheVolumesThatSuitThem(t *testing.T) {
+func TestMatch(t *testing.T) {
 	const gi1, gi10 = "capacity: {storage: 1Gi}", "capacity: {storage: 10Gi}"
 	const ask1, ask10 = "resources: {requests: {storage: 1Gi}}", "resources: {requests: {storage: 10Gi}}"
 	for _, tt := range []struct {
@@ -75,7 +75,7 @@ func TestClaimsGetTheVolumesThatSuitThem(t *testing.T) {
 		{"shared", map[string]string{"a": gi1, "b": gi10 + ", accessModes: [ReadWriteMany]"}, map[string]string{"data": "accessModes: [ReadWriteMany], " + ask1}, "data=b"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := Stock{Volumes: map[string]*corev1.PersistentVolume{}}
+			s := Inventory{Volumes: map[string]*corev1.PersistentVolume{}}
 			for name, spec := range tt.volumes {
 				s.Volumes[name] = volume(t, name, spec)
 			}
@@ -99,26 +99,26 @@ func matched(all []Match) string {
 	return strings.Join(out, " ")
 }
 
-func TestNobodyGetsTheDataOfAnother(t *testing.T) {
+func TestReleasedVolumeOnlyMatchesSameClaimName(t *testing.T) {
 	v := volume(t, "a", "capacity: {storage: 1Gi}, claimRef: {namespace: default, name: data, uid: old}")
 	v.Status.Phase = corev1.VolumeReleased
-	s := Stock{Volumes: map[string]*corev1.PersistentVolume{"a": v}}
+	s := Inventory{Volumes: map[string]*corev1.PersistentVolume{"a": v}}
 	const ask = "resources: {requests: {storage: 1Gi}}, storageClassName: ''"
-	if offer := s.Offer(claim(t, "other", ask)); len(offer.Volumes) != 0 || !strings.Contains(offer.Waits, "persistentvolume a holds the data of the deleted claim default/data") {
-		t.Errorf("another claim: got %d volumes and wait reason %q", len(offer.Volumes), offer.Waits)
+	if offer := s.Offer(claim(t, "other", ask)); len(offer.Volumes) != 0 || !strings.Contains(offer.WaitReason, "persistentvolume a holds the data of the deleted claim default/data") {
+		t.Errorf("another claim: got %d volumes and wait reason %q", len(offer.Volumes), offer.WaitReason)
 	}
 	if got := matched(s.Match([]*corev1.PersistentVolumeClaim{claim(t, "data", ask), claim(t, "other", ask)})); got != "data=a" {
 		t.Errorf("claim with the same name: got %q, want data=a", got)
 	}
 }
 
-func TestAClaimSaysWhatItWaitsFor(t *testing.T) {
+func TestOffer(t *testing.T) {
 	class := func(name, more string) *storagev1.StorageClass {
 		c := parseObject(t, "provisioner: "+more, defaultClass)
 		c.Name = name
 		return c
 	}
-	s := Stock{
+	s := Inventory{
 		Classes: map[string]*storagev1.StorageClass{
 			"local": class("local", NoProvisioner+"\nvolumeBindingMode: WaitForFirstConsumer"), "gp2": class("gp2", "ebs.csi.aws.com"), "now": class("now", "x\nvolumeBindingMode: Immediate"),
 		},
@@ -144,13 +144,13 @@ func TestAClaimSaysWhatItWaitsFor(t *testing.T) {
 			text += ", " + spec
 		}
 		offer := s.Offer(claim(t, "data", text))
-		got := offer.Waits
+		got := offer.WaitReason
 		switch {
 		case len(offer.Volumes) > 0:
 			got = offer.Volumes[0].Name
 		case got == "":
 			got = "new"
-			if offer.Early && offer.Found != nil {
+			if offer.Immediate && offer.Found != nil {
 				got += " early"
 			}
 		}
@@ -160,7 +160,7 @@ func TestAClaimSaysWhatItWaitsFor(t *testing.T) {
 	}
 }
 
-func TestAVolumeIsReachedFromTheNodesThatItNames(t *testing.T) {
+func TestReaches(t *testing.T) {
 	const terms = "capacity: {storage: 1Gi}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n1]}]}, {matchExpressions: [{key: disk, operator: Exists}, {key: size, operator: Gt, values: ['5']}]}]}}"
 	v := volume(t, "a", terms)
 	for node, want := range map[string]bool{"kubernetes.io/hostname=n1": true, "kubernetes.io/hostname=n2": false, "disk=ssd,size=6": true, "disk=ssd,size=5": false} {
@@ -173,7 +173,7 @@ func TestAVolumeIsReachedFromTheNodesThatItNames(t *testing.T) {
 			t.Errorf("%s: got %v", node, got)
 		}
 	}
-	if got := Where(v); got != "kubernetes.io/hostname in (n1), or disk and size>5" {
+	if got := AffinityText(v); got != "kubernetes.io/hostname in (n1), or disk and size>5" {
 		t.Errorf("got affinity text %q", got)
 	}
 	if got := fmt.Sprint(Reaches(volume(t, "b", "capacity: {storage: 1Gi}"), "n1", nil)); got != "true" {

@@ -12,8 +12,8 @@ import (
 )
 
 // inventoryFrom builds an Inventory from facts.
-func inventoryFrom(facts kind.Facts) *Stock {
-	s := &Stock{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
+func inventoryFrom(facts kind.Facts) *Inventory {
+	s := &Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
 	for _, obj := range facts.All("PersistentVolume") {
 		s.Volumes[obj.GetName()], _ = obj.(*corev1.PersistentVolume)
 	}
@@ -56,8 +56,8 @@ func explainWaiting(e *kind.Explanation, c *corev1.PersistentVolumeClaim, offer 
 	switch {
 	case c.Status.Phase == corev1.ClaimLost:
 		e.Add("waiting", e.Now, "Why it is pending: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+". To start empty, delete the claim and apply it again.")
-	case offer.Waits != "":
-		e.Add("waiting", e.Now, "Why it is pending: it "+offer.Waits, offer.Remedy)
+	case offer.WaitReason != "":
+		e.Add("waiting", e.Now, "Why it is pending: it "+offer.WaitReason, offer.Remedy)
 	case users == 0:
 		e.Add("waiting", e.Now, "Why it is pending: no Pod uses it yet", "Its volume will be created on the node of the first Pod that uses it.")
 	default:

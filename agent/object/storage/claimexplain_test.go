@@ -29,7 +29,7 @@ func (k fakeFacts) All(name string) (out []kind.Object) {
 	return out
 }
 
-func TestAClaimIsExplained(t *testing.T) {
+func TestExplainClaim(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: corev1.PodSpec{NodeName: "n1"}}
 	const ask = "resources: {requests: {storage: 2Gi}}"
 	small := volume(t, "small", "storageClassName: manual, capacity: {storage: 1Gi}")

@@ -29,7 +29,7 @@ func ImageFiles(annotations map[string]string) []string {
 }
 
 // PopulatedFromImage reports whether a Pod's claim volume is initially populated from the image.
-func BeginsWithImage(pod *corev1.Pod, v *corev1.Volume) bool {
+func PopulatedFromImage(pod *corev1.Pod, v *corev1.Volume) bool {
 	names := ImageFiles(pod.Annotations)
 	return slices.Contains(names, v.Name) || slices.Contains(names, core.ClaimOf(pod, v))
 }

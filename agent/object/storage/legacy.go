@@ -16,10 +16,10 @@ import (
 // as JSON. They are written until every node is upgraded, and read until the leader migrates them.
 const (
 	// On a PersistentVolume:
-	AnnotationVolumeCopies = "skein.dev/volume-copies"
-	AnnotationVolumeMove   = "skein.dev/volume-move"
-	AnnotationVolumePods   = "skein.dev/volume-pods"
-	AnnotationVolumeAsides = "skein.dev/volume-asides"
+	AnnotationVolumeCopies      = "skein.dev/volume-copies"
+	AnnotationVolumeMove        = "skein.dev/volume-move"
+	AnnotationVolumePods        = "skein.dev/volume-pods"
+	AnnotationVolumeQuarantined = "skein.dev/volume-asides"
 	// On a Node:
 	AnnotationNodeVolumes    = "skein.dev/volumes-here"
 	AnnotationDeletedVolumes = "skein.dev/deleted-volumes"
@@ -34,10 +34,10 @@ type legacyField struct {
 
 func (s *VolumeState) legacyFields() []legacyField {
 	return []legacyField{
-		{AnnotationVolumeCopies, &s.Copies, len(s.Copies) == 0},
+		{AnnotationVolumeCopies, &s.Replicas, len(s.Replicas) == 0},
 		{AnnotationVolumeMove, &s.Move, s.Move == nil},
 		{AnnotationVolumePods, &s.Pods, len(s.Pods) == 0},
-		{AnnotationVolumeAsides, &s.Asides, len(s.Asides) == 0},
+		{AnnotationVolumeQuarantined, &s.Quarantined, len(s.Quarantined) == 0},
 		{backup.AnnotationStatus, &s.Backup, reflect.ValueOf(s.Backup).IsZero()},
 	}
 }

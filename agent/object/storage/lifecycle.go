@@ -18,7 +18,7 @@ const VolumeDriver = "skein.dev"
 // IsManaged reports whether a volume's data is in a directory that skein manages. Volumes of other
 // CSI drivers are not managed. A CSI volume without a driver name was created manually when that
 // was allowed, and counts as managed.
-func IsOwnVolume(v *corev1.PersistentVolume) bool {
+func IsManaged(v *corev1.PersistentVolume) bool {
 	return v.Spec.CSI != nil && (v.Spec.CSI.Driver == VolumeDriver || v.Spec.CSI.Driver == "")
 }
 
@@ -70,7 +70,7 @@ func ReleaseVolume(v *corev1.PersistentVolume, until time.Time) {
 }
 
 // ExpireVolume marks the data of a released volume for removal. No claim can get it afterwards.
-func EndVolume(v *corev1.PersistentVolume, now time.Time) {
+func ExpireVolume(v *corev1.PersistentVolume, now time.Time) {
 	ReleaseVolume(v, now)
 	v.DeletionTimestamp = &metav1.Time{Time: now.UTC().Truncate(time.Second)}
 }
@@ -97,7 +97,7 @@ func RestoreCommand(namespace, claim string) string {
 
 // RecoveryAdvice explains how to recover a volume whose data is only on the given nodes, which are
 // down.
-func BringBack(v *corev1.PersistentVolume, nodes []string) string {
+func RecoveryAdvice(v *corev1.PersistentVolume, nodes []string) string {
 	command := fmt.Sprintf("skein volume restore %s FILE -n %s", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	if len(nodes) == 0 {
 		return "restore a backup: \"" + command + "\""

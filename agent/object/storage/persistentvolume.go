@@ -38,7 +38,7 @@ var volumeRules = append(schema.Within("spec", []schema.Rule{
 		"nodeAffinity.required.nodeSelectorTerms.matchExpressions.values",
 		"csi.driver", "csi.volumeHandle", "csi.readOnly", "csi.fsType", "csi.volumeAttributes.*",
 	),
-	schema.Moot(schema.AcceptOnly("persistentVolumeReclaimPolicy", []string{"Retain", "Delete"}, "with Retain, the data is kept for the next claim with the same name until you delete it"), "Recycle"),
+	schema.Ignorable(schema.AcceptOnly("persistentVolumeReclaimPolicy", []string{"Retain", "Delete"}, "with Retain, the data is kept for the next claim with the same name until you delete it"), "Recycle"),
 	schema.ClusterSets("claimRef.uid", "claimRef.resourceVersion", "claimRef.fieldPath"),
 	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are directories; to use a node's block device, mount a hostPath volume of type BlockDevice"),
 	schema.Refuse("a volume's only capacity is storage", "capacity.*"),
@@ -124,12 +124,12 @@ func validateSource(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 	}
 	switch {
 	case s.Local != nil:
-		podspec.ValidateFolder(p, s.Local.Path, "spec.local.path")
+		podspec.ValidateHostDir(p, s.Local.Path, "spec.local.path")
 		if s.NodeAffinity == nil || s.NodeAffinity.Required == nil {
 			p.Hint("spec.nodeAffinity", "select the node in required.nodeSelectorTerms with the key "+corev1.LabelHostname, "is required for a local volume")
 		}
 	case s.HostPath != nil:
-		podspec.ValidateFolder(p, s.HostPath.Path, "spec.hostPath.path")
+		podspec.ValidateHostDir(p, s.HostPath.Path, "spec.hostPath.path")
 		if t := *s.HostPath.Type; t != corev1.HostPathUnset && t != corev1.HostPathDirectory && t != corev1.HostPathDirectoryOrCreate {
 			p.Add("spec.hostPath.type", "%q: must be Directory or DirectoryOrCreate", schema.Clip(string(t)))
 		}
@@ -181,7 +181,7 @@ func validateAffinity(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 }
 
 // IsManual reports whether a user, rather than the cluster, chose the location of a volume's data.
-func ByHand(v *corev1.PersistentVolume) bool { return !IsOwnVolume(v) }
+func IsManual(v *corev1.PersistentVolume) bool { return !IsManaged(v) }
 
 // keepVolume copies what the cluster wrote from old to next: the status, and spec fields that next
 // omits.

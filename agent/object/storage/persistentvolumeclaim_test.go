@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-func TestAClaimTakesBackWhatItNeverGot(t *testing.T) {
+func TestClaimCanWithdrawUngrantedRequest(t *testing.T) {
 	for name, tt := range map[string]struct {
 		volume, requested, got, next string
 		refused                      bool
@@ -37,7 +37,7 @@ func TestAClaimTakesBackWhatItNeverGot(t *testing.T) {
 	}
 }
 
-func TestAClaimCanBeSharedAndNeverMadeForOnePodAgain(t *testing.T) {
+func TestClaimAccessModeChanges(t *testing.T) {
 	withMode := func(mode corev1.PersistentVolumeAccessMode) *corev1.PersistentVolumeClaim {
 		c := &corev1.PersistentVolumeClaim{}
 		c.Spec.VolumeName, c.Spec.AccessModes = "v", []corev1.PersistentVolumeAccessMode{mode}

@@ -22,7 +22,7 @@ const (
 
 // QuarantinedData is the data left on a node that used to own a volume. The node was lost, and by
 // the time it returned the volume had failed over.
-type VolumeAside struct {
+type QuarantinedData struct {
 	ID         string    `json:"-"` // volume ID
 	Node       string    `json:"node"`
 	Name       string    `json:"name"`
@@ -52,7 +52,7 @@ func SetVolumeLeased(v *corev1.PersistentVolume, leased bool) { //nolint:revive 
 
 // QuarantinedOn returns the newest quarantined data on a node, or nil. An empty node name matches
 // any node.
-func AsideOn(all []VolumeAside, node string) (last *VolumeAside) {
+func QuarantinedOn(all []QuarantinedData, node string) (last *QuarantinedData) {
 	for i := range all {
 		if a := &all[i]; (node == "" || a.Node == node) && (last == nil || a.Generation > last.Generation) {
 			last = a
@@ -62,7 +62,7 @@ func AsideOn(all []VolumeAside, node string) (last *VolumeAside) {
 }
 
 // Text describes the data for use in messages.
-func (a *VolumeAside) Text() string {
+func (a *QuarantinedData) Text() string {
 	if a.Written.IsZero() {
 		return "node " + a.Node + " has its data from before it was lost, written before " + a.Since.UTC().Format(timeLayout)
 	}
@@ -73,7 +73,7 @@ func (a *VolumeAside) Text() string {
 const timeLayout = "2006-01-02 15:04:05 UTC"
 
 // QuarantineAdvice lists the commands that can use a volume's quarantined data.
-func RemainsCommands(v *corev1.PersistentVolume, a *VolumeAside) string {
+func QuarantineAdvice(v *corev1.PersistentVolume, a *QuarantinedData) string {
 	claim := v.Spec.ClaimRef
 	return fmt.Sprintf("\"skein volume failover %s -n %s --remains %s --node-is-off\" switches to that data; \"skein "+
 		"volume backup %s FILE -n %s --remains %s\" saves it",
@@ -91,9 +91,9 @@ func SetVolumeFrom(v *corev1.PersistentVolume, name string) {
 }
 
 // StuckDiskAdvice explains how to recover a volume whose node has a faulty disk.
-func PastStuckDisk(v *corev1.PersistentVolume, s *VolumeState, disk string) string {
+func StuckDiskAdvice(v *corev1.PersistentVolume, s *VolumeState, disk string) string {
 	claim, node := v.Spec.ClaimRef.Name+" -n "+v.Spec.ClaimRef.Namespace, VolumeNode(v)
-	hasReplica := slices.ContainsFunc(s.Copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
+	hasReplica := slices.ContainsFunc(s.Replicas, func(c VolumeReplica) bool { return !c.At.IsZero() })
 	failover := fmt.Sprintf(`power off node %s and run "skein volume failover %s --node-is-off" to fail over to the replica`, node, claim)
 	switch {
 	case disk != core.DiskHangs:

@@ -23,7 +23,7 @@ const formatDrivers = kind.FormatReleased + 7
 // volumes.
 func Remote(s *corev1.PersistentVolumeSpec) string {
 	v := &s.PersistentVolumeSource
-	if v.CSI != nil && !IsOwnVolume(&corev1.PersistentVolume{Spec: *s}) {
+	if v.CSI != nil && !IsManaged(&corev1.PersistentVolume{Spec: *s}) {
 		return v.CSI.Driver
 	}
 	for name, set := range map[string]bool{
@@ -46,7 +46,7 @@ func volumeFormat(v *corev1.PersistentVolume) (format uint32, cause string) {
 		return formatDrivers, "the driver " + source
 	}
 	if source != "" {
-		return podspec.FormatAbsent, "spec." + source
+		return podspec.FormatUnavailable, "spec." + source
 	}
 	return 0, ""
 }

@@ -6,13 +6,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestAVolumeOfAnotherDriverIsNoneOfTheClusters(t *testing.T) {
+func TestForeignCSIVolumeIsNotManaged(t *testing.T) {
 	for driver, managed := range map[string]bool{VolumeDriver: true, "": true, "efs.csi.aws.com": false} {
 		v := &corev1.PersistentVolume{}
 		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: "v"}
 		format, cause := volumeFormat(v)
-		if ByHand(v) == managed || Reaches(v, "n1", nil) != managed || (Remote(&v.Spec) == "") != managed || (format == 0) != managed {
-			t.Errorf("%q: manual = %t, reachable = %t, remote = %q, format = %d (%s)", driver, ByHand(v), Reaches(v, "n1", nil), Remote(&v.Spec), format, cause)
+		if IsManual(v) == managed || Reaches(v, "n1", nil) != managed || (Remote(&v.Spec) == "") != managed || (format == 0) != managed {
+			t.Errorf("%q: manual = %t, reachable = %t, remote = %q, format = %d (%s)", driver, IsManual(v), Reaches(v, "n1", nil), Remote(&v.Spec), format, cause)
 		}
 	}
 }

@@ -40,7 +40,7 @@ const (
 var VolumeSettings = []string{AnnotationCopies, AnnotationOnNodeLoss, AnnotationBeforeCopy, AnnotationAfterCopy, AnnotationImageFiles}
 
 // MaxReplicas is the maximum number of replicas of a volume.
-const MaxCopies = 2
+const MaxReplicas = 2
 
 // CheckVolumeSetting validates the value of one of the VolumeSettings.
 func CheckVolumeSetting(key, value string) (err error) {
@@ -58,8 +58,8 @@ func CheckVolumeSetting(key, value string) (err error) {
 }
 
 // DesiredReplicas returns the number of replicas requested for a claim.
-func CopiesWanted(c *corev1.PersistentVolumeClaim) int {
-	if core.GoesWithPod(c) {
+func DesiredReplicas(c *corev1.PersistentVolumeClaim) int {
+	if core.IsEphemeralClaim(c) {
 		return 0
 	}
 	n, err := parseReplicas(c.Annotations[AnnotationCopies])
@@ -73,7 +73,7 @@ func parseReplicas(text string) (int, error) {
 	if text == "" {
 		return 1, nil
 	}
-	if n, err := strconv.Atoi(text); err == nil && n >= 0 && n <= MaxCopies && strconv.Itoa(n) == text {
+	if n, err := strconv.Atoi(text); err == nil && n >= 0 && n <= MaxReplicas && strconv.Itoa(n) == text {
 		return n, nil
 	}
 	return 0, errors.New(`must be "0", "1" or "2"`)
@@ -81,7 +81,7 @@ func parseReplicas(text string) (int, error) {
 
 // FailoverAfter reports whether a claim fails over automatically, and how long after its node is
 // lost.
-func CopyAfter(c *corev1.PersistentVolumeClaim) (after time.Duration, auto bool) {
+func FailoverAfter(c *corev1.PersistentVolumeClaim) (after time.Duration, auto bool) {
 	after, auto, _ = parseOnNodeLoss(c.Annotations[AnnotationOnNodeLoss])
 	return after, auto
 }
@@ -123,14 +123,14 @@ func CopyCommand(text string) ([]string, error) {
 const AnnotationVolumeGeneration = "skein.dev/volume-generation"
 
 // ClusterAnnotations are the PersistentVolume annotations that only the cluster writes.
-var VolumeFacts = []string{
+var ClusterAnnotations = []string{
 	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
-	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeAsides, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
+	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeQuarantined, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
 	backup.AnnotationLast, backup.AnnotationState,
 }
 
 // A VolumeReplica is a copy of a volume's data on another node.
-type VolumeCopy struct {
+type VolumeReplica struct {
 	Node string `json:"node"`
 	// At is the point in time that the last complete replica represents. It is zero if there is
 	// none yet.
@@ -147,7 +147,7 @@ type VolumeCopy struct {
 
 // Empty reports whether the volume was empty when it was replicated. Files includes the root
 // directory.
-func (c VolumeCopy) Empty() bool { return c.Files == 1 }
+func (c VolumeReplica) Empty() bool { return c.Files == 1 }
 
 // A VolumeMove moves a volume to another node. The volume's Pods wait until it completes.
 type VolumeMove struct {
@@ -163,8 +163,8 @@ type VolumeMove struct {
 }
 
 // ReplicaOn returns the replica on a node, or nil.
-func CopyOn(replicas []VolumeCopy, node string) *VolumeCopy {
-	if i := slices.IndexFunc(replicas, func(c VolumeCopy) bool { return c.Node == node }); i >= 0 {
+func ReplicaOn(replicas []VolumeReplica, node string) *VolumeReplica {
+	if i := slices.IndexFunc(replicas, func(c VolumeReplica) bool { return c.Node == node }); i >= 0 {
 		return &replicas[i]
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestSettingsOfVolumesAreChecked(t *testing.T) {
+func TestCheckVolumeSetting(t *testing.T) {
 	for key, values := range map[string]struct{ good, bad []string }{
 		AnnotationCopies:     {good: []string{"0", "1", "2"}, bad: []string{"3", "-1", "01", "one", "+1"}},
 		AnnotationOnNodeLoss: {good: []string{"wait", "copy-after=10m", "copy-after=1h30m"}, bad: []string{"10m", "copy-after=", "copy-after=5s", "copy"}},
@@ -27,16 +27,16 @@ func TestSettingsOfVolumesAreChecked(t *testing.T) {
 	}
 }
 
-func TestSettingsOfVolumesAreRead(t *testing.T) {
+func TestParseVolumeSettings(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{}
-	if n := CopiesWanted(claim); n != 1 {
+	if n := DesiredReplicas(claim); n != 1 {
 		t.Errorf("got %d replicas by default, want 1", n)
 	}
 	claim.Annotations = map[string]string{AnnotationCopies: "0", AnnotationOnNodeLoss: "copy-after=10m"}
-	if n := CopiesWanted(claim); n != 0 {
+	if n := DesiredReplicas(claim); n != 0 {
 		t.Errorf("got %d replicas, want 0", n)
 	}
-	if after, auto := CopyAfter(claim); after != 10*time.Minute || !auto {
+	if after, auto := FailoverAfter(claim); after != 10*time.Minute || !auto {
 		t.Errorf("got failover after %v, automatic = %v", after, auto)
 	}
 	if args, err := CopyCommand("dump > /b"); err != nil || !slices.Equal(args, []string{"/bin/sh", "-c", "dump > /b"}) {

@@ -19,37 +19,37 @@ import (
 const replicaOverdue = 45 * time.Minute
 
 // ReplicaStatus describes the replicas of a claim's volume.
-type CopyState struct {
-	Claim  string // NAMESPACE/NAME
-	Wanted int
-	Copies []VolumeCopy // newest first
+type ReplicaStatus struct {
+	Claim    string // NAMESPACE/NAME
+	Desired  int
+	Replicas []VolumeReplica // newest first
 }
 
 // ReplicaStatusOf returns the replica status of a claim's volume, or nil if skein does not
 // replicate the volume.
-func CopyStateOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, s *VolumeState) *CopyState {
-	if !IsOwnVolume(v) || VolumeNode(v) == "" {
+func ReplicaStatusOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, s *VolumeState) *ReplicaStatus {
+	if !IsManaged(v) || VolumeNode(v) == "" {
 		return nil
 	}
-	replicas := slices.Clone(s.Copies)
-	slices.SortStableFunc(replicas, func(a, b VolumeCopy) int { return b.At.Compare(a.At) })
-	return &CopyState{Claim: c.Namespace + "/" + c.Name, Wanted: CopiesWanted(c), Copies: replicas}
+	replicas := slices.Clone(s.Replicas)
+	slices.SortStableFunc(replicas, func(a, b VolumeReplica) int { return b.At.Compare(a.At) })
+	return &ReplicaStatus{Claim: c.Namespace + "/" + c.Name, Desired: DesiredReplicas(c), Replicas: replicas}
 }
 
 // Problem describes what is wrong with the replicas, or returns "". others is the number of other
 // nodes. Nothing is reported on a single-node cluster, where nothing can be done.
-func (s *CopyState) Trouble(others int, now time.Time) string {
-	if s.Wanted == 0 || others == 0 {
+func (s *ReplicaStatus) Problem(others int, now time.Time) string {
+	if s.Desired == 0 || others == 0 {
 		return ""
 	}
-	if len(s.Copies) == 0 {
+	if len(s.Replicas) == 0 {
 		return "no other node can hold a replica"
 	}
 	why := ""
-	for _, c := range s.Copies {
+	for _, c := range s.Replicas {
 		why = cmp.Or(why, c.Problem)
 	}
-	switch at := s.Copies[0].At; {
+	switch at := s.Replicas[0].At; {
 	case at.IsZero():
 		return why // the initial replication may take a while
 	case now.Sub(at) < replicaOverdue:
@@ -68,10 +68,10 @@ const maxListedClaims = 3
 
 // ReplicaProblems returns one sentence that lists the claims without a recent replica and why, or
 // "" if there are none.
-func CopyTroubles(all []*CopyState, others int, now time.Time) string {
+func ReplicaProblems(all []*ReplicaStatus, others int, now time.Time) string {
 	var stale []string
 	for _, s := range all {
-		if why := s.Trouble(others, now); why != "" {
+		if why := s.Problem(others, now); why != "" {
 			stale = append(stale, s.Claim+" ("+why+")")
 		}
 	}
@@ -87,7 +87,7 @@ func CopyTroubles(all []*CopyState, others int, now time.Time) string {
 }
 
 // ReplicaLines returns a short description of each replica.
-func CopyLines(replicas []VolumeCopy, now time.Time) []string {
+func ReplicaLines(replicas []VolumeReplica, now time.Time) []string {
 	out := make([]string, len(replicas))
 	for i, c := range replicas {
 		out[i] = c.Node + ": not replicated yet"
@@ -113,16 +113,16 @@ func explainReplicas(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *co
 	if s.FailoverProblem != "" {
 		e.Add("failover", e.Now, "It cannot fail over: "+s.FailoverProblem+".")
 	}
-	switch state := CopyStateOf(c, v, s); {
+	switch state := ReplicaStatusOf(c, v, s); {
 	case err != nil:
 		e.Missing = err.Error()
 	case state == nil:
 		e.Add("copies", e.Now, "It has no replica: skein only replicates volumes that it provisions.")
-	case state.Wanted == 0:
+	case state.Desired == 0:
 		e.Add("copies", e.Now, "It has no replica: the annotation "+AnnotationCopies+" is 0.")
-	case len(state.Copies) == 0:
+	case len(state.Replicas) == 0:
 		e.Add("copies", e.Now, "It has no replica: no other node can hold one.")
 	default:
-		e.Add("copies", e.Now, "Replicas on other nodes", CopyLines(state.Copies, e.Now)...)
+		e.Add("copies", e.Now, "Replicas on other nodes", ReplicaLines(state.Replicas, e.Now)...)
 	}
 }

@@ -27,11 +27,11 @@ type VolumeState struct {
 	VolumeUID types.UID `json:"volumeUID,omitempty"`
 	// Group lists the PersistentVolumes of the volume's consistency group, sorted and including
 	// this one. It is empty if no Pod uses the volume together with another.
-	Group  []string     `json:"group,omitempty"`
-	Copies []VolumeCopy `json:"copies,omitempty"`
-	Move   *VolumeMove  `json:"move,omitempty"`
+	Group    []string        `json:"group,omitempty"`
+	Replicas []VolumeReplica `json:"copies,omitempty"`
+	Move     *VolumeMove     `json:"move,omitempty"`
 	// Quarantined lists the data that earlier owners still have.
-	Asides []VolumeAside `json:"asides,omitempty"`
+	Quarantined []QuarantinedData `json:"asides,omitempty"`
 	// Pods are bare Pods that were stopped for a move or failover and must be created again.
 	Pods []*corev1.Pod `json:"pods,omitempty"`
 	// MissingSince is set while the owner is running but does not have the data, for example
@@ -57,7 +57,7 @@ func (s *VolumeState) Missing() bool { return !s.MissingSince.IsZero() }
 
 // Unrecoverable reports whether the owner has lost the data, and no other node has any of it.
 func (s *VolumeState) Unrecoverable() bool {
-	return s.Missing() && len(s.Asides) == 0 && !slices.ContainsFunc(s.Copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
+	return s.Missing() && len(s.Quarantined) == 0 && !slices.ContainsFunc(s.Replicas, func(c VolumeReplica) bool { return !c.At.IsZero() })
 }
 
 // A VolumeAssignment lists the volumes that one node owns or replicates. It has the node's name.
@@ -81,16 +81,16 @@ type NodeVolume struct {
 	Owner      string `json:"owner,omitempty"` // empty if this node is the owner
 	// Quarantined names data that this node kept as an earlier owner and that becomes the volume
 	// again.
-	Aside string `json:"aside,omitempty"`
+	Quarantined string `json:"aside,omitempty"`
 	// Remove tells the node to remove its replica immediately.
 	Remove bool `json:"remove,omitempty"`
 	// KeepQuarantined tells the node to keep its quarantined data regardless of age, because it may
 	// be the newest that exists.
-	KeepAside bool `json:"keepAside,omitempty"`
+	KeepQuarantined bool `json:"keepAside,omitempty"`
 
 	// The remaining fields are set only for the owner.
 
-	Copies []string `json:"copies,omitempty"` // nodes to replicate to
+	Replicas []string `json:"copies,omitempty"` // nodes to replicate to
 	// Lost lists the nodes in Replicas that have lost their replica and need a new one now.
 	Lost []string    `json:"lost,omitempty"`
 	Move *VolumeMove `json:"move,omitempty"`

@@ -31,7 +31,7 @@ const FormatManual = kind.FormatReleased + 2
 func NewIn(obj kind.Object) string {
 	switch o := obj.(type) {
 	case *corev1.PersistentVolume:
-		if ByHand(o) {
+		if IsManual(o) {
 			return "the source of a PersistentVolume"
 		}
 	case *corev1.PersistentVolumeClaim:
@@ -115,7 +115,7 @@ var classColumns = []kind.ColumnOf[storagev1.StorageClass]{
 	{Name: "RECLAIMPOLICY", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string { return string(*c.ReclaimPolicy) }},
 	{Name: "VOLUMEBINDINGMODE", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string { return string(*c.VolumeBindingMode) }},
 	{Name: "ALLOWVOLUMEEXPANSION", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string {
-		if Grows(c) {
+		if AllowsExpansion(c) {
 			return "true"
 		}
 		return "false"
@@ -126,6 +126,6 @@ var classColumns = []kind.ColumnOf[storagev1.StorageClass]{
 }
 
 // AllowsExpansion reports whether claims of a class can be expanded. A nil class allows it.
-func Grows(c *storagev1.StorageClass) bool {
+func AllowsExpansion(c *storagev1.StorageClass) bool {
 	return c == nil || c.AllowVolumeExpansion == nil || *c.AllowVolumeExpansion
 }

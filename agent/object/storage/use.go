@@ -41,7 +41,7 @@ func VolumeLastUsed(v *corev1.PersistentVolume) (at time.Time, ok bool) {
 }
 
 // RecordVolumeUse records whether a volume is in use. It reports whether the volume changed.
-func NoteVolumeUse(v *corev1.PersistentVolume, used bool, now time.Time) (changed bool) {
+func RecordVolumeUse(v *corev1.PersistentVolume, used bool, now time.Time) (changed bool) {
 	unused := v.Annotations[AnnotationVolumeUnused] != ""
 	switch {
 	case used && unused:
@@ -83,7 +83,7 @@ func KeptFor(v *corev1.PersistentVolume) time.Duration {
 
 // RecordKept records how long a released volume has been retained. If the wall clock has jumped, it
 // also corrects the retention deadline.
-func NoteKept(v *corev1.PersistentVolume, kept time.Duration, now time.Time) {
+func RecordKept(v *corev1.PersistentVolume, kept time.Duration, now time.Time) {
 	annotate(v, AnnotationKeptFor, kept.Truncate(time.Second).String())
 	until, _ := KeptUntil(v)
 	if corrected := now.Add(KeepDeleted - kept); corrected.Sub(until).Abs() > time.Hour {

@@ -9,8 +9,8 @@ import (
 
 // Container holds the requests and limits of one container. Unset values are 0, and Pods is unused.
 type Container struct {
-	Name string
-	Says Amounts
+	Name    string
+	Amounts Amounts
 }
 
 // Range bounds one resource of each container or Pod in a namespace. A zero field imposes no bound.
@@ -83,10 +83,10 @@ func (l *Ranges) Refuse(namespace string, p *Pod) string {
 
 func (r *Range) refuse(p *Pod) string {
 	if r.PerPod {
-		return r.check("a Pod", "its containers", &p.Takes)
+		return r.check("a Pod", "its containers", &p.Amounts)
 	}
 	for i := range p.Containers {
-		if why := r.check("a container", "container "+p.Containers[i].Name, &p.Containers[i].Says); why != "" {
+		if why := r.check("a container", "container "+p.Containers[i].Name, &p.Containers[i].Amounts); why != "" {
 			return why
 		}
 	}

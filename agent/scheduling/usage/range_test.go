@@ -2,7 +2,7 @@ package usage
 
 import "testing"
 
-func TestRefusalNamesTheLimitRangeAndTheContainer(t *testing.T) {
+func TestRangesRefuse(t *testing.T) {
 	var l Ranges
 	l.Put("shop", "team", []Range{
 		{Resource: RequestsMemory, Min: 64 << 20, Max: 2 << 30, Ratio: 4},
@@ -17,16 +17,16 @@ func TestRefusalNamesTheLimitRangeAndTheContainer(t *testing.T) {
 		pod  Pod
 		want string
 	}{
-		"within":     {Pod{Takes: cpu, Containers: memory(512, 2048)}, ""},
-		"too little": {Pod{Takes: cpu, Containers: memory(32, 64)}, prefix + "requires a container to request at least 64Mi of memory, but container web has 32Mi"},
-		"nothing": {Pod{Takes: cpu, Containers: memory(0, 0)}, prefix + "requires a container to request at least 64Mi of memory, but container web sets none: add " +
+		"within":     {Pod{Amounts: cpu, Containers: memory(512, 2048)}, ""},
+		"too little": {Pod{Amounts: cpu, Containers: memory(32, 64)}, prefix + "requires a container to request at least 64Mi of memory, but container web has 32Mi"},
+		"nothing": {Pod{Amounts: cpu, Containers: memory(0, 0)}, prefix + "requires a container to request at least 64Mi of memory, but container web sets none: add " +
 			"resources.requests.memory"},
-		"too high a limit": {Pod{Takes: cpu, Containers: memory(1024, 3072)}, prefix + "allows a container at most 2Gi of memory, but container web specifies 3Gi"},
-		"too much":         {Pod{Takes: cpu, Containers: memory(3072, 3072)}, prefix + "allows a container at most 2Gi of memory, but container web specifies 3Gi"},
-		"no limit":         {Pod{Takes: cpu, Containers: memory(1024, 0)}, prefix + "allows a container at most 2Gi of memory, but container web sets none: add resources.limits.memory"},
-		"ratio too high": {Pod{Takes: cpu, Containers: memory(256, 2048)}, prefix + "allows a container a memory limit of at most 4 times its request, but container web has a " +
+		"too high a limit": {Pod{Amounts: cpu, Containers: memory(1024, 3072)}, prefix + "allows a container at most 2Gi of memory, but container web specifies 3Gi"},
+		"too much":         {Pod{Amounts: cpu, Containers: memory(3072, 3072)}, prefix + "allows a container at most 2Gi of memory, but container web specifies 3Gi"},
+		"no limit":         {Pod{Amounts: cpu, Containers: memory(1024, 0)}, prefix + "allows a container at most 2Gi of memory, but container web sets none: add resources.limits.memory"},
+		"ratio too high": {Pod{Amounts: cpu, Containers: memory(256, 2048)}, prefix + "allows a container a memory limit of at most 4 times its request, but container web has a " +
 			"limit of 2Gi and a request of 256Mi"},
-		"Pod total too high": {Pod{Takes: Amounts{RequestsCPU: 1000, LimitsCPU: 2500}, Containers: memory(1024, 1024)}, prefix + "allows a Pod at most 2 of cpu, but its containers specify 2500m"},
+		"Pod total too high": {Pod{Amounts: Amounts{RequestsCPU: 1000, LimitsCPU: 2500}, Containers: memory(1024, 1024)}, prefix + "allows a Pod at most 2 of cpu, but its containers specify 2500m"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := l.Refuse("shop", &tt.pod); got != tt.want {

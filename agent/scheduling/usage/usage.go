@@ -47,18 +47,18 @@ type Amounts [resources]int64
 
 // Pod is a Pod's quota usage. Many Pods share one value, so it must not be modified.
 type Pod struct {
-	Takes Amounts
+	Amounts Amounts
 	// Unset names, for each resource, a container that does not specify it. It is empty if all do.
-	Unset      [resources]string
-	Containers []Container
-	BestEffort bool   // no container has any request or limit
-	Ends       bool   // it has an active deadline
-	Class      string // PriorityClass name
+	Unset       [resources]string
+	Containers  []Container
+	BestEffort  bool   // no container has any request or limit
+	HasDeadline bool   // it has an active deadline
+	Class       string // PriorityClass name
 }
 
 // Equal reports whether two Pods have the same usage.
 func (p *Pod) Equal(o *Pod) bool {
-	return p == o || p != nil && o != nil && p.Takes == o.Takes && p.BestEffort == o.BestEffort && p.Ends == o.Ends && p.Class == o.Class && slices.Equal(p.Containers, o.Containers)
+	return p == o || p != nil && o != nil && p.Amounts == o.Amounts && p.BestEffort == o.BestEffort && p.HasDeadline == o.HasDeadline && p.Class == o.Class && slices.Equal(p.Containers, o.Containers)
 }
 
 // Bound is the limit on a namespace's total usage of one resource.
@@ -91,7 +91,7 @@ func (q *Quota) Missing(namespace string, p *Pod) string {
 	var problems []string
 	for i := range p.Containers {
 		c := &p.Containers[i]
-		if missing := slices.DeleteFunc(slices.Clone(unset), func(r Resource) bool { return c.Says[r] != 0 }); len(missing) > 0 {
+		if missing := slices.DeleteFunc(slices.Clone(unset), func(r Resource) bool { return c.Amounts[r] != 0 }); len(missing) > 0 {
 			problems = append(problems, "container "+c.Name+" sets "+map[bool]string{true: "none", false: "only some"}[len(missing) == len(unset)]+": add "+joinNames(missing, Resource.Field))
 		}
 	}
@@ -163,7 +163,7 @@ func (e *entry) add(p *Pod, sign int64) {
 		return
 	}
 	for r := range e.used {
-		e.used[r] += sign * p.Takes[r]
+		e.used[r] += sign * p.Amounts[r]
 	}
 }
 
@@ -189,7 +189,7 @@ func (l *Ledger) Refuse(namespace string, p *Pod) string {
 			continue
 		}
 		for _, b := range e.Bounds {
-			if need := p.Takes[b.Resource]; need > 0 && e.used[b.Resource]+need > b.Hard {
+			if need := p.Amounts[b.Resource]; need > 0 && e.used[b.Resource]+need > b.Hard {
 				return exceededMessage(namespace, e, b, need)
 			}
 		}
@@ -210,7 +210,7 @@ func (l *Ledger) Remedy(namespace string, p *Pod) string {
 			if p.Unset[b.Resource] != "" {
 				return "set it in the container, or add a LimitRange with a default to the namespace"
 			}
-			if need := p.Takes[b.Resource]; need > 0 && e.used[b.Resource]+need > b.Hard {
+			if need := p.Amounts[b.Resource]; need > 0 && e.used[b.Resource]+need > b.Hard {
 				raise = append(raise, b.String()+" of quota \""+e.Name+"\" to "+b.Text(e.used[b.Resource]+need))
 			}
 		}
@@ -224,7 +224,7 @@ func (l *Ledger) Remedy(namespace string, p *Pod) string {
 // Exceeded reports whether p uses a resource whose quota is exceeded.
 func (l *Ledger) Exceeded(namespace string, p *Pod) bool {
 	return slices.ContainsFunc(l.quotas[namespace], func(e entry) bool {
-		return e.covers(p) && slices.ContainsFunc(e.Bounds, func(b Bound) bool { return p.Takes[b.Resource] > 0 && e.used[b.Resource] > b.Hard })
+		return e.covers(p) && slices.ContainsFunc(e.Bounds, func(b Bound) bool { return p.Amounts[b.Resource] > 0 && e.used[b.Resource] > b.Hard })
 	})
 }
 

@@ -33,7 +33,7 @@ const minMajor, minMinor = 1, 1
 const versionTimeout = 10 * time.Second
 
 // Options selects the programs that Find returns.
-type Want struct {
+type Options struct {
 	Runc string // path of the runc binary; if empty, the embedded or an installed one is used
 	Demo bool   // whether the demo images are required
 }
@@ -61,7 +61,7 @@ func (e *MissingError) Error() string { return e.text }
 func (e *MissingError) Hint() string { return e.hint }
 
 // Find locates the required programs, or returns a [MissingError].
-func Find(ctx context.Context, opts Want) (Programs, error) {
+func Find(ctx context.Context, opts Options) (Programs, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return Programs{}, fmt.Errorf("locate the skeind binary: %w", err)
@@ -80,7 +80,7 @@ type finder struct {
 	version  string // the module version from the build information
 }
 
-func (f finder) find(ctx context.Context, opts Want) (Programs, error) {
+func (f finder) find(ctx context.Context, opts Options) (Programs, error) {
 	var p Programs
 	var err error
 	if opts.Runc == "" && contains(f.embedded, runcFile) && contains(f.embedded, residentFile) {

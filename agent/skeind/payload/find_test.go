@@ -19,7 +19,7 @@ func script(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-func TestWhatIsNotCarriedIsFoundBesideOrInPATH(t *testing.T) {
+func TestFindInstalledRunc(t *testing.T) {
 	dir, path := t.TempDir(), t.TempDir()
 	t.Setenv("PATH", path+":/usr/bin:/bin")
 	f := finder{embedded: fstest.MapFS{}, dir: dir}
@@ -43,7 +43,7 @@ func TestWhatIsNotCarriedIsFoundBesideOrInPATH(t *testing.T) {
 	}
 }
 
-func TestWhichProgramsWillDoAsRunc(t *testing.T) {
+func TestRuncVersionCheck(t *testing.T) {
 	f := finder{embedded: fstest.MapFS{"files/runc.zst": {Data: []byte("carried")}}}
 	for output, want := range map[string]string{ // the version, or part of the error
 		"runc version 1.1.0":         "1.1.0",
@@ -83,14 +83,14 @@ func TestResidentIsUsedOnlyWithTheEmbeddedRunc(t *testing.T) {
 		"--runc":          {all, host, false},
 		"the host's runc": {fstest.MapFS{"files/skeeper.zst": {}}, "", false},
 	} {
-		p, err := finder{embedded: tt.embedded, dir: dir}.find(t.Context(), Want{Runc: tt.flag})
+		p, err := finder{embedded: tt.embedded, dir: dir}.find(t.Context(), Options{Runc: tt.flag})
 		if got := p.Resident != nil; err != nil || got != tt.want {
 			t.Errorf("%s: resident = %v, %v; want %v", name, got, err, tt.want)
 		}
 	}
 }
 
-func TestAShimIsSkeinsOwnAndOfTheSameVersion(t *testing.T) {
+func TestFindRejectsForeignShim(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	f := finder{embedded: fstest.MapFS{}, dir: dir, version: "v1.2.3+dirty"}

@@ -11,7 +11,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-func TestRuncVersionIsTheOneThatGoModPins(t *testing.T) {
+func TestRuncVersionMatchesGoMod(t *testing.T) {
 	t.Parallel()
 	mod, err := os.ReadFile("../../../go.mod")
 	if err != nil {
@@ -22,7 +22,7 @@ func TestRuncVersionIsTheOneThatGoModPins(t *testing.T) {
 	}
 }
 
-func TestGoInstallTakesThisModule(t *testing.T) {
+func TestGoModAllowsGoInstall(t *testing.T) {
 	t.Parallel()
 	mod, err := os.ReadFile("../../../go.mod")
 	if err != nil {
@@ -35,7 +35,7 @@ func TestGoInstallTakesThisModule(t *testing.T) {
 	}
 }
 
-func TestUnfoldGivesWhatWasCompressed(t *testing.T) {
+func TestDecompress(t *testing.T) {
 	t.Parallel()
 	program := bytes.Repeat([]byte("\x7fELF and the rest"), 10_000)
 	enc, err := zstd.NewWriter(nil)
@@ -52,7 +52,7 @@ func TestUnfoldGivesWhatWasCompressed(t *testing.T) {
 	}
 }
 
-func TestUnfoldRefusesWhatIsDamaged(t *testing.T) {
+func TestDecompressCorruptData(t *testing.T) {
 	t.Parallel()
 	tree := fstest.MapFS{"files/runc.zst": {Data: []byte("no zstd at all")}}
 	if _, err := decompress(tree, "runc.zst"); err == nil || !strings.Contains(err.Error(), "runc.zst") {
@@ -60,7 +60,7 @@ func TestUnfoldRefusesWhatIsDamaged(t *testing.T) {
 	}
 }
 
-func TestATreeWithoutPayloadsCarriesNothing(t *testing.T) {
+func TestEmptyPayload(t *testing.T) {
 	t.Parallel()
 	tree := fstest.MapFS{"files/.placeholder": {}}
 	_, err := decompress(tree, "skeeper.zst")

@@ -32,7 +32,7 @@ import (
 )
 
 // Snapshot is a volume's content at one point in time, in a directory that does not change.
-type Moment struct {
+type Snapshot struct {
 	Dir   string
 	At    time.Time
 	Bytes int64 // total file size, if known
@@ -42,9 +42,9 @@ type Moment struct {
 type Volumes interface {
 	// Snapshot calls use with snapshots of a group of volumes from one point in time, in the order
 	// given, while their Pods keep running.
-	Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error
+	Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
 	// Quarantined calls use with the named quarantined data of a volume.
-	Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error
+	Quarantined(ctx context.Context, id, name string, use func(context.Context, Snapshot) error) error
 	// Fill atomically creates a volume from the files that fill writes to an empty directory. room
 	// is the available disk space in bytes.
 	Fill(id string, fill func(dir string, room int64) error) error

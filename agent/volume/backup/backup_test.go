@@ -37,17 +37,17 @@ type fakeVolumes struct {
 func (m *fakeVolumes) Now() time.Time                  { return m.at }
 func (m *fakeVolumes) Since(t time.Time) time.Duration { return m.at.Sub(t) }
 
-func (m *fakeVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
+func (m *fakeVolumes) Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error {
 	m.freezes++
-	var moments []Moment
+	var moments []Snapshot
 	for _, v := range volumes {
-		moments = append(moments, Moment{Dir: filepath.Join(m.dir, v.ID), At: m.at})
+		moments = append(moments, Snapshot{Dir: filepath.Join(m.dir, v.ID), At: m.at})
 	}
 	return use(ctx, moments)
 }
 
-func (m *fakeVolumes) Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error {
-	return use(ctx, Moment{Dir: filepath.Join(m.dir, id+"."+name), At: m.at})
+func (m *fakeVolumes) Quarantined(ctx context.Context, id, name string, use func(context.Context, Snapshot) error) error {
+	return use(ctx, Snapshot{Dir: filepath.Join(m.dir, id+"."+name), At: m.at})
 }
 
 func (m *fakeVolumes) Fill(id string, fill func(string, int64) error) error {
@@ -129,7 +129,7 @@ const (
 	second = "2026-12-21T030000Z"
 )
 
-func TestABackupComesBackOutOfItsBucket(t *testing.T) {
+func TestStoreAndRestore(t *testing.T) {
 	t.Parallel()
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -181,7 +181,7 @@ func TestABackupComesBackOutOfItsBucket(t *testing.T) {
 	}
 }
 
-func TestAWrongKeyOpensNothing(t *testing.T) {
+func TestRestoreWithWrongKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.target.Passphrase = "correct horse"
@@ -210,7 +210,7 @@ func refuse(code string, status int) func(http.ResponseWriter, *http.Request, ht
 	}
 }
 
-func TestABucketThatFailsIsToldAndTriedAgain(t *testing.T) {
+func TestStoreBucketFailures(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		handler func(http.ResponseWriter, *http.Request, http.Handler)
@@ -273,7 +273,7 @@ func TestABucketThatFailsIsToldAndTriedAgain(t *testing.T) {
 	}
 }
 
-func TestAnArchiveForAPersonFillsAVolume(t *testing.T) {
+func TestArchiveAndFill(t *testing.T) {
 	w := newWorld(t)
 	var body bytes.Buffer
 	saved, err := w.backups.Archive(t.Context(), &skeinv1.BackupSource{Volume: "v1", Claim: "default/data", Manifest: []byte(`{"spec":{}}`)}, &body)
@@ -292,7 +292,7 @@ func TestAnArchiveForAPersonFillsAVolume(t *testing.T) {
 	}
 }
 
-func TestRetentionKeepsWhatIsNeeded(t *testing.T) {
+func TestRetention(t *testing.T) {
 	day := func(n int) time.Time { return time.Unix(0, 0).AddDate(0, 0, n) }
 	backup := func(volume string, at, base int, committed bool) *stored {
 		s := &stored{name: name{id: formatID(day(at))}, volume: volume, at: day(at), files: map[string]time.Time{archiveSuffix: day(at)}}

@@ -198,7 +198,7 @@ func TestChainWithoutRecords(t *testing.T) {
 	}
 }
 
-func TestIDIsTheTimeOfTheData(t *testing.T) {
+func TestIDIsSnapshotTime(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	req := &skeinv1.StoreVolumeRequest{Source: &skeinv1.BackupSource{Volume: "v1"}, Target: w.target, Id: first}
@@ -289,7 +289,7 @@ func (w *world) groupRequest(id string) *skeinv1.StoreVolumeRequest {
 	}
 }
 
-func TestGroupCountsWhenAllAreStored(t *testing.T) {
+func TestGroupCommitsWhenAllAreStored(t *testing.T) {
 	t.Parallel()
 	// The upload of this object of the second member fails once.
 	for suffix, resumes := range map[string]bool{archiveExt: false, recordSuffix: false, sumSuffix: true} {
@@ -355,7 +355,7 @@ func TestGroupExpiresTogether(t *testing.T) {
 	}
 }
 
-func TestStoreAbortsUploadsOfACrash(t *testing.T) {
+func TestStoreAbortsLeftoverUploads(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	for _, file := range []string{"v1/" + first + "-full.tar.zst", "v1/unrelated"} {

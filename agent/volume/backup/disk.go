@@ -27,12 +27,12 @@ type diskVolumes struct {
 
 // DiskVolumes returns the Volumes of a store on disk. pods is first called during a backup.
 func DiskVolumes(store *volume.Store, pods func() freeze.Pods, log *slog.Logger) Volumes {
-	return &diskVolumes{pods: pods, log: log, store: store, local: store.Copies.Local(), reserved: map[string]chan struct{}{}}
+	return &diskVolumes{pods: pods, log: log, store: store, local: store.ReplicaStore.Local(), reserved: map[string]chan struct{}{}}
 }
 
 // Snapshot replicates a group of volumes to the local disk and calls use with the replicas, which
 // are removed afterwards.
-func (v *diskVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) (err error) {
+func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) (err error) {
 	ids := make([]string, len(volumes))
 	for i, m := range volumes {
 		ids[i] = m.ID
@@ -47,7 +47,7 @@ func (v *diskVolumes) Moment(ctx context.Context, volumes []replication.Member, 
 		v.release(ids)
 	}()
 	hooks, err := freeze.Run(ctx, v.pods(), ids, func(freezer replication.Freezer) error {
-		_, err := v.local.CopyFrom(ctx, v.store.Copies, replication.Group{Members: volumes, Freeze: freezer})
+		_, err := v.local.ReplicateFrom(ctx, v.store.ReplicaStore, replication.Group{Members: volumes, Freeze: freezer})
 		return err
 	})
 	if hooks.AfterErr != nil {
@@ -63,16 +63,16 @@ func (v *diskVolumes) Moment(ctx context.Context, volumes []replication.Member, 
 }
 
 // read calls use while it holds the local replicas of all volumes.
-func (v *diskVolumes) read(ctx context.Context, ids []string, held []Moment, use func(context.Context, []Moment) error) error {
+func (v *diskVolumes) read(ctx context.Context, ids []string, held []Snapshot, use func(context.Context, []Snapshot) error) error {
 	if len(ids) == 0 {
 		return use(ctx, held)
 	}
-	return v.local.Read(ctx, ids[0], func(ctx context.Context, dir string, c replication.Copy) error {
+	return v.local.Read(ctx, ids[0], func(ctx context.Context, dir string, c replication.Replica) error {
 		var allocated int64 // c.Bytes includes holes
 		if err := disk.Walk(dir, func(e *disk.Entry) error { allocated += e.Stat.Blocks * 512; return nil }); err != nil {
 			return err
 		}
-		return v.read(ctx, ids[1:], append(held, Moment{Dir: dir, At: c.At, Bytes: min(c.Bytes, allocated)}), use)
+		return v.read(ctx, ids[1:], append(held, Snapshot{Dir: dir, At: c.At, Bytes: min(c.Bytes, allocated)}), use)
 	})
 }
 
@@ -112,13 +112,13 @@ func (v *diskVolumes) release(ids []string) {
 }
 
 // Quarantined reads quarantined data directly, because nothing writes to it.
-func (v *diskVolumes) Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error {
-	return v.store.Copies.ReadAside(ctx, id, name, func(ctx context.Context, a replication.Aside) error {
+func (v *diskVolumes) Quarantined(ctx context.Context, id, name string, use func(context.Context, Snapshot) error) error {
+	return v.store.ReplicaStore.ReadQuarantined(ctx, id, name, func(ctx context.Context, a replication.Quarantined) error {
 		at := a.Written
 		if at.IsZero() {
 			at = a.Since
 		}
-		return use(ctx, Moment{Dir: a.Dir, At: at})
+		return use(ctx, Snapshot{Dir: a.Dir, At: at})
 	})
 }
 

@@ -17,16 +17,16 @@ import (
 func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
 	sources := append([]*skeinv1.BackupSource{src}, others...)
 	var out *skeinv1.SavedVolume
-	write := func(ctx context.Context, moments []Moment) (err error) {
+	write := func(ctx context.Context, moments []Snapshot) (err error) {
 		out, err = b.writeFile(ctx, w, sources, moments)
 		return err
 	}
 	var err error
 	if src.GetAside() != "" {
 		sources = sources[:1]
-		err = b.cfg.Volumes.Aside(ctx, src.GetVolume(), src.GetAside(), func(ctx context.Context, m Moment) error { return write(ctx, []Moment{m}) })
+		err = b.cfg.Volumes.Quarantined(ctx, src.GetVolume(), src.GetAside(), func(ctx context.Context, m Snapshot) error { return write(ctx, []Snapshot{m}) })
 	} else {
-		err = b.cfg.Volumes.Moment(ctx, members(sources...), write)
+		err = b.cfg.Volumes.Snapshot(ctx, members(sources...), write)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", src.GetVolume(), err)
@@ -35,7 +35,7 @@ func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.W
 }
 
 // writeFile writes moments[i] as the archive of sources[i]. The first source is the main one.
-func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource, moments []Moment) (*skeinv1.SavedVolume, error) {
+func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource, moments []Snapshot) (*skeinv1.SavedVolume, error) {
 	list := make([]grouparchive.Member, len(sources))
 	for i, src := range sources {
 		list[i] = grouparchive.Member{Claim: src.GetClaim(), Volume: src.GetVolume(), Moment: moments[i].At.UTC(), Size: src.GetSize()}

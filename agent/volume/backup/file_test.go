@@ -18,15 +18,15 @@ import (
 // groupVolumes snapshots any number of volumes.
 type groupVolumes struct{ *fakeVolumes }
 
-func (m groupVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
-	var moments []Moment
+func (m groupVolumes) Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error {
+	var moments []Snapshot
 	for _, v := range volumes {
-		moments = append(moments, Moment{Dir: filepath.Join(m.dir, v.ID), At: m.at})
+		moments = append(moments, Snapshot{Dir: filepath.Join(m.dir, v.ID), At: m.at})
 	}
 	return use(ctx, moments)
 }
 
-func TestArchiveOfAGroupRestoresEachVolume(t *testing.T) {
+func TestGroupArchiveRestoresEachVolume(t *testing.T) {
 	t.Parallel()
 	m := &fakeVolumes{dir: t.TempDir(), at: time.Unix(1_800_000_000, 0), room: 1 << 30}
 	backups := New(Config{Volumes: groupVolumes{m}, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})

@@ -191,7 +191,7 @@ func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1
 	for _, m := range members {
 		volumes = append(volumes, replication.Member{ID: m.src.GetVolume(), Generation: m.src.GetGeneration()})
 	}
-	return b.cfg.Volumes.Moment(ctx, volumes, func(ctx context.Context, moments []Moment) error {
+	return b.cfg.Volumes.Snapshot(ctx, volumes, func(ctx context.Context, moments []Snapshot) error {
 		at := moments[0].At
 		for idTaken(members, formatID(at)) { // the clock was set back
 			at = at.Add(time.Second)

@@ -18,7 +18,7 @@ import (
 
 // upload writes the archive of a snapshot to the bucket and reads it back. It sets m.backup and
 // m.index.
-func (m *member) upload(ctx context.Context, id string, moment Moment) error {
+func (m *member) upload(ctx context.Context, id string, moment Snapshot) error {
 	s := &stored{name: name{id: id, sealed: len(m.recipients) > 0}, volume: m.src.GetVolume(), files: map[string]time.Time{}}
 	if m.base != nil {
 		s.base = m.base.ID
@@ -62,7 +62,7 @@ func (m *member) upload(ctx context.Context, id string, moment Moment) error {
 	return nil
 }
 
-func (m *member) writeArchive(ctx context.Context, w io.Writer, to []age.Recipient, moment Moment) error {
+func (m *member) writeArchive(ctx context.Context, w io.Writer, to []age.Recipient, moment Snapshot) error {
 	w, end, err := encrypt(w, to)
 	if err != nil {
 		return err

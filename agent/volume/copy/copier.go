@@ -36,11 +36,11 @@ type Replica interface {
 // Copies sends, receives and stores volume replicas. replication.Store implements it.
 type Copies interface {
 	Send(ctx context.Context, conns []io.ReadWriteCloser, g replication.Group) ([]replication.Report, error)
-	Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Copy, error)
-	Copies() ([]replication.Copy, error)
+	Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Replica, error)
+	Replicas() ([]replication.Replica, error)
 	Remove(ctx context.Context, id string) error
 	// Verify reads a whole replica and marks corrupted data, so that the next transfer repairs it.
-	Verify(ctx context.Context, id string) (replication.Copy, error)
+	Verify(ctx context.Context, id string) (replication.Replica, error)
 }
 
 // Volumes provides access to the volumes that this node owns.
@@ -227,7 +227,7 @@ func desiredJobs(assignment map[string]storage.NodeVolume) map[jobKey][]member {
 	groups := map[target][]member{}
 	for _, id := range slices.Sorted(maps.Keys(assignment)) {
 		if v := assignment[id]; v.Owner == "" && !v.Remove {
-			for _, node := range v.Copies {
+			for _, node := range v.Replicas {
 				t := target{cmp.Or(v.Group, id), node}
 				groups[t] = append(groups[t], member{id, v})
 			}

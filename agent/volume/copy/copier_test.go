@@ -49,7 +49,7 @@ type world struct {
 	freed      chan struct{}
 	calls      int // reports to the leader
 	leaderDown bool
-	kept       []replication.Copy
+	kept       []replication.Replica
 	removed    []string
 
 	verified    int
@@ -97,7 +97,7 @@ func (w *world) own(id string, copies ...string) {
 	w.mu.Lock()
 	w.owned[id] = 1
 	w.mu.Unlock()
-	w.assign(map[string]storage.NodeVolume{id: {Claim: "default/" + id, Generation: 1, Copies: copies}})
+	w.assign(map[string]storage.NodeVolume{id: {Claim: "default/" + id, Generation: 1, Replicas: copies}})
 }
 
 func (w *world) Store() *state.Store      { return w.store }
@@ -152,17 +152,17 @@ func (w *world) Send(ctx context.Context, conns []io.ReadWriteCloser, src replic
 	var ids []string
 	for _, m := range src.Members {
 		ids = append(ids, m.ID)
-		r = append(r, replication.Report{Copy: replication.Copy{ID: m.ID, Generation: m.Generation, Number: 1, At: at, Files: w.files, Bytes: 7}})
+		r = append(r, replication.Report{Replica: replication.Replica{ID: m.ID, Generation: m.Generation, Number: 1, At: at, Files: w.files, Bytes: 7}})
 	}
 	w.sent = append(w.sent, fmt.Sprintf("%s %s", strings.Join(ids, "+"), conns[0].(*link).node))
 	return r, nil
 }
 
-func (w *world) Receive(_ context.Context, _ io.ReadWriteCloser, t replication.Target) (replication.Copy, error) {
-	return replication.Copy{ID: t.ID, Generation: t.Generation}, nil
+func (w *world) Receive(_ context.Context, _ io.ReadWriteCloser, t replication.Target) (replication.Replica, error) {
+	return replication.Replica{ID: t.ID, Generation: t.Generation}, nil
 }
 
-func (w *world) Copies() ([]replication.Copy, error) {
+func (w *world) Replicas() ([]replication.Replica, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.kept, nil
@@ -175,11 +175,11 @@ func (w *world) Remove(_ context.Context, id string) error {
 	return nil
 }
 
-func (w *world) Verify(_ context.Context, id string) (replication.Copy, error) {
+func (w *world) Verify(_ context.Context, id string) (replication.Replica, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.verified++
-	return replication.Copy{ID: id, Damaged: 1}, nil
+	return replication.Replica{ID: id, Damaged: 1}, nil
 }
 
 func (w *world) Owned() (map[string]int64, error) {
@@ -266,7 +266,7 @@ func (w *world) advance(d time.Duration) (sent []string, reports []*skeinv1.Copy
 	return sent, reports
 }
 
-func TestACopyIsMadeSoonAndThenEveryFewMinutes(t *testing.T) {
+func TestReplicationInterval(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2", "n3")
 		sent, reports := w.advance(time.Minute)
@@ -290,9 +290,9 @@ func TestACopyIsMadeSoonAndThenEveryFewMinutes(t *testing.T) {
 	})
 }
 
-func TestAVolumeWithoutDataWaits(t *testing.T) {
+func TestVolumeWithoutDataIsNotSent(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}}})
 		if sent, reports := w.advance(time.Hour); len(sent)+len(reports) > 0 {
 			t.Errorf("without data: sent %v and reported %v", sent, reports)
 		}
@@ -305,12 +305,12 @@ func TestAVolumeWithoutDataWaits(t *testing.T) {
 	})
 }
 
-func TestAVolumeThatMovedHereIsSentOnThoughNoPodHasUsedItHere(t *testing.T) {
+func TestUnusedMovedVolumeIsAdoptedAndSent(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.adoptable = map[string]bool{"v1": true}
 		move := &storage.VolumeMove{To: "n2", Since: time.Now(), Stopping: true}
 		w.used = false
-		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 2, Copies: []string{"n2"}, Move: move}})
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 2, Replicas: []string{"n2"}, Move: move}})
 		sent, reports := w.advance(time.Minute)
 		if len(sent) == 0 || len(reports) == 0 || !reports[0].GetStopped() || reports[0].GetTimeMs() == 0 {
 			t.Errorf("sent %v and reported %v", sent, reports)
@@ -318,14 +318,14 @@ func TestAVolumeThatMovedHereIsSentOnThoughNoPodHasUsedItHere(t *testing.T) {
 	})
 }
 
-func TestOneFirstCopyHoldsUpNoOthers(t *testing.T) {
+func TestInitialTransferDoesNotBlockIncrementals(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
 		w.mu.Lock()
 		w.owned["v2"], w.owned["v3"], w.took = 1, 1, time.Hour
 		w.mu.Unlock()
-		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}, "v2": {Generation: 1, Copies: []string{"n2"}}, "v3": {Generation: 1, Copies: []string{"n2"}}})
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}}, "v2": {Generation: 1, Replicas: []string{"n2"}}, "v3": {Generation: 1, Replicas: []string{"n2"}}})
 		time.Sleep(time.Minute)
 		w.mu.Lock()
 		w.took = time.Second // for transfers that start from now on
@@ -336,7 +336,7 @@ func TestOneFirstCopyHoldsUpNoOthers(t *testing.T) {
 	})
 }
 
-func TestWhatHealsByItselfIsToldLate(t *testing.T) {
+func TestTransientFailuresAreReportedLate(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.fails["n2"] = fmt.Errorf("dial node n2: %w", &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded})
 		w.fails["n3"] = replication.ErrFull
@@ -365,7 +365,7 @@ func TestWhatHealsByItselfIsToldLate(t *testing.T) {
 	})
 }
 
-func TestNoCopyIsMadeIfTheCommandBeforeItFails(t *testing.T) {
+func TestFailedBeforeCopyHookPreventsTransfer(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.hookErr = errors.New("the password was changed")
 		w.own("v1", "n2")
@@ -376,7 +376,7 @@ func TestNoCopyIsMadeIfTheCommandBeforeItFails(t *testing.T) {
 	})
 }
 
-func TestACopyThatIsAskedForIsMadeAtOnce(t *testing.T) {
+func TestNow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2", "n3")
 		w.fails["n3"] = replication.ErrFull
@@ -401,7 +401,7 @@ func TestACopyThatIsAskedForIsMadeAtOnce(t *testing.T) {
 }
 
 // The assignment can arrive after the request if the agent has just restarted or the claim is new.
-func TestACopyIsMadeThoughItsNodeHearsOfItLater(t *testing.T) {
+func TestNowWaitsForAssignment(t *testing.T) {
 	inWorld(t, func(w *world) {
 		time.AfterFunc(5*time.Second, func() { w.own("v1", "n2") })
 		done := false
@@ -415,7 +415,7 @@ func TestACopyIsMadeThoughItsNodeHearsOfItLater(t *testing.T) {
 	})
 }
 
-func TestACopyThatIsAskedForIsDoneWhenTheLeaderKnowsOfIt(t *testing.T) {
+func TestNowWaitsForLeader(t *testing.T) {
 	for outage, unknown := range map[time.Duration]bool{0: false, 10 * time.Second: false, time.Hour: true} {
 		inWorld(t, func(w *world) {
 			w.own("v1", "n2")
@@ -443,11 +443,11 @@ func TestACopyThatIsAskedForIsDoneWhenTheLeaderKnowsOfIt(t *testing.T) {
 	}
 }
 
-func TestAMoveGetsAllThatTheLastPodLeaves(t *testing.T) {
+func TestFinalTransferWaitsForPodExit(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
-		move := storage.NodeVolume{Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2"}}
+		move := storage.NodeVolume{Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2"}}
 		w.assign(map[string]storage.NodeVolume{"v1": move})
 		if sent, _ := w.advance(time.Minute); len(sent) < 10 {
 			t.Errorf("during a move: got %d transfers in a minute, want at least 10", len(sent))
@@ -472,11 +472,11 @@ func TestAMoveGetsAllThatTheLastPodLeaves(t *testing.T) {
 	})
 }
 
-func TestTheLastCopyOfAMoveIsTriedAgainAtOnce(t *testing.T) {
+func TestFinalTransferRetriesQuickly(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
-		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true}}})
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true}}})
 		w.advance(time.Minute) // a container is slow to exit
 		w.mu.Lock()
 		w.used, w.fails["n2"] = false, replication.ErrBusy
@@ -492,17 +492,17 @@ func TestTheLastCopyOfAMoveIsTriedAgainAtOnce(t *testing.T) {
 	})
 }
 
-func TestAVolumeThatNobodyHasUsedMovesWithoutData(t *testing.T) {
+func TestUnusedVolumeMovesWithoutData(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.used = false
-		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Unix(1, 0)}}})
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Unix(1, 0)}}})
 		if sent, reports := w.advance(time.Second); len(sent) > 0 || len(reports) != 1 || !reports[0].GetStopped() || reports[0].GetMoveNs() != 1e9 || reports[0].GetProblem() != "" {
 			t.Errorf("sent %v and reported %v, want only a final report", sent, reports)
 		}
 	})
 }
 
-func TestReportsWaitForALeader(t *testing.T) {
+func TestReportsWaitForLeader(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.leaderDown = true
 		w.own("v1", "n2")
@@ -516,26 +516,26 @@ func TestReportsWaitForALeader(t *testing.T) {
 	})
 }
 
-func TestOnlyTheOwnerSendsACopy(t *testing.T) {
+func TestReceiveOnlyFromOwner(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 2, Owner: "n2"}})
 		w.advance(time.Second)
-		if err := w.copier.Take(w.t.Context(), "n2", "v1", 2, nil, nil); err != nil {
+		if err := w.copier.Receive(w.t.Context(), "n2", "v1", 2, nil, nil); err != nil {
 			t.Errorf("the owner's transfer was rejected: %v", err)
 		}
 		for _, c := range []struct {
 			from, id   string
 			generation int64
 		}{{"n3", "v1", 2}, {"n2", "v1", 1}, {"n2", "v2", 2}} {
-			if err := w.copier.Take(w.t.Context(), c.from, c.id, c.generation, nil, nil); !errors.Is(err, ErrNotTold) {
-				t.Errorf("%+v: %v, want %v", c, err, ErrNotTold)
+			if err := w.copier.Receive(w.t.Context(), c.from, c.id, c.generation, nil, nil); !errors.Is(err, ErrNotAssigned) {
+				t.Errorf("%+v: %v, want %v", c, err, ErrNotAssigned)
 			}
 		}
 	})
 }
 
 // A failover must not have to wait for images.
-func TestTheImagesOfItsPodsComeWithACopy(t *testing.T) {
+func TestTransferPullsPodImages(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
@@ -545,7 +545,7 @@ func TestTheImagesOfItsPodsComeWithACopy(t *testing.T) {
 		}
 		w.imageCounts, w.used = nil, false
 		w.mu.Unlock()
-		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Now()}}})
+		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Now()}}})
 		w.advance(time.Minute)
 		w.mu.Lock()
 		if len(w.imageCounts) == 0 || w.imageCounts[0] != 0 {
@@ -557,7 +557,7 @@ func TestTheImagesOfItsPodsComeWithACopy(t *testing.T) {
 		w.advance(time.Second)
 		receive := func() {
 			t.Helper()
-			if err := w.copier.Take(w.t.Context(), "n2", "v2", 1, map[string]string{"app:v1": "sha256:1"}, nil); err != nil {
+			if err := w.copier.Receive(w.t.Context(), "n2", "v2", 1, map[string]string{"app:v1": "sha256:1"}, nil); err != nil {
 				t.Errorf("a failed image pull prevented the transfer: %v", err)
 			}
 		}
@@ -570,9 +570,9 @@ func TestTheImagesOfItsPodsComeWithACopy(t *testing.T) {
 	})
 }
 
-func TestCopiesAreReadBackEachDay(t *testing.T) {
+func TestReplicasAreVerifiedDaily(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.kept = []replication.Copy{{ID: "v1", Number: 1}, {ID: "v2", Number: 3}, {ID: "v3"}}
+		w.kept = []replication.Replica{{ID: "v1", Number: 1}, {ID: "v2", Number: 3}, {ID: "v3"}}
 		w.advance(3*verifyInterval + time.Hour)
 		if w.verified != 6 {
 			t.Errorf("two replicas were verified %d times in three days, want 6", w.verified)
@@ -580,9 +580,9 @@ func TestCopiesAreReadBackEachDay(t *testing.T) {
 	})
 }
 
-func TestCopiesThatNobodyWantsAreRemovedAfterADay(t *testing.T) {
+func TestUnassignedReplicasAreRemoved(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.kept = []replication.Copy{{ID: "old"}}
+		w.kept = []replication.Replica{{ID: "old"}}
 		w.advance(48 * time.Hour)
 		if w.removed != nil {
 			t.Errorf("removed %v before the first assignment", w.removed)
@@ -596,7 +596,7 @@ func TestCopiesThatNobodyWantsAreRemovedAfterADay(t *testing.T) {
 		if len(w.removed) != 1 {
 			t.Errorf("after 25 hours: removed %v, want the unassigned replica", w.removed)
 		}
-		w.kept = []replication.Copy{{ID: "given-up"}}
+		w.kept = []replication.Replica{{ID: "given-up"}}
 		w.assign(map[string]storage.NodeVolume{"given-up": {Generation: 1, Remove: true}})
 		synctest.Wait()
 		w.assign(map[string]storage.NodeVolume{}) // the owner has removed the data meanwhile
@@ -604,7 +604,7 @@ func TestCopiesThatNobodyWantsAreRemovedAfterADay(t *testing.T) {
 		if len(w.removed) != 2 {
 			t.Errorf("after a volume was deleted: removed %v, want its replica too", w.removed)
 		}
-		w.kept, w.disk = []replication.Copy{{ID: "other"}}, 0.9
+		w.kept, w.disk = []replication.Replica{{ID: "other"}}, 0.9
 		w.advance(2 * time.Minute)
 		if len(w.removed) != 3 {
 			t.Errorf("with a nearly full disk: removed %v, want the third replica too", w.removed)

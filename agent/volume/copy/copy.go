@@ -78,7 +78,7 @@ func (j *job) present(ctx context.Context, members []member, p phase) (present [
 	c := j.copier
 	for _, m := range members {
 		// The volume may have moved here and still be a replica, if no Pod has used it since.
-		if err := c.cfg.Volumes.Adopt(ctx, m.id, m.Generation, m.Aside); err != nil {
+		if err := c.cfg.Volumes.Adopt(ctx, m.id, m.Generation, m.Quarantined); err != nil {
 			return nil, err
 		}
 	}
@@ -116,7 +116,7 @@ func (j *job) sendFinal(ctx context.Context, present []replication.Member, p pha
 		return j.failed(errors.Join(errUsed, err))
 	}
 	for _, m := range present {
-		if err := c.cfg.Volumes.Moved(m.ID, m.Generation, reports[m.ID].Copy.At); err != nil {
+		if err := c.cfg.Volumes.Moved(m.ID, m.Generation, reports[m.ID].Replica.At); err != nil {
 			return j.failed(err)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func (w *world) assignGroup(change func(wal *storage.NodeVolume)) {
-	data := storage.NodeVolume{Generation: 1, Copies: []string{"n2"}, Group: "data"}
+	data := storage.NodeVolume{Generation: 1, Replicas: []string{"n2"}, Group: "data"}
 	wal := data
 	change(&wal)
 	w.assign(map[string]storage.NodeVolume{"data": data, "wal": wal})
@@ -54,7 +54,7 @@ func TestGroupSkipsOnlyMembersThatNeverHadData(t *testing.T) {
 	})
 }
 
-func TestNewGroupsAndLostReplicasAreSentAtOnce(t *testing.T) {
+func TestNewGroupsAndLostReplicasAreSentImmediately(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.own("data", "n2")
 		w.advance(time.Minute)

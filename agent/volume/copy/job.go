@@ -235,7 +235,7 @@ func (j *job) finish(members []member, o outcome, requested bool) (recorded <-ch
 	j.completed, j.failingSince, j.tries = true, time.Time{}, 0
 	var files int64
 	for _, r := range o.reports {
-		files += r.Copy.Files
+		files += r.Replica.Files
 	}
 	delay := interval
 	if files > manyFiles {
@@ -267,10 +267,10 @@ func (j *job) buildReports(members []member, o outcome) []*skeinv1.CopyReport {
 		// After a failure the report of a single volume has its previous replica. In a group some
 		// members may have the new time already, although the others will catch up when they are
 		// used, so the leader keeps the times that it has.
-		if r := o.reports[m.id]; r.Copy.Number > 0 && (o.err == nil || len(members) == 1) {
-			out[i].TimeMs, out[i].Bytes, out[i].Files = r.Copy.At.UnixMilli(), r.Copy.Bytes, r.Copy.Files
+		if r := o.reports[m.id]; r.Replica.Number > 0 && (o.err == nil || len(members) == 1) {
+			out[i].TimeMs, out[i].Bytes, out[i].Files = r.Replica.At.UnixMilli(), r.Replica.Bytes, r.Replica.Files
 			if o.err == nil {
-				out[i].BytesSent, out[i].Warning = r.Sent, r.Copy.Warning
+				out[i].BytesSent, out[i].Warning = r.Sent, r.Replica.Warning
 			}
 		}
 	}

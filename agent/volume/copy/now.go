@@ -136,9 +136,9 @@ func (o outcome) message(id, node string) *skeinv1.CopyVolumeResponse {
 	case !sent:
 		out.Problem = explain(node, errAbsent)
 	default:
-		out.TimeMs, out.Bytes, out.Files, out.FrozenUs = r.Copy.At.UnixMilli(), r.Copy.Bytes, r.Copy.Files, r.Frozen.Microseconds()
-		if r.Copy.Warning != "" && out.Problem == "" {
-			out.Problem = "warning: the replica on node " + node + " is incomplete: " + r.Copy.Warning
+		out.TimeMs, out.Bytes, out.Files, out.FrozenUs = r.Replica.At.UnixMilli(), r.Replica.Bytes, r.Replica.Files, r.Frozen.Microseconds()
+		if r.Replica.Warning != "" && out.Problem == "" {
+			out.Problem = "warning: the replica on node " + node + " is incomplete: " + r.Replica.Warning
 		}
 	}
 	return out

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrNotAssigned is returned if the leader has not assigned a replica to this node, or not yet.
-var ErrNotTold = errors.New("no replica of the volume is assigned to this node")
+var ErrNotAssigned = errors.New("no replica of the volume is assigned to this node")
 
 const (
 	// lowDiskThreshold is the disk usage at which unassigned replicas are removed immediately.
@@ -26,10 +26,10 @@ const (
 
 // Receive receives a replica of a volume from another node. It first pulls the images of the
 // volume's Pods, which may soon fail over to this node.
-func (c *Copier) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
+func (c *Copier) Receive(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
 	v, ok := c.volume(id)
 	if !ok || v.Owner != from || v.Generation != generation {
-		return fmt.Errorf("volume %s of node %s: %w", id, from, ErrNotTold)
+		return fmt.Errorf("volume %s of node %s: %w", id, from, ErrNotAssigned)
 	}
 	c.prepare(ctx, images)
 	_, err := c.cfg.Copies.Receive(ctx, conn, replication.Target{ID: id, Generation: generation})
@@ -74,7 +74,7 @@ func (c *Copier) clean(ctx context.Context) error {
 // verifyOne verifies one replica that is due. verified holds the times of the last checks, and
 // starts empty when the agent restarts.
 func (c *Copier) verifyOne(ctx context.Context, verified map[string]time.Time, now time.Time) error {
-	copies, err := c.cfg.Copies.Copies()
+	copies, err := c.cfg.Copies.Replicas()
 	for _, replica := range copies {
 		at, known := verified[replica.ID]
 		if !known {
@@ -106,7 +106,7 @@ func (c *Copier) removeUnassigned(ctx context.Context, unassigned map[string]tim
 	if assignment == nil {
 		return nil // no assignment yet, which is not the same as an empty one
 	}
-	copies, err := c.cfg.Copies.Copies()
+	copies, err := c.cfg.Copies.Replicas()
 	errs := []error{err}
 	found := map[string]bool{}
 	for _, replica := range copies {

@@ -48,25 +48,25 @@ type Config struct {
 	Synced <-chan struct{}
 	// Report sends the disk's contents to the leader. It returns the generations of the volumes
 	// that other nodes own.
-	Tell   func(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (others map[string]int64, err error)
-	Keep   time.Duration // retention of quarantined data
-	Now    func() time.Time
-	Logger *slog.Logger
+	Report    func(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (others map[string]int64, err error)
+	Retention time.Duration // retention of quarantined data
+	Now       func() time.Time
+	Logger    *slog.Logger
 }
 
 // Reconciler keeps the volumes on this node's disk consistent with their ownership.
-type Places struct {
+type Reconciler struct {
 	cfg Config
 	log *slog.Logger
 }
 
 // New returns a Reconciler. Call Run to start it.
-func New(cfg Config) *Places {
-	return &Places{cfg, cfg.Logger.With("component", "volumeplace")}
+func New(cfg Config) *Reconciler {
+	return &Reconciler{cfg, cfg.Logger.With("component", "volumeplace")}
 }
 
 // Run reconciles until ctx is done.
-func (r *Places) Run(ctx context.Context) error {
+func (r *Reconciler) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
@@ -103,7 +103,7 @@ func (r *Places) Run(ctx context.Context) error {
 }
 
 // await returns when this node's assignment differs from before, or after next.
-func (r *Places) await(ctx context.Context, changed *state.Watch, before map[string]storage.NodeVolume, next time.Duration) error {
+func (r *Reconciler) await(ctx context.Context, changed *state.Watch, before map[string]storage.NodeVolume, next time.Duration) error {
 	timer := time.NewTimer(next)
 	defer timer.Stop()
 	for {
@@ -122,29 +122,29 @@ func (r *Places) await(ctx context.Context, changed *state.Watch, before map[str
 
 // keepsAll reports whether the leader requests that some quarantined data be kept regardless of its
 // age. All quarantined data is kept then.
-func (r *Places) keepsAll() bool {
+func (r *Reconciler) keepsAll() bool {
 	assigned, err := r.assigned()
 	for _, v := range assigned {
-		if v.KeepAside {
+		if v.KeepQuarantined {
 			return true
 		}
 	}
 	return err != nil
 }
 
-func (r *Places) assigned() (map[string]storage.NodeVolume, error) {
+func (r *Reconciler) assigned() (map[string]storage.NodeVolume, error) {
 	a, err := object.VolumeAssignmentOf(r.cfg.Store, r.cfg.Name)
 	return a.Volumes, err
 }
 
 // sync reports the local volumes to the leader and yields those that have a newer owner. It reports
 // whether it changed anything.
-func (r *Places) sync(ctx context.Context) (changed bool, err error) {
+func (r *Reconciler) sync(ctx context.Context) (changed bool, err error) {
 	owned, err := r.cfg.Volumes.Owned()
 	if err != nil {
 		return false, err
 	}
-	oldest := r.cfg.Now().Add(-r.cfg.Keep)
+	oldest := r.cfg.Now().Add(-r.cfg.Retention)
 	if r.keepsAll() {
 		oldest = time.Time{}
 	}
@@ -152,7 +152,7 @@ func (r *Places) sync(ctx context.Context) (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	others, err := r.cfg.Tell(ctx, &skeinv1.PlaceVolumesRequest{Volumes: owned, Asides: asides})
+	others, err := r.cfg.Report(ctx, &skeinv1.PlaceVolumesRequest{Volumes: owned, Asides: asides})
 	if err != nil {
 		return false, err
 	}

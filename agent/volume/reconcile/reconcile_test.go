@@ -55,7 +55,7 @@ func (d *disk) report(_ context.Context, req *skeinv1.PlaceVolumesRequest) (map[
 	return map[string]int64{"lost": 3, "mine": 1}, nil
 }
 
-func TestTheDataOfAnEarlierOwnerIsPutAwayOnceNoContainerHasIt(t *testing.T) {
+func TestYieldWaitsForUnmount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &disk{own: map[string]int64{"lost": 2, "mine": 1}, mounted: true}
 		synced := make(chan struct{})
@@ -63,7 +63,7 @@ func TestTheDataOfAnEarlierOwnerIsPutAwayOnceNoContainerHasIt(t *testing.T) {
 		done := make(chan error)
 		go func() {
 			done <- New(Config{
-				Name: "n1", Volumes: d, Store: state.New(), Synced: synced, Tell: d.report, Keep: time.Hour, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
+				Name: "n1", Volumes: d, Store: state.New(), Synced: synced, Report: d.report, Retention: time.Hour, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
 			}).Run(ctx)
 		}()
 		time.Sleep(time.Minute)

@@ -18,7 +18,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "apply",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "create or update objects from manifests and wait for them",
 		ArgsUsage: "-f FILE|DIR|URL|-",
 		UsageText: `# Apply every document in a file

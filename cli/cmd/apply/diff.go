@@ -22,7 +22,7 @@ import (
 func NewDiffCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "diff",
-		Category:  cmdutil.GroupSee,
+		Category:  cmdutil.GroupInspect,
 		Usage:     "show what \"skein apply\" would change",
 		ArgsUsage: "-f FILE|DIR|-",
 		UsageText: `skein diff -f web.yaml
@@ -86,7 +86,7 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	if manifest.Project != nil {
-		for _, dir := range project.EditedFolders(c.Context, cluster, manifest.Project.Folders) {
+		for _, dir := range project.EditedDirs(c.Context, cluster, manifest.Project.LocalCopies) {
 			differs = true
 			fmt.Fprintf(s.Stdout, "Files %s and persistentvolumeclaim/%s differ\n", textutil.Sanitize(project.DisplayPath(dir.Path)), textutil.Sanitize(dir.Claim))
 		}
@@ -135,7 +135,7 @@ func pruneSelector(c *cli.Context, project *compose.Manifest) (string, error) {
 	prune := c.Bool("prune")
 	switch {
 	case prune && project != nil:
-		return strings.TrimPrefix(selector+","+project.Orphans(), ","), nil
+		return strings.TrimPrefix(selector+","+project.OrphanSelector(), ","), nil
 	case prune && selector == "":
 		return "", clierr.Usage("pass a label that all the objects share: --prune -l app=shop", "--prune requires a selector; nothing was changed")
 	case !prune && selector != "":

@@ -112,7 +112,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	}
 	workloads = slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool {
 		return slices.ContainsFunc(plan.GetUnschedulable(), func(u *skeinv1.UnschedulableWorkload) bool {
-			return resource.Named(u.GetObject()) == resource.Named(a.GetObject())
+			return resource.DisplayName(u.GetObject()) == resource.DisplayName(a.GetObject())
 		})
 	})
 	err = clierr.Join(append(unschedulable, waitByNamespace(c.Context, wait, workloads)))
@@ -198,7 +198,7 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, suffix string) {
 	for _, a := range phase.GetApplied() {
 		if a.GetAction() != "unchanged" {
-			fmt.Fprintf(w, "%s %s%s\n", resource.Named(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
+			fmt.Fprintf(w, "%s %s%s\n", resource.DisplayName(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 func NewConvertCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "convert",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "convert a Compose file to a Kubernetes manifest",
 		ArgsUsage: "[-f FILE]",
 		UsageText: `skein convert                             this directory's Compose file

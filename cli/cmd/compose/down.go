@@ -23,7 +23,7 @@ import (
 func NewDownCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "down",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "delete a Compose project, keeping its named volumes",
 		ArgsUsage: "[-f FILE | -p NAME]",
 		UsageText: `skein down             use the Compose file in this directory
@@ -130,7 +130,7 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	var remove, local []string
 	for _, name := range claims {
 		switch source := annotations[name][compose.SourceAnnotation]; {
-		case compose.IsLocal(source), source == "" && annotations[name][compose.FolderAnnotation] != "":
+		case compose.IsLocal(source), source == "" && annotations[name][compose.ChecksumAnnotation] != "":
 			local = append(local, name)
 		case compose.IsAnonymous(source), c.Bool("volumes"):
 			remove = append(remove, name)

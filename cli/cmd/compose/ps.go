@@ -80,7 +80,7 @@ func hintProjectName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster
 		return
 	}
 	files := c.StringSlice("filename")
-	if found := manifest.ComposeOptions(c, project.NamedFolder(c)).Find(); len(found) > 0 {
+	if found := manifest.ComposeOptions(c, project.Dir(c)).Find(); len(found) > 0 {
 		files = found
 	}
 	if len(files) == 0 {
@@ -111,7 +111,7 @@ func hintProjectName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster
 func NewPsCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "ps",
-		Category:  cmdutil.GroupSee,
+		Category:  cmdutil.GroupInspect,
 		Usage:     "list the Pods of a Compose project",
 		ArgsUsage: "[SERVICE…] [-f FILE | -p NAME]",
 		UsageText: `skein ps                   use this directory's project, or the namespace

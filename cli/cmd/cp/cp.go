@@ -30,7 +30,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "cp",
-		Category:  cmdutil.GroupInside,
+		Category:  cmdutil.GroupContainers,
 		Usage:     "copy files to and from a container",
 		ArgsUsage: "SOURCE DEST (one is [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH)",
 		UsageText: `skein cp web.conf web-1:/etc/web.conf
@@ -117,7 +117,7 @@ func runCopy(s *cmdutil.Session, c *cli.Context) error {
 	if from.pod != "" {
 		return target.SuggestName(s, c, cluster, copyOut(c.Context, s, cluster, &skeinv1.CopyOutRequest{Pod: ref(from), Container: c.String("container"), Path: from.path}, to.path), from.pod)
 	}
-	start := &skeinv1.CopyInStart{Pod: ref(to), Container: c.String("container"), Path: to.path, Archive: from.path == "-" || archive.MeansContents(from.path)}
+	start := &skeinv1.CopyInStart{Pod: ref(to), Container: c.String("container"), Path: to.path, Archive: from.path == "-" || archive.ContentsOnly(from.path)}
 	return target.SuggestName(s, c, cluster, copyIn(c.Context, s, cluster, start, from.path), to.pod)
 }
 
@@ -156,7 +156,7 @@ func copyIn(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, st
 	if from == "-" {
 		return nil
 	}
-	return reportCopy(s, p.Files-len(resp.GetNotices()), p.Loose)
+	return reportCopy(s, p.Files-len(resp.GetNotices()), p.Dangling)
 }
 
 // reportCopy reports dangling symbolic links, and returns an error if every file was skipped.
@@ -194,7 +194,7 @@ func copyOut(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 		return err
 	}
 	_, statErr := os.Stat(to)
-	files, dangling, err := archive.Unpack(tar, filepath.Clean(to), archive.MeansContents(request.GetPath()), s.WarnSkipped)
+	files, dangling, err := archive.Unpack(tar, filepath.Clean(to), archive.ContentsOnly(request.GetPath()), s.WarnSkipped)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func copyOut(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 		return err
 	}
 	inside := filepath.Join(to, path.Base(request.GetPath()))
-	if info, err := os.Stat(inside); statErr == nil && err == nil && info.IsDir() && !archive.MeansContents(request.GetPath()) {
+	if info, err := os.Stat(inside); statErr == nil && err == nil && info.IsDir() && !archive.ContentsOnly(request.GetPath()) {
 		fmt.Fprintf(s.Stderr, "note: %s exists, so the copy is in %s; use %s/. to copy only the contents\n",
 			textutil.Sanitize(to), textutil.Sanitize(inside), textutil.Sanitize(strings.TrimRight(request.GetPath(), "/")))
 	}

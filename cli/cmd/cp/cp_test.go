@@ -2,7 +2,7 @@ package cp
 
 import "testing"
 
-func TestAPlaceIsHereOrInAPod(t *testing.T) {
+func TestParseLocation(t *testing.T) {
 	for text, want := range map[string]location{
 		"web.conf":          {path: "web.conf"},
 		"./a:b":             {path: "./a:b"},

@@ -11,7 +11,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "create",
-		Category: cmdutil.GroupChange,
+		Category: cmdutil.GroupManage,
 		Usage:    "create an object without a manifest",
 		Subcommands: []*cli.Command{
 			{

@@ -20,7 +20,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "delete",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "delete objects and wait for the deletion",
 		ArgsUsage: "KIND[,KIND…] NAME… | KIND/NAME… | KIND[,KIND…] -l SELECTOR | KIND[,KIND…] --all | -f FILE",
 		UsageText: `skein delete deploy web             a Deployment and its Pods

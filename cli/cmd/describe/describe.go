@@ -21,7 +21,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "describe",
-		Category:  cmdutil.GroupSee,
+		Category:  cmdutil.GroupInspect,
 		Usage:     "show the details and events of objects",
 		ArgsUsage: "KIND[,KIND…] [NAME…] | KIND/NAME… | KIND[,KIND…] -l SELECTOR | -f FILE",
 		UsageText: `skein describe pod web-1

@@ -17,7 +17,7 @@ import (
 func NewExplainCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "explain",
-		Category:  cmdutil.GroupSee,
+		Category:  cmdutil.GroupInspect,
 		Usage:     "explain the state of an object or the fields of a kind",
 		ArgsUsage: "KIND/NAME… | KIND[.FIELD…]",
 		UsageText: `skein explain pod/web-1            placement, delays, restarts and moves

@@ -12,7 +12,7 @@ import (
 func NewStatusCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "status",
-		Category: cmdutil.GroupSee,
+		Category: cmdutil.GroupInspect,
 		Usage:    "show a summary of the cluster's state",
 		UsageText: `skein status          nodes, leader, voters and problems
 skein status -o json  machine-readable output`,

@@ -15,7 +15,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "doctor",
-		Category: cmdutil.GroupSee,
+		Category: cmdutil.GroupInspect,
 		Usage:    "diagnose problems and suggest fixes",
 		Subcommands: []*cli.Command{{
 			Name:  "net",

@@ -31,7 +31,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "edit",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "edit objects in a text editor and wait for them",
 		ArgsUsage: "KIND NAME… | KIND/NAME…",
 		UsageText: `skein edit deploy/web

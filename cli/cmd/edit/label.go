@@ -21,7 +21,7 @@ import (
 func NewLabelCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "label",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "set or remove labels",
 		ArgsUsage: "(KIND NAME… | KIND -l SELECTOR | KIND --all | -f FILE) KEY=VALUE… KEY-…",
 		UsageText: `skein label node n1 disk=ssd
@@ -36,7 +36,7 @@ skein label pods -l app=web tier=front`,
 func NewAnnotateCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "annotate",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "set or remove annotations",
 		ArgsUsage: "(KIND NAME… | KIND -l SELECTOR | KIND --all | -f FILE) KEY=VALUE… KEY-…",
 		UsageText: `skein annotate deploy/web owner=anna

@@ -13,7 +13,7 @@ import (
 func NewPatchCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "patch",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "patch objects and wait for them",
 		ArgsUsage: "-p PATCH KIND NAME… | KIND/NAME… | -f FILE",
 		UsageText: `skein patch deploy/web -p '{"spec":{"replicas":3}}'

@@ -22,7 +22,7 @@ import (
 func NewAttachCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "attach",
-		Category:  cmdutil.GroupInside,
+		Category:  cmdutil.GroupContainers,
 		Usage:     "attach to a running container",
 		ArgsUsage: "[-it] POD [-c CONTAINER]",
 		UsageText: `skein attach web-1        stream new output

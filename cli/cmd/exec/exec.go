@@ -29,7 +29,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "exec",
-		Category:  cmdutil.GroupInside,
+		Category:  cmdutil.GroupContainers,
 		Usage:     "run a command in a container",
 		ArgsUsage: "[-it] POD [-c CONTAINER] -- COMMAND [ARG…]",
 		UsageText: `skein exec web-1 -- cat /etc/hosts

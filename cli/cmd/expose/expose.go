@@ -36,7 +36,7 @@ const annotationPublish = "skein.dev/publish"
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "expose",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "create a Service for a workload and wait for an endpoint",
 		ArgsUsage: "KIND/NAME",
 		UsageText: `# Use the port that the container declares

@@ -11,7 +11,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAPublishedPortBelongsToWhoAskedFirst(t *testing.T) {
+func TestPublishedPortOwners(t *testing.T) {
 	got, err := publishedPortOwners([]byte(`{"items":[
 		{"metadata":{"name":"late","namespace":"shop","creationTimestamp":"2026-01-02T00:00:00Z","annotations":{"skein.dev/publish":"8080, 9000:api"}}},
 		{"metadata":{"name":"plain","namespace":"shop","creationTimestamp":"2025-01-01T00:00:00Z"}},
@@ -25,7 +25,7 @@ func TestAPublishedPortBelongsToWhoAskedFirst(t *testing.T) {
 	}
 }
 
-func TestExposeRefusesAPortThatAnotherServiceHas(t *testing.T) {
+func TestCheckPortOwner(t *testing.T) {
 	owners := map[string]string{"8080": "default/web"}
 	if err := checkPortOwner(owners, "8080", "default/web2"); err == nil || !strings.Contains(err.Error(), "port 8080 on the lab host is already published by Service default/web") {
 		t.Errorf("got %v, want an error for the port in use", err)
@@ -37,7 +37,7 @@ func TestExposeRefusesAPortThatAnotherServiceHas(t *testing.T) {
 	}
 }
 
-func TestAPortThatAnotherProgramHasIsTaken(t *testing.T) {
+func TestIsTaken(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func TestAPortThatAnotherProgramHasIsTaken(t *testing.T) {
 	}
 }
 
-func TestEveryWorkloadIsExposedByItsSelector(t *testing.T) {
+func TestServiceSelector(t *testing.T) {
 	const selected = `"spec":{"selector":{"matchLabels":{"app":"web"}}}}`
 	web := map[string]any{"app": "web"}
 	for text, want := range map[string]map[string]any{

@@ -34,7 +34,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "port-forward",
-		Category:  cmdutil.GroupInside,
+		Category:  cmdutil.GroupContainers,
 		Usage:     "forward local ports to a Pod or Service",
 		ArgsUsage: "POD | deploy/NAME | svc/NAME [LOCAL:]REMOTE…",
 		UsageText: `skein port-forward web-1 8080          127.0.0.1:8080 to Pod port 8080

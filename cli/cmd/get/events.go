@@ -18,7 +18,7 @@ func NewEventsCommand(s *cmdutil.Session) *cli.Command {
 	)
 	return &cli.Command{
 		Name:     "events",
-		Category: cmdutil.GroupSee,
+		Category: cmdutil.GroupInspect,
 		Usage:    "show recent events",
 		UsageText: `skein events                  events in the namespace, newest last
 skein events --for pod/web-1  events for one object

@@ -18,7 +18,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "get",
-		Category:  cmdutil.GroupSee,
+		Category:  cmdutil.GroupInspect,
 		Usage:     "list or print objects",
 		ArgsUsage: "KIND[,KIND…] [NAME…] | KIND/NAME… | -f FILE",
 		UsageText: `skein get pods                     list Pods in the namespace (-A for all)

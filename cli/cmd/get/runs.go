@@ -18,7 +18,7 @@ import (
 func NewRunsCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "runs",
-		Category:  cmdutil.GroupSee,
+		Category:  cmdutil.GroupInspect,
 		Usage:     "list the recent and missed runs of a CronJob",
 		ArgsUsage: "NAME",
 		UsageText: `skein runs backup

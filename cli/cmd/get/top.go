@@ -27,7 +27,7 @@ func NewTopCommand(s *cmdutil.Session) *cli.Command {
 	header := func() cli.Flag { return &cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"} }
 	return &cli.Command{
 		Name:     "top",
-		Category: cmdutil.GroupSee,
+		Category: cmdutil.GroupInspect,
 		Usage:    "show the CPU and memory usage of nodes and Pods",
 		Subcommands: []*cli.Command{
 			{

@@ -19,7 +19,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "logs",
-		Category:  cmdutil.GroupSee,
+		Category:  cmdutil.GroupInspect,
 		Usage:     "show container logs, merged across replicas",
 		ArgsUsage: "POD… | deploy/NAME… | -l SELECTOR",
 		UsageText: `skein logs web-1                   one Pod

@@ -19,7 +19,7 @@ import (
 // "skein node" and, as in kubectl, at the top level.
 func NewCordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 	return &cli.Command{
-		Name: "cordon", Category: cmdutil.GroupMachines, ArgsUsage: "NODE…", Usage: "stop scheduling new Pods on nodes",
+		Name: "cordon", Category: cmdutil.GroupNodes, ArgsUsage: "NODE…", Usage: "stop scheduling new Pods on nodes",
 		UsageText: parent + " cordon n1",
 		Action:    func(c *cli.Context) error { return setUnschedulable(s, c, true, "cordoned") },
 	}
@@ -27,7 +27,7 @@ func NewCordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 
 func NewUncordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 	return &cli.Command{
-		Name: "uncordon", Category: cmdutil.GroupMachines, ArgsUsage: "NODE…", Usage: "resume scheduling on nodes and cancel any drain",
+		Name: "uncordon", Category: cmdutil.GroupNodes, ArgsUsage: "NODE…", Usage: "resume scheduling on nodes and cancel any drain",
 		UsageText: parent + " uncordon n1",
 		Action:    func(c *cli.Context) error { return setUnschedulable(s, c, nil, "uncordoned") },
 	}
@@ -35,7 +35,7 @@ func NewUncordonCommand(s *cmdutil.Session, parent string) *cli.Command {
 
 func NewDrainCommand(s *cmdutil.Session, parent string) *cli.Command {
 	return &cli.Command{
-		Name: "drain", Category: cmdutil.GroupMachines, ArgsUsage: "NODE", Usage: "cordon a node and evict the Pods that can move",
+		Name: "drain", Category: cmdutil.GroupNodes, ArgsUsage: "NODE", Usage: "cordon a node and evict the Pods that can move",
 		UsageText: strings.ReplaceAll(`PARENT drain n1
 PARENT drain n1 --timeout 10m && ssh n1 reboot
 PARENT drain n1 --move-volumes  also move the data of claims
@@ -79,7 +79,7 @@ func runDrain(s *cmdutil.Session, c *cli.Context) error {
 		return wait.UntilAccepted(c.Context, s, "node/"+node, "draining", waiter, open)
 	}
 	subject := "node/" + node
-	waiter.Asks = true
+	waiter.MakesChange = true
 	waiter.Undo = "\"skein node uncordon " + node + `" cancels the drain and allows new Pods on the node`
 	if err := waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), open); err != nil {
 		return err

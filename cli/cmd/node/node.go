@@ -16,7 +16,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "node",
-		Category: cmdutil.GroupMachines,
+		Category: cmdutil.GroupNodes,
 		Usage:    "manage nodes",
 		Subcommands: []*cli.Command{
 			{

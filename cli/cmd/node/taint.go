@@ -20,7 +20,7 @@ import (
 func NewTaintCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "taint",
-		Category:  cmdutil.GroupMachines,
+		Category:  cmdutil.GroupNodes,
 		Usage:     "add or remove node taints",
 		ArgsUsage: "nodes (NAME… | -l SELECTOR | --all) KEY[=VALUE]:EFFECT… KEY[:EFFECT]-…",
 		UsageText: `# Keep new Pods off the node unless they tolerate the taint

@@ -22,7 +22,7 @@ import (
 func NewRestartCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "restart",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "restart the Pods of a workload and wait for them",
 		ArgsUsage: "KIND/NAME… | KIND [-l SELECTOR] | -f FILE",
 		UsageText: `skein restart deploy/web

@@ -26,7 +26,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	restart := NewRestartCommand(s)
 	return &cli.Command{
 		Name:     "rollout",
-		Category: cmdutil.GroupChange,
+		Category: cmdutil.GroupManage,
 		Usage:    "manage the rollout of a Deployment",
 		Subcommands: []*cli.Command{
 			{

@@ -23,7 +23,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "run",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "run an image as a Deployment and wait until it is ready",
 		ArgsUsage: "NAME --image IMAGE [-- COMMAND]",
 		UsageText: `# Run three Pods labeled app=web
@@ -118,7 +118,7 @@ func runImage(s *cmdutil.Session, c *cli.Context) error {
 	if c.String("image") == "" {
 		return clierr.MissingArg(c, "an --image")
 	}
-	if name := c.Args().First(); !spec.NameFromImage().MatchString(name) {
+	if name := c.Args().First(); !spec.ValidName().MatchString(name) {
 		return clierr.Usage("", "invalid name %q: use up to 63 lowercase letters, digits and '-', starting and ending with a letter or digit", name)
 	}
 	if err := checkRestartPolicy(c); err != nil {

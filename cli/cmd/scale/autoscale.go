@@ -27,7 +27,7 @@ const defaultCPU = "50%"
 func NewAutoscaleCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "autoscale",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "scale a workload automatically based on its load",
 		ArgsUsage: "deploy/NAME --max N",
 		UsageText: `# Keep the average CPU usage at 50% of the request

@@ -21,7 +21,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "scale",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "set the number of replicas and wait until they are ready",
 		ArgsUsage: "--replicas N KIND/NAME… | KIND -l SELECTOR | KIND --all | -f FILE",
 		UsageText: `skein scale deploy/web --replicas 5

@@ -20,7 +20,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "set",
-		Category: cmdutil.GroupChange,
+		Category: cmdutil.GroupManage,
 		Usage:    "update the environment, images or resources of workloads",
 		Subcommands: []*cli.Command{setEnvCommand(s), {
 			Name:      "image",

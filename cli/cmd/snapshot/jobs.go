@@ -42,6 +42,6 @@ func (u *unfinishedJobs) add(o *logv1.Object) {
 // describes what happens to them.
 func warnUnfinished(s *cmdutil.Session, jobs unfinishedJobs, outcome string) {
 	for _, ref := range jobs {
-		fmt.Fprintf(s.Stderr, "warning: %s was unfinished when the snapshot was saved, but may have finished since: %s\n", resource.Named(ref), outcome)
+		fmt.Fprintf(s.Stderr, "warning: %s was unfinished when the snapshot was saved, but may have finished since: %s\n", resource.DisplayName(ref), outcome)
 	}
 }

@@ -56,7 +56,7 @@ func filterCreated(refs []*skeinv1.ObjectRef, applied []*skeinv1.Applied) []*ske
 func noteRolledBack(s *cmdutil.Session, deployments rolledBack) {
 	for _, ref := range deployments {
 		fmt.Fprintf(s.Stderr, "note: the newest revision of %s is incomplete or has failed; a new cluster will start "+
-			"with the last complete revision\n", resource.Named(ref))
+			"with the last complete revision\n", resource.DisplayName(ref))
 	}
 }
 
@@ -64,6 +64,6 @@ func noteRolledBack(s *cmdutil.Session, deployments rolledBack) {
 func warnRolledBack(s *cmdutil.Session, deployments rolledBack) {
 	for _, ref := range deployments {
 		fmt.Fprintf(s.Stderr, "warning: %s starts with a revision that was incomplete or had failed when the snapshot "+
-			"was saved, because the snapshot has no complete one; check it with \"skein rollout status %s\"\n", resource.Named(ref), resource.FormatRef(ref))
+			"was saved, because the snapshot has no complete one; check it with \"skein rollout status %s\"\n", resource.DisplayName(ref), resource.FormatRef(ref))
 	}
 }

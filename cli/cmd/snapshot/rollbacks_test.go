@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/proto/snapshotfile"
 )
 
-func TestASnapshotWarnsOfDeploymentsThatWereRolledBack(t *testing.T) {
+func TestSnapshotWarnsAboutRollbacks(t *testing.T) {
 	_, rollbacks, err := Save(filepath.Join(t.TempDir(), "c.snap"), func(w io.Writer) error {
 		out, err := snapshotfile.NewWriter(w, &skeinv1.SnapshotHeader{Counts: map[string]uint64{"Deployment": 3}})
 		if err != nil {

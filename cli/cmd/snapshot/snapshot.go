@@ -297,11 +297,11 @@ func printRestored(s *cmdutil.Session, response *skeinv1.RestoreSnapshotResponse
 	}
 	for _, a := range response.GetApplied() {
 		if a.GetAction() != "unchanged" {
-			fmt.Fprintf(s.Text(), "%s %s%s\n", resource.Named(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
+			fmt.Fprintf(s.Text(), "%s %s%s\n", resource.DisplayName(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
 		}
 	}
 	for _, ref := range response.GetKept() {
-		fmt.Fprintf(s.Text(), "%s is not in the snapshot and was kept\n", resource.Named(ref))
+		fmt.Fprintf(s.Text(), "%s is not in the snapshot and was kept\n", resource.DisplayName(ref))
 	}
 	fmt.Fprintf(s.Stderr, "%d objects processed, as of index %d%s\n", len(response.GetApplied()), response.GetHeader().GetIndex(), suffix)
 }

@@ -20,7 +20,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "token",
-		Category: cmdutil.GroupMachines,
+		Category: cmdutil.GroupNodes,
 		Usage:    "manage join tokens and user tokens",
 		Subcommands: []*cli.Command{
 			{
@@ -183,7 +183,7 @@ func listTokens(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	l.All = true // tokens are not namespaced
+	l.AllNamespaces = true // tokens are not namespaced
 	return l.Print([]*skeinv1.GetResponse{resp}, []*skeinv1.GetRequest{{Kind: "tokens"}})
 }
 

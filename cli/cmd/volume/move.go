@@ -76,7 +76,7 @@ func moveVolume(s *cmdutil.Session, c *cli.Context) error {
 	if waiter.Disabled {
 		return wait.UntilAccepted(c.Context, s, subject, "moving", waiter, open)
 	}
-	waiter.Asks = true
+	waiter.MakesChange = true
 	if err := waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), open); err != nil {
 		return err
 	}

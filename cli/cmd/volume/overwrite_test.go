@@ -13,7 +13,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestABackupReplacesNoNewerOrOtherData(t *testing.T) {
+func TestOverwriteGuard(t *testing.T) {
 	metadata := func(volume, moment, remains string) string {
 		claim := "default/data"
 		if volume == "pvc-other" {

@@ -2,7 +2,7 @@ package volume
 
 import "testing"
 
-func TestTheFirstLettersOfAVolumeAreEnough(t *testing.T) {
+func TestFullID(t *testing.T) {
 	kept := make([]deletedVolume, 3)
 	for i, name := range []string{"pvc-0123abcd-4567", "pvc-0123ffff-4567", "pvc-9"} {
 		kept[i].Metadata.Name = name

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestTheVolumeThatWasDeletedLastComesBack(t *testing.T) {
+func TestLastDeleted(t *testing.T) {
 	var volumes []deletedVolume
 	err := json.Unmarshal([]byte(`[
 		{"metadata": {"name": "v1", "annotations": {"skein.dev/kept-until": "2026-05-08T12:00:00Z"}}, "spec": {"claimRef": {"namespace": "a", "name": "data"}}},
@@ -39,7 +39,7 @@ func TestTheVolumeThatWasDeletedLastComesBack(t *testing.T) {
 }
 
 // If a claim were recovered without its backup schedule, its backups would silently stop.
-func TestAClaimComesBackWithItsSettings(t *testing.T) {
+func TestUndeleteRestoresClaimSettings(t *testing.T) {
 	for name, tt := range map[string]struct{ volume, want string }{
 		"with settings": {
 			`{"metadata":{"name":"pvc-1","annotations":{"skein.dev/claim":"{\"labels\":{\"app\":\"db\"},\"annotations\":{\"skein.dev/copies\":\"2\"}}"}},"spec":{"accessModes":["ReadWriteOncePod"],"claimRef":{"namespace":"shop","name":"data"}}}`,

@@ -9,7 +9,7 @@ import (
 
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "volume", Category: cmdutil.GroupChange, Usage: "manage, back up and recover the data of claims",
+		Name: "volume", Category: cmdutil.GroupManage, Usage: "manage, back up and recover the data of claims",
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list volumes and their replicas, including deleted claims",

@@ -28,7 +28,7 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "wait",
-		Category:  cmdutil.GroupChange,
+		Category:  cmdutil.GroupManage,
 		Usage:     "wait for objects to meet a condition or be deleted",
 		ArgsUsage: "--for CONDITION KIND NAME… | KIND/NAME… | KIND -l SELECTOR | KIND --all",
 		UsageText: `skein wait --for condition=Ready pod/web-1

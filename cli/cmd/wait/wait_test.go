@@ -2,7 +2,7 @@ package wait
 
 import "testing"
 
-func TestWaitNamesTheConditionsThatThereAre(t *testing.T) {
+func TestMissingCondition(t *testing.T) {
 	object := map[string]any{"status": map[string]any{"conditions": []any{
 		map[string]any{"type": "Available"}, map[string]any{"type": "Progressing"},
 	}}}
@@ -19,7 +19,7 @@ func TestWaitNamesTheConditionsThatThereAre(t *testing.T) {
 	}
 }
 
-func TestWaitEndsWhereAConditionCannotCome(t *testing.T) {
+func TestUnreachableReason(t *testing.T) {
 	failed := `{"kind":"Job","status":{"conditions":[{"type":"FailureTarget","status":"True"},{"type":"Failed","status":"True","reason":"BackoffLimitExceeded","message":"3 Pods failed"}]}}`
 	for name, tt := range map[string]struct{ kind, object, want string }{
 		"failed Job":       {"complete", failed, "it is Failed: BackoffLimitExceeded: 3 Pods failed"},

@@ -39,7 +39,7 @@ type StreamReader struct {
 func (t *StreamReader) Peek() ([]byte, error) {
 	for len(t.rest) == 0 {
 		msg, err := t.Stream.Receive()
-		if OnlyEOF(err) { // readers expect an unwrapped io.EOF
+		if IsCleanEOF(err) { // readers expect an unwrapped io.EOF
 			err = io.EOF
 		}
 		if err != nil {
@@ -60,7 +60,7 @@ func (t *StreamReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func OnlyEOF(err error) bool {
+func IsCleanEOF(err error) bool {
 	var unreachable *client.UnreachableError
 	return errors.Is(err, io.EOF) && !errors.As(err, &unreachable)
 }

@@ -33,12 +33,12 @@ func CheckReadable(from string) error {
 
 // Packer writes local files to a tar archive.
 type Packer struct {
-	Out    *tar.Writer
-	Warn   func(string)
-	Whole  string           // absolute path of the tree being packed
-	Linked map[Inode]string // first packed name of each hard-linked file
-	Files  int              // number of files and links packed
-	Loose  []string         // symbolic links whose target is not in the archive
+	Out      *tar.Writer
+	Warn     func(string)
+	Root     string           // absolute path of the tree being packed
+	Linked   map[Inode]string // first packed name of each hard-linked file
+	Files    int              // number of files and links packed
+	Dangling []string         // symbolic links whose target is not in the archive
 }
 
 type Inode struct{ dev, number uint64 }
@@ -54,11 +54,11 @@ func (p *Packer) Pack(w io.Writer, from string) error {
 	if base == string(filepath.Separator) || base == "." {
 		base = "root"
 	}
-	contentsOnly := MeansContents(from)
+	contentsOnly := ContentsOnly(from)
 	if contentsOnly {
 		base = "."
 	}
-	p.Out, p.Linked, p.Whole = tar.NewWriter(w), map[Inode]string{}, root
+	p.Out, p.Linked, p.Root = tar.NewWriter(w), map[Inode]string{}, root
 	err = filepath.WalkDir(root, func(file string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return clierr.Unreadable(err)
@@ -87,7 +87,7 @@ func (p *Packer) Add(file, name string) error {
 			return clierr.Unreadable(err)
 		}
 		if !p.containsTarget(file, link) {
-			p.Loose = append(p.Loose, name)
+			p.Dangling = append(p.Dangling, name)
 		}
 		link = filepath.ToSlash(link)
 	case !mode.IsRegular() && !mode.IsDir():
@@ -143,7 +143,7 @@ func (p *Packer) containsTarget(file, link string) bool {
 		return false
 	}
 	to := filepath.Join(filepath.Dir(file), link)
-	rel, err := filepath.Rel(p.Whole, to)
+	rel, err := filepath.Rel(p.Root, to)
 	if err != nil || !filepath.IsLocal(rel) {
 		return false
 	}
@@ -329,4 +329,4 @@ func RestoreHardLinks(w io.Writer, r io.Reader) error {
 
 // ContentsOnly reports whether path selects a directory's contents without the directory itself, as
 // in "docker cp".
-func MeansContents(path string) bool { return strings.HasSuffix(filepath.ToSlash(path), "/.") }
+func ContentsOnly(path string) bool { return strings.HasSuffix(filepath.ToSlash(path), "/.") }

@@ -38,7 +38,7 @@ func containerArchive(t *testing.T) []byte {
 	return out.Bytes()
 }
 
-func TestALinkAloneIsNoCopy(t *testing.T) {
+func TestSymlinkSourceIsRejected(t *testing.T) {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	err := errors.Join(w.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: "app.conf", Linkname: "..data/app.conf"}), w.Close())
@@ -64,7 +64,7 @@ func TestALinkAloneIsNoCopy(t *testing.T) {
 	}
 }
 
-func TestWhatTheKernelMakesUpIsSentWhole(t *testing.T) {
+func TestPackProcFile(t *testing.T) {
 	const file = "/proc/version"
 	want, err := os.ReadFile(file)
 	if err != nil {
@@ -82,7 +82,7 @@ func TestWhatTheKernelMakesUpIsSentWhole(t *testing.T) {
 	}
 }
 
-func TestOtherNamesOfAFileComeOutAsSuch(t *testing.T) {
+func TestUnpackHardLinks(t *testing.T) {
 	dir := t.TempDir()
 	to := filepath.Join(dir, "d")
 	if err := errors.Join(os.Mkdir(to, 0o750), os.WriteFile(filepath.Join(to, "mine"), []byte("mine"), 0o600)); err != nil {
@@ -116,7 +116,7 @@ func TestOtherNamesOfAFileComeOutAsSuch(t *testing.T) {
 	}
 }
 
-func TestAFileWithTwoNamesIsSentOnce(t *testing.T) {
+func TestPackHardLinkOnce(t *testing.T) {
 	dir := t.TempDir()
 	a := filepath.Join(dir, "a")
 	if err := errors.Join(os.WriteFile(a, make([]byte, 100_000), 0o600), os.Link(a, filepath.Join(dir, "b"))); err != nil {
@@ -128,7 +128,7 @@ func TestAFileWithTwoNamesIsSentOnce(t *testing.T) {
 	}
 }
 
-func TestOnlyLinksWithinTheCopyAreCreated(t *testing.T) {
+func TestUnpackSkipsEscapingLinks(t *testing.T) {
 	t.Parallel()
 	links := []struct {
 		name, target string

@@ -17,7 +17,7 @@ import (
 )
 
 // A host that loses power sends neither a response nor a FIN.
-func TestASilentServerIsGivenUpWithinSeconds(t *testing.T) {
+func TestSilentServerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := &skeinv1.ClientContext{Server: "unix:///nowhere"}
 		base, transport, err := newTransport(target)
@@ -45,7 +45,7 @@ func TestASilentServerIsGivenUpWithinSeconds(t *testing.T) {
 }
 
 // The frames follow RFC 9113: a nine-byte header and its payload.
-func TestAServerThatBreaksOffIsToldFromOneThatIsNotThere(t *testing.T) {
+func TestIsReset(t *testing.T) {
 	const headers = 1
 	for name, frame := range map[string][]byte{
 		"stream reset":      {0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 2},             // RST_STREAM with INTERNAL_ERROR

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
 
-func TestOnlyWhatMayPassIsTriedAgain(t *testing.T) {
+func TestIsTransient(t *testing.T) {
 	for want, errs := range map[bool][]error{
 		true: {
 			Unreachable("https://h:1", syscall.ECONNREFUSED),

@@ -26,28 +26,28 @@ const (
 var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 // CAPin is the SHA-256 hash of a DER-encoded CA certificate.
-type CaPin [sha256.Size]byte
+type CAPin [sha256.Size]byte
 
 // ParseCAPin extracts the CA pin from a user token. It returns false if the token is invalid or
 // truncated.
-func ParseCAPin(token string) (CaPin, bool) {
+func ParseCAPin(token string) (CAPin, bool) {
 	body, ok := strings.CutPrefix(strings.ToLower(strings.TrimSpace(token)), userTokenPrefix)
 	if !ok {
-		return CaPin{}, false
+		return CAPin{}, false
 	}
 	raw, err := tokenEncoding.DecodeString(body)
 	if err != nil || len(raw) != tokenBytes {
-		return CaPin{}, false
+		return CAPin{}, false
 	}
 	sum := sha256.Sum256(append([]byte(userTokenPrefix), raw[:tokenBytes-2]...))
 	if !bytes.Equal(sum[:2], raw[tokenBytes-2:]) {
-		return CaPin{}, false
+		return CAPin{}, false
 	}
-	return CaPin(raw[pinStart:pinEnd]), true
+	return CAPin(raw[pinStart:pinEnd]), true
 }
 
 // verify accepts a server that presents the pinned CA and a certificate signed by it.
-func (p CaPin) verify(state tls.ConnectionState) error {
+func (p CAPin) verify(state tls.ConnectionState) error {
 	i := slices.IndexFunc(state.PeerCertificates, func(c *x509.Certificate) bool { return sha256.Sum256(c.Raw) == p })
 	if i < 0 {
 		return &tls.CertificateVerificationError{

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestATokenNamesTheCA(t *testing.T) {
+func TestParseCAPin(t *testing.T) {
 	_, ca, err := clitest.NewCertificate()
 	if err != nil {
 		t.Fatal(err)

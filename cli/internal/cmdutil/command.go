@@ -12,12 +12,12 @@ func WalkCommands(commands []*cli.Command, f func(*cli.Command)) {
 
 // The command groups of "skein --help", in display order.
 const (
-	GroupSee      = "Inspect"
-	GroupChange   = "Deploy and manage"
-	GroupInside   = "Containers"
-	GroupMachines = "Nodes"
-	GroupImages   = "Images"
-	GroupCluster  = "Cluster"
+	GroupInspect    = "Inspect"
+	GroupManage     = "Deploy and manage"
+	GroupContainers = "Containers"
+	GroupNodes      = "Nodes"
+	GroupImages     = "Images"
+	GroupCluster    = "Cluster"
 )
 
-var Groups = []string{GroupSee, GroupChange, GroupInside, GroupMachines, GroupImages, GroupCluster}
+var Groups = []string{GroupInspect, GroupManage, GroupContainers, GroupNodes, GroupImages, GroupCluster}

@@ -6,7 +6,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 )
 
-func TestProposedCommandsNameTheNamespace(t *testing.T) {
+func TestQualifyAddsNamespace(t *testing.T) {
 	for text, want := range map[string]string{
 		`see why with "skein describe pod/web-1"`:                             `see why with "skein -n shop describe pod/web-1"`,
 		`skein logs web -p`:                                                   `skein -n shop logs web -p`,
@@ -38,7 +38,7 @@ func TestProposedCommandsNameTheNamespace(t *testing.T) {
 	}
 }
 
-func TestProposedCommandsLeadToTheSameCluster(t *testing.T) {
+func TestQualifyHintAddsClusterFlags(t *testing.T) {
 	s := &Session{DefaultNamespace: "default", Cluster: &client.Cluster{Namespace: "shop"}, ClusterArgs: ClusterArgs([]string{"--namespace=shop", "--context=lab bad", "--token=secret"})}
 	for text, want := range map[string]string{
 		`to go on elsewhere: "skein volume failover data -n default --node-is-off"`: `to go on elsewhere: "skein --context 'lab bad' volume failover data -n default --node-is-off"`,

@@ -15,7 +15,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestReportTellsOnceAndExitsByTheContract(t *testing.T) {
+func TestReport(t *testing.T) {
 	remote := func(code connect.Code) error {
 		return fmt.Errorf("call: %w", connect.NewError(code, "no").WithRemote())
 	}
@@ -61,7 +61,7 @@ func TestReportTellsOnceAndExitsByTheContract(t *testing.T) {
 	}
 }
 
-func TestALabThatDoesNotAnswerNamesItsOwnCommands(t *testing.T) {
+func TestReportUnreachableLab(t *testing.T) {
 	for name, want := range map[string]string{
 		"lab": `"skeind lab status" shows`, "lab-x": `"skeind lab status --name x" shows`, "office": "no agent is listening at that address", "labels": "no agent is listening at that address",
 	} {

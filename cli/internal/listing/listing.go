@@ -243,7 +243,7 @@ func (l *listing) row(grid *output.Table, row *skeinv1.TableRow, kind string) []
 			return []string{textutil.Sanitize(row.GetCells()[index])} // users identify images by reference
 		}
 		name := strings.TrimPrefix(row.GetKey(), "/")
-		if !l.All {
+		if !l.AllNamespaces {
 			name = path.Base(name)
 		}
 		return []string{textutil.Sanitize(name)}
@@ -268,7 +268,7 @@ func (l *listing) printEmpty(requests []*skeinv1.GetRequest) {
 		noun = "objects"
 	}
 	where := " in namespace " + requests[0].GetNamespace()
-	if l.All {
+	if l.AllNamespaces {
 		where = ""
 	}
 	if k.ClusterScoped {
@@ -292,7 +292,7 @@ type listing struct {
 	sortPath       string               // sortBy as typed
 	header         bool
 	quiet          bool
-	All            bool   // list all namespaces
+	AllNamespaces  bool   // list all namespaces
 	showKind       bool   // prefix names with their kind
 	changesOnly    bool   // --watch-only
 	emptyNamespace string // the namespace in which nothing was found
@@ -308,7 +308,7 @@ func New(s *cmdutil.Session, c *cli.Context) (*listing, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &listing{session: s, Format: format, custom: custom, header: !c.Bool("no-headers"), quiet: c.Bool("quiet"), All: c.Bool("all-namespaces"), changesOnly: c.Bool("watch-only")}
+	l := &listing{session: s, Format: format, custom: custom, header: !c.Bool("no-headers"), quiet: c.Bool("quiet"), AllNamespaces: c.Bool("all-namespaces"), changesOnly: c.Bool("watch-only")}
 	if l.quiet {
 		if c.IsSet("output") {
 			return nil, clierr.Usage("", "-q cannot be used with -o")

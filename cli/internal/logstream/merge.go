@@ -98,14 +98,14 @@ func (m *Merger) Follow(ctx context.Context, cluster *client.Cluster, request *s
 		}
 	}
 	if !request.GetFollow() {
-		if err := read(ctx, func() {}); err != nil && !archive.OnlyEOF(err) {
+		if err := read(ctx, func() {}); err != nil && !archive.IsCleanEOF(err) {
 			return ignoreLimit(err)
 		}
 		return ignoreLimit(m.finish())
 	}
 	err := wait.Reconnect(ctx, m.Session, func(ctx context.Context, alive func()) error {
 		err := read(ctx, alive)
-		if archive.OnlyEOF(err) || errors.Is(err, errLimitReached) {
+		if archive.IsCleanEOF(err) || errors.Is(err, errLimitReached) {
 			return errAllExited
 		}
 		m.resume(request)

@@ -11,7 +11,7 @@ import (
 )
 
 // An unterminated line is printed in full without being buffered.
-func TestALineOfAHundredMegabytesArrivesWhole(t *testing.T) {
+func TestMergerHugeLine(t *testing.T) {
 	var out bytes.Buffer
 	m := &Merger{Session: &cmdutil.Session{}, W: bufio.NewWriter(&out), Pods: map[string]*Source{}, Lines: map[string]*Line{}}
 	piece := bytes.Repeat([]byte("0123456789abcde\x00"), 1<<10)
@@ -33,7 +33,7 @@ func TestALineOfAHundredMegabytesArrivesWhole(t *testing.T) {
 }
 
 // A line from another container must not appear in the middle of a long line.
-func TestALongLineIsBrokenOnlyForAnother(t *testing.T) {
+func TestMergerInterleavesLongLine(t *testing.T) {
 	var out bytes.Buffer
 	m := &Merger{Session: &cmdutil.Session{}, W: bufio.NewWriter(&out), Pods: map[string]*Source{}, Lines: map[string]*Line{}, Label: labelPod}
 	long := []byte(strings.Repeat("x", maxLineBytes))

@@ -37,7 +37,7 @@ func (c cronRuns) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetR
 	return &skeinv1.GetResponse{Document: []byte(`{"kind":"List","items":[` + strings.Join(items, ",") + `]}`)}, nil
 }
 
-func TestTheRunsOfACronJobAreLabelledFromTheFirstLine(t *testing.T) {
+func TestFindSourcesCronJob(t *testing.T) {
 	for name, tt := range map[string]struct {
 		jobs   []string
 		follow bool

@@ -215,7 +215,7 @@ func rejectTemplates(dir string) error {
 
 // ComposeOptions returns the options for finding and reading the Compose files in dir.
 func ComposeOptions(c *cli.Context, dir string) compose.Options {
-	return compose.Options{Folder: dir, Profiles: c.StringSlice("profile"), Environ: os.Environ(), EnvFiles: c.StringSlice("env-file"), Root: "/"}
+	return compose.Options{Dir: dir, Profiles: c.StringSlice("profile"), Environ: os.Environ(), EnvFiles: c.StringSlice("env-file"), Root: "/"}
 }
 
 // Print prints a manifest instead of sending it.

@@ -2,7 +2,7 @@ package manifest
 
 import "testing"
 
-func TestWhatTheServerSaysNamesTheFileItIsIn(t *testing.T) {
+func TestLocateText(t *testing.T) {
 	m := &Manifest{Name: MultiFileName, Parts: []Part{{"a.yaml", 2}, {"dir/b.json", 12}}}
 	for message, want := range map[string]string{
 		`manifests:3: configmap "x" is given twice, first on line 2`:                     "a.yaml:2: configmap \"x\" is given twice, first at a.yaml:1",

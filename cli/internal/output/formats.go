@@ -40,18 +40,18 @@ type CustomFormat struct {
 	template interface {
 		Execute(w io.Writer, object any) error
 	}
-	Columns []ShapeColumn // for custom-columns
+	Columns []CustomColumn // for custom-columns
 }
 
 // ColumnsOrNil returns the custom columns, or nil if s is nil.
-func (s *CustomFormat) ColumnsOrNil() []ShapeColumn {
+func (s *CustomFormat) ColumnsOrNil() []CustomColumn {
 	if s == nil {
 		return nil
 	}
 	return s.Columns
 }
 
-type ShapeColumn struct {
+type CustomColumn struct {
 	Name string
 	path *jsonpath.JSONPath
 }
@@ -108,8 +108,8 @@ func parseColumnsFile(text string) string {
 	return strings.Join(columns, ",")
 }
 
-func parseColumns(text string) ([]ShapeColumn, error) {
-	var columns []ShapeColumn
+func parseColumns(text string) ([]CustomColumn, error) {
+	var columns []CustomColumn
 	for part := range strings.SplitSeq(text, ",") {
 		name, path, _ := strings.Cut(part, ":")
 		if path == "" { // an empty name is allowed and gives an empty header
@@ -119,7 +119,7 @@ func parseColumns(text string) ([]ShapeColumn, error) {
 		if err != nil {
 			return nil, err
 		}
-		columns = append(columns, ShapeColumn{Name: name, path: parsed})
+		columns = append(columns, CustomColumn{Name: name, path: parsed})
 	}
 	return columns, nil
 }

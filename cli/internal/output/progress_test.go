@@ -8,7 +8,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestProgressOffATerminalIsALinePerChange(t *testing.T) {
+func TestProgressWithoutTerminal(t *testing.T) {
 	var b strings.Builder
 	p := NewProgress(&b, false, nil)
 	p.Update("deployment/web", "", "0 of 2 ready")
@@ -22,7 +22,7 @@ func TestProgressOffATerminalIsALinePerChange(t *testing.T) {
 	}
 }
 
-func TestProgressOnATerminalIsOneLineBelowThoseThatStay(t *testing.T) {
+func TestProgressOnTerminal(t *testing.T) {
 	var b strings.Builder
 	p := NewProgress(&b, true, func() int { return 40 })
 	p.Update("deployment/web", "", "0 of 2 ready")
@@ -42,7 +42,7 @@ func TestProgressOnATerminalIsOneLineBelowThoseThatStay(t *testing.T) {
 	}
 }
 
-func TestImagesOnTheirWayAreLinesOfTheirOwn(t *testing.T) {
+func TestProgressPulls(t *testing.T) {
 	slow := &skeinv1.ImagePull{
 		Node: "n2", Image: "nginx:1.27", Layers: 7, LayersDone: 3, Bytes: 67_300_000, BytesDone: 41_200_000,
 		Fetched: 36_200_000, ElapsedMs: 2000, From: []string{"n1"},

@@ -13,7 +13,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestHumaniseTouchesTimesAlone(t *testing.T) {
+func TestHumanize(t *testing.T) {
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	for _, tt := range []struct{ column, cell, want string }{
 		{"AGE", "2026-05-01T11:56:48Z", "3m12s"},
@@ -30,7 +30,7 @@ func TestHumaniseTouchesTimesAlone(t *testing.T) {
 	}
 }
 
-func TestGridAlignsWhatATerminalShows(t *testing.T) {
+func TestTableAlignsWideCharacters(t *testing.T) {
 	table := &Table{Columns: []string{"NAME", "STATUS", "NOTE"}, Now: time.Now}
 	var b strings.Builder
 	if err := table.Print(&b, true, [][]string{{"web", "Running", "x"}, {"日本", "é", ""}, {"🦢", "Pending", "y"}}); err != nil {
@@ -53,7 +53,7 @@ func TestGridAlignsWhatATerminalShows(t *testing.T) {
 	}
 }
 
-func TestCellsCannotMoveTheCursor(t *testing.T) {
+func TestFormatCellsStripsEscapes(t *testing.T) {
 	table := &Table{Columns: []string{"NAME"}, Now: time.Now}
 	got := table.FormatCells(&skeinv1.TableRow{Cells: []string{"a\x1b[2Jb\x07\u009bc\r"}})
 	if want := "a[2Jbc"; got[0] != want {
@@ -61,7 +61,7 @@ func TestCellsCannotMoveTheCursor(t *testing.T) {
 	}
 }
 
-func TestColumnsStartAtTheSamePlaceInEveryRow(t *testing.T) {
+func TestTableColumnsAlign(t *testing.T) {
 	left, right := rapid.StringMatching(`[a-z日é🦢]{0,6}`), rapid.StringMatching(`[A-Z]{1,6}`)
 	testtier.Check(t, func(t *rapid.T) {
 		var rows [][]string

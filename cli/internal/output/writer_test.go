@@ -17,7 +17,7 @@ func (s blockedWriter) Write([]byte) (int, error) {
 	return 0, os.ErrClosed
 }
 
-func TestACancelledCommandWaitsForNoReader(t *testing.T) {
+func TestWriterAbandonsBlockedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		blocked := blockedWriter{make(chan struct{})}
 		defer close(blocked.release)
@@ -41,7 +41,7 @@ func TestACancelledCommandWaitsForNoReader(t *testing.T) {
 	})
 }
 
-func TestWhatIsOnItsWayIsStillPrinted(t *testing.T) {
+func TestWriterWritesAfterCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

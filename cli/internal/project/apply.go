@@ -61,7 +61,7 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		}
 	}
 	check := newApplyRequest(m, request)
-	check.DryRun, check.PruneSelector = true, project.Former(orphans(project, running))
+	check.DryRun, check.PruneSelector = true, project.LeftoverSelector(orphans(project, running))
 	if prune {
 		check.PruneSelector = request.GetPruneSelector()
 	}

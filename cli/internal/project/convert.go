@@ -30,7 +30,7 @@ func Flags() []cli.Flag {
 
 // Dir returns the directory whose Compose files the command uses: the only argument of -f, or the
 // working directory without -f. It returns "" if -f names files.
-func NamedFolder(c *cli.Context) string {
+func Dir(c *cli.Context) string {
 	files := c.StringSlice("filename")
 	if len(files) == 0 {
 		return "."
@@ -72,7 +72,7 @@ func ConvertFiles(s *cmdutil.Session, c *cli.Context, files []string, texts map[
 	if name == "" && s.NamespaceSet {
 		name = c.String("namespace")
 	}
-	options := manifest.ComposeOptions(c, NamedFolder(c))
+	options := manifest.ComposeOptions(c, Dir(c))
 	options.Name, options.Inspect = name, inspect
 	options.Scale = map[string]int{}
 	for _, count := range resource.ParseReplicaCounts(c.StringSlice("scale")) { // CheckScale reports errors

@@ -29,7 +29,7 @@ import (
 
 // copyDir creates a claim's volume from a local directory and returns the volume's node. If node is
 // not empty, the volume is created there.
-func (v *volumeSetup) copyDir(dir compose.Folder, node string) (string, error) {
+func (v *volumeSetup) copyDir(dir compose.LocalCopy, node string) (string, error) {
 	state, stateErr := readDirState(dir) // before the copy, so that the next apply sees concurrent edits
 	files := 0
 	out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: dir.Claim, Node: node}, func(archive *volumeArchive) error {
@@ -153,7 +153,7 @@ func (a *volumeArchive) add(name string, h *tar.Header, content io.Reader) error
 }
 
 // addTree adds a local directory. Paths that are stored in other claims become empty mount points.
-func (a *volumeArchive) addTree(dir compose.Folder) error {
+func (a *volumeArchive) addTree(dir compose.LocalCopy) error {
 	dirs := map[string]bool{}
 	var addDir func(name string) error
 	addDir = func(name string) error {
@@ -211,7 +211,7 @@ func (a *volumeArchive) addLocal(localName, name string, info fs.FileInfo) (err 
 }
 
 // localPath returns the path of dir with symbolic links resolved.
-func localPath(dir compose.Folder) string {
+func localPath(dir compose.LocalCopy) string {
 	if resolved, err := filepath.EvalSymlinks(dir.Path); err == nil {
 		return resolved
 	}
@@ -220,7 +220,7 @@ func localPath(dir compose.Folder) string {
 
 // walkDir calls visit with the local path and the in-volume name of everything that dir's claim
 // stores. A missing directory is treated as empty.
-func walkDir(dir compose.Folder, visit func(localName, name string, info fs.FileInfo) error) error {
+func walkDir(dir compose.LocalCopy, visit func(localName, name string, info fs.FileInfo) error) error {
 	root := localPath(dir)
 	return filepath.Walk(root, func(localName string, info fs.FileInfo, err error) error {
 		if localName == root && errors.Is(err, fs.ErrNotExist) && !dir.IsFile {

@@ -12,7 +12,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAFolderIsCopiedUnlessItsClaimHasData(t *testing.T) {
+func TestVolumesByClaim(t *testing.T) {
 	got := slices.Sorted(maps.Keys(volumesByClaim([]*skeinv1.VolumeInfo{
 		{Claim: "removing", Node: "n1", Removing: true},
 		{Claim: "lost", Node: "n1", Phase: spec.PhaseLost},

@@ -25,7 +25,7 @@ func Name(s *cmdutil.Session, c *cli.Context) (string, error) {
 	if name := cmp.Or(c.String("project-name"), s.Project); name != "" {
 		return compose.Namespace(name), nil
 	}
-	options := manifest.ComposeOptions(c, NamedFolder(c))
+	options := manifest.ComposeOptions(c, Dir(c))
 	files := c.StringSlice("filename")
 	if len(files) == 0 && s.NamespaceSet {
 		return "", nil

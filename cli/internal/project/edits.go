@@ -19,10 +19,10 @@ import (
 
 // EditedDirs returns the local files and directories that have changed since apply last copied them
 // into their claims. It skips those that it cannot compare; apply reports them.
-func EditedFolders(ctx context.Context, cluster *client.Cluster, dirs []compose.Folder) []compose.Folder {
-	return slices.DeleteFunc(slices.Clone(dirs), func(dir compose.Folder) bool {
+func EditedDirs(ctx context.Context, cluster *client.Cluster, dirs []compose.LocalCopy) []compose.LocalCopy {
+	return slices.DeleteFunc(slices.Clone(dirs), func(dir compose.LocalCopy) bool {
 		claim, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: dir.Claim})
-		recorded, _ := output.Field(claim, "metadata", "annotations", compose.FolderAnnotation).(string)
+		recorded, _ := output.Field(claim, "metadata", "annotations", compose.ChecksumAnnotation).(string)
 		if err != nil || recorded == "" {
 			return true
 		}
@@ -35,7 +35,7 @@ func EditedFolders(ctx context.Context, cluster *client.Cluster, dirs []compose.
 // because in Docker a restart would pick up such edits. A restart does not need the Compose file,
 // so errors are ignored.
 func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, workloads []*skeinv1.ObjectRef) {
-	options := manifest.ComposeOptions(c, NamedFolder(c))
+	options := manifest.ComposeOptions(c, Dir(c))
 	if options.Files = options.Find(); len(options.Files) == 0 || !appliedFrom(s, c, cluster.Namespace, options) {
 		return
 	}
@@ -52,11 +52,11 @@ func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Clus
 			mounts = append(mounts, o.Mounts()...)
 		}
 	}
-	dirs := slices.DeleteFunc(slices.Clone(project.Folders), func(f compose.Folder) bool {
+	dirs := slices.DeleteFunc(slices.Clone(project.LocalCopies), func(f compose.LocalCopy) bool {
 		return !slices.Contains(mounts, "persistentvolumeclaim/"+f.Claim)
 	})
 	var edits []string
-	for _, dir := range EditedFolders(c.Context, cluster, dirs) {
+	for _, dir := range EditedDirs(c.Context, cluster, dirs) {
 		edits = append(edits, dir.At+": "+DisplayPath(dir.Path))
 	}
 	for _, d := range editedFileObjects(c.Context, cluster, project, mounts) {

@@ -160,7 +160,7 @@ func (v *volumeSetup) readFiles(pod *skeinv1.ObjectRef, container, name string, 
 	data := &archive.StreamReader{Session: v.Session, Stream: stream}
 	for in := tar.NewReader(data); ; {
 		h, err := in.Next()
-		if archive.OnlyEOF(err) {
+		if archive.IsCleanEOF(err) {
 			_, err = io.Copy(io.Discard, data) // the stream may end with an error
 			return err
 		}

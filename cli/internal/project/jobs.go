@@ -67,9 +67,9 @@ func keepExistingJobs(s *cmdutil.Session, c *cli.Context, cluster *client.Cluste
 			if !want.IsJob() || job.App() != want.App() {
 				continue
 			}
-			same := job.Named() == want.Named() || job.Named() == want.Retry().Named()
+			same := job.Name() == want.Name() || job.Name() == want.Retry().Name()
 			if hasCondition(job, "Failed") {
-				if job.Named() == want.Named() {
+				if job.Name() == want.Name() {
 					m.Project.Objects[i] = want.Retry()
 				}
 				continue
@@ -80,7 +80,7 @@ func keepExistingJobs(s *cmdutil.Session, c *cli.Context, cluster *client.Cluste
 				}
 			}
 			if same {
-				m.Project.Objects[i] = want.Keeping(job)
+				m.Project.Objects[i] = want.WithSpecOf(job)
 				break
 			}
 		}
@@ -108,7 +108,7 @@ func sameVersion(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m 
 		var own, others string
 		for _, pod := range pods {
 			for _, status := range pod.Status.ContainerStatuses {
-				if status.Image == image && pod.Metadata.Labels["batch.kubernetes.io/job-name"] == job.Named() {
+				if status.Image == image && pod.Metadata.Labels["batch.kubernetes.io/job-name"] == job.Name() {
 					own = cmp.Or(status.ImageID, own)
 				} else if status.Image == image {
 					others = cmp.Or(status.ImageID, others)
@@ -155,7 +155,7 @@ func WithCurrentJobs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest) (
 	}
 	for i, want := range m.Project.Objects {
 		if at := slices.IndexFunc(jobs, func(job compose.Object) bool { return job.App() == want.App() }); want.IsJob() && at >= 0 {
-			m.Project.Objects[i] = want.Keeping(jobs[at])
+			m.Project.Objects[i] = want.WithSpecOf(jobs[at])
 		}
 	}
 	documents, err := m.Project.Documents()

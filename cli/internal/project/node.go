@@ -63,7 +63,7 @@ func chooseNode(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 
 // OnNode returns the manifest of a project whose host directories are on node.
 func OnNode(m *manifest.Manifest, node string) (*manifest.Manifest, error) {
-	m.Project.OnNode(node)
+	m.Project.PinToNode(node)
 	documents, err := m.Project.Documents()
 	if err != nil {
 		return nil, err

@@ -59,7 +59,7 @@ func currentWorkloads(cluster *client.Cluster, c *cli.Context) ([]workload, erro
 func orphans(project *compose.Manifest, existing []workload) []string {
 	var names []string
 	for _, w := range existing {
-		if !project.Knows(w.name) {
+		if !project.Defines(w.name) {
 			names = append(names, w.name)
 		}
 	}
@@ -81,14 +81,14 @@ func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existin
 	var out obsoleteSet
 	uses := func(name string, inFile bool) bool { //nolint:revive // inFile selects a set of workloads
 		return slices.ContainsFunc(existing, func(w workload) bool {
-			return project.Has(w.name) == inFile && strings.Contains(w.text, `"`+name+`"`)
+			return project.HasActive(w.name) == inFile && strings.Contains(w.text, `"`+name+`"`)
 		})
 	}
 	for _, applied := range checked {
 		ref := applied.GetObject()
 		switch kind := ref.GetKind(); {
 		case applied.GetAction() != "pruned":
-		case project.Made(kind, ref.GetName()), prune && kind == "service":
+		case project.BelongsToService(kind, ref.GetName()), prune && kind == "service":
 			out.ports = append(out.ports, ref)
 		case (kind == "configmap" || kind == "secret") && uses(ref.GetName(), true) && !uses(ref.GetName(), false):
 			out.files = append(out.files, ref)
@@ -114,7 +114,7 @@ func PreviewOrphans(c *cli.Context, cluster *client.Cluster, m *manifest.Manifes
 		return nil, err
 	}
 	check := newApplyRequest(m, request)
-	check.PruneSelector = m.Project.Former(orphans(m.Project, running))
+	check.PruneSelector = m.Project.LeftoverSelector(orphans(m.Project, running))
 	resp, err := cluster.Apply(c.Context, check)
 	if err != nil {
 		return nil, m.Locate(err)

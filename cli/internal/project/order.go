@@ -38,7 +38,7 @@ func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGrap
 		}
 		for _, fields := range list {
 			o := compose.Object{Fields: fields}
-			ref := &skeinv1.ObjectRef{Kind: kind, Namespace: cluster.Namespace, Name: o.Named()}
+			ref := &skeinv1.ObjectRef{Kind: kind, Namespace: cluster.Namespace, Name: o.Name()}
 			text, _ := output.Field(fields, "metadata", "annotations", compose.DependsOnAnnotation).(string)
 			g.apps[graphKey(ref)], g.dependsOn[o.App()] = o.App(), compose.ParseDependsOn(text)
 			if kind != "job" {

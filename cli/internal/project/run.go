@@ -75,7 +75,7 @@ func NameInPortFlag(c *cli.Context) string {
 // ServiceInFile converts the Compose file of the current directory, or of -f, with the profiles of
 // a service activated. It returns nil if there is no such file, project or service.
 func ServiceInFile(s *cmdutil.Session, c *cli.Context, project, service string) (*manifest.Manifest, error) {
-	options := manifest.ComposeOptions(c, NamedFolder(c))
+	options := manifest.ComposeOptions(c, Dir(c))
 	if options.Files = options.Find(); len(options.Files) == 0 {
 		options.Files = c.StringSlice("filename")
 	}
@@ -168,7 +168,7 @@ func prepareObjects(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster,
 
 func objectRef(cluster *client.Cluster, o compose.Object) *skeinv1.ObjectRef {
 	kind, _ := o.Fields["kind"].(string)
-	return &skeinv1.ObjectRef{Kind: strings.ToLower(kind), Namespace: cluster.Namespace, Name: o.Named()}
+	return &skeinv1.ObjectRef{Kind: strings.ToLower(kind), Namespace: cluster.Namespace, Name: o.Name()}
 }
 
 // neededToRun returns the part of a project that a one-off Pod of workload needs: the namespace, the
@@ -187,7 +187,7 @@ func neededToRun(ctx context.Context, cluster *client.Cluster, m *manifest.Manif
 		}
 	}
 	project := *m.Project
-	project.Folders = slices.DeleteFunc(slices.Clone(project.Folders), func(f compose.Folder) bool {
+	project.LocalCopies = slices.DeleteFunc(slices.Clone(project.LocalCopies), func(f compose.LocalCopy) bool {
 		return !slices.Contains(mounts, "persistentvolumeclaim/"+f.Claim)
 	})
 	project.External = slices.DeleteFunc(slices.Clone(project.External), func(e compose.External) bool {

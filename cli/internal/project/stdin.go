@@ -50,7 +50,7 @@ func ContainerRef(ctx context.Context, cluster *client.Cluster, namespace, name 
 	for _, fields := range list {
 		containers, _ := output.Field(fields, "spec", "template", "spec", "containers").([]any)
 		if slices.ContainsFunc(containers, func(c any) bool { return output.Field(c, "name") == service }) {
-			return &skeinv1.ObjectRef{Kind: "deployment", Namespace: namespace, Name: compose.Object{Fields: fields}.Named()}, service
+			return &skeinv1.ObjectRef{Kind: "deployment", Namespace: namespace, Name: compose.Object{Fields: fields}.Name()}, service
 		}
 	}
 	return ref, ""

@@ -47,7 +47,7 @@ var errIndexFull = errors.New("too many files to index")
 
 // buildIndex returns the index of a directory. If that would be too large, it covers only the parts
 // that services mount separately, and complete is false.
-func buildIndex(dir compose.Folder) (index fileIndex, complete bool, err error) {
+func buildIndex(dir compose.LocalCopy) (index fileIndex, complete bool, err error) {
 	for _, parts := range [][]string{{"."}, dir.Mounted} {
 		index = fileIndex{}
 		var size, length int64
@@ -105,7 +105,7 @@ type dirState struct {
 	complete bool // index covers all files
 }
 
-func readDirState(dir compose.Folder) (state dirState, err error) {
+func readDirState(dir compose.LocalCopy) (state dirState, err error) {
 	if state.sum, err = dirSum(localPath(dir)); err != nil {
 		return state, err
 	}
@@ -121,7 +121,7 @@ func (e *conflictError) Error() string { return e.name + " has also changed in t
 // syncDir copies the files that the user has edited since the last apply into dir's volume. It
 // copies nothing if a service has changed any of them, because the files may depend on each other,
 // like those of a database. It never deletes files.
-func (v *volumeSetup) syncDir(dir compose.Folder) error {
+func (v *volumeSetup) syncDir(dir compose.LocalCopy) error {
 	current, err := readDirState(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -137,7 +137,7 @@ func (v *volumeSetup) syncDir(dir compose.Folder) error {
 	if err != nil {
 		return err
 	}
-	sum, _ := output.Field(claim, "metadata", "annotations", compose.FolderAnnotation).(string)
+	sum, _ := output.Field(claim, "metadata", "annotations", compose.ChecksumAnnotation).(string)
 	text, _ := output.Field(claim, "metadata", "annotations", indexAnnotation).(string)
 	var before fileIndex
 	indexed := json.Unmarshal([]byte(text), &before) == nil
@@ -175,12 +175,12 @@ func (v *volumeSetup) claimRef(name string) *skeinv1.ObjectRef {
 	return &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: v.cluster.Namespace, Name: name}
 }
 
-func (v *volumeSetup) recordDir(dir compose.Folder, state dirState) error {
+func (v *volumeSetup) recordDir(dir compose.LocalCopy, state dirState) error {
 	index, err := json.Marshal(state.index)
 	if err != nil {
 		return fmt.Errorf("encode the file index: %w", err)
 	}
-	annotations := map[string]string{compose.FolderAnnotation: state.sum, indexAnnotation: string(index)}
+	annotations := map[string]string{compose.ChecksumAnnotation: state.sum, indexAnnotation: string(index)}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}})
 	if err != nil {
 		return fmt.Errorf("encode the patch: %w", err)
@@ -199,7 +199,7 @@ func DisplayPath(name string) string {
 	return name
 }
 
-func (v *volumeSetup) warnDir(dir compose.Folder, hint, format string, args ...any) {
+func (v *volumeSetup) warnDir(dir compose.LocalCopy, hint, format string, args ...any) {
 	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(dir.At+": "+DisplayPath(dir.Path)+" "+fmt.Sprintf(format, args...)))
 	if hint != "" {
 		fmt.Fprintf(v.Stderr, "hint: %s\n", textutil.Sanitize(v.QualifyHint(hint)))
@@ -207,7 +207,7 @@ func (v *volumeSetup) warnDir(dir compose.Folder, hint, format string, args ...a
 }
 
 // copyHint returns the commands that overwrite a volume with its local directory.
-func (v *volumeSetup) copyHint(dir compose.Folder) string {
+func (v *volumeSetup) copyHint(dir compose.LocalCopy) string {
 	if dir.Target == "" || dir.IsFile {
 		return fmt.Sprintf("to replace the volume with the local files: \"skein down && skein volume rm %s\", then \"%s\"", dir.Claim, applyCommand(v.c))
 	}
@@ -222,7 +222,7 @@ type access struct {
 
 // findAccess returns a container that can see the named files of dir's volume. For a directory, it
 // must also be able to write them.
-func (v *volumeSetup) findAccess(dir compose.Folder, names []string) (access, bool) {
+func (v *volumeSetup) findAccess(dir compose.LocalCopy, names []string) (access, bool) {
 	for _, pod := range v.pods {
 		mounts := pod.mounts()
 		for _, m := range mounts {
@@ -240,7 +240,7 @@ func (v *volumeSetup) findAccess(dir compose.Folder, names []string) (access, bo
 
 // startAccess runs "sleep" in a service's image with dir's volume mounted. The caller must delete
 // the Pod, if one is returned.
-func (v *volumeSetup) startAccess(dir compose.Folder) (access, error) {
+func (v *volumeSetup) startAccess(dir compose.LocalCopy) (access, error) {
 	const name = "skein-volume"
 	pod, err := v.createPod("copy", map[string]any{
 		"volumes": []any{map[string]any{"name": name, "persistentVolumeClaim": map[string]any{"claimName": dir.Claim}}},
@@ -257,7 +257,7 @@ func (v *volumeSetup) startAccess(dir compose.Folder) (access, error) {
 }
 
 // copyChanges writes the named files into dir's volume, unless a service has changed any of them.
-func (v *volumeSetup) copyChanges(dir compose.Folder, names []string, before, current fileIndex) error {
+func (v *volumeSetup) copyChanges(dir compose.LocalCopy, names []string, before, current fileIndex) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -305,7 +305,7 @@ func (v *volumeSetup) copyChanges(dir compose.Folder, names []string, before, cu
 
 // sumInVolume returns the checksum of a file in a volume, or "" if there is no container to
 // read it.
-func (v *volumeSetup) sumInVolume(dir compose.Folder, via access, name string) (sum string, err error) {
+func (v *volumeSetup) sumInVolume(dir compose.LocalCopy, via access, name string) (sum string, err error) {
 	if via.pod == nil {
 		return "", nil
 	}
@@ -323,7 +323,7 @@ func (v *volumeSetup) sumInVolume(dir compose.Folder, via access, name string) (
 	return sum, err
 }
 
-func (v *volumeSetup) writeFiles(dir compose.Folder, via access, names []string) error {
+func (v *volumeSetup) writeFiles(dir compose.LocalCopy, via access, names []string) error {
 	ctx, cancel := context.WithCancel(v.c.Context)
 	defer cancel()
 	stream, err := v.cluster.CopyIn(ctx)
@@ -335,7 +335,7 @@ func (v *volumeSetup) writeFiles(dir compose.Folder, via access, names []string)
 		return err
 	}
 	out := bufio.NewWriterSize(archive.ChunkWriter{Stream: stream}, archive.ChunkSize)
-	p := &archive.Packer{Warn: v.WarnSkipped, Out: tar.NewWriter(out), Linked: map[archive.Inode]string{}, Whole: dir.Path}
+	p := &archive.Packer{Warn: v.WarnSkipped, Out: tar.NewWriter(out), Linked: map[archive.Inode]string{}, Root: dir.Path}
 	for _, name := range names {
 		if err = p.Add(filepath.Join(dir.Path, filepath.FromSlash(name)), name); err != nil {
 			break

@@ -160,7 +160,7 @@ func (l *launch) ready(pending []string, idle bool) []string { //nolint:revive /
 	if ready := without(blocked); len(ready) > 0 || !idle {
 		return ready
 	}
-	return without(func(d compose.Dependency) bool { return blocked(d) && !d.OfMember })
+	return without(func(d compose.Dependency) bool { return blocked(d) && !d.FromSidecar })
 }
 
 // newGoals returns the dependencies of pending services that have been applied and are not awaited
@@ -273,13 +273,13 @@ func (l *launch) deleteReplaced(c *cli.Context, services []string) error {
 			continue
 		}
 		for _, job := range l.jobs {
-			if job.App() != want.App() || want.IsJob() && job.Named() == want.Named() {
+			if job.App() != want.App() || want.IsJob() && job.Name() == want.Name() {
 				continue
 			}
 			if hasCondition(job, "Failed") {
-				fmt.Fprintf(l.session.Stdout, "job/%s failed earlier and will run again\n", textutil.Sanitize(job.Named()))
+				fmt.Fprintf(l.session.Stdout, "job/%s failed earlier and will run again\n", textutil.Sanitize(job.Name()))
 			}
-			refs = append(refs, &skeinv1.ObjectRef{Kind: "job", Namespace: l.cluster.Namespace, Name: job.Named()})
+			refs = append(refs, &skeinv1.ObjectRef{Kind: "job", Namespace: l.cluster.Namespace, Name: job.Name()})
 		}
 		for _, pod := range l.pods {
 			if !changed && !want.IsJob() && pod.Metadata.Labels["app"] == want.App() && pod.exited() {

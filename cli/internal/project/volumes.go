@@ -123,14 +123,14 @@ func (v *volumeSetup) prepareGroup(group *compose.VolumeGroup) error {
 	var copies []func(node string) (string, error)
 	var empty []string
 	for _, claim := range group.Claims {
-		dirIndex := slices.IndexFunc(v.m.Project.Folders, func(f compose.Folder) bool { return f.Claim == claim })
+		dirIndex := slices.IndexFunc(v.m.Project.LocalCopies, func(f compose.LocalCopy) bool { return f.Claim == claim })
 		switch old := v.unsavedVolumes(claim); {
 		case len(old) > 0:
 			copies = append(copies, func(node string) (string, error) { return v.saveImageVolumes(old, node) })
 		case dirIndex >= 0 && v.volumes[claim] == nil:
-			copies = append(copies, func(node string) (string, error) { return v.copyDir(v.m.Project.Folders[dirIndex], node) })
+			copies = append(copies, func(node string) (string, error) { return v.copyDir(v.m.Project.LocalCopies[dirIndex], node) })
 		case dirIndex >= 0:
-			if err := v.syncDir(v.m.Project.Folders[dirIndex]); err != nil {
+			if err := v.syncDir(v.m.Project.LocalCopies[dirIndex]); err != nil {
 				return err
 			}
 		case v.volumes[claim] == nil:
@@ -206,7 +206,7 @@ func (v *volumeSetup) colocate(group *compose.VolumeGroup) (string, error) {
 		}
 		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(fmt.Sprintf("%s: moving volume %s from %s to %s, where the services that use it must run", group.At, claim, info.GetNode(), node)))
 		waiter := *v.wait
-		waiter.Asks = true
+		waiter.MakesChange = true
 		err := waiter.Follow(v.c.Context, "persistentvolumeclaim/"+claim, v.Now().Add(waiter.Timeout), func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
 			return v.cluster.MoveVolume(ctx, &skeinv1.MoveVolumeRequest{Namespace: v.cluster.Namespace, Claim: claim, To: node, TimeoutMs: remaining.Milliseconds()})
 		})
@@ -327,7 +327,7 @@ func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 			workload.Kind, workload.Name = strings.ToLower(owner.Kind), owner.Name
 		}
 		stays := slices.ContainsFunc(v.m.Documents, func(d compose.Document) bool { return d.Object == resource.FormatRef(workload) })
-		replaced := !stays && (project.Has(app) || !project.Knows(app) && v.request.GetPruneSelector() == project.Orphans())
+		replaced := !stays && (project.HasActive(app) || !project.Defines(app) && v.request.GetPruneSelector() == project.OrphanSelector())
 		if stays && handsOver[app] && workload.GetKind() != "job" { // a Job with different mounts has a different name
 			replaced, actions[resource.FormatRef(workload)] = true, "created"
 		}

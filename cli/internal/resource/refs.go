@@ -226,7 +226,7 @@ func ParseReplicaCounts(args []string) []ReplicaCount {
 	return all
 }
 
-func Named(ref *skeinv1.ObjectRef) string {
+func DisplayName(ref *skeinv1.ObjectRef) string {
 	out := textutil.Sanitize(ref.GetKind()) + "/" + textutil.Sanitize(ref.GetName())
 	if ns := ref.GetNamespace(); ns != "" && ns != "default" {
 		out += " in " + textutil.Sanitize(ns)

@@ -36,7 +36,7 @@ func PublishCommand(name, published string) string {
 }
 
 // ValidName matches a name that is valid for a Deployment, a label value and a container.
-var NameFromImage = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`) })
+var ValidName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`) })
 
 func ParsePorts(texts []string) ([]Port, error) {
 	var ports []Port
@@ -100,7 +100,7 @@ func ParseVolume(text string) (v MountedVolume, err error) {
 			"\"skein create configmap\"; for a host directory, use a manifest with hostPath", "--volume %q: %s is a host directory, but Pods can run on any node", text, name)
 	case !hasPath || v.Path == "":
 		return v, clierr.Usage(form, "--volume %q: a mount path is required", text)
-	case !NameFromImage().MatchString(name):
+	case !ValidName().MatchString(name):
 		hint := ""
 		if suggestion := strings.Trim(InvalidNameChars().ReplaceAllString(strings.ToLower(name), "-"), "-"); suggestion != "" {
 			hint = "did you mean " + suggestion + "?"

@@ -24,15 +24,15 @@ import (
 
 // Waiter waits for a command's changes to take effect.
 type Waiter struct {
-	Session  *cmdutil.Session
-	Cluster  *client.Cluster
-	Progress *output.Progress
-	Timeout  time.Duration
-	Disabled bool
-	scaled   bool   // only replica counts changed
-	deleting bool   // waiting for deletion
-	Asks     bool   // the wait request itself makes the change
-	Undo     string // hint on how to undo the change; may be empty
+	Session     *cmdutil.Session
+	Cluster     *client.Cluster
+	Progress    *output.Progress
+	Timeout     time.Duration
+	Disabled    bool
+	scaled      bool   // only replica counts changed
+	deleting    bool   // waiting for deletion
+	MakesChange bool   // the wait request itself makes the change
+	Undo        string // hint on how to undo the change; may be empty
 
 	namespaces map[string]string // namespace by subject, where known
 }
@@ -150,7 +150,7 @@ func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time,
 	defer func() { w.Progress.Done(subject, last) }()
 	ctx, cancel := context.WithDeadlineCause(ctx, deadline.Add(cmdutil.WaitGrace), ErrTimeout)
 	defer cancel()
-	accepted := !w.Asks
+	accepted := !w.MakesChange
 	for backoff := cmdutil.InitialBackoff; ; backoff = min(2*backoff, cmdutil.MaxBackoff) {
 		stream, err := open(ctx, max(time.Millisecond, deadline.Sub(w.Session.Now())))
 		if err == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
-func TestManyWaitsStayWithinTheServersLimit(t *testing.T) {
+func TestEachLimitsConcurrency(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const serverLimit, stuck = 256, 300

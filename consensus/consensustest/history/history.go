@@ -36,8 +36,8 @@ type Request struct {
 	// Value is the value to write.
 	Value string
 	// If Conditional is set, a write or delete is rejected unless the object's value is Expect.
-	Expect string
-	Based  bool
+	Expect      string
+	Conditional bool
 }
 
 // Outcome is the result of a request.
@@ -45,13 +45,13 @@ type Outcome int
 
 // Request outcomes. A request that definitely had no effect need not be recorded.
 const (
-	Done    Outcome = iota
-	Refused         // the precondition did not hold
-	Unknown         // may have taken effect, may do so later, or may never
+	Done     Outcome = iota
+	Rejected         // the precondition did not hold
+	Unknown          // may have taken effect, may do so later, or may never
 )
 
 // Response is the outcome of a request and, for a read, the value.
-type Answer struct {
+type Response struct {
 	Outcome Outcome
 	Value   string
 }
@@ -74,7 +74,7 @@ func (r *Registers) Begin() int64 {
 }
 
 // End records the response to the request that began at start.
-func (r *Registers) End(client int, start int64, in Request, out Answer) {
+func (r *Registers) End(client int, start int64, in Request, out Response) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.now++
@@ -121,8 +121,8 @@ func (r *Registers) Check(timeout time.Duration) error {
 	return nil
 }
 
-func request(in any) Request  { return in.(Request) } //nolint:forcetypeassert // set by End
-func response(out any) Answer { return out.(Answer) } //nolint:forcetypeassert // set by End
+func request(in any) Request    { return in.(Request) }   //nolint:forcetypeassert // set by End
+func response(out any) Response { return out.(Response) } //nolint:forcetypeassert // set by End
 
 // model describes one object, whose state is its value.
 var model = porcupine.Model{
@@ -132,9 +132,9 @@ var model = porcupine.Model{
 		if in.Kind == Read {
 			return out.Value == state, state
 		}
-		matches := !in.Based || in.Expect == state
+		matches := !in.Conditional || in.Expect == state
 		switch {
-		case out.Outcome == Refused:
+		case out.Outcome == Rejected:
 			return !matches, state
 		case !matches:
 			return out.Outcome == Unknown, state // rejected, but the client got no response
@@ -169,7 +169,7 @@ func formatOps(ops []porcupine.Operation) string {
 		case Delete:
 			fmt.Fprint(&out, "delete")
 		}
-		if in.Based {
+		if in.Conditional {
 			fmt.Fprintf(&out, " if %q", in.Expect)
 		}
 		fmt.Fprintln(&out, [...]string{"", ": rejected", ": outcome unknown"}[got.Outcome])

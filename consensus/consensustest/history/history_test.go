@@ -13,7 +13,7 @@ import (
 type op struct {
 	begin, end int64
 	in         Request
-	out        Answer
+	out        Response
 }
 
 func checkOps(ops []op) error {
@@ -29,20 +29,20 @@ func checkOps(ops []op) error {
 }
 
 func write(begin, end int64, value string) op {
-	return op{begin, end, Request{Key: "k", Kind: Write, Value: value}, Answer{}}
+	return op{begin, end, Request{Key: "k", Kind: Write, Value: value}, Response{}}
 }
 
 func writeIf(begin, end int64, old, value string) op {
-	return op{begin, end, Request{Key: "k", Kind: Write, Value: value, Expect: old, Based: true}, Answer{}}
+	return op{begin, end, Request{Key: "k", Kind: Write, Value: value, Expect: old, Conditional: true}, Response{}}
 }
 
-func rejected(o op) op { o.out.Outcome = Refused; return o }
+func rejected(o op) op { o.out.Outcome = Rejected; return o }
 
 func read(begin, end int64, value string) op {
-	return op{begin, end, Request{Key: "k", Kind: Read}, Answer{Value: value}}
+	return op{begin, end, Request{Key: "k", Kind: Read}, Response{Value: value}}
 }
 
-func remove(begin, end int64) op { return op{begin, end, Request{Key: "k", Kind: Delete}, Answer{}} }
+func remove(begin, end int64) op { return op{begin, end, Request{Key: "k", Kind: Delete}, Response{}} }
 
 func TestRegisters(t *testing.T) {
 	tests := map[string]struct {
@@ -74,8 +74,8 @@ func TestRegisters(t *testing.T) {
 		"unknown delete applied late":                {[]op{write(1, 2, "a"), remove(3, 0), read(5, 6, "a"), read(7, 8, Absent)}, true},
 		"unknown delete rolled back":                 {[]op{write(1, 2, "a"), remove(3, 0), read(5, 6, Absent), read(7, 8, "a")}, false},
 		"unknown read is ignored":                    {[]op{write(1, 2, "a"), read(3, 0, "x")}, true},
-		"keys are independent":                       {[]op{write(1, 2, "a"), {3, 4, Request{Key: "other", Kind: Read}, Answer{}}}, true},
-		"violation on a second key":                  {[]op{write(1, 2, "a"), {3, 4, Request{Key: "other", Kind: Read}, Answer{Value: "a"}}}, false},
+		"keys are independent":                       {[]op{write(1, 2, "a"), {3, 4, Request{Key: "other", Kind: Read}, Response{}}}, true},
+		"violation on a second key":                  {[]op{write(1, 2, "a"), {3, 4, Request{Key: "other", Kind: Read}, Response{Value: "a"}}}, false},
 		"read before the write began":                {[]op{read(1, 2, "a"), write(3, 4, "a")}, false},
 	}
 	for name, tt := range tests {
@@ -141,7 +141,7 @@ func TestStream(t *testing.T) {
 			for _, b := range tt.batches {
 				if b.Index == reconnect.Index {
 					s.Resume()
-				} else if err := s.Told(b); err != nil {
+				} else if err := s.Observe(b); err != nil {
 					got = append(got, err.Error())
 				}
 			}
@@ -158,24 +158,24 @@ func TestStream(t *testing.T) {
 	}
 }
 
-func TestFollowersThatWereToldOtherThingsDisagree(t *testing.T) {
+func TestAgreementDetectsDivergence(t *testing.T) {
 	a := NewAgreement()
 	one, two, other := NewStream("one", a), NewStream("two", a), NewStream("other", a)
 	for _, s := range []*Stream{one, two} {
-		if err := s.Told(reset(put(5, row("a", 3)))); err != nil {
+		if err := s.Observe(reset(put(5, row("a", 3)))); err != nil {
 			t.Error(err)
 		}
 	}
-	if err := one.Told(put(7, row("b", 6))); err != nil {
+	if err := one.Observe(put(7, row("b", 6))); err != nil {
 		t.Error(err)
 	}
-	if err := two.Told(put(7)); err == nil || !strings.Contains(err.Error(), "differ at index 7") {
+	if err := two.Observe(put(7)); err == nil || !strings.Contains(err.Error(), "differ at index 7") {
 		t.Errorf("Observe with a lost event = %v, want a mismatch", err)
 	}
-	if err := other.Told(state.Batch{Index: 7, StoreID: "f", Reset: true}); err != nil {
+	if err := other.Observe(state.Batch{Index: 7, StoreID: "f", Reset: true}); err != nil {
 		t.Errorf("a different store ID may have different rows, but got %v", err)
 	}
-	if a.Places() != 3 {
-		t.Errorf("compared %d positions, want 3", a.Places())
+	if a.Len() != 3 {
+		t.Errorf("compared %d positions, want 3", a.Len())
 	}
 }

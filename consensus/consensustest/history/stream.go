@@ -46,7 +46,7 @@ func (s *Stream) Begin(rows []*state.Row, index uint64, epoch string, agreed *Ag
 func (s *Stream) Resume() { s.started = false }
 
 // Observe applies one complete step and returns any violations.
-func (s *Stream) Told(b state.Batch) error {
+func (s *Stream) Observe(b state.Batch) error {
 	first := !s.started
 	s.started = true
 	var problems []error
@@ -158,7 +158,7 @@ func (a *Agreement) Compare(name, epoch string, index uint64, rows map[state.Key
 }
 
 // Len returns the number of distinct positions seen.
-func (a *Agreement) Places() int {
+func (a *Agreement) Len() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(a.seen)

@@ -23,7 +23,7 @@ func content(t *testing.T, put func(string) error, path string) string {
 	return string(data)
 }
 
-func TestOnlyWhatWasSyncedIsSafe(t *testing.T) {
+func TestOnlySyncedDataIsDurable(t *testing.T) {
 	d := &Disk{root: newDir()}
 	file := &node{}
 	if err := d.rename("", map[string]*node{"a": file}); err != nil {
@@ -61,7 +61,7 @@ func TestOnlyWhatWasSyncedIsSafe(t *testing.T) {
 	}
 }
 
-func TestATornWriteKeepsSectorsWhole(t *testing.T) {
+func TestTornWriteKeepsSectorsIntact(t *testing.T) {
 	d := &Disk{root: newDir()}
 	file := &node{}
 	if err := d.rename("", map[string]*node{"a": file}); err != nil {

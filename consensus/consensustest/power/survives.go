@@ -17,11 +17,11 @@ type Check func(dir, output string) error
 // Survives runs a program and simulates a power loss at each of its syncs and after it exits. At
 // each point it calls check with no unsynced data, with all of it, and with torn random subsets of
 // it. It returns the crash points and the errors from check.
-func Survives(workload Life, torn int, check Check) (cuts []string, failures []error, err error) {
+func Survives(workload Workload, torn int, check Check) (cuts []string, failures []error, err error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	sem := make(chan struct{}, 6) // checks mostly wait for the disk
-	workload.Look = func(d *Death) {
+	workload.OnSync = func(d *Crash) {
 		if d.At != "" {
 			cuts = append(cuts, d.At)
 		}
@@ -40,7 +40,7 @@ func Survives(workload Life, torn int, check Check) (cuts []string, failures []e
 	}
 	end, err := Run(workload)
 	if err == nil {
-		workload.Look(end)
+		workload.OnSync(end)
 	}
 	wg.Wait()
 	return cuts, failures, err
@@ -48,7 +48,7 @@ func Survives(workload Life, torn int, check Check) (cuts []string, failures []e
 
 // Verify calls check on the possible disk states of this crash, as Survives does, and returns the
 // errors.
-func (d *Death) Wrong(torn int, check Check) (failures []error) {
+func (d *Crash) Verify(torn int, check Check) (failures []error) {
 	for _, state := range d.states(torn) {
 		dir, err := state.put()
 		if err := state.check(dir, err, check); err != nil {
@@ -60,12 +60,12 @@ func (d *Death) Wrong(torn int, check Check) (failures []error) {
 
 // diskState is one possible state of the disk after a crash.
 type diskState struct {
-	crash *Death
+	crash *Crash
 	kind  string
 	write func(dir string) error
 }
 
-func (d *Death) states(torn int) []diskState {
+func (d *Crash) states(torn int) []diskState {
 	all := []diskState{{d, "lost", d.Disk.Lost}, {d, "kept", d.Disk.Kept}}
 	rng := rand.New(rand.NewPCG(uint64(d.Cut), 1)) //nolint:gosec // test data
 	for range torn {
@@ -85,13 +85,13 @@ func (r diskState) put() (dir string, err error) {
 // check validates the directory that put wrote, and then removes it.
 func (r diskState) check(dir string, err error, check Check) error {
 	if err == nil {
-		err = check(filepath.Join(dir, "left"), r.crash.Said)
+		err = check(filepath.Join(dir, "left"), r.crash.Output)
 	}
 	if dir != "" {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
 	if err != nil {
-		return fmt.Errorf("%s, unsynced %s, after %q: %w", cmp.Or(r.crash.At, "at the end"), r.kind, r.crash.Said, err)
+		return fmt.Errorf("%s, unsynced %s, after %q: %w", cmp.Or(r.crash.At, "at the end"), r.kind, r.crash.Output, err)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 
 // Workload describes a program to run. The program acknowledges completed work by writing to the
 // pipe at descriptor 3.
-type Life struct {
+type Workload struct {
 	Args []string // the program and its arguments
 	Env  []string
 	Root string // an empty directory; changes outside it are ignored
@@ -24,23 +24,23 @@ type Life struct {
 	// OnSync, if not nil, is called before and after each sync under Root with the state that a
 	// power loss would leave. The program is paused during the call, and the Crash is valid only
 	// until it returns.
-	Look func(*Death)
+	OnSync func(*Crash)
 	// Skip, if not nil, reports whether to ignore a sync of the given path, relative to Root, as if
 	// the program had omitted it.
 	Skip func(path string) bool
 }
 
 // Crash is the state at the moment of a power loss.
-type Death struct {
-	Disk *Disk
-	Said string // written to descriptor 3 so far
-	At   string // describes the sync; empty if the program had exited
-	Cut  int    // number of this crash point, starting at 1
+type Crash struct {
+	Disk   *Disk
+	Output string // written to descriptor 3 so far
+	At     string // describes the sync; empty if the program had exited
+	Cut    int    // number of this crash point, starting at 1
 }
 
 // Run runs a program and returns the state after it exits. It fails if the program fails or makes a
 // call that is not modeled. The program's output between two syncs must fit in the pipe's buffer.
-func Run(workload Life) (*Death, error) {
+func Run(workload Workload) (*Crash, error) {
 	out, in, err := os.Pipe()
 	if err != nil {
 		return nil, fmt.Errorf("create pipe: %w", err)
@@ -60,12 +60,12 @@ func Run(workload Life) (*Death, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the program's output: %w", err)
 	}
-	return &Death{Disk: t.disk, Said: string(append(t.output, rest...)), Cut: t.cuts + 1}, nil
+	return &Crash{Disk: t.disk, Output: string(append(t.output, rest...)), Cut: t.cuts + 1}, nil
 }
 
 // tracer traces one process and its threads.
 type tracer struct {
-	workload Life
+	workload Workload
 	disk     *Disk
 	calls    map[int]*call // current call by thread; nil if there is none
 	syncs    int
@@ -194,7 +194,7 @@ func (t *tracer) syscall(pid, tid int) error {
 // crashPoint reports the state that a power loss would leave right now.
 func (t *tracer) crashPoint(when string, c *call) error {
 	t.cuts++
-	if t.workload.Look == nil {
+	if t.workload.OnSync == nil {
 		return nil
 	}
 	pending, err := unix.IoctlGetInt(int(t.pipe.Fd()), unix.TIOCINQ)
@@ -206,7 +206,7 @@ func (t *tracer) crashPoint(when string, c *call) error {
 		return fmt.Errorf("read the program's output: %w", err)
 	}
 	t.output = append(t.output, more...)
-	t.workload.Look(&Death{Disk: t.disk, Said: string(t.output), At: fmt.Sprintf("%s sync %d, of %s", when, c.nth, c.path), Cut: t.cuts})
+	t.workload.OnSync(&Crash{Disk: t.disk, Output: string(t.output), At: fmt.Sprintf("%s sync %d, of %s", when, c.nth, c.path), Cut: t.cuts})
 	return nil
 }
 

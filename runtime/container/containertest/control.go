@@ -151,13 +151,13 @@ func (d *Driver) Dial(ctx context.Context, pod, network, address string) (net.Co
 }
 
 // WaitIdle waits until all running containers in the Pod are idle.
-func (d *Driver) Quiet(ctx context.Context, pod string) error {
+func (d *Driver) WaitIdle(ctx context.Context, pod string) error {
 	d.mu.Lock()
 	_, ok := d.sandboxes[pod]
 	var waiters []func(context.Context) error
 	for id, b := range d.instances {
-		if id.Pod == pod && b.status.State == container.Running && b.proc.Quiet != nil {
-			waiters = append(waiters, b.proc.Quiet)
+		if id.Pod == pod && b.status.State == container.Running && b.proc.WaitIdle != nil {
+			waiters = append(waiters, b.proc.WaitIdle)
 		}
 	}
 	d.mu.Unlock()

@@ -22,23 +22,23 @@ const Forever time.Duration = 1<<63 - 1
 
 // A Process describes the behavior of a fake container.
 type Process struct {
-	Err       error         // returned by Start
-	StartTime time.Duration // how long Start takes
-	Runs      time.Duration // time until it exits on its own; may be 0 or Forever
-	Code      int           // exit code after Runs; 128+n means signal n
-	OOMKilled bool
-	Stubborn  bool          // ignores SIGTERM
-	TermTime  time.Duration // time from SIGTERM until it exits with TermCode
-	TermCode  int
-	Output    []container.LogLine // written at start; the Driver sets Time
-	Message   string              // termination message, used if the Spec has a MessagePath
-	Usage     container.Usage
+	Err            error         // returned by Start
+	StartTime      time.Duration // how long Start takes
+	Runs           time.Duration // time until it exits on its own; may be 0 or Forever
+	Code           int           // exit code after Runs; 128+n means signal n
+	OOMKilled      bool
+	IgnoresSIGTERM bool          // ignores SIGTERM
+	TermTime       time.Duration // time from SIGTERM until it exits with TermCode
+	TermCode       int
+	Output         []container.LogLine // written at start; the Driver sets Time
+	Message        string              // termination message, used if the Spec has a MessagePath
+	Usage          container.Usage
 	// Dial handles connections to the container's Pod and is responsible for serving its end of the
 	// connection. Nil means that the container does not listen.
 	Dial func(network, address string) (net.Conn, error)
 	// WaitIdle waits until the process has answered all pending connections. Nil means always idle.
-	Quiet func(ctx context.Context) error
-	Echo  bool // echoes each line of stdin and exits at EOF
+	WaitIdle func(ctx context.Context) error
+	Echo     bool // echoes each line of stdin and exits at EOF
 	// Exec runs a command in the container. If nil, every command exits immediately with code 0.
 	Exec func(ctx context.Context, spec container.ExecSpec) (int, error)
 }
@@ -103,7 +103,7 @@ func (d *Driver) AddProfile(name string) {
 
 // notify must be called with mu held.
 func (d *Driver) notify(pod string) {
-	d.watches.Tell(pod)
+	d.watches.Notify(pod)
 	close(d.changed)
 	d.changed = make(chan struct{})
 }
@@ -237,7 +237,7 @@ func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration)
 		d.mu.Unlock()
 		return fmt.Errorf("stop %s: %w", id, container.ErrNotFound)
 	}
-	if b.status.State == container.Running && grace > 0 && !b.proc.Stubborn {
+	if b.status.State == container.Running && grace > 0 && !b.proc.IgnoresSIGTERM {
 		if b.proc.TermTime == 0 {
 			d.exit(b, b.proc.TermCode, false)
 		} else {

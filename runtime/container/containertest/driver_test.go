@@ -10,13 +10,13 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-func TestDriverPassesTheSuite(t *testing.T) {
-	Suite(t, func(*testing.T) Stage {
-		return Stage{Driver: New(Words), RootFS: func(container.ID) []container.Mount { return nil }, Program: "/prog"}
+func TestDriverConformance(t *testing.T) {
+	Suite(t, func(*testing.T) Fixture {
+		return Fixture{Driver: New(Script), RootFS: func(container.ID) []container.Mount { return nil }, Program: "/prog"}
 	})
 }
 
-func TestTimeIsVirtual(t *testing.T) {
+func TestVirtualTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New(func(spec container.Spec) Process {
 			switch spec.ID.Name {
@@ -56,7 +56,7 @@ func TestTimeIsVirtual(t *testing.T) {
 	})
 }
 
-func TestDoingsFromOutside(t *testing.T) {
+func TestExitAndReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, ctx := New(RunForever), t.Context()
 		a, b := container.ID{Pod: "p", Name: "a"}, container.ID{Pod: "p", Name: "b"}
@@ -77,7 +77,7 @@ func TestDoingsFromOutside(t *testing.T) {
 	})
 }
 
-func TestAFailedStartLeavesNothing(t *testing.T) {
+func TestFailedStartIsNotListed(t *testing.T) {
 	want := errors.New("no such file")
 	d, ctx := New(func(container.Spec) Process { return Process{Err: want} }), context.Background()
 	id := container.ID{Pod: "p", Name: "a"}

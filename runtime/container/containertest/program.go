@@ -31,7 +31,7 @@ import (
 //	heed SIGNAL      print "heeding", ignore SIGTERM and exit on SIGNAL
 //	leave PATH TEXT  write TEXT to a file
 //	exit N           exit with code N
-func Words(spec container.Spec) Process {
+func Script(spec container.Spec) Process {
 	p := Process{Exec: func(ctx context.Context, e container.ExecSpec) (int, error) { return execScript(ctx, spec, e) }}
 	p.Usage = container.Usage{MemoryBytes: 1, PIDs: 1, Processes: 1}
 	for _, w := range split(spec.Args) {
@@ -39,7 +39,7 @@ func Words(spec container.Spec) Process {
 		case "serve":
 			p.Dial = serve(text)
 		case "ignore":
-			p.Dial, p.Quiet = ignore(text)
+			p.Dial, p.WaitIdle = ignore(text)
 		case "sleep":
 			p.Runs, p.Output = Forever, append(p.Output, container.LogLine{Text: []byte("sleeping")})
 			return p
@@ -47,10 +47,10 @@ func Words(spec container.Spec) Process {
 			p.Runs, p.Echo = Forever, true
 			return p
 		case "stubborn":
-			p.Runs, p.Stubborn, p.Output = Forever, true, append(p.Output, container.LogLine{Text: []byte("stubborn")})
+			p.Runs, p.IgnoresSIGTERM, p.Output = Forever, true, append(p.Output, container.LogLine{Text: []byte("stubborn")})
 			return p
 		case "heed":
-			p.Runs, p.Stubborn, p.Output = Forever, spec.StopSignal != text, append(p.Output, container.LogLine{Text: []byte("heeding")})
+			p.Runs, p.IgnoresSIGTERM, p.Output = Forever, spec.StopSignal != text, append(p.Output, container.LogLine{Text: []byte("heeding")})
 			return p
 		case "exit":
 			p.Code, _ = strconv.Atoi(text)

@@ -18,7 +18,7 @@ import (
 )
 
 // A Fixture is the environment for one test of the suite.
-type Stage struct {
+type Fixture struct {
 	Driver  container.Driver
 	RootFS  func(id container.ID) []container.Mount // returns a container's root file system
 	Program string                                  // path in the root of a binary that implements [Script]
@@ -27,7 +27,7 @@ type Stage struct {
 
 // Suite runs the Driver conformance tests. open creates the Fixture for one test and registers its
 // cleanup.
-func Suite(t *testing.T, open func(t *testing.T) Stage) {
+func Suite(t *testing.T, open func(t *testing.T) Fixture) {
 	for name, test := range map[string]func(*harness){
 		"exit code":                    testExitCode,
 		"exit by signal":               testSignal,
@@ -62,13 +62,13 @@ func Suite(t *testing.T, open func(t *testing.T) Stage) {
 		"hostname and usage":           testPod,
 	} {
 		t.Run(name, func(t *testing.T) {
-			test(&harness{Stage: open(t), t: t, ctx: t.Context()})
+			test(&harness{Fixture: open(t), t: t, ctx: t.Context()})
 		})
 	}
 }
 
 type harness struct {
-	Stage
+	Fixture
 	t   *testing.T
 	ctx context.Context
 }

@@ -152,16 +152,16 @@ func testDial(p *harness) {
 func testWaitIdle(p *harness) {
 	id := p.start("pod", "c", "ignore", "127.0.0.1:7000", ";", "sleep")
 	p.awaitLines(id, 1)
-	p.must(p.Driver.Quiet(p.ctx, "pod"))
+	p.must(p.Driver.WaitIdle(p.ctx, "pod"))
 	conn, err := p.Driver.Dial(p.ctx, "pod", "tcp", "127.0.0.1:7000")
 	p.must(err)
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(p.ctx, 100*time.Millisecond)
 	defer cancel()
-	if err := p.Driver.Quiet(ctx, "pod"); !errors.Is(err, context.DeadlineExceeded) {
+	if err := p.Driver.WaitIdle(ctx, "pod"); !errors.Is(err, context.DeadlineExceeded) {
 		p.t.Errorf("with an unaccepted connection: got %v, want DeadlineExceeded", err)
 	}
-	if err := p.Driver.Quiet(p.ctx, "nowhere"); !errors.Is(err, container.ErrNotFound) {
+	if err := p.Driver.WaitIdle(p.ctx, "nowhere"); !errors.Is(err, container.ErrNotFound) {
 		p.t.Errorf("missing Pod: got %v, want ErrNotFound", err)
 	}
 }

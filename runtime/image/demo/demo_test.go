@@ -28,7 +28,7 @@ func request(s *server, path string) (int, string) {
 	return rec.Code, rec.Body.String()
 }
 
-func TestRootTellsWhoAnswers(t *testing.T) {
+func TestRootReportsInstance(t *testing.T) {
 	t.Setenv("POD_NAME", "web-1")
 	t.Setenv("NODE_NAME", "n2")
 	s, out := newServer("v1")
@@ -46,7 +46,7 @@ func TestRootTellsWhoAnswers(t *testing.T) {
 	}
 }
 
-func TestAnswersByPath(t *testing.T) {
+func TestStatusByPath(t *testing.T) {
 	tests := []struct {
 		version, path string
 		code          int
@@ -70,7 +70,7 @@ func TestAnswersByPath(t *testing.T) {
 	}
 }
 
-func TestFailLastsAsLongAsAsked(t *testing.T) {
+func TestFailDuration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer("v1")
 		if code, _ := request(s, "/fail?for=5"); code != 500 {
@@ -89,7 +89,7 @@ func TestFailLastsAsLongAsAsked(t *testing.T) {
 	})
 }
 
-func TestExitEndsWithTheCode(t *testing.T) {
+func TestExitEndpoint(t *testing.T) {
 	s, _ := newServer("v1")
 	got := -1
 	s.exit = func(code int) { got = code }
@@ -98,7 +98,7 @@ func TestExitEndsWithTheCode(t *testing.T) {
 	}
 }
 
-func TestServeEndsOnceTold(t *testing.T) {
+func TestServeStopsOnCancel(t *testing.T) {
 	t.Setenv("PORT", "0")
 	ctx, stop := context.WithCancel(t.Context())
 	r, w := io.Pipe()
@@ -127,7 +127,7 @@ func TestServeEndsOnceTold(t *testing.T) {
 	}
 }
 
-func TestTheVersionComesFromTheImage(t *testing.T) {
+func TestReadVersion(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "version")
 	if got := readVersion(path); got != "dev" {
 		t.Errorf("without a file: %q, want dev", got)
@@ -140,7 +140,7 @@ func TestTheVersionComesFromTheImage(t *testing.T) {
 	}
 }
 
-func TestCommandsExitAsTheyShould(t *testing.T) {
+func TestCommandExitCodes(t *testing.T) {
 	tests := map[string]struct {
 		args []string
 		code int

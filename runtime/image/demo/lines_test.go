@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestLinesGoOnWhereTheLastWholeOneIs(t *testing.T) {
+func TestLinesResumeAfterLastCompleteLine(t *testing.T) {
 	dir := t.TempDir()
 	request := func(method, path string) string {
 		t.Helper()

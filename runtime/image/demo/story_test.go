@@ -90,7 +90,7 @@ func (t *fakeNetwork) request(test *testing.T, method, url, body string) (int, s
 	return res.StatusCode, string(data)
 }
 
-func TestWhatIsOrderedAtTheFrontIsBuiltKeptAndListed(t *testing.T) {
+func TestBuildThroughFrontend(t *testing.T) {
 	var net fakeNetwork
 	net.put("artifacts", handler(net.newArtifacts(t).role()))
 	net.put("build", handler((&builder{artifacts: "http://artifacts", client: net.client(), log: log.New(io.Discard, "", 0), sem: make(chan struct{}, 1)}).role()))
@@ -118,7 +118,7 @@ func TestWhatIsOrderedAtTheFrontIsBuiltKeptAndListed(t *testing.T) {
 	}
 }
 
-func TestTheSameSourceGivesTheSameArchive(t *testing.T) {
+func TestPackIsReproducible(t *testing.T) {
 	one, err := pack("hello", []byte("print hello"))
 	if err != nil {
 		t.Fatal(err)
@@ -148,7 +148,7 @@ func TestTheSameSourceGivesTheSameArchive(t *testing.T) {
 	}
 }
 
-func TestAnOrderWaitsForABuildServerThatComesBack(t *testing.T) {
+func TestFrontendRetriesBuildServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var net fakeNetwork
 		net.put("web", handler((&frontend{build: "http://build", client: net.client()}).role()))
@@ -170,7 +170,7 @@ func TestAnOrderWaitsForABuildServerThatComesBack(t *testing.T) {
 	})
 }
 
-func TestArtifactsAreHandedOnAndRefusedUnderAWrongName(t *testing.T) {
+func TestArtifactUploadIsVerifiedAndReplicated(t *testing.T) {
 	var net fakeNetwork
 	one, two := net.newArtifacts(t, "one", "two", "dead"), net.newArtifacts(t, "one", "two", "dead")
 	net.put("one", handler(one.role()))
@@ -189,7 +189,7 @@ func TestArtifactsAreHandedOnAndRefusedUnderAWrongName(t *testing.T) {
 	}
 }
 
-func TestAnArtifactServerIsReadyOnceItHasWhatItsSiblingsHave(t *testing.T) {
+func TestArtifactServerReadyAfterSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var net fakeNetwork
 		old, fresh := net.newArtifacts(t), net.newArtifacts(t, "old")
@@ -219,7 +219,7 @@ func TestAnArtifactServerIsReadyOnceItHasWhatItsSiblingsHave(t *testing.T) {
 	})
 }
 
-func TestWhatAnArtifactServerLacksItAsksItsSiblingsFor(t *testing.T) {
+func TestMissingArtifactIsFetchedFromSibling(t *testing.T) {
 	var net fakeNetwork
 	one, two := net.newArtifacts(t, "one", "two"), net.newArtifacts(t, "one", "two")
 	net.put("one", handler(one.role()))
@@ -235,7 +235,7 @@ func TestWhatAnArtifactServerLacksItAsksItsSiblingsFor(t *testing.T) {
 	}
 }
 
-func TestAskCountsEveryRequestAndWhatFailed(t *testing.T) {
+func TestAskCountsRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var net fakeNetwork
 		net.put("good", handler(&role{name: "good"}))

@@ -65,7 +65,7 @@ func (e *Error) Unreachable() bool {
 
 // ShouldRetry reports whether a retry may succeed, and after what delay. It implements
 // image.RetryError.
-func (e *Error) Again() (after time.Duration, ok bool) { return e.After, e.Unreachable() }
+func (e *Error) ShouldRetry() (after time.Duration, ok bool) { return e.After, e.Unreachable() }
 
 // maxErrorBody is the number of bytes read from an error response, and maxReason the number of
 // characters reported.

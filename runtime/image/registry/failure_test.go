@@ -76,7 +76,7 @@ func (k *tokenServer) before(w *testRegistry) handler {
 }
 
 // Docker Hub and most other registries require a token from every client.
-func TestTroubleWhereTokensAreGivenOutIsNoRefusal(t *testing.T) {
+func TestTokenServerFailureIsTemporary(t *testing.T) {
 	t.Parallel()
 	for desc, bad := range map[string]handler{
 		"connection closed": hangUp, "not HTTP": notHTTP, "truncated": truncated, "HTML page": htmlPage,
@@ -135,7 +135,7 @@ func (w *testRegistry) read(s *Source) error {
 	return nil
 }
 
-func TestATokenThatExpiresIsReplaced(t *testing.T) {
+func TestExpiredTokenIsReplaced(t *testing.T) {
 	w := startRegistry(t)
 	k := &tokenServer{uses: 2}
 	w.before = k.before(w)
@@ -153,7 +153,7 @@ func TestATokenThatExpiresIsReplaced(t *testing.T) {
 	}
 }
 
-func TestAShortTroubleIsWaitedFor(t *testing.T) {
+func TestResolveRetriesTemporaryError(t *testing.T) {
 	t.Parallel()
 	for desc, bad := range map[string]handler{
 		"429": func(rw http.ResponseWriter, r *http.Request) bool {
@@ -176,7 +176,7 @@ func TestAShortTroubleIsWaitedFor(t *testing.T) {
 	}
 }
 
-func TestALayerThatBreaksOffGoesOn(t *testing.T) {
+func TestInterruptedLayerIsRetryable(t *testing.T) {
 	w := startRegistry(t)
 	d := w.layer()
 	var requests atomic.Int32
@@ -210,7 +210,7 @@ func TestALayerThatBreaksOffGoesOn(t *testing.T) {
 }
 
 // A mirror may be incomplete or down, so the registry's error takes precedence.
-func TestTheRegistrysWordCountsNotItsMirrors(t *testing.T) {
+func TestRegistryErrorOverridesMirror(t *testing.T) {
 	t.Parallel()
 	const missing, temporary, found = "missing", "temporary", "found"
 	down := handler(hangUp)
@@ -269,7 +269,7 @@ func TestTheRegistrysWordCountsNotItsMirrors(t *testing.T) {
 }
 
 // A mirror may serve corrupt data.
-func TestAfterAWrongLayerAnotherHostIsAsked(t *testing.T) {
+func TestAvoidSwitchesHost(t *testing.T) {
 	w := startRegistry(t)
 	var requests atomic.Int32
 	mirror := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
@@ -328,7 +328,7 @@ func TestEachCredentialIsTried(t *testing.T) {
 }
 
 // A config.json copied from a laptop may name a helper that is not installed on the node.
-func TestAMissingHelperEndsNoPullThatNeedsNoLogin(t *testing.T) {
+func TestMissingHelperAllowsPublicPull(t *testing.T) {
 	t.Parallel()
 	w := startRegistry(t)
 	k := &tokenServer{}
@@ -348,7 +348,7 @@ func TestAMissingHelperEndsNoPullThatNeedsNoLogin(t *testing.T) {
 	}
 }
 
-func TestARegistryTokenIsShownAsItIs(t *testing.T) {
+func TestRegistryTokenIsSentAsIs(t *testing.T) {
 	w := startRegistry(t)
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 		if r.Header.Get("Authorization") == "Bearer ready-made" {
@@ -368,7 +368,7 @@ func TestARegistryTokenIsShownAsItIs(t *testing.T) {
 }
 
 // The registry uses plain HTTP, but its configuration also has TLS settings.
-func TestPlainHTTPWithSettingsForTLS(t *testing.T) {
+func TestPlainHTTPWithTLSSettings(t *testing.T) {
 	w := startRegistry(t)
 	requireBasicAuth(t, w, "ann", "s3cret")
 	keys, err := ParseKeys(dockerConfig("plain.example:5000", "ann", "s3cret"))
@@ -382,7 +382,7 @@ func TestPlainHTTPWithSettingsForTLS(t *testing.T) {
 	}
 }
 
-func TestADialTimeoutThatIsWrittenDownHolds(t *testing.T) {
+func TestConfiguredDialTimeout(t *testing.T) {
 	t.Parallel()
 	w := startRegistry(t)
 	full := blackholeAddr(t)
@@ -418,7 +418,7 @@ func blackholeAddr(t *testing.T) string {
 	return addr
 }
 
-func TestAProxyNeedsNoScheme(t *testing.T) {
+func TestProxyWithoutScheme(t *testing.T) {
 	for value, want := range map[string]string{
 		"proxy.example:3128": "proxy.example:3128", "http://proxy.example:3128": "proxy.example:3128", "127.0.0.1:3128": "127.0.0.1:3128",
 		"https://proxy.example": "proxy.example:443", "proxy.example": "proxy.example:80",
@@ -430,9 +430,9 @@ func TestAProxyNeedsNoScheme(t *testing.T) {
 	}
 }
 
-var _ image.Refusal = (*Error)(nil)
+var _ image.RetryError = (*Error)(nil)
 
-func TestRetryAfterMayBeADate(t *testing.T) {
+func TestRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tests := map[string]struct{ lo, hi time.Duration }{
 			"7": {7 * time.Second, 7 * time.Second}, "86400": {time.Hour, time.Hour}, "": {}, "soon": {}, "-1": {},

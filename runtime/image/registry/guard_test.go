@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestAddressesOfThisMachineAreNoRegistries(t *testing.T) {
+func TestUnconfiguredLocalRegistryIsRejected(t *testing.T) {
 	w := startRegistry(t)
 	w.opt.ConfigDir = t.TempDir() // the registry is no longer configured
 	var requests atomic.Int32
@@ -25,7 +25,7 @@ func TestAddressesOfThisMachineAreNoRegistries(t *testing.T) {
 	}
 }
 
-func TestARedirectDoesNotLeadToThisMachine(t *testing.T) {
+func TestRedirectToLocalAddressIsRejected(t *testing.T) {
 	w := startRegistry(t)
 	var requests atomic.Int32
 	inside := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))

@@ -123,7 +123,7 @@ func ParseKeys(data []byte) (Keys, error) {
 
 // WithoutHelpers returns the credentials without their credential helpers. Use it for credentials
 // from users: only the host's administrator may choose programs to run on it.
-func (k Keys) Plain() Keys { return Keys{entries: k.entries} }
+func (k Keys) WithoutHelpers() Keys { return Keys{entries: k.entries} }
 
 func (a login) entry() (entry, error) {
 	user, secret := a.Username, a.Password

@@ -128,7 +128,7 @@ func FuzzParseKeys(f *testing.F) {
 }
 
 // A user's Secret must not be able to run programs on the host.
-func TestPlainKeysRunNoHelper(t *testing.T) {
+func TestWithoutHelpers(t *testing.T) {
 	dir := t.TempDir()
 	mark := filepath.Join(dir, "ran")
 	if err := os.WriteFile(filepath.Join(dir, "docker-credential-evil"), []byte("#!/bin/sh\ntouch "+mark+"\n"), 0o700); err != nil { //nolint:gosec // must be executable
@@ -140,7 +140,7 @@ func TestPlainKeysRunNoHelper(t *testing.T) {
 		t.Fatal(err)
 	}
 	for host, want := range map[string]string{"a.example": "p", "b.example": "", "c.example": ""} {
-		if _, secret, err := findOne(t, []Keys{keys.Plain()}, host, "web"); err != nil || secret != want {
+		if _, secret, err := findOne(t, []Keys{keys.WithoutHelpers()}, host, "web"); err != nil || secret != want {
 			t.Errorf("%s: secret %q, %v, want %q", host, secret, err, want)
 		}
 	}

@@ -35,7 +35,7 @@ func dockerConfig(host, user, password string) []byte {
 	return fmt.Appendf(nil, `{"auths":{%q:{"auth":%q}}}`, host, base64.StdEncoding.EncodeToString([]byte(user+":"+password)))
 }
 
-func TestCredentialsOpenARegistry(t *testing.T) {
+func TestBasicAuth(t *testing.T) {
 	w := startRegistry(t)
 	requireBasicAuth(t, w, "ann", "s3cret")
 	right, err := ParseKeys(dockerConfig("http://"+w.host+"/v2/", "ann", "s3cret"))
@@ -74,7 +74,7 @@ func TestCredentialsOpenARegistry(t *testing.T) {
 }
 
 // A registry can name any token realm. Credentials must not be sent to it unencrypted.
-func TestCredentialsDoNotTravelInTheClear(t *testing.T) {
+func TestCredentialsAreNotSentUnencrypted(t *testing.T) {
 	w := startRegistry(t)
 	var requests atomic.Int32
 	tokens, err := net.Listen("tcp", "127.0.0.1:0")

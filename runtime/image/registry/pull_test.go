@@ -83,7 +83,7 @@ func slow(rw http.ResponseWriter, r *http.Request) bool {
 }
 
 // Any request of a pull may get a bad response.
-func TestAPullOutlivesABadAnswerWhereverItComes(t *testing.T) {
+func TestPullSurvivesOneBadResponse(t *testing.T) {
 	t.Parallel()
 	bad := map[string]handler{
 		"429": func(rw http.ResponseWriter, r *http.Request) bool {

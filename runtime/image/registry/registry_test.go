@@ -107,7 +107,7 @@ func (w *testRegistry) layer() image.Descriptor {
 	return image.Descriptor{Digest: d.String(), Size: size, MediaType: "application/vnd.docker.image.rootfs.diff.tar.gzip"}
 }
 
-func TestAnImageIsResolvedAndRead(t *testing.T) {
+func TestResolveAndRead(t *testing.T) {
 	w := startRegistry(t)
 	want, err := w.img.Digest()
 	if err != nil {
@@ -132,7 +132,7 @@ func TestAnImageIsResolvedAndRead(t *testing.T) {
 	}
 }
 
-func TestALayerIsReadFromItsMiddle(t *testing.T) {
+func TestBlobWithOffset(t *testing.T) {
 	const from = 40_000
 	layers := func(w *testRegistry) []byte {
 		l, err := w.img.Layers()
@@ -203,7 +203,7 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return c.ResponseWriter.Write(p)
 }
 
-func TestRefusalsAreToldInTheRegistrysWords(t *testing.T) {
+func TestErrorResponses(t *testing.T) {
 	t.Parallel()
 	respond := func(status int, body string) func(http.ResponseWriter, *http.Request) bool {
 		return func(w http.ResponseWriter, _ *http.Request) bool {
@@ -246,7 +246,7 @@ func TestRefusalsAreToldInTheRegistrysWords(t *testing.T) {
 				t.Errorf("got %q, status %d, denied %v, unreachable %v; want %q in it, %d, %v, %v",
 					e, e.Status, e.Denied(), e.Unreachable(), tt.want, tt.status, tt.denied, tt.unreachable)
 			}
-			if after, _ := e.Again(); tt.status != 0 && after != 7*time.Second {
+			if after, _ := e.ShouldRetry(); tt.status != 0 && after != 7*time.Second {
 				t.Errorf("retry delay = %v, want 7s", after)
 			}
 			if n := requests.Load(); n > 6 {
@@ -277,7 +277,7 @@ func notHTTP(w http.ResponseWriter, _ *http.Request) bool {
 }
 
 // If HEAD is not supported, the digest comes from fetching the manifest.
-func TestARegistryThatCannotHEAD(t *testing.T) {
+func TestRegistryWithoutHEAD(t *testing.T) {
 	w := startRegistry(t)
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodHead {
@@ -292,7 +292,7 @@ func TestARegistryThatCannotHEAD(t *testing.T) {
 	}
 }
 
-func TestMirrorsAreAskedFirst(t *testing.T) {
+func TestMirrorsAreTriedFirst(t *testing.T) {
 	w := startRegistry(t)
 	upstream := "registry.example"
 	dir := filepath.Join(w.opt.ConfigDir, upstream)
@@ -310,7 +310,7 @@ func TestMirrorsAreAskedFirst(t *testing.T) {
 	}
 }
 
-func TestASlowRegistryIsGivenUp(t *testing.T) {
+func TestSlowRegistryTimesOut(t *testing.T) {
 	t.Parallel()
 	w := startRegistry(t)
 	release := make(chan struct{})

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestBuildWithoutSeccompServesNothing(t *testing.T) {
+func TestServeRequiresSeccomp(t *testing.T) {
 	t.Parallel()
 	if err := serve(t.TempDir()); !errors.Is(err, errNoSeccomp) {
 		t.Errorf("serve = %v, want %v", err, errNoSeccomp)

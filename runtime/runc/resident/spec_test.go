@@ -42,7 +42,7 @@ func TestContainersDoNotShareDefaultDevices(t *testing.T) {
 	}
 }
 
-func TestNewProcessRejectsWhatItCannotApply(t *testing.T) {
+func TestNewProcessRejectsUnsupportedSettings(t *testing.T) {
 	t.Parallel()
 	valid := func() *specs.Process {
 		return &specs.Process{Args: []string{"true"}, Cwd: "/", Capabilities: &specs.LinuxCapabilities{}}

@@ -66,10 +66,10 @@ const (
 )
 
 // ErrUnavailable indicates that no resident process is available. The request was not sent.
-var ErrNone = errors.New("no resident runc process is available")
+var ErrUnavailable = errors.New("no resident runc process is available")
 
 // ErrExited indicates that the resident process exited during a request, whose outcome is unknown.
-var ErrEnded = errors.New("runc exited before completing the request")
+var ErrExited = errors.New("runc exited before completing the request")
 
 // Call sends a request with the arguments of a runc command. It returns ErrUnavailable if there is
 // no resident process.
@@ -77,13 +77,13 @@ func (c *Client) Call(stdio [3]*os.File, args []string) (*Call, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cfg.Program == "" || time.Now().Before(c.notBefore) {
-		return nil, ErrNone
+		return nil, ErrUnavailable
 	}
 	if c.current == nil {
 		if err := c.start(); err != nil {
 			c.log.Warn("failed to start resident runc; temporarily using one runc per container", "err", err)
 			c.notBefore = time.Now().Add(retryAfter)
-			return nil, ErrNone
+			return nil, ErrUnavailable
 		}
 	}
 	local, remote, err := socketPair()
@@ -104,7 +104,7 @@ func (c *Client) Call(stdio [3]*os.File, args []string) (*Call, error) {
 	_, _, err = c.current.requests.WriteMsgUnix([]byte(strings.Join(args, "\x00")), unix.UnixRights(fds...), nil)
 	runtime.KeepAlive(stdio)
 	if err != nil {
-		return nil, errors.Join(ErrNone, err, local.Close()) // the process has just exited
+		return nil, errors.Join(ErrUnavailable, err, local.Close()) // the process has just exited
 	}
 	c.current.calls++
 	c.current.idleTimer.Stop()
@@ -134,7 +134,7 @@ func (c *Client) start() error {
 	}
 	defer remote.Close()
 	cmd := exec.Command(c.cfg.Program, "--root", c.cfg.Root, "serve") //nolint:gosec // our own binary
-	Inherit(cmd)
+	ConfigureCommand(cmd)
 	cmd.ExtraFiles = []*os.File{remote}
 	stderr := &prefixBuffer{}
 	cmd.Stderr = stderr
@@ -262,17 +262,17 @@ func (c *Call) finish() {
 // done first, abort is called repeatedly to kill whatever is being started. If that does not end
 // the call, the call is abandoned. For a container start, that kills the resident process and fails
 // all of its other calls.
-func (c *Call) Done(ctx context.Context, abort func()) error {
+func (c *Call) Wait(ctx context.Context, abort func()) error {
 	defer c.finish()
 	replied := make(chan struct{})
 	var wg sync.WaitGroup
-	wg.Go(func() { AbortAtEnd(ctx, replied, abort, c.giveUp) })
+	wg.Go(func() { AbortOnCancel(ctx, replied, abort, c.giveUp) })
 	text, err := c.read(maxReply)
 	close(replied)
 	wg.Wait()
 	switch {
 	case err != nil:
-		return errors.Join(ErrEnded, ctx.Err())
+		return errors.Join(ErrExited, ctx.Err())
 	case text[0] == '+':
 		return nil
 	case ctx.Err() != nil: // the error was caused by abort
@@ -301,7 +301,7 @@ func (e *RefusedError) Error() string { return "runc: " + e.Text }
 
 // AbortOnCancel interrupts an operation if ctx is done before done is closed. It calls abort
 // repeatedly, because the process to kill may not exist yet, and calls giveUp after abortTimeout.
-func AbortAtEnd(ctx context.Context, done <-chan struct{}, abort, giveUp func()) {
+func AbortOnCancel(ctx context.Context, done <-chan struct{}, abort, giveUp func()) {
 	select {
 	case <-done:
 		return
@@ -323,18 +323,18 @@ func (c *Call) read(size int) (string, error) {
 	text := make([]byte, size)
 	n, err := c.conn.Read(text)
 	if err == nil && n == 0 {
-		err = ErrEnded
+		err = ErrExited
 	}
 	return string(text[:max(n, 0)]), err
 }
 
 // AwaitExit waits for the started process to exit, records its status with write, and then lets the
 // resident process reap it. If either side dies first, the shim does both.
-func (c *Call) End(write func(shim.Exit) error) (shim.Exit, error) {
+func (c *Call) AwaitExit(write func(shim.Exit) error) (shim.Exit, error) {
 	e := shim.Exit{}
 	text, err := c.read(maxExitReply)
 	if err != nil {
-		return e, ErrEnded
+		return e, ErrExited
 	}
 	var (
 		status uint32
@@ -355,9 +355,9 @@ func (c *Call) End(write func(shim.Exit) error) (shim.Exit, error) {
 }
 
 // RecordExit waits for a detached process to exit and writes its exit file in the shim's directory.
-func (c *Call) SeeOff() {
+func (c *Call) RecordExit() {
 	defer func() { _ = c.conn.Close() }()
-	_, _ = c.End(func(e shim.Exit) error {
+	_, _ = c.AwaitExit(func(e shim.Exit) error {
 		stat, err := shim.ReadStat(e.PID)
 		if err != nil {
 			return err
@@ -377,7 +377,7 @@ func (w *prefixBuffer) Write(text []byte) (int, error) {
 
 // ConfigureCommand isolates a runc command from this process, so that containers inherit nothing
 // from the agent.
-func Inherit(cmd *exec.Cmd) {
+func ConfigureCommand(cmd *exec.Cmd) {
 	cmd.Args[0] = "runc"
 	// runc passes GOMAXPROCS to the process that becomes the container, where more threads only add
 	// cost.

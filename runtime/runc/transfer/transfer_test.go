@@ -53,7 +53,7 @@ func tree(t *testing.T, dir string) []string {
 	return out
 }
 
-func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	from := filepath.Join(dir, "from")
@@ -132,7 +132,7 @@ func FuzzUnpack(f *testing.F) {
 	})
 }
 
-func TestCopiesAreBounded(t *testing.T) {
+func TestLimits(t *testing.T) {
 	t.Parallel()
 	c := &copier{entries: tarcopy.MaxEntries}
 	if err := c.count(1); err == nil {
@@ -154,7 +154,7 @@ func TestCopiesAreBounded(t *testing.T) {
 }
 
 // Sparse files stay sparse, and hard links are recorded in the archive.
-func TestHolesAndOtherNamesOutliveACopy(t *testing.T) {
+func TestSparseFilesAndHardLinks(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
@@ -201,7 +201,7 @@ func TestHolesAndOtherNamesOutliveACopy(t *testing.T) {
 	}
 }
 
-func TestWhatTheKernelMakesUpIsPackedWhole(t *testing.T) {
+func TestPackPseudoFiles(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"/proc/version", "/sys/kernel/mm/transparent_hugepage/enabled"} {
 		want, err := os.ReadFile(name)
@@ -225,7 +225,7 @@ func TestWhatTheKernelMakesUpIsPackedWhole(t *testing.T) {
 	}
 }
 
-func TestACopyThatBreaksOffLeavesNothingHalf(t *testing.T) {
+func TestTruncatedArchiveLeavesNoPartialFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")

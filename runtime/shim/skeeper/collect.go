@@ -200,7 +200,7 @@ func (c *collector) scan() {
 // open starts reading a container's output.
 func (c *collector) open(id string) {
 	dir := c.dir.LogDir(id)
-	if c.sinks[id] != nil || exists(dir+"/"+shim.ClosedAt) {
+	if c.sinks[id] != nil || exists(dir+"/"+shim.ClosedFile) {
 		return
 	}
 	s := newSink(dir)
@@ -211,7 +211,7 @@ func (c *collector) open(id string) {
 	}
 	if s.terminal {
 		c.sinks[id] = s
-		touch(dir + "/" + shim.OpenedAt)
+		touch(dir + "/" + shim.OpenedFile)
 		return
 	}
 	for i, name := range []string{shim.PipeOut, shim.PipeErr} {
@@ -234,7 +234,7 @@ func (c *collector) open(id string) {
 		c.pipes[int32(fd)] = s //nolint:gosec // descriptors are small
 	}
 	c.sinks[id] = s
-	touch(dir + "/" + shim.OpenedAt)
+	touch(dir + "/" + shim.OpenedFile)
 }
 
 // finish drains a container's output and closes its log.
@@ -254,7 +254,7 @@ func (c *collector) finish(id string) {
 			_ = c.dir.RemovePipe(id, name)
 		}
 		_ = os.Remove(dir + "/" + shim.Console)
-		touch(dir + "/" + shim.ClosedAt)
+		touch(dir + "/" + shim.ClosedFile)
 	}
 	_ = os.Remove(dir + shim.InputEnd)
 	_ = os.Remove(dir + shim.EndMark)

@@ -140,7 +140,7 @@ func (p *testPod) expectStopped(when string) (frozenCount int64) {
 	return frozenCount
 }
 
-func TestALeaseThatRunsOutFreezesAndThenKills(t *testing.T) {
+func TestExpiredLeaseFreezesThenKills(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)
 	f := p.fence()
@@ -183,7 +183,7 @@ func TestALeaseThatRunsOutFreezesAndThenKills(t *testing.T) {
 	p.expectRunning("new lease")
 }
 
-func TestAShimThatBeginsFindsALeaseThatHasRunOut(t *testing.T) {
+func TestNewShimEnforcesExistingLease(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		frozen      bool // by the previous shim
@@ -221,7 +221,7 @@ func TestAShimThatBeginsFindsALeaseThatHasRunOut(t *testing.T) {
 	}
 }
 
-func TestALeaseOfAnotherBootMeansNothing(t *testing.T) {
+func TestLeaseFromPreviousBootIsIgnored(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)
 	p.lease(time.Second, 2*time.Second)
@@ -233,7 +233,7 @@ func TestALeaseOfAnotherBootMeansNothing(t *testing.T) {
 
 // After a downgrade, an older agent writes its leases to disk. A stale lease that a newer agent
 // left in memory must not kill the Pod, and vice versa.
-func TestOfTwoLeasesTheLaterCounts(t *testing.T) {
+func TestLaterLeaseWins(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)
 	p.lease(8*time.Second, 10*time.Second)
@@ -264,7 +264,7 @@ func TestOfTwoLeasesTheLaterCounts(t *testing.T) {
 	p.expectRunning("later lease in memory")
 }
 
-func TestAFenceSparesAPodWhoseLeaseIsRenewedWhileItLooks(t *testing.T) {
+func TestLeaseRenewedDuringEnforce(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)
 	p.expectRunning("at the start")

@@ -22,7 +22,7 @@ func (p *testPod) freeze(until time.Duration) {
 	}
 }
 
-func TestAFrozenPodGoesOnAtTheEndWhateverBecameOfTheAgent(t *testing.T) {
+func TestFreezeEndsAtDeadline(t *testing.T) {
 	t.Parallel()
 	for name, restarted := range map[string]bool{"same shim": false, "restarted shim": true} {
 		t.Run(name, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestAFrozenPodGoesOnAtTheEndWhateverBecameOfTheAgent(t *testing.T) {
 	}
 }
 
-func TestAFreezeAndALeaseDoNotEndEachOther(t *testing.T) {
+func TestFreezeAndLeaseAreIndependent(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)
 	p.expectRunning("at the start")

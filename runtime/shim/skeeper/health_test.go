@@ -52,7 +52,7 @@ func (m *manager) expect(line string) string {
 	}
 }
 
-func TestServiceManagerIsTold(t *testing.T) {
+func TestNotifiesServiceManager(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "heartbeat")
 	m := s.newManager()
@@ -73,7 +73,7 @@ func TestServiceManagerIsTold(t *testing.T) {
 	}
 }
 
-func TestAgentWithoutABeatIsNotReady(t *testing.T) {
+func TestAgentWithoutHeartbeatIsNotReady(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	m := s.newManager()
@@ -89,7 +89,7 @@ func TestAgentWithoutABeatIsNotReady(t *testing.T) {
 
 // The service manager's variables are meant for the shim. A container runtime under the agent would
 // act on them.
-func TestAgentIsSparedTheServiceManager(t *testing.T) {
+func TestAgentEnvOmitsServiceManager(t *testing.T) {
 	t.Setenv(notifySocket, "/nowhere")
 	t.Setenv("WATCHDOG_USEC", "30000000")
 	t.Setenv("KEPT", "1")
@@ -151,7 +151,7 @@ func TestFailedReloadChangesNothing(t *testing.T) {
 	}
 }
 
-func TestReplaceWithoutAShim(t *testing.T) {
+func TestReplaceWithoutShim(t *testing.T) {
 	t.Parallel()
 	dir := shim.Dir(t.TempDir())
 	if err := dir.Replace(t.Context()); err == nil || !strings.Contains(err.Error(), "no shim") {
@@ -159,7 +159,7 @@ func TestReplaceWithoutAShim(t *testing.T) {
 	}
 }
 
-func TestSilentAgentIsEnded(t *testing.T) {
+func TestSilentAgentIsKilled(t *testing.T) {
 	t.Parallel()
 	ago := func(d time.Duration) time.Time { return time.Now().Add(-d) }
 	for _, c := range []struct {

@@ -32,7 +32,7 @@ import (
 func init() { runtime.LockOSThread() }
 
 func main() {
-	if len(os.Args) == 2 && os.Args[1] == shim.PauseVerb {
+	if len(os.Args) == 2 && os.Args[1] == shim.PauseCommand {
 		pause()
 	}
 	if len(os.Args) < 4 || os.Args[2] != "--" {
@@ -50,16 +50,16 @@ func main() {
 // run runs the shim and returns its exit code.
 func run(dir shim.Dir, argv []string) (int, error) {
 	inherited, terminals := takeInherited()
-	if err := dir.Make(); err != nil {
+	if err := dir.Create(); err != nil {
 		return 0, err
 	}
 	lock, err := lockFile(dir.Lock())
 	if err != nil {
-		dir.DropReload()
+		dir.DiscardReload()
 		return 0, err
 	}
 	defer lock.Close()
-	if err := dir.TakeReload(); err != nil {
+	if err := dir.CommitReload(); err != nil {
 		return 0, err
 	}
 	if err := becomeSubreaper(); err != nil {

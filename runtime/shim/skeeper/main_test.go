@@ -162,7 +162,7 @@ func (s *fixture) await(path string, ready func() bool) {
 	}
 }
 
-func TestAnAgentThatWillNeverWorkEndsItsShim(t *testing.T) {
+func TestFatalAgentExitStopsShim(t *testing.T) {
 	t.Parallel()
 	for role, want := range map[string]int{"misconfigured": 2, "removed": shim.ExitRemoved} {
 		t.Run(role, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestAnAgentThatWillNeverWorkEndsItsShim(t *testing.T) {
 	}
 }
 
-func TestAgentIsStartedAgain(t *testing.T) {
+func TestAgentIsRestarted(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	s.start()
@@ -198,7 +198,7 @@ func TestAgentIsStartedAgain(t *testing.T) {
 	}
 }
 
-func TestAgentIsHeldBack(t *testing.T) {
+func TestHoldFileDelaysRestart(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	s.start()
@@ -238,7 +238,7 @@ func TestTermStopsAgentThenShim(t *testing.T) {
 	}
 }
 
-func TestAnAbortedShimEndsByTheSignal(t *testing.T) {
+func TestAbortedShimDiesOfSignal(t *testing.T) {
 	t.Setenv(shim.TracebackEnv, "single") // set by an operator; Go uses the first value in the environment
 	s := newFixture(t, "agent")
 	s.start()
@@ -256,7 +256,7 @@ func TestAnAbortedShimEndsByTheSignal(t *testing.T) {
 	_ = syscall.Kill(agent, syscall.SIGKILL)
 }
 
-func TestOrphansAreReapedAndTheirEndIsKept(t *testing.T) {
+func TestOrphanExitsAreRecorded(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "orphans")
 	release := filepath.Join(string(s.dir), "go")
@@ -314,7 +314,7 @@ func TestOrphansAreReapedAndTheirEndIsKept(t *testing.T) {
 	}
 }
 
-func TestAnotherShimDismissesTheAgentOfADeadOne(t *testing.T) {
+func TestNewShimStopsOrphanedAgent(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	s.start()
@@ -333,7 +333,7 @@ func TestAnotherShimDismissesTheAgentOfADeadOne(t *testing.T) {
 	}
 }
 
-func TestTwoShimsDoNotShareAFolder(t *testing.T) {
+func TestDirectoryLock(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	s.start()

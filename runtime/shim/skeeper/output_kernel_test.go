@@ -16,7 +16,7 @@ import (
 func TestFullDiskDropsAndCounts(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
-	if err := s.dir.Make(); err != nil {
+	if err := s.dir.Create(); err != nil {
 		t.Fatal(err)
 	}
 	if err := syscall.Mount("skein-test", s.dir.Logs(), "tmpfs", 0, "size=256k"); err != nil {

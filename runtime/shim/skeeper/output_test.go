@@ -50,7 +50,7 @@ func (s *fixture) text(id string) string {
 	return out.String()
 }
 
-func TestOutputReachesTheDisk(t *testing.T) {
+func TestOutputIsWrittenToDisk(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	s.start()
@@ -141,7 +141,7 @@ func TestFIFOsAreInMemory(t *testing.T) {
 			t.Errorf("log of %s = %q", id, got)
 		}
 	}
-	if !exists(filepath.Join(s.dir.LogDir("boot"), shim.ClosedAt)) {
+	if !exists(filepath.Join(s.dir.LogDir("boot"), shim.ClosedFile)) {
 		t.Error("the log of a container from a previous boot is still open")
 	}
 	if entries, err := os.ReadDir(filepath.Join(s.dir.Memory(), "pipes")); err != nil || len(entries) > 0 {
@@ -171,7 +171,7 @@ func TestOutputIsBounded(t *testing.T) {
 		t.Errorf("the last lines are %q", text[max(0, len(text)-40):])
 	}
 	var size int64
-	for _, name := range []string{shim.LogNow, shim.LogOld} {
+	for _, name := range []string{shim.CurrentLog, shim.RotatedLog} {
 		info, err := os.Stat(filepath.Join(s.dir.LogDir("c"), name))
 		if err != nil {
 			t.Fatal(err)
@@ -185,7 +185,7 @@ func TestOutputIsBounded(t *testing.T) {
 
 // A follower that is slower than the container misses rotated output. It gets a notice with the
 // number of missed lines in their place, and never a line that was not written.
-func TestWhatWasRotatedAwayIsTold(t *testing.T) {
+func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	s.start()
@@ -240,7 +240,7 @@ func TestWhatWasRotatedAwayIsTold(t *testing.T) {
 	_, _ = stdout.WriteString("a line of 0\n")
 	var text strings.Builder
 	s.must(s.dir.FollowLog(t.Context(), "bytes", shim.FromFirst, func(stream byte, _ time.Time, data []byte) error {
-		if notice := shim.Remark(stream, data); notice != "" {
+		if notice := shim.Notice(stream, data); notice != "" {
 			data = []byte(notice + "\n")
 		}
 		if text.Write(data); text.Len() == len(data) {
@@ -251,7 +251,7 @@ func TestWhatWasRotatedAwayIsTold(t *testing.T) {
 	check(true, strings.Split(strings.TrimSpace(text.String()), "\n"))
 }
 
-func TestAHundredWritersCostLittle(t *testing.T) {
+func TestMemoryUseWithManyWriters(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	s.start()
@@ -295,10 +295,10 @@ func TestAHundredWritersCostLittle(t *testing.T) {
 }
 
 // Without a shim, EndLog closes the log without draining it.
-func TestEndLogDoesNotWaitForADeadShim(t *testing.T) {
+func TestEndLogWithoutShim(t *testing.T) {
 	t.Parallel()
 	d := shim.Dir(t.TempDir())
-	if err := d.Make(); err != nil {
+	if err := d.Create(); err != nil {
 		t.Fatal(err)
 	}
 	streams, err := d.OpenLog("c", shim.LogOptions{})
@@ -319,7 +319,7 @@ func TestEndLogDoesNotWaitForADeadShim(t *testing.T) {
 	}
 }
 
-func TestTheShimCarriesNothingHeavy(t *testing.T) {
+func TestNoHeavyImports(t *testing.T) {
 	t.Parallel()
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {
@@ -334,12 +334,12 @@ func TestTheShimCarriesNothingHeavy(t *testing.T) {
 }
 
 // The rotated file of a container with little output eventually expires.
-func TestOldOutputOfAQuietContainerGoes(t *testing.T) {
+func TestRotatedLogExpires(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	s := newSink(dir)
 	defer s.close()
-	old := filepath.Join(dir, shim.LogOld)
+	old := filepath.Join(dir, shim.RotatedLog)
 	if err := os.WriteFile(old, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -352,7 +352,7 @@ func TestOldOutputOfAQuietContainerGoes(t *testing.T) {
 	if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("not removed after the retention period: %v", err)
 	}
-	if _, err := os.Stat(filepath.Join(dir, shim.LogNow)); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, shim.CurrentLog)); err != nil {
 		t.Errorf("the current file was removed: %v", err)
 	}
 }

@@ -17,7 +17,7 @@ func execShim(s *fixture, reload string) *exec.Cmd {
 	return cmd
 }
 
-func TestAStartByMistakeDoesNotChangeWhatAReloadExecutes(t *testing.T) {
+func TestSecondShimDoesNotChangeReloadFile(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")
 	first := execShim(s, "first")

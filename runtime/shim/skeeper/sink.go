@@ -26,14 +26,14 @@ type sink struct {
 	size        int64
 	lost        int64 // bytes dropped since the last successful write
 
-	pos      shim.Mark // position after the last written frame
-	posStale bool      // pos does not include what a previous shim wrote to the file
+	pos      shim.Position // position after the last written frame
+	posStale bool          // pos does not include what a previous shim wrote to the file
 }
 
 func newSink(dir string) *sink {
 	s := &sink{dir: dir, pipes: [2]int{-1, -1}, input: -1, console: -1, file: -1}
 	limit := int64(shim.DefaultLogLimit)
-	if text, err := os.ReadFile(dir + "/" + shim.LimitAt); err == nil {
+	if text, err := os.ReadFile(dir + "/" + shim.LimitFile); err == nil {
 		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
 			limit = max(n, minLimit)
 		}
@@ -41,15 +41,15 @@ func newSink(dir string) *sink {
 	s.maxFileSize = limit / 2
 	s.chunk = int(min(s.maxFileSize/4, shim.MaxFrame))
 	s.open()
-	if old := s.dir + "/" + shim.LogOld; s.size == 0 && exists(old) { // a previous shim exited during a rotation
-		s.pos = shim.EndOf(old)
+	if old := s.dir + "/" + shim.RotatedLog; s.size == 0 && exists(old) { // a previous shim exited during a rotation
+		s.pos = shim.EndPosition(old)
 		s.pos.File++
 	}
 	return s
 }
 
 func (s *sink) open() {
-	fd, err := syscall.Open(s.dir+"/"+shim.LogNow, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_APPEND|syscall.O_CLOEXEC|syscall.O_NOFOLLOW, 0o600)
+	fd, err := syscall.Open(s.dir+"/"+shim.CurrentLog, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_APPEND|syscall.O_CLOEXEC|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return
 	}
@@ -85,7 +85,7 @@ func (s *sink) write(frame []byte) {
 		s.lost += int64(len(frame) - shim.HeaderLen)
 		return
 	}
-	s.pos.Pass(frame[3], frame[shim.HeaderLen:])
+	s.pos.Advance(frame[3], frame[shim.HeaderLen:])
 }
 
 // flushLost writes a frame that records the number of lost bytes, if any.
@@ -119,11 +119,11 @@ func (s *sink) append(frame []byte) bool {
 // rotate replaces the rotated file with the current one and starts a new file.
 func (s *sink) rotate() {
 	if s.posStale {
-		s.pos, s.posStale = shim.EndOf(s.dir+"/"+shim.LogNow), false
+		s.pos, s.posStale = shim.EndPosition(s.dir+"/"+shim.CurrentLog), false
 	}
 	s.pos.File++
 	s.close()
-	_ = os.Rename(s.dir+"/"+shim.LogNow, s.dir+"/"+shim.LogOld)
+	_ = os.Rename(s.dir+"/"+shim.CurrentLog, s.dir+"/"+shim.RotatedLog)
 	s.size = 0
 	s.open()
 }
@@ -133,7 +133,7 @@ const rotatedLogRetention = 7 * 24 * time.Hour
 
 // expire removes the rotated file once its newest output is older than rotatedLogRetention.
 func (s *sink) expire(now time.Time) {
-	old := s.dir + "/" + shim.LogOld
+	old := s.dir + "/" + shim.RotatedLog
 	if info, err := os.Lstat(old); err == nil && now.Sub(info.ModTime()) > rotatedLogRetention {
 		_ = os.Remove(old) // retried at the next sweep
 	}

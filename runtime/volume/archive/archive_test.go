@@ -34,7 +34,7 @@ func save(t *testing.T, dir, id string, base *Index) ([]byte, *Index, *Result) {
 	return out.Bytes(), index, res
 }
 
-func TestADamagedArchiveIsRefused(t *testing.T) {
+func TestDamagedArchiveIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	noError(t, os.WriteFile(filepath.Join(dir, "f"), bytes.Repeat([]byte("skein"), 4000), 0o600))
 	body, _, _ := save(t, dir, "one", nil)
@@ -77,7 +77,7 @@ func forge(t testing.TB, headers ...*tar.Header) []byte {
 	return compressed(t, plain.Bytes())
 }
 
-func TestNothingInAnArchiveLeadsOutOfItsFolder(t *testing.T) {
+func TestUnpackCannotEscapeDirectory(t *testing.T) {
 	outside := t.TempDir()
 	for name, headers := range map[string][]*tar.Header{
 		"dot-dot in a name":                {{Name: "data/../../x", Typeflag: tar.TypeReg}},
@@ -145,7 +145,7 @@ func FuzzReadIndex(f *testing.F) {
 	})
 }
 
-func TestManyEmptyFilesTakeRoom(t *testing.T) {
+func TestEmptyFilesCountTowardLimit(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 100 {
 		noError(t, os.WriteFile(filepath.Join(dir, strconv.Itoa(i)), nil, 0o600))

@@ -112,7 +112,7 @@ func blocks(t *testing.T, path string) int64 {
 	return st.Blocks * 512
 }
 
-func TestAllKindsOfFilesComeBack(t *testing.T) {
+func TestRoundTripAllFileTypes(t *testing.T) {
 	dir, restored := newTestVolume(t), t.TempDir()
 	body, _, res := save(t, dir, "one", nil)
 	if len(body) > 64<<10 {
@@ -134,7 +134,7 @@ func TestAllKindsOfFilesComeBack(t *testing.T) {
 }
 
 // TestRestoreWithTar unpacks archives as described in the package comment.
-func TestTarReadsItBack(t *testing.T) {
+func TestRestoreWithTar(t *testing.T) {
 	dir, byHand := newTestVolume(t), t.TempDir()
 	full, index, _ := save(t, dir, "one", nil)
 	unpackByHand(t, byHand, full)
@@ -195,7 +195,7 @@ func mutateTree(t *testing.T, dir string) {
 	)
 }
 
-func TestChangesComeBackUponTheFullBackup(t *testing.T) {
+func TestIncrementalRoundTrip(t *testing.T) {
 	dir, restored := newTestVolume(t), t.TempDir()
 	noError(t, os.WriteFile(filepath.Join(dir, "large"), bytes.Repeat([]byte("0123456789abcdef"), 1<<16), 0o600))
 	full, index, _ := save(t, dir, "one", nil)

@@ -20,19 +20,19 @@ import (
 // finish applies a committed update, if there is one, and returns the state of the last complete
 // replica, or the zero value if there is none. It resumes from wherever an earlier call was
 // interrupted.
-func (s *Store) finish(ctx context.Context, id string) (Copy, error) {
+func (s *Store) finish(ctx context.Context, id string) (Replica, error) {
 	return s.finishWithBase(ctx, id, nil)
 }
 
 // finishWithBase is like finish, but takes the index of the replica's current data. base may be
 // nil.
-func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Copy, error) {
+func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Replica, error) {
 	if err := s.resolve(id); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	last, err := s.state(id)
-	if errors.Is(err, ErrNoCopy) {
-		return Copy{}, nil
+	if errors.Is(err, ErrNoReplica) {
+		return Replica{}, nil
 	}
 	if err != nil {
 		return last, err
@@ -61,7 +61,7 @@ func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Cop
 	if err != nil {
 		return last, err
 	}
-	next := end.Copy
+	next := end.Replica
 	next.ID, next.Number = id, last.Number+1
 	switch {
 	case base.digest() == end.Index: // interrupted during the last step
@@ -87,8 +87,8 @@ func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Cop
 
 // restart marks a replica as incomplete, because its files are a mix of two points in time that
 // cannot be told apart. The next transfer reuses the files.
-func (s *Store) restart(last Copy) (Copy, error) {
-	next := Copy{ID: last.ID, Generation: last.Generation}
+func (s *Store) restart(last Replica) (Replica, error) {
+	next := Replica{ID: last.ID, Generation: last.Generation}
 	return next, errors.Join(writeJSON(s.replicaPath(last.ID, replicaFile), next), ignoreMissing(os.Remove(s.replicaPath(last.ID, indexFile))))
 }
 
@@ -142,7 +142,7 @@ func survivingFiles(base *index, redo io.ReaderAt) (func(p string) bool, error) 
 
 // redo applies a redo file to the replica's data. It is idempotent, so it can be restarted after an
 // interruption at any point.
-func (s *Store) redo(ctx context.Context, base *index, redo *os.File, next Copy) (Copy, error) {
+func (s *Store) redo(ctx context.Context, base *index, redo *os.File, next Replica) (Replica, error) {
 	survives, err := survivingFiles(base, redo)
 	if err != nil {
 		return next, err
@@ -174,7 +174,7 @@ func (s *Store) redo(ctx context.Context, base *index, redo *os.File, next Copy)
 
 // complete finishes a replica whose file contents have been written. It applies the remaining
 // changes, syncs and verifies the files, and records the new state.
-func (s *Store) complete(ctx context.Context, b *build, target *index, next Copy) (Copy, error) {
+func (s *Store) complete(ctx context.Context, b *build, target *index, next Replica) (Replica, error) {
 	touched := b.touched(target)
 	if err := errors.Join(b.applyIndex(target, touched), b.tree.closeFile()); err != nil {
 		return next, err
@@ -305,15 +305,15 @@ func verifyFile(ctx context.Context, name string, e, old *entry, buf []byte) err
 
 // Verify reads a whole replica and records any differences from what was sent, so that the next
 // transfer repairs them. Run it every few days to detect silent disk corruption.
-func (s *Store) Verify(ctx context.Context, id string) (Copy, error) {
+func (s *Store) Verify(ctx context.Context, id string) (Replica, error) {
 	ctx, release, err := s.acquire(ctx, id)
 	if err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	defer release()
 	c, err := s.finish(ctx, id)
 	if err == nil && c.Number == 0 {
-		err = fmt.Errorf("replica of volume %s: %w", id, ErrNoCopy)
+		err = fmt.Errorf("replica of volume %s: %w", id, ErrNoReplica)
 	}
 	if err != nil {
 		return c, err

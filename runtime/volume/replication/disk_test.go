@@ -25,7 +25,7 @@ func mountDisk(t *testing.T, kind, source, options string) string {
 	return dir
 }
 
-func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
+func TestFullDiskKeepsLastReplica(t *testing.T) {
 	t.Parallel()
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
 	b := Open(mountDisk(t, "tmpfs", "skein", "size=8m"))
@@ -34,7 +34,7 @@ func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
 	if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
 		t.Errorf("first transfer to a small disk: got %v, want ErrFull", err)
 	}
-	if list, err := b.Copies(); err != nil || len(list) != 0 {
+	if list, err := b.Replicas(); err != nil || len(list) != 0 {
 		t.Errorf("replicas after the failure: got %+v, %v; want none", list, err)
 	}
 	write(t, a.volumePath("v1", dataDir, "big"), "small")
@@ -44,7 +44,7 @@ func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
 	if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
 		t.Errorf("update: got %v, want ErrFull", err)
 	}
-	if c, err := b.Copy("v1"); err != nil || c.Number != 1 {
+	if c, err := b.Replica("v1"); err != nil || c.Number != 1 {
 		t.Errorf("last complete replica: got %+v, %v", c, err)
 	}
 	wantText(t, b.replicaPath("v1", dataDir, "a"), "one")
@@ -52,7 +52,7 @@ func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
 }
 
 // TestReplicaSurvivesPowerLoss crashes the receiver at random steps and discards all unsynced data.
-func TestACopyOutlivesALossOfPower(t *testing.T) {
+func TestReplicaSurvivesPowerLoss(t *testing.T) {
 	image := t.TempDir() + "/disk"
 	if err := errors.Join(os.WriteFile(image, nil, 0o600), os.Truncate(image, 64<<20)); err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ func copyOnce(t *testing.T, to, from *Store) Report {
 	return r
 }
 
-func TestADamagedCopyIsFoundAndMended(t *testing.T) {
+func TestDamagedReplicaIsRepaired(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": strings.Repeat("one", 20000), "b": "two", "c/d": "three"})
 	b := Open(memoryDir(t))
 	copyOnce(t, b, a)
@@ -43,15 +43,15 @@ func TestADamagedCopyIsFoundAndMended(t *testing.T) {
 	if err != nil || c.Damaged != 3 { // a, c/d, and the mtime of c
 		t.Fatalf("Verify of a damaged replica: got %+v, %v; want 3 damaged", c, err)
 	}
-	if r := copyOnce(t, b, a); r.Copy.Damaged != 0 || r.Copy.Number != 2 {
-		t.Errorf("next transfer: got %+v", r.Copy)
+	if r := copyOnce(t, b, a); r.Replica.Damaged != 0 || r.Replica.Number != 2 {
+		t.Errorf("next transfer: got %+v", r.Replica)
 	}
 	if diff := describeTree(t, a.volumePath("v1", dataDir)).diff(describeTree(t, b.replicaPath("v1", dataDir))); diff != "" {
 		t.Errorf("replica after the repair:\n%s", diff)
 	}
 }
 
-func TestACopyThatSomebodyWroteToIsMended(t *testing.T) {
+func TestModifiedReplicaIsRepaired(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b": "two"})
 	dir := memoryDir(t)
 	copyOnce(t, Open(dir), a)
@@ -60,7 +60,7 @@ func TestACopyThatSomebodyWroteToIsMended(t *testing.T) {
 	wantText(t, Open(dir).replicaPath("v1", dataDir, "a"), "one")
 }
 
-func TestAVolumeWhoseDiskIsMissingErasesNoCopy(t *testing.T) {
+func TestMissingSourceDoesNotEraseReplica(t *testing.T) {
 	for name, lose := range map[string]func(s *Store) error{
 		"directory missing": func(s *Store) error { return os.RemoveAll(s.volumePath("v1")) },
 		"identity missing":  func(s *Store) error { return ignoreMissing(os.Remove(s.volumePath("v1", identityFile))) },
@@ -89,7 +89,7 @@ func TestAVolumeWhoseDiskIsMissingErasesNoCopy(t *testing.T) {
 	}
 }
 
-func TestWhatWouldFreezeForTooLongIsNotFrozen(t *testing.T) {
+func TestNoFreezeBeyondMaxFreeze(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
 	b := Open(memoryDir(t))
 	busy := func(Progress) { write(t, a.volumePath("v1", dataDir, "a"), time.Now().String()) }
@@ -103,7 +103,7 @@ func TestWhatWouldFreezeForTooLongIsNotFrozen(t *testing.T) {
 	}
 }
 
-func TestAVolumeThatRestsIsNotFrozen(t *testing.T) {
+func TestIdleVolumeIsNotFrozen(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
 	b := Open(memoryDir(t))
 	time.Sleep(2 * clockTick) // file timestamps use the real clock
@@ -124,7 +124,7 @@ type uninterruptible struct{ io.ReadWriter }
 
 func (uninterruptible) Close() error { return nil }
 
-func TestAPromotionEndsACopyThatComesIn(t *testing.T) {
+func TestPromoteCancelsIncomingTransfer(t *testing.T) {
 	for name, listens := range map[string]bool{"between two frames": true, "during the handshake": false} {
 		t.Run(name, func(t *testing.T) {
 			a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
@@ -160,14 +160,14 @@ func TestAPromotionEndsACopyThatComesIn(t *testing.T) {
 	}
 }
 
-func TestACopyWhoseDataSomebodyRemovedIsMadeAnew(t *testing.T) {
+func TestRemovedReplicaIsRecreated(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
 	b := Open(memoryDir(t))
 	copyOnce(t, b, a)
 	if err := os.RemoveAll(b.replicaPath("v1", dataDir)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.Promote(t.Context(), "v1", 2); !errors.Is(err, ErrNoCopy) {
+	if _, err := b.Promote(t.Context(), "v1", 2); !errors.Is(err, ErrNoReplica) {
 		t.Errorf("Promote without data: got %v, want ErrNoReplica", err)
 	}
 	copyOnce(t, b, a)
@@ -176,7 +176,7 @@ func TestACopyWhoseDataSomebodyRemovedIsMadeAnew(t *testing.T) {
 
 // TestCommittedUpdateSurvivesCorruptIndex crashes the receiver after the commit, with none, some or
 // all of the changes applied, and then corrupts the index.
-func TestACommittedCopyOutlivesADamagedIndex(t *testing.T) {
+func TestCommittedUpdateSurvivesCorruptIndex(t *testing.T) {
 	for step, wantNumber := range map[string]int64{"committed": 2, "file c/e": 0, "sync": 2} {
 		t.Run(step, func(t *testing.T) {
 			a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b": "two", "c/d": "three"})
@@ -217,7 +217,7 @@ func TestACommittedCopyOutlivesADamagedIndex(t *testing.T) {
 
 // TestCommittedUpdateIsReapplied crashes the receiver after all files are in place. One of them was
 // partly sent before it was deleted or replaced.
-func TestACommittedCopyIsAppliedOnceMore(t *testing.T) {
+func TestCommittedUpdateIsReapplied(t *testing.T) {
 	long := strings.Repeat("0123456789abcdef", 4<<10) // four blocks
 	for name, change := range map[string]func(path, other string) error{
 		"removed":                 func(path, _ string) error { return os.Remove(path) },

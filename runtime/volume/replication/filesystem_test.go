@@ -82,8 +82,8 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 			write(t, a.volumePath("v1", dataDir, "other"), "x")
 		}
 		r, err := b.copyOne(t.Context(), a, src)
-		if err != nil || !strings.Contains(r.Copy.Warning, `"trusted.large" of "caf\xe9"`) {
-			t.Fatalf("%s: warning %q, %v", step, r.Copy.Warning, err)
+		if err != nil || !strings.Contains(r.Replica.Warning, `"trusted.large" of "caf\xe9"`) {
+			t.Fatalf("%s: warning %q, %v", step, r.Replica.Warning, err)
 		}
 		if c, err := b.Verify(t.Context(), "v1"); err != nil || c.Damaged != 0 {
 			t.Errorf("%s: Verify found %d damaged files, %v", step, c.Damaged, err)
@@ -95,8 +95,8 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 	}
 
 	noErrors(t, unix.Removexattr(file, "trusted.large"))
-	if r, err := b.copyOne(t.Context(), a, src); err != nil || r.Copy.Warning != "" {
-		t.Errorf("without the attribute: warning %q, %v", r.Copy.Warning, err)
+	if r, err := b.copyOne(t.Context(), a, src); err != nil || r.Replica.Warning != "" {
+		t.Errorf("without the attribute: warning %q, %v", r.Replica.Warning, err)
 	}
 
 	noErrors(t, unix.Setxattr(file, "trusted.overlay.redirect", large, 0))

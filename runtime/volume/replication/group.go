@@ -59,10 +59,10 @@ type Progress struct {
 
 // Report is the result of replicating one volume.
 type Report struct {
-	Copy   Copy          // the state of the replica
-	Passes int           // passes while the Pods were running
-	Sent   int64         // bytes sent
-	Frozen time.Duration // duration of Freeze; 0 if it was not called
+	Replica Replica       // the state of the replica
+	Passes  int           // passes while the Pods were running
+	Sent    int64         // bytes sent
+	Frozen  time.Duration // duration of Freeze; 0 if it was not called
 }
 
 // Send replicates a group. conns[i] is connected to the Receive call for g.Members[i], and all of

@@ -84,13 +84,13 @@ func TestGroupIsReplicatedWithOneFreeze(t *testing.T) {
 	d, to := newDatabase(t), Open(memoryDir(t))
 	for range 3 {
 		freezes := 0
-		reports, err := to.CopyFrom(t.Context(), d.store, d.group(&freezes))
+		reports, err := to.ReplicateFrom(t.Context(), d.store, d.group(&freezes))
 		if err != nil || freezes != 1 {
 			t.Fatalf("got %d freezes and error %v, want one freeze", freezes, err)
 		}
 		for _, r := range reports {
-			if r.Copy.At.IsZero() || !r.Copy.At.Equal(reports[0].Copy.At) {
-				t.Errorf("replica of %s is from %v, but the wal replica is from %v", r.Copy.ID, r.Copy.At, reports[0].Copy.At)
+			if r.Replica.At.IsZero() || !r.Replica.At.Equal(reports[0].Replica.At) {
+				t.Errorf("replica of %s is from %v, but the wal replica is from %v", r.Replica.ID, r.Replica.At, reports[0].Replica.At)
 			}
 		}
 	}
@@ -104,7 +104,7 @@ func TestGroupIsReplicatedWithOneFreeze(t *testing.T) {
 func TestGroupCommitIsAtomicAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	d, to := newDatabase(t), Open(memoryDir(t))
-	if _, err := to.CopyFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
+	if _, err := to.ReplicateFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
 		t.Fatal(err)
 	}
 	before := d.n
@@ -129,7 +129,7 @@ func TestGroupCommitIsAtomicAcrossCrashes(t *testing.T) {
 			}
 		}
 	}
-	if _, err := to.CopyFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
+	if _, err := to.ReplicateFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
 		t.Fatal(err)
 	}
 	seen := map[int]int{}
@@ -166,7 +166,7 @@ func TestGroupKeepsItsReplicasIfOneConnectionBreaks(t *testing.T) {
 	t.Parallel()
 	for broken := range databaseVolumes {
 		d, to := newDatabase(t), Open(memoryDir(t))
-		if _, err := to.CopyFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
+		if _, err := to.ReplicateFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
 			t.Fatal(err)
 		}
 		before := d.n

@@ -321,7 +321,7 @@ func load(path string) (*index, error) {
 }
 
 // save writes the index atomically.
-func (x *index) save(path string, durability atomicfile.Promise) error {
+func (x *index) save(path string, durability atomicfile.Durability) error {
 	now := readClock()
 	b := appendString([]byte(indexMagic), now.boot)
 	b = binary.AppendUvarint(b, uint64(now.bootTime)) //nolint:gosec // load reverses the conversion

@@ -16,30 +16,30 @@ import (
 // replica's, and returns the replica's state. It first cancels any incoming transfer and applies a
 // committed update. Promote is idempotent: if the local volume already has that generation, it does
 // nothing and returns the zero value.
-func (s *Store) Promote(ctx context.Context, id string, generation int64) (Copy, error) {
+func (s *Store) Promote(ctx context.Context, id string, generation int64) (Replica, error) {
 	if err := plainName(id); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	ctx, release, err := s.preempt(ctx, id)
 	if err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	defer release()
 	ident, err := readIdentity(s.volumePath(id), id)
 	switch {
 	case err == nil && ident.Generation == generation:
-		return Copy{}, nil
+		return Replica{}, nil
 	case err == nil && ident.Generation > generation:
-		return Copy{}, fmt.Errorf("volume %s has generation %d on this node, newer than %d: %w", id, ident.Generation, generation, ErrGeneration)
+		return Replica{}, fmt.Errorf("volume %s has generation %d on this node, newer than %d: %w", id, ident.Generation, generation, ErrGeneration)
 	case err == nil:
-		return Copy{}, fmt.Errorf("volume %s has generation %d on this node, older than %d: %w", id, ident.Generation, generation, ErrOwned)
+		return Replica{}, fmt.Errorf("volume %s has generation %d on this node, older than %d: %w", id, ident.Generation, generation, ErrOwned)
 	case !errors.Is(err, ErrNoVolume):
-		return Copy{}, err
+		return Replica{}, err
 	}
 	if _, err := s.finish(ctx, id); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
-	c, err := s.Copy(id)
+	c, err := s.Replica(id)
 	if err != nil {
 		return c, err
 	}
@@ -74,11 +74,11 @@ func (s *Store) Demote(ctx context.Context, id string, at time.Time) error {
 	if newer, err := s.state(id); err == nil && newer.Number > 0 && newer.Generation > ident.Generation {
 		return s.quarantine(id, fmt.Sprintf("owner-%d", ident.Generation)) // the existing replica is newer than this data
 	}
-	var last Copy // its state when it was last a replica
+	var last Replica // its state when it was last a replica
 	if err := readJSON(s.volumePath(id, replicaFile), &last); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	c := Copy{ID: id, Generation: ident.Generation, Number: last.Number + 1, At: at, Group: ident.Group, Bytes: last.Bytes, Files: last.Files}
+	c := Replica{ID: id, Generation: ident.Generation, Number: last.Number + 1, At: at, Group: ident.Group, Bytes: last.Bytes, Files: last.Files}
 	if err := writeJSON(s.volumePath(id, replicaFile), c); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (s *Store) Demote(ctx context.Context, id string, at time.Time) error {
 // Quarantine keeps a volume's directory under the given name for the user to inspect. It is then
 // neither a volume nor a replica. It is for the data of a lost owner that has returned. No Pod may
 // have the volume mounted. Quarantine does nothing if the volume is not on this node.
-func (s *Store) SetAside(ctx context.Context, id, name string) error {
+func (s *Store) Quarantine(ctx context.Context, id, name string) error {
 	if err := plainName(id, name); err != nil {
 		return err
 	}

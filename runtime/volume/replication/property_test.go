@@ -60,7 +60,7 @@ func (g *randomVolume) findState(when string, dir string, since int) int {
 	return 0
 }
 
-func TestACopyIsOneMomentOfAVolumeThatChangesMeanwhile(t *testing.T) {
+func TestReplicaOfChangingVolumeIsConsistent(t *testing.T) {
 	t.Parallel()
 	for seed := range testtier.Size[uint64](1, 8, 32) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -112,7 +112,7 @@ func (g *randomVolume) replicateAndCrash(b *Store, nth int) (crashed bool) {
 	return false
 }
 
-func TestACopyOutlivesACrashAtEachStep(t *testing.T) {
+func TestReplicaSurvivesCrashAtEachStep(t *testing.T) {
 	t.Parallel()
 	for seed := range testtier.Size[uint64](1, 4, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -23,7 +23,7 @@ const quarantineFile = "aside.json"
 const maxQuarantineScan = 1_000_000
 
 // Quarantined is a previous owner's data, kept under a name.
-type Aside struct {
+type Quarantined struct {
 	ID         string
 	Name       string
 	Generation int64
@@ -33,7 +33,7 @@ type Aside struct {
 }
 
 // ListQuarantined lists the quarantined data of previous owners.
-func (s *Store) Asides() ([]Aside, error) {
+func (s *Store) ListQuarantined() ([]Quarantined, error) {
 	if err := s.checkPresent(); err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (s *Store) Asides() ([]Aside, error) {
 	if err != nil {
 		return nil, err
 	}
-	var out []Aside
+	var out []Quarantined
 	var errs []error
 	for _, data := range found {
 		a, err := s.readQuarantined(filepath.Base(filepath.Dir(filepath.Dir(data))), filepath.Base(filepath.Dir(data)))
@@ -51,42 +51,42 @@ func (s *Store) Asides() ([]Aside, error) {
 		}
 		out = append(out, a)
 	}
-	slices.SortFunc(out, func(a, b Aside) int { return strings.Compare(a.ID+"/"+a.Name, b.ID+"/"+b.Name) })
+	slices.SortFunc(out, func(a, b Quarantined) int { return strings.Compare(a.ID+"/"+a.Name, b.ID+"/"+b.Name) })
 	return out, errors.Join(errs...)
 }
 
-func (s *Store) readQuarantined(id, name string) (Aside, error) {
+func (s *Store) readQuarantined(id, name string) (Quarantined, error) {
 	dir := filepath.Join(s.dir, quarantineDir, id, name)
 	ident, err := readIdentity(dir, id)
 	if err != nil {
-		return Aside{}, err
+		return Quarantined{}, err
 	}
 	info, err := os.Stat(filepath.Join(dir, identityFile))
 	if err != nil {
-		return Aside{}, err
+		return Quarantined{}, err
 	}
 	var meta struct{ Written time.Time }
 	if err := readJSON(filepath.Join(dir, quarantineFile), &meta); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return Aside{}, err
+		return Quarantined{}, err
 	}
-	return Aside{ID: id, Name: name, Generation: ident.Generation, Since: info.ModTime(), Written: meta.Written, Dir: filepath.Join(dir, dataDir)}, nil
+	return Quarantined{ID: id, Name: name, Generation: ident.Generation, Since: info.ModTime(), Written: meta.Written, Dir: filepath.Join(dir, dataDir)}, nil
 }
 
 // Origin returns the replica from which the local volume was promoted. It returns the zero value
 // for a volume that was created here.
-func (s *Store) Origin(id string) (Copy, error) {
+func (s *Store) Origin(id string) (Replica, error) {
 	if err := plainName(id); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
-	var c Copy
+	var c Replica
 	if err := readJSON(s.volumePath(id, replicaFile), &c); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	return c, nil
 }
 
 // ReadQuarantined calls use with the volume's quarantined data of the given name.
-func (s *Store) ReadAside(ctx context.Context, id, name string, use func(ctx context.Context, a Aside) error) error {
+func (s *Store) ReadQuarantined(ctx context.Context, id, name string, use func(ctx context.Context, a Quarantined) error) error {
 	if err := plainName(id, name); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (s *Store) ReadAside(ctx context.Context, id, name string, use func(ctx con
 // PromoteQuarantined turns the named quarantined data into the volume, with a generation that must
 // exceed all known ones. It is idempotent: it does nothing if the local volume already has that
 // generation.
-func (s *Store) TakeAside(ctx context.Context, id, name string, generation int64) error {
+func (s *Store) PromoteQuarantined(ctx context.Context, id, name string, generation int64) error {
 	if err := plainName(id, name); err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (s *Store) TakeAside(ctx context.Context, id, name string, generation int64
 }
 
 // RemoveQuarantined deletes quarantined data.
-func (s *Store) RemoveAside(id, name string) error {
+func (s *Store) RemoveQuarantined(id, name string) error {
 	if err := plainName(id, name); err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ const lingerTimeout = 5 * time.Second
 // Receive accepts a transfer from Send and returns the replica once it is complete and durable. On
 // failure, the last complete replica remains, and the error is reported to the sender. Receive
 // closes conn only if ctx is done; otherwise the caller must close it.
-func (s *Store) Receive(ctx context.Context, conn io.ReadWriteCloser, t Target) (Copy, error) {
+func (s *Store) Receive(ctx context.Context, conn io.ReadWriteCloser, t Target) (Replica, error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	done := make(chan struct{})
 	defer close(done)
@@ -51,17 +51,17 @@ func (s *Store) Receive(ctx context.Context, conn io.ReadWriteCloser, t Target) 
 	return c, err
 }
 
-func (s *Store) receive(ctx context.Context, in inbox, out io.Writer, t Target) (Copy, error) {
+func (s *Store) receive(ctx context.Context, in inbox, out io.Writer, t Target) (Replica, error) {
 	if err := plainName(t.ID); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	ctx = withKeepalive(ctx, func() { _, _ = out.Write(frame(frameKeepalive, nil)) }) // if the write fails, the next read will too
 	var hello helloMsg
 	if err := in.await(ctx, frameHello, &hello); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	if hello.ID != t.ID || hello.Protocol != protocolVersion {
-		return Copy{}, fmt.Errorf("received volume %q with protocol %d, expected %s with protocol %d: %w", hello.ID, hello.Protocol, t.ID, protocolVersion, errProtocol)
+		return Replica{}, fmt.Errorf("received volume %q with protocol %d, expected %s with protocol %d: %w", hello.ID, hello.Protocol, t.ID, protocolVersion, errProtocol)
 	}
 	r, same, err := s.prepare(ctx, t, hello)
 	if err != nil {
@@ -124,12 +124,12 @@ func (s *Store) prepare(ctx context.Context, t Target, hello helloMsg) (r *recei
 
 // checkAcceptable returns the state of the replica, or an error if the sender's data may not
 // replace it.
-func (s *Store) checkAcceptable(t Target, hello helloMsg) (Copy, error) {
+func (s *Store) checkAcceptable(t Target, hello helloMsg) (Replica, error) {
 	if ident, err := readIdentity(s.volumePath(t.ID), t.ID); !errors.Is(err, ErrNoVolume) {
-		return Copy{}, errors.Join(err, fmt.Errorf("volume %s, generation %d: %w", t.ID, ident.Generation, ErrOwned))
+		return Replica{}, errors.Join(err, fmt.Errorf("volume %s, generation %d: %w", t.ID, ident.Generation, ErrOwned))
 	}
 	last, err := s.state(t.ID)
-	if err != nil && !errors.Is(err, ErrNoCopy) {
+	if err != nil && !errors.Is(err, ErrNoReplica) {
 		return last, err
 	}
 	if generation := max(last.Generation, t.Generation); hello.Generation < generation {
@@ -177,7 +177,7 @@ func sendWelcome(out io.Writer, same bool, base *index) error {
 
 // currentIndex returns the index of a replica's data, or nil if there is no data. It rescans the
 // files unless the stored index belongs to the replica and still matches them.
-func (s *Store) currentIndex(ctx context.Context, c Copy, id string) (*index, error) {
+func (s *Store) currentIndex(ctx context.Context, c Replica, id string) (*index, error) {
 	if _, err := os.Lstat(s.replicaPath(id, dataDir)); err != nil {
 		return nil, ignoreMissing(err) //nolint:nilnil // nil means no index
 	}
@@ -218,7 +218,7 @@ func (x *index) matchesTree(dir string) bool {
 
 // record saves the index and then the state of a replica. After a crash between the two, the files
 // are at worst rescanned.
-func (s *Store) record(c *Copy, x *index) error {
+func (s *Store) record(c *Replica, x *index) error {
 	c.Index = x.digest()
 	c.Bytes, c.Files = x.size()
 	c.Warning = x.droppedWarning()
@@ -237,7 +237,7 @@ type receiver struct {
 	id    string
 	// generation is the sender's generation.
 	generation int64
-	last       Copy
+	last       Replica
 	base       *index
 	loadBase   func() (*index, error) // loads base, at most once
 	preload    sync.WaitGroup         // runs loadBase before any data arrives
@@ -247,48 +247,48 @@ type receiver struct {
 	commit     *groupCommit // nil for a single volume
 }
 
-func (r *receiver) run(ctx context.Context, in inbox) (Copy, error) {
+func (r *receiver) run(ctx context.Context, in inbox) (Replica, error) {
 	for {
 		kind, body, err := in.next(ctx)
 		if err != nil {
-			return Copy{}, err
+			return Replica{}, err
 		}
 		if kind == frameEnd {
 			var end trailer
 			if err := json.Unmarshal(body, &end); err != nil {
-				return Copy{}, err
+				return Replica{}, err
 			}
-			if end.Copy.Generation != r.generation {
-				return Copy{}, errProtocol
+			if end.Replica.Generation != r.generation {
+				return Replica{}, errProtocol
 			}
 			if r.build == nil && r.last.Number > 0 && end.Index == r.last.Index {
 				r.preload.Wait() // it may update the stored state
-				return r.recordUnchanged(ctx, end.Copy)
+				return r.recordUnchanged(ctx, end.Replica)
 			}
 			if err := r.begin(ctx); err != nil {
-				return Copy{}, err
+				return Replica{}, err
 			}
 			return r.end(ctx, end, frame(kind, body))
 		}
 		if err := r.begin(ctx); err != nil {
-			return Copy{}, err
+			return Replica{}, err
 		}
 		need := r.build.grows
 		if r.part == nil {
 			need = 0 // already written
 		}
 		if err := r.store.checkSpace(need); err != nil {
-			return Copy{}, err
+			return Replica{}, err
 		}
 		raw := frame(kind, body)
 		r.sum.Write(raw)
 		if r.part != nil {
 			if _, err := r.part.Write(raw); err != nil {
-				return Copy{}, err
+				return Replica{}, err
 			}
 		}
 		if err := r.build.applyFrame(kind, body); err != nil {
-			return Copy{}, err
+			return Replica{}, err
 		}
 	}
 }
@@ -309,9 +309,9 @@ func (b *build) applyFrame(kind byte, body []byte) error {
 }
 
 // recordUnchanged advances the replica's point in time when the volume has not changed.
-func (r *receiver) recordUnchanged(ctx context.Context, c Copy) (Copy, error) {
+func (r *receiver) recordUnchanged(ctx context.Context, c Replica) (Replica, error) {
 	if err := r.awaitGroup(ctx); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	c.ID, c.Number, c.Index, c.Bytes, c.Files = r.id, r.last.Number+1, r.last.Index, r.last.Bytes, r.last.Files
 	c.Warning = r.last.Warning
@@ -340,7 +340,7 @@ func (r *receiver) begin(ctx context.Context) error {
 	}
 	// Write the state first, so that an empty directory is not mistaken for a complete replica. Its
 	// time also lets a concurrent transfer detect that this one has started.
-	if err := writeJSON(r.store.replicaPath(r.id, replicaFile), Copy{ID: r.id, Generation: r.last.Generation, At: time.Now()}); err != nil {
+	if err := writeJSON(r.store.replicaPath(r.id, replicaFile), Replica{ID: r.id, Generation: r.last.Generation, At: time.Now()}); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(r.store.replicaPath(r.id, dataDir), 0o700); err != nil {
@@ -354,33 +354,33 @@ func (r *receiver) begin(ctx context.Context) error {
 	return nil
 }
 
-func (r *receiver) end(ctx context.Context, end trailer, raw []byte) (Copy, error) {
+func (r *receiver) end(ctx context.Context, end trailer, raw []byte) (Replica, error) {
 	target := r.build.index()
 	if end.Sum != digest(r.sum.Sum(nil)) || end.Index != target.digest() {
 		// Whatever the cause, the replica's index can no longer be trusted.
-		return Copy{}, errors.Join(errors.New("the received data does not match the sender's checksum"), ignoreMissing(os.Remove(r.store.replicaPath(r.id, indexFile))))
+		return Replica{}, errors.Join(errors.New("the received data does not match the sender's checksum"), ignoreMissing(os.Remove(r.store.replicaPath(r.id, indexFile))))
 	}
 	if err := r.build.probeAttributes(r.store.replicaPath(r.id)); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
-	end.Copy.ID, end.Copy.Number = r.id, r.last.Number+1
+	end.Replica.ID, end.Replica.Number = r.id, r.last.Number+1
 	if r.part == nil {
 		if err := r.awaitGroup(ctx); err != nil {
-			return Copy{}, err
+			return Replica{}, err
 		}
-		return r.store.complete(ctx, r.build, target, end.Copy)
+		return r.store.complete(ctx, r.build, target, end.Replica)
 	}
 	if target.digest() == r.base.digest() { // the changes cancel out
-		return r.recordUnchanged(ctx, end.Copy)
+		return r.recordUnchanged(ctx, end.Replica)
 	}
 	if _, err := r.part.Write(raw); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	if err := r.readBack(end.Sum, int64(len(raw))); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	if err := r.store.checkSpace(r.build.grows); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	r.store.step("commit")
 	name := redoFile
@@ -388,14 +388,14 @@ func (r *receiver) end(ctx context.Context, end trailer, raw []byte) (Copy, erro
 		name = preparedPrefix + r.commit.token
 	}
 	if err := os.Rename(r.store.replicaPath(r.id, partFile), r.store.replicaPath(r.id, name)); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	if err := atomicfile.SyncDir(r.store.replicaPath(r.id)); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	if r.commit != nil {
 		if err := r.commit.prepared(ctx); err != nil {
-			return Copy{}, errors.Join(err, r.store.resolve(r.id))
+			return Replica{}, errors.Join(err, r.store.resolve(r.id))
 		}
 	}
 	r.store.step("committed")

@@ -43,16 +43,16 @@ func wantText(t *testing.T, path, want string) {
 	}
 }
 
-func TestAVolumeGoesOnFromItsCopyAndBack(t *testing.T) {
+func TestPromoteAndDemote(t *testing.T) {
 	ctx := t.Context()
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b/c": "two"})
 	b := Open(memoryDir(t))
-	if _, err := b.Promote(ctx, "v1", 2); !errors.Is(err, ErrNoCopy) {
+	if _, err := b.Promote(ctx, "v1", 2); !errors.Is(err, ErrNoReplica) {
 		t.Errorf("Promote without a replica: got %v, want ErrNoReplica", err)
 	}
 	for n := int64(1); n <= 2; n++ {
 		r, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1})
-		if err != nil || r.Copy.Number != n || r.Copy.Bytes != 6 || r.Copy.At.IsZero() {
+		if err != nil || r.Replica.Number != n || r.Replica.Bytes != 6 || r.Replica.At.IsZero() {
 			t.Fatalf("transfer %d: got %+v, %v", n, r, err)
 		}
 	}
@@ -76,7 +76,7 @@ func TestAVolumeGoesOnFromItsCopyAndBack(t *testing.T) {
 	wantText(t, a.replicaPath("v1", dataDir, "a"), "changed")
 }
 
-func TestDataOfALaterOwnerIsNeverOverwritten(t *testing.T) {
+func TestNewerGenerationIsNeverOverwritten(t *testing.T) {
 	ctx := t.Context()
 	later := volumeWith(t, "v1", 3, map[string]string{"a": "new"})
 	earlier := volumeWith(t, "v1", 2, map[string]string{"a": "old"})
@@ -89,23 +89,23 @@ func TestDataOfALaterOwnerIsNeverOverwritten(t *testing.T) {
 	}
 	wantText(t, c.replicaPath("v1", dataDir, "a"), "new")
 
-	if err := earlier.SetAside(ctx, "v1", "old-owner"); err != nil {
+	if err := earlier.Quarantine(ctx, "v1", "old-owner"); err != nil {
 		t.Fatal(err)
 	}
-	got, err := earlier.Asides()
+	got, err := earlier.ListQuarantined()
 	if err != nil || len(got) != 1 || got[0].Name != "old-owner" || got[0].Generation != 2 {
 		t.Fatalf("quarantined: got %+v, %v", got, err)
 	}
 	wantText(t, filepath.Join(got[0].Dir, "a"), "old")
-	if err := earlier.RemoveAside("v1", "old-owner"); err != nil {
+	if err := earlier.RemoveQuarantined("v1", "old-owner"); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := earlier.Asides(); err != nil || len(got) != 0 {
+	if got, err := earlier.ListQuarantined(); err != nil || len(got) != 0 {
 		t.Errorf("quarantined after removal: got %+v, %v; want none", got, err)
 	}
 }
 
-func TestAnEarlierOwnerReplacesNoLaterCopy(t *testing.T) {
+func TestDemoteKeepsNewerReplica(t *testing.T) {
 	ctx := t.Context()
 	later := volumeWith(t, "v1", 3, map[string]string{"a": "new"})
 	b := Open(memoryDir(t))
@@ -118,14 +118,14 @@ func TestAnEarlierOwnerReplacesNoLaterCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantText(t, b.replicaPath("v1", dataDir, "a"), "new")
-	if got, err := b.Asides(); err != nil || len(got) != 1 || got[0].Name != "owner-1" {
+	if got, err := b.ListQuarantined(); err != nil || len(got) != 1 || got[0].Name != "owner-1" {
 		t.Errorf("quarantined: got %+v, %v", got, err)
 	}
 }
 
 func noWriters(context.Context) error { return nil }
 
-func TestTheLastCopyOfAMoveIsMadeInOnePass(t *testing.T) {
+func TestFinalTransferTakesOnePass(t *testing.T) {
 	ctx := t.Context()
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b/c": "two", "d": "three"})
 	b := Open(memoryDir(t))
@@ -140,7 +140,7 @@ func TestTheLastCopyOfAMoveIsMadeInOnePass(t *testing.T) {
 			write(t, a.volumePath("v1", dataDir, "a"), fmt.Sprint("changed ", n))
 		}
 		r, err := b.copyOne(ctx, a, last)
-		if err != nil || r.Passes != 1 || r.Copy.Number != int64(n)+2 {
+		if err != nil || r.Passes != 1 || r.Replica.Number != int64(n)+2 {
 			t.Fatalf("transfer %d: got %+v, %v", n, r, err)
 		}
 	}
@@ -151,7 +151,7 @@ func TestTheLastCopyOfAMoveIsMadeInOnePass(t *testing.T) {
 	wantText(t, b.volumePath("v1", dataDir, "b/c"), "two")
 }
 
-func TestWhatSomebodyHasWrittenToACopyIsMendedByTheLast(t *testing.T) {
+func TestFinalTransferRepairsModifiedReplica(t *testing.T) {
 	ctx := t.Context()
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b": "two"})
 	b := Open(memoryDir(t))

@@ -7,20 +7,20 @@ import (
 
 // response is the receiver's final result.
 type response struct {
-	Copy  Copy   `json:"copy"`
-	Kind  int    `json:"kind,omitempty"`  // index of the error in wireErrors
-	Error string `json:"error,omitempty"` // error message
+	Replica Replica `json:"copy"`
+	Kind    int     `json:"kind,omitempty"`  // index of the error in wireErrors
+	Error   string  `json:"error,omitempty"` // error message
 }
 
 // wireErrors are the errors that the peer can test with errors.Is. Their order is part of the
 // protocol.
-var wireErrors = []error{nil, ErrNoCopy, ErrNoVolume, ErrGeneration, ErrOwned, ErrBusy, ErrFreeze, ErrFull, errAborted}
+var wireErrors = []error{nil, ErrNoReplica, ErrNoVolume, ErrGeneration, ErrOwned, ErrBusy, ErrFreeze, ErrFull, errAborted}
 
-func newResponse(c Copy, err error) response {
+func newResponse(c Replica, err error) response {
 	if err == nil {
-		return response{Copy: c}
+		return response{Replica: c}
 	}
-	a := response{Copy: c, Error: err.Error()}
+	a := response{Replica: c, Error: err.Error()}
 	for i, e := range wireErrors {
 		if e != nil && errors.Is(err, e) {
 			a.Kind = i
@@ -29,19 +29,19 @@ func newResponse(c Copy, err error) response {
 	return a
 }
 
-func readResponse(body []byte) (Copy, error) {
+func readResponse(body []byte) (Replica, error) {
 	var a response
 	if err := json.Unmarshal(body, &a); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	if a.Error == "" {
-		return a.Copy, nil
+		return a.Replica, nil
 	}
 	e := &remoteError{text: a.Error}
 	if a.Kind > 0 && a.Kind < len(wireErrors) {
 		e.kind = wireErrors[a.Kind]
 	}
-	return a.Copy, e
+	return a.Replica, e
 }
 
 // remoteError is an error reported by the peer.

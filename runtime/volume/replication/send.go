@@ -153,8 +153,8 @@ func (w *sender) finish(ctx context.Context, at time.Time) error {
 		return err
 	}
 	end := trailer{
-		Copy:  Copy{ID: w.ident.ID, Generation: w.ident.Generation, Group: w.ident.Group, At: at},
-		Index: w.local.digest(), Sum: digest(w.sum.Sum(nil)),
+		Replica: Replica{ID: w.ident.ID, Generation: w.ident.Generation, Group: w.ident.Group, At: at},
+		Index:   w.local.digest(), Sum: digest(w.sum.Sum(nil)),
 	}
 	if w.base != nil {
 		end.Base = w.base.digest()
@@ -166,7 +166,7 @@ func (w *sender) finish(ctx context.Context, at time.Time) error {
 	if err != nil {
 		return err
 	}
-	w.report.Copy, err = readResponse(body)
+	w.report.Replica, err = readResponse(body)
 	return err
 }
 

@@ -22,7 +22,7 @@ func (v single) group() Group {
 }
 
 func (s *Store) copyOne(ctx context.Context, from *Store, v single) (Report, error) {
-	reports, err := s.CopyFrom(ctx, from, v.group())
+	reports, err := s.ReplicateFrom(ctx, from, v.group())
 	return reports[0], err
 }
 

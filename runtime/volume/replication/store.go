@@ -37,7 +37,7 @@ const (
 // Errors that callers can test for. They are preserved across the connection.
 var (
 	// ErrNoReplica means that this node has no complete replica of the volume.
-	ErrNoCopy = errors.New("no complete replica on this node")
+	ErrNoReplica = errors.New("no complete replica on this node")
 	// ErrNoVolume means that the volume's directory is missing or has no volume.json.
 	ErrNoVolume = errors.New("the volume is not on this node")
 	// ErrGeneration means that data from a later owner exists. Such data is never overwritten.
@@ -80,7 +80,7 @@ func (s *Store) Local() *Store { return Open(filepath.Join(s.dir, localDir)) }
 
 // Replica is the state of a replica on disk. The last complete version remains until the next one
 // is complete.
-type Copy struct {
+type Replica struct {
 	ID         string    `json:"id"`          // volume ID
 	Generation int64     `json:"generation"`  // generation of the owner that sent it
 	Number     int64     `json:"number"`      // number of completed updates on this node; 0 if incomplete
@@ -165,22 +165,22 @@ func (s *Store) replicaPath(id string, parts ...string) string {
 }
 
 // Replica returns the state of a replica, or ErrNoReplica if it is missing or incomplete.
-func (s *Store) Copy(id string) (Copy, error) {
+func (s *Store) Replica(id string) (Replica, error) {
 	if err := plainName(id); err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	c, err := s.state(id)
 	if err == nil && c.Number == 0 {
-		err = fmt.Errorf("replica of volume %s: %w", id, ErrNoCopy)
+		err = fmt.Errorf("replica of volume %s: %w", id, ErrNoReplica)
 	}
 	return c, err
 }
 
-func (s *Store) state(id string) (Copy, error) {
-	var c Copy
+func (s *Store) state(id string) (Replica, error) {
+	var c Replica
 	path := s.replicaPath(id, replicaFile)
 	if err := readJSON(path, &c); errors.Is(err, fs.ErrNotExist) {
-		return c, fmt.Errorf("replica of volume %s: %w", id, ErrNoCopy)
+		return c, fmt.Errorf("replica of volume %s: %w", id, ErrNoReplica)
 	} else if err != nil {
 		return c, err
 	}
@@ -188,14 +188,14 @@ func (s *Store) state(id string) (Copy, error) {
 		return c, fmt.Errorf("%s belongs to volume %q", path, c.ID)
 	}
 	if _, err := os.Lstat(s.replicaPath(id, dataDir)); errors.Is(err, fs.ErrNotExist) {
-		return Copy{ID: id, Generation: c.Generation}, nil // the data was removed externally
+		return Replica{ID: id, Generation: c.Generation}, nil // the data was removed externally
 	}
 	return c, nil
 }
 
 // Replicas lists the replicas, including incomplete ones (Number 0). If a replica cannot be read,
 // it returns the others together with an error.
-func (s *Store) Copies() ([]Copy, error) {
+func (s *Store) Replicas() ([]Replica, error) {
 	if err := s.checkPresent(); err != nil {
 		return nil, err
 	}
@@ -203,7 +203,7 @@ func (s *Store) Copies() ([]Copy, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	var out []Copy
+	var out []Replica
 	errs := []error{err}
 	for _, e := range list {
 		if strings.HasPrefix(e.Name(), ".") {
@@ -212,7 +212,7 @@ func (s *Store) Copies() ([]Copy, error) {
 		c, err := s.state(e.Name())
 		if err == nil {
 			out = append(out, c)
-		} else if !errors.Is(err, ErrNoCopy) {
+		} else if !errors.Is(err, ErrNoReplica) {
 			errs = append(errs, err)
 		}
 	}
@@ -221,7 +221,7 @@ func (s *Store) Copies() ([]Copy, error) {
 
 // Read calls use with the data directory of a complete replica. The data does not change until use
 // returns, because incoming transfers fail with ErrBusy. A promotion cancels ctx.
-func (s *Store) Read(ctx context.Context, id string, use func(ctx context.Context, dir string, c Copy) error) error {
+func (s *Store) Read(ctx context.Context, id string, use func(ctx context.Context, dir string, c Replica) error) error {
 	ctx, release, err := s.acquire(ctx, id)
 	if err != nil {
 		return err
@@ -230,7 +230,7 @@ func (s *Store) Read(ctx context.Context, id string, use func(ctx context.Contex
 	if _, err := s.finish(ctx, id); err != nil {
 		return err
 	}
-	c, err := s.Copy(id)
+	c, err := s.Replica(id)
 	if err != nil {
 		return err
 	}

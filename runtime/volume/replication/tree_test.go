@@ -219,7 +219,7 @@ func memoryDir(t testing.TB) string {
 
 // TestTemporaryTypeChangeIsReplicated replaces a path with another kind of file between two passes,
 // and restores it before the last one.
-func TestWhatWasSomethingElseForAWhileIsCopied(t *testing.T) {
+func TestTemporaryTypeChangeIsReplicated(t *testing.T) {
 	for name, other := range map[string]func(at string) error{
 		"folder": func(at string) error { return os.WriteFile(at, []byte("temporary"), 0o600) },
 		"link": func(at string) error {
@@ -282,7 +282,7 @@ func TestWhatWasSomethingElseForAWhileIsCopied(t *testing.T) {
 	}
 }
 
-func TestAFileThatVanishesDuringAPassShows(t *testing.T) {
+func TestScanDetectsVanishedFile(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b": "two"})
 	first, err := (&scan{}).run(t.Context(), a.volumePath("v1", dataDir))
 	if err != nil {

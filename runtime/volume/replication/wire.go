@@ -51,10 +51,10 @@ type welcomeMsg struct {
 
 // trailer is the sender's last message.
 type trailer struct {
-	Copy  Copy   `json:"copy"`  // Number is assigned by the receiver
-	Base  digest `json:"base"`  // digest of the index before the update
-	Index digest `json:"index"` // digest of the index after the update
-	Sum   digest `json:"sum"`   // SHA-256 of all frames between the welcome and the trailer
+	Replica Replica `json:"copy"`  // Number is assigned by the receiver
+	Base    digest  `json:"base"`  // digest of the index before the update
+	Index   digest  `json:"index"` // digest of the index after the update
+	Sum     digest  `json:"sum"`   // SHA-256 of all frames between the welcome and the trailer
 }
 
 func (d digest) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, d[:]), nil }

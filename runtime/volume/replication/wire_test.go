@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestWhoWorksForLongSaysSo(t *testing.T) {
+func TestKeepalive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keepalives := 0
 		ctx := withKeepalive(t.Context(), func() { keepalives++ })
@@ -26,7 +26,7 @@ func TestWhoWorksForLongSaysSo(t *testing.T) {
 	})
 }
 
-func TestAFileThatIsAllHoleTakesNoMemory(t *testing.T) {
+func TestHugeSparseFile(t *testing.T) {
 	a := volumeWith(t, "v1", 1, nil)
 	path := a.volumePath("v1", dataDir, "hole")
 	write(t, path, "x")
@@ -77,7 +77,7 @@ type readOnlyConn struct{ *bytes.Reader }
 func (readOnlyConn) Write(b []byte) (int, error) { return len(b), nil }
 func (readOnlyConn) Close() error                { return nil }
 
-func TestWhatIsSentOfAFileStaysInIt(t *testing.T) {
+func TestBuildRejectsOutOfRangeWrites(t *testing.T) {
 	const huge = math.MaxInt64 &^ (minBlock - 1)
 	b := newBuild(nil, nil)
 	if err := b.file("f", 2*minBlock, true); err != nil {

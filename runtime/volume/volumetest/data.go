@@ -51,7 +51,7 @@ func (d Data) Until(n int64) Data {
 }
 
 // IsPrefixOf reports whether other starts with exactly the writes in d.
-func (d Data) Begins(other Data) bool { return slices.Equal(d, other.Until(d.Last())) }
+func (d Data) IsPrefixOf(other Data) bool { return slices.Equal(d, other.Until(d.Last())) }
 
 func (d Data) String() string {
 	var out []string

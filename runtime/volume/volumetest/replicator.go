@@ -19,7 +19,7 @@ const (
 
 // Replicator sends and receives the replicas of one node, for one run of its agent.
 type Replicator struct {
-	*Folders
+	*Store
 	// Alive is called before each change to the disk. An error means that the agent is dead.
 	Alive func() error
 }
@@ -38,12 +38,12 @@ type (
 	}
 	trailer       struct{ Members []sealedReplica }
 	sealedReplica struct {
-		Copy replication.Copy
+		Copy replication.Replica
 		Data Data
 		Base int64
 	}
 	response struct {
-		Copies []replication.Copy
+		Copies []replication.Replica
 		Error  *failure
 	}
 )
@@ -129,7 +129,7 @@ func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g rep
 	var resp response
 	err = errors.Join(json.NewEncoder(conns[0]).Encode(end), in[0].Decode(&resp), resp.Error.err())
 	for i, c := range resp.Copies {
-		out[i].Copy = c
+		out[i].Replica = c
 	}
 	return out, err
 }
@@ -165,7 +165,7 @@ func (r *Replicator) seal(ctx context.Context, g replication.Group, dst []sealed
 			if err != nil {
 				return err
 			}
-			dst[i].Data, dst[i].Copy = data, replication.Copy{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}
+			dst[i].Data, dst[i].Copy = data, replication.Replica{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}
 		}
 		return nil
 	}
@@ -206,25 +206,25 @@ func (r *Replicator) source(src replication.Member) (Data, error) {
 }
 
 // Receive accepts a transfer from Send.
-func (r *Replicator) Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Copy, error) {
+func (r *Replicator) Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Replica, error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	in, to := json.NewDecoder(conn), json.NewEncoder(conn)
 	var hello helloMsg
 	if err := in.Decode(&hello); err != nil {
-		return replication.Copy{}, err
+		return replication.Replica{}, err
 	}
 	base, err := r.usable(t, t.Generation)
 	if err := errors.Join(to.Encode(welcomeMsg{base.data, base.Number, newFailure(err)}), err); err != nil || !hello.First {
-		return base.Copy, err
+		return base.Replica, err
 	}
 	var end trailer
 	if err := in.Decode(&end); err != nil {
-		return base.Copy, err
+		return base.Replica, err
 	}
 	copies, err := r.commit(end)
 	_ = to.Encode(response{copies, newFailure(err)}) // committed, even if the response is lost
 	if err != nil {
-		return base.Copy, err
+		return base.Replica, err
 	}
 	return copies[0], nil
 }
@@ -253,7 +253,7 @@ func (r *Replicator) base(t replication.Target, generation int64) (last volumeDi
 }
 
 // commit replaces the replicas of all members, or none.
-func (r *Replicator) commit(end trailer) (copies []replication.Copy, err error) {
+func (r *Replicator) commit(end trailer) (copies []replication.Replica, err error) {
 	if err := r.Alive(); err != nil {
 		return nil, err
 	}
@@ -270,18 +270,18 @@ func (r *Replicator) commit(end trailer) (copies []replication.Copy, err error) 
 	}
 	for _, m := range end.Members {
 		m.Copy.Number = m.Base + 1
-		r.replicas[m.Copy.ID], copies = &volumeDir{Copy: m.Copy, data: m.Data}, append(copies, m.Copy)
+		r.replicas[m.Copy.ID], copies = &volumeDir{Replica: m.Copy, data: m.Data}, append(copies, m.Copy)
 	}
 	return copies, nil
 }
 
 // Replicas lists the replicas of other nodes' volumes.
-func (r *Replicator) Copies() ([]replication.Copy, error) {
+func (r *Replicator) Replicas() ([]replication.Replica, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var out []replication.Copy
+	var out []replication.Replica
 	for _, c := range r.replicas {
-		out = append(out, c.Copy)
+		out = append(out, c.Replica)
 	}
 	return out, nil
 }
@@ -298,11 +298,11 @@ func (r *Replicator) Remove(_ context.Context, id string) error {
 }
 
 // Verify returns the replica's state. Simulated replicas are never damaged.
-func (r *Replicator) Verify(_ context.Context, id string) (replication.Copy, error) {
+func (r *Replicator) Verify(_ context.Context, id string) (replication.Replica, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if c := r.replicas[id]; c != nil {
-		return c.Copy, nil
+		return c.Replica, nil
 	}
-	return replication.Copy{}, replication.ErrNoCopy
+	return replication.Replica{}, replication.ErrNoReplica
 }

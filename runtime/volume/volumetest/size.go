@@ -72,7 +72,7 @@ func (v *Volumes) Limit(id string, bytes int64) (enforced bool, err error) {
 }
 
 // ClearReplicaLimits does nothing.
-func (*Volumes) FreeCopies() error { return nil }
+func (*Volumes) ClearReplicaLimits() error { return nil }
 
 // Disk returns the size and the free space of the simulated file system.
 func (v *Volumes) Disk() (size, free int64, err error) {

@@ -15,7 +15,7 @@ import (
 // Store simulates the persistent volumes, replicas and quarantined data on a node's disk. It
 // outlives agents, and follows the overwrite rules of packages volume and replication. A volume's
 // data is the sequence numbers recorded by Write.
-type Folders struct {
+type Store struct {
 	*model
 	now func() time.Time // the wall clock
 
@@ -23,7 +23,7 @@ type Folders struct {
 	own         map[string]*volumeDir
 	trash       map[string]*volumeDir
 	replicas    map[string]*volumeDir
-	quarantined []replication.Aside
+	quarantined []replication.Quarantined
 	mounts      map[mount]*volumeDir
 	// sealed is called with the point in time and the data of each replica that is sent.
 	sealed func(id string, at time.Time, data Data)
@@ -33,7 +33,7 @@ type model = Volumes // embedding Volumes by name would hide its Volumes method
 
 // volumeDir is a volume or a replica. A volume keeps the Number that it had as a replica.
 type volumeDir struct {
-	replication.Copy
+	replication.Replica
 	data  Data
 	moved time.Time // when all data was sent to the next owner; zero if it was not
 }
@@ -43,15 +43,15 @@ type mount struct{ pod, container, id string }
 
 // NewStore returns an empty disk. If sealed is not nil, it is called with the point in time and the
 // data of each replica that is sent.
-func NewFolders(now func() time.Time, sealed func(id string, at time.Time, data Data)) *Folders {
-	return &Folders{
+func NewStore(now func() time.Time, sealed func(id string, at time.Time, data Data)) *Store {
+	return &Store{
 		model: &Volumes{}, now: now, sealed: sealed,
 		own: map[string]*volumeDir{}, trash: map[string]*volumeDir{}, replicas: map[string]*volumeDir{}, mounts: map[mount]*volumeDir{},
 	}
 }
 
 // Reboot removes all mounts, as if all containers had stopped.
-func (f *Folders) Reboot() {
+func (f *Store) Reboot() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	clear(f.mounts)
@@ -59,7 +59,7 @@ func (f *Folders) Reboot() {
 
 // Write writes a number to each persistent volume that the Pod has mounted. next returns the
 // number, given the volume's ID, generation and current data.
-func (f *Folders) Write(pod string, next func(id string, generation int64, current Data) int64) {
+func (f *Store) Write(pod string, next func(id string, generation int64, current Data) int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	written := map[*volumeDir]bool{}
@@ -73,7 +73,7 @@ func (f *Folders) Write(pod string, next func(id string, generation int64, curre
 
 // Has returns the data and generation of a local volume. The generation is 0 if the node does not
 // have it.
-func (f *Folders) Has(id string) (Data, int64) {
+func (f *Store) Has(id string) (Data, int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if own := f.own[id]; own != nil {
@@ -83,14 +83,14 @@ func (f *Folders) Has(id string) (Data, int64) {
 }
 
 // Restore creates a volume with the data of a backup.
-func (f *Folders) Restore(id string, data Data) {
+func (f *Store) Restore(id string, data Data) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.own[id] = &volumeDir{Copy: replication.Copy{ID: id, Generation: 1}, data: data}
+	f.own[id] = &volumeDir{Replica: replication.Replica{ID: id, Generation: 1}, data: data}
 }
 
 // Holds reports whether the disk has a volume, or a replica of it.
-func (f *Folders) Holds(id string) bool {
+func (f *Store) Holds(id string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.own[id] != nil || f.replicas[id] != nil || f.trash[id] != nil
@@ -98,7 +98,7 @@ func (f *Folders) Holds(id string) bool {
 
 // Persistent mounts a volume as package volume does. It uses the local volume if that has the
 // requested generation, promotes a replica, or creates a new volume if that is allowed.
-func (f *Folders) Persistent(ctx context.Context, pod, container string, number int, p volume.Persistent, sub string) (string, error) {
+func (f *Store) Persistent(ctx context.Context, pod, container string, number int, p volume.Persistent, sub string) (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	found, err := f.find(p)
@@ -111,7 +111,7 @@ func (f *Folders) Persistent(ctx context.Context, pod, container string, number 
 	return f.model.Persistent(ctx, pod, container, number, p, sub)
 }
 
-func (f *Folders) find(p volume.Persistent) (*volumeDir, error) {
+func (f *Store) find(p volume.Persistent) (*volumeDir, error) {
 	if f.own[p.ID] == nil && f.trash[p.ID] != nil {
 		f.own[p.ID] = f.trash[p.ID]
 		delete(f.trash, p.ID)
@@ -130,12 +130,12 @@ func (f *Folders) find(p volume.Persistent) (*volumeDir, error) {
 	if own != nil || replica != nil || !p.New {
 		return nil, fmt.Errorf("volume %s: %w", p.ID, volume.ErrNoData)
 	}
-	f.own[p.ID] = &volumeDir{Copy: replication.Copy{ID: p.ID, Generation: max(1, p.Generation)}}
+	f.own[p.ID] = &volumeDir{Replica: replication.Replica{ID: p.ID, Generation: max(1, p.Generation)}}
 	return f.own[p.ID], nil
 }
 
 // Adopt promotes the local replica to the volume of the given generation.
-func (f *Folders) Adopt(_ context.Context, id string, generation int64, _ string) error {
+func (f *Store) Adopt(_ context.Context, id string, generation int64, _ string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, _ = f.find(volume.Persistent{ID: id, Generation: generation}) // there may be no local data
@@ -143,7 +143,7 @@ func (f *Folders) Adopt(_ context.Context, id string, generation int64, _ string
 }
 
 // Release removes a container's mounts.
-func (f *Folders) Release(pod, container string) error {
+func (f *Store) Release(pod, container string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for m := range f.mounts {
@@ -155,7 +155,7 @@ func (f *Folders) Release(pod, container string) error {
 }
 
 // Remove removes a Pod's mounts.
-func (f *Folders) Remove(pod string) error {
+func (f *Store) Remove(pod string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for m := range f.mounts {
@@ -167,7 +167,7 @@ func (f *Folders) Remove(pod string) error {
 }
 
 // Deleted moves volumes to the trash, and removes those whose retention time has passed.
-func (f *Folders) Deleted(until map[string]time.Time, now time.Time) error {
+func (f *Store) Deleted(until map[string]time.Time, now time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for id, deadline := range until {
@@ -183,7 +183,7 @@ func (f *Folders) Deleted(until map[string]time.Time, now time.Time) error {
 }
 
 // Owned returns the generation of each local volume by ID.
-func (f *Folders) Owned() (map[string]int64, error) {
+func (f *Store) Owned() (map[string]int64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := map[string]int64{}
@@ -194,13 +194,13 @@ func (f *Folders) Owned() (map[string]int64, error) {
 }
 
 // Mounted reports whether a container has the volume mounted.
-func (f *Folders) Mounted(id string) (bool, error) {
+func (f *Store) Mounted(id string) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mounted(id), nil
 }
 
-func (f *Folders) mounted(id string) bool {
+func (f *Store) mounted(id string) bool {
 	for m := range f.mounts {
 		if m.id == id {
 			return true
@@ -210,7 +210,7 @@ func (f *Folders) mounted(id string) bool {
 }
 
 // Moved records that all of a volume's data has been sent to its next owner.
-func (f *Folders) Moved(id string, generation int64, at time.Time) error {
+func (f *Store) Moved(id string, generation int64, at time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	own := f.own[id]
@@ -222,7 +222,7 @@ func (f *Folders) Moved(id string, generation int64, at time.Time) error {
 }
 
 // Yield gives up a volume to the owner with the given generation.
-func (f *Folders) Yield(_ context.Context, id string, generation int64) error {
+func (f *Store) Yield(_ context.Context, id string, generation int64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mounted(id) {
@@ -232,14 +232,14 @@ func (f *Folders) Yield(_ context.Context, id string, generation int64) error {
 	return nil
 }
 
-func (f *Folders) yield(id string, generation int64) {
+func (f *Store) yield(id string, generation int64) {
 	own := f.own[id]
 	if own == nil || own.Generation >= generation {
 		return
 	}
 	delete(f.own, id)
 	if newer := f.replicas[id]; own.moved.IsZero() || newer != nil && newer.Generation > own.Generation {
-		f.quarantined = append(f.quarantined, replication.Aside{ID: id, Name: fmt.Sprintf("owner-%d", own.Generation), Generation: own.Generation, Since: f.now()})
+		f.quarantined = append(f.quarantined, replication.Quarantined{ID: id, Name: fmt.Sprintf("owner-%d", own.Generation), Generation: own.Generation, Since: f.now()})
 		return
 	}
 	own.At, own.moved = own.moved, time.Time{}
@@ -248,19 +248,19 @@ func (f *Folders) yield(id string, generation int64) {
 }
 
 // Origin returns the zero value, because the simulation does not record which replica was promoted.
-func (f *Folders) Origin(string) (replication.Copy, error) { return replication.Copy{}, nil }
+func (f *Store) Origin(string) (replication.Replica, error) { return replication.Replica{}, nil }
 
 // ListQuarantined lists the quarantined data of previous owners.
-func (f *Folders) Asides() ([]replication.Aside, error) {
+func (f *Store) ListQuarantined() ([]replication.Quarantined, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.quarantined), nil
 }
 
 // RemoveQuarantined deletes quarantined data.
-func (f *Folders) RemoveAside(id, name string) error {
+func (f *Store) RemoveQuarantined(id, name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.quarantined = slices.DeleteFunc(f.quarantined, func(a replication.Aside) bool { return a.ID == id && a.Name == name })
+	f.quarantined = slices.DeleteFunc(f.quarantined, func(a replication.Quarantined) bool { return a.ID == id && a.Name == name })
 	return nil
 }

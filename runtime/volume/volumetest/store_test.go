@@ -21,7 +21,7 @@ type testNode struct {
 }
 
 func newTestNode(t *testing.T) *testNode {
-	return &testNode{&Replicator{Folders: NewFolders(time.Now, nil), Alive: func() error { return nil }}, t}
+	return &testNode{&Replicator{Store: NewStore(time.Now, nil), Alive: func() error { return nil }}, t}
 }
 
 // mount mounts the volume at the given generation in a Pod.
@@ -63,7 +63,7 @@ func (s *testNode) wantData(want ...Range) {
 	}
 }
 
-func TestAVolumeGoesOnFromItsCopyAndNeverBack(t *testing.T) {
+func TestFailoverRejectsEarlierOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newTestNode(t), newTestNode(t)
 		if err := a.mount("one", 1, false); !errors.Is(err, volume.ErrNoData) {
@@ -92,7 +92,7 @@ func TestAVolumeGoesOnFromItsCopyAndNeverBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.wantData()
-		if quarantined, _ := a.Asides(); len(quarantined) != 1 || quarantined[0].Generation != 1 {
+		if quarantined, _ := a.ListQuarantined(); len(quarantined) != 1 || quarantined[0].Generation != 1 {
 			t.Errorf("quarantined = %+v, want generation 1", quarantined)
 		}
 		if err := b.copyTo(a, 2); err != nil {
@@ -104,7 +104,7 @@ func TestAVolumeGoesOnFromItsCopyAndNeverBack(t *testing.T) {
 	})
 }
 
-func TestWhatHasMovedIsACopy(t *testing.T) {
+func TestMovedVolumeBecomesReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newTestNode(t), newTestNode(t)
 		if err := a.mount("one", 1, true); err != nil {
@@ -118,7 +118,7 @@ func TestWhatHasMovedIsACopy(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.write("two", 4)
-		if copies, _ := a.Copies(); len(copies) != 1 || copies[0].Generation != 1 {
+		if copies, _ := a.Replicas(); len(copies) != 1 || copies[0].Generation != 1 {
 			t.Errorf("replicas = %+v, want generation 1", copies)
 		}
 		if err := a.mount("three", 3, false); err != nil {
@@ -128,7 +128,7 @@ func TestWhatHasMovedIsACopy(t *testing.T) {
 	})
 }
 
-func TestDataTellsWhatBeginsAlike(t *testing.T) {
+func TestDataIsPrefixOf(t *testing.T) {
 	d := Data{}.With(1).With(2).With(5)
 	if d.String() != "[1-2 5-5]" || d.Len() != 3 || d.Last() != 5 {
 		t.Errorf("%v: Len = %d, Last = %d; want 3 and 5", d, d.Len(), d.Last())
@@ -137,7 +137,7 @@ func TestDataTellsWhatBeginsAlike(t *testing.T) {
 		first Data
 		want  bool
 	}{{nil, true}, {Data{{1, 2}}, true}, {d, true}, {Data{{1, 3}}, false}, {Data{{1, 1}, {5, 5}}, false}, {d.With(6), false}} {
-		if got := c.first.Begins(d); got != c.want {
+		if got := c.first.IsPrefixOf(d); got != c.want {
 			t.Errorf("%v.IsPrefixOf(%v) = %t", c.first, d, got)
 		}
 	}

@@ -76,7 +76,7 @@ func (b *fakeRunner) now() time.Time {
 	return time.Now().Add(b.clockOffset)
 }
 
-func TestBackupsAreMadeOnSchedule(t *testing.T) {
+func TestScheduledBackups(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		b := &fakeRunner{duration: 10 * time.Minute}
 		w.StopLeader()

@@ -148,7 +148,7 @@ func TestGroupIsBackedUpTogether(t *testing.T) {
 	})
 }
 
-func TestHangingBackupIsOverdueAndBlocksNoOther(t *testing.T) {
+func TestHangingBackupIsOverdueAndDoesNotBlock(t *testing.T) {
 	run(t, [][]string{{"first"}, {"second"}}, func(f *fixture) {
 		f.set(func() { f.hang = "first" })
 		f.annotate("first", schedule("* * * * *", "never"))
@@ -163,7 +163,7 @@ func TestHangingBackupIsOverdueAndBlocksNoOther(t *testing.T) {
 	})
 }
 
-func TestFailureIsDroppedWhenBackupsAreTurnedOff(t *testing.T) {
+func TestDisablingBackupsClearsFailure(t *testing.T) {
 	run(t, [][]string{{"data"}}, func(f *fixture) {
 		f.annotate("data", schedule("10 * * * *", ""))
 		f.want(time.Minute, "data", "Stored", "data")

@@ -22,7 +22,7 @@ type Transaction struct {
 	*controller.Term
 	now       time.Time
 	volumes   map[state.Key]*corev1.PersistentVolume // by claim, including this transaction's changes
-	stock     *storage.Stock                         // likewise; loaded on first use
+	stock     *storage.Inventory                     // likewise; loaded on first use
 	stockUsed bool                                   // a volume from stock was bound
 
 	Ops       []*logv1.Op        // to commit with the Pods
@@ -170,7 +170,7 @@ func retainedVolume(t *controller.Term, claim state.Key) (last *corev1.Persisten
 		if err != nil {
 			return nil, err
 		}
-		if v.Spec.ClaimRef == nil || !storage.IsOwnVolume(v) || v.DeletionTimestamp != nil || claimKeyOf(v) != claim || storage.Discarded(v) {
+		if v.Spec.ClaimRef == nil || !storage.IsManaged(v) || v.DeletionTimestamp != nil || claimKeyOf(v) != claim || storage.Discarded(v) {
 			continue
 		}
 		if last == nil || deletedAfter(v, last) {

@@ -17,7 +17,7 @@ import (
 )
 
 // A host without a clock battery, or a bad time server, may set the clock years ahead.
-func TestAClockThatJumpsTakesNoDeletedDataEarly(t *testing.T) {
+func TestClockJumpDoesNotExpireData(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		var ahead atomic.Int64
 		w.StopLeader()
@@ -55,11 +55,11 @@ func (d *nodeDisk) VolumeUsage(context.Context, string, map[string]int64) (*skei
 	return out, nil
 }
 
-func TestAVolumeIsListedUntilItsNodeHasRemovedIt(t *testing.T) {
+func TestVolumeKeptUntilNodeConfirmsDeletion(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		disk := &nodeDisk{}
 		w.StopLeader()
-		w.Configure(func(cfg *leader.Config) { cfg.VolumeAsker = disk })
+		w.Configure(func(cfg *leader.Config) { cfg.VolumeUsage = disk })
 		w.StartLeader()
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -72,7 +72,7 @@ func TestAVolumeIsListedUntilItsNodeHasRemovedIt(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key))) // still exists although unreported: the disk may be offline
 		disk.volumeID.Store(&id)
-		storage.EndVolume(v, time.Now())
+		storage.ExpireVolume(v, time.Now())
 		w.Put(v)
 		time.Sleep(2 * time.Hour) // it may still be mounted, or the disk may be slow
 		if _, ok := w.Store.Get(key); !ok {

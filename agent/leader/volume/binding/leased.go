@@ -25,7 +25,7 @@ func (b *Transaction) lease(pod *corev1.Pod) error {
 		if podVolumes[name], err = core.PodVolumeOf(pod, name); err != nil {
 			return err
 		}
-		if _, automatic := storage.CopyAfter(claim); automatic {
+		if _, automatic := storage.FailoverAfter(claim); automatic {
 			v := podVolumes[name]
 			v.Leased, leased = true, true
 			podVolumes[name] = v

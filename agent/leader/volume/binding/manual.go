@@ -20,8 +20,8 @@ import (
 )
 
 // loadStock reads the StorageClasses and volumes available to claims.
-func loadStock(store *state.Store) (*storage.Stock, error) {
-	s := &storage.Stock{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
+func loadStock(store *state.Store) (*storage.Inventory, error) {
+	s := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
 	for _, row := range store.List(object.KindStorageClass, "", "") {
 		c, err := object.Decode[storagev1.StorageClass](row)
 		if err != nil {
@@ -44,11 +44,11 @@ func podVolume(v *corev1.PersistentVolume) core.PodVolume {
 	if m := storage.Manual(v); m != nil {
 		return core.PodVolume{ID: v.Name, Manual: m}
 	}
-	return core.PodVolume{ID: v.Spec.CSI.VolumeHandle, New: v.Annotations[storage.AnnotationVolumeNew] != "", Generation: storage.VolumeGeneration(v), Aside: v.Annotations[storage.AnnotationVolumeFrom]}
+	return core.PodVolume{ID: v.Spec.CSI.VolumeHandle, New: v.Annotations[storage.AnnotationVolumeNew] != "", Generation: storage.VolumeGeneration(v), Quarantined: v.Annotations[storage.AnnotationVolumeFrom]}
 }
 
 // newVolume returns a new volume for a claim and binds the claim to it.
-func newVolume(t *controller.Term, stock *storage.Stock, c *corev1.PersistentVolumeClaim, node string, now time.Time) (*corev1.PersistentVolume, controller.Event) {
+func newVolume(t *controller.Term, stock *storage.Inventory, c *corev1.PersistentVolumeClaim, node string, now time.Time) (*corev1.PersistentVolume, controller.Event) {
 	v := storage.ProvisionedVolume{Claim: c, Node: node, UID: t.UID(), Now: controller.Stamp(now)}.Object()
 	if class := stock.Classes[stock.ClassOf(c)]; class != nil {
 		v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy = class.Name, *class.ReclaimPolicy
@@ -79,10 +79,10 @@ func (b *Transaction) pick(key state.Key, node string, picked map[state.Key]*cor
 		}
 	}
 	offer := b.stock.Offer(claim)
-	if offer.Waits != "" && b.stockUsed {
+	if offer.WaitReason != "" && b.stockUsed {
 		return false, nil // another Pod in this transaction took the volume
 	}
-	if offer.Waits != "" || offer.Early && (offer.Found != nil || len(offer.Volumes) > 0) {
+	if offer.WaitReason != "" || offer.Immediate && (offer.Found != nil || len(offer.Volumes) > 0) {
 		return false, &state.ConflictError{Key: key} // it does not wait for a Pod; the view is stale
 	}
 	for _, v := range offer.Volumes {
@@ -133,7 +133,7 @@ func (s *syncPass) syncManual(p *Lifecycle) error {
 	retained := map[state.Key]bool{} // claims that get a retained volume; see claimOf
 	for _, v := range stock.Volumes {
 		switch {
-		case storage.ByHand(v):
+		case storage.IsManual(v):
 			if err := s.manualVolume(v); err != nil {
 				return err
 			}
@@ -174,11 +174,11 @@ func (s *syncPass) syncManual(p *Lifecycle) error {
 			continue
 		}
 		offer := stock.Offer(c)
-		if offer.Early && offer.Found != nil && offer.Waits == "" {
-			if offer.Waits, offer.Remedy, err = s.provision(c, stock); err != nil {
+		if offer.Immediate && offer.Found != nil && offer.WaitReason == "" {
+			if offer.WaitReason, offer.Remedy, err = s.provision(c, stock); err != nil {
 				return err
 			}
-			if offer.Waits == "" {
+			if offer.WaitReason == "" {
 				continue
 			}
 		}
@@ -197,7 +197,7 @@ func (s *syncPass) bind(m storage.Match) error {
 
 // provision creates a volume, on the node with the most room, for a claim whose class binds
 // immediately. If it cannot, it returns the reason.
-func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, stock *storage.Stock) (waits, remedy string, err error) {
+func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, stock *storage.Inventory) (waits, remedy string, err error) {
 	s.Cache.Lock()
 	choice := scheduling.Choose(s.Cache.View, []scheduling.Pod{{Key: "volume of " + c.Namespace + "/" + c.Name, Shape: &scheduling.Shape{}}})[0]
 	s.Cache.Unlock()
@@ -212,7 +212,7 @@ func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, stock *storage.Sto
 
 func boundEvent(m storage.Match) controller.Event {
 	text := "bound to persistentvolume " + m.Volume.Name
-	if storage.Returns(m.Volume, m.Claim) {
+	if storage.HoldsEarlierData(m.Volume, m.Claim) {
 		text += ", which has the data of the previous claim with this name"
 	}
 	return controller.NewEvent(controller.AboutObject(m.Claim), corev1.EventTypeNormal, "Bound", text)
@@ -275,8 +275,8 @@ const waitEventDelay = 5 * time.Second
 
 // reportUnbound records an event that explains why a claim is unbound, whenever the reason changes.
 func (p *Lifecycle) reportUnbound(s *syncPass, c *corev1.PersistentVolumeClaim, offer storage.Offer) {
-	e := controller.NewEvent(controller.AboutObject(c), corev1.EventTypeWarning, "FailedBinding", offer.Waits+"; "+offer.Remedy)
-	if offer.Waits == "" {
+	e := controller.NewEvent(controller.AboutObject(c), corev1.EventTypeWarning, "FailedBinding", offer.WaitReason+"; "+offer.Remedy)
+	if offer.WaitReason == "" {
 		if s.now.Sub(c.CreationTimestamp.Time) < waitEventDelay {
 			return
 		}

@@ -55,7 +55,7 @@ func putClassClaim(w *leadertest.World, name, class string) {
 	w.Put(c)
 }
 
-func TestAClaimGetsTheVolumeThatPeopleMade(t *testing.T) {
+func TestClaimBindsUserCreatedVolume(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		putDisk(w, "large", "10Gi", "", "n2")
 		putDisk(w, "small", "1Gi", "", "n3")
@@ -91,7 +91,7 @@ func TestAClaimGetsTheVolumeThatPeopleMade(t *testing.T) {
 }
 
 // The data is elsewhere, and an empty directory would look like data loss.
-func TestPodsWaitForADiskThatNoNodeCanMount(t *testing.T) {
+func TestPodsWaitForUnmountableVolume(t *testing.T) {
 	t.Parallel()
 	for class, storageClass := range map[string]*storagev1.StorageClass{
 		"":     nil,
@@ -124,7 +124,7 @@ func TestPodsWaitForADiskThatNoNodeCanMount(t *testing.T) {
 	}
 }
 
-func TestAFolderStaysOnTheNodeOfItsFirstPod(t *testing.T) {
+func TestHostPathPinnedToFirstNode(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		putDisk(w, "any", "1Gi", "manual", "")
 		putClassClaim(w, "data", "manual")
@@ -142,7 +142,7 @@ func TestAFolderStaysOnTheNodeOfItsFirstPod(t *testing.T) {
 	})
 }
 
-func TestAClaimWaitsForAVolumeOfItsClass(t *testing.T) {
+func TestClaimWaitsForVolumeOfClass(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		mode := storagev1.VolumeBindingWaitForFirstConsumer
 		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", UID: "c"}, Provisioner: storage.NoProvisioner, VolumeBindingMode: &mode}
@@ -168,7 +168,7 @@ func TestAClaimWaitsForAVolumeOfItsClass(t *testing.T) {
 	})
 }
 
-func TestAClassMakesAVolumeWithoutAPod(t *testing.T) {
+func TestImmediateBindingProvisionsVolume(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		mode, retain := storagev1.VolumeBindingImmediate, corev1.PersistentVolumeReclaimRetain
 		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "c", Annotations: map[string]string{storage.AnnotationDefaultClass: "true"}}, Provisioner: "x", VolumeBindingMode: &mode, ReclaimPolicy: &retain}
@@ -192,7 +192,7 @@ func TestAClassMakesAVolumeWithoutAPod(t *testing.T) {
 	})
 }
 
-func TestADeletedClaimGoesWithTheLastPodThatUsesIt(t *testing.T) {
+func TestDeletedClaimRemovedAfterLastPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -213,7 +213,7 @@ func TestADeletedClaimGoesWithTheLastPodThatUsesIt(t *testing.T) {
 	})
 }
 
-func TestAClaimOfManyNodesDoesNotTakeUpTheDataOfOne(t *testing.T) {
+func TestSharedClaimSkipsRetainedLocalVolume(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -234,7 +234,7 @@ func TestAClaimOfManyNodesDoesNotTakeUpTheDataOfOne(t *testing.T) {
 	})
 }
 
-func TestSharedClaimGetsALocalVolumeAndKeepsItsData(t *testing.T) {
+func TestSharedClaimGetsLocalVolume(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteMany)
 		w.Deploy("web", 3, "web:v1", leadertest.MountClaims("data"))

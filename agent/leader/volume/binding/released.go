@@ -82,7 +82,7 @@ type syncPass struct {
 
 func (s *syncPass) volume(row *state.Row) error {
 	v, err := object.Decode[corev1.PersistentVolume](row)
-	if err != nil || v.Spec.ClaimRef == nil || !storage.IsOwnVolume(v) {
+	if err != nil || v.Spec.ClaimRef == nil || !storage.IsManaged(v) {
 		return err
 	}
 	node := storage.VolumeNode(v)
@@ -112,7 +112,7 @@ func (s *syncPass) volume(row *state.Row) error {
 		expired, changed := s.retention.advance(v, s.elapsed, s.now)
 		if expired {
 			until = s.now
-			storage.EndVolume(v, until)
+			storage.ExpireVolume(v, until)
 		}
 		if expired || changed {
 			err = s.put(v, row.Version)
@@ -133,7 +133,7 @@ func (s *syncPass) volume(row *state.Row) error {
 // cannotConfirm reports whether a node is unable to confirm a deletion, because it has left the
 // cluster or runs an older build. Other nodes keep receiving the request until they confirm it.
 func (s *syncPass) cannotConfirm(node string) bool {
-	return s.Cache.UidOf(node) == "" || s.Format() < storage.FormatVolumeCopies && s.Cache.IsReady(node)
+	return s.Cache.NodeUID(node) == "" || s.Format() < storage.FormatVolumeCopies && s.Cache.IsReady(node)
 }
 
 // claimOf returns the claim that a volume is bound to, or nil if that claim is deleted or has
@@ -163,7 +163,7 @@ func claimKeyOf(v *corev1.PersistentVolume) state.Key {
 
 // bound reconciles a volume whose claim exists.
 func (s *syncPass) bound(v *corev1.PersistentVolume, version uint64, claim *corev1.PersistentVolumeClaim) error {
-	updated, err := object.NoteClaim(v, claim)
+	updated, err := object.AnnotateVolumeWithClaim(v, claim)
 	if err != nil {
 		return err
 	}

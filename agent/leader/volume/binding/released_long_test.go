@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
+func TestDeletedClaimRetention(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -71,7 +71,7 @@ func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
 		}
 		w.StopLeader()
 		w.Configure(func(cfg *leader.Config) {
-			cfg.VolumeAsker = &nodeDisk{} // reports the data as deleted
+			cfg.VolumeUsage = &nodeDisk{} // reports the data as deleted
 		})
 		w.StartLeader()
 		time.Sleep(5 * time.Minute)
@@ -81,7 +81,7 @@ func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
 	})
 }
 
-func TestScalingUpTellsHowOldTheDataIs(t *testing.T) {
+func TestScaleUpReportsDataAgeAfterWeek(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(20 * time.Second)

@@ -15,7 +15,7 @@ import (
 
 // Versions of these tests that simulate weeks have the build tag "long".
 
-func TestARecreatedClaimGetsItsVolumeBack(t *testing.T) {
+func TestRecreatedClaimGetsRetainedVolume(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -41,7 +41,7 @@ func TestARecreatedClaimGetsItsVolumeBack(t *testing.T) {
 	})
 }
 
-func TestScalingUpReportsTheAgeOfOldData(t *testing.T) {
+func TestScaleUpReportsDataAge(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(20 * time.Second)

@@ -49,7 +49,7 @@ func (b *retentionClock) advance(v *corev1.PersistentVolume, elapsed time.Durati
 		return false, false
 	}
 	b.unsaved[v.Name] = 0
-	storage.NoteKept(v, kept, now)
+	storage.RecordKept(v, kept, now)
 	return false, true
 }
 

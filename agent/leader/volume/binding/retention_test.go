@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-func TestDeletedDataIsKeptForSevenDaysWhateverTheWallClockAndTheLeader(t *testing.T) {
+func TestRetentionSurvivesClockAndLeaderChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &corev1.PersistentVolume{}
 		v.Name = "v"

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestAPodRunsWhereItsDataIs(t *testing.T) {
+func TestPodsRunOnVolumeNode(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.Deploy("db", 3, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
@@ -35,7 +35,7 @@ func TestAPodRunsWhereItsDataIs(t *testing.T) {
 	})
 }
 
-func TestAPodWaitsForTheNodeWithItsData(t *testing.T) {
+func TestPodWaitsForVolumeNode(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -55,7 +55,7 @@ func TestAPodWaitsForTheNodeWithItsData(t *testing.T) {
 	})
 }
 
-func TestAPodSaysThatItsDataIsLost(t *testing.T) {
+func TestPodReportsMissingVolume(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -73,7 +73,7 @@ func TestAPodSaysThatItsDataIsLost(t *testing.T) {
 	})
 }
 
-func TestOnePodAtATimeUsesAClaimOfOnePod(t *testing.T) {
+func TestReadWriteOncePod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOncePod)
 		w.Deploy("db", 2, "db:v1", leadertest.MountClaims("data"))
@@ -84,7 +84,7 @@ func TestOnePodAtATimeUsesAClaimOfOnePod(t *testing.T) {
 	})
 }
 
-func TestAClaimGrows(t *testing.T) {
+func TestClaimExpansion(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -101,7 +101,7 @@ func TestAClaimGrows(t *testing.T) {
 	})
 }
 
-func TestAClaimDoesNotGetTheVolumeOfAnother(t *testing.T) {
+func TestClaimCannotTakeBoundVolume(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))

@@ -16,10 +16,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func TestAClaimThatNoDiskHasRoomForSaysSo(t *testing.T) {
+func TestOversizedClaimMessage(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.StopLeader()
-		w.Configure(func(cfg *leader.Config) { cfg.VolumeAsker = emptyDisks(6 << 30) })
+		w.Configure(func(cfg *leader.Config) { cfg.VolumeUsage = emptyDisks(6 << 30) })
 		w.StartLeader()
 		// The leader measures only disks that have a volume. Each of these reserves 1 GiB.
 		for _, node := range []string{"n1", "n2"} {

@@ -30,5 +30,5 @@ func (s *syncPass) recordUse(v *corev1.PersistentVolume) bool {
 	if s.inUse == nil {
 		s.inUse = s.claimsInUse()
 	}
-	return storage.NoteVolumeUse(v, s.inUse[v.Spec.ClaimRef.Namespace+"/"+v.Spec.ClaimRef.Name], s.now)
+	return storage.RecordVolumeUse(v, s.inUse[v.Spec.ClaimRef.Namespace+"/"+v.Spec.ClaimRef.Name], s.now)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-func TestAVolumeKnowsWhenItWasLastUsed(t *testing.T) {
+func TestVolumeLastUsed(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))

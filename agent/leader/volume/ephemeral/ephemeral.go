@@ -66,7 +66,7 @@ func (c *Controller) keys() []state.Key {
 		if !slices.ContainsFunc(row.Index, func(s string) bool { return strings.HasPrefix(s, kind.IndexOwner) }) {
 			continue
 		}
-		if claim, err := object.Decode[corev1.PersistentVolumeClaim](row); err == nil && core.GoesWithPod(claim) {
+		if claim, err := object.Decode[corev1.PersistentVolumeClaim](row); err == nil && core.IsEphemeralClaim(claim) {
 			out = append(out, ownerKey(claim))
 		}
 	}
@@ -129,7 +129,7 @@ func (c *Controller) deleteOrphans(key state.Key, uid types.UID) (ops []*logv1.O
 		if err != nil {
 			return nil, err
 		}
-		if !core.GoesWithPod(claim) || ownerKey(claim) != key || metav1.GetControllerOfNoCopy(claim).UID == uid {
+		if !core.IsEphemeralClaim(claim) || ownerKey(claim) != key || metav1.GetControllerOfNoCopy(claim).UID == uid {
 			continue
 		}
 		ops = append(ops, object.Delete(row.Key, row.Version))
@@ -141,10 +141,10 @@ func (c *Controller) deleteOrphans(key state.Key, uid types.UID) (ops []*logv1.O
 		if err != nil {
 			return nil, err
 		}
-		if ref := v.Spec.ClaimRef; !storage.IsOwnVolume(v) || v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain || ref == nil || ref.UID != claim.UID {
+		if ref := v.Spec.ClaimRef; !storage.IsManaged(v) || v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain || ref == nil || ref.UID != claim.UID {
 			continue // user-created, or to be retained
 		}
-		storage.EndVolume(v, c.Now())
+		storage.ExpireVolume(v, c.Now())
 		op, err := object.Put(v, volumeRow.Version)
 		if err != nil {
 			return nil, err
@@ -168,7 +168,7 @@ func (c *Controller) createEphemeralClaim(ctx context.Context, pod *corev1.Pod, 
 	}
 	return c.create(ctx, pod, &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: name, Labels: template.Labels, Annotations: template.Annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(pod)},
+			Name: name, Labels: template.Labels, Annotations: template.Annotations, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(pod)},
 		},
 		Spec: template.Spec,
 	})

@@ -44,7 +44,7 @@ func claimNames(w *leadertest.World) (claims, volumes []string) {
 	return claims, volumes
 }
 
-func TestAPodsOwnClaimComesAndGoesWithIt(t *testing.T) {
+func TestEphemeralClaimLifecycle(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		check := func(when string) {
 			t.Helper()
@@ -83,7 +83,7 @@ func TestAPodsOwnClaimComesAndGoesWithIt(t *testing.T) {
 	})
 }
 
-func TestAPodWaitsWhereAnotherHasTheNameOfItsClaim(t *testing.T) {
+func TestPodWaitsOnClaimNameConflict(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutClaim("job-scratch", corev1.ReadWriteOnce)
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "job", Namespace: "default", UID: "job"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "job:v1"}}}}

@@ -17,54 +17,54 @@ import (
 var now = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
 // completeReplica returns a replica of the given age.
-func completeReplica(node string, ago time.Duration) storage.VolumeCopy {
-	return storage.VolumeCopy{Node: node, At: now.Add(-ago), Bytes: 1 << 30}
+func completeReplica(node string, ago time.Duration) storage.VolumeReplica {
+	return storage.VolumeReplica{Node: node, At: now.Add(-ago), Bytes: 1 << 30}
 }
 
-func TestWhichNodesKeepCopies(t *testing.T) {
+func TestChooseReplicas(t *testing.T) {
 	full := completeReplica("b", time.Hour)
 	full.Problem, full.Since = "no space left on device", now.Add(-time.Hour)
 	for name, tt := range map[string]struct {
 		copies   string // the claim's annotation
-		existing []storage.VolumeCopy
+		existing []storage.VolumeReplica
 		change   func(map[string]*node)
 		move     string
 		want     string
 	}{
 		"prefers another zone": {want: "c"},
 		"two replicas":         {copies: "2", want: "c d"},
-		"zero replicas":        {copies: "0", existing: []storage.VolumeCopy{completeReplica("b", 0)}},
-		"existing replica stays despite a better node": {existing: []storage.VolumeCopy{completeReplica("b", 0)}, want: "b"},
+		"zero replicas":        {copies: "0", existing: []storage.VolumeReplica{completeReplica("b", 0)}},
+		"existing replica stays despite a better node": {existing: []storage.VolumeReplica{completeReplica("b", 0)}, want: "b"},
 		"briefly lost node keeps its replica": {
-			existing: []storage.VolumeCopy{completeReplica("b", time.Minute)}, want: "b",
+			existing: []storage.VolumeReplica{completeReplica("b", time.Minute)}, want: "b",
 			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter-1 },
 		},
 		"long lost replica stays until its replacement is complete": {
-			existing: []storage.VolumeCopy{completeReplica("b", time.Hour)}, want: "b c",
+			existing: []storage.VolumeReplica{completeReplica("b", time.Hour)}, want: "b c",
 			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter },
 		},
 		"replacement is complete": {
-			existing: []storage.VolumeCopy{completeReplica("b", time.Hour), completeReplica("c", 0)}, want: "c",
+			existing: []storage.VolumeReplica{completeReplica("b", time.Hour), completeReplica("c", 0)}, want: "c",
 			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter },
 		},
-		"lost node returns before the replacement is complete": {existing: []storage.VolumeCopy{completeReplica("b", time.Hour), {Node: "c"}}, want: "b"},
+		"lost node returns before the replacement is complete": {existing: []storage.VolumeReplica{completeReplica("b", time.Hour), {Node: "c"}}, want: "b"},
 		"removed node is replaced": {
-			existing: []storage.VolumeCopy{completeReplica("gone", 0)}, want: "c",
+			existing: []storage.VolumeReplica{completeReplica("gone", 0)}, want: "c",
 		},
 		"node with a full disk is replaced": {
-			existing: []storage.VolumeCopy{full}, want: "b c",
+			existing: []storage.VolumeReplica{full}, want: "b c",
 			change: func(n map[string]*node) { n["b"].unschedulable = true },
 		},
 		"no node has room": {
-			existing: []storage.VolumeCopy{full},
+			existing: []storage.VolumeReplica{full},
 			change:   func(n map[string]*node) { n["b"].unschedulable, n["c"].free, n["d"].free = true, 1, 1 }, want: "b",
 		},
 		"owner is down":              {change: func(n map[string]*node) { n["a"].ready = false }},
 		"cordoned node is skipped":   {change: func(n map[string]*node) { n["c"].unschedulable = true }, want: "d"},
 		"prefers more free disk":     {change: func(n map[string]*node) { n["c"].unschedulable, n["b"].free = true, 1<<50 }, want: "b"},
 		"prefers fewer replicas":     {change: func(n map[string]*node) { n["c"].unschedulable, n["d"].replicas = true, 5 }, want: "b"},
-		"move target gets a replica": {existing: []storage.VolumeCopy{completeReplica("b", 0)}, move: "d", want: "b d"},
-		"owner keeps no replica":     {existing: []storage.VolumeCopy{completeReplica("a", 0), completeReplica("b", 0)}, want: "b"},
+		"move target gets a replica": {existing: []storage.VolumeReplica{completeReplica("b", 0)}, move: "d", want: "b d"},
+		"owner keeps no replica":     {existing: []storage.VolumeReplica{completeReplica("a", 0), completeReplica("b", 0)}, want: "b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := &pass{Controller: &Controller{Term: &controller.Term{Cache: cache.New(slog.New(slog.DiscardHandler), time.Now)}}, now: now, nodes: map[string]*node{}}

@@ -138,7 +138,7 @@ var steps = []func(*pass, *volume) error{
 type volume struct {
 	*corev1.PersistentVolume
 	Claim  *corev1.PersistentVolumeClaim // nil if deleted
-	Copies []storage.VolumeCopy          // replaces state.Copies
+	Copies []storage.VolumeReplica       // replaces state.Copies
 	Move   *storage.VolumeMove           // replaces state.Move
 	state  *storage.VolumeState
 
@@ -219,13 +219,13 @@ func (c *Controller) read(row *state.Row) (*volume, error) {
 		return nil, err
 	}
 	v := &volume{PersistentVolume: pv}
-	if !storage.IsOwnVolume(pv) || pv.Spec.ClaimRef == nil || v.owner() == "" || pv.DeletionTimestamp != nil {
+	if !storage.IsManaged(pv) || pv.Spec.ClaimRef == nil || v.owner() == "" || pv.DeletionTimestamp != nil {
 		return nil, nil
 	}
 	if v.state, err = object.VolumeStateOf(c.Store, pv); err != nil {
 		return nil, err
 	}
-	v.Copies, v.Move = v.state.Copies, v.state.Move
+	v.Copies, v.Move = v.state.Replicas, v.state.Move
 	if _, released := storage.KeptUntil(pv); released {
 		return v, nil
 	}
@@ -254,7 +254,7 @@ func (p *pass) write() error {
 }
 
 func (p *pass) put(v *volume) error {
-	v.state.Copies, v.state.Move = v.Copies, v.Move
+	v.state.Replicas, v.state.Move = v.Copies, v.Move
 	ops, err := object.PutVolumeState(p.Store, p.Format(), v.PersistentVolume, v.state)
 	p.ops = append(p.ops, ops...)
 	return err

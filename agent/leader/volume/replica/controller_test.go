@@ -10,7 +10,7 @@ import (
 
 // The new owner may have all data before the last Pod is deleted from the store. The old owner
 // repeats its report only every few seconds, so the deletion itself must trigger a sync.
-func TestAMoveGoesOnOnceItsLastPodIsForgotten(t *testing.T) {
+func TestPodDeletionTriggersSync(t *testing.T) {
 	for claim, want := range map[string]int{"default/data": 1, "": 0} {
 		c := New(&controller.Term{}, Config{})
 		pod := &cache.Pod{Shape: &scheduling.Shape{}}

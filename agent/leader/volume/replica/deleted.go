@@ -35,8 +35,8 @@ func (p *pass) moveDeleted(v *volume) error {
 			return nil
 		}
 	}
-	if storage.CopyOn(v.Copies, v.Move.To) == nil && p.nodes[v.Move.To] != nil {
-		v.Copies = append(v.Copies, storage.VolumeCopy{Node: v.Move.To})
+	if storage.ReplicaOn(v.Copies, v.Move.To) == nil && p.nodes[v.Move.To] != nil {
+		v.Copies = append(v.Copies, storage.VolumeReplica{Node: v.Move.To})
 	}
 	switch action, why := p.moveState(g, draining).next(p.now); action {
 	case wait:
@@ -61,7 +61,7 @@ func (p *pass) drainedByUser(node string) bool {
 }
 
 // shouldSend reports whether the volume's owner should update a replica.
-func (v *volume) shouldSend(c storage.VolumeCopy) bool {
+func (v *volume) shouldSend(c storage.VolumeReplica) bool {
 	if v.Claim != nil {
 		return true
 	}

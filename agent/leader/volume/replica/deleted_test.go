@@ -36,7 +36,7 @@ func (d *disks) volumeNamed(name string) *corev1.PersistentVolume {
 }
 
 // Retained data must survive the removal of a drained node.
-func TestADrainTakesDeletedDataAlong(t *testing.T) {
+func TestDrainMovesDeletedData(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		reason string
@@ -80,7 +80,7 @@ func TestADrainTakesDeletedDataAlong(t *testing.T) {
 	}
 }
 
-func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
+func TestDeletedDataStaysReplicated(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
@@ -93,7 +93,7 @@ func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
 		if err != nil || len(planned) != 1 {
 			t.Fatalf("got replicas %+v, %v", planned, err)
 		}
-		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: planned[0].Node}}); err != nil { // as if the first transfer were pending
+		if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: planned[0].Node}}); err != nil { // as if the first transfer were pending
 			t.Fatal(err)
 		}
 		d.Put(v)
@@ -104,7 +104,7 @@ func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
 		}
 		row, _ := d.Store.Get(state.Key{Kind: object.KindNode, Name: owner})
 		assigned := d.AssignmentOf(row.Key.Name).Volumes
-		if len(assigned[id].Copies) > 0 {
+		if len(assigned[id].Replicas) > 0 {
 			t.Errorf("%s still replicates deleted data: %+v", owner, assigned[id])
 		}
 
@@ -119,7 +119,7 @@ func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
 	})
 }
 
-func TestAVolumeKnowsTheSettingsOfItsClaim(t *testing.T) {
+func TestVolumeRecordsClaimSettings(t *testing.T) {
 	withDisks(t, []string{"n1", "n2"}, func(d *disks) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -139,7 +139,7 @@ func TestAVolumeKnowsTheSettingsOfItsClaim(t *testing.T) {
 	})
 }
 
-func (d *disks) copiesOfVolume(v *corev1.PersistentVolume) ([]storage.VolumeCopy, error) {
+func (d *disks) copiesOfVolume(v *corev1.PersistentVolume) ([]storage.VolumeReplica, error) {
 	s, err := object.VolumeStateOf(d.Store, v)
-	return s.Copies, err
+	return s.Replicas, err
 }

@@ -35,7 +35,7 @@ type disks struct {
 // A disk is the disk of one host.
 type disk struct {
 	own, copies     map[string]*volumeDir // by volume ID
-	quarantined     []storage.VolumeAside
+	quarantined     []storage.QuarantinedData
 	quarantinedDirs map[string]*volumeDir // quarantined data, by ID
 
 	refusesToStart bool // a Pod without data fails to start, which is not a leader bug
@@ -163,8 +163,8 @@ func (d *disks) mount(name string, disk *disk, bound core.PodVolume) *volumeDir 
 	if f := disk.own[bound.ID]; f != nil && f.generation >= bound.Generation {
 		return f
 	}
-	if f := disk.quarantinedDirs[bound.ID]; f != nil && bound.Aside != "" {
-		disk.quarantined = slices.DeleteFunc(disk.quarantined, func(a storage.VolumeAside) bool { return a.ID == bound.ID })
+	if f := disk.quarantinedDirs[bound.ID]; f != nil && bound.Quarantined != "" {
+		disk.quarantined = slices.DeleteFunc(disk.quarantined, func(a storage.QuarantinedData) bool { return a.ID == bound.ID })
 		delete(disk.quarantinedDirs, bound.ID)
 		f.generation = bound.Generation
 		disk.own[bound.ID] = f
@@ -195,7 +195,7 @@ func (disk *disk) yield(name, id string, generation int64) {
 		return
 	}
 	disk.quarantinedDirs[id] = f
-	disk.quarantined = append(disk.quarantined, storage.VolumeAside{ID: id, Node: name, Name: fmt.Sprintf("owner-%d", f.generation), Generation: f.generation, Since: time.Now().UTC().Truncate(time.Second)})
+	disk.quarantined = append(disk.quarantined, storage.QuarantinedData{ID: id, Node: name, Name: fmt.Sprintf("owner-%d", f.generation), Generation: f.generation, Since: time.Now().UTC().Truncate(time.Second)})
 }
 
 // send replicates a host's volumes, and reports the results and its inventory to the leader.
@@ -232,7 +232,7 @@ func (d *disks) send(name string, disk *disk) {
 	if time.Since(disk.lastInventory) < 10*time.Second {
 		return
 	}
-	places := replica.Places{Own: map[string]int64{}, Asides: slices.Clone(disk.quarantined)}
+	places := replica.Places{Own: map[string]int64{}, Quarantined: slices.Clone(disk.quarantined)}
 	places.Inventory = &replica.Inventory{Replicas: slices.Collect(maps.Keys(disk.copies))}
 	for id, f := range disk.own {
 		places.Own[id] = f.generation
@@ -255,10 +255,10 @@ func (d *disks) replicate(disk *disk, id string, v storage.NodeVolume) (out []re
 		return nil
 	}
 	d.mu.Lock()
-	own := d.mount("", disk, core.PodVolume{ID: id, Generation: v.Generation, Aside: v.Aside}) // as Adopt does
+	own := d.mount("", disk, core.PodVolume{ID: id, Generation: v.Generation, Quarantined: v.Quarantined}) // as Adopt does
 	d.mu.Unlock()
 	stopped := v.Move != nil && v.Move.Stopping && !slices.ContainsFunc(disk.pods, func(p *corev1.Pod) bool { return core.UsesVolume(p, id) })
-	for _, to := range v.Copies {
+	for _, to := range v.Replicas {
 		r := replica.Report{Volume: id, Generation: v.Generation, Node: to}
 		if v.Move != nil {
 			r.Move, r.Stopped = v.Move.Since, stopped && v.Move.To == to

@@ -37,7 +37,7 @@ func (p *pass) failover(v *volume) error {
 	if v.Claim == nil {
 		return nil
 	}
-	after, automatic := storage.CopyAfter(v.Claim)
+	after, automatic := storage.FailoverAfter(v.Claim)
 	owner, missing := p.cached(v.owner()), v.group.missing()
 	if !automatic || missing == nil && owner != nil && owner.Place.Ready {
 		p.forget(v)
@@ -52,14 +52,14 @@ func (p *pass) failover(v *volume) error {
 		return nil
 	}
 	g := p.failingOver(p.moveGroup(v), v, func(other *volume) bool {
-		_, enabled := storage.CopyAfter(other.Claim)
+		_, enabled := storage.FailoverAfter(other.Claim)
 		return enabled && storage.VolumeLeased(other.PersistentVolume) && other.replicated()
 	})
 	if g.volumes[0] != v {
 		return nil
 	}
 	for _, other := range g.volumes {
-		delay, enabled := storage.CopyAfter(other.Claim)
+		delay, enabled := storage.FailoverAfter(other.Claim)
 		if !enabled || !storage.VolumeLeased(other.PersistentVolume) {
 			p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods also use "+other.claimName()+", which does not fail over automatically")
 			return nil
@@ -158,7 +158,7 @@ func (p *pass) recoveryHint(g *group, v *volume) string {
 			down = append(down, c.Node)
 		}
 	}
-	return storage.BringBack(v.PersistentVolume, down)
+	return storage.RecoveryAdvice(v.PersistentVolume, down)
 }
 
 // stuckDisk returns core.StuckDisk for the volume's node.
@@ -181,7 +181,7 @@ func (p *pass) dropPods(g *group, localPods []*cache.Pod) {
 func (p *pass) promote(g *group, plan plan) {
 	to := plan.to
 	for _, v := range g.volumes {
-		from, replica := v.owner(), storage.CopyOn(v.Copies, to)
+		from, replica := v.owner(), storage.ReplicaOn(v.Copies, to)
 		text := fmt.Sprintf("failed over to the replica on %s because %s is lost: the replica is from %s", to, from, p.describeLoss(v, replica))
 		p.setOwner(v, to)
 		p.event(v, corev1.EventTypeWarning, "FailedOver", text)
@@ -192,7 +192,7 @@ func (p *pass) promote(g *group, plan plan) {
 }
 
 // describeLoss describes the time of a replica and what failing over to it loses.
-func (p *pass) describeLoss(v *volume, c *storage.VolumeCopy) string {
+func (p *pass) describeLoss(v *volume, c *storage.VolumeReplica) string {
 	at := c.At
 	text := at.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	if c.Empty() {
@@ -228,7 +228,7 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 	err = c.change(ctx, claim, func(p *pass, v *volume, all *group) error {
 		alternative := fmt.Sprintf(`use "skein volume move %s -n %s" to move it without losing data`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 		if disk := p.stuckDisk(v); disk != "" {
-			alternative = "the disk of node " + v.owner() + " " + disk + ": " + storage.PastStuckDisk(v.PersistentVolume, v.state, disk)
+			alternative = "the disk of node " + v.owner() + " " + disk + ": " + storage.StuckDiskAdvice(v.PersistentVolume, v.state, disk)
 		}
 		if err := p.checkFailover(v, alternative); err != nil {
 			return err
@@ -268,10 +268,10 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 
 // describedBy returns v's replica on a node for a message about the whole group. If that replica is
 // empty it prefers another member's, so that the group is not reported as empty.
-func (g *group) describedBy(v *volume, node string) *storage.VolumeCopy {
-	c := storage.CopyOn(v.Copies, node)
+func (g *group) describedBy(v *volume, node string) *storage.VolumeReplica {
+	c := storage.ReplicaOn(v.Copies, node)
 	for _, other := range v.group.volumes {
-		if replica := storage.CopyOn(other.Copies, node); c.Empty() && slices.Contains(g.volumes, other) && !replica.Empty() {
+		if replica := storage.ReplicaOn(other.Copies, node); c.Empty() && slices.Contains(g.volumes, other) && !replica.Empty() {
 			return replica
 		}
 	}
@@ -293,7 +293,7 @@ func (plan plan) remarks(g *group) (text string) {
 func (g *group) times(node string) string {
 	var out []string
 	for _, v := range g.volumes {
-		out = append(out, v.claimName()+": "+storage.CopyOn(v.Copies, node).At.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+		out = append(out, v.claimName()+": "+storage.ReplicaOn(v.Copies, node).At.UTC().Format("2006-01-02 15:04:05.000 UTC"))
 	}
 	return strings.Join(out, ", ")
 }

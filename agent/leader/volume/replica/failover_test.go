@@ -48,7 +48,7 @@ func (d *disks) lostLines(before []int, maxAge time.Duration) int {
 	return len(lost)
 }
 
-func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
+func TestManualFailover(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")
@@ -75,7 +75,7 @@ func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 		d.wantIntact("data", nil)
 		d.reconnect(primary)
 		time.Sleep(time.Minute)
-		quarantined := d.VolumeStateOf("data").Asides
+		quarantined := d.VolumeStateOf("data").Quarantined
 		if len(quarantined) != 1 || quarantined[0].Node != primary || quarantined[0].Generation != 1 {
 			t.Errorf("got quarantined data %+v, want one entry on the old owner", quarantined)
 		}
@@ -86,7 +86,7 @@ func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 	})
 }
 
-func TestADatabaseGoesOnFromItsCopyByItselfWithOneWriter(t *testing.T) {
+func TestAutomaticFailover(t *testing.T) {
 	t.Parallel()
 	for name, lose := range map[string]func(*disks, string){"power loss": (*disks).losePower, "partition": (*disks).isolate} {
 		t.Run(name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestADatabaseGoesOnFromItsCopyByItselfWithOneWriter(t *testing.T) {
 
 func (d *disks) losePower(name string) { d.PowerOff(name) }
 
-func TestAClaimThatChangedItsMindIsNotLeasedYet(t *testing.T) {
+func TestAutomaticFailoverNeedsLeasedPods(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")
@@ -130,7 +130,7 @@ func TestAClaimThatChangedItsMindIsNotLeasedYet(t *testing.T) {
 	})
 }
 
-func TestItGoesOnOnceACopyIsThereAgain(t *testing.T) {
+func TestFailoverWhenReplicaReturns(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4", "n5", "n6"}, func(d *disks) {
 		primary := d.deployDatabase("copy-after=1m")
@@ -167,7 +167,7 @@ func TestItGoesOnOnceACopyIsThereAgain(t *testing.T) {
 	})
 }
 
-func TestNobodyIsSentFromOneStuckDiskToTheNextWait(t *testing.T) {
+func TestStuckDiskHint(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")
@@ -186,7 +186,7 @@ func TestNobodyIsSentFromOneStuckDiskToTheNextWait(t *testing.T) {
 }
 
 // A claim that was just added has no replica yet.
-func TestOneClaimWithoutACopyHoldsOthersBackOnlyWhilePodsUseItWithThem(t *testing.T) {
+func TestUnreplicatedClaimBlocksFailoverWhileUsed(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")
@@ -220,7 +220,7 @@ func TestOneClaimWithoutACopyHoldsOthersBackOnlyWhilePodsUseItWithThem(t *testin
 	})
 }
 
-func TestAClaimThatWaitsKeepsNoOtherFromGoingOnByItself(t *testing.T) {
+func TestUnusedManualClaimDoesNotBlockFailover(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("copy-after=2m")
@@ -243,7 +243,7 @@ func TestAClaimThatWaitsKeepsNoOtherFromGoingOnByItself(t *testing.T) {
 const longLostNode = 31 * time.Minute
 
 // Two owners are lost in turn, the second before it has completed a replica.
-func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
+func TestFailoverToRemains(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		first := d.deployDatabase("")
@@ -273,7 +273,7 @@ func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
 		}
 		time.Sleep(longLostNode)
 		assigned := d.AssignmentOf(first).Volumes
-		if !assigned[d.VolumeOf("data").Name].KeepAside {
+		if !assigned[d.VolumeOf("data").Name].KeepQuarantined {
 			t.Errorf("node %s has assignment %+v, want KeepAside", first, assigned)
 		}
 		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err != nil {
@@ -287,14 +287,14 @@ func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
 		d.reconnect(second)
 		time.Sleep(15 * time.Minute)
 		d.wantIntact("data", before)
-		if quarantined := d.VolumeStateOf("data").Asides; len(quarantined) != 1 || quarantined[0].Node != second {
+		if quarantined := d.VolumeStateOf("data").Quarantined; len(quarantined) != 1 || quarantined[0].Node != second {
 			t.Errorf("got quarantined data %+v, want one entry on the second owner", quarantined)
 		}
 	})
 }
 
 // After a failover, the log is restored from an earlier snapshot or has lost the volume.
-func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
+func TestNewestDataWinsOverRestoredLog(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, restore := range map[string]func(*disks, *state.Row){
@@ -336,7 +336,7 @@ func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
 }
 
 // A nonvoting node is not trusted.
-func TestANodeTakesNoVolumeThatItWasNotGiven(t *testing.T) {
+func TestNodeCannotClaimUnassignedVolume(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")
@@ -357,7 +357,7 @@ func TestANodeTakesNoVolumeThatItWasNotGiven(t *testing.T) {
 }
 
 // A host is reinstalled under another name but keeps its data disk.
-func TestAVolumeIsFoundOnARenamedNode(t *testing.T) {
+func TestVolumeFoundOnRenamedNode(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")

@@ -36,13 +36,13 @@ func (p *pass) failingOver(g *group, v *volume, eligible func(*volume) bool) *gr
 
 // replicated reports whether a volume has a complete replica.
 func (v *volume) replicated() bool {
-	return slices.ContainsFunc(v.Copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() })
+	return slices.ContainsFunc(v.Copies, func(c storage.VolumeReplica) bool { return !c.At.IsZero() })
 }
 
 // replicatedOn returns the time of a group's oldest replica on a node, or zero if one is missing.
 func (g *group) replicatedOn(node string) (oldest time.Time) {
 	for i, v := range g.volumes {
-		c := storage.CopyOn(v.Copies, node)
+		c := storage.ReplicaOn(v.Copies, node)
 		if c == nil || c.At.IsZero() {
 			return time.Time{}
 		}

@@ -158,9 +158,9 @@ func (g *group) names() string {
 // mixed reports whether a node's replicas of one consistency group are from different times. All
 // volumes of g must have a replica on the node.
 func (g *group) mixed(node string) bool {
-	first := map[*group]*storage.VolumeCopy{}
+	first := map[*group]*storage.VolumeReplica{}
 	for _, v := range g.volumes {
-		c := storage.CopyOn(v.Copies, node)
+		c := storage.ReplicaOn(v.Copies, node)
 		if other := first[v.group]; other != nil && !other.At.Equal(c.At) {
 			return true
 		}

@@ -32,15 +32,15 @@ func deployWithClaims(w *leadertest.World, claims ...string) {
 	w.Settle()
 }
 
-func TestClaimsOfOnePodFormAGroupThatOutlivesThePod(t *testing.T) {
+func TestGroupOutlivesPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
 		deployWithClaims(w, "data", "wal")
 		want := []string{w.VolumeOf("data").Name, w.VolumeOf("wal").Name}
 		check := func(when string) {
 			t.Helper()
 			data, wal := w.VolumeStateOf("data"), w.VolumeStateOf("wal")
-			if !slices.Equal(data.Group, want) || !slices.Equal(wal.Group, want) || len(data.Copies) != 1 || !slices.Equal(data.Copies, wal.Copies) {
-				t.Errorf("%s: data has group %v and replicas %v, wal %v and %v", when, data.Group, data.Copies, wal.Group, wal.Copies)
+			if !slices.Equal(data.Group, want) || !slices.Equal(wal.Group, want) || len(data.Replicas) != 1 || !slices.Equal(data.Replicas, wal.Replicas) {
+				t.Errorf("%s: data has group %v and replicas %v, wal %v and %v", when, data.Group, data.Replicas, wal.Group, wal.Replicas)
 			}
 			if v, _ := nodeVolume(w, w.VolumeNode("data"), "wal"); v.Group != want[0] {
 				t.Errorf("%s: the owner's assignment has group %q, want %q", when, v.Group, want[0])
@@ -103,7 +103,7 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 		w.StopLeader()
 		second := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == owner || n == first })[0]
 		wal := w.VolumeOf("wal")
-		if err := (&storage.VolumeState{Copies: []storage.VolumeCopy{{Node: second, At: time.Now(), Bytes: 10}}}).WriteAnnotations(wal); err != nil {
+		if err := (&storage.VolumeState{Replicas: []storage.VolumeReplica{{Node: second, At: time.Now(), Bytes: 10}}}).WriteAnnotations(wal); err != nil {
 			t.Fatal(err)
 		}
 		w.Put(wal)
@@ -122,8 +122,8 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 		}
 		reportReplica(w, "wal", replica.Report{Node: first, At: replicasOf(w, "data")[0].At})
 		w.Settle()
-		if s := w.VolumeStateOf("wal"); len(s.Copies) != 1 || s.Copies[0].Node != first || s.FailoverProblem != "" {
-			t.Errorf("afterwards: wal has %v and problem %q", s.Copies, s.FailoverProblem)
+		if s := w.VolumeStateOf("wal"); len(s.Replicas) != 1 || s.Replicas[0].Node != first || s.FailoverProblem != "" {
+			t.Errorf("afterwards: wal has %v and problem %q", s.Replicas, s.FailoverProblem)
 		}
 	})
 }
@@ -142,7 +142,7 @@ func others(w *leadertest.World, all []string, except ...string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(n string) bool { return n == w.Self || slices.Contains(except, n) })
 }
 
-func TestReplicaFollowsWhereThePodMayRun(t *testing.T) {
+func TestReplicaFollowsNodeSelector(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3", "n4"}
 	leadertest.Run(t, nodes, func(w *leadertest.World) {
 		keepLeaderFree(w)
@@ -162,8 +162,8 @@ func TestReplicaFollowsWhereThePodMayRun(t *testing.T) {
 		w.Settle()
 		reportReplica(w, "data", replica.Report{Node: second, At: time.Now()})
 		w.Settle()
-		if s := w.VolumeStateOf("data"); len(s.Copies) != 1 || s.Copies[0].Node != second || s.FailoverProblem != "" {
-			t.Errorf("with a matching node %s: replicas %v, problem %q", second, s.Copies, s.FailoverProblem)
+		if s := w.VolumeStateOf("data"); len(s.Replicas) != 1 || s.Replicas[0].Node != second || s.FailoverProblem != "" {
+			t.Errorf("with a matching node %s: replicas %v, problem %q", second, s.Replicas, s.FailoverProblem)
 		}
 	})
 }
@@ -206,7 +206,7 @@ func TestReinstalledOwnerDoesNotBlockFailover(t *testing.T) {
 	})
 }
 
-func TestReplicaOnAReinstalledNodeIsNotCounted(t *testing.T) {
+func TestReplicaOnReinstalledNodeNotCounted(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		owner := d.deployDatabase("")
@@ -224,7 +224,7 @@ func TestReplicaOnAReinstalledNodeIsNotCounted(t *testing.T) {
 	})
 }
 
-func TestLossOfAnUnusedMemberDoesNotAffectThePod(t *testing.T) {
+func TestLostUnusedMemberDoesNotAffectPod(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		owner := d.deployDatabase("copy-after=2m")
@@ -278,7 +278,7 @@ func TestIdleGroupFailsOverTogether(t *testing.T) {
 	})
 }
 
-func TestVolumeGivenUpWithItsNodeIsNotRecovered(t *testing.T) {
+func TestAbandonedVolumeNotRecovered(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3"}
 	leadertest.Run(t, nodes, func(w *leadertest.World) {
 		keepLeaderFree(w)

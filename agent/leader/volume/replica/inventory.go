@@ -41,8 +41,8 @@ func (c *Controller) absences(node string, places Places) map[absence]bool {
 	}
 	out := map[absence]bool{}
 	for id, a := range assigned.Volumes {
-		matches := func(q storage.VolumeAside) bool { return q.ID == id && q.Name == a.Aside }
-		if places.holds(id) || slices.ContainsFunc(places.Asides, matches) {
+		matches := func(q storage.QuarantinedData) bool { return q.ID == id && q.Name == a.Quarantined }
+		if places.holds(id) || slices.ContainsFunc(places.Quarantined, matches) {
 			continue
 		}
 		row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: id})
@@ -64,7 +64,7 @@ func (v *volume) expectedOn(node string) (key absence, expected bool) {
 	if node == v.owner() {
 		return key, v.Claim != nil && v.Annotations[storage.AnnotationVolumeNew] == ""
 	}
-	c := storage.CopyOn(v.Copies, node)
+	c := storage.ReplicaOn(v.Copies, node)
 	if c == nil || c.At.IsZero() {
 		return key, false
 	}
@@ -84,7 +84,7 @@ func (p *pass) checkInventory(v *volume) error {
 		node := v.Copies[i].Node
 		if key, expected := v.expectedOn(node); expected && p.absent[node][key] {
 			problem := "node " + node + " has lost its replica"
-			v.Copies[i] = storage.VolumeCopy{Node: node, Lost: true, Problem: problem, Since: p.now.UTC().Truncate(time.Second)}
+			v.Copies[i] = storage.VolumeReplica{Node: node, Lost: true, Problem: problem, Since: p.now.UTC().Truncate(time.Second)}
 			p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; a new one will be sent")
 		}
 	}

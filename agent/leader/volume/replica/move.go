@@ -43,7 +43,7 @@ type moveState struct {
 // A moveVolume is one of the volumes that move together.
 type moveVolume struct {
 	since   time.Time // when its move was requested
-	replica storage.VolumeCopy
+	replica storage.VolumeReplica
 	report  Report // latest in this term, or the zero value
 	empty   bool   // no container has been started with it
 }
@@ -104,7 +104,7 @@ func (t *moveVolume) nearlyComplete(now time.Time) bool {
 // move advances the move of a volume and its group. It starts a move if the node is being drained
 // with its volumes.
 func (p *pass) move(v *volume) error {
-	if v.Claim == nil || core.GoesWithPod(v.Claim) {
+	if v.Claim == nil || core.IsEphemeralClaim(v.Claim) {
 		v.Move = nil // deleted and ephemeral data stays where it is
 		return nil
 	}
@@ -181,7 +181,7 @@ func (p *pass) moveState(g *group, requested bool) *moveState { //nolint:revive 
 	s.fromLost, s.toLost = p.isLost(first.owner()), p.isLost(first.Move.To)
 	for _, v := range g.volumes {
 		mv := moveVolume{since: v.Move.Since, empty: v.Annotations[storage.AnnotationVolumeNew] != ""}
-		if c := storage.CopyOn(v.Copies, v.Move.To); c != nil {
+		if c := storage.ReplicaOn(v.Copies, v.Move.To); c != nil {
 			mv.replica = *c
 		}
 		if r, ok := p.lastReport(v.id(), v.Move.To); ok && r.Generation == storage.VolumeGeneration(v.PersistentVolume) {
@@ -237,8 +237,8 @@ func (p *pass) stopPods(g *group) error {
 		if allowed == nil || !pod.Active() {
 			continue
 		}
-		if against := allowed.Against(pod); len(against) > 0 {
-			problem = "pod " + pod.Key.Name + ": " + core.BlockByBudgets(against, allowed.Never(pod)).Message
+		if against := allowed.BlockedBy(pod); len(against) > 0 {
+			problem = "pod " + pod.Key.Name + ": " + core.BlockByBudgets(against, allowed.NeverAllows(pod)).Message
 			break
 		}
 		allowed.Spend(pod)
@@ -275,7 +275,7 @@ func (p *pass) finish(g *group) {
 		r, _ := p.lastReport(v.id(), to)
 		p.setOwner(v, to)
 		if !r.At.IsZero() {
-			v.Copies = append(v.Copies, storage.VolumeCopy{Node: from, At: r.At.UTC().Truncate(time.Millisecond), Bytes: r.Bytes, Files: r.Files})
+			v.Copies = append(v.Copies, storage.VolumeReplica{Node: from, At: r.At.UTC().Truncate(time.Millisecond), Bytes: r.Bytes, Files: r.Files})
 		}
 		p.event(v, corev1.EventTypeNormal, "VolumeMoved", fmt.Sprintf("moved the data to %s from %s", to, from))
 	}
@@ -301,7 +301,7 @@ func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (stri
 		case to == v.owner():
 			return refuse("", "the data of %s is already on %s", v.claimName(), to)
 		case from != nil && from.ready && disk != "":
-			return refuse(storage.PastStuckDisk(v.PersistentVolume, v.state, disk), "the disk of node %s %s, so the data of %s cannot be moved", v.owner(), disk, v.claimName())
+			return refuse(storage.StuckDiskAdvice(v.PersistentVolume, v.state, disk), "the disk of node %s %s, so the data of %s cannot be moved", v.owner(), disk, v.claimName())
 		case v.Move != nil && v.Move.To != "" && (to == "" || to == v.Move.To):
 			to = v.Move.To
 			return nil

@@ -59,7 +59,7 @@ func mountInSet(claims ...string) func(*appsv1.StatefulSet) {
 
 func useRecreate(d *appsv1.Deployment) { d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType }
 
-func TestAVolumeMovesWithItsPodsAndLosesNothing(t *testing.T) {
+func TestMoveLosesNoData(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, deploy := range map[string]func(*disks){
@@ -88,7 +88,7 @@ func TestAVolumeMovesWithItsPodsAndLosesNothing(t *testing.T) {
 				}
 				time.Sleep(15 * time.Second)
 				d.wantMoved("data", owner, before)
-				if quarantined := d.VolumeStateOf("data").Asides; len(quarantined) > 0 {
+				if quarantined := d.VolumeStateOf("data").Quarantined; len(quarantined) > 0 {
 					t.Errorf("old owner has quarantined data %v, want none", quarantined)
 				}
 				time.Sleep(10 * time.Minute)
@@ -102,7 +102,7 @@ func TestAVolumeMovesWithItsPodsAndLosesNothing(t *testing.T) {
 
 // Only the owner can report that all data has been sent. If other nodes could, the last writes
 // would be lost.
-func TestOnlyTheOwnerEndsAMove(t *testing.T) {
+func TestOnlyOwnerCompletesMove(t *testing.T) {
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -126,13 +126,13 @@ func TestOnlyTheOwnerEndsAMove(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		d.wantMoved("data", owner, before)
-		if quarantined := d.VolumeStateOf("data").Asides; len(quarantined) > 0 {
+		if quarantined := d.VolumeStateOf("data").Quarantined; len(quarantined) > 0 {
 			t.Errorf("the old owner has data that was not sent: %v", quarantined)
 		}
 	})
 }
 
-func TestWhatAPodUsesTogetherStaysTogether(t *testing.T) {
+func TestGroupMovesTogether(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(d *disks) {
 		d.EditNode(d.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
@@ -160,7 +160,7 @@ func TestWhatAPodUsesTogetherStaysTogether(t *testing.T) {
 	})
 }
 
-func TestADrainTakesVolumesAlongWhereAsked(t *testing.T) {
+func TestDrainMovesVolumesOnRequest(t *testing.T) {
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -182,7 +182,7 @@ func TestADrainTakesVolumesAlongWhereAsked(t *testing.T) {
 	})
 }
 
-func TestANodeThatIsLostWhileItIsDrainedBeginsNoMove(t *testing.T) {
+func TestDrainOfLostNodeStartsNoMove(t *testing.T) {
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		owner := d.deployDatabase("")
 		d.PowerOff(owner)
@@ -200,7 +200,7 @@ func TestANodeThatIsLostWhileItIsDrainedBeginsNoMove(t *testing.T) {
 }
 
 // A move finishes without data loss, whichever component fails at whichever step.
-func TestAMoveSurvivesFailuresAtEveryStep(t *testing.T) {
+func TestMoveSurvivesFailures(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for _, victim := range []string{"leader", "owner's agent", "target's agent", "target"} {
@@ -264,7 +264,7 @@ func TestAMoveSurvivesFailuresAtEveryStep(t *testing.T) {
 	}
 }
 
-func TestAMoveWithoutRoomIsRefused(t *testing.T) {
+func TestMoveRefusals(t *testing.T) {
 	withDisks(t, []string{"n1", "n2"}, func(d *disks) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -291,14 +291,14 @@ func TestAMoveWithoutRoomIsRefused(t *testing.T) {
 }
 
 // Two Pods of a StatefulSet share a node only if no other node is available.
-func TestADrainBringsNoPodOfAStatefulSetToAnother(t *testing.T) {
+func TestDrainKeepsStatefulSetPodsApart(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		d.PutStatefulSet("db", 2, "db:v1", leadertest.ClaimTemplate("1Gi"))
 		time.Sleep(10 * time.Second)
 		for range 3 {
 			v := d.VolumeOf("data-db-0") // put its replica on the other Pod's node
-			if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: d.VolumeNode("data-db-1")}}); err != nil {
+			if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: d.VolumeNode("data-db-1")}}); err != nil {
 				t.Fatal(err)
 			}
 			op, err := object.Put(v, leadertest.Found(d.Store.Get(object.KeyOf(v))).Version)

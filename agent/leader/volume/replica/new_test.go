@@ -11,7 +11,7 @@ import (
 )
 
 // A Pod may start, write and exit before the leader syncs its volume.
-func TestAVolumeThatItsNodeHasOnDiskIsNotNew(t *testing.T) {
+func TestVolumeOnDiskIsNotNew(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))

@@ -73,7 +73,7 @@ func (p *pass) assign() error {
 		for _, c := range v.Copies {
 			set(c.Node, v.id(), replicaEntry)
 			if v.shouldSend(c) {
-				ownerEntry.Copies = append(ownerEntry.Copies, c.Node)
+				ownerEntry.Replicas = append(ownerEntry.Replicas, c.Node)
 			}
 			if c.Lost {
 				ownerEntry.Lost = append(ownerEntry.Lost, c.Node)
@@ -86,7 +86,7 @@ func (p *pass) assign() error {
 			ownerEntry.Move = v.Move
 		}
 		p.keepQuarantined(v, assigned, replicaEntry, set)
-		ownerEntry.Aside = v.Annotations[storage.AnnotationVolumeFrom]
+		ownerEntry.Quarantined = v.Annotations[storage.AnnotationVolumeFrom]
 		set(v.owner(), v.id(), ownerEntry)
 	}
 	if err := p.removeReplicas(set); err != nil {
@@ -125,14 +125,14 @@ func (p *pass) keepQuarantined(v *volume, assigned map[string]map[string]storage
 	if !p.stranded(v) {
 		return
 	}
-	for _, a := range v.state.Asides {
+	for _, a := range v.state.Quarantined {
 		if a.Node == v.owner() {
 			continue
 		}
 		if existing, ok := assigned[a.Node][v.id()]; ok {
 			replicaEntry = existing
 		}
-		replicaEntry.KeepAside = true
+		replicaEntry.KeepQuarantined = true
 		set(a.Node, v.id(), replicaEntry)
 	}
 }
@@ -144,14 +144,14 @@ func (p *pass) removeReplicas(set func(node, id string, v storage.NodeVolume)) e
 		if err != nil {
 			return err
 		}
-		if v.DeletionTimestamp == nil || !storage.IsOwnVolume(v) {
+		if v.DeletionTimestamp == nil || !storage.IsManaged(v) {
 			continue
 		}
 		recorded, err := object.VolumeStateOf(p.Store, v)
 		if err != nil {
 			return err
 		}
-		for _, c := range recorded.Copies {
+		for _, c := range recorded.Replicas {
 			set(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.VolumeGeneration(v), Remove: true})
 		}
 	}

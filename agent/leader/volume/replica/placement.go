@@ -78,7 +78,7 @@ func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (wh
 		shape := *p.Replacement(pod).Shape
 		shape.Claims, shape.Pin = nil, node
 		relax(&shape)
-		pods = append(pods, scheduling.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbour})
+		pods = append(pods, scheduling.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbor})
 		moved = append(moved, pod.Placed().Key)
 	}
 	p.Cache.View.Without(moved, func() {

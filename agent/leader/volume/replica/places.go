@@ -25,8 +25,8 @@ const reportTimeout = time.Minute
 
 // Places describes the volume data on a node's disk.
 type Places struct {
-	Own    map[string]int64 // generations of the volumes that it owns, by ID
-	Asides []storage.VolumeAside
+	Own         map[string]int64 // generations of the volumes that it owns, by ID
+	Quarantined []storage.QuarantinedData
 	// Origins lists the replicas that owned volumes were promoted from.
 	Origins []Origin
 	// Inventory is nil if the node has not reported one.
@@ -42,7 +42,7 @@ type Origin struct {
 
 // covers reports whether the replica contained everything that an earlier owner left behind. Both
 // times come from that owner's clock, and the last write is known only to the second.
-func (o Origin) covers(a storage.VolumeAside) bool {
+func (o Origin) covers(a storage.QuarantinedData) bool {
 	return o.ID == a.ID && o.Generation == a.Generation && !a.Written.IsZero() && !o.At.Before(a.Written.Add(time.Second))
 }
 
@@ -72,7 +72,7 @@ func (c *Controller) Placed(node string, places Places) map[string]int64 {
 	absentBefore := c.absent[node]
 	c.places[node], c.absent[node] = places, absent
 	c.mu.Unlock()
-	changed := !reported || !maps.Equal(old.Own, places.Own) || !slices.Equal(old.Asides, places.Asides) || !slices.Equal(old.Origins, places.Origins)
+	changed := !reported || !maps.Equal(old.Own, places.Own) || !slices.Equal(old.Quarantined, places.Quarantined) || !slices.Equal(old.Origins, places.Origins)
 	if changed || !maps.Equal(absent, absentBefore) {
 		c.queue.Add(controller.Everything)
 	}
@@ -120,13 +120,13 @@ func (p *pass) place(v *volume) error {
 		delete(v.Annotations, storage.AnnotationVolumeNew) // its Pod may have exited before it was reported as running
 	}
 	best, bestGeneration := "", generation
-	var quarantined []storage.VolumeAside
+	var quarantined []storage.QuarantinedData
 	for _, name := range slices.Sorted(maps.Keys(p.places)) {
 		places := p.places[name]
 		if g := places.Own[v.id()]; g > bestGeneration && p.mayBeNewer(v, name) || g == bestGeneration && (p.nodes[v.owner()] == nil || v.state.Missing() && name != v.owner()) && p.nodes[name] != nil {
 			best, bestGeneration = name, g
 		}
-		for _, a := range places.Asides {
+		for _, a := range places.Quarantined {
 			if a.ID == v.id() && !p.ownerCovers(v, a) {
 				a.Node = name
 				quarantined = append(quarantined, a)
@@ -135,7 +135,7 @@ func (p *pass) place(v *volume) error {
 	}
 	if best == "" {
 		if p.allReported() {
-			v.state.Asides = quarantined
+			v.state.Quarantined = quarantined
 		}
 		return nil
 	}
@@ -156,13 +156,13 @@ func (p *pass) place(v *volume) error {
 // ownerCovers reports whether a volume's owner is ready and has everything that an earlier owner
 // left behind, in which case that data need not be reported. Once the owner is lost, it may be the
 // only copy. The caller holds p.mu.
-func (p *pass) ownerCovers(v *volume, a storage.VolumeAside) bool {
+func (p *pass) ownerCovers(v *volume, a storage.QuarantinedData) bool {
 	owner := p.nodes[v.owner()]
 	return owner != nil && owner.ready && slices.ContainsFunc(p.places[v.owner()].Origins, func(o Origin) bool { return o.covers(a) })
 }
 
-func without(copies []storage.VolumeCopy, node string) []storage.VolumeCopy {
-	return slices.DeleteFunc(copies, func(c storage.VolumeCopy) bool { return c.Node == node })
+func without(copies []storage.VolumeReplica, node string) []storage.VolumeReplica {
+	return slices.DeleteFunc(copies, func(c storage.VolumeReplica) bool { return c.Node == node })
 }
 
 // allReported reports whether every ready node has reported its disk, or reportTimeout has passed.

@@ -9,19 +9,19 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-func TestWhatTheOwnerHasIsNoRemainder(t *testing.T) {
+func TestOwnerCovers(t *testing.T) {
 	replicatedAt := time.Unix(1_800_000_000, 0)
 	for name, tt := range map[string]struct {
-		quarantined storage.VolumeAside
+		quarantined storage.QuarantinedData
 		owner       node
 		want        bool
 	}{
-		"no writes after the replica": {storage.VolumeAside{ID: "pvc-1", Generation: 1, Written: replicatedAt.Add(-time.Minute)}, node{ready: true}, true},
-		"writes after the replica":    {storage.VolumeAside{ID: "pvc-1", Generation: 1, Written: replicatedAt.Add(time.Minute)}, node{ready: true}, false},
-		"write in the same second":    {storage.VolumeAside{ID: "pvc-1", Generation: 1, Written: replicatedAt}, node{ready: true}, false},
-		"unknown write time":          {storage.VolumeAside{ID: "pvc-1", Generation: 1}, node{ready: true}, false},
-		"replica from a later owner":  {storage.VolumeAside{ID: "pvc-1", Written: replicatedAt.Add(-time.Minute)}, node{ready: true}, false},
-		"the owner is lost":           {storage.VolumeAside{ID: "pvc-1", Generation: 1, Written: replicatedAt.Add(-time.Minute)}, node{}, false},
+		"no writes after the replica": {storage.QuarantinedData{ID: "pvc-1", Generation: 1, Written: replicatedAt.Add(-time.Minute)}, node{ready: true}, true},
+		"writes after the replica":    {storage.QuarantinedData{ID: "pvc-1", Generation: 1, Written: replicatedAt.Add(time.Minute)}, node{ready: true}, false},
+		"write in the same second":    {storage.QuarantinedData{ID: "pvc-1", Generation: 1, Written: replicatedAt}, node{ready: true}, false},
+		"unknown write time":          {storage.QuarantinedData{ID: "pvc-1", Generation: 1}, node{ready: true}, false},
+		"replica from a later owner":  {storage.QuarantinedData{ID: "pvc-1", Written: replicatedAt.Add(-time.Minute)}, node{ready: true}, false},
+		"the owner is lost":           {storage.QuarantinedData{ID: "pvc-1", Generation: 1, Written: replicatedAt.Add(-time.Minute)}, node{}, false},
 	} {
 		v := &volume{PersistentVolume: &corev1.PersistentVolume{}}
 		storage.SetVolumeNode(v.PersistentVolume, "n2")

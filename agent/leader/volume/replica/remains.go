@@ -18,13 +18,13 @@ import (
 func (p *pass) remains(g *group, since time.Time) (text, hint string) {
 	var found []string
 	for _, v := range g.volumes {
-		last := storage.AsideOn(v.state.Asides, "")
+		last := storage.QuarantinedOn(v.state.Quarantined, "")
 		if last == nil || !last.Written.After(since) && !since.IsZero() {
 			continue
 		}
 		found = append(found, g.prefix(v)+last.Text())
 		if hint == "" {
-			hint = storage.RemainsCommands(v.PersistentVolume, last)
+			hint = storage.QuarantineAdvice(v.PersistentVolume, last)
 		}
 	}
 	return strings.Join(found, ", "), hint
@@ -40,16 +40,16 @@ func (g *group) prefix(v *volume) string {
 
 // A source is the data on another node that a volume fails over to.
 type source struct {
-	replica     *storage.VolumeCopy
-	quarantined *storage.VolumeAside
+	replica     *storage.VolumeReplica
+	quarantined *storage.QuarantinedData
 }
 
 // sourceOn returns the newest data of a volume on a node that is not its owner.
 func (v *volume) sourceOn(node string) source {
-	if c := storage.CopyOn(v.Copies, node); c != nil && !c.At.IsZero() { // from a later owner than any remains
+	if c := storage.ReplicaOn(v.Copies, node); c != nil && !c.At.IsZero() { // from a later owner than any remains
 		return source{replica: c}
 	}
-	return source{quarantined: storage.AsideOn(v.state.Asides, node)}
+	return source{quarantined: storage.QuarantinedOn(v.state.Quarantined, node)}
 }
 
 func (s source) text() string {

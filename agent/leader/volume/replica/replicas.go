@@ -19,7 +19,7 @@ func (p *pass) chooseReplicas(v *volume) error {
 	}
 	v.placed = true
 	before := len(v.Copies)
-	v.Copies = slices.DeleteFunc(v.Copies, func(c storage.VolumeCopy) bool {
+	v.Copies = slices.DeleteFunc(v.Copies, func(c storage.VolumeReplica) bool {
 		return p.nodes[c.Node] == nil || c.Node == v.owner()
 	})
 	if v.Claim == nil { // deleted data does not change, so its existing replicas are enough
@@ -28,10 +28,10 @@ func (p *pass) chooseReplicas(v *volume) error {
 		}
 		return nil
 	}
-	if v.Move != nil && v.Move.To != v.owner() && p.nodes[v.Move.To] != nil && storage.CopyOn(v.Copies, v.Move.To) == nil {
+	if v.Move != nil && v.Move.To != v.owner() && p.nodes[v.Move.To] != nil && storage.ReplicaOn(v.Copies, v.Move.To) == nil {
 		defer func() { v.addReplica(v.Move.To) }()
 	}
-	if storage.CopiesWanted(v.Claim) == 0 {
+	if storage.DesiredReplicas(v.Claim) == 0 {
 		p.dropReplicas(v, 0, nil)
 		return nil
 	}
@@ -58,7 +58,7 @@ func (p *pass) chooseReplicas(v *volume) error {
 // needs. It is the member with the most replicated data, which is the most expensive to relocate.
 func (g *group) lead() (lead *volume, want int) {
 	for _, v := range g.volumes {
-		if n := storage.CopiesWanted(v.Claim); n > 0 {
+		if n := storage.DesiredReplicas(v.Claim); n > 0 {
 			want = max(want, n)
 			if lead == nil || cmp.Or(boolToInt(v.replicated())-boolToInt(lead.replicated()), cmp.Compare(v.size(), lead.size())) > 0 {
 				lead = v
@@ -112,10 +112,10 @@ func (p *pass) placeReplica(v *volume, n *node) {
 
 // addReplica lists a node among those with a replica, and reports whether it was not listed yet.
 func (v *volume) addReplica(node string) bool {
-	if storage.CopyOn(v.Copies, node) != nil {
+	if storage.ReplicaOn(v.Copies, node) != nil {
 		return false
 	}
-	v.Copies = append(v.Copies, storage.VolumeCopy{Node: node})
+	v.Copies = append(v.Copies, storage.VolumeReplica{Node: node})
 	return true
 }
 
@@ -123,12 +123,12 @@ func (v *volume) addReplica(node string) bool {
 func (p *pass) replaceDeletedReplica(v *volume) {
 	if n := p.best(v); n != nil {
 		n.replicas++
-		v.Copies = []storage.VolumeCopy{{Node: n.name}}
+		v.Copies = []storage.VolumeReplica{{Node: n.name}}
 	}
 }
 
 // healthy reports whether a replica can be expected to stay up to date.
-func (p *pass) healthy(v *volume, c storage.VolumeCopy) bool {
+func (p *pass) healthy(v *volume, c storage.VolumeReplica) bool {
 	n := p.nodes[c.Node]
 	if n.lost >= replaceReplicaAfter {
 		return false
@@ -163,7 +163,7 @@ func (p *pass) best(v *volume) *node {
 	var best *node
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
 		n := p.nodes[name]
-		if !n.ready || n.unschedulable || name == v.owner() || storage.CopyOn(v.Copies, name) != nil || n.free < size {
+		if !n.ready || n.unschedulable || name == v.owner() || storage.ReplicaOn(v.Copies, name) != nil || n.free < size {
 			continue
 		}
 		if best == nil || cmp.Or(
@@ -181,7 +181,7 @@ func (p *pass) best(v *volume) *node {
 	return best
 }
 
-func replicaNodes(copies []storage.VolumeCopy) []string {
+func replicaNodes(copies []storage.VolumeReplica) []string {
 	out := make([]string, len(copies))
 	for i, c := range copies {
 		out[i] = c.Node
@@ -202,11 +202,11 @@ func (p *pass) dropReplicas(v *volume, want int, lead *volume) {
 	if len(v.Copies) <= want {
 		return
 	}
-	shared := func(c storage.VolumeCopy) int {
-		return boolToInt(lead != nil && storage.CopyOn(lead.Copies, c.Node) != nil)
+	shared := func(c storage.VolumeReplica) int {
+		return boolToInt(lead != nil && storage.ReplicaOn(lead.Copies, c.Node) != nil)
 	}
 	ranked := slices.Clone(v.Copies)
-	slices.SortStableFunc(ranked, func(a, b storage.VolumeCopy) int {
+	slices.SortStableFunc(ranked, func(a, b storage.VolumeReplica) int {
 		return cmp.Or(shared(b)-shared(a), boolToInt(p.healthy(v, b))-boolToInt(p.healthy(v, a)), boolToInt(p.usable(v, b.Node))-boolToInt(p.usable(v, a.Node)),
 			boolToInt(!b.At.IsZero())-boolToInt(!a.At.IsZero()),
 			boolToInt(p.inOtherZone(v, b))-boolToInt(p.inOtherZone(v, a)), b.At.Truncate(time.Hour).Compare(a.At.Truncate(time.Hour)))
@@ -224,11 +224,11 @@ func (p *pass) dropReplicas(v *volume, want int, lead *volume) {
 			complete++
 		}
 	}
-	v.Copies = slices.DeleteFunc(v.Copies, func(c storage.VolumeCopy) bool { return !keep[c.Node] })
+	v.Copies = slices.DeleteFunc(v.Copies, func(c storage.VolumeReplica) bool { return !keep[c.Node] })
 }
 
 // inOtherZone reports whether a replica is in a different zone from the volume.
-func (p *pass) inOtherZone(v *volume, c storage.VolumeCopy) bool {
+func (p *pass) inOtherZone(v *volume, c storage.VolumeReplica) bool {
 	owner := p.nodes[v.owner()]
 	return owner == nil || owner.zone == "" || owner.zone != p.nodes[c.Node].zone
 }

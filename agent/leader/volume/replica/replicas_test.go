@@ -17,9 +17,9 @@ import (
 )
 
 // replicasOf returns the replicas of a claim's volume.
-func replicasOf(w *leadertest.World, claim string) []storage.VolumeCopy {
+func replicasOf(w *leadertest.World, claim string) []storage.VolumeReplica {
 	w.T.Helper()
-	return w.VolumeStateOf(claim).Copies
+	return w.VolumeStateOf(claim).Replicas
 }
 
 // nodeVolume returns a node's assignment for a claim's volume.
@@ -39,7 +39,7 @@ func reportReplica(w *leadertest.World, claim string, r replica.Report) {
 	}
 }
 
-func TestDataHasACopyOnAnotherNode(t *testing.T) {
+func TestVolumeGetsReplica(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -49,10 +49,10 @@ func TestDataHasACopyOnAnotherNode(t *testing.T) {
 			t.Fatalf("data is on %s with replicas %+v, want one empty replica elsewhere", owner, copies)
 		}
 		replicaNode := copies[0].Node
-		if v, _ := nodeVolume(w, owner, "data"); v.Claim != "default/data" || v.Owner != "" || strings.Join(v.Copies, " ") != replicaNode || v.Generation != 1 {
+		if v, _ := nodeVolume(w, owner, "data"); v.Claim != "default/data" || v.Owner != "" || strings.Join(v.Replicas, " ") != replicaNode || v.Generation != 1 {
 			t.Errorf("unexpected owner assignment %+v", v)
 		}
-		if v, _ := nodeVolume(w, replicaNode, "data"); v.Owner != owner || v.Copies != nil {
+		if v, _ := nodeVolume(w, replicaNode, "data"); v.Owner != owner || v.Replicas != nil {
 			t.Errorf("unexpected replica assignment %+v", v)
 		}
 		moment := time.Now()
@@ -83,7 +83,7 @@ func TestIncompleteReplicaIsReportedOnce(t *testing.T) {
 	})
 }
 
-func TestACopyIsReplacedWhenItsNodeStaysAway(t *testing.T) {
+func TestReplicaReplacedAfterLongOutage(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
 		leaderNode := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: w.Self})))
 		leaderNode.Spec.Unschedulable = true // keep data off the leader
@@ -116,7 +116,7 @@ func TestACopyIsReplacedWhenItsNodeStaysAway(t *testing.T) {
 
 // An idle cluster writes nothing, and no replicas are assigned in a stored format that predates
 // them.
-func TestCopiesAreWrittenOnceAndInNoOlderFormat(t *testing.T) {
+func TestReplicasRequireFormatAndSettle(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		format := uint32(storage.FormatVolumeCopies - 1)
 		w.StopLeader()

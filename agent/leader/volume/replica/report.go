@@ -78,7 +78,7 @@ func (c *Controller) report(ctx context.Context, node string, reports []Report) 
 		if v == nil || v.id() != r.Volume || v.owner() != node || storage.VolumeGeneration(v.PersistentVolume) != r.Generation {
 			continue // the owner has changed
 		}
-		replica := storage.CopyOn(v.Copies, r.Node)
+		replica := storage.ReplicaOn(v.Copies, r.Node)
 		if replica == nil {
 			continue // the replica is no longer needed
 		}
@@ -106,7 +106,7 @@ func (c *Controller) report(ctx context.Context, node string, reports []Report) 
 }
 
 // applyReport updates a replica from a report.
-func (p *pass) applyReport(v *volume, replica *storage.VolumeCopy, r Report) {
+func (p *pass) applyReport(v *volume, replica *storage.VolumeReplica, r Report) {
 	if !r.At.IsZero() {
 		if replica.At.IsZero() {
 			p.event(v, corev1.EventTypeNormal, "CopyMade", "node "+r.Node+" has a complete replica")

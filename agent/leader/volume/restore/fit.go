@@ -72,7 +72,7 @@ func (c *chooser) pod(u *user) scheduling.Pod {
 	if !u.placed && u.spec.NodeName != "" { // set in a template
 		shape.Pin = u.spec.NodeName
 	}
-	return scheduling.Pod{Key: u.key + "/restored", Owner: u.owner, Shape: shape, Labels: &scheduling.Labels{Namespace: c.req.Namespace, Set: u.labels}, Instead: true}
+	return scheduling.Pod{Key: u.key + "/restored", Owner: u.owner, Shape: shape, Labels: &scheduling.Labels{Namespace: c.req.Namespace, Set: u.labels}, Replacement: true}
 }
 
 func (c *chooser) ready(node string) bool {

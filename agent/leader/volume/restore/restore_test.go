@@ -57,7 +57,7 @@ func taint(n *corev1.Node) {
 	n.Spec.Taints = []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}
 }
 
-func TestClaimsOfAPodStayTogether(t *testing.T) {
+func TestPodClaimsStayTogether(t *testing.T) {
 	for name, setUp := range map[string]func(*leadertest.World){
 		"pending Pod": func(w *leadertest.World) {
 			putClaim(w, "data-db-0", "")
@@ -89,7 +89,7 @@ func TestClaimsOfAPodStayTogether(t *testing.T) {
 	}
 }
 
-func TestRestoreGoesWhereThePodCanRun(t *testing.T) {
+func TestRestorePlacement(t *testing.T) {
 	disk := func(size string) func(*corev1.Node) {
 		return func(n *corev1.Node) { n.Status.Allocatable[corev1.ResourceEphemeralStorage] = resource.MustParse(size) }
 	}
@@ -153,7 +153,7 @@ func TestRestoreGoesWhereThePodCanRun(t *testing.T) {
 	}
 }
 
-func TestUnusedClaimStaysOrGoesToTheRoomiestNode(t *testing.T) {
+func TestUnusedClaimPlacement(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putClaim(w, "data-db-0", "n1")
 		if got := place(w, "data-db-0", "n2").Node; got != "n1" {

@@ -14,7 +14,7 @@ import (
 
 const gi = 1 << 30
 
-func TestAClaimSaysThatItsVolumeIsNearlyFullAndThatItIsOver(t *testing.T) {
+func TestUpdateConditions(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{}
 	for _, step := range []struct {
 		used    int64 // of 100 GiB
@@ -46,7 +46,7 @@ func TestAClaimSaysThatItsVolumeIsNearlyFullAndThatItIsOver(t *testing.T) {
 	}
 }
 
-func TestTheOldestDeletedDataMakesRoomFirst(t *testing.T) {
+func TestNextEviction(t *testing.T) {
 	volume := func(id string, until int64) *corev1.PersistentVolume {
 		v := &corev1.PersistentVolume{}
 		v.Name = id
@@ -73,7 +73,7 @@ func TestTheOldestDeletedDataMakesRoomFirst(t *testing.T) {
 	if got := first(10); got != "old" {
 		t.Errorf("evicted %q first, want old", got)
 	}
-	storage.EndVolume(released[1], time.Unix(1, 0))
+	storage.ExpireVolume(released[1], time.Unix(1, 0))
 	if got := first(10); got != "" {
 		t.Errorf("evicted %s while another deletion is in progress", got)
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // A UsageFetcher fetches disk usage from nodes.
-type Asker interface {
+type UsageFetcher interface {
 	// VolumeUsage returns the usage of a node's volumes. sizes gives the node each volume's size
 	// limit, by ID.
 	VolumeUsage(ctx context.Context, node string, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error)
@@ -35,12 +35,12 @@ const (
 // A Controller checks all volumes once a minute.
 type Controller struct {
 	*controller.Term
-	fetcher Asker
+	fetcher UsageFetcher
 	queue   *reconcile.Queue[state.Key]
 }
 
 // New returns a controller for one term.
-func New(t *controller.Term, fetcher Asker) *Controller {
+func New(t *controller.Term, fetcher UsageFetcher) *Controller {
 	return &Controller{Term: t, fetcher: fetcher, queue: controller.NewQueue()}
 }
 
@@ -88,7 +88,7 @@ func (c *Controller) disks() (map[string]*disk, error) {
 			return nil, err
 		}
 		node := storage.VolumeNode(v)
-		if !storage.IsOwnVolume(v) || node == "" {
+		if !storage.IsManaged(v) || node == "" {
 			continue
 		}
 		if out[node] == nil {
@@ -176,7 +176,7 @@ func (c *Controller) sync(ctx context.Context, disks map[string]*disk) error {
 			return err
 		}
 		d := disks[storage.VolumeNode(v)]
-		if d == nil || d.usage == nil || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
+		if d == nil || d.usage == nil || !storage.IsManaged(v) || v.Spec.ClaimRef == nil {
 			continue
 		}
 		if d.removed(v) {
@@ -216,7 +216,7 @@ func (c *Controller) sync(ctx context.Context, disks map[string]*disk) error {
 			continue
 		}
 		events = append(events, controller.NewEvent(controller.AboutObject(v), corev1.EventTypeWarning, "DeletedDataRemoved", disks[node].evictionMessage(node, v)))
-		storage.EndVolume(v, now)
+		storage.ExpireVolume(v, now)
 		if err := put(v, object.Version(v)); err != nil {
 			return err
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-func TestADaemonSetHasAPodOnEachNodeThoseThatJoinToo(t *testing.T) {
+func TestDaemonSetRunsOnEveryNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Settle()
@@ -32,7 +32,7 @@ func TestADaemonSetHasAPodOnEachNodeThoseThatJoinToo(t *testing.T) {
 	})
 }
 
-func TestADaemonSetFollowsTheLabelsOfNodes(t *testing.T) {
+func TestDaemonSetFollowsNodeLabels(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("gpu", "v1", func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeSelector = map[string]string{"gpu": "yes"} })
 		w.Settle()
@@ -47,7 +47,7 @@ func TestADaemonSetFollowsTheLabelsOfNodes(t *testing.T) {
 }
 
 // A dead node must not block the other nodes, and is updated when it returns.
-func TestADeadNodeHoldsUpNoUpdateOfADaemonSet(t *testing.T) {
+func TestDeadNodeDoesNotBlockUpdate(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Settle()
@@ -65,7 +65,7 @@ func TestADeadNodeHoldsUpNoUpdateOfADaemonSet(t *testing.T) {
 	})
 }
 
-func TestANodeThatIsLostByAnUpdateStopsIt(t *testing.T) {
+func TestNodeLostAfterUpdateBlocksRollout(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Settle()
@@ -88,7 +88,7 @@ func TestANodeThatIsLostByAnUpdateStopsIt(t *testing.T) {
 }
 
 // A bad version stops at the first node, which then gets the last healthy version back.
-func TestABadVersionOfADaemonSetIsRolledBack(t *testing.T) {
+func TestDaemonSetRollsBackBadVersion(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Settle()
@@ -109,7 +109,7 @@ func TestABadVersionOfADaemonSetIsRolledBack(t *testing.T) {
 	})
 }
 
-func TestADrainAndAShutdownLeaveThePodsOfADaemonSet(t *testing.T) {
+func TestDaemonSetPodsSurviveDrainAndShutdown(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Deploy("web", 3, "web:v1")
@@ -166,7 +166,7 @@ func uidsOn(w *leadertest.World, node, app string) string {
 }
 
 // A Pod that does not fit on its node stays pending until there is room.
-func TestAPodOfADaemonSetWaitsForRoomOnItsNode(t *testing.T) {
+func TestDaemonSetPodWaitsForCapacity(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("big", 1, "big:v1", func(d *appsv1.Deployment) {
 			d.Spec.Template.Spec.NodeSelector = map[string]string{"big": "yes"}
@@ -186,7 +186,7 @@ func TestAPodOfADaemonSetWaitsForRoomOnItsNode(t *testing.T) {
 }
 
 // A cordon only keeps out Pods that can run elsewhere.
-func TestADaemonSetGetsToACordonedNode(t *testing.T) {
+func TestDaemonSetRunsOnCordonedNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.EditNode("n2", func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		w.EditNode("n3", func(n *corev1.Node) {
@@ -211,7 +211,7 @@ func daemonProgress(w *leadertest.World, name string) kind.Progress {
 }
 
 // minReadySeconds would delay the replacement of any old-revision Pod, so the test would see it.
-func TestADaemonSetBeginsNoPodOfARevisionThatRunsNowhere(t *testing.T) {
+func TestDaemonSetFromEmptyUsesNewRevision(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Settle()
@@ -227,7 +227,7 @@ func TestADaemonSetBeginsNoPodOfARevisionThatRunsNowhere(t *testing.T) {
 	})
 }
 
-func TestTheLastHealthyPodOfADaemonSetComesBackAsItWas(t *testing.T) {
+func TestDaemonSetRecreatesLastHealthyPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Settle()
@@ -244,7 +244,7 @@ func TestTheLastHealthyPodOfADaemonSetComesBackAsItWas(t *testing.T) {
 	})
 }
 
-func TestThePodOfADaemonSetOnANodeThatIsTaintedLaterStaysAndIsToldOf(t *testing.T) {
+func TestDaemonSetKeepsPodOnTaintedNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		health := func() kind.Health {
 			return object.KindsByName[object.KindDaemonSet].Health(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), func() []*corev1.Pod { return nil })
@@ -255,7 +255,7 @@ func TestThePodOfADaemonSetOnANodeThatIsTaintedLaterStaysAndIsToldOf(t *testing.
 			n.Spec.Taints = []corev1.Taint{{Key: "team", Effect: corev1.TaintEffectNoSchedule}}
 		})
 		w.Settle()
-		if h := health(); h.Wanted != 3 || len(h.Problems) > 0 {
+		if h := health(); h.Desired != 3 || len(h.Problems) > 0 {
 			t.Errorf("health before update = %+v, want 3 Pods and no problems", h)
 		}
 		w.PutDaemonSet("logs", "v2")
@@ -280,7 +280,7 @@ func TestThePodOfADaemonSetOnANodeThatIsTaintedLaterStaysAndIsToldOf(t *testing.
 	})
 }
 
-func TestADaemonSetTellsOfThePodsThatWaitToBeDeleted(t *testing.T) {
+func TestDaemonSetOnDeleteReportsOutdatedPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
 		w.Settle()
@@ -294,7 +294,7 @@ func TestADaemonSetTellsOfThePodsThatWaitToBeDeleted(t *testing.T) {
 	})
 }
 
-func TestANodeIsUpdatedOnceItsOldDaemonIsGone(t *testing.T) {
+func TestNodeCountsAsUpdatedAfterOldPodExits(t *testing.T) {
 	surge := func(d *appsv1.DaemonSet) {
 		d.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{MaxSurge: new(intstr.FromInt32(1))}
 		d.Spec.Template.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 20}}}

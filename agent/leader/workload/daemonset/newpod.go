@@ -55,7 +55,7 @@ func newPod(set *appsv1.DaemonSet, rev *object.Revision, node string, random uin
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: object.PodName(set.Name, random), Namespace: set.Namespace, UID: types.UID(uid), CreationTimestamp: controller.Stamp(now), Generation: 1,
-			Labels: labels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(set)},
+			Labels: labels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)},
 		},
 		Spec:   *podSpec(rev, node),
 		Status: corev1.PodStatus{Phase: corev1.PodPending},

@@ -93,7 +93,7 @@ func (w strategy) cleanUp(d *step, s *nodeState, now time.Time) {
 		case p.Deleting:
 		case p.Finished():
 			old := revisionOf(p) != w.update
-			if left := max(workload.EndedStays, s.backoff) - now.Sub(p.CreatedAt); left > 0 && s.eligible && !old {
+			if left := max(workload.InitialBackoff, s.backoff) - now.Sub(p.CreatedAt); left > 0 && s.eligible && !old {
 				d.requeueIn(left)
 				continue
 			}
@@ -133,7 +133,7 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	case w.stable != "" && revisionOf(p) == w.update:
 		need = max(need, trialSettleTime)
 	default:
-		need = max(need, core.SettlesIn)
+		need = max(need, core.SettleTime)
 	}
 	if left := need - now.Sub(p.Since); need > 0 && left > 0 {
 		d.requeueIn(left)

@@ -196,7 +196,7 @@ func perform(nodes []*nodeState, d step, now time.Time) {
 
 // From any state, a good version reaches every node and the plan becomes empty. A node never runs
 // more than one Pod unless the strategy allows surge.
-func TestAGoodVersionGetsToEachNode(t *testing.T) {
+func TestPlanConverges(t *testing.T) {
 	for _, w := range []strategy{
 		{unavailable: 1, update: "v2", number: 2, stable: "v1"}, {unavailable: 2, update: "v2", number: 2}, {surge: 1, update: "v2", number: 2, stable: "v1"},
 	} {
@@ -228,7 +228,7 @@ func TestAGoodVersionGetsToEachNode(t *testing.T) {
 
 // From any state, an update removes at most maxUnavailable healthy Pods, and none if that many are
 // already missing.
-func TestAnUpdateLeavesEnoughPods(t *testing.T) {
+func TestPlanRespectsMaxUnavailable(t *testing.T) {
 	w := strategy{unavailable: 1, update: "v2", number: 2, stable: "v1"}
 	eachState(func(text string) {
 		nodes := parseNodes(text)

@@ -28,9 +28,9 @@ const (
 // chooseRevision selects the revision to run: the one that matches the template or, if that has
 // failed, the last healthy one.
 func (u *update) chooseRevision() error {
-	desired := u.revisions.Wanted
+	desired := u.revisions.Desired
 	u.running = desired
-	if u.revisions.GoneBackTo { // give it a fresh trial
+	if u.revisions.Reverted { // give it a fresh trial
 		desired.Status.Failure = nil
 		delete(desired.Annotations, annotationDownBefore)
 		if stable := u.revisions.Stable(); stable != nil {
@@ -52,7 +52,7 @@ func (u *update) chooseRevision() error {
 	}
 	fallback := u.revisions.Stable()
 	if desired.Status.Failure == nil {
-		failure, err := workload.FailureBy(u.Store, p, u.now)
+		failure, err := workload.NewFailure(u.Store, p, u.now)
 		if err != nil {
 			return err
 		}
@@ -84,7 +84,7 @@ func (u *update) chooseRevision() error {
 // is tolerated. Nodes whose previous Pod was also broken are ignored, since the node may be at
 // fault.
 func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
-	desired := u.revisions.Wanted
+	desired := u.revisions.Desired
 	if u.set.Spec.UpdateStrategy.Type == "OnDelete" {
 		return nil, false
 	}
@@ -106,7 +106,7 @@ func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
 		slow := desired.Status.Healthy == nil && !p.Ready && time.Since(p.CreatedAt) >= readyTimeout
 		if !crashing && !slow && (p.Problem == nil || p.Problem.Severity != core.Fatal) {
 			if !p.Ready && desired.Status.Healthy == nil {
-				u.out.LookAgain(readyTimeout - time.Since(p.CreatedAt))
+				u.out.RequeueIn(readyTimeout - time.Since(p.CreatedAt))
 			}
 			continue
 		}
@@ -123,7 +123,7 @@ func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
 // healthyFor returns how long the desired revision has been healthy, according to this leader's
 // observation or the stored timestamp, whichever is longer.
 func (u *update) healthyFor() time.Duration {
-	desired := u.revisions.Wanted
+	desired := u.revisions.Desired
 	since, known := u.healthySince[string(desired.UID)]
 	if !known {
 		since = time.Now()
@@ -134,7 +134,7 @@ func (u *update) healthyFor() time.Duration {
 
 // rolledBackText explains why the running revision differs from the template.
 func (u *update) rolledBackText() string {
-	desired := u.revisions.Wanted
+	desired := u.revisions.Desired
 	text := fmt.Sprintf("revision %d was rolled back to revision %d", desired.Spec.Number, u.running.Spec.Number)
 	if f := desired.Status.Failure; f != nil {
 		text += ": pod " + f.Pod + " on " + f.Node + ": " + f.Message

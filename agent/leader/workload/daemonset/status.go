@@ -20,7 +20,7 @@ import (
 func (u *update) writeStatus() error {
 	s := appsv1.DaemonSetStatus{ObservedGeneration: u.set.Generation, CollisionCount: u.set.Status.CollisionCount}
 	counts := map[string]object.RevisionStatus{}
-	if u.running != u.revisions.Wanted {
+	if u.running != u.revisions.Desired {
 		counts[u.running.Name] = object.RevisionStatus{}
 	}
 	for _, node := range u.nodes {
@@ -32,11 +32,11 @@ func (u *update) writeStatus() error {
 		counts[c.revision] = n
 	}
 	s.NumberUnavailable = max(0, s.DesiredNumberScheduled-s.NumberAvailable)
-	desired := u.revisions.Wanted
+	desired := u.revisions.Desired
 	if u.running == desired && desired.Status.Healthy == nil && s.DesiredNumberScheduled > 0 && int(s.DesiredNumberScheduled) == u.convergedNodes() {
 		now := controller.Stamp(u.now)
 		desired.Status.Healthy, desired.Status.Failure, desired.Changed = &now, nil, true
-		u.out.LookAgain(time.Nanosecond)
+		u.out.RequeueIn(time.Nanosecond)
 	}
 	s.Conditions = u.conditions()
 	if err := u.revisions.Write(&u.out, counts, u.set.Spec.RevisionHistoryLimit); err != nil {
@@ -49,7 +49,7 @@ func (u *update) writeStatus() error {
 // count adds a node to the DaemonSet's status, and its Pods to the counts of their Revisions.
 func (u *update) count(s *appsv1.DaemonSetStatus, counts map[string]object.RevisionStatus, node *nodeState) {
 	available := func(p *cache.Pod) bool { return u.strategy.available(&u.step, p, time.Now()) }
-	updated := func(p *cache.Pod) bool { return revisionOf(p) == u.revisions.Wanted.Name }
+	updated := func(p *cache.Pod) bool { return revisionOf(p) == u.revisions.Desired.Name }
 	for _, p := range node.pods {
 		n := counts[revisionOf(p)] // a terminating Pod also keeps its Revision in use
 		if p.Active() {
@@ -99,7 +99,7 @@ func (u *update) conditions() []appsv1.DaemonSetCondition {
 		}
 		out = append(out, c)
 	}
-	if u.running != u.revisions.Wanted {
+	if u.running != u.revisions.Desired {
 		add(apps.DaemonSetProgressing, corev1.ConditionFalse, object.ReasonRolledBack, u.rolledBackText())
 	}
 	var offline, lost, kept []string
@@ -127,7 +127,7 @@ func (u *update) conditions() []appsv1.DaemonSetCondition {
 	if len(offline) > 0 {
 		add(apps.DaemonSetNodesAway, corev1.ConditionTrue, "NodesAway", nodeSubject(offline)+" down or not accepting Pods, and will be updated after recovering")
 	}
-	if outdated && len(lost) > 0 && !u.strategy.onDelete && u.strategy.update == u.revisions.Wanted.Name {
+	if outdated && len(lost) > 0 && !u.strategy.onDelete && u.strategy.update == u.revisions.Desired.Name {
 		add(apps.DaemonSetHeld, corev1.ConditionTrue, "NodeLostByUpdate", fmt.Sprintf(
 			"%s unreachable after being updated to revision %d; the rollout is blocked until every "+
 				"such node recovers or is removed", nodeSubject(lost), u.running.Spec.Number))

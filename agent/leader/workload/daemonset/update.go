@@ -49,8 +49,8 @@ func (u *update) write() error {
 	if u.revisions, err = workload.LoadRevisions(u.Term, u.set, &u.set.Spec.Template, u.now); err != nil {
 		return err
 	}
-	if u.revisions.Wanted.Version == 0 {
-		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", u.revisions.Wanted.Spec.Number, u.revisions.Wanted.Name)
+	if u.revisions.Desired.Version == 0 {
+		u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", u.revisions.Desired.Spec.Number, u.revisions.Desired.Name)
 	}
 	if err := u.chooseRevision(); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (u *update) write() error {
 	u.updateFromEmpty()
 	u.step = u.strategy.Plan(u.nodes, time.Now())
 	if limit := u.PodsAtOnce(u.row); len(u.step.create) > limit || len(u.step.remove) > limit {
-		u.out.Again = time.Nanosecond
+		u.out.RequeueAfter = time.Nanosecond
 		u.step.create = u.step.create[:min(len(u.step.create), limit)]
 		u.step.remove = u.step.remove[:min(len(u.step.remove), limit)]
 	}
@@ -76,7 +76,7 @@ func (u *update) write() error {
 		return err
 	}
 	if u.step.requeueAfter > 0 {
-		u.out.LookAgain(u.step.requeueAfter)
+		u.out.RequeueIn(u.step.requeueAfter)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (u *update) loadNodes() error {
 			offline: n.Ready != corev1.ConditionTrue || n.GoingDown(), lost: n.Lost(),
 		}
 		if slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return p.Active() && p.Ready }) {
-			s.offline = s.offline || s.eligible && !u.Cache.View.Opens(name, shape) // keep a healthy Pod if its replacement could not start
+			s.offline = s.offline || s.eligible && !u.Cache.View.Accepts(name, shape) // keep a healthy Pod if its replacement could not start
 		}
 		for _, p := range s.pods {
 			if p.Finished() {
@@ -156,7 +156,7 @@ func (u *update) readStrategy() {
 	if len(cache.ShapeOf(&u.running.Spec.Template.Spec).Ports) > 0 {
 		w.surge, w.unavailable = 0, max(w.unavailable, w.surge) // two Pods cannot share a host port
 	}
-	if stable := u.revisions.Stable(); stable != nil && u.running == u.revisions.Wanted && u.running.Status.Healthy == nil {
+	if stable := u.revisions.Stable(); stable != nil && u.running == u.revisions.Desired && u.running.Status.Healthy == nil {
 		w.stable = stable.Name
 		before := cache.ShapeIn(u.set.Namespace, podSpec(stable.Revision, ""))
 		for _, s := range u.nodes {
@@ -190,7 +190,7 @@ func (u *update) removePods() error {
 	var held []string
 	for _, r := range u.step.remove {
 		if allowed != nil && r.pod.Active() && r.pod.Ready {
-			if blocking := allowed.Against(r.pod); len(blocking) > 0 {
+			if blocking := allowed.BlockedBy(r.pod); len(blocking) > 0 {
 				held = blocking
 				continue
 			}
@@ -257,7 +257,7 @@ func (u *update) createPods() error {
 			choice := placement.Choose(u.Cache.View, []placement.Pod{request})[0]
 			controller.SetScheduled(p, choice, u.now)
 			if request.Node = choice.Node; request.Node != "" {
-				u.out.Made = append(u.out.Made, request)
+				u.out.Scheduled = append(u.out.Scheduled, request)
 				u.out.AddEvent(controller.AboutObject(p), corev1.EventTypeNormal, "Scheduled", "assigned to %s by its DaemonSet", request.Node)
 			} else {
 				u.out.AddEvent(controller.AboutObject(p), corev1.EventTypeWarning, "FailedScheduling", "%s", choice.Refused)

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestTheStrategyIsReadFromTheSpec(t *testing.T) {
+func TestReadStrategy(t *testing.T) {
 	for name, tt := range map[string]struct {
 		maxSurge, maxUnavailable string
 		hostPort                 int32
@@ -28,7 +28,7 @@ func TestTheStrategyIsReadFromTheSpec(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rev := &workload.Revision{Revision: &object.Revision{}}
 			rev.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c", Ports: []corev1.ContainerPort{{ContainerPort: 9100, HostPort: tt.hostPort}}}}
-			u := update{set: &appsv1.DaemonSet{}, running: rev, revisions: &workload.Revisions{All: []*workload.Revision{rev}, Wanted: rev}}
+			u := update{set: &appsv1.DaemonSet{}, running: rev, revisions: &workload.Revisions{All: []*workload.Revision{rev}, Desired: rev}}
 			u.set.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{
 				MaxSurge: new(intstr.Parse(tt.maxSurge)), MaxUnavailable: new(intstr.Parse(tt.maxUnavailable)),
 			}

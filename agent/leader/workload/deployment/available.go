@@ -34,5 +34,5 @@ func (e *rollout) settleTime(now time.Time) time.Duration {
 	if e.isProgressing() && e.lastHealthy() != nil && !slices.ContainsFunc(e.pods.current, settled) {
 		return firstSettleTime
 	}
-	return object.SettlesIn
+	return object.SettleTime
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/apps"
 )
 
-func TestAVersionThatEndsSoonReplacesNoPod(t *testing.T) {
+func TestShortLivedVersionReplacesNoPod(t *testing.T) {
 	t.Parallel()
 	for _, image := range []string{"web:exits", "web:blinks"} {
 		for _, replicas := range []int32{1, 3} {
@@ -33,7 +33,7 @@ func TestAVersionThatEndsSoonReplacesNoPod(t *testing.T) {
 	}
 }
 
-func TestWhatEndsAtOnceWasNeverAvailable(t *testing.T) {
+func TestExitingPodIsNeverAvailable(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 1, "web:exits", leadertest.NoProbe)
 		for range 100 {
@@ -45,7 +45,7 @@ func TestWhatEndsAtOnceWasNeverAvailable(t *testing.T) {
 	})
 }
 
-func TestHowLongUntilAvailable(t *testing.T) {
+func TestTimeUntilAvailable(t *testing.T) {
 	t.Parallel()
 	probed := func(*appsv1.Deployment) {}
 	for name, tt := range map[string]struct {
@@ -53,7 +53,7 @@ func TestHowLongUntilAvailable(t *testing.T) {
 		first, next time.Duration // expected duration, with up to 500ms of slack
 	}{
 		"with probe":      {probed, 0, 0},
-		"without probe":   {leadertest.NoProbe, object.SettlesIn, 3 * time.Second},
+		"without probe":   {leadertest.NoProbe, object.SettleTime, 3 * time.Second},
 		"minReadySeconds": {func(d *appsv1.Deployment) { leadertest.NoProbe(d); d.Spec.MinReadySeconds = 5 }, 5 * time.Second, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {

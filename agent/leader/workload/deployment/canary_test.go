@@ -21,7 +21,7 @@ func promote(w *leadertest.World, name string) {
 	w.EditDeployment(name, annotated(object.AnnotationPromoted, hash))
 }
 
-func TestACanaryWaitsForSomebodysWord(t *testing.T) {
+func TestCanaryWaitsForPromotion(t *testing.T) {
 	t.Parallel()
 	canary := annotated(object.AnnotationCanary, "2")
 	setup := func(w *leadertest.World) {
@@ -80,7 +80,7 @@ func TestACanaryWaitsForSomebodysWord(t *testing.T) {
 	})
 }
 
-func TestACanaryThatFailsIsRolledBack(t *testing.T) {
+func TestFailedCanaryIsRolledBack(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		canary := annotated(object.AnnotationCanary, "1")
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0), canary)
@@ -99,7 +99,7 @@ func TestACanaryThatFailsIsRolledBack(t *testing.T) {
 	})
 }
 
-func TestAPauseHoldsARollout(t *testing.T) {
+func TestPauseHoldsRollout(t *testing.T) {
 	t.Parallel()
 	slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 5 }
 	setup := func(w *leadertest.World) {
@@ -156,7 +156,7 @@ func TestAPauseHoldsARollout(t *testing.T) {
 	})
 }
 
-func TestAVersionThatFailsWhilePausedIsRolledBackOnceItGoesOn(t *testing.T) {
+func TestFailureWhilePausedRollsBackOnResume(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()

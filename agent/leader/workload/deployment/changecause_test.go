@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestAChangeCauseGoesToTheRevisionThatIsAskedFor(t *testing.T) {
+func TestChangeCauseAppliesToRequestedRevision(t *testing.T) {
 	cause := func(text string) func(*leadertest.World) {
 		return func(w *leadertest.World) {
 			w.EditDeployment("web", annotated(object.AnnotationCause, text))

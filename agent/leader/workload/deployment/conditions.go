@@ -76,13 +76,13 @@ func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondi
 	}
 	switch {
 	case progressed:
-	case existing.Reason == object.ReasonTooSlow:
+	case existing.Reason == object.ReasonProgressDeadline:
 		left = 0 // stays exceeded until there is progress
 	default:
 		left -= idle
 	}
 	if left <= 0 {
-		return newCondition(corev1.ConditionFalse, object.ReasonTooSlow, "no progress for %s: %s", e.progressDeadline(), e.progressText(s)), false, 0
+		return newCondition(corev1.ConditionFalse, object.ReasonProgressDeadline, "no progress for %s: %s", e.progressDeadline(), e.progressText(s)), false, 0
 	}
 	return newCondition(corev1.ConditionTrue, ReasonProgress, "%s", e.progressText(s)), progressed, left + time.Second
 }
@@ -171,7 +171,7 @@ func (e *rollout) stage(s *appsv1.DeploymentStatus) (cur, before stage) {
 // hasProgressed reports whether the rollout has made progress since the status was last written.
 func (e *rollout) hasProgressed(s *appsv1.DeploymentStatus) bool {
 	existing := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
-	if existing == nil || existing.Reason != ReasonProgress && existing.Reason != object.ReasonTooSlow || e.isReapplied() {
+	if existing == nil || existing.Reason != ReasonProgress && existing.Reason != object.ReasonProgressDeadline || e.isReapplied() {
 		return true // no progress was expected until now
 	}
 	if _, known := e.sinceProgress(); !known && existing.Reason == ReasonProgress {
@@ -206,7 +206,7 @@ func (e *rollout) progressDeadline() time.Duration {
 func (e *rollout) deadlineExceeded() bool {
 	existing := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing)
 	idle, _ := e.sinceProgress()
-	if existing == nil || existing.Reason != object.ReasonTooSlow && (existing.Reason != ReasonProgress || idle < e.progressDeadline()) {
+	if existing == nil || existing.Reason != object.ReasonProgressDeadline && (existing.Reason != ReasonProgress || idle < e.progressDeadline()) {
 		return false
 	}
 	s, _ := e.count()

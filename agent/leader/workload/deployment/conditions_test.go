@@ -28,7 +28,7 @@ func withCPU(cpu string) func(*appsv1.Deployment) {
 }
 
 // Node problems after a rollout must not count against the revision.
-func TestARevisionThatIsWholeIsNotJudgedByItsMachines(t *testing.T) {
+func TestNodeProblemsDoNotFailHealthyRevision(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	fast := func(w *leadertest.World) {
@@ -81,7 +81,7 @@ func TestARevisionThatIsWholeIsNotJudgedByItsMachines(t *testing.T) {
 }
 
 // The drain starts when all Pods exist but minReadySeconds has not passed yet.
-func TestARolloutIsNotJudgedByADrain(t *testing.T) {
+func TestDrainDoesNotFailRollout(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, change := range map[string]func(*appsv1.Deployment){
@@ -114,7 +114,7 @@ func TestARolloutIsNotJudgedByADrain(t *testing.T) {
 	}
 }
 
-func TestARolloutThatWaitedGoesOn(t *testing.T) {
+func TestBlockedRolloutResumes(t *testing.T) {
 	t.Parallel()
 	t.Run("when the budget allows", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -180,7 +180,7 @@ func TestARolloutThatWaitedGoesOn(t *testing.T) {
 }
 
 // The leader's wall clock may jump during a rollout, and a new leader's clock may differ.
-func TestTheDeadlineOfARolloutGoesByNoWallClock(t *testing.T) {
+func TestProgressDeadlineIgnoresWallClock(t *testing.T) {
 	t.Parallel()
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
 		for _, newLeader := range []bool{false, true} {

@@ -141,7 +141,7 @@ func (e *rollout) computeHash() {
 	if len(keys) == 0 {
 		return
 	}
-	desired := object.WantRevision(e.d, e.Store.Get, e.contentHash)
+	desired := object.DesiredRevisionOf(e.d, e.Store.Get, e.contentHash)
 	e.config, e.missing, e.exact = desired.Config, desired.Missing, desired.Hash
 	var same *revision // newest revision with the same template
 	for _, rev := range e.revisions {
@@ -214,7 +214,7 @@ func (e *rollout) copyConfig(rev *object.Revision) error {
 		}
 		copied, err := object.CopyConfig(row, metav1.ObjectMeta{
 			Name: c.Copy, Namespace: rev.Namespace, UID: types.UID(e.UID()), Generation: 1, CreationTimestamp: controller.Stamp(e.now),
-			Labels: map[string]string{object.LabelCopy: "true"}, OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
+			Labels: map[string]string{object.LabelCopy: "true"}, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)},
 		}, e.Sealer)
 		if err != nil {
 			return err

@@ -21,7 +21,7 @@ func undoTo(w *leadertest.World, image string) {
 		d.Spec.Template = *rev.Spec.Template.DeepCopy()
 		delete(d.Spec.Template.Labels, object.LabelTemplateHash)
 		delete(d.Annotations, object.AnnotationRollbackTarget)
-		desired := object.WantRevision(d, w.Store.Get, object.ContentHash(leadertest.Sealer{})).Hash
+		desired := object.DesiredRevisionOf(d, w.Store.Get, object.ContentHash(leadertest.Sealer{})).Hash
 		if desired != rev.Hash() {
 			text, _ := json.Marshal(object.RollbackTarget{Wanted: desired, Revision: rev.Name, By: object.ByUndo})
 			d.Annotations[object.AnnotationRollbackTarget] = string(text)
@@ -29,7 +29,7 @@ func undoTo(w *leadertest.World, image string) {
 	})
 }
 
-func TestAnUndoBringsItsConfigBackUntilThatChanges(t *testing.T) {
+func TestUndoRestoresConfigUntilItChanges(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "slow")
 		setPassword(w, "one")
@@ -73,7 +73,7 @@ func TestAnUndoBringsItsConfigBackUntilThatChanges(t *testing.T) {
 	})
 }
 
-func TestAnOptionalConfigMapComesAndGoes(t *testing.T) {
+func TestOptionalConfigMapCreatedAndDeleted(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "slow")
 		setPassword(w, "one")
@@ -92,7 +92,7 @@ func TestAnOptionalConfigMapComesAndGoes(t *testing.T) {
 	})
 }
 
-func TestARolloutEndsWhateverBecomesOfItsConfigMap(t *testing.T) {
+func TestRolloutCompletesDespiteConfigMapChanges(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "a")
 		setPassword(w, "one")

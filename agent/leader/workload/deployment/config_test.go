@@ -94,7 +94,7 @@ func wantRevisions(w *leadertest.World, when string, want int) {
 	}
 }
 
-func TestAChangedConfigMapOrSecretIsANewRevision(t *testing.T) {
+func TestConfigChangeCreatesRevision(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "slow")
 		setPassword(w, "one")
@@ -122,7 +122,7 @@ func TestAChangedConfigMapOrSecretIsANewRevision(t *testing.T) {
 	})
 }
 
-func TestEqualContentsRollNothing(t *testing.T) {
+func TestUnchangedConfigStartsNoRollout(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "slow")
 		setPassword(w, "one")
@@ -142,7 +142,7 @@ func TestEqualContentsRollNothing(t *testing.T) {
 	})
 }
 
-func TestPodsGoOnWithoutTheConfigMapThatTheyWereMadeWith(t *testing.T) {
+func TestPodsSurviveConfigMapDeletion(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "slow")
 		setPassword(w, "one")
@@ -178,7 +178,7 @@ func TestPodsGoOnWithoutTheConfigMapThatTheyWereMadeWith(t *testing.T) {
 	})
 }
 
-func TestADeploymentWaitsForItsFirstConfigMap(t *testing.T) {
+func TestDeploymentWaitsForConfigMap(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setPassword(w, "one")
 		w.Deploy("web", 2, "web:v1", withConfig)
@@ -195,7 +195,7 @@ func TestADeploymentWaitsForItsFirstConfigMap(t *testing.T) {
 	})
 }
 
-func TestCopiesGoWithTheirRevision(t *testing.T) {
+func TestCopiesAreDeletedWithRevision(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setPassword(w, "one")
 		for _, mode := range []string{"a", "b", "c", "d", "e"} {
@@ -220,7 +220,7 @@ func TestCopiesGoWithTheirRevision(t *testing.T) {
 	})
 }
 
-func TestLiveConfigIsNoRevision(t *testing.T) {
+func TestLiveConfigCreatesNoRevision(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "slow")
 		setPassword(w, "one")
@@ -241,7 +241,7 @@ func TestLiveConfigIsNoRevision(t *testing.T) {
 
 // A bad ConfigMap is rolled back like a bad image. The Pods get the previous contents, but the
 // ConfigMap itself is not modified.
-func TestABadConfigMapIsRolledBack(t *testing.T) {
+func TestBadConfigMapIsRolledBack(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		setMode(w, "good")
 		setPassword(w, "one")

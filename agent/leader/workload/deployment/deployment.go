@@ -105,7 +105,7 @@ func (d *Controller) next(ctx context.Context, key state.Key) (requeueAfter time
 		}
 		d.stages[uid] = e.reached
 	}
-	return e.out.Again, nil
+	return e.out.RequeueAfter, nil
 }
 
 // rollout plans the next step of a Deployment, treating the Pods in gone as deleted. It returns nil

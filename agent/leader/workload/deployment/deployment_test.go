@@ -144,7 +144,7 @@ func BenchmarkStep(b *testing.B) {
 
 // While many Pods start, the ready count is written periodically instead of once per Pod. It is
 // written immediately when the last Pod is ready.
-func TestTheCountOfReadyPodsIsWrittenNowAndThen(t *testing.T) {
+func TestReadyCountWritesAreThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := leadertest.New(t, "n1")

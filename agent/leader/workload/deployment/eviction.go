@@ -176,14 +176,14 @@ func (e *rollout) applyBudgets(allowance *disruption.Allowance, replaced map[*ca
 	var held []string
 	for _, r := range e.step.remove {
 		if !exempt(r.pod) && (!r.pod.Ready || ready <= e.strategy.replicas) {
-			blocking := allowance.Against(r.pod)
+			blocking := allowance.BlockedBy(r.pod)
 			if e.batched && len(blocking) == 0 && r.pod.Ready {
 				e.step.requeueIn(time.Millisecond) // other workloads in this transaction may use the same budgets
 				continue
 			}
 			if len(blocking) > 0 {
 				held = blocking
-				e.out.Hold(e.Store, r.pod, core.BlockByBudgets(blocking, !e.strategy.startsFirst() && allowance.Never(r.pod)))
+				e.out.Hold(e.Store, r.pod, core.BlockByBudgets(blocking, !e.strategy.startsFirst() && allowance.NeverAllows(r.pod)))
 				continue
 			}
 		}

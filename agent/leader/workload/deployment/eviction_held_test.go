@@ -11,7 +11,7 @@ import (
 )
 
 // A drain that is waiting for a budget or for capacity must not block other changes.
-func TestADrainThatIsHeldHoldsUpNothingElse(t *testing.T) {
+func TestBlockedDrainDoesNotBlockOtherChanges(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		change func(*appsv1.Deployment)

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestAnEvictedPodIsReplacedBeforeItGoes(t *testing.T) {
+func TestEvictedPodIsReplacedBeforeStopping(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()

@@ -12,9 +12,9 @@ import (
 func (e *rollout) newFailure(f *rolloutFailure) (*object.RevisionFailure, error) {
 	timeoutMsg := fmt.Sprintf("no progress for %s", e.progressDeadline())
 	if f.pod == nil {
-		return &object.RevisionFailure{Time: controller.Stamp(e.now), Reason: object.ReasonTooSlow, Message: timeoutMsg}, nil
+		return &object.RevisionFailure{Time: controller.Stamp(e.now), Reason: object.ReasonProgressDeadline, Message: timeoutMsg}, nil
 	}
-	out, err := workload.FailureBy(e.Store, f.pod, e.now)
+	out, err := workload.NewFailure(e.Store, f.pod, e.now)
 	if err == nil && f.timedOut {
 		out.Message = timeoutMsg + ": " + out.Message
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestTheReasonThatMattersFirstIsTold(t *testing.T) {
+func TestConditionReportsMainProblem(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:missing")
 		w.Settle()

@@ -24,7 +24,7 @@ func reportDigest(w *leadertest.World, digest string) {
 }
 
 // If a tag moves, all Pods of a revision still run the same image, and a rollback restores it.
-func TestPodsRunWhatTheirRevisionRanFirst(t *testing.T) {
+func TestRevisionPinsImageDigests(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		digest1, digest2 := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
 		w.Deploy("web", 2, "web:v1")

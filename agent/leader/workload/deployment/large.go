@@ -29,7 +29,7 @@ func (e *rollout) splitLargeStep() {
 		s.create = 0
 	}
 	if s.create+s.restore+len(s.remove) < planned {
-		e.out.Again = time.Nanosecond
+		e.out.RequeueAfter = time.Nanosecond
 	}
 }
 
@@ -43,8 +43,8 @@ func (e *rollout) deferCounts() bool {
 	if !e.isLarge() || controller.Bytes(e.out.Ops) == 0 && len(e.health) == 0 && !e.changed {
 		return false
 	}
-	if delay := countsInterval(0); e.out.Again == 0 || delay < e.out.Again {
-		e.out.Again = delay
+	if delay := countsInterval(0); e.out.RequeueAfter == 0 || delay < e.out.RequeueAfter {
+		e.out.RequeueAfter = delay
 	}
 	return true
 }

@@ -20,7 +20,7 @@ func NewRevision(d *appsv1.Deployment, hash string, number int64, uid string, no
 		ObjectMeta: metav1.ObjectMeta{
 			Name: object.RevisionName(d.Name, hash), Namespace: d.Namespace, UID: types.UID(uid),
 			CreationTimestamp: controller.Stamp(now), Generation: 1,
-			OwnerReferences: []metav1.OwnerReference{object.Controls(d)},
+			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(d)},
 			Labels:          withHash(d.Spec.Template.Labels, hash),
 		},
 		Spec: object.RevisionSpec{Number: number, Template: *d.Spec.Template.DeepCopy()},
@@ -52,14 +52,14 @@ func NewPod(r *object.Revision, random uint64, uid string, now time.Time) *corev
 	if pins := r.Annotations[object.AnnotationImages]; pins != "" {
 		template.Annotations[object.AnnotationImages] = pins
 	}
-	object.ReadCopies(&template.Spec, r.Spec.Config)
+	object.UseConfigCopies(&template.Spec, r.Spec.Config)
 	podspec.DefaultNewPod(&template.Spec)
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: object.PodName(r.Name, random), Namespace: r.Namespace, UID: types.UID(uid),
 			CreationTimestamp: controller.Stamp(now), Generation: 1,
 			Labels: template.Labels, Annotations: template.Annotations,
-			OwnerReferences: []metav1.OwnerReference{object.Controls(r)},
+			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(r)},
 		},
 		Spec:   template.Spec,
 		Status: corev1.PodStatus{Phase: corev1.PodPending},

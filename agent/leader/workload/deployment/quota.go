@@ -84,7 +84,7 @@ func (e *rollout) holdsQuota() (found *cache.Pod) {
 	}
 	view, request := e.Cache.View, newPods[i].Placed()
 	alongside := request
-	if alongside.Instead = true; view.Refuse(alongside) != nil {
+	if alongside.Replacement = true; view.Refuse(alongside) != nil {
 		return nil // a terminating Pod holds its node capacity, and others would take the quota in the meantime
 	}
 	running := slices.DeleteFunc(slices.Clone(e.pods.old), func(p *cache.Pod) bool { return p.Node == "" || p.Evicted != "" || !p.Active() })
@@ -131,7 +131,7 @@ func (e *rollout) choose(requests []scheduling.Pod) (choices []scheduling.Choice
 	view.Without(slices.Concat(lost, e.freed), func() { afterFree = scheduling.Choose(view, requests) })
 	for i := range requests {
 		if overQuota(choices[i]) && afterFree[i].Refused == nil && len(e.freed) > 0 {
-			requests[i].Instead, e.freed = true, e.freed[1:]
+			requests[i].Replacement, e.freed = true, e.freed[1:]
 		}
 	}
 	// A terminating Pod holds its node capacity until it exits.
@@ -168,12 +168,12 @@ func (e *rollout) takeQuota() error {
 			return err
 		}
 		controller.SetScheduled(pod, c, e.now)
-		object.NotePlaced(pod, c)
+		object.RecordPlacement(pod, c)
 		if err := e.out.Put(pod, row.Version); err != nil {
 			return err
 		}
 		requests[i].Node = c.Node
-		e.out.Made = append(e.out.Made, requests[i])
+		e.out.Scheduled = append(e.out.Scheduled, requests[i])
 		e.out.AddEvent(controller.AboutPod(waiting[i]), corev1.EventTypeNormal, "Scheduled", "assigned to %s", c.Node)
 	}
 	return nil

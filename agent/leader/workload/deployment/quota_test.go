@@ -59,7 +59,7 @@ var stoppingFirst = map[string]func(*appsv1.Deployment){
 	"default": func(*appsv1.Deployment) {}, "10%": unavailable("10%"), "one unavailable": leadertest.Rolling(1, 1), "no surge": leadertest.Rolling(0, 1),
 }
 
-func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
+func TestRolloutCompletesUnderFullQuota(t *testing.T) {
 	t.Parallel()
 	for name, strategy := range stoppingFirst {
 		for _, n := range []int{1, 2, 3} {
@@ -84,7 +84,7 @@ func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
 	}
 }
 
-func TestAFullQuotaDoesNotStopTheOnlyPod(t *testing.T) {
+func TestFullQuotaKeepsOnlyPod(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"default", "10%"} {
 		t.Run(name, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestAFullQuotaDoesNotStopTheOnlyPod(t *testing.T) {
 	}
 }
 
-func TestARolloutSaysThatOldPodsGoFirstForTheQuota(t *testing.T) {
+func TestRolloutReportsStopFirstForQuota(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 10 }
 		putQuota(w, "3")
@@ -126,7 +126,7 @@ func TestARolloutSaysThatOldPodsGoFirstForTheQuota(t *testing.T) {
 
 // An old Pod that stops first passes its quota to a new Pod of the same Deployment. On rollback,
 // the bad Pod passes it to its replacement.
-func TestNoOtherPodTakesTheQuotaOfARollout(t *testing.T) {
+func TestRolloutKeepsItsQuota(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, strategy := range stoppingFirst {
@@ -151,7 +151,7 @@ func TestNoOtherPodTakesTheQuotaOfARollout(t *testing.T) {
 	}
 }
 
-func TestAFullQuotaStopsNoPodThatMayNotBeMissing(t *testing.T) {
+func TestFullQuotaHonorsZeroMaxUnavailable(t *testing.T) {
 	t.Parallel()
 	for _, zero := range []string{"0", "0%"} {
 		t.Run(zero, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestAFullQuotaStopsNoPodThatMayNotBeMissing(t *testing.T) {
 	}
 }
 
-func TestNoPodGoesFirstForAQuotaThatItsSuccessorWouldNotGet(t *testing.T) {
+func TestNoStopFirstIfReplacementCannotRun(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		quota  string
@@ -200,7 +200,7 @@ func TestNoPodGoesFirstForAQuotaThatItsSuccessorWouldNotGet(t *testing.T) {
 	}
 }
 
-func TestNoPodGoesFirstThatLeavesTooLittleOfAQuota(t *testing.T) {
+func TestNoStopFirstIfFreedQuotaIsTooSmall(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsCPU: resource.MustParse("300m")}}}
 		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
@@ -218,7 +218,7 @@ func TestNoPodGoesFirstThatLeavesTooLittleOfAQuota(t *testing.T) {
 	})
 }
 
-func TestPodsBeyondAQuotaWaitForIt(t *testing.T) {
+func TestPodsOverQuotaWait(t *testing.T) {
 	t.Parallel()
 	t.Run("quota is reported", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -246,7 +246,7 @@ func TestPodsBeyondAQuotaWaitForIt(t *testing.T) {
 	})
 }
 
-func TestADrainedNodeMakesNoRoomInAFullQuota(t *testing.T) {
+func TestDrainFreesNoQuota(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putQuota(w, "3")
 		w.Deploy("web", 4, "web:v1") // one is pending
@@ -265,7 +265,7 @@ func TestADrainedNodeMakesNoRoomInAFullQuota(t *testing.T) {
 
 // The replacement for a Pod on a draining node may exceed the quota. It is removed if the drain is
 // canceled.
-func TestADrainThatIsGivenUpLeavesNoPodBeyondTheQuota(t *testing.T) {
+func TestCanceledDrainLeavesNoPodOverQuota(t *testing.T) {
 	t.Parallel()
 	for name, create := range map[string]func(w *leadertest.World, replicas int32){
 		"Deployment": func(w *leadertest.World, replicas int32) {
@@ -306,7 +306,7 @@ func TestADrainThatIsGivenUpLeavesNoPodBeyondTheQuota(t *testing.T) {
 	}
 }
 
-func TestAFullQuotaHoldsUpNeitherADrainNorAFailover(t *testing.T) {
+func TestFullQuotaAllowsDrainAndFailover(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		putQuota(w, "3")
 		w.Deploy("web", 3, "web:v1")

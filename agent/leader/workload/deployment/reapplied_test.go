@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 )
 
-func TestARevisionThatIsAskedForAgainSaysWhen(t *testing.T) {
+func TestReappliedRevisionRecordsTime(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		start := time.Now().Truncate(time.Second)
 		w.Deploy("web", 1, "web:v1")

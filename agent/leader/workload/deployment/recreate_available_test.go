@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestADeploymentThatRecreatesIsAvailableOnceAllPodsAre(t *testing.T) {
+func TestRecreateIsAvailableOnlyWithAllPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:v1", func(d *appsv1.Deployment) {
 			d.Spec.Strategy.Type, d.Spec.MinReadySeconds = appsv1.RecreateDeploymentStrategyType, 20

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestAPodThatLosesTheLabelsOfItsSelectorIsReplaced(t *testing.T) {
+func TestRelabeledPodIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "v1")
 		w.PutReplicaSet("cache", 2, "v1")
@@ -33,7 +33,7 @@ func TestAPodThatLosesTheLabelsOfItsSelectorIsReplaced(t *testing.T) {
 }
 
 // A released Pod that matches the selector again counts as a replica, and the surplus is removed.
-func TestAReleasedPodThatHasItsLabelsAgainIsOneOfTheReplicas(t *testing.T) {
+func TestReleasedPodIsAdoptedAgain(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "v1")
 		w.PutReplicaSet("cache", 2, "v1")
@@ -61,7 +61,7 @@ func TestAReleasedPodThatHasItsLabelsAgainIsOneOfTheReplicas(t *testing.T) {
 }
 
 // An exclusive Pod must never run twice, regardless of its labels.
-func TestAnExclusivePodIsNotReleased(t *testing.T) {
+func TestExclusivePodIsNotReleased(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("ledger", 1, "v1", func(d *appsv1.Deployment) {
 			d.Spec.Template.Annotations = map[string]string{object.AnnotationExclusive: "true"}

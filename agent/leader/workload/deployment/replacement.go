@@ -21,7 +21,7 @@ func (e *rollout) recordReplaced(created []*corev1.Pod) {
 	}
 	n := min(len(created), len(e.toReplace))
 	for i, p := range created[:n] {
-		object.NoteReplacedPod(p, e.toReplace[i])
+		object.RecordReplacedPod(p, e.toReplace[i])
 	}
 	e.toReplace = e.toReplace[n:]
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
+func TestReplacementRecordsLostPod(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
 		w.Settle()
@@ -49,7 +49,7 @@ func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
 	})
 }
 
-func TestThePodThatReplacesAnEvictedOneSaysSo(t *testing.T) {
+func TestReplacementRecordsEvictedPod(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestAVersionThatWasRolledBackIsTriedAgain(t *testing.T) {
+func TestRetryRolledBackVersion(t *testing.T) {
 	t.Parallel()
 	for _, after := range []time.Duration{1100 * time.Millisecond, 10 * time.Second, 2 * time.Minute} {
 		t.Run(fmt.Sprint("after ", after), func(t *testing.T) {

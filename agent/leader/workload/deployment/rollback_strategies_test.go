@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestABadVersionIsRolledBackWhateverTheStrategy(t *testing.T) {
+func TestRollbackWithEveryStrategy(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, tt := range map[string]func(*appsv1.Deployment){
@@ -61,7 +61,7 @@ func TestABadVersionIsRolledBackWhateverTheStrategy(t *testing.T) {
 	}
 }
 
-func TestWhatMeetsACanary(t *testing.T) {
+func TestChangesDuringCanary(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	canary := annotated(object.AnnotationCanary, "1")
@@ -139,12 +139,12 @@ func TestWhatMeetsACanary(t *testing.T) {
 
 // promoteAll promotes the way the API does, with the hash that includes the config.
 func promoteAll(w *leadertest.World, name string) {
-	hash := object.WantRevision(w.Deployment(name), w.Store.Get, object.ContentHash(leadertest.Sealer{})).Hash
+	hash := object.DesiredRevisionOf(w.Deployment(name), w.Store.Get, object.ContentHash(leadertest.Sealer{})).Hash
 	w.EditDeployment(name, annotated(object.AnnotationPromoted, hash))
 }
 
 // A rolled back Deployment must stay rolled back through drains, pauses and config changes.
-func TestARolledBackDeploymentIsLikeAnyOther(t *testing.T) {
+func TestChangesAfterRollback(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, do := range map[string]func(*leadertest.World){
@@ -188,7 +188,7 @@ func TestARolledBackDeploymentIsLikeAnyOther(t *testing.T) {
 	}
 }
 
-func TestARestartTriesAgain(t *testing.T) {
+func TestRestartRetriesFailedVersion(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()
@@ -203,7 +203,7 @@ func TestARestartTriesAgain(t *testing.T) {
 	})
 }
 
-func TestWhereverItsLeaderDiesARolloutEndsAsItWouldHave(t *testing.T) {
+func TestRolloutSurvivesLeaderLoss(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	canary := annotated(object.AnnotationCanary, "1")
@@ -260,7 +260,7 @@ func TestWhereverItsLeaderDiesARolloutEndsAsItWouldHave(t *testing.T) {
 	}
 }
 
-func TestEventsOfARolloutCountWhatMaxSurgeCounts(t *testing.T) {
+func TestEventCountsMatchMaxSurge(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1", leadertest.Rolling(2, 1))
 		w.Settle()
@@ -284,7 +284,7 @@ func TestEventsOfARolloutCountWhatMaxSurgeCounts(t *testing.T) {
 	})
 }
 
-func TestEventsTellOfOnePodAsOfOne(t *testing.T) {
+func TestEventsUseSingularForOnePod(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 1, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()

@@ -61,7 +61,7 @@ func revisionOf(w *leadertest.World, image string) *object.Revision {
 	return first
 }
 
-func TestAVersionThatKeepsEndingIsRolledBack(t *testing.T) {
+func TestCrashingVersionIsRolledBack(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name               string
@@ -119,7 +119,7 @@ func TestAVersionThatKeepsEndingIsRolledBack(t *testing.T) {
 	}
 }
 
-func TestWhatElseMakesAVersionFail(t *testing.T) {
+func TestRevisionFailureReasons(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		tag            string
@@ -157,7 +157,7 @@ func TestWhatElseMakesAVersionFail(t *testing.T) {
 }
 
 // A failing init container only fails the revision once the progress deadline is exceeded.
-func TestAnInitContainerIsRetriedUntilTheDeadline(t *testing.T) {
+func TestInitContainerIsRetriedUntilDeadline(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:waits", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
 		w.Sleep(30 * time.Second)
@@ -175,7 +175,7 @@ func TestAnInitContainerIsRetriedUntilTheDeadline(t *testing.T) {
 	})
 }
 
-func TestReadinessThatFlapsDoesNotFailAVersionAtOnce(t *testing.T) {
+func TestFlappingReadinessFailsOnlyAtDeadline(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		steady := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 2 }
 		w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(120), steady)
@@ -189,7 +189,7 @@ func TestReadinessThatFlapsDoesNotFailAVersionAtOnce(t *testing.T) {
 	})
 }
 
-func TestWhatPeopleDoToAVersionThatWasRolledBack(t *testing.T) {
+func TestUserChangesAfterRollback(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	scale := func(w *leadertest.World, n int32) {
@@ -232,7 +232,7 @@ func TestWhatPeopleDoToAVersionThatWasRolledBack(t *testing.T) {
 	}
 }
 
-func TestAVersionThatFailsStaysIfNobodyMayGoBack(t *testing.T) {
+func TestFailedVersionStaysWithoutRollback(t *testing.T) {
 	t.Parallel()
 	t.Run("manual rollback", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -272,7 +272,7 @@ func TestAVersionThatFailsStaysIfNobodyMayGoBack(t *testing.T) {
 	})
 }
 
-func TestARollbackGoesOnWhoeverLeads(t *testing.T) {
+func TestRollbackSurvivesLeaderChange(t *testing.T) {
 	t.Parallel()
 	for at := 50 * time.Millisecond; at < 2*time.Second; at += leadertest.Stride(50 * time.Millisecond) {
 		t.Run(at.String(), func(t *testing.T) {
@@ -296,7 +296,7 @@ func TestARollbackGoesOnWhoeverLeads(t *testing.T) {
 	}
 }
 
-func TestTheRevisionToGoBackToIsNeverTrimmed(t *testing.T) {
+func TestRollbackTargetIsNeverTrimmed(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		noHistory := func(d *appsv1.Deployment) { d.Spec.RevisionHistoryLimit = new(int32) }
 		w.Deploy("web", 2, "web:v1", noHistory)
@@ -317,7 +317,7 @@ func TestTheRevisionToGoBackToIsNeverTrimmed(t *testing.T) {
 }
 
 // A revision that was only briefly healthy may be as bad as its successor.
-func TestARollbackGoesFurtherBackFromWhatWasNewItself(t *testing.T) {
+func TestRollbackTargetOnTrialCanFail(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	for name, change := range map[string]func(*appsv1.Deployment){"start first": leadertest.Rolling(1, 0), "recreate": leadertest.Recreate} {

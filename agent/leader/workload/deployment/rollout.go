@@ -124,9 +124,9 @@ func (e *rollout) write() error {
 	e.removeOverQuota()
 	e.applyEvictions()
 	e.keepQuota()
-	e.out.Again = e.step.requeueAfter
+	e.out.RequeueAfter = e.step.requeueAfter
 	if limit := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > limit {
-		e.out.Again = time.Nanosecond
+		e.out.RequeueAfter = time.Nanosecond
 		e.step.create, e.step.restore = min(e.step.create, limit), min(e.step.restore, limit)
 		e.step.remove = e.step.remove[:min(len(e.step.remove), limit)]
 	}
@@ -223,7 +223,7 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 	e.recordReplaced(pods)
 	for i, p := range pods {
 		old := object.Replaces(p)
-		requests[i].Instead = old != nil && old.Reason == string(corev1.DisruptionTarget)
+		requests[i].Replacement = old != nil && old.Reason == string(corev1.DisruptionTarget)
 	}
 	if len(shape.Claims) > 0 {
 		return e.createUnplaced(rev, pods)
@@ -232,7 +232,7 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 	refused := 0
 	for i, c := range e.choose(requests) {
 		controller.SetScheduled(pods[i], c, e.now)
-		object.NotePlaced(pods[i], c)
+		object.RecordPlacement(pods[i], c)
 		if err := e.out.Put(pods[i], 0); err != nil {
 			return err
 		}
@@ -242,7 +242,7 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 			continue
 		}
 		requests[i].Node = c.Node
-		e.out.Made = append(e.out.Made, requests[i])
+		e.out.Scheduled = append(e.out.Scheduled, requests[i])
 		e.out.AddEvent(controller.AboutObject(pods[i]), corev1.EventTypeNormal, "Scheduled", "assigned to %s", c.Node)
 	}
 	e.recordCreated(rev, n)
@@ -356,8 +356,8 @@ func (e *rollout) trimHistory() {
 func (e *rollout) finish() error {
 	before, hasOtherOps := e.d.Status, len(e.out.Ops) > 0
 	requeueAfter := e.status()
-	if requeueAfter > 0 && (e.out.Again == 0 || requeueAfter < e.out.Again) {
-		e.out.Again = requeueAfter
+	if requeueAfter > 0 && (e.out.RequeueAfter == 0 || requeueAfter < e.out.RequeueAfter) {
+		e.out.RequeueAfter = requeueAfter
 	}
 	if err := e.revisionStatus(); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 )
 
 // Each case changes the Deployment during a healthy rollout.
-func TestWhatPeopleDoInTheMiddleOfARollout(t *testing.T) {
+func TestUserChangesDuringRollout(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		do     func(*leadertest.World)
@@ -52,7 +52,7 @@ func TestWhatPeopleDoInTheMiddleOfARollout(t *testing.T) {
 	}
 }
 
-func TestACanaryThatIsDrainedIsPromotedOrAborted(t *testing.T) {
+func TestPromoteOrAbortDrainingCanary(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
 	canary := annotated(object.AnnotationCanary, "1")
@@ -96,7 +96,7 @@ func TestACanaryThatIsDrainedIsPromotedOrAborted(t *testing.T) {
 }
 
 // Every budget must be honored, and bad versions must not block other Deployments.
-func TestFiftyDeploymentsAreRolledOutAtOnce(t *testing.T) {
+func TestFiftyConcurrentRollouts(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
 		names := make([]string, 50)

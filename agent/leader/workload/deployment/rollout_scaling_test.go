@@ -9,7 +9,7 @@ import (
 )
 
 // Scaling up during a broken rollout must add Pods that can serve.
-func TestReplicasThatAreAddedDuringABrokenRolloutServe(t *testing.T) {
+func TestScaleUpDuringBrokenRollout(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:v1")
 		w.Settle()
@@ -29,7 +29,7 @@ func TestReplicasThatAreAddedDuringABrokenRolloutServe(t *testing.T) {
 }
 
 // An autoscaler may change the replica count every minute, which does not count as progress.
-func TestScalingDoesNotPutOffTheEndOfARolloutThatIsStuck(t *testing.T) {
+func TestScalingDoesNotExtendDeadline(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1")
 		w.Settle()

@@ -18,7 +18,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func TestDeploymentBecomesPodsSpreadOverNodes(t *testing.T) {
+func TestDeploymentSpreadsPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
 		w.Settle()
@@ -50,7 +50,7 @@ func TestDeploymentBecomesPodsSpreadOverNodes(t *testing.T) {
 	})
 }
 
-func TestNewPodsArePlacedInTheTransactionThatMakesThem(t *testing.T) {
+func TestNewPodsAreScheduledOnCreation(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		var created, waiting int
 		w.Watch(func(txn *logv1.Txn) {
@@ -87,7 +87,7 @@ func TestDeploymentScales(t *testing.T) {
 	})
 }
 
-func TestRollingUpdateKeepsWithinItsBounds(t *testing.T) {
+func TestRollingUpdateStaysWithinBounds(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ surge, unavailable int }{{1, 0}, {0, 1}, {2, 2}, {5, 0}, {0, 5}} {
 		t.Run(fmt.Sprintf("surge %d, unavailable %d", tt.surge, tt.unavailable), func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestRollingUpdateKeepsWithinItsBounds(t *testing.T) {
 	}
 }
 
-func TestABadVersionThatNobodyRollsBackLeavesTheOldOneAvailable(t *testing.T) {
+func TestManualRollbackKeepsOldVersionAvailable(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0))
 		w.Settle()
@@ -123,8 +123,8 @@ func TestABadVersionThatNobodyRollsBackLeavesTheOldOneAvailable(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
-		if c := deployment.ConditionOf(w.Deployment("web").Status.Conditions, appsv1.DeploymentProgressing); c.Reason != object.ReasonTooSlow {
-			t.Errorf("progress after 11 minutes = %s since %s (now %s), want %s", c.Reason, c.LastUpdateTime, time.Now(), object.ReasonTooSlow)
+		if c := deployment.ConditionOf(w.Deployment("web").Status.Conditions, appsv1.DeploymentProgressing); c.Reason != object.ReasonProgressDeadline {
+			t.Errorf("progress after 11 minutes = %s since %s (now %s), want %s", c.Reason, c.LastUpdateTime, time.Now(), object.ReasonProgressDeadline)
 		}
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0)) // revert
 		w.Settle()
@@ -138,7 +138,7 @@ func TestABadVersionThatNobodyRollsBackLeavesTheOldOneAvailable(t *testing.T) {
 	})
 }
 
-func TestRecreateHasNoTwoVersionsAtOnce(t *testing.T) {
+func TestRecreateNeverOverlapsVersions(t *testing.T) {
 	recreate := func(d *appsv1.Deployment) { d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType }
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", recreate)
@@ -173,7 +173,7 @@ func TestMinReadySecondsDelaysAvailability(t *testing.T) {
 	})
 }
 
-func TestPodsThatEndOrGoAreReplaced(t *testing.T) {
+func TestFailedAndDeletedPodsAreReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1")
 		w.Settle()
@@ -197,7 +197,7 @@ func TestPodsThatEndOrGoAreReplaced(t *testing.T) {
 	})
 }
 
-func TestAPodThatFailsAtOnceIsNotMadeAgainAtOnce(t *testing.T) {
+func TestFailedPodReplacementIsDelayed(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		created := 0
 		w.Watch(func(txn *logv1.Txn) {
@@ -227,7 +227,7 @@ func TestAPodThatFailsAtOnceIsNotMadeAgainAtOnce(t *testing.T) {
 	})
 }
 
-func TestAThousandReplicasTakeFewTransactions(t *testing.T) {
+func TestThousandReplicasTakeFewTransactions(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	var nodes []string
 	for i := range 20 {

@@ -59,8 +59,8 @@ func (e *rollout) commitDelay() time.Duration {
 	e.Cache.Lock()
 	defer e.Cache.Unlock()
 	wait := countsInterval(e.strategy.replicas) - time.Since(e.stages[e.row.UID].written)
-	if e.out.Again > 0 {
-		wait = min(wait, e.out.Again)
+	if e.out.RequeueAfter > 0 {
+		wait = min(wait, e.out.RequeueAfter)
 	}
 	return wait
 }

@@ -27,7 +27,7 @@ func onPort(number int32) func(*appsv1.Deployment) {
 	}
 }
 
-func TestPodsThatWriteToTheirMachineFollowOneAnother(t *testing.T) {
+func TestWritableHostPathStopsFirst(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("db", 2, "db:v1", leadertest.Rolling(1, 0), withHostPath(false))
 		w.Settle()
@@ -48,7 +48,7 @@ func TestPodsThatWriteToTheirMachineFollowOneAnother(t *testing.T) {
 	})
 }
 
-func TestPodsThatOnlyReadTheirMachineBeginFirst(t *testing.T) {
+func TestReadOnlyHostPathStartsFirst(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), withHostPath(true))
 		w.Settle()
@@ -60,7 +60,7 @@ func TestPodsThatOnlyReadTheirMachineBeginFirst(t *testing.T) {
 	})
 }
 
-func TestARolloutWithAPortOfEveryMachineEnds(t *testing.T) {
+func TestRolloutWithHostPortOnEveryNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), onPort(8080))
 		w.Settle()
@@ -75,7 +75,7 @@ func TestARolloutWithAPortOfEveryMachineEnds(t *testing.T) {
 	})
 }
 
-func TestACanaryGetsAPortOfAMachine(t *testing.T) {
+func TestCanaryGetsHostPort(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		canary := annotated(object.AnnotationCanary, "1")
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), onPort(8080), canary)
@@ -94,7 +94,7 @@ func TestACanaryGetsAPortOfAMachine(t *testing.T) {
 	})
 }
 
-func TestNoPodGoesForAPortThatAnotherDeploymentHas(t *testing.T) {
+func TestNoStopFirstForOtherDeploymentsHostPort(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("other", 3, "other:v1", onPort(9090))
 		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), onPort(8080))

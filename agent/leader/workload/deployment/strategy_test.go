@@ -104,7 +104,7 @@ func TestRolloutPlan(t *testing.T) {
 }
 
 // While no Pod of the new revision is available, the previous revision serves and is scaled up.
-func TestTheProvenRevisionGrowsUntilTheNewOneIsAvailable(t *testing.T) {
+func TestPlanScalesProvenRevision(t *testing.T) {
 	eight := strategy{replicas: 8, surge: 2, unavailable: 2}
 	tests := map[string]struct {
 		strategy        strategy
@@ -138,7 +138,7 @@ func TestTheProvenRevisionGrowsUntilTheNewOneIsAvailable(t *testing.T) {
 	}
 }
 
-func TestPlanSaysWhenTimeAloneChangesSomething(t *testing.T) {
+func TestPlanRequeueDelay(t *testing.T) {
 	w := strategy{replicas: 1, minReady: 90 * time.Second}
 	if d := w.Plan(podSets{current: parsePods("a@1")}, noon); d.requeueAfter != 30*time.Second {
 		t.Errorf("ready for 60s of 90s: requeue after %s, want 30s", d.requeueAfter)
@@ -152,7 +152,7 @@ func TestPlanSaysWhenTimeAloneChangesSomething(t *testing.T) {
 
 // From any state, every step stays within the bounds, and the steps converge as long as new Pods
 // become ready.
-func TestRolloutPlanKeepsItsBoundsAndEnds(t *testing.T) {
+func TestRolloutPlanConvergesWithinBounds(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		w := strategy{
 			replicas: rapid.IntRange(0, 6).Draw(t, "replicas"), surge: rapid.IntRange(0, 3).Draw(t, "surge"),
@@ -266,7 +266,7 @@ func advance(c podSets) podSets {
 	return podSets{current: side(c.current, true), old: side(c.old, false), proven: c.proven}
 }
 
-func TestWishReadsADeployment(t *testing.T) {
+func TestStrategyOf(t *testing.T) {
 	five := int32(5)
 	deployment := func(surge, unavailable string) *appsv1.Deployment {
 		d := &appsv1.Deployment{}
@@ -293,7 +293,7 @@ func TestWishReadsADeployment(t *testing.T) {
 	}
 }
 
-func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
+func TestShapeOfPodSpec(t *testing.T) {
 	requests := func(cpu, memory string) corev1.ResourceRequirements {
 		return corev1.ResourceRequirements{Requests: corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
@@ -314,7 +314,7 @@ func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
 	want := &scheduling.Shape{
 		CPU: 1100, Memory: (64 + 256) << 20, Selector: map[string]string{"disk": "ssd"},
 		Ports: []scheduling.Port{{Protocol: "TCP", Number: 9090}, {Protocol: "UDP", Number: 5353}}, Images: []string{"side:latest", "init:latest", "a:latest"},
-		Takes: quota.Takes(spec),
+		Takes: quota.PodUsage(spec),
 	}
 	if diff := cmp.Diff(want, cache.ShapeOf(spec), cmp.AllowUnexported(scheduling.Shape{})); diff != "" {
 		t.Errorf("shape (-want +got):\n%s", diff)
@@ -327,7 +327,7 @@ func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
 
 // From any state, a canary or a paused rollout stays within the bounds and converges to the right
 // number of Pods of both revisions.
-func TestCanaryPlanKeepsItsBoundsAndEnds(t *testing.T) {
+func TestCanaryPlanConvergesWithinBounds(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		w := strategy{
 			replicas: rapid.IntRange(0, 6).Draw(t, "replicas"), surge: rapid.IntRange(0, 3).Draw(t, "surge"),
@@ -379,7 +379,7 @@ func TestCanaryPlanKeepsItsBoundsAndEnds(t *testing.T) {
 
 // Pods that write to a host path never exceed the replica count. With one host port per node, all
 // Pods are eventually replaced, with at most one unavailable at a time.
-func TestOnlyOneHoldsWhatOnlyOneMayHold(t *testing.T) {
+func TestPlanWithHostPortsAndPaths(t *testing.T) {
 	shape := &scheduling.Shape{Ports: []scheduling.Port{{Protocol: "TCP", Number: 80}}}
 	testtier.Check(t, func(t *rapid.T) {
 		replicas := rapid.IntRange(1, 5).Draw(t, "replicas")
@@ -462,7 +462,7 @@ func dropTerminating(c podSets, now bool) podSets {
 	return podSets{current: filter(c.current), old: filter(c.old)}
 }
 
-func TestTheWorstPodIsTheSameEachTime(t *testing.T) {
+func TestWorstIsDeterministic(t *testing.T) {
 	pod := func(name string, g core.Severity) *cache.Pod {
 		return &cache.Pod{Key: state.Key{Name: name}, Problem: &core.PodProblem{Severity: g}}
 	}

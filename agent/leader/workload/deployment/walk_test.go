@@ -18,7 +18,7 @@ import (
 
 // After any interleaving of user actions and node failures, a Deployment must end up with all its
 // Pods, running the last requested version or else a healthy one, and must stop writing.
-func TestADeploymentComesToRestWhateverHappensToIt(t *testing.T) {
+func TestDeploymentConvergesAfterRandomActions(t *testing.T) {
 	t.Parallel()
 	strategies := map[string]func(*appsv1.Deployment){
 		"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "many": leadertest.Rolling(2, 2), "recreate": leadertest.Recreate, "folder": withHostPath(false), "port": onPort(8080),

@@ -57,7 +57,7 @@ type stamp struct{ written, at time.Time }
 func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindJob}, Budgets: budgets, Orphans: orphans, Propose: c.propose, Clear: c.clear, Forget: c.forget, Heard: c.observe,
+		Kinds: []string{object.KindJob}, Budgets: budgets, Orphans: orphans, Propose: c.propose, Clear: c.clear, Forget: c.forget, Observe: c.observe,
 	})
 	return c
 }
@@ -99,7 +99,7 @@ func (c *Controller) observe(_ state.Key, row *state.Row) (resized bool, err err
 
 // desiredPods returns how many Pods a Job should run at once.
 func desiredPods(j *batchv1.Job) int {
-	if batch.Ended(j).Type != "" || j.Spec.Suspend != nil && *j.Spec.Suspend || j.Spec.Parallelism == nil {
+	if batch.FinishedCondition(j).Type != "" || j.Spec.Suspend != nil && *j.Spec.Suspend || j.Spec.Parallelism == nil {
 		return 0
 	}
 	n := int(*j.Spec.Parallelism)
@@ -216,8 +216,8 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) (requeueAfter m
 			continue
 		}
 		c.reserve(out)
-		requeueAfter[key] = out.Again
-		all.Ops, all.Events, all.Made = append(all.Ops, out.Ops...), append(all.Events, out.Events...), append(all.Made, out.Made...)
+		requeueAfter[key] = out.RequeueAfter
+		all.Ops, all.Events, all.Scheduled = append(all.Ops, out.Ops...), append(all.Events, out.Events...), append(all.Scheduled, out.Scheduled...)
 	}
 	c.release(&all)
 	if err != nil {
@@ -235,7 +235,7 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) (requeueAfter m
 func (c *Controller) reserve(out *workload.Proposal) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
-	for _, p := range out.Made {
+	for _, p := range out.Scheduled {
 		c.Cache.View.PutPod(p)
 	}
 }
@@ -244,7 +244,7 @@ func (c *Controller) reserve(out *workload.Proposal) {
 func (c *Controller) release(out *workload.Proposal) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
-	for _, p := range out.Made {
+	for _, p := range out.Scheduled {
 		c.Cache.View.RemovePod(p.Key)
 	}
 }

@@ -24,7 +24,7 @@ import (
 func wantEnd(w *leadertest.World, name string, condType batchv1.JobConditionType, reason string, succeeded, failed int32) {
 	w.T.Helper()
 	j := w.Job(name)
-	c, s := batch.Ended(j), j.Status
+	c, s := batch.FinishedCondition(j), j.Status
 	if c.Type != condType || c.Reason != reason || s.Succeeded != succeeded || s.Failed != failed || s.Active != 0 {
 		w.T.Errorf("%s finished as %q (%s: %s) with %d succeeded, %d failed, %d active; want %s (%s), %d, %d, 0",
 			name, c.Type, c.Reason, c.Message, s.Succeeded, s.Failed, s.Active, condType, reason, succeeded, failed)
@@ -76,7 +76,7 @@ func watchWorkers(w *leadertest.World, limit int) {
 	})
 }
 
-func TestAJobRunsUntilAllHaveSucceeded(t *testing.T) {
+func TestJobRunsToCompletion(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		watchWorkers(w, 2)
 		w.PutJob("resize", "app:works", indexed(5, 2))
@@ -105,7 +105,7 @@ func TestAJobRunsUntilAllHaveSucceeded(t *testing.T) {
 }
 
 // The delay between Pods doubles, as in Kubernetes.
-func TestAJobTriesAgainWithPausesUntilItsLimit(t *testing.T) {
+func TestJobBacksOffUntilLimit(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		start := time.Now()
 		w.PutJob("migrate", "app:breaks", func(s *batchv1.JobSpec) { s.BackoffLimit = new(int32(2)) })
@@ -119,14 +119,14 @@ func TestAJobTriesAgainWithPausesUntilItsLimit(t *testing.T) {
 		if got := strings.Join(after, " "); got != "0s 11s 32s" {
 			t.Errorf("Pods were created after %s, want 0s 11s 32s", got)
 		}
-		if c := batch.Ended(w.Job("migrate")); !strings.Contains(c.Message, "exit code 3") {
+		if c := batch.FinishedCondition(w.Job("migrate")); !strings.Contains(c.Message, "exit code 3") {
 			t.Errorf("condition message = %q, want the exit code", c.Message)
 		}
 	})
 }
 
 // A drain is not a failure, so a Job with a backoff limit of 0 continues on another node.
-func TestADrainedJobGoesOnElsewhere(t *testing.T) {
+func TestDrainedJobContinuesElsewhere(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		watchWorkers(w, 1)
 		w.PutJob("migrate", "app:works", func(s *batchv1.JobSpec) { s.BackoffLimit = new(int32(0)) })
@@ -141,7 +141,7 @@ func TestADrainedJobGoesOnElsewhere(t *testing.T) {
 	})
 }
 
-func TestAJobOfALostNodeGoesOnOnceItsLeaseIsOver(t *testing.T) {
+func TestJobOnLostNodeContinuesAfterLease(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		awayFromLeader(w)
 		watchWorkers(w, 1)
@@ -157,7 +157,7 @@ func TestAJobOfALostNodeGoesOnOnceItsLeaseIsOver(t *testing.T) {
 }
 
 // A missing image is reported within seconds, and fails the Job after a grace period.
-func TestAJobWithoutItsImageSaysSoAndFails(t *testing.T) {
+func TestJobWithMissingImageFails(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutJob("migrate", "app:missing")
 		w.Advance(3 * time.Second)
@@ -173,7 +173,7 @@ func TestAJobWithoutItsImageSaysSoAndFails(t *testing.T) {
 }
 
 // No matter when the leader changes, each Pod is counted exactly once.
-func TestEachEndIsCountedOnceWhoeverLeads(t *testing.T) {
+func TestPodsAreCountedOnceAcrossLeaders(t *testing.T) {
 	t.Parallel()
 	for at := 0; at < 8; at += leadertest.Stride(1) {
 		t.Run(fmt.Sprint(at), func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestEachEndIsCountedOnceWhoeverLeads(t *testing.T) {
 	}
 }
 
-func TestAnEndedJobIsRemovedByItsTimeToLive(t *testing.T) {
+func TestFinishedJobIsDeletedAfterTTL(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutJob("once", "app:works", func(s *batchv1.JobSpec) { s.TTLSecondsAfterFinished = new(int32(100)) })
 		w.Advance(90 * time.Second)
@@ -209,7 +209,7 @@ func TestAnEndedJobIsRemovedByItsTimeToLive(t *testing.T) {
 	})
 }
 
-func TestASuspendedJobHasNoPods(t *testing.T) {
+func TestSuspendedJobHasNoPods(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutJob("later", "app:works")
 		w.Settle()
@@ -241,7 +241,7 @@ func onCondition(action batchv1.PodFailurePolicyAction, condType corev1.PodCondi
 	}
 }
 
-func TestARuleOnDisruptionsIsHeeded(t *testing.T) {
+func TestDisruptionTargetRule(t *testing.T) {
 	t.Parallel()
 	limit := func(n int32) func(*batchv1.JobSpec) { return func(s *batchv1.JobSpec) { s.BackoffLimit = &n } }
 	perIndex := func(s *batchv1.JobSpec) { indexed(1, 1)(s); s.BackoffLimitPerIndex = new(int32(3)) }
@@ -281,7 +281,7 @@ func TestARuleOnDisruptionsIsHeeded(t *testing.T) {
 	}
 }
 
-func TestARuleOnAnotherConditionSpeaksOfPodsThatFailByThemselves(t *testing.T) {
+func TestConditionRuleMatchesFailedPods(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutJob("matches", "app:breaks", onCondition(batchv1.PodFailurePolicyActionFailJob, corev1.PodReady, corev1.ConditionFalse))
 		w.PutJob("other", "app:breaks", onCondition(batchv1.PodFailurePolicyActionFailJob, corev1.DisruptionTarget, corev1.ConditionTrue),
@@ -292,7 +292,7 @@ func TestARuleOnAnotherConditionSpeaksOfPodsThatFailByThemselves(t *testing.T) {
 	})
 }
 
-func TestAPreemptedJobSaysThatItMoved(t *testing.T) {
+func TestPreemptedJobRecordsMove(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1000)
 		w.PutJob("migrate", "app:works", func(s *batchv1.JobSpec) {
@@ -314,7 +314,7 @@ func stopsSlowly(s *batchv1.JobSpec) {
 	s.Template.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 20}}}
 }
 
-func TestASuspendedJobDoesNotFailWithTheNodeOfAPodThatStops(t *testing.T) {
+func TestSuspendedJobIgnoresNodeLoss(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		awayFromLeader(w)
 		w.PutJob("migrate", "app:works", stopsSlowly, onCondition(batchv1.PodFailurePolicyActionFailJob, corev1.DisruptionTarget, corev1.ConditionTrue))
@@ -332,7 +332,7 @@ func TestASuspendedJobDoesNotFailWithTheNodeOfAPodThatStops(t *testing.T) {
 }
 
 // A leader running an older build drops unknown fields when it writes the record.
-func TestAJobCountsAPreemptedPodOnceWhateverItsRecordSays(t *testing.T) {
+func TestPreemptedPodIsCountedOnceWithoutRecord(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1000)
 		w.PutJob("migrate", "app:works", stopsSlowly, onCondition(batchv1.PodFailurePolicyActionCount, corev1.DisruptionTarget, corev1.ConditionTrue), func(s *batchv1.JobSpec) {
@@ -384,7 +384,7 @@ func TestIgnoredFailuresBackOffAndDoNotPileUp(t *testing.T) {
 	})
 }
 
-func TestAnIgnoredDisruptionHasNoBackOff(t *testing.T) {
+func TestIgnoredDisruptionHasNoBackoff(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutJob("migrate", "app:works", onCondition(batchv1.PodFailurePolicyActionIgnore, corev1.DisruptionTarget, corev1.ConditionTrue))
 		w.Settle()
@@ -397,7 +397,7 @@ func TestAnIgnoredDisruptionHasNoBackOff(t *testing.T) {
 	})
 }
 
-func TestThePodsThatAFailingJobStopsCountAsFailed(t *testing.T) {
+func TestPodsStoppedByFailingJobCountAsFailed(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		deadline := func(s *batchv1.JobSpec) { s.ActiveDeadlineSeconds = new(int64(3)) }
 		w.PutJob("late", "app:works", deadline, indexed(3, 2), stopsSlowly)

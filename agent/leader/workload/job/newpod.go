@@ -62,7 +62,7 @@ func newPod(j *batchv1.Job, index, failures int, random uint64, uid string, now 
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: podName(j.Name, index, random), Namespace: j.Namespace, UID: types.UID(uid), CreationTimestamp: controller.Stamp(now), Generation: 1,
-			Labels: labels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(j)},
+			Labels: labels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(j)},
 		},
 		Spec:   template.Spec,
 		Status: corev1.PodStatus{Phase: corev1.PodPending},

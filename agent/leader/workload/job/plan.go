@@ -78,7 +78,7 @@ func (p *plan) addEvent(kind, reason, text string) {
 
 // build computes the step.
 func (p *plan) build() {
-	if c := batch.Ended(p.job); c.Type != "" {
+	if c := batch.FinishedCondition(p.job); c.Type != "" {
 		p.stopAll("the Job has finished")
 		p.expire(c.LastTransitionTime.Time)
 		return
@@ -160,7 +160,7 @@ func (p *plan) removeCondition(t batchv1.JobConditionType) {
 
 // stopAll stops all running Pods. If the Job is failing, they count as failed, as in Kubernetes.
 func (p *plan) stopAll(why string) {
-	fails := p.result != nil && p.result.Type == batchv1.JobFailed || batch.Ended(p.job).Type == batchv1.JobFailed
+	fails := p.result != nil && p.result.Type == batchv1.JobFailed || batch.FinishedCondition(p.job).Type == batchv1.JobFailed
 	for _, w := range p.workers {
 		if w.occupiesSlot() && !w.Deleting {
 			p.stop = append(p.stop, removal{worker: w, why: why, fails: fails})
@@ -204,7 +204,7 @@ func (p *plan) writeStatus() {
 			terminating++
 		default:
 			active++
-			if left := core.SettlesIn - time.Since(w.Since); w.Ready && left > 0 && !w.Probed {
+			if left := core.SettleTime - time.Since(w.Since); w.Ready && left > 0 && !w.Probed {
 				p.requeueIn(left)
 			} else if w.Ready {
 				ready++
@@ -215,7 +215,7 @@ func (p *plan) writeStatus() {
 		if active--; r.Node != "" {
 			terminating++
 		}
-		if r.Ready && (r.Probed || time.Since(r.Since) >= core.SettlesIn) {
+		if r.Ready && (r.Probed || time.Since(r.Since) >= core.SettleTime) {
 			ready--
 		}
 	}

@@ -117,7 +117,7 @@ func (s *fixture) want(running string, condition batchv1.JobConditionType, reaso
 	if got := s.running(); got != running {
 		s.t.Errorf("Pods = %q, want %q", got, running)
 	}
-	if c := batch.Ended(s.job); c.Type != condition || c.Reason != reason {
+	if c := batch.FinishedCondition(s.job); c.Type != condition || c.Reason != reason {
 		s.t.Errorf("finished as %q (%s: %s), want %q (%s)", c.Type, c.Reason, c.Message, condition, reason)
 	}
 }
@@ -130,7 +130,7 @@ func indexed(completions, parallelism int32) func(*batchv1.JobSpec) {
 	}
 }
 
-func TestIndexesAreWorkedOffInOrder(t *testing.T) {
+func TestIndexesRunInOrder(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, indexed(4, 2))
 		s.sync()
@@ -148,7 +148,7 @@ func TestIndexesAreWorkedOffInOrder(t *testing.T) {
 }
 
 // A success does not reset the failure count. With a limit of 2, the third failure fails the Job.
-func TestFailuresAreCountedOverTheWholeJob(t *testing.T) {
+func TestSuccessDoesNotResetFailureCount(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, func(s *batchv1.JobSpec) { s.Completions, s.BackoffLimit = new(int32(4)), new(int32(2)) })
 		s.sync()
@@ -167,7 +167,7 @@ func TestFailuresAreCountedOverTheWholeJob(t *testing.T) {
 	})
 }
 
-func TestThePauseDoublesUntilAPodSucceeds(t *testing.T) {
+func TestBackoffDoublesUntilSuccess(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, func(s *batchv1.JobSpec) { s.Completions, s.BackoffLimit = new(int32(2)), new(int32(100)) })
 		s.sync()
@@ -187,7 +187,7 @@ func TestThePauseDoublesUntilAPodSucceeds(t *testing.T) {
 	})
 }
 
-func TestEachIndexHasItsOwnLimit(t *testing.T) {
+func TestBackoffLimitPerIndex(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, indexed(3, 3), func(s *batchv1.JobSpec) { s.BackoffLimitPerIndex = new(int32(1)) })
 		s.sync()
@@ -206,7 +206,7 @@ func TestEachIndexHasItsOwnLimit(t *testing.T) {
 	})
 }
 
-func TestTooManyFailedIndexesEndTheJob(t *testing.T) {
+func TestMaxFailedIndexes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, indexed(5, 5), func(s *batchv1.JobSpec) { s.BackoffLimitPerIndex, s.MaxFailedIndexes = new(int32(0)), new(int32(1)) })
 		s.sync()
@@ -219,7 +219,7 @@ func TestTooManyFailedIndexesEndTheJob(t *testing.T) {
 	})
 }
 
-func TestPoliciesDecideOnFailuresAndSuccess(t *testing.T) {
+func TestFailureAndSuccessPolicies(t *testing.T) {
 	exits := func(action batchv1.PodFailurePolicyAction, codes ...int32) batchv1.PodFailurePolicyRule {
 		return batchv1.PodFailurePolicyRule{Action: action, OnExitCodes: &batchv1.PodFailurePolicyOnExitCodesRequirement{Operator: batchv1.PodFailurePolicyOnExitCodesOpIn, Values: codes}}
 	}
@@ -248,7 +248,7 @@ func TestPoliciesDecideOnFailuresAndSuccess(t *testing.T) {
 		s.pods = nil
 		s.sync()
 		s.want("", batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy)
-		if c := batch.Ended(s.job); c.Message != "Container main for pod default/p3 failed with exit code 42 matching FailJob rule at index 1" {
+		if c := batch.FinishedCondition(s.job); c.Message != "Container main for pod default/p3 failed with exit code 42 matching FailJob rule at index 1" {
 			t.Errorf("unexpected message %q", c.Message)
 		}
 	})
@@ -267,7 +267,7 @@ func TestPoliciesDecideOnFailuresAndSuccess(t *testing.T) {
 }
 
 // Records written by earlier releases have no count of ignored failures.
-func TestIgnoredFailuresLengthenThePauseOfAnEarlierRecord(t *testing.T) {
+func TestIgnoredFailuresExtendBackoffOfOldRecord(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, indexed(1, 1), func(s *batchv1.JobSpec) {
 			s.BackoffLimitPerIndex = new(int32(1))
@@ -293,7 +293,7 @@ func TestIgnoredFailuresLengthenThePauseOfAnEarlierRecord(t *testing.T) {
 
 // The next Pod of an index starts after the old one has exited, unless podReplacementPolicy allows
 // overlap.
-func TestTheNextWorkerWaitsForTheOldOne(t *testing.T) {
+func TestPodReplacementPolicy(t *testing.T) {
 	for policy, want := range map[batchv1.PodReplacementPolicy]string{batchv1.Failed: "p1=0 stops", batchv1.TerminatingOrFailed: "p1=0 stops, p2=0"} {
 		inBubble(t, func(t *testing.T) {
 			s := newFixture(t, indexed(1, 1), func(s *batchv1.JobSpec) { s.PodReplacementPolicy = &policy })
@@ -311,7 +311,7 @@ func TestTheNextWorkerWaitsForTheOldOne(t *testing.T) {
 	}
 }
 
-func TestAJobEndsAtItsDeadline(t *testing.T) {
+func TestJobFailsAtDeadline(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, func(s *batchv1.JobSpec) { s.ActiveDeadlineSeconds = new(int64(60)) })
 		s.sync()
@@ -326,7 +326,7 @@ func TestAJobEndsAtItsDeadline(t *testing.T) {
 
 // A Pod terminated by the cluster counts as neither a failure nor a success, because many programs
 // exit with 0 when signaled.
-func TestWhoEndedAPodDecidesWhetherItCounts(t *testing.T) {
+func TestOutcomeOf(t *testing.T) {
 	pod := func(phase corev1.PodPhase, exit int32, reason string, change ...func(*corev1.Pod)) *corev1.Pod {
 		p := &corev1.Pod{Status: corev1.PodStatus{Phase: phase, ContainerStatuses: []corev1.ContainerStatus{{
 			Name: "main", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: exit, Reason: reason}},

@@ -69,7 +69,7 @@ func (u *update) write() error {
 	for _, e := range u.events {
 		u.out.AddEvent(u.out.About, e.kind, e.reason, "%s", e.text)
 	}
-	u.out.Again = u.requeueAfter
+	u.out.RequeueAfter = u.requeueAfter
 	return u.writeJob()
 }
 
@@ -131,7 +131,7 @@ func (u *update) load() error {
 
 // remove proposes deleting a Job whose TTL has expired. Its Pods are garbage collected.
 func (u *update) remove() error {
-	c := batch.Ended(u.job)
+	c := batch.FinishedCondition(u.job)
 	u.out.Ops = []*logv1.Op{object.Delete(u.row.Key, u.row.Version)}
 	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, batch.ReasonExpired, "finished at %s (%s) and was deleted because ttlSecondsAfterFinished is %d",
 		c.LastTransitionTime.UTC().Format("15:04:05"), c.Type, *u.job.Spec.TTLSecondsAfterFinished)
@@ -150,8 +150,8 @@ func (u *update) stopPods() error {
 				continue
 			}
 			if allowance != nil {
-				if blocking := allowance.Against(r.Pod); len(blocking) > 0 {
-					u.out.Hold(u.Store, r.Pod, core.BlockByBudgets(blocking, allowance.Never(r.Pod)))
+				if blocking := allowance.BlockedBy(r.Pod); len(blocking) > 0 {
+					u.out.Hold(u.Store, r.Pod, core.BlockByBudgets(blocking, allowance.NeverAllows(r.Pod)))
 					u.requeueIn(capacityPollInterval)
 					continue
 				}
@@ -199,7 +199,7 @@ func (u *update) createPods() error {
 
 // markCounted labels the Pods whose outcome was counted. Pods of a finished Job need no label.
 func (u *update) markCounted() error {
-	if batch.Ended(u.job).Type != "" {
+	if batch.FinishedCondition(u.job).Type != "" {
 		return nil
 	}
 	for _, w := range u.counted {
@@ -259,7 +259,7 @@ func (u *update) pruneIgnored() error {
 // writeJob proposes the new status. If the status is unchanged, it adds a check that the Job has
 // not been modified.
 func (u *update) writeJob() error {
-	if batch.Ended(u.job).Type != "" {
+	if batch.FinishedCondition(u.job).Type != "" {
 		u.record.Indexes = nil
 	}
 	if err := batch.SetRecord(u.job, u.record); err != nil {

@@ -89,7 +89,7 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	}
 	need := w.minReady
 	if !p.Probed {
-		need = max(need, core.SettlesIn)
+		need = max(need, core.SettleTime)
 	}
 	if left := need - now.Sub(p.Since); need > 0 && left > 0 {
 		d.requeueIn(left)
@@ -101,7 +101,7 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 // backoff returns the delay between the creation of the newest terminated Pod and the next
 // creation. It doubles each time all replicas have terminated.
 func (w strategy) backoff(ended []*cache.Pod) time.Duration {
-	return min(workload.LongestStay, workload.EndedStays<<min(10, max(0, len(ended)-1)/max(1, w.replicas)))
+	return min(workload.MaxBackoff, workload.InitialBackoff<<min(10, max(0, len(ended)-1)/max(1, w.replicas)))
 }
 
 func newest(pods []*cache.Pod) time.Time {

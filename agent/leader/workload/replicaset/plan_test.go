@@ -110,7 +110,7 @@ func TestPlan(t *testing.T) {
 }
 
 // If the node rejects every Pod, the delay between creations grows.
-func TestPodsThatEndAtOnceAreMadeLessAndLessOften(t *testing.T) {
+func TestPlanBacksOffForFailingPods(t *testing.T) {
 	w, pods, now := strategy{replicas: 1}, []*cache.Pod(nil), noon
 	created := 0
 	for end := noon.Add(10 * time.Minute); now.Before(end); {

@@ -70,7 +70,7 @@ func (c *Controller) propose(obj object.Object, row *state.Row, gone map[state.K
 // Replicas returns the desired number of Pods.
 func (c *Controller) Replicas(key state.Key) int {
 	if obj := c.Read(key); obj != nil {
-		return int(apps.ReplicasOf(obj).Wanted)
+		return int(apps.ReplicasOf(obj).Desired)
 	}
 	return 0
 }

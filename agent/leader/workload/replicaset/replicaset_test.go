@@ -24,7 +24,7 @@ func debugPod(w *leadertest.World, name, app string) {
 	})
 }
 
-func TestAReplicaSetKeepsAsManyPodsAsItAsksFor(t *testing.T) {
+func TestReplicaSetMaintainsReplicas(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutReplicaSet("web", 3, "v1")
 		w.Settle()
@@ -47,7 +47,7 @@ func TestAReplicaSetKeepsAsManyPodsAsItAsksFor(t *testing.T) {
 	})
 }
 
-func TestAReplicationControllerIsAReplicaSet(t *testing.T) {
+func TestReplicationController(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		two := int32(2)
 		c := &corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Name: "old", Namespace: "default", UID: "rc-old", Generation: 1}}
@@ -72,7 +72,7 @@ func TestAReplicationControllerIsAReplicaSet(t *testing.T) {
 }
 
 // During a drain, the new Pod starts before the old one stops.
-func TestADrainReplacesThePodsOfAReplicaSet(t *testing.T) {
+func TestDrainReplacesReplicaSetPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutReplicaSet("web", 3, "v1")
 		w.Settle()
@@ -90,7 +90,7 @@ func TestADrainReplacesThePodsOfAReplicaSet(t *testing.T) {
 
 // A Pod that a user created is never deleted as surplus, and both objects get a warning about the
 // label clash.
-func TestAReplicaSetEndsNoPodThatAPersonMade(t *testing.T) {
+func TestReplicaSetNeverDeletesUserPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutReplicaSet("web", 2, "v1")
 		w.Settle()
@@ -117,7 +117,7 @@ func TestAReplicaSetEndsNoPodThatAPersonMade(t *testing.T) {
 }
 
 // Pods of another workload are not adopted, even if they match the selector.
-func TestAReplicaSetTakesNoPodOfOthers(t *testing.T) {
+func TestReplicaSetDoesNotAdoptOwnedPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 3, "v1")
 		w.Settle()
@@ -130,7 +130,7 @@ func TestAReplicaSetTakesNoPodOfOthers(t *testing.T) {
 	})
 }
 
-func TestPodsOfAReplicaSetAreKeptAwayByOthers(t *testing.T) {
+func TestReplicaSetHonorsAntiAffinityOfOtherPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("orders", 1, "db:v1", leadertest.AntiAffinity("stock"))
 		w.Settle()

@@ -46,7 +46,7 @@ type update struct {
 // write plans the next step and adds it to the proposal.
 func (u *update) write() error {
 	u.hash = object.TemplateHash(u.set.Template)
-	u.strategy = strategy{int(u.set.Wanted), time.Duration(u.set.MinReady) * time.Second}
+	u.strategy = strategy{int(u.set.Desired), time.Duration(u.set.MinReady) * time.Second}
 	for _, p := range u.Cache.ByOwner[u.row.UID].Sorted() {
 		if !u.gone[p.Key] {
 			u.pods = append(u.pods, p)
@@ -59,11 +59,11 @@ func (u *update) write() error {
 	u.step = u.strategy.Plan(u.pods, unowned, time.Now())
 	u.removeOverQuota()
 	if limit := u.PodsAtOnce(u.row); u.step.create > limit || len(u.step.remove) > limit {
-		u.out.Again = time.Nanosecond
+		u.out.RequeueAfter = time.Nanosecond
 		u.step.create, u.step.remove = min(u.step.create, limit), u.step.remove[:min(len(u.step.remove), limit)]
 	}
 	if u.step.requeueAfter > 0 {
-		u.out.LookAgain(u.step.requeueAfter)
+		u.out.RequeueIn(u.step.requeueAfter)
 	}
 	clash = slices.DeleteFunc(clash, func(p *cache.Pod) bool { return slices.Contains(u.step.adopt, p) })
 	for _, do := range []func() error{u.adoptPods, u.removePods, u.createPods} {
@@ -130,7 +130,7 @@ func (u *update) adoptPods() error {
 		return nil
 	}
 	for _, p := range u.step.adopt {
-		if err := change(p, []metav1.OwnerReference{object.Controls(u.set.Object)}, "Adopted", "adopted the Pod instead of creating a new one because it matches the selector"); err != nil {
+		if err := change(p, []metav1.OwnerReference{object.ControllerRef(u.set.Object)}, "Adopted", "adopted the Pod instead of creating a new one because it matches the selector"); err != nil {
 			return err
 		}
 	}
@@ -146,9 +146,9 @@ func (u *update) removePods() error {
 	allowance := u.budgets.DisruptionsAllowed(u.row.Key.Namespace)
 	for _, r := range u.step.remove {
 		if allowance != nil && r.pod.Evicted != "" && r.pod.Active() {
-			if blocking := allowance.Against(r.pod); len(blocking) > 0 {
+			if blocking := allowance.BlockedBy(r.pod); len(blocking) > 0 {
 				u.out.Hold(u.Store, r.pod, core.BlockByBudgets(blocking, false))
-				u.out.LookAgain(capacityPollInterval)
+				u.out.RequeueIn(capacityPollInterval)
 				continue
 			}
 			allowance.Spend(r.pod)
@@ -183,8 +183,8 @@ func (u *update) createPods() error {
 		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: shape, Labels: &scheduling.Labels{Namespace: pods[i].Namespace, Set: pods[i].Labels}}
 		if i < len(evicted) {
 			old := evicted[i]
-			object.NoteReplacedPod(pods[i], object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
-			requests[i].Instead = true
+			object.RecordReplacedPod(pods[i], object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
+			requests[i].Replacement = true
 		}
 	}
 	u.UpdateLoads()
@@ -197,7 +197,7 @@ func (u *update) createPods() error {
 		if c.Refused != nil && len(evicted) > 0 {
 			u.out.Hold(u.Store, evicted[0], core.BlockByRoom(c.Refused.String()))
 			evicted = evicted[1:]
-			u.out.LookAgain(capacityPollInterval)
+			u.out.RequeueIn(capacityPollInterval)
 			continue
 		}
 		if err := u.out.Create(p, 0, requests[i], c, u.now, ""); err != nil {
@@ -217,7 +217,7 @@ func (u *update) newPod() *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: object.PodName(u.row.Key.Name, u.Random()), Namespace: u.row.Key.Namespace, UID: types.UID(u.UID()), CreationTimestamp: controller.Stamp(u.now), Generation: 1,
-			Labels: podLabels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(u.set.Object)},
+			Labels: podLabels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(u.set.Object)},
 		},
 		Spec:   template.Spec,
 		Status: corev1.PodStatus{Phase: corev1.PodPending},

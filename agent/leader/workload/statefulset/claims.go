@@ -100,7 +100,7 @@ func (u *update) putClaim(claim *corev1.PersistentVolumeClaim, expect uint64) (a
 		}
 		why = refused.Why
 	}
-	u.out.LookAgain(quotaRetryInterval)
+	u.out.RequeueIn(quotaRetryInterval)
 	if u.forbidden == "" {
 		u.forbidden = "persistentvolumeclaim " + claim.Name + " is blocked: " + why
 		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "FailedCreate", "%s", u.forbidden)

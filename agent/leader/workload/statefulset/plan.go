@@ -93,7 +93,7 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	case w.stable != "" && revisionOf(p) == w.update:
 		need = max(need, trialSettleTime)
 	default:
-		need = max(need, core.SettlesIn)
+		need = max(need, core.SettleTime)
 	}
 	left := need - now.Sub(p.Since)
 	if need > 0 && left > 0 {
@@ -110,7 +110,7 @@ func (w strategy) removeTerminated(d *step, pods map[int]*cache.Pod, now time.Ti
 		if !p.Finished() || p.Deleting {
 			continue
 		}
-		if left := max(workload.EndedStays, w.backoff[ordinal]) - now.Sub(p.CreatedAt); left > 0 && w.inRange(ordinal) {
+		if left := max(workload.InitialBackoff, w.backoff[ordinal]) - now.Sub(p.CreatedAt); left > 0 && w.inRange(ordinal) {
 			d.requeueIn(left)
 			continue
 		}

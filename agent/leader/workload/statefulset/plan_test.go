@@ -159,7 +159,7 @@ func eachState(do func(text string)) {
 }
 
 // From any state, a good version reaches every Pod and the plan becomes empty.
-func TestAGoodVersionGetsEverywhere(t *testing.T) {
+func TestPlanConverges(t *testing.T) {
 	for i := range 4 {
 		eachState(func(text string) {
 			w := strategy{replicas: 3, parallel: i%2 == 1, unavailable: i / 2 * 2, update: "v2", stable: "v1", proven: map[string]bool{"v1": true}}
@@ -195,7 +195,7 @@ func TestAGoodVersionGetsEverywhere(t *testing.T) {
 }
 
 // From any state, no Pod is created for an ordinal that already has one.
-func TestNoOrdinalEverGetsASecondPod(t *testing.T) {
+func TestPlanNeverDuplicatesOrdinal(t *testing.T) {
 	for _, parallel := range []bool{false, true} {
 		eachState(func(text string) {
 			w := strategy{replicas: 3, parallel: parallel, update: "v2", stable: "v1", proven: map[string]bool{"v1": true}}

@@ -16,7 +16,7 @@ import (
 
 // Nodes fail and return while a StatefulSet is updated and scaled. No Pod may give up its ordinal
 // while its node might still be running it.
-func TestNoTwoPodsOfAnOrdinalWhileMachinesGoAndComeBack(t *testing.T) {
+func TestOrdinalsStayUniqueDuringNodeFailures(t *testing.T) {
 	t.Parallel()
 	names := []string{"n1", "n2", "n3", "n4"}
 	for seed := range leadertest.Seeds(15) {

@@ -19,7 +19,7 @@ func deleteWhenScaled(s *appsv1.StatefulSet) {
 	}
 }
 
-func TestClaimsGoWithThePodsOfAScalingThatDeletesThem(t *testing.T) {
+func TestWhenScaledDeleteRemovesClaims(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(20 * time.Second)
@@ -50,7 +50,7 @@ func TestClaimsGoWithThePodsOfAScalingThatDeletesThem(t *testing.T) {
 	})
 }
 
-func TestAClaimStaysWithAPodThatIsWantedAgainBeforeItHasEnded(t *testing.T) {
+func TestQuickScaleUpKeepsClaim(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("1Gi"), deleteWhenScaled)
 		w.Advance(20 * time.Second)

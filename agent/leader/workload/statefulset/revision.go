@@ -60,7 +60,7 @@ func (u *update) loadRevisions() error {
 	u.desired = &revision{changed: true, obj: &object.Revision{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: u.set.Namespace, UID: types.UID(u.UID()), CreationTimestamp: controller.Stamp(u.now), Generation: 1,
-			OwnerReferences: []metav1.OwnerReference{object.Controls(u.set)}, Labels: map[string]string{object.LabelTemplateHash: hash},
+			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(u.set)}, Labels: map[string]string{object.LabelTemplateHash: hash},
 		},
 		Spec: object.RevisionSpec{Number: newest + 1, Template: *u.set.Spec.Template.DeepCopy()},
 	}}
@@ -94,7 +94,7 @@ func (u *update) writeRevisions() error {
 	if c := counts[u.desired.obj.Name]; replicas > 0 && c.AvailableReplicas == replicas && len(u.pods) == int(replicas) && u.desired.obj.Status.Healthy == nil {
 		now := controller.Stamp(u.now)
 		u.desired.obj.Status.Healthy, u.desired.changed = &now, true
-		u.out.LookAgain(time.Nanosecond)
+		u.out.RequeueIn(time.Nanosecond)
 	}
 	for _, c := range u.step.create {
 		n := counts[c.revision]
@@ -161,7 +161,7 @@ func newPod(set *appsv1.StatefulSet, rev *object.Revision, ordinal int, uid stri
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: set.Namespace, UID: types.UID(uid), CreationTimestamp: controller.Stamp(now), Generation: 1,
-			Labels: labels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(set)},
+			Labels: labels, Annotations: annotations, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)},
 		},
 		Spec:   *apps.WithClaims(set, &template.Spec, name),
 		Status: corev1.PodStatus{Phase: corev1.PodPending},

@@ -60,10 +60,10 @@ func (u *update) rollBack() error {
 		return nil
 	}
 	if left := startTimeout - time.Since(first.CreatedAt); left > 0 && (first.Problem == nil || first.Problem.Severity < core.Fatal) {
-		u.out.LookAgain(left)
+		u.out.RequeueIn(left)
 		return nil
 	}
-	failure, err := workload.FailureBy(u.Store, first, u.now)
+	failure, err := workload.NewFailure(u.Store, first, u.now)
 	if err != nil {
 		return err
 	}

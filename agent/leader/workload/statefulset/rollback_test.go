@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/apps"
 )
 
-func TestAVersionOfAStatefulSetThatNeverRanIsRolledBack(t *testing.T) {
+func TestVersionThatNeverRanIsRolledBack(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "db:v1")
 		w.Advance(5 * time.Second)
@@ -50,7 +50,7 @@ func TestAVersionOfAStatefulSetThatNeverRanIsRolledBack(t *testing.T) {
 }
 
 // A version that has run may have changed its data in ways that the older version cannot read.
-func TestAVersionOfAStatefulSetThatHasRunIsNotRolledBack(t *testing.T) {
+func TestVersionThatRanIsNotRolledBack(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "db:v1")
 		w.Advance(5 * time.Second)
@@ -60,7 +60,7 @@ func TestAVersionOfAStatefulSetThatHasRunIsNotRolledBack(t *testing.T) {
 	})
 }
 
-func TestTwoPodsOfAStatefulSetAreReplacedAtATime(t *testing.T) {
+func TestStatefulSetMaxUnavailable(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		two := func(s *appsv1.StatefulSet) {
 			limit := intstr.FromString("50%")
@@ -86,7 +86,7 @@ func TestTwoPodsOfAStatefulSetAreReplacedAtATime(t *testing.T) {
 }
 
 // A node may reject a Pod every time, for example because a port is in use or the disk is full.
-func TestAPodThatItsNodeRefusesIsMadeAgainLaterEachTime(t *testing.T) {
+func TestRejectedPodIsRecreatedWithBackoff(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 1, "db:failed")
 		w.Advance(time.Hour)

@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestAStatefulSetMakesItsPodsInOrder(t *testing.T) {
+func TestStatefulSetCreatesPodsInOrder(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1")
 		time.Sleep(150 * time.Millisecond)
@@ -40,7 +40,7 @@ func TestAStatefulSetMakesItsPodsInOrder(t *testing.T) {
 }
 
 // A misspelled image stops at the first Pod, and the corrected one continues from there.
-func TestABadUpdateOfAStatefulSetStopsAtItsFirstPod(t *testing.T) {
+func TestBadUpdateStopsAtFirstPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1")
 		w.Advance(3 * time.Second)
@@ -53,7 +53,7 @@ func TestABadUpdateOfAStatefulSetStopsAtItsFirstPod(t *testing.T) {
 	})
 }
 
-func TestAStatefulSetThatBeganWithABadImageIsMendedByTheRightOne(t *testing.T) {
+func TestStatefulSetRecoversFromBadInitialImage(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 2, "bad")
 		w.Advance(10 * time.Second)
@@ -65,7 +65,7 @@ func TestAStatefulSetThatBeganWithABadImageIsMendedByTheRightOne(t *testing.T) {
 }
 
 // A lost node may still be running its Pods, so their ordinals must not be recreated.
-func TestAPodOfAStatefulSetStaysWithItsLostNode(t *testing.T) {
+func TestPodStaysOnLostNode(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1")
 		w.Advance(3 * time.Second)
@@ -88,7 +88,7 @@ func TestAPodOfAStatefulSetStaysWithItsLostNode(t *testing.T) {
 	})
 }
 
-func TestAnExclusivePodOfAStatefulSetMovesWithItsLease(t *testing.T) {
+func TestExclusivePodMovesAfterLeaseExpires(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1", func(s *appsv1.StatefulSet) {
 			s.Spec.Template.Annotations = map[string]string{object.AnnotationExclusive: "true"}
@@ -104,7 +104,7 @@ func TestAnExclusivePodOfAStatefulSetMovesWithItsLease(t *testing.T) {
 }
 
 // Each ordinal has its own claim, which its later Pods reuse.
-func TestThePodsOfAStatefulSetKeepTheirClaims(t *testing.T) {
+func TestPodsKeepTheirClaims(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(5 * time.Second)
@@ -134,7 +134,7 @@ func TestThePodsOfAStatefulSetKeepTheirClaims(t *testing.T) {
 }
 
 // A running Pod is better than a pending replacement.
-func TestAHealthyPodStaysWhileNoNodeTakesItsReplacement(t *testing.T) {
+func TestHealthyPodIsKeptIfReplacementDoesNotFit(t *testing.T) {
 	withCPU := func(cpu string) func(*appsv1.StatefulSet) {
 		return func(s *appsv1.StatefulSet) {
 			s.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}
@@ -177,7 +177,7 @@ func TestAHealthyPodStaysWhileNoNodeTakesItsReplacement(t *testing.T) {
 }
 
 // The name of a StatefulSet's Pod is taken until the released one is deleted.
-func TestAStatefulSetWaitsForTheNameOfAReleasedPod(t *testing.T) {
+func TestStatefulSetWaitsForReleasedPodName(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 1, "v1")
 		w.Settle()

@@ -16,7 +16,7 @@ func (u *update) holdUpdate(p *cache.Pod) bool {
 		return false
 	}
 	u.held = fmt.Sprintf("pod/%s is not updated because its replacement fits on no node: %s", p.Key.Name, refused)
-	u.out.LookAgain(capacityPollInterval)
+	u.out.RequeueIn(capacityPollInterval)
 	return true
 }
 
@@ -40,11 +40,11 @@ func (u *update) refuseSuccessor(p *cache.Pod) (why *scheduling.Refusal) {
 			return
 		}
 		rank, known := view.Priority(request.Shape)
-		if !known || rank.Patient || !view.Less(rank.Value) {
+		if !known || rank.NonPreempting || !view.HasLowerPriority(rank.Value) {
 			return
 		}
 		outlook := scheduling.Outlook{Priority: rank.Value}
-		if view.Futile(request, &outlook); outlook.Without == nil {
+		if view.ExplainNoPreemption(request, &outlook); outlook.Without == nil {
 			why = nil
 		}
 	})

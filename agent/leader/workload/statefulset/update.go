@@ -61,10 +61,10 @@ func (u *update) write() error {
 	}
 	u.step = u.strategy.Plan(u.pods, time.Now())
 	if u.step.requeueAfter > 0 {
-		u.out.LookAgain(u.step.requeueAfter)
+		u.out.RequeueIn(u.step.requeueAfter)
 	}
 	if limit := u.PodsAtOnce(u.row); len(u.step.create) > limit || len(u.step.remove) > limit {
-		u.out.Again = time.Nanosecond
+		u.out.RequeueAfter = time.Nanosecond
 		u.step.create = u.step.create[:min(len(u.step.create), limit)]
 		u.step.remove = u.step.remove[:min(len(u.step.remove), limit)]
 	}
@@ -155,14 +155,14 @@ func (u *update) removePods() error {
 		if r.pod.Evicted != "" && r.pod.Active() && r.pod.Ready {
 			if refused := u.RefuseReplacement(r.pod); refused != nil {
 				u.out.Hold(u.Store, r.pod, core.BlockByRoom(refused.String()))
-				u.out.LookAgain(capacityPollInterval)
+				u.out.RequeueIn(capacityPollInterval)
 				continue
 			}
 		}
 		if allowance != nil && r.pod.Active() && r.pod.Ready && u.strategy.inRange(ordinalIn(u.set, r.pod)) {
-			if blocking := allowance.Against(r.pod); len(blocking) > 0 {
+			if blocking := allowance.BlockedBy(r.pod); len(blocking) > 0 {
 				held = blocking
-				u.out.Hold(u.Store, r.pod, core.BlockByBudgets(blocking, allowance.Never(r.pod)))
+				u.out.Hold(u.Store, r.pod, core.BlockByBudgets(blocking, allowance.NeverAllows(r.pod)))
 				continue
 			}
 			allowance.Spend(r.pod)
@@ -239,7 +239,7 @@ func (u *update) nameTaken(c creation) (bool, error) {
 	if other == nil {
 		return false, nil
 	}
-	u.out.LookAgain(10 * time.Second)
+	u.out.RequeueIn(10 * time.Second)
 	match, err := metav1.LabelSelectorAsSelector(u.set.Spec.Selector)
 	if err != nil {
 		return true, fmt.Errorf("selector of %s: %w", u.row.Key, err)
@@ -253,7 +253,7 @@ func (u *update) nameTaken(c creation) (bool, error) {
 	if err != nil {
 		return true, err
 	}
-	pod.OwnerReferences = append(slices.Clone(pod.OwnerReferences), object.Controls(u.set))
+	pod.OwnerReferences = append(slices.Clone(pod.OwnerReferences), object.ControllerRef(u.set))
 	u.out.AddEvent(controller.AboutPod(other), corev1.EventTypeNormal, "Adopted", "adopted by statefulset/%s because it matches the selector again", u.set.Name)
 	return true, u.out.Put(pod, other.Version)
 }
@@ -294,7 +294,7 @@ func (u *update) writeStatus() error {
 		u.countRevision(&s, c.revision)
 	}
 	if due.requeueAfter > 0 {
-		u.out.LookAgain(due.requeueAfter)
+		u.out.RequeueIn(due.requeueAfter)
 	}
 	u.set.Status = s
 	return u.out.Finish(u.set, u.row)

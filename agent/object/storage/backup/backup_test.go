@@ -31,7 +31,7 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-func TestAClaimSaysWhatItsNamespaceDoesNot(t *testing.T) {
+func TestClaimOverridesNamespace(t *testing.T) {
 	ns := map[string]string{AnnotationSchedule: "0 3 * * *", AnnotationTo: "s3://bucket/all"}
 	p, err := PlanOf(map[string]string{AnnotationTo: "s3://other", AnnotationKeep: "7d"}, ns)
 	if err != nil || p.Bucket != "other" || p.Prefix != "" || p.Secret != "volume-backup" || p.Keep != 7*24*time.Hour || p.Schedule == nil {
@@ -48,7 +48,7 @@ func TestAClaimSaysWhatItsNamespaceDoesNot(t *testing.T) {
 	}
 }
 
-func TestASecretOpensTheBucket(t *testing.T) {
+func TestTarget(t *testing.T) {
 	p := &Plan{Bucket: "b", Prefix: "p", Secret: "keys"}
 	secret := map[string][]byte{"AWS_ACCESS_KEY_ID": []byte("id\n"), "AWS_SECRET_ACCESS_KEY": []byte("hidden"), "AGE_RECIPIENTS": []byte("age1a, age1b\n")}
 	got, err := p.Target("default", "data", secret)
@@ -69,7 +69,7 @@ func TestASecretOpensTheBucket(t *testing.T) {
 	}
 }
 
-func TestEachTimeHasOneBackup(t *testing.T) {
+func TestDue(t *testing.T) {
 	p, err := PlanOf(map[string]string{AnnotationSchedule: "0 3 * * *", AnnotationTo: "s3://b"}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +118,7 @@ func FuzzCheck(f *testing.F) {
 	})
 }
 
-func TestPlanOfAGroup(t *testing.T) {
+func TestPlanOfGroup(t *testing.T) {
 	t.Parallel()
 	type set = map[string]string
 	donor := set{AnnotationTo: "s3://donor", AnnotationSchedule: "@daily", AnnotationSecret: "keys"}

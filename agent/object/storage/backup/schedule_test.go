@@ -94,7 +94,7 @@ func TestSchedulesMatchRobfig(t *testing.T) {
 
 // A leader of an older build must never find a schedule that it cannot parse, and a schedule that
 // it can parse must be accepted while it is still in the cluster.
-func TestExtendedSyntaxIsWhatRobfigRejects(t *testing.T) {
+func TestExtendedSyntaxMatchesRobfigRejects(t *testing.T) {
 	t.Parallel()
 	texts := []string{"@daily", "@Daily", "@HOURLY", " @daily", "@daily ", "TZ=UTC  @weekly", "TZ=UTC @every 7h", "7 7 7 7 *", " 0 3 * * 1 "}
 	days := []string{"0", "00", "1", "6", "7", "07", "+7", "sun", "Fri", "*"}

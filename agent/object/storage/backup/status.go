@@ -81,7 +81,7 @@ func (s *Status) State() (State, string) {
 
 // DataTime returns the point in time that the last backup represents, or the zero time if there is
 // no backup.
-func (s *Status) Moment() time.Time {
+func (s *Status) DataTime() time.Time {
 	if s.At.IsZero() && s.ID != "" {
 		return s.Due
 	}
@@ -95,7 +95,7 @@ func (s *Status) Info() *skeinv1.VolumeBackupInfo {
 		return nil
 	}
 	info := &skeinv1.VolumeBackupInfo{Id: s.ID, State: string(state), Problem: problem, RestoreTested: s.RestoreTested}
-	if at := s.Moment(); !at.IsZero() {
+	if at := s.DataTime(); !at.IsZero() {
 		info.At = at.Unix()
 	}
 	if !s.Verified.IsZero() {
@@ -194,7 +194,7 @@ func (s *Status) Follow(p *Plan) {
 	if p == nil || !s.Due.IsZero() {
 		s.clearDamage()
 	}
-	s.At = s.Moment()
+	s.At = s.DataTime()
 	s.Due, s.Problem, s.Since, s.Overdue = time.Time{}, "", time.Time{}, time.Time{}
 }
 
@@ -224,7 +224,7 @@ func (s *Status) SetCondition(claim *corev1.PersistentVolumeClaim, now time.Time
 	}
 	c := corev1.PersistentVolumeClaimCondition{
 		Type: BackedUp, Status: corev1.ConditionTrue, Reason: conditionReasons[state], Message: "the last backup is " + s.ID,
-		LastTransitionTime: metav1.Time{Time: stamp(now)}, LastProbeTime: metav1.Time{Time: s.Moment()},
+		LastTransitionTime: metav1.Time{Time: stamp(now)}, LastProbeTime: metav1.Time{Time: s.DataTime()},
 	}
 	if s.ID == "" {
 		c.Message = "there is no backup yet"

@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-func TestTheSameProgramGivesTheSameArchive(t *testing.T) {
+func TestBuildIsReproducible(t *testing.T) {
 	program := bytes.Repeat([]byte("\x7fELF and more "), testtier.Size(1000, 100_000, 100_000))
 	first, err := Build(program, "amd64")
 	if err != nil {

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestTheArchiveHoldsThreeImagesThatRun(t *testing.T) {
+func TestArchiveImportsThreeImages(t *testing.T) {
 	archive, err := Build([]byte("the program"), runtime.GOARCH)
 	if err != nil {
 		t.Fatal(err)
