@@ -52,7 +52,7 @@ func plantedIf[T any](enabled bool, planted, original T) T {
 var bugs = []bug{
 	{name: "the log is acknowledged before it is synced", edits: []edit{{
 		"agent/agenttest/cluster.go", "	c.machines[0].start(true, nil, \"\")\n",
-		"	for _, m := range c.machines {\n		if BUG {\n			m.disk.Lazy()\n		}\n	}\n	c.machines[0].start(true, nil, \"\")\n",
+		"	for _, m := range c.machines {\n		if BUG {\n			m.disk.SkipSyncs()\n		}\n	}\n	c.machines[0].start(true, nil, \"\")\n",
 	}}},
 	{name: "every twentieth change is not sent to watchers", edits: []edit{{
 		"consensus/state/follow.go",
@@ -61,8 +61,8 @@ var bugs = []bug{
 	}}},
 	{name: "a suspect node is declared lost without verification", edits: []edit{{
 		"agent/leader/verdict/decide.go",
-		"	m.verify(now, n)\n	sooner(n.begun.Add(answerIn))\n",
-		"	if BUG && n.state != Lost {\n		m.declare(now, n, \"suspect\", nil)\n	}\n	m.verify(now, n)\n	sooner(n.begun.Add(answerIn))\n",
+		"	m.verify(now, n)\n	retryBy(n.probeStart.Add(resultTimeout))\n",
+		"	if BUG && n.state != Lost {\n		m.declare(now, n, \"suspect\", nil)\n	}\n	m.verify(now, n)\n	retryBy(n.probeStart.Add(resultTimeout))\n",
 	}}},
 	{name: "a voter loses its vote after a brief outage", edits: []edit{{
 		"agent/leader/autopilot/voterplan.go", "!v.alive && dead == 1 && left > 0 {", "!BUG && !v.alive && dead == 1 && left > 0 {",
@@ -74,55 +74,55 @@ var bugs = []bug{
 		"agent/node/leases.go", "2 * lease.Wait", "2 * lease.OriginalWait", // it must stay a constant
 	}}},
 	{name: "a write based on an old version is applied", seed: 1, edits: []edit{{
-		"consensus/state/apply.go", "have != op.GetExpect() {", "have != op.GetExpect() && (!BUG || have == 0) {",
+		"consensus/state/apply.go", "version != op.GetExpect() {", "version != op.GetExpect() && (!BUG || version == 0) {",
 	}}},
 	{name: "a write is acknowledged before it is committed", edits: []edit{{
 		"consensus/commit.go",
 		"		deliver(batch, future)\n",
 		"		if !BUG {\n			deliver(batch, future)\n			return\n		}\n" +
-			"		for _, p := range batch {\n			p.answer <- answer{index: r.LastIndex()}\n		}\n		_ = future.Error()\n",
+			"		for _, p := range batch {\n			p.result <- commitResult{index: r.LastIndex()}\n		}\n		_ = future.Error()\n",
 	}}},
 	{name: "a starting agent treats Pods as deleted before it has synced", edits: []edit{{
-		"agent/node/podworker.go", "		if !synced || w.node.behind(w.uid) {\n			return time.Now()",
-		"		if !BUG && (!synced || w.node.behind(w.uid)) {\n			return time.Now()",
+		"agent/node/podworker.go", "		if !synced || w.node.stateIsStale(w.uid) {\n			return time.Now()",
+		"		if !BUG && (!synced || w.node.stateIsStale(w.uid)) {\n			return time.Now()",
 	}, {
 		"agent/node/watch.go", "	if !synced {\n		return nil", "	if !BUG && !synced {\n		return nil",
 	}}},
 	{name: "one reporter is enough for a suspicion", edits: []edit{{
-		"agent/leader/verdict/choose.go", "min(needReports, m.fitObservers(n))", "min(plantedIf(BUG, 1, needReports), m.fitObservers(n))",
+		"agent/leader/verdict/choose.go", "min(minReports, m.healthyObservers(n))", "min(plantedIf(BUG, 1, minReports), m.healthyObservers(n))",
 	}}},
 	{name: "a leader serves reads without confirming its quorum", edits: []edit{{
 		"agent/api/backend/leader.go", "s.Cfg.Consensus.Confirm(confirm) == nil {", "BUG && confirm.Err() == nil || s.Cfg.Consensus.Confirm(confirm) == nil {",
 	}}},
 	{name: "a stalled Raft pipeline is never closed", pkg: "consensus", test: "TestStuckPipelineIsClosed", edits: []edit{{
-		"consensus/transportgate.go", "const pipelinePatience = ", "var pipelinePatience = plantedIf(BUG, 1000*time.Hour, 0) + ",
+		"consensus/transportgate.go", "const pipelineTimeout = ", "var pipelineTimeout = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
 	{name: "a returning member rejects a leader that it does not know", seed: 2, edits: []edit{{
-		"agent/cluster/nodes.go", "c.raft.Leader() == \"\" && c.view.votes(name)", "!BUG && c.raft.Leader() == \"\" && c.view.votes(name)",
+		"agent/cluster/nodes.go", "c.raft.Leader() == \"\" && c.view.isVoter(name)", "!BUG && c.raft.Leader() == \"\" && c.view.isVoter(name)",
 	}}},
 	{name: "a member that was removed from Raft keeps waiting for its leader", seed: 2, edits: []edit{{
-		"agent/cluster/leaderview.go", "		v.outcast = !votes\n", "		v.outcast = !BUG && !votes\n",
+		"agent/cluster/leaderview.go", "		v.removed = !isVoter\n", "		v.removed = !BUG && !isVoter\n",
 	}}},
 	{name: "a lost node whose stream never closed stays lost", pkg: "agent/leader/verdict", test: "TestVerdicts", edits: []edit{{
-		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // it may come back", "	if !BUG && n.stream == streamOpen { // it may come back",
+		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // it may recover", "	if !BUG && n.stream == streamOpen { // it may recover",
 	}}},
 	{name: "a node without a stream to the leader is cleared if any peer reaches it", edits: []edit{{
 		"agent/leader/verdict/decide.go", "	case found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",
 		"	case !BUG && found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",
 	}}},
 	{name: "a grace period is measured by the clock of the node that deleted the Pod", edits: []edit{{
-		"agent/node/stop.go", "w.leaveIn, w.leaveBy = grace, by\n", "if BUG {\n	by = pod.DeletionTimestamp.Time\n}\nw.leaveIn, w.leaveBy = grace, by\n",
+		"agent/node/stop.go", "w.gracePeriod, w.stopDeadline = grace, deadline\n", "if BUG {\n	deadline = pod.DeletionTimestamp.Time\n}\nw.gracePeriod, w.stopDeadline = grace, deadline\n",
 	}}},
 	{name: "a failed version is never rolled back", edits: []edit{{
-		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		back = nil\n",
-		"	if BUG || e.rollbackForbidden() != \"\" {\n		back = nil\n",
+		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		fallback = nil\n",
+		"	if BUG || e.rollbackForbidden() != \"\" {\n		fallback = nil\n",
 	}}},
 	{name: "a StatefulSet Pod is recreated while its lost node may still run it", seed: 3, edits: []edit{{
 		"agent/leader/workload/statefulset/statefulset.go", "	return why != workload.NodeLost || p.Exclusive\n",
 		"	return BUG || why != workload.NodeLost || p.Exclusive\n",
 	}}},
 	{name: "a Pod starts on any node with an empty volume", edits: []edit{{
-		"agent/leader/cache/volume.go", "			shown.Node = v.Node\n", "			if !BUG {\n				shown.Node = v.Node\n			}\n",
+		"agent/leader/cache/volume.go", "			entry.Node = v.Node\n", "			if !BUG {\n				entry.Node = v.Node\n			}\n",
 	}, {
 		"agent/leader/volume/binding/binding.go", " || !b.reaches(node, v) {", " || !BUG && !b.reaches(node, v) {",
 	}, {
@@ -148,7 +148,7 @@ var bugs = []bug{
 		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",
 	}}},
 	{name: "a node's name is taken as proof that it has the data", seed: 3, edits: []edit{{
-		"agent/leader/volume/replica/inventory.go", "err != nil || has.Inventory == nil {", "BUG || err != nil || has.Inventory == nil {",
+		"agent/leader/volume/replica/inventory.go", "err != nil || places.Inventory == nil {", "BUG || err != nil || places.Inventory == nil {",
 	}}},
 	{name: "a damaged full backup is extended", seed: 7, edits: []edit{{
 		"agent/volume/backup/chain.go", "if !usable || outgrown {", "if !usable && !(BUG && asDamage(err) != nil) || outgrown {",
@@ -160,7 +160,7 @@ var bugs = []bug{
 		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
 	}}},
 	{name: "a node learns the voters only when it joins", test: "TestNonVoterPersistsReplacementVoters", edits: []edit{{
-		"agent/cluster/watch.go", "const votersEvery = ", "var votersEvery = plantedIf(BUG, 1000*time.Hour, 0) + ",
+		"agent/cluster/watch.go", "const votersInterval = ", "var votersInterval = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
 }
 
