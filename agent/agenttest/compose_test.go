@@ -62,7 +62,7 @@ services:
 	apply("first", "populated from "+filepath.Join(dir, "data")+": 1 file, ", "deployment/web created")
 	apply("again", "deployment/web unchanged")
 	write("data/two.txt", "two")
-	apply("with another file in the directory", "deployment/web unchanged", "changed")
+	apply("with another file in the directory", "deployment/web unchanged", "1 changed")
 }
 
 // A database migration must not run again because a newer build applies the file, or because the

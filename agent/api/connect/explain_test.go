@@ -83,9 +83,9 @@ func TestExplainUnschedulablePod(t *testing.T) {
 func TestExplainDeletedPodShowsReplacement(t *testing.T) {
 	w := apitest.New(t)
 	putPod(w, "new", 80, true, func(p *corev1.Pod) {
-		object.RecordReplacedPod(p, object.ReplacedPod{Pod: "old", Node: "n2", Reason: object.ReasonNodeLost, Why: "n1 missed its beats", At: time.Now()})
+		object.RecordReplacedPod(p, object.ReplacedPod{Pod: "old", Node: "n2", Reason: object.ReasonNodeLost, Why: "n1 missed its heartbeats", At: time.Now()})
 	})
-	wantExplanation(w, "pod", "old", "pod/new runs on n1", "It runs instead of pod/old", "n1 missed its beats")
+	wantExplanation(w, "pod", "old", "pod/new runs on n1", "It runs instead of pod/old", "n1 missed its heartbeats")
 	_, err := w.Explain("pod", "never")
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }

@@ -106,7 +106,7 @@ var scripts = map[string]func() []step{
 	"waits":   func() []step { return initFailing(40 * time.Second) },
 	"waiting": func() []step { return initFailing(24 * time.Hour) },
 	"missing": func() []step {
-		const text = "pull image web:missing: registry docker.io: 404 has no such image or tag"
+		const text = "pull image web:missing: registry docker.io: 404 image or tag not found"
 		return []step{waiting(2*time.Second, "ErrImagePull", text), waiting(0, "ImagePullBackOff", text)}
 	},
 	"misspelt": func() []step {

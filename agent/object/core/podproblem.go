@@ -139,7 +139,7 @@ func failedPod(p *corev1.Pod) PodProblem {
 			out.Container, out.Message = s.Name, "container "+s.Name+" has exited with "+describeExit(s.State.Terminated)
 		}
 	}
-	out.Message = cmp.Or(out.Message, p.Status.Reason, "it has failed")
+	out.Message = cmp.Or(out.Message, p.Status.Reason, "the Pod failed")
 	return out
 }
 

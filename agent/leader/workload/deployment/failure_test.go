@@ -12,6 +12,6 @@ func TestConditionReportsMainProblem(t *testing.T) {
 		w.Deploy("web", 3, "web:missing")
 		w.Settle()
 		w.Settle()
-		w.WantProgress("then", object.ReasonRevFailed, "0 of 3 available; pod web-", ", pull image web:missing: registry docker.io: 404 has no such image or tag")
+		w.WantProgress("then", object.ReasonRevFailed, "0 of 3 available; pod web-", ", pull image web:missing: registry docker.io: 404 image or tag not found")
 	})
 }

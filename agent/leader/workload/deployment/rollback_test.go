@@ -126,9 +126,9 @@ func TestRevisionFailureReasons(t *testing.T) {
 		after, before  time.Duration // window in which the failure is detected
 		reason, substr string
 	}{
-		{"missing", 2 * time.Second, 5 * time.Second, "ImagePullBackOff", "404 has no such image or tag"},
+		{"missing", 2 * time.Second, 5 * time.Second, "ImagePullBackOff", "404 image or tag not found"},
 		{"misspelt", time.Second, 6 * time.Second, object.ReasonStartError, "slep: executable file not found"},
-		{"failed", 10 * time.Second, 14 * time.Second, "Failed", "it has failed"},
+		{"failed", 10 * time.Second, 14 * time.Second, "Failed", "the Pod failed"},
 		{"away", time.Minute, 64 * time.Second, "RegistryUnavailable", "no progress for 1m0s: pull image web:away"},
 		{"bad", time.Minute, 64 * time.Second, "", "no progress for 1m0s"},
 		{"minute", 2 * time.Minute, 2*time.Minute + 5*time.Second, "CrashLoopBackOff", "has exited twice"},
