@@ -38,7 +38,7 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 	return nil
 }
 
-// RestoreCluster restores one Deployment. In "tied" mode it is pinned to a missing node.
+// RestoreCluster restores one Deployment. In "pinned" mode it is pinned to a missing node.
 func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
 	first, err := stream.Receive()
 	for err == nil {
@@ -51,7 +51,7 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 	if first.GetStart().GetPhase() != skeinv1.RestorePhase_RESTORE_PHASE_PREPARE {
 		out.Applied = []*skeinv1.Applied{{Object: web, Action: "created", Awaitable: true}}
 	}
-	if f.fake.currentMode() == "tied" {
+	if f.fake.currentMode() == "pinned" {
 		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is pinned to node old1"}}
 	}
 	return out, nil

@@ -10,10 +10,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Explain explains any object except one named "nobody".
+// Explain explains any object except one named "ghost".
 func (f *fake) Explain(_ context.Context, req *skeinv1.ExplainRequest) (*skeinv1.TextResponse, error) {
 	ref := req.GetObject()
-	if ref.GetName() == "nobody" {
+	if ref.GetName() == "ghost" {
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "%s %q not found", ref.GetKind(), ref.GetName())
 	}
 	if req.GetJson() {

@@ -78,7 +78,7 @@ func (f *fake) PruneImages(_ context.Context, req *skeinv1.PruneImagesRequest) (
 	return &skeinv1.PruneImagesResponse{Nodes: []*skeinv1.GivenUp{{Node: "n1", Images: []*skeinv1.ImageEntry{{References: []string{"old:1"}, Size: 3e6}}}}}, nil
 }
 
-// PushImage requests every file whose name does not start with "there".
+// PushImage requests every file whose name does not start with "cached".
 func (f *fake) PushImage(_ context.Context, stream skeinv1connect.ImageServicePushImageServerStream) error {
 	first, err := stream.Receive()
 	if err != nil {
@@ -86,7 +86,7 @@ func (f *fake) PushImage(_ context.Context, stream skeinv1connect.ImageServicePu
 	}
 	needs := &skeinv1.PushNeeds{Node: "n1"}
 	for i, e := range first.GetStart().GetEntries() {
-		if e.GetDigest() != "" && len(e.GetData()) == 0 && !strings.HasPrefix(e.GetName(), "there") {
+		if e.GetDigest() != "" && len(e.GetData()) == 0 && !strings.HasPrefix(e.GetName(), "cached") {
 			needs.Entries = append(needs.Entries, int32(i)) //nolint:gosec // the index is small
 		}
 	}

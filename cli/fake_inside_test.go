@@ -30,8 +30,8 @@ func (f *fake) Attach(_ context.Context, stream skeinv1connect.InsideServiceAtta
 		return stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_ExitCode{ExitCode: code}})
 	}
 	start := first.GetStart()
-	if start.GetPod().GetName() == "deaf" && start.GetStdin() {
-		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "attach to deaf: the container was started without stdin")
+	if start.GetPod().GetName() == "nostdin" && start.GetStdin() {
+		return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "attach to nostdin: the container was started without stdin")
 	}
 	if !start.GetStdin() {
 		return errors.Join(out("output only\n"), exit(0))

@@ -155,23 +155,23 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 	var lines []*skeinv1.LogsResponse
 	reconnected := req.GetFollow() && f.count("logs") > 0
 	switch {
-	case len(req.GetObjects()) == 1 && slices.Contains([]string{"pulling", "unplaced"}, req.GetObjects()[0].GetName()):
+	case len(req.GetObjects()) == 1 && slices.Contains([]string{"pulling", "unschedulable"}, req.GetObjects()[0].GetName()):
 		return nil // like the real server for a container that has not started
-	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "starts":
-		if f.count("starts") == 0 {
+	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "starting":
+		if f.count("starting") == 0 {
 			return nil
 		}
-		return stream.Send(line("starts", "a", 1, "first words"))
-	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "never":
-		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "no logs found for pod %q", "never")
-	case len(req.GetObjects()) == 1 && slices.Contains([]string{"two", "begins"}, req.GetObjects()[0].GetName()):
+		return stream.Send(line("starting", "a", 1, "first line"))
+	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "failed":
+		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "no logs found for pod %q", "failed")
+	case len(req.GetObjects()) == 1 && slices.Contains([]string{"two", "initializing"}, req.GetObjects()[0].GetName()):
 		lines = append(lines, line("two", "prepare", 1, "done"), line("two", "app", 2, "hello"), line("two", "sidecar", 3, "proxying"))
 		lines = slices.DeleteFunc(lines, func(l *skeinv1.LogsResponse) bool {
 			return req.GetContainer() != "" && l.GetContainer() != req.GetContainer()
 		})
 	case len(req.GetObjects()) == 1 && resource.LookupKind(req.GetObjects()[0].GetKind()).Name == "Pod":
 		first := req.GetObjects()[0].GetName()
-		if slices.Contains([]string{"ghost", "till", "wbe"}, first) {
+		if slices.Contains([]string{"ghost", "checkout", "wbe"}, first) {
 			return apiError(connect.CodeNotFound, clierr.ExitFailed, `list Pods with "skein get pods"`, "pod %q not found in namespace default", first)
 		}
 		begin := line(first, "web", 1, "one ")
@@ -179,13 +179,13 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 		lines = append(lines, begin, line(first, "web", 2, "line"), line(first, "web", 3, "another"))
 		lines = append(lines, &skeinv1.LogsResponse{Pod: first, Notice: "3 lines were dropped: the disk was full"})
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "single":
-		lines = append(lines, line("single-1", "web", 1, "alone"))
+		lines = append(lines, line("single-1", "web", 1, "only line"))
 	case req.GetFollow() && !reconnected:
 		lines = append(lines, line("web-1", "web", 1, "a"), line("web-1", "web", 1, "b"), line("web-2", "web", 2, "c"))
 	case req.GetFollow():
 		lines = append(lines, line("web-1", "web", 1, "a"), line("web-1", "web", 1, "b"), line("web-1", "web", 1, "same instant"), line("web-2", "web", 2, "c"), line("web-2", "web", 3, "d"))
 	default:
-		lines = append(lines, line("web-1", "web", 1, "from one"), line("web-22", "web", 2, "from the other"), line("web-22", "log", 3, "beside it"))
+		lines = append(lines, line("web-1", "web", 1, "from the first Pod"), line("web-22", "web", 2, "from the second Pod"), line("web-22", "log", 3, "from the sidecar"))
 	}
 	for _, l := range lines {
 		if err := stream.Send(l); err != nil {
@@ -218,7 +218,7 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 	case "echo":
 		return errors.Join(out("%s\n", strings.Join(command[1:], " ")), exit(0))
 	case "fail":
-		return errors.Join(stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_Stderr{Stderr: []byte("it went wrong\n")}}), exit(42))
+		return errors.Join(stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_Stderr{Stderr: []byte("command failed\n")}}), exit(42))
 	case "cut":
 		return out("half\n")
 	case "vanish": // the node that proxies the connection dies

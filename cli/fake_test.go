@@ -83,14 +83,14 @@ func (f *fake) intercept(next connect.ServerFunc) connect.ServerFunc {
 		f.calls <- name
 		switch f.currentMode() {
 		case "denied":
-			return apiError(connect.CodePermissionDenied, 0, "", "role view may not do this")
+			return apiError(connect.CodePermissionDenied, 0, "", "permission denied for anna: the edit role is required")
 		case "noleader":
 			if !slices.Contains([]string{"Get", "Status", "Describe", "Watch", "Version"}, name) {
-				return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, `see which machines are missing with "skein status"`, "no leader: a majority of the voters cannot be reached; nothing was changed")
+				return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, `run "skein status" to see which nodes are down`, "no leader: a majority of the voters is unreachable; nothing was changed")
 			}
-		case "verbs":
+		case "commands":
 			info, _ := connect.CallInfoForServerContext(ctx)
-			return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "asked by %q", info.RequestHeader().Get("Skein-Verb"))
+			return apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "requested by %q", info.RequestHeader().Get("Skein-Verb"))
 		case "hangs":
 			<-ctx.Done()
 			return ctx.Err()
@@ -98,7 +98,7 @@ func (f *fake) intercept(next connect.ServerFunc) connect.ServerFunc {
 			return errors.New("internal server detail")
 		}
 		if info, ok := connect.CallInfoForServerContext(ctx); ok && f.currentMode() == "token" && info.RequestHeader().Get("Authorization") != "Bearer "+f.secret() {
-			return apiError(connect.CodeUnauthenticated, clierr.ExitForbidden, "", "the token is not known here")
+			return apiError(connect.CodeUnauthenticated, clierr.ExitForbidden, "", "unknown, expired or revoked token")
 		}
 		return next(ctx, spec, recordingStream{stream, f, name})
 	}
@@ -177,19 +177,19 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 		}
 	}
 	if req.GetDryRun() && strings.Contains(text, `"kind":"CronJob"`) {
-		response.Notes = []string{"it would run next at noon"}
+		response.Notes = []string{"cronjob/backup would run next at 12:00 UTC"}
 	}
 	if strings.Contains(text, "kind: Revision") {
-		response.Warnings = []string{"left out one"}
+		response.Warnings = []string{"skipped objects that Deployments manage (1)"}
 	}
 	if strings.HasPrefix(text, "kind: ServiceMonitor") {
-		response.Warnings = []string{"ServiceMonitor a is left out"}
+		response.Warnings = []string{"ServiceMonitor a was skipped"}
 		return response, nil
 	}
 	for _, document := range strings.Split(strings.TrimPrefix(text, "---\n"), "---\n") {
 		name := manifestName.FindStringSubmatch(document)[1]
 		if name == "taken" && req.GetCreateOnly() {
-			return nil, apiError(connect.CodeAlreadyExists, clierr.ExitFailed, "generic server hint", "deployment %q exists already; nothing was changed", name)
+			return nil, apiError(connect.CodeAlreadyExists, clierr.ExitFailed, "generic server hint", "deployment %q already exists; nothing was changed", name)
 		}
 		ref := deploy(name)
 		if strings.Contains(document, `"kind":"Service"`) {
@@ -205,7 +205,7 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 		applied := &skeinv1.Applied{Object: ref, Action: "created", Generation: 1, Awaitable: plain == nil}
 		if req.GetDiff() && name != "same" {
 			applied.Diff = "--- deployment/" + name + "\n+++ deployment/" + name + "\n@@ -1 +1 @@\n-replicas: 5\n+replicas: 3\n"
-			applied.Conflicts = []string{req.GetFilename() + ":3: spec.replicas: is 5 since anna (skein scale) set it 3m ago, the manifest says 3"}
+			applied.Conflicts = []string{req.GetFilename() + ":3: spec.replicas: is 5 (set by anna (skein scale), 3m ago), but the manifest specifies 3"}
 		}
 		response.Applied = append(response.Applied, applied)
 	}
@@ -231,41 +231,41 @@ func deploy(name string) *skeinv1.ObjectRef {
 func ago(d time.Duration) string { return time.Now().Add(-d).UTC().Format(time.RFC3339) }
 
 var documents = map[string]string{
-	"pod":        `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web-1","namespace":"default","resourceVersion":"7","labels":{"app":"web"}},"spec":{"containers":[{"name":"web","image":"skein/demo:v1"}]},"status":{"phase":"Running"}}`,
-	"pulling":    `{"kind":"Pod","metadata":{"name":"pulling"},"status":{"phase":"Pending","containerStatuses":[{"name":"a","state":{"waiting":{"reason":"ImagePullBackOff"}}}]}}`,
-	"unplaced":   `{"kind":"Pod","metadata":{"name":"unplaced"},"spec":{"containers":[{"name":"a"}]},"status":{"phase":"Pending","conditions":[{"type":"PodScheduled","status":"False","reason":"Unschedulable","message":"no node has 64 CPUs"}]}}`,
-	"never":      `{"kind":"Pod","metadata":{"name":"never"},"spec":{"containers":[{"name":"a"}]},"status":{"phase":"Failed"}}`,
-	"starts":     `{"kind":"Pod","metadata":{"name":"starts"},"status":{"phase":"Pending","containerStatuses":[{"name":"a","state":{"waiting":{"reason":"ContainerCreating"}}}]}}`,
-	"over":       `{"kind":"Pod","metadata":{"name":"over"},"status":{"phase":"Succeeded","containerStatuses":[{"name":"a","state":{"terminated":{"reason":"Completed"}}}]}}`,
-	"bad":        `{"kind":"Deployment","metadata":{"name":"bad","annotations":{"skein.dev/runs-instead":"{}"}},"spec":{"paused":true}}`,
-	"keys":       `{"kind":"Secret","metadata":{"name":"keys"},"data":{"user":"eA==","pass-word":"eA=="}}`,
-	"set":        `{"kind":"Deployment","metadata":{"name":"set"},"spec":{"template":{"spec":{"containers":[{"name":"a","env":[{"name":"MODE","value":"fast"}],"resources":{"limits":{"cpu":"2"},"requests":{"cpu":"1"}}}]}}}}`,
-	"single":     `{"kind":"Deployment","metadata":{"name":"single"},"spec":{"replicas":1,"selector":{"matchLabels":{"app":"single"}}}}`,
-	"two":        `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"two"},"spec":{"initContainers":[{"name":"prepare"}],"containers":[{"name":"app"},{"name":"sidecar"}]},"status":{"containerStatuses":[{"name":"app","state":{"running":{}}}]}}`,
-	"begins":     `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"begins"},"spec":{"initContainers":[{"name":"prepare"}],"containers":[{"name":"app"}]},"status":{"containerStatuses":[{"name":"app","state":{"waiting":{"reason":"PodInitializing"}}}]}}`,
-	"daemonset":  `{"kind":"List","items":[]}`,
-	"alone":      `{"kind":"PersistentVolumeClaim","metadata":{"name":"alone"},"spec":{"accessModes":["ReadWriteOncePod"]}}`,
-	"copied":     `{"kind":"Namespace","metadata":{"name":"copied","annotations":{"com.docker.compose.project.config_files":""}}}`,
-	"dusty":      `{"kind":"PersistentVolumeClaim","metadata":{"name":"dusty","annotations":{"compose.skein.dev/folder":"another"}}}`,
-	"deployment": `{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"name":"web","resourceVersion":"42"},"spec":{"replicas":3,"selector":{"matchLabels":{"app":"web"}},"template":{"spec":{"containers":[{"name":"web","image":"skein/demo:v1","ports":[{"containerPort":8080}]},{"name":"log","image":"x"}]}}}}`,
-	"cronjob":    `{"apiVersion":"batch/v1","kind":"CronJob","metadata":{"name":"backup"},"spec":{"schedule":"@daily","jobTemplate":{"spec":{"backoffLimit":0,"template":{"metadata":{"labels":{"app":"backup"}},"spec":{"restartPolicy":"Never","containers":[{"name":"backup","image":"app:v2"}]}}}}}}`,
-	"nightly":    `{"kind":"CronJob","metadata":{"name":"nightly","annotations":{"skein.dev/cronjob-record":"{\"runs\":[{\"job\":\"old\",\"state\":\"Failed\"},{\"job\":\"first\"}]}"}},"spec":{"concurrencyPolicy":"Forbid"}}`,
-	"paused":     `{"kind":"Deployment","metadata":{"name":"paused"},"spec":{"replicas":3,"paused":true},"status":{"updatedReplicas":1,"conditions":[{"type":"Progressing","reason":"DeploymentPaused"}]}}`,
-	"rolledback": `{"kind":"Deployment","metadata":{"name":"rolledback","generation":4,"annotations":{"skein.dev/runs-instead":"{}"}},"spec":{"replicas":3},"status":{"observedGeneration":4,"conditions":[{"type":"Progressing","reason":"RolledBack"}]}}`,
-	"lacking":    `{"kind":"Deployment","metadata":{"name":"lacking"},"spec":{"replicas":3},"status":{"conditions":[{"type":"Progressing","reason":"RevisionUpdated"},{"type":"ConfigMissing","status":"True"}]}}`,
-	"undone":     `{"kind":"Deployment","metadata":{"name":"undone","annotations":{"skein.dev/runs-instead":"{}"}},"status":{"updatedReplicas":1,"availableReplicas":1,"conditions":[{"type":"Progressing","reason":"NewRevisionAvailable"}]}}`,
-	"canary":     `{"kind":"Deployment","metadata":{"name":"canary"},"spec":{"replicas":3},"status":{"updatedReplicas":1,"conditions":[{"type":"Available","reason":"x"},{"type":"Progressing","reason":"CanaryReady"}]}}`,
-	"calm":       `{"kind":"Deployment","metadata":{"name":"calm"},"spec":{"replicas":3,"paused":true},"status":{"updatedReplicas":3,"conditions":[{"type":"Progressing","reason":"DeploymentPaused"}]}}`,
-	"done":       `{"kind":"Deployment","metadata":{"name":"done","generation":2},"spec":{"replicas":3},"status":{"observedGeneration":2,"updatedReplicas":3,"availableReplicas":3}}`,
-	"service":    `{"kind":"Service","metadata":{"name":"web","annotations":{"skein.dev/publish":"8080:http, 8443"}},"spec":{"selector":{"app":"web"},"ports":[{"name":"http","port":80,"protocol":"TCP","nodePort":30080},{"name":"dns","port":53,"protocol":"UDP"}]}}`,
-	"bare":       `{"kind":"Service","metadata":{"name":"bare"},"spec":{"ports":[{"port":80}]}}`,
-	"many":       `{"kind":"Deployment","metadata":{"name":"many"},"spec":{"selector":{"matchLabels":{"app":"many"}},"template":{"spec":{"containers":[{"name":"a","ports":[{"containerPort":8080,"name":"http"},{"containerPort":53,"protocol":"UDP"},{"containerPort":9,"protocol":"SCTP"}]},{"name":"b","ports":[{"containerPort":9090}]}]}}}}`,
-	"portless":   `{"kind":"Deployment","metadata":{"name":"portless"},"spec":{"selector":{"matchLabels":{"app":"portless"}},"template":{"spec":{"containers":[{"name":"a"}]}}}}`,
-	"clever":     `{"kind":"Deployment","metadata":{"name":"clever"},"spec":{"selector":{"matchExpressions":[{"key":"app","operator":"Exists"}]},"template":{"spec":{"containers":[{"name":"a"}]}}}}`,
-	"idle":       `{"kind":"Service","metadata":{"name":"idle"},"spec":{"selector":{"app":"idle"},"ports":[{"port":80}]}}`,
-	"pods":       `{"apiVersion":"v1","kind":"List","items":[{"kind":"Pod","metadata":{"name":"web-1","namespace":"default"},"spec":{"nodeName":"n2"},"status":{"restarts":12000000}},{"kind":"Pod","metadata":{"name":"web-22","namespace":"default"},"status":{"restarts":3}}]}`,
+	"pod":            `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web-1","namespace":"default","resourceVersion":"7","labels":{"app":"web"}},"spec":{"containers":[{"name":"web","image":"skein/demo:v1"}]},"status":{"phase":"Running"}}`,
+	"pulling":        `{"kind":"Pod","metadata":{"name":"pulling"},"status":{"phase":"Pending","containerStatuses":[{"name":"a","state":{"waiting":{"reason":"ImagePullBackOff"}}}]}}`,
+	"unschedulable":  `{"kind":"Pod","metadata":{"name":"unschedulable"},"spec":{"containers":[{"name":"a"}]},"status":{"phase":"Pending","conditions":[{"type":"PodScheduled","status":"False","reason":"Unschedulable","message":"no node has 64 CPUs"}]}}`,
+	"failed":         `{"kind":"Pod","metadata":{"name":"failed"},"spec":{"containers":[{"name":"a"}]},"status":{"phase":"Failed"}}`,
+	"starting":       `{"kind":"Pod","metadata":{"name":"starting"},"status":{"phase":"Pending","containerStatuses":[{"name":"a","state":{"waiting":{"reason":"ContainerCreating"}}}]}}`,
+	"completed":      `{"kind":"Pod","metadata":{"name":"completed"},"status":{"phase":"Succeeded","containerStatuses":[{"name":"a","state":{"terminated":{"reason":"Completed"}}}]}}`,
+	"bad":            `{"kind":"Deployment","metadata":{"name":"bad","annotations":{"skein.dev/runs-instead":"{}"}},"spec":{"paused":true}}`,
+	"keys":           `{"kind":"Secret","metadata":{"name":"keys"},"data":{"user":"eA==","pass-word":"eA=="}}`,
+	"set":            `{"kind":"Deployment","metadata":{"name":"set"},"spec":{"template":{"spec":{"containers":[{"name":"a","env":[{"name":"MODE","value":"fast"}],"resources":{"limits":{"cpu":"2"},"requests":{"cpu":"1"}}}]}}}}`,
+	"single":         `{"kind":"Deployment","metadata":{"name":"single"},"spec":{"replicas":1,"selector":{"matchLabels":{"app":"single"}}}}`,
+	"two":            `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"two"},"spec":{"initContainers":[{"name":"prepare"}],"containers":[{"name":"app"},{"name":"sidecar"}]},"status":{"containerStatuses":[{"name":"app","state":{"running":{}}}]}}`,
+	"initializing":   `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"initializing"},"spec":{"initContainers":[{"name":"prepare"}],"containers":[{"name":"app"}]},"status":{"containerStatuses":[{"name":"app","state":{"waiting":{"reason":"PodInitializing"}}}]}}`,
+	"daemonset":      `{"kind":"List","items":[]}`,
+	"exclusive":      `{"kind":"PersistentVolumeClaim","metadata":{"name":"exclusive"},"spec":{"accessModes":["ReadWriteOncePod"]}}`,
+	"copied":         `{"kind":"Namespace","metadata":{"name":"copied","annotations":{"com.docker.compose.project.config_files":""}}}`,
+	"outdated":       `{"kind":"PersistentVolumeClaim","metadata":{"name":"outdated","annotations":{"compose.skein.dev/folder":"another"}}}`,
+	"deployment":     `{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"name":"web","resourceVersion":"42"},"spec":{"replicas":3,"selector":{"matchLabels":{"app":"web"}},"template":{"spec":{"containers":[{"name":"web","image":"skein/demo:v1","ports":[{"containerPort":8080}]},{"name":"log","image":"x"}]}}}}`,
+	"cronjob":        `{"apiVersion":"batch/v1","kind":"CronJob","metadata":{"name":"backup"},"spec":{"schedule":"@daily","jobTemplate":{"spec":{"backoffLimit":0,"template":{"metadata":{"labels":{"app":"backup"}},"spec":{"restartPolicy":"Never","containers":[{"name":"backup","image":"app:v2"}]}}}}}}`,
+	"nightly":        `{"kind":"CronJob","metadata":{"name":"nightly","annotations":{"skein.dev/cronjob-record":"{\"runs\":[{\"job\":\"old\",\"state\":\"Failed\"},{\"job\":\"first\"}]}"}},"spec":{"concurrencyPolicy":"Forbid"}}`,
+	"paused":         `{"kind":"Deployment","metadata":{"name":"paused"},"spec":{"replicas":3,"paused":true},"status":{"updatedReplicas":1,"conditions":[{"type":"Progressing","reason":"DeploymentPaused"}]}}`,
+	"rolledback":     `{"kind":"Deployment","metadata":{"name":"rolledback","generation":4,"annotations":{"skein.dev/runs-instead":"{}"}},"spec":{"replicas":3},"status":{"observedGeneration":4,"conditions":[{"type":"Progressing","reason":"RolledBack"}]}}`,
+	"missingconfig":  `{"kind":"Deployment","metadata":{"name":"missingconfig"},"spec":{"replicas":3},"status":{"conditions":[{"type":"Progressing","reason":"RevisionUpdated"},{"type":"ConfigMissing","status":"True"}]}}`,
+	"reverted":       `{"kind":"Deployment","metadata":{"name":"reverted","annotations":{"skein.dev/runs-instead":"{}"}},"status":{"updatedReplicas":1,"availableReplicas":1,"conditions":[{"type":"Progressing","reason":"NewRevisionAvailable"}]}}`,
+	"canary":         `{"kind":"Deployment","metadata":{"name":"canary"},"spec":{"replicas":3},"status":{"updatedReplicas":1,"conditions":[{"type":"Available","reason":"x"},{"type":"Progressing","reason":"CanaryReady"}]}}`,
+	"pausedcomplete": `{"kind":"Deployment","metadata":{"name":"pausedcomplete"},"spec":{"replicas":3,"paused":true},"status":{"updatedReplicas":3,"conditions":[{"type":"Progressing","reason":"DeploymentPaused"}]}}`,
+	"done":           `{"kind":"Deployment","metadata":{"name":"done","generation":2},"spec":{"replicas":3},"status":{"observedGeneration":2,"updatedReplicas":3,"availableReplicas":3}}`,
+	"service":        `{"kind":"Service","metadata":{"name":"web","annotations":{"skein.dev/publish":"8080:http, 8443"}},"spec":{"selector":{"app":"web"},"ports":[{"name":"http","port":80,"protocol":"TCP","nodePort":30080},{"name":"dns","port":53,"protocol":"UDP"}]}}`,
+	"bare":           `{"kind":"Service","metadata":{"name":"bare"},"spec":{"ports":[{"port":80}]}}`,
+	"many":           `{"kind":"Deployment","metadata":{"name":"many"},"spec":{"selector":{"matchLabels":{"app":"many"}},"template":{"spec":{"containers":[{"name":"a","ports":[{"containerPort":8080,"name":"http"},{"containerPort":53,"protocol":"UDP"},{"containerPort":9,"protocol":"SCTP"}]},{"name":"b","ports":[{"containerPort":9090}]}]}}}}`,
+	"portless":       `{"kind":"Deployment","metadata":{"name":"portless"},"spec":{"selector":{"matchLabels":{"app":"portless"}},"template":{"spec":{"containers":[{"name":"a"}]}}}}`,
+	"expressions":    `{"kind":"Deployment","metadata":{"name":"expressions"},"spec":{"selector":{"matchExpressions":[{"key":"app","operator":"Exists"}]},"template":{"spec":{"containers":[{"name":"a"}]}}}}`,
+	"idle":           `{"kind":"Service","metadata":{"name":"idle"},"spec":{"selector":{"app":"idle"},"ports":[{"port":80}]}}`,
+	"pods":           `{"apiVersion":"v1","kind":"List","items":[{"kind":"Pod","metadata":{"name":"web-1","namespace":"default"},"spec":{"nodeName":"n2"},"status":{"restarts":12000000}},{"kind":"Pod","metadata":{"name":"web-22","namespace":"default"},"status":{"restarts":3}}]}`,
 	"persistentvolumeclaim": `{"kind":"List","items":[
-		{"metadata":{"name":"going","namespace":"default","deletionTimestamp":"2026-05-01T12:00:00Z","labels":{"app":"db","by":"hand"},"annotations":{"owner":"anna","skein.dev/applied":"{\"labels\":[\"app\"]}"}},"spec":{"volumeName":"pvc-9"}},
+		{"metadata":{"name":"stale","namespace":"default","deletionTimestamp":"2026-05-01T12:00:00Z","labels":{"app":"db","source":"manual"},"annotations":{"owner":"anna","skein.dev/applied":"{\"labels\":[\"app\"]}"}},"spec":{"volumeName":"pvc-9"}},
 		{"metadata":{"name":"data","namespace":"default"},"spec":{"volumeName":"pvc-3"}}]}`,
 	"persistentvolume": `{"kind":"List","items":[
 		{"metadata":{"name":"pvc-1","annotations":{"skein.dev/kept-until":"2026-05-08T12:00:00Z"}},"spec":{"claimRef":{"namespace":"default","name":"data"}}},
@@ -293,10 +293,10 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 	}
 	switch {
 	case strings.HasPrefix(req.GetKind(), "podz"), f.currentMode() == "released" && slices.Contains(resource.NewerKinds, req.GetKind()):
-		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "there is no kind %q", req.GetKind())
-	case req.GetName() == "till" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
+		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "unknown kind %q", req.GetKind())
+	case req.GetName() == "checkout" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "there is one with -n shop", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
-	case req.GetName() == "ghost", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "alone" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
+	case req.GetName() == "ghost", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, `list them with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	}
 	if document := f.projectObjects(kind); document != "" && req.GetFormat() == skeinv1.Format_FORMAT_JSON {
@@ -313,7 +313,7 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 			resp.Document = []byte(`{"kind":"List","items":[]}`)
 		}
 		if kind == "persistentvolumeclaim" && req.GetNamespace() == "copied" {
-			resp.Document = []byte(documents["dusty"])
+			resp.Document = []byte(documents["outdated"])
 		}
 		if kind == "pod" && req.GetName() == "" {
 			resp.Document = []byte(documents["pods"])
@@ -397,7 +397,7 @@ func (f *fake) Patch(ctx context.Context, req *skeinv1.PatchRequest) (*skeinv1.P
 		return f.dryRunPatch(ctx, req.GetDryRun())
 	}
 	if f.currentMode() == "conflict" && f.count("conflict") == 0 {
-		return nil, apiError(connect.CodeAborted, clierr.ExitFailed, "try again", "it has changed since it was read; nothing was changed")
+		return nil, apiError(connect.CodeAborted, clierr.ExitFailed, "try again", "the object was modified after it was read; nothing was changed")
 	}
 	if strings.Contains(string(req.GetEdit().GetAfter()), badField) {
 		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "", "%s:3: pod \"web-1\": %s: unknown field", req.GetEdit().GetFilename(), badField)
@@ -423,7 +423,7 @@ func (f *fake) Patch(ctx context.Context, req *skeinv1.PatchRequest) (*skeinv1.P
 func (f *fake) dryRunPatch(ctx context.Context, req *skeinv1.PatchRequest) (*skeinv1.PatchResponse, error) {
 	out, err := f.Patch(ctx, req)
 	if err == nil && req.GetFormat() != skeinv1.Format_FORMAT_UNSPECIFIED {
-		out.Document = fmt.Appendf(nil, "kind: Deployment\nmetadata:\n  name: %s\nspec: as it would be\n", req.GetObject().GetName())
+		out.Document = fmt.Appendf(nil, "kind: Deployment\nmetadata:\n  name: %s\nspec: dry-run result\n", req.GetObject().GetName())
 	}
 	return out, err
 }
@@ -437,7 +437,7 @@ func (f *fake) Delete(_ context.Context, req *skeinv1.DeleteRequest) (*skeinv1.D
 			}
 			if req.GetKeepGoing() {
 				response.Failures = append(response.Failures, &skeinv1.Failure{
-					Object: ref, Message: fmt.Sprintf("pod %q not found in namespace default", ref.GetName()), Info: &skeinv1.ErrorInfo{Hint: "look", ExitCode: clierr.ExitUsage},
+					Object: ref, Message: fmt.Sprintf("pod %q not found in namespace default", ref.GetName()), Info: &skeinv1.ErrorInfo{Hint: `list them with "skein get pod"`, ExitCode: clierr.ExitUsage},
 				})
 				continue
 			}
@@ -465,7 +465,7 @@ func (f *fake) Describe(_ context.Context, req *skeinv1.DescribeRequest) (*skein
 }
 
 func (f *fake) Status(_ context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
-	resp := &skeinv1.TextResponse{Text: "3 nodes, leader n2, survives the loss of 1\n"}
+	resp := &skeinv1.TextResponse{Text: "3 nodes, leader n2, tolerates the loss of 1 node\n"}
 	if req.GetJson() {
 		resp.Json = []byte(`{"leader":"n2"}`)
 	}
@@ -481,9 +481,9 @@ func (f *fake) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.Versi
 
 func (f *fake) RemoveNode(_ context.Context, req *skeinv1.RemoveNodeRequest) (*skeinv1.RemoveNodeResponse, error) {
 	if !req.GetForce() {
-		return nil, apiError(connect.CodeFailedPrecondition, 5, `move them first with "skein node drain `+req.GetNode()+`", or use --force`, "node %s still has 4 Pods", req.GetNode())
+		return nil, apiError(connect.CodeFailedPrecondition, 5, `move them first with "skein node drain `+req.GetNode()+`", or use --force`, "node %s still has 4 Pods; nothing was changed", req.GetNode())
 	}
-	return &skeinv1.RemoveNodeResponse{Message: "its certificate opens nothing any more"}, nil
+	return &skeinv1.RemoveNodeResponse{Message: "its certificate is revoked"}, nil
 }
 
 func (f *fake) CreateToken(_ context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
@@ -521,7 +521,7 @@ func (f *fake) ImportImage(_ context.Context, stream skeinv1connect.ClusterServi
 		}
 		image.Write(req.GetChunk())
 		if bytes.HasPrefix(image.Bytes(), []byte("no image")) {
-			return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "", "that is neither a docker-save archive nor an OCI layout")
+			return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "", "not an image archive: it has neither index.json (OCI layout) nor manifest.json (docker save)")
 		}
 	}
 	f.mu.Lock()

@@ -27,7 +27,7 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 			Backup: &skeinv1.VolumeBackupInfo{Id: "2026-12-20T030000Z", At: in(-27 * time.Hour), State: "overdue", Problem: "the next backup is overdue"},
 		},
 		{Volume: "pvc-0", Namespace: "default", Claim: "data", Node: "n1", Phase: "Released", SizeBytes: gib, Measured: true, Mine: true, KeptUntil: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC).Unix(), Discarded: true},
-		{Volume: "pvc-9", Namespace: "default", Claim: "going", Node: "n1", Phase: "Terminating", SizeBytes: gib, Mine: true, Pods: []string{"db-2"}},
+		{Volume: "pvc-9", Namespace: "default", Claim: "stale", Node: "n1", Phase: "Terminating", SizeBytes: gib, Mine: true, Pods: []string{"db-2"}},
 		{Namespace: "shop", Claim: "new", Phase: "Pending", SizeBytes: gib},
 		{Volume: "pvc-8", Namespace: "store", Claim: "moved", Phase: "Lost", SizeBytes: gib, Mine: true, Pods: []string{"db-3"}},
 	}
@@ -44,7 +44,7 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 		return &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{replaced}}, nil
 	}
 	if req.GetNamespace() == "copied" {
-		return &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{{Volume: "pvc-7", Namespace: "copied", Claim: "dusty", Node: "n1", Phase: "Bound"}}}, nil
+		return &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{{Volume: "pvc-7", Namespace: "copied", Claim: "outdated", Node: "n1", Phase: "Bound"}}}, nil
 	}
 	return &skeinv1.ListVolumesResponse{
 		Notices: []string{"cannot get volume usage from node n9: the node is down"},

@@ -26,7 +26,7 @@ func (f *fake) RestoreSnapshot(_ context.Context, stream skeinv1connect.ClusterS
 		}
 	}
 	out := &skeinv1.RestoreSnapshotResponse{}
-	for name, action := range map[string]string{"deleted": "created", "ended": "created", "there": "unchanged"} {
+	for name, action := range map[string]string{"deleted": "created", "finished": "created", "existing": "unchanged"} {
 		out.Applied = append(out.Applied, &skeinv1.Applied{Object: &skeinv1.ObjectRef{Kind: "job", Namespace: "default", Name: name}, Action: action})
 	}
 	return out, nil
@@ -40,8 +40,8 @@ func TestSnapshotRestoreWarnsAboutJobs(t *testing.T) {
 			return err
 		}
 		for name, body := range map[string]string{
-			"deleted": `{}`, "there": `{}`, "scheduled": `{"metadata":{"ownerReferences":[{"kind":"CronJob"}]}}`,
-			"ended": `{"status":{"conditions":[{"type":"Complete","status":"True"}]}}`,
+			"deleted": `{}`, "existing": `{}`, "scheduled": `{"metadata":{"ownerReferences":[{"kind":"CronJob"}]}}`,
+			"finished": `{"status":{"conditions":[{"type":"Complete","status":"True"}]}}`,
 		} {
 			if err := out.Add(&logv1.Object{Key: &logv1.Key{Kind: "Job", Namespace: "default", Name: name}, Body: []byte(body)}); err != nil {
 				return err

@@ -246,7 +246,7 @@ func TestInterruptWatchIsSilent(t *testing.T) {
 
 func TestLogsColorPerPod(t *testing.T) {
 	colored := onTerminal(t, newFake(), "logs deploy/web").waitForExit(0)
-	for _, want := range []string{"\x1b[36mweb-1/web | \x1b[0mfrom one", "\x1b[33mweb-22/web | \x1b[0mfrom the other"} {
+	for _, want := range []string{"\x1b[36mweb-1/web | \x1b[0mfrom the first Pod", "\x1b[33mweb-22/web | \x1b[0mfrom the second Pod"} {
 		if !strings.Contains(colored, want) {
 			t.Errorf("%q is missing from %q", want, colored)
 		}

@@ -289,7 +289,7 @@ func TestGoldenTables(t *testing.T) {
 	apply(Change{Put: map[Frontend]Service{web: {Endpoints: ports("10.64.0.2:8080")}}})
 	check("endpoint-gone")
 	apply(Change{Put: map[Frontend]Service{web: {}}, Delete: []Frontend{{Protocol: TCP, Port: 30080}}})
-	check("nobody")
+	check("no-endpoints")
 	cfg.Policy.Ingress = map[netip.Addr]Class{netip.MustParseAddr("10.64.0.1"): {Name: "a", Rules: []Rule{
 		{Peers: []netip.Addr{netip.MustParseAddr("10.64.0.2")}, Ports: []PortRange{{TCP, 80, 80}}},
 		{Nets: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, Ports: []PortRange{{UDP, 53, 60}}},

@@ -8,20 +8,20 @@ import (
 
 func TestQualifyAddsNamespace(t *testing.T) {
 	for text, want := range map[string]string{
-		`see why with "skein describe pod/web-1"`:                             `see why with "skein -n shop describe pod/web-1"`,
-		`skein logs web -p`:                                                   `skein -n shop logs web -p`,
-		`skein rollout promote web, or back with skein rollout abort web`:     `skein -n shop rollout promote web, or back with skein -n shop rollout abort web`,
-		`"skein volume rm data && skein volume undelete data"`:                `"skein -n shop volume rm data && skein -n shop volume undelete data"`,
-		`skein set image deploy/web web=x:2`:                                  `skein -n shop set image deploy/web web=x:2`,
-		`skein exec web -- sh -n`:                                             `skein -n shop exec web -- sh -n`,
-		`"skein describe pod/web-1 -n other" tells`:                           `"skein describe pod/web-1 -n other" tells`,
-		`skein -n other get pods`:                                             `skein -n other get pods`,
-		`skein get pods -A`:                                                   `skein get pods -A`,
-		`"skein describe node/n1", "skein annotate namespace shop a=b"`:       `"skein describe node/n1", "skein annotate namespace shop a=b"`,
-		`"skein node rm n1"; skein status`:                                    `"skein node rm n1"; skein status`,
-		`anna (skein scale) set it; by another verb, such as "skein restart"`: `anna (skein scale) set it; by another verb, such as "skein restart"`,
-		`skein apply -f compose.yaml --prune`:                                 `skein apply -f compose.yaml --prune`, // apply finds the namespace itself
-		`see the annotation skein.dev/config of skein`:                        `see the annotation skein.dev/config of skein`,
+		`see why with "skein describe pod/web-1"`:                                 `see why with "skein -n shop describe pod/web-1"`,
+		`skein logs web -p`:                                                       `skein -n shop logs web -p`,
+		`skein rollout promote web, or back with skein rollout abort web`:         `skein -n shop rollout promote web, or back with skein -n shop rollout abort web`,
+		`"skein volume rm data && skein volume undelete data"`:                    `"skein -n shop volume rm data && skein -n shop volume undelete data"`,
+		`skein set image deploy/web web=x:2`:                                      `skein -n shop set image deploy/web web=x:2`,
+		`skein exec web -- sh -n`:                                                 `skein -n shop exec web -- sh -n`,
+		`"skein describe pod/web-1 -n other" shows why`:                           `"skein describe pod/web-1 -n other" shows why`,
+		`skein -n other get pods`:                                                 `skein -n other get pods`,
+		`skein get pods -A`:                                                       `skein get pods -A`,
+		`"skein describe node/n1", "skein annotate namespace shop a=b"`:           `"skein describe node/n1", "skein annotate namespace shop a=b"`,
+		`"skein node rm n1"; skein status`:                                        `"skein node rm n1"; skein status`,
+		`set by anna (skein scale); use another command, such as "skein restart"`: `set by anna (skein scale); use another command, such as "skein restart"`,
+		`skein apply -f compose.yaml --prune`:                                     `skein apply -f compose.yaml --prune`, // apply finds the namespace itself
+		`see the annotation skein.dev/config of skein`:                            `see the annotation skein.dev/config of skein`,
 	} {
 		s := &Session{DefaultNamespace: "default", Cluster: &client.Cluster{Namespace: "shop"}}
 		if got := s.Qualify(text); got != want {
