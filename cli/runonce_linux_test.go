@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"strings"
 	"testing"
 )
 
@@ -10,7 +9,7 @@ func TestInterruptRunOnce(t *testing.T) {
 		c := onTerminal(t, newFake(), "run endless --once --image x "+flag)
 		c.waitForText("one line")
 		c.press("\x03")
-		if shown := c.waitForExit(130); !strings.Contains(shown, want) || strings.Contains(shown, "hint:") != (flag == "") {
+		if shown := c.waitForExit(130); !shows(shown, want) || shows(shown, "hint:") != (flag == "") {
 			t.Errorf("the terminal shows:\n%s\nwant %q", shown, want)
 		}
 	}

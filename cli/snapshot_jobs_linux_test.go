@@ -62,7 +62,7 @@ func TestSnapshotRestoreWarnsAboutJobs(t *testing.T) {
 	} {
 		shown := onTerminal(t, newFake(), "snapshot restore "+file+" "+flag).waitForExit(tt.code)
 		want := "warning: job/deleted was unfinished when the snapshot was saved, but may have finished since: " + tt.outcome
-		if !strings.Contains(shown, want) || strings.Count(shown, "warning:") != tt.warnings {
+		if !shows(shown, want) || strings.Count(shown, "warning:") != tt.warnings {
 			t.Errorf("with %q the terminal shows:\n%s\nwant %d warnings, one of them %q", flag, shown, tt.warnings, want)
 		}
 	}

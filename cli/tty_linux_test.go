@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -123,6 +124,13 @@ func (c *console) press(keys string) {
 	}
 }
 
+var whitespace = regexp.MustCompile(`\s+`)
+
+// shows reports whether terminal output contains text, however it was wrapped and indented.
+func shows(output, text string) bool {
+	return strings.Contains(whitespace.ReplaceAllString(output, " "), whitespace.ReplaceAllString(text, " "))
+}
+
 // waitForText reads until the terminal has shown text.
 func (c *console) waitForText(text string) {
 	c.t.Helper()
@@ -130,10 +138,10 @@ func (c *console) waitForText(text string) {
 	if err := c.master.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
 		c.t.Fatal(err)
 	}
-	for !strings.Contains(c.seen.String(), text) {
+	for !shows(c.seen.String(), text) {
 		n, err := c.master.Read(buffer)
 		c.seen.Write(buffer[:n])
-		if err != nil && !strings.Contains(c.seen.String(), text) {
+		if err != nil && !shows(c.seen.String(), text) {
 			c.t.Fatalf("waiting for %q: %v; the terminal shows:\n%q", text, err, c.seen.String())
 		}
 	}
@@ -185,7 +193,7 @@ func TestExecRestoresTerminal(t *testing.T) {
 
 func TestProgressRedraws(t *testing.T) {
 	shown := onTerminal(t, newFake(), "scale deploy/web --replicas 1").waitForExit(0)
-	if !strings.Contains(shown, "\x1b[2K") {
+	if !shows(shown, "\x1b[2K") {
 		t.Errorf("nothing was redrawn: %q", shown)
 	}
 	want := "deployment/web scaled to 1\npod/web-1 is ready on n1\ndeployment/web: 1 of 1 ready\n"
@@ -198,7 +206,7 @@ func TestInterruptWait(t *testing.T) {
 	c := onTerminal(t, newFake(), "scale deploy/late --replicas 1")
 	c.waitForCall("Await")
 	c.press("\x03")
-	if shown := c.waitForExit(130); !strings.Contains(shown, "skein: stopped waiting for deployment/late; the change continues in the background") {
+	if shown := c.waitForExit(130); !shows(shown, "skein: stopped waiting for deployment/late; the change continues in the background") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
@@ -207,7 +215,7 @@ func TestInterruptDeleteOmitsDescribeHint(t *testing.T) {
 	c := onTerminal(t, newFake(), "delete deploy/late")
 	c.waitForCall("Await")
 	c.press("\x03")
-	if shown := c.waitForExit(130); !strings.Contains(shown, "stopped waiting for") || strings.Contains(shown, "skein describe") {
+	if shown := c.waitForExit(130); !shows(shown, "stopped waiting for") || shows(shown, "skein describe") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
@@ -216,7 +224,7 @@ func TestInterruptDrainSuggestsUncordon(t *testing.T) {
 	c := onTerminal(t, newFake(), "drain slow")
 	c.waitForText("is cordoned")
 	c.press("\x03")
-	if shown := c.waitForExit(130); !strings.Contains(shown, "the change continues in the background") || !strings.Contains(shown, `"skein node uncordon slow" cancels the drain`) {
+	if shown := c.waitForExit(130); !shows(shown, "the change continues in the background") || !shows(shown, `"skein node uncordon slow" cancels the drain`) {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
@@ -227,7 +235,7 @@ func TestInterruptDrainWithoutLeader(t *testing.T) {
 	c := onTerminal(t, f, "drain n1")
 	c.waitForText("waiting for a leader")
 	c.press("\x03")
-	if shown := c.waitForExit(130); !strings.Contains(shown, "no leader accepted the request") || strings.Contains(shown, "continues") {
+	if shown := c.waitForExit(130); !shows(shown, "no leader accepted the request") || shows(shown, "continues") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }
@@ -239,7 +247,7 @@ func TestInterruptWatchIsSilent(t *testing.T) {
 	c.waitForCall("watching")
 	c.waitForText("web-1")
 	c.press("\x03")
-	if shown := c.waitForExit(130); strings.Contains(shown, "skein:") {
+	if shown := c.waitForExit(130); shows(shown, "skein:") {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }

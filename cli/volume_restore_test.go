@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/skein-dev/skein/cli/internal/clitest"
@@ -25,7 +24,7 @@ func TestVolumeRestoreConfirmsOtherClaim(t *testing.T) {
 				c.waitForText("another claim, default/shop as of 2026-12-20T03:00:00Z. Type yes to replace the data: ")
 				c.press(tt.answer)
 			}
-			if shown := c.waitForExit(tt.code); !strings.Contains(shown, tt.want) || tt.answer == "" && strings.Contains(shown, "Type yes") {
+			if shown := c.waitForExit(tt.code); !shows(shown, tt.want) || tt.answer == "" && shows(shown, "Type yes") {
 				t.Errorf("the terminal shows:\n%s\nwant %q", shown, tt.want)
 			}
 		})
@@ -43,7 +42,7 @@ func TestInterruptVolumeRestore(t *testing.T) {
 			c := onTerminal(t, f, "volume restore "+heldClaim+" "+clitest.BackupFile(t, "default/"+heldClaim)+" --replace")
 			c.waitForCall("all data was sent")
 			c.press("\x03")
-			if shown := c.waitForExit(130); !strings.Contains(shown, want) || !strings.Contains(shown, "hint: skein volume describe diary") {
+			if shown := c.waitForExit(130); !shows(shown, want) || !shows(shown, "hint: skein volume describe diary") {
 				t.Errorf("the terminal shows:\n%s\nwant %q", shown, want)
 			}
 		})
