@@ -228,6 +228,9 @@ func resolveTarget(ctx context.Context, cluster *client.Cluster, arg string) (*s
 	if selector == "" && output.Field(object, "kind") == "Job" {
 		selector = spec.LabelJobName + "=" + ref.GetName()
 	}
+	if selector == "" && resource.LookupKind(kind).Name == "Service" {
+		return nil, nil, clierr.Usage("specify a Pod or deploy/NAME instead", "%s has no selector, so it has no Pods to forward to", arg)
+	}
 	if selector == "" {
 		return nil, nil, clierr.Usage("specify a Pod, deploy/NAME or svc/NAME", "%s is not a Pod or a workload", arg)
 	}
