@@ -243,7 +243,11 @@ func (d *description) state(name string, s *corev1.ContainerState) {
 		d.put(name, text)
 	case s.Terminated != nil:
 		t := s.Terminated
-		text := fmt.Sprintf("exited %s: %s, exit code %d", d.since(t.FinishedAt), kind.OrNone(t.Reason), t.ExitCode)
+		text := "exited"
+		if !t.FinishedAt.IsZero() {
+			text += " " + d.since(t.FinishedAt)
+		}
+		text += fmt.Sprintf(": %s, exit code %d", kind.OrNone(t.Reason), t.ExitCode)
 		if t.Signal != 0 {
 			text += fmt.Sprintf(", signal %d", t.Signal)
 		}

@@ -25,6 +25,7 @@ func TestDescribeContainerLifecycle(t *testing.T) {
 	for _, want := range []string{
 		"Init containers", "side", "as a sidecar", "sleep 1s", "Never; Restart if its exit code is in [42 43]",
 		"read from /var/why", "the end of the log", "GET / on port 80", "exec bye", "SIGQUIT", "container app has exited once, most recently with exit code 3 (Error)",
+		"exited: Error, exit code 3", // no finish time
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("output does not contain %q:\n%s", want, text)
