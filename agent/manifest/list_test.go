@@ -52,7 +52,7 @@ func TestListErrorLocation(t *testing.T) {
 		"another kind":    {"apiVersion: apps/v1\n  kind: Deployment", "apiVersion: v1\n  kind: Pod", "x.yaml:12: items[1].kind: a DeploymentList cannot contain other kinds"},
 		"an unknown list": {"DeploymentList", "DeploymntList", `x.yaml:2: kind: unknown kind "Deploymnt"`},
 		"another version": {"apps/v1\nkind: D", "v1\nkind: D", `x.yaml:1: apiVersion: "v1" is not a valid apiVersion for kind DeploymentList`},
-		"untyped List":    {"apps/v1\nkind: DeploymentList", "v1\nkind: List", "x.yaml:5: items[0].kind: is missing"},
+		"untyped List":    {"apps/v1\nkind: DeploymentList", "v1\nkind: List", "x.yaml:5: items[0].kind: is required"},
 		"twice":           {"{name: b}", "{name: a}", `x.yaml:11: items[1]: deployment "a" is specified twice, first on line 5`},
 	}
 	for name, tt := range tests {

@@ -253,7 +253,7 @@ func (p *parser) document(doc *value) {
 		val  *value
 	}{{"kind", kindField}, {"apiVersion", version}} {
 		if f.val == nil || f.val.shape != text || f.val.text == "" {
-			p.errorf(doc.line, f.name, "every object needs apiVersion and kind, for example apps/v1 and Deployment", "is missing")
+			p.errorf(doc.line, f.name, "every object needs apiVersion and kind, for example apps/v1 and Deployment", "is required")
 			return
 		}
 	}

@@ -323,7 +323,7 @@ func TestClusterScopedNamespaceIgnored(t *testing.T) {
 
 func TestParseReportsAllDocuments(t *testing.T) {
 	_, err := Parse("x.yaml", []byte("kind: Pod\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\njust text\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: C}\n"), "")
-	want := `x.yaml:1: apiVersion: is missing
+	want := `x.yaml:1: apiVersion: is required
 x.yaml:7: namespace "a" is specified twice, first on line 3
 x.yaml:11: expected an object with apiVersion and kind, got the string "just text"
 x.yaml:15: namespace "C": metadata.name: "C": a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character`
@@ -355,7 +355,7 @@ func TestParseInputLimits(t *testing.T) {
 		"a billion laughs":           {bomb, "contains more than 20000 values"},
 		"recursive alias":            {"a: &a [*a]", "is nested more than 50 levels deep"},
 		"trailing content":           {"{a: b}\n{c: d}\n", "invalid JSON"},
-		"content after document end": {"a: b\n...\nc: d\n", "is missing"},
+		"content after document end": {"a: b\n...\nc: d\n", "is required"},
 		"invalid UTF-8":              {"a: \xff", "is not valid UTF-8"},
 		"nothing":                    {"# nothing\n", "contains no objects"},
 	}
