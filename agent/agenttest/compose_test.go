@@ -5,6 +5,7 @@ package agenttest
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -16,7 +17,9 @@ import (
 
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/cli"
+	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
+	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
@@ -62,7 +65,7 @@ services:
 	apply("first", "populated from "+filepath.Join(dir, "data")+": 1 file, ", "deployment/web created")
 	apply("again", "deployment/web unchanged")
 	write("data/two.txt", "two")
-	apply("with another file in the directory", "deployment/web unchanged", "1 changed")
+	apply("with another file in the directory", "deployment/web unchanged", "updated from "+filepath.Join(dir, "data")+": 1 file")
 }
 
 // A database migration must not run again because a newer build applies the file, or because the
@@ -183,6 +186,16 @@ type plainDriver struct{ *containertest.Driver }
 func (plainDriver) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
+}
+
+// CopyOut reports a missing file with the real driver's error type, which the API server passes on
+// to the client. "skein apply" relies on that to recognize a new file.
+func (d plainDriver) CopyOut(ctx context.Context, id container.ID, src string, w io.Writer) ([]string, error) {
+	notices, err := d.Driver.CopyOut(ctx, id, src, w)
+	if err != nil && !errors.Is(err, container.ErrNotFound) {
+		err = &runc.CopyError{Text: err.Error()}
+	}
+	return notices, err
 }
 
 // localNetwork is the simulated network with a real Unix socket.
