@@ -46,7 +46,7 @@ func TestReporterShowsFailureOutputOnce(t *testing.T) {
 	if err := reporter.Report(Progress{Lines: []string{apps.LastOutput("q", "c", []string{"a", "b"})}}); err != nil { // same output from another Pod
 		t.Fatal(err)
 	}
-	want := []string{"pod/p: container c has ended with exit code 1 (Error)", "pod/p: last output of container c:\n  a\n  b"}
+	want := []string{"pod/p: container c has exited with exit code 1 (Error)", "pod/p: last output of container c:\n  a\n  b"}
 	if diff := cmp.Diff(want, lines); diff != "" {
 		t.Errorf("lines (-want +got):\n%s", diff)
 	}

@@ -407,9 +407,9 @@ func (o *Overview) faultTolerance() string {
 	n, impaired := o.Survives, strings.Join(o.impaired, ", ")
 	switch {
 	case o.Leader == "" && impaired != "":
-		return "no quorum: too few are reachable and able to write; " + impaired
+		return "no quorum: too few voters are reachable and able to write; " + impaired
 	case o.Leader == "":
-		return "no quorum: too few can reach each other"
+		return "no quorum: too few voters can reach each other"
 	case n == 0 && len(o.Nodes) < 3:
 		return "tolerates no failures: at least three nodes are required"
 	case n == 0 && impaired != "":

@@ -317,8 +317,8 @@ func TestServicesAreRestoredWithTheirAddressPool(t *testing.T) {
 	b := old.mustExport("")
 	for name, c := range map[string]struct{ existing, address, warning string }{
 		"new cluster":   {"", "192.0.2.10", ""},
-		"another pool":  {fmt.Sprintf(pool, "198.51.100.10"), "", "192.0.2.10, which is in no AddressPool"},
-		"taken address": {fmt.Sprintf(pool+service, lan, "other", "default"), "", "192.0.2.10, which service default/other has"},
+		"another pool":  {fmt.Sprintf(pool, "198.51.100.10"), "", "192.0.2.10, which is not in any AddressPool"},
+		"taken address": {fmt.Sprintf(pool+service, lan, "other", "default"), "", "192.0.2.10, which is used by service default/other"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := start(t)

@@ -93,7 +93,7 @@ func TestApplyConflictsWithScale(t *testing.T) {
 	for _, dry := range []bool{true, false} {
 		_, _, err := applyAll(w, &skeinv1.ApplyRequest{DryRun: dry}, apitest.WebManifest)
 		info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
-		want := `t.yaml:6: deployment "web": spec.replicas: is 5 since root@n1 (skein scale) set it 0s ago, the manifest says 2; nothing was changed`
+		want := `t.yaml:6: deployment "web": spec.replicas: is 5 (set by root@n1 (skein scale), 0s ago), but the manifest specifies 2; nothing was changed`
 		if connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.HasSuffix(justNow(err), want) || !strings.Contains(info.GetHint(), "--force") {
 			t.Errorf("got %v (%s)\nwant %s", err, info.GetHint(), want)
 		}
@@ -169,7 +169,7 @@ func TestDiff(t *testing.T) {
 			t.Errorf("the diff does not contain %q:\n%s", want, web.GetDiff())
 		}
 	}
-	if len(web.GetConflicts()) != 1 || !strings.Contains(web.GetConflicts()[0], "spec.replicas: is 5 since root@n1 (skein scale)") {
+	if len(web.GetConflicts()) != 1 || !strings.Contains(web.GetConflicts()[0], "spec.replicas: is 5 (set by root@n1 (skein scale)") {
 		t.Errorf("conflicts: %q", web.GetConflicts())
 	}
 	if got := secret.GetDiff(); !strings.Contains(got, "-  password: (19 bytes)\n+  password: (changed, 17 bytes)\n") || strings.Contains(got, "canary") {
@@ -224,7 +224,7 @@ func TestConflictHidesSecretValues(t *testing.T) {
 	}
 	_, _, err = applyAll(w, &skeinv1.ApplyRequest{}, apitest.SecretManifest)
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
-	if want := `secret "db": data.password: is a value of 17 bytes since root@n1 (curl) set it 0s ago, the manifest says a value of 19 bytes`; !strings.Contains(justNow(err), want) || strings.Contains(err.Error(), "canary") {
+	if want := `secret "db": data.password: is a value of 17 bytes (set by root@n1 (curl), 0s ago), but the manifest specifies a value of 19 bytes`; !strings.Contains(justNow(err), want) || strings.Contains(err.Error(), "canary") {
 		t.Errorf("got %v\nwant %s", err, want)
 	}
 }

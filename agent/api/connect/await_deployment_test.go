@@ -19,7 +19,7 @@ import (
 func TestAwaitReportsRolloutOutcome(t *testing.T) {
 	t.Parallel()
 	output := "pod/web-x: last output of container web:\n  starting\n  no database"
-	probe := "pod/web-x: last answers to the probe of container web:\n  GET http://10.64.0.2:8080/: connection refused"
+	probe := "pod/web-x: last probe results of container web:\n  GET http://10.64.0.2:8080/: connection refused"
 	hint := `for details, run "skein explain deploy/web"`
 	retryHint := hint + `; retry with "skein rollout undo deploy/web --to-revision 3"`
 	failed := "revision 3 was rolled back to revision 2: pod web-x, container web has ended twice, last with exit code 1 (Error)"

@@ -124,8 +124,8 @@ func TestDrainReportsBlockers(t *testing.T) {
 		wantErr string
 	}{
 		"not blocked":         {50, evictedFor(core.EvictionBlock{}), backend.ExitPending, "1 of 1 Pod still on n2 after"},
-		"blocked by a budget": {50, evictedFor(core.BlockByBudgets([]string{"web"}, false)), backend.ExitPending, "pod/web-1 cannot move: the budget web needs it"},
-		"blocked permanently": {60_000, evictedFor(core.BlockByBudgets([]string{"web"}, true)), backend.ExitUnsafe, "it can never leave: the budget web needs it"},
+		"blocked by a budget": {50, evictedFor(core.BlockByBudgets([]string{"web"}, false)), backend.ExitPending, "pod/web-1 cannot move: the disruption budget web does not allow its eviction"},
+		"blocked permanently": {60_000, evictedFor(core.BlockByBudgets([]string{"web"}, true)), backend.ExitUnsafe, "it can never leave: the disruption budget web does not allow its eviction"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)

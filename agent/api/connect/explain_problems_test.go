@@ -64,7 +64,7 @@ func TestExplainReportsCurrentControllerFailure(t *testing.T) {
 			Reason:         step.reason, Message: "too many bytes", LastTimestamp: metav1.NewTime(p.Server.Cfg.Now().Add(-step.age)),
 		})
 		text, err := p.Explain("deploy", "web")
-		if err != nil || strings.Contains(text, "too many bytes") != step.want || strings.Contains(text, "Nothing about it") == step.want {
+		if err != nil || strings.Contains(text, "too many bytes") != step.want || strings.Contains(text, "No problems found") == step.want {
 			t.Errorf("after %+v: got %v and\n%s", step, err, text)
 		}
 	}

@@ -30,7 +30,7 @@ func TestExplainFailedStatefulSetUpdate(t *testing.T) {
 			LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error"}},
 		}}
 	})
-	wantExplanation(w, "sts", "db0", "pod/db0-0, the first of the new version", "skein rollout undo sts/db0", "may have changed the data")
+	wantExplanation(w, "sts", "db0", "the first updated Pod, pod/db0-0", "skein rollout undo sts/db0", "may have changed the data")
 
 	set.Status.Conditions = []appsv1.StatefulSetCondition{{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: object.ReasonRolledBack, Message: "revision 2 was rolled back"}}
 	w.Put(set)

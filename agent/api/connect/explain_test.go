@@ -52,8 +52,8 @@ func TestExplainUsesPodRecord(t *testing.T) {
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", RestartCount: 1}}
 	})
 	putPod(w, "unwritten", 80, true, nil)
-	wantExplanation(w, "pod", "web", "ended 2 times, last with exit code 3 (Error)", "after 3.0s", "| out of ideas")
-	wantExplanation(w, "pod", "unwritten", "pod/unwritten runs on n1")
+	wantExplanation(w, "pod", "web", "terminated 2 times, most recently with exit code 3\n  (Error)", "after 3.0s", "| out of ideas")
+	wantExplanation(w, "pod", "unwritten", "pod/unwritten is running on n1")
 }
 
 // The size of a record from a node is limited.
@@ -61,7 +61,7 @@ func TestOversizedRecordIsOmitted(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Records = fakeRecords{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", diagnose.MaxRecord) + `"]}]}}`}
 	putPod(w, "web", 80, true, nil)
-	wantExplanation(w, "pod", "web", "pod/web runs on n1", "Could not get its history from n1", "larger than 1 MB")
+	wantExplanation(w, "pod", "web", "pod/web is running on n1", "Could not get its history from n1", "larger than 1 MB")
 }
 
 func TestExplainUnschedulablePod(t *testing.T) {
@@ -73,11 +73,11 @@ func TestExplainUnschedulablePod(t *testing.T) {
 		}
 		return &scheduling.Refusal{Nodes: 2, Reasons: []scheduling.Reason{{Filter: scheduling.Cordoned, Nodes: 2}}, Change: "uncordon n1 to make it fit"}, true
 	}
-	wantExplanation(w, "pod", "web", "0 of 2 nodes can take it", "2 nodes  cordoned", "uncordon n1")
+	wantExplanation(w, "pod", "web", "0 of 2 nodes can run it", "2 nodes  cordoned", "uncordon n1")
 	w.Server.Cfg.Refusal = func(state.Key) (*scheduling.Refusal, bool) {
 		return &scheduling.Refusal{Reasons: []scheduling.Reason{{Filter: scheduling.OverQuota, Detail: "its quota is used up"}}, Change: "raise it"}, true
 	}
-	wantExplanation(w, "pod", "web", "Why it waits: its quota is used up", "The smallest change: raise it")
+	wantExplanation(w, "pod", "web", "Why it is pending: its quota is used up", "Smallest fix: raise it")
 }
 
 func TestExplainDeletedPodShowsReplacement(t *testing.T) {
@@ -85,7 +85,7 @@ func TestExplainDeletedPodShowsReplacement(t *testing.T) {
 	putPod(w, "new", 80, true, func(p *corev1.Pod) {
 		object.RecordReplacedPod(p, object.ReplacedPod{Pod: "old", Node: "n2", Reason: object.ReasonNodeLost, Why: "n1 missed its heartbeats", At: time.Now()})
 	})
-	wantExplanation(w, "pod", "old", "pod/new runs on n1", "It runs instead of pod/old", "n1 missed its heartbeats")
+	wantExplanation(w, "pod", "old", "pod/new is running on n1", "It replaces pod/old", "n1 missed its heartbeats")
 	_, err := w.Explain("pod", "never")
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
@@ -106,7 +106,7 @@ func TestExplainDeploymentPicksFailingPod(t *testing.T) {
 		owned(p)
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImagePull", Message: "no such image"}}}}
 	})
-	wantExplanation(w, "deploy", "web", "pod/ill is on n1", "container c does not run: ErrImagePull", "no such image")
+	wantExplanation(w, "deploy", "web", "pod/ill is on n1", "container c is not running: ErrImagePull", "no such image")
 }
 
 func TestExplainNodeShowsThrottles(t *testing.T) {
@@ -114,7 +114,7 @@ func TestExplainNodeShowsThrottles(t *testing.T) {
 	w.Server.Cfg.Throttles = func() []backend.Throttle {
 		return []backend.Throttle{{Name: "node", Node: "n1", Until: time.Now().Add(time.Minute), Why: "n1 came and went"}, {Name: "node", Node: "n2", Why: "n2 came and went"}}
 	}
-	wantExplanation(w, "node", "n1", "What the leader holds back", "n1 came and went")
+	wantExplanation(w, "node", "n1", "Delayed by the leader", "n1 came and went")
 	if text, _ := w.Explain("node", "n1"); strings.Contains(text, "n2 came") {
 		t.Errorf("the explanation mentions another node:\n%s", text)
 	}
@@ -130,9 +130,9 @@ func TestExplainNodeWithoutLeader(t *testing.T) {
 	n.Name, n.UID = "n2", "n2"
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}}
 	w.Put(n)
-	wantExplanation(w, "node", "n2", "node/n2 is ready, since")
+	wantExplanation(w, "node", "n2", "node/n2 has been ready since")
 	w.Consensus.SetLeader("")
-	wantExplanation(w, "node", "n2", "node/n2 was last known ready, since", "no leader", "it does not answer n1")
+	wantExplanation(w, "node", "n2", "last known state: node/n2 has been ready since", "no leader", "it is unreachable from n1")
 }
 
 func TestExplainJSONAndUnsupportedKind(t *testing.T) {

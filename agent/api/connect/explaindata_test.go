@@ -24,7 +24,7 @@ func TestExplainClaimShowsReplicas(t *testing.T) {
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
-	wantExplanation(w, "pvc", "data", "What other nodes have of it", "n2: 120m old, 500B in 3 files")
+	wantExplanation(w, "pvc", "data", "Replicas on other nodes", "n2: 120m old, 500B in 3 files")
 }
 
 func TestExplainSuggestsUndelete(t *testing.T) {

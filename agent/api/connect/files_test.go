@@ -78,7 +78,7 @@ func TestDeleteKeepGoing(t *testing.T) {
 	for _, f := range out.GetFailures() {
 		got = append(got, f.GetMessage())
 	}
-	want := `a, b, configmap "ghost" not found in namespace default, the namespace "default" is always there`
+	want := `a, b, configmap "ghost" not found in namespace default, namespace "default" cannot be deleted`
 	if strings.Join(got, ", ") != want {
 		t.Errorf("got %q\nwant %s", got, want)
 	}

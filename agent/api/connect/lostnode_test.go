@@ -101,7 +101,7 @@ func TestStatusWithoutLeaderNamesHungDisk(t *testing.T) {
 	t.Parallel()
 	w := threeVoters(t, time.Time{}, core.ReasonDiskHangs)
 	w.Consensus.SetLeader("")
-	if text := statusText(w); !strings.Contains(text, "(no quorum: too few are reachable and able to write; n3: its disk is hung)") {
+	if text := statusText(w); !strings.Contains(text, "(no quorum: too few voters are reachable and able to write; n3: its disk is hung)") {
 		t.Errorf("unexpected status:\n%s", text)
 	}
 }

@@ -29,8 +29,8 @@ spec:
 func TestApplyWarnsAboutUnknownTargetPort(t *testing.T) {
 	t.Parallel()
 	for target, problem := range map[string]string{
-		"8080": "", "http": "", "8000": "port 80 leads to the target port 8000, which no Pod has that it selects: they have 8080",
-		"web": "port 80 leads to the target port web, which no Pod has that it selects: they have http",
+		"8080": "", "http": "", "8000": "port 80 targets port 8000, which none of the selected Pods declares: they have 8080",
+		"web": "port 80 targets port web, which none of the selected Pods declares: they have http",
 	} {
 		w := apitest.Start(t)
 		out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(portsManifest, "TARGET", target, 1))})
@@ -53,7 +53,7 @@ func TestApplyWarnsWhenDeploymentRemovesPort(t *testing.T) {
 	w.MustApply(good)
 	_, deployment, _ := strings.Cut(good, "---\n")
 	out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(deployment, "name: http, ", "", 1))})
-	if err != nil || len(out.GetWarnings()) != 1 || !strings.Contains(out.GetWarnings()[0], "service/web: port 80 leads to the target port http") {
+	if err != nil || len(out.GetWarnings()) != 1 || !strings.Contains(out.GetWarnings()[0], "service/web: port 80 targets port http") {
 		t.Errorf("got %v and warnings %q", err, out.GetWarnings())
 	}
 }
@@ -61,7 +61,7 @@ func TestApplyWarnsWhenDeploymentRemovesPort(t *testing.T) {
 func TestExplainServiceWithoutPods(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(strings.Replace(portsManifest, "TARGET", "8000", 1))
-	wantExplanation(w, "service", "web", "selects 0 Pods", "no Pod has the labels that it selects")
+	wantExplanation(w, "service", "web", "selects 0 Pods", "no Pod matches its selector")
 }
 
 func TestExplainServiceShowsNetworkPolicies(t *testing.T) {
@@ -82,7 +82,7 @@ kind: NetworkPolicy
 metadata: {name: others}
 spec: {podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress]}
 `)
-	wantExplanation(w, "service", "web", "nobody, by networkpolicy/closed")
+	wantExplanation(w, "service", "web", "none, because of networkpolicy/closed")
 	if text, _ := w.Explain("service", "web"); strings.Contains(text, "others") {
 		t.Errorf("the explanation mentions a policy for other Pods:\n%s", text)
 	}

@@ -35,7 +35,7 @@ func TestApplyReportsAllErrorsAtOnce(t *testing.T) {
 	before := w.Consensus.Store().Index()
 	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, monitorManifest)
 	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
-	for _, want := range []string{"spec.schedulerName", "the kind Widget of example.com/v1", `namespace "nowhere" not found`, "hostPath volumes (daemonset/monitor: spec.template.spec.volumes[0].hostPath)"} {
+	for _, want := range []string{"spec.schedulerName", "kind Widget in example.com/v1", `namespace "nowhere" not found`, "hostPath volumes (daemonset/monitor: spec.template.spec.volumes[0].hostPath)"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q not found in:\n%v", want, err)
 		}
@@ -54,7 +54,7 @@ func TestApplyAllowUnsupported(t *testing.T) {
 		t.Fatalf("got %q, %v", result, err)
 	}
 	warnings := strings.Join(out.GetWarnings(), "\n")
-	for _, want := range []string{"m is left out", "spec.schedulerName: is not supported, and left out"} {
+	for _, want := range []string{"m was skipped", "spec.schedulerName: is not supported and was skipped"} {
 		if !strings.Contains(warnings, want) {
 			t.Errorf("%q not found in:\n%s", want, warnings)
 		}

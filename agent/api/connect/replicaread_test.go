@@ -132,7 +132,7 @@ func TestStatusShowsUnstoredDiskPressure(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := "node n1 takes no new Pods (DiskReadOnly): the disk of /data is read-only"; !strings.Contains(out.GetText(), want) {
+	if want := "node n1 accepts no new Pods (DiskReadOnly): the disk of /data is read-only"; !strings.Contains(out.GetText(), want) {
 		t.Errorf("status does not contain %q:\n%s", want, out.GetText())
 	}
 }

@@ -27,7 +27,7 @@ func TestServiceWithoutEndpointsIsReported(t *testing.T) {
 	}{
 		{"valid", "", "", ""},
 		{"wrong selector", "selector: {app: web}", "selector: {app: wbe}", "no Pod or workload matches its selector app=wbe; did you mean deployment/web, whose Pods have app=web?"},
-		{"wrong port", "targetPort: http", "targetPort: web", "port 80 leads to the target port web"},
+		{"wrong port", "targetPort: http", "targetPort: web", "port 80 targets port web"},
 		{"scaled to zero", "spec:\n  selector: {match", "spec:\n  replicas: 0\n  selector: {match", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestNoServiceWarningIfMoreFollows(t *testing.T) {
 		if out, err = w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(deployment)}); err != nil {
 			t.Fatal(err)
 		}
-		if warnings := strings.Join(out.GetWarnings(), "\n"); !strings.Contains(warnings, "port 80 leads to the target port web") {
+		if warnings := strings.Join(out.GetWarnings(), "\n"); !strings.Contains(warnings, "port 80 targets port web") {
 			t.Errorf("last apply: got warnings %q, want one about the Service's port", warnings)
 		}
 	}

@@ -66,7 +66,7 @@ func TestServiceAddressesAndPortsAreUnique(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Apply(apitest.NodePortService("thief", ", clusterIP: "+one.Spec.ClusterIP)); err == nil || !strings.Contains(err.Error(), "is service default/one's") {
+	if _, err := w.Apply(apitest.NodePortService("thief", ", clusterIP: "+one.Spec.ClusterIP)); err == nil || !strings.Contains(err.Error(), "is already used by service default/one") {
 		t.Errorf("address in use: got %v", err)
 	}
 }
@@ -77,7 +77,7 @@ func TestNodePortCannotBeAgentPort(t *testing.T) {
 		w.Put(peer.NewNode(name, name, netip.MustParseAddrPort("192.0.2.9:30021"), name, time.Now()))
 	}
 	manifest := "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30021}]}}"
-	if _, err := w.Apply(manifest); err == nil || !strings.Contains(err.Error(), "the node port 30021/TCP is node n2's") {
+	if _, err := w.Apply(manifest); err == nil || !strings.Contains(err.Error(), "node port 30021/TCP is already used by node n2") {
 		t.Errorf("agent port: got %v", err)
 	}
 	for _, name := range []string{"n2", "n3"} {

@@ -40,8 +40,8 @@ func TestExplainGroupsPendingPods(t *testing.T) {
 	w := apitest.New(t)
 	putQuotaBlockedSet(w)
 	text, _ := w.Explain("rs", "w")
-	wantText(w, text, "3 Pods wait for this reason: it and pod/waits-1, pod/waits-2 The smallest change for one of them: raise it to 3")
-	wantExplanation(w, "pod", "waits-0", "The smallest change: raise it to 3")
+	wantText(w, text, "3 Pods are pending for this reason: this one and pod/waits-1, pod/waits-2 Smallest fix for one of them: raise it to 3")
+	wantExplanation(w, "pod", "waits-0", "Smallest fix: raise it to 3")
 }
 
 func TestExplainAutoscalerShortfall(t *testing.T) {
@@ -59,14 +59,14 @@ func TestExplainAutoscalerShortfall(t *testing.T) {
 	}}}
 	w.Put(a)
 	text, _ := w.Explain("hpa", "w")
-	wantText(w, text, "at 6 replicas, of 1 to 10; 2 of 6 ready pod/waits-0 waits for a node")
-	wantText(w, text, "Why it waits: the quota is full 3 Pods wait")
+	wantText(w, text, "at 6 replicas (range 1 to 10); 2 of 6 ready pod/waits-0 has been waiting for a node")
+	wantText(w, text, "Why it is pending: the quota is full 3 Pods are pending")
 
 	out, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "hpa", Name: "w"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantText(w, out.GetText(), `Replicas: 6, from 1 to 10; 2 ready ("skein explain hpa/w" says why) Metric: cpu: 48% per Pod (target 50%) Events:`)
+	wantText(w, out.GetText(), `Replicas: 6 (min 1, max 10); 2 ready (run "skein explain hpa/w" for details) Metric: cpu: 48% per Pod (target 50%) Events:`)
 }
 
 func TestExplainAutoscalerNamesHungDisk(t *testing.T) {
@@ -82,7 +82,7 @@ func TestExplainAutoscalerNamesHungDisk(t *testing.T) {
 	a.UID, a.Status.CurrentReplicas = "hpa", 2
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "ReplicaSet", Name: "w"}
 	w.Put(a)
-	wantExplanation(w, "hpa", "w", "node n1, where pod/starts is: its disk hangs")
+	wantExplanation(w, "hpa", "w", "node n1, which runs pod/starts: its disk is not responding")
 }
 
 func TestNodePodCountExcludesFinishedPods(t *testing.T) {

@@ -58,14 +58,14 @@ func TestPodRemainingOnTaintedNodeIsReported(t *testing.T) {
 			evict(p)
 			core.SetEvictionBlock(p, core.BlockByRoom("0/3 nodes fit"))
 		},
-		"no other node takes its replacement: 0/3 nodes fit": func(w *apitest.World, p *corev1.Pod) {
+		"its replacement fits on no other node: 0/3 nodes fit": func(w *apitest.World, p *corev1.Pod) {
 			evict(p)
 			next := &corev1.Pod{ObjectMeta: inDefault("next")}
 			next.OwnerReferences = p.OwnerReferences
 			next.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "0/3 nodes fit"}}
 			w.Put(next)
 		},
-		"the volume of its claim data is on this node": func(_ *apitest.World, p *corev1.Pod) {
+		"the volume of claim data is on this node": func(_ *apitest.World, p *corev1.Pod) {
 			p.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 			core.SetPodVolumes(p, map[string]core.PodVolume{"data": {ID: "v"}})
 		},
@@ -82,7 +82,7 @@ func TestPodRemainingOnTaintedNodeIsReported(t *testing.T) {
 			wantText(w, statusText(w), "pod default/rs-0 remains on n1 despite a taint that it does not tolerate: "+reason)
 			for kind, name := range map[string]string{"rs": "rs", "node": "n1"} {
 				text, _ := w.Explain(kind, name)
-				wantText(w, text, "Why pod/rs-0 stays on n1, whose taint it does not tolerate "+reason)
+				wantText(w, text, "Why pod/rs-0 remains on n1 despite a taint that it does not tolerate "+reason)
 			}
 			w.Server.Cfg.Records = fakeRecords{}
 			text, err := w.Explain("pod", "rs-0")
@@ -120,18 +120,18 @@ func TestApplyWarnsAboutIneffectiveFields(t *testing.T) {
 		return "{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {" + name + ": 0}}}"
 	}
 	for manifest, want := range map[string]string{
-		antiAffinity(corev1.LabelTopologyZone): `so that keeps no Pods apart; set it on each node: "skein label node NAME topology.kubernetes.io/zone=VALUE"`,
+		antiAffinity(corev1.LabelTopologyZone): `so the rule does not keep Pods apart; set it on each node: "skein label node NAME topology.kubernetes.io/zone=VALUE"`,
 		antiAffinity("rakc"):                   "did you mean rack?",
 		antiAffinity("rack"):                   "",
-		spread("DoNotSchedule"):                "pod/p: no node has the label row, the topologyKey of its topologySpreadConstraints, so its Pods will wait",
+		spread("DoNotSchedule"):                "pod/p: no node has the label row, the topologyKey of its topologySpreadConstraints, so its Pods will stay pending",
 		spread("ScheduleAnyway"):               "",
 
 		pod("nodeSelector: {kubernetes.io/os: Linux}"):      "did you mean kubernetes.io/os=linux?",
 		pod("nodeSelector: {beta.kubernetes.io/os: linux}"): "",
 
-		pod("initContainers: [{name: i, image: i, resources: {requests: {memory: 256m}}}]"): "m means thousandths, here of a byte; write 256Mi",
+		pod("initContainers: [{name: i, image: i, resources: {requests: {memory: 256m}}}]"): "the suffix m means thousandths of a byte; use 256Mi",
 
-		quota("count/deployment"):       "count/deployment bounds nothing, as a namespace has no objects of that name; did you mean count/deployments.apps?",
+		quota("count/deployment"):       "count/deployment has no effect because there is no namespaced resource with that name; did you mean count/deployments.apps?",
 		quota("count/job.batch"):        "did you mean count/jobs.batch?",
 		quota("count/secrts"):           "did you mean count/secrets?",
 		quota("count/deployments.apps"): "",
@@ -148,7 +148,7 @@ func TestApplyWarnsAboutIneffectiveFields(t *testing.T) {
 
 func TestMilliByteMemoryLimitIsRejected(t *testing.T) {
 	_, err := apitest.New(t).Apply("{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i, resources: {limits: {memory: 256m}}}]}}")
-	if got := apitest.Hint(err); !strings.Contains(got, "m means thousandths, here of a byte; write 256Mi") {
+	if got := apitest.Hint(err); !strings.Contains(got, "the suffix m means thousandths of a byte; use 256Mi") {
 		t.Errorf("got %v, with the hint %q", err, got)
 	}
 }

@@ -65,9 +65,9 @@ func TestStatusReportsStuckRollout(t *testing.T) {
 			p.Web.Status.UpdatedReplicas = 1
 			p.Put(p.Web)
 			got := statusText(p.World)
-			want := "deployment default/web: its rollout does not get on; new-a: no luck (" + reason + ")"
+			want := "deployment default/web: rollout is stuck; new-a: no luck (" + reason + ")"
 			if reason == "CrashLoopBackOff" {
-				want = "deployment default/web: its rollout does not get on; new-a: container web has ended once, last with exit code 1 (Error)"
+				want = "deployment default/web: rollout is stuck; new-a: container web has exited once, most recently with exit code 1 (Error)"
 			}
 			if strings.Contains(got, want) != stuck || strings.Contains(got, "deployment default/web: ") != stuck {
 				t.Errorf("want reported = %t:\n%s", stuck, got)
@@ -88,7 +88,7 @@ func setConfigMissing(p *apitest.Rollout, ready int32) {
 	p.Put(p.Web)
 }
 
-const missingMap = `ConfigMap "c1" is not there, so no new revision can be made`
+const missingMap = `cannot create a new revision: ConfigMap "c1" is missing`
 
 func TestStatusNamesMissingConfigMap(t *testing.T) {
 	t.Parallel()

@@ -97,7 +97,7 @@ func TestStatusListsRemainsOnEachNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, node := range []string{"n1", "n2"} {
-		for _, want := range []string{"node " + node + " has what it held", `delete it with "skein volume rm data -n default --remains ` + node + `"`} {
+		for _, want := range []string{"node " + node + " still has the data that it held", `delete it with "skein volume rm data -n default --remains ` + node + `"`} {
 			if n := strings.Count(status.GetText(), want); n != 1 {
 				t.Errorf("status contains %q %d times, want 1:\n%s", want, n, status.GetText())
 			}
@@ -121,7 +121,7 @@ func TestStatusExplainsRecoveryAfterNodeRemoval(t *testing.T) {
 			copies:      []storage.VolumeReplica{{Node: "n2"}},
 			quarantined: []storage.QuarantinedData{{Node: "n1", Name: "owner-1", Generation: 1, Since: copiedAt.Add(time.Hour), Written: copiedAt}, {Node: "n2", Name: "owner-0"}},
 			want: []string{
-				"there is no complete replica", "node n1 has what it held when it was lost, last written to at 2026-03-01 12:00:00 UTC",
+				"there is no complete replica", "node n1 still has the data that it held when it was lost, last written at 2026-03-01 12:00:00 UTC",
 				`"skein volume failover data -n default --remains n1 --node-is-off"`, `"skein volume backup data FILE -n default --remains n1"`,
 			},
 		},
@@ -198,10 +198,10 @@ func TestExplainWorkloadShowsNodeProblems(t *testing.T) {
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	})
 	for want, conditions := range map[string][]corev1.NodeCondition{
-		"Nothing about it wants explaining": {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskSlow, Status: corev1.ConditionFalse}},
-		"its disk hangs":                    {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: core.ReasonDiskHangs}},
-		"its disk is read-only":             {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskReadOnly, Status: corev1.ConditionTrue}},
-		"it is not ready":                   {{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonAgentGone}},
+		"No problems found":          {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskSlow, Status: corev1.ConditionFalse}},
+		"its disk is not responding": {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: core.ReasonDiskHangs}},
+		"its disk is read-only":      {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskReadOnly, Status: corev1.ConditionTrue}},
+		"it is not ready":            {{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonAgentGone}},
 	} {
 		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u"}, Status: corev1.NodeStatus{Conditions: conditions}})
 		text, err := w.Explain("deployment", "web")

@@ -148,7 +148,7 @@ func TestRebootIsRecorded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if mentioned := strings.Contains(text, "its machine was started again"); mentioned != (i == 2) {
+		if mentioned := strings.Contains(text, "the host rebooted"); mentioned != (i == 2) {
 			t.Errorf("after report %d: reboot mentioned = %t\n%s", i+1, mentioned, text)
 		}
 	}

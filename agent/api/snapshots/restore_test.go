@@ -269,7 +269,7 @@ func TestRestoredDeploymentStartsWithLastServedRevision(t *testing.T) {
 		want    string
 		action  string
 	}{
-		"stuck rollout":             {map[int64]bool{1: true, 2: true}, 0, "web:2", "created with revision 2, which was complete last: revision 3 was not"},
+		"stuck rollout":             {map[int64]bool{1: true, 2: true}, 0, "web:2", "created with revision 2, the last complete one; revision 3 was incomplete when the snapshot was saved"},
 		"rolled back":               {map[int64]bool{1: true, 2: true}, 3, "web:2", "created with revision 2, "},
 		"newest revision complete":  {map[int64]bool{2: true, 3: true}, 0, "web:3", "created"},
 		"no revision ever complete": {nil, 0, "web:3", "created"},

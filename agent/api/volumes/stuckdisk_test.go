@@ -112,7 +112,7 @@ func TestMoveReportsHungDisk(t *testing.T) {
 	setCondition(core.NodeDiskSlow, core.ReasonDiskHangs)
 	progress, err := c.moveProgress(claim, "n2")
 	if err != nil || !progress.GetDone() || !strings.Contains(progress.GetError(), "the disk of node n1 is hung") ||
-		!strings.Contains(progress.GetHint(), "cut the power of node n1") || !strings.Contains(progress.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
+		!strings.Contains(progress.GetHint(), "power off node n1") || !strings.Contains(progress.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
 		t.Errorf("hung disk: got %v, %v", progress, err)
 	}
 }

@@ -31,9 +31,9 @@ type EvictionBlock struct {
 // BlockByBudgets returns the block caused by the named PodDisruptionBudgets. permanent means that
 // they will never allow the eviction.
 func BlockByBudgets(names []string, permanent bool) EvictionBlock {
-	text := "the disruption budget " + strings.Join(names, ", ") + " requires it"
+	text := "the disruption budget " + strings.Join(names, ", ") + " does not allow its eviction"
 	if permanent {
-		return EvictionBlock{BlockedPermanently, permanentPrefix + text + ", and it must stop before its replacement is created"}
+		return EvictionBlock{BlockedPermanently, permanentPrefix + text + ", and its replacement cannot be created until it stops"}
 	}
 	return EvictionBlock{BlockedByBudget, text}
 }

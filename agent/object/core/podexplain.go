@@ -126,7 +126,7 @@ func explainPending(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	case r != nil:
 		e.Add("waiting", e.Now, fmt.Sprintf("Why it is pending: 0 of %s can run it", kind.Count(r.Nodes, "node")), refusals(r)...)
 	case known:
-		e.Add("waiting", e.Now, "Why it is pending: a node is now available, so it will be scheduled shortly")
+		e.Add("waiting", e.Now, "It will be scheduled shortly: a node that can run it is now available")
 	case recorded != "":
 		e.Add("waiting", e.Now, "Why it is pending, according to the last leader", kind.OneLine(recorded))
 	}

@@ -43,11 +43,11 @@ func MissingTargetPorts(s *corev1.Service, selected []*corev1.PodSpec) []string 
 			continue
 		}
 		slices.Sort(named)
-		declared := "they declare no named ports"
+		declared := "they have no named ports"
 		if named = slices.Compact(named); len(named) > 0 {
-			declared = "they declare " + strings.Join(named[:min(len(named), 5)], ", ")
+			declared = "they have " + strings.Join(named[:min(len(named), 5)], ", ")
 		}
-		out = append(out, fmt.Sprintf("port %d targets port %s, which none of the selected Pods has: %s", port.Port, port.TargetPort.String(), declared))
+		out = append(out, fmt.Sprintf("port %d targets port %s, which none of the selected Pods declares: %s", port.Port, port.TargetPort.String(), declared))
 	}
 	return out
 }

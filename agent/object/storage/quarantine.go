@@ -64,9 +64,9 @@ func QuarantinedOn(all []QuarantinedData, node string) (last *QuarantinedData) {
 // Text describes the data for use in messages.
 func (a *QuarantinedData) Text() string {
 	if a.Written.IsZero() {
-		return "node " + a.Node + " has its data from before it was lost, written before " + a.Since.UTC().Format(timeLayout)
+		return "node " + a.Node + " still has the data that it held when it was lost, written before " + a.Since.UTC().Format(timeLayout)
 	}
-	return "node " + a.Node + " has its data from before it was lost, last written at " + a.Written.UTC().Format(timeLayout)
+	return "node " + a.Node + " still has the data that it held when it was lost, last written at " + a.Written.UTC().Format(timeLayout)
 }
 
 // timeLayout is the format of times in messages.

@@ -217,7 +217,7 @@ func TestStoreBucketFailures(t *testing.T) {
 		hint    string
 	}{
 		"refuses":        {refuse("AccessDenied", http.StatusForbidden), "access key"},
-		"quota exceeded": {refuse("QuotaExceeded", http.StatusForbidden), "make room"},
+		"quota exceeded": {refuse("QuotaExceeded", http.StatusForbidden), "free up space"},
 		"aborted upload": {handler: func(w http.ResponseWriter, r *http.Request, store http.Handler) {
 			if strings.HasSuffix(r.URL.Path, archiveExt) && r.Method != http.MethodGet {
 				panic(http.ErrAbortHandler)

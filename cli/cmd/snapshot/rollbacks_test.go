@@ -44,7 +44,7 @@ func TestSnapshotWarnsAboutRollbacks(t *testing.T) {
 	if n := len(rollbacks.created(applied("created"))); n != 1 {
 		t.Errorf("got %d warnings for a recreated Deployment, want 1", n)
 	}
-	for _, action := range []string{"unchanged", "created with revision 2, which was complete last"} {
+	for _, action := range []string{"unchanged", "created with revision 2, the last complete one"} {
 		if n := len(rollbacks.created(applied(action))); n != 0 {
 			t.Errorf("%s: got %d warnings, want 0", action, n)
 		}

@@ -93,7 +93,7 @@ func TestScaleUpReportsDataAgeAfterWeek(t *testing.T) {
 		w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("1Gi"))
 		w.Advance(10 * time.Second)
 		for _, row := range w.Store.List(object.KindEvent, "", "") {
-			const want = "pod db-1 takes up the data of persistentvolumeclaim data-db-1, last used 7 days ago"
+			const want = "pod db-1 reuses the data of persistentvolumeclaim data-db-1, last used 7 days ago"
 			if e := leadertest.Decode[corev1.Event](w, row); e.Reason == "OldData" && e.Message == want {
 				return
 			}

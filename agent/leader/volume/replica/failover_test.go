@@ -264,7 +264,7 @@ func TestFailoverToRemains(t *testing.T) {
 		time.Sleep(time.Minute)
 		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		var refused *store.Error
-		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" has its data from before it was lost") ||
+		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" still has the data that it held when it was lost") ||
 			!strings.Contains(refused.Hint, "--remains "+first+" --node-is-off") || !strings.Contains(refused.Hint, "volume backup data FILE") {
 			t.Fatalf("unexpected error: %+v", err)
 		}

@@ -161,7 +161,7 @@ func TestJobWithMissingImageFails(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutJob("migrate", "app:missing")
 		w.Advance(3 * time.Second)
-		if c := batch.JobCondition(w.Job("migrate"), batch.JobStuck); c.Reason != "ImagePullBackOff" || !strings.Contains(c.Message, "no such image") {
+		if c := batch.JobCondition(w.Job("migrate"), batch.JobStuck); c.Reason != "ImagePullBackOff" || !strings.Contains(c.Message, "image or tag not found") {
 			t.Errorf("unexpected Stuck condition: reason %q, message %q", c.Reason, c.Message)
 		}
 		w.Advance(11 * time.Minute)
