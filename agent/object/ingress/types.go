@@ -1,0 +1,144 @@
+// Package ingress defines the kinds that configure the router: Ingress and IngressClass from
+// Kubernetes, and skein's Router, Site and TLSCertificate.
+//
+// Users write Ingresses, IngressClasses and the Router. The leader resolves them into one Site per
+// host name and obtains a TLSCertificate for each Site that needs one. Nodes read only the Router,
+// the Sites and the TLSCertificates.
+package ingress
+
+import (
+	"net/netip"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/internal/route"
+)
+
+// Format is the stored format that introduced the kinds in this package.
+const Format = 12
+
+// The router's identity. SystemNamespace also holds the Secrets with the keys of TLSCertificates.
+const (
+	SystemNamespace = "skein-system"
+	Controller      = "skein.dev/router" // in an IngressClass's spec.controller
+	RouterName      = "default"          // the name of the only Router
+)
+
+// AnnotationTLS on an Ingress selects the issuer for all of its hosts: "auto", "acme" or "local".
+// "off" disables automatic certificates.
+const AnnotationTLS = "skein.dev/tls"
+
+// A Router holds the cluster-wide settings of the router. If it does not exist, the zero value
+// applies.
+type Router struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+	Spec              RouterSpec `json:"spec"`
+}
+
+// RouterSpec is the specification of a Router.
+type RouterSpec struct {
+	// Address is an address from an AddressPool. If it is empty, the router listens on all
+	// addresses of every node.
+	Address string `json:"address,omitempty"`
+	// TrustedProxies lists the addresses and CIDR blocks whose X-Forwarded headers are used.
+	TrustedProxies []string `json:"trustedProxies,omitempty"`
+	// ProxyProtocol lists the addresses and CIDR blocks that send a PROXY protocol header.
+	ProxyProtocol []string     `json:"proxyProtocol,omitempty"`
+	AccessLog     bool         `json:"accessLog,omitempty"`
+	SharedHosts   []SharedHost `json:"sharedHosts,omitempty"`
+	ACME          ACME         `json:"acme,omitzero"`
+}
+
+// A SharedHost lets several namespaces define rules for one host.
+type SharedHost struct {
+	Host       string   `json:"host"`
+	Namespaces []string `json:"namespaces"`
+}
+
+// ACME selects the certificate authority for public names.
+type ACME struct {
+	// Directory is the URL of the CA's ACME directory. The default is Let's Encrypt. The value
+	// "local" makes the cluster's own CA issue all certificates.
+	Directory string `json:"directory,omitempty"`
+	Email     string `json:"email,omitempty"`
+	// CABundle holds additional PEM certificates to trust when connecting to Directory.
+	CABundle string `json:"caBundle,omitempty"`
+}
+
+// A Site is the resolved configuration for one host name. The leader writes it, and it exists as
+// long as an Ingress has a rule for the host.
+type Site struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+	Spec              SiteSpec `json:"spec"`
+}
+
+// SiteSpec is the specification of a Site.
+type SiteSpec struct {
+	// Host is a lowercase name, a wildcard such as "*.example.com", or route.AnyHost.
+	Host string `json:"host"`
+	// Owner is the namespace that claimed the host first.
+	Owner string       `json:"owner"`
+	Rules []route.Rule `json:"rules"`
+	// Secret is the "namespace/name" of the user's own certificate.
+	Secret string `json:"secret,omitempty"`
+	// Issuer requests a TLSCertificate for Host. It is empty if Secret is set or the host has no TLS.
+	Issuer Issuer `json:"issuer,omitempty"`
+}
+
+// An Issuer is a source of certificates.
+type Issuer string
+
+// The issuers.
+const (
+	IssuerAuto  Issuer = "auto" // IssuerLocal for private names, and IssuerACME for others
+	IssuerACME  Issuer = "acme"
+	IssuerLocal Issuer = "local" // the cluster's own CA
+)
+
+// A TLSCertificate is the certificate that the cluster maintains for one host name.
+type TLSCertificate struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+	Spec              TLSCertificateSpec   `json:"spec"`
+	Status            TLSCertificateStatus `json:"status,omitzero"`
+}
+
+// TLSCertificateSpec is the specification of a TLSCertificate.
+type TLSCertificateSpec struct {
+	Host   string `json:"host"`   // route.AnyHost for the router's default certificate
+	Issuer Issuer `json:"issuer"` // IssuerACME or IssuerLocal
+}
+
+// TLSCertificateStatus describes the current certificate and the order in progress.
+type TLSCertificateStatus struct {
+	// Secret is the "namespace/name" of the certificate and its key. It is empty until one is issued.
+	Secret    string      `json:"secret,omitempty"`
+	NotAfter  metav1.Time `json:"notAfter,omitzero"`
+	RenewTime metav1.Time `json:"renewTime,omitzero"`
+	Challenge *Challenge  `json:"challenge,omitempty"`
+	// Error is the reason why the last order failed. It is cleared when an order succeeds.
+	Error       string      `json:"error,omitempty"`
+	NextAttempt metav1.Time `json:"nextAttempt,omitzero"`
+	// Addresses are those that Host resolved to before the last order.
+	Addresses []netip.Addr `json:"addresses,omitempty"`
+}
+
+// A Challenge is a pending ACME challenge, which every node answers. Its values are not secret.
+type Challenge struct {
+	Token            string `json:"token"`
+	KeyAuthorization string `json:"keyAuthorization"`
+}
+
+// SiteName returns the name of the Site and of the TLSCertificate for a host. An underscore stands
+// for the wildcard and for route.AnyHost, because no host name contains one.
+func SiteName(host string) string {
+	switch {
+	case host == route.AnyHost:
+		return "_"
+	case host[0] == '*':
+		return "_" + host[1:]
+	}
+	return host
+}
