@@ -56,6 +56,12 @@ func (p *peers) Records(node string) skeinv1connect.ExplainPeerServiceClient {
 		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
 }
 
+// Router returns a client for the HTTP router on node.
+func (p *peers) Router(node string) skeinv1connect.RouterPeerServiceClient {
+	return skeinv1connect.NewRouterPeerServiceClient(connect.NewClient(
+		connecthttp.NewTransport(p.http, "http://"+node, connecthttp.WithReadMaxBytes(maxResponseBytes))))
+}
+
 // Layers returns a client for the image transfers on node.
 func (p *peers) Layers(node string) skeinv1connect.LayerServiceClient {
 	return skeinv1connect.NewLayerServiceClient(connect.NewClient(

@@ -148,6 +148,8 @@ func (NoPeers) Inside(string) skeinv1connect.InsidePeerServiceClient {
 
 func (NoPeers) Layers(string) skeinv1connect.LayerServiceClient { return nil }
 
+func (NoPeers) Router(string) skeinv1connect.RouterPeerServiceClient { return nil }
+
 func (NoPeers) Records(string) skeinv1connect.ExplainPeerServiceClient { return nil }
 
 func (NoPeers) Images(string) skeinv1connect.ImagePeerServiceClient { return nil }

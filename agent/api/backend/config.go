@@ -61,6 +61,7 @@ type Peers interface {
 	Inside(node string) skeinv1connect.InsidePeerServiceClient
 	Layers(node string) skeinv1connect.LayerServiceClient
 	Records(node string) skeinv1connect.ExplainPeerServiceClient
+	Router(node string) skeinv1connect.RouterPeerServiceClient
 	Images(node string) skeinv1connect.ImagePeerServiceClient
 	Storage(node string) skeinv1connect.StoragePeerServiceClient
 	Transport() http.RoundTripper // for URLs of the form http://<node>/…
@@ -139,6 +140,7 @@ type Config struct {
 	Restores     RestorePlacer
 	Copies       VolumeCopies // nil if this agent does not replicate volumes
 	DataPlane    DataPlane
+	Router       Router // may be nil
 	Images       Images
 	ImageManager ImageManager
 	// Pulls returns the image pulls in progress on this node, and a channel that signals when one

@@ -284,7 +284,8 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 		if c.Type == corev1.NodeNetworkUnavailable && core.PodNetworkOf(&corev1.Node{Status: status}) == "" {
 			continue // the node was downgraded and would never clear it
 		}
-		if !found && !core.BlocksNewPods(c.Type) && c.Reason != core.ReasonPrerequisiteMissing { // the node clears these by omitting them
+		// The node clears its own conditions by omitting them.
+		if !found && !core.BlocksNewPods(c.Type) && c.Reason != core.ReasonPrerequisiteMissing && c.Type != core.NodeRouterReady {
 			status.Conditions = append(status.Conditions, c)
 		}
 	}

@@ -56,6 +56,7 @@ func (s *Server) RegisterNodes(server *connect.Server) {
 	skeinv1connect.RegisterPeerServiceHandler(server, &peerHandler{Server: s})
 	skeinv1connect.RegisterSourceServiceHandler(server, &sourceHandler{Server: s})
 	skeinv1connect.RegisterExplainPeerServiceHandler(server, &ExplainPeerHandler{Server: s})
+	skeinv1connect.RegisterRouterPeerServiceHandler(server, &routerHandler{Server: s})
 }
 
 // RegisterJoin registers the service for joining nodes.

@@ -29,6 +29,10 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 				title = "Why it is not ready: its agent is down"
 			}
 			e.Add("unready", since, title, kind.OneLine(c.Message))
+		case c.Type == NodeRouterReady:
+			if why := RouterProblem(n); why != "" {
+				e.Add("router", since, "Why it does not serve Ingresses: "+c.Reason, why)
+			}
 		case c.Reason == ReasonPrerequisiteMissing:
 			e.Add("prerequisite", since, "Missing host prerequisite: "+string(c.Type), c.Message)
 		case c.Status == corev1.ConditionTrue:

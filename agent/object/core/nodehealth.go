@@ -20,6 +20,7 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 			if cond.Status == corev1.ConditionTrue && NodeStatus(node) == "Ready" {
 				out = append(out, fmt.Sprintf("node %s fails the network self-test (see \"skein doctor net\"): %s", node.Name, cond.Message))
 			}
+		case cond.Type == NodeRouterReady: // reported below, because it does not affect Pods
 		case cond.Type == NodeDiskSlow && cond.Status == corev1.ConditionTrue:
 			out = append(out, fmt.Sprintf("node %s accepts no new Pods while enough other nodes are healthy (%s): %s", node.Name, cond.Type, cond.Message))
 		case cond.Type != corev1.NodeReady && cond.Status == corev1.ConditionTrue:
@@ -31,6 +32,9 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 	}
 	if len(out) == 0 && node.Spec.Unschedulable {
 		out = append(out, fmt.Sprintf(`node %s is cordoned and accepts no new Pods; undo with "skein node uncordon %s"`, node.Name, node.Name))
+	}
+	if why := RouterProblem(node); why != "" {
+		out = append(out, fmt.Sprintf("node %s does not serve Ingresses: %s", node.Name, why))
 	}
 	return kind.Health{Problems: append(out, prerequisiteProblems(node)...)}
 }
