@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/policy"
@@ -49,6 +50,12 @@ const (
 	KindNetworkPolicy         = "NetworkPolicy"
 	KindResolvedNetworkPolicy = "Selection" // internal
 	KindPodDisruptionBudget   = "PodDisruptionBudget"
+
+	KindIngress        = "Ingress"
+	KindIngressClass   = "IngressClass"
+	KindRouter         = "Router"
+	KindSite           = "Site" // internal
+	KindTLSCertificate = "TLSCertificate"
 
 	KindResourceQuota = "ResourceQuota"
 	KindLimitRange    = "LimitRange"
@@ -92,12 +99,14 @@ const (
 //	   backup schedules with Sunday as the last weekday (7, fri-sun) or a nonstandard descriptor spelling (@Daily);
 //	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims;
 //	   the compose.skein.dev/* Pod annotations, which older nodes ignore;
-//	   Services that forward all ports; Compose networks, links and Pod host names
+//	   Services that forward all ports; Compose networks, links and Pod host names;
+//	   Ingress, IngressClass, Router, Site and TLSCertificate
 const FormatNewest = 12
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
 var kinds = slices.Concat(workloads, []*Kind{
 	networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),
+	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
 	networking.ResolvedNetworkPolicyKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
@@ -196,7 +205,6 @@ func Nearest(word string) string {
 // unsupportedAliases maps alternative names to the unsupported Kubernetes kinds that they stand
 // for.
 var unsupportedAliases = map[string]string{
-	"ing": "Ingress", "ingresses": "Ingress",
 	"gtw": "Gateway", "gc": "GatewayClass", "csr": "CertificateSigningRequest",
 	"crd": "CustomResourceDefinition",
 }
@@ -239,16 +247,14 @@ const NotSupportedYet = "not supported yet"
 // LaterKinds maps the Kubernetes kinds that are planned but not supported yet to a suggested
 // alternative.
 var LaterKinds = map[string]string{
-	"Ingress":        "use a Service of type NodePort for now",
-	"IngressClass":   "use a Service of type NodePort for now",
-	"Gateway":        "use a Service of type NodePort for now",
-	"GatewayClass":   "use a Service of type NodePort for now",
-	"HTTPRoute":      "use a Service of type NodePort for now",
-	"GRPCRoute":      "use a Service of type NodePort for now",
+	"Gateway":        "use an Ingress for now",
+	"GatewayClass":   "use an Ingress for now",
+	"HTTPRoute":      "use an Ingress for now",
+	"GRPCRoute":      "use an Ingress for now",
 	"TLSRoute":       "use a Service of type NodePort for now",
 	"TCPRoute":       "use a Service of type NodePort for now",
 	"UDPRoute":       "use a Service of type NodePort for now",
-	"ReferenceGrant": "use a Service of type NodePort for now",
+	"ReferenceGrant": "use an Ingress for now",
 }
 
 // NeverKinds maps the Kubernetes kinds that are not planned to a suggested alternative.
@@ -310,6 +316,8 @@ func RefusedKind(name string) (msg, hint string) {
 		return "events are created by the cluster", `list them with "skein events"`
 	case KindRevision:
 		return "revisions are created by their Deployment, StatefulSet or DaemonSet", "change the workload's template instead"
+	case KindTLSCertificate:
+		return "certificates are created by the cluster", "request one with the annotation " + ingress.AnnotationTLS + ": auto on an Ingress"
 	case KindImage:
 		return "images cannot be created from manifests", `import one with "skein image import FILE.tar"`
 	}

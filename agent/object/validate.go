@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
@@ -98,6 +99,9 @@ func validateMetadata(p *schema.Problems, obj Object) {
 	if _, ok := obj.GetAnnotations()[AnnotationPublish]; ok && k.Name != KindService {
 		p.Hint(schema.Keyed("metadata.annotations", AnnotationPublish), "set it on the Service that selects the Pods", "is only valid on Services")
 	}
+	if _, ok := obj.GetAnnotations()[ingress.AnnotationTLS]; ok && k.Name != KindIngress {
+		p.Hint(schema.Keyed("metadata.annotations", ingress.AnnotationTLS), "set it on the Ingress", "is only valid on Ingresses")
+	}
 	if v, ok := obj.GetAnnotations()[AnnotationConfig]; ok && (k.Name != KindDeployment || v != ConfigLive) {
 		p.Hint(schema.Keyed("metadata.annotations", AnnotationConfig), "remove it to roll out a new revision when a ConfigMap or Secret changes", "%q: must be %q, and is only valid on Deployments", schema.Clip(v), ConfigLive)
 	}
@@ -131,7 +135,7 @@ var knownAnnotations = append([]string{
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
-	networking.AnnotationPodAddresses, networking.AnnotationProbe,
+	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS,
 }, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 
 func validateAnnotations(p *schema.Problems, set map[string]string, path string) {
