@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -29,6 +30,8 @@ func (d *description) others(obj object.Object) error {
 		return d.deployment(o)
 	case *corev1.Node:
 		return d.node(o)
+	case *ingress.TLSCertificate:
+		d.certificate(o)
 	case *object.Revision:
 		d.put("Deployment", kind.OrNone(kind.ControllerName(o)))
 		d.put("Revision", fmt.Sprint(o.Spec.Number))

@@ -7,8 +7,6 @@
 package ingress
 
 import (
-	"net/netip"
-
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/internal/route"
@@ -96,40 +94,6 @@ const (
 	IssuerACME  Issuer = "acme"
 	IssuerLocal Issuer = "local" // the cluster's own CA
 )
-
-// A TLSCertificate is the certificate that the cluster maintains for one host name.
-type TLSCertificate struct {
-	metav1.TypeMeta   `json:",inline"`
-	metav1.ObjectMeta `json:"metadata,omitempty"`
-	Spec              TLSCertificateSpec   `json:"spec"`
-	Status            TLSCertificateStatus `json:"status,omitzero"`
-}
-
-// TLSCertificateSpec is the specification of a TLSCertificate.
-type TLSCertificateSpec struct {
-	Host   string `json:"host"`   // route.AnyHost for the router's default certificate
-	Issuer Issuer `json:"issuer"` // IssuerACME or IssuerLocal
-}
-
-// TLSCertificateStatus describes the current certificate and the order in progress.
-type TLSCertificateStatus struct {
-	// Secret is the "namespace/name" of the certificate and its key. It is empty until one is issued.
-	Secret    string      `json:"secret,omitempty"`
-	NotAfter  metav1.Time `json:"notAfter,omitzero"`
-	RenewTime metav1.Time `json:"renewTime,omitzero"`
-	Challenge *Challenge  `json:"challenge,omitempty"`
-	// Error is the reason why the last order failed. It is cleared when an order succeeds.
-	Error       string      `json:"error,omitempty"`
-	NextAttempt metav1.Time `json:"nextAttempt,omitzero"`
-	// Addresses are those that Host resolved to before the last order.
-	Addresses []netip.Addr `json:"addresses,omitempty"`
-}
-
-// A Challenge is a pending ACME challenge, which every node answers. Its values are not secret.
-type Challenge struct {
-	Token            string `json:"token"`
-	KeyAuthorization string `json:"keyAuthorization"`
-}
 
 // SiteName returns the name of the Site and of the TLSCertificate for a host. An underscore stands
 // for the wildcard and for route.AnyHost, because no host name contains one.
