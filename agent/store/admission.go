@@ -36,6 +36,9 @@ func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row
 	if object.KindOf(obj).Writer == object.RoleAdmin && by.Denied != nil {
 		return nil, by.Denied
 	}
+	if err := checkSystemNamespace(by, object.KeyOf(obj)); err != nil {
+		return nil, err
+	}
 	if err := checkPolicyChange(by, obj, before); err != nil {
 		return nil, err
 	}
@@ -66,6 +69,9 @@ func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row
 	if secret, ok := obj.(*corev1.Secret); ok {
 		if s.cfg.Sealer == nil {
 			return nil, ErrNoSealer
+		}
+		if err := s.checkKeyPair(by, secret, before); err != nil {
+			return nil, err
 		}
 		sealed, err := object.SealSecret(secret, before, s.cfg.Sealer)
 		if err != nil {

@@ -27,6 +27,9 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		out           Result
 		changedConfig map[state.Key]bool // true for the object if its ConfigMap or Secret contents changed
 	)
+	if err := checkSystemNamespace(by, state.Key{Kind: kind.Name, Namespace: namespace, Name: name}); err != nil {
+		return out, nil, err
+	}
 	index, err := s.commitKinds(ctx, kind.Name == object.KindService, func() (*logv1.Txn, error) {
 		row, err := s.Get(kind, namespace, name, name)
 		if err != nil {

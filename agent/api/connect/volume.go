@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -135,8 +136,8 @@ func (c *ClusterHandler) loseVolumes(volumes []*corev1.PersistentVolume) ([]*log
 
 // authorizeDelete checks that the caller may delete an object. Kinds that only administrators may
 // write also require that role to delete, except for the provisioned volumes of deleted claims.
-func (c *ClusterHandler) authorizeDelete(ctx context.Context, kind object.Kind, name string) error {
-	if kind.Writer != object.RoleAdmin {
+func (c *ClusterHandler) authorizeDelete(ctx context.Context, kind object.Kind, namespace, name string) error {
+	if kind.Writer != object.RoleAdmin && !store.IsSystem(state.Key{Kind: kind.Name, Namespace: namespace, Name: name}) {
 		return nil
 	}
 	if row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Name: name}); ok && kind.Name == object.KindPersistentVolume {

@@ -75,7 +75,7 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 	}
 	for _, ref := range refs {
 		kind, _ := object.Lookup(ref.GetKind()) // already resolved
-		if err := c.authorizeDelete(ctx, kind, ref.GetName()); err != nil {
+		if err := c.authorizeDelete(ctx, kind, ref.GetNamespace(), ref.GetName()); err != nil {
 			return nil, err
 		}
 		key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}

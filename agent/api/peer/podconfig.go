@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -128,7 +129,7 @@ func (t *podConfigStream) update() (changed bool, err error) {
 	}
 	for key := range want {
 		row, ok := store.Get(key)
-		if !ok {
+		if !ok || key.Kind == object.KindSecret && ingress.IsKeySecret(key.Namespace, key.Name) {
 			delete(want, key)
 			continue
 		}

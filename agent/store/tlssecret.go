@@ -1,0 +1,47 @@
+package store
+
+import (
+	"bytes"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// IsSystem reports whether key identifies the system namespace or an object in it. That namespace
+// holds the router's private keys, so only administrators may change it.
+func IsSystem(key state.Key) bool {
+	return key.Namespace == ingress.SystemNamespace || key.Kind == object.KindNamespace && key.Name == ingress.SystemNamespace
+}
+
+// checkSystemNamespace must run before an existing object is read, because the result of a write
+// that changes nothing still contains a Secret's values.
+func checkSystemNamespace(by Writer, key state.Key) error {
+	if IsSystem(key) {
+		return by.Denied
+	}
+	return nil
+}
+
+// checkKeyPair rejects a TLS Secret whose key does not match its certificate. Earlier releases
+// stored such Secrets, so they can still be restored, and changed in other ways.
+func (s *Store) checkKeyPair(by Writer, secret *corev1.Secret, before *state.Row) error {
+	if secret.Type != corev1.SecretTypeTLS || by.restoring || !ingress.KeyMismatch(secret.Data) {
+		return nil
+	}
+	if before != nil {
+		old, err := object.OpenSecret(before, s.cfg.Sealer)
+		if err != nil {
+			return err
+		}
+		same := func(key string) bool { return bytes.Equal(old.Data[key], secret.Data[key]) }
+		if same(corev1.TLSCertKey) && same(corev1.TLSPrivateKeyKey) {
+			return nil
+		}
+	}
+	_, problems := ingress.CheckTLSSecret(secret.Data, nil, s.cfg.Now())
+	return errorf(Invalid, "set tls.crt and tls.key together, to a certificate and the key that it was issued for",
+		"%s: %s; nothing was changed", describeKey(object.KeyOf(secret)), problems[0].Message)
+}
