@@ -61,6 +61,9 @@ type Config struct {
 	// RegistryDial, if set, is used instead of the host's network to connect to registries.
 	RegistryDial func(ctx context.Context, network, addr string) (net.Conn, error)
 
+	// PublicCA makes Let's Encrypt the default source of certificates. It is false in labs and tests.
+	PublicCA bool
+
 	EncryptPods bool   // encrypt Pod traffic between nodes; nodes without it become unreachable for Pods
 	PodNetwork  string // an overlay.Mode; defaults to auto
 

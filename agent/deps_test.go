@@ -125,6 +125,10 @@ func TestCLICommandsAreIndependent(t *testing.T) {
 
 // leaderImports lists the allowed dependencies between the packages under agent/leader.
 var leaderImports = map[string][]string{
+	"certificate":            {"cache", "controller", "certificate/acmeclient", "certificate/localca"},
+	"certificate/acmeclient": nil,
+	"certificate/localca":    nil,
+
 	"cache":                nil,
 	"verdict":              nil,
 	"controller":           {"cache"},

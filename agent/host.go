@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
@@ -50,6 +52,8 @@ type Host struct {
 	// Resolv returns a resolv.conf(5) that resolves names as the host does. It is for use in the
 	// host's network namespace if hostNetwork is true, and in a Pod's otherwise.
 	Resolv func(hostNetwork bool) string
+	// LookupIP resolves the names of sites before their certificates are ordered.
+	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// DataPlane opens the host's data plane. upstreams returns the DNS servers for names outside
 	// the cluster.
 	DataPlane func(cfg Config, upstreams func() []string, log *slog.Logger) (DataPlane, error)
@@ -116,6 +120,9 @@ func (h *Host) setDefaults(log *slog.Logger) {
 	}
 	if h.Resolv == nil {
 		h.Resolv = sysinfo.Resolv
+	}
+	if h.LookupIP == nil {
+		h.LookupIP = net.DefaultResolver.LookupNetIP
 	}
 	if h.DataPlane == nil {
 		h.DataPlane = openDataPlane

@@ -8,7 +8,7 @@
 //	leader → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · scheduler · service · volume/* · backupschedule · autopilot · ipam
+//	       → cronjob · scheduler · service · volume/* · backupschedule · certificate · autopilot · ipam
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -30,6 +30,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/autopilot"
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/backupschedule"
+	"github.com/skein-dev/skein/agent/leader/certificate"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/cronjob"
 	"github.com/skein-dev/skein/agent/leader/disruption"
@@ -80,6 +81,8 @@ type Config struct {
 	Backups backup.Runner
 	// ClusterBackups writes the backups of BackupSchedules. If nil, the schedules do not run.
 	ClusterBackups backupschedule.Runner
+	// Certificates gives access to CAs, DNS and the routers. The zero value uses only the local CA.
+	Certificates certificate.Config
 	// Load returns a node's load, from 0 to 1, and whether it is known. If nil, it is never known.
 	Load func(node string) (float64, bool)
 	// DiskUsed returns the used fraction of a node's disk and whether it is known. If nil, it is
@@ -193,6 +196,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 			group.Go(func() error { c.Run(ctx, log); return nil })
 		}
 		group.Go(func() error { return r.health.Run(ctx) })
+		group.Go(func() error { return certificate.New(r.Term, l.cfg.Certificates).Run(ctx) })
 		if l.cfg.ClusterBackups != nil {
 			group.Go(func() error { return backupschedule.New(r.Term, l.cfg.ClusterBackups).Run(ctx) })
 		}

@@ -250,6 +250,8 @@ func config(c *cli.Context) (agent.Config, error) {
 	}
 	if socket := c.String("way-out"); socket != "" {
 		cfg.RegistryDial = lab.Egress(socket)
+	} else {
+		cfg.PublicCA = true
 	}
 	if format != "" {
 		n, err := strconv.ParseUint(format, 10, 32)

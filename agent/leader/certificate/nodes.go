@@ -1,0 +1,133 @@
+package certificate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
+)
+
+const (
+	// challengeTimeout bounds the wait for slow nodes. The CA may not use them at all.
+	challengeTimeout = 10 * time.Second
+	lookupTimeout    = 2 * time.Second
+	// maxDNSRetries limits the attempts between two scheduled ones, for names whose addresses rotate.
+	maxDNSRetries = 3
+	maxAddresses  = 16 // in a status
+)
+
+func (m *Manager) nodes() []*corev1.Node {
+	var nodes []*corev1.Node
+	for _, row := range m.Store.List(object.KindNode, "", "") {
+		if node, err := object.Decode[corev1.Node](row); err == nil { // the cache reports the error
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// present publishes a challenge and waits until the ready nodes answer it. It fails only if none
+// does, which saves a validation that would fail.
+func (w *worker) present(ctx context.Context, challenge *ingress.Challenge) error {
+	if w.cfg.AwaitRouter == nil {
+		return errors.New("no node runs a router to answer the CA's challenge")
+	}
+	index, err := w.setStage(ctx, ingress.OrderCreated, challenge)
+	if err != nil {
+		return err
+	}
+	nodes := slices.DeleteFunc(w.nodes(), func(n *corev1.Node) bool {
+		return core.NodeCondition(n, corev1.NodeReady).Status != corev1.ConditionTrue
+	})
+	if len(nodes) == 0 {
+		return errors.New("no node is ready to answer the CA's challenge")
+	}
+	waitCtx, cancel := context.WithTimeout(ctx, challengeTimeout)
+	defer cancel()
+	errs := make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, node := range nodes {
+		wg.Go(func() { errs[i] = w.cfg.AwaitRouter(waitCtx, node.Name, index) })
+	}
+	wg.Wait()
+	if !slices.Contains(errs, nil) {
+		return fmt.Errorf("no router can answer the CA's challenge: node %s: %w", nodes[0].Name, errs[0])
+	}
+	_, err = w.setStage(ctx, ingress.OrderValidating, challenge)
+	return err
+}
+
+// lookup returns the host's sorted addresses. A name that does not exist has none.
+func (w *worker) lookup(ctx context.Context) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	found, err := w.cfg.Lookup(ctx, w.host)
+	if dnsErr := (*net.DNSError)(nil); err != nil && (!errors.As(err, &dnsErr) || !dnsErr.IsNotFound) {
+		return nil, err
+	}
+	var addresses []netip.Addr
+	for _, addr := range found {
+		addresses = append(addresses, addr.Unmap())
+	}
+	slices.SortFunc(addresses, netip.Addr.Compare)
+	addresses = slices.Compact(addresses)
+	return addresses[:min(len(addresses), maxAddresses)], nil
+}
+
+// checkDNS returns the host's addresses, or previous if the lookup fails, and advice about those
+// that lead elsewhere. It never prevents an order: behind NAT or with split DNS, the CA sees other
+// addresses than the cluster does.
+func (w *worker) checkDNS(ctx context.Context, t target, previous []netip.Addr) (addresses []netip.Addr, advice []string) {
+	if w.cfg.Lookup == nil {
+		return nil, nil
+	}
+	addresses, err := w.lookup(ctx)
+	switch {
+	case err != nil:
+		return previous, []string{"the leader cannot resolve the name: " + clip(err)}
+	case len(addresses) == 0:
+		return nil, []string{w.host + " has no A or AAAA record; add one that points to the cluster"}
+	}
+	own, description := map[string]bool{t.address: true}, "the router's address "+t.address
+	if t.address == "" {
+		description = "one of your nodes"
+		for _, node := range w.nodes() {
+			for _, a := range node.Status.Addresses {
+				own[a.Address] = true
+			}
+		}
+	}
+	for _, addr := range addresses {
+		record := "A"
+		if addr.Is6() {
+			record = "AAAA"
+		}
+		if !own[addr.String()] {
+			advice = append(advice, fmt.Sprintf("%s resolves to %s, which is not %s; change or remove that %s record "+
+				"unless ports 80 and 443 of the address reach the cluster", w.host, addr, description, record))
+		}
+	}
+	return addresses, advice
+}
+
+// dnsChanged reports whether the host has other addresses than at the last attempt.
+func (w *worker) dnsChanged(ctx context.Context, c *ingress.TLSCertificate) bool {
+	addresses, err := w.lookup(ctx)
+	return err == nil && len(addresses) > 0 && !slices.Equal(addresses, c.Status.Addresses)
+}
+
+// dnsInterval returns the time between lookups for a failing name. It is short at first, because
+// users often create the record right after the Ingress.
+func dnsInterval(sinceAttempt time.Duration) time.Duration {
+	return min(max(sinceAttempt/10, 5*time.Second), 5*time.Minute)
+}

@@ -1,0 +1,295 @@
+package certificate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader/certificate/acmeclient"
+	"github.com/skein-dev/skein/agent/leader/certificate/localca"
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/kind"
+)
+
+const (
+	orderTimeout = 3 * time.Minute
+	// The CA is asked for a renewal window this often, so that a revoked certificate is replaced soon.
+	windowInterval = 6 * time.Hour
+	windowTimeout  = 10 * time.Second
+	// saveAttempts limits the attempts to store a certificate, which is lost if all of them fail.
+	saveAttempts = 60
+	maxErrorText = 600
+)
+
+var errOrderTimeout = errors.New("the CA did not complete the order within 3 minutes")
+
+// syncACME orders a certificate if one is due and the limits allow it.
+func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) {
+	impossible := w.impossible(t)
+	c, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
+		w.observe(c, t)
+		if s := &c.Status; impossible != "" {
+			s.Error, s.Ordering = impossible, false
+		} else if !due(c, w.Now()) {
+			clearFailure(s)
+		}
+	})
+	if err != nil || impossible != "" {
+		return maxSleep, err
+	}
+	now := w.Now()
+	if !due(c, now) {
+		if !time.Now().Before(w.nextWindow) {
+			return 0, w.refreshWindow(ctx, t)
+		}
+		return min(c.Status.RenewTime.Sub(now), time.Until(w.nextWindow)), nil
+	}
+	wait := c.Status.NextAttempt.Sub(now)
+	switch {
+	case wait <= 0:
+		w.dnsRetries = 0
+	case c.Status.Postponed != "" || w.cfg.Lookup == nil:
+		return wait, nil
+	case w.dnsRetries < maxDNSRetries && w.dnsChanged(ctx, c):
+		w.dnsRetries++
+	default:
+		return min(wait, dnsInterval(time.Since(w.lastAttempt))), nil
+	}
+	return 0, w.attempt(ctx, t, c)
+}
+
+// impossible returns why no order can succeed, or "".
+func (w *worker) impossible(t target) string {
+	switch {
+	case strings.HasPrefix(w.host, "*"):
+		return "a wildcard certificate requires DNS validation, which is not supported; put your own certificate in a Secret " +
+			"and name it in the Ingress's tls.secretName, or use the local CA with the annotation " + ingress.AnnotationTLS + ": local"
+	case !w.cfg.Public && isLetsEncrypt(t.server.Directory):
+		return `a lab never contacts Let's Encrypt; set the Router's spec.acme.directory to "local" or to your own CA`
+	}
+	return ""
+}
+
+func due(c *ingress.TLSCertificate, now time.Time) bool {
+	return c.Status.Secret == "" || c.Status.Directory != c.Spec.Directory || !now.Before(c.Status.RenewTime.Time)
+}
+
+// acquire waits for one of the slots for talking to a CA. The caller must call release.
+func (m *Manager) acquire(ctx context.Context) error {
+	select {
+	case m.slots <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (m *Manager) release() { <-m.slots }
+
+// refreshWindow moves the renewal to the time that the CA suggests, if it does.
+func (w *worker) refreshWindow(ctx context.Context, t target) error {
+	if err := w.acquire(ctx); err != nil {
+		return err
+	}
+	callCtx, cancel := context.WithTimeout(ctx, windowTimeout)
+	start, end, err := w.cfg.ACME.RenewalWindow(callCtx, t.server, w.current.leaf)
+	cancel()
+	w.release()
+	w.nextWindow = time.Now().Add(windowInterval)
+	if err != nil {
+		w.Log.Debug("no renewal window", "host", w.host, "err", err)
+		return nil
+	}
+	_, _, err = w.update(ctx, nil, func(c *ingress.TLSCertificate) {
+		c.Status.RenewTime = controller.Stamp(windowRenewTime(w.current.leaf, start, end))
+	})
+	return err
+}
+
+// hold returns the limit that forbids an order now, if any.
+func (w *worker) hold(c *ingress.TLSCertificate) hold {
+	h := nameHold(c, w.Now())
+	if h.reason != "" || !isLetsEncrypt(c.Spec.Directory) {
+		return h
+	}
+	var all []*ingress.TLSCertificate
+	for _, row := range w.Store.List(object.KindTLSCertificate, "", "") {
+		if other, err := object.Decode[ingress.TLSCertificate](row); err == nil { // its own worker reports the error
+			all = append(all, other)
+		}
+	}
+	return accountHold(c, all, w.Now())
+}
+
+// attempt orders a certificate and records the outcome. If validation fails, it orders once more
+// with the other challenge type.
+func (w *worker) attempt(ctx context.Context, t target, c *ingress.TLSCertificate) error {
+	if err := w.acquire(ctx); err != nil {
+		return err
+	}
+	defer w.release()
+	if h := w.hold(c); h.reason != "" {
+		_, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
+			c.Status.Ordering, c.Status.Postponed, c.Status.NextAttempt = false, h.reason, controller.Stamp(h.until)
+		})
+		return err
+	}
+	addresses, advice := w.checkDNS(ctx, t, c.Status.Addresses)
+	if _, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
+		s := &c.Status
+		s.Ordering, s.Addresses, s.Advice = true, addresses, advice
+		s.Postponed, s.NextAttempt, s.RetryAfter = "", metav1.Time{}, metav1.Time{}
+	}); err != nil {
+		return err
+	}
+	challenge := cmp.Or(c.Status.ChallengeType, acmeclient.HTTP01)
+	err := w.order(ctx, t, challenge)
+	if other := fallback(err); other != "" {
+		if c, _, readErr := w.read(); readErr == nil && w.hold(c).reason == "" {
+			if second := w.order(ctx, t, other); second == nil {
+				err = nil
+			} else {
+				err = &attemptError{first: err, second: second}
+			}
+		}
+	}
+	w.lastAttempt = time.Now()
+	if err == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return w.fail(ctx, err)
+}
+
+// fallback returns the challenge type to try after err, or "" if the other type would fail too.
+func fallback(err error) string {
+	var refusal *acmeclient.Error
+	switch {
+	case !errors.As(err, &refusal) || refusal.Challenge == "" || refusal.Type == acmeclient.TypeDNS || refusal.Type == acmeclient.TypeCAA:
+		return ""
+	case refusal.Challenge == acmeclient.HTTP01:
+		return acmeclient.TLSALPN01
+	}
+	return acmeclient.HTTP01
+}
+
+// An attemptError holds the errors of both challenge types.
+type attemptError struct{ first, second error }
+
+func (e *attemptError) Error() string { return clip(e.first) + "; then " + clip(e.second) }
+
+// Unwrap lists the later error first, because it may be a rate limit.
+func (e *attemptError) Unwrap() []error { return []error{e.second, e.first} }
+
+// clip makes an error, which may quote a remote server, fit for a status.
+func clip(err error) string {
+	if _, both := err.(*attemptError); both { //nolint:errorlint // never wrapped
+		return err.Error()
+	}
+	return kind.ClipTo(kind.OneLine(err.Error()), maxErrorText)
+}
+
+// fail records a failed attempt and schedules the next one.
+func (w *worker) fail(ctx context.Context, cause error) error {
+	now := w.Now()
+	c, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
+		s := &c.Status
+		s.Ordering, s.Challenge, s.Error = false, nil, clip(cause)
+		s.Failures++
+		s.NextAttempt = controller.Stamp(now.Add(backoff(c, cause, now)))
+		if refusal := (*acmeclient.Error)(nil); errors.As(cause, &refusal) {
+			if !refusal.RetryAfter.IsZero() {
+				wait := min(max(time.Until(refusal.RetryAfter), 5*time.Second), ingress.Week)
+				s.RetryAfter = controller.Stamp(now.Add(wait + time.Second)) // Stamp rounds down
+				s.NextAttempt = s.RetryAfter
+			} else if refusal.Type == acmeclient.TypeRateLimited {
+				s.RetryAfter = controller.Stamp(now.Add(time.Hour))
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	text := strings.Join(append([]string{c.Status.Error}, c.Status.Advice...), "; ")
+	w.Log.Warn("cannot obtain certificate", "host", w.host, "err", text, "retry", c.Status.NextAttempt.Time)
+	w.Events.Eventf(controller.AboutObject(c), corev1.EventTypeWarning, "OrderFailed", "%s", text)
+	return nil
+}
+
+// setStage records how far the last order got, and sets or clears the challenge.
+func (w *worker) setStage(ctx context.Context, stage ingress.OrderStage, challenge *ingress.Challenge) (version uint64, err error) {
+	_, version, err = w.update(ctx, nil, func(c *ingress.TLSCertificate) {
+		if n := len(c.Status.Orders); n > 0 {
+			c.Status.Orders[n-1].Stage, c.Status.Orders[n-1].Time = stage, w.orderTime()
+		}
+		c.Status.Challenge = challenge
+	})
+	return version, err
+}
+
+// orderTime is rounded up, so that an order counts for at least the whole period of a limit.
+func (w *worker) orderTime() metav1.Time { return controller.Stamp(w.Now().Add(time.Second)) }
+
+// order places one order and stores the certificate.
+func (w *worker) order(ctx context.Context, t target, challengeType string) error {
+	if _, err := w.ensureNamespace(); err != nil {
+		return err
+	}
+	account, err := w.accountKey(ctx)
+	if err != nil {
+		return err
+	}
+	key, keyPEM, err := localca.NewKey()
+	if err != nil {
+		return err
+	}
+	req := &acmeclient.Request{Server: t.server, AccountKey: account, Email: t.email, Host: w.host, Key: key, ChallengeType: challengeType}
+	if w.current != nil && w.current.directory == t.server.Directory {
+		req.Replaces = w.current.leaf
+	}
+	finalized := false
+	req.BeforeOrder = func(ctx context.Context) error {
+		_, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
+			order := ingress.Order{Time: w.orderTime(), Directory: t.server.Directory, Stage: ingress.OrderCreated, Renewal: req.Replaces != nil}
+			c.Status.Orders = append(c.Status.Orders, order)
+		})
+		return err
+	}
+	req.BeforeValidate = func(ctx context.Context, token, keyAuthorization string) error {
+		return w.present(ctx, &ingress.Challenge{Token: token, KeyAuthorization: keyAuthorization})
+	}
+	req.BeforeFinalize = func(ctx context.Context) error {
+		_, err := w.setStage(ctx, ingress.OrderFinalized, nil)
+		finalized = err == nil
+		return err
+	}
+	orderCtx, cancel := context.WithTimeoutCause(ctx, orderTimeout, errOrderTimeout)
+	defer cancel()
+	chain, err := w.cfg.ACME.Order(orderCtx, req)
+	if err != nil {
+		if finalized && errors.As(err, new(*acmeclient.Error)) { // the CA has certainly issued nothing
+			_, _ = w.setStage(ctx, ingress.OrderCreated, nil) // on failure, one order too many is counted
+		}
+		return cmp.Or(context.Cause(orderCtx), err)
+	}
+	data := map[string][]byte{corev1.TLSCertKey: chain, corev1.TLSPrivateKeyKey: keyPEM, keyDirectory: []byte(t.server.Directory)}
+	_, problems := ingress.CheckTLSSecret(data, []string{w.host}, w.Now())
+	for _, p := range problems {
+		if p.Fatal || p.Reason == ingress.TLSExpired || p.Reason == ingress.TLSNameNotCovered {
+			return fmt.Errorf("the CA returned an unusable certificate: %s", p.Message)
+		}
+	}
+	for try := 1; ; try++ {
+		err := w.save(ctx, data, func(c *ingress.TLSCertificate) { c.Status.ChallengeType = challengeType })
+		if err == nil || try == saveAttempts || !sleep(ctx, time.Second) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,153 @@
+package certificate
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/net/publicsuffix"
+
+	"github.com/skein-dev/skein/agent/leader/certificate/acmeclient"
+	"github.com/skein-dev/skein/agent/object/ingress"
+)
+
+// Limits on orders, in addition to TLSCertificate.OrderLimit. Each is below that of Let's Encrypt,
+// which is given in the comment.
+const (
+	hourlyFailures = 4   // failed validations per name and hour (5)
+	hourlyOrders   = 12  // orders per name and hour, so that one name cannot use up accountOrders
+	accountOrders  = 250 // orders per account and accountPeriod (300)
+	accountPeriod  = 3 * time.Hour
+	domainOrders   = 45 // certificates for new names per registered domain and week (50)
+)
+
+// A hold is a limit that has been reached. The zero value means none.
+type hold struct {
+	until  time.Time
+	reason string
+}
+
+func (h hold) or(other hold) hold {
+	if other.until.After(h.until) {
+		return other
+	}
+	return h
+}
+
+// limit returns a hold if n or more of the orders match and are less than period old.
+func limit(orders []ingress.Order, now time.Time, n int, period time.Duration, reason string, match func(ingress.Order) bool) hold {
+	var times []time.Time
+	for _, o := range orders {
+		if match(o) && now.Sub(o.Time.Time) < period {
+			times = append(times, o.Time.Time)
+		}
+	}
+	if len(times) < n {
+		return hold{}
+	}
+	slices.SortFunc(times, time.Time.Compare)
+	return hold{times[len(times)-n].Add(period), fmt.Sprintf(reason, len(times))}
+}
+
+func ordersAt(c *ingress.TLSCertificate, directory string) []ingress.Order {
+	return slices.DeleteFunc(slices.Clone(c.Status.Orders), func(o ingress.Order) bool { return o.Directory != directory })
+}
+
+func anyOrder(ingress.Order) bool { return true }
+
+// nameHold applies the limits for a single name, which hold for every CA.
+func nameHold(c *ingress.TLSCertificate, now time.Time) hold {
+	orders := ordersAt(c, c.Spec.Directory)
+	h := limit(orders, now, c.OrderLimit(), ingress.Week, "%d certificates were issued for this name within a week",
+		func(o ingress.Order) bool { return o.Stage == ingress.OrderFinalized })
+	h = h.or(limit(orders, now, hourlyFailures, time.Hour, "%d validations failed within an hour",
+		func(o ingress.Order) bool { return o.Stage == ingress.OrderValidating }))
+	h = h.or(limit(orders, now, hourlyOrders, time.Hour, "%d orders failed within an hour",
+		func(o ingress.Order) bool { return o.Stage == ingress.OrderCreated }))
+	if c.Status.RetryAfter.After(now) {
+		h = h.or(hold{c.Status.RetryAfter.Time, "the CA asked to retry later"})
+	}
+	return h
+}
+
+// accountHold applies the limits that Let's Encrypt sets across names. all includes c.
+func accountHold(c *ingress.TLSCertificate, all []*ingress.TLSCertificate, now time.Time) hold {
+	domain := registeredDomain(c.Spec.Host)
+	var account, sameDomain []ingress.Order
+	for _, other := range all {
+		orders := ordersAt(other, c.Spec.Directory)
+		if account = append(account, orders...); len(orders) > 0 && registeredDomain(other.Spec.Host) == domain {
+			sameDomain = append(sameDomain, orders...)
+		}
+	}
+	h := limit(account, now, accountOrders, accountPeriod, "the cluster placed %d orders within 3 hours", anyOrder)
+	if c.Status.Directory == c.Spec.Directory { // renewals are exempt
+		return h
+	}
+	return h.or(limit(sameDomain, now, domainOrders, ingress.Week, "%d new names in this domain got a certificate within a week",
+		func(o ingress.Order) bool { return o.Stage == ingress.OrderFinalized && !o.Renewal }))
+}
+
+func registeredDomain(host string) string {
+	if domain, err := publicsuffix.EffectiveTLDPlusOne(host); err == nil {
+		return domain
+	}
+	return host
+}
+
+// isLetsEncrypt reports whether a directory is on one of the servers of Let's Encrypt.
+func isLetsEncrypt(directory string) bool {
+	u, err := url.Parse(directory)
+	return err == nil && strings.HasSuffix(strings.ToLower(strings.TrimSuffix(u.Hostname(), ".")), ".letsencrypt.org")
+}
+
+// pruneOrders removes the orders that no longer count toward any limit, and those that a leader
+// with a wrong clock dated far in the future.
+func pruneOrders(orders []ingress.Order, now time.Time) []ingress.Order {
+	return slices.DeleteFunc(orders, func(o ingress.Order) bool {
+		age := now.Sub(o.Time.Time)
+		return age >= ingress.Week || age >= accountPeriod && o.Stage != ingress.OrderFinalized || age < -24*time.Hour
+	})
+}
+
+// backoff returns the delay after a failed attempt, which c already counts. Outages are retried
+// within an hour and refusals within a day, and both more often around the time of expiry.
+func backoff(c *ingress.TLSCertificate, err error, now time.Time) time.Duration {
+	first, longest := 5*time.Second, time.Hour
+	if refusal := (*acmeclient.Error)(nil); errors.As(err, &refusal) && !refusal.Temporary() {
+		first, longest = time.Hour, 24*time.Hour
+	}
+	if c.Status.Secret != "" {
+		longest = min(longest, max(first, c.Status.NotAfter.Sub(now).Abs()/16))
+	}
+	return min(first<<min(c.Status.Failures-1, 12), longest)
+}
+
+// defaultRenewTime returns a time at which a little more than a third of the lifetime is left.
+func defaultRenewTime(leaf *x509.Certificate) time.Time {
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	end := leaf.NotAfter.Add(-lifetime / 3)
+	return pick(leaf, end.Add(-lifetime/30), end)
+}
+
+// windowRenewTime returns a time in the CA's suggested window that leaves room for retries.
+func windowRenewTime(leaf *x509.Certificate, start, end time.Time) time.Time {
+	latest := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 6)
+	if t := pick(leaf, start, end); t.Before(latest) {
+		return t
+	}
+	return latest
+}
+
+// pick returns a time between start and end. It depends only on the serial number, so renewals are
+// spread out and every leader picks the same time.
+func pick(leaf *x509.Certificate, start, end time.Time) time.Time {
+	h := fnv.New32a()
+	_, _ = h.Write(leaf.SerialNumber.Bytes()) // never fails
+	return start.Add(end.Sub(start) / 1000 * time.Duration(h.Sum32()%1000))
+}
