@@ -217,7 +217,7 @@ var File_skein_v1_explain_proto protoreflect.FileDescriptor
 
 const file_skein_v1_explain_proto_rawDesc = "" +
 	"\n" +
-	"\x16skein/v1/explain.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"Q\n" +
+	"\x16skein/v1/explain.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x13skein/v1/site.proto\"Q\n" +
 	"\x0eExplainRequest\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x12\n" +
 	"\x04json\x18\x02 \x01(\bR\x04json\"H\n" +
@@ -227,10 +227,13 @@ const file_skein_v1_explain_proto_rawDesc = "" +
 	"\x10PodRecordRequest\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\tR\x03uid\"+\n" +
 	"\x11PodRecordResponse\x12\x16\n" +
-	"\x06record\x18\x01 \x01(\fR\x06record2\x96\x01\n" +
+	"\x06record\x18\x01 \x01(\fR\x06record2\xab\x02\n" +
 	"\x0eExplainService\x12;\n" +
 	"\aExplain\x12\x18.skein.v1.ExplainRequest\x1a\x16.skein.v1.TextResponse\x12G\n" +
-	"\rExplainFields\x12\x1e.skein.v1.ExplainFieldsRequest\x1a\x16.skein.v1.TextResponse2Z\n" +
+	"\rExplainFields\x12\x1e.skein.v1.ExplainFieldsRequest\x1a\x16.skein.v1.TextResponse\x12G\n" +
+	"\n" +
+	"CheckSites\x12\x1b.skein.v1.CheckSitesRequest\x1a\x1c.skein.v1.CheckSitesResponse\x12J\n" +
+	"\vListRouters\x12\x1c.skein.v1.ListRoutersRequest\x1a\x1d.skein.v1.ListRoutersResponse2Z\n" +
 	"\x12ExplainPeerService\x12D\n" +
 	"\tPodRecord\x12\x1a.skein.v1.PodRecordRequest\x1a\x1b.skein.v1.PodRecordResponseB\x90\x01\n" +
 	"\fcom.skein.v1B\fExplainProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
@@ -254,18 +257,26 @@ var file_skein_v1_explain_proto_goTypes = []any{
 	(*PodRecordRequest)(nil),     // 2: skein.v1.PodRecordRequest
 	(*PodRecordResponse)(nil),    // 3: skein.v1.PodRecordResponse
 	(*ObjectRef)(nil),            // 4: skein.v1.ObjectRef
-	(*TextResponse)(nil),         // 5: skein.v1.TextResponse
+	(*CheckSitesRequest)(nil),    // 5: skein.v1.CheckSitesRequest
+	(*ListRoutersRequest)(nil),   // 6: skein.v1.ListRoutersRequest
+	(*TextResponse)(nil),         // 7: skein.v1.TextResponse
+	(*CheckSitesResponse)(nil),   // 8: skein.v1.CheckSitesResponse
+	(*ListRoutersResponse)(nil),  // 9: skein.v1.ListRoutersResponse
 }
 var file_skein_v1_explain_proto_depIdxs = []int32{
 	4, // 0: skein.v1.ExplainRequest.object:type_name -> skein.v1.ObjectRef
 	0, // 1: skein.v1.ExplainService.Explain:input_type -> skein.v1.ExplainRequest
 	1, // 2: skein.v1.ExplainService.ExplainFields:input_type -> skein.v1.ExplainFieldsRequest
-	2, // 3: skein.v1.ExplainPeerService.PodRecord:input_type -> skein.v1.PodRecordRequest
-	5, // 4: skein.v1.ExplainService.Explain:output_type -> skein.v1.TextResponse
-	5, // 5: skein.v1.ExplainService.ExplainFields:output_type -> skein.v1.TextResponse
-	3, // 6: skein.v1.ExplainPeerService.PodRecord:output_type -> skein.v1.PodRecordResponse
-	4, // [4:7] is the sub-list for method output_type
-	1, // [1:4] is the sub-list for method input_type
+	5, // 3: skein.v1.ExplainService.CheckSites:input_type -> skein.v1.CheckSitesRequest
+	6, // 4: skein.v1.ExplainService.ListRouters:input_type -> skein.v1.ListRoutersRequest
+	2, // 5: skein.v1.ExplainPeerService.PodRecord:input_type -> skein.v1.PodRecordRequest
+	7, // 6: skein.v1.ExplainService.Explain:output_type -> skein.v1.TextResponse
+	7, // 7: skein.v1.ExplainService.ExplainFields:output_type -> skein.v1.TextResponse
+	8, // 8: skein.v1.ExplainService.CheckSites:output_type -> skein.v1.CheckSitesResponse
+	9, // 9: skein.v1.ExplainService.ListRouters:output_type -> skein.v1.ListRoutersResponse
+	3, // 10: skein.v1.ExplainPeerService.PodRecord:output_type -> skein.v1.PodRecordResponse
+	6, // [6:11] is the sub-list for method output_type
+	1, // [1:6] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
 	1, // [1:1] is the sub-list for extension extendee
 	0, // [0:1] is the sub-list for field type_name
@@ -277,6 +288,7 @@ func file_skein_v1_explain_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
+	file_skein_v1_site_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

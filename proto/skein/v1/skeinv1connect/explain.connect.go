@@ -31,6 +31,10 @@ const (
 	// ExplainServiceExplainFieldsProcedure is the procedure name of the ExplainService's ExplainFields
 	// RPC.
 	ExplainServiceExplainFieldsProcedure = "/skein.v1.ExplainService/ExplainFields"
+	// ExplainServiceCheckSitesProcedure is the procedure name of the ExplainService's CheckSites RPC.
+	ExplainServiceCheckSitesProcedure = "/skein.v1.ExplainService/CheckSites"
+	// ExplainServiceListRoutersProcedure is the procedure name of the ExplainService's ListRouters RPC.
+	ExplainServiceListRoutersProcedure = "/skein.v1.ExplainService/ListRouters"
 	// ExplainPeerServicePodRecordProcedure is the procedure name of the ExplainPeerService's PodRecord
 	// RPC.
 	ExplainPeerServicePodRecordProcedure = "/skein.v1.ExplainPeerService/PodRecord"
@@ -51,6 +55,20 @@ var (
 			Procedure:  ExplainServiceExplainFieldsProcedure,
 		}
 	})
+	explainServiceCheckSitesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainService").Methods().ByName("CheckSites"),
+			Procedure:  ExplainServiceCheckSitesProcedure,
+		}
+	})
+	explainServiceListRoutersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainService").Methods().ByName("ListRouters"),
+			Procedure:  ExplainServiceListRoutersProcedure,
+		}
+	})
 )
 
 // ExplainServiceClient is a client for the skein.v1.ExplainService service.
@@ -60,6 +78,10 @@ type ExplainServiceClient interface {
 	Explain(context.Context, *v1.ExplainRequest) (*v1.TextResponse, error)
 	// ExplainFields describes the manifest fields of a kind.
 	ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error)
+	// CheckSites checks what the requests for a URL, or for the hosts of Ingresses, depend on.
+	CheckSites(context.Context, *v1.CheckSitesRequest) (*v1.CheckSitesResponse, error)
+	// ListRouters returns the state of the HTTP router on each node.
+	ListRouters(context.Context, *v1.ListRoutersRequest) (*v1.ListRoutersResponse, error)
 }
 
 // NewExplainServiceClient constructs a client for the skein.v1.ExplainService service. Multiple
@@ -75,6 +97,10 @@ type ExplainServiceHandler interface {
 	Explain(context.Context, *v1.ExplainRequest) (*v1.TextResponse, error)
 	// ExplainFields describes the manifest fields of a kind.
 	ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error)
+	// CheckSites checks what the requests for a URL, or for the hosts of Ingresses, depend on.
+	CheckSites(context.Context, *v1.CheckSitesRequest) (*v1.CheckSitesResponse, error)
+	// ListRouters returns the state of the HTTP router on each node.
+	ListRouters(context.Context, *v1.ListRoutersRequest) (*v1.ListRoutersResponse, error)
 }
 
 // RegisterExplainServiceHandler registers svc as the skein.v1.ExplainService implementation on
@@ -84,6 +110,8 @@ func RegisterExplainServiceHandler(server *connect.Server, svc ExplainServiceHan
 	server.Register(
 		connect.Method{Spec: explainServiceExplainSpec(), Handler: adapter.explain},
 		connect.Method{Spec: explainServiceExplainFieldsSpec(), Handler: adapter.explainFields},
+		connect.Method{Spec: explainServiceCheckSitesSpec(), Handler: adapter.checkSites},
+		connect.Method{Spec: explainServiceListRoutersSpec(), Handler: adapter.listRouters},
 	)
 }
 
@@ -96,6 +124,14 @@ func (UnimplementedExplainServiceHandler) Explain(context.Context, *v1.ExplainRe
 
 func (UnimplementedExplainServiceHandler) ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ExplainService.ExplainFields is not implemented")
+}
+
+func (UnimplementedExplainServiceHandler) CheckSites(context.Context, *v1.CheckSitesRequest) (*v1.CheckSitesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ExplainService.CheckSites is not implemented")
+}
+
+func (UnimplementedExplainServiceHandler) ListRouters(context.Context, *v1.ListRoutersRequest) (*v1.ListRoutersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ExplainService.ListRouters is not implemented")
 }
 
 type explainServiceClient struct {
@@ -113,6 +149,22 @@ func (c *explainServiceClient) Explain(ctx context.Context, req *v1.ExplainReque
 func (c *explainServiceClient) ExplainFields(ctx context.Context, req *v1.ExplainFieldsRequest) (*v1.TextResponse, error) {
 	var res v1.TextResponse
 	if err := c.client.CallUnary(ctx, explainServiceExplainFieldsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *explainServiceClient) CheckSites(ctx context.Context, req *v1.CheckSitesRequest) (*v1.CheckSitesResponse, error) {
+	var res v1.CheckSitesResponse
+	if err := c.client.CallUnary(ctx, explainServiceCheckSitesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *explainServiceClient) ListRouters(ctx context.Context, req *v1.ListRoutersRequest) (*v1.ListRoutersResponse, error) {
+	var res v1.ListRoutersResponse
+	if err := c.client.CallUnary(ctx, explainServiceListRoutersSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -138,6 +190,30 @@ func (h explainServiceHandler) explainFields(ctx context.Context, _ connect.Spec
 		return err
 	}
 	res, err := h.svc.ExplainFields(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h explainServiceHandler) checkSites(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CheckSitesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CheckSites(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h explainServiceHandler) listRouters(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListRoutersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListRouters(ctx, &req)
 	if err != nil {
 		return err
 	}
