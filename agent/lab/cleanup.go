@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/runtime/logfiles"
 	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/overlay"
+	routerprocess "github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
@@ -35,7 +36,7 @@ type Installation struct {
 
 // Clean removes everything that skein created on this host. It deletes the data last, so that an
 // interrupted run can be repeated. It finds containers by their cgroup, the shim and the agent by
-// their pid files, and mounts by the data directory.
+// their pid files, and the router and mounts by the data directory.
 func Clean(ctx context.Context, inst Installation, out io.Writer) error {
 	printf := func(format string, args ...any) { fmt.Fprintf(out, format+"\n", args...) }
 	configured, err := filepath.Abs(inst.DataDir)
@@ -53,6 +54,9 @@ func Clean(ctx context.Context, inst Installation, out io.Writer) error {
 		return fmt.Errorf("stop agent: %w", err)
 	}
 	printf("agent stopped")
+	if err := routerprocess.Kill(ctx, routerprocess.Dir(data)); err != nil {
+		return fmt.Errorf("stop router: %w", err)
+	}
 	var l Lab
 	if err := l.clearCgroup(ctx, inst.Cgroup); err != nil {
 		return fmt.Errorf("stop containers: %w", err)

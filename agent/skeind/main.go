@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/runtime/image"
+	"github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/runc/transfer"
 	"github.com/skein-dev/skein/runtime/shim"
 )
@@ -35,8 +36,11 @@ const (
 )
 
 func main() {
-	// This program also runs as a child process that unpacks layers or copies files. Those modes
-	// skip flag parsing to start faster.
+	// This program also runs as a child process that routes requests, unpacks layers or copies
+	// files. Those modes skip flag parsing to start faster.
+	if len(os.Args) > 1 && os.Args[1] == process.Command {
+		os.Exit(process.Main(os.Args[2:]))
+	}
 	if len(os.Args) > 1 && os.Args[1] == unpackName {
 		os.Exit(image.UnpackMain(os.Args[2:]))
 	}

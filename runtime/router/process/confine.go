@@ -1,0 +1,173 @@
+package process
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// UID is the router's user and group ID. It is above the ranges that systemd assigns and that Pods
+// with user namespaces get.
+const UID = 0x7fff0000
+
+const (
+	// fallbackUID is used if the node is itself a container whose user namespace does not map UID.
+	// Neither distributions nor systemd assign it.
+	fallbackUID = 65533
+
+	processName = "skein-router"
+	emptyDir    = "empty" // the router's root directory, in its Dir
+	cgroupName  = "router"
+
+	// oomScore makes the kernel kill Pods before the router, unless the router uses more than half
+	// of the node's memory.
+	oomScore = -500
+	// gcPercent trades memory for throughput while the heap is small. The collector works harder
+	// when the router approaches 1/memoryShare of the node's memory.
+	gcPercent   = 200
+	memoryShare = 4
+	openFiles   = 1 << 20
+	timerSlack  = 50 * time.Microsecond // the kernel's default; the agent's is higher
+)
+
+// startRestricted starts cmd with no_new_privs, and without the agent's priority and timer slack.
+// These are attributes of a thread, so it uses a thread that exits afterward.
+func startRestricted(cmd *exec.Cmd) error {
+	result := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread()
+		if unix.Gettid() == unix.Getpid() { // the main thread cannot exit; occupy it and use another
+			defer runtime.UnlockOSThread()
+			result <- startRestricted(cmd)
+			return
+		}
+		_ = unix.Setpriority(unix.PRIO_PROCESS, 0, 0) // the router works at any priority
+		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0)
+		if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+			result <- fmt.Errorf("set no_new_privs: %w", err)
+			return
+		}
+		result <- cmd.Start()
+	}()
+	return <-result
+}
+
+// tune sets this process's name, cgroup and resource limits. The router also works without them.
+func tune(cgroup string, log *slog.Logger) {
+	if err := os.WriteFile("/proc/self/comm", []byte(processName), 0); err != nil {
+		log.Warn("cannot set the process name", "err", err)
+	}
+	if err := joinCgroup(cgroup); err != nil {
+		log.Warn("cannot join the router's cgroup", "err", err)
+	}
+	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(strconv.Itoa(oomScore)), 0); err != nil {
+		log.Debug("cannot set the OOM score", "err", err)
+	}
+	// If this is not permitted, Go has already raised the soft limit to the hard limit.
+	_ = syscall.Setrlimit(unix.RLIMIT_NOFILE, &syscall.Rlimit{Cur: openFiles, Max: openFiles})
+	debug.SetGCPercent(gcPercent)
+	var info unix.Sysinfo_t
+	if err := unix.Sysinfo(&info); err == nil {
+		debug.SetMemoryLimit(int64(info.Totalram) * int64(info.Unit) / memoryShare) //nolint:gosec // memory sizes fit
+	}
+}
+
+// confine leaves this process with an empty file system, an unused user and no capabilities. The
+// process does this itself, after exec, so that the binary may be readable only by root.
+func confine() error {
+	if err := os.Mkdir(emptyDir, 0o500); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := errors.Join(unix.Chroot(emptyDir), unix.Chdir("/")); err != nil {
+		return fmt.Errorf("change the root directory: %w", err)
+	}
+	// This ends with EINVAL after the last capability. In a build with cgo it fails at once; the
+	// bounding set then stays, but no_new_privs prevents the process from gaining anything in it.
+	for c := uintptr(0); ; c++ {
+		if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_CAPBSET_DROP, c, 0); errno != 0 {
+			break
+		}
+	}
+	if err := syscall.Setgroups(nil); err != nil {
+		return fmt.Errorf("drop supplementary groups: %w", err)
+	}
+	for _, set := range []func(int) error{syscall.Setgid, syscall.Setuid} {
+		err := set(UID)
+		if errors.Is(err, unix.EINVAL) {
+			err = set(fallbackUID)
+		}
+		if err != nil {
+			return fmt.Errorf("change the user: %w", err)
+		}
+	}
+	// Securebits that were inherited from a service manager can make capabilities survive setuid.
+	var caps [2]unix.CapUserData
+	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &caps[0]); err != nil {
+		return fmt.Errorf("read capabilities: %w", err)
+	}
+	if caps[0].Permitted|caps[1].Permitted != 0 {
+		return errors.New("the process kept capabilities after changing its user")
+	}
+	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
+		return fmt.Errorf("disable core dumps: %w", err)
+	}
+	return nil
+}
+
+// cgroupDirs returns the directories of a cgroup in all hierarchies, except that of cpuset in cgroup
+// v1, where a new group has no CPUs. It returns none for "".
+func cgroupDirs(group string) ([]string, error) {
+	if group == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return nil, err
+	}
+	var dirs []string
+	for line := range strings.Lines(string(text)) {
+		before, after, _ := strings.Cut(line, " - ")
+		mount, source := strings.Fields(before), strings.Fields(after)
+		if len(mount) < 5 || len(source) < 3 || !strings.HasPrefix(mount[4]+"/", "/sys/fs/cgroup/") {
+			continue
+		}
+		if source[0] == "cgroup2" || source[0] == "cgroup" && !strings.Contains(source[2], "cpuset") {
+			dirs = append(dirs, filepath.Join(mount[4], group))
+		}
+	}
+	return dirs, nil
+}
+
+// joinCgroup moves this process out of the agent's service and next to the containers.
+func joinCgroup(group string) error {
+	dirs, err := cgroupDirs(group)
+	errs := []error{err}
+	for _, dir := range dirs {
+		err := os.MkdirAll(dir, 0o755)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(strconv.Itoa(os.Getpid())), 0)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// removeCgroup removes a cgroup if it is empty.
+func removeCgroup(group string) {
+	dirs, _ := cgroupDirs(group) // a leftover cgroup is harmless
+	for _, dir := range dirs {
+		_ = unix.Rmdir(dir)
+	}
+}

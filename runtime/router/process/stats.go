@@ -1,0 +1,113 @@
+package process
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/runtime/router"
+)
+
+// A ledger keeps totals from decreasing when a router exits. Each router stores a copy for the next
+// agent.
+type ledger struct {
+	// Retired holds the counters of the routers that have exited. Its Started is that of the totals.
+	Retired router.Stats `json:"retired"`
+	// Running lists the PIDs of the routers whose counters are not in Retired.
+	Running []int `json:"running"`
+}
+
+// resume returns the retired counters for a supervisor that has adopted the routers with the given
+// PIDs, the oldest of which started at oldest. If a router has exited without an agent, its
+// counters are lost, so the totals start over with a different Started.
+func (l *ledger) resume(pids []int, oldest time.Time) router.Stats {
+	if l == nil {
+		return router.Stats{Started: oldest}
+	}
+	if !slices.ContainsFunc(l.Running, func(pid int) bool { return !slices.Contains(pids, pid) }) {
+		return l.Retired
+	}
+	if !oldest.After(l.Retired.Started) {
+		oldest = l.Retired.Started.Add(time.Millisecond)
+	}
+	return router.Stats{Started: oldest}
+}
+
+// sum adds Stats. The result has the first one's Started, and shares no memory with the arguments.
+func sum(all ...router.Stats) router.Stats {
+	type routeKey struct{ host, path, namespace, ingress, service string }
+	total := router.Stats{Started: all[0].Started, Backends: map[string]router.BackendStats{}}
+	index := map[routeKey]int{}
+	for _, s := range all {
+		total.Connections += s.Connections
+		total.Loops = append(total.Loops, s.Loops...)
+		for _, r := range s.Routes {
+			key := routeKey{r.Host, r.Path, r.Namespace, r.Ingress, r.Service}
+			if i, ok := index[key]; ok {
+				addRoute(&total.Routes[i], &r)
+				continue
+			}
+			index[key] = len(total.Routes)
+			r.Requests = maps.Clone(r.Requests)
+			total.Routes = append(total.Routes, r)
+		}
+		for name, b := range s.Backends {
+			t := total.Backends[name]
+			b.Requests += t.Requests
+			b.Active += t.Active
+			b.Waiting += t.Waiting
+			if t.LastUsed.After(b.LastUsed) {
+				b.LastUsed = t.LastUsed
+			}
+			total.Backends[name] = b
+		}
+	}
+	return total
+}
+
+func addRoute(total, r *router.RouteStats) {
+	for code, n := range r.Requests {
+		if total.Requests == nil {
+			total.Requests = map[int]uint64{}
+		}
+		total.Requests[code] += n
+	}
+	for i, n := range r.Latency {
+		total.Latency[i] += n
+	}
+	total.Active += r.Active
+	total.LatencySum += r.LatencySum
+	total.ReceivedBytes += r.ReceivedBytes
+	total.SentBytes += r.SentBytes
+	if r.LastErrorTime.After(total.LastErrorTime) {
+		total.LastError, total.LastErrorTime = r.LastError, r.LastErrorTime
+	}
+}
+
+// retire adds the counters of a router that exited at now to retired. Its gauges are dropped.
+func retire(retired, last router.Stats, now time.Time) router.Stats {
+	total := sum(retired, last)
+	total.Connections, total.Loops = 0, nil
+	for i := range total.Routes {
+		total.Routes[i].Active = 0
+	}
+	for name, b := range total.Backends {
+		if b.Active > 0 {
+			b.LastUsed = now
+		}
+		b.Active, b.Waiting = 0, 0
+		total.Backends[name] = b
+	}
+	return total
+}
+
+// prune deletes the retired counters of hosts and backends that are no longer configured.
+func prune(retired *router.Stats, config *router.Update) {
+	if config == nil {
+		return
+	}
+	retired.Routes = slices.DeleteFunc(retired.Routes, func(r router.RouteStats) bool {
+		return r.Ingress != "" && config.Hosts[r.Host] == nil
+	})
+	maps.DeleteFunc(retired.Backends, func(name string, _ router.BackendStats) bool { return config.Backends[name] == nil })
+}
