@@ -18,6 +18,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/internal/atomicfile"
@@ -25,7 +27,8 @@ import (
 )
 
 // The forwarder exposes Services on the host's loopback interface: their node ports, published
-// ports and load balancer ports. A single watch tracks all Services.
+// ports and load balancer ports. While an Ingress exists, it also exposes the router's ports. One
+// watch tracks all Services, and another all Ingresses.
 const (
 	publishInterval = time.Second // retries ports that are in use and agents that are down
 	publishFile     = "published.json"
@@ -34,7 +37,7 @@ const (
 // portForward is a port on the host's loopback interface that is forwarded to a Service.
 type portForward struct {
 	Port    int32  `json:"port"`
-	Service string `json:"service"`           // namespace/name
+	Service string `json:"service"`           // namespace/name; empty for the router
 	Error   string `json:"trouble,omitempty"` // why the port is not forwarded; empty if it is
 
 	addr     string // the Service's address as seen from a node; if empty, nodePort is used
@@ -67,31 +70,37 @@ func (p *publisher) run(ctx context.Context) error {
 			o.close()
 		}
 	}()
-	updates := make(chan []portForward)
+	serviceUpdates, routerUpdates := make(chan []portForward), make(chan []portForward)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { p.follow(ctx, updates) })
+	wg.Go(func() { p.follow(ctx, (*Lab).followServices, serviceUpdates) })
+	wg.Go(func() { p.follow(ctx, (*Lab).followIngresses, routerUpdates) })
 	ticker := time.NewTicker(publishInterval)
 	defer ticker.Stop()
-	var want []portForward
+	var services, router []portForward
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case want = <-updates:
+		case services = <-serviceUpdates:
+		case router = <-routerUpdates:
 		case <-ticker.C:
 			if len(p.loggedErrors) == 0 {
 				continue
 			}
 		}
-		if err := p.set(ctx, filepath.Join(rootDir, p.name), want); err != nil {
+		if err := p.set(ctx, filepath.Join(rootDir, p.name), assignPorts(slices.Concat(services, router))); err != nil {
 			p.log.Warn("cannot save published ports", "err", err)
 		}
 	}
 }
 
-// follow watches Services until ctx is done, moving to the next node whenever a watch fails.
-func (p *publisher) follow(ctx context.Context, updates chan<- []portForward) {
+// A watchFunc watches objects through a node and sends the desired port forwards after each change,
+// until the watch fails.
+type watchFunc func(l *Lab, ctx context.Context, n *node, updates chan<- []portForward) error
+
+// follow runs watch until ctx is done, moving to the next node whenever it fails.
+func (p *publisher) follow(ctx context.Context, watch watchFunc, updates chan<- []portForward) {
 	for ; ctx.Err() == nil; sleep(ctx, publishInterval) {
 		l, err := Load(p.name)
 		if err != nil {
@@ -101,16 +110,26 @@ func (p *publisher) follow(ctx context.Context, updates chan<- []portForward) {
 			if n.Killed || l.held(n) || l.removed(n) {
 				continue
 			}
-			if err := l.followServices(ctx, n, updates); err != nil && ctx.Err() == nil {
-				p.log.Debug("service watch ended", "node", n.Name, "err", err)
+			if err := watch(l, ctx, n, updates); err != nil && ctx.Err() == nil {
+				p.log.Debug("watch ended", "node", n.Name, "err", err)
 			}
 		}
 	}
 }
 
-// followServices watches Services through n and sends the desired port forwards after each change,
-// until the watch fails.
 func (l *Lab) followServices(ctx context.Context, n *node, updates chan<- []portForward) error {
+	return watchForwards(ctx, l, n, "services", portForwards, updates)
+}
+
+func (l *Lab) followIngresses(ctx context.Context, n *node, updates chan<- []portForward) error {
+	return watchForwards(ctx, l, n, "ingresses", l.routerForwards, updates)
+}
+
+// watchForwards implements a watchFunc for one kind.
+func watchForwards[T any, P interface {
+	*T
+	metav1.Object
+}](ctx context.Context, l *Lab, n *node, kind string, forwards func([]T) []portForward, updates chan<- []portForward) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -118,35 +137,35 @@ func (l *Lab) followServices(ctx context.Context, n *node, updates chan<- []port
 	client, closeClient := l.client(n)
 	defer closeClient()
 	wg.Go(func() { newHealthChecker().monitor(ctx, l, n, cancel) })
-	stream, err := client.Watch(ctx, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
+	stream, err := client.Watch(ctx, &skeinv1.GetRequest{Kind: kind, AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = stream.Close() }() // Receive has reported any error
-	services := map[string]corev1.Service{}
+	objects := map[string]T{}
 	for {
 		change, err := stream.Receive()
 		if err != nil {
 			return err
 		}
 		if change.GetReset_() {
-			clear(services)
+			clear(objects)
 		}
 		for _, key := range change.GetDeleted() {
-			delete(services, key)
+			delete(objects, key)
 		}
 		if doc := change.GetDocument(); len(doc) > 0 {
-			var s corev1.Service
-			if err := json.Unmarshal(doc, &s); err != nil {
-				return fmt.Errorf("decode Service: %w", err)
+			obj := P(new(T))
+			if err := json.Unmarshal(doc, obj); err != nil {
+				return fmt.Errorf("decode %s: %w", kind, err)
 			}
-			services[serviceKey(&s)] = s
+			objects[obj.GetNamespace()+"/"+obj.GetName()] = *obj
 		}
 		if !change.GetSynced() {
 			continue
 		}
 		select {
-		case updates <- portForwards(slices.Collect(maps.Values(services))):
+		case updates <- forwards(slices.Collect(maps.Values(objects))):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -256,6 +275,29 @@ func portForwards(services []corev1.Service) []portForward {
 			}
 		}
 	}
+	return assignPorts(out)
+}
+
+// routerForwards returns the forwards for the router's ports, or nil if there are no Ingresses.
+func (l *Lab) routerForwards(ingresses []networkingv1.Ingress) []portForward {
+	if len(ingresses) == 0 {
+		return nil
+	}
+	out := []portForward{{Port: 80, nodePort: 80}, {Port: 443, nodePort: 443}}
+	for i := range ingresses {
+		for _, status := range ingresses[i].Status.LoadBalancer.Ingress {
+			isNode := func(n *node) bool { return n.addr().String() == status.IP }
+			if status.IP != "" && !slices.ContainsFunc(l.Nodes, isNode) { // a pool address
+				out[0].addr, out[1].addr = net.JoinHostPort(status.IP, "80"), net.JoinHostPort(status.IP, "443")
+			}
+		}
+	}
+	return out
+}
+
+// assignPorts gives each port to the first forward that claims it, and sets an error on the others.
+// It sorts out by port.
+func assignPorts(out []portForward) []portForward {
 	owners := map[int32]string{}
 	for i := range out {
 		if owner, taken := owners[out[i].Port]; taken {
@@ -289,9 +331,13 @@ func (l *Lab) showPublished(w io.Writer) error {
 		if !alive { // the recorded state is stale
 			o.Error = "the lab's forwarder is not running"
 		}
-		line := loopback(int(o.Port)) + " forwards to service " + o.Service
+		target := "service " + o.Service
+		if o.Service == "" {
+			target = "the router"
+		}
+		line := loopback(int(o.Port)) + " forwards to " + target
 		if o.Error != "" {
-			line = loopback(int(o.Port)) + " does not forward to service " + o.Service + ": " + o.Error
+			line = loopback(int(o.Port)) + " does not forward to " + target + ": " + o.Error
 		}
 		if _, err = fmt.Fprintln(w, line); err != nil {
 			return err

@@ -20,6 +20,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -53,6 +54,32 @@ func TestPortForwards(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(portForward{})); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestRouterForwards(t *testing.T) {
+	l := &Lab{state: state{Nodes: []*node{{Name: "n1"}}}}
+	at := func(ip string) []networkingv1.Ingress {
+		list := make([]networkingv1.Ingress, 1)
+		list[0].Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: ip}}
+		return list
+	}
+	service := portForward{Port: 443, Service: "blog/open", addr: "10.96.0.6:443"}
+	const taken = "port is used by service blog/open"
+	for name, tt := range map[string]struct {
+		ingresses []networkingv1.Ingress
+		want      []portForward
+	}{
+		"no Ingress":   {nil, []portForward{service}},
+		"node address": {at(l.Nodes[0].addr().String()), []portForward{{Port: 80, nodePort: 80}, service, {Port: 443, nodePort: 443, Error: taken}}},
+		"pool address": {at("192.0.2.7"), []portForward{
+			{Port: 80, nodePort: 80, addr: "192.0.2.7:80"}, service, {Port: 443, nodePort: 443, addr: "192.0.2.7:443", Error: taken},
+		}},
+	} {
+		got := assignPorts(append([]portForward{service}, l.routerForwards(tt.ingresses)...))
+		if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(portForward{})); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
 	}
 }
 
