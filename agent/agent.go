@@ -32,6 +32,7 @@ import (
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/readiness"
+	"github.com/skein-dev/skein/agent/routing"
 	nodevolume "github.com/skein-dev/skein/agent/volume"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -68,6 +69,8 @@ type Agent struct {
 	node          *node.Node
 	volumeManager *nodevolume.Manager
 	dataplane     *dataplane.DataPlane
+	router        RouterProcess
+	routing       *routing.Routing
 	selfTest      *selfTest
 	readiness     *readiness.Store
 	tunnel        *ecdh.PrivateKey // nil if Pod traffic between nodes is not encrypted
@@ -99,6 +102,9 @@ func cleanUpRemoved(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("open container runtime: %w", err)
 	}
 	if err := bootstrap.RemovePods(ctx, driver); err != nil {
+		return err
+	}
+	if err := removeRouter(ctx, cfg, cfg.Host.Router(routerConfig(cfg))); err != nil {
 		return err
 	}
 	volumes, err := cfg.Host.Volumes(cfg)
@@ -161,7 +167,7 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	if a.ports, err = hostnet.Listen(ctx, a.cfg.Host.Network, a.cfg.Listen, a.id, a.cluster.Verify, a.log); err != nil {
 		return a, err
 	}
-	for _, open := range []func() error{a.openConsensus, a.openGossip, a.prepareRuntime, a.connect} {
+	for _, open := range []func() error{a.openConsensus, a.openGossip, a.prepareRuntime, a.connect, a.openRouting} {
 		if err := open(); err != nil {
 			return a, err
 		}
@@ -204,6 +210,9 @@ func (a *Agent) openConsensus() error {
 			{Kind: object.KindEndpointSlice},
 			{Kind: object.KindResolvedNetworkPolicy},
 			{Kind: object.KindAddressPool},
+			{Kind: object.KindRouter},
+			{Kind: object.KindSite},
+			{Kind: object.KindTLSCertificate},
 			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
 			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
 		},
@@ -296,7 +305,7 @@ func (a *Agent) assemble() error {
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, ImageManager: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writable, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
-		Versions: versions(a.cfg), Simulate: a.leader.Simulate,
+		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Router: a.routing,
 		Cluster: backend.Cluster{
 			ID: a.id.ClusterID(), CA: a.id.CA(), GossipKeys: a.id.GossipKeys,
 			Advertise: func() netip.AddrPort { return a.cfg.Advertise },
@@ -310,7 +319,7 @@ func (a *Agent) assemble() error {
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
-		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(),
+		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing,
 	})
 	a.volumeManager = a.newVolumeManager()
 	a.raft.Lead(a.seed)
@@ -347,12 +356,12 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.joinGossip, a.watchGeneration, a.writeSnapshots),
-		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig),
+		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run),
 		together(a.serveClients, a.watchdog),
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {
-		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), bootstrap.RemoveVolumes(a.volumes), a.selfTest.remove(), a.dataplane.Remove()); err != nil { // retried at the next start
+		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), bootstrap.RemoveVolumes(a.volumes), a.selfTest.remove(), a.dataplane.Remove(), removeRouter(ctx, a.cfg, a.router)); err != nil { // retried at the next start
 			return fmt.Errorf("clean up after this node was removed from the cluster: %w", err)
 		}
 		return removed

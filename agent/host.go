@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
+	"github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/volume"
 )
@@ -57,6 +58,8 @@ type Host struct {
 	// DataPlane opens the host's data plane. upstreams returns the DNS servers for names outside
 	// the cluster.
 	DataPlane func(cfg Config, upstreams func() []string, log *slog.Logger) (DataPlane, error)
+	// Router returns the supervisor of the HTTP router.
+	Router func(process.Config) RouterProcess
 	// Disk opens the medium that holds the data directory.
 	Disk func(Config) (disk.Medium, error)
 	// Load returns a function that samples the host's load.
@@ -126,6 +129,9 @@ func (h *Host) setDefaults(log *slog.Logger) {
 	}
 	if h.DataPlane == nil {
 		h.DataPlane = openDataPlane
+	}
+	if h.Router == nil {
+		h.Router = func(cfg process.Config) RouterProcess { return process.NewSupervisor(cfg) }
 	}
 	if h.Disk == nil {
 		h.Disk = func(cfg Config) (disk.Medium, error) { return disk.ForDir(cfg.DataDir) }

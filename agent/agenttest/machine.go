@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/gossip/gossiptest"
 	imagestore "github.com/skein-dev/skein/agent/images"
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/routing/routingtest"
 	"github.com/skein-dev/skein/agent/volume/backup"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/consensus"
@@ -31,6 +32,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 	watch "github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
+	routerprocess "github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
@@ -183,7 +185,8 @@ func (m *Machine) agentHost(l *process) agent.Host {
 		DataPlane: func(agent.Config, func() []string, *slog.Logger) (agent.DataPlane, error) {
 			return agent.DataPlane{Table: m.table, Overlay: new(dataplanetest.Fabric), Names: new(dataplanetest.Names)}, nil
 		},
-		Disk: func(agent.Config) (watch.Medium, error) { return medium{disk: disk, proc: l}, nil },
+		Router: func(routerprocess.Config) agent.RouterProcess { return new(routingtest.Process) },
+		Disk:   func(agent.Config) (watch.Medium, error) { return medium{disk: disk, proc: l}, nil },
 		Load: func(agent.Config) func() (gossip.Load, error) {
 			return func() (gossip.Load, error) { return gossip.Load{}, nil }
 		},

@@ -53,6 +53,7 @@ type Duties interface {
 	ReleasePod(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error)
 	Sign(ctx context.Context, node string, publicKey []byte) (certificate []byte, err error)
 	SourcesOf(ctx context.Context, node string, send func(*skeinv1.SourcesResponse) error) error
+	SendRouterSecrets(ctx context.Context, send func(*skeinv1.RouterSecretsResponse) error) error
 	Suspect(node string, req *skeinv1.SuspectRequest)
 	Lease(ctx context.Context, node string, pods []string) (granted []string, err error)
 	LeaseAddresses(ctx context.Context, node string, claims []*skeinv1.AddressClaim) (granted []string, err error)

@@ -116,8 +116,11 @@ func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []s
 // networkKinds are the kinds that the first builds with networking added.
 var networkKinds = []string{object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy}
 
+// routerKinds configure the HTTP router.
+var routerKinds = []string{object.KindRouter, object.KindSite, object.KindTLSCertificate}
+
 // newerKinds are dropped from the request, newest first, until the other agent accepts it.
-var newerKinds = [][]string{{object.KindVolumeAssignment}, {object.KindAddressPool}, networkKinds}
+var newerKinds = [][]string{routerKinds, {object.KindVolumeAssignment}, {object.KindAddressPool}, networkKinds}
 
 func (r remote) follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
 	return func(yield func(state.Batch, error) bool) {

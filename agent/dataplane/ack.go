@@ -11,16 +11,17 @@ import (
 
 // acks reports the latest applied log index to the leader.
 type acks struct {
-	send func(ctx context.Context, index uint64) error
-	log  *slog.Logger
-	wake notify.Signal
+	before func(ctx context.Context) // may be nil
+	send   func(ctx context.Context, index uint64) error
+	log    *slog.Logger
+	wake   notify.Signal
 
 	mu    sync.Mutex
 	index uint64
 }
 
-func newAcks(send func(ctx context.Context, index uint64) error, log *slog.Logger) *acks {
-	return &acks{send: send, log: log, wake: notify.New()}
+func newAcks(before func(context.Context), send func(ctx context.Context, index uint64) error, log *slog.Logger) *acks {
+	return &acks{before: before, send: send, log: log, wake: notify.New()}
 }
 
 // reached records that everything up to index is in effect, and sends an acknowledgement because
@@ -57,6 +58,9 @@ func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) er
 		a.mu.Lock()
 		index := a.index
 		a.mu.Unlock()
+		if a.before != nil {
+			a.before(ctx)
+		}
 		callCtx, cancel := context.WithTimeout(ctx, ackTimeout)
 		err := a.send(callCtx, index)
 		cancel()

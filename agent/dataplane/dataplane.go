@@ -146,7 +146,10 @@ type Config struct {
 	// returns a channel that is closed when the leader changes.
 	Ack           func(ctx context.Context, index uint64) error
 	LeaderChanged func() <-chan struct{}
-	Logger        *slog.Logger
+	// BeforeAck returns once the HTTP router has applied the current result of Backends, or has
+	// timed out. It may be nil.
+	BeforeAck func(ctx context.Context)
+	Logger    *slog.Logger
 }
 
 // A DataPlane maintains this node's part of the cluster network.
@@ -174,15 +177,16 @@ type DataPlane struct {
 	peers          []loadbalancer.Peer                    // as written to the table
 	tunnels        []netip.Addr                           // nodes reached over VXLAN, as written to the table
 	retargeted     map[loadbalancer.Frontend][]netip.Addr // new targets of changed UDP frontends
+	backends       backendFeed
 }
 
 // New returns a DataPlane. Call Run to start it.
 func New(cfg Config) *DataPlane {
 	log := cfg.Logger.With("component", "dataplane")
 	return &DataPlane{
-		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
-		retargeted: map[loadbalancer.Frontend][]netip.Addr{},
-		model:      newModel(cfg.Node), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
+		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
+		retargeted: map[loadbalancer.Frontend][]netip.Addr{}, backends: newBackendFeed(),
+		model: newModel(cfg.Node), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
 	}
 }
 
@@ -377,6 +381,7 @@ func (t *DataPlane) initialize(ctx context.Context) {
 
 // change recomputes the given Services, adds the differences to change and applies it.
 func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, services []state.Key) {
+	t.touchBackends(services...)
 	put, deleted := map[string]dns.Entry{}, []string(nil)
 	if change.Put == nil {
 		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
@@ -474,6 +479,7 @@ func (t *DataPlane) watchGossip(ctx context.Context) error {
 			}
 		}
 		t.suspect, t.readiness = suspects, reports
+		t.backends.setSuspects(suspects)
 		if t.initialized && len(services) > 0 {
 			t.change(ctx, &loadbalancer.Change{}, unique(services))
 		}

@@ -106,6 +106,7 @@ type Config struct {
 	Network Network               // if nil, Pods have no network of their own
 	// NetworkStatus is the result of the network self-test. It may be nil.
 	NetworkStatus StatusSource
+	RouterStatus  StatusSource // whether the HTTP router serves; may be nil
 	// Pressure returns the host's current resource shortages and problems, as messages by condition
 	// type.
 	Pressure        func() map[string]string

@@ -21,9 +21,12 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	last, wait := "", statusInterval
-	var network <-chan struct{}
+	var network, router <-chan struct{}
 	if n.cfg.NetworkStatus != nil {
 		network = n.cfg.NetworkStatus.Changed()
+	}
+	if n.cfg.RouterStatus != nil {
+		router = n.cfg.RouterStatus.Changed()
 	}
 	for {
 		images, pressure, runtimeChanged := n.cfg.Images.Changed(), n.cfg.PressureChanged(), n.runtimeHealth.changed()
@@ -44,6 +47,7 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 		case <-images:
 		case <-runtimeChanged:
 		case <-network:
+		case <-router:
 		case <-pressure:
 			wait = statusRecheckDelay
 		case <-timer.C:
@@ -144,6 +148,9 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 	}
 	if cfg.NetworkStatus != nil {
 		cfg.NetworkStatus.AddTo(status)
+	}
+	if cfg.RouterStatus != nil {
+		cfg.RouterStatus.AddTo(status)
 	}
 	return status
 }

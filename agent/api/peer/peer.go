@@ -77,7 +77,8 @@ func (p *peerHandler) batchDelay() <-chan time.Time {
 // MayFollow allows a node to follow the kinds that all nodes need, and its own Pods and volumes.
 func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
-	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool:
+	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool,
+		object.KindRouter, object.KindSite, object.KindTLSCertificate:
 		return nil
 	case object.KindPod, object.KindVolumeAssignment:
 		if sel.GetIndex() == object.NodeIndex(node) {

@@ -1,0 +1,221 @@
+package dataplane
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/runtime/router"
+)
+
+// suspectDownAfter is how long a node must stay suspect before the router cancels the requests in
+// progress on it. A false suspicion is refuted sooner, and a true one becomes a verdict sooner
+// unless there is no leader.
+const suspectDownAfter = 5 * time.Second
+
+// backendFeed tracks the Service ports that the HTTP router uses. It is guarded by the DataPlane's
+// mu.
+type backendFeed struct {
+	watched      map[state.Key]map[string]*watchedBackend // by Service and backend key
+	dirty        map[state.Key]bool                       // Services to recompute
+	changed      notify.Signal
+	suspectSince map[string]time.Time // by node
+	recheck      *time.Timer          // set while a suspicion has yet to reach suspectDownAfter
+}
+
+// A watchedBackend is one Service port that the router uses.
+type watchedBackend struct {
+	port string          // name or number
+	last *router.Backend // the result that Backends last returned
+	// nodes holds the node of each endpoint. The leader may delete the endpoints of a lost node in
+	// the same batch as the verdict, so they must be remembered.
+	nodes map[netip.AddrPort]string
+}
+
+func newBackendFeed() backendFeed {
+	return backendFeed{
+		watched: map[state.Key]map[string]*watchedBackend{}, dirty: map[state.Key]bool{}, changed: notify.New(),
+		suspectSince: map[string]time.Time{},
+	}
+}
+
+// Initialized returns a channel that is closed once the network has been programmed.
+func (t *DataPlane) Initialized() <-chan struct{} { return t.ready }
+
+// BackendsChanged returns a channel that is signaled when Backends may have changes to return.
+func (t *DataPlane) BackendsChanged() <-chan struct{} { return t.backends.changed }
+
+// Backends starts watching the backends in add and stops watching those in drop. It returns the
+// watched backends that are new or have changed since the previous call. The keys are those of
+// route.Rule.Backend.
+func (t *DataPlane) Backends(add, drop []string) map[string]*router.Backend {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f := &t.backends
+	for _, name := range drop {
+		key, _ := parseBackend(name)
+		if delete(f.watched[key], name); len(f.watched[key]) == 0 {
+			delete(f.watched, key)
+		}
+	}
+	for _, name := range add {
+		key, port := parseBackend(name)
+		if f.watched[key] == nil {
+			f.watched[key] = map[string]*watchedBackend{}
+		}
+		f.watched[key][name], f.dirty[key] = &watchedBackend{port: port}, true
+	}
+	out := map[string]*router.Backend{}
+	for key := range f.dirty {
+		for name, w := range f.watched[key] {
+			if b := t.backend(t.model.services[key], w); w.last == nil || !sameBackend(w.last, b) {
+				out[name], w.last = b, b
+			}
+		}
+	}
+	clear(f.dirty)
+	return out
+}
+
+func parseBackend(name string) (service state.Key, port string) {
+	name, port, _ = strings.Cut(name, ":")
+	namespace, name, _ := strings.Cut(name, "/")
+	return state.Key{Kind: object.KindService, Namespace: namespace, Name: name}, port
+}
+
+func sameBackend(a, b *router.Backend) bool {
+	return slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Down, b.Down) && a.Protocol == b.Protocol && a.Wakeable == b.Wakeable
+}
+
+// touchBackends schedules the backends of the given Services for recomputation. The caller holds
+// mu.
+func (t *DataPlane) touchBackends(services ...state.Key) {
+	for _, key := range services {
+		if t.backends.watched[key] != nil {
+			t.backends.dirty[key] = true
+			t.backends.changed.Notify()
+		}
+	}
+}
+
+// touchAllBackends schedules all backends for recomputation. The caller holds mu.
+func (t *DataPlane) touchAllBackends() {
+	t.touchBackends(slices.Collect(maps.Keys(t.backends.watched))...)
+}
+
+// backend computes the router's view of one port of s, which is nil if the Service does not exist.
+// An ExternalName Service has no endpoints: the router would connect from the node, to an address
+// that the Service's author controls.
+func (t *DataPlane) backend(s *service, w *watchedBackend) *router.Backend {
+	b, nodes := &router.Backend{}, map[netip.AddrPort]string{}
+	if s != nil && s.Spec.Type != corev1.ServiceTypeExternalName {
+		port := servicePort(s, w.port)
+		targets := func(list []candidate) []netip.AddrPort { return t.backendTargets(s, port, w.port, list) }
+		ready, fallback := t.targets(s)
+		b.Endpoints = orFallback(targets(ready), targets(fallback))
+		if port != nil && port.AppProtocol != nil {
+			b.Protocol = appProtocols[strings.ToLower(*port.AppProtocol)]
+		}
+		for _, slice := range s.slices {
+			for i := range slice.Endpoints {
+				e := &slice.Endpoints[i]
+				if addr, ok := endpointAddr(e); ok {
+					for _, target := range targets([]candidate{{e, slice, addr}}) {
+						nodes[target] = nodeName(e)
+					}
+				}
+			}
+		}
+	}
+	for target, node := range w.nodes {
+		if _, listed := nodes[target]; !listed && (t.model.nodes[node].lost || t.suspect[node]) {
+			nodes[target] = node
+		}
+	}
+	for target, node := range nodes {
+		if t.unreachable(node) && !slices.Contains(b.Endpoints, target) {
+			b.Down = append(b.Down, target)
+		}
+	}
+	slices.SortFunc(b.Down, netip.AddrPort.Compare)
+	w.nodes = nodes
+	return b
+}
+
+// appProtocols maps a port's appProtocol to the protocol that the router speaks. Other values mean
+// HTTP/1.1.
+var appProtocols = map[string]route.Protocol{
+	"kubernetes.io/h2c": route.H2C, "h2c": route.H2C, "grpc": route.H2C,
+	"kubernetes.io/wss": route.HTTPS, "wss": route.HTTPS, "https": route.HTTPS,
+	"h2": route.H2, "grpcs": route.H2,
+}
+
+// servicePort returns the TCP port of s with the given name or number, or nil.
+func servicePort(s *service, port string) *corev1.ServicePort {
+	for i := range s.Spec.Ports {
+		p := &s.Spec.Ports[i]
+		if (p.Protocol == "" || p.Protocol == corev1.ProtocolTCP) && (p.Name == port || strconv.Itoa(int(p.Port)) == port) {
+			return p
+		}
+	}
+	return nil
+}
+
+// backendTargets returns the sorted addresses at which the router reaches the candidates. If port
+// is nil, only a Service that forwards all ports has any, at the given port number.
+func (t *DataPlane) backendTargets(s *service, port *corev1.ServicePort, number string, list []candidate) []netip.AddrPort {
+	var out []netip.AddrPort
+	if port != nil {
+		out, _ = t.endpoints(list, port)
+	} else if n, err := strconv.ParseUint(number, 10, 16); err == nil && networking.AllPorts(s.Service) {
+		for _, c := range list {
+			out = append(out, netip.AddrPortFrom(c.addr, uint16(n)))
+		}
+		slices.SortFunc(out, netip.AddrPort.Compare)
+	}
+	// Admission rejects these addresses too, but the router runs in the node's network namespace.
+	return slices.DeleteFunc(slices.Compact(out), func(at netip.AddrPort) bool {
+		return !at.Addr().IsGlobalUnicast() || object.ServiceRange.Contains(at.Addr())
+	})
+}
+
+// unreachable reports whether requests in progress on a node should be canceled. The caller holds
+// mu.
+func (t *DataPlane) unreachable(node string) bool {
+	f := &t.backends
+	since, suspect := f.suspectSince[node]
+	switch {
+	case node == t.cfg.Node:
+		return false
+	case t.model.nodes[node].lost, suspect && time.Since(since) >= suspectDownAfter:
+		return true
+	case suspect && f.recheck == nil:
+		f.recheck = time.AfterFunc(time.Until(since.Add(suspectDownAfter)), func() {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			f.recheck = nil
+			t.touchAllBackends()
+		})
+	}
+	return false
+}
+
+// setSuspects records when each node became suspect.
+func (f *backendFeed) setSuspects(suspects map[string]bool) {
+	maps.DeleteFunc(f.suspectSince, func(node string, _ time.Time) bool { return !suspects[node] })
+	for node := range suspects {
+		if _, known := f.suspectSince[node]; !known {
+			f.suspectSince[node] = time.Now()
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/skein-dev/skein/agent/routing"
+	"github.com/skein-dev/skein/runtime/router/process"
+)
+
+// routerSecretsFile is the file in the data directory that holds the router's Secrets, encrypted.
+const routerSecretsFile = "router-secrets"
+
+// A RouterProcess runs the HTTP router. The real implementation is process.Supervisor.
+type RouterProcess interface {
+	routing.Process
+	Run(ctx context.Context) error
+	// Stop terminates the router of a removed node.
+	Stop(ctx context.Context) error
+}
+
+// routerConfig returns the configuration of the router's supervisor.
+func routerConfig(cfg Config) process.Config {
+	return process.Config{
+		Dir: process.Dir(cfg.DataDir), CgroupParent: cfg.CgroupParent, Logger: cfg.Logger.With("component", "router"),
+	}
+}
+
+// openRouting creates the router's supervisor and the component that configures it. Neither starts
+// a process or a stream until there is a Site.
+func (a *Agent) openRouting() error {
+	key, err := a.id.LocalKey()
+	if err != nil {
+		return fmt.Errorf("derive the key for the router's Secrets: %w", err)
+	}
+	a.router = a.cfg.Host.Router(routerConfig(a.cfg))
+	a.routing = routing.New(routing.Config{
+		Node: a.cfg.Name, Store: a.replica.Store(), Process: a.router, Endpoints: a.dataplane, Network: routing.AllAddresses{},
+		FollowSecrets: a.cluster.FollowRouterSecrets, SecretsFile: filepath.Join(a.cfg.DataDir, routerSecretsFile), Key: key,
+		Write: a.disk.Do, Now: a.cfg.Host.Now, Logger: a.log,
+	})
+	return nil
+}
+
+// removeRouter stops the router of a removed node and deletes its Secrets.
+func removeRouter(ctx context.Context, cfg Config, router RouterProcess) error {
+	return errors.Join(router.Stop(ctx), routing.RemoveSecrets(filepath.Join(cfg.DataDir, routerSecretsFile)))
+}

@@ -1,0 +1,270 @@
+// Package routing keeps a node's HTTP router configured. It follows the Router, the Sites and the
+// TLSCertificates in the node's local state, the Secrets that they reference and the data plane's
+// endpoints, and passes each change to the router process.
+package routing
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/notify"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/router"
+	"github.com/skein-dev/skein/runtime/router/process"
+)
+
+// Process runs the router. It is implemented by process.Supervisor.
+type Process interface {
+	SetListeners([]process.Listener)
+	Apply(ctx context.Context, u *router.Update) error
+	Configuration(ctx context.Context) (*router.Update, error)
+	Stats(ctx context.Context) (router.Stats, error)
+	Status() process.Status
+	Changed() <-chan struct{}
+}
+
+// Endpoints provides the backends of rules. It is implemented by dataplane.DataPlane.
+type Endpoints interface {
+	// Initialized returns a channel that is closed once the local state is recent enough to act on.
+	Initialized() <-chan struct{}
+	// Backends starts watching the backends in add and stops watching those in drop. It returns the
+	// watched backends that are new or have changed since the previous call.
+	Backends(add, drop []string) map[string]*router.Backend
+	BackendsChanged() <-chan struct{}
+}
+
+// Config configures a Routing. All fields are required.
+type Config struct {
+	Node      string
+	Store     *state.Store // the node's local state
+	Process   Process
+	Endpoints Endpoints
+	Network   Network
+	// FollowSecrets passes the stream of Secrets to handle until ctx is done. It starts over if
+	// handle returns an error.
+	FollowSecrets func(ctx context.Context, handle func(*skeinv1.RouterSecretsResponse) error)
+	// SecretsFile stores the Secrets, sealed with Key. Write runs a function that writes it.
+	SecretsFile string
+	Key         []byte
+	Write       func(func() error) error
+	Now         func() time.Time // wall clock for reported times
+	Logger      *slog.Logger
+}
+
+// Routing configures the router of one node.
+type Routing struct {
+	cfg              Config
+	log              *slog.Logger
+	wake             notify.Signal
+	unsaved          notify.Signal
+	conditionChanged notify.Signal
+
+	mu            sync.Mutex
+	table         *table
+	secretsAt     position
+	secretsSynced bool // a voter has sent the Secrets since the agent started
+	// Each call of Sync increments requested. A pass that succeeds sets completed to the value that
+	// requested had at its start.
+	requested, completed uint64
+	passed               chan struct{}         // closed and replaced after each pass
+	reported             bool                  // a pass has finished
+	applied              uint64                // log index that the router has applied
+	failed               bool                  // the last pass failed
+	condition            *corev1.NodeCondition // nil without Sites
+}
+
+// New returns a Routing. Call Run to start it.
+func New(cfg Config) *Routing {
+	log := cfg.Logger.With("component", "routing")
+	return &Routing{
+		cfg: cfg, log: log, table: newTable(log), passed: make(chan struct{}),
+		wake: notify.New(), unsaved: notify.New(), conditionChanged: notify.New(),
+	}
+}
+
+const (
+	// secretsTimeout is how long a starting agent waits for current Secrets before it uses the
+	// saved ones. The previous agent's router keeps serving in the meantime.
+	secretsTimeout = 3 * time.Second
+	retryInterval  = time.Second
+	// syncTimeout is shorter than the leader's wait for acknowledgements.
+	syncTimeout = 3 * time.Second
+)
+
+// Run configures the router until ctx is done. The router keeps serving after it returns.
+func (r *Routing) Run(ctx context.Context) error {
+	if err := r.load(); err != nil {
+		r.log.Warn("failed to load the router's Secrets; waiting for a voter", "path", r.cfg.SecretsFile, "err", err)
+	}
+	saver, secrets := task{run: r.saveLoop}, task{run: r.followSecrets}
+	saver.start(ctx)
+	defer saver.stop()
+	defer secrets.stop()
+	mirror := r.cfg.Store.Mirror(
+		state.Selector{Kind: object.KindRouter}, state.Selector{Kind: object.KindSite}, state.Selector{Kind: object.KindTLSCertificate})
+	defer mirror.Close()
+
+	// Each of these channels is set to nil once it has fired.
+	initialized, secretsDue := r.cfg.Endpoints.Initialized(), time.After(secretsTimeout)
+	for started := false; ; {
+		processChanged, networkChanged := r.cfg.Process.Changed(), r.cfg.Network.Changed()
+		index := r.cfg.Store.Index() // before the update, which then includes it
+		r.mu.Lock()
+		r.table.apply(mirror.Update())
+		active, synced := len(r.table.sites) > 0, r.secretsSynced
+		r.mu.Unlock()
+		if active {
+			secrets.start(ctx)
+		} else {
+			secrets.stop()
+		}
+		if !started && initialized == nil && (!active || synced || secretsDue == nil) {
+			if started = true; active && !synced {
+				r.adoptSecrets(ctx)
+			}
+		}
+		var retry <-chan time.Time
+		if started && !r.pass(ctx, index) {
+			retry = time.After(retryInterval)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-initialized:
+			initialized = nil
+		case <-secretsDue:
+			secretsDue = nil
+		case <-mirror.C():
+		case <-r.cfg.Endpoints.BackendsChanged():
+		case <-r.wake:
+		case <-processChanged:
+		case <-networkChanged:
+		case <-retry:
+		}
+	}
+}
+
+// pass sends the router all changes, and reports whether it applied them. The table holds the
+// objects up to index.
+func (r *Routing) pass(ctx context.Context, index uint64) bool {
+	r.mu.Lock()
+	active, spec, requested := len(r.table.sites) > 0, r.table.spec, r.requested
+	r.mu.Unlock()
+	var plan Plan
+	if active {
+		plan = r.cfg.Network.Plan(spec)
+	}
+
+	r.mu.Lock()
+	if active {
+		index = min(index, r.secretsIndex())
+	} else {
+		for name := range r.table.secrets {
+			r.table.setSecret(name, nil)
+		}
+	}
+	r.table.resolve(plan.Source, r.cfg.Endpoints.Backends)
+	update := r.table.take()
+	if r.table.unsaved {
+		r.unsaved.Notify()
+	}
+	r.mu.Unlock()
+
+	var err error
+	if update != nil {
+		err = r.cfg.Process.Apply(ctx, update)
+	}
+	if ctx.Err() != nil {
+		return false
+	}
+	r.cfg.Process.SetListeners(plan.Listeners) // after the update, so that a new router has its routes
+	status := r.cfg.Process.Status()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err == nil {
+		r.applied, r.completed = index, requested
+	} else {
+		if !r.failed {
+			r.log.Warn("failed to configure the router", "err", err)
+		}
+		r.table.putBack(update)
+	}
+	r.failed = err != nil
+	var condition *corev1.NodeCondition
+	if active {
+		condition = newCondition(plan, status, err)
+	}
+	r.setCondition(condition)
+	close(r.passed)
+	r.passed = make(chan struct{})
+	return err == nil
+}
+
+// secretsIndex returns the log index up to which the Secrets are current. The caller holds mu.
+func (r *Routing) secretsIndex() uint64 {
+	if r.secretsAt.StoreID != r.cfg.Store.StoreID() {
+		return 0
+	}
+	return r.secretsAt.Index
+}
+
+// Sync returns once the router has applied the backends as they are now, so that it sends no new
+// requests to removed endpoints. It gives up after syncTimeout.
+func (r *Routing) Sync(ctx context.Context) {
+	r.mu.Lock()
+	r.requested++
+	mine := r.requested
+	r.mu.Unlock()
+	r.wake.Notify()
+	if !r.await(ctx, syncTimeout, func() bool { return r.completed >= mine }) && ctx.Err() == nil {
+		r.log.Warn("the router did not apply endpoint changes in time", "timeout", syncTimeout)
+	}
+}
+
+// await waits for a pass after which done, which is called with mu held, returns true.
+func (r *Routing) await(ctx context.Context, timeout time.Duration, done func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for {
+		r.mu.Lock()
+		ok, passed := done(), r.passed
+		r.mu.Unlock()
+		if ok {
+			return true
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-passed:
+		}
+	}
+}
+
+// A task is a goroutine that can be started and stopped repeatedly.
+type task struct {
+	run    func(context.Context)
+	cancel context.CancelFunc // nil unless it is running
+	wg     sync.WaitGroup
+}
+
+func (t *task) start(ctx context.Context) {
+	if t.cancel == nil {
+		ctx, t.cancel = context.WithCancel(ctx)
+		t.wg.Go(func() { t.run(ctx) })
+	}
+}
+
+func (t *task) stop() {
+	if t.cancel != nil {
+		t.cancel()
+		t.wg.Wait()
+		t.cancel = nil
+	}
+}

@@ -1,0 +1,141 @@
+package routing
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/router/process"
+)
+
+// newCondition returns the condition RouterReady, without a time, for a node that has Sites.
+// failure is the error from configuring the router.
+func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeCondition {
+	problems, open := slices.Clone(plan.Conflicts), 0
+	for _, l := range status.Listeners {
+		switch {
+		case !slices.Contains(plan.Listeners, l.Listener): // about to be closed
+		case l.Open:
+			open++
+		case l.Error != "" && !slices.Contains(problems, l.Error):
+			problems = append(problems, l.Error)
+		}
+	}
+	c := &corev1.NodeCondition{Type: core.NodeRouterReady, Status: corev1.ConditionFalse}
+	switch {
+	case plan.Excluded != "":
+		c.Reason, c.Message = core.ReasonRouterExcluded, plan.Excluded
+	case failure != nil:
+		c.Reason, c.Message = core.ReasonRouterFailed, "cannot configure the router: "+failure.Error()
+	case status.PID == 0 && status.Error != "":
+		c.Reason, c.Message = core.ReasonRouterFailed, status.Error
+	case len(problems) > 0:
+		c.Reason, c.Message = core.ReasonRouterPort, strings.Join(problems, "; ")
+	case status.PID == 0 || open < len(plan.Listeners):
+		c.Reason, c.Message = core.ReasonRouterStarting, "the router is starting"
+	default:
+		c.Status, c.Reason, c.Message = corev1.ConditionTrue, core.ReasonRouterServing, cmp.Or(status.Error, "the router is serving")
+	}
+	return c
+}
+
+// setCondition records the condition, which is nil if there are no Sites. The caller holds mu.
+func (r *Routing) setCondition(c *corev1.NodeCondition) {
+	old := r.condition
+	if c != nil {
+		c.LastTransitionTime = metav1.NewTime(r.cfg.Now().Truncate(time.Second))
+		if old != nil && old.Status == c.Status {
+			c.LastTransitionTime = old.LastTransitionTime
+		}
+	}
+	if !r.reported || (c == nil) != (old == nil) || c != nil && *c != *old {
+		r.conditionChanged.Notify()
+	}
+	r.condition, r.reported = c, true
+}
+
+// currentCondition returns the condition, or nil. Until the first pass it repeats the previous
+// agent's, whose router normally keeps serving. The caller holds mu.
+func (r *Routing) currentCondition() *corev1.NodeCondition {
+	if r.reported {
+		return r.condition
+	}
+	row, ok := r.cfg.Store.Get(state.Key{Kind: object.KindNode, Name: r.cfg.Node})
+	if !ok {
+		return nil
+	}
+	node, err := object.Decode[corev1.Node](row)
+	if err != nil {
+		return nil
+	}
+	if c := core.NodeCondition(node, core.NodeRouterReady); c.Reason != "" {
+		return &c
+	}
+	return nil
+}
+
+// AddTo adds the condition RouterReady to a Node's status, if there are Sites.
+func (r *Routing) AddTo(status *corev1.NodeStatus) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c := r.currentCondition(); c != nil {
+		status.Conditions = append(status.Conditions, *c)
+	}
+}
+
+// Changed returns a channel that is signaled when AddTo has something new.
+func (r *Routing) Changed() <-chan struct{} { return r.conditionChanged }
+
+// indexTimeout bounds the wait for RouterStatusRequest.WaitIndex.
+const indexTimeout = 5 * time.Second
+
+// Status returns the state of the router.
+func (r *Routing) Status(ctx context.Context, req *skeinv1.RouterStatusRequest) (*skeinv1.RouterStatusResponse, error) {
+	if index := req.GetWaitIndex(); index > 0 {
+		r.await(ctx, indexTimeout, func() bool {
+			return r.applied >= index && (r.condition == nil || r.condition.Reason != core.ReasonRouterStarting)
+		})
+	}
+	r.mu.Lock()
+	resp := &skeinv1.RouterStatusResponse{Index: r.applied, PreviousCertificates: r.table.previousCertificates()}
+	if c := r.currentCondition(); c != nil {
+		resp.Ready, resp.Reason, resp.Message = c.Status == corev1.ConditionTrue, c.Reason, c.Message
+	}
+	r.mu.Unlock()
+
+	status := r.cfg.Process.Status()
+	resp.Pid = int64(status.PID)
+	for _, l := range status.Listeners {
+		listener := &skeinv1.RouterListener{Address: l.Addr.String(), Tls: l.TLS}
+		if !l.Open {
+			listener.Error = cmp.Or(l.Error, "not open yet")
+		}
+		resp.Listeners = append(resp.Listeners, listener)
+	}
+	if !req.GetStats() {
+		return resp, nil
+	}
+	stats, err := r.cfg.Process.Stats(ctx)
+	if errors.Is(err, process.ErrNotRunning) {
+		return resp, nil
+	}
+	if err == nil {
+		resp.Stats, err = json.Marshal(stats)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the router's counters: %w", err)
+	}
+	return resp, nil
+}
