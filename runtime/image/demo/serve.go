@@ -121,6 +121,7 @@ func serve(ctx context.Context, l *log.Logger, r *role) error {
 func (s *server) handler() http.Handler {
 	routes := map[string]http.HandlerFunc{
 		"GET /{$}": s.root, "GET /healthz": s.healthz, "GET /burn": s.burn, "GET /fail": s.fail, "GET /exit": s.quit,
+		"GET /ws": echoWebSocket,
 	}
 	maps.Copy(routes, s.role.routes)
 	mux := http.NewServeMux()
