@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/skein-dev/skein/agent/routing"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/router/process"
 )
 
@@ -42,6 +43,16 @@ func (a *Agent) openRouting() error {
 		Write: a.disk.Do, Now: a.cfg.Host.Now, Logger: a.log,
 	})
 	return nil
+}
+
+// routerLogs reads a log of this node's router.
+func (a *Agent) routerLogs(ctx context.Context, req *skeinv1.RouterLogsRequest, send func(lines []byte) error) error {
+	log := process.RouterLog
+	if req.GetAccess() {
+		log = process.AccessLog
+	}
+	opt := process.LogOptions{Tail: int(req.GetTailLines()), Follow: req.GetFollow()}
+	return process.ReadLog(ctx, process.Dir(a.cfg.DataDir), log, opt, send)
 }
 
 // removeRouter stops the router of a removed node and deletes its Secrets.

@@ -55,6 +55,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.InsideServiceCopyOutProcedure:     {verb: enter},
 	skeinv1connect.InsideServicePortForwardProcedure: {verb: enter, upload: true, tunnel: true},
 
+	skeinv1connect.RouterLogServiceRouterLogsProcedure: {verb: enter},
+
 	skeinv1connect.VolumeBackupServiceSaveVolumeProcedure:    {verb: enter},
 	skeinv1connect.VolumeBackupServiceRestoreVolumeProcedure: {upload: true},
 	skeinv1connect.VolumeBackupServiceRunBackupProcedure:     {upload: true},

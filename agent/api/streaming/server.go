@@ -1,5 +1,5 @@
 // Package streaming provides access to containers on any node: exec, attach, file copies, port
-// forwarding, logs and resource usage.
+// forwarding, logs and resource usage. It also streams the routers' logs.
 package streaming
 
 import (
@@ -18,9 +18,11 @@ func New(b *backend.Server) *Server { return &Server{b} }
 // RegisterContainers registers the container service for clients.
 func (s *Server) RegisterContainers(server *connect.Server) {
 	skeinv1connect.RegisterInsideServiceHandler(server, &insideHandler{Server: s})
+	skeinv1connect.RegisterRouterLogServiceHandler(server, routerLogHandler{s})
 }
 
 // RegisterPeerContainers registers the container service for other agents.
 func (s *Server) RegisterPeerContainers(server *connect.Server) {
 	skeinv1connect.RegisterInsidePeerServiceHandler(server, &InsidePeerHandler{Server: s})
+	skeinv1connect.RegisterRouterLogPeerServiceHandler(server, routerLogHandler{s})
 }

@@ -48,6 +48,7 @@ type Cluster struct {
 	skeinv1connect.StorageServiceClient
 	skeinv1connect.VolumeBackupServiceClient
 	skeinv1connect.ClusterBackupServiceClient
+	skeinv1connect.RouterLogServiceClient
 	Server    string // https://host:port or unix:///path
 	caPEM     string
 	Namespace string
@@ -133,6 +134,7 @@ func Dial(target *skeinv1.ClientContext, command string, interceptors ...connect
 	result.InsideServiceClient = skeinv1connect.NewInsideServiceClient(client)
 	result.ImageServiceClient = skeinv1connect.NewImageServiceClient(client)
 	result.RolloutServiceClient = skeinv1connect.NewRolloutServiceClient(client)
+	result.RouterLogServiceClient = skeinv1connect.NewRouterLogServiceClient(client)
 	result.ExplainServiceClient = skeinv1connect.NewExplainServiceClient(client)
 	result.VolumeServiceClient = skeinv1connect.NewVolumeServiceClient(client)
 	result.StorageServiceClient = skeinv1connect.NewStorageServiceClient(client)
