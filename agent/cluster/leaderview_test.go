@@ -77,7 +77,8 @@ type oldVoter struct {
 
 func (e oldVoter) Follow(_ context.Context, req *skeinv1.FollowRequest, stream skeinv1connect.PeerServiceFollowServerStream) error {
 	for _, s := range req.GetSelectors() {
-		if e.rejectAll || s.GetKind() == object.KindAddressPool || !e.network && slices.Contains(networkKinds, s.GetKind()) {
+		if e.rejectAll || s.GetKind() == object.KindAddressPool || slices.Contains(routerKinds, s.GetKind()) ||
+			!e.network && slices.Contains(networkKinds, s.GetKind()) {
 			return connect.NewError(connect.CodePermissionDenied, "no "+s.GetKind())
 		}
 	}
@@ -102,7 +103,15 @@ func TestFollowOlderVoter(t *testing.T) {
 		r := remote{node: "n2", client: skeinv1connect.NewPeerServiceClient(connect.NewClient(connecthttp.NewTransport(srv.Client(), srv.URL)))}
 		var got uint64
 		var last error
-		for b, err := range r.Follow(t.Context(), 0, "", []state.Selector{{Kind: object.KindPod}, {Kind: object.KindService}, {Kind: object.KindAddressPool}}) {
+		selectors := []state.Selector{
+			{Kind: object.KindPod},
+			{Kind: object.KindService},
+			{Kind: object.KindAddressPool},
+			{Kind: object.KindRouter},
+			{Kind: object.KindSite},
+			{Kind: object.KindTLSCertificate},
+		}
+		for b, err := range r.Follow(t.Context(), 0, "", selectors) {
 			got, last = max(got, b.Index), err
 		}
 		if got != tt.index || connect.CodeOf(last) != tt.code {

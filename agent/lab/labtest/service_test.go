@@ -147,9 +147,14 @@ type traffic struct {
 }
 
 func load(p place.Place, url string, rate int) *traffic {
+	client := p.Client(false)
+	return sendAtRate(rate, func() (*http.Response, error) { return client.Get(url) })
+}
+
+// sendAtRate calls send rate times a second. Any status other than 200 is a failure.
+func sendAtRate(rate int, send func() (*http.Response, error)) *traffic {
 	ctx, cancel := context.WithCancel(context.Background())
 	tr := &traffic{cancel: cancel, done: make(chan struct{}), failures: map[string]int{}}
-	client := p.Client(false)
 	go func() {
 		defer close(tr.done)
 		var calls sync.WaitGroup
@@ -163,7 +168,7 @@ func load(p place.Place, url string, rate int) *traffic {
 			case <-tick.C:
 			}
 			calls.Go(func() {
-				res, err := client.Get(url)
+				res, err := send()
 				if err == nil {
 					_, err = io.Copy(io.Discard, res.Body)
 					_ = res.Body.Close()
