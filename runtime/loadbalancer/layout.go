@@ -53,11 +53,12 @@ type layout struct {
 	hairpin, nodes, localLinks, localPods, conns     *nftables.Set
 	isolatedIn, isolatedOut, classIn, classOut       *nftables.Set
 	peers, peerPorts, nets, netPorts                 *nftables.Set
-	restricted, clients, floating                    *nftables.Set
+	restricted, clients, floating, routerSource      *nftables.Set
 	macs, peerRoutes, returning, tunneled            *nftables.Set
 	refuse, silence, sticky, pick, choose            *nftables.Chain
 	pre, out, post, guard, rawOutput, input, forward *nftables.Chain
 	ingress, egress, allowIn, allowOut, replies      *nftables.Chain
+	output                                           *nftables.Chain
 	chains                                           map[uint32]*nftables.Chain // by slot count
 	ruleCount                                        map[*nftables.Chain]int    // number of rules in each chain
 }
@@ -93,6 +94,7 @@ func newLayout() *layout {
 	l.hosts = mapping("hosts", concat(mark, mark), true, addr)
 	l.aliases = mapping("aliases", concat(addr, addr), true, mark)
 	l.sources = mapping("sources", concat(addr, addr), true, addr)
+	l.routerSource = mapping("router_source", addr, false, addr)
 	l.hairpin = set("hairpin", concat(addr, addr), true)
 	l.nodes = set("nodes", addr, false)
 	l.tunneled = set("tunneled", addr, false)
@@ -128,6 +130,7 @@ func newLayout() *layout {
 	l.guard = base("guard", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -300)
 	l.rawOutput = base("quiet", nftables.ChainTypeFilter, nftables.ChainHookOutput, -300)
 	l.input = base("input", nftables.ChainTypeFilter, nftables.ChainHookInput, 0)
+	l.output = base("output", nftables.ChainTypeFilter, nftables.ChainHookOutput, 0)
 	l.forward = base("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, 0)
 	return l
 }
@@ -137,7 +140,7 @@ func (l *layout) sets() []*nftables.Set {
 		l.svc, l.nodeport, l.counts, l.dispatch, l.eps, l.hairpin, l.nodes, l.localLinks, l.localPods, l.conns,
 		l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts,
 		l.restricted, l.clients, l.floating, l.macs, l.peerRoutes, l.returning, l.tunneled,
-		l.allPorts, l.hosts, l.aliases, l.sources,
+		l.allPorts, l.hosts, l.aliases, l.sources, l.routerSource,
 	}
 }
 
@@ -151,6 +154,7 @@ func (l *layout) build(c *nftables.Conn, cfg Config) error {
 	}
 	for _, chain := range []*nftables.Chain{
 		l.refuse, l.silence, l.sticky, l.pick, l.choose, l.ingress, l.egress, l.allowIn, l.allowOut, l.pre, l.out, l.post, l.replies, l.guard, l.rawOutput, l.input, l.forward,
+		l.output,
 	} {
 		c.AddChain(chain)
 	}

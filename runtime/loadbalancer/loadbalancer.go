@@ -117,6 +117,11 @@ type Config struct {
 	LocalPods []Pod
 	Policy    Policy
 	Aliases   []Alias
+	// Router, if valid, is the local address from which the HTTP router connects to its backends.
+	// Unlike the host's other connections, these are subject to the Policy of local Pods. Pods see
+	// RouterSource as their source, and other backends see the node's address.
+	Router       netip.Addr
+	RouterSource netip.Addr
 
 	canReturnReplies bool // the kernel can send replies back through Peers
 }
@@ -152,12 +157,13 @@ type Change struct {
 	Put    map[Frontend]Service
 	Delete []Frontend
 	// Each of these fields, if not nil, replaces the corresponding field of the Config.
-	Nodes     *[]netip.Addr
-	Tunneled  *[]netip.Addr
-	LocalPods *[]Pod
-	Policy    *Policy
-	Peers     *[]Peer
-	Floating  *[]netip.Addr
+	Nodes        *[]netip.Addr
+	Tunneled     *[]netip.Addr
+	LocalPods    *[]Pod
+	Policy       *Policy
+	Peers        *[]Peer
+	Floating     *[]netip.Addr
+	RouterSource *netip.Addr
 	// Aliases must be set whenever a frontend that an Alias names is added or deleted.
 	Aliases *[]Alias
 }

@@ -44,6 +44,12 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 			want[l.floating][string(addrKey(a))] = nil
 		}
 	}
+	if change.RouterSource != nil {
+		reset(l.routerSource)
+		if cfg.Router.Is4() && cfg.RouterSource.Is4() {
+			want[l.routerSource][string(addrKey(cfg.Router))] = addrKey(cfg.RouterSource)
+		}
+	}
 	if change.Aliases != nil {
 		reset(l.aliases, l.sources)
 		t.aliasSets(want, cfg.Aliases)

@@ -16,6 +16,9 @@ func itoa(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 // rules fills the chains. No rule uses the result of one lookup as the key of another, because nft
 // cannot print such rules.
 func (l *layout) rules(c *nftables.Conn, cfg Config) {
+	if cfg.Router.Is4() {
+		l.routerRules(c, cfg) // first, because they override the general translations
+	}
 	l.dnatRules(c, cfg)
 	l.snatRules(c, cfg)
 	l.guardRules(c, cfg)

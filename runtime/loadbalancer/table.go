@@ -122,7 +122,7 @@ func (t *Table) Set(ctx context.Context, cfg Config) error {
 // sameChains reports whether cfg results in the current chains.
 func (t *Table) sameChains(cfg Config) bool {
 	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.EncryptedLink == cfg.EncryptedLink &&
-		t.cfg.TunnelLink == cfg.TunnelLink
+		t.cfg.TunnelLink == cfg.TunnelLink && t.cfg.Router == cfg.Router
 }
 
 // Apply applies a change. Its cost does not depend on the number of other frontends. If the write
@@ -149,7 +149,10 @@ func (t *Table) Apply(ctx context.Context, change Change) error {
 
 // fullChange returns the change that builds cfg from an empty table.
 func fullChange(cfg Config) Change {
-	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, LocalPods: &cfg.LocalPods, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases}
+	return Change{
+		Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, LocalPods: &cfg.LocalPods, Policy: &cfg.Policy,
+		Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases, RouterSource: &cfg.RouterSource,
+	}
 }
 
 // configAfter returns the configuration after a change, without Frontends.
@@ -172,6 +175,9 @@ func (t *Table) configAfter(change Change) Config {
 	}
 	if change.Floating != nil {
 		cfg.Floating = *change.Floating
+	}
+	if change.RouterSource != nil {
+		cfg.RouterSource = *change.RouterSource
 	}
 	if change.Aliases != nil {
 		cfg.Aliases = *change.Aliases

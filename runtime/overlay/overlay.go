@@ -91,6 +91,8 @@ type Config struct {
 	WireGuardPort uint16 // UDP port, the same on all nodes; defaults to 51820
 	// Resolver, if valid, is added to lo with host scope.
 	Resolver netip.Addr
+	// Router, if valid, is added likewise.
+	Router netip.Addr
 }
 
 // Fabric manages the cluster network in one network namespace. It is safe for concurrent use.

@@ -143,8 +143,10 @@ func makePlan(c *Config, u underlay) plan {
 		// not send such packets back.
 		p.addresses[address{loopback, c.Self.Addr}] = true
 	}
-	if c.Resolver.IsValid() {
-		p.addresses[address{loopback, c.Resolver}] = true
+	for _, addr := range []netip.Addr{c.Resolver, c.Router} {
+		if addr.Is4() {
+			p.addresses[address{loopback, addr}] = true
+		}
 	}
 	p.addUnreachable(c.Pods)
 	for _, b := range c.Self.Blocks {
