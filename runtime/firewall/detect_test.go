@@ -61,6 +61,9 @@ func TestDetect(t *testing.T) {
 				strings.Join(host.AllowForwarding(netip.MustParsePrefix("10.64.0.0/12")).Commands, "; "),
 				strings.Join(host.AllowUDP(4789).Commands, "; "),
 			}
+			if got, want := strings.Join(host.AllowTCP(4789).Commands, "; "), strings.ReplaceAll(tt.want.UDP, "udp", "tcp"); got != want {
+				t.Errorf("TCP: got %q, want %q", got, want)
+			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Errorf("commands (-want +got):\n%s", diff)
 			}

@@ -94,6 +94,28 @@ func (h Host) AllowUDP(port uint16) Fix {
 	})
 }
 
+// AllowTCP returns the fix for TCP ports of this host.
+func (h Host) AllowTCP(ports ...uint16) Fix {
+	return fix(h.Input, func(f Filter) (out []string) {
+		for _, port := range ports {
+			switch f.Manager {
+			case UFW:
+				out = append(out, fmt.Sprintf("ufw allow %d/tcp", port))
+			case Firewalld:
+				out = append(out, fmt.Sprintf("firewall-cmd --permanent --add-port=%d/tcp", port))
+			case NFTables:
+				out = append(out, f.nft("tcp dport %d", port))
+			default:
+				out = append(out, f.iptables("INPUT -p tcp --dport %d", port))
+			}
+		}
+		if f.Manager == Firewalld {
+			out = append(out, firewalldReload)
+		}
+		return out
+	})
+}
+
 func trustInFirewalld(pods netip.Prefix) []string {
 	return []string{fmt.Sprintf("firewall-cmd --permanent --zone=trusted --add-source=%s", pods), firewalldReload}
 }

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -79,39 +81,68 @@ func forEachSocket(family, protocol uint8, states uint32, fn func(addr netip.Add
 	})
 }
 
-// Listening is a port on which a program accepts traffic from other hosts.
+// RouterProcess is the process name of the HTTP router.
+const RouterProcess = "skein-router"
+
+// Listening is a port on which a program accepts traffic.
 type Listening struct {
 	Protocol uint8 // IP protocol number
 	Port     uint16
 	Program  string // process name
 	Cgroup   string // path relative to the cgroup root; empty if unknown
+	Own      bool   // the calling process or the router has the socket
+}
+
+// socket is one listening socket.
+type socket struct {
+	inode uint32
+	Listening
 }
 
 // program describes the process that owns a socket.
-type program struct{ name, cgroup string }
+type program struct {
+	name, cgroup string
+	own          bool
+}
 
 // firstEphemeralPort is the start of the kernel's default ephemeral port range. UDP client sockets
 // in that range are indistinguishable from servers.
 const firstEphemeralPort = 32768
 
-// Listeners lists the listening ports of a network namespace. It caches the names of their
-// programs.
-type Listeners struct{ programs map[uint32]program } // by socket inode
+// Listeners lists the listening ports of a network namespace. It caches the names of the programs
+// that its last call found, so each kind of query should have its own Listeners.
+type Listeners struct {
+	mu       sync.Mutex
+	programs map[uint32]program // by socket inode
+}
 
 // List returns the sorted listening ports of the calling thread's network namespace. It omits those
 // on loopback addresses and on the addresses in exclude.
 func (l *Listeners) List(exclude ...netip.Addr) ([]Listening, error) {
-	found := map[Listening]uint32{}
-	for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+	return l.list(func(protocol uint8, local netip.AddrPort) bool {
+		reachable := local.Addr().IsUnspecified() || local.Addr().Is4() && !local.Addr().IsLoopback() && !slices.Contains(exclude, local.Addr())
+		return reachable && local.Port() > 0 && (protocol == unix.IPPROTO_TCP || local.Port() < firstEphemeralPort)
+	}, unix.IPPROTO_TCP, unix.IPPROTO_UDP)
+}
+
+// OnPorts is like List for the given TCP ports, on any address.
+func (l *Listeners) OnPorts(ports ...uint16) ([]Listening, error) {
+	return l.list(func(_ uint8, local netip.AddrPort) bool { return slices.Contains(ports, local.Port()) }, unix.IPPROTO_TCP)
+}
+
+// list returns one entry for each port that has a matching socket. If several programs share a
+// port, it prefers one that is not Own.
+func (l *Listeners) list(match func(uint8, netip.AddrPort) bool, protocols ...uint8) ([]Listening, error) {
+	var found []socket
+	for _, protocol := range protocols {
 		states := uint32(listening)
 		if protocol == unix.IPPROTO_UDP {
 			states = bound
 		}
 		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 			err := forEachSocket(family, protocol, states, func(local netip.AddrPort, inode uint32) {
-				reachable := local.Addr().IsUnspecified() || local.Addr().Is4() && !local.Addr().IsLoopback() && !slices.Contains(exclude, local.Addr())
-				if reachable && local.Port() > 0 && (protocol == unix.IPPROTO_TCP || local.Port() < firstEphemeralPort) {
-					found[Listening{Protocol: protocol, Port: local.Port()}] = inode
+				if match(protocol, local) {
+					found = append(found, socket{inode, Listening{Protocol: protocol, Port: local.Port()}})
 				}
 			})
 			if err != nil {
@@ -119,45 +150,56 @@ func (l *Listeners) List(exclude ...netip.Addr) ([]Listening, error) {
 			}
 		}
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.resolvePrograms(found)
-	out := make([]Listening, 0, len(found))
-	for entry, inode := range found {
-		entry.Program, entry.Cgroup = cmp.Or(l.programs[inode].name, "another program"), l.programs[inode].cgroup
-		out = append(out, entry)
+	var others, own []Listening
+	for _, s := range found {
+		entry, p := s.Listening, l.programs[s.inode]
+		if entry.Program, entry.Cgroup, entry.Own = cmp.Or(p.name, "another program"), p.cgroup, p.own; p.own {
+			own = append(own, entry)
+		} else {
+			others = append(others, entry)
+		}
 	}
-	slices.SortFunc(out, func(a, b Listening) int {
+	byPort := func(a, b Listening) int {
 		return cmp.Or(cmp.Compare(a.Port, b.Port), cmp.Compare(a.Protocol, b.Protocol))
-	})
-	return out, nil
+	}
+	out := slices.Concat(others, own)
+	slices.SortStableFunc(out, byPort)
+	return slices.CompactFunc(out, func(a, b Listening) bool { return byPort(a, b) == 0 }), nil
 }
 
 // resolvePrograms finds the owners of new sockets. It scans all processes only if there are any.
-func (l *Listeners) resolvePrograms(found map[Listening]uint32) {
+func (l *Listeners) resolvePrograms(found []socket) {
 	programs, missing := map[uint32]program{}, map[string]uint32{}
-	for _, inode := range found {
-		if p, known := l.programs[inode]; known {
-			programs[inode] = p
-		} else {
-			missing["socket:["+strconv.FormatUint(uint64(inode), 10)+"]"] = inode
+	for _, s := range found {
+		p, known := l.programs[s.inode]
+		if programs[s.inode] = p; !known {
+			missing["socket:["+strconv.FormatUint(uint64(s.inode), 10)+"]"] = s.inode
 		}
 	}
 	l.programs = programs
-	if len(missing) == 0 {
-		return
+	// One scan can miss a socket that moves between processes. After two, its process has exited
+	// or the kernel owns it.
+	for i := 0; i < 2 && len(missing) > 0; i++ {
+		scanProcesses(missing, programs)
+		maps.DeleteFunc(missing, func(_ string, inode uint32) bool { return programs[inode].name != "" })
 	}
+}
+
+// scanProcesses records the programs that have the given sockets, which are keyed by link target.
+func scanProcesses(sockets map[string]uint32, programs map[uint32]program) {
+	self, _ := os.Readlink("/proc/self")         // if it fails, so does everything below
 	fds, _ := filepath.Glob("/proc/[0-9]*/fd/*") // fails only for a malformed pattern
 	for _, fd := range fds {
 		target, err := os.Readlink(fd)
-		if inode, ok := missing[target]; err == nil && ok {
+		if inode, ok := sockets[target]; err == nil && ok && !programs[inode].own {
 			pid := strings.Split(fd, "/")[2]
-			if name, err := os.ReadFile(filepath.Join("/proc", pid, "comm")); err == nil {
-				programs[inode] = program{strings.TrimSpace(string(name)), cgroupPath(pid)}
+			if comm, err := os.ReadFile(filepath.Join("/proc", pid, "comm")); err == nil {
+				name := strings.TrimSpace(string(comm))
+				programs[inode] = program{name, cgroupPath(pid), pid == self || name == RouterProcess}
 			}
-		}
-	}
-	for _, inode := range missing {
-		if _, known := programs[inode]; !known {
-			programs[inode] = program{} // the process has exited, or the kernel owns the socket
 		}
 	}
 }
