@@ -33,6 +33,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/readiness"
 	"github.com/skein-dev/skein/agent/routing"
+	"github.com/skein-dev/skein/agent/routing/ports"
 	nodevolume "github.com/skein-dev/skein/agent/volume"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -71,6 +72,7 @@ type Agent struct {
 	dataplane     *dataplane.DataPlane
 	router        RouterProcess
 	routing       *routing.Routing
+	routerPorts   *ports.Planner
 	selfTest      *selfTest
 	readiness     *readiness.Store
 	tunnel        *ecdh.PrivateKey // nil if Pod traffic between nodes is not encrypted
@@ -356,7 +358,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.joinGossip, a.watchGeneration, a.writeSnapshots),
-		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run),
+		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.watchdog),
 	)
 	var removed *RemovedError

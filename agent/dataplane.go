@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/readiness"
+	"github.com/skein-dev/skein/agent/routing/ports"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/floating"
@@ -41,6 +42,8 @@ type DataPlane struct {
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
 	// Listeners lists the ports that host processes listen on. It may be nil.
 	Listeners func(without ...netip.Addr) ([]network.Listening, error)
+	// PortUsers lists the programs on some TCP ports. It may be nil.
+	PortUsers func(ports ...uint16) ([]network.Listening, error)
 	// Floating manages addresses that move between nodes; see dataplane.Config. If it is nil, this
 	// node takes no such addresses.
 	Floating dataplane.Floating
@@ -50,6 +53,9 @@ type DataPlane struct {
 	Links func(ctx context.Context, broken func(link string, addr netip.Addr)) error
 	// Prober sends the packets of the network self-test. If it is nil, the self-test is disabled.
 	Prober Prober
+	// IPv6 and Firewall describe the host for the router; see ports.Config. They may be nil.
+	IPv6     func() bool
+	Firewall ports.Firewall
 }
 
 // openDataPlane opens the real host's data plane.
@@ -70,9 +76,11 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 	if err != nil {
 		return DataPlane{}, errors.Join(err, table.Close(), fabric.Close())
 	}
+	probes := filepath.Join(cfg.RunDir, "probes")
 	return DataPlane{
 		Table: table, Floating: floatingAddrs, Overlay: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
-		Prober: netprobe.New(filepath.Join(cfg.RunDir, "probes")),
+		PortUsers: new(network.Listeners).OnPorts, Prober: netprobe.New(probes),
+		IPv6: ports.HostHasIPv6, Firewall: ports.HostFirewall{ProbeDir: probes},
 	}, nil
 }
 
@@ -123,10 +131,11 @@ func (a *Agent) connect() error {
 	a.dataplane = dataplane.New(dataplane.Config{
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
 		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
-		Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
+		PortUsers: plane.PortUsers, Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
 		BeforeAck: func(ctx context.Context) { a.routing.Sync(ctx) },
 		Ack:       a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
 	})
+	a.routerPorts = a.newRouterPorts(plane)
 	if plane.Prober != nil {
 		a.selfTest, err = a.newSelfTest(plane.Prober)
 	}

@@ -7,12 +7,16 @@ import (
 	"path/filepath"
 
 	"github.com/skein-dev/skein/agent/routing"
+	"github.com/skein-dev/skein/agent/routing/ports"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/router/process"
 )
 
 // routerSecretsFile is the file in the data directory that holds the router's Secrets, encrypted.
 const routerSecretsFile = "router-secrets"
+
+// routerPortsFile is the file in the data directory that lists the programs on the router's ports.
+const routerPortsFile = "router-ports"
 
 // A RouterProcess runs the HTTP router. The real implementation is process.Supervisor.
 type RouterProcess interface {
@@ -38,7 +42,7 @@ func (a *Agent) openRouting() error {
 	}
 	a.router = a.cfg.Host.Router(routerConfig(a.cfg))
 	a.routing = routing.New(routing.Config{
-		Node: a.cfg.Name, Store: a.replica.Store(), Process: a.router, Endpoints: a.dataplane, Network: routing.AllAddresses{},
+		Node: a.cfg.Name, Store: a.replica.Store(), Process: a.router, Endpoints: a.dataplane, Network: routing.PlannedNetwork{Planner: a.routerPorts},
 		FollowSecrets: a.cluster.FollowRouterSecrets, SecretsFile: filepath.Join(a.cfg.DataDir, routerSecretsFile), Key: key,
 		Write: a.disk.Do, Now: a.cfg.Host.Now, Logger: a.log,
 	})
@@ -53,6 +57,15 @@ func (a *Agent) routerLogs(ctx context.Context, req *skeinv1.RouterLogsRequest, 
 	}
 	opt := process.LogOptions{Tail: int(req.GetTailLines()), Follow: req.GetFollow()}
 	return process.ReadLog(ctx, process.Dir(a.cfg.DataDir), log, opt, send)
+}
+
+// newRouterPorts returns the component that decides where the router listens.
+func (a *Agent) newRouterPorts(plane DataPlane) *ports.Planner {
+	return ports.New(ports.Config{
+		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Store: a.replica.Store(), Ready: a.dataplane.Initialized(),
+		File: filepath.Join(a.cfg.DataDir, routerPortsFile), PortUsers: plane.PortUsers, IPv6: plane.IPv6, Firewall: plane.Firewall,
+		Logger: a.log.With("component", "routing"),
+	})
 }
 
 // removeRouter stops the router of a removed node and deletes its Secrets.

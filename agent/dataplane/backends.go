@@ -122,7 +122,7 @@ func (t *DataPlane) backend(s *service, w *watchedBackend) *router.Backend {
 		port := servicePort(s, w.port)
 		targets := func(list []candidate) []netip.AddrPort { return t.backendTargets(s, port, w.port, list) }
 		ready, fallback := t.targets(s)
-		b.Endpoints = orFallback(targets(ready), targets(fallback))
+		b.Endpoints = t.model.admitted(s, orFallback(targets(ready), targets(fallback)))
 		if port != nil && port.AppProtocol != nil {
 			b.Protocol = appProtocols[strings.ToLower(*port.AppProtocol)]
 		}
@@ -183,10 +183,7 @@ func (t *DataPlane) backendTargets(s *service, port *corev1.ServicePort, number 
 		}
 		slices.SortFunc(out, netip.AddrPort.Compare)
 	}
-	// Admission rejects these addresses too, but the router runs in the node's network namespace.
-	return slices.DeleteFunc(slices.Compact(out), func(at netip.AddrPort) bool {
-		return !at.Addr().IsGlobalUnicast() || object.ServiceRange.Contains(at.Addr())
-	})
+	return slices.Compact(out)
 }
 
 // unreachable reports whether requests in progress on a node should be canceled. The caller holds

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/dataplane/selftest"
 	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
@@ -122,6 +123,9 @@ type Config struct {
 	// Listeners lists the ports that host programs listen on, like network.Listeners. If it is nil,
 	// no ports are reported.
 	Listeners func(without ...netip.Addr) ([]network.Listening, error)
+	// PortUsers lists the programs on some TCP ports, like network.Listeners.OnPorts. If it is nil,
+	// the router's ports are treated like any other.
+	PortUsers func(ports ...uint16) ([]network.Listening, error)
 	// Listen opens a TCP listener on a loopback address. If it is nil, loopback ports are not
 	// proxied.
 	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
@@ -178,6 +182,8 @@ type DataPlane struct {
 	tunnels        []netip.Addr                           // nodes reached over VXLAN, as written to the table
 	retargeted     map[loadbalancer.Frontend][]netip.Addr // new targets of changed UDP frontends
 	backends       backendFeed
+
+	routerFrontends map[loadbalancer.Frontend]loadbalancer.Service // as written to the table
 }
 
 // New returns a DataPlane. Call Run to start it.
@@ -315,11 +321,17 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 		change.LocalPods, change.Put = &pods, map[loadbalancer.Frontend]loadbalancer.Service{}
 		t.addProbeService(change.Put)
 	}
+	if diff.ownBlocks {
+		source := t.model.routerSource()
+		change.RouterSource = &source
+	}
+	routerMoved := false
 	if diff.pools {
 		all := t.model.floating()
-		change.Floating = &all
+		change.Floating, routerMoved = &all, t.changeRouterFrontends(&change)
 	}
-	if diff.policies {
+	t.touchIsolatedBackends(diff.policies)
+	if len(diff.policies) > 0 || (diff.nodes || routerMoved) && len(t.model.policies) > 0 {
 		policy := t.policy()
 		change.Policy = &policy
 	}
@@ -348,8 +360,10 @@ func (t *DataPlane) initialize(ctx context.Context) {
 	cfg := loadbalancer.Config{
 		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
 		EncryptedLink: t.encryptedLink(), Nodes: t.model.addresses(), LocalPods: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
-		Aliases: t.aliases(),
+		Aliases: t.aliases(), Router: routernet.LocalAddr, RouterSource: t.model.routerSource(),
 	}
+	t.routerFrontends = t.model.routerFrontends()
+	maps.Copy(cfg.Frontends, t.routerFrontends)
 	names := map[string]dns.Entry{}
 	for _, key := range t.model.all() {
 		s := t.model.services[key]
@@ -497,7 +511,7 @@ func (t *DataPlane) watchGossip(ctx context.Context) error {
 func (t *DataPlane) setOverlay(ctx context.Context) {
 	cfg := overlay.Config{
 		Mode: t.cfg.Mode, Pods: object.PodRange, Services: object.ServiceRange, Network: t.cfg.Network, Port: object.TunnelPort,
-		Resolver: Resolver, Self: overlay.Peer{Name: t.cfg.Node, Addr: t.cfg.Address},
+		Resolver: Resolver, Router: routernet.LocalAddr, Self: overlay.Peer{Name: t.cfg.Node, Addr: t.cfg.Address},
 	}
 	for name, n := range t.model.nodes {
 		switch {

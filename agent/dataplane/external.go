@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
@@ -121,7 +122,7 @@ func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	if t.cfg.Listeners == nil {
 		return out
 	}
-	list, err := t.cfg.Listeners(Resolver)
+	list, err := t.cfg.Listeners(Resolver, routernet.LocalAddr)
 	if err != nil {
 		t.log.Debug("failed to list listening ports", "err", err)
 		return out
@@ -129,7 +130,7 @@ func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	pods := t.podNames()
 	for _, l := range list {
 		protocol := loadbalancer.Protocol(l.Protocol)
-		if t.isAgentPort(loadbalancer.Frontend{Protocol: protocol, Port: l.Port}) {
+		if t.isAgentPort(loadbalancer.Frontend{Protocol: protocol, Port: l.Port}) || l.Own && isRouterPort(protocol, l.Port) {
 			continue
 		}
 		if len(out) == maxListeners {

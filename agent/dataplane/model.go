@@ -60,12 +60,12 @@ type service struct {
 type modelDiff struct {
 	services  []state.Key // Services to recompute
 	removed   []removedEndpoint
-	nodes     bool // a node's address or blocks changed
-	liveness  bool // the set of lost nodes changed
-	self      bool // this node's ingress settings changed
-	ownBlocks bool // this node's blocks changed
-	probes    bool // the set of nodes that answer probes changed
-	policies  bool
+	nodes     bool            // a node's address or blocks changed
+	liveness  bool            // the set of lost nodes changed
+	self      bool            // this node's ingress settings changed
+	ownBlocks bool            // this node's blocks changed
+	probes    bool            // the set of nodes that answer probes changed
+	policies  map[string]bool // the namespaces whose policies changed
 	pools     bool
 	endpoints bool
 }
@@ -81,7 +81,7 @@ func newModel(self string) *model {
 
 // apply applies one batch. If a row cannot be decoded, its previous version is kept.
 func (m *model) apply(b state.Batch, log *slog.Logger) modelDiff {
-	n := modelDiff{}
+	n := modelDiff{policies: map[string]bool{}}
 	touched := map[state.Key]bool{}
 	if b.Reset {
 		kept := map[state.Key]bool{}
@@ -177,7 +177,7 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 			return err
 		}
 		m.policies[row.Key] = obj
-		n.policies = true
+		n.policies[row.Key.Namespace] = true
 	}
 	return nil
 }
@@ -202,7 +202,7 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 	case object.KindResolvedNetworkPolicy:
 		if m.policies[key] != nil {
 			delete(m.policies, key)
-			n.policies = true
+			n.policies[key.Namespace] = true
 		}
 	}
 }

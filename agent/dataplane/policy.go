@@ -40,10 +40,10 @@ func (t *DataPlane) policy() loadbalancer.Policy {
 			}
 		}
 		if len(ingress) > 0 {
-			out.Ingress[l.Addr] = policyClass(classes, l, ingress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Ingress }, "in")
+			out.Ingress[l.Addr] = t.model.policyClass(classes, l, ingress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Ingress }, "in")
 		}
 		if len(egress) > 0 {
-			out.Egress[l.Addr] = policyClass(classes, l, egress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Egress }, "out")
+			out.Egress[l.Addr] = t.model.policyClass(classes, l, egress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Egress }, "out")
 		}
 	}
 	return out
@@ -54,7 +54,7 @@ func selectorMatches(sel *metav1.LabelSelector, set map[string]string) bool {
 	return err == nil && match.Matches(labels.Set(set))
 }
 
-func policyClass(cache map[string]loadbalancer.Class, l localPod, list []*object.ResolvedNetworkPolicy, rules func(*object.ResolvedNetworkPolicy) []object.ResolvedRule, direction string) loadbalancer.Class {
+func (m *model) policyClass(cache map[string]loadbalancer.Class, l localPod, list []*object.ResolvedNetworkPolicy, rules func(*object.ResolvedNetworkPolicy) []object.ResolvedRule, direction string) loadbalancer.Class {
 	var name strings.Builder
 	name.WriteString(direction)
 	for _, s := range list {
@@ -70,20 +70,26 @@ func policyClass(cache map[string]loadbalancer.Class, l localPod, list []*object
 	c := loadbalancer.Class{Name: name.String()}
 	for _, s := range list {
 		for _, r := range rules(s) {
-			c.Rules = append(c.Rules, convertRule(r, l)...)
+			c.Rules = append(c.Rules, m.convertRule(r, l)...)
+			if direction == "out" {
+				c.Rules = append(c.Rules, m.poolListenerRules(&r)...)
+			}
 		}
 	}
 	cache[c.Name] = c
 	return c
 }
 
-func convertRule(r object.ResolvedRule, l localPod) []loadbalancer.Rule {
+func (m *model) convertRule(r object.ResolvedRule, l localPod) []loadbalancer.Rule {
 	var out []loadbalancer.Rule
 	for _, n := range r.Named {
 		port := uint16(n.Port) //nolint:gosec // validated
 		out = append(out, loadbalancer.Rule{Peers: parseAddrs(n.Peers), Ports: []loadbalancer.PortRange{{Protocol: toProtocol(corev1.Protocol(n.Protocol)), First: port, Last: port}}})
 	}
 	rule := loadbalancer.Rule{Peers: parseAddrs(r.Peers)}
+	if r.Router && !r.All {
+		rule.Peers = append(rule.Peers, m.routerPeers()...)
+	}
 	for _, text := range r.Blocks {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
 			rule.Nets = append(rule.Nets, p)

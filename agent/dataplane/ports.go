@@ -29,7 +29,7 @@ func (t *DataPlane) isAgentPort(f loadbalancer.Frontend) bool {
 // programs.
 func (t *DataPlane) CheckHostPorts(pod *corev1.Pod) error {
 	if pod.Spec.HostNetwork {
-		return nil // its own bind fails
+		return t.awaitRouter(pod) // for other owners, its own bind fails
 	}
 	ports := newLocalPod(pod, netip.Addr{}).hostPorts
 	for _, f := range slices.SortedFunc(maps.Keys(ports), compareFrontends) {
@@ -54,6 +54,9 @@ func (t *DataPlane) CheckHostPorts(pod *corev1.Pod) error {
 func (t *DataPlane) listener(f loadbalancer.Frontend) (string, error) {
 	if t.cfg.Listener == nil {
 		return "", nil
+	}
+	if own, err := t.routerListens(f.Protocol, f.Port); own || err != nil {
+		return "", err // the router gives up the port
 	}
 	addr := f.Addr
 	if !addr.IsValid() {

@@ -3,7 +3,11 @@ package routing
 import (
 	"net/netip"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/routernet"
+	"github.com/skein-dev/skein/agent/routing/ports"
 	"github.com/skein-dev/skein/runtime/router/process"
 )
 
@@ -24,16 +28,30 @@ type Plan struct {
 	Conflicts []string
 	// Excluded explains why the router is not meant to listen on this node, if that is the case.
 	Excluded string
+	// Firewall explains which of the Listeners the host's firewall blocks, if any.
+	Firewall string
+	// Pending is true if there is no plan yet. The router is then left as it is.
+	Pending bool
 }
 
-// AllAddresses is a Network that listens on ports 80 and 443 of all IPv4 addresses.
-type AllAddresses struct{}
+// PlannedNetwork is the Network that a ports.Planner maintains.
+type PlannedNetwork struct{ *ports.Planner }
 
-// Plan returns the same Plan for every spec.
-func (AllAddresses) Plan(ingress.RouterSpec) Plan {
-	all := netip.IPv4Unspecified()
-	return Plan{Listeners: []process.Listener{{Addr: netip.AddrPortFrom(all, 80)}, {Addr: netip.AddrPortFrom(all, 443), TLS: true}}}
+// Plan converts the Planner's current plan. The Planner follows the Router itself.
+func (n PlannedNetwork) Plan(ingress.RouterSpec) Plan {
+	from := n.Planner.Plan()
+	if from == nil {
+		return Plan{Pending: true}
+	}
+	plan := Plan{Source: routernet.LocalAddr, Firewall: from.Firewall}
+	for _, l := range from.Listeners {
+		plan.Listeners = append(plan.Listeners, process.Listener{Addr: l.Addr, TLS: l.Port == routernet.HTTPSPort})
+	}
+	for _, c := range from.Conflicts {
+		plan.Conflicts = append(plan.Conflicts, c.String())
+	}
+	if from.Excluded {
+		plan.Excluded = "the node has the label " + corev1.LabelNodeExcludeBalancers
+	}
+	return plan
 }
-
-// Changed returns nil.
-func (AllAddresses) Changed() <-chan struct{} { return nil }

@@ -158,7 +158,9 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 	r.mu.Unlock()
 	var plan Plan
 	if active {
-		plan = r.cfg.Network.Plan(spec)
+		if plan = r.cfg.Network.Plan(spec); plan.Pending {
+			return true // the next pass follows as soon as there is a plan
+		}
 	}
 
 	r.mu.Lock()

@@ -42,13 +42,34 @@ func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeC
 	case status.PID == 0 && status.Error != "":
 		c.Reason, c.Message = core.ReasonRouterFailed, status.Error
 	case len(problems) > 0:
-		c.Reason, c.Message = core.ReasonRouterPort, strings.Join(problems, "; ")
+		if plan.Firewall != "" {
+			problems = append(problems, plan.Firewall)
+		}
+		c.Reason, c.Message = portReason(plan, status), strings.Join(problems, "; ")
 	case status.PID == 0 || open < len(plan.Listeners):
 		c.Reason, c.Message = core.ReasonRouterStarting, "the router is starting"
+	case plan.Firewall != "": // still True, because the firewall may admit some clients
+		c.Status, c.Reason, c.Message = corev1.ConditionTrue, core.ReasonRouterFirewall, plan.Firewall
 	default:
 		c.Status, c.Reason, c.Message = corev1.ConditionTrue, core.ReasonRouterServing, cmp.Or(status.Error, "the router is serving")
 	}
 	return c
+}
+
+// portReason returns the reason for a router that lacks a port.
+func portReason(plan Plan, status process.Status) string {
+	serves := func(tls bool) bool {
+		return status.PID != 0 && slices.ContainsFunc(status.Listeners, func(l process.ListenerStatus) bool {
+			return l.Open && l.TLS == tls && l.Addr.Addr().Is4() && slices.Contains(plan.Listeners, l.Listener)
+		})
+	}
+	switch {
+	case serves(true):
+		return core.ReasonRouterHTTPSOnly
+	case serves(false):
+		return core.ReasonRouterHTTPOnly
+	}
+	return core.ReasonRouterPort
 }
 
 // setCondition records the condition, which is nil if there are no Sites. The caller holds mu.

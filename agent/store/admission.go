@@ -7,6 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -46,6 +47,9 @@ func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row
 		return nil, err
 	}
 	if !by.restoring {
+		if err := s.checkRouterHostPorts(obj, before, set); err != nil {
+			return nil, err
+		}
 		if err := s.checkLimits(obj, before, set); err != nil {
 			return nil, err
 		}
@@ -81,6 +85,11 @@ func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row
 	}
 	if svc, ok := obj.(*corev1.Service); ok {
 		if err := s.serviceIPs.allocate(svc); err != nil {
+			return nil, err
+		}
+	}
+	if r, ok := obj.(*ingress.Router); ok && !by.restoring {
+		if err := s.serviceIPs.reserveRouterAddress(r); err != nil {
 			return nil, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -30,7 +31,7 @@ type allocation struct {
 
 // update catches up with changes in the store.
 func (c *allocations) update(ctx context.Context, store *state.Store) error {
-	for batch, err := range state.Whole(store.Follow(ctx, c.index, c.epoch, []state.Selector{{Kind: object.KindService}, {Kind: object.KindNode}})) {
+	for batch, err := range state.Whole(store.Follow(ctx, c.index, c.epoch, []state.Selector{{Kind: object.KindService}, {Kind: object.KindNode}, {Kind: object.KindRouter}})) {
 		if err != nil {
 			return err
 		}
@@ -86,6 +87,9 @@ func ownerName(key state.Key) string {
 	if key.Kind == object.KindNode {
 		return "node " + key.Name
 	}
+	if key.Kind == object.KindRouter {
+		return routerOwner
+	}
 	return "service " + key.Namespace + "/" + key.Name
 }
 
@@ -101,9 +105,16 @@ func (c *allocations) owner(key, self string, leaving ...string) string {
 	return first
 }
 
-// allocatedBy lists the addresses and ports that a stored Service or Node uses.
+// allocatedBy lists the addresses and ports that a stored Service, Node or Router uses.
 func allocatedBy(row *state.Row) ([]string, error) {
 	var keys []string
+	if row.Key.Kind == object.KindRouter {
+		r, err := object.Decode[ingress.Router](row)
+		if err != nil || r.Spec.Address == "" {
+			return nil, err
+		}
+		return []string{r.Spec.Address}, nil
+	}
 	if row.Key.Kind == object.KindNode {
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {

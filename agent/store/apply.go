@@ -56,14 +56,14 @@ func (s *Store) Create(ctx context.Context, by Writer, manifests []manifest.Mani
 func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions) (*Applied, error) {
 	opt.DryRun = opt.DryRun || opt.Diff
 	set := &applySet{ApplyOptions: opt, by: by, manifests: manifests, given: manifests}
-	services := slices.ContainsFunc(manifests, func(m manifest.Manifest) bool { return m.Kind.Name == object.KindService })
+	services := slices.ContainsFunc(manifests, func(m manifest.Manifest) bool { return allocates(m.Kind.Name) })
 	index, err := s.commitKinds(ctx, services, func() (*logv1.Txn, error) {
 		var err error
 		if set.manifests, err = s.withSystemNamespaces(manifests); err != nil {
 			return nil, err
 		}
 		if services {
-			s.serviceIPs.applied = poolsIn(manifests)
+			s.serviceIPs.applied, s.serviceIPs.routerMoves = poolsIn(manifests), movesRouter(manifests)
 			if err := s.serviceIPs.releasePorts(manifests); err != nil {
 				return nil, err
 			}
@@ -139,6 +139,7 @@ func (s *Store) planApply(set *applySet) error {
 	}
 	s.warnMissingConfig(set)
 	s.warnIneffective(set)
+	s.warnRouterPorts(set)
 	if len(set.conflicts) > 0 {
 		err := manifest.Join(set.conflicts)
 		return withField(set.conflicts[0].Path, errorf(Refused, err.Hint, "%s; nothing was changed", err))

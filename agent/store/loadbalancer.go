@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -43,19 +44,22 @@ func (a *serviceIPs) portOwner(key, self string, svc *corev1.Service) string {
 	return a.owner(awaitedKey(key), self)
 }
 
-// awaitPorts makes a Service wait for ports that another Service uses, and reports whether it
-// waits. A Service that is already reachable from outside never waits, because an update must not
-// take it offline.
+// awaitPorts makes a Service wait for ports that another Service or the router uses, and reports
+// whether it waits. A Service that is already reachable from outside never waits, because an update
+// must not take it offline.
 func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
 	if !a.canAwaitPorts || networking.ComposePorts(svc) || len(svc.Status.LoadBalancer.Ingress) > 0 {
 		return false
 	}
-	reason := ""
+	reason, cause := "", networking.ReasonPortTaken
 	for i := range svc.Spec.Ports {
 		key := portKey(svc.Spec.Ports[i].Port, svc.Spec.Ports[i].Protocol)
 		owner := a.portOwner(key, self, svc)
 		if strings.HasPrefix(owner, "node ") {
 			return false
+		}
+		if p := &svc.Spec.Ports[i]; cause == networking.ReasonPortTaken && a.routerHolds(svc, p.Port, p.Protocol) {
+			reason, cause = fmt.Sprintf("the router uses port %s on every node", key), networking.ReasonRouterHasPort
 		}
 		if owner != "" && reason == "" {
 			reason = fmt.Sprintf("%s uses port %s on every node", owner, key)
@@ -67,7 +71,7 @@ func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
 	for i := range svc.Spec.Ports {
 		a.pending[awaitedKey(portKey(svc.Spec.Ports[i].Port, svc.Spec.Ports[i].Protocol))] = self
 	}
-	networking.AwaitPorts(svc, reason, metav1.Time{Time: a.now().UTC().Truncate(time.Second)})
+	networking.AwaitPorts(svc, cause, reason, metav1.Time{Time: a.now().UTC().Truncate(time.Second)})
 	return true
 }
 
@@ -84,6 +88,13 @@ func (a *serviceIPs) openPorts(svc *corev1.Service, self string) error {
 		key := portKey(p.Port, p.Protocol)
 		reject := func(hint, format string, args ...any) error {
 			return withField(fmt.Sprintf("spec.ports[%d].port", i), errorf(Refused, hint, "port %s is not available on the nodes: %s; nothing was changed", key, fmt.Sprintf(format, args...)))
+		}
+		if a.routerHolds(svc, p.Port, p.Protocol) {
+			alternatives := routerAlternatives
+			if networking.ComposePorts(svc) {
+				alternatives = ", put the service behind the router with the label skein.dev/host, or " + routernet.MoveRouter
+			}
+			return reject(hintPort(svc, p, "")+alternatives, "the router uses it")
 		}
 		if owner := a.portOwner(key, self, svc); strings.HasPrefix(owner, "node ") {
 			return reject(hintPort(svc, p, ""), "the agent uses it")
@@ -220,6 +231,9 @@ func (s *Store) warnExposed(set *applySet, i int) ([]string, error) {
 		return nil, nil
 	}
 	if c := meta.FindStatusCondition(svc.Status.Conditions, networking.ServiceAwaitsPorts); c != nil {
+		if c.Reason == networking.ReasonRouterHasPort {
+			return []string{fmt.Sprintf("service %q is waiting for an address: %s; use a different port%s", svc.Name, c.Message, routerAlternatives)}, nil
+		}
 		return []string{fmt.Sprintf("service %q is waiting for an address: %s; use a different port or type: NodePort, or "+
 			"create an AddressPool so that each Service gets its own address", svc.Name, c.Message)}, nil
 	}

@@ -29,6 +29,7 @@ type serviceIPs struct {
 	released      map[string]string     // ports that it releases, with their previous owner
 	hostPorts     map[string]string     // host ports of Pods, loaded on first use in each transaction
 	applied       []*object.AddressPool // pools that the transaction writes
+	routerMoves   bool                  // it gives the router a pool address
 	store         func() *state.Store
 	now           func() time.Time
 	canAwaitPorts bool // all nodes support Services that wait for a port
@@ -45,7 +46,7 @@ func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, err
 			return nil, err
 		}
 		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
-		a.applied, a.released = nil, nil
+		a.applied, a.released, a.routerMoves = nil, nil, false
 		a.canAwaitPorts = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortWait
 		return plan()
 	})
@@ -126,6 +127,10 @@ func (a *serviceIPs) allocate(svc *corev1.Service) error {
 		key := portKey(p.NodePort, p.Protocol)
 		if owner := a.owner(key, self); owner != "" {
 			return withField(fmt.Sprintf("spec.ports[%d].nodePort", i), errorf(AlreadyExists, "omit nodePort to have one allocated automatically", "node port %s is already used by %s; nothing was changed", key, owner))
+		}
+		if a.routerHolds(svc, p.NodePort, p.Protocol) {
+			return withField(fmt.Sprintf("spec.ports[%d].nodePort", i), errorf(Refused, "use a different node port"+routerAlternatives,
+				"node port %s is not available: the router uses it%s", key, nothingChanged))
 		}
 		a.pending[key] = self
 	}

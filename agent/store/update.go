@@ -30,7 +30,7 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 	if err := checkSystemNamespace(by, state.Key{Kind: kind.Name, Namespace: namespace, Name: name}); err != nil {
 		return out, nil, err
 	}
-	index, err := s.commitKinds(ctx, kind.Name == object.KindService, func() (*logv1.Txn, error) {
+	index, err := s.commitKinds(ctx, allocates(kind.Name), func() (*logv1.Txn, error) {
 		row, err := s.Get(kind, namespace, name, name)
 		if err != nil {
 			return nil, err

@@ -65,6 +65,9 @@ func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	if change.Floating != nil {
 		t.cfg.Floating = *change.Floating
 	}
+	if change.RouterSource != nil {
+		t.cfg.RouterSource = *change.RouterSource
+	}
 	if change.Aliases != nil {
 		t.cfg.Aliases = *change.Aliases
 	}

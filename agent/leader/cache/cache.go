@@ -5,6 +5,7 @@ package cache
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -98,6 +99,10 @@ func New(log *slog.Logger, wall func() time.Time) *Cache {
 func (c *Cache) Subscribe(w Watches) {
 	c.watches = append(c.watches, w)
 	for _, r := range w.OnRow {
+		if first := c.rows[r.Kind]; first != nil { // another controller watches the kind too
+			c.rows[r.Kind] = func(key state.Key, row *state.Row) error { return errors.Join(first(key, row), r.Put(key, row)) }
+			continue
+		}
 		c.rank[r.Kind], c.rows[r.Kind] = len(c.rank), r.Put
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 )
 
 // A pool holds the parts of an AddressPool that assign needs.
@@ -17,7 +18,7 @@ type pool struct {
 	addrs []netip.Addr
 }
 
-// A demand is a Service's request for pool addresses.
+// A demand is a Service's or the router's request for pool addresses.
 type demand struct {
 	service    string       // namespace/name
 	exact      []netip.Addr // specific addresses
@@ -89,7 +90,7 @@ func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 			case !offered[a]:
 				r.reason = fmt.Sprintf("%s is not in any AddressPool", a)
 			case usedBy != "" && usedBy != d.service:
-				r.reason = fmt.Sprintf("%s is already used by Service %s", a, usedBy)
+				r.reason = fmt.Sprintf("%s is already used by %s", a, networking.AddressUser(usedBy))
 			default:
 				owner[a] = d.service
 				r.addrs = append(r.addrs, a)

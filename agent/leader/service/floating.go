@@ -86,7 +86,10 @@ func (w *Controller) writeUses(ctx context.Context) (requeue bool, err error) {
 	if in.nodes, in.excluded, err = w.holders(); err != nil {
 		return false, err
 	}
-	in.demands, in.failed = w.demands(), w.failed(in.current)
+	if in.demands, err = w.routerDemand(); err != nil {
+		return false, err
+	}
+	in.demands, in.failed = append(in.demands, w.demands()...), w.failed(in.current)
 	var found []object.AddressUse
 	w.leases.Lock()
 	in.current, found = known.update(in.current, w.leases.requests, w.Now())
@@ -164,7 +167,9 @@ func (w *Controller) setReplies(replies map[string]reply) {
 	defer w.Cache.Unlock()
 	if !sameReplies(w.replies, replies) {
 		for service := range replies {
-			w.ingressQueue.Add(serviceKey(service))
+			if service != networking.UsedByRouter {
+				w.ingressQueue.Add(serviceKey(service))
+			}
 		}
 	}
 	w.replies = replies

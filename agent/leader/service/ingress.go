@@ -79,6 +79,9 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 		if alloc, usesPools := w.fromPools(s); usesPools {
 			ingress, condition = poolIngress(s, alloc)
 			meta.RemoveStatusCondition(&status.Conditions, networking.ServiceAwaitsPorts)
+		} else if held := w.heldByRouter(s); held != "" {
+			ingress = nil
+			condition.Status, condition.Reason, condition.Message = metav1.ConditionFalse, networking.ReasonPortTaken, held
 		} else if held := w.portHeld(s); held != "" {
 			ingress = nil
 			condition.Status, condition.Reason, condition.Message = metav1.ConditionFalse, networking.ReasonPortTaken, held+"; this Service gets its address once the other is deleted"

@@ -85,7 +85,7 @@ func TestServiceGetsReleasedPort(t *testing.T) {
 		}
 		first, second := newLoadBalancer("first"), newLoadBalancer("web")
 		w.Put(first)
-		networking.AwaitPorts(second, "service default/first is using port 80/TCP on every node", metav1.Now())
+		networking.AwaitPorts(second, networking.ReasonPortTaken, "service default/first is using port 80/TCP on every node", metav1.Now())
 		w.Put(second)
 		if w.Settle(); ingressStatus(w) != "[] service default/first is using port 80/TCP on every node; this Service gets its "+
 			"address once the other is deleted" {

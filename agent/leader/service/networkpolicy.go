@@ -23,7 +23,8 @@ import (
 type policy struct {
 	object            *networkingv1.NetworkPolicy
 	ingress, egress   []rule
-	selectsNamespaces bool // some rule selects namespaces by label
+	isolates          labels.Selector // the Pods whose ingress is restricted
+	selectsNamespaces bool            // some rule selects namespaces by label
 }
 
 // A rule is a parsed ingress or egress rule.
@@ -38,7 +39,13 @@ type rule struct {
 type peer struct{ namespaces, pods labels.Selector }
 
 func compile(n *networkingv1.NetworkPolicy) (*policy, error) {
-	p := &policy{object: n}
+	p := &policy{object: n, isolates: labels.Nothing()}
+	if slices.Contains(n.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
+		var err error
+		if p.isolates, err = metav1.LabelSelectorAsSelector(&n.Spec.PodSelector); err != nil {
+			return nil, err
+		}
+	}
 	for _, r := range n.Spec.Ingress {
 		s, err := p.compileRule(r.From, r.Ports)
 		if err != nil {
@@ -164,6 +171,7 @@ func (w *Controller) resolvePolicy(key state.Key) *object.ResolvedNetworkPolicy 
 			out.Spec.Egress = &rules
 		}
 	}
+	w.resolveForRouter(p, &out.Spec)
 	return out
 }
 

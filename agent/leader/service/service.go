@@ -45,6 +45,7 @@ type Controller struct {
 	// Pod's labels finds each candidate once.
 	bySelector map[string]map[state.Key]*corev1.Service
 	policies   map[state.Key]*policy
+	router     routerState
 	namespaces map[string]map[string]string // labels, by name
 	removed    map[string]uint64            // index at which each Pod was removed from slices, by UID
 	writtenTo  uint64                       // stored endpoints reflect all changes up to this index
@@ -76,7 +77,7 @@ func New(t *controller.Term, acks *Acks) *Controller {
 }
 
 func (w *Controller) clear() {
-	w.awaiting = map[state.Key]bool{}
+	w.awaiting, w.router = map[state.Key]bool{}, newRouterState()
 	w.services, w.bySelector = map[state.Key]*corev1.Service{}, map[string]map[state.Key]*corev1.Service{}
 	w.pools, w.replies, w.manual = map[string]*object.AddressPool{}, nil, map[state.Key]*object.Endpoints{}
 	w.policies, w.namespaces = map[state.Key]*policy{}, map[string]map[string]string{}
@@ -97,6 +98,8 @@ func (w *Controller) Controllers() []*controller.Controller {
 					{Kind: object.KindEndpoints, Put: w.endpointsChanged},
 					{Kind: object.KindNetworkPolicy, Put: w.policyChanged},
 					{Kind: object.KindAddressPool, Put: w.poolChanged},
+					{Kind: object.KindRouter, Put: w.routerChanged},
+					{Kind: object.KindSite, Put: w.siteChanged},
 				},
 				OnUpdate: func() {
 					if w.stale.Len() > 0 {
@@ -186,9 +189,7 @@ func (w *Controller) dropService(key state.Key) {
 	}
 	delete(w.services, key)
 	delete(w.awaiting, key)
-	for other := range w.awaiting { // the Service may have held their port
-		w.ingressQueue.Add(other)
-	}
+	w.requeueAwaiting() // the Service may have held their port
 	pair := firstPair(old)
 	if delete(w.bySelector[pair], key); len(w.bySelector[pair]) == 0 {
 		delete(w.bySelector, pair)
@@ -231,7 +232,7 @@ func (w *Controller) podChanged(old, cur *cache.Pod) {
 			}
 		})
 		for key, pol := range w.policies {
-			if pol.concerns(p, w.namespaces[p.Key.Namespace]) {
+			if pol.concerns(p, w.namespaces[p.Key.Namespace]) || w.isolatesFromRouter(pol, p) {
 				w.stalePolicies.Add(key)
 			}
 		}

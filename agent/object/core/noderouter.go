@@ -13,6 +13,11 @@ const (
 	ReasonRouterStarting = "Starting"
 	ReasonRouterFailed   = "RouterFailed" // the process does not run, or does not accept its configuration
 	ReasonRouterPort     = "PortUnavailable"
+	// ReasonRouterHTTPOnly and ReasonRouterHTTPSOnly mean that only one of the ports is unavailable.
+	ReasonRouterHTTPOnly  = "HTTPOnly"
+	ReasonRouterHTTPSOnly = "HTTPSOnly"
+	// ReasonRouterFirewall means that the router serves, but the host's firewall blocks a port.
+	ReasonRouterFirewall = "FirewallBlocked"
 	// ReasonRouterExcluded means that the router is not meant to listen on the node.
 	ReasonRouterExcluded = "Excluded"
 )
@@ -21,8 +26,15 @@ const (
 // report of a node that is down is stale.
 func RouterProblem(n *corev1.Node) string {
 	c := NodeCondition(n, NodeRouterReady)
-	if c.Status != corev1.ConditionFalse || c.Reason == ReasonRouterExcluded || NodeStatus(n) != "Ready" {
+	failed := c.Status == corev1.ConditionFalse && c.Reason != ReasonRouterExcluded || c.Reason == ReasonRouterFirewall
+	if !failed || NodeStatus(n) != "Ready" {
 		return ""
 	}
 	return c.Message
+}
+
+// RouterServes reports whether a node's router serves HTTPS, or plain HTTP if tls is false.
+func RouterServes(n *corev1.Node, tls bool) bool { //nolint:revive // tls selects the port
+	c := NodeCondition(n, NodeRouterReady)
+	return c.Status == corev1.ConditionTrue || tls && c.Reason == ReasonRouterHTTPSOnly || !tls && c.Reason == ReasonRouterHTTPOnly
 }

@@ -60,10 +60,21 @@ const AnnotationProbe = "skein.dev/probe"
 // Probed reports whether nodes probe the addresses of a pool for conflicts.
 func Probed(p *AddressPool) bool { return p.Annotations[AnnotationProbe] != "false" }
 
-// An AddressUse is an address allocated to a Service, and the node that announces it.
+// UsedByRouter is the value of AddressUse.Service for the router's address.
+const UsedByRouter = "router"
+
+// AddressUser formats AddressUse.Service for a message.
+func AddressUser(service string) string {
+	if service == UsedByRouter {
+		return "the router"
+	}
+	return "Service " + service
+}
+
+// An AddressUse is an address allocated to a Service or the router, and the node that announces it.
 type AddressUse struct {
 	Address netip.Addr `json:"address"`
-	Service string     `json:"service"`        // namespace/name
+	Service string     `json:"service"`        // namespace/name, or UsedByRouter
 	Node    string     `json:"node,omitempty"` // empty if no node may announce it
 	// Generation increases whenever the address is given to a node. It never restarts, even if the
 	// Service or the pool is recreated, because nodes reject leases of earlier generations.
@@ -105,7 +116,12 @@ func poolHealth(p *AddressPool, _ func() []*corev1.Pod) kind.Health {
 			out.Notes = append(out.Notes, fmt.Sprintf("addresspool %s: %s and is skipped; remove it from the pool", p.Name, c))
 			continue
 		}
-		out.Problems = append(out.Problems, fmt.Sprintf("service %s: %s, which may receive its requests; change the address of the host or of the Service", p.Status.Uses[i].Service, c))
+		user, owner := "service "+p.Status.Uses[i].Service, "Service"
+		if p.Status.Uses[i].Service == UsedByRouter {
+			user, owner = "router", "Router"
+		}
+		out.Problems = append(out.Problems,
+			fmt.Sprintf("%s: %s, which may receive its requests; change the address of the host or of the %s", user, c, owner))
 	}
 	return out
 }

@@ -160,6 +160,10 @@ type ResolvedNetworkPolicySpec struct {
 	PodSelector metav1.LabelSelector `json:"podSelector"`
 	Ingress     *[]ResolvedRule      `json:"ingress,omitempty"` // nil if ingress is unrestricted
 	Egress      *[]ResolvedRule      `json:"egress,omitempty"`  // nil if egress is unrestricted
+	// Isolated maps the address of each Pod whose ingress is restricted to those of its named ports
+	// that rules for the router refer to. Like ResolvedRule.Router, it is set only while an Ingress
+	// in the namespace has rules, which requires stored format 12.
+	Isolated map[string]map[string]int32 `json:"isolated,omitempty"`
 }
 
 // A ResolvedRule allows traffic from or to its peers on its ports.
@@ -168,6 +172,7 @@ type ResolvedRule struct {
 	Peers  []string       `json:"peers,omitempty"`  // Pod addresses
 	Blocks []string       `json:"blocks,omitempty"` // prefixes, with their exceptions removed
 	Ports  []ResolvedPort `json:"ports,omitempty"`  // empty means all ports
+	Router bool           `json:"router,omitempty"` // the peers of an ingress rule include the router
 	// Named holds the named ports of an egress rule, resolved for each peer that has the name.
 	Named []ResolvedNamedPort `json:"named,omitempty"`
 }

@@ -28,6 +28,14 @@ func AwaitsPorts(s *corev1.Service) bool {
 	return meta.IsStatusConditionTrue(s.Status.Conditions, ServiceAwaitsPorts)
 }
 
+// ReasonRouterHasPort is the reason of ServiceAwaitsPorts if the router had one of the ports first.
+const ReasonRouterHasPort = "RouterHasPort"
+
+// AwaitsRouter reports whether a Service is waiting for a port that the router had first.
+func AwaitsRouter(s *corev1.Service) bool {
+	return AwaitsPorts(s) && meta.FindStatusCondition(s.Status.Conditions, ServiceAwaitsPorts).Reason == ReasonRouterHasPort
+}
+
 // AnnotationComposePorts marks a Service that holds the ports published by a Compose file.
 const AnnotationComposePorts = "compose.skein.dev/ports"
 
@@ -35,10 +43,11 @@ const AnnotationComposePorts = "compose.skein.dev/ports"
 // a Service never waits: it gets the ports immediately or is rejected.
 func ComposePorts(s *corev1.Service) bool { return s.Annotations[AnnotationComposePorts] == "true" }
 
-// AwaitPorts marks a Service as waiting for its ports, for the given reason.
-func AwaitPorts(s *corev1.Service, why string, at metav1.Time) {
+// AwaitPorts marks a Service as waiting for its ports. reason is ReasonPortTaken or
+// ReasonRouterHasPort.
+func AwaitPorts(s *corev1.Service, reason, why string, at metav1.Time) {
 	meta.SetStatusCondition(&s.Status.Conditions, metav1.Condition{
-		Type: ServiceAwaitsPorts, Status: metav1.ConditionTrue, Reason: ReasonPortTaken, Message: why, LastTransitionTime: at, ObservedGeneration: s.Generation,
+		Type: ServiceAwaitsPorts, Status: metav1.ConditionTrue, Reason: reason, Message: why, LastTransitionTime: at, ObservedGeneration: s.Generation,
 	})
 }
 

@@ -1,0 +1,181 @@
+package service
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/routernet"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// routerState holds what addresses, ports and policies depend on about the router. It is guarded by
+// the cache's lock.
+type routerState struct {
+	address netip.Addr          // the requested pool address, if any
+	sites   map[string][]string // the namespaces that have rules, by Site
+	routed  map[string]int      // the number of Sites, by namespace
+}
+
+func newRouterState() routerState {
+	return routerState{sites: map[string][]string{}, routed: map[string]int{}}
+}
+
+func (w *Controller) routerChanged(_ state.Key, row *state.Row) error {
+	w.router.address = netip.Addr{}
+	w.addressQueue.Add(controller.Everything)
+	w.requeueAwaiting()
+	if row == nil {
+		return nil
+	}
+	r, err := object.Decode[ingress.Router](row)
+	if err != nil {
+		return err
+	}
+	w.router.address = routernet.RequestedAddress(&r.Spec)
+	return nil
+}
+
+func (w *Controller) siteChanged(key state.Key, row *state.Row) error {
+	old := w.router.sites[key.Name]
+	var namespaces []string
+	if row == nil {
+		delete(w.router.sites, key.Name)
+		w.requeueAwaiting()
+	} else {
+		site, err := object.Decode[ingress.Site](row)
+		if err != nil {
+			return err
+		}
+		for i := range site.Spec.Rules {
+			namespaces = append(namespaces, site.Spec.Rules[i].Namespace)
+		}
+		slices.Sort(namespaces)
+		namespaces = slices.Compact(namespaces)
+		w.router.sites[key.Name] = namespaces
+	}
+	for _, namespace := range namespaces {
+		if w.router.routed[namespace]++; w.router.routed[namespace] == 1 {
+			w.requeuePolicies(namespace)
+		}
+	}
+	for _, namespace := range old {
+		if w.router.routed[namespace]--; w.router.routed[namespace] == 0 {
+			delete(w.router.routed, namespace)
+			w.requeuePolicies(namespace)
+		}
+	}
+	return nil
+}
+
+func (w *Controller) requeueAwaiting() {
+	for key := range w.awaiting {
+		w.ingressQueue.Add(key)
+	}
+}
+
+func (w *Controller) requeuePolicies(namespace string) {
+	for key := range w.policies {
+		if key.Namespace == namespace {
+			w.stalePolicies.Add(key)
+		}
+	}
+}
+
+// heldByRouter describes the router's port that a Service is waiting for, or returns "".
+func (w *Controller) heldByRouter(s *corev1.Service) string {
+	if !networking.AwaitsRouter(s) || !routernet.OnNodes(w.Store) {
+		return ""
+	}
+	for i := range s.Spec.Ports {
+		if p := &s.Spec.Ports[i]; routernet.IsPort(p.Port, p.Protocol) {
+			return fmt.Sprintf("the router is using port %d/TCP on every node; use a different port, put the application "+
+				"behind the router with an Ingress, or %s", p.Port, routernet.MoveRouter)
+		}
+	}
+	return ""
+}
+
+// routerDemand returns the router's request for a pool address, if it has one. Only nodes whose
+// router is serving may announce the address.
+func (w *Controller) routerDemand() ([]demand, error) {
+	w.Cache.Lock()
+	addr := w.router.address
+	w.Cache.Unlock()
+	if !addr.IsValid() {
+		return nil, nil
+	}
+	d := demand{service: networking.UsedByRouter, exact: []netip.Addr{addr}, localNodes: map[string]bool{}}
+	for _, row := range w.Store.List(object.KindNode, "", "") {
+		n, err := object.Decode[corev1.Node](row)
+		if err != nil {
+			return nil, err
+		}
+		d.localNodes[n.Name] = core.NodeCondition(n, core.NodeRouterReady).Status == corev1.ConditionTrue
+	}
+	return []demand{d}, nil
+}
+
+// admitsRouter reports whether the peers of an ingress rule include the router. An ipBlock must
+// contain the whole Pod range, because it could otherwise admit the routers of only some nodes.
+func (w *Controller) admitsRouter(p *policy, r rule) bool {
+	nsLabels := labels.Set{corev1.LabelMetadataName: ingress.SystemNamespace} // the Namespace need not exist
+	maps.Copy(nsLabels, w.namespaces[ingress.SystemNamespace])
+	router := &cache.Pod{Key: state.Key{Namespace: ingress.SystemNamespace}, PodNetwork: cache.PodNetwork{Labels: routernet.PodLabels}}
+	if r.all || slices.ContainsFunc(r.peers, func(item peer) bool { return p.matches(item, router, nsLabels) }) {
+		return true
+	}
+	for _, b := range r.blocks {
+		for _, part := range subtract(b) {
+			if part.Bits() <= networking.PodRange.Bits() && part.Contains(networking.PodRange.Addr()) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isolatesFromRouter reports whether a policy restricts the ingress of a Pod that may be a backend.
+func (w *Controller) isolatesFromRouter(p *policy, pod *cache.Pod) bool {
+	return pod.Key.Namespace == p.object.Namespace && w.router.routed[pod.Key.Namespace] > 0 && p.isolates.Matches(labels.Set(pod.Labels))
+}
+
+// resolveForRouter adds what nodes need in order to evaluate a policy for Pods on other nodes.
+func (w *Controller) resolveForRouter(p *policy, spec *networking.ResolvedNetworkPolicySpec) {
+	if spec.Ingress == nil || w.router.routed[p.object.Namespace] == 0 {
+		return
+	}
+	names := map[string]bool{}
+	for i, r := range p.ingress {
+		resolved := &(*spec.Ingress)[i]
+		if resolved.Router = w.admitsRouter(p, r); resolved.Router {
+			for _, port := range resolved.Ports {
+				names[port.Name] = true
+			}
+		}
+	}
+	spec.Isolated = map[string]map[string]int32{}
+	for _, pod := range w.Cache.ByNamespace[p.object.Namespace] {
+		// Policies do not apply to Pods on the host network.
+		if !pod.Reachable() || !networking.PodRange.Contains(pod.Addr) || !w.isolatesFromRouter(p, pod) {
+			continue
+		}
+		named := map[string]int32{}
+		for _, port := range pod.Ports {
+			if names[port.Name] && port.Protocol == corev1.ProtocolTCP {
+				named[port.Name] = port.Number
+			}
+		}
+		spec.Isolated[pod.Addr.String()] = named
+	}
+}

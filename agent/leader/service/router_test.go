@@ -1,0 +1,173 @@
+package service_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/routernet"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
+)
+
+// putManifest stores the object in a manifest, and returns its key.
+func putManifest(w *leadertest.World, text string) state.Key {
+	list, err := manifest.Parse("t.yaml", []byte(text), "default")
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	obj, err := list[0].Create(list[0].Key().String(), time.Now())
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	w.Put(obj)
+	return object.KeyOf(obj)
+}
+
+// putSite starts the router for the Service "web", and returns a function that stops it.
+func putSite(w *leadertest.World) (remove func()) {
+	site := &ingress.Site{ObjectMeta: metav1.ObjectMeta{Name: "_", UID: "site"}}
+	site.Spec.Rules = append(site.Spec.Rules, route.Rule{Namespace: "default", Ingress: "web", Service: "web", Port: "80"})
+	w.Put(site)
+	return func() { w.Delete(object.KeyOf(site)) }
+}
+
+func TestRouterPolicies(t *testing.T) {
+	const system = "namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: skein-system}}"
+	const denied = "NetworkPolicy default/fence does not admit the router to port 8080 of service web"
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.Deploy("web", 2, "a:1", func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.Containers[0].Ports = []corev1.ContainerPort{{Name: "http", ContainerPort: 8080, Protocol: "TCP"}}
+		})
+		putManifest(w, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: http}]}}")
+		remove := putSite(w)
+		w.Settle()
+		for i, p := range w.Pods() {
+			p.Status.PodIP = fmt.Sprintf("10.64.%d.1", i)
+			w.Put(p)
+		}
+		for spec, want := range map[string]string{
+			"podSelector: {}":                          denied + "; add this rule to the policy's spec.ingress: {from: [{" + system + "}], ports: [{port: 8080}]}",
+			"podSelector: {matchLabels: {app: other}}": "",
+			"policyTypes: [Egress]":                    "",
+			"ingress: [{}]":                            "",
+			"ingress: [{from: [{" + system + "}], ports: [{port: 8080}]}]":                                              "",
+			"ingress: [{from: [{" + system + ", podSelector: {matchLabels: {app.kubernetes.io/name: skein-router}}}]}]": "",
+			"ingress: [{from: [{" + system + ", podSelector: {matchLabels: {app: other}}}]}]":                           denied,
+			"ingress: [{from: [{namespaceSelector: {}}]}]":                                                              "",
+			"ingress: [{from: [{podSelector: {}}]}]":                                                                    denied,
+			"ingress: [{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}]":                                                         "",
+			"ingress: [{from: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}]}]":                                   denied,
+			"ingress: [{from: [{ipBlock: {cidr: 10.64.0.0/24}}]}]":                                                      denied,
+			"ingress: [{ports: [{port: http}]}]":                                                                        "",
+			"ingress: [{ports: [{port: 8000, endPort: 9000}]}]":                                                         "",
+			"ingress: [{ports: [{port: 80}, {port: admin}, {port: 8080, protocol: UDP}]}]":                              denied,
+			"ingress: [{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress-nginx}}}]}]": denied +
+				" (it admits ingress-nginx, but the router runs in the namespace skein-system)",
+		} {
+			key := putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: fence}, spec: {"+spec+"}}")
+			w.Settle()
+			if got := routernet.PolicyProblem(w.Store, "default", "web", "80"); !strings.HasPrefix(got, want) || want == "" && got != "" {
+				t.Errorf("%s: got %q, want %q", spec, got, want)
+			}
+			w.Delete(key)
+		}
+
+		putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: fence}, spec: {ingress: [{}]}}")
+		w.Settle()
+		remove()
+		w.Settle()
+		row := leadertest.MustGet(w, state.Key{Kind: object.KindResolvedNetworkPolicy, Namespace: "default", Name: "fence"})
+		if spec := leadertest.Decode[object.ResolvedNetworkPolicy](w, row).Spec; spec.Isolated != nil || (*spec.Ingress)[0].Router {
+			t.Errorf("without an Ingress: got %+v, want nothing about the router", spec)
+		}
+	})
+}
+
+func TestRouterEgressPolicies(t *testing.T) {
+	const denied = "NetworkPolicy default/fence does not allow connections to 192.0.2.7:5432"
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		putManifest(w, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}")
+		slice := &discoveryv1.EndpointSlice{
+			ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "slice", Labels: map[string]string{object.LabelServiceName: "web"}},
+			Endpoints:  []discoveryv1.Endpoint{{Addresses: []string{"192.0.2.7"}}}, Ports: []discoveryv1.EndpointPort{{Port: new(int32(5432))}},
+		}
+		object.Default(slice)
+		w.Put(slice)
+		for spec, want := range map[string]string{
+			"":                                       denied,
+			"podSelector: {matchLabels: {app: one}}": "", // other Pods could connect
+			"egress: [{to: [{ipBlock: {cidr: 192.0.2.0/24}}], ports: [{port: 5432}]}]": "",
+			"egress: [{to: [{ipBlock: {cidr: 192.0.2.0/24}}], ports: [{port: 443}]}]":  denied,
+			"egress: [{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [192.0.2.0/24]}}]}]":   denied,
+		} {
+			key := putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: fence}, spec: {policyTypes: [Egress], "+spec+"}}")
+			w.Settle()
+			if got := routernet.PolicyProblem(w.Store, "default", "web", "80"); !strings.HasPrefix(got, want) || want == "" && got != "" {
+				t.Errorf("%s: got %q, want %q", spec, got, want)
+			}
+			w.Delete(key)
+		}
+	})
+}
+
+func TestServiceWaitsForRouter(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		setAddress(w, "n1", "192.0.2.1")
+		remove := putSite(w)
+		w.Settle()
+		s := &corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "web"},
+			Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Selector: map[string]string{"a": "b"}, Ports: []corev1.ServicePort{{Port: 80}}},
+		}
+		object.Default(s)
+		networking.AwaitPorts(s, networking.ReasonRouterHasPort, "", metav1.Now())
+		w.Put(s)
+		if w.Settle(); !strings.HasPrefix(ingressStatus(w), "[] the router is using port 80/TCP") {
+			t.Errorf("while the router runs: got %s", ingressStatus(w))
+		}
+		remove()
+		if w.Settle(); ingressStatus(w) != "[192.0.2.1] " {
+			t.Errorf("after the last Ingress was deleted: got %s", ingressStatus(w))
+		}
+	})
+}
+
+func TestRouterAddressFollowsReadyRouter(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		setReady := func(only string) {
+			for i, name := range []string{"n1", "n2", "n3"} {
+				setAddress(w, name, fmt.Sprint("192.0.2.", i+1), func(n *corev1.Node) {
+					n.Status.Conditions = slices.DeleteFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == core.NodeRouterReady })
+					if name == only {
+						n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeRouterReady, Status: corev1.ConditionTrue})
+					}
+				})
+			}
+		}
+		putManifest(w, "{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default}, spec: {address: 192.0.2.50}}")
+		putManifest(w, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, selector: {a: b}, ports: [{port: 80}]}}")
+		putManifest(w, "{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: public}, spec: {addresses: [192.0.2.50]}}")
+		for _, node := range []string{"", "n3", "n2", ""} {
+			setReady(node)
+			time.Sleep(100 * time.Millisecond)
+			if u := poolUse(w); u.Service != networking.UsedByRouter || u.Address != netip.MustParseAddr("192.0.2.50") || u.Node != node {
+				t.Errorf("got %+v, want the router's address on node %q", u, node)
+			}
+		}
+	})
+}

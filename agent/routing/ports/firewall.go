@@ -1,0 +1,121 @@
+package ports
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/runtime/firewall"
+)
+
+// A Firewall examines the host's packet filters.
+type Firewall interface {
+	Detect() (firewall.Host, error)
+	// Closed returns the ports that the rules evidently close to other hosts, but not to Pods.
+	Closed(ports ...uint16) ([]uint16, error)
+	// Reaches reports whether a connection from the Pod network gets through the filters. It
+	// returns an error if it cannot tell.
+	Reaches(ctx context.Context, to netip.AddrPort) (bool, error)
+}
+
+const (
+	firewallInterval = 15 * time.Second
+	// firewallRecheck is the delay of the first check, and of the next one after a failure.
+	firewallRecheck = 2 * time.Second
+	connectTimeout  = 1500 * time.Millisecond
+)
+
+// A blockage is the result of a firewall check.
+type blockage struct {
+	listeners []Listener // what was checked
+	text      string     // empty if nothing is blocked
+}
+
+// watchFirewall checks the planned listeners periodically. It reports a failure once two checks in
+// a row agree, because a probe can also be lost.
+func (p *Planner) watchFirewall(ctx context.Context, results chan<- blockage) {
+	if p.cfg.Firewall == nil {
+		return
+	}
+	previous, wait := "", firewallRecheck
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+		plan := p.Plan()
+		if plan == nil {
+			continue
+		}
+		text, err := p.checkFirewall(ctx, plan)
+		if err != nil && ctx.Err() == nil {
+			p.cfg.Logger.Debug("failed to check the host firewall", "err", err)
+		}
+		if text == "" || text == previous {
+			select {
+			case results <- blockage{plan.Listeners, text}:
+			case <-ctx.Done():
+			}
+		}
+		if previous, wait = text, firewallInterval; text != "" {
+			wait = firewallRecheck
+		}
+	}
+}
+
+// checkFirewall describes the ports that the firewall blocks and the commands that allow them.
+func (p *Planner) checkFirewall(ctx context.Context, plan *Plan) (string, error) {
+	host, err := p.cfg.Firewall.Detect()
+	if len(host.Input) == 0 || plan.Excluded {
+		return "", err
+	}
+	target := p.cfg.Address
+	if plan.Address.IsValid() {
+		target = plan.Address
+	}
+	var public []string
+	var local []uint16 // the firewall sees the listener's port
+	for _, l := range plan.Listeners {
+		if !l.Addr.Addr().Is4() {
+			continue
+		}
+		blocked, err := p.blocks(ctx, host, netip.AddrPortFrom(target, l.Port), l.Addr.Port())
+		if err != nil {
+			return "", err
+		}
+		if blocked {
+			public, local = append(public, strconv.Itoa(int(l.Port))), append(local, l.Addr.Port())
+		}
+	}
+	if len(local) == 0 {
+		return "", nil
+	}
+	fix := host.AllowTCP(local...)
+	var managers []string
+	for _, m := range fix.Managers {
+		managers = append(managers, string(m))
+	}
+	ports := "port "
+	if len(public) > 1 {
+		ports = "ports "
+	}
+	return fmt.Sprintf("the host firewall (%s) blocks the router's %s; run as root on %s: %s",
+		strings.Join(managers, ", "), ports+strings.Join(public, " and "), p.cfg.Node, strings.Join(fix.Commands, " && ")), nil
+}
+
+func (p *Planner) blocks(ctx context.Context, host firewall.Host, to netip.AddrPort, local uint16) (bool, error) {
+	if slices.Contains(host.Input, firewall.Filter{Manager: firewall.Firewalld}) {
+		if closed, err := p.cfg.Firewall.Closed(local); err != nil || len(closed) > 0 {
+			return err == nil, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	reached, err := p.cfg.Firewall.Reaches(ctx, to)
+	return err == nil && !reached, err
+}

@@ -1,0 +1,52 @@
+package ports
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"syscall"
+
+	"github.com/skein-dev/skein/runtime/firewall"
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/netprobe"
+)
+
+// HostHasIPv6 reports whether the kernel supports IPv6. An address may be configured later, so it
+// does not require one.
+func HostHasIPv6() bool {
+	_, err := os.Stat("/proc/thread-self/net/if_inet6")
+	return err == nil
+}
+
+// HostFirewall is the Firewall of the real host.
+type HostFirewall struct {
+	ProbeDir string // the directory of the self-test's netprobe.Prober
+}
+
+// Detect implements Firewall.
+func (HostFirewall) Detect() (firewall.Host, error) { return firewall.Detect(loadbalancer.Name) }
+
+// Closed implements Firewall.
+func (HostFirewall) Closed(ports ...uint16) ([]uint16, error) {
+	return firewall.ClosedByFirewalld(ports...)
+}
+
+// Reaches implements Firewall.
+func (f HostFirewall) Reaches(ctx context.Context, to netip.AddrPort) (bool, error) {
+	// A rejected connection looks like a closed port, and a dropped one like an address that is not
+	// configured yet. The host's own connections are not filtered, so they serve as the control.
+	control, err := new(net.Dialer).DialContext(ctx, "tcp4", to.String())
+	if err != nil {
+		return false, fmt.Errorf("connect from the host: %w", err)
+	}
+	control.Close()
+	err = netprobe.Connect(ctx, f.ProbeDir, to)
+	var netErr net.Error
+	if errors.As(err, &netErr) && netErr.Timeout() || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.EHOSTUNREACH) {
+		return false, nil
+	}
+	return err == nil, err
+}

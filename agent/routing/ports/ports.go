@@ -1,0 +1,201 @@
+// Package ports decides which addresses and ports this node's router listens on, and reports what
+// keeps clients from reaching them: another owner of a port, or the host's firewall.
+package ports
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/routernet"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/runtime/network"
+)
+
+// Config configures a Planner.
+type Config struct {
+	Node    string
+	Address netip.Addr // this node's address
+	Store   *state.Store
+	// Ready is closed once Store reflects the cluster and the network has been programmed.
+	Ready <-chan struct{}
+	// File stores the programs that use the router's ports, so that they get them back after a reboot.
+	File string
+	// PortUsers lists the programs on some TCP ports. If it is nil, there are none.
+	PortUsers func(ports ...uint16) ([]network.Listening, error)
+	// IPv6 reports whether the host supports IPv6. If it is nil, it does not.
+	IPv6     func() bool
+	Firewall Firewall // nil disables the check
+	Logger   *slog.Logger
+}
+
+// A Listener is an address that the router listens on.
+type Listener struct {
+	Addr netip.AddrPort
+	Port uint16 // the public port, which differs from Addr's with a pool address
+}
+
+// A Plan is the result of a Planner.
+type Plan struct {
+	Listeners []Listener
+	Address   netip.Addr // the pool address, if the router has one
+	// Excluded is true if a label excludes the node from accepting external clients.
+	Excluded  bool
+	Conflicts []routernet.Conflict
+	Firewall  string // what the host's firewall blocks and how to allow it, or empty
+}
+
+// A Planner maintains the Plan of one node.
+type Planner struct {
+	cfg     Config
+	changed notify.Signal
+
+	mu   sync.Mutex
+	plan *Plan // immutable; nil while there are no Sites
+}
+
+// New returns a Planner. Call Run to start it.
+func New(cfg Config) *Planner { return &Planner{cfg: cfg, changed: notify.New()} }
+
+// Plan returns the current plan. It is nil until the Planner has seen a Site.
+func (p *Planner) Plan() *Plan {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.plan
+}
+
+// Changed returns a channel that is signaled when the Plan changes. It has a single receiver.
+func (p *Planner) Changed() <-chan struct{} { return p.changed }
+
+// Run maintains the Plan until ctx is canceled. Without Sites it only waits for one.
+func (p *Planner) Run(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-p.cfg.Ready:
+	}
+	sites := p.cfg.Store.Changed(state.Selector{Kind: object.KindSite})
+	defer sites.Close()
+	for ctx.Err() == nil {
+		if p.hasSites() {
+			if err := p.serve(ctx); err != nil && ctx.Err() == nil {
+				return err
+			}
+			continue
+		}
+		p.publish(nil)
+		newOwners(p.cfg).forget()
+		select {
+		case <-ctx.Done():
+		case <-sites.C():
+		}
+	}
+	return nil
+}
+
+func (p *Planner) hasSites() bool { return len(p.cfg.Store.List(object.KindSite, "", "")) > 0 }
+
+// Host programs announce nothing, so their sockets are polled.
+const (
+	pollInterval         = 5 * time.Second
+	conflictPollInterval = 500 * time.Millisecond
+)
+
+// serve maintains the Plan until the last Site is deleted or ctx is canceled.
+func (p *Planner) serve(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	group, ctx := errgroup.WithContext(ctx)
+	batches, blocked := make(chan state.Batch), make(chan blockage)
+	cluster := newClusterState(p.cfg.Node)
+	group.Go(func() error {
+		for batch, err := range state.Whole(p.cfg.Store.Follow(ctx, 0, "", cluster.selectors())) {
+			if ctx.Err() != nil {
+				break
+			}
+			if err != nil {
+				return err
+			}
+			select {
+			case batches <- batch:
+			case <-ctx.Done():
+			}
+		}
+		return nil
+	})
+	group.Go(func() error {
+		p.watchFirewall(ctx, blocked)
+		return nil
+	})
+	owners := newOwners(p.cfg)
+	owners.load(time.Now())
+	var firewall blockage
+	var poll <-chan time.Time // nil until the first batch
+	for {
+		select {
+		case <-ctx.Done():
+			return group.Wait()
+		case batch := <-batches:
+			if !cluster.apply(batch, p.cfg.Logger) && poll != nil {
+				continue
+			}
+		case firewall = <-blocked:
+		case <-poll:
+		}
+		if len(cluster.sites) == 0 {
+			cancel()
+			return group.Wait()
+		}
+		plan := p.compute(cluster, owners)
+		if slices.Equal(firewall.listeners, plan.Listeners) {
+			plan.Firewall = firewall.text
+		}
+		p.publish(plan)
+		if poll = time.After(pollInterval); len(plan.Conflicts) > 0 {
+			poll = time.After(conflictPollInterval)
+		}
+	}
+}
+
+func (p *Planner) compute(cluster *clusterState, owners *owners) *Plan {
+	plan := &Plan{Address: cluster.address, Excluded: cluster.excluded}
+	switch {
+	case plan.Address.IsValid(): // also on an excluded node, for its own Pods
+		for _, port := range routernet.Ports {
+			plan.Listeners = append(plan.Listeners, Listener{routernet.PoolListener(port), port})
+		}
+		owners.forget()
+	case plan.Excluded:
+		owners.forget()
+	default:
+		plan.Conflicts = owners.update(time.Now(), cluster)
+		ipv6 := p.cfg.IPv6 != nil && p.cfg.IPv6()
+		for _, port := range routernet.Ports {
+			if slices.ContainsFunc(plan.Conflicts, func(c routernet.Conflict) bool { return c.Port == port }) {
+				continue
+			}
+			plan.Listeners = append(plan.Listeners, Listener{netip.AddrPortFrom(netip.IPv4Unspecified(), port), port})
+			if ipv6 {
+				plan.Listeners = append(plan.Listeners, Listener{netip.AddrPortFrom(netip.IPv6Unspecified(), port), port})
+			}
+		}
+	}
+	return plan
+}
+
+func (p *Planner) publish(plan *Plan) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !reflect.DeepEqual(plan, p.plan) {
+		p.plan = plan
+		p.changed.Notify()
+	}
+}

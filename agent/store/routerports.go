@@ -1,0 +1,157 @@
+package store
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/routernet"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// routerOwner is the ownerName of the Router.
+const routerOwner = "the router"
+
+// routerAlternatives follows the advice to use a different port.
+const routerAlternatives = ", put the application behind the router with an Ingress, or " + routernet.MoveRouter
+
+// allocates reports whether writing a kind may allocate addresses or ports.
+func allocates(kind string) bool { return kind == object.KindService || kind == object.KindRouter }
+
+// movesRouter reports whether manifests give the router a pool address.
+func movesRouter(manifests []manifest.Manifest) bool {
+	return slices.ContainsFunc(manifests, func(m manifest.Manifest) bool {
+		r, ok := m.Object.(*ingress.Router)
+		return ok && r.Spec.Address != ""
+	})
+}
+
+// routerHolds reports whether the router has a port that svc requests on the nodes. A Service that
+// has the port, or is already first in line for it, keeps its place.
+func (a *serviceIPs) routerHolds(svc *corev1.Service, port int32, protocol corev1.Protocol) bool {
+	if !routernet.IsPort(port, protocol) || a.routerMoves {
+		return false
+	}
+	number := uint16(port) //nolint:gosec // 80 or 443
+	if row, ok := a.store().Get(object.KeyOf(svc)); ok {
+		old, err := object.Decode[corev1.Service](row)
+		if err == nil && slices.ContainsFunc(routernet.ServiceConflicts(old, false), func(c routernet.Conflict) bool { return c.Port == number }) {
+			return false
+		}
+	}
+	return routernet.Holds(a.store(), number, nil)
+}
+
+// reserveRouterAddress rejects an address that is not in an AddressPool or that a Service uses.
+func (a *serviceIPs) reserveRouterAddress(r *ingress.Router) error {
+	addr := routernet.RequestedAddress(&r.Spec)
+	if !addr.IsValid() || slices.Contains(a.allocated.held[object.KeyOf(r)].keys, addr.String()) {
+		return nil
+	}
+	reject := func(hint, why string) error {
+		return withField("spec.address", errorf(Refused, hint, "address %s %s%s", addr, why, nothingChanged))
+	}
+	const otherAddress = `choose a free address; see "skein describe addresspools"`
+	if owner := a.owner(addr.String(), routerOwner); owner != "" {
+		return reject(otherAddress, "is already used by "+owner)
+	}
+	pools, err := a.pools()
+	if err != nil {
+		return err
+	}
+	if pools[addr] == "" {
+		return reject(`add it to an AddressPool first; see "skein get addresspools"`, "is not in any AddressPool")
+	}
+	usage, err := a.reservedFor(addr)
+	if err != nil {
+		return err
+	}
+	if usage != "" {
+		return reject(otherAddress, "is "+usage)
+	}
+	a.pending[addr.String()] = routerOwner
+	return nil
+}
+
+// reservedFor returns what the nodes' networks need an address for, or "".
+func (a *serviceIPs) reservedFor(addr netip.Addr) (string, error) {
+	var nodes []*corev1.Node
+	for _, row := range a.store().List(object.KindNode, "", "") {
+		n, err := object.Decode[corev1.Node](row)
+		if err != nil {
+			return "", err
+		}
+		nodes = append(nodes, n)
+	}
+	return networking.ReservedAddresses(nodes)[addr], nil
+}
+
+// checkRouterHostPorts rejects a Pod or workload that newly requests a host port that the router
+// has. Nodes give the port to any Pod that requests it, so this is the only protection.
+func (s *Store) checkRouterHostPorts(obj object.Object, before *state.Row, set []manifest.Manifest) error {
+	template, ok := object.PodTemplateOf(obj)
+	if !ok {
+		return nil
+	}
+	ports := routernet.HostPorts(template.Spec)
+	if len(ports) == 0 || movesRouter(set) {
+		return nil
+	}
+	var kept []uint16
+	if before != nil {
+		old, err := object.DecodeAny(before)
+		if err != nil {
+			return err
+		}
+		previous, _ := object.PodTemplateOf(old)
+		kept = routernet.HostPorts(previous.Spec)
+	}
+	spec := template.Spec
+	eligible := func(n *corev1.Node) bool {
+		return (spec.NodeName == "" || spec.NodeName == n.Name) && labels.SelectorFromSet(spec.NodeSelector).Matches(labels.Set(n.Labels))
+	}
+	for _, port := range ports {
+		if !slices.Contains(kept, port) && routernet.Holds(s.state(), port, eligible) {
+			return errorf(Refused, "use a different host port"+routerAlternatives,
+				"%s/%s cannot use host port %d/TCP: the router uses it%s", object.KindOf(obj).Singular, obj.GetName(), port, nothingChanged)
+		}
+	}
+	return nil
+}
+
+// warnRouterPorts warns, once for a set, that the router cannot have a port that its Ingresses need.
+func (s *Store) warnRouterPorts(set *applySet) {
+	at := slices.IndexFunc(set.out.Results, func(r Result) bool { return r.Key.Kind == object.KindIngress })
+	if at < 0 || movesRouter(set.manifests) {
+		return
+	}
+	if addr, _ := routernet.Address(s.state()); addr.IsValid() {
+		return
+	}
+	// The Services in the set replace their stored versions.
+	conflicts := routernet.Conflicts(s.state())
+	pools := len(s.state().List(object.KindAddressPool, "", ""))+len(poolsIn(set.manifests)) > 0
+	for _, obj := range set.out.Objects {
+		if svc, ok := obj.(*corev1.Service); ok && !networking.AwaitsPorts(svc) {
+			conflicts = slices.DeleteFunc(conflicts, func(c routernet.Conflict) bool {
+				return len(c.Nodes) == 0 && c.Owner == svc.Namespace+"/"+svc.Name
+			})
+			conflicts = append(conflicts, routernet.ServiceConflicts(svc, pools)...)
+		}
+	}
+	const maxWarnings = 4
+	r := &set.out.Results[at]
+	for _, c := range conflicts[:min(len(conflicts), maxWarnings)] {
+		r.Warnings = append(r.Warnings, c.String())
+	}
+	if n := len(conflicts) - maxWarnings; n > 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf(`the router has %d more port conflicts; see "skein status"`, n))
+	}
+}
