@@ -82,7 +82,7 @@ func TestForbiddenDependencies(t *testing.T) {
 }
 
 func TestAgentComponentsAreIndependent(t *testing.T) {
-	shared := map[string]bool{"routernet": true, "object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "identity": true, "imagecopies": true}
+	shared := map[string]bool{"routernet": true, "object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "identity": true, "imagecopies": true, "sites": true}
 	for _, p := range listPackages(t, "./agent/...") {
 		rel := strings.TrimPrefix(p.ImportPath, module+"agent/")
 		own, _, _ := strings.Cut(rel, "/")
@@ -137,6 +137,7 @@ var leaderImports = map[string][]string{
 	"volume/backup":        {"cache", "controller"},
 	"cronjob":              {"cache", "controller"},
 	"volume/ephemeral":     {"cache", "controller"},
+	"ingress":              {"cache", "controller"},
 	"ipam":                 {"cache", "controller"},
 	"scheduler":            {"cache", "controller", "volume/binding"},
 	"service":              {"cache", "controller"},

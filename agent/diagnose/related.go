@@ -33,6 +33,8 @@ func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 				out.Warnings = append(out.Warnings, warning)
 			}
 		}
+	case object.KindIngress:
+		dg.relateIngress(&out, row.Key)
 	case object.KindNamespace:
 		out.Pods = store.List(object.KindPod, row.Key.Name, "")
 		for _, q := range store.List(object.KindResourceQuota, row.Key.Name, "") {

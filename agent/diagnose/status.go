@@ -315,6 +315,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]
 			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
+	dg.summarizeIngresses(o)
 	return perNode, nil
 }
 

@@ -8,7 +8,7 @@
 //	leader → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · scheduler · service · volume/* · backupschedule · certificate · autopilot · ipam
+//	       → cronjob · scheduler · service · ingress · volume/* · backupschedule · certificate · autopilot · ipam
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -35,6 +35,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cronjob"
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/gc"
+	"github.com/skein-dev/skein/agent/leader/ingress"
 	"github.com/skein-dev/skein/agent/leader/ipam"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
 	"github.com/skein-dev/skein/agent/leader/preemption"
@@ -166,7 +167,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	}}
 	r.restores = restore.New(t)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
-	r.controllers = append(r.controllers, r.preemption.Controller())
+	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller())
 	if l.cfg.Sampler != nil {
 		r.controllers = append(r.controllers, autoscale.New(t, l.cfg.Sampler, owners).Controller())
 	}

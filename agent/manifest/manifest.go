@@ -30,6 +30,8 @@ type Manifest struct {
 	// Alone marks an object created by a command such as "skein run". It belongs to no set of
 	// manifests and is never pruned.
 	Alone bool
+	// Lenient means that the user prefers a warning to an error for unsupported settings.
+	Lenient bool
 
 	listPath string         // path of the object in its List, if any
 	lines    map[string]int // line of each path in the manifest
@@ -76,6 +78,9 @@ func (m *Manifest) specifies(path string) bool {
 func (m *Manifest) Reject(path, hint, msg string) error {
 	return m.fail([]schema.Problem{{Path: path, Hint: hint, Msg: msg}})
 }
+
+// RejectAll is like Reject for several problems.
+func (m *Manifest) RejectAll(list []schema.Problem) error { return m.fail(list) }
 
 // fail returns an error that locates the problems in m's file.
 func (m *Manifest) fail(list []schema.Problem) error {
@@ -262,9 +267,10 @@ func (p *parser) document(doc *value) {
 		return
 	}
 	kind, ok := object.KindsByName[kindField.text]
-	if !ok || !kind.Manifest {
+	homonym := object.Homonym(kindField.text, version.text)
+	if ok = ok && !homonym; !ok || !kind.Manifest {
 		msg, hint := object.RefusedKind(kindField.text)
-		if !ok && !object.KnownKind(kindField.text) && object.IsExtension(version.text) {
+		if homonym || !ok && !object.KnownKind(kindField.text) && object.IsExtension(version.text) {
 			msg, hint = fmt.Sprintf("kind %s in %s is a custom resource, which is not supported", schema.Clip(kindField.text), schema.Clip(version.text)), object.NeverKinds["CustomResourceDefinition"]
 		}
 		if reason := cmp.Or(object.SkipReason(kindField.text, version.text), unusedWebhookReason(kindField.text, version.text, doc)); reason != "" && !ok {
@@ -281,6 +287,9 @@ func (p *parser) document(doc *value) {
 		}
 		p.errorf(kindField.line, "kind", hint, "%s", msg)
 		return
+	}
+	if p.skipUnsupported && object.Optional(kind.Name) {
+		defer p.skipIfInvalid(len(p.errs), kind.Name+" "+displayName(doc))
 	}
 	doc, versionWarning := upgradeVersion(kind, convertAutoscaler(kind, doc))
 	if version = doc.at("apiVersion"); version.text != kind.APIVersion {
@@ -304,7 +313,7 @@ func (p *parser) object(kind *object.Kind, doc *value, versionWarning string) {
 		r.Add("", "cannot be decoded: %v", decodeErr)
 	}
 	decodeProblems := len(r.Problems.List)
-	m := Manifest{Kind: *kind, Object: obj, File: p.file, Line: doc.line, listPath: p.listPath, lines: r.lines, warnings: r.warnings}
+	m := Manifest{Kind: *kind, Object: obj, File: p.file, Line: doc.line, listPath: p.listPath, lines: r.lines, warnings: r.warnings, Lenient: p.skipUnsupported}
 	name := kind.Singular
 	if n := doc.at("metadata").at("name"); n != nil && n.shape == text {
 		name = fmt.Sprintf("%s %q", kind.Singular, schema.Clip(n.text))

@@ -28,7 +28,7 @@ func ParseNames(filename string, data []byte, starts []int32, namespace string) 
 			docs = append(items.items, docs...)
 			continue
 		}
-		if kindName := stringValue(doc.at("kind")); object.KindsByName[kindName] == nil && object.Dispensable(kindName, stringValue(doc.at("apiVersion"))) {
+		if object.Dispensable(stringValue(doc.at("kind")), stringValue(doc.at("apiVersion"))) {
 			continue // no object of this kind can exist
 		}
 		m, ok := parseName(doc, namespace)

@@ -34,6 +34,8 @@ var oldVersions = map[string]map[string]oldVersion{
 	},
 	object.KindCronJob:                 {"batch/v1beta1": {}, "batch/v2alpha1": {}},
 	object.KindNetworkPolicy:           {"extensions/v1beta1": {}},
+	object.KindIngress:                 {"extensions/v1beta1": {convertIngress}, "networking.k8s.io/v1beta1": {convertIngress}},
+	object.KindIngressClass:            {"networking.k8s.io/v1beta1": {}},
 	object.KindPodDisruptionBudget:     {"policy/v1beta1": {fills(dropEmptySelector)}},
 	object.KindHorizontalPodAutoscaler: {"autoscaling/v2beta2": {}, "autoscaling/v2beta1": {fills(convertMetrics)}},
 	object.KindPriorityClass:           {"scheduling.k8s.io/v1beta1": {}, "scheduling.k8s.io/v1alpha1": {}},

@@ -47,3 +47,13 @@ func displayName(doc *value) string {
 	}
 	return name
 }
+
+// skipIfInvalid reports the object as skipped if it has caused errors. before is the number of
+// errors of earlier objects.
+func (p *parser) skipIfInvalid(before int, name string) {
+	if len(p.errs) > before {
+		first := p.errs[before]
+		first.Msg += ": " + name + " was skipped"
+		p.errs, p.skipped = p.errs[:before], append(p.skipped, first)
+	}
+}

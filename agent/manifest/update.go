@@ -10,11 +10,13 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -35,7 +37,8 @@ type applied struct {
 	Annotations         []string `json:"annotations,omitempty"`
 	TemplateLabels      []string `json:"templateLabels,omitempty"`
 	TemplateAnnotations []string `json:"templateAnnotations,omitempty"`
-	Alone               bool     `json:"alone,omitempty"` // see [Manifest.Alone]
+	Alone               bool     `json:"alone,omitempty"`        // see [Manifest.Alone]
+	IngressClass        bool     `json:"ingressClass,omitempty"` // it set spec.ingressClassName
 }
 
 func appliedOf(obj object.Object) applied {
@@ -47,6 +50,7 @@ func appliedOf(obj object.Object) applied {
 // record stores the keys that m sets in next's AnnotationApplied.
 func (m *Manifest) record(next object.Object) error {
 	a := applied{Labels: sortedKeys(m.Object.GetLabels()), Annotations: sortedKeys(m.Object.GetAnnotations()), Alone: m.Alone}
+	a.IngressClass = m.specifies("spec.ingressClassName")
 	if t, hasTemplate := object.PodTemplateOf(m.Object); hasTemplate && t.Path != "" {
 		a.TemplateLabels = sortedKeys(t.Meta.Labels)
 		a.TemplateAnnotations = sortedKeys(t.Meta.Annotations)
@@ -188,6 +192,10 @@ func (m *Manifest) keepUnspecified(next, old object.Object, before applied) {
 		quota.KeepLimits(n, old.(*corev1.Pod))
 	case *corev1.Service:
 		networking.KeepService(n, old.(*corev1.Service))
+	case *networkingv1.Ingress: // it may have the default class
+		if ingress.ClassName(n) == "" && !before.IngressClass && !m.specifies("spec.ingressClassName") {
+			n.Spec.IngressClassName = old.(*networkingv1.Ingress).Spec.IngressClassName
+		}
 	case *appsv1.Deployment:
 		if !m.specifies("spec.paused") {
 			n.Spec.Paused = old.(*appsv1.Deployment).Spec.Paused

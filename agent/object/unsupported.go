@@ -49,8 +49,18 @@ func SkipReason(kind, version string) string {
 // allowed if the other objects run without it and skipping it removes no restriction. For custom
 // resources, only the kind's name indicates whether it restricts anything.
 func Dispensable(kind, version string) bool {
-	if KnownKind(kind) {
+	if KnownKind(kind) && !Homonym(kind, version) {
 		return KindsByName[kind] == nil && !guardKinds[kind]
 	}
 	return IsExtension(version) && !strings.HasSuffix(kind, "Policy") && !strings.HasSuffix(kind, "Policies") && !strings.HasSuffix(kind, "Authentication")
+}
+
+// Optional reports whether the user may choose to skip an object of a supported kind that cannot be
+// applied. Earlier releases skipped these kinds on request, and must not accept more than this one.
+func Optional(kind string) bool { return kind == KindIngress || kind == KindIngressClass }
+
+// Homonym reports whether a kind is a custom resource that only shares its name with one of the
+// router's kinds, such as OpenShift's Ingress.
+func Homonym(kind, version string) bool {
+	return IsExtension(version) && (Optional(kind) || kind == KindRouter || kind == KindSite || kind == KindTLSCertificate)
 }

@@ -15,8 +15,10 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/quota"
+	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -35,6 +37,8 @@ type Related struct {
 	Quotas, LimitRanges []*state.Row
 	// Ready counts the ready Pods of the workload that an autoscaler scales.
 	Ready int32
+	// Hosts describes how the router handles the hosts of an Ingress.
+	Hosts []sites.HostReport
 }
 
 // Describe returns a human-readable description of an object. The layout is not a stable interface.
@@ -99,6 +103,7 @@ func (d *description) head(obj object.Object, kind *object.Kind) {
 	delete(annotations, object.AnnotationRollbackTarget) // shown with the rollout
 	delete(annotations, batch.AnnotationRecord)          // shown in the Job's own fields
 	delete(annotations, quota.AnnotationLimits)          // shown with the containers
+	delete(annotations, ingress.AnnotationClaims)
 	maps.DeleteFunc(annotations, func(key, _ string) bool { return object.IsHistoryAnnotation(key) })
 	d.putList("Annotations", pairs(annotations, ": "))
 }

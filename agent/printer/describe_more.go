@@ -58,6 +58,10 @@ func (d *description) others(obj object.Object) error {
 		}
 	case *networkingv1.NetworkPolicy:
 		d.networkPolicy(o)
+	case *networkingv1.Ingress:
+		d.ingress(o)
+	case *ingress.Router:
+		d.router(o)
 	case *policyv1.PodDisruptionBudget:
 		d.podDisruptionBudget(o)
 	case *autoscalingv2.HorizontalPodAutoscaler:

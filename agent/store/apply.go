@@ -8,6 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -45,6 +46,7 @@ type applySet struct {
 	out           *Applied
 	conflicts     []*manifest.Error  // fields set by others that would be overwritten
 	changedConfig map[state.Key]bool // ConfigMaps and Secrets whose contents change
+	resolver      *sites.Resolver    // created for the first Ingress
 }
 
 // Create atomically creates new objects.
@@ -105,6 +107,7 @@ func (a *applySet) contains(key state.Key) bool {
 // reject it.
 func (s *Store) planApply(set *applySet) error {
 	set.txn, set.out, set.conflicts, set.changedConfig = &logv1.Txn{}, &Applied{}, nil, map[state.Key]bool{}
+	set.resolver = nil
 	if err := s.freePruned(set); err != nil {
 		return err
 	}
@@ -140,6 +143,7 @@ func (s *Store) planApply(set *applySet) error {
 	s.warnMissingConfig(set)
 	s.warnIneffective(set)
 	s.warnRouterPorts(set)
+	s.warnIngresses(set)
 	if len(set.conflicts) > 0 {
 		err := manifest.Join(set.conflicts)
 		return withField(set.conflicts[0].Path, errorf(Refused, err.Hint, "%s; nothing was changed", err))
@@ -225,6 +229,9 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		out.result.Version = row.Version
 	}
 	if action != manifest.Unchanged || claimed {
+		if err := s.admitAppliedIngress(set, m, out); err != nil {
+			return nil, err
+		}
 		if err := checkSize(out.next, row); err != nil {
 			return nil, err
 		}

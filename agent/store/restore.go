@@ -18,7 +18,9 @@ import (
 
 // IsPrerequisite reports whether the admission of other objects depends on this one.
 func IsPrerequisite(saved *manifest.Saved) bool {
-	return saved.Kind.Name == object.KindNamespace || saved.Kind.Name == object.KindAddressPool
+	return slices.Contains([]string{
+		object.KindNamespace, object.KindAddressPool, object.KindIngress, object.KindIngressClass, object.KindRouter,
+	}, saved.Kind.Name)
 }
 
 // Restore writes objects of a snapshot or backup in one transaction. prerequisites are all objects
@@ -31,8 +33,9 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 		txn := &logv1.Txn{}
 		out = nil
 		s.serviceIPs.applied = poolsIn(prerequisites)
+		claims := s.newClaimRestorer(prerequisites)
 		for _, item := range saved {
-			op, result, err := s.restoreOne(by, item, prerequisites)
+			op, result, err := s.restoreOne(by, item, prerequisites, claims)
 			if storeErr := (*Error)(nil); errors.As(err, &storeErr) && storeErr.Field != "" {
 				storeErr.Message = describeKey(item.Key()) + ": " + storeErr.Message
 			}
@@ -50,7 +53,7 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 }
 
 // restoreOne plans the restore of one object. It must run inside commitServices.
-func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []manifest.Manifest) (*logv1.Op, Result, error) {
+func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []manifest.Manifest, claims *claimRestorer) (*logv1.Op, Result, error) {
 	key := saved.Key()
 	out := Result{Key: key, Action: manifest.Created}
 	if err := s.checkNamespace(key.Namespace, prerequisites); err != nil {
@@ -96,6 +99,7 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []man
 			out.Warnings = append(out.Warnings, describeKey(key)+" does not keep "+text)
 		}
 	}
+	out.Warnings = append(out.Warnings, claims.restore(next, saved)...)
 	op, err := s.admit(by, next, nil, row, prerequisites)
 	return op, out, err
 }

@@ -97,6 +97,11 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 			}
 			out.Warnings = append(out.Warnings, restarts...)
 		}
+		routing, err := s.admitUpdatedIngress(next)
+		if err != nil {
+			return nil, err
+		}
+		out.Warnings = append(out.Warnings, routing...)
 		if err := checkSize(next, row); err != nil {
 			return nil, err
 		}

@@ -91,6 +91,11 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 		parse = manifest.ParseSupported
 	}
 	list, skipped, warnings, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace)
+	if err == nil && req.GetAllowUnsupported() {
+		var unavailable []string
+		list, unavailable = c.Store.SkipUnavailable(c.Writer(ctx), list)
+		warnings = append(warnings, unavailable...)
+	}
 	if err == nil && req.GetEnforceNamespace() {
 		err = manifest.CheckNamespace(list, namespace)
 	}

@@ -27,14 +27,14 @@ func IngressKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Ingress", APIVersion: "networking.k8s.io/v1", Plural: "ingresses", Short: "ing", Namespaced: true, Manifest: true, Since: Format,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
-		Without: "Selectable Default Immutable PodTemplate Scale Index Health RestoreStatus Explain",
+		Without: "Selectable Default Immutable PodTemplate Scale Health RestoreStatus Explain",
 		Fields: slices.Concat([]schema.Rule{
 			schema.Accept("spec.ingressClassName", "spec.tls.hosts", "spec.tls.secretName",
 				"spec.rules.host", "spec.rules.http.paths.path", "spec.rules.http.paths.pathType"),
 			schema.ClusterSets("status"),
 		}, schema.Within("spec.defaultBackend", backendRules), schema.Within("spec.rules.http.paths.backend", backendRules)),
 	}, kind.Parts[networkingv1.Ingress]{
-		Columns: ingressColumns, Validate: validateIngress,
+		Columns: ingressColumns, Validate: validateIngress, Index: Index,
 		Spec:   func(ing *networkingv1.Ingress) any { return &ing.Spec },
 		Status: func(next, old *networkingv1.Ingress) { next.Status = old.Status },
 	})
@@ -64,7 +64,7 @@ var ingressColumns = []kind.ColumnOf[networkingv1.Ingress]{
 	}},
 	{Name: "ADDRESS", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string { return strings.Join(Addresses(ing), ",") }},
 	{Name: "PORTS", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
-		if len(ing.Spec.TLS) > 0 || requestedIssuer(ing) != "" {
+		if len(ing.Spec.TLS) > 0 || RequestedIssuer(ing) != "" {
 			return "80, 443"
 		}
 		return "80"
@@ -83,23 +83,28 @@ func Addresses(ing *networkingv1.Ingress) []string {
 	return out
 }
 
-// requestedIssuer returns the issuer that an Ingress's annotations request, or "".
-func requestedIssuer(ing *networkingv1.Ingress) Issuer {
+// RequestedIssuer returns the issuer that an Ingress's annotations request, or "".
+func RequestedIssuer(ing *networkingv1.Ingress) Issuer {
 	a := ing.Annotations
 	switch issuer := Issuer(a[AnnotationTLS]); {
-	case issuer == tlsOff:
+	case issuer == TLSOff:
 		return ""
 	case issuer == IssuerAuto, issuer == IssuerACME, issuer == IssuerLocal:
 		return issuer
-	case a["kubernetes.io/tls-acme"] == "true", a["cert-manager.io/cluster-issuer"] != "", a["cert-manager.io/issuer"] != "",
-		a["certmanager.k8s.io/cluster-issuer"] != "", a["certmanager.k8s.io/issuer"] != "":
+	case slices.ContainsFunc(issuerAnnotations, func(key string) bool { return a[key] != "" && a[key] != "false" }):
 		return IssuerAuto
 	}
 	return ""
 }
 
-// tlsOff is the value of AnnotationTLS that disables automatic certificates.
-const tlsOff = "off"
+// issuerAnnotations are the annotations with which other tools are asked for a certificate.
+var issuerAnnotations = []string{
+	"kubernetes.io/tls-acme", "cert-manager.io/cluster-issuer", "cert-manager.io/issuer",
+	"certmanager.k8s.io/cluster-issuer", "certmanager.k8s.io/issuer",
+}
+
+// TLSOff is the value of AnnotationTLS that disables automatic certificates.
+const TLSOff = "off"
 
 func validateIngress(p *schema.Problems, ing *networkingv1.Ingress) {
 	s := &ing.Spec
@@ -113,12 +118,20 @@ func validateIngress(p *schema.Problems, ing *networkingv1.Ingress) {
 		}
 	}
 	if value, ok := ing.Annotations[AnnotationTLS]; ok {
-		p.OneOf(annotationPath(AnnotationTLS), value, string(IssuerAuto), string(IssuerACME), string(IssuerLocal), tlsOff)
+		p.OneOf(annotationPath(AnnotationTLS), value, string(IssuerAuto), string(IssuerACME), string(IssuerLocal), TLSOff)
 	}
 	if s.DefaultBackend != nil {
 		validateBackend(p, "spec.defaultBackend", s.DefaultBackend)
 	}
 	validateRules(p, s.Rules)
+	names := 0
+	for _, entry := range s.TLS {
+		names += max(1, len(entry.Hosts))
+	}
+	if names > maxHosts {
+		p.Hint("spec.tls", "split the Ingress", "has %d hosts; the limit is %d", names, maxHosts)
+		return
+	}
 	for i, entry := range s.TLS {
 		path := schema.Indexed("spec.tls", i)
 		for j, host := range entry.Hosts {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -29,10 +30,22 @@ func RouterKind() *kind.Kind {
 	}, kind.Parts[Router]{Columns: routerColumns, Validate: validateRouter, Spec: func(r *Router) any { return &r.Spec }})
 }
 
+// DeepCopyObject implements runtime.Object.
+func (r *Router) DeepCopyObject() runtime.Object {
+	out := *r
+	r.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
+	s := &out.Spec
+	s.TrustedProxies, s.ProxyProtocol, s.SharedHosts = slices.Clone(s.TrustedProxies), slices.Clone(s.ProxyProtocol), slices.Clone(s.SharedHosts)
+	for i := range s.SharedHosts {
+		s.SharedHosts[i].Namespaces = slices.Clone(s.SharedHosts[i].Namespaces)
+	}
+	return &out
+}
+
 var routerColumns = []kind.ColumnOf[Router]{
 	{Name: "NAME", Cell: func(r *Router, _ *kind.TableOptions) string { return r.Name }},
 	{Name: "ADDRESS", Cell: func(r *Router, _ *kind.TableOptions) string { return cmp.Or(r.Spec.Address, "<every node>") }},
-	{Name: "CA", Cell: func(r *Router, _ *kind.TableOptions) string { return cmp.Or(r.Spec.ACME.Directory, "Let's Encrypt") }},
+	{Name: "CA", Cell: func(r *Router, _ *kind.TableOptions) string { return cmp.Or(r.Spec.ACME.Directory, "<default>") }},
 	{Name: "ACCESS LOG", Cell: func(r *Router, _ *kind.TableOptions) string { return strconv.FormatBool(r.Spec.AccessLog) }},
 	{Name: kind.ColumnAge, Cell: func(r *Router, _ *kind.TableOptions) string { return kind.Stamp(r.CreationTimestamp.Time) }},
 }

@@ -1,0 +1,226 @@
+// Package ingress is the controller that maintains the Sites, and the status and Events of
+// Ingresses. Package sites makes the decisions. A change only causes work for the hosts that it
+// affects.
+package ingress
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// Pseudo-keys of changes that are not about one object.
+var (
+	resync = state.Key{Kind: object.KindIngress}
+	nodes  = state.Key{Kind: object.KindNode}
+)
+
+// A Controller resolves Ingresses during one leadership term.
+type Controller struct {
+	*controller.Term
+	queue *reconcile.Queue[state.Key]
+
+	// The cache's lock guards these fields.
+	changed   map[state.Key]bool // since the last sync
+	ingresses map[state.Key]bool // all that exist
+
+	// Only the queue's goroutine uses these fields.
+	resolver  *sites.Resolver
+	hosts     map[state.Key]map[string]bool // the hosts whose Sites may reflect an Ingress
+	reported  map[state.Key]reported
+	addresses sites.Addresses // as last written to the status of Ingresses
+}
+
+// New returns the Controller for a term.
+func New(t *controller.Term) *Controller {
+	return &Controller{
+		Term: t, queue: controller.NewQueue(), changed: map[state.Key]bool{}, ingresses: map[state.Key]bool{},
+		resolver: sites.New(t.Store, t.Sealer, t.Now()), hosts: map[state.Key]map[string]bool{}, reported: map[state.Key]reported{},
+	}
+}
+
+// Controller returns the controller's run loop.
+func (c *Controller) Controller() *controller.Controller {
+	watches := cache.Watches{
+		OnReset: func() { clear(c.ingresses); c.enqueue(resync) },
+		OnNode:  func(_, _ *cache.Node) { c.dependencyChanged(nodes) },
+		OnRow:   []cache.RowWatch{{Kind: object.KindIngress, Put: c.ingressChanged}},
+	}
+	for _, kind := range []string{object.KindIngressClass, object.KindRouter, object.KindService, object.KindSecret, object.KindAddressPool} {
+		watches.OnRow = append(watches.OnRow, cache.RowWatch{Kind: kind, Put: func(key state.Key, _ *state.Row) error {
+			c.dependencyChanged(key)
+			return nil
+		}})
+	}
+	return &controller.Controller{
+		Name: "ingresses", Queue: c.queue, Watches: watches, Reconcile: c.reconcile, Resync: controller.ResyncEvery,
+		Keys: func() []state.Key { // a resync also notices certificates that have expired
+			c.Cache.Lock()
+			defer c.Cache.Unlock()
+			c.changed[resync] = true
+			return []state.Key{controller.Everything}
+		},
+	}
+}
+
+func (c *Controller) enqueue(key state.Key) {
+	c.changed[key] = true
+	c.queue.Add(controller.Everything)
+}
+
+func (c *Controller) ingressChanged(key state.Key, row *state.Row) error {
+	if len(c.ingresses) == 0 { // changes to Nodes were not tracked
+		c.changed[nodes] = true
+	}
+	if c.ingresses[key] = true; row == nil {
+		delete(c.ingresses, key)
+	}
+	c.enqueue(key)
+	return nil
+}
+
+func (c *Controller) dependencyChanged(key state.Key) {
+	if len(c.ingresses) > 0 {
+		c.enqueue(key)
+	}
+}
+
+func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
+	c.Cache.Lock()
+	changed := c.changed
+	c.changed = map[state.Key]bool{}
+	c.Cache.Unlock()
+	err := c.sync(ctx, changed)
+	if err != nil {
+		c.Cache.Lock()
+		maps.Copy(c.changed, changed)
+		c.Cache.Unlock()
+	}
+	return err
+}
+
+func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error {
+	c.resolver.Reset(c.Now())
+	direct, hosts, err := c.affected(changed)
+	if err != nil {
+		return err
+	}
+	out := &batch{term: c.Term}
+	update := maps.Clone(direct)
+	current := map[state.Key]map[string]bool{}
+	for i := 0; i < len(hosts.list); i++ {
+		host := hosts.list[i]
+		hosts.add(c.resolver.Dependents(host)...)
+		spec, claimants := c.resolver.Site(host)
+		for _, key := range claimants {
+			update[key] = true
+			addHost(c.hosts, key, host)
+			addHost(current, key, host)
+		}
+		if err := c.writeSite(ctx, out, host, spec); err != nil {
+			return err
+		}
+	}
+	if err := out.flush(ctx); err != nil {
+		return err
+	}
+	for key := range direct { // all of its earlier hosts are now up to date
+		if c.hosts[key] = current[key]; current[key] == nil {
+			delete(c.hosts, key)
+		}
+	}
+	addresses := c.addresses
+	if len(c.reported)+len(update) > 0 && (changed[nodes] || changed[resync]) {
+		addresses = c.resolver.Addresses()
+	}
+	if !slices.Equal(addresses.HTTP, c.addresses.HTTP) || !slices.Equal(addresses.HTTPS, c.addresses.HTTPS) {
+		for _, row := range c.Store.List(object.KindIngress, "", "") {
+			update[row.Key] = true
+		}
+	}
+	if err := c.updateIngresses(ctx, slices.Collect(maps.Keys(update)), &addresses); err != nil {
+		return err
+	}
+	c.addresses = addresses
+	return nil
+}
+
+func addHost(to map[state.Key]map[string]bool, key state.Key, host string) {
+	if to[key] == nil {
+		to[key] = map[string]bool{}
+	}
+	to[key][host] = true
+}
+
+// A hostSet is a set of hosts in the order in which they were added.
+type hostSet struct {
+	list []string
+	seen map[string]bool
+}
+
+func (s *hostSet) add(hosts ...string) {
+	for _, host := range hosts {
+		if !s.seen[host] {
+			s.seen[host] = true
+			s.list = append(s.list, host)
+		}
+	}
+}
+
+// affected returns the Ingresses that changes affect directly, and their current and earlier hosts.
+// It adds the pseudo-keys that the changes imply.
+func (c *Controller) affected(changed map[state.Key]bool) (map[state.Key]bool, *hostSet, error) {
+	keys, hosts := map[state.Key]bool{}, &hostSet{seen: map[string]bool{}}
+	addIndexed := func(index string) {
+		for _, row := range c.Store.List(object.KindIngress, "", index) {
+			keys[row.Key] = true
+		}
+	}
+	for _, key := range slices.Collect(maps.Keys(changed)) {
+		switch key.Kind {
+		case object.KindIngressClass, object.KindRouter:
+			changed[resync] = true
+		case object.KindAddressPool:
+			changed[nodes] = true
+		case object.KindService, object.KindSecret:
+			addIndexed(ingress.UsesIndex(key.Kind, key.Namespace, key.Name))
+		case object.KindIngress:
+			if key != resync {
+				keys[key] = true
+			}
+		}
+	}
+	if changed[resync] {
+		addIndexed("")
+		for key := range c.reported {
+			keys[key] = true
+		}
+		for _, row := range c.Store.List(object.KindSite, "", "") {
+			site, err := object.Decode[ingress.Site](row)
+			if err != nil {
+				return nil, nil, err
+			}
+			hosts.add(site.Spec.Host)
+		}
+	}
+	for key := range keys {
+		hosts.add(slices.Collect(maps.Keys(c.hosts[key]))...)
+		_, claimed := c.resolver.Ingress(key)
+		for _, h := range claimed {
+			hosts.add(h.Name)
+		}
+	}
+	// Exact names come first, so that a wildcard written in an earlier transaction does not receive
+	// their requests in the meantime.
+	slices.Sort(hosts.list)
+	slices.Reverse(hosts.list)
+	return keys, hosts, nil
+}

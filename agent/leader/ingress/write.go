@@ -1,0 +1,149 @@
+package ingress
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// Reasons of the Normal Events. Package sites defines those of the warnings.
+const (
+	reasonServing  = "Serving"
+	reasonResolved = "ProblemsResolved"
+)
+
+// A batch commits operations in transactions of a bounded size.
+type batch struct {
+	term *controller.Term
+	ops  []*logv1.Op
+}
+
+func (b *batch) add(ctx context.Context, op *logv1.Op) error {
+	if b.ops = append(b.ops, op); controller.Full(b.ops) {
+		return b.flush(ctx)
+	}
+	return nil
+}
+
+func (b *batch) flush(ctx context.Context) error {
+	_, err := b.term.Commit(ctx, b.ops)
+	b.ops = nil
+	return err
+}
+
+// writeSite creates, updates or deletes the Site of a host. spec is nil if it should not exist.
+func (c *Controller) writeSite(ctx context.Context, out *batch, host string, spec *ingress.SiteSpec) error {
+	key := state.Key{Kind: object.KindSite, Name: ingress.SiteName(host)}
+	row, exists := c.Store.Get(key)
+	switch {
+	case spec == nil && exists:
+		return out.add(ctx, object.Delete(key, row.Version))
+	case spec == nil:
+		return nil
+	}
+	site, version := &ingress.Site{}, uint64(0)
+	if exists {
+		var err error
+		if site, err = object.Decode[ingress.Site](row); err != nil {
+			return err
+		}
+		version = row.Version
+	} else {
+		site.ObjectMeta = metav1.ObjectMeta{Name: key.Name, UID: types.UID(c.UID()), CreationTimestamp: controller.Stamp(c.Now())}
+	}
+	site.Spec = *spec
+	op, err := object.Put(site, version)
+	if err != nil || exists && bytes.Equal(op.GetPut().GetBody(), row.Body) {
+		return err
+	}
+	return out.add(ctx, op)
+}
+
+// updateIngresses writes the status of Ingresses and records their Events. It also updates the
+// claims of those whose class the router has started or stopped serving.
+func (c *Controller) updateIngresses(ctx context.Context, keys []state.Key, addresses *sites.Addresses) error {
+	var all []*networkingv1.Ingress
+	for _, key := range keys {
+		if ing, _ := c.resolver.Ingress(key); ing != nil {
+			all = append(all, ing)
+		} else {
+			delete(c.reported, key)
+		}
+	}
+	slices.SortFunc(all, func(a, b *networkingv1.Ingress) int { // the order of claims that are not recorded
+		if order := a.CreationTimestamp.Compare(b.CreationTimestamp.Time); order != 0 {
+			return order
+		}
+		return object.KeyOf(a).Compare(object.KeyOf(b))
+	})
+	out, now := &batch{term: c.Term}, c.Now()
+	for i, ing := range all {
+		report := c.resolver.Check(object.KeyOf(ing))
+		c.recordIssues(ing, &report)
+		want := addresses.For(&report)
+		_, claimed := ing.Annotations[ingress.AnnotationClaims]
+		have := ingress.Addresses(ing)
+		if claimed == report.Accepted && slices.Equal(have, want) {
+			continue
+		}
+		next := ing.DeepCopy()
+		if claimed != report.Accepted {
+			c.resolver.RecordClaims(next, now.Add(time.Duration(i)))
+		}
+		next.Status.LoadBalancer.Ingress = nil
+		for _, ip := range want {
+			next.Status.LoadBalancer.Ingress = append(next.Status.LoadBalancer.Ingress, networkingv1.IngressLoadBalancerIngress{IP: ip})
+		}
+		op, err := object.Put(next, object.Version(ing))
+		if err != nil {
+			return err
+		}
+		if err := out.add(ctx, op); err != nil {
+			return err
+		}
+		if len(have) == 0 && len(want) > 0 {
+			c.Events.Eventf(controller.AboutObject(ing), corev1.EventTypeNormal, reasonServing,
+				"the router serves it at %s", kind.ClipTo(strings.Join(want, ", "), 200))
+		}
+	}
+	return out.flush(ctx)
+}
+
+// reported holds the issues of an Ingress that already have an Event.
+type reported struct {
+	uid    types.UID
+	issues []sites.Issue
+}
+
+func (c *Controller) recordIssues(ing *networkingv1.Ingress, report *sites.Report) {
+	key, about := object.KeyOf(ing), controller.AboutObject(ing)
+	var before []sites.Issue
+	if last := c.reported[key]; last.uid == ing.UID {
+		before = last.issues
+	}
+	for _, issue := range report.Issues {
+		if !slices.Contains(before, issue) {
+			c.Events.Add(controller.NewEvent(about, corev1.EventTypeWarning, issue.Reason, issue.Message))
+		}
+	}
+	serious := func(i sites.Issue) bool { return i.Level > sites.Info }
+	if slices.ContainsFunc(before, serious) && !slices.ContainsFunc(report.Issues, serious) {
+		c.Events.Eventf(about, corev1.EventTypeNormal, reasonResolved, "all of its rules are in effect")
+	}
+	c.reported[key] = reported{ing.UID, report.Issues}
+}

@@ -1,0 +1,134 @@
+package ingress
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp/syntax"
+	"strconv"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/internal/route"
+)
+
+// regexpSyntax holds the characters that suggest a regular expression. A dot does not.
+const regexpSyntax = `\^$*+?()[]{}|`
+
+func pathsOf(r networkingv1.IngressRule) []networkingv1.HTTPIngressPath {
+	if r.HTTP == nil {
+		return nil
+	}
+	return r.HTTP.Paths
+}
+
+// Rules converts the paths and the default backend of an Ingress to rules, by host. A rule has a
+// Problem if its regular expression is invalid. The warnings are about settings that are unlikely
+// to have the intended effect.
+func Rules(ing *networkingv1.Ingress, s *Settings) (byHost map[string][]route.Rule, warnings []schema.Problem) {
+	byHost = map[string][]route.Rule{}
+	for i, r := range ing.Spec.Rules {
+		for j, path := range pathsOf(r) {
+			rule := newRule(ing, s, &path.Backend)
+			if msg, hint := setPath(&rule, &path, s); msg != "" {
+				field := schema.Indexed(schema.Indexed("spec.rules", i)+".http.paths", j) + ".path"
+				warnings = append(warnings, schema.Problem{Path: field, Msg: fmt.Sprintf("%q: %s", schema.Clip(path.Path), msg), Hint: hint})
+			}
+			byHost[r.Host] = append(byHost[r.Host], rule)
+		}
+	}
+	covered := map[string]bool{}
+	for _, h := range Hosts(ing, s) {
+		covered[h.Name], covered[Wildcard(h.Name)] = true, true
+		switch {
+		case h.Use != Direct:
+		case ing.Spec.DefaultBackend != nil:
+			rule := newRule(ing, s, ing.Spec.DefaultBackend)
+			rule.Type, rule.Options.Rewrite = route.Default, ""
+			byHost[h.Name] = append(byHost[h.Name], rule)
+		case len(byHost[h.Name]) == 0:
+			warnings = append(warnings, schema.Problem{
+				Path: "spec.rules", Msg: fmt.Sprintf("the rule for %q has no paths", h.Name), Hint: "check the indentation of http",
+			})
+		}
+	}
+	for i, entry := range ing.Spec.TLS {
+		for j, name := range entry.Hosts {
+			if !covered[name] {
+				field := schema.Indexed(schema.Indexed("spec.tls", i)+".hosts", j)
+				warnings = append(warnings, schema.Problem{Path: field, Msg: name + " is ignored, because no rule matches it"})
+			}
+		}
+	}
+	return byHost, warnings
+}
+
+func newRule(ing *networkingv1.Ingress, s *Settings, b *networkingv1.IngressBackend) route.Rule {
+	rule := route.Rule{Namespace: ing.Namespace, Ingress: ing.Name, Options: s.Options}
+	if b.Service != nil {
+		rule.Service, rule.Port = b.Service.Name, cmp.Or(b.Service.Port.Name, strconv.Itoa(int(b.Service.Port.Number)))
+	}
+	return rule
+}
+
+// setPath sets a rule's path and the options that depend on it. It returns a warning, if any.
+func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) (msg, hint string) {
+	o := &rule.Options
+	rule.Path, rule.Type = cmp.Or(path.Path, "/"), route.Prefix
+	if o.Rewrite == rule.Path { // ingress-nginx passes such requests unchanged
+		o.Rewrite = ""
+	}
+	specific := path.PathType == nil || *path.PathType == networkingv1.PathTypeImplementationSpecific
+	special := strings.ContainsAny(rule.Path, regexpSyntax)
+	groups := 0
+	switch {
+	case !specific && *path.PathType == networkingv1.PathTypeExact:
+		rule.Type = route.Exact
+	case rule.Path == "/": // equivalent to the expression, and equal to other rules for "/"
+	case s.UseRegex, o.Rewrite != "" && (specific || special):
+		re, err := route.Compile(rule.Path)
+		if err != nil {
+			setInvalidRegexp(rule, err)
+			return "", ""
+		}
+		rule.Type, groups = route.Regexp, re.NumSubexp()
+	case specific && strings.HasSuffix(rule.Path, "/*"): // the form that cloud load balancers use
+		rule.Path = strings.TrimSuffix(rule.Path, "*")
+	}
+	if rule.Type != route.Regexp {
+		if strings.ContainsAny(rule.Path, regexpSyntax) {
+			msg, hint = "is matched literally", "for a regular expression, use pathType ImplementationSpecific and set "+NginxPrefix+`use-regex: "true"`
+		}
+		if o.Affinity != nil && o.Affinity.Path == "" {
+			affinity := *o.Affinity
+			affinity.Path, o.Affinity = cmp.Or(strings.TrimSuffix(rule.Path, "/"), "/"), &affinity
+		}
+		if decoded, err := url.PathUnescape(rule.Path); err == nil { // requests are matched in decoded form
+			rule.Path = strings.ToValidUTF8(decoded, "\uFFFD")
+		}
+	}
+	for _, ref := range groupReference().FindAllString(o.Rewrite, -1) {
+		if int(ref[1]-'0') > groups {
+			return "has no group for " + ref + " in rewrite-target", "capture the rest of the path, as in /app(/|$)(.*)"
+		}
+	}
+	return msg, hint
+}
+
+// setInvalidRegexp gives a rule a Problem and the literal start of its expression as its prefix, so
+// that a less specific rule does not receive its requests. An expression without such a start
+// matches nothing, because it would otherwise block the whole host.
+func setInvalidRegexp(rule *route.Rule, err error) {
+	cause := "it cannot be compiled"
+	if syntaxErr := (*syntax.Error)(nil); errors.As(err, &syntaxErr) {
+		cause = syntaxErr.Code.String()
+	}
+	rule.Problem = fmt.Sprintf("%q is not a valid RE2 regular expression: %s", schema.Clip(rule.Path), cause)
+	rule.Type = route.Regexp
+	if i := strings.IndexAny(rule.Path, regexpSyntax+"."); i > 0 && route.Clean(rule.Path[:i]) != "/" {
+		rule.Path, rule.Type = rule.Path[:i], route.Prefix
+	}
+}

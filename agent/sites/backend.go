@@ -1,0 +1,96 @@
+package sites
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
+)
+
+// checkRule sets the Problem of a rule that cannot work. text names the rule.
+func (r *Resolver) checkRule(res *resolution, e *entry, rule *route.Rule, text string) {
+	if errs := e.settings.Errors; len(errs) > 0 { // Check reports them once for the whole Ingress
+		rule.Problem = kind.ClipTo(problemText(schema.Problem{Path: errs[0].Path, Msg: errs[0].Msg}), 200)
+		return
+	}
+	reason := ReasonInvalidAuthSecret
+	if rule.Problem = r.authProblem(rule); rule.Problem == "" && rule.Options.Redirect == nil {
+		reason, rule.Problem = ReasonInvalidBackend, r.resolveBackend(rule)
+	}
+	if rule.Problem != "" {
+		res.add(e, Problem, reason, "requests for %s get status 503: %s", text, rule.Problem)
+	}
+}
+
+// authProblem returns why a rule's basic authentication cannot work, or "".
+func (r *Resolver) authProblem(rule *route.Rule) string {
+	auth := rule.Options.BasicAuth
+	if auth == nil {
+		return ""
+	}
+	name := strings.TrimPrefix(auth.Secret, rule.Namespace+"/")
+	secret := get[corev1.Secret](r, state.Key{Kind: object.KindSecret, Namespace: rule.Namespace, Name: name})
+	switch {
+	case secret == nil:
+		return fmt.Sprintf("secret %s, which holds the passwords, does not exist in namespace %s", name, rule.Namespace)
+	case auth.Map && len(secret.Data) == 0:
+		return fmt.Sprintf("secret %s has no users", name)
+	case !auth.Map && object.PlaintextSize(secret.Data["auth"]) == 0:
+		return fmt.Sprintf(`secret %s has no htpasswd file in the key "auth"`, name)
+	}
+	return ""
+}
+
+// resolveBackend applies the protocol that a rule's Service port declares. It returns why the
+// Service cannot be used, or "".
+func (r *Resolver) resolveBackend(rule *route.Rule) string {
+	key := state.Key{Kind: object.KindService, Namespace: rule.Namespace, Name: rule.Service}
+	svc, seen := r.services[key]
+	if !seen {
+		svc = get[corev1.Service](r, key)
+		r.services[key] = svc
+	}
+	switch {
+	case svc == nil:
+		return fmt.Sprintf("service %s does not exist in namespace %s", rule.Service, rule.Namespace)
+	case svc.Spec.Type == corev1.ServiceTypeExternalName:
+		return fmt.Sprintf("service %s is of type ExternalName; use a Service without a selector and an EndpointSlice", rule.Service)
+	}
+	var ports []string
+	for _, p := range svc.Spec.Ports {
+		if p.Protocol != corev1.ProtocolTCP && p.Protocol != "" {
+			continue
+		}
+		number := strconv.Itoa(int(p.Port))
+		if rule.Port == number || rule.Port == p.Name {
+			if p.AppProtocol != nil && rule.Options.Protocol == route.HTTP {
+				rule.Options.Protocol = appProtocols[strings.ToLower(*p.AppProtocol)]
+			}
+			return ""
+		}
+		if p.Name != "" {
+			number += " (" + p.Name + ")"
+		}
+		ports = append(ports, number)
+	}
+	if _, err := strconv.Atoi(rule.Port); err == nil && networking.AllPorts(svc) {
+		return ""
+	}
+	if len(ports) == 0 {
+		return fmt.Sprintf("service %s has no TCP ports", rule.Service)
+	}
+	return fmt.Sprintf("service %s has no TCP port %s; it has %s", rule.Service, rule.Port, kind.ClipTo(strings.Join(ports, ", "), 100))
+}
+
+// appProtocols maps the values of a Service port's appProtocol that are not plain HTTP/1.1.
+var appProtocols = map[string]route.Protocol{
+	"kubernetes.io/h2c": route.H2C, "h2c": route.H2C, "grpc": route.H2C, "https": route.HTTPS, "kubernetes.io/wss": route.HTTPS,
+}

@@ -1,0 +1,227 @@
+package sites
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
+)
+
+// Limits on the encoded rules of a Site. Rules beyond the first are reduced to their path and answer
+// with status 503, so that a less specific rule does not receive their requests. Rules beyond the
+// second are omitted.
+const (
+	maxRuleBytes = 512 << 10
+	maxSiteBytes = 768 << 10
+)
+
+// A resolution is the outcome for one host.
+type resolution struct {
+	spec   *ingress.SiteSpec          // nil if the host has no Site
+	rules  map[state.Key][]route.Rule // each admitted Ingress's rules, including unused ones
+	issues map[state.Key][]Issue
+}
+
+func (res *resolution) add(e *entry, level Level, reason, format string, args ...any) {
+	res.issues[e.key] = append(res.issues[e.key], Issue{level, reason, fmt.Sprintf(format, args...)})
+}
+
+// Site returns the Site of a host, or nil if it has none, and the Ingresses that claim the host.
+// The result must not be modified.
+func (r *Resolver) Site(host string) (*ingress.SiteSpec, []state.Key) {
+	var claimants []state.Key
+	for _, e := range r.ownership(host).claimants {
+		claimants = append(claimants, e.key)
+	}
+	return r.resolve(host).spec, claimants
+}
+
+func (r *Resolver) resolve(host string) *resolution {
+	if res := r.resolved[host]; res != nil {
+		return res
+	}
+	res := &resolution{rules: map[state.Key][]route.Rule{}, issues: map[state.Key][]Issue{}}
+	r.resolved[host] = res
+	o := r.ownership(host)
+	admitted := res.admit(host, o)
+	if len(admitted) == 0 {
+		return res
+	}
+	spec := &ingress.SiteSpec{Host: host, Owner: o.owner.key.Namespace, Rules: []route.Rule{}}
+	// As in ingress-nginx, an alias or a redirect only applies to a host without rules of its own.
+	direct := slices.DeleteFunc(slices.Clone(admitted), func(e *entry) bool { return e.byName[host].Use != ingress.Direct })
+	var source *entry
+	if len(direct) > 0 {
+		r.addRules(res, spec, direct)
+	} else if source = r.derive(spec, admitted); source == nil {
+		return res
+	}
+	for _, e := range admitted {
+		switch h := e.byName[host]; {
+		case e == source:
+			res.rules[e.key] = spec.Rules
+		case h.Use != ingress.Direct:
+			res.add(e, Info, ReasonIgnored, "%s does not lead to %s, because another Ingress defines it", host, HostText(h.Target))
+		}
+	}
+	r.addCertificate(res, spec, admitted)
+	hasTLS := host != route.AnyHost && (spec.Secret != "" || spec.Issuer != "")
+	spec.Rules = slices.Clone(spec.Rules)
+	for i := range spec.Rules {
+		options := &spec.Rules[i].Options
+		options.RedirectToHTTPS = options.RedirectToHTTPS && hasTLS
+	}
+	res.spec = spec
+	return res
+}
+
+// admit returns the Ingresses that may define rules for a host, and reports the others.
+func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
+	var rival *entry
+	for _, e := range o.claimants {
+		const remedy = `use another host, or ask an administrator to add it to the Router's sharedHosts`
+		switch {
+		case o.admitted[e.key.Namespace]:
+			admitted = append(admitted, e)
+		case o.owner != nil:
+			if rival == nil {
+				rival = e
+			}
+			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed it first (ingress %s); %s",
+				HostText(host), o.owner.key.Namespace, o.owner.key.Name, remedy)
+		default:
+			w := o.wildcardOwner()
+			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed %s first (ingress %s); %s",
+				host, w.key.Namespace, ingress.Wildcard(host), w.key.Name, remedy)
+		}
+	}
+	if rival != nil {
+		res.add(o.owner, Info, ReasonHostConflict, "ingress %s also has rules for %s; they are not used, because namespace %s claimed it first",
+			nameOf(rival), HostText(host), o.owner.key.Namespace)
+	}
+	return admitted
+}
+
+// derive gives a Site the rules of an alias or a redirect, and returns the Ingress that requests it.
+// An alias gets the rules of all Ingresses for its target, so that it cannot bypass one that
+// protects a path.
+func (r *Resolver) derive(spec *ingress.SiteSpec, admitted []*entry) *entry {
+	for _, e := range admitted {
+		h := e.byName[spec.Host]
+		if !r.ownership(h.Target).admitted[e.key.Namespace] {
+			continue
+		}
+		target := r.resolve(h.Target).spec
+		switch {
+		case target == nil: // the Ingress changed while it was being resolved
+			continue
+		case h.Use == ingress.Alias:
+			spec.Rules = slices.Clone(target.Rules)
+			for i := range spec.Rules { // the alias may have a certificate although its target has none
+				if rule := &spec.Rules[i]; rule.Namespace == e.key.Namespace && rule.Ingress == e.key.Name && rule.Problem == "" {
+					rule.Options.RedirectToHTTPS = e.settings.Options.RedirectToHTTPS
+				}
+			}
+		default:
+			scheme := "http://"
+			if target.Secret != "" || target.Issuer != "" || e.settings.Options.ForceHTTPS {
+				scheme = "https://"
+			}
+			spec.Rules = []route.Rule{{
+				Path: "/", Type: route.Prefix, Namespace: e.key.Namespace, Ingress: e.key.Name,
+				Options: route.Options{Redirect: &route.Redirect{URL: scheme + h.Target, Code: http.StatusPermanentRedirect, KeepURI: true}},
+			}}
+		}
+		return e
+	}
+	return nil
+}
+
+// A pathKey is equal for rules that match the same requests.
+type pathKey struct {
+	pathType route.PathType
+	path     string
+}
+
+func keyOf(rule *route.Rule) pathKey {
+	switch rule.Type {
+	case route.Prefix:
+		return pathKey{rule.Type, strings.TrimSuffix(route.Clean(rule.Path), "/")}
+	case route.Exact:
+		return pathKey{rule.Type, route.Clean(rule.Path)}
+	}
+	return pathKey{rule.Type, rule.Path}
+}
+
+// addRules merges the rules of Ingresses, which are sorted by age, into a Site.
+func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*entry) {
+	winners, size := map[pathKey]*entry{}, 0
+	// Rules with an invalid path come last, because their path is only an approximation.
+	for _, invalid := range []bool{false, true} {
+		for _, e := range entries {
+			for _, rule := range e.rules[spec.Host] {
+				if (rule.Problem != "") != invalid {
+					continue
+				}
+				key, text := keyOf(&rule), RuleText(spec.Host, &rule)
+				winner := winners[key]
+				switch {
+				case invalid:
+					res.add(e, Problem, ReasonInvalidPath, "a rule for %s is unusable: %s", HostText(spec.Host), rule.Problem)
+				case winner == e:
+					rule.Problem = "an earlier rule has the same path"
+					res.add(e, Info, ReasonPathConflict, "it has several rules for %s; only the first is used", text)
+				case winner != nil && rule.Type == route.Default && sameDefault(winner, e):
+					continue
+				case winner != nil:
+					rule.Problem = "the older ingress " + nameOf(winner) + " has the same path"
+					res.add(e, Problem, ReasonPathConflict, "its rule for %s is not used, because %s; remove one of them", text, rule.Problem)
+					res.add(winner, Info, ReasonPathConflict, "ingress %s also has a rule for %s; it is not used, because it is newer", nameOf(e), text)
+				default:
+					r.checkRule(res, e, &rule, text)
+				}
+				if winner == nil {
+					winners[key] = e
+					size = res.appendRule(spec, e, &rule, size)
+				}
+				res.rules[e.key] = append(res.rules[e.key], rule)
+			}
+		}
+	}
+}
+
+// sameDefault reports whether two Ingresses have the same default backend.
+func sameDefault(a, b *entry) bool {
+	x, y := a.ing.Spec.DefaultBackend.Service, b.ing.Spec.DefaultBackend.Service
+	return a.key.Namespace == b.key.Namespace && x != nil && y != nil && *x == *y && len(b.ing.Spec.Rules) > 0
+}
+
+// appendRule adds a rule to a Site whose rules have a size, and returns the new size.
+func (res *resolution) appendRule(spec *ingress.SiteSpec, e *entry, rule *route.Rule, size int) int {
+	if rule.Problem != "" {
+		rule.Options = route.Options{}
+	}
+	n := encodedSize(rule)
+	if size+n > maxRuleBytes {
+		rule.Problem, rule.Options = "the host has too many rules", route.Options{}
+		res.add(e, Problem, ReasonTooManyRules, "some of its rules for %s are unusable, because the host's rules exceed %d KiB; "+
+			"use fewer paths or shorter annotations", HostText(spec.Host), maxRuleBytes>>10)
+		if n = encodedSize(rule); size+n > maxSiteBytes {
+			return size
+		}
+	}
+	spec.Rules = append(spec.Rules, *rule)
+	return size + n
+}
+
+func encodedSize(rule *route.Rule) int {
+	body, _ := json.Marshal(rule) // a rule has only strings and numbers
+	return len(body) + len(",")
+}
+
+func nameOf(e *entry) string { return e.key.Namespace + "/" + e.key.Name }

@@ -1,0 +1,158 @@
+package sites
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
+)
+
+// A tlsChoice is the certificate that one Ingress requests for a host.
+type tlsChoice struct {
+	entry  *entry
+	secret string // namespace/name
+	issuer ingress.Issuer
+	broken bool // the Secret cannot be served
+}
+
+// addCertificate selects a Site's Secret or issuer. The owner's Ingresses come first, and then older
+// ones. A broken Secret is only selected if nothing else is requested; nodes then keep the host's
+// previous certificate.
+func (r *Resolver) addCertificate(res *resolution, spec *ingress.SiteSpec, admitted []*entry) {
+	var choices []tlsChoice
+	for _, e := range admitted {
+		if c := r.chooseTLS(res, e, e.byName[spec.Host]); c.secret != "" || c.issuer != "" {
+			choices = append(choices, c)
+		}
+	}
+	if len(choices) == 0 {
+		return
+	}
+	rank := func(c tlsChoice) (n int) {
+		if c.broken {
+			n += 2
+		}
+		if c.entry.key.Namespace != spec.Owner {
+			n++
+		}
+		return n
+	}
+	best := slices.MinFunc(choices, func(a, b tlsChoice) int { return rank(a) - rank(b) })
+	spec.Secret, spec.Issuer = best.secret, best.issuer
+	for _, c := range choices {
+		if !c.broken && (c.secret != best.secret || c.issuer != best.issuer) {
+			res.add(c.entry, Info, ReasonIgnored, "%s uses the certificate that ingress %s specifies", HostText(spec.Host), nameOf(best.entry))
+		}
+	}
+}
+
+func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoice {
+	c := tlsChoice{entry: e, issuer: ingress.RequestedIssuer(e.ing)}
+	tls, level := ingress.TLSEntry(e.ing, h.Name), Problem
+	if tls == nil && h.Use != ingress.Direct {
+		tls, level = ingress.TLSEntry(e.ing, h.Target), Info
+	}
+	if tls != nil && tls.SecretName == "" && e.ing.Annotations[ingress.AnnotationTLS] != ingress.TLSOff {
+		c.issuer = cmp.Or(c.issuer, ingress.IssuerAuto)
+	}
+	if h.Name == route.AnyHost { // it has the router's default certificate
+		c.issuer = ""
+	}
+	if tls == nil || tls.SecretName == "" {
+		return c
+	}
+	key := state.Key{Kind: object.KindSecret, Namespace: e.key.Namespace, Name: tls.SecretName}
+	s := r.checkSecret(key, h.Name)
+	if c.issuer != "" {
+		if s.missing {
+			return c
+		}
+		if why := s.replaceBecause(r); why != "" {
+			res.add(e, Info, ReasonInvalidTLSSecret, "%s gets an automatic certificate instead of secret %s: %s", h.Name, key.Name, why)
+			return c
+		}
+	}
+	c.secret, c.issuer, c.broken = key.Namespace+"/"+key.Name, "", s.missing
+	if s.missing {
+		res.add(e, level, ReasonInvalidTLSSecret, "%s has no certificate: secret %s (spec.tls.secretName) does not exist in namespace %s%s; "+
+			"create it, or request a certificate with the annotation %s: auto", HostText(h.Name), key.Name, key.Namespace, r.elsewhere(key), ingress.AnnotationTLS)
+	}
+	for _, p := range s.problems {
+		c.broken = c.broken || p.Fatal
+		res.add(e, level, ReasonInvalidTLSSecret, "the certificate for %s in secret %s has a problem: %s", HostText(h.Name), key.Name, p.Message)
+	}
+	return c
+}
+
+// A checkedSecret is the state of a TLS Secret for one host.
+type checkedSecret struct {
+	missing  bool
+	leaf     *x509.Certificate // nil if it is unusable or was not checked
+	problems []ingress.TLSProblem
+}
+
+// replaceBecause returns why an automatic certificate should replace the Secret, or "". Nothing
+// renews a Secret that was copied from a cluster with cert-manager.
+func (s *checkedSecret) replaceBecause(r *Resolver) string {
+	if len(s.problems) > 0 {
+		return s.problems[0].Message
+	}
+	if c := s.leaf; c != nil && c.NotAfter.Sub(r.now) < c.NotAfter.Sub(c.NotBefore)/6 && c.NotAfter.Before(r.now.AddDate(0, 0, 30)) {
+		return "it expires soon"
+	}
+	return ""
+}
+
+func (r *Resolver) checkSecret(key state.Key, host string) *checkedSecret {
+	memo := key
+	memo.Name += "/" + host
+	if s := r.checked[memo]; s != nil {
+		return s
+	}
+	s := &checkedSecret{}
+	r.checked[memo] = s
+	secret, pending := r.pending[key].(*corev1.Secret)
+	if !pending {
+		row, exists := r.store.Get(key)
+		if s.missing = !exists; s.missing || r.sealer == nil {
+			return s
+		}
+		var err error
+		if secret, err = object.OpenSecret(row, r.sealer); err != nil {
+			s.problems = []ingress.TLSProblem{{Message: err.Error(), Fatal: true}}
+			return s
+		}
+	}
+	var hosts []string
+	if host != route.AnyHost {
+		hosts = []string{host}
+	}
+	s.leaf, s.problems = ingress.CheckTLSSecret(secret.Data, hosts, r.now)
+	return s
+}
+
+// elsewhere names the other namespaces that have a Secret with a key's name. Every role that may
+// read an Ingress may also list the names of Secrets, except those of the system namespace.
+func (r *Resolver) elsewhere(key state.Key) string {
+	if r.secretNames == nil {
+		r.secretNames = map[string][]string{}
+		for _, row := range r.store.List(object.KindSecret, "", "") {
+			if row.Key.Namespace != ingress.SystemNamespace {
+				r.secretNames[row.Key.Name] = append(r.secretNames[row.Key.Name], row.Key.Namespace)
+			}
+		}
+	}
+	found := r.secretNames[key.Name]
+	if len(found) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (there is one in namespace %s, but an Ingress can only use the Secrets of its own)", strings.Join(found[:min(len(found), 3)], ", "))
+}

@@ -1,0 +1,172 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// resolver returns a Resolver for the stored objects, and the IngressClasses and Router in set.
+func (s *Store) resolver(set []manifest.Manifest) *sites.Resolver {
+	var settings []object.Object
+	for i := range set {
+		if name := set[i].Kind.Name; name == object.KindIngressClass || name == object.KindRouter {
+			settings = append(settings, set[i].Object)
+		}
+	}
+	return sites.New(s.state(), s.cfg.Sealer, s.cfg.Now()).Assume(settings...)
+}
+
+// admitAppliedIngress is like admitIngress for the result of a manifest. It also gives the default
+// class to a new Ingress that names none. A lenient manifest is not rejected: its rules then answer
+// with status 503, whereas skipping it could leave its paths to another Ingress.
+func (s *Store) admitAppliedIngress(set *applySet, m *manifest.Manifest, plan *objectPlan) error {
+	ing, ok := plan.next.(*networkingv1.Ingress)
+	if !ok {
+		return nil
+	}
+	if set.resolver == nil {
+		set.resolver = s.resolver(set.manifests)
+	}
+	if name := set.resolver.DefaultClass(); name != "" && plan.old == nil && ingress.ClassName(ing) == "" {
+		ing.Spec.IngressClassName = &name
+	}
+	if errs := s.admitIngress(set.resolver, ing); len(errs) > 0 && !m.Lenient {
+		return m.RejectAll(errs)
+	}
+	return nil
+}
+
+// admitUpdatedIngress is like admitIngress for any other change. It returns the warnings.
+func (s *Store) admitUpdatedIngress(obj object.Object) ([]string, error) {
+	if ing, ok := obj.(*networkingv1.Ingress); ok {
+		if errs := s.admitIngress(s.resolver(nil), ing); len(errs) > 0 {
+			return nil, (&manifest.Manifest{Object: ing}).RejectAll(errs)
+		}
+	}
+	return s.ingressWarnings(obj)[0], nil
+}
+
+// admitIngress records the claims of an Ingress, and returns the annotations for which it must be
+// rejected. Those that the stored Ingress already has do not block other changes to it.
+func (s *Store) admitIngress(r *sites.Resolver, ing *networkingv1.Ingress) []schema.Problem {
+	if r.RecordClaims(ing, s.cfg.Now()); !r.Accepts(ing) {
+		return nil
+	}
+	errs := ingress.ParseAnnotations(ing.Namespace, ing.Annotations).Errors
+	if old, _ := r.Ingress(object.KeyOf(ing)); old != nil && r.Accepts(old) {
+		known := ingress.ParseAnnotations(old.Namespace, old.Annotations).Errors
+		errs = slices.DeleteFunc(errs, func(p schema.Problem) bool { return slices.Contains(known, p) })
+	}
+	return errs
+}
+
+// A claimRestorer records the claims of the Ingresses in one transaction of a restore.
+type claimRestorer struct {
+	resolver *sites.Resolver
+	restored map[state.Key]bool // the prerequisites of the whole restore, which include its Ingresses
+	now      time.Time
+}
+
+func (s *Store) newClaimRestorer(prerequisites []manifest.Manifest) *claimRestorer {
+	c := &claimRestorer{resolver: s.resolver(prerequisites), restored: map[state.Key]bool{}, now: s.cfg.Now()}
+	for i := range prerequisites {
+		c.restored[prerequisites[i].Key()] = true
+	}
+	return c
+}
+
+// restore records the claims of obj, if it is an Ingress, and returns warnings.
+func (c *claimRestorer) restore(obj object.Object, saved *manifest.Saved) (out []string) {
+	if ing, ok := obj.(*networkingv1.Ingress); ok {
+		for _, host := range c.resolver.RestoreClaims(ing, ingress.ClaimsOf(saved.Original()), c.restored, c.now) {
+			out = append(out, fmt.Sprintf("%s does not serve %s, which belongs to another namespace", describeKey(saved.Key()), sites.HostText(host)))
+		}
+	}
+	return out
+}
+
+// warnIngresses adds the warnings about the Ingresses and IngressClasses of a set.
+func (s *Store) warnIngresses(set *applySet) {
+	for i, warnings := range s.ingressWarnings(set.out.Objects...) {
+		set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warnings...)
+	}
+}
+
+// ingressWarnings returns the warnings for each of the objects that are about to be written.
+func (s *Store) ingressWarnings(objects ...object.Object) [][]string {
+	out := make([][]string, len(objects))
+	var r *sites.Resolver
+	for i, obj := range objects {
+		key := object.KeyOf(obj)
+		if key.Kind != object.KindIngress && key.Kind != object.KindIngressClass {
+			continue
+		}
+		if r == nil {
+			r = sites.New(s.state(), s.cfg.Sealer, s.cfg.Now()).Assume(objects...)
+		}
+		if class, ok := obj.(*networkingv1.IngressClass); ok {
+			out[i] = s.classWarnings(r, class)
+			continue
+		}
+		for _, issue := range r.Diagnose(key).Issues {
+			out[i] = append(out[i], "ingress/"+key.Name+": "+issue.Message)
+		}
+	}
+	return out
+}
+
+// classWarnings describes the Ingresses that a class takes from the router. after includes the class.
+func (s *Store) classWarnings(after *sites.Resolver, class *networkingv1.IngressClass) (out []string) {
+	if class.Spec.Controller == ingress.Controller {
+		return nil
+	}
+	prefix := "ingressclass/" + class.Name + ": "
+	var lost []string
+	before := s.resolver(nil)
+	for _, row := range s.state().List(object.KindIngress, "", "") {
+		if ing, _ := before.Ingress(row.Key); ing != nil && ingress.ClassName(ing) == class.Name && before.Accepts(ing) {
+			lost = append(lost, ing.Namespace+"/"+ing.Name)
+		}
+	}
+	if len(lost) > 0 {
+		out = append(out, fmt.Sprintf("%sthe router stops serving the Ingresses of this class (%s), because it belongs to the controller %s; "+
+			"delete the IngressClass to undo that", prefix, kind.ClipTo(strings.Join(lost, ", "), 200), class.Spec.Controller))
+	}
+	if after.DefaultClass() == class.Name {
+		out = append(out, prefix+"it is the default class, so the router will not serve new Ingresses that name no class")
+	}
+	return out
+}
+
+// SkipUnavailable removes the Ingresses and IngressClasses that cannot be written, and returns a
+// message for each. Releases without these kinds let any user skip them on request.
+func (s *Store) SkipUnavailable(by Writer, all []manifest.Manifest) (kept []manifest.Manifest, skipped []string) {
+	for _, m := range all {
+		why := ""
+		switch {
+		case !object.Optional(m.Kind.Name):
+		case s.cfg.Format != nil && s.cfg.Format() < m.Kind.Since:
+			why = "a node is down or runs a version that does not support it"
+		case m.Kind.Writer == object.RoleAdmin && by.Denied != nil:
+			why = "only an administrator may write it"
+		}
+		if why == "" {
+			kept = append(kept, m)
+		} else {
+			skipped = append(skipped, describeKey(m.Key())+" was skipped: "+why)
+		}
+	}
+	return kept, skipped
+}
