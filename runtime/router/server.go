@@ -1,19 +1,19 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
-	"maps"
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"github.com/skein-dev/skein/internal/route"
 )
 
 // Config configures a Server.
@@ -21,94 +21,142 @@ type Config struct {
 	Logger *slog.Logger
 	// AccessLog receives one line of JSON per request while Settings.AccessLog is set.
 	AccessLog io.Writer
-	// OnWait is called when requests wait for an endpoint of a Wakeable backend. It must not block.
+	// OnWait is called when a request starts to wait for an endpoint of a Wakeable backend, and then
+	// every second while requests wait. It must not block: it runs on the request's goroutine.
 	OnWait func(backend string)
-	// AllowLoopback permits loopback endpoints. It is for tests and benchmarks.
+	// AllowLoopback permits loopback endpoints. It is for tests.
 	AllowLoopback bool
 }
 
 // A Server routes HTTP requests to backends.
 type Server struct {
-	http    http.Server
+	config  Config
+	log     *slog.Logger
 	started time.Time
+	http    *http.Server
+	tls     *tls.Config
+	proxy   *httputil.ReverseProxy
+	// dial is replaced by tests that run in virtual time.
+	dial func(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error)
 
-	mu       sync.Mutex
-	hosts    map[string]*Host
-	backends map[string]*Backend
-	secrets  map[string]*Secret
+	settings atomic.Pointer[Settings]
+	// applyMu serializes Apply, which therefore reads the maps without mu. It holds mu only to store
+	// entries that it has already compiled.
+	applyMu    sync.Mutex
+	mu         sync.RWMutex
+	hosts      map[string]*host
+	backends   map[string]*backend
+	secrets    map[string]*secret
+	challenges map[string]*challenge
+
+	clients   clientSet
+	draining  atomic.Bool
+	waiting   atomic.Int64  // requests that wait for an endpoint of any backend
+	hashing   chan struct{} // semaphore for password hashing
+	unmatched counters
+	loops     loopDetector
+	accessLog accessLog
 }
 
 // New returns a Server without routes.
-func New(Config) *Server {
-	s := &Server{started: time.Now(), hosts: map[string]*Host{}, backends: map[string]*Backend{}, secrets: map[string]*Secret{}}
-	s.http.Handler = http.HandlerFunc(s.handle)
+func New(config Config) *Server {
+	s := &Server{
+		config:     config,
+		log:        cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
+		started:    time.Now(),
+		dial:       (*net.Dialer).DialContext,
+		hosts:      map[string]*host{},
+		backends:   map[string]*backend{},
+		secrets:    map[string]*secret{},
+		challenges: map[string]*challenge{},
+		hashing:    make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
+	}
+	s.settings.Store(&Settings{})
+	s.clients.init()
+	s.accessLog.out, s.accessLog.log = config.AccessLog, s.log
+	s.tls = s.newTLSConfig()
+
+	// net/http logs every failed handshake and aborted transfer, so any client could fill the log.
+	errorLog := slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)
+	s.proxy = newReverseProxy()
+	s.proxy.ErrorLog = errorLog
+	s.http = &http.Server{
+		Handler:           http.HandlerFunc(s.handle),
+		ReadHeaderTimeout: headerTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		ConnState:         trackState,
+		ErrorLog:          errorLog,
+		Protocols:         new(http.Protocols),
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 64 << 10},
+	}
+	s.http.Protocols.SetHTTP1(true)
+	s.http.Protocols.SetHTTP2(true)
+	s.http.Protocols.SetUnencryptedHTTP2(true) // for gRPC without TLS
 	return s
 }
 
-func merge[T any](dst, src map[string]*T, reset bool) {
-	if reset {
-		clear(dst)
-	}
-	maps.Copy(dst, src)
-	maps.DeleteFunc(dst, func(_ string, v *T) bool { return v == nil })
-}
-
-// Apply changes the configuration.
-func (s *Server) Apply(u *Update) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	merge(s.hosts, u.Hosts, u.Reset)
-	merge(s.backends, u.Backends, u.Reset)
-	merge(s.secrets, u.Secrets, u.Reset)
-	return nil
-}
-
-func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
-	status, target := http.StatusNotFound, ""
-	s.mu.Lock()
-	if h, ok := route.Lookup(s.hosts, route.HostName(r.Host)); ok {
-		if i := route.NewMatcher(h.Rules).Match(r.URL.Path); i >= 0 {
-			status = http.StatusServiceUnavailable
-			if b := s.backends[h.Rules[i].Backend()]; b != nil && len(b.Endpoints) > 0 {
-				target = b.Endpoints[0].String()
-			}
-		}
-	}
-	s.mu.Unlock()
-	if target == "" {
-		http.Error(w, http.StatusText(status), status)
-		return
-	}
-	(&httputil.ReverseProxy{Rewrite: func(p *httputil.ProxyRequest) {
-		p.Out.URL.Scheme, p.Out.URL.Host = "http", target
-	}}).ServeHTTP(w, r)
-}
-
 // Serve serves plain HTTP on l. It returns nil once l is closed, by the caller or by Drain.
-func (s *Server) Serve(l net.Listener) error {
+func (s *Server) Serve(l net.Listener) error { return s.serve(&listener{l, s}) }
+
+// ServeTLS is like Serve, for HTTPS. l is a TCP listener.
+func (s *Server) ServeTLS(l net.Listener) error {
+	return s.serve(tls.NewListener(&listener{l, s}, s.tls))
+}
+
+func (s *Server) serve(l net.Listener) error {
+	if !s.clients.addListener(l) {
+		l.Close()
+		return nil
+	}
+	defer s.clients.removeListener(l)
 	if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		return err
 	}
 	return nil
 }
 
-// ServeTLS is like Serve, for HTTPS. l is a TCP listener.
-func (s *Server) ServeTLS(l net.Listener) error {
-	return s.Serve(tls.NewListener(l, &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		h, ok := route.Lookup(s.hosts, hello.ServerName)
-		if !ok || s.secrets[h.Certificate] == nil {
-			return nil, errors.New("no certificate")
+// Drain closes the listeners and waits until the last connection, upgraded or not, has ended. Each
+// further response asks its client to reconnect. If ctx ends first, Drain returns its error and
+// leaves the connections open.
+func (s *Server) Drain(ctx context.Context) error {
+	s.draining.Store(true)
+	s.clients.closeListeners()
+
+	// Shutdown drops a request that arrives on an idle connection, so busy clients first get the
+	// chance to leave after a response.
+	for start := time.Now(); ; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.clients.gone:
+			return s.accessLog.flush(ctx)
+		case <-time.After(100 * time.Millisecond):
 		}
-		data := s.secrets[h.Certificate].Data
-		c, err := tls.X509KeyPair(data["tls.crt"], data["tls.key"])
-		return &c, err
-	}}))
+		if d := time.Since(start); d >= drainGrace+headerTimeout || d >= drainGrace && !s.clients.anyReadingHeader() {
+			break
+		}
+	}
+	if err := s.http.Shutdown(ctx); err != nil && !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-s.clients.gone:
+		return s.accessLog.flush(ctx)
+	}
 }
 
-// Drain closes the listeners and waits until the last connection has ended.
-func (s *Server) Drain(ctx context.Context) error { return s.http.Shutdown(ctx) }
-
-// Stats returns the counters.
-func (s *Server) Stats() Stats { return Stats{Started: s.started} }
+// Close closes the listeners and all connections, including those with requests in progress.
+func (s *Server) Close() {
+	s.clients.closeListeners()
+	for _, c := range s.clients.list() {
+		_ = c.Close() // nothing is left to deliver
+	}
+	s.applyMu.Lock()
+	defer s.applyMu.Unlock()
+	for _, b := range s.backends {
+		b.close()
+	}
+}

@@ -1,0 +1,163 @@
+package router
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/tg123/go-htpasswd"
+	"golang.org/x/crypto/bcrypt"
+
+	"github.com/skein-dev/skein/internal/route"
+)
+
+var errAuthBusy = errors.New("too many passwords are waiting to be checked")
+
+// A userSet holds the password hashes of one version of a Secret.
+type userSet struct {
+	users map[string]*user
+	decoy *user // checked for unknown users, so that they take about as long as known ones
+	salt  string
+	// turn admits one request at a time to Server.hashing, so that guessing the passwords of one site
+	// delays a login to another by only one hash.
+	turn   chan struct{}
+	queued atomic.Int32
+}
+
+type user struct {
+	hash htpasswd.EncodedPasswd
+	// accepted is a fast hash of the last correct password. Browsers send it with every request.
+	accepted atomic.Pointer[[sha256.Size]byte]
+}
+
+func splitHtpasswd(file []byte) map[string][]byte {
+	hashes := map[string][]byte{}
+	for line := range bytes.Lines(file) {
+		name, rest, ok := bytes.Cut(bytes.TrimSpace(line), []byte(":"))
+		if ok && !bytes.HasPrefix(name, []byte("#")) && hashes[string(name)] == nil {
+			hashes[string(name)], _, _ = bytes.Cut(rest, []byte(":")) // a comment may follow
+		}
+	}
+	return hashes
+}
+
+func newUserSet(log *slog.Logger, hashes map[string][]byte) *userSet {
+	set := &userSet{users: map[string]*user{}, salt: rand.Text(), turn: make(chan struct{}, 1)}
+	for name, text := range hashes {
+		hash, err := parseHash(string(bytes.TrimSpace(text)))
+		if err != nil {
+			log.Warn("ignoring user with an unusable password hash", "user", name, "err", err)
+			continue
+		}
+		set.decoy = &user{hash: hash}
+		set.users[name] = set.decoy
+	}
+	return set
+}
+
+var shaCrypt = regexp.MustCompile(`^\$[56]\$(?:rounds=([1-9][0-9]{3,8})\$)?[^$=]{1,16}\$[^$]+$`)
+
+// parseHash rejects hashes that are too expensive to check. Its errors never contain the hash.
+func parseHash(text string) (htpasswd.EncodedPasswd, error) {
+	// Unmarked text is not accepted as a plain password, or an unsupported hash would be one.
+	parsers := []htpasswd.PasswdParser{htpasswd.AcceptMd5, htpasswd.AcceptSha, htpasswd.AcceptSsha}
+	if cost, err := bcrypt.Cost([]byte(text)); err == nil {
+		if cost > maxBcryptCost {
+			return nil, fmt.Errorf("bcrypt cost %d exceeds the limit of %d", cost, maxBcryptCost)
+		}
+		parsers = append(parsers, htpasswd.AcceptBcrypt)
+	} else if m := shaCrypt.FindStringSubmatch(text); m != nil {
+		if rounds, _ := strconv.Atoi(m[1]); rounds > maxCryptRounds {
+			return nil, fmt.Errorf("%d rounds exceed the limit of %d", rounds, maxCryptRounds)
+		}
+		parsers = append(parsers, htpasswd.AcceptCryptSha)
+	} else if password, ok := strings.CutPrefix(text, "{PLAIN}"); ok && password != "" {
+		return htpasswd.AcceptPlain(text)
+	}
+	for _, parse := range parsers {
+		if hash, err := parse(text); err == nil && hash != nil {
+			return hash, nil
+		}
+	}
+	return nil, errors.New("unsupported format; use htpasswd -B")
+}
+
+func (set *userSet) check(ctx context.Context, hashing chan struct{}, name, password string) (bool, error) {
+	u, known := set.users[name]
+	u = cmp.Or(u, set.decoy)
+	sum := sha256.Sum256([]byte(set.salt + password))
+	cached := func() bool {
+		accepted := u.accepted.Load()
+		return known && accepted != nil && hmac.Equal(accepted[:], sum[:])
+	}
+	if cached() {
+		return true, nil
+	}
+	defer set.queued.Add(-1)
+	if set.queued.Add(1) > maxAuthQueue {
+		return false, errAuthBusy
+	}
+	ctx, cancel := context.WithTimeout(ctx, authTimeout)
+	defer cancel()
+	for _, semaphore := range []chan struct{}{set.turn, hashing} {
+		select {
+		case semaphore <- struct{}{}:
+			defer func() { <-semaphore }()
+		case <-ctx.Done():
+			return false, errAuthBusy
+		}
+		if cached() {
+			return true, nil
+		}
+	}
+	if !u.hash.MatchesPassword(password) || !known {
+		return false, nil
+	}
+	u.accepted.Store(&sum)
+	return true, nil
+}
+
+var realmEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
+// authenticate reports whether the request has valid credentials, and responds if not.
+func (x *exchange) authenticate(a *route.BasicAuth) bool {
+	x.server.mu.RLock()
+	sec := x.server.secrets[a.Secret]
+	x.server.mu.RUnlock()
+	var set *userSet
+	if sec != nil && a.Map {
+		set = sec.userMap()
+	} else if sec != nil {
+		set = sec.htpasswd()
+	}
+	if set == nil || len(set.users) == 0 {
+		x.failure = fmt.Errorf("basic authentication: Secret %s is missing or has no usable password hash", a.Secret)
+		x.refuse(http.StatusServiceUnavailable)
+		return false
+	}
+	if name, password, ok := x.in.BasicAuth(); ok && len(password) <= maxPasswordBytes {
+		// The request's context also ends if the client half-closes.
+		ok, err := set.check(context.WithoutCancel(x.in.Context()), x.server.hashing, name, password)
+		if err != nil {
+			x.Header().Set("Retry-After", "1")
+			x.refuse(http.StatusTooManyRequests)
+		}
+		if ok || err != nil {
+			return ok
+		}
+	}
+	x.Header()["WWW-Authenticate"] = []string{`Basic realm="` + realmEscaper.Replace(cmp.Or(a.Realm, "Authentication required")) + `"`}
+	x.refuse(http.StatusUnauthorized)
+	return false
+}

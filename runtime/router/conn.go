@@ -1,0 +1,208 @@
+package router
+
+import (
+	"crypto/tls"
+	"errors"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pires/go-proxyproto"
+)
+
+// A clientSet tracks listeners and client connections. Unlike http.Server, it includes upgraded
+// connections.
+type clientSet struct {
+	mu        sync.Mutex
+	listeners map[net.Listener]struct{}
+	conns     map[*clientConn]struct{}
+	closed    bool
+	gone      chan struct{} // closed once the set is closed and empty
+	setGone   func()
+}
+
+func (cs *clientSet) init() {
+	cs.listeners, cs.conns = map[net.Listener]struct{}{}, map[*clientConn]struct{}{}
+	cs.gone = make(chan struct{})
+	cs.setGone = sync.OnceFunc(func() { close(cs.gone) })
+}
+
+// change calls f with the lock held.
+func (cs *clientSet) change(f func()) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	f()
+	if cs.closed && len(cs.listeners) == 0 && len(cs.conns) == 0 {
+		cs.setGone()
+	}
+}
+
+func (cs *clientSet) addListener(l net.Listener) (ok bool) {
+	cs.change(func() {
+		if ok = !cs.closed; ok {
+			cs.listeners[l] = struct{}{}
+		}
+	})
+	return ok
+}
+
+func (cs *clientSet) removeListener(l net.Listener) { cs.change(func() { delete(cs.listeners, l) }) }
+
+func (cs *clientSet) closeListeners() {
+	cs.change(func() {
+		cs.closed = true
+		for l := range cs.listeners {
+			l.Close()
+		}
+	})
+}
+
+func (cs *clientSet) add(c *clientConn) (ok bool) {
+	cs.change(func() {
+		if ok = len(cs.conns) < maxConnections; ok {
+			cs.conns[c] = struct{}{}
+		}
+	})
+	return ok
+}
+
+func (cs *clientSet) count() int64 {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return int64(len(cs.conns))
+}
+
+func (cs *clientSet) list() []*clientConn {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return slices.Collect(maps.Keys(cs.conns))
+}
+
+func (cs *clientSet) anyReadingHeader() bool {
+	return slices.ContainsFunc(cs.list(), func(c *clientConn) bool { return c.state.Load() == connReadingHeader })
+}
+
+// A listener returns clientConns.
+type listener struct {
+	net.Listener
+	server *Server
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	for {
+		raw, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		c := &clientConn{Conn: raw, raw: raw, set: &l.server.clients}
+		if from := l.server.settings.Load().ProxyProtocol; len(from) > 0 && contains(from, parsePeer(raw.RemoteAddr().String())) {
+			// The header is required. If it were optional and the balancer did not send one, the
+			// balancer's clients could send their own. It is read on the connection's goroutine.
+			c.Conn = proxyproto.NewConn(raw, proxyproto.WithPolicy(proxyproto.REQUIRE), proxyproto.SetReadHeaderTimeout(headerTimeout))
+		}
+		if c.set.add(c) {
+			return c, nil
+		}
+		raw.Close()
+	}
+}
+
+// parsePeer parses an address with or without a port. It returns the zero Addr for other text.
+func parsePeer(s string) netip.Addr {
+	if ap, err := netip.ParseAddrPort(s); err == nil {
+		return ap.Addr().Unmap().WithZone("")
+	}
+	a, _ := netip.ParseAddr(s)
+	return a.Unmap().WithZone("")
+}
+
+func contains(prefixes []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+// The states of a clientConn.
+const (
+	connIdle int32 = iota
+	connReadingHeader
+	connActive
+)
+
+// A clientConn is a connection from a client, below TLS.
+type clientConn struct {
+	net.Conn
+	raw         net.Conn // without the PROXY protocol
+	set         *clientSet
+	state       atomic.Int32
+	hasDeadline atomic.Bool // the caller has set its own write deadline
+}
+
+func trackState(conn net.Conn, state http.ConnState) {
+	if tc, ok := conn.(*tls.Conn); ok {
+		conn = tc.NetConn()
+	}
+	c, ok := conn.(*clientConn)
+	switch {
+	case ok && state == http.StateIdle:
+		c.state.Store(connIdle)
+	case ok && state == http.StateActive:
+		c.state.Store(connActive)
+	}
+}
+
+func (c *clientConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.state.CompareAndSwap(connIdle, connReadingHeader)
+	}
+	return n, err
+}
+
+// Write fails if the client accepts no data for clientTimeout. It retries in steps because the
+// kernel wakes a writer only when much of the send buffer is free, which takes a slow client longer.
+func (c *clientConn) Write(p []byte) (int, error) {
+	if c.hasDeadline.Load() {
+		return c.Conn.Write(p)
+	}
+	const steps = 4
+	for written, stalled := 0, 0; ; {
+		_ = c.Conn.SetWriteDeadline(time.Now().Add(clientTimeout / steps)) // Write reports a closed connection
+		n, err := c.Conn.Write(p[written:])
+		written += n
+		if stalled++; n > 0 {
+			stalled = 0
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) || stalled == steps || c.hasDeadline.Load() {
+			return written, err
+		}
+	}
+}
+
+func (c *clientConn) SetDeadline(t time.Time) error {
+	c.hasDeadline.Store(!t.IsZero())
+	return c.Conn.SetDeadline(t)
+}
+
+func (c *clientConn) SetWriteDeadline(t time.Time) error {
+	c.hasDeadline.Store(!t.IsZero())
+	return c.Conn.SetWriteDeadline(t)
+}
+
+func (c *clientConn) CloseWrite() error { return closeWrite(c.raw) }
+
+func (c *clientConn) Close() error {
+	defer c.set.change(func() { delete(c.set.conns, c) })
+	return c.Conn.Close()
+}
+
+func closeWrite(c net.Conn) error {
+	if cw, ok := c.(interface{ CloseWrite() error }); ok {
+		return cw.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}

@@ -1,0 +1,58 @@
+package router
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/skein-dev/skein/internal/route"
+)
+
+func isPreflight(r *http.Request) bool {
+	return r.Method == http.MethodOptions && r.Header.Get("Origin") != "" && r.Header.Get("Access-Control-Request-Method") != ""
+}
+
+// addCORSHeaders replaces the backend's CORS policy with the rule's.
+func addCORSHeaders(h http.Header, r *http.Request, c *route.CORS) {
+	h.Del("Access-Control-Allow-Origin")
+	h.Del("Access-Control-Allow-Credentials")
+	// The origin is never reflected for "*": with credentials, any site could then act as the user.
+	origin := "*"
+	if !slices.Contains(c.Origins, "*") {
+		h.Add("Vary", "Origin")
+		origin = r.Header.Get("Origin")
+		if !slices.ContainsFunc(c.Origins, func(allowed string) bool { return originMatches(allowed, origin) }) {
+			return
+		}
+	}
+	set := func(name, value string) {
+		if value != "" {
+			h.Set(name, value)
+		}
+	}
+	set("Access-Control-Allow-Origin", origin)
+	set("Access-Control-Expose-Headers", c.ExposeHeaders)
+	if c.Credentials {
+		set("Access-Control-Allow-Credentials", "true")
+	}
+	if isPreflight(r) {
+		set("Access-Control-Allow-Methods", cmp.Or(c.Methods, "GET, PUT, POST, DELETE, PATCH, OPTIONS"))
+		set("Access-Control-Allow-Headers", cmp.Or(c.Headers, r.Header.Get("Access-Control-Request-Headers")))
+		if c.MaxAge > 0 {
+			set("Access-Control-Max-Age", strconv.Itoa(int(c.MaxAge.Seconds())))
+		}
+	}
+}
+
+func originMatches(allowed, origin string) bool {
+	allowed, origin = strings.ToLower(allowed), strings.ToLower(origin)
+	scheme, domain, wildcard := strings.Cut(allowed, "*")
+	if !wildcard {
+		return allowed == origin
+	}
+	rest, hasScheme := strings.CutPrefix(origin, scheme)
+	label, hasDomain := strings.CutSuffix(rest, domain)
+	return hasScheme && hasDomain && label != "" && strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+}

@@ -1,0 +1,252 @@
+package router
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/skein-dev/skein/internal/route"
+)
+
+// A statusError is a failure with its own status code.
+type statusError struct {
+	status int
+	text   string
+}
+
+func (e *statusError) Error() string { return e.text }
+
+var (
+	errClientClosed   = &statusError{statusClientClosed, "the client closed the connection"}
+	errBodyInvalid    = &statusError{http.StatusBadRequest, "the request body is malformed or incomplete"}
+	errBodyTimeout    = &statusError{http.StatusRequestTimeout, "the client stopped sending the request body"}
+	errBodyTooLarge   = &statusError{http.StatusRequestEntityTooLarge, "the request body is too large"}
+	errNoEndpoints    = &statusError{http.StatusServiceUnavailable, "the Service has no ready endpoints"}
+	errTooManyWaiting = &statusError{http.StatusServiceUnavailable, "too many requests are waiting for a Pod to start"}
+	errWakeTimeout    = &statusError{http.StatusServiceUnavailable, "no Pod became ready within " + wakeTimeout.String()}
+	errBackendTimeout = &statusError{http.StatusGatewayTimeout, "timed out waiting for the backend"}
+)
+
+type exchangeKey struct{}
+
+func exchangeOf(ctx context.Context) *exchange { return ctx.Value(exchangeKey{}).(*exchange) }
+
+func newReverseProxy() *httputil.ReverseProxy {
+	return &httputil.ReverseProxy{
+		Rewrite:        func(p *httputil.ProxyRequest) { exchangeOf(p.In.Context()).prepareRequest(p.Out) },
+		Transport:      balancer{},
+		ModifyResponse: func(res *http.Response) error { exchangeOf(res.Request.Context()).prepareResponse(res); return nil },
+		ErrorHandler:   func(_ http.ResponseWriter, r *http.Request, err error) { exchangeOf(r.Context()).fail(err) },
+		BufferPool:     new(bufferPool),
+	}
+}
+
+// forward sends the request to the backend and copies the response.
+func (x *exchange) forward() {
+	var ok bool
+	if x.outbound, ok = x.rule.rewrite(x.target, x.in.URL.Path); !ok {
+		x.refuse(http.StatusBadRequest)
+		return
+	}
+	if x.backend == nil {
+		x.failure = errNoEndpoints
+		x.refuse(errNoEndpoints.status)
+		return
+	}
+	parent := x.in.Context()
+	if x.in.ProtoMajor == 1 {
+		parent = context.WithoutCancel(parent)
+	}
+	x.ctx, x.cancel = context.WithCancelCause(context.WithValue(parent, exchangeKey{}, x))
+	defer x.cancel(nil)
+	if x.in.ProtoMajor == 1 {
+		defer context.AfterFunc(x.in.Context(), x.clientClosed)()
+	}
+	x.setTimeouts()
+	defer x.watchdog.awaitBody(0)
+
+	x.backend.begin()
+	defer x.backend.end()
+	defer func() {
+		if x.endpoint != nil {
+			x.endpoint.release()
+		}
+	}()
+	x.server.proxy.ServeHTTP(x, x.in.WithContext(x.ctx))
+}
+
+func (x *exchange) setTimeouts() {
+	o, w := &x.rule.Options, &x.watchdog
+	w.cancel, w.sendTimeout, w.headerTimeout = x.cancel, o.SendTimeout, o.ReadTimeout
+	// Either side of a gRPC stream may be silent for hours, and calls carry their own deadlines.
+	if p := x.protocol(); (p == route.H2C || p == route.H2) && strings.HasPrefix(x.in.Header.Get("Content-Type"), "application/grpc") {
+		return
+	}
+	w.sendTimeout, w.headerTimeout = cmp.Or(w.sendTimeout, defaultBackendTimeout), cmp.Or(w.headerTimeout, defaultBackendTimeout)
+	if x.body != nil {
+		x.body.timeout = clientTimeout
+	}
+}
+
+func (x *exchange) protocol() route.Protocol {
+	p := cmp.Or(x.rule.Options.Protocol, x.backend.state.Load().protocol)
+	switch { // only HTTP/1 has upgrades
+	case x.upgrade && p == route.H2C:
+		return route.HTTP
+	case x.upgrade && p == route.H2:
+		return route.HTTPS
+	}
+	return p
+}
+
+var serverName = []string{"skein"}
+
+func (x *exchange) prepareResponse(res *http.Response) {
+	x.unsent = res.ContentLength
+	// The Ingress conformance tests require a Server header.
+	if res.Header["Server"] == nil {
+		res.Header["Server"] = serverName
+	}
+	if a := x.rule.Options.Affinity; a != nil {
+		x.setAffinityCookie(res.Header, a)
+	}
+	if x.upgrade {
+		// ReverseProxy canonicalizes the names that it copies.
+		moveWebSocketHeaders(x.Header(), res.Header)
+	}
+	if timeout := x.rule.Options.ReadTimeout; timeout > 0 && res.StatusCode != http.StatusSwitchingProtocols {
+		res.Body = &watchedBody{res.Body, &x.watchdog, timeout}
+	}
+}
+
+// fail responds to a request for which the backend returned no response.
+func (x *exchange) fail(err error) {
+	if x.status != 0 {
+		return // the connection has been upgraded
+	}
+	if x.ctx.Err() != nil {
+		if err = context.Cause(x.ctx); errors.Is(err, context.Canceled) {
+			err = errClientClosed
+		}
+	}
+	status := http.StatusBadGateway
+	if se, ok := errors.AsType[*statusError](err); ok {
+		status = se.status
+	} else if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
+		status = http.StatusGatewayTimeout
+	}
+	if status == statusClientClosed {
+		panic(http.ErrAbortHandler)
+	}
+	if status >= http.StatusInternalServerError {
+		x.failure = err
+	}
+	if errors.Is(err, errTooManyWaiting) || errors.Is(err, errWakeTimeout) {
+		x.Header().Set("Retry-After", "5")
+	}
+	x.unsent = 0
+	x.refuse(status)
+}
+
+// A balancer sends a request to an endpoint of its exchange's backend, and to others if that fails
+// and it is safe.
+type balancer struct{}
+
+func (balancer) RoundTrip(req *http.Request) (*http.Response, error) {
+	x := exchangeOf(req.Context())
+	waiter := waiter{backend: x.backend}
+	defer waiter.leave()
+	var tried []*endpoint
+	var lastErr error = errNoEndpoints
+	for deliveries := 0; ; {
+		state := x.backend.state.Load()
+		e := x.pick(state, tried)
+		if e == nil {
+			starting := deliveries == 0 && slices.ContainsFunc(state.endpoints, (*endpoint).starting)
+			if !state.wakeable || len(state.endpoints) > 0 && !starting {
+				return nil, lastErr
+			}
+			if err := waiter.wait(x.ctx, state); err != nil {
+				return nil, err
+			}
+			tried = tried[:0]
+			continue
+		}
+		if !e.starting() {
+			waiter.leave()
+		}
+		res, err := x.send(req, e)
+		if err == nil {
+			x.watchdog.awaitBody(0)
+			return res, nil
+		}
+		x.watchdog.await(0)
+		tried, lastErr = append(tried, e), err
+		// The transport itself repeats a request of which it wrote nothing to a reused connection.
+		if _, unsent := errors.AsType[*dialError](err); !unsent {
+			if deliveries++; deliveries == maxDeliveries || !idempotent(req.Method) {
+				return nil, err
+			}
+		}
+		if x.ctx.Err() != nil || len(tried) == maxAttempts || x.body != nil && x.body.dropped.Load() {
+			return nil, err
+		}
+	}
+}
+
+func idempotent(method string) bool {
+	switch method {
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodPut, http.MethodDelete:
+		return true
+	}
+	return false
+}
+
+// send makes one attempt. It copies req because the transport may still use an earlier attempt's.
+func (x *exchange) send(req *http.Request, e *endpoint) (*http.Response, error) {
+	if x.endpoint != nil {
+		x.endpoint.release()
+	}
+	protocol := x.protocol()
+	transport := e.acquire(protocol)
+	x.endpoint = e
+
+	out := *req
+	out.URL = x.outbound.url()
+	out.URL.Scheme, out.URL.Host = "http", e.address
+	if protocol == route.HTTPS || protocol == route.H2 {
+		out.URL.Scheme = "https"
+	}
+	if x.body == nil {
+		x.watchdog.await(x.watchdog.headerTimeout)
+	} else {
+		out.Body, out.GetBody = &bodyReader{body: x.body}, x.body.open
+		x.watchdog.await(x.watchdog.sendTimeout)
+	}
+	res, err := transport.RoundTrip(&out)
+	if err != nil && e.ctx.Err() != nil {
+		if _, unsent := errors.AsType[*dialError](err); !unsent {
+			err = e.downError()
+		}
+	}
+	return res, err
+}
+
+const bufferSize = 32 << 10
+
+type bufferPool struct{ pool sync.Pool }
+
+func (p *bufferPool) Get() []byte {
+	if b, ok := p.pool.Get().(*[bufferSize]byte); ok {
+		return b[:]
+	}
+	return make([]byte, bufferSize)
+}
+
+func (p *bufferPool) Put(b []byte) { p.pool.Put((*[bufferSize]byte)(b)) }

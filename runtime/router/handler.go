@@ -1,0 +1,160 @@
+package router
+
+import (
+	"cmp"
+	"net/http"
+	"regexp"
+	"runtime/debug"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/skein-dev/skein/internal/route"
+)
+
+func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
+	x := &exchange{
+		server:   s,
+		settings: s.settings.Load(),
+		w:        w,
+		control:  *http.NewResponseController(w),
+		in:       r,
+		start:    time.Now(),
+		hostName: route.HostName(r.Host),
+		counters: &s.unmatched,
+	}
+	if r.ContentLength != 0 {
+		x.body = &requestBody{x: x}
+	}
+	x.identifyClient()
+	refusal := x.validate()
+	if refusal == 0 {
+		refusal = x.match()
+	}
+	x.counters.active.Add(1)
+	defer func() {
+		p := recover()
+		x.finish()
+		if p != nil {
+			if p != http.ErrAbortHandler { //nolint:errorlint // net/http compares it the same way
+				s.log.Error("request handler panicked", "panic", p, "stack", string(debug.Stack()))
+			}
+			panic(http.ErrAbortHandler)
+		}
+	}()
+	switch {
+	case x.answerChallenge():
+	case refusal != 0:
+		x.refuse(refusal)
+	case x.admit():
+		x.forward()
+	}
+}
+
+// validate sets the request's target. It returns a status code if the request is malformed, or 0.
+// The HTTP/2 server accepts some values that would change the meaning of an HTTP/1 request line.
+func (x *exchange) validate() int {
+	r := x.in
+	if r.Method == http.MethodConnect {
+		return http.StatusMethodNotAllowed
+	}
+	var ok bool
+	x.target, ok = parseTarget(r.RequestURI)
+	if !ok || !httpguts.ValidHeaderFieldName(r.Method) || !httpguts.ValidHostHeader(r.Host) {
+		return http.StatusBadRequest
+	}
+	return 0
+}
+
+// match selects the host, the rule and the backend. It returns a status code if there is no rule.
+func (x *exchange) match() int {
+	s, path := x.server, x.in.URL.Path
+	for {
+		s.mu.RLock()
+		h, ok := route.Lookup(s.hosts, x.hostName)
+		s.mu.RUnlock()
+		if !ok {
+			return http.StatusNotFound
+		}
+		i := h.matcher.Match(path)
+		if i < 0 {
+			x.counters = cmp.Or(h.counters[routeKey{}], x.counters)
+			return http.StatusNotFound
+		}
+		s.mu.RLock()
+		b := s.backends[h.rules[i].backend]
+		current, _ := route.Lookup(s.hosts, x.hostName)
+		s.mu.RUnlock()
+		if current != h && b == nil {
+			continue // an Update replaced the rule together with its backend
+		}
+		x.host, x.rule, x.backend, x.counters = h, &h.rules[i], b, h.rules[i].counters
+		if strings.ContainsAny(path, `;\`) {
+			if j := h.matcher.Match(lenientPath(path)); j >= 0 && j != i && h.rules[j].restricted() {
+				return http.StatusBadRequest
+			}
+		}
+		return 0
+	}
+}
+
+var pathParameters = regexp.MustCompile(`;[^/]*`)
+
+// lenientPath returns the path as some servers interpret it: Java servers ignore path parameters,
+// and others treat a backslash as a slash. "/x/..;/admin" must not bypass the rule for "/admin".
+func lenientPath(path string) string {
+	return pathParameters.ReplaceAllString(strings.ReplaceAll(path, `\`, "/"), "")
+}
+
+// admit applies the rule's options. It reports whether the request may go to the backend, and
+// responds if not.
+func (x *exchange) admit() bool {
+	o := &x.rule.Options
+	switch {
+	case contains(o.DenyFrom, x.client), len(o.AllowFrom) > 0 && !contains(o.AllowFrom, x.client),
+		len(o.DenyFrom) > 0 && !x.client.IsValid():
+		x.refuse(http.StatusForbidden)
+	case x.rule.Problem != "":
+		x.refuse(http.StatusServiceUnavailable)
+	case !x.secure && (o.ForceHTTPS || o.RedirectToHTTPS && x.server.hasCertificate(x.host)):
+		x.redirectToHTTPS()
+	case o.Redirect != nil && o.Redirect.KeepURI:
+		x.redirect(o.Redirect.Code, strings.TrimSuffix(o.Redirect.URL, "/")+x.target.String())
+	case o.Redirect != nil:
+		x.redirect(o.Redirect.Code, o.Redirect.URL)
+	case o.AppRoot != "" && o.AppRoot != "/" && x.target.path == "/":
+		x.redirect(http.StatusFound, o.AppRoot)
+	case o.CORS != nil && isPreflight(x.in):
+		x.WriteHeader(http.StatusNoContent) // browsers send no credentials with a preflight request
+	case o.BasicAuth != nil && !x.authenticate(o.BasicAuth):
+	case o.MaxBodyBytes > 0 && x.in.ContentLength > o.MaxBodyBytes:
+		x.refuse(http.StatusRequestEntityTooLarge)
+	default:
+		return true
+	}
+	return false
+}
+
+func (x *exchange) redirectToHTTPS() {
+	if x.hostName == "" {
+		x.refuse(http.StatusBadRequest)
+		return
+	}
+	if !x.protoKnown {
+		x.server.loops.observe(x.hostName, x.peer, x.target.String(), x.start)
+	}
+	x.redirect(http.StatusPermanentRedirect, "https://"+x.hostName+x.target.String())
+}
+
+// redirect differs from http.Redirect in that it does not clean the location.
+func (x *exchange) redirect(code int, location string) {
+	if code < 300 || code > 399 {
+		code = http.StatusFound
+	}
+	x.Header().Set("Location", location)
+	x.WriteHeader(code)
+}
+
+// refuse responds with a status code and its standard text, which reveals nothing about the cluster.
+func (x *exchange) refuse(code int) { http.Error(x, http.StatusText(code), code) }

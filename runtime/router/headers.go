@@ -1,0 +1,128 @@
+package router
+
+import (
+	"cmp"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// identifyClient determines the client's address and protocol.
+func (x *exchange) identifyClient() {
+	r, proxies := x.in, x.settings.TrustedProxies
+	x.peer = parsePeer(r.RemoteAddr)
+	x.client, x.secure = x.peer, r.TLS != nil
+	if x.trusted = contains(proxies, x.peer); !x.trusted {
+		return
+	}
+	// Each proxy appends its own peer. Entries before the last untrusted one may be forged.
+	for _, hop := range slices.Backward(strings.Split(strings.Join(r.Header["X-Forwarded-For"], ","), ",")) {
+		a := parsePeer(strings.TrimSpace(hop))
+		if !a.IsValid() {
+			break
+		}
+		if x.client = a; !contains(proxies, a) {
+			break
+		}
+	}
+	switch strings.ToLower(firstValue(r.Header, "X-Forwarded-Proto")) {
+	case "https", "wss":
+		x.secure, x.protoKnown = true, true
+	case "http", "ws":
+		x.secure, x.protoKnown = false, true
+	}
+}
+
+func firstValue(h http.Header, name string) string {
+	v, _, _ := strings.Cut(h.Get(name), ",")
+	return strings.TrimSpace(v)
+}
+
+// proxyOnly reports whether applications assume that a header was set by their proxy.
+func proxyOnly(name string) bool {
+	switch name {
+	case "X-Real-Ip", "X-Client-Ip", "True-Client-Ip", "X-Scheme", "X-Original-Forwarded-For",
+		"X-Original-Url", "X-Original-Uri", "X-Rewrite-Url":
+		return true
+	}
+	return strings.HasPrefix(name, "X-Forwarded-")
+}
+
+// prepareRequest sets the headers of the request to the backend. ReverseProxy has already removed
+// the hop-by-hop headers, so a client cannot remove these by naming them in Connection.
+func (x *exchange) prepareRequest(out *http.Request) {
+	h, o := out.Header, &x.rule.Options
+	for name := range h {
+		// CGI and WSGI servers cannot distinguish X_Real_IP from X-Real-IP, and turn Proxy into the
+		// variable HTTP_PROXY.
+		if strings.Contains(name, "_") || name == "Proxy" || !x.trusted && proxyOnly(name) {
+			delete(h, name)
+		}
+	}
+	x.setForwardedHeaders(h)
+	out.Host = cmp.Or(o.UpstreamHost, out.Host)
+	out.Trailer = nil // trailers would bypass the checks above
+	if o.BasicAuth != nil {
+		delete(h, "Authorization")
+	}
+
+	if protocol := h["Upgrade"]; protocol != nil {
+		// After an upgrade to HTTP/2, further requests on the connection would bypass the rules.
+		if p := strings.ToLower(protocol[0]); strings.Contains(p, "h2") || strings.Contains(p, "http/") {
+			delete(h, "Upgrade")
+			delete(h, "Connection")
+			delete(h, "Http2-Settings")
+		} else {
+			x.upgrade = true
+			moveWebSocketHeaders(h, h)
+		}
+	}
+	if !idempotent(out.Method) {
+		// The transport repeats any request with these headers, whether or not the application
+		// implements them. It looks only for the canonical spelling.
+		moveHeader(h, "idempotency-key", h, "Idempotency-Key")
+		moveHeader(h, "x-idempotency-key", h, "X-Idempotency-Key")
+	}
+}
+
+func (x *exchange) setForwardedHeaders(h http.Header) {
+	host, proto, port := x.in.Host, "http", "80"
+	if x.secure {
+		proto, port = "https", "443"
+	}
+	if x.trusted {
+		host = cmp.Or(firstValue(x.in.Header, "X-Forwarded-Host"), host)
+	}
+	if strings.Contains(host, ":") {
+		if _, p, err := net.SplitHostPort(host); err == nil && p != "" {
+			port = p
+		}
+	}
+	if x.trusted {
+		port = cmp.Or(firstValue(x.in.Header, "X-Forwarded-Port"), port)
+	}
+	// X-Forwarded-For has one address, so it does not matter from which end an application reads it.
+	client := x.client.String()
+	values := []string{client, client, host, proto, port}
+	for i, name := range [...]string{"X-Forwarded-For", "X-Real-Ip", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Forwarded-Port"} {
+		h[name] = values[i : i+1 : i+1]
+	}
+	if prefix := x.rule.Options.ForwardedPrefix; prefix != "" {
+		h["X-Forwarded-Prefix"] = []string{prefix}
+	}
+}
+
+// moveWebSocketHeaders restores the spelling of RFC 6455, which some servers and clients require.
+func moveWebSocketHeaders(dst, src http.Header) {
+	for _, suffix := range [...]string{"Key", "Version", "Protocol", "Extensions", "Accept"} {
+		moveHeader(dst, "Sec-WebSocket-"+suffix, src, "Sec-Websocket-"+suffix)
+	}
+}
+
+func moveHeader(dst http.Header, to string, src http.Header, from string) {
+	if v, ok := src[from]; ok {
+		delete(src, from)
+		dst[to] = v
+	}
+}

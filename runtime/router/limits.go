@@ -1,0 +1,59 @@
+package router
+
+import "time"
+
+// Limits on clients. docs/reference/ingress.md lists all limits.
+const (
+	maxHeaderBytes = 64 << 10
+	maxConnections = 50_000
+	maxStreams     = 250 // per HTTP/2 connection
+	// headerTimeout applies separately to the PROXY header, the TLS handshake and a request's header.
+	headerTimeout = 15 * time.Second
+	// clientTimeout is how long a client may make no progress with a request or response body.
+	clientTimeout = time.Minute
+	// idleTimeout exceeds the 60 s for which common load balancers reuse a connection.
+	idleTimeout = 90 * time.Second
+	// A FIN within halfCloseWindow of the end of a request may be a half-close.
+	halfCloseWindow = 500 * time.Millisecond
+	// lingerTimeout is how long a response may stall after the client has stopped sending, and how
+	// long the rest of an unused request body is discarded.
+	lingerTimeout = 5 * time.Second
+	// drainGrace is how long Drain leaves idle connections open for one more request.
+	drainGrace = 3 * time.Second
+)
+
+// Limits on backends.
+const (
+	defaultConnectTimeout = 5 * time.Second
+	defaultBackendTimeout = time.Minute
+	// backendIdleTimeout is below the shortest common keep-alive timeout, gunicorn's 2 s. A POST
+	// fails if the backend closes the connection just as it is reused.
+	backendIdleTimeout     = 1500 * time.Millisecond
+	maxIdlePerEndpoint     = 1024
+	maxResponseHeaderBytes = 256 << 10
+	// failureBackoff is how long other endpoints are preferred after a failure to connect.
+	failureBackoff = 5 * time.Second
+	// maxAttempts limits the endpoints that are tried for a request. maxDeliveries limits those that
+	// may have received it, so that a request that crashes its Pod does not crash all of them.
+	maxAttempts    = 8
+	maxDeliveries  = 3
+	maxReplayBytes = 64 << 10
+)
+
+// Limits on requests that wait for a Wakeable backend.
+const (
+	wakeTimeout          = 2 * time.Minute
+	maxWaitingPerBackend = 1000
+	maxWaiting           = 10_000
+	// listenTimeout is how long a woken Pod without a readiness probe may take to open its port.
+	listenTimeout = time.Minute
+)
+
+// Limits on basic authentication.
+const (
+	maxBcryptCost    = 14
+	maxCryptRounds   = 1_000_000
+	maxPasswordBytes = 256
+	maxAuthQueue     = 64 // per Secret
+	authTimeout      = 10 * time.Second
+)

@@ -1,0 +1,63 @@
+package router
+
+import (
+	"hash/maphash"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A peer that gets the same redirect loopThreshold times within loopWindow is reported for loopTTL.
+const (
+	loopThreshold = 5
+	loopWindow    = 10 * time.Second
+	loopTTL       = 10 * time.Minute
+	maxLoops      = 32
+)
+
+// A loopDetector finds redirect loops, in a fixed amount of memory. A collision restarts a count.
+type loopDetector struct {
+	mu    sync.Mutex
+	seed  maphash.Seed
+	slots []loopSlot
+	loops []RedirectLoop // oldest first
+}
+
+type loopSlot struct {
+	hash  uint64
+	since time.Time
+	count int
+}
+
+func (d *loopDetector) observe(host string, peer netip.Addr, target string, now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.slots == nil {
+		d.seed, d.slots = maphash.MakeSeed(), make([]loopSlot, 1024)
+	}
+	hash := maphash.Comparable(d.seed, struct {
+		host, target string
+		peer         netip.Addr
+	}{host, target, peer})
+	slot := &d.slots[hash%uint64(len(d.slots))]
+	if slot.hash != hash || now.Sub(slot.since) > loopWindow {
+		*slot = loopSlot{hash: hash, since: now}
+	}
+	if slot.count++; slot.count < loopThreshold {
+		return
+	}
+	host = printable(host, 253)
+	d.loops = slices.DeleteFunc(d.loops, func(l RedirectLoop) bool { return l.Host == host && l.Peer == peer })
+	if len(d.loops) == maxLoops {
+		d.loops = slices.Delete(d.loops, 0, 1)
+	}
+	d.loops = append(d.loops, RedirectLoop{Host: host, Peer: peer, Time: now})
+}
+
+func (d *loopDetector) recent() []RedirectLoop {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.loops = slices.DeleteFunc(d.loops, func(l RedirectLoop) bool { return time.Since(l.Time) > loopTTL })
+	return slices.Clone(d.loops)
+}

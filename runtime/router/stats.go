@@ -1,0 +1,84 @@
+package router
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A routeKey identifies the counters of a rule within its host.
+type routeKey struct{ path, namespace, ingress, service string }
+
+type counters struct {
+	active         atomic.Int64
+	sent, received atomic.Uint64
+
+	mu    sync.Mutex
+	stats *RouteStats // nil until a request has finished
+}
+
+func (c *counters) finish(status int, latency time.Duration, failure error) {
+	bucket, _ := slices.BinarySearch(LatencyBuckets[:], latency)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.stats == nil {
+		c.stats = &RouteStats{Requests: map[int]uint64{}}
+	}
+	c.active.Add(-1)
+	c.stats.Requests[status]++
+	c.stats.Latency[bucket]++
+	c.stats.LatencySum += latency
+	if failure != nil {
+		// The error may quote a malformed response.
+		c.stats.LastError, c.stats.LastErrorTime = printable(failure.Error(), 300), time.Now()
+	}
+}
+
+// printable shortens s and escapes what a terminal could interpret.
+func printable(s string, limit int) string { return escape(s[:min(len(s), limit)], "") }
+
+// appendTo appends the counters if they have been used.
+func (c *counters) appendTo(routes []RouteStats, host string, key routeKey) []RouteStats {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var r RouteStats
+	if c.stats != nil {
+		r = *c.stats
+		r.Requests = maps.Clone(r.Requests)
+	} else if c.active.Load() == 0 {
+		return routes
+	}
+	r.Host, r.Path, r.Namespace, r.Ingress, r.Service = host, key.path, key.namespace, key.ingress, key.service
+	r.Active, r.SentBytes, r.ReceivedBytes = c.active.Load(), c.sent.Load(), c.received.Load()
+	return append(routes, r)
+}
+
+// Stats returns the counters of the configured rules and backends that have had a request.
+func (s *Server) Stats() Stats {
+	stats := Stats{Started: s.started, Connections: s.clients.count(), Backends: map[string]BackendStats{}, Loops: s.loops.recent()}
+	stats.Routes = s.unmatched.appendTo(nil, "", routeKey{})
+	// With s.mu, an Apply that waits for this scan would block all requests.
+	s.applyMu.Lock()
+	for name, h := range s.hosts {
+		for key, c := range h.counters {
+			stats.Routes = c.appendTo(stats.Routes, name, key)
+		}
+	}
+	for key, b := range s.backends {
+		b.mu.Lock()
+		if b.stats.Requests > 0 {
+			stats.Backends[key] = b.stats
+		}
+		b.mu.Unlock()
+	}
+	s.applyMu.Unlock()
+	slices.SortFunc(stats.Routes, func(a, b RouteStats) int {
+		return cmp.Or(strings.Compare(a.Host, b.Host), strings.Compare(a.Path, b.Path), strings.Compare(a.Namespace, b.Namespace),
+			strings.Compare(a.Ingress, b.Ingress), strings.Compare(a.Service, b.Service))
+	})
+	return stats
+}
