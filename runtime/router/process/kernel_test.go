@@ -240,6 +240,24 @@ func TestHungRouterIsNotAdopted(t *testing.T) {
 	n.expect(n.addr, "v1")
 }
 
+func TestRouterSurvivesUnknownRequests(t *testing.T) {
+	n := newNode(t)
+	s, _ := n.supervise(Config{})
+	first := n.serve(s, 0)
+	for _, body := range []string{`{"op":"new"}`, `{"op":"apply"}`, `{"op":"apply","update":{"hosts":1}}`} {
+		s.mu.Lock()
+		wait := s.broadcast(frame{body: []byte(body)})
+		s.mu.Unlock()
+		if err := wait(t.Context()); err == nil {
+			t.Errorf("request %s succeeded", body)
+		}
+	}
+	n.expect(n.addr, "v1")
+	if got := s.Status(); got.PID != first.PID {
+		t.Errorf("status = %+v, want router %d", got, first.PID)
+	}
+}
+
 func TestListeners(t *testing.T) {
 	n := newNode(t)
 	s, _ := n.supervise(Config{})

@@ -210,10 +210,14 @@ func (s *service) serve(p *peer) {
 	for {
 		var req request
 		fds, err := readFrame(p.conn, &req)
-		if err != nil {
+		var reply frame
+		if errors.Is(err, errInvalid) { // from another release; disconnecting would get this router killed
+			reply = encode(response{Error: err.Error()})
+		} else if err != nil {
 			break
+		} else {
+			reply = s.handle(&req, fds)
 		}
-		reply := s.handle(&req, fds)
 		err = p.send(reply)
 		closeAll(reply.fds)
 		if err != nil {

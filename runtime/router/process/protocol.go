@@ -24,6 +24,9 @@ const (
 	maxListeners = 250 // the kernel passes at most 253 descriptors in a message
 )
 
+// errInvalid means that a frame was read completely, but could not be decoded.
+var errInvalid = errors.New("invalid message")
+
 type operation string
 
 const (
@@ -132,7 +135,10 @@ func decodeFrame(r io.Reader, message any) error {
 	if _, err := io.CopyN(&body, r, int64(size)); err != nil {
 		return err
 	}
-	return json.Unmarshal(body.Bytes(), message)
+	if err := json.Unmarshal(body.Bytes(), message); err != nil {
+		return fmt.Errorf("%w: %w", errInvalid, err)
+	}
+	return nil
 }
 
 func closeAll(fds []int) {

@@ -164,7 +164,12 @@ func (s *Supervisor) reconcile(ctx context.Context) (delay time.Duration, retry 
 
 	outdated := s.current != nil && s.current.build != s.build && declared && applied
 	if len(s.sockets.open) == 0 {
-		s.failure = nil
+		s.failure, s.backoff, s.startAt = nil, 0, time.Time{}
+		if len(s.routers) == 0 {
+			s.mu.Lock()
+			s.retired = router.Stats{}
+			s.mu.Unlock()
+		}
 	} else if configured && (s.current == nil || outdated) {
 		if !time.Now().Before(s.startAt) {
 			if err := s.start(ctx); err != nil && ctx.Err() == nil {
@@ -203,9 +208,6 @@ func (s *Supervisor) reap(ctx context.Context) {
 		s.mu.Lock()
 		s.routers = slices.DeleteFunc(s.routers, func(other *client) bool { return other == c })
 		s.retired = retire(s.retired, stats, time.Now())
-		if len(s.routers) == 0 && len(s.sockets.open) == 0 {
-			s.retired = router.Stats{}
-		}
 		s.saveLedger()
 		s.mu.Unlock()
 		removeSocket(s.cfg.Dir, c.process.Pid)
