@@ -25,7 +25,7 @@ import (
 
 var ingressRounds = flag.Int("ingress-rounds", 3, "rollouts and drains in TestNoIngressRequestsFailDuringRollouts")
 
-const shopIngress = `
+const siteIngress = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -53,7 +53,7 @@ type testSite struct {
 func (l *lab) startSite() *testSite {
 	l.Helper()
 	l.apply(shop)
-	l.apply(shopIngress)
+	l.apply(siteIngress)
 	s := &testSite{lab: l, addrs: map[string]string{}, roots: x509.NewCertPool()}
 	l.await(30*time.Second, "the certificate", func() string {
 		var list struct{ Items []ingress.TLSCertificate }
