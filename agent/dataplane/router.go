@@ -144,3 +144,10 @@ func (t *DataPlane) awaitRouter(pod *corev1.Pod) error {
 	}
 	return nil
 }
+
+// NodeIPs returns the sorted addresses of all nodes.
+func (t *DataPlane) NodeIPs() []netip.Addr {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.model.addresses()
+}

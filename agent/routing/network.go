@@ -22,8 +22,9 @@ type Network interface {
 
 // A Plan holds the router's addresses on this node.
 type Plan struct {
-	Listeners []process.Listener
-	Source    netip.Addr // see router.Settings
+	Listeners     []process.Listener
+	Source        netip.Addr     // see router.Settings
+	ProxyProtocol []netip.Prefix // see router.Settings
 	// Conflicts explains why ports are missing from Listeners.
 	Conflicts []string
 	// Excluded explains why the router is not meant to listen on this node, if that is the case.
@@ -43,7 +44,7 @@ func (n PlannedNetwork) Plan(ingress.RouterSpec) Plan {
 	if from == nil {
 		return Plan{Pending: true}
 	}
-	plan := Plan{Source: routernet.LocalAddr, Firewall: from.Firewall}
+	plan := Plan{Source: routernet.LocalAddr, ProxyProtocol: from.ProxyProtocol, Firewall: from.Firewall}
 	for _, l := range from.Listeners {
 		plan.Listeners = append(plan.Listeners, process.Listener{Addr: l.Addr, TLS: l.Port == routernet.HTTPSPort})
 	}

@@ -3,11 +3,13 @@
 package network
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -70,6 +72,45 @@ func TestListener(t *testing.T) {
 			if owner, err := Listener(protocol, target); owner != "" || err != nil {
 				t.Errorf("after closing: got %q, %v", owner, err)
 			}
+		}
+	})
+}
+
+func TestListenersOnPorts(t *testing.T) {
+	inHostNS(t, func() {
+		if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, out)
+			return
+		}
+		sleep, err := exec.LookPath("sleep")
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		// A process is named after the link that it was started through.
+		dir := t.TempDir()
+		for i, name := range []string{RouterProcess, "nginx", ""} {
+			l, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", 4000+i))
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer l.Close()
+			if name == "" {
+				continue // it stays in this process
+			}
+			file, err := l.(*net.TCPListener).File()
+			cmd := exec.Command(filepath.Join(dir, name), "60")
+			cmd.ExtraFiles = []*os.File{file}
+			if err = errors.Join(err, os.Symlink(sleep, cmd.Path), cmd.Start(), file.Close(), l.Close()); err != nil {
+				t.Error(err)
+				return
+			}
+			defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
+		}
+		got, err := new(Listeners).OnPorts(4000, 4001, 4002, 4003)
+		if err != nil || len(got) != 3 || !got[0].Own || got[1].Own || got[1].Program != "nginx" || !got[2].Own {
+			t.Errorf("got %+v, %v; want the router, nginx and this process", got, err)
 		}
 	})
 }

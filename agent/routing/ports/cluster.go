@@ -3,7 +3,6 @@ package ports
 import (
 	"log/slog"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -20,7 +19,7 @@ import (
 // clusterState holds the stored objects that decide which ports the router gets.
 type clusterState struct {
 	node     string
-	address  netip.Addr
+	spec     ingress.RouterSpec
 	excluded bool
 	sites    map[state.Key]bool
 	pools    map[state.Key]bool
@@ -73,7 +72,7 @@ func (c *clusterState) remove(key state.Key) bool {
 	delete(c.services, key)
 	delete(c.pods, key)
 	if key.Kind == object.KindRouter {
-		c.address, known = netip.Addr{}, true
+		c.spec, known = ingress.RouterSpec{}, true
 	}
 	return known
 }
@@ -97,7 +96,7 @@ func (c *clusterState) put(row *state.Row) (bool, error) {
 	known := c.remove(row.Key)
 	switch o := obj.(type) {
 	case *ingress.Router:
-		c.address = routernet.RequestedAddress(&o.Spec)
+		c.spec = o.Spec
 	case *corev1.Node:
 		known, c.excluded = true, !networking.AcceptsIngress(o)
 	case *corev1.Service:

@@ -23,7 +23,8 @@ import (
 // Config configures a Planner.
 type Config struct {
 	Node    string
-	Address netip.Addr // this node's address
+	Address netip.Addr          // this node's address
+	NodeIPs func() []netip.Addr // the addresses of all nodes
 	Store   *state.Store
 	// Ready is closed once Store reflects the cluster and the network has been programmed.
 	Ready <-chan struct{}
@@ -51,6 +52,8 @@ type Plan struct {
 	Excluded  bool
 	Conflicts []routernet.Conflict
 	Firewall  string // what the host's firewall blocks and how to allow it, or empty
+	// ProxyProtocol lists the peers that must send a PROXY protocol header.
+	ProxyProtocol []netip.Prefix
 }
 
 // A Planner maintains the Plan of one node.
@@ -166,7 +169,10 @@ func (p *Planner) serve(ctx context.Context) error {
 }
 
 func (p *Planner) compute(cluster *clusterState, owners *owners) *Plan {
-	plan := &Plan{Address: cluster.address, Excluded: cluster.excluded}
+	plan := &Plan{Address: routernet.RequestedAddress(&cluster.spec), Excluded: cluster.excluded}
+	if len(cluster.spec.ProxyProtocol) > 0 {
+		plan.ProxyProtocol = routernet.ProxySources(&cluster.spec, p.cfg.NodeIPs())
+	}
 	switch {
 	case plan.Address.IsValid(): // also on an excluded node, for its own Pods
 		for _, port := range routernet.Ports {

@@ -1,0 +1,56 @@
+package routernet
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/networking"
+)
+
+// ProxySources returns the peers that must send a PROXY protocol header. A Pod that calls a site
+// sends none, and appears with its own address or its node's. These addresses are therefore removed
+// from wider blocks, such as the 10.0.0.0/8 of a provider's network. A node or a part of the Pod
+// range that is listed by itself stays.
+func ProxySources(spec *ingress.RouterSpec, nodes []netip.Addr) []netip.Prefix {
+	var out []netip.Prefix
+	for _, text := range spec.ProxyProtocol {
+		source, ok := ingress.ParseSource(text)
+		if !ok {
+			continue // validated
+		}
+		inside := []netip.Prefix{networking.PodRange}
+		for _, addr := range nodes {
+			inside = append(inside, netip.PrefixFrom(addr, addr.BitLen()))
+		}
+		out = appendWithout(out, source.Masked(), narrower(inside, source))
+	}
+	return out
+}
+
+// narrower returns the prefixes that are proper subsets of p.
+func narrower(list []netip.Prefix, p netip.Prefix) []netip.Prefix {
+	var out []netip.Prefix
+	for _, q := range list {
+		if q.Bits() > p.Bits() && p.Contains(q.Addr()) {
+			out = append(out, q)
+		}
+	}
+	return out
+}
+
+// appendWithout appends the prefixes that cover p except for holes, which are narrower than p.
+func appendWithout(out []netip.Prefix, p netip.Prefix, holes []netip.Prefix) []netip.Prefix {
+	if len(holes) == 0 {
+		return append(out, p)
+	}
+	high := p.Addr().AsSlice()
+	high[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+	second, _ := netip.AddrFromSlice(high) // the length is unchanged
+	for _, addr := range []netip.Addr{p.Addr(), second} {
+		if half := netip.PrefixFrom(addr, p.Bits()+1); !slices.Contains(holes, half) {
+			out = appendWithout(out, half, narrower(holes, half))
+		}
+	}
+	return out
+}
