@@ -146,6 +146,12 @@ func TestRolePermissions(t *testing.T) {
 	calls["Explain"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.Explain(t.Context(), &skeinv1.ExplainRequest{Object: web}))
 	}}
+	calls["CheckSites"] = roleCall{role: backend.RoleView, call: func(c clients) error {
+		return apitest.ErrorOf(c.CheckSites(t.Context(), &skeinv1.CheckSitesRequest{Url: "https://shop.test/"}))
+	}}
+	calls["ListRouters"] = roleCall{role: backend.RoleView, call: func(c clients) error {
+		return apitest.ErrorOf(c.ListRouters(t.Context(), &skeinv1.ListRoutersRequest{}))
+	}}
 	calls["ExplainFields"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.ExplainFields(t.Context(), &skeinv1.ExplainFieldsRequest{Path: "pod.spec"}))
 	}}

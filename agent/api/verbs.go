@@ -39,6 +39,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.RolloutServiceRolloutHistoryProcedure: {verb: read},
 	skeinv1connect.ExplainServiceExplainProcedure:        {verb: read},
 	skeinv1connect.ExplainServiceExplainFieldsProcedure:  {verb: read},
+	skeinv1connect.ExplainServiceCheckSitesProcedure:     {verb: read},
+	skeinv1connect.ExplainServiceListRoutersProcedure:    {verb: read},
 	skeinv1connect.StorageServiceListVolumesProcedure:    {verb: read},
 
 	skeinv1connect.ClusterServiceWatchProcedure: {verb: follow},

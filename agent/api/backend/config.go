@@ -163,6 +163,8 @@ type Config struct {
 	// Simulate returns where the leader would place groups of Pods that do not exist. The Pods of
 	// groups[i] share volumes[i].
 	Simulate func(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error)
+	// LookupIP resolves the names of sites. It may be nil.
+	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// Pressure describes the resources that this node is low on, by condition type. It may be nil.
 	Pressure func() map[string]string
 	Cluster  Cluster

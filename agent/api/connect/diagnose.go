@@ -75,3 +75,37 @@ func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainReques
 	out.Json, err = json.MarshalIndent(explanation, "", "  ")
 	return out, err
 }
+
+// CheckSites checks what the requests for a URL, or for the hosts of Ingresses, depend on.
+func (x *explainHandler) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
+		return nil, err
+	}
+	age, err := x.Freshness(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := x.Diagnoser.CheckSites(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	resp.AgeMs, resp.Note = age.Milliseconds(), x.PartialNote()
+	return resp, nil
+}
+
+// ListRouters returns the state of the HTTP router on each node.
+func (x *explainHandler) ListRouters(ctx context.Context, _ *skeinv1.ListRoutersRequest) (*skeinv1.ListRoutersResponse, error) {
+	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
+		return nil, err
+	}
+	age, err := x.Freshness(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := x.Diagnoser.ListRouters(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp.AgeMs, resp.Note = age.Milliseconds(), x.PartialNote()
+	return resp, nil
+}

@@ -1,0 +1,348 @@
+package diagnose
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Limits of one call of CheckSites.
+const (
+	maxURLLength      = 8 << 10
+	maxSiteIngresses  = 100
+	maxSiteReports    = 500 // the most hosts that an Ingress can have
+	maxThoroughReport = 20
+	siteLookupTimeout = 2 * time.Second
+)
+
+// The results of a check, from best to worst.
+const (
+	checkOK      = skeinv1.SiteCheck_RESULT_OK
+	checkWarning = skeinv1.SiteCheck_RESULT_WARNING
+	checkPending = skeinv1.SiteCheck_RESULT_PENDING
+	checkProblem = skeinv1.SiteCheck_RESULT_PROBLEM
+)
+
+// A siteChecker holds what the reports of one call share.
+type siteChecker struct {
+	*Diagnoser
+	resolver *sites.Resolver
+	routers  *routerSet
+	thorough bool
+	reports  map[state.Key]sites.Report
+}
+
+// A siteTarget is a host to check, and the report in progress.
+type siteTarget struct {
+	*skeinv1.SiteReport
+	tls  bool
+	path string            // decoded; empty if the target is an Ingress
+	site *ingress.SiteSpec // the Site that receives the requests; nil if there is none
+	// ingress is the Ingress whose rules are checked. It is unset if the target is a URL.
+	ingress state.Key
+	// version is the newest row that a router must have applied to serve the host as reported.
+	version uint64
+}
+
+func (t *siteTarget) add(about string, result skeinv1.SiteCheck_Result, format string, args ...any) *skeinv1.SiteCheck {
+	check := &skeinv1.SiteCheck{About: about, Result: result, Summary: fmt.Sprintf(format, args...)}
+	t.Checks = append(t.Checks, check)
+	return check
+}
+
+// requireIngress returns an error if this node cannot report on Ingresses.
+func (dg *Diagnoser) requireIngress() error {
+	if dg.Cfg.Format != nil && dg.Cfg.Format() < ingress.Format {
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes; "skein status" names the remaining ones`,
+			"some nodes run an older version of skein that does not support Ingress")
+	}
+	return dg.CheckReplicaKind(*object.KindsByName[object.KindIngress])
+}
+
+// CheckSites reports on a URL, or on the hosts of Ingresses. It leaves the age to the caller.
+func (dg *Diagnoser) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
+	if err := dg.requireIngress(); err != nil {
+		return nil, err
+	}
+	c := &siteChecker{
+		Diagnoser: dg, resolver: dg.siteResolver(),
+		thorough: req.GetThorough(), reports: map[state.Key]sites.Report{},
+	}
+	targets, err := c.targets(req)
+	resp := &skeinv1.CheckSitesResponse{}
+	if err != nil || len(targets) == 0 {
+		return resp, err
+	}
+	limit := maxSiteReports
+	if c.thorough {
+		limit = maxThoroughReport
+	}
+	if len(targets) > limit {
+		targets, resp.Omitted = targets[:limit], int32(len(targets)-limit) //nolint:gosec // bounded by the limits of an Ingress
+	}
+	var lookups sync.WaitGroup
+	for _, t := range targets {
+		if c.thorough && t.site != nil {
+			lookups.Go(func() { t.Resolved = dg.resolveName(ctx, t.Host) })
+		}
+	}
+	c.routers, err = dg.queryRouters(ctx, &skeinv1.RouterStatusRequest{Stats: c.thorough})
+	if lookups.Wait(); err != nil {
+		return nil, err
+	}
+	resp.Addresses, resp.NodeAddresses = c.routers.addresses()
+	for _, t := range targets {
+		if err := c.check(t); err != nil {
+			return nil, err
+		}
+		resp.Sites = append(resp.Sites, t.SiteReport)
+	}
+	return resp, nil
+}
+
+// resolveName returns the addresses of a host as this node resolves them, or nil.
+func (dg *Diagnoser) resolveName(ctx context.Context, host string) (out []string) {
+	if _, err := netip.ParseAddr(host); err == nil || dg.Cfg.LookupIP == nil || host == route.AnyHost || host[0] == '*' ||
+		strings.HasSuffix("."+host, ".localhost") {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, siteLookupTimeout)
+	defer cancel()
+	addrs, _ := dg.Cfg.LookupIP(ctx, "ip", host+".") // only the client's view decides whether the site works
+	for i := range addrs {
+		addrs[i] = addrs[i].Unmap()
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	for _, addr := range slices.Compact(addrs) {
+		out = append(out, addr.String())
+	}
+	return out
+}
+
+func (c *siteChecker) targets(req *skeinv1.CheckSitesRequest) (targets []*siteTarget, err error) {
+	if req.GetUrl() != "" {
+		t, err := c.urlTarget(req.GetUrl())
+		return []*siteTarget{t}, err
+	}
+	if len(req.GetIngresses()) > maxSiteIngresses || len(req.GetHosts()) > maxSiteReports {
+		return nil, backend.BadRequest("at most %d Ingresses and %d hosts can be checked at once", maxSiteIngresses, maxSiteReports)
+	}
+	for _, ref := range req.GetIngresses() {
+		row, _, err := c.Row(&skeinv1.ObjectRef{Kind: object.KindIngress, Namespace: ref.GetNamespace(), Name: ref.GetName()})
+		if err != nil {
+			return nil, err
+		}
+		for _, h := range c.report(row.Key).Hosts {
+			if len(req.GetHosts()) == 0 || slices.Contains(req.GetHosts(), h.Name) {
+				targets = append(targets, ingressTarget(row.Key, h))
+			}
+		}
+	}
+	return targets, nil
+}
+
+func (c *siteChecker) report(key state.Key) sites.Report {
+	if _, ok := c.reports[key]; !ok {
+		c.reports[key] = c.resolver.Check(key)
+	}
+	return c.reports[key]
+}
+
+func (c *siteChecker) urlTarget(text string) (*siteTarget, error) {
+	u, err := url.Parse(text)
+	if err != nil || len(text) > maxURLLength || u.Scheme != "http" && u.Scheme != "https" || route.HostName(u.Host) == "" {
+		return nil, backend.BadRequest("%q: expected a URL such as https://shop.example.com/path", schema.Clip(text))
+	}
+	t := &siteTarget{
+		SiteReport: &skeinv1.SiteReport{Url: text, Host: strings.Trim(route.HostName(u.Host), "[]")},
+		tls:        u.Scheme == "https", path: cmp.Or(u.Path, "/"),
+	}
+	for _, host := range hostCandidates(t.Host) {
+		if t.site == nil {
+			t.site, _ = c.resolver.Site(host)
+		}
+	}
+	return t, nil
+}
+
+// hostCandidates returns the hosts whose rules can match a name, in the router's order.
+func hostCandidates(name string) []string {
+	if wildcard := ingress.Wildcard(name); wildcard != "" {
+		return []string{name, wildcard, route.AnyHost}
+	}
+	return []string{name, route.AnyHost}
+}
+
+func ingressTarget(key state.Key, h sites.HostReport) *siteTarget {
+	t := &siteTarget{SiteReport: &skeinv1.SiteReport{Host: h.Name}, site: h.Site, ingress: key}
+	u := url.URL{Scheme: "http", Host: cmp.Or(h.Name, "*")}
+	if t.tls = h.Site != nil && (h.Site.Secret != "" || h.Site.Issuer != ""); t.tls {
+		u.Scheme = "https"
+	}
+	for _, rule := range h.Rules { // the shortest path is the most likely entry page
+		path := cmp.Or(rule.Path, "/")
+		if rule.Type != route.Regexp && (u.Path == "" || len(path) < len(u.Path)) {
+			u.Path = path
+		}
+	}
+	if u.Path == "/" {
+		u.Path = ""
+	}
+	t.Url = u.String()
+	return t
+}
+
+// check completes the report of a target.
+func (c *siteChecker) check(t *siteTarget) error {
+	if rules := c.checkHost(t); t.site != nil {
+		if err := c.checkRules(t, rules); err != nil {
+			return err
+		}
+		if err := c.checkCertificate(t); err != nil {
+			return err
+		}
+		c.routers.checkTraffic(t, rules, c.Cfg.Now())
+		// The ports come first in the report, but their check needs the versions of the other rows.
+		others := t.Checks
+		t.Checks = nil
+		c.routers.checkPorts(t)
+		t.Checks = append(t.Checks, others...)
+	}
+	return nil
+}
+
+// checkHost checks the class and the ownership of a host, and returns the rules that apply to the
+// target.
+func (c *siteChecker) checkHost(t *siteTarget) []route.Rule {
+	if t.ingress.Name != "" {
+		report := c.report(t.ingress)
+		if t.site == nil {
+			c.addUnused(t, t.ingress, t.Host, checkProblem)
+			return nil
+		}
+		c.addOwner(t, t.ingress)
+		return report.Hosts[slices.IndexFunc(report.Hosts, func(h sites.HostReport) bool { return h.Name == t.Host })].Rules
+	}
+	var rules []route.Rule
+	if t.site != nil {
+		if i := route.NewMatcher(t.site.Rules).Match(t.path); i >= 0 {
+			rules = t.site.Rules[i : i+1]
+		}
+	}
+	result := checkProblem
+	if len(rules) > 0 {
+		result = checkWarning
+		c.addOwner(t, state.Key{Kind: object.KindIngress, Namespace: rules[0].Namespace, Name: rules[0].Ingress})
+	}
+	// An Ingress that is not served may be the one that the user expects.
+	for _, host := range hostCandidates(t.Host) {
+		for _, row := range c.Cfg.Consensus.Store().List(object.KindIngress, "", ingress.HostIndex(host)) {
+			unused := slices.ContainsFunc(c.report(row.Key).Hosts, func(h sites.HostReport) bool { return h.Name == host && h.Site == nil })
+			if unused && len(t.Checks) < maxSameChecks {
+				c.addUnused(t, row.Key, host, result)
+			}
+		}
+		if t.site != nil && t.site.Host == host {
+			break
+		}
+	}
+	if t.site == nil && len(t.Checks) == 0 {
+		c.addUnknownHost(t)
+	}
+	return rules
+}
+
+// maxSameChecks limits the checks of one kind in a report.
+const maxSameChecks = 10
+
+func (c *siteChecker) addUnknownHost(t *siteTarget) {
+	check := t.add("host", checkProblem, "no Ingress has a rule for %s", t.Host)
+	var known []string
+	for _, row := range c.Cfg.Consensus.Store().List(object.KindSite, "", "") {
+		known = append(known, row.Key.Name)
+	}
+	if _, err := netip.ParseAddr(t.Host); err == nil {
+		check.Hint = `use one of the names that "skein get ingresses -A" lists`
+	} else if near := schema.NearestName(t.Host, known); near != "" && near[0] != '_' {
+		check.Hint = "did you mean " + near + "?"
+	} else {
+		check.Hint = fmt.Sprintf(`run "skein expose deploy/NAME --host %s"`, t.Host)
+	}
+}
+
+// addOwner reports the Ingress that serves a target, and whether the leader has stored its Site.
+func (c *siteChecker) addOwner(t *siteTarget, key state.Key) {
+	check := t.add("host", checkOK, "ingress %s/%s serves %s", key.Namespace, key.Name, sites.HostText(t.site.Host))
+	for _, issue := range c.report(key).Issues {
+		if issue.Level == sites.Info {
+			check.Details = append(check.Details, "Note: "+issue.Message)
+		}
+	}
+	stored, version := getObject[ingress.Site](c.Diagnoser, state.Key{Kind: object.KindSite, Name: ingress.SiteName(t.site.Host)})
+	if t.version = version; stored == nil || !sameJSON(&stored.Spec, t.site) {
+		t.add("host", checkPending, "the leader has not applied the latest change yet")
+	}
+}
+
+func sameJSON(a, b any) bool {
+	x, errX := json.Marshal(a)
+	y, errY := json.Marshal(b)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
+}
+
+// addUnused reports why the rules of an Ingress for a host are not used.
+func (c *siteChecker) addUnused(t *siteTarget, key state.Key, host string, result skeinv1.SiteCheck_Result) {
+	name := "ingress " + key.Namespace + "/" + key.Name
+	if report := c.report(key); !report.Accepted {
+		check := t.add("host", result, "%s is not served: %s", name, report.Issues[0].Message)
+		check.Hint = fmt.Sprintf(`change its class with "skein -n %s edit ingress/%s"`, key.Namespace, key.Name)
+		return
+	}
+	owner := "another namespace"
+	for _, candidate := range []string{host, ingress.Wildcard(host)} {
+		if site, _ := c.resolver.Site(candidate); site != nil && site.Owner != key.Namespace {
+			owner = "namespace " + site.Owner
+			break
+		}
+	}
+	check := t.add("host", result, "%s is not used, because %s claimed %s first", name, owner, sites.HostText(host))
+	check.Hint = fmt.Sprintf(`use another name, or ask an administrator to run "skein router share %s %s"`, quoteHost(host), key.Namespace)
+}
+
+// quoteHost quotes a host for a shell.
+func quoteHost(host string) string {
+	if host == route.AnyHost || host[0] == '*' {
+		return "'" + host + "'"
+	}
+	return host
+}
+
+// getObject returns a stored object and its version. It returns nil if the object is missing or
+// cannot be decoded, which listing its kind reports.
+func getObject[T any](dg *Diagnoser, key state.Key) (*T, uint64) {
+	if row, ok := dg.Cfg.Consensus.Store().Get(key); ok {
+		if obj, err := object.Decode[T](row); err == nil {
+			return obj, row.Version
+		}
+	}
+	return nil, 0
+}
