@@ -28,6 +28,7 @@ type converter struct {
 	mounted    map[string]string // maps KIND/NAME to the path of the mounted file that the object holds
 	objects    map[string]bool   // other objects already added, as KIND/NAME
 	bindings   []binding         // published ports
+	routed     map[string][]int  // the ports that Ingresses use, by workload
 }
 
 func (c *converter) refuse(at, hint, format string, args ...any) {
@@ -108,6 +109,7 @@ func (c *converter) convert() {
 	for _, group := range c.groups() {
 		c.workload(group)
 	}
+	c.ingresses()
 	c.applyLabels()
 	c.policies()
 	c.linkDependencies()

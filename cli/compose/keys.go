@@ -21,7 +21,7 @@ var decisions = []decision{
 	honor(svc, "profiles extends annotations label_file stop_signal stop_grace_period"),
 	honor(svc+".env_file", "path required format"),
 	honor(svc+".extends", "file service"),
-	honor(svc, "labels").withNote("Pod labels, or annotations where Kubernetes rejects the label. Labels for Traefik and similar programs get a warning"),
+	honor(svc, "labels").withNote("Pod labels, or annotations where Kubernetes rejects the label. `skein.dev/host` creates an Ingress. Labels for Traefik and similar programs get a warning"),
 	honor(svc, "platform").withNote("selects nodes of that architecture; Linux only"),
 	honor(svc, "pull_policy"),
 	warn(svc, "pull_refresh_after", "use pull_policy: every_DURATION"),

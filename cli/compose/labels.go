@@ -91,6 +91,7 @@ func addLabels(meta object, from types.Labels) (dropped []string) {
 	labels, annotations := object{}, object{}
 	for _, key := range sortedKeys(from) {
 		switch value := from[key]; {
+		case isRouteLabel(key): // on the Pod, a new host would restart the service
 		case !isMetadataKey(key):
 			dropped = append(dropped, key)
 		case !isSelectorLabel(key) && (value == "" || labelName().MatchString(value)):
@@ -125,10 +126,15 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 			}
 		}
 	}
+	if c.usesTraefikLabels() {
+		delete(readers, "Traefik")
+	}
 	if len(readers) > 0 {
 		advice := ""
-		if readers["Traefik"] || readers["Caddy"] {
-			advice = "; put the routes in the proxy's configuration file, or publish a port"
+		if readers["Traefik"] && len(traefikRouters(s)) > 0 {
+			advice = `; to serve their Host() rules with skein's router, add "x-skein: {traefik: true}" at the top of the file`
+		} else if readers["Traefik"] || readers["Caddy"] {
+			advice = "; to route a host name to the service, add the label " + hostLabel
 		}
 		c.warn(at, "labels for %s have no effect: there is no Docker API to read them from%s", strings.Join(sortedKeys(readers), ", "), advice)
 	}

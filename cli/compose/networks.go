@@ -114,6 +114,7 @@ func (c *converter) policies() {
 	}
 	for _, name := range c.project.ServiceNames() {
 		c.servicePolicy(c.project.Services[name])
+		c.routerPolicy(c.project.Services[name])
 	}
 }
 

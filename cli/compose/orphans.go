@@ -35,15 +35,18 @@ func (m *Manifest) Defines(service string) bool {
 }
 
 // BelongsToService reports whether an object's name is one generated for an active service: its
-// workload, its Services or its NetworkPolicies.
+// workload, its Services, its Ingresses or its NetworkPolicies.
 func (m *Manifest) BelongsToService(kind, name string) bool {
 	switch kind {
 	case "deployment", "daemonset":
 		return m.HasActive(name)
 	case "service":
 		return m.HasActive(name) || m.HasActive(workloadOfService(name))
+	case "ingress":
+		service, _, _ := strings.Cut(name, ".")
+		return m.HasActive(service)
 	case "networkpolicy":
-		for _, rule := range []string{"-published", "-closed", "-internal"} {
+		for _, rule := range []string{"-published", "-closed", "-internal", routerSuffix} {
 			if service, ok := strings.CutSuffix(name, rule); ok && m.HasActive(service) {
 				return true
 			}

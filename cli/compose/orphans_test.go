@@ -36,8 +36,8 @@ func TestLeftoverObjects(t *testing.T) {
 	}
 	for object, want := range map[string]bool{
 		"service/web-published": true, "service/web-published-ports": true, "service/web": true, "networkpolicy/web-internal": true, "daemonset/web": true,
-		"service/old-published": false, "service/debug-ui-published": false, "service/front": false, "persistentvolumeclaim/web": false, "ingress/web": false,
-		"deployment/old": false, "networkpolicy/web": false,
+		"service/old-published": false, "service/debug-ui-published": false, "service/front": false, "persistentvolumeclaim/web": false, "ingress/old": false,
+		"deployment/old": false, "networkpolicy/web": false, "ingress/web.admin": true,
 	} {
 		kind, name, _ := strings.Cut(object, "/")
 		if got := manifest.BelongsToService(kind, name); got != want {

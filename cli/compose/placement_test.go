@@ -99,7 +99,7 @@ func TestLabels(t *testing.T) {
 		{"labels: [traefik.enable=false]", meta + "labels traefik.enable", `"false"`, ""},
 		{
 			"labels: [traefik.enable=true, 'traefik.tls.domains[0].main=a', backup.enabled=true]", meta + "labels traefik.enable", `"true"`,
-			"stdin:4: labels for Traefik, backup have no effect: there is no Docker API to read them from; put the routes in the proxy's configuration file, or publish a port",
+			"stdin:4: labels for Traefik, backup have no effect: there is no Docker API to read them from; to route a host name to the service, add the label skein.dev/host",
 		},
 		{
 			"labels: {a b: c, skein.dev/exclusive: 'true'}", meta + "labels", "{" + builtin + "}",

@@ -105,7 +105,7 @@ func projectObjects(cluster *client.Cluster, c *cli.Context, proj string) ([]*sk
 	var found []*skeinv1.ObjectRef
 	for _, kind := range project.Kinds {
 		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: proj, LabelSelector: project.Selector(proj)})
-		if err != nil {
+		if err != nil && !project.IsUnknownKind(kind, err) {
 			return nil, err
 		}
 		for _, row := range resp.GetTable().GetRows() {
@@ -176,7 +176,7 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
 	for _, kind := range append([]string{"statefulsets", "cronjobs", "pods", "persistentvolumeclaims"}, project.Kinds...) {
 		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: "!skein.dev/copy"})
-		if err != nil {
+		if err != nil && !project.IsUnknownKind(kind, err) {
 			return err
 		}
 		if len(resp.GetTable().GetRows()) > 0 {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -59,7 +60,12 @@ func Name(s *cmdutil.Session, c *cli.Context) (string, error) {
 }
 
 // Kinds lists the kinds that make up a project, excluding its claims.
-var Kinds = []string{"deployments", "daemonsets", "jobs", "services", "networkpolicies", "configmaps", "secrets"}
+var Kinds = []string{"deployments", "daemonsets", "jobs", "ingresses", "services", "networkpolicies", "configmaps", "secrets"}
+
+// IsUnknownKind reports whether listing one of Kinds failed because the cluster's version lacks it.
+func IsUnknownKind(kind string, err error) bool {
+	return kind == "ingresses" && connect.CodeOf(err) == connect.CodeInvalidArgument
+}
 
 // Selector returns the label selector for a project's objects, excluding the copies owned by
 // revisions.

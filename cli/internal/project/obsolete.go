@@ -88,7 +88,7 @@ func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existin
 		ref := applied.GetObject()
 		switch kind := ref.GetKind(); {
 		case applied.GetAction() != "pruned":
-		case project.BelongsToService(kind, ref.GetName()), prune && kind == "service":
+		case project.BelongsToService(kind, ref.GetName()), prune && (kind == "service" || kind == "ingress"):
 			out.ports = append(out.ports, ref)
 		case (kind == "configmap" || kind == "secret") && uses(ref.GetName(), true) && !uses(ref.GetName(), false):
 			out.files = append(out.files, ref)

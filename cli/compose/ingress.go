@@ -1,0 +1,247 @@
+package compose
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// The labels that route host names to a service. Labels with the same suffix, such as
+// skein.dev/host.admin and skein.dev/port.admin, define a further route.
+const (
+	hostLabel = "skein.dev/host"
+	portLabel = "skein.dev/port"
+	pathLabel = "skein.dev/path"
+	tlsLabel  = "skein.dev/tls" // also the annotation on the Ingress
+
+	// nginxPrefix marks the labels that become annotations on a service's Ingresses.
+	nginxPrefix = "nginx.ingress.kubernetes.io/"
+)
+
+// routerSuffix is the suffix of the NetworkPolicy that admits the router to a service.
+const routerSuffix = "-router"
+
+// A route becomes one Ingress.
+type route struct {
+	name        string // distinguishes the routes of a service; may be empty
+	at          string
+	matches     []match
+	port        string // empty for the service's only port
+	portKey     string // the label that sets port
+	tls         string // a value of tlsLabel
+	annotations object
+}
+
+// A match selects requests. An empty path stands for all paths.
+type match struct {
+	host, path string
+	exact      bool
+}
+
+// splitRouteLabel returns the base of one of the route labels and its suffix.
+func splitRouteLabel(key string) (base, name string, ok bool) {
+	for _, base := range []string{hostLabel, portLabel, pathLabel, tlsLabel} {
+		if name, ok := strings.CutPrefix(key, base+"."); ok || key == base {
+			if !ok {
+				name = ""
+			}
+			return base, name, true
+		}
+	}
+	return "", "", false
+}
+
+func isRouteLabel(key string) bool {
+	_, _, ok := splitRouteLabel(key)
+	return ok || strings.HasPrefix(key, nginxPrefix)
+}
+
+// allLabels returns the labels of a service, including those under deploy.
+func allLabels(s types.ServiceConfig) map[string]string {
+	labels := map[string]string{}
+	if s.Deploy != nil {
+		maps.Copy(labels, s.Deploy.Labels)
+	}
+	maps.Copy(labels, s.Labels)
+	return labels
+}
+
+// labelLine returns the line of a label, or of the service's labels if it has no line of its own.
+func (c *converter) labelLine(s types.ServiceConfig, key string) string {
+	if _, ok := s.Labels[key]; !ok {
+		return c.sources.at("services", s.Name, "deploy", "labels", key)
+	}
+	return c.sources.at("services", s.Name, "labels", key)
+}
+
+// ingresses adds an Ingress for each route that the labels define.
+func (c *converter) ingresses() {
+	c.routed = map[string][]int{}
+	traefik := c.traefikRoutes()
+	for _, group := range c.groups() {
+		for _, s := range group {
+			routes := c.labelRoutes(s)
+			if len(routes) == 0 {
+				routes = traefik[s.Name]
+			}
+			for _, r := range routes {
+				c.ingress(group[0], s, r)
+			}
+		}
+	}
+}
+
+// labelRoutes returns the routes that skein's own labels define for a service.
+func (c *converter) labelRoutes(s types.ServiceConfig) []route {
+	labels := allLabels(s)
+	var routes []route
+	for _, key := range sortedKeys(labels) {
+		base, name, ok := splitRouteLabel(key)
+		suffix, at := strings.TrimPrefix(key, base), c.labelLine(s, key)
+		_, hasHost := labels[hostLabel+suffix]
+		switch {
+		case slices.Contains([]string{"skein.host", "skein.hosts", "skein.dev/hosts", "skein.dev.host", "dev.skein.host"}, key):
+			c.warn(at, "the label %s has no effect; did you mean %s?", key, hostLabel)
+		case !ok:
+		case name != objectName(name) || suffix == ".":
+			c.refuse(at, "use lowercase letters, digits and hyphens after the dot", "the label %s has an invalid suffix", key)
+		case !hasHost:
+			c.refuse(at, "add "+hostLabel+suffix, "the label %s has no effect without a host", key)
+		case base == hostLabel && strings.TrimSpace(labels[key]) != "": // an empty variable disables the route
+			routes = append(routes, c.labelRoute(s, labels, suffix))
+		}
+	}
+	return routes
+}
+
+func (c *converter) labelRoute(s types.ServiceConfig, labels map[string]string, suffix string) route {
+	r := route{
+		name: strings.TrimPrefix(suffix, "."), at: c.labelLine(s, hostLabel+suffix),
+		port: labels[portLabel+suffix], portKey: portLabel + suffix, tls: cmp.Or(labels[tlsLabel+suffix], "auto"),
+	}
+	path := labels[pathLabel+suffix]
+	if path != "" && !strings.HasPrefix(path, "/") {
+		c.refuse(c.labelLine(s, pathLabel+suffix), "", "%s: %s must start with /", pathLabel+suffix, quote(path))
+	}
+	if secret, ok := strings.CutPrefix(r.tls, "secret/"); ok && hostAliasName().MatchString(secret) {
+		c.external(c.labelLine(s, tlsLabel+suffix), "secret", secret, "the TLS Secret "+secret,
+			"skein create secret tls "+secret+" -n "+c.namespace+" --cert FILE --key FILE")
+	} else if !slices.Contains([]string{"auto", "acme", "local", "off"}, r.tls) {
+		c.refuse(c.labelLine(s, tlsLabel+suffix), `use auto, acme, local, "off" or secret/NAME`, "%s: %s is not valid", tlsLabel+suffix, quote(r.tls))
+	}
+	for _, host := range strings.FieldsFunc(strings.ToLower(labels[hostLabel+suffix]), func(r rune) bool { return r == ',' || r <= ' ' }) {
+		if host = strings.TrimSuffix(host, "."); !isHost(host) {
+			c.refuse(r.at, "use a DNS name such as shop.example.com; "+portLabel+" and "+pathLabel+" set the port and the path",
+				"%s: %s is not a host name", hostLabel+suffix, quote(host))
+		}
+		if m := (match{host: host, path: path}); !slices.Contains(r.matches, m) {
+			r.matches = append(r.matches, m)
+		}
+	}
+	return r
+}
+
+func isHost(host string) bool { return hostAliasName().MatchString(strings.TrimPrefix(host, "*.")) }
+
+// ingress adds the Ingress for a route of s, which runs in the Pod of owner.
+func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
+	switch {
+	case c.oldCluster:
+		c.refuse(r.at, "upgrade all nodes, or publish a port instead", "some nodes run an older build that cannot route host names")
+		return
+	case owner.NetworkMode == "host" || owner.NetworkMode == "none":
+		c.refuse(r.at, "remove network_mode", "a service with network_mode: %s cannot have a host name", owner.NetworkMode)
+		return
+	}
+	app, port := objectName(owner.Name), c.routePort(s, r)
+	c.routed[app] = append(c.routed[app], port)
+	backend := object{"service": object{"name": c.serviceName(app, ""), "port": object{"number": port}}}
+	var hosts, rules []any
+	for _, m := range r.matches {
+		path := object{"path": cmp.Or(m.path, "/"), "pathType": "Prefix", "backend": backend}
+		if m.exact {
+			path["pathType"] = "Exact"
+		}
+		if rules = append(rules, object{"host": m.host, "http": object{"paths": []any{path}}}); !slices.Contains(hosts, any(m.host)) {
+			hosts = append(hosts, m.host)
+		}
+	}
+	spec, annotations := object{"rules": rules}, object{}
+	maps.Copy(annotations, r.annotations)
+	for key, value := range allLabels(s) {
+		if strings.HasPrefix(key, nginxPrefix) {
+			annotations[key] = value
+		}
+	}
+	if secret, ok := strings.CutPrefix(r.tls, "secret/"); ok {
+		spec["tls"] = []any{object{"hosts": hosts, "secretName": secret}}
+	} else {
+		annotations[tlsLabel] = r.tls
+	}
+	name := strings.TrimSuffix(objectName(s.Name)+"."+r.name, ".") // no service has a dot in its object name
+	fields := c.put(r.at, "networking.k8s.io/v1", "Ingress", name, c.labels(app), object{"spec": spec})
+	put(nestedObject(fields, "metadata"), "annotations", annotations)
+}
+
+// routePort returns the container port of a route.
+func (c *converter) routePort(s types.ServiceConfig, r route) int {
+	if r.port != "" {
+		port, err := strconv.ParseUint(r.port, 10, 16)
+		if err != nil || port == 0 {
+			c.refuse(c.labelLine(s, r.portKey), "use the port that the container listens on", "%s: %s is not a port number", r.portKey, quote(r.port))
+		}
+		return int(port)
+	}
+	declared := slices.Clone([]string(s.Expose))
+	for _, port := range s.Ports {
+		declared = append(declared, strconv.Itoa(int(port.Target))+"/"+strings.ToLower(protocolOf(port)))
+	}
+	ports, image := tcpPorts(declared), c.image(s)
+	if image != nil && len(s.Expose) == 0 { // a published port is often not the one for HTTP
+		ports = tcpPorts(append(declared, image.ExposedPorts...))
+	}
+	hint := "set the container's HTTP port with the label " + r.portKey
+	switch {
+	case slices.Contains(ports, 80):
+	case len(ports) == 1:
+		return ports[0]
+	case image == nil:
+		c.warn(r.at, "the HTTP port of %s is unknown without its image, so 80 is used; %s", s.Name, hint)
+	case len(ports) == 0:
+		c.refuse(r.at, hint, "%s has a host name, but neither the file nor its image declares a port", s.Name)
+	default:
+		c.refuse(r.at, hint, "%s has a host name and several ports, such as %d and %d", s.Name, ports[0], ports[1])
+	}
+	return 80
+}
+
+// tcpPorts returns the distinct TCP ports among entries such as "80" and "53/udp", in order.
+func tcpPorts(entries []string) []int {
+	var ports []int
+	for _, entry := range entries {
+		if port, err := strconv.Atoi(strings.TrimSuffix(entry, "/tcp")); err == nil {
+			ports = append(ports, port)
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// routerPolicy admits the router to the routed ports of a service that the networks isolate.
+func (c *converter) routerPolicy(s types.ServiceConfig) {
+	app := objectName(s.Name)
+	var ports []any
+	for _, port := range slices.Compact(slices.Sorted(slices.Values(c.routed[app]))) {
+		ports = append(ports, object{"port": port, "protocol": "TCP"})
+	}
+	if len(ports) == 0 || len(s.Networks) == 0 {
+		return
+	}
+	router := object{"namespaceSelector": object{"matchLabels": object{"kubernetes.io/metadata.name": "skein-system"}}}
+	c.policy(c.sources.at("services", s.Name, "networks"), app+routerSuffix, object{"app": app},
+		object{"policyTypes": []any{"Ingress"}, "ingress": []any{object{"from": []any{router}, "ports": ports}}})
+}
