@@ -44,6 +44,7 @@ import (
 	"github.com/skein-dev/skein/cli/cmd/logs"
 	"github.com/skein-dev/skein/cli/cmd/node"
 	"github.com/skein-dev/skein/cli/cmd/rollout"
+	"github.com/skein-dev/skein/cli/cmd/router"
 	"github.com/skein-dev/skein/cli/cmd/run"
 	"github.com/skein-dev/skein/cli/cmd/scale"
 	"github.com/skein-dev/skein/cli/cmd/set"
@@ -171,6 +172,7 @@ func newApp(s *cmdutil.Session) *cli.App {
 			node.NewCordonCommand(s, "skein"),
 			node.NewUncordonCommand(s, "skein"),
 			node.NewTaintCommand(s),
+			router.NewCommand(s),
 			token.NewCommand(s),
 			auth.NewCommand(s),
 			image.NewCommand(s),

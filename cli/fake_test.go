@@ -161,7 +161,7 @@ func (f *fake) takeRequests() []string {
 var (
 	manifestName = regexp.MustCompile(`"?name"?: ?"?([a-z0-9-]+)`)
 	badField     = "replicsa"
-	plainKind    = regexp.MustCompile(`"kind":"(ConfigMap|HorizontalPodAutoscaler|Secret|Namespace)"`) // kinds that are not awaitable
+	plainKind    = regexp.MustCompile(`"kind":"(ConfigMap|Ingress|HorizontalPodAutoscaler|Secret|Namespace)"`) // kinds that are not awaitable
 )
 
 func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.ApplyResponse, error) {
@@ -284,6 +284,9 @@ var names = map[string]string{
 
 func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
 	kind := resource.LookupKind(req.GetKind()).Names[0]
+	if resp, ok, err := f.getSiteObject(kind, req); ok {
+		return resp, err
+	}
 	resp := &skeinv1.GetResponse{}
 	if req.GetWithoutCopies() && kind == "configmap" {
 		resp.Copies = 6

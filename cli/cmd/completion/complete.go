@@ -130,6 +130,11 @@ func (k *completer) values(app *cli.App, name string) []string {
 		return []string{"ClusterIP", "NodePort"}
 	case "protocol":
 		return []string{"TCP", "UDP"}
+	case "tls":
+		if strings.HasPrefix(k.word, "secret/") {
+			return k.kindOrObject(k.word)
+		}
+		return []string{"auto", "acme", "local", "off", "secret/"}
 	case "role":
 		return []string{"view", "edit", "admin"}
 	case "image":
@@ -138,7 +143,7 @@ func (k *completer) values(app *cli.App, name string) []string {
 		return k.kindOrObject(k.word)
 	case "container":
 		return k.containers()
-	case "filename", "ca", "socket", "patch-file":
+	case "filename", "ca", "socket", "patch-file", "acme-ca-bundle":
 		return []string{completeFiles}
 	}
 	return nil
@@ -183,7 +188,7 @@ func (k *completer) arguments(app *cli.App) []string {
 	case "skein get", "skein describe", "skein delete", "skein label", "skein annotate", "skein edit", "skein patch", "skein wait":
 		return k.kindOrObject(k.word)
 	case "skein explain":
-		return k.kindOrObject(k.word, "pod", "deploy", "node")
+		return k.kindOrObject(k.word, "pod", "deploy", "node", "ingress")
 	case "skein scale", "skein restart", "skein set image":
 		return k.kindOrObject(k.word, "deploy")
 	case "skein rollout status", "skein rollout history", "skein rollout undo", "skein rollout pause",
@@ -221,6 +226,12 @@ func (k *completer) arguments(app *cli.App) []string {
 		return k.names("pods")
 	case "skein node drain", "skein node cordon", "skein node uncordon", "skein node rm", "skein drain", "skein cordon", "skein uncordon":
 		return k.names("nodes")
+	case "skein router renew":
+		return slices.DeleteFunc(k.names("tlscertificates"), func(name string) bool { return strings.HasPrefix(name, "_") })
+	case "skein router share":
+		if !first {
+			return k.names("namespaces")
+		}
 	case "skein token revoke":
 		return k.tokens()
 	case "skein ctx use", "skein ctx show", "skein ctx rm":

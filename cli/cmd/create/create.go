@@ -42,6 +42,7 @@ skein create configmap app --from-file conf/ --dry-run -o yaml \
 			createClaimCommand(s),
 			createPriorityClassCommand(s),
 			createServiceCommand(s),
+			createIngressCommand(s),
 			createBudgetCommand(s),
 			createServiceAccountCommand(s),
 			createRoleCommand(s, "role", "Role"), createRoleCommand(s, "clusterrole", "ClusterRole"),

@@ -2,6 +2,7 @@ package describe
 
 import (
 	"fmt"
+	"net/url"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -9,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/site"
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -18,11 +20,13 @@ func NewExplainCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "explain",
 		Category:  cmdutil.GroupInspect,
-		Usage:     "explain the state of an object or the fields of a kind",
-		ArgsUsage: "KIND/NAME… | KIND[.FIELD…]",
+		Usage:     "explain the state of an object or URL, or the fields of a kind",
+		ArgsUsage: "KIND/NAME… | URL… | KIND[.FIELD…]",
 		UsageText: `skein explain pod/web-1            placement, delays, restarts and moves
 skein explain deploy/web           why a rollout stalled or was rolled back
 skein explain svc/web              why a Service does not respond
+skein explain https://example.com  why a site does not work
+skein explain ingress/web          the same for each host of an Ingress
 skein explain pvc/data             why it is unbound, or where replicas are
 skein explain node/n2              why it is not ready or gets no Pods
 skein explain deploy/web -o json   machine-readable output
@@ -30,7 +34,9 @@ skein explain pod.spec.containers  field documentation and support`,
 		Description: "Explains the state of Pods, workloads, Services, claims, autoscalers and nodes, with the " +
 			"newest finding first. Explanations are based on records kept by the cluster and its " +
 			"nodes, so they are still available hours later and after a leader change. If a Pod was " +
-			"lost with its node, its replacement is explained.",
+			"lost with its node, its replacement is explained.\n\n" +
+			"For a URL, the command checks DNS, the router, the Ingress, the Service and the certificate, " +
+			"and sends a GET request from this computer.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT` for an object: json"},
 			&cli.BoolFlag{Name: "recursive", Usage: "for a kind, list the names of all nested fields"},
@@ -46,6 +52,9 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 	asJSON := c.String("output") == "json"
 	if c.String("output") != "" && !asJSON {
 		return clierr.Usage("", "unsupported output format %q: use json", c.String("output"))
+	}
+	if strings.Contains(c.Args().First(), "://") {
+		return explainURLs(s, c)
 	}
 	cluster, err := target.ConnectFor(s, c, c.Args().Slice())
 	if err != nil {
@@ -67,6 +76,11 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 		if ref.GetName() == "" {
 			return resource.MissingNameError(cluster, c, ref.GetKind())
 		}
+		if resource.LookupKind(ref.GetKind()).Name == "Ingress" {
+			req := &skeinv1.CheckSitesRequest{Ingresses: []*skeinv1.ObjectRef{ref}}
+			failures = append(failures, explainSite(s, c, i, "ingress/"+ref.GetName(), req))
+			continue
+		}
 		resp, err := cluster.Explain(c.Context, &skeinv1.ExplainRequest{Object: ref, Json: asJSON})
 		if err != nil {
 			failures = append(failures, err)
@@ -86,4 +100,41 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 		s.PrintText(resp)
 	}
 	return clierr.Join(failures)
+}
+
+func explainURLs(s *cmdutil.Session, c *cli.Context) error {
+	if _, err := s.Connect(c); err != nil {
+		return err
+	}
+	var failures []error
+	for i, arg := range c.Args().Slice() {
+		u, err := url.Parse(arg)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" {
+			failures = append(failures, clierr.Usage("", "%q: expected a URL such as https://shop.example.com/path", arg))
+			continue
+		}
+		u.User = nil // the request does not verify the server first
+		failures = append(failures, explainSite(s, c, i, u.String(), &skeinv1.CheckSitesRequest{Url: u.String()}))
+	}
+	return clierr.Join(failures)
+}
+
+// explainSite prints the explanation for the argument at index i.
+func explainSite(s *cmdutil.Session, c *cli.Context, i int, object string, req *skeinv1.CheckSitesRequest) error {
+	e, err := site.Explain(c.Context, s, object, req)
+	if err != nil {
+		return err
+	}
+	if c.String("output") == "json" {
+		document, err := e.JSON()
+		if err == nil {
+			_, err = s.Stdout.Write(textutil.EnsureNewline(document))
+		}
+		return err
+	}
+	if i > 0 {
+		fmt.Fprintln(s.Stdout)
+	}
+	s.PrintText(&skeinv1.TextResponse{Text: e.String()})
+	return nil
 }

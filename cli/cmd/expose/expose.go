@@ -37,9 +37,18 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "expose",
 		Category:  cmdutil.GroupManage,
-		Usage:     "create a Service for a workload and wait for an endpoint",
+		Usage:     "make a workload reachable by a host name or a Service",
 		ArgsUsage: "KIND/NAME",
-		UsageText: `# Use the port that the container declares
+		UsageText: `# Serve https://shop.example.com, with an automatic certificate
+skein expose deploy/web --host shop.example.com
+
+# Send one path of that host to another workload
+skein expose deploy/api --host shop.example.com --path /api
+
+# Use your own certificate
+skein expose deploy/web --host '*.example.com' --tls secret/wildcard
+
+# Only create a Service, with the port that the container declares
 skein expose deploy/web
 
 # Serve web:80, regardless of the container's port
@@ -58,9 +67,16 @@ skein expose deploy/dns --port 53 --protocol UDP --name resolver
 skein expose deploy/web --port 80 --dry-run -o yaml`,
 		Description: "KIND is pod, deploy, sts, ds, rs, rc or job. The Service uses the workload's selector, so " +
 			"it also covers Pods of later revisions. --target-port defaults to the container port with " +
-			"the same number, or to the container's only port.",
+			"the same number, or to the container's only port.\n\n" +
+			"With --host, the command also creates an Ingress with the same name, or adds the hosts to " +
+			"it. It reuses an existing Service, and KIND may be svc. It waits until the site is served, " +
+			"and prints its URL and any DNS record that is missing. Public names get certificates from " +
+			"Let's Encrypt; by ordering them, you accept its terms of service.",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "Service `NAME` (default: the name of the exposed object)"},
+			&cli.StringSliceFlag{Name: "host", Usage: "route HTTP and HTTPS requests for the DNS name `HOST`; may be repeated"},
+			&cli.StringFlag{Name: "path", Usage: "with --host, route only `PATH` and the paths below it"},
+			&cli.StringFlag{Name: "tls", Usage: "with --host, the certificate's `SOURCE`: auto (the default), acme, local, off or secret/NAME"},
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the Service and the Ingress (default: the name of the exposed object)"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Usage: "Service `PORT` (default: the container's port)"},
 			&cli.StringFlag{Name: "target-port", Usage: "Pod `PORT` to forward to, by number or name"},
 			&cli.StringFlag{Name: "protocol", Usage: "`PROTOCOL`: TCP or UDP (default: that of the container's port)"},
@@ -75,6 +91,10 @@ skein expose deploy/web --port 80 --dry-run -o yaml`,
 }
 
 func runExpose(s *cmdutil.Session, c *cli.Context) error {
+	hosts, err := parseHostOptions(c)
+	if err != nil {
+		return err
+	}
 	cluster, err := target.ConnectFor(s, c, c.Args().Slice())
 	if err != nil {
 		return err
@@ -89,6 +109,9 @@ func runExpose(s *cmdutil.Session, c *cli.Context) error {
 	object, _, err := resource.Read(c.Context, cluster, refs[0])
 	if err != nil {
 		return err
+	}
+	if hosts != nil {
+		return exposeHosts(s, c, refs[0], object, hosts)
 	}
 	document, err := exposeManifest(s, c, refs[0], object)
 	if err != nil {

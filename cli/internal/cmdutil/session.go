@@ -96,6 +96,9 @@ func (s *Session) Connect(c *cli.Context) (*client.Cluster, error) {
 	return cluster, err
 }
 
+// InLab reports whether the cluster is a lab on this computer.
+func (s *Session) InLab() bool { return s.labHint != "" }
+
 func (s *Session) WarnSkipped(notice string) {
 	s.Skipped++
 	fmt.Fprintf(s.Stderr, "note: skipped: %s\n", textutil.Sanitize(notice))

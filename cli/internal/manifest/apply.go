@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/listing"
 	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/site"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -62,7 +63,11 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest
 		}
 		return nil
 	}
-	return clierr.Join([]error{listing.PrintChanged(s, c, cluster), wait.All(c.Context, present, false), wait.All(c.Context, pruned, true)})
+	err = clierr.Join([]error{listing.PrintChanged(s, c, cluster), wait.All(c.Context, present, false), wait.All(c.Context, pruned, true)})
+	if err == nil {
+		site.Announce(c.Context, wait, present)
+	}
+	return err
 }
 
 // WarnOnce prints the server's warnings, except those already printed for another part of the same

@@ -1,0 +1,126 @@
+package site
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// lookup resolves a name as a browser on this computer would. A name without records is no error.
+func lookup(ctx context.Context, host string) ([]netip.Addr, error) {
+	if strings.HasSuffix("."+host, ".localhost") { // RFC 6761; Go's resolver would ask the DNS server
+		return []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}, nil
+	}
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if dnsErr := new(net.DNSError); errors.As(err, &dnsErr) {
+		if dnsErr.IsNotFound {
+			return nil, nil
+		}
+		return nil, errors.New(dnsErr.Err) // the rest repeats the name
+	}
+	for i := range addrs {
+		addrs[i] = addrs[i].Unmap()
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return slices.Compact(addrs), err
+}
+
+// resolution holds what is known about the addresses of a host.
+type resolution struct {
+	report  *skeinv1.SiteReport
+	cluster *skeinv1.CheckSitesResponse
+	local   []netip.Addr // as resolved by this computer
+	err     error
+	// forwarded lists the addresses that presented the cluster's certificate.
+	forwarded []netip.Addr
+}
+
+func (r *resolution) serves(addr netip.Addr) bool {
+	return slices.Contains(r.cluster.GetAddresses(), addr.String())
+}
+
+// strays returns those of addrs that are not known to lead to the router.
+func (r *resolution) strays(addrs []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return r.serves(a) || slices.Contains(r.forwarded, a) })
+}
+
+// check reports whether the host leads to the router.
+func (r *resolution) check() *skeinv1.SiteCheck {
+	remote, strays := parseAddrs(r.report.GetResolved()), r.strays(r.local)
+	var check *skeinv1.SiteCheck
+	switch {
+	case len(r.local) == 0 && len(remote) > 0:
+		check = newCheck("dns", problem, "the name does not resolve on this computer")
+	case r.err != nil:
+		check = newCheck("dns", problem, "the name could not be resolved (%s)", r.err)
+	case len(r.local) == 0:
+		check = newCheck("dns", problem, "the name does not resolve")
+	case len(strays) == len(r.local):
+		check = newCheck("dns", problem, "the name resolves to %s", r.describe(strays))
+	case len(strays) > 0 && !slices.ContainsFunc(strays, netip.Addr.Is4):
+		check = newCheck("dns", warning, "the name has an AAAA record for %s, which is not a known address of your nodes", formatAddrs(strays))
+		check.Details = []string{"Browsers and certificate authorities prefer IPv6, so a stale record breaks the site for them."}
+		check.Hint = "delete the AAAA record, unless it is a node's address and ports 80 and 443 are open for IPv6"
+	case len(strays) > 0:
+		check = newCheck("dns", warning, "the name also resolves to %s", r.describe(strays))
+		check.Hint = "delete the DNS records for " + formatAddrs(strays) + ", unless they lead to the cluster"
+	case slices.ContainsFunc(r.local, func(a netip.Addr) bool { return !r.serves(a) }):
+		check = newCheck("dns", ok, "the name resolves to %s, where the cluster's certificate is presented", formatAddrs(r.local))
+	default:
+		check = newCheck("dns", ok, "the name resolves to %s", formatAddrs(r.local))
+	}
+	if check.GetResult() == problem {
+		check.Hint = r.recordHint()
+		if slices.ContainsFunc(strays, func(a netip.Addr) bool { return r.cluster.GetNodeAddresses()[a.String()] == "" }) {
+			check.Details = []string{"This is correct only if a CDN, a load balancer or a NAT gateway at that address forwards " +
+				"ports 80 and 443 to the cluster."}
+		}
+	}
+	if len(remote) > 0 && !slices.Equal(remote, r.local) {
+		check.Details = append(check.Details, "In the cluster, it resolves to "+formatAddrs(remote)+
+			". The cause may be a hosts file, split DNS or a cached record.")
+		if len(r.strays(remote)) == len(remote) && r.report.GetAcme() {
+			check.Result = max(check.GetResult(), warning)
+		}
+	}
+	return check
+}
+
+// describe lists addresses at which the router does not answer.
+func (r *resolution) describe(strays []netip.Addr) string {
+	node := r.cluster.GetNodeAddresses()[strays[0].String()]
+	switch {
+	case len(strays) == 1 && node != "":
+		return fmt.Sprintf("%s, but the router does not answer at this address of node %s", strays[0], node)
+	case slices.ContainsFunc(strays, func(a netip.Addr) bool { return r.cluster.GetNodeAddresses()[a.String()] != "" }):
+		return formatAddrs(strays) + ", where the router does not answer"
+	case len(strays) == 1:
+		return strays[0].String() + ", which is not one of your nodes"
+	}
+	return formatAddrs(strays) + ", which are not your nodes"
+}
+
+// recordHint describes the DNS records that lead to the router.
+func (r *resolution) recordHint() string {
+	host, addrs := r.report.GetHost(), parseAddrs(r.cluster.GetAddresses())
+	switch {
+	case len(addrs) == 0:
+		return "create a DNS A record for " + host + " with a node's address"
+	case addrs[0].IsLoopback():
+		return fmt.Sprintf(`add "%s %s" to /etc/hosts, or use a name that ends in .localhost`, addrs[0], host)
+	}
+	hint := fmt.Sprintf("create a DNS A record for %s with the address %s", host, addrs[0])
+	if len(addrs) > 1 {
+		hint = fmt.Sprintf("create DNS A records for %s with the addresses %s", host, formatAddrs(addrs))
+	}
+	if r.report.GetAcme() && addrs[0].IsPrivate() {
+		hint += "; a certificate authority cannot reach private addresses, so use the public ones that lead to them"
+	}
+	return hint
+}

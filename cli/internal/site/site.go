@@ -1,0 +1,95 @@
+// Package site waits for the hosts of Ingresses and explains why a URL does or does not work. The
+// cluster checks its own configuration; this package adds DNS and connections as this computer
+// sees them.
+package site
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// The results of a check, from best to worst.
+const (
+	ok      = skeinv1.SiteCheck_RESULT_OK
+	warning = skeinv1.SiteCheck_RESULT_WARNING
+	pending = skeinv1.SiteCheck_RESULT_PENDING
+	problem = skeinv1.SiteCheck_RESULT_PROBLEM
+)
+
+// Require returns an error if the cluster does not support Ingresses.
+func Require(ctx context.Context, cluster *client.Cluster) error {
+	_, err := cluster.CheckSites(ctx, &skeinv1.CheckSitesRequest{})
+	return Unsupported(err)
+}
+
+// Unsupported replaces the error of a call that an older cluster does not implement. It returns
+// other errors unchanged.
+func Unsupported(err error) error {
+	if connect.CodeOf(err) == connect.CodeUnimplemented {
+		return clierr.Failed(`upgrade all nodes; "skein version" shows the current version`,
+			"the cluster runs an older version of skein that does not support Ingress")
+	}
+	return err
+}
+
+// checkSites calls CheckSites. A lab's nodes are only reachable through the host's loopback address.
+func checkSites(ctx context.Context, s *cmdutil.Session, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
+	resp, err := s.Cluster.CheckSites(ctx, req)
+	if err == nil && s.InLab() && len(resp.GetAddresses()) > 0 {
+		resp.Addresses = []string{"127.0.0.1"}
+	}
+	return resp, Unsupported(err)
+}
+
+func newCheck(about string, result skeinv1.SiteCheck_Result, format string, args ...any) *skeinv1.SiteCheck {
+	return &skeinv1.SiteCheck{About: about, Result: result, Summary: fmt.Sprintf(format, args...)}
+}
+
+// worst returns the first check with the worst result, or nil if there are none.
+func worst(checks []*skeinv1.SiteCheck) (found *skeinv1.SiteCheck) {
+	for _, check := range checks {
+		if check.GetResult() > found.GetResult() {
+			found = check
+		}
+	}
+	return found
+}
+
+// isName reports whether a report's host is a name that can be resolved.
+func isName(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err != nil && host != "" && !strings.HasPrefix(host, "*")
+}
+
+func parseAddrs(texts []string) []netip.Addr {
+	var out []netip.Addr
+	for _, text := range texts {
+		if addr, err := netip.ParseAddr(text); err == nil {
+			out = append(out, addr.Unmap())
+		}
+	}
+	return out
+}
+
+// maxListed is the number of addresses that a message lists.
+const maxListed = 5
+
+func formatAddrs(addrs []netip.Addr) string {
+	var texts []string
+	for _, addr := range addrs[:min(len(addrs), maxListed)] {
+		texts = append(texts, addr.String())
+	}
+	if more := len(addrs) - maxListed; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(texts, ", "), more)
+	}
+	return strings.Join(texts, ", ")
+}
