@@ -10,6 +10,7 @@ limit=30  # timeout of each wait, in seconds
 rate=200  # requests per second during steps that must not drop any
 port=${PORT:-7391}
 demo=$PWD/bin/payload/demo # the program in the demo images, which is also an HTTP client
+web=https://web.localhost  # on each node, this name leads to that node's router
 config=$(mktemp -d)
 export SKEIN_CONFIG=$config/config.json # do not touch the user's contexts
 
@@ -87,15 +88,15 @@ from() { skeind lab exec "$1" --name demo -- "$demo" "${@:2}"; }
 build_artifact() {
 	local start answer
 	start=$(now)
-	answer=$(from "$1" post "http://$web/build?name=$2" "$3") || fail "build $2 failed: $answer"
+	answer=$(from "$1" post "$web/build?name=$2" "$3") || fail "build $2 failed: $answer"
 	digest=$(jq -r .digest <<<"$answer")
 	note "$(jq -r '"Build \(.name) completed on \(.by)"' <<<"$answer") in $(elapsed "$start")."
 }
 
-# start_load sends requests, without retries, to the web server and directly to the artifact
-# server. stop_load ends the load and fails if any request failed.
+# start_load sends requests, without retries, through the router to the web server, and directly
+# to the artifact server. stop_load ends the load and fails if any request failed.
 start_load() {
-	bin/skeind lab exec "$1" --name demo -- "$demo" ask --rate "$rate" "http://$web/" "http://$artifacts/artifacts/$digest" >"$config/results" &
+	bin/skeind lab exec "$1" --name demo -- "$demo" ask --rate "$rate" "$web/" "http://$artifacts/artifacts/$digest" >"$config/results" &
 	client_pid=$!
 }
 
@@ -144,12 +145,15 @@ begin() {
 	section "Start three nodes in network namespaces, each with a real agent"
 	show skeind lab up --name demo --port "$port"
 
-	section "Deploy an artifact server, a build server and a web server"
+	section "Deploy an artifact server, a build server and a web server, each with a name and HTTPS"
 	show skein apply -f agent/lab/story --timeout "${limit}s"
 	show skein get pods -o wide
-	web=$(address web) artifacts=$(address artifacts) build=$(address build)
+	show skein get ingresses
+	skein router ca >"$config/ca.crt"
+	export SSL_CERT_FILE=$config/ca.crt # the clients verify the router's certificates
+	artifacts=$(address artifacts)
 	build_artifact n1 hello 'print "hello"'
-	[[ $(from n2 get "http://$web/artifacts/$digest" | sha256sum) == "$digest  -" ]] || fail "the artifact does not match its digest"
+	[[ $(from n2 get "$web/artifacts/$digest" | sha256sum) == "$digest  -" ]] || fail "the artifact does not match its digest"
 	note "The web server returns the artifact with sha256 ${digest:0:12}…"
 }
 
@@ -158,7 +162,7 @@ restarted() { [[ $(skein get pods -l app=build -o json | jq '[.items[].status.co
 build_server_crashes() {
 	section "The build server crashes and is restarted"
 	local before=$digest
-	from n1 get "http://$build/exit?code=3" >/dev/null
+	from n1 get "https://build.localhost/exit?code=3" >/dev/null
 	build_artifact n1 hello 'print "hello"'
 	[[ $digest == "$before" ]] || fail "the same source produced a different artifact"
 	await "the Pod reports its restart" restarted
@@ -215,7 +219,7 @@ autoscaling() {
 	show skein autoscale deploy/web --min 2 --max 6 --cpu 30m
 	skein patch hpa/web -p '{"spec":{"behavior":{"scaleDown":{"stabilizationWindowSeconds":5}}}}' >/dev/null # the default is 60
 	start=$(now)
-	bin/skeind lab exec n1 --name demo -- "$demo" ask --rate 25 "http://$web/burn?ms=10" >"$config/results" &
+	bin/skeind lab exec n1 --name demo -- "$demo" ask --rate 25 "$web/burn?ms=10" >"$config/results" &
 	client_pid=$!
 	await "the web server has more Pods" more_pods
 	note "Scaled up to $(pods web | wc -l) Pods in $(elapsed "$start")."

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -25,8 +26,14 @@ const (
 // picks a current Pod every time, and no request waits on a connection to a node that is down.
 // limit is the timeout for one complete response.
 func newClient(limit time.Duration) *http.Client {
+	dialer := &net.Dialer{Timeout: limit / 2} // a lost SYN is retransmitted after a second
 	return &http.Client{Timeout: limit, Transport: &http.Transport{
-		DialContext:       (&net.Dialer{Timeout: limit / 2}).DialContext, // a lost SYN is retransmitted after a second
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			if host, port, _ := net.SplitHostPort(address); strings.HasSuffix(host, ".localhost") { // as browsers do
+				address = net.JoinHostPort("127.0.0.1", port)
+			}
+			return dialer.DialContext(ctx, network, address)
+		},
 		DisableKeepAlives: true,
 	}}
 }

@@ -182,7 +182,7 @@ func get(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	res, err := http.DefaultClient.Do(req)
+	res, err := newClient(getTimeout).Do(req)
 	if err != nil {
 		return err
 	}
