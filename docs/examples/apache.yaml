@@ -48,7 +48,22 @@ kind: Service
 metadata:
   name: apache
 spec:
-  type: LoadBalancer
   selector: {app: apache}
   ports:
   - {name: http, port: 80, targetPort: http}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: apache
+  annotations:
+    skein.dev/tls: auto
+spec:
+  rules:
+  - host: apache.internal # replace with your own name
+    http:
+      paths:
+      - path: /
+        pathType: Prefix
+        backend:
+          service: {name: apache, port: {name: http}}

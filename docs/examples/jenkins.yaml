@@ -49,7 +49,22 @@ kind: Service
 metadata:
   name: jenkins
 spec:
-  type: LoadBalancer
   selector: {app: jenkins}
   ports:
   - {name: http, port: 8080, targetPort: http}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: jenkins
+  annotations:
+    skein.dev/tls: auto
+spec:
+  rules:
+  - host: jenkins.internal # replace with your own name
+    http:
+      paths:
+      - path: /
+        pathType: Prefix
+        backend:
+          service: {name: jenkins, port: {name: http}}

@@ -49,7 +49,23 @@ kind: Service
 metadata:
   name: nexus
 spec:
-  type: LoadBalancer
   selector: {app: nexus}
   ports:
   - {name: http, port: 8081, targetPort: http}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: nexus
+  annotations:
+    skein.dev/tls: auto
+    nginx.ingress.kubernetes.io/proxy-read-timeout: "600" # a proxy repository may download first
+spec:
+  rules:
+  - host: nexus.internal # replace with your own name
+    http:
+      paths:
+      - path: /
+        pathType: Prefix
+        backend:
+          service: {name: nexus, port: {name: http}}

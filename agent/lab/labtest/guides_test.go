@@ -59,7 +59,7 @@ const (
 // With more than one lab for each processor, starved agents lose their leader.
 var guideSequences = [][]string{
 	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring"},
-	{"operate/backup", "operate/access", "operate/production", "operate/logs", "operate/troubleshooting", "deploy/jobs"},
+	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "operate/troubleshooting", "deploy/jobs"},
 	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/configuration", "deploy/autoscaling"},
 	{"operate/failures"},
 	{labGuide},
