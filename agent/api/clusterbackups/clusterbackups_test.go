@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -430,6 +431,26 @@ func TestEveryKindIsRestored(t *testing.T) {
 	})
 	if out := w.mustRestore(b, &request{Phase: plan}); len(out.GetWarnings()) > 0 {
 		t.Errorf("a repeated restore returned warnings: %v", out.GetWarnings())
+	}
+}
+
+func TestRouterKeysAreRestoredBeforeIngresses(t *testing.T) {
+	t.Parallel()
+	old, w := start(t), start(t)
+	old.MustApply(`{apiVersion: v1, kind: Namespace, metadata: {name: skein-system}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: router.default, namespace: skein-system}, stringData: {host: "*"}}
+---
+{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default}, spec: {acme: {directory: local}}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}, spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}`)
+	old.Put(&ingress.TLSCertificate{ObjectMeta: metav1.ObjectMeta{Name: "_", UID: "uid"}})
+	old.Put(&ingress.Site{ObjectMeta: metav1.ObjectMeta{Name: "_", UID: "uid"}})
+	w.mustRestore(old.mustExport(""), &request{Phase: prepare})
+	for kind, want := range map[string]int{object.KindSecret: 1, object.KindRouter: 1, object.KindIngress: 0, object.KindTLSCertificate: 0} {
+		if got := len(w.Consensus.Store().List(kind, "", "")); got != want {
+			t.Errorf("got %d objects of kind %s, want %d", got, kind, want)
+		}
 	}
 }
 

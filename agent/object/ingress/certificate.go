@@ -4,11 +4,13 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -26,6 +28,18 @@ type TLSCertificate struct {
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              TLSCertificateSpec   `json:"spec"`
 	Status            TLSCertificateStatus `json:"status,omitzero"`
+}
+
+// DeepCopyObject implements runtime.Object.
+func (c *TLSCertificate) DeepCopyObject() runtime.Object {
+	out := *c
+	c.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
+	s := &out.Status
+	s.Orders, s.Addresses, s.Advice = slices.Clone(s.Orders), slices.Clone(s.Addresses), slices.Clone(s.Advice)
+	if s.Challenge != nil {
+		s.Challenge = new(*s.Challenge)
+	}
+	return &out
 }
 
 // TLSCertificateSpec is the specification of a TLSCertificate. The leader derives it from the Site.
