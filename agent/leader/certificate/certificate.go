@@ -61,6 +61,9 @@ type Manager struct {
 	slots   chan struct{} // held while talking to a CA
 	workers map[string]*worker
 	sites   map[state.Key]siteRequest
+
+	decodedMu sync.Mutex
+	decoded   map[*state.Row]*ingress.TLSCertificate // see certificates
 }
 
 // A siteRequest caches the fields of a Site that concern its certificate.

@@ -20,7 +20,9 @@ import (
 const (
 	// challengeTimeout bounds the wait for slow nodes. The CA may not use them at all.
 	challengeTimeout = 10 * time.Second
-	lookupTimeout    = 2 * time.Second
+	lookupTimeout    = 5 * time.Second
+	// lookupHeadStart is how long an order waits for the lookup, whose result is only advice.
+	lookupHeadStart = 250 * time.Millisecond
 	// maxDNSRetries limits the attempts between two scheduled ones, for names whose addresses rotate.
 	maxDNSRetries = 3
 	maxAddresses  = 16 // in a status
@@ -84,6 +86,45 @@ func (w *worker) lookup(ctx context.Context) ([]netip.Addr, error) {
 	return addresses[:min(len(addresses), maxAddresses)], nil
 }
 
+// A dnsCheck runs checkDNS in the background.
+type dnsCheck struct {
+	cancel    context.CancelFunc
+	done      chan struct{} // closed when the remaining fields are set
+	addresses []netip.Addr
+	advice    []string
+}
+
+func (w *worker) startDNSCheck(ctx context.Context, t target, previous []netip.Addr) *dnsCheck {
+	ctx, cancel := context.WithCancel(ctx)
+	d := &dnsCheck{cancel: cancel, done: make(chan struct{})}
+	go func() {
+		defer close(d.done)
+		d.addresses, d.advice = w.checkDNS(ctx, t, previous)
+	}()
+	return d
+}
+
+func (d *dnsCheck) wait(timeout time.Duration) {
+	select {
+	case <-d.done:
+	case <-time.After(timeout):
+	}
+}
+
+func (d *dnsCheck) stop() {
+	d.cancel()
+	<-d.done
+}
+
+// record copies the result to s if the check has finished.
+func (d *dnsCheck) record(s *ingress.TLSCertificateStatus) {
+	select {
+	case <-d.done:
+		s.Addresses, s.Advice = d.addresses, d.advice
+	default:
+	}
+}
+
 // checkDNS returns the host's addresses, or previous if the lookup fails, and advice about those
 // that lead elsewhere. It never prevents an order: behind NAT or with split DNS, the CA sees other
 // addresses than the cluster does.
@@ -120,14 +161,18 @@ func (w *worker) checkDNS(ctx context.Context, t target, previous []netip.Addr) 
 	return addresses, advice
 }
 
-// dnsChanged reports whether the host has other addresses than at the last attempt.
-func (w *worker) dnsChanged(ctx context.Context, c *ingress.TLSCertificate) bool {
-	addresses, err := w.lookup(ctx)
-	return err == nil && len(addresses) > 0 && !slices.Equal(addresses, c.Status.Addresses)
-}
-
-// dnsInterval returns the time between lookups for a failing name. It is short at first, because
-// users often create the record right after the Ingress.
-func dnsInterval(sinceAttempt time.Duration) time.Duration {
-	return min(max(sinceAttempt/10, 5*time.Second), 5*time.Minute)
+// awaitDNSChange returns true once the host has other addresses than at the last attempt. It returns
+// false if the next attempt is due or the worker's inputs change first. Lookups are frequent at
+// first, because users often create the record right after the Ingress.
+func (w *worker) awaitDNSChange(ctx context.Context, c *ingress.TLSCertificate) bool {
+	for {
+		left := c.Status.NextAttempt.Sub(w.Now())
+		interval := min(max(time.Since(w.lastAttempt)/10, 5*time.Second), 5*time.Minute)
+		if !w.wait(ctx, min(left, interval)) || left <= interval {
+			return false
+		}
+		if addresses, err := w.lookup(ctx); err == nil && len(addresses) > 0 && !slices.Equal(addresses, c.Status.Addresses) {
+			return true
+		}
+	}
 }

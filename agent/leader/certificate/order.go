@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 const (
@@ -43,7 +44,7 @@ func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) 
 		}
 	})
 	if err != nil || impossible != "" {
-		return maxSleep, err
+		return maxDelay, err
 	}
 	now := w.Now()
 	if !due(c, now) {
@@ -54,14 +55,15 @@ func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) 
 	}
 	wait := c.Status.NextAttempt.Sub(now)
 	switch {
+	case wait <= 0 && c.Status.Postponed != "": // it may have been caused by a DNS change
 	case wait <= 0:
 		w.dnsRetries = 0
-	case c.Status.Postponed != "" || w.cfg.Lookup == nil:
+	case c.Status.Postponed != "" || w.cfg.Lookup == nil || w.dnsRetries >= maxDNSRetries:
 		return wait, nil
-	case w.dnsRetries < maxDNSRetries && w.dnsChanged(ctx, c):
+	case w.awaitDNSChange(ctx, c):
 		w.dnsRetries++
 	default:
-		return min(wait, dnsInterval(time.Since(w.lastAttempt))), nil
+		return 0, nil
 	}
 	return 0, w.attempt(ctx, t, c)
 }
@@ -120,13 +122,28 @@ func (w *worker) hold(c *ingress.TLSCertificate) hold {
 	if h.reason != "" || !isLetsEncrypt(c.Spec.Directory) {
 		return h
 	}
-	var all []*ingress.TLSCertificate
-	for _, row := range w.Store.List(object.KindTLSCertificate, "", "") {
-		if other, err := object.Decode[ingress.TLSCertificate](row); err == nil { // its own worker reports the error
-			all = append(all, other)
+	return accountHold(c, w.certificates(), w.Now())
+}
+
+// certificates returns all TLSCertificates, which must not be modified. It decodes only those that
+// have changed since the last call.
+func (m *Manager) certificates() []*ingress.TLSCertificate {
+	m.decodedMu.Lock()
+	defer m.decodedMu.Unlock()
+	rows := m.Store.List(object.KindTLSCertificate, "", "")
+	all, decoded := make([]*ingress.TLSCertificate, 0, len(rows)), make(map[*state.Row]*ingress.TLSCertificate, len(rows))
+	for _, row := range rows {
+		c := m.decoded[row]
+		if c == nil {
+			var err error
+			if c, err = object.Decode[ingress.TLSCertificate](row); err != nil {
+				continue // its own worker reports the error
+			}
 		}
+		all, decoded[row] = append(all, c), c
 	}
-	return accountHold(c, all, w.Now())
+	m.decoded = decoded
+	return all
 }
 
 // attempt orders a certificate and records the outcome. If validation fails, it orders once more
@@ -142,11 +159,13 @@ func (w *worker) attempt(ctx context.Context, t target, c *ingress.TLSCertificat
 		})
 		return err
 	}
-	addresses, advice := w.checkDNS(ctx, t, c.Status.Addresses)
+	dns := w.startDNSCheck(ctx, t, c.Status.Addresses)
+	defer dns.stop()
+	dns.wait(lookupHeadStart)
 	if _, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		s := &c.Status
-		s.Ordering, s.Addresses, s.Advice = true, addresses, advice
-		s.Postponed, s.NextAttempt, s.RetryAfter = "", metav1.Time{}, metav1.Time{}
+		s.Ordering, s.Postponed, s.NextAttempt, s.RetryAfter = true, "", metav1.Time{}, metav1.Time{}
+		dns.record(s)
 	}); err != nil {
 		return err
 	}
@@ -165,7 +184,8 @@ func (w *worker) attempt(ctx context.Context, t target, c *ingress.TLSCertificat
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return w.fail(ctx, err)
+	<-dns.done // bounded by lookupTimeout
+	return w.fail(ctx, err, dns)
 }
 
 // fallback returns the challenge type to try after err, or "" if the other type would fail too.
@@ -197,12 +217,13 @@ func clip(err error) string {
 }
 
 // fail records a failed attempt and schedules the next one.
-func (w *worker) fail(ctx context.Context, cause error) error {
+func (w *worker) fail(ctx context.Context, cause error, dns *dnsCheck) error {
 	now := w.Now()
 	c, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		s := &c.Status
 		s.Ordering, s.Challenge, s.Error = false, nil, clip(cause)
 		s.Failures++
+		dns.record(s)
 		s.NextAttempt = controller.Stamp(now.Add(backoff(c, cause, now)))
 		if refusal := (*acmeclient.Error)(nil); errors.As(cause, &refusal) {
 			if !refusal.RetryAfter.IsZero() {

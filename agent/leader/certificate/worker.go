@@ -25,6 +25,8 @@ import (
 const (
 	// maxSleep bounds how long a step of the wall clock goes unnoticed.
 	maxSleep = time.Hour
+	// maxDelay is the longest time between two syncs of a host.
+	maxDelay = 24 * time.Hour
 	// storeRetry is the delay after a failure to read or write the store.
 	storeRetry = 5 * time.Second
 	// defaultName is the name in the default certificate, which must not reveal any site.
@@ -88,13 +90,26 @@ func (w *worker) run(ctx context.Context) {
 			delay = storeRetry
 		}
 		abort()
+		if w.wait(ctx, min(delay, maxDelay)); ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// wait returns true when delay has passed on either the wall clock or the monotonic clock, which is
+// paused while the host is suspended. It returns false if the inputs change or ctx ends first.
+func (w *worker) wait(ctx context.Context, delay time.Duration) bool {
+	end := w.Now().Round(0).Add(delay)
+	for ; delay > 0 && w.Now().Before(end); delay -= maxSleep {
 		select {
 		case <-ctx.Done():
-			return
+			return false
 		case <-w.wake.C():
+			return false
 		case <-time.After(min(delay, maxSleep)):
 		}
 	}
+	return true
 }
 
 // sync takes the next step toward t and returns when to call it again.
@@ -253,20 +268,20 @@ func (w *worker) save(ctx context.Context, data map[string][]byte, change func(*
 func (w *worker) syncUnused(ctx context.Context) (time.Duration, error) {
 	c, version, err := w.read()
 	if err != nil || version == 0 && w.currentVersion == 0 {
-		return maxSleep, err
+		return maxDelay, err
 	}
 	if c, version, err = w.update(ctx, nil, func(c *ingress.TLSCertificate) { w.observe(c, target{}) }); err != nil {
 		return 0, err
 	}
 	if now := w.Now(); c.Valid(now) || len(c.Status.Orders) > 0 || c.Status.RetryAfter.After(now) {
-		return maxSleep, nil
+		return maxDelay, nil
 	}
 	ops := []*logv1.Op{object.Delete(certificateKey(w.host), version)}
 	if w.currentVersion != 0 {
 		ops = append(ops, object.Delete(secretKey(ingress.CertificateSecret(w.host)), w.currentVersion))
 	}
 	_, err = w.Consensus.Commit(ctx, &logv1.Txn{Ops: ops})
-	return maxSleep, err
+	return maxDelay, err
 }
 
 // syncLocal issues a certificate from the local CA if the current one is due or from another CA.

@@ -127,6 +127,7 @@ func (s *session) order(ctx context.Context, req *Request) ([]byte, error) {
 	if err := req.BeforeFinalize(ctx); err != nil {
 		return nil, err
 	}
+	s.pollEarly = true
 	if order, err = s.client.FinalizeOrder(ctx, account, order, csr); err != nil {
 		if order.Error != nil {
 			return nil, *order.Error

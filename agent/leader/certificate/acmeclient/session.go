@@ -33,6 +33,9 @@ type session struct {
 	retryAfter      time.Time // of the last response
 	addressUsed     string    // by the CA for the last validation
 	failedChallenge string
+	// pollEarly makes the client ignore Retry-After in the next successful response. CAs suggest
+	// several seconds after finalization, but usually issue within a fraction of one.
+	pollEarly bool
 }
 
 func newSession(server Server) *session {
@@ -84,6 +87,10 @@ func (s *session) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	s.status, s.retryAfter = resp.StatusCode, parseRetryAfter(resp.Header.Get("Retry-After"))
 	s.addressUsed = cmp.Or(addressUsed(body), s.addressUsed)
+	if s.pollEarly && req.Method == http.MethodPost && resp.StatusCode == http.StatusOK {
+		s.pollEarly = false
+		resp.Header.Del("Retry-After")
+	}
 	out := *resp
 	out.Body = io.NopCloser(bytes.NewReader(body))
 	return &out, nil
