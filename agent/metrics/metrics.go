@@ -143,7 +143,7 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
 func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
-	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, &control{cfg: s.cfg}), nil
+	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, certificates{s.cfg.Consensus.Store()}, &control{cfg: s.cfg}), nil
 }
 
 // gather collects the sources into a sink and returns a registry for one scrape.

@@ -325,6 +325,7 @@ func TestEveryFamilyHasSamples(t *testing.T) {
 	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
 	a.put(&cluster.BackupSchedule{ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "nightly"}, Status: cluster.BackupScheduleStatus{LastSuccess: metav1.Unix(1e9, 0)}})
+	a.put(issuedCertificate("shop.example.com"))
 	pod := webPod(1)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}
 	a.put(pod)

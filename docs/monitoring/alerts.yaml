@@ -140,6 +140,24 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Service {{ $labels.namespace }}/{{ $labels.service }} has no ready Pods
+  - alert: SkeinCertificateFailed
+    # A failed validation is retried after an hour.
+    expr: skein_certificate_failures > 0
+    for: 90m
+    labels: {severity: warning}
+    annotations:
+      summary: The certificate for {{ $labels.host }} cannot be obtained
+      description: '"skein status" shows the error.'
+  - alert: SkeinCertificateExpiresSoon
+    # Renewal starts when a third of the lifetime is left. A tenth is 9 days of the usual 90.
+    expr: >-
+      skein_certificate_expiry_timestamp_seconds - time()
+      < (skein_certificate_expiry_timestamp_seconds - skein_certificate_start_timestamp_seconds) / 10
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The certificate for {{ $labels.host }} expires soon
+      description: '"skein status" shows why it was not renewed.'
   - alert: SkeinClusterBackupFailed
     # A failed backup is retried after 1, 2, 4 and 8 minutes.
     expr: skein_cluster_backup_failed == 1

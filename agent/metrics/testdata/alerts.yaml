@@ -92,6 +92,22 @@ tests:
     - {labels: '{alertname="SkeinBackupOverdue"}', value: 1}
     - {labels: '{alertname="SkeinBackupUnverifiable"}', value: 1}
     - {labels: '{alertname="SkeinVolumeNearlyFull"}', value: 1}
+- name: certificates fire if they keep failing or have used up nine tenths of their lifetime
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x100}
+  - {series: 'skein_certificate_failures{host="failing"}', values: 1+0x100}
+  - {series: 'skein_certificate_failures{host="retried"}', values: 1+0x60 0+0x39}
+  - {series: 'skein_certificate_start_timestamp_seconds{host="old"}', values: 0+0x100}
+  - {series: 'skein_certificate_expiry_timestamp_seconds{host="old"}', values: 6100+0x100}
+  - {series: 'skein_certificate_start_timestamp_seconds{host="short"}', values: 0+0x100}
+  - {series: 'skein_certificate_expiry_timestamp_seconds{host="short"}', values: 9000+0x100}
+  promql_expr_test:
+  - expr: count by (alertname, host) (count_over_time(ALERTS{alertstate="firing"}[100m]))
+    eval_time: 100m
+    exp_samples:
+    - {labels: '{alertname="SkeinCertificateExpiresSoon",host="old"}', value: 1}
+    - {labels: '{alertname="SkeinCertificateFailed",host="failing"}', value: 1}
 - name: cluster backups that keep failing or are overdue fire, and a successful retry does not
   interval: 1m
   input_series:
