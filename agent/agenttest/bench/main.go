@@ -114,6 +114,7 @@ var chapters = []chapter{
 	{"scaling", scaling},
 	{"cut", cut},
 	{"names", names},
+	{"certificates", certificates},
 	{"updates", updates},
 	{"backs", rollbacks},
 	{"crashes", crashes},
