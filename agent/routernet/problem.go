@@ -135,3 +135,35 @@ func admittedController(r Reader, resolved *object.ResolvedNetworkPolicy) string
 	}
 	return controllerName.FindString(strings.Join(selectors, " "))
 }
+
+// AddressProblem explains why the Router's pool address does not answer. It returns "" if the
+// address answers or is about to, or if the router does not run at a pool address.
+func AddressProblem(r Reader) string {
+	addr, node := Address(r)
+	if !addr.IsValid() || node != "" || len(r.List(object.KindSite, "", "")) == 0 {
+		return ""
+	}
+	prefix := fmt.Sprintf("no site is reachable at the router's address %s: ", addr)
+	const remedy = "; change or remove spec.address of the Router"
+	pools := list[object.AddressPool](r, object.KindAddressPool, "", "")
+	if !slices.ContainsFunc(pools, func(p *object.AddressPool) bool { return slices.Contains(networking.PoolAddresses(p), addr) }) {
+		return prefix + "it is not in any AddressPool" + remedy
+	}
+	if usage := networking.ReservedAddresses(list[corev1.Node](r, object.KindNode, "", ""))[addr]; usage != "" {
+		return prefix + "it is " + usage + remedy
+	}
+	for _, p := range pools {
+		if i := slices.IndexFunc(p.Status.Conflicts, func(c networking.AddressConflict) bool { return c.Address == addr }); i >= 0 {
+			return prefix + p.Status.Conflicts[i].String() + remedy
+		}
+		switch i := slices.IndexFunc(p.Status.Uses, func(u object.AddressUse) bool { return u.Address == addr }); {
+		case i < 0:
+		case p.Status.Uses[i].Service != networking.UsedByRouter:
+			return prefix + "it is used by " + networking.AddressUser(p.Status.Uses[i].Service) + remedy
+		case p.Status.Uses[i].Node == "":
+			return prefix + "it needs a node whose router is ready, that is not drained and does not have the label " +
+				corev1.LabelNodeExcludeBalancers
+		}
+	}
+	return ""
+}

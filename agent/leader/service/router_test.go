@@ -17,11 +17,9 @@ import (
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/route"
 )
 
 // putManifest stores the object in a manifest, and returns its key.
@@ -40,10 +38,9 @@ func putManifest(w *leadertest.World, text string) state.Key {
 
 // putSite starts the router for the Service "web", and returns a function that stops it.
 func putSite(w *leadertest.World) (remove func()) {
-	site := &ingress.Site{ObjectMeta: metav1.ObjectMeta{Name: "_", UID: "site"}}
-	site.Spec.Rules = append(site.Spec.Rules, route.Rule{Namespace: "default", Ingress: "web", Service: "web", Port: "80"})
-	w.Put(site)
-	return func() { w.Delete(object.KeyOf(site)) }
+	key := putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}, "+
+		"spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}")
+	return func() { w.Delete(key) }
 }
 
 func TestRouterPolicies(t *testing.T) {
@@ -162,12 +159,20 @@ func TestRouterAddressFollowsReadyRouter(t *testing.T) {
 		putManifest(w, "{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default}, spec: {address: 192.0.2.50}}")
 		putManifest(w, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, selector: {a: b}, ports: [{port: 80}]}}")
 		putManifest(w, "{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: public}, spec: {addresses: [192.0.2.50]}}")
+		putSite(w)
 		for _, node := range []string{"", "n3", "n2", ""} {
 			setReady(node)
 			time.Sleep(100 * time.Millisecond)
 			if u := poolUse(w); u.Service != networking.UsedByRouter || u.Address != netip.MustParseAddr("192.0.2.50") || u.Node != node {
 				t.Errorf("got %+v, want the router's address on node %q", u, node)
 			}
+			if got := routernet.AddressProblem(w.Store); strings.Contains(got, "needs a node whose router is ready") != (node == "") {
+				t.Errorf("on node %q: got the problem %q", node, got)
+			}
+		}
+		w.Delete(state.Key{Kind: object.KindAddressPool, Name: "public"})
+		if got := routernet.AddressProblem(w.Store); !strings.Contains(got, "it is not in any AddressPool") {
+			t.Errorf("without a pool: got the problem %q", got)
 		}
 	})
 }
