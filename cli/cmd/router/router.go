@@ -32,6 +32,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				Flags:  []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"}},
 				Action: s.Action(runStatus),
 			},
+			logsCommand(s),
 			setCommand(s),
 			shareCommand(s),
 			caCommand(s),
