@@ -244,11 +244,20 @@ vagrant-validate: ## Validate the Vagrantfile
 N ?= 20
 MACHINES ?= 1000
 
+# The proxies that the router is compared with. Debian's packages would start servers.
+PROXIES := $(CACHE)/proxies
+
+.PHONY: bench-proxies
+bench-proxies:
+	@$(INSTALL) nghttp2-client
+	@[[ -x $(PROXIES)/bin/traefik ]] || micromamba create -y -q -p $(PROXIES) -c conda-forge caddy traefik nginx || \
+		echo 'The chapter "router" needs caddy, traefik and nginx. Install them, or micromamba to get them from conda-forge.' >&2
+
 .PHONY: bench
-bench: root build $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
+bench: root build bench-proxies $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
 	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: root deps payload ## Run the Go benchmarks of every package

@@ -28,6 +28,10 @@ func main() {
 		}
 		return
 	}
+	run := run
+	if len(os.Args) == 5 && os.Args[1] == "router" { // a child process of chapter "router"
+		run = func(ctx context.Context) error { return routerChild(ctx, os.Args[2], os.Args[3], os.Args[4]) }
+	}
 	if err := run(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		stop()
@@ -133,4 +137,5 @@ var chapters = []chapter{
 	{"swarm", swarm},
 	{"spread", spread},
 	{"pull", pulls},
+	{"router", routers},
 }
