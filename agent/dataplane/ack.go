@@ -46,6 +46,7 @@ const ackTimeout = 2 * time.Second
 func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) error {
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
+	var prepared uint64 // the index for which before was last called
 	for {
 		changed := leaderChanged()
 		select {
@@ -58,8 +59,9 @@ func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) er
 		a.mu.Lock()
 		index := a.index
 		a.mu.Unlock()
-		if a.before != nil {
+		if a.before != nil && index != prepared {
 			a.before(ctx)
+			prepared = index
 		}
 		callCtx, cancel := context.WithTimeout(ctx, ackTimeout)
 		err := a.send(callCtx, index)

@@ -52,6 +52,19 @@ func newBackendFeed() backendFeed {
 // Initialized returns a channel that is closed once the network has been programmed.
 func (t *DataPlane) Initialized() <-chan struct{} { return t.ready }
 
+// CaughtUp reports whether every object in the local state has been applied. It scans them all.
+func (t *DataPlane) CaughtUp() bool {
+	t.mu.Lock()
+	index := t.index
+	t.mu.Unlock()
+	for _, sel := range t.selectors() {
+		if slices.ContainsFunc(t.cfg.Replica.Store().List(sel.Kind, "", ""), func(row *state.Row) bool { return row.Version > index }) {
+			return false
+		}
+	}
+	return true
+}
+
 // BackendsChanged returns a channel that is signaled when Backends may have changes to return.
 func (t *DataPlane) BackendsChanged() <-chan struct{} { return t.backends.changed }
 

@@ -33,6 +33,8 @@ type Process interface {
 type Endpoints interface {
 	// Initialized returns a channel that is closed once the local state is recent enough to act on.
 	Initialized() <-chan struct{}
+	// CaughtUp reports whether Backends reflects all objects in the local state.
+	CaughtUp() bool
 	// Backends starts watching the backends in add and stops watching those in drop. It returns the
 	// watched backends that are new or have changed since the previous call.
 	Backends(add, drop []string) map[string]*router.Backend
@@ -64,10 +66,11 @@ type Routing struct {
 	wake             notify.Signal
 	unsaved          notify.Signal
 	conditionChanged notify.Signal
+	wasBehind        bool // takeOver had to wait; used only by Run
 
 	mu            sync.Mutex
 	table         *table
-	secretsAt     position
+	secretsAt     router.Version
 	secretsSynced bool // a voter has sent the Secrets since the agent started
 	// Each call of Sync increments requested. A pass that succeeds sets completed to the value that
 	// requested had at its start.
@@ -124,14 +127,11 @@ func (r *Routing) Run(ctx context.Context) error {
 		} else {
 			secrets.stop()
 		}
-		if !started && initialized == nil && (!active || synced || secretsDue == nil) {
-			if started = true; active && !synced {
-				r.adoptSecrets(ctx)
-			}
-		}
 		var retry <-chan time.Time
-		if started && !r.pass(ctx, index) {
-			retry = time.After(retryInterval)
+		if started || initialized == nil && (!active || synced || secretsDue == nil) {
+			if started = started || r.takeOver(ctx, index); !started || !r.pass(ctx, index) {
+				retry = time.After(retryInterval)
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -148,6 +148,33 @@ func (r *Routing) Run(ctx context.Context) error {
 		case <-retry:
 		}
 	}
+}
+
+// takeOver reports whether this agent may replace the configuration of the previous agent's router.
+// It may not while its state is older, as after a crash just before the local state was saved. The
+// table holds the objects up to index.
+func (r *Routing) takeOver(ctx context.Context, index uint64) bool {
+	config, err := r.cfg.Process.Configuration(ctx)
+	if err != nil {
+		r.log.Warn("failed to read the running router's configuration", "err", err)
+	}
+	if config == nil {
+		return true
+	}
+	behind := config.Version.StoreID == r.cfg.Store.StoreID() && config.Version.Index > index
+	if behind && !r.wasBehind {
+		r.log.Info("the router's configuration is newer than the local state; waiting for a voter", "index", config.Version.Index)
+		r.wasBehind = true
+	}
+	if behind || r.wasBehind && !r.cfg.Endpoints.CaughtUp() {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.secretsSynced { // the router's Secrets are newer than the file if that could not be written
+		r.table.adopt(config)
+	}
+	return true
 }
 
 // pass sends the router all changes, and reports whether it applied them. The table holds the
@@ -171,7 +198,7 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 			r.table.setSecret(name, nil)
 		}
 	}
-	r.table.resolve(plan.Source, r.cfg.Endpoints.Backends)
+	r.table.resolve(plan, r.cfg.Endpoints.Backends)
 	update := r.table.take()
 	if r.table.unsaved {
 		r.unsaved.Notify()
@@ -180,6 +207,7 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 
 	var err error
 	if update != nil {
+		update.Version = router.Version{StoreID: r.cfg.Store.StoreID(), Index: r.cfg.Store.Index()}
 		err = r.cfg.Process.Apply(ctx, update)
 	}
 	if ctx.Err() != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/router/process"
 )
@@ -146,6 +147,28 @@ func TestCondition(t *testing.T) {
 			t.Errorf("%s: got %v, want reason %s", name, c, tt.want)
 		}
 	}
+}
+
+func TestStaleAgentLeavesRouterAlone(t *testing.T) {
+	withWorld(t, func(w *world) {
+		w.commit()
+		w.put(newSite("a.test", "web"))
+		w.stop()
+		w.store = state.New() // the last commit was not saved
+		w.commit()
+		w.restart()
+		w.sleep(time.Minute)
+		serving := func() []any { return []any{keys(w.config().Hosts), w.process.Status().PID != 0} }
+		w.expect("without a voter", serving(), "[[a.test] true]")
+
+		w.edit(func() { w.lagging = true })
+		w.put(newSite("a.test", "web"))
+		w.put(newSite("b.test", "web"))
+		w.expect("while the data plane catches up", serving(), "[[a.test] true]")
+		w.edit(func() { w.lagging = false })
+		w.sleep(retryInterval)
+		w.expect("after catching up", serving(), "[[a.test b.test] true]")
+	})
 }
 
 func TestConditionSurvivesRestart(t *testing.T) {

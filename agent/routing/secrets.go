@@ -14,13 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/internal/atomicfile"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/router"
 )
-
-// A position identifies the version of the node's Secrets.
-type position struct {
-	StoreID string `json:"storeID"`
-	Index   uint64 `json:"index"`
-}
 
 // errStale rejects a voter that has missed commits. It could restore a deleted Secret.
 var errStale = errors.New("the voter's Secrets are older than this node's")
@@ -44,7 +39,7 @@ func (r *Routing) followSecrets(ctx context.Context) {
 // updateSecrets applies the parts of one update.
 func (r *Routing) updateSecrets(parts []*skeinv1.RouterSecretsResponse) error {
 	last := parts[len(parts)-1]
-	at := position{last.GetStoreId(), last.GetIndex()}
+	at := router.Version{StoreID: last.GetStoreId(), Index: last.GetIndex()}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if at.StoreID == r.secretsAt.StoreID && at.Index < r.secretsAt.Index {
@@ -74,20 +69,6 @@ func (r *Routing) updateSecrets(parts []*skeinv1.RouterSecretsResponse) error {
 	return nil
 }
 
-// adoptSecrets takes the Secrets from the previous agent's router, if it is still running. They are
-// newer than the file if that agent crashed or could not write to its disk.
-func (r *Routing) adoptSecrets(ctx context.Context) {
-	config, err := r.cfg.Process.Configuration(ctx)
-	if err != nil {
-		r.log.Warn("failed to read the running router's configuration", "err", err)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if config != nil && !r.secretsSynced {
-		r.table.adopt(config)
-	}
-}
-
 // sealPurpose binds the ciphertext to this file.
 const sealPurpose = "router secrets"
 
@@ -96,9 +77,9 @@ const saveInterval = time.Second
 
 // savedSecrets is the plaintext of the file that lets a node serve after a restart without a leader.
 type savedSecrets struct {
-	Position position                     `json:"position"`
-	Secrets  map[string]map[string][]byte `json:"secrets"`
-	Serving  map[string]certificate       `json:"serving"`
+	Version router.Version               `json:"version"`
+	Secrets map[string]map[string][]byte `json:"secrets"`
+	Serving map[string]certificate       `json:"serving"`
 }
 
 // load restores the Secrets from the file, if there is one.
@@ -120,7 +101,7 @@ func (r *Routing) load() error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.secretsAt = saved.Position
+	r.secretsAt = saved.Version
 	for name, data := range saved.Secrets {
 		r.table.setSecret(name, data)
 	}
@@ -163,7 +144,7 @@ func (r *Routing) save() error {
 		r.mu.Unlock()
 		return nil
 	}
-	saved := savedSecrets{Position: r.secretsAt, Secrets: map[string]map[string][]byte{}, Serving: maps.Clone(r.table.serving)}
+	saved := savedSecrets{Version: r.secretsAt, Secrets: map[string]map[string][]byte{}, Serving: maps.Clone(r.table.serving)}
 	for name, s := range r.table.secrets {
 		saved.Secrets[name] = s.data
 	}

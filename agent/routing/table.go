@@ -169,7 +169,7 @@ func (t *table) touch(name string) {
 
 // resolve adds the effect of all changes so far to the pending update. endpoints has the contract
 // of Endpoints.Backends.
-func (t *table) resolve(source netip.Addr, endpoints func(add, drop []string) map[string]*router.Backend) {
+func (t *table) resolve(plan Plan, endpoints func(add, drop []string) map[string]*router.Backend) {
 	for name := range t.dirty {
 		key := t.selectCertificate(name)
 		if site := t.sites[name]; site != nil {
@@ -193,8 +193,8 @@ func (t *table) resolve(source netip.Addr, endpoints func(add, drop []string) ma
 	}
 
 	settings := &router.Settings{
-		TrustedProxies: prefixes(t.spec.TrustedProxies), ProxyProtocol: prefixes(t.spec.ProxyProtocol), AccessLog: t.spec.AccessLog,
-		Source: source, DefaultCertificate: t.serving[defaultCertificate].key(),
+		TrustedProxies: prefixes(t.spec.TrustedProxies), ProxyProtocol: plan.ProxyProtocol, AccessLog: t.spec.AccessLog,
+		Source: plan.Source, DefaultCertificate: t.serving[defaultCertificate].key(),
 	}
 	if !reflect.DeepEqual(settings, t.settings) {
 		t.settings, t.pending.Settings = settings, settings

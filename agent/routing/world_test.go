@@ -54,6 +54,7 @@ type world struct {
 	applyErr  error
 	applyHold chan struct{} // if set, Apply waits until it is closed
 	writeErr  error
+	lagging   bool // the data plane is behind the store
 }
 
 // withWorld runs test in a bubble, with a running agent.
@@ -128,6 +129,12 @@ var port80 = process.Listener{Addr: netip.MustParseAddrPort("0.0.0.0:80")}
 func (w *world) Plan(ingress.RouterSpec) Plan     { return Plan{Listeners: []process.Listener{port80}} }
 func (w *world) Changed() <-chan struct{}         { return nil }
 func (w *world) BackendsChanged() <-chan struct{} { return w.changed }
+
+func (w *world) CaughtUp() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.lagging
+}
 
 func (w *world) Initialized() <-chan struct{} {
 	c := make(chan struct{})

@@ -25,6 +25,14 @@ type Update struct {
 	Secrets map[string]*Secret `json:"secrets,omitempty"`
 	// Challenges is keyed by the name that is being validated.
 	Challenges map[string]*Challenge `json:"challenges,omitempty"`
+	// Version identifies the cluster state that the configuration reflects. The router only stores it.
+	Version Version `json:"version,omitzero"`
+}
+
+// A Version is a position in the cluster's log. Indexes of different stores are not comparable.
+type Version struct {
+	StoreID string `json:"storeID"`
+	Index   uint64 `json:"index"`
 }
 
 // Settings apply to all hosts.

@@ -239,9 +239,24 @@ func TestIngressServesWithoutQuorum(t *testing.T) {
 	client := s.client("n1", "n1")
 	gets := sendAtRate(50, func() (*http.Response, error) { return client.Get("https://shop.test/") })
 	defer gets.stop()
-	l.lab("stop", "n1")
-	l.lab("start", "n1")
-	time.Sleep(6 * time.Second) // the agent waits 3 s for a leader, and then reconfigures the router
+	crash := func() {
+		l.lab("stop", "n1")
+		l.lab("start", "n1")
+		time.Sleep(5 * time.Second) // the agent waits 3 s for a leader before it configures the router
+	}
+	crash() // probably before the Ingress was saved in the local state
+
+	l.lab("start", "n2")
+	l.await(30*time.Second, "a leader", func() string {
+		if got := l.try("label", "deploy/shop", "seen=yes"); got.code != 0 {
+			return got.err + "."
+		}
+		return ""
+	})
+	time.Sleep(3 * time.Second) // n1 saves its local state
+	l.lab("stop", "n2")
+	time.Sleep(3 * time.Second)
+	crash()
 	s.expectNoFailures(gets)
 	for node := range s.addrs {
 		if _, err := getBody(s.client("n1", node), "https://shop.test/"); err != nil {

@@ -57,6 +57,7 @@ func (p *Process) Apply(ctx context.Context, u *router.Update) error {
 	if u.Settings != nil {
 		c.Settings = u.Settings
 	}
+	c.Version = u.Version
 	c.Hosts, c.Backends = merge(c.Hosts, u.Hosts), merge(c.Backends, u.Backends)
 	c.Secrets, c.Challenges = merge(c.Secrets, u.Secrets), merge(c.Challenges, u.Challenges)
 	p.config = &c

@@ -159,6 +159,7 @@ func merge(full, u *router.Update) *router.Update {
 	if u.Settings != nil {
 		full.Settings = u.Settings
 	}
+	full.Version = u.Version
 	mergeMap(&full.Hosts, u.Hosts)
 	mergeMap(&full.Backends, u.Backends)
 	mergeMap(&full.Secrets, u.Secrets)
