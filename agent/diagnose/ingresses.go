@@ -23,10 +23,14 @@ func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 }
 
 // summarizeIngresses adds the most severe issue of each Ingress to o.
-func (dg *Diagnoser) summarizeIngresses(o *Overview) {
-	r := dg.siteResolver()
+func (dg *Diagnoser) summarizeIngresses(o *Overview) error {
+	r, sources := dg.siteResolver(), dg.newPodSources()
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindIngress, "", "") {
-		issues := r.Diagnose(row.Key).Issues
+		report := r.Diagnose(row.Key)
+		if err := sources.summarizeBackends(o, row.Key, &report); err != nil {
+			return err
+		}
+		issues := report.Issues
 		if len(issues) == 0 || issues[0].Level == sites.Info {
 			continue
 		}
@@ -40,4 +44,5 @@ func (dg *Diagnoser) summarizeIngresses(o *Overview) {
 			o.Notes = append(o.Notes, text)
 		}
 	}
+	return nil
 }

@@ -46,6 +46,7 @@ const (
 type siteChecker struct {
 	*Diagnoser
 	resolver *sites.Resolver
+	sources  podSources
 	routers  *routerSet
 	thorough bool
 	reports  map[state.Key]sites.Report
@@ -85,7 +86,7 @@ func (dg *Diagnoser) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequ
 	}
 	c := &siteChecker{
 		Diagnoser: dg, resolver: dg.siteResolver(),
-		thorough: req.GetThorough(), reports: map[state.Key]sites.Report{},
+		sources: dg.newPodSources(), thorough: req.GetThorough(), reports: map[state.Key]sites.Report{},
 	}
 	targets, err := c.targets(req)
 	resp := &skeinv1.CheckSitesResponse{}
@@ -293,7 +294,7 @@ func (c *siteChecker) addUnknownHost(t *siteTarget) {
 func (c *siteChecker) addOwner(t *siteTarget, key state.Key) {
 	check := t.add("host", checkOK, "ingress %s/%s serves %s", key.Namespace, key.Name, sites.HostText(t.site.Host))
 	for _, issue := range c.report(key).Issues {
-		if issue.Level == sites.Info {
+		if issue.Level == sites.Info && issue.Reason != sites.ReasonHostConflict {
 			check.Details = append(check.Details, "Note: "+issue.Message)
 		}
 	}

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
@@ -77,7 +79,7 @@ func addRule(t *siteTarget, rule *route.Rule) {
 		set  bool
 		text string
 	}{
-		{!t.tls && (o.RedirectToHTTPS || o.ForceHTTPS), "Plain HTTP requests are redirected to HTTPS."},
+		{!t.tls && (o.ForceHTTPS || o.RedirectToHTTPS && (t.site.Secret != "" || t.site.Issuer != "")), "Plain HTTP requests are redirected to HTTPS."},
 		{len(o.AllowFrom)+len(o.DenyFrom) > 0, "It restricts client addresses; other clients get status 403."},
 		{o.BasicAuth != nil, "It requires a password."},
 		{o.Rewrite != "", "The path is rewritten to " + o.Rewrite},
@@ -94,47 +96,99 @@ func (c *siteChecker) checkService(t *siteTarget, rule *route.Rule) error {
 	if svc == nil {
 		return nil // deleted since the rule was resolved
 	}
-	ready, err := c.readyEndpoints(svc)
-	if err != nil {
+	b, err := c.sources.backendState(svc)
+	switch {
+	case err != nil:
 		return err
-	}
-	if ready > 0 {
-		t.add("service", checkOK, "%s has %s", svc.Name, backend.Plural(ready, "ready endpoint"))
+	case b.ready > 0:
+		t.add("service", checkOK, "%s has %s", svc.Name, backend.Plural(b.ready, "ready endpoint"))
 		return nil
-	}
-	progress, err := c.serviceProgress(svc)
-	if err != nil {
-		return err
-	}
-	pods, err := c.PodsOfService(svc)
-	if err != nil {
-		return err
-	}
-	causes, _, err := c.newPodSources().selectorProblems(svc)
-	if err != nil {
-		return err
-	}
-	if cause, err := c.endpointProblem(svc); err != nil {
-		return err
-	} else if cause != "" {
-		causes = append(causes, cause)
 	}
 	check := t.add("service", checkProblem, "service %s has no ready endpoints", svc.Name)
 	check.Hint = fmt.Sprintf(`run "skein -n %s explain svc/%s"`, svc.Namespace, svc.Name)
 	switch {
-	case len(causes) > 0:
-		check.Summary += ": " + strings.Join(causes, "; ")
-	case len(svc.Spec.Selector) == 0:
-	case !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && !core.PodFinished(p) }):
-		check.Summary += ": its workload has no Pods"
-	case len(progress.unready) == 0: // the endpoints lag behind the Pods
+	case b.stopped != "":
+		check.Summary += ": " + b.stopped + " has no Pods"
+		check.Hint = fmt.Sprintf(`run "skein -n %s explain %s"`, svc.Namespace, b.stopped)
+	case b.mistake != "":
+		check.Summary += ": " + b.mistake
+	case b.unready == nil: // the endpoints lag behind the Pods
 		check.Result = checkPending
 	default:
-		pod := progress.unready[0]
-		check.Summary += ": pod " + pod.Name + " is not ready"
-		check.Hint = fmt.Sprintf(`run "skein -n %s explain pod/%s"`, pod.Namespace, pod.Name)
+		check.Summary += ": pod " + b.unready.Name + " is not ready"
+		check.Hint = fmt.Sprintf(`run "skein -n %s explain pod/%s"`, svc.Namespace, b.unready.Name)
 		if !c.thorough { // the caller is waiting for a change
 			check.Result = checkPending
+		}
+	}
+	return nil
+}
+
+// backendState describes the Service behind a rule. Without ready endpoints, the first of the other
+// fields that is set gives the reason.
+type backendState struct {
+	ready   int
+	stopped string      // its workload, if that has no Pods
+	mistake string      // why it cannot have endpoints
+	unready *corev1.Pod // the Pod in the worst state
+}
+
+func (p podSources) backendState(svc *corev1.Service) (b backendState, err error) {
+	if b.ready, err = p.readyEndpoints(svc); b.ready > 0 || err != nil {
+		return b, err
+	}
+	if len(svc.Spec.Selector) == 0 {
+		b.mistake, err = p.endpointProblem(svc)
+		b.mistake = cmp.Or(b.mistake, "it has no selector, and its EndpointSlices have no ready address")
+		return b, err
+	}
+	pods, err := p.PodsOfService(svc)
+	if err != nil {
+		return b, err
+	}
+	workloads, err := p.list(svc.Namespace)
+	if err != nil {
+		return b, err
+	}
+	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return pod.DeletionTimestamp != nil || core.PodFinished(pod) })
+	if i := slices.IndexFunc(workloads, func(w podSource) bool { return networking.Selects(svc, w.labels) }); i >= 0 && len(pods) == 0 {
+		b.stopped = workloads[i].name
+		return b, nil
+	}
+	mistakes, _, err := p.selectorProblems(svc)
+	if b.mistake = strings.Join(mistakes, "; "); len(pods) == 0 {
+		b.mistake = cmp.Or(b.mistake, "its Pods have exited")
+	}
+	if pods = slices.DeleteFunc(pods, core.PodReady); len(pods) > 0 {
+		b.unready = slices.MinFunc(pods, core.WorstFirst)
+	}
+	return b, err
+}
+
+// summarizeBackends adds to o the Services of an Ingress that have no Pods to become ready. Pods
+// that are not ready are reported with their workloads.
+func (p podSources) summarizeBackends(o *Overview, key state.Key, report *sites.Report) error {
+	seen := map[string]bool{}
+	for _, h := range report.Hosts {
+		for _, rule := range h.Rules {
+			if rule.Problem != "" || rule.Options.Redirect != nil || seen[rule.Service] || rule.Namespace != key.Namespace {
+				continue
+			}
+			seen[rule.Service] = true
+			svc, _ := getObject[corev1.Service](p.Diagnoser, state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: rule.Service})
+			if svc == nil {
+				continue
+			}
+			b, err := p.backendState(svc)
+			prefix := fmt.Sprintf("ingress %s/%s: requests for service %s get status 503: ", key.Namespace, key.Name, svc.Name)
+			switch {
+			case err != nil:
+				return err
+			case b.stopped != "": // it may have been stopped on purpose
+				o.Notes = append(o.Notes, prefix+b.stopped+" has no Pods")
+			case b.mistake != "":
+				o.Problems = append(o.Problems, prefix+b.mistake)
+			}
 		}
 	}
 	return nil

@@ -315,7 +315,9 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]
 			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
-	dg.summarizeIngresses(o)
+	if err := dg.summarizeIngresses(o); err != nil {
+		return nil, err
+	}
 	return perNode, nil
 }
 

@@ -197,3 +197,21 @@ func TestListRouters(t *testing.T) {
 		t.Errorf("with an older node: %v", err)
 	}
 }
+
+func TestStatusReportsIngressWithoutPods(t *testing.T) {
+	w := newSiteWorld(t)
+	check := func(want string) {
+		t.Helper()
+		resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+		if got := strings.Contains(resp.GetText(), "get status 503"); err != nil || got != (want != "") || !strings.Contains(resp.GetText(), want) {
+			t.Errorf("want %q in:\n%s%v", want, resp.GetText(), err)
+		}
+	}
+	const prefix = "ingress default/web: requests for service web get status 503: "
+	check(prefix + "no Pod or workload matches")
+	w.MustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {replicas: 0, selector: {matchLabels: {app: web}},
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: web, image: web}]}}}}`)
+	check("Notes:\n  " + prefix + "deployment/web has no Pods")
+	w.Put(w.slice)
+	check("")
+}

@@ -221,10 +221,11 @@ func (e *exposure) write(s *cmdutil.Session, c *cli.Context) error {
 		note = " (dry run)"
 	}
 	var create [][]byte
+	var results []*skeinv1.Applied
 	if e.newService != nil {
 		create = append(create, e.newService)
 	} else {
-		s.PrintResult(c, e.service, "unchanged"+note)
+		results = append(results, &skeinv1.Applied{Object: e.service, Action: "unchanged"})
 	}
 	if e.version == 0 {
 		document, err := json.Marshal(e.ingress)
@@ -232,20 +233,28 @@ func (e *exposure) write(s *cmdutil.Session, c *cli.Context) error {
 			return fmt.Errorf("encode Ingress: %w", err)
 		}
 		create = append(create, document)
-	} else if err := e.patchIngress(s, c, note); err != nil || len(create) == 0 {
-		return err
 	}
-	resp, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
-		Manifest: bytes.Join(create, []byte("\n---\n")), Filename: "expose " + c.Args().First(),
-		Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
-	})
-	if err != nil {
-		return err
+	if len(create) > 0 {
+		resp, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
+			Manifest: bytes.Join(create, []byte("\n---\n")), Filename: "expose " + c.Args().First(),
+			Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
+		})
+		if err != nil {
+			return err
+		}
+		s.Warn(resp.GetWarnings())
+		results = append(results, resp.GetApplied()...)
 	}
-	s.Warn(resp.GetWarnings())
-	for _, applied := range resp.GetApplied() {
+	if e.version != 0 {
+		applied, err := e.patchIngress(s, c)
+		if err != nil {
+			return clierr.ForObject(err, e.newService != nil)
+		}
+		results = append(results, applied)
+	}
+	for _, applied := range results {
 		action := applied.GetAction()
-		if applied.GetObject().GetKind() == "service" {
+		if applied.GetObject().GetKind() == "service" && e.newService != nil {
 			action = "exposed"
 		}
 		s.PrintResult(c, applied.GetObject(), action+note)
@@ -253,7 +262,7 @@ func (e *exposure) write(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-func (e *exposure) patchIngress(s *cmdutil.Session, c *cli.Context, note string) error {
+func (e *exposure) patchIngress(s *cmdutil.Session, c *cli.Context) (*skeinv1.Applied, error) {
 	var issuer any // null removes the annotation
 	if value, ok := e.ingress.Metadata.Annotations[spec.AnnotationTLS]; ok {
 		issuer = value
@@ -263,13 +272,9 @@ func (e *exposure) patchIngress(s *cmdutil.Session, c *cli.Context, note string)
 		"spec":     map[string]any{"rules": e.ingress.Spec.Rules, "tls": e.ingress.Spec.TLS},
 	})
 	if err != nil {
-		return fmt.Errorf("encode patch: %w", err)
+		return nil, fmt.Errorf("encode patch: %w", err)
 	}
 	resp, err := listing.SendPatch(s, c, s.Cluster, &skeinv1.PatchRequest{Object: e.ingressRef(s.Cluster), MergePatch: patch, ExpectVersion: e.version})
-	if err != nil {
-		return err
-	}
 	s.Warn(resp.GetWarnings())
-	s.PrintResult(c, resp.GetApplied().GetObject(), resp.GetApplied().GetAction()+note)
-	return nil
+	return resp.GetApplied(), err
 }

@@ -22,6 +22,9 @@ func lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 		if dnsErr.IsNotFound {
 			return nil, nil
 		}
+		if dnsErr.IsTimeout {
+			return nil, errors.New("the DNS server did not respond in time")
+		}
 		return nil, errors.New(dnsErr.Err) // the rest repeats the name
 	}
 	for i := range addrs {

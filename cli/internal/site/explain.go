@@ -45,23 +45,34 @@ func Explain(ctx context.Context, s *cmdutil.Session, object string, req *skeinv
 		return nil, err
 	}
 	s.WarnStale(resp.GetAgeMs(), resp.GetNote())
-	e := newProber().explain(ctx, resp, s.Now())
+	e := newProber().explain(ctx, resp, s.Now(), sync.OnceValue(func() *skeinv1.CheckSitesResponse {
+		again, _ := checkSites(ctx, s, req) // it only adds a detail
+		return again
+	}))
 	e.Object = object
 	return e, ctx.Err()
 }
 
-func (p *prober) explain(ctx context.Context, resp *skeinv1.CheckSitesResponse, now time.Time) *Explanation {
+// explain completes the cluster's reports. recheck returns them as of after a request.
+func (p *prober) explain(ctx context.Context, resp *skeinv1.CheckSitesResponse, now time.Time, recheck func() *skeinv1.CheckSitesResponse) *Explanation {
 	checks := make([][]*skeinv1.SiteCheck, len(resp.GetSites()))
 	var wg sync.WaitGroup
 	for i, report := range resp.GetSites() {
-		wg.Go(func() { checks[i] = p.complete(ctx, resp, report) })
+		wg.Go(func() {
+			checks[i] = p.complete(ctx, resp, report)
+			last := len(checks[i]) - 1
+			if worst(report.GetChecks()).GetResult() < pending && last >= 0 && checks[i][last].GetAbout() == "request" &&
+				checks[i][last].GetResult() == problem {
+				checks[i] = withTraffic(checks[i], report.GetUrl(), recheck())
+			}
+		})
 	}
 	wg.Wait()
 	e := &Explanation{Findings: []Finding{}, states: map[string]string{}}
 	overall := worst(slices.Concat(checks...))
 	for i, report := range resp.GetSites() {
 		url, cause := report.GetUrl(), worst(checks[i])
-		if e.states[url] = state(url, cause); cause == overall {
+		if e.states[url] = summarize(url, checks[i]); cause == overall {
 			e.State, e.Result = e.states[url], resultName(cause)
 		}
 		for _, c := range checks[i] {
@@ -76,6 +87,33 @@ func (p *prober) explain(ctx context.Context, resp *skeinv1.CheckSitesResponse, 
 	return e
 }
 
+// withTraffic updates what the routers have observed, which explains a request that failed although
+// the configuration is correct. The request is the last of checks.
+func withTraffic(checks []*skeinv1.SiteCheck, url string, resp *skeinv1.CheckSitesResponse) []*skeinv1.SiteCheck {
+	for _, report := range resp.GetSites() {
+		for _, check := range report.GetChecks() {
+			if about := check.GetAbout(); report.GetUrl() == url && (about == "errors" || about == "redirects") {
+				check.Result = problem
+				checks = slices.DeleteFunc(checks, func(c *skeinv1.SiteCheck) bool { return c.GetAbout() == about })
+				checks = slices.Insert(checks, len(checks)-1, check)
+			}
+		}
+	}
+	return checks
+}
+
+// summarize is like state, but does not let a DNS problem hide one in the cluster.
+func summarize(url string, checks []*skeinv1.SiteCheck) string {
+	cause := worst(checks)
+	text := state(url, cause)
+	if cause.GetAbout() == "dns" {
+		if other := worst(checks[1:]); other.GetResult() == problem && other.GetAbout() != "request" {
+			text += " Also, " + other.GetSummary() + "."
+		}
+	}
+	return text
+}
+
 func resultName(c *skeinv1.SiteCheck) string {
 	return strings.ToLower(strings.TrimPrefix(c.GetResult().String(), "RESULT_"))
 }
@@ -88,7 +126,7 @@ func state(url string, cause *skeinv1.SiteCheck) string {
 	case pending:
 		return url + " is not ready yet: " + cause.GetSummary() + "."
 	case warning:
-		return url + " may not work for every client: " + cause.GetSummary() + "."
+		return url + " may have a problem: " + cause.GetSummary() + "."
 	}
 	return url + " works."
 }

@@ -111,7 +111,7 @@ func (p *prober) connect(ctx context.Context, r *resolution, port string) (open 
 		if errs[i] == nil || len(open) > 0 && !r.serves(addr) { // the DNS check reports those
 			continue
 		}
-		check := newCheck("request", problem, "this computer cannot connect to port %s of %s: %s", port, addr, reason(errs[i]))
+		check := newCheck("ports", problem, "this computer cannot connect to port %s of %s: %s", port, addr, reason(errs[i]))
 		if len(open) > 0 {
 			check.Result = warning
 		}
@@ -179,7 +179,7 @@ func (p *prober) request(ctx context.Context, report *skeinv1.SiteReport, u *url
 			"The last redirect was to " + resp.Header.Get("Location") + ".",
 			"A proxy in front of the cluster or the application may be treating HTTPS requests as plain HTTP.",
 		}
-		check.Hint = "run this command again: the router reports a proxy that it keeps redirecting"
+		check.Hint = `list the proxy's addresses with "skein router set --trusted-proxies CIDR", and make the application use X-Forwarded-Proto`
 		return check
 	}
 	if err != nil {
@@ -216,8 +216,10 @@ func (p *prober) checkTrust(check *skeinv1.SiteCheck, report *skeinv1.SiteReport
 	switch expected := isExpected(report, chain[0]); {
 	case err == nil:
 	case expected && report.GetLocalCa() && chain[0].VerifyHostname(report.GetHost()) == nil:
-		check.Details = append(check.Details, "This computer does not trust the cluster's local CA, so browsers show a warning.")
-		check.Hint = trustHint
+		if check.GetResult() == ok {
+			check.Details = append(check.Details, "This computer does not trust the cluster's local CA, so browsers show a warning.")
+			check.Hint = trustHint
+		}
 	case expected:
 		check.Result = max(check.GetResult(), warning)
 		check.Summary += ", but this computer does not trust the certificate: " + err.Error()

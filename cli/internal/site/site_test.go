@@ -83,10 +83,14 @@ func TestExplain(t *testing.T) {
 		{name: "one firewall", addrs: node1 + " " + node2, result: "warning", want: []string{"port 443 of 192.0.2.2: timed out"}},
 		{name: "loop", addrs: node1, path: "/loop", result: "problem", want: []string{"redirected in a loop"}},
 		{name: "other host", addrs: node1, path: "/away", result: "ok", want: []string{"It redirects to https://other.test/."}},
-		{name: "backend", addrs: node1, path: "/down", result: "problem", want: []string{"502 Bad Gateway"}},
+		{name: "backend", addrs: node1, path: "/down", result: "problem", want: []string{"does not work: refused.", "502 Bad Gateway"}},
 		{
 			name: "other server", addrs: gateway, change: func(r *skeinv1.SiteReport) { r.CertificateSha256 = []byte("other") },
 			result: "problem", want: []string{"not one of your nodes", "its certificate is not the cluster's"},
+		},
+		{
+			name: "two causes", change: func(r *skeinv1.SiteReport) { r.Checks = append(r.Checks, newCheck("rule", problem, "no rule")) },
+			result: "problem", want: []string{"the name does not resolve. Also, no rule."},
 		},
 		{
 			name: "hosts file", addrs: node1, change: func(r *skeinv1.SiteReport) { r.Acme, r.Resolved = true, []string{stranger} },
@@ -105,7 +109,9 @@ func TestExplain(t *testing.T) {
 			if tt.change != nil {
 				tt.change(report)
 			}
-			e := (&prober{lookup: resolvesTo(tt.addrs), dial: dial}).explain(t.Context(), clusterWith(report), time.Now())
+			e := (&prober{lookup: resolvesTo(tt.addrs), dial: dial}).explain(t.Context(), clusterWith(report), time.Now(), func() *skeinv1.CheckSitesResponse {
+				return clusterWith(&skeinv1.SiteReport{Url: "https://" + testHost + "/down", Checks: []*skeinv1.SiteCheck{newCheck("errors", warning, "refused")}})
+			})
 			for _, want := range tt.want {
 				if e.Result != tt.result || !strings.Contains(e.String(), want) {
 					t.Errorf("got %s, want %s and %q in:\n%s", e.Result, tt.result, want, e)
