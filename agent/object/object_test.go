@@ -262,7 +262,7 @@ func TestKindsOmitsInternal(t *testing.T) {
 			t.Errorf("%s is internal", k.Name)
 		}
 	}
-	if want := []string{"pods", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "services", "endpoints", "endpointslices", "networkpolicies", "addresspools", "poddisruptionbudgets", "horizontalpodautoscalers", "resourcequotas", "limitranges", "configmaps", "secrets", "persistentvolumeclaims", "persistentvolumes", "storageclasses", "priorityclasses", "serviceaccounts", "roles", "clusterroles", "rolebindings", "clusterrolebindings", "nodes", "namespaces", "events", "images"}; !slices.Equal(names, want) {
+	if want := []string{"pods", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "services", "endpoints", "endpointslices", "networkpolicies", "addresspools", "poddisruptionbudgets", "ingresses", "ingressclasses", "routers", "tlscertificates", "horizontalpodautoscalers", "resourcequotas", "limitranges", "configmaps", "secrets", "persistentvolumeclaims", "persistentvolumes", "storageclasses", "priorityclasses", "serviceaccounts", "roles", "clusterroles", "rolebindings", "clusterrolebindings", "nodes", "namespaces", "events", "images"}; !slices.Equal(names, want) {
 		t.Errorf("got %v", names)
 	}
 	if k, ok := KindNamed(KindAuthority); !ok || k.Plural != "authorities" {
@@ -273,7 +273,7 @@ func TestKindsOmitsInternal(t *testing.T) {
 func TestUnsupportedAcceptsAliases(t *testing.T) {
 	for word, want := range map[string]string{
 		"gtw": "Gateway", "crd": "CustomResourceDefinition",
-		"gateways.gateway": "Gateway", "ing": "Ingress",
+		"gateways.gateway": "Gateway", "httproutes": "HTTPRoute",
 	} {
 		msg, hint, ok := Unsupported(word)
 		if !ok || !strings.Contains(msg, "the kind "+want+" is") || hint == "" {

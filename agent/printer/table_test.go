@@ -391,6 +391,10 @@ func TestTables(t *testing.T) {
 		object.KindResourceQuota:       {quotaRow(t)},
 		object.KindLimitRange:          {rangeRow(t)},
 		object.KindEndpoints:           {writtenRow(t, objecttest.Endpoints)},
+		object.KindIngress:             {writtenRow(t, objecttest.Ingress)},
+		object.KindIngressClass:        {writtenRow(t, objecttest.IngressClass)},
+		object.KindTLSCertificate:      {certificateRow(t)},
+		object.KindRouter:              {writtenRow(t, objecttest.Router)},
 		object.KindAddressPool:         {writtenRow(t, objecttest.AddressPool)},
 		object.KindPodDisruptionBudget: {budgetRow(t)}, object.KindHorizontalPodAutoscaler: {autoscalerRow(t)},
 	}

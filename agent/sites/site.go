@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -195,10 +196,10 @@ func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*
 	}
 }
 
-// sameDefault reports whether two Ingresses have the same default backend.
+// sameDefault reports whether two Ingresses with rules handle other requests in the same way.
 func sameDefault(a, b *entry) bool {
-	x, y := a.ing.Spec.DefaultBackend.Service, b.ing.Spec.DefaultBackend.Service
-	return a.key.Namespace == b.key.Namespace && x != nil && y != nil && *x == *y && len(b.ing.Spec.Rules) > 0
+	return a.key.Namespace == b.key.Namespace && len(b.ing.Spec.Rules) > 0 &&
+		reflect.DeepEqual(a.ing.Spec.DefaultBackend, b.ing.Spec.DefaultBackend) && reflect.DeepEqual(a.settings, b.settings)
 }
 
 // appendRule adds a rule to a Site whose rules have a size, and returns the new size.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/route"
 )
@@ -70,7 +71,7 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 		return c
 	}
 	key := state.Key{Kind: object.KindSecret, Namespace: e.key.Namespace, Name: tls.SecretName}
-	s := r.checkSecret(key, h.Name)
+	s := r.checkSecret(key).forHost(h.Name)
 	if c.issuer != "" {
 		if s.missing {
 			return c
@@ -92,7 +93,7 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 	return c
 }
 
-// A checkedSecret is the state of a TLS Secret for one host.
+// A checkedSecret is the state of a TLS Secret.
 type checkedSecret struct {
 	missing  bool
 	leaf     *x509.Certificate // nil if it is unusable or was not checked
@@ -111,14 +112,23 @@ func (s *checkedSecret) replaceBecause(r *Resolver) string {
 	return ""
 }
 
-func (r *Resolver) checkSecret(key state.Key, host string) *checkedSecret {
-	memo := key
-	memo.Name += "/" + host
-	if s := r.checked[memo]; s != nil {
+// forHost adds a problem if the certificate does not cover a host.
+func (s *checkedSecret) forHost(host string) *checkedSecret {
+	if s.leaf == nil || host == route.AnyHost || slices.Contains(s.leaf.DNSNames, host) || s.leaf.VerifyHostname(host) == nil {
+		return s
+	}
+	names := kind.ClipTo(kind.OneLine(strings.Join(s.leaf.DNSNames, ", ")), 200)
+	message := fmt.Sprintf("%s does not cover %s: it is for %s", corev1.TLSCertKey, host, cmp.Or(names, "no DNS names"))
+	return &checkedSecret{leaf: s.leaf, problems: append(slices.Clone(s.problems), ingress.TLSProblem{Message: message})}
+}
+
+// checkSecret checks a Secret once for all hosts, because validating a large key is slow.
+func (r *Resolver) checkSecret(key state.Key) *checkedSecret {
+	if s := r.checked[key]; s != nil {
 		return s
 	}
 	s := &checkedSecret{}
-	r.checked[memo] = s
+	r.checked[key] = s
 	secret, pending := r.pending[key].(*corev1.Secret)
 	if !pending {
 		row, exists := r.store.Get(key)
@@ -131,11 +141,7 @@ func (r *Resolver) checkSecret(key state.Key, host string) *checkedSecret {
 			return s
 		}
 	}
-	var hosts []string
-	if host != route.AnyHost {
-		hosts = []string{host}
-	}
-	s.leaf, s.problems = ingress.CheckTLSSecret(secret.Data, hosts, r.now)
+	s.leaf, s.problems = ingress.CheckTLSSecret(secret.Data, nil, r.now)
 	return s
 }
 

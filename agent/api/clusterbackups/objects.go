@@ -9,6 +9,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -119,6 +121,8 @@ func (n *needs) add(obj object.Object) {
 		}
 	case *corev1.Service:
 		n.addressPools = n.addressPools || obj.Spec.Type == corev1.ServiceTypeLoadBalancer
+	case *networkingv1.Ingress:
+		n.keys[state.Key{Kind: object.KindIngressClass, Name: ingress.ClassName(obj)}] = true
 	case *rbacv1.RoleBinding:
 		n.keys[state.Key{Kind: obj.RoleRef.Kind, Name: obj.RoleRef.Name}] = true
 	case *rbacv1.ClusterRoleBinding:

@@ -180,7 +180,7 @@ func TestNotFoundHints(t *testing.T) {
 		"another namespace": {&skeinv1.ObjectRef{Kind: "deploy", Name: "web", Namespace: "shop"}, "there is one with -n default"},
 		"no similar name":   {&skeinv1.ObjectRef{Kind: "deploy", Name: "zebra"}, `list them with "skein get deployment"`},
 		"empty namespace":   {&skeinv1.ObjectRef{Kind: "pod", Name: "zebra", Namespace: "shop"}, `list them with "skein get pod -n shop"`},
-		"unsupported kind":  {&skeinv1.ObjectRef{Kind: "ingress", Name: "web"}, "use a Service of type NodePort for now"},
+		"unsupported kind":  {&skeinv1.ObjectRef{Kind: "httproute", Name: "web"}, "use an Ingress for now"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: c.ref})

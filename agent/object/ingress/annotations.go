@@ -283,5 +283,8 @@ func (p *annotationParser) parseSecretName(text string) (string, error) {
 	if len(validation.IsDNS1123Subdomain(name)) > 0 {
 		return "", errors.New("must be the name of a Secret")
 	}
+	if IsKeySecret(p.namespace, name) {
+		return "", errors.New("is reserved for the router")
+	}
 	return name, nil
 }

@@ -140,6 +140,8 @@ func validateIngress(p *schema.Problems, ing *networkingv1.Ingress) {
 		if strings.Contains(entry.SecretName, "/") {
 			p.Hint(path+".secretName", "copy the Secret to the Ingress's namespace",
 				"%q: must be the name of a Secret in the same namespace", schema.Clip(entry.SecretName))
+		} else if IsKeySecret(ing.Namespace, entry.SecretName) {
+			p.Add(path+".secretName", "%q: is reserved for the router", schema.Clip(entry.SecretName))
 		} else if entry.SecretName != "" {
 			p.Each(path+".secretName", entry.SecretName, validation.IsDNS1123Subdomain(entry.SecretName))
 		}

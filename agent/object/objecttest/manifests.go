@@ -147,6 +147,37 @@ spec:
   addresses: [192.0.2.50-59, 192.0.2.64/28]
 `
 
+// Ingress has one rule and its own certificate.
+const Ingress = `apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: shop}
+spec:
+  ingressClassName: nginx
+  tls: [{hosts: [shop.example.com], secretName: shop-tls}]
+  rules:
+  - host: shop.example.com
+    http:
+      paths:
+      - {path: /api, pathType: Prefix, backend: {service: {name: api, port: {number: 80}}}}
+`
+
+// IngressClass belongs to the router.
+const IngressClass = `apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: public}
+spec: {controller: skein.dev/router}
+`
+
+// Router trusts a proxy and shares a host.
+const Router = `apiVersion: skein.dev/v1
+kind: Router
+metadata: {name: default}
+spec:
+  trustedProxies: [192.0.2.0/24]
+  sharedHosts: [{host: shop.example.com, namespaces: [api, images]}]
+  acme: {email: ops@example.com}
+`
+
 // LimitRange sets limits for containers, Pods and claims.
 const LimitRange = `apiVersion: v1
 kind: LimitRange

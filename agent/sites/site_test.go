@@ -1,0 +1,156 @@
+package sites_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
+)
+
+func TestBrokenRulesAreIndependent(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/good", "x.test/"))
+	c.apply(ing("a/bad", "@use-regex: 'true'", "x.test/re(", "x.test/gone missing:80", "x.test/port web:81", "x.test/ok"))
+	c.apply(ing("a/auth", "x.test/admin", "@auth-type: basic", "@auth-secret: users"))
+	c.wantRules("x.test", "a/good:/", "a/bad:/gone!", "a/bad:/port!", "a/bad:/ok", "a/auth:/admin!", "a/bad:/re!")
+	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidPath, "missing closing )")
+	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidBackend, "service missing does not exist")
+	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidBackend, "no TCP port 81; it has 80 (http)")
+	c.wantIssue("a/auth", sites.Problem, sites.ReasonInvalidAuthSecret, "secret users")
+	if issues := c.resolver().Check(key("a/good")).Issues; len(issues) > 0 {
+		t.Errorf("issues of another Ingress: %v", issues)
+	}
+}
+
+func TestOlderRuleWins(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/z", "x.test/v1"))
+	c.apply(ing("a/a", "x.test/v1/", "x.test/v2"))
+	c.apply(ing("a/z", "x.test/v1", "x.test/v3"))
+	c.wantRules("x.test", "a/z:/v1", "a/z:/v3", "a/a:/v2")
+	c.wantIssue("a/a", sites.Problem, sites.ReasonPathConflict, "a/z")
+	c.wantIssue("a/z", sites.Info, sites.ReasonPathConflict, "a/a")
+}
+
+func TestWarningsIncludeAppliedObjects(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	warnings := c.apply(ing("a/i", "x.test/ rpc:9000", "@auth-type: basic", "@auth-secret: users"),
+		service("a", "rpc", "{port: 9000, appProtocol: kubernetes.io/h2c}"),
+		"{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: a}, stringData: {auth: 'a:b'}}")
+	if rule := c.site("x.test").Rules[0]; warnings != "" || rule.Problem != "" || rule.Options.Protocol != route.H2C {
+		t.Errorf("rule %+v, warnings %q", rule, warnings)
+	}
+}
+
+func TestAliasesAndRedirects(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("b/taken", "taken.test/"))
+	c.apply(ing("a/site", "x.test/", "@server-alias: 'y.test,own.test,taken.test'", "@from-to-www-redirect: 'true'", "@skein.dev/tls: auto"))
+	c.apply(ing("a/admin", "x.test/admin", "own.test/own"))
+	c.wantRules("y.test", "a/site:/", "a/admin:/admin")
+	c.wantRules("own.test", "a/admin:/own")
+	c.wantRules("taken.test", "b/taken:/")
+	www := c.site("www.x.test")
+	if got := *www.Rules[0].Options.Redirect; got != (route.Redirect{URL: "https://x.test", Code: 308, KeepURI: true}) || www.Issuer == "" {
+		t.Errorf("redirect %+v, issuer %q", got, www.Issuer)
+	}
+	c.apply(ing("c/thief", "x.test/", "@server-alias: copy.test"))
+	c.wantRules("copy.test")
+}
+
+func TestSiteSizeIsBounded(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/first", "x.test/"))
+	parts := []string{"@allowlist-source-range: '" + strings.Repeat("192.168.100.0/24,", 1000) + "'"}
+	for i := range 100 {
+		parts = append(parts, fmt.Sprint("x.test/", i))
+	}
+	c.apply(ing("a/large", parts...))
+	spec := c.site("x.test")
+	body, _ := json.Marshal(spec)
+	if len(body) > 768<<10 || len(spec.Rules) != 101 || spec.Rules[0].Problem != "" || spec.Rules[100].Problem == "" {
+		t.Errorf("%d bytes and %d rules", len(body), len(spec.Rules))
+	}
+	c.wantIssue("a/large", sites.Problem, sites.ReasonTooManyRules, "512 KiB")
+}
+
+func class(name, controller string, isDefault bool) string {
+	return fmt.Sprintf("{apiVersion: networking.k8s.io/v1, kind: IngressClass, spec: {controller: %s}, "+
+		"metadata: {name: %s, annotations: {ingressclass.kubernetes.io/is-default-class: '%v'}}}", controller, name, isDefault)
+}
+
+func TestClasses(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/nginx", "x.test/", "@kubernetes.io/ingress.class: nginx"), ing("a/plain", "x.test/plain"))
+	if warnings := c.apply(ing("a/own", "x.test/own", "+ingressClassName: own")); !strings.Contains(warnings, ingress.Controller) {
+		t.Errorf("unknown class: warnings %q", warnings)
+	}
+	c.wantRules("x.test", "a/nginx:/", "a/plain:/plain")
+	if warnings := c.apply(class("nginx", "k8s.io/ingress-nginx", true), class("own", ingress.Controller, false)); !strings.Contains(warnings, "a/nginx") {
+		t.Errorf("foreign class: warnings %q", warnings)
+	}
+	for range 2 { // the second apply must keep the default
+		c.apply(ing("a/new", "x.test/new"))
+		c.wantRules("x.test", "a/plain:/plain", "a/own:/own")
+		c.wantIssue("a/new", sites.Note, sites.ReasonOtherController, "k8s.io/ingress-nginx")
+	}
+	c.apply(ing("a/named", "y.test/", "+ingressClassName: nginx"))
+	c.apply(ing("a/named", "y.test/"))
+	c.wantRules("y.test", "a/named:/")
+}
+
+func TestUnsupportedRestrictionFailsClosed(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	text := ing("a/guarded", "x.test/admin", "@auth-url: 'https://auth.test'", "+ingressClassName: nginx")
+	if _, err := c.try(text); err == nil || !strings.Contains(err.Error(), "t.yaml:1") || !strings.Contains(err.Error(), "auth-url") {
+		t.Errorf("apply: %v", err)
+	}
+	c.apply(ing("a/open", "x.test/"), class("nginx", "k8s.io/ingress-nginx", false), text)
+	c.delete(state.Key{Kind: object.KindIngressClass, Name: "nginx"})
+	c.wantRules("x.test", "a/open:/", "a/guarded:/admin!")
+	c.wantIssue("a/guarded", sites.Problem, sites.ReasonInvalidAnnotation, "auth-url")
+
+	c.delete(key("a/guarded"))
+	lenient, _, _, err := manifest.ParseSupported("t.yaml", []byte(text), nil, "")
+	if err == nil {
+		_, err = c.api.Apply(t.Context(), store.Writer{}, lenient, store.ApplyOptions{})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.wantRules("x.test", "a/open:/", "a/guarded:/admin!")
+}
+
+func TestSkipUnavailable(t *testing.T) {
+	t.Parallel()
+	list, err := manifest.Parse("t.yaml", []byte(ing("a/i", "/")+"\n---\n"+class("a", "a.test/b", false)+"\n---\n"+service("a", "s", "{port: 80}")), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		format uint32
+		denied error
+		kept   int
+	}{{ingress.Format, nil, 3}, {ingress.Format, errors.New("not an administrator"), 2}, {ingress.Format - 1, nil, 1}} {
+		api := store.New(store.Config{Log: newCluster(t), Format: func() uint32 { return tt.format }})
+		if kept, skipped := api.SkipUnavailable(store.Writer{Denied: tt.denied}, list); len(kept) != tt.kept || len(skipped) != 3-tt.kept {
+			t.Errorf("%+v: kept %d, skipped %q", tt, len(kept), skipped)
+		}
+	}
+}

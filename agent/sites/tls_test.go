@@ -1,0 +1,94 @@
+package sites_test
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"math/big"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/ingress"
+)
+
+// tlsSecret returns a Secret with a certificate for *.x.test that is valid for 90 days.
+func (c *cluster) tlsSecret(ns, name string, age time.Duration) string {
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	start := c.now.Add(-age)
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"*.x.test"}, NotBefore: start, NotAfter: start.AddDate(0, 0, 90)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	keyDER, _ := x509.MarshalPKCS8PrivateKey(key)
+	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {namespace: %s, name: %s}, stringData: {tls.crt: %q, tls.key: %q}}", ns, name,
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
+}
+
+func TestCertificateChoice(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(c.tlsSecret("a", "good", time.Hour), c.tlsSecret("a", "old", 85*24*time.Hour), c.tlsSecret("b", "theirs", time.Hour),
+		"{apiVersion: v1, kind: Secret, metadata: {namespace: a, name: empty}}")
+	const certManager = "@cert-manager.io/cluster-issuer: prod"
+	for name, tt := range map[string]struct {
+		parts   []string
+		secret  string
+		issuer  ingress.Issuer
+		warning string
+	}{
+		"plain":           {},
+		"annotation":      {parts: []string{"@skein.dev/tls: local"}, issuer: ingress.IssuerLocal},
+		"no-secret-name":  {parts: []string{"+tls: [{hosts: ['*.x.test']}]"}, issuer: ingress.IssuerAuto},
+		"disabled":        {parts: []string{"+tls: [{hosts: ['*.x.test']}]", "@skein.dev/tls: 'off'", certManager}},
+		"secret":          {parts: []string{"+tls: [{secretName: good}]", certManager}, secret: "a/good"},
+		"to-be-issued":    {parts: []string{"+tls: [{secretName: absent}]", certManager}, issuer: ingress.IssuerAuto},
+		"about-to-expire": {parts: []string{"+tls: [{secretName: old}]", certManager}, issuer: ingress.IssuerAuto, warning: "expires soon"},
+		"elsewhere":       {parts: []string{"+tls: [{secretName: theirs}]"}, secret: "a/theirs", warning: "there is one in namespace b"},
+		"no-key":          {parts: []string{"+tls: [{secretName: empty}]"}, secret: "a/empty", warning: "secret empty has a problem: tls."},
+		"other-host":      {parts: []string{"+tls: [{hosts: [z.test], secretName: good}]"}, warning: "z.test is ignored"},
+	} {
+		host := name + ".x.test"
+		warnings := c.apply(ing("a/"+name, append(tt.parts, host+"/")...))
+		spec := c.site(host)
+		if spec.Secret != tt.secret || spec.Issuer != tt.issuer || !strings.Contains(warnings, tt.warning) || tt.warning == "" && warnings != "" {
+			t.Errorf("%s: secret %q, issuer %q, warnings %q", name, spec.Secret, spec.Issuer, warnings)
+		}
+		if rule := spec.Rules[0]; rule.Problem != "" || rule.Options.RedirectToHTTPS != (tt.secret != "" || tt.issuer != "") {
+			t.Errorf("%s: rule %+v", name, rule)
+		}
+	}
+}
+
+func TestBrokenSecretDoesNotReplaceCertificate(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/typo", "w.x.test/a", "+tls: [{secretName: typo}]"))
+	c.apply(c.tlsSecret("a", "good", time.Hour), ing("a/good", "w.x.test/b", "+tls: [{secretName: good}]"))
+	if got := c.site("w.x.test").Secret; got != "a/good" {
+		t.Errorf("got secret %q", got)
+	}
+}
+
+func TestTLSHostWithoutOwnRule(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/any", "/", "+tls: [{hosts: [w.x.test]}]"))
+	c.wantRules("w.x.test", "a/any:/")
+	if named, other := c.site("w.x.test"), c.site(""); named.Issuer == "" || other.Issuer != "" || other.Rules[0].Options.RedirectToHTTPS {
+		t.Errorf("got %+v and %+v", named, other)
+	}
+}
+
+func TestCertificateForAnotherName(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	warnings := c.apply(c.tlsSecret("a", "good", time.Hour), ing("a/i", "*.x.test/", "w.x.test/", "y.test/", "+tls: [{secretName: good}]"))
+	if strings.Count(warnings, "\n") != 1 || !strings.Contains(warnings, "does not cover y.test: it is for *.x.test") {
+		t.Errorf("warnings: %q", warnings)
+	}
+}
