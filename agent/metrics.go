@@ -25,6 +25,7 @@ func (a *Agent) pages() []api.Page {
 			return dataPlaneReport{DataPlane: a.dataplane}.Traffic(ctx)
 		},
 		SelfTest: a.selfTest.metrics,
+		Sealer:   a.cluster.VoterKeys(),
 		Volumes: func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error) {
 			assignment, err := object.VolumeAssignmentOf(a.replica.Store(), a.cfg.Name)
 			return assignment, a.node.LastVolumeUsage(), err

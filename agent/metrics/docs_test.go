@@ -60,7 +60,7 @@ var sections = []struct {
 	{"HorizontalPodAutoscalers", kubeStateMetrics, &autoscalerFamilies},
 	{"Volume backups", "Served at `/metrics/cluster` for claims that are\n[backed up to a bucket](storage.md#backups-to-a-bucket).", &backupFamilies},
 	{"Cluster backups", "Served at `/metrics/cluster` for each [backup schedule](storage.md#schedules).", &backupScheduleFamilies},
-	{"Certificates", "Served at `/metrics/cluster` for each [automatic certificate](ingress.md#certificates) that is in use. The default certificate has the host `*`.", &certificateFamilies},
+	{"Certificates", "Served at `/metrics/cluster` for each [certificate](ingress.md#certificates) that is in use. The issuer is `acme`, `local`, or `secret` for your own. The default certificate has the host `*`.", &certificateFamilies},
 	{"Control plane", "Served at `/metrics/cluster`.", &controlFamilies},
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/procfs"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -65,6 +66,8 @@ type Config struct {
 	Version   string
 	Consensus Consensus
 	Peers     func() []Peer
+	// Sealer decrypts the Secrets with the certificates of Ingresses. If nil, they are not reported.
+	Sealer object.Sealer
 	// Controllers returns this node's controllers while it is the leader.
 	Controllers func() []Controller
 	// Pods returns this node's Pods, and Samples the usage of their containers.
@@ -143,7 +146,7 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
 func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
-	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, certificates{s.cfg.Consensus.Store()}, &control{cfg: s.cfg}), nil
+	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, certificates{s.cfg.Consensus.Store(), s.cfg.Sealer}, &control{cfg: s.cfg}), nil
 }
 
 // gather collects the sources into a sink and returns a registry for one scrape.

@@ -157,7 +157,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The certificate for {{ $labels.host }} expires soon
-      description: '"skein status" shows why it was not renewed.'
+      description: '"skein status" shows why it was not renewed. If the issuer is "secret", replace it yourself.'
   - alert: SkeinClusterBackupFailed
     # A failed backup is retried after 1, 2, 4 and 8 minutes.
     expr: skein_cluster_backup_failed == 1
