@@ -264,7 +264,8 @@ func (w *world) cert(host string) *ingress.TLSCertificate {
 func (w *world) served(host string) *x509.Certificate {
 	w.T.Helper()
 	namespace, name, _ := strings.Cut(w.cert(host).Status.Secret, "/")
-	secret, err := object.OpenSecret(leadertest.MustGet(w.World, state.Key{Kind: object.KindSecret, Namespace: namespace, Name: name}), leadertest.Sealer{})
+	row := leadertest.MustGet(w.World, state.Key{Kind: object.KindSecret, Namespace: namespace, Name: name})
+	secret, err := object.OpenSecret(row, leadertest.Sealer{})
 	if err != nil {
 		w.T.Fatal(err)
 	}

@@ -157,7 +157,9 @@ func (w *worker) read() (*ingress.TLSCertificate, uint64, error) {
 
 // update changes the TLSCertificate and returns it with its version. If data is not nil, the same
 // transaction writes it to the Secret. change may be called more than once.
-func (w *worker) update(ctx context.Context, data map[string][]byte, change func(*ingress.TLSCertificate)) (c *ingress.TLSCertificate, version uint64, err error) {
+func (w *worker) update(
+	ctx context.Context, data map[string][]byte, change func(*ingress.TLSCertificate),
+) (c *ingress.TLSCertificate, version uint64, err error) {
 	index, err := w.commit(ctx, func() (ops []*logv1.Op, err error) {
 		if c, version, err = w.read(); err != nil {
 			return nil, err
