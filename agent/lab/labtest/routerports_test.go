@@ -20,7 +20,7 @@ const (
 	portsClient = "10.213.0.240"
 )
 
-var labAddresses = []string{"10.213.0.2", "10.213.0.3", "10.213.0.4"}
+var labAddresses = []string{"10.213.0.1", "10.213.0.2", "10.213.0.3"}
 
 // statusAt returns the status of a GET request, or 0 if there is no response within two seconds.
 func statusAt(from place.Place, addr string) int {
