@@ -29,6 +29,7 @@ type backendFeed struct {
 	watched      map[state.Key]map[string]*watchedBackend // by Service and backend key
 	dirty        map[state.Key]bool                       // Services to recompute
 	changed      notify.Signal
+	version      uint64               // see BackendsVersion
 	suspectSince map[string]time.Time // by node
 	recheck      *time.Timer          // set while a suspicion has yet to reach suspectDownAfter
 }
@@ -51,6 +52,28 @@ func newBackendFeed() backendFeed {
 
 // Initialized returns a channel that is closed once the network has been programmed.
 func (t *DataPlane) Initialized() <-chan struct{} { return t.ready }
+
+// BackendsVersion returns the log index of the last change to a Service or its endpoints.
+func (t *DataPlane) BackendsVersion() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.backends.version
+}
+
+// observe records the changes in a batch for BackendsVersion.
+func (f *backendFeed) observe(b state.Batch) {
+	relevant := func(key state.Key) bool {
+		return key.Kind == object.KindService || key.Kind == object.KindEndpointSlice
+	}
+	for _, row := range b.Puts {
+		if relevant(row.Key) {
+			f.version = max(f.version, row.Version)
+		}
+	}
+	if slices.ContainsFunc(b.Deletes, relevant) {
+		f.version = b.Index
+	}
+}
 
 // CaughtUp reports whether every object in the local state has been applied. It scans them all.
 func (t *DataPlane) CaughtUp() bool {

@@ -52,6 +52,8 @@ func TestBackendFollowsEndpoints(t *testing.T) {
 		w.expectBackend("its replacement is ready", "[10.64.1.1:8080] down []")
 		w.remove(web())
 		w.expectBackend("the Service is deleted", "[] down []")
+		w.put(testNode("n2", "192.0.2.2", "10.64.1.0/24"))
+		w.eventually("version", w.index-1, func() any { return w.dp.BackendsVersion() })
 		w.dp.Backends(nil, []string{webBackend})
 		w.put(web())
 		w.expectBackend("no longer watched", "unchanged")

@@ -301,6 +301,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 	}
 	t.queueFlush(diff.removed...)
 	t.index = b.Index
+	t.backends.observe(b)
 	if !t.initialized {
 		t.initialize(ctx)
 		return

@@ -39,6 +39,8 @@ type Endpoints interface {
 	// watched backends that are new or have changed since the previous call.
 	Backends(add, drop []string) map[string]*router.Backend
 	BackendsChanged() <-chan struct{}
+	// BackendsVersion returns the log index of the last change to a Service or its endpoints.
+	BackendsVersion() uint64
 }
 
 // Config configures a Routing. All fields are required.
@@ -66,7 +68,10 @@ type Routing struct {
 	wake             notify.Signal
 	unsaved          notify.Signal
 	conditionChanged notify.Signal
-	wasBehind        bool // takeOver had to wait; used only by Run
+
+	// These fields belong to Run.
+	wasBehind bool   // takeOver had to wait
+	changedAt uint64 // log index of the last change to the table's objects
 
 	mu            sync.Mutex
 	table         *table
@@ -119,9 +124,16 @@ func (r *Routing) Run(ctx context.Context) error {
 		processChanged, networkChanged := r.cfg.Process.Changed(), r.cfg.Network.Changed()
 		index := r.cfg.Store.Index() // before the update, which then includes it
 		r.mu.Lock()
-		r.table.apply(mirror.Update())
+		removed, put := mirror.Update()
+		r.table.apply(removed, put)
 		active, synced := len(r.table.sites) > 0, r.secretsSynced
 		r.mu.Unlock()
+		for _, row := range put {
+			r.changedAt = max(r.changedAt, row.Version)
+		}
+		if len(removed) > 0 {
+			r.changedAt = r.cfg.Store.Index()
+		}
 		if active {
 			secrets.start(ctx)
 		} else {
@@ -207,7 +219,7 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 
 	var err error
 	if update != nil {
-		update.Version = router.Version{StoreID: r.cfg.Store.StoreID(), Index: r.cfg.Store.Index()}
+		update.Version = r.version()
 		err = r.cfg.Process.Apply(ctx, update)
 	}
 	if ctx.Err() != nil {
@@ -235,6 +247,13 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 	close(r.passed)
 	r.passed = make(chan struct{})
 	return err == nil
+}
+
+// version returns the oldest local state that yields the current configuration. The store's own
+// index would be too high, because it also advances without changes, and is not saved then.
+func (r *Routing) version() router.Version {
+	index := max(r.changedAt, r.cfg.Endpoints.BackendsVersion())
+	return router.Version{StoreID: r.cfg.Store.StoreID(), Index: min(index, r.cfg.Store.Index())} // a new store may restart its indexes
 }
 
 // secretsIndex returns the log index up to which the Secrets are current. The caller holds mu.

@@ -171,6 +171,15 @@ func TestStaleAgentLeavesRouterAlone(t *testing.T) {
 	})
 }
 
+func TestVersionIgnoresUnrelatedCommits(t *testing.T) {
+	withWorld(t, func(w *world) {
+		w.put(newSite("a.test", "web"))
+		w.commit()
+		w.setEndpoint("shop/web:80", "10.64.0.1:8080")
+		w.expect("version", w.config().Version.Index, "1")
+	})
+}
+
 func TestConditionSurvivesRestart(t *testing.T) {
 	withWorld(t, func(w *world) {
 		w.put(newSite("a.test", "web"))

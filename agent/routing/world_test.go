@@ -130,6 +130,8 @@ func (w *world) Plan(ingress.RouterSpec) Plan     { return Plan{Listeners: []pro
 func (w *world) Changed() <-chan struct{}         { return nil }
 func (w *world) BackendsChanged() <-chan struct{} { return w.changed }
 
+func (w *world) BackendsVersion() uint64 { return 0 }
+
 func (w *world) CaughtUp() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
