@@ -154,7 +154,7 @@ begin() {
 	artifacts=$(address artifacts)
 	build_artifact n1 hello 'print "hello"'
 	[[ $(from n2 get "$web/artifacts/$digest" | sha256sum) == "$digest  -" ]] || fail "the artifact does not match its digest"
-	note "The web server returns the artifact with sha256 ${digest:0:12}…"
+	note "$web returns the artifact with sha256 ${digest:0:12}…"
 }
 
 restarted() { [[ $(skein get pods -l app=build -o json | jq '[.items[].status.containerStatuses[].restartCount] | add') == 1 ]]; }
@@ -245,10 +245,11 @@ leader_fails() {
 	show skein get pods -o wide
 }
 
-# explains runs "skein explain $1" and checks that the output contains $2.
+# explains runs "skein explain $1" and checks that the output contains $2. The remaining arguments
+# are a prefix for the command.
 explains() {
 	local text
-	text=$(skein explain "$1")
+	text=$("${@:3}" bin/skein explain "$1")
 	printf '\n$ skein explain %s\n%s\n' "$1" "$text"
 	[[ $text == *"$2"* ]] || fail "the explanation of $1 does not contain: $2"
 }
@@ -258,6 +259,8 @@ what_happened() {
 	show skein describe deploy/artifacts
 	explains deploy/artifacts "was rolled back"
 	explains "pod/$(pods build | awk '{ print $1 }')" "moved here from"
+	# Ask from a node, because another lab or program may have the host's port 443.
+	SKEIN_SOCKET=/run/skein/lab/demo/$(leader)/skein.sock explains "$web" "responded with 200" skeind lab exec "$(leader)" --name demo --
 }
 
 begin
