@@ -5,6 +5,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -25,6 +26,9 @@ func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 // summarizeIngresses adds the most severe issue of each Ingress to o.
 func (dg *Diagnoser) summarizeIngresses(o *Overview) error {
 	r, sources := dg.siteResolver(), dg.newPodSources()
+	if problem := routernet.AddressProblem(dg.Cfg.Consensus.Store()); problem != "" {
+		o.Problems = append(o.Problems, problem)
+	}
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindIngress, "", "") {
 		report := r.Diagnose(row.Key)
 		if err := sources.summarizeBackends(o, row.Key, &report); err != nil {

@@ -63,14 +63,16 @@ type routerSet struct {
 	nodes []*nodeRouter
 	// pool is the router's address from an AddressPool, if it has one, and holder is the node that
 	// announces it.
-	pool    netip.Addr
-	holder  string
-	trusted []string // the Router's trustedProxies
+	pool        netip.Addr
+	holder      string
+	poolProblem string   // why it has no holder, unless it is about to get one
+	trusted     []string // the Router's trustedProxies
 }
 
 func (dg *Diagnoser) queryRouters(ctx context.Context, req *skeinv1.RouterStatusRequest) (*routerSet, error) {
 	set := &routerSet{}
 	set.pool, set.holder = routernet.Address(dg.Cfg.Consensus.Store())
+	set.poolProblem = routernet.AddressProblem(dg.Cfg.Consensus.Store())
 	if settings, _ := getObject[ingress.Router](dg, state.Key{Kind: object.KindRouter, Name: ingress.RouterName}); settings != nil {
 		set.trusted = settings.Spec.TrustedProxies
 	}
@@ -179,6 +181,10 @@ func (s *routerSet) addresses() (serving []string, nodes map[string]string) {
 	return serving, nodes
 }
 
+func (r *nodeRouter) starting() bool {
+	return r.status != nil && (r.status.GetReason() == "" || r.status.GetReason() == core.ReasonRouterStarting)
+}
+
 func (r *nodeRouter) listens(tls bool) bool {
 	return r.status.GetPid() != 0 && slices.ContainsFunc(r.status.GetListeners(), func(l *skeinv1.RouterListener) bool {
 		addr, _ := netip.ParseAddrPort(l.GetAddress()) // an invalid address is not IPv4
@@ -187,14 +193,14 @@ func (r *nodeRouter) listens(tls bool) bool {
 }
 
 // checkPorts checks that the routers listen on the port of a target and have its configuration.
-func (s *routerSet) checkPorts(t *siteTarget) {
+func (s *routerSet) checkPorts(t *siteTarget, thorough bool) { //nolint:revive // as in the request
 	var serving, waiting, messages []string
 	nodesBy := map[string][]string{}
 	for _, r := range s.entrances() {
 		message := r.failure
 		switch reason := r.status.GetReason(); {
 		case r.status == nil:
-		case reason == "", reason == core.ReasonRouterStarting, r.listens(t.tls) && r.status.GetIndex() < t.version:
+		case r.starting(), r.listens(t.tls) && r.status.GetIndex() < t.version:
 			waiting = append(waiting, r.node.Name)
 		case reason != core.ReasonRouterServing:
 			message = r.status.GetMessage()
@@ -219,7 +225,11 @@ func (s *routerSet) checkPorts(t *siteTarget) {
 	case len(messages) > 0:
 		result = checkProblem
 	case s.pool.IsValid():
-		t.add("ports", checkPending, "no node announces the router's address %s", s.pool).Hint = `run "skein describe addresspools"`
+		check := t.add("ports", checkPending, "%s", cmp.Or(s.poolProblem, "no node announces the router's address "+s.pool.String()+" yet"))
+		started := !slices.ContainsFunc(s.nodes, func(r *nodeRouter) bool { return r.starting() })
+		if s.poolProblem != "" && started && thorough { // a caller that waits may only be early
+			check.Result, check.Hint = checkProblem, `"skein router set --address ''" moves the router back to the nodes' addresses`
+		}
 	default:
 		check := t.add("ports", checkProblem, "every node has the label %s", corev1.LabelNodeExcludeBalancers)
 		check.Hint = fmt.Sprintf(`run "skein label node NAME %s-"`, corev1.LabelNodeExcludeBalancers)

@@ -225,7 +225,7 @@ func (c *siteChecker) check(t *siteTarget) error {
 		// The ports come first in the report, but their check needs the versions of the other rows.
 		others := t.Checks
 		t.Checks = nil
-		c.routers.checkPorts(t)
+		c.routers.checkPorts(t, c.thorough)
 		t.Checks = append(t.Checks, others...)
 	}
 	return nil

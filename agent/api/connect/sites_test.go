@@ -135,6 +135,12 @@ func TestCheckSites(t *testing.T) {
 			want: "PROBLEM certificate: the certificate expired",
 		},
 		{name: "router lags", target: url, change: func(w *siteWorld) { w.router.Index = 1 }, want: "PENDING ports: waiting for the router on n1"},
+		{
+			name: "pool address", target: url, want: "PROBLEM ports: no site is reachable at the router's address 192.0.2.50",
+			change: func(w *siteWorld) {
+				w.Put(&ingress.Router{ObjectMeta: metav1.ObjectMeta{Name: ingress.RouterName, UID: "r"}, Spec: ingress.RouterSpec{Address: "192.0.2.50"}})
+			},
+		},
 		{name: "port taken", target: url, change: port80Only, want: "PROBLEM ports: on n1, nginx uses port 443"},
 		{name: "other port taken", target: "http://shop.test/app", change: port80Only, want: "WARNING ports"},
 		{

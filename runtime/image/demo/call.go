@@ -24,10 +24,11 @@ const (
 
 // newClient returns a client that opens a new connection for each request. A Service therefore
 // picks a current Pod every time, and no request waits on a connection to a node that is down.
+// HTTPS connections are reused, because they lead to the router, which picks a Pod per request.
 // limit is the timeout for one complete response.
 func newClient(limit time.Duration) *http.Client {
 	dialer := &net.Dialer{Timeout: limit / 2} // a lost SYN is retransmitted after a second
-	return &http.Client{Timeout: limit, Transport: &http.Transport{
+	plain := &http.Transport{
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			if host, port, _ := net.SplitHostPort(address); strings.HasSuffix(host, ".localhost") { // as browsers do
 				address = net.JoinHostPort("127.0.0.1", port)
@@ -35,7 +36,9 @@ func newClient(limit time.Duration) *http.Client {
 			return dialer.DialContext(ctx, network, address)
 		},
 		DisableKeepAlives: true,
-	}}
+	}
+	plain.RegisterProtocol("https", &http.Transport{DialContext: plain.DialContext, ForceAttemptHTTP2: true})
+	return &http.Client{Timeout: limit, Transport: plain}
 }
 
 // reply is a fully read response.
