@@ -60,7 +60,7 @@ spec:
 
 func TestWebSocketsSurviveChangesCrashAndUpgrade(t *testing.T) {
 	const (
-		node, addr = "n1", "10.213.0.2:80"
+		node, addr = "n1", "10.213.0.1:80"
 		sockets    = 1000
 		changes    = 1000
 	)
@@ -133,8 +133,11 @@ func TestWebSocketsSurviveChangesCrashAndUpgrade(t *testing.T) {
 		echo("killing the process in " + file)
 		l.lab("start", node)
 		l.await(recoveryTimeout, "a new agent", func() string {
-			if got := l.agentPID(node); got == agent || got == 0 || l.try("router", "logs", "--node", node).code != 0 {
-				return "it is not responding"
+			if got := l.agentPID(node); got == agent || got == 0 {
+				return "no new process"
+			}
+			if got := l.try("router", "logs", "--node", node); got.code != 0 {
+				return got.err
 			}
 			return ""
 		})
@@ -178,7 +181,8 @@ func TestWebSocketsSurviveChangesCrashAndUpgrade(t *testing.T) {
 			t.Errorf("%d of %d requests failed: %v", tr.failed, tr.ok+tr.failed, tr.failures)
 		}
 	}
-	contains(l, "router logs", l.skein("router", "logs"), "n1 | ", "n2 | ")
+	nonVoter := filepath.Join(l.dir, "n2", "skein.sock")
+	contains(l, "router logs", l.skein("--socket", nonVoter, "router", "logs"), "n1 | ", "n2 | ")
 
 	l.lab("kill", "n2")
 	l.awaitRouters("n2", 0)

@@ -64,6 +64,20 @@ func startRestricted(cmd *exec.Cmd) error {
 	return <-result
 }
 
+// closeInherited closes the descriptors that were passed to the agent by whatever started it. Those
+// that this process has opened are marked close-on-exec.
+func closeInherited() error {
+	entries, err := os.ReadDir("/proc/self/fd")
+	for _, e := range entries {
+		fd, _ := strconv.Atoi(e.Name())
+		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0) //nolint:gosec // descriptors are not negative
+		if err == nil && fd > unix.Stderr && flags&unix.FD_CLOEXEC == 0 {
+			unix.Close(fd)
+		}
+	}
+	return err
+}
+
 // tune sets this process's name, cgroup and resource limits. The router also works without them.
 func tune(cgroup string, log *slog.Logger) {
 	if err := os.WriteFile("/proc/self/comm", []byte(processName), 0); err != nil {

@@ -316,6 +316,9 @@ func TestRouterIsUnprivileged(t *testing.T) {
 	n := newNode(t)
 	parent := fmt.Sprintf("/skein-router-test-%d", os.Getpid())
 	t.Cleanup(func() { removeCgroup(parent) })
+	inherited, err := syscall.Open("/", syscall.O_RDONLY, 0)
+	n.must(err)
+	defer syscall.Close(inherited)
 	s, _ := n.supervise(Config{Program: n.newBinary(), CgroupParent: parent})
 	t.Cleanup(func() { s.Stop(context.Background()) })
 	pid := n.serve(s, 0).PID

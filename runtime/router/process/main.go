@@ -85,6 +85,9 @@ func run(build, cgroup string) error {
 	if err != nil {
 		return fmt.Errorf("open the connection to the agent: %w", err)
 	}
+	if err := closeInherited(); err != nil {
+		return err
+	}
 	routerLog, err := openLog(".", RouterLog)
 	if err != nil {
 		return err
