@@ -24,7 +24,7 @@ func TestFirstNamespaceOwnsHost(t *testing.T) {
 	}
 	c.wantRules("x.test", "b/first:/")
 	c.wantRules("other.test", "a/old:/")
-	c.wantIssue("a/old", sites.Problem, sites.ReasonHostConflict, "sharedHosts")
+	c.wantIssue("a/old", sites.Problem, sites.ReasonHostConflict, "skein router share x.test a")
 	c.wantIssue("b/first", sites.Info, sites.ReasonHostConflict, "a/old")
 
 	c.apply(ing("b/second", "x.test/2"))

@@ -85,7 +85,12 @@ func (r *Resolver) resolve(host string) *resolution {
 func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 	var rival *entry
 	for _, e := range o.claimants {
-		const remedy = `use another host, or ask an administrator to add it to the Router's sharedHosts`
+		remedy := fmt.Sprintf(`use another host, or ask an administrator to run "skein router share %s %s"`, host, e.key.Namespace)
+		if host == route.AnyHost {
+			remedy = `give its rules a host, or ask an administrator to add host "" to the Router's sharedHosts`
+		} else if strings.HasPrefix(host, "*") { // keep the shell from expanding it
+			remedy = strings.Replace(remedy, host, "'"+host+"'", 1)
+		}
 		switch {
 		case o.admitted[e.key.Namespace]:
 			admitted = append(admitted, e)

@@ -107,6 +107,12 @@ func (s *Store) warnIngresses(set *applySet) {
 // ingressWarnings returns the warnings for each of the objects that are about to be written.
 func (s *Store) ingressWarnings(objects ...object.Object) [][]string {
 	out := make([][]string, len(objects))
+	newPolicy := map[string]bool{} // by namespace
+	for _, obj := range objects {
+		if _, ok := obj.(*networkingv1.NetworkPolicy); ok {
+			newPolicy[obj.GetNamespace()] = true
+		}
+	}
 	var r *sites.Resolver
 	for i, obj := range objects {
 		key := object.KeyOf(obj)
@@ -120,7 +126,11 @@ func (s *Store) ingressWarnings(objects ...object.Object) [][]string {
 			out[i] = s.classWarnings(r, class)
 			continue
 		}
-		for _, issue := range r.Diagnose(key).Issues {
+		check := r.Diagnose
+		if newPolicy[key.Namespace] { // it is not resolved yet, and may admit the router
+			check = r.Check
+		}
+		for _, issue := range check(key).Issues {
 			out[i] = append(out[i], "ingress/"+key.Name+": "+issue.Message)
 		}
 	}
