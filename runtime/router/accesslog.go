@@ -1,19 +1,12 @@
 package router
 
 import (
-	"context"
 	"encoding/json"
-	"io"
-	"log/slog"
 	"net/netip"
-	"sync"
 	"time"
 )
 
-const (
-	maxLogBacklog = 1 << 20 // bytes
-	maxLogField   = 1024
-)
+const maxLogField = 1024
 
 // An accessEntry is one line of the access log. It omits the query, which often holds tokens.
 type accessEntry struct {
@@ -36,22 +29,7 @@ type accessEntry struct {
 	Error         string     `json:"error,omitempty"`
 }
 
-// An accessLog writes in the background, and drops lines rather than delay requests.
-type accessLog struct {
-	out io.Writer
-	log *slog.Logger
-
-	mu      sync.Mutex
-	backlog [][]byte
-	size    int
-	dropped int
-	writing chan struct{} // non-nil while the writer runs, and closed when it exits
-}
-
-func (l *accessLog) add(x *exchange) {
-	if l.out == nil {
-		return
-	}
+func (x *exchange) logAccess() {
 	e := accessEntry{
 		Time: x.start.UTC(), Client: x.client, Scheme: "http", Protocol: x.in.Proto, Status: x.status,
 		Method: printable(x.in.Method, 32), Host: printable(x.hostName, 253), Path: printable(x.target.path, maxLogField),
@@ -70,58 +48,10 @@ func (l *accessLog) add(x *exchange) {
 	if x.failure != nil {
 		e.Error = printable(x.failure.Error(), maxLogField)
 	}
-	line, err := json.Marshal(&e)
-
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if err != nil || l.size+len(line) > maxLogBacklog {
-		l.dropped++
-		return
-	}
-	l.backlog, l.size = append(l.backlog, append(line, '\n')), l.size+len(line)
-	if l.writing == nil {
-		l.writing = make(chan struct{})
-		go l.write()
-	}
-}
-
-func (l *accessLog) write() {
-	for {
-		l.mu.Lock()
-		lines, dropped := l.backlog, l.dropped
-		l.backlog, l.size, l.dropped = nil, 0, 0
-		if len(lines) == 0 {
-			close(l.writing)
-			l.writing = nil
-		}
-		l.mu.Unlock()
-		if dropped > 0 {
-			l.log.Warn("dropped access log lines", "count", dropped)
-		}
-		if len(lines) == 0 {
-			return
-		}
-		for _, line := range lines {
-			if _, err := l.out.Write(line); err != nil {
-				l.log.Debug("cannot write the access log", "err", err)
-				break
-			}
-		}
-	}
-}
-
-// flush waits until the backlog is written.
-func (l *accessLog) flush(ctx context.Context) error {
-	l.mu.Lock()
-	writing := l.writing
-	l.mu.Unlock()
-	if writing == nil {
-		return nil
-	}
-	select {
-	case <-writing:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	s := x.server
+	s.accessLogMu.Lock()
+	defer s.accessLogMu.Unlock()
+	if err := json.NewEncoder(s.config.AccessLog).Encode(&e); err != nil {
+		s.log.Debug("cannot write the access log", "err", err)
 	}
 }

@@ -3,7 +3,6 @@ package router
 import (
 	"crypto/tls"
 	"errors"
-	"maps"
 	"reflect"
 	"regexp"
 
@@ -80,7 +79,7 @@ func (s *Server) Apply(u *Update) error {
 func compile[In, Out any](current map[string]*Out, update map[string]*In, reset bool, f func(string, *In, *Out) *Out) map[string]*Out {
 	changes := make(map[string]*Out, len(update))
 	if reset {
-		for key := range maps.Keys(current) {
+		for key := range current {
 			changes[key] = nil
 		}
 	}

@@ -175,7 +175,9 @@ func TestBackendConnectionsAreClosed(t *testing.T) {
 func TestForbiddenEndpoints(t *testing.T) {
 	// The network is in memory, so nothing is sent to these addresses even if the test fails.
 	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
-		for _, addr := range []string{"127.0.0.1:80", "0.0.0.0:80", "169.254.1.1:80", "[::1]:80", "[::ffff:127.0.0.2]:80", "[fe80::1]:80", "224.0.0.1:80"} {
+		for _, addr := range []string{
+			"127.0.0.1:80", "0.0.0.0:80", "169.254.1.1:80", "[::1]:80", "[::ffff:127.0.0.2]:80", "[fe80::1]:80", "224.0.0.1:80",
+		} {
 			f.expose(route.Options{}, netip.MustParseAddrPort(addr))
 			f.want(f.get("/"), 503) // an attempt to connect would give 502
 		}

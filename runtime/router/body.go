@@ -119,12 +119,15 @@ func (b *requestBody) finish() {
 
 // A bodyReader reads the body for one attempt.
 type bodyReader struct {
-	body   *requestBody
-	offset int64
-	closed atomic.Bool
+	body    *requestBody
+	offset  int64
+	reading atomic.Bool
+	closed  atomic.Bool
 }
 
 func (r *bodyReader) Read(p []byte) (int, error) {
+	r.reading.Store(true)
+	defer r.reading.Store(false)
 	if r.closed.Load() {
 		return 0, http.ErrBodyReadAfterClose
 	}
@@ -144,9 +147,10 @@ func (r *bodyReader) Read(p []byte) (int, error) {
 
 func (r *bodyReader) Close() error {
 	r.closed.Store(true)
-	// The HTTP/2 transport waits for a pending Read before it ends a response, and relies on Close
-	// to interrupt it. No other attempt follows a response.
-	if r.body.x.watchdog.hasResponse() {
+	// The HTTP/2 transport waits for a pending Read before it reports an error or ends a response,
+	// and relies on Close to interrupt it. That rules out another attempt.
+	if r.reading.Load() && !r.body.complete() {
+		r.body.dropped.Store(true)
 		r.body.interrupt()
 	}
 	return nil

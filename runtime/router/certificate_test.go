@@ -35,7 +35,9 @@ func TestCertificates(t *testing.T) {
 		Hosts:   map[string]*Host{site: {Certificate: "a"}, "*.b.test": {Certificate: "b"}, "broken.test": {Certificate: "broken"}},
 		Secrets: map[string]*Secret{"a": newCertificate("a1"), "b": newCertificate("b"), "broken": {Data: map[string][]byte{"tls.crt": {1}}}},
 	})
-	for name, certificate := range map[string]string{"SITE.test": "a1", "x.b.test": "b", "broken.test": "default", "other": "default", "": "default"} {
+	for name, certificate := range map[string]string{
+		"SITE.test": "a1", "x.b.test": "b", "broken.test": "default", "other": "default", "": "default",
+	} {
 		want(name, certificate)
 	}
 

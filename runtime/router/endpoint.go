@@ -60,11 +60,16 @@ func (e *endpoint) downError() error {
 	return fmt.Errorf("the node of endpoint %s is unreachable", e.address)
 }
 
-// acquire returns the transport for a request. The caller must call release when the request ends.
-func (e *endpoint) acquire(p route.Protocol) *http.Transport {
+// acquire keeps the endpoint's connections open until release, even if it is retired.
+func (e *endpoint) acquire() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.active++
+}
+
+func (e *endpoint) transport(p route.Protocol) *http.Transport {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	t := e.transports[p]
 	if t == nil {
 		if e.transports == nil {
@@ -94,18 +99,14 @@ func (e *endpoint) restore() {
 // not exit while a connection is open. It reports whether the endpoint is unused.
 func (e *endpoint) retire() bool {
 	e.mu.Lock()
+	defer e.mu.Unlock()
 	e.retired = true
 	unused := e.active == 0
 	if unused {
 		e.closeConns()
 	}
-	transports := make([]*http.Transport, 0, len(e.transports))
 	for _, t := range e.transports {
-		transports = append(transports, t)
-	}
-	e.mu.Unlock()
-	for _, t := range transports {
-		go t.CloseIdleConnections() // closing a TLS connection can block
+		go t.CloseIdleConnections() // it takes e.mu, and closing a TLS connection can block
 	}
 	return unused
 }

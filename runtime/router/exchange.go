@@ -161,7 +161,7 @@ func (x *exchange) finish() {
 	}
 	x.status = cmp.Or(x.status, statusClientClosed)
 	x.counters.finish(x.status, x.latency, x.failure)
-	if x.settings.AccessLog {
-		x.server.accessLog.add(x)
+	if x.settings.AccessLog && x.server.config.AccessLog != nil {
+		x.logAccess()
 	}
 }

@@ -178,10 +178,12 @@ func (balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 			tried = tried[:0]
 			continue
 		}
-		if !e.starting() {
-			waiter.leave()
+		waiter.leave()
+		x.use(e)
+		if x.backend.state.Load() != state {
+			continue // e may have been removed, and its connections closed
 		}
-		res, err := x.send(req, e)
+		res, err := x.send(req)
 		if err == nil {
 			x.watchdog.awaitBody(0)
 			return res, nil
@@ -208,15 +210,18 @@ func idempotent(method string) bool {
 	return false
 }
 
-// send makes one attempt. It copies req because the transport may still use an earlier attempt's.
-func (x *exchange) send(req *http.Request, e *endpoint) (*http.Response, error) {
+// use releases the endpoint of the previous attempt, and acquires e.
+func (x *exchange) use(e *endpoint) {
+	e.acquire()
 	if x.endpoint != nil {
 		x.endpoint.release()
 	}
-	protocol := x.protocol()
-	transport := e.acquire(protocol)
 	x.endpoint = e
+}
 
+// send makes one attempt. It copies req because the transport may still use an earlier attempt's.
+func (x *exchange) send(req *http.Request) (*http.Response, error) {
+	e, protocol := x.endpoint, x.protocol()
 	out := *req
 	out.URL = x.outbound.url()
 	out.URL.Scheme, out.URL.Host = "http", e.address
@@ -229,7 +234,7 @@ func (x *exchange) send(req *http.Request, e *endpoint) (*http.Response, error) 
 		out.Body, out.GetBody = &bodyReader{body: x.body}, x.body.open
 		x.watchdog.await(x.watchdog.sendTimeout)
 	}
-	res, err := transport.RoundTrip(&out)
+	res, err := e.transport(protocol).RoundTrip(&out)
 	if err != nil && e.ctx.Err() != nil {
 		if _, unsent := errors.AsType[*dialError](err); !unsent {
 			err = e.downError()

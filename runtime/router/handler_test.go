@@ -100,7 +100,8 @@ func TestRestrictedPathCannotBeBypassed(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, Config{})
 	f.expose(route.Options{}, f.pod(echo("a")))
-	f.setRules(newRule(route.Prefix, "/", "web", route.Options{}), newRule(route.Prefix, "/admin", "web", route.Options{AllowFrom: prefixes("10.0.0.0/8")}))
+	f.setRules(newRule(route.Prefix, "/", "web", route.Options{}),
+		newRule(route.Prefix, "/admin", "web", route.Options{AllowFrom: prefixes("10.0.0.0/8")}))
 	for target, status := range map[string]int{
 		"/admin": 403, "//admin": 403, "/%61dmin/": 403, "/x/../admin": 403, "/x/%2e%2e%2fadmin": 403, "http://" + site + "/admin": 403,
 		"/admin#": 400, "/admin;x": 400, "/x/..;/admin": 400, `/x\..\admin`: 400, "/%zz": 400, "/administration": 200, "/x;id=1": 200,
@@ -164,7 +165,8 @@ func TestForwardedHeaders(t *testing.T) {
 		"X-Real-Ip: 1.1.1.1", "X_Forwarded_For: 1.1.1.1", "Forwarded: for=1.1.1.1", "X-Forwarded-User: root", "Proxy: x", "Connection: X-Real-Ip",
 	}
 	f.want(f.get("/", forged...), 200, "Got-X-Forwarded-For: 127.0.0.1", "Got-X-Real-Ip: 127.0.0.1", "Got-X-Forwarded-Proto: http",
-		"Got-X-Forwarded-Host: "+site, "Got-X-Forwarded-Port: 80", "Got-X_Forwarded_For: ", "Got-Forwarded: ", "Got-X-Forwarded-User: ", "Got-Proxy: ")
+		"Got-X-Forwarded-Host: "+site, "Got-X-Forwarded-Port: 80",
+		"Got-X_Forwarded_For: ", "Got-Forwarded: ", "Got-X-Forwarded-User: ", "Got-Proxy: ")
 
 	f.apply(Update{Settings: &Settings{TrustedProxies: prefixes("127.0.0.0/8", "10.0.0.0/8")}})
 	f.want(f.get("/", forged...), 200, "Got-X-Forwarded-For: 203.0.113.7", "Got-X-Real-Ip: 203.0.113.7", "Got-X-Forwarded-Proto: https",
@@ -202,7 +204,7 @@ func TestRedirects(t *testing.T) {
 	f.expose(route.Options{RedirectToHTTPS: true}, f.pod(echo("a")))
 	f.want(f.get("/"), 200) // there is no certificate yet
 	f.apply(Update{
-		Hosts:   map[string]*Host{site: {Rules: []route.Rule{newRule(route.Prefix, "/", "web", route.Options{RedirectToHTTPS: true})}, Certificate: "c"}},
+		Hosts:   map[string]*Host{site: {Rules: f.hosts[site].config.Rules, Certificate: "c"}},
 		Secrets: map[string]*Secret{"c": newCertificate(site)},
 	})
 	f.want(f.get("https://"+site+"/"), 200)
@@ -247,7 +249,8 @@ func TestCORS(t *testing.T) {
 	cors := &route.CORS{Origins: []string{"https://a.test", "https://*.b.test"}, Methods: "GET", Credentials: true}
 	f.expose(route.Options{CORS: cors}, pod)
 	for _, origin := range []string{"https://a.test", "https://x.b.test"} {
-		f.want(f.get("/", "Origin: "+origin), 200, "Access-Control-Allow-Origin: "+origin, "Access-Control-Allow-Credentials: true", "Vary: Origin")
+		f.want(f.get("/", "Origin: "+origin), 200, "Access-Control-Allow-Origin: "+origin,
+			"Access-Control-Allow-Credentials: true", "Vary: Origin")
 	}
 	for _, origin := range []string{"http://a.test", "https://a.test.evil.test", "https://b.test", "https://x.y.b.test", "https://xb.test", "null"} {
 		f.want(f.get("/", "Origin: "+origin), 200, "Access-Control-Allow-Origin: ")

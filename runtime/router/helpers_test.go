@@ -105,6 +105,13 @@ func (f *fixture) serveOn(l net.Listener, handler http.HandlerFunc) netip.AddrPo
 // pod starts a backend.
 func (f *fixture) pod(handler http.HandlerFunc) netip.AddrPort { return f.serveOn(f.listen(), handler) }
 
+func (f *fixture) tlsPod(protocol string, handler http.HandlerFunc) netip.AddrPort {
+	data := newCertificate("pod").Data
+	cert := must(tls.X509KeyPair(data["tls.crt"], data["tls.key"]))
+	config := &tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{protocol}}
+	return f.serveOn(tls.NewListener(f.listen(), config), handler)
+}
+
 // rawPod starts a backend that gets each connection with its first request header.
 func (f *fixture) rawPod(serve func(c *wire, header string)) netip.AddrPort {
 	l := f.listen()
@@ -273,8 +280,9 @@ func rawGet(target string, headers ...string) string {
 func newCertificate(name string) *Secret {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{DNSNames: []string{name}, NotAfter: time.Now().Add(time.Hour)}
+	der := must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))
 	return &Secret{Data: map[string][]byte{
-		"tls.crt": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: must(x509.CreateCertificate(rand.Reader, template, template, key.Public(), key))}),
+		"tls.crt": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		"tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))}),
 	}}
 }

@@ -19,7 +19,8 @@ import (
 // Config configures a Server.
 type Config struct {
 	Logger *slog.Logger
-	// AccessLog receives one line of JSON per request while Settings.AccessLog is set.
+	// AccessLog receives one line of JSON per request while Settings.AccessLog is set. It must not
+	// block.
 	AccessLog io.Writer
 	// OnWait is called when a request starts to wait for an endpoint of a Wakeable backend, and then
 	// every second while requests wait. It must not block: it runs on the request's goroutine.
@@ -55,7 +56,8 @@ type Server struct {
 	hashing   chan struct{} // semaphore for password hashing
 	unmatched counters
 	loops     loopDetector
-	accessLog accessLog
+
+	accessLogMu sync.Mutex
 }
 
 // New returns a Server without routes.
@@ -73,7 +75,6 @@ func New(config Config) *Server {
 	}
 	s.settings.Store(&Settings{})
 	s.clients.init()
-	s.accessLog.out, s.accessLog.log = config.AccessLog, s.log
 	s.tls = s.newTLSConfig()
 
 	// net/http logs every failed handshake and aborted transfer, so any client could fill the log.
@@ -130,7 +131,7 @@ func (s *Server) Drain(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-s.clients.gone:
-			return s.accessLog.flush(ctx)
+			return nil
 		case <-time.After(100 * time.Millisecond):
 		}
 		if d := time.Since(start); d >= drainGrace+headerTimeout || d >= drainGrace && !s.clients.anyReadingHeader() {
@@ -144,7 +145,7 @@ func (s *Server) Drain(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-s.clients.gone:
-		return s.accessLog.flush(ctx)
+		return nil
 	}
 }
 

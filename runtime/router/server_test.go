@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -128,22 +127,6 @@ func TestStatsAndAccessLog(t *testing.T) {
 		}
 		if got != wantEntry {
 			t.Errorf("logged %+v, want %+v", got, wantEntry)
-		}
-	})
-}
-
-func TestBlockedAccessLog(t *testing.T) {
-	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
-		r, w := io.Pipe()
-		defer r.Close()
-		f.accessLog.out = w
-		f.apply(Update{Settings: &Settings{AccessLog: true}})
-		client, long := f.newClient(false), strings.Repeat("é", maxLogField)
-		for range 400 {
-			f.want(readReply(client.RoundTrip(newRequest("GET", "/"+long, nil, "User-Agent: "+long))), 404)
-		}
-		if synctest.Wait(); f.accessLog.size > maxLogBacklog || f.accessLog.dropped == 0 {
-			t.Errorf("backlog of %d bytes, %d lines dropped", f.accessLog.size, f.accessLog.dropped)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package router
 
 import (
 	"bufio"
-	"crypto/tls"
 	"fmt"
 	"io"
 	"net/http"
@@ -111,17 +110,19 @@ func TestGRPC(t *testing.T) {
 				w.Header().Set("Grpc-Status", "12")
 				return
 			}
+			if r.URL.Path == "/crash" {
+				time.Sleep(time.Second)
+				panic(http.ErrAbortHandler)
+			}
 			for s := bufio.NewScanner(r.Body); s.Scan() && s.Text() != "stop"; {
 				fmt.Fprintln(w, s.Text())
 				w.(http.Flusher).Flush()
 			}
 			w.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
 		}
-		data := newCertificate("pod").Data
-		config := &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(data["tls.crt"], data["tls.key"]))}, NextProtos: []string{"h2"}}
 		f.expose(route.Options{})
 		headers := []string{"Content-Type: application/grpc", "Te: trailers"}
-		for protocol, pod := range map[route.Protocol]netip.AddrPort{route.H2C: f.pod(handler), route.H2: f.serveOn(tls.NewListener(f.listen(), config), handler)} {
+		for protocol, pod := range map[route.Protocol]netip.AddrPort{route.H2C: f.pod(handler), route.H2: f.tlsPod("h2", handler)} {
 			f.setBackend(Backend{Protocol: protocol, Endpoints: []netip.AddrPort{pod}})
 			client := f.newClient(true)
 			body, send := io.Pipe()
@@ -136,6 +137,12 @@ func TestGRPC(t *testing.T) {
 				t.Errorf("%s: got %q, %q, error %v, trailer %v", protocol, first, rest, err, res.Trailer)
 			}
 			send.Close()
+
+			body, send = io.Pipe() // the client stays silent
+			giveUp := time.AfterFunc(time.Minute, func() { send.CloseWithError(io.ErrNoProgress) })
+			f.want(readReply(client.RoundTrip(newRequest("POST", "/crash", body, headers...))), 502)
+			giveUp.Stop()
+
 			// An error without messages must stay one frame, which the client reports as length 0.
 			res = must(client.RoundTrip(newRequest("POST", "/unknown", nil, headers...)))
 			if res.Header.Get("Grpc-Status") != "12" || res.ContentLength != 0 {
@@ -148,9 +155,7 @@ func TestGRPC(t *testing.T) {
 func TestHTTPSBackend(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, Config{})
-	data := newCertificate("pod").Data
-	config := &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(data["tls.crt"], data["tls.key"]))}}
-	f.expose(route.Options{Protocol: route.HTTPS}, f.serveOn(tls.NewListener(f.listen(), config), echo("a")))
+	f.expose(route.Options{Protocol: route.HTTPS}, f.tlsPod("http/1.1", echo("a")))
 	f.want(f.get("/"), 200, "Got-Line: GET HTTP/1.1")
 }
 
@@ -190,6 +195,29 @@ func TestSlowTransfersComplete(t *testing.T) {
 			}
 		}
 		res.Body.Close()
+	})
+}
+
+func TestFullDuplex(t *testing.T) {
+	forBothProtocols(t, func(t *testing.T, f *fixture, client *http.Transport) {
+		f.expose(route.Options{}, f.pod(func(w http.ResponseWriter, r *http.Request) {
+			http.NewResponseController(w).EnableFullDuplex()
+			for w.(http.Flusher).Flush(); ; w.(http.Flusher).Flush() {
+				if _, err := io.CopyN(w, r.Body, 1); err != nil {
+					return
+				}
+			}
+		}))
+		body, send := io.Pipe()
+		res := must(client.RoundTrip(newRequest("POST", "/", body)))
+		for _, want := range []string{"a", "b"} {
+			io.WriteString(send, want)
+			if got, err := io.ReadAll(io.LimitReader(res.Body, 1)); string(got) != want {
+				t.Fatalf("got %q, %v; want %q", got, err, want)
+			}
+		}
+		send.Close()
+		f.want(readReply(res, nil), 200)
 	})
 }
 

@@ -36,12 +36,6 @@ func (w *watchdog) awaitBody(timeout time.Duration) {
 	w.reset(timeout)
 }
 
-func (w *watchdog) hasResponse() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.responded
-}
-
 func (w *watchdog) addDial(delta int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
