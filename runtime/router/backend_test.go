@@ -190,6 +190,11 @@ func TestSourceAddress(t *testing.T) {
 	f.apply(Update{Settings: &Settings{Source: netip.MustParseAddr("127.0.0.7")}})
 	f.expose(route.Options{}, f.pod(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("From", parsePeer(r.RemoteAddr).String()) }))
 	f.want(f.get("/"), 200, "From: 127.0.0.7")
+
+	err := &net.OpError{Op: "dial", Source: net.TCPAddrFromAddrPort(f.plain), Addr: net.TCPAddrFromAddrPort(f.safe), Err: io.EOF}
+	if got := withoutSource(&dialError{err}).Error(); got != "dial "+f.safe.String()+": EOF" {
+		t.Errorf("got %q, want only the endpoint's address", got)
+	}
 }
 
 func TestWake(t *testing.T) {

@@ -145,13 +145,21 @@ func (x *exchange) fail(err error) {
 		panic(http.ErrAbortHandler)
 	}
 	if status >= http.StatusInternalServerError {
-		x.failure = err
+		x.failure = withoutSource(err)
 	}
 	if errors.Is(err, errTooManyWaiting) || errors.Is(err, errWakeTimeout) {
 		x.Header().Set("Retry-After", "5")
 	}
 	x.unsent = 0
 	x.refuse(status)
+}
+
+// withoutSource removes the router's internal address from a network error, for users.
+func withoutSource(err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Source != nil {
+		return &net.OpError{Op: op.Op, Net: op.Net, Addr: op.Addr, Err: op.Err}
+	}
+	return err
 }
 
 // A balancer sends a request to an endpoint of its exchange's backend, and to others if that fails
