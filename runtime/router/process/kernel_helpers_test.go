@@ -43,6 +43,7 @@ var backendIP = netip.MustParseAddr("192.0.2.10")
 func TestMain(m *testing.M) {
 	switch {
 	case len(os.Args) > 1 && os.Args[1] == Command:
+		stopTimeout = 100 * time.Millisecond
 		os.Exit(Main(os.Args[2:]))
 	case len(os.Args) > 1 && os.Args[1] == agentCommand:
 		runAgent(os.Args[2], netip.MustParseAddrPort(os.Args[3]), netip.MustParseAddrPort(os.Args[4]))

@@ -28,11 +28,12 @@ const Command = "router"
 const (
 	controlFD = 3 // the connection to the supervisor that started the process
 
-	// stopTimeout is how long connections may stay open after SIGTERM.
-	stopTimeout = 5 * time.Second
 	// flushTimeout limits each of the last writes before the process exits.
 	flushTimeout = time.Second
 )
+
+// stopTimeout is how long connections may stay open after SIGTERM. Tests shorten it.
+var stopTimeout = 5 * time.Second
 
 // Main runs a router process and returns its exit code. A Supervisor starts it as root, in the
 // router's directory. It gives up its privileges before it reads any input.
