@@ -154,3 +154,11 @@ func TestSkipUnavailable(t *testing.T) {
 		}
 	}
 }
+
+func TestIgnoredAnnotationIsNamed(t *testing.T) {
+	t.Parallel()
+	warnings := newCluster(t).apply(ing("a/i", "x.test/", "@proxy-next-upstream-timeout: '5'"))
+	if want := "annotation " + ingress.NginxPrefix + "proxy-next-upstream-timeout: is not supported"; !strings.Contains(warnings, want) {
+		t.Errorf("got %q, want %q", warnings, want)
+	}
+}

@@ -45,7 +45,7 @@ func Keyed(path, key string) string {
 	if key != "" && strings.Trim(key, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_") == "" {
 		return path + "." + key
 	}
-	return path + "[" + strconv.Quote(Clip(key)) + "]"
+	return path + "[" + strconv.Quote(clipTo(key, 100)) + "]" // the prefix of an annotation can be long
 }
 
 // Indexed returns the path of an item of a list.
@@ -60,9 +60,11 @@ func Dotted(path, name string) string {
 }
 
 // Clip shortens user input for an error message.
-func Clip(s string) string {
-	if len(s) > 40 {
-		return strings.ToValidUTF8(s[:37], "") + "..."
+func Clip(s string) string { return clipTo(s, 40) }
+
+func clipTo(s string, limit int) string {
+	if len(s) > limit {
+		return strings.ToValidUTF8(s[:limit-3], "") + "..."
 	}
 	return s
 }
