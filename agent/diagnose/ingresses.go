@@ -25,9 +25,6 @@ func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 
 // summarizeIngresses adds the most severe issue of each Ingress to o.
 func (dg *Diagnoser) summarizeIngresses(o *Overview) error {
-	if why := routernet.AddressProblem(dg.Cfg.Consensus.Store()); why != "" {
-		o.Problems = append(o.Problems, why)
-	}
 	r, sources := dg.siteResolver(), dg.newPodSources()
 	if problem := routernet.AddressProblem(dg.Cfg.Consensus.Store()); problem != "" {
 		o.Problems = append(o.Problems, problem)
