@@ -122,7 +122,8 @@ func TestStatusWaitsForIndexAndSecrets(t *testing.T) {
 		synctest.Wait()
 		w.secrets(secrets{"shop/tls": keyPair("one")})
 		resp := <-done
-		w.expect("status", []any{resp.GetIndex() >= index, resp.GetReady(), len(resp.GetListeners()), len(resp.GetStats()) > 0}, "[true true 1 true]")
+		got := []any{resp.GetIndex() >= index, resp.GetReady(), len(resp.GetListeners()), len(resp.GetStats()) > 0}
+		w.expect("status", got, "[true true 1 true]")
 	})
 }
 
@@ -130,6 +131,7 @@ func TestCondition(t *testing.T) {
 	t.Parallel()
 	plan := Plan{Listeners: []process.Listener{port80}}
 	open := []process.ListenerStatus{{Listener: port80, Open: true}}
+	busy := []process.ListenerStatus{{Listener: port80, Error: "in use"}}
 	for name, tt := range map[string]struct {
 		plan   Plan
 		status process.Status
@@ -139,7 +141,7 @@ func TestCondition(t *testing.T) {
 		"no process yet": {plan, process.Status{Listeners: open}, core.ReasonRouterStarting},
 		"no socket yet":  {plan, process.Status{PID: 7}, core.ReasonRouterStarting},
 		"crashing":       {plan, process.Status{Listeners: open, Error: "exit 2"}, core.ReasonRouterFailed},
-		"port in use":    {plan, process.Status{Listeners: []process.ListenerStatus{{Listener: port80, Error: "in use"}}}, core.ReasonRouterPort},
+		"port in use":    {plan, process.Status{Listeners: busy}, core.ReasonRouterPort},
 		"excluded":       {Plan{Excluded: "label"}, process.Status{}, core.ReasonRouterExcluded},
 	} {
 		c := newCondition(tt.plan, tt.status, nil)

@@ -89,7 +89,9 @@ func TestDeletedPasswordsFailClosed(t *testing.T) {
 		w.put(site)
 		w.secrets(secrets{"shop/users": both})
 		w.expect("passwords", string(w.config().Secrets["shop/users"].Data["auth"]), "alice:hash")
-		stale := &skeinv1.RouterSecretsResponse{Reset_: true, Index: w.store.Index(), Puts: []*skeinv1.RouterSecret{{Name: "shop/users", Data: both}}}
+		stale := &skeinv1.RouterSecretsResponse{
+			Reset_: true, Index: w.store.Index(), Puts: []*skeinv1.RouterSecret{{Name: "shop/users", Data: both}},
+		}
 
 		w.secrets(secrets{"shop/users": nil})
 		w.expect("deleted", w.config().Secrets["shop/users"], "<nil>")
