@@ -122,6 +122,7 @@ linters:
             - "**/agent/scheduling/**"
             - "**/agent/printer/**"
             - "**/agent/reconcile/**"
+            - "**/agent/sites/**"
             - "**/agent/store/**"
             - "**/agent/watchdog/**"
           deny:
@@ -141,6 +142,7 @@ linters:
             - "**/agent/leader/autopilot/**"
             - "**/agent/leader/cache/**"
             - "**/agent/leader/controller/**"
+            - "**/agent/leader/ingress/**"
             - "**/agent/leader/ipam/**"
             - "**/agent/leader/scheduler/**"
             - "**/agent/leader/service/**"
