@@ -176,6 +176,28 @@ untouched() {
 	check "$1: no container was restarted" same "$count" "$(restarts)"
 }
 
+# router checks that the router serves independently of the systemd service.
+router() {
+	local pid
+	router_pid() { cat /sys/fs/cgroup/skein/router/cgroup.procs; }
+	answers() (
+		exec 3<>/dev/tcp/10.99.0.1/80
+		printf 'GET / HTTP/1.0\r\nHost: web.test\r\n\r\n' >&3
+		timeout 10 head -n 1 <&3 | grep -q ' 200 '
+	)
+	check "router: a host is exposed" skein expose deploy/web --port 8080 --host web.test --tls off
+	check "router: the host responds" soon 60 answers
+	pid=$(router_pid)
+	check "router: the OOM killer prefers other processes" same -500 "$(cat "/proc/$pid/oom_score_adj")"
+	check "router: systemctl stop" systemctl stop skein
+	check "router: the host responds without the agent" answers
+	check "router: systemctl start" systemctl start skein
+	check "router: the new agent adopts the same process" same "$pid" "$(router_pid)"
+	check "router: the Ingress is deleted" skein delete ingress web
+	exited() { [[ ! -e /proc/$pid ]]; }
+	check "router: it exits with the last Ingress" soon 60 exited
+}
+
 first_boot() {
 	echo "# $(uname -r), systemd $(systemctl --version | awk 'NR == 1 { print $2 }'), $(nproc) processors"
 	check "the system uses only cgroup v2" same cgroup2fs "$(stat -fc %T /sys/fs/cgroup)"
@@ -251,6 +273,7 @@ first_boot() {
 	check "stop: systemctl status reports the running containers" reported
 	check "systemctl start" systemctl start skein
 	untouched start
+	router
 	after_boot reboot
 }
 
