@@ -105,10 +105,10 @@ func BackupPlanOf(store *state.Store, namespace, claim string) (*backup.Plan, er
 	return backup.PlanOf(sets[0], sets[1], group...)
 }
 
-// A BackupGroup is a set of claims that are backed up from one freeze.
+// A BackupGroup is a set of claims whose volumes are frozen and backed up together.
 type BackupGroup struct {
 	Members  []*BackupMember
-	Warnings []string // about claims in the group that are not backed up
+	Warnings []string // one per claim that opts out of the group's backups
 }
 
 // BackupGroupOf returns m, followed by the claims that are backed up with it.
@@ -120,7 +120,8 @@ func BackupGroupOf(store Getter, m *BackupMember) (*BackupGroup, error) {
 	g := &BackupGroup{Members: []*BackupMember{m}}
 	for _, other := range others {
 		if backup.OptsOut(other.Claim.Annotations) {
-			g.Warnings = append(g.Warnings, fmt.Sprintf("claim %s is used together with %s, but is not backed up because it has %s=never; restored data may not match it",
+			g.Warnings = append(g.Warnings, fmt.Sprintf("claim %s is used together with %s, but is not backed up because it has %s=never; after a "+
+				"restore, the two claims may be inconsistent",
 				other.Claim.Name, m.Claim.Name, backup.AnnotationSchedule))
 		} else if other.HasData() {
 			g.Members = append(g.Members, other)
@@ -173,7 +174,8 @@ func (g *BackupGroup) Responses(out *skeinv1.StoreVolumeResponse) []*skeinv1.Sto
 type BackupChange func(i int, s *backup.Status) []backup.Event
 
 // UpdateBackupStatus re-reads the members and applies change to each. It returns the operations to
-// commit and each member's events. It skips members whose claim has lost its volume.
+// commit and each member's events. It skips a member whose claim is no longer bound to the same
+// volume.
 func UpdateBackupStatus(store Getter, format uint32, members []*BackupMember, now time.Time, change BackupChange) ([]*logv1.Op, [][]backup.Event, error) {
 	var all []*logv1.Op
 	events := make([][]backup.Event, len(members))

@@ -49,7 +49,7 @@ func BackupSource(claim *corev1.PersistentVolumeClaim, volume *corev1.Persistent
 }
 
 // maxSavedMeta limits the size in bytes of the claim labels and annotations saved in a backup,
-// because the backup's header is read in one piece.
+// because the backup's header is read into memory as a whole.
 const maxSavedMeta = 16 << 10
 
 // savedClaim returns the parts of a claim that a backup stores so that the claim can be recreated.

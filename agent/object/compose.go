@@ -9,9 +9,9 @@ import (
 // annotations of Compose services.
 const FormatCompose = 12
 
-// AnnotationImageDigests, on a Pod or a Pod template, maps image references to the digests that its
-// containers run, as a JSON object. It is keyed by reference so that it stops applying to a
-// container whose image is edited.
+// AnnotationImageDigests, on a Pod or a Pod template, is a JSON object that maps image references
+// to the digests that the containers must run. The keys are references rather than container names,
+// so that an entry no longer applies once the container's image is edited.
 const AnnotationImageDigests = "compose.skein.dev/image-digests"
 
 // RequestedDigests returns the digests in AnnotationImageDigests.

@@ -26,9 +26,9 @@ type DesiredRevision struct {
 	// Hash identifies the revision. If the template references no ConfigMap or Secret, it equals
 	// the template hash.
 	Hash   string
-	Config []RevisionConfig // current ConfigMaps and Secrets of the template; Copy is unset
+	Config []RevisionConfig // ConfigMaps and Secrets that the template references; Copy is unset
 	// Missing lists the ConfigMaps and Secrets that are unreadable, or required but absent. The
-	// revision cannot be created until it is empty.
+	// revision cannot be created until this list is empty.
 	Missing []state.Key
 }
 

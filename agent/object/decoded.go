@@ -8,12 +8,13 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// recent memoizes decoding. Several parts of an agent read each new version of a Pod within moments,
-// and a deep copy costs a tenth of what parsing JSON does. Rows are immutable and are looked up by
-// identity, so no entry is ever stale. Entries are held weakly: the next garbage collection frees them.
+// recent caches decoded rows. Several parts of an agent read each new version of a Pod at about the
+// same time, and a deep copy costs a tenth as much as parsing JSON. Rows are immutable and are
+// looked up by pointer, so no entry is ever stale. Entries are held weakly: the next garbage
+// collection frees them.
 var recent = decodeCache{seed: maphash.MakeSeed()}
 
-// A decodeCache is direct-mapped: a row takes the slot of any other with the same hash.
+// A decodeCache is a direct-mapped cache: a new row evicts the row that hashes to the same slot.
 type decodeCache struct {
 	seed maphash.Seed
 

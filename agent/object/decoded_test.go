@@ -45,12 +45,12 @@ func TestDecodeParsesOnceAndReturnsCopies(t *testing.T) {
 
 func TestDecodeDistinguishesRowsWithSameKeyAndVersion(t *testing.T) {
 	var held []*decoded
-	for i := range 2 * len(recent.slots) { // so that some share a slot
+	for i := range 2 * len(recent.slots) { // more rows than slots, so that some rows share a slot
 		want := fmt.Sprint("n", i)
 		row := rowOnNode(want)
 		held = append(held, recent.entry(row))
 		if got := decodedPod(t, row).Spec.NodeName; got != want {
-			t.Fatalf("want node %s, got %s", want, got)
+			t.Fatalf("decoded nodeName = %s, want %s", got, want)
 		}
 	}
 	runtime.KeepAlive(held)

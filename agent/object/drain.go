@@ -19,7 +19,7 @@ func OnDrain(p *corev1.Pod) kind.Drain {
 }
 
 // EvictionCondition returns the DisruptionTarget condition of a Pod that is marked for eviction, or
-// nil if the Pod is not.
+// nil for any other Pod.
 func EvictionCondition(p *corev1.Pod) *corev1.PodCondition {
 	i := slices.IndexFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.DisruptionTarget })
 	if i < 0 || p.Status.Conditions[i].Status != corev1.ConditionTrue {

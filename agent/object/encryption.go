@@ -28,8 +28,8 @@ const sealOverhead = 1 + 12 + 16
 type Sealer interface {
 	Seal(secret []byte, purpose string) ([]byte, error)
 	Unseal(sealed []byte, purpose string) ([]byte, error)
-	// Mark returns a deterministic 32-byte keyed hash of secret, which reveals nothing about it
-	// without the key.
+	// Mark returns a deterministic 32-byte keyed hash of secret. Without the key, the hash reveals
+	// nothing about secret.
 	Mark(secret []byte, purpose string) ([]byte, error)
 }
 
@@ -67,8 +67,8 @@ func checkSealed(obj Object) error {
 	return nil
 }
 
-// SealSecret returns a copy of a Secret with its values sealed. Values that are unchanged from the
-// row before, which may be nil, keep their existing ciphertext.
+// SealSecret returns a copy of a Secret with its values sealed. before is the Secret's current row,
+// or nil. Values that have not changed keep their existing ciphertext.
 func SealSecret(s *corev1.Secret, before *state.Row, sealer Sealer) (*corev1.Secret, error) {
 	var old *corev1.Secret
 	if before != nil {

@@ -81,5 +81,6 @@ func RecordNodeLoss(obj Object, l NodeLoss) {
 // Replaces returns the Pod that pod replaces, or nil if unknown.
 func Replaces(pod Object) *ReplacedPod { return kind.Replaces(pod) }
 
-// JSONAnnotation decodes the JSON annotation key of obj. It returns nil if there is none.
+// JSONAnnotation decodes the annotation of obj with the given key as JSON. It returns nil if the
+// annotation is absent or invalid.
 func JSONAnnotation[T any](obj Object, key string) *T { return kind.JSONAnnotation[T](obj, key) }

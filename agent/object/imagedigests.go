@@ -13,8 +13,8 @@ import (
 )
 
 // AnnotationImages maps container names to the image digests that a Revision's first Pod ran,
-// because a tag may move later. It is set on the Revision and on Pods created after that. Older
-// builds preserve the annotation but resolve the tag.
+// because a tag may later point to another image. The annotation is set on the Revision and on its
+// later Pods. Older builds preserve the annotation but resolve the tag.
 const AnnotationImages = annotationPrefix + "images"
 
 // Pins parses AnnotationImages, dropping values that are not digests.
@@ -84,9 +84,10 @@ func RunImages(row *state.Row) ([]string, error) {
 	return slices.Compact(out), nil
 }
 
-// PinnedImage returns the digest that a container must run, or "" if the node resolves its tag.
-// AnnotationImageDigests takes precedence. A Pod of a Revision otherwise keeps the digest that the
-// container ran before, or else that of the Revision. Other Pods are not pinned, as in Kubernetes.
+// PinnedImage returns the digest that a container must run, or "" if the node resolves the image's
+// tag. AnnotationImageDigests takes precedence. Otherwise, a container in a Pod of a Revision keeps
+// the digest that it ran before, and uses the Revision's digest if it has not run yet. Other Pods
+// are not pinned, as in Kubernetes.
 func PinnedImage(pod *corev1.Pod, container string) string {
 	if digests := parseDigests(pod.Annotations[AnnotationImageDigests]); len(digests) > 0 {
 		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {

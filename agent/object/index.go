@@ -60,7 +60,7 @@ func MayHave(row *state.Row, hint Hint) bool {
 	return slices.Contains(row.Index, string(hint)) || !slices.Contains(row.Index, hinted)
 }
 
-// hintsOf returns the hints of an object, followed by the marker. Only Nodes, Pods and kinds
+// hintsOf returns the hints of an object, followed by the hinted marker. Only Nodes, Pods and kinds
 // with a Pod template have hints.
 func hintsOf(obj Object) []string {
 	var out []string

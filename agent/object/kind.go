@@ -13,7 +13,7 @@ func Default(obj Object) {
 	}
 }
 
-// KeepStatus copies the status, and a Pod's node, from old to next.
+// KeepStatus copies the status from old to next. For a Pod, it also copies the node name.
 func KeepStatus(next, old Object) {
 	if k := KindOf(next); k.Status != nil {
 		k.Status(next, old)

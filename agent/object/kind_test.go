@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// progressInConnect lists the kinds whose progress package connect computes, because it needs more
-// than the object.
+// progressInConnect lists the kinds whose progress is computed by package connect, because the
+// computation needs other objects too.
 var progressInConnect = []string{KindDeployment}
 
 // workloadParts are the descriptor fields that only kinds with a PodTemplate have.
@@ -150,15 +150,16 @@ func TestFormatOfStatefulSet(t *testing.T) {
 	maxUnavailable := intstr.FromInt32(2)
 	s := &appsv1.StatefulSet{}
 	if format, cause, err := Format(s); err != nil || format != FormatReleased+1 {
-		t.Errorf("plain StatefulSet: got format %d (%s), %v", format, cause, err)
+		t.Errorf("plain StatefulSet: Format = %d (%s), %v; want %d", format, cause, err, FormatReleased+1)
 	}
 	s.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{MaxUnavailable: &maxUnavailable}
 	if format, cause, err := Format(s); err != nil || format != FormatReleased+2 || !strings.HasSuffix(cause, "maxUnavailable") {
-		t.Errorf("with maxUnavailable: got format %d (%s), %v", format, cause, err)
+		t.Errorf("with maxUnavailable: Format = %d (%s), %v; want %d for that field", format, cause, err, FormatReleased+2)
 	}
 }
 
-// Builds of earlier formats would schedule such Pods and run them without the feature.
+// Builds with earlier stored formats would schedule a Pod that requests an unavailable feature, and
+// run it without the feature.
 func TestFormatOfUnavailableFeatures(t *testing.T) {
 	gpu := corev1.Container{Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("1")}}}
 	none := corev1.Container{Resources: corev1.ResourceRequirements{Limits: corev1.ResourceList{"nvidia.com/gpu": resource.MustParse("0"), "cpu": resource.MustParse("1")}}}
@@ -185,7 +186,7 @@ func TestFormatOfPodAnnotations(t *testing.T) {
 		d := &appsv1.Deployment{}
 		d.Spec.Template.Annotations = map[string]string{key: "x"}
 		if format, cause, err := Format(d); err != nil || format != podspec.FormatUser || !strings.HasSuffix(cause, key) {
-			t.Errorf("%s: got format %d (%s), %v", key, format, cause, err)
+			t.Errorf("with %s: Format = %d (%s), %v; want %d for that annotation", key, format, cause, err, podspec.FormatUser)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 // confinedKinds may only be referenced by their descriptors and planners.
 var confinedKinds = []string{KindJob, KindCronJob, KindDaemonSet, KindReplicaSet, KindReplicationController}
 
-// mayNameKinds maps the packages and files under agent that may reference a confined kind to the
-// reason.
+// mayNameKinds lists the packages and files under agent that may reference a confined kind, with
+// the reason for each.
 var mayNameKinds = map[string]string{
 	"object/apps":                "descriptors",
 	"object/batch":               "descriptors",

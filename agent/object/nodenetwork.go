@@ -44,8 +44,8 @@ var (
 	ServiceRange = networking.ServiceRange
 )
 
-// ProbeRange is the last part of PodRange. It is not assigned to nodes, and holds one address per
-// block for the network self-test.
+// ProbeRange is the last part of PodRange. It is not assigned to nodes. It holds one address for
+// each Pod address block, which the network self-test uses.
 var ProbeRange = netip.MustParsePrefix("10.79.240.0/20")
 
 // ProbeAddresses returns the addresses of a node's two self-test namespaces, given the node's first

@@ -41,7 +41,7 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got.GetResourceVersion() != "7" || Version(got) != 7 || KeyOf(got) != row.Key || row.Key.Kind != k.Name {
-				t.Errorf("got version %q of %s", got.GetResourceVersion(), KeyOf(got))
+				t.Errorf("DecodeAny returned version %q of %s, want version 7 of %s", got.GetResourceVersion(), KeyOf(got), row.Key)
 			}
 			again, err := Encode(got)
 			if err != nil {
@@ -51,7 +51,7 @@ func TestEncodeDecodeRoundTrip(t *testing.T) {
 				t.Errorf("body (-first +second):\n%s", diff)
 			}
 			if gvk := got.GetObjectKind().GroupVersionKind(); gvk.Kind != k.Name || gvk.GroupVersion().String() != k.APIVersion {
-				t.Errorf("got %s", gvk)
+				t.Errorf("group, version and kind = %s, want %s %s", gvk, k.APIVersion, k.Name)
 			}
 		})
 	}
@@ -91,17 +91,17 @@ func TestDecodeErrors(t *testing.T) {
 func TestOpsCarryExpectedVersion(t *testing.T) {
 	key := state.Key{Kind: KindPod, Namespace: "a", Name: "b"}
 	if op := Delete(key, 5); op.GetExpect() != 5 || !op.GetDelete() || op.GetKey().GetName() != "b" {
-		t.Errorf("got %v", op)
+		t.Errorf("Delete(key, 5) = %v, want a deletion of b that expects version 5", op)
 	}
 	if op := Check(key, 0); op.Expect == nil || op.GetExpect() != 0 || !op.GetCheck() {
-		t.Errorf("got %v", op)
+		t.Errorf("Check(key, 0) = %v, want a check that expects version 0", op)
 	}
 	if op := Delete(key, AnyVersion); op.Expect != nil {
-		t.Errorf("got %v", op)
+		t.Errorf("Delete(key, AnyVersion) = %v, want no expected version", op)
 	}
 	op, err := Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "b", Namespace: "a", UID: "u"}}, 3)
 	if err != nil || op.GetExpect() != 3 || op.GetPut().GetUid() != "u" || op.GetPut().GetKey().GetKind() != KindPod {
-		t.Errorf("got %v, %v", op, err)
+		t.Errorf("Put(pod, 3) = %v, %v; want a write of the Pod that expects version 3", op, err)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestIndexStrings(t *testing.T) {
 func TestLookup(t *testing.T) {
 	for _, word := range []string{"pod", "Pods", "PO", "Pod"} {
 		if k, ok := Lookup(word); !ok || k.Name != KindPod {
-			t.Errorf("%s: got %s, %v", word, k.Name, ok)
+			t.Errorf("Lookup(%q) = %s, %v; want Pod", word, k.Name, ok)
 		}
 	}
 	for word, want := range map[string]string{
@@ -152,12 +152,12 @@ func TestLookup(t *testing.T) {
 		"jobs.v1.batch": KindJob, "pods.v1.": KindPod, "hpa.v1.autoscaling": KindHorizontalPodAutoscaler, "hpa.v2.autoscaling": KindHorizontalPodAutoscaler,
 	} {
 		if k, ok := Lookup(word); !ok || k.Name != want {
-			t.Errorf("%s: got %s, %v", word, k.Name, ok)
+			t.Errorf("Lookup(%q) = %s, %v; want %s", word, k.Name, ok, want)
 		}
 	}
 	for _, word := range []string{"", "token", "tokens", "keyring", "authority", "selection", "selections", "gtw", "pods.apps", "jobs.v1.apps", "jobs.v7.batch"} {
 		if k, ok := Lookup(word); ok {
-			t.Errorf("%s: got %s", word, k.Name)
+			t.Errorf("Lookup(%q) = %s, want no match", word, k.Name)
 		}
 	}
 	for word, want := range map[string]string{"pds": "pods", "deploymnet": "deployments", "nods": "nodes", "hap": "horizontalpodautoscalers", "hpas": "horizontalpodautoscalers", "zebra": "", "tokens": "", strings.Repeat("x", 1000): ""} {
@@ -169,10 +169,10 @@ func TestLookup(t *testing.T) {
 
 func TestNames(t *testing.T) {
 	if got := PodName(RevisionName("web", "abc"), 0); got != "web-abc-bbbbb" {
-		t.Errorf("got %s", got)
+		t.Errorf("PodName = %s, want web-abc-bbbbb", got)
 	}
 	if got := PodName("w", math.MaxUint64); len(got) != len("w-xxxxx") {
-		t.Errorf("got %s", got)
+		t.Errorf("PodName = %s, want a five-character suffix", got)
 	}
 	testtier.Check(t, func(t *rapid.T) {
 		ref := rapid.String().Draw(t, "reference")
@@ -180,7 +180,7 @@ func TestNames(t *testing.T) {
 		p := &schema.Problems{}
 		validateMetadata(p, &Image{ObjectMeta: metav1.ObjectMeta{Name: name}})
 		if len(p.List) > 0 {
-			t.Fatalf("%q: %v", name, p.List)
+			t.Fatalf("ImageName returned the invalid name %q: %v", name, p.List)
 		}
 		if other := ref + "x"; ImageName(other) == name {
 			t.Fatalf("%q and %q both map to %q", ref, other, name)
@@ -188,7 +188,7 @@ func TestNames(t *testing.T) {
 	})
 	for name, ok := range map[string]bool{"n1": true, "db.example.com": true, "N1": false, "": false, "a/b": false, "-": false, strings.Repeat("a", 64): false} {
 		if err := ValidName(name); (err == nil) != ok {
-			t.Errorf("%q: %v", name, err)
+			t.Errorf("ValidName(%q) = %v, want valid = %t", name, err, ok)
 		}
 	}
 }
@@ -201,9 +201,9 @@ func TestSelectors(t *testing.T) {
 	} {
 		match, err := MatchLabels(selector)
 		if err != nil {
-			t.Errorf("%q: %v", selector, err)
+			t.Errorf("MatchLabels(%q): %v", selector, err)
 		} else if match(set) != want {
-			t.Errorf("%q: got %v", selector, !want)
+			t.Errorf("label selector %q: match = %v, want %v", selector, !want, want)
 		}
 	}
 	for _, selector := range []string{"app=web=x", "a b", "app in", "=x", "a=b c", strings.Repeat("a,", 5000)} {
@@ -220,16 +220,16 @@ func TestSelectors(t *testing.T) {
 	} {
 		match, err := MatchFields(KindPod, selector)
 		if err != nil {
-			t.Errorf("%q: %v", selector, err)
+			t.Errorf("MatchFields(%q): %v", selector, err)
 		} else if match(row) != want {
-			t.Errorf("%q: got %v", selector, !want)
+			t.Errorf("field selector %q: match = %v, want %v", selector, !want, want)
 		}
 	}
 	for selector, want := range map[string]string{
 		"spec.nodename=n1": "did you mean spec.nodeName?", "spec.nodeName": "use FIELD=VALUE", "metadata.name=a=b": "escape", "involvedObject.name=x": "is not supported for pod",
 	} {
 		if _, err := MatchFields(KindPod, selector); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v", selector, err)
+			t.Errorf("MatchFields(%q) returned %v, want an error with %q", selector, err, want)
 		}
 	}
 	event := rowOf(t, &corev1.Event{
@@ -237,7 +237,7 @@ func TestSelectors(t *testing.T) {
 	}, 1)
 	match, err := MatchFields(KindEvent, "involvedObject.kind=Pod,involvedObject.name=web-1,type!=Normal")
 	if err != nil || !match(event) {
-		t.Errorf("got %v", err)
+		t.Errorf("the Event selector does not match the Event (error: %v)", err)
 	}
 }
 
@@ -263,10 +263,10 @@ func TestKindsOmitsInternal(t *testing.T) {
 		}
 	}
 	if want := []string{"pods", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "services", "endpoints", "endpointslices", "networkpolicies", "addresspools", "poddisruptionbudgets", "ingresses", "ingressclasses", "routers", "tlscertificates", "horizontalpodautoscalers", "resourcequotas", "limitranges", "configmaps", "secrets", "persistentvolumeclaims", "persistentvolumes", "storageclasses", "priorityclasses", "serviceaccounts", "roles", "clusterroles", "rolebindings", "clusterrolebindings", "nodes", "namespaces", "events", "images"}; !slices.Equal(names, want) {
-		t.Errorf("got %v", names)
+		t.Errorf("Kinds() = %v, want %v", names, want)
 	}
 	if k, ok := KindNamed(KindAuthority); !ok || k.Plural != "authorities" {
-		t.Errorf("got %v", k)
+		t.Errorf("KindNamed(KindAuthority) = %v, want the plural authorities", k)
 	}
 }
 
@@ -277,7 +277,7 @@ func TestUnsupportedAcceptsAliases(t *testing.T) {
 	} {
 		msg, hint, ok := Unsupported(word)
 		if !ok || !strings.Contains(msg, "the kind "+want+" is") || hint == "" {
-			t.Errorf("%s: %q, hint %q, %v; want %s", word, msg, hint, ok, want)
+			t.Errorf("Unsupported(%q) = %q, %q, %v; want a message about %s and a hint", word, msg, hint, ok, want)
 		}
 	}
 	for _, word := range []string{"", "pods", "deploy", "svc", "networkpolicies", "ep", "foo", "s"} {

@@ -124,8 +124,9 @@ func (r *Rollout) lastRequested() *Revision {
 	return r.Desired()
 }
 
-// LastGood returns the revision to roll back to, excluding the current one: the newest that was
-// healthy, or else the newest that is not known to have failed. It returns nil if there is none.
+// LastGood returns the revision to roll back to: the newest revision that was healthy, or else the
+// newest that is not known to have failed. The current revision is never chosen. LastGood returns
+// nil if no revision qualifies.
 func (r *Rollout) LastGood() *Revision {
 	current := r.Current()
 	var good *Revision

@@ -15,9 +15,9 @@ func TestReusedRevisionShowsCurrentCause(t *testing.T) {
 	r := &Rollout{Deployment: d, Revisions: []*Revision{current, old}}
 	rows := r.History().GetRows()
 	if got := rows[0].GetCells()[3]; got != "back to the old one" {
-		t.Errorf("newest revision has cause %q", got)
+		t.Errorf("newest revision has cause %q, want the Deployment's cause", got)
 	}
 	if got := rows[1].GetCells()[3]; got != "try the new one" {
-		t.Errorf("previous revision has cause %q", got)
+		t.Errorf("previous revision has cause %q, want the cause in its annotation", got)
 	}
 }

@@ -13,8 +13,9 @@ import (
 // ConfigMaps and Secrets. These tokens are never stored.
 const SourceToken = "ServiceAccountToken"
 
-// TokenIssuer is the key under which voters send the token issuer: the cluster's CA certificate,
-// stored under [corev1.ServiceAccountRootCAKey]. Voters of builds that do not sign tokens omit it.
+// TokenIssuer is the key under which voters send the token issuer to nodes. The issuer is the
+// cluster's CA certificate, in the data key [corev1.ServiceAccountRootCAKey]. Voters that run a
+// build without token signing do not send it.
 var TokenIssuer = state.Key{Kind: SourceToken, Name: "issuer"}
 
 // TokenKey returns the key under which a Pod's token is sent to its node.

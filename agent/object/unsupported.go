@@ -5,15 +5,15 @@ import (
 	"strings"
 )
 
-// guardKinds are the kinds that block or alter other objects. Skipping one would allow what it was
-// meant to prevent.
+// guardKinds are the kinds that reject or modify other objects. Skipping such an object would allow
+// what it was meant to prevent.
 var guardKinds = map[string]bool{
 	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
 	"MutatingAdmissionPolicy": true, "MutatingAdmissionPolicyBinding": true,
 	"ValidatingAdmissionPolicy": true, "ValidatingAdmissionPolicyBinding": true,
 }
 
-// skippableKinds maps the kinds that are safe to skip to the reason.
+// skippableKinds maps each kind that is safe to skip to the reason why it is safe.
 var skippableKinds = map[string]string{
 	"FlowSchema": builtInFairness, "PriorityLevelConfiguration": builtInFairness,
 	"CSIDriver": noDriver, "CSIStorageCapacity": noDriver,
@@ -55,8 +55,9 @@ func Dispensable(kind, version string) bool {
 	return IsExtension(version) && !strings.HasSuffix(kind, "Policy") && !strings.HasSuffix(kind, "Policies") && !strings.HasSuffix(kind, "Authentication")
 }
 
-// Optional reports whether the user may choose to skip an object of a supported kind that cannot be
-// applied. Earlier releases skipped these kinds on request, and must not accept more than this one.
+// Optional reports whether the user may choose to skip an object of a supported kind if the object
+// cannot be applied. Earlier releases did not support these kinds and skipped them on request. A
+// manifest that could be applied that way must still be accepted.
 func Optional(kind string) bool { return kind == KindIngress || kind == KindIngressClass }
 
 // Homonym reports whether a kind is a custom resource that only shares its name with one of the

@@ -178,7 +178,7 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 				p.Add(keyPath, "%q: %v", schema.Clip(set[key]), err)
 			}
 		case IsHistoryAnnotation(key):
-		case path == "metadata.annotations" && slices.Contains(slices.Concat(storage.VolumeAnnotations, storage.ClusterAnnotations), key): // package store prevents users from changing it
+		case path == "metadata.annotations" && slices.Contains(slices.Concat(storage.VolumeAnnotations, storage.ClusterAnnotations), key): // package store prevents users from changing these
 		case strings.HasPrefix(key, annotationPrefix) && !slices.Contains(knownAnnotations, key):
 			if near := schema.NearestName(key, knownAnnotations); near != "" {
 				p.Add(keyPath, "unknown skein.dev annotation; did you mean %s?", near)

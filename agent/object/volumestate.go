@@ -90,7 +90,8 @@ func VolumeAssignmentOf(store Getter, node string) (*storage.VolumeAssignment, e
 	return a, err
 }
 
-// readAssignment also returns the Node if the assignment was read from its annotations.
+// readAssignment is like VolumeAssignmentOf, but also returns the Node if the assignment was read
+// from the Node's annotations.
 func readAssignment(store Getter, node string) (*storage.VolumeAssignment, *corev1.Node, error) {
 	out := &storage.VolumeAssignment{}
 	out.Name = node
@@ -113,8 +114,8 @@ func readAssignment(store Getter, node string) (*storage.VolumeAssignment, *core
 	return out, n, out.ReadAnnotations(n)
 }
 
-// UpdateVolumeAssignment returns the operations that apply a change to the assignment of a node.
-// It returns none if the node does not exist or nothing changes.
+// UpdateVolumeAssignment returns the operations that apply a change to a node's VolumeAssignment.
+// It returns no operations if the node does not exist or nothing changes.
 func UpdateVolumeAssignment(store Getter, format uint32, node string, change func(*storage.VolumeAssignment)) ([]*logv1.Op, error) {
 	if _, ok := store.Get(state.Key{Kind: KindNode, Name: node}); !ok {
 		return nil, nil

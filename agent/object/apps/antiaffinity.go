@@ -40,7 +40,8 @@ func excludes(t *corev1.PodAffinityTerm, p, other *corev1.Pod) bool {
 }
 
 // WorstFirst returns a comparison that orders a workload's Pods by problem severity, worst first. A
-// Pod that only waits for old Pods to be deleted sorts after the Pods that hold up their deletion.
+// Pod that only waits for old Pods to be deleted sorts after the Pods whose problems delay that
+// deletion.
 func WorstFirst(siblings []*corev1.Pod) func(a, b *corev1.Pod) int {
 	rank := func(p *corev1.Pod) core.Severity {
 		switch {
@@ -54,8 +55,9 @@ func WorstFirst(siblings []*corev1.Pod) func(a, b *corev1.Pod) int {
 	return func(a, b *corev1.Pod) int { return cmp.Compare(rank(b), rank(a)) }
 }
 
-// explainSelfBlocking explains that old Pods keep a new Pod off every node, and what must happen
-// before they are deleted. It returns pods without the blocked ones.
+// explainSelfBlocking adds a finding if a new Pod cannot be scheduled because of its anti-affinity
+// to old Pods. The finding states what must happen before an old Pod is deleted. The result is pods
+// without the blocked Pods.
 func explainSelfBlocking(e *kind.Explanation, d *appsv1.Deployment, pods []*corev1.Pod) []*corev1.Pod {
 	blocked := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return WaitsForOld(p, pods) })
 	if blocked < 0 {

@@ -24,11 +24,12 @@ var claimTemplateRules = slices.Concat(
 	}),
 )
 
-// ClaimName returns the name of the claim that a template yields for a StatefulSet Pod.
+// ClaimName returns the name of the claim that is created from a claim template for a StatefulSet
+// Pod.
 func ClaimName(template, pod string) string { return template + "-" + pod }
 
 // WithClaims returns the spec of a StatefulSet Pod: the template plus one volume per claim
-// template. A claim replaces a template volume with the same name.
+// template. A claim's volume replaces a template volume with the same name.
 func WithClaims(s *appsv1.StatefulSet, template *corev1.PodSpec, pod string) *corev1.PodSpec {
 	claims := s.Spec.VolumeClaimTemplates
 	if len(claims) == 0 {

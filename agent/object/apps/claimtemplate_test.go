@@ -26,7 +26,7 @@ func TestClaimTemplateRejectsInvalidSchedule(t *testing.T) {
 			}
 		}
 		if (len(found) > 0) != bad {
-			t.Errorf("%q: %q", schedule, found)
+			t.Errorf("schedule %q: problems = %q, want invalid = %t", schedule, found, bad)
 		}
 	}
 }

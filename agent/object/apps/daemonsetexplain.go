@@ -19,10 +19,10 @@ const (
 	// DaemonSetProgressing means that the desired revision failed and an earlier one is running.
 	// Its reason is [ReasonRolledBack].
 	DaemonSetProgressing appsv1.DaemonSetConditionType = "Progressing"
-	// DaemonSetNodesAway lists the unavailable nodes whose Pods will be created or updated when
-	// they return.
+	// DaemonSetNodesAway lists the unavailable nodes. Their Pods will be created or updated when
+	// the nodes return.
 	DaemonSetNodesAway appsv1.DaemonSetConditionType = "NodesAway"
-	// DaemonSetHeld explains why an update is blocked by something that waiting will not resolve.
+	// DaemonSetHeld explains why an update is blocked and will not continue by itself.
 	DaemonSetHeld appsv1.DaemonSetConditionType = "UpdateHeld"
 	// DaemonSetPodsKept lists the nodes whose Pod predates a taint that blocks new Pods.
 	DaemonSetPodsKept appsv1.DaemonSetConditionType = "PodsKept"
@@ -81,8 +81,9 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 	return out
 }
 
-// blockingTaint returns the taint that keeps a DaemonSet's Pods off a node that matches its node
-// selector, or nil. It ignores node condition taints, which are either tolerated or temporary.
+// blockingTaint returns the taint that keeps a DaemonSet's Pods off a node, or nil. It also returns
+// nil if the node does not match the DaemonSet's node selector. It ignores node condition taints,
+// which are either tolerated or temporary.
 func blockingTaint(d *appsv1.DaemonSet, n *corev1.Node) *corev1.Taint {
 	spec := &d.Spec.Template.Spec
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil && a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil {
@@ -102,7 +103,7 @@ func blockingTaint(d *appsv1.DaemonSet, n *corev1.Node) *corev1.Taint {
 	return nil
 }
 
-// explainNoNodes explains which required node labels leave a DaemonSet without Pods.
+// explainNoNodes explains that a DaemonSet has no Pods because no node has the required labels.
 func explainNoNodes(e *kind.Explanation, spec *corev1.PodSpec, facts kind.Facts) {
 	var labels []map[string]string
 	for _, n := range facts.All("Node") {

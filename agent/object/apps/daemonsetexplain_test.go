@@ -46,7 +46,8 @@ func TestExplainDaemonSetPodOnTaintedNode(t *testing.T) {
 	}
 }
 
-// Patching only the type leaves the previous type's defaults behind.
+// A patch that changes only the strategy type leaves the defaults of the previous type in the
+// object.
 func TestDaemonSetOnDeleteDropsRollingUpdate(t *testing.T) {
 	d, labels := &appsv1.DaemonSet{}, map[string]string{"app": "agent"}
 	d.Spec.Selector, d.Spec.Template.Labels = &metav1.LabelSelector{MatchLabels: labels}, labels

@@ -148,8 +148,8 @@ func explainMovedPods(e *kind.Explanation, pods []*corev1.Pod) {
 	}
 }
 
-// CreationReason returns why a Pod was created at the given time if that was part of the revision's
-// rollout, or "" if the Pod was created later.
+// CreationReason returns why a Pod of this revision was created at the given time. It returns ""
+// unless the Pod was created during the revision's rollout.
 func (r *Revision) CreationReason(at time.Time) string {
 	if r.Spec.Number <= 1 || r.Status.Healthy != nil && at.After(r.Status.Healthy.Time) {
 		return ""

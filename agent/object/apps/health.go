@@ -49,7 +49,7 @@ func rolloutProblem(d *appsv1.Deployment, want int32, pods func() []*corev1.Pod)
 		return ""
 	}
 	worst := core.WorstPod(pods())
-	if worst == nil || core.ProblemOf(worst).Severity < core.Unschedulable { // just waiting for its turn
+	if worst == nil || core.ProblemOf(worst).Severity < core.Unschedulable { // the Pod is starting or stopping normally
 		return ""
 	}
 	return "rollout is stuck; " + worst.Name + ": " + core.WhyNotReady(worst)

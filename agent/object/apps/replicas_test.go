@@ -31,19 +31,19 @@ func replicaSets(status appsv1.ReplicaSetStatus) map[*kind.Kind]kind.Object {
 func unplacedPods() []*corev1.Pod {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web-x"}}
 	p.Status.Phase = corev1.PodPending
-	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: "no node has room"}}
+	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: "no node has capacity"}}
 	return []*corev1.Pod{p}
 }
 
 func TestReplicaSetHealthNamesWorstPod(t *testing.T) {
 	for k, obj := range replicaSets(appsv1.ReplicaSetStatus{ReadyReplicas: 2}) {
 		if got := k.Health(obj, unplacedPods); got.Desired != 2 || len(got.Problems) > 0 {
-			t.Errorf("healthy %s: got %+v", k.Name, got)
+			t.Errorf("healthy %s: Health = %+v, want 2 desired Pods and no problems", k.Name, got)
 		}
 	}
 	for k, obj := range replicaSets(appsv1.ReplicaSetStatus{ReadyReplicas: 1}) {
 		got, want := k.Health(obj, unplacedPods), k.Singular+" shop/web: 1 of 2 Pods ready; web-x: "
-		if len(got.Problems) != 1 || !strings.HasPrefix(got.Problems[0], want) || !strings.Contains(got.Problems[0], "no node has room") {
+		if len(got.Problems) != 1 || !strings.HasPrefix(got.Problems[0], want) || !strings.Contains(got.Problems[0], "no node has capacity") {
 			t.Errorf("%s with a missing Pod: got %q, want %q and the reason", k.Name, got.Problems, want)
 		}
 	}
@@ -53,12 +53,12 @@ func TestReplicaSetHealthNamesWorstPod(t *testing.T) {
 type podStates struct{ fakeFacts }
 
 func (podStates) Explain(obj kind.Object) *kind.Explanation {
-	return &kind.Explanation{State: "pod/" + obj.GetName() + " waits"}
+	return &kind.Explanation{State: "pod/" + obj.GetName() + " is pending"}
 }
 
 func TestExplainReplicaSet(t *testing.T) {
 	conditions := []appsv1.ReplicaSetCondition{
-		{Type: ReplicasOutdated, Status: corev1.ConditionTrue, Message: "1 Pod is of an older template"},
+		{Type: ReplicasOutdated, Status: corev1.ConditionTrue, Message: "1 Pod uses an older template"},
 		{Type: ReplicasClash, Status: corev1.ConditionTrue, Message: "pod/debug"},
 	}
 	for name, tt := range map[string]struct {
@@ -69,12 +69,12 @@ func TestExplainReplicaSet(t *testing.T) {
 	}{
 		"healthy":     {appsv1.ReplicaSetStatus{Replicas: 2, AvailableReplicas: 2}, nil, []string{"fine"}, []string{"rs/web has 2 of 2 available"}},
 		"excess Pod":  {appsv1.ReplicaSetStatus{Replicas: 3, AvailableReplicas: 3}, nil, []string{"fine"}, []string{"2 of 2 available, 1 to be removed"}},
-		"pending Pod": {appsv1.ReplicaSetStatus{Replicas: 2, AvailableReplicas: 1}, unplacedPods(), []string{"pod"}, []string{"1 of 2 available", "pod/web-x waits"}},
+		"pending Pod": {appsv1.ReplicaSetStatus{Replicas: 2, AvailableReplicas: 1}, unplacedPods(), []string{"pod"}, []string{"1 of 2 available", "pod/web-x is pending"}},
 		"outdated and foreign Pods": {
 			appsv1.ReplicaSetStatus{ObservedGeneration: 2, Conditions: conditions},
 			nil,
 			[]string{"template", "labels"},
-			[]string{"do not match the template: 1 Pod is of an older template", "Other Pods that match the selector: pod/debug"},
+			[]string{"do not match the template: 1 Pod uses an older template", "Other Pods that match the selector: pod/debug"},
 		},
 		"stale conditions": {appsv1.ReplicaSetStatus{ObservedGeneration: 1, Conditions: conditions}, nil, []string{"fine"}, nil},
 	} {

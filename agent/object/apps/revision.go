@@ -70,8 +70,8 @@ type RevisionStatus struct {
 	Replicas          int32 `json:"replicas,omitempty"`
 	ReadyReplicas     int32 `json:"readyReplicas,omitempty"`
 	AvailableReplicas int32 `json:"availableReplicas,omitempty"`
-	// Healthy is when all replicas were running this revision and available, which makes it a
-	// rollback target. It is nil if that never happened.
+	// Healthy is the time at which all replicas were running this revision and were available. A
+	// healthy revision is a rollback target. The field is nil if the revision was never healthy.
 	Healthy *metav1.Time `json:"healthy,omitempty"`
 	// Failed counts the Pods that failed permanently and were replaced before the revision became
 	// healthy.

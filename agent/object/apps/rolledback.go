@@ -9,7 +9,7 @@ import (
 
 // StatefulSetProgressing is the condition of a StatefulSet that runs an earlier revision than the
 // desired one. The reason is [ReasonRolledBack] if the desired revision failed, or [ReasonNoRoom]
-// if it fits on no node.
+// if a Pod of that revision fits on no node.
 const StatefulSetProgressing appsv1.StatefulSetConditionType = "Progressing"
 
 // ReasonNoRoom means that a healthy Pod is kept because its replacement would fit on no node.
@@ -31,8 +31,8 @@ func notProgressing(s *appsv1.StatefulSet, reason string) string {
 	return ""
 }
 
-// StatefulSetReplicaFailure is the condition of a StatefulSet whose namespace forbids a claim that
-// it needs. Kubernetes ReplicaSets use the same condition type.
+// StatefulSetReplicaFailure is the condition of a StatefulSet that needs a claim that its namespace
+// does not allow. Kubernetes ReplicaSets use the same condition type.
 const StatefulSetReplicaFailure appsv1.StatefulSetConditionType = "ReplicaFailure"
 
 // ForbiddenClaim returns which claim a StatefulSet cannot create and why, or "".
@@ -45,8 +45,8 @@ func ForbiddenClaim(s *appsv1.StatefulSet) string {
 	return ""
 }
 
-// runningSpec returns the Pod spec that a workload runs: that of the Revision it was rolled back
-// to, or else its template's.
+// runningSpec returns the Pod spec that a workload runs. After a rollback, that is the spec of the
+// restored Revision. Otherwise it is the spec of the workload's template.
 func runningSpec(workload kind.Object, template *corev1.PodTemplateSpec, opt *kind.TableOptions) *corev1.PodSpec {
 	if target := kind.JSONAnnotation[RollbackTarget](workload, AnnotationRollbackTarget); target != nil && opt.RevisionSpec != nil {
 		if spec := opt.RevisionSpec(workload.GetNamespace(), target.Revision); spec != nil {

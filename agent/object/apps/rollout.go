@@ -14,16 +14,16 @@ import (
 const (
 	AnnotationRestarted = "skein.dev/restarted-at" // on the template: when a restart was requested
 	AnnotationRevision  = "skein.dev/revision"     // number of the newest Revision
-	// With the value RollbackManual, a failed revision is left for the user to handle.
+	// AnnotationRollback set to RollbackManual leaves a failed revision for the user to handle.
 	AnnotationRollback = "skein.dev/rollback"
-	// The number of Pods that a new revision starts before it must be promoted, and the hash of the
-	// promoted revision.
+	// AnnotationCanary is the number of Pods that a new revision starts before it must be promoted.
+	// AnnotationPromoted is the hash of the promoted revision.
 	AnnotationCanary   = "skein.dev/canary"
 	AnnotationPromoted = "skein.dev/promoted"
-	// Set by the cluster to the revision that runs instead of the desired one. See
-	// [RollbackTarget].
+	// AnnotationRollbackTarget is set by the cluster to the revision that runs instead of the
+	// desired one. See [RollbackTarget].
 	AnnotationRollbackTarget = "skein.dev/runs-instead"
-	// See ConfigLive.
+	// AnnotationConfig controls whether revisions include configuration. See [ConfigLive].
 	AnnotationConfig = "skein.dev/config"
 )
 
@@ -90,7 +90,8 @@ func RolloutState(d *appsv1.Deployment) string {
 }
 
 // MissingConfig returns a message about the missing ConfigMaps or Secrets that block a Deployment's
-// desired revision, or "". If it is not empty, the rest of the status refers to an older revision.
+// desired revision, or "". If the message is not empty, the rest of the status refers to an older
+// revision.
 func MissingConfig(d *appsv1.Deployment) string {
 	if Progress(d).Reason == "" || d.Status.UpdatedReplicas >= kind.Deref(d.Spec.Replicas) {
 		return "" // not observed yet, or the desired revision already exists

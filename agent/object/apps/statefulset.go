@@ -42,7 +42,7 @@ func StatefulSetKind() *kind.Kind {
 			if s.Status.ObservedGeneration < s.Generation {
 				return kind.Progress{}
 			}
-			if excess := len(pods) - int(kind.Deref(s.Spec.Replicas)); excess > 0 && allAvailable(s) { // their volumes are in use until they are deleted
+			if excess := len(pods) - int(kind.Deref(s.Spec.Replicas)); excess > 0 && allAvailable(s) { // the volumes of these Pods are in use until the Pods are deleted
 				return kind.Progress{Summary: StatefulSetText(s) + ", " + kind.Count(excess, "Pod") + " still stopping"}
 			}
 			rollback := RolledBack(s)
@@ -53,8 +53,8 @@ func StatefulSetKind() *kind.Kind {
 	})
 }
 
-// statefulSetFormat returns the stored format and the path of a field that the first builds with
-// StatefulSets would ignore.
+// statefulSetFormat returns the stored format that s requires and the path of the field that
+// requires it. The first builds with StatefulSets would ignore these fields.
 func statefulSetFormat(s *appsv1.StatefulSet) (uint32, string) {
 	const since = kind.FormatReleased + 2
 	policy := s.Spec.PersistentVolumeClaimRetentionPolicy
@@ -245,7 +245,7 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.F
 		}
 	}
 	for _, p := range pods {
-		if p.DeletionTimestamp != nil { // other Pods are covered by their own explanation
+		if p.DeletionTimestamp != nil { // ExplainWorstPod covers the other Pods
 			core.ExplainStaying(e, p, facts)
 		}
 	}

@@ -58,9 +58,9 @@ func TestStatefulSetScaleDownWaitsForStoppingPods(t *testing.T) {
 	s := &appsv1.StatefulSet{Spec: appsv1.StatefulSetSpec{Replicas: &none}}
 	progress := StatefulSetKind().Progress
 	if got := progress(s, []*corev1.Pod{{}}); got.Done || !strings.Contains(got.Summary, "1 Pod still stopping") {
-		t.Errorf("with a stopping Pod: got %+v", got)
+		t.Errorf("with a stopping Pod: Progress = %+v, want it to wait for that Pod", got)
 	}
 	if got := progress(s, nil); !got.Done {
-		t.Errorf("without Pods: got %+v", got)
+		t.Errorf("without Pods: Progress = %+v, want done", got)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// Metrics of type Pods and External require a metrics adapter, so their values are always unknown.
-// An autoscaler that uses them scales up by its other metrics. As in Kubernetes, it does not scale
-// down while any metric is unknown.
+// Metrics of type Pods and External require a metrics adapter, which skein does not have, so their
+// values are always unknown. An autoscaler that uses them scales up based on its other metrics. As
+// in Kubernetes, it does not scale down while any metric is unknown.
 
 // formatAdapterMetrics is the first stored format that supports such autoscalers.
 const formatAdapterMetrics = kind.FormatReleased + 6

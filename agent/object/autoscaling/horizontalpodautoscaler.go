@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// HorizontalPodAutoscalerKind describes HorizontalPodAutoscalers. They can target any of the
-// workloads that has a Scale function.
+// HorizontalPodAutoscalerKind describes HorizontalPodAutoscalers. An autoscaler can target any kind
+// in workloads that has a Scale function.
 func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "HorizontalPodAutoscaler", APIVersion: "autoscaling/v2", Short: "hpa", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,

@@ -10,10 +10,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// ScaleDownProjection explains why the metric at the given index prevents a scale-down although it
-// is below its target: it returns the load that each remaining Pod would have. It returns "" if the
-// metric does not prevent one. ready is the number of ready Pods, over which container usage is
-// averaged.
+// ScaleDownProjection describes the load that each remaining Pod would have after a scale-down,
+// according to the metric at the given index. That explains why a metric that is below its target
+// can still prevent a scale-down. The result is "" if the metric does not prevent one. ready is the
+// number of ready Pods; container usage is averaged over those Pods.
 func ScaleDownProjection(a *autoscalingv2.HorizontalPodAutoscaler, index int, ready int32) string {
 	remaining := a.Status.CurrentReplicas - 1
 	if index >= len(a.Status.CurrentMetrics) || remaining < max(1, kind.Deref(a.Spec.MinReplicas)) {

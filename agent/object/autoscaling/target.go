@@ -20,8 +20,9 @@ func Compare(a, b *autoscalingv2.HorizontalPodAutoscaler) int {
 }
 
 // MetricWarnings returns warnings, with suggested fixes, about metrics that cannot measure the Pods
-// as intended. For example, utilization excludes a container without a request if other containers
-// in the Pod have one, and a metric may match nothing in the Pods at all.
+// as intended. For example, a metric may name a container that does not exist. Another example is a
+// container without a request, which a utilization metric ignores if other containers in the Pod
+// have a request.
 func MetricWarnings(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) []string {
 	var out []string
 	containers := podspec.Running(spec)

@@ -41,8 +41,8 @@ func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) (out kind.Heal
 	return out
 }
 
-// lastRunProblems reports whether the last scheduled time was missed and whether the last scheduled
-// run failed. A failed run is often the cause of a missed one.
+// lastRunProblems returns a message if the last scheduled time was missed, and another if the last
+// scheduled run failed. A failed run is often the cause of a missed one.
 func lastRunProblems(runs []CronRun) (out []string) {
 	for i := range runs {
 		switch run := &runs[i]; {
@@ -74,8 +74,9 @@ func blockedRunAdvice(c *batchv1.CronJob, pods []*corev1.Pod) string {
 	return ""
 }
 
-// stalled describes the oldest Pod that a container keeps from finishing and the oldest Pod that
-// cannot run. Every run can add another such Pod, so the rest are only counted.
+// stalled describes two Pods. held is the oldest Pod that cannot finish because one of its
+// containers keeps running. waiting is the oldest Pod that cannot run. Every run can add another
+// such Pod, so the others are only counted.
 func stalled(pods []*corev1.Pod, now time.Time) (held, waiting string) {
 	var allHeld, allWaiting []string
 	for _, p := range slices.SortedStableFunc(slices.Values(pods), func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) }) {
@@ -101,7 +102,8 @@ func summarize(problems []string) string {
 	return fmt.Sprintf("%s (and %s)", problems[0], kind.Count(len(problems)-1, "more Pod"))
 }
 
-// cronJobProgress is done once the leader has computed the next scheduled times, which it lists.
+// cronJobProgress reports done once the leader has computed the next scheduled times. The summary
+// lists those times.
 func cronJobProgress(c *batchv1.CronJob, _ []*corev1.Pod) kind.Progress {
 	r := CronRecordOf(c)
 	switch {
@@ -174,7 +176,8 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, facts kind.Facts) {
 	}
 }
 
-// explainFailedRun explains why a run failed, and refers to its Job if jobs still contains it.
+// explainFailedRun explains why a run failed. It refers the user to the run's Job if that Job is
+// still in jobs.
 func explainFailedRun(e *kind.Explanation, run *CronRun, jobs []kind.Object) {
 	title := "Why " + run.Job + " failed"
 	if run.hasExit() {

@@ -33,7 +33,7 @@ func TestCronJobReportsStalledRuns(t *testing.T) {
 	}{
 		"healthy":            {runs: []CronRun{running}, pods: []*corev1.Pod{pod("b-1", 1, runs)}},
 		"Pods pile up":       {runs: []CronRun{running}, pods: []*corev1.Pod{pod("b-4", 4, runs), pod("b-3", 3, ended), pod("b-1", 1, ended), pod("b-2", 2, ended)}, want: held + " (and 2 more Pods)"},
-		"later runs delayed": {runs: []CronRun{{Missed: 2, Why: "b still ran"}, running}, pods: []*corev1.Pod{pod("b-1", 1, ended)}, want: held},
+		"later runs delayed": {runs: []CronRun{{Missed: 2, Why: "b was still running"}, running}, pods: []*corev1.Pod{pod("b-1", 1, ended)}, want: held},
 		"it was suspended":   {suspended: true, runs: []CronRun{running}, pods: []*corev1.Pod{pod("b-1", 1, ended)}, want: held},
 		"manual run":         {runs: []CronRun{{Job: "b", ByHand: true}}, pods: []*corev1.Pod{pod("b-1", 1, ended)}, want: held},
 		"missing image":      {runs: []CronRun{running}, pods: []*corev1.Pod{pod("b-1", 1, missing)}, want: "no such image"},

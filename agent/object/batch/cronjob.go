@@ -139,7 +139,8 @@ func cronJobFormat(c *batchv1.CronJob) (format uint32, cause string) {
 func Suspended(c *batchv1.CronJob) bool { return c.Spec.Suspend != nil && *c.Spec.Suspend }
 
 // NextText formats times, or returns "never" if there are none. It includes weekdays so that the
-// user can see that "0 4 13 * 5" means more than Friday the 13th.
+// user can see that "0 4 13 * 5" runs on every Friday and on every 13th, not only on Friday the
+// 13th.
 func NextText(times []time.Time) string {
 	if len(times) == 0 {
 		return "never"

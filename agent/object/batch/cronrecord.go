@@ -18,13 +18,14 @@ const (
 	AnnotationCronRecord = "skein.dev/cronjob-record"
 	// AnnotationScheduledAt holds the scheduled time on a CronJob's Jobs and their Pods.
 	AnnotationScheduledAt = batchv1.CronJobScheduledTimestampAnnotation
-	// AnnotationExtraRun replaces AnnotationScheduledAt on Jobs that have no scheduled time. Such
-	// Jobs maintain the schedule's cadence after the clock was set back, while it repeats times
-	// that were already processed.
+	// AnnotationExtraRun replaces AnnotationScheduledAt on Jobs that have no scheduled time. After
+	// the clock is set back, it passes scheduled times that were already processed. Extra runs keep
+	// the CronJob running at its usual rate during that period.
 	AnnotationExtraRun = "skein.dev/extra-run"
 	// AnnotationInstantiate marks a Job that a user created from a CronJob, and its Pods.
 	AnnotationInstantiate = "cronjob.kubernetes.io/instantiate"
-	// AnnotationCronJob names the CronJob of such a Job until the leader sets the owner reference.
+	// AnnotationCronJob names the CronJob of a user-created Job until the leader sets the owner
+	// reference.
 	AnnotationCronJob = "skein.dev/cronjob"
 )
 
@@ -45,7 +46,7 @@ type CronRecord struct {
 	Turns []Span `json:"turns,omitempty"`
 	// Suspended means that no run has started since Done because the CronJob is suspended.
 	Suspended bool `json:"suspended,omitempty"`
-	// Waits is a scheduled time that another run blocked. Its run may still start.
+	// Waits is a scheduled time whose run was blocked by another run and may still start.
 	Waits time.Time `json:"waits,omitzero"`
 	// Next lists the upcoming times as of when the record was written.
 	Next []time.Time `json:"next,omitempty"`
@@ -135,7 +136,7 @@ func (r *CronRecord) Miss(first, last time.Time, count int, why string) {
 	r.Add(run)
 }
 
-// Unmiss removes a time from the missed runs because its run is starting after all. before is the
+// Unmiss removes the time at from the missed runs, because its run is starting late. before is the
 // preceding scheduled time.
 func (r *CronRecord) Unmiss(at, before time.Time) {
 	for i := range r.Runs {

@@ -13,9 +13,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// CronRuns returns a CronJob's runs up to now, newest first. It adds the times missed during a
-// suspension, which are not recorded until the CronJob resumes, and shows a blocked run as waiting
-// rather than missed.
+// CronRuns returns a CronJob's runs up to now, newest first. It includes the times missed during a
+// suspension, although the leader does not record those until the CronJob resumes. A blocked run is
+// returned as waiting rather than missed.
 func CronRuns(c *batchv1.CronJob, now time.Time) []CronRun {
 	r := CronRecordOf(c)
 	if r.Schedule != ScheduleText(c) || Suspended(c) != r.Suspended || !r.Suspended && r.Waits.IsZero() {
@@ -49,8 +49,8 @@ func TooLate(c *batchv1.CronJob, at, now time.Time) bool {
 	return d != nil && now.Sub(at) > time.Duration(*d)*time.Second
 }
 
-// NotStarted reports whether a Job has Pods and none of them has started. stuck is why one of them
-// cannot start, or "" if they are progressing. pods may include other Jobs' Pods.
+// NotStarted reports whether a Job has Pods and none of them has started. stuck is why one of those
+// Pods cannot start, or "" if all are progressing. pods may include other Jobs' Pods.
 func NotStarted(job string, pods []*corev1.Pod) (pending bool, stuck string) {
 	for _, p := range pods {
 		switch {
@@ -66,8 +66,8 @@ func NotStarted(job string, pods []*corev1.Pod) (pending bool, stuck string) {
 	return pending, stuck
 }
 
-// hasExit reports whether a run finished with an exit code. A failed run has none if it never
-// started or was stopped by a deadline or a limit.
+// hasExit reports whether a run finished with an exit code. A failed run has no exit code if it
+// never started or was stopped by a deadline or a limit.
 func (run *CronRun) hasExit() bool {
 	return run.State == string(batchv1.JobComplete) || run.Exit != 0
 }

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Indexes is a set of completion indexes, stored as sorted ranges that neither overlap nor touch.
+// Indexes is a set of completion indexes, stored as sorted ranges that are neither overlapping nor
+// adjacent.
 type Indexes []indexRange
 
 type indexRange struct{ first, last int }
@@ -48,7 +49,7 @@ func parseIndex(text string) (int, error) {
 	return int(n), nil
 }
 
-// String formats the indexes as Kubernetes does, which writes a range of two with a comma.
+// String formats the indexes as Kubernetes does: two consecutive indexes are "1,2", not "1-2".
 func (s Indexes) String() string {
 	var b strings.Builder
 	for i, r := range s {

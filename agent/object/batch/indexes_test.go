@@ -15,11 +15,11 @@ func TestIndexesFormat(t *testing.T) {
 		s = s.With(n)
 	}
 	if got := s.String(); got != "1,3-5,7,10,11" {
-		t.Errorf("got %s", got)
+		t.Errorf("String() = %s, want 1,3-5,7,10,11", got)
 	}
 	parsed, err := ParseIndexes(s.String())
 	if err != nil || !slices.Equal(parsed, s) {
-		t.Errorf("round trip = %v, %v", parsed, err)
+		t.Errorf("ParseIndexes(%q) = %v, %v; want the same set", s, parsed, err)
 	}
 	for _, bad := range []string{"a", "3-1", "2,1", "1,1", "-1", "1-", ",", "1,,2", "99999999999"} {
 		if got, err := ParseIndexes(bad); err == nil {
@@ -47,7 +47,7 @@ func TestIndexesMatchMap(t *testing.T) {
 				t.Fatalf("%v.Len() = %d, want %d", sets[i], sets[i].Len(), len(maps[i]))
 			}
 			if parsed, err := ParseIndexes(sets[i].String()); err != nil || !slices.Equal(parsed, sets[i]) {
-				t.Fatalf("round trip of %v = %v, %v", sets[i], parsed, err)
+				t.Fatalf("ParseIndexes(%q) = %v, %v; want the same set", sets[i], parsed, err)
 			}
 		}
 		common := 0
@@ -63,10 +63,10 @@ func TestIndexesMatchMap(t *testing.T) {
 		var want []int
 		for n := range limit {
 			if sets[0].Has(n) != maps[0][n] {
-				t.Fatalf("%v.Has(%d) = %v", sets[0], n, sets[0].Has(n))
+				t.Fatalf("%v.Has(%d) = %v, want %v", sets[0], n, sets[0].Has(n), maps[0][n])
 			}
 			if got := sets[0].Below(below).Has(n); got != (maps[0][n] && n < below) {
-				t.Fatalf("%v.Below(%d).Has(%d) = %v", sets[0], below, n, got)
+				t.Fatalf("%v.Below(%d).Has(%d) = %v, want %v", sets[0], below, n, got, !got)
 			}
 			if n < below && !maps[0][n] && !maps[1][n] {
 				want = append(want, n)

@@ -116,8 +116,8 @@ var jobColumns = []kind.ColumnOf[batchv1.Job]{
 	{Name: "SELECTOR", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return metav1.FormatLabelSelector(SelectorOf(j)) }},
 }
 
-// SelectorOf returns the selector for a Job's Pods: its own, or the one that Kubernetes would
-// generate.
+// SelectorOf returns the selector for a Job's Pods: spec.selector if it is set, or else the
+// selector that Kubernetes would generate.
 func SelectorOf(j *batchv1.Job) *metav1.LabelSelector {
 	if j.Spec.Selector != nil {
 		return j.Spec.Selector

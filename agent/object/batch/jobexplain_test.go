@@ -45,7 +45,7 @@ func TestExplainJobWaitsForStoppingPod(t *testing.T) {
 		explainJob(e, &batchv1.Job{Spec: batchv1.JobSpec{PodReplacementPolicy: &policy}}, fakeFacts{all: []*corev1.Pod{p}})
 		text := strings.Join(strings.Fields(e.String()), " ")
 		if strings.Contains(text, "pod/long-x is still stopping on n2") != waits || strings.Contains(text, "The next Pod starts after") != waits {
-			t.Errorf("policy %s: got %s", policy, text)
+			t.Errorf("policy %s: want stopping Pod reported = %v, got: %s", policy, waits, text)
 		}
 	}
 }

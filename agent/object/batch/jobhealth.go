@@ -80,8 +80,9 @@ func lingeringContainer(p *corev1.Pod, now time.Time) string {
 	return fmt.Sprintf("%s: container %s, but the Job is waiting for %s, which is still running", p.Name, finished, running)
 }
 
-// jobProgress is done as soon as a Job is running, so that "apply" does not block on a Job that may
-// take days. It also reports the outcome, for callers that explicitly wait for it.
+// jobProgress reports done as soon as a Job is running, so that "apply" does not block on a Job
+// that may take days. It also reports the Job's outcome, for callers that wait for the Job to
+// finish.
 func jobProgress(j *batchv1.Job, _ []*corev1.Pod) kind.Progress {
 	out := kind.Progress{Summary: progressText(j)}
 	switch c := FinishedCondition(j); {

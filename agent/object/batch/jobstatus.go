@@ -81,7 +81,8 @@ const JobStuck batchv1.JobConditionType = "skein.dev/Stuck"
 // ReasonExpired is the reason of the Event for a Job that was deleted because its TTL expired.
 const ReasonExpired = "TTLExpired"
 
-// AnnotationRecord holds the failure history of a Job that its status has no fields for.
+// AnnotationRecord holds the parts of a Job's failure history for which the Job's status has no
+// fields.
 const AnnotationRecord = "skein.dev/job-record"
 
 // A Record is the content of AnnotationRecord.
@@ -89,7 +90,7 @@ type Record struct {
 	Run        Failures         `json:"run,omitzero"`         // failures since the last success; determines the backoff
 	Indexes    map[int]Failures `json:"indexes,omitempty"`    // failures per unfinished index, if counted per index
 	Moved      int              `json:"moved,omitempty"`      // Pods stopped by the cluster, which are not failures
-	LastMoved  string           `json:"lastMoved,omitempty"`  // why the last of those was stopped
+	LastMoved  string           `json:"lastMoved,omitempty"`  // why the cluster last stopped a Pod
 	LastPod    string           `json:"lastPod,omitempty"`    // last Pod that exited on its own
 	LastExit   int32            `json:"lastExit,omitempty"`   // exit code of LastPod
 	LastFailed string           `json:"lastFailed,omitempty"` // last Pod that failed
@@ -99,8 +100,8 @@ type Record struct {
 // Failures counts consecutive failures.
 type Failures struct {
 	N       int         `json:"n"`                 // failures that count toward a limit
-	Ignored int         `json:"ignored,omitempty"` // ignored by podFailurePolicy; only extend the backoff
-	Last    metav1.Time `json:"last"`              // by the clock of the leader that recorded it
+	Ignored int         `json:"ignored,omitempty"` // failures ignored by podFailurePolicy; they only extend the backoff
+	Last    metav1.Time `json:"last"`              // time of the last failure, by the recording leader's clock
 }
 
 // RecordOf returns a Job's record, or an empty record if it cannot be parsed.

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schedule"
 )
 
-// warnExpired warns if a Job with the same name already ran and was deleted by its TTL. A user who
-// applies the same file again may not intend to rerun it.
+// warnExpired warns if a Job with the same name already ran and was deleted when its TTL expired. A
+// user who applies the same file again may not intend to rerun the Job.
 func warnExpired(j *batchv1.Job, earlier []*corev1.Event) []string {
 	var last *corev1.Event
 	for _, e := range earlier {

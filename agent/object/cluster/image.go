@@ -57,10 +57,12 @@ type ImageSpec struct {
 	Size      int64  `json:"size,omitempty"` // total size of its blobs in bytes
 	// Layers lists the image's blobs. It is empty until some node has had the image.
 	Layers []ImageLayer `json:"layers,omitempty"`
-	// Registry means that the reference was resolved at its registry, where the tag may move later.
+	// Registry means that the reference was resolved by querying its registry. The tag there may
+	// later point to another image.
 	Registry bool `json:"registry,omitempty"`
 	// Manifests are the digests of the per-platform manifests of a multi-platform image that was
-	// pushed. A node has a complete copy if its status lists all of them.
+	// pushed. A node has a complete copy of the image if the node's status lists all of these
+	// digests.
 	Manifests []string `json:"manifests,omitempty"`
 }
 

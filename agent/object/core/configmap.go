@@ -61,7 +61,7 @@ func immutableData(p *schema.Problems, old, next *bool, same bool) {
 	if old == nil || !*old {
 		return
 	}
-	const hint = "create one with a new name and reference that in the Pods, or delete this one first"
+	const hint = "create an object with a new name and reference it in the Pods, or delete this object first"
 	if next == nil || !*next {
 		p.Hint("immutable", hint, "cannot be unset")
 	}

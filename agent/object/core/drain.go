@@ -43,12 +43,12 @@ func DrainRequestOf(n *corev1.Node) (*DrainRequest, error) {
 	return &req, nil
 }
 
-// DrainRequestGrace is how long a DrainRequest stays on its Node past its deadline. This lets the
-// requester remove it and report the remaining Pods.
+// DrainRequestGrace is how long a DrainRequest stays on its Node past its deadline. This gives the
+// requester time to remove the request and report the remaining Pods.
 const DrainRequestGrace = 10 * time.Second
 
-// ShutdownDrainReason explains why a node that is up and not cordoned receives no Pods, if it was
-// drained for a shutdown. It returns "" for other nodes.
+// ShutdownDrainReason explains why a node that was drained for a host shutdown accepts no Pods,
+// although the node is up and not cordoned. It returns "" for other nodes.
 func ShutdownDrainReason(n *corev1.Node) string {
 	req, err := DrainRequestOf(n)
 	if err != nil || req == nil || req.Reason != ReasonShutdown {

@@ -12,7 +12,8 @@ import (
 )
 
 // EvictionBlocked is the condition of a Pod whose eviction is blocked. Its reason is one of the
-// codes below, and its transition time equals that of the DisruptionTarget condition it belongs to.
+// codes below. Its transition time equals that of the DisruptionTarget condition that marks the
+// eviction.
 const EvictionBlocked corev1.PodConditionType = "skein.dev/EvictionBlocked"
 
 // Reasons for the EvictionBlocked condition.
@@ -92,8 +93,8 @@ const (
 )
 
 // blockInText parses the eviction block that early builds of stored format 4 append to the
-// DisruptionTarget message. Their leaders still write it in a mixed cluster. Remove this function
-// together with support for format 4.
+// DisruptionTarget message. A leader that runs such a build still writes this form in a
+// mixed-version cluster. Remove this function together with support for format 4.
 func blockInText(message string) (why string, block EvictionBlock, found bool) {
 	why, text, found := strings.Cut(message, "; it stays: ")
 	if !found {
@@ -138,8 +139,8 @@ func WhyStays(p *corev1.Pod, n *corev1.Node, facts kind.Facts) string {
 	return ""
 }
 
-// unplacedSibling returns why the replacement that must start before an evicted Pod stops cannot be
-// scheduled, or "".
+// unplacedSibling returns why the replacement of an evicted Pod cannot be scheduled, or "". The
+// replacement must start before the evicted Pod stops.
 func unplacedSibling(p *corev1.Pod, facts kind.Facts) string {
 	owner := facts.Owner(p)
 	if owner == nil {

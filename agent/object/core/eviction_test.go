@@ -18,7 +18,7 @@ func TestEvictionBlockRoundTrip(t *testing.T) {
 	for _, want := range []EvictionBlock{BlockByBudgets([]string{"web"}, false), BlockByBudgets([]string{"web"}, true), BlockByRoom("3 nodes are full")} {
 		current := evicted(why, 1)
 		SetEvictionBlock(current, want)
-		// The form that leaders of early format 4 builds write.
+		// Leaders that run early builds of stored format 4 write this form.
 		legacy := evicted(why+"; it stays: "+want.Message, 1)
 		for form, p := range map[string]*corev1.Pod{"condition": current, "text": legacy} {
 			if got, block, ok := EvictionOf(p); !ok || got != why || block != want {

@@ -18,23 +18,23 @@ func NodeLost(n *corev1.Node) bool {
 	return c.Status == corev1.ConditionUnknown && c.Reason == ReasonNodeLost
 }
 
-// StaysWithNode reports whether a Pod is replaced only after its node confirms that it has stopped,
-// or the node is removed. Otherwise two Pods with the same name could run. Exclusive Pods do not
-// need this because their lease expires.
+// StaysWithNode reports whether a Pod is replaced only after its node confirms that the Pod has
+// stopped, or after the node is removed. Otherwise two Pods with the same name could run. An
+// exclusive Pod does not need the confirmation, because it stops when its lease expires.
 func StaysWithNode(p *corev1.Pod) bool {
 	owner := metav1.GetControllerOfNoCopy(p)
 	return owner != nil && owner.Kind == "StatefulSet" && !Exclusive(p.Annotations)
 }
 
 // HowToReplace returns advice on replacing a Pod that is tied to a lost node. A Pod with data must
-// fail over to the replicas of all its claims together. Without that it would keep waiting for the
-// node, even after the node is removed.
+// fail over to the replicas of all its claims together. Without a failover, the Pod would keep
+// waiting for the node, even after the node is removed.
 func HowToReplace(p *corev1.Pod) string {
 	for _, claim := range podspec.Claims(&p.Spec) {
 		if v, err := PodVolumeOf(p, claim); err == nil && v.Manual == nil {
 			text := fmt.Sprintf("if the host is off and will stay off, run \"skein volume failover %s -n %s --node-is-off\" "+
 				"to recreate the Pod on the node that has its replica", claim, p.Namespace)
-			if p.DeletionTimestamp != nil { // a restore may have deleted it, leaving nothing to fail over
+			if p.DeletionTimestamp != nil { // a restore may have deleted the Pod, leaving nothing to fail over
 				text += fmt.Sprintf("; if the claim has been restored on another node, use \"skein node rm %s\" instead", p.Spec.NodeName)
 			}
 			return text
@@ -68,8 +68,8 @@ func ExplainStaying(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 		"Wait for the node to return; "+HowToReplace(p)+".")
 }
 
-// ExplainNodes explains the problems of the nodes that pods run on, which the Pods' own status may
-// not show.
+// ExplainNodes explains the problems of the nodes that the given Pods run on. A Pod's own status
+// may not show these problems.
 func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) {
 	podByNode := map[string]*corev1.Pod{}
 	for _, p := range pods {

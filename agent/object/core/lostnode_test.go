@@ -34,6 +34,6 @@ func TestHowToReplaceDaemonSetPod(t *testing.T) {
 	p, controls := &corev1.Pod{}, true
 	p.Spec.NodeName, p.OwnerReferences = "n2", []metav1.OwnerReference{{Kind: "DaemonSet", Controller: &controls}}
 	if got := HowToReplace(p); !strings.Contains(got, `"skein node rm n2"`) || strings.Contains(got, "another") {
-		t.Errorf("unexpected advice: %s", got)
+		t.Errorf("HowToReplace = %q, want advice to remove the node without recreating the Pod", got)
 	}
 }

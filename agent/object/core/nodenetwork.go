@@ -3,8 +3,8 @@ package core
 import corev1 "k8s.io/api/core/v1"
 
 // AddressPodNetwork is the type of the Node address under which an agent publishes its
-// PodNetworkMode. Builds without the network self-test do not publish it, and store it unchanged
-// when they lead.
+// PodNetworkMode. Builds without the network self-test do not publish this address. A leader that
+// runs such a build stores the address unchanged.
 const AddressPodNetwork corev1.NodeAddressType = "skein.dev/PodNetwork"
 
 // A PodNetworkMode is how a node reaches the Pods of other nodes.

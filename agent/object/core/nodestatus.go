@@ -91,7 +91,7 @@ func StuckDisk(n *corev1.Node) (why string) {
 	return why
 }
 
-// DiskHangs is the result of StuckDisk for a disk that cannot even be copied from.
+// DiskHangs is the result of StuckDisk for a disk from which no data can be copied.
 const DiskHangs = "is hung"
 
 // EvictsPods reports whether a node's Pods are evicted if the condition persists.

@@ -55,13 +55,13 @@ func immutablePod(next, old *corev1.Pod, p *schema.Problems) {
 		p.Hint(schema.Keyed("metadata.annotations", AnnotationWhenIsolated), "delete the Pod and apply it again", "cannot be changed on an existing Pod")
 	}
 	if !podspec.SameUlimits(next.Annotations, old.Annotations) {
-		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the limits ("+podspec.AnnotationUlimit+"...) cannot be changed on an existing Pod")
+		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the ulimit annotations ("+podspec.AnnotationUlimit+"*) cannot be changed on an existing Pod")
 	}
 	if !podspec.SameSettings(next.Annotations, old.Annotations) {
-		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the settings ("+podspec.AnnotationSettings+"...) cannot be changed on an existing Pod")
+		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the container settings annotations ("+podspec.AnnotationSettings+"*) cannot be changed on an existing Pod")
 	}
 	if !podspec.SameUsers(next.Annotations, old.Annotations) {
-		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the users ("+podspec.AnnotationUser+"...) cannot be changed on an existing Pod")
+		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the container user annotations ("+podspec.AnnotationUser+"*) cannot be changed on an existing Pod")
 	}
 	nextSpec, oldSpec := next.Spec.DeepCopy(), old.Spec.DeepCopy()
 	if len(nextSpec.Containers) == len(oldSpec.Containers) {

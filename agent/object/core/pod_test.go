@@ -13,7 +13,7 @@ func TestPodRevisionColumn(t *testing.T) {
 		p.Labels = map[string]string{label: value}
 		for _, c := range podColumns {
 			if c.Name == "REVISION" && c.Cell(p, nil) != "7wb2hlbkjh" {
-				t.Errorf("label %s: got revision %q", label, c.Cell(p, nil))
+				t.Errorf("label %s: got revision %q, want 7wb2hlbkjh", label, c.Cell(p, nil))
 			}
 		}
 	}

@@ -10,11 +10,14 @@ import (
 )
 
 // SettleTime is how long a container without a probe must run before its Pod counts as available.
-// Such a container is ready as soon as it starts, and many broken ones exit right after that.
+// Such a container is ready as soon as it starts, and a broken container often exits immediately
+// after starting.
 const SettleTime = time.Second
 
-// AnnotationExcusedExits maps each container of a Pod, as JSON, to its exit count at the last exit
-// caused by its node or a lease. It is needed because a container status only has the latest exit.
+// AnnotationExcusedExits records the exits that do not count as crashes, because the node or an
+// expired lease caused them. It is a JSON object that maps each container name to the container's
+// exit count at the last such exit. The annotation is needed because a container status only has
+// the latest exit.
 const AnnotationExcusedExits = "skein.dev/excused"
 
 // ExcuseExits updates AnnotationExcusedExits from a Pod's status.
@@ -43,8 +46,8 @@ func excusedExits(p *corev1.Pod) map[string]int {
 	return nil
 }
 
-// OwnExits returns how often a container has exited on its own since its node or a lease last
-// terminated it.
+// OwnExits returns how often a container has exited on its own since the last exit that was caused
+// by its node or by an expired lease.
 func OwnExits(p *corev1.Pod, s *corev1.ContainerStatus) int {
 	n, last := exitCount(s)
 	if last == nil || last.Reason == "Unknown" || last.Reason == ReasonLeaseLost {

@@ -15,7 +15,7 @@ import (
 )
 
 // A creationExplainer is a Pod's controller that can explain why it created a Pod at a given time.
-// It returns "" if there was no particular reason.
+// CreationReason returns "" if there was no particular reason.
 type creationExplainer interface{ CreationReason(at time.Time) string }
 
 // explainPod explains a Pod's state and placement.
@@ -41,8 +41,8 @@ func explainPod(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	e.Sort()
 }
 
-// explainLeaderless prefixes the state of a bound Pod with how stale it is, if the cluster has no
-// leader.
+// explainLeaderless marks the state of a bound Pod as stale if the cluster has no leader, and
+// states how long there has been no leader.
 func explainLeaderless(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	if p.Spec.NodeName == "" || PodFinished(p) {
 		return
@@ -80,8 +80,9 @@ func podStateText(e *kind.Explanation, p *corev1.Pod) string {
 	return fmt.Sprintf("%s is running on %s but is not ready", e.Object, p.Spec.NodeName)
 }
 
-// readySince returns since when a Pod has been continuously ready. The Ready condition can predate
-// the containers, because a restart that no leader saw does not update it.
+// readySince returns the time since which a Pod has been continuously ready. The Ready condition
+// can be older than the running containers, because the condition is not updated for a restart that
+// no leader observed.
 func readySince(p *corev1.Pod) time.Time {
 	since := PodCondition(p, corev1.PodReady).LastTransitionTime.Time
 	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
@@ -139,7 +140,7 @@ func explainPending(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 }
 
 // explainPreemption explains which Pods will be preempted for an unschedulable Pod, or why none
-// will. It ends with Kubernetes' wording, which users search for.
+// will. The finding ends with Kubernetes' wording, because users search for that text.
 func explainPreemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook) {
 	victims := make([][]string, len(o.Victims))
 	for i, v := range o.Victims {

@@ -86,8 +86,8 @@ func times(n int) string {
 	}
 }
 
-// ProblemOf returns why a Pod is not ready. It does not check readiness first, so for a Pod that is
-// running again it reports the previous exit.
+// ProblemOf returns why a Pod is not ready. It does not check readiness first. For a container that
+// has restarted and is running again, it therefore reports the previous exit.
 func ProblemOf(p *corev1.Pod) PodProblem {
 	switch {
 	case p.DeletionTimestamp != nil:

@@ -8,7 +8,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// podProgress is done once a Pod is ready or has succeeded, and fails if neither can happen.
+// podProgress reports done once a Pod is ready or has succeeded, and a failure if neither can
+// happen any more.
 func podProgress(p *corev1.Pod, _ []*corev1.Pod) kind.Progress {
 	out := kind.Progress{Summary: string(p.Status.Phase)}
 	switch {
@@ -18,7 +19,7 @@ func podProgress(p *corev1.Pod, _ []*corev1.Pod) kind.Progress {
 		out.Failure = WhyNotReady(p)
 	case p.DeletionTimestamp != nil:
 	case p.Spec.RestartPolicy == corev1.RestartPolicyNever && slices.ContainsFunc(p.Status.ContainerStatuses, hasFailed):
-		out.Failure = WhyNotReady(p) // other containers may keep running, but it will never be ready
+		out.Failure = WhyNotReady(p) // other containers may keep running, but the Pod will never be ready
 	default:
 		out.Done = completed(p)
 	}

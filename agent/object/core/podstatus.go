@@ -14,7 +14,8 @@ const (
 	LabelTemplateHash = "pod-template-hash"
 
 	AnnotationExclusive = "skein.dev/exclusive" // "true": at most one instance runs at a time
-	// What happens to a Pod whose node cannot reach a leader: IsolatedKeep or IsolatedStop.
+	// AnnotationWhenIsolated selects what happens to a Pod whose node cannot reach a leader:
+	// IsolatedKeep or IsolatedStop.
 	AnnotationWhenIsolated = "skein.dev/when-isolated"
 )
 
@@ -130,7 +131,7 @@ func summarizeInit(p *corev1.Pod, s *summary) (waiting bool) {
 			s.Status, found = fmt.Sprintf("Init:%d/%d", i, len(p.Spec.InitContainers)), true
 		}
 	}
-	return found && !initialized // if initialized, a sidecar is down and the regular containers decide
+	return found && !initialized // once initialized, only a sidecar can be down; the regular containers set the status
 }
 
 // deleted overrides the status of a Pod that is being deleted.

@@ -47,15 +47,15 @@ func IsEphemeralClaim(c *corev1.PersistentVolumeClaim) bool {
 // A PodVolume is the volume that one of a Pod's claims is bound to.
 type PodVolume struct {
 	ID string `json:"id"` // ID of a managed volume, or name of a manually created one
-	// New is true until a container has been started with the volume. The node creates a new
-	// volume.
+	// New is true until a container has been started with the volume. While it is true, the node
+	// creates the volume.
 	New bool `json:"new,omitempty"`
 	// Generation is the volume's generation when the Pod was scheduled. The node never mounts data
-	// from an earlier generation. It is 0 if the Pod was scheduled by a build of format 5, where
-	// volumes never change owner.
+	// from an earlier generation. The field is 0 if the Pod was scheduled by a build of stored
+	// format 5, in which volumes never move to another node.
 	Generation int64 `json:"generation,omitempty"`
-	// Quarantined names data that an earlier owner left on the Pod's node and from which the volume
-	// resumes.
+	// Quarantined names the quarantined data from which the volume resumes. The Pod's node kept
+	// that data from an earlier generation of the volume.
 	Quarantined string `json:"aside,omitempty"`
 	// Leased makes the Pod run under a lease, because the volume may fail over to its replica if
 	// the node is lost.

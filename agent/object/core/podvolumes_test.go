@@ -27,7 +27,7 @@ func TestStartedWith(t *testing.T) {
 	} {
 		pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses = tt.init, tt.containers
 		if Started(pod) != tt.started || StartedWith(pod, "data") != tt.startedWith || StartedWith(pod, "other") {
-			t.Errorf("%+v %+v: Started = %v, StartedWith(data) = %v, StartedWith(other) = %v", tt.init, tt.containers, Started(pod), StartedWith(pod, "data"), StartedWith(pod, "other"))
+			t.Errorf("%+v %+v: Started = %v, StartedWith(data) = %v, StartedWith(other) = %v; want %v, %v, false", tt.init, tt.containers, Started(pod), StartedWith(pod, "data"), StartedWith(pod, "other"), tt.started, tt.startedWith)
 		}
 	}
 }

@@ -3,10 +3,11 @@ package core
 import corev1 "k8s.io/api/core/v1"
 
 // ReasonPrerequisiteMissing is the reason of a Node condition that reports a missing feature of the
-// host. The condition's type names the feature, and the condition is absent if the host has it.
+// host. The condition's type names the feature, and the condition is absent if the host has the
+// feature.
 //
-// The status is False, as for Ready: older builds treat any unknown condition that is True as one
-// that keeps Pods off the node.
+// The condition's status is False, as for a failing Ready condition, because older builds keep Pods
+// off a node that has any unknown condition with the status True.
 const ReasonPrerequisiteMissing = "PrerequisiteMissing"
 
 // NodeMemoryCgroup is False on a node that cannot enforce memory limits.

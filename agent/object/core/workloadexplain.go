@@ -10,8 +10,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// ExplainWorstPod prepends the explanation of a workload's worst Pod, followed by the problems of
-// all its Pods' nodes.
+// ExplainWorstPod prepends two groups of findings to e: the explanation of the Pod with the most
+// severe problem, and the problems of the nodes that the Pods run on.
 func ExplainWorstPod(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) {
 	nodes := kind.Explanation{Now: e.Now}
 	ExplainNodes(&nodes, pods, facts)

@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// NginxPrefix is the prefix of ingress-nginx's annotations, which the router supports under their
-// own names.
+// NginxPrefix is the prefix of ingress-nginx's annotations. The router supports them under their
+// original names.
 const NginxPrefix = "nginx.ingress.kubernetes.io/"
 
 // Limits of annotations.
@@ -36,7 +36,7 @@ type Settings struct {
 	WWW      bool     // redirect from the name with or without "www."
 
 	// Errors lists the annotations that are invalid, or that restrict access and are unsupported.
-	// If there is one, the Ingress must not forward any request.
+	// If the list is not empty, the Ingress must not forward any request.
 	Errors []schema.Problem
 	// Warnings lists the annotations that have no effect.
 	Warnings []schema.Problem
@@ -99,7 +99,8 @@ func (p *annotationParser) warn(key, hint, format string, args ...any) {
 	p.Warnings = append(p.Warnings, schema.Problem{Path: annotationPath(key), Msg: fmt.Sprintf(format, args...), Hint: hint})
 }
 
-// read parses an ingress-nginx annotation. It returns fallback if it is unset or invalid.
+// read parses an ingress-nginx annotation. It returns fallback if the annotation is unset or
+// invalid.
 func read[T any](p *annotationParser, name string, fallback T, parse func(string) (T, error)) T {
 	text := p.take(name)
 	if text == "" {
@@ -121,7 +122,8 @@ func read[T any](p *annotationParser, name string, fallback T, parse func(string
 	return value
 }
 
-// requires warns about the annotations that start with prefix and have no effect without another.
+// requires warns that the annotations that start with prefix have no effect, because the annotation
+// named other is not set.
 func (p *annotationParser) requires(prefix, other string) {
 	for _, key := range slices.Sorted(maps.Keys(p.rest)) {
 		if name, ok := strings.CutPrefix(key, NginxPrefix); ok && strings.HasPrefix(name, prefix) && p.take(name) != "" {
@@ -135,7 +137,7 @@ func splitList(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// sources parses a list of clients. names are the annotation's current and former names.
+// sources parses a list of client addresses. names are the annotation's current and former names.
 func (p *annotationParser) sources(names ...string) (out []netip.Prefix) {
 	for _, name := range names {
 		key := NginxPrefix + name
@@ -194,7 +196,8 @@ func (p *annotationParser) rewrite() {
 	p.Options.Rewrite = read(p, "rewrite-target", "", parseRewrite)
 }
 
-// redirects parses the redirects. As in ingress-nginx, a temporal one overrides a permanent one.
+// redirects parses the redirect annotations. As in ingress-nginx, temporal-redirect overrides
+// permanent-redirect.
 func (p *annotationParser) redirects() {
 	for _, r := range []struct {
 		name string

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// annotations parses "key=value" pairs. A key without a prefix is one of ingress-nginx.
+// annotations parses "key=value" pairs. A key without a prefix gets NginxPrefix.
 func annotations(pairs ...string) map[string]string {
 	out := map[string]string{}
 	for _, pair := range pairs {
@@ -109,7 +109,7 @@ func TestHTTPSOnlyAnnotations(t *testing.T) {
 		"kubernetes.io/ingress.allow-http=false", "traefik.ingress.kubernetes.io/router.entrypoints=websecure", "konghq.com/protocols=https",
 	} {
 		if s := ParseAnnotations("shop", annotations(pair)); !s.Options.ForceHTTPS || len(s.Errors) > 0 {
-			t.Errorf("%s: ForceHTTPS = %v, errors %v", pair, s.Options.ForceHTTPS, s.Errors)
+			t.Errorf("%s: ForceHTTPS = %v with errors %v, want true and no errors", pair, s.Options.ForceHTTPS, s.Errors)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func FuzzParseAnnotations(f *testing.F) {
 		}
 		var tree any
 		if err := json.Unmarshal(body, &tree); err != nil || hasControl(tree) {
-			t.Fatalf("options %s: %v", body, err)
+			t.Fatalf("options %s are not valid JSON or contain control characters (error: %v)", body, err)
 		}
 		o := &s.Options
 		if o.BasicAuth != nil && (!strings.HasPrefix(o.BasicAuth.Secret, "shop/") || strings.Count(o.BasicAuth.Secret, "/") != 1) {

@@ -47,8 +47,8 @@ type TLSCertificateSpec struct {
 	Host      string `json:"host"`                // route.AnyHost for the router's default certificate
 	Issuer    Issuer `json:"issuer"`              // IssuerACME or IssuerLocal
 	Directory string `json:"directory,omitempty"` // URL of the CA, for IssuerACME
-	// Unused means that no Site requests the certificate. It is kept until it expires, so that
-	// recreating an Ingress does not cost an order.
+	// Unused means that no Site requests the certificate. The certificate is kept until it expires,
+	// so that recreating an Ingress does not require a new order.
 	Unused bool `json:"unused,omitempty"`
 }
 
@@ -61,7 +61,7 @@ type TLSCertificateStatus struct {
 	NotBefore metav1.Time `json:"notBefore,omitzero"`
 	NotAfter  metav1.Time `json:"notAfter,omitzero"`
 	RenewTime metav1.Time `json:"renewTime,omitzero"`
-	// CA is the PEM certificate of the local CA, if that issued the certificate.
+	// CA is the PEM certificate of the local CA. It is set if the local CA issued the certificate.
 	CA string `json:"ca,omitempty"`
 
 	// RenewRequest is the last value of AnnotationRenew that the leader has acted on.
@@ -81,9 +81,10 @@ type TLSCertificateStatus struct {
 	// Postponed names the rate limit that delays an order that is due.
 	Postponed   string      `json:"postponed,omitempty"`
 	NextAttempt metav1.Time `json:"nextAttempt,omitzero"`
-	// RetryAfter is the time before which the CA refuses orders. A user's request does not override it.
+	// RetryAfter is the time before which the CA refuses orders. A user's renewal request does not
+	// override it.
 	RetryAfter metav1.Time `json:"retryAfter,omitzero"`
-	// Addresses are those that Host resolved to before the last order.
+	// Addresses are the addresses that Host resolved to before the last order.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Advice describes the DNS records that may make validation fail.
 	Advice []string `json:"advice,omitempty"`
@@ -96,15 +97,15 @@ type Challenge struct {
 }
 
 // An Order records an ACME order. Each stage is recorded before it starts, so an order that a
-// leader did not finish still counts.
+// leader did not finish still counts toward the rate limits.
 type Order struct {
 	Time      metav1.Time `json:"time"`
 	Directory string      `json:"directory"`
 	Stage     OrderStage  `json:"stage"`
-	Renewal   bool        `json:"renewal,omitempty"` // it replaces a certificate from the same CA
+	Renewal   bool        `json:"renewal,omitempty"` // the order replaces a certificate from the same CA
 }
 
-// An OrderStage is how far an Order got.
+// An OrderStage is the last stage that an Order reached.
 type OrderStage string
 
 // The stages of an Order.
@@ -117,11 +118,12 @@ const (
 // Week is the period of the limit on certificates for one name.
 const Week = 7 * 24 * time.Hour
 
-// weeklyOrders is one less than the limit of Let's Encrypt, which leaves an order for emergencies.
+// weeklyOrders is one less than Let's Encrypt's weekly limit, so that one order remains for
+// emergencies.
 const weeklyOrders = 4
 
-// OrderLimit returns how many certificates may be issued for the name within a Week. The limit is
-// higher if the CA's certificates last less than that.
+// OrderLimit returns how many certificates may be issued for the host name within a Week. The limit
+// is higher if the CA's certificates are valid for less than a Week.
 func (c *TLSCertificate) OrderLimit() int {
 	lifetime := c.Status.NotAfter.Sub(c.Status.NotBefore.Time)
 	if c.Status.Directory != c.Spec.Directory || lifetime <= 0 {

@@ -37,15 +37,17 @@ type TLSProblem struct {
 	Reason  TLSReason
 	Field   string // tls.crt or tls.key
 	Message string // starts with Field, and contains nothing secret
-	// Fatal means that the Secret cannot be served. Otherwise some or all clients reject it.
+	// Fatal means that the router cannot serve the Secret. With other problems, the router serves
+	// the certificate, but some or all clients reject it.
 	Fatal bool
 }
 
-// maxKeyBytes fits a 16,384-bit RSA key. Validating a much larger key takes minutes.
+// maxKeyBytes is large enough for a 16,384-bit RSA key. Validating a much larger key takes minutes.
 const maxKeyBytes = 10 << 10
 
-// CheckTLSSecret checks the plaintext data of a Secret that should serve hosts, which may include
-// wildcards. It returns the server's certificate, or nil if there is a fatal problem.
+// CheckTLSSecret checks that the plaintext data of a Secret is a valid key pair for hosts. The
+// hosts may include wildcards. It returns the server's certificate, or nil if there is a fatal
+// problem.
 func CheckTLSSecret(data map[string][]byte, hosts []string, now time.Time) (*x509.Certificate, []TLSProblem) {
 	chain, fatal := parseKeyPair(data)
 	if fatal != nil {
@@ -116,7 +118,8 @@ func parseKeyPair(data map[string][]byte) ([]*x509.Certificate, *TLSProblem) {
 	return nil, fatal(TLSKeyMismatch, corev1.TLSCertKey, "must start with the certificate that matches tls.key, followed by its issuers")
 }
 
-// parseCertificates returns at least one certificate, or an error that reads as a predicate.
+// parseCertificates returns at least one certificate, or an error. The error's text is meant to
+// follow a field name, as in "tls.crt contains no PEM certificate".
 func parseCertificates(text []byte) ([]*x509.Certificate, error) {
 	var chain []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -135,8 +138,8 @@ func parseCertificates(text []byte) ([]*x509.Certificate, error) {
 	return chain, nil
 }
 
-// ParseKey returns the first private key in PEM text. Errors read as a predicate, as in "tls.key
-// contains no PEM private key", and never quote the text.
+// ParseKey returns the first private key in PEM text. An error's text is meant to follow a field
+// name, as in "tls.key contains no PEM private key", and never quotes the input.
 func ParseKey(text []byte) (crypto.Signer, error) {
 	block, rest := pem.Decode(text)
 	for block != nil && block.Type != "PRIVATE KEY" && !strings.HasSuffix(block.Type, " PRIVATE KEY") {
@@ -164,7 +167,8 @@ func ParseKey(text []byte) (crypto.Signer, error) {
 	return nil, errors.New("contains no valid RSA, ECDSA or Ed25519 key")
 }
 
-// uncovered returns the hosts that leaf is not valid for. A wildcard host needs the same wildcard.
+// uncovered returns the hosts that leaf is not valid for. A wildcard host is covered only if the
+// certificate has the same wildcard.
 func uncovered(leaf *x509.Certificate, hosts []string) []string {
 	names := make(map[string]bool, len(leaf.DNSNames))
 	for _, name := range leaf.DNSNames {

@@ -83,7 +83,7 @@ func TestCheckTLSSecret(t *testing.T) {
 			t.Errorf("%s: got problems %+v and a certificate: %t, want %q", tt.name, problems, cert != nil, tt.want)
 		}
 		if got := KeyMismatch(data); got != (tt.want == TLSKeyMismatch) {
-			t.Errorf("%s: KeyMismatch = %t", tt.name, got)
+			t.Errorf("%s: KeyMismatch = %t, want %t", tt.name, got, !got)
 		}
 	}
 }

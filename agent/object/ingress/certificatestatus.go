@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// renewalGrace is how long a due renewal may take to start before it is reported.
+// renewalGrace is how long after its due time a renewal may start before it is reported as overdue.
 const renewalGrace = 2 * time.Hour
 
 var certificateColumns = []kind.ColumnOf[TLSCertificate]{
@@ -111,7 +111,7 @@ func (c *TLSCertificate) clauses(now time.Time) []string {
 	case c.overdue(now):
 		add("its renewal was due on %s and has not started; only the leader renews certificates", formatTime(s.RenewTime.Time))
 	default:
-		add("it is renewed on %s", formatTime(s.RenewTime.Time))
+		add("it will be renewed on %s", formatTime(s.RenewTime.Time))
 	}
 	if c.Spec.Issuer == IssuerACME && !strings.HasPrefix(c.Spec.Host, "*") {
 		add("%d of %d orders are left for this week", c.OrdersLeft(now), c.OrderLimit())
@@ -124,7 +124,8 @@ func (c *TLSCertificate) overdue(now time.Time) bool {
 	return s.Secret != "" && now.After(s.RenewTime.Add(renewalGrace)) && now.After(s.NextAttempt.Add(renewalGrace))
 }
 
-// Health reports a certificate from its first failure on, although it may be valid for weeks.
+// Health reports a problem as soon as one attempt has failed, even if the current certificate
+// remains valid for weeks.
 func (c *TLSCertificate) Health(now time.Time) kind.Health {
 	s := &c.Status
 	subject := "certificate for " + c.Spec.Host

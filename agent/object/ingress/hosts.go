@@ -16,9 +16,9 @@ type HostUse uint8
 
 // The uses of a host.
 const (
-	Direct   HostUse = iota // the Ingress has rules for it
-	Alias                   // it has the same rules as another host
-	Redirect                // it redirects to another host
+	Direct   HostUse = iota // the Ingress has rules for the host
+	Alias                   // the host has the same rules as another host
+	Redirect                // the host redirects to another host
 )
 
 // A Host is a name that an Ingress claims.
@@ -49,7 +49,7 @@ func Hosts(ing *networkingv1.Ingress, s *Settings) []Host {
 	for _, r := range ing.Spec.Rules {
 		add(Host{Name: r.Host})
 	}
-	if len(out) == 0 { // it only has a default backend
+	if len(out) == 0 { // the Ingress only has a default backend
 		add(Host{Name: route.AnyHost})
 	}
 	direct := slices.Clone(out)
@@ -65,7 +65,8 @@ func Hosts(ing *networkingv1.Ingress, s *Settings) []Host {
 			add(Host{other, Redirect, h.Name})
 		}
 	}
-	// A certificate needs a Site for its name, even if only a wildcard or host-less rule matches it.
+	// A certificate needs a Site for its host name, even if only a wildcard rule or a rule without
+	// a host matches that name.
 	for _, entry := range ing.Spec.TLS {
 		for _, name := range entry.Hosts {
 			for _, target := range []string{Wildcard(name), route.AnyHost} {
@@ -78,8 +79,8 @@ func Hosts(ing *networkingv1.Ingress, s *Settings) []Host {
 	return out
 }
 
-// TLSEntry returns the entry of spec.tls that applies to a host, or nil. An entry that names the
-// host comes first, then one with a matching wildcard, and then one without hosts.
+// TLSEntry returns the entry of spec.tls that applies to a host, or nil. It prefers an entry that
+// names the host, then an entry with a matching wildcard, and then an entry without hosts.
 func TLSEntry(ing *networkingv1.Ingress, host string) *networkingv1.IngressTLS {
 	wildcard := Wildcard(host)
 	for _, applies := range []func(networkingv1.IngressTLS) bool{
@@ -97,7 +98,8 @@ func TLSEntry(ing *networkingv1.Ingress, host string) *networkingv1.IngressTLS {
 // HostIndex returns the index string of the Ingresses that claim a host.
 func HostIndex(host string) string { return "host=" + host }
 
-// WildcardIndex returns the index string of the Ingresses that claim a host that a wildcard matches.
+// WildcardIndex returns the index string of the Ingresses that claim any host under the given
+// wildcard.
 func WildcardIndex(wildcard string) string { return "under=" + wildcard }
 
 // UsesIndex returns the index string of the Ingresses that refer to a Service or Secret.
@@ -138,16 +140,18 @@ func Index(ing *networkingv1.Ingress) []string {
 	return slices.Compact(out)
 }
 
-// AnnotationClaims holds the Claims of an Ingress that the router serves. The cluster manages it.
-// The claims are part of the Ingress so that they are part of its backups.
+// AnnotationClaims holds the Claims of an Ingress that the router serves. The cluster manages the
+// annotation. The claims are stored in the Ingress so that backups of the Ingress include them.
 const AnnotationClaims = "skein.dev/claims"
 
-// Claims records an Ingress's precedence over others.
+// Claims records when an Ingress claimed its hosts. These times decide its precedence over other
+// Ingresses.
 type Claims struct {
 	// Created is when the router first accepted the Ingress. Unlike creationTimestamp, it orders
 	// Ingresses within a second and survives a restore.
 	Created time.Time `json:"created"`
-	// Hosts holds the time at which the namespace claimed a host, if that differs from Created.
+	// Hosts maps each host to the time at which the namespace claimed it. Hosts that were claimed
+	// at Created are omitted.
 	Hosts map[string]time.Time `json:"hosts,omitempty"`
 }
 

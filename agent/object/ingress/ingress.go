@@ -97,7 +97,8 @@ func RequestedIssuer(ing *networkingv1.Ingress) Issuer {
 	return ""
 }
 
-// issuerAnnotations are the annotations with which other tools are asked for a certificate.
+// issuerAnnotations are the annotations that request a certificate from other tools, such as
+// cert-manager.
 var issuerAnnotations = []string{
 	"kubernetes.io/tls-acme", "cert-manager.io/cluster-issuer", "cert-manager.io/issuer",
 	"certmanager.k8s.io/cluster-issuer", "certmanager.k8s.io/issuer",

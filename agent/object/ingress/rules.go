@@ -15,7 +15,8 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// regexpSyntax holds the characters that suggest a regular expression. A dot does not.
+// regexpSyntax holds the characters that suggest that a path is a regular expression. The dot is
+// not among them.
 const regexpSyntax = `\^$*+?()[]{}|`
 
 func pathsOf(r networkingv1.IngressRule) []networkingv1.HTTPIngressPath {
@@ -87,7 +88,7 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 	switch {
 	case !specific && *path.PathType == networkingv1.PathTypeExact:
 		rule.Type = route.Exact
-	case rule.Path == "/": // equivalent to the expression, and equal to other rules for "/"
+	case rule.Path == "/": // a prefix matches the same requests as the expression, and compares equal to other "/" rules
 	case s.UseRegex, o.Rewrite != "" && (specific || special):
 		re, err := route.Compile(rule.Path)
 		if err != nil {
@@ -118,9 +119,10 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 	return msg, hint
 }
 
-// setInvalidRegexp gives a rule a Problem and the literal start of its expression as its prefix, so
-// that a less specific rule does not receive its requests. An expression without such a start
-// matches nothing, because it would otherwise block the whole host.
+// setInvalidRegexp sets the Problem of a rule whose regular expression is invalid. The rule then
+// matches the literal prefix of the expression, so that a less specific rule does not receive its
+// requests. If the expression has no literal prefix, the rule matches nothing, because it would
+// otherwise block the whole host.
 func setInvalidRegexp(rule *route.Rule, err error) {
 	cause := "it cannot be compiled"
 	if syntaxErr := (*syntax.Error)(nil); errors.As(err, &syntaxErr) {

@@ -39,7 +39,7 @@ func TestRules(t *testing.T) {
 		got := rules["a.test"][0]
 		if got.Path != tt.wantPath || got.Type != tt.wantType || got.Options.Rewrite != tt.rewrite ||
 			(got.Problem != "") != tt.broken || (len(warnings) > 0) != tt.warning {
-			t.Errorf("%+v: got %+v with warnings %v", tt, got, warnings)
+			t.Errorf("Rules returned %+v with warnings %v, want %+v", got, warnings, tt)
 		}
 	}
 }

@@ -26,7 +26,7 @@ const (
 // "off" disables automatic certificates.
 const AnnotationTLS = "skein.dev/tls"
 
-// A Router holds the cluster-wide settings of the router. If it does not exist, the zero value
+// A Router holds the cluster-wide settings of the router. If no Router exists, the zero value
 // applies.
 type Router struct {
 	metav1.TypeMeta   `json:",inline"`
@@ -64,8 +64,8 @@ type ACME struct {
 	CABundle string `json:"caBundle,omitempty"`
 }
 
-// A Site is the resolved configuration for one host name. The leader writes it, and it exists as
-// long as an Ingress has a rule for the host.
+// A Site is the resolved configuration for one host name. The leader writes Sites. A Site exists as
+// long as an Ingress has a rule for its host.
 type Site struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -79,7 +79,7 @@ type SiteSpec struct {
 	// Owner is the namespace that claimed the host first.
 	Owner string       `json:"owner"`
 	Rules []route.Rule `json:"rules"`
-	// Secret is the "namespace/name" of the user's own certificate.
+	// Secret is the "namespace/name" of the Secret with a user-provided certificate.
 	Secret string `json:"secret,omitempty"`
 	// Issuer requests a TLSCertificate for Host. It is empty if Secret is set or the host has no TLS.
 	Issuer Issuer `json:"issuer,omitempty"`

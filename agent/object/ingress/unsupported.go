@@ -8,15 +8,16 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// controllerDomains are parts of the prefixes that ingress controllers use for their annotations.
-// Annotations with other prefixes are metadata.
+// controllerDomains are substrings of the prefixes that ingress controllers use for their
+// annotations. Annotations with other prefixes are treated as plain metadata.
 var controllerDomains = []string{
 	"ingress", "nginx", "traefik", "haproxy", "konghq", "contour", "apisix", "higress", "pomerium", "zalando.org", "appprotect",
 	"networking.gke.io", "virtual-server.f5.com", "ngrok.com", "tailscale.com", "getambassador.io", "cert-manager.io",
 }
 
-// restrictions are parts of the names of annotations that restrict access, or that hold arbitrary
-// configuration and so may. Matching parts also covers misspellings and future annotations.
+// restrictions are substrings of the names of annotations that restrict access, or that hold
+// arbitrary configuration and therefore might restrict access. Matching substrings also covers
+// misspellings and future annotations.
 var restrictions = []string{
 	"snippet", "config-backend", "config-frontend", "lua", "middleware", "plugin", "filter", "predicate", "override", "actions.",
 	"auth", "jwt", "oidc", "oauth", "htpasswd", "csrf", "policy", "policies",
@@ -25,14 +26,15 @@ var restrictions = []string{
 	"limit", "modsecurity", "owasp", "waf", "shield", "protect", "conditions.", "methods", "headers.", "match",
 }
 
-// inEffect maps unsupported ingress-nginx annotations to the value that describes what the router
-// does anyway.
+// inEffect maps unsupported ingress-nginx annotations to the value that matches the router's fixed
+// behavior. An annotation with that value causes no warning.
 var inEffect = map[string]string{
 	"proxy-buffering": "off", "proxy-request-buffering": "off", "proxy-http-version": "1.1", "proxy-max-temp-file-size": "0",
 	"preserve-trailing-slash": "true", "service-upstream": "false", "satisfy": "all", "session-cookie-change-on-failure": "true",
 }
 
-// alternatives maps parts of the names of unsupported annotations to hints. The first match is used.
+// alternatives maps substrings of the names of unsupported annotations to hints. The first match is
+// used.
 var alternatives = []struct{ part, hint string }{
 	{"snippet", "remove it, or move the configuration into the application or a proxy in its Pod"},
 	{"canary", "use the annotation skein.dev/canary on the Deployment"},
@@ -42,7 +44,7 @@ var alternatives = []struct{ part, hint string }{
 	{"body-size", "use " + NginxPrefix + "proxy-body-size"},
 }
 
-// unsupported handles an annotation that the parser did not take.
+// unsupported handles an annotation that the parser did not recognize.
 func (p *annotationParser) unsupported(key, value string) {
 	lower, value := strings.ToLower(key), strings.ToLower(value)
 	domain, name, qualified := strings.Cut(lower, "/")
@@ -68,13 +70,14 @@ func containsAny(text string, parts []string) bool {
 	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 }
 
-// allOf reports whether a list has at least one item, and only the given ones.
+// allOf reports whether list is not empty and contains only the given items.
 func allOf(list string, items ...string) bool {
 	all := splitList(list)
 	return len(all) > 0 && !slices.ContainsFunc(all, func(item string) bool { return !slices.Contains(items, item) })
 }
 
-// httpsOnly reports whether another controller's annotation keeps plain HTTP from the backend.
+// httpsOnly reports whether another controller's annotation prevents plain HTTP requests from
+// reaching the backend.
 func httpsOnly(domain, name, value string) bool {
 	switch name {
 	case "allow-http":
@@ -89,12 +92,13 @@ func httpsOnly(domain, name, value string) bool {
 	return false
 }
 
-// restricts reports whether ignoring an annotation could admit more requests than it allows.
+// restricts reports whether ignoring an annotation could admit requests that the annotation would
+// reject.
 func restricts(domain, name, value string) bool {
 	switch {
 	case slices.Contains([]string{"", "false", "off", "none", "disabled", "0"}, value), strings.HasSuffix(domain, "cert-manager.io"):
 		return false
-	case name == "router.entrypoints", name == "frontend-entry-points": // any other one may be a private listener
+	case name == "router.entrypoints", name == "frontend-entry-points": // any other entry point may be a private listener
 		return !allOf(value, "web", "websecure", "http", "https")
 	case name == "scheme":
 		return value == "internal"

@@ -24,7 +24,8 @@ func EncodeAnnotation(value any) string {
 	return string(body)
 }
 
-// JSONAnnotation decodes the JSON annotation key of obj. It returns nil if there is none.
+// JSONAnnotation decodes the annotation of obj with the given key as JSON. It returns nil if the
+// annotation is absent or invalid.
 func JSONAnnotation[T any](obj Object, key string) *T {
 	text, ok := obj.GetAnnotations()[key]
 	if !ok {

@@ -27,8 +27,8 @@ type TableOptions struct {
 	PodsOn func(node string) int
 	// Holders counts the nodes that have an image. If it is nil, the column is blank.
 	Holders func(digest string) int
-	// RevisionSpec returns the Pod spec of a Revision, or nil. If it is unset, a workload that was
-	// rolled back shows its own template.
+	// RevisionSpec returns the Pod spec of a Revision, or nil. If the field is nil, a workload that
+	// was rolled back shows its template instead of the running Revision.
 	RevisionSpec func(namespace, name string) *corev1.PodSpec
 }
 

@@ -16,8 +16,9 @@ import (
 
 // Facts gives a kind's Explain function access to information beyond the object itself.
 type Facts interface {
-	// Pods returns the Pods related to an object, including terminating ones: those that a workload
-	// creates, that a Service selects, that are bound and use a claim, or that are on a node.
+	// Pods returns the Pods related to an object, including terminating ones. These are the Pods
+	// that a workload creates, the Pods that a Service selects, the scheduled Pods that use a
+	// claim, or the Pods on a node.
 	Pods(obj Object) []*corev1.Pod
 	// Owned returns the objects of a kind that owner controls.
 	Owned(owner Object, kind string) []Object
@@ -55,7 +56,7 @@ type Held struct {
 // Leaderless is what is known about a node while there is no leader.
 type Leaderless struct {
 	Since  time.Time // when the leader was lost; zero if unknown
-	Silent string    // the node that cannot reach it; empty if it responds
+	Silent string    // a node from which this node is unreachable; empty if this node responds
 }
 
 // An Explanation describes an object's state and the reasons for it.
@@ -75,8 +76,8 @@ type Explanation struct {
 }
 
 // Add appends a finding. Its lines are word-wrapped when printed.
-func (e *Explanation) Add(about string, col time.Time, title string, lines ...string) {
-	e.Findings = append(e.Findings, Finding{About: about, At: col, Title: title, Lines: lines})
+func (e *Explanation) Add(about string, at time.Time, title string, lines ...string) {
+	e.Findings = append(e.Findings, Finding{About: about, At: at, Title: title, Lines: lines})
 }
 
 // Sort orders the findings newest first, keeping the order of those with equal times.
@@ -217,16 +218,16 @@ func Rows(rows [][]string) []string {
 	return out
 }
 
-// Verdict returns lines that describe a node's loss: when it was declared, the evidence, and how
-// long the Pod took to recover.
-func (e *Explanation) Verdict(node, evidence string, col, ready time.Time) []string {
+// Verdict returns lines that describe a node's loss: when the node was declared lost, the evidence,
+// and how long the replacement Pod took to become ready.
+func (e *Explanation) Verdict(node, evidence string, lostAt, ready time.Time) []string {
 	var lines []string
-	if !col.IsZero() {
-		lines = append(lines, fmt.Sprintf("%s was declared lost at %s:", node, e.When(col)))
+	if !lostAt.IsZero() {
+		lines = append(lines, fmt.Sprintf("%s was declared lost at %s:", node, e.When(lostAt)))
 	}
 	lines = append(lines, "  "+evidence)
-	if !ready.IsZero() && !col.IsZero() && ready.After(col) {
-		lines = append(lines, "This Pod became ready "+FormatDuration(ready.Sub(col))+" later.")
+	if !ready.IsZero() && !lostAt.IsZero() && ready.After(lostAt) {
+		lines = append(lines, "This Pod became ready "+FormatDuration(ready.Sub(lostAt))+" later.")
 	}
 	return lines
 }

@@ -91,8 +91,8 @@ type Kind struct {
 	// Health returns what "status" reports about an object. pods returns the object's Pods.
 	Health func(obj Object, pods func() []*corev1.Pod) Health
 	// Progress reports an object's progress for "apply" and "wait". pods are the object's Pods,
-	// including terminating ones. Every awaited kind sets it except Deployment, whose progress
-	// package connect computes from its Revisions.
+	// including terminating ones. Every kind with Awaits set to Yes has this function, except
+	// Deployment. Package connect computes a Deployment's progress from its Revisions.
 	Progress func(obj Object, pods []*corev1.Pod) Progress
 	// Explain fills in a summary of the object's state and any findings about it.
 	Explain func(e *Explanation, obj Object, from Facts)
@@ -120,15 +120,15 @@ type Kind struct {
 
 	// Inherit copies the template's labels to an object that is created without labels. Unlike
 	// defaults, these labels do not count as part of the manifest, so apply neither removes them
-	// nor prunes by them. It is optional.
+	// nor uses them to select objects for pruning. It is optional.
 	Inherit func(obj Object)
 
 	// NewIn returns the stored format required by the newest feature that an object uses, and a
 	// description of that feature. It returns 0 if the object uses nothing newer than its kind. It
 	// is optional.
 	NewIn func(obj Object) (format uint32, cause string)
-	// Preview returns, for a dry run, what the user would otherwise learn by waiting for the
-	// object, or "". It is optional.
+	// Preview returns a line for a dry run that describes what the object would do later, such as a
+	// CronJob's next runs, or "". It is optional.
 	Preview func(obj Object, now time.Time) string
 
 	// Without is a space-separated list of the fields that the kind deliberately leaves unset.
@@ -150,7 +150,7 @@ type PodTraits struct {
 	Serve     Answer // they run until stopped, so a Service may target them
 	RollOut   Answer // "rollout restart" replaces them
 	Adopted   Answer // bare Pods that match Selector are adopted
-	NamedOnce Answer // exclusivity applies per Pod name, not across siblings
+	NamedOnce Answer // an exclusive Pod only excludes Pods with the same name, not its siblings
 }
 
 // An Answer is Yes or No. The zero value means unset.
@@ -180,8 +180,8 @@ type Deletion uint8
 const (
 	DeleteAtOnce   Deletion = iota + 1
 	DeleteOwned             // deletes owned objects too, Pods gracefully
-	DeleteInOrder           // the node stops it first
-	DeleteContents          // the leader empties it first
+	DeleteInOrder           // the Pod's node stops the Pod first
+	DeleteContents          // the leader deletes the object's contents first
 	DeleteRefused           // users cannot delete it
 )
 
@@ -208,7 +208,7 @@ type Health struct {
 type Progress struct {
 	Summary string // such as "2 of 3 ready"; empty until the change is observed
 	Done    bool   // the desired state is reached
-	Failure string // why it can never be reached; empty otherwise
+	Failure string // why the desired state can never be reached; empty otherwise
 	// RolledBack means that the previous revision was restored after the failure.
 	RolledBack bool
 }
@@ -217,7 +217,7 @@ type Progress struct {
 type Finding struct {
 	About string    `json:"about"` // waiting, restarts, moved, placed, start, rollback …
 	At    time.Time `json:"at"`    // when it happened; the current time if it is ongoing
-	Title string    `json:"title"` // the question and a short answer
+	Title string    `json:"title"` // one-line summary
 	Lines []string  `json:"lines,omitempty"`
 }
 

@@ -36,7 +36,8 @@ type AddressPoolSpec struct {
 // AddressPoolStatus records the allocation of the addresses.
 type AddressPoolStatus struct {
 	Uses []AddressUse `json:"uses,omitempty"`
-	// Conflicts lists the addresses that another host answered for when they were last probed.
+	// Conflicts lists the addresses that a host outside the cluster was using when they were last
+	// probed.
 	Conflicts []AddressConflict `json:"conflicts,omitempty"`
 }
 
@@ -76,8 +77,8 @@ type AddressUse struct {
 	Address netip.Addr `json:"address"`
 	Service string     `json:"service"`        // namespace/name, or UsedByRouter
 	Node    string     `json:"node,omitempty"` // empty if no node may announce it
-	// Generation increases whenever the address is given to a node. It never restarts, even if the
-	// Service or the pool is recreated, because nodes reject leases of earlier generations.
+	// Generation increases whenever the address is assigned to a node. It is never reset, even if
+	// the Service or the pool is recreated, because nodes reject leases of earlier generations.
 	Generation uint64 `json:"generation"`
 	// Unverified is set until the node has probed the address and found no conflict. Until then
 	// the address is not announced, and the Service does not show it.

@@ -19,14 +19,15 @@ const (
 	AnnotationAllPorts = "skein.dev/all-ports"
 	// AnnotationNetworkNames lists the Service's names on Compose networks, as NETWORK/NAME.
 	AnnotationNetworkNames = "compose.skein.dev/names"
-	// AnnotationNetworkAddresses lists its fixed addresses, as NETWORK/ADDRESS. They apply only to
-	// Pods of the same namespace.
+	// AnnotationNetworkAddresses lists the Service's fixed addresses, as NETWORK/ADDRESS. They
+	// apply only to Pods of the same namespace.
 	AnnotationNetworkAddresses = "compose.skein.dev/addresses"
-	// AnnotationReplicaPrefix gives the Nth Pod the name PREFIX-N on each of those networks.
+	// AnnotationReplicaPrefix gives the Nth Pod the name PREFIX-N on each of the Service's Compose
+	// networks.
 	AnnotationReplicaPrefix = "compose.skein.dev/replica-prefix"
 )
 
-// labelPartOf equals the namespace on every object of a Compose project.
+// labelPartOf is set on every object of a Compose project. Its value is the name of the namespace.
 const labelPartOf = "app.kubernetes.io/part-of"
 
 // AllPorts reports whether the cluster IP of a Service forwards every port and protocol.
@@ -93,8 +94,8 @@ func validateAllPorts(p *schema.Problems, s *corev1.Service) {
 	}
 }
 
-// KeepAllPorts keeps the address of a Compose service when an older CLI or snapshot writes its
-// Service as a headless one. Running programs may have cached that address.
+// KeepAllPorts preserves the cluster IP of a Compose service when an older CLI or snapshot writes
+// the Service as headless. Running programs may have cached that address.
 func KeepAllPorts(next, old *corev1.Service) {
 	if AllPorts(old) && Headless(next) && len(next.Spec.Ports) == 0 && next.Labels[labelPartOf] == next.Namespace {
 		next.Spec.ClusterIP, next.Spec.ClusterIPs = old.Spec.ClusterIP, old.Spec.ClusterIPs
@@ -102,5 +103,6 @@ func KeepAllPorts(next, old *corev1.Service) {
 	}
 }
 
-// gainsAddress reports whether an update converts a headless Service into one with all ports.
+// gainsAddress reports whether an update converts a headless Service into one that forwards all
+// ports.
 func gainsAddress(next, old *corev1.Service) bool { return Headless(old) && AllPorts(next) }

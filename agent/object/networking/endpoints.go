@@ -87,8 +87,8 @@ func slicePorts(s *endpointSubset) []discoveryv1.EndpointPort {
 // perSlice is the maximum number of endpoints in a slice that mirrors Endpoints.
 const perSlice = 100
 
-// SlicesOf returns the EndpointSlices that mirror e, as in Kubernetes. They have ports and
-// addresses but no names.
+// SlicesOf returns the EndpointSlices that mirror e, as in Kubernetes. The slices have ports and
+// addresses, but metadata.name is unset.
 func SlicesOf(e *Endpoints) []*discoveryv1.EndpointSlice {
 	if e.Labels[discoveryv1.LabelSkipMirror] == "true" {
 		return nil
@@ -190,7 +190,7 @@ var endpointsColumns = []kind.ColumnOf[Endpoints]{
 				}
 			}
 		}
-		return kind.OrNone(firstFew(out))
+		return kind.OrNone(abbreviateList(out))
 	}},
 	{Name: kind.ColumnAge, Cell: func(e *Endpoints, _ *kind.TableOptions) string { return kind.Stamp(e.CreationTimestamp.Time) }},
 }

@@ -51,22 +51,22 @@ var sliceColumns = []kind.ColumnOf[discoveryv1.EndpointSlice]{
 				out = append(out, strconv.Itoa(int(*p.Port)))
 			}
 		}
-		return kind.OrNone(firstFew(slices.Compact(out)))
+		return kind.OrNone(abbreviateList(slices.Compact(out)))
 	}},
 	{Name: "ENDPOINTS", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string {
 		var out []string
 		for _, e := range s.Endpoints {
 			out = append(out, e.Addresses...)
 		}
-		return kind.OrNone(firstFew(out))
+		return kind.OrNone(abbreviateList(out))
 	}},
 	{Name: kind.ColumnAge, Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string {
 		return kind.Stamp(s.CreationTimestamp.Time)
 	}},
 }
 
-// firstFew lists the first three items and counts the rest, as kubectl does.
-func firstFew(list []string) string {
+// abbreviateList lists the first three items and counts the rest, as kubectl does.
+func abbreviateList(list []string) string {
 	if len(list) > 3 {
 		return strings.Join(list[:3], ",") + fmt.Sprintf(" + %d more...", len(list)-3)
 	}

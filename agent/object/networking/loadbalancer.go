@@ -126,7 +126,8 @@ func RequestedPoolAddresses(s *corev1.Service) []netip.Addr {
 }
 
 // OnNodes reports whether a Service is exposed on the nodes' own addresses. That is the case if no
-// AddressPool exists, or none existed when the Service was created.
+// AddressPool exists, or none existed when the Service was created. pools is whether an AddressPool
+// exists.
 func OnNodes(s *corev1.Service, pools bool) bool { //nolint:revive // pools is a fact, not a mode
 	return Balanced(s) && s.Spec.LoadBalancerIP == "" && (!pools || len(s.Status.LoadBalancer.Ingress) > 0)
 }
@@ -155,7 +156,8 @@ func IngressAddresses(s *corev1.Service) []netip.Addr {
 }
 
 // ServiceReachable is the condition of a LoadBalancer Service that external clients can reach at
-// the addresses in its status. Otherwise its message explains why they cannot.
+// the addresses in its status. If clients cannot reach the Service, the condition's message
+// explains why.
 const ServiceReachable = "Reachable"
 
 // Reasons for ServiceReachable.
@@ -206,10 +208,13 @@ type Listener struct {
 	Program  string // process name
 }
 
-// AddressListener and AddressReturn are Node address types specific to skein. AddressListener is a
-// port on which a host process listens. AddressReturn is where other nodes send a Pod's replies to
-// a client whose connection entered through this node. A node without it neither accepts nor
-// forwards such replies.
+// AddressListener and AddressReturn are Node address types specific to skein.
+//
+// AddressListener is a port on which a host process listens.
+//
+// AddressReturn is the address to which other nodes send a Pod's replies if the client's connection
+// entered the cluster through this node. A node without this address neither accepts nor forwards
+// such replies.
 const (
 	AddressListener corev1.NodeAddressType = "skein.dev/Listener"
 	AddressReturn   corev1.NodeAddressType = "skein.dev/Return"
@@ -238,7 +243,7 @@ func Listeners(n *corev1.Node) []Listener {
 }
 
 // PortsTakenOn returns the ports of a Service that host processes on a node were already using. The
-// processes keep them, so the Service is not reachable there.
+// processes keep those ports, so the Service is not reachable on that node.
 func PortsTakenOn(s *corev1.Service, n *corev1.Node) []Listener {
 	if slices.Contains(IngressAddresses(s), NodeIP(n)) {
 		return nil // the Service had the ports first

@@ -160,9 +160,10 @@ type ResolvedNetworkPolicySpec struct {
 	PodSelector metav1.LabelSelector `json:"podSelector"`
 	Ingress     *[]ResolvedRule      `json:"ingress,omitempty"` // nil if ingress is unrestricted
 	Egress      *[]ResolvedRule      `json:"egress,omitempty"`  // nil if egress is unrestricted
-	// Isolated maps the address of each Pod whose ingress is restricted to those of its named ports
-	// that rules for the router refer to. Like ResolvedRule.Router, it is set only while an Ingress
-	// in the namespace has rules, which requires stored format 12.
+	// Isolated has an entry for each Pod whose ingress is restricted, keyed by the Pod's address.
+	// The entry holds the Pod's named ports that are referenced by rules that admit the router.
+	// Like ResolvedRule.Router, the field is set only while an Ingress in the namespace has rules.
+	// Such Ingresses require stored format 12.
 	Isolated map[string]map[string]int32 `json:"isolated,omitempty"`
 }
 

@@ -7,14 +7,14 @@ import (
 )
 
 // Types of Node addresses that describe the node's networks. Both are in CIDR notation, because
-// older builds take any plain address in the list for the node's own.
+// older builds treat any plain address in the list as an address of the node.
 const (
 	AddressSubnet  corev1.NodeAddressType = "skein.dev/Subnet"  // an interface address: 192.0.2.1/24
 	AddressGateway corev1.NodeAddressType = "skein.dev/Gateway" // a router: 192.0.2.254/32
 )
 
-// ReservedAddresses returns the addresses that a pool must not hand out because the nodes'
-// networks need them. Each value completes the sentence "The address is ...".
+// ReservedAddresses returns the addresses that a pool must not allocate because the nodes' networks
+// need them. Each value completes the sentence "The address is ...".
 func ReservedAddresses(nodes []*corev1.Node) map[netip.Addr]string {
 	out := map[netip.Addr]string{}
 	reserve := func(addr netip.Addr, why string) {

@@ -278,7 +278,8 @@ func Published(s *corev1.Service) ([]Publication, error) {
 	return out, nil
 }
 
-// KeepService copies the values that the cluster allocated and a manifest omits from old to next.
+// KeepService copies from old to next the values that the cluster allocated and that a manifest
+// omits.
 func KeepService(next, old *corev1.Service) {
 	next.Status = old.Status
 	same := next.Spec.Type != corev1.ServiceTypeExternalName && old.Spec.Type != corev1.ServiceTypeExternalName
@@ -302,8 +303,8 @@ func KeepService(next, old *corev1.Service) {
 }
 
 // DropService clears the fields that no longer apply after a patch changes the type or session
-// affinity, unless the patch itself changed them. Otherwise users would have to clear each of them
-// to change the type.
+// affinity, unless the patch also changed those fields. Otherwise users would have to clear each
+// field by hand to change the type.
 func DropService(next, old *corev1.Service) {
 	if next.Spec.SessionAffinity == corev1.ServiceAffinityNone && old.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
 		next.Spec.SessionAffinityConfig = nil

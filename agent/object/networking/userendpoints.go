@@ -15,14 +15,15 @@ import (
 )
 
 // User-defined endpoints are for Services without a selector. Every node's load balancer forwards
-// the Service's traffic to them, even from clients that policies would block from reaching those
-// addresses directly. Addresses that only the cluster allocates are therefore rejected.
+// the Service's traffic to these endpoints, even if a policy forbids the client to reach their
+// addresses directly. Validation therefore rejects addresses that only the cluster allocates.
 
 // FormatEndpoints is the stored format that introduced user-defined endpoints.
 const FormatEndpoints = kind.FormatReleased + 5
 
-// AnnotationPodAddresses is set by the cluster on user-defined endpoints. It lists those of their
-// addresses that belong to Pods in the same namespace. Other Pod addresses receive no traffic.
+// AnnotationPodAddresses is set by the cluster on user-defined endpoints. It lists the endpoint
+// addresses that belong to Pods in the same namespace. Other addresses in the Pod range receive no
+// traffic.
 const AnnotationPodAddresses = "skein.dev/pod-addresses"
 
 // maxEndpoints is the maximum number of endpoints per object, as in Kubernetes.

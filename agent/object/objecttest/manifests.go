@@ -147,7 +147,7 @@ spec:
   addresses: [192.0.2.50-59, 192.0.2.64/28]
 `
 
-// Ingress has one rule and its own certificate.
+// Ingress has one rule and a user-provided certificate.
 const Ingress = `apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: shop}
@@ -161,7 +161,7 @@ spec:
       - {path: /api, pathType: Prefix, backend: {service: {name: api, port: {number: 80}}}}
 `
 
-// IngressClass belongs to the router.
+// IngressClass names the built-in router as its controller.
 const IngressClass = `apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: public}

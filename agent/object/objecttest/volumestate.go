@@ -14,7 +14,7 @@ func SetVolumeCopies(v *corev1.PersistentVolume, copies []storage.VolumeReplica)
 	return editVolumeState(v, func(s *storage.VolumeState) { s.Replicas = copies })
 }
 
-// SetVolumeQuarantined sets the quarantined data of a volume's earlier owners.
+// SetVolumeQuarantined sets the quarantined data that a volume's earlier owners left behind.
 func SetVolumeQuarantined(v *corev1.PersistentVolume, quarantined []storage.QuarantinedData) error {
 	return editVolumeState(v, func(s *storage.VolumeState) { s.Quarantined = quarantined })
 }

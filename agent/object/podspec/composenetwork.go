@@ -13,7 +13,8 @@ import (
 // support Services that forward all ports.
 const FormatComposeNetworks = kind.FormatReleased + 8
 
-// Annotations of a Pod or template that give it the names of a Docker container.
+// Annotations that give a Pod or template the DNS and host names that its Docker container would
+// have.
 const (
 	// AnnotationNetworks lists the Pod's Compose networks, separated by commas. The Pod resolves the
 	// names on these networks, and its dnsConfig.nameservers resolve all other names.

@@ -10,8 +10,8 @@ const (
 	kindSecret    = "Secret"
 )
 
-// EachConfig calls visit for every ConfigMap or Secret reference in a Pod spec, with the name,
-// which visit may modify, and whether the reference is optional.
+// EachConfig calls visit for every ConfigMap or Secret reference in a Pod spec. visit receives the
+// kind, the name and whether the reference is optional. It may modify the name.
 func EachConfig(spec *corev1.PodSpec, visit func(kind string, name *string, optional *bool)) {
 	for i := range spec.Volumes {
 		v := &spec.Volumes[i]

@@ -11,8 +11,8 @@ import (
 // UsesUserNamespace reports whether a Pod runs in its own user namespace.
 func UsesUserNamespace(s *corev1.PodSpec) bool { return s.HostUsers != nil && !*s.HostUsers }
 
-// SupportsUserNamespaces reports whether a node can run such Pods. As in Kubernetes, the node's
-// status lists this as a feature of its runtime handler.
+// SupportsUserNamespaces reports whether a node can run Pods in user namespaces. As in Kubernetes,
+// the node's status lists the support as a feature of its runtime handler.
 func SupportsUserNamespaces(s *corev1.NodeStatus) bool {
 	return slices.ContainsFunc(s.RuntimeHandlers, func(h corev1.NodeRuntimeHandler) bool {
 		return h.Features != nil && h.Features.UserNamespaces != nil && *h.Features.UserNamespaces

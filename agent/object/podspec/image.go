@@ -123,8 +123,8 @@ func validPathPart(p string) bool {
 	return p != ""
 }
 
-// latest reports whether a reference has no tag or the tag "latest". Its image can change, so
-// Kubernetes always pulls it.
+// latest reports whether a reference has no tag or the tag "latest". The image behind such a
+// reference can change, so Kubernetes always pulls it.
 func latest(ref string) bool {
 	if strings.Contains(ref, "@") {
 		return false

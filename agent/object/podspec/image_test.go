@@ -17,7 +17,7 @@ func TestValidImage(t *testing.T) {
 	}
 	for _, ref := range good {
 		if err := ValidImage(ref); err != nil {
-			t.Errorf("%q: %v", ref, err)
+			t.Errorf("ValidImage(%q) = %v, want nil", ref, err)
 		}
 	}
 	for _, ref := range bad {
@@ -27,7 +27,7 @@ func TestValidImage(t *testing.T) {
 	}
 	for ref, want := range map[string]bool{"a": true, "a:latest": true, "a:v1": false, "h:5000/a": true, "h:5000/a:b": false, "a@" + digest: false} {
 		if latest(ref) != want {
-			t.Errorf("%q: got %v", ref, !want)
+			t.Errorf("latest(%q) = %v, want %v", ref, !want, want)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func fqdn(host, subdomain, namespace string) string {
 }
 
 // fqdnLength rejects a host name that the kernel would otherwise reject when the Pod starts. For a
-// Deployment, name includes the suffixes that Revisions and Pods add.
+// Deployment, name includes the suffixes of Revision and Pod names.
 func (p *specValidator) fqdnLength(s *corev1.PodSpec, name, namespace, path string) {
 	if s.Subdomain != "" {
 		p.Each(path+".subdomain", s.Subdomain, validation.IsDNS1123Label(s.Subdomain))

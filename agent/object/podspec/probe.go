@@ -94,8 +94,8 @@ func printable(s string) bool {
 	return strings.IndexFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) < 0
 }
 
-// probeHost requires an address or a host name. Kubernetes accepts any value, and the probe then
-// fails forever.
+// probeHost checks that host is an address or a host name. Kubernetes accepts any value, but a
+// probe with an invalid host always fails.
 func (p *specValidator) probeHost(host, path string) {
 	if _, err := netip.ParseAddr(host); err == nil || host == "" {
 		return
@@ -105,7 +105,7 @@ func (p *specValidator) probeHost(host, path string) {
 	}
 }
 
-// probePort requires a number or the name of one of the container's ports.
+// probePort checks that port is a valid number or the name of one of the container's ports.
 func (p *specValidator) probePort(port intstr.IntOrString, c *corev1.Container, path string) {
 	if port.Type == intstr.Int {
 		p.Between(path, int64(port.IntVal), 1, 65535)

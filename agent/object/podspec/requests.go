@@ -25,8 +25,9 @@ func AmountsOf(l corev1.ResourceList) Amounts {
 	return Amounts{l.Cpu().MilliValue(), l.Memory().Value(), l.StorageEphemeral().Value()}
 }
 
-// Requests returns a Pod's effective requests: the sum of its containers and sidecars, or any init
-// container plus the sidecars before it, whichever is greater.
+// Requests returns a Pod's effective requests. For each resource, that is the greater of two
+// amounts: the sum over the containers and sidecars, and the largest sum of an init container and
+// the sidecars that start before it.
 func Requests(s *corev1.PodSpec) Amounts {
 	return effective(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Requests })
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// AnnotationSettings, followed by a container's name, holds the settings of that container which
-// Docker has and Kubernetes lacks. It is set on a Pod or a Pod template; see [ParseSettings].
+// AnnotationSettings, followed by a container's name, holds the Docker container settings that have
+// no Kubernetes field. It is set on a Pod or a Pod template; see [ParseSettings].
 const AnnotationSettings = "compose.skein.dev/settings."
 
 // DefaultPIDs limits the processes of a container, so that a fork bomb cannot exhaust the node.

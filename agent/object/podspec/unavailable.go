@@ -13,11 +13,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Published manifests request devices (nvidia.com/gpu) and cloud disks. No node provides them, so
-// such a Pod stays pending, as it would in a Kubernetes cluster without them.
+// Some published manifests request devices (nvidia.com/gpu) or cloud disks. No node provides these
+// features, so such a Pod stays pending, as it would in a Kubernetes cluster that lacks them.
 
-// FormatUnavailable is the first stored format whose builds keep such Pods pending. Older builds
-// would run them without the feature.
+// FormatUnavailable is the first stored format whose builds keep a Pod pending if it requests an
+// unavailable feature. Older builds would run the Pod without the feature.
 const FormatUnavailable = kind.FormatReleased + 6
 
 // nodeResources are the resources that nodes provide.

@@ -233,8 +233,8 @@ func (p *specValidator) fieldRef(ref *corev1.ObjectFieldSelector, path string) {
 	p.Hint(path+".fieldPath", hint, "%q cannot be passed to a container", schema.Clip(ref.FieldPath))
 }
 
-// The minimum memory in which a container can start, and the upper bounds above which a value must
-// be a typo.
+// MinMemory is the least memory with which a container can start. Values above maxCPU and maxMemory
+// are assumed to be typos.
 var (
 	MinMemory = resource.MustParse("6Mi")
 	maxCPU    = resource.MustParse("100k")
@@ -306,7 +306,7 @@ var sysctls = []string{
 	"kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.ip_local_reserved_ports", "net.ipv4.ip_unprivileged_port_start",
 	"net.ipv4.ping_group_range", "net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes",
 	"net.ipv4.tcp_keepalive_time", "net.ipv4.tcp_rmem", "net.ipv4.tcp_syncookies", "net.ipv4.tcp_wmem",
-	// Parameters of the Pod's own interfaces, which VPNs and routers set, and its queue length.
+	// Parameters of the Pod's own interfaces, which VPNs and routers set, and the listen backlog.
 	"net.core.somaxconn", "net.ipv4.conf.all.accept_redirects", "net.ipv4.conf.all.secure_redirects", "net.ipv4.conf.all.send_redirects",
 	"net.ipv4.conf.all.src_valid_mark", "net.ipv4.ip_forward", "net.ipv6.conf.all.disable_ipv6", "net.ipv6.conf.all.forwarding",
 	"net.ipv6.conf.default.disable_ipv6", "net.ipv6.conf.default.forwarding",

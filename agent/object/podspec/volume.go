@@ -48,8 +48,8 @@ func defaultVolumes(s *corev1.PodSpec) {
 	}
 }
 
-// Claims returns the PersistentVolumeClaims that a Pod spec references, which outlive its Pods.
-// core.Claims also includes a Pod's ephemeral claims.
+// Claims returns the PersistentVolumeClaims that a Pod spec references by name. Such claims outlive
+// their Pods. core.Claims also includes a Pod's ephemeral claims.
 func Claims(s *corev1.PodSpec) []string {
 	var out []string
 	for i := range s.Volumes {

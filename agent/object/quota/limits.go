@@ -86,7 +86,8 @@ func SetLimits(p *corev1.Pod, ranges []*corev1.LimitRange) {
 }
 
 // setLimits applies one LimitRange's defaults to a container and returns the fields that it set. A
-// default limit never rejects a container: it is raised to match a higher request.
+// default limit never causes a container to be rejected: if the container's request is higher, the
+// limit is set to the request.
 func setLimits(res *corev1.ResourceRequirements, r *corev1.LimitRange) (set []string) {
 	for i := range r.Spec.Limits {
 		l := &r.Spec.Limits[i]

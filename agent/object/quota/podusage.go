@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-// PodUsage returns what a Pod counts against its namespace's quotas, and the values that
+// PodUsage returns the amounts that a Pod is charged in its namespace's quotas, and the values that
 // LimitRanges check.
 func PodUsage(s *corev1.PodSpec) *usage.Pod {
 	requests, limits := podspec.Requests(s), podspec.Limits(s)
@@ -47,7 +47,7 @@ func declaredAmounts(r *corev1.ResourceRequirements) usage.Amounts {
 }
 
 // mustBeSet are the resources that every container must specify if a quota limits them, as in
-// Kubernetes. Otherwise its usage would be unbounded.
+// Kubernetes. Otherwise the container's usage would be unbounded.
 var mustBeSet = []struct {
 	usage.Resource
 	name  corev1.ResourceName

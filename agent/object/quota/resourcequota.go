@@ -125,8 +125,9 @@ func defaultQuota(q *corev1.ResourceQuota) {
 }
 
 // DropDeviceLimits removes the limits on devices and huge pages from a manifest's quota and returns
-// a warning for each. They are not stored because older leaders reject updates to a quota that has
-// them. A quota with no other limits keeps them, so that validation reports them.
+// a warning for each. These limits are not stored, because older leaders reject updates to a quota
+// that has them. If the quota has no other limits, nothing is removed, so that validation reports
+// the device limits.
 func DropDeviceLimits(q *corev1.ResourceQuota) (warnings []schema.Problem) {
 	devices := slices.DeleteFunc(slices.Sorted(maps.Keys(q.Spec.Hard)), func(name corev1.ResourceName) bool { return !isDevice(name) })
 	if len(devices) == len(q.Spec.Hard) {

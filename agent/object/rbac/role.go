@@ -21,7 +21,7 @@ const (
 const format = kind.FormatReleased + 4
 
 // RoleKind describes Roles. Changing a Role changes what its bindings grant, so only administrators
-// may do it.
+// may modify Roles.
 func RoleKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Role", APIVersion: version, Namespaced: true, Manifest: true, FreeName: true, Since: format,

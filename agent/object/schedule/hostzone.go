@@ -105,7 +105,7 @@ func versionOf(path string) string {
 		return ""
 	}
 	defer f.Close()
-	line, _ := bufio.NewReader(io.LimitReader(f, 128)).ReadString('\n') // a partial line will do
+	line, _ := bufio.NewReader(io.LimitReader(f, 128)).ReadString('\n') // a partial line is sufficient
 	version, ok := strings.CutPrefix(strings.TrimSpace(line), "# version ")
 	if !ok {
 		return ""

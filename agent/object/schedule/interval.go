@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// parseInterval parses the duration of "@every 90m". Like Kubernetes it rounds down to whole
-// seconds, and to at least one.
+// parseInterval parses the duration in a schedule such as "@every 90m". As in Kubernetes, the
+// duration is rounded down to whole seconds and is at least one second.
 func parseInterval(words []string, zone *time.Location) (*Schedule, error) {
 	const hint = `use a form such as "@every 90m" or "@every 1h30m"; the largest unit is h`
 	if len(words) != 1 {
@@ -23,7 +23,7 @@ func parseInterval(words []string, zone *time.Location) (*Schedule, error) {
 func (s *Schedule) Interval() time.Duration { return s.interval }
 
 // StartingAt returns a schedule whose intervals count from start, so that it is first due one
-// interval later. The start has no effect on a schedule of five fields.
+// interval after start. start has no effect on a five-field schedule.
 func (s *Schedule) StartingAt(start time.Time) *Schedule {
 	out := *s
 	out.start = start.Unix()

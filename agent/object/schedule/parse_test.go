@@ -52,7 +52,7 @@ func TestParseEdgeCases(t *testing.T) {
 	} {
 		s, err := Parse(text, time.UTC)
 		if err != nil {
-			t.Fatalf("%q: %v", text, err)
+			t.Fatalf("Parse(%q): %v", text, err)
 		}
 		if got := s.Next(monday); !got.Equal(want) {
 			t.Errorf("%q: next is %v, want %v", text, got, want)
@@ -65,7 +65,7 @@ func TestNeverDueSchedule(t *testing.T) {
 	for text, never := range map[string]bool{"0 0 31 2 *": true, "0 0 31 4,6,9,11 *": true, "0 0 29 2 *": false, "0 0 31 2 mon": false, "@every 1h": false} {
 		s, err := Parse(text, time.UTC)
 		if err != nil {
-			t.Fatalf("%q: %v", text, err)
+			t.Fatalf("Parse(%q): %v", text, err)
 		}
 		if next := s.Next(time.Unix(1_800_000_000, 0)); s.Never() != never || next.IsZero() != never {
 			t.Errorf("%q: Never() = %v and next is %v, want never = %v", text, s.Never(), next, never)
@@ -76,11 +76,12 @@ func TestNeverDueSchedule(t *testing.T) {
 	}
 }
 
-// Kubernetes applies robfig/cron's schedule to the creation time, and then to each result.
+// Kubernetes computes the first due time from the creation time with robfig/cron, and each later
+// due time from the previous one.
 func TestIntervalsMatchKubernetes(t *testing.T) {
 	t.Parallel()
 	created := time.Date(2026, 3, 28, 22, 17, 41, 0, time.UTC)
-	berlin, _ := Zone("Europe/Berlin") // its clocks change that night
+	berlin, _ := Zone("Europe/Berlin") // Berlin's clocks change that night
 	for _, text := range []string{"@every 90m", "@every 1h30m10s", "@every 1.9s", "@every 1ms", "@every 168h"} {
 		reference, err := cron.ParseStandard(text)
 		if err != nil {
@@ -113,7 +114,7 @@ func FuzzParse(f *testing.F) {
 		after := time.Unix(unix%(1<<33), 0)
 		next := s.Next(after)
 		if next.IsZero() != s.Never() || !s.Never() && !next.After(after) || s.Interval() == 0 && next.Second() != 0 {
-			t.Errorf("%q: Next(%v) = %v", text, after, next)
+			t.Errorf("%q: Next(%v) = %v, want a later due time, or zero if the schedule is never due", text, after, next)
 		}
 	})
 }

@@ -39,9 +39,9 @@ const (
 	// horizon is the maximum number of days between two due times: there is no February 29 between
 	// 2096 and 2104.
 	horizon = 8*366 + 1
-	// longestSkip is the largest forward clock change for daylight saving time. Times in a longer
-	// skip are not made up: when a country moves across the date line, the skipped day does not
-	// exist.
+	// longestSkip is the largest forward clock change for daylight saving time. Scheduled times
+	// within a longer skip do not run late: when a country moves across the date line, the skipped
+	// day does not exist.
 	longestSkip = 3 * time.Hour
 )
 
@@ -110,8 +110,8 @@ func (s *Schedule) instantOf(wall time.Time) (at time.Time, ok bool) {
 }
 
 // bounds returns the period around t in which the zone's UTC offset is constant. A zero end means
-// that it never changes. For future years Go ends the period after 365 days, which is in the past
-// on the last day of a leap year; bounds corrects that.
+// that the offset never changes. For future years, Time.ZoneBounds ends the period after 365 days.
+// On the last day of a leap year that end is not after t, so bounds corrects it.
 func bounds(t time.Time) (start, end time.Time) {
 	const day = 24 * time.Hour
 	if start, end = t.ZoneBounds(); !end.IsZero() && !end.After(t) {

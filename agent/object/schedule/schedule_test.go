@@ -20,7 +20,7 @@ func mustParse(t testing.TB, text, zone string) *Schedule {
 	}
 	s, err := Parse(text, z)
 	if err != nil {
-		t.Fatalf("%s: %v", text, err)
+		t.Fatalf("Parse(%q): %v", text, err)
 	}
 	return s
 }
@@ -73,7 +73,7 @@ func TestNext(t *testing.T) {
 }
 
 // dueBruteForce is a reference implementation. It checks the wall clock every minute between from
-// and to, and makes up skipped times.
+// and to. A time that the clock skips is due immediately after the skip.
 func dueBruteForce(s *Schedule, from, to time.Time) (out []time.Time) {
 	wallAt := func(t time.Time) time.Time { return wallOf(t.In(s.zone)) }
 	seen := wallAt(from)
@@ -106,7 +106,7 @@ func checkChange(t interface{ Fatalf(string, ...any) }, s *Schedule, text string
 	var got []time.Time
 	for at := s.Next(from); !at.IsZero() && !at.After(to); at = s.Next(at) {
 		if len(got) > 0 && !at.After(got[len(got)-1]) {
-			t.Fatalf("%s, %q: got %v after %v", s.zone, text, at, got[len(got)-1])
+			t.Fatalf("%s, %q: Next returned %v after %v, want a later time", s.zone, text, at, got[len(got)-1])
 		}
 		got = append(got, at)
 	}
@@ -177,7 +177,7 @@ func TestNextMatchesBruteForce(t *testing.T) {
 		text := part(t, "minute", 0, 59) + " " + part(t, "hour", 0, 23) + " " + rapid.SampledFrom([]string{"* * *", "* * 0", "*/2 * *", "1-15 * 6"}).Draw(t, "days")
 		s, err := Parse(text, zone)
 		if err != nil {
-			t.Fatalf("%q: %v", text, err)
+			t.Fatalf("Parse(%q): %v", text, err)
 		}
 		for _, change := range changes(zone, rapid.IntRange(1973, 2100).Draw(t, "year")) {
 			checkChange(t, s, text, change)

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Misleading returns a warning for each step that looks like a regular interval but is far from
-// one. A step restarts in each hour, day, month, year or week, so "*/90" means minute 0, and "*/45"
-// has gaps of 45 and 15 minutes.
+// Misleading returns a warning for each step value that looks like a regular interval but produces
+// very different gaps. A step restarts in each hour, day, month, year or week, so "*/90" means
+// minute 0, and "*/45" has gaps of 45 and 15 minutes.
 func Misleading(text string) (out []string) {
 	words := strings.Fields(text)
 	if len(words) != len(fields) {

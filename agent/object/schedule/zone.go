@@ -66,7 +66,8 @@ func unpackZones(packed []byte) (*zoneDatabase, error) {
 var loaded = zoneCache{dirs: []string{os.Getenv("ZONEINFO"), "/usr/share/zoneinfo", "/etc/zoneinfo"}}
 
 // Zone returns the time zone with a name like Europe/Berlin; the empty name is UTC. ok is false if
-// the name is unknown. The rules are the host's, unless the embedded ones are newer.
+// the name is unknown. Zone uses the host's time zone database, unless the embedded database is
+// newer.
 func Zone(name string) (zone *time.Location, ok bool) {
 	if name == "" || name == "UTC" {
 		return time.UTC, true

@@ -96,7 +96,7 @@ func TestNewerZoneDatabaseWins(t *testing.T) {
 	// On this host, Japan has adopted the time of Nepal.
 	const builtIn, host = "+0900", "+0545"
 	nepal := string(embedded().zones["Asia/Kathmandu"])
-	for _, step := range []struct{ name, file, text, want string }{ // one cache sees all updates
+	for _, step := range []struct{ name, file, text, want string }{ // all steps share one cache
 		{"no zone on the host", "Atlantis", nepal, builtIn},
 		{"unknown version", "Japan", nepal, host},
 		{"older", versionFile, "# version 2020a\n", builtIn},

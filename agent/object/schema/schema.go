@@ -30,8 +30,9 @@ type Rule struct {
 	ignorable   []string
 }
 
-// Dispensable marks a rule's rejected fields as safe to drop if the user asks for that: the
-// workload runs without them, nothing else is affected, and no restriction is lifted.
+// Dispensable marks the fields that a rule rejects as safe to drop at the user's request. That
+// means that the workload runs without them, that nothing else is affected, and that no restriction
+// is lifted.
 func Dispensable(r Rule) Rule {
 	r.dispensable = true
 	return r

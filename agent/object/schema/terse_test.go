@@ -17,7 +17,7 @@ func TestTerse(t *testing.T) {
 	for _, long := range append(validation.IsDNS1123Label("A_b"), err.Error()) {
 		short := Terse(long)
 		if short == "" || short == long || !strings.Contains(long, short) || strings.Contains(short, "e.g.") || strings.Contains(short, "unable to parse") {
-			t.Errorf("Terse(%q) = %q", long, short)
+			t.Errorf("Terse(%q) = %q, want the message without its prefix and examples", long, short)
 		}
 	}
 }

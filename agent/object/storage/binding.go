@@ -23,7 +23,7 @@ type Inventory struct {
 	Volumes map[string]*corev1.PersistentVolume
 }
 
-// An Offer describes what an unbound claim can get.
+// An Offer describes the volumes that an unbound claim can be bound to, or why there are none.
 type Offer struct {
 	// Volumes are the suitable volumes, best first. If there are any, the claim gets one of them.
 	Volumes []*corev1.PersistentVolume
@@ -61,7 +61,7 @@ func (s *Inventory) ClassOf(c *corev1.PersistentVolumeClaim) string {
 	return newest.Name
 }
 
-// Offer returns what an unbound claim can get.
+// Offer returns the volumes that an unbound claim can be bound to, or why there are none.
 func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	out := Offer{Class: s.ClassOf(c)}
 	out.Found = s.Classes[out.Class]
@@ -84,7 +84,7 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 		slices.SortStableFunc(out.Volumes, func(a, b *corev1.PersistentVolume) int { return compare(a, b, c) })
 		remote := func(v *corev1.PersistentVolume) bool { return Remote(&v.Spec) != "" }
 		if remote(out.Volumes[0]) {
-			out.Immediate = true // its Pods wait for the driver, so no Pod will trigger the binding
+			out.Immediate = true // the claim's Pods wait for a driver, so no Pod will trigger the binding
 		} else {
 			out.Volumes = slices.DeleteFunc(out.Volumes, remote)
 		}
@@ -123,8 +123,8 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 }
 
 // SkipsRetained reports whether a claim ignores the retained data of a deleted claim with the same
-// name. A shared claim does if it gets or waits for another volume, which lets it move to an NFS
-// server.
+// name. A shared claim ignores that data if another volume matches the claim, or if the claim waits
+// for one. This lets the user move the claim to an NFS server.
 func (s *Inventory) SkipsRetained(c *corev1.PersistentVolumeClaim) bool {
 	if !Shared(c) {
 		return false
@@ -144,7 +144,7 @@ func Mismatch(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class
 	case v.DeletionTimestamp != nil:
 		return "is being deleted"
 	case named && !IsManual(v) && c.Spec.VolumeName != v.Name:
-		return "holds the data of an earlier claim with the same name" // package scheduler returns it to the claim, unless it was discarded
+		return "holds the data of an earlier claim with the same name" // package scheduler rebinds the volume to the claim, unless it was discarded
 	case ref != nil && !named && ref.UID != "" && v.Status.Phase == corev1.VolumeReleased:
 		return fmt.Sprintf("holds the data of the deleted claim %s/%s", ref.Namespace, ref.Name)
 	case ref != nil && !named:
@@ -170,8 +170,8 @@ func Mismatch(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class
 	return ""
 }
 
-// compare orders volumes by suitability for a claim: first those reserved for it, then the
-// smallest, then those whose labels and name are most similar to the claim's.
+// compare orders volumes by suitability for a claim: first the volumes reserved for the claim, then
+// the smallest, then those whose labels and name are most similar to the claim's.
 func compare(a, b *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) int {
 	named := func(v *corev1.PersistentVolume) int {
 		if v.Spec.ClaimRef != nil {
@@ -245,7 +245,7 @@ func (s *Inventory) Match(claims []*corev1.PersistentVolumeClaim) []Match {
 }
 
 // Unbound reports whether a claim still needs a volume. v is the volume that the claim names, or
-// nil if it does not exist.
+// nil if that volume does not exist.
 func Unbound(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) bool {
 	return c.Spec.VolumeName == "" || c.Status.Phase != corev1.ClaimBound && (v == nil || v.Spec.ClaimRef == nil)
 }

@@ -18,7 +18,7 @@ func parseObject[T any](t *testing.T, text string, setDefaults func(*T)) *T {
 	t.Helper()
 	var doc any
 	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
-		t.Fatalf("%s: %v", text, err)
+		t.Fatalf("parse %s: %v", text, err)
 	}
 	body, err := json.Marshal(doc)
 	if err != nil {
@@ -26,7 +26,7 @@ func parseObject[T any](t *testing.T, text string, setDefaults func(*T)) *T {
 	}
 	obj := new(T)
 	if err := json.Unmarshal(body, obj); err != nil {
-		t.Fatalf("%s: %v", text, err)
+		t.Fatalf("decode %s: %v", text, err)
 	}
 	if setDefaults != nil {
 		setDefaults(obj)
@@ -105,7 +105,7 @@ func TestReleasedVolumeOnlyMatchesSameClaimName(t *testing.T) {
 	s := Inventory{Volumes: map[string]*corev1.PersistentVolume{"a": v}}
 	const ask = "resources: {requests: {storage: 1Gi}}, storageClassName: ''"
 	if offer := s.Offer(claim(t, "other", ask)); len(offer.Volumes) != 0 || !strings.Contains(offer.WaitReason, "persistentvolume a holds the data of the deleted claim default/data") {
-		t.Errorf("another claim: got %d volumes and wait reason %q", len(offer.Volumes), offer.WaitReason)
+		t.Errorf("another claim: got %d volumes and wait reason %q, want no volumes and a reason that names the deleted claim", len(offer.Volumes), offer.WaitReason)
 	}
 	if got := matched(s.Match([]*corev1.PersistentVolumeClaim{claim(t, "data", ask), claim(t, "other", ask)})); got != "data=a" {
 		t.Errorf("claim with the same name: got %q, want data=a", got)
@@ -129,8 +129,8 @@ func TestOffer(t *testing.T) {
 	for spec, want := range map[string]string{
 		"":                                "new",
 		"storageClassName: gp2":           "new",
-		"storageClassName: now":           "new early",
-		"storageClassName: unheard-of":    "new",
+		"storageClassName: now":           "new immediately",
+		"storageClassName: unknown":       "new",
 		"storageClassName: ''":            "has an empty storageClassName and needs a persistentvolume without a class",
 		"storageClassName: manual":        "needs a persistentvolume with storageClassName manual: persistentvolume a has a capacity of 1Gi, less than 2Gi",
 		"storageClassName: local":         "b",
@@ -151,7 +151,7 @@ func TestOffer(t *testing.T) {
 		case got == "":
 			got = "new"
 			if offer.Immediate && offer.Found != nil {
-				got += " early"
+				got += " immediately"
 			}
 		}
 		if got != want {
@@ -170,11 +170,11 @@ func TestReaches(t *testing.T) {
 			labels[key] = value
 		}
 		if got := Reaches(v, labels[corev1.LabelHostname], labels); got != want {
-			t.Errorf("%s: got %v", node, got)
+			t.Errorf("Reaches(%s) = %v, want %v", node, got, want)
 		}
 	}
 	if got := AffinityText(v); got != "kubernetes.io/hostname in (n1), or disk and size>5" {
-		t.Errorf("got affinity text %q", got)
+		t.Errorf("AffinityText = %q, want both terms", got)
 	}
 	if got := fmt.Sprint(Reaches(volume(t, "b", "capacity: {storage: 1Gi}"), "n1", nil)); got != "true" {
 		t.Error("a volume without affinity is not reachable")

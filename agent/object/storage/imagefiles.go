@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// AnnotationImageFiles is set by the user on a Pod or template. It lists the claims that are
-// initially populated with the image's files at their mount path, like Docker volumes. Entries are
-// claim names or Pod volume names, separated by commas.
+// AnnotationImageFiles is set by the user on a Pod or template. It lists the claims whose volumes
+// are initially populated with the files that the image has at the mount path, as Docker does for
+// its volumes. Entries are claim names or Pod volume names, separated by commas.
 const AnnotationImageFiles = "skein.dev/image-files"
 
 // FormatImageFiles is the first stored format that supports AnnotationImageFiles.

@@ -16,25 +16,26 @@ import (
 const VolumeDriver = "skein.dev"
 
 // IsManaged reports whether a volume's data is in a directory that skein manages. Volumes of other
-// CSI drivers are not managed. A CSI volume without a driver name was created manually when that
-// was allowed, and counts as managed.
+// CSI drivers are not managed. Older builds let users create a CSI volume without a driver name;
+// such a volume counts as managed.
 func IsManaged(v *corev1.PersistentVolume) bool {
 	return v.Spec.CSI != nil && (v.Spec.CSI.Driver == VolumeDriver || v.Spec.CSI.Driver == "")
 }
 
-// AnnotationVolumeNew is "true" on a PersistentVolume until a container has been started with it. A
-// node may create the volume's directory only while it is set.
+// AnnotationVolumeNew is "true" on a PersistentVolume until a container has been started with the
+// volume. A node may create the volume's directory only while the annotation is set.
 const AnnotationVolumeNew = "skein.dev/volume-new"
 
 // KeepDeleted is how long the data of a deleted claim is retained.
 const KeepDeleted = 7 * 24 * time.Hour
 
 // EvictDeletedPercent is the disk usage at which the data of deleted claims is removed before
-// KeepDeleted has passed. Unused images have been removed by then, and the node still accepts Pods.
+// KeepDeleted has passed. At this usage, unused images have already been removed and the node still
+// accepts Pods.
 const EvictDeletedPercent = 90
 
-// AnnotationKeptUntil holds the time after which the data of a PersistentVolume whose claim was
-// deleted may be removed.
+// AnnotationKeptUntil is set on a PersistentVolume whose claim was deleted. It holds the time after
+// which the volume's data may be removed.
 const AnnotationKeptUntil = "skein.dev/kept-until"
 
 // VolumeAnnotations are the volume annotations on Pods and Nodes that only the cluster writes.
@@ -47,8 +48,8 @@ func KeptUntil(v *corev1.PersistentVolume) (until time.Time, released bool) {
 	return until, err == nil
 }
 
-// forever is the retention deadline of a volume with the reclaim policy Retain, which only a user
-// can delete.
+// forever is the retention deadline of a volume with the reclaim policy Retain. Only a user can
+// delete such a volume.
 var forever = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 
 // KeepUntil returns the retention deadline for a volume whose claim is deleted now.
@@ -69,7 +70,8 @@ func ReleaseVolume(v *corev1.PersistentVolume, until time.Time) {
 	v.Status.Phase = corev1.VolumeReleased
 }
 
-// ExpireVolume marks the data of a released volume for removal. No claim can get it afterwards.
+// ExpireVolume marks the data of a released volume for removal. The volume can no longer be bound
+// to a claim.
 func ExpireVolume(v *corev1.PersistentVolume, now time.Time) {
 	ReleaseVolume(v, now)
 	v.DeletionTimestamp = &metav1.Time{Time: now.UTC().Truncate(time.Second)}
@@ -95,8 +97,8 @@ func RestoreCommand(namespace, claim string) string {
 	return fmt.Sprintf(`"skein volume restore %s FILE -n %s" restores its data from a backup`, claim, namespace)
 }
 
-// RecoveryAdvice explains how to recover a volume whose data is only on the given nodes, which are
-// down.
+// RecoveryAdvice explains how to recover a volume whose data exists only on nodes that are down.
+// nodes are the names of those nodes.
 func RecoveryAdvice(v *corev1.PersistentVolume, nodes []string) string {
 	command := fmt.Sprintf("skein volume restore %s FILE -n %s", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	if len(nodes) == 0 {

@@ -148,8 +148,8 @@ func validateSource(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 	}
 }
 
-// validateManaged validates a volume that skein manages. Users may write one to give its data to
-// another claim.
+// validateManaged validates a volume that skein manages. A user may apply such a volume to give its
+// data to another claim.
 func validateManaged(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 	if plain := (corev1.CSIPersistentVolumeSource{Driver: s.CSI.Driver, VolumeHandle: s.CSI.VolumeHandle}); !schema.SameJSON(plain, *s.CSI) {
 		p.Hint("spec.csi", "remove the other fields", "a volume that skein manages can only set driver and volumeHandle")

@@ -70,7 +70,7 @@ func immutableClaim(next, old *corev1.PersistentVolumeClaim, p *schema.Problems)
 		{"volumeMode", nextSpec.VolumeMode, oldSpec.VolumeMode},
 	} {
 		if f.name == "volumeName" && oldSpec.VolumeName == "" {
-			continue // it is being bound
+			continue // the claim is being bound
 		}
 		if f.name == "accessModes" && slices.Equal(oldSpec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}) &&
 			slices.Equal(nextSpec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}) {

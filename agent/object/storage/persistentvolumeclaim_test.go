@@ -32,7 +32,7 @@ func TestClaimCanWithdrawUngrantedRequest(t *testing.T) {
 			old.Status.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(tt.got)}
 		}
 		if immutableClaim(withSize(tt.next), old, p); (len(p.List) > 0) != tt.refused {
-			t.Errorf("%s: change to %s from %s: got problems %v", name, tt.next, tt.requested, p.List)
+			t.Errorf("%s: change to %s from %s: got problems %v, want rejected = %t", name, tt.next, tt.requested, p.List, tt.refused)
 		}
 	}
 }
@@ -48,12 +48,12 @@ func TestClaimAccessModeChanges(t *testing.T) {
 		refused   bool
 	}{
 		{corev1.ReadWriteOncePod, corev1.ReadWriteOnce, false},
-		{corev1.ReadWriteOnce, corev1.ReadWriteOncePod, true}, // several Pods may already use it
+		{corev1.ReadWriteOnce, corev1.ReadWriteOncePod, true}, // several Pods may already use the claim
 		{corev1.ReadWriteOncePod, corev1.ReadWriteMany, true},
 	} {
 		p := &schema.Problems{}
 		if immutableClaim(withMode(tt.next), withMode(tt.old), p); (len(p.List) > 0) != tt.refused {
-			t.Errorf("change to %s from %s: got problems %v", tt.next, tt.old, p.List)
+			t.Errorf("change to %s from %s: got problems %v, want rejected = %t", tt.next, tt.old, p.List, tt.refused)
 		}
 	}
 }

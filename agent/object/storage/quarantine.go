@@ -15,8 +15,8 @@ const (
 	// AnnotationVolumeLeased is "true" if every Pod that may write to the volume runs under a
 	// lease. Only then can the volume fail over without confirmation from a user.
 	AnnotationVolumeLeased = "skein.dev/volume-leased"
-	// AnnotationVolumeFrom names the QuarantinedData on the volume's node from which the volume
-	// resumes.
+	// AnnotationVolumeFrom names the QuarantinedData from which the volume resumes. That data is on
+	// the volume's node.
 	AnnotationVolumeFrom = "skein.dev/volume-from-aside"
 )
 
@@ -80,8 +80,8 @@ func QuarantineAdvice(v *corev1.PersistentVolume, a *QuarantinedData) string {
 		claim.Name, claim.Namespace, a.Node, claim.Name, claim.Namespace, a.Node)
 }
 
-// SetVolumeFrom records the quarantined data from which a volume resumes. An empty name means its
-// replica.
+// SetVolumeFrom records the quarantined data from which a volume resumes. An empty name means that
+// the volume resumes from its replica.
 func SetVolumeFrom(v *corev1.PersistentVolume, name string) {
 	if name == "" {
 		delete(v.Annotations, AnnotationVolumeFrom)

@@ -12,7 +12,7 @@ func TestForeignCSIVolumeIsNotManaged(t *testing.T) {
 		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: "v"}
 		format, cause := volumeFormat(v)
 		if IsManual(v) == managed || Reaches(v, "n1", nil) != managed || (Remote(&v.Spec) == "") != managed || (format == 0) != managed {
-			t.Errorf("%q: manual = %t, reachable = %t, remote = %q, format = %d (%s)", driver, IsManual(v), Reaches(v, "n1", nil), Remote(&v.Spec), format, cause)
+			t.Errorf("driver %q: manual = %t, reachable = %t, remote = %q, format = %d (%s); want managed = %t", driver, IsManual(v), Reaches(v, "n1", nil), Remote(&v.Spec), format, cause, managed)
 		}
 	}
 }

@@ -118,8 +118,8 @@ func CopyCommand(text string) ([]string, error) {
 	return args, nil
 }
 
-// AnnotationVolumeGeneration counts the owners that a PersistentVolume has had. A node with a lower
-// generation on disk has the data of an earlier owner.
+// AnnotationVolumeGeneration counts the nodes that have owned a PersistentVolume in turn. Data on
+// disk with a lower generation was written by an earlier owner.
 const AnnotationVolumeGeneration = "skein.dev/volume-generation"
 
 // ClusterAnnotations are the PersistentVolume annotations that only the cluster writes.
@@ -137,11 +137,11 @@ type VolumeReplica struct {
 	At    time.Time `json:"at,omitzero"`
 	Bytes int64     `json:"bytes,omitempty"`
 	Files int64     `json:"files,omitempty"`
-	// Problem is why the replica is not being updated, and Since is when that started.
+	// Problem is why the replica is not being updated, and Since is when the problem started.
 	Problem string    `json:"problem,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
-	// Lost is set from when the node reports that it no longer has the replica until a new one is
-	// complete.
+	// Lost is set when the node reports that it no longer has the replica. It is cleared when a new
+	// replica is complete.
 	Lost bool `json:"lost,omitempty"`
 }
 

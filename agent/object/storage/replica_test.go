@@ -16,7 +16,7 @@ func TestCheckVolumeSetting(t *testing.T) {
 	} {
 		for _, v := range values.good {
 			if err := CheckVolumeSetting(key, v); err != nil {
-				t.Errorf("%s %q: %v", key, v, err)
+				t.Errorf("CheckVolumeSetting(%s, %q) = %v, want nil", key, v, err)
 			}
 		}
 		for _, v := range values.bad {
@@ -37,12 +37,12 @@ func TestParseVolumeSettings(t *testing.T) {
 		t.Errorf("got %d replicas, want 0", n)
 	}
 	if after, auto := FailoverAfter(claim); after != 10*time.Minute || !auto {
-		t.Errorf("got failover after %v, automatic = %v", after, auto)
+		t.Errorf("FailoverAfter = %v, %v; want 10m0s, true", after, auto)
 	}
 	if args, err := CopyCommand("dump > /b"); err != nil || !slices.Equal(args, []string{"/bin/sh", "-c", "dump > /b"}) {
-		t.Errorf("%q, %v", args, err)
+		t.Errorf("CopyCommand(shell command) = %q, %v; want it run by /bin/sh -c", args, err)
 	}
 	if args, err := CopyCommand(` ["dump","a b"]`); err != nil || !slices.Equal(args, []string{"dump", "a b"}) {
-		t.Errorf("%q, %v", args, err)
+		t.Errorf("CopyCommand(JSON array) = %q, %v; want the array's elements", args, err)
 	}
 }

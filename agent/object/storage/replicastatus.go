@@ -37,7 +37,7 @@ func ReplicaStatusOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume
 }
 
 // Problem describes what is wrong with the replicas, or returns "". others is the number of other
-// nodes. Nothing is reported on a single-node cluster, where nothing can be done.
+// nodes. A single-node cluster has no replica problems, because the user could not fix them.
 func (s *ReplicaStatus) Problem(others int, now time.Time) string {
 	if s.Desired == 0 || others == 0 {
 		return ""

@@ -12,7 +12,7 @@ func TestReplicaProblems(t *testing.T) {
 		return &ReplicaStatus{Claim: claim, Desired: desired, Replicas: replicas}
 	}
 	fresh := VolumeReplica{Node: "n2", At: now.Add(-5 * time.Minute), Problem: "node n2 cannot be reached"}
-	old := VolumeReplica{Node: "n3", At: now.Add(-3 * time.Hour), Problem: "the disk of node n3 has no room for it"}
+	old := VolumeReplica{Node: "n3", At: now.Add(-3 * time.Hour), Problem: "the disk of node n3 is full"}
 	for name, tt := range map[string]struct {
 		all    []*ReplicaStatus
 		others int
@@ -22,7 +22,7 @@ func TestReplicaProblems(t *testing.T) {
 		"one of two is recent":   {all: []*ReplicaStatus{state("default/c", 2, fresh, old)}, others: 2},
 		"initial replication":    {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2"})}, others: 1},
 		"single node":            {all: []*ReplicaStatus{state("default/a", 1)}},
-		"stale replica":          {all: []*ReplicaStatus{state("default/a", 1, old)}, others: 1, want: []string{"default/a (the newest is 3h old: the disk of node n3 has no room for it)"}},
+		"stale replica":          {all: []*ReplicaStatus{state("default/a", 1, old)}, others: 1, want: []string{"default/a (the newest is 3h old: the disk of node n3 is full)"}},
 		"no eligible node":       {all: []*ReplicaStatus{state("default/a", 1)}, others: 1, want: []string{"default/a (no other node can hold a replica)"}},
 		"never replicated":       {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2", Problem: "it failed"})}, others: 1, want: []string{"default/a (it failed)"}},
 		"long list is truncated": {all: []*ReplicaStatus{state("d/a", 1), state("d/b", 1), state("d/c", 1), state("d/d", 1), state("d/e", 1)}, others: 1, want: []string{"d/a", "d/b", "d/c", "and 2 more"}},
@@ -30,7 +30,7 @@ func TestReplicaProblems(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got := ReplicaProblems(tt.all, tt.others, now)
 			if tt.want == nil && got != "" {
-				t.Errorf("got %q", got)
+				t.Errorf("ReplicaProblems = %q, want no message", got)
 			}
 			for _, part := range tt.want {
 				if !strings.Contains(got, part) {

@@ -6,12 +6,13 @@ import (
 )
 
 // AnnotationDefaultSize marks a claim whose size the Compose converter chose because the Compose
-// file specifies none. Its value is that size, or "none" if the file specifies one. It is outside
-// the skein.dev prefix because older builds reject unknown annotations there.
+// file specifies no size. Its value is the chosen size, or "none" if the file does specify a size.
+// The key does not have the skein.dev prefix, because older builds reject unknown annotations with
+// that prefix.
 const AnnotationDefaultSize = "compose.skein.dev/default-size"
 
-// defaultSizeReservation is the number of bytes reserved for a claim with a default size. A
-// project has several volumes, and a small node could not reserve the full size for each.
+// defaultSizeReservation is the number of bytes reserved for a claim with a default size. A Compose
+// project often has several volumes, and a small node could not reserve the full size for each.
 const defaultSizeReservation = 1 << 30
 
 // ReservedBytes returns how much disk space the scheduler reserves for a claim: its requested
@@ -32,8 +33,9 @@ func ReservedBytes(c *corev1.PersistentVolumeClaim, inProject bool) int64 {
 // legacyDefaultSize is the default size of converters that do not set AnnotationDefaultSize.
 const legacyDefaultSize = "10Gi"
 
-// isLegacyComposeClaim reports whether a claim has the labels that those converters set. Charts
-// use the same labels, so the caller must also check the namespace.
+// isLegacyComposeClaim reports whether a claim has the labels that older Compose converters set.
+// Charts use the same labels, so the caller must also check that the namespace is a Compose
+// project.
 func isLegacyComposeClaim(c *corev1.PersistentVolumeClaim) bool {
 	return c.Labels["app.kubernetes.io/part-of"] == c.Namespace &&
 		c.Labels["app.kubernetes.io/component"] == "data" &&

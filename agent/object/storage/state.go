@@ -67,7 +67,7 @@ type VolumeAssignment struct {
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
 	// Volumes is keyed by volume ID. It is nil until the leader has assigned volumes for the first
-	// time. Once it is not nil, the node removes replicas that it does not list.
+	// time. Once the map is not nil, the node removes any replica that is missing from the map.
 	Volumes map[string]NodeVolume `json:"volumes"`
 	// Deleted maps the node's volumes whose claims were deleted to their retention deadlines.
 	Deleted map[string]time.Time `json:"deleted,omitempty"`
@@ -79,13 +79,13 @@ type NodeVolume struct {
 	Generation int64  `json:"generation"`
 	Size       int64  `json:"size,omitempty"`  // requested bytes
 	Owner      string `json:"owner,omitempty"` // empty if this node is the owner
-	// Quarantined names data that this node kept as an earlier owner and that becomes the volume
-	// again.
+	// Quarantined names data that this node kept when it was an earlier owner. The volume resumes
+	// from that data.
 	Quarantined string `json:"aside,omitempty"`
 	// Remove tells the node to remove its replica immediately.
 	Remove bool `json:"remove,omitempty"`
-	// KeepQuarantined tells the node to keep its quarantined data regardless of age, because it may
-	// be the newest that exists.
+	// KeepQuarantined tells the node to keep its quarantined data regardless of age, because that
+	// data may be the newest copy of the volume.
 	KeepQuarantined bool `json:"keepAside,omitempty"`
 
 	// The remaining fields are set only for the owner.
@@ -94,9 +94,10 @@ type NodeVolume struct {
 	// Lost lists the nodes in Replicas that have lost their replica and need a new one now.
 	Lost []string    `json:"lost,omitempty"`
 	Move *VolumeMove `json:"move,omitempty"`
-	// Group is equal for the volumes of one consistency group, and empty for a single volume.
+	// Group has the same value for all volumes of one consistency group. It is empty for a volume
+	// that is in no group.
 	Group string `json:"group,omitempty"`
-	// New is true for a member of a group that no container has used yet, so that it may have no
+	// New is true for a group member that no container has used yet. Such a volume may have no
 	// directory.
 	New bool `json:"new,omitempty"`
 }

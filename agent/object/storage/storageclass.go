@@ -83,7 +83,7 @@ var classRules = []schema.Rule{
 
 func defaultClass(c *storagev1.StorageClass) {
 	schema.SetDefault(&c.ReclaimPolicy, corev1.PersistentVolumeReclaimDelete)
-	mode := storagev1.VolumeBindingWaitForFirstConsumer // a volume is tied to one node, so the Pod must be able to choose it
+	mode := storagev1.VolumeBindingWaitForFirstConsumer // a volume is tied to one node, so the Pod must choose the node first
 	if c.Provisioner == NoProvisioner {
 		mode = storagev1.VolumeBindingImmediate
 	}

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// AnnotationVolumeUnused holds the time since which no Pod has used a PersistentVolume that has
-	// data.
+	// AnnotationVolumeUnused is set on a PersistentVolume that has data but that no Pod uses. It
+	// holds the time at which the volume became unused.
 	AnnotationVolumeUnused = "skein.dev/unused-since"
 	// AnnotationVolumeDiscarded is "true" on a PersistentVolume whose data was discarded with its
 	// claim. The data is retained like that of any deleted claim, but only an undelete restores it.
@@ -69,7 +69,7 @@ const (
 const AnnotationKeptFor = "skein.dev/kept-for"
 
 // AnnotationVolumeClaim holds the labels and settings of a PersistentVolume's claim, as JSON
-// metadata, for "skein volume undelete" to restore.
+// metadata, so that "skein volume undelete" can restore them.
 const AnnotationVolumeClaim = "skein.dev/claim"
 
 // KeptFor returns the recorded time for which a released volume has been retained.

@@ -87,10 +87,12 @@ func Check(key, value string) (err error) {
 // OptsOut reports whether a claim's annotations exclude it from the backups of its group.
 func OptsOut(claim map[string]string) bool { return claim[AnnotationSchedule] == never }
 
-// PlanOf returns the plan of a claim, given its annotations, those of its namespace and those of the
-// other claims in its consistency group. It returns nil if none of them names a bucket.
+// PlanOf returns the backup plan of a claim. Its arguments are the annotations of the claim, of its
+// namespace and of the other claims in its consistency group. It returns nil if none of these
+// annotations names a bucket.
 //
-// A claim without a bucket or a schedule takes them from the first claim of its group that has them.
+// A claim without a bucket or a schedule takes the missing setting from the first claim of its
+// group that has one.
 func PlanOf(claim, namespace map[string]string, group ...map[string]string) (*Plan, error) {
 	settings := map[string]string{}
 	for _, key := range Settings {

@@ -20,7 +20,7 @@ func TestSettings(t *testing.T) {
 	} {
 		for _, v := range tt.good {
 			if err := Check(key, v); err != nil {
-				t.Errorf("%s=%q: %v", key, v, err)
+				t.Errorf("Check(%s, %q) = %v, want nil", key, v, err)
 			}
 		}
 		for _, v := range tt.bad {
@@ -35,16 +35,16 @@ func TestClaimOverridesNamespace(t *testing.T) {
 	ns := map[string]string{AnnotationSchedule: "0 3 * * *", AnnotationTo: "s3://bucket/all"}
 	p, err := PlanOf(map[string]string{AnnotationTo: "s3://other", AnnotationKeep: "7d"}, ns)
 	if err != nil || p.Bucket != "other" || p.Prefix != "" || p.Secret != "volume-backup" || p.Keep != 7*24*time.Hour || p.Schedule == nil {
-		t.Errorf("got plan %+v, %v", p, err)
+		t.Errorf("PlanOf = %+v, %v; want the claim's bucket and retention with the namespace's schedule", p, err)
 	}
 	if p, err := PlanOf(map[string]string{AnnotationSchedule: "never"}, ns); err != nil || p == nil || p.Schedule != nil {
-		t.Errorf("schedule never: got plan %+v, %v", p, err)
+		t.Errorf("schedule never: PlanOf = %+v, %v; want a plan without a schedule", p, err)
 	}
 	if p, err := PlanOf(nil, nil); p != nil || err != nil {
-		t.Errorf("no settings: got plan %+v, %v", p, err)
+		t.Errorf("no settings: PlanOf = %+v, %v; want nil", p, err)
 	}
 	if _, err := PlanOf(map[string]string{AnnotationSchedule: "@daily"}, nil); err == nil || !strings.Contains(err.Error(), AnnotationTo) {
-		t.Errorf("schedule without destination: got %v", err)
+		t.Errorf("schedule without destination: got %v, want an error that names %s", err, AnnotationTo)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestTarget(t *testing.T) {
 	got, err := p.Target("default", "data", secret)
 	want := &skeinv1.BackupTarget{Bucket: "b", Prefix: "p/default/data/", AccessKey: "id", SecretKey: "hidden", Recipients: []string{"age1a", "age1b"}}
 	if diff := cmp.Diff(want, got, protocmp.Transform()); err != nil || diff != "" {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+		t.Errorf("Target: error %v, (-want +got):\n%s", err, diff)
 	}
 	for key, value := range map[string]string{"AWS_SECRET_ACCESS_KEY": "", "AGE_PASSPHRASE": "hidden and long", "aws_region": "hidden"} {
 		bad := map[string][]byte{key: []byte(value)}
@@ -64,7 +64,7 @@ func TestTarget(t *testing.T) {
 			}
 		}
 		if _, err := p.Target("default", "data", bad); err == nil || strings.Contains(err.Error(), "hidden") || !strings.Contains(err.Error(), key) {
-			t.Errorf("%s=%q: %v", key, value, err)
+			t.Errorf("Target with %s=%q returned %v, want an error that names the key and omits the values", key, value, err)
 		}
 	}
 }
@@ -113,7 +113,7 @@ func FuzzCheck(f *testing.F) {
 			t.Errorf("%q is invalid but yields %+v", value, p)
 		}
 		if bucket, prefix, err := parseDestination(value); err == nil && (bucket == "" || strings.Contains("/"+prefix+"/", "/../")) {
-			t.Errorf("%q parsed as %q, %q", value, bucket, prefix)
+			t.Errorf("parseDestination(%q) = %q, %q; want a bucket and a prefix without \"..\"", value, bucket, prefix)
 		}
 	})
 }
@@ -127,16 +127,16 @@ func TestPlanOfGroup(t *testing.T) {
 		bucket, secret          string
 		scheduled               bool
 	}{
-		"inherits everything":     {other: donor, bucket: "donor", secret: "keys", scheduled: true},
-		"keeps its own bucket":    {claim: set{AnnotationTo: "s3://own"}, other: donor, bucket: "own", secret: defaultSecret, scheduled: true},
-		"has only a schedule":     {claim: set{AnnotationSchedule: "@daily"}, other: set{AnnotationTo: "s3://donor"}, bucket: "donor", secret: defaultSecret, scheduled: true},
-		"opts out":                {claim: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys"},
-		"overrides its namespace": {namespace: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys", scheduled: true},
-		"ignores another's never": {namespace: donor, other: set{AnnotationSchedule: never}, bucket: "donor", secret: "keys", scheduled: true},
+		"inherits everything":            {other: donor, bucket: "donor", secret: "keys", scheduled: true},
+		"keeps its own bucket":           {claim: set{AnnotationTo: "s3://own"}, other: donor, bucket: "own", secret: defaultSecret, scheduled: true},
+		"has only a schedule":            {claim: set{AnnotationSchedule: "@daily"}, other: set{AnnotationTo: "s3://donor"}, bucket: "donor", secret: defaultSecret, scheduled: true},
+		"opts out":                       {claim: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys"},
+		"overrides its namespace":        {namespace: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys", scheduled: true},
+		"ignores never on another claim": {namespace: donor, other: set{AnnotationSchedule: never}, bucket: "donor", secret: "keys", scheduled: true},
 	} {
 		p, err := PlanOf(tt.claim, tt.namespace, tt.other)
 		if err != nil || p.Bucket != tt.bucket || p.Secret != tt.secret || (p.Schedule != nil) != tt.scheduled || (p.Verify != nil) != tt.scheduled {
-			t.Errorf("%s: %+v, %v", name, p, err)
+			t.Errorf("%s: PlanOf = %+v, %v; want bucket %s, secret %s, scheduled = %t", name, p, err, tt.bucket, tt.secret, tt.scheduled)
 		}
 	}
 }

@@ -7,13 +7,14 @@ import (
 // maxMissed is the maximum number of missed times that are counted.
 const maxMissed = 100_000
 
-// Due returns the scheduled time of the backup that is due now, or the zero time if none is, and
-// the next scheduled time. last is the scheduled time of the previous backup. If it is zero, the
-// first backup is due immediately, so that configuration mistakes show up early. If several times
-// have passed, the newest is due and missed counts the others.
+// Due returns the scheduled time of the backup that is due now, and the next scheduled time. at is
+// the zero time if no backup is due. If several scheduled times have passed, the newest is due and
+// missed counts the others.
 //
-// If last is in the future because the clock was set back, the newest time before now is due. A
-// backup that was already made for that time is reused, and the schedule continues from there.
+// last is the scheduled time of the previous backup. If last is zero, the first backup is due
+// immediately, so that configuration mistakes show up early. If last is in the future because the
+// clock was set back, the newest time before now is due. A backup that already exists for that time
+// is reused, and the schedule continues from there.
 func (p *Plan) Due(last, now time.Time) (at, next time.Time, missed int) {
 	if p.Schedule == nil {
 		return at, next, 0
@@ -47,14 +48,13 @@ func (p *Plan) before(now time.Time) (at time.Time) {
 	return at
 }
 
-// Bounds on how long a backup may take before it is overdue. Within them, the limit is the
-// schedule's interval.
+// A backup is overdue after one interval of its schedule. These constants bound that interval.
 const (
 	minGrace = 2 * time.Minute
 	maxGrace = time.Hour
 )
 
-// Overdue reports whether a backup that became due at a time should have finished by now.
+// Overdue reports whether a backup that became due at the given time should have finished by now.
 func (p *Plan) Overdue(due, now time.Time) bool {
 	if p.Schedule == nil || due.IsZero() {
 		return false

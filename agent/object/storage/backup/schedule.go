@@ -11,7 +11,7 @@ import (
 
 // A Schedule determines when backups are due.
 type Schedule interface {
-	// Next returns the first due time after a moment in UTC, or the zero time if there is none.
+	// Next returns the first due time later than after, in UTC, or the zero time if there is none.
 	Next(after time.Time) time.Time
 }
 
@@ -30,9 +30,10 @@ func (d interval) Next(after time.Time) time.Time {
 const FormatExtendedSyntax = 12
 
 var (
-	// The last field has the weekday 7, or a range from a later day to Sunday.
+	// sundayLast matches a schedule whose last field has the weekday 7, or a range from another day
+	// to Sunday.
 	sundayLast = regexp.MustCompile(`(?i)(([\s,]|\w-)\+?0*7([,/-]\S*)?|([1-6]|mon|tue|wed|thu|fri|sat)-\+?(0+|sun)([,/]\S*)?)\s*$`)
-	// A descriptor has capitals or is surrounded by spaces.
+	// freeDescriptor matches a descriptor such as @daily that has capitals or surrounding spaces.
 	freeDescriptor = regexp.MustCompile(`@[a-z]*([A-Z]|\s+$)|^\s+@`)
 )
 
@@ -64,7 +65,8 @@ func parseCron(text string) (Schedule, error) {
 			return nil, err
 		}
 		text = strings.TrimSpace(rest)
-		// Released builds accept @every only after a time zone, so it may be stored in this form.
+		// Released builds accept @every only after a time zone, so stored schedules may have this
+		// form.
 		if every, ok := strings.CutPrefix(text, "@every "); ok {
 			d, err := time.ParseDuration(every)
 			if err != nil {

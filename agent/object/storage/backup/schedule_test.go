@@ -48,7 +48,7 @@ func TestSchedulesMatchRobfig(t *testing.T) {
 	starts := []time.Time{
 		time.Date(2026, 3, 7, 23, 59, 59, 5e8, time.UTC), // before clocks change in New York
 		time.Date(2026, 10, 31, 12, 0, 0, 0, time.UTC),
-		time.Date(2026, 3, 28, 12, 0, 0, 0, time.UTC), // and in Berlin
+		time.Date(2026, 3, 28, 12, 0, 0, 0, time.UTC), // before clocks change in Berlin
 		time.Date(2026, 10, 24, 12, 0, 0, 0, time.UTC),
 		time.Date(2028, 2, 28, 0, 0, 0, 0, time.UTC),
 	}
@@ -72,7 +72,7 @@ func TestSchedulesMatchRobfig(t *testing.T) {
 		compared++
 		got, err := parseSchedule(text)
 		if err != nil {
-			t.Fatalf("%q: %v", text, err)
+			t.Fatalf("parseSchedule(%q): %v", text, err)
 		}
 		for _, at := range starts {
 			for range 4 {
@@ -92,8 +92,9 @@ func TestSchedulesMatchRobfig(t *testing.T) {
 	}
 }
 
-// A leader of an older build must never find a schedule that it cannot parse, and a schedule that
-// it can parse must be accepted while it is still in the cluster.
+// Exactly the schedules that robfig/cron rejects must require the newer stored format. Otherwise a
+// leader that runs an older build could find a schedule that it cannot parse, or a schedule that it
+// can parse would be rejected while that build is still in the cluster.
 func TestExtendedSyntaxMatchesRobfigRejects(t *testing.T) {
 	t.Parallel()
 	texts := []string{"@daily", "@Daily", "@HOURLY", " @daily", "@daily ", "TZ=UTC  @weekly", "TZ=UTC @every 7h", "7 7 7 7 *", " 0 3 * * 1 "}

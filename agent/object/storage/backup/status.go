@@ -18,7 +18,8 @@ const (
 	AnnotationStatus = "skein.dev/volume-backup"
 	// AnnotationLast shows the ID of the last backup to clients that read PersistentVolumes.
 	AnnotationLast = "skein.dev/last-backup"
-	// AnnotationState shows the State to those clients, unless it is StateOK.
+	// AnnotationState shows the backup State to clients that read PersistentVolumes. It is absent
+	// for StateOK.
 	AnnotationState = "skein.dev/last-backup-state"
 )
 
@@ -39,7 +40,7 @@ type Status struct {
 	// Overdue is the due time of a backup that should have finished by now.
 	Overdue time.Time `json:"overdue,omitzero"`
 	// Damage is why the backup DamagedID failed verification at DamagedAt. The next full backup
-	// clears all three.
+	// clears all three fields.
 	Damage    string    `json:"damage,omitempty"`
 	DamagedID string    `json:"damagedID,omitempty"`
 	DamagedAt time.Time `json:"damagedAt,omitzero"`
@@ -182,7 +183,8 @@ func (s *Status) CheckFailed(cause error) []Event {
 
 func (s *Status) clearDamage() { s.Damage, s.DamagedID, s.DamagedAt = "", "", time.Time{} }
 
-// Follow clears the problems of activities that a plan has turned off. The plan may be nil.
+// Follow clears the problems of scheduled backups and verifications that the plan no longer has.
+// The plan may be nil.
 func (s *Status) Follow(p *Plan) {
 	if p == nil || p.Verify == nil {
 		s.VerifyProblem = ""
