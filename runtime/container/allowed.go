@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// Allowed lists the privileges that a container's namespace grants beyond the defaults. It is
+// Allowed lists the privileges that a Pod's Kubernetes namespace grants beyond the defaults. It is
 // derived only from the namespace, never from the Pod, so that a Driver can check a Spec against
 // it.
 type Allowed struct {
 	HostPaths    bool     // mount host directories
-	NFS          bool     // mount NFS exports that are named only by the Pod
+	NFS          bool     // mount NFS exports that the Pod specifies directly
 	Privileged   bool     // run privileged; implies all capabilities and host PID and IPC
 	Capabilities []string // in addition to DefaultCapabilities, without CAP_; "ALL" allows any
 }
@@ -38,7 +38,7 @@ func (a Allowed) HasCapability(name string) bool {
 var ErrNoProfile = errors.New("no such seccomp profile")
 
 // ErrNotAllowed indicates that a container requests a privilege that its namespace does not allow.
-var ErrNotAllowed = errors.New("not allowed by its namespace")
+var ErrNotAllowed = errors.New("not allowed in the Pod's namespace")
 
 // Check returns an error wrapping ErrNotAllowed if the spec requests a privilege that is not
 // allowed.

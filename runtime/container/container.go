@@ -1,5 +1,5 @@
 // Package container defines the types that describe a node's containers and the Driver interface
-// that runs them. It depends on neither the kernel nor the cluster.
+// that runs them. The package has no dependencies on kernel interfaces or on cluster code.
 package container
 
 import (
@@ -30,29 +30,30 @@ type ID struct {
 func (id ID) String() string { return fmt.Sprintf("%s.%s.%d", id.Pod, id.Name, id.Attempt) }
 
 // A Sandbox holds what a Pod's containers share: network, IPC, hostname and optionally the PID
-// namespace. It has a process of its own only if it shares PIDs, and that process is not a
-// container.
+// namespace. The sandbox has a process of its own only if the containers share a PID namespace.
+// That process is not a container.
 type Sandbox struct {
 	Pod         string // Pod UID
 	Namespace   string // Pod namespace, for users inspecting the host
 	Name        string // Pod name
 	Hostname    string
 	Domainname  string `json:",omitempty"` // the NIS domain name
-	Names       string `json:",omitempty"` // names in /etc/hosts, canonical first; defaults to Hostname
+	Names       string `json:",omitempty"` // the Pod's names in /etc/hosts, canonical first; defaults to Hostname
 	HostNetwork bool   // use the host network; IPC and hostname remain private
 	SharePIDs   bool   `json:",omitempty"` // share one PID namespace among the Pod's containers
 	HostPIDs    bool   `json:",omitempty"` // use the host's PID namespace
 	HostIPC     bool   `json:",omitempty"` // share IPC and /dev/shm with the host
 	Hosts       string `json:",omitempty"` // extra /etc/hosts lines, each ending in a newline
 	Users       bool   `json:",omitempty"` // use a user namespace whose IDs map to no host user
-	Resolv      string `json:",omitempty"` // content of /etc/resolv.conf; empty keeps the image's
+	Resolv      string `json:",omitempty"` // content of /etc/resolv.conf; if empty, the image's file is used
 	// Address is the Pod's IP address on the cluster network. If it is zero and HostNetwork is
 	// false, the Pod has only a loopback interface. MTU is the MTU of the Pod's interface, in
 	// bytes.
 	Address netip.Addr `json:",omitzero"`
 	MTU     int        `json:",omitempty"`
-	// CPUShares is the Pod's CPU weight relative to other Pods, in millicores, like a container's
-	// weight within its Pod. Zero selects the minimum.
+	// CPUShares is the Pod's CPU weight relative to other Pods, in millicores. It has the same
+	// scale as Resources.CPUShares, the weight of a container within its Pod. Zero selects the
+	// minimum.
 	CPUShares int64 `json:",omitempty"`
 	// Resolver redirects DNS queries sent to a loopback address in the Pod to a nameserver. It
 	// requires Address. The zero value sets up no redirect.
@@ -67,7 +68,7 @@ type Features struct {
 	Users error // why user namespaces are unavailable; nil if they work
 }
 
-// A Spec describes a container to run. The Driver takes it literally: the caller has already
+// A Spec describes a container to run. The Driver uses it as is, because the caller has already
 // applied defaults and policy.
 type Spec struct {
 	ID         ID
@@ -84,9 +85,9 @@ type Spec struct {
 	// group.
 	UserGroups bool
 	Mounts     []Mount
-	// Volumes are absolute paths of directories in the root file system that are created if missing
-	// and are writable even if the root is read-only. They belong to the root and are deleted with
-	// it. Paths under Mounts or under a kernel file system are left alone.
+	// Volumes are absolute paths of directories in the root file system. They are created if
+	// missing, and are writable even if the root file system is read-only. They are deleted with
+	// the root file system. Paths under Mounts or under a kernel file system are ignored.
 	Volumes   []string
 	Resources Resources
 	Security  Security
@@ -99,8 +100,8 @@ type Spec struct {
 	// StopSignal is the signal that Stop sends first: "SIGQUIT", "QUIT" or "3". If it is empty or
 	// unknown to the kernel, SIGTERM is used.
 	StopSignal string
-	// MessagePath is the file in which the container may write a termination message for its
-	// Status. Empty disables the message.
+	// MessagePath is the file in which the container may write a termination message, which is
+	// reported as Status.Message. An empty path disables termination messages.
 	MessagePath string
 	LogLimit    int64 // bytes of logs kept on disk; 0 means 10 MiB in two files
 	DockerEnv   bool  `json:",omitempty"` // create the empty file /.dockerenv, as Docker does
@@ -115,13 +116,14 @@ type Mount struct {
 	// Device marks Source as a host device. The container may read, write and mknod it, or only
 	// read it if Options contains "ro".
 	Device bool
-	// Owner sets the owner of those files in a bind mount that are not world-readable. Nil leaves
-	// them unchanged.
+	// Owner, if not nil, changes the ownership of the files in a bind mount that are not
+	// world-readable.
 	Owner *Owner
 }
 
-// An Owner is the fallback owner of mounted files. The files belong to the container's user, unless
-// that is root, which may drop privileges to another user. In that case they belong to Owner.
+// An Owner is the fallback owner of mounted files. The files normally belong to the container's
+// user. If that user is root, they belong to Owner instead, because the program may drop privileges
+// to another user.
 type Owner struct{ UID, GID uint32 }
 
 // Resources holds a container's resource limits. Zero means unlimited.
@@ -180,7 +182,7 @@ type Status struct {
 	OOMKilled bool
 	LeaseLost bool // killed because the Pod's lease expired
 	// Stale is true if the host has rebooted since the container ran, so its sandbox no longer
-	// exists. Work that it did for the Pod's other containers may be lost.
+	// exists. Anything that the container prepared for the Pod's other containers may be lost.
 	Stale   bool
 	Message string // tail of the file at MessagePath; valid UTF-8, at most MaxMessage bytes
 	Labels  map[string]string
@@ -221,9 +223,9 @@ type AttachSpec struct {
 	Replay bool // first send all retained output
 }
 
-// A CopySpec specifies where to extract a tar stream. With Archive, all entries go into the
-// directory Path, which is created if missing. Otherwise the stream holds a single file or
-// directory. It is placed inside Path if that is an existing directory, and is created as Path
+// A CopySpec specifies where to extract a tar stream. If Archive is set, all entries are extracted
+// into the directory Path, which is created if missing. Otherwise the stream holds a single file or
+// directory. That entry is placed inside Path if Path is an existing directory, and is named Path
 // otherwise.
 type CopySpec struct {
 	Path    string
@@ -275,8 +277,8 @@ type Driver interface {
 	// first.
 	Remove(ctx context.Context, id ID) error
 	// ReleaseSandbox frees the kernel resources of a terminated Pod: its namespaces, shared memory
-	// and cgroup. Its containers remain listed and keep their logs. It fails if a container is
-	// running.
+	// and cgroup. The Pod's containers remain listed and keep their logs. ReleaseSandbox fails if a
+	// container is running.
 	ReleaseSandbox(ctx context.Context, pod string) error
 	// RemoveSandbox deletes a Pod's namespaces, cgroup and directory, and any remaining containers.
 	RemoveSandbox(ctx context.Context, pod string) error
@@ -302,8 +304,8 @@ type Driver interface {
 	// CopyIn extracts a tar archive in a running container, with the permissions of the container's
 	// user. It returns user-facing notices about skipped files.
 	CopyIn(ctx context.Context, id ID, spec CopySpec, r io.Reader) (notices []string, err error)
-	// Logs calls each for every line of the container's output, in order. It returns when the
-	// output is exhausted, each fails or ctx is done.
+	// Logs calls the function each for every line of the container's output, in order. It returns
+	// when the output is exhausted, the function returns an error, or ctx is done.
 	Logs(ctx context.Context, id ID, opt LogOptions, each func(LogLine) error) error
 	// Dial connects to address from inside the Pod's network namespace.
 	Dial(ctx context.Context, pod, network, address string) (net.Conn, error)
@@ -314,14 +316,15 @@ type Driver interface {
 	// changes to the wall clock.
 	SinceBoot() time.Duration
 	// Lease sets two deadlines, as durations since boot, for all processes in a Pod's sandbox. At
-	// freeze they are frozen until a later lease arrives. At kill they are killed, as is anything
-	// started afterwards. The deadlines are enforced even if the caller dies. A Pod that never had
-	// a lease runs indefinitely.
+	// the freeze deadline, the processes are frozen until the lease is extended. At the kill
+	// deadline, they are killed, as is any process started afterwards. The deadlines are enforced
+	// even if the caller dies. A Pod that never had a lease runs indefinitely.
 	Lease(ctx context.Context, pod string, freeze, kill time.Duration) error
-	// Freeze pauses all processes of the given Pods, calls work, and resumes them. The Pods resume
-	// after timeout even if the caller dies. In that case work's context is canceled and Freeze
-	// returns ErrThawed, as it does if one of the Pods is killed in the meantime. Commands run in a
-	// frozen Pod and connections to it block.
+	// Freeze pauses all processes of the given Pods, calls work, and resumes the Pods. If work has
+	// not returned after timeout, the Pods resume anyway, even if the caller has died. In that case
+	// work's context is canceled and Freeze returns ErrThawed. Freeze also returns ErrThawed if one
+	// of the Pods is killed in the meantime. While a Pod is frozen, commands run in it and
+	// connections to it block.
 	Freeze(ctx context.Context, pods []string, timeout time.Duration, work func(context.Context) error) error
 	// Usage returns the current resource usage of the running containers in the Pods with the given
 	// UIDs, or in all Pods if none is given.
@@ -335,7 +338,8 @@ type Usage struct {
 	CPU time.Duration // cumulative CPU time
 
 	// Periods counts CPU quota periods. In each period the container runs until it reaches its
-	// limit and is throttled for the remainder. A container without a limit has no periods.
+	// limit and is throttled for the remainder. Periods is zero for a container without a CPU
+	// limit.
 	Periods       int64
 	Throttled     int64         // periods in which it was throttled
 	ThrottledTime time.Duration // time throttled, summed over all threads

@@ -27,6 +27,6 @@ func TestClip(t *testing.T) {
 	}
 	// A long input that is cut in the middle of a rune.
 	if got := Clip([]byte(strings.Repeat("é", 9000)), 4095); !utf8.ValidString(got) || len(got) > 4095 {
-		t.Errorf("%d bytes, valid %v", len(got), utf8.ValidString(got))
+		t.Errorf("Clip of a long input returned %d bytes with valid UTF-8 = %v, want at most 4095 bytes of valid UTF-8", len(got), utf8.ValidString(got))
 	}
 }

@@ -4,7 +4,7 @@ package container
 type ProgramError struct {
 	Program string // as requested
 	Missing bool   // the program does not exist in the container
-	Message string // otherwise, the user-facing reason it cannot run
+	Message string // if Missing is false, the user-facing reason why the program cannot run
 }
 
 func (e *ProgramError) Error() string {
@@ -18,8 +18,8 @@ func (e *ProgramError) Error() string {
 func (e *ProgramError) NoSuchProgram() bool { return e.Missing }
 
 // A SpecError reports that a container failed to start because of its spec: for example, the image
-// lacks the program or the user, or a mount is invalid. It would fail the same way on any node, so
-// it does not count against this node.
+// lacks the program or the user, or a mount is invalid. The container would fail the same way on
+// any node, so the error is not counted as a failure of this node.
 type SpecError struct {
 	Err error
 	// Temporary is true if a retry may succeed because the missing piece is outside the container,

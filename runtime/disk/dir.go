@@ -89,8 +89,8 @@ func touch(path string) error {
 
 func (f *dirMedium) Reserve() (size, want uint64) { return f.size.Load(), f.want.Load() }
 
-// CreateReserve allocates blocks without writing to them. If the file system does not support that,
-// the reserve is disabled.
+// CreateReserve allocates blocks without writing to them. If the file system does not support
+// fallocate, the reserve is disabled.
 func (f *dirMedium) CreateReserve() error {
 	want := f.want.Load()
 	file, err := os.OpenFile(f.path(reserveFile), os.O_CREATE|os.O_WRONLY, 0o600)
@@ -110,7 +110,7 @@ func (f *dirMedium) CreateReserve() error {
 }
 
 // FreeReserve deletes the reserve and waits until the space is usable. A journaling file system
-// releases it only at the next commit.
+// releases the space only at the next journal commit.
 func (f *dirMedium) FreeReserve() error {
 	if err := os.Remove(f.path(reserveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("free disk reserve: %w", err)

@@ -1,6 +1,7 @@
-// Package disk monitors the disks that hold an agent's state and volumes. From the results of the
-// agent's own writes it detects a disk that is full, read-only, failing, slow or hung. It also
-// keeps a space reserve, which it frees when the disk fills up. Callers decide how to react.
+// Package disk monitors the disks that hold an agent's state and volumes. It uses the results of
+// the agent's own writes to detect a disk that is full, read-only, failing, slow or hung. It also
+// reserves some disk space, and frees that space when the disk fills up. Callers decide how to
+// react to problems.
 package disk
 
 import (
@@ -33,7 +34,7 @@ const (
 	sampleInterval  = 10 * time.Second // for a healthy disk
 	probeInterval   = time.Second      // for an unhealthy disk
 	maxWrites       = 64               // writes recorded between samples; the oldest are dropped
-	shutdownTimeout = time.Second      // wait for a hung probe at shutdown
+	shutdownTimeout = time.Second      // how long shutdown waits for a hung probe
 )
 
 // A Disk monitors one disk.
@@ -66,12 +67,14 @@ func New(dir string, medium Medium, log *slog.Logger) *Disk {
 }
 
 // ProbeWhile enables probes of a healthy disk while needed returns true and nothing has been
-// written for sampleInterval. Use it when other nodes depend on the disk. Call it before Run.
+// written for sampleInterval. Use it when other nodes depend on the disk. Call ProbeWhile before
+// Run.
 func (d *Disk) ProbeWhile(needed func() bool) { d.needed = needed }
 
 // TouchEvery touches a healthy disk whenever nothing has been written for the duration that
-// interval returns. Use it for disks written by programs whose writes are not reported here. A
-// touch detects a hung or failing disk, but not a slow one. Call it before Run.
+// interval returns. Use it for disks that other programs write to, because the Disk does not see
+// their writes. A touch detects a hung or failing disk, but not a slow one. Call TouchEvery before
+// Run.
 func (d *Disk) TouchEvery(interval func() time.Duration) { d.touchInterval = interval }
 
 // Include makes d also report the problems of another disk. Call it before Run.
@@ -218,8 +221,8 @@ func (d *Disk) awaitWork(busy <-chan struct{}) {
 	}
 }
 
-// work performs the disk operations that may hang. It takes at least probeInterval, which limits
-// their rate.
+// work performs the disk operations that may hang. Each call lasts at least probeInterval, to limit
+// the rate of these operations.
 func (d *Disk) work(ctx context.Context, actions Actions, done chan<- struct{}) {
 	defer close(done)
 	rateLimit := time.NewTimer(probeInterval)

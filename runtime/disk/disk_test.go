@@ -191,7 +191,7 @@ func TestShutdownDoesNotWaitForHungDisk(t *testing.T) {
 		cancel()
 		start := time.Now()
 		if err := <-done; err != nil || time.Since(start) > shutdownTimeout {
-			t.Errorf("Run returned after %v: %v", time.Since(start), err)
+			t.Errorf("Run returned after %v with error %v, want nil within shutdownTimeout", time.Since(start), err)
 		}
 		close(f.hold)
 	})
@@ -305,10 +305,10 @@ func TestTouchReusesFile(t *testing.T) {
 		}
 	}
 	if list, err := os.ReadDir(dir); err != nil || len(list) != 1 {
-		t.Errorf("got %d files, %v, want 1", len(list), err)
+		t.Errorf("ReadDir returned %d files and error %v, want 1 file", len(list), err)
 	}
 	if info, err := os.Stat(filepath.Join(dir, touchFile)); err != nil || info.Size() > 16 {
-		t.Errorf("got %v, %v, want a file of a few bytes", info, err)
+		t.Errorf("Stat of the touch file = %v, %v; want a file of a few bytes", info, err)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestMountedSkipsPlainDirectory(t *testing.T) {
 		}
 	}
 	if list, err := os.ReadDir(dir); err != nil || len(list) != 0 {
-		t.Errorf("got %v, %v, want no files", list, err)
+		t.Errorf("ReadDir = %v, %v; want no files", list, err)
 	}
 }
 
@@ -328,7 +328,7 @@ func TestFailingDiskRecovers(t *testing.T) {
 	f := &fake{free: 1000 * mb, reserve: 64 * mb, err: syscall.EIO}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		if err := d.Do(f.Probe); !errors.Is(err, syscall.EIO) {
-			t.Errorf("got %v", err)
+			t.Errorf("Do(Probe) = %v, want EIO", err)
 		}
 		awaitProblems(t, d, time.Second, Failing)
 		time.Sleep(time.Minute)
@@ -362,7 +362,7 @@ func TestReserveSurvivesRestart(t *testing.T) {
 	}
 	before, readOnly, err := m.Space()
 	if err != nil || readOnly {
-		t.Fatalf("read-only %v, %v", readOnly, err)
+		t.Fatalf("Space returned readOnly = %v and error %v, want a writable disk", readOnly, err)
 	}
 	if err := m.Probe(); err != nil {
 		t.Fatal(err)
@@ -383,7 +383,7 @@ func TestReserveSurvivesRestart(t *testing.T) {
 		t.Errorf("after a restart the reserve has %d bytes, want %d", reserve, want)
 	}
 	if after, _, err := m.Space(); err != nil || after+want/2 > before {
-		t.Errorf("got %d free bytes after reserving %d of %d (%v)", after, want, before, err)
+		t.Errorf("got %d free bytes after reserving %d of %d (error %v), want the reserve to use up space", after, want, before, err)
 	}
 	if err := reopened.FreeReserve(); err != nil {
 		t.Error(err)

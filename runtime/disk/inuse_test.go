@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// df reports 69% usage for this file system, which has many reserved blocks.
+// The file system has many reserved blocks. df rounds up, and reports 69% usage for it.
 func TestReservedBlocksAreNotInUse(t *testing.T) {
 	used, total := InUse(&unix.Statfs_t{Bsize: 4096, Blocks: 66053021, Bfree: 49793468, Bavail: 7615763})
 	if percent := 100 * used / total; percent != 68 {

@@ -13,8 +13,9 @@ import (
 type mounted struct{ dir string }
 
 // Mounted returns the Medium for a directory on which a separate disk may be mounted, now or later.
-// While nothing is mounted it is healthy, because the parent's disk is monitored separately. It is
-// also healthy when full, because it holds user data that the agent does not need.
+// While nothing is mounted, the Medium reports no problems, because the disk of the parent
+// directory is monitored separately. A full disk is not reported either, because it holds only user
+// data and the agent can work without it.
 func Mounted(dir string) Medium { return mounted{dir} }
 
 func (m mounted) Touch() error {
@@ -28,7 +29,7 @@ func (m mounted) Touch() error {
 	return nil
 }
 
-// Probe only touches the disk, because its speed does not matter.
+// Probe only touches the disk, because the speed of this disk does not matter.
 func (m mounted) Probe() error { return m.Touch() }
 
 func (m mounted) isMountPoint() (bool, error) {

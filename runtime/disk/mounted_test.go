@@ -27,6 +27,6 @@ func TestMountedTouchesMountPoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := Mounted(dir).Touch(); !errors.Is(err, unix.EROFS) {
-		t.Errorf("got %v, want EROFS", err)
+		t.Errorf("Touch on a read-only mount = %v, want EROFS", err)
 	}
 }

@@ -13,7 +13,7 @@ const (
 	slowThreshold       = 250 * time.Millisecond // a write that took this long is slow
 	fastThreshold       = 100 * time.Millisecond
 	slowWriteLimit      = 3 // slow writes that mark the disk as slow
-	fastWritesToRecover = 5 // consecutive fast writes that clear the mark
+	fastWritesToRecover = 5 // consecutive fast writes after which the disk is no longer slow
 )
 
 // Kinds of problems, used as keys in the result of Problems.
@@ -103,7 +103,7 @@ func (s State) record(w Write) State {
 	s.readOnly, s.failing = false, ""
 	s.hung = s.hung && w.Took >= hungThreshold // a write that returns after hanging is not a recovery
 	switch {
-	case w.Touch: // a disk that programs keep busy is not necessarily slow
+	case w.Touch: // other programs may keep the disk busy, so a slow touch does not count
 	case w.Took >= slowThreshold:
 		s.slowWrites, s.fastWrites = s.slowWrites+1, 0
 		s.slow = s.slow || s.slowWrites >= slowWriteLimit || w.Took >= hungThreshold

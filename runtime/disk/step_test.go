@@ -37,7 +37,7 @@ func TestStep(t *testing.T) {
 			samples: []Sample{wrote(failed(syscall.EDQUOT))},
 			want:    []string{Full}, actions: Actions{FreeReserve: true, Probe: true},
 		},
-		"still full with only the reserve's space": {
+		"still full if only the freed reserve is available": {
 			samples: []Sample{wrote(failed(syscall.ENOSPC)), freed(64*mb, good)},
 			want:    []string{Full}, actions: Actions{Probe: true},
 		},
@@ -74,11 +74,11 @@ func TestStep(t *testing.T) {
 			samples: []Sample{with(healthy, func(l *Sample) { l.Waiting = 9 * time.Second }), wrote(Write{Took: 9 * time.Second})},
 			want:    []string{Slow}, actions: Actions{Probe: true},
 		},
-		"two slow writes":                 {samples: []Sample{wrote(slow, good, slow, good)}},
-		"three slow writes":               {samples: []Sample{wrote(slow), wrote(good, slow), wrote(slow)}, want: []string{Slow}, actions: Actions{Probe: true}},
-		"four fast writes do not recover": {samples: []Sample{wrote(slow, slow, slow, good, good, good, good)}, want: []string{Slow}, actions: Actions{Probe: true}},
-		"five fast writes recover":        {samples: []Sample{wrote(slow, slow, slow), wrote(good, good, good, good, good)}},
-		"slow touches are ignored":        {samples: []Sample{wrote(touch(500*time.Millisecond), touch(time.Second), touch(time.Second))}},
+		"two slow writes":                   {samples: []Sample{wrote(slow, good, slow, good)}},
+		"three slow writes":                 {samples: []Sample{wrote(slow), wrote(good, slow), wrote(slow)}, want: []string{Slow}, actions: Actions{Probe: true}},
+		"still slow after four fast writes": {samples: []Sample{wrote(slow, slow, slow, good, good, good, good)}, want: []string{Slow}, actions: Actions{Probe: true}},
+		"healthy after five fast writes":    {samples: []Sample{wrote(slow, slow, slow), wrote(good, good, good, good, good)}},
+		"slow touches are ignored":          {samples: []Sample{wrote(touch(500*time.Millisecond), touch(time.Second), touch(time.Second))}},
 		"hung touch": {
 			samples: []Sample{with(healthy, func(l *Sample) { l.Waiting = 9 * time.Second }), wrote(touch(9 * time.Second))},
 			want:    []string{Slow}, actions: Actions{Probe: true},
@@ -90,7 +90,7 @@ func TestStep(t *testing.T) {
 		"old slow writes are forgotten": {
 			samples: []Sample{wrote(slow, slow, good, good, good, good, good, slow)},
 		},
-		"without a reserve one write recovers": {
+		"without a reserve, healthy after one successful write": {
 			samples: []Sample{{Free: mb, Done: []Write{failed(syscall.ENOSPC)}}, {Free: mb, Done: []Write{good}}},
 		},
 	}

@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Used returns the disk space that a directory takes, while a container may be writing to it. It
-// examines at most the given number of entries; over reports that the tree has more, or is too
-// deep. A missing directory takes no space.
+// Used returns the disk space that a directory tree uses. A container may be writing to the tree at
+// the same time. Used examines at most the given number of entries; over reports whether the tree
+// has more entries or is too deep. A missing directory uses no space.
 func Used(dir string, entries int) (bytes int64, over bool, err error) {
 	seen := map[[2]uint64]bool{}
 	err = Walk(dir, func(e *Entry) error {

@@ -18,7 +18,7 @@ const maxDepth = 10_000
 // ErrTooDeep is returned by Walk for a tree that is nested too deeply.
 var ErrTooDeep = fmt.Errorf("more than %d nested directories", maxDepth)
 
-// An Entry is a file that Walk visits. It is valid until the visit returns.
+// An Entry is a file that Walk visits. It is valid until the visit function returns.
 type Entry struct {
 	Dir  int    // descriptor of the directory that contains the file
 	Name string // relative to Dir; "." for the root
@@ -33,7 +33,8 @@ func (e *Entry) Type() uint32 { return e.Stat.Mode & unix.S_IFMT }
 // IsRoot reports whether e is the directory that Walk was called with.
 func (e *Entry) IsRoot() bool { return e.parent == nil }
 
-// Path returns the path relative to the root, which is ".". It can be longer than PATH_MAX.
+// Path returns the file's path relative to the root of the walk, or "." for the root itself. The
+// path can be longer than PATH_MAX.
 func (e *Entry) Path() string {
 	if e.IsRoot() {
 		return "."
@@ -57,12 +58,13 @@ func (e *Entry) open(flags int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), QuotePath(e.Name)), nil
 }
 
-// Walk visits dir and every file below it, each directory before its sorted contents. visit may
-// return fs.SkipAll to stop. Other errors are returned with the path of the file.
+// Walk visits dir and every file below it. Each directory is visited before its contents, and the
+// contents are visited in sorted order. visit may return fs.SkipAll to stop. Other errors are
+// returned with the path of the file.
 //
-// Use Walk instead of fs.WalkDir or filepath.WalkDir for trees that containers write. It accepts
-// names that are not UTF-8 and paths beyond PATH_MAX, follows no symlink below dir, and skips
-// files that are removed or replaced during the walk.
+// Use Walk instead of fs.WalkDir or filepath.WalkDir for trees that containers write to. Walk
+// accepts names that are not UTF-8 and paths longer than PATH_MAX, follows no symlink below dir,
+// and skips files that are removed or replaced during the walk.
 func Walk(dir string, visit func(*Entry) error) error {
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -132,11 +134,12 @@ func OpenBeneath(root int, path string, flags uint64) (int, error) {
 	}
 }
 
-// PathAt returns a short path for a name in an open directory, for calls without an "at" variant.
+// PathAt returns a short path for a name in an open directory, for system calls that have no "at"
+// variant.
 func PathAt(dir int, name string) string { return "/proc/self/fd/" + strconv.Itoa(dir) + "/" + name }
 
 // QuotePath formats a user's file name for a message. The result is short, printable UTF-8, as the
-// API requires: an unusual name is quoted, and the middle of a long path is left out.
+// API requires: a name with special characters is quoted, and the middle of a long path is omitted.
 func QuotePath(path string) string {
 	const head, tail = 50, 110
 	if len(path) > head+tail+3 {

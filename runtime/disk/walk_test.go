@@ -73,6 +73,6 @@ func TestQuotePath(t *testing.T) {
 		}
 	}
 	if got := QuotePath("x" + strings.Repeat("é", 3000) + "/file"); len(got) > 200 || !utf8.ValidString(got) || !strings.Contains(got, "/file") {
-		t.Errorf("QuotePath of a long path = %s", got)
+		t.Errorf("QuotePath of a long path = %s, want at most 200 bytes of valid UTF-8 that include the file name", got)
 	}
 }

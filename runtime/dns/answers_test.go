@@ -100,7 +100,7 @@ func TestNegativeResponseHasSOA(t *testing.T) {
 	}
 	for kind, want := range map[uint16]string{dns.TypeSOA: "SOA", dns.TypeNS: "NS"} {
 		if m := query(t, "udp", addr, "cluster.local.", kind); len(m.Answer) != 1 || dns.TypeToString[m.Answer[0].Header().Rrtype] != want {
-			t.Errorf("cluster.local. %s: %v", want, m.Answer)
+			t.Errorf("%s query for cluster.local. returned %v, want one record of that type", want, m.Answer)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func TestDeadUpstreamIsTriedOnce(t *testing.T) {
 		req := new(dns.Msg)
 		req.SetQuestion(fmt.Sprintf("n%d.example.com.", i), dns.TypeA)
 		if m := s.answer(netip.Addr{}, req); len(m.Answer) != 1 {
-			t.Fatalf("got %v", m)
+			t.Fatalf("got response %v, want one A record", m)
 		}
 	}
 	if want := []string{"192.0.2.53:53", up, up, up, up, up}; !slices.Equal(queried, want) {

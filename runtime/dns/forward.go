@@ -14,7 +14,7 @@ const (
 	maxCached       = 10_000  // cached responses
 	maxBytes        = 4 << 20 // total size of the cache
 	maxCacheTTL     = 30 * time.Second
-	failureCacheTTL = time.Second // cache time for failed lookups
+	failureCacheTTL = time.Second // how long failed lookups are cached
 )
 
 // forwarder sends queries to the upstreams. It merges concurrent identical queries and caches the
@@ -85,7 +85,7 @@ func (f *forwarder) resolve(src netip.Addr, req *dns.Msg) *dns.Msg {
 	return cacheEntry{msg: msg, created: now}.response(now, req.Question[0].Name)
 }
 
-// store caches a response for its lowest TTL.
+// store caches a response until the lowest TTL among its records expires.
 func (f *forwarder) store(q dns.Question, msg *dns.Msg) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -129,8 +129,8 @@ func cacheTTL(msg *dns.Msg) time.Duration {
 	return lowest
 }
 
-// response returns a copy of the cached response with its TTLs reduced by its age. Records for name
-// are given the capitalization of name.
+// response returns a copy of the cached response, with the TTLs reduced by the time spent in the
+// cache. Records for name use the same capitalization as name.
 func (k cacheEntry) response(now time.Time, name string) *dns.Msg {
 	if k.msg == nil {
 		return nil

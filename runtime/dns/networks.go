@@ -12,16 +12,17 @@ import (
 	"github.com/miekg/dns"
 )
 
-// A Client is a Pod that resolves names as a Docker container does: without cluster search
-// domains, and limited to the networks that it is attached to.
+// A Client is a Pod that resolves names as a Docker container does. It has no cluster search
+// domains, and sees only the names on the networks that it is attached to.
 type Client struct {
 	ID        string // distinguishes Pods that reuse an address
 	Namespace string
-	Service   string // the Scope.Service that it belongs to, if any
+	Service   string // the Scope.Service that the Pod belongs to, if any
 	Networks  []string
-	Links     map[string]string // lower-case aliases for a name or an address
+	Links     map[string]string // maps a lowercase alias to a name or an address
 	// Upstreams, as host:port, replace the server's upstreams. Dial connects to them from the Pod's
-	// network namespace, so that its loopback interface and egress policies apply.
+	// network namespace, so that loopback addresses refer to the Pod and the Pod's egress policies
+	// apply.
 	Upstreams []string
 	Dial      func(ctx context.Context, network, addr string) (net.Conn, error)
 }
@@ -37,10 +38,12 @@ type Record struct {
 	Network, Name string
 	Addrs         []netip.Addr
 	Fixed         netip.Addr // if set, replaces Addrs for clients of the same namespace
-	// Inside, if set, replaces both for the service's own Pods. They get real addresses, because
-	// programs bind to the address of their name.
+	// Inside, if set, replaces both Addrs and Fixed for queries from the service's own Pods. These
+	// Pods need real addresses, because programs bind to the address that their own name resolves
+	// to.
 	Inside []netip.Addr
-	// Service marks a name of the service as a whole. Its own Pods get their own address first.
+	// Service marks a name of the service as a whole. When one of the service's Pods looks up the
+	// name, that Pod's address is listed first.
 	Service bool
 	// Pointer makes NAME.NETWORK the answer to reverse lookups of Addrs.
 	Pointer bool
@@ -99,8 +102,8 @@ func (s scopes) remove(scope *Scope) {
 }
 
 // visible returns the records of NAME or NAME.NETWORK on the first of the client's networks that
-// has any. The client's own namespace takes precedence. Other namespaces contribute single labels
-// only: they must not be able to capture a public name.
+// has any. Records from the client's own namespace take precedence. Records from other namespaces
+// are visible only if their name is a single label, so that they cannot shadow a public name.
 func (s scopes) visible(c *Client, name string) []scopedRecord {
 	var foreign []scopedRecord
 	for _, network := range c.Networks {
@@ -173,7 +176,8 @@ func (z *zone) pointerScoped(c *Client, addr netip.Addr) string {
 }
 
 // clusterName expands a name as the search domains of a Kubernetes Pod would. It returns "" if
-// there is no such Service. A single label does not find a service on another Compose network.
+// there is no such Service. A single label never expands to a Compose service, because the service
+// may be on a network that the client is not attached to.
 func (z *zone) clusterName(namespace, name string) string {
 	z.mu.RLock()
 	defer z.mu.RUnlock()
@@ -251,7 +255,8 @@ func (s *Server) answerScoped(c *client, src netip.Addr, out *dns.Msg, q dns.Que
 	return true
 }
 
-// resolveLink resolves a name on the client's networks, after following its link if it has one.
+// resolveLink resolves a name on the client's networks. If the name is one of the client's links,
+// the link's target is resolved instead.
 func (s *Server) resolveLink(c *client, src netip.Addr, name string) ([]netip.Addr, bool) {
 	if target, ok := c.Links[strings.TrimSuffix(name, ".")]; ok {
 		if addr, err := netip.ParseAddr(target); err == nil {
@@ -265,8 +270,9 @@ func (s *Server) resolveLink(c *client, src netip.Addr, name string) ([]netip.Ad
 	return s.zone.resolveScoped(&c.Client, src, name)
 }
 
-// answerUnscoped answers a client's query for a name that is on none of its networks. A Service
-// never shadows a public name: NAME.NAMESPACE is used only if the upstreams do not have it.
+// answerUnscoped answers a client's query for a name that is on none of the client's networks. A
+// Service never shadows a public name: NAME.NAMESPACE resolves to a Service only if the upstreams
+// cannot resolve it.
 func (s *Server) answerUnscoped(c *client, src netip.Addr, out, req *dns.Msg) {
 	q := req.Question[0]
 	name := dns.CanonicalName(q.Name)
@@ -285,7 +291,8 @@ func (s *Server) answerUnscoped(c *client, src netip.Addr, out, req *dns.Msg) {
 	s.answerLocalAs(full, src, out, q)
 }
 
-// answerLocalAs answers a query with the records of the cluster name full.
+// answerLocalAs answers a query with the records of another name, the fully qualified cluster name
+// full.
 func (s *Server) answerLocalAs(full string, src netip.Addr, out *dns.Msg, q dns.Question) {
 	queryName := q.Name
 	q.Name = full

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Per-client limits. Queries beyond them are not answered, so that a Pod that floods the server
-// does not starve others.
+// Per-client limits. Queries that exceed a limit are not answered, so that a Pod that floods the
+// server does not starve other Pods.
 const (
 	queryRate            = 20_000 // queries per second, on average
 	queryBurst           = 20_000

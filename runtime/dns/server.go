@@ -167,7 +167,7 @@ func (s *Server) serve(ctx context.Context, udpConns []net.PacketConn, tcpListen
 	group.Go(func() error {
 		<-ctx.Done()
 		for _, srv := range servers {
-			_ = srv.Shutdown() // it may not have started
+			_ = srv.Shutdown() // fails if the server has not started
 		}
 		for _, p := range udpConns {
 			_ = p.Close()

@@ -40,7 +40,7 @@ func entries() map[string]Entry {
 func start(t testing.TB, cfg Config) (*Server, string) {
 	t.Helper()
 	// The port must be free for both UDP and TCP. Other tests and their lingering connections use
-	// 127.0.0.1, so the server gets an address of its own.
+	// 127.0.0.1, so the server listens on a different loopback address.
 	probe, err := net.Listen("tcp4", "127.0.53.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -159,14 +159,14 @@ func TestLargeResponseTruncation(t *testing.T) {
 	truncated := query(t, "udp", addr, "many.default.svc.cluster.local.", dns.TypeA)
 	truncated.Compress = true
 	if !truncated.Truncated || truncated.Len() > dns.MinMsgSize {
-		t.Errorf("UDP: %d bytes, truncated %v", truncated.Len(), truncated.Truncated)
+		t.Errorf("UDP: got %d bytes with truncated = %v, want a truncated response of at most 512 bytes", truncated.Len(), truncated.Truncated)
 	}
 	req := new(dns.Msg)
 	req.SetQuestion("many.default.svc.cluster.local.", dns.TypeA)
 	req.SetEdns0(4096, false)
 	more, _, err := (&dns.Client{UDPSize: 4096, Timeout: 30 * time.Second}).Exchange(req, addr)
 	if err != nil || !more.Truncated || len(more.Answer) <= len(truncated.Answer) || more.IsEdns0() == nil {
-		t.Errorf("EDNS: %d answers, %d without EDNS, %v", len(more.Answer), len(truncated.Answer), err)
+		t.Errorf("EDNS: got %d answers (%d without EDNS) and error %v, want a truncated EDNS response with more answers", len(more.Answer), len(truncated.Answer), err)
 	}
 	if full := query(t, "tcp", addr, "many.default.svc.cluster.local.", dns.TypeA); len(full.Answer) != 200 {
 		t.Errorf("TCP: %d answers, want 200", len(full.Answer))
@@ -215,7 +215,7 @@ func TestForwardedQueriesAreMergedAndCached(t *testing.T) {
 		close(release)
 		for range 10 {
 			if m := <-got; len(m.Answer) != 1 || m.Answer[0].Header().Name != "Example.com." {
-				t.Errorf("got %v", m)
+				t.Errorf("got response %v, want one A record", m)
 			}
 		}
 		now = now.Add(20 * time.Second)
@@ -245,7 +245,7 @@ func TestUnresponsiveUpstreamIsSkipped(t *testing.T) {
 	req := new(dns.Msg)
 	req.SetQuestion("example.com.", dns.TypeA)
 	if m := s.answer(netip.Addr{}, req); len(m.Answer) != 1 {
-		t.Errorf("got %v", m)
+		t.Errorf("got response %v, want one A record", m)
 	}
 }
 

@@ -18,8 +18,8 @@ const (
 	ednsRounds      = 2                       // later rounds omit EDNS, which some upstreams drop
 )
 
-// roundDelays is, for each round, how long to wait for one upstream before querying the next. A
-// first response can be slow, because the upstream has to query other servers.
+// roundDelays is, for each round, how long to wait for one upstream before querying the next. The
+// first response for a name can be slow, because the upstream has to query other servers.
 var roundDelays = []time.Duration{500 * time.Millisecond, 800 * time.Millisecond, 1200 * time.Millisecond, forwardTimeout}
 
 // queryAll queries the upstreams in turn, for several rounds, until one answers. It starts with the
@@ -36,7 +36,7 @@ func (f *forwarder) queryAll(q dns.Question) (msg *dns.Msg, responded bool) {
 	if at := slices.Index(upstreams, last); at > 0 {
 		upstreams[0], upstreams[at] = upstreams[at], upstreams[0]
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout) // shared by all waiting clients, so not tied to the first
+	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout) // shared by all waiting clients, so it must outlive the first client's query
 	defer cancel()
 	type outcome struct {
 		msg  *dns.Msg
@@ -88,8 +88,9 @@ func isAnswer(msg *dns.Msg) bool {
 	return msg != nil && msg.Rcode != dns.RcodeServerFailure && msg.Rcode != dns.RcodeRefused
 }
 
-// queryOne queries one upstream and returns nil if it does not respond. A truncated response is
-// retried over TCP, and returned as is if that fails.
+// queryOne queries one upstream and returns nil if the upstream does not respond. If the response
+// is truncated, the query is retried over TCP. If that retry fails, the truncated response is
+// returned.
 func (f *forwarder) queryOne(ctx context.Context, q dns.Question, addr string, edns bool) *dns.Msg {
 	msg := f.exchange(ctx, q, "udp", addr, edns)
 	if msg != nil && edns && (msg.Rcode == dns.RcodeFormatError || msg.Rcode == dns.RcodeNotImplemented) {

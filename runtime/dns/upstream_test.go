@@ -71,7 +71,7 @@ func TestForwardRetriesLostPackets(t *testing.T) {
 				})
 				start := time.Now()
 				if m := queryA(s, "example.com."); len(m.Answer) != 1 || time.Since(start) >= 5*time.Second {
-					t.Errorf("after %v: %v", time.Since(start), m)
+					t.Errorf("after %v got response %v, want one A record within 5s", time.Since(start), m)
 				}
 				synctest.Wait()
 			})
@@ -93,17 +93,17 @@ func TestTimeoutIsNotCached(t *testing.T) {
 			return new(dns.Msg).SetRcode(req, dns.RcodeServerFailure)
 		})
 		if m := queryA(s, "example.com."); m.Rcode != dns.RcodeServerFailure {
-			t.Errorf("silent upstream: %v", m)
+			t.Errorf("with a silent upstream, got %v, want SERVFAIL", m)
 		}
 		silent.Store(false)
 		healthy.Store(true)
 		if m := queryA(s, "example.com."); len(m.Answer) != 1 {
-			t.Errorf("after the upstream recovered: %v", m)
+			t.Errorf("after the upstream recovered, got %v, want one A record", m)
 		}
 		healthy.Store(false)
 		start := time.Now()
 		if m := queryA(s, "example.org."); m.Rcode != dns.RcodeServerFailure || time.Since(start) > 0 {
-			t.Errorf("SERVFAIL from the upstream took %v: %v", time.Since(start), m)
+			t.Errorf("with a failing upstream, after %v got %v, want an immediate SERVFAIL", time.Since(start), m)
 		}
 		synctest.Wait()
 	})
@@ -129,7 +129,7 @@ func TestUpstreamWithoutEDNS(t *testing.T) {
 					return replyWithA(req)
 				})
 				if m := queryA(s, "example.com."); len(m.Answer) != 1 {
-					t.Errorf("got %v", m)
+					t.Errorf("got response %v, want one A record", m)
 				}
 				synctest.Wait()
 			})
@@ -146,7 +146,7 @@ func TestTruncatedResponseWithoutTCP(t *testing.T) {
 	_, addr := start(t, Config{Upstreams: func() []string { return []string{up} }})
 	for network, truncated := range map[string]bool{"udp": true, "tcp": false} {
 		if m := query(t, network, addr, "example.com.", dns.TypeA); len(m.Answer) != 1 || m.Truncated != truncated {
-			t.Errorf("over %s: %v", network, m)
+			t.Errorf("over %s, got %v, want one record and the truncated flag only over UDP", network, m)
 		}
 	}
 }
@@ -163,12 +163,12 @@ func TestServiceDoesNotShadowDomain(t *testing.T) {
 	s := New(Config{Domain: "cluster.local", Upstreams: func() []string { return []string{up} }})
 	s.Set(entries())
 	if m := queryA(s, "web.default."); len(m.Answer) != 1 {
-		t.Errorf("existing public domain: %v", m)
+		t.Errorf("query for an existing public domain returned %v, want one A record", m)
 	}
 	outside.Store(false)
 	for _, name := range []string{"db.shop.", "db.shop.svc.", "web."} { // NXDOMAIN instead of SERVFAIL
 		if m := queryA(s, name); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 || m.Ns[0].Header().Rrtype != dns.TypeSOA {
-			t.Errorf("%s with a failing upstream: %v", name, m)
+			t.Errorf("query for %s with a failing upstream returned %v, want NXDOMAIN with an SOA record", name, m)
 		}
 	}
 }

@@ -60,13 +60,13 @@ type zone struct {
 	mu          sync.RWMutex
 	entries     map[string]Entry
 	names       map[string]*records
-	extraNames  map[string][]string        // extra name to the sorted names that it may stand for
-	descendants map[string]int             // number of names below each ancestor, which exists because of them
+	extraNames  map[string][]string        // maps an extra name to the sorted names that it may stand for
+	descendants map[string]int             // number of names below each ancestor; an ancestor exists while it has any
 	reverse     map[netip.Addr][]ownedName // sorted by owner; the first is served
 	scopes      scopes
 }
 
-// ownedName is the name of an address with the key of its owner.
+// ownedName is the reverse name of an address, and the key of the entry that owns the name.
 type ownedName struct{ key, name string }
 
 func newZone(domain string) *zone {
@@ -206,7 +206,8 @@ func (z *zone) remove(key string) {
 // fqdn returns the canonical form of a name that is relative to the domain.
 func (z *zone) fqdn(name string) string { return dns.CanonicalName(name + "." + z.domain) }
 
-// find returns the records of name or, if it is an extra name, of the name that it stands for.
+// find returns the records of name. If name is an extra name, find returns the records of the name
+// that it stands for.
 func (z *zone) find(name string) (r *records, found bool) {
 	if r, found = z.names[name]; !found && len(z.extraNames[name]) > 0 {
 		r, found = z.names[z.extraNames[name][0]]
@@ -214,9 +215,10 @@ func (z *zone) find(name string) (r *records, found bool) {
 	return r, found
 }
 
-// expandLabel resolves a single label to a Service in the client's namespace and returns its full
-// name, or "" if there is none. The namespace is that of a Service that lists the client's address.
-// Most resolvers append the namespace themselves, but those in proxies do not.
+// expandLabel resolves a single label to a Service in the client's namespace and returns the
+// Service's full name, or "" if there is none. The client's namespace is inferred from a Service
+// that lists the client's address. Most resolvers append the namespace themselves, but the
+// resolvers built into proxies do not.
 func (z *zone) expandLabel(src netip.Addr, label string) string {
 	if dns.CountLabel(label) != 1 {
 		return ""
@@ -256,14 +258,14 @@ func (z *zone) contains(name string) bool {
 	return name == z.domain || strings.HasSuffix(name, "."+z.domain)
 }
 
-// isShortName reports whether an address query is for a cluster name without its domain (short),
-// and whether it cannot be anything else (only). Resolvers send such a query last, after no search
-// domain has produced an address. If only is true, the query must not be forwarded, because an
-// unresponsive upstream would turn NXDOMAIN into a failure.
+// isShortName classifies an address query. short reports whether the name is a cluster name without
+// the cluster domain. only reports whether the name cannot also be a public name. Resolvers send
+// such a query last, after no search domain has produced an address. If only is true, the query
+// must not be forwarded, because an unresponsive upstream would turn NXDOMAIN into a failure.
 //
-// A single label always counts as such a name, since top-level domains have no addresses. If the
-// full cluster name has an address, the resolver would already have found it, so a query for
-// shop.dev means the public domain.
+// For a single label, both results are always true, since top-level domains have no addresses. If
+// the full cluster name has an address, only is false: a resolver that was looking for the Service
+// would already have found it, so a query for shop.dev refers to the public domain.
 func (z *zone) isShortName(name string, qtype uint16) (short, only bool) {
 	if qtype != dns.TypeA && qtype != dns.TypeAAAA {
 		return false, false
@@ -389,7 +391,8 @@ func (z *zone) pointer(addr netip.Addr) (string, bool) {
 	return list[0].name, true
 }
 
-// soa returns the SOA record of a zone. In a negative response it sets the cache time (RFC 2308).
+// soa returns the SOA record of a zone. In a negative response, this record determines how long
+// clients cache the response (RFC 2308).
 func soa(zone string, ttl uint32) dns.RR {
 	return &dns.SOA{
 		Hdr: rrHeader(zone, dns.TypeSOA, ttl), Ns: "ns.dns." + zone, Mbox: "hostmaster." + zone,

@@ -14,7 +14,7 @@ type chain struct {
 	family, table, name string
 	legacy              bool
 	hook                hook
-	drops               bool // its policy is drop
+	drops               bool // the chain's policy is drop
 }
 
 type hook int
@@ -25,8 +25,9 @@ const (
 	forwardHook
 )
 
-// Detect reads the rule sets of the calling thread's network namespace, except for the nftables
-// table named own. If it fails to read one of them, it still returns the filters of the other.
+// Detect reads the nftables and legacy iptables rule sets of the calling thread's network
+// namespace. It ignores the nftables table whose name is given in own. If Detect fails to read one
+// rule set, it still returns the filters of the other.
 func Detect(own string) (Host, error) {
 	modern, errModern := nftablesChains(own)
 	legacy, errLegacy := legacyChains()
@@ -60,7 +61,8 @@ func nftablesChains(own string) ([]chain, error) {
 			ch.drops = c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
 		}
 		if ch.hook != otherHook && !ch.drops {
-			// The library cannot decode every rule, so an error means that there may be some.
+			// The library cannot decode every rule, so after an error, assume that the chain has
+			// rules.
 			if rules, err := conn.GetRules(c.Table, c); err == nil && len(rules) == 0 {
 				continue
 			}
@@ -70,8 +72,8 @@ func nftablesChains(own string) ([]chain, error) {
 	return out, nil
 }
 
-// filtersAt returns the filters at a hook that drop by default. If there are none it returns all,
-// since a single rule may drop too.
+// filtersAt returns the filters at a hook that drop packets by default. If there are none, it
+// returns all filters at the hook, because an individual rule may also drop packets.
 func filtersAt(h hook, chains []chain) []Filter {
 	var strict, lenient []Filter
 	for _, c := range chains {
@@ -79,7 +81,7 @@ func filtersAt(h hook, chains []chain) []Filter {
 			continue
 		}
 		f, list := identifyFilter(c, chains), &lenient
-		if c.drops || f.Manager == Firewalld { // its last rule rejects
+		if c.drops || f.Manager == Firewalld { // firewalld's last rule rejects everything
 			list = &strict
 		}
 		if !slices.Contains(*list, f) {
@@ -104,7 +106,7 @@ func identifyFilter(base chain, chains []chain) Filter {
 		return Filter{Manager: Firewalld}
 	case base.family != "ip" || base.table != "filter" || base.name != "INPUT" && base.name != "FORWARD":
 		return Filter{Manager: NFTables, Chain: base.family + " " + base.table + " " + base.name}
-	case has("ufw-user-input"): // its rules also override Docker's policy, and are persistent
+	case has("ufw-user-input"): // ufw's rules also override Docker's policy, and are persistent
 		return Filter{Manager: UFW}
 	case has("INPUT_ZONES"):
 		return Filter{Manager: Firewalld}

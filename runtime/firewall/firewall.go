@@ -1,7 +1,8 @@
 // Package firewall finds the packet filters that other programs have installed on this host, and
-// returns the commands that let the cluster's traffic through them. It changes nothing itself: in
-// netfilter an "accept" in one table does not override a "drop" in another, and rules added without
-// the filter's manager are lost at its next reload.
+// returns the commands that let the cluster's traffic through them. The package does not change any
+// rules, for two reasons. In netfilter, an "accept" in one table does not override a "drop" in
+// another. And rules that are added without using the filter's manager are lost when the manager
+// reloads.
 package firewall
 
 import (
@@ -25,14 +26,14 @@ const (
 // A Filter is a rule set that may drop packets.
 type Filter struct {
 	Manager Manager
-	Legacy  bool   // the rules are in the kernel's iptables, not in nftables
-	Chain   string // for NFTables: family, table and chain, as nft takes them
+	Legacy  bool   // the rules are in legacy iptables, not in nftables
+	Chain   string // for NFTables: the family, table and chain, in nft syntax
 }
 
-// A Host lists the filters of this host. A packet must pass all that are on its path.
+// A Host lists the filters of this host. A packet must pass every filter on its path.
 type Host struct {
 	Input   []Filter // for packets to the host itself
-	Forward []Filter // for packets of Pods to anywhere else
+	Forward []Filter // for packets between Pods and anything other than the host
 }
 
 // A Fix holds the commands that allow some traffic. It is empty if no filter is on the traffic's

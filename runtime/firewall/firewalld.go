@@ -15,9 +15,9 @@ import (
 // zones that are in use have chains.
 var restrictiveZone = regexp.MustCompile(`^filter_IN_(public|external|dmz|work|home|internal|block|drop|FedoraServer)_allow$`)
 
-// ClosedByFirewalld returns the given TCP ports that firewalld certainly closes to other hosts: it
-// has a restrictive zone, and none of its rules mentions the port. A probe from a Pod address cannot
-// detect this, because Pods are in the trusted zone.
+// ClosedByFirewalld returns those of the given TCP ports that firewalld definitely blocks for other
+// hosts. A port is blocked if a restrictive zone is in use and no firewalld rule mentions the port.
+// A probe from a Pod address cannot detect a blocked port, because Pods are in the trusted zone.
 func ClosedByFirewalld(ports ...uint16) ([]uint16, error) {
 	conn, err := nftables.New()
 	if err != nil {
@@ -47,7 +47,7 @@ func ClosedByFirewalld(ports ...uint16) ([]uint16, error) {
 // allowChain matches the chains that hold the ports, services and rich rules of zones and policies.
 var allowChain = regexp.MustCompile(`^filter_IN_.*_(allow|pre|post)$`)
 
-// mentionsPort reports whether a rule may match a port in its destination port comparison.
+// mentionsPort reports whether a rule compares the destination port and may match the given port.
 func mentionsPort(rule []expr.Any, port uint16) bool {
 	i := slices.IndexFunc(rule, func(e expr.Any) bool {
 		p, ok := e.(*expr.Payload)

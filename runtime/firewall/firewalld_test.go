@@ -36,7 +36,7 @@ func TestClosedByFirewalld(t *testing.T) {
 			}
 			got, err := ClosedByFirewalld(80, 443)
 			if err != nil || !cmp.Equal(got, tt.want, cmpopts.EquateEmpty()) {
-				t.Errorf("got %v, %v; want %v", got, err, tt.want)
+				t.Errorf("ClosedByFirewalld(80, 443) = %v, %v; want %v", got, err, tt.want)
 			}
 		})
 	}

@@ -19,8 +19,8 @@ const (
 	iptGetEntries = 65
 
 	// struct ipt_getinfo
-	infoHookEntry = 36 // by hook: offset of the chain's first rule
-	infoUnderflow = 56 // by hook: offset of the chain's policy
+	infoHookEntry = 36 // array indexed by hook: offset of the chain's first rule
+	infoUnderflow = 56 // array indexed by hook: offset of the chain's policy
 	infoSize      = 80
 	infoLen       = 84
 
@@ -78,8 +78,8 @@ func queryFilterTable(fd, option int, buf []byte) error {
 	return nil
 }
 
-// parseLegacy returns the user-defined chains of a table, plus INPUT and FORWARD unless they have
-// no effect.
+// parseLegacy returns the user-defined chains of a table. It also returns the INPUT and FORWARD
+// chains if they have rules or a drop policy.
 func parseLegacy(info [infoLen]byte, rules []byte) []chain {
 	var out []chain
 	for at := 0; at+entryLen <= len(rules); {

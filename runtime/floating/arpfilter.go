@@ -16,9 +16,9 @@ import (
 // tableName is the name of the nftables table, in the netdev family.
 const tableName = "skein-floating"
 
-// arpFilter makes the kernel stop answering ARP for an address as soon as its Lifetime expires. It
-// is needed because address lifetimes have a resolution of seconds, while nftables set timeouts
-// have one of milliseconds.
+// arpFilter makes the kernel stop answering ARP for an address as soon as the address's Lifetime
+// expires. The filter is needed because the kernel's address lifetimes have a resolution of one
+// second, while nftables set timeouts have a resolution of milliseconds.
 type arpFilter struct {
 	conn     *nftables.Conn
 	table    *nftables.Table

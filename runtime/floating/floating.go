@@ -1,7 +1,8 @@
 // Package floating manages floating IP addresses on this host. It assigns an address for as long as
-// the caller keeps renewing it, and announces it to neighbors with ARP. When the renewals stop, the
-// kernel itself stops answering ARP for the address and soon deletes it, so an agent that exits or
-// hangs cannot keep an address. The caller decides which node holds which address.
+// the caller keeps renewing it, and announces the address to neighbors with ARP. When the renewals
+// stop, the kernel itself stops answering ARP for the address and soon deletes it. As a result, an
+// agent that exits or hangs cannot keep an address. The caller decides which node holds which
+// address.
 package floating
 
 import (
@@ -19,8 +20,8 @@ import (
 // Lifetime is how long the host answers ARP for an address after the last call to Hold.
 const Lifetime = 550 * time.Millisecond
 
-// kernelLifetime is how long an address stays assigned; it is the smallest lifetime that the kernel
-// supports. Deletion can take up to 300ms longer, because the kernel batches it.
+// kernelLifetime is how long an address stays assigned. It is the smallest lifetime that the kernel
+// supports. Deletion can take up to 300ms longer, because the kernel deletes addresses in batches.
 const kernelLifetime = time.Second
 
 // Host manages the floating addresses of this host. It is safe for concurrent use.
@@ -29,7 +30,7 @@ type Host struct {
 	arp  *arpFilter
 	mu   sync.Mutex // guards arp
 	raw  int        // packet socket for sending frames
-	self netip.Addr // node address; its link carries addresses outside all local subnets
+	self netip.Addr // node address; its link is used for addresses outside all local subnets
 }
 
 // Open returns a Host for the calling thread's network namespace.
@@ -71,7 +72,7 @@ func (m *Host) Hold(addr netip.Addr) error {
 		return err
 	}
 	m.mu.Lock()
-	err = m.arp.hold(addr, link) // first, or ARP could be answered for too long
+	err = m.arp.hold(addr, link) // must come first, or ARP could be answered for too long
 	m.mu.Unlock()
 	if err != nil {
 		return err
@@ -85,7 +86,7 @@ func (m *Host) Hold(addr netip.Addr) error {
 }
 
 // Drop deletes an address from every link, even if another program added it. Only /32 addresses are
-// deleted; one with a shorter prefix is the host's own.
+// deleted, because an address with a shorter prefix is part of the host's own configuration.
 func (m *Host) Drop(addr netip.Addr) error {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withHost runs test on a thread in a new network namespace, with 192.0.2.1/24 on the veth eth0,
-// whose peer is up.
+// withHost runs test on a thread in a new network namespace. The namespace has a veth interface
+// eth0 with the address 192.0.2.1/24, and the peer of eth0 is up.
 func withHost(t *testing.T, test func(m *Host)) {
 	t.Helper()
 	t.Parallel()
@@ -76,7 +76,7 @@ func TestAddressExpires(t *testing.T) {
 				t.Error("the address expired while it was held")
 			}
 		}
-		// A busy kernel removes expired addresses late, so check the lifetime that it was given.
+		// A busy kernel removes expired addresses late, so check the address's configured lifetime.
 		all, err := m.h.AddrList(nil, unix.AF_INET)
 		if err != nil {
 			t.Error(err)
@@ -173,8 +173,9 @@ func TestARPStopsAfterLifetime(t *testing.T) {
 			}
 			return time.Now()
 		}
-		// answersWhileHeld renews the address as the agent does. A new link starts to carry
-		// packets asynchronously, and a single hold can expire while the test is stalled.
+		// answersWhileHeld keeps renewing the address, as the agent does, and reports whether the
+		// host answers ARP for it. Renewal is needed because a new link starts to carry packets
+		// asynchronously, and a single hold can expire while the test is stalled.
 		answersWhileHeld := func() bool {
 			for deadline := hold().Add(eventTimeout); !far.resolves(addr); {
 				if hold().After(deadline) {
@@ -240,7 +241,7 @@ func TestAnnounce(t *testing.T) {
 				continue
 			}
 			if err != nil {
-				t.Errorf("received only operations %v: %v", ops, err)
+				t.Errorf("received only the ARP operations %v, want a request and a reply: %v", ops, err)
 				return
 			}
 			if frame := buf[:n]; n >= 42 && bytes.Equal(frame[28:32], []byte{192, 0, 2, 50}) && bytes.Equal(frame[38:42], []byte{192, 0, 2, 50}) {
@@ -255,7 +256,8 @@ const arpProtocol = 0x0608
 
 func TestProbeFindsAnotherHost(t *testing.T) {
 	withHost(t, func(m *Host) {
-		// The other end of the link moves to a second namespace, which lasts until its input ends.
+		// Move the other end of the link to a second network namespace. The namespace exists until
+		// the stdin of cat is closed.
 		host := exec.Command("cat")
 		host.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
 		input, err := host.StdinPipe()
@@ -277,7 +279,7 @@ func TestProbeFindsAnotherHost(t *testing.T) {
 				break
 			}
 			if time.Now().After(deadline) {
-				t.Errorf("Probe of the other host's address = %v, %v", mac, err)
+				t.Errorf("Probe of the other host's address = %v, %v; want 02:00:00:00:00:07", mac, err)
 				return
 			}
 		}

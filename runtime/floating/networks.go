@@ -25,8 +25,8 @@ func (m *Host) Subnets() ([]netip.Prefix, error) {
 	return out, nil
 }
 
-// Gateways returns the next hops of the main IPv4 routing table, except those of routes to
-// destinations inside ignore. The result may contain duplicates.
+// Gateways returns the next hops of the main IPv4 routing table. Routes to destinations inside the
+// prefix ignore are skipped. The result may contain duplicates.
 func (m *Host) Gateways(ignore netip.Prefix) ([]netip.Addr, error) {
 	routes, err := m.h.RouteList(nil, netlink.FAMILY_V4)
 	if err != nil {

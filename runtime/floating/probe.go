@@ -19,12 +19,12 @@ const (
 	probeInterval = 80 * time.Millisecond
 )
 
-// Probe sends ARP probes for an address (RFC 5227), and returns the MAC address of another host
-// that answers for it, or nil. It takes about a quarter of a second. Probes do not change any
-// neighbor's ARP cache.
+// Probe sends ARP probes for an address (RFC 5227). It returns the MAC address of another host that
+// answers for the address, or nil if no host does. Probe takes about a quarter of a second, and
+// does not change any neighbor's ARP cache.
 //
-// An address outside this host's subnets is not probed: it is routed here, and a router with proxy
-// ARP would answer for it.
+// An address outside this host's subnets is not probed. Such an address reaches the host through a
+// router, and a router with proxy ARP would answer for it.
 func (m *Host) Probe(addr netip.Addr) (net.HardwareAddr, error) {
 	subnets, err := m.Subnets()
 	if err != nil || !slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(addr) }) {
@@ -85,7 +85,8 @@ const (
 	senderIP  = 28
 )
 
-// claimant returns the sender of an ARP frame if it uses addr as its own address, or else nil.
+// claimant returns the MAC address of an ARP frame's sender if the sender's IP address is addr, and
+// nil otherwise.
 func claimant(frame []byte, addr netip.Addr) net.HardwareAddr {
 	ethernetIPv4 := []byte{0x08, 0x06, 0, 1, 0x08, 0, 6, 4}
 	if len(frame) < senderIP+4 || !bytes.HasPrefix(frame[arpHeader:], ethernetIPv4) || !bytes.Equal(frame[senderIP:senderIP+4], addr.AsSlice()) {
@@ -97,6 +98,6 @@ func claimant(frame []byte, addr netip.Addr) net.HardwareAddr {
 // isOwn reports whether a MAC address belongs to this host. A second interface on the same link
 // answers for all of the host's addresses.
 func (m *Host) isOwn(mac net.HardwareAddr) bool {
-	links, _ := m.h.LinkList() // if that fails, assume a conflict; the address is probed again later
+	links, _ := m.h.LinkList() // on error, assume a conflict; the address is probed again later
 	return slices.ContainsFunc(links, func(l netlink.Link) bool { return bytes.Equal(l.Attrs().HardwareAddr, mac) })
 }

@@ -18,7 +18,7 @@ func FuzzClaimant(f *testing.F) {
 	f.Add(announcement(arpReply, mac, addr.Next()))
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		if got := claimant(frame, addr); got != nil && !bytes.Contains(frame, append(got, addr.AsSlice()...)) {
-			t.Errorf("claimant(%x) = %v", frame, got)
+			t.Errorf("claimant(%x) = %v, want nil or the sender of the frame", frame, got)
 		}
 	})
 }

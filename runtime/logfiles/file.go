@@ -23,9 +23,10 @@ const (
 	// maxSize is the size at which a file is rotated. One rotated file is kept, so that a collector
 	// can finish reading it.
 	maxSize = 10 << 20
-	// flushInterval is the longest that a line stays buffered.
+	// flushInterval is the maximum time that a line stays buffered.
 	flushInterval = 200 * time.Millisecond
-	// tailSize is how much of an existing file is read to resume it. It exceeds the longest line.
+	// tailSize is how much of an existing file is read to find the resume point. It exceeds the
+	// length of the longest line.
 	tailSize = 256 << 10
 )
 
@@ -40,7 +41,7 @@ type file struct {
 	f    *os.File
 	buf  *bufio.Writer
 	size int64
-	err  error // sticky flush error
+	err  error // first flush error; returned by all later writes
 
 	// The resume point in an existing file: the timestamp of its last line, and the number of lines
 	// with that timestamp.
@@ -197,7 +198,7 @@ func (w *file) flushLoop(ctx context.Context) {
 }
 
 func (w *file) close() {
-	_ = w.flush() // already reported, or the next writer resumes from here
+	_ = w.flush() // an error has already been reported, or the next writer will rewrite the lines
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_ = w.f.Close()

@@ -70,7 +70,8 @@ func (s Source) file() string {
 	return path.Join(podsDir, s.podDir(), s.ID.Name, strconv.Itoa(s.ID.Attempt)+".log")
 }
 
-// link returns the symlink's path. Collectors rely on the 64-digit ID to parse the name.
+// link returns the path of the container's symlink. Collectors rely on the 64-digit ID to parse the
+// file name.
 func (s Source) link() string {
 	sum := sha256.Sum256([]byte(s.ID.String()))
 	return path.Join(containersDir, s.Pod+"_"+s.Namespace+"_"+s.ID.Name+"-"+hex.EncodeToString(sum[:])+".log")
@@ -84,7 +85,7 @@ type Files struct {
 
 	mu      sync.Mutex
 	cancels map[Source]context.CancelFunc
-	clean   bool // no files of other containers remain
+	clean   bool // the files of all containers that are not sources have been removed
 }
 
 // New returns a Files with no sources.
@@ -221,7 +222,7 @@ func (f *Files) sweepLinks(root *os.Root) error {
 	return errors.Join(errs...)
 }
 
-// follow copies a container's output until it exits, retrying after errors.
+// follow copies a container's output until the container exits. It retries after errors.
 func (f *Files) follow(ctx context.Context, s Source) {
 	for warned := false; ctx.Err() == nil; {
 		err := f.copy(ctx, s)

@@ -51,7 +51,8 @@ func (s *fixture) addLine(id container.ID, at time.Duration, text string) {
 	s.lines[id] = append(s.lines[id], container.LogLine{Time: baseTime.Add(at), Text: []byte(text)})
 }
 
-// set writes the output of the sources with a new Files, like a restarted agent, and waits for it.
+// set writes the output of the sources and waits until writing has finished. It uses a new Files
+// each time, as a restarted agent would.
 func (s *fixture) set(sources ...Source) {
 	s.Helper()
 	f := New(s.cfg)
@@ -86,7 +87,7 @@ func TestFileLayout(t *testing.T) {
 		t.Fatalf("got links %v, %v, want one with a 64-digit ID", links, err)
 	}
 	if got, err := os.ReadFile(links[0]); err != nil || string(got) != want {
-		t.Errorf("link target has content %q, %v", got, err)
+		t.Errorf("reading through the link returned %q, %v; want the content of the log file", got, err)
 	}
 }
 
@@ -160,7 +161,7 @@ func TestSweepRemovesOnlyOwnFiles(t *testing.T) {
 	s.set(web, old, other)
 	s.set(web)
 	if s.read(web.file()) == "none" || s.read(old.file()) != "none" || s.read(other.file()) != "none" {
-		t.Error("want only the files of the remaining container")
+		t.Error("after Set, want only the files of the remaining container")
 	}
 	if links, _ := filepath.Glob(filepath.Join(s.cfg.Root, "containers", "*")); len(links) != 1 {
 		t.Errorf("got links %v, want one", links)
@@ -168,7 +169,7 @@ func TestSweepRemovesOnlyOwnFiles(t *testing.T) {
 	s.set()
 	left, _ := filepath.Glob(filepath.Join(s.cfg.Root, "*", "*"))
 	if _, err := os.Stat(foreign); err != nil || len(left) != 1 {
-		t.Errorf("got %v, want only the foreign directory (%v)", left, err)
+		t.Errorf("got %v, want only the other program's directory (Stat error: %v)", left, err)
 	}
 }
 
@@ -207,6 +208,6 @@ func TestSymlinkCannotEscapeRoot(t *testing.T) {
 	_ = f.Set(ctx, []Source{web})
 	f.Wait()
 	if left, err := os.ReadDir(outside); err != nil || len(left) > 0 {
-		t.Errorf("wrote %v through a symlink, %v", left, err)
+		t.Errorf("the symlink's target contains %v (error %v), want no files", left, err)
 	}
 }

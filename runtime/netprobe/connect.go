@@ -8,7 +8,7 @@ import (
 )
 
 // Connect opens and closes a TCP connection from the primary namespace of the Prober that uses dir.
-// Unlike a connection from the host itself, it has to pass the host's firewall.
+// Unlike a connection from the host itself, this connection has to pass the host's firewall.
 func Connect(ctx context.Context, dir string, to netip.AddrPort) error {
 	namespaces, err := network.Open(dir)
 	if err != nil {

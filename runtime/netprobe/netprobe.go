@@ -2,10 +2,10 @@
 // exactly as Pods are. The caller decides what to probe and what a lost probe means.
 //
 // A probe is a TCP SYN to a closed port, or a DNS query. The kernel answers the SYN with a reset,
-// so nothing listens in the namespaces, and they answer even while their agent is busy or
-// restarting. Each SYN is a new connection: a firewall cannot pass it as established traffic, and
-// the reset removes its conntrack entry. Pings would not work, because ufw forwards them even when
-// it drops everything else.
+// so no process has to listen in the namespaces, and probes are answered even while the node's
+// agent is busy or restarting. Each SYN is a new connection, so a firewall cannot accept it as
+// established traffic. The reset removes the connection's conntrack entry. Pings would not work,
+// because ufw forwards them even when it drops everything else.
 package netprobe
 
 import (
@@ -56,8 +56,8 @@ type Probe struct {
 // A Reply is the response to a Probe.
 type Reply struct {
 	ID uint32 // as returned by Send
-	// MTU is set if the probe did not arrive, and a router reported that it forwards only packets
-	// up to this size.
+	// MTU is set if the probe was too large to be delivered. It is the maximum packet size that the
+	// router reported.
 	MTU int
 }
 
@@ -68,7 +68,7 @@ type Prober struct {
 	cfg     Config
 	sockets *sockets // nil until Setup succeeds
 	query   []byte
-	port    uint16 // offset of the last source port
+	port    uint16 // the last source port, as an offset from firstSourcePort
 	buf     []byte
 }
 
@@ -77,7 +77,7 @@ func New(dir string) *Prober {
 	return &Prober{dir: dir, port: uint16(rand.N(sourcePorts))} //nolint:gosec // fits, and need not be secret
 }
 
-// Setup creates or repairs the namespaces. It keeps those of an earlier process.
+// Setup creates or repairs the namespaces. It reuses namespaces that an earlier process created.
 func (p *Prober) Setup(cfg Config) error {
 	p.Close()
 	namespaces, err := network.Open(p.dir)
@@ -132,8 +132,8 @@ func (p *Prober) Send(probe Probe) (uint32, error) {
 // maxReads bounds the packets that one Receive reads from a socket.
 const maxReads = 512
 
-// Receive returns the replies that have arrived since the last call. Until then they wait in the
-// socket buffers, and do not wake the process.
+// Receive returns the replies that have arrived since the last call. Between calls, replies wait in
+// the socket buffers and do not wake the process.
 func (p *Prober) Receive() []Reply {
 	if p.sockets == nil {
 		return nil

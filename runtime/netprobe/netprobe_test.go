@@ -71,7 +71,7 @@ func exchange(t *testing.T, p *Prober, probe Probe) (reply Reply, ok bool) {
 	last, err := p.Send(Probe{DNS: true})
 	must(t, err)
 	for done, deadline := false, time.Now().Add(30*time.Second); ; time.Sleep(time.Millisecond) {
-		finished := done // one more pass for a reply that arrived during the previous one
+		finished := done // make one more pass, in case a reply arrived during the previous pass
 		for _, r := range p.Receive() {
 			if done = done || r.ID == last; r.ID == id {
 				reply, ok = r, true
@@ -100,7 +100,7 @@ func TestProbes(t *testing.T) {
 	nft(t, "add table ip fw; add chain ip fw through { type filter hook forward priority 0; }; add rule ip fw through ct state established,related accept")
 	for _, probe := range []Probe{small, full, {To: small.To, Size: 777}, {From: Secondary, To: testConfig.Addrs[Primary]}} {
 		if r, ok := exchange(t, p, probe); !ok || r.MTU != 0 {
-			t.Errorf("%+v: reply = %+v, %t", probe, r, ok)
+			t.Errorf("probe %+v: got reply %+v, %t; want a reply without an MTU", probe, r, ok)
 		}
 	}
 	if flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET); err != nil {
@@ -123,7 +123,7 @@ func TestProbes(t *testing.T) {
 	must(t, netlink.LinkDel(link))
 	must(t, p.Setup(testConfig))
 	if r, ok := exchange(t, p, full); !ok || r.MTU != 0 {
-		t.Errorf("after the repair: reply = %+v, %t", r, ok)
+		t.Errorf("after the repair: got reply %+v, %t; want a reply without an MTU", r, ok)
 	}
 
 	for _, verdict := range []string{"drop", "reject with tcp reset"} {
@@ -134,9 +134,9 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// BenchmarkRound measures the CPU time of the largest round of the self-test: a DNS query, six small
-// and four full-size probes. It includes the DNS server and the kernel's work at both ends, and it
-// sleeps between rounds so that the cost of waking up counts.
+// BenchmarkRound measures the CPU time of the largest round of the self-test: one DNS query, six
+// small probes and four full-size probes. The time includes the DNS server and the kernel's work at
+// both ends. The benchmark sleeps between rounds, so that the cost of waking up is included.
 func BenchmarkRound(b *testing.B) {
 	p := newNode(b)
 	cpu := func() time.Duration {

@@ -24,14 +24,15 @@ const (
 	// MinSize is the size of the smallest probe in bytes.
 	MinSize = ipHeaderLen + tcpHeaderLen
 
-	// replyTTL is the default TTL in the probe namespaces. No operating system uses it, so it
-	// distinguishes their resets from those that a firewall's "reject" rule sends in their name.
+	// replyTTL is the default TTL in the probe namespaces. No operating system uses this value by
+	// default, so it distinguishes a reset from a probe namespace from one that a firewall's
+	// "reject" rule sends with the same source address.
 	replyTTL = 200
 	maxHops  = 64
 )
 
 // putSYN fills segment with a TCP SYN to Port, padded with data. A reset acknowledges the SYN and
-// the data, so the sequence number is chosen to make that acknowledgment equal id.
+// the data, so the sequence number is chosen such that the reset's acknowledgment number equals id.
 func putSYN(segment []byte, from netip.AddrPort, to netip.Addr, id uint32) {
 	clear(segment)
 	binary.BigEndian.PutUint16(segment, from.Port())
@@ -40,7 +41,8 @@ func putSYN(segment []byte, from netip.AddrPort, to netip.Addr, id uint32) {
 	segment[12], segment[tcpFlagsOffset] = tcpHeaderLen/4<<4, tcpSYN
 	binary.BigEndian.PutUint16(segment[14:], 0xffff) // window
 
-	// The checksum covers a pseudo-header (RFC 9293, section 3.1). The padding adds nothing to it.
+	// The checksum covers a pseudo-header (RFC 9293, section 3.1). The padding is all zeros, so it
+	// does not affect the checksum.
 	src, dst := from.Addr().As4(), to.As4()
 	sum := unix.IPPROTO_TCP + len(segment)
 	for _, part := range [][]byte{src[:], dst[:], segment[:tcpHeaderLen]} {
@@ -54,12 +56,13 @@ func putSYN(segment []byte, from netip.AddrPort, to netip.Addr, id uint32) {
 	binary.BigEndian.PutUint16(segment[16:], ^uint16(sum)) //nolint:gosec // folded to 16 bits
 }
 
-// sequenceLen returns how many sequence numbers a SYN segment of the given length takes.
+// sequenceLen returns how many sequence numbers a SYN segment of the given length consumes.
 func sequenceLen(segmentLen int) uint32 {
 	return uint32(segmentLen - tcpHeaderLen + 1) //nolint:gosec // sequence numbers wrap
 }
 
-// ipPayload returns the payload of an IPv4 packet of the protocol, or nil.
+// ipPayload returns the payload of an IPv4 packet, or nil if the packet is malformed or has a
+// different protocol.
 func ipPayload(packet []byte, protocol byte) []byte {
 	if len(packet) < ipHeaderLen || packet[9] != protocol {
 		return nil
@@ -71,7 +74,7 @@ func ipPayload(packet []byte, protocol byte) []byte {
 	return packet[n:]
 }
 
-// parseReset parses an IP packet with the reset of a probe namespace.
+// parseReset parses an IP packet that contains a TCP reset from a probe namespace.
 func parseReset(packet []byte) (Reply, bool) {
 	tcp := ipPayload(packet, unix.IPPROTO_TCP)
 	if len(tcp) < tcpHeaderLen || tcp[tcpFlagsOffset] != tcpRST|tcpACK || binary.BigEndian.Uint16(tcp) != Port {
@@ -109,8 +112,8 @@ func dnsQuery(domain string) ([]byte, error) {
 	return query, nil
 }
 
-// parseDNS parses the response to a DNS probe. It must be authoritative: another DNS server that has
-// taken the port does not know the cluster's names.
+// parseDNS parses the response to a DNS probe. The response must be authoritative. This rejects
+// responses from another DNS server that has taken over the port and cannot resolve cluster names.
 func parseDNS(datagram []byte) (Reply, bool) {
 	var msg dns.Msg
 	if msg.Unpack(datagram) != nil || !msg.Response || !msg.Authoritative {

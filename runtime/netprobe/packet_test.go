@@ -21,7 +21,7 @@ func tooBig() []byte {
 func TestParseTooBig(t *testing.T) {
 	t.Parallel()
 	if got, ok := parseTooBig(tooBig()); !ok || got != (Reply{ID: 7, MTU: 1400}) {
-		t.Errorf("parseTooBig() = %+v, %t", got, ok)
+		t.Errorf("parseTooBig() = %+v, %t; want ID 7 and MTU 1400", got, ok)
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// sockets are non-blocking, and deliberately unknown to the runtime's poller.
+// sockets holds the sockets of a Prober. They are non-blocking, and are deliberately not registered
+// with the Go runtime's poller.
 type sockets struct {
 	tcp  [2]int // raw, by Endpoint
 	icmp int    // raw, in Primary
@@ -76,9 +77,9 @@ func (s *sockets) close() {
 	}
 }
 
-// acceptOnly makes a raw socket drop packets unless the 16 bits at offset in their transport
-// header, masked, equal want. That keeps other traffic, such as the probes of peers, from filling
-// its buffer.
+// acceptOnly attaches a filter to a raw socket. The filter reads the 16 bits at offset in a
+// packet's transport header, applies mask, and drops the packet unless the result equals want. This
+// keeps other traffic, such as the probes of peers, from filling the socket's buffer.
 func acceptOnly(fd int, offset, mask, want uint32) error {
 	program := []unix.SockFilter{
 		{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}, // X = length of the IP header

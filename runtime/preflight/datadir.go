@@ -30,13 +30,14 @@ func checkOverlay(dataDir string) []Finding {
 			Fix:     "choose another path with --data-dir (SKEIN_DATA_DIR)",
 		}}
 	}
-	// Unmounting the probe syncs the whole file system, so it is skipped once images are stored.
+	// Unmounting the test overlay syncs the whole file system, so skip this check once images have
+	// been stored.
 	images := filepath.Join(dataDir, "images")
 	if _, err := os.Stat(filepath.Join(images, "snapshots")); !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	err = overlayutils.Supported(existingAncestor(images))
-	// A refused mount for lack of privileges is reported by checkNetwork.
+	// If the mount fails for lack of privileges, checkNetwork reports the problem.
 	if err == nil || isAny(err, unix.EPERM, unix.EACCES, unix.ENOSPC, unix.EDQUOT, unix.EIO) {
 		return nil
 	}
@@ -47,7 +48,7 @@ func checkOverlay(dataDir string) []Finding {
 	}}
 }
 
-// existingAncestor returns path if it exists, or else its nearest ancestor that does.
+// existingAncestor returns path if it exists, and otherwise its nearest existing ancestor.
 func existingAncestor(path string) string {
 	for path != filepath.Dir(path) {
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -58,9 +59,11 @@ func existingAncestor(path string) string {
 	return path
 }
 
-// checkDataDirMount reports file systems that work, but not as users expect.
+// checkDataDirMount reports a data directory on a tmpfs or noexec mount. The node can run there,
+// but does not behave as users expect.
 func checkDataDirMount(dataDir string) []Finding {
-	// /run is known to be volatile, so a node there, such as a lab's, is temporary on purpose.
+	// Users know that /run is volatile, so a node stored there, such as a lab node, is meant to be
+	// temporary.
 	if strings.HasPrefix(dataDir, "/run/") {
 		return nil
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// inScratchNetwork runs probe on a thread in a new network namespace, which the kernel deletes
-// afterwards with everything that probe created.
+// inScratchNetwork runs probe on a thread in a new network namespace. Afterwards, the kernel
+// deletes the namespace and everything that probe created in it.
 func inScratchNetwork(probe func()) error {
 	done := make(chan error, 1)
 	go func() {
@@ -59,7 +59,7 @@ func checkNetwork() []Finding {
 		return []Finding{{
 			Name:    "Privileges",
 			Problem: "the agent is not permitted to create network namespaces",
-			Fix:     "run it as root with all capabilities; in a container, start the container with --privileged",
+			Fix:     "run the agent as root with all capabilities; if it runs in a container, start the container with --privileged",
 		}}
 	case isAny(err, unix.ENOSPC):
 		return []Finding{{
@@ -94,7 +94,7 @@ func checkVXLAN() []Finding {
 	}}
 }
 
-// lacksLink reports whether the kernel does not know the link's type.
+// lacksLink reports whether the kernel lacks support for the link's type.
 func lacksLink(link netlink.Link) bool { return isAny(netlink.LinkAdd(link), unix.EOPNOTSUPP) }
 
 // An nftProbe adds a chain or a rule that needs a kernel module.
@@ -110,7 +110,8 @@ func ruleProbe(module string, exprs ...expr.Any) nftProbe {
 	}}
 }
 
-// nftProbes cover the modules that the rules of runtime/loadbalancer always need.
+// nftProbes returns probes for the kernel modules that the rules of runtime/loadbalancer always
+// need.
 func nftProbes() []nftProbe {
 	load := &expr.Immediate{Register: 1, Data: make([]byte, 4)}
 	return []nftProbe{
@@ -130,7 +131,7 @@ func nftProbes() []nftProbe {
 	}
 }
 
-// missingNftModules returns the modules of the probes that the kernel does not support.
+// missingNftModules runs the probes and returns the names of the modules that the kernel lacks.
 func missingNftModules(probes []nftProbe) []string {
 	if !nftUnsupported(tryNft(probes...)) { // the usual case takes one transaction
 		return nil
@@ -163,7 +164,8 @@ func tryNft(probes ...nftProbe) error {
 	return c.Flush()
 }
 
-// Listen checks that the agent can listen on addr with TCP and UDP. No agent may be running.
+// Listen checks that the agent can listen on addr with TCP and UDP. It must not be called while an
+// agent is running.
 func Listen(addr netip.AddrPort) []Finding {
 	protocol, name := uint8(unix.IPPROTO_TCP), "TCP"
 	stream, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(addr))

@@ -1,9 +1,11 @@
 // Package preflight checks that the kernel and the host provide what a node needs. It reports each
-// missing prerequisite with the command that fixes it; the caller decides how to show it.
+// missing prerequisite with the command that fixes it; the caller decides how to display the
+// report.
 //
-// The checks try features instead of comparing versions, because distributions backport them, and
-// because trying loads the module. A check fails only on the error that means "not supported", so
-// an unrelated failure, such as a full disk, never refuses a host.
+// The checks try out features instead of comparing versions, because distributions backport
+// features, and because using a feature loads its kernel module. A check fails only on the error
+// that means "not supported", so an unrelated failure, such as a full disk, never causes a host to
+// be rejected.
 package preflight
 
 import (
@@ -31,12 +33,14 @@ type Config struct {
 	VXLAN   bool   // the Pod network may use VXLAN
 }
 
-// Required returns the missing prerequisites without which the node cannot run Pods.
+// Required checks the prerequisites that the node needs to run Pods, and returns those that are
+// missing.
 func Required(cfg Config) []Finding {
 	return slices.Concat(checkSyscalls(), checkMemfd(), requiredCgroups(), checkOverlay(cfg.DataDir), checkNetwork())
 }
 
-// Optional returns the missing prerequisites without which the node works with restrictions.
+// Optional checks the prerequisites of optional features, and returns those that are missing. The
+// node works without them, but with restrictions.
 func Optional(cfg Config) []Finding {
 	found := slices.Concat(optionalCgroups(), checkSeccomp(), checkSysctls(), checkDataDirMount(cfg.DataDir))
 	if cfg.VXLAN {
@@ -56,7 +60,7 @@ func modprobe(modules ...string) string {
 		"or reboot into the installed kernel", strings.Join(modules, " "))
 }
 
-// checkSyscalls tries the newest system call features that the runtime cannot do without.
+// checkSyscalls tries the newest system call features that the runtime requires.
 func checkSyscalls() []Finding {
 	pidfd, pidfdErr := unix.PidfdOpen(os.Getpid(), unix.PIDFD_NONBLOCK)
 	if pidfdErr == nil {

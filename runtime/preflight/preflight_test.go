@@ -99,28 +99,29 @@ func TestHosts(t *testing.T) {
 					t.Errorf("Optional = %v, want %s", got, tt.optional)
 				}
 				if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-					t.Errorf("the checks left %v, %v", left, err)
+					t.Errorf("after the checks, the directory contains %v (error %v), want no files", left, err)
 				}
 			})
 		})
 	}
 }
 
-// The host that runs the kernel tests has every prerequisite.
-func TestNoFindingsAndNoTraces(t *testing.T) {
+// The host that runs the kernel tests has every prerequisite, so the checks must report nothing.
+// They must also leave no links or nftables tables behind.
+func TestChecksPassAndLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	isolated(t, func() {
 		before, err := net.Interfaces()
 		must(t, err)
 		if found := slices.Concat(checkNetwork(), Optional(Config{DataDir: "/run/skein/lab/x/n1/data", VXLAN: true})); len(found) > 0 {
-			t.Errorf("got %v", found)
+			t.Errorf("got findings %v, want none", found)
 		}
 		after, err := net.Interfaces()
 		must(t, err)
 		tables, err := new(nftables.Conn).ListTables()
 		must(t, err)
 		if len(after) != len(before) || len(tables) > 0 {
-			t.Errorf("the checks left links %v or tables %v", after, tables)
+			t.Errorf("after the checks, got links %v and tables %v, want no new links or tables", after, tables)
 		}
 	})
 }
@@ -133,12 +134,12 @@ func TestMissingModulesAreNamed(t *testing.T) {
 	must(t, inScratchNetwork(func() {
 		// A malformed probe would fail with another error and hide the missing modules.
 		if err := tryNft(nftProbes()...); err != nil {
-			t.Errorf("the probes fail: %v", err)
+			t.Errorf("tryNft with all probes = %v, want nil", err)
 		}
 	}))
 	must(t, inScratchNetwork(func() {
 		if diff := cmp.Diff([]string{"nft_unknown"}, missingNftModules(append(nftProbes(), unknown))); diff != "" {
-			t.Errorf("(-want +got):\n%s", diff)
+			t.Errorf("missingNftModules (-want +got):\n%s", diff)
 		}
 		if !lacksLink(&netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Name: "x"}, LinkType: "unknown"}) {
 			t.Error("an unknown link type was not reported")

@@ -66,8 +66,8 @@ func (d *Driver) adopt() error {
 	return nil
 }
 
-// beginBoot deletes runc's state from a previous boot. Its processes no longer exist, and a power
-// failure may have left its files empty.
+// beginBoot deletes runc's state from a previous boot. The processes of that boot no longer exist,
+// and a power failure may have left the state files empty.
 func (d *Driver) beginBoot() {
 	boot := shim.BootID()
 	path := filepath.Join(d.cfg.RunDir, bootFile)
@@ -98,9 +98,9 @@ func (d *Driver) mountRuncRoot() error {
 }
 
 // adoptOne adopts one container directory. An unfinished start is adopted if the container's
-// program is running or has run. Otherwise it is rolled back, so that the next Start begins from
-// scratch, and adoptOne returns nil. A container whose essential files were lost is rolled back
-// too. An error indicates a problem with the host, not with the container.
+// program is running or has run. Otherwise the start is rolled back, so that the next Start begins
+// from scratch, and adoptOne returns nil. A container whose essential files were lost is rolled
+// back too. An error indicates a problem with the host, not with the container.
 func (d *Driver) adoptOne(id container.ID) (*instance, error) {
 	var spec container.Spec
 	var p process
@@ -116,7 +116,8 @@ func (d *Driver) adoptOne(id container.ID) (*instance, error) {
 	if errSpec != nil || errProcess != nil {
 		d.log.Info("cleaning up an interrupted container start", "container", id, "err", errors.Join(errSpec, errProcess))
 		if err := d.undo(id); err != nil {
-			// Removing the Pod retries the cleanup. It must not block the other containers.
+			// The cleanup is retried when the Pod is removed. A failure here must not prevent the
+			// other containers from being adopted.
 			d.log.Error("failed to clean up an interrupted container start", "container", id, "err", err)
 		}
 		return nil, nil

@@ -144,7 +144,7 @@ func TestAdoptContainers(t *testing.T) {
 		v.awaitLine(fmt.Sprintf("started pod.c%d.0", i))
 	}
 	id := func(i int) container.ID { return container.ID{Pod: "pod", Name: fmt.Sprintf("c%d", i)} }
-	// This driver predates the containers, so use it only for paths and write nothing through it.
+	// This driver was opened before the containers were started, so use it only to compute paths.
 	pid := func(i int) int {
 		var p process
 		s.must(readJSON(filepath.Join(s.containerDir(id(i)), processFile), &p))
@@ -171,7 +171,7 @@ func TestAdoptContainers(t *testing.T) {
 		}
 	}
 	if got := strings.Join(s.output(id(3)), " "); got != "early sleeping late" {
-		t.Errorf("output across the agent restart = %q", got)
+		t.Errorf("output across the agent restart = %q, want early, sleeping and late", got)
 	}
 	s.must(s.Start(t.Context(), s.spec(id(0), "exit", "1")))
 	if got := s.status(id(0)); got.PID != pids[0] {
@@ -270,7 +270,7 @@ func kernelReportsExits(t *testing.T) bool {
 	return ok
 }
 
-// No process of a previous boot is running, even if its PID is in use.
+// A process from a previous boot must be reported as exited, even if its PID is in use.
 func TestAdoptAfterReboot(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -287,11 +287,12 @@ func TestAdoptAfterReboot(t *testing.T) {
 		t.Errorf("got %+v, want a stale container with an unknown exit code", got)
 	}
 	if got := s.status(id).FinishedAt; time.Since(got) > time.Minute {
-		t.Errorf("finished %v", got)
+		t.Errorf("FinishedAt = %v, want a time within the last minute", got)
 	}
 }
 
-// An exit status that cannot be written to disk is still reported, also by the next driver.
+// An exit status that cannot be written to disk is still reported, both by this driver and by the
+// next one.
 func TestExitReportedWhenDiskIsFull(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -326,13 +327,14 @@ func TestInterruptedRemoveResumes(t *testing.T) {
 	s.must(s.clear(id))
 	s.open()
 	if got := s.status(id); got.ExitCode != 1 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want exit code 1", got)
 	}
 	s.must(s.Remove(t.Context(), id))
 }
 
-// A power failure or a failing disk can leave files empty. Each affects only its own container or
-// Pod: the others keep running, and all can be started again.
+// A power failure or a failing disk can leave files empty. An empty file affects only the container
+// or Pod that it belongs to. The other containers keep running, and all containers can be started
+// again.
 func TestAdoptWithTruncatedFiles(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -448,7 +450,7 @@ func TestOutputPipesAreInMemory(t *testing.T) {
 	for _, fd := range []int{1, 2} {
 		pipe := device(fmt.Sprintf("/proc/%d/fd/%d", s.status(id).PID, fd))
 		if pipe == device(s.shim.Logs()) || pipe != device(s.shim.Memory()) {
-			t.Errorf("descriptor %d is on the disk", fd)
+			t.Errorf("descriptor %d is on the disk, want it in the shim's tmpfs", fd)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (d *Driver) Attach(ctx context.Context, id container.ID, spec container.Att
 	return b.exitStatus().Code, nil
 }
 
-// attachOutput forwards the container's output until it exits.
+// attachOutput forwards the container's output until the container exits.
 func (d *Driver) attachOutput(ctx context.Context, id container.ID, spec container.AttachSpec) error {
 	from := shim.FromNow
 	if spec.Replay {
@@ -96,7 +96,7 @@ func (d *Driver) attachInput(b *instance, containerSpec container.Spec, spec con
 		wg.Go(func() { resize(dst, sizes, done) })
 	}
 	if spec.Stdin != nil {
-		go func() { // after dst is closed, exits when the pending read of Stdin returns
+		go func() { // once dst is closed, this goroutine exits when the pending read of Stdin returns
 			if _, err := io.Copy(dst, spec.Stdin); err == nil {
 				d.closeStdinOnce(b.id, containerSpec)
 				_ = dst.Close()

@@ -137,7 +137,7 @@ func TestTerminalSurvivesRestarts(t *testing.T) {
 	third.send("\x04") // ^D
 	for _, a := range []*attachClient{second, third} {
 		if err := <-a.done; err != nil || a.code != 5 {
-			t.Errorf("exit code %d, %v", a.code, err)
+			t.Errorf("Attach = %d, %v; want exit code 5", a.code, err)
 		}
 	}
 	if got := s.output(id); len(got) == 0 || strings.TrimSpace(got[0]) != "ready" {

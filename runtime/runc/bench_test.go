@@ -95,7 +95,7 @@ func BenchmarkExec(b *testing.B) {
 		start := time.Now()
 		code, err := s.Exec(b.Context(), id, container.ExecSpec{Args: []string{"/prog", "exit", "0"}})
 		if err != nil || code != 0 {
-			b.Fatal(code, err)
+			b.Fatalf("Exec = %d, %v; want exit code 0", code, err)
 		}
 		took = append(took, time.Since(start))
 	}

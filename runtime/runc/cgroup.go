@@ -154,7 +154,8 @@ func (c *cgroups) processes(group string) []int {
 	return slices.Sorted(maps.Keys(pids))
 }
 
-// countProcesses counts the processes in a group and its subgroups. pids.current counts threads.
+// countProcesses counts the processes in a group and its subgroups. It cannot use pids.current,
+// because that file counts threads.
 func (c *cgroups) countProcesses(group string) int64 {
 	pids := map[int]bool{}
 	addProcesses(pids, c.file(group, "pids", ""))
@@ -176,8 +177,8 @@ func addProcesses(pids map[int]bool, dir string) {
 	})
 }
 
-// remove deletes a cgroup from all hierarchies, killing any remaining processes. It retries because
-// killed processes take a moment to leave.
+// remove deletes a cgroup from all hierarchies, killing any remaining processes. It retries,
+// because killed processes take a moment to leave the cgroup.
 func (c *cgroups) remove(group string) error {
 	for wait := time.Millisecond; ; wait *= 2 {
 		var errs []error

@@ -11,8 +11,9 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// chownMounts gives the container's user those files that are not world-readable, in mounts that
-// have an Owner. Files already given to another container of the Pod keep their owner.
+// chownMounts changes the owner of the files in each mount that has an Owner; see container.Owner.
+// It skips world-readable files, and files that were already assigned to another container of the
+// Pod.
 func chownMounts(mounts []container.Mount, user specs.User) error {
 	for _, m := range mounts {
 		if m.Owner == nil {
@@ -44,7 +45,7 @@ func chownFile(path string, st *unix.Stat_t, owner container.Owner) error {
 	if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Mode&0o004 != 0 || st.Uid != 0 {
 		return nil
 	}
-	if st.Gid != 0 { // keep the Pod's fsGroup, through which its other containers read the file
+	if st.Gid != 0 { // keep the Pod's fsGroup, because the Pod's other containers need it to read the file
 		return os.Lchown(path, int(owner.UID), -1)
 	}
 	return os.Lchown(path, int(owner.UID), int(owner.GID))

@@ -35,7 +35,7 @@ func TestChownMounts(t *testing.T) {
 		}
 		mounts := []container.Mount{
 			{Source: filepath.Join(dir, "key"), Owner: &container.Owner{UID: 999, GID: 998}},
-			{Source: dir, Owner: &container.Owner{UID: 5, GID: 5}}, // key already has an owner
+			{Source: dir, Owner: &container.Owner{UID: 5, GID: 5}}, // key was already assigned by the previous mount
 			{Source: filepath.Join(dir, "gone")},
 		}
 		if err := chownMounts(mounts, specs.User{UID: user, GID: user + 1}); err != nil {

@@ -20,9 +20,9 @@ import (
 	"github.com/skein-dev/skein/runtime/runc/server"
 )
 
-// runc runs a runc command for a container and waits for it. runc's errors go to logFile, because
-// its stdio belongs to the container. If ctx is done first, abort is called repeatedly to kill
-// whatever is being started.
+// runc runs a runc command for a container and waits for the command to finish. runc's errors go to
+// logFile, because runc's stdio belongs to the container. If ctx is done first, abort is called
+// repeatedly to kill the process that is being started.
 func (d *Driver) runc(ctx context.Context, abort func(), logFile string, stdio [3]*os.File, args ...string) error {
 	c, err := d.server.Call(stdio, args)
 	if errors.Is(err, server.ErrUnavailable) {
@@ -32,7 +32,7 @@ func (d *Driver) runc(ctx context.Context, abort func(), logFile string, stdio [
 		return err
 	}
 	if err = fromServerError(c.Wait(ctx, abort)); err == nil && slices.Contains(args, "--detach") {
-		go c.RecordExit() // exits with the process or the server
+		go c.RecordExit() // returns when the container's process or the resident process exits
 		return nil
 	}
 	return errors.Join(err, c.Close())
@@ -104,8 +104,8 @@ func lastError(logFile string) string {
 }
 
 // clear removes everything that belongs to a container except its directory: runc's state,
-// processes, cgroups, mounts, bundle and logs. It is idempotent, and works wherever a start was
-// interrupted.
+// processes, cgroups, mounts, bundle and logs. It is idempotent, and can clean up a start that was
+// interrupted at any point.
 func (d *Driver) clear(id container.ID) error {
 	group := d.cgroup(id)
 	d.groups.kill(group)
@@ -122,8 +122,9 @@ func (d *Driver) clear(id container.ID) error {
 	return errors.Join(os.RemoveAll(d.bundle(id)), d.shim.RemoveLog(id.String()))
 }
 
-// killOrphanedRuncs kills the runc processes of an agent that died. They have already been sent
-// their parent-death signal. It scans all processes on the host, so it runs only once, at startup.
+// killOrphanedRuncs kills the runc processes of an agent that died. These processes have already
+// been sent their parent-death signal. The function scans all processes on the host, so it is
+// called only once, at startup.
 func (d *Driver) killOrphanedRuncs() {
 	procs, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {

@@ -29,7 +29,7 @@ func TestCustomRunc(t *testing.T) {
 	s.serve()
 	id := s.start(s.newSpec("sleep"))
 	if out, _, err := s.execOutput(id, container.ExecSpec{Args: []string{"/prog", "say", "here"}}); out != "here\n" {
-		t.Errorf("exec: got %q, %v", out, err)
+		t.Errorf("exec: got %q, %v; want here", out, err)
 	}
 	s.must(s.Remove(t.Context(), id))
 	if got, err := os.ReadFile(commandLog); string(got) != "run\nexec\ndelete\n" {

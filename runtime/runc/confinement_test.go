@@ -199,8 +199,8 @@ func TestStartErrors(t *testing.T) {
 	}
 }
 
-// A descriptor that leaks into a container allows an escape. The resident process holds descriptors
-// of many containers.
+// A descriptor that leaks into a container allows an escape. The risk is greatest with the resident
+// process, because it holds descriptors of many containers.
 func TestNoDescriptorLeaks(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -229,7 +229,7 @@ func TestNoDescriptorLeaks(t *testing.T) {
 		for _, tty := range []bool{false, true} {
 			var out bytes.Buffer
 			if code, err := s.Exec(t.Context(), other, container.ExecSpec{Args: []string{"/prog", "fds"}, Stdout: &out, TTY: tty}); err != nil || code != 0 {
-				t.Fatal(code, err)
+				t.Fatalf("Exec = %d, %v; want exit code 0", code, err)
 			}
 			check(fmt.Sprintf("exec, terminal %v", tty), out.String())
 		}

@@ -33,7 +33,8 @@ func missingV2(available string) []string {
 	})
 }
 
-// missingV1 returns the controllers that are not mounted, or whose mount is covered by another.
+// missingV1 returns the controllers that are not mounted, or whose mount is hidden by another
+// mount.
 func (c *cgroups) missingV1() []string {
 	return slices.DeleteFunc([]string{"cpu", "cpuacct", "devices", "freezer", "memory", "pids"}, func(name string) bool {
 		if c.mountPoints[name] == "" {
@@ -46,8 +47,9 @@ func (c *cgroups) missingV1() []string {
 
 func (c *cgroups) lacks(controller string) bool { return slices.Contains(c.missing, controller) }
 
-// supported returns r without the settings that the host cannot apply and that are only safeguards
-// or weights. A limit that the user set is never dropped: the result is an error.
+// supported returns r without the CPU weight and the process limit if the host cannot apply them,
+// because they are not essential. If the host cannot apply a memory or CPU limit that the user set,
+// supported returns an error.
 func (c *cgroups) supported(r container.Resources) (container.Resources, error) {
 	if r.MemoryBytes > 0 && c.lacks("memory") {
 		return r, errors.New("the container has a memory limit, but this node has no memory cgroup: " + EnableMemoryCgroup)

@@ -81,7 +81,7 @@ func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespac
 	}
 	if r == nil {
 		cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	} else { // on truncated input it removes partial files and exits
+	} else { // when its input is cut short, the process removes partial files and exits
 		cmd.Cancel, cmd.WaitDelay = stdin.Close, copyCleanupTimeout
 	}
 	runtime.LockOSThread() // see server.HoldThread
@@ -90,14 +90,14 @@ func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespac
 		return res, err
 	}
 	sent := make(chan error, 1)
-	go func() { // after the process exits, returns when the pending read of r does
+	go func() { // if the process exits first, this goroutine ends when the pending read of r returns
 		var err error
 		if r != nil {
 			if _, err = io.Copy(stdin, r); errors.Is(err, syscall.EPIPE) || errors.Is(err, os.ErrClosed) {
-				err = nil // the process exited and reports the reason
+				err = nil // the process has exited, and its result explains why
 			}
 		}
-		sent <- err // before closing stdin: a tar cut at an entry boundary would look complete
+		sent <- err // must precede closing stdin: a tar cut at an entry boundary would look complete
 		_ = stdin.Close()
 	}()
 	waitErr := cmd.Wait()
@@ -156,13 +156,14 @@ func (b *instance) identify(req *transfer.Request) (_ *os.File, err error) {
 		return nil, err
 	}
 	if ownUserNS != userNS {
-		req.Caps = 0 // its capabilities apply only inside its user namespace
+		req.Caps = 0 // the container's capabilities apply only inside its user namespace
 	}
 	return namespace, nil
 }
 
-// parseStatus reads a process's credentials from /proc/PID/status. For a non-root user only ambient
-// capabilities count: those are all that survive exec, and before the exec runc has granted more.
+// parseStatus reads a process's credentials from /proc/PID/status. For a non-root user, only
+// ambient capabilities count, because only they survive exec. Before the exec, the process still
+// has additional capabilities that runc granted.
 func parseStatus(text []byte, req *transfer.Request) error {
 	fields := map[string][]string{}
 	for line := range strings.Lines(string(text)) {

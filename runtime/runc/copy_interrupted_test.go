@@ -21,12 +21,12 @@ type stallingReader struct {
 	empty chan struct{}
 }
 
-func (h *stallingReader) Read(b []byte) (int, error) {
-	n, err := h.Reader.Read(b)
+func (r *stallingReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
 	if err != nil {
-		close(h.empty)
-		<-h.ctx.Done()
-		err = h.ctx.Err()
+		close(r.empty)
+		<-r.ctx.Done()
+		err = r.ctx.Err()
 	}
 	return n, err
 }

@@ -176,7 +176,8 @@ func TestCopySkipsSpecialFiles(t *testing.T) {
 	}
 }
 
-// growing receives the copy of a file and appends the same bytes to that file.
+// growing is a writer that receives the copy of a file and appends the same bytes to the original
+// file.
 type growing struct {
 	file *os.File
 	copy bytes.Buffer

@@ -107,7 +107,7 @@ func TestInvalidDeviceMounts(t *testing.T) {
 		change func(*container.Spec)
 		want   string
 	}{
-		"not allowed":    {func(c *container.Spec) { c.Security.Allowed.HostPaths = false }, "not allowed by its namespace"},
+		"not allowed":    {func(c *container.Spec) { c.Security.Allowed.HostPaths = false }, "not allowed in the Pod's namespace"},
 		"not a device":   {func(c *container.Spec) { c.Mounts[0].Source = filepath.Join(s.dir, "plain") }, "not a device"},
 		"wrong location": {func(c *container.Spec) { c.Mounts[0].Source = filepath.Join(s.dir, "dev-a") }, "not a host path"},
 	} {

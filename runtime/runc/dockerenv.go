@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 )
 
-// createDockerEnv creates /.dockerenv in a root file system, unless that name exists. Entrypoints
-// test for the file to detect a container.
+// createDockerEnv creates /.dockerenv in a root file system, unless that name exists. Entrypoint
+// scripts check for the file to detect that they run in a container.
 func createDockerEnv(root string) error {
 	// O_EXCL does not follow a symbolic link in the image.
 	file, err := os.OpenFile(filepath.Join(root, ".dockerenv"), os.O_CREATE|os.O_EXCL, 0o755) //nolint:gosec // Docker's mode

@@ -1,7 +1,7 @@
-// Package runc implements container.Driver with runc. All of its state is on disk or in the kernel,
-// so a new driver can take over wherever the previous one was killed. Containers are reparented to
-// the shim, which records their exit status and stores their output. Package network manages the
-// namespaces.
+// Package runc implements container.Driver with runc. All of the driver's state is on disk or in
+// the kernel, so a new driver can take over no matter when the previous one was killed. Containers
+// are reparented to the shim, which records their exit status and stores their output. Package
+// network manages the namespaces.
 package runc
 
 import (
@@ -30,18 +30,18 @@ import (
 type Config struct {
 	Program      *os.File               // the runc binary, as returned by Seal
 	Path         string                 // path of runc, used if Program is nil
-	Resident     *os.File               // the resident binary, as returned by Seal; if nil, each command starts runc
+	Resident     *os.File               // the resident runc binary (see package server), as returned by Seal; if nil, runc is started for each command
 	StateDir     string                 // state that must survive a reboot
 	RunDir       string                 // bundles, namespaces and runc's state; must be short, because it holds sockets
 	ShimDir      string                 // directory shared with the shim
 	CgroupParent string                 // absolute, such as "/skein"
 	Volumes      []string               // directories with one subdirectory of volumes per Pod, named by UID
 	PauseProgram func() ([]byte, error) // the shim binary, for Pods that share PIDs; nil disables sharing
-	// UsersDir holds the root mounts of Pods with user namespaces. Their mapped users must be able
-	// to traverse the path. Empty disables user namespaces.
+	// UsersDir holds the root mounts of Pods with user namespaces. The mapped users of those Pods
+	// must be able to traverse the path. An empty path disables user namespaces.
 	UsersDir    string
 	SeccompDir  string   // directory of custom seccomp profiles; empty if there are none
-	CopyCommand []string // command that calls transfer.Main with the appended argument
+	CopyCommand []string // command that calls transfer.Main; the request is appended as an argument
 	Logger      *slog.Logger
 
 	binds []string     // additional bind sources allowed in tests
@@ -80,7 +80,7 @@ type Driver struct {
 	byPod     map[string][]*instance // instances indexed by Pod
 	unwatched []*instance            // instances that Run has not seen yet
 	released  map[string]bool        // Pods whose kernel resources have been released
-	lapsed    map[string]time.Time   // by Pod, when an expired lease was last renewed
+	lapsed    map[string]time.Time   // by Pod: when a lease that had expired was last renewed
 	changed   chan struct{}
 }
 
@@ -182,7 +182,7 @@ func (d *Driver) Purge(ctx context.Context) error {
 	return errors.Join(append(errs, unmountAll(d.runcRoot()), unmountAll(d.shim.Memory()))...)
 }
 
-// Run watches for container exits until ctx is done. The containers keep running after it returns.
+// Run watches for container exits until ctx is done. The containers keep running after Run returns.
 func (d *Driver) Run(ctx context.Context) error {
 	defer d.server.Close()
 	var wg sync.WaitGroup

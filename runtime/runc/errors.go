@@ -15,7 +15,7 @@ import (
 // against the embedded runc.
 const (
 	// startFailed is the prefix of runc's message when a command fails to start in a running
-	// container. runc writes it both to its log and to the command's stderr.
+	// container. runc writes the message both to its log and to the command's stderr.
 	startFailed = "exec failed: unable to start container process: "
 	// initFailed and initKilled indicate that a container's init process failed.
 	initFailed = "error during container init"
@@ -51,7 +51,7 @@ func (e *CommandError) program() *container.ProgramError {
 	}
 	name, err := strconv.Unquote(m[1])
 	if err != nil {
-		return nil //nolint:nilerr // then it is a different message
+		return nil //nolint:nilerr // the text is not the message that badProgram describes
 	}
 	reason := m[2]
 	missing := strings.HasSuffix(reason, "executable file not found in $PATH") || strings.HasSuffix(reason, syscall.ENOENT.Error())
@@ -69,8 +69,8 @@ func (e *CommandError) isHostFailure() bool {
 	return slices.ContainsFunc(hostErrnos, func(errno syscall.Errno) bool { return strings.Contains(e.Text, errno.Error()) })
 }
 
-// heldOutput withholds output that looks like runc's start failure message until it is clear that
-// the command itself wrote it.
+// heldOutput withholds output that looks like runc's start failure message. It releases the output
+// once it is clear that the command wrote it, and not runc.
 type heldOutput struct {
 	dst     io.Writer
 	started bool
@@ -89,7 +89,7 @@ func (h *heldOutput) Write(b []byte) (int, error) {
 
 func (h *heldOutput) release() {
 	if h.held != nil {
-		_, _ = h.dst.Write(h.held) // a closed reader ends the call anyway
+		_, _ = h.dst.Write(h.held) // if the reader has gone, the Exec call ends anyway
 		h.held = nil
 	}
 }

@@ -23,7 +23,7 @@ func TestProgramErrorFromRunc(t *testing.T) {
 			t.Helper()
 			var progErr *container.ProgramError
 			if !errors.As(err, &progErr) || progErr.Program != program || progErr.Missing != missing || !missing && progErr.Message == "" {
-				t.Errorf("%v: %+v", err, progErr)
+				t.Errorf("got %v (%+v), want a ProgramError with Missing = %v", err, progErr, missing)
 			}
 		}
 		t.Run(program, func(t *testing.T) {

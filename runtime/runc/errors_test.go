@@ -20,7 +20,7 @@ func TestHeldOutput(t *testing.T) {
 			h := &heldOutput{dst: &out}
 			for _, w := range c.writes {
 				if n, err := h.Write([]byte(w)); n != len(w) || err != nil {
-					t.Fatal(n, err)
+					t.Fatalf("Write = %d, %v; want %d, nil", n, err, len(w))
 				}
 			}
 			if out.String() != c.before {

@@ -38,7 +38,7 @@ func hostsFile(s container.Sandbox) string {
 	return "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n" + s.Address.String() + "\t" + names + "\n"
 }
 
-// etcMounts maps the container paths of these files to the container's copies on the host.
+// etcMounts maps the path of each /etc file in the container to the file's location on the host.
 func (d *Driver) etcMounts(id container.ID, s container.Sandbox) map[string]string {
 	out := map[string]string{}
 	for _, name := range []string{"hosts", "hostname"} {
@@ -50,9 +50,10 @@ func (d *Driver) etcMounts(id container.ID, s container.Sandbox) map[string]stri
 	return out
 }
 
-// mountable removes the files that have no mount point, because a read-only volume covers their
-// directory and has no file of that name.
-func mountable(files map[string]string, mounts []container.Mount) map[string]string {
+// dropUnmountable removes from files the entries that cannot be mounted, and returns files. A file
+// has no mount point if a read-only volume is mounted on its directory and does not contain a file
+// of that name.
+func dropUnmountable(files map[string]string, mounts []container.Mount) map[string]string {
 	maps.DeleteFunc(files, func(target, _ string) bool {
 		return slices.ContainsFunc(mounts, func(m container.Mount) bool {
 			if filepath.Clean("/"+m.Target) != filepath.Dir(target) || !slices.Contains(m.Options, "ro") {

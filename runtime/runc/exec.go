@@ -31,10 +31,11 @@ type session struct {
 
 func (s session) file(name string) string { return filepath.Join(s.dir, name) }
 
-// Exec runs a command in a running container and returns its exit code, or 128+n if it was killed
-// by signal n. When ctx is done the command is killed, and any processes that it started are killed
-// a minute later if they are still running. If ctx hit its deadline, a command with children also
-// gets that minute. A read of Stdin may still be pending when Exec returns.
+// Exec runs a command in a running container and returns the command's exit code, or 128+n if it
+// was killed by signal n. When ctx is done, the command is killed. Any processes that it started
+// are killed a minute later if they are still running. As an exception, if ctx reached its deadline
+// and the command has children, the command also keeps running for that minute; see mayOutlive. A
+// read of Stdin may still be pending when Exec returns.
 func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecSpec) (int, error) {
 	b := d.instance(id)
 	if b == nil || b.exitStatus() != nil {
@@ -73,7 +74,7 @@ func (d *Driver) newSession(id container.ID, pid int, spec container.ExecSpec) (
 	if len(spec.Args) == 0 || spec.Args[0] == "" {
 		return session{}, errors.New("no command specified")
 	}
-	var oci struct{ Process *specs.Process } // skip the rest, which is ten times larger
+	var oci struct{ Process *specs.Process } // decode only Process; the rest of the spec is ten times larger
 	if err := readJSON(filepath.Join(d.bundle(id), "config.json"), &oci); err != nil {
 		return session{}, err
 	}
@@ -156,13 +157,13 @@ func (s session) runResident(ctx context.Context, p *pipes) (int, error) {
 		if pidErr != nil || !errors.Is(err, server.ErrExited) {
 			return 0, err
 		}
-		return s.awaitOrphan(ctx, pid, since) // it started, but the resident process died before reporting that
+		return s.awaitOrphan(ctx, pid, since) // the command started, but the resident process died before reporting the start
 	}
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	abort := func() {
 		if s.mayOutlive(ctx) {
-			_ = c.Close() // the resident process still reaps it
+			_ = c.Close() // the resident process still reaps the command
 		} else {
 			s.kill()
 		}
@@ -181,15 +182,16 @@ func (s session) runResident(ctx context.Context, p *pipes) (int, error) {
 	return code, err
 }
 
-// runDetached starts the command with a separate runc process. runc detaches immediately. Otherwise
-// it would relay the output of the command and its children, and break their pipes when it exits.
+// runDetached starts the command with a separate runc process, which detaches immediately. An
+// attached runc would relay the output of the command and its children, and would break their pipes
+// when it exits.
 func (s session) runDetached(ctx context.Context, p *pipes) (int, error) {
 	since, err := ticks()
 	if err != nil {
 		return 0, err
 	}
-	// Do not kill runc before it has written the PID file: it could leave behind a process with an
-	// unknown PID.
+	// Do not kill runc before it has written the PID file. Doing so could leave behind a process
+	// with an unknown PID.
 	startCtx, cancelStart := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelStart()
 	started := make(chan struct{})
@@ -219,11 +221,11 @@ func (s session) kill() {
 	}
 }
 
-// mayOutlive reports whether the command may keep running after its deadline, as its children may.
-// This applies to a command with children, such as a shell waiting for a subcommand. Killing it
-// would reparent them to the container's init process, and postgres treats any child that exits
-// with a code other than 0 or 1 as a crash (pg_isready exits with 2). A canceled command is always
-// killed immediately.
+// mayOutlive reports whether the command may keep running after its deadline, for as long as its
+// children may. This applies only to a command with children, such as a shell that is waiting for a
+// subcommand. Killing the command would reparent its children to the container's init process. If
+// that process is postgres, it treats any child that exits with a code other than 0 or 1 as a
+// crash, and pg_isready exits with 2. A canceled command is always killed immediately.
 func (s session) mayOutlive(ctx context.Context) bool {
 	pid, err := s.pid()
 	if err != nil || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -256,9 +258,9 @@ func (s session) reapOrphans() {
 	}
 }
 
-// killStaleExecs kills commands that a previous agent was running in containers when it died. They
-// are recognized by a parent outside the container: a process that the container started always has
-// a parent inside, if only the init process.
+// killStaleExecs kills the exec commands that a previous agent was running when it died. Such a
+// command is recognized by having a parent outside the container. A process that the container
+// itself started always has a parent inside, even if that parent is only the init process.
 func (d *Driver) killStaleExecs() {
 	execPIDs := d.execPIDs()
 	for _, b := range d.instances {
@@ -267,7 +269,7 @@ func (d *Driver) killStaleExecs() {
 		}
 		d.adoptOrphans(b.id)
 		pids := d.groups.processes(d.cgroup(b.id))
-		shared := d.sharesPIDs(b.id.Pod) // then the container's own orphans also have a parent outside
+		shared := d.sharesPIDs(b.id.Pod) // with shared PIDs, the container's own orphans also have a parent outside
 		for _, p := range pids {
 			if shared && !execPIDs[p] {
 				continue

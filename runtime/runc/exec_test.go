@@ -33,10 +33,10 @@ func TestTerminal(t *testing.T) {
 			Args: []string{"/prog", "size", "1", ";", "env", "TERM", ";", "exit", "9"}, Env: []string{"TERM=vt100"}, TTY: true, Stdout: out, Resize: sizes,
 		})
 		if err != nil || code != 9 {
-			t.Errorf("exit code %d, %v", code, err)
+			t.Errorf("Exec = %d, %v; want exit code 9", code, err)
 		}
 		if got := out.buf.String(); got != "ready\r\n120 40 true\r\nvt100\r\n" {
-			t.Errorf("wrote %q", got)
+			t.Errorf("got output %q, want the new size and TERM", got)
 		}
 	})
 	t.Run("initial size", func(t *testing.T) {
@@ -45,14 +45,14 @@ func TestTerminal(t *testing.T) {
 			Args: []string{"/prog", "size", "0"}, TTY: true, Size: container.Size{Columns: 100, Rows: 30}, Stdout: &out,
 		})
 		if got := out.String(); err != nil || code != 0 || got != "ready\r\n100 30 true\r\n" {
-			t.Errorf("exit code %d, %v, wrote %q", code, err, got)
+			t.Errorf("Exec = %d, %v with output %q; want exit code 0 and the size 100 30", code, err, got)
 		}
 	})
 	t.Run("keyboard input", func(t *testing.T) {
 		var out bytes.Buffer
 		code, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "lines"}, TTY: true, Stdin: strings.NewReader("one\ntwo\n"), Stdout: &out})
 		if err != nil || code != 0 || !strings.Contains(out.String(), "got one\r\n") || !strings.Contains(out.String(), "got two\r\n") {
-			t.Errorf("exit code %d, %v, wrote %q", code, err, &out)
+			t.Errorf("Exec = %d, %v with output %q; want exit code 0 and both lines", code, err, &out)
 		}
 	})
 	t.Run("Ctrl-C interrupts", func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestTerminal(t *testing.T) {
 		code, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "stubborn"}, TTY: true, Stdin: r, Stdout: out})
 		_ = w.Close()
 		if err != nil || code != 130 {
-			t.Errorf("exit code %d, %v", code, err)
+			t.Errorf("Exec = %d, %v; want exit code 130", code, err)
 		}
 	})
 	t.Run("missing program", func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestTerminal(t *testing.T) {
 			_, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/missing"}, TTY: tty})
 			var runcErr *CommandError
 			if !errors.As(err, &runcErr) || !strings.Contains(runcErr.Text, "/missing") {
-				t.Errorf("terminal %v: %v", tty, err)
+				t.Errorf("tty %v: Exec = %v, want a CommandError that names the program", tty, err)
 			}
 		}
 	})
@@ -117,7 +117,7 @@ func TestCanceledExecKillsChildren(t *testing.T) {
 		go func() { <-out.matched; cancel() }()
 		_, err := s.Exec(ctx, id, container.ExecSpec{Args: []string{"/prog", "spawn", "stubborn", ";", "stubborn"}, Stdout: out, TTY: tty})
 		if !errors.Is(err, ctx.Err()) {
-			t.Errorf("terminal %v: %v", tty, err)
+			t.Errorf("tty %v: Exec = %v, want context.Canceled", tty, err)
 		}
 		s.awaitOnlyInit(id)
 		if got := s.status(id); got.State != container.Running {
@@ -142,7 +142,7 @@ func TestExecInheritsConfinement(t *testing.T) {
 		return s.Exec(t.Context(), id, container.ExecSpec{Args: append([]string{"/prog"}, args...), Stdout: &out, Stderr: &out})
 	}
 	if code, err := run("id", ";", "env", "COLOUR", ";", "write", "/x", ";", "status", "NoNewPrivs", ";", "status", "Seccomp"); err != nil || code != 0 {
-		t.Fatal(code, err, out.String())
+		t.Fatalf("Exec = %d, %v with output %q; want exit code 0", code, err, &out)
 	}
 	want := "999 998 [44 998]\nblue\nopen /x: read-only file system\nNoNewPrivs 1\nSeccomp 2\n"
 	if out.String() != want {
@@ -151,16 +151,16 @@ func TestExecInheritsConfinement(t *testing.T) {
 	out.Reset()
 	asOther := container.ExecSpec{Args: []string{"/prog", "id", ";", "pwd", ";", "write", "/x"}, User: "0:log", Dir: "etc", Stdout: &out, Stderr: &out}
 	if code, err := s.Exec(t.Context(), id, asOther); err != nil || code != 0 || out.String() != "0 44 [44]\n/etc\nopen /x: read-only file system\n" {
-		t.Errorf("as another user: got exit code %d, %v, output %q", code, err, &out)
+		t.Errorf("as another user: got exit code %d, error %v and output %q, want that user's IDs and a read-only root", code, err, &out)
 	}
 	if _, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "id"}, User: "anna"}); err == nil || !strings.Contains(err.Error(), `user "anna" is not in the image's /etc/passwd`) {
-		t.Errorf("as an unknown user: got %v", err)
+		t.Errorf("as an unknown user: got %v, want an error that names the user", err)
 	}
 	for _, tty := range []bool{false, true} {
 		for _, path := range []string{"/no/such", "no-such", "/etc/passwd"} {
 			_, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{path}, TTY: tty, Stdout: &out, Stderr: &out})
 			if !errors.As(err, new(*container.ProgramError)) {
-				t.Errorf("exec of %s, terminal %v: %v", path, tty, err)
+				t.Errorf("exec of %s, tty %v: got %v, want a ProgramError", path, tty, err)
 			}
 		}
 	}

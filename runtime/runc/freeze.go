@@ -27,7 +27,7 @@ func (d *Driver) Freeze(ctx context.Context, pods []string, timeout time.Duratio
 	if !d.groups.unified && d.groups.mountPoints["freezer"] == "" {
 		return errors.New("freeze Pods: this node's kernel has no freezer cgroup")
 	}
-	select { // a Pod with two volumes is frozen for one at a time
+	select { // if a Pod has two volumes, freeze it for one volume at a time
 	case d.freezing <- struct{}{}:
 		defer func() { <-d.freezing }()
 	case <-ctx.Done():
@@ -79,7 +79,7 @@ func (d *Driver) thaw(pod string) error {
 		}
 	}
 	if l, err := d.shim.ReadLease(pod); err == nil && l.Boot == shim.BootID() && shim.SinceBoot() >= l.Freeze {
-		return nil // an expired lease keeps it frozen
+		return nil // the Pod stays frozen, because its lease has expired
 	}
 	d.groups.thaw(d.podCgroup(pod))
 	return d.shim.RemoveFreeze(pod)
@@ -104,7 +104,7 @@ func (c *cgroups) thaw(group string) {
 		name, text = "cgroup.freeze", "0"
 	}
 	if f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY, 0); err == nil {
-		_, _ = f.WriteString(text) // the shim retries
+		_, _ = f.WriteString(text) // on failure, the shim retries
 		_ = f.Close()
 	}
 }

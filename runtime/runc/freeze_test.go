@@ -37,8 +37,8 @@ func TestFreezeAndThaw(t *testing.T) {
 	}
 }
 
-// On cgroup v2 a child that is cloned into a frozen Pod blocks the thread that cloned it, and the
-// resident process would stop at its next garbage collection.
+// On cgroup v2, cloning a child into a frozen Pod blocks the thread that clones it. The resident
+// process must not hang at its next garbage collection because of that thread.
 func TestExecInFrozenPodDoesNotBlockOthers(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -51,9 +51,9 @@ func TestExecInFrozenPodDoesNotBlockOthers(t *testing.T) {
 	defer wg.Wait()
 	s.must(s.Freeze(t.Context(), []string{frozen.Pod}, time.Minute, func(context.Context) error {
 		wg.Go(func() {
-			// On cgroup v1 runc sees the freezer, and refuses.
+			// On cgroup v1, runc detects that the cgroup is frozen and returns an error.
 			if out, _, err := s.execOutput(frozen, echo); out != "here\n" && (s.groups.unified || err == nil) {
-				t.Errorf("exec in the frozen Pod: %q, %v", out, err)
+				t.Errorf("exec in the frozen Pod returned %q, %v; want it to succeed after the thaw, or to fail on cgroup v1", out, err)
 			}
 		})
 		if s.groups.unified {
@@ -66,7 +66,7 @@ func TestExecInFrozenPodDoesNotBlockOthers(t *testing.T) {
 		}
 		for range 3 {
 			if out, _, err := s.execOutput(other, large); out != "here\n" {
-				t.Errorf("exec in another Pod: %q, %v", out, err)
+				t.Errorf("exec in another Pod returned %q, %v; want it to succeed", out, err)
 			}
 		}
 		return nil

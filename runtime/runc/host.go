@@ -28,8 +28,8 @@ type host struct {
 
 func inspectHost(groups *cgroups) (host, error) {
 	h := host{caps: ownCapabilities(), swap: groups.swap, unified: groups.unified, oomFloor: -1000, profiles: &profiles{}}
-	// The rlimit ceilings and the OOM score floor apply only without this capability. Root lacks it
-	// on some hosts.
+	// The rlimit ceilings and the OOM score floor apply only to processes without CAP_SYS_RESOURCE.
+	// On some hosts, root lacks that capability.
 	effective, err := hasCapability(unix.CAP_SYS_RESOURCE)
 	if err != nil {
 		return h, err

@@ -19,9 +19,9 @@ import (
 // A Pod with a user namespace sees its files through ID-mapped mounts, which translate on-disk IDs
 // to the namespace's IDs.
 
-// mountIDMapped mounts a root file system whose files belong to the users of a namespace. All
-// layers are accessed through one ID-mapped mount at staging, which the overlay keeps alive and no
-// other process sees.
+// mountIDMapped mounts a root file system so that its files belong to the users of a user
+// namespace. All layers are accessed through one ID-mapped mount at staging. That mount is detached
+// afterwards: the overlay keeps it alive, and no other process sees it.
 func mountIDMapped(mounts []container.Mount, target, staging string, userNS *os.File, base uint32) (err error) {
 	if len(mounts) != 1 {
 		return fmt.Errorf("the root file system has %d mounts, want 1", len(mounts))
@@ -103,8 +103,9 @@ func mapping(base uint32) []specs.LinuxIDMapping {
 	return []specs.LinuxIDMapping{{ContainerID: 0, HostID: base, Size: network.UserCount}}
 }
 
-// mapVolumes adds ID mappings to a container's volume mounts. It skips directories of the
-// container's own root, which are already mapped, and devices, which cannot be.
+// mapVolumes adds ID mappings to a container's volume mounts. It skips directories in the
+// container's own root file system, because they are already mapped. It also skips devices, because
+// they cannot be mapped.
 func mapVolumes(s *specs.Spec, c container.Spec, base uint32, volumesDir string) {
 	volumes := map[string]bool{}
 	for _, m := range c.Mounts {
@@ -119,9 +120,9 @@ func mapVolumes(s *specs.Spec, c container.Spec, base uint32, volumesDir string)
 	}
 }
 
-// asMappedRoot runs f so that the files it creates belong to root of the user namespace that starts
-// at base. The host's root has no on-disk ID in an ID-mapped mount. f keeps this process's
-// capabilities.
+// asMappedRoot runs f so that the files that f creates belong to the root user of the user
+// namespace whose IDs start at base. This is necessary because the host's root user has no on-disk
+// ID in an ID-mapped mount. f keeps this process's capabilities.
 func asMappedRoot(base uint32, f func() error) error {
 	if base == 0 {
 		return f()
@@ -147,8 +148,8 @@ func asMappedRoot(base uint32, f func() error) error {
 	return err
 }
 
-// setFSIDs sets the thread's fsuid and fsgid. The system calls report no errors and return the
-// previous ID, so it reads the IDs back.
+// setFSIDs sets the thread's fsuid and fsgid. The system calls report no errors and only return the
+// previous ID, so setFSIDs reads the IDs back to verify them.
 func setFSIDs(id int) error {
 	_, _ = unix.SetfsgidRetGid(id)
 	_, _ = unix.SetfsuidRetUid(id)
@@ -164,8 +165,8 @@ func setFSIDs(id int) error {
 }
 
 // probeUserNamespaces returns an error if this host cannot run Pods with user namespaces. It tries
-// what such a Pod needs: ID-mapped overlay layers on the disk that holds dir (Linux 5.19) and an
-// ID-mapped tmpfs (Linux 6.3).
+// the features that such a Pod needs: ID-mapped overlay layers on the disk that holds dir (Linux
+// 5.19), and an ID-mapped tmpfs (Linux 6.3).
 func probeUserNamespaces(dir string) (err error) {
 	probeDir := filepath.Join(dir, ".probe") // not a valid Pod UID
 	sweep := func() error {

@@ -27,8 +27,8 @@ type instance struct {
 	stale  bool // its sandbox no longer exists
 
 	mu    sync.Mutex
-	exit  *exit    // set once it has exited
-	pidfd *os.File // open while it runs; the kernel keeps the exit status for pidfd holders
+	exit  *exit    // set once the container has exited
+	pidfd *os.File // open while the container runs; the kernel keeps the exit status for pidfd holders
 	meter *meter
 }
 
@@ -93,7 +93,7 @@ func duplicate(f *os.File) (*os.File, error) {
 	return os.NewFile(uintptr(fd), f.Name()), nil //nolint:gosec // descriptors are not negative
 }
 
-// awaitPidfd waits until a process has exited. It need not have been reaped.
+// awaitPidfd waits until a process has exited. The process need not have been reaped.
 func awaitPidfd(ctx context.Context, f *os.File) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -185,7 +185,8 @@ func sleep(ctx context.Context, wait time.Duration) error {
 	}
 }
 
-// recordExit stores a container's exit status if it is available, and reports whether it is known.
+// recordExit stores a container's exit status if the status has become available. It reports
+// whether the status is known.
 func (d *Driver) recordExit(b *instance) (known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -224,9 +225,9 @@ func (d *Driver) recordExit(b *instance) (known bool) {
 	return true
 }
 
-// findExit returns a container's exit status, or nil if it is running or has not been reaped. The
-// shim writes the exit file before it reaps, so a process that has disappeared without one was not
-// the shim's child.
+// findExit returns a container's exit status, or nil if the container is running or has not been
+// reaped. The shim writes the exit file before it reaps a process. A process that has disappeared
+// without an exit file was therefore not the shim's child.
 func (d *Driver) findExit(b *instance) *exit {
 	if b.pidfd != nil && isRunning(b.pidfd) {
 		return nil
@@ -256,8 +257,8 @@ func exitFrom(e shim.Exit) *exit {
 	return &exit{Code: e.Code(), Signal: e.Signal(), Finished: e.Time}
 }
 
-// exitInfo asks the kernel for a process's exit status. Since Linux 6.15 it is available to every
-// pidfd holder once the process has been reaped.
+// exitInfo asks the kernel for a process's exit status. Since Linux 6.15, the status is available
+// to every pidfd holder once the process has been reaped.
 func exitInfo(f *os.File) (syscall.WaitStatus, bool) {
 	raw, err := f.SyscallConn()
 	if err != nil {

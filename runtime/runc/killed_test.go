@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// At whichever step of Start an agent is killed, the next agent finds either a running container or
-// none, and can start it.
+// No matter at which step of Start an agent is killed, the next agent finds either a running
+// container or no container, and Start then succeeds.
 func TestKilledDuringStart(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -41,7 +41,7 @@ func killedAt(t *testing.T, role string, steps ...string) {
 			list, err := s.List(t.Context())
 			s.must(err)
 			if ran := step == "run" || step == "process"; ran != (len(list) == 1) {
-				t.Fatalf("container is listed: %+v", list)
+				t.Fatalf("List = %+v, want the container to be listed only if runc had started it", list)
 			}
 			s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Hostname: "h", Users: role == roleUsers}))
 			s.must(s.Start(t.Context(), s.spec(id, "sleep")))
@@ -85,7 +85,7 @@ func killedAtRandom(t *testing.T, rounds int) {
 			id := container.ID{Pod: "pod", Name: fmt.Sprintf("c%d", i)}
 			s.must(s.Start(t.Context(), s.spec(id, "sleep")))
 			if got := s.status(id); got.State != container.Running {
-				t.Errorf("%s: %+v", id, got)
+				t.Errorf("%s: got %+v, want running", id, got)
 			}
 			s.awaitLine(id, "sleeping")
 		}

@@ -29,8 +29,9 @@ func (d *Driver) Lease(_ context.Context, pod string, freeze, kill time.Duration
 	return nil
 }
 
-// recordLapse records that the lease about to be renewed had expired, because the exits of the
-// containers that the shim killed may not have been recorded yet.
+// recordLapse is called before a lease is renewed, and records whether the lease had expired. The
+// record is needed to attribute exits to the expiry, because the driver may not yet have seen the
+// exits of the containers that the shim killed.
 func (d *Driver) recordLapse(pod string) {
 	l, err := d.shim.ReadLease(pod)
 	if err != nil || l.Boot != shim.BootID() || shim.SinceBoot() < l.Kill {
@@ -41,7 +42,7 @@ func (d *Driver) recordLapse(pod string) {
 	d.lapsed[pod] = time.Now()
 }
 
-// freezers returns a cgroup's directories. The first is the one used to freeze it.
+// freezers returns a cgroup's directories. The first directory is used to freeze the cgroup.
 func (c *cgroups) freezers(group string) []string {
 	if c.unified {
 		return []string{filepath.Join(cgroupMount, group)}

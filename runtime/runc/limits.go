@@ -29,8 +29,8 @@ func UlimitNames() []string {
 	return out
 }
 
-// limits returns the highest rlimits that this process can grant, by name: its own hard limits,
-// unless it may raise them. nofile is also capped by the kernel's fs.nr_open.
+// limits returns the highest rlimits that this process can grant, by name. These are the process's
+// own hard limits, unless mayRaise is true. nofile is also capped by the kernel's fs.nr_open.
 func limits(mayRaise bool) (map[string]uint64, error) {
 	out := map[string]uint64{}
 	for name, number := range resources {
@@ -79,8 +79,8 @@ func limitText(n uint64) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// makeRlimits returns the requested rlimits. It always includes an open file limit, which defaults
-// to about a million, as in Docker, or to the host's maximum if that is lower.
+// makeRlimits returns the requested rlimits. The result always includes an open file limit. As in
+// Docker, that limit defaults to about a million, or to the host's maximum if the maximum is lower.
 func makeRlimits(list []container.Ulimit, files uint64) []specs.POSIXRlimit {
 	out := []specs.POSIXRlimit{{Type: "RLIMIT_NOFILE", Hard: files, Soft: files}}
 	for _, u := range list {

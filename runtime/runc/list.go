@@ -36,7 +36,7 @@ func (b *instance) status() container.Status {
 	return s
 }
 
-// Logs calls each for every line of the container's output, in order.
+// Logs calls the function each for every line of the container's output, in order.
 func (d *Driver) Logs(ctx context.Context, id container.ID, opt container.LogOptions, each func(container.LogLine) error) error {
 	if d.instance(id) == nil {
 		return fmt.Errorf("read logs of %s: %w", id, container.ErrNotFound)

@@ -27,9 +27,10 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// A driver must be a descendant of its shim, and two drivers cannot share one. So each test runs
-// in a copy of the test binary that is the agent of a new shim; see runUnderShim. That process has
-// its own mount namespace, and creates everything below one directory, testRoot, and one cgroup.
+// A driver must be a descendant of its shim, and two drivers cannot share a shim. Each test
+// therefore runs in a copy of the test binary that acts as the agent of a new shim; see
+// runUnderShim. That process has its own mount namespace, and creates everything below one
+// directory (testRoot) and one cgroup.
 const (
 	envPrograms = "SKEIN_TEST_PROGRAMS"
 	envTestRoot = "SKEIN_TEST_WORLD"
@@ -53,7 +54,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// runMain returns errors of the setup. The exit code of m.Run needs no handling.
+// runMain runs the tests and returns any setup error. The testing package uses the exit code of
+// m.Run automatically.
 func runMain(m *testing.M) (err error) {
 	if testRoot != "" {
 		if err := setUpTestRoot(); err != nil {
@@ -73,8 +75,9 @@ func runMain(m *testing.M) (err error) {
 	return nil
 }
 
-// runUnderShim reports whether it has run the test in another process, in parallel with other
-// tests. If so, the caller must return. In that process it returns false.
+// runUnderShim runs the test in a child process under a new shim, in parallel with other tests. In
+// the parent process it returns true, and the caller must then return. In the child process it
+// returns false, and the test continues.
 func runUnderShim(t *testing.T) bool {
 	t.Helper()
 	if testRoot != "" {
@@ -102,8 +105,8 @@ func runUnderShim(t *testing.T) bool {
 	return true
 }
 
-// buildPrograms builds the shim and the test programs, without the race detector, which would slow
-// down each of their many starts.
+// buildPrograms builds the shim and the test programs. It does not use the race detector, because
+// the programs are started many times and each start would be slower.
 var buildPrograms = sync.OnceValue(func() error {
 	if os.Geteuid() != 0 {
 		return errors.New("tests with the tag kernel need root")
@@ -130,13 +133,14 @@ func underShim(out io.Writer, args []string) (err error) {
 	if err := buildPrograms(); err != nil {
 		return err
 	}
-	// Short, and on a file system that overlayfs accepts as its upper layer.
+	// The path must be short, and on a file system that overlayfs accepts as its upper layer.
 	dir, err := os.MkdirTemp("/run", "skein-test-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir), os.RemoveAll(dir+usersSuffix)) }()
-	// The shim does not pass on its agent's exit code, and would restart it.
+	// The shim does not return its agent's exit code, and would restart the agent. The script
+	// therefore writes the exit code to a file and stops the shim.
 	const script = `"$@"; echo $? > "$` + envTestRoot + `/code"; kill $PPID; exec sleep 60`
 	argv := append([]string{filepath.Join(dir, "keeper"), "--", "/bin/sh", "-c", script, "sh", os.Args[0]}, args...)
 	cmd := exec.Command(filepath.Join(programs, "skeeper"), argv...)
@@ -200,7 +204,7 @@ func payloadPath(name string) (string, error) {
 	return path, nil
 }
 
-// These return the sealed binaries, as the agent holds them.
+// sealedRunc and sealedResident return the sealed binaries, in the form that the agent uses.
 var sealedRunc, sealedResident = sealOnce("runc"), sealOnce("resident")
 
 func sealOnce(name string) func() (*os.File, error) {
@@ -247,7 +251,8 @@ func testConfig(t testing.TB, dir string) Config {
 	}
 }
 
-// usersSuffix names a sibling of testRoot, because other users cannot traverse testRoot itself.
+// usersSuffix is appended to testRoot to name a sibling directory for Config.UsersDir, because
+// other users cannot traverse testRoot itself.
 const usersSuffix = "-users"
 
 type testWriter struct{ t testing.TB }

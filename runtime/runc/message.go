@@ -13,8 +13,9 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A container's termination message file and its /etc files live in a dedicated tmpfs. Writes to
-// them count against the container's memory, and cannot fill up the host or another container.
+// A container's termination message file and its /etc files are stored in a dedicated tmpfs. Writes
+// to them count against the container's memory, and cannot use up the space of the host or of
+// another container.
 const (
 	writableBytes = 64 << 10 // bytes by which the files may grow, in total
 	messageFile   = "message"
@@ -55,12 +56,12 @@ func (d *Driver) createFiles(id container.ID, s container.Sandbox) error {
 	return nil
 }
 
-// message returns the tail of a container's termination message. The container can only write to
-// the file, but it is still opened as untrusted.
+// message returns the tail of a container's termination message. The container can change only the
+// file's content, but the file is still opened as if it were untrusted.
 func (d *Driver) message(id container.ID) string {
 	f, err := os.OpenFile(filepath.Join(d.messageDir(id), messageFile), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return "" // there is none, or the host has rebooted
+		return "" // there is no message file, or the host has rebooted
 	}
 	defer f.Close()
 	info, err := f.Stat()

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// Before the kernel moves a process into a cgroup it waits for an RCU grace period of 15 to 25 ms,
-// unless it has just moved another process. A container that starts on its own would stall for that
-// long. The agent therefore moves itself into its current cgroup while it creates the sandbox, so
-// that the wait overlaps with that work.
+// Before the kernel moves a process into a cgroup, it waits for an RCU grace period of 15 to 25 ms,
+// unless it has just moved another process. A container that starts while no others are starting
+// would stall for that long. To prime the kernel, the agent moves itself into its current cgroup
+// while it creates the sandbox, so that the wait overlaps with that work.
 
 // migrationWindow is the minimum time after a move during which further moves do not wait.
 const migrationWindow = 20 * time.Millisecond
 
-// expectStart primes the kernel for a cgroup move, unless other starts keep it primed. It does not
-// block.
+// expectStart primes the kernel for a cgroup move, unless concurrent or recent starts have already
+// done so. It does not block.
 func (d *Driver) expectStart() {
 	now, last := time.Now(), d.lastPrimed.Load()
 	if len(d.starts) > 0 || last != nil && now.Sub(*last) < migrationWindow || !d.lastPrimed.CompareAndSwap(last, &now) {
@@ -26,7 +26,7 @@ func (d *Driver) expectStart() {
 	}
 	go func() { // exits after the grace period
 		if procs := d.groups.ownProcsFile(); procs != "" {
-			_ = os.WriteFile(procs, []byte("0"), 0) // on failure the container just waits
+			_ = os.WriteFile(procs, []byte("0"), 0) // on failure, the container's start is only slower
 		}
 	}()
 }

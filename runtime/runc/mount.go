@@ -83,8 +83,8 @@ func mount(m container.Mount, target string) error {
 }
 
 // mountOverlay mounts an overlay whose options exceed the one page that mount(2) accepts. It adds
-// the layers one at a time, which requires Linux 6.8, and returns errNoLowerdirAppend on older
-// kernels.
+// the layers one at a time. That requires Linux 6.8; on older kernels, mountOverlay returns
+// errNoLowerdirAppend.
 func mountOverlay(source string, data []string, flags uintptr, target string) error {
 	fsfd, err := unix.Fsopen("overlay", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -137,7 +137,8 @@ func mountOverlay(source string, data []string, flags uintptr, target string) er
 var errNoLowerdirAppend = errors.New("the kernel does not support lowerdir+")
 
 // mountByDescriptor is the fallback for mountOverlay on kernels before 6.8. It refers to each layer
-// by a /proc/self/fd path, which is short enough for more than 200 layers to fit.
+// by a /proc/self/fd path. These paths are short enough for more than 200 layers to fit in one
+// page.
 func mountByDescriptor(source string, data []string, flags uintptr, target string) error {
 	for i, option := range data {
 		layers, ok := strings.CutPrefix(option, "lowerdir=")

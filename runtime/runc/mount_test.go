@@ -32,7 +32,7 @@ func TestRootWithManyLayers(t *testing.T) {
 	spec := s.newSpec("read", "/f0", ";", "read", "/f99", ";", "write", "/x")
 	spec.RootFS[0].Options[0] = "lowerdir=" + strings.Join(layers, ":") + ":" + filepath.Join(testRoot, "image")
 	if got := s.runOutput(spec); got != "0\n99\nwrote /x" {
-		t.Errorf("unexpected output %q", got)
+		t.Errorf("got output %q, want the files of the first and last layer and a successful write", got)
 	}
 }
 

@@ -24,12 +24,12 @@ const orphansPrefix = "orphans-"
 
 // orphans are the processes that a killed exec command left in its container.
 type orphans struct {
-	Session   int // the ID is not reused while one of them is in the session
+	Session   int // the session ID is not reused while any of the processes is in the session
 	Processes []shim.Process
 }
 
-// killProgram kills an exec command and no other process. Its parent is outside the container, so
-// the container's init process is not notified.
+// killProgram kills an exec command and no other process. The command's parent is outside the
+// container, so the container's init process is not notified.
 func (d *Driver) killProgram(id container.ID, pid int) {
 	stat, err := shim.ReadStat(pid)
 	if err == nil && stat.Session == pid && slices.Contains(d.groups.processes(d.cgroup(id)), pid) {
@@ -37,9 +37,10 @@ func (d *Driver) killProgram(id container.ID, pid int) {
 	}
 }
 
-// reapOrphans gives the children of a killed command orphanTimeout to exit, and then kills the
-// rest. They have been reparented to the container's init process, which may treat a child killed
-// by a signal as a crash: postgres then drops all connections.
+// reapOrphans waits orphanTimeout for the children of a killed command to exit, and then kills
+// those that remain. It does not kill them immediately, because they have been reparented to the
+// container's init process. That process may treat a child killed by a signal as a crash; postgres,
+// for example, then drops all connections.
 func (d *Driver) reapOrphans(id container.ID, program int) {
 	remaining := orphans{Session: program}
 	for _, pid := range d.groups.processes(d.cgroup(id)) {
@@ -83,7 +84,7 @@ func (d *Driver) killOrphans(id container.ID, remaining orphans) {
 		switch {
 		case err != nil || !slices.Contains(d.groups.processes(d.cgroup(id)), p.PID):
 		case stat.Session == remaining.Session:
-			d.killSession(id, remaining.Session) // includes processes forked since
+			d.killSession(id, remaining.Session) // also kills processes that were forked in the meantime
 		default:
 			_ = unix.Kill(p.PID, unix.SIGKILL)
 		}

@@ -35,8 +35,8 @@ func (s *fixture) orphan(id container.ID) shim.Process {
 	return found
 }
 
-// terminate sends SIGTERM to p, which exits cleanly, and returns the status that the init process
-// reports.
+// terminate sends SIGTERM to p, which then exits cleanly. It returns the exit status as reported by
+// the container's init process.
 func (s *fixture) terminate(id container.ID, p shim.Process) string {
 	s.t.Helper()
 	s.must(unix.Kill(p.PID, unix.SIGTERM))
@@ -64,7 +64,7 @@ func TestCanceledExecDoesNotSignalOrphans(t *testing.T) {
 		// The child writes once more before it exits, after the client has gone.
 		_, err := s.Exec(ctx, id, container.ExecSpec{Args: []string{"/prog", "spawn", "sleep", ",", "say", "late", ";", "stubborn"}, Stdout: out})
 		if !errors.Is(err, context.Canceled) {
-			t.Errorf("resident %v: unexpected error %v", resident, err)
+			t.Errorf("resident %v: Exec = %v, want context.Canceled", resident, err)
 		}
 		if got := s.terminate(id, s.orphan(id)); got != cleanExit {
 			t.Errorf("resident %v: init reported %q, want %q", resident, got, cleanExit)
@@ -110,7 +110,7 @@ func TestTimedOutExecReapsItsChild(t *testing.T) {
 		}()
 		_, err := s.Exec(overdue{ctx}, id, container.ExecSpec{Args: []string{"/prog", "call", "sleep", ",", "exit", "2", ";", "exit", "1"}, Stdout: out})
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("resident %v: unexpected error %v", resident, err)
+			t.Errorf("resident %v: Exec = %v, want context.DeadlineExceeded", resident, err)
 		}
 		initPID := s.status(id).PID
 		for _, pid := range s.groups.processes(s.cgroup(id)) {
@@ -126,7 +126,7 @@ func TestTimedOutExecReapsItsChild(t *testing.T) {
 	}
 }
 
-// Exec can be canceled when the command has exited but its child still holds the output.
+// Exec can be canceled when the command has exited but its child still holds the output pipe open.
 func TestExecCancelWithChildHoldingOutput(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -169,15 +169,15 @@ func TestTerminalBackgroundProcessSurvives(t *testing.T) {
 	}()
 	spec := container.ExecSpec{Args: []string{"/prog", "background", "sleep", ";", "lines", ";", "exit", "3"}, TTY: true, Stdin: r, Stdout: out}
 	if code, err := s.Exec(t.Context(), id, spec); err != nil || code != 3 || !strings.Contains(out.buf.String(), "got bye") {
-		t.Errorf("exit code %d, %v, wrote %q", code, err, &out.buf)
+		t.Errorf("Exec = %d, %v with output %q; want exit code 3 and the echoed line", code, err, &out.buf)
 	}
 	if got := s.terminate(id, s.orphan(id)); got != cleanExit {
 		t.Errorf("init reported %q, want %q", got, cleanExit)
 	}
 }
 
-// The orphans of a dead agent's exec command also get time to exit. Each later agent resumes the
-// wait and eventually kills them, but no other process.
+// If an agent dies, the orphans of its exec command still get time to exit. Each later agent
+// resumes the wait and eventually kills the orphans, but no other process.
 func TestOrphansAreKilledAfterAgentRestart(t *testing.T) {
 	if runUnderShim(t) {
 		return

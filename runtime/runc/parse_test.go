@@ -99,7 +99,7 @@ func TestLookupUserStaysInImage(t *testing.T) {
 				t.Fatal(err)
 			}
 			if u, err := lookupUser(root, "daemon", nil); err == nil { // exists on the host
-				t.Errorf("found %+v", u)
+				t.Errorf("lookupUser = %+v, want an error for a user that exists only on the host", u)
 			}
 		})
 	}
@@ -119,14 +119,14 @@ func TestParseCgroups(t *testing.T) {
 		t.Errorf("hierarchies (-want +got):\n%s", diff)
 	}
 	if got := c.file("/skein/p/c", "cpuacct", "cpuacct.usage"); got != "/sys/fs/cgroup/cpu,cpuacct/skein/p/c/cpuacct.usage" {
-		t.Errorf("v1: %s", got)
+		t.Errorf("v1: file = %s, want a path under the cpu,cpuacct mount", got)
 	}
 	c = parseCgroups("30 1 0:9 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n", true)
 	if diff := cmp.Diff([]string{"/sys/fs/cgroup"}, c.roots); diff != "" {
 		t.Errorf("hierarchies (-want +got):\n%s", diff)
 	}
 	if got := c.file("/skein/p/c", "memory", "memory.events"); got != "/sys/fs/cgroup/skein/p/c/memory.events" {
-		t.Errorf("v2: %s", got)
+		t.Errorf("v2: file = %s, want a path under the unified mount", got)
 	}
 }
 
@@ -182,10 +182,10 @@ func TestSeal(t *testing.T) {
 	}
 	defer f.Close()
 	if _, err := f.WriteAt([]byte("x"), 0); !errors.Is(err, syscall.EPERM) {
-		t.Errorf("write: %v", err)
+		t.Errorf("WriteAt = %v, want EPERM", err)
 	}
 	if err := f.Truncate(0); !errors.Is(err, syscall.EPERM) {
-		t.Errorf("truncate: %v", err)
+		t.Errorf("Truncate = %v, want EPERM", err)
 	}
 	path := filepath.Join("/proc", "self", "fd", "3")
 	cmd := exec.Command(path, "-c", "echo sealed")

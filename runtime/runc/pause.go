@@ -17,13 +17,14 @@ import (
 )
 
 // Containers that share a PID namespace need an init process that outlives all of them: a pause
-// process, as in Kubernetes. It runs under runc as an unprivileged user without capabilities, sees
-// only its own binary, and cannot be inspected by the processes that share its namespace. If it
-// exits, they are all killed, and the next start creates a new one.
+// process, as in Kubernetes. The pause process runs under runc as an unprivileged user without
+// capabilities. It sees only its own binary, and the processes that share its namespace cannot
+// inspect it. If the pause process exits, all of those processes are killed, and the next container
+// start creates a new pause process.
 
 const (
 	pauseUser = 65535
-	pausePIDs = 64 // for threads; it starts no processes
+	pausePIDs = 64 // only for threads; the pause process starts no other processes
 	pausePath = "/" + shim.PauseCommand
 )
 
@@ -179,8 +180,8 @@ func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {
 	return out, nil
 }
 
-// removePause kills a Pod's pause process, and with it every process left in its PID namespace. It
-// works wherever a start was interrupted.
+// removePause kills a Pod's pause process, and with it every process left in the Pod's PID
+// namespace. It can clean up a start that was interrupted at any point.
 func (d *Driver) removePause(pod string) error {
 	d.groups.kill(d.pauseCgroup(pod))
 	return errors.Join(
@@ -189,8 +190,9 @@ func (d *Driver) removePause(pod string) error {
 	)
 }
 
-// sharesPIDs reports whether a Pod's containers lack a PID namespace each. In that case the exit of
-// a container's main process does not kill its other processes.
+// sharesPIDs reports whether a Pod's containers share a PID namespace with each other or with the
+// host. In that case the exit of a container's main process does not kill the container's other
+// processes.
 func (d *Driver) sharesPIDs(pod string) bool {
 	s, err := d.sandbox(pod)
 	return err == nil && (s.SharePIDs || s.HostPIDs)

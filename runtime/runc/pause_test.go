@@ -76,7 +76,7 @@ func TestSharedPIDNamespace(t *testing.T) {
 	// are not.
 	c := s.startShared("c", 0, "spawn", "sleep", ";", "exit", "3")
 	if got := s.exited(c); got.ExitCode != 3 {
-		t.Errorf("unexpected exit status %+v", got)
+		t.Errorf("got %+v, want exit code 3", got)
 	}
 	if out := s.output(c); len(out) == 0 || !strings.HasPrefix(out[0], "spawned") {
 		t.Errorf("got output %q, want spawned", out)
@@ -123,8 +123,8 @@ func isZombie(pid int) bool {
 	return err == nil && stat.State == 'Z'
 }
 
-// No signal from a container terminates the pause process, and containers cannot reach the host
-// through it.
+// No signal from a container terminates the pause process, and containers cannot use the pause
+// process to reach the host.
 func TestPauseProcessIsProtected(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -145,7 +145,7 @@ func TestPauseProcessIsProtected(t *testing.T) {
 	}
 	for _, path := range []string{"/proc/1/environ", "/proc/1/root/hold", "/proc/1/mem", "/proc/1/exe"} {
 		if got := s.run(a, "open", "r", path); !strings.Contains(got, "permission denied") {
-			t.Errorf("%s: %s", path, got)
+			t.Errorf("opening %s printed %q, want permission denied", path, got)
 		}
 	}
 	same := s.spec(container.ID{Pod: shared, Name: "same"}, "open", "r", "/proc/1/root/hold", ";", "open", "r", "/proc/1/mem")
@@ -166,7 +166,7 @@ func TestPauseProcessIsProtected(t *testing.T) {
 	}
 }
 
-// Killing the pause process kills all containers. The next start creates a new one.
+// Killing the pause process kills all containers. The next start creates a new pause process.
 func TestKilledPauseProcessIsReplaced(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -191,8 +191,8 @@ func TestKilledPauseProcessIsReplaced(t *testing.T) {
 	}
 }
 
-// An expired lease kills the pause process with the containers. A start under a new lease creates a
-// new one.
+// An expired lease kills the pause process together with the containers. A start under a new lease
+// creates a new pause process.
 func TestLeaseKillsPauseProcess(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -206,7 +206,7 @@ func TestLeaseKillsPauseProcess(t *testing.T) {
 	start := s.SinceBoot()
 	s.must(s.Lease(t.Context(), shared, start+100*time.Millisecond, start+200*time.Millisecond))
 	if got := s.exited(a); got.Signal != int(syscall.SIGKILL) || !got.LeaseLost {
-		t.Errorf("unexpected exit status %+v", got)
+		t.Errorf("got %+v, want SIGKILL and LeaseLost", got)
 	}
 	start = s.SinceBoot()
 	s.must(s.Lease(t.Context(), shared, start+time.Hour, start+2*time.Hour))

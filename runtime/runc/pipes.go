@@ -58,7 +58,7 @@ func sameWriter(a, b io.Writer) bool {
 
 // copy starts copying between the pipes and the streams in spec.
 func (p *pipes) copy(spec container.ExecSpec) {
-	go func() { // after the command exits, returns when the pending read of Stdin does
+	go func() { // if the command exits first, this goroutine ends when the pending read of Stdin returns
 		if spec.Stdin != nil {
 			_, _ = io.Copy(p.parent[0], spec.Stdin)
 		}

@@ -57,7 +57,7 @@ func TestRecordsSurvivePowerFailure(t *testing.T) {
 		t.Errorf("got %+v, want it running with its labels", got)
 	}
 	if got, err := s.sandbox("pod"); err != nil || got.Hostname != "host-pod" {
-		t.Errorf("sandbox = %+v, %v", got, err)
+		t.Errorf("sandbox = %+v, %v; want hostname host-pod", got, err)
 	}
 	s.must(s.RemoveSandbox(t.Context(), "pod"))
 }

@@ -82,7 +82,8 @@ func readProfile(dir, name string) ([]byte, error) {
 	return text, err
 }
 
-// parseProfile rejects anything unknown, because ignoring a rule could weaken the confinement.
+// parseProfile parses a seccomp profile. It rejects unknown fields and actions, because ignoring a
+// rule could weaken the confinement.
 func parseProfile(text []byte, caps []string) (*specs.LinuxSeccomp, error) {
 	var p seccomp.Seccomp
 	in := json.NewDecoder(bytes.NewReader(text))

@@ -24,11 +24,11 @@ func TestCustomSeccompProfile(t *testing.T) {
 	spec.Security.SeccompProfile = "team/no-mknod.json"
 	s.prepare("pod")
 	if err := s.Start(t.Context(), spec); !errors.Is(err, container.ErrNoProfile) || !strings.Contains(err.Error(), "not found in "+s.cfg.SeccompDir) {
-		t.Fatalf("without the directory: %v", err)
+		t.Fatalf("Start without the profile directory = %v, want ErrNoProfile", err)
 	}
 	s.must(os.MkdirAll(filepath.Join(s.cfg.SeccompDir, "team"), 0o755))
 	if err := s.Start(t.Context(), spec); !errors.Is(err, container.ErrNoProfile) {
-		t.Fatalf("without the file: %v", err)
+		t.Fatalf("Start without the profile file = %v, want ErrNoProfile", err)
 	}
 	s.must(os.WriteFile(filepath.Join(s.cfg.SeccompDir, spec.Security.SeccompProfile), []byte(noMknod), 0o644))
 	s.must(s.Start(t.Context(), spec))
@@ -37,6 +37,6 @@ func TestCustomSeccompProfile(t *testing.T) {
 	var out strings.Builder
 	_, err := s.Exec(t.Context(), spec.ID, container.ExecSpec{Args: []string{"/prog", "mknod", "/y", "1", "3"}, Stdout: &out, Stderr: &out})
 	if err != nil || strings.TrimSpace(out.String()) != "mknod /y operation not supported" {
-		t.Errorf("exec: got %q, %v", out.String(), err)
+		t.Errorf("exec: got %q, %v; want mknod to be denied", out.String(), err)
 	}
 }

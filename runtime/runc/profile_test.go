@@ -54,13 +54,13 @@ func TestLocalProfileErrors(t *testing.T) {
 		s, err := localProfile(dir, name, defaultCapabilities)
 		switch {
 		case want == "" && (err != nil || s.DefaultAction != specs.ActAllow || len(s.Syscalls) != 1):
-			t.Errorf("%s: %+v, %v", name, s, err)
+			t.Errorf("localProfile(%s) = %+v, %v; want a profile with one rule", name, s, err)
 		case want != "" && (!errors.Is(err, container.ErrNoProfile) || !strings.Contains(err.Error(), want)):
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
 	if _, err := localProfile("", "x.json", nil); !errors.Is(err, container.ErrNoProfile) {
-		t.Errorf("without a directory: %v", err)
+		t.Errorf("localProfile without a directory = %v, want ErrNoProfile", err)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestParseDockerProfile(t *testing.T) {
 		}
 		mount := slices.ContainsFunc(s.Syscalls, func(c specs.LinuxSyscall) bool { return slices.Contains(c.Names, "mount") })
 		if mount != slices.Contains(caps, "CAP_SYS_ADMIN") {
-			t.Errorf("with %v: mount %v", caps, mount)
+			t.Errorf("with capabilities %v: mount allowed = %v, want true only with CAP_SYS_ADMIN", caps, mount)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (s *fixture) confinements() map[string]func(*container.Spec) {
 var (
 	// Mount, device, pipe and peer group numbers differ between any two containers.
 	serials = regexp.MustCompile(`(?m)^(mountinfo: )?\d+ \d+ \d+:\d+ |(pipe):\[\d+\]|(master|shared):\d+`)
-	// Each container has new namespaces of these types, or else the host's.
+	// For these namespace types, a container either has a new namespace or uses the host's.
 	newNamespace = regexp.MustCompile(`\b(mnt|pid|cgroup):\[\d+\]`)
 	// A privileged container has the host's loop devices, which other tests create at any time.
 	loopDevice = regexp.MustCompile(`(?m)^/dev/loop\d+.*\n`)
@@ -83,9 +83,9 @@ func (s *fixture) startWith(resident bool, spec container.Spec, inspect func(err
 	s.must(s.Remove(s.t.Context(), spec.ID))
 }
 
-// An observation is everything that is compared between the resident process and stock runc.
+// An observation holds everything that is compared between the resident process and stock runc.
 type observation struct {
-	Config    map[string]any // libcontainer's, with the seccomp rules and the cgroup's device rules
+	Config    map[string]any // libcontainer's configuration, including seccomp and device rules
 	Container string         // the report of the container's first process
 	Execs     []string       // the reports of exec'd processes
 }
@@ -93,7 +93,7 @@ type observation struct {
 // report holds the arguments that make prog describe its confinement.
 var report = []string{"fds", ";", "confinement"}
 
-// observe runs a container, and each of execs in it.
+// observe runs a container, runs each command of execs in it, and returns what they report.
 func (s *fixture) observe(t *testing.T, resident bool, spec container.Spec, execs []container.ExecSpec) (o observation) {
 	t.Helper()
 	s.startWith(resident, spec, func(err error) {
@@ -130,7 +130,8 @@ func (s *fixture) observe(t *testing.T, resident bool, spec container.Spec, exec
 }
 
 // Containers and exec'd processes are the same whether the resident process or stock runc starts
-// them. One resident process serves all cases, so state that leaks from one to the next shows.
+// them. One resident process serves all cases, so the test also detects state that leaks from one
+// case to the next.
 func TestResidentMatchesStockRunc(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -165,7 +166,8 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 	}
 	compare("privileged", "pod", privileged)
 
-	// On cgroup v2 libcontainer has changed the resident process's limit by now. Change it on v1 too.
+	// On cgroup v2, libcontainer has changed the resident process's memlock limit by now. Change
+	// the limit here, so that cgroup v1 is tested in the same state.
 	var memlock unix.Rlimit
 	s.must(unix.Prlimit(resident, unix.RLIMIT_MEMLOCK, nil, &memlock))
 	memlock.Cur = 3 << 12
@@ -190,8 +192,8 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 	}
 }
 
-// After an upgrade, or a failure of the resident process, a container is served by a program that
-// did not start it.
+// After an upgrade, or a failure of the resident process, commands for a container are run by a
+// program that did not start the container.
 func TestResidentAndRuncServeEachOthersContainers(t *testing.T) {
 	if runUnderShim(t) {
 		return

@@ -65,7 +65,7 @@ func TestResourceLimits(t *testing.T) {
 	}
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/oom_score_adj", s.status(id).PID))
 	if err != nil || strings.TrimSpace(string(text)) != "300" {
-		t.Errorf("oom_score_adj %s, %v", text, err)
+		t.Errorf("oom_score_adj = %s, %v; want 300", text, err)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestUsage(t *testing.T) {
 		list, err := s.Usage(t.Context())
 		s.must(err)
 		if len(list) != 1 || list[0].ID != id || list[0].MemoryBytes < 40<<20 || list[0].MemoryBytes > 80<<20 || list[0].CPU <= 0 || list[0].PIDs < 1 {
-			t.Errorf("usage %+v", list)
+			t.Errorf("Usage = %+v, want one container with 40 to 80 MiB of memory and nonzero CPU time and PIDs", list)
 		}
 	}
 	s.must(s.Stop(t.Context(), id, time.Minute))

@@ -71,8 +71,8 @@ func (d *Driver) prepare(s container.Sandbox) error {
 	return nil
 }
 
-// cacheSandbox caches a sandbox that is on disk, so that listing Pods does not read a file for
-// each. The caller must hold the Pod's lock or have exclusive access to d.
+// cacheSandbox caches a sandbox that is on disk, so that listing Pods does not read one file per
+// Pod. The caller must hold the Pod's lock or have exclusive access to d.
 func (d *Driver) cacheSandbox(s container.Sandbox) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,8 +94,8 @@ func (d *Driver) sandbox(pod string) (container.Sandbox, error) {
 	return s, err
 }
 
-// sandboxIDFile is in the Pod's shared directory. It disappears with the sandbox, and the next
-// sandbox gets a new ID.
+// sandboxIDFile is the file in the Pod's shared directory that holds the sandbox ID. The file
+// disappears with the sandbox, so the next sandbox gets a new ID.
 const sandboxIDFile = "birth"
 
 // sandboxID returns the random ID of a Pod's current sandbox, or "" if there is none.
@@ -136,8 +136,9 @@ func isMountPoint(path string) bool {
 	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
-// ReleaseSandbox frees the kernel resources of a Pod whose containers have all exited. Otherwise
-// its mounts would be copied into the mount namespace of every container that starts later.
+// ReleaseSandbox frees the kernel resources of a Pod whose containers have all exited. Without
+// this, the Pod's mounts would be copied into the mount namespace of every container that starts
+// later.
 func (d *Driver) ReleaseSandbox(ctx context.Context, pod string) error {
 	if err := checkPod(pod); err != nil {
 		return err

@@ -53,14 +53,14 @@ func TestHostNetwork(t *testing.T) {
 		inside, err1 := os.Readlink(fmt.Sprintf("/proc/%d/ns/%s", pid, kind))
 		outside, err2 := os.Readlink("/proc/self/ns/" + kind)
 		if err := errors.Join(err1, err2); err != nil || (inside != outside) != private {
-			t.Errorf("%s: %s inside, %s outside, %v", kind, inside, outside, err)
+			t.Errorf("%s namespace is %s inside and %s outside (error %v), want only the net namespace to be shared", kind, inside, outside, err)
 		}
 	}
 	if got := s.awaitLine(id, "own"); got != "own" {
 		t.Errorf("hostname = %q, want own", got)
 	}
 	if _, err := s.Dial(t.Context(), "pod", "tcp", "127.0.0.1:1"); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("dial: %v", err)
+		t.Errorf("Dial = %v, want ECONNREFUSED", err)
 	}
 }
 
@@ -73,12 +73,12 @@ func TestPodSharesNetworkAndShm(t *testing.T) {
 	server := s.start(s.newSpec("serve", "127.0.0.1:7001", ";", "write", "/dev/shm/note", ";", "sleep"))
 	s.awaitLine(server, "sleeping")
 	if got := s.runOutput(s.newSpec("dial", "127.0.0.1:7001", ";", "read", "/dev/shm/note")); got != "hello\nwritten" {
-		t.Errorf("container in the same Pod got %q", got)
+		t.Errorf("a container in the same Pod got %q, want the server's greeting and the file in /dev/shm", got)
 	}
 	other := s.spec(container.ID{Pod: "other", Name: "c"}, "read", "/dev/shm/note", ";", "dial", "127.0.0.1:7001")
 	id := s.start(other)
 	if got := s.exited(id); got.ExitCode != 65 {
-		t.Errorf("another Pod: %+v, %v", got, s.output(id))
+		t.Errorf("a container in another Pod has status %+v and output %v, want exit code 65", got, s.output(id))
 	}
 }
 
@@ -156,7 +156,7 @@ func TestReleaseSandboxFreesResources(t *testing.T) {
 		}
 		s.open() // the next agent sees the same status
 		if got := s.status(spec.ID); got.State != container.Exited || got.Signal != int(syscall.SIGKILL) || got.Stale {
-			t.Errorf("%s: new driver: got %+v", sandbox.Pod, got)
+			t.Errorf("%s: new driver: got %+v, want a container that was killed by SIGKILL and is not stale", sandbox.Pod, got)
 		}
 	}
 }
@@ -198,7 +198,7 @@ func TestEtcFilesAreWritable(t *testing.T) {
 			return strings.Join(s.output(spec.ID), "\n")
 		}
 		if got := run(0, "leave", "/etc/hosts", "changed", ";", "read", "/etc/hosts"); strings.Contains(got, "changed") == tt.readOnly {
-			t.Errorf("%s: after a write, read %q", name, got)
+			t.Errorf("%s: after a write, read %q, want the change unless the root is read-only", name, got)
 		}
 		if got := run(1, "read", "/etc/hosts"); !strings.Contains(got, "localhost "+name) {
 			t.Errorf("%s: the next container read %q, want a fresh file", name, got)

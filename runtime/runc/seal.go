@@ -8,8 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Seal copies a binary into a sealed memory file, which no process can modify, not even a container
-// that obtains a descriptor for it. Execute it as /proc/PID/fd/N. It exists as long as it is open.
+// Seal copies a binary into a sealed memory file. No process can modify the file, not even a
+// container that obtains a descriptor for it. The binary can be executed as /proc/PID/fd/N for as
+// long as the file is open.
 func Seal(name string, data []byte) (_ *os.File, err error) {
 	flags := unix.MFD_CLOEXEC | unix.MFD_ALLOW_SEALING
 	fd, err := unix.MemfdCreate(name, flags|unix.MFD_EXEC)

@@ -114,8 +114,9 @@ func ownCapabilities() []string {
 	return out
 }
 
-// profiles caches the default seccomp profile by capability set, on which it depends. Almost all
-// containers use the default set, and building a profile takes as long as the rest of the spec.
+// profiles caches the default seccomp profile for each capability set, because the profile depends
+// on the capabilities. Almost all containers use the default set, and building a profile takes as
+// long as building the rest of the spec.
 type profiles struct {
 	mu    sync.Mutex
 	cache map[string]*specs.LinuxSeccomp
@@ -125,7 +126,7 @@ type profiles struct {
 const maxProfiles = 16
 
 // get returns Docker's default profile for the native architecture only. Containers do not need the
-// other architectures, which would add 25 ms of compilation to every start.
+// other architectures, and including them would add 25 ms of compilation to every start.
 func (p *profiles) get(caps []string) (*specs.LinuxSeccomp, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -124,7 +124,7 @@ func TestExitStatusSurvivesServerDeath(t *testing.T) {
 		}()
 		code, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "lines", ";", "exit", "9"}, Stdin: r, Stdout: out})
 		if got := out.buf.String(); err != nil || code != 9 || got != "got one\ngot two\n" {
-			t.Errorf("exit code %d, %v, wrote %q", code, err, got)
+			t.Errorf("Exec = %d, %v with output %q; want exit code 9 and both lines", code, err, got)
 		}
 	})
 	for _, killAt := range []string{"ended", "written"} {
@@ -157,8 +157,8 @@ func TestExitStatusSurvivesServerDeath(t *testing.T) {
 	}
 }
 
-// A start succeeds even if the server is killed during it, as happens when an idle server is
-// dismissed.
+// A start succeeds even if the server is killed while handling it, as can happen when an idle
+// server is stopped.
 func TestStartSurvivesServerDeath(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -186,7 +186,7 @@ func TestStartSurvivesServerDeath(t *testing.T) {
 	}
 }
 
-// A hung start is canceled by its context, which kills the server if necessary.
+// Canceling the context aborts a hung start, and kills the server if necessary.
 func TestCancelHungStart(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -208,7 +208,7 @@ func TestCancelHungStart(t *testing.T) {
 	}
 	s.must(s.Start(t.Context(), spec))
 
-	// Canceling an exec spares the server, and the command is killed if it starts later.
+	// Canceling an exec does not kill the server. If the command starts later, it is killed.
 	server := s.serverPID()
 	s.must(unix.Kill(server, unix.SIGSTOP))
 	ctx, cancel = contextWithCancel(t)
@@ -229,7 +229,8 @@ func TestCancelHungStart(t *testing.T) {
 	}
 }
 
-// The agent raises its own timer slack, and older builds raised the shim's. Containers have the default.
+// The agent raises its own timer slack, and older builds also raised the shim's. Containers must
+// get the default timer slack regardless.
 func TestContainersHaveDefaultTimerSlack(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -256,7 +257,7 @@ func TestContainersHaveDefaultTimerSlack(t *testing.T) {
 }
 
 // BenchmarkServer alternates between the resident process and one runc per container. It reports
-// the latency of each call and the CPU time of all processes, including the container's.
+// the latency of each call and the CPU time of all processes, including those in the container.
 func BenchmarkServer(b *testing.B) {
 	s := newFixture(b)
 	s.serve()
@@ -288,7 +289,7 @@ func BenchmarkServer(b *testing.B) {
 			})
 			measure("exec-"+mode, func() {
 				if code, err := s.Exec(b.Context(), target, container.ExecSpec{Args: []string{"/prog", "exit", "0"}}); err != nil || code != 0 {
-					b.Fatal(code, err)
+					b.Fatalf("Exec = %d, %v; want exit code 0", code, err)
 				}
 			})
 		}

@@ -13,11 +13,11 @@ import (
 )
 
 // specInputs holds everything besides the container.Spec that an OCI spec depends on: properties of
-// the host, and paths that the driver has created. It makes makeSpec a pure function.
+// the host, and paths that the driver has created. Passing them in keeps makeSpec a pure function.
 type specInputs struct {
 	Root        string            // host path of the root file system
 	Cgroup      string            // absolute path within each hierarchy
-	Namespaces  map[string]string // paths by type; a missing type is the host's, except pid, which is new
+	Namespaces  map[string]string // paths by type; for a missing type, the host's namespace is used, except that pid gets a new one
 	Shm         string            // host path of the Pod's /dev/shm
 	Files       map[string]string // host paths of hosts, hostname and resolv.conf, by container path
 	Message     string            // host path of the termination message file, if any
@@ -193,8 +193,8 @@ func makeResources(c container.Spec, f specInputs) *specs.LinuxResources {
 	return r
 }
 
-// cpuShares converts millicores to cgroup v1 shares, 1024 per core. A container without a request
-// gets the minimum instead of the kernel's default, which equals a full core.
+// cpuShares converts millicores to cgroup v1 shares, 1024 per core. A container without a CPU
+// request gets the minimum, because the kernel's default weight equals a full core.
 func cpuShares(milli int64) uint64 {
 	return uint64(min(max(milli*1024/1000, minShares), maxShares)) //nolint:gosec // positive
 }
@@ -215,7 +215,7 @@ func makeSysctls(c container.Spec) map[string]string {
 }
 
 // checkSpec is the final policy check. It inspects the OCI spec instead of the container spec, so
-// that the translation cannot introduce a violation.
+// that a violation introduced by the translation is caught too.
 func checkSpec(s *specs.Spec, c container.Spec, available []string, nsDirs []string) error {
 	proc := s.Process
 	switch {
@@ -289,17 +289,17 @@ func checkNamespaces(s *specs.Spec, c container.Spec, nsDirs []string) error {
 	}
 	for _, kind := range []specs.LinuxNamespaceType{specs.PIDNamespace, specs.MountNamespace, specs.IPCNamespace, specs.UTSNamespace} {
 		if _, ok := paths[kind]; ok == useHost[kind] {
-			return fmt.Errorf("%s namespace mismatch: private is %v, host is %v", kind, ok, useHost[kind])
+			return fmt.Errorf("the OCI spec does not match the Pod on whether to use the host's %s namespace", kind)
 		}
 	}
 	if _, ok := paths[specs.UserNamespace]; ok != c.Sandbox.Users {
-		return fmt.Errorf("user namespace mismatch: present is %v, requested is %v", ok, c.Sandbox.Users)
+		return fmt.Errorf("the OCI spec does not match the Pod on whether to use a user namespace")
 	}
 	if _, ok := paths[specs.NetworkNamespace]; ok == c.Sandbox.HostNetwork {
-		return fmt.Errorf("network namespace mismatch: private is %v, host network is %v", ok, c.Sandbox.HostNetwork)
+		return fmt.Errorf("the OCI spec does not match the Pod on whether to use the host network")
 	}
 	if paths[specs.PIDNamespace] != "" != c.Sandbox.SharePIDs {
-		return fmt.Errorf("pid namespace mismatch: path is %q, shared is %v", paths[specs.PIDNamespace], c.Sandbox.SharePIDs)
+		return fmt.Errorf("the OCI spec does not match the Pod on whether its containers share a pid namespace")
 	}
 	for kind, p := range paths {
 		inPodDir := slices.ContainsFunc(nsDirs, func(place string) bool { return strings.HasPrefix(p, place+"/") })
@@ -311,7 +311,8 @@ func checkNamespaces(s *specs.Spec, c container.Spec, nsDirs []string) error {
 	return nil
 }
 
-// checkMounts rejects mounts on or under /proc, which could be used to bypass runc's masked paths.
+// checkMounts rejects mounts on or under /proc, because such mounts could be used to bypass runc's
+// masked paths.
 func checkMounts(s *specs.Spec, privileged bool) error {
 	for _, m := range s.Mounts {
 		switch {
@@ -363,8 +364,8 @@ func checkConfined(s *specs.Spec, sec container.Security, available []string) er
 	return nil
 }
 
-// checkDevices verifies that a container can use only the devices that it mounts, each allowed by
-// number.
+// checkDevices verifies that a container can use only the devices that it mounts, and that each
+// device rule names a single device by number.
 func checkDevices(s *specs.Spec, c container.Spec) error {
 	if c.Security.Privileged {
 		return nil

@@ -124,7 +124,7 @@ func TestCheckSpecRejects(t *testing.T) {
 		"writable path":                         {func(s *specs.Spec) { s.Linux.ReadonlyPaths = nil }, "not read-only"},
 		"host device":                           {func(s *specs.Spec) { s.Linux.Devices = []specs.LinuxDevice{{Path: "/dev/sda"}} }, "devices"},
 		"all devices":                           {func(s *specs.Spec) { s.Linux.Resources.Devices[0].Allow = true }, "devices"},
-		"unrequested shared pid namespace":      {func(s *specs.Spec) { s.Linux.Namespaces[0].Path = "/run/skein/ns/pod/pid" }, "shared is false"},
+		"unrequested shared pid namespace":      {func(s *specs.Spec) { s.Linux.Namespaces[0].Path = "/run/skein/ns/pod/pid" }, "share a pid namespace"},
 		"host IPC":                              {func(s *specs.Spec) { s.Linux.Namespaces = slices.Delete(s.Linux.Namespaces, 3, 4) }, "ipc namespace"},
 		"unmounted device":                      {func(s *specs.Spec) { allowDevice(s, "c", 10, 229, "rwm") }, "not allowed"},
 		"wildcard minor":                        {func(s *specs.Spec) { allowDevice(s, "c", 10, -1, "rwm") }, "broader than a single"},
@@ -192,7 +192,7 @@ func TestSpecsPassPolicy(t *testing.T) {
 }
 
 // No spec that passes checkSpec has a capability or privilege that its namespace does not allow,
-// even if the translation adds some.
+// even if the translation to an OCI spec adds one.
 func TestCheckSpecEnforcesAllowedCapabilities(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
@@ -321,13 +321,13 @@ func TestDefaultSeccompProfile(t *testing.T) {
 		})
 	}
 	if s.DefaultAction != specs.ActErrno || !allows(s, "read") || allows(s, "mount") {
-		t.Errorf("default %s, read %v, mount %v", s.DefaultAction, allows(s, "read"), allows(s, "mount"))
+		t.Errorf("got default action %s, read allowed = %v, mount allowed = %v; want SCMP_ACT_ERRNO, true, false", s.DefaultAction, allows(s, "read"), allows(s, "mount"))
 	}
 	if cached, _ := p.get(defaultCapabilities); cached != s {
 		t.Error("the profile was not cached")
 	}
 	admin, err := p.get(append(slices.Clone(defaultCapabilities), "CAP_SYS_ADMIN"))
 	if err != nil || !allows(admin, "mount") {
-		t.Errorf("with CAP_SYS_ADMIN: mount %v, %v", allows(admin, "mount"), err)
+		t.Errorf("with CAP_SYS_ADMIN: mount allowed = %v, error %v; want mount to be allowed", allows(admin, "mount"), err)
 	}
 }

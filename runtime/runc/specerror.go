@@ -29,9 +29,9 @@ func temporarySpecError(err error) error {
 	return err
 }
 
-// launchError wraps a runc error in a SpecError if the container's init process failed. By then
-// runc has created the cgroups and namespaces, so the cause is a mount, the user, the program or a
-// memory limit that is too low.
+// launchError wraps a runc error in a SpecError if the container's init process failed. At that
+// point runc has already created the cgroups and namespaces, so the cause must be a mount, the
+// user, the program or a memory limit that is too low.
 func launchError(err error) error {
 	var runcErr *CommandError
 	if !errors.As(err, &runcErr) || !runcErr.isInitFailure() || runcErr.isHostFailure() {

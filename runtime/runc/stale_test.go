@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// The kernel can report an exit status for a process that died with its host, if the process had
-// not been reaped yet. That status must be ignored.
+// The kernel can report an exit status for a process that died when its host went down, if the
+// process had not been reaped yet. That status must be ignored.
 func TestStaleContainerHasUnknownExitCode(t *testing.T) {
 	t.Parallel()
 	dir := shim.Dir(t.TempDir())

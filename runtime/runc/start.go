@@ -58,8 +58,8 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) (err error) {
 	return d.start(ctx, spec)
 }
 
-// hasLeftovers reports whether an interrupted start may have left anything behind. These two
-// directories are created first and removed last.
+// hasLeftovers reports whether an interrupted start may have left anything behind. It checks the
+// container directory and the bundle, because they are created first and removed last.
 func (d *Driver) hasLeftovers(id container.ID) bool {
 	return slices.ContainsFunc([]string{d.containerDir(id), d.bundle(id)}, func(dir string) bool {
 		_, err := os.Lstat(dir)
@@ -91,8 +91,8 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 	}
 	defer streams.Close()
 	if base := d.userBase(id.Pod); base > 0 {
-		// Give the streams to the namespace's root, which may pass them on: programs reopen their
-		// own output.
+		// Make the user namespace's root the owner of the streams, so that it can pass ownership on
+		// to the container's user. Programs need that to reopen their own output.
 		for _, f := range streams {
 			if f != nil {
 				if err := f.Chown(int(base), int(base)); err != nil {
@@ -142,7 +142,7 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 		return launchError(err)
 	}
 	d.cfg.step("run")
-	// runc creates the Pod's cgroup with its first container.
+	// runc creates the Pod's cgroup together with the Pod's first container.
 	if err := d.groups.setWeight(d.podCgroup(id.Pod), cpuShares(spec.Sandbox.CPUShares)); err != nil {
 		return fmt.Errorf("set the Pod's CPU weight: %w", err)
 	}
@@ -155,8 +155,9 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 	return nil
 }
 
-// detachRoot unmounts a started container's root from this mount namespace. The container has its
-// own namespace by now, and every later container would otherwise copy the mount.
+// detachRoot unmounts a started container's root file system from the agent's mount namespace. The
+// container has its own mount namespace by now, and every later container would otherwise get a
+// copy of the mount.
 func (d *Driver) detachRoot(id container.ID) {
 	errs := []error{unmountAll(d.rootfs(id)), unmountVolumes(d.bundle(id))}
 	if d.userBase(id.Pod) > 0 {
@@ -230,7 +231,7 @@ func (d *Driver) launch(ctx context.Context, id container.ID, streams shim.Strea
 func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 	id := spec.ID
 	f := specInputs{
-		Root: d.rootfs(id), Cgroup: d.cgroup(id), Shm: filepath.Join(d.sharedDir(id.Pod), "shm"), Files: mountable(d.etcMounts(id, spec.Sandbox), spec.Mounts),
+		Root: d.rootfs(id), Cgroup: d.cgroup(id), Shm: filepath.Join(d.sharedDir(id.Pod), "shm"), Files: dropUnmountable(d.etcMounts(id, spec.Sandbox), spec.Mounts),
 		Namespaces: map[string]string{"ipc": d.namespaces.Path(id.Pod, network.IPC), "uts": d.namespaces.Path(id.Pod, network.UTS)},
 		Unified:    d.host.unified, SwapLimit: d.host.swap, Weights: d.groups.hasCPU, NoFile: d.host.limits["nofile"], OOMFloor: d.host.oomFloor,
 	}

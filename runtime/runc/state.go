@@ -13,8 +13,8 @@ import (
 )
 
 // initProcess returns the init process of a container that runc has started. runc recorded the PID
-// and start time while it held the process, so both are correct even if the process has since
-// exited.
+// and start time while the process was still blocked, so both are correct even if the process has
+// since exited.
 func (d *Driver) initProcess(name string) (process, error) {
 	f, err := os.Open(filepath.Join(d.runcRoot(), name, "state.json"))
 	if err != nil {

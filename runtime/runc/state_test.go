@@ -18,7 +18,7 @@ func TestReadState(t *testing.T) {
 	} {
 		got, err := readState(strings.NewReader(text))
 		if (err != nil) != (want == process{}) || err == nil && got != want {
-			t.Errorf("%s: %+v, %v; want %+v", text, got, err, want)
+			t.Errorf("readState(%s) = %+v, %v; want %+v", text, got, err, want)
 		}
 	}
 }

@@ -113,7 +113,8 @@ func (d *Driver) Remove(ctx context.Context, id container.ID) error {
 	if err := d.clear(id); err != nil {
 		return fmt.Errorf("remove %s: %w", id, err)
 	}
-	// Remove the directory last: if the driver is killed earlier, its successor resumes from it.
+	// Remove the directory last. If the driver is killed before that, the next driver finds the
+	// directory and can finish the removal.
 	tombstone := filepath.Join(d.podDir(id.Pod), ".gone-"+filepath.Base(d.containerDir(id)))
 	if err := ignoreMissing(os.Rename(d.containerDir(id), tombstone)); err != nil {
 		return fmt.Errorf("remove %s: %w", id, err)
@@ -131,13 +132,14 @@ func (d *Driver) finish(ctx context.Context, b *instance) error {
 	timeoutCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logDrainTimeout)
 	defer cancel()
 	if d.sharesPIDs(b.id.Pod) {
-		d.groups.kill(d.cgroup(b.id)) // its main process was not PID 1, so its exit did not kill the others
+		d.groups.kill(d.cgroup(b.id)) // the main process was not PID 1, so its exit did not kill the other processes
 	}
 	errLog := d.shim.EndLog(timeoutCtx, b.id.String())
 	// The embedded runc keeps only cgroups and a state directory, which are removed below. A custom
 	// runc may keep more.
 	if _, err := os.Stat(d.runcDir(b.id)); err == nil && d.cfg.Resident == nil {
-		// Without -f, which would take 100 ms. If it fails, the cleanup below does the same work.
+		// Do not pass -f, because it would take 100 ms. If the command fails, the cleanup below
+		// does the same work.
 		log := filepath.Join(d.bundle(b.id), "delete.log")
 		deleteCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()

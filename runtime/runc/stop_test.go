@@ -14,7 +14,7 @@ func TestParseSignal(t *testing.T) {
 	}
 	for name, want := range tests {
 		if got := parseSignal(name); got != want {
-			t.Errorf("%q: got %d, want %d", name, got, want)
+			t.Errorf("parseSignal(%q) = %d, want %d", name, got, want)
 		}
 	}
 }

@@ -12,9 +12,9 @@ import (
 )
 
 // The kernel discards a signal to the first process of a PID namespace unless that process handles
-// it. A container that is stopped while it starts would therefore miss its stop signal and wait out
-// its grace period. Repeating the signal blindly is no solution, because many programs abort their
-// graceful shutdown on a second one.
+// the signal. A container that is stopped while it is starting would therefore miss its stop signal
+// and keep running for its whole grace period. Repeating the signal unconditionally is not an
+// option, because many programs abort their graceful shutdown on a second signal.
 
 // signalPollInterval is how often a process is checked for a new signal handler.
 const signalPollInterval = 100 * time.Millisecond
@@ -23,8 +23,8 @@ const signalPollInterval = 100 * time.Millisecond
 type disposition int
 
 const (
-	// signalUnknown means that the process is running without a handler. It may have just been woken
-	// from sigtimedwait.
+	// signalUnknown means that the process is running and has no handler. The process may have just
+	// been woken from sigtimedwait.
 	signalUnknown disposition = iota
 	signalDiscarded
 	// signalAwaited means that the signal is blocked or awaited with sigtimedwait, as init programs
@@ -34,7 +34,8 @@ const (
 )
 
 // sendStopSignal sends sig to a container's first process. If the process has no handler yet, the
-// signal is sent again when it installs one, until ctx ends or the returned function is called.
+// signal is sent again when the process installs one. Resending stops when ctx is done or the
+// returned function is called.
 func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop func(), err error) {
 	read := func() disposition { return readDisposition(b.proc.PID, sig) }
 	first := read()
@@ -45,7 +46,7 @@ func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop 
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		// After an error the process is killed at the end of its grace period.
+		// If sending fails, the process is still killed at the end of its grace period.
 		resendWhenHandled(ctx, first, read, func() { _ = b.signal(sig) })
 	}()
 	return func() { cancel(); <-done }, nil
@@ -67,8 +68,9 @@ func resendWhenHandled(ctx context.Context, last disposition, read func() dispos
 
 func readDisposition(pid int, sig syscall.Signal) disposition {
 	dir := "/proc/" + strconv.Itoa(pid)
-	// The system call is read before and after the masks, because sigtimedwait unblocks the signals
-	// that it waits for. Two equal reads show that the process slept in between.
+	// Read the current system call both before and after the signal masks, because sigtimedwait
+	// unblocks the signals that it waits for. If the two reads are equal, the process was asleep in
+	// between.
 	before, _ := os.ReadFile(dir + "/syscall")
 	status, _ := os.ReadFile(dir + "/status")
 	after, _ := os.ReadFile(dir + "/syscall")

@@ -21,13 +21,13 @@ func TestResendWhenHandled(t *testing.T) {
 		resends int
 	}{
 		"has a handler":            {[]disposition{signalCaught}, 0},
-		"never handles it":         {[]disposition{signalDiscarded, signalUnknown, signalDiscarded}, 0},
+		"never handles the signal": {[]disposition{signalDiscarded, signalUnknown, signalDiscarded}, 0},
 		"installs a handler":       {[]disposition{signalDiscarded, signalDiscarded, signalCaught}, 1},
 		"is busy starting":         {[]disposition{signalUnknown, signalUnknown, signalCaught}, 1},
 		"is an init program":       {[]disposition{signalAwaited, signalUnknown, signalAwaited}, 0},
 		"executes an init program": {[]disposition{signalDiscarded, signalUnknown, signalAwaited}, 1},
 		"was forking":              {[]disposition{signalAwaited, signalDiscarded, signalCaught}, 1},
-		"has it pending":           {[]disposition{signalAwaited, signalCaught}, 0},
+		"has the signal pending":   {[]disposition{signalAwaited, signalCaught}, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -44,7 +44,8 @@ func TestResendWhenHandled(t *testing.T) {
 
 func TestStopSignalReachesLateHandler(t *testing.T) {
 	t.Parallel()
-	// An ignored signal is discarded, like one that the first process of a namespace does not handle.
+	// An ignored signal is discarded, just like a signal that the first process of a PID namespace
+	// does not handle.
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `trap "" TERM; echo started; read line; trap "exit 7" TERM; for i in $(seq 300); do sleep 0.1; done`)
 	in, _ := cmd.StdinPipe()
 	out, _ := cmd.StdoutPipe()

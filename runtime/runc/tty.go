@@ -35,7 +35,7 @@ func (s session) runTerminal(ctx context.Context, spec container.ExecSpec) (int,
 	var wg sync.WaitGroup
 	wg.Go(func() { resize(terminal, spec.Resize, done) })
 	if spec.Stdin != nil {
-		go func() { // after the terminal closes, returns when the pending read of Stdin does
+		go func() { // once the terminal is closed, this goroutine exits when the pending read of Stdin returns
 			_, err := io.Copy(terminal, spec.Stdin)
 			if err == nil {
 				_, _ = terminal.Write([]byte{4}) // ^D signals EOF

@@ -30,8 +30,8 @@ const (
 	meterThrottling // only on v1, with a CPU limit; on v2 it is part of meterCPU
 )
 
-// Each file takes the kernel at least 3 µs to read. Callers that watch specific Pods sample every
-// two seconds and do not need process counts.
+// Reading each file takes the kernel at least 3 µs. Callers that watch specific Pods sample every
+// two seconds and do not need process counts, so meterSampled omits that file.
 var (
 	meterSampled = []int{meterMemory, meterMemoryStat, meterCPU, meterThrottling}
 	meterAll     = append(meterSampled[:len(meterSampled):len(meterSampled)], meterPIDs)

@@ -70,7 +70,8 @@ func lookupUser(root, user string, groups []uint32) (specs.User, error) {
 }
 
 // withPrimaryGroup adds the primary group to the supplementary groups, as login and containerd do.
-// Otherwise a setgid program would drop that group and could bypass file modes that deny it access.
+// Otherwise a setgid program would lose that group, and could access files whose mode denies access
+// to the group.
 func withPrimaryGroup(u specs.User) specs.User {
 	if !slices.Contains(u.AdditionalGids, u.GID) {
 		u.AdditionalGids = append([]uint32{u.GID}, u.AdditionalGids...)
@@ -152,8 +153,8 @@ func memberGroups(root, user string) ([]uint32, error) {
 	return out, err
 }
 
-// parseID parses a UID or GID. It rejects values beyond 31 bits, which other software could turn
-// into a negative number or into root.
+// parseID parses a UID or GID. It rejects values that do not fit in 31 bits, because other software
+// could interpret them as a negative number or as root.
 func parseID(text string) (id uint32, ok bool, err error) {
 	if text == "" || strings.Trim(text, "0123456789") != "" {
 		return 0, false, nil
@@ -165,8 +166,8 @@ func parseID(text string) (id uint32, ok bool, err error) {
 	return uint32(n), true, nil
 }
 
-// eachEntry calls each with the fields of every line of a file in the image, until each returns
-// false. A missing file is treated as empty.
+// eachEntry calls the function each with the fields of every line of a file in the image, until the
+// function returns false. A missing file is treated as empty.
 func eachEntry(root, path string, each func(fields []string) bool) error {
 	f, err := openInRoot(root, path)
 	if errors.Is(err, fs.ErrNotExist) {

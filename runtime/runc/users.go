@@ -41,8 +41,8 @@ func newUserRanges() *userRanges {
 	return &userRanges{byPod: map[string]uint32{}, taken: map[uint32]bool{}, next: firstUserBase}
 }
 
-// allocate returns a Pod's range. If it has none, it gets the next free range in round-robin order,
-// which delays reuse.
+// allocate returns a Pod's ID range, allocating one if necessary. Ranges are allocated in
+// round-robin order, to delay their reuse.
 func (r *userRanges) allocate(pod string) (uint32, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,16 +110,16 @@ func (d *Driver) adoptUsers(pods []string) {
 		if err == nil {
 			continue
 		}
-		d.log.Warn("failed to read the Pod's user ID range; it will get a new one", "pod", pod, "err", err)
+		d.log.Warn("failed to read the Pod's user ID range; the Pod will get a new range", "pod", pod, "err", err)
 		if err := errors.Join(d.namespaces.Remove(pod), os.Remove(path)); err != nil {
 			d.log.Error("failed to remove the Pod's user ID range", "pod", pod, "err", err)
 		}
 	}
 }
 
-// setUpUsers allocates a sandbox's ID range and creates the directory for its root mounts. The
-// Pod's users cannot traverse the driver's own directories, and other Pods cannot traverse this
-// one.
+// setUpUsers allocates a sandbox's ID range and creates the directory for the sandbox's root
+// mounts. A separate directory is needed because the Pod's users cannot traverse the driver's own
+// directories. Other Pods cannot traverse the new directory.
 func (d *Driver) setUpUsers(pod string) (uint32, error) {
 	if err := d.host.users; err != nil {
 		return 0, fmt.Errorf("this node does not support user namespaces: %w", err)
@@ -150,8 +150,8 @@ func UsersDir(data string) string {
 	return filepath.Join("/run/skein-users", hex.EncodeToString(sum[:6]))
 }
 
-// createUsersDir creates the directory for a Pod's root mounts. For the first Pod it also creates
-// the parent as a private mount, so that mounts inside it do not propagate.
+// createUsersDir creates the directory for a Pod's root mounts. For the first Pod, it also creates
+// the parent directory as a private mount, so that mounts inside the parent do not propagate.
 func (d *Driver) createUsersDir(pod string, base uint32) error {
 	d.users.mu.Lock()
 	defer d.users.mu.Unlock()
@@ -174,8 +174,8 @@ func (d *Driver) createUsersDir(pod string, base uint32) error {
 	return os.Chown(dir, int(base), int(base))
 }
 
-// closeUsersDir removes Config.UsersDir if it is empty. It holds the lock, so a directory that is
-// being created is not lost.
+// closeUsersDir removes Config.UsersDir if that directory is empty. It holds the lock, so that it
+// cannot race with the creation of a Pod's directory.
 func (d *Driver) closeUsersDir() error {
 	d.users.mu.Lock()
 	defer d.users.mu.Unlock()

@@ -29,7 +29,7 @@ func TestLowPortInUserNamespace(t *testing.T) {
 	spec.User, spec.Security.DropCapabilities, spec.Security.AllowPrivilegeEscalation = "1000:1000", []string{"ALL"}, true
 	s.must(s.Start(t.Context(), spec))
 	if got := strings.Join(s.output(spec.ID), " "); got != "serving ping: <nil>" {
-		t.Errorf("unexpected output %q", got)
+		t.Errorf("got output %q, want serve and ping to succeed", got)
 	}
 }
 
@@ -58,7 +58,7 @@ func supportsUsers(t testing.TB) bool {
 	feature := s.Features().Users
 	err := s.Prepare(t.Context(), container.Sandbox{Pod: "probe", Users: true})
 	if (feature == nil) != want || (err == nil) != want {
-		t.Fatalf("Linux %d.%d: Features reports %v, Prepare returns %v", major, minor, feature, err)
+		t.Fatalf("Linux %d.%d: Features reports %v and Prepare returns %v, want both to be nil exactly on Linux 6.3 or newer", major, minor, feature, err)
 	}
 	s.must(s.RemoveSandbox(t.Context(), "probe"))
 	return want
@@ -99,7 +99,7 @@ func TestUserNamespaceIDMapping(t *testing.T) {
 		s.must(s.Start(t.Context(), spec))
 		s.awaitLine(id, "sleeping")
 		if got := owner(t, data.Source+"/f"); got != tt.want {
-			t.Errorf("%q: file in the volume has owner %d", tt.user, got)
+			t.Errorf("user %q: file in the volume has owner %d, want %d", tt.user, got, tt.want)
 		}
 		if got := owner(t, fmt.Sprintf("/proc/%d", s.status(id).PID)); got != base+tt.want {
 			t.Errorf("%q: process has owner %d, want %d", tt.user, got, base+tt.want)
@@ -145,7 +145,7 @@ func TestUserNamespaceConfinesCapabilities(t *testing.T) {
 		}
 	}
 	if text, err := os.ReadFile(secret); err != nil || string(text) != "host content" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("the host file contains %q (error %v), want it unchanged", text, err)
 	}
 	if caps := out[strings.LastIndexByte(out, ' ')+1:]; strings.Trim(caps, "0") == "" {
 		t.Errorf("the container has no capabilities: %q", out)
@@ -178,7 +178,7 @@ func TestUserRangesSurviveRestart(t *testing.T) {
 		t.Errorf("the third Pod reuses range %d", third)
 	}
 	if code, err := s.Exec(t.Context(), running.ID, container.ExecSpec{Args: []string{"/prog", "exit", "7"}}); err != nil || code != 7 {
-		t.Errorf("exec: %d, %v", code, err)
+		t.Errorf("Exec = %d, %v; want exit code 7", code, err)
 	}
 	s.must(s.RemoveSandbox(t.Context(), "other"))
 	if _, err := os.Stat(s.usersDir("other")); !errors.Is(err, os.ErrNotExist) {
@@ -203,7 +203,7 @@ func TestUserNamespacesDisabled(t *testing.T) {
 	}
 	err = d.Prepare(t.Context(), container.Sandbox{Pod: "pod", Users: true})
 	if err == nil || !strings.Contains(err.Error(), "does not support user namespaces") {
-		t.Errorf("prepare: %v", err)
+		t.Errorf("Prepare = %v, want an error that user namespaces are not supported", err)
 	}
 }
 
@@ -264,7 +264,7 @@ func TestUserNamespaceLeftovers(t *testing.T) {
 		id := container.ID{Pod: pod, Name: "c"}
 		s.must(s.Start(t.Context(), s.spec(id, "exit", "3")))
 		if got := s.exited(id); got.ExitCode != 3 {
-			t.Errorf("%s: %+v", pod, got)
+			t.Errorf("%s: got %+v, want exit code 3", pod, got)
 		}
 		if base := s.userBase(pod); base == intact || base < firstUserBase {
 			t.Errorf("%s has the invalid range %d", pod, base)
@@ -275,7 +275,7 @@ func TestUserNamespaceLeftovers(t *testing.T) {
 			t.Errorf("left behind: %s, %v", path, err)
 		}
 	}
-	// The directory is removed with the last such Pod.
+	// UsersDir is removed with the last Pod that has a user namespace.
 	for _, pod := range []string{"whole", "empty", "foreign"} {
 		s.must(s.RemoveSandbox(t.Context(), pod))
 	}

@@ -15,7 +15,7 @@ func TestUserRangesAreExclusive(t *testing.T) {
 		pod := fmt.Sprint(i)
 		base, err := r.allocate(pod)
 		if err != nil || owners[base] != "" || base < firstUserBase || base > lastUserBase {
-			t.Fatalf("%s: got %#x, already allocated to %q, %v", pod, base, owners[base], err)
+			t.Fatalf("allocate(%s) = %#x (already allocated to %q), %v; want an unused range", pod, base, owners[base], err)
 		}
 		owners[base] = pod
 	}
@@ -24,7 +24,7 @@ func TestUserRangesAreExclusive(t *testing.T) {
 	}
 	again, err := r.allocate("7")
 	if err != nil || owners[again] != "7" {
-		t.Errorf("repeated allocate = %#x, %v", again, err)
+		t.Errorf("repeated allocate = %#x, %v; want the same range", again, err)
 	}
 	r.release("7")
 	if base, err := r.allocate("one more"); err != nil || base != again {
@@ -42,7 +42,7 @@ func TestUserRangesAreExclusive(t *testing.T) {
 		"unaligned range":     {"new", firstUserBase + 9*network.UserCount + 1, false},
 	} {
 		if err := r.restore(tt.pod, tt.base); (err == nil) != tt.ok {
-			t.Errorf("restore %s: %v", name, err)
+			t.Errorf("restore of %s = %v, want success = %v", name, err, tt.ok)
 		}
 	}
 	if err := r.restore("new", firstUserBase+9*network.UserCount); err != nil {

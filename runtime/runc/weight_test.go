@@ -16,7 +16,7 @@ import (
 )
 
 // Under contention, Pods and the containers within a Pod share the CPU in proportion to their
-// requests. Those without a request get the minimum weight.
+// requests. Pods and containers without a request get the minimum weight.
 func TestCPUWeights(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -55,7 +55,7 @@ func TestCPUWeights(t *testing.T) {
 	check("container with a request", s.cgroup(container.ID{Pod: "asks", Name: "c"}), "512", weight(s.cgroup(container.ID{Pod: "asks", Name: "c"})))
 	check("container without a request", s.cgroup(container.ID{Pod: "asks", Name: "other"}), "2", "1")
 	check("Pod without a request", s.podCgroup("idle"), "2", "1")
-	// The weights of running containers and Pods from an older agent are corrected.
+	// The weights of running containers and Pods that an older agent started are corrected.
 	other := s.cgroup(container.ID{Pod: "asks", Name: "other"})
 	s.must(s.groups.setWeight(other, 1024))
 	s.open()

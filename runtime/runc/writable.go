@@ -15,8 +15,9 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// An image volume is a directory in the container's own root. Its path and the symlinks along it
-// are untrusted, so it is resolved as the container would see it and bind-mounted by descriptor.
+// An image volume is a directory in the container's own root file system. The volume's path and any
+// symlinks in it are untrusted, so the path is resolved as the container would resolve it, and the
+// directory is bind-mounted by descriptor.
 
 func (d *Driver) volumesDir(id container.ID) string { return filepath.Join(d.bundle(id), "volumes") }
 
@@ -49,8 +50,9 @@ func (d *Driver) createVolumes(spec container.Spec) ([]container.Mount, error) {
 	return out, nil
 }
 
-// writableMount bind-mounts the open directory fd and returns the container's mount for it, at the
-// path with symlinks resolved. It returns nil if no mount is needed.
+// writableMount bind-mounts the open directory fd and returns the mount to add to the container.
+// The mount's target is the directory's path with symlinks resolved. The result is nil if no mount
+// is needed.
 func (d *Driver) writableMount(spec container.Spec, fd, index int) (*container.Mount, error) {
 	name := "/proc/self/fd/" + strconv.Itoa(fd)
 	resolved, err := os.Readlink(name)
@@ -92,8 +94,9 @@ func covered(target string, mounts []container.Mount) bool {
 
 func isUnder(target, dir string) bool { return target == dir || strings.HasPrefix(target, dir+"/") }
 
-// mkdirInRoot opens a directory in root, creating missing elements as root of the user namespace at
-// base. Symlinks, including absolute ones, are resolved inside root.
+// mkdirInRoot opens a directory below root. Missing path elements are created, and belong to the
+// root user of the user namespace whose IDs start at base. Symlinks, including absolute ones, are
+// resolved inside root.
 func mkdirInRoot(root, target string, base uint32) (int, error) {
 	dir, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -77,7 +77,7 @@ func TestImageVolumesStayInRoot(t *testing.T) {
 				s.prepare("pod")
 				if err := s.Start(t.Context(), spec); err == nil {
 					if got := strings.Join(s.output(spec.ID), "\n"); !strings.HasSuffix(got, "/proc/sys/kernel/hostname: read-only file system") {
-						t.Errorf("unexpected output %q", got)
+						t.Errorf("got output %q, want /proc/sys to stay read-only", got)
 					}
 				}
 				if entries, err := os.ReadDir(out); err != nil || len(entries) != 0 {

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// A cursor reads frames from one file. It skips invalid data, such as a power failure can leave
-// behind.
+// A cursor reads frames from one file. It skips invalid data, for example data left behind by a
+// power failure.
 type cursor struct {
 	file *os.File
 	off  int64  // file offset of buf
@@ -45,9 +45,9 @@ func (c *cursor) next() (Header, []byte, error) {
 	}
 }
 
-// isFrameBoundary reports whether a frame can end just before these bytes, which must be the next
-// frame, unwritten zeros or the end of the file. Without this check, a truncated frame would
-// swallow the start of the next one.
+// isFrameBoundary reports whether a frame can end just before the given bytes. That is the case if
+// they are the start of the next frame, unwritten zeros or the end of the file. Without this check,
+// a truncated frame would swallow the start of the next frame.
 func isFrameBoundary(after []byte) bool {
 	return bytes.HasPrefix(after, magic[:min(len(after), len(magic))]) || bytes.Equal(after, zeroes[:len(after)])
 }

@@ -41,8 +41,8 @@ func exitName(pid int, start uint64) string {
 	return strconv.Itoa(pid) + "-" + strconv.FormatUint(start, 10)
 }
 
-// WriteExit durably stores an exit status. The shim calls it before reaping, so that either the
-// process or its exit file always exists.
+// WriteExit durably stores an exit status. The shim calls it before reaping the process, so that
+// either the process or its exit file always exists.
 func (d Dir) WriteExit(e Exit) error {
 	text := strconv.FormatUint(uint64(e.Status), 10) + " " + strconv.FormatInt(e.Time.UnixNano(), 10) + "\n"
 	return atomicfile.Write(filepath.Join(d.Exits(), exitName(e.PID, e.Start)), []byte(text))
@@ -54,7 +54,8 @@ func (d Dir) ReadExit(pid int, start uint64) (Exit, error) {
 	return d.readExit(exitName(pid, start))
 }
 
-// FindExit is like ReadExit, for a process that is only known to have started at or after since.
+// FindExit is like ReadExit, but for a process whose exact start time is unknown. It matches a
+// process that started at or after since.
 func (d Dir) FindExit(pid int, since uint64) (Exit, error) {
 	all, err := d.ListExits()
 	if err != nil {

@@ -10,11 +10,11 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A Freeze pauses all processes of a Pod until a deadline. The shim freezes and thaws them, so they
-// resume on time even if the agent dies.
+// A Freeze pauses all processes of a Pod until a deadline. The shim freezes and thaws the
+// processes, so they resume on time even if the agent dies.
 //
-// It is stored in memory/freezes/POD as the boot ID, the deadline in nanoseconds since boot, and
-// the Pod's cgroups as in a [Lease].
+// A Freeze is stored in memory/freezes/POD. The file holds the boot ID, the deadline in nanoseconds
+// since boot, and the Pod's cgroups in the same format as a [Lease].
 type Freeze struct {
 	Boot   string
 	Until  time.Duration // since boot; a time in the past ends the freeze

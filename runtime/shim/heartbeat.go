@@ -6,12 +6,13 @@ import (
 	"syscall"
 )
 
-// HeartbeatEnv names the eventfd on which an agent sends heartbeats to its shim. An agent that has
-// sent one and then stops is restarted.
+// HeartbeatEnv is the environment variable that holds the eventfd on which an agent sends
+// heartbeats to its shim. The shim restarts an agent that has sent a heartbeat and then stops
+// sending them.
 const HeartbeatEnv = "SKEIN_BEAT_FD"
 
 // TakeHeartbeat returns a function that sends a heartbeat, or a no-op if no shim is listening. Call
-// it before starting any child process, which must not inherit the descriptor.
+// TakeHeartbeat before starting any child process, so that children do not inherit the descriptor.
 func TakeHeartbeat() func() error {
 	fd, err := strconv.Atoi(os.Getenv(HeartbeatEnv))
 	_ = os.Unsetenv(HeartbeatEnv)

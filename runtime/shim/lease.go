@@ -13,19 +13,20 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A Lease limits how long a Pod's processes may run. The shim freezes and kills them itself, so the
-// lease holds even if the agent dies.
+// A Lease limits how long a Pod's processes may run. The shim itself freezes and kills the
+// processes, so the lease is enforced even if the agent dies.
 //
-// It is stored in memory/leases/POD, because a failing or hung disk must not kill running Pods. For
-// a shim that does not read that directory, it is stored on disk in leases/POD. The first line
-// holds the boot ID and the freeze and kill times in nanoseconds since boot. The Pod's cgroups
-// follow, one per line, starting with the one used for freezing. The file is always replaced
-// atomically.
+// A Lease is stored in memory/leases/POD, because a failing or hung disk must not kill running
+// Pods. If the shim is too old to read that directory, the lease is stored on disk in leases/POD.
+// The first line holds the boot ID and the freeze and kill times in nanoseconds since boot. The
+// Pod's cgroups follow, one per line, starting with the cgroup used for freezing. The file is
+// always replaced atomically.
 type Lease struct {
 	Boot         string
 	Freeze, Kill time.Duration // since boot, on CLOCK_BOOTTIME
-	// Groups are cgroup directories. If the first has a "cgroup.freeze" or "freezer.state" file,
-	// the Pod is frozen through it. Otherwise its processes are stopped individually.
+	// Groups are cgroup directories. If the first directory has a "cgroup.freeze" or
+	// "freezer.state" file, that file is used to freeze the Pod. Otherwise the Pod's processes are
+	// stopped individually.
 	Groups []string
 }
 
@@ -57,13 +58,13 @@ func (d Dir) WriteLease(pod string, l Lease) error {
 	}
 	err := atomicfile.WriteUnsynced(filepath.Join(d.MemoryLeases(), pod), []byte(text))
 	if exists(onDisk) { // written by a previous agent
-		_ = os.Remove(onDisk) // if this fails, ReadLease picks the later one
+		_ = os.Remove(onDisk) // if this fails, ReadLease picks the lease that expires later
 	}
 	return err
 }
 
-// ReadLease reads a Pod's lease. If agents of different builds have written one in each directory,
-// it returns the one that expires later.
+// ReadLease reads a Pod's lease. Agents of different builds may have written a lease both in memory
+// and on disk. In that case ReadLease returns the lease that expires later.
 func (d Dir) ReadLease(pod string) (Lease, error) {
 	inMemory, err := readLease(filepath.Join(d.MemoryLeases(), pod))
 	onDisk, err2 := readLease(filepath.Join(d.Leases(), pod))

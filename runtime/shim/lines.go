@@ -55,9 +55,9 @@ func (a *assembler) add(stream byte, t time.Time, data []byte) error {
 	return nil
 }
 
-// cut terminates lines whose remainder is missing, so that later output is not joined to them. If
-// the remainder was lost to rotation, a beginning that has not been emitted is dropped and counts
-// as missing.
+// cut terminates the incomplete lines at a gap in the output, so that later output is not joined to
+// them. If the gap was caused by rotation and no part of a line has been emitted yet, the line is
+// dropped and counts as missing.
 func (a *assembler) cut(gap byte) error {
 	for i := range a.part {
 		p := &a.part[i]

@@ -31,9 +31,9 @@ const (
 // LogDir returns a container's log directory.
 func (d Dir) LogDir(id string) string { return filepath.Join(d.Logs(), id) }
 
-// pipes returns the in-memory directory for a container's FIFOs. A write to a FIFO updates its
-// inode, so a FIFO on a hung disk would block the container. FIFOs are in the log directory only if
-// the shim or the agent is too old to use this one.
+// pipes returns the in-memory directory for a container's FIFOs. A write to a FIFO updates the
+// FIFO's inode, so a FIFO on a hung disk would block the container. FIFOs are in the log directory
+// only if the shim or the agent is too old to use the in-memory directory.
 func (d Dir) pipes(id string) string { return filepath.Join(d.Memory(), "pipes", id) }
 
 // Pipe returns the path of a container's FIFO.
@@ -47,12 +47,12 @@ func (d Dir) Pipe(id, name string) string {
 // RemovePipe removes a container's FIFO. Open descriptors remain usable.
 func (d Dir) RemovePipe(id, name string) error {
 	err := errors.Join(remove(filepath.Join(d.pipes(id), name)), remove(filepath.Join(d.LogDir(id), name)))
-	_ = os.Remove(d.pipes(id)) // succeeds after the last FIFO
+	_ = os.Remove(d.pipes(id)) // succeeds only once the last FIFO has been removed
 	return err
 }
 
-// createPipeDir creates the directory for a container's FIFOs. For a shim that does not support
-// in-memory FIFOs it returns tmp, the log directory under construction.
+// createPipeDir creates and returns the directory for a container's FIFOs. If the shim does not
+// support in-memory FIFOs, it returns tmp, the log directory that is being created.
 func (d Dir) createPipeDir(id, tmp string) (string, error) {
 	if !d.Supports(FeatureMemory) || !exists(d.Memory()) {
 		return tmp, nil
@@ -78,10 +78,10 @@ func (s Streams) Close() {
 	}
 }
 
-// OpenLog atomically creates a container's log directory and returns its streams. The output FIFOs
-// are open for both reading and writing, so they never break when another process dies. At worst
-// they fill up after 1 MiB and block the container. Stdin is open only for reading, so that the
-// container can see EOF.
+// OpenLog atomically creates a container's log directory and returns the container's streams. The
+// output FIFOs are open for both reading and writing, so writes never fail when the reading process
+// dies. At worst, the FIFOs fill up after 1 MiB and block the container. Stdin is open only for
+// reading, so that the container can see EOF.
 func (d Dir) OpenLog(id string, opt LogOptions) (s Streams, err error) {
 	if err := d.RemoveLog(id); err != nil {
 		return s, err
@@ -141,8 +141,8 @@ func (d Dir) EndInput(id string) error {
 	return os.WriteFile(d.LogDir(id)+InputEnd, nil, 0o600)
 }
 
-// createPipe creates and opens a FIFO. Programs expect their output to block when it is full, so
-// the file must not be registered with Go's poller.
+// createPipe creates and opens a FIFO. Programs expect writes to block when the pipe is full, so
+// the file must stay in blocking mode and must not be registered with Go's poller.
 func createPipe(path string, flags int) (*os.File, error) {
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		return nil, &os.PathError{Op: "mkfifo", Path: path, Err: err}
@@ -159,8 +159,9 @@ func (d Dir) AwaitLog(ctx context.Context, id string) error {
 	return await(ctx, d.LogDir(id), func() bool { return exists(filepath.Join(d.LogDir(id), OpenedFile)) })
 }
 
-// EndLog asks the shim to drain and close a container's log, and waits for it to do so. If ctx is
-// done first, as happens without a shim, the log is marked as closed without draining.
+// EndLog asks the shim to drain and close a container's log, and waits for the shim to do so. If
+// ctx is done first, for example because no shim is running, the log is marked as closed without
+// being drained.
 func (d Dir) EndLog(ctx context.Context, id string) error {
 	dir := d.LogDir(id)
 	closed := filepath.Join(dir, ClosedFile)
@@ -178,8 +179,8 @@ func (d Dir) EndLog(ctx context.Context, id string) error {
 	return errors.Join(remove(mark), os.WriteFile(closed, nil, 0o600))
 }
 
-// RemoveLog deletes a container's log. It renames the directory first, so that the shim releases it
-// and cannot create new files in it.
+// RemoveLog deletes a container's log. It renames the directory first, so that the shim stops using
+// the directory and cannot create new files in it.
 func (d Dir) RemoveLog(id string) error {
 	tmp := filepath.Join(d.Logs(), ".gone-"+id)
 	err := os.Rename(d.LogDir(id), tmp)

@@ -9,7 +9,8 @@ import (
 )
 
 // A Position is a point in a container's output. It counts all earlier output, including output
-// that has been deleted, so a reader that falls behind a rotation can tell how much it missed.
+// that has been deleted, so that a reader can calculate how much output it missed because of
+// rotation.
 type Position struct {
 	File  int64   // number of earlier files
 	Lines int64   // number of complete lines, over both streams

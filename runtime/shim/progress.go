@@ -9,11 +9,11 @@ import (
 type progress struct {
 	pos     Position
 	started bool   // at least one frame has been read
-	drop    [2]int // indexed by stream-1: maximum bytes to skip of a line whose start was not read
+	drop    [2]int // indexed by stream-1: how many bytes may still be skipped of a line whose start was not read
 }
 
-// advance consumes the next frame and returns the data to deliver. For a rotated frame that is the
-// number of missed lines, if any.
+// advance consumes the next frame and returns the data to deliver. For a rotated frame, the data is
+// the number of missed lines, or nil if no lines were missed.
 func (p *progress) advance(h Header, data []byte, first bool) []byte {
 	before := *p
 	if first { // files from older shims do not start with a position

@@ -29,8 +29,8 @@ type ReadOptions struct {
 	Follow bool      // read until the shim closes the log
 }
 
-// ReadLog calls each for every line of a container's output. It returns when the output is
-// exhausted, each fails or ctx is done.
+// ReadLog calls the function each for every line of a container's output. It returns when the
+// output is exhausted, the function returns an error, or ctx is done.
 func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(Line) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id), since: opt.Since}
 	defer r.close()
@@ -76,11 +76,11 @@ func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(
 	return lines.flush(!closed)
 }
 
-// A frameFunc receives the data of one frame, which is valid until it returns.
+// A frameFunc receives the data of one frame. The data is valid until the function returns.
 type frameFunc func(stream byte, t time.Time, data []byte) error
 
-// FollowLog calls each with a container's raw output, without splitting it into lines, until the
-// shim closes the log. from selects whether retained output is included.
+// FollowLog calls the function each with a container's raw output until the shim closes the log.
+// The output is not split into lines. from selects whether retained output is included.
 func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(stream byte, t time.Time, data []byte) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id)}
 	defer r.close()
@@ -95,7 +95,7 @@ func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(
 	}
 	emit := func(stream byte, t time.Time, data []byte) error {
 		for i, open := range r.progress.pos.Open {
-			if stream == Rotated && open { // terminate the line: what follows belongs to another one
+			if stream == Rotated && open { // terminate the line, because the following output belongs to a different line
 				if err := each(byte(i+1), t, []byte{'\n'}); err != nil { //nolint:gosec // 1 or 2
 					return err
 				}
@@ -152,8 +152,8 @@ func (r *reader) close() {
 	}
 }
 
-// open opens the log files and returns the older one first. It retries if a rotation happens in
-// between.
+// open opens the log files and returns the older file first. It retries if the log is rotated while
+// the files are being opened.
 func (r *reader) open() ([]*os.File, error) {
 	for {
 		current, err := os.Open(filepath.Join(r.dir, CurrentLog))
@@ -252,8 +252,8 @@ const (
 	idleThreshold = 50 * time.Millisecond
 )
 
-// follow reads until the log is closed or its directory is removed. It checks for closure before
-// each read, so it misses no output.
+// follow reads until the log is closed or its directory is removed. It checks whether the log is
+// closed before each read, so that it misses no output.
 func (r *reader) follow(closed bool, emit frameFunc) error {
 	var last time.Time
 	for {

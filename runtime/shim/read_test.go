@@ -249,7 +249,8 @@ func FuzzCursor(f *testing.F) {
 			}
 			last = string(text)
 		}
-		// Bytes that look like the header of a frame longer than the file can hide the last frame.
+		// Random data can look like the header of a frame that is longer than the file, and then
+		// hides the last frame.
 		if !strings.Contains(string(data), "\xf5sk") && last != "the last line stands\n" {
 			t.Errorf("the frame after %q was not found", data)
 		}

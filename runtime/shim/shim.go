@@ -37,7 +37,7 @@ import (
 // A Dir is the directory shared by the shim and the agent.
 type Dir string
 
-// These methods return the paths listed in the package documentation.
+// The following methods return the paths listed in the package documentation.
 func (d Dir) ShimPID() string    { return d.join("keeper.pid") }
 func (d Dir) AgentPID() string   { return d.join("agent.pid") }
 func (d Dir) AgentReady() string { return d.join("agent.ready") }
@@ -67,7 +67,8 @@ func (d Dir) Create() error {
 const PauseCommand = "hold"
 
 // Exit codes of an agent that must not be restarted, because its command line is invalid or its
-// node was removed from the cluster. The shim exits with the agent.
+// node was removed from the cluster. When the agent exits with one of these codes, the shim exits
+// too.
 const (
 	ExitUsage   = 64 // the shim uses 2 for its own usage errors
 	ExitRemoved = 65
@@ -160,9 +161,10 @@ func ReadPID(path string) (int, error) {
 // TracebackEnv controls how a Go program exits when it panics or is aborted.
 const TracebackEnv = "GOTRACEBACK"
 
-// Environ returns the environment for starting a shim. It makes a shim that panics, or is aborted
-// by a watchdog, die of SIGABRT. Go's default exit code for a panic equals that of a usage error,
-// after which a service manager does not restart the shim.
+// Environ returns the environment for starting a shim. In this environment, a shim that panics or
+// is aborted by a watchdog dies of SIGABRT. Go's default exit code for a panic is the same as the
+// shim's exit code for a usage error, and a service manager does not restart the shim after a usage
+// error.
 func Environ() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, TracebackEnv+"=") })
 	return append(env, TracebackEnv+"=crash")
@@ -175,7 +177,7 @@ const (
 	FeatureFreeze = "freeze" // freezes Pods on request; see [Freeze]
 )
 
-// WriteFeatures advertises this shim's features. The shim calls it once they are usable.
+// WriteFeatures advertises this shim's features. The shim calls it once the features are usable.
 func (d Dir) WriteFeatures(pid int) error {
 	return atomicfile.WriteUnsynced(d.Features(), []byte(strconv.Itoa(pid)+" "+strings.Join([]string{FeatureInput, FeatureMemory, FeatureFreeze}, " ")+"\n"))
 }

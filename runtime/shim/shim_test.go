@@ -43,16 +43,16 @@ func TestExitRoundTrip(t *testing.T) {
 		t.Errorf("ReadExit with another start time: got %v, want ErrNotExist", err)
 	}
 	if got, err := d.FindExit(42, 1234560); err != nil || got != want {
-		t.Errorf("FindExit = %+v, %v", got, err)
+		t.Errorf("FindExit = %+v, %v; want %+v", got, err, want)
 	}
 	if _, err := d.FindExit(42, 1234568); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("FindExit with a later start time: got %v, want ErrNotExist", err)
 	}
 	if err := errors.Join(d.RemoveExit(42, 1234567), d.RemoveExit(42, 1234567)); err != nil {
-		t.Errorf("remove twice: %v", err)
+		t.Errorf("calling RemoveExit twice returned %v, want nil", err)
 	}
 	if list, err := d.ListExits(); err != nil || len(list) != 0 {
-		t.Errorf("after removal: %v, %v", list, err)
+		t.Errorf("ListExits after removal = %v, %v; want none", list, err)
 	}
 }
 
@@ -169,13 +169,14 @@ func TestAssemblerPreservesOutput(t *testing.T) {
 				t.Fatal(err)
 			}
 			if want[i].String() != got[i].String() {
-				t.Fatalf("stream %d: %d bytes in, %d out", i+1, want[i].Len(), got[i].Len())
+				t.Fatalf("stream %d: wrote %d bytes and got %d bytes, want identical output", i+1, want[i].Len(), got[i].Len())
 			}
 		}
 	})
 }
 
-// A power failure may leave the file empty. The shim then re-executes itself.
+// A power failure may leave the reload file empty. ReloadArgs must then fail, so that the shim
+// re-executes itself.
 func TestEmptyReloadFile(t *testing.T) {
 	t.Parallel()
 	d := newDir(t)

@@ -43,7 +43,7 @@ func (w *Watch) Wait(ctx context.Context) error {
 // Close stops the watch.
 func (w *Watch) Close() error { return w.file.Close() }
 
-// Events calls each for the inotify events in buf.
+// Events calls the function each for every inotify event in buf.
 func Events(buf []byte, each func(watch int32, mask uint32, name string)) {
 	for len(buf) >= syscall.SizeofInotifyEvent {
 		e := (*syscall.InotifyEvent)(unsafe.Pointer(&buf[0])) //nolint:gosec // layout written by the kernel
